@@ -97,6 +97,9 @@ func jobError(text string) []byte {
 
 // progress begins a new lease, and does not wait.
 func (j *job) progress() {
+	if j.c == nil { // it is from deliveryOf
+		return
+	}
 	if j.worker != nil {
 		j.c.inbox.post(&core.Input{Kind: core.InputProgress, Handle: j.worker.handle, Delivery: j.id})
 		return

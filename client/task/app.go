@@ -9,9 +9,11 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/client/task/internal/replay"
 	"github.com/mortarmq/mortarmq/internal/workflow"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
@@ -32,9 +34,18 @@ type AppOptions struct {
 	// once. It also makes a step's failure safe to handle: see StepWith. New
 	// programs should set it. See docs/guide/values.md.
 	Strict bool
+	// CheckReplay holds a workflow whose code no longer leads to where its last
+	// run stopped, until a rollback or a deploy with Patched heals it. Without it
+	// such a run takes the new path, and only warns. It needs Strict, and a broker
+	// with format version 8. New programs should set it.
+	CheckReplay bool
 	// History declares history_ms for the app's queues: how long the broker
 	// keeps each job's arguments, attempts and Log. Default 0: not declared.
 	History time.Duration
+	// HistorySteps declares history_steps, which keeps the steps, signals, status
+	// and result of a finished workflow for that time too. It needs a broker with
+	// format version 8.
+	HistorySteps bool
 	// Version is the default of client.WorkerOptions.Version in Work.
 	Version string
 	// Defaults apply to each task that this app publishes or handles, unless
@@ -54,6 +65,8 @@ type App struct {
 	warned    *warnedPlaces
 	reported  reportedKinds
 	working   workCalls
+	patience  replay.Budget
+	checks    atomic.Int32 // calls of Check under way
 }
 
 // route is a task that an App handles.
@@ -68,10 +81,14 @@ type route struct {
 type function func(context.Context) ([]byte, error)
 
 // NewApp returns an App that uses c. That may be nil if the app only publishes
-// through an Outbox, or is for Task.Test. It panics if opt.Defaults is invalid.
+// through an Outbox, or is for Task.Test. It panics if opt.Defaults is invalid,
+// or opt has CheckReplay without Strict.
 func NewApp(c *client.Client, opt AppOptions) *App {
 	if err := opt.Defaults.validateAsDefaults(); err != nil {
 		panic(fmt.Sprintf("mortarmq: AppOptions.Defaults: %v", err))
+	}
+	if opt.CheckReplay && !opt.Strict {
+		panic("mortarmq: AppOptions.CheckReplay needs Strict")
 	}
 	return &App{c: c, opt: opt, routes: map[string]route{}, warned: newWarnedPlaces(warnedPlacesMax)}
 }
@@ -195,6 +212,9 @@ func (a *App) Work(ctx context.Context, opt client.WorkerOptions, queues ...stri
 		if err := a.declare(ctx, queue, false); err != nil {
 			return err
 		}
+		if err := a.requirePlaces(ctx, queue); err != nil {
+			return err
+		}
 	}
 	a.warnOfLeftovers(ctx, queues)
 	opt.Version = cmp.Or(opt.Version, a.opt.Version)
@@ -239,47 +259,73 @@ func (a *App) knownQueues() []string {
 // queue. Unlike Work, it declares nothing.
 func (a *App) Handler(queue string) client.Handler {
 	return func(ctx context.Context, d *client.Delivery) error {
-		r := a.newRun(queue, d.Task(), cmp.Or(d.Workflow(), d.JobID()), brokerStore{brokerReader{a, queue, d.JobID()}, d})
-		r.delivery = d
+		var log *logBuffer
 		if d.KeepsHistory() {
-			r.log = &logBuffer{delivery: d}
-			defer r.log.flush()
+			log = &logBuffer{delivery: d}
+			defer log.flush()
 		}
-		f, err := a.prepare(ctx, r)
-		if err != nil {
-			a.log().WarnContext(ctx, "a job waits for a newer worker", "queue", queue, "task", d.Task(), "job", d.JobID(), "error", err)
-			return client.Decline(err)
-		}
-		r.warnOfMissingHooks()
-		handle := r.handler(f)
-		for _, m := range slices.Backward(a.opt.Middleware) {
-			if m.Run != nil {
-				handle = m.Run(queue, handle)
+		for proof := (*replay.Proof)(nil); ; {
+			r := a.newRun(queue, d.Task(), cmp.Or(d.Workflow(), d.JobID()), brokerStore{brokerReader{a, queue, d.JobID()}, d})
+			r.delivery, r.log, r.keepsPlace = d, log, d.KeepsPlace()
+			if err := r.work(ctx, proof); r.proof == nil {
+				return err
 			}
+			proof = r.proof
 		}
-
-		r.report(ctx, slog.LevelDebug, "a job starts")
-		err = handle(context.WithValue(ctx, runKey{}, r), d)
-		if r.endWith(nil) == nil && r.rejects(ctx, err) {
-			err = client.Reject(err)
-		}
-		switch {
-		case errors.Is(r.endWith(nil), ErrSuspended):
-			r.report(ctx, slog.LevelDebug, "a job is suspended")
-			return workflow.ErrSuspended
-		case err != nil:
-			r.reportFailure(ctx, err)
-		default:
-			r.report(ctx, slog.LevelDebug, "a job is done")
-		}
-		return err
 	}
+}
+
+// work runs a delivered job, and returns how to settle it.
+func (r *run) work(ctx context.Context, proof *replay.Proof) error {
+	f, err := r.prepare(ctx)
+	if err != nil {
+		r.app.log().WarnContext(ctx, "a job waits for a newer worker", "queue", r.queue, "task", r.task, "job", r.delivery.JobID(), "error", err)
+		return client.Decline(err)
+	}
+	r.beginReplay(proof)
+	if r.isChecked && !r.keepsPlace {
+		// A decline would count as a failure after an hour.
+		r.reportOnce(ctx, "a job waits for a newer broker", errNoPlace)
+		return client.ReleaseAfter(placePause, errNoPlace)
+	}
+	r.warnOfMissingHooks()
+
+	r.report(ctx, slog.LevelDebug, "a job starts")
+	err = r.app.wrapRun(r.queue, r.handler(f))(context.WithValue(ctx, runKey{}, r), r.delivery)
+	end := r.endWith(nil)
+	if end == nil && r.rejects(ctx, err) {
+		err = client.Reject(err)
+	}
+	switch {
+	case r.proof != nil:
+	case errors.Is(end, ErrSuspended):
+		r.report(ctx, slog.LevelDebug, "a job is suspended")
+		return workflow.ErrSuspended
+	case divergenceIn(end) != nil: // whatever middleware has made of it
+		r.reportOnce(ctx, "a job is held", end)
+		return end
+	case err != nil:
+		r.reportFailure(ctx, err)
+	default:
+		r.report(ctx, slog.LevelDebug, "a job is done")
+	}
+	return err
+}
+
+func (a *App) wrapRun(queue string, handle client.Handler) client.Handler {
+	for _, m := range slices.Backward(a.opt.Middleware) {
+		if m.Run != nil {
+			handle = m.Run(queue, handle)
+		}
+	}
+	return handle
 }
 
 // prepare reads what a delivered job has saved, and returns its function. It
 // fails only if a newer worker may do better.
-func (a *App) prepare(ctx context.Context, r *run) (function, error) {
-	d := r.delivery
+func (r *run) prepare(ctx context.Context) (function, error) {
+	a, d := r.app, r.delivery
+	r.args = d.Value
 	if _, isKnown := a.routes[r.task]; !isKnown || d.Workflow() == "" {
 		return a.route(r.task, d.Value, false)
 	}
@@ -290,6 +336,7 @@ func (a *App) prepare(ctx context.Context, r *run) (function, error) {
 	if err != nil {
 		return func(context.Context) ([]byte, error) { return nil, fmt.Errorf("reading the job's steps: %w", err) }, nil
 	}
+	r.args = d.Value
 	r.load(&saved)
 	if d.Failures() == 0 {
 		r.lastWait.Store(lastWait(&saved))

@@ -9,8 +9,9 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
-	"sync"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/client/task"
@@ -126,7 +127,7 @@ func (r scriptRun) perform(s *statement) (value any, err error) {
 	case "list":
 		return r.list(s.List)
 	case "together":
-		return r.together(s.Together)
+		return r.together(s.Together, cmp.Or(s.Limit, -1))
 	case "repeat":
 		for r.i = 0; r.i < s.subject.(int) && err == nil; r.i++ {
 			_, err = r.script(s.Do)
@@ -187,6 +188,12 @@ func (r scriptRun) callWorkflow(s *statement, text string) (value any, err error
 		return r.first(s, text)
 	case "set_status":
 		err = task.SetStatus(r.ctx, text, expand(s.Value, r.variable))
+	case "patched":
+		isNew := task.Patched(r.ctx, text)
+		if s.Do == nil {
+			return isNew, nil
+		}
+		return r.script(map[bool][]statement{true: s.Do, false: s.Else}[isNew])
 	case "restart":
 		err = r.world.tasks[r.task].Restart(r.ctx, caseArgsOf(s.Restart, r.variable))
 	case "call":
@@ -259,13 +266,17 @@ func (r scriptRun) first(s *statement, name string) (value any, _ error) {
 	return []any{winner, value}, err
 }
 
-func (r scriptRun) together(script []statement) ([]any, error) {
+func (r scriptRun) together(script []statement, limit int) ([]any, error) {
 	values, errs := make([]any, len(script)), make([]error, len(script))
-	var all sync.WaitGroup
+	var all errgroup.Group
+	all.SetLimit(limit)
 	for i := range script {
-		all.Go(func() { values[i], errs[i] = r.script(script[i : i+1]) })
+		all.Go(func() error {
+			values[i], errs[i] = r.script(script[i : i+1])
+			return nil
+		})
 	}
-	all.Wait()
+	_ = all.Wait()
 	return values, errors.Join(errs...)
 }
 

@@ -93,12 +93,12 @@ func newWorld(t *testing.T, given *conformanceCase, c *client.Client, prefix str
 		t: t, given: given, c: c, prefix: prefix, tasks: map[string]*task.Task[caseArgs, any]{},
 		effects: []string{}, runs: map[string]int{}, jobs: map[string]*caseJob{}, labels: map[string]string{},
 	}
-	w.deploy(given.Tasks)
+	w.deploy(given.Tasks, "")
 	return w
 }
 
 // deploy stops the worker, and makes a new app.
-func (w *world) deploy(tasks map[string]caseTask) {
+func (w *world) deploy(tasks map[string]caseTask, version string) {
 	if w.stop != nil {
 		w.stop()
 	}
@@ -109,8 +109,9 @@ func (w *world) deploy(tasks map[string]caseTask) {
 		w.logger = slog.New(task.CaptureLogs(w.logger.Handler(), given.App.CaptureLogs))
 	}
 	opt := task.AppOptions{
-		Strict: given.Strict, History: caseDuration(given.App.History), Version: given.App.Version, Logger: w.logger,
-		Queues: map[string]client.Settings{prefix + "main": {"delivery_max_attempts": "1", "retry_backoff_base_ms": "0"}},
+		Strict: given.Strict, History: caseDuration(given.App.History), Version: cmp.Or(version, given.App.Version), Logger: w.logger,
+		CheckReplay: given.CheckReplay,
+		Queues:      map[string]client.Settings{prefix + "main": {"delivery_max_attempts": "1", "retry_backoff_base_ms": "0"}},
 	}
 	for name, settings := range given.Queues {
 		opt.Queues[prefix+name] = settings
@@ -152,6 +153,7 @@ func (w *world) options(declared caseTask, options caseOptions) task.Options {
 	opt := options.ofTask(w.prefix)
 	opt.Timeout, opt.Every, opt.Strict = caseDuration(declared.Timeout), caseDuration(declared.Every), declared.Strict
 	opt.RestartForSignals, opt.TimeoutPerStep = declared.RestartForSignals, declared.TimeoutPerStep
+	opt.CheckReplay, opt.RetiredPatches = declared.CheckReplay, task.Patches(declared.RetiredPatches...)
 	if declared.RejectOn {
 		opt.RejectOn = errors.Join(os.ErrNotExist, Permanent{})
 	}
@@ -344,7 +346,11 @@ func (w *world) happenAtBroker(e *caseEvent) (err error) {
 	case "schedule":
 		_, err = w.c.SetSchedule(ctx, main, e.text, client.Schedule{Every: caseDuration("300d"), Task: e.Task, Value: []byte("{}")})
 	case "deploy":
-		w.deploy(e.Deploy)
+		w.deploy(e.Deploy, e.Version)
+	case "proceed":
+		_, err = w.c.ProceedJob(ctx, main, w.job(e.text).ID, client.JobOptions{})
+	case "wake":
+		_, err = w.c.WakeJob(ctx, main, w.job(e.text).ID, client.JobOptions{})
 	case "sync":
 		err = w.app.Sync(ctx, task.SyncOptions{})
 	case "stored":
@@ -503,6 +509,8 @@ func (w *world) testAll(e *caseEvent) (state string, result any, cause string) {
 		return api.JobDone, job.result, ""
 	case errors.Is(job.err, task.ErrSuspended):
 		return api.JobSuspended, nil, ""
+	case strings.Contains(job.err.Error(), "has diverged"):
+		return "held", nil, job.err.Error()
 	default:
 		return api.JobDead, nil, job.err.Error()
 	}
@@ -517,8 +525,11 @@ func (w *world) workUntil(e *caseEvent) (state string, result any, cause string)
 			info = must(job.Info(w.t.Context()))
 		}
 		state = info.State
-		if info.Suspended && info.WaitsFor.Name == e.WaitsFor {
+		if info.Suspended && info.Held == nil && info.WaitsFor.Name == e.WaitsFor {
 			state = api.JobSuspended
+		}
+		if info.Suspended && info.Held != nil && regexp.MustCompile(e.Error).MatchString(info.Held.Error) {
+			state, info.Error = "held", info.Held.Error
 		}
 		if state == api.JobDone {
 			result = must(job.Result(w.t.Context()))

@@ -132,6 +132,9 @@ func (j Job[Result]) Cancel(ctx context.Context) (api.Job, error) {
 	if j.ID == "" {
 		return api.Job{}, errNoID
 	}
+	if err := j.app.refuseInDryRun(ctx, "a cancel"); err != nil {
+		return api.Job{}, err
+	}
 	return j.app.c.CancelJob(ctx, j.Queue, j.ID, client.JobOptions{})
 }
 
@@ -142,7 +145,7 @@ func (j Job[Result]) Signal(ctx context.Context, signal string, value any) error
 		return errNoID
 	}
 	text, err := encodeSignal(j.strictness, signal, value)
-	if err == nil {
+	if err = cmp.Or(err, j.app.refuseInDryRun(ctx, "a signal")); err == nil {
 		_, err = j.app.c.SignalJob(ctx, j.Queue, j.ID, api.Signal{Name: signal, Value: text}, client.JobOptions{})
 	}
 	return err

@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 )
 
@@ -15,12 +16,21 @@ import (
 // with the queue, task and job. From the level Info on, and below if that
 // logger takes them, they also go into the job's history. A run keeps 16 KiB,
 // and loses the middle of a longer log. Without a job it is slog.Default().
+//
+// While a run with CheckReplay replays, it drops the lines below the level Warn,
+// which an earlier run has written. It writes them after all if it fails before
+// its place, or misses that.
 func Log(ctx context.Context) *slog.Logger {
 	r := runOf(ctx)
 	if r == nil {
 		return slog.Default()
 	}
-	return slog.New(logHandler{next: r.app.log().Handler().WithAttrs(r.attrs()), level: slog.LevelInfo, run: r})
+	if r.isDry {
+		return slog.New(slog.DiscardHandler)
+	}
+	h := logHandler{next: r.app.log().Handler().WithAttrs(r.attrs()), level: slog.LevelInfo, run: r}
+	h.mayWithhold = r.replay.Checks() && ctx.Value(stepKey{}) == nil
+	return slog.New(h)
 }
 
 // CaptureLogs wraps the handler of the application's own logger. Each line that
@@ -51,6 +61,33 @@ type logHandler struct {
 	level slog.Leveler
 	run   *run                              // nil: that of each record's context
 	with  []func(slog.Handler) slog.Handler // the calls of WithAttrs and WithGroup
+
+	mayWithhold bool
+}
+
+// withheldMax is how many lines a replay keeps. They are the last ones.
+const withheldMax = 1000
+
+// withheldLines has the lines of a replay.
+type withheldLines struct {
+	mu     sync.Mutex
+	writes []func()
+}
+
+func (w *withheldLines) add(write func()) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.writes = append(w.writes[max(len(w.writes)+1-withheldMax, 0):], write)
+}
+
+func (w *withheldLines) write() {
+	w.mu.Lock()
+	writes := w.writes
+	w.writes = nil
+	w.mu.Unlock()
+	for _, write := range writes {
+		write()
+	}
 }
 
 // handledKey marks the context of a record, so that an inner logHandler does
@@ -77,6 +114,11 @@ func (h logHandler) Handle(ctx context.Context, record slog.Record) error {
 	r := h.runFor(ctx)
 	if r == nil {
 		return h.next.Handle(ctx, record)
+	}
+	if h.mayWithhold && record.Level < slog.LevelWarn && r.replay.IsReplaying() {
+		h.mayWithhold, record = false, record.Clone()
+		r.withheld.add(func() { _ = h.Handle(ctx, record) }) // its logger has long returned
+		return nil
 	}
 	if r.log != nil && (h.run != nil || h.captures(record.Level)) {
 		r.log.add(h.format(ctx, record))

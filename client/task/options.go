@@ -46,6 +46,12 @@ type Options struct {
 	// Strict, such as new(false), overrides AppOptions.Strict for this task.
 	Strict *bool
 
+	// CheckReplay overrides AppOptions.CheckReplay for this task.
+	CheckReplay *bool
+	// RetiredPatches, such as Patches("fraud-check"), were removed from the code
+	// with their old paths. A run that took a new path goes on without asking.
+	RetiredPatches PatchNames
+
 	// The broker stores one job of OnDead when a job of this task dies, also of
 	// a crash. It stores one of OnCancel when a job is cancelled or expires. A
 	// dead job can be retried, so report in OnDead, and undo in OnCancel.

@@ -44,6 +44,16 @@ func (r *run) reportFailure(ctx context.Context, err error) {
 	r.report(ctx, level, text, slog.Any("error", err))
 }
 
+// reportOnce logs an error for the first job with such a problem, and a warning
+// for the others. A deploy may hold ten thousand.
+func (r *run) reportOnce(ctx context.Context, text string, err error) {
+	level := slog.LevelWarn
+	if r.app.reported.add(r.task, err, time.Now()) {
+		level = slog.LevelError
+	}
+	r.report(ctx, level, text, slog.Any("error", err))
+}
+
 // reportedKinds has the kinds of failure that were reported in this period.
 type reportedKinds struct {
 	mu    sync.Mutex

@@ -1,57 +1,47 @@
 package task
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/wire"
-	"github.com/mortarmq/mortarmq/wire/api"
 )
 
 // statuses is what a run knows of its job's status.
 type statuses struct {
-	mu     sync.Mutex // held during a request, which keeps the values in order
-	stored map[string]api.StatusEntry
-	calls  map[string]uint32 // outside steps, in this run
+	mu       sync.Mutex        // held during a request, which keeps the values in order
+	versions map[string]uint32 // of the keys that have a value
+	calls    map[string]uint32 // outside steps, in this run
 
-	repeated map[string]bool // the keys whose stored value this run has set again
+	deferred    []statusCall // the last one of each key in the replay
+	hasDeferred atomic.Bool
 }
 
-// nextVersion orders the values of a key in the same way in each run. A replay
-// skips the calls inside steps, so those only take the places in between.
-func (s *statuses) nextVersion(key string, isInStep bool) uint32 {
-	if isInStep {
-		return 2*s.calls[key] + 1
+func (s *statuses) setVersion(key string, version uint32) {
+	if s.versions == nil {
+		s.versions = map[string]uint32{}
 	}
-	if s.calls == nil {
-		s.calls = map[string]uint32{}
-	}
-	s.calls[key]++
-	return 2 * s.calls[key]
+	s.versions[key] = version
 }
 
-// isReplay reports whether a call only repeats what an earlier run has done.
-// Goroutines repeat their calls in any order. But a retry that never sets the
-// stored value has taken another path, and replaces it.
-func (s *statuses) isReplay(key string, text []byte, version uint32, isInStep bool) bool {
-	stored := s.stored[key]
-	start, isCut := bytes.CutSuffix([]byte(stored.Preview), []byte("…"))
-	if bytes.Equal(stored.Value, text) || isCut && bytes.HasPrefix(text, start) {
-		if s.repeated == nil {
-			s.repeated = map[string]bool{}
-		}
-		s.repeated[key] = true
-	}
-	return version < stored.Version || version == stored.Version && !isInStep && s.repeated[key]
+// statusCall is one call of SetStatus.
+type statusCall struct {
+	key  string
+	text []byte
+	// version is what a worker of 0.6.0 would send, which counts the calls. One
+	// inside a step takes the place between two of the others.
+	version uint32
+	asked   int // so many saved calls came before it
 }
 
 // SetStatus stores value as up to 64 KiB of JSON, which Job.Status reads or
-// awaits. A later call overwrites it, and a replay never brings an older value
-// back. It may be called inside a step. Its failure ends the run.
+// awaits. A later call overwrites it. While a run replays, only a key without a
+// value gets one. It may be called inside a step. Its failure ends the run.
 func SetStatus(ctx context.Context, key string, value any) error {
 	r := runOf(ctx)
 	if r == nil {
@@ -59,23 +49,85 @@ func SetStatus(ctx context.Context, key string, value any) error {
 	}
 	text, err := encodeAny(r.strictness, fmt.Sprintf("status %q", key), value)
 	if err := cmp.Or(err, wire.CheckStepName([]byte(key)), checkSize(text, wire.MaxStepValue)); err != nil {
-		return r.endWith(client.Reject(fmt.Errorf("the status %q cannot be saved: %w", key, err)))
+		return r.endWith(r.misfit(client.Reject(fmt.Errorf("the status %q cannot be saved: %w", key, err))))
 	}
-
-	r.status.mu.Lock()
-	defer r.status.mu.Unlock()
-	isInStep := ctx.Value(stepKey{}) != nil
-	version := r.status.nextVersion(key, isInStep)
-	if r.status.isReplay(key, text, version, isInStep) {
+	if r.isDry {
 		return nil
 	}
-	// A running step may finish, even if the one beside it has ended the run.
-	if !isInStep {
-		if err := r.saveFailures(ctx); err != nil {
+
+	s := &r.status
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.calls == nil {
+		s.calls = map[string]uint32{}
+	}
+	s.deferred = slices.DeleteFunc(s.deferred, func(earlier statusCall) bool { return earlier.key == key })
+	if ctx.Value(stepKey{}) != nil {
+		// A running step may finish, even if the one beside it has ended the run.
+		return r.storeStatus(ctx, statusCall{key: key, text: text, version: 2*s.calls[key] + 1})
+	}
+	s.calls[key]++
+	c := statusCall{key, text, 2 * s.calls[key], r.replay.Asked()}
+	if r.replay.IsOpen() {
+		if err := r.saveDecisions(ctx); err != nil {
+			return err
+		}
+		return r.storeStatus(ctx, c)
+	}
+	s.deferred = append(s.deferred, c)
+	s.hasDeferred.Store(true)
+	if r.replay.IsOpen() { // since the look above, so nobody else may find it
+		return r.storeDeferred(ctx)
+	}
+	return r.endWith(nil)
+}
+
+// storeDeferredStatus stores what the replay has set and no earlier run has. It
+// does nothing before the end of the replay, or else of the run.
+func (r *run) storeDeferredStatus(ctx context.Context, hasRunEnded bool) error {
+	if !r.status.hasDeferred.Load() || !hasRunEnded && !r.replay.IsOpen() {
+		return nil
+	}
+	r.status.mu.Lock()
+	defer r.status.mu.Unlock()
+	return r.storeDeferred(ctx)
+}
+
+// storeDeferred is called with status.mu.
+func (r *run) storeDeferred(ctx context.Context) error {
+	deferred, isOver := r.status.deferred, !r.replay.IsReplaying()
+	r.status.deferred = nil
+	defer r.status.hasDeferred.Store(false)
+	for _, c := range deferred {
+		stored, hasValue := r.status.versions[c.key]
+		// No saved call after it shows that an earlier run has come so far. But a run
+		// that has missed its place may be at an earlier point, and with branches that
+		// call may be a sibling's. There the number of calls tells.
+		isLast := isOver && c.asked == r.replay.Asked()
+		isNew := isLast && (!r.replay.HasMissed() || c.version >= stored) || r.replay.HasBranches() && c.version > stored
+		if hasValue && !isNew {
+			continue
+		}
+		err := r.endWith(nil)
+		if isOver {
+			err = r.saveDecisions(ctx)
+		}
+		if err == nil {
+			err = r.storeStatus(ctx, c)
+		}
+		if err != nil {
 			return err
 		}
 	}
-	if _, err := r.send(ctx, request{Action: wire.WorkflowStatus, Name: key, Value: text, Version: version}); err != nil {
+	return nil
+}
+
+// storeStatus is called with status.mu. The broker keeps its value only if that
+// has a higher version, so this one replaces it.
+func (r *run) storeStatus(ctx context.Context, c statusCall) error {
+	version := max(c.version, r.status.versions[c.key])
+	r.status.setVersion(c.key, version)
+	if _, err := r.send(ctx, request{Action: wire.WorkflowStatus, Name: c.key, Value: c.text, Version: version}); err != nil {
 		return r.endWith(err)
 	}
 	return nil

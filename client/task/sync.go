@@ -83,6 +83,9 @@ func (a *App) settings(queue string) client.Settings {
 	if a.opt.History != 0 {
 		settings[historySetting] = fmt.Sprint(a.opt.History.Milliseconds())
 	}
+	if a.opt.HistorySteps {
+		settings["history_steps"] = "true"
+	}
 	maps.Copy(settings, a.opt.Queues[queue])
 	return settings
 }

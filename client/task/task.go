@@ -3,6 +3,7 @@ package task
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"reflect"
 	"slices"
@@ -67,7 +68,7 @@ func (t *Task[Args, Result]) Name() string { return t.name }
 // be. Its errors are as those of client.Producer.Publish.
 func (t *Task[Args, Result]) Publish(ctx context.Context, app *App, args Args, opt PublishOptions) (Job[Result], error) {
 	m, err := t.message(app, args, &opt)
-	if err != nil {
+	if err := cmp.Or(err, app.refuseInDryRun(ctx, "a publish")); err != nil {
 		return Job[Result]{}, err
 	}
 	queue := cmp.Or(opt.Queue, t.opt.Queue)
@@ -112,6 +113,8 @@ func (t *Task[Args, Result]) message(app *App, args Args, opt *PublishOptions) (
 	return m, err
 }
 
+var errWrongArguments = errors.New("wrong arguments")
+
 var contentType = client.Header{Name: "content-type", Value: "application/json"}
 
 // Job returns the job with an id that was kept, in the task's queue.
@@ -120,7 +123,8 @@ func (t *Task[Args, Result]) Job(app *App, id string) Job[Result] {
 }
 
 // Handle makes app run f for the task's jobs. Call it before the app works. It
-// panics if the app already has a task of that name.
+// panics if the app already has a task of that name, or if the task has
+// CheckReplay and is not strict.
 //
 // If f returns an error or panics, the job is retried. The context of f ends at
 // Options.Timeout, when the job is cancelled, and when a stopping worker's
@@ -128,6 +132,9 @@ func (t *Task[Args, Result]) Job(app *App, id string) Job[Result] {
 func (t *Task[Args, Result]) Handle(app *App, f func(context.Context, Args) (Result, error)) {
 	if _, ok := app.routes[t.name]; ok {
 		panic(fmt.Sprintf("mortarmq: two tasks are named %q", t.name))
+	}
+	if t.opt.CheckReplay != nil && *t.opt.CheckReplay && !t.strictness(app).isStrict() {
+		panic(fmt.Sprintf("mortarmq: task %q has CheckReplay, so it or its app must be Strict", t.name))
 	}
 	t.handler.set(app)
 	finish := func(ctx context.Context, args Args) ([]byte, error) {
@@ -151,7 +158,7 @@ func (t *Task[Args, Result]) Handle(app *App, f func(context.Context, Args) (Res
 		}
 		return func(ctx context.Context) ([]byte, error) {
 			if err != nil { // only now, so that middleware sees the failure
-				return nil, fmt.Errorf("wrong arguments: %w", err)
+				return nil, fmt.Errorf("%w: %w", errWrongArguments, err)
 			}
 			return finish(ctx, args)
 		}, nil

@@ -26,6 +26,9 @@ import (
 // the timeout is shorter. Hooks and the children that nobody awaits run in the
 // end, and a hook's error fails the test. So do more than 1000 restarts.
 //
+// With CheckReplay a finished workflow is replayed once more, so its code
+// outside steps runs again. A replay that diverges fails the test.
+//
 // An option, a wait, a signal, a progress or a sum of saved values beyond the
 // broker's limits fails the test of a strict task. Any other task gets a
 // warning.

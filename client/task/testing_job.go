@@ -13,6 +13,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/client/core"
+	"github.com/mortarmq/mortarmq/client/task/internal/replay"
 	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/internal/workflow"
 	"github.com/mortarmq/mortarmq/wire"
@@ -72,6 +73,8 @@ type testJob struct {
 	sets               map[string][]*testJob
 	wait               *testWait // that has suspended it
 	restartsForSignals bool
+	order              uint32        // of the call that ended last
+	proof              *replay.Proof // for the next run
 }
 
 // testWait is a wait that has suspended its job.
@@ -158,7 +161,10 @@ func (j *testJob) firstChild() (winner string) {
 func (j *testJob) runOnce(ctx context.Context) {
 	app := j.world.app
 	j.run = app.newRun(j.queue, j.message.Task, j.id, j)
-	j.run.load(&j.saved)
+	j.run.args, j.run.keepsPlace = j.message.Value, true
+	j.saved.Place = cmp.Or(j.saved.Place, new(api.ReplayPlace))
+	j.run.load(j.page())
+	j.run.beginReplay(j.proof)
 	j.run.expectsSignals.Store(len(j.signals) > 0)
 	f, err := app.route(j.message.Task, j.message.Value, len(j.saved.Items) > 0)
 	if err == nil {
@@ -166,11 +172,19 @@ func (j *testJob) runOnce(ctx context.Context) {
 	}
 
 	end := j.run.endWith(nil)
+	j.proof = j.run.proof
+	if err == nil && end == nil && j.run.isChecked {
+		err = j.replayOnceMore(ctx)
+	}
 	isRejected := settlementOf(err) == core.SettleReject || end == nil && j.run.rejects(ctx, err)
 	switch {
 	case j.saved.Restarts > testRepeatsMax:
 		j.err = fmt.Errorf("%w: it has restarted %d times", ErrSuspended, testRepeatsMax)
-	case errors.Is(end, ErrSuspended):
+	case errors.Is(end, ErrSuspended), j.proof != nil:
+	case divergenceIn(end) != nil && j.run.replay.HasBranches() && j.saved.Holds+1 < replay.Schedules:
+		j.saved.Holds++
+	case divergenceIn(err) != nil:
+		j.err = err // a held job has not ended, and starts no hook
 	case err == nil && j.restartsForSignals && len(j.signals) > 0:
 		j.restart(j.message.Value)
 	case err == nil:
@@ -182,6 +196,43 @@ func (j *testJob) runOnce(ctx context.Context) {
 	default:
 		j.end(api.JobDead, "failed", err, j.message.OnDead)
 	}
+}
+
+// page returns what the job has saved so far.
+func (j *testJob) page() *api.Steps {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	page := j.saved
+	page.Items = slices.Clone(page.Items)
+	return &page
+}
+
+// replayOnceMore finds code that takes another path in each run, even if the
+// workflow has no wait after it.
+func (j *testJob) replayOnceMore(ctx context.Context) error {
+	page := j.page()
+	if len(page.Items) == 0 {
+		return nil
+	}
+	dry, err := j.run.dryCopy(page).rehearse(ctx)
+	// A branch that the first run has cancelled may come further now.
+	if further, ok := errors.AsType[notRunError](err); ok && !dry.replay.HasBranches() {
+		dry = j.run.dryCopy(page)
+		dry.beginReplay(nil)
+		err = dry.diverge(dry.replay.Divergence(further.Call))
+	}
+	if divergenceIn(err) == nil {
+		return nil
+	}
+	return fmt.Errorf("a replay of the finished workflow: %w", err)
+}
+
+// moveTo makes a call the job's place, and returns the order that it gets if it
+// has ended.
+func (j *testJob) moveTo(name, call string) uint32 {
+	j.saved.Place, j.saved.Holds = &api.ReplayPlace{Calls: []api.ReplayCall{{Name: name, Call: call}}}, 0
+	j.order++
+	return j.order
 }
 
 func (j *testJob) restart(args []byte) {
@@ -255,17 +306,28 @@ func (j *testJob) change(ctx context.Context, req request) workflow.Outcome {
 	switch req.Action {
 	case wire.WorkflowSave:
 		step := j.record(req.Name, api.StepValue)
-		step.State, step.Value = api.StepDone, req.Value
+		step.State, step.Value, step.Order = api.StepDone, req.Value, j.moveTo(req.Name, api.CallStep)
 	case wire.WorkflowFail:
 		j.fail(&req)
 	case wire.WorkflowCatch:
-		j.step(req.Name).State = api.StepCaught
+		step := j.step(req.Name)
+		step.State, step.Order = api.StepCaught, j.moveTo(req.Name, callOf(step))
 	case wire.WorkflowSpawn:
 		j.spawn(&req)
+		j.step(req.Name).StartOrder = j.moveTo(req.Name, api.CallStart)
 	case wire.WorkflowCancel:
 		j.cancelChild(ctx, req.Name)
+		j.step(req.Name).CancelOrder = j.moveTo(req.Name, api.CallCancel)
+	case wire.WorkflowPatch:
+		patch := api.Patch{Name: req.Name, Value: string(req.Value) == "true"}
+		j.saved.Patches = append(j.saved.Patches, patch)
+		return workflow.Outcome{Patch: &patch}
 	case wire.WorkflowWaitTime, wire.WorkflowWaitSignal, wire.WorkflowWaitSet, wire.WorkflowWaitFirst:
 		step := j.await(&req)
+		recorded := j.step(req.Name)
+		if order := j.moveTo(req.Name, callOf(recorded)); recorded.State != api.StepWaiting {
+			recorded.Order = order
+		}
 		return workflow.Outcome{Step: step, Suspended: step == nil}
 	case wire.WorkflowRestart:
 		j.restart(req.Value)
@@ -276,12 +338,17 @@ func (j *testJob) change(ctx context.Context, req request) workflow.Outcome {
 	default: // nobody can read a status, or retry the job
 		return workflow.Outcome{}
 	}
-	return workflow.Outcome{Step: new(*j.step(req.Name))}
+	return workflow.Outcome{Step: new(*j.step(req.Name)), Order: j.order}
+}
+
+// callOf returns the call that ends with the step.
+func callOf(step *api.Step) string {
+	return cmp.Or(map[string]string{api.StepValue: api.CallStep, api.StepSet: api.CallResult}[step.Kind], api.CallWait)
 }
 
 // check applies the broker's limits.
 func (j *testJob) check(req *request) error {
-	isNew := req.Name != "" && req.Action != wire.WorkflowStatus && j.step(req.Name) == nil
+	isNew := req.Name != "" && req.Action != wire.WorkflowStatus && req.Action != wire.WorkflowPatch && j.step(req.Name) == nil
 	if isNew && len(j.saved.Items) >= wire.MaxWorkflowSteps || j.depth >= wire.MaxWorkflowDepth && req.Action == wire.WorkflowSpawn {
 		return withRestartAdvice(fmt.Errorf("mortarmq: a workflow may have %d steps and a depth of %d", wire.MaxWorkflowSteps, wire.MaxWorkflowDepth))
 	}
@@ -308,7 +375,7 @@ func (j *testJob) step(name string) *api.Step {
 // record returns the step of a name, and adds it if it is new.
 func (j *testJob) record(name, kind string) *api.Step {
 	if j.step(name) == nil {
-		j.saved.Items = append(j.saved.Items, api.Step{Name: name, Kind: kind, State: api.StepWaiting})
+		j.saved.Items = append(j.saved.Items, api.Step{Name: name, Kind: kind, State: api.StepWaiting, Time: api.FormatTime(time.Now())})
 	}
 	return j.step(name)
 }
@@ -316,6 +383,7 @@ func (j *testJob) record(name, kind string) *api.Step {
 func (j *testJob) fail(req *request) {
 	step := j.record(req.Name, api.StepValue)
 	step.State, step.Error = api.StepRetrying, &req.Error
+	step.Order, step.Time = j.moveTo(req.Name, api.CallStep), api.FormatTime(time.Now())
 	step.Failures++
 	attempts, _ := cmp.Or(req.Retries.Attempts, "1").Int64()
 	if req.Last || int64(step.Failures) >= cmp.Or(attempts, testRepeatsMax) {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/client/task/internal/replay"
 	"github.com/mortarmq/mortarmq/client/task/internal/roundtrip"
 	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/internal/joboption/optiontext"
@@ -90,9 +91,21 @@ func StepWith[T any](ctx context.Context, name string, opt StepOptions, f func(c
 
 func runStep[T any](ctx context.Context, name string, opt *StepOptions, f func(context.Context) (T, error)) (value T, err error) {
 	r := runOf(ctx)
-	c := call{name: name, kind: api.StepValue, neverWaits: true, isGuarded: opt != nil || r != nil && r.isStrict()}
+	c := call{name: name, kind: api.StepValue, role: api.CallStep, neverWaits: true, isGuarded: opt != nil || r != nil && r.isStrict()}
 	c.isReplay = func(saved *api.Step) bool { return c.isGuarded && saved.State == api.StepFailed }
+	c.read = func(step *api.Step) (err error) {
+		if step.State != api.StepDone {
+			return nil
+		}
+		value, err = decodeValue[T](r.strictness, stepPlace(name), "the value of step "+name, step.Value)
+		if err = r.misfit(err); err != nil && c.isGuarded {
+			return r.endWith(err)
+		}
+		return err
+	}
 	var cause error
+	var ticket *replay.Ticket
+	defer func() { ticket.Leave() }()
 	step, err := r.step(ctx, c, func(*api.Step) (*api.Step, error) {
 		if opt != nil {
 			if _, err := joboption.Encode(opt.text()); err != nil {
@@ -102,6 +115,7 @@ func runStep[T any](ctx context.Context, name string, opt *StepOptions, f func(c
 		inner, span := traceStep(context.WithValue(ctx, stepKey{}, name), name)
 		defer func() { endSpan(span, "", cause) }()
 		var made T
+		began := time.Now()
 		endStep := r.timeout.beginStep(name)
 		if c.isGuarded {
 			made, cause = recovering(inner, f)
@@ -111,14 +125,14 @@ func runStep[T any](ctx context.Context, name string, opt *StepOptions, f func(c
 		endStep()
 		switch {
 		case cause == nil:
-			return r.save(ctx, name, &made)
+			return r.save(ctx, name, &made, time.Since(began), &ticket)
 		case c.isGuarded:
-			return r.fail(ctx, name, opt, cause)
+			return r.fail(ctx, name, opt, cause, time.Since(began))
 		}
 		return nil, cause
 	})
 	if err != nil {
-		return value, err
+		return *new(T), err
 	}
 	if step.State != api.StepDone {
 		failure := &StepFailed{Step: name, Type: step.Error.Type, Message: step.Error.Message}
@@ -127,25 +141,28 @@ func runStep[T any](ctx context.Context, name string, opt *StepOptions, f func(c
 		}
 		return value, cmp.Or[error](r.tellFailure(failure, step, cause), failure)
 	}
-	value, err = decodeValue[T](r.strictness, stepPlace(name), "the value of step "+name, step.Value)
-	if err != nil && c.isGuarded {
-		err = r.endWith(err)
-	}
-	return value, err
+	return value, nil
 }
 
-func (r *run) save(ctx context.Context, name string, pointer any) (*api.Step, error) {
+// save sets ticket in a checked run. The caller leaves the line with it.
+func (r *run) save(ctx context.Context, name string, pointer any, took time.Duration, ticket **replay.Ticket) (*api.Step, error) {
 	text, err := encode(r.strictness, stepPlace(name), roundtrip.Marshal, pointer)
 	err = cmp.Or(err, checkSize(text, wire.MaxLargeValue))
 	if err != nil { // a retry would only repeat the step's effect
 		return nil, r.endWith(client.Reject(fmt.Errorf("step %q has run, but its value cannot be saved: %w", name, err)))
 	}
-	earlier, err := r.send(ctx, request{Action: wire.WorkflowSave, Name: name, Value: text})
+	if r.isChecked {
+		*ticket = r.line.Enter()
+	}
+	o, err := r.change(ctx, request{Action: wire.WorkflowSave, Name: name, Value: text, Duration: took})
+	if r.isChecked {
+		(*ticket).Await(o.Order)
+	}
 	if err != nil {
 		return nil, r.endIfStrict(err)
 	}
 	r.resetFailures()
-	return cmp.Or(earlier, &api.Step{State: api.StepDone, Value: text}), nil
+	return cmp.Or(o.Step, &api.Step{State: api.StepDone, Value: text}), nil
 }
 
 // Wait suspends the job until d has passed since its first call, which may be
@@ -153,7 +170,7 @@ func (r *run) save(ctx context.Context, name string, pointer any) (*api.Step, er
 // Step. See ErrSuspended.
 func Wait(ctx context.Context, name string, d time.Duration) error {
 	r := runOf(ctx)
-	_, err := r.step(ctx, call{name: name, kind: api.StepWait}, func(*api.Step) (*api.Step, error) {
+	_, err := r.step(ctx, call{name: name, kind: api.StepWait, role: api.CallWait}, func(*api.Step) (*api.Step, error) {
 		return r.send(ctx, request{Action: wire.WorkflowWaitTime, Name: name, Timeout: &d})
 	})
 	return err
@@ -173,12 +190,18 @@ func (t *Task[Args, Result]) Restart(ctx context.Context, args Args) error {
 	} else if tooLarge := checkSize(value, wire.MaxLargeValue); tooLarge != nil {
 		err = client.Reject(fmt.Errorf("the value of a restart: %w", tooLarge))
 	}
+	if err == nil {
+		err = r.awaitTurn(ctx, c, replay.Restart)
+	}
 	r.mu.Lock()
 	err = cmp.Or(r.end, err, context.Cause(ctx), r.checkPlace(ctx, c))
 	r.waiting = true
 	r.mu.Unlock()
+	if err == nil && r.isDry {
+		err = notRunError{replay.Restart}
+	}
 	if err == nil {
-		err = r.saveFailures(ctx)
+		err = cmp.Or(r.storeDeferredStatus(ctx, false), r.saveDecisions(ctx))
 	}
 	if err == nil {
 		r.traceLastWait(ctx)

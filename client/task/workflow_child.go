@@ -19,7 +19,7 @@ type Child[Result any] struct {
 func (t *Task[Args, Result]) Start(ctx context.Context, name string, args Args, opt ChildOptions) (Child[Result], error) {
 	r := runOf(ctx)
 	list := func(_ string, spawn func(Args, string) error) error { return spawn(args, "") }
-	c := call{name: name, kind: api.StepSet, neverWaits: true, isReplay: isSealed}
+	c := call{name: name, kind: api.StepSet, role: api.CallStart, neverWaits: true, isReplay: isSealed}
 	set, err := r.step(ctx, c, func(saved *api.Step) (*api.Step, error) {
 		return &api.Step{Name: name, Kind: api.StepSet, State: api.StepWaiting}, t.spawn(ctx, name, saved, list, &opt.PublishOptions)
 	})
@@ -34,7 +34,7 @@ func (t *Task[Args, Result]) Start(ctx context.Context, name string, args Args, 
 // returns what Task.Call would.
 func (c Child[Result]) Result(ctx context.Context) (result Result, err error) {
 	r := runOf(ctx)
-	set, err := r.step(ctx, call{name: c.name, kind: api.StepSet, isRepeat: true}, func(*api.Step) (*api.Step, error) {
+	set, err := r.step(ctx, call{name: c.name, kind: api.StepSet, role: api.CallResult, isRepeat: true}, func(*api.Step) (*api.Step, error) {
 		return r.send(ctx, request{Action: wire.WorkflowWaitSet, Name: c.name, AllowFailures: c.allowFailures})
 	})
 	if err != nil {
@@ -51,7 +51,7 @@ func (c Child[Result]) Result(ctx context.Context) (result Result, err error) {
 // wait for a running child to stop.
 func (c Child[Result]) Cancel(ctx context.Context) error {
 	r := runOf(ctx)
-	cancel := call{name: c.name, kind: api.StepSet, isRepeat: true, neverWaits: true}
+	cancel := call{name: c.name, kind: api.StepSet, role: api.CallCancel, isRepeat: true, neverWaits: true}
 	cancel.isReplay = func(set *api.Step) bool { return set.Cancelled }
 	_, err := r.step(ctx, cancel, func(*api.Step) (*api.Step, error) {
 		return r.send(ctx, request{Action: wire.WorkflowCancel, Name: c.name})

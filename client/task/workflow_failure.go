@@ -7,6 +7,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"time"
 	"unicode"
 
 	"github.com/mortarmq/mortarmq/client"
@@ -66,14 +67,14 @@ type toldFailure struct {
 
 // fail counts a failure of a guarded step. It returns the step if that has no
 // attempt left, and otherwise the error that ends the run.
-func (r *run) fail(ctx context.Context, name string, opt *StepOptions, cause error) (*api.Step, error) {
+func (r *run) fail(ctx context.Context, name string, opt *StepOptions, cause error, took time.Duration) (*api.Step, error) {
 	how := settlementOf(cause)
 	isStopped := r.ctx.Err() == context.Canceled || r.isCancelledByFailure(ctx)
 	if isStopped || how == core.SettleRelease {
 		return nil, cause
 	}
 
-	req := request{Action: wire.WorkflowFail, Name: name, Last: how == core.SettleReject || r.rejects(r.ctx, cause)}
+	req := request{Action: wire.WorkflowFail, Name: name, Duration: took, Last: how == core.SettleReject || r.rejects(r.ctx, cause)}
 	req.Error = api.StepError{Type: typeOf(cause), Message: cause.Error()}
 	if opt != nil {
 		req.Retries = opt.text()
@@ -121,11 +122,8 @@ func (r *run) tellFailure(failure *StepFailed, step *api.Step, cause error) erro
 	return r.end
 }
 
-// saveFailures makes the told failures final. It precedes every new effect,
-// because that may belong to the branch which handles them.
+// saveFailures makes the told failures final. The caller holds saving.
 func (r *run) saveFailures(ctx context.Context) error {
-	r.saving.Lock()
-	defer r.saving.Unlock()
 	if err := r.endWith(nil); err != nil {
 		return err
 	}

@@ -55,7 +55,7 @@ func First(ctx context.Context, name string, timeout time.Duration, cases ...Cas
 		byName[c.name] = c
 	}
 	r := runOf(ctx)
-	step, err := r.step(ctx, call{name: name, kind: api.StepFirst}, func(*api.Step) (*api.Step, error) {
+	step, err := r.step(ctx, call{name: name, kind: api.StepFirst, role: api.CallWait}, func(*api.Step) (*api.Step, error) {
 		if len(cases) == 0 || len(cases) > wire.MaxWaitFirst || len(byName) < len(cases) {
 			return nil, fmt.Errorf("mortarmq: %q needs 1 to %d children and signals, with different names", name, wire.MaxWaitFirst)
 		}
@@ -75,7 +75,8 @@ func First(ctx context.Context, name string, timeout time.Duration, cases ...Cas
 	}
 	won := byName[step.Winner.Name]
 	if won.kind != step.Winner.Kind {
-		return "", r.endWith(fmt.Errorf("mortarmq: %q was won by %q, which is no longer among its cases: put it back", name, step.Winner.Name))
+		err := fmt.Errorf("mortarmq: %q was won by %q, which is no longer among its cases: put it back", name, step.Winner.Name)
+		return "", r.endWith(r.misfit(err))
 	}
 	return won.name, won.store(ctx, step)
 }

@@ -13,8 +13,10 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/client/task/internal/replay"
 	"github.com/mortarmq/mortarmq/internal/hooks"
 	"github.com/mortarmq/mortarmq/internal/reason"
+	"github.com/mortarmq/mortarmq/internal/workflow"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
@@ -41,6 +43,20 @@ type run struct {
 	status   statuses
 	unread   *unreadJob // nil unless it is a hook that lacks its ended job
 
+	args       []byte     // as the last restart has left them
+	page       *api.Steps // what earlier runs have saved
+	replay     *replay.Replay
+	line       replay.Line
+	proof      *replay.Proof // for the next run, after errRunAgain
+	withheld   withheldLines
+	keepsPlace bool // the broker does
+	isChecked  bool
+	hasProof   bool // from the run before it
+	// A dry run only replays, and changes nothing. That of a probe goes on after
+	// a new call has failed.
+	isDry, isProbe, stopsAtPlace bool
+
+	hasGoneOn      atomic.Bool // with a call that is not only replayed
 	hasFailedStep  atomic.Bool // so a nack costs the job no attempt
 	wasStopped     atomic.Bool // ctx had ended when the function returned
 	hasTakenSignal atomic.Bool
@@ -71,6 +87,12 @@ type call struct {
 	neverWaits bool
 	// isReplay says that a saved step answers the call, though it is not final.
 	isReplay func(*api.Step) bool
+	// role is api.CallStep or one of its kin. With startsSet the call is also the
+	// start of the set that it waits for.
+	role      string
+	startsSet bool
+	// read decodes the step that answers the call. It may be nil.
+	read func(*api.Step) error
 }
 
 type (
@@ -88,21 +110,21 @@ func errNoJob(name string) error {
 }
 
 func (a *App) newRun(queue, task, id string, s store) *run {
-	r := &run{strictness: a.strictness(task), queue: queue, id: id, store: s}
+	r := &run{strictness: a.strictness(task), queue: queue, id: id, store: s, page: new(api.Steps)}
 	r.idle.L = &r.mu
 	return r
 }
 
 // load takes what earlier runs have saved.
 func (r *run) load(saved *api.Steps) {
-	r.restarts = saved.Restarts
+	r.page, r.restarts = saved, saved.Restarts
 	r.expectsSignals.Store(len(saved.Signals) > 0)
-	r.saved, r.status.stored = map[string]*api.Step{}, map[string]api.StatusEntry{}
+	r.saved = map[string]*api.Step{}
 	for _, s := range slices.Concat(saved.Failures, saved.Items) {
 		r.saved[s.Name] = &s
 	}
 	for _, s := range saved.Status {
-		r.status.stored[s.Key] = s
+		r.status.setVersion(s.Key, s.Version)
 	}
 }
 
@@ -118,7 +140,7 @@ func (r *run) keyPrefix() string {
 func (r *run) handler(f function) client.Handler {
 	return func(ctx context.Context, d *client.Delivery) error {
 		result, err := r.call(ctx, f)
-		if errors.Is(r.endWith(nil), ErrSuspended) {
+		if errors.Is(r.endWith(nil), ErrSuspended) || errors.Is(err, errRunAgain) {
 			return nil
 		}
 		if err != nil || result == nil {
@@ -136,11 +158,29 @@ func (r *run) call(ctx context.Context, f function) ([]byte, error) {
 		defer r.timeout.stop()
 		r.ctx = r.timeout.ctx
 	}
-	result, err := recovering(r.ctx, f)
-	r.wasStopped.Store(r.ctx.Err() != nil)
+	if r.replay.Checks() {
+		defer context.AfterFunc(ctx, func() { r.replay.Stop(context.Cause(ctx)) })()
+	}
+	var result []byte
+	var err error
+	replay.Main(func() {
+		result, err = recovering(r.ctx, f)
+		r.wasStopped.Store(r.ctx.Err() != nil)
+		if !r.isProbe {
+			r.endReplay(ctx, err)
+		}
+	})
 	end := r.endWith(nil)
-	if !errors.Is(end, ErrSuspended) {
+	r.replay.Stop(errRunOver) // for goroutines that the function has left behind
+	if r.isDry {
+		return nil, r.probe(ctx, cmp.Or(end, err))
+	}
+	r.warnOfUnchecked()
+	if divergenceIn(end) == nil && !errors.Is(end, ErrSuspended) {
 		r.traceLastWait(ctx)
+	}
+	if end = r.probe(ctx, end); divergenceIn(end) != nil || r.replay.IsReplaying() && end != errRunAgain {
+		r.withheld.write()
 	}
 	switch {
 	case end != nil:
@@ -150,6 +190,8 @@ func (r *run) call(ctx context.Context, f function) ([]byte, error) {
 	}
 	return nil, r.giveUp(ctx, r.withTimeout(err))
 }
+
+var errRunOver = errors.New("mortarmq: the function of the task has returned")
 
 func (r *run) setResult(result any) {
 	r.mu.Lock()
@@ -182,19 +224,64 @@ func (r *run) step(ctx context.Context, c call, take func(*api.Step) (*api.Step,
 		return nil, errNoJob(c.name)
 	}
 	c.isGuarded = c.isGuarded || r.isStrict()
+	turn := replay.Call{Name: c.name, Kind: c.role}
+	if err := r.awaitTurn(ctx, c, turn); err != nil {
+		return nil, r.guard(ctx, c, err)
+	}
+	defer r.replay.Pass(turn)
 	saved, err := r.begin(ctx, c)
+	if errors.Is(err, errOtherKind) {
+		err = r.misfit(err)
+	}
 	if err != nil {
 		return nil, r.guard(ctx, c, err)
 	}
-	defer func() { r.leave(c, err == nil && step != nil) }()
-	if saved != nil && (isFinal(saved) || c.isReplay != nil && c.isReplay(saved)) {
-		return saved, nil
+	isAnswered := saved != nil && (isFinal(saved) || c.isReplay != nil && c.isReplay(saved))
+	defer func() { r.leave(c, isAnswered) }()
+	step = saved
+	if !isAnswered {
+		if step, err = r.goOn(ctx, c, saved, take); err != nil {
+			return nil, err
+		}
+		isAnswered = step != nil
 	}
 
+	if c.read != nil {
+		if err := c.read(step); err != nil {
+			return nil, err
+		}
+	}
+	if r.stopsAtPlace && r.replay.IsOpen() {
+		return nil, r.endWith(replay.ErrNotRun)
+	}
+	return step, r.storeDeferredStatus(ctx, false)
+}
+
+// awaitTurn waits for the replay, unless begin is going to refuse the call.
+func (r *run) awaitTurn(ctx context.Context, c call, turn replay.Call) error {
+	if ctx.Value(stepKey{}) != nil || r.endWith(nil) != nil {
+		return nil
+	}
+	if c.startsSet {
+		start := replay.Call{Name: c.name, Kind: api.CallStart}
+		if err := r.ask(ctx, start); err != nil {
+			return err
+		}
+		r.replay.Pass(start)
+	}
+	return r.ask(ctx, turn)
+}
+
+// goOn makes a call that no earlier run has answered.
+func (r *run) goOn(ctx context.Context, c call, saved *api.Step, take func(*api.Step) (*api.Step, error)) (*api.Step, error) {
 	if err := context.Cause(ctx); err != nil {
 		return nil, r.guard(ctx, c, r.withTimeout(err))
 	}
-	if err := r.saveFailures(ctx); err != nil {
+	if r.isDry {
+		return nil, r.guard(ctx, c, notRun(c))
+	}
+	r.hasGoneOn.Store(true)
+	if err := cmp.Or(r.storeDeferredStatus(ctx, false), r.saveDecisions(ctx)); err != nil {
 		return nil, err
 	}
 	if r.delivery != nil {
@@ -203,7 +290,7 @@ func (r *run) step(ctx context.Context, c call, take func(*api.Step) (*api.Step,
 	if saved == nil {
 		r.traceLastWait(ctx)
 	}
-	step, err = take(saved)
+	step, err := take(saved)
 	if err != nil {
 		return nil, r.guard(ctx, c, err)
 	}
@@ -242,7 +329,7 @@ func (r *run) begin(ctx context.Context, c call) (*api.Step, error) {
 	case r.used[c.name] && !c.isRepeat:
 		return nil, fmt.Errorf("mortarmq: the name %q is used twice in one run: in a loop, add a number to it", c.name)
 	case saved != nil && saved.Kind != c.kind:
-		return nil, fmt.Errorf("mortarmq: %q was saved as a %s, and is now a %s: give it a new name", c.name, saved.Kind, c.kind)
+		return nil, fmt.Errorf("mortarmq: %q was saved as a %s, and is now a %s: %w", c.name, saved.Kind, c.kind, errOtherKind)
 	}
 
 	delete(r.unguarded, c.name)
@@ -259,6 +346,8 @@ func (r *run) begin(ctx context.Context, c call) (*api.Step, error) {
 	r.waiting = !c.neverWaits
 	return saved, nil
 }
+
+var errOtherKind = errors.New("give it a new name")
 
 var errCaught = errors.New("it was caught but is not saved, so a later run repeats the step and may take another branch: " +
 	"make the task strict, or use StepWith")
@@ -306,6 +395,9 @@ func (r *run) resetFailures() {
 
 // guard returns the error of a call, and ends the run if the call is guarded.
 func (r *run) guard(ctx context.Context, c call, err error) error {
+	if r.isProbe && errors.Is(err, replay.ErrNotRun) {
+		return err
+	}
 	if errors.Is(err, errOldBroker) || c.isGuarded && !r.isCancelledByFailure(ctx) {
 		return r.endWith(err)
 	}
@@ -323,9 +415,13 @@ func (r *run) endIfStrict(err error) error {
 // endWith decides how the run ends, and returns that. The first call wins.
 func (r *run) endWith(err error) error {
 	r.mu.Lock()
-	defer r.mu.Unlock()
 	r.end = cmp.Or(r.end, err)
-	return r.end
+	end := r.end
+	r.mu.Unlock()
+	if err != nil {
+		r.replay.Stop(end)
+	}
+	return end
 }
 
 // withRestartAdvice adds the cure to the refusal of a step too many.
@@ -336,9 +432,19 @@ func withRestartAdvice(limit error) error {
 	return fmt.Errorf("%w; in a long loop call Task.Restart, since a restart begins without steps", limit)
 }
 
-// send changes the workflow. An answer after which the function must not go on
-// ends the run.
+// send is change for a request that is answered with a step.
 func (r *run) send(ctx context.Context, req request) (*api.Step, error) {
+	o, err := r.change(ctx, req)
+	return o.Step, err
+}
+
+// change changes the workflow. An answer after which the function must not go on
+// ends the run.
+func (r *run) change(ctx context.Context, req request) (none workflow.Outcome, _ error) {
+	req.Checked = r.isChecked
+	if !r.keepsPlace {
+		req.Duration = 0
+	}
 	switch req.Action {
 	case wire.WorkflowWaitTime, wire.WorkflowWaitSignal, wire.WorkflowWaitSet, wire.WorkflowWaitFirst, wire.WorkflowRestart:
 		req.Log = r.log.flush() // no ack follows a suspension
@@ -349,20 +455,20 @@ func (r *run) send(ctx context.Context, req request) (*api.Step, error) {
 		refusal, _ := errors.AsType[*client.Error](o.Err)
 		switch {
 		case o.Suspended:
-			return nil, r.endWith(ErrSuspended)
+			return none, r.endWith(ErrSuspended)
 		case refusal != nil && refusal.Reason == reason.WorkflowLimit:
-			return nil, r.endWith(client.Reject(withRestartAdvice(o.Err)))
+			return none, r.endWith(client.Reject(withRestartAdvice(o.Err)))
 		case refusal != nil && refusal.Reason == reason.FormatVersion:
-			return nil, fmt.Errorf("%w: %w", errOldBroker, o.Err)
+			return none, fmt.Errorf("%w: %w", errOldBroker, o.Err)
 		case errors.Is(o.Err, client.ErrReceiptGone):
 			// The worker may hold a later delivery, which has not failed.
-			return nil, r.endWith(client.Unseen(o.Err))
+			return none, r.endWith(client.Unseen(o.Err))
 		case errors.Is(o.Err, client.ErrCancelled):
-			return nil, r.endWith(o.Err)
+			return none, r.endWith(o.Err)
 		case !errors.Is(o.Err, client.ErrQuota):
-			return o.Step, o.Err
+			return o, o.Err
 		case waited >= roomPatience || ctx.Err() != nil:
-			return nil, r.endWith(client.ReleaseAfter(roomPatience, o.Err))
+			return none, r.endWith(client.ReleaseAfter(roomPatience, o.Err))
 		}
 		select {
 		case <-time.After(roomPause):

@@ -40,7 +40,8 @@ func onlyResult[Result any](ctx context.Context, set string, results iter.Seq2[R
 	for result, err := range results {
 		return result, err
 	}
-	return result, runOf(ctx).endIfStrict(fmt.Errorf("mortarmq: %q was saved as a set without children: give it a new name", set))
+	r := runOf(ctx)
+	return result, r.endIfStrict(r.misfit(fmt.Errorf("mortarmq: %q was saved as a set without children: give it a new name", set)))
 }
 
 // Map runs the task for each item, as children of the current job, and suspends
@@ -70,7 +71,7 @@ func (t *Task[Args, Result]) MapFrom(ctx context.Context, name string, list func
 	opt ChildOptions,
 ) (iter.Seq2[Result, error], error) {
 	r := runOf(ctx)
-	set, err := r.step(ctx, call{name: name, kind: api.StepSet}, func(saved *api.Step) (*api.Step, error) {
+	set, err := r.step(ctx, call{name: name, kind: api.StepSet, role: api.CallResult, startsSet: true}, func(saved *api.Step) (*api.Step, error) {
 		if !isSealed(saved) {
 			if err := t.spawn(ctx, name, saved, list, &opt.PublishOptions); err != nil {
 				return nil, err
@@ -156,6 +157,9 @@ func results[Result any](ctx context.Context, s strictness, set string, allowFai
 			var result Result
 			if err == nil && (child.State == api.JobDone || allowFailures) {
 				result, err = resultOf[Result](s, jobOfChild(&child))
+				if child.State == api.JobDone && !child.ResultWithheld {
+					err = runOf(ctx).misfit(err)
+				}
 			}
 			_, isOutcome := err.(*JobError)
 			if !isOutcome {

@@ -30,14 +30,17 @@ type SignalOptions struct {
 func WaitForSignal[T any](ctx context.Context, signal string, opt SignalOptions) (value T, ok bool, err error) {
 	r := runOf(ctx)
 	wait := request{Action: wire.WorkflowWaitSignal, Name: cmp.Or(opt.Step, signal), Signal: signal}
-	step, err := r.step(ctx, call{name: wait.Name, kind: api.StepSignal}, func(*api.Step) (*api.Step, error) {
+	c := call{name: wait.Name, kind: api.StepSignal, role: api.CallWait}
+	c.read = func(step *api.Step) (err error) {
+		if ok = step.State != api.StepTimedOut; ok {
+			value, err = decodeSignal[T](ctx, signal, step)
+		}
+		return err
+	}
+	_, err = r.step(ctx, c, func(*api.Step) (*api.Step, error) {
 		return r.awaitSignals(ctx, wait, opt.Timeout, signalChecks{signal: signalCheck[T]()})
 	})
-	if err != nil || step.State == api.StepTimedOut {
-		return value, false, err
-	}
-	value, err = decodeSignal[T](ctx, signal, step)
-	return value, err == nil, err
+	return value, ok && err == nil, err
 }
 
 // decodeSignal returns the value that a wait has taken.
@@ -45,7 +48,7 @@ func decodeSignal[T any](ctx context.Context, signal string, wait *api.Step) (T,
 	r := runOf(ctx)
 	r.hasTakenSignal.Store(true)
 	value, err := decodeValue[T](r.strictness, signalPlace(signal), "the value of signal "+signal, wait.Value)
-	if err != nil {
+	if err = r.misfit(err); err != nil {
 		err = r.endIfStrict(fmt.Errorf("%w; to wait again, retry the dead job with --from-step %s", err, shellword.Quote(wait.Name)))
 	}
 	return value, err

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/client/task/internal/replay"
 	"github.com/mortarmq/mortarmq/internal/endpoint"
 	"github.com/mortarmq/mortarmq/internal/hooks"
 	"github.com/mortarmq/mortarmq/internal/workflow"
@@ -89,6 +90,15 @@ func (b brokerStore) untakenSignals(ctx context.Context) int {
 }
 
 func (b brokerStore) setProgress(text []byte) error { return b.job.SetProgress(text) }
+
+// dryStore is the store of a run that only replays.
+type dryStore struct{ store }
+
+func (dryStore) change(context.Context, request) workflow.Outcome {
+	return workflow.Outcome{Err: replay.ErrNotRun}
+}
+
+func (dryStore) setProgress([]byte) error { return nil }
 
 // brokerReader reads any job's workflow at the broker.
 type brokerReader struct {

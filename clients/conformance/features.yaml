@@ -32,4 +32,4 @@ ended children: []
 followed retries: []
 cautions: []
 # Libraries that are still learning to check a replay.
-replay check: [go]
+replay check: []

@@ -10,6 +10,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/internal/endpoint"
 	"github.com/mortarmq/mortarmq/internal/workflow"
+	"github.com/mortarmq/mortarmq/wire/api"
 )
 
 var (
@@ -47,6 +48,13 @@ var (
 	// SetLog replaces the log that the worker of a *client.Delivery sends with
 	// its renewals, and with its ack or nack.
 	SetLog func(delivery any, text string)
+
+	// WorkerVersion returns the version of the worker of a *client.Delivery, or "".
+	WorkerVersion func(delivery any) string
+
+	// DeliveryOf returns the *client.Delivery that a worker would get of a job. It
+	// has no receipt, and is only for reading.
+	DeliveryOf func(job *api.Job) (any, error)
 
 	// AwaitStatus reads a status through a *client.Client, and waits up to
 	// timeout for a value or the job's end.

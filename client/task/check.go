@@ -1,0 +1,218 @@
+package task
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"os"
+	"sync"
+	"time"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/client/task/internal/checkreport"
+	"github.com/mortarmq/mortarmq/client/task/internal/replay"
+	"github.com/mortarmq/mortarmq/internal/errorline"
+	"github.com/mortarmq/mortarmq/internal/hooks"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+const (
+	// checkSlots is so high because a replay may wait a second for a goroutine.
+	checkSlots     = 64
+	progressPeriod = 2 * time.Second
+)
+
+// ErrCheckFailed is the error of App.Check if a run would diverge, or fails
+// before its place.
+var ErrCheckFailed = errors.New("mortarmq: this code cannot go on with all living workflows")
+
+// CheckOptions configure App.Check. The zero value works.
+type CheckOptions struct {
+	// Queues are by default those of the tasks that the app handles.
+	Queues []string
+	// Sample replays about so many random workflows of each queue. Default 0:
+	// all, since an argument may decide the path.
+	Sample int
+	// Output gets the report, by default os.Stdout. Progress gets a line every
+	// two seconds, by default os.Stderr.
+	Output, Progress io.Writer
+
+	_ struct{}
+}
+
+// Check says which workflows a deploy of this code would hold. It replays each
+// one that lives or can be retried up to its place, and writes a report by task
+// and cause. That also names the patches that can be retired.
+//
+// It changes nothing and calls no step's function, so the right read is enough.
+// But Middleware.Run and the code outside steps do run, for many jobs at once.
+// Meanwhile the app refuses to publish, so call Check in place of Work:
+//
+//	if flag.Arg(0) == "check" {
+//		if err := app.Check(ctx, task.CheckOptions{}); err != nil {
+//			log.Fatal(err)
+//		}
+//		return
+//	}
+func (a *App) Check(ctx context.Context, opt CheckOptions) error {
+	switch {
+	case a.c == nil:
+		return errors.New("mortarmq: the app has no client: give NewApp one")
+	case len(a.routes) == 0:
+		return errors.New("mortarmq: the app handles no task: call Handle of a task first")
+	case opt.Sample < 0:
+		return errors.New("mortarmq: CheckOptions.Sample is negative")
+	}
+	a.checks.Add(1)
+	defer a.checks.Add(-1)
+	c := &check{app: a, sample: opt.Sample, progress: cmp.Or[io.Writer](opt.Progress, os.Stderr)}
+	fmt.Fprintln(c.progress, "Replaying workflows. No step runs, but the code outside steps does.")
+	queues := opt.Queues
+	if len(queues) == 0 {
+		queues = a.taskQueues()
+	}
+	for _, queue := range queues {
+		err := c.checkQueue(ctx, queue)
+		if errors.Is(err, client.ErrNotFound) && len(opt.Queues) == 0 {
+			fmt.Fprintf(c.progress, "queue %s: it does not exist yet\n", queue)
+		} else if err != nil {
+			return fmt.Errorf("checking queue %q: %w", queue, err)
+		}
+	}
+	c.report.IsSample = opt.Sample > 0
+	if _, err := io.WriteString(cmp.Or[io.Writer](opt.Output, os.Stdout), c.report.String()); err != nil {
+		return fmt.Errorf("writing the report: %w", err)
+	}
+	if c.report.HasFailed() {
+		return ErrCheckFailed
+	}
+	return nil
+}
+
+// check is one call of App.Check.
+type check struct {
+	app      *App
+	sample   int
+	progress io.Writer
+	report   checkreport.Report
+}
+
+func (c *check) checkQueue(ctx context.Context, queue string) error {
+	found, err := c.app.c.Queue(ctx, queue)
+	if err != nil {
+		return err
+	}
+	if found.FormatVersion < placeFormat {
+		return errNoPlace
+	}
+	ctx, fail := context.WithCancelCause(ctx)
+	defer fail(nil)
+	jobs := make(chan *api.Workflow)
+	var slots sync.WaitGroup
+	for range checkSlots {
+		slots.Go(func() {
+			for w := range jobs {
+				if err := c.checkJob(ctx, queue, w); err != nil {
+					fail(fmt.Errorf("job %s: %w", w.Job.ID, err))
+				}
+			}
+		})
+	}
+	err = c.list(ctx, queue, jobs)
+	close(jobs)
+	slots.Wait()
+	return cmp.Or(context.Cause(ctx), err)
+}
+
+// list sends the workflows that are to be replayed.
+func (c *check) list(ctx context.Context, queue string, jobs chan<- *api.Workflow) error {
+	seen, taken, shown := 0, 0, time.Now()
+	for after := ""; ; {
+		page, err := c.app.c.Workflows(ctx, queue, after, 0)
+		if err != nil {
+			return err
+		}
+		for i := range page.Items {
+			if c.sample == 0 || rand.N(max(page.Total-seen, 1)) < c.sample-taken {
+				jobs <- &page.Items[i]
+				taken++
+			}
+			seen++
+			if time.Since(shown) >= progressPeriod {
+				shown = time.Now()
+				fmt.Fprintf(c.progress, "queue %s: %d of about %d workflows\n", queue, seen, page.Total)
+			}
+		}
+		if after = page.Next; after == "" {
+			return nil
+		}
+	}
+}
+
+// checkJob adds a job to the report. It fails only if it cannot read the job.
+func (c *check) checkJob(ctx context.Context, queue string, w *api.Workflow) error {
+	var result checkreport.Result
+	if w.Steps.Next == "" {
+		result = c.replay(ctx, queue, w)
+	}
+	// A job that was running may have moved on, and no longer have its children.
+	if w.Steps.Next != "" || result.Outcome == checkreport.Fails {
+		job, err := c.app.c.Job(ctx, queue, w.Job.ID, client.JobOptions{})
+		if err != nil || job.HasEnded() && job.State != api.JobDead {
+			return err
+		}
+		w.Job = job
+		if w.Steps, err = (brokerReader{c.app, queue, job.ID}).steps(ctx); err != nil {
+			return err
+		}
+		result = c.replay(ctx, queue, w)
+	}
+	c.report.Add(w.Job.Task, w.Job.ID, result)
+	return nil
+}
+
+func (c *check) replay(ctx context.Context, queue string, w *api.Workflow) checkreport.Result {
+	a, task := c.app, w.Job.Task
+	if _, isKnown := a.routes[task]; !isKnown {
+		return checkreport.Result{Outcome: checkreport.Skipped, Cause: "this app does not handle the task"}
+	}
+	if !a.strictness(task).isStrict() {
+		return checkreport.Result{Outcome: checkreport.Skipped, Cause: "the task is not strict"}
+	}
+	made, err := hooks.DeliveryOf(&w.Job)
+	if err != nil {
+		return checkreport.Result{Outcome: checkreport.Fails, Cause: err.Error()}
+	}
+	d := made.(*client.Delivery)
+	r := a.newRun(queue, task, d.Workflow(), brokerStore{brokerReader{a, queue, w.Job.ID}, d})
+	r.delivery, r.args, r.isDry, r.stopsAtPlace = d, d.Value, true, true
+	r.load(&w.Steps)
+	r.beginReplay(nil)
+
+	// Middleware may give the function what it needs, but must report no error.
+	last, failure := r, errors.New("its middleware has not called it")
+	_, err = recovering(context.WithValue(ctx, runKey{}, r), func(ctx context.Context) (None, error) {
+		return None{}, a.wrapRun(queue, func(ctx context.Context, _ *client.Delivery) error {
+			last, failure = r.rehearse(ctx)
+			return nil
+		})(ctx, d)
+	})
+	return last.outcome(cmp.Or(err, failure))
+}
+
+// outcome judges a dry run that has ended with err.
+func (r *run) outcome(err error) checkreport.Result {
+	result := checkreport.Result{Patches: append(r.replay.TakeUnsaved(), r.page.Patches...), Retired: r.app.routes[r.task].RetiredPatches.list()}
+	switch d := divergenceIn(err); {
+	case d != nil && r.app.checksReplay(r.task):
+		result.Outcome, result.Cause = checkreport.Held, d.Error()
+	case d != nil:
+		result.Outcome, result.Cause = checkreport.Strays, d.Error()
+	case err != nil && r.replay.IsReplaying() && !errors.Is(err, replay.ErrNotRun):
+		result.Outcome, result.Cause = checkreport.Fails, errorline.Find(errorLine(err.Error()))
+	}
+	return result
+}

@@ -1,0 +1,166 @@
+// Package checkreport sums up the replays of App.Check, by task and cause.
+package checkreport
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"unicode"
+
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+const (
+	samplesMax = 3  // ids of one cause
+	causesMax  = 20 // of one task; further ones are counted together
+	causeMax   = 400
+)
+
+// Outcome says what the next run of a job would do.
+type Outcome int
+
+// The outcomes, of which the last three fail the check.
+const (
+	GoesOn Outcome = iota
+	Skipped
+	Held
+	Strays // it diverges, and its task has no check
+	Fails
+)
+
+var verbs = [...]string{
+	Skipped: "not replayed", Held: "would be held", Fails: "would fail in the replay",
+	Strays: "would take another path, since the task lacks CheckReplay",
+}
+
+// Result is that of one replay.
+type Result struct {
+	Outcome Outcome
+	Cause   string
+	Patches []api.Patch // saved, or answered in the replay
+	Retired []string
+}
+
+// Report has the results so far. The zero value works, from any goroutine.
+type Report struct {
+	IsSample bool
+
+	mu    sync.Mutex
+	tasks map[string]*taskReport
+}
+
+type taskReport struct {
+	counts  [len(verbs)]int
+	groups  map[groupKey]*group
+	oldPath map[string]int // how many jobs have a false answer, by patch
+}
+
+type groupKey struct {
+	outcome Outcome
+	cause   string // without numbers
+}
+
+type group struct {
+	outcome Outcome
+	cause   string
+	count   int
+	jobs    []string
+}
+
+// Add counts the replay of a job.
+func (r *Report) Add(task, job string, result Result) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.tasks == nil {
+		r.tasks = map[string]*taskReport{}
+	}
+	t := r.tasks[task]
+	if t == nil {
+		t = &taskReport{groups: map[groupKey]*group{}, oldPath: map[string]int{}}
+		r.tasks[task] = t
+	}
+	t.counts[result.Outcome]++
+	for _, p := range result.Patches {
+		if !p.Value {
+			t.oldPath[p.Name]++
+		} else if !slices.Contains(result.Retired, p.Name) {
+			t.oldPath[p.Name] += 0
+		}
+	}
+	if result.Outcome != GoesOn {
+		t.addCause(job, result.Outcome, result.Cause)
+	}
+}
+
+func (t *taskReport) addCause(job string, outcome Outcome, cause string) {
+	// The steps of a loop differ only in their numbers.
+	key := groupKey{outcome, strings.Join(strings.FieldsFunc(cause, unicode.IsDigit), "")}
+	if t.groups[key] == nil && len(t.groups) >= causesMax {
+		key.cause, cause = "", "other causes"
+	}
+	g := t.groups[key]
+	if g == nil {
+		g = &group{outcome: outcome, cause: cause}
+		t.groups[key] = g
+	}
+	g.count++
+	if len(g.jobs) < samplesMax {
+		g.jobs = append(g.jobs, job)
+	}
+}
+
+func (t *taskReport) failed() int { return t.counts[Held] + t.counts[Strays] + t.counts[Fails] }
+
+// HasFailed reports whether a run would diverge, or fail before its place.
+func (r *Report) HasFailed() bool {
+	return slices.ContainsFunc(slices.Collect(maps.Values(r.tasks)), func(t *taskReport) bool { return t.failed() > 0 })
+}
+
+// String returns the report, once all results are added.
+func (r *Report) String() string {
+	var b strings.Builder
+	replayed, failed := 0, 0
+	for _, name := range slices.Sorted(maps.Keys(r.tasks)) {
+		t := r.tasks[name]
+		replayed += t.counts[GoesOn] + t.failed()
+		failed += t.failed()
+		fmt.Fprintf(&b, "task %s: %d would go on\n", printable(name), t.counts[GoesOn])
+		t.writeGroups(&b)
+		t.writePatches(&b, r.IsSample)
+	}
+	fmt.Fprintf(&b, "Workflows replayed: %d. Not back at their place: %d.\n", replayed, failed)
+	return b.String()
+}
+
+func (t *taskReport) writeGroups(b *strings.Builder) {
+	groups := slices.SortedFunc(maps.Values(t.groups), func(x, y *group) int { return cmp.Or(y.count-x.count, cmp.Compare(x.cause, y.cause)) })
+	for _, g := range groups {
+		fmt.Fprintf(b, "  %d %s: %s\n    such as %s\n", g.count, verbs[g.outcome], printable(g.cause), strings.Join(g.jobs, ", "))
+	}
+}
+
+func (t *taskReport) writePatches(b *strings.Builder, isSample bool) {
+	for _, name := range slices.Sorted(maps.Keys(t.oldPath)) {
+		switch n := t.oldPath[name]; {
+		case n > 0:
+			fmt.Fprintf(b, "  patch %q is still needed: %d on its old path\n", name, n)
+		case isSample || t.failed() > 0:
+			fmt.Fprintf(b, "  patch %q: none found on its old path, but not all were replayed to their place\n", name)
+		default:
+			fmt.Fprintf(b, "  patch %q can be retired, once no worker has older code\n", name)
+		}
+	}
+}
+
+// printable keeps a job's text from steering the terminal.
+func printable(text string) string {
+	text = fmt.Sprintf("%.*s", causeMax, text)
+	if strings.ContainsFunc(text, func(c rune) bool { return !unicode.IsPrint(c) }) {
+		return strconv.Quote(text)
+	}
+	return text
+}

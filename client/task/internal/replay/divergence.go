@@ -1,0 +1,42 @@
+package replay
+
+import (
+	"fmt"
+	"strings"
+)
+
+// Divergence says that a run cannot come back to its place.
+type Divergence struct {
+	Wanted Call
+	Place  []Call
+	// Missing is a saved call that Wanted may replace, in a run that has come to
+	// its place in another branch.
+	Missing *Call
+	// Patch has a saved true answer that the run has not asked for.
+	Patch string
+	// Problem takes the place of Wanted, for a run that rejects its job or cannot
+	// read what is saved.
+	Problem string
+
+	// MayBeBlocked says that a branch was waiting with a new call, and may have
+	// kept the others from a semaphore. A Probe can tell.
+	MayBeBlocked bool
+}
+
+// Error says what the run wanted, and where its place is.
+func (d *Divergence) Error() string {
+	var places []string
+	for _, c := range d.Place {
+		places = append(places, c.String())
+	}
+	place := "its last run stopped at " + strings.Join(places, " and ")
+	switch {
+	case d.Problem != "":
+		return fmt.Sprintf("it failed in its replay with %q, but %s", d.Problem, place)
+	case d.Patch != "":
+		return fmt.Sprintf("it wanted %v, but has not asked for the patch %q, whose new path an earlier run has taken", d.Wanted, d.Patch)
+	case d.Missing != nil:
+		return fmt.Sprintf("it wanted %v, but has not asked for the saved %s, and %s", d.Wanted, strings.TrimPrefix(d.Missing.String(), "the "), place)
+	}
+	return fmt.Sprintf("it wanted %v, but %s", d.Wanted, place)
+}

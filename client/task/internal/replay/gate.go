@@ -1,0 +1,311 @@
+package replay
+
+import (
+	"cmp"
+	"context"
+	"math/rand/v2"
+	"slices"
+	"time"
+)
+
+// halvingsMax bounds how short the wait for an absent call gets. Each one that
+// was in vain halves it, because a semaphore makes many calls look absent.
+const halvingsMax = 6
+
+// gate is the part of a Replay that makes the calls of a checked run wait.
+type gate struct {
+	waiting []*waiter
+	turn    *waiter // it is returning, and the next one must not overtake it
+
+	timer *time.Timer // runs until the other branches count as resting
+	arms  int         // tells the timer from those that were stopped too late
+
+	patience time.Duration // 0 until it is needed
+	refund   func()        // of the Budget
+	pauses   map[*savedCall]time.Duration
+
+	cursor       int    // of inOrder: no call before it is waited for
+	skippedOrder uint32 // nor is one up to this order
+	skips        int
+
+	// isPastPlace says that a branch has got the place while saved calls were
+	// missing. It may have held the semaphore that they need, so the replay goes
+	// on until they have come or the branches have ended.
+	isPastPlace bool
+}
+
+// waiter is a call of this run.
+type waiter struct {
+	Call
+	saved    *savedCall // nil for a new call
+	inBranch bool
+	verdict  chan error
+	pause    time.Duration // after the verdict
+}
+
+func (w *waiter) isNew() bool    { return w.saved == nil }
+func (w *waiter) hasEnded() bool { return w.saved != nil && w.saved.hasEnded }
+
+func (r *Replay) schedule() schedule { return schedule(r.holds % Schedules) }
+
+func (r *Replay) shuffle(w *waiter) {
+	if r.opt.Checks && r.schedule() == shuffled && w.inBranch && w.hasEnded() && !r.isProbe {
+		time.Sleep(rand.N(firstPatience >> halvingsMax))
+	}
+}
+
+// await returns the verdict on a call that waits.
+func (r *Replay) await(ctx context.Context, w *waiter) error {
+	cancelled := ctx.Done()
+	if w.hasEnded() { // after an errgroup's cancel the code still needs to know it
+		cancelled = nil
+	}
+	for {
+		select {
+		case err := <-w.verdict:
+			time.Sleep(w.pause)
+			return err
+		case <-cancelled:
+			cancelled = nil
+			// A deadline may be due to this wait, and must not cost an attempt.
+			if ctx.Err() == context.Canceled {
+				r.mu.Lock()
+				r.release(context.Cause(ctx), func(other *waiter) bool { return other == w })
+				r.advance(false)
+				r.mu.Unlock()
+			}
+		}
+	}
+}
+
+// Pass lets the next call return. The caller is about to return to the workflow,
+// and so has a head start on the goroutine that it wakes.
+func (r *Replay) Pass(c Call) {
+	if r.isOpen.Load() || !r.opt.Checks {
+		return
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.turn != nil && r.turn.Call == c {
+		r.turn = nil
+		r.advance(false)
+	}
+}
+
+// advance lets the calls go on that may. hasRested says that no call has come
+// for as long as the replay waits. The caller holds mu, as for all below.
+func (r *Replay) advance(hasRested bool) {
+	r.disarm()
+	if r.turn != nil || r.stopped != nil || r.isOpen.Load() || r.isProbe {
+		return
+	}
+	if r.isReplaying.Load() {
+		if w := r.firstInOrder(); w != nil {
+			r.offer(w, hasRested)
+			return
+		}
+		if len(r.waiting) == 0 || !r.arrive(hasRested) {
+			return
+		}
+		r.isReplaying.Store(false)
+		if r.refund != nil {
+			r.refund()
+		}
+	}
+	r.open(hasRested)
+}
+
+func (r *Replay) firstInOrder() (first *waiter) {
+	for _, w := range r.waiting {
+		if w.saved != nil && w.saved.returnsInOrder() && (first == nil || w.saved.order < first.saved.order) {
+			first = w
+		}
+	}
+	return first
+}
+
+func (r *Replay) firstNew() *waiter {
+	if i := slices.IndexFunc(r.waiting, (*waiter).isNew); i >= 0 {
+		return r.waiting[i]
+	}
+	return nil
+}
+
+// offer gives w the turn, unless a call that ended before it may still come.
+func (r *Replay) offer(w *waiter, hasRested bool) {
+	for r.cursor < len(r.inOrder) && (!r.isExpected(r.inOrder[r.cursor]) || r.inOrder[r.cursor].order <= r.skippedOrder) {
+		r.cursor++
+	}
+	isEarly := r.cursor < len(r.inOrder) && r.inOrder[r.cursor].order < w.saved.order
+	// The main goroutine seldom has a rival, and a removed step should not cost it
+	// a second at each wake.
+	mayHaveRival := r.schedule() == withGaps || r.schedule() == inOrder && w.inBranch
+	if isEarly && mayHaveRival {
+		if !hasRested {
+			r.arm(r.patienceNow()>>min(r.skips, halvingsMax), false)
+			return
+		}
+		r.skippedOrder = w.saved.order
+		r.skips++
+	}
+	r.turn = w
+	r.release(nil, func(other *waiter) bool { return other == w })
+}
+
+// arrive reports whether the replay is over. Each call that waits is new or
+// open, or is the place.
+func (r *Replay) arrive(hasRested bool) bool {
+	wanted, missing := r.firstNew(), r.firstMissing()
+	isBranchNew := slices.ContainsFunc(r.waiting, func(w *waiter) bool { return w.inBranch && w.isNew() })
+	switch {
+	case missing == nil && r.isPlaceAsked():
+		return true
+	case r.isPastPlace && wanted == nil:
+		r.release(nil, everyone)
+		return false
+	case r.isPastPlace && !isBranchNew:
+		return true
+	case !hasRested && !r.isAlone():
+		r.armForRest(wanted)
+		return false
+	case r.opt.Proof != nil && slices.ContainsFunc(r.waiting, (*waiter).mayBlockOthers):
+		r.patches.unasked = nil
+		return true
+	case !r.hasArrived():
+		r.diverge(r.Divergence(cmp.Or(wanted, r.waiting[0]).Call))
+		return false
+	case missing == nil:
+		return true
+	case wanted != nil:
+		d := r.Divergence(wanted.Call)
+		d.Missing = &missing.Call
+		r.diverge(d)
+		return false
+	case slices.ContainsFunc(r.waiting, func(w *waiter) bool { return w.inBranch }):
+		r.isPastPlace = true
+		r.release(nil, everyone)
+		return false
+	}
+	return true
+}
+
+func everyone(*waiter) bool { return true }
+
+// mayBlockOthers reports whether the call would wait for good, and may hold a
+// semaphore meanwhile.
+func (w *waiter) mayBlockOthers() bool { return w.inBranch && !w.hasEnded() }
+
+// isAlone reports whether no branch can be on its way to the place. That spares
+// a worker a second for each sleeping job that it holds.
+func (r *Replay) isAlone() bool {
+	if len(r.place) == 0 || !r.place[0].suspends() {
+		return false
+	}
+	// The last run was suspended, so no call of the main goroutine was under way.
+	// Only a failure in a branch can have cancelled one before it was recorded.
+	return slices.ContainsFunc(r.waiting, func(w *waiter) bool { return !w.inBranch && !w.hasEnded() }) &&
+		!slices.ContainsFunc(r.calls, func(c savedCall) bool { return c.hasFailed && r.isExpected(&c) })
+}
+
+func (r *Replay) armForRest(wanted *waiter) {
+	if r.opt.Proof != nil {
+		r.arm(probePause, false)
+		return
+	}
+	r.arm(r.patienceNow(), wanted != nil)
+}
+
+// open follows the replay. A true patch may lie behind the place, because it is
+// saved before the next step begins. So only what comes after that waits for it.
+func (r *Replay) open(hasRested bool) {
+	if len(r.patches.unasked) == 0 {
+		r.isOpen.Store(true)
+		r.release(nil, everyone)
+		return
+	}
+	hasReleased := r.release(nil, (*waiter).hasEnded)
+	switch {
+	case len(r.waiting) == 0:
+	case !hasReleased && (hasRested || r.isAlone() && r.place[0].order == 0): // then no run was past the place
+		d := r.Divergence(r.waiting[0].Call)
+		d.Patch = r.patches.unasked[0]
+		r.diverge(d)
+	default:
+		r.arm(r.patienceNow(), true)
+	}
+}
+
+func (r *Replay) diverge(d *Divergence) {
+	isAsleep := len(r.place) > 0 && r.place[0].suspends() && r.place[0].order == 0
+	d.MayBeBlocked = !isAsleep && slices.ContainsFunc(r.waiting, (*waiter).mayBlockOthers)
+	r.stop(d)
+}
+
+func (r *Replay) stop(err error) {
+	r.disarm()
+	r.stopped = cmp.Or(r.stopped, err)
+	r.release(r.stopped, everyone)
+}
+
+// release ends the wait of the selected calls, and reports whether there are any.
+func (r *Replay) release(verdict error, selects func(*waiter) bool) bool {
+	before := len(r.waiting)
+	r.waiting = slices.DeleteFunc(r.waiting, func(w *waiter) bool {
+		if !selects(w) {
+			return false
+		}
+		if verdict == nil && r.schedule() == withGaps && r.hasBranches {
+			w.pause = r.gapBefore(w.saved)
+		}
+		w.verdict <- verdict
+		return true
+	})
+	return len(r.waiting) < before
+}
+
+func (r *Replay) gapBefore(c *savedCall) time.Duration {
+	if r.pauses == nil {
+		r.pauses = r.gaps(min(r.patienceNow(), r.timeLeft()/2))
+	}
+	return r.pauses[c]
+}
+
+func (r *Replay) patienceNow() time.Duration {
+	if r.patience == 0 {
+		r.patience, r.refund = r.opt.Budget.claim(r.holds, r.opt.Timeout)
+	}
+	return r.patience
+}
+
+func (r *Replay) timeLeft() time.Duration {
+	if r.opt.Timeout == 0 {
+		return firstPatience << (doublingsMax + 1)
+	}
+	return max(r.opt.Timeout-time.Since(r.began), 0)
+}
+
+// arm takes the other branches for resting if no call comes for so long. Unless
+// the run would end then, it keeps half of its time for what follows.
+func (r *Replay) arm(wait time.Duration, endsRun bool) {
+	left := r.timeLeft()
+	limit := left / 2
+	if endsRun {
+		limit = left - left/10
+	}
+	arms := r.arms
+	r.timer = time.AfterFunc(min(wait, limit), func() {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		if r.arms == arms {
+			r.advance(true)
+		}
+	})
+}
+
+func (r *Replay) disarm() {
+	if r.timer != nil {
+		r.timer.Stop()
+		r.timer = nil
+		r.arms++
+	}
+}

@@ -1,0 +1,155 @@
+package replay
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// Call is one call of a workflow.
+type Call struct {
+	Name string
+	Kind string // api.CallStep or one of its kin
+}
+
+// The ends of a run, which are new as a new step is.
+var (
+	Return  = Call{Kind: "return"}
+	Restart = Call{Kind: "restart"}
+)
+
+// String names the call in a message.
+func (c Call) String() string {
+	switch c.Kind {
+	case api.CallStep, api.CallWait:
+		return fmt.Sprintf("%s %q", c.Kind, c.Name)
+	case api.CallStart, api.CallResult, api.CallCancel:
+		return fmt.Sprintf("the %s of %q", c.Kind, c.Name)
+	}
+	return "to " + c.Kind
+}
+
+// suspends reports whether the call runs alone, because it may suspend the job.
+func (c Call) suspends() bool { return c.Kind == api.CallWait || c.Kind == api.CallResult }
+
+// savedCall is a call that an earlier run has recorded.
+type savedCall struct {
+	Call
+	row   int    // of its step among all steps
+	order uint32 // 0 if it has not ended, or has ended in format 7
+	time  string // when it was recorded
+
+	hasEnded   bool // so it needs no function and no wait
+	hasFailed  bool
+	isUncaught bool // it has failed, and nothing was recorded after that was told
+	isPlace    bool
+
+	isAsked bool // in this run
+}
+
+// returnsInOrder is false for the calls that return at the end of the replay.
+func (c *savedCall) returnsInOrder() bool { return c.hasEnded && !c.isPlace && !c.isUncaught }
+
+// record has the calls that earlier runs have recorded.
+type record struct {
+	calls   []savedCall // by row
+	byCall  map[Call]*savedCall
+	inOrder []*savedCall // those that return in order, and have one
+	place   []*savedCall
+}
+
+func newRecord(page *api.Steps) record {
+	var r record
+	for row := range page.Items {
+		r.add(row, &page.Items[row])
+	}
+	for i := range page.Failures {
+		r.add(len(page.Items)+i, &page.Failures[i])
+	}
+	r.byCall = make(map[Call]*savedCall, len(r.calls))
+	for i := range r.calls {
+		r.byCall[r.calls[i].Call] = &r.calls[i]
+	}
+	for _, call := range r.placeOf(page) {
+		if r.byCall[call] == nil { // only the place says that a set is awaited
+			r.byCall[call] = &savedCall{Call: call}
+		}
+		r.byCall[call].isPlace = true
+		r.place = append(r.place, r.byCall[call])
+	}
+	for i := range r.calls {
+		if c := &r.calls[i]; c.returnsInOrder() && c.order != 0 {
+			r.inOrder = append(r.inOrder, c)
+		}
+	}
+	slices.SortFunc(r.inOrder, func(a, b *savedCall) int { return cmp.Compare(a.order, b.order) })
+	return r
+}
+
+// add adds the calls of a step.
+func (r *record) add(row int, s *api.Step) {
+	c := savedCall{Call: Call{s.Name, api.CallWait}, row: row, order: s.Order, time: cmp.Or(s.Ended, s.Time)}
+	c.isUncaught = s.State == api.StepFailed
+	c.hasFailed = c.isUncaught || s.State == api.StepCaught
+	c.hasEnded = c.hasFailed || s.State == api.StepDone || s.State == api.StepTimedOut
+	switch s.Kind {
+	case api.StepValue:
+		c.Kind = api.CallStep
+	case api.StepSet:
+		c.Kind = api.CallResult
+		start := savedCall{Call: Call{s.Name, api.CallStart}, row: row, order: s.StartOrder, time: s.Time, hasEnded: s.State != api.StepSpawning}
+		r.calls = append(r.calls, start)
+		if s.Cancelled {
+			r.calls = append(r.calls, savedCall{Call: Call{s.Name, api.CallCancel}, row: row, order: s.CancelOrder, hasEnded: true})
+		}
+		if !c.hasEnded {
+			return
+		}
+	}
+	r.calls = append(r.calls, c)
+}
+
+// placeOf guesses the place if the broker keeps none, which is good enough for
+// the status. A child's result may have come at any time after its row.
+func (r *record) placeOf(page *api.Steps) (place []Call) {
+	if page.Place != nil {
+		for _, c := range page.Place.Calls {
+			place = append(place, Call{c.Name, c.Call})
+		}
+		return place
+	}
+	for i := range r.calls {
+		if c := &r.calls[i]; i == len(r.calls)-1 || c.Kind == api.CallResult {
+			place = append(place, c.Call)
+		}
+	}
+	return place
+}
+
+// gaps returns how long after its predecessor each call ended. They are
+// shortened so that their sum is at most total.
+func (r *record) gaps(total time.Duration) map[*savedCall]time.Duration {
+	gaps := map[*savedCall]time.Duration{}
+	var before time.Time
+	var sum time.Duration
+	for _, c := range slices.Concat(r.inOrder, r.place) {
+		ended, err := time.Parse(time.RFC3339, c.time)
+		if err != nil {
+			continue
+		}
+		if !before.IsZero() && !c.suspends() { // a wait has no rival
+			gaps[c] = min(max(ended.Sub(before), 0), total)
+			sum += gaps[c]
+		}
+		before = ended
+	}
+	if sum > total {
+		for c, gap := range gaps {
+			gaps[c] = time.Duration(float64(gap) * float64(total) / float64(sum))
+		}
+	}
+	return gaps
+}

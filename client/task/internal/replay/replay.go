@@ -1,0 +1,239 @@
+package replay
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// Options configure a Replay.
+type Options struct {
+	Checks  bool
+	Retired []string      // patches
+	Timeout time.Duration // of the run, or 0
+	Budget  *Budget       // nil for no limit
+	Proof   *Proof        // lets the new calls of blocked branches go on
+}
+
+// Replay is the way of one run back to its place. Its methods may be called from
+// any goroutine.
+//
+// Invariant 1: once it is open, it is not replaying and nothing waits.
+// Invariant 2: while a call waits, a goroutine has the turn or the timer runs.
+type Replay struct {
+	opt   Options
+	holds uint32
+	began time.Time
+
+	isReplaying atomic.Bool
+	isOpen      atomic.Bool // new calls go on
+
+	mu sync.Mutex
+	record
+	patches     patches
+	asked       int  // saved calls
+	hasBranches bool // a goroutine other than that of Main has asked
+	// Saved calls before these that were not asked for have left the code.
+	forgottenOrder uint32
+	forgottenRow   int
+	stopped        error // why no call goes on
+
+	gate
+	early atomic.Pointer[waiter] // the new call that ended an unchecked replay
+
+	isProbe      bool
+	probeFailsAt time.Time // zero until a run of the probe has made a new call
+}
+
+// New returns the replay of a run that has read page.
+func New(page *api.Steps, opt Options) *Replay {
+	r := &Replay{opt: opt, holds: page.Holds, patches: newPatches(page.Patches, opt.Retired)}
+	if len(page.Items)+len(page.Failures) > 0 {
+		r.record = newRecord(page)
+	}
+	if !opt.Checks {
+		r.patches.unasked = nil
+	}
+	r.isReplaying.Store(len(r.place) > 0)
+	r.isOpen.Store(len(r.place) == 0 && len(r.patches.unasked) == 0)
+	if opt.Timeout != 0 {
+		r.began = time.Now()
+	}
+	return r
+}
+
+// IsReplaying reports whether the run has yet to come back to its place.
+func (r *Replay) IsReplaying() bool { return r.isReplaying.Load() }
+
+// IsOpen reports whether the run may do new things. That is after the replay,
+// once it has asked for its patches.
+func (r *Replay) IsOpen() bool { return r.isOpen.Load() }
+
+// Checks reports whether the run has a place that it must come back to.
+func (r *Replay) Checks() bool { return r.opt.Checks && len(r.place) > 0 }
+
+// HasMissed reports whether a run without the check has made a new call before
+// its place.
+func (r *Replay) HasMissed() bool { return r.early.Load() != nil }
+
+// Asked counts the saved calls that the replay has been asked for.
+func (r *Replay) Asked() int {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.asked
+}
+
+// HasBranches reports whether a call has come from a further goroutine.
+func (r *Replay) HasBranches() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.hasBranches
+}
+
+// Ask waits until the call may return what is saved, or may go on. Pass must
+// follow, unless it fails: with a *Divergence, with the error of Stop, or because
+// ctx of a new call is cancelled.
+func (r *Replay) Ask(ctx context.Context, c Call) error {
+	if r.isOpen.Load() && !r.HasMissed() {
+		return nil
+	}
+	w := &waiter{Call: c, saved: r.byCall[c], inBranch: inBranch()}
+	if w.isNew() && ctx.Err() == context.Canceled {
+		return nil // it is about to fail, as it may have in the last run
+	}
+	r.shuffle(w)
+
+	r.mu.Lock()
+	isRepeat := w.saved != nil && w.saved.isAsked
+	r.note(w)
+	switch {
+	case r.isProbe:
+		return r.askInProbe(w)
+	case !r.opt.Checks:
+		r.follow(w)
+		r.mu.Unlock()
+		return nil
+	case r.stopped != nil || r.isOpen.Load() || isRepeat && w.hasEnded():
+		defer r.mu.Unlock()
+		return r.stopped
+	}
+	w.verdict = make(chan error, 1)
+	r.waiting = append(r.waiting, w)
+	r.advance(false)
+	r.mu.Unlock()
+	return r.await(ctx, w)
+}
+
+// note marks a call as asked for.
+func (r *Replay) note(w *waiter) {
+	c := w.saved
+	isBeforePlace := !r.isOpen.Load() || !r.isPlaceAsked()
+	r.hasBranches = r.hasBranches || w.inBranch && isBeforePlace
+	if c == nil || c.isAsked {
+		return
+	}
+	c.isAsked = true
+	if !r.isOpen.Load() {
+		r.asked++
+	}
+	// A wait runs alone, so all branches before it have ended. One with a renamed
+	// call would be waiting now, or in a probe would have failed.
+	if !c.suspends() || r.firstNew() != nil || !r.probeFailsAt.IsZero() {
+		return
+	}
+	r.forgottenOrder, r.forgottenRow = max(r.forgottenOrder, c.order), max(r.forgottenRow, c.row)
+	if c.isPlace {
+		r.forgottenRow = len(r.calls)
+	}
+}
+
+// isExpected reports whether a branch may still ask for the call.
+func (r *Replay) isExpected(c *savedCall) bool {
+	return !c.isAsked && c.row >= r.forgottenRow && (c.order == 0 || c.order > r.forgottenOrder)
+}
+
+// firstMissing returns a saved call that a new one could stand for, or nil. A
+// result and a cancel have no name of their own.
+func (r *Replay) firstMissing() *savedCall {
+	for i := range r.calls {
+		if c := &r.calls[i]; r.isExpected(c) && c.Kind != api.CallResult && c.Kind != api.CallCancel {
+			return c
+		}
+	}
+	return nil
+}
+
+func (r *Replay) isPlaceAsked() bool {
+	return !slices.ContainsFunc(r.place, func(c *savedCall) bool { return !c.isAsked })
+}
+
+// hasArrived is also true for a failure that is not caught yet. Its handler
+// comes next, whatever other branches have recorded since.
+func (r *Replay) hasArrived() bool {
+	return r.isPlaceAsked() || slices.ContainsFunc(r.calls, func(c savedCall) bool { return c.isUncaught && c.isAsked })
+}
+
+// follow ends a replay without the check.
+func (r *Replay) follow(w *waiter) {
+	switch {
+	case r.isOpen.Load():
+		return
+	case w.isNew() && !r.hasArrived():
+		r.early.Store(w)
+	case !w.hasEnded() || w.saved.isUncaught:
+	case !r.isPlaceAsked() || w.inBranch && r.firstMissing() != nil:
+		return
+	}
+	r.isReplaying.Store(false)
+	r.isOpen.Store(true)
+}
+
+// Unchecked returns how a run without the check has left its path, or nil if
+// unchanged code could have done the same. Call it when the run is over.
+func (r *Replay) Unchecked() *Divergence {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	early := r.early.Load()
+	if early == nil {
+		return nil
+	}
+	// Branches take a new order in each run. But they all come before a wait, and
+	// a race that had another winner would have left a saved step aside.
+	if r.hasBranches {
+		isLeftAside := func(c savedCall) bool { return !c.isAsked && !c.isPlace }
+		if !r.place[0].suspends() || r.isPlaceAsked() || slices.ContainsFunc(r.calls, isLeftAside) {
+			return nil
+		}
+	}
+	return r.Divergence(early.Call)
+}
+
+// Divergence returns that of a run that wants a call which is not its place.
+func (r *Replay) Divergence(wanted Call) *Divergence {
+	d := &Divergence{Wanted: wanted}
+	for _, c := range r.place {
+		d.Place = append(d.Place, c.Call)
+	}
+	return d
+}
+
+// Misfit returns the Divergence of a run that has met a problem in its replay.
+func (r *Replay) Misfit(problem error) *Divergence {
+	d := r.Divergence(Call{})
+	d.Problem = problem.Error()
+	return d
+}
+
+// Stop fails the calls that wait, and all later ones. The first error stays.
+func (r *Replay) Stop(err error) {
+	if r.isOpen.Load() || r.isProbe {
+		return
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.stop(err)
+}

@@ -1,0 +1,289 @@
+package task
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/client/core"
+	"github.com/mortarmq/mortarmq/client/task/internal/replay"
+	"github.com/mortarmq/mortarmq/internal/hooks"
+	"github.com/mortarmq/mortarmq/internal/workflow"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+const (
+	// placeFormat is the first format version in which a broker keeps places.
+	placeFormat = 8
+	// placePause is how long a checked job waits for such a broker.
+	placePause = 30 * time.Second
+)
+
+var (
+	errNoPlace = errors.New("CheckReplay needs a broker with format version 8, which keeps where a run has stopped: " +
+		"upgrade the broker and remove its pin of format_version, or leave the option out until then")
+	// errRunAgain ends a run whose replay was only blocked. Another follows at
+	// once, in the same delivery.
+	errRunAgain = errors.New("mortarmq: the replay begins again")
+)
+
+// Patched tells old runs of a workflow from new ones, so that a change of its
+// code holds none of them:
+//
+//	threshold := 50
+//	if task.Patched(ctx, "higher-threshold") {
+//		threshold = 200
+//	}
+//
+// It is false in a run that is replaying when it first gets here, and otherwise
+// true, also without a job. The answer is saved, and stays until a restart. Once
+// App.Check finds no false answer, remove the old path and list name in
+// Options.RetiredPatches.
+//
+// It needs CheckReplay, and must be called outside steps. Otherwise the run
+// fails.
+func Patched(ctx context.Context, name string) bool {
+	r := runOf(ctx)
+	if r == nil {
+		return true
+	}
+	err := wire.CheckStepName([]byte(name))
+	if step := ctx.Value(stepKey{}); step != nil {
+		err = fmt.Errorf("it is inside step %q, which a later run skips: move it out", step)
+	} else if !r.isChecked {
+		err = errors.New("it needs CheckReplay, in the options of a strict app or task")
+	}
+	if err != nil {
+		_ = r.endWith(fmt.Errorf("mortarmq: the patch %q: %w", name, err))
+		return false
+	}
+	return r.replay.Patched(name)
+}
+
+// PatchNames is a list of patches that leaves Options comparable. Get it from
+// Patches.
+type PatchNames struct{ lines string }
+
+// Patches returns the names for Options.RetiredPatches.
+func Patches(names ...string) PatchNames { return PatchNames{strings.Join(names, "\n")} }
+
+func (p PatchNames) list() []string {
+	if p.lines == "" {
+		return nil
+	}
+	return strings.Split(p.lines, "\n")
+}
+
+// checksReplay reports whether the app declares the check for a task.
+func (a *App) checksReplay(task string) bool {
+	return *cmp.Or(a.routes[task].CheckReplay, &a.opt.CheckReplay) && a.strictness(task).isStrict()
+}
+
+// requirePlaces fails if the queue has a checked task, and its broker is known
+// to keep no places.
+func (a *App) requirePlaces(ctx context.Context, queue string) error {
+	for task, route := range a.routes {
+		if route.Queue != queue || !a.checksReplay(task) {
+			continue
+		}
+		if found, err := a.c.Queue(ctx, queue); err == nil && found.FormatVersion < placeFormat {
+			return fmt.Errorf("mortarmq: task %s: %w", task, errNoPlace)
+		}
+		break
+	}
+	return nil
+}
+
+// beginReplay follows load. proof may be nil.
+func (r *run) beginReplay(proof *replay.Proof) {
+	route := r.app.routes[r.task]
+	retired := route.RetiredPatches.list()
+	// Without the second part, the deploy that adds both a patch and the check
+	// would let its old workers mix the two paths.
+	r.isChecked = r.app.checksReplay(r.task) || len(replay.Binding(r.page.Patches, retired)) > 0
+	r.isChecked = r.isChecked || r.isDry // App.Check also looks at the tasks without the option
+	opt := replay.Options{Checks: r.isChecked && !r.page.Proceed, Retired: retired, Timeout: route.Timeout, Proof: proof}
+	if r.delivery != nil && !r.isDry {
+		opt.Budget = &r.app.patience
+	}
+	r.replay, r.hasProof = replay.New(r.page, opt), proof != nil
+}
+
+// ask waits until the replay lets a call go on. A divergence ends the run.
+func (r *run) ask(ctx context.Context, c replay.Call) error {
+	err := r.replay.Ask(ctx, c)
+	if d, ok := err.(*replay.Divergence); ok {
+		return r.diverge(d)
+	}
+	return err
+}
+
+// misfit ends a checked run that cannot read what an earlier one has saved, so
+// that its job is held. In any other run it returns err, which may be nil.
+func (r *run) misfit(err error) error {
+	if err == nil || !r.replay.Checks() || r.hasGoneOn.Load() {
+		return err
+	}
+	return r.diverge(r.replay.Misfit(err))
+}
+
+func (r *run) diverge(d *replay.Divergence) error {
+	version := r.app.opt.Version
+	if r.delivery != nil {
+		version = cmp.Or(hooks.WorkerVersion(r.delivery), version)
+	}
+	cure := "Roll the deploy back, or keep the old path for old runs with task.Patched. " +
+		"If the code is unchanged, put what differs between runs into a step, such as a query, the time or the order of a map."
+	if d.Patch != "" {
+		cure = "Roll forward to the code with task.Patched, or if that was removed, list the patch in Options.RetiredPatches."
+	}
+	if d.MayBeBlocked {
+		cure += " Take a semaphore before its goroutine starts, as errgroup's SetLimit does."
+	}
+	if r.delivery != nil {
+		cure += fmt.Sprintf(" To go on under this code, run: mortarmq jobs proceed %s %s", r.queue, r.delivery.JobID())
+	}
+	return r.endWith(&workflow.Diverged{Err: fmt.Errorf("task %s (version %s) has diverged: %w\n  %s", r.task, cmp.Or(version, "unknown"), d, cure)})
+}
+
+// divergenceIn returns the cause of a run that has diverged, or nil.
+func divergenceIn(err error) *replay.Divergence {
+	d, _ := errors.AsType[*replay.Divergence](err)
+	return d
+}
+
+// endReplay follows the function, whose error is err. A return is new as a call
+// is, and so is an error that would end the job.
+func (r *run) endReplay(ctx context.Context, err error) {
+	if r.endWith(nil) != nil {
+		return
+	}
+	isFinal := err != nil && r.replay.IsReplaying() && r.isFinalError(ctx, err)
+	if err == nil || isFinal {
+		refusal := r.replay.Ask(context.WithoutCancel(ctx), replay.Return)
+		if d := divergenceIn(refusal); d != nil {
+			if isFinal && d.Wanted == replay.Return {
+				d.Problem = err.Error()
+			}
+			refusal = r.diverge(d)
+		}
+		_ = r.endWith(refusal)
+	}
+	_ = r.endWith(r.storeDeferredStatus(ctx, true))
+}
+
+// isFinalError reports whether no retry under this code would do better.
+func (r *run) isFinalError(ctx context.Context, err error) bool {
+	isTold := slices.ContainsFunc(r.toldFailures(), func(f *toldFailure) bool { return errors.Is(err, f.err) })
+	return isTold || settlementOf(err) == core.SettleReject || r.rejects(ctx, err) || errors.Is(err, errWrongArguments)
+}
+
+// warnOfUnchecked tells a strict task of a run that the check would have held.
+func (r *run) warnOfUnchecked() {
+	if r.isChecked || r.page.Place == nil || r.page.Proceed || !r.isStrict() {
+		return
+	}
+	if d := r.replay.Unchecked(); d != nil {
+		r.warn("a new call, "+d.Wanted.String(), fmt.Errorf("a run has left the path of its earlier runs, and goes on: %w. "+
+			"Set CheckReplay to hold such a run", d))
+	}
+}
+
+// saveDecisions saves the failures that the function has caught, and the answers
+// of its patches. It precedes every new effect, which may depend on them.
+func (r *run) saveDecisions(ctx context.Context) error {
+	r.saving.Lock()
+	defer r.saving.Unlock()
+	if err := r.saveFailures(ctx); err != nil || !r.isChecked {
+		return err
+	}
+	for _, p := range r.replay.TakeUnsaved() {
+		o, err := r.change(ctx, request{Action: wire.WorkflowPatch, Name: p.Name, Value: strconv.AppendBool(nil, p.Value)})
+		if err == nil && o.Patch.Value != p.Value {
+			err = client.Release(fmt.Errorf("the patch %q has another saved answer, so the run begins again", p.Name))
+		}
+		if err != nil {
+			return r.endWith(err)
+		}
+	}
+	return nil
+}
+
+// probe follows a run that has ended with err. If its replay was only blocked,
+// probe keeps the proof of that for the next run, and returns errRunAgain.
+func (r *run) probe(ctx context.Context, err error) error {
+	if d := divergenceIn(err); d == nil || !d.MayBeBlocked || r.hasProof {
+		return err
+	}
+	r.proof = replay.Probe(r.page, r.app.routes[r.task].RetiredPatches.list(), func(probe *replay.Replay) bool {
+		dry := r.dryCopy(r.page)
+		dry.replay, dry.isChecked, dry.isProbe = probe, true, true
+		return divergenceIn(dry.callAgain(ctx)) == nil && ctx.Err() == nil
+	})
+	if r.proof == nil {
+		return err
+	}
+	return errRunAgain
+}
+
+// dryCopy returns a run of the same job that changes nothing. It has no replay.
+func (r *run) dryCopy(page *api.Steps) *run {
+	dry := r.app.newRun(r.queue, r.task, r.id, dryStore{r.store})
+	dry.delivery, dry.args, dry.isDry = r.delivery, r.args, true
+	dry.load(page)
+	return dry
+}
+
+// callAgain calls the function with arguments that no run has touched.
+func (r *run) callAgain(ctx context.Context) error {
+	f, err := r.app.route(r.task, r.args, len(r.page.Items) > 0)
+	if err == nil {
+		_, err = r.call(context.WithValue(ctx, runKey{}, r), f)
+	}
+	return err
+}
+
+// rehearse replays the job as a worker would, and changes nothing. It returns
+// the last dry run, and its error.
+func (r *run) rehearse(ctx context.Context) (dry *run, err error) {
+	page := *r.page
+	page.Holds = 0
+	var proof *replay.Proof
+	for {
+		dry = r.dryCopy(&page)
+		dry.stopsAtPlace = r.stopsAtPlace
+		dry.beginReplay(proof)
+		err = dry.callAgain(ctx)
+		switch {
+		case errors.Is(err, errRunAgain):
+			proof = dry.proof
+		case divergenceIn(err) != nil && dry.replay.HasBranches() && page.Holds+1 < replay.Schedules:
+			page.Holds++ // as the next offer would
+		default:
+			return dry, err
+		}
+	}
+}
+
+// notRunError ends a dry run at a call that no earlier run has answered.
+type notRunError struct{ replay.Call }
+
+func notRun(c call) error { return notRunError{replay.Call{Name: c.name, Kind: c.role}} }
+
+func (notRunError) Error() string { return replay.ErrNotRun.Error() }
+func (notRunError) Unwrap() error { return replay.ErrNotRun }
+
+// refuseInDryRun keeps code outside steps from changing other jobs.
+func (a *App) refuseInDryRun(ctx context.Context, what string) error {
+	if r := runOf(ctx); r != nil && r.isDry || a.checks.Load() > 0 {
+		return fmt.Errorf("mortarmq: %s is refused in a run that only replays its workflow: put it into a step", what)
+	}
+	return nil
+}
