@@ -50,7 +50,7 @@ class Results(Sequence[R], Paged):
         step: JSON,
         task: Definition,
         as_outcomes: bool,
-        misfit: Callable[[str, Exception], BaseException],
+        misfit: Callable[[str, Exception], BaseException] = lambda _, error: error,
     ) -> None:
         self._run = run
         self._misfit = misfit
