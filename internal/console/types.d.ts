@@ -28,7 +28,8 @@ interface Peer { node_id: number; client_addr: string; role: string; connected: 
 interface Broker { node_id: number; version: string; uptime_s: number; connections: number; level: string; reason?: string; warnings?: string[]; role?: string; peers?: Peer[] }
 interface Counts {
   ready: number; in_flight: number; delayed: number; blocked: number; dead: number; in_per_second: number; out_per_second: number;
-  retrying: number; suspended: number; ready_letters: number; blocked_letters: number; done_per_second: number; failed_per_second: number
+  retrying: number; suspended: number; ready_letters: number; blocked_letters: number; done_per_second: number; failed_per_second: number;
+  held_jobs: number
 }
 interface Workforce { workers: number; on_probation: number; failing: number }
 interface GroupOverview extends Counts, Workforce {
@@ -52,7 +53,7 @@ interface Backlog { ready: number; in_flight: number; delayed: number; blocked: 
 interface GroupPartition extends Backlog { partition: number; member: string; lag: number; floor: string; dead: number; oldest_delivery_ms: number }
 interface Group extends Backlog {
   topic: string; kind: string; order?: string; lag: number; receives: number; state: string; members: number; held?: string;
-  items: GroupPartition[]; settings: Setting[]; done?: number; suspended?: number
+  items: GroupPartition[]; settings: Setting[]; done?: number; suspended?: number; held_jobs?: number
 }
 interface Header { name: string; value: string; value_encoding?: string }
 interface Message {
@@ -75,7 +76,8 @@ interface Job {
   workflow?: string; waits_for?: WorkflowStep; parent?: { queue: string; job: string; set: string; index: number };
   queue?: string; version?: string; error_summary?: string; value_cut?: boolean; runs?: Run[]; covered?: Coverage; run_ms?: number;
   on_dead?: string; on_cancel?: string; hooks?: { on: string; state: string; queue?: string; job?: string }[];
-  restarts?: number; untaken_signals?: number; needs_newer_worker?: boolean
+  restarts?: number; untaken_signals?: number; needs_newer_worker?: boolean; checked?: boolean; steps_gone?: boolean;
+  held?: { version?: string; since: string; count: number }
 }
 interface Run {
   attempt: number; outcome: string; worker?: string; version?: string; started?: string; ended?: string;
@@ -90,14 +92,15 @@ interface TaskHistory { items: TaskSeries[]; step_ms: number; complete: boolean;
 interface WorkflowStep {
   name: string; kind: string; state: string; time: string; ended?: string; until?: string; signal?: string; value?: unknown; preview?: string;
   queue?: string; children?: { spawned: number; done: number; failed: number };
-  error?: { type: string; message: string }; winner?: { kind: string; name: string }; revision?: number;
+  error?: { type: string; message: string }; winner?: { kind: string; name: string }; revision?: number; duration_ms?: number;
   shown?: ChildJob[] // the console adds them
 }
 interface ChildJob extends Partial<Job> { state: string; index?: number }
 interface Signal { name: string; set_aside?: boolean }
 interface StatusEntry { key: string; value?: unknown; preview?: string }
-interface StepsPage { items: WorkflowStep[]; failures?: WorkflowStep[]; signals?: Signal[]; status?: StatusEntry[]; next?: string }
-interface Workflow { steps: WorkflowStep[]; signals: Signal[]; status: StatusEntry[]; formerChildren: Job[] }
+interface Patch { name: string; value: boolean }
+interface StepsPage { items: WorkflowStep[]; failures?: WorkflowStep[]; signals?: Signal[]; status?: StatusEntry[]; patches?: Patch[]; next?: string }
+interface Workflow { steps: WorkflowStep[]; signals: Signal[]; status: StatusEntry[]; patches: Patch[]; formerChildren: Job[] }
 interface FinishedJob extends Job { wait_ms: number; run_ms: number }
 interface Task { task: string; successes: number; failures: number; per_minute: number; run_mean_ms: number; run_p95_ms: number; run_max_ms: number }
 interface Step { changed: number; warning?: string; refused?: number; refusal?: string; selected?: number; until?: string; next?: string }

@@ -7,40 +7,47 @@ import (
 	"encoding/json"
 	"io"
 	"net/http"
+	"strings"
 	"testing"
 )
+
+// call sends a request to the HTTP port, as a worker of version v2.
+func (n *node) call(method, path string, body object) []byte {
+	n.t.Helper()
+	var content []byte
+	if body != nil {
+		content = must(json.Marshal(body))
+	}
+	url := "http://" + n.HTTPAddr() + "/v1/topics/" + path
+	request := must(http.NewRequestWithContext(n.t.Context(), method, url, bytes.NewReader(content)))
+	request.Header.Set("Mortarmq-Workflows", "3")
+	request.Header.Set("Mortarmq-Worker-Version", "v2")
+	response := must(http.DefaultClient.Do(request))
+	defer response.Body.Close()
+	answer := must(io.ReadAll(response.Body))
+	if response.StatusCode >= 300 || bytes.Contains(answer, []byte(`{"error":{`)) {
+		n.t.Fatalf("%s: %s", path, answer)
+	}
+	return answer
+}
+
+// receiveOverHTTP returns the receipt of a queue's next job.
+func (n *node) receiveOverHTTP(queue string) string {
+	n.t.Helper()
+	var page struct{ Items []struct{ Receipt string } }
+	must(0, json.Unmarshal(n.call("POST", queue+"/receive?max=1&wait=60s&lease=10m&worker=web-1", nil), &page))
+	if len(page.Items) == 0 {
+		n.t.Fatalf("%s has no job", queue)
+	}
+	return page.Items[0].Receipt
+}
 
 // Goal: the page of a workflow shows its steps, its children and its wait, and
 // can retry, signal and cancel it.
 func TestWorkflow(t *testing.T) {
 	t.Parallel()
 	p, n := newTab(t), openNode(t, "", map[string]string{"listen_http": "127.0.0.1:0"})
-	call := func(method, path string, body object) []byte {
-		t.Helper()
-		var content []byte
-		if body != nil {
-			content = must(json.Marshal(body))
-		}
-		url := "http://" + n.HTTPAddr() + "/v1/topics/" + path
-		request := must(http.NewRequestWithContext(t.Context(), method, url, bytes.NewReader(content)))
-		request.Header.Set("Mortarmq-Workflows", "2")
-		response := must(http.DefaultClient.Do(request))
-		defer response.Body.Close()
-		answer := must(io.ReadAll(response.Body))
-		if response.StatusCode >= 300 || bytes.Contains(answer, []byte(`{"error":{`)) {
-			t.Fatalf("%s: %s", path, answer)
-		}
-		return answer
-	}
-	receive := func(queue string) string {
-		t.Helper()
-		var page struct{ Items []struct{ Receipt string } }
-		must(0, json.Unmarshal(call("POST", queue+"/receive?max=1&wait=60s&lease=10m", nil), &page))
-		if len(page.Items) == 0 {
-			t.Fatalf("%s has no job", queue)
-		}
-		return page.Items[0].Receipt
-	}
+	call, receive := n.call, n.receiveOverHTTP
 	reject := func(queue, receipt, text string) {
 		call("POST", queue+"/nack", object{"receipts": []string{receipt}, "reject": true, "text": text})
 	}
@@ -112,4 +119,73 @@ func TestWorkflow(t *testing.T) {
 	p.click("dialog button", "Forget and retry")
 	p.see("Began as")
 	p.lacks("at sea")
+}
+
+// Goal: a held workflow is named on the first page, with its error and its
+// cures, and can be woken and let go on.
+func TestHeldWorkflow(t *testing.T) {
+	t.Parallel()
+	p, n := newTab(t), openNode(t, "", map[string]string{"listen_http": "127.0.0.1:0", "history_ms": "7d"})
+	n.call("PUT", "refunds", object{"queue": true})
+	n.call("POST", "refunds/batch", object{"task": "refund", "value": `{"amount":120}`})
+	receipt := n.receiveOverHTTP("refunds")
+	n.call("POST", "refunds/step", object{"receipt": receipt, "action": "patch", "name": "fraud-check", "value": false})
+	n.call("POST", "refunds/wait", object{"receipt": receipt, "name": "approval", "kind": "signal"})
+
+	p.visit(n.url)
+	p.open("queue?topic=refunds")
+	p.click(".rows a", "refund")
+	p.click(".bar button", "Wake")
+	why := `task refund (version v2) wanted step "<b>pay</b>", but its last run stopped at wait "approval"`
+	n.call("POST", "refunds/nack", object{"receipts": []string{n.receiveOverHTTP("refunds")}, "diverged": true, "text": why})
+	p.see("Why it is held", why, "Roll the deploy back.", "Held since", "fraud-check: old path")
+	p.pictureIfAsked("held", 760)
+
+	p.open("")
+	p.see("but workflows are held", "1 workflow is held", why)
+	p.pictureIfAsked("held-overview", 760)
+	p.click("main a", "1 workflow is held")
+	p.see("Held jobs", "v2")
+	p.pictureIfAsked("held-list", 640)
+	p.click(".head button", "Proceed all")
+	p.see("gives up its open waits")
+	p.click("dialog button", "Proceed with 1 held job")
+	p.see("Proceeding: 1 job.", "No job is held.")
+}
+
+// Goal: a finished workflow shows how long its steps took, opens their cut
+// values, and says when they are gone.
+func TestFinishedWorkflow(t *testing.T) {
+	t.Parallel()
+	p, n := newTab(t), openNode(t, "", map[string]string{"listen_http": "127.0.0.1:0", "history_ms": "7d", "history_steps": "true"})
+	n.call("PUT", "refunds", object{"queue": true, "settings": object{"keep_finished_ms": "1s"}})
+	n.call("POST", "refunds/batch", object{"task": "refund", "value": `{"amount":120}`})
+	receipt, long := n.receiveOverHTTP("refunds"), strings.Repeat("long ", 100)
+	n.call("POST", "refunds/save", object{"items": []object{{"receipt": receipt, "name": "pay", "value": object{"note": long + "end of step"}, "duration_ms": 2500}}})
+	n.call("POST", "refunds/step", object{"receipt": receipt, "action": "status", "name": "phase", "value": long + "end of status", "version": 1})
+	n.call("POST", "refunds/ack", object{"receipts": []string{receipt}, "results": object{receipt: strings.Repeat(long, 150) + "end of result"}})
+
+	p.visit(n.url)
+	p.open("search?topic=refunds&text=end+of+status")
+	p.click(".rows a", "refund")
+	p.see("pay step done 2.5 s")
+	p.lacks("end of")
+	p.pictureIfAsked("finished", 1300)
+	for button, end := range map[string]string{".timeline .cut": "end of step", "dd .cut": "end of status", "p button": "end of result"} {
+		p.click(button, "Show all")
+		p.see(end)
+		p.pictureIfAsked(end, 760)
+		p.click("dialog button", "Close")
+	}
+
+	n.call("PATCH", "refunds", object{"settings": object{"history_steps": "false"}})
+	p.see("The steps, signals and result of this workflow are gone.", "keep_finished_ms", "history_steps")
+	p.pictureIfAsked("gone", 640)
+}
+
+// pictureIfAsked takes a screenshot that is not for the manual.
+func (p *tab) pictureIfAsked(name string, height int) {
+	if *screenshots != "" && *everyPage {
+		p.picture(name, height)
+	}
 }

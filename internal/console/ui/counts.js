@@ -11,7 +11,7 @@ import { get } from "./api.js";
  */
 export const apart = (c) => ({
   ...c, ready: c.ready - c.ready_letters, blocked: c.blocked - c.blocked_letters,
-  delayed: c.delayed - c.retrying - (c.suspended ?? 0), suspended: c.suspended ?? 0,
+  delayed: c.delayed - c.retrying - (c.suspended ?? 0), suspended: c.suspended ?? 0, held_jobs: c.held_jobs ?? 0,
   dead: c.dead + c.ready_letters + c.blocked_letters,
 });
 

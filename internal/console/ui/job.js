@@ -6,11 +6,11 @@ import { h, update } from "./dom.js";
 import { duration, number, sentence, time } from "./format.js";
 import { coverage, readJob } from "./history.js";
 import { progressBar } from "./jobcells.js";
-import { cancel, changeJobs, changeMatching, retry } from "./jobchanges.js";
-import { facts, shortened, shownBytes, value } from "./payload.js";
+import { cancel, changeJobs, changeMatching, proceed, retry } from "./jobchanges.js";
+import { facts, savedValue, shortened, shownBytes, value, wholeValue } from "./payload.js";
 import { timelineCard } from "./timeline.js";
-import { action, ask, badge, card, groupName, jobLink, link, moment, note, stateBadge } from "./widgets.js";
-import { cancelTree, resume, retryFromStep, sendSignal, skipFailed, waitsFor, WorkflowReader } from "./workflow.js";
+import { action, ask, badge, card, groupName, jobLink, link, moment, note, stateBadge, stateOf } from "./widgets.js";
+import { cancelTree, readStatusValue, readStepValue, resume, retryFromStep, sendSignal, skipFailed, waitsFor, wake, WorkflowReader } from "./workflow.js";
 
 // A job with a large value is read again only after so long.
 const largeRefreshMs = 30_000;
@@ -22,6 +22,7 @@ const meanings = {
   delayed: "It has not started, and is not due yet.",
   running: "A worker has it.",
   retrying: "An attempt has failed, and the next one is not due yet.",
+  held: "Its code no longer fits its saved steps. Nothing new has run, and it keeps its attempts and signals.",
   done: "It has succeeded.",
   dead: "It was rejected, or has used up its attempts.",
   forgotten: "It has ended, and it is no longer known how.",
@@ -32,7 +33,9 @@ function meaning(j) {
   if (j.cancelling) return "It is cancelled, and its worker has not stopped yet.";
   if (j.dying) return "It will not start again, and waits for its dead letter. A late ack can still make it done.";
   if (j.state === "cancelled" && j.error) return sentence(j.error);
+  if (j.state === "held") return meanings.held;
   if (j.needs_newer_worker && j.state === "ready") return "It waits for a worker whose library is new enough for the workflow calls that it has used.";
+  if (j.checked && j.state === "ready") return "It waits for a worker whose library can check its replay, a limit or the end of a pause.";
   if (j.waits_for) return `It waits for ${waitsFor(j.waits_for)}, and holds no worker.`;
   return meanings[j.state] ?? sentence(j.state);
 }
@@ -56,7 +59,7 @@ export function jobPage(view) {
     } catch (error) {
       throw error instanceof ApiError && error.needsVersion ? new ApiError(400, "", error.message) : error;
     }
-    if (j.suspended) j.state = "suspended";
+    j.state = stateOf(j);
     nextAt = (j.value?.length ?? 0) > shownBytes ? Date.now() + largeRefreshMs : 0;
     const workflow = await reader.read(j);
     const offered = me.may.includes("operate") ? changes(topic, group, j, workflow.steps) : [];
@@ -70,19 +73,41 @@ export function jobPage(view) {
       h("div", { class: "beside facts-right" },
         h("div", { class: "stack" },
           j.progress !== undefined && card("Progress", progressBar(j.progress), value(shortened(JSON.stringify(j.progress)))),
-          j.error && !["cancelled", "done"].includes(j.state) && card("Last error", h("pre", { class: "error", tabindex: 0 }, j.error)),
-          workflow.status.length > 0 && card("Status", facts({}, workflow.status.map((s) => [s.key, h("code", {}, s.preview ?? JSON.stringify(s.value))]))),
+          j.held && heldCard(j),
+          j.steps_gone && card("Steps", note(`The steps${j.result === undefined ? ", signals and result" : " and signals"} of this workflow are gone. `,
+            "They stay for keep_finished_ms, or within the history's time and budget if the queue has history_steps. ",
+            link("settings", { topic }, "See its settings."))),
+          j.error && !j.held && !["cancelled", "done"].includes(j.state) && card("Last error", h("pre", { class: "error", tabindex: 0 }, j.error)),
+          workflow.status.length > 0 && card("Status",
+            facts({}, workflow.status.map((s) => [s.key, savedValue(s.key, s, () => readStatusValue(topic, j, s.key))]))),
           j.result_withheld && card("Result", "You may not see the result of this job."),
-          j.result !== undefined && card("Result", value(shortened(j.result, j.result_encoding))),
-          card(j.task ? "Arguments" : "Value", body ? value(body) : note("It is no longer stored."),
+          j.result !== undefined && card("Result", wholeValue("Result", j.result, j.result_encoding)),
+          card(j.task ? "Arguments" : "Value",
+            j.value !== undefined ? wholeValue(j.task ? "Arguments" : "Value", j.value, j.value_encoding) : note("It is no longer stored."),
             j.value_cut && note("The history has kept only this start.")),
-          timelineCard(j, workflow),
+          timelineCard(j, workflow, (name) => readStepValue(topic, j, name)),
           j.covered && !group && !j.runs && coverage(view, [j.covered], load)),
-        card("", facts({ ...j, bytes: j.value_cut ? undefined : body?.bytes }, factsOf(topic, group, j)))));
+        card("", facts({ ...j, bytes: j.value_cut ? undefined : body?.bytes }, factsOf(topic, group, j, workflow.patches)))));
   };
   return async () => {
     if (Date.now() >= nextAt) await load();
   };
+}
+
+/**
+ * Says why a job is held, and what ends that.
+ * @param {Job} j
+ */
+function heldCard(j) {
+  /** @type {(name: string, text: string) => Child} */
+  const cure = (name, text) => h("li", {}, h("b", {}, name), ` ${text}`);
+  return card("Why it is held",
+    j.error && h("pre", { class: "error", tabindex: 0 }, j.error),
+    h("ul", { class: "cures" },
+      cure("Roll the deploy back.", "The job then goes on by itself."),
+      cure("Deploy a patch,", "so that old workflows keep their path. The job goes on by itself, too."),
+      cure("Let it proceed.", "It gives up its open waits, and takes the new path."),
+      cure("Cancel it.", "Its children are cancelled too.")));
 }
 
 /** @typedef {[verb: string, kind: string, change: () => Promise<unknown>]} Offer */
@@ -111,6 +136,8 @@ function changes(topic, group, j, steps) {
   /** @type {(Offer | false)[]} */
   const all = [
     isWorkflow && ["Signal…", "", () => sendSignal(topic, j)],
+    isWorkflow && Boolean(j.suspended) && ["Wake", "", () => wake(topic, j)],
+    plain(proceed),
     isWorkflow && isDead ? ["Retry", "", () => resume(topic, j)] : plain(retry),
     hasFailed && ["Retry all with this error…", "", () => changeMatching(retry, topic, { group: group || undefined, error: j.error_summary })],
     isDead && steps.length > 0 && ["Retry from a step…", "", () => retryFromStep(topic, j, steps)],
@@ -148,9 +175,10 @@ function hook(j, on, option = "") {
  * @param {string} topic
  * @param {string} group
  * @param {Job} j
+ * @param {Patch[]} patches
  * @returns {[string, Child][]}
  */
-function factsOf(topic, group, j) {
+function factsOf(topic, group, j, patches) {
   const at = (/** @type {string | undefined} */ when) => when && [time(when), " ", h("small", {}, moment(when))];
   const span = (/** @type {string | undefined} */ millis) => millis && duration(Number.parseInt(millis));
   /** @type {[string, Child][]} */
@@ -161,7 +189,8 @@ function factsOf(topic, group, j) {
     ["Parent", j.parent && link("job", { topic: j.parent.queue, job: j.parent.job }, `${j.parent.queue}: ${j.parent.set}, child ${j.parent.index}`)],
     ["Began as", j.workflow && j.workflow !== j.job && jobLink(topic, group, j.workflow)],
     ["Published", at(j.published)],
-    [j.state === "retrying" ? "Next attempt" : "Due", at(j.due)],
+    ["Held since", at(j.held?.since)],
+    [{ retrying: "Next attempt", held: "Next offer" }[j.state] ?? "Due", at(j.due)],
     ["Lease ends", at(j.lease_ends)],
     ["Ended", at(j.ended)],
     ["Reason", j.reason?.replace("_", " ")],
@@ -172,7 +201,8 @@ function factsOf(topic, group, j) {
     ["Longest backoff", span(j.backoff_max)],
     ["Must start within", span(j.expires)],
     [j.state === "running" ? "Worker" : "Last worker", j.worker && link("workers", { topic }, j.worker)],
-    ["Version", j.version],
+    ["Version", j.held?.version ?? j.version],
+    ["Patches", patches.length > 0 && patches.map((x) => h("div", {}, `${x.name}: ${x.value ? "new" : "old"} path`))],
     ["Restarts", j.restarts !== undefined && number(j.restarts)],
     ["Untaken signals", j.untaken_signals !== undefined && number(j.untaken_signals)],
     ["On death", hook(j, "dead", j.on_dead)],

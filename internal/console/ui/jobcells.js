@@ -12,7 +12,7 @@ import { badge, jobLink, link } from "./widgets.js";
 export const jobCell = (topic, group, j) => [
   h("span", { class: "line" },
     j.task ? link("job", { topic, group: group || undefined, job: j.job }, j.task) : jobLink(topic, group, j.job),
-    j.cancelling && badge("warn", "cancelling")),
+    j.cancelling && badge("warn", "cancelling"), j.held && badge("bad", "held")),
   j.name && h("small", { class: "line" }, j.name),
   j.preview && h("code", { class: "line faint" }, j.preview),
 ];

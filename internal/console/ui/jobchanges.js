@@ -1,5 +1,5 @@
-// Cancels, retries and reruns. Each asks first and names the number, except for the
-// retry of one job.
+// Cancels, retries and reruns jobs, and lets held ones proceed. Each asks first and names the number,
+// except for the retry of one job.
 
 import { get, post, queuePath, remove } from "./api.js";
 import { h } from "./dom.js";
@@ -15,10 +15,10 @@ const countedPagesMax = 10;
 
 /** @type {JobChange} */
 export const cancel = {
-  verb: "Cancel", past: "Cancelled", kind: "risky", states: ["ready", "blocked", "running", "retrying", "delayed", "suspended"],
+  verb: "Cancel", past: "Cancelled", kind: "risky", states: ["ready", "blocked", "running", "retrying", "delayed", "suspended", "held"],
   consequence: (state) => (state === "running"
     ? "The worker is told to stop. A job that succeeds all the same is done. Otherwise it never starts again."
-    : `A cancelled job never starts again.${state === "suspended" ? " Its children are cancelled too." : ""} This cannot be undone.`),
+    : `A cancelled job never starts again.${["suspended", "held"].includes(state) ? " Its children are cancelled too." : ""} This cannot be undone.`),
 };
 
 /** @type {JobChange} */
@@ -36,6 +36,13 @@ export const rerun = {
   consequence: () => "For each, a new job gets the same task and arguments, and repeats all its effects. This cannot be undone.",
 };
 
+/** @type {JobChange} */
+export const proceed = {
+  verb: "Proceed", past: "Proceeding", kind: "risky", states: ["held"],
+  consequence: () => "A job that proceeds gives up its open waits, such as one for an approval, and takes whatever path the new code takes. " +
+    "A step that was renamed runs again. This cannot be undone.",
+};
+
 /**
  * @param {JobChange} what
  * @param {JobSelection} s
@@ -45,7 +52,8 @@ export const rerun = {
 function confirm(what, { topic, group, state }, howMany, more) {
   const jobs = `${howMany} ${state} job${howMany === "1" ? "" : "s"}`;
   const consequence = [h("p", {}, what.consequence(state), what === cancel && " A job with on_cancel starts that task."), more && h("p", {}, more)];
-  return ask(`${what.verb} ${jobs} of ${group || topic}?`, consequence, `${what.verb} ${jobs}`, what === cancel ? "danger" : "primary");
+  const verb = what === proceed ? "Proceed with" : what.verb;
+  return ask(`${verb} ${jobs} of ${group || topic}?`, consequence, `${verb} ${jobs}`, what === cancel || what === proceed ? "danger" : "primary");
 }
 
 /**

@@ -5,7 +5,7 @@ import { ApiError, get, queuePath } from "./api.js";
 import { h, update } from "./dom.js";
 import { counted, number, sentence } from "./format.js";
 import { errorLink, jobCell, progressCell } from "./jobcells.js";
-import { cancel, changeAll, changeJobs, retry } from "./jobchanges.js";
+import { cancel, changeAll, changeJobs, proceed, retry } from "./jobchanges.js";
 import { inline } from "./payload.js";
 import { action, card, figure, filterInput, isInUse, moment, note, table } from "./widgets.js";
 import { waitsFor } from "./workflow.js";
@@ -17,7 +17,7 @@ const fillMs = 250;
 /** @type {Record<string, [string, "published" | "due" | "lease_ends" | "ended"]>} the time that matters in a state */
 const times = {
   running: ["Lease ends", "lease_ends"], retrying: ["Next attempt", "due"], delayed: ["Due", "due"], suspended: ["Waits until", "due"],
-  dead: ["Died", "ended"], cancelled: ["Cancelled", "ended"],
+  held: ["Next offer", "due"], dead: ["Died", "ended"], cancelled: ["Cancelled", "ended"],
 };
 
 /**
@@ -31,7 +31,7 @@ export function jobList(view, place, most, refreshPage) {
   const { topic } = view;
   const group = view.params.get("group") ?? "";
   const state = view.params.get("state") ?? "";
-  const changes = view.me.may.includes("operate") ? [retry, cancel].filter((c) => c.states.includes(state)) : [];
+  const changes = view.me.may.includes("operate") ? [retry, proceed, cancel].filter((c) => c.states.includes(state)) : [];
   /** @returns {JobSelection} */
   const selection = () => ({ topic, group, state, ...pick(view, ["key", "task", "worker"]) });
 
@@ -92,6 +92,7 @@ export function jobList(view, place, most, refreshPage) {
       changes.length > 0 && { title: checkbox("Select all on this page", rows), kind: "check", cell: (j) => checkbox(`Select job ${j.job}`, [j]) },
       { title: "Job", kind: "grow", cell: (j) => jobCell(topic, group, j) },
       state === "suspended" && { title: "Waits for", kind: "clip", cell: (j) => j.waits_for && waitsFor(j.waits_for) },
+      state === "held" && { title: "Version", kind: "clip wide", cell: (j) => j.held?.version || figure(0) },
       hasProgress && { title: "Progress", kind: "clip", cell: (j) => (j.progress === undefined ? figure(0) : progressCell(j.progress)) },
       rows.some((j) => j.key) && { title: "Key", kind: hasProgress ? "clip wide" : "clip", cell: (j) => (j.key ? inline(j.key, j.key_encoding) : figure(0)) },
       rows.some((j) => j.priority !== "normal") && { title: "Priority", kind: "wide",

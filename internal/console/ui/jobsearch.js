@@ -6,19 +6,16 @@ import { h, update } from "./dom.js";
 import { counted, number, runTime, sentence, time } from "./format.js";
 import { coverage } from "./history.js";
 import { errorLink, jobCell } from "./jobcells.js";
-import { cancel, changeMatching, rerun, retry } from "./jobchanges.js";
-import { action, card, figure, filterInput, link, moment, note, stateBadge, table } from "./widgets.js";
+import { cancel, changeMatching, proceed, rerun, retry } from "./jobchanges.js";
+import { action, card, figure, filterInput, link, moment, note, stateBadge, stateOf, table } from "./widgets.js";
 
 const pageSize = 50;
-const states = ["ready", "blocked", "delayed", "running", "retrying", "suspended", "done", "dead", "cancelled"];
+const states = ["ready", "blocked", "delayed", "running", "retrying", "suspended", "held", "done", "dead", "cancelled"];
 
 /** The fields of the page, by the broker's name for each. */
 const fields = {
-  text: "Text in arguments or errors", task: "Task", key: "Key", name: "Name", worker: "Worker", error: "Error", since: "Since, such as 2d",
+  text: "Text in arguments, errors or status", task: "Task", key: "Key", name: "Name", worker: "Worker", error: "Error", since: "Since, such as 2d",
 };
-
-/** @param {Job} j */
-const stateOf = (j) => (j.suspended ? "suspended" : j.state);
 
 /** One search, and what it has found. It goes on by itself until it has a page of jobs. */
 class JobSearch {
@@ -93,7 +90,7 @@ class JobSearch {
     const { state, text, error, name } = this.filter;
     // A change by name is another request, which the job's own page offers.
     if (!topic || name || !me.may.includes("operate")) return undefined;
-    const changes = this.filter.group ? [retry, cancel] : [retry, cancel, rerun];
+    const changes = this.filter.group ? [retry, cancel] : [retry, proceed, cancel, rerun];
     const offered = changes.filter((c) => rows.some((j) => c.states.includes(stateOf(j))) && (state || (c === retry && (text || error))));
     return offered.length > 0 && h("div", { class: "buttons" }, offered.map((c) => h("button", {
       class: c.kind, onclick: action(async () => await changeMatching(c, topic, this.filter) && this.reload()),

@@ -79,6 +79,7 @@ function healthLine(broker, sums) {
   const wrong = [
     broker.warnings && "a limit is nearly used up",
     sums?.failing && "jobs are failing",
+    sums?.held_jobs && "workflows are held",
     sums?.still && "work stands still",
     sums?.on_probation && "a worker is on probation",
   ].filter(Boolean);

@@ -2,7 +2,7 @@
 
 import { h } from "./dom.js";
 import { bytes } from "./format.js";
-import { note } from "./widgets.js";
+import { action, note, show } from "./widgets.js";
 
 /** How many bytes of a value a list asks for, and a message that is open. */
 export const previewBytes = 240;
@@ -93,6 +93,38 @@ export function value(m) {
     h("pre", { class: m.value_encoding && "hex", tabindex: 0 }, content),
     m.bytes > shownBytes && note(`These are the first ${bytes(shownBytes)} of ${bytes(m.bytes)}. The command mortarmq tail prints all of it.`),
   ];
+}
+
+/**
+ * Returns a value that is at hand. A large one is cut, and opens on a click.
+ * @param {string} title
+ * @param {string} text
+ * @param {string} [encoding]
+ */
+export function wholeValue(title, text, encoding) {
+  const start = shortened(text, encoding);
+  if (start.bytes <= shownBytes) return value(start);
+  // Indented, it would be too many elements.
+  const all = () => show(title, h("pre", { class: encoding && "hex", tabindex: 0 }, encoding ? hexDump(decode(text)) : text));
+  return [
+    value({ ...start, bytes: shownBytes }),
+    note(`These are the first ${bytes(shownBytes)} of ${bytes(start.bytes)}. `, h("button", { class: "small", onclick: all }, "Show all")),
+  ];
+}
+
+/**
+ * Returns the value of a step or a status in one line. One that the broker has cut is read on a click.
+ * @param {string} title
+ * @param {{value?: unknown, preview?: string}} saved
+ * @param {() => Promise<unknown>} read
+ */
+export function savedValue(title, saved, read) {
+  if (saved.preview === undefined) return saved.value !== undefined && h("code", {}, JSON.stringify(saved.value));
+  const open = async () => {
+    const text = JSON.stringify(await read());
+    show(title, text === undefined ? note("It is no longer stored.") : h("pre", { tabindex: 0 }, (text.length <= shownBytes && indent(text)) || text));
+  };
+  return h("button", { class: "cut", onclick: action(open) }, h("code", {}, saved.preview), " ", h("small", {}, "Show all"));
 }
 
 /**

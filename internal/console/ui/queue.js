@@ -16,7 +16,7 @@ import { inline } from "./payload.js";
 import { settingsCard } from "./settings.js";
 import { deadCount } from "./topics.js";
 import { blocker, status, troubles } from "./trouble.js";
-import { action, ask, card, groupName, link, note, toast } from "./widgets.js";
+import { action, ask, card, groupName, link, note, stateOf, toast } from "./widgets.js";
 
 const limitNames = ["max_running", "max_rate", "max_burst", "fair", "max_running_per_key", "max_rate_per_key"];
 const keysShown = 8;
@@ -78,7 +78,7 @@ export function queuePage(view) {
     const t = overview.items[0];
     const known = t?.items.find((x) => x.group === group);
     // The overview may be seconds old, and a pause must show at once.
-    const mine = known && { ...known, held: g.held, retrying: g.retrying, still: known.still && !g.held };
+    const mine = known && { ...known, held: g.held, retrying: g.retrying, held_jobs: g.held_jobs ?? 0, still: known.still && !g.held };
     if (!t) return;
     charts.refresh(broker);
     const states = statesOf(t, g);
@@ -118,7 +118,7 @@ function statesOf(t, g) {
   const holdsLetters = t.dead_letter_topic_of && g.kind === "queue";
   // A job that waits for its dead letter is listed as blocked.
   const blocked = g.items.reduce((sum, p) => sum + p.dead, g.blocked);
-  const { done = 0, suspended = 0 } = g;
+  const { done = 0, suspended = 0, held_jobs: held = 0 } = g;
   const tabs = [
     !holdsLetters && { state: "ready", title: "Ready", tone: "ready", count: g.ready },
     !holdsLetters && (Boolean(g.order) || blocked > 0) && { state: "blocked", title: "Blocked", tone: "blocked", count: blocked },
@@ -126,6 +126,7 @@ function statesOf(t, g) {
     { state: "retrying", title: "Retrying", tone: "retrying", count: g.retrying },
     { state: "delayed", title: "Delayed", tone: "delayed", count: g.delayed - g.retrying - suspended },
     suspended > 0 && { state: "suspended", title: "Suspended", tone: "suspended", count: suspended },
+    held > 0 && { state: "held", title: "Held", tone: "held", count: held },
     { state: "dead", title: "Dead", tone: "dead", count: t.dead + (t.letters_there ?? 0), text: deadCount(t) },
     { state: "cancelled", title: "Cancelled", tone: "plain" },
     { state: "done", title: "Done", tone: "good", count: done, text: done < 1e7 ? undefined : short(done) },
@@ -139,7 +140,7 @@ function statesOf(t, g) {
  * @param {GroupOverview | undefined} g
  */
 function firstState(states, g) {
-  const order = [...(g?.failing ? ["retrying", "dead"] : []), "ready", "running", "retrying", "blocked", "suspended", "delayed", "dead"];
+  const order = [...(g?.failing ? ["retrying", "dead"] : []), "held", "ready", "running", "retrying", "blocked", "suspended", "delayed", "dead"];
   const idle = states.at(-1)?.count ? "done" : "ready";
   return order.find((state) => states.some((s) => s.state === state && s.count)) ?? (states[0].state === "ready" ? idle : "dead");
 }
@@ -204,7 +205,9 @@ async function blockingJob(topic, group, g, wanted) {
   const job = await get(`${queuePath(topic)}/jobs/${items[0].blocking_job}`, { group: group || undefined });
   // That a key's jobs wait for each other is no trouble by itself.
   if (!job.error && job.state !== "delayed") return undefined;
-  return h("p", { class: "why" }, blocker(topic, group, job.job), job.key && [" The key is ", inline(job.key, job.key_encoding), "."],
+  const blocks = [blocker(topic, group, job.job), job.key && [" The key is ", inline(job.key, job.key_encoding), "."]];
+  if (job.held) return h("p", { class: "why" }, blocks, " It is held.");
+  return h("p", { class: "why" }, blocks,
     job.error
       ? [` Its attempt ${job.attempts - Number(job.state === "running")} has failed: `, h("code", { class: "alarm" }, job.error_summary ?? job.error)]
       : ` It is ${job.suspended ? "suspended" : "delayed"}.`);
@@ -223,7 +226,7 @@ function keyCounter(topic, group) {
     const { items } = await get(`${queuePath(topic)}/jobs`, { group: group || undefined, max: keySample });
     const keys = [...Map.groupBy(items.filter((j) => j.state !== "running"), (j) => `${j.key_encoding} ${j.key}`).values()].map((jobs) => ({
       key: jobs[0].key ?? "", key_encoding: jobs[0].key_encoding, waiting: jobs.length, running: 0, sampled: items.length,
-      state: jobs[0].suspended ? "suspended" : jobs[0].state,
+      state: stateOf(jobs[0]),
     }));
     return keys.toSorted((a, b) => b.waiting - a.waiting).slice(0, keysShown);
   };

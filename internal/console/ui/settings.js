@@ -36,18 +36,19 @@ const meanings = {
   key_run_fails_together: "Jobs that were received behind a failed one of their key lose an attempt too.",
   retry_keeps_name: "A dead job that is retried takes turns with the other jobs of its name or schedule.",
   replace_keeps_due: "A publish with replace spares a job that is due. The new job runs after it.",
-  private_results: "Results need the right consume or operate. Otherwise each publisher can read them all.",
+  private_results: "Results need the right read, consume or operate. Otherwise each publisher can read them all.",
   paused: "Start no job. A group is paused if it or its topic is.",
   delay_holds_key: "With order=key, later jobs of a key wait for a delayed one.",
   dead_letter_on_receive: "A job without attempts left becomes a dead letter only when a receive would get it, as in SQS.",
   dedup_generation: "Raise it to forget the ids of all earlier publishes.",
   keep_finished_ms: "Time for which the end and the result of a job are remembered.",
   history_ms: "Time for which the arguments, attempts and logs of a queue's jobs are kept. 0 erases them.",
+  history_steps: "The history also keeps the steps, signals, status and result of finished workflows.",
 };
 
 const switches = [
   "retention_settled", "retention_force", "fair", "probation", "paused", "delay_holds_key", "dead_letter_on_receive",
-  "key_run_fails_together", "retry_keeps_name", "replace_keeps_due", "private_results",
+  "key_run_fails_together", "retry_keeps_name", "replace_keeps_due", "private_results", "history_steps",
 ];
 
 /** @type {Record<string, [number, string][]>} by the last word of a name */

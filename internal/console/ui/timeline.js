@@ -3,6 +3,7 @@
 import { h, svg } from "./dom.js";
 import { counted, number, runTime, time } from "./format.js";
 import { progressBar } from "./jobcells.js";
+import { savedValue } from "./payload.js";
 import { badge, card, link, moment, note } from "./widgets.js";
 
 const width = 1000;
@@ -11,7 +12,7 @@ const barWidthMin = 8;
 
 /** @type {Record<string, string>} */
 const tones = {
-  done: "good", running: "in_flight", failed: "bad", rejected: "bad", dead: "bad", lease_expired: "bad",
+  done: "good", running: "in_flight", failed: "bad", rejected: "bad", dead: "bad", lease_expired: "bad", held: "bad",
   caught: "warn", retrying: "warn", timed_out: "warn", cancelled: "plain", released: "plain",
 };
 
@@ -23,9 +24,10 @@ const tones = {
 /**
  * @param {Job} j
  * @param {Workflow} workflow
+ * @param {(name: string) => Promise<unknown>} readValue of a step
  */
-export function timelineCard(j, { steps, signals, formerChildren }) {
-  const entries = [...(j.runs ?? []).map(runEntry), ...steps.map(stepEntry), ...formerChildren.map((c) => childEntry(c.queue, c))];
+export function timelineCard(j, { steps, signals, formerChildren }, readValue) {
+  const entries = [...(j.runs ?? []).map(runEntry), ...steps.map((s) => stepEntry(s, readValue)), ...formerChildren.map((c) => childEntry(c.queue, c))];
   if (entries.length === 0 && signals.length === 0) return undefined;
   // What a cancel or a death has left open ends with the job.
   const now = j.ended ? Date.parse(j.ended) : Date.now();
@@ -69,7 +71,7 @@ function line(e, axis, kind = "") {
 function runEntry(run, i, runs) {
   const where = [run.started && `at ${time(run.started)}`, run.worker && `on ${run.worker}`, run.version && `version ${run.version}`];
   return {
-    title: h("b", {}, runs[i - 1]?.outcome === "suspended" ? "Resumed" : `Attempt ${run.attempt}`), state: run.outcome, start: run.started, end: run.ended,
+    title: h("b", {}, ["suspended", "held"].includes(runs[i - 1]?.outcome) ? "Resumed" : `Attempt ${run.attempt}`), state: run.outcome, start: run.started, end: run.ended,
     details: [
       h("small", {}, where.filter(Boolean).join(", "), Boolean(run.omitted_before) && `, after ${counted(run.omitted_before ?? 0, "run")} not shown here`),
       run.error && folded(h("code", { class: "alarm" }, run.error_summary || "Error"), run.error),
@@ -83,19 +85,20 @@ const folded = (summary, text) => h("details", {}, h("summary", {}, summary), h(
 
 /**
  * @param {WorkflowStep} s
+ * @param {(name: string) => Promise<unknown>} readValue
  * @returns {Entry}
  */
-function stepEntry(s) {
-  const text = s.preview ?? JSON.stringify(s.value ?? undefined);
+function stepEntry(s, readValue) {
+  // The broker learns of a step's function only when that has ended.
+  const start = s.duration_ms ? new Date(Date.parse(s.time) - s.duration_ms).toISOString() : s.time;
   return {
     title: [h("b", {}, s.name), " ", h("small", {}, s.kind === "set" ? "children" : s.kind)], state: s.state,
-    // The broker learns of a step's function only when that has ended.
-    start: s.time, end: s.ended ?? (s.kind === "step" ? s.time : undefined),
+    start, end: s.ended ?? (s.kind === "step" ? s.time : undefined),
     details: [
       s.state === "waiting" && s.until && h("small", {}, s.kind === "wait" ? "Ends " : "Times out ", moment(s.until)),
       s.winner && h("small", {}, `The ${s.winner.kind === "set" ? "child" : "signal"} “${s.winner.name}” came first.`),
       s.error && h("code", { class: "alarm" }, `${s.error.type}: ${s.error.message}`),
-      text && h("code", {}, text),
+      s.value !== null && savedValue(s.name, s, () => readValue(s.name)),
       childCounts(s),
     ],
     parts: s.shown?.map((c) => childEntry(s.queue, c)),

@@ -45,7 +45,7 @@ export function queueColumns(sums) {
   });
   /** @param {TopicOverview} t */
   const badges = (t) => {
-    const g = t.items.find((x) => x.failing > 0 || x.still) ?? ownGroup(t);
+    const g = t.items.find((x) => x.failing > 0 || x.still || x.held_jobs > 0) ?? ownGroup(t);
     return [t.damaged && badge("bad", "damaged"), g && status(g)];
   };
   return [

@@ -14,6 +14,7 @@ import { badge, explanation, jobLink, link } from "./widgets.js";
 export function status(g) {
   const troubles = [
     g.failing > 0 && badge("bad", "failing"),
+    g.held_jobs > 0 && badge("bad", "held jobs"),
     g.still && badge("warn", "stands still"),
     g.on_probation > 0 && badge("warn", "probation"),
     g.held === "paused" ? badge("info", "paused") : g.limited && badge("info", "limited"),
@@ -26,7 +27,7 @@ export function status(g) {
 }
 
 /** @param {GroupOverview} g */
-export const isTroubled = (g) => g.failing > 0 || g.still || g.on_probation > 0;
+export const isTroubled = (g) => g.failing > 0 || g.held_jobs > 0 || g.still || g.on_probation > 0;
 
 /**
  * Says why a group stands still.
@@ -67,6 +68,12 @@ async function failedJob(topic, g) {
 }
 
 /**
+ * @param {string} topic
+ * @returns {Promise<Job | undefined>}
+ */
+const heldJob = (topic) => get(`${queuePath(topic)}/jobs`, { state: "held", max: 1 }).then((page) => page.items[0], () => undefined); // as in failedJob
+
+/**
  * Returns a sentence for each trouble of a group.
  * @param {TopicOverview} t
  * @param {GroupOverview} g
@@ -79,12 +86,16 @@ export async function troubles(t, g, mayRead) {
   const isBlocked = g.still && g.holds === "blocked" && Boolean(g.blocking_job);
   const job = mayRead && (g.failing > 0 || isBlocked) ? await failedJob(topic, g) : undefined;
   const error = job && errorLink(topic, g.group, job);
+  const held = mayRead && g.held_jobs > 0 ? await heldJob(topic) : undefined;
   const rates = g.done_per_second > 0 ? `Attempts fail at ${rate(g.failed_per_second)}, and succeed at ${rate(g.done_per_second)}.` : "No job succeeds.";
   const waiting = g.retrying > 0 ? `${counted(g.retrying, "job")} ${g.retrying === 1 ? "waits" : "wait"} for a retry.` : "See the dead jobs.";
   return [
     g.failing > 0 && !isBlocked &&
       h("p", { class: "why bad" }, `${rates} `, link("queue", { topic, group, state: g.retrying > 0 ? "retrying" : "dead" }, waiting), error),
     isBlocked ? h("p", { class: "why bad" }, blocker(topic, g.group, g.blocking_job ?? ""), error) : g.still && whyStill(t, g),
+    g.held_jobs > 0 && h("p", { class: "why bad" },
+      link("queue", { topic, state: "held" }, `${counted(g.held_jobs, "workflow")} ${g.held_jobs === 1 ? "is" : "are"} held`),
+      ": the code no longer fits the saved steps. A rollback or a patch heals that.", held && errorLink(topic, "", held)),
     g.on_probation > 0 && h("p", { class: "why" },
       link("workers", { topic }, `${number(g.on_probation)} of ${counted(g.workers, "worker")} ${g.on_probation === 1 ? "is" : "are"} on probation`),
       ": the last jobs failed there, while other workers succeed."),

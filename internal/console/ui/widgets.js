@@ -53,7 +53,18 @@ export const jobLink = (topic, group, job) =>
   link("job", { topic, group: group || undefined, job }, h("code", { class: "job" }, h("span", { class: "wide" }, job.slice(0, -8)), job.slice(-8)));
 
 /** @type {Record<string, string>} */
-const tones = { ready: "info", delayed: "info", suspended: "info", blocked: "warn", running: "good", retrying: "warn", done: "good", dead: "bad" };
+const tones = {
+  ready: "info", delayed: "info", suspended: "info", blocked: "warn", running: "good", retrying: "warn", done: "good", dead: "bad", held: "bad",
+};
+
+/**
+ * Returns the word by which a list selects a job.
+ * @param {Job} j
+ */
+export function stateOf(j) {
+  if (j.held && j.state !== "running") return "held";
+  return j.suspended ? "suspended" : j.state;
+}
 
 /** @param {string} state of a job */
 export const stateBadge = (state) => badge(tones[state] ?? "plain", state);
@@ -117,6 +128,7 @@ export function tiles(counts, deadAddress, ofJobs) {
     (ofJobs || counts.retrying > 0) && tile("retrying", "Retrying", counts.retrying, "failed, and due again"),
     tile("delayed", "Delayed", counts.delayed, "not due yet"),
     counts.suspended > 0 && tile("suspended", "Suspended", counts.suspended, "workflows that wait"),
+    counts.held_jobs > 0 && tile("held", "Held", counts.held_jobs, "their code has changed"),
     tile("dead", "Dead", counts.dead, deadAddress && counts.dead ? "see why they failed →" : "given up", deadAddress));
 }
 
@@ -234,4 +246,18 @@ export function ask(question, consequence, verb, kind) {
       resolve(dialog.returnValue === "yes");
     });
   });
+}
+
+/**
+ * Shows something large over the page, where no refresh disturbs it.
+ * @param {string} title
+ * @param {Child} content
+ */
+export function show(title, content) {
+  const dialog = h("dialog", { class: "large", "aria-labelledby": "shown" });
+  dialog.append(h("h2", { id: "shown" }, title), h("div", { class: "consequence" }, content),
+    h("div", { class: "buttons" }, h("button", { autofocus: true, onclick: () => dialog.close() }, "Close")));
+  dialog.addEventListener("close", () => dialog.remove());
+  fixed("main").append(dialog);
+  dialog.showModal();
 }

@@ -46,7 +46,7 @@ export class WorkflowReader {
   async read(j) {
     this.requestsLeft = requestsMax;
     /** @type {Workflow} */
-    const workflow = { steps: [], signals: [], status: [], formerChildren: [] };
+    const workflow = { steps: [], signals: [], status: [], patches: [], formerChildren: [] };
     if (!j.workflow) return { ...workflow, formerChildren: await this.formerChildren(j) };
     let after;
     do {
@@ -55,6 +55,7 @@ export class WorkflowReader {
       workflow.steps.push(...page.items, ...page.failures ?? []);
       workflow.signals.push(...page.signals ?? []);
       workflow.status.push(...page.status ?? []);
+      workflow.patches.push(...page.patches ?? []);
       after = page.next;
     } while (after);
 
@@ -125,6 +126,36 @@ export class WorkflowReader {
     this.former = { items: [...found, ...page.items], next: page.next };
     return this.former.items;
   }
+}
+
+/**
+ * Returns the whole value of a step.
+ * @param {string} topic
+ * @param {Job} j
+ * @param {string} name
+ */
+export async function readStepValue(topic, j, name) {
+  let after;
+  do {
+    /** @type {StepsPage} */
+    const page = await getValues(`${jobPath(topic, j)}/steps`, { after });
+    const step = page.items.find((s) => s.name === name);
+    if (step) return step.value;
+    after = page.next;
+  } while (after);
+  return undefined;
+}
+
+/** @type {(topic: string, j: Job, key: string) => Promise<unknown>} */
+export const readStatusValue = async (topic, j, key) => (await getValues(`${jobPath(topic, j)}/status`, { key })).value;
+
+/**
+ * @param {string} topic
+ * @param {Job} j
+ */
+export async function wake(topic, j) {
+  await post(`${jobPath(topic, j)}/wake`, {});
+  toast(j.held ? "The job is offered to the workers again." : "A worker replays the job. Its waits go on, unless its code has changed.");
 }
 
 /**

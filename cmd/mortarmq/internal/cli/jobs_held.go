@@ -76,7 +76,11 @@ func (c *call) noteWorkflow(j *api.Job) {
 		}, "\n"))
 	}
 	if j.StepsGone {
-		c.notef("the steps, signals and result of this workflow are gone: they stay for keep_finished_ms, "+
-			"or within the history's time and budget if the queue has history_steps (mortarmq topics set %s history_steps=true)", queue)
+		gone := "steps, signals and result"
+		if j.Result != nil { // the history's budget takes the steps first
+			gone = "steps and signals"
+		}
+		c.notef("the %s of this workflow are gone: they stay for keep_finished_ms, "+
+			"or within the history's time and budget if the queue has history_steps (mortarmq topics set %s history_steps=true)", gone, queue)
 	}
 }
