@@ -132,6 +132,9 @@ func needsEighth(o *op.Op) bool {
 	if c := o.WorkflowChange(); c.Action > op.WorkflowHook || c.Checked || c.DurationMillis != 0 {
 		return true
 	}
+	if (o.Kind == op.KindCancel || o.Kind == op.KindRetry) && o.OnlyState() > wire.JobSuspended {
+		return true
+	}
 	return o.Kind > op.KindHistory || o.Cause > op.CauseHoles || o.Kind == op.KindNack && o.Reason > op.NackDecline
 }
 

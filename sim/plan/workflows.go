@@ -22,7 +22,7 @@ var (
 	workflowSteps   = []string{"any", "save", "wait", "signal", "set"}
 	workflowChanges = []string{
 		"signal", "cancel", "retry", "skip_failed", "redrive", "purge_dead", "purge", "reset", "delete", "cancel_tree", "retry_tree", "from_step", "any",
-		"untried",
+		"untried", "proceed", "wake",
 	}
 
 	workflowQueue = Param{Name: "queue", Unit: Index, Max: 1, What: "which of the two queues of workflows"}
@@ -48,7 +48,7 @@ var workflowKinds = []*Kind{
 			flag("branches", 0, "1: they also catch failures, race, set signals aside and have a status"),
 			flag("improvises", 0, "1: each run makes other random requests, also with a receipt that it has given back")}},
 	{Name: "change_workflows", About: Operator,
-		What: "Workflows are signalled, cancelled or retried, or their queue is redriven, purged, reset or deleted.",
+		What: "Workflows are signalled, cancelled, retried, woken or let proceed, or their queue is redriven, purged, reset or deleted.",
 		Args: []Param{workflowQueue,
 			{Name: "do", Unit: Word, Words: workflowChanges, What: "what happens"},
 			{Name: "n", Unit: Count, Min: 1, Max: 1000, Default: 1, What: "how often"},
@@ -158,6 +158,9 @@ func addDeploys(p *Plan) *Plan {
 		for range r.Intn(3) {
 			g.add(r, g.anytime(r), "client_crash", num("client", id), forMillis(r, 10, 1000))
 		}
+	}
+	for _, do := range [...]string{"proceed", "wake"} {
+		g.add(r, g.peak(r), "change_workflows", num("queue", r.Intn(2)), num("do", slices.Index(workflowChanges, do)), num("n", 20), num("gap", 200*millisecond))
 	}
 	p.sort()
 	return p

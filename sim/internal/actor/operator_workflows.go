@@ -112,10 +112,23 @@ func (k *workflowOperator) change(r *prng.Rand, queue, do string) {
 		if k.worker != nil {
 			k.worker.send(core.Input{Kind: core.InputDelete, Topic: queue})
 		}
+	case "proceed":
+		k.changeOneOf(r, queue, inspect.QueryProceed, func(j *workflowJob) bool { return j.holds > 0 })
+	case "wake":
+		k.changeOneOf(r, queue, inspect.QueryWake, func(j *workflowJob) bool { return j.holds > 0 || j.waitsAt != nil })
 	case "cancel_tree", "retry_tree":
 		k.changeTree(r, queue, do == "cancel_tree")
 	default:
 		k.changeJob(r, queue, do)
+	}
+}
+
+// changeOneOf changes a random living job that suits the change.
+func (k *workflowOperator) changeOneOf(r *prng.Rand, queue string, kind inspect.QueryKind, suits func(*workflowJob) bool) {
+	jobs := slices.DeleteFunc(slices.Clone(k.w.workflows.open), func(j *workflowJob) bool { return j.queue != queue || j.end != wire.JobAny || !suits(j) })
+	if len(jobs) > 0 {
+		j := oneOf(r, jobs...)
+		k.add(inspect.Query{Kind: kind, Topic: queue, Jobs: &inspect.JobQuery{IDs: []wire.JobID{j.id(j.at)}}})
 	}
 }
 
