@@ -65,8 +65,8 @@ type Options struct {
 	// client.Reject, unless the run has timed out or was told to stop.
 	RejectOn error
 
-	// TimeoutPerStep begins Timeout anew whenever a step starts or ends, so each
-	// step gets all of it. The context then ends without having a Deadline.
+	// TimeoutPerStep begins Timeout anew whenever a step starts or ends, so
+	// each step gets all of it. The context then has no Deadline.
 	TimeoutPerStep bool
 }
 
