@@ -178,8 +178,10 @@ class Interpreter:
                 raise
             await self.run(node.body[1])
 
-    async def do_slow(self, _: Node) -> None:
-        await self.outcome((asyncio.sleep if self.is_async else time.sleep)(SLOW_SECONDS))
+    async def do_slow(self, node: Node) -> None:
+        seconds = SLOW_SECONDS * (1 + node.number % 5)
+        sleep = asyncio.sleep if self.is_async else time.sleep
+        await self.outcome(sleep(seconds if self.is_async else seconds / 5))
 
     async def do_step(self, node: Node) -> None:
         async def work() -> None:

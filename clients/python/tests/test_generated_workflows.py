@@ -15,6 +15,7 @@ from typing import Any
 
 import pytest
 from programs import Drawing, Interpreter, Node, precedes
+from virtual_time import Clock
 
 import mortarmq
 from mortarmq._loop import run_now
@@ -40,7 +41,7 @@ class Story:
     def __init__(self, seed: int) -> None:
         self.seed = seed
         self.draw = draw = random.Random(seed)
-        self.is_async = draw.random() < 0.7
+        self.is_async = draw.random() < 0.85
         drawing = Drawing(draw, self.is_async)
         self.program = self.old_program = drawing.program()
         self.edit, self.new_program = drawing.edit(self.program)
@@ -159,10 +160,16 @@ def kills_and_haste(monkeypatch: pytest.MonkeyPatch) -> None:
         return answer
 
     monkeypatch.setattr(run.Run, "persist", persist_or_die)
-    monkeypatch.setattr(run, "_POLL_SECONDS", 0.0002)
-    monkeypatch.setattr(run, "_POLLS_PER_SECOND_MAX", 20_000)
-    monkeypatch.setattr(replay, "_LOOK_SECONDS", 0.0002)
+    monkeypatch.setattr(replay, "_LOOK_SECONDS", 0.001)
     monkeypatch.setattr(HeldJob, "patience", 0.03)
+
+
+@pytest.fixture
+def clock(monkeypatch: pytest.MonkeyPatch) -> Iterator[Clock]:
+    clock = Clock()
+    clock.install(monkeypatch)
+    with contextlib.closing(clock.loop):
+        yield clock
 
 
 @pytest.fixture
@@ -195,10 +202,11 @@ def define_tasks(app: mortarmq.App) -> Any:
     return publish
 
 
-def test_with_the_fake(app: mortarmq.App) -> None:
+def test_with_the_fake(app: mortarmq.App, clock: Clock) -> None:
     publish, counts = define_tasks(app), Counter()
     for seed in range(FIRST, FIRST + PROGRAMS):
         story = Story(seed)
+        clock.is_virtual, clock.draw = story.is_async, random.Random(seed)
         with app.testing() as test:
             handle = publish(story)
             for _ in range(1000):

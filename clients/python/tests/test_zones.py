@@ -30,7 +30,7 @@ class Alarm:
             datetime(2026, 10, 25, 2, 30, fold=1, tzinfo=BERLIN),
             "2026-10-25T02:30:00+01:00[Europe/Berlin]",
         ),
-        (datetime(2026, 3, 25, tzinfo=timezone.utc), "2026-03-25T00:00:00+00:00[UTC]"),
+        (datetime(2026, 3, 25, tzinfo=timezone.utc), "2026-03-25T00:00:00+00:00"),
         (datetime(2026, 3, 25, tzinfo=timezone(timedelta(hours=2))), "2026-03-25T00:00:00+02:00"),
     ],
 )

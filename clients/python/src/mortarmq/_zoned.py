@@ -15,8 +15,6 @@ def _name_of_zone(value: datetime) -> str | None:
     """Return None for a fixed offset."""
     if value.utcoffset() is None:
         raise ValueError('it needs a time zone, such as ZoneInfo("Europe/Berlin")')
-    if value.tzinfo is timezone.utc:
-        return "UTC"
     # pytz has `zone`.
     name: str | None = getattr(value.tzinfo, "key", None) or getattr(value.tzinfo, "zone", None)
     if not name and value.tzinfo and value.tzinfo.utcoffset(None) is None:

@@ -163,8 +163,8 @@ def outcome_of(
 
 
 def _held(job: HeldJob, error: Diverged) -> Nack:
-    # Each offer of a held job would raise another alert.
-    is_news = not job.saved.holds or is_new_kind(job.task, error)
+    # One deploy may hold thousands of jobs, each of which is offered again and again.
+    is_news = is_new_kind(job.task, error)
     _log(
         logging.ERROR if is_news else logging.WARNING,
         job,

@@ -529,8 +529,8 @@ def workflow_of(job: Job) -> Workflow | None:
 
 def begin_replay(job: Job) -> None:
     """Even a handler that makes no call at all must come back to its place."""
-    saved = held_of(job).saved
-    if saved.steps or saved.patches:
+    held = held_of(job)
+    if "workflow" in held.item and (held.saved.steps or held.saved.patches):
         job._open_workflow()  # noqa: SLF001
 
 

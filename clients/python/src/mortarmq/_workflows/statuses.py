@@ -76,10 +76,13 @@ class Statuses:
         while self._sending.setdefault(key, mine) is not mine:
             await run.pause()
         try:
-            if status := self._unsent.pop(key, None):
+            if status := self._unsent.get(key):
                 await self._prepare()
                 version = max(status.version, self._stored.get(key, 0))
                 fields = {"action": "status", "name": key, "version": version}
                 await run.post("/step", fields, value=status.data)
+                # Only now, so that its branch waits for it even if another one sends it.
+                if self._unsent.get(key) is status:
+                    del self._unsent[key]
         finally:
             del self._sending[key]
