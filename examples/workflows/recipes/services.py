@@ -2,7 +2,7 @@
 
 import mortarmq
 
-app = mortarmq.App(strict=True, history="7d")
+app = mortarmq.App(strict=True, check_replay=True, history="7d", history_steps=True)
 
 effects: list[str] = []
 
