@@ -86,7 +86,7 @@ describe("hosts", { concurrency: 3 }, () => {
     assert.match(app.output, /ERROR.*no such user/);
   });
 
-  test("Sentry gets the last failure of a task, and a crash", async (t) => {
+  test("Sentry gets the last failure of a task, a crash, and a held job", async (t) => {
     const queue = broker.client().queue("sentry");
     await queue.publish({}, { task: "crashes", attempts: 1 });
     await queue.publish({}, { task: "strict", attempts: 3, backoff: 0 });
@@ -97,6 +97,9 @@ describe("hosts", { concurrency: 3 }, () => {
       "event of fails: failure 2",
       "event of strict: killed by SIGKILL",
     ]);
+    await queue.publish({}, { task: "held", attempts: 1 });
+    const held = await run(t, "node node_modules/mortarmq/dist/worker.js sentry.mjs --until-end");
+    assert.match(held, /^event of held: the replay has diverged: .*"bill".*"pause"/m);
   });
 
   for (const kind of ["strict", "opentelemetry", "lax"]) {

@@ -15,6 +15,11 @@ export const app = new App();
 app.task("fails", { queue: "sentry" }, (_, job) =>
   Promise.reject(new Error(`failure ${job.failures + 1}`)),
 );
+let runs = 0;
+app.task("held", { queue: "sentry", strict: true, checkReplay: true }, async (_, job) => {
+  await job.step(++runs === 2 ? "bill" : "charge", () => {});
+  await job.wait("pause", 10);
+});
 app.task("crashes", { queue: "sentry" }, () => process.kill(process.pid, "SIGKILL"));
 app.task("strict", { queue: "sentry", strict: true }, (_, job) => {
   if (job.failures < 2) process.kill(process.pid, "SIGKILL");

@@ -12,7 +12,7 @@ export interface Declared {
   settings: Settings;
   /** The bodies of their requests. Each is named like its task. */
   schedules: Record<string, unknown>[];
-  tasks: { name: string; hasAttempts: boolean }[];
+  tasks: { name: string; hasAttempts: boolean; isChecked: boolean }[];
 }
 
 /** All that an app declares. */

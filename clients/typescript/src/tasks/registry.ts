@@ -314,7 +314,7 @@ export class Registry {
       defaults: { queue, ...ofJobs },
     };
     this.tasks.set(name, definition);
-    declared.tasks.push({ name, hasAttempts: ofJobs.attempts !== undefined });
+    declared.tasks.push({ name, hasAttempts: ofJobs.attempts !== undefined, isChecked });
     return definition;
   }
 

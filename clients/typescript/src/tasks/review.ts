@@ -3,6 +3,7 @@ import { Log, type Logger } from "../common/log.js";
 import { decodeHeaders } from "../common/payload.js";
 import type { WireSchedule } from "../queues/schedules.js";
 import { queuePath, type Call, type Transport } from "../transport/transport.js";
+import { NoPlace } from "../workflows/session.js";
 import type { Page } from "../workflows/store.js";
 import { appHeader, type Declarations, type Declared, type WireSettings } from "./declarations.js";
 
@@ -27,7 +28,11 @@ export class Review {
 
   /** Call it after the queue has got its declarations. */
   async ofServed(declared: Declared): Promise<void> {
-    await Promise.all([this.#retries(declared), this.#schedules(declared.queue, true)]);
+    await Promise.all([
+      this.#places(declared),
+      this.#retries(declared),
+      this.#schedules(declared.queue, true),
+    ]);
   }
 
   /** Looks into the queues that a task may have left. */
@@ -35,6 +40,20 @@ export class Review {
     const others = new Set(["default", ...this.#app.queues.map(({ queue }) => queue)]);
     for (const { queue } of served) others.delete(queue);
     await Promise.all([...others].map((queue) => this.#schedules(queue, false)));
+  }
+
+  async #places({ queue, tasks }: Declared): Promise<void> {
+    const checked = tasks.find(({ isChecked }) => isChecked);
+    if (!checked) return;
+    // For a queue that exists, a PUT only compares. A broker that does not know this setting is too
+    // old. One that is only pinned shows that with its first job.
+    const body = { queue: true, settings: { history_steps: false } };
+    const call = { expect: "settings", body, timeoutMillis: 3000, signal: this.#signal };
+    await this.#transport.call("PUT", queuePath(queue), call).catch((error: unknown) => {
+      if (!String(error).includes(" is no setting")) return;
+      const { message } = new NoPlace();
+      new Log(this.#logger, queue).warn(`the jobs of ${checked.name} will wait: ${message}`);
+    });
   }
 
   async #retries({ queue, settings, tasks }: Declared): Promise<void> {

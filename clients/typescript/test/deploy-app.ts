@@ -1,0 +1,33 @@
+// The refund of a shop in several versions, as an application of NestJS.
+import { Injectable, Module } from "@nestjs/common";
+import { NestFactory } from "@nestjs/core";
+import { App, type Job } from "mortarmq";
+import { Handles, TasksModule } from "mortarmq/nestjs";
+
+type Refund = { amount: number };
+
+/** Returns the exports of a worker's module. */
+export function shop(version: "first" | "raised" | "patched" | "publishing") {
+  const defaults = { queue: process.env.QUEUE };
+  const app = new App({ strict: true, checkReplay: true, version, defaults });
+  const refund = app.task<Refund, string>("refund");
+  const mail = app.task("mail");
+
+  class Refunds {
+    async refund({ amount }: Refund, job: Job): Promise<string> {
+      await job.step("load", () => console.log("step load"));
+      if (version === "publishing") await mail.publish();
+      const isRaised = version === "patched" ? job.patched("higher") : version === "raised";
+      if (amount > (isRaised ? 200 : 50) && !(await job.waitForSignal("approval")))
+        return "refused";
+      await job.step("pay", () => console.log("step pay"));
+      return "paid";
+    }
+  }
+  Injectable()(Refunds);
+  Handles(refund)(Refunds.prototype, "refund", {});
+  // oxlint-disable-next-line no-extraneous-class -- a module of NestJS is a class
+  class Shop {}
+  Module({ imports: [TasksModule.forRoot(app)], providers: [Refunds] })(Shop);
+  return { app, setup: () => NestFactory.createApplicationContext(Shop, { logger: ["error"] }) };
+}

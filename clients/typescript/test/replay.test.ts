@@ -1,0 +1,200 @@
+// Generated workflows are killed at any point, and edited. SEED, RUNS and REAL_RUNS choose others.
+import assert from "node:assert/strict";
+import { syncBuiltinESMExports } from "node:module";
+import { performance } from "node:perf_hooks";
+import { test, type TestContext } from "node:test";
+import { setImmediate, setTimeout as sleep } from "node:timers/promises";
+import { install } from "@sinonjs/fake-timers";
+import { App, Reject, type JobInfo } from "mortarmq";
+import { newQueue } from "./helpers.js";
+import { fakeBackend, killed, realBackend, type Around } from "./replay/brokers.js";
+import { draw, edit, leavesOf, Random, Run } from "./replay/program.js";
+
+type Mode = "unchanged" | "edited" | "unchecked";
+
+const firstSeed = Number(process.env.SEED ?? 1);
+const runs = Number(process.env.RUNS ?? 100);
+const realRuns = Number(process.env.REAL_RUNS ?? 4);
+const holdsMax = 40;
+const realImmediate = setImmediate;
+
+/** Runs one program to its end, or until an edit has it held. Returns how it went. */
+async function trial(seed: number, mode: Mode, isReal: boolean): Promise<string> {
+  const random = new Random(seed);
+  const isChecked = mode !== "unchecked";
+  // After an edit, code that is slower than the replay's patience looks like code that is gone.
+  const slowMillis = isReal ? 30 : mode === "edited" ? 300 : 3000;
+  const original = draw(random, { slowMillis, isChecked });
+  const edited = mode === "edited" ? edit(random, original) : original;
+  const signals = leavesOf(original)
+    .filter(({ kind }) => kind === "signal" || kind === "first")
+    .flatMap(({ effect }) => [`${effect} of round 0`, `${effect} of round 1`]);
+  const sendSignal = async () => {
+    const [signal] = signals.splice(random.below(signals.length), 1);
+    // The job may have ended.
+    if (signal) await job.signal(signal).catch(() => {});
+  };
+
+  let killsLeft = random.below(5);
+  let isKilled = false;
+  const mayKill = async () => {
+    if (!isReal) await sleep(random.below(4));
+    if (!isKilled && killsLeft > 0 && random.below(12) === 0) {
+      killsLeft--;
+      isKilled = true;
+    }
+    if (isKilled) throw killed();
+  };
+  const around: Around = async (send) => {
+    await mayKill();
+    if (random.below(10) === 0) await sendSignal();
+    const answer = await send();
+    await mayKill();
+    return answer;
+  };
+
+  const backend = isReal ? await realBackend(around) : fakeBackend(around);
+  const queue = newQueue().name;
+  const warnings: string[] = [];
+  const logger = { warn: (line: string) => warnings.push(line) };
+  const defaults = { queue, backoff: 0, attempts: 50 };
+  const app = new App({
+    url: backend.url,
+    strict: true,
+    checkReplay: isChecked,
+    history: "1h",
+    logger,
+    defaults,
+  });
+  const child = app.task<{ fails?: boolean }, null>("child", {}, ({ fails }) => {
+    if (fails) throw new Reject("it fails");
+    return null;
+  });
+
+  const effects: string[] = [];
+  const violations: string[] = [];
+  /** What the runs before the edit have left, in their round. */
+  let left: { round: number; effects: Set<string>; waits: string[] } | undefined;
+  let runsBeforeEdit = mode === "edited" ? 1 + random.below(4) : Infinity;
+  let latest: Run | undefined;
+  let final: Run | undefined;
+  const task = app.task<{ round?: number }>("workflow", {}, async ({ round = 0 }, running) => {
+    isKilled = false;
+    if (runsBeforeEdit-- === 0 && !final) {
+      const steps = await backend.steps(queue, running.id);
+      const isOpen = ({ kind, state }: (typeof steps)[0]) => kind !== "set" && state === "waiting";
+      const done = steps.filter(({ state }) => state === "done").map(({ name }) => name);
+      left = { round, effects: new Set(done), waits: steps.filter(isOpen).map(({ name }) => name) };
+    }
+    latest = new Run(running, round, child, (effect) => {
+      effects.push(`${effect} of round ${round}`);
+      if (left?.round === round && left.effects.has(effect)) violations.push(`repeats ${effect}`);
+    });
+    for (const name of left?.round === round ? [] : (left?.waits ?? [])) {
+      if (!asked.has(name)) violations.push(`skips ${name}`);
+    }
+    const run = latest;
+    try {
+      await run.run(left ? edited : original);
+    } finally {
+      if (left?.round === round) for (const name of run.asked) asked.add(name);
+    }
+  });
+  const asked = new Set<string>();
+  app.use({
+    async run(running, next) {
+      const result = await next();
+      if (running.task === "workflow" && !running.suspended) final = latest;
+      return result;
+    },
+  });
+
+  backend.begin(app);
+  const job = await task.publish({});
+  backend.watch(job.id);
+  try {
+    let info: JobInfo = await job.info();
+    let holds = 0;
+    for (let round = 0; info.state !== "done"; round++) {
+      const why = `${info.held?.error ?? info.error ?? info.waitsFor?.name}`;
+      assert.ok(round < backend.roundsMax && info.state !== "dead", `it is ${info.state}: ${why}`);
+      assert.ok(holds < holdsMax, `it stays held: ${why}`);
+      if (info.held && left && info.held.count >= (isReal ? 1 : 6)) break;
+      if (info.suspended) await sendSignal();
+      await backend.work(random.below(2) === 0);
+      info = await job.info();
+      holds = Math.max(holds, info.held?.count ?? 0);
+    }
+    assert.deepEqual(violations, []);
+    if (info.state !== "done") return "held";
+
+    assert.deepEqual(left?.waits.filter((name) => !asked.has(name)) ?? [], [], "it skips a wait");
+    if (left) return "edited and done";
+    assert.deepEqual(
+      warnings.filter((line) => line.includes("checkReplay")),
+      [],
+    );
+    for (const [key, value] of final!.statuses) assert.equal(await job.status(key), value, key);
+    const { runs: all } = await job.history();
+    return holds > 0 || all.some(({ outcome }) => outcome === "held") ? "held for a while" : "done";
+  } catch (error) {
+    if (runs === 1) console.log(JSON.stringify({ original, edited, effects }));
+    throw error;
+  } finally {
+    await backend.close();
+  }
+}
+
+/** Runs the event loop without real waits, until the work has ended. */
+async function inVirtualTime(work: () => Promise<void>): Promise<void> {
+  const timers = ["Timeout", "Interval", "Immediate"] as const;
+  const toFake = timers.flatMap((timer) => [`set${timer}`, `clear${timer}`] as const);
+  const clock = install({ now: Date.now(), toFake: [...toFake, "Date"] });
+  Object.defineProperty(performance, "now", { value: () => clock.now, configurable: true });
+  syncBuiltinESMExports();
+  // Stacks take much of the time, because each fake timer has one.
+  const { stackTraceLimit } = Error;
+  Error.stackTraceLimit = 0;
+  let isOver = false;
+  const working = work().finally(() => (isOver = true));
+  working.catch(() => {});
+  while (!isOver) {
+    await realImmediate();
+    clock.next();
+  }
+  Error.stackTraceLimit = stackTraceLimit;
+  clock.uninstall();
+  Reflect.deleteProperty(performance, "now");
+  syncBuiltinESMExports();
+  return working;
+}
+
+async function tryAll(t: TestContext, mode: Mode, isReal: boolean): Promise<void> {
+  const counts: Record<string, number> = {};
+  const failures: string[] = [];
+  const seeds = Array.from({ length: isReal ? realRuns : runs }, (_, i) => firstSeed + i).values();
+  const work = async () => {
+    for (const seed of seeds) {
+      await trial(seed, mode, isReal).then(
+        (end) => (counts[end] = (counts[end] ?? 0) + 1),
+        (error: Error) => failures.push(`SEED=${seed}: ${error.message.slice(0, 300)}`),
+      );
+    }
+  };
+  await Promise.all(Array.from({ length: isReal ? 6 : 1 }, work));
+  t.diagnostic(JSON.stringify(counts));
+  assert.equal(failures.length, 0, `${failures.length} fail:\n${failures.slice(0, 8).join("\n")}`);
+}
+
+const goals: Record<Mode, string> = {
+  unchanged: "unchanged code is never held for good, and its status ends at the last value",
+  edited: "after an edit a run is held, or repeats no effect and skips no open wait",
+  unchecked: "without the check, unchanged code never warns and keeps its status",
+};
+
+for (const [mode, goal] of Object.entries(goals) as [Mode, string][]) {
+  test(`the fake: ${goal}`, (t) => inVirtualTime(() => tryAll(t, mode, false)));
+}
+for (const [mode, goal] of Object.entries(goals) as [Mode, string][]) {
+  test(`a broker: ${goal}`, (t) => tryAll(t, mode, true));
+}

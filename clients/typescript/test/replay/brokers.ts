@@ -1,0 +1,99 @@
+// The fake and the real broker, each with a way to kill a run at any request.
+import { once } from "node:events";
+import http from "node:http";
+import type { AddressInfo } from "node:net";
+import { text } from "node:stream/consumers";
+import { setTimeout as sleep } from "node:timers/promises";
+import { MortarMQError, type App, type AppWorker, type Recorder } from "mortarmq";
+import { broker } from "../helpers.js";
+
+export interface SavedStep {
+  name: string;
+  kind: string;
+  state: string;
+}
+
+/** Wraps a request that records something. It throws if the run is killed before or after it. */
+export type Around = <T>(send: () => Promise<T>) => Promise<T>;
+
+export const killed = () => new MortarMQError("UNKNOWN_DELIVERY", "the worker is killed");
+
+export interface Backend {
+  readonly url: string;
+  /** How many runs of a job a test may wait for. */
+  readonly roundsMax: number;
+  begin(app: App): void;
+  watch(job: string): void;
+  /** Lets the app's jobs run for a while. */
+  work(skipWaits: boolean): Promise<void>;
+  steps(queue: string, job: string): Promise<SavedStep[]>;
+  close(): Promise<void>;
+}
+
+type Method = (...args: unknown[]) => Promise<{ items: SavedStep[] }>;
+type Store = Record<"steps" | "save" | "spawn" | "change", Method>;
+type Registries = WeakMap<App, { standIn: { store(job: string): Store } }>;
+
+export function fakeBackend(around: Around): Backend {
+  let recorder: Recorder;
+  let storeOf: (job: string) => Store;
+  return {
+    url: broker.url,
+    roundsMax: 200,
+    begin(app) {
+      recorder = app.testing();
+      const registries = Reflect.get(globalThis, Symbol.for("mortarmq registries")) as Registries;
+      storeOf = registries.get(app)!.standIn.store;
+    },
+    watch(job) {
+      const store = storeOf(job);
+      for (const method of ["save", "spawn", "change"] as const) {
+        const send = store[method].bind(store);
+        store[method] = (...args) => around(() => send(...args));
+      }
+    },
+    work: (skipWaits) => recorder.drain({ throws: false, skipWaits }),
+    steps: async (_, job) => (await storeOf(job).steps()).items,
+    close: async () => recorder.close(),
+  };
+}
+
+export async function realBackend(around: Around): Promise<Backend> {
+  const server = http.createServer(async (request, response) => {
+    const { method, headers, url = "" } = request;
+    const body = await text(request);
+    const send = () =>
+      new Promise<http.IncomingMessage>((resolve, reject) => {
+        const forward = http.request(broker.url + url, { method, headers, agent: false }, resolve);
+        forward.on("error", reject).end(body);
+        response.on("close", () => forward.destroy());
+      });
+    try {
+      const answer = await (/\/(save|spawn|wait|step|restart)$/.test(url) ? around(send) : send());
+      answer.on("error", () => {}).pipe(response.writeHead(answer.statusCode!));
+    } catch (error) {
+      if (!(error instanceof MortarMQError)) return void response.destroy();
+      response
+        .writeHead(409)
+        .end(JSON.stringify({ code: "0000", name: error.code, message: error.message }));
+    }
+  });
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  let app: App;
+  let worker: AppWorker | undefined;
+  return {
+    url: `http://127.0.0.1:${(server.address() as AddressInfo).port}`,
+    roundsMax: 2000,
+    begin: (given) => void (app = given),
+    watch: () => void (worker = app.work(undefined, { signals: false })),
+    work: () => sleep(60),
+    async steps(queue, job) {
+      const answer = await fetch(`${broker.url}/v1/topics/${queue}/jobs/${job}/steps`);
+      return ((await answer.json()) as { items: SavedStep[] }).items;
+    },
+    async close() {
+      await worker?.close({ grace: 0 });
+      server.close().closeAllConnections();
+    },
+  };
+}

@@ -1,0 +1,226 @@
+// Draws workflows from a seed, edits them, and runs them.
+import { setTimeout as sleep } from "node:timers/promises";
+import { StepFailed, type Job, type Task } from "mortarmq";
+import { limiter } from "../limiter.js";
+
+export class Random {
+  #state: number;
+
+  constructor(seed: number) {
+    this.#state = Math.imul(seed, 0x9e3779b1) ^ 0x5bd1e995;
+  }
+
+  /** Returns a whole number from 0 to `limit` - 1. */
+  below(limit: number): number {
+    this.#state = (Math.imul(this.#state, 1_664_525) + 1_013_904_223) | 0;
+    return Math.floor(((this.#state >>> 0) / 2 ** 32) * limit);
+  }
+
+  pick<T>(items: readonly T[]): T {
+    return items[this.below(items.length)]!;
+  }
+}
+
+type Kind = "step" | "wait" | "signal" | "call" | "map" | "cancel" | "first" | "patch";
+
+export interface Leaf {
+  kind: Kind;
+  name: string;
+  /** It stays when an edit changes the name. */
+  effect: string;
+  /** How long the code before the call takes, outside any step. */
+  slowMillis: number;
+  millis: number;
+  /** The attempts of a step that fail. It has two. */
+  failures: number;
+}
+
+export type Node =
+  | Leaf
+  | { kind: "status"; key: string; value: string }
+  | { kind: "catch"; body: Node[]; cure: Node[] }
+  | { kind: "all" | "allSettled" | "race"; name: string; limit: number; branches: Node[][] };
+
+export interface Program {
+  body: Node[];
+  restarts: boolean;
+}
+
+export interface Shape {
+  /** The longest slow code. */
+  slowMillis: number;
+  /** Without the check, a race and a patch are not safe. */
+  isChecked: boolean;
+}
+
+const kinds: Kind[] = ["step", "step", "step", "step", "wait", "signal", "signal", "call"];
+const rareKinds: Kind[] = ["map", "cancel", "first", "patch"];
+
+export function draw(random: Random, { slowMillis, isChecked }: Shape): Program {
+  const hasSlowCode = random.below(3) === 0;
+  let names = 0;
+  const leaf = (): Leaf => {
+    const kind = random.pick(random.below(6) === 0 ? rareKinds : kinds);
+    // Only letters, so that no two names are one call of a loop.
+    const name = `${kind} ${[...String(++names)].map((digit) => "abcdefghij"[+digit]).join("")}`;
+    return {
+      kind: kind === "patch" && !isChecked ? "step" : kind,
+      name,
+      effect: name,
+      slowMillis: hasSlowCode && random.below(3) === 0 ? 1 + random.below(slowMillis) : 0,
+      millis: random.below(20),
+      failures: random.pick([0, 0, 0, 0, 1, 2]),
+    };
+  };
+  const list = (depth: number, key: string): Node[] =>
+    Array.from({ length: 1 + random.below(3) }, () => node(depth, key));
+  const node = (depth: number, key: string): Node => {
+    const choice = random.below(depth < 2 ? 10 : 6);
+    if (choice < 5) return leaf();
+    if (choice === 5) return { kind: "status", key, value: `value ${++names}` };
+    if (choice === 6) return { kind: "catch", body: list(depth + 1, key), cure: list(2, key) };
+    return {
+      kind: random.pick(["all", "allSettled", isChecked ? "race" : "all"] as const),
+      name: `race ${++names}`,
+      limit: random.pick([1, 2, 9, 9]),
+      // Slow code decides which of two branches sets a shared key last.
+      branches: Array.from({ length: 2 + random.below(2) }, () =>
+        list(depth + 1, hasSlowCode || !isChecked ? `key ${++names}` : key),
+      ),
+    };
+  };
+  const part = (): Node => ({ kind: "catch", body: list(0, "stage"), cure: list(2, "stage") });
+  const body = random.below(4) === 0 ? [part(), part()] : [part()];
+  return { body, restarts: random.below(5) === 0 };
+}
+
+function listsOf(nodes: Node[]): Node[][] {
+  const inner = nodes.flatMap((node) => {
+    if (node.kind === "catch") return [node.body, node.cure];
+    return "branches" in node ? node.branches : [];
+  });
+  return [nodes, ...inner.flatMap(listsOf)];
+}
+
+export const leavesOf = ({ body }: Program): Leaf[] =>
+  listsOf(body).flatMap((nodes) => nodes.filter((node) => "effect" in node));
+
+/** Returns a copy in which one thing is renamed, removed, inserted or moved. */
+export function edit(random: Random, program: Program): Program {
+  const copy = structuredClone(program);
+  const nodes = random.pick(listsOf(copy.body));
+  const at = random.below(nodes.length);
+  const renamed = random.pick(leavesOf(copy));
+  const choice = random.below(5);
+  if (choice === 0) nodes.splice(at, 1);
+  else if (choice === 1) nodes.splice(random.below(nodes.length), 0, ...nodes.splice(at, 1));
+  else if (choice === 2) nodes.splice(at, 0, { ...inserted });
+  else if (renamed) renamed.name += " renamed";
+  return copy;
+}
+
+const inserted: Leaf = {
+  kind: "step",
+  name: "inserted",
+  effect: "inserted",
+  slowMillis: 0,
+  millis: 1,
+  failures: 0,
+};
+
+type ChildTask = Task<{ fails?: boolean }, null>;
+
+/** One call of the handler. */
+export class Run {
+  /** The names of its calls. */
+  readonly asked = new Set<string>();
+  /** The last value that it has set for each key. */
+  readonly statuses = new Map<string, string>();
+  readonly #job: Job;
+  readonly #round: number;
+  readonly #child: ChildTask;
+  readonly #onEffect: (effect: string) => void;
+
+  constructor(job: Job, round: number, child: ChildTask, onEffect: (effect: string) => void) {
+    this.#job = job;
+    this.#round = round;
+    this.#child = child;
+    this.#onEffect = onEffect;
+  }
+
+  async run({ body, restarts }: Program): Promise<void> {
+    await this.#list(body).catch(onlyFailures);
+    if (restarts && this.#round === 0) await this.#job.restart({ round: 1 });
+  }
+
+  async #list(nodes: Node[]): Promise<void> {
+    for (const node of nodes) await this.#node(node);
+  }
+
+  async #node(node: Node): Promise<unknown> {
+    if ("effect" in node) {
+      if (node.slowMillis > 0) await sleep(node.slowMillis);
+      this.asked.add(node.name);
+      return this.#call(node);
+    }
+    if (node.kind === "status") {
+      const value = `${node.value} of round ${this.#round}`;
+      await this.#job.setStatus(node.key, value);
+      return this.statuses.set(node.key, value);
+    }
+    if (node.kind === "catch") {
+      return this.#list(node.body).catch((error) => {
+        onlyFailures(error);
+        return this.#list(node.cure);
+      });
+    }
+    const limited = limiter(node.limit);
+    const branches = node.branches.map((nodes, i) =>
+      limited(() => this.#list(nodes)).then(() => i),
+    );
+    if (node.kind === "all") return Promise.all(branches);
+    const settled = Promise.allSettled(branches);
+    if (node.kind === "race") {
+      const winner = await Promise.race(branches).catch(onlyFailures);
+      const name = `${node.name} won by ${winner}`;
+      await this.#job.step(name, () => this.#onEffect(name));
+    }
+    for (const outcome of await settled) {
+      if (outcome.status === "rejected") onlyFailures(outcome.reason);
+    }
+    return undefined;
+  }
+
+  async #call({ kind, name, effect, millis, failures }: Leaf): Promise<unknown> {
+    const job = this.#job;
+    const signal = `${effect} of round ${this.#round}`;
+    const work = async () => {
+      await sleep(millis);
+      if (job.failures < failures) throw new Error("it fails");
+      this.#onEffect(effect);
+    };
+    switch (kind) {
+      case "step":
+        return job.options({ attempts: 2 }).step(name, work);
+      case "patch":
+        return job.step(`${name} is ${job.patched(name)}`, () => null);
+      case "wait":
+        return job.wait(name, millis);
+      case "signal":
+        return job.waitForSignal(signal, { step: name });
+      case "call":
+        return job.call(name, this.#child, { fails: failures > 1 });
+      case "map":
+        return (await job.map(name, this.#child, [{}, {}])).toArray();
+      case "cancel":
+        return (await job.start(name, this.#child, {})).cancel();
+      case "first":
+        return job.first(name, [await job.start(`child of ${name}`, this.#child, {}), signal]);
+    }
+  }
+}
+
+function onlyFailures(error: unknown): undefined {
+  if (!(error instanceof StepFailed)) throw error;
+  return undefined;
+}
