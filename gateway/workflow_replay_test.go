@@ -67,6 +67,9 @@ func TestPlaceAndOrder(t *testing.T) {
 	f.isAt("cancel c")
 	f.step("catch", "c").has("order", "7")
 	f.isAt("result c")
+	// Python 0.6.0 takes an answer with only unknown fields for a proxy's.
+	f.step("give_up", "c").has("order", "")
+	f.step("status", "c", `"value": 1`).has("order", "")
 	f.save("z", "1")
 
 	f.nack(true)

@@ -99,6 +99,8 @@ func (x *workflowOp) orderOfCall() uint32 {
 	case op.WorkflowCancel:
 		set, _ := x.t.sets.Get(x.ref().key())
 		return set.cancelOrder
+	case op.WorkflowGiveUp: // it is no call, and released libraries accept only an empty answer
+		return 0
 	default:
 		return x.step.order
 	}
