@@ -1,5 +1,5 @@
-// This package beside the broker and the workers of 0.5.0. MORTARMQ_RELEASED is a checkout of that
-// release, with mortarmqd in bin and its package built.
+// This package beside the broker and the workers of a release. MORTARMQ_RELEASED is a checkout of
+// it, with mortarmqd in bin and its package built. MORTARMQ_RELEASED_FORMAT is what it writes.
 import assert from "node:assert/strict";
 import { copyFileSync, mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -10,6 +10,7 @@ import { commandWith, pathOf } from "./command.js";
 import { broker, newQueue, until } from "./helpers.js";
 
 const released = process.env.MORTARMQ_RELEASED;
+const format = process.env.MORTARMQ_RELEASED_FORMAT ?? "";
 const oldPackage = `${released}/clients/typescript`;
 const oldBroker = `${released}/bin/mortarmqd`;
 const newApp = pathOf("./released-app.js");
@@ -33,6 +34,12 @@ async function suspend(queue: Queue, task: string): Promise<JobHandle[]> {
   for (const job of jobs)
     await until(async () => /go|answer/.test(`${(await job.info()).waitsFor?.name}`));
   return jobs;
+}
+
+/** Begins the workflows that need format 7. */
+async function suspendEach(queue: Queue): Promise<JobHandle[]> {
+  const tasks = ["saga", "race", "restart"];
+  return (await Promise.all(tasks.map((task) => suspend(queue, task)))).flat();
 }
 
 async function finish(jobs: JobHandle[], result: unknown): Promise<void> {
@@ -62,11 +69,37 @@ describe("beside the release", { skip: !released, timeout: 600_000 }, () => {
     });
   }
 
+  const older = {
+    "its broker": { program: oldBroker },
+    "a pinned broker": { args: ["--format-version", format] },
+  };
+
+  if (Number(format) >= 7) {
+    for (const [name, options] of Object.entries(older)) {
+      for (const [first, second] of [
+        ["old", "new"],
+        ["new", "old"],
+      ] as const) {
+        test(`with ${name}, ${second} workers finish the sagas, races and restarts of ${first} ones`, async (t) => {
+          const { url, client, stop } = await startBroker(options);
+          t.after(stop);
+          const queue = newQueue(client());
+          const stopFirst = await startWorker(t, first, queue, url);
+          const jobs = await suspendEach(queue);
+          await stopFirst();
+          const stopSecond = await startWorker(t, second, queue, url);
+          await finish(jobs, "right");
+          await stopSecond();
+        });
+      }
+    }
+    return; // the rest is about what format 6 lacks
+  }
+
   test("its worker leaves a saved failure, a race and a restart to a new one", async (t) => {
     const queue = newQueue();
     const stop = await startWorker(t, "new", queue, broker.url);
-    const tasks = ["saga", "race", "restart"];
-    const jobs = (await Promise.all(tasks.map((task) => suspend(queue, task)))).flat();
+    const jobs = await suspendEach(queue);
     await stop();
     await startWorker(t, "old", queue, broker.url);
     for (const job of jobs) await job.signal("go");
@@ -76,10 +109,6 @@ describe("beside the release", { skip: !released, timeout: 600_000 }, () => {
     for (const job of jobs) assert.equal((await job.result()).json(), "right");
   });
 
-  const older = {
-    "its broker": { program: oldBroker },
-    "a pinned broker": { args: ["--format-version", "6"] },
-  };
   for (const [name, options] of Object.entries(older)) {
     test(`${name} runs a strict workflow, and each new call says what it needs`, async (t) => {
       const { url, client, stop } = await startBroker(options);
