@@ -53,7 +53,7 @@ var keys = slices.Concat([]key{
 		usage: "address of the client port; an address that other machines can reach requires token_digest_file or users_file"},
 	{name: "peers", kind: kindList, fallback: "[]",
 		usage: "the three nodes of a cluster, this one too, the same on every node, such as mq1,mq2,mq3; empty: a single node"},
-	{name: "leader_priority", kind: kindList, fallback: "[]", usage: "ids of the nodes, in the order in which they should lead; the others follow in the order of peers"},
+	{name: "leader_priority", kind: kindList, fallback: "[]", usage: "ids of nodes, in the order in which they should lead; others follow as in peers"},
 	{name: "election_timeout_ms", kind: kindInt, fallback: "700", min: 100, max: 60000,
 		usage: "time after which the followers replace a silent leader; raise it for distant or overloaded machines"},
 	{name: "disk_timeout_ms", kind: kindInt, fallback: "3000", min: 100, max: 600000,
