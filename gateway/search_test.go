@@ -253,3 +253,19 @@ func TestHistorySteps(t *testing.T) {
 	eventually(t, "the steps are freed", func() bool { return c.do("GET", job+"/steps", "").get("items.#") == "0" })
 	c.do("GET", job+"/history", "").has("state", "done", "result", "", "steps_gone", "true")
 }
+
+// Goal: steps take at most half of the history's budget, and the oldest go
+// first.
+func TestHistoryStepsKeepToBudget(t *testing.T) {
+	c := start(t, "history_ms=7d", "history_steps=true", "history_max_bytes=1MiB")
+	c.makeQueue("q")
+	c.do("PATCH", "/v1/topics/q", `{"settings": {"keep_finished_ms": "1s"}}`).ok()
+	var jobs []string
+	for range 2 {
+		id := c.sleeper("q", "x", `"`+strings.Repeat("x", 300<<10)+`"`)
+		c.do("DELETE", "/v1/topics/q/jobs/"+id, "").has("state", "cancelled")
+		jobs = append(jobs, "/v1/topics/q/jobs/"+id)
+	}
+	eventually(t, "the older one is freed", func() bool { return c.do("GET", jobs[0]+"/history", "").get("steps_gone") == "true" })
+	c.do("GET", jobs[1]+"/steps?cut=1", "").has("items.#", "2")
+}

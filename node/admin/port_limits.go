@@ -64,6 +64,8 @@ type limits struct {
 	waits    atomic.Int64  // requests that wait for jobs
 
 	wrongTokens rarelog.Warning
+
+	listedAt atomic.Uint64 // the node's last entry at the last page of workflows
 }
 
 func newLimits() *limits {

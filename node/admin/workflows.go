@@ -3,6 +3,7 @@ package admin
 import (
 	"cmp"
 	"net/http"
+	"time"
 	"unicode/utf8"
 
 	"github.com/mortarmq/mortarmq/internal/errorline"
@@ -45,11 +46,16 @@ func (h *handler) workflows(w http.ResponseWriter, r *http.Request) {
 		p.failure.reply(w)
 		return
 	}
+	began := time.Now()
 	a, ok := h.queryOrReply(w, r, typedQuery(pathName(r), "", ask))
 	if !ok {
 		return
 	}
 	page, _ := a.Typed.(question.WorkflowPage)
+	// A check reads page after page. It gives way to jobs as a search does.
+	if last := h.limits.listedAt.Swap(uint64(page.Applied)); from.Sequence != 0 && last != uint64(page.Applied) {
+		time.Sleep(min(pauseFactor*time.Since(began), pauseMax))
+	}
 	body := api.Workflows{Items: make([]api.Workflow, len(a.Jobs)), Total: page.Total}
 	for i := range a.Jobs {
 		item, j := &body.Items[i], &a.Jobs[i]

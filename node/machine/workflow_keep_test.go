@@ -123,6 +123,10 @@ func TestStepsInHistoryCountChildren(t *testing.T) {
 		parents = append(parents, parent)
 	}
 	l.wantEndedAfter(2*testKeepMillis, 2)
+	bytes := l.v.StepBytesInHistory()
+	l.m = l.checkpoint(l.m.EncodeMetadata(nil), func() {})
+	l.v = l.m.View()
+	l.want("bytes after a checkpoint", l.v.StepBytesInHistory(), bytes)
 	_, hasOldest := l.v.Workflow(parents[0])
 	l.want("the oldest is kept", hasOldest, false)
 }

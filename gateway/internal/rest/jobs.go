@@ -160,6 +160,20 @@ func (r request) forwardPage() error {
 	return r.forward()
 }
 
+// forwardRaw is forwardPage for a list that is read as a whole, page after
+// page. Decoding it here would take longer than making it.
+func (r request) forwardRaw() error {
+	if err := r.RoomForAnswer(); err != nil {
+		return err
+	}
+	var page json.RawMessage
+	if err := r.Caller.Send(r.Context(), endpoint.NewRequest(r.endpoint, r.adminArgs()), &page); err != nil {
+		return err
+	}
+	_ = r.Reply(http.StatusOK, jsonType, append(page, '\n')) // the caller has gone
+	return nil
+}
+
 // changeJobs cancels or retries a selection. It refuses an empty state or key,
 // which would select more than its sender meant.
 func (r request) changeJobs() error {

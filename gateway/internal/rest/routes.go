@@ -67,7 +67,7 @@ var handlers = map[*endpoint.Endpoint]handler{
 	endpoint.Restart:     {serve: request.restart, body: reflect.TypeFor[restartBody](), answer: reflect.TypeFor[workflow.Outcome]()},
 	endpoint.Steps:       {serve: request.forwardPage},
 	endpoint.Children:    {serve: request.forwardPage},
-	endpoint.Workflows:   {serve: request.forwardPage},
+	endpoint.Workflows:   {serve: request.forwardRaw},
 	endpoint.Signal:      {serve: request.signal},
 	endpoint.SignalNamed: {serve: request.signal},
 }

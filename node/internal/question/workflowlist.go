@@ -34,6 +34,8 @@ type WorkflowPage struct {
 	Next  machine.JobPlace // where the list goes on, unless it is Done
 	Done  bool
 	Total int // in the whole queue
+	// Applied is the node's last entry.
+	Applied op.Number
 }
 
 // listedWorkflow is the progress of the workflow at WorkflowPage.Next.
@@ -54,6 +56,7 @@ func (q *Workflows) Answer(s *State) WorkflowPage {
 			q.answer.Total += s.View.WorkflowsIn(s.Group.ID, p)
 		}
 	}
+	q.answer.Applied, _, _ = s.View.Applied()
 	for at := &q.answer.Next; uint16(at.Partition) < s.Group.Partitions; {
 		if len(q.answer.Steps) >= q.Max || q.visits >= workflowsVisitedMax || s.Yield() {
 			return q.answer
