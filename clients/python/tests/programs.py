@@ -67,11 +67,11 @@ class Drawing:
         return program
 
     def sequence(self, depth: int, within: frozenset[str]) -> Node:
-        length = self.draw.randint(1, 3)
+        length = self.draw.choice([1, 1, 2, 3] if depth == 1 else [1, 1, 2])
         return self.node("list", [self.statement(depth, within) for _ in range(length)])
 
     def group(self, depth: int, within: frozenset[str]) -> Node:
-        branches = [self.sequence(depth + 1, within) for _ in range(self.draw.randint(2, 3))]
+        branches = [self.sequence(depth + 1, within) for _ in range(self.draw.choice([2, 2, 3]))]
         kind = self.draw.choice(GROUPS) if self.is_async else "pool"
         return self.node(kind, branches, count=self.draw.randint(1, 3))
 

@@ -120,7 +120,6 @@ class Life:
     def __init__(self, story: Story, job: mortarmq.Job, points: int) -> None:
         self.story, self.job, self.points = story, job, points
         self.is_dead = False
-        self.asked: set[str] = set()
         held_of(job).life = self
 
     def may_die(self) -> None:
@@ -202,22 +201,31 @@ def define_tasks(app: mortarmq.App) -> Any:
     return publish
 
 
+def live_through(story: Story, app: mortarmq.App, publish: Any) -> None:
+    with app.testing() as test:
+        handle = publish(story)
+        for _ in range(1000):
+            test.drain(raise_errors=False)
+            if story.advance(handle):
+                break
+        story.judge(handle)
+
+
 def test_with_the_fake(app: mortarmq.App, clock: Clock) -> None:
-    publish, counts = define_tasks(app), Counter()
+    publish, counts, faults = define_tasks(app), Counter(), []
     for seed in range(FIRST, FIRST + PROGRAMS):
         story = Story(seed)
         clock.is_virtual, clock.draw = story.is_async, random.Random(seed)
-        with app.testing() as test:
-            handle = publish(story)
-            for _ in range(1000):
-                test.drain(raise_errors=False)
-                if story.advance(handle):
-                    break
-            story.judge(handle)
-        del stories[str(seed)]
+        try:
+            live_through(story, app, publish)
+        except AssertionError as fault:  # a long campaign shall show more than its first
+            faults.append(seed)
+            print(fault, flush=True)
+        stories.clear()
         has_deploy = 0 < story.deploy_at <= story.runs
         counts.update(runs=story.runs, deploys=has_deploy, held=story.was_held)
     print(PROGRAMS, "programs:", dict(counts))
+    assert not faults
     assert PROGRAMS < 100 or 0 < counts["held"] < counts["deploys"]
 
 
