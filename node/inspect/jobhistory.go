@@ -67,7 +67,7 @@ func (i *Inspector) findHistory(g *JobGroup, j *JobInfo, w *Wait, a *Answer) boo
 	l.Running = i.presentRun(job, entry.Running)
 	j.History, j.historyBytes = &l.Lookup, l.bytes+2*history.ContentMax+wire.MaxJobLog
 	if end := l.End; end != nil && end.End.HasResult && !j.HasResult && i.view.KeepsSteps(g.ID) {
-		j.HasResult, j.Result = true, end.End.Result
+		j.HasResult, j.Result = true, end.Result
 	}
 	if j.Parent == nil && l.Job != nil {
 		j.Parent = i.formerParent(l.Job.Job.Parent)

@@ -261,7 +261,7 @@ func (r *recorder) recordEnd(g *group, p op.PartitionID, kind endSet, first, las
 		e.Task = job.runner.task
 	}
 	e.End = history.End{Last: last, State: end.state, Reason: reason, Trail: job.Trail}
-	r.describeWorkflow(g, JobPlace{p, last}, &e.End)
+	r.describeWorkflow(g, JobPlace{p, last}, &e)
 
 	block := first / history.Block
 	if block != last/history.Block {

@@ -87,7 +87,7 @@ func (m *Machine) countOutcome(parent jobRef, bytes int) {
 
 // describeWorkflow adds to the end of a job that it was a workflow, and its
 // result if the history keeps that.
-func (r *recorder) describeWorkflow(g *group, job JobPlace, end *history.End) {
+func (r *recorder) describeWorkflow(g *group, job JobPlace, e *history.Event) {
 	if r.m.settings.Version < op.VersionEighth {
 		return
 	}
@@ -97,9 +97,9 @@ func (r *recorder) describeWorkflow(g *group, job JobPlace, end *history.End) {
 		return
 	}
 	w, ok := t.find(ref)
-	end.IsWorkflow = ok && w.steps > 0
+	e.End.IsWorkflow = ok && w.steps > 0
 	isItsAck := r.o.Kind == op.KindAck && r.o.Group == g.id && r.o.Partition == job.Partition && r.o.Sequence == job.Sequence
-	if end.IsWorkflow && isItsAck && r.o.HasResult && r.m.keepInHistory(g) > 0 {
-		end.HasResult, end.Result = true, r.o.Value
+	if e.End.IsWorkflow && isItsAck && r.o.HasResult && r.m.keepInHistory(g) > 0 {
+		e.End.HasResult, e.Result = true, r.o.Value
 	}
 }

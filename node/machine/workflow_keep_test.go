@@ -124,6 +124,7 @@ func TestStepsInHistoryCountChildren(t *testing.T) {
 	}
 	l.wantEndedAfter(2*testKeepMillis, 2)
 	bytes := l.v.StepBytesInHistory()
+	l.m.BeginCheckpoint()
 	l.m = l.checkpoint(l.m.EncodeMetadata(nil), func() {})
 	l.v = l.m.View()
 	l.want("bytes after a checkpoint", l.v.StepBytesInHistory(), bytes)

@@ -9,6 +9,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/mortarmq/mortarmq/node/internal/history"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -483,6 +484,9 @@ func TestWorkflowsAtRandom(t *testing.T) {
 		randomOp := l.randomOp
 		if l.v.Settings().Version >= op.VersionSeventh && rapid.Bool().Draw(rt, "hooks") {
 			randomOp = l.randomHookOp
+		}
+		if l.v.Settings().Version >= op.VersionEighth && rapid.Bool().Draw(rt, "history_steps") {
+			l.setTerms(history.Terms{SegmentBytes: 1 << 20, IsDefault: true, KeepsSteps: true, DefaultMillis: 3 * testKeepMillis / 2, StepBytes: 2000})
 		}
 		for range 5 {
 			for range 40 {

@@ -50,6 +50,8 @@ type Event struct {
 	Job Job
 	Run Run
 	End End
+
+	Result []byte // if the End has one
 }
 
 // Job is what was published. It is repeated when an old job starts.
@@ -120,8 +122,7 @@ type End struct {
 
 	// These are of version 8.
 	IsWorkflow bool // the job Last had steps
-	HasResult  bool // of a workflow, under history_steps
-	Result     []byte
+	HasResult  bool // Event.Result is that workflow's, under history_steps
 }
 
 // Trail leads to those events of a job that are in no chain. A link in an End
@@ -160,7 +161,7 @@ func (e *Event) Append(b []byte) []byte {
 		b = putNumbers(b, uint64(x.Last-e.Sequence), uint64(x.State), uint64(x.Reason))
 		b = putNumbers(b, x.Runs, uint64(x.LastRun), uint64(x.EarlyRun), uint64(x.Repeat))
 		if x.IsWorkflow {
-			b = putTexts(putNumbers(b, bit(x.HasResult)), x.Result)
+			b = putTexts(putNumbers(b, bit(x.HasResult)), e.Result)
 		}
 	}
 	return b
@@ -190,7 +191,7 @@ func (e *Event) Decode(b []byte) bool {
 		e.End = End{Last: e.Sequence + r.sequence(), State: wire.JobState(r.number()), Reason: wire.JobReason(r.number())}
 		e.End.Trail = Trail{Runs: r.number(), LastRun: r.sequence(), EarlyRun: r.sequence(), Repeat: r.sequence()}
 		if len(r.rest) > 0 {
-			e.End.IsWorkflow, e.End.HasResult, e.End.Result = true, r.number() != 0, r.text()
+			e.End.IsWorkflow, e.End.HasResult, e.Result = true, r.number() != 0, r.text()
 		}
 	}
 	return !r.bad && len(r.rest) == 0

@@ -1,0 +1,64 @@
+//go:build linux || darwin
+
+package cli
+
+import (
+	"context"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/client/task"
+	"github.com/mortarmq/mortarmq/internal/testbroker"
+)
+
+// Goal: after a deploy that skips an approval, an operator finds the held jobs,
+// is told the cures, and lets one go on. Its steps then go, and jobs show says
+// so.
+func TestHeldJobs(t *testing.T) {
+	t.Parallel()
+	b := newBroker(t, nil)
+	b.steps([]step{{"topics create q --queue --partitions 1 --set history_ms=7d --set keep_finished_ms=1s", exitOK, "created"}})
+	var skipsApproval atomic.Bool
+	refund := task.Define[int, int]("refund", task.Options{Queue: "q"})
+	app := task.NewApp(testbroker.Dial(t, b.addr, ""), task.AppOptions{Strict: true, CheckReplay: true, Version: "v2"})
+	refund.Handle(app, func(ctx context.Context, amount int) (int, error) {
+		if !skipsApproval.Load() {
+			if _, _, err := task.WaitForSignal[bool](ctx, "approval", task.SignalOptions{}); err != nil {
+				return 0, err
+			}
+		}
+		return task.Step(ctx, "pay", func(context.Context) (int, error) { return amount, nil })
+	})
+	ctx, stop := context.WithCancel(t.Context())
+	worked := make(chan error)
+	go func() { worked <- app.Work(ctx, client.WorkerOptions{}) }()
+	defer func() {
+		stop()
+		<-worked
+	}()
+
+	ids := strings.Fields(b.exec("120\n130\n", "pub q --task refund --print-ids").out)
+	b.eventually("jobs list q --state suspended", ids...)
+	skipsApproval.Store(true)
+	b.steps([]step{
+		{"jobs proceed q " + ids[0], exitRefused, "wake it first"},
+		{"jobs wake q", exitUsage, "name one job"},
+		{"jobs wake q --task refund", exitOK, "2"},
+	})
+	b.eventually("jobs list q --state held", ids...)
+	b.eventually("jobs show q "+ids[0], "state\theld", "version=v2", "place\tapproval call=wait", `wanted step "pay"`)
+	b.eventually("explain q 0", "held_jobs\t2", "2 held workflows")
+	b.steps([]step{
+		{"jobs show q " + ids[0], exitOK, "mortarmq jobs proceed q " + ids[0]},
+		{"topics describe q", exitOK, "held_jobs=2"},
+		{"jobs proceed q --task refund --dry-run", exitOK, "2"},
+		{"jobs proceed q " + ids[0], exitOK, "gives up its open waits"},
+	})
+	b.eventually("jobs show q "+ids[0], "state\tdone", "steps_gone\ttrue")
+	b.steps([]step{
+		{"jobs show q " + ids[0], exitOK, "keep_finished_ms, or within the history's time and budget if the queue has history_steps"},
+		{"jobs cancel q --state held", exitOK, "1"},
+	})
+}
