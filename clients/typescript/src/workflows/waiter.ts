@@ -29,6 +29,8 @@ export class Waiter {
   readonly #setAside = new Set<number>();
   /** By name: how many failures the handler had been told when the wait began. */
   readonly #open = new Map<string, number>();
+  /** The waits that are over, and wait for their turn. */
+  readonly #returning = new Set<string>();
   #isSuspending = false;
   /** The latest request for the order of a wait. */
   #ordering: Promise<Answer> | undefined;
@@ -39,8 +41,9 @@ export class Waiter {
     this.#failures = failures;
   }
 
+  /** Reports whether the handler has not got the outcome of a wait yet. */
   isOpen(name: string): boolean {
-    return this.#open.has(name);
+    return this.#open.has(name) || this.#returning.has(name);
   }
 
   /** Returns the step when its wait is over, or ends the run. */
@@ -51,8 +54,10 @@ export class Waiter {
       call: wait.kind === "set" ? "result" : "wait",
     });
     if (before && isFinal(before)) {
+      this.#returning.add(wait.name);
       if (turn) await turn;
       if (this.#lacksOrder(before)) await this.#takeOrder(wait);
+      this.#returning.delete(wait.name);
       if (findTracer() && this.#wasWokenBy(before, saved)) this.#trace(before);
       return before;
     }
