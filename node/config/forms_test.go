@@ -94,7 +94,7 @@ func TestUsersAndDigestForms(t *testing.T) {
 		}
 	}
 	for member, cause := range map[string]string{
-		`"publish": 1`: "a list of strings", `"monitor": "yes"`: "true or false", `"max_connections": 1.5`: "whole number", `"read": []`: "unknown field",
+		`"publish": 1`: "a list of strings", `"monitor": "yes"`: "true or false", `"max_connections": 1.5`: "whole number", `"peek": []`: "unknown field",
 	} {
 		if _, _, err := loadFile(t, "--users-file", "{\"users\": [{\n"+member+"}]}"); err == nil || !strings.Contains(err.Error(), cause) ||
 			!strings.Contains(err.Error(), "line 2") {

@@ -32,7 +32,7 @@ func TestUsersFile(t *testing.T) {
 		want.Rules = append(want.Rules, access.Rule{Rights: 1 << i, Pattern: pattern})
 	}
 	for _, text := range []string{
-		"", "{}", good[:len(good)-1], good + good, good + strings.Repeat(" ", watchedBytesMax), strings.Replace(good, "consume", "read", 1),
+		"", "{}", good[:len(good)-1], good + good, good + strings.Repeat(" ", watchedBytesMax), strings.Replace(good, "consume", "peek", 1),
 		`{"users": [{"name": "u", "digests": ["secret"]}]}`,
 	} {
 		write(text)
