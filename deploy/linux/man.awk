@@ -29,7 +29,12 @@ part == "DESCRIPTION" {
   gap = 1
 }
 
+# mortarmqd has a flag alone on its line, and what it does indented below it.
+part == "OPTIONS" && /^  --[^ ]+( [^ ]+)?$/ { add(".TP\n\\fB" escaped(substr($0, 3)) "\\fR"); below = 1; next }
+
 { sub(/^ +/, "") }
+
+part == "OPTIONS" && below { add(escaped($0)); next }
 
 part == "SYNOPSIS" { add(".PP\n" escaped($0)); next }
 

@@ -14,15 +14,6 @@ import (
 // ErrHelp is what Load returns for --help.
 var ErrHelp = pflag.ErrHelp
 
-const help = `mortarmqd: the MortarMQ broker
-
-%s
-Each setting is also a variable: --data-dir is MORTARMQD_DATA_DIR, and --config
-is MORTARMQD_CONFIG. Variables override the file, and flags override both.
-
-Exit codes: 0 after a normal stop, 1 if the broker could not start or had to give up.
-`
-
 // Load reads the command line, the variables MORTARMQD_*, and the file that
 // they name. For --help it writes the usage.
 func Load(args []string, usage io.Writer) (*Config, error) {
@@ -34,7 +25,7 @@ func load(args []string, env environment, usage io.Writer) (*Config, error) {
 	flags := c.flagSet()
 	if err := flags.Parse(args); err != nil {
 		if errors.Is(err, pflag.ErrHelp) {
-			fmt.Fprintf(usage, help, flags.FlagUsages())
+			writeHelp(usage, flags)
 			return nil, ErrHelp
 		}
 		return nil, flagError(err)
