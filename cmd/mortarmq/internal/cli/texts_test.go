@@ -5,7 +5,9 @@ package cli
 import (
 	"bytes"
 	"context"
+	"flag"
 	"os"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -82,16 +84,29 @@ func TestTexts(t *testing.T) {
 	}
 }
 
-// Goal: docs/reference/commands.md lists every command with its columns.
+// Goal: docs/reference/commands.md has the table of all commands with their
+// columns. -rewrite writes it.
 func TestDocs(t *testing.T) {
-	data, err := os.ReadFile("../../../../docs/reference/commands.md")
+	const page = "../../../../docs/reference/commands.md"
+	data, err := os.ReadFile(page)
 	if err != nil {
 		t.Fatal(err)
 	}
+	table := "| command | columns | what it does |\n|---|---|---|\n"
 	for _, c := range commands() {
-		if row := docRow(&c); !strings.Contains(string(data), row+"\n") {
-			t.Errorf("docs/reference/commands.md lacks\n%s", row)
+		table += docRow(&c) + "\n"
+	}
+
+	old := regexp.MustCompile(`(?m)^\| command \| columns \| what.*\n(\|.*\n)+`).FindString(string(data))
+	switch {
+	case old == "":
+		t.Fatal("docs/reference/commands.md has no table of commands")
+	case flag.Lookup("rewrite").Value.String() == "true": // package datadriven has the flag
+		if err := os.WriteFile(page, []byte(strings.Replace(string(data), old, table, 1)), 0o644); err != nil {
+			t.Fatal(err)
 		}
+	case old != table:
+		t.Error("the table in docs/reference/commands.md is out of date: go test ./cmd/mortarmq/internal/cli -run TestDocs -rewrite")
 	}
 	if columns := strings.Join(consumeColumns, ", "); !strings.Contains(string(data), columns) {
 		t.Errorf("docs/reference/commands.md lacks %s", columns)
