@@ -117,7 +117,7 @@ func TestMinutes(t *testing.T) {
 	}
 }
 
-// Goal: the table of events in simulator.md is the registry's. -rewrite writes
+// Goal: the table of faults in simulator.md is the registry's. -rewrite writes
 // it.
 func TestEventsDocs(t *testing.T) {
 	const page = "../../docs/reference/simulator.md"
@@ -125,7 +125,13 @@ func TestEventsDocs(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := plan.Table()
+	var want string
+	for row := range strings.Lines(plan.Table()) {
+		// The other events are no faults. TestListEvents covers them.
+		if !strings.HasPrefix(row, "| load |") && !strings.HasPrefix(row, "| operator |") {
+			want += row
+		}
+	}
 	header, _, _ := strings.Cut(want, "\n")
 	before, rest, found := strings.Cut(string(data), header)
 	table, after, ends := strings.Cut(rest, "\n\n")
