@@ -115,7 +115,7 @@ func TestManyHeldJobs(t *testing.T) {
 		f.mustAsk(inspect.Query{Kind: inspect.QueryPublish, Topic: "q", Publish: &inspect.Publish{}})
 	}
 	var j flowJob
-	for f.node.view.HeldJobs(op.GroupID(j.GroupID)) < jobs || f.steps(j).Holds < 2 {
+	for f.node.view.HeldJobs(op.GroupID(j.GroupID)) < jobs {
 		f.awaitAs("a", "v2")
 		j, _ = f.within(clock.Minute)
 		f.pass(100 * clock.Millisecond)
@@ -123,7 +123,7 @@ func TestManyHeldJobs(t *testing.T) {
 	}
 	job := f.about(inspect.QueryJob, j, inspect.JobQuery{}).Jobs[0]
 	now := source{f.node}.LogTime()
-	if delay := job.Due - now; delay < jobs*100 {
+	if delay := job.Due - now; delay < 10*jobs*100 {
 		t.Errorf("a replay of 100 ms is repeated after %d ms", delay)
 	}
 }

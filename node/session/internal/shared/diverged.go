@@ -16,6 +16,8 @@ const (
 	holdDoublings = 9
 	// replayCost is the least time that a replay is taken to cost.
 	replayCost = 20 * clock.Millisecond
+	// fewHeld is how many held jobs of a group are offered eagerly.
+	fewHeld = 100
 
 	// A walk looks at walkVisits held jobs at a time, and wakes walkWakes.
 	walkVisits = 256
@@ -39,15 +41,21 @@ func (gs *Groups) Diverged(job op.Origin, delivery op.DeliveryID) (version strin
 	}
 	before, _ := gs.view.Hold(job)
 	delay = holdDelay << min(before.Count, holdDoublings)
-	// However many jobs are held, and however long their replays take, they
-	// get about half a slot of each worker. But the first delay is short if
-	// another worker may have the old code, because that one is about to stop.
+	// The first delay stays short if another worker may have the old code,
+	// because that one is about to stop.
 	if before.Count > 0 || !mayHeal {
-		share := min(2*took.Millis()*int64(gs.view.HeldJobs(job.Group))/int64(workers), int64(machine.DelayMillisMax))
-		delay = max(delay, clock.Duration(share)*clock.Millisecond)
+		delay = max(delay, delayAmong(gs.view.HeldJobs(job.Group), took, workers))
 	}
 	// Up to a quarter comes off, so that a flood does not return all at once.
 	return version, delay - delay/256*clock.Duration(delivery%64)
+}
+
+// delayAmong returns the delay that keeps the replays of held jobs from slowing
+// the other jobs. A few get half a slot of each worker, because one more replay
+// may heal them. Many get a twentieth: they wait for a deploy.
+func delayAmong(held int, took clock.Duration, workers int) clock.Duration {
+	replays := int64(2*min(held, fewHeld) + 20*max(0, held-fewHeld))
+	return clock.Duration(min(replays*took.Millis()/int64(workers), machine.DelayMillisMax)) * clock.Millisecond
 }
 
 // offerWalk wakes the held jobs of a group, a few at a time, after a worker has
