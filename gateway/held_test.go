@@ -20,7 +20,7 @@ func TestOperateHeldJobs(t *testing.T) {
 	c.do("POST", "/v1/topics/q/jobs/proceed?state=suspended", "").refused(400, "MALFORMED_PAYLOAD", "held")
 	c.post("q/jobs/proceed?task=refund", "").has("changed", "0")
 
-	// A held job is offered again, and must not get to the receive for the next.
+	// One receive takes all, because a held job is soon offered again.
 	c.post("q/jobs/"+ids[0]+"/wake", "").has("state", "ready")
 	c.post("q/jobs/wake?text=b&count=1", "").has("changed", "1")
 	c.post("q/jobs/"+ids[2]+"/wake", "")

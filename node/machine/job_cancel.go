@@ -31,13 +31,14 @@ func (m *Machine) changeJobs(o *op.Op, res *Result) {
 		if o.Kind == op.KindCancel && o.OnlyState() == wire.JobAny {
 			seq = m.jobToCancel(g, o.Partition, seq)
 		}
+		job := op.Origin{Group: g.id, Partition: o.Partition, Sequence: seq}
 		j, ok := m.View().Job(g.id, o.Partition, seq, m.logTime)
 		switch {
 		case j.State == wire.JobDead && o.Kind == op.KindCancel && o.OnlyState() == wire.JobAny:
 			if !m.cancelDeadWorkflow(g, o.Partition, seq) {
 				continue
 			}
-		case !ok || !m.View().IsSelected(op.Origin{Group: g.id, Partition: o.Partition, Sequence: seq}, j.State, o.OnlyState()) || j.Cancelling:
+		case !ok || !m.View().IsSelected(job, j.State, o.OnlyState()) || j.Cancelling:
 			continue
 		case o.Kind == op.KindCancel:
 			m.cancel(g, o.Partition, seq, causeOf(wire.JobReasonCancelled))

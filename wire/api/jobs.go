@@ -129,8 +129,8 @@ type Job struct {
 	ValueCut bool      `json:"value_cut,omitempty"`
 	Runs     []Run     `json:"runs,omitempty"` // oldest first
 	Covered  *Coverage `json:"covered,omitempty"`
-	// StepsGone says that the job was a workflow whose steps, signals and status
-	// are no longer kept: see keep_finished_ms and history_steps.
+	// StepsGone says that the job was a workflow whose steps are no longer
+	// kept: see keep_finished_ms and history_steps.
 	StepsGone bool `json:"steps_gone,omitempty"`
 
 	// Hooks are those that its end has started, and that have not ended.

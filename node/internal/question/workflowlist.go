@@ -106,7 +106,7 @@ func (q *Workflows) add(s *State, first op.Origin) bool {
 		*n = listedWorkflow{view: w, restarts: restarts, rereads: n.rereads + 1}
 	}
 
-	// A workflow that does not fit ends the page. Only the first needs more room.
+	// One that does not fit ends the page. Only the first needs more room.
 	inner, isCut := *s, false
 	inner.TooLarge = func() {
 		isCut = true

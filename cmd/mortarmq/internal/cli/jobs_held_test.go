@@ -18,18 +18,18 @@ import (
 // so.
 func TestHeldJobs(t *testing.T) {
 	t.Parallel()
-	b := newBroker(t, nil)
+	b := newMemoryBroker(t)
 	b.steps([]step{{"topics create q --queue --partitions 1 --set history_ms=7d --set keep_finished_ms=1s", exitOK, "created"}})
 	var skipsApproval atomic.Bool
-	refund := task.Define[int, int]("refund", task.Options{Queue: "q"})
+	refund := task.Define[map[string]int, int]("refund", task.Options{Queue: "q"})
 	app := task.NewApp(testbroker.Dial(t, b.addr, ""), task.AppOptions{Strict: true, CheckReplay: true, Version: "v2"})
-	refund.Handle(app, func(ctx context.Context, amount int) (int, error) {
+	refund.Handle(app, func(ctx context.Context, args map[string]int) (int, error) {
 		if !skipsApproval.Load() {
 			if _, _, err := task.WaitForSignal[bool](ctx, "approval", task.SignalOptions{}); err != nil {
 				return 0, err
 			}
 		}
-		return task.Step(ctx, "pay", func(context.Context) (int, error) { return amount, nil })
+		return task.Step(ctx, "pay", func(context.Context) (int, error) { return args["amount"], nil })
 	})
 	ctx, stop := context.WithCancel(t.Context())
 	worked := make(chan error)
@@ -39,7 +39,7 @@ func TestHeldJobs(t *testing.T) {
 		<-worked
 	}()
 
-	ids := strings.Fields(b.exec("120\n130\n", "pub q --task refund --print-ids").out)
+	ids := strings.Fields(b.exec(strings.Repeat(`{"amount": 120}`+"\n", 2), "pub q --task refund --print-ids").out)
 	b.eventually("jobs list q --state suspended", ids...)
 	skipsApproval.Store(true)
 	b.steps([]step{
