@@ -50,6 +50,8 @@ var rooms = []room{
 	{path: "internal/batchitem", may: []string{"internal/boundedjson", "internal/joboption/...", "client", "wire", "wire/api"}},
 	{path: "internal/endpoint", may: []string{"internal/joboption", "node/access", "wire", "wire/api"}},
 	{path: "internal/workflow", may: []string{"wire", "wire/api"}},
+	{path: "internal/workflow/action", det: true, may: []string{"internal/feature", "node/op", "wire", "wire/api"}},
+	{path: "internal/feature", det: true},
 	{path: "internal/hooks", may: []string{"internal/endpoint", "internal/workflow"}},
 	{path: "internal/reason", det: true, may: []string{"wire"}},
 	{path: "internal/sqsid", may: []string{"wire"}},
@@ -82,18 +84,23 @@ var rooms = []room{
 	{path: "node/internal/limits", det: true},
 	{path: "node/internal/joberror", det: true, may: []string{"wire"}},
 	{path: "node/internal/gapset", det: true, may: []string{"node/op"}},
+	{path: "node/internal/hidden", det: true, may: []string{"node/op"}},
 	{path: "node/internal/jobid", det: true, may: []string{"node/op", "wire"}},
 	{path: "node/internal/history", det: true, may: []string{"node/op", "wire"}},
 	{path: "node/internal/activity", det: true, may: []string{"internal/container", "node/op", "wire", "clock"}},
 	{path: "node/replica", det: true, may: []string{"node/internal/quorum", "node/op", "clock", "fault"}},
-	{path: "node/store", det: true, may: []string{"internal/container", "node/op", "node/format", "node/work", "disk", "clock", "fault"}},
+	{path: "node/store", det: true, may: []string{
+		"internal/feature", "internal/container", "node/op", "node/format", "node/work", "disk", "clock", "fault",
+	}},
 	{path: "node/machine", det: true, may: []string{
+		"internal/feature", "node/internal/hidden",
 		"node/internal/gapset", "node/internal/history",
 		"internal/container", "internal/joboption", "node/internal/jobid", "node/internal/limits", "node/op", "node/work", "wire", "fault",
 	}},
 	{path: "node/access", det: true, may: []string{"wire", "fault"}},
 	{path: "node/internal/steps", det: true, may: []string{"node/format", "node/machine", "node/op", "wire", "wire/api", "clock"}},
 	{path: "node/session", det: true, may: []string{
+		"internal/feature", "internal/workflow/action", "node/internal/hidden",
 		"node/internal/history", "internal/reason", "node/internal/limits", "node/internal/steps", "wire/api",
 		"internal/joboption",
 		"node/internal/activity", "node/internal/joberror",
@@ -102,14 +109,17 @@ var rooms = []room{
 	{path: "node/peer", det: true, may: []string{"wire/msgtrans", "clock", "net", "fault"}},
 	{path: "node/catchup", det: true, may: []string{"node/op", "node/format", "node/store/...", "disk", "clock", "fault"}},
 	{path: "node/retention", det: true, may: []string{
+		"internal/feature", "node/internal/hidden",
 		"internal/container", "node/op", "node/work", "node/format", "node/machine", "node/store/segment", "wire", "clock", "fault",
 	}},
 	{path: "node/internal/jobfilter", det: true, may: []string{"internal/errorline", "node/internal/history", "wire"}},
 	{path: "node/internal/question", det: true, may: []string{
+		"internal/feature",
 		"node/internal/history", "node/internal/jobid",
 		"node/internal/activity", "node/internal/joberror", "node/internal/steps", "clock", "node/format", "node/machine", "node/op", "wire", "wire/api",
 	}},
 	{path: "node/inspect", det: true, may: []string{
+		"internal/feature", "node/internal/hidden",
 		"node/internal/history", "node/internal/jobfilter", "internal/joboption",
 		"node/internal/activity", "node/internal/jobid", "node/internal/limits", "node/internal/question", "node/internal/steps", "wire/api",
 		"node/internal/joberror", "node/access", "node/op", "node/work", "node/format", "node/machine", "node/session", "wire", "clock", "fault",
@@ -117,23 +127,30 @@ var rooms = []room{
 	{path: "node/internal/host", det: true, may: []string{"node/machine", "node/op", "node/replica", "node/session", "node/store", "clock", "fault", "wire"}},
 	{path: "node/internal/diskwatch", det: true, may: []string{"node/internal/host", "node/inspect", "node/replica", "clock", "disk"}},
 	{path: "node/internal/repair", det: true, may: []string{
+		"internal/feature",
 		"node/internal/quorum", "node/internal/host", "node/catchup", "node/format", "node/inspect", "node/op", "node/replica",
 		"node/store", "node/store/inflight", "node/store/segment", "clock", "disk", "fault",
 	}},
 	{path: "node/internal/cluster", det: true, may: []string{
+		"internal/feature",
 		"node/internal/quorum", "node/internal/diskwatch", "node/internal/host", "node/internal/repair", "node/format", "node/inspect",
 		"node/op", "node/peer", "node/replica", "node/session", "node/store", "clock", "fault", "net", "wire",
 	}},
 	{path: "node/internal/keeper", det: true, may: []string{
+		"internal/feature",
 		"node/internal/history", "node/internal/host", "node/machine", "node/op", "node/session", "node/work", "clock", "wire",
 	}},
-	{path: "node/internal/scheduler", det: true, may: []string{"node/internal/host", "node/machine", "node/op", "node/session", "node/work", "clock", "wire"}},
+	{path: "node/internal/scheduler", det: true, may: []string{
+		"internal/feature", "node/internal/host", "node/machine", "node/op", "node/session", "node/work", "clock", "wire",
+	}},
 	{path: "node/internal/operator", det: true, may: []string{
+		"internal/feature",
 		"internal/joboption", "internal/shellword", "node/internal/gapset",
 		"internal/container", "node/internal/cluster", "node/internal/host", "node/catchup", "node/format", "node/inspect", "node/machine", "node/op",
 		"node/session", "node/store", "node/work", "clock", "disk", "fault", "wire", "node/internal/scheduler", "node/internal/steps",
 	}},
 	{path: "node", det: true, may: []string{
+		"internal/feature",
 		"internal/container", "node/op", "node/format", "node/replica", "node/store/...", "node/work", "node/machine", "node/session",
 		"wire", "clock", "disk", "net", "fault",
 	}},
@@ -163,15 +180,18 @@ var rooms = []room{
 		"client/core", "net", "net/tcp", "wire", "wire/api", "clock/...", "go.opentelemetry.io/otel/propagation",
 	}},
 	{path: "sim", det: true, may: []string{
+		"internal/feature",
 		"internal/calendar", "internal/container", "internal/planted", "internal/units", "node/...", "client/core", "wire", "wire/msgtrans", "clock", "disk",
 		"internal/joboption", "net", "fault", "checker",
 	}},
 	{path: "sim/internal/waiver", det: true},
 	{path: "sim/internal/stage", det: true, may: []string{
+		"internal/feature",
 		"sim/internal/waiver", "sim/plan", "sim/prng", "sim/queue", "sim/simnet", "node/access", "node/op", "wire", "clock", "net",
 		"internal/joboption", "fault", "checker",
 	}},
 	{path: "sim/internal/actor", det: true, may: []string{
+		"internal/feature",
 		"sim/internal/...", "sim/plan", "sim/prng", "sim/queue", "sim/simnet", "node/...", "client/core", "wire", "clock", "net",
 		"checker", "wire/api", "internal/joboption",
 	}},

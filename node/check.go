@@ -6,6 +6,7 @@ import (
 	"math"
 
 	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/internal/hidden"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -25,8 +26,8 @@ func (n *Node) Check() error {
 		}
 	}
 	for t, ok := n.view.NextTopic(0); ok; t, ok = n.view.NextTopic(t.ID) {
-		for _, p := range [...]op.PartitionID{op.ResultsPartition, op.StepsPartition, op.HistoryPartition} {
-			if n.view.LastSeq(t.ID, p) != 0 && !n.store.IsDoomed(t.ID) {
+		for _, h := range hidden.Table {
+			if n.view.LastSeq(t.ID, h.ID) != 0 && !n.store.IsDoomed(t.ID) {
 				stored--
 			}
 		}

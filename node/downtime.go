@@ -4,7 +4,7 @@ import (
 	"math"
 
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -62,7 +62,7 @@ func (d *downtime) measure(n *Node, h *op.Header) {
 	}
 	d.known = true
 	d.origin = origin
-	if n.view.Settings().Version >= format.VersionFourth {
+	if n.view.Settings().Version >= feature.Downtime {
 		n.store.SetOrigin(uint64(max(0, int64(n.now.Wall)-int64(logTime))))
 	}
 }
@@ -91,7 +91,7 @@ func (d *downtime) proposeRestore(n *Node) {
 // any publish of the epoch, which it would make due early, and before any
 // member, whose deferred messages it would move.
 func (d *downtime) propose(n *Node) {
-	if d.epoch != n.epoch || n.view.Settings().Version < format.VersionFourth || !n.view.HasDueTimes() {
+	if d.epoch != n.epoch || n.view.Settings().Version < feature.Downtime || !n.view.HasDueTimes() {
 		return
 	}
 	propose := func(o op.Op) bool {

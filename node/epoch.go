@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"fmt"
 
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/internal/host"
 	"github.com/mortarmq/mortarmq/node/machine"
@@ -43,7 +44,7 @@ func (n *Node) beginEpoch() {
 	n.sealing = sealing{}
 	id, _, _ := n.store.Known()
 	n.sessions.SetLineage(binary.BigEndian.Uint64(id.Lineage.Draw[:]))
-	if id.Lineage.Draw != [8]byte{} && n.config.single() && n.view.Settings().Version < format.VersionSeventh {
+	if id.Lineage.Draw != [8]byte{} && n.config.single() && n.view.Settings().Version < feature.JobSalts {
 		n.logf(LevelWarn, "this node was restored or shrunk, and may give new jobs the ids of lost ones: remove the key format_version to prevent that")
 	}
 	n.sessions.OnEpoch(n.now, n.epoch, true)

@@ -1,7 +1,7 @@
 package node
 
 import (
-	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/retention"
 	"github.com/mortarmq/mortarmq/wire"
@@ -12,7 +12,7 @@ type retentionHost struct{ n *Node }
 
 func (h retentionHost) Accepts() bool {
 	n := h.n
-	return n.config.RetentionPausedBy == "" && n.Accepts() && !n.drain.active && n.view.Settings().Version >= format.VersionOperable
+	return n.config.RetentionPausedBy == "" && n.Accepts() && !n.drain.active && n.view.Settings().Version >= feature.Trims
 }
 
 func (h retentionHost) Store() retention.Store { return h.n.store }

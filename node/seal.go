@@ -1,7 +1,7 @@
 package node
 
 import (
-	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -35,7 +35,7 @@ func (s sealing) onApplied(n *Node) {
 		delete(s, sealedPartition{n.op.Topic, n.op.Partition})
 	}
 	a, settings := &n.result.Append, n.view.Settings()
-	if !a.Present || n.drain.active || settings.Version < format.VersionOperable {
+	if !a.Present || n.drain.active || settings.Version < feature.Trims {
 		return
 	}
 	limit := max(n.space.roomForPublishes(n)/sealRoomShare, int64(settings.SegmentMaxBytes)/sealSizeShare, sealBytesMin)

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -14,7 +15,7 @@ const spareShare = 32
 // allowReuse lets an op that may make a topic take the id of a deleted one,
 // when no fresh id is left (storage.md, "Topic ids").
 func (n *Node) allowReuse(o *op.Op) {
-	if o.Kind != op.KindTopicCreate && o.Kind != op.KindConfigure || n.view.Settings().Version < format.VersionFourth {
+	if o.Kind != op.KindTopicCreate && o.Kind != op.KindConfigure || n.view.Settings().Version < feature.TopicIDReuse {
 		return
 	}
 	// Each op in the log's queue may take a fresh one.
@@ -48,10 +49,10 @@ func (n *Node) isDeleted(id op.TopicID) bool { return n.view.Deleted(id) || n.vi
 // logTopicIDs warns after every 256th new topic, when less than a tenth of the
 // cluster's topic ids is left and none can be given again. id was given last.
 func (n *Node) logTopicIDs(id op.TopicID) {
-	if n.view.Settings().Version >= format.VersionFourth {
+	if n.view.Settings().Version >= feature.TopicIDReuse {
 		return
 	}
 	if left := wire.MaxTopicPairs - (int(id)+1)/2; left < wire.MaxTopicPairs/10 && left%256 == 0 {
-		n.logf(LevelWarn, "only %d more topics can be created: %s", left, format.NeedsVersion("giving the ids of deleted ones again", format.VersionFourth))
+		n.logf(LevelWarn, "only %d more topics can be created: %s", left, format.NeedsVersion("giving the ids of deleted ones again", feature.TopicIDReuse))
 	}
 }

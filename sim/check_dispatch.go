@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/checker"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
@@ -53,7 +54,7 @@ func (q *queueWatch) opProposed(n *simNode, o *op.Op, now op.LogMillis) {
 	if o.Kind == op.KindAck && g != nil && g.models != nil {
 		g.noteAck(n, o)
 	}
-	if o.Kind != op.KindDeal || g == nil || g.topic.Version < op.VersionFifth {
+	if o.Kind != op.KindDeal || g == nil || g.topic.Version < feature.JobIndex {
 		return
 	}
 	if q.sharedGroup(n, g.topic.Name, g.name) != nil {

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -73,7 +74,7 @@ func (r *retentionWatch) keepsNewer(f finishedRecords) bool {
 }
 
 func (r *retentionWatch) finished(v machine.View) (all []finishedRecords) {
-	for t, ok := v.NextTopic(0); ok && v.Settings().Version >= format.VersionSeventh; t, ok = v.NextTopic(t.ID) {
+	for t, ok := v.NextTopic(0); ok && v.Settings().Version >= feature.Erasure; t, ok = v.NextTopic(t.ID) {
 		for p := range op.PartitionID(t.Partitions) {
 			f, l := finishedRecords{topic: t, part: p}, r.log(t.ID, p)
 			f.oldTo = r.oldTo(l)

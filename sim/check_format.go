@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"slices"
 
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
@@ -24,24 +25,10 @@ func checkVersion(w *world, e *op.Entry) {
 	err := e.Each(&o, func(int) error {
 		o.Older = format.IsOlder(lowest)
 		older, version = o.Append(older), max(version, o.Settings.Version)
-		if o.Kind == op.KindSet || o.HasTail() {
-			version = max(version, format.VersionOperable)
-		}
-		keepsOwners := o.Cause == op.CauseResumable || o.Kind == op.KindAssign && len(o.KeptPartitions()) > 0
-		if o.Kind > op.KindDrop || o.Cause >= op.CauseFailedGroup || o.User != 0 || keepsOwners {
-			version = max(version, format.VersionFourth)
-		}
-		if needsFifth(&o) {
-			version = max(version, format.VersionFifth)
-		}
-		if needsSixth(&o) {
-			version = max(version, format.VersionSixth)
-		}
-		if needsSeventh(&o) {
-			version = max(version, format.VersionSeventh)
-		}
-		if needsEighth(&o) {
-			version = max(version, format.VersionEighth)
+		for _, f := range opFeatures {
+			if f.isUsedBy(&o) {
+				version = max(version, f.since)
+			}
 		}
 		if s, ok := settingsOf(&o).NewerThan(lowest); ok {
 			version = max(version, s.Info().Since)
@@ -56,86 +43,60 @@ func checkVersion(w *world, e *op.Entry) {
 	}
 }
 
-// lastKindOfFourth is the highest kind of op that version 4 has.
-const lastKindOfFourth = op.KindMove
-
-// needsFifth reports whether an op has a kind, field or step of version 5.
-func needsFifth(o *op.Op) bool {
-	for i := 0; o.Kind == op.KindDeal && i < o.Steps(); i++ {
-		if o.Step(i).Action >= op.ActionIndex {
-			return true
-		}
-	}
-	return o.Kind > lastKindOfFourth || o.HasExtension()
+// opFeatures recognizes the ops of each version, which it names after its main
+// feature. A row says where the version before it ends, so that it also catches
+// a kind or a field that nobody told the simulator about.
+var opFeatures = [...]struct {
+	since    uint8
+	isUsedBy func(*op.Op) bool
+}{
+	{feature.Settings, func(o *op.Op) bool { return o.Kind == op.KindSet || o.HasTail() }},
+	{feature.Queues, func(o *op.Op) bool {
+		keepsOwners := o.Cause == op.CauseResumable || o.Kind == op.KindAssign && len(o.KeptPartitions()) > 0
+		return o.Kind > op.KindDrop || o.Cause >= op.CauseFailedGroup || o.User != 0 || keepsOwners
+	}},
+	{feature.JobIndex, func(o *op.Op) bool {
+		return o.Kind > op.KindMove || o.HasExtension() || hasStep(o, func(s op.Step) bool { return s.Action >= op.ActionIndex })
+	}},
+	{feature.Workflows, func(o *op.Op) bool {
+		return o.Kind > op.KindRetime || o.Cause > op.CauseHoles || o.Kind == op.KindNack && o.Reason >= op.NackDecline ||
+			hasFieldOf(o, feature.Workflows) || wire.Headers(o.Headers).HasOptions() ||
+			hasStep(o, func(s op.Step) bool { return s.Action > op.ActionIndex || s.Retries != 0 })
+	}},
+	{feature.WorkflowBranches, func(o *op.Op) bool {
+		c := o.WorkflowChange()
+		return o.Kind > op.KindWorkflow || o.Cause > op.CauseHoles || o.Kind == op.KindNack && o.Reason > op.NackDecline ||
+			hasFieldOf(o, feature.WorkflowBranches) || hasStep(o, func(s op.Step) bool { return s.Action > op.ActionTooLate }) ||
+			c.Action > op.WorkflowRestore || c.Flags >= op.WorkflowHold || len(c.Value) > wire.MaxStepValue
+	}},
+	{feature.CheckedReplay, func(o *op.Op) bool {
+		c := o.WorkflowChange()
+		selectsHeld := (o.Kind == op.KindCancel || o.Kind == op.KindRetry) && o.OnlyState() > wire.JobSuspended
+		return o.Kind > op.KindHistory || o.Cause > op.CauseHoles || o.Kind == op.KindNack && o.Reason > op.NackDecline ||
+			hasFieldOf(o, feature.CheckedReplay) || hasStep(o, func(s op.Step) bool { return s.Action > op.ActionPostpone }) ||
+			c.Action > op.WorkflowHook || c.Checked || c.DurationMillis != 0 || selectsHeld
+	}},
 }
 
-// fieldsOfFifth are the tags that an op's extension may have in version 5.
-var fieldsOfFifth = []byte{1, 2, 3, 10, 11, 12, 16, 20, 21, 24}
-
-// needsSixth reports whether an op has a kind, cause, field, option or step
-// that version 5 lacks.
-func needsSixth(o *op.Op) bool {
+// hasStep reports whether o is a Deal with a step that matches.
+func hasStep(o *op.Op, matches func(op.Step) bool) bool {
 	for i := 0; o.Kind == op.KindDeal && i < o.Steps(); i++ {
-		if s := o.Step(i); s.Action > op.ActionIndex || s.Retries != 0 {
+		if matches(o.Step(i)) {
 			return true
 		}
 	}
-	for _, tag := range extensionTags(o) {
-		if !slices.Contains(fieldsOfFifth, tag) {
-			return true
-		}
-	}
-	if wire.Headers(o.Headers).HasOptions() {
-		return true
-	}
-	return o.Kind > op.KindRetime || o.Cause > op.CauseHoles || o.Kind == op.KindNack && o.Reason >= op.NackDecline
+	return false
 }
 
-// fieldsOfSixth are the tags that an op's extension may have in version 6.
-var fieldsOfSixth = append([]byte{28}, fieldsOfFifth...)
+// fieldsSince has the released version that brought each tag of an extension.
+var fieldsSince = map[byte]uint8{1: 5, 2: 5, 3: 5, 10: 5, 11: 5, 12: 5, 16: 5, 20: 5, 21: 5, 24: 5, 28: 6, 40: 7}
 
-// needsSeventh reports whether an op has a kind, cause, field, step or change
-// of a workflow that version 6 lacks.
-func needsSeventh(o *op.Op) bool {
-	for i := 0; o.Kind == op.KindDeal && i < o.Steps(); i++ {
-		if o.Step(i).Action > op.ActionTooLate {
-			return true
-		}
-	}
-	for _, tag := range extensionTags(o) {
-		if !slices.Contains(fieldsOfSixth, tag) {
-			return true
-		}
-	}
-	if c := o.WorkflowChange(); c.Action > op.WorkflowRestore || c.Flags >= op.WorkflowHold || len(c.Value) > wire.MaxStepValue {
-		return true
-	}
-	return o.Kind > op.KindWorkflow || o.Cause > op.CauseHoles || o.Kind == op.KindNack && o.Reason > op.NackDecline
-}
-
-// fieldsOfSeventh are the tags that an op's extension may have in version 7.
-var fieldsOfSeventh = append([]byte{40}, fieldsOfSixth...)
-
-// needsEighth reports whether an op has a kind, cause, field, step or change of
-// a workflow that version 7 lacks.
-func needsEighth(o *op.Op) bool {
-	for i := 0; o.Kind == op.KindDeal && i < o.Steps(); i++ {
-		if o.Step(i).Action > op.ActionPostpone {
-			return true
-		}
-	}
-	for _, tag := range extensionTags(o) {
-		if !slices.Contains(fieldsOfSeventh, tag) {
-			return true
-		}
-	}
-	if c := o.WorkflowChange(); c.Action > op.WorkflowHook || c.Checked || c.DurationMillis != 0 {
-		return true
-	}
-	if (o.Kind == op.KindCancel || o.Kind == op.KindRetry) && o.OnlyState() > wire.JobSuspended {
-		return true
-	}
-	return o.Kind > op.KindHistory || o.Cause > op.CauseHoles || o.Kind == op.KindNack && o.Reason > op.NackDecline
+// hasFieldOf reports whether o has a field that no earlier version knows.
+func hasFieldOf(o *op.Op, version uint8) bool {
+	return slices.ContainsFunc(extensionTags(o), func(tag byte) bool {
+		since, isReleased := fieldsSince[tag]
+		return !isReleased || since >= version
+	})
 }
 
 // extensionTags returns the tags of the fields in an op's extension. It reads

@@ -2,6 +2,7 @@ package sim
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node"
 	"github.com/mortarmq/mortarmq/node/inspect"
@@ -113,7 +114,7 @@ func (c *jobIDs) add(w *world, v machine.View, h *op.Header, a *machine.Append) 
 		return j, true
 	}
 	// Older formats do not promise this.
-	if other.entry != j.entry && max(other.version, j.version) >= op.VersionSeventh {
+	if other.entry != j.entry && max(other.version, j.version) >= feature.JobSalts {
 		w.Fail(PropertyJobID, "%v names a job of entry %d in epoch %d, and another of entry %d in epoch %d",
 			j.id, other.entry.Number, other.entry.Epoch, h.Number, h.Epoch)
 	}

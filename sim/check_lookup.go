@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -44,7 +45,7 @@ func (lw *lookupWatch) ask(n *simNode) {
 	}
 	m := w.queues.models[r.Intn(len(w.queues.models))]
 	g := m.group
-	if len(m.jobs) == 0 || m.inFourth() || !m.looksUp && !w.audit.on || !lw.isCurrent(n, g) {
+	if len(m.jobs) == 0 || m.predatesIndex() || !m.looksUp && !w.audit.on || !lw.isCurrent(n, g) {
 		return
 	}
 
@@ -216,7 +217,7 @@ func (rw *resultWatch) ask(n *simNode) {
 	r := prng.New(uint64(w.Now))
 	for _, m := range w.queues.models {
 		t := m.group.topic
-		if t.Int("results") == 0 || t.FirstVersion < op.VersionFifth || len(m.jobs) == 0 || w.QueuesLost {
+		if t.Int("results") == 0 || t.FirstVersion < feature.Results || len(m.jobs) == 0 || w.QueuesLost {
 			continue
 		}
 		for range jobQuestions {
@@ -342,7 +343,7 @@ func (m *jobModel) agrees(v machine.View, i int, got *machine.JobView) bool {
 		return false
 	case got.State == wire.JobForgotten:
 		return j.endedAt == 0 || m.hasGaps && j.end != wire.JobCancelled || m.w.leader.late.leaderTime(v)+v.Downtime()+1 >= j.endedAt+v.KeepFinished(m.group.id)
-	case j.endedIn >= op.VersionSixth && j.end != 0 && j.end != wire.JobDone && (got.Reason != j.reason || got.ReplacedBy != j.replacedBy):
+	case j.endedIn >= feature.EndReasons && j.end != 0 && j.end != wire.JobDone && (got.Reason != j.reason || got.ReplacedBy != j.replacedBy):
 		return false
 	case j.end != 0:
 		return got.State == j.end && (j.successor == 0 || got.Successor == j.successor && !got.LetterLive)
@@ -351,7 +352,7 @@ func (m *jobModel) agrees(v machine.View, i int, got *machine.JobView) bool {
 	case j.state == jobFresh:
 		return got.Due == 0 || got.Due+v.Downtime() == m.message(i).due
 	}
-	counted := m.group.topic.FirstVersion >= op.VersionFifth
+	counted := m.group.topic.FirstVersion >= feature.JobLookups
 	isTimely := got.Due == j.until || j.state == jobInFlight && got.Due == j.until+1 || j.state == jobWaiting && got.Due == 0 // a deadline is rounded up
 	return isTimely && got.Cancelling == j.cancelled && (!counted || int64(got.Attempts) == j.attempts)
 }
@@ -377,7 +378,7 @@ func (m *jobModel) checkJob(v machine.View, got *inspect.JobInfo) {
 		wrong = "state, attempts or time"
 	case got.Name != j.heldName():
 		wrong = "name"
-	case hasError && m.group.topic.FirstVersion >= op.VersionFifth && !bytes.HasSuffix(got.Error, ending),
+	case hasError && m.group.topic.FirstVersion >= feature.LongErrors && !bytes.HasSuffix(got.Error, ending),
 		(got.State == wire.JobDead || got.State == wire.JobCancelled) && len(got.Error) == 0:
 		wrong = "error"
 	case !got.HasRecord && j.state < jobSettled && !m.w.Waived(PropertyLookup, "a lookup has the record", m.w.leader.health.If(stage.Unreadable)),

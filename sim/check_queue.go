@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/checker"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -125,7 +126,7 @@ func (q *queueWatch) opApplied(n *simNode, h *op.Header, o *op.Op, res *machine.
 	case op.KindRetime:
 		q.retime(v, o)
 	case op.KindDowntime:
-		if v.Settings().Version >= op.VersionSixth {
+		if v.Settings().Version >= feature.QueueDowntime {
 			q.creditDowntime(op.LogMillis(o.DelayMillis))
 		}
 	case op.KindPause:
@@ -334,7 +335,7 @@ func (q *queueWatch) reset(v machine.View, m *jobModel, next op.Sequence) {
 	g.topic.WasReset[g.name], g.choices = true, newDispatchWatch()
 	clear(m.jobs)
 	m.resets++
-	m.mayLag, m.looksUp = true, m.looksUp || !m.inFourth()
+	m.mayLag, m.looksUp = true, m.looksUp || !m.predatesIndex()
 	q.drop(g, m.partition, 1, next-1)
 	q.dropRemoved(v, g, m.partition)
 }

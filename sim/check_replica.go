@@ -6,6 +6,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/disk"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -383,7 +384,7 @@ func (d *dropWatch) checkDrop(n *simNode, s *format.Superblock) {
 	if !s.Learner {
 		w.Fail(PropertyPromise, "%s drops its log, and stays a voter", n.net.Name())
 	}
-	if slices.ContainsFunc(w.nodes, func(o *simNode) bool { return o.binaryVersion() < format.VersionFourth }) {
+	if slices.ContainsFunc(w.nodes, func(o *simNode) bool { return o.binaryVersion() < feature.DropPermits }) {
 		w.Fail(PropertyAgreement, "%s drops its data beside a node that knows no permits", n.net.Name())
 	}
 	for _, other := range w.nodes {

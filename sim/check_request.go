@@ -5,6 +5,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/checker"
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/machine"
@@ -171,7 +172,7 @@ func (rw *requestWatch) checkPublish(t *queueTopic, o *op.Op) {
 	if want.At != 0 { // the leader's wall clock decides
 		want.DelayMillis = want.At - min(want.At, o.Timestamp)
 	}
-	if want.DelayMillis == 0 || t.Version < op.VersionFifth {
+	if want.DelayMillis == 0 || t.Version < feature.LongDelays {
 		want.At = 0
 	}
 	got := stage.Job{Priority: o.Priority, Name: string(o.Name), Replace: o.Replace, HasID: o.Flags&op.FlagID != 0,

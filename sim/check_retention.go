@@ -8,6 +8,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/checker"
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/machine"
@@ -458,7 +459,7 @@ func (r *retentionWatch) kept(wall clock.WallMillis, logTime op.LogMillis) strin
 		return "no node serves"
 	}
 	v, wall := w.leader.process.Machine().View(), min(wall, w.leader.clock.Read().Wall)
-	for t, ok := v.NextTopic(0); ok && v.Settings().Version >= format.VersionOperable; t, ok = v.NextTopic(t.ID) {
+	for t, ok := v.NextTopic(0); ok && v.Settings().Version >= feature.Trims; t, ok = v.NextTopic(t.ID) {
 		if age, size := r.rules.limits(t.ID); age == 0 && size == 0 && !r.rules.takesSettled(t.ID) {
 			continue // without a rule nothing is removed, not even a file
 		}

@@ -5,6 +5,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/internal/calendar"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/internal/actor"
@@ -43,7 +44,7 @@ func (sw *scheduleWatch) opApplied(n *simNode, h *op.Header, o *op.Op, res *mach
 	c := o.ScheduleChange()
 	v := n.process.Machine().View()
 	sw.version = v.Settings().Version
-	if sw.version < op.VersionSixth && (c.User != 0 || c.Skipped != 0) {
+	if sw.version < feature.ScheduleOwners && (c.User != 0 || c.Skipped != 0) {
 		sw.fail(&c, "a log of version %d has the op %+v", sw.version, c)
 	}
 	if res.Code == wire.CodeOK && o.Kind == op.KindPublish {
@@ -141,7 +142,7 @@ func (sw *scheduleWatch) pass(s *modelSchedule, c *op.ScheduleChange, o *op.Op, 
 // overtaken counts the occurrences that are not missed, and leave their job to
 // the one at c.Time. Where that happens, it must be the newest that is due.
 func (sw *scheduleWatch) overtaken(s *modelSchedule, c *op.ScheduleChange, o *op.Op) (n uint64) {
-	if s.spec.AllowOverlap || sw.version < op.VersionSixth {
+	if s.spec.AllowOverlap || sw.version < feature.NewestOccurrence {
 		return 0
 	}
 	if c.Time+s.period() <= o.Timestamp {

@@ -7,6 +7,7 @@ import (
 	"github.com/mortarmq/mortarmq/checker"
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/disk"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/machine"
@@ -83,7 +84,7 @@ func (d *delays) Choose(h *checker.Publish, delay clock.Duration) clock.Duration
 // sequence up to which no group waits for a delayed message any more. It is 0
 // for other ops.
 func givenUpTo(v machine.View, o *op.Op, res *machine.Result) (op.TopicID, op.Sequence) {
-	if o.Kind != op.KindDrop && o.Kind != op.KindGroupReset || res.Code != wire.CodeOK || v.Settings().Version < op.VersionFifth {
+	if o.Kind != op.KindDrop && o.Kind != op.KindGroupReset || res.Code != wire.CodeOK || v.Settings().Version < feature.JobIndex {
 		return 0, 0
 	}
 	meter := *v.Work()
@@ -139,7 +140,7 @@ func checkKept(w *world, group op.GroupID, breaks []checker.Break, alone bool) {
 	for _, b := range breaks {
 		for _, m := range w.delays.notBefore[b.Partition] {
 			skipped := v.Settled(group, op.PartitionID(b.Partition.Partition), m.Sequence)
-			if skipped && m.Due > w.delays.logTime && isKept(w, v, b.Partition, m.Sequence) && v.Settings().Version >= op.VersionFourth {
+			if skipped && m.Due > w.delays.logTime && isKept(w, v, b.Partition, m.Sequence) && v.Settings().Version >= feature.ResetKeepsDelays {
 				w.Note(checker.PropertyResetToTime, "group %s, %v: the reset has skipped sequence %d, which is not due", b.Group, b.Partition, m.Sequence)
 			}
 		}

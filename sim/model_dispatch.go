@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -195,7 +196,7 @@ func (g *queueGroup) checkLimits(s jobStart, now op.LogMillis) {
 }
 
 func (g *queueGroup) beginDeal(o *op.Op) {
-	if g.topic.Version >= op.VersionSixth {
+	if g.topic.Version >= feature.KeyRunsFailAlone {
 		g.deal = o.Delivery
 	}
 }

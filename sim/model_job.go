@@ -4,6 +4,7 @@ import (
 	"bytes"
 
 	"github.com/mortarmq/mortarmq/checker"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
@@ -173,7 +174,7 @@ func (m *jobModel) apply(v machine.View, o *op.Op, res *machine.Result) {
 func (m *jobModel) noteEnd(v machine.View, i int, end wire.JobState) {
 	j := &m.jobs[i]
 	j.state, j.end = jobSettled, end
-	if _, _, now := v.Applied(); !m.inFourth() {
+	if _, _, now := v.Applied(); !m.predatesIndex() {
 		j.endedAt = now + v.Downtime()
 	}
 }
@@ -194,7 +195,7 @@ func (m *jobModel) extend(i int, held bool, until op.LogMillis) {
 // checkResumed checks a job whose expired lease is extended. That is no start,
 // so neither a pause nor a rate forbids it.
 func (m *jobModel) checkResumed(i int) {
-	if m.inFourth() {
+	if m.predatesIndex() {
 		m.checkOrder(i, m.jobs[i].receive)
 	} else if !m.followsOwn(i) {
 		m.fail(checker.PropertyKeyOrder, i, "its expired lease is extended, and its receive does not hold the job before it")
@@ -223,7 +224,7 @@ func (m *jobModel) deliveredBefore(i int) *modelJob {
 }
 
 func (m *jobModel) sparesRun(i int) bool {
-	return m.key(i) != "" && m.group.topic.Version >= op.VersionSixth && m.group.setting(op.SettingKeyRunFailsTogether) == 0
+	return m.key(i) != "" && m.group.topic.Version >= feature.KeyRunsFailAlone && m.group.setting(op.SettingKeyRunFailsTogether) == 0
 }
 
 // spareBehind lets the rest of a failed job's key run keep their attempts.
@@ -242,7 +243,7 @@ func (m *jobModel) spareBehind(i int) {
 // extendRefused checks that an Extend was refused for a reason.
 func (m *jobModel) extendRefused(o *op.Op) {
 	i := int(o.Sequence) - 1
-	if i < 0 || i >= len(m.jobs) || m.jobs[i].delivery != o.Delivery || m.inFourth() {
+	if i < 0 || i >= len(m.jobs) || m.jobs[i].delivery != o.Delivery || m.predatesIndex() {
 		return
 	}
 	switch j := &m.jobs[i]; {
@@ -347,10 +348,10 @@ func (m *jobModel) step(v machine.View, s *op.Step, id op.DeliveryID) (started b
 		if sent := m.w.leader.late.leaderTime(v); sent > now+op.LogMillis(lateMax.Millis()) {
 			j.grace = sent + op.LogMillis(s.LeaseMillis/2) // its commit was slow
 		}
-		if m.group.topic.FirstVersion >= op.VersionSixth {
+		if m.group.topic.FirstVersion >= feature.JobOptions {
 			m.group.topic.Terms[uint64(id)] = stage.Terms{Failures: j.failures, MaxAttempts: m.maxAttempts(i)}
 		}
-		if m.group.topic.FirstVersion >= op.VersionFifth && (int64(d.Attempts) != j.attempts || int64(d.Charges) != j.failures) {
+		if m.group.topic.FirstVersion >= feature.JobLookups && (int64(d.Attempts) != j.attempts || int64(d.Charges) != j.failures) {
 			m.w.Note(PropertyAttempts, "%v starts attempt %d after %d failed ones, and %d after %d in the model",
 				m.group.job(m.partition, s.Sequence), d.Attempts, d.Charges, j.attempts, j.failures)
 		}
@@ -358,7 +359,7 @@ func (m *jobModel) step(v machine.View, s *op.Step, id op.DeliveryID) (started b
 	case s.Action == op.ActionRenew && j.state == jobInFlight && j.receive == s.Receive:
 		m.w.Coverage.Reach("sim.receive_repeated")
 		j.until = until
-	case j.state == jobFresh && m.inFourth() && actual.HasJoinedKey(s.Sequence):
+	case j.state == jobFresh && m.predatesIndex() && actual.HasJoinedKey(s.Sequence):
 		j.passed, j.deferred = true, false
 	}
 	return false
@@ -392,7 +393,7 @@ func (m *jobModel) checkOrder(i int, receive op.ReceiveID) {
 		switch o.state {
 		case jobInFlight:
 			// From format 5 on, a failure leaves the later leases of its run.
-			wrong = k < i && o.receive != receive || k > i && (m.inFourth() || m.jobs[i].state == jobFresh)
+			wrong = k < i && o.receive != receive || k > i && (m.predatesIndex() || m.jobs[i].state == jobFresh)
 		case jobFresh:
 			wrong = k < i && m.message(k).due == 0
 		default:
@@ -471,7 +472,7 @@ func (m *jobModel) compareCounts(v machine.View, after *op.Op) {
 	}
 	got := v.Counts(m.group.id, m.partition, now)
 	got.OldestReady, got.OldestBlocked = 0, 0
-	if more := got.Blocked - want.Blocked; more > 0 && !m.inFourth() && more <= m.mayBeBlocked(now, v.Downtime()) {
+	if more := got.Blocked - want.Blocked; more > 0 && !m.predatesIndex() && more <= m.mayBeBlocked(now, v.Downtime()) {
 		want.Blocked += more
 		want.Ready -= more
 	}
@@ -485,8 +486,8 @@ func (m *jobModel) compareCounts(v machine.View, after *op.Op) {
 // moved past it, and an earlier job of its key is unsettled. A fresh job with a
 // delay is left to mayBeBlocked.
 func (m *jobModel) blocked() func(i int) bool {
-	if m.inFourth() {
-		return m.blockedInFourth()
+	if m.predatesIndex() {
+		return m.blockedWithoutIndex()
 	}
 	counts := func(i int) bool {
 		j := &m.jobs[i]
@@ -553,8 +554,8 @@ func (m *jobModel) ready(now, downtime op.LogMillis) op.Sequence {
 // firstOf returns the first of some jobs that the group must have come to, or
 // 0. In a log of format 4 all that are available may start.
 func (m *jobModel) firstOf(jobs func(now, downtime op.LogMillis) []jobStart, now, downtime op.LogMillis) op.Sequence {
-	if m.inFourth() {
-		return m.readyInFourth(now, downtime)
+	if m.predatesIndex() {
+		return m.readyWithoutIndex(now, downtime)
 	}
 	for _, s := range jobs(now, downtime) {
 		// The index may end after max_blocked jobs that wait.
@@ -607,8 +608,8 @@ func (m *jobModel) takesNew() bool {
 
 // This section has the rules of jobModel that only a log of format 4 has.
 
-// inFourth reports whether the log has format 4.
-func (m *jobModel) inFourth() bool { return m.group.topic.Version < op.VersionFifth }
+// predatesIndex reports whether the log is too old for feature.JobIndex.
+func (m *jobModel) predatesIndex() bool { return m.group.topic.Version < feature.JobIndex }
 
 // endRun follows the failure of a job with later ones of its key in flight. In
 // a log of format 4 these return to the queue. Later logs keep their leases.
@@ -617,7 +618,7 @@ func (m *jobModel) endRun(i int, now op.LogMillis) {
 	for k := i + 1; k < len(m.jobs) && m.key(i) != ""; k++ {
 		if behind := &m.jobs[k]; behind.state == jobInFlight && m.key(k) == m.key(i) {
 			m.w.Coverage.Reach("sim.key_run_ended")
-			if m.inFourth() {
+			if m.predatesIndex() {
 				behind.state, behind.until = jobWaiting, now
 			}
 		}
@@ -642,8 +643,8 @@ func (m *jobModel) firstOfKeys() map[string]int {
 	return first
 }
 
-// blockedInFourth reports for each job whether it counts as blocked.
-func (m *jobModel) blockedInFourth() func(i int) bool {
+// blockedWithoutIndex reports for each job whether it counts as blocked.
+func (m *jobModel) blockedWithoutIndex() func(i int) bool {
 	first := m.firstOfKeys()
 	return func(i int) bool {
 		k, taken := first[m.message(i).key]
@@ -651,8 +652,8 @@ func (m *jobModel) blockedInFourth() func(i int) bool {
 	}
 }
 
-// readyInFourth is ready for a log of format 4.
-func (m *jobModel) readyInFourth(now, downtime op.LogMillis) op.Sequence {
+// readyWithoutIndex is ready for a log without feature.JobIndex.
+func (m *jobModel) readyWithoutIndex(now, downtime op.LogMillis) op.Sequence {
 	first, blocked, takesNew := m.firstOfKeys(), int64(0), m.takesNew()
 	seen := map[string]bool{} // keys of unsettled jobs so far
 	for i, j := range m.jobs {

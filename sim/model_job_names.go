@@ -3,6 +3,7 @@ package sim
 import (
 	"slices"
 
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
@@ -144,7 +145,7 @@ func (q *queueWatch) nameOfNew(v machine.View, m *jobModel, o *op.Op) string {
 		return v.JobName(m.group.id, m.partition, op.Sequence(len(m.jobs)))
 	}
 	dead := &m.group.models[o.Origin.Partition].jobs[o.Origin.Sequence-1]
-	if l := dead.letter; dead.endedIn < op.VersionSixth || l.Topic != o.Topic || l.Partition != o.Partition || l.Sequence != o.Sequence {
+	if l := dead.letter; dead.endedIn < feature.RetryKeepsName || l.Topic != o.Topic || l.Partition != o.Partition || l.Sequence != o.Sequence {
 		return ""
 	}
 	return dead.name

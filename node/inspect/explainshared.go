@@ -5,6 +5,7 @@ import (
 	"strconv"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/session"
@@ -47,7 +48,7 @@ func (i *Inspector) reasonShared(t machine.TopicView, g machine.GroupView, x *Ex
 		x.NextDue = min(due, cmp.Or(x.NextDue, due))
 	}
 
-	if blocked := s.counts.OldestBlocked; blocked != 0 && i.view.Settings().Version >= op.VersionFifth && !s.queue.IsOnHold(blocked) {
+	if blocked := s.counts.OldestBlocked; blocked != 0 && i.view.Settings().Version >= feature.JobIndex && !s.queue.IsOnHold(blocked) {
 		x.BlockedBy = uint64(s.queue.FirstOfKey(blocked))
 	}
 	hold, why := s.reason(t)
@@ -100,8 +101,8 @@ func (s *sharedStall) ready() (Hold, string) {
 	maxBlocked := s.valueFor(&s.group, op.SettingMaxBlocked)
 	unsettled, which := uint64(s.queue.Handed()), "in flight or wait for their retry"
 	indexFull := n.OldestReady >= s.queue.NextFirst() && uint64(s.queue.Parked()) >= maxBlocked
-	fifth := s.view.Settings().Version >= op.VersionFifth
-	if fifth {
+	hasIndex := s.view.Settings().Version >= feature.JobIndex
+	if hasIndex {
 		indexFull = s.queue.LacksIndex() && s.queue.IndexRoom() == 0 && !s.hasStartable(&s.group)
 		if maxUnsettled.Source == "default" {
 			unsettled, which, isRetry = n.InFlight, "in flight", false
@@ -117,7 +118,7 @@ func (s *sharedStall) ready() (Hold, string) {
 		s.findKey(n.OldestBlocked)
 		return HoldBlockedFull, "max_blocked is " + utoa(maxBlocked) + ", and so many messages wait behind their keys that the other keys wait too: " +
 			"raise max_blocked, or settle what holds up " + s.message(n.OldestBlocked)
-	case s.group.ByKey && fifth && s.queue.FirstOfKey(n.OldestReady) != n.OldestReady && !s.hasStartable(&s.group):
+	case s.group.ByKey && hasIndex && s.queue.FirstOfKey(n.OldestReady) != n.OldestReady && !s.hasStartable(&s.group):
 		// A delayed job that has come due behind its key counts as ready.
 		s.findKey(n.OldestReady)
 		s.x.BlockedBy = uint64(s.queue.FirstOfKey(n.OldestReady))

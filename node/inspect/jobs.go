@@ -5,6 +5,7 @@ import (
 	"cmp"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/node/access"
 	"github.com/mortarmq/mortarmq/node/format"
@@ -178,8 +179,8 @@ func (i *Inspector) FindJobs(q *Query, refuse func(wire.Code, string)) (JobGroup
 		g, hasGroup = i.view.GroupByName([]byte(q.Group))
 	}
 	switch {
-	case i.view.Settings().Version < format.VersionFifth:
-		refuse(wire.CodeMetadataReadOnly, format.NeedsVersion("looking up a job", format.VersionFifth))
+	case i.view.Settings().Version < feature.JobLookups:
+		refuse(wire.CodeMetadataReadOnly, format.NeedsVersion("looking up a job", feature.JobLookups))
 	case !hasTopic:
 		refuse(wire.CodeUnknownTopic, TextNoTopic)
 	case !hasGroup && q.Group == "":

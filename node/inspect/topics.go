@@ -1,6 +1,7 @@
 package inspect
 
 import (
+	"github.com/mortarmq/mortarmq/node/internal/hidden"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
@@ -116,9 +117,7 @@ func (i *Inspector) topicInfo(t machine.TopicView) TopicInfo {
 // The settings that free each kind of data.
 var (
 	freeMessages    = []string{"retention_settled", "retention_ms", "retention_bytes"}
-	freeFinished    = []string{"keep_finished_ms"}
-	freeSteps       = []string{"keep_finished_ms", "history_steps"}
-	freeHistory     = []string{"history_ms"}
+	freeKeptSteps   = []string{"keep_finished_ms", "history_steps"}
 	freeDeadLetters = []string{"dlq_retention_ms"}
 )
 
@@ -135,16 +134,21 @@ func (i *Inspector) diskUse(t machine.TopicView) (uses []api.DiskUse) {
 	}
 	if !t.IsTwin {
 		add("messages", freeMessages, t.ID, 0, t.Partitions)
-		add("results", freeFinished, t.ID, op.ResultsPartition, 1)
-		if g, _ := i.view.DefaultGroup(t.Name); i.view.KeepsSteps(g.ID) {
-			add("steps", freeSteps, t.ID, op.StepsPartition, 1)
-		} else {
-			add("steps", freeFinished, t.ID, op.StepsPartition, 1)
+		queue, _ := i.view.DefaultGroup(t.Name)
+		for h := hidden.Find(op.ResultsPartition); h != nil; h = hidden.Find(h.ID + 1) {
+			freedBy := h.FreedBy
+			if h.ID == op.StepsPartition && i.view.KeepsSteps(queue.ID) {
+				freedBy = freeKeptSteps
+			}
+			add(h.Kind, freedBy, t.ID, h.ID, 1)
 		}
-		add("history", freeHistory, t.ID, op.HistoryPartition, 1)
 	}
 	dlq := t.ID.Source().Twin()
 	add("dead_letters", freeDeadLetters, dlq, 0, t.Partitions)
-	add("dead_letter_results", freeFinished, dlq, op.ResultsPartition, 1)
+	for _, h := range hidden.Table {
+		if h.DeadLetterKind != "" {
+			add(h.DeadLetterKind, h.FreedBy, dlq, h.ID, 1)
+		}
+	}
 	return uses
 }

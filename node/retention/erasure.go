@@ -4,6 +4,7 @@ import (
 	"math"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/store/segment"
@@ -64,7 +65,7 @@ func (p *Planner) SetEraseWithin(d clock.Duration) { p.eraseWithin = d }
 
 // planErasures is called when a round begins.
 func (p *Planner) planErasures() {
-	if p.eraseWithin == 0 || p.view.Settings().Version < op.VersionSeventh {
+	if p.eraseWithin == 0 || p.view.Settings().Version < feature.Erasure {
 		return
 	}
 	e, pause := &p.erasures, p.eraseWithin/beats
@@ -151,7 +152,7 @@ func (p *Planner) chooseErased(t *topic) {
 	switch {
 	case t.settled && v.group != 0: // a Trim takes those up to the floor
 		e.scan.seq, e.scan.last, e.step = v.floor+1, last, eraseScan
-	case t.millis > 0 && !r.inResults:
+	case t.millis > 0 && !r.goesByAge():
 		e.scan.dueAfter -= int64(t.millis)
 		e.scan.seq = p.view.FirstSeq(r.topic, v.part)
 		e.scan.last, e.high, e.step = e.scan.seq-1, last, eraseSearch

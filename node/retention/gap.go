@@ -4,6 +4,7 @@ import (
 	"math"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/store/segment"
@@ -73,7 +74,7 @@ func (p *Planner) beginGaps() {
 	r, v := &p.round, &p.round.visit
 	store, ok := p.host.Store().(gapStore)
 	version := p.view.Settings().Version
-	if !ok || version < op.VersionFourth || r.topic.IsTwin() && version < op.VersionFifth {
+	if !ok || version < feature.Gaps || r.topic.IsTwin() && version < feature.DeadLetterGaps {
 		return
 	}
 	// A Trim takes the segments up to the first message that stays.
@@ -114,7 +115,7 @@ func (p *Planner) segmentOf(seq op.Sequence) (format.SparseSegment, bool) {
 // lastSegment returns the last segment, if retention can take records of it.
 func (p *Planner) lastSegment() (format.SparseSegment, bool) {
 	x, ok := p.round.visit.walk.store.LastSegment(p.round.topic, p.round.visit.part)
-	return x, ok && p.view.Settings().Version >= op.VersionSeventh
+	return x, ok && p.view.Settings().Version >= feature.LastSegmentGaps
 }
 
 // isGrowing reports whether a segment that the store has just returned may get
@@ -179,7 +180,7 @@ func (p *Planner) nextSegment() {
 // message. The group may be gone.
 func (p *Planner) isUnsettled(id op.GroupID, seq op.Sequence) bool {
 	g, ok := p.view.Group(id)
-	return (p.round.inValues || ok && g.Topic == p.round.topic) && !p.isSettled(id, seq)
+	return (p.round.goesByPin() || ok && g.Topic == p.round.topic) && !p.isSettled(id, seq)
 }
 
 func (p *Planner) remember(m segmentMemory) {

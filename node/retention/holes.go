@@ -2,6 +2,7 @@ package retention
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/store/segment"
@@ -47,7 +48,7 @@ type holeWalk struct {
 func (p *Planner) beginHoles(seq op.Sequence) {
 	r, v, w := &p.round, &p.round.visit, &p.round.visit.walk
 	w.step = gapNext
-	if p.view.Settings().Version < op.VersionFifth {
+	if p.view.Settings().Version < feature.Holes {
 		return
 	}
 	x, ok := p.segmentOf(seq)

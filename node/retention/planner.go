@@ -3,6 +3,7 @@ package retention
 import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/internal/hidden"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/store/segment"
@@ -55,15 +56,13 @@ type Planner struct {
 	eraseWithin clock.Duration // see SetEraseWithin
 	erasures    erasures
 
-	topics    map[op.TopicID]*topic // those with a rule
-	results   map[op.TopicID]*topic // those that have had results
-	values    map[op.TopicID]*topic // those that have had workflows
-	histories map[op.TopicID]*topic // those that have had one
-	nextAt    clock.Instant         // of the next round
-	round     round
-	prompt    prompt
-	pending   int // Trims, Drops, GroupDeletes and Ticks in the log's queue
-	changes   int // Sets, likewise
+	topics  map[op.TopicID]*topic                    // those with a rule
+	hidden  map[op.PartitionID]map[op.TopicID]*topic // for each hidden partition, those that have used it
+	nextAt  clock.Instant                            // of the next round
+	round   round
+	prompt  prompt
+	pending int // Trims, Drops, GroupDeletes and Ticks in the log's queue
+	changes int // Sets, likewise
 
 	accepting      bool          // in the last turn
 	acceptingSince clock.Instant // without a break
@@ -71,18 +70,17 @@ type Planner struct {
 
 // round is the progress of the present round.
 type round struct {
-	active    bool
-	steps     int
-	ruled     bool // something has a rule
-	reading   bool // the visit waits for a record
-	topic     op.TopicID
-	left      uint16 // partitions of it
-	visit     visit
-	inResults bool // the partition is that of the topic's results
-	inHistory bool // with inResults: it is that of its history instead
-	inValues  bool // or that of its workflows
-	inGroups  bool
-	group     op.GroupID
+	active     bool
+	steps      int
+	ruled      bool // something has a rule
+	reading    bool // the visit waits for a record
+	topic      op.TopicID
+	left       uint16 // partitions of it
+	visit      visit
+	hidden     *hidden.Partition // of the visit, or nil for messages
+	nextHidden int               // in hidden.Table
+	inGroups   bool
+	group      op.GroupID
 }
 
 // New returns a Planner that waits for BeginEpoch. defaults are the broker's.
@@ -94,9 +92,10 @@ func New(view machine.View, host Host, defaults op.Overrides) *Planner {
 func (p *Planner) BeginEpoch() {
 	*p = Planner{view: p.view, host: p.host, defaults: p.defaults, memory: p.memory, eraseWithin: p.eraseWithin}
 	p.topics = map[op.TopicID]*topic{}
-	p.results = map[op.TopicID]*topic{}
-	p.histories = map[op.TopicID]*topic{}
-	p.values = map[op.TopicID]*topic{}
+	p.hidden = map[op.PartitionID]map[op.TopicID]*topic{}
+	for _, h := range hidden.Table {
+		p.hidden[h.ID] = map[op.TopicID]*topic{}
+	}
 	p.prompt.listed = map[partitionKey]bool{}
 }
 
@@ -133,10 +132,10 @@ func (p *Planner) OnApplied(o *op.Op, res *machine.Result) {
 		if res.Created == machine.CreatedDeleted {
 			delete(p.topics, res.TopicID)
 			delete(p.topics, res.TopicID+1)
-			delete(p.histories, res.TopicID)
-			delete(p.values, res.TopicID)
-			delete(p.results, res.TopicID)
-			delete(p.results, res.TopicID+1)
+			for _, h := range hidden.Table {
+				delete(p.hidden[h.ID], res.TopicID)
+				delete(p.hidden[h.ID], res.TopicID+1)
+			}
 		}
 	case op.KindDrop:
 		if res.Code == wire.CodeOK && res.Sequence < o.Sequence {
@@ -190,7 +189,7 @@ func (p *Planner) Tick(now clock.Reading) {
 			p.sweepNames()
 		case r.inGroups:
 			p.nextGroup()
-		case r.left == 0 && !p.beginResults() && !p.beginValues():
+		case r.left == 0 && !p.beginHidden():
 			t, ok := p.view.NextTopic(r.topic)
 			r.topic, r.left, r.inGroups = t.ID, t.Partitions, !ok
 			r.ruled = r.ruled || p.setting(t.ID, op.SettingGroupIdle) > 0

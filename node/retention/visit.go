@@ -70,7 +70,7 @@ type visit struct {
 	walked  bool        // beginGaps was called, if it is to be
 	walk    gapWalk
 
-	proposed op.Sequence // of results: how far the Trims of this visit go
+	proposed op.Sequence // with a TrimMax: how far the Trims of this visit go
 }
 
 func (p *Planner) ruleOf(id op.TopicID) rule {
@@ -89,12 +89,8 @@ func (p *Planner) ruleOf(id op.TopicID) rule {
 func (p *Planner) continueTopic() {
 	r, v := &p.round, &p.round.visit
 	known, current := p.topics, p.ruleOf(r.topic)
-	if r.inHistory {
-		known, current = p.histories, rule{millis: p.setting(r.topic, op.SettingHistory)}
-	} else if r.inResults {
-		known, current = p.results, p.ruleOfResults(r.topic)
-	} else if r.inValues {
-		known, current = p.values, rule{settled: true}
+	if r.hidden != nil {
+		known, current = p.hidden[r.hidden.ID], p.ruleOfHidden(r.topic, r.hidden)
 	}
 	t := known[r.topic]
 	// An erasure also takes what an earlier rule has removed.
@@ -108,7 +104,7 @@ func (p *Planner) continueTopic() {
 		known[r.topic] = t
 	}
 	r.ruled = true
-	p.prompt.wanted = p.prompt.wanted || !r.inResults && !r.inValues && t.isPrompt()
+	p.prompt.wanted = p.prompt.wanted || r.hidden == nil && t.isPrompt()
 	switch {
 	case !v.begun:
 		p.beginVisit(t)
@@ -120,11 +116,11 @@ func (p *Planner) continueTopic() {
 		p.continueErasure(t)
 	case v.trimmed && !v.walked:
 		v.walked = true
-		if !r.inResults && !v.erased && t.removes() {
+		if !r.goesByAge() && !v.erased && t.removes() {
 			p.beginGaps()
 		}
-	case r.inResults:
-		if !p.trimSomeResults() {
+	case r.goesByAge():
+		if !p.trimSome() {
 			p.trim(t)
 		}
 	case !v.trimmed:
@@ -144,12 +140,8 @@ func (p *Planner) continueTopic() {
 func (p *Planner) beginVisit(t *topic) {
 	r, v := &p.round, &p.round.visit
 	part := op.PartitionID(r.left - 1)
-	if r.inHistory {
-		part = op.HistoryPartition
-	} else if r.inResults {
-		part = op.ResultsPartition
-	} else if r.inValues {
-		part = op.StepsPartition
+	if r.hidden != nil {
+		part = r.hidden.ID
 	}
 	log, _ := p.view.Partition(r.topic, part)
 	trimmed := p.view.FirstSeq(r.topic, part) - 1
@@ -246,8 +238,8 @@ func timeOf(rec *format.Record) uint64 {
 
 // readerAfter returns the group of the round's topic that follows another one.
 func (p *Planner) readerAfter(group op.GroupID) (op.GroupID, bool) {
-	if p.round.inValues {
-		return valuesReader, group == 0
+	if p.round.goesByPin() {
+		return pinReader, group == 0
 	}
 	readers := p.view.Readers(p.round.topic)
 	at, found := slices.BinarySearch(readers, group)
@@ -268,8 +260,8 @@ func (p *Planner) nextReader(t *topic) bool {
 		return false
 	}
 	v.group = group
-	if r.inValues {
-		if live, ok := p.view.NextLiveValues(r.topic, 1); ok {
+	if r.goesByPin() {
+		if live, ok := r.hidden.Pin(p.view, r.topic, 1); ok {
 			v.floor = min(v.floor, live.First-1)
 		}
 		return true
@@ -319,7 +311,7 @@ func (p *Planner) trim(t *topic) {
 	}
 	if o := p.newTrim(r.topic, v.part, to); to > trimmed || o.Cut > 0 {
 		p.propose(o)
-	} else if o.Cause == op.CauseSeal && !t.warned && !r.inValues && p.isWorthWarning() {
+	} else if o.Cause == op.CauseSeal && !t.warned && !r.goesByPin() && p.isWorthWarning() {
 		t.warned = p.host.WarnKept(r.topic)
 	}
 }

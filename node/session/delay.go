@@ -2,6 +2,7 @@ package session
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
@@ -46,7 +47,7 @@ func (e *env) addDelay(o *op.Op, millis, at uint64) {
 		o.Flags |= op.FlagDelay
 		o.DelayMillis = uint32(millis)
 	}
-	if e.view.Settings().Version >= op.VersionFifth {
+	if e.view.Settings().Version >= feature.LongDelays {
 		o.At = at
 	}
 }

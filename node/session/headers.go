@@ -3,6 +3,7 @@ package session
 import (
 	"strconv"
 
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
@@ -12,7 +13,7 @@ const textHeadersTooNew = "headers need format version 3: upgrade and start all 
 
 // takesHeaders reports whether the log's format version allows headers and NACK
 // texts.
-func (e *env) takesHeaders() bool { return e.view.Settings().Version >= format.VersionOperable }
+func (e *env) takesHeaders() bool { return e.view.Settings().Version >= feature.Headers }
 
 // headersFor returns the headers that the MSG of a record has on a connection.
 // They are valid until the next call.

@@ -5,6 +5,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/internal/container"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/access"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -432,7 +433,7 @@ func (gs *groups) busyAway(v *machine.GroupView) (busy op.PartitionSet) {
 // askToResume changes the Join in env.proposal for a SUB with RESUME. A member
 // that owns nothing any more gets a new id, as in any SUB.
 func (ms *members) askToResume(member op.MemberID) {
-	if ms.view.Settings().Version < op.VersionFourth {
+	if ms.view.Settings().Version < feature.Resumes {
 		return
 	}
 	ms.proposal.Cause = op.CauseResumable

@@ -2,6 +2,7 @@ package session
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/internal/quorum"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -21,7 +22,7 @@ func (h sharedHost) SuspectAfter(attempts uint16) uint16 { return suspectAfter(a
 
 func (h sharedHost) Propose(o *op.Op) wire.Code {
 	assert(h.leader.leading, "env invariant 2: an op is proposed by a node that does not lead")
-	if o.Kind == op.KindDeal && h.view.Settings().Version >= op.VersionFifth {
+	if o.Kind == op.KindDeal && h.view.Settings().Version >= feature.JobLookups {
 		o.Timestamp = uint64(h.wall)
 	}
 	return h.broker.Propose(o, Ref{})

@@ -1,6 +1,7 @@
 package session
 
 import (
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/access"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/session/internal/shared"
@@ -139,12 +140,12 @@ func (rs *receipts) ackWithResult(r request, payload []byte) {
 		return
 	}
 	x := m.Receipt()
-	if !rs.admit(r, x) || !r.hasVersion("the result of a job", op.VersionFifth) {
+	if !rs.admit(r, x) || !r.hasVersion("the result of a job", feature.Results) {
 		return
 	}
 	topic := op.TopicID(x.TopicID)
 	switch {
-	case len(m.Result) > wire.MaxLargeValue, len(m.Result) > wire.MaxJobResult && rs.view.Settings().Version < op.VersionSeventh:
+	case len(m.Result) > wire.MaxLargeValue, len(m.Result) > wire.MaxJobResult && rs.view.Settings().Version < feature.LargeValues:
 		r.refuse(wire.CodeMutationNotPackable, wire.ResultTooLarge(len(m.Result)))
 	case rs.broker.Damaged(topic, op.ResultsPartition):
 		r.refuse(wire.CodeInternal, rs.broker.Unreadable(topic, op.ResultsPartition, 0))
@@ -163,7 +164,7 @@ func (rs *receipts) nack(r request, m *wire.Nack) {
 		return
 	}
 	// An older log takes it as the decline that it also is.
-	if m.Flags&wire.FlagNackDiverged != 0 && rs.view.Settings().Version >= op.VersionEighth {
+	if m.Flags&wire.FlagNackDiverged != 0 && rs.view.Settings().Version >= feature.HeldJobs {
 		rs.workflows.hold(r, x, m.Text)
 		return
 	}
@@ -194,7 +195,7 @@ func (rs *receipts) nack(r request, m *wire.Nack) {
 	}
 	o.Text = m.Text
 	// An older log cannot count declines. It takes the client's delay.
-	if o.Reason == op.NackUnseen && m.Flags&wire.FlagNackDecline != 0 && rs.view.Settings().Version >= op.VersionSixth {
+	if o.Reason == op.NackUnseen && m.Flags&wire.FlagNackDecline != 0 && rs.view.Settings().Version >= feature.Declines {
 		o.Reason = op.NackDecline
 	} else if m.Flags&wire.FlagNackDelay != 0 {
 		o.Flags = op.FlagDelay
@@ -205,7 +206,7 @@ func (rs *receipts) nack(r request, m *wire.Nack) {
 
 // errorText returns the text of a NACK as the log's format version allows it.
 func (e *env) errorText(text []byte) []byte {
-	if e.view.Settings().Version < op.VersionFifth {
+	if e.view.Settings().Version < feature.LongErrors {
 		return wire.ShortenText(text, wire.MaxNackText)
 	}
 	return text

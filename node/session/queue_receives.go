@@ -3,6 +3,7 @@ package session
 import (
 	"cmp"
 
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/access"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/machine"
@@ -31,11 +32,11 @@ const textLeaseMax = "a lease is at most 12 hours: ask for a shorter one, and ex
 
 // takesQueues reports whether the log's format version allows the ops of
 // queues, or else refuses the request.
-func (r request) takesQueues(feature string) bool { return r.hasVersion(feature, op.VersionFourth) }
+func (r request) takesQueues(what string) bool { return r.hasVersion(what, feature.Queues) }
 
 // hasVersion reports whether the log has the format version that a feature
 // needs, or else refuses the request.
-func (r request) hasVersion(feature string, version uint8) bool {
+func (r request) hasVersion(what string, version uint8) bool {
 	if r.c.conns.view.Settings().Version >= version {
 		return true
 	}
@@ -45,7 +46,7 @@ func (r request) hasVersion(feature string, version uint8) bool {
 		r.refuse(code, "")
 		return false
 	}
-	r.refuse(wire.CodeMetadataReadOnly, format.NeedsVersion(feature, version))
+	r.refuse(wire.CodeMetadataReadOnly, format.NeedsVersion(what, version))
 	return false
 }
 

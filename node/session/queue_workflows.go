@@ -6,8 +6,10 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/internal/container"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/internal/reason"
+	"github.com/mortarmq/mortarmq/internal/workflow/action"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node/access"
 	"github.com/mortarmq/mortarmq/node/internal/steps"
@@ -71,17 +73,6 @@ type workflowCall struct {
 	}
 }
 
-// workflowActions has the last op of each request. Children come before it.
-var workflowActions = [...]op.WorkflowAction{
-	wire.WorkflowSave: op.WorkflowSave, wire.WorkflowSpawn: op.WorkflowMark, wire.WorkflowWaitSet: op.WorkflowWaitSet,
-	wire.WorkflowWaitTime: op.WorkflowWaitTime, wire.WorkflowWaitSignal: op.WorkflowWaitSignal,
-	wire.WorkflowFail: op.WorkflowFail, wire.WorkflowCatch: op.WorkflowCatch, wire.WorkflowGiveUp: op.WorkflowGiveUp,
-	wire.WorkflowCancel: op.WorkflowCancel, wire.WorkflowStatus: op.WorkflowStatus,
-	wire.WorkflowWaitFirst: op.WorkflowWaitFirst, wire.WorkflowSuspend: op.WorkflowSuspend,
-	wire.WorkflowRestart: op.WorkflowRestart, wire.WorkflowRestartForSignals: op.WorkflowRestartForSignals,
-	wire.WorkflowPatch: op.WorkflowPatch,
-}
-
 // workflowFlags has the flags that a request passes on to its op.
 var workflowFlags = [...]struct{ ofRequest, ofOp uint8 }{
 	{wire.FlagWorkflowSeal, op.WorkflowSeal},
@@ -98,13 +89,13 @@ func (ws *workflows) execute(r request, call *wire.Call) {
 		r.refuseMalformed(err)
 		return
 	}
-	if !ws.admit(r, m.Receipt) || !r.hasVersion("a workflow", op.VersionSixth) || !ws.keepLog(r, m.Receipt, m.Log) {
+	if !ws.admit(r, m.Receipt) || !r.hasVersion("a workflow", feature.Workflows) || !ws.keepLog(r, m.Receipt, m.Log) {
 		return
 	}
-	if needsSeventh(&m) && !r.hasVersion("this call of a workflow", op.VersionSeventh) {
+	if usesBranches(&m) && !r.hasVersion("this call of a workflow", feature.WorkflowBranches) {
 		return
 	}
-	if needsEighth(&m) && !r.hasVersion("a checked workflow, a patch or the duration of a step", op.VersionEighth) {
+	if usesCheckedReplay(&m) && !r.hasVersion("a checked workflow, a patch or the duration of a step", feature.CheckedReplay) {
 		return
 	}
 	topic, change := op.TopicID(m.Receipt.TopicID), ws.changeOf(r, &m)
@@ -113,7 +104,7 @@ func (ws *workflows) execute(r request, call *wire.Call) {
 		r.refuse(wire.CodeBackpressure, "too many requests of workflows wait for their results: try again")
 	case len(m.Value) > wire.MaxLargeValue && m.Action != wire.WorkflowStatus:
 		r.refuse(wire.CodeQuotaExceeded, textLargeValue)
-	case !change.Valid(), len(m.Value) > wire.MaxStepValue && ws.view.Settings().Version < op.VersionSeventh:
+	case !change.Valid(), len(m.Value) > wire.MaxStepValue && ws.view.Settings().Version < feature.LargeValues:
 		r.refuse(wire.CodeQuotaExceeded, steps.TextValue)
 	case m.Flags&(wire.FlagWorkflowTimeout|wire.FlagWorkflowUntil) != 0 && change.Millis > wire.MaxLongDelayMillis:
 		r.refuse(wire.CodeQuotaExceeded, "a workflow has at most 400 days for one wait: wait several times")
@@ -126,20 +117,20 @@ func (ws *workflows) execute(r request, call *wire.Call) {
 
 const textLargeValue = "a workflow has at most 512 KiB in one step: store the value elsewhere, and keep its address"
 
-func needsSeventh(m *wire.WorkflowRequest) bool {
+func usesBranches(m *wire.WorkflowRequest) bool {
 	const flags = wire.FlagWorkflowHold | wire.FlagWorkflowCheck | wire.FlagWorkflowSetAside
-	return m.Action > wire.WorkflowWaitSignal || m.Flags&flags != 0
+	return action.Table[m.Action].Since >= feature.WorkflowBranches || m.Flags&flags != 0
 }
 
-func needsEighth(m *wire.WorkflowRequest) bool {
-	return m.Action == wire.WorkflowPatch || m.Checked || m.DurationMillis != 0
+func usesCheckedReplay(m *wire.WorkflowRequest) bool {
+	return action.Table[m.Action].Since >= feature.CheckedReplay || m.Checked || m.DurationMillis != 0
 }
 
 // changeOf returns the last op of a request.
 func (ws *workflows) changeOf(r request, m *wire.WorkflowRequest) op.WorkflowChange {
 	x := m.Receipt
 	c := op.WorkflowChange{
-		Action: workflowActions[m.Action], Name: m.Name, Value: m.Value, Index: m.First + uint32(len(m.Children)),
+		Action: action.Table[m.Action].Op, Name: m.Name, Value: m.Value, Index: m.First + uint32(len(m.Children)),
 		Job:      jobOf(x),
 		Delivery: op.DeliveryID(x.DeliveryID), User: r.c.shareID(), Timestamp: uint64(ws.wall), Millis: op.NoTimeout,
 		Checked: m.Checked || m.Action == wire.WorkflowPatch, DurationMillis: m.DurationMillis,
@@ -186,7 +177,7 @@ func jobOf(x wire.Receipt) op.Origin {
 // noteStepBegan comes before the op of a NACK with wire.FlagNackStepBegan. The
 // NACK does not depend on it: without room, the job fails as a plain one.
 func (ws *workflows) noteStepBegan(r request, x wire.Receipt) {
-	if w, _ := ws.view.Workflow(jobOf(x)); w.Steps > 0 || ws.view.Settings().Version < op.VersionSeventh {
+	if w, _ := ws.view.Workflow(jobOf(x)); w.Steps > 0 || ws.view.Settings().Version < feature.WorkflowBranches {
 		return
 	}
 	c := op.WorkflowChange{Action: op.WorkflowBegin, Job: jobOf(x), Delivery: op.DeliveryID(x.DeliveryID), User: r.c.shareID(), Timestamp: uint64(ws.wall)}

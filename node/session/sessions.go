@@ -3,6 +3,7 @@ package session
 import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/net"
+	"github.com/mortarmq/mortarmq/node/internal/hidden"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/session/internal/conn"
@@ -178,7 +179,7 @@ func (s *Sessions) OnRecords(now clock.Reading, t op.TopicID, part op.PartitionI
 	s.hooks.waitsTo = s.now
 	s.topics.wake(t, part, partitionEvent{read: true})
 	s.shared.OnRecords(t)
-	if part == op.StepsPartition {
+	if h := hidden.Find(part); h != nil && h.Reader == hidden.Workflows {
 		s.workflows.resumeAt = s.now
 	}
 }

@@ -2,9 +2,9 @@ package session
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/node/access"
-	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/internal/limits"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -157,7 +157,7 @@ func (ts *topics) admit(r request, m *wire.Pub) bool {
 			return false
 		}
 	}
-	if m.Priority != wire.PriorityNormal && !r.hasVersion("a priority", op.VersionFifth) {
+	if m.Priority != wire.PriorityNormal && !r.hasVersion("a priority", feature.Priorities) {
 		return false
 	}
 	if len(m.Headers) > 0 && !ts.admitsOptions(r, m) {
@@ -230,7 +230,7 @@ func (ts *topics) admitsOptions(r request, m *wire.Pub) bool {
 	if o := joboption.NewerThan(h, ts.view.Settings().Version); o != nil {
 		return r.hasVersion("the option "+o.Name, o.Since)
 	}
-	if joboption.NewerThan(h, op.VersionSixth) == nil {
+	if joboption.NewerThan(h, feature.JobOptions) == nil {
 		return true
 	}
 	var login *access.Login
@@ -301,10 +301,10 @@ func (ts *topics) admitsDelay(r request, m *wire.Pub, millis uint64) bool {
 		r.refuse(wire.CodeMutationNotPackable, "the message's time is more than 400 days ahead of the leader's clock")
 		return false
 	}
-	if millis > uint64(wire.MaxPubDelayMillis) && !r.hasVersion("a delay of more than 30 days", op.VersionFifth) {
+	if millis > uint64(wire.MaxPubDelayMillis) && !r.hasVersion("a delay of more than 30 days", feature.LongDelays) {
 		return false
 	}
-	if ts.view.Settings().Version < format.VersionOperable {
+	if ts.view.Settings().Version < feature.Delays {
 		r.refuse(wire.CodeMetadataReadOnly, textDelayVersion)
 		return false
 	}
@@ -390,7 +390,7 @@ func (ts *topics) preparePublish(r request, m *wire.Pub, part op.PartitionID) *o
 	if len(m.Name) > 0 {
 		ts.addSignal(o, r, m)
 	}
-	o.Unindexed = ts.indexIsFull() && ts.view.Settings().Version >= op.VersionFifth
+	o.Unindexed = ts.indexIsFull() && ts.view.Settings().Version >= feature.JobIndex
 	return o
 }
 
@@ -439,7 +439,7 @@ func (ts *topics) admitsName(r request, m *wire.Pub) bool {
 		r.refuse(wire.CodeQuotaExceeded, limits.TextNames)
 		return false
 	}
-	return r.hasVersion("a job's name", op.VersionFifth)
+	return r.hasVersion("a job's name", feature.JobNames)
 }
 
 // lacksRoomForName reports whether a PUB would add a name beyond the limit.

@@ -2,6 +2,7 @@ package store
 
 import (
 	"github.com/mortarmq/mortarmq/disk"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/store/inflight"
 )
@@ -24,7 +25,7 @@ type ballast struct {
 
 // kept reports whether the directory may have the file. A release that reads
 // only older versions would never remove it.
-func (b *ballast) kept() bool { return b.store.logVersion >= format.VersionFourth }
+func (b *ballast) kept() bool { return b.store.logVersion >= feature.Ballast }
 
 // lacking returns how many bytes the file should grow by now.
 func (b *ballast) lacking() int64 {

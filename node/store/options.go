@@ -7,6 +7,7 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/disk"
 	"github.com/mortarmq/mortarmq/fault"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/store/segment"
 	"github.com/mortarmq/mortarmq/node/work"
@@ -121,7 +122,7 @@ func (o Options) withDefaults() Options {
 	setDefault(&o.FormatVersion, format.Newest)
 	setDefault(&o.JournalFileBytes, format.JournalFileBytes)
 	setDefault(&o.JournalFileBytesMin, 4<<20)
-	if o.JournalFileBytesMin > o.JournalFileBytes || o.FormatVersion < format.VersionSixth {
+	if o.JournalFileBytesMin > o.JournalFileBytes || o.FormatVersion < feature.SizedJournalFiles {
 		o.JournalFileBytesMin = o.JournalFileBytes
 	}
 	setDefault(&o.JournalCapBytes, 1<<30)

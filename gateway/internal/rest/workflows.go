@@ -12,6 +12,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/batchitem"
 	"github.com/mortarmq/mortarmq/internal/endpoint"
 	"github.com/mortarmq/mortarmq/internal/workflow"
+	"github.com/mortarmq/mortarmq/internal/workflow/action"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
@@ -120,10 +121,6 @@ type waitBody struct {
 	AllowFailures bool   `json:"allow_failures,omitempty"`
 }
 
-var waitActions = map[string]wire.WorkflowAction{
-	api.StepSet: wire.WorkflowWaitSet, api.StepWait: wire.WorkflowWaitTime, api.StepSignal: wire.WorkflowWaitSignal, api.StepFirst: wire.WorkflowWaitFirst,
-}
-
 func (r request) wait() error {
 	var b waitBody
 	if err := r.decode(&b); err != nil {
@@ -134,7 +131,7 @@ func (r request) wait() error {
 
 // sendWait completes a request from a body, and answers with its outcome.
 func (r request) sendWait(b *waitBody, wait workflowRequest) (err error) {
-	action, known := waitActions[b.Kind]
+	waitAction, known := action.Wait(b.Kind)
 	switch {
 	case !known:
 		return service.Invalid("kind must be set, signal or wait, or with POST /step first")
@@ -143,7 +140,7 @@ func (r request) sendWait(b *waitBody, wait workflowRequest) (err error) {
 	case b.Kind != api.StepSet && b.AllowFailures, b.Kind != api.StepSignal && b.Signal != "":
 		return service.Invalid("allow_failures needs the kind set, and signal the kind signal")
 	}
-	wait.Action, wait.Signal, wait.AllowFailures = action, b.Signal, b.AllowFailures
+	wait.Action, wait.Signal, wait.AllowFailures = waitAction, b.Signal, b.AllowFailures
 	wait.Log = b.Log
 	if b.Timeout != "" {
 		timeout, err := duration("timeout", b.Timeout, time.Duration(wire.MaxLongDelayMillis)*time.Millisecond)
@@ -160,7 +157,7 @@ func (r request) sendWait(b *waitBody, wait workflowRequest) (err error) {
 	return r.changeWorkflow(b.stepName, wait)
 }
 
-// stepBody has the fields of all stepActions.
+// stepBody has the fields of all actions in action.Table.
 type stepBody struct {
 	Action string `json:"action"`
 	waitBody
@@ -184,31 +181,15 @@ type stepBody struct {
 	Steps    []string        `json:"steps,omitempty" max:"1024"` // wire.MaxWorkflowSteps
 }
 
-// stepActions has the fields that each action takes, beside receipt and
-// checked.
-var stepActions = map[string]struct {
-	action wire.WorkflowAction
-	fields string
-}{
-	"fail":    {wire.WorkflowFail, "name error attempts backoff backoff_max last duration_ms"},
-	"catch":   {wire.WorkflowCatch, "name revision"},
-	"give_up": {wire.WorkflowGiveUp, "name"},
-	"cancel":  {wire.WorkflowCancel, "name"},
-	"status":  {wire.WorkflowStatus, "name value version"},
-	"patch":   {wire.WorkflowPatch, "name value"},
-	"suspend": {wire.WorkflowSuspend, "steps log"},
-	"wait":    {fields: "name kind signal timeout until allow_failures sets signals hold check offer set_aside log"},
-}
-
 var stepFields = reflect.VisibleFields(reflect.TypeFor[stepBody]())
 
 // check refuses a field that would have no effect.
 func (b *stepBody) check() error {
-	a, known := stepActions[b.Action]
+	a, known := action.Named(b.Action)
 	if !known {
 		return service.Invalid("action must be fail, catch, give_up, cancel, status, patch, wait or suspend")
 	}
-	taken := strings.Fields("action receipt checked " + a.fields)
+	taken := strings.Fields("action receipt checked " + action.Table[a].Fields)
 	for _, f := range stepFields {
 		name, _, _ := strings.Cut(f.Tag.Get("json"), ",")
 		if name != "" && !slices.Contains(taken, name) && !reflect.ValueOf(b).Elem().FieldByIndex(f.Index).IsZero() {
@@ -237,8 +218,9 @@ func (r request) step() error {
 	if b.Action == "wait" {
 		return r.sendWait(&b.waitBody, workflowRequest{Steps: b.Sets, Signals: b.Signals, Hold: b.Hold, Check: b.Check, Offer: b.Offer, SetAside: b.SetAside})
 	}
+	named, _ := action.Named(b.Action)
 	return r.changeWorkflow(b.stepName, workflowRequest{
-		Action: stepActions[b.Action].action, Value: b.Value, Version: b.Version, Revision: b.Revision, Steps: b.Steps, Log: b.Log,
+		Action: named, Value: b.Value, Version: b.Version, Revision: b.Revision, Steps: b.Steps, Log: b.Log,
 		Error: b.Error, Retries: api.Options{Attempts: b.Attempts, Backoff: b.Backoff, BackoffMax: b.BackoffMax}, Last: b.Last,
 		Duration: millis(b.DurationMs),
 	})

@@ -4,7 +4,7 @@ import (
 	"encoding/binary"
 
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/internal/host"
 	"github.com/mortarmq/mortarmq/node/internal/quorum"
@@ -200,4 +200,4 @@ func (x *readIndex) receive(c *replicated, peerIndex int, data []byte) error {
 func (x *readIndex) confirm(round uint64) { x.confirmed = max(x.confirmed, round) }
 
 // knowsRounds reports whether all nodes know the messages of a round.
-func knowsRounds(n host.Node) bool { return n.View().Settings().Version >= format.VersionFourth }
+func knowsRounds(n host.Node) bool { return n.View().Settings().Version >= feature.ReadRounds }

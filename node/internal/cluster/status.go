@@ -3,7 +3,7 @@ package cluster
 import (
 	"fmt"
 
-	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/internal/host"
 	"github.com/mortarmq/mortarmq/wire"
@@ -151,7 +151,7 @@ func (c *replicated) Routes() (r Routes) {
 			r.Addrs[peerIndex], r.ClientAddrs[peerIndex] = p.Addr, p.ClientAddr
 		}
 	}
-	r.Relays = c.node.View().Settings().Version >= format.VersionFourth
-	r.RelaysSoon = c.versions.common(c) >= format.VersionFourth
+	r.Relays = c.node.View().Settings().Version >= feature.Relays
+	r.RelaysSoon = c.versions.common(c) >= feature.Relays
 	return r
 }

@@ -3,6 +3,7 @@ package operator
 import (
 	"fmt"
 
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -15,8 +16,8 @@ func (c *change) proposeConfigure(q *inspect.Query) {
 	t, exists := c.view.TopicByName([]byte(q.Topic))
 	_, isQueue := c.view.DefaultGroup(q.Topic)
 	switch {
-	case c.view.Settings().Version < format.VersionFourth:
-		c.end(wire.CodeMetadataReadOnly, format.NeedsVersion("configuring a topic in one step", format.VersionFourth))
+	case c.view.Settings().Version < feature.Configure:
+		c.end(wire.CodeMetadataReadOnly, format.NeedsVersion("configuring a topic in one step", feature.Configure))
 		return
 	case !exists && !wanted.Create:
 		c.end(wire.CodeUnknownTopic, inspect.TextNoTopic)

@@ -1,6 +1,7 @@
 package operator
 
 import (
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/machine"
@@ -23,8 +24,8 @@ type groupPurge struct {
 }
 
 func (c *change) beginGroupPurge(g machine.GroupView) {
-	if c.view.Settings().Version < format.VersionOperable {
-		c.end(wire.CodeMetadataReadOnly, format.NeedsVersion("a purge of a group", format.VersionOperable))
+	if c.view.Settings().Version < feature.GroupPurges {
+		c.end(wire.CodeMetadataReadOnly, format.NeedsVersion("a purge of a group", feature.GroupPurges))
 		return
 	}
 	if c.view.PurgeForgetsIDs(g.ID) {
@@ -70,7 +71,7 @@ func (c *change) continueGroupPurge(q *waitingQuery) {
 		tracked := min(c.view.NamesOf(c.group).Jobs/len(x.until)+all.Children+all.Living, int(x.until[p]-min(x.until[p], cursor.Floor)))
 		drops := 1 + (int(cursor.Handed)+int(cursor.Deferred)+tracked+hooks)/machine.DropMax
 		drop := op.Op{Kind: op.KindDrop, Topic: x.topic, Group: c.group, Partition: op.PartitionID(p), Sequence: x.until[p]}
-		if c.view.Settings().Version >= op.VersionSixth {
+		if c.view.Settings().Version >= feature.SelectedDrops {
 			drop.Cause = op.CauseSelected
 		}
 		for range min(drops, dropsPerBatch-c.inFlight) {

@@ -1,6 +1,7 @@
 package operator
 
 import (
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/machine"
@@ -18,8 +19,8 @@ func concernsHolds(q *inspect.Query) bool {
 
 // checkHolds ends a change that concerns holds if the log cannot have any.
 func (c *change) checkHolds(q *inspect.Query) {
-	if concernsHolds(q) && c.view.Settings().Version < op.VersionEighth {
-		c.end(wire.CodeMetadataReadOnly, format.NeedsVersion("a change of held or sleeping jobs", op.VersionEighth))
+	if concernsHolds(q) && c.view.Settings().Version < feature.HeldJobs {
+		c.end(wire.CodeMetadataReadOnly, format.NeedsVersion("a change of held or sleeping jobs", feature.HeldJobs))
 	}
 }
 

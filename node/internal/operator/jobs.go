@@ -6,6 +6,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/internal/container"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/internal/shellword"
 	"github.com/mortarmq/mortarmq/node/format"
@@ -270,7 +271,7 @@ func (c *change) makeMove(o *op.Op, to op.TopicID) bool {
 // setOrigin tells a Redrive or a Move which job its dead letter was made of, if
 // the group remembers that.
 func (c *change) setOrigin(o *op.Op, group op.GroupID, e *format.Envelope) {
-	if g, _ := c.view.Group(group); g.Shared && c.view.Settings().Version >= format.VersionFifth && e.Sequence != 0 {
+	if g, _ := c.view.Group(group); g.Shared && c.view.Settings().Version >= feature.JobLookups && e.Sequence != 0 {
 		o.Origin = op.Origin{Group: group, Partition: e.Partition, Sequence: e.Sequence}
 	}
 }

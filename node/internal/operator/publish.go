@@ -1,6 +1,7 @@
 package operator
 
 import (
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/inspect"
@@ -19,10 +20,10 @@ func (c *change) proposePublish(q *inspect.Query) {
 		c.end(wire.CodeUnknownTopic, inspect.TextNoTopic)
 	case t.IsTwin:
 		c.end(wire.CodeInvalidTopic, "a dead-letter topic accepts no publishes")
-	case len(m.Headers) > 0 && c.view.Settings().Version < format.VersionOperable:
+	case len(m.Headers) > 0 && c.view.Settings().Version < feature.Headers:
 		c.end(wire.CodeMetadataReadOnly, "headers need format version 3: upgrade all nodes of the cluster first")
-	case m.Priority != wire.PriorityNormal && c.view.Settings().Version < format.VersionFifth:
-		c.end(wire.CodeUnsupportedVersion, format.NeedsVersion("a priority", format.VersionFifth))
+	case m.Priority != wire.PriorityNormal && c.view.Settings().Version < feature.Priorities:
+		c.end(wire.CodeUnsupportedVersion, format.NeedsVersion("a priority", feature.Priorities))
 	case uint64(len(m.Value)+len(m.Headers)) > bytesMax:
 		c.end(wire.CodeMalformedPayload, "the message is larger than the topic's message_max_bytes: make it smaller, or raise that")
 	default:

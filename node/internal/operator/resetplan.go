@@ -3,7 +3,7 @@ package operator
 import (
 	"math"
 
-	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/internal/gapset"
 	"github.com/mortarmq/mortarmq/node/machine"
@@ -66,7 +66,7 @@ func targetOf(q *waitingQuery, c *change, p int) op.Sequence {
 // planReset plans as far as the turn may. It returns true when it is done.
 func (c *change) planReset(q *waitingQuery, g machine.GroupView) bool {
 	r := &c.reset
-	keeps := q.Reset.To == inspect.ResetToTime && c.view.Settings().Version >= format.VersionFourth
+	keeps := q.Reset.To == inspect.ResetToTime && c.view.Settings().Version >= feature.ResetKeepsDelays
 	for r.planned < len(r.partitions) {
 		if c.work.Full(work.Queries) {
 			q.Wait.Next = c.node.Now()

@@ -3,6 +3,7 @@ package operator
 import (
 	"fmt"
 
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/machine"
@@ -26,10 +27,10 @@ func (c *change) checkPartitions(list inspect.Partitions, n uint16) bool {
 // It ends the change if the selection is not possible.
 func (c *change) checkSelection(l *inspect.Letters, dlq machine.TopicView) bool {
 	switch to, ok := c.view.TopicByName([]byte(l.To)); {
-	case c.view.Settings().Version < format.VersionOperable:
+	case c.view.Settings().Version < feature.Selections:
 		c.end(wire.CodeUnsupportedVersion, "selecting dead letters needs format version 3: upgrade all nodes of the cluster first")
-	case l.OnlyFailedGroup && c.view.Settings().Version < format.VersionFourth:
-		c.end(wire.CodeUnsupportedVersion, format.NeedsVersion("a redrive for one group", format.VersionFourth))
+	case l.OnlyFailedGroup && c.view.Settings().Version < feature.GroupRedrives:
+		c.end(wire.CodeUnsupportedVersion, format.NeedsVersion("a redrive for one group", feature.GroupRedrives))
 	case l.To == "":
 	case !ok:
 		c.end(wire.CodeUnknownTopic, "the topic to redrive to does not exist: create it first")

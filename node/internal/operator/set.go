@@ -3,6 +3,7 @@ package operator
 import (
 	"fmt"
 
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -31,7 +32,7 @@ func (c *change) proposeSet(q *inspect.Query) {
 		c.end(wire.CodeUnknownTopic, inspect.TextNoTopic)
 	case hasTopic && hasGroup && g.Topic != t.ID:
 		c.end(wire.CodeGroupExistsMismatch, c.view.ReadsAnother(g.Topic))
-	case c.view.Settings().Version < format.VersionOperable:
+	case c.view.Settings().Version < feature.Settings:
 		c.end(wire.CodeMetadataReadOnly, "settings need format version 3: upgrade all nodes of the cluster first")
 	case c.checkVersion(q.Changes) && c.checkEffect(own, q.Changes, groups) && c.checkBackoff(own, q.Changes, limit):
 		c.proposeOrEnd(&o)

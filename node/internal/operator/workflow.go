@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/internal/steps"
@@ -27,8 +28,8 @@ func (c *change) proposeSignal(q *inspect.Query) {
 	s := q.Jobs.Signal
 	switch err := wire.CheckStepName([]byte(s.Name)); {
 	case !ok:
-	case c.view.Settings().Version < op.VersionSixth:
-		c.end(wire.CodeMetadataReadOnly, format.NeedsVersion("a signal", op.VersionSixth))
+	case c.view.Settings().Version < feature.Workflows:
+		c.end(wire.CodeMetadataReadOnly, format.NeedsVersion("a signal", feature.Workflows))
 	case err != nil || len(s.ID) > signalIDMax:
 		c.end(wire.CodeMalformedPayload, "a signal has a name of 1 to 255 bytes without control characters, and an id of at most 128")
 	case len(s.Value) > wire.MaxStepValue:
@@ -113,8 +114,8 @@ func (c *change) forgetSteps(q *waitingQuery, j *machine.JobView) bool {
 	switch t := &c.jobs.tree; {
 	case t.forgets:
 		return t.stage > retryBegin || c.inFlight == 0
-	case c.view.Settings().Version < op.VersionSeventh:
-		c.end(wire.CodeMetadataReadOnly, format.NeedsVersion("a retry from a step", op.VersionSeventh))
+	case c.view.Settings().Version < feature.KeptSteps:
+		c.end(wire.CodeMetadataReadOnly, format.NeedsVersion("a retry from a step", feature.KeptSteps))
 	case wire.CheckStepName([]byte(q.Jobs.FromStep)) != nil:
 		c.end(wire.CodeMalformedPayload, "from_step must be the name of a step: 1 to 255 bytes without control characters")
 	case j.IsDying() && c.node.Now().Sub(q.Wait.Since) < letterWait:

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"strconv"
 
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/internal/joberror"
 	"github.com/mortarmq/mortarmq/node/internal/steps"
 	"github.com/mortarmq/mortarmq/node/machine"
@@ -118,7 +119,7 @@ var calls = [...]string{
 // whether steps may follow. Each turn renews them, so they are never older than
 // the steps.
 func (q *Steps) addReplay(s *State, job op.Origin) bool {
-	if s.View.Settings().Version < op.VersionEighth {
+	if s.View.Settings().Version < feature.CheckedReplay {
 		return true
 	}
 	replay, a := s.View.Replay(job), &q.answer

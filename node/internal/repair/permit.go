@@ -5,8 +5,8 @@ import (
 	"errors"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/catchup"
-	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/internal/host"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/replica"
@@ -127,7 +127,7 @@ func (p *permits) stuck() (end op.Number, stuck bool) {
 // that might free space.
 func (p *permits) mayDrop() bool {
 	_, stuck := p.stuck()
-	return stuck && p.version >= format.VersionFourth && p.m.copy.fetcher.Idle() && p.m.segments.repairer.Idle()
+	return stuck && p.version >= feature.DropPermits && p.m.copy.fetcher.Idle() && p.m.segments.repairer.Idle()
 }
 
 // tick asks for a permit when it is time. Pings cause the turns that it needs.
@@ -161,7 +161,7 @@ func (p *permits) ask(s catchup.Sizes) {
 // peer (invariant 1). It is 0 unless both other nodes are undamaged.
 func (p *permits) redundantTo(peerIndex int) op.Number {
 	n := p.m.node
-	if n.Phase() != host.Serving || p.m.HasDamage() || n.View().Settings().Version < format.VersionFourth {
+	if n.Phase() != host.Serving || p.m.HasDamage() || n.View().Settings().Version < feature.DropPermits {
 		return 0
 	}
 	// Of three nodes, the two that remain are just a majority, so both must

@@ -2,6 +2,7 @@ package scheduler
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
@@ -61,7 +62,7 @@ func (s *Scheduler) plan(due *machine.Schedule) op.ScheduleChange {
 
 	// Without overlap only one of the due occurrences can get a job, and the
 	// newest has the time that a handler wants. These are a minute's at most.
-	newestOnly := !due.AllowOverlap && s.view.Settings().Version >= op.VersionSixth
+	newestOnly := !due.AllowOverlap && s.view.Settings().Version >= feature.NewestOccurrence
 	for newestOnly && c.Next != 0 && c.Next <= now && !missed(c.Next) {
 		if missed(c.Time) {
 			c.Missed++

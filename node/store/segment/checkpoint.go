@@ -5,6 +5,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/disk"
 	"github.com/mortarmq/mortarmq/internal/container"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/work"
@@ -105,7 +106,7 @@ func (s *Set) BeginCheckpoint() {
 	s.shared.beginCollecting()
 	k.active = true
 	k.generation++
-	k.splitsHoles = s.version >= op.VersionSeventh
+	k.splitsHoles = s.version >= feature.LastSegmentGaps
 	k.next, k.visited = 0, false
 	k.saved, k.frozen = savedTails{last: k.saved.last[:0]}, nil
 	k.keep = !s.tails.frozenChanged

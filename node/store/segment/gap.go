@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/mortarmq/mortarmq/internal/container"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/work"
@@ -172,7 +173,7 @@ func (q *gapQueue) follow(p *partition) bool {
 		return true
 	}
 	needed := p.gaps().End()
-	if s.version < op.VersionSeventh {
+	if s.version < feature.LastSegmentGaps {
 		needed++ // invariant 1
 	}
 	if p.check.pending || p.last < needed {

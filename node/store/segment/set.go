@@ -7,6 +7,7 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/disk"
 	"github.com/mortarmq/mortarmq/internal/container"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/work"
@@ -106,7 +107,7 @@ func (s *Set) SetMeter(m *work.Meter) {
 // SetLogVersion says which format version checkpoints have from now on.
 func (s *Set) SetLogVersion(version uint8) {
 	s.version = version
-	if version >= op.VersionFifth {
+	if version >= feature.ManySharedTails {
 		s.AllowManySharedTails()
 	}
 }

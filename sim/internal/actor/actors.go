@@ -7,9 +7,9 @@ import (
 
 	"github.com/mortarmq/mortarmq/checker"
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/inspect"
-	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
 	"github.com/mortarmq/mortarmq/sim/internal/waiver"
 	"github.com/mortarmq/mortarmq/sim/plan"
@@ -329,7 +329,7 @@ func (w *Actors) SharedGroups() (groups []checker.JobGroup) {
 				!w.Waived(checker.PropertyInnocent, "only poison dies", waiver.When(slices.ContainsFunc(w.lives, wasCutOff), "a worker was cut off"))
 			groups = append(groups, checker.JobGroup{Topic: q.Name, Name: g.name, ByKey: q.On("by_key"),
 				Attempts: uint16(attempts), OnlyPoisonDies: onlyPoisonDies,
-				KeepsRuns: q.FirstVersion >= op.VersionFifth, LimitsRunning: q.HadRunningLimit, WasReset: q.WasReset[g.name]})
+				KeepsRuns: q.FirstVersion >= feature.JobLookups, LimitsRunning: q.HadRunningLimit, WasReset: q.WasReset[g.name]})
 		}
 	}
 	return groups

@@ -6,8 +6,8 @@ import (
 	"github.com/mortarmq/mortarmq/checker"
 	"github.com/mortarmq/mortarmq/client/core"
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/inspect"
-	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
 	"github.com/mortarmq/mortarmq/sim/plan"
 	"github.com/mortarmq/mortarmq/sim/prng"
@@ -76,7 +76,7 @@ func (p *jobProducer) publish() {
 		a.w.Rec.Jobs.Poisons = append(a.w.Rec.Jobs.Poisons, stage.Identity(in.Key, in.Value))
 	}
 	// An older log refuses names, so it gets few.
-	if names := int(e.Int("names")); names > 0 && (p.queue.Version >= op.VersionFifth || r.Bool(100)) {
+	if names := int(e.Int("names")); names > 0 && (p.queue.Version >= feature.JobNames || r.Bool(100)) {
 		in.Name = a.w.vary(r, fmt.Appendf(nil, "name of job %d", r.Intn(names)))
 		in.Replace = r.Bool(int(e.Int("replace"))) && in.Name != nil
 	}
@@ -109,7 +109,7 @@ func (p *jobProducer) jobOf(in *core.Input) stage.Job {
 // drawOptions returns the options of the next job.
 func (p *jobProducer) drawOptions() stage.JobOptions {
 	e := p.spec
-	if p.queue.Version < op.VersionSixth || !p.rand.ForkN("options", uint64(p.left)).Bool(int(e.Int("options"))) {
+	if p.queue.Version < feature.JobOptions || !p.rand.ForkN("options", uint64(p.left)).Bool(int(e.Int("options"))) {
 		return stage.JobOptions{}
 	}
 	o := stage.JobOptions{
@@ -135,7 +135,7 @@ func (p *jobProducer) drawPriority() wire.Priority {
 		level = p.rand.Range(0, int64(wire.PriorityHighest-wire.PriorityLowest))
 	}
 	priority := wire.PriorityLowest + wire.Priority(level)
-	if priority != wire.PriorityNormal && p.queue.Version < op.VersionFifth && p.rand.Bool(900) {
+	if priority != wire.PriorityNormal && p.queue.Version < feature.Priorities && p.rand.Bool(900) {
 		return wire.PriorityNormal
 	}
 	return priority

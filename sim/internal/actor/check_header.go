@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/checker"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
@@ -46,7 +47,7 @@ func (hw *headerWatch) forPublish(payload uint64, mustFit bool) wire.Headers {
 		return h
 	}
 	r := prng.New(payload).Fork("headers")
-	if r.Bool(hw.permille) && !slices.ContainsFunc(hw.w.nodes, func(n Node) bool { return n.BinaryVersion() < format.VersionOperable }) {
+	if r.Bool(hw.permille) && !slices.ContainsFunc(hw.w.nodes, func(n Node) bool { return n.BinaryVersion() < feature.Headers }) {
 		if !mustFit && r.Fork("task").Bool(int(hw.w.Plan.Knob("tasks"))) && hw.takesOptions() {
 			h = wire.Headers(taskOption)
 		}
@@ -69,7 +70,7 @@ const taskOption = "\x01\x01\x00\x03sim"
 // takesOptions reports whether the leader's log may have options.
 func (hw *headerWatch) takesOptions() bool {
 	p := hw.w.Leader().Process()
-	return p != nil && p.Machine().View().Settings().Version >= format.VersionSixth
+	return p != nil && p.Machine().View().Settings().Version >= feature.JobOptions
 }
 
 // forSettle returns the text for a settlement of the history, or nil. No two
@@ -85,7 +86,7 @@ func (hw *headerWatch) forSettle(i int) []byte {
 	}
 	t := sentText{text: fmt.Appendf(nil, "%-*d", min(r.Intn(300), wire.MaxNackText), i), settle: i}
 	if p := hw.w.Leader().Process(); p != nil {
-		t.counts = p.Machine().View().Settings().Version >= format.VersionOperable
+		t.counts = p.Machine().View().Settings().Version >= feature.Headers
 	}
 	source := checker.Source{Partition: s.Partition, Sequence: s.Sequence, Group: s.Group}
 	hw.texts[source] = append(hw.texts[source], t)

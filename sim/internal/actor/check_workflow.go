@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -304,7 +305,7 @@ func (m *workflowWatch) redrive(v machine.View, j *workflowJob, successor op.Seq
 		j.in.children[slices.Index(j.in.children, j)] = &workflowJob{value: j.value, end: wire.JobDead, outcome: j.outcome}
 		j.parent, j.in = nil, nil
 	}
-	if j.in != nil && v.Settings().Version >= op.VersionSeventh { // before, a set has no revision
+	if j.in != nil && v.Settings().Version >= feature.WorkflowBranches { // before, a set has no revision
 		j.in.revision++
 		j.in.order = 0
 	}

@@ -7,6 +7,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -290,7 +291,7 @@ func (m *workflowWatch) forgetSteps(v machine.View, j *workflowJob, name []byte)
 	}
 	j.steps, j.forgottenRun = j.steps[:from], j.lastRun
 	j.wentOn, j.hasForgotten = true, true
-	if v.Settings().Version >= op.VersionEighth {
+	if v.Settings().Version >= feature.CheckedReplay {
 		j.forgetPlace()
 	}
 	for _, s := range j.steps {

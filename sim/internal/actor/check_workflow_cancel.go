@@ -3,12 +3,13 @@ package actor
 // This file has the part of workflowWatch that judges cancels since version 7.
 
 import (
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-func cancelsWholeTrees(v machine.View) bool { return v.Settings().Version >= op.VersionSeventh }
+func cancelsWholeTrees(v machine.View) bool { return v.Settings().Version >= feature.TreeCancels }
 
 // inCancelledTree reports whether the cancel of an ancestor must reach a job.
 // isHeldUp says that a job between the two has not ended yet.

@@ -6,6 +6,7 @@ package actor
 import (
 	"slices"
 
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
@@ -71,7 +72,7 @@ func (j *workflowJob) endHold() { j.holds, j.proceedsIfHeld = 0, false }
 
 // followPlace comes after the rest of the model has followed a worker's op.
 func (m *workflowWatch) followPlace(v machine.View, j *workflowJob, before stepProgress, c *op.WorkflowChange, res *machine.Result) {
-	if v.Settings().Version < op.VersionEighth {
+	if v.Settings().Version < feature.CheckedReplay {
 		return
 	}
 	var place []placeCall
@@ -201,7 +202,7 @@ func (j *workflowJob) forgetPlace() {
 
 // checkReplay compares what a run would be told with the model.
 func (m *workflowWatch) checkReplay(v machine.View, j *workflowJob) {
-	if v.Settings().Version < op.VersionEighth || !m.judges(PropertyPlaceKept, "a run learns where the last one stopped") {
+	if v.Settings().Version < feature.CheckedReplay || !m.judges(PropertyPlaceKept, "a run learns where the last one stopped") {
 		return
 	}
 	got := v.Replay(j.at)

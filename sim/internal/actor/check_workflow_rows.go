@@ -6,6 +6,7 @@ package actor
 import (
 	"slices"
 
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
@@ -74,7 +75,7 @@ func (m *workflowWatch) checkOutcomes(v machine.View, parent op.Origin, s *workf
 			m.fail(PropertyChildCounts, child, "it is %v, and its parent is told %v", child.end, got.State)
 		}
 		// Version 6 forgets the id when the child's queue is reset or deleted.
-		if !s.isFinal() || v.Settings().Version < op.VersionSeventh {
+		if !s.isFinal() || v.Settings().Version < feature.WorkflowBranches {
 			continue
 		}
 		if told, ok := s.toldIDs[got.Index]; ok && told != got.ToldID {

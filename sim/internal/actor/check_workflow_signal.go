@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
@@ -43,7 +44,7 @@ const signalIDMillis = 120_000
 // arrival returns the time that a signal or an end has in a race. Version 6
 // keeps none.
 func (m *workflowWatch) arrival(v machine.View) op.LogMillis {
-	if v.Settings().Version < op.VersionSeventh {
+	if v.Settings().Version < feature.WorkflowBranches {
 		return 0
 	}
 	return m.now

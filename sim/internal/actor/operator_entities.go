@@ -2,6 +2,7 @@ package actor
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -45,7 +46,7 @@ func (k *entityOperator) pursue() {
 		return
 	}
 	v := n.Process().Machine().View()
-	isOld := waiver.When(v.Settings().Version < op.VersionSeventh, "the log's format has no hooks")
+	isOld := waiver.When(v.Settings().Version < feature.Hooks, "the log's format has no hooks")
 	k.ended = k.w.Waived(PropertyHookOnce, "entities are driven to their ends", k.lost, isOld)
 	if k.ended || !k.hasQueue(n, entityQueue) {
 		return

@@ -7,6 +7,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/checker"
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
@@ -115,8 +116,8 @@ func (k *keeper) pursue(c *queueChange) {
 	if !k.w.Ready || !n.Serving() || c.query != 0 && c.term == n.Term() || k.mustWait(c) {
 		return
 	}
-	if n.Process().Machine().View().Settings().Version < op.VersionFourth {
-		k.refused = k.w.Quiesced && slices.ContainsFunc(k.w.nodes, func(n Node) bool { return n.BinaryVersion() < op.VersionFourth })
+	if n.Process().Machine().View().Settings().Version < feature.Queues {
+		k.refused = k.w.Quiesced && slices.ContainsFunc(k.w.nodes, func(n Node) bool { return n.BinaryVersion() < feature.Queues })
 		return
 	}
 	if c.Kind == inspect.QueryMove && c.query != 0 {
@@ -333,7 +334,7 @@ func (k *keeper) mustWait(c *queueChange) bool {
 func (k *keeper) givesUp(c *queueChange) bool {
 	pinned := slices.ContainsFunc(k.w.nodes, func(n Node) bool {
 		_, newer := c.Changes.NewerThan(n.BinaryVersion())
-		return newer || n.BinaryVersion() < op.VersionFifth
+		return newer || n.BinaryVersion() < feature.JobIndex
 	})
 	return k.w.Quiesced && (c.Kind == inspect.QueryGroupReset || c.Kind == inspect.QuerySet && pinned)
 }

@@ -3,6 +3,7 @@ package actor
 import (
 	"fmt"
 
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/access"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/machine"
@@ -72,7 +73,7 @@ func (k *timekeeper) send() {
 		return
 	}
 	v := n.Process().Machine().View()
-	if v.Settings().Version < op.VersionFifth {
+	if v.Settings().Version < feature.Schedules {
 		k.ended = k.w.Quiesced
 		return
 	}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client/core"
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -229,7 +230,7 @@ func (k *workflowOperator) send() {
 		return
 	}
 	v := n.Process().Machine().View()
-	if v.Settings().Version < op.VersionSixth {
+	if v.Settings().Version < feature.Workflows {
 		return
 	}
 	for i, queue := range workflowQueues {
@@ -292,8 +293,8 @@ func (k *workflowOperator) takeAnswer(a *inspect.Answer) {
 // finish takes the next step towards a broker without workflows.
 func (k *workflowOperator) finish(v machine.View) {
 	m := &k.w.workflows
-	old := waiver.When(v.Settings().Version < op.VersionSixth, "the log's format has no workflows")
-	if old != "" && !slices.ContainsFunc(k.w.nodes, func(n Node) bool { return n.BinaryVersion() < op.VersionSixth }) {
+	old := waiver.When(v.Settings().Version < feature.Workflows, "the log's format has no workflows")
+	if old != "" && !slices.ContainsFunc(k.w.nodes, func(n Node) bool { return n.BinaryVersion() < feature.Workflows }) {
 		return // the log is about to be upgraded
 	}
 	idle := waiver.When(k.worker == nil, "no worker has started")
@@ -344,7 +345,7 @@ func (k *workflowOperator) awaitsRetention(v machine.View) bool {
 // disks.
 func (k *workflowOperator) awaitsErasure(v machine.View) bool {
 	within := k.w.Plan.Span("erase_within")
-	if !k.w.knobs.variety || within == 0 || v.Settings().Version < op.VersionSeventh {
+	if !k.w.knobs.variety || within == 0 || v.Settings().Version < feature.Erasure {
 		return false
 	}
 	if k.w.Now < k.searchAt {

@@ -4,14 +4,14 @@ import (
 	"bytes"
 	"encoding/binary"
 
-	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/sim/prng"
 )
 
 // HasResult reports whether all acks of a job have a result, or else none.
 func (q *Queue) HasResult(partition uint16, sequence uint64) bool {
 	share := int(q.Int("results"))
-	return share > 0 && q.FirstVersion >= op.VersionFifth && prng.New(sequence<<16|uint64(partition)).Bool(share)
+	return share > 0 && q.FirstVersion >= feature.Results && prng.New(sequence<<16|uint64(partition)).Bool(share)
 }
 
 // Result returns the result for the next ack of a job, or nil. No two are

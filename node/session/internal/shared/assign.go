@@ -1,6 +1,7 @@
 package shared
 
 import (
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/machine"
@@ -57,7 +58,7 @@ func (d *dispatch) read(s *scan, seq op.Sequence) (format.Record, bool) {
 // machine.Plan gives. It reports whether it has run out of jobs that may start,
 // rather than out of receives or bounds.
 func (d *dispatch) assignJobs() (exhausted bool) {
-	if d.gs.view.Settings().Version < op.VersionFifth {
+	if d.gs.view.Settings().Version < feature.JobIndex {
 		return d.assignReady()
 	}
 	d.index()

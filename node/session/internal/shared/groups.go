@@ -5,6 +5,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/internal/container"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/internal/activity"
 	"github.com/mortarmq/mortarmq/node/machine"
@@ -125,7 +126,7 @@ func (gs *Groups) Reset() {
 
 // BeginEpoch is called when this node begins to lead.
 func (gs *Groups) BeginEpoch() {
-	gs.scanning = gs.view.Leases() > 0 || gs.view.Groups() > 0 && gs.view.Settings().Version >= op.VersionFifth
+	gs.scanning = gs.view.Leases() > 0 || gs.view.Groups() > 0 && gs.view.Settings().Version >= feature.JobIndex
 	gs.pauses.beginEpoch()
 }
 

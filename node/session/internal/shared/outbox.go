@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/session/internal/conn"
@@ -198,7 +199,7 @@ func (gs *Groups) messageOf(r *receive, part op.PartitionID, d *machine.Delivery
 		m.Flags |= wire.FlagMsgFirstTime
 		m.FirstTime = d.First
 	}
-	if r.Ability == ChecksReplays && gs.view.Settings().Version >= op.VersionEighth {
+	if r.Ability == ChecksReplays && gs.view.Settings().Version >= feature.CheckedReplay {
 		m.Flags |= wire.FlagMsgKeepsPlace
 	}
 	if d.Attempts > 1 {

@@ -5,6 +5,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/internal/container"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -84,7 +85,7 @@ func (gs *Groups) beginPause(w *worker) {
 }
 
 func (gs *Groups) hasProbation(id op.GroupID) bool {
-	return gs.view.Settings().Version >= op.VersionFifth && gs.view.GroupSetting(id, op.SettingProbation, op.SettingProbation.Info().Default) != 0
+	return gs.view.Settings().Version >= feature.Probation && gs.view.GroupSetting(id, op.SettingProbation, op.SettingProbation.Info().Default) != 0
 }
 
 // probationWait returns probation_wait_ms.

@@ -1,0 +1,73 @@
+// Package feature names each rule that depends on the format version of the
+// log. A feature's value is the version that brought it, so a check reads
+//
+//	view.Settings().Version >= feature.Workflows
+//
+// A new rule gets a row with the version that is not released yet. The value of
+// a released row never changes, because stored logs are replayed by it.
+// formats.md has the layouts of each version.
+package feature
+
+// The features, oldest first.
+const (
+	Headers     uint8 = 3 // messages have headers
+	Delays      uint8 = 3 // a publish can have a delay
+	Settings    uint8 = 3 // topics and groups have settings of their own
+	Trims       uint8 = 3 // retention removes a partition's first records, and seals segments
+	GroupPurges uint8 = 3 // a purge can drop the messages of one group
+	Selections  uint8 = 3 // a purge or a redrive can select dead letters
+
+	Queues           uint8 = 4 // shared groups and message ids
+	Configure        uint8 = 4 // one op creates a topic with its settings
+	TopicIDReuse     uint8 = 4 // new topics get the ids of deleted ones
+	Downtime         uint8 = 4 // due times make up for the time in which no node served
+	ResetKeepsDelays uint8 = 4 // a reset to a time keeps the messages that are not due
+	GroupRedrives    uint8 = 4 // a redrive can be for the group that failed
+	Resumes          uint8 = 4 // a member can take back its partitions on a new connection
+	ProducerShares   uint8 = 4 // each user has a share of the producers
+	Gaps             uint8 = 4 // retention removes whole segments behind a message that stays
+	ReadRounds       uint8 = 4 // the leader confirms a read with a round of messages
+	Relays           uint8 = 4 // followers relay clients to the leader
+	DropPermits      uint8 = 4 // a node with a full disk may drop its data, if the leader permits
+	Ballast          uint8 = 4 // a file reserves space for a full disk
+
+	JobIndex        uint8 = 5 // jobs are indexed, so that priorities, keys and limits can order them
+	JobLookups      uint8 = 5 // a group remembers the runs and the ends of its jobs
+	Results         uint8 = 5 // an ack can carry a result
+	Priorities      uint8 = 5 // a message has a priority
+	JobNames        uint8 = 5 // a job can have a name
+	Schedules       uint8 = 5 // the leader publishes jobs on a schedule
+	LongDelays      uint8 = 5 // a delay can exceed 30 days, or be a time
+	LongErrors      uint8 = 5 // the text of a nack can exceed wire.MaxNackText
+	Probation       uint8 = 5 // a worker that keeps failing gets few jobs
+	Holes           uint8 = 5 // retention removes single records of a segment
+	DeadLetterGaps  uint8 = 5 // dead-letter topics have gaps too
+	ManySharedTails uint8 = 5 // a checkpoint can name many tails in shared segments
+
+	Workflows         uint8 = 6 // steps, children, waits and signals
+	JobOptions        uint8 = 6 // a job can have its own task, attempts and backoff
+	Declines          uint8 = 6 // a worker can decline a job, and the log counts that
+	EndReasons        uint8 = 6 // a group remembers why a job has ended
+	RetryKeepsName    uint8 = 6 // a dead job that is retried gets its name back
+	KeyRunsFailAlone  uint8 = 6 // a job that fails spares those behind it in its key
+	QueueDowntime     uint8 = 6 // leases, rates and waits make up for downtime too
+	SelectedDrops     uint8 = 6 // the drops of a purge say that an operator asked for them
+	ScheduleOwners    uint8 = 6 // a schedule's jobs count against the user who set it
+	NewestOccurrence  uint8 = 6 // a schedule without overlap runs the newest occurrence that is due
+	NthWeekdays       uint8 = 6 // a line of cron can have mon#1 or 5L
+	SizedJournalFiles uint8 = 6 // a journal file states its size, so it can begin small
+
+	WorkflowBranches uint8 = 7 // failures of steps, status, restarts, and waits beside each other
+	LargeValues      uint8 = 7 // a step or a result can have up to wire.MaxLargeValue
+	TreeCancels      uint8 = 7 // a cancel stops a workflow's whole tree
+	KeptSteps        uint8 = 7 // a workflow's steps outlast its end, and a retry can begin at one
+	Hooks            uint8 = 7 // the end of a job can start another, and a publish can join a name
+	History          uint8 = 7 // a queue can record the events of its jobs
+	JobSalts         uint8 = 7 // new jobs never get the ids of those that a restore has lost
+	Erasure          uint8 = 7 // removed records leave all files within erase_within_ms
+	LastSegmentGaps  uint8 = 7 // the last segment can have holes, or be a gap
+
+	CheckedReplay uint8 = 8 // a workflow's place, its patches, and the order and duration of its steps
+	HeldJobs      uint8 = 8 // a workflow that has diverged is held, and an operator can wake a job
+	HistorySteps  uint8 = 8 // a history can keep the steps of finished workflows
+)

@@ -1,0 +1,55 @@
+// Package action is the table of what a worker can ask of its workflow. A row
+// joins an action's names in the HTTP API, on the wire and in the log.
+package action
+
+import (
+	"slices"
+
+	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// Row describes one action.
+type Row struct {
+	Op    op.WorkflowAction // of the request's last op; those of its children come before
+	Since uint8             // the format version that it needs
+
+	Name   string // the action of POST /step, or "" if it has no such form
+	Kind   string // tells the waits apart, which share a name
+	Fields string // that POST /step takes for it, beside receipt and checked
+}
+
+const waitFields = "name kind signal timeout until allow_failures sets signals hold check offer set_aside log"
+
+// Table has a row for each action of the wire.
+var Table = [...]Row{
+	wire.WorkflowSave:              {op.WorkflowSave, feature.Workflows, "", "", ""},
+	wire.WorkflowSpawn:             {op.WorkflowMark, feature.Workflows, "", "", ""},
+	wire.WorkflowWaitSet:           {op.WorkflowWaitSet, feature.Workflows, "wait", api.StepSet, waitFields},
+	wire.WorkflowWaitTime:          {op.WorkflowWaitTime, feature.Workflows, "wait", api.StepWait, waitFields},
+	wire.WorkflowWaitSignal:        {op.WorkflowWaitSignal, feature.Workflows, "wait", api.StepSignal, waitFields},
+	wire.WorkflowWaitFirst:         {op.WorkflowWaitFirst, feature.WorkflowBranches, "wait", api.StepFirst, waitFields},
+	wire.WorkflowFail:              {op.WorkflowFail, feature.WorkflowBranches, "fail", "", "name error attempts backoff backoff_max last duration_ms"},
+	wire.WorkflowCatch:             {op.WorkflowCatch, feature.WorkflowBranches, "catch", "", "name revision"},
+	wire.WorkflowGiveUp:            {op.WorkflowGiveUp, feature.WorkflowBranches, "give_up", "", "name"},
+	wire.WorkflowCancel:            {op.WorkflowCancel, feature.WorkflowBranches, "cancel", "", "name"},
+	wire.WorkflowStatus:            {op.WorkflowStatus, feature.WorkflowBranches, "status", "", "name value version"},
+	wire.WorkflowSuspend:           {op.WorkflowSuspend, feature.WorkflowBranches, "suspend", "", "steps log"},
+	wire.WorkflowRestart:           {op.WorkflowRestart, feature.WorkflowBranches, "", "", ""},
+	wire.WorkflowRestartForSignals: {op.WorkflowRestartForSignals, feature.WorkflowBranches, "", "", ""},
+	wire.WorkflowPatch:             {op.WorkflowPatch, feature.CheckedReplay, "patch", "", "name value"},
+}
+
+// Named returns the first action that has a name in POST /step.
+func Named(name string) (wire.WorkflowAction, bool) {
+	i := slices.IndexFunc(Table[:], func(r Row) bool { return r.Name == name })
+	return wire.WorkflowAction(i), name != "" && i >= 0
+}
+
+// Wait returns the action that waits for a kind of step.
+func Wait(kind string) (wire.WorkflowAction, bool) {
+	i := slices.IndexFunc(Table[:], func(r Row) bool { return r.Kind == kind })
+	return wire.WorkflowAction(i), kind != "" && i >= 0
+}

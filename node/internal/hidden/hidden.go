@@ -1,0 +1,74 @@
+// Package hidden is the table of the partitions that a topic has beside those
+// of its messages. They lie above wire.MaxPartitions, so no client can name
+// them, and no group reads them.
+//
+// The store, replication, repair and backups treat them like any partition.
+// Retention, Apply's check of a Trim, the node's self-check and the account of a
+// topic's disk follow this table. CONTRIBUTING.md says how to add a row.
+package hidden
+
+import "github.com/mortarmq/mortarmq/node/op"
+
+// Partition describes one hidden partition. It has either an Age or a Pin.
+type Partition struct {
+	ID op.PartitionID
+
+	// Age says when retention removes a record.
+	Age Age
+	// TrimMax bounds the records of one Trim by age, if Apply has work for each.
+	TrimMax op.Sequence
+	// Pin returns the first run of records that are still needed and end at from
+	// or above. Retention removes all others, and Apply lets no Trim take these.
+	Pin func(state Pins, topic op.TopicID, from op.Sequence) (op.Gap, bool)
+
+	// Reader is woken when a record has come from the disk.
+	Reader Reader
+
+	Kind           string   // in api.DiskUse
+	DeadLetterKind string   // likewise, if a dead-letter topic has the partition too
+	FreedBy        []string // the settings that free its space
+}
+
+// Age names the setting that says how long records are kept.
+type Age uint8
+
+// The ages. The zero value stands for none.
+const (
+	KeepFinished Age = iota + 1 // the longest keep_finished_ms of the topic's shared groups
+	History                     // history_ms
+)
+
+// Pins is the part of machine.View that knows which records are needed.
+type Pins interface {
+	NextLiveValues(topic op.TopicID, from op.Sequence) (op.Gap, bool)
+}
+
+// Reader is the part of the leader that waits for a partition's records.
+type Reader uint8
+
+// The readers.
+const (
+	Lookups   Reader = iota // node/inspect, which tries again after any read
+	Workflows               // the calls of workflows in node/session
+)
+
+// Table has the hidden partitions, in the order in which retention visits them.
+// Their ids are on disk, and follow op.ResultsPartition without a gap.
+var Table = [...]Partition{
+	{
+		ID: op.ResultsPartition, Age: KeepFinished, TrimMax: op.TrimResultsMax, Reader: Lookups,
+		Kind: "results", DeadLetterKind: "dead_letter_results", FreedBy: []string{"keep_finished_ms"},
+	},
+	{ID: op.HistoryPartition, Age: History, Reader: Lookups, Kind: "history", FreedBy: []string{"history_ms"}},
+	{ID: op.StepsPartition, Pin: Pins.NextLiveValues, Reader: Workflows, Kind: "steps", FreedBy: []string{"keep_finished_ms"}},
+}
+
+// Find returns the row of a partition, or nil if it is not hidden.
+func Find(id op.PartitionID) *Partition {
+	for i := range Table {
+		if Table[i].ID == id {
+			return &Table[i]
+		}
+	}
+	return nil
+}
