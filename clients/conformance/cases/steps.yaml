@@ -244,5 +244,5 @@ a workflow may have 1024 steps:
   events:
     - publish: order
     - {expect: dead, error: "1024"}
-    - {expect: dead, error: "[rR]estart", only: [typescript]} # the others follow
+    - {expect: dead, error: "[rR]estart"}
     - counts: {month: 1023, too many: 1}

@@ -42,6 +42,10 @@ async function gate(t: TestContext, refuse: (path: string, body: string) => numb
   return `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
 }
 
+async function* children() {
+  yield { name: "charge", index: 0, result: "paid" };
+}
+
 describe("cautions", { concurrency: 4 }, () => {
   test("a hook runs if its ended job is gone, and only reading its steps throws", async (t) => {
     const { app, queue, work } = newApp(t);
@@ -73,9 +77,6 @@ describe("cautions", { concurrency: 4 }, () => {
     app.task("order", { onDead: undo });
     const ended = { job: "", queue: "", task: "", reason: "", error: "", arguments: {}, steps: {} };
     assert.equal(await undo.run({ ...ended, state: "dead" }), "none");
-    async function* children() {
-      yield { name: "charge", index: 0, result: "paid" };
-    }
     assert.equal(await undo.run({ ...ended, state: "dead", children }), "paid");
   });
 

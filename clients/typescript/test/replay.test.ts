@@ -7,7 +7,7 @@ import { setImmediate, setTimeout as sleep } from "node:timers/promises";
 import { install } from "@sinonjs/fake-timers";
 import { App, Reject, type JobInfo } from "mortarmq";
 import { newQueue } from "./helpers.js";
-import { fakeBackend, killed, realBackend, type Around } from "./replay/brokers.js";
+import { fakeBackend, killed, realBackend, type Around, type SavedStep } from "./replay/brokers.js";
 import { draw, edit, leavesOf, Random, Run } from "./replay/program.js";
 
 type Mode = "unchanged" | "edited" | "unchecked";
@@ -17,6 +17,8 @@ const runs = Number(process.env.RUNS ?? 100);
 const realRuns = Number(process.env.REAL_RUNS ?? 4);
 const holdsMax = 40;
 const realImmediate = setImmediate;
+
+const isOpen = ({ kind, state }: SavedStep) => kind !== "set" && state === "waiting";
 
 /** Runs one program to its end, or until an edit has it held. Returns how it went. */
 async function trial(seed: number, mode: Mode, isReal: boolean): Promise<string> {
@@ -76,13 +78,14 @@ async function trial(seed: number, mode: Mode, isReal: boolean): Promise<string>
   /** What the runs before the edit have left, in their round. */
   let left: { round: number; effects: Set<string>; waits: string[] } | undefined;
   let runsBeforeEdit = mode === "edited" ? 1 + random.below(4) : Infinity;
+  /** The calls that the edited code has made in that round. */
+  const asked = new Set<string>();
   let latest: Run | undefined;
   let final: Run | undefined;
   const task = app.task<{ round?: number }>("workflow", {}, async ({ round = 0 }, running) => {
     isKilled = false;
     if (runsBeforeEdit-- === 0 && !final) {
       const steps = await backend.steps(queue, running.id);
-      const isOpen = ({ kind, state }: (typeof steps)[0]) => kind !== "set" && state === "waiting";
       const done = steps.filter(({ state }) => state === "done").map(({ name }) => name);
       left = { round, effects: new Set(done), waits: steps.filter(isOpen).map(({ name }) => name) };
     }
@@ -100,7 +103,6 @@ async function trial(seed: number, mode: Mode, isReal: boolean): Promise<string>
       if (left?.round === round) for (const name of run.asked) asked.add(name);
     }
   });
-  const asked = new Set<string>();
   app.use({
     async run(running, next) {
       const result = await next();

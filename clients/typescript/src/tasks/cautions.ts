@@ -3,7 +3,15 @@ import type { Delivery } from "../common/delivery.js";
 import { NotFoundError } from "../common/errors.js";
 import type { Strictness } from "../common/strictness.js";
 import { queuePath, segment, type Transport } from "../transport/transport.js";
-import type { Definition } from "./task.js";
+import type { HookOptions } from "./hooks.js";
+
+/** What these warnings need to know of a task. */
+interface Definition {
+  name: string;
+  strictness: Strictness;
+  defaults: HookOptions;
+  handler?: unknown;
+}
 
 const framesMax = 200;
 const lookupMillis = 3000;

@@ -75,8 +75,9 @@ async function replayOnce(
   }
 }
 
+const refuse = () => Promise.reject(new Error("a dry run changes nothing"));
+
 function readOnly(store: Store, first: StepsPage): Store {
-  const refuse = () => Promise.reject(new Error("a dry run changes nothing"));
   return {
     steps: async (job, after) => (after === undefined ? first : store.steps(job, after)),
     children: (job, query) => store.children(job, query),

@@ -47,7 +47,7 @@ export interface EndedChild {
 
 /** A Task whose handler takes an Ended. */
 interface HookTask {
-  run: (ended: Ended<never>) => Promise<unknown>;
+  run: (ended: Omit<Ended<never>, "children">) => Promise<unknown>;
 }
 
 export interface HookOptions {

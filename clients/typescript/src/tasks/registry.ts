@@ -148,6 +148,8 @@ export class Registry {
   readonly #handlers = new Map<string, Handlers>();
   /** The tasks whose cluster has been compared with that of a parent. */
   readonly #compared = new Set<Definition>();
+  /** The tasks whose hooks a publish has removed on purpose. */
+  readonly #unhooked = new Set<string>();
   #client: Client | undefined;
 
   constructor({
@@ -378,6 +380,7 @@ export class Registry {
     if (unique !== undefined) item.name = unique;
     item.headers = { "content-type": "application/json", ...headers };
     Object.assign(item, encodeHooks(call.options));
+    if (call.options.onDead === null || call.options.onCancel === null) this.#unhooked.add(name);
     if (call.options.signal) {
       const [signal, value = null] = call.options.signal;
       encodeSignal(signal, value, {}, strictness); // checks them
@@ -494,7 +497,8 @@ export class Registry {
     }
     const { schema, handler, isHook } = definition;
     if (isHookJob(job)) return this.#wrap(job, async () => handler(await this.#ended(job), job));
-    if (definition.defaults.onDead ?? definition.defaults.onCancel) {
+    const { onDead, onCancel } = definition.defaults;
+    if ((onDead ?? onCancel) && !this.#unhooked.has(job.task)) {
       warnOfMissingHooks(definition, deliveryOf(job));
     }
     if (isHook) throw new Reject(`${job.task} is a hook, so only the end of a job can start it`);

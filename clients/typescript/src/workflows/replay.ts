@@ -270,7 +270,6 @@ export class Replay {
   #findProblem(gates: Gate[]): string | undefined {
     const fresh = gates.filter(({ recorded }) => !recorded);
     const unasked = [...this.#unasked];
-    const isOpenWait = ({ call, isEnded }: Recorded) => call === "wait" && !isEnded;
     // The handler is about to get a failure, after which it need not care for the other branches.
     const hasFailure = gates.some(({ recorded }) => recorded?.step.state === "failed");
     const missed = unasked.find((call) => call.isPlace && (isWait(call) || !hasFailure));
@@ -286,10 +285,7 @@ export class Replay {
     const isHasty = this.#patience?.schedule === "hasty";
     for (const { wanted, after } of fresh.filter(({ isEnd }) => !isEnd)) {
       const replaced = unasked.find(
-        (call) =>
-          (call.call === "start" ||
-            (call.isEnded && (call.call === "step" || call.call === "wait"))) &&
-          (isHasty || !after || endedBefore(after, call)),
+        (call) => isRepeatable(call) && (isHasty || !after || endedBefore(after, call)),
       );
       if (replaced) return `the run wants ${wanted} in place of ${describeCall(replaced)}`;
     }
@@ -324,10 +320,9 @@ export class Replay {
 
   #release(gates: Gate[]): void {
     const session = this.#session;
-    const timeOf = ({ recorded }: Gate) => recorded?.time ?? "";
     for (const gate of gates.toSorted((a, b) => compare(timeOf(a), timeOf(b)))) {
       const { recorded, isEnd } = gate;
-      const hasTurn = session.turns.hasBranches || isEnd ? recorded?.isEnded || isEnd : false;
+      const hasTurn = isEnd || (session.turns.hasBranches && recorded?.isEnded);
       const order = recorded ? (recorded.order ?? unordered) : 2 * unordered;
       this.#gates.delete(gate);
       gate.resolve(hasTurn ? session.track(session.turns.at(order)) : undefined);
@@ -355,6 +350,14 @@ export class Replay {
     return further > 0 ? `${named} and ${further} more` : named;
   }
 }
+
+const isOpenWait = ({ call, isEnded }: Recorded): boolean => call === "wait" && !isEnded;
+
+/** Under a new name, such a call would have its effect again. */
+const isRepeatable = ({ call, isEnded }: Recorded): boolean =>
+  call === "start" || (isEnded && (call === "step" || call === "wait"));
+
+const timeOf = ({ recorded }: Gate): string => recorded?.time ?? "";
 
 const waive = <T>(patch: T): T => ({ ...patch, waived: true });
 

@@ -81,12 +81,16 @@ export class Waiter {
   /** Asks one at a time, so that the waits keep the order of their ends. */
   #takeOrder(wait: Wait): Promise<unknown> {
     const session = this.#session;
+    const earlier = this.#ordering;
     const send = async () => {
-      await this.#ordering;
+      await earlier;
       await this.#failures.save();
       return session.change({ action: "wait", ...wait, hold: true });
     };
-    return session.work(() => session.inOrder((this.#ordering = send())));
+    return session.work(() => {
+      this.#ordering = send();
+      return session.inOrder(this.#ordering);
+    });
   }
 
   async #untilOver(saved: Saved, wait: Wait, check: Check | undefined): Promise<Step> {

@@ -1,19 +1,16 @@
-import { AsyncLocalStorage } from "node:async_hooks";
-import { randomUUID } from "node:crypto";
 import { performance } from "node:perf_hooks";
 import { setImmediate } from "node:timers";
 import { inspect } from "node:util";
 import { decisiveOf, Reject } from "../common/control.js";
 import { attemptsOf, type Attempts, type Delivery } from "../common/delivery.js";
 import { millis, type Duration } from "../common/duration.js";
-import { invalid, MortarMQError, needsNewerBroker } from "../common/errors.js";
+import { invalid, needsNewerBroker } from "../common/errors.js";
 import { shorten } from "../common/log.js";
 import { tellOfLoss } from "../common/losses.js";
 import { refuseUnknown } from "../common/options.js";
-import { encodeRetries, jobOptions, parseJSON, type Encoded } from "../common/payload.js";
+import { jobOptions, type Encoded } from "../common/payload.js";
 import type { Schema } from "../common/schema.js";
 import type { Strictness } from "../common/strictness.js";
-import { findTracer } from "../common/tracing.js";
 import { Failures } from "./failures.js";
 import type { ReplayOptions } from "./patience.js";
 import { Replay } from "./replay.js";
@@ -22,15 +19,13 @@ import { Interrupted, Session, type Host } from "./session.js";
 import { convertSignal, findMisfit } from "./signals.js";
 import { Spawner } from "./spawner.js";
 import { Statuses } from "./statuses.js";
+import { Steps } from "./steps.js";
 import {
   checkName,
   encodeValue,
-  largeValueBytesMax,
   readSaved,
   stepsMax,
   type NewChild,
-  type Notes,
-  type RetriedStep,
   type Saved,
   type Spawn,
   type Step,
@@ -68,11 +63,6 @@ const childOptions = {
   ...jobOptions,
 } as const;
 const contendersMax = 64;
-const runningStep = new AsyncLocalStorage<{
-  workflow: Workflow;
-  name: string;
-  attempts?: Attempts;
-}>();
 
 /** The calls of one run of a workflow. A job that makes none and has saved nothing has no Workflow. */
 export class Workflow implements Calls {
@@ -83,13 +73,12 @@ export class Workflow implements Calls {
   readonly #session: Session;
   readonly #replay: Replay;
   readonly #failures: Failures;
+  readonly #steps: Steps;
   readonly #waiter: Waiter;
   readonly #statuses: Statuses;
   readonly #names = new Set<string>();
   /** The kind of each call that has not ended, by name. */
   readonly #unfinished = new Map<string, string>();
-  /** The steps that a timeout would fail. */
-  readonly #running = new Set<RetriedStep>();
   readonly #children = new Map<string, Child>();
   #saved: Promise<Saved> | undefined;
   #loaded: Saved | undefined;
@@ -97,8 +86,6 @@ export class Workflow implements Calls {
   #callsAfterEnd = 0;
   /** A suspension has passed the `catch` blocks of all branches. */
   #hasUnwound = false;
-  /** Two calls in place must not share their idempotency keys. */
-  #idInPlace: string | undefined;
 
   constructor(
     delivery: Delivery,
@@ -111,6 +98,7 @@ export class Workflow implements Calls {
     this.#hasCheck = options.isChecked;
     this.#replay = new Replay(this.#session, options);
     this.#failures = new Failures(this.#session, this.#replay.patches);
+    this.#steps = new Steps(this.#session, this.#failures);
     this.#statuses = new Statuses(this.#session, this.#failures, this.#replay);
     this.#waiter = new Waiter(this.#session, this.#failures, this.#replay);
   }
@@ -136,7 +124,7 @@ export class Workflow implements Calls {
 
   /** Those of the caller's step if the broker counts them, and otherwise the job's. */
   get attempts(): Attempts {
-    const ofStep = this.#outerStep()?.attempts;
+    const ofStep = this.#steps.outer?.attempts;
     if (ofStep) return ofStep;
     const ofJob = attemptsOf(this.#session.delivery);
     const { isFatal, isCounted } = this.#failures;
@@ -155,10 +143,12 @@ export class Workflow implements Calls {
       const turn = this.#replay.ask({ name, call: "step" });
       if (turn) await turn;
       if (!step || step.state === "retrying" || (step.state === "failed" && !isGuarded)) {
+        // The handler gets the error of a plain step, and may try it again.
+        const allowRetry = () => this.#names.delete(name);
         step = await this.#work(name, () =>
           isGuarded
-            ? this.#runGuarded(name, run, saved, options)
-            : this.#runPlain(name, run, saved),
+            ? this.#steps.runGuarded(name, run, saved, options)
+            : this.#steps.runPlain(name, run, saved, allowRetry),
         );
       }
       return step.state === "done" ? (step.value ?? null) : this.#failures.tell(step);
@@ -226,8 +216,7 @@ export class Workflow implements Calls {
           },
           set,
         );
-        // A replay skips the list, as it does a step.
-        if (await runningStep.run({ workflow: this, name }, () => spawner.run())) return;
+        if (await this.#steps.runInside(name, () => spawner.run())) return;
         const advice = "give them a fixed order, save them in a step, or use a cursor";
         throw this.#session.stop(
           new Reject(
@@ -297,7 +286,7 @@ export class Workflow implements Calls {
       const json = encodeValue(value);
       tellOfLoss(session.strictness, `status "${key}"`, value);
       if (!session.store) return;
-      const isInStep = this.#outerStep() !== undefined;
+      const isInStep = this.#steps.outer !== undefined;
       if (!isInStep) session.turns.enter();
       try {
         const { statuses } = this.#loaded ?? (await session.track(this.#read()));
@@ -313,7 +302,7 @@ export class Workflow implements Calls {
     if (!this.#hasCheck) {
       throw invalid(`job.patched("${name}") needs a strict task with checkReplay: true`);
     }
-    const outer = this.#outerStep();
+    const outer = this.#steps.outer;
     if (outer)
       throw invalid(`the patch "${name}" is inside "${outer.name}", which a replay would skip`);
     return this.#replay.patched(name);
@@ -462,7 +451,7 @@ export class Workflow implements Calls {
   ): Promise<T> {
     const enter = async () => {
       this.#session.throwIfEnded();
-      const outer = this.#outerStep();
+      const outer = this.#steps.outer;
       if (outer) throw invalid(`"${name}" is inside "${outer.name}", which a replay would skip`);
       if (kind !== "step" && !this.#session.store) {
         throw invalid(`"${name}" needs a job: publish the task, or use app.testing()`);
@@ -527,11 +516,6 @@ export class Workflow implements Calls {
     return call;
   }
 
-  #outerStep(): { name: string; attempts?: Attempts } | undefined {
-    const outer = runningStep.getStore();
-    return outer?.workflow === this ? outer : undefined;
-  }
-
   #read(): Promise<Saved> {
     const { job, workflow, isRepeated } = this.#session.delivery;
     this.#saved ??= readSaved(async (after) =>
@@ -548,102 +532,6 @@ export class Workflow implements Calls {
   /** Runs the part of a call that a replay skips. */
   #work<T>(name: string, run: () => Promise<T>): Promise<T> {
     return this.#session.work(() => this.#failures.save(name).then(run));
-  }
-
-  /** Runs a step whose error goes to the handler, and counts against the job. */
-  async #runPlain(name: string, run: StepFunction<unknown>, saved: Saved): Promise<Step> {
-    const began = performance.now();
-    let value: unknown;
-    try {
-      value = await this.#callFunction(name, run, saved);
-    } catch (error) {
-      this.#names.delete(name); // the handler may try it again
-      this.#failures.noteUnguarded(name);
-      throw error;
-    }
-    return this.#save(name, value, began);
-  }
-
-  /** Runs a step whose failures the broker counts. */
-  async #runGuarded(
-    name: string,
-    run: StepFunction<unknown>,
-    saved: Saved,
-    options: StepOptions | undefined,
-  ): Promise<Step> {
-    const { delivery, host } = this.#session;
-    if (options) refuseUnknown("options", options, { attempts: 1, backoff: 1, backoffMax: 1 });
-    const retried = { name, ...encodeRetries(options ?? {}) };
-    const attempts = attemptsOf({
-      ...delivery,
-      failures: saved.steps.get(name)?.failures ?? 0,
-      max_attempts: retried.attempts ?? delivery.max_attempts,
-    });
-    this.#running.add(retried);
-    host?.onSteps([...this.#running]);
-    const began = performance.now();
-    let value: unknown;
-    try {
-      value = await this.#callFunction(name, run, saved, attempts);
-    } catch (error) {
-      const timed = { ...retried, ...this.#notesOf(began) };
-      return await this.#failures.count(timed, error, options !== undefined);
-    } finally {
-      this.#running.delete(retried);
-      host?.onSteps([...this.#running]);
-    }
-    return this.#save(name, value, began);
-  }
-
-  #callFunction(
-    name: string,
-    run: StepFunction<unknown>,
-    { restarts }: Saved,
-    attempts?: Attempts,
-  ): Promise<unknown> {
-    const { job, workflow = job, task } = this.#session.delivery;
-    const id = workflow || (this.#idInPlace ??= randomUUID());
-    const key = restarts > 0 ? `${id}.${restarts}:${name}` : `${id}:${name}`;
-    const untimed = async () => runningStep.run({ workflow: this, name, attempts }, run, { key });
-    const timeout = this.#session.host?.timeout;
-    const call = timeout ? () => timeout.time(name, untimed) : untimed;
-    const tracer = findTracer();
-    if (!tracer || !task) return call();
-    const attributes = { "mortarmq.task": task, "mortarmq.step": name };
-    return tracer({ kind: "step", subject: name, attributes }, call);
-  }
-
-  #notesOf(began: number): Notes {
-    const { delivery, notes } = this.#session;
-    if (!delivery.keeps_place) return notes;
-    return { ...notes, duration_ms: Math.max(Math.ceil(performance.now() - began), 1) };
-  }
-
-  async #save(name: string, value: unknown, began: number): Promise<Step> {
-    const session = this.#session;
-    const notes = this.#notesOf(began);
-    let json = "";
-    try {
-      json = encodeValue(value, largeValueBytesMax);
-      tellOfLoss(session.strictness, `step "${name}"`, value);
-    } catch (error) {
-      const { message } = error as Error;
-      // A retry would only repeat the step's effect, with the same end.
-      throw session.stop(new Reject(json ? message : `step "${name}": ${message}`));
-    }
-    try {
-      const saving = this.#failures.savePatches();
-      if (saving) await saving;
-      const save = (store: Store) => store.save(session.delivery.receipt, name, json, notes);
-      const answer = session.store && (await session.inOrder(session.request(save)));
-      session.onNewStep();
-      // The first run gets the value as a replay will.
-      return answer?.step ?? { name, kind: "step", state: "done", value: parseJSON(json) };
-    } catch (error) {
-      // A proxy would refuse it at each retry, after the step's effect.
-      const isTooLarge = error instanceof MortarMQError && error.status === 413;
-      throw isTooLarge ? session.stop(new Reject(`step "${name}": ${error.message}`)) : error;
-    }
   }
 
   #startChild(

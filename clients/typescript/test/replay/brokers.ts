@@ -20,7 +20,7 @@ export const killed = () => new MortarMQError("UNKNOWN_DELIVERY", "the worker is
 
 export interface Backend {
   readonly url: string;
-  /** How many runs of a job a test may wait for. */
+  /** How often a test may call `work`. */
   readonly roundsMax: number;
   begin(app: App): void;
   watch(job: string): void;
