@@ -158,19 +158,6 @@ a replay stores only the keys that have no value:
     - {status: stage, value: old}
     - {status: owner, value: bob}
 
-a replay keeps the status that a step has set:
-  needs: [handles]
-  tasks:
-    order:
-      do:
-        - {set_status: stage, value: began}
-        - {step: pack, do: [{set_status: stage, value: packed}]}
-        - {wait: pause, duration: 10ms}
-  events:
-    - publish: order
-    - expect: done
-    - {status: stage, value: packed}
-
 a branch that is past its saved calls keeps its status while a sibling replays:
   needs: [handles, retries, replay check]
   strict: true

@@ -20,8 +20,7 @@ type gate struct {
 	timer *time.Timer // runs until the other branches count as resting
 	arms  int         // tells the timer from those that were stopped too late
 
-	patience time.Duration // 0 until it is needed
-	refund   func()        // of the Budget
+	patience patience
 	pauses   map[*savedCall]time.Duration
 
 	cursor       int    // of inOrder: no call before it is waited for
@@ -46,11 +45,9 @@ type waiter struct {
 func (w *waiter) isNew() bool    { return w.saved == nil }
 func (w *waiter) hasEnded() bool { return w.saved != nil && w.saved.hasEnded }
 
-func (r *Replay) schedule() schedule { return schedule(r.holds % Schedules) }
-
 func (r *Replay) shuffle(w *waiter) {
-	if r.opt.Checks && r.schedule() == shuffled && w.inBranch && w.hasEnded() && !r.isProbe {
-		time.Sleep(rand.N(firstPatience >> halvingsMax))
+	if r.opt.Checks && r.schedule == shuffled && w.inBranch && w.hasEnded() && !r.isProbe {
+		time.Sleep(rand.N(briefPatience))
 	}
 }
 
@@ -108,9 +105,6 @@ func (r *Replay) advance(hasRested bool) {
 			return
 		}
 		r.isReplaying.Store(false)
-		if r.refund != nil {
-			r.refund()
-		}
 	}
 	r.open(hasRested)
 }
@@ -139,10 +133,10 @@ func (r *Replay) offer(w *waiter, hasRested bool) {
 	isEarly := r.cursor < len(r.inOrder) && r.inOrder[r.cursor].order < w.saved.order
 	// The main goroutine seldom has a rival, and a removed step should not cost it
 	// a second at each wake.
-	mayHaveRival := r.schedule() == withGaps || r.schedule() == inOrder && w.inBranch
+	mayHaveRival := r.schedule == withGaps || r.schedule != shuffled && w.inBranch
 	if isEarly && mayHaveRival {
 		if !hasRested {
-			r.arm(r.patienceNow()>>min(r.skips, halvingsMax), false)
+			r.arm(r.patience.length(r.firstNew() != nil)>>min(r.skips, halvingsMax), false)
 			return
 		}
 		r.skippedOrder = w.saved.order
@@ -212,7 +206,7 @@ func (r *Replay) armForRest(wanted *waiter) {
 		r.arm(probePause, false)
 		return
 	}
-	r.arm(r.patienceNow(), wanted != nil)
+	r.arm(r.patience.length(wanted != nil), wanted != nil)
 }
 
 // open follows the replay. A true patch may lie behind the place, because it is
@@ -221,6 +215,7 @@ func (r *Replay) open(hasRested bool) {
 	if len(r.patches.unasked) == 0 {
 		r.isOpen.Store(true)
 		r.release(nil, everyone)
+		r.patience.end(false)
 		return
 	}
 	hasReleased := r.release(nil, (*waiter).hasEnded)
@@ -231,7 +226,7 @@ func (r *Replay) open(hasRested bool) {
 		d.Patch = r.patches.unasked[0]
 		r.diverge(d)
 	default:
-		r.arm(r.patienceNow(), true)
+		r.arm(r.patience.length(true), true)
 	}
 }
 
@@ -243,6 +238,7 @@ func (r *Replay) diverge(d *Divergence) {
 
 func (r *Replay) stop(err error) {
 	r.disarm()
+	r.patience.end(true)
 	r.stopped = cmp.Or(r.stopped, err)
 	r.release(r.stopped, everyone)
 }
@@ -254,7 +250,7 @@ func (r *Replay) release(verdict error, selects func(*waiter) bool) bool {
 		if !selects(w) {
 			return false
 		}
-		if verdict == nil && r.schedule() == withGaps && r.hasBranches {
+		if verdict == nil {
 			w.pause = r.gapBefore(w.saved)
 		}
 		w.verdict <- verdict
@@ -263,37 +259,22 @@ func (r *Replay) release(verdict error, selects func(*waiter) bool) bool {
 	return len(r.waiting) < before
 }
 
+// gapBefore returns how long the schedule delays a saved call, which may be nil.
 func (r *Replay) gapBefore(c *savedCall) time.Duration {
-	if r.pauses == nil {
-		r.pauses = r.gaps(min(r.patienceNow(), r.timeLeft()/2))
+	keepsGap := r.schedule == withGaps || r.schedule == someGaps && rand.N(2) == 0
+	if !keepsGap || !r.hasBranches {
+		return 0
+	}
+	if r.pauses == nil && r.patience.hasClaim() {
+		r.pauses = r.gaps(r.patience.limit(r.patience.length(false), false))
 	}
 	return r.pauses[c]
 }
 
-func (r *Replay) patienceNow() time.Duration {
-	if r.patience == 0 {
-		r.patience, r.refund = r.opt.Budget.claim(r.holds, r.opt.Timeout)
-	}
-	return r.patience
-}
-
-func (r *Replay) timeLeft() time.Duration {
-	if r.opt.Timeout == 0 {
-		return firstPatience << (doublingsMax + 1)
-	}
-	return max(r.opt.Timeout-time.Since(r.began), 0)
-}
-
-// arm takes the other branches for resting if no call comes for so long. Unless
-// the run would end then, it keeps half of its time for what follows.
+// arm takes the other branches for resting if no call comes for so long.
 func (r *Replay) arm(wait time.Duration, endsRun bool) {
-	left := r.timeLeft()
-	limit := left / 2
-	if endsRun {
-		limit = left - left/10
-	}
 	arms := r.arms
-	r.timer = time.AfterFunc(min(wait, limit), func() {
+	r.timer = time.AfterFunc(r.patience.limit(wait, endsRun), func() {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		if r.arms == arms {

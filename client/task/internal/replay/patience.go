@@ -8,6 +8,8 @@ import (
 const (
 	// firstPatience is how long the first offer of a job waits for a goroutine.
 	firstPatience = time.Second
+	// briefPatience is for a held job while the Budget is used up.
+	briefPatience = 20 * time.Millisecond
 	// doublingsMax lets patience grow to about an hour.
 	doublingsMax = 12
 	// A worker spends at most one part in so many of one slot on long waits that
@@ -22,37 +24,110 @@ type Budget struct {
 	busyUntil time.Time
 }
 
-// claim returns how long a job may wait that was held so often, and a function
-// to call if the wait was worth it.
-func (b *Budget) claim(holds uint32, timeout time.Duration) (patience time.Duration, refund func()) {
-	patience = firstPatience << min(holds, doublingsMax)
-	if timeout != 0 {
-		patience = min(patience, timeout)
-	}
-	if b == nil || patience <= firstPatience {
-		return patience, func() {}
+// claim asks for a wait of up to longest. Unless it fails, settle must follow.
+func (b *Budget) claim(longest time.Duration) bool {
+	if b == nil {
+		return true
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if time.Now().Before(b.busyUntil) {
-		return firstPatience, func() {}
+		return false
 	}
-	b.busyUntil = time.Now().Add(vainShare * patience)
-	return patience, func() {
-		b.mu.Lock()
-		defer b.mu.Unlock()
-		b.busyUntil = time.Time{}
+	b.busyUntil = time.Now().Add(vainShare * longest)
+	return true
+}
+
+// settle ends a claim, of which so much time was spent in vain.
+func (b *Budget) settle(vain time.Duration) {
+	if b == nil {
+		return
 	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.busyUntil = time.Now().Add((vainShare - 1) * vain)
+}
+
+// patience is how long one run waits for its goroutines.
+type patience struct {
+	budget  *Budget
+	holds   uint32
+	timeout time.Duration // of the run, or 0
+	began   time.Time
+
+	isDecided bool
+	claimed   time.Time // zero without a claim
+}
+
+// hasClaim reports whether a job that was held before may take its time. It asks
+// the Budget only once a wait is due, which most runs never have.
+func (p *patience) hasClaim() bool {
+	if !p.isDecided && p.holds > 0 && p.budget.claim(p.doubled()) {
+		p.claimed = time.Now()
+	}
+	p.isDecided = true
+	return !p.claimed.IsZero()
+}
+
+func (p *patience) doubled() time.Duration { return firstPatience << min(p.holds, doublingsMax) }
+
+// length returns how long to wait for a goroutine. With isLikelyHeld a short wait
+// can do no harm beyond one more offer.
+func (p *patience) length(isLikelyHeld bool) time.Duration {
+	switch {
+	case p.hasClaim():
+		return p.doubled()
+	case isLikelyHeld && p.holds > 0:
+		return briefPatience
+	}
+	return firstPatience
+}
+
+// limit shortens a wait to the run's timeout. Unless the run ends after it, half
+// of the time stays for what follows.
+func (p *patience) limit(wait time.Duration, endsRun bool) time.Duration {
+	if p.timeout == 0 {
+		return wait
+	}
+	left := max(p.timeout-time.Since(p.began), 0)
+	if endsRun {
+		return min(wait, left-left/10)
+	}
+	return min(wait, left/2)
+}
+
+// end is called when the run has come to its place, or will not.
+func (p *patience) end(isVain bool) {
+	switch {
+	case p.claimed.IsZero():
+	case isVain:
+		p.budget.settle(time.Since(p.claimed))
+	default:
+		p.budget.settle(0)
+	}
+	p.isDecided, p.claimed = true, time.Time{}
 }
 
 // A schedule says when the saved calls of branches return. Slow code can defeat
 // each of them, so the offers of a held job take turns.
-type schedule uint32
+type schedule int
 
 const (
 	inOrder  schedule = iota // each as soon as the one before it has returned
 	withGaps                 // also as far apart as they have ended
-	shuffled                 // each after a random time
-	// Schedules is their number.
-	Schedules = iota
+	someGaps                 // each gap is kept or not, at random
+	shuffled                 // in no order, for a run whose goroutines had overtaken each other
 )
+
+// Schedules is how many offers try all that keep the order.
+const Schedules = 3
+
+func scheduleOf(holds uint32) schedule {
+	switch {
+	case holds < Schedules:
+		return schedule(holds)
+	case holds%4 == 3:
+		return shuffled
+	}
+	return someGaps
+}

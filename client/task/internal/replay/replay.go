@@ -25,9 +25,8 @@ type Options struct {
 // Invariant 1: once it is open, it is not replaying and nothing waits.
 // Invariant 2: while a call waits, a goroutine has the turn or the timer runs.
 type Replay struct {
-	opt   Options
-	holds uint32
-	began time.Time
+	opt      Options
+	schedule schedule
 
 	isReplaying atomic.Bool
 	isOpen      atomic.Bool // new calls go on
@@ -51,7 +50,7 @@ type Replay struct {
 
 // New returns the replay of a run that has read page.
 func New(page *api.Steps, opt Options) *Replay {
-	r := &Replay{opt: opt, holds: page.Holds, patches: newPatches(page.Patches, opt.Retired)}
+	r := &Replay{opt: opt, schedule: scheduleOf(page.Holds), patches: newPatches(page.Patches, opt.Retired)}
 	if len(page.Items)+len(page.Failures) > 0 {
 		r.record = newRecord(page)
 	}
@@ -60,9 +59,7 @@ func New(page *api.Steps, opt Options) *Replay {
 	}
 	r.isReplaying.Store(len(r.place) > 0)
 	r.isOpen.Store(len(r.place) == 0 && len(r.patches.unasked) == 0)
-	if opt.Timeout != 0 {
-		r.began = time.Now()
-	}
+	r.patience = patience{budget: opt.Budget, holds: page.Holds, timeout: opt.Timeout, began: time.Now()}
 	return r
 }
 

@@ -1,0 +1,342 @@
+//go:build linux || darwin
+
+package task_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+	"golang.org/x/sync/semaphore"
+	"pgregory.net/rapid"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/client/task"
+)
+
+// part is a statement of a drawn program.
+type part struct {
+	verb  string
+	id    int // stays when an edit renames it
+	name  string
+	took  time.Duration
+	fails int    // so many attempts of a step fail; -1: it rejects
+	style string // of branches
+	limit int
+	parts []*part
+}
+
+func (p *part) String() string {
+	text := strings.Join(strings.Fields(fmt.Sprint(p.verb, " ", p.name, " ", p.style)), " ")
+	for label, n := range map[string]int{"ms": int(p.took.Milliseconds()), "fails": p.fails, "limit": p.limit} {
+		if n != 0 {
+			text += fmt.Sprintf(" %s=%d", label, n)
+		}
+	}
+	if p.parts != nil {
+		text += fmt.Sprint(p.parts)
+	}
+	return text + ";"
+}
+
+func (p *part) clone() *part {
+	twin := *p
+	twin.parts = nil
+	for _, inner := range p.parts {
+		twin.parts = append(twin.parts, inner.clone())
+	}
+	return &twin
+}
+
+// lists returns the lists of statements in p.
+func (p *part) lists() (lists []*part) {
+	if p.verb == "list" {
+		lists = append(lists, p)
+	}
+	for _, inner := range p.parts {
+		lists = append(lists, inner.lists()...)
+	}
+	return lists
+}
+
+// lastStatuses returns the values that may be the last that p sets. Branches may
+// set theirs in any order.
+func (p *part) lastStatuses() (values []string) {
+	if p.verb == "status" {
+		return []string{p.name}
+	}
+	for _, inner := range p.parts {
+		if own := inner.lastStatuses(); p.verb == "branches" {
+			values = append(values, own...)
+		} else if own != nil {
+			values = own
+		}
+	}
+	return values
+}
+
+// author draws programs.
+type author struct {
+	*rapid.T
+	parts int
+}
+
+// scope says what may be drawn at a point of a program.
+type scope struct {
+	depth    int
+	inBranch bool // so it may not wait
+	inCatch  bool // so it may be cut short
+}
+
+func (a *author) part(verb string, parts ...*part) *part {
+	a.parts++
+	return &part{verb: verb, id: a.parts, name: fmt.Sprint(verb[:2], a.parts), parts: parts}
+}
+
+func (a *author) oneOf(words string) string {
+	return rapid.SampledFrom(strings.Fields(words)).Draw(a.T, "word")
+}
+
+func (a *author) timed(verb string) *part {
+	p := a.part(verb)
+	p.took = rapid.SampledFrom([]time.Duration{0, 0, 3, 20, 110, 1300}).Draw(a.T, "ms") * time.Millisecond
+	return p
+}
+
+func (a *author) list(s scope) *part {
+	p := a.part("list")
+	for range rapid.IntRange(1, 4-s.depth).Draw(a.T, "length") {
+		p.parts = append(p.parts, a.statement(s))
+	}
+	return p
+}
+
+func (a *author) statement(s scope) *part {
+	verbs := "step step step flaky slow patched"
+	if !s.inCatch {
+		verbs += " status status"
+	}
+	if !s.inBranch {
+		verbs += " wait signal call first"
+	}
+	if s.depth < 2 {
+		verbs += " branches branches branches race"
+	}
+	if s.depth < 2 && !s.inBranch && !s.inCatch {
+		verbs += " catch catch"
+	}
+	s.depth++
+	switch verb := a.oneOf(verbs); verb {
+	case "step", "slow":
+		return a.timed(verb)
+	case "flaky":
+		p := a.timed("step")
+		p.fails = rapid.IntRange(1, 2).Draw(a.T, "fails")
+		return p
+	case "patched":
+		return a.part(verb, a.timed("step"))
+	case "branches":
+		return a.branches(s)
+	case "race":
+		return a.part(verb, a.part("rival", a.timed("slow"), a.timed("step"), a.timed("slow")), a.part("rival", a.timed("step")))
+	case "catch":
+		s.inCatch = true
+		body, doomed := a.branches(s), a.timed("step")
+		doomed.fails = -1
+		branch := rapid.SampledFrom(body.parts).Draw(a.T, "branch")
+		branch.parts = append(branch.parts, doomed)
+		return a.part(verb, body, a.timed("step"))
+	default:
+		return a.part(verb)
+	}
+}
+
+func (a *author) branches(s scope) *part {
+	p := a.part("branches")
+	styles := "waitgroup errgroup cancelling semaphore"
+	if s.inCatch { // else the scheduler would decide which steps run at all
+		styles = "waitgroup errgroup cancelling"
+	}
+	p.style, p.limit = a.oneOf(styles), rapid.IntRange(1, 4).Draw(a.T, "limit")
+	s.inBranch = true
+	for range rapid.IntRange(2, 4).Draw(a.T, "width") {
+		p.parts = append(p.parts, a.list(s))
+	}
+	return p
+}
+
+// edit returns a program with one change. It moves no status.
+func (a *author) edit(program *part) *part {
+	edited := program.clone()
+	list := rapid.SampledFrom(edited.lists()).Draw(a.T, "list")
+	i := rapid.IntRange(0, len(list.parts)-1).Draw(a.T, "index")
+	isMovable := func(p *part) bool { return p.lastStatuses() == nil && p.fails >= 0 }
+	switch how, p := a.oneOf("rename rename remove swap insert patch"), list.parts[i]; {
+	case how == "rename" && p.verb != "status" && p.verb != "patched":
+		p.name += "x"
+	case how == "remove" && isMovable(p):
+		list.parts = slices.Delete(list.parts, i, i+1)
+	case how == "swap" && i > 0 && isMovable(p) && isMovable(list.parts[i-1]):
+		list.parts[i-1], list.parts[i] = p, list.parts[i-1]
+	case how == "patch":
+		list.parts = slices.Insert(list.parts, i, a.part("patched", a.timed("step")))
+	default:
+		list.parts = slices.Insert(list.parts, i, a.timed("step"))
+	}
+	return edited
+}
+
+// programRun is one run of a drawn program.
+type programRun struct {
+	*trial
+	round    int
+	isKilled bool // guarded by mu
+}
+
+// errKilled ends a run so that it records nothing more, as after a crash.
+var errKilled = client.Release(errors.New("killed"))
+
+// tick is a point at which the worker may be killed.
+func (r *programRun) tick() error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.ticks++
+	if r.isKilled = r.isKilled || slices.Contains(r.kills, r.ticks); r.isKilled {
+		return errKilled
+	}
+	return nil
+}
+
+func (r *programRun) all(ctx context.Context, parts []*part) error {
+	for _, p := range parts {
+		if err := r.perform(ctx, p); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (r *programRun) perform(ctx context.Context, p *part) error {
+	if err := r.tick(); err != nil {
+		return err
+	}
+	switch p.verb {
+	case "step":
+		return r.step(ctx, p, p.name)
+	case "slow":
+		time.Sleep(p.took)
+		return nil
+	case "status":
+		return task.SetStatus(ctx, "stage", p.name)
+	case "patched":
+		if !task.Patched(ctx, p.name) {
+			return nil
+		}
+	case "branches":
+		return r.branches(ctx, p)
+	case "race":
+		return r.race(ctx, p)
+	case "catch":
+		if err := r.perform(ctx, p.parts[0]); !errors.As(err, new(*task.StepFailed)) {
+			return err
+		}
+		return r.perform(ctx, p.parts[1])
+	case "wait", "signal", "call", "first":
+		return r.wait(ctx, p)
+	}
+	return r.all(ctx, p.parts)
+}
+
+func (r *programRun) step(ctx context.Context, p *part, name string) error {
+	_, err := task.Step(ctx, name, func(context.Context) (int, error) {
+		if err := r.tick(); err != nil {
+			return 0, err
+		}
+		r.goesOn(name)
+		time.Sleep(p.took)
+		if err := r.tick(); err != nil {
+			return 0, err
+		}
+		return 0, r.effect(p, r.round, name)
+	})
+	return err
+}
+
+func (r *programRun) wait(ctx context.Context, p *part) (err error) {
+	switch p.verb {
+	case "wait":
+		err = task.Wait(ctx, p.name, 10*time.Millisecond)
+	case "signal":
+		_, _, err = task.WaitForSignal[any](ctx, p.name, task.SignalOptions{})
+		if errors.Is(err, task.ErrSuspended) {
+			r.signal(p.name)
+		}
+	case "call":
+		_, err = add.Call(ctx, p.name, sum{}, task.ChildOptions{})
+	default:
+		// After an error the further calls fail too.
+		child, _ := add.Start(ctx, p.name+"-child", sum{}, task.ChildOptions{})
+		if err := r.tick(); err != nil {
+			return err
+		}
+		_, err = task.First(ctx, p.name, time.Hour, child.Into(nil))
+		r.waited(p.name, err)
+		if err == nil {
+			err = child.Cancel(ctx)
+		}
+		return err
+	}
+	r.waited(p.name, err)
+	return err
+}
+
+func (r *programRun) branches(ctx context.Context, p *part) error {
+	errs := make([]error, len(p.parts))
+	if p.style == "waitgroup" || p.style == "semaphore" {
+		slots := semaphore.NewWeighted(int64(map[string]int{"waitgroup": len(p.parts), "semaphore": p.limit}[p.style]))
+		var all sync.WaitGroup
+		for i, branch := range p.parts {
+			all.Go(func() {
+				time.Sleep(r.jitter())
+				if errs[i] = slots.Acquire(ctx, 1); errs[i] == nil {
+					defer slots.Release(1)
+					errs[i] = r.perform(ctx, branch)
+				}
+			})
+		}
+		all.Wait()
+		return errors.Join(errs...)
+	}
+	group := new(errgroup.Group)
+	if p.style == "cancelling" {
+		group, ctx = errgroup.WithContext(ctx)
+	}
+	group.SetLimit(p.limit)
+	for _, branch := range p.parts {
+		group.Go(func() error { return r.perform(ctx, branch) })
+	}
+	return group.Wait()
+}
+
+// race takes a step that is named after the winner, while the loser still runs.
+func (r *programRun) race(ctx context.Context, p *part) error {
+	ended := make(chan int, len(p.parts))
+	errs := make([]error, len(p.parts))
+	for i, rival := range p.parts {
+		go func() {
+			errs[i] = r.perform(ctx, rival)
+			ended <- i
+		}()
+	}
+	winner := <-ended
+	err := errs[winner]
+	if err == nil {
+		err = r.step(ctx, p, fmt.Sprint(p.name, "-won-by-", winner))
+	}
+	return errors.Join(err, errs[<-ended])
+}

@@ -1,0 +1,251 @@
+//go:build linux || darwin
+
+package task_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"pgregory.net/rapid"
+
+	"github.com/mortarmq/mortarmq/broker/brokertest"
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/client/task"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+const (
+	// holdsForGood is how many holds in a row count as held for good.
+	holdsForGood = 40
+	// holdsOfEdit lets an edited program meet each schedule, before its rollback.
+	holdsOfEdit = 4
+)
+
+// Goal: drawn programs are killed at drawn points, with a real broker on a fake
+// clock. Unchanged, none stays held. After an edit, each is held or repeats no
+// effect and skips no open wait, and a rollback heals it. The status ends at the
+// last value set.
+func TestReplayOfDrawnPrograms(t *testing.T) {
+	for _, isEdited := range []bool{false, true} {
+		t.Run(fmt.Sprint("edited=", isEdited), func(t *testing.T) {
+			outcomes := map[string]int{}
+			rapid.Check(t, func(rt *rapid.T) {
+				tr := drawTrial(rt, isEdited)
+				synctest.Test(t, tr.play)
+				if len(tr.faults) > 0 {
+					rt.Fatalf("%s\nprogram: %v\nedited: %v\n%s", strings.Join(tr.faults, "\n"), tr.program, tr.edited, strings.Join(tr.trace, "\n"))
+				}
+				outcomes[fmt.Sprint("held ", min(tr.holdsMax, holdsOfEdit), " times")]++
+			})
+			t.Log(outcomes)
+		})
+	}
+}
+
+// trial is the life of one job of a drawn program.
+type trial struct {
+	program, edited *part
+	rounds          int   // it restarts in between
+	kills           []int // ticks
+	deployAt        int   // the first run of the edited program
+	signal          func(name string)
+
+	mu              sync.Mutex
+	random          *rand.Rand
+	ticks, runs     int
+	holds, holdsMax int // in a row
+	current         *part
+	hasEditGoneOn   bool
+	attempts        map[[2]int]int    // by round and step
+	effects         map[[2]int]string // the name under which it has succeeded
+	openWait        string
+	faults, trace   []string
+}
+
+func drawTrial(t *rapid.T, isEdited bool) *trial {
+	a := &author{T: t}
+	tr := &trial{program: a.list(scope{}), attempts: map[[2]int]int{}, effects: map[[2]int]string{}}
+	tr.current, tr.rounds = tr.program, rapid.SampledFrom([]int{1, 1, 1, 2}).Draw(t, "rounds")
+	tr.kills = rapid.SliceOfN(rapid.IntRange(1, 4*a.parts), 0, 4).Draw(t, "kills")
+	tr.random = rand.New(rand.NewPCG(rapid.Uint64().Draw(t, "seed"), 0))
+	if isEdited {
+		tr.program.parts = append(tr.program.parts, a.part("signal"))
+		tr.edited, tr.deployAt = a.edit(tr.program), rapid.IntRange(2, 4).Draw(t, "deploy")
+	}
+	return tr
+}
+
+type round struct{ N int }
+
+var drawn = task.Define[round, task.None]("drawn", task.Options{})
+
+func (tr *trial) play(t *testing.T) {
+	ctx, stop := context.WithCancel(t.Context())
+	defer stop()
+	c := brokertest.Start(t).Client()
+	var isHeld atomic.Bool
+	watch := func(_ string, next client.Handler) client.Handler {
+		return func(ctx context.Context, d *client.Delivery) error {
+			if d.Task() != drawn.Name() {
+				return next(ctx, d)
+			}
+			tr.beginRun()
+			err := next(ctx, d)
+			if tr.endRun(err) {
+				isHeld.Store(true)
+				stop()
+			}
+			return err
+		}
+	}
+	app := task.NewApp(c, task.AppOptions{Strict: true, CheckReplay: true, Logger: slog.New(slog.DiscardHandler), Middleware: []task.Middleware{{Run: watch}}})
+	add.Handle(app, addUp)
+	drawn.Handle(app, tr.run)
+	job := drawn.Job(app, publishInBubble(ctx, app, c))
+	tr.signal = func(name string) { _ = job.Signal(ctx, name, nil) } // it fails only after stop
+	var worker sync.WaitGroup
+	worker.Go(func() { _ = app.Work(ctx, client.WorkerOptions{}) })
+	defer worker.Wait()
+	defer stop()
+
+	limited, cancel := context.WithTimeout(ctx, 100*time.Hour)
+	defer cancel()
+	end, err := c.WaitJob(limited, job.Queue, job.ID, client.JobOptions{})
+	if isHeld.Load() {
+		return
+	}
+	if end.State != api.JobDone {
+		tr.fault("the job is %s: %s, %v", end.State, end.Error, err)
+	}
+	var status string
+	must(job.Status(ctx, "stage", &status, 0))
+	if want := tr.current.lastStatuses(); want != nil && !slices.Contains(want, status) {
+		tr.fault("the status ends at %q, and not in %v", status, want)
+	}
+}
+
+// publishInBubble avoids Producer.Publish, which shares its channels among all
+// clients. synctest lets no channel leave its bubble.
+func publishInBubble(ctx context.Context, app *task.App, c *client.Client) (id string) {
+	must(app.Queue(ctx, "default"))
+	producer, ids := must(c.Producer(ctx, "default", client.ProducerOptions{})), make(chan string, 1)
+	m := client.Message{Task: drawn.Name(), Attempts: 1000, Backoff: client.NoBackoff}
+	return <-must(ids, producer.PublishAsync(ctx, m, func(stored client.Result, err error) { ids <- must(stored, err).JobID() }))
+}
+
+func (tr *trial) run(ctx context.Context, args round) (task.None, error) {
+	tr.mu.Lock()
+	program := tr.current
+	tr.mu.Unlock()
+	r := &programRun{trial: tr, round: args.N}
+	err := r.perform(ctx, program)
+	if err == nil && args.N+1 < tr.rounds {
+		err = drawn.Restart(ctx, round{args.N + 1})
+	}
+	return task.None{}, err
+}
+
+func (tr *trial) beginRun() {
+	tr.mu.Lock()
+	defer tr.mu.Unlock()
+	if tr.runs++; tr.runs == tr.deployAt {
+		tr.current, tr.holds = tr.edited, 0
+		tr.note("deploy")
+	}
+	if tr.current == tr.edited && tr.holds == holdsOfEdit && !tr.hasEditGoneOn {
+		tr.current, tr.holds = tr.program, 0
+		tr.note("rollback")
+	}
+}
+
+// endRun reports whether the trial is over, since the job stays held.
+func (tr *trial) endRun(err error) bool {
+	tr.mu.Lock()
+	defer tr.mu.Unlock()
+	text, _, _ := strings.Cut(fmt.Sprint(err), "\n")
+	tr.note("run %d ends with %s", tr.runs, text)
+	if !strings.Contains(text, "has diverged") {
+		tr.holds = 0
+		return false
+	}
+	tr.holds++
+	tr.holdsMax = max(tr.holdsMax, tr.holds)
+	if tr.current == tr.edited {
+		return tr.holds == holdsOfEdit && tr.hasEditGoneOn
+	}
+	if tr.holds == holdsForGood {
+		tr.fault("unchanged code is held for good")
+	}
+	return tr.holds == holdsForGood
+}
+
+// goesOn is called when a step begins.
+func (tr *trial) goesOn(name string) {
+	tr.mu.Lock()
+	defer tr.mu.Unlock()
+	tr.hasEditGoneOn = tr.hasEditGoneOn || tr.current == tr.edited
+	if tr.openWait != "" {
+		tr.fault("%s runs while the wait %s is open", name, tr.openWait)
+	}
+}
+
+func (tr *trial) waited(name string, err error) {
+	if errors.Is(err, task.ErrSuspended) {
+		tr.mu.Lock()
+		defer tr.mu.Unlock()
+		if tr.openWait != "" && tr.openWait != name {
+			tr.fault("%s begins while the wait %s is open", name, tr.openWait)
+		}
+		tr.openWait, tr.hasEditGoneOn = name, tr.hasEditGoneOn || tr.current == tr.edited
+		return
+	}
+	tr.mu.Lock()
+	defer tr.mu.Unlock()
+	if err == nil && tr.openWait == name {
+		tr.openWait = ""
+	}
+}
+
+// effect ends an attempt of a step that was not killed, and so is recorded.
+func (tr *trial) effect(p *part, round int, name string) error {
+	tr.mu.Lock()
+	defer tr.mu.Unlock()
+	key := [2]int{round, p.id}
+	tr.attempts[key]++
+	tr.note("attempt %d of %s", tr.attempts[key], name)
+	switch {
+	case p.fails < 0:
+		return client.Reject(errors.New("doomed"))
+	case tr.attempts[key] <= p.fails:
+		return errors.New("flaky")
+	case tr.effects[key] != "":
+		tr.fault("%s repeats the effect of %s", name, tr.effects[key])
+	}
+	tr.effects[key] = name
+	return nil
+}
+
+// jitter starts the goroutines of each run in another order.
+func (tr *trial) jitter() time.Duration {
+	tr.mu.Lock()
+	defer tr.mu.Unlock()
+	return time.Duration(tr.random.IntN(100)) * time.Microsecond
+}
+
+func (tr *trial) note(format string, args ...any) {
+	tr.trace = append(tr.trace, time.Now().Format("15:04:05.000 ")+fmt.Sprintf(format, args...))
+}
+
+func (tr *trial) fault(format string, args ...any) {
+	tr.faults = append(tr.faults, fmt.Sprintf(format, args...))
+}
