@@ -267,7 +267,7 @@ func (a *App) Handler(queue string) client.Handler {
 		for proof := (*replay.Proof)(nil); ; {
 			r := a.newRun(queue, d.Task(), cmp.Or(d.Workflow(), d.JobID()), brokerStore{brokerReader{a, queue, d.JobID()}, d})
 			r.delivery, r.log, r.keepsPlace = d, log, d.KeepsPlace()
-			if err := r.work(ctx, proof); r.proof == nil {
+			if err := r.work(ctx, proof); !r.runsAgain {
 				return err
 			}
 			proof = r.proof
@@ -297,7 +297,7 @@ func (r *run) work(ctx context.Context, proof *replay.Proof) error {
 		err = client.Reject(err)
 	}
 	switch {
-	case r.proof != nil:
+	case r.runsAgain:
 	case errors.Is(end, ErrSuspended):
 		r.report(ctx, slog.LevelDebug, "a job is suspended")
 		return workflow.ErrSuspended

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -104,13 +103,16 @@ func (a *author) oneOf(words string) string {
 
 func (a *author) timed(verb string) *part {
 	p := a.part(verb)
-	p.took = rapid.SampledFrom([]time.Duration{0, 0, 3, 20, 110, 1300}).Draw(a.T, "ms") * time.Millisecond
+	// Steps may tie, since the broker orders them. Nothing records who has won a
+	// tie between a step and slow code.
+	lengths := map[string][]time.Duration{"step": {0, 0, 4, 20, 110, 1300}, "slow": {0, 2, 47, 251, 1709}}[verb]
+	p.took = rapid.SampledFrom(lengths).Draw(a.T, "ms") * time.Millisecond
 	return p
 }
 
 func (a *author) list(s scope) *part {
 	p := a.part("list")
-	for range rapid.IntRange(1, 4-s.depth).Draw(a.T, "length") {
+	for range rapid.IntRange(max(2-s.depth, 1), 4-s.depth).Draw(a.T, "length") {
 		p.parts = append(p.parts, a.statement(s))
 	}
 	return p
@@ -125,7 +127,7 @@ func (a *author) statement(s scope) *part {
 		verbs += " wait signal call first"
 	}
 	if s.depth < 2 {
-		verbs += " branches branches branches race"
+		verbs = "branches race branches " + verbs + " branches"
 	}
 	if s.depth < 2 && !s.inBranch && !s.inCatch {
 		verbs += " catch catch"
@@ -158,9 +160,9 @@ func (a *author) statement(s scope) *part {
 
 func (a *author) branches(s scope) *part {
 	p := a.part("branches")
-	styles := "waitgroup errgroup cancelling semaphore"
+	styles := "semaphore cancelling-semaphore unlimited limited cancelling"
 	if s.inCatch { // else the scheduler would decide which steps run at all
-		styles = "waitgroup errgroup cancelling"
+		styles = "unlimited limited cancelling"
 	}
 	p.style, p.limit = a.oneOf(styles), rapid.IntRange(1, 4).Draw(a.T, "limit")
 	s.inBranch = true
@@ -181,7 +183,8 @@ func (a *author) edit(program *part) *part {
 		p.name += "x"
 	case how == "remove" && isMovable(p):
 		list.parts = slices.Delete(list.parts, i, i+1)
-	case how == "swap" && i > 0 && isMovable(p) && isMovable(list.parts[i-1]):
+	case how == "swap" && i > 0 && isMovable(p) && isMovable(list.parts[i-1]) && !strings.Contains(list.parts[i-1].String(), "race"):
+		// A race that has moved behind the place is run anew.
 		list.parts[i-1], list.parts[i] = p, list.parts[i-1]
 	case how == "patch":
 		list.parts = slices.Insert(list.parts, i, a.part("patched", a.timed("step")))
@@ -296,29 +299,25 @@ func (r *programRun) wait(ctx context.Context, p *part) (err error) {
 }
 
 func (r *programRun) branches(ctx context.Context, p *part) error {
-	errs := make([]error, len(p.parts))
-	if p.style == "waitgroup" || p.style == "semaphore" {
-		slots := semaphore.NewWeighted(int64(map[string]int{"waitgroup": len(p.parts), "semaphore": p.limit}[p.style]))
-		var all sync.WaitGroup
-		for i, branch := range p.parts {
-			all.Go(func() {
-				time.Sleep(r.jitter())
-				if errs[i] = slots.Acquire(ctx, 1); errs[i] == nil {
-					defer slots.Release(1)
-					errs[i] = r.perform(ctx, branch)
-				}
-			})
-		}
-		all.Wait()
-		return errors.Join(errs...)
-	}
 	group := new(errgroup.Group)
-	if p.style == "cancelling" {
+	if strings.HasPrefix(p.style, "cancelling") {
 		group, ctx = errgroup.WithContext(ctx)
 	}
-	group.SetLimit(p.limit)
+	slots := semaphore.NewWeighted(int64(len(p.parts)))
+	if strings.HasSuffix(p.style, "semaphore") {
+		slots = semaphore.NewWeighted(int64(p.limit))
+	} else if p.style != "unlimited" {
+		group.SetLimit(p.limit)
+	}
 	for _, branch := range p.parts {
-		group.Go(func() error { return r.perform(ctx, branch) })
+		group.Go(func() error {
+			time.Sleep(r.jitter())
+			if err := slots.Acquire(ctx, 1); err != nil {
+				return err
+			}
+			defer slots.Release(1)
+			return r.perform(ctx, branch)
+		})
 	}
 	return group.Wait()
 }

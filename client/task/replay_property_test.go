@@ -173,7 +173,9 @@ func (tr *trial) endRun(err error) bool {
 	tr.mu.Lock()
 	defer tr.mu.Unlock()
 	text, _, _ := strings.Cut(fmt.Sprint(err), "\n")
-	tr.note("run %d ends with %s", tr.runs, text)
+	if tr.holds <= holdsOfEdit {
+		tr.note("run %d ends with %s", tr.runs, text)
+	}
 	if !strings.Contains(text, "has diverged") {
 		tr.holds = 0
 		return false

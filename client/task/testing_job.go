@@ -180,7 +180,7 @@ func (j *testJob) runOnce(ctx context.Context) {
 	switch {
 	case j.saved.Restarts > testRepeatsMax:
 		j.err = fmt.Errorf("%w: it has restarted %d times", ErrSuspended, testRepeatsMax)
-	case errors.Is(end, ErrSuspended), j.proof != nil:
+	case errors.Is(end, ErrSuspended), j.run.runsAgain:
 	case divergenceIn(end) != nil && j.run.replay.HasBranches() && j.saved.Holds+1 < replay.Schedules:
 		j.saved.Holds++
 	case divergenceIn(err) != nil:
@@ -307,6 +307,7 @@ func (j *testJob) change(ctx context.Context, req request) workflow.Outcome {
 	case wire.WorkflowSave:
 		step := j.record(req.Name, api.StepValue)
 		step.State, step.Value, step.Order = api.StepDone, req.Value, j.moveTo(req.Name, api.CallStep)
+		step.DurationMs = uint32(req.Duration.Milliseconds())
 	case wire.WorkflowFail:
 		j.fail(&req)
 	case wire.WorkflowCatch:

@@ -113,7 +113,7 @@ func (r *run) beginReplay(proof *replay.Proof) {
 	if r.delivery != nil && !r.isDry {
 		opt.Budget = &r.app.patience
 	}
-	r.replay, r.hasProof = replay.New(r.page, opt), proof != nil
+	r.replay = replay.New(r.page, opt)
 }
 
 // ask waits until the replay lets a call go on. A divergence ends the run.
@@ -216,21 +216,25 @@ func (r *run) saveDecisions(ctx context.Context) error {
 	return nil
 }
 
-// probe follows a run that has ended with err. If its replay was only blocked,
-// probe keeps the proof of that for the next run, and returns errRunAgain.
+// probe follows a run that has ended with err. If its replay was only blocked, it
+// returns errRunAgain, and may keep a proof for the next run.
 func (r *run) probe(ctx context.Context, err error) error {
-	if d := divergenceIn(err); d == nil || !d.MayBeBlocked || r.hasProof {
+	if d := divergenceIn(err); d == nil || !d.MayBeBlocked {
 		return err
 	}
-	r.proof = replay.Probe(r.page, r.app.routes[r.task].RetiredPatches.list(), func(probe *replay.Replay) bool {
+	if r.hasGoneOn.Load() { // so the next run has less to prove
+		r.runsAgain = true
+		return errRunAgain
+	}
+	r.proof = r.replay.Probe(func(probe *replay.Replay) bool {
 		dry := r.dryCopy(r.page)
 		dry.replay, dry.isChecked, dry.isProbe = probe, true, true
 		return divergenceIn(dry.callAgain(ctx)) == nil && ctx.Err() == nil
 	})
-	if r.proof == nil {
-		return err
+	if r.runsAgain = r.proof != nil; r.runsAgain {
+		return errRunAgain
 	}
-	return errRunAgain
+	return err
 }
 
 // dryCopy returns a run of the same job that changes nothing. It has no replay.
@@ -262,7 +266,7 @@ func (r *run) rehearse(ctx context.Context) (dry *run, err error) {
 		dry.beginReplay(proof)
 		err = dry.callAgain(ctx)
 		switch {
-		case errors.Is(err, errRunAgain):
+		case dry.proof != nil:
 			proof = dry.proof
 		case divergenceIn(err) != nil && dry.replay.HasBranches() && page.Holds+1 < replay.Schedules:
 			page.Holds++ // as the next offer would

@@ -47,11 +47,11 @@ type run struct {
 	page       *api.Steps // what earlier runs have saved
 	replay     *replay.Replay
 	line       replay.Line
-	proof      *replay.Proof // for the next run, after errRunAgain
+	runsAgain  bool          // see errRunAgain
+	proof      *replay.Proof // for that next run, or nil
 	withheld   withheldLines
 	keepsPlace bool // the broker does
 	isChecked  bool
-	hasProof   bool // from the run before it
 	// A dry run only replays, and changes nothing. That of a probe goes on after
 	// a new call has failed.
 	isDry, isProbe, stopsAtPlace bool

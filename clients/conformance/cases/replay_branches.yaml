@@ -158,3 +158,14 @@ children, a race and a restart pass the check:
   events:
     - publish: order
     - {expect: done, result: 1}
+
+the cancel of a child whose result is saved is not new:
+  needs: [replay check]
+  strict: true
+  check_replay: true
+  tasks:
+    part: {}
+    order: {do: [{start: side, task: part}, result: side, cancel: side, {wait: pause, duration: 200ms}, value: over]}
+  events:
+    - publish: order
+    - {expect: done, result: over}

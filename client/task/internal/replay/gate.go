@@ -20,8 +20,9 @@ type gate struct {
 	timer *time.Timer // runs until the other branches count as resting
 	arms  int         // tells the timer from those that were stopped too late
 
-	patience patience
-	pauses   map[*savedCall]time.Duration
+	patience  patience
+	delaysEnd time.Time // zero before the first delay
+	pauses    map[*savedCall]time.Duration
 
 	cursor       int    // of inOrder: no call before it is waited for
 	skippedOrder uint32 // nor is one up to this order
@@ -31,24 +32,44 @@ type gate struct {
 	// missing. It may have held the semaphore that they need, so the replay goes
 	// on until they have come or the branches have ended.
 	isPastPlace bool
+
+	cleared        []Call // that have gone on during the replay, and not returned
+	clearedReturns int    // that no call has followed yet
 }
 
 // waiter is a call of this run.
 type waiter struct {
 	Call
-	saved    *savedCall // nil for a new call
-	inBranch bool
-	verdict  chan error
-	pause    time.Duration // after the verdict
+	saved      *savedCall // nil for a new call
+	inBranch   bool
+	isFollower bool // see takeFollower
+	verdict    chan error
+	pause      time.Duration // after the verdict
 }
 
 func (w *waiter) isNew() bool    { return w.saved == nil }
 func (w *waiter) hasEnded() bool { return w.saved != nil && w.saved.hasEnded }
 
-func (r *Replay) shuffle(w *waiter) {
-	if r.opt.Checks && r.schedule == shuffled && w.inBranch && w.hasEnded() && !r.isProbe {
-		time.Sleep(rand.N(briefPatience))
+// delay returns how long a saved call of a branch takes under the schedules
+// without an order.
+func (r *Replay) delay(w *waiter) time.Duration {
+	if !r.opt.Checks || r.schedule < withDurations || !w.inBranch || !w.hasEnded() {
+		return 0
 	}
+	if r.schedule == shuffled {
+		return rand.N(briefPatience)
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if !r.patience.hasClaim() {
+		return 0
+	}
+	if r.delaysEnd.IsZero() {
+		r.delaysEnd = time.Now().Add(r.patience.limit(r.patience.doubled(), false))
+	}
+	// The order breaks a tie.
+	took := w.saved.took + time.Duration(w.saved.order%100)*10*time.Microsecond
+	return min(took, time.Until(r.delaysEnd)/2)
 }
 
 // await returns the verdict on a call that waits.
@@ -83,6 +104,11 @@ func (r *Replay) Pass(c Call) {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	if i := slices.Index(r.cleared, c); i >= 0 {
+		r.cleared = slices.Delete(r.cleared, i, i+1)
+		r.clearedReturns++
+		r.advance(false)
+	}
 	if r.turn != nil && r.turn.Call == c {
 		r.turn = nil
 		r.advance(false)
@@ -93,7 +119,7 @@ func (r *Replay) Pass(c Call) {
 // for as long as the replay waits. The caller holds mu, as for all below.
 func (r *Replay) advance(hasRested bool) {
 	r.disarm()
-	if r.turn != nil || r.stopped != nil || r.isOpen.Load() || r.isProbe {
+	if r.turn != nil || r.stopped != nil || r.isOpen.Load() || r.probe != nil {
 		return
 	}
 	if r.isReplaying.Load() {
@@ -133,7 +159,7 @@ func (r *Replay) offer(w *waiter, hasRested bool) {
 	isEarly := r.cursor < len(r.inOrder) && r.inOrder[r.cursor].order < w.saved.order
 	// The main goroutine seldom has a rival, and a removed step should not cost it
 	// a second at each wake.
-	mayHaveRival := r.schedule == withGaps || r.schedule != shuffled && w.inBranch
+	mayHaveRival := r.schedule == withGaps || r.schedule < withDurations && w.inBranch
 	if isEarly && mayHaveRival {
 		if !hasRested {
 			r.arm(r.patience.length(r.firstNew() != nil)>>min(r.skips, halvingsMax), false)
@@ -154,17 +180,19 @@ func (r *Replay) arrive(hasRested bool) bool {
 	switch {
 	case missing == nil && r.isPlaceAsked():
 		return true
+	case slices.ContainsFunc(r.waiting, r.isCleared):
+		r.releaseCleared(hasRested)
+		return false
+	case len(r.cleared) > 0: // its branch does not rest
+		return false
 	case r.isPastPlace && wanted == nil:
 		r.release(nil, everyone)
 		return false
 	case r.isPastPlace && !isBranchNew:
 		return true
 	case !hasRested && !r.isAlone():
-		r.armForRest(wanted)
+		r.arm(r.patience.length(wanted != nil), wanted != nil)
 		return false
-	case r.opt.Proof != nil && slices.ContainsFunc(r.waiting, (*waiter).mayBlockOthers):
-		r.patches.unasked = nil
-		return true
 	case !r.hasArrived():
 		r.diverge(r.Divergence(cmp.Or(wanted, r.waiting[0]).Call))
 		return false
@@ -201,12 +229,20 @@ func (r *Replay) isAlone() bool {
 		!slices.ContainsFunc(r.calls, func(c savedCall) bool { return c.hasFailed && r.isExpected(&c) })
 }
 
-func (r *Replay) armForRest(wanted *waiter) {
-	if r.opt.Proof != nil {
-		r.arm(probePause, false)
+// releaseCleared lets the calls of a Proof go on, once the saved ones that are
+// not blocked have had their chance to come first.
+func (r *Replay) releaseCleared(hasRested bool) {
+	if !hasRested {
+		r.arm(r.opt.Proof.pause, false)
 		return
 	}
-	r.arm(r.patience.length(wanted != nil), wanted != nil)
+	r.release(nil, func(w *waiter) bool {
+		if !r.isCleared(w) {
+			return false
+		}
+		r.cleared = append(r.cleared, w.Call)
+		return true
+	})
 }
 
 // open follows the replay. A true patch may lie behind the place, because it is

@@ -50,8 +50,7 @@ func (r *Replay) Patched(name string) bool {
 		r.advance(false)
 	}
 	if _, isKnown := p.answers[name]; !isKnown {
-		// A run with a proof stops replaying before its blocked branches have.
-		value := !r.isReplaying.Load() && !r.opt.Proof.hasAsked(name)
+		value := !r.isReplaying.Load()
 		p.set(name, value)
 		p.unsaved = append(p.unsaved, api.Patch{Name: name, Value: value})
 	}

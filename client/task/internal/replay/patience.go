@@ -55,6 +55,7 @@ type patience struct {
 	timeout time.Duration // of the run, or 0
 	began   time.Time
 
+	isGranted bool // the claim of the offer's first run holds for its further ones
 	isDecided bool
 	claimed   time.Time // zero without a claim
 }
@@ -62,8 +63,8 @@ type patience struct {
 // hasClaim reports whether a job that was held before may take its time. It asks
 // the Budget only once a wait is due, which most runs never have.
 func (p *patience) hasClaim() bool {
-	if !p.isDecided && p.holds > 0 && p.budget.claim(p.doubled()) {
-		p.claimed = time.Now()
+	if !p.isDecided && p.holds > 0 && (p.isGranted || p.budget.claim(p.doubled())) {
+		p.claimed, p.isGranted = time.Now(), true
 	}
 	p.isDecided = true
 	return !p.claimed.IsZero()
@@ -116,18 +117,18 @@ const (
 	inOrder  schedule = iota // each as soon as the one before it has returned
 	withGaps                 // also as far apart as they have ended
 	someGaps                 // each gap is kept or not, at random
-	shuffled                 // in no order, for a run whose goroutines had overtaken each other
+	// In no order, each after as long as its function took. That suits a race
+	// behind a semaphore, whose calls come late.
+	withDurations
+	// In no order, for a run whose goroutines had overtaken each other.
+	shuffled
 )
 
-// Schedules is how many offers try all that keep the order.
+// Schedules is how many offers it takes to try all that are not random.
 const Schedules = 3
 
+// scheduleOf comes back to each schedule, since patience grows meanwhile.
 func scheduleOf(holds uint32) schedule {
-	switch {
-	case holds < Schedules:
-		return schedule(holds)
-	case holds%4 == 3:
-		return shuffled
-	}
-	return someGaps
+	turns := [...]schedule{inOrder, withGaps, withDurations, someGaps, withDurations, shuffled}
+	return turns[int(holds)%len(turns)]
 }

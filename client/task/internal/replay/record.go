@@ -38,9 +38,10 @@ func (c Call) suspends() bool { return c.Kind == api.CallWait || c.Kind == api.C
 // savedCall is a call that an earlier run has recorded.
 type savedCall struct {
 	Call
-	row   int    // of its step among all steps
-	order uint32 // 0 if it has not ended, or has ended in format 7
-	time  string // when it was recorded
+	row   int           // of its step among all steps
+	order uint32        // 0 if it has not ended, or has ended in format 7
+	time  string        // when it was recorded
+	took  time.Duration // by its function
 
 	hasEnded   bool // so it needs no function and no wait
 	hasFailed  bool
@@ -97,7 +98,7 @@ func (r *record) add(row int, s *api.Step) {
 	c.hasEnded = c.hasFailed || s.State == api.StepDone || s.State == api.StepTimedOut
 	switch s.Kind {
 	case api.StepValue:
-		c.Kind = api.CallStep
+		c.Kind, c.took = api.CallStep, time.Duration(s.DurationMs)*time.Millisecond
 	case api.StepSet:
 		c.Kind = api.CallResult
 		start := savedCall{Call: Call{s.Name, api.CallStart}, row: row, order: s.StartOrder, time: s.Time, hasEnded: s.State != api.StepSpawning}
@@ -110,6 +111,11 @@ func (r *record) add(row int, s *api.Step) {
 		}
 	}
 	r.calls = append(r.calls, c)
+}
+
+func (r *record) isFinalSet(name string) bool {
+	result := r.byCall[Call{name, api.CallResult}]
+	return result != nil && result.hasEnded && !result.isUncaught
 }
 
 // placeOf guesses the place if the broker keeps none, which is good enough for
@@ -141,7 +147,7 @@ func (r *record) gaps(total time.Duration) map[*savedCall]time.Duration {
 			continue
 		}
 		if !before.IsZero() && !c.suspends() { // a wait has no rival
-			gaps[c] = min(max(ended.Sub(before), 0), total)
+			gaps[c] = min(max(ended.Sub(before), 0)+time.Millisecond, total) // the times are rounded
 			sum += gaps[c]
 		}
 		before = ended

@@ -16,16 +16,17 @@ type Options struct {
 	Retired []string      // patches
 	Timeout time.Duration // of the run, or 0
 	Budget  *Budget       // nil for no limit
-	Proof   *Proof        // lets the new calls of blocked branches go on
+	Proof   *Proof        // lets its calls go on when the replay is blocked
 }
 
 // Replay is the way of one run back to its place. Its methods may be called from
 // any goroutine.
 //
 // Invariant 1: once it is open, it is not replaying and nothing waits.
-// Invariant 2: while a call waits, a goroutine has the turn or the timer runs.
+// Invariant 2: while a call waits, the timer runs, or another call is under way.
 type Replay struct {
 	opt      Options
+	page     *api.Steps
 	schedule schedule
 
 	isReplaying atomic.Bool
@@ -44,13 +45,12 @@ type Replay struct {
 	gate
 	early atomic.Pointer[waiter] // the new call that ended an unchecked replay
 
-	isProbe      bool
-	probeFailsAt time.Time // zero until a run of the probe has made a new call
+	probe *probeRun // nil unless this is the Replay of a Probe
 }
 
 // New returns the replay of a run that has read page.
 func New(page *api.Steps, opt Options) *Replay {
-	r := &Replay{opt: opt, schedule: scheduleOf(page.Holds), patches: newPatches(page.Patches, opt.Retired)}
+	r := &Replay{opt: opt, page: page, schedule: scheduleOf(page.Holds), patches: newPatches(page.Patches, opt.Retired)}
 	if len(page.Items)+len(page.Failures) > 0 {
 		r.record = newRecord(page)
 	}
@@ -60,6 +60,7 @@ func New(page *api.Steps, opt Options) *Replay {
 	r.isReplaying.Store(len(r.place) > 0)
 	r.isOpen.Store(len(r.place) == 0 && len(r.patches.unasked) == 0)
 	r.patience = patience{budget: opt.Budget, holds: page.Holds, timeout: opt.Timeout, began: time.Now()}
+	r.patience.isGranted = opt.Proof != nil && opt.Proof.isGranted
 	return r
 }
 
@@ -102,13 +103,16 @@ func (r *Replay) Ask(ctx context.Context, c Call) error {
 	if w.isNew() && ctx.Err() == context.Canceled {
 		return nil // it is about to fail, as it may have in the last run
 	}
-	r.shuffle(w)
+	if w.isNew() && c.Kind == api.CallCancel && r.isFinalSet(c.Name) {
+		return nil // it does nothing, so no run has recorded it
+	}
+	time.Sleep(r.delay(w))
 
 	r.mu.Lock()
 	isRepeat := w.saved != nil && w.saved.isAsked
 	r.note(w)
 	switch {
-	case r.isProbe:
+	case r.probe != nil:
 		return r.askInProbe(w)
 	case !r.opt.Checks:
 		r.follow(w)
@@ -118,7 +122,7 @@ func (r *Replay) Ask(ctx context.Context, c Call) error {
 		defer r.mu.Unlock()
 		return r.stopped
 	}
-	w.verdict = make(chan error, 1)
+	w.verdict, w.isFollower = make(chan error, 1), r.takeFollower()
 	r.waiting = append(r.waiting, w)
 	r.advance(false)
 	r.mu.Unlock()
@@ -139,7 +143,7 @@ func (r *Replay) note(w *waiter) {
 	}
 	// A wait runs alone, so all branches before it have ended. One with a renamed
 	// call would be waiting now, or in a probe would have failed.
-	if !c.suspends() || r.firstNew() != nil || !r.probeFailsAt.IsZero() {
+	if !c.suspends() || r.firstNew() != nil || r.probe != nil && !r.probe.failsAt.IsZero() {
 		return
 	}
 	r.forgottenOrder, r.forgottenRow = max(r.forgottenOrder, c.order), max(r.forgottenRow, c.row)
@@ -153,11 +157,15 @@ func (r *Replay) isExpected(c *savedCall) bool {
 	return !c.isAsked && c.row >= r.forgottenRow && (c.order == 0 || c.order > r.forgottenOrder)
 }
 
-// firstMissing returns a saved call that a new one could stand for, or nil. A
-// result and a cancel have no name of their own.
+// isMissing reports whether a new call could stand for c. A result and a cancel
+// have no name of their own.
+func (r *Replay) isMissing(c *savedCall) bool {
+	return r.isExpected(c) && c.Kind != api.CallResult && c.Kind != api.CallCancel
+}
+
 func (r *Replay) firstMissing() *savedCall {
 	for i := range r.calls {
-		if c := &r.calls[i]; r.isExpected(c) && c.Kind != api.CallResult && c.Kind != api.CallCancel {
+		if c := &r.calls[i]; r.isMissing(c) {
 			return c
 		}
 	}
@@ -227,10 +235,13 @@ func (r *Replay) Misfit(problem error) *Divergence {
 
 // Stop fails the calls that wait, and all later ones. The first error stays.
 func (r *Replay) Stop(err error) {
-	if r.isOpen.Load() || r.isProbe {
+	if r.isOpen.Load() {
 		return
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	if r.probe != nil { // it serves further runs
+		return
+	}
 	r.stop(err)
 }

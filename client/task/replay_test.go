@@ -1,0 +1,258 @@
+//go:build linux || darwin
+
+package task_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/mortarmq/mortarmq/broker/brokertest"
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/client/task"
+	"github.com/mortarmq/mortarmq/internal/endpoint"
+	"github.com/mortarmq/mortarmq/internal/hooks"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+var checked = task.AppOptions{Strict: true, CheckReplay: true}
+
+type claim struct{ Amount int }
+
+var refund = task.Define[claim, string]("refund", task.Options{})
+
+// refundApp asks for an approval of the amounts above threshold.
+func refundApp(c *client.Client, opt task.AppOptions, threshold func(context.Context) int) (*task.App, *lines) {
+	app, log := newApp(c, opt)
+	refund.Handle(app, func(ctx context.Context, args claim) (string, error) {
+		if _, err := task.Step(ctx, "load", succeed); err != nil {
+			return "", err
+		}
+		if args.Amount > threshold(ctx) {
+			if approved, _, err := task.WaitForSignal[bool](ctx, "approval", task.SignalOptions{}); err != nil || !approved {
+				return "refused", err
+			}
+		}
+		return task.Step(ctx, "pay", func(context.Context) (string, error) { return "paid", nil })
+	})
+	return app, log
+}
+
+func above(threshold int) func(context.Context) int {
+	return func(context.Context) int { return threshold }
+}
+
+// sleepingRefunds returns jobs that wait for their approval.
+func sleepingRefunds(t *testing.T, c *client.Client, amounts ...int) (jobs []task.Job[string]) {
+	app, _ := refundApp(c, checked, above(50))
+	defer work(t, app)()
+	for _, amount := range amounts {
+		job := must(refund.Publish(t.Context(), app, claim{amount}, task.PublishOptions{Headers: client.Headers{{Name: "tenant", Value: "acme"}}}))
+		eventually(func() bool { return must(job.Info(t.Context())).Suspended })
+		jobs = append(jobs, job)
+	}
+	return jobs
+}
+
+// Goal: Check groups what a deploy would hold or fail, names the patches that
+// are needed, gives the code its job, and changes nothing.
+func TestCheck(t *testing.T) {
+	c := brokertest.Start(t).Client()
+	jobs := sleepingRefunds(t, c, 120, 130, 300)
+	before := fmt.Sprint(stepsOf(t, c, jobs[0].ID).Items)
+	var app *task.App
+	for want, threshold := range map[string]func(context.Context) int{
+		"task refund: 3 would go on\nWorkflows replayed: 3. Not back at their place: 0.": func(ctx context.Context) int {
+			wantText(t, task.Current(ctx).Header("tenant"), "acme")
+			wantText(t, jobs[0].ID+jobs[1].ID+jobs[2].ID, task.Current(ctx).JobID())
+			return 50
+		},
+		"1 would go on\n  2 would be held: it wanted step \"pay\", but its last run stopped at wait \"approval\"\n    such as j": above(200),
+		"3 would go on\n  patch \"higher\" is still needed: 3 on its old path": func(ctx context.Context) int {
+			return map[bool]int{true: 200, false: 50}[task.Patched(ctx, "higher")]
+		},
+		"3 would fail in the replay: mortarmq: the handler panicked: mortarmq: a publish is refused": func(context.Context) int {
+			must(add.Publish(t.Context(), app, sum{}, task.PublishOptions{}))
+			return 50
+		},
+	} {
+		app, _ = refundApp(c, checked, threshold)
+		report := new(lines)
+		err := app.Check(t.Context(), task.CheckOptions{Output: report, Progress: io.Discard})
+		wantText(t, fmt.Sprint(report, err), want)
+		if errors.Is(err, task.ErrCheckFailed) == strings.Contains(want, "3 would go on") {
+			t.Errorf("%v after:\n%s", err, report)
+		}
+	}
+	after := stepsOf(t, c, jobs[0].ID)
+	if fmt.Sprint(after.Items) != before || len(after.Patches) > 0 || after.Holds > 0 {
+		t.Errorf("the check has left %+v", after)
+	}
+
+	app, _ = refundApp(c, checked, above(50))
+	report := new(lines)
+	wantText(t, app.Check(t.Context(), task.CheckOptions{Sample: 2, Output: report, Progress: io.Discard}), "<nil>")
+	wantText(t, report, "replayed: 2.")
+}
+
+// Goal: a patch can be retired when only runs on its new path live.
+func TestCheckRetiresPatch(t *testing.T) {
+	c := brokertest.Start(t).Client()
+	app, _ := refundApp(c, checked, func(ctx context.Context) int { return map[bool]int{true: 200, false: 50}[task.Patched(ctx, "higher")] })
+	stop := work(t, app)
+	job := must(refund.Publish(t.Context(), app, claim{300}, task.PublishOptions{}))
+	eventually(func() bool { return must(job.Info(t.Context())).Suspended })
+	stop()
+	report := new(lines)
+	wantText(t, app.Check(t.Context(), task.CheckOptions{Output: report, Progress: io.Discard}), "<nil>")
+	wantText(t, report, `patch "higher" can be retired`)
+}
+
+func stepsOf(t *testing.T, c *client.Client, job string) (page api.Steps) {
+	err := hooks.Send(t.Context(), c, endpoint.NewRequest(endpoint.Steps, endpoint.At("default", job)), &page)
+	return must(page, err)
+}
+
+// Goal: middleware and the log get the error of a held job, the log as an error
+// only once. Middleware that drops it cannot make the job done.
+func TestHoldIsReported(t *testing.T) {
+	c := brokertest.Start(t).Client()
+	jobs := sleepingRefunds(t, c, 120, 130)
+	seen, opt := new(lines), checked
+	opt.Middleware = []task.Middleware{{Run: func(_ string, next client.Handler) client.Handler {
+		return func(ctx context.Context, d *client.Delivery) error {
+			fmt.Fprint(seen, next(ctx, d))
+			return nil
+		}
+	}}}
+	app, log := refundApp(c, opt, above(200))
+	defer work(t, app)()
+	for _, job := range jobs {
+		wantText(t, job.Signal(t.Context(), "approval", false), "<nil>")
+		if !eventually(func() bool { return must(job.Info(t.Context())).Held != nil }) {
+			t.Fatal("the job is not held")
+		}
+	}
+	wantText(t, seen, "has diverged")
+	if n := strings.Count(log.String(), `level=ERROR msg="a job is held"`); n != 1 {
+		t.Errorf("%d errors in:\n%s", n, log)
+	}
+}
+
+// Goal: without format 8 a checked app does not start, and a job of its Handler
+// neither runs nor fails. An unchecked retry still replaces the status.
+func TestBrokerWithoutPlaces(t *testing.T) {
+	ctx, c := t.Context(), brokertest.Start(t, "format_version=7").Client()
+	app, log := refundApp(c, checked, above(50))
+	wantText(t, app.Work(ctx, client.WorkerOptions{}), "remove its pin of format_version")
+	wantText(t, app.Check(ctx, task.CheckOptions{Progress: io.Discard}), "format version 8")
+
+	job := must(refund.Publish(ctx, app, claim{1}, task.PublishOptions{Attempts: 1}))
+	worker := must(c.Worker(ctx, "default", client.WorkerOptions{}))
+	var running sync.WaitGroup
+	running.Go(func() { wantText(t, worker.Run(ctx, app.Handler("default")), "<nil>") })
+	eventually(func() bool { return worker.Stats().Released > 0 })
+	wantText(t, worker.Stop(ctx), "<nil>")
+	running.Wait()
+	wantText(t, must(job.Info(ctx)).State, api.JobRetrying)
+	wantText(t, log, "format version 8")
+	must(job.Cancel(ctx))
+
+	app, _ = newApp(c, task.AppOptions{})
+	runs, id := 0, ""
+	must(runFlow(t, app, func(ctx context.Context) (string, error) {
+		runs, id = runs+1, task.WorkflowID(ctx)
+		_ = task.SetStatus(ctx, "stage", "loading")
+		must(task.Step(ctx, "load", succeed))
+		if runs == 1 {
+			return "", errors.Join(task.SetStatus(ctx, "stage", "working"), task.SetStatus(ctx, "stage", "failed"), io.EOF)
+		}
+		return "", task.SetStatus(ctx, "stage", "ready")
+	}))
+	var stage string
+	must(refund.Job(app, id).Status(ctx, "stage", &stage, 0))
+	wantText(t, stage, "ready")
+}
+
+// Goal: a new call that holds the semaphore in each run does not hold the job,
+// and no saved step runs again.
+func TestSemaphoreTakenByNewCall(t *testing.T) {
+	app, log := newApp(brokertest.Start(t).Client(), checked)
+	var runs, effects atomic.Int32
+	must(runFlow(t, app, func(ctx context.Context) (string, error) {
+		const n = 20
+		isFirst := runs.Add(1) == 1
+		slot, errs := make(chan struct{}, 1), make([]error, n)
+		var all sync.WaitGroup
+		for turn := range n {
+			i := map[bool]int{true: turn, false: n - 1 - turn}[isFirst] // the scheduler at its worst
+			slot <- struct{}{}
+			all.Go(func() {
+				defer func() { <-slot }()
+				_, errs[i] = task.Step(ctx, fmt.Sprint("item-", i), func(context.Context) (int32, error) {
+					if isFirst && i == n/2 {
+						return 0, errors.New("busy")
+					}
+					return effects.Add(1), nil
+				})
+			})
+		}
+		all.Wait()
+		return "", errors.Join(errs...)
+	}))
+	if effects.Load() != 20 || strings.Contains(log.String(), "held") {
+		t.Errorf("%d effects, with the log:\n%s", effects.Load(), log)
+	}
+}
+
+// Goal: the broker learns how long a step and a failed attempt took.
+func TestDurationsOfSteps(t *testing.T) {
+	c := brokertest.Start(t).Client()
+	app, _ := newApp(c, task.AppOptions{})
+	id := must(runFlow(t, app, func(ctx context.Context) (string, error) {
+		for name, err := range map[string]error{"good": nil, "bad": client.Reject(nil)} {
+			_, _ = task.Step(ctx, name, func(context.Context) (int, error) {
+				time.Sleep(5 * time.Millisecond)
+				return 0, err
+			})
+		}
+		return task.WorkflowID(ctx), nil
+	}))
+	page := stepsOf(t, c, id)
+	steps := append(page.Items, page.Failures...)
+	if len(steps) != 2 || min(steps[0].DurationMs, steps[1].DurationMs) < 5 {
+		t.Errorf("got %+v", steps)
+	}
+}
+
+// Goal: the check cannot be declared without a strict task.
+func TestCheckNeedsStrict(t *testing.T) {
+	for _, declare := range []func(){
+		func() { task.NewApp(nil, task.AppOptions{CheckReplay: true}) },
+		func() {
+			task.Define[sum, int]("add", task.Options{CheckReplay: new(true)}).Handle(task.NewApp(nil, task.AppOptions{}), addUp)
+		},
+	} {
+		func() {
+			defer func() { wantText(t, recover(), "Strict") }()
+			declare()
+		}()
+	}
+}
+
+// Goal: an app declares that its history keeps the steps.
+func TestHistorySteps(t *testing.T) {
+	app, _ := newApp(brokertest.Start(t).Client(), task.AppOptions{History: time.Hour, HistorySteps: true})
+	for _, s := range must(app.Queue(t.Context(), "default")).Settings {
+		if s.Name == "history_steps" && s.Source != "default" {
+			return
+		}
+	}
+	t.Error("the queue lacks history_steps")
+}
