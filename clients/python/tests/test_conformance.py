@@ -596,7 +596,8 @@ class World(contextlib.ExitStack):
         self.work_until(lambda: len(self.jobs[job].history().runs) == len(expected))
         for run, patterns in zip(self.jobs[job].history().runs, expected, strict=True):
             for word, pattern in patterns.items():
-                found = re.search(pattern, run.get(word.removeprefix("not_"), ""), re.DOTALL)
+                text = run.get(word.removeprefix("not_"), "")
+                found = re.search(pattern.replace('"', "[\"']"), text, re.DOTALL)
                 assert bool(found) != word.startswith("not_"), run
 
     def do_search(self, filter: Words, finds: list[str]) -> None:

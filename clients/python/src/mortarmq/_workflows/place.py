@@ -128,6 +128,9 @@ class Place:
         is_own = call.kind in ("step", "result")
         return is_own and self.step_of(call).get("state") in ("failed", "caught")
 
+    def describe_miss(self, call: Call) -> str:
+        return f"wants {call}, but has not come back to its place, {self}"
+
     def __str__(self) -> str:
         named = " and ".join(map(str, self.calls[:3]))
         return f"{named} and {len(self.calls) - 3} more" if len(self.calls) > 3 else named

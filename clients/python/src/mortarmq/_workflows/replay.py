@@ -10,13 +10,13 @@ import asyncio
 import random
 import sys
 import time
-import traceback
 from collections import deque
 from collections.abc import Callable
 
 from .._job import Diverged, JobCancelled, Suspended
 from .._values import read_time
 from .branches import BRANCH_SECONDS
+from .detours import Detours
 from .patches import Patches
 from .place import Call, Place
 from .run import Run
@@ -29,7 +29,8 @@ _BUSY_PATIENCE = 5
 _IMPATIENCE = 20
 _WITHHELD_LINES_MAX = 1000
 _LOOK_SECONDS = 0.005
-_CANCEL_SECONDS = 0.25
+# The first in line wakes the next one, so the others rarely need to look.
+_SLEEP_SECONDS = 2
 # So many turns of the event loop take a value through nested task groups to the next call.
 _SETTLING_TURNS = 8
 _CURES = (
@@ -56,7 +57,8 @@ class Replay:
         job, saved = run.job, run.job.saved
         self.place = Place(saved)
         self._is_enforced = run.is_checked and not saved.proceed
-        self._may_warn = job.strictness.is_strict and saved.place is not None and not run.is_checked
+        may_warn = job.strictness.is_strict and saved.place and not run.is_checked
+        self._detours = Detours(run, self.place) if may_warn else None
         self.is_replaying = bool(self.place.calls)
         self.is_free = not (self.is_replaying or (self._is_enforced and patches.owed))
         #: Reports whether the run has yet to repeat a call of `set_status`.
@@ -68,7 +70,6 @@ class Replay:
         self._waiting: dict[object, Call] = {}
         #: For each call that has waited, the one that had returned last when it came.
         self._came_after: dict[Call, Call | None] = {}
-        self._new_calls: dict[object, tuple[Call, str]] = {}  # for a warning, by branch
         ordered = (c for c, order in self.place.ended.items() if order and c not in self.place.late)
         self._expected = deque(sorted(ordered, key=self.place.ended.__getitem__))
         self._returned: set[Call] = set()
@@ -94,8 +95,8 @@ class Replay:
         run.turns.leave(branch)
         self._asked.add(call)
         self._missing.discard(call)
-        if self._may_warn:
-            self._note_for_warning(call, branch)
+        if self._detours:
+            self._detours.note(call, branch, is_before_place=bool(self._missing))
         if not self.is_free:
             # Branches that share a status must repeat its values in their old order.
             keeps_order = run.job.saved.status and run.branches.are_many and run.is_awaited()
@@ -127,7 +128,7 @@ class Replay:
         except (JobCancelled, asyncio.CancelledError):
             # The wait for other branches must not cost the job an attempt.
             if run.job.cancel_reason == "timeout" and self.is_held_back and order is None:
-                self.diverge(self._describe_miss(call))
+                self.diverge(self.place.describe_miss(call))
             raise
         finally:
             del self._waiting[branch]
@@ -165,9 +166,7 @@ class Replay:
             if is_first and not run.end and may_go(branch):
                 return
             if not (run.end or self._verdict):
-                await turns.sleep(
-                    branch, is_awaited, _LOOK_SECONDS if is_first else _CANCEL_SECONDS
-                )
+                await turns.sleep(branch, is_awaited, _LOOK_SECONDS if is_first else _SLEEP_SECONDS)
 
     def _lets_threads_pass(self) -> bool:
         """At every other offer a call takes time, as its request did, in which a lock may pass."""
@@ -197,7 +196,7 @@ class Replay:
             return self._have_paused(self._pause_before(call))
         if not self._have_stopped():
             return False
-        if (unordered := turns.first(Tier.UNORDERED)) is not None:  # the gap may lie behind it
+        if (unordered := turns.first_of(Tier.UNORDERED)) is not None:  # the gap may lie behind it
             turns.enter(unordered, Tier.RETURNING)
             return False
         while ended[expected[0]] < ended[call]:
@@ -236,11 +235,11 @@ class Replay:
         # The wait for a child leaves no trace until it ends, and does nothing.
         new = [each for each in waiting if not place.has_recorded(each) and each.kind != "result"]
         # Nothing was recorded after a failure that is not caught yet, so it may end the others.
-        has_failure = self._run.turns.first(Tier.FAILED) is not None
+        has_failure = self._run.turns.first_of(Tier.FAILED) is not None
         if not self._is_enforced:
             problem = ""
         elif self._missing and not has_failure:
-            problem = self._describe_miss(new[0] if new else call)
+            problem = self.place.describe_miss(new[0] if new else call)
         elif skipped_waits:
             problem = f"has come back to its place, {place}, but skips {min(skipped_waits)}"
         else:
@@ -330,9 +329,6 @@ class Replay:
         self._gap_patience = self._patience / _IMPATIENCE
         return True
 
-    def _describe_miss(self, call: Call) -> str:
-        return f"wants {call}, but has not come back to its place, {self.place}"
-
     def diverge(self, problem: str) -> BaseException:
         """End the run, so that its job is held. Return what to raise."""
         version = self._run.job.version
@@ -348,34 +344,3 @@ class Replay:
         if self._is_enforced and step and is_blameless:
             return self.diverge(f"cannot take what is saved: {error}; its place is {self.place}")
         return error
-
-    def _note_for_warning(self, call: Call, branch: object) -> None:
-        """Warn where the check would surely hold the run. Of other branches, nothing is sure."""
-        run = self._run
-        if self.place.has_failed(call):  # it may have cancelled the branch that has the place
-            self._may_warn &= not run.branches.are_many
-        if call in self.place.calls:
-            if run.branches.is_one_branch(branch) and branch in self._new_calls:
-                self._warn(*self._new_calls[branch])
-        elif self._missing and not self.place.has_recorded(call):
-            if len(run.calls) == 1 and not run.branches.any_may_move():
-                self._warn(call, _find_caller(call))
-            elif call.name and call.kind != "result" and branch not in self._new_calls:
-                self._new_calls[branch] = call, _find_caller(call)
-
-    def _warn(self, call: Call, caller: str) -> None:
-        self._may_warn = False  # what follows in this run has the same cause
-        problem = f"job {self._run.job.id} {self._describe_miss(call)}, so it takes another path"
-        cure = "set check_replay=True, which holds such a job, and use job.patched(...)"
-        self._run.job.strictness.warn(caller, problem, cure)
-
-
-def _find_caller(call: Call) -> str:
-    """Name the line of the application that makes a call. Names may differ for each job."""
-    for frame, line in traceback.walk_stack(sys._getframe()):  # noqa: SLF001
-        package = frame.f_globals.get("__name__", "").partition(".")[0]
-        if package in ("asyncio", "concurrent", "threading") or not call.name:
-            break
-        if package != "mortarmq":
-            return f"line {line} of {frame.f_code.co_filename}"
-    return f"step {call.name!r} in a replay" if call.name else "the end of a replay"

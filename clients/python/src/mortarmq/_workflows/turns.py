@@ -5,10 +5,13 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import enum
+import heapq
 import itertools
 import math
 import threading
 from typing import NamedTuple
+
+from .._host import unpatched
 
 
 class Tier(enum.IntEnum):
@@ -58,16 +61,21 @@ class _Bell:
 
 
 class Turns:
-    """The line of branches. Threads need no lock: each change of a dict is atomic."""
+    """The line of branches."""
 
     def __init__(self) -> None:
         self._ranks: dict[object, Rank] = {}
+        self._heap: list[tuple[Rank, object]] = []  # also has ranks that are given up
         self._bells: dict[object, _Bell] = {}
         self._arrivals = itertools.count()
+        # Nothing waits while it is held, so a real lock suits tasks and greenlets too.
+        self._lock = unpatched("_thread", "allocate_lock")()
 
     def enter(self, branch: object, tier: Tier, order: float = math.inf, time: str = "") -> None:
         """Put a branch in line, or move it."""
-        self._ranks[branch] = Rank(tier, order, time, next(self._arrivals))
+        with self._lock:
+            rank = self._ranks[branch] = Rank(tier, order, time, next(self._arrivals))
+            heapq.heappush(self._heap, (rank, branch))
         self._wake_first()
 
     def leave(self, branch: object) -> None:
@@ -79,11 +87,18 @@ class Turns:
         rank = self._ranks.get(branch)
         return rank.tier if rank else None
 
-    def first(self, tier: Tier | None = None) -> object:
-        """Return the first branch of all, or of one tier. It is None if there is none."""
-        ranks = self._ranks.copy()
-        if tier is not None:
-            ranks = {branch: rank for branch, rank in ranks.items() if rank.tier is tier}
+    def first(self) -> object:
+        """Return None if the line is empty."""
+        with self._lock:
+            while self._heap:
+                rank, branch = self._heap[0]
+                if self._ranks.get(branch) is rank:
+                    return branch
+                heapq.heappop(self._heap)
+        return None
+
+    def first_of(self, tier: Tier) -> object:
+        ranks = {branch: rank for branch, rank in self._ranks.copy().items() if rank.tier is tier}
         return min(ranks, key=ranks.__getitem__, default=None)
 
     async def sleep(self, branch: object, is_awaited: bool, seconds: float) -> None:

@@ -1,0 +1,54 @@
+"""Warns a strict task without `check_replay` where the check would hold its run."""
+
+from __future__ import annotations
+
+import inspect
+import traceback
+
+from .place import Call, Place
+from .run import Run
+
+
+class Detours:
+    """It never waits for other branches, so it warns only where they cannot be the reason."""
+
+    def __init__(self, run: Run, place: Place) -> None:
+        self._run = run
+        self._place = place
+        self._may_warn = True
+        self._new_calls: dict[object, tuple[Call, str]] = {}  # the first one of each branch
+
+    def note(self, call: Call, branch: object, is_before_place: bool) -> None:
+        run, place = self._run, self._place
+        if run.branches.are_many and place.has_failed(call):
+            self._may_warn = False  # the failure may cancel the branch that has the place
+        if not self._may_warn:
+            return
+        if call in place.calls:
+            if run.branches.is_one_branch(branch) and branch in self._new_calls:
+                self._warn(*self._new_calls[branch])
+        elif is_before_place and not place.has_recorded(call):
+            if len(run.calls) == 1 and not run.branches.any_may_move():
+                self._warn(call, _find_caller(call))
+            elif call.name and call.kind != "result" and branch not in self._new_calls:
+                self._new_calls[branch] = call, _find_caller(call)
+
+    def _warn(self, call: Call, caller: str) -> None:
+        self._may_warn = False  # what follows in this run has the same cause
+        job = self._run.job
+        problem = f"job {job.id} {self._place.describe_miss(call)}, so it takes another path"
+        cure = "set check_replay=True, which holds such a job, and use job.patched(...)"
+        job.strictness.warn(caller, problem, cure)
+
+
+def _find_caller(call: Call) -> str:
+    """Name the line of the application that makes a call. Names may differ for each job."""
+    if not call.name:
+        return "the end of a replay"
+    for frame, line in traceback.walk_stack(inspect.currentframe()):
+        package = frame.f_globals.get("__name__", "").partition(".")[0]
+        if package in ("asyncio", "concurrent", "threading"):
+            break
+        if package != "mortarmq":
+            return f"line {line} of {frame.f_code.co_filename}"
+    return f"step {call.name!r} in a replay"
