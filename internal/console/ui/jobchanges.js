@@ -39,8 +39,8 @@ export const rerun = {
 /** @type {JobChange} */
 export const proceed = {
   verb: "Proceed", past: "Proceeding", kind: "risky", states: ["held"],
-  consequence: () => "A job that proceeds gives up its open waits, such as one for an approval, and takes whatever path the new code takes. " +
-    "A step that was renamed runs again. This cannot be undone.",
+  consequence: () => "A job that proceeds gives up its open waits, such as one for an approval, even if the answer has come. " +
+    "It takes whatever path the new code takes, and a step that was renamed runs again. This cannot be undone.",
 };
 
 /**

@@ -11,8 +11,8 @@ import (
 )
 
 // proceedWarning is what an operator must know before jobs proceed.
-const proceedWarning = "A job that proceeds gives up its open waits, such as one for an approval, and takes whatever path the new code takes: " +
-	"a step that was renamed runs again."
+const proceedWarning = "A job that proceeds gives up its open waits, such as one for an approval, even if the answer has come. " +
+	"It takes whatever path the new code takes, and a step that was renamed runs again."
 
 func jobsProceed(ctx context.Context, c *call, a *admin.Client) error {
 	o := c.values.(*jobsOptions)
