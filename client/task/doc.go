@@ -34,6 +34,10 @@
 // failure of a step or child: see StepFailed. Options.OnDead and OnCancel clean
 // up after a job. AppOptions.History keeps its attempts, with the lines of Log.
 //
+// With AppOptions.CheckReplay, a workflow whose new code no longer leads to
+// where its last run stopped is held, and does nothing. Patched keeps the old
+// path for old runs, and App.Check finds such runs before a deploy.
+//
 // The package has no worker loop of its own: the guarantees of package client
 // hold, and its errors such as Reject and RetryAfter work in a task. It cannot
 // stop a function that ignores its context; client.WorkerOptions.HandlerMax

@@ -28,8 +28,3 @@ durations as text: [go]
 await: [go]
 # A fake has no worker, and in Go the code around Work needs no hooks.
 process hooks: [go, fake]
-ended children: []
-followed retries: []
-cautions: []
-# Libraries that are still learning to check a replay.
-replay check: []

@@ -1,7 +1,7 @@
 # With check_replay, a run that cannot come back to its place is held, and does nothing new.
 
 a refused refund is not paid after a deploy raises the threshold:
-  needs: [deploys, replay check]
+  needs: [deploys]
   strict: true
   check_replay: true
   app: {version: v1}
@@ -25,7 +25,7 @@ a refused refund is not paid after a deploy raises the threshold:
     - effects: [load]
 
 a deploy that changes only what lies ahead goes on:
-  needs: [deploys, replay check]
+  needs: [deploys]
   strict: true
   check_replay: true
   tasks: &order
@@ -44,7 +44,7 @@ a deploy that changes only what lies ahead goes on:
     - effects: [reserve, charge, audit]
 
 a deploy that removes a finished step goes on:
-  needs: [deploys, replay check]
+  needs: [deploys]
   strict: true
   check_replay: true
   tasks: *order
@@ -59,7 +59,7 @@ a deploy that removes a finished step goes on:
     - effects: [reserve, charge, ship]
 
 a deploy that reorders finished steps goes on:
-  needs: [deploys, replay check]
+  needs: [deploys]
   strict: true
   check_replay: true
   tasks: *order
@@ -72,7 +72,7 @@ a deploy that reorders finished steps goes on:
     - effects: [reserve, charge, ship]
 
 a deploy that renames the wait holds the job, which keeps its signals:
-  needs: [deploys, replay check]
+  needs: [deploys]
   strict: true
   check_replay: true
   tasks: *order
@@ -88,7 +88,7 @@ a deploy that renames the wait holds the job, which keeps its signals:
     - effects: [reserve, charge, ship]
 
 a deploy that renames a finished step holds the job:
-  needs: [deploys, replay check]
+  needs: [deploys]
   strict: true
   check_replay: true
   tasks: *order
@@ -101,7 +101,7 @@ a deploy that renames a finished step holds the job:
     - effects: [reserve, charge]
 
 a deploy that inserts a step holds the job, even if the code catches every error:
-  needs: [deploys, replay check]
+  needs: [deploys]
   strict: true
   check_replay: true
   tasks: *order
@@ -114,7 +114,7 @@ a deploy that inserts a step holds the job, even if the code catches every error
     - effects: [reserve, charge]
 
 a return, a restart and a new child are new:
-  needs: [deploys, replay check]
+  needs: [deploys]
   strict: true
   check_replay: true
   tasks: *order
@@ -137,7 +137,7 @@ a return, a restart and a new child are new:
     - counts: {reserve: 3, charge: 3}
 
 the result and the cancel of a child are calls of their own:
-  needs: [deploys, replay check]
+  needs: [deploys]
   strict: true
   check_replay: true
   tasks:
@@ -157,7 +157,7 @@ the result and the cancel of a child are calls of their own:
     - {expect: held, job: cancels, error: 'cancel.*"side"'}
 
 a rejection, another kind and a value that does not fit hold a replaying job:
-  needs: [deploys, replay check]
+  needs: [deploys]
   strict: true
   check_replay: true
   tasks: {order: {do: [wait_for_signal: paid, wait_for_signal: go]}}
@@ -186,7 +186,7 @@ a rejection, another kind and a value that does not fit hold a replaying job:
     - {expect: held, job: value, error: paid}
 
 any other error before the place is an ordinary failure:
-  needs: [deploys, replay check]
+  needs: [deploys]
   strict: true
   check_replay: true
   tasks: *order
@@ -198,7 +198,7 @@ any other error before the place is an ordinary failure:
     - {expect: dead, error: no database}
 
 a step is tried again only after the replay:
-  needs: [deploys, replay check, retry of a dead job]
+  needs: [deploys, retry of a dead job]
   strict: true
   check_replay: true
   tasks: {order: {do: [*reserve, {step: ship, do: [effect: try, fail: no van]}]}}
@@ -213,7 +213,7 @@ a step is tried again only after the replay:
     - effects: [reserve, try, ship, audit]
 
 a retry from a step goes on behind the steps that remain:
-  needs: [replay check, retry from a step]
+  needs: [retry from a step]
   strict: true
   check_replay: true
   tasks: {order: {do: [*reserve, *charge, *ship, {fail: a bug, if: {run: 1}}]}}
@@ -225,7 +225,7 @@ a retry from a step goes on behind the steps that remain:
     - effects: [reserve, charge, ship, charge, ship]
 
 a held job loses no attempt and starts no hook, and can be cancelled:
-  needs: [deploys, replay check]
+  needs: [deploys]
   strict: true
   check_replay: true
   tasks:
@@ -244,7 +244,7 @@ a held job loses no attempt and starts no hook, and can be cancelled:
     - effects: []
 
 an operator wakes a job that waits under an old name, and lets it go on:
-  needs: [deploys, replay check]
+  needs: [deploys]
   strict: true
   check_replay: true
   tasks: *order
@@ -261,7 +261,7 @@ an operator wakes a job that waits under an old name, and lets it go on:
     - effects: [reserve, charge, ship]
 
 a job that is woken under unchanged code sleeps on:
-  needs: [handles, replay check, deploys]
+  needs: [handles, deploys]
   strict: true
   check_replay: true
   tasks: {order: {do: [effect: run $run, wait_for_signal: go]}}
@@ -275,7 +275,7 @@ a job that is woken under unchanged code sleeps on:
     - {expect: done, result: now}
 
 a strict task without the check warns once, and goes on:
-  needs: [deploys, replay check]
+  needs: [deploys]
   strict: true
   tasks: *order
   events:
@@ -292,7 +292,7 @@ a strict task without the check warns once, and goes on:
     - {logged: &advice '[cC]heck_?[rR]eplay', times: 1}
 
 unchanged code without the check never warns:
-  needs: [retries, replay check]
+  needs: [retries]
   strict: true
   tasks:
     order:
@@ -306,7 +306,7 @@ unchanged code without the check never warns:
     - {logged: *advice, times: 0}
 
 a task can do without the check of its app:
-  needs: [deploys, replay check]
+  needs: [deploys]
   strict: true
   check_replay: true
   tasks: {order: {check_replay: false, do: [wait_for_signal: go]}}
@@ -319,7 +319,6 @@ a task can do without the check of its app:
     - effects: [audit]
 
 the fake replays a workflow at its end, and finds code that is not deterministic:
-  needs: [replay check]
   strict: true
   check_replay: true
   tasks: {order: {do: [step: row $run]}}

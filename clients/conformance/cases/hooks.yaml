@@ -176,7 +176,7 @@ a step that ends during a cancel is saved for the hook:
     - effects: [began, go]
 
 a hook has the value of a call, and no further keys:
-  needs: [handles, ended children]
+  needs: [handles]
   tasks:
     undo: {hook: true, do: [value: $ended_steps]}
     part: {do: [value: paid $n]}
@@ -195,7 +195,7 @@ a hook has the value of a call, and no further keys:
     - {expect: done, job: undo 0, result: {charge: paid 1, mail: null}}
 
 a hook reads the children that are done, also of a start and of half a map:
-  needs: [handles, ended children]
+  needs: [handles]
   tasks:
     undo: {hook: true, do: [value: $ended_children]}
     part: {do: [{wait_for_signal: never, if: {n: 4}}, value: paid $n]}
@@ -216,7 +216,7 @@ a hook reads the children that are done, also of a start and of half a map:
       result: [[charge, 0, paid 1], [label, 0, paid 2], [mail, 0, paid 3], [mail, 2, paid 5]]
 
 a worker warns once of jobs that were published without the hook of its task:
-  needs: [plain queues, declarations, cautions]
+  needs: [plain queues, declarations]
   tasks:
     report: *report
     mail: {on_dead: report}

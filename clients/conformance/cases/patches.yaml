@@ -1,7 +1,7 @@
 # A patch tells old runs from new ones.
 
 an old run takes the old path, and a new run the new one:
-  needs: [deploys, replay check]
+  needs: [deploys]
   strict: true
   check_replay: true
   tasks: &before
@@ -27,7 +27,7 @@ an old run takes the old path, and a new run the new one:
     - effects: [pay]
 
 a patch heals a held job:
-  needs: [deploys, replay check]
+  needs: [deploys]
   strict: true
   check_replay: true
   tasks: *before
@@ -42,7 +42,7 @@ a patch heals a held job:
     - effects: []
 
 a patch behind the place is true, and a false answer stays:
-  needs: [deploys, replay check]
+  needs: [deploys]
   strict: true
   check_replay: true
   tasks: {order: {do: [wait_for_signal: go]}}
@@ -58,7 +58,7 @@ a patch behind the place is true, and a false answer stays:
     - {expect: done, result: [false, true]}
 
 a run that diverges saves no answer:
-  needs: [deploys, replay check]
+  needs: [deploys]
   strict: true
   check_replay: true
   tasks: {order: {do: [wait_for_signal: go]}}
@@ -72,7 +72,7 @@ a run that diverges saves no answer:
     - {expect: done, result: true}
 
 code from before a patch does not get a run that has taken the new path:
-  needs: [deploys, replay check]
+  needs: [deploys]
   strict: true
   check_replay: true
   tasks: *patched
@@ -84,7 +84,7 @@ code from before a patch does not get a run that has taken the new path:
     - {expect: held, error: '"no-approval"[\s\S]*[rR]etired_?[pP]atches'}
 
 a retired patch need not be asked for:
-  needs: [deploys, replay check]
+  needs: [deploys]
   strict: true
   check_replay: true
   tasks: *patched
@@ -99,7 +99,7 @@ a retired patch need not be asked for:
     - effects: [pay]
 
 an operator lets a job go on without its patch:
-  needs: [deploys, replay check]
+  needs: [deploys]
   strict: true
   check_replay: true
   tasks: *patched
@@ -113,7 +113,7 @@ an operator lets a job go on without its patch:
     - expect: done
 
 a true answer that was saved after the last call is asked for behind the place:
-  needs: [retries, replay check]
+  needs: [retries]
   strict: true
   check_replay: true
   tasks:
@@ -126,7 +126,7 @@ a true answer that was saved after the last call is asked for behind the place:
     - {expect: done, result: audited, only: [broker]}
 
 a restart forgets the answers:
-  needs: [deploys, replay check]
+  needs: [deploys]
   strict: true
   check_replay: true
   tasks: {plan: {do: [wait_for_signal: go]}}
@@ -138,7 +138,6 @@ a restart forgets the answers:
     - {expect: done, result: new}
 
 a patch is true in a first run, and stays so:
-  needs: [replay check]
   strict: true
   check_replay: true
   tasks: {order: {do: [{patched: audit, do: [step: audit], else: [fail: the old path]}, {wait: pause, duration: 10ms}, patched: audit]}}
@@ -147,7 +146,6 @@ a patch is true in a first run, and stays so:
     - {expect: done, result: true}
 
 a patch needs the check:
-  needs: [replay check]
   strict: true
   tasks: {order: {do: [patched: audit]}}
   events:
@@ -155,7 +153,6 @@ a patch needs the check:
     - {expect: dead, error: '[cC]heck_?[rR]eplay'}
 
 a patch inside a step is refused, because a replay would not ask for it:
-  needs: [replay check]
   strict: true
   check_replay: true
   tasks: {order: {do: [{step: charge, do: [patched: audit]}]}}

@@ -1,7 +1,7 @@
 # The check of a replay with branches. Unchanged code is never held for good.
 
 a limit on concurrency does not hold a run that is retried:
-  needs: [retries, replay check]
+  needs: [retries]
   strict: true
   check_replay: true
   tasks:
@@ -20,7 +20,6 @@ a limit on concurrency does not hold a run that is retried:
     - counts: {a: 1, b: 1, c: 1, d: 1, e: 1}
 
 a replay returns saved calls in the order in which they ended:
-  needs: [replay check]
   strict: true
   check_replay: true
   tasks:
@@ -36,7 +35,7 @@ a replay returns saved calls in the order in which they ended:
     - effects: [quick, slow]
 
 a new call waits for a slow branch that has the place:
-  needs: [retries, replay check]
+  needs: [retries]
   strict: true
   check_replay: true
   tasks:
@@ -52,7 +51,7 @@ a new call waits for a slow branch that has the place:
     - effects: [back, new]
 
 a renamed step is held although another branch has the place:
-  needs: [deploys, replay check, retry of a dead job]
+  needs: [deploys, retry of a dead job]
   strict: true
   check_replay: true
   tasks:
@@ -69,7 +68,7 @@ a renamed step is held although another branch has the place:
     - effects: [charge]
 
 a step that was removed before an earlier wait does not hold later branches:
-  needs: [deploys, replay check]
+  needs: [deploys]
   strict: true
   check_replay: true
   tasks: {order: {attempts: 2, do: [step: audit, wait_for_signal: go]}}
@@ -88,7 +87,7 @@ a step that was removed before an earlier wait does not hold later branches:
     - effects: [new]
 
 a suspension's place is all of its waits:
-  needs: [deploys, replay check, parallel waits]
+  needs: [deploys, parallel waits]
   strict: true
   check_replay: true
   tasks: {order: {do: [together: [{wait_for_signal: legal, timeout: 1h}, wait_for_signal: finance], &pay {step: pay, do: [effect: pay]}]}}
@@ -101,7 +100,6 @@ a suspension's place is all of its waits:
     - effects: []
 
 a caught failure is replayed with its branches:
-  needs: [replay check]
   strict: true
   check_replay: true
   tasks:
@@ -121,7 +119,7 @@ a caught failure is replayed with its branches:
     - effects: [hotel, undo]
 
 a run that is handed a saved failure need not reach the other branches:
-  needs: [retries, replay check]
+  needs: [retries]
   strict: true
   check_replay: true
   tasks:
@@ -140,7 +138,6 @@ a run that is handed a saved failure need not reach the other branches:
     - effects: [flight, undo]
 
 children, a race and a restart pass the check:
-  needs: [replay check]
   strict: true
   check_replay: true
   tasks:
@@ -160,7 +157,6 @@ children, a race and a restart pass the check:
     - {expect: done, result: 1}
 
 the cancel of a child whose result is saved is not new:
-  needs: [replay check]
   strict: true
   check_replay: true
   tasks:

@@ -1,7 +1,7 @@
 # Waits for the result of a job.
 
 a result follows retries only with the option, which the error names:
-  needs: [retry of a dead job, followed retries]
+  needs: [retry of a dead job]
   strict: true
   tasks:
     order: {do: [{fail: no van, if: {run: 1}}, {fail: no driver, if: {run: 2}}, value: shipped]}
@@ -15,7 +15,7 @@ a result follows retries only with the option, which the error names:
     - {result: order, refused: "follow_retries|[fF]ollowRetries"}
 
 a task that awaits a job of its own queue is told to call it:
-  needs: [events during a run, cautions]
+  needs: [events during a run]
   tasks:
     mail: {}
     order: {do: [await_published: mail, await_published: mail]}

@@ -96,7 +96,7 @@ a retry that takes another path replaces the status:
     - {status: stage, value: shipped}
 
 a retry with fewer calls replaces the status:
-  needs: [handles, retries, replay check]
+  needs: [handles, retries]
   tasks:
     export:
       attempts: 2
@@ -110,7 +110,7 @@ a retry with fewer calls replaces the status:
     - {status: stage, value: ready}
 
 the next question is shown after a deploy drops an answered one:
-  needs: [deploys, replay check]
+  needs: [deploys]
   tasks: &survey
     survey:
       do:
@@ -127,7 +127,7 @@ the next question is shown after a deploy drops an answered one:
     - {status: question, value: town}
 
 without the check, the next question is shown after a deploy drops the open one:
-  needs: [deploys, replay check]
+  needs: [deploys]
   tasks: *survey
   events:
     - publish: survey
@@ -138,7 +138,7 @@ without the check, the next question is shown after a deploy drops the open one:
     - {status: question, value: age}
 
 a replay stores only the keys that have no value:
-  needs: [deploys, replay check]
+  needs: [deploys]
   strict: true
   check_replay: true
   tasks: {order: {do: [{set_status: stage, value: old}, wait_for_signal: go]}}
@@ -159,7 +159,7 @@ a replay stores only the keys that have no value:
     - {status: owner, value: bob}
 
 a branch that is past its saved calls keeps its status while a sibling replays:
-  needs: [handles, retries, replay check]
+  needs: [handles, retries]
   strict: true
   check_replay: true
   tasks:
@@ -176,7 +176,7 @@ a branch that is past its saved calls keeps its status while a sibling replays:
     - {status: stage, value: packed}
 
 a checked replay does not repeat the log:
-  needs: [history, replay check]
+  needs: [history]
   strict: true
   check_replay: true
   app: &history {history: 7d}
@@ -201,7 +201,7 @@ without the check a replay repeats the log:
     - runs: [log: asking, log: asking.*shipping]
 
 a run that fails before its place writes its log after all:
-  needs: [history, replay check]
+  needs: [history]
   strict: true
   check_replay: true
   app: *history
@@ -214,7 +214,7 @@ a run that fails before its place writes its log after all:
     - runs: [log: asking, {log: asking, error: no database}]
 
 a run that misses its place writes its log after all:
-  needs: [history, replay check]
+  needs: [history]
   strict: true
   check_replay: true
   app: *history

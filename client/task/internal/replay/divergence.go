@@ -32,7 +32,7 @@ func (d *Divergence) Error() string {
 	place := "its last run stopped at " + strings.Join(places, " and ")
 	switch {
 	case d.Problem != "":
-		return fmt.Sprintf("it failed in its replay with %q, but %s", d.Problem, place)
+		return fmt.Sprintf("it failed in its replay with %.500q, but %s", d.Problem, place)
 	case d.Patch != "":
 		return fmt.Sprintf("it wanted %v, but has not asked for the patch %q, whose new path an earlier run has taken", d.Wanted, d.Patch)
 	case d.Missing != nil:
