@@ -45,9 +45,9 @@ export interface EndedChild {
   result: unknown;
 }
 
-/** A Task whose handler takes an Ended. */
+/** A Task whose handler takes an Ended. A call in place may leave out the children. */
 interface HookTask {
-  run: (ended: Omit<Ended<never>, "children">) => Promise<unknown>;
+  run: (ended: Ended<never> | Omit<Ended<never>, "children">) => Promise<unknown>;
 }
 
 export interface HookOptions {
