@@ -5,6 +5,7 @@ import (
 	"flag"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -117,6 +118,31 @@ func TestMinutes(t *testing.T) {
 	}
 }
 
+// faultTable names the registry's faults by subject. --list-events says what
+// each of them does, and TestListEvents covers that.
+func faultTable() string {
+	var subjects []string
+	within, beyond := map[string][]string{}, map[string][]string{}
+	for _, k := range plan.Kinds() {
+		if !k.Fault() {
+			continue
+		}
+		if !slices.Contains(subjects, string(k.About)) {
+			subjects = append(subjects, string(k.About))
+		}
+		names := within
+		if k.Beyond {
+			names = beyond
+		}
+		names[string(k.About)] = append(names[string(k.About)], "`"+k.Name+"`")
+	}
+	table := "| about | within the fault model | beyond it |\n|---|---|---|\n"
+	for _, s := range subjects {
+		table += "| " + s + " | " + strings.Join(within[s], ", ") + " | " + strings.Join(beyond[s], ", ") + " |\n"
+	}
+	return table
+}
+
 // Goal: the table of faults in simulator.md is the registry's. -rewrite writes
 // it.
 func TestEventsDocs(t *testing.T) {
@@ -125,13 +151,7 @@ func TestEventsDocs(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var want string
-	for row := range strings.Lines(plan.Table()) {
-		// The other events are no faults. TestListEvents covers them.
-		if !strings.HasPrefix(row, "| load |") && !strings.HasPrefix(row, "| operator |") {
-			want += row
-		}
-	}
+	want := faultTable()
 	header, _, _ := strings.Cut(want, "\n")
 	before, rest, found := strings.Cut(string(data), header)
 	table, after, ends := strings.Cut(rest, "\n\n")
@@ -158,6 +178,10 @@ func TestListEvents(t *testing.T) {
 	for _, k := range plan.Kinds() {
 		if !strings.Contains(out, "\n  "+k.Name+" ") {
 			t.Errorf("it lacks the event %s", k.Name)
+		}
+		// Table leaves out the events that are not drawn by themselves.
+		if _, row, ok := strings.Cut(plan.Table(), "| `"+k.Name+"` | "); ok && !strings.HasPrefix(row, k.What+" |") {
+			t.Errorf("plan.Table has another text for %s", k.Name)
 		}
 	}
 	for _, k := range plan.Knobs() {
