@@ -161,7 +161,8 @@ func TestFinishedWorkflow(t *testing.T) {
 	n.call("PUT", "refunds", object{"queue": true, "settings": object{"keep_finished_ms": "1s"}})
 	n.call("POST", "refunds/batch", object{"task": "refund", "value": `{"amount":120}`})
 	receipt, long := n.receiveOverHTTP("refunds"), strings.Repeat("long ", 100)
-	n.call("POST", "refunds/save", object{"items": []object{{"receipt": receipt, "name": "pay", "value": object{"note": long + "end of step"}, "duration_ms": 2500}}})
+	pay := object{"receipt": receipt, "name": "pay", "value": object{"note": long + "end of step"}, "duration_ms": 2500}
+	n.call("POST", "refunds/save", object{"items": []object{pay}})
 	n.call("POST", "refunds/step", object{"receipt": receipt, "action": "status", "name": "phase", "value": long + "end of status", "version": 1})
 	n.call("POST", "refunds/ack", object{"receipts": []string{receipt}, "results": object{receipt: strings.Repeat(long, 150) + "end of result"}})
 

@@ -2,8 +2,10 @@ package admin
 
 import (
 	"context"
+	"encoding/json"
 
 	"github.com/mortarmq/mortarmq/internal/joboption"
+	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/internal/history"
 	"github.com/mortarmq/mortarmq/node/internal/jobfilter"
@@ -11,6 +13,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
 )
 
 // inSteps are the conditions that a status or a failed step can meet.
@@ -41,7 +44,7 @@ func (s *jobSearch) searchSteps(ctx context.Context) *failure {
 // searchStepsPage takes the next hits of a queue, and moves the cursor.
 func (s *jobSearch) searchStepsPage(ctx context.Context, q *searchedQueue) *failure {
 	from := machine.JobPlace{Partition: op.PartitionID(s.at.List), Sequence: s.at.Job}
-	hits, f := askGroup(ctx, s.handler, q.queue, q.group, &question.SearchSteps{Filter: s.filter, From: from})
+	hits, f := askGroup(ctx, s.handler, q.queue, q.group, &question.SearchSteps[jobfilter.Conditions]{Meets: s.metByStep, From: from})
 	if f != nil {
 		return f
 	}
@@ -65,6 +68,20 @@ func (s *jobSearch) searchStepsPage(ctx context.Context, q *searchedQueue) *fail
 	}
 	s.at.List, s.at.Job = uint16(next.Partition), next.Sequence
 	return nil
+}
+
+// metByStep returns the conditions that a status or a failure meets.
+func (s *jobSearch) metByStep(rec *format.Record, isFailure bool) jobfilter.Conditions {
+	var e api.StepError
+	switch {
+	case !s.filter.HasTime(rec.Timestamp):
+		return 0
+	case !isFailure:
+		return s.filter.MetByStatus(rec.Value)
+	case json.Unmarshal(rec.Value, &e) != nil: // from a faulty client
+		return s.filter.MetByFailure(rec.Value)
+	}
+	return s.filter.MetByFailure([]byte(e.Type + ": " + e.Message))
 }
 
 // selectsBySteps reports whether a job is selected with the conditions that its

@@ -5,13 +5,11 @@ package jobfilter
 
 import (
 	"bytes"
-	"encoding/json"
 	"strings"
 
 	"github.com/mortarmq/mortarmq/internal/errorline"
 	"github.com/mortarmq/mortarmq/node/internal/history"
 	"github.com/mortarmq/mortarmq/wire"
-	"github.com/mortarmq/mortarmq/wire/api"
 )
 
 // Filter selects the jobs that meet all of its conditions. A zero field is no
@@ -87,13 +85,8 @@ func (f *Filter) MetByStatus(value []byte) Conditions {
 	return ByText.when(f.Text != "" && f.Text.InJSON(value))
 }
 
-// MetByFailure returns those that a step's failure meets, which is an
-// api.StepError.
-func (f *Filter) MetByFailure(stored []byte) Conditions {
-	text := stored
-	if e := (api.StepError{}); json.Unmarshal(stored, &e) == nil {
-		text = []byte(e.Type + ": " + e.Message)
-	}
+// MetByFailure returns those that a step's failure meets.
+func (f *Filter) MetByFailure(text []byte) Conditions {
 	return ByText.when(f.Text != "" && f.Text.In(text)) | ByError.when(f.Error != "" && f.hasError(text))
 }
 

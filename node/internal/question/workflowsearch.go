@@ -1,7 +1,7 @@
 package question
 
 import (
-	"github.com/mortarmq/mortarmq/node/internal/jobfilter"
+	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
@@ -14,37 +14,38 @@ const (
 )
 
 // SearchSteps asks for the workflows whose status, or the failure of one of
-// whose steps, meets the text or the error of a filter. It looks at living and
-// ended ones, by their first jobs and from From on.
-type SearchSteps struct {
-	Filter jobfilter.Filter
-	From   machine.JobPlace
+// whose steps, meets some conditions. A C is a set of those. It looks at living
+// and ended ones, by their first jobs and from From on.
+type SearchSteps[C ~uint8] struct {
+	// Meets judges the record of a status or a failure, in the node's turn.
+	Meets func(rec *format.Record, isFailure bool) C
+	From  machine.JobPlace
 
-	answer StepHits
+	answer StepHits[C]
 	visits int
-	step   int                  // the next one of the workflow at answer.Next
-	met    jobfilter.Conditions // by its earlier steps
+	step   int // the next one of the workflow at answer.Next
+	met    C   // by its earlier steps
 }
 
 // StepHits is a page of what a SearchSteps finds.
-type StepHits struct {
-	Items   []StepHit
+type StepHits[C ~uint8] struct {
+	Items   []StepHit[C]
 	Next    machine.JobPlace // where the search goes on, unless it is Done
 	Done    bool
 	Scanned uint64 // workflows
 }
 
 // StepHit is a workflow that was found.
-type StepHit struct {
+type StepHit[C ~uint8] struct {
 	First   machine.JobPlace
 	Current wire.JobID
-	Met     jobfilter.Conditions
+	Met     C
 }
 
 // Answer reads only the records of statuses and failures.
-func (q *SearchSteps) Answer(s *State) StepHits {
+func (q *SearchSteps[C]) Answer(s *State) StepHits[C] {
 	if !s.Resumed {
-		*q = SearchSteps{Filter: q.Filter, From: q.From, answer: StepHits{Next: q.From}}
+		*q = SearchSteps[C]{Meets: q.Meets, From: q.From, answer: StepHits[C]{Next: q.From}}
 	}
 	for at := &q.answer.Next; uint16(at.Partition) < s.Group.Partitions; {
 		isFull := len(q.answer.Items) >= stepHitsMax || q.visits >= stepsSearchedMax
@@ -67,7 +68,7 @@ func (q *SearchSteps) Answer(s *State) StepHits {
 		}
 		if w, ok := s.View.Workflow(first); ok && q.met != 0 {
 			current := s.View.JobID(s.Tag, s.Group.Topic, at.Partition, w.Current)
-			q.answer.Items = append(q.answer.Items, StepHit{*at, current, q.met})
+			q.answer.Items = append(q.answer.Items, StepHit[C]{*at, current, q.met})
 		}
 		q.answer.Scanned++
 		at.Sequence++
@@ -79,7 +80,7 @@ func (q *SearchSteps) Answer(s *State) StepHits {
 
 // search goes on with the steps of a workflow, and reports whether it has come
 // to their end.
-func (q *SearchSteps) search(s *State, first op.Origin) bool {
+func (q *SearchSteps[C]) search(s *State, first op.Origin) bool {
 	for ; ; q.step++ {
 		step, ok := s.View.Step(first, q.step)
 		if !ok {
@@ -99,12 +100,6 @@ func (q *SearchSteps) search(s *State, first op.Origin) bool {
 			return false
 		}
 		s.View.Work().Copy(len(rec.Value))
-		switch {
-		case !q.Filter.HasTime(rec.Timestamp):
-		case hasFailed:
-			q.met |= q.Filter.MetByFailure(rec.Value)
-		default:
-			q.met |= q.Filter.MetByStatus(rec.Value)
-		}
+		q.met |= q.Meets(&rec, hasFailed)
 	}
 }
