@@ -35,16 +35,16 @@ type AppOptions struct {
 	// programs should set it. See docs/guide/values.md.
 	Strict bool
 	// CheckReplay holds a workflow whose code no longer leads to where its last
-	// run stopped, until a rollback or a deploy with Patched heals it. Without it
-	// such a run takes the new path, and only warns. It needs Strict, and a broker
-	// with format version 8. New programs should set it.
+	// run stopped, until a rollback or a deploy with Patched heals it. Without
+	// it such a run takes the new path, and only warns. It needs Strict, and a
+	// broker with format version 8. New programs should set it.
 	CheckReplay bool
 	// History declares history_ms for the app's queues: how long the broker
 	// keeps each job's arguments, attempts and Log. Default 0: not declared.
 	History time.Duration
-	// HistorySteps declares history_steps, which keeps the steps, signals, status
-	// and result of a finished workflow for that time too. It needs a broker with
-	// format version 8.
+	// HistorySteps declares history_steps, which keeps the steps, signals,
+	// status and result of a finished workflow for that time too. It needs a
+	// broker with format version 8.
 	HistorySteps bool
 	// Version is the default of client.WorkerOptions.Version in Work.
 	Version string
@@ -65,7 +65,6 @@ type App struct {
 	warned    *warnedPlaces
 	reported  reportedKinds
 	working   workCalls
-	patience  replay.Budget
 	checks    atomic.Int32 // calls of Check under way
 }
 

@@ -158,7 +158,8 @@ func (c *check) checkJob(ctx context.Context, queue string, w *api.Workflow) err
 	if w.Steps.Next == "" {
 		result = c.replay(ctx, queue, w)
 	}
-	// A job that was running may have moved on, and no longer have its children.
+	// A job that was running may have moved on, and no longer have its
+	// children.
 	if w.Steps.Next != "" || result.Outcome == checkreport.Fails {
 		job, err := c.app.c.Job(ctx, queue, w.Job.ID, client.JobOptions{})
 		if err != nil || job.HasEnded() && job.State != api.JobDead {

@@ -92,7 +92,8 @@ type unreadJob struct {
 
 // EndedChild is a child of an ended job that is done.
 type EndedChild struct {
-	// Name is that of the Call, Start or Map, and Index the child's place in it.
+	// Name is that of the Call, Start or Map, and Index the child's place in
+	// it.
 	Name  string
 	Index int
 	// Job is its id, unless its queue was reset or deleted.

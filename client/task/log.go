@@ -17,9 +17,9 @@ import (
 // logger takes them, they also go into the job's history. A run keeps 16 KiB,
 // and loses the middle of a longer log. Without a job it is slog.Default().
 //
-// While a run with CheckReplay replays, it drops the lines below the level Warn,
-// which an earlier run has written. It writes them after all if it fails before
-// its place, or misses that.
+// While a run with CheckReplay replays, it drops the lines below the level
+// Warn, which an earlier run has written. It writes them after all if it fails
+// before its place, or misses that.
 func Log(ctx context.Context) *slog.Logger {
 	r := runOf(ctx)
 	if r == nil {

@@ -48,8 +48,9 @@ type Options struct {
 
 	// CheckReplay overrides AppOptions.CheckReplay for this task.
 	CheckReplay *bool
-	// RetiredPatches, such as Patches("fraud-check"), were removed from the code
-	// with their old paths. A run that took a new path goes on without asking.
+	// RetiredPatches, such as Patches("fraud-check"), were removed from the
+	// code with their old paths. A run that took a new path goes on without
+	// asking.
 	RetiredPatches PatchNames
 
 	// The broker stores one job of OnDead when a job of this task dies, also of

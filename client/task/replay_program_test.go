@@ -63,8 +63,8 @@ func (p *part) lists() (lists []*part) {
 	return lists
 }
 
-// lastStatuses returns the values that may be the last that p sets. Branches may
-// set theirs in any order.
+// lastStatuses returns the values that may be the last that p sets. Branches
+// may set theirs in any order.
 func (p *part) lastStatuses() (values []string) {
 	if p.verb == "status" {
 		return []string{p.name}
@@ -103,9 +103,9 @@ func (a *author) oneOf(words string) string {
 
 func (a *author) timed(verb string) *part {
 	p := a.part(verb)
-	// Steps may tie, since the broker orders them. Nothing records who has won a
-	// tie between a step and slow code.
-	lengths := map[string][]time.Duration{"step": {0, 0, 4, 20, 110, 1300}, "slow": {0, 2, 47, 251, 1709}}[verb]
+	// Steps may tie, since the broker orders them. Nothing records who has won
+	// a tie between a step and slow code.
+	lengths := map[string][]time.Duration{"step": {0, 0, 10, 30, 110, 1300}, "slow": {0, 3, 47, 251, 1709}}[verb]
 	p.took = rapid.SampledFrom(lengths).Draw(a.T, "ms") * time.Millisecond
 	return p
 }

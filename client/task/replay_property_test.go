@@ -27,14 +27,15 @@ import (
 const (
 	// holdsForGood is how many holds in a row count as held for good.
 	holdsForGood = 40
-	// holdsOfEdit lets an edited program meet each schedule, before its rollback.
+	// holdsOfEdit lets an edited program meet each schedule, before its
+	// rollback.
 	holdsOfEdit = 4
 )
 
 // Goal: drawn programs are killed at drawn points, with a real broker on a fake
 // clock. Unchanged, none stays held. After an edit, each is held or repeats no
-// effect and skips no open wait, and a rollback heals it. The status ends at the
-// last value set.
+// effect and skips no open wait, and a rollback heals it. The status ends at
+// the last value set.
 func TestReplayOfDrawnPrograms(t *testing.T) {
 	for _, isEdited := range []bool{false, true} {
 		t.Run(fmt.Sprint("edited=", isEdited), func(t *testing.T) {

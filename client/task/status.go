@@ -63,7 +63,8 @@ func SetStatus(ctx context.Context, key string, value any) error {
 	}
 	s.deferred = slices.DeleteFunc(s.deferred, func(earlier statusCall) bool { return earlier.key == key })
 	if ctx.Value(stepKey{}) != nil {
-		// A running step may finish, even if the one beside it has ended the run.
+		// A running step may finish, even if the one beside it has ended the
+		// run.
 		return r.storeStatus(ctx, statusCall{key: key, text: text, version: 2*s.calls[key] + 1})
 	}
 	s.calls[key]++
@@ -100,9 +101,10 @@ func (r *run) storeDeferred(ctx context.Context) error {
 	defer r.status.hasDeferred.Store(false)
 	for _, c := range deferred {
 		stored, hasValue := r.status.versions[c.key]
-		// No saved call after it shows that an earlier run has come so far. But a run
-		// that has missed its place may be at an earlier point, and with branches that
-		// call may be a sibling's. There the number of calls tells.
+		// No saved call after it shows that an earlier run has come so far. But
+		// a run that has missed its place may be at an earlier point, and with
+		// branches that call may be a sibling's. There the number of calls
+		// tells.
 		isLast := isOver && c.asked == r.replay.Asked()
 		isNew := isLast && (!r.replay.HasMissed() || c.version >= stored) || r.replay.HasBranches() && c.version > stored
 		if hasValue && !isNew {

@@ -86,8 +86,8 @@ func encodeAny(s strictness, place string, value any) ([]byte, error) {
 	return encode(s, place, roundtrip.MarshalValue, typed.Interface())
 }
 
-// encodeSignal warns of a nil pointer, map or slice, which only Go can tell from
-// a signal without a value. A plain nil is the way to send one of those.
+// encodeSignal warns of a nil pointer, map or slice, which only Go can tell
+// from a signal without a value. A plain nil is the way to send one of those.
 func encodeSignal(s strictness, signal string, value any) ([]byte, error) {
 	text, err := encodeAny(s, signalPlace(signal), value)
 	_, isReadByGo := s.app.routes[s.task]

@@ -16,7 +16,6 @@ import (
 	"github.com/mortarmq/mortarmq/internal/hooks"
 	"github.com/mortarmq/mortarmq/internal/workflow"
 	"github.com/mortarmq/mortarmq/wire"
-	"github.com/mortarmq/mortarmq/wire/api"
 )
 
 const (
@@ -43,8 +42,8 @@ var (
 //	}
 //
 // It is false in a run that is replaying when it first gets here, and otherwise
-// true, also without a job. The answer is saved, and stays until a restart. Once
-// App.Check finds no false answer, remove the old path and list name in
+// true, also without a job. The answer is saved, and stays until a restart.
+// Once App.Check finds no false answer, remove the old path and list name in
 // Options.RetiredPatches.
 //
 // It needs CheckReplay, and must be called outside steps. Otherwise the run
@@ -110,9 +109,6 @@ func (r *run) beginReplay(proof *replay.Proof) {
 	r.isChecked = r.app.checksReplay(r.task) || len(replay.Binding(r.page.Patches, retired)) > 0
 	r.isChecked = r.isChecked || r.isDry // App.Check also looks at the tasks without the option
 	opt := replay.Options{Checks: r.isChecked && !r.page.Proceed, Retired: retired, Timeout: route.Timeout, Proof: proof}
-	if r.delivery != nil && !r.isDry {
-		opt.Budget = &r.app.patience
-	}
 	r.replay = replay.New(r.page, opt)
 }
 
@@ -196,8 +192,9 @@ func (r *run) warnOfUnchecked() {
 	}
 }
 
-// saveDecisions saves the failures that the function has caught, and the answers
-// of its patches. It precedes every new effect, which may depend on them.
+// saveDecisions saves the failures that the function has caught, and the
+// answers of its patches. It precedes every new effect, which may depend on
+// them.
 func (r *run) saveDecisions(ctx context.Context) error {
 	r.saving.Lock()
 	defer r.saving.Unlock()
@@ -212,82 +209,6 @@ func (r *run) saveDecisions(ctx context.Context) error {
 		if err != nil {
 			return r.endWith(err)
 		}
-	}
-	return nil
-}
-
-// probe follows a run that has ended with err. If its replay was only blocked, it
-// returns errRunAgain, and may keep a proof for the next run.
-func (r *run) probe(ctx context.Context, err error) error {
-	if d := divergenceIn(err); d == nil || !d.MayBeBlocked {
-		return err
-	}
-	if r.hasGoneOn.Load() { // so the next run has less to prove
-		r.runsAgain = true
-		return errRunAgain
-	}
-	r.proof = r.replay.Probe(func(probe *replay.Replay) bool {
-		dry := r.dryCopy(r.page)
-		dry.replay, dry.isChecked, dry.isProbe = probe, true, true
-		return divergenceIn(dry.callAgain(ctx)) == nil && ctx.Err() == nil
-	})
-	if r.runsAgain = r.proof != nil; r.runsAgain {
-		return errRunAgain
-	}
-	return err
-}
-
-// dryCopy returns a run of the same job that changes nothing. It has no replay.
-func (r *run) dryCopy(page *api.Steps) *run {
-	dry := r.app.newRun(r.queue, r.task, r.id, dryStore{r.store})
-	dry.delivery, dry.args, dry.isDry = r.delivery, r.args, true
-	dry.load(page)
-	return dry
-}
-
-// callAgain calls the function with arguments that no run has touched.
-func (r *run) callAgain(ctx context.Context) error {
-	f, err := r.app.route(r.task, r.args, len(r.page.Items) > 0)
-	if err == nil {
-		_, err = r.call(context.WithValue(ctx, runKey{}, r), f)
-	}
-	return err
-}
-
-// rehearse replays the job as a worker would, and changes nothing. It returns
-// the last dry run, and its error.
-func (r *run) rehearse(ctx context.Context) (dry *run, err error) {
-	page := *r.page
-	page.Holds = 0
-	var proof *replay.Proof
-	for {
-		dry = r.dryCopy(&page)
-		dry.stopsAtPlace = r.stopsAtPlace
-		dry.beginReplay(proof)
-		err = dry.callAgain(ctx)
-		switch {
-		case dry.proof != nil:
-			proof = dry.proof
-		case divergenceIn(err) != nil && dry.replay.HasBranches() && page.Holds+1 < replay.Schedules:
-			page.Holds++ // as the next offer would
-		default:
-			return dry, err
-		}
-	}
-}
-
-// notRunError ends a dry run at a call that no earlier run has answered.
-type notRunError struct{ replay.Call }
-
-func notRun(c call) error { return notRunError{replay.Call{Name: c.name, Kind: c.role}} }
-
-func (notRunError) Error() string { return replay.ErrNotRun.Error() }
-func (notRunError) Unwrap() error { return replay.ErrNotRun }
-
-// refuseInDryRun keeps code outside steps from changing other jobs.
-func (a *App) refuseInDryRun(ctx context.Context, what string) error {
-	if r := runOf(ctx); r != nil && r.isDry || a.checks.Load() > 0 {
-		return fmt.Errorf("mortarmq: %s is refused in a run that only replays its workflow: put it into a step", what)
 	}
 	return nil
 }

@@ -52,8 +52,8 @@ type run struct {
 	withheld   withheldLines
 	keepsPlace bool // the broker does
 	isChecked  bool
-	// A dry run only replays, and changes nothing. That of a probe goes on after
-	// a new call has failed.
+	// A dry run only replays, and changes nothing. That of a probe goes on
+	// after a new call has failed.
 	isDry, isProbe, stopsAtPlace bool
 
 	hasGoneOn      atomic.Bool // with a call that is not only replayed
@@ -87,8 +87,8 @@ type call struct {
 	neverWaits bool
 	// isReplay says that a saved step answers the call, though it is not final.
 	isReplay func(*api.Step) bool
-	// role is api.CallStep or one of its kin. With startsSet the call is also the
-	// start of the set that it waits for.
+	// role is api.CallStep or one of its kin. With startsSet the call is also
+	// the start of the set that it waits for.
 	role      string
 	startsSet bool
 	// read decodes the step that answers the call. It may be nil.
@@ -438,8 +438,8 @@ func (r *run) send(ctx context.Context, req request) (*api.Step, error) {
 	return o.Step, err
 }
 
-// change changes the workflow. An answer after which the function must not go on
-// ends the run.
+// change changes the workflow. An answer after which the function must not go
+// on ends the run.
 func (r *run) change(ctx context.Context, req request) (none workflow.Outcome, _ error) {
 	req.Checked = r.isChecked
 	if !r.keepsPlace {

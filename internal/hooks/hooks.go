@@ -49,11 +49,12 @@ var (
 	// its renewals, and with its ack or nack.
 	SetLog func(delivery any, text string)
 
-	// WorkerVersion returns the version of the worker of a *client.Delivery, or "".
+	// WorkerVersion returns the version of the worker of a *client.Delivery, or
+	// "".
 	WorkerVersion func(delivery any) string
 
-	// DeliveryOf returns the *client.Delivery that a worker would get of a job. It
-	// has no receipt, and is only for reading.
+	// DeliveryOf returns the *client.Delivery that a worker would get of a job.
+	// It has no receipt, and is only for reading.
 	DeliveryOf func(job *api.Job) (any, error)
 
 	// AwaitStatus reads a status through a *client.Client, and waits up to

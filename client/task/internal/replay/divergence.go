@@ -9,13 +9,13 @@ import (
 type Divergence struct {
 	Wanted Call
 	Place  []Call
-	// Missing is a saved call that Wanted may replace, in a run that has come to
-	// its place in another branch.
+	// Missing is a saved call that Wanted may replace, in a run that has come
+	// to its place in another branch.
 	Missing *Call
 	// Patch has a saved true answer that the run has not asked for.
 	Patch string
-	// Problem takes the place of Wanted, for a run that rejects its job or cannot
-	// read what is saved.
+	// Problem takes the place of Wanted, for a run that rejects its job or
+	// cannot read what is saved.
 	Problem string
 
 	// MayBeBlocked says that a branch was waiting with a new call, and may have

@@ -8,9 +8,15 @@ import (
 	"time"
 )
 
-// halvingsMax bounds how short the wait for an absent call gets. Each one that
-// was in vain halves it, because a semaphore makes many calls look absent.
-const halvingsMax = 6
+const (
+	// halvingsMax bounds how short the wait for an absent call gets. Each one
+	// that was in vain halves it, because a semaphore makes many look absent.
+	halvingsMax = 6
+	// The persistent schedule waits so often for this part of the patience.
+	persistentWaitsMax, persistentShare = 128, 16
+
+	noiseMax = 3 * time.Millisecond
+)
 
 // gate is the part of a Replay that makes the calls of a checked run wait.
 type gate struct {
@@ -29,8 +35,8 @@ type gate struct {
 	skips        int
 
 	// isPastPlace says that a branch has got the place while saved calls were
-	// missing. It may have held the semaphore that they need, so the replay goes
-	// on until they have come or the branches have ended.
+	// missing. It may have held the semaphore that they need, so the replay
+	// goes on until they have come or the branches have ended.
 	isPastPlace bool
 
 	cleared        []Call // that have gone on during the replay, and not returned
@@ -56,20 +62,16 @@ func (r *Replay) delay(w *waiter) time.Duration {
 	if !r.opt.Checks || r.schedule < withDurations || !w.inBranch || !w.hasEnded() {
 		return 0
 	}
-	if r.schedule == shuffled {
-		return rand.N(briefPatience)
-	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if !r.patience.hasClaim() {
-		return 0
-	}
 	if r.delaysEnd.IsZero() {
-		r.delaysEnd = time.Now().Add(r.patience.limit(r.patience.doubled(), false))
+		r.delaysEnd = time.Now().Add(r.patience.limit(r.patience.length, false))
 	}
-	// The order breaks a tie.
-	took := w.saved.took + time.Duration(w.saved.order%100)*10*time.Microsecond
-	return min(took, time.Until(r.delaysEnd)/2)
+	tieBreak := time.Duration(w.saved.order%100) * 10 * time.Microsecond
+	if r.schedule == withNoise {
+		tieBreak = rand.N(noiseMax)
+	}
+	return min(w.saved.took+tieBreak, time.Until(r.delaysEnd)/2)
 }
 
 // await returns the verdict on a call that waits.
@@ -96,8 +98,8 @@ func (r *Replay) await(ctx context.Context, w *waiter) error {
 	}
 }
 
-// Pass lets the next call return. The caller is about to return to the workflow,
-// and so has a head start on the goroutine that it wakes.
+// Pass lets the next call return. The caller is about to return to the
+// workflow, and so has a head start on the goroutine that it wakes.
 func (r *Replay) Pass(c Call) {
 	if r.isOpen.Load() || !r.opt.Checks {
 		return
@@ -157,15 +159,21 @@ func (r *Replay) offer(w *waiter, hasRested bool) {
 		r.cursor++
 	}
 	isEarly := r.cursor < len(r.inOrder) && r.inOrder[r.cursor].order < w.saved.order
-	// The main goroutine seldom has a rival, and a removed step should not cost it
-	// a second at each wake.
+	// The main goroutine seldom has a rival, and a removed step should not cost
+	// it a second at each wake.
 	mayHaveRival := r.schedule == withGaps || r.schedule < withDurations && w.inBranch
 	if isEarly && mayHaveRival {
-		if !hasRested {
-			r.arm(r.patience.length(r.firstNew() != nil)>>min(r.skips, halvingsMax), false)
+		persists := r.schedule == persistent && r.skips < persistentWaitsMax
+		switch {
+		case !hasRested && persists:
+			r.arm(r.patience.length/persistentShare, false)
 			return
+		case !hasRested:
+			r.arm(r.patience.length>>min(r.skips, halvingsMax), false)
+			return
+		case !persists:
+			r.skippedOrder = w.saved.order
 		}
-		r.skippedOrder = w.saved.order
 		r.skips++
 	}
 	r.turn = w
@@ -191,7 +199,7 @@ func (r *Replay) arrive(hasRested bool) bool {
 	case r.isPastPlace && !isBranchNew:
 		return true
 	case !hasRested && !r.isAlone():
-		r.arm(r.patience.length(wanted != nil), wanted != nil)
+		r.arm(r.patience.length, wanted != nil)
 		return false
 	case !r.hasArrived():
 		r.diverge(r.Divergence(cmp.Or(wanted, r.waiting[0]).Call))
@@ -223,8 +231,9 @@ func (r *Replay) isAlone() bool {
 	if len(r.place) == 0 || !r.place[0].suspends() {
 		return false
 	}
-	// The last run was suspended, so no call of the main goroutine was under way.
-	// Only a failure in a branch can have cancelled one before it was recorded.
+	// The last run was suspended, so no call of the main goroutine was under
+	// way. Only a failure in a branch can have cancelled one before it was
+	// recorded.
 	return slices.ContainsFunc(r.waiting, func(w *waiter) bool { return !w.inBranch && !w.hasEnded() }) &&
 		!slices.ContainsFunc(r.calls, func(c savedCall) bool { return c.hasFailed && r.isExpected(&c) })
 }
@@ -246,12 +255,12 @@ func (r *Replay) releaseCleared(hasRested bool) {
 }
 
 // open follows the replay. A true patch may lie behind the place, because it is
-// saved before the next step begins. So only what comes after that waits for it.
+// saved before the next step begins. So only what comes after that waits for
+// it.
 func (r *Replay) open(hasRested bool) {
 	if len(r.patches.unasked) == 0 {
 		r.isOpen.Store(true)
 		r.release(nil, everyone)
-		r.patience.end(false)
 		return
 	}
 	hasReleased := r.release(nil, (*waiter).hasEnded)
@@ -262,7 +271,7 @@ func (r *Replay) open(hasRested bool) {
 		d.Patch = r.patches.unasked[0]
 		r.diverge(d)
 	default:
-		r.arm(r.patience.length(true), true)
+		r.arm(r.patience.length, true)
 	}
 }
 
@@ -274,12 +283,12 @@ func (r *Replay) diverge(d *Divergence) {
 
 func (r *Replay) stop(err error) {
 	r.disarm()
-	r.patience.end(true)
 	r.stopped = cmp.Or(r.stopped, err)
 	r.release(r.stopped, everyone)
 }
 
-// release ends the wait of the selected calls, and reports whether there are any.
+// release ends the wait of the selected calls, and reports whether there are
+// any.
 func (r *Replay) release(verdict error, selects func(*waiter) bool) bool {
 	before := len(r.waiting)
 	r.waiting = slices.DeleteFunc(r.waiting, func(w *waiter) bool {
@@ -295,14 +304,15 @@ func (r *Replay) release(verdict error, selects func(*waiter) bool) bool {
 	return len(r.waiting) < before
 }
 
-// gapBefore returns how long the schedule delays a saved call, which may be nil.
+// gapBefore returns how long the schedule delays a saved call, which may be
+// nil.
 func (r *Replay) gapBefore(c *savedCall) time.Duration {
 	keepsGap := r.schedule == withGaps || r.schedule == someGaps && rand.N(2) == 0
 	if !keepsGap || !r.hasBranches {
 		return 0
 	}
-	if r.pauses == nil && r.patience.hasClaim() {
-		r.pauses = r.gaps(r.patience.limit(r.patience.length(false), false))
+	if r.pauses == nil {
+		r.pauses = r.gaps(r.patience.limit(r.patience.length, false))
 	}
 	return r.pauses[c]
 }

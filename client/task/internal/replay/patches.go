@@ -21,8 +21,8 @@ func newPatches(saved []api.Patch, retired []string) patches {
 	return p
 }
 
-// Binding returns the patches without which no run may go on, because an earlier
-// one has taken their new path.
+// Binding returns the patches without which no run may go on, because an
+// earlier one has taken their new path.
 func Binding(saved []api.Patch, retired []string) (names []string) {
 	for _, p := range saved {
 		if p.Value && !p.Waived && !slices.Contains(retired, p.Name) {

@@ -14,13 +14,13 @@ const (
 	// error of a new call may cancel them.
 	probePause = 10 * time.Millisecond
 	// A probe gives up after a second or so many runs that have found nothing,
-	// unless it has time from the Budget. That is at most probeTimeMax.
+	// unless its job was held before. Then it has up to probeTimeMax.
 	vainRunsMax  = 8
 	probeTimeMax = 16 * time.Second
 )
 
-// ErrNotRun is the error of a call that would have done something, in a run that
-// only replays.
+// ErrNotRun is the error of a call that would have done something, in a run
+// that only replays.
 var ErrNotRun = errors.New("mortarmq: this run only replays the workflow, and stops here")
 
 // Proof knows which saved calls one run can ask for together with a new or open
@@ -30,8 +30,6 @@ type Proof struct {
 	index map[Call]int      // of each saved call in the sets below
 	with  map[Call]*big.Int // by new or open call
 	pause time.Duration     // the longest that a run needed
-
-	isGranted bool // as in patience
 }
 
 // add reports whether the run has shown anything new.
@@ -61,11 +59,11 @@ type probeRun struct {
 	count   int     // of those
 }
 
-// Probe follows a Divergence that MayBeBlocked. It finds out whether the code has
-// changed, or a new call only held a semaphore that the saved calls needed. It
-// calls run with a Replay that fails each new call, which frees the semaphore.
-// run must change nothing, and reports whether to go on. Probe returns nil if
-// some saved call was never asked for.
+// Probe follows a Divergence that MayBeBlocked. It finds out whether the code
+// has changed, or a new call only held a semaphore that the saved calls needed.
+// It calls run with a Replay that fails each new call, which frees the
+// semaphore. run must change nothing, and reports whether to go on. Probe
+// returns nil if some saved call was never asked for.
 //
 // One run is enough, unless an error cancels the branches behind it. Goroutines
 // start in another order each time, so further runs add up.
@@ -74,20 +72,19 @@ func (r *Replay) Probe(run func(*Replay) bool) *Proof {
 		return nil // that has not helped
 	}
 	probe := New(r.page, r.opt)
-	r.mu.Lock()
-	probe.patience.isGranted = r.patience.isGranted
-	r.mu.Unlock()
+	// A probe keeps no order, so only their durations can decide a race.
+	if r.page.Holds > 0 && probe.schedule < withDurations && rand.N(2) == 0 {
+		probe.schedule = withDurations
+	}
 	return probe.prove(run)
 }
 
 func (r *Replay) prove(run func(*Replay) bool) *Proof {
 	var extra time.Duration
-	if r.patience.hasClaim() {
-		extra = min(r.patience.doubled(), probeTimeMax)
+	if r.page.Holds > 0 {
+		extra = min(r.patience.length, probeTimeMax)
 	}
-	defer r.patience.end(true)
-
-	proof := &Proof{index: map[Call]int{}, with: map[Call]*big.Int{}, isGranted: extra > 0}
+	proof := &Proof{index: map[Call]int{}, with: map[Call]*big.Int{}}
 	began, found := time.Now(), time.Now()
 	for vainRuns := 0; ; vainRuns++ {
 		vainTime := time.Since(found)
@@ -156,9 +153,9 @@ func (r *Replay) askInProbe(w *waiter) error {
 	return ErrNotRun
 }
 
-// takeFollower reports whether a call follows one that a Proof has let go on. No
-// probe has come so far, so the next call after each such return counts as that.
-// The caller holds mu, as for isCleared.
+// takeFollower reports whether a call follows one that a Proof has let go on.
+// No probe has come so far, so the next call after each such return counts as
+// that. The caller holds mu, as for isCleared.
 func (r *Replay) takeFollower() bool {
 	if r.clearedReturns == 0 {
 		return false

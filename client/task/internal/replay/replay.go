@@ -15,15 +15,15 @@ type Options struct {
 	Checks  bool
 	Retired []string      // patches
 	Timeout time.Duration // of the run, or 0
-	Budget  *Budget       // nil for no limit
 	Proof   *Proof        // lets its calls go on when the replay is blocked
 }
 
-// Replay is the way of one run back to its place. Its methods may be called from
-// any goroutine.
+// Replay is the way of one run back to its place. Its methods may be called
+// from any goroutine.
 //
 // Invariant 1: once it is open, it is not replaying and nothing waits.
-// Invariant 2: while a call waits, the timer runs, or another call is under way.
+// Invariant 2: while a call waits, the timer runs, or another call is under
+// way.
 type Replay struct {
 	opt      Options
 	page     *api.Steps
@@ -59,8 +59,7 @@ func New(page *api.Steps, opt Options) *Replay {
 	}
 	r.isReplaying.Store(len(r.place) > 0)
 	r.isOpen.Store(len(r.place) == 0 && len(r.patches.unasked) == 0)
-	r.patience = patience{budget: opt.Budget, holds: page.Holds, timeout: opt.Timeout, began: time.Now()}
-	r.patience.isGranted = opt.Proof != nil && opt.Proof.isGranted
+	r.patience = newPatience(page.Holds, opt.Timeout)
 	return r
 }
 
@@ -93,8 +92,8 @@ func (r *Replay) HasBranches() bool {
 }
 
 // Ask waits until the call may return what is saved, or may go on. Pass must
-// follow, unless it fails: with a *Divergence, with the error of Stop, or because
-// ctx of a new call is cancelled.
+// follow, unless it fails: with a *Divergence, with the error of Stop, or
+// because ctx of a new call is cancelled.
 func (r *Replay) Ask(ctx context.Context, c Call) error {
 	if r.isOpen.Load() && !r.HasMissed() {
 		return nil
@@ -141,8 +140,8 @@ func (r *Replay) note(w *waiter) {
 	if !r.isOpen.Load() {
 		r.asked++
 	}
-	// A wait runs alone, so all branches before it have ended. One with a renamed
-	// call would be waiting now, or in a probe would have failed.
+	// A wait runs alone, so all branches before it have ended. One with a
+	// renamed call would be waiting now, or in a probe would have failed.
 	if !c.suspends() || r.firstNew() != nil || r.probe != nil && !r.probe.failsAt.IsZero() {
 		return
 	}
@@ -206,8 +205,8 @@ func (r *Replay) Unchecked() *Divergence {
 	if early == nil {
 		return nil
 	}
-	// Branches take a new order in each run. But they all come before a wait, and
-	// a race that had another winner would have left a saved step aside.
+	// Branches take a new order in each run. But they all come before a wait,
+	// and a race that had another winner would have left a saved step aside.
 	if r.hasBranches {
 		isLeftAside := func(c savedCall) bool { return !c.isAsked && !c.isPlace }
 		if !r.place[0].suspends() || r.isPlaceAsked() || slices.ContainsFunc(r.calls, isLeftAside) {

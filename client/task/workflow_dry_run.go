@@ -1,0 +1,85 @@
+package task
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/mortarmq/mortarmq/client/task/internal/replay"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// probe follows a run that has ended with err. If its replay was only blocked,
+// it returns errRunAgain, and may keep a proof for the next run.
+func (r *run) probe(ctx context.Context, err error) error {
+	if d := divergenceIn(err); d == nil || !d.MayBeBlocked {
+		return err
+	}
+	if r.hasGoneOn.Load() { // so the next run has less to prove
+		r.runsAgain = true
+		return errRunAgain
+	}
+	r.proof = r.replay.Probe(func(probe *replay.Replay) bool {
+		dry := r.dryCopy(r.page)
+		dry.replay, dry.isChecked, dry.isProbe = probe, true, true
+		return divergenceIn(dry.callAgain(ctx)) == nil && ctx.Err() == nil
+	})
+	if r.runsAgain = r.proof != nil; r.runsAgain {
+		return errRunAgain
+	}
+	return err
+}
+
+// dryCopy returns a run of the same job that changes nothing. It has no replay.
+func (r *run) dryCopy(page *api.Steps) *run {
+	dry := r.app.newRun(r.queue, r.task, r.id, dryStore{r.store})
+	dry.delivery, dry.args, dry.isDry = r.delivery, r.args, true
+	dry.load(page)
+	return dry
+}
+
+// callAgain calls the function with arguments that no run has touched.
+func (r *run) callAgain(ctx context.Context) error {
+	f, err := r.app.route(r.task, r.args, len(r.page.Items) > 0)
+	if err == nil {
+		_, err = r.call(context.WithValue(ctx, runKey{}, r), f)
+	}
+	return err
+}
+
+// rehearse replays the job as a worker would, and changes nothing. It returns
+// the last dry run, and its error.
+func (r *run) rehearse(ctx context.Context) (dry *run, err error) {
+	page := *r.page
+	page.Holds = 0
+	var proof *replay.Proof
+	for {
+		dry = r.dryCopy(&page)
+		dry.stopsAtPlace = r.stopsAtPlace
+		dry.beginReplay(proof)
+		err = dry.callAgain(ctx)
+		switch {
+		case dry.proof != nil:
+			proof = dry.proof
+		case divergenceIn(err) != nil && dry.replay.HasBranches() && page.Holds+1 < replay.Schedules:
+			page.Holds++ // as the next offer would
+		default:
+			return dry, err
+		}
+	}
+}
+
+// notRunError ends a dry run at a call that no earlier run has answered.
+type notRunError struct{ replay.Call }
+
+func notRun(c call) error { return notRunError{replay.Call{Name: c.name, Kind: c.role}} }
+
+func (notRunError) Error() string { return replay.ErrNotRun.Error() }
+func (notRunError) Unwrap() error { return replay.ErrNotRun }
+
+// refuseInDryRun keeps code outside steps from changing other jobs.
+func (a *App) refuseInDryRun(ctx context.Context, what string) error {
+	if r := runOf(ctx); r != nil && r.isDry || a.checks.Load() > 0 {
+		return fmt.Errorf("mortarmq: %s is refused in a run that only replays its workflow: put it into a step", what)
+	}
+	return nil
+}
