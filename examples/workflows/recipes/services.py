@@ -2,8 +2,6 @@
 
 import mortarmq
 
-app = mortarmq.App(strict=True, check_replay=True, history="7d", history_steps=True)
-
 effects: list[str] = []
 
 
@@ -44,3 +42,6 @@ def ask_model(transcript: list[str]) -> str:
 def run_tool(command: str) -> str:
     effects.append(command)
     return "it worked"
+
+
+app = mortarmq.App(strict=True, check_replay=True, history="7d", history_steps=True)
