@@ -5,7 +5,7 @@ import os
 import mortarmq
 from workflows import UNDER_WAY, measure
 
-app = mortarmq.App(os.environ["BENCH_ADDR"])
+app = mortarmq.App(os.environ["BENCH_ADDR"], strict=True, check_replay=True)
 
 
 def add_one(n: int) -> int:

@@ -24,7 +24,7 @@ async function addThree(n, step) {
 
 async function mortarmq() {
   const { App } = await import(`${BENCH_BUILD}/mortarmq/index.js`);
-  const app = new App({ url: `http://${BENCH_ADDR}` });
+  const app = new App({ url: `http://${BENCH_ADDR}`, strict: true, checkReplay: true });
   const steps = app.task("steps", {}, ({ n }, job) => addThree(n, job.step.bind(job)));
   const child = app.task("child", {}, ({ n }) => n + 1);
   const parent = app.task("parent", {}, async ({ n }, job) => sum(await (await job.map("all", child, numbers(n))).toArray()));
