@@ -83,7 +83,7 @@ describe("deploys", { concurrency: 3 }, () => {
     const stop = deploy(t, queue, "patched");
     await sleeping(queue, 500);
     await stop();
-    assert.match(await check(t, queue, "patched"), /the patch "higher" can be retired\nexit 0/);
+    assert.match(await check(t, queue, "patched"), /the patch "higher" can be retired, .*\nexit 0/);
     assert.match(await check(t, queue, "raised"), /held: .*"higher".*retiredPatches.*exit 1/s);
   });
 

@@ -81,7 +81,7 @@ function describeTask(task: string, { admitted, isPartial, groups, patches }: Of
     lines.push(`  ${count} ${text}`, `    for example ${jobs.join(", ")}`);
   }
   for (const [name, old] of patches) {
-    let advice = "can be retired";
+    let advice = "can be retired, once no worker has older code";
     if (old > 0) advice = `is still needed by ${old}`;
     else if (isPartial || problems.length > 0)
       advice = "may still be needed: not all were replayed";
