@@ -6,11 +6,8 @@ export class Patches {
   readonly answers = new Map<string, boolean>();
   /** The saved answers of true that the run must ask for, or else its code lacks the new path. */
   readonly unasked = new Set<string>();
-  /** A retired patch whose old path the job needs. */
-  retiredEarly: string | undefined;
   readonly #session: Session;
   readonly #unsaved: string[] = [];
-  #retired: readonly string[] = [];
   #saving = Promise.resolve();
 
   constructor(session: Session) {
@@ -24,13 +21,8 @@ export class Patches {
   load(saved: Patch[], retired: readonly string[]): void {
     for (const { name, value, waived } of saved) {
       this.answers.set(name, value);
-      if (waived) continue;
-      if (value && !retired.includes(name)) this.unasked.add(name);
-      if (!value && retired.includes(name)) this.retiredEarly ??= name;
+      if (value && !waived && !retired.includes(name)) this.unasked.add(name);
     }
-    this.#retired = retired;
-    // This code has only their new paths, and so a worker that still has both must take those.
-    for (const name of retired) this.ask(name, false);
   }
 
   ask(name: string, isReplaying: boolean): boolean {
@@ -55,8 +47,7 @@ export class Patches {
 
   async #saveOne(name: string): Promise<void> {
     const value = this.answers.get(name)!;
-    const mark = this.#retired.includes(name) ? { waived: true } : {};
-    const { patch } = await this.#session.change({ action: "patch", name, value, ...mark });
+    const { patch } = await this.#session.change({ action: "patch", name, value });
     if (patch?.value === value) return;
     throw this.#session.stop(new GivenBack(`the patch "${name}" has another answer already`));
   }

@@ -133,7 +133,7 @@ class RecordedSteps(Generic[C]):
             case "status":
                 return self._set_status(body["name"], body["version"], body["value"])
             case "patch":
-                patch = {key: body[key] for key in ("name", "value", "waived") if key in body}
+                patch = {"name": body["name"], "value": body["value"]}
                 return {"patch": self._patches.setdefault(body["name"], patch)}
             case "fail":
                 self._fail(body, body.get("attempts", attempts))
