@@ -92,17 +92,26 @@ var rooms = []room{
 	{path: "node/store", det: true, may: []string{
 		"internal/feature", "internal/container", "node/op", "node/format", "node/work", "disk", "clock", "fault",
 	}},
+	{path: "node/internal/table", det: true, may: []string{"internal/container"}},
+	{path: "node/internal/workflows", det: true, may: []string{
+		"internal/container", "internal/joboption", "node/internal/history", "node/internal/jobid", "node/internal/table", "node/op", "node/work",
+		"internal/feature", "wire", "wire/api", "fault",
+	}},
+	{path: "node/internal/recorder", det: true, may: []string{
+		"internal/container", "internal/joboption", "node/internal/history", "node/internal/table", "node/internal/workflows", "node/op", "node/work",
+		"internal/feature", "wire", "fault",
+	}},
 	{path: "node/machine", det: true, may: []string{
 		"internal/feature", "node/internal/hidden",
-		"node/internal/gapset", "node/internal/history",
+		"node/internal/gapset", "node/internal/history", "node/internal/recorder", "node/internal/table", "node/internal/workflows",
 		"internal/container", "internal/joboption", "node/internal/jobid", "node/internal/limits", "node/op", "node/work", "wire", "fault",
 	}},
 	{path: "node/access", det: true, may: []string{"wire", "fault"}},
-	{path: "node/internal/steps", det: true, may: []string{"node/format", "node/machine", "node/op", "wire", "wire/api", "clock"}},
+	{path: "node/internal/steps", det: true, may: []string{"node/internal/workflows", "node/format", "node/machine", "node/op", "wire", "wire/api", "clock"}},
 	{path: "node/session", det: true, may: []string{
 		"internal/feature", "internal/workflow/action", "node/internal/hidden",
 		"node/internal/history", "internal/reason", "node/internal/limits", "node/internal/steps", "wire/api",
-		"internal/joboption",
+		"internal/joboption", "node/internal/workflows",
 		"node/internal/activity", "node/internal/joberror",
 		"internal/container", "node/access", "node/internal/quorum", "node/op", "node/work", "node/machine", "node/format", "wire", "clock", "net", "fault",
 	}},
@@ -115,7 +124,7 @@ var rooms = []room{
 	{path: "node/internal/jobfilter", det: true, may: []string{"internal/errorline", "node/internal/history", "wire"}},
 	{path: "node/internal/question", det: true, may: []string{
 		"internal/feature",
-		"node/internal/history", "node/internal/jobid",
+		"node/internal/history", "node/internal/jobid", "node/internal/workflows",
 		"node/internal/activity", "node/internal/joberror", "node/internal/steps", "clock", "node/format", "node/machine", "node/op", "wire", "wire/api",
 	}},
 	{path: "node/inspect", det: true, may: []string{

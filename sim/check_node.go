@@ -265,8 +265,8 @@ func describeWorkflow(v machine.View, job op.Origin) string {
 	if exists {
 		restarts, arguments := v.Restarts(job)
 		all = append(all, w, restarts, arguments, v.NeedsNewerWorker(job), v.HasGivenUp(job))
-		hold, _ := v.Hold(job)
-		all = append(all, v.Replay(job), v.IsChecked(job), hold)
+		hold, _ := v.Replays().Hold(job)
+		all = append(all, v.Replays().Replay(job), v.Replays().IsChecked(job), hold)
 	}
 	for i := range w.Steps {
 		step, _ := v.Step(job, i)

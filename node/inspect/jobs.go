@@ -309,9 +309,9 @@ func (i *Inspector) addWorkflow(g *JobGroup, j *JobInfo) {
 			j.WaitsFor = new(steps.Describe(i.view, &step, i.source.LogTime(), i.source.Now().Wall))
 		}
 		j.NeedsNewerWorker = !j.HasFinalEnd() && i.view.NeedsNewerWorker(job)
-		j.Checked = !j.HasFinalEnd() && i.view.IsChecked(job)
+		j.Checked = !j.HasFinalEnd() && i.view.Replays().IsChecked(job)
 	}
-	if hold, ok := i.view.Hold(job); ok {
+	if hold, ok := i.view.Replays().Hold(job); ok {
 		_, _, applied := i.view.Applied()
 		since := i.source.Now().Wall - clock.WallMillis(i.source.LogTime()-applied+hold.Age)
 		j.Held = &api.Hold{Since: api.FormatMillis(uint64(since)), Count: hold.Count}
@@ -345,7 +345,7 @@ func (i *Inspector) readStepNames(g *JobGroup, j *JobInfo) bool {
 			steps.SetName(j.WaitsFor, &rec)
 		}
 	}
-	if hold, _ := i.view.Hold(job); hold.Record != 0 && j.Held != nil {
+	if hold, _ := i.view.Replays().Hold(job); hold.Record != 0 && j.Held != nil {
 		rec, found := i.source.Record(g.Topic, op.StepsPartition, hold.Record)
 		isReading = isReading || found == session.LookupPending
 		if found == session.LookupHit {

@@ -68,10 +68,10 @@ func (m *Machine) Check() error {
 	if err := m.checkTimetables(); err != nil {
 		return err
 	}
-	if err := m.checkHistory(); err != nil {
+	if err := m.history.Check(); err != nil && m.groupAt == 0 { // otherwise an op is applied in part
 		return err
 	}
-	if err := m.checkWorkflows(); err != nil {
+	if err := m.workflows.Check(); err != nil {
 		return err
 	}
 	return m.ids.check()

@@ -55,7 +55,7 @@ type checkpoint struct {
 	delays     *delayTable
 	ids        []idBlock         // message ids that are not encoded yet
 	timetables []frozenTimetable // likewise
-	workflows  []frozenTable     // likewise
+	blocks     []frozenTable     // likewise
 	gaps       []frozenGaps      // likewise
 	splitsGaps bool              // see freezeGaps
 	tables     tableWriter       // empty between two cursors
@@ -97,7 +97,7 @@ func (m *Machine) BeginCheckpoint() {
 	c.splitsGaps = m.settings.Version >= op.VersionSeventh
 	c.ids = m.ids.freeze()
 	c.timetables = m.timetables.freeze()
-	c.workflows = append(workflowsOf(m).freeze(), historyOf(m).freeze()...)
+	c.blocks = append(freeze(m.workflows.Stored(), 0), freeze(m.history.Stored(), firstHistoryTable)...)
 	c.active = [pieceKinds]bool{true, true}
 	c.windowAt, c.windowEnd = 1, m.dedup.windows.Top()
 	c.entryAt, c.entryEnd = 1, m.ledger.Top()
@@ -142,8 +142,8 @@ func (m *Machine) NextCheckpointPiece(kind PieceKind, b []byte, limit int) (out 
 		done = done && len(c.gaps) == 0
 	} else {
 		b, done = c.walkCursors(m, b, limit)
-		b = c.walkWorkflows(b, limit)
-		done = done && len(c.workflows) == 0
+		b = c.walkTables(b, limit)
+		done = done && len(c.blocks) == 0
 	}
 	b = c.walkFrozen(kind, b, limit)
 	m.work.Visit(m.turnMax() - max(c.left, 0))
@@ -471,8 +471,8 @@ func (m *Machine) Digest() (d [16]byte) {
 	flush(0)
 	m.ids.digest(m.logTime, func(ids []byte) { h.Write(ids) })
 	m.timetables.digest(func(record []byte) { h.Write(record) })
-	for _, t := range append(workflowsOf(m).stored(), historyOf(m).stored()...) {
-		t.digest(h)
+	for _, t := range append(m.workflows.Stored(), m.history.Stored()...) {
+		t.Digest(h)
 	}
 	copy(d[:], h.Sum(nil))
 	return d

@@ -75,12 +75,12 @@ func (s *dueSet) digest(b []byte, after delayTime) []byte {
 }
 
 func (l *loader) delayed(r *reader) error {
-	id, p := r.ids()
+	id, p := readIDs(r)
 	key := partitionKey{op.TopicID(id), p}
 	past := l.m.delays.history.take(key)
 	defer l.m.delays.history.put(key, past)
-	for len(r.b) > 0 && !r.bad {
-		d := dueMessage{op.Sequence(r.u64()), delayTime(r.u64())}
+	for len(r.Rest) > 0 && !r.Bad {
+		d := dueMessage{op.Sequence(r.U64()), delayTime(r.U64())}
 		if d.Due == 0 || l.m.delays.pending[key].dueTime(d.Sequence) != 0 || past.dueTime(d.Sequence) != 0 {
 			return damaged("delayed message %d of partition %d of topic %d", d.Sequence, p, id)
 		}
@@ -95,14 +95,14 @@ func (l *loader) delayed(r *reader) error {
 }
 
 func (l *loader) deferred(r *reader) error {
-	id, p := r.ids()
+	id, p := readIDs(r)
 	g := l.m.groups.find(op.GroupID(id))
 	if g == nil || uint16(p) >= g.partitions {
 		return damaged("deferred messages of partition %d of group %d, which is not in the metadata", p, id)
 	}
 	c := l.m.changeCursor(g, p)
-	for len(r.b) > 0 && !r.bad {
-		d := dueMessage{op.Sequence(r.u64()), delayTime(r.u64())}
+	for len(r.Rest) > 0 && !r.Bad {
+		d := dueMessage{op.Sequence(r.U64()), delayTime(r.U64())}
 		if d.Due == 0 || c.deferred.has(d.Sequence) {
 			return damaged("deferred message %d of partition %d of group %d", d.Sequence, p, id)
 		}
@@ -226,10 +226,10 @@ type loadedTimes struct {
 }
 
 func (l *loader) times(r *reader) {
-	id, p := r.ids()
+	id, p := readIDs(r)
 	x := loadedTimes{key: partitionKey{op.TopicID(id), p}}
-	for len(r.b) > 0 && !r.bad {
-		x.pairs = append(x.pairs, keyValue{r.u64(), r.u64()})
+	for len(r.Rest) > 0 && !r.Bad {
+		x.pairs = append(x.pairs, keyValue{r.U64(), r.U64()})
 	}
 	l.loadedTimes = append(l.loadedTimes, x)
 }

@@ -55,10 +55,10 @@ type loadedGaps struct {
 }
 
 func (l *loader) gapBlock(r *reader) {
-	id, p := r.ids()
-	gaps := op.Gaps(r.take(len(r.b)))
-	r.bad = r.bad || gaps == "" || !gaps.Within(op.Gap{Last: math.MaxUint64})
-	if !r.bad {
+	id, p := readIDs(r)
+	gaps := op.Gaps(r.Take(len(r.Rest)))
+	r.Bad = r.Bad || gaps == "" || !gaps.Within(op.Gap{Last: math.MaxUint64})
+	if !r.Bad {
 		l.gaps = append(l.gaps, loadedGaps{partitionKey{op.TopicID(id), p}, gaps})
 	}
 }

@@ -35,7 +35,7 @@ func (g *group) encodeRates(p op.PartitionID, w *tableWriter) {
 
 // shared reads a record of encodeIndex or encodeRates.
 func (l *loader) shared(tag byte, r *reader) error {
-	id, p := r.ids()
+	id, p := readIDs(r)
 	g, which := l.m.groups.find(op.GroupID(id)), 0
 	if tag == tagRate || tag == tagTATs || tag == tagMeters {
 		which, p = int(p), 0
@@ -44,8 +44,8 @@ func (l *loader) shared(tag byte, r *reader) error {
 		return damaged("record %d of partition %d of group %d, which has no index", tag, p, id)
 	}
 	q := l.m.changeQueue(g, p)
-	for len(r.b) > 0 && !r.bad {
-		if pair := (keyValue{r.u64(), r.u64()}); !q.load(tag, which, pair) {
+	for len(r.Rest) > 0 && !r.Bad {
+		if pair := (keyValue{r.U64(), r.U64()}); !q.load(tag, which, pair) {
 			return damaged("record %d of partition %d of group %d has %d, %d", tag, p, id, pair.Key, pair.Value)
 		}
 	}
@@ -171,7 +171,7 @@ func (g *group) digestEnds(p op.PartitionID, b []byte) []byte {
 
 // ends reads a record of encodeEnds.
 func (l *loader) ends(tag byte, r *reader) error {
-	id, p := r.ids()
+	id, p := readIDs(r)
 	g := l.m.groups.find(op.GroupID(id))
 	if g == nil || !l.m.keepsEnds(g) || uint16(p) >= g.partitions {
 		return damaged("ends of partition %d of group %d, which keeps none", p, id)
@@ -185,20 +185,20 @@ func (l *loader) ends(tag byte, r *reader) error {
 	defer l.m.ends.count(endsKey(g, p), e, 1)
 
 	if tag == tagTooLate {
-		e.tooLate, _ = r.u64(), r.u64()
+		e.tooLate, _ = r.U64(), r.U64()
 		return nil
 	}
 	if tag == tagEnds {
-		e.watermark, e.cancelled = op.Sequence(r.u64()), r.u64()
-		e.sweepAt, e.sweepKind, e.sweepFrom = delayTime(r.u64()), endSet(r.u8()), op.Sequence(r.u64())
-		if len(r.b) > 0 {
-			e.rising, e.risingFrom = op.Sequence(r.u64()), delayTime(r.u64())
+		e.watermark, e.cancelled = op.Sequence(r.U64()), r.U64()
+		e.sweepAt, e.sweepKind, e.sweepFrom = delayTime(r.U64()), endSet(r.U8()), op.Sequence(r.U64())
+		if len(r.Rest) > 0 {
+			e.rising, e.risingFrom = op.Sequence(r.U64()), delayTime(r.U64())
 		}
-		r.bad = r.bad || e.sweepKind >= endKinds
+		r.Bad = r.Bad || e.sweepKind >= endKinds
 		return nil
 	}
-	for set := endSet(tag - tagEndSets); len(r.b) > 0 && !r.bad; {
-		x := keyValue{r.u64(), r.u64()}
+	for set := endSet(tag - tagEndSets); len(r.Rest) > 0 && !r.Bad; {
+		x := keyValue{r.U64(), r.U64()}
 		if e.sets[set].Has(x) {
 			return damaged("two ends of job %d of partition %d of group %d", x.Key, p, id)
 		}
@@ -321,14 +321,14 @@ func (g *group) encodeNames(p op.PartitionID, w *tableWriter) {
 
 // names reads a record with a tag from tagNameSets to below tagNamesEnd.
 func (l *loader) names(tag byte, r *reader) (err error) {
-	id, p := r.ids()
+	id, p := readIDs(r)
 	g, set := l.m.groups.find(op.GroupID(id)), nameSet(tag-tagNameSets)
 	if g == nil || !l.m.keepsEnds(g) || uint16(p) >= g.partitions {
 		return damaged("names in partition %d of group %d, which has none", p, id)
 	}
 	l.m.changeNames(g, p, func(n *names) {
-		for len(r.b) > 0 && !r.bad {
-			x := keyValue{r.u64(), r.u64()}
+		for len(r.Rest) > 0 && !r.Bad {
+			x := keyValue{r.U64(), r.U64()}
 			if n.sets[set].Has(x) {
 				err = damaged("a name is twice in partition %d of group %d", p, id)
 				return

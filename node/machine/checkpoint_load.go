@@ -53,16 +53,16 @@ func (m *Machine) LoadLogPiece(data []byte) error {
 	return eachRecord(data, func(tag byte, r *reader) error {
 		switch tag {
 		case tagLogHeader, tagLogHeaderDowntime, tagLogHeaderPaused, tagLogHeaderCredited:
-			m.number, m.epoch = op.Number(r.u64()), op.Epoch(r.u32())
-			m.logTime, m.dedup.accepts = op.LogMillis(r.u64()), r.u64()
+			m.number, m.epoch = op.Number(r.U64()), op.Epoch(r.U32())
+			m.logTime, m.dedup.accepts = op.LogMillis(r.U64()), r.U64()
 			if tag != tagLogHeader {
-				m.delays.downtime = op.LogMillis(r.u64())
+				m.delays.downtime = op.LogMillis(r.U64())
 			}
 			if tag == tagLogHeaderPaused || tag == tagLogHeaderCredited {
-				m.shared.paused = op.LogMillis(r.u64())
+				m.shared.paused = op.LogMillis(r.U64())
 			}
 			if tag == tagLogHeaderCredited {
-				m.delays.credited = op.LogMillis(r.u64())
+				m.delays.credited = op.LogMillis(r.U64())
 			}
 			l.hasHeader = true
 		case tagPartition, tagTrimmed, tagGaps, tagManyGaps, tagPrioritized, tagSalted:
@@ -87,7 +87,7 @@ func (m *Machine) LoadLogPiece(data []byte) error {
 			l.got[PieceLog][1]++
 			return l.timetable(tag, r)
 		case tagLogEnd:
-			l.want[PieceLog], l.ended[PieceLog] = [2]uint64{r.u64(), r.u64()}, true
+			l.want[PieceLog], l.ended[PieceLog] = [2]uint64{r.U64(), r.U64()}, true
 		default:
 			return damaged("record %d in a log checkpoint", tag)
 		}
@@ -108,8 +108,8 @@ func (m *Machine) LoadCursorPiece(data []byte) error {
 			return l.entry(r, tag, 0)
 		case tagLedgerEntryTime:
 			l.got[PieceCursor][1]++
-			first := r.u64()
-			return l.entry(r, r.u8(), first)
+			first := r.U64()
+			return l.entry(r, r.U8(), first)
 		case tagDeferred:
 			l.got[PieceCursor][1]++
 			return l.deferred(r)
@@ -120,7 +120,7 @@ func (m *Machine) LoadCursorPiece(data []byte) error {
 			l.got[PieceCursor][1]++
 			return l.table(r)
 		case tagCursorEnd:
-			l.want[PieceCursor], l.ended[PieceCursor] = [2]uint64{r.u64(), r.u64()}, true
+			l.want[PieceCursor], l.ended[PieceCursor] = [2]uint64{r.U64(), r.U64()}, true
 		default:
 			if t := tableOfTag(tag); t != nil {
 				l.got[PieceCursor][1]++
@@ -134,16 +134,16 @@ func (m *Machine) LoadCursorPiece(data []byte) error {
 
 // eachRecord calls f for each record of a piece. f must read all of it.
 func eachRecord(data []byte, f func(tag byte, r *reader) error) error {
-	for all := (reader{b: data}); len(all.b) > 0; {
-		tag := all.u8()
-		r := reader{b: all.take(int(all.u32()))}
-		if all.bad {
+	for all := (reader{Rest: data}); len(all.Rest) > 0; {
+		tag := all.U8()
+		r := reader{Rest: all.Take(int(all.U32()))}
+		if all.Bad {
 			return damaged("a record is cut short")
 		}
 		if err := f(tag, &r); err != nil {
 			return err
 		}
-		if r.bad || len(r.b) > 0 {
+		if r.Bad || len(r.Rest) > 0 {
 			return damaged("record %d has a wrong length", tag)
 		}
 	}
@@ -158,26 +158,26 @@ func (l *loader) partition(tag byte, r *reader) error {
 	var f front
 	var salts jobid.Partition
 	if tag == tagSalted {
-		salts, tag = readSalts(r), r.u8()
+		salts, tag = readSalts(r), r.U8()
 	}
 	if tag == tagPrioritized {
-		prioritized, tag = op.Sequence(r.u64()), r.u8()
+		prioritized, tag = op.Sequence(r.U64()), r.U8()
 	}
 	if tag == tagGaps {
 		var ok bool
-		gaps, ok = op.DecodeGaps(r.take(int(r.u16()) * op.GapSize))
-		r.bad = r.bad || !ok
+		gaps, ok = op.DecodeGaps(r.Take(int(r.U16()) * op.GapSize))
+		r.Bad = r.Bad || !ok
 	}
 	if tag == tagManyGaps {
-		gaps = op.Gaps(r.take(int(min(r.u32(), op.ManyGapsMax+1)) * op.GapSize))
-		r.bad = r.bad || !gaps.Within(op.Gap{Last: math.MaxUint64})
+		gaps = op.Gaps(r.Take(int(min(r.U32(), op.ManyGapsMax+1)) * op.GapSize))
+		r.Bad = r.Bad || !gaps.Within(op.Gap{Last: math.MaxUint64})
 	}
 	if tag != tagPartition {
-		f = front{op.Sequence(r.u64()), r.u8() == 1}
+		f = front{op.Sequence(r.U64()), r.U8() == 1}
 	}
 
 	topics := &l.m.topics
-	id, p := r.ids()
+	id, p := readIDs(r)
 	key := partitionKey{op.TopicID(id), p}
 	t, dlq := topics.find(key.topic)
 	if t == nil || !t.stores(p) {
@@ -187,12 +187,12 @@ func (l *loader) partition(tag byte, r *reader) error {
 	if part.last != 0 {
 		return damaged("two positions of partition %d of topic %d", p, id)
 	}
-	part.last, part.timestamp = op.Sequence(r.u64()), r.u64()
-	part.bytes, part.plain = r.u64(), r.u64()
-	part.purged, part.prioritized = op.Sequence(r.u64()), prioritized
-	n := r.u32()
+	part.last, part.timestamp = op.Sequence(r.U64()), r.U64()
+	part.bytes, part.plain = r.U64(), r.U64()
+	part.purged, part.prioritized = op.Sequence(r.U64()), prioritized
+	n := r.U32()
 	inRange := part.last != 0 && max(part.purged, f.trimmed, prioritized) <= part.last
-	rangesFillRecord := uint64(n)*16 == uint64(len(r.b))
+	rangesFillRecord := uint64(n)*16 == uint64(len(r.Rest))
 	if !inRange || !rangesFillRecord {
 		return damaged("position of partition %d of topic %d", p, id)
 	}
@@ -209,7 +209,7 @@ func (l *loader) partition(tag byte, r *reader) error {
 		topics.setFront(key, f)
 	}
 	for range n {
-		if !topics.loadMark(key, part, seqRange{op.Sequence(r.u64()), op.Sequence(r.u64())}) {
+		if !topics.loadMark(key, part, seqRange{op.Sequence(r.U64()), op.Sequence(r.U64())}) {
 			return damaged("marks of partition %d of topic %d", p, id)
 		}
 	}
@@ -220,10 +220,10 @@ func (l *loader) dedupWindow(r *reader, hasUser bool) error {
 	table := &l.m.dedup
 	user, runs := uint32(0), table.runs
 	if hasUser {
-		user = r.u32()
+		user = r.U32()
 	}
-	producer := r.u64()
-	id, p := r.ids()
+	producer := r.U64()
+	id, p := readIDs(r)
 	key := l.m.topics.producerKey(producer, op.TopicID(id), p)
 	t, dlq := l.m.topics.find(key.topic)
 	takesPublishes := t != nil && dlq == 0 && uint16(p) < t.partitionCount
@@ -234,10 +234,10 @@ func (l *loader) dedupWindow(r *reader, hasUser bool) error {
 	part := l.m.partitionForAppend(t, 0, partitionKey{key.topic, p})
 	n, w := table.windows.Get()
 	*w = dedupWindow{producerKey: key, user: user}
-	w.last, w.order, w.active = r.u64(), r.u64(), op.LogMillis(r.u64())
+	w.last, w.order, w.active = r.U64(), r.U64(), op.LogMillis(r.U64())
 	covered := uint64(0)
-	for range r.u16() {
-		x := run{op.Sequence(r.u64()), op.Epoch(r.u32()), r.u32()}
+	for range r.U16() {
+		x := run{op.Sequence(r.U64()), op.Epoch(r.U32()), r.U32()}
 		if x.count == 0 || x.count > wire.DedupWindow {
 			return damaged("window of producer %d in partition %d of topic %d", producer, p, id)
 		}
@@ -260,16 +260,16 @@ func (l *loader) dedupWindow(r *reader, hasUser bool) error {
 }
 
 func (l *loader) cursor(r *reader) error {
-	id, p := r.ids()
+	id, p := readIDs(r)
 	g := l.m.groups.find(op.GroupID(id))
 	if g == nil || uint16(p) >= g.partitions {
 		return damaged("cursor of partition %d of group %d, which is not in the metadata", p, id)
 	}
-	v := cursor{next: op.Sequence(r.u64()), start: int64(r.u64())}
-	v.delivered, v.dropped = r.u64(), r.u64()
-	v.dlq, v.quarantined = r.u64(), r.u64()
-	v.retries = r.u64()
-	entries := r.u32()
+	v := cursor{next: op.Sequence(r.U64()), start: int64(r.U64())}
+	v.delivered, v.dropped = r.U64(), r.U64()
+	v.dlq, v.quarantined = r.U64(), r.U64()
+	v.retries = r.U64()
+	entries := r.U32()
 	c := g.cursors.Find(p)
 	counted := v.delivered | v.dropped | v.dlq | v.quarantined | v.retries | uint64(entries)
 	onlyStarted := counted == 0 && v.start >= 0 && v.next == op.Sequence(v.start)+1
@@ -289,7 +289,7 @@ func (l *loader) cursor(r *reader) error {
 }
 
 func (l *loader) entry(r *reader, tag byte, first uint64) error {
-	id, p := r.ids()
+	id, p := readIDs(r)
 	g := l.m.groups.find(op.GroupID(id))
 	if g == nil || uint16(p) >= g.partitions {
 		return damaged("entry of partition %d of group %d, which is not in the metadata", p, id)
@@ -300,19 +300,19 @@ func (l *loader) entry(r *reader, tag byte, first uint64) error {
 	}
 	n, e := l.m.ledger.Get()
 	*e = ledgerEntry{group: g.id, partition: p, first: first}
-	e.seq, e.delivery = op.Sequence(r.u64()), op.DeliveryID(r.u64())
-	e.holder, e.due = r.u64(), r.u64()
-	e.attempts, e.failures = r.u16(), r.u16()
-	bits := r.u8()
+	e.seq, e.delivery = op.Sequence(r.U64()), op.DeliveryID(r.U64())
+	e.holder, e.due = r.U64(), r.U64()
+	e.attempts, e.failures = r.U16(), r.U16()
+	bits := r.U8()
 	e.state, e.marks = DeliveryState(bits&^marksAll), bits&marksAll
 	if e.state > DeliveryDead || e.marks != 0 && g.shared == nil {
 		return damaged("entry %d of partition %d of group %d", e.seq, p, id)
 	}
 	switch tag {
 	case tagLedgerEntryText:
-		l.m.ledger.texts.set(c, e, r.take(int(r.u8())))
+		l.m.ledger.texts.set(c, e, r.Take(int(r.U8())))
 	case tagLedgerEntryLongText:
-		l.m.ledger.texts.set(c, e, r.take(int(r.u16())))
+		l.m.ledger.texts.set(c, e, r.Take(int(r.U16())))
 	}
 	if e.marks&markCancelled != 0 {
 		l.m.ledger.cancelled.Add(e.cancelPair())
@@ -355,7 +355,7 @@ func (l *loader) finish() error {
 	}
 	l.finishIDs()
 	l.finishTimes()
-	l.finishWorkflows()
+	l.m.workflows.FinishLoad()
 	for _, g := range l.m.groups.byID {
 		if g == nil {
 			continue

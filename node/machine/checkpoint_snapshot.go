@@ -117,34 +117,34 @@ func (g *group) encode(b []byte) []byte {
 // LoadMetadata loads a snapshot into a new Machine.
 func (m *Machine) LoadMetadata(data []byte) error {
 	m.loading = true
-	r := &reader{b: data}
-	v := r.u8()
+	r := &reader{Rest: data}
+	v := r.U8()
 	if v == 0 || v > snapshotVersion {
 		return damaged("metadata snapshot of version %d", v)
 	}
-	m.mutation = r.u64()
+	m.mutation = r.U64()
 	m.settings = op.Settings{
-		DeliveryMaxAttempts: r.u16(), RetryBackoffBaseMs: r.u32(), RetryBackoffMaxMs: r.u32(),
-		PartitionDefaultCount: r.u16(), MaxTopics: r.u16(), ProducerWindowBytes: r.u64(),
+		DeliveryMaxAttempts: r.U16(), RetryBackoffBaseMs: r.U32(), RetryBackoffMaxMs: r.U32(),
+		PartitionDefaultCount: r.U16(), MaxTopics: r.U16(), ProducerWindowBytes: r.U64(),
 	}
 	if v > 1 {
-		m.settings.Version, m.settings.SegmentMaxBytes = r.u8(), r.u32()
+		m.settings.Version, m.settings.SegmentMaxBytes = r.U8(), r.U32()
 	}
-	m.groups.floor = epochs{r.u32(), r.u32(), op.OwnershipEpoch(r.u64())}
-	m.groups.lastID = op.GroupID(r.u16())
-	pairs := int(r.u16())
+	m.groups.floor = epochs{r.U32(), r.U32(), op.OwnershipEpoch(r.U64())}
+	m.groups.lastID = op.GroupID(r.U16())
+	pairs := int(r.U16())
 	if pairs > wire.MaxTopicPairs {
 		return damaged("%d topics", pairs)
 	}
 	for pair := range pairs {
-		if r.bad {
+		if r.Bad {
 			break
 		}
-		bits := r.u8()
+		bits := r.U8()
 		if bits&^(hasOverrides|hasMore|hasGeneration) != topicPresent {
 			free := freeID{}
 			if bits == topicFree {
-				free = freeID{since: r.u64(), name: r.u32()}
+				free = freeID{since: r.U64(), name: r.U32()}
 			}
 			m.topics.set(pair, nil)
 			m.topics.free.add(pair, free)
@@ -152,43 +152,43 @@ func (m *Machine) LoadMetadata(data []byte) error {
 		}
 		generation := op.Generation(0)
 		if bits&hasGeneration != 0 {
-			generation = op.Generation(r.u64())
+			generation = op.Generation(r.U64())
 		}
-		t := &topic{generation: generation, partitionCount: r.u16(), createdEpoch: op.Epoch(r.u32())}
-		t.name = string(r.take(int(r.u8())))
-		t.overrides = r.overrides(bits)
+		t := &topic{generation: generation, partitionCount: r.U16(), createdEpoch: op.Epoch(r.U32())}
+		t.name = string(r.Take(int(r.U8())))
+		t.overrides = readOverrides(r, bits)
 		if bits&hasMore != 0 {
-			t.serial = r.u64()
-			t.deadLetterTopic = string(r.take(int(r.u8())))
-			t.attributes = op.Attributes(r.take(int(r.u16())))
-			r.bad = r.bad || !t.attributes.Valid()
+			t.serial = r.U64()
+			t.deadLetterTopic = string(r.Take(int(r.U8())))
+			t.attributes = op.Attributes(r.Take(int(r.U16())))
+			r.Bad = r.Bad || !t.attributes.Valid()
 		}
 		_, twice := m.topics.byName[t.name]
 		partitionsFit := t.partitionCount > 0 && t.partitionCount <= wire.MaxPartitions
 		nameIsNew := t.name != "" && !twice
-		if r.bad || !partitionsFit || !nameIsNew {
+		if r.Bad || !partitionsFit || !nameIsNew {
 			return damaged("topic %d", sourceID(pair))
 		}
 		m.topics.add(pair, t)
 	}
-	for range r.u16() {
+	for range r.U16() {
 		if err := m.loadGroup(r); err != nil {
 			return err
 		}
 	}
-	if r.bad || len(r.b) > 0 {
+	if r.Bad || len(r.Rest) > 0 {
 		return damaged("metadata snapshot is cut short or too long")
 	}
 	return nil
 }
 
 func (m *Machine) loadGroup(r *reader) error {
-	g := &group{id: op.GroupID(r.u16()), topic: op.TopicID(r.u16()), startPolicy: r.u8()}
-	g.membershipEpoch, g.assignmentEpoch, g.holdUntil = r.u32(), r.u32(), op.LogMillis(r.u64())
-	g.name = string(r.take(int(r.u8())))
-	g.overrides = r.overrides(g.startPolicy)
+	g := &group{id: op.GroupID(r.U16()), topic: op.TopicID(r.U16()), startPolicy: r.U8()}
+	g.membershipEpoch, g.assignmentEpoch, g.holdUntil = r.U32(), r.U32(), op.LogMillis(r.U64())
+	g.name = string(r.Take(int(r.U8())))
+	g.overrides = readOverrides(r, g.startPolicy)
 	if g.startPolicy&isIdle != 0 {
-		g.idleSince = op.LogMillis(r.u64())
+		g.idleSince = op.LogMillis(r.U64())
 	}
 	if g.startPolicy&isShared != 0 {
 		g.shared = m.newShared(g.startPolicy&isByKey != 0)
@@ -201,7 +201,7 @@ func (m *Machine) loadGroup(r *reader) error {
 	_, twice := m.groups.byName[g.name]
 	idIsNew := g.id != 0 && m.groups.find(g.id) == nil
 	nameIsNew := g.name != "" && !twice
-	if r.bad || t == nil || !idIsNew || !nameIsNew {
+	if r.Bad || t == nil || !idIsNew || !nameIsNew {
 		return damaged("group %d", g.id)
 	}
 	g.partitions = t.partitionCount
@@ -287,20 +287,20 @@ func (w *ownership) bits() byte {
 
 // loadMembers reads what appendMembers has appended.
 func (g *group) loadMembers(r *reader) error {
-	members, most := int(r.u8()), olderMaxMembers
+	members, most := int(r.U8()), olderMaxMembers
 	wide := members == wideMembers
 	if wide {
-		members, most = int(r.u16()), maxMembers
+		members, most = int(r.U16()), maxMembers
 	}
 	if members > most {
 		return damaged("group %d", g.id)
 	}
 	for last := op.MemberID(0); members > 0; members-- {
-		id := op.MemberID(r.u64())
+		id := op.MemberID(r.U64())
 		if id <= last {
 			return damaged("members of group %d", g.id)
 		}
-		g.roster.add(id, wide && r.u8() == 1)
+		g.roster.add(id, wide && r.U8() == 1)
 		last = id
 	}
 
@@ -311,7 +311,7 @@ func (g *group) loadMembers(r *reader) error {
 	} else {
 		g.readOwners(r, list)
 	}
-	if r.bad {
+	if r.Bad {
 		return damaged("owners of group %d", g.id)
 	}
 	g.count(list)
@@ -322,27 +322,27 @@ func (g *group) loadMembers(r *reader) error {
 // readOwners reads the owners of the narrow layout.
 func (g *group) readOwners(r *reader, list []ownership) {
 	member := func() op.MemberID {
-		i := int(r.u8())
+		i := int(r.U8())
 		if i < len(g.members()) {
 			return g.members()[i]
 		}
-		r.bad = r.bad || i != noMember
+		r.Bad = r.Bad || i != noMember
 		return 0
 	}
 	for p := range list {
-		list[p] = ownership{epoch: op.OwnershipEpoch(r.u64()), owner: member(), target: member(), revoking: r.u8() == ownerRevoking}
+		list[p] = ownership{epoch: op.OwnershipEpoch(r.U64()), owner: member(), target: member(), revoking: r.U8() == ownerRevoking}
 	}
 }
 
 // readRuns reads the owners of the wide layout.
 func readRuns(r *reader, list []ownership) {
 	p := 0
-	for range r.u16() {
-		end := int(r.u16())
-		w := ownership{epoch: op.OwnershipEpoch(r.u64()), owner: op.MemberID(r.u64()), target: op.MemberID(r.u64())}
-		bits := r.u8()
+	for range r.U16() {
+		end := int(r.U16())
+		w := ownership{epoch: op.OwnershipEpoch(r.U64()), owner: op.MemberID(r.U64()), target: op.MemberID(r.U64())}
+		bits := r.U8()
 		if end <= p || end > len(list) || bits > ownerAway {
-			r.bad = true
+			r.Bad = true
 			return
 		}
 		w.revoking = bits == ownerRevoking
@@ -351,7 +351,7 @@ func readRuns(r *reader, list []ownership) {
 			list[p] = w
 		}
 	}
-	r.bad = r.bad || p < len(list)
+	r.Bad = r.Bad || p < len(list)
 }
 
 // snapshotting encodes the metadata as it was at BeginSnapshot, in pieces,

@@ -4,7 +4,10 @@ package machine
 // its own type, so that the compiler refuses to mix them. op.LogMillis is a log
 // time, or a span in any of them.
 
-import "github.com/mortarmq/mortarmq/node/op"
+import (
+	"github.com/mortarmq/mortarmq/node/internal/workflows"
+	"github.com/mortarmq/mortarmq/node/op"
+)
 
 // never is later than any due time, on each clock.
 const never = 1 << 62
@@ -34,7 +37,7 @@ type retryTime uint64
 
 // forever is the deadline of a wait that has none. Unlike never, it fits into
 // the pair of a subqueue. Its value is in checkpoints.
-const forever retryTime = 1 << 55
+const forever = retryTime(workflows.Forever)
 
 func (t retryTime) add(span op.LogMillis) retryTime { return t + retryTime(span) }
 

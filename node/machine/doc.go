@@ -12,8 +12,11 @@
 //
 // The files topic_* have what belongs to a topic, and group_* what belongs to a
 // group. For shared groups, queue_* order and lease the jobs, and job_* follow
-// single ones. workflow* have their steps and children. checkpoint_* save and
-// load the state, and view_* read it.
+// single ones. checkpoint_* save and load the state, and view_* read it.
+//
+// Two parts of the state have their own packages below node/internal: workflows
+// has steps, children and hooks, and recorder has histories. workflow.go and
+// history.go call them, and host.go has all that they may do in return.
 //
 // # The life of a message
 //

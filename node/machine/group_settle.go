@@ -15,7 +15,7 @@ const DelayMillisMax = 24 * 60 * 60 * 1000
 // the message, even after the lease has run out.
 func (m *Machine) ack(o *op.Op, res *Result) {
 	g, n := m.findDelivery(o, res)
-	if n == 0 || workflowsOf(m).restarts.Len() > 0 && m.restartsForSignals(g, m.ledger.At(n), res) {
+	if n == 0 || m.restartsForSignals(g.job(o.Partition, o.Sequence), res) {
 		return
 	}
 	c := m.changeCursor(g, o.Partition)

@@ -21,7 +21,7 @@ func (m *Machine) changeJobs(o *op.Op, res *Result) {
 		res.refuse(wire.CodeQuotaExceeded, textAheadMax)
 		return
 	}
-	if o.Kind == op.KindCancel && o.Jobs() > 1 && m.View().HooksAreFull() && m.mayHaveOnCancel(g, o.Partition, o.JobAt(0)) {
+	if o.Kind == op.KindCancel && o.Jobs() > 1 && m.View().HooksAreFull() && m.workflows.MayHaveOnCancel(g.job(o.Partition, o.JobAt(0))) {
 		res.refuse(wire.CodeQuotaExceeded, TextHooksMax)
 		return
 	}
@@ -35,7 +35,7 @@ func (m *Machine) changeJobs(o *op.Op, res *Result) {
 		j, ok := m.View().Job(g.id, o.Partition, seq, m.logTime)
 		switch {
 		case j.State == wire.JobDead && o.Kind == op.KindCancel && o.OnlyState() == wire.JobAny:
-			if !m.cancelDeadWorkflow(g, o.Partition, seq) {
+			if !m.workflows.CancelDeadWorkflow(g.job(o.Partition, seq)) {
 				continue
 			}
 		case !ok || !m.View().IsSelected(job, j.State, o.OnlyState()) || j.Cancelling:
@@ -85,10 +85,64 @@ func (m *Machine) cancel(g *group, p op.PartitionID, seq op.Sequence, cause endC
 }
 
 func (m *Machine) settleCancelled(g *group, p op.PartitionID, seq op.Sequence, cause endCause) {
-	m.hookCancel(g, p, seq, cause.reason(), Letter{})
+	m.workflows.HookCancel(g.job(p, seq), cause.reason(), Letter{})
 	m.settleAnywhere(g, p, seq).dropped++
 	g.ends(p).cancelled++
 	m.endJobs(g, p, endCancelled, seq, seq, cause)
+}
+
+// jobToCancel returns the job that a Cancel means. The leader names the current
+// job of a workflow, but a redrive may have come in between.
+func (m *Machine) jobToCancel(g *group, p op.PartitionID, seq op.Sequence) op.Sequence {
+	if job, isWorkflow := m.View().CurrentJob(g.job(p, seq)); isWorkflow && m.settings.Version >= op.VersionSeventh {
+		return job.Sequence
+	}
+	return seq
+}
+
+// cancelAffected cancels an unsettled job that the op does not name.
+func (m *Machine) cancelAffected(g *group, p op.PartitionID, seq op.Sequence, why wire.JobReason) {
+	m.cancel(g, p, seq, causeOf(why))
+	job := AffectedJob{Job: g.job(p, seq), Effect: EffectMarked}
+	if m.View().Settled(g.id, p, seq) {
+		job.Effect = EffectCancelled
+	}
+	m.workflows.Affected = append(m.workflows.Affected, job)
+}
+
+// cancelDead turns the end of a dead job into a cancel. Its dead letter would
+// start it again, so that goes too.
+func (m *Machine) cancelDead(g *group, p op.PartitionID, seq op.Sequence) {
+	kind, r, found := g.ends(p).find(seq)
+	if !found || kind != endDead {
+		return
+	}
+	letter := g.ends(p).letter(seq)
+	if !g.ends(p).isCancelledDead(seq) {
+		m.workflows.HookCancel(g.job(p, seq), wire.JobReasonCancelled, letter)
+	}
+	m.discardLetter(letter)
+	m.history.RecordEnd(g.job(p, seq), seq, wire.JobCancelled, wire.JobReasonCancelled)
+	m.changeEnds(g, p, func(e *ends) { e.remove(endDead, r) })
+	if m.settings.Version >= op.VersionSeventh && m.isLive(letter) {
+		// Purged letters are too scattered, or a worker has this one. Only
+		// a dead job names its letter, and is known while that is live.
+		m.recordEnd(g, p, endDead, seq, seq, causeOf(wire.JobReasonCancelled))
+		g.ends(p).setLetter(seq, letter)
+	} else {
+		m.recordEnd(g, p, endCancelled, seq, seq, causeOf(wire.JobReasonCancelled))
+	}
+}
+
+// discardLetter purges a dead letter, or cancels it in a named queue.
+func (m *Machine) discardLetter(l Letter) {
+	switch t, _ := m.topics.find(l.Topic); {
+	case !m.isLive(l):
+	case l.Topic.IsTwin():
+		m.purgeSelected(&op.Op{Cause: op.CauseSelected, Topic: l.Topic, Partition: l.Partition, Sequence: l.Sequence}, &Result{})
+	case m.defaultGroup(t) != nil:
+		m.cancelAffected(m.defaultGroup(t), l.Partition, l.Sequence, wire.JobReasonCancelled)
+	}
 }
 
 // settleAnywhere settles an unsettled job of a shared group, whether or not the

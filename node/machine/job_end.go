@@ -8,21 +8,37 @@ package machine
 // each jobTable once, and leave workflows and children to sweeps. The Skip ops
 // of a reset to a time come after that.
 
-import "github.com/mortarmq/mortarmq/node/op"
+import (
+	"github.com/mortarmq/mortarmq/internal/joboption"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// endStates has how each kind of end appears in a history, and to a workflow.
+// A buried job has no letter to redrive, so its workflow cannot go on.
+var endStates = [...]struct{ inHistory, inWorkflow wire.JobState }{
+	endCancelled: {wire.JobCancelled, wire.JobCancelled},
+	endDead:      {wire.JobDead, wire.JobDead},
+	endBuried:    {wire.JobDead, wire.JobCancelled},
+	endDone:      {wire.JobDone, wire.JobDone},
+	endSkipped:   {wire.JobForgotten, wire.JobCancelled},
+}
 
 // endJobs ends the jobs from first to last, which the caller has just settled
 // and counted. No subqueue is open. It does nothing in a partitioned group.
 // Only the last of them may be a workflow or a child (nextInWorkflow).
 func (m *Machine) endJobs(g *group, p op.PartitionID, kind endSet, first, last op.Sequence, cause endCause) {
-	historyOf(m).recorder.recordEnd(g, p, kind, first, last, cause.reason())
+	if m.history.HasTerms {
+		m.history.RecordEnd(g.job(p, first), last, endStates[kind].inHistory, cause.reason())
+	}
 	if m.names.Jobs > 0 {
 		m.freeNames(g, p, first, last)
 	}
 	if e := g.ends(p); e != nil && e.isException(kind, first) {
 		m.recordEnd(g, p, kind, first, last, cause)
 	}
-	if lane := workflowsOf(m).laneOf(g, p); lane != 0 {
-		m.endInWorkflow(jobRef{lane, last}, kind, cause.reason())
+	if m.workflows.HasLane(g.id, p) {
+		m.workflows.EndJob(g.job(p, last), endStates[kind].inWorkflow, cause.reason())
 	}
 }
 
@@ -34,18 +50,22 @@ func (m *Machine) endDeadJob(g *group, o *op.Op, a *Append, d death) {
 	} else if m.keepsEnds(g) {
 		m.endJobs(g, o.Partition, endDead, o.Sequence, o.Sequence, d.cause)
 		m.keepDeadName(g, JobPlace{o.Partition, o.Sequence}, d.name)
-		m.noteFormerName(g, JobPlace{o.Partition, o.Sequence}, d.name)
+		job := g.job(o.Partition, o.Sequence)
+		if m.workflows.HasLane(g.id, o.Partition) {
+			m.workflows.NoteFormerName(job, hashOfAnyName(d.name))
+		}
 		t, _ := m.topics.find(a.Topic)
-		g.ends(o.Partition).setLetter(o.Sequence, Letter{a.Topic, a.Partition, a.Sequence, t.serial})
-		m.hookDeath(g, o, d.cause.reason())
+		g.ends(o.Partition).setLetter(o.Sequence, Letter{Topic: a.Topic, Partition: a.Partition, Sequence: a.Sequence, Serial: t.serial})
+		if m.hasWorkflows(g) && joboption.OnDead.In(o.Headers) != nil {
+			m.workflows.HookDeath(job, d.cause.reason(), g.ends(o.Partition).letter(o.Sequence))
+		}
 	}
 }
 
 // endJobsByReset ends all jobs of a partition whose cursor was reset. Those
 // from its next on begin again.
 func (m *Machine) endJobsByReset(g *group, p op.PartitionID) {
-	m.keepLaneSalts(g, p)
-	workflowsOf(m).closeLane(g, p)
+	m.workflows.CloseLane(g.id, p)
 	for _, t := range g.tables() {
 		if t.reset != nil {
 			t.reset(m, g, p)
@@ -57,8 +77,7 @@ func (m *Machine) endJobsByReset(g *group, p op.PartitionID) {
 // topic.
 func (m *Machine) endJobsByDeletion(g *group) {
 	for p := range op.PartitionID(g.partitions) {
-		m.keepLaneSalts(g, p)
-		workflowsOf(m).closeLane(g, p)
+		m.workflows.CloseLane(g.id, p)
 	}
 	for _, t := range g.tables() {
 		if t.remove != nil {
@@ -71,7 +90,7 @@ func (m *Machine) endJobsByDeletion(g *group) {
 // late ack still counts. But the job gives up its name at once, so that the
 // next one need not wait for the dead letter.
 func (m *Machine) noteDying(g *group, e *ledgerEntry) {
-	if e.marks&markCancelled != 0 && m.mayHaveOnCancel(g, e.partition, e.seq) {
+	if e.marks&markCancelled != 0 && m.workflows.MayHaveOnCancel(e.job()) {
 		return // this op ends it as cancelled, and its hook needs the name
 	}
 	if m.keepsCauses(g) {

@@ -216,22 +216,14 @@ func (e *ends) forgetName(seq op.Sequence) {
 	changeText(&e.sets[detailName], seq, e.deadName(seq, &buf), (*pairSet).Remove)
 }
 
-// Letter is the place of a dead letter. The zero value names none.
-type Letter struct {
-	Topic     op.TopicID
-	Partition op.PartitionID
-	Sequence  op.Sequence
-	serial    uint64 // of Topic
-}
-
 func (e *ends) setLetter(seq op.Sequence, l Letter) {
 	e.sets[detailLetter].Add(keyValue{uint64(seq), uint64(l.Topic)<<sequenceBits | uint64(l.Sequence)})
-	e.sets[detailLetterTopic].Add(keyValue{uint64(seq), l.serial<<16 | uint64(l.Partition)})
+	e.sets[detailLetterTopic].Add(keyValue{uint64(seq), l.Serial<<16 | uint64(l.Partition)})
 }
 
 func (e *ends) letter(seq op.Sequence) Letter {
 	place, topic := e.detail(detailLetter, seq), e.detail(detailLetterTopic, seq)
-	return Letter{op.TopicID(place >> sequenceBits), op.PartitionID(topic), op.Sequence(place % (1 << sequenceBits)), topic >> 16}
+	return Letter{Topic: op.TopicID(place >> sequenceBits), Partition: op.PartitionID(topic), Sequence: op.Sequence(place % (1 << sequenceBits)), Serial: topic >> 16}
 }
 
 // aheadFrom returns the first range of ahead that ends at seq or above. e may

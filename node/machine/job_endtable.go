@@ -191,19 +191,19 @@ func (m *Machine) keepFinished(g *group) op.LogMillis {
 // isKnown reports whether the end of a run is still to be told at a delay time.
 func (m *Machine) isKnown(g *group, p op.PartitionID, kind endSet, r endRun, keep op.LogMillis, now delayTime) bool {
 	switch {
-	case now < r.at.add(keep), m.hasHooks(g, p, r):
+	case now < r.at.add(keep), m.workflows.HasLane(g.id, p) && m.workflows.HasHooks(g.job(p, r.first), r.last):
 		return true
 	case kind == endDead:
 		return m.isLive(g.ends(p).letter(r.last))
 	}
 	// Its publisher knows a retried workflow by no other job.
-	return kind == endBuried && m.settings.Version >= op.VersionSeventh && m.isWorkflowID(g, p, r.last)
+	return kind == endBuried && m.settings.Version >= op.VersionSeventh && m.workflows.IsWorkflowID(g.job(p, r.last))
 }
 
 // isStored reports whether the record of a dead letter still exists.
 func (m *Machine) isStored(l Letter) bool {
 	t, _ := m.topics.find(l.Topic)
-	return t != nil && t.serial == l.serial && m.View().NextKept(l.Topic, l.Partition, l.Sequence) == l.Sequence
+	return t != nil && t.serial == l.Serial && m.View().NextKept(l.Topic, l.Partition, l.Sequence) == l.Sequence
 }
 
 // isLive reports whether a dead letter can be redriven.
@@ -320,8 +320,9 @@ func (m *Machine) recordRedriven(o *op.Op, res *Result) {
 	}
 	m.nameRetried(o, res)
 	isSuccessor := a.Topic == g.topic && a.Partition == from.Partition
-	if isSuccessor {
-		m.continueWorkflow(g, JobPlace{from.Partition, from.Sequence}, a.Sequence)
+	if isSuccessor && m.hasWorkflows(g) {
+		var name nameBuffer
+		m.workflows.Redrive(from, a.Sequence, hashOfAnyName(g.ends(from.Partition).deadName(from.Sequence, &name)))
 	}
 	m.changeEnds(g, from.Partition, func(e *ends) {
 		e.sets[endDead].Remove(r.pair())

@@ -85,7 +85,7 @@ func TestBacklogWithHooks(t *testing.T) {
 	}
 	l.must(l.answer(op.KindAck, l.start(l.next(l.parents))))
 	rows := 0
-	for _, table := range workflowsOf(l.m).stored() {
+	for _, table := range l.m.workflows.Stored() {
 		rows += table.Len()
 	}
 	l.want("rows", rows, 1)

@@ -103,11 +103,10 @@ func (m *Machine) signalPublished(o *op.Op, job op.Origin, res *Result) bool {
 	if len(o.Workflow) == 0 {
 		return true
 	}
-	x := workflowOp{WorkflowChange: o.WorkflowChange(), m: m, t: workflowsOf(m), res: res}
-	x.Job = job
-	if x.findWorkflow() {
-		x.signal()
-	}
+	c := o.WorkflowChange()
+	c.Job = job
+	m.appended = *res
+	m.answer(m.workflows.Signal(c), res)
 	if res.Code != wire.CodeOK {
 		// A producer repeats a PUB that exceeds a quota, so one full workflow
 		// would hold up the jobs of all other names.
@@ -125,7 +124,7 @@ func (v View) FollowsCancel(id op.GroupID, job JobPlace) bool {
 
 // awaitsHook reports whether a job of a name is on hold for an on_cancel hook.
 func (m *Machine) awaitsHook(g *group, job JobPlace, name []byte) bool {
-	return m.View().FollowsCancel(g.id, job) && workflowsOf(m).hooks.byName[hookedName{g.id, hashName(name)}] > 0
+	return m.View().FollowsCancel(g.id, job) && m.workflows.HasHookNamed(g.id, hashName(name))
 }
 
 // releaseAfterHook lets a job start that has waited for a hook of its name.
@@ -142,7 +141,7 @@ func (m *Machine) releaseAfterHook(g *group, hash uint64) {
 			var buf nameBuffer
 			job := op.Origin{Group: g.id, Partition: op.PartitionID(p), Sequence: op.Sequence(x.Value)}
 			m.takeTurns(g, n.nameOf(job.Sequence, &buf))
-			workflowsOf(m).affected = append(workflowsOf(m).affected, AffectedJob{job, EffectReleased})
+			m.workflows.Affected = append(m.workflows.Affected, AffectedJob{Job: job, Effect: EffectReleased})
 		}
 	}
 }

@@ -2,13 +2,13 @@ package machine
 
 import (
 	"bytes"
-	"crypto/sha256"
 	"encoding/binary"
 	"iter"
 	"math"
 
 	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/node/internal/limits"
+	"github.com/mortarmq/mortarmq/node/internal/workflows"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -55,11 +55,15 @@ const (
 
 func textKey(seq op.Sequence, word int) uint64 { return uint64(seq)<<wordBits | uint64(word) }
 
-// hashName finds the jobs that may have a name. It is cryptographic, so that no
-// publisher can make many names collide.
-func hashName(name []byte) uint64 {
-	sum := sha256.Sum256(name)
-	return binary.BigEndian.Uint64(sum[:])
+// hashName finds the jobs that may have a name.
+func hashName(name []byte) uint64 { return workflows.HashName(name) }
+
+// hashOfAnyName is hashName, or 0 for a job without a name.
+func hashOfAnyName(name []byte) uint64 {
+	if len(name) == 0 {
+		return 0
+	}
+	return hashName(name)
 }
 
 // nameBuffer has room for any name.

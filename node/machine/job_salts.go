@@ -10,6 +10,8 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/node/internal/jobid"
+	"github.com/mortarmq/mortarmq/node/internal/table"
+	"github.com/mortarmq/mortarmq/node/internal/workflows"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -30,7 +32,7 @@ const tagSalted byte = 210
 // turn. After a restore it visits each partition, which JobID does not.
 func (v View) Salts(id op.TopicID) *jobid.Salts {
 	salts := v.m.topics.saltsOf(id)
-	if eras := v.m.erasOf(id); len(eras) > 0 {
+	if eras := v.m.workflows.Eras(id); len(eras) > 0 {
 		return salts.WithEras(eras)
 	}
 	return salts
@@ -39,8 +41,8 @@ func (v View) Salts(id op.TopicID) *jobid.Salts {
 // JobID returns the id of a job, which a restore does not change if its
 // partition has a lane. tag is the JobTag that its topic has today.
 func (v View) JobID(tag wire.JobTag, topic op.TopicID, p op.PartitionID, seq op.Sequence) wire.JobID {
-	if t := workflowsOf(v.m); t.eras.Len() > 0 && tag != 0 {
-		tag = cmp.Or(t.firstTag(jobRef{v.m.laneOfTopic(topic, p), seq}), tag)
+	if t := &v.m.workflows; t.HasLanes() && tag != 0 && t.WasRestored() {
+		tag = cmp.Or(t.FirstTag(topic, p, seq), tag)
 	}
 	return v.m.topics.saltsOf(topic).ID(tag, p, seq)
 }
@@ -53,8 +55,7 @@ func (v View) IsJobID(tag wire.JobTag, topic op.TopicID, id wire.JobID) bool {
 	if salts.Matches(tag, id) {
 		return true
 	}
-	job := jobRef{v.m.laneOfTopic(topic, op.PartitionID(id.Partition)), op.Sequence(id.Sequence)}
-	return job.seq <= sequenceMask && salts.Matches(workflowsOf(v.m).firstTag(job), id)
+	return salts.Matches(v.m.workflows.FirstTag(topic, op.PartitionID(id.Partition), op.Sequence(id.Sequence)), id)
 }
 
 func (t *topicTable) saltsOf(id op.TopicID) *jobid.Salts {
@@ -101,7 +102,6 @@ func (m *Machine) saltAppended(h *op.Header, a *Append) {
 // be told. Dead jobs, workflows and children outlive their records.
 func (m *Machine) oldestWithID(readers []op.GroupID, key partitionKey) op.Sequence {
 	oldest := m.View().FirstSeq(key.topic, key.partition)
-	t := workflowsOf(m)
 	m.work.Visit(len(readers) / entriesPerVisit)
 	for _, id := range readers {
 		g := m.groups.find(id)
@@ -110,81 +110,30 @@ func (m *Machine) oldestWithID(readers []op.GroupID, key partitionKey) op.Sequen
 				oldest = min(oldest, dead.first)
 			}
 		}
-		lane := t.laneOf(g, key.partition)
-		if first := t.workflows.nextJob(jobRef{lane: lane}); first != 0 {
-			oldest = min(oldest, first)
-		}
-		if first := t.nextChild(jobRef{lane: lane}); first != 0 {
+		if first := m.workflows.OldestMember(id, key.partition); first != 0 {
 			oldest = min(oldest, first)
 		}
 	}
 	return oldest
 }
 
-// saltRow is the salt of some jobs of a closed lane.
-type saltRow struct{ salt jobid.Salt }
-
-func (s saltRow) append(b []byte) []byte { return putSalt(b, s.salt) }
-
-func (saltRow) read(r *reader) saltRow { return saltRow{readSalt(r)} }
-
-// keepLaneSalts comes before a lane is closed. Its topic may be deleted before
-// the sweep comes to its children, whose parents still need their ids.
-func (m *Machine) keepLaneSalts(g *group, p op.PartitionID) {
-	t := workflowsOf(m)
-	lane := t.laneOf(g, p)
-	if lane == 0 {
-		return
-	}
-	first, last := t.nextChild(jobRef{lane: lane}), m.topics.lastSeq(g.topic, p)
-	for _, s := range slices.Backward(m.topics.saltsOf(g.topic).Of(p).Salts) {
-		if first == 0 || last < first {
-			return
-		}
-		t.salts.Set(jobRef{lane, last}.key(), saltRow{s})
-		last = s.First - 1
-	}
-}
-
-// idInLane returns the id of a job of an open lane, or of a child of any lane.
-// tag is that of its topic.
-func (m *Machine) idInLane(tag wire.JobTag, job jobRef) wire.JobID {
-	t := workflowsOf(m)
-	l := t.lane(job.lane)
-	if !l.closed {
-		return m.topics.saltsOf(l.topic).ID(tag, l.partition, job.seq)
-	}
-	if r, ok := t.salts.Ceiling(job.key()); ok && refOf(r.Key).lane == job.lane && r.Value.salt.First <= job.seq {
-		tag = r.Value.salt.Mix(tag)
-	}
-	return wire.JobID{Tag: tag, Partition: uint16(l.partition), Sequence: uint64(job.seq)}
-}
-
-func putSalt(b []byte, s jobid.Salt) []byte {
-	return putU32(putU32(putU64(b, uint64(s.First)), uint32(s.Epoch)), s.Value)
-}
-
-func readSalt(r *reader) jobid.Salt {
-	return jobid.Salt{First: op.Sequence(r.u64()), Epoch: op.Epoch(r.u32()), Value: r.u32()}
-}
-
 func appendSalts(b []byte, known jobid.Partition) []byte {
-	b = putU16(putBool(b, known.HasForgotten), uint16(len(known.Salts)))
+	b = putU16(table.AppendBool(b, known.HasForgotten), uint16(len(known.Salts)))
 	for _, s := range known.Salts {
-		b = putSalt(b, s)
+		b = workflows.AppendSalt(b, s)
 	}
 	return b
 }
 
 func readSalts(r *reader) (known jobid.Partition) {
-	known.HasForgotten = r.u8() == 1
+	known.HasForgotten = r.U8() == 1
 	var previous op.Sequence
-	for range r.u16() {
-		s := readSalt(r)
-		r.bad = r.bad || s.First <= previous
+	for range r.U16() {
+		s := workflows.ReadSalt(r)
+		r.Bad = r.Bad || s.First <= previous
 		previous = s.First
 		known.Salts = append(known.Salts, s)
 	}
-	r.bad = r.bad || len(known.Salts) == 0 || len(known.Salts) > saltsMax
+	r.Bad = r.Bad || len(known.Salts) == 0 || len(known.Salts) > saltsMax
 	return known
 }

@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"slices"
 	"testing"
 
 	"github.com/mortarmq/mortarmq/node/op"
@@ -72,12 +73,17 @@ func TestSaltsAreBounded(t *testing.T) {
 func TestIDInClosedLane(t *testing.T) {
 	l := newWorkflowLog(t)
 	l.nextEpoch()
-	child := l.fanOut(l.start(l.add(l.parents)), 1)[0]
+	parent := l.start(l.add(l.parents))
+	child := l.fanOut(parent, 1)[0]
+	l.must(l.answer(op.KindAck, l.start(child)))
+	l.must(l.plain(l.start(parent), op.WorkflowWaitSet, "set"))
 	l.nextEpoch()
 	l.add(l.children)
-	id, ref, tag := l.idOf(child), l.v.jobRef(child), l.v.JobTag(l.topicOf(l.children), 0)
+	const saltsTable = 17
+	id, salts := l.idOf(child), l.m.workflows.Stored()[saltsTable]
 	l.must(op.Op{Kind: op.KindTopicDelete, Name: []byte("children")})
-	l.want("its id", l.m.idInLane(tag, ref), id)
+	l.want("its id", slices.Collect(l.v.Children(parent, 0, 0))[0].ToldID, id)
+	l.want("it has salts", salts.Len() > 0, true)
 	l.sweep(0)
-	l.want("salts after the sweep", workflowsOf(l.m).salts.Len(), 0)
+	l.want("salts after the sweep", salts.Len(), 0)
 }

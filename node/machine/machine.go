@@ -4,7 +4,10 @@ import (
 	"strconv"
 
 	"github.com/mortarmq/mortarmq/internal/container"
+	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/node/internal/gapset"
+	"github.com/mortarmq/mortarmq/node/internal/recorder"
+	"github.com/mortarmq/mortarmq/node/internal/workflows"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/work"
 	"github.com/mortarmq/mortarmq/wire"
@@ -51,10 +54,13 @@ type Machine struct {
 	snapshot   snapshotting
 	work       work.Meter
 
-	// workflowTable is a *workflowTable. With that type, each package that uses
-	// a View would compile its ten generic tables again: a minute in all.
-	workflowTable any
-	historyTable  any // a *historyTable, likewise
+	workflows workflows.Table
+	history   recorder.Recorder
+
+	// These collect what the two above do through their host during one op.
+	appended Result
+	events   []HistoryRecord
+	name     nameBuffer
 
 	// metadataOnly is set while ApplyMetadata runs: cursors are left alone.
 	metadataOnly bool
@@ -85,15 +91,12 @@ func (m *Machine) Reset() {
 	m.dedup.shares = make(map[uint32]uint64)
 	m.dedup.checkpoint, m.ledger.checkpoint = &m.checkpoint, &m.checkpoint
 	m.dedup.topics = &m.topics
-	m.workflowTable = newWorkflowTable()
-	m.historyTable = &historyTable{}
+	m.workflows.Init(host{m.View()}, &m.work)
+	m.history.Init(host{m.View()}, &m.work)
 	m.ends.limit, m.ends.chainsLimit = EndsMax, ResultChainsMax
 	m.ledger.texts.version = &m.settings.Version
 	m.settings = withDefaults(op.Settings{})
 }
-
-// workflowsOf is no method, because importers would see the type of its result.
-func workflowsOf(m *Machine) *workflowTable { return m.workflowTable.(*workflowTable) }
 
 // Work returns the meter of the node's turns.
 func (m *Machine) Work() *work.Meter { return &m.work }
@@ -105,10 +108,12 @@ func (m *Machine) Apply(h *op.Header, o *op.Op, res *Result) {
 		panic("machine: Apply before FinishLoad")
 	}
 	*res = Result{}
-	workflowsOf(m).affected = workflowsOf(m).affected[:0]
-	workflowsOf(m).hooks.due = workflowsOf(m).hooks.due[:0]
+	m.workflows.BeginOp()
 	m.enter(h)
-	historyOf(m).recorder.begin(m, o)
+	if m.history.HasTerms {
+		m.events = m.events[:0]
+		m.history.Begin(o)
+	}
 	switch o.Kind {
 	case op.KindPublish:
 		switch {
@@ -173,14 +178,16 @@ func (m *Machine) Apply(h *op.Header, o *op.Op, res *Result) {
 	if res.Append.Present && res.Append.Partition != op.ResultsPartition {
 		m.saltAppended(h, &res.Append)
 		m.indexAppended(o, &res.Append)
-		if len(o.Headers) > 0 {
-			m.noteOnCancel(o, &res.Append)
+		if len(o.Headers) > 0 && o.Kind != op.KindDeadLetter && joboption.OnCancel.In(o.Headers) != nil {
+			m.workflows.NoteOnCancel(res.Append.Topic, res.Append.Partition, res.Append.Sequence)
 		}
 		if len(o.Name) > 0 && o.Kind == op.KindPublish || o.Origin.Sequence != 0 {
 			m.setAsideAppended(o, &res.Append)
 		}
 	}
-	historyOf(m).recorder.finish(res)
+	if m.history.HasTerms {
+		m.finishHistory(res)
+	}
 	if res.Code == wire.CodeOK {
 		m.sweepEnds()
 	}

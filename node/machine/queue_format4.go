@@ -308,15 +308,15 @@ func (q queue) rebuildParking() {
 
 // keys reads a block of the messages that a cursor knows by their keys.
 func (l *loader) keys(r *reader) error {
-	id, p := r.ids()
+	id, p := readIDs(r)
 	g := l.m.groups.find(op.GroupID(id))
 	ordersByKey := g != nil && g.shared != nil && g.shared.parks
 	if !ordersByKey || uint16(p) >= g.partitions {
 		return damaged("keys of partition %d of group %d, which has no order by key", p, id)
 	}
 	q := l.m.changeQueue(g, p)
-	for len(r.b) > 0 && !r.bad {
-		seq, tag := op.Sequence(r.u64()), r.u64()
+	for len(r.Rest) > 0 && !r.Bad {
+		seq, tag := op.Sequence(r.U64()), r.U64()
 		key := op.KeyHash(tag &^ parkedBit)
 		if known, _ := q.keyOf(seq); key == 0 || known != 0 {
 			return damaged("key of message %d of partition %d of group %d", seq, p, id)

@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"github.com/mortarmq/mortarmq/node/internal/workflows"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -8,26 +9,17 @@ import (
 // This file has the ops that name a delivery of a shared group. The table in
 // queues.md, "Receipts", says what each does in each state.
 
-// Refusals of a receipt.
-const (
-	textReceiptSettled = "the message of this receipt is settled, or was dropped: there is nothing left to do"
-	textReceiptStale   = "the message was delivered again, and has a newer receipt: drop this delivery"
-	textReceiptEnded   = "the delivery of this receipt has ended, and its lease cannot be extended: stop working on it"
-
-	textReceiptSuspended = "the job was suspended, which has made this receipt void: stop working on it"
-)
-
 // findReceipt returns the number of the entry whose last delivery the op names,
 // 0 if it refuses.
 func (m *Machine) findReceipt(g *group, o *op.Op, res *Result) uint32 {
 	n := m.ledger.find(g.cursors.Find(o.Partition), o.Sequence)
 	switch {
 	case n == 0 || o.Delivery > m.ledger.At(n).delivery:
-		res.refuse(wire.CodeUnknownDelivery, textReceiptSettled)
+		res.refuse(wire.CodeUnknownDelivery, workflows.TextReceiptSettled)
 	case o.Delivery < m.ledger.At(n).delivery:
-		res.refuse(wire.CodeStaleOwner, textReceiptStale)
+		res.refuse(wire.CodeStaleOwner, workflows.TextReceiptStale)
 	case m.ledger.At(n).wasSuspended():
-		res.refuse(wire.CodeUnknownDelivery, textReceiptSuspended)
+		res.refuse(wire.CodeUnknownDelivery, workflows.TextReceiptSuspended)
 	default:
 		return n
 	}
@@ -60,16 +52,19 @@ func (m *Machine) nackShared(g *group, o *op.Op, res *Result) {
 	at := q.unlist(e)
 	e.uncountFailure()
 
+	hasLane := m.workflows.HasLane(g.id, o.Partition)
 	reason, delay := o.Reason, min(op.LogMillis(o.DelayMillis), DelayMillisMax)
 	switch reason {
 	case op.NackDecline:
 		reason, delay = q.decline(e)
 	case op.NackRetry: // a worker knows the job
 		q.setNote(noteDeclines, e.seq, 0)
-		workflowsOf(m).endHoldByFailure(g, e)
+		if hasLane {
+			m.workflows.EndHoldByFailure(e.job())
+		}
 	}
 	res.Spared = e.marks&markSpared != 0
-	if backoff, isCounted := m.stepBackoff(g, e); isCounted && reason == op.NackRetry {
+	if backoff, isCounted := m.stepBackoff(e); isCounted && reason == op.NackRetry {
 		if o.Flags&op.FlagDelay != 0 {
 			backoff = delay
 		}
@@ -84,7 +79,7 @@ func (m *Machine) nackShared(g *group, o *op.Op, res *Result) {
 	} else {
 		e.waitUntil(m.retryTime().add(delay))
 	}
-	if reason >= op.NackUnseen && e.attempts > e.failures && (e.attempts > 1 || !q.hasRun(e)) {
+	if reason >= op.NackUnseen && e.attempts > e.failures && (e.attempts > 1 || !(hasLane && m.workflows.HasRun(e.job()))) {
 		e.attempts--
 	}
 	m.ledger.texts.offer(g, e, o.Text)
@@ -93,14 +88,6 @@ func (m *Machine) nackShared(g *group, o *op.Op, res *Result) {
 		q.uncountStart(at.tag.key, e.delivery)
 	}
 	res.Due, res.Dead = m.logTimeOfRetry(e.retryAt()), e.state == DeliveryDead
-}
-
-// hasRun reports whether a handler has given a job a step. Such a job must not
-// look unstarted again, or it could expire or be replaced.
-func (q queue) hasRun(e *ledgerEntry) bool {
-	w, _ := q.m.View().workflow(op.Origin{Group: e.group, Partition: e.partition, Sequence: e.seq})
-	_, _, found := workflowsOf(q.m).firstStep(&w, func(s step) bool { return s.kind != StepSignal })
-	return found
 }
 
 // The delays after declines double up to 64 s, and add up to about an hour.
@@ -171,7 +158,7 @@ func (m *Machine) expireShared(g *group, o *op.Op, res *Result) {
 func (m *Machine) extend(o *op.Op, res *Result) {
 	g := m.groups.find(o.Group)
 	if g == nil || g.shared == nil {
-		res.refuse(wire.CodeUnknownDelivery, textReceiptSettled)
+		res.refuse(wire.CodeUnknownDelivery, workflows.TextReceiptSettled)
 		return
 	}
 	n := m.findReceipt(g, o, res)
@@ -180,12 +167,12 @@ func (m *Machine) extend(o *op.Op, res *Result) {
 	}
 	e := m.ledger.At(n)
 	if e.state != DeliveryOut && !e.hasExpired() {
-		res.refuse(wire.CodeUnknownDelivery, textReceiptEnded)
+		res.refuse(wire.CodeUnknownDelivery, workflows.TextReceiptEnded)
 		return
 	}
 	q := m.changeQueue(g, o.Partition)
 	if e.state != DeliveryOut && !q.mayResume(e) {
-		res.refuse(wire.CodeUnknownDelivery, textReceiptEnded)
+		res.refuse(wire.CodeUnknownDelivery, workflows.TextReceiptEnded)
 		return
 	}
 	q.setDeadline(e, o.DelayMillis)

@@ -93,27 +93,6 @@ type Result struct {
 	AllGroupsChanged bool
 }
 
-// WorkflowResult is the outcome of a WorkflowChange.
-type WorkflowResult struct {
-	Step      int // the number of the op's step
-	State     StepState
-	Suspended bool // the delivery has ended; with Result.Cancelled the job has too
-	Refusal   WorkflowRefusal
-	Offer     uint32 // the number of the step that is an offered signal, plus 1
-	Order     uint32 // of the op's call, once that has ended; since version 8
-}
-
-// WorkflowRefusal tells apart the refusals that share a code.
-type WorkflowRefusal uint8
-
-// The refusals. 0 is any other.
-const (
-	WorkflowAtLimit   WorkflowRefusal = iota + 1 // a limit of this workflow: a repeat cannot succeed
-	WorkflowLacksRoom                            // op.WorkflowNoRoom
-	WorkflowHasEnded
-	WorkflowUnknownJob
-)
-
 // Append is a record that the node must append to the store. Key, value and
 // envelope are the op's.
 type Append struct {

@@ -86,13 +86,13 @@ func appendOverrides(b []byte, o op.Overrides) []byte {
 	return append(putU16(b, uint16(len(o))), o...)
 }
 
-// overrides reads what appendOverrides has appended, if bits says so.
-func (r *reader) overrides(bits byte) op.Overrides {
+// readOverrides reads what appendOverrides has appended, if bits says so.
+func readOverrides(r *reader, bits byte) op.Overrides {
 	if bits&hasOverrides == 0 {
 		return ""
 	}
-	b := r.take(int(r.u16()))
-	r.bad = r.bad || len(b) == 0 || !op.ValidOverrides(b)
+	b := r.Take(int(r.U16()))
+	r.Bad = r.Bad || len(b) == 0 || !op.ValidOverrides(b)
 	return op.Overrides(b)
 }
 

@@ -209,12 +209,12 @@ func (t *idTable) digest(now op.LogMillis, write func([]byte)) {
 
 // messageIDs reads a block. finish adds the blocks in their order.
 func (l *loader) messageIDs(r *reader) {
-	x := idBlock{window: r.u32(), place: r.u32()}
-	for len(r.b) > 0 && !r.bad {
+	x := idBlock{window: r.U32(), place: r.U32()}
+	for len(r.Rest) > 0 && !r.Bad {
 		var k keptID
-		copy(k.id[:], r.take(len(k.id)))
-		k.stored = stored{op.LogMillis(r.u64()), op.Sequence(r.u64()), op.Epoch(r.u32()), op.PartitionID(r.u16())}
-		k.user = r.u32()
+		copy(k.id[:], r.Take(len(k.id)))
+		k.stored = stored{op.LogMillis(r.U64()), op.Sequence(r.U64()), op.Epoch(r.U32()), op.PartitionID(r.U16())}
+		k.user = r.U32()
 		x.ids = append(x.ids, k)
 	}
 	l.ids = append(l.ids, x)

@@ -191,5 +191,5 @@ func (m *Machine) removePartition(key partitionKey, p *partition) {
 	delete(m.topics.gaps, key)
 	delete(m.topics.redriven, key)
 	delete(m.topics.purgedAhead, key)
-	workflowsOf(m).hooks.lastOnCancel.Delete(partitionRow(key))
+	m.workflows.ForgetOnCancel(key.topic, key.partition)
 }

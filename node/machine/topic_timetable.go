@@ -383,19 +383,19 @@ func (ts *timetables) digest(write func([]byte)) {
 
 // timetable loads a record of either tag.
 func (l *loader) timetable(tag byte, r *reader) error {
-	ts, id := &l.m.timetables, op.TopicID(r.u16())
+	ts, id := &l.m.timetables, op.TopicID(r.U16())
 	if topic, dlq := l.m.topics.find(id); topic == nil || dlq != 0 {
 		return damaged("schedules of topic %d, which is not in the metadata", id)
 	}
 	t := ts.ensure(id)
 	if tag == tagTimetable {
-		t.revision, t.counts = r.u64(), ScheduleCounts{r.u64(), r.u64(), r.u64()}
+		t.revision, t.counts = r.U64(), ScheduleCounts{r.U64(), r.U64(), r.U64()}
 		return nil
 	}
 
-	counts := ScheduleCounts{Jobs: r.u64(), Skipped: r.u64()}
-	last := ScheduledJob{op.PartitionID(r.u16()), op.Sequence(r.u64()), r.u64()}
-	c, ok := op.DecodeScheduleChange(r.take(len(r.b)))
+	counts := ScheduleCounts{Jobs: r.U64(), Skipped: r.U64()}
+	last := ScheduledJob{op.PartitionID(r.U16()), op.Sequence(r.U64()), r.U64()}
+	c, ok := op.DecodeScheduleChange(r.Take(len(r.Rest)))
 	if !ok || ts.find(id, c.Name) != nil || t.byRevision[c.Revision] != nil {
 		return damaged("schedule %q of topic %d", c.Name, id)
 	}

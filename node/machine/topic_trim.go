@@ -161,7 +161,7 @@ func (m *Machine) drop(o *op.Op, res *Result) {
 		m.endJobs(g, o.Partition, endCancelled, floor+1, last, causeOfDrop(o))
 	}
 	if o.Cause == op.CauseSelected {
-		m.purgeHooks(g, o.Partition, to)
+		m.workflows.PurgeHooks(g.id, o.Partition, to, DropMax)
 	}
 	c.dropped += res.Count
 	res.Sequence = min(to, m.ledger.floor(c))
@@ -208,3 +208,39 @@ func (v View) Dropped() []op.Sequence { return v.m.dropped }
 
 // Expired returns how many of the dropped messages retention has taken.
 func (c *CursorView) Expired() uint64 { return c.Dropped - c.DLQ - c.Quarantined - c.Cancelled }
+
+// trimmedBy returns the records that a Trim would remove.
+func (m *Machine) trimmedBy(o *op.Op) op.Gaps {
+	gaps := op.Gaps("").With(op.Gap{First: 1, Last: o.Sequence})
+	if o.Cause == op.CauseGap {
+		gaps = op.Gaps("").With(o.Gap())
+	} else if o.HasHoles() {
+		gaps = o.Holes()
+	}
+	m.work.Visit(gaps.Len() / holesPerVisit)
+	return gaps
+}
+
+// holdValues is holdTrim for op.StepsPartition.
+func (m *Machine) holdValues(o *op.Op) {
+	gaps := m.trimmedBy(o)
+	for i := range gaps.Len() {
+		x := gaps.At(i)
+		if live, ok := m.View().NextLiveValues(o.Topic, x.First); ok && live.First <= x.Last {
+			m.trimHeld = x.Last + 1 - live.First
+		}
+	}
+}
+
+// holdPins is holdTrim for the records that hooks need.
+func (m *Machine) holdPins(o *op.Op) {
+	if !m.workflows.HasPins() {
+		return
+	}
+	gaps := m.trimmedBy(o)
+	for i := range gaps.Len() {
+		if seq := m.View().PinnedIn(o.Topic, o.Partition, gaps.At(i)); seq != 0 {
+			m.trimHeld = max(m.trimHeld, gaps.At(i).Last+1-seq)
+		}
+	}
+}

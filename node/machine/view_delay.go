@@ -17,7 +17,7 @@ func (v View) Delays() (delayed, deferred int) {
 // HasDueTimes reports whether any due time is kept, also one that has passed.
 // From format 6 on, deliveries and rates count too.
 func (v View) HasDueTimes() bool {
-	if v.m.settings.Version >= op.VersionSixth && (v.m.ledger.Len() > 0 || v.m.shared.tally.tats > 0 || workflowsOf(v.m).workflows.Len() > 0) {
+	if v.m.settings.Version >= op.VersionSixth && (v.m.ledger.Len() > 0 || v.m.shared.tally.tats > 0 || v.m.workflows.Len() > 0) {
 		return true
 	}
 	t := &v.m.delays
@@ -140,7 +140,7 @@ func (v View) Backlog(id op.GroupID, p op.PartitionID, now op.LogMillis) (b Back
 			b.Oldest = min(d.earliest().Sequence, cmp.Or(b.Oldest, c.next))
 		}
 	}
-	if workflowsOf(v.m).laneOf(g, p) != 0 {
+	if v.m.workflows.HasLane(g.id, p) {
 		oldest, _ := v.oldestAwake(g, p)
 		b.Oldest = cmp.Or(oldest, b.Oldest)
 	} else if c.head != 0 {
@@ -157,11 +157,11 @@ const awakeSeenMax = 256
 // millions may sleep. It returns the lowest that was never suspended, or 0, and
 // the first time at which one of the others has woken or will wake.
 func (v View) oldestAwake(g *group, p op.PartitionID) (oldest op.Sequence, woke retryTime) {
-	q, t, seen := v.Queue(g.id, p), workflowsOf(v.m), 0
-	lane, woke := t.laneOf(g, p), forever
+	q, seen := v.Queue(g.id, p), 0
+	woke = forever
 	note := func(seq op.Sequence) {
 		seen++
-		if at, hasSlept := t.wokeAt(lane, q.queue().entry(seq)); hasSlept {
+		if at, hasSlept := v.m.wokeAt(q.queue().entry(seq)); hasSlept {
 			woke = min(woke, at)
 		} else {
 			oldest = lowest(oldest, seq)
@@ -209,8 +209,8 @@ func (v View) Overdue(id op.GroupID, p op.PartitionID, now op.LogMillis) (Overdu
 	g := v.m.groups.find(id)
 	key, c := partitionKey{g.topic, p}, g.cursor(p)
 	w := overdueWalk{pending: v.m.delays.pending[key], past: v.m.delays.history.of(key), now: v.m.delayTimeAt(now)}
-	head, lane := c.head, workflowsOf(v.m).laneOf(g, p)
-	if lane != 0 {
+	head := c.head
+	if v.m.workflows.HasLane(id, p) {
 		oldest, woke := v.oldestAwake(g, p)
 		if at := v.m.retryTimeAt(now); woke <= at {
 			w.Delayed, w.Millis = true, op.LogMillis(at-woke)
@@ -223,7 +223,7 @@ func (v View) Overdue(id op.GroupID, p op.PartitionID, now op.LogMillis) (Overdu
 	// The delivered and the unreached messages are in the order of their
 	// publishes. So none behind an undelayed one has been due longer than that.
 	for n := head; n != 0 && w.seen < overdueWalkMax; n = v.m.ledger.At(n).next {
-		if _, hasSlept := workflowsOf(v.m).wokeAt(lane, v.m.ledger.At(n)); hasSlept {
+		if _, hasSlept := v.m.wokeAt(v.m.ledger.At(n)); hasSlept {
 			w.seen++
 		} else if !w.note(v.m.ledger.At(n).seq) {
 			break

@@ -114,7 +114,7 @@ func (m *Machine) endedJob(g *group, p op.PartitionID, seq op.Sequence, now dela
 // IsSelected reports whether a selection has a job that is in a state.
 func (v View) IsSelected(job op.Origin, state, selection wire.JobState) bool {
 	if selection == wire.JobHeld {
-		_, isHeld := v.Hold(job)
+		_, isHeld := v.Replays().Hold(job)
 		return isHeld
 	}
 	return selection.Selects(state)
@@ -140,7 +140,7 @@ func (v View) NextJob(id op.GroupID, p op.PartitionID, state wire.JobState, from
 	case wire.JobRunning:
 		return v.m.nextRunning(g, p, from)
 	case wire.JobHeld:
-		return JobPosition{Sequence: v.NextHeld(id, p, seq)}
+		return JobPosition{Sequence: v.Replays().NextHeld(id, p, seq)}
 	default:
 		return JobPosition{Sequence: v.m.nextUnsettled(g, p, state, seq, now)}
 	}

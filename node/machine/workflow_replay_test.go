@@ -1,31 +1,30 @@
 package machine
 
 import (
-	"encoding/hex"
 	"fmt"
-	"strings"
 	"testing"
 
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
 )
 
 // isAt checks the place, as pairs of a call and the name of its step.
 func (l *workflowLog) isAt(job op.Origin, calls ...namedCall) {
 	l.t.Helper()
-	var got, want [][2]int
-	for _, call := range l.v.Replay(job).Place {
-		got = append(got, [2]int{int(call.Call), call.Step})
+	var got, want []string
+	for _, call := range l.v.Replays().Replay(job).Place {
+		got = append(got, fmt.Sprint(call.Call, call.Step))
 	}
 	for _, call := range calls {
 		index, _ := l.v.FindStep(job, []byte(call.name))
-		want = append(want, [2]int{int(call.call), index})
+		want = append(want, fmt.Sprint(call.call, index))
 	}
 	l.want("place", fmt.Sprint(got), fmt.Sprint(want))
 }
 
 type namedCall struct {
-	call Call
+	call string
 	name string
 }
 
@@ -51,7 +50,7 @@ func (l *workflowLog) diverge(job op.Origin) op.Op {
 }
 
 func (l *workflowLog) holds(job op.Origin) uint32 {
-	h, _ := l.v.Hold(job)
+	h, _ := l.v.Replays().Hold(job)
 	return h.Count
 }
 
@@ -63,24 +62,24 @@ func TestPlaceOfVersion7(t *testing.T) {
 	l.isAt(job)
 	l.must(l.plain(job, op.WorkflowSave, "a"))
 	l.must(l.plain(job, op.WorkflowStatus, "key"))
-	l.isAt(job, namedCall{CallStep, "a"})
+	l.isAt(job, namedCall{api.CallStep, "a"})
 
 	l.openWait(job, "w")
 	l.must(l.change(job, op.WorkflowWaitTime, "nap", op.WorkflowChange{Millis: 50_000, Flags: op.WorkflowHold}))
 	l.must(l.plain(job, op.WorkflowSave, "beside"))
 	l.suspendAt(job, "w\nnap")
-	l.isAt(job, namedCall{CallWait, "w"}, namedCall{CallWait, "nap"})
+	l.isAt(job, namedCall{api.CallWait, "w"}, namedCall{api.CallWait, "nap"})
 	l.signalAndStart(job)
-	l.isAt(job, namedCall{CallWait, "w"}, namedCall{CallWait, "nap"})
+	l.isAt(job, namedCall{api.CallWait, "w"}, namedCall{api.CallWait, "nap"})
 
 	l.must(l.plain(job, op.WorkflowFail, "b"))
-	l.isAt(job, namedCall{CallStep, "b"})
+	l.isAt(job, namedCall{api.CallStep, "b"})
 	l.must(l.plain(job, op.WorkflowSpawn, "set"))
-	l.isAt(job, namedCall{CallStart, "set"})
+	l.isAt(job, namedCall{api.CallStart, "set"})
 	child := l.fanOut(job, 1)[0]
 	child.Sequence = 1 // that spawn was a repeat
 	l.must(l.answer(op.KindAck, l.start(child)))
-	l.isAt(l.start(job), namedCall{CallResult, "set"})
+	l.isAt(l.start(job), namedCall{api.CallResult, "set"})
 
 	for i := range 6 {
 		step, _ := l.v.Step(job, i)
@@ -88,9 +87,9 @@ func TestPlaceOfVersion7(t *testing.T) {
 	}
 	l.m.settings.Version = op.VersionEighth
 	l.must(l.plain(job, op.WorkflowStatus, "key"))
-	l.isAt(job, namedCall{CallResult, "set"})
+	l.isAt(job, namedCall{api.CallResult, "set"})
 	l.want("order", l.must(l.plain(job, op.WorkflowSave, "b")).Workflow.Order, uint32(1))
-	l.isAt(job, namedCall{CallStep, "b"})
+	l.isAt(job, namedCall{api.CallStep, "b"})
 }
 
 // Goal: a hold costs no attempt, no rate and no place under the limits, however
@@ -112,10 +111,10 @@ func TestHoldCostsNothing(t *testing.T) {
 		l.must(l.answer(op.KindAck, l.start(l.add(l.parents))))
 		l.h.LogTime += 1000
 	}
-	l.isAt(job, namedCall{CallStep, "a"})
-	l.want("held", [2]uint64{uint64(l.v.HeldJobs(l.parents)), uint64(l.v.NextHeld(l.parents, 0, 0))}, [2]uint64{1, uint64(job.Sequence)})
+	l.isAt(job, namedCall{api.CallStep, "a"})
+	l.want("held", [2]uint64{uint64(l.v.Replays().HeldJobs(l.parents)), uint64(l.v.Replays().NextHeld(l.parents, 0, 0))}, [2]uint64{1, uint64(job.Sequence)})
 	l.must(l.answer(op.KindNack, l.start(job)))
-	l.want("held after a failure", l.v.HeldJobs(l.parents), 0)
+	l.want("held after a failure", l.v.Replays().HeldJobs(l.parents), 0)
 
 	l = newWorkflowLog(t)
 	rate := op.Overrides("").With(op.SettingMaxRate, 1).With(op.SettingMaxBurst, 1)
@@ -125,7 +124,7 @@ func TestHoldCostsNothing(t *testing.T) {
 	l.must(l.diverge(job))
 	l.start(other)
 	l.must(l.cancel(job))
-	l.want("held after a cancel", l.v.HeldJobs(l.parents), 0)
+	l.want("held after a cancel", l.v.Replays().HeldJobs(l.parents), 0)
 }
 
 // Goal: a job that proceeds loses its open waits, which then take no signal. If
@@ -146,18 +145,18 @@ func TestProceed(t *testing.T) {
 		if isRunning {
 			l.must(l.plain(job, op.WorkflowWake, ""))
 			l.must(l.plain(l.start(job), op.WorkflowProceed, ""))
-			l.want("open waits", l.v.OpenWaits(job), 1)
+			l.want("open waits", l.v.Replays().OpenWaits(job), 1)
 			l.must(l.diverge(job))
 		} else {
 			l.must(l.plain(job, op.WorkflowProceed, ""))
 		}
 		l.signalAndStart(job)
-		replay := l.v.Replay(job)
+		replay := l.v.Replays().Replay(job)
 		l.want("proceeds, waived", [2]bool{replay.Proceeds, replay.Patches[0].Waived}, [2]bool{true, true})
-		l.want("waits, signals, holds", [3]int{l.v.OpenWaits(job), l.v.UntakenSignals(job), int(l.holds(job))}, [3]int{0, 1, 0})
-		l.isAt(job, namedCall{CallStep, "a"})
+		l.want("waits, signals, holds", [3]int{l.v.Replays().OpenWaits(job), l.v.UntakenSignals(job), int(l.holds(job))}, [3]int{0, 1, 0})
+		l.isAt(job, namedCall{api.CallStep, "a"})
 		l.want("the new wait", l.must(l.plain(job, op.WorkflowWaitSignal, "new")).Workflow.State, StepDone)
-		l.want("proceeds", l.v.Replay(job).Proceeds, false)
+		l.want("proceeds", l.v.Replays().Replay(job).Proceeds, false)
 	}
 }
 
@@ -170,22 +169,5 @@ func TestLateRunCannotMark(t *testing.T) {
 	l.must(l.answer(op.KindExpire, job))
 	l.refused(wire.CodeUnknownDelivery, l.change(job, op.WorkflowSave, "a", op.WorkflowChange{Checked: true}))
 	l.must(l.plain(job, op.WorkflowSave, "a"))
-	l.want("checked", l.v.IsChecked(job), false)
-}
-
-// Goal: the rows of version 8 keep their bytes.
-func TestRowsOfVersion8(t *testing.T) {
-	zeros := func(n int) string { return strings.Repeat("00", n) }
-	row := workflowRow{state: WorkflowDead, replay: replayState{1, 2, placeSuspension, 3}}
-	patch := step{kind: StepPatch, state: StepDone, marks: stepPatched, order: 1, durationMillis: 2}
-	for want, got := range map[string][]byte{
-		zeros(31) + "41" + "00000001" + "0002" + "0403":                           row.append(nil),
-		zeros(34) + "c703" + "000040" + "0000000100000002":                        patch.append(nil),
-		zeros(28) + "41" + "0000000100000002":                                     childSet{skipsFailed: true, startOrder: 1, cancelOrder: 2}.append(nil),
-		"0000000000000001" + "0000000000000002" + "0000000000000003" + "00000004": workflowHold{1, 2, 3, 4}.append(nil),
-	} {
-		if hex.EncodeToString(got) != want {
-			t.Errorf("the bytes are %x, want %s", got, want)
-		}
-	}
+	l.want("checked", l.v.Replays().IsChecked(job), false)
 }

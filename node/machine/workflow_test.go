@@ -14,6 +14,9 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
+// sweepRowsMax is how many rows one sweep handles.
+const sweepRowsMax = 512
+
 // workflowLog plays the leader and the workers of queues with one partition.
 type workflowLog struct {
 	*log
@@ -235,7 +238,7 @@ func TestWorkflowSignals(t *testing.T) {
 	noRoom := l.change(job, op.WorkflowSignal, "go", op.WorkflowChange{ID: 2, Flags: op.WorkflowNoRoom})
 	l.refused(wire.CodeQuotaExceeded, l.change(job, op.WorkflowSignal, "other", noRoom.WorkflowChange()))
 	l.must(noRoom)
-	l.want("affected", l.v.Affected()[0], AffectedJob{job, EffectWoken})
+	l.want("affected", l.v.Affected()[0], AffectedJob{Job: job, Effect: EffectWoken})
 	l.must(l.answer(op.KindAck, l.start(job)))
 	l.want("repeat", signal(2), op.Sequence(0))
 	l.refused(wire.CodeUnknownDelivery, l.plain(job, op.WorkflowSignal, "go"))

@@ -7,6 +7,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/internal/joberror"
 	"github.com/mortarmq/mortarmq/node/internal/steps"
+	"github.com/mortarmq/mortarmq/node/internal/workflows"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
@@ -110,11 +111,6 @@ func (q *Steps) addRestarts(s *State, job op.Origin) bool {
 	return q.page.reserve(s, len(*q.answer.Arguments))
 }
 
-var calls = [...]string{
-	machine.CallStep: api.CallStep, machine.CallStart: api.CallStart, machine.CallResult: api.CallResult,
-	machine.CallCancel: api.CallCancel, machine.CallWait: api.CallWait,
-}
-
 // addReplay adds the place and the patches to the first page, and reports
 // whether steps may follow. Each turn renews them, so they are never older than
 // the steps.
@@ -122,8 +118,8 @@ func (q *Steps) addReplay(s *State, job op.Origin) bool {
 	if s.View.Settings().Version < feature.CheckedReplay {
 		return true
 	}
-	replay, a := s.View.Replay(job), &q.answer
-	hold, _ := s.View.Hold(job)
+	replay, a := s.View.Replays().Replay(job), &q.answer
+	hold, _ := s.View.Replays().Hold(job)
 	a.Place, a.Patches = &api.ReplayPlace{Calls: []api.ReplayCall{}}, nil
 	a.Proceed, a.Holds = replay.Proceeds, hold.Count
 	for _, call := range replay.Place {
@@ -131,7 +127,7 @@ func (q *Steps) addReplay(s *State, job op.Origin) bool {
 		if !ok {
 			return false
 		}
-		a.Place.Calls = append(a.Place.Calls, api.ReplayCall{Name: name, Call: calls[call.Call]})
+		a.Place.Calls = append(a.Place.Calls, api.ReplayCall{Name: name, Call: call.Call})
 	}
 	for _, patch := range replay.Patches {
 		name, ok := q.nameIn(s, patch.Record)
@@ -161,7 +157,7 @@ func (q *Steps) nameIn(s *State, seq op.Sequence) (string, bool) {
 
 // add adds a step to the page, and reports whether the next one may follow.
 func (q *Steps) add(s *State, view *machine.StepView) bool {
-	if view.Forgotten || view.Kind == machine.StepPatch {
+	if view.Forgotten || view.Kind == workflows.StepPatch {
 		return true
 	}
 	if view.Kind == machine.StepSignal && view.State == machine.StepDone {

@@ -21,6 +21,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/internal/workflows"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
@@ -64,7 +65,7 @@ var (
 	kinds = [...]string{
 		machine.StepValue: api.StepValue, machine.StepSet: api.StepSet, machine.StepTime: api.StepWait,
 		machine.StepWait: api.StepSignal, machine.StepSignal: api.StepSignal, machine.StepFirst: api.StepFirst, machine.StepStatus: api.StepValue,
-		machine.StepPatch: api.StepValue,
+		workflows.StepPatch: api.StepValue,
 	}
 	states = [...]string{
 		machine.StepSpawning: api.StepSpawning, machine.StepWaiting: api.StepWaiting, machine.StepFailed: api.StepFailed,

@@ -28,7 +28,7 @@ type jobReplay struct {
 
 type placeCall struct {
 	step *workflowStep
-	call machine.Call
+	call string
 }
 
 type savedPatch struct {
@@ -56,11 +56,11 @@ func (s *workflowStep) progress() stepProgress {
 func (s *workflowStep) ownCall() placeCall {
 	switch s.kind {
 	case machine.StepValue:
-		return placeCall{s, machine.CallStep}
+		return placeCall{s, api.CallStep}
 	case machine.StepSet:
-		return placeCall{s, machine.CallResult}
+		return placeCall{s, api.CallResult}
 	}
-	return placeCall{s, machine.CallWait}
+	return placeCall{s, api.CallWait}
 }
 
 func (j *workflowJob) nextOrder() uint32 {
@@ -94,7 +94,7 @@ func (m *workflowWatch) followPlace(v machine.View, j *workflowJob, before stepP
 	}
 
 	j.mayBeChecked = j.mayBeChecked || c.Checked
-	isChecked := v.IsChecked(j.at)
+	isChecked := v.Replays().IsChecked(j.at)
 	if isChecked && j.checkedSince == 0 {
 		j.checkedSince = c.Delivery
 		if !j.mayBeChecked || !j.runs(c.Delivery) {
@@ -114,10 +114,10 @@ func (j *workflowJob) orderChange(s *workflowStep, c *op.WorkflowChange) placeCa
 		if s.state != api.StepSpawning {
 			s.startOrder = j.nextOrder()
 		}
-		return placeCall{s, machine.CallStart}
+		return placeCall{s, api.CallStart}
 	case op.WorkflowCancel:
 		s.cancelOrder = j.nextOrder()
-		return placeCall{s, machine.CallCancel}
+		return placeCall{s, api.CallCancel}
 	case op.WorkflowSave, op.WorkflowFail:
 		s.order, s.durationMillis = j.nextOrder(), c.DurationMillis
 	default:
@@ -194,7 +194,7 @@ func (j *workflowJob) forgetPlace() {
 	}
 	j.place = nil
 	if n := len(j.steps); n > 0 && j.steps[n-1].isSet() {
-		j.place = []placeCall{{j.steps[n-1], machine.CallStart}}
+		j.place = []placeCall{{j.steps[n-1], api.CallStart}}
 	} else if n > 0 {
 		j.place = []placeCall{j.steps[n-1].ownCall()}
 	}
@@ -205,19 +205,27 @@ func (m *workflowWatch) checkReplay(v machine.View, j *workflowJob) {
 	if v.Settings().Version < feature.CheckedReplay || !m.judges(PropertyPlaceKept, "a run learns where the last one stopped") {
 		return
 	}
-	got := v.Replay(j.at)
+	got := v.Replays().Replay(j.at)
 	for _, want := range j.place {
-		if !slices.ContainsFunc(got.Place, func(c machine.CallView) bool { return c.Step == want.step.index && c.Call == want.call }) {
-			m.fail(PropertyPlaceKept, j, "its place %+v lacks call %d of %s", got.Place, want.call, want.step.name)
+		isThere := false
+		for _, c := range got.Place {
+			isThere = isThere || c.Step == want.step.index && c.Call == want.call
+		}
+		if !isThere {
+			m.fail(PropertyPlaceKept, j, "its place %+v lacks call %s of %s", got.Place, want.call, want.step.name)
 		}
 	}
 	if j.place != nil && len(got.Place) > len(j.place) || (len(got.Place) == 0) != (len(j.steps) == 0) {
 		m.fail(PropertyPlaceKept, j, "it has %d steps, and its place %+v should have %d calls", len(j.steps), got.Place, len(j.place))
 	}
-	if !slices.EqualFunc(got.Patches, j.patches, func(p machine.PatchView, q savedPatch) bool { return p.Value == q.value && p.Waived == q.waived }) {
+	isSame := len(got.Patches) == len(j.patches)
+	for i, p := range got.Patches {
+		isSame = isSame && p.Value == j.patches[i].value && p.Waived == j.patches[i].waived
+	}
+	if !isSame {
 		m.fail(PropertyPlaceKept, j, "it has the patches %+v, and not %+v", got.Patches, j.patches)
 	}
-	if hold, _ := v.Hold(j.at); j.end == wire.JobAny && (hold.Count != j.holds || got.Proceeds != j.proceeds) {
+	if hold, _ := v.Replays().Hold(j.at); j.end == wire.JobAny && (hold.Count != j.holds || got.Proceeds != j.proceeds) {
 		m.fail(PropertyPlaceKept, j, "it has %d holds and proceeds: %t, against %d and %t", hold.Count, got.Proceeds, j.holds, j.proceeds)
 	}
 	for _, s := range j.steps {

@@ -39,12 +39,12 @@ func (gs *Groups) Diverged(job op.Origin, delivery op.DeliveryID) (version strin
 		took, workers = max(took, gs.host.Now().Sub(j.began)), max(1, len(ro.byName)-ro.absent)
 		mayHeal = len(ro.present) > 1 || version == "" && workers > 1
 	}
-	before, _ := gs.view.Hold(job)
+	before, _ := gs.view.Replays().Hold(job)
 	delay = holdDelay << min(before.Count, holdDoublings)
 	// The first delay stays short if another worker may have the old code,
 	// because that one is about to stop.
 	if before.Count > 0 || !mayHeal {
-		delay = max(delay, delayAmong(gs.view.HeldJobs(job.Group), took, workers))
+		delay = max(delay, delayAmong(gs.view.Replays().HeldJobs(job.Group), took, workers))
 	}
 	// Up to a quarter comes off, so that a flood does not return all at once.
 	return version, delay - delay/256*clock.Duration(delivery%64)
@@ -74,7 +74,7 @@ type offerWalk struct {
 // onAppeared is called for a worker that is new, is back, or has another
 // version. One that tells no version may have new code too.
 func (gs *Groups) onAppeared(id op.GroupID, w *worker) {
-	if gs.view.HeldJobs(id) == 0 {
+	if gs.view.Replays().HeldJobs(id) == 0 {
 		return
 	}
 	walk := &w.roster.walk
@@ -133,12 +133,12 @@ func (gs *Groups) wakeHeld(id op.GroupID, walk *offerWalk) {
 			return
 		}
 		gs.work.Visit(1)
-		job := op.Origin{Group: id, Partition: at.Partition, Sequence: gs.view.NextHeld(id, at.Partition, at.Sequence)}
+		job := op.Origin{Group: id, Partition: at.Partition, Sequence: gs.view.Replays().NextHeld(id, at.Partition, at.Sequence)}
 		if job.Sequence == 0 {
 			*at = machine.JobPlace{Partition: at.Partition + 1}
 			continue
 		}
-		if hold, _ := gs.view.Hold(job); walk.version == "" || !hold.Version.Is(walk.version) {
+		if hold, _ := gs.view.Replays().Hold(job); walk.version == "" || !hold.Version.Is(walk.version) {
 			wake := op.WorkflowChange{Action: op.WorkflowWake, Job: job}
 			gs.proposal = op.Op{Kind: op.KindWorkflow, Workflow: wake.Append(nil)}
 			if gs.host.Propose(&gs.proposal) != wire.CodeOK {

@@ -1,7 +1,7 @@
 package shared
 
 import (
-	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/internal/workflows"
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
@@ -24,7 +24,7 @@ type code struct {
 // needs is what a job asks of its worker. The zero value suits all.
 type needs struct {
 	ability Ability
-	avoid   machine.WorkerVersion // that has held it, or 0
+	avoid   workflows.WorkerVersion // that has held it, or 0
 }
 
 func (n needs) suit(c code) bool {
@@ -36,13 +36,13 @@ func (n needs) suitsReceive(r *receive) bool { return n.suit(code{r.Version, r.A
 // needsOf returns the needs of a job that is due.
 func (d *dispatch) needsOf(s *scan, seq op.Sequence) (n needs) {
 	v, job := d.gs.view, op.Origin{Group: d.group.id, Partition: s.part, Sequence: seq}
-	if v.IsChecked(job) {
+	if v.Replays().IsChecked(job) {
 		n.ability = ChecksReplays
 	} else if v.NeedsNewerWorker(job) {
 		n.ability = ReplaysAll
 	}
 
-	hold, isHeld := v.Hold(job)
+	hold, isHeld := v.Replays().Hold(job)
 	if !isHeld {
 		return n
 	}

@@ -1,4 +1,4 @@
-package machine
+package workflows
 
 // This file follows the hook of an ended job until the hook's own job has ended
 // (workflows.md, "Hooks"). Since version 7.
@@ -7,7 +7,7 @@ import (
 	"fmt"
 
 	"github.com/mortarmq/mortarmq/internal/container"
-	"github.com/mortarmq/mortarmq/internal/joboption"
+	"github.com/mortarmq/mortarmq/node/internal/table"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -19,7 +19,7 @@ const hooksMax = 1 << 20
 // TextHooksMax is that refusal.
 const TextHooksMax = "1048576 hooks have not ended: create their queues and let workers run them, or purge the queues of their ended jobs"
 
-// hookTable is the part of the workflowTable that has the hooks. A living job
+// hookTable is the part of the tables that has the hooks. A living job
 // has its hooks only in its record, so a backlog of them takes no memory.
 //
 // Invariants (M34):
@@ -27,10 +27,10 @@ const TextHooksMax = "1048576 hooks have not ended: create their queues and let 
 //  1. The job of a row has ended. The job of a stored hook has not.
 //  2. A hook waits for children only while sweeps cancel or watch them.
 type hookTable struct {
-	rows table[hook] // by HookID
+	rows table.Table[hook] // by HookID
 	// lastOnCancel has the newest record with on_cancel, by partitionRow. Only
 	// the leader can tell whether an earlier one has it.
-	lastOnCancel table[sequenceRow]
+	lastOnCancel table.Table[sequenceRow]
 
 	// The rest is derived from rows.
 
@@ -40,7 +40,6 @@ type hookTable struct {
 	byWorkflow map[jobRef]int
 	byName     map[hookedName]int
 	waiting    map[laneID]int // the unstored ones
-	due        []HookID       // made due by the op that was applied last
 }
 
 // HookID names a hook by its ended job. The zero value is below all others.
@@ -67,25 +66,25 @@ const (
 type hook struct {
 	job      jobRef      // once it is stored
 	workflow op.Sequence // the id of the ended job's workflow, or 0
-	name     uint64      // hashName of the name of a cancelled job, or 0
+	name     uint64      // HashName of the name of a cancelled job, or 0
 	letter   Letter      // of a job that has died
 	reason   wire.JobReason
 	phase    HookPhase
 }
 
-func (h hook) append(b []byte) []byte {
-	b = putU64(putU32(b, uint32(h.job.lane)), uint64(h.job.seq))
-	b = putU64(putU64(b, uint64(h.workflow)), h.name)
-	b = putU16(putU16(b, uint16(h.letter.Topic)), uint16(h.letter.Partition))
-	b = putU64(putU64(b, uint64(h.letter.Sequence)), h.letter.serial)
+func (h hook) Append(b []byte) []byte {
+	b = be.AppendUint64(be.AppendUint32(b, uint32(h.job.lane)), uint64(h.job.seq))
+	b = be.AppendUint64(be.AppendUint64(b, uint64(h.workflow)), h.name)
+	b = be.AppendUint16(be.AppendUint16(b, uint16(h.letter.Topic)), uint16(h.letter.Partition))
+	b = be.AppendUint64(be.AppendUint64(b, uint64(h.letter.Sequence)), h.letter.Serial)
 	return append(b, byte(h.reason), byte(h.phase))
 }
 
-func (hook) read(r *reader) hook {
+func (hook) Read(r *table.Reader) hook {
 	return hook{
-		job: jobRef{laneID(r.u32()), op.Sequence(r.u64())}, workflow: op.Sequence(r.u64()), name: r.u64(),
-		letter: Letter{op.TopicID(r.u16()), op.PartitionID(r.u16()), op.Sequence(r.u64()), r.u64()},
-		reason: wire.JobReason(r.u8()), phase: HookPhase(r.u8()),
+		job: jobRef{laneID(r.U32()), op.Sequence(r.U64())}, workflow: op.Sequence(r.U64()), name: r.U64(),
+		letter: Letter{op.TopicID(r.U16()), op.PartitionID(r.U16()), op.Sequence(r.U64()), r.U64()},
+		reason: wire.JobReason(r.U8()), phase: HookPhase(r.U8()),
 	}
 }
 
@@ -94,28 +93,28 @@ type hookedName struct {
 	hash  uint64
 }
 
-func partitionRow(key partitionKey) keyValue {
-	return keyValue{uint64(key.topic), uint64(key.partition)}
+func partitionRow(topic op.TopicID, p op.PartitionID) keyValue {
+	return keyValue{uint64(topic), uint64(p)}
 }
 
 // pinKey names a record that retention must leave to a hook.
 func pinKey(l Letter) keyValue {
-	return keyValue{valuesKey(l.Topic, l.serial), uint64(l.Partition)<<sequenceBits | uint64(l.Sequence)}
+	return keyValue{valuesKey(l.Topic, l.Serial), uint64(l.Partition)<<sequenceBits | uint64(l.Sequence)}
 }
 
-func (t *workflowTable) putHook(id HookID, h hook) {
+func (t *tables) putHook(id HookID, h hook) {
 	if old, ok := t.hooks.rows.Get(id.key()); ok {
 		t.countHook(id, old, -1)
 	}
 	t.hooks.rows.Set(id.key(), h)
 	t.countHook(id, h, 1)
 	if h.phase == HookDue {
-		t.hooks.due = append(t.hooks.due, id)
+		t.front.DueHooks = append(t.front.DueHooks, id)
 	}
 }
 
 // countHook adds a hook to what is derived, or with times -1 subtracts it.
-func (t *workflowTable) countHook(id HookID, h hook, times int) {
+func (t *tables) countHook(id HookID, h hook, times int) {
 	x, l := &t.hooks, t.lane(id.job.lane)
 	if h.workflow != 0 {
 		addCount(&x.byWorkflow, jobRef{id.job.lane, h.workflow}, times)
@@ -172,29 +171,35 @@ func (x *hookTable) nextJob(from jobRef) op.Sequence {
 	return 0
 }
 
-// noteOnCancel follows an op that has appended a record with headers.
-func (m *Machine) noteOnCancel(o *op.Op, a *Append) {
-	if o.Kind != op.KindDeadLetter && joboption.OnCancel.In(o.Headers) != nil {
-		workflowsOf(m).hooks.lastOnCancel.Set(partitionRow(partitionKey{a.Topic, a.Partition}), sequenceRow{a.Sequence})
+// NoteOnCancel follows an op that has appended a record with on_cancel.
+func (t *tables) NoteOnCancel(topic op.TopicID, p op.PartitionID, seq op.Sequence) {
+	t.hooks.lastOnCancel.Set(partitionRow(topic, p), sequenceRow{seq})
+}
+
+// ForgetOnCancel follows the deletion of a partition.
+func (t *tables) ForgetOnCancel(topic op.TopicID, p op.PartitionID) {
+	t.hooks.lastOnCancel.Delete(partitionRow(topic, p))
+}
+
+// MayHaveOnCancel reports whether the cancel of a job needs a row.
+func (t *tables) MayHaveOnCancel(job op.Origin) bool {
+	if t.hooks.lastOnCancel.Len() == 0 {
+		return false
 	}
+	g := t.host.GroupInfo(job.Group)
+	last, _ := t.hooks.lastOnCancel.Get(partitionRow(g.Topic, job.Partition))
+	return job.Sequence <= last.seq && g.HasWorkflows
 }
 
-// mayHaveOnCancel reports whether the cancel of a job needs a row.
-func (m *Machine) mayHaveOnCancel(g *group, p op.PartitionID, seq op.Sequence) bool {
-	last, _ := workflowsOf(m).hooks.lastOnCancel.Get(partitionRow(partitionKey{g.topic, p}))
-	return seq <= last.seq && m.hasWorkflows(g)
-}
-
-// hookCancel comes before a cancel ends a job, which has a letter if it is
+// HookCancel comes before a cancel ends a job, which has a letter if it is
 // dead.
-func (m *Machine) hookCancel(g *group, p op.PartitionID, seq op.Sequence, why wire.JobReason, letter Letter) {
-	if why == wire.JobReasonReplaced || !m.mayHaveOnCancel(g, p, seq) {
+func (t *tables) HookCancel(cancelled op.Origin, why wire.JobReason, letter Letter) {
+	if why == wire.JobReasonReplaced || !t.MayHaveOnCancel(cancelled) {
 		return
 	}
-	t, job := workflowsOf(m), jobRef{m.ensureLane(g, p), seq}
+	job := t.ensureLane(cancelled)
 	w := t.findOrNew(job)
-	d, _ := m.View().Delivery(g.id, p, seq)
-	hasStarted := d.Attempts > 0 || letter.Sequence != 0 || w.id != job
+	hasStarted := t.host.Entry(cancelled).Attempts > 0 || letter.Sequence != 0 || w.id != job
 	if as, isChild := t.childOf(job); isChild && !hasStarted {
 		if parent, _ := t.find(as.jobRef); parent.state == WorkflowCancelling {
 			return
@@ -205,24 +210,19 @@ func (m *Machine) hookCancel(g *group, p op.PartitionID, seq op.Sequence, why wi
 	if w.canGoOn() && w.children > 0 {
 		h.phase = HookAwaitsChildren
 	}
-	var buf nameBuffer
-	if name := g.names(p).nameOf(seq, &buf); len(name) > 0 {
-		h.name = hashName(name)
+	if name := t.host.NameOf(cancelled); len(name) > 0 {
+		h.name = HashName(name)
 	}
-	m.addHook(HookID{job, wire.JobCancelled}, h)
+	t.addHook(HookID{job, wire.JobCancelled}, h)
 }
 
-// hookDeath follows a DeadLetter that has ended a job.
-func (m *Machine) hookDeath(g *group, o *op.Op, why wire.JobReason) {
-	if m.hasWorkflows(g) && joboption.OnDead.In(o.Headers) != nil {
-		id := HookID{jobRef{m.ensureLane(g, o.Partition), o.Sequence}, wire.JobDead}
-		m.addHook(id, hook{letter: g.ends(o.Partition).letter(o.Sequence), reason: why, phase: HookDue})
-	}
+// HookDeath follows a DeadLetter that has ended a job with on_dead.
+func (t *tables) HookDeath(job op.Origin, why wire.JobReason, letter Letter) {
+	t.addHook(HookID{t.ensureLane(job), wire.JobDead}, hook{letter: letter, reason: why, phase: HookDue})
 }
 
-func (m *Machine) addHook(id HookID, h hook) {
-	t := workflowsOf(m)
-	m.work.Visit(1)
+func (t *tables) addHook(id HookID, h hook) {
+	t.work.Visit(1)
 	for above := range t.ancestors(id.job) {
 		if _, isHook := t.hooks.byJob.Get(above.job().key()); isHook || t.hasFlag(&above, flagHook) {
 			return
@@ -236,38 +236,36 @@ func (m *Machine) addHook(id HookID, h hook) {
 
 // startHook applies a WorkflowHook. With a Publish it stores the hook's job.
 // Alone it says that the ended job has no hook after all.
-func (m *Machine) startHook(o *op.Op, c *op.WorkflowChange, res *Result) {
-	t, id := workflowsOf(m), HookID{m.View().jobRef(c.Job), wire.JobState(c.Index)}
+func (t *tables) startHook(o *op.Op, c *op.WorkflowChange) Result {
+	id := HookID{t.jobRef(c.Job), wire.JobState(c.Index)}
 	h, ok := t.hooks.rows.Get(id.key())
 	if !ok || h.phase != HookDue {
-		res.Deduplicated = true
-		return
+		return Result{Deduplicated: true}
 	}
 	if o.Kind != op.KindPublish {
-		m.removeHook(id)
-		return
+		t.removeHook(id)
+		return Result{}
 	}
-	topic, _ := m.topics.find(o.Topic)
-	if topic == nil || topic.serial != c.ID || m.defaultGroup(topic) == nil {
-		res.refuse(wire.CodeUnknownTopic, "the hook's queue was deleted")
-		return
+	queue := t.host.QueueOf(o.Topic)
+	if queue == 0 || t.host.TopicInfo(o.Topic).Serial != c.ID {
+		return Result{Code: wire.CodeUnknownTopic, Message: "the hook's queue was deleted"}
 	}
-	m.publish(o, res)
-	if !res.Append.Present {
-		return
+	seq, isStored := t.host.Publish(o)
+	if !isStored {
+		return Result{}
 	}
-	h.phase, h.job = HookStored, jobRef{m.ensureLane(m.defaultGroup(topic), o.Partition), res.Sequence}
+	h.phase, h.job = HookStored, t.ensureLane(op.Origin{Group: queue, Partition: o.Partition, Sequence: seq})
 	t.putHook(id, h)
 	// The hook's record has the id of the ended job, which must outlast a
 	// restore even if no job has ever saved a step.
-	if m.settings.Version >= op.VersionEighth {
-		m.setStamp(c)
+	if t.host.Version() >= op.VersionEighth {
+		t.setStamp(c)
 	}
+	return Result{}
 }
 
 // endHookJob follows the end of a job that may be a hook's.
-func (m *Machine) endHookJob(job jobRef, state wire.JobState) {
-	t := workflowsOf(m)
+func (t *tables) endHookJob(job jobRef, state wire.JobState) {
 	id, ok := t.hooks.byJob.Get(job.key())
 	if !ok {
 		return
@@ -277,78 +275,72 @@ func (m *Machine) endHookJob(job jobRef, state wire.JobState) {
 		t.put(&w)
 		t.addFlag(&w, flagHook)
 	}
-	m.removeHook(id)
+	t.removeHook(id)
 }
 
 // removeHook removes a hook, and releases what has waited for it.
-func (m *Machine) removeHook(id HookID) {
-	t := workflowsOf(m)
+func (t *tables) removeHook(id HookID) {
 	h, _ := t.hooks.rows.Get(id.key())
 	t.countHook(id, h, -1)
 	t.hooks.rows.Delete(id.key())
 	if w, ok := t.find(jobRef{id.job.lane, h.workflow}); ok && w.state == workflowKept {
-		m.setWorkflowState(&w, WorkflowEnded)
+		t.setWorkflowState(&w, WorkflowEnded)
 	}
-	if g := m.groups.find(t.lane(id.job.lane).group); h.name != 0 && m.hasWorkflows(g) {
-		m.releaseAfterHook(g, h.name)
+	if g := t.lane(id.job.lane).group; h.name != 0 && t.host.GroupInfo(g).HasWorkflows {
+		t.host.ReleaseName(g, h.name)
 	}
 }
 
 // removeHookOfLane removes a hook whose ended job or own job is in a closed
 // lane, and reports whether there was one.
-func (m *Machine) removeHookOfLane(id laneID) bool {
-	x, start := &workflowsOf(m).hooks, jobRef{lane: id}
+func (t *tables) removeHookOfLane(id laneID) bool {
+	x, start := &t.hooks, jobRef{lane: id}
 	if seq := x.nextJob(start); seq != 0 {
-		m.endHookJob(jobRef{id, seq}, wire.JobCancelled)
+		t.endHookJob(jobRef{id, seq}, wire.JobCancelled)
 		return true
 	}
 	r, ok := x.rows.Ceiling(start.key())
 	if !ok || refOf(r.Key).lane != id {
 		return false
 	}
-	m.removeHook(hookIDOf(r.Key))
+	t.removeHook(hookIDOf(r.Key))
 	return true
 }
 
 // firstUnstoredHook returns such a hook of a partition's jobs up to last.
-func (m *Machine) firstUnstoredHook(g *group, p op.PartitionID, last op.Sequence) (HookID, bool) {
-	start := jobRef{lane: workflowsOf(m).laneOf(g, p)}
-	key, ok := workflowsOf(m).hooks.unstored.Ceiling(start.key())
+func (t *tables) firstUnstoredHook(g op.GroupID, p op.PartitionID, last op.Sequence) (HookID, bool) {
+	start := jobRef{lane: t.front.laneOf(g, p)}
+	key, ok := t.hooks.unstored.Ceiling(start.key())
 	id := hookIDOf(key)
 	return id, ok && id.job.lane == start.lane && id.job.seq <= last
 }
 
-// purgeHooks drops up to DropMax of those.
-func (m *Machine) purgeHooks(g *group, p op.PartitionID, last op.Sequence) {
-	for range DropMax {
-		id, ok := m.firstUnstoredHook(g, p, last)
+// PurgeHooks drops up to limit hooks whose jobs are not published yet.
+func (t *tables) PurgeHooks(g op.GroupID, p op.PartitionID, last op.Sequence, limit int) {
+	for range limit {
+		id, ok := t.firstUnstoredHook(g, p, last)
 		if !ok {
 			return
 		}
-		m.work.Visit(1)
-		m.removeHook(id)
+		t.work.Visit(1)
+		t.removeHook(id)
 	}
 }
 
-// hasHooks reports whether a job of a run has a hook, which may look it up.
-func (m *Machine) hasHooks(g *group, p op.PartitionID, r endRun) bool {
-	t := workflowsOf(m)
-	seq := t.hooks.rows.nextJob(jobRef{t.laneOf(g, p), r.first})
-	return seq != 0 && seq <= r.last
+// HasHooks reports whether a job from first to last has a hook, which may look
+// the job up.
+func (t *tables) HasHooks(first op.Origin, last op.Sequence) bool {
+	seq := nextJob(&t.hooks.rows, t.jobRef(first))
+	return seq != 0 && seq <= last
 }
 
-// holdPins is holdTrim for the records that hooks need.
-func (m *Machine) holdPins(o *op.Op) {
-	if workflowsOf(m).hooks.pins.Len() == 0 {
-		return
-	}
-	gaps := m.trimmedBy(o)
-	for i := range gaps.Len() {
-		if seq := m.View().PinnedIn(o.Topic, o.Partition, gaps.At(i)); seq != 0 {
-			m.trimHeld = max(m.trimHeld, gaps.At(i).Last+1-seq)
-		}
-	}
+// HasHookNamed reports whether a cancelled job of a name has a hook.
+func (t *tables) HasHookNamed(g op.GroupID, name uint64) bool {
+	return t.hooks.byName[hookedName{g, name}] > 0
 }
+
+// HasPins reports whether any hook needs a record.
+func (t *tables) HasPins() bool { return t.hooks.pins.Len() > 0 }
 
 // hooks verifies M34.
 func (c *workflowCheck) hooks() error {

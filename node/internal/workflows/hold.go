@@ -1,9 +1,10 @@
-package machine
+package workflows
 
 // This file has the workflows that are held because a run has diverged, and
 // what operators do about them (workflows.md, "Holds"). Since version 8.
 
 import (
+	"github.com/mortarmq/mortarmq/node/internal/table"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -15,21 +16,25 @@ const (
 	textProceedRows  = "the workflow has given up too many waits: cancel it, and publish a new job"
 )
 
+// holdMillisMax bounds the time until a held job is tried again. Apply depends
+// on it.
+const holdMillisMax = 24 * 60 * 60 * 1000
+
 // workflowHold is what a workflow has beside its row while it is held.
 type workflowHold struct {
 	record  op.Sequence // with the worker's version as its key and the error as its value, or 0
 	version WorkerVersion
-	since   retryTime
+	since   Time
 	count   uint32 // of the runs that have diverged in a row
 }
 
-func (h workflowHold) append(b []byte) []byte {
-	b = putU64(putU64(b, uint64(h.record)), uint64(h.version))
-	return putU32(putU64(b, uint64(h.since)), h.count)
+func (h workflowHold) Append(b []byte) []byte {
+	b = be.AppendUint64(be.AppendUint64(b, uint64(h.record)), uint64(h.version))
+	return be.AppendUint32(be.AppendUint64(b, uint64(h.since)), h.count)
 }
 
-func (workflowHold) read(r *reader) workflowHold {
-	return workflowHold{op.Sequence(r.u64()), WorkerVersion(r.u64()), retryTime(r.u64()), r.u32()}
+func (workflowHold) Read(r *table.Reader) workflowHold {
+	return workflowHold{op.Sequence(r.U64()), WorkerVersion(r.U64()), Time(r.U64()), r.U32()}
 }
 
 // diverge holds the job. It is suspended like a job that waits, so it loses no
@@ -42,34 +47,34 @@ func (x *workflowOp) diverge() {
 	if x.noteStepBegan(); x.res.Code != wire.CodeOK {
 		return
 	}
-	delay := min(op.LogMillis(x.Millis), DelayMillisMax)
+	delay := min(op.LogMillis(x.Millis), holdMillisMax)
 	if x.w.replay.has(replayProceedsIfHeld) {
 		x.giveUpWaits()
 		delay = 0
 	} else {
 		x.addHold()
 	}
-	x.endDelivery(x.m.retryTime().add(delay))
+	x.endDelivery(x.t.host.Now().add(delay))
 }
 
 func (x *workflowOp) addHold() {
 	job := x.w.job()
 	h, wasHeld := x.t.holds.Get(job.key())
 	if !wasHeld {
-		h.since = x.m.retryTime()
+		h.since = x.t.host.Now()
 		x.t.heldIn[job.lane]++
 	}
 	h.count++
-	h.version = WorkerVersion(hashName(x.Name))
+	h.version = WorkerVersion(HashName(x.Name))
 	// On a full disk the job is held all the same, with its earlier error.
 	if !x.has(op.WorkflowDiskFull) {
 		x.t.releaseValue(job.lane, h.record)
-		h.record = x.m.appendValue(job.lane, x.Timestamp, x.Value, x.res)
+		h.record = x.t.appendValue(job.lane, x.Timestamp, x.Value)
 	}
 	x.t.holds.Set(job.key(), h)
 }
 
-func (t *workflowTable) holdOf(job jobRef) (workflowHold, bool) {
+func (t *tables) holdOf(job jobRef) (workflowHold, bool) {
 	if t.holds.Len() == 0 {
 		return workflowHold{}, false
 	}
@@ -78,7 +83,7 @@ func (t *workflowTable) holdOf(job jobRef) (workflowHold, bool) {
 
 // endHold ends the hold of a workflow, if it has one. The caller stores the
 // workflow.
-func (t *workflowTable) endHold(w *workflow) {
+func (t *tables) endHold(w *workflow) {
 	h, ok := t.holdOf(w.job())
 	if !ok {
 		return
@@ -92,9 +97,9 @@ func (t *workflowTable) endHold(w *workflow) {
 	}
 }
 
-// endHoldByFailure follows a failed attempt. The job has another error now.
-func (t *workflowTable) endHoldByFailure(g *group, e *ledgerEntry) {
-	job := jobRef{t.laneOf(g, e.partition), e.seq}
+// EndHoldByFailure follows a failed attempt. The job has another error now.
+func (t *tables) EndHoldByFailure(failed op.Origin) {
+	job := t.jobRef(failed)
 	if _, ok := t.holdOf(job); ok {
 		w, _ := t.find(job)
 		t.endHold(&w)
@@ -113,22 +118,22 @@ func (x *workflowOp) proceed() {
 		x.res.refuse(wire.CodeGroupExistsMismatch, textProceedRows)
 		return
 	}
-	e := x.m.ledger.At(x.m.ledger.find(x.g.cursors.Find(x.Job.Partition), w.current))
+	e := x.t.host.Entry(x.currentJob())
 	// A run that is under way may still heal the job, and then needs its waits.
-	if e.state == DeliveryOut || e.hasExpired() {
+	if e.IsOut || e.HasExpired {
 		w.replay.marks |= replayProceedsIfHeld
 		x.t.put(w)
 		return
 	}
 	x.giveUpWaits()
-	x.offerNow()
+	x.t.makeDue(&x.w)
 }
 
 // giveUpWaits ends a hold, so that the next run goes its own way. Open waits
 // are forgotten, or they would take the signals that the new code waits for.
 func (x *workflowOp) giveUpWaits() {
 	w := &x.w
-	for _, s := range x.m.stepsWhere(w, func(s step) bool { return s.isOpenWait() || s.isPatch() }) {
+	for _, s := range x.t.stepsWhere(w, func(s step) bool { return s.isOpenWait() || s.isPatch() }) {
 		if s.isPatch() {
 			s.marks |= stepWaived
 		} else {
@@ -149,25 +154,15 @@ func (s step) isOpenWait() bool {
 
 // wakeEarly has a suspended job replayed now. Its waits go on as they were.
 func (x *workflowOp) wakeEarly() {
-	n := x.m.ledger.find(x.g.cursors.Find(x.Job.Partition), x.w.current)
-	if n == 0 || !x.m.ledger.At(n).wasSuspended() || x.t.isRestarting(&x.w) {
+	if !x.t.host.Entry(x.currentJob()).WasSuspended || x.t.isRestarting(&x.w) {
 		x.res.refuse(wire.CodeGroupExistsMismatch, textNotSuspended)
 		return
 	}
-	x.offerNow()
-}
-
-// offerNow makes the op's job due, if it is suspended and not due yet.
-func (x *workflowOp) offerNow() {
-	if e := x.m.suspendedEntry(&x.w); e != nil {
-		x.m.makeDue(x.g, e.partition, e.seq)
-		x.m.noteAffected(x.w.job(), EffectWoken)
-	}
+	x.t.makeDue(&x.w)
 }
 
 // HoldView is the hold of a job.
 type HoldView struct {
-	_       struct{}
 	Count   uint32        // of the runs that have diverged in a row
 	Age     op.LogMillis  // since the first of them, at the applied log time
 	Record  op.Sequence   // in op.StepsPartition, or 0; its key is the worker's version, and its value the error
@@ -178,52 +173,50 @@ type HoldView struct {
 type WorkerVersion uint64
 
 // Is reports whether v stands for a version.
-func (v WorkerVersion) Is(version string) bool { return v == WorkerVersion(hashName([]byte(version))) }
+func (v WorkerVersion) Is(version string) bool { return v == WorkerVersion(HashName([]byte(version))) }
 
 // Hold returns the hold of a workflow's current job.
-func (v View) Hold(job op.Origin) (HoldView, bool) {
-	t := workflowsOf(v.m)
+func (t *tables) Hold(job op.Origin) (HoldView, bool) {
 	if t.holds.Len() == 0 {
 		return HoldView{}, false
 	}
-	h, ok := t.holdOf(v.jobRef(job))
+	h, ok := t.holdOf(t.jobRef(job))
 	if !ok {
 		return HoldView{}, false
 	}
-	return HoldView{Count: h.count, Age: op.LogMillis(v.m.retryTime() - h.since), Record: h.record, Version: h.version}, true
+	return HoldView{Count: h.count, Age: op.LogMillis(t.host.Now() - h.since), Record: h.record, Version: h.version}, true
 }
 
 // HeldJobs counts the held jobs of a group.
-func (v View) HeldJobs(id op.GroupID) (held int) {
-	t, g := workflowsOf(v.m), v.m.groups.find(id)
-	if g == nil || t.holds.Len() == 0 {
+func (t *tables) HeldJobs(id op.GroupID) (held int) {
+	g := t.host.GroupInfo(id)
+	if t.holds.Len() == 0 {
 		return 0
 	}
-	v.m.work.Visit(int(g.partitions) / entriesPerVisit)
-	for p := range op.PartitionID(g.partitions) {
-		held += t.heldIn[t.laneOf(g, p)]
+	t.work.Visit(int(g.Partitions) / entriesPerVisit)
+	for p := range op.PartitionID(g.Partitions) {
+		held += t.heldIn[t.front.laneOf(id, p)]
 	}
 	return held
 }
 
 // HeldIn counts the held jobs of a partition.
-func (v View) HeldIn(id op.GroupID, p op.PartitionID) int {
-	t := workflowsOf(v.m)
+func (t *tables) HeldIn(id op.GroupID, p op.PartitionID) int {
 	if t.holds.Len() == 0 {
 		return 0
 	}
-	return t.heldIn[v.jobRef(op.Origin{Group: id, Partition: p}).lane]
+	return t.heldIn[t.front.laneOf(id, p)]
 }
 
 // NextHeld returns the first held job of a partition from a sequence on, or 0.
-func (v View) NextHeld(id op.GroupID, p op.PartitionID, from op.Sequence) op.Sequence {
-	return workflowsOf(v.m).holds.nextJob(v.jobRef(op.Origin{Group: id, Partition: p, Sequence: from}))
+func (t *tables) NextHeld(id op.GroupID, p op.PartitionID, from op.Sequence) op.Sequence {
+	return nextJob(&t.holds, t.jobRef(op.Origin{Group: id, Partition: p, Sequence: from}))
 }
 
 // OpenWaits counts the waits that a job gives up if it proceeds.
-func (v View) OpenWaits(job op.Origin) int {
-	w, _ := v.workflow(job)
-	return len(v.m.stepsWhere(&w, step.isOpenWait))
+func (t *tables) OpenWaits(job op.Origin) int {
+	w, _ := t.workflow(job)
+	return len(t.stepsWhere(&w, step.isOpenWait))
 }
 
 // hold returns what is wrong with the hold of a workflow, or "".

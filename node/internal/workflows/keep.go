@@ -1,4 +1,4 @@
-package machine
+package workflows
 
 // This file applies a change of keep_finished_ms, or of the history, to the
 // workflows that have ended already. They may be millions, so sweeps walk the
@@ -8,60 +8,49 @@ import "github.com/mortarmq/mortarmq/node/op"
 
 // endedNow returns the row of the agenda of ended workflows for one that ends
 // now. Its index is that time, in the unit of sweepAt, or 0 below version 7.
-func (m *Machine) endedNow() progress {
-	if m.settings.Version < op.VersionSeventh {
+func (t *tables) endedNow() progress {
+	if t.host.Version() < op.VersionSeventh {
 		return progress{}
 	}
-	return progress{index: m.sweepTime(0)}
+	return progress{index: t.sweepTime(0)}
 }
 
-// changeOverrides changes the settings of g, or those of the topic whose
-// default group it is. g may be nil.
-func (m *Machine) changeOverrides(g *group, settings *op.Overrides, changed op.Overrides) {
-	if !m.hasWorkflows(g) || m.settings.Version < op.VersionSeventh {
-		*settings = changed
-		return
-	}
-	before, beforeInHistory := m.keepFinished(g), m.keepInHistory(g)
-	*settings = changed
-	if m.keepFinished(g) == before && m.keepInHistory(g) == beforeInHistory {
-		return
-	}
-	t := workflowsOf(m)
-	m.work.Visit(int(g.partitions) / pairsPerVisit)
-	for p := range op.PartitionID(g.partitions) {
-		if id := t.laneOf(g, p); id != 0 {
+// Replan has sweeps give the ended workflows of a queue their new times.
+func (t *tables) Replan(g op.GroupID) {
+	partitions := t.host.GroupInfo(g).Partitions
+	t.work.Visit(int(partitions) / pairsPerVisit)
+	for p := range op.PartitionID(partitions) {
+		if id := t.front.laneOf(g, p); id != 0 {
 			t.replans.Set(id.key(), sequenceRow{})
 		}
 	}
 }
 
 // replanNext takes one step of the walk over a lane.
-func (m *Machine) replanNext() {
-	t := workflowsOf(m)
+func (t *tables) replanNext() {
 	walk, _ := t.replans.Ceiling(keyValue{})
 	id := laneID(walk.Key.Key)
-	g, _ := m.partitionOfLane(id)
-	w, ok := t.find(jobRef{id, t.workflows.nextJob(jobRef{id, walk.Value.seq})})
-	if g == nil || !ok {
+	queue, isOpen := t.origin(jobRef{lane: id})
+	w, ok := t.find(jobRef{id, nextJob(&t.workflows, jobRef{id, walk.Value.seq})})
+	if !isOpen || !ok {
 		t.replans.Delete(walk.Key)
 		return
 	}
 	t.replans.Set(walk.Key, sequenceRow{w.id.seq + 1})
 	if w.state == workflowInHistory {
 		ended, _ := t.inHistory.Get(w.agendaKey())
-		m.moveToHistory(&w, ended)
+		t.moveToHistory(&w, ended)
 		return
 	}
 	if w.state != WorkflowEnded {
 		return
 	}
 
-	keep := m.keepFinished(g)
+	keep := t.host.KeepFinished(queue.Group)
 	ended, _ := t.ended.Get(w.agendaKey())
 	t.leaveAgenda(&w)
 	if ended.index == 0 { // version 6 has not noted when it ended, so that may be just now
-		w.sweepAt = min(w.sweepAt, m.sweepTime(keep))
+		w.sweepAt = min(w.sweepAt, t.sweepTime(keep))
 	} else {
 		w.sweepAt = ended.index + uint32((keep+999)/1000)
 	}

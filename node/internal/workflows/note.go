@@ -1,11 +1,11 @@
-package machine
+package workflows
 
 import "github.com/mortarmq/mortarmq/node/op"
 
 // workflowNote is what a workflow has beside its row after a failure or a
 // cancel. Most have none. Since version 7.
 type workflowNote struct {
-	name  uint64 // hashName of the name that it had when it died, or 0
+	name  uint64 // HashName of the name that it had when it died, or 0
 	flags workflowFlag
 }
 
@@ -22,19 +22,19 @@ const (
 	flagHook                                      // it has ended as a hook, so its tree has no hooks
 )
 
-func (t *workflowTable) hasFlag(w *workflow, flag workflowFlag) bool {
+func (t *tables) hasFlag(w *workflow, flag workflowFlag) bool {
 	note, _ := t.notes.Get(w.id.key())
 	return note.flags&flag != 0
 }
 
 // addFlag sets a flag of a stored workflow.
-func (t *workflowTable) addFlag(w *workflow, flag workflowFlag) {
+func (t *tables) addFlag(w *workflow, flag workflowFlag) {
 	note, _ := t.notes.Get(w.id.key())
 	note.flags |= flag
 	t.notes.Set(w.id.key(), note)
 }
 
-func (t *workflowTable) removeFlag(w *workflow, flags workflowFlag) {
+func (t *tables) removeFlag(w *workflow, flags workflowFlag) {
 	if note, _ := t.notes.Get(w.id.key()); note.flags&flags != 0 {
 		note.flags &^= flags
 		t.notes.Set(w.id.key(), note)
@@ -43,7 +43,7 @@ func (t *workflowTable) removeFlag(w *workflow, flags workflowFlag) {
 
 // flagged returns the workflow of a job, if that has a flag. For most jobs it
 // looks at no table.
-func (t *workflowTable) flagged(job jobRef, flag workflowFlag) (workflow, bool) {
+func (t *tables) flagged(job jobRef, flag workflowFlag) (workflow, bool) {
 	if job.lane == 0 || t.notes.Len() == 0 {
 		return workflow{}, false
 	}
@@ -53,32 +53,34 @@ func (t *workflowTable) flagged(job jobRef, flag workflowFlag) (workflow, bool) 
 
 // hasBegun tells a workflow from a plain job, which has a row once it is
 // redriven.
-func (t *workflowTable) hasBegun(w *workflow) bool {
+func (t *tables) hasBegun(w *workflow) bool {
 	return w.steps > 0 || t.hasFlag(w, flagStepBegan)
 }
 
-// noteFormerName lets a workflow be found by the name that its dead job had.
-func (m *Machine) noteFormerName(g *group, job JobPlace, name []byte) {
-	t := workflowsOf(m)
-	w, ok := t.find(jobRef{t.laneOf(g, job.Partition), job.Sequence})
-	if !ok || len(name) == 0 || m.settings.Version < op.VersionSeventh {
+// NoteFormerName lets a workflow be found by the name that its dead job had.
+// name is the HashName of that, or 0 for none.
+func (t *tables) NoteFormerName(job op.Origin, name uint64) { t.noteFormerName(t.jobRef(job), name) }
+
+func (t *tables) noteFormerName(job jobRef, name uint64) {
+	w, ok := t.find(job)
+	if !ok || name == 0 || t.host.Version() < op.VersionSeventh {
 		return
 	}
 	if note, _ := t.notes.Get(w.id.key()); note.name == 0 {
-		note.name = hashName(name)
+		note.name = name
 		t.notes.Set(w.id.key(), note)
 		t.indexName(&w, 1)
 	}
 }
 
-// formerNameKey is the key in workflowTable.byFormerName. It has the state, so
+// formerNameKey is the key in tables.byFormerName. It has the state, so
 // that many dead workflows of a name do not hide a living one.
 func formerNameKey(name uint64, id laneID, state WorkflowState) uint64 {
 	return name ^ uint64(id)<<8 ^ uint64(state)
 }
 
 // indexName adds a workflow to byFormerName, or with times -1 removes it.
-func (t *workflowTable) indexName(w *workflow, times int) {
+func (t *tables) indexName(w *workflow, times int) {
 	note, _ := t.notes.Get(w.id.key())
 	if note.name == 0 || !w.canGoOn() {
 		return
@@ -94,11 +96,11 @@ func (t *workflowTable) indexName(w *workflow, times int) {
 // FormerlyNamed returns the current job of a living or a dead workflow that has
 // lost a name by a death. Of several in a partition it returns the newest job.
 // The group exists.
-func (v View) FormerlyNamed(id op.GroupID, name string, state WorkflowState) (op.Origin, bool) {
-	t, g, hash := workflowsOf(v.m), v.m.groups.find(id), hashName([]byte(name))
-	v.m.work.Visit(1 + int(g.partitions)/pairsPerVisit)
-	for p := range op.PartitionID(g.partitions) {
-		key := formerNameKey(hash, t.laneOf(g, p), state)
+func (t *tables) FormerlyNamed(id op.GroupID, name string, state WorkflowState) (op.Origin, bool) {
+	g, hash := t.host.GroupInfo(id), HashName([]byte(name))
+	t.work.Visit(1 + int(g.Partitions)/pairsPerVisit)
+	for p := range op.PartitionID(g.Partitions) {
+		key := formerNameKey(hash, t.front.laneOf(id, p), state)
 		if x, ok := t.byFormerName.Below(keyValue{key, sequenceMask + 1}); ok && x.Key == key {
 			return op.Origin{Group: id, Partition: p, Sequence: op.Sequence(x.Value)}, true
 		}

@@ -1,4 +1,4 @@
-package machine
+package workflows
 
 // This file has what a run needs to check its replay: the place, the order of
 // calls, and patches (workflows.md, "Places"). Since version 8.
@@ -6,6 +6,7 @@ package machine
 import (
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
 )
 
 // replayState is the part of a workflowRow that version 8 has added.
@@ -41,7 +42,7 @@ func (r replayState) has(mark replayMarks) bool { return r.marks&mark != 0 }
 
 const textPatches = "a workflow has at most 256 patches: retire old ones, and do not make their names from data"
 
-func (x *workflowOp) isEighth() bool { return x.m.settings.Version >= op.VersionEighth }
+func (x *workflowOp) isEighth() bool { return x.t.host.Version() >= op.VersionEighth }
 
 // movePlace notes where the run is. The caller stores the workflow.
 func (x *workflowOp) movePlace(kind placeKind, index uint16) {
@@ -113,13 +114,13 @@ func (x *workflowOp) patch() {
 	case !x.begin(StepPatch):
 	case x.exists:
 		x.res.Deduplicated = true
-	case len(x.m.stepsWhere(&x.w, step.isPatch)) >= wire.MaxPatches:
+	case len(x.t.stepsWhere(&x.w, step.isPatch)) >= wire.MaxPatches:
 		x.refuse(WorkflowAtLimit, textPatches)
 	case x.hasRoom():
 		if string(x.Value) == "true" {
 			x.step.marks |= stepPatched
 		}
-		x.step.at = x.m.retryTime()
+		x.step.at = x.t.host.Now()
 		x.w.taken++
 		x.t.endHold(&x.w)
 		x.storeStep(StepDone)
@@ -128,57 +129,44 @@ func (x *workflowOp) patch() {
 
 func (s step) isPatch() bool { return s.kind == StepPatch }
 
-// Call is one of the calls that a handler can make for a step.
-type Call uint8
-
-// The calls.
-const (
-	CallStep Call = iota
-	CallStart
-	CallResult
-	CallCancel
-	CallWait
-)
-
 // ownCall returns the call that ends a step.
-func (s *step) ownCall() Call {
+func (s *step) ownCall() string {
 	switch s.kind {
 	case StepValue:
-		return CallStep
+		return api.CallStep
 	case StepSet:
-		return CallResult
+		return api.CallResult
 	default:
-		return CallWait
+		return api.CallWait
 	}
 }
 
 // CallView is a call of a place. Record has the name of its step.
 type CallView struct {
-	_      struct{}
-	Call   Call
+	Call   string // api.CallStep or another of its kind
 	Step   int
 	Record op.Sequence
 }
 
-func (s numberedStep) view(call Call) CallView {
+func (s numberedStep) view(call string) CallView {
 	return CallView{Call: call, Step: int(s.index), Record: s.record}
 }
 
 // place returns the calls at which the last run of a workflow stopped.
-func (m *Machine) place(w *workflow) []CallView {
-	t, r := workflowsOf(m), w.replay
+func (t *tables) place(w *workflow) []CallView {
+	r := w.replay
 	if r.placeKind == placeDerived {
-		return m.derivePlace(w)
+		return t.derivePlace(w)
 	}
 	row, _ := t.steps.Get(stepRef{w.id, r.placeStep}.key())
 	s := numberedStep{r.placeStep, row}
 	switch r.placeKind {
 	case placeStart:
-		return []CallView{s.view(CallStart)}
+		return []CallView{s.view(api.CallStart)}
 	case placeCancel:
-		return []CallView{s.view(CallCancel)}
+		return []CallView{s.view(api.CallCancel)}
 	case placeSuspension:
-		return ownCalls(m.waitsOfSuspension(w, s.index))
+		return ownCalls(t.waitsOfSuspension(w, s.index))
 	default:
 		return []CallView{s.view(s.ownCall())}
 	}
@@ -193,26 +181,26 @@ func ownCalls(steps []numberedStep) (calls []CallView) {
 
 // waitsOfSuspension returns the waits of the last suspension, which was to end
 // at the deadline of a step. For noStep there are none.
-func (m *Machine) waitsOfSuspension(w *workflow, index uint16) []numberedStep {
-	s, ok := workflowsOf(m).steps.Get(stepRef{w.id, index}.key())
+func (t *tables) waitsOfSuspension(w *workflow, index uint16) []numberedStep {
+	s, ok := t.steps.Get(stepRef{w.id, index}.key())
 	switch {
 	case !ok:
 		return nil
 	case s.has(stepAwaited):
-		return m.stepsWhere(w, func(s step) bool { return s.has(stepAwaited) })
+		return t.stepsWhere(w, func(s step) bool { return s.has(stepAwaited) })
 	}
 	return []numberedStep{{index, s}}
 }
 
 // derivePlace returns the waits of the last suspension, or the newest step if
 // a run has added that since.
-func (m *Machine) derivePlace(w *workflow) []CallView {
-	named := m.stepsWhere(w, func(s step) bool { return s.isNamed() })
+func (t *tables) derivePlace(w *workflow) []CallView {
+	named := t.stepsWhere(w, func(s step) bool { return s.isNamed() })
 	if len(named) == 0 {
 		return nil
 	}
-	newest, waits := named[len(named)-1], m.waitsOfSuspension(w, w.waitsFor)
-	firstEnd, awaitsNewest := forever, false
+	newest, waits := named[len(named)-1], t.waitsOfSuspension(w, w.waitsFor)
+	firstEnd, awaitsNewest := Forever, false
 	for _, s := range waits {
 		awaitsNewest = awaitsNewest || s.index == newest.index
 		if s.state >= StepDone {
@@ -220,13 +208,13 @@ func (m *Machine) derivePlace(w *workflow) []CallView {
 		}
 	}
 	// No run gets past a suspension before one of its waits has ended.
-	if len(waits) > 0 && (awaitsNewest || firstEnd == forever || newest.at < firstEnd) {
+	if len(waits) > 0 && (awaitsNewest || firstEnd == Forever || newest.at < firstEnd) {
 		return ownCalls(waits)
 	}
 	// The wait for a set may lie behind steps that an operator had forgotten.
 	// Its start cannot.
 	if newest.kind == StepSet {
-		return []CallView{newest.view(CallStart)}
+		return []CallView{newest.view(api.CallStart)}
 	}
 	return []CallView{newest.view(newest.ownCall())}
 }
@@ -240,7 +228,6 @@ func (w *workflow) forgetPlace() {
 
 // ReplayView is what a run needs to check its replay.
 type ReplayView struct {
-	_        struct{}
 	Place    []CallView
 	Patches  []PatchView
 	Proceeds bool
@@ -248,20 +235,19 @@ type ReplayView struct {
 
 // PatchView is a saved patch. Record has its name.
 type PatchView struct {
-	_      struct{}
 	Record op.Sequence
 	Value  bool
 	Waived bool // a run need not ask for it
 }
 
 // Replay returns the place and the patches of a job.
-func (v View) Replay(job op.Origin) ReplayView {
-	w, ok := v.workflow(job)
+func (t *tables) Replay(job op.Origin) ReplayView {
+	w, ok := t.workflow(job)
 	if !ok {
 		return ReplayView{}
 	}
-	view := ReplayView{Place: v.m.place(&w), Proceeds: w.replay.has(replayProceeds)}
-	for _, s := range v.m.stepsWhere(&w, step.isPatch) {
+	view := ReplayView{Place: t.place(&w), Proceeds: w.replay.has(replayProceeds)}
+	for _, s := range t.stepsWhere(&w, step.isPatch) {
 		view.Patches = append(view.Patches, PatchView{Record: s.record, Value: s.has(stepPatched), Waived: s.has(stepWaived)})
 	}
 	return view
@@ -269,18 +255,18 @@ func (v View) Replay(job op.Origin) ReplayView {
 
 // IsChecked reports whether only a receive with wire.FlagReceiveChecks may get
 // a job.
-func (v View) IsChecked(job op.Origin) bool {
-	if workflowsOf(v.m).checked == 0 {
+func (t *tables) IsChecked(job op.Origin) bool {
+	if t.checked == 0 {
 		return false
 	}
-	w, _ := v.workflow(job)
+	w, _ := t.workflow(job)
 	return w.replay.has(replayChecked)
 }
 
 // replay returns what is wrong with the place or the orders of a workflow, or
 // "".
 func (c *workflowCheck) replay(w *workflow) string {
-	if c.m.settings.Version < op.VersionEighth && w.replay != (replayState{}) {
+	if c.t.host.Version() < op.VersionEighth && w.replay != (replayState{}) {
 		return "it has a place below version 8"
 	}
 	if w.state == workflowFreeing || c.t.isRestarting(w) {
@@ -296,7 +282,7 @@ func (c *workflowCheck) replay(w *workflow) string {
 			seen[order] = true
 		}
 	}
-	for _, call := range c.m.place(w) {
+	for _, call := range c.t.place(w) {
 		if s, ok := c.t.steps.Get(stepRef{w.id, uint16(call.Step)}.key()); !ok || !s.isNamed() {
 			return "its place is no step"
 		}

@@ -1,47 +1,34 @@
-package machine
+package recorder
 
 import (
 	"cmp"
-	"math/bits"
 
 	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/node/internal/history"
+	"github.com/mortarmq/mortarmq/node/internal/workflows"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// HistoryRecord is an event that the node must append to the store.
-type HistoryRecord struct {
-	Append
-	Value []byte
-}
-
-// HistoryRecords returns the events of the last op, borrowed until the next.
-func (v View) HistoryRecords() []HistoryRecord { return historyOf(v.m).recorder.records }
-
 // recorder makes the events of one op. It compares the state before and after,
 // so the rules of delivery know nothing of it, and cannot depend on it.
 type recorder struct {
-	m *Machine
-	h *historyTable
+	h *tables
 	o *op.Op // nil between ops, and before the first terms
 
-	topic  op.TopicID  // of the op's group, which it may delete
-	before ledgerEntry // of the delivery that the op may end; seq is 0 for none
+	topic  op.TopicID      // of the op's group, which it may delete
+	job    op.Origin       // whose delivery the op may end
+	before workflows.Entry // of that delivery, if it exists
 
-	records []HistoryRecord
-	values  []byte
+	values []byte // of the op's events
 }
 
-// begin comes before an op is applied.
-func (r *recorder) begin(m *Machine, o *op.Op) {
-	h := historyOf(m)
-	if h.common.Len() == 0 {
-		return
-	}
-	*r = recorder{m: m, h: h, o: o, records: r.records[:0], values: r.values[:0]}
+// Begin comes before an op is applied.
+func (h *tables) Begin(o *op.Op) {
+	r := &h.recorder
+	*r = recorder{h: h, o: o, values: r.values[:0]}
 	job, delivery := deliveryEndedBy(o)
-	q, ok := h.queueOf(m.groups.find(job.Group))
+	q, ok := h.queueOf(job.Group)
 	if !ok {
 		return
 	}
@@ -49,8 +36,8 @@ func (r *recorder) begin(m *Machine, o *op.Op) {
 	if delivery == 0 {
 		return
 	}
-	if e := m.entryOfJob(q, JobPlace{job.Partition, job.Sequence}); e != nil && e.delivery == delivery {
-		r.before = *e
+	if e := h.entryOfJob(q, job.Partition, job.Sequence); e.Delivery == delivery {
+		r.job, r.before = job, e
 	}
 }
 
@@ -68,31 +55,32 @@ func deliveryEndedBy(o *op.Op) (op.Origin, op.DeliveryID) {
 	return job, 0
 }
 
-// finish comes after the op.
-func (r *recorder) finish(res *Result) {
-	if r.o != nil && res.Code == wire.CodeOK {
-		r.recordChanges(res)
+// Finish comes after the op.
+func (h *tables) Finish(res Result) {
+	r := &h.recorder
+	if r.o != nil && res.IsOK {
+		r.recordChanges(&res)
 	}
 	r.o = nil
 }
 
 func (r *recorder) recordChanges(res *Result) {
-	if a := &res.Append; a.Present && a.Partition < op.ResultsPartition {
+	if a := &res.Appended; a.Sequence != 0 && a.Partition < op.ResultsPartition {
 		r.recordPublish(a)
 	}
 	switch o := r.o; {
-	case r.before.seq != 0:
+	case r.before.Exists:
 		r.recordReturn(res)
 	case o.Kind == op.KindDeal && r.topic != 0:
 		r.noteStarts()
 	case o.Kind == op.KindTrim && o.Partition == op.HistoryPartition:
-		r.m.sweepHistory(historySweepMany)
+		r.h.sweepHistory(historySweepMany)
 	case o.Kind.Metadata():
-		r.m.switchHistory(cmp.Or(res.TopicID, r.topic, o.Topic))
+		r.h.switchHistory(cmp.Or(res.TopicID, r.topic, o.Topic))
 	}
 }
 
-func (r *recorder) recordPublish(a *Append) {
+func (r *recorder) recordPublish(a *Record) {
 	q, ok := r.h.queue(a.Topic)
 	if !ok {
 		return
@@ -110,24 +98,23 @@ func (r *recorder) recordPublish(a *Append) {
 
 // appendJob adds what a job's record lacks, and appends the event.
 func (r *recorder) appendJob(q historyQueue, e history.Event) {
-	var name nameBuffer
-	e.Job.Name = r.m.groups.find(q.group).names(e.Partition).nameOf(e.Sequence, &name)
-	if parent, ok := r.m.View().Parent(op.Origin{Group: q.group, Partition: e.Partition, Sequence: e.Sequence}); ok {
+	job := op.Origin{Group: q.group, Partition: e.Partition, Sequence: e.Sequence}
+	e.Job.Name = r.h.host.NameOf(job)
+	if parent, ok := r.h.host.Parent(job); ok {
 		e.Job.Parent = r.refTo(parent.Job)
 	}
 	r.append(q, &e)
 }
 
 func (r *recorder) refTo(job op.Origin) history.Ref {
-	id := r.m.groups.find(job.Group).topic
-	t, _ := r.m.topics.find(id)
-	return history.Ref{Sequence: job.Sequence, Serial: t.serial, Topic: id, Partition: job.Partition}
+	id := r.h.host.GroupInfo(job.Group).Topic
+	return history.Ref{Sequence: job.Sequence, Serial: r.h.host.TopicInfo(id).Serial, Topic: id, Partition: job.Partition}
 }
 
 // noteStarts keeps the leader's notes on the leases of a Deal that had effect.
 func (r *recorder) noteStarts() {
 	q, _ := r.h.queue(r.topic)
-	o, now := r.o, r.m.historyTime()
+	o, now := r.o, r.h.historyTime()
 	var s history.Start
 	for notes := o.History; len(notes) > 0; {
 		notes = s.Cut(notes)
@@ -135,15 +122,15 @@ func (r *recorder) noteStarts() {
 			return
 		}
 		step := o.Step(int(s.Step))
-		e := r.m.entryOfJob(q, JobPlace{step.Partition, step.Sequence})
-		if e == nil || e.delivery != o.Delivery+op.DeliveryID(s.Step) {
+		e := r.h.entryOfJob(q, step.Partition, step.Sequence)
+		if !e.Exists || e.Delivery != o.Delivery+op.DeliveryID(s.Step) {
 			continue
 		}
-		if s.IfLast != 0 && s.IfLast != uint64(r.m.topics.lastSeq(q.topic, e.partition)) {
+		if s.IfLast != 0 && s.IfLast != uint64(r.h.host.LastSeq(q.topic, step.Partition)) {
 			s.Task = nil
 		}
 
-		key := q.key(e.partition, e.seq)
+		key := q.key(step.Partition, step.Sequence)
 		job, _ := r.h.jobs.Get(key)
 		job.follow(e)
 		job.started, job.waited = now, s.Waited
@@ -151,7 +138,7 @@ func (r *recorder) noteStarts() {
 		job.isRunning = true
 		if s.HasJob {
 			job.Repeat, job.repeatedAt = r.next(q), now
-			r.appendJob(q, history.Event{Parts: history.HasJob, Partition: e.partition, Sequence: e.seq, Task: s.Task, Job: s.Job})
+			r.appendJob(q, history.Event{Parts: history.HasJob, Partition: step.Partition, Sequence: step.Sequence, Task: s.Task, Job: s.Job})
 		}
 		r.h.jobs.Set(key, job)
 	}
@@ -160,20 +147,20 @@ func (r *recorder) noteStarts() {
 // recordReturn records a run if the op has ended it, and the job lives on.
 func (r *recorder) recordReturn(res *Result) {
 	q, _ := r.h.queue(r.topic)
-	before := &r.before
-	e := r.m.entryOfJob(q, JobPlace{before.partition, before.seq})
-	if e == nil || e.state == DeliveryOut {
+	before, p, seq := r.before, r.job.Partition, r.job.Sequence
+	e := r.h.entryOfJob(q, p, seq)
+	if !e.Exists || e.IsOut {
 		return
 	}
-	if e.state == before.state && e.hasExpired() == before.hasExpired() { // the op is a repeat
+	if !before.IsOut && e.IsDead == before.IsDead && e.HasExpired == before.HasExpired { // the op is a repeat
 		return
 	}
-	key := q.key(e.partition, e.seq)
+	key := q.key(p, seq)
 	job, _ := r.h.jobs.Get(key)
 	job.follow(before)
 	job.isRunning = false
 	if outcome, hasRun := r.outcomeOf(e, res); hasRun {
-		event := history.Event{Partition: e.partition, Sequence: e.seq, Task: job.runner.task}
+		event := history.Event{Partition: p, Sequence: seq, Task: job.runner.task}
 		r.addRun(q, &event, &job, outcome)
 		r.addReport(&event.Run)
 		r.append(q, &event)
@@ -183,17 +170,17 @@ func (r *recorder) recordReturn(res *Result) {
 
 // outcomeOf returns how the op has ended the delivery of e. One that no handler
 // has seen is no run, unless it counts as a failure.
-func (r *recorder) outcomeOf(e *ledgerEntry, res *Result) (outcome history.Outcome, hasRun bool) {
+func (r *recorder) outcomeOf(e workflows.Entry, res *Result) (outcome history.Outcome, hasRun bool) {
 	switch o := r.o; {
 	case o.Kind == op.KindExpire:
 		return history.Expired, true
 	case o.WorkflowChange().Action == op.WorkflowDiverge:
 		return history.Held, true
 	case o.Kind != op.KindNack:
-		return history.Suspended, e.wasSuspended()
+		return history.Suspended, e.WasSuspended
 	case o.Reason == op.NackReject:
 		return history.Rejected, true
-	case o.Reason == op.NackRetry && !res.Spared, e.failures > r.before.failures:
+	case o.Reason == op.NackRetry && !res.Spared, e.Failures > r.before.Failures:
 		return history.Failed, true
 	default:
 		return history.Released, o.Reason < op.NackUnseen
@@ -222,37 +209,37 @@ func (r *recorder) addReport(run *history.Run) {
 	}
 }
 
-// endsInHistory has the state after each kind of end, and the outcome of a run
-// that ends with it.
-var endsInHistory = [...]struct {
-	state   wire.JobState
-	outcome history.Outcome
-}{
-	endCancelled: {wire.JobCancelled, history.Cancelled},
-	endDead:      {wire.JobDead, history.Rejected},
-	endBuried:    {wire.JobDead, history.Rejected},
-	endDone:      {wire.JobDone, history.Done},
-	endSkipped:   {wire.JobForgotten, history.Cancelled},
+// outcomeOfEnd returns the outcome of the run with which a job ends.
+func outcomeOfEnd(state wire.JobState) history.Outcome {
+	switch state {
+	case wire.JobDone:
+		return history.Done
+	case wire.JobDead:
+		return history.Rejected
+	default:
+		return history.Cancelled
+	}
 }
 
-// recordEnd is a part of endJobs.
-func (r *recorder) recordEnd(g *group, p op.PartitionID, kind endSet, first, last op.Sequence, reason wire.JobReason) {
+// RecordEnd records the end of the jobs from ended to last.
+func (h *tables) RecordEnd(ended op.Origin, last op.Sequence, state wire.JobState, reason wire.JobReason) {
+	r, p, first := &h.recorder, ended.Partition, ended.Sequence
 	if r.o == nil {
 		return
 	}
-	q, ok := r.h.queueOf(g)
+	q, ok := h.queueOf(ended.Group)
 	if !ok {
 		return
 	}
-	e, end := history.Event{Parts: history.HasEnd, Partition: p, Sequence: first}, endsInHistory[kind]
+	e := history.Event{Parts: history.HasEnd, Partition: p, Sequence: first}
 	var job historyJob
 	if first == last {
 		job, _ = r.h.jobs.Get(q.key(p, first))
 		r.h.jobs.Delete(q.key(p, first))
 	}
-	if b := &r.before; b.seq == first && b.partition == p && b.group == g.id {
-		job.follow(b)
-		r.addRun(q, &e, &job, end.outcome)
+	if r.job == ended {
+		job.follow(r.before)
+		r.addRun(q, &e, &job, outcomeOfEnd(state))
 		r.addReport(&e.Run)
 	} else if job.isRunning {
 		r.addRun(q, &e, &job, history.Cancelled)
@@ -260,8 +247,8 @@ func (r *recorder) recordEnd(g *group, p op.PartitionID, kind endSet, first, las
 	if job.runner != nil {
 		e.Task = job.runner.task
 	}
-	e.End = history.End{Last: last, State: end.state, Reason: reason, Trail: job.Trail}
-	r.describeWorkflow(g, JobPlace{p, last}, &e)
+	e.End = history.End{Last: last, State: state, Reason: reason, Trail: job.Trail}
+	r.describeWorkflow(op.Origin{Group: ended.Group, Partition: p, Sequence: last}, &e)
 
 	block := first / history.Block
 	if block != last/history.Block {
@@ -271,9 +258,22 @@ func (r *recorder) recordEnd(g *group, p op.PartitionID, kind endSet, first, las
 	r.append(q, &e)
 }
 
+// describeWorkflow adds to the end of a job that it was a workflow, and its
+// result if the history keeps that.
+func (r *recorder) describeWorkflow(job op.Origin, e *history.Event) {
+	if r.h.host.Version() < op.VersionEighth {
+		return
+	}
+	e.End.IsWorkflow = r.h.host.HasSteps(job)
+	isItsAck := r.o.Kind == op.KindAck && job == op.Origin{Group: r.o.Group, Partition: r.o.Partition, Sequence: r.o.Sequence}
+	if e.End.IsWorkflow && isItsAck && r.o.HasResult && r.h.host.KeepInHistory(job.Group) > 0 {
+		e.End.HasResult, e.Result = true, r.o.Value
+	}
+}
+
 // next returns the sequence of the event that is appended next.
 func (r *recorder) next(q historyQueue) op.Sequence {
-	return r.m.topics.lastSeq(q.topic, op.HistoryPartition) + 1
+	return r.h.host.LastSeq(q.topic, op.HistoryPartition) + 1
 }
 
 // chain makes that event the newest of a block.
@@ -281,7 +281,7 @@ func (r *recorder) chain(q historyQueue, e *history.Event, block op.Sequence) {
 	key := q.key(e.Partition, block)
 	c, exists := r.h.chains.Get(key)
 	if !exists {
-		r.m.sweepHistory(historySweepFew)
+		r.h.sweepHistory(historySweepFew)
 	}
 	e.Previous, c.newest = c.newest, r.next(q)
 	if e.Parts == history.HasJob && e.Sequence == max(1, block*history.Block) {
@@ -290,32 +290,10 @@ func (r *recorder) chain(q historyQueue, e *history.Event, block op.Sequence) {
 	r.h.chains.Set(key, c)
 }
 
-// Space comes back by whole segments. So those of a young history have about an
-// eighth of it, but are worth a file.
-const (
-	historySegmentShare = 8
-	historySegmentMin   = 256 << 10
-)
-
 func (r *recorder) append(q historyQueue, e *history.Event) {
-	m, start := r.m, len(r.values)
-	e.Time = m.historyTime()
+	start := len(r.values)
+	e.Time = r.h.historyTime()
 	r.values = e.Append(r.values)
-	value := r.values[start:]
-	m.work.Copy(len(value))
-
-	t, _ := m.topics.find(q.topic)
-	key := partitionKey{q.topic, op.HistoryPartition}
-	p := m.partitionForAppend(t, 0, key)
-	before := p.bytes
-	var res Result
-	m.appendRecord(p, &op.Op{Timestamp: e.Time, Value: value}, key, &res)
-
-	size := min(m.View().HistoryTerms().SegmentBytes, max(before/historySegmentShare, historySegmentMin))
-	shift := bits.Len64(size / 2)
-	// Erased events share no segment with later ones.
-	if p.last > 1 && (before>>shift != p.bytes>>shift || p.last == q.first) {
-		res.Append.First = true
-	}
-	r.records = append(r.records, HistoryRecord{res.Append, value})
+	r.h.work.Copy(len(r.values) - start)
+	r.h.host.AppendEvent(q.topic, e.Time, r.values[start:], q.first)
 }

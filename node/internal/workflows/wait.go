@@ -1,4 +1,4 @@
-package machine
+package workflows
 
 // This file has the waits of a workflow, and its suspension.
 
@@ -43,7 +43,7 @@ func (x *workflowOp) wait(kind StepKind) {
 	switch {
 	case x.step.state != StepWaiting:
 	case x.step.has(stepChooses) && x.choose(&among):
-	case x.step.at > x.m.retryTime():
+	case x.step.at > x.t.host.Now():
 		x.suspend()
 	case kind == StepTime:
 		x.finishStep(x.index, &x.step, StepDone)
@@ -59,11 +59,11 @@ func (x *workflowOp) wait(kind StepKind) {
 func (x *workflowOp) addWait() bool {
 	s := &x.step
 	if s.kind == StepWait {
-		s.detail = hashName(x.Signal)
+		s.detail = HashName(x.Signal)
 	}
 	if x.Millis != op.NoTimeout || s.kind == StepTime {
 		// Log time is rounded down, so a whole wait needs one millisecond more.
-		s.at = x.m.retryTime().add(op.LogMillis(min(x.Millis, wire.MaxLongDelayMillis) + min(x.Millis, 1)))
+		s.at = x.t.host.Now().add(op.LogMillis(min(x.Millis, wire.MaxLongDelayMillis) + min(x.Millis, 1)))
 	}
 	at, signal, hasCome := x.t.firstStep(&x.w, func(other step) bool { return s.takes(&other) })
 	steps := 1
@@ -95,7 +95,7 @@ func (x *workflowOp) take(waitAt uint16, wait *step, signalAt uint16, signal *st
 	x.finishStep(signalAt, signal, StepDone)
 }
 
-// rivals are what can end a wait that chooses, by hashName.
+// rivals are what can end a wait that chooses, by HashName.
 type rivals struct{ sets, signals []uint64 }
 
 // nameBit stands for a name in the row of a StepFirst, which has no room for a
@@ -106,8 +106,8 @@ func nameBit(name uint64) uint64 { return 1 << (name % 64) }
 func (x *workflowOp) findRivals(r *rivals) bool {
 	x.step.detail = 0
 	for text, isSignal := range wire.StepNames(x.Value) {
-		x.m.work.Visit(1)
-		name := hashName(text)
+		x.t.work.Visit(1)
+		name := HashName(text)
 		x.step.detail |= nameBit(name)
 		if isSignal {
 			r.signals = append(r.signals, name)
@@ -115,7 +115,7 @@ func (x *workflowOp) findRivals(r *rivals) bool {
 			r.sets = append(r.sets, name)
 		}
 	}
-	if len(x.m.stepsWhere(&x.w, r.hasSet)) < len(r.sets) {
+	if len(x.t.stepsWhere(&x.w, r.hasSet)) < len(r.sets) {
 		x.res.refuse(wire.CodeMalformedPayload, textSetNotSealed)
 		return false
 	}
@@ -165,7 +165,7 @@ func offerOf(index uint16) uint32 { return uint32(index) + 1 }
 
 // setAside marks the signal of the op's offer.
 func (x *workflowOp) setAside(among *rivals) {
-	for _, s := range x.m.stepsWhere(&x.w, among.hasSignal) {
+	for _, s := range x.t.stepsWhere(&x.w, among.hasSignal) {
 		if offerOf(s.index) == x.Index {
 			s.marks |= stepSetAside
 			x.t.putStep(&x.w, s.index, s.step)
@@ -181,13 +181,13 @@ func (x *workflowOp) earliest(among *rivals) (winner numberedStep, found bool) {
 		firstOffer++
 	}
 	for index, s := range x.t.stepsOf(&x.w) {
-		var came retryTime // it stays 0 for what came under version 6
+		var came Time // it stays 0 for what came under version 6
 		switch {
 		case among.hasSet(s) && x.t.hasSetEnded(&x.w, index):
-			came = retryTime(s.detail)
+			came = Time(s.detail)
 		case !among.hasSignal(s) || offerOf(index) < firstOffer:
 			continue
-		case s.at != forever:
+		case s.at != Forever:
 			came = s.at
 		}
 		if came < best || came == best && !found {
@@ -199,8 +199,8 @@ func (x *workflowOp) earliest(among *rivals) (winner numberedStep, found bool) {
 
 // listeners returns the open waits that choose, and have yet to hear of a new
 // signal or of the end of a set.
-func (m *Machine) listeners(w *workflow, news *step) []numberedStep {
-	return m.stepsWhere(w, func(s step) bool {
+func (t *tables) listeners(w *workflow, news *step) []numberedStep {
+	return t.stepsWhere(w, func(s step) bool {
 		if !s.has(stepChooses) || s.has(stepNotified) || s.state != StepWaiting {
 			return false
 		}
@@ -212,31 +212,31 @@ func (m *Machine) listeners(w *workflow, news *step) []numberedStep {
 }
 
 // notify has the handler repeat some waits. No subqueue is open.
-func (m *Machine) notify(w *workflow, waits []numberedStep) {
+func (t *tables) notify(w *workflow, waits []numberedStep) {
 	for _, s := range waits {
 		s.marks |= stepNotified
-		workflowsOf(m).putStep(w, s.index, s.step)
-		m.wake(w, s.index)
+		t.putStep(w, s.index, s.step)
+		t.wake(w, s.index)
 	}
 }
 
 // canGoOn reports whether the repeat of a wait may end it.
-func (m *Machine) canGoOn(w *workflow, s *numberedStep) bool {
+func (t *tables) canGoOn(w *workflow, s *numberedStep) bool {
 	if s.kind == StepSet {
-		return workflowsOf(m).hasSetEnded(w, s.index)
+		return t.hasSetEnded(w, s.index)
 	}
-	return s.state != StepWaiting || s.at <= m.retryTime() || s.has(stepNotified)
+	return s.state != StepWaiting || s.at <= t.host.Now() || s.has(stepNotified)
 }
 
 // waitsNamed returns the waits and sealed sets in a list of wire.StepNames, and
-// the names by hashName.
-func (m *Machine) waitsNamed(w *workflow, list []byte) ([]numberedStep, map[uint64][]byte) {
+// the names by HashName.
+func (t *tables) waitsNamed(w *workflow, list []byte) ([]numberedStep, map[uint64][]byte) {
 	names := map[uint64][]byte{}
 	for name := range wire.StepNames(list) {
-		names[hashName(name)] = name
+		names[HashName(name)] = name
 	}
-	m.work.Visit(len(names) / 2)
-	return m.stepsWhere(w, func(s step) bool {
+	t.work.Visit(len(names) / 2)
+	return t.stepsWhere(w, func(s step) bool {
 		return s.isNamed() && s.kind != StepValue && s.state != StepSpawning && names[s.name] != nil
 	}), names
 }
@@ -246,14 +246,14 @@ func (x *workflowOp) suspendForAny() {
 	if !x.checkReceipt() {
 		return
 	}
-	waits, names := x.m.waitsNamed(&x.w, x.Value)
+	waits, names := x.t.waitsNamed(&x.w, x.Value)
 	if len(waits) == 0 || len(waits) < len(names) {
 		x.res.refuse(wire.CodeMalformedPayload, textNoSuchWait)
 		return
 	}
 	next := waits[0]
 	for _, s := range waits {
-		if x.m.canGoOn(&x.w, &s) {
+		if x.t.canGoOn(&x.w, &s) {
 			return
 		}
 		if s.at < next.at {
@@ -261,7 +261,7 @@ func (x *workflowOp) suspendForAny() {
 		}
 	}
 
-	for _, s := range x.m.stepsWhere(&x.w, func(s step) bool { return s.isNamed() && s.has(stepAwaited) != (names[s.name] != nil) }) {
+	for _, s := range x.t.stepsWhere(&x.w, func(s step) bool { return s.isNamed() && s.has(stepAwaited) != (names[s.name] != nil) }) {
 		s.marks ^= stepAwaited
 		x.t.putStep(&x.w, s.index, s.step)
 	}
@@ -293,7 +293,7 @@ func (x *workflowOp) suspend() {
 
 // suspendUntil suspends the job. It is due again at the deadline of a step,
 // unless wake comes first.
-func (x *workflowOp) suspendUntil(index uint16, deadline retryTime) {
+func (x *workflowOp) suspendUntil(index uint16, deadline Time) {
 	x.w.waitsFor = index
 	x.movePlace(placeSuspension, index)
 	x.t.put(&x.w)
@@ -301,48 +301,36 @@ func (x *workflowOp) suspendUntil(index uint16, deadline retryTime) {
 }
 
 // endDelivery voids the op's receipt, and has the job sleep until a deadline.
-func (x *workflowOp) endDelivery(deadline retryTime) {
-	m, e := x.m, x.entry
-	q := m.changeQueue(x.g, e.partition)
-	at := q.unlist(e)
-	e.uncountFailure()
-	e.waitUntil(deadline)
-	e.marks = e.marks&^markSuspect | markSuspended
-	q.setNote(noteDeclines, e.seq, 0)
-	if texts := &m.ledger.texts; e.failures == 0 && q.c.texts > 0 { // it has got past its last error
-		texts.count(q.c, e.group, -texts.free(e))
-	}
-	q.listFailed(e, at)
-	if x.Action == op.WorkflowDiverge { // nothing has run
-		q.uncountStart(at.tag.key, e.delivery)
-	}
+func (x *workflowOp) endDelivery(deadline Time) {
+	hasRun := x.Action != op.WorkflowDiverge
+	x.t.host.Suspend(x.Job, deadline, hasRun)
 	x.res.Workflow.Suspended = true
-	if e.marks&markCancelled != 0 {
-		m.settleCancelled(x.g, e.partition, e.seq, causeOf(wire.JobReasonCancelled))
+}
+
+// sleeps reports whether a workflow is suspended, and not due yet.
+func (t *tables) sleeps(w *workflow) bool {
+	job, isOpen := t.origin(w.job())
+	if !isOpen {
+		return false
+	}
+	e := t.host.Entry(job)
+	return e.WasSuspended && e.RetryAt > t.host.Now()
+}
+
+// makeDue ends the sleep of a workflow, if it sleeps.
+func (t *tables) makeDue(w *workflow) {
+	if t.sleeps(w) {
+		job, _ := t.origin(w.job())
+		t.host.MakeDue(job)
+		t.noteAffected(w.job(), EffectWoken)
 	}
 }
 
-// suspendedEntry returns the entry of a workflow that is suspended, or nil.
-func (m *Machine) suspendedEntry(w *workflow) *ledgerEntry {
-	g, p := m.partitionOfLane(w.id.lane)
-	if g == nil {
-		return nil
-	}
-	n := m.ledger.find(g.cursors.Find(p), w.current)
-	if n == 0 || !m.ledger.At(n).wasSuspended() || m.ledger.At(n).retryAt() <= m.retryTime() {
-		return nil
-	}
-	return m.ledger.At(n)
-}
-
-// wokeAt returns when a job of a lane came due after its last suspension, if it
-// has had one. That lies ahead while it sleeps, and may do so until its handler
-// has repeated the wait.
-func (t *workflowTable) wokeAt(id laneID, e *ledgerEntry) (retryTime, bool) {
-	if e.wasSuspended() {
-		return e.retryAt(), true
-	}
-	w, exists := t.find(jobRef{id, e.seq})
+// WokeAt returns when a job that is not suspended came due after its last
+// suspension, if it has had one. That time may lie ahead until its handler has
+// repeated the wait.
+func (t *tables) WokeAt(job op.Origin) (Time, bool) {
+	w, exists := t.find(t.jobRef(job))
 	s, hasWaited := t.steps.Get(stepRef{w.id, w.waitsFor}.key())
 	if r, _ := t.restarts.Get(w.id.key()); r.count > 0 && !hasWaited {
 		return r.at, true
@@ -351,7 +339,7 @@ func (t *workflowTable) wokeAt(id laneID, e *ledgerEntry) (retryTime, bool) {
 }
 
 // awaits reports whether the last suspension of a workflow was for a step.
-func (t *workflowTable) awaits(w *workflow, index uint16) bool {
+func (t *tables) awaits(w *workflow, index uint16) bool {
 	if w.waitsFor == index {
 		return true
 	}
@@ -361,9 +349,8 @@ func (t *workflowTable) awaits(w *workflow, index uint16) bool {
 }
 
 // wake makes a workflow due, if it is suspended at a step. No subqueue is open.
-func (m *Machine) wake(w *workflow, index uint16) {
-	if e := m.suspendedEntry(w); e != nil && workflowsOf(m).awaits(w, index) {
-		m.makeDue(m.groups.find(e.group), e.partition, e.seq)
-		m.noteAffected(w.job(), EffectWoken)
+func (t *tables) wake(w *workflow, index uint16) {
+	if t.awaits(w, index) {
+		t.makeDue(w)
 	}
 }

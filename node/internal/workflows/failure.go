@@ -1,4 +1,4 @@
-package machine
+package workflows
 
 // This file has the failures of steps (workflows.md, "Failures"). Since version
 // 7.
@@ -36,16 +36,16 @@ func (x *workflowOp) fail() {
 	}
 
 	own := joboption.Retries(x.ID)
-	backoff := x.m.backoffAfter(x.g, x.entry, s.number, own)
+	backoff, attempts := x.t.host.RetryPolicy(x.Job, s.number, own)
 	s.detail = uint64(x.Delivery)
 	if s.number < math.MaxUint16 {
 		s.number++
 	}
 	state := StepWaiting
-	if attempts := own.Attempts(x.m.maxAttempts(x.g, x.entry.partition, x.entry.seq)); attempts > 0 && uint64(s.number) >= attempts {
+	if attempts > 0 && uint64(s.number) >= attempts {
 		state, backoff = StepFailed, 0
 	}
-	s.at = x.m.retryTime().add(backoff)
+	s.at = x.t.host.Now().add(backoff)
 	s.order, s.durationMillis = x.endCall(placeEnd), x.DurationMillis
 	x.storeStep(state)
 	x.t.addFlag(&x.w, flagStepFailed)
@@ -54,26 +54,25 @@ func (x *workflowOp) fail() {
 // hasFailed reports whether a step's function has failed, and may run again.
 func (s step) hasFailed() bool { return s.kind == StepValue && s.state < StepDone }
 
-// stepBackoff reports whether steps have counted the failure of an entry's
+// StepBackoff reports whether steps have counted the failure of a job's
 // delivery, and returns what is left of their longest backoff.
-func (m *Machine) stepBackoff(g *group, e *ledgerEntry) (backoff op.LogMillis, isCounted bool) {
-	t := workflowsOf(m)
-	w, ok := t.flagged(jobRef{t.laneOf(g, e.partition), e.seq}, flagStepFailed)
+func (t *tables) StepBackoff(job op.Origin, delivery op.DeliveryID) (backoff op.LogMillis, isCounted bool) {
+	w, ok := t.flagged(t.jobRef(job), flagStepFailed)
 	if !ok {
 		return 0, false
 	}
-	due := m.retryTime()
-	for _, s := range m.stepsWhere(&w, step.hasFailed) {
-		if s.detail == uint64(e.delivery) {
+	due := t.host.Now()
+	for _, s := range t.stepsWhere(&w, step.hasFailed) {
+		if s.detail == uint64(delivery) {
 			due, isCounted = max(due, s.at), true
 		}
 	}
-	return op.LogMillis(due - m.retryTime()), isCounted
+	return op.LogMillis(due - t.host.Now()), isCounted
 }
 
 // beginAtFailure is begin for a step or a set that exists.
 func (x *workflowOp) beginAtFailure() bool {
-	x.index, x.step, x.exists = x.t.stepNamed(&x.w, hashName(x.Name))
+	x.index, x.step, x.exists = x.t.stepNamed(&x.w, HashName(x.Name))
 	if !x.checkReceipt() {
 		return false
 	}
@@ -112,11 +111,10 @@ func (x *workflowOp) giveUp() {
 
 // resetStepFailures gives the steps of a redriven workflow all their attempts
 // again, except for those whose failure is final.
-func (m *Machine) resetStepFailures(w *workflow) {
-	t := workflowsOf(m)
+func (t *tables) resetStepFailures(w *workflow) {
 	if t.hasFlag(w, flagStepFailed) {
-		for _, s := range m.stepsWhere(w, step.hasFailed) {
-			s.state, s.at = StepWaiting, forever
+		for _, s := range t.stepsWhere(w, step.hasFailed) {
+			s.state, s.at = StepWaiting, Forever
 			s.number, s.detail = 0, 0
 			t.putStep(w, s.index, s.step)
 		}
@@ -131,12 +129,12 @@ const forgetRowsMax = 4 * wire.MaxWorkflowSteps
 // forget takes a step and all later ones from a dead workflow.
 func (x *workflowOp) forget() {
 	w := &x.w
-	x.index, x.step, x.exists = x.t.stepNamed(w, hashName(x.Name))
+	x.index, x.step, x.exists = x.t.stepNamed(w, HashName(x.Name))
 	if why := x.whyNotForget(); why != "" {
 		x.res.refuse(wire.CodeGroupExistsMismatch, why)
 		return
 	}
-	for _, s := range x.m.stepsWhere(w, func(s step) bool { return s.kind != StepSignal && !s.has(stepForgotten) }) {
+	for _, s := range x.t.stepsWhere(w, func(s step) bool { return s.kind != StepSignal && !s.has(stepForgotten) }) {
 		switch {
 		case s.kind == StepStatus: // the new runs may set it less often
 			s.detail = 0
@@ -207,6 +205,6 @@ func (x *workflowOp) discard(s *step) {
 		x.t.releaseValue(x.w.id.lane, s.record)
 		s.record = 0
 	}
-	s.state, s.at = StepTimedOut, x.m.retryTime()
+	s.state, s.at = StepTimedOut, x.t.host.Now()
 	s.size, s.marks = 0, stepForgotten
 }

@@ -1,4 +1,4 @@
-package machine
+package workflows
 
 // This file has the steps of a workflow: their rows, saved values, status and
 // signals.
@@ -39,22 +39,22 @@ const (
 	StepCaught // it has failed, and its handler has gone on; since version 7
 )
 
-// step is a row of workflowTable.steps. Its name and value are in its record.
+// step is a row of tables.steps. Its name and value are in its record.
 //
 //	kind        detail                        number
 //	StepValue   the delivery that failed last its failures
 //	StepSet     when its last child ended     its revision
-//	StepWait    hashName of its signal        the step that it has taken
+//	StepWait    HashName of its signal        the step that it has taken
 //	StepFirst   the nameBit of each rival     the step that has won
 //	StepSignal  its id
 //	StepStatus  its version
 type step struct {
-	name   uint64 // hashName
+	name   uint64 // HashName
 	detail uint64
 	record op.Sequence
 	// at is when it became final. Until then it is its deadline, the end of its
 	// backoff, the arrival of a signal, or forever.
-	at     retryTime
+	at     Time
 	number uint16
 	size   uint16 // of its value, in sizeUnit; 0 below version 7
 	kind   StepKind
@@ -118,12 +118,10 @@ const (
 // that may refuse it before they change anything (M1).
 type workflowOp struct {
 	op.WorkflowChange
-	m     *Machine
-	t     *workflowTable
-	res   *Result
-	g     *group
-	entry *ledgerEntry // of the receipt, or nil
-	w     workflow     // not stored until it has a step
+	t     *tables
+	res   Result
+	entry Entry    // of the receipt, if checkReceipt has accepted one
+	w     workflow // not stored until it has a step
 
 	// The step that the op names. Without exists, it is the one to add.
 	index  uint16
@@ -131,23 +129,21 @@ type workflowOp struct {
 	exists bool
 }
 
-// changeWorkflow applies a Workflow, or a Publish that spawns a child.
-func (m *Machine) changeWorkflow(o *op.Op, res *Result) {
-	x := workflowOp{WorkflowChange: o.WorkflowChange(), m: m, t: workflowsOf(m), res: res}
-	if x.Action == op.WorkflowSweep {
-		m.sweepWorkflows(x.has(op.WorkflowEarly), res)
-		return
-	}
-	if x.Action == op.WorkflowRestore {
-		m.restoreWorkflows(&x.WorkflowChange)
-		return
-	}
-	if x.Action == op.WorkflowHook {
-		m.startHook(o, &x.WorkflowChange, res)
-		return
+// Apply applies a Workflow op, or a Publish that spawns a child or stores a
+// hook. c is the op's change.
+func (t *tables) Apply(o *op.Op, c op.WorkflowChange) Result {
+	x := workflowOp{WorkflowChange: c, t: t}
+	switch x.Action {
+	case op.WorkflowSweep:
+		return Result{Count: t.sweep(x.has(op.WorkflowEarly))}
+	case op.WorkflowRestore:
+		t.setStamp(&c)
+		return Result{}
+	case op.WorkflowHook:
+		return t.startHook(o, &c)
 	}
 	if !x.findWorkflow() {
-		return
+		return x.res
 	}
 	switch x.Action {
 	case op.WorkflowSave:
@@ -195,10 +191,20 @@ func (m *Machine) changeWorkflow(o *op.Op, res *Result) {
 	case op.WorkflowWake:
 		x.wakeEarly()
 	}
-	if res.Code == wire.CodeOK {
-		res.Workflow.Step, res.Workflow.State = int(x.index), x.t.stateOf(x.ref(), &x.step)
-		res.Workflow.Order = x.orderOfCall()
+	if x.res.Code == wire.CodeOK {
+		x.res.Workflow.Step, x.res.Workflow.State = int(x.index), x.t.stateOf(x.ref(), &x.step)
+		x.res.Workflow.Order = x.orderOfCall()
 	}
+	return x.res
+}
+
+// Signal gives a job the signal of a Publish with a name.
+func (t *tables) Signal(c op.WorkflowChange) Result {
+	x := workflowOp{WorkflowChange: c, t: t}
+	if x.findWorkflow() {
+		x.signal()
+	}
+	return x.res
 }
 
 func (x *workflowOp) has(flag uint8) bool { return x.Flags&flag != 0 }
@@ -214,25 +220,25 @@ func (x *workflowOp) refuse(why WorkflowRefusal, text string) {
 	x.res.Workflow.Refusal = why
 }
 
-// findWorkflow sets g and w, or refuses.
+// findWorkflow sets w, or refuses.
 func (x *workflowOp) findWorkflow() bool {
-	x.g = x.m.groups.find(x.Job.Group)
+	g := x.t.host.GroupInfo(x.Job.Group)
 	switch job := x.Job; {
-	case x.g == nil || uint16(job.Partition) >= x.g.partitions, job.Sequence == 0 || job.Sequence > x.m.topics.lastSeq(x.g.topic, job.Partition):
+	case uint16(job.Partition) >= g.Partitions, job.Sequence == 0 || job.Sequence > x.t.host.LastSeq(g.Topic, job.Partition):
 		x.refuse(WorkflowUnknownJob, TextWorkflowNoJob)
 		return false
-	case !x.m.hasWorkflows(x.g):
+	case !g.HasWorkflows:
 		x.res.refuse(wire.CodeMalformedPayload, TextWorkflowGroup)
 		return false
 	}
-	x.w = x.t.findOrNew(jobRef{x.t.laneOf(x.g, x.Job.Partition), x.Job.Sequence})
-	x.m.work.Visit(1 + int(x.w.steps)/entriesPerVisit)
+	x.w = x.t.findOrNew(x.t.jobRef(x.Job))
+	x.t.work.Visit(1 + int(x.w.steps)/entriesPerVisit)
 	return true
 }
 
 // stepsOf returns the steps of a workflow with their numbers. The caller does
 // not change the table meanwhile.
-func (t *workflowTable) stepsOf(w *workflow) iter.Seq2[uint16, step] {
+func (t *tables) stepsOf(w *workflow) iter.Seq2[uint16, step] {
 	return func(yield func(uint16, step) bool) {
 		index := uint16(0)
 		for _, s := range t.steps.From(w.id.key()) {
@@ -245,7 +251,7 @@ func (t *workflowTable) stepsOf(w *workflow) iter.Seq2[uint16, step] {
 }
 
 // firstStep returns the first step of a workflow that matches.
-func (t *workflowTable) firstStep(w *workflow, matches func(step) bool) (index uint16, _ step, found bool) {
+func (t *tables) firstStep(w *workflow, matches func(step) bool) (index uint16, _ step, found bool) {
 	for index, s := range t.stepsOf(w) {
 		if matches(s) {
 			return index, s, true
@@ -261,40 +267,40 @@ type numberedStep struct {
 }
 
 // stepsWhere returns all steps that match, for a caller that changes them.
-func (m *Machine) stepsWhere(w *workflow, matches func(step) bool) (found []numberedStep) {
-	for index, s := range workflowsOf(m).stepsOf(w) {
+func (t *tables) stepsWhere(w *workflow, matches func(step) bool) (found []numberedStep) {
+	for index, s := range t.stepsOf(w) {
 		if matches(s) {
 			found = append(found, numberedStep{index, s})
 		}
 	}
-	m.work.Visit((int(w.steps) + len(found)) / entriesPerVisit)
+	t.work.Visit((int(w.steps) + len(found)) / entriesPerVisit)
 	return found
 }
 
-func (t *workflowTable) putStep(w *workflow, index uint16, s step) {
+func (t *tables) putStep(w *workflow, index uint16, s step) {
 	t.steps.Set(stepRef{w.id, index}.key(), s)
 }
 
-func (t *workflowTable) stepNamed(w *workflow, name uint64) (uint16, step, bool) {
+func (t *tables) stepNamed(w *workflow, name uint64) (uint16, step, bool) {
 	return t.firstStep(w, func(s step) bool { return s.name == name && s.isNamed() })
 }
 
 // rowNamed finds a status or a patch. Each kind has its own names.
-func (t *workflowTable) rowNamed(w *workflow, kind StepKind, name uint64) (uint16, step, bool) {
+func (t *tables) rowNamed(w *workflow, kind StepKind, name uint64) (uint16, step, bool) {
 	return t.firstStep(w, func(s step) bool { return s.name == name && s.kind == kind })
 }
 
 // begin checks the receipt of a worker's op, and finds its step. It returns
 // false if the op has its answer.
 func (x *workflowOp) begin(kind StepKind) bool {
-	name := hashName(x.Name)
+	name := HashName(x.Name)
 	if kind == StepStatus || kind == StepPatch {
 		x.index, x.step, x.exists = x.t.rowNamed(&x.w, kind, name)
 	} else {
 		x.index, x.step, x.exists = x.t.stepNamed(&x.w, name)
 	}
 	if !x.exists {
-		x.step = step{name: name, kind: kind, at: forever}
+		x.step = step{name: name, kind: kind, at: Forever}
 	}
 	if !x.checkReceipt() {
 		return false
@@ -308,32 +314,27 @@ func (x *workflowOp) begin(kind StepKind) bool {
 
 // checkReceipt sets entry. It returns false if the op has its answer.
 func (x *workflowOp) checkReceipt() bool {
-	n := x.m.ledger.find(x.g.cursors.Find(x.Job.Partition), x.Job.Sequence)
-	if n == 0 {
-		x.res.refuse(wire.CodeUnknownDelivery, textReceiptSettled)
-		return false
-	}
-
-	e := x.m.ledger.At(n)
-	switch {
-	case e.delivery != x.Delivery:
-		x.res.refuse(wire.CodeUnknownDelivery, textReceiptStale)
-	case e.wasSuspended() && x.repeatsSuspension(): // the first answer was lost
+	switch e := x.t.host.Entry(x.Job); {
+	case !e.Exists:
+		x.res.refuse(wire.CodeUnknownDelivery, TextReceiptSettled)
+	case e.Delivery != x.Delivery:
+		x.res.refuse(wire.CodeUnknownDelivery, TextReceiptStale)
+	case e.WasSuspended && x.repeatsSuspension(): // the first answer was lost
 		x.res.Workflow.Suspended, x.res.Deduplicated = true, true
-	case e.wasSuspended():
-		x.res.refuse(wire.CodeUnknownDelivery, textReceiptSuspended)
-	case e.state != DeliveryOut && !e.hasExpired():
-		x.res.refuse(wire.CodeUnknownDelivery, textReceiptEnded)
-	case e.state != DeliveryOut && x.Checked && !x.w.replay.has(replayChecked): // as in mayRequireNewerWorker
-		x.res.refuse(wire.CodeUnknownDelivery, textReceiptEnded)
+	case e.WasSuspended:
+		x.res.refuse(wire.CodeUnknownDelivery, TextReceiptSuspended)
+	case !e.IsOut && !e.HasExpired:
+		x.res.refuse(wire.CodeUnknownDelivery, TextReceiptEnded)
+	case !e.IsOut && x.Checked && !x.w.replay.has(replayChecked): // as in mayRequireNewerWorker
+		x.res.refuse(wire.CodeUnknownDelivery, TextReceiptEnded)
 	default:
 		x.entry = e
 		if x.Checked { // it is stored with whatever the op records
 			x.w.replay.marks |= replayChecked
 		}
-		x.res.Cancelled = e.marks&markCancelled != 0
+		x.res.Cancelled = e.IsCancelled
 	}
-	return x.entry != nil
+	return x.entry.Exists
 }
 
 // requireNewerWorker keeps a stored workflow from the workers that would
@@ -343,14 +344,14 @@ func (x *workflowOp) requireNewerWorker() { x.t.addFlag(&x.w, flagNeedsNewerWork
 // mayRequireNewerWorker refuses if the lease has expired: the leader may have
 // planned the job's next lease already, for any worker.
 func (x *workflowOp) mayRequireNewerWorker() bool {
-	if x.entry.state != DeliveryOut && !x.t.hasFlag(&x.w, flagNeedsNewerWorker) {
-		x.res.refuse(wire.CodeUnknownDelivery, textReceiptEnded)
+	if !x.entry.IsOut && !x.t.hasFlag(&x.w, flagNeedsNewerWorker) {
+		x.res.refuse(wire.CodeUnknownDelivery, TextReceiptEnded)
 		return false
 	}
 	return true
 }
 
-func (x *workflowOp) isSeventh() bool { return x.m.settings.Version >= op.VersionSeventh }
+func (x *workflowOp) isSeventh() bool { return x.t.host.Version() >= op.VersionSeventh }
 
 // waitingSignals counts the signals that no wait has taken.
 func (x *workflowOp) waitingSignals() (signals, bytes int) {
@@ -424,12 +425,12 @@ func (x *workflowOp) addStep(state StepState) {
 func (x *workflowOp) storeStep(state StepState) {
 	w := &x.w
 	if w.steps == 0 {
-		w.id.lane, w.user = x.m.ensureLane(x.g, x.Job.Partition), x.User
+		w.id.lane, w.user = x.t.ensureLane(x.Job).lane, x.User
 	}
-	x.m.setStamp(&x.WorkflowChange)
+	x.t.setStamp(&x.WorkflowChange)
 	x.step.state = state
 	x.t.releaseValue(w.id.lane, x.step.record)
-	x.step.record = x.m.appendValue(w.id.lane, x.Timestamp, x.Value, x.res)
+	x.step.record = x.t.appendValue(w.id.lane, x.Timestamp, x.Value)
 	switch isCounted := x.step.kind == StepSignal || x.Action == op.WorkflowSave; {
 	case isCounted && x.isSeventh():
 		x.step.size = uint16((len(x.Value) + sizeUnit - 1) / sizeUnit)
@@ -442,25 +443,27 @@ func (x *workflowOp) storeStep(state StepState) {
 		w.steps++
 	}
 	x.t.put(w)
-	if x.entry != nil { // newer code has got past the failure
+	if x.entry.Exists { // newer code has got past the failure
 		x.t.removeFlag(w, flagGaveUp)
 	}
 }
 
 // resetFailures gives a job that has made progress all its attempts again.
 func (x *workflowOp) resetFailures() {
-	if e := x.entry; e != nil && e.failures > 0 {
-		x.m.checkpoint.saveEntry(e)
-		e.failures = 0
-		if e.marks&(markExpired|markSpared) == markExpired { // uncountFailure may follow
-			e.failures = 1
-		}
+	if x.entry.Exists {
+		x.t.host.ResetFailures(x.Job)
 	}
+}
+
+// currentJob returns the job that runs the op's workflow. An operator or a
+// sender may have named the first job instead.
+func (x *workflowOp) currentJob() op.Origin {
+	return op.Origin{Group: x.Job.Group, Partition: x.Job.Partition, Sequence: x.w.current}
 }
 
 // finishStep makes a step final.
 func (x *workflowOp) finishStep(index uint16, s *step, state StepState) {
-	s.state, s.at = state, min(s.at, x.m.retryTime())
+	s.state, s.at = state, min(s.at, x.t.host.Now())
 	x.t.putStep(&x.w, index, *s)
 }
 
@@ -470,8 +473,8 @@ func (x *workflowOp) noteStepBegan() {
 	if !x.checkReceipt() || x.t.hasBegun(w) || !x.admits(0, 0) {
 		return
 	}
-	w.id.lane, w.user = x.m.ensureLane(x.g, x.Job.Partition), x.User
-	x.m.setStamp(&x.WorkflowChange)
+	w.id.lane, w.user = x.t.ensureLane(x.Job).lane, x.User
+	x.t.setStamp(&x.WorkflowChange)
 	x.t.put(w)
 	x.t.addFlag(w, flagStepBegan)
 }
@@ -482,7 +485,7 @@ func (x *workflowOp) save() {
 	case x.step.state >= StepDone:
 		x.res.Deduplicated = true
 	case x.admitsValue(len(x.Value)):
-		x.step.at = x.m.retryTime()
+		x.step.at = x.t.host.Now()
 		x.step.order, x.step.durationMillis = x.endCall(placeEnd), x.DurationMillis
 		x.addStep(StepDone)
 	}
@@ -496,7 +499,7 @@ func (x *workflowOp) setStatus() {
 	case uint64(x.Index) < x.step.detail:
 		x.res.Deduplicated = true
 	case x.exists && x.admitsValue(0), !x.exists && x.admitsStatusKey():
-		x.step.detail, x.step.at = uint64(x.Index), x.m.retryTime()
+		x.step.detail, x.step.at = uint64(x.Index), x.t.host.Now()
 		x.storeStep(StepDone)
 	}
 }
@@ -504,7 +507,7 @@ func (x *workflowOp) setStatus() {
 // admitsStatusKey finds a row for a new key, or refuses. At the limit it takes
 // that of the oldest key from before a restart, so a job can live for ever.
 func (x *workflowOp) admitsStatusKey() bool {
-	keys := x.m.stepsWhere(&x.w, func(s step) bool { return s.kind == StepStatus })
+	keys := x.t.stepsWhere(&x.w, func(s step) bool { return s.kind == StepStatus })
 	if len(keys) < wire.MaxStatusKeys {
 		x.w.taken++
 		return x.hasRoom()
@@ -527,7 +530,7 @@ func (x *workflowOp) admitsStatusKey() bool {
 const smallSignalBytes = 1024
 
 func (x *workflowOp) signal() {
-	m, name := x.m, hashName(x.Name)
+	t, name := x.t, HashName(x.Name)
 	if x.w.state == workflowFreeing {
 		x.refuse(WorkflowHasEnded, TextWorkflowEnded)
 		return
@@ -540,35 +543,35 @@ func (x *workflowOp) signal() {
 		x.res.Deduplicated = true
 		return
 	}
-	job, _ := m.View().Job(x.g.id, x.Job.Partition, x.w.current, m.logTime)
-	if !x.w.canGoOn() || job.HasFinalEnd() && !job.LetterLive {
+	job := t.host.JobInfo(x.currentJob())
+	if !x.w.canGoOn() || job.HasFinalEnd && !job.LetterLive {
 		x.refuse(WorkflowHasEnded, TextWorkflowEnded)
 		return
 	}
 
-	x.step = step{name: name, detail: x.ID, kind: StepSignal, state: StepWaiting, at: forever}
+	x.step = step{name: name, detail: x.ID, kind: StepSignal, state: StepWaiting, at: Forever}
 	if x.isSeventh() {
-		x.step.at = m.retryTime()
+		x.step.at = t.host.Now()
 	}
-	at, wait, isTaken := x.t.firstStep(&x.w, func(s step) bool { return s.takes(&x.step) && s.at > m.retryTime() })
+	at, wait, isTaken := x.t.firstStep(&x.w, func(s step) bool { return s.takes(&x.step) && s.at > t.host.Now() })
 	var listeners []numberedStep
 	if isTaken {
 		x.w.taken++
 	} else {
-		listeners = m.listeners(&x.w, &x.step)
+		listeners = t.listeners(&x.w, &x.step)
 	}
 	if !x.admitsSignal(isTaken, isTaken || len(listeners) > 0) {
 		return
 	}
 	x.addStep(StepWaiting)
 	if job.LetterLive {
-		m.setWorkflowState(&x.w, WorkflowDead) // it may have had no row
+		t.setWorkflowState(&x.w, WorkflowDead) // it may have had no row
 	}
 	if isTaken {
 		x.take(at, &wait, x.index, &x.step)
-		m.wake(&x.w, at)
+		t.wake(&x.w, at)
 	}
-	m.notify(&x.w, listeners)
+	t.notify(&x.w, listeners)
 }
 
 // admitsSignal reports whether the op's signal may be stored. Otherwise it

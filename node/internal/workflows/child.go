@@ -1,4 +1,4 @@
-package machine
+package workflows
 
 // This file has the children of workflows.
 
@@ -72,7 +72,7 @@ const (
 
 // linkFrom returns the first range of a lane that ends at a job or above. last
 // is 0 if there is none.
-func (t *workflowTable) linkFrom(job jobRef) (_ link, last op.Sequence) {
+func (t *tables) linkFrom(job jobRef) (_ link, last op.Sequence) {
 	if r, ok := t.links.Ceiling(job.key()); ok && refOf(r.Key).lane == job.lane {
 		return r.Value, refOf(r.Key).seq
 	}
@@ -80,19 +80,19 @@ func (t *workflowTable) linkFrom(job jobRef) (_ link, last op.Sequence) {
 }
 
 // nextChild returns the first child in a lane from a job on, or 0.
-func (t *workflowTable) nextChild(from jobRef) op.Sequence {
+func (t *tables) nextChild(from jobRef) op.Sequence {
 	l, last := t.linkFrom(from)
 	return min(last, max(l.first, from.seq))
 }
 
 // childOf returns which child a job is.
-func (t *workflowTable) childOf(job jobRef) (childRef, bool) {
+func (t *tables) childOf(job jobRef) (childRef, bool) {
 	l, last := t.linkFrom(job)
 	return l.at(job.seq), last != 0 && l.first <= job.seq
 }
 
 // ancestors returns the workflows above a job, from its parent up.
-func (t *workflowTable) ancestors(job jobRef) iter.Seq[workflow] {
+func (t *tables) ancestors(job jobRef) iter.Seq[workflow] {
 	return func(yield func(workflow) bool) {
 		for w := t.findOrNew(job); ; {
 			as, ok := t.childOf(w.job())
@@ -111,7 +111,7 @@ func (t *workflowTable) ancestors(job jobRef) iter.Seq[workflow] {
 }
 
 // addChild makes the newest job of a lane a living child.
-func (t *workflowTable) addChild(job jobRef, as childRef, expires bool) {
+func (t *tables) addChild(job jobRef, as childRef, expires bool) {
 	t.children.Set(as.key(), child{seq: job.seq, lane: job.lane, expires: expires})
 	before := jobRef{job.lane, job.seq - 1}.key()
 	if l, ok := t.links.Get(before); ok && l.at(job.seq) == as {
@@ -123,7 +123,7 @@ func (t *workflowTable) addChild(job jobRef, as childRef, expires bool) {
 }
 
 // unlink cuts the job of a child out of its range.
-func (t *workflowTable) unlink(job jobRef) {
+func (t *tables) unlink(job jobRef) {
 	l, last := t.linkFrom(job)
 	if last == 0 { // its lane is gone
 		return
@@ -139,7 +139,7 @@ func (t *workflowTable) unlink(job jobRef) {
 }
 
 // stateOf returns the state of a step as others are told it.
-func (t *workflowTable) stateOf(ref stepRef, s *step) StepState {
+func (t *tables) stateOf(ref stepRef, s *step) StepState {
 	if s.kind == StepSet && s.state == StepWaiting {
 		if set, _ := t.sets.Get(ref.key()); set.living() == 0 && set.failed > 0 && !set.skipsFailed {
 			return StepFailed
@@ -159,10 +159,11 @@ func (x *workflowOp) spawn(o *op.Op) {
 		return
 	}
 	g := x.admitChild(o, &set)
-	if g == nil {
+	if g == 0 {
 		return
 	}
-	if x.m.publish(o, x.res); x.res.Code != wire.CodeOK {
+	seq, isStored := x.t.host.Publish(o)
+	if !isStored {
 		return
 	}
 
@@ -176,27 +177,26 @@ func (x *workflowOp) spawn(o *op.Op) {
 	}
 	set.spawned++
 	if x.Millis != 0 {
-		set.expiresAt = max(set.expiresAt, x.m.sweepTime(op.LogMillis(x.Millis)))
+		set.expiresAt = max(set.expiresAt, x.t.sweepTime(op.LogMillis(x.Millis)))
 	}
 	x.t.sets.Set(x.ref().key(), set)
-	x.t.addChild(jobRef{x.m.ensureLane(g, o.Partition), x.res.Sequence}, childRef{x.ref(), x.Index}, x.Millis != 0)
+	x.t.addChild(x.t.ensureLane(op.Origin{Group: g, Partition: o.Partition, Sequence: seq}), childRef{x.ref(), x.Index}, x.Millis != 0)
 }
 
 // admitChild returns the group of a new child, or refuses.
-func (x *workflowOp) admitChild(o *op.Op, set *childSet) *group {
-	topic, _ := x.m.topics.find(o.Topic)
-	if topic == nil {
+func (x *workflowOp) admitChild(o *op.Op, set *childSet) op.GroupID {
+	if !x.t.host.TopicInfo(o.Topic).Exists {
 		x.res.refuse(wire.CodeUnknownTopic, "no such topic: declare it first")
-		return nil
+		return 0
 	}
 	steps := 1
 	if x.exists {
 		steps = 0
 	}
-	switch g := x.m.defaultGroup(topic); {
-	case g == nil:
+	switch queue := x.t.host.QueueOf(o.Topic); {
+	case queue == 0:
 		x.res.refuse(wire.CodeMalformedPayload, textChildNeedsQueue)
-	case g.shared.byKey:
+	case x.t.host.GroupInfo(queue).IsByKey:
 		x.res.refuse(wire.CodeMalformedPayload, textChildByKey)
 	case len(o.Name)+len(o.Schedule) > 0 || o.ProducerID != 0 || o.Flags&op.FlagID != 0:
 		x.res.refuse(wire.CodeMalformedPayload, textChildUnique)
@@ -207,9 +207,9 @@ func (x *workflowOp) admitChild(o *op.Op, set *childSet) *group {
 	case x.w.children >= wire.MaxWorkflowChildren:
 		x.refuse(WorkflowAtLimit, TextWorkflowChildren)
 	case x.admits(steps, 0):
-		return g
+		return queue
 	}
-	return nil
+	return 0
 }
 
 // mark stores how far a parent has spawned, or seals the set. Each mark
@@ -242,7 +242,7 @@ func (x *workflowOp) mark() {
 	if !x.exists {
 		x.addStep(StepSpawning)
 	} else if len(x.Value) > 0 && !seals {
-		set.markRecord = x.m.appendValue(x.w.id.lane, x.Timestamp, x.Value, x.res)
+		set.markRecord = x.t.appendValue(x.w.id.lane, x.Timestamp, x.Value)
 	}
 	x.t.sets.Set(x.ref().key(), set)
 	if seals {
@@ -296,15 +296,15 @@ func (x *workflowOp) cancelChild() {
 	x.t.sets.Set(x.ref().key(), set)
 	x.t.put(&x.w)
 	c, _ := x.t.children.Get(x.ref().key())
-	if g, p := x.m.partitionOfLane(c.lane); g != nil && c.state != wire.JobDone {
-		x.m.cancelMember(g, p, c.job())
+	if _, isOpen := x.t.origin(c.job()); isOpen && c.state != wire.JobDone {
+		x.t.cancelMember(c.job())
 	}
 }
 
 // skipFailed lets the sets that have failed be told. Result.Count is their
 // number.
 func (x *workflowOp) skipFailed() {
-	x.m.work.Visit(int(x.w.steps) / pairsPerVisit)
+	x.t.work.Visit(int(x.w.steps) / pairsPerVisit)
 	for i := range x.w.steps {
 		ref := stepRef{x.w.id, i}
 		if s, _ := x.t.steps.Get(ref.key()); s.kind == StepSet && x.t.stateOf(ref, &s) == StepFailed {
@@ -318,10 +318,9 @@ func (x *workflowOp) skipFailed() {
 
 // endChild records the outcome of a living child, and wakes its parent if it
 // was the last one.
-func (m *Machine) endChild(as childRef, state wire.JobState, reason wire.JobReason) {
-	t := workflowsOf(m)
+func (t *tables) endChild(as childRef, state wire.JobState, reason wire.JobReason) {
 	c, _ := t.children.Get(as.key())
-	assert(c.state == childLiving, 33)
+	assert(c.state == childLiving, "M33.3")
 	c.state, c.reason = state, reason
 	t.children.Set(as.key(), c)
 
@@ -334,33 +333,32 @@ func (m *Machine) endChild(as childRef, state wire.JobState, reason wire.JobReas
 	t.sets.Set(as.stepRef.key(), set)
 	if set.living() == 0 {
 		parent, _ := t.find(as.jobRef)
-		m.wake(&parent, as.step)
-		m.noteSetEnded(&parent, as.step)
+		t.wake(&parent, as.step)
+		t.noteSetEnded(&parent, as.step)
 	}
 }
 
 // noteSetEnded keeps the time for a StepFirst, which may also begin later.
-func (m *Machine) noteSetEnded(w *workflow, index uint16) {
-	if m.settings.Version < op.VersionSeventh || !w.canGoOn() {
+func (t *tables) noteSetEnded(w *workflow, index uint16) {
+	if t.host.Version() < op.VersionSeventh || !w.canGoOn() {
 		return
 	}
-	t := workflowsOf(m)
 	s, _ := t.steps.Get(stepRef{w.id, index}.key())
-	s.detail = uint64(m.retryTime())
+	s.detail = uint64(t.host.Now())
 	t.putStep(w, index, s)
 	if t.hasFlag(w, flagNeedsNewerWorker) { // no other has a StepFirst
-		m.notify(w, m.listeners(w, &s))
+		t.notify(w, t.listeners(w, &s))
 	}
 }
 
-func (t *workflowTable) hasSetEnded(w *workflow, index uint16) bool {
+func (t *tables) hasSetEnded(w *workflow, index uint16) bool {
 	set, _ := t.sets.Get(stepRef{w.id, index}.key())
 	return set.living() == 0
 }
 
 // awaitedChild is childOf for a job whose outcome is not final, and whose
 // parent is not beyond a state.
-func (t *workflowTable) awaitedChild(job jobRef, upTo WorkflowState) (childRef, bool) {
+func (t *tables) awaitedChild(job jobRef, upTo WorkflowState) (childRef, bool) {
 	as, ok := t.childOf(job)
 	if !ok {
 		return as, false
@@ -370,14 +368,13 @@ func (t *workflowTable) awaitedChild(job jobRef, upTo WorkflowState) (childRef, 
 	return as, parent.state <= upTo && s.state < StepDone
 }
 
-// keepOutcome gives the result or the error of a child that an op has ended a
+// KeepOutcome gives the result or the error of a child that an op has ended a
 // record in the topic of its parent. The child's own topic may be gone first.
-func (m *Machine) keepOutcome(g *group, o *op.Op, result []byte, res *Result) {
-	t := workflowsOf(m)
-	if as, ok := t.awaitedChild(jobRef{t.laneOf(g, o.Partition), o.Sequence}, WorkflowDead); ok && !t.lane(as.lane).closed {
+func (t *tables) KeepOutcome(job op.Origin, timestamp uint64, result []byte) {
+	if as, ok := t.awaitedChild(t.jobRef(job), WorkflowDead); ok && !t.lane(as.lane).closed {
 		c, _ := t.children.Get(as.key())
-		c.record = m.appendValue(as.lane, o.Timestamp, result, res)
-		m.countOutcome(as.jobRef, len(result))
+		c.record = t.appendValue(as.lane, timestamp, result)
+		t.countOutcome(as.jobRef, len(result))
 		t.children.Set(as.key(), c)
 	}
 }
@@ -385,8 +382,7 @@ func (m *Machine) keepOutcome(g *group, o *op.Op, result []byte, res *Result) {
 // reviveChild takes back the outcome of a dead job that was redriven, and
 // reports whether it could. In version 6 that happens during a cancel too,
 // which would otherwise miss the new job.
-func (m *Machine) reviveChild(job jobRef, successor op.Sequence) bool {
-	t := workflowsOf(m)
+func (t *tables) reviveChild(job jobRef, successor op.Sequence) bool {
 	as, ok := t.awaitedChild(job, WorkflowCancelling)
 	if !ok {
 		return false
@@ -399,7 +395,7 @@ func (m *Machine) reviveChild(job jobRef, successor op.Sequence) bool {
 	set, _ := t.sets.Get(as.stepRef.key())
 	set.failed--
 	t.sets.Set(as.stepRef.key(), set)
-	if m.settings.Version >= op.VersionSeventh {
+	if t.host.Version() >= op.VersionSeventh {
 		s, _ := t.steps.Get(as.stepRef.key())
 		s.number++
 		s.order = 0 // its wait is open again
@@ -410,14 +406,13 @@ func (m *Machine) reviveChild(job jobRef, successor op.Sequence) bool {
 
 // linkFirstJob keeps a redriven child in its tree though its outcome is final.
 // Its first job never ends again, and leads to each later one.
-func (m *Machine) linkFirstJob(dead, first jobRef) {
-	t := workflowsOf(m)
+func (t *tables) linkFirstJob(dead, first jobRef) {
 	as, ok := t.childOf(dead)
 	if !ok || dead == first {
 		return
 	}
 	c, _ := t.children.Get(as.key())
-	m.keepToldID(as, c)
+	t.keepToldID(as, c)
 	c.seq = first.seq
 	t.children.Set(as.key(), c)
 	t.unlink(dead)
@@ -425,45 +420,42 @@ func (m *Machine) linkFirstJob(dead, first jobRef) {
 }
 
 // toldID returns the id in a child's outcome. It is zero until that is final.
-func (m *Machine) toldID(as childRef, c child) wire.JobID {
-	t := workflowsOf(m)
+func (t *tables) toldID(as childRef, c child) wire.JobID {
 	if id, ok := t.toldIDs.Get(as.key()); ok {
 		return wire.JobID(id)
 	}
 	if s, _ := t.steps.Get(as.stepRef.key()); s.state < StepDone || c.lane == 0 {
 		return wire.JobID{}
 	}
-	return m.idInLane(t.firstTag(c.job()), c.job())
+	return t.idInLane(t.firstTag(c.job()), c.job())
 }
 
 // keepToldID comes before a change of the job in a child's row.
-func (m *Machine) keepToldID(as childRef, c child) {
-	if id := m.toldID(as, c); id.Sequence != 0 {
-		workflowsOf(m).toldIDs.Set(as.key(), toldID(id))
+func (t *tables) keepToldID(as childRef, c child) {
+	if id := t.toldID(as, c); id.Sequence != 0 {
+		t.toldIDs.Set(as.key(), toldID(id))
 	}
 }
 
 // loseChild parts a child from its job, whose lane is closed.
-func (m *Machine) loseChild(job jobRef) {
-	t := workflowsOf(m)
+func (t *tables) loseChild(job jobRef) {
 	as, _ := t.childOf(job)
 	c, _ := t.children.Get(as.key())
-	if m.settings.Version >= op.VersionSeventh {
-		m.keepToldID(as, c)
+	if t.host.Version() >= op.VersionSeventh {
+		t.keepToldID(as, c)
 	}
 	c.lane, c.seq = 0, 0
 	t.children.Set(as.key(), c)
 	t.unlink(job)
 	if c.state == childLiving {
-		m.endChild(as, wire.JobCancelled, wire.JobReasonPurged)
+		t.endChild(as, wire.JobCancelled, wire.JobReasonPurged)
 	}
 }
 
 // expireNextChild takes the expiry of the first set one child further. Other
 // jobs expire when a worker comes to them, but a parent must not wait for that.
 // It waits for all its children, so one timer for the set is enough.
-func (m *Machine) expireNextChild() {
-	t := workflowsOf(m)
+func (t *tables) expireNextChild() {
 	r, _ := t.expiring.Ceiling(keyValue{})
 	ref := stepRef{jobRef{laneID(r.Key.Key), op.Sequence(r.Key.Value >> 16)}, uint16(r.Key.Value)}
 	c, ok := t.children.Get(childRef{ref, r.Value.index}.key())
@@ -473,12 +465,8 @@ func (m *Machine) expireNextChild() {
 	}
 	t.expiring.Set(r.Key, progress{index: r.Value.index + 1})
 
-	g, p := m.partitionOfLane(c.lane)
-	if g == nil || c.state != childLiving || !c.expires {
-		return
-	}
-	if d, _ := m.View().Delivery(g.id, p, c.seq); d.Attempts == 0 {
-		m.cancelAffected(g, p, c.seq, wire.JobReasonTooLate)
-		g.ends(p).tooLate++
+	job, isOpen := t.origin(c.job())
+	if isOpen && c.state == childLiving && c.expires && t.host.Entry(job).Attempts == 0 {
+		t.host.CancelAffected(job, wire.JobReasonTooLate)
 	}
 }

@@ -1,0 +1,203 @@
+package workflows
+
+// This file cancels a workflow and its tree (workflows.md, "Cancels").
+
+import (
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// cancelsWholeTrees reports whether the log has the rules of version 7. Under
+// version 6 a cancel reaches only living children, and dead ones with steps.
+func (t *tables) cancelsWholeTrees() bool { return t.host.Version() >= op.VersionSeventh }
+
+// CancelDeadWorkflow cancels a dead job if it has begun a step, and reports
+// whether it has.
+func (t *tables) CancelDeadWorkflow(job op.Origin) bool {
+	switch w, ok := t.find(t.jobRef(job)); {
+	case !ok || w.current != job.Sequence || !t.hasBegun(&w):
+		return false
+	case w.state == WorkflowDead:
+		t.cancelDead(job)
+	case w.state == WorkflowLiving && t.cancelsWholeTrees(): // its dead letter is not written yet
+		t.host.Cancel(job)
+	default:
+		return false
+	}
+	return true
+}
+
+// cancelDead turns the end of a dead job into a cancel, and ends its workflow.
+func (t *tables) cancelDead(job op.Origin) {
+	t.host.CancelDead(job)
+	if w, ok := t.find(t.jobRef(job)); ok && w.state == WorkflowDead {
+		t.endWorkflow(&w, wire.JobCancelled)
+	}
+}
+
+// cancelNextChild takes the cancel of a workflow one child further. The end of
+// that child puts its own children on the agenda.
+func (t *tables) cancelNextChild(w *workflow, from progress) {
+	r, ok := t.children.Ceiling(childRef{stepRef{w.id, from.step}, from.index}.key())
+	as, c := refOf(r.Key), r.Value
+	if !ok || as.jobRef != w.id {
+		if t.hookAwaitsChildren(w) {
+			t.setWorkflowState(w, workflowStopping)
+		} else {
+			t.setWorkflowState(w, WorkflowEnded)
+		}
+		return
+	}
+	t.urgent.Set(w.agendaKey(), progress{as.index + 1, as.step})
+
+	switch job, isOpen := t.origin(c.job()); {
+	case !isOpen:
+	case t.cancelsWholeTrees():
+		t.cancelMember(c.job())
+	case c.state == childLiving:
+		t.host.CancelAffected(job, wire.JobReasonCancelled)
+	case c.state == wire.JobDead && t.CancelDeadWorkflow(job):
+		t.noteAffected(c.job(), EffectCancelled)
+	}
+}
+
+// hookAwaitsChildren reports whether the hook of a workflow, or of one above
+// it, waits until the workflow's children have stopped.
+func (t *tables) hookAwaitsChildren(w *workflow) bool {
+	awaits := func(w *workflow) bool {
+		h, ok := t.hooks.rows.Get(HookID{w.job(), wire.JobCancelled}.key())
+		return ok && h.phase == HookAwaitsChildren
+	}
+	for above := range t.ancestors(w.id) {
+		if awaits(&above) {
+			return true
+		}
+	}
+	return awaits(w)
+}
+
+// watchNextChild takes such a workflow past one child that has stopped with its
+// tree. At any other it looks again in the next second.
+func (t *tables) watchNextChild(w *workflow, from progress) {
+	r, ok := t.children.Ceiling(childRef{stepRef{w.id, from.step}, from.index}.key())
+	as := refOf(r.Key)
+	if !ok || as.jobRef != w.id {
+		t.setWorkflowState(w, WorkflowEnded)
+		id := HookID{w.job(), wire.JobCancelled}
+		if h, ok := t.hooks.rows.Get(id.key()); ok && h.phase == HookAwaitsChildren {
+			h.phase = HookDue
+			t.putHook(id, h)
+		}
+		return
+	}
+	// cancelMember has given each running child a row.
+	member, ok := t.find(r.Value.job())
+	if ok && (member.state == WorkflowLiving || member.state == WorkflowCancelling || member.state == workflowStopping) {
+		t.leaveAgenda(w)
+		w.sweepAt = t.sweepTime(0)
+		t.put(w)
+	} else {
+		from = progress{as.index + 1, as.step}
+	}
+	t.stopping.Set(w.agendaKey(), from)
+}
+
+// cancelMember cancels a child in any state, or the job that retries have made
+// of it.
+func (t *tables) cancelMember(member jobRef) {
+	w := t.findOrNew(member)
+	switch job, _ := t.origin(w.job()); {
+	case !t.isSettled(job):
+		t.host.CancelAffected(job, wire.JobReasonCancelled)
+		if !t.isSettled(job) {
+			// It runs, and may still end as done and leave children behind.
+			t.put(&w)
+			t.addFlag(&w, flagInCancelledTree)
+			// The hook of a later cancel from above must wait for it too.
+			if w.depth > 1 {
+				t.work.Visit(int(w.depth))
+				t.flagAncestors(&w)
+			}
+		}
+	case w.state == WorkflowDead || t.host.JobInfo(job).LetterLive:
+		t.cancelDead(job)
+		t.noteAffected(w.job(), EffectCancelled)
+	case (w.state == WorkflowEnded || w.state == workflowKept) && w.children > 0:
+		t.setWorkflowState(&w, WorkflowCancelling)
+	}
+}
+
+// StopsRedrive reports whether the redrive of a dead job would start a member
+// of a cancelled tree. It then cancels that job, without waiting for the sweep.
+// cancelled says that the job's own end has a cancel already.
+func (t *tables) StopsRedrive(job op.Origin, cancelled bool) bool {
+	for w := range t.ancestors(t.jobRef(job)) {
+		t.work.Visit(1)
+		cancelled = cancelled || t.isCancelled(&w)
+	}
+	if cancelled {
+		t.cancelDead(job)
+	}
+	return cancelled
+}
+
+func (t *tables) isSettled(job op.Origin) bool {
+	return t.host.Settled(job.Group, job.Partition, job.Sequence)
+}
+
+// isCancelled reports whether a cancel has reached a workflow, even if its
+// worker has not stopped yet.
+func (t *tables) isCancelled(w *workflow) bool {
+	if w.state == WorkflowCancelling {
+		return true
+	}
+	current, isOpen := t.origin(w.job())
+	if !isOpen { // as in sweepLane
+		return w.canGoOn()
+	}
+	job := t.host.JobInfo(current)
+	return job.State == wire.JobCancelled || job.Cancelling
+}
+
+// flagUnfinished follows an end of a workflow that leaves its children alone.
+// If some are not done, a later cancel from above needs the rows that lead to
+// them.
+func (t *tables) flagUnfinished(w *workflow) {
+	if w.children == 0 || w.depth == 0 || !t.cancelsWholeTrees() {
+		return
+	}
+	t.work.Visit(int(w.depth) + int(w.steps)/entriesPerVisit)
+	done := uint32(0)
+	for key, set := range t.sets.From(w.id.key()) {
+		if refOf(key).jobRef != w.id {
+			break
+		}
+		done += set.done
+	}
+	if done == w.children {
+		return
+	}
+	t.addFlag(w, flagUnfinishedBelow)
+	t.flagAncestors(w)
+}
+
+// flagAncestors keeps the rows that lead to a workflow.
+func (t *tables) flagAncestors(w *workflow) {
+	for above := range t.ancestors(w.id) {
+		t.addFlag(&above, flagUnfinishedBelow)
+	}
+}
+
+// isNeededForCancel reports whether an ended workflow lies between one that can
+// be cancelled and a job which that cancel must reach.
+func (t *tables) isNeededForCancel(w *workflow) bool {
+	if !t.hasFlag(w, flagUnfinishedBelow) {
+		return false
+	}
+	for above := range t.ancestors(w.id) {
+		if above.canGoOn() {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,177 @@
+package workflows
+
+// This file verifies M33 by a walk over all rows.
+
+import (
+	"cmp"
+	"fmt"
+
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// workflowCheck counts the rows that the workflows lead to.
+type workflowCheck struct {
+	t     *tables
+	found rowCounts
+}
+
+type rowCounts struct{ firstJobs, onAgendas, steps, sets, children, linked, values, notes, formerNames, toldIDs, holds int }
+
+// Check verifies M33 and M34.
+func (t *tables) Check() error {
+	c, memory := workflowCheck{t: t}, newTables(nil)
+	memory.outcomeBytes = t.outcomeBytes // it is only read
+	for key, r := range t.workflows.From(keyValue{}) {
+		w := workflow{refOf(key).jobRef, r}
+		if what := c.workflow(&w); what != "" {
+			return fmt.Errorf("machine: M33: workflow %+v: %s", w, what)
+		}
+		memory.count(&w, 1)
+	}
+
+	stored := rowCounts{
+		onAgendas: t.urgent.Len() + t.dead.Len() + t.ended.Len() + t.expiring.Len() + t.stopping.Len() + t.kept.Len() + t.inHistory.Len(),
+		firstJobs: t.firstJobs.Len(), steps: t.steps.Len(), sets: t.sets.Len(), children: t.children.Len(),
+		notes: t.notes.Len(), formerNames: t.byFormerName.Len(), toldIDs: t.toldIDs.Len(), holds: t.holds.Len(),
+	}
+	for key, l := range t.links.From(keyValue{}) {
+		stored.linked += int(refOf(key).seq-l.first) + 1
+	}
+	for key, first := range t.values.From(keyValue{}) {
+		stored.values += int(op.Sequence(key.Value)-first.seq) + 1
+	}
+	for key := range t.holds.From(keyValue{}) {
+		memory.heldIn[refOf(key).lane]++
+	}
+	countsFit := memory.checked == t.checked && len(memory.heldIn) == len(t.heldIn)
+	for id, held := range memory.heldIn { // order-free: all must fit
+		countsFit = countsFit && t.heldIn[id] == held
+	}
+	if !countsFit {
+		return fmt.Errorf("machine: M33: %d workflows are checked and %v held, the counts say %d and %v", memory.checked, memory.heldIn, t.checked, t.heldIn)
+	}
+	if stored != c.found || memory.bytes != t.bytes || memory.bytesInHistory != t.bytesInHistory || len(t.front.open)+t.closed.Len() != t.lanes.Len() {
+		return fmt.Errorf("machine: M33: workflows have %+v and %d bytes, the tables %+v and %d", c.found, memory.bytes, stored, t.bytes)
+	}
+	return c.hooks()
+}
+
+// workflow returns what is wrong with a workflow, or "".
+func (c *workflowCheck) workflow(w *workflow) string {
+	if found, _ := c.t.find(w.job()); found.id != w.id || !c.fitsJob(w.job(), w.state == WorkflowLiving) {
+		return "it does not fit its job"
+	}
+	if w.current != w.id.seq {
+		c.found.firstJobs++
+	}
+	if note, ok := c.t.notes.Get(w.id.key()); ok {
+		c.found.notes++
+		if note.name != 0 && w.canGoOn() {
+			c.found.formerNames++
+		}
+	}
+	if w.state != WorkflowLiving {
+		if _, ok := c.t.agenda(w.state).Get(w.agendaKey()); !ok {
+			return "no sweep will come to it"
+		}
+		c.found.onAgendas++
+	}
+	if r, _ := c.t.restarts.Get(w.id.key()); !c.keeps(w, r.arguments) {
+		return "its arguments are gone"
+	}
+
+	before := c.found
+	for key, s := range c.t.steps.From(w.id.key()) {
+		ref := refOf(key).stepRef
+		if ref.jobRef != w.id {
+			break
+		}
+		c.found.steps++
+		if ref.step >= w.steps || !c.keeps(w, s.record) || s.kind == StepSet && !c.set(w, ref, &s) {
+			return fmt.Sprintf("step %d does not fit its records or its children", ref.step)
+		}
+	}
+	isWhole := c.found.steps-before.steps == int(w.steps) && c.found.children-before.children == int(w.children)
+	if !isWhole && w.state != workflowFreeing {
+		return "steps or children are missing"
+	}
+
+	_, isHeld := c.t.holdOf(w.job())
+	if job, _ := c.t.origin(w.job()); c.t.sleeps(w) && !isHeld && !c.t.isRestarting(w) && !c.t.host.IsPostponed(job) && !c.waits(w, job) {
+		return "it is suspended, and waits for nothing"
+	}
+	return cmp.Or(c.replay(w), c.hold(w))
+}
+
+// waits reports whether none of the steps of a suspended job can go on.
+func (c *workflowCheck) waits(w *workflow, job op.Origin) bool {
+	for index, s := range c.t.stepsOf(w) {
+		if c.t.awaits(w, index) && c.t.canGoOn(w, &numberedStep{index, s}) {
+			return false
+		}
+	}
+	next, _ := c.t.steps.Get(stepRef{w.id, w.waitsFor}.key())
+	return next.state == StepWaiting && next.at == c.t.host.Entry(job).RetryAt
+}
+
+// set reports whether a set fits its children.
+func (c *workflowCheck) set(w *workflow, ref stepRef, s *step) bool {
+	set, _ := c.t.sets.Get(ref.key())
+	c.found.sets++
+	if _, ok := c.t.expiring.Get(set.expiryKey(ref)); ok {
+		c.found.onAgendas++
+	}
+	counted := set
+	counted.spawned, counted.done, counted.failed = 0, 0, 0
+	for key, child := range c.t.children.From(ref.key()) {
+		if refOf(key).stepRef != ref {
+			break
+		}
+		if !c.child(refOf(key), child) || !c.keeps(w, child.record) {
+			return false
+		}
+		counted.spawned++
+		if child.state == wire.JobDone {
+			counted.done++
+		} else if child.state != childLiving {
+			counted.failed++
+		}
+	}
+	return c.keeps(w, set.markRecord) && (counted == set || w.state == workflowFreeing) && (s.state < StepDone || set.living() == 0)
+}
+
+// child reports whether a child fits its job.
+func (c *workflowCheck) child(ref childRef, x child) bool {
+	c.found.children++
+	if _, ok := c.t.toldIDs.Get(ref.key()); ok {
+		c.found.toldIDs++
+	}
+	if x.lane == 0 {
+		return x.state != childLiving
+	}
+	c.found.linked++
+	as, ok := c.t.childOf(x.job())
+	return ok && as == ref && c.fitsJob(x.job(), x.state == childLiving)
+}
+
+// fitsJob reports whether a job lives or not, as a row says.
+func (c *workflowCheck) fitsJob(job jobRef, living bool) bool {
+	origin, isOpen := c.t.origin(job)
+	if !isOpen {
+		return c.t.closed.Has(job.lane.key())
+	}
+	return c.t.isSettled(origin) != living
+}
+
+// keeps reports whether a record of a workflow is safe from retention. seq may
+// be 0.
+func (c *workflowCheck) keeps(w *workflow, seq op.Sequence) bool {
+	if seq == 0 {
+		return true
+	}
+	c.found.values++
+	l := c.t.lane(w.id.lane)
+	live, ok := c.t.NextLiveValues(l.topic, seq)
+	return l.closed || ok && live.First <= seq && c.t.host.NextKept(l.topic, op.StepsPartition, seq) == seq
+}

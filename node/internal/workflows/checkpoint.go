@@ -1,0 +1,191 @@
+package workflows
+
+// This file has the layout of the rows in a checkpoint, and loads them.
+
+import (
+	"encoding/binary"
+
+	"github.com/mortarmq/mortarmq/node/internal/table"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+var be = binary.BigEndian
+
+// Stored returns the tables by their numbers, so a new one goes last.
+func (t *tables) Stored() []table.Stored {
+	return []table.Stored{
+		&t.lanes, &t.workflows, &t.firstJobs, &t.steps, &t.sets, &t.children, &t.links, &t.values, &t.urgent, &t.dead, &t.ended,
+		&t.expiring, &t.stamps, &t.eras, &t.notes, &t.toldIDs, &t.replans, &t.salts,
+		&t.hooks.rows, &t.hooks.lastOnCancel, &t.stopping, &t.kept, &t.restarts, &t.restarting,
+		&t.holds, &t.inHistory, &t.outcomeBytes,
+	}
+}
+
+func (l lane) Append(b []byte) []byte {
+	b = be.AppendUint16(be.AppendUint16(be.AppendUint16(b, uint16(l.group)), uint16(l.topic)), uint16(l.partition))
+	return be.AppendUint64(table.AppendBool(b, l.closed), l.serial)
+}
+
+func (lane) Read(r *table.Reader) lane {
+	return lane{op.GroupID(r.U16()), op.TopicID(r.U16()), op.PartitionID(r.U16()), r.U8() == 1, r.U64()}
+}
+
+// rowIsOfEighth is set in a byte of a workflow, a step or a set that ends with
+// the fields of version 8. A row in which those are zero has its older layout.
+const rowIsOfEighth = 0x40
+
+func (w workflowRow) Append(b []byte) []byte {
+	b = be.AppendUint32(be.AppendUint32(be.AppendUint64(b, uint64(w.current)), w.valueBytes), w.children)
+	b = be.AppendUint32(be.AppendUint32(b, w.user), w.sweepAt)
+	b = be.AppendUint16(be.AppendUint16(be.AppendUint16(b, w.steps), w.taken), w.waitsFor)
+	if w.replay == (replayState{}) {
+		return append(b, w.depth, byte(w.state))
+	}
+	b = append(b, w.depth, byte(w.state)|rowIsOfEighth)
+	b = be.AppendUint16(be.AppendUint32(b, w.replay.lastOrder), w.replay.placeStep)
+	return append(b, byte(w.replay.placeKind), byte(w.replay.marks))
+}
+
+func (workflowRow) Read(r *table.Reader) workflowRow {
+	w := workflowRow{
+		current: op.Sequence(r.U64()), valueBytes: r.U32(), children: r.U32(), user: r.U32(), sweepAt: r.U32(),
+		steps: r.U16(), taken: r.U16(), waitsFor: r.U16(), depth: r.U8(), state: WorkflowState(r.U8()),
+	}
+	if w.state&rowIsOfEighth != 0 {
+		w.state &^= rowIsOfEighth
+		w.replay = replayState{r.U32(), r.U16(), placeKind(r.U8()), replayMarks(r.U8())}
+	}
+	return w
+}
+
+func (s sequenceRow) Append(b []byte) []byte { return be.AppendUint64(b, uint64(s.seq)) }
+
+func (sequenceRow) Read(r *table.Reader) sequenceRow { return sequenceRow{op.Sequence(r.U64())} }
+
+// stepIsLong is set in the kind of a row that ends with its size and its marks.
+// Since version 7.
+const stepIsLong = 0x80
+
+func (s step) Append(b []byte) []byte {
+	b = be.AppendUint64(be.AppendUint64(b, s.name), s.detail)
+	b = be.AppendUint64(be.AppendUint64(b, uint64(s.record)), uint64(s.at))
+	b = be.AppendUint16(b, s.number)
+	kindAt := len(b)
+	b = append(b, byte(s.kind), byte(s.state))
+	if s.size != 0 || s.marks != 0 {
+		b[kindAt] |= stepIsLong
+		b = append(be.AppendUint16(b, s.size), byte(s.marks))
+	}
+	if s.order != 0 || s.durationMillis != 0 {
+		b[kindAt] |= rowIsOfEighth
+		b = be.AppendUint32(be.AppendUint32(b, s.order), s.durationMillis)
+	}
+	return b
+}
+
+func (step) Read(r *table.Reader) step {
+	s := step{
+		name: r.U64(), detail: r.U64(), record: op.Sequence(r.U64()), at: Time(r.U64()), number: r.U16(),
+		kind: StepKind(r.U8()), state: StepState(r.U8()),
+	}
+	if s.kind&stepIsLong != 0 {
+		s.kind &^= stepIsLong
+		s.size, s.marks = r.U16(), stepMarks(r.U8())
+	}
+	if s.kind&rowIsOfEighth != 0 {
+		s.kind &^= rowIsOfEighth
+		s.order, s.durationMillis = r.U32(), r.U32()
+	}
+	return s
+}
+
+func (s childSet) Append(b []byte) []byte {
+	b = be.AppendUint32(be.AppendUint32(be.AppendUint64(b, uint64(s.markRecord)), s.spawned), s.marked)
+	b = table.AppendBool(be.AppendUint32(be.AppendUint32(be.AppendUint32(b, s.done), s.failed), s.expiresAt), s.skipsFailed)
+	if s.startOrder == 0 && s.cancelOrder == 0 {
+		return b
+	}
+	b[len(b)-1] |= rowIsOfEighth
+	return be.AppendUint32(be.AppendUint32(b, s.startOrder), s.cancelOrder)
+}
+
+func (childSet) Read(r *table.Reader) childSet {
+	s := childSet{
+		markRecord: op.Sequence(r.U64()), spawned: r.U32(), marked: r.U32(), done: r.U32(), failed: r.U32(),
+		expiresAt: r.U32(),
+	}
+	flags := r.U8()
+	s.skipsFailed = flags&^rowIsOfEighth == 1
+	if flags&rowIsOfEighth != 0 {
+		s.startOrder, s.cancelOrder = r.U32(), r.U32()
+	}
+	return s
+}
+
+func (c child) Append(b []byte) []byte {
+	b = be.AppendUint64(be.AppendUint64(b, uint64(c.seq)), uint64(c.record))
+	return table.AppendBool(append(be.AppendUint32(b, uint32(c.lane)), byte(c.state), byte(c.reason)), c.expires)
+}
+
+func (child) Read(r *table.Reader) child {
+	return child{op.Sequence(r.U64()), op.Sequence(r.U64()), laneID(r.U32()), wire.JobState(r.U8()), wire.JobReason(r.U8()), r.U8() == 1}
+}
+
+func (l link) Append(b []byte) []byte {
+	return table.AppendPair(be.AppendUint64(b, uint64(l.first)), l.firstChild)
+}
+
+func (link) Read(r *table.Reader) link { return link{op.Sequence(r.U64()), keyValue{r.U64(), r.U64()}} }
+
+func (p progress) Append(b []byte) []byte {
+	return be.AppendUint16(be.AppendUint32(b, p.index), p.step)
+}
+
+func (progress) Read(r *table.Reader) progress { return progress{r.U32(), r.U16()} }
+
+func (s stamp) Append(b []byte) []byte {
+	return be.AppendUint64(be.AppendUint64(be.AppendUint64(b, s.cluster), s.wall), uint64(s.at))
+}
+
+func (stamp) Read(r *table.Reader) stamp { return stamp{r.U64(), r.U64(), Time(r.U64())} }
+
+func (e era) Append(b []byte) []byte { return be.AppendUint64(b, e.cluster) }
+
+func (era) Read(r *table.Reader) era { return era{r.U64()} }
+
+func (n workflowNote) Append(b []byte) []byte {
+	return append(be.AppendUint64(b, n.name), byte(n.flags))
+}
+
+func (workflowNote) Read(r *table.Reader) workflowNote {
+	return workflowNote{r.U64(), workflowFlag(r.U8())}
+}
+
+func (id toldID) Append(b []byte) []byte {
+	return be.AppendUint64(be.AppendUint16(be.AppendUint64(b, uint64(id.Tag)), id.Partition), id.Sequence)
+}
+
+func (toldID) Read(r *table.Reader) toldID {
+	return toldID{Tag: wire.JobTag(r.U64()), Partition: r.U16(), Sequence: r.U64()}
+}
+
+// FinishLoad derives what is not stored.
+func (t *tables) FinishLoad() {
+	for key, lane := range t.lanes.From(keyValue{}) {
+		if lane.closed {
+			t.closed.Add(key)
+		} else if t.host.GroupInfo(lane.group).Topic != 0 {
+			t.front.open[partitionKey(lane.group, lane.partition)] = laneID(key.Key)
+		}
+	}
+	for key, row := range t.workflows.From(keyValue{}) {
+		t.count(&workflow{refOf(key).jobRef, row}, 1)
+	}
+	for key := range t.holds.From(keyValue{}) {
+		t.heldIn[refOf(key).lane]++
+	}
+	for key, h := range t.hooks.rows.From(keyValue{}) {
+		t.countHook(hookIDOf(key), h, 1)
+	}
+}

@@ -1,0 +1,42 @@
+// Package workflows is the part of the replicated state that belongs to
+// workflows and hooks. Package machine owns it, and applies every op.
+//
+// A workflow is an ordinary job with rows beside it: its steps, its sets of
+// children, its waits and signals. The machine leases, retries and ends the job
+// like any other. It tells this package of each end and redrive through a Table
+// (table.go). This package suspends, wakes and cancels jobs through a Host
+// (host.go). Calls nest: a cancel by the Host ends a job, which calls EndJob.
+//
+// # The life of a workflow
+//
+//	living --ack-------------------------------> ended --keep_finished_ms--> freed
+//	 |  ^  \                                      ^  ^
+//	 |  |   cancel, purge, reset --> cancelling --'  |
+//	 v  | redrive                        ^           |
+//	 dead --cancel-----------------------'           |
+//	   '----its dead letter is gone------------------'
+//
+// A job becomes a workflow with its first step. Work that grows with the size
+// of a tree is never done by the op that causes it. The workflow goes on an
+// agenda instead, and the leader proposes sweeps until the agendas are empty.
+//
+// # Where to read
+//
+// Begin with workflow.go, which has the tables and the life above, and step.go,
+// which applies a worker's op. child.go, wait.go, failure.go, cancel.go,
+// restart.go, replay.go, hold.go and hook.go each add one feature. view*.go
+// read the rows, checkpoint.go stores them, and check.go verifies them.
+// docs/design/workflows.md has the reasons for the design.
+//
+// # Invariants
+//
+// The parts of M33 stand at tables, and those of M34 at hookTable. Transitions
+// assert them by number, and Check verifies them all. As in the machine, a
+// refused op changes nothing (M1).
+//
+// # What it does not do
+//
+// It reads no record, clock or configuration. Names and values are in records
+// of op.StepsPartition, and a row has only a hash and a sequence. It has no
+// timer for a wait: a suspended job comes due like one that waits for a retry.
+package workflows

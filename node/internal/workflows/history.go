@@ -1,0 +1,57 @@
+package workflows
+
+// This file keeps ended workflows beyond keep_finished_ms, for the setting
+// history_steps (history.md, "Steps"). Since version 8.
+
+import "github.com/mortarmq/mortarmq/node/internal/table"
+
+// byteCount is a row that counts bytes.
+type byteCount struct{ bytes uint64 }
+
+func (c byteCount) Append(b []byte) []byte { return be.AppendUint64(b, c.bytes) }
+
+func (byteCount) Read(r *table.Reader) byteCount { return byteCount{r.U64()} }
+
+// moveToHistory leaves an ended workflow to its queue's history, or frees it if
+// that does not keep it any longer. ended is its row of the agenda.
+func (t *tables) moveToHistory(w *workflow, ended progress) {
+	job, _ := t.origin(w.id)
+	keep := t.host.KeepInHistory(job.Group)
+	until := ended.index + uint32((keep+999)/1000)
+	if keep == 0 || Time(until)*1000 <= t.host.Now() {
+		t.setWorkflowState(w, workflowFreeing)
+		return
+	}
+	t.leaveAgenda(w)
+	w.state, w.sweepAt = workflowInHistory, until
+	t.inHistory.Set(w.agendaKey(), ended)
+	t.put(w)
+}
+
+// historyIsDue returns when a sweep must free the first workflow of a history.
+func (t *tables) historyIsDue() Time {
+	if t.bytesInHistory > t.host.HistoryTerms().StepBytes {
+		return 0
+	}
+	return firstDue(&t.inHistory)
+}
+
+// ReplanHistories follows a change of the terms that concerns all queues.
+func (t *tables) ReplanHistories() {
+	if t.inHistory.Len() == 0 {
+		return
+	}
+	t.work.Visit(t.lanes.Len() / pairsPerVisit)
+	for key := range t.lanes.From(keyValue{}) {
+		t.replans.Set(key, sequenceRow{})
+	}
+}
+
+// countOutcome adds the outcome of a child to what its parent will take of a
+// history. A workflow's own row counts only the values of its steps.
+func (t *tables) countOutcome(parent jobRef, bytes int) {
+	if job, _ := t.origin(parent); bytes > 0 && t.host.KeepInHistory(job.Group) > 0 {
+		sum, _ := t.outcomeBytes.Get(parent.key())
+		t.outcomeBytes.Set(parent.key(), byteCount{sum.bytes + uint64(bytes)})
+	}
+}

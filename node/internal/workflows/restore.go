@@ -1,0 +1,177 @@
+package workflows
+
+// This file carries workflows over the restore of a backup. That changes the
+// tag in job ids, and has lost the journal from which downtime is measured.
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/node/internal/jobid"
+	"github.com/mortarmq/mortarmq/node/internal/table"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// stamp is the cluster and the time of the newest step or hook.
+type stamp struct {
+	cluster uint64 // wire.ClusterTag
+	wall    uint64 // Unix ms
+	at      Time
+}
+
+// era is the cluster in which a lane's jobs were published, from those of the
+// previous era on.
+type era struct{ cluster uint64 }
+
+// setStamp notes the cluster and the time of a change. Another cluster ends an
+// era in each lane. That happens once, at the first start after a restore.
+func (t *tables) setStamp(c *op.WorkflowChange) {
+	if old, ok := t.stamps.Get(keyValue{}); ok && old.cluster != c.Cluster {
+		t.work.Visit(t.lanes.Len() / entriesPerVisit)
+		for key, l := range t.lanes.From(keyValue{}) {
+			last := jobRef{laneID(key.Key), t.host.LastSeq(l.topic, l.partition)}
+			if !l.closed && nextJob(&t.eras, last) == 0 {
+				t.eras.Set(last.key(), era{old.cluster})
+			}
+		}
+	}
+	t.stamps.Set(keyValue{}, stamp{c.Cluster, c.Timestamp, t.host.Now()})
+}
+
+// Stamp returns the cluster in which the newest step was stored. wall
+// is the Unix ms at now, if all time since then was counted.
+func (t *tables) Stamp(now Time) (cluster, wall uint64, ok bool) {
+	s, ok := t.stamps.Get(keyValue{})
+	return s.cluster, s.wall + uint64(now-s.at), ok
+}
+
+// firstTag returns the tag that a job's topic had at its publish, or 0 if that
+// is not known.
+func (t *tables) firstTag(job jobRef) wire.JobTag {
+	s, ok := t.stamps.Get(keyValue{})
+	if !ok || job.lane == 0 {
+		return 0
+	}
+	if r, ok := t.eras.Ceiling(job.key()); ok && refOf(r.Key).lane == job.lane {
+		s.cluster = r.Value.cluster
+	}
+	l := t.lane(job.lane)
+	return wire.MakeJobTag(s.cluster, uint16(l.topic), l.serial)
+}
+
+// laneOfTopic returns the open lane of a partition of a queue, or 0.
+func (t *tables) laneOfTopic(id op.TopicID, p op.PartitionID) laneID {
+	if id.IsTwin() {
+		return 0
+	}
+	return t.front.laneOf(t.host.QueueOf(id), p)
+}
+
+// FirstTag is firstTag for a job that is named by its topic.
+func (t *tables) FirstTag(topic op.TopicID, p op.PartitionID, seq op.Sequence) wire.JobTag {
+	if seq > sequenceMask {
+		return 0
+	}
+	return t.firstTag(jobRef{t.laneOfTopic(topic, p), seq})
+}
+
+// WasRestored reports whether some lane has jobs from before a restore.
+func (t *tables) WasRestored() bool { return t.eras.Len() > 0 }
+
+// Eras returns the former tags of a topic, by partition.
+func (t *tables) Eras(id op.TopicID) map[op.PartitionID][]jobid.Era {
+	topic := t.host.TopicInfo(id)
+	if t.eras.Len() == 0 || !topic.Exists {
+		return nil
+	}
+	t.work.Visit(int(topic.Partitions) / entriesPerVisit)
+	eras := map[op.PartitionID][]jobid.Era{}
+	for p := range op.PartitionID(topic.Partitions) {
+		lane := t.laneOfTopic(id, p)
+		for key := range t.eras.From(jobRef{lane: lane}.key()) {
+			last := refOf(key).jobRef
+			if last.lane != lane {
+				break
+			}
+			eras[p] = append(eras[p], jobid.Era{Last: last.seq, Tag: t.firstTag(last)})
+		}
+	}
+	return eras
+}
+
+// IsFirstID reports whether a job of a group was published under an id. Only
+// partitions that have had workflows know that.
+func (t *tables) IsFirstID(group op.GroupID, id wire.JobID) bool {
+	job := t.jobRef(op.Origin{Group: group, Partition: op.PartitionID(id.Partition), Sequence: op.Sequence(id.Sequence)})
+	return t.host.SaltsOf(t.lane(job.lane).topic).Matches(t.firstTag(job), id)
+}
+
+// WorkflowID returns the workflow id of a job whose topic has a tag today. It
+// is zero if the job has no workflow, and would begin one under its own id.
+func (t *tables) WorkflowID(job op.Origin, tag wire.JobTag) wire.JobID {
+	first := t.jobRef(job)
+	if first.lane == 0 {
+		return wire.JobID{}
+	}
+	w, exists := t.workflow(job)
+	if exists {
+		first = w.id
+	}
+	firstTag := cmp.Or(t.firstTag(first), tag)
+	if !exists && firstTag == tag {
+		return wire.JobID{}
+	}
+	return t.idInLane(firstTag, first)
+}
+
+// saltRow is the salt of some jobs of a closed lane.
+type saltRow struct{ salt jobid.Salt }
+
+func (s saltRow) Append(b []byte) []byte { return AppendSalt(b, s.salt) }
+
+func (saltRow) Read(r *table.Reader) saltRow { return saltRow{ReadSalt(r)} }
+
+// AppendSalt appends a salt as checkpoints have it.
+func AppendSalt(b []byte, s jobid.Salt) []byte {
+	return be.AppendUint32(be.AppendUint32(be.AppendUint64(b, uint64(s.First)), uint32(s.Epoch)), s.Value)
+}
+
+// ReadSalt is the inverse of AppendSalt.
+func ReadSalt(r *table.Reader) jobid.Salt {
+	return jobid.Salt{First: op.Sequence(r.U64()), Epoch: op.Epoch(r.U32()), Value: r.U32()}
+}
+
+// keepLaneSalts comes before a lane is closed. Its topic may be deleted before
+// the sweep comes to its children, whose parents still need their ids.
+func (t *tables) keepLaneSalts(id laneID) {
+	l := t.lane(id)
+	first, last := t.nextChild(jobRef{lane: id}), t.host.LastSeq(l.topic, l.partition)
+	for _, s := range slices.Backward(t.host.SaltsOf(l.topic).Of(l.partition).Salts) {
+		if first == 0 || last < first {
+			return
+		}
+		t.salts.Set(jobRef{id, last}.key(), saltRow{s})
+		last = s.First - 1
+	}
+}
+
+// idInLane returns the id of a job of an open lane, or of a child of any lane.
+// tag is that of its topic.
+func (t *tables) idInLane(tag wire.JobTag, job jobRef) wire.JobID {
+	l := t.lane(job.lane)
+	if !l.closed {
+		return t.host.SaltsOf(l.topic).ID(tag, l.partition, job.seq)
+	}
+	if r, ok := t.salts.Ceiling(job.key()); ok && refOf(r.Key).lane == job.lane && r.Value.salt.First <= job.seq {
+		tag = r.Value.salt.Mix(tag)
+	}
+	return wire.JobID{Tag: tag, Partition: uint16(l.partition), Sequence: uint64(job.seq)}
+}
+
+// OldestMember returns the first job of a partition that is a workflow or a
+// child, or 0. A handler may be told its id after its record is gone.
+func (t *tables) OldestMember(g op.GroupID, p op.PartitionID) op.Sequence {
+	start := jobRef{lane: t.front.laneOf(g, p)}
+	return lowest(nextJob(&t.workflows, start), t.nextChild(start))
+}

@@ -1,0 +1,178 @@
+package workflows
+
+import (
+	"iter"
+
+	"github.com/mortarmq/mortarmq/node/internal/jobid"
+	"github.com/mortarmq/mortarmq/node/internal/table"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/work"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// Table is the machine's handle on the workflows and hooks of all queues.
+//
+// The rows are behind an interface, because they are in generic tables. With a
+// plain pointer, each package that uses the machine would compile those again.
+// What the machine reads for every op is in front of that interface, so a plain
+// job pays for no indirect call.
+type Table struct {
+	rows
+	Replays Replays
+
+	// These are of the op that was applied last.
+	Affected []AffectedJob
+	DueHooks []HookID
+
+	open map[uint64]laneID // by partitionKey
+}
+
+// Init makes t an empty table. It must not be copied afterwards.
+func (t *Table) Init(host Host, meter *work.Meter) {
+	rows := newTables(t)
+	rows.host, rows.work = host, meter
+	*t = Table{rows: rows, Replays: Replays{rows, t}, open: map[uint64]laneID{}}
+}
+
+// BeginOp comes before each op.
+func (t *Table) BeginOp() { t.Affected, t.DueHooks = t.Affected[:0], t.DueHooks[:0] }
+
+// HasLanes reports whether HasLane holds for any partition.
+func (t *Table) HasLanes() bool { return len(t.open) > 0 }
+
+// HasLane reports whether a partition may have workflows, children or hooks. If
+// not, the machine need not tell t what happens to its jobs.
+func (t *Table) HasLane(g op.GroupID, p op.PartitionID) bool { return t.laneOf(g, p) != 0 }
+
+// laneOf returns the open lane of a partition, or 0.
+func (t *Table) laneOf(g op.GroupID, p op.PartitionID) laneID {
+	if len(t.open) == 0 {
+		return 0
+	}
+	return t.open[partitionKey(g, p)]
+}
+
+func partitionKey(g op.GroupID, p op.PartitionID) uint64 { return uint64(g)<<16 | uint64(p) }
+
+// rows is implemented by tables, where each method has its comment.
+type rows interface {
+	queries
+
+	// The ops of workflows.
+	Apply(o *op.Op, c op.WorkflowChange) Result
+	Signal(c op.WorkflowChange) Result
+
+	// What happens to jobs.
+	RestartForSignals(job op.Origin) (Result, bool)
+	EndJob(ended op.Origin, state wire.JobState, reason wire.JobReason)
+	KeepOutcome(job op.Origin, timestamp uint64, result []byte)
+	EndHoldByFailure(failed op.Origin)
+	NoteFormerName(job op.Origin, name uint64)
+	StopsRedrive(job op.Origin, cancelled bool) bool
+	Redrive(dead op.Origin, successor op.Sequence, name uint64)
+	CancelDeadWorkflow(job op.Origin) bool
+
+	// What happens to jobs with hooks.
+	NoteOnCancel(topic op.TopicID, p op.PartitionID, seq op.Sequence)
+	ForgetOnCancel(topic op.TopicID, p op.PartitionID)
+	HookCancel(cancelled op.Origin, why wire.JobReason, letter Letter)
+	HookDeath(job op.Origin, why wire.JobReason, letter Letter)
+	PurgeHooks(g op.GroupID, p op.PartitionID, last op.Sequence, limit int)
+
+	// What happens to queues.
+	CloseLane(g op.GroupID, p op.PartitionID)
+	Replan(g op.GroupID)
+	ReplanHistories()
+
+	// Checkpoints.
+	Stored() []table.Stored
+	FinishLoad()
+	Check() error
+}
+
+// queries are the methods of rows that change nothing.
+type queries interface {
+	// One workflow.
+	Workflow(job op.Origin) (WorkflowView, bool)
+	WorkflowID(job op.Origin, tag wire.JobTag) wire.JobID
+	IsWorkflowID(job op.Origin) bool
+	CurrentJob(job op.Origin) (_ op.Origin, isWorkflow bool)
+	HasSteps(job op.Origin) bool
+	HasRun(job op.Origin) bool
+	HasGivenUp(job op.Origin) bool
+	NeedsNewerWorker(job op.Origin) bool
+	Restarts(job op.Origin) (count uint32, arguments op.Sequence)
+	WokeAt(job op.Origin) (Time, bool)
+	Parent(job op.Origin) (ParentView, bool)
+
+	// Its steps and children.
+	Step(job op.Origin, index int) (StepView, bool)
+	FindStep(job op.Origin, name []byte) (int, bool)
+	StepBackoff(job op.Origin, delivery op.DeliveryID) (backoff op.LogMillis, isCounted bool)
+	StatusRecord(job op.Origin, key string) op.Sequence
+	ReadySteps(job op.Origin, list []byte) (ready []string)
+	UntakenSignals(job op.Origin) int
+	AwaitedChildren(job op.Origin) (sum SetView)
+	Children(job op.Origin, step int, from uint32) iter.Seq[ChildView]
+
+	// The workflows of a partition or a queue.
+	NextWorkflow(from op.Origin) op.Origin
+	NextInWorkflow(from op.Origin) op.Sequence
+	OldestMember(g op.GroupID, p op.PartitionID) op.Sequence
+	WorkflowsIn(group op.GroupID, p op.PartitionID) int
+	FormerlyNamed(id op.GroupID, name string, state WorkflowState) (op.Origin, bool)
+	NextLiveValues(id op.TopicID, from op.Sequence) (op.Gap, bool)
+
+	// All workflows.
+	Len() int
+	Counts() WorkflowCounts
+	BytesOf(user uint32) uint64
+	NextSweep() (op.LogMillis, bool)
+
+	// Job ids after a restore.
+	Stamp(now Time) (cluster, wall uint64, ok bool)
+	WasRestored() bool
+	Eras(id op.TopicID) map[op.PartitionID][]jobid.Era
+	FirstTag(topic op.TopicID, p op.PartitionID, seq op.Sequence) wire.JobTag
+	IsFirstID(group op.GroupID, id wire.JobID) bool
+
+	// Hooks.
+	Hook(id HookID) (HookView, bool)
+	HooksOf(job op.Origin) (hooks []HookView)
+	HasHooks(first op.Origin, last op.Sequence) bool
+	HasHookNamed(g op.GroupID, name uint64) bool
+	NextWaitingHook(after HookID) (HookID, bool)
+	WaitingHooks(id op.GroupID, p op.PartitionID) (count int, first op.Sequence)
+	MayHaveOnCancel(job op.Origin) bool
+	HooksAreFull() bool
+	HasPins() bool
+	PinnedIn(id op.TopicID, p op.PartitionID, x op.Gap) op.Sequence
+}
+
+// Replays is what the leader reads about checked replays and held jobs.
+type Replays struct {
+	replays
+	front *Table
+}
+
+// IsChecked and Hold are asked for each delivery, so they look at the lanes
+// first.
+func (r Replays) IsChecked(job op.Origin) bool { return r.front.HasLanes() && r.replays.IsChecked(job) }
+
+// Hold returns the hold of a workflow's current job.
+func (r Replays) Hold(job op.Origin) (HoldView, bool) {
+	if !r.front.HasLanes() {
+		return HoldView{}, false
+	}
+	return r.replays.Hold(job)
+}
+
+type replays interface {
+	Replay(job op.Origin) ReplayView
+	IsChecked(job op.Origin) bool
+	Hold(job op.Origin) (HoldView, bool)
+	HeldJobs(id op.GroupID) (held int)
+	HeldIn(id op.GroupID, p op.PartitionID) int
+	NextHeld(id op.GroupID, p op.PartitionID, from op.Sequence) op.Sequence
+	OpenWaits(job op.Origin) int
+}

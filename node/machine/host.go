@@ -1,0 +1,207 @@
+package machine
+
+// This file has what packages workflows and recorder may read and change. Their
+// Host interfaces say what each method does.
+
+import (
+	"math/bits"
+
+	"github.com/mortarmq/mortarmq/internal/joboption"
+	"github.com/mortarmq/mortarmq/node/internal/jobid"
+	"github.com/mortarmq/mortarmq/node/internal/workflows"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// host implements workflows.Host and recorder.Host. Some methods are View's.
+type host struct{ View }
+
+func (h host) Version() uint8                          { return h.m.settings.Version }
+func (h host) Now() workflows.Time                     { return workflows.Time(h.m.retryTime()) }
+func (h host) LogTimeOf(t workflows.Time) op.LogMillis { return h.m.logTimeOfRetry(retryTime(t)) }
+func (h host) LogTime() op.LogMillis                   { return h.m.logTime }
+func (h host) TopicPairs() int                         { return len(h.m.topics.pairs) }
+func (h host) SaltsOf(id op.TopicID) *jobid.Salts      { return h.m.topics.saltsOf(id) }
+func (h host) IsStored(l Letter) bool                  { return h.m.isStored(l) }
+func (h host) HasSteps(job op.Origin) bool             { return h.m.workflows.HasSteps(job) }
+func (h host) KeepInHistory(id op.GroupID) op.LogMillis {
+	return h.m.keepInHistory(h.m.groups.find(id))
+}
+func (h host) ReleaseName(id op.GroupID, name uint64) {
+	h.m.releaseAfterHook(h.m.groups.find(id), name)
+}
+func (h host) MakeDue(job op.Origin)       { h.m.makeDue(h.groupOf(job), job.Partition, job.Sequence) }
+func (h host) CancelDead(job op.Origin)    { h.m.cancelDead(h.groupOf(job), job.Partition, job.Sequence) }
+func (h host) ResetAttempts(job op.Origin) { h.entryOf(job).attempts = 1 }
+
+func (h host) groupOf(job op.Origin) *group { return h.m.groups.find(job.Group) }
+
+// entryOf returns the ledger entry of a job, or nil.
+func (h host) entryOf(job op.Origin) *ledgerEntry {
+	g := h.groupOf(job)
+	if g == nil { // the deletion of its topic is under way
+		return nil
+	}
+	if n := h.m.ledger.find(g.cursors.Find(job.Partition), job.Sequence); n != 0 {
+		return h.m.ledger.At(n)
+	}
+	return nil
+}
+
+func (h host) TopicInfo(id op.TopicID) workflows.Topic {
+	if t, _ := h.m.topics.find(id); t != nil {
+		return workflows.Topic{Exists: true, Partitions: t.partitionCount, Serial: t.serial}
+	}
+	return workflows.Topic{}
+}
+
+func (h host) QueueOf(id op.TopicID) op.GroupID {
+	if t, _ := h.m.topics.find(id); t != nil {
+		return h.m.groups.byName[wire.DefaultGroupName(t.name)]
+	}
+	return 0
+}
+
+func (h host) HistoryMillis(id op.TopicID) uint64 {
+	if t, _ := h.m.topics.find(id); t != nil {
+		return t.overrides.Get(op.SettingHistory, op.Unset)
+	}
+	return 0
+}
+
+func (h host) LastEventTime(id op.TopicID) uint64 {
+	return h.m.topics.partition(partitionKey{id, op.HistoryPartition}).timestamp
+}
+
+func (h host) GroupInfo(id op.GroupID) workflows.Group {
+	if g := h.m.groups.find(id); g != nil {
+		return workflows.Group{Topic: g.topic, Partitions: g.partitions, HasWorkflows: h.m.hasWorkflows(g), IsByKey: g.shared != nil && g.shared.byKey}
+	}
+	return workflows.Group{}
+}
+
+func (h host) JobInfo(job op.Origin) workflows.Job {
+	j, _ := h.Job(job.Group, job.Partition, job.Sequence, h.m.logTime)
+	return workflows.Job{State: j.State, HasFinalEnd: j.HasFinalEnd(), Cancelling: j.Cancelling, LetterLive: j.LetterLive}
+}
+
+func (h host) Entry(job op.Origin) workflows.Entry {
+	e := h.entryOf(job)
+	if e == nil {
+		return workflows.Entry{}
+	}
+	return workflows.Entry{
+		Exists: true, Delivery: e.delivery, RetryAt: workflows.Time(e.retryAt()), Attempts: e.attempts, Failures: e.failures,
+		IsOut: e.state == DeliveryOut, IsDead: e.state == DeliveryDead, HasExpired: e.hasExpired(),
+		WasSuspended: e.wasSuspended(), IsCancelled: e.marks&markCancelled != 0,
+	}
+}
+
+func (h host) NameOf(job op.Origin) []byte {
+	return h.groupOf(job).names(job.Partition).nameOf(job.Sequence, &h.m.name)
+}
+
+func (h host) Successor(job op.Origin) op.Sequence {
+	return op.Sequence(h.groupOf(job).ends(job.Partition).detail(detailSuccessor, job.Sequence))
+}
+
+func (h host) IsPostponed(job op.Origin) bool {
+	return h.groupOf(job).shared.queueIndex(job.Partition).note(noteDeclines, job.Sequence) > 0
+}
+
+func (h host) RetryPolicy(job op.Origin, failures uint16, own joboption.Retries) (op.LogMillis, uint64) {
+	g := h.groupOf(job)
+	return h.m.backoffAfter(g, h.entryOf(job), failures, own), own.Attempts(h.m.maxAttempts(g, job.Partition, job.Sequence))
+}
+
+func (h host) KnowsID(id op.MessageID) bool {
+	_, known := h.m.ids.find(id, h.m.logTime)
+	return known
+}
+
+func (h host) RememberID(id op.MessageID, windowMillis, user uint32, seq op.Sequence) {
+	h.m.ids.remember(&op.Op{ID: id, WindowMillis: windowMillis, IDUser: user}, &Append{Sequence: seq}, h.m.logTime)
+}
+
+func (h host) Publish(o *op.Op) (op.Sequence, bool) {
+	res := &h.m.appended
+	h.m.publish(o, res)
+	return res.Sequence, res.Append.Present
+}
+
+func (h host) AppendValue(id op.TopicID, timestamp uint64, value []byte) op.Sequence {
+	h.m.appended.StepRecord = h.appendTo(partitionKey{id, op.StepsPartition}, timestamp, value)
+	return h.m.appended.StepRecord.Sequence
+}
+
+// appendTo appends a record to a partition that no client can name.
+func (h host) appendTo(key partitionKey, timestamp uint64, value []byte) Append {
+	t, _ := h.m.topics.find(key.topic)
+	var res Result
+	h.m.appendRecord(h.m.partitionForAppend(t, 0, key), &op.Op{Timestamp: timestamp, Value: value}, key, &res)
+	return res.Append
+}
+
+// Space comes back by whole segments. So a segment of a young history has about
+// an eighth of it, but is large enough to be worth a file.
+const (
+	historySegmentShare = 8
+	historySegmentMin   = 256 << 10
+)
+
+func (h host) AppendEvent(id op.TopicID, timestamp uint64, value []byte, first op.Sequence) {
+	key := partitionKey{id, op.HistoryPartition}
+	a := h.appendTo(key, timestamp, value)
+	after := h.m.topics.partition(key).bytes
+	before := after - uint64((&op.Op{Value: value}).ContentSize())
+
+	size := min(h.HistoryTerms().SegmentBytes, max(before/historySegmentShare, historySegmentMin))
+	shift := bits.Len64(size / 2)
+	// Erased events share no segment with later ones.
+	if a.Sequence > 1 && (before>>shift != after>>shift || a.Sequence == first) {
+		a.First = true
+	}
+	h.m.events = append(h.m.events, HistoryRecord{a, value})
+}
+
+func (h host) ResetFailures(job op.Origin) {
+	if e := h.entryOf(job); e.failures > 0 {
+		h.m.checkpoint.saveEntry(e)
+		e.failures = 0
+		if e.marks&(markExpired|markSpared) == markExpired { // uncountFailure may follow
+			e.failures = 1
+		}
+	}
+}
+
+func (h host) Suspend(job op.Origin, until workflows.Time, hasRun bool) {
+	m, g, e := h.m, h.groupOf(job), h.entryOf(job)
+	q := m.changeQueue(g, e.partition)
+	at := q.unlist(e)
+	e.uncountFailure()
+	e.waitUntil(retryTime(until))
+	e.marks = e.marks&^markSuspect | markSuspended
+	q.setNote(noteDeclines, e.seq, 0)
+	if texts := &m.ledger.texts; e.failures == 0 && q.c.texts > 0 { // it has got past its last error
+		texts.count(q.c, e.group, -texts.free(e))
+	}
+	q.listFailed(e, at)
+	if !hasRun { // so it must not use up the queue's rate
+		q.uncountStart(at.tag.key, e.delivery)
+	}
+	if e.marks&markCancelled != 0 {
+		m.settleCancelled(g, e.partition, e.seq, causeOf(wire.JobReasonCancelled))
+	}
+}
+
+func (h host) Cancel(job op.Origin) {
+	h.m.cancel(h.groupOf(job), job.Partition, job.Sequence, causeOf(wire.JobReasonCancelled))
+}
+
+func (h host) CancelAffected(job op.Origin, why wire.JobReason) {
+	g := h.groupOf(job)
+	h.m.cancelAffected(g, job.Partition, job.Sequence, why)
+	if why == wire.JobReasonTooLate {
+		g.ends(job.Partition).tooLate++
+	}
+}
