@@ -7,6 +7,7 @@ import (
 	"go/parser"
 	"go/token"
 	"go/types"
+	"maps"
 	"os"
 	"regexp"
 	"slices"
@@ -102,6 +103,68 @@ func tolerated(c apidiff.Change) bool {
 	return c.Compatible || mayChange.MatchString(c.Message) && !strings.HasPrefix(c.Message, "SettingBackoffMax")
 }
 
+// followAliases moves a recorded type to another package, if that has happened
+// to it since and an alias has kept its name. Programs notice no such move, but
+// apidiff would report it, and would no longer compare the type's fields.
+func (r *recordedAPI) followAliases(t *testing.T, path string, now *types.Package) {
+	parse := func(format string, args ...any) *ast.File {
+		f, err := parser.ParseFile(r.fset, path, fmt.Sprintf(format, args...), 0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return f
+	}
+	f := r.sources[path]
+	isImport := func(d ast.Decl) bool { g, ok := d.(*ast.GenDecl); return ok && g.Tok == token.IMPORT }
+	imports := slices.DeleteFunc(slices.Clone(f.Decls), func(d ast.Decl) bool { return !isImport(d) })
+	var kept []ast.Decl
+	for _, d := range f.Decls {
+		name, isType := typeDeclaredBy(d)
+		to := movedTo(now, name)
+		if to == nil {
+			kept = append(kept, d)
+			continue
+		}
+		if r.sources[to.Path()] == nil {
+			r.sources[to.Path()] = &ast.File{Package: f.Package, Name: ast.NewIdent(to.Name()), Decls: slices.Clone(imports)}
+		}
+		r.sources[to.Path()].Decls = append(r.sources[to.Path()].Decls, d)
+		if isType {
+			alias := parse("package p; import homeOf%s %q; type %[1]s = homeOf%[1]s.%[1]s", name, to.Path())
+			kept = append(kept, alias.Decls...)
+		}
+	}
+	f.Decls = kept
+}
+
+// typeDeclaredBy returns the type that d defines, or else whose method it is.
+func typeDeclaredBy(d ast.Decl) (name string, isType bool) {
+	switch d := d.(type) {
+	case *ast.GenDecl:
+		if spec, ok := d.Specs[0].(*ast.TypeSpec); ok && !spec.Assign.IsValid() {
+			return spec.Name.Name, true
+		}
+	case *ast.FuncDecl:
+		if d.Recv != nil {
+			return strings.TrimPrefix(types.ExprString(d.Recv.List[0].Type), "*"), false
+		}
+	}
+	return "", false
+}
+
+// movedTo returns the package whose type of the same name an alias of p stands
+// for, or nil. p may be nil.
+func movedTo(p *types.Package, name string) *types.Package {
+	if p == nil || p.Scope().Lookup(name) == nil {
+		return nil
+	}
+	named, ok := types.Unalias(p.Scope().Lookup(name).Type()).(*types.Named)
+	if !ok || named.Obj().Name() != name || named.Obj().Pkg() == p {
+		return nil
+	}
+	return named.Obj().Pkg()
+}
+
 // breaks returns what the packages of now break of those that were recorded.
 func (r *recordedAPI) breaks(t *testing.T, now []*types.Package) (found []string) {
 	t.Helper()
@@ -111,6 +174,9 @@ func (r *recordedAPI) breaks(t *testing.T, now []*types.Package) (found []string
 		if !inModule(p.Path()) {
 			r.checked[p.Path()] = p
 		}
+	}
+	for _, path := range slices.Collect(maps.Keys(r.sources)) {
+		r.followAliases(t, path, current[path])
 	}
 	for path := range r.sources {
 		old, err := r.Import(path)
@@ -270,6 +336,30 @@ func TestGoAPIFindsBreaks(t *testing.T) {
 		after := check(strings.Replace(before, c.from, c.to, 1))
 		if got := fmt.Sprint(parseAPI(t, record).breaks(t, []*types.Package{after})); !strings.Contains(got, c.want) || c.want == "[]" && got != c.want {
 			t.Errorf("%s for %s: %s, want %s", c.to, c.from, got, c.want)
+		}
+	}
+}
+
+// Goal: a type may move behind an alias, and must still keep its fields and
+// methods.
+func TestGoAPIFollowsAliases(t *testing.T) {
+	const outer, inner = module + "/p", module + "/internal/q"
+	const key = "type Key struct{ ID int }; func (Key) Next() Key"
+	for moved, want := range map[string]string{
+		key:                                   "[]",
+		strings.Replace(key, "ID", "Of", 1):   "[internal/q: Key.ID: removed]",
+		strings.Replace(key, "Next", "Up", 1): "[internal/q: Key.Next: removed]",
+	} {
+		record := parseAPI(t, &txtar.Archive{Files: []txtar.File{{Name: outer, Data: []byte("package p; func First() Key; " + key)}}})
+		now := parseAPI(t, &txtar.Archive{Files: []txtar.File{
+			{Name: outer, Data: []byte(`package p; import "` + inner + `"; type Key = q.Key; func First() Key`)},
+			{Name: inner, Data: []byte("package q; " + moved)},
+		}})
+		if _, err := now.Import(outer); err != nil {
+			t.Fatal(err)
+		}
+		if got := fmt.Sprint(record.breaks(t, []*types.Package{now.checked[outer], now.checked[inner]})); got != want {
+			t.Errorf("%s: %s, want %s", moved, got, want)
 		}
 	}
 }

@@ -43,6 +43,10 @@ func (m *Machine) keepInHistory(g *group) op.LogMillis {
 // results of its workflows.
 func (v View) KeepsSteps(id op.GroupID) bool { return v.m.keepInHistory(v.m.groups.find(id)) > 0 }
 
+// StepBytesInHistory returns the size of the workflows that only a history
+// keeps.
+func (v View) StepBytesInHistory() uint64 { return v.m.workflows.BytesInHistory() }
+
 // HistoryRecord is an event that the node must append to the store.
 type HistoryRecord struct {
 	Append

@@ -174,7 +174,7 @@ func (k *Keeper) wholeBudget() int64 {
 // steps beyond their share.
 func (k *Keeper) budget() int64 {
 	whole := k.wholeBudget()
-	return whole - min(int64(k.host.View().Workflows().HistoryBytes), whole/stepShare)
+	return whole - min(int64(k.host.View().StepBytesInHistory()), whole/stepShare)
 }
 
 // Deadline returns when Tick has something to do.

@@ -12,6 +12,9 @@ func (c byteCount) Append(b []byte) []byte { return be.AppendUint64(b, c.bytes) 
 
 func (byteCount) Read(r *table.Reader) byteCount { return byteCount{r.U64()} }
 
+// BytesInHistory returns the size of the workflows that only a history keeps.
+func (t *tables) BytesInHistory() uint64 { return t.bytesInHistory }
+
 // moveToHistory leaves an ended workflow to its queue's history, or frees it if
 // that does not keep it any longer. ended is its row of the agenda.
 func (t *tables) moveToHistory(w *workflow, ended progress) {

@@ -126,6 +126,7 @@ type queries interface {
 	// All workflows.
 	Len() int
 	Counts() WorkflowCounts
+	BytesInHistory() uint64
 	BytesOf(user uint32) uint64
 	NextSweep() (op.LogMillis, bool)
 

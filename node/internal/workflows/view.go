@@ -323,8 +323,6 @@ type WorkflowCounts struct {
 
 	Bytes      uint64 // the memory of the living and the dead ones
 	EndedBytes uint64 // that of the others
-
-	HistoryBytes uint64 // the rows and values of those that only a history keeps
 }
 
 // Len returns the number of workflows in any state.
@@ -336,7 +334,7 @@ func (t *tables) Counts() WorkflowCounts {
 	return WorkflowCounts{
 		Living: t.workflows.Len() - t.dead.Len() - ended - t.stopping.Len() - t.kept.Len(), Dead: t.dead.Len(), Ended: ended,
 		Steps: t.steps.Len(), Children: t.children.Len(),
-		Bytes: t.bytes[0], EndedBytes: t.bytes[1], HistoryBytes: t.bytesInHistory,
+		Bytes: t.bytes[0], EndedBytes: t.bytes[1],
 	}
 }
 
