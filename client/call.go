@@ -14,7 +14,6 @@ import (
 
 	"github.com/mortarmq/mortarmq/client/core"
 	"github.com/mortarmq/mortarmq/internal/endpoint"
-	"github.com/mortarmq/mortarmq/internal/hooks"
 	"github.com/mortarmq/mortarmq/internal/reason"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
@@ -39,16 +38,9 @@ func (c *Client) Call(ctx context.Context, method, target string, body, answer a
 	return c.callInto(ctx, endpoint.Request{Method: method, Path: target, Body: body}, answer, nil)
 }
 
-func init() {
-	hooks.Send = func(ctx context.Context, c any, r endpoint.Request, answer any) error {
-		return c.(*Client).callInto(ctx, r, answer, nil)
-	}
-}
-
 // call sends a request, and returns the body of the answer.
-func call[T any](ctx context.Context, c *Client, e endpoint.Of[T], args endpoint.Args) (answer T, err error) {
-	err = c.callInto(ctx, endpoint.NewRequest(e, args), &answer, nil)
-	return answer, err
+func call[T any](ctx context.Context, c *Client, e endpoint.Of[T], args endpoint.Args) (T, error) {
+	return endpoint.Call(ctx, clientInternals{c}, e, args)
 }
 
 // callInto sends r over the client port. whenBusy, if set, is returned for

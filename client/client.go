@@ -11,6 +11,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client/core"
 	"github.com/mortarmq/mortarmq/clock/osclock"
+	"github.com/mortarmq/mortarmq/internal/unexported"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -21,6 +22,7 @@ import (
 // One goroutine, the loop, drives the core and is the only one to touch it.
 // Others send it inputs through the inbox.
 type Client struct {
+	clientAccess
 	opt   Options
 	clock *osclock.Clock
 	inbox inbox
@@ -87,6 +89,7 @@ func Dial(ctx context.Context, opt Options) (*Client, error) {
 		declares:            map[uint64]chan core.Event{}, producers: map[core.Handle]*Producer{}, runners: map[core.Handle]runner{},
 		receives: map[uint64]chan core.Received{}, settles: map[uint64]*settleCall{}, calls: map[uint64]chan core.Called{},
 	}
+	c.clientAccess = unexported.Grant(clientInternals{c})
 	c.hasToken = opt.Token != ""
 	c.opt.Token = "" // only the core needs it, and fmt would print it with the Client
 	c.inbox.wake = make(chan struct{}, 1)

@@ -40,6 +40,7 @@ type Delivery struct {
 	id       uint64    // delivery_id
 	ctx      context.Context
 	started  clock.Instant // when its handler was called: the loop's last turn then
+	jobAccess
 }
 
 // Progress tells the broker that the handler is still working, which begins a

@@ -9,6 +9,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client/core"
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/unexported"
 	"github.com/mortarmq/mortarmq/internal/workflow"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -42,6 +43,7 @@ func (j *job) init(in *core.Job) {
 		FromDLQ: in.FromDLQ, Time: timeOf(in.Time), ProducerID: in.ProducerID, ProducerSeq: in.ProducerSeq, Key: in.Key, Value: in.Value,
 		Receipt: Receipt(in.Receipt.String()), Lease: time.Duration(in.Lease), MaxAttempts: int(in.MaxAttempts), Suspect: in.Suspect,
 		FirstTime: timeOf(in.FirstTime), Priority: in.Priority, headers: in.Headers, id: in.DeliveryID, job: j}
+	j.jobAccess = unexported.Grant(jobInternals{j})
 }
 
 // KeepsHistory reports whether the job's queue records its runs. Otherwise the

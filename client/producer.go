@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client/core"
+	"github.com/mortarmq/mortarmq/internal/unexported"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
@@ -156,6 +157,7 @@ type Result struct {
 // goroutine. Messages that one goroutine publishes to one partition are stored
 // in that order.
 type Producer struct {
+	producerAccess
 	c      *Client
 	opt    ProducerOptions
 	handle core.Handle
@@ -191,6 +193,7 @@ func (c *Client) Producer(ctx context.Context, topic string, opt ProducerOptions
 	}
 	p := &Producer{c: c, opt: opt.withDefaults(), handle: c.newHandle(), topic: topic,
 		ready: make(chan struct{}), room: make(chan struct{}, 1), waitCallbacks: callbackQueue{limit: 1}}
+	p.producerAccess = unexported.Grant(producerInternals{p})
 	p.life, p.endLife = context.WithCancel(context.Background())
 	c.mu.Lock()
 	c.producers[p.handle] = p

@@ -10,7 +10,6 @@ import (
 
 	"github.com/mortarmq/mortarmq/client/core"
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/internal/hooks"
 	"github.com/mortarmq/mortarmq/internal/reason"
 	"github.com/mortarmq/mortarmq/internal/roomwait"
 	"github.com/mortarmq/mortarmq/wire"
@@ -161,13 +160,6 @@ func (p *Producer) PublishAllAsync(ctx context.Context, messages []Message, call
 	p.acceptAll(ctx, messages, nil, callback)
 }
 
-func init() {
-	hooks.PublishBatch = func(ctx context.Context, p, messages, report any) {
-		p.(*Producer).publishBatch(ctx, messages.([]Message), report.(func(int, Result, error)))
-	}
-}
-
-// publishBatch is hooks.PublishBatch.
 func (p *Producer) publishBatch(ctx context.Context, messages []Message, report func(int, Result, error)) {
 	// A callback would cost a lone publish one more switch between goroutines.
 	if len(messages) == 1 {

@@ -47,15 +47,6 @@ func (d *Delivery) setResult(result []byte, bytesMax int) error {
 	return nil
 }
 
-// setTaskResult is hooks.SetTaskResult.
-func (d *Delivery) setTaskResult(result []byte) error {
-	if err := d.SetLargeResult(result); err != nil {
-		return err
-	}
-	d.job.result.isOfTask = true
-	return nil
-}
-
 // jobResult is the outcome of the last SetResult.
 type jobResult struct {
 	bytes []byte
@@ -153,7 +144,6 @@ func callAndWait[T any](ctx context.Context, c *Client, e endpoint.Of[T], args e
 	return answer, err
 }
 
-// awaitStatus is hooks.AwaitStatus.
 func (c *Client) awaitStatus(ctx context.Context, queue, id, key string, timeout time.Duration) (api.JobStatus, error) {
 	args, deadline := endpoint.At(queue, id).With("key", key), time.Now().Add(timeout)
 	for {

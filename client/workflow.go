@@ -10,72 +10,12 @@ import (
 	"sync"
 	"time"
 
-	"github.com/mortarmq/mortarmq/client/core"
-	"github.com/mortarmq/mortarmq/internal/hooks"
 	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/internal/workflow"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
-func init() {
-	hooks.ResetFailures = func(d any) { d.(*Delivery).job.failures.Store(0) }
-	hooks.StepBegan = func(d any) {
-		if j := d.(*Delivery).job; j != nil {
-			j.hasStep.Store(true)
-		}
-	}
-	hooks.IsConnected = func(c any) bool { return c.(*Client).hasConnection.Load() }
-	hooks.SetTaskResult = func(d any, result []byte) error { return d.(*Delivery).setTaskResult(result) }
-	hooks.SetLog = func(d any, text string) {
-		if j := d.(*Delivery).job; j.worker != nil {
-			j.c.inbox.post(&core.Input{Kind: core.InputProgress, Handle: j.worker.handle, Delivery: j.id, Log: text})
-		}
-	}
-	hooks.WorkerVersion = func(d any) string {
-		if j := d.(*Delivery).job; j != nil && j.worker != nil {
-			return j.worker.opt.Version
-		}
-		return ""
-	}
-	hooks.DeliveryOf = func(j *api.Job) (any, error) { return deliveryOf(j) }
-	hooks.AwaitStatus = func(ctx context.Context, c any, queue, job, key string, timeout time.Duration) ([]byte, bool, error) {
-		status, err := c.(*Client).awaitStatus(ctx, queue, job, key, timeout)
-		return status.Value, status.Found, err
-	}
-	hooks.ChangeWorkflows = func(ctx context.Context, c, requests any) []workflow.Outcome {
-		return c.(*Client).changeWorkflows(ctx, requests.([]workflow.Request[Message]))
-	}
-}
-
-// deliveryOf is hooks.DeliveryOf.
-func deliveryOf(found *api.Job) (*Delivery, error) {
-	id, err := wire.ParseJobID(found.ID)
-	first, firstErr := wire.ParseJobID(cmp.Or(found.Workflow, found.ID))
-	key, value, contentErr := found.Bytes()
-	options, optionsErr := joboption.Encode(found.Options)
-	if err := cmp.Or(err, firstErr, contentErr, optionsErr); err != nil {
-		return nil, err
-	}
-	in := core.Job{JobTag: id.Tag, Workflow: first.Sequence, WorkflowTag: first.Tag, KeepsPlace: true}
-	in.Partition, in.Sequence, in.Key, in.Value, in.Headers = id.Partition, id.Sequence, key, value, options
-	in.Priority, _ = wire.ParsePriority(found.Priority) // normal for ""
-	for _, h := range found.Headers {
-		value, err := h.Bytes()
-		if err != nil {
-			return nil, err
-		}
-		in.Headers = wire.AppendHeader(in.Headers, h.Name, string(value))
-	}
-	j := new(job)
-	j.init(&in)
-	j.Attempt = max(int(found.Attempts), 1)
-	j.Time, _ = time.Parse(time.RFC3339, found.Published)
-	return &j.Delivery, nil
-}
-
-// changeWorkflows saves steps, spawns children and waits, in one round trip and
-// in no order. Requests are repeated until ctx ends.
 func (c *Client) changeWorkflows(ctx context.Context, requests []workflow.Request[Message]) []workflow.Outcome {
 	outcomes := make([]workflow.Outcome, len(requests))
 	var calls sync.WaitGroup

@@ -24,8 +24,8 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/endpoint"
-	"github.com/mortarmq/mortarmq/internal/hooks"
 	"github.com/mortarmq/mortarmq/internal/reason"
+	"github.com/mortarmq/mortarmq/internal/unexported"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
@@ -91,6 +91,7 @@ func (o Options) Validate() error {
 // Client sends requests to admin ports. Several goroutines may use it at once.
 // It keeps no connection, so there is nothing to close.
 type Client struct {
+	internalAccess
 	options Options
 	http    *http.Client
 	leader  atomic.Pointer[string] // its address, or nil if it has to be found
@@ -111,23 +112,31 @@ func New(o Options) (*Client, error) {
 	}
 	o.Token = "" // fmt would print it with the Client, and does not look into a function
 	transport := &http.Transport{Proxy: http.ProxyFromEnvironment, DisableKeepAlives: true, TLSClientConfig: o.TLS}
-	return &Client{options: o, http: &http.Client{Transport: o.transport(transport)}}, nil
+	return withAccess(&Client{options: o, http: &http.Client{Transport: o.transport(transport)}}), nil
 }
 
 // Through returns a Client that needs no admin port. It sends its requests over
 // the connection of c, as its user: see [client.Client.Call].
-func Through(c *client.Client) *Client { return &Client{through: c} }
+func Through(c *client.Client) *Client { return withAccess(&Client{through: c}) }
 
 // call sends a request, and returns the body of the answer.
-func call[T any](ctx context.Context, c *Client, e endpoint.Of[T], args endpoint.Args) (answer T, err error) {
-	err = c.callInto(ctx, endpoint.NewRequest(e, args), &answer)
-	return answer, err
+func call[T any](ctx context.Context, c *Client, e endpoint.Of[T], args endpoint.Args) (T, error) {
+	return endpoint.Call(ctx, internals{c}, e, args)
 }
 
-func init() {
-	hooks.AdminSend = func(ctx context.Context, c any, r endpoint.Request, answer any) error {
-		return c.(*Client).callInto(ctx, r, answer)
-	}
+// internals is what unexported.Of returns for a Client.
+type internals struct{ c *Client }
+
+type internalAccess = unexported.Access[internals]
+
+func withAccess(c *Client) *Client {
+	c.internalAccess = unexported.Grant(internals{c})
+	return c
+}
+
+// Send is endpoint.Sender.
+func (x internals) Send(ctx context.Context, r endpoint.Request, answer any) error {
+	return x.c.callInto(ctx, r, answer)
 }
 
 // callInto sends any request, and decodes its answer.

@@ -15,7 +15,7 @@ import (
 	"github.com/mortarmq/mortarmq/client/task/internal/checkreport"
 	"github.com/mortarmq/mortarmq/client/task/internal/replay"
 	"github.com/mortarmq/mortarmq/internal/errorline"
-	"github.com/mortarmq/mortarmq/internal/hooks"
+	"github.com/mortarmq/mortarmq/internal/unexported"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
@@ -183,11 +183,10 @@ func (c *check) replay(ctx context.Context, queue string, w *api.Workflow) check
 	if !a.strictness(task).isStrict() {
 		return checkreport.Result{Outcome: checkreport.Skipped, Cause: "the task is not strict"}
 	}
-	made, err := hooks.DeliveryOf(&w.Job)
+	d, err := unexported.Of(a.c).DeliveryOf(&w.Job)
 	if err != nil {
 		return checkreport.Result{Outcome: checkreport.Fails, Cause: err.Error()}
 	}
-	d := made.(*client.Delivery)
 	r := a.newRun(queue, task, d.Workflow(), brokerStore{brokerReader{a, queue, w.Job.ID}, d})
 	r.delivery, r.args, r.isDry, r.stopsAtPlace = d, d.Value, true, true
 	r.load(&w.Steps)

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/mortarmq/mortarmq/internal/hooks"
+	"github.com/mortarmq/mortarmq/internal/unexported"
 )
 
 // Health is the state of an app's workers, for a probe.
@@ -27,7 +27,7 @@ type Health struct {
 // client.Options.Keepalive.
 func (a *App) Health() Health {
 	health := a.working.health()
-	if health.Ready && !hooks.IsConnected(a.c) {
+	if health.Ready && !unexported.Of(a.c).IsConnected() {
 		return Health{Live: true, Reason: "the broker does not answer"}
 	}
 	return health

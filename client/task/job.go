@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/internal/hooks"
+	"github.com/mortarmq/mortarmq/internal/unexported"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
@@ -113,7 +113,8 @@ func (j Job[Result]) Status(ctx context.Context, key string, value any, timeout 
 	if j.ID == "" {
 		return false, errNoID
 	}
-	text, ok, err := hooks.AwaitStatus(ctx, j.app.c, j.Queue, j.ID, key, timeout)
+	status, err := unexported.Of(j.app.c).AwaitStatus(ctx, j.Queue, j.ID, key, timeout)
+	text, ok := status.Value, status.Found
 	if code, _ := client.CodeOf(err); code == wire.CodeUnknownOp {
 		err = errOldBroker
 	}

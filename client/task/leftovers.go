@@ -6,8 +6,8 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/internal/endpoint"
-	"github.com/mortarmq/mortarmq/internal/hooks"
 	"github.com/mortarmq/mortarmq/internal/shellword"
+	"github.com/mortarmq/mortarmq/internal/unexported"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
@@ -58,7 +58,7 @@ func (a *App) queuesWithSchedules(ctx context.Context, served []string) []string
 	// page keeps a worker's start quick.
 	var page api.AllSchedules
 	if a.opt.Name != "" {
-		_ = hooks.Send(ctx, a.c, endpoint.NewRequest(endpoint.AllSchedules, endpoint.At()), &page)
+		page, _ = endpoint.Call(ctx, unexported.Of(a.c), endpoint.AllSchedules, endpoint.At())
 	}
 	for _, s := range page.Items {
 		if _, ok := a.routes[s.Name]; ok {

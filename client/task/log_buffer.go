@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/internal/hooks"
+	"github.com/mortarmq/mortarmq/internal/unexported"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -59,7 +59,7 @@ func (b *logBuffer) flush() string {
 	if b.unsent != nil {
 		b.unsent.Stop()
 		b.unsent = nil
-		hooks.SetLog(b.delivery, text)
+		unexported.Of(b.delivery).SetLog(text)
 	}
 	return text
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/client/task"
 	"github.com/mortarmq/mortarmq/internal/endpoint"
-	"github.com/mortarmq/mortarmq/internal/hooks"
+	"github.com/mortarmq/mortarmq/internal/unexported"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
@@ -114,9 +114,8 @@ func TestCheckRetiresPatch(t *testing.T) {
 	wantText(t, report, `patch "higher" can be retired`)
 }
 
-func stepsOf(t *testing.T, c *client.Client, job string) (page api.Steps) {
-	err := hooks.Send(t.Context(), c, endpoint.NewRequest(endpoint.Steps, endpoint.At("default", job)), &page)
-	return must(page, err)
+func stepsOf(t *testing.T, c *client.Client, job string) api.Steps {
+	return must(endpoint.Call(t.Context(), unexported.Of(c), endpoint.Steps, endpoint.At("default", job)))
 }
 
 // Goal: middleware and the log get the error of a held job, the log as an error

@@ -12,7 +12,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/endpoint"
-	"github.com/mortarmq/mortarmq/internal/hooks"
+	"github.com/mortarmq/mortarmq/internal/unexported"
 	"github.com/mortarmq/mortarmq/internal/units"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
@@ -123,7 +123,8 @@ func queueSpec(declared client.Settings) api.TopicSpec {
 func (a *App) create(ctx context.Context, queue string) (made api.Declared, err error) {
 	spec := queueSpec(a.settings(queue))
 	err = a.sendSettings(queue, spec.Settings, func() error {
-		return hooks.Send(ctx, a.c, endpoint.NewRequest(endpoint.CreateTopic, endpoint.At(queue).WithBody(spec)), &made)
+		made, err = endpoint.Call(ctx, unexported.Of(a.c), endpoint.CreateTopic, endpoint.At(queue).WithBody(spec))
+		return err
 	})
 	return made, err
 }
@@ -194,8 +195,8 @@ func (a *App) matches(o Options, s api.Schedule) bool {
 // given up a queue with its last task.
 func (a *App) prune(ctx context.Context) error {
 	for after := ""; ; {
-		var page api.Queues
-		if err := hooks.Send(ctx, a.c, endpoint.NewRequest(endpoint.Queues, endpoint.At().With("after", after)), &page); err != nil {
+		page, err := endpoint.Call(ctx, unexported.Of(a.c), endpoint.Queues, endpoint.At().With("after", after))
+		if err != nil {
 			return err
 		}
 		for _, q := range page.Items {

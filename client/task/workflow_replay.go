@@ -13,7 +13,7 @@ import (
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/client/core"
 	"github.com/mortarmq/mortarmq/client/task/internal/replay"
-	"github.com/mortarmq/mortarmq/internal/hooks"
+	"github.com/mortarmq/mortarmq/internal/unexported"
 	"github.com/mortarmq/mortarmq/internal/workflow"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -133,7 +133,7 @@ func (r *run) misfit(err error) error {
 func (r *run) diverge(d *replay.Divergence) error {
 	version := r.app.opt.Version
 	if r.delivery != nil {
-		version = cmp.Or(hooks.WorkerVersion(r.delivery), version)
+		version = cmp.Or(unexported.Of(r.delivery).WorkerVersion(), version)
 	}
 	cure := "Roll the deploy back, or keep the old path for old runs with task.Patched. " +
 		"If the code is unchanged, put what differs between runs into a step, such as a query, the time or the order of a map."

@@ -14,8 +14,8 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/client/task/internal/replay"
-	"github.com/mortarmq/mortarmq/internal/hooks"
 	"github.com/mortarmq/mortarmq/internal/reason"
+	"github.com/mortarmq/mortarmq/internal/unexported"
 	"github.com/mortarmq/mortarmq/internal/workflow"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
@@ -146,7 +146,7 @@ func (r *run) handler(f function) client.Handler {
 		if err != nil || result == nil {
 			return err
 		}
-		return hooks.SetTaskResult(d, result)
+		return unexported.Of(d).SetTaskResult(result)
 	}
 }
 
@@ -285,7 +285,7 @@ func (r *run) goOn(ctx context.Context, c call, saved *api.Step, take func(*api.
 		return nil, err
 	}
 	if r.delivery != nil {
-		hooks.StepBegan(r.delivery)
+		unexported.Of(r.delivery).StepBegan()
 	}
 	if saved == nil {
 		r.traceLastWait(ctx)
@@ -389,7 +389,7 @@ func (r *run) remember(set *api.Step) {
 // resetFailures follows the broker, which does so for each new step.
 func (r *run) resetFailures() {
 	if r.delivery != nil {
-		hooks.ResetFailures(r.delivery)
+		unexported.Of(r.delivery).ResetFailures()
 	}
 }
 

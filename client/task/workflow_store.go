@@ -10,7 +10,7 @@ import (
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/client/task/internal/replay"
 	"github.com/mortarmq/mortarmq/internal/endpoint"
-	"github.com/mortarmq/mortarmq/internal/hooks"
+	"github.com/mortarmq/mortarmq/internal/unexported"
 	"github.com/mortarmq/mortarmq/internal/workflow"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
@@ -74,14 +74,14 @@ func (b brokerStore) change(running context.Context, req request) workflow.Outco
 	defer context.AfterFunc(running, func() { time.AfterFunc(sendGrace, cancel) })()
 
 	req.Receipt = string(b.job.Receipt)
-	o := hooks.ChangeWorkflows(ctx, b.app.c, []request{req})[0]
+	o := unexported.Of(b.app.c).ChangeWorkflows(ctx, []request{req})[0]
 	if code, _ := client.CodeOf(o.Err); code != wire.CodeUnknownTopic || req.Action != wire.WorkflowSpawn {
 		return o
 	}
 	if _, err := b.app.create(ctx, req.Queue); err != nil {
 		return workflow.Outcome{Err: err}
 	}
-	return hooks.ChangeWorkflows(ctx, b.app.c, []request{req})[0]
+	return unexported.Of(b.app.c).ChangeWorkflows(ctx, []request{req})[0]
 }
 
 func (b brokerStore) untakenSignals(ctx context.Context) int {
@@ -106,22 +106,21 @@ type brokerReader struct {
 	queue, id string
 }
 
-func (b brokerReader) children(ctx context.Context, set, state, after string) (page api.Children, err error) {
+func (b brokerReader) children(ctx context.Context, set, state, after string) (api.Children, error) {
 	args := endpoint.At(b.queue, b.id).With("set", set, "state", state, "after", after)
-	err = hooks.Send(ctx, b.app.c, endpoint.NewRequest(endpoint.Children, args), &page)
-	return page, err
+	return endpoint.Call(ctx, unexported.Of(b.app.c), endpoint.Children, args)
 }
 
 func (b brokerReader) steps(ctx context.Context) (api.Steps, error) { return b.readSteps(ctx) }
 
 func (b brokerReader) readSteps(ctx context.Context, params ...string) (all api.Steps, err error) {
-	read := func(after string, page *api.Steps) error {
-		return hooks.Send(ctx, b.app.c, endpoint.NewRequest(endpoint.Steps, endpoint.At(b.queue, b.id).With("after", after).With(params...)), page)
+	read := func(after string) (api.Steps, error) {
+		return endpoint.Call(ctx, unexported.Of(b.app.c), endpoint.Steps, endpoint.At(b.queue, b.id).With("after", after).With(params...))
 	}
-	err = read("0", &all)
+	all, err = read("0")
 	for err == nil && all.Next != "" {
 		var page api.Steps
-		err = read(all.Next, &page)
+		page, err = read(all.Next)
 		all.Items = append(all.Items, page.Items...)
 		all.Failures = append(all.Failures, page.Failures...)
 		all.Signals = append(all.Signals, page.Signals...)

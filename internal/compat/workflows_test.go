@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/internal/hooks"
+	"github.com/mortarmq/mortarmq/internal/unexported"
 	"github.com/mortarmq/mortarmq/internal/workflow"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
@@ -116,7 +116,7 @@ func (o operator) finishWorkflows(tag string) {
 func (w worker) change(job *client.Delivery, r request) *api.Step {
 	w.o.t.Helper()
 	r.Receipt = string(job.Receipt)
-	outcome := hooks.ChangeWorkflows(w.o.t.Context(), w.Client, []request{r})[0]
+	outcome := unexported.Of(w.Client).ChangeWorkflows(w.o.t.Context(), []request{r})[0]
 	if outcome.Err != nil {
 		w.o.t.Fatal(r.Name, outcome.Err)
 	}

@@ -2,6 +2,7 @@ package endpoint
 
 import (
 	"cmp"
+	"context"
 	"crypto/rand"
 	"errors"
 	"fmt"
@@ -122,6 +123,17 @@ func NewRequest(e *Endpoint, a Args) Request {
 	}
 	r.Path = fillWildcards(path, names)
 	return r
+}
+
+// Sender sends a request, and decodes the JSON of its answer.
+type Sender interface {
+	Send(ctx context.Context, r Request, answer any) error
+}
+
+// Call sends a request, and returns the body of the answer.
+func Call[T any](ctx context.Context, s Sender, e Of[T], args Args) (answer T, err error) {
+	err = s.Send(ctx, NewRequest(e, args), &answer)
+	return answer, err
 }
 
 func fillWildcards(path string, names []string) string {

@@ -21,8 +21,8 @@
 // Twice in erase_within_ms, an erasure comes before part 4. It takes all that a
 // rule removes out of the segments, however little that frees (erasure.go).
 //
-// A hidden partition gets parts 1 and 3 if it has an age, and 2 to 4 if it has a
-// pin (hidden.go). Partitions without a grace are also trimmed between rounds
+// A hidden partition gets parts 1 and 3 if it has an age, and 2 to 4 if it has
+// a pin (hidden.go). Partitions without a grace are also trimmed between rounds
 // (prompt.go).
 //
 // # Invariants

@@ -12,8 +12,8 @@ import (
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/client/admin"
 	"github.com/mortarmq/mortarmq/internal/endpoint"
-	"github.com/mortarmq/mortarmq/internal/hooks"
 	"github.com/mortarmq/mortarmq/internal/reason"
+	"github.com/mortarmq/mortarmq/internal/unexported"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -49,15 +49,14 @@ func (s *slots) take(ctx context.Context) bool {
 // Send sends a request to the admin handler, and decodes its answer.
 func (c Caller) Send(ctx context.Context, r endpoint.Request, answer any) error {
 	_, err := ask(ctx, c, r.Repeatable, func(ctx context.Context, a *admin.Client) (any, error) {
-		return nil, hooks.AdminSend(ctx, a, r, answer)
+		return nil, unexported.Of(a).Send(ctx, r, answer)
 	})
 	return err
 }
 
 // Call is Send for an answer whose type is known.
-func Call[T any](ctx context.Context, c Caller, e endpoint.Of[T], args endpoint.Args) (answer T, err error) {
-	err = c.Send(ctx, endpoint.NewRequest(e, args), &answer)
-	return answer, err
+func Call[T any](ctx context.Context, c Caller, e endpoint.Of[T], args endpoint.Args) (T, error) {
+	return endpoint.Call(ctx, c, e, args)
 }
 
 // ask calls the admin handler with the caller's token. It repeats the call

@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/internal/hooks"
 	"github.com/mortarmq/mortarmq/internal/reason"
 	"github.com/mortarmq/mortarmq/internal/roomwait"
+	"github.com/mortarmq/mortarmq/internal/unexported"
 )
 
 // batch publishes the messages of one request. Its methods name a message by
@@ -69,7 +69,7 @@ func (b *batch) send(ctx context.Context, open []int) (refused []int) {
 			messages[k] = b.messages[i]
 		}
 	}
-	hooks.PublishBatch(ctx, b.producer, messages, func(k int, r client.Result, err error) {
+	unexported.Of(b.producer).PublishBatch(ctx, messages, func(k int, r client.Result, err error) {
 		b.outcomes[open[k]] = Outcome{r, err}
 		if err == nil {
 			b.served.note()

@@ -7,7 +7,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/endpoint"
-	"github.com/mortarmq/mortarmq/internal/hooks"
+	"github.com/mortarmq/mortarmq/internal/unexported"
 	"github.com/mortarmq/mortarmq/internal/workflow"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
@@ -40,7 +40,7 @@ func (c Caller) ChangeWorkflows(ctx context.Context, topic string, requests ...w
 	var succeeded []workflow.Outcome
 	send := func(cl *client.Client, ctx context.Context, valid []workflow.Request[client.Message]) (errs []error) {
 		succeeded = nil
-		for _, o := range hooks.ChangeWorkflows(ctx, cl, valid) {
+		for _, o := range unexported.Of(cl).ChangeWorkflows(ctx, valid) {
 			errs = append(errs, o.Err)
 			if o.Err == nil {
 				succeeded = append(succeeded, o)

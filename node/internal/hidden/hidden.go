@@ -3,8 +3,8 @@
 // them, and no group reads them.
 //
 // The store, replication, repair and backups treat them like any partition.
-// Retention, Apply's check of a Trim, the node's self-check and the account of a
-// topic's disk follow this table. CONTRIBUTING.md says how to add a row.
+// Retention, Apply's check of a Trim, the node's self-check and the account of
+// a topic's disk follow this table. CONTRIBUTING.md says how to add a row.
 package hidden
 
 import "github.com/mortarmq/mortarmq/node/op"
@@ -15,10 +15,12 @@ type Partition struct {
 
 	// Age says when retention removes a record.
 	Age Age
-	// TrimMax bounds the records of one Trim by age, if Apply has work for each.
+	// TrimMax bounds the records of one Trim by age, if Apply has work for
+	// each.
 	TrimMax op.Sequence
-	// Pin returns the first run of records that are still needed and end at from
-	// or above. Retention removes all others, and Apply lets no Trim take these.
+	// Pin returns the first run of records that are still needed and end at
+	// from or above. Retention removes all others, and Apply lets no Trim take
+	// these.
 	Pin func(state Pins, topic op.TopicID, from op.Sequence) (op.Gap, bool)
 
 	// Reader is woken when a record has come from the disk.

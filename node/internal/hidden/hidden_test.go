@@ -6,7 +6,8 @@ import (
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
-// Each row is whole, so that retention frees its partition and an operator sees it.
+// Each row is whole, so that retention frees its partition and an operator sees
+// it.
 func TestTable(t *testing.T) {
 	for i := range op.PartitionID(len(Table)) {
 		id := op.ResultsPartition + i

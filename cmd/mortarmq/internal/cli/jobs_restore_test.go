@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/internal/hooks"
+	"github.com/mortarmq/mortarmq/internal/unexported"
 	"github.com/mortarmq/mortarmq/internal/workflow"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
@@ -41,7 +41,7 @@ func (b *broker) firstJobAt(path string) string {
 func changeWorkflow(t *testing.T, w worker, job *client.Delivery, r workflowRequest) {
 	t.Helper()
 	r.Receipt = string(job.Receipt)
-	if err := hooks.ChangeWorkflows(t.Context(), w.Client, []workflowRequest{r})[0].Err; err != nil {
+	if err := unexported.Of(w.Client).ChangeWorkflows(t.Context(), []workflowRequest{r})[0].Err; err != nil {
 		t.Fatal(err)
 	}
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/client/admin"
 	"github.com/mortarmq/mortarmq/internal/endpoint"
-	"github.com/mortarmq/mortarmq/internal/hooks"
+	"github.com/mortarmq/mortarmq/internal/unexported"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
@@ -53,8 +53,8 @@ func (j *shownJob) readSteps(ctx context.Context, c *call, a *admin.Client) erro
 		steps = steps.With("cut", stepValueMax)
 	}
 	for after := "0"; after != ""; {
-		var page api.Steps
-		if err := hooks.AdminSend(ctx, a, endpoint.NewRequest(endpoint.Steps, steps.With("after", after)), &page); err != nil {
+		page, err := endpoint.Call(ctx, unexported.Of(a), endpoint.Steps, steps.With("after", after))
+		if err != nil {
 			return err
 		}
 		for _, step := range page.Items {
@@ -82,9 +82,9 @@ func (s *shownStep) readFailed(ctx context.Context, a *admin.Client, job endpoin
 	}
 	wanted := min(int(s.Children.Failed), failedChildrenMax)
 	for after := "0"; after != "" && len(s.Failed) < wanted; {
-		var page api.Children
 		args := job.With("set", s.Name, "state", "failed", "after", after, "max", fmt.Sprint(wanted-len(s.Failed)))
-		if err := hooks.AdminSend(ctx, a, endpoint.NewRequest(endpoint.Children, args), &page); err != nil {
+		page, err := endpoint.Call(ctx, unexported.Of(a), endpoint.Children, args)
+		if err != nil {
 			return err
 		}
 		s.Failed = append(s.Failed, page.Items...)

@@ -1,0 +1,121 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"github.com/mortarmq/mortarmq/client/core"
+	"github.com/mortarmq/mortarmq/internal/endpoint"
+	"github.com/mortarmq/mortarmq/internal/joboption"
+	"github.com/mortarmq/mortarmq/internal/unexported"
+	"github.com/mortarmq/mortarmq/internal/workflow"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// Client, Producer and Delivery embed these. So package task, the HTTP port and
+// the command line reach the methods of this file through unexported.Of.
+type (
+	clientAccess   = unexported.Access[clientInternals]
+	producerAccess = unexported.Access[producerInternals]
+	jobAccess      = unexported.Access[jobInternals]
+)
+
+type clientInternals struct{ c *Client }
+
+// Send is endpoint.Sender. It repeats a change that is safe to repeat.
+func (x clientInternals) Send(ctx context.Context, r endpoint.Request, answer any) error {
+	return x.c.callInto(ctx, r, answer, nil)
+}
+
+// IsConnected reports whether the Client has a connection now.
+func (x clientInternals) IsConnected() bool { return x.c.hasConnection.Load() }
+
+// DeliveryOf returns the Delivery that a worker would get of a job. It has no
+// receipt, and is only for reading.
+func (clientInternals) DeliveryOf(found *api.Job) (*Delivery, error) {
+	id, err := wire.ParseJobID(found.ID)
+	first, firstErr := wire.ParseJobID(cmp.Or(found.Workflow, found.ID))
+	key, value, contentErr := found.Bytes()
+	options, optionsErr := joboption.Encode(found.Options)
+	if err := cmp.Or(err, firstErr, contentErr, optionsErr); err != nil {
+		return nil, err
+	}
+	in := core.Job{JobTag: id.Tag, Workflow: first.Sequence, WorkflowTag: first.Tag, KeepsPlace: true}
+	in.Partition, in.Sequence, in.Key, in.Value, in.Headers = id.Partition, id.Sequence, key, value, options
+	in.Priority, _ = wire.ParsePriority(found.Priority) // normal for ""
+	for _, h := range found.Headers {
+		value, err := h.Bytes()
+		if err != nil {
+			return nil, err
+		}
+		in.Headers = wire.AppendHeader(in.Headers, h.Name, string(value))
+	}
+	j := new(job)
+	j.init(&in)
+	j.Attempt = max(int(found.Attempts), 1)
+	j.Time, _ = time.Parse(time.RFC3339, found.Published)
+	return &j.Delivery, nil
+}
+
+// ChangeWorkflows saves steps, spawns children and waits, in one round trip and
+// in no order. Requests are repeated until ctx ends.
+func (x clientInternals) ChangeWorkflows(ctx context.Context, requests []workflow.Request[Message]) []workflow.Outcome {
+	return x.c.changeWorkflows(ctx, requests)
+}
+
+// AwaitStatus reads a status, and waits up to timeout for a value or the job's
+// end.
+func (x clientInternals) AwaitStatus(ctx context.Context, queue, job, key string, timeout time.Duration) (api.JobStatus, error) {
+	return x.c.awaitStatus(ctx, queue, job, key, timeout)
+}
+
+type producerInternals struct{ p *Producer }
+
+// PublishBatch publishes messages as one core.Batch: it does not wait for room.
+// It returns when it has called report for each message. The calls come from
+// several goroutines. The end of ctx cancels the publishes.
+func (x producerInternals) PublishBatch(ctx context.Context, messages []Message, report func(int, Result, error)) {
+	x.p.publishBatch(ctx, messages, report)
+}
+
+// jobInternals has no job for a delivery of a partitioned group.
+type jobInternals struct{ j *job }
+
+// ResetFailures follows the broker, which does so for each new step.
+func (x jobInternals) ResetFailures() { x.j.failures.Store(0) }
+
+// StepBegan makes the job's nack say that a step has begun.
+func (x jobInternals) StepBegan() {
+	if x.j != nil {
+		x.j.hasStep.Store(true)
+	}
+}
+
+// SetTaskResult is Delivery.SetLargeResult, but the job is rejected if the
+// result is too large for the broker.
+func (x jobInternals) SetTaskResult(result []byte) error {
+	d := Delivery{job: x.j}
+	if err := d.SetLargeResult(result); err != nil {
+		return err
+	}
+	x.j.result.isOfTask = true
+	return nil
+}
+
+// SetLog replaces the log that the worker sends with its renewals, and with its
+// ack or nack.
+func (x jobInternals) SetLog(text string) {
+	if j := x.j; j.worker != nil {
+		j.c.inbox.post(&core.Input{Kind: core.InputProgress, Handle: j.worker.handle, Delivery: j.id, Log: text})
+	}
+}
+
+// WorkerVersion returns the version of the job's worker, or "".
+func (x jobInternals) WorkerVersion() string {
+	if x.j == nil || x.j.worker == nil {
+		return ""
+	}
+	return x.j.worker.opt.Version
+}

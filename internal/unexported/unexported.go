@@ -1,0 +1,23 @@
+// Package unexported lets MortarMQ's own packages call methods that client and
+// client/admin do not export, because an exported name is promised for ever.
+//
+// A public type embeds an [Access] under an unexported name. That gives it the
+// method access, which no other package can name, so only [Of] can call it:
+//
+//	unexported.Of(c).IsConnected()
+//
+// The compiler infers the type that has the methods, and checks each call.
+// client/internals.go lists them.
+package unexported
+
+// Access holds the value that has the internal methods of a public type. It
+// must have no exported field or method, which that type would inherit.
+type Access[Methods any] struct{ methods Methods }
+
+// Grant returns the Access that a constructor stores.
+func Grant[Methods any](methods Methods) Access[Methods] { return Access[Methods]{methods} }
+
+func (a *Access[Methods]) access() Methods { return a.methods }
+
+// Of returns the internal methods of v.
+func Of[Methods any](v interface{ access() Methods }) Methods { return v.access() }
