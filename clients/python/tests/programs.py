@@ -18,6 +18,7 @@ from typing import Any, Protocol
 import mortarmq
 from mortarmq._job import failed_steps
 from mortarmq._loop import run_now
+from mortarmq._workflows.job import held_of
 
 SLOW_SECONDS = 0.001
 GROUPS = ("gather", "task group") if sys.version_info >= (3, 11) else ("gather",)
@@ -223,7 +224,8 @@ class Interpreter:
         await self.outcome(child.cancel())
 
     async def do_patch(self, node: Node) -> None:
-        self.job.patched(node.name)
+        if held_of(self.job).checks_replay:
+            self.job.patched(node.name)
 
     async def do_restart(self, _: Node) -> None:
         if not self.round:

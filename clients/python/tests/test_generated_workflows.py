@@ -52,6 +52,7 @@ class Story:
         self.statuses: set[tuple[int, int]] = set()
         self.faults: list[str] = []
         self.was_held = False
+        self.has_status_order = not (self.edit == "swap" and self.deploy_at)
         # As of the deploy, and until a restart.
         self.finished: set[int] = set()
         self.open_waits: set[str] = set()
@@ -95,7 +96,7 @@ class Story:
     def judge(self, handle: Any) -> None:
         assert (handle.info().state, self.faults) == ("done", []), f"{self}: {handle.info().error}"
         assert not self.open_waits, f"{self} has skipped an open wait"
-        if self.edit == "swap" and self.deploy_at:  # its statuses have no one order
+        if not self.has_status_order:
             return
         paths = {node.number: path for node, path in self.program.walk()}
         for key in 0, 1:
@@ -179,7 +180,7 @@ def app() -> Iterator[mortarmq.App]:
     stories.clear()
 
 
-def define_tasks(app: mortarmq.App) -> Any:
+def define_tasks(app: mortarmq.App, **options: Any) -> Any:
     """Return a function that publishes the job of a story."""
     child = app.task("child")(lambda: None)
 
@@ -192,7 +193,7 @@ def define_tasks(app: mortarmq.App) -> Any:
     def plain(round: int = 0) -> None:
         run_now(coroutine(round))
 
-    tasks = {True: app.task(coroutine), False: app.task(plain)}
+    tasks = {True: app.task(**options)(coroutine), False: app.task(**options)(plain)}
 
     def publish(story: Story) -> Any:
         stories[str(story.seed)] = story
@@ -227,6 +228,17 @@ def test_with_the_fake(app: mortarmq.App, clock: Clock) -> None:
     print(PROGRAMS, "programs:", dict(counts))
     assert not faults
     assert PROGRAMS < 100 or 0 < counts["held"] < counts["deploys"]
+
+
+def test_without_the_check(app: mortarmq.App, clock: Clock, caplog) -> None:
+    """Goal: unchanged code never warns, and ends."""
+    publish = define_tasks(app, check_replay=False)
+    for story in map(Story, range(FIRST, FIRST + PROGRAMS // 2)):
+        # Its first new call ends the replay, so a slow branch may then repeat an old status.
+        story.deploy_at, story.has_status_order = 0, False
+        clock.is_virtual, clock.draw = story.is_async, random.Random(story.seed)
+        live_through(story, app, publish)
+        assert "check_replay" not in caplog.text, story
 
 
 def test_with_a_broker(mortarmq_broker: object, app: mortarmq.App) -> None:

@@ -297,12 +297,16 @@ class Replay:
     def _set_free(self) -> None:
         self.is_replaying, self.is_free = False, True
 
+    def _has_call_under_way(self) -> bool:
+        """A failure that rests is told only after the calls in line, so they cannot wait for it."""
+        return len(self._run.calls) > len(self._waiting) + len(self._run.resting)
+
     def _have_paused(self, seconds: float) -> bool:
         """Report whether no other branch is busy, or they have had so many seconds."""
         run = self._run
         if not seconds or not (run.branches.are_many or run.job.saved.holds):
             return True
-        if len(run.calls) > len(self._waiting):
+        if self._has_call_under_way():
             return False
         waited = time.monotonic() - self._moved_at
         if not self._is_enforced:
@@ -317,7 +321,7 @@ class Replay:
         run = self._run
         if not self._is_enforced:
             return self._have_paused(BRANCH_SECONDS)
-        if len(run.calls) > len(self._waiting):
+        if self._has_call_under_way():
             return False
         if not run.branches.any_may_move():
             return True
