@@ -87,9 +87,10 @@ type author struct {
 
 // scope says what may be drawn at a point of a program.
 type scope struct {
-	depth    int
-	inBranch bool // so it may not wait
-	inCatch  bool // so it may be cut short
+	depth       int
+	inSemaphore bool // that its goroutine has taken itself
+	inBranch    bool // so it may not wait
+	inCatch     bool // so it may be cut short
 }
 
 func (a *author) part(verb string, parts ...*part) *part {
@@ -129,6 +130,9 @@ func (a *author) statement(s scope) *part {
 	if s.depth < 2 {
 		verbs = "branches race branches " + verbs + " branches"
 	}
+	if s.inSemaphore { // such a race may need more offers than holdsForGood
+		verbs = strings.Replace(verbs, "race", "", 1)
+	}
 	if s.depth < 2 && !s.inBranch && !s.inCatch {
 		verbs += " catch catch"
 	}
@@ -165,7 +169,7 @@ func (a *author) branches(s scope) *part {
 		styles = "unlimited limited cancelling"
 	}
 	p.style, p.limit = a.oneOf(styles), rapid.IntRange(1, 4).Draw(a.T, "limit")
-	s.inBranch = true
+	s.inBranch, s.inSemaphore = true, s.inSemaphore || strings.HasSuffix(p.style, "semaphore")
 	for range rapid.IntRange(2, 4).Draw(a.T, "width") {
 		p.parts = append(p.parts, a.list(s))
 	}

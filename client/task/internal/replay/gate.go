@@ -39,18 +39,18 @@ type gate struct {
 	// goes on until they have come or the branches have ended.
 	isPastPlace bool
 
-	cleared        []Call // that have gone on during the replay, and not returned
-	clearedReturns int    // that no call has followed yet
+	cleared           []Call          // that have gone on during the replay, and not returned
+	clearedGoroutines map[string]bool // whose last call was one of those
 }
 
 // waiter is a call of this run.
 type waiter struct {
 	Call
-	saved      *savedCall // nil for a new call
-	inBranch   bool
-	isFollower bool // see takeFollower
-	verdict    chan error
-	pause      time.Duration // after the verdict
+	saved     *savedCall // nil for a new call
+	inBranch  bool
+	goroutine string // only with a Proof
+	verdict   chan error
+	pause     time.Duration // after the verdict
 }
 
 func (w *waiter) isNew() bool    { return w.saved == nil }
@@ -108,7 +108,6 @@ func (r *Replay) Pass(c Call) {
 	defer r.mu.Unlock()
 	if i := slices.Index(r.cleared, c); i >= 0 {
 		r.cleared = slices.Delete(r.cleared, i, i+1)
-		r.clearedReturns++
 		r.advance(false)
 	}
 	if r.turn != nil && r.turn.Call == c {
@@ -250,6 +249,7 @@ func (r *Replay) releaseCleared(hasRested bool) {
 			return false
 		}
 		r.cleared = append(r.cleared, w.Call)
+		r.clearedGoroutines[w.goroutine] = true
 		return true
 	})
 }

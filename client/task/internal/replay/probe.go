@@ -153,25 +153,16 @@ func (r *Replay) askInProbe(w *waiter) error {
 	return ErrNotRun
 }
 
-// takeFollower reports whether a call follows one that a Proof has let go on.
-// No probe has come so far, so the next call after each such return counts as
-// that. The caller holds mu, as for isCleared.
-func (r *Replay) takeFollower() bool {
-	if r.clearedReturns == 0 {
-		return false
-	}
-	r.clearedReturns--
-	return true
-}
-
-// isCleared reports whether a call may go on although the run is replaying.
+// isCleared reports whether a call may go on although the run is replaying. The
+// caller holds mu.
 func (r *Replay) isCleared(w *waiter) bool {
 	proof := r.opt.Proof
 	if proof == nil || w.hasEnded() {
 		return false
 	}
+	// No probe has come past a cleared call, but neither has an earlier run.
 	if proof.with[w.Call] == nil {
-		return w.isFollower
+		return r.clearedGoroutines[w.goroutine]
 	}
 	return !slices.ContainsFunc(r.calls, func(c savedCall) bool { return r.isMissing(&c) && !proof.shows(w.Call, c.Call) })
 }

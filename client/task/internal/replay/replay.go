@@ -60,6 +60,9 @@ func New(page *api.Steps, opt Options) *Replay {
 	r.isReplaying.Store(len(r.place) > 0)
 	r.isOpen.Store(len(r.place) == 0 && len(r.patches.unasked) == 0)
 	r.patience = newPatience(page.Holds, opt.Timeout)
+	if opt.Proof != nil {
+		r.clearedGoroutines = map[string]bool{}
+	}
 	return r
 }
 
@@ -121,7 +124,13 @@ func (r *Replay) Ask(ctx context.Context, c Call) error {
 		defer r.mu.Unlock()
 		return r.stopped
 	}
-	w.verdict, w.isFollower = make(chan error, 1), r.takeFollower()
+	if r.opt.Proof != nil {
+		w.goroutine = goroutineID()
+	}
+	if w.hasEnded() {
+		delete(r.clearedGoroutines, w.goroutine)
+	}
+	w.verdict = make(chan error, 1)
 	r.waiting = append(r.waiting, w)
 	r.advance(false)
 	r.mu.Unlock()
