@@ -6,6 +6,8 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -21,6 +23,7 @@ type naiveJob struct {
 	due      op.LogMillis // the deadline while it is out
 	failures uint16
 	expired  bool
+	spared   bool // its delivery is behind a failed one of its key, so it cannot fail
 }
 
 // naiveQueue is a shared group with order=key, three attempts and no backoff,
@@ -30,14 +33,36 @@ type naiveQueue struct {
 	group op.GroupID
 	jobs  []*naiveJob // by sequence - 1
 	next  op.Sequence
+
+	// isIndexed is false for the first format with queues. There a lease tells
+	// the job's key, and a failure ends the deliveries behind it.
+	isIndexed bool
 }
 
-func newNaiveQueue(t testing.TB) *naiveQueue {
-	l := newLog(t, op.Settings{Version: op.VersionFourth})
+// drawVersion returns one of some older format versions, or just as often the
+// newest.
+func drawVersion(t *rapid.T, older ...uint8) uint8 {
+	if rapid.Bool().Draw(t, "newest") {
+		return format.Newest
+	}
+	return rapid.SampledFrom(older).Draw(t, "version")
+}
+
+func newNaiveQueue(t testing.TB, version uint8) *naiveQueue {
+	l := newLog(t, op.Settings{Version: version})
 	l.h.LogTime = 1 // nothing is due at 0
 	settings := op.Overrides("").With(op.SettingAttempts, 3).With(op.SettingBackoffBase, 0)
 	c := op.Configuration{Topic: "jobs", Create: true, Queue: true, ByKey: true, Settings: settings}
-	return &naiveQueue{log: l, group: l.must(c.Op()).Group, next: 1}
+	return &naiveQueue{log: l, group: l.must(c.Op()).Group, next: 1, isIndexed: version >= feature.JobIndex}
+}
+
+// add publishes a job. With an index, Apply puts it among its key's at once.
+func (q *naiveQueue) add(key string) {
+	q.must(op.Op{Kind: op.KindPublish, Topic: 1, Key: []byte(key)})
+	q.jobs = append(q.jobs, &naiveJob{key: op.HashKey([]byte(key)), joined: q.isIndexed})
+	if q.isIndexed {
+		q.next = op.Sequence(len(q.jobs)) + 1
+	}
 }
 
 // before returns the unsettled job that precedes one in its key, or nil.
@@ -90,23 +115,32 @@ func (q *naiveQueue) dispatch(t *rapid.T) {
 		j.joined = true
 		waits := j.delivery == 0 || j.state == DeliveryWaiting && j.due <= q.h.LogTime
 		if s.Action == op.ActionLease && waits && q.mayLease(seq, s.Receive) {
-			j.delivery, j.receive, j.state, j.due, j.expired = op.DeliveryID(q.id), s.Receive, DeliveryOut, q.h.LogTime+11, false
+			j.delivery, j.receive, j.state, j.due = op.DeliveryID(q.id), s.Receive, DeliveryOut, q.h.LogTime+11
+			j.expired, j.spared = false, false
 		}
 	}
 	q.must(o)
 }
 
-// fail ends a delivery, and those of its key behind it.
+// fail ends a delivery. Those of its key behind it end too, or are spared.
 func (q *naiveQueue) fail(seq op.Sequence, countFailure uint16, delay op.LogMillis) {
 	j := q.jobs[seq-1]
-	j.failures += countFailure
+	if !j.spared {
+		j.failures += countFailure
+	}
 	j.state, j.due = DeliveryWaiting, q.h.LogTime+delay
 	if j.failures >= 3 {
 		j.state, j.due = DeliveryDead, 0
 	}
 	for _, behind := range q.jobs[seq:] {
-		if j.key != 0 && behind.key == j.key && behind.isOut() {
+		switch {
+		case j.key == 0 || behind.key != j.key || behind.settled:
+		case !q.isIndexed && behind.isOut():
 			behind.state, behind.due = DeliveryWaiting, q.h.LogTime
+		case q.isIndexed && (!behind.isOut() || behind.spared):
+			return // the run ends here, or an earlier failure has spared the rest
+		case q.isIndexed:
+			behind.spared = true
 		}
 	}
 }
@@ -131,10 +165,10 @@ func (q *naiveQueue) useReceipt(t *rapid.T) {
 	}
 	open := j.isOut() || j.expired && j.state == DeliveryWaiting
 	uncountFailure := func() {
-		if j.expired {
+		if j.expired && !j.spared {
 			j.failures--
-			j.expired = false
 		}
+		j.expired = false
 	}
 	switch kind {
 	case op.KindNack:
@@ -149,11 +183,12 @@ func (q *naiveQueue) useReceipt(t *rapid.T) {
 			q.refused(wire.CodeUnknownDelivery, o)
 			return
 		}
+		j.spared = j.spared || q.isIndexed && q.before(seq) != nil // it expires before its turn
 		q.fail(seq, 1, 0)
 		j.expired = true
 	case op.KindExtend:
 		o.DelayMillis = 20
-		if !open || !q.mayLease(seq, j.receive) {
+		if !open || !j.isOut() && !q.mayLease(seq, j.receive) {
 			q.refused(wire.CodeUnknownDelivery, o)
 			return
 		}
@@ -169,8 +204,7 @@ func (q *naiveQueue) changes() map[string]func(*rapid.T) {
 	return map[string]func(*rapid.T){
 		"publish": func(t *rapid.T) {
 			for range 3 {
-				q.publish(1, 0, 1)
-				q.jobs = append(q.jobs, &naiveJob{key: op.KeyHash(2 * rapid.IntRange(0, 2).Draw(t, "key"))})
+				q.add(rapid.SampledFrom([]string{"", "a", "b"}).Draw(t, "key"))
 			}
 		},
 		"deal": q.dispatch, "deal2": q.dispatch, "receipt": q.useReceipt, "receipt2": q.useReceipt, "receipt3": q.useReceipt,
@@ -234,7 +268,7 @@ func (q *naiveQueue) compare(t *rapid.T) {
 // meanwhile.
 func TestSharedAgainstModel(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
-		q := newNaiveQueue(t)
+		q := newNaiveQueue(t, drawVersion(rt, feature.Queues))
 		actions := q.changes()
 		actions[""] = q.compare
 		actions["checkpoint"] = func(rt *rapid.T) {

@@ -283,7 +283,7 @@ func (q *namedQueue) compare(t *rapid.T) {
 // jobs, and no job is left blocked.
 func TestNamesAgainstModel(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
-		version := rapid.SampledFrom([]uint8{op.VersionSixth, op.VersionSixth, op.VersionFifth}).Draw(rt, "version")
+		version := drawVersion(rt, op.VersionSixth, op.VersionFifth)
 		q := newNamedQueueOf(t, rapid.Bool().Draw(rt, "by key"), version)
 		q.sparesDue = version >= op.VersionSixth && rapid.Bool().Draw(rt, "spares")
 		if q.sparesDue {

@@ -29,7 +29,11 @@ type trackedQueue struct {
 }
 
 func newTrackedQueue(t testing.TB, byKey bool) *trackedQueue {
-	l := newLog(t, op.Settings{Version: op.VersionFifth})
+	return newTrackedQueueOf(t, byKey, op.VersionFifth)
+}
+
+func newTrackedQueueOf(t testing.TB, byKey bool, version uint8) *trackedQueue {
+	l := newLog(t, op.Settings{Version: version})
 	l.h.LogTime = 1
 	settings := op.Overrides("").With(op.SettingAttempts, 1000).With(op.SettingKeepFinished, testKeepMillis)
 	c := op.Configuration{Topic: "jobs", Create: true, Queue: true, ByKey: byKey, Settings: settings}
@@ -216,7 +220,7 @@ func (q *trackedQueue) compare(t *rapid.T) {
 // never starts, and an end is forgotten only after its time.
 func TestJobsAgainstModel(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
-		rt.Repeat(newTrackedQueue(t, rapid.Bool().Draw(rt, "by key")).actions())
+		rt.Repeat(newTrackedQueueOf(t, rapid.Bool().Draw(rt, "by key"), drawVersion(rt, op.VersionFifth)).actions())
 	})
 }
 
@@ -362,7 +366,7 @@ func (q *trackedQueue) free(t *rapid.T) {
 func TestFreedJobsAgainstModel(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		q := newTrackedQueue(t, false)
-		q.must(op.Op{Kind: op.KindEpochStart, Settings: op.Settings{Version: rapid.Uint8Range(op.VersionFifth, op.VersionSixth).Draw(rt, "version")}})
+		q.must(op.Op{Kind: op.KindEpochStart, Settings: op.Settings{Version: drawVersion(rt, op.VersionFifth, op.VersionSixth)}})
 		actions := q.actions()
 		actions["free"], actions["free2"], actions["cancel2"] = q.free, q.free, q.cancel
 		rt.Repeat(actions)

@@ -40,7 +40,11 @@ type dispatcher struct {
 const modelInterval = 10
 
 func newDispatcher(t testing.TB, byKey bool) *dispatcher {
-	l := newLog(t, op.Settings{Version: op.VersionFifth})
+	return newDispatcherOf(t, byKey, op.VersionFifth)
+}
+
+func newDispatcherOf(t testing.TB, byKey bool, version uint8) *dispatcher {
+	l := newLog(t, op.Settings{Version: version})
 	l.h.LogTime = 1
 	c := op.Configuration{Topic: "jobs", Create: true, Queue: true, ByKey: byKey, Partitions: 2, Settings: op.Overrides("").With(op.SettingAttempts, 0)}
 	return &dispatcher{log: l, group: l.must(c.Op()).Group, byKey: byKey, tats: map[string]op.LogMillis{}}
@@ -286,7 +290,7 @@ func (d *dispatcher) compareCounts(t *rapid.T) {
 // while settings change, and after a checkpoint that was written meanwhile.
 func TestPlanAgainstModel(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
-		d := newDispatcher(t, rapid.IntRange(0, 2).Draw(rt, "order") == 0)
+		d := newDispatcherOf(t, rapid.IntRange(0, 2).Draw(rt, "order") == 0, drawVersion(rt, op.VersionFifth))
 		d.t = rapidTB{t, rt}
 		d.set(op.SettingMaxBurst, 2)
 		if s := rapid.SampledFrom([]op.Setting{0, 0, op.SettingMaxRate, op.SettingMaxRatePerKey}).Draw(rt, "rate"); s != 0 {
