@@ -52,7 +52,7 @@ var rooms = []room{
 	{path: "internal/workflow", may: []string{"wire", "wire/api"}},
 	{path: "internal/workflow/action", det: true, may: []string{"internal/feature", "node/op", "wire", "wire/api"}},
 	{path: "internal/feature", det: true},
-	{path: "internal/hooks", may: []string{"internal/endpoint", "internal/workflow"}},
+	{path: "internal/unexported"},
 	{path: "internal/reason", det: true, may: []string{"wire"}},
 	{path: "internal/sqsid", may: []string{"wire"}},
 	{path: "internal/planted", det: true},
@@ -169,7 +169,7 @@ var rooms = []room{
 		"github.com/klauspost/compress/gzip",
 	}},
 	{path: "node/driver", may: []string{"internal/...", "wire", "clock/...", "disk/...", "net/...", "node/..."}},
-	{path: "client/admin", may: []string{"internal/endpoint", "internal/hooks", "internal/reason", "client", "wire", "wire/api"}},
+	{path: "client/admin", may: []string{"internal/endpoint", "internal/unexported", "internal/reason", "client", "wire", "wire/api"}},
 	{path: "internal/backupsource", may: []string{"node/op", "node/format", "node/catchup"}},
 	{path: "internal/restoremark", may: []string{"node/format"}},
 	{path: "node/backup", may: []string{"internal/backupsource", "internal/restoremark", "wire/api", "node/op", "node/format", "node/machine", "node/catchup"}},
@@ -185,7 +185,7 @@ var rooms = []room{
 	{path: "client/internal/testnode", may: []string{"node/...", "sim/simdisk", "wire", "clock", "net"}},
 	{path: "client", may: []string{
 		"internal/joboption",
-		"internal/endpoint", "internal/hooks", "internal/reason", "internal/roomwait", "internal/workflow",
+		"internal/endpoint", "internal/unexported", "internal/reason", "internal/roomwait", "internal/workflow",
 		"client/core", "net", "net/tcp", "wire", "wire/api", "clock/...", "go.opentelemetry.io/otel/propagation",
 	}},
 	{path: "sim", det: true, may: []string{
