@@ -197,6 +197,11 @@ const goals: Record<Mode, string> = {
 for (const [mode, goal] of Object.entries(goals) as [Mode, string][]) {
   test(`the fake: ${goal}`, (t) => inVirtualTime(() => tryAll(t, mode, false)));
 }
+test("a patch behind a semaphore that the end of a run has freed holds nothing", () =>
+  inVirtualTime(async () => {
+    for (const seed of [2198, 3541]) await trial(seed, "unchanged", false);
+  }));
+
 for (const [mode, goal] of Object.entries(goals) as [Mode, string][]) {
   test(`a broker: ${goal}`, (t) => tryAll(t, mode, true));
 }

@@ -36,7 +36,8 @@ interface Listing {
 
 const replaysAtOnce = 32;
 const progressMillis = 2000;
-const needsFormat8 = "check needs a broker with format version 8, which keeps the place of a run";
+const needsFormat8 =
+  "check needs a broker with format version 8: upgrade the broker and raise its format version";
 
 /** Returns the exit status. */
 export async function check({ file, queues, sample }: CheckFlags): Promise<number> {
@@ -107,7 +108,7 @@ class QueueCheck {
         return { items: [], total: 0 };
       }
       const isOld = status === 404 || status === 405 || /unknown path|format version/.test(message);
-      throw isOld ? invalid(`${needsFormat8} (${message})`) : error;
+      throw isOld ? invalid(needsFormat8) : error;
     }
   }
 

@@ -305,6 +305,9 @@ export class Workflow implements Calls {
     const outer = this.#steps.outer;
     if (outer)
       throw invalid(`the patch "${name}" is inside "${outer.name}", which a replay would skip`);
+    // The end of a run frees its semaphores. A branch that gets here only for that reason must not
+    // leave an answer, which a step beside it would save, and no replay would ask for.
+    if (this.#session.end) throw this.#session.end;
     return this.#replay.patched(name);
   }
 
