@@ -30,19 +30,22 @@ const (
 	Relays           uint8 = 4 // followers relay clients to the leader
 	DropPermits      uint8 = 4 // a node with a full disk may drop its data, if the leader permits
 	Ballast          uint8 = 4 // a file reserves space for a full disk
+	ManyMembers      uint8 = 4 // a group can have more than 10 members
+	DedupRuns        uint8 = 4 // a dedup window can drop its older runs when memory is tight
 
-	JobIndex        uint8 = 5 // jobs are indexed, so that priorities, keys and limits can order them
-	JobLookups      uint8 = 5 // a group remembers the runs and the ends of its jobs
-	Results         uint8 = 5 // an ack can carry a result
-	Priorities      uint8 = 5 // a message has a priority
-	JobNames        uint8 = 5 // a job can have a name
-	Schedules       uint8 = 5 // the leader publishes jobs on a schedule
-	LongDelays      uint8 = 5 // a delay can exceed 30 days, or be a time
-	LongErrors      uint8 = 5 // the text of a nack can exceed wire.MaxNackText
-	Probation       uint8 = 5 // a worker that keeps failing gets few jobs
-	Holes           uint8 = 5 // retention removes single records of a segment
-	DeadLetterGaps  uint8 = 5 // dead-letter topics have gaps too
-	ManySharedTails uint8 = 5 // a checkpoint can name many tails in shared segments
+	JobIndex         uint8 = 5 // jobs are indexed, so that priorities, keys and limits can order them
+	JobLookups       uint8 = 5 // a group remembers the runs and the ends of its jobs
+	Results          uint8 = 5 // an ack can carry a result
+	Priorities       uint8 = 5 // a message has a priority
+	JobNames         uint8 = 5 // a job can have a name
+	Schedules        uint8 = 5 // the leader publishes jobs on a schedule
+	LongDelays       uint8 = 5 // a delay can exceed 30 days, or be a time
+	LongErrors       uint8 = 5 // the text of a nack can exceed wire.MaxNackText
+	Probation        uint8 = 5 // a worker that keeps failing gets few jobs
+	Holes            uint8 = 5 // retention removes single records of a segment
+	DeadLetterGaps   uint8 = 5 // dead-letter topics have gaps too
+	ManySharedTails  uint8 = 5 // a checkpoint can name many tails in shared segments
+	DedupGenerations uint8 = 5 // a purge of a FIFO queue of SQS forgets its message ids
 
 	Workflows         uint8 = 6 // steps, children, waits and signals
 	JobOptions        uint8 = 6 // a job can have its own task, attempts and backoff
@@ -56,6 +59,8 @@ const (
 	NewestOccurrence  uint8 = 6 // a schedule without overlap runs the newest occurrence that is due
 	NthWeekdays       uint8 = 6 // a line of cron can have mon#1 or 5L
 	SizedJournalFiles uint8 = 6 // a journal file states its size, so it can begin small
+	GapsAhead         uint8 = 6 // retention takes cancelled jobs ahead of a cursor
+	RateChanges       uint8 = 6 // a changed rate remembers the earlier starts
 
 	WorkflowBranches uint8 = 7 // failures of steps, status, restarts, and waits beside each other
 	LargeValues      uint8 = 7 // a step or a result can have up to wire.MaxLargeValue
@@ -66,8 +71,10 @@ const (
 	JobSalts         uint8 = 7 // new jobs never get the ids of those that a restore has lost
 	Erasure          uint8 = 7 // removed records leave all files within erase_within_ms
 	LastSegmentGaps  uint8 = 7 // the last segment can have holes, or be a gap
+	SignalLimits     uint8 = 7 // waiting signals have a time, and a limit of their own
 
 	CheckedReplay uint8 = 8 // a workflow's place, its patches, and the order and duration of its steps
 	HeldJobs      uint8 = 8 // a workflow that has diverged is held, and an operator can wake a job
 	HistorySteps  uint8 = 8 // a history can keep the steps of finished workflows
+	HookStamps    uint8 = 8 // a stored hook leaves a stamp, as a step does
 )

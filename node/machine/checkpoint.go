@@ -3,6 +3,7 @@ package machine
 import (
 	"crypto/sha256"
 
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
@@ -94,7 +95,7 @@ func (m *Machine) BeginCheckpoint() {
 	c.generation++
 	c.ledger = &m.ledger
 	c.delays = &m.delays
-	c.splitsGaps = m.settings.Version >= op.VersionSeventh
+	c.splitsGaps = m.settings.Version >= feature.LastSegmentGaps
 	c.ids = m.ids.freeze()
 	c.timetables = m.timetables.freeze()
 	c.blocks = append(freeze(m.workflows.Stored(), 0), freeze(m.history.Stored(), firstHistoryTable)...)

@@ -5,6 +5,7 @@ package machine
 // time, or a span in any of them.
 
 import (
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/internal/workflows"
 	"github.com/mortarmq/mortarmq/node/op"
 )
@@ -62,7 +63,7 @@ func (m *Machine) delayTimeOfRetry(t retryTime) delayTime {
 // addDowntime applies a Downtime op.
 func (m *Machine) addDowntime(span op.LogMillis) {
 	m.delays.downtime += span
-	if m.settings.Version >= op.VersionSixth {
+	if m.settings.Version >= feature.QueueDowntime {
 		m.delays.credited += span
 	}
 }

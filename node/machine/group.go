@@ -2,6 +2,7 @@ package machine
 
 import (
 	"github.com/mortarmq/mortarmq/internal/container"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -274,7 +275,7 @@ func (m *Machine) applyToGroup(o *op.Op) (removed op.GroupID) {
 			}
 			m.dropMembers(g)
 			m.noteIdle(g, max(m.settings.Version, o.Settings.Version))
-			if o.Settings.Version >= op.VersionFifth {
+			if o.Settings.Version >= feature.JobIndex {
 				m.stopParking(g)
 			}
 		}

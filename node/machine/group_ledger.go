@@ -6,6 +6,7 @@ import (
 	"math/bits"
 
 	"github.com/mortarmq/mortarmq/internal/container"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -383,9 +384,9 @@ const (
 
 	// From version 5 on the texts have 64 MiB. Beyond longTextsMax, those of
 	// messages with attempts left are shortened to one unit.
-	textsMaxFifth      = 1 << 18
-	earlyTextsMaxFifth = textsMaxFifth / 8 * 7
-	longTextsMax       = textsMaxFifth / 2
+	manyTextsMax      = 1 << 18
+	manyEarlyTextsMax = manyTextsMax / 8 * 7
+	longTextsMax      = manyTextsMax / 2
 )
 
 func textUnits(text []byte) int { return (len(text) + wire.MaxNackText - 1) / wire.MaxNackText }
@@ -412,8 +413,8 @@ func (t *nackTexts) offer(g *group, e *ledgerEntry, text []byte) {
 		return
 	}
 	all, short, long := textsMax, earlyTextsMax, 0
-	if *t.version >= op.VersionFifth {
-		all, short, long = textsMaxFifth, earlyTextsMaxFifth, longTextsMax
+	if *t.version >= feature.LongErrors {
+		all, short, long = manyTextsMax, manyEarlyTextsMax, longTextsMax
 	}
 	if e.state == DeliveryDead {
 		short, long = all, all
@@ -477,7 +478,7 @@ func (l *ledger) checkTexts(groups []*group) error {
 			return fmt.Errorf("machine: group %d has %d texts, %d counted", g.id, live-before, t.byGroup[g.id])
 		}
 	}
-	if live != t.live || live > textsMaxFifth || len(t.byEntry) > live+l.unfreed() {
+	if live != t.live || live > manyTextsMax || len(t.byEntry) > live+l.unfreed() {
 		return fmt.Errorf("machine: %d texts, %d counted, %d in memory", live, t.live, len(t.byEntry))
 	}
 	return nil

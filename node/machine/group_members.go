@@ -3,6 +3,7 @@ package machine
 import (
 	"slices"
 
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -76,7 +77,7 @@ func (m *Machine) join(o *op.Op, res *Result) {
 	case g != nil && g.shared != nil:
 		res.refuse(wire.CodeGroupExistsMismatch, textIsShared)
 		return
-	case g != nil && len(g.members()) >= olderMaxMembers && m.settings.Version < op.VersionFourth:
+	case g != nil && len(g.members()) >= olderMaxMembers && m.settings.Version < feature.ManyMembers:
 		res.refuse(wire.CodeGroupMemberLimit, "the group already has 10 members")
 		return
 	case g != nil && len(g.members()) == maxMembers:

@@ -2,6 +2,7 @@ package machine
 
 import (
 	"github.com/mortarmq/mortarmq/internal/container"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -29,7 +30,7 @@ type sharedGroup struct {
 
 // newShared returns the state of a new shared group.
 func (m *Machine) newShared(byKey bool) *sharedGroup {
-	return &sharedGroup{byKey: byKey, parks: byKey && m.settings.Version < op.VersionFifth, clock: headStart}
+	return &sharedGroup{byKey: byKey, parks: byKey && m.settings.Version < feature.JobIndex, clock: headStart}
 }
 
 // tick advances the clock, and returns it.

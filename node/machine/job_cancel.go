@@ -3,6 +3,7 @@ package machine
 import (
 	"iter"
 
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -94,7 +95,7 @@ func (m *Machine) settleCancelled(g *group, p op.PartitionID, seq op.Sequence, c
 // jobToCancel returns the job that a Cancel means. The leader names the current
 // job of a workflow, but a redrive may have come in between.
 func (m *Machine) jobToCancel(g *group, p op.PartitionID, seq op.Sequence) op.Sequence {
-	if job, isWorkflow := m.View().CurrentJob(g.job(p, seq)); isWorkflow && m.settings.Version >= op.VersionSeventh {
+	if job, isWorkflow := m.View().CurrentJob(g.job(p, seq)); isWorkflow && m.settings.Version >= feature.TreeCancels {
 		return job.Sequence
 	}
 	return seq
@@ -124,7 +125,7 @@ func (m *Machine) cancelDead(g *group, p op.PartitionID, seq op.Sequence) {
 	m.discardLetter(letter)
 	m.history.RecordEnd(g.job(p, seq), seq, wire.JobCancelled, wire.JobReasonCancelled)
 	m.changeEnds(g, p, func(e *ends) { e.remove(endDead, r) })
-	if m.settings.Version >= op.VersionSeventh && m.isLive(letter) {
+	if m.settings.Version >= feature.TreeCancels && m.isLive(letter) {
 		// Purged letters are too scattered, or a worker has this one. Only
 		// a dead job names its letter, and is known while that is live.
 		m.recordEnd(g, p, endDead, seq, seq, causeOf(wire.JobReasonCancelled))

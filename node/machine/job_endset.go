@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -321,7 +322,7 @@ func (c endCause) replacement(old op.Sequence) JobPlace {
 
 // keepsCauses reports whether the log remembers why the jobs of a group end.
 func (m *Machine) keepsCauses(g *group) bool {
-	return g.shared != nil && m.settings.Version >= op.VersionSixth
+	return g.shared != nil && m.settings.Version >= feature.EndReasons
 }
 
 // causeOfDeath returns why an entry waits for its dead letter.

@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/internal/gapset"
 	"github.com/mortarmq/mortarmq/node/op"
 )
@@ -56,7 +57,7 @@ func (g *group) ends(p op.PartitionID) *ends {
 
 // keepsEnds reports whether the log remembers how the jobs of a group end.
 func (m *Machine) keepsEnds(g *group) bool {
-	return g.shared != nil && m.settings.Version >= op.VersionFifth
+	return g.shared != nil && m.settings.Version >= feature.JobLookups
 }
 
 // ensureEnds makes the ends of a cursor that is about to change.
@@ -166,7 +167,7 @@ func (m *Machine) sweepEnds() {
 				e.riseLater(r.last, now)
 				// The run waits for the watermark. A name may be personal, and
 				// nothing reads it any more.
-				if e.sweepKind == endDead && m.settings.Version >= op.VersionSeventh {
+				if e.sweepKind == endDead && m.settings.Version >= feature.Erasure {
 					e.forgetName(r.last)
 				}
 			}
@@ -197,7 +198,7 @@ func (m *Machine) isKnown(g *group, p op.PartitionID, kind endSet, r endRun, kee
 		return m.isLive(g.ends(p).letter(r.last))
 	}
 	// Its publisher knows a retried workflow by no other job.
-	return kind == endBuried && m.settings.Version >= op.VersionSeventh && m.workflows.IsWorkflowID(g.job(p, r.last))
+	return kind == endBuried && m.settings.Version >= feature.KeptSteps && m.workflows.IsWorkflowID(g.job(p, r.last))
 }
 
 // isStored reports whether the record of a dead letter still exists.

@@ -9,6 +9,7 @@ import (
 	"encoding/binary"
 	"slices"
 
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/internal/jobid"
 	"github.com/mortarmq/mortarmq/node/internal/table"
 	"github.com/mortarmq/mortarmq/node/internal/workflows"
@@ -70,7 +71,7 @@ func (t *topicTable) saltsOf(id op.TopicID) *jobid.Salts {
 // epoch. The append has saved the partition for a checkpoint under way.
 func (m *Machine) saltAppended(h *op.Header, a *Append) {
 	t, dlq := m.topics.find(a.Topic)
-	if t.sharedReaders[dlq] == 0 || m.settings.Version < op.VersionSeventh {
+	if t.sharedReaders[dlq] == 0 || m.settings.Version < feature.JobSalts {
 		return
 	}
 	known := t.salts[dlq].Of(a.Partition)

@@ -1,6 +1,9 @@
 package machine
 
-import "github.com/mortarmq/mortarmq/node/op"
+import (
+	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/node/op"
+)
 
 // queue is one partition of a shared group. Its methods keep the invariants of
 // the queueIndex.
@@ -114,7 +117,7 @@ func (q queue) listFailed(e *ledgerEntry, at listing) {
 // sparesRun reports whether the jobs of a key run keep their attempts when one
 // before them fails.
 func (q queue) sparesRun(at listing) bool {
-	return q.m.settings.Version >= op.VersionSixth && at.subqueue.ordered && !q.policy.runFailsTogether
+	return q.m.settings.Version >= feature.KeyRunsFailAlone && at.subqueue.ordered && !q.policy.runFailsTogether
 }
 
 // spareBehind marks the rest of an entry's key run. They keep their leases, and

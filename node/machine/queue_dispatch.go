@@ -3,6 +3,7 @@ package machine
 import (
 	"math"
 
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -104,7 +105,7 @@ func (q queue) step(s *op.Step, id op.DeliveryID) bool {
 		e.marks |= markRepeated
 		return true
 	case op.ActionIndex:
-		return q.m.settings.Version >= op.VersionFifth && q.indexStep(s)
+		return q.m.settings.Version >= feature.JobIndex && q.indexStep(s)
 	case op.ActionTooLate:
 		return q.m.keepsCauses(q.g) && q.endTooLate(seq)
 	case op.ActionPostpone:
@@ -168,7 +169,7 @@ func (q queue) skip(seq op.Sequence) bool {
 	switch {
 	case seq == q.c.next:
 		q.m.moveTo(q.g, q.part, q.c, seq+1)
-	case q.m.settings.Version >= op.VersionFifth && q.c.deferred.has(seq):
+	case q.m.settings.Version >= feature.JobIndex && q.c.deferred.has(seq):
 		q.m.removeDeferred(q.g, q.part, seq, seq)
 	default:
 		return false
@@ -211,7 +212,7 @@ func (m *Machine) groupRoomWith(g *group, running int, now op.LogMillis) (n int,
 // entriesMax returns how many entries a cursor may have. From format 5 on those
 // of a shared group are mostly bounded by their memory.
 func (m *Machine) entriesMax(g *group) uint32 {
-	if g.shared != nil && m.settings.Version >= op.VersionFifth {
+	if g.shared != nil && m.settings.Version >= feature.JobIndex {
 		return 1 << 24
 	}
 	return wire.MaxUnsettled

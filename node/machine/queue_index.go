@@ -3,6 +3,7 @@ package machine
 import (
 	"cmp"
 
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -255,7 +256,7 @@ const (
 // indexAppended indexes the record that an op has appended, in the groups of
 // its topic that need that.
 func (m *Machine) indexAppended(o *op.Op, a *Append) {
-	if m.settings.Version < op.VersionFifth {
+	if m.settings.Version < feature.JobIndex {
 		return
 	}
 	key := partitionKey{a.Topic, a.Partition}

@@ -3,6 +3,7 @@ package machine
 import (
 	"math/bits"
 
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
@@ -182,14 +183,14 @@ func (m *Machine) countStart(g *group, which int, r rate, key keyID) {
 	}
 	m.changeCursor(g, 0) // a checkpoint has the limiters with this cursor
 	before := l.len()
-	sixth := m.settings.Version >= op.VersionSixth
-	if l == nil || l.rate != r && !sixth {
+	keepsStarts := m.settings.Version >= feature.RateChanges
+	if l == nil || l.rate != r && !keepsStarts {
 		l = &limiter{rate: r}
 	}
 	switch {
 	case !r.limits():
 		l = nil
-	case sixth:
+	case keepsStarts:
 		l.charge(r, key, m.retryTime(), m.shared.dealFirst)
 	default:
 		l.charge(r, key, m.retryTime(), 0)

@@ -5,7 +5,9 @@ import (
 	"hash/crc32"
 
 	"github.com/mortarmq/mortarmq/internal/container"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/internal/gapset"
+	"github.com/mortarmq/mortarmq/node/internal/hidden"
 	"github.com/mortarmq/mortarmq/node/internal/jobid"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
@@ -36,7 +38,7 @@ type topic struct {
 
 // stores reports whether a partition of the topic can have records.
 func (t *topic) stores(p op.PartitionID) bool {
-	return uint16(p) < t.partitionCount || op.ResultsPartition <= p && p <= op.HistoryPartition
+	return uint16(p) < t.partitionCount || hidden.Find(p) != nil
 }
 
 // topicTable holds all topics. A source and its dead-letter topic are a pair,
@@ -157,7 +159,7 @@ func (m *Machine) createTopic(o *op.Op, res *Result) {
 	}
 	m.mutation++
 	pair := &topic{name: string(o.Name), partitionCount: n, createdEpoch: m.epoch, generation: generation}
-	if m.settings.Version >= op.VersionFourth {
+	if m.settings.Version >= feature.TopicIDReuse {
 		pair.serial = m.mutation
 	}
 	t.add(at, pair)
@@ -215,7 +217,7 @@ func (m *Machine) deleteTopic(o *op.Op, res *Result) {
 	t.partitions -= int(pair.partitionCount)
 	m.mutation++
 	free := freeID{}
-	if m.settings.Version >= op.VersionFourth {
+	if m.settings.Version >= feature.TopicIDReuse {
 		free = freeID{since: m.mutation, name: nameSum(o.Name)}
 	}
 	t.free.add(int(at), free)
@@ -450,7 +452,7 @@ func (m *Machine) adoptSQS(id op.TopicID, fifo bool, from, to uint8) {
 // dedup_generation: the group is that of a FIFO queue of SQS.
 func (v View) PurgeForgetsIDs(id op.GroupID) bool {
 	g := v.m.groups.find(id)
-	if g == nil || !wire.IsDefaultGroup(g.name) || v.m.settings.Version < op.VersionFifth {
+	if g == nil || !wire.IsDefaultGroup(g.name) || v.m.settings.Version < feature.DedupGenerations {
 		return false
 	}
 	return g.shared.byKey && v.m.topics.findSQS(g.topic) != nil

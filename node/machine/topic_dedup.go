@@ -2,6 +2,7 @@ package machine
 
 import (
 	"github.com/mortarmq/mortarmq/internal/container"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -125,7 +126,7 @@ func (t *dedupTable) find(win *dedupWindow, back uint64) (op.Sequence, op.Epoch)
 // refused only when the windows take twice the budget.
 func (t *dedupTable) fits(w uint32, next run, s *op.Settings) bool {
 	budget := s.ProducerWindowBytes
-	if w == 0 && s.Version >= op.VersionFourth {
+	if w == 0 && s.Version >= feature.DedupRuns {
 		forIDs, forAll := t.room(budget)
 		return min(forIDs, forAll) >= dedupWindowCost
 	}
@@ -451,7 +452,7 @@ func (y *youngCounts) add(active, now op.LogMillis) {
 // while memory is not tight. now is not below the applied log time.
 func (v View) NextToShrink(place uint32, most int, now op.LogMillis, o *op.Op) (next uint32, found bool) {
 	t := &v.m.dedup
-	if v.m.settings.Version < op.VersionFourth || t.runs == 0 || !v.m.dedupIsTight() {
+	if v.m.settings.Version < feature.DedupRuns || t.runs == 0 || !v.m.dedupIsTight() {
 		return 0, false
 	}
 	end := t.windows.Top()
@@ -495,5 +496,5 @@ func (m *Machine) shrinkWindow(o *op.Op, res *Result) {
 // version.
 func (w *dedupWindow) mayCover(covered uint64, version uint8) bool {
 	whole := min(w.last, wire.DedupWindow)
-	return covered > 0 && (covered == whole || covered < whole && version >= op.VersionFourth)
+	return covered > 0 && (covered == whole || covered < whole && version >= feature.DedupRuns)
 }

@@ -5,6 +5,7 @@ import (
 	"math"
 
 	"github.com/mortarmq/mortarmq/internal/container"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -492,7 +493,7 @@ func (m *Machine) freeSettledDelays(key partitionKey) {
 func (m *Machine) freeDelaysTo(key partitionKey, to op.Sequence) {
 	t := &m.delays
 	s := t.pending[key]
-	if s == nil || s.lowest().Sequence > to || m.settings.Version < op.VersionFifth {
+	if s == nil || s.lowest().Sequence > to || m.settings.Version < feature.LongDelays {
 		return
 	}
 	m.checkpoint.savePartition(&m.topics, key, m.topics.partition(key))

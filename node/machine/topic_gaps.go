@@ -4,6 +4,7 @@ import (
 	"math"
 	"slices"
 
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/internal/gapset"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
@@ -47,7 +48,7 @@ func (t *topicTable) setGaps(key partitionKey, gaps gapset.Set) {
 // The last segment must take no further record.
 func (m *Machine) mayEndGap(key partitionKey, seq op.Sequence) bool {
 	p := m.topics.partition(key)
-	isSealed := m.settings.Version >= op.VersionSeventh && m.topics.front(key).sealed
+	isSealed := m.settings.Version >= feature.LastSegmentGaps && m.topics.front(key).sealed
 	return p != nil && (seq < p.last || seq == p.last && isSealed)
 }
 
@@ -96,7 +97,7 @@ func (m *Machine) countToSkip(g *group, p op.PartitionID) uint64 {
 // unreachedIn returns a message of x that a cursor has yet to come to, or 0.
 func (m *Machine) unreachedIn(g *group, p op.PartitionID, c *cursor, x op.Gap) op.Sequence {
 	seq := max(c.next, x.First)
-	if seq <= x.Last && m.settings.Version >= op.VersionSixth {
+	if seq <= x.Last && m.settings.Version >= feature.GapsAhead {
 		seq = m.skipSettled(g, p, seq)
 	}
 	if seq > x.Last {
@@ -188,7 +189,7 @@ func (m *Machine) firstDelayed(key partitionKey, x op.Gap) (first dueMessage, fo
 func (m *Machine) addGap(o *op.Op, held bool, res *Result) {
 	key, x := partitionKey{o.Topic, o.Partition}, o.Gap()
 	p, trimmed, gaps := m.topics.partition(key), m.topics.front(key).trimmed, m.topics.gapsOf(key)
-	mayHaveGaps := !o.Topic.IsTwin() || m.settings.Version >= op.VersionFifth
+	mayHaveGaps := !o.Topic.IsTwin() || m.settings.Version >= feature.DeadLetterGaps
 	isInterior := mayHaveGaps && trimmed+1 < x.First && x.First <= x.Last && m.mayEndGap(key, x.Last)
 	switch {
 	case p == nil || p.last == 0:
@@ -290,7 +291,7 @@ func (v View) UnsettledIn(id op.GroupID, p op.PartitionID, x op.Gap) op.Sequence
 // cursor, in a log that lets retention take such jobs.
 func (v View) SettledAheadIn(id op.GroupID, p op.PartitionID, x op.Gap) bool {
 	g := v.m.groups.find(id)
-	if g == nil || v.m.settings.Version < op.VersionSixth {
+	if g == nil || v.m.settings.Version < feature.GapsAhead {
 		return false
 	}
 	ahead, ok := g.ends(p).aheadFrom(x.First)
@@ -308,11 +309,11 @@ const holesPerVisit = 8
 // dead-letter topic grow with its gaps, and have a low limit of their own.
 func (m *Machine) gapsMax(t op.TopicID) int {
 	switch {
-	case m.settings.Version < op.VersionFifth:
+	case m.settings.Version < feature.Holes:
 		return op.GapsMax
 	case t.IsTwin():
 		return 2 * op.GapsMax
-	case m.settings.Version < op.VersionSeventh:
+	case m.settings.Version < feature.LastSegmentGaps:
 		return op.ManyGapsMax
 	}
 	// A gap follows a record that had to stay: one that is delayed, unsettled
@@ -385,8 +386,8 @@ func (m *Machine) addHoles(o *op.Op, held bool, res *Result) bool {
 		return false
 	}
 	// Results have no gaps. Their holes only take trimmed ones off the disk.
-	takesResults := o.Partition == op.ResultsPartition && (m.settings.Version < op.VersionSeventh || holes.End() > trimmed)
-	if m.settings.Version < op.VersionFifth || takesResults || !hasValidHoles(o, holes) || !m.mayEndGap(key, o.Cut) {
+	takesResults := o.Partition == op.ResultsPartition && (m.settings.Version < feature.Erasure || holes.End() > trimmed)
+	if m.settings.Version < feature.Holes || takesResults || !hasValidHoles(o, holes) || !m.mayEndGap(key, o.Cut) {
 		res.refuse(wire.CodeMutationFenced, "these records cannot be holes")
 		return false
 	}

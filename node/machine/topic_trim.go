@@ -3,6 +3,7 @@ package machine
 import (
 	"slices"
 
+	"github.com/mortarmq/mortarmq/node/internal/hidden"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -90,8 +91,9 @@ func (m *Machine) holdTrim(o *op.Op, place int) {
 // trim moves the front of a partition, but past no group's floor.
 func (m *Machine) trim(o *op.Op, res *Result) {
 	m.finishGroups(o)
-	if o.Partition == op.StepsPartition {
-		m.holdValues(o)
+	h := hidden.Find(o.Partition)
+	if h != nil && h.Pin != nil {
+		m.holdHidden(o, h)
 	}
 	m.holdPins(o)
 	held := m.trimHeld
@@ -119,7 +121,7 @@ func (m *Machine) trim(o *op.Op, res *Result) {
 	m.topics.setFront(key, f)
 	m.freeDelaysTo(key, f.trimmed)
 	m.delays.history.onTrim(key)
-	if _, dlq := m.topics.find(o.Topic); dlq != 0 && o.Partition != op.ResultsPartition {
+	if _, dlq := m.topics.find(o.Topic); dlq != 0 && h == nil {
 		m.raisePurged(key, p, max(p.purged, f.trimmed))
 	}
 	switch res.Sequence = f.trimmed; {
@@ -221,12 +223,12 @@ func (m *Machine) trimmedBy(o *op.Op) op.Gaps {
 	return gaps
 }
 
-// holdValues is holdTrim for op.StepsPartition.
-func (m *Machine) holdValues(o *op.Op) {
+// holdHidden is holdTrim for a hidden partition with a pin.
+func (m *Machine) holdHidden(o *op.Op, h *hidden.Partition) {
 	gaps := m.trimmedBy(o)
 	for i := range gaps.Len() {
 		x := gaps.At(i)
-		if live, ok := m.View().NextLiveValues(o.Topic, x.First); ok && live.First <= x.Last {
+		if live, ok := h.Pin(m.View(), o.Topic, x.First); ok && live.First <= x.Last {
 			m.trimHeld = x.Last + 1 - live.First
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 
 	"github.com/mortarmq/mortarmq/internal/container"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
@@ -17,7 +18,7 @@ func (v View) Delays() (delayed, deferred int) {
 // HasDueTimes reports whether any due time is kept, also one that has passed.
 // From format 6 on, deliveries and rates count too.
 func (v View) HasDueTimes() bool {
-	if v.m.settings.Version >= op.VersionSixth && (v.m.ledger.Len() > 0 || v.m.shared.tally.tats > 0 || v.m.workflows.Len() > 0) {
+	if v.m.settings.Version >= feature.QueueDowntime && (v.m.ledger.Len() > 0 || v.m.shared.tally.tats > 0 || v.m.workflows.Len() > 0) {
 		return true
 	}
 	t := &v.m.delays

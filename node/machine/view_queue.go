@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/internal/container"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -147,7 +148,7 @@ func (v View) LacksIndex(id op.GroupID) bool {
 
 // LacksIndex reports whether there are Unindexed jobs.
 func (q *QueueView) LacksIndex() bool {
-	if q.m.settings.Version < op.VersionFifth {
+	if q.m.settings.Version < feature.JobIndex {
 		return false
 	}
 	unread, ignored := q.provisional()

@@ -4,6 +4,7 @@ package machine
 // back.
 
 import (
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/internal/workflows"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
@@ -12,7 +13,7 @@ import (
 // hasWorkflows reports whether the jobs of a group can be workflows or
 // children. g may be nil.
 func (m *Machine) hasWorkflows(g *group) bool {
-	return g != nil && m.settings.Version >= op.VersionSixth && wire.IsDefaultGroup(g.name) && !g.topic.IsTwin()
+	return g != nil && m.settings.Version >= feature.Workflows && wire.IsDefaultGroup(g.name) && !g.topic.IsTwin()
 }
 
 // job and ledgerEntry.job name a job as package workflows does.
@@ -122,7 +123,7 @@ func (m *Machine) wokeAt(e *ledgerEntry) (retryTime, bool) {
 // cancelled tree. That job is then cancelled.
 func (m *Machine) stopsRedrive(o *op.Op) bool {
 	g, _ := m.findOrigin(o)
-	if g == nil || m.settings.Version < op.VersionSeventh {
+	if g == nil || m.settings.Version < feature.TreeCancels {
 		return false
 	}
 	return m.workflows.StopsRedrive(o.Origin, g.ends(o.Origin.Partition).isCancelledDead(o.Origin.Sequence))
@@ -131,7 +132,7 @@ func (m *Machine) stopsRedrive(o *op.Op) bool {
 // changeOverrides changes the settings of g, or those of the topic whose
 // default group it is. g may be nil.
 func (m *Machine) changeOverrides(g *group, settings *op.Overrides, changed op.Overrides) {
-	if !m.hasWorkflows(g) || m.settings.Version < op.VersionSeventh {
+	if !m.hasWorkflows(g) || m.settings.Version < feature.KeptSteps {
 		*settings = changed
 		return
 	}

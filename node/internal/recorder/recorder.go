@@ -3,6 +3,7 @@ package recorder
 import (
 	"cmp"
 
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/node/internal/history"
 	"github.com/mortarmq/mortarmq/node/internal/workflows"
@@ -261,7 +262,7 @@ func (h *tables) RecordEnd(ended op.Origin, last op.Sequence, state wire.JobStat
 // describeWorkflow adds to the end of a job that it was a workflow, and its
 // result if the history keeps that.
 func (r *recorder) describeWorkflow(job op.Origin, e *history.Event) {
-	if r.h.host.Version() < op.VersionEighth {
+	if r.h.host.Version() < feature.HistorySteps {
 		return
 	}
 	e.End.IsWorkflow = r.h.host.HasSteps(job)

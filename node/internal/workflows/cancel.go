@@ -3,13 +3,14 @@ package workflows
 // This file cancels a workflow and its tree (workflows.md, "Cancels").
 
 import (
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
 // cancelsWholeTrees reports whether the log has the rules of version 7. Under
 // version 6 a cancel reaches only living children, and dead ones with steps.
-func (t *tables) cancelsWholeTrees() bool { return t.host.Version() >= op.VersionSeventh }
+func (t *tables) cancelsWholeTrees() bool { return t.host.Version() >= feature.TreeCancels }
 
 // CancelDeadWorkflow cancels a dead job if it has begun a step, and reports
 // whether it has.

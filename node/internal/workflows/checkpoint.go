@@ -31,9 +31,9 @@ func (lane) Read(r *table.Reader) lane {
 	return lane{op.GroupID(r.U16()), op.TopicID(r.U16()), op.PartitionID(r.U16()), r.U8() == 1, r.U64()}
 }
 
-// rowIsOfEighth is set in a byte of a workflow, a step or a set that ends with
+// rowHasReplay is set in a byte of a workflow, a step or a set that ends with
 // the fields of version 8. A row in which those are zero has its older layout.
-const rowIsOfEighth = 0x40
+const rowHasReplay = 0x40
 
 func (w workflowRow) Append(b []byte) []byte {
 	b = be.AppendUint32(be.AppendUint32(be.AppendUint64(b, uint64(w.current)), w.valueBytes), w.children)
@@ -42,7 +42,7 @@ func (w workflowRow) Append(b []byte) []byte {
 	if w.replay == (replayState{}) {
 		return append(b, w.depth, byte(w.state))
 	}
-	b = append(b, w.depth, byte(w.state)|rowIsOfEighth)
+	b = append(b, w.depth, byte(w.state)|rowHasReplay)
 	b = be.AppendUint16(be.AppendUint32(b, w.replay.lastOrder), w.replay.placeStep)
 	return append(b, byte(w.replay.placeKind), byte(w.replay.marks))
 }
@@ -52,8 +52,8 @@ func (workflowRow) Read(r *table.Reader) workflowRow {
 		current: op.Sequence(r.U64()), valueBytes: r.U32(), children: r.U32(), user: r.U32(), sweepAt: r.U32(),
 		steps: r.U16(), taken: r.U16(), waitsFor: r.U16(), depth: r.U8(), state: WorkflowState(r.U8()),
 	}
-	if w.state&rowIsOfEighth != 0 {
-		w.state &^= rowIsOfEighth
+	if w.state&rowHasReplay != 0 {
+		w.state &^= rowHasReplay
 		w.replay = replayState{r.U32(), r.U16(), placeKind(r.U8()), replayMarks(r.U8())}
 	}
 	return w
@@ -78,7 +78,7 @@ func (s step) Append(b []byte) []byte {
 		b = append(be.AppendUint16(b, s.size), byte(s.marks))
 	}
 	if s.order != 0 || s.durationMillis != 0 {
-		b[kindAt] |= rowIsOfEighth
+		b[kindAt] |= rowHasReplay
 		b = be.AppendUint32(be.AppendUint32(b, s.order), s.durationMillis)
 	}
 	return b
@@ -93,8 +93,8 @@ func (step) Read(r *table.Reader) step {
 		s.kind &^= stepIsLong
 		s.size, s.marks = r.U16(), stepMarks(r.U8())
 	}
-	if s.kind&rowIsOfEighth != 0 {
-		s.kind &^= rowIsOfEighth
+	if s.kind&rowHasReplay != 0 {
+		s.kind &^= rowHasReplay
 		s.order, s.durationMillis = r.U32(), r.U32()
 	}
 	return s
@@ -106,7 +106,7 @@ func (s childSet) Append(b []byte) []byte {
 	if s.startOrder == 0 && s.cancelOrder == 0 {
 		return b
 	}
-	b[len(b)-1] |= rowIsOfEighth
+	b[len(b)-1] |= rowHasReplay
 	return be.AppendUint32(be.AppendUint32(b, s.startOrder), s.cancelOrder)
 }
 
@@ -116,8 +116,8 @@ func (childSet) Read(r *table.Reader) childSet {
 		expiresAt: r.U32(),
 	}
 	flags := r.U8()
-	s.skipsFailed = flags&^rowIsOfEighth == 1
-	if flags&rowIsOfEighth != 0 {
+	s.skipsFailed = flags&^rowHasReplay == 1
+	if flags&rowHasReplay != 0 {
 		s.startOrder, s.cancelOrder = r.U32(), r.U32()
 	}
 	return s

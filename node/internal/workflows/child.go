@@ -5,6 +5,7 @@ package workflows
 import (
 	"iter"
 
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -340,7 +341,7 @@ func (t *tables) endChild(as childRef, state wire.JobState, reason wire.JobReaso
 
 // noteSetEnded keeps the time for a StepFirst, which may also begin later.
 func (t *tables) noteSetEnded(w *workflow, index uint16) {
-	if t.host.Version() < op.VersionSeventh || !w.canGoOn() {
+	if t.host.Version() < feature.WorkflowBranches || !w.canGoOn() {
 		return
 	}
 	s, _ := t.steps.Get(stepRef{w.id, index}.key())
@@ -395,7 +396,7 @@ func (t *tables) reviveChild(job jobRef, successor op.Sequence) bool {
 	set, _ := t.sets.Get(as.stepRef.key())
 	set.failed--
 	t.sets.Set(as.stepRef.key(), set)
-	if t.host.Version() >= op.VersionSeventh {
+	if t.host.Version() >= feature.WorkflowBranches {
 		s, _ := t.steps.Get(as.stepRef.key())
 		s.number++
 		s.order = 0 // its wait is open again
@@ -441,7 +442,7 @@ func (t *tables) keepToldID(as childRef, c child) {
 func (t *tables) loseChild(job jobRef) {
 	as, _ := t.childOf(job)
 	c, _ := t.children.Get(as.key())
-	if t.host.Version() >= op.VersionSeventh {
+	if t.host.Version() >= feature.JobSalts {
 		t.keepToldID(as, c)
 	}
 	c.lane, c.seq = 0, 0

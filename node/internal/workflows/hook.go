@@ -7,6 +7,7 @@ import (
 	"fmt"
 
 	"github.com/mortarmq/mortarmq/internal/container"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/internal/table"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
@@ -258,7 +259,7 @@ func (t *tables) startHook(o *op.Op, c *op.WorkflowChange) Result {
 	t.putHook(id, h)
 	// The hook's record has the id of the ended job, which must outlast a
 	// restore even if no job has ever saved a step.
-	if t.host.Version() >= op.VersionEighth {
+	if t.host.Version() >= feature.HookStamps {
 		t.setStamp(c)
 	}
 	return Result{}

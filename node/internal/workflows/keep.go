@@ -4,12 +4,15 @@ package workflows
 // workflows that have ended already. They may be millions, so sweeps walk the
 // lanes of the queue. Since version 7.
 
-import "github.com/mortarmq/mortarmq/node/op"
+import (
+	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/node/op"
+)
 
 // endedNow returns the row of the agenda of ended workflows for one that ends
 // now. Its index is that time, in the unit of sweepAt, or 0 below version 7.
 func (t *tables) endedNow() progress {
-	if t.host.Version() < op.VersionSeventh {
+	if t.host.Version() < feature.KeptSteps {
 		return progress{}
 	}
 	return progress{index: t.sweepTime(0)}

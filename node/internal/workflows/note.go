@@ -1,6 +1,9 @@
 package workflows
 
-import "github.com/mortarmq/mortarmq/node/op"
+import (
+	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/node/op"
+)
 
 // workflowNote is what a workflow has beside its row after a failure or a
 // cancel. Most have none. Since version 7.
@@ -63,7 +66,7 @@ func (t *tables) NoteFormerName(job op.Origin, name uint64) { t.noteFormerName(t
 
 func (t *tables) noteFormerName(job jobRef, name uint64) {
 	w, ok := t.find(job)
-	if !ok || name == 0 || t.host.Version() < op.VersionSeventh {
+	if !ok || name == 0 || t.host.Version() < feature.KeptSteps {
 		return
 	}
 	if note, _ := t.notes.Get(w.id.key()); note.name == 0 {

@@ -6,6 +6,7 @@ package workflows
 import (
 	"iter"
 
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -351,7 +352,8 @@ func (x *workflowOp) mayRequireNewerWorker() bool {
 	return true
 }
 
-func (x *workflowOp) isSeventh() bool { return x.t.host.Version() >= op.VersionSeventh }
+// hasRule reports whether the log has a rule of package feature.
+func (x *workflowOp) hasRule(rule uint8) bool { return x.t.host.Version() >= rule }
 
 // waitingSignals counts the signals that no wait has taken.
 func (x *workflowOp) waitingSignals() (signals, bytes int) {
@@ -370,11 +372,11 @@ func (x *workflowOp) admits(steps, bytes int) bool {
 	steps += int(x.w.steps - x.w.taken)
 	bytes += int(x.w.valueBytes)
 	bytesMax, textBytes, textSteps := wire.MaxWorkflowBytes, TextWorkflowBytes, TextWorkflowSteps
-	if x.isSeventh() {
+	if x.hasRule(feature.LargeValues) {
 		bytesMax, textBytes, textSteps = wire.MaxLargeWorkflowBytes, textLargeWorkflowBytes, textRestartableSteps
 	}
 	// Waiting signals have their own limit, so that no sender can kill the job.
-	if x.isSeventh() && (steps > wire.MaxWorkflowSteps || bytes > bytesMax) {
+	if x.hasRule(feature.SignalLimits) && (steps > wire.MaxWorkflowSteps || bytes > bytesMax) {
 		signals, signalBytes := x.waitingSignals()
 		steps -= signals
 		bytes -= signalBytes
@@ -432,7 +434,7 @@ func (x *workflowOp) storeStep(state StepState) {
 	x.t.releaseValue(w.id.lane, x.step.record)
 	x.step.record = x.t.appendValue(w.id.lane, x.Timestamp, x.Value)
 	switch isCounted := x.step.kind == StepSignal || x.Action == op.WorkflowSave; {
-	case isCounted && x.isSeventh():
+	case isCounted && x.hasRule(feature.LargeValues):
 		x.step.size = uint16((len(x.Value) + sizeUnit - 1) / sizeUnit)
 		w.valueBytes += x.step.bytes()
 	case isCounted:
@@ -550,7 +552,7 @@ func (x *workflowOp) signal() {
 	}
 
 	x.step = step{name: name, detail: x.ID, kind: StepSignal, state: StepWaiting, at: Forever}
-	if x.isSeventh() {
+	if x.hasRule(feature.SignalLimits) {
 		x.step.at = t.host.Now()
 	}
 	at, wait, isTaken := x.t.firstStep(&x.w, func(s step) bool { return s.takes(&x.step) && s.at > t.host.Now() })
@@ -580,7 +582,7 @@ func (x *workflowOp) admitsSignal(isTaken, isAwaited bool) bool {
 	if isAwaited && len(x.Value) <= smallSignalBytes {
 		x.Flags &^= op.WorkflowNoRoom
 	}
-	if !x.isSeventh() || isTaken {
+	if !x.hasRule(feature.SignalLimits) || isTaken {
 		return x.admits(1, len(x.Value))
 	}
 	signalsMax, bytesMax := wire.MaxWorkflowSteps, wire.MaxWorkflowBytes

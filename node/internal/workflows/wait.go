@@ -5,6 +5,7 @@ package workflows
 import (
 	"slices"
 
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -67,7 +68,7 @@ func (x *workflowOp) addWait() bool {
 	}
 	at, signal, hasCome := x.t.firstStep(&x.w, func(other step) bool { return s.takes(&other) })
 	steps := 1
-	if hasCome && !x.isSeventh() { // in version 6 the signal has counted in its place
+	if hasCome && !x.hasRule(feature.SignalLimits) { // in version 6 the signal has counted in its place
 		steps = 0
 	}
 	if !x.admits(steps, 0) {
