@@ -15,7 +15,7 @@ export type { JobFilter, Queue, QueueInfo, QueueOptions, Settings } from "./queu
 export type { Schedule, ScheduleOptions, Schedules } from "./queues/schedules.js";
 export type { Search, SearchFilter } from "./queues/search.js";
 export type { AppWorker } from "./tasks/app-worker.js";
-export type { Ended, EndedChild } from "./tasks/hooks.js";
+export type { Ended, EndedChild, EndedWithChildren } from "./tasks/hooks.js";
 export type { Outbox } from "./tasks/outbox.js";
 export type { AppOptions } from "./tasks/registry.js";
 export type {

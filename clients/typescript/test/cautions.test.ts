@@ -8,7 +8,7 @@ import { text } from "node:stream/consumers";
 import { describe, test, type TestContext } from "node:test";
 import { promisify } from "node:util";
 import { buildSync } from "esbuild";
-import { App, type AppOptions, type Ended } from "mortarmq";
+import { App, type AppOptions, type EndedWithChildren } from "mortarmq";
 import { startBroker } from "mortarmq/testing";
 import { z } from "zod";
 import { broker, newQueue, slow, until } from "./helpers.js";
@@ -50,7 +50,7 @@ describe("cautions", { concurrency: 4 }, () => {
   test("a hook runs if its ended job is gone, and only reading its steps throws", async (t) => {
     const { app, queue, work } = newApp(t);
     const seen: unknown[] = [];
-    app.task("undo", {}, async (ended: Ended) => {
+    app.task("undo", {}, async (ended: EndedWithChildren) => {
       seen.push(ended.task);
       assert.throws(() => ended.steps, { name: "NotFoundError" });
       assert.throws(() => ended.children(), { name: "NotFoundError" });
@@ -70,7 +70,7 @@ describe("cautions", { concurrency: 4 }, () => {
 
   test("a hook that is called in place needs no children", async (t) => {
     const { app } = newApp(t);
-    const undo = app.task("undo", {}, async (ended: Ended) => {
+    const undo = app.task("undo", {}, async (ended: EndedWithChildren) => {
       for await (const child of ended.children()) return child.result;
       return "none";
     });

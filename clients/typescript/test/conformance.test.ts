@@ -5,7 +5,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import {
   App,
   type AppWorker,
-  type Ended,
+  type EndedWithChildren,
   type Job,
   type JobHandle,
   type JobInfo,
@@ -238,7 +238,9 @@ class World implements Surroundings {
       ? this.#app.task<Words>(name, options)
       : this.#app.task<Words, Words>(name, { ...options, schema });
     task.handle(async (args, job: Job) => {
-      const { n = 0, ...others } = hook ? await this.#variablesOf(args as unknown as Ended) : args;
+      const { n = 0, ...others } = hook
+        ? await this.#variablesOf(args as unknown as EndedWithChildren)
+        : args;
       const label = `${name} ${n}`;
       const run = (this.#runs.get(label) ?? 0) + 1;
       this.#runs.set(label, run);
@@ -248,7 +250,7 @@ class World implements Surroundings {
     this.tasks.set(name, task);
   }
 
-  async #variablesOf(ended: Ended): Promise<Words> {
+  async #variablesOf(ended: EndedWithChildren): Promise<Words> {
     const children = [];
     for await (const { name, index, result } of ended.children())
       children.push([name, index, result]);

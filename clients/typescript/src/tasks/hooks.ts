@@ -32,6 +32,10 @@ export interface Ended<Args = Record<string, unknown>> {
    * has a `map` of one item. Any other `map` and a `wait` have null.
    */
   steps: Record<string, unknown>;
+}
+
+/** Every hook gets this. `Ended` leaves the method out, so that a test can write one as a literal. */
+export interface EndedWithChildren<Args = Record<string, unknown>> extends Ended<Args> {
   /** Reads the children that are done, page by page, also those that the job has not awaited. */
   children(): AsyncIterable<EndedChild>;
 }
@@ -45,9 +49,9 @@ export interface EndedChild {
   result: unknown;
 }
 
-/** A Task whose handler takes an Ended. A call in place may leave out the children. */
+/** A Task whose handler takes an Ended. */
 interface HookTask {
-  run: (ended: Ended<never> | Omit<Ended<never>, "children">) => Promise<unknown>;
+  run: (ended: Ended<never>) => Promise<unknown>;
 }
 
 export interface HookOptions {
@@ -144,10 +148,11 @@ export async function readEnded(
 /** The method is not enumerable, so that an Ended stays plain JSON. */
 export function withChildren<T extends object>(
   ended: T,
-  children: Ended["children"] = async function* () {},
-): T & Pick<Ended, "children"> {
+  children: EndedWithChildren["children"] = async function* () {},
+): T & Pick<EndedWithChildren, "children"> {
   const property = { value: children, configurable: true };
-  return Object.defineProperty(ended, "children", property) as T & Pick<Ended, "children">;
+  return Object.defineProperty(ended, "children", property) as T &
+    Pick<EndedWithChildren, "children">;
 }
 
 async function* readChildren(store: Store, job: string, steps: Step[]): AsyncGenerator<EndedChild> {

@@ -30,7 +30,7 @@ import type { NewChild } from "../workflows/store.js";
 import { preparers, Workflow } from "../workflows/workflow.js";
 import { checkSent } from "./arguments.js";
 import { warnOfNullSignal } from "./cautions.js";
-import { hookTargets, withChildren, type Ended, type HookOptions } from "./hooks.js";
+import { hookTargets, withChildren, type EndedWithChildren, type HookOptions } from "./hooks.js";
 import type { Outbox } from "./outbox.js";
 import type { RejectOn } from "./reject-on.js";
 
@@ -144,7 +144,7 @@ type Given<Input> = {} extends Input ? Input | void : Input;
 
 /** A test need not give a hook its children. */
 type GivenInPlace<Input> =
-  Given<Input> | (Input extends Ended<unknown> ? Omit<Input, "children"> : never);
+  Given<Input> | (Input extends EndedWithChildren<unknown> ? Omit<Input, "children"> : never);
 
 const publishOptions = {
   queue: 1,
@@ -241,7 +241,7 @@ export class Task<Input, Result, Args = Input> {
   async run(args: GivenInPlace<Input>): Promise<Result> {
     const { schema, strictness, handler, isHook } = this.#definition;
     if (!handler) throw invalid(`the task ${this.name} has no handler`);
-    const { children, ...fields } = (args ?? {}) as Partial<Ended>;
+    const { children, ...fields } = (args ?? {}) as Partial<EndedWithChildren>;
     if (isHook) args = fields as GivenInPlace<Input>;
     const value = toJSON(args ?? {});
     const checked = await checkSent(schema, args ?? {}, value);
