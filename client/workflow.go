@@ -59,6 +59,9 @@ func (c *Client) encodeWorkflow(ctx context.Context, r *workflow.Request[Message
 	if r.SetAside {
 		m.Flags |= wire.FlagWorkflowSetAside
 	}
+	if r.Waived {
+		m.First = wire.PatchWaived
+	}
 	switch r.Action {
 	case wire.WorkflowFail:
 		err = encodeFailure(&m, r)

@@ -87,6 +87,17 @@ func TestPlaceAndOrder(t *testing.T) {
 	f.save("a", "1").has("items.0.order", "1")
 }
 
+// Goal: only a new answer can be saved as waived.
+func TestWaivedPatch(t *testing.T) {
+	f := startChecked(t, "")
+	f.step("patch", "p", `"value": true, "waived": true`).has("patch.waived", "true")
+	f.step("patch", "p", `"value": false`).has("patch.value", "true", "patch.waived", "true")
+	f.step("patch", "q", `"value": true`).has("patch.waived", "")
+	f.step("patch", "q", `"value": true, "waived": true`).has("patch.waived", "")
+	f.about("GET", "/steps").has("patches.0.waived", "true", "patches.1.waived", "")
+	f.step("status", "k", `"waived": true`).refused(400, "MALFORMED_PAYLOAD", "takes no waived")
+}
+
 // Goal: a patch keeps its first answer, has its own names, and has a limit.
 func TestPatches(t *testing.T) {
 	f := startChecked(t, "")

@@ -45,7 +45,7 @@ const (
 	WorkflowRestartForSignals
 
 	// WorkflowPatch saves Value, which is "true" or "false", unless the patch
-	// Name has an answer. It needs format version 8.
+	// Name has an answer. First is 0 or PatchWaived. It needs format version 8.
 	WorkflowPatch
 
 	workflowActionEnd
@@ -62,6 +62,9 @@ const (
 	FlagWorkflowSetAside                        // the offer that First names does not fit
 	workflowFlagsEnd
 )
+
+// PatchWaived is the First of a WorkflowPatch for which no run needs to ask.
+const PatchWaived = 1
 
 // MaxSpawn bounds the children in one WorkflowRequest.
 const MaxSpawn = 1000
@@ -176,6 +179,9 @@ func (m *WorkflowRequest) checkValue() error {
 	case WorkflowPatch:
 		if string(m.Value) != "true" && string(m.Value) != "false" {
 			return malformed("the value of a patch is true or false")
+		}
+		if m.First > PatchWaived {
+			return malformed("first is 1 for a patch that is waived, and otherwise 0")
 		}
 	default:
 	}

@@ -50,7 +50,7 @@ type Options struct {
 	CheckReplay *bool
 	// RetiredPatches, such as Patches("fraud-check"), were removed from the
 	// code with their old paths. A run that took a new path goes on without
-	// asking.
+	// asking, and one that took an old path is held. They need CheckReplay.
 	RetiredPatches PatchNames
 
 	// The broker stores one job of OnDead when a job of this task dies, also of

@@ -123,8 +123,8 @@ func (t *Task[Args, Result]) Job(app *App, id string) Job[Result] {
 }
 
 // Handle makes app run f for the task's jobs. Call it before the app works. It
-// panics if the app already has a task of that name, or if the task has
-// CheckReplay and is not strict.
+// panics if the app already has a task of that name, if the task has
+// CheckReplay and is not strict, or if it has RetiredPatches and no check.
 //
 // If f returns an error or panics, the job is retried. The context of f ends at
 // Options.Timeout, when the job is cancelled, and when a stopping worker's
@@ -135,6 +135,10 @@ func (t *Task[Args, Result]) Handle(app *App, f func(context.Context, Args) (Res
 	}
 	if t.opt.CheckReplay != nil && *t.opt.CheckReplay && !t.strictness(app).isStrict() {
 		panic(fmt.Sprintf("mortarmq: task %q has CheckReplay, so it or its app must be Strict", t.name))
+	}
+	isChecked := *cmp.Or(t.opt.CheckReplay, &app.opt.CheckReplay) && t.strictness(app).isStrict()
+	if len(t.opt.RetiredPatches.list()) > 0 && !isChecked {
+		panic(fmt.Sprintf("mortarmq: task %q has RetiredPatches, so it needs CheckReplay", t.name))
 	}
 	t.handler.set(app)
 	finish := func(ctx context.Context, args Args) ([]byte, error) {

@@ -283,7 +283,7 @@ func (j *testJob) change(ctx context.Context, req request) workflow.Outcome {
 		j.cancelChild(ctx, req.Name)
 		j.step(req.Name).CancelOrder = j.moveTo(req.Name, api.CallCancel)
 	case wire.WorkflowPatch:
-		patch := api.Patch{Name: req.Name, Value: string(req.Value) == "true"}
+		patch := api.Patch{Name: req.Name, Value: string(req.Value) == "true", Waived: req.Waived}
 		j.saved.Patches = append(j.saved.Patches, patch)
 		return workflow.Outcome{Patch: &patch}
 	case wire.WorkflowWaitTime, wire.WorkflowWaitSignal, wire.WorkflowWaitSet, wire.WorkflowWaitFirst:

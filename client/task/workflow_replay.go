@@ -140,6 +140,9 @@ func (r *run) diverge(d *replay.Divergence) error {
 	if d.Patch != "" {
 		cure = "Roll forward to the code with task.Patched, or if that was removed, list the patch in Options.RetiredPatches."
 	}
+	if d.RetiredEarly != "" {
+		cure = "Roll back to the code with task.Patched, until no job is on the old path."
+	}
 	if d.MayBeBlocked {
 		cure += " Take a semaphore before its goroutine starts, as errgroup's SetLimit does."
 	}
@@ -202,7 +205,7 @@ func (r *run) saveDecisions(ctx context.Context) error {
 		return err
 	}
 	for _, p := range r.replay.TakeUnsaved() {
-		o, err := r.change(ctx, request{Action: wire.WorkflowPatch, Name: p.Name, Value: strconv.AppendBool(nil, p.Value)})
+		o, err := r.change(ctx, request{Action: wire.WorkflowPatch, Name: p.Name, Value: strconv.AppendBool(nil, p.Value), Waived: p.Waived})
 		if err == nil && o.Patch.Value != p.Value {
 			err = client.Release(fmt.Errorf("the patch %q has another saved answer, so the run begins again", p.Name))
 		}

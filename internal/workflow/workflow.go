@@ -62,6 +62,7 @@ type Request[Message any] struct {
 	// These need client.Delivery.KeepsPlace.
 	Checked  bool          // the run checks its replay, and so must all later ones
 	Duration time.Duration // of the function, for a save or a failure
+	Waived   bool          // of a patch: no run needs to ask for it
 }
 
 // Outcome is the answer to a Request. Beside Order, at most one field is set,

@@ -82,7 +82,7 @@ const (
 	// The next four are of version 8, and the first two of them are fenced.
 
 	// WorkflowPatch saves Value, "true" or "false", unless the patch Name has
-	// an answer.
+	// an answer. Index is 0 or wire.PatchWaived.
 	WorkflowPatch
 	// WorkflowDiverge holds Job for Millis. Name is the version of its worker,
 	// and Value the error.

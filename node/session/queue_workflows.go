@@ -386,7 +386,7 @@ func (ws *workflows) onCallOutcome(ref uint64, o *op.Op, res *machine.Result) {
 		call.result.Ready = ws.view.ReadySteps(c.Job, c.Value)
 	case c.Action == op.WorkflowPatch:
 		view, _ := ws.view.Step(c.Job, res.Workflow.Step)
-		call.result.Patch = &api.Patch{Name: string(c.Name), Value: view.Patched}
+		call.result.Patch = &api.Patch{Name: string(c.Name), Value: view.Patched, Waived: view.Waived}
 	case c.Action == op.WorkflowStatus, c.Action == op.WorkflowGiveUp, c.Action == op.WorkflowRestartForSignals:
 	case c.Action != op.WorkflowSave || res.Deduplicated:
 		view, _ := ws.view.Step(c.Job, res.Workflow.Step)

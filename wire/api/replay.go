@@ -30,8 +30,8 @@ type Patch struct {
 	_     struct{}
 	Name  string `json:"name"`
 	Value bool   `json:"value"`
-	// Waived says that an operator has let the job proceed since the answer was
-	// saved. A run that does not ask for it has then not diverged.
+	// Waived says that a run need not ask for it: the code that saved it had
+	// retired the patch, or an operator has since let the job proceed.
 	Waived bool `json:"waived,omitempty"`
 }
 

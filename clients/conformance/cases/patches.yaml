@@ -94,9 +94,93 @@ a retired patch need not be asked for:
     - {deploy: *after, version: v2}
     - signal: end
     - {expect: held, error: no-approval}
-    - {deploy: {refund: {retired_patches: [no-approval], do: [step: load, *pay, wait_for_signal: end]}}, version: v3}
+    - {deploy: &retired {refund: {retired_patches: [no-approval], do: [step: load, *pay, wait_for_signal: end]}}, version: v3}
     - expect: done
     - effects: [pay]
+
+a run that begins after a patch was retired stays on the new path under code that still has it:
+  needs: [deploys]
+  strict: true
+  check_replay: true
+  tasks: {order: {retired_patches: [two-phase], do: [step: reserve, wait_for_signal: shipped, value: capture]}}
+  events:
+    - publish: order
+    - {expect: suspended, waits_for: shipped}
+    - deploy:
+        order:
+          do:
+            - patched: two-phase
+              do: [step: reserve, wait_for_signal: shipped, value: capture]
+              else: [wait_for_signal: shipped, value: charge]
+    - signal: shipped
+    - {expect: done, result: capture}
+
+a run that begins after a patch was retired does not need the name to stay listed:
+  needs: [deploys]
+  strict: true
+  check_replay: true
+  tasks: *retired
+  events:
+    - publish: refund
+    - *paid
+    - deploy: *after
+    - signal: end
+    - expect: done
+    - effects: [pay]
+
+a run that diverges saves no answer for a retired patch:
+  needs: [deploys]
+  strict: true
+  check_replay: true
+  tasks: *before
+  events:
+    - publish: refund
+    - *asks
+    - {deploy: *retired, version: v2}
+    - signal: approval
+    - expect: held
+    - {deploy: *patched, version: v3}
+    - *paid
+    - effects: []
+
+a patch that was retired too early holds a run on its old path, though its steps fit:
+  needs: [deploys]
+  strict: true
+  check_replay: true
+  tasks: &unpatched {order: {do: [wait_for_signal: go, wait_for_signal: end, value: old]}}
+  events:
+    - publish: order
+    - &first {expect: suspended, waits_for: go}
+    - deploy: &both
+        order:
+          do:
+            - patched: tax
+              do: [wait_for_signal: go, wait_for_signal: end, value: new]
+              else: [wait_for_signal: go, wait_for_signal: end, value: old]
+    - signal: go
+    - *paid
+    - &early {deploy: {order: {retired_patches: [tax], do: [wait_for_signal: go, wait_for_signal: end, value: new]}}, version: v2}
+    - signal: end
+    - &too_early {expect: held, error: '"tax", which was retired too early'}
+    - {deploy: *both, version: v3}
+    - {expect: done, result: old}
+
+an operator lets a job go on whose patch was retired too early:
+  needs: [deploys]
+  strict: true
+  check_replay: true
+  tasks: *unpatched
+  events:
+    - publish: order
+    - *first
+    - deploy: *both
+    - signal: go
+    - *paid
+    - *early
+    - signal: end
+    - *too_early
+    - proceed: order
+    - {expect: done, result: new}
 
 an operator lets a job go on without its patch:
   needs: [deploys]
@@ -141,6 +225,14 @@ a patch is true in a first run, and stays so:
   strict: true
   check_replay: true
   tasks: {order: {do: [{patched: audit, do: [step: audit], else: [fail: the old path]}, {wait: pause, duration: 10ms}, patched: audit]}}
+  events:
+    - publish: order
+    - {expect: done, result: true}
+
+a retired patch is true, and no run needs to ask for it:
+  strict: true
+  check_replay: true
+  tasks: {order: {retired_patches: [audit, tax], do: [step: load, {wait: pause, duration: 10ms}, patched: audit]}}
   events:
     - publish: order
     - {expect: done, result: true}

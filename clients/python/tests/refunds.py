@@ -18,13 +18,13 @@ def mail() -> None:
     pass
 
 
-@app.task("refund")
+@app.task("refund", retired_patches=["higher-threshold"] if CODE == "retired" else [])
 def refund(amount: int) -> str:
     job = mortarmq.current_job()
     job.step("load", int)
     if CODE == "publishing":
         mail.publish()
-    is_higher = CODE == "new" or (CODE == "patched" and job.patched("higher-threshold"))
+    is_higher = job.patched("higher-threshold") if CODE == "patched" else CODE in ("new", "retired")
     if amount > (200 if is_higher else 50) and not job.wait_for_signal("approval", type=bool):
         return "refused"
     job.step("pay", pay, amount)

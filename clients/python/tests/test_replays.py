@@ -96,6 +96,22 @@ def test_check_says_when_a_patch_can_be_retired(deploy) -> None:
     assert "patch 'higher-threshold' can be retired" in output()
 
 
+def test_check_says_when_a_retired_name_can_go(deploy) -> None:
+    def run_once(code: str, job: mortarmq.JobHandle) -> None:
+        worker = deploy(code, "worker refunds")
+        until(lambda: job.info().suspended)
+        worker.terminate()
+        worker.wait()
+
+    run_once("retired", refunds.refund.publish(500))
+    assert deploy("retired", "check refunds").wait() == 0
+    assert "patch 'higher-threshold' can leave retired_patches" in output()
+    assert "can be retired" not in output()
+    run_once("patched", refunds.refund.publish(500))
+    assert deploy("retired", "check refunds").wait() == 0
+    assert "patch 'higher-threshold' must stay in retired_patches: 1 " in output()
+
+
 def test_a_broker_without_places_is_refused(caplog) -> None:
     """Goal: the job neither dies nor runs unchecked, and a status still works."""
     with Broker("--format-version", "7") as broker:

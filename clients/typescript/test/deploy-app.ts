@@ -7,17 +7,19 @@ import { Handles, TasksModule } from "mortarmq/nestjs";
 type Refund = { amount: number };
 
 /** Returns the exports of a worker's module. */
-export function shop(version: "first" | "raised" | "patched" | "publishing") {
+export function shop(version: "first" | "raised" | "patched" | "retired" | "publishing") {
   const defaults = { queue: process.env.QUEUE };
   const app = new App({ strict: true, checkReplay: true, version, defaults });
-  const refund = app.task<Refund, string>("refund");
+  const retiredPatches = version === "retired" ? ["higher"] : [];
+  const refund = app.task<Refund, string>("refund", { retiredPatches });
   const mail = app.task("mail");
+  const hasRaised = version === "raised" || version === "retired";
 
   class Refunds {
     async refund({ amount }: Refund, job: Job): Promise<string> {
       await job.step("load", () => console.log("step load"));
       if (version === "publishing") await mail.publish();
-      const isRaised = version === "patched" ? job.patched("higher") : version === "raised";
+      const isRaised = version === "patched" ? job.patched("higher") : hasRaised;
       if (amount > (isRaised ? 200 : 50) && !(await job.waitForSignal("approval")))
         return "refused";
       await job.step("pay", () => console.log("step pay"));

@@ -87,6 +87,19 @@ describe("deploys", { concurrency: 3 }, () => {
     assert.match(await check(t, queue, "raised"), /held: .*"higher".*retiredPatches.*exit 1/s);
   });
 
+  test("check says when a retired name can go", async (t) => {
+    const queue = newQueue();
+    for (const [version, advice] of [
+      ["retired", /go on\n  the patch "higher" can leave retiredPatches.*\nexit 0/],
+      ["patched", /go on\n  the patch "higher" must stay in retiredPatches: 1 .*\nexit 0/],
+    ] as const) {
+      const stop = deploy(t, queue, version);
+      await sleeping(queue, 500);
+      await stop();
+      assert.match(await check(t, queue, "retired"), advice);
+    }
+  });
+
   test("a broker without places runs no checked job, and keeps a status", async (t) => {
     const old = await startBroker({ args: ["--format-version", "7"] });
     const lines: string[] = [];

@@ -178,6 +178,7 @@ type stepBody struct {
 	Revision uint32          `json:"revision,omitempty"`
 	Value    json.RawMessage `json:"value,omitempty"`
 	Version  uint32          `json:"version,omitempty"`
+	Waived   bool            `json:"waived,omitempty"`
 	Steps    []string        `json:"steps,omitempty" max:"1024"` // wire.MaxWorkflowSteps
 }
 
@@ -222,7 +223,7 @@ func (r request) step() error {
 	return r.changeWorkflow(b.stepName, workflowRequest{
 		Action: named, Value: b.Value, Version: b.Version, Revision: b.Revision, Steps: b.Steps, Log: b.Log,
 		Error: b.Error, Retries: api.Options{Attempts: b.Attempts, Backoff: b.Backoff, BackoffMax: b.BackoffMax}, Last: b.Last,
-		Duration: millis(b.DurationMs),
+		Duration: millis(b.DurationMs), Waived: b.Waived,
 	})
 }
 

@@ -39,7 +39,7 @@ var Table = [...]Row{
 	wire.WorkflowSuspend:           {op.WorkflowSuspend, feature.WorkflowBranches, "suspend", "", "steps log"},
 	wire.WorkflowRestart:           {op.WorkflowRestart, feature.WorkflowBranches, "", "", ""},
 	wire.WorkflowRestartForSignals: {op.WorkflowRestartForSignals, feature.WorkflowBranches, "", "", ""},
-	wire.WorkflowPatch:             {op.WorkflowPatch, feature.CheckedReplay, "patch", "", "name value"},
+	wire.WorkflowPatch:             {op.WorkflowPatch, feature.CheckedReplay, "patch", "", "name value waived"},
 }
 
 // Named returns the first action that has a name in POST /step.

@@ -40,7 +40,7 @@ const (
 
 func (r replayState) has(mark replayMarks) bool { return r.marks&mark != 0 }
 
-const textPatches = "a workflow has at most 256 patches: retire old ones, and do not make their names from data"
+const textPatches = "a workflow has at most 256 patches: drop old names from the retired ones, and make no name from data"
 
 func (x *workflowOp) isEighth() bool { return x.t.host.Version() >= op.VersionEighth }
 
@@ -119,6 +119,9 @@ func (x *workflowOp) patch() {
 	case x.hasRoom():
 		if string(x.Value) == "true" {
 			x.step.marks |= stepPatched
+		}
+		if x.Index == wire.PatchWaived {
+			x.step.marks |= stepWaived
 		}
 		x.step.at = x.t.host.Now()
 		x.w.taken++

@@ -122,6 +122,7 @@ type StepView struct {
 	Order          uint32 // of the call that has ended it, or 0
 	DurationMillis uint32 // of a StepValue
 	Patched        bool   // the answer of a StepPatch
+	Waived         bool   // a run need not ask for that
 }
 
 // SetView counts the children of a set.
@@ -145,7 +146,8 @@ func (t *tables) Step(job op.Origin, index int) (StepView, bool) {
 	ref := stepRef{w.id, uint16(index)}
 	s, _ := t.steps.Get(ref.key())
 	view := StepView{Kind: s.kind, State: t.stateOf(ref, &s), Record: s.record, SetAside: s.has(stepSetAside), Forgotten: s.has(stepForgotten)}
-	view.Order, view.DurationMillis, view.Patched = s.order, s.durationMillis, s.has(stepPatched)
+	view.Order, view.DurationMillis = s.order, s.durationMillis
+	view.Patched, view.Waived = s.has(stepPatched), s.has(stepWaived)
 	if s.state >= StepDone {
 		view.HasEndTime, view.EndedAgo = true, op.LogMillis(t.host.Now()-s.at)
 	} else if s.at != Forever && s.kind != StepSignal && s.state != StepFailed {

@@ -57,6 +57,7 @@ type taskReport struct {
 	counts  [len(verbs)]int
 	groups  map[groupKey]*group
 	oldPath map[string]int // how many jobs have a false answer, by patch
+	retired map[string]int // how many depend on the name being listed, by retired patch
 }
 
 type groupKey struct {
@@ -80,15 +81,22 @@ func (r *Report) Add(task, job string, result Result) {
 	}
 	t := r.tasks[task]
 	if t == nil {
-		t = &taskReport{groups: map[groupKey]*group{}, oldPath: map[string]int{}}
+		t = &taskReport{groups: map[groupKey]*group{}, oldPath: map[string]int{}, retired: map[string]int{}}
 		r.tasks[task] = t
 	}
 	t.counts[result.Outcome]++
+	for _, name := range result.Retired {
+		t.retired[name] += 0
+	}
 	for _, p := range result.Patches {
-		if !p.Value {
-			t.oldPath[p.Name]++
-		} else if !slices.Contains(result.Retired, p.Name) {
+		switch isRetired := slices.Contains(result.Retired, p.Name); {
+		case isRetired && p.Waived:
+		case isRetired:
+			t.retired[p.Name]++
+		case p.Value:
 			t.oldPath[p.Name] += 0
+		default:
+			t.oldPath[p.Name]++
 		}
 	}
 	if result.Outcome != GoesOn {
@@ -152,6 +160,13 @@ func (t *taskReport) writePatches(b *strings.Builder, isSample bool) {
 			fmt.Fprintf(b, "  patch %q: none found on its old path, but not all were replayed to their place\n", name)
 		default:
 			fmt.Fprintf(b, "  patch %q can be retired, once no worker has older code\n", name)
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(t.retired)) {
+		if n := t.retired[name]; n > 0 {
+			fmt.Fprintf(b, "  patch %q must stay in RetiredPatches: %d asked for it\n", name, n)
+		} else if !isSample && t.failed() == 0 {
+			fmt.Fprintf(b, "  patch %q can leave RetiredPatches, once no worker has older code\n", name)
 		}
 	}
 }

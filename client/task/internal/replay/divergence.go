@@ -14,6 +14,8 @@ type Divergence struct {
 	Missing *Call
 	// Patch has a saved true answer that the run has not asked for.
 	Patch string
+	// RetiredEarly is a retired patch that has a saved false answer.
+	RetiredEarly string
 	// Problem takes the place of Wanted, for a run that rejects its job or
 	// cannot read what is saved.
 	Problem string
@@ -31,6 +33,8 @@ func (d *Divergence) Error() string {
 	}
 	place := "its last run stopped at " + strings.Join(places, " and ")
 	switch {
+	case d.RetiredEarly != "":
+		return fmt.Sprintf("it needs the old path of the patch %q, which was retired too early", d.RetiredEarly)
 	case d.Problem != "":
 		return fmt.Sprintf("it failed in its replay with %.500q, but %s", d.Problem, place)
 	case d.Patch != "":

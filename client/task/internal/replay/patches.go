@@ -18,7 +18,25 @@ func newPatches(saved []api.Patch, retired []string) patches {
 	for _, patch := range saved {
 		p.set(patch.Name, patch.Value)
 	}
+	// This code has only their new paths, and so a worker that still has both
+	// must take those.
+	for _, name := range retired {
+		if _, isKnown := p.answers[name]; !isKnown {
+			p.set(name, true)
+			p.unsaved = append(p.unsaved, api.Patch{Name: name, Value: true, Waived: true})
+		}
+	}
 	return p
+}
+
+// retiredEarly returns a retired patch whose old path the job needs, or "".
+func retiredEarly(saved []api.Patch, retired []string) string {
+	for _, p := range saved {
+		if !p.Value && !p.Waived && slices.Contains(retired, p.Name) {
+			return p.Name
+		}
+	}
+	return ""
 }
 
 // Binding returns the patches without which no run may go on, because an

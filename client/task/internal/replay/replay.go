@@ -56,9 +56,12 @@ func New(page *api.Steps, opt Options) *Replay {
 	}
 	if !opt.Checks {
 		r.patches.unasked = nil
+	} else if name := retiredEarly(page.Patches, opt.Retired); name != "" {
+		// The steps need not show that the job is on an old path.
+		r.stopped = &Divergence{RetiredEarly: name}
 	}
 	r.isReplaying.Store(len(r.place) > 0)
-	r.isOpen.Store(len(r.place) == 0 && len(r.patches.unasked) == 0)
+	r.isOpen.Store(len(r.place) == 0 && len(r.patches.unasked) == 0 && r.stopped == nil)
 	r.patience = newPatience(page.Holds, opt.Timeout)
 	if opt.Proof != nil {
 		r.clearedGoroutines = map[string]bool{}

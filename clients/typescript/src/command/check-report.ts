@@ -15,6 +15,8 @@ interface OfTask {
   groups: Map<string, Group>;
   /** By name: how many jobs have, or would get, the answer false. */
   patches: Map<string, number>;
+  /** By retired patch: how many jobs depend on its name being listed. */
+  retired: Map<string, number>;
 }
 
 const jobsNamed = 3;
@@ -41,6 +43,7 @@ export class CheckReport {
         isPartial: false,
         groups: new Map(),
         patches: new Map(),
+        retired: new Map(),
       });
     }
     const found = this.#tasks.get(task)!;
@@ -50,9 +53,12 @@ export class CheckReport {
   }
 
   add(task: string, job: string, isChecked: boolean, verdict: Verdict): void {
-    const { groups, patches } = this.#tasks.get(task)!;
+    const { groups, patches, retired } = this.#tasks.get(task)!;
     for (const [name, value] of verdict.patches) {
-      patches.set(name, (patches.get(name) ?? 0) + (value ? 0 : 1));
+      if (!verdict.retired.has(name)) patches.set(name, (patches.get(name) ?? 0) + (value ? 0 : 1));
+    }
+    for (const [name, isNeeded] of verdict.retired) {
+      retired.set(name, (retired.get(name) ?? 0) + (isNeeded ? 1 : 0));
     }
     if (verdict.problem === undefined) return;
     const fate = isChecked ? "would be held" : "would take another path, for lack of checkReplay";
@@ -71,7 +77,8 @@ export class CheckReport {
   }
 }
 
-function describeTask(task: string, { admitted, isPartial, groups, patches }: OfTask): string[] {
+function describeTask(task: string, found: OfTask): string[] {
+  const { admitted, isPartial, groups, patches, retired } = found;
   const problems = [...groups.values()].toSorted((a, b) => b.count - a.count);
   const fine = problems.reduce((left, { count }) => left - count, admitted);
   const lines = [
@@ -86,6 +93,13 @@ function describeTask(task: string, { admitted, isPartial, groups, patches }: Of
     else if (isPartial || problems.length > 0)
       advice = "may still be needed: not all were replayed";
     lines.push(`  the patch "${name}" ${advice}`);
+  }
+  for (const [name, count] of retired) {
+    if (count > 0) {
+      lines.push(`  the patch "${name}" must stay in retiredPatches: ${count} asked for it`);
+    } else if (!isPartial && problems.length === 0) {
+      lines.push(`  the patch "${name}" can leave retiredPatches, once no worker has older code`);
+    }
   }
   return lines;
 }

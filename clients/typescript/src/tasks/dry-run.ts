@@ -17,6 +17,8 @@ export interface Verdict {
   hasDiverged?: boolean;
   /** The answers that the job has, or would get. */
   patches: Map<string, boolean>;
+  /** For each retired patch, whether the job depends on its name being listed. */
+  retired: Map<string, boolean>;
 }
 
 export interface DryRun {
@@ -32,10 +34,13 @@ const silent = new Log({ warn() {}, error() {}, info() {}, debug() {} }, "");
 
 /** Code with branches gets each schedule, as the offers of a held job would give it. */
 export async function dryRun(program: Omit<Program, "store">, job: DryRun): Promise<Verdict> {
+  const names = program.replayOptions?.(job.delivery.task ?? "")?.retiredPatches ?? [];
+  const binding = job.steps.patches?.filter(({ waived }) => !waived).map(({ name }) => name) ?? [];
+  const retired = new Map(names.map((name) => [name, binding.includes(name)]));
   for (let holds = 0; ; holds++) {
     const verdict = await replayOnce(program, job, holds);
     const mayPass = verdict.error instanceof Diverged && verdict.error.hasBranches;
-    if (!mayPass || holds === scheduleCount - 2) return verdict;
+    if (!mayPass || holds === scheduleCount - 2) return { ...verdict, retired };
   }
 }
 
@@ -43,7 +48,7 @@ async function replayOnce(
   program: Omit<Program, "store">,
   { queue, delivery, steps, store }: DryRun,
   holds: number,
-): Promise<Verdict> {
+): Promise<Omit<Verdict, "retired">> {
   const patches = new Map(steps.patches?.map(({ name, value }) => [name, value]));
   const hasPlace = Boolean(steps.place?.calls.length);
   const needsPatch = steps.patches?.some(({ value, waived }) => value && !waived);

@@ -270,6 +270,7 @@ export class Registry {
     if (isChecked && !isStrict) throw invalid("checkReplay needs strict: true");
     if (!Array.isArray(retiredPatches)) throw invalid("retiredPatches takes an array of names");
     for (const patch of retiredPatches) checkName("a patch", patch);
+    if (retiredPatches.length > 0 && !isChecked) throw invalid("retiredPatches needs checkReplay");
     checkPriority(ofJobs.priority);
     encodeMessage("", ofJobs); // checks the others
     const hooks = encodeHooks(ofJobs);

@@ -291,7 +291,7 @@ export class MemoryStore implements Store {
       case "cancel":
         return this.#cancel(this.#steps.get(change.name)!);
       case "patch":
-        return { patch: this.#patch(change.name, change.value) };
+        return { patch: this.#patch(change) };
       case "status":
         this.#setStatus(change.name, change.version, toJSON(change.value));
         return {};
@@ -328,10 +328,10 @@ export class MemoryStore implements Store {
     return { order: set.cancel_order };
   }
 
-  #patch(name: string, value: boolean): Patch {
+  #patch({ name, value, waived = false }: Patch): Patch {
     if (!this.#patches.has(name)) {
       if (this.#patches.size === patchesMax) throw beyondLimit(`${patchesMax} patches`);
-      this.#patches.set(name, { name, value });
+      this.#patches.set(name, { name, value, waived });
     }
     return this.#patches.get(name)!;
   }

@@ -6,8 +6,11 @@ export class Patches {
   readonly answers = new Map<string, boolean>();
   /** The saved answers of true that the run must ask for, or else its code lacks the new path. */
   readonly unasked = new Set<string>();
+  /** A retired patch whose old path the job needs. */
+  retiredEarly: string | undefined;
   readonly #session: Session;
   readonly #unsaved: string[] = [];
+  #retired: readonly string[] = [];
   #saving = Promise.resolve();
 
   constructor(session: Session) {
@@ -21,8 +24,13 @@ export class Patches {
   load(saved: Patch[], retired: readonly string[]): void {
     for (const { name, value, waived } of saved) {
       this.answers.set(name, value);
-      if (value && !waived && !retired.includes(name)) this.unasked.add(name);
+      if (waived) continue;
+      if (value && !retired.includes(name)) this.unasked.add(name);
+      if (!value && retired.includes(name)) this.retiredEarly ??= name;
     }
+    this.#retired = retired;
+    // This code has only their new paths, and so a worker that still has both must take those.
+    for (const name of retired) this.ask(name, false);
   }
 
   ask(name: string, isReplaying: boolean): boolean {
@@ -47,7 +55,8 @@ export class Patches {
 
   async #saveOne(name: string): Promise<void> {
     const value = this.answers.get(name)!;
-    const { patch } = await this.#session.change({ action: "patch", name, value });
+    const mark = this.#retired.includes(name) ? { waived: true } : {};
+    const { patch } = await this.#session.change({ action: "patch", name, value, ...mark });
     if (patch?.value === value) return;
     throw this.#session.stop(new GivenBack(`the patch "${name}" has another answer already`));
   }

@@ -104,7 +104,8 @@ export class Replay {
     this.isReplaying = this.#place.length > 0;
     this.#mayWarn = this.isReplaying && !isChecked && !saved.proceeds && saved.place !== undefined;
     const needsOrder = isChecked || session.isChecked || saved.statuses.size > 0;
-    this.isGated = (this.isReplaying && needsOrder) || this.patches.unasked.size > 0;
+    const { unasked, retiredEarly } = this.patches;
+    this.isGated = (this.isReplaying && needsOrder) || unasked.size > 0 || Boolean(retiredEarly);
   }
 
   /** Returns a promise if the call must wait for its turn, or for the end of the replay. */
@@ -205,12 +206,21 @@ export class Replay {
       while (this.#gates.size > 0) {
         await session.untilIdle();
         session.throwIfEnded();
+        this.#checkRetiredPatches();
         if (this.#gates.size > 0) await (this.isReplaying ? this.#move() : this.#awaitPatches());
       }
     } catch (error) {
       this.#rejectAll(error);
     }
     this.#isMoving = false;
+  }
+
+  /** The steps need not show that the job is on an old path, so this comes before them. */
+  #checkRetiredPatches(): void {
+    const name = this.patches.retiredEarly;
+    if (name === undefined) return;
+    const problem = `the run needs the old path of the patch "${name}", which was retired too early`;
+    throw this.#stop(new Diverged(problem, this.#options.version, false));
   }
 
   /** All branches rest, or are in slow code. Lets one go on, or ends the replay. */

@@ -140,7 +140,7 @@ export type Change =
   | ({ action: "status"; name: string } & Status)
   | ({ action: "restart"; for_signals?: true } & Partial<Encoded>)
   | { action: "catch" | "give_up" | "cancel"; name: string; revision?: number }
-  | { action: "patch"; name: string; value: boolean }
+  | { action: "patch"; name: string; value: boolean; waived?: boolean }
   | { action: "suspend"; steps: string[] };
 
 export interface Answer {

@@ -28,6 +28,7 @@ _CAUSE_CHARS_MAX = 400
 _PROGRESS_SECONDS = 2
 _NUMBER = re.compile(r"\d+")
 _NOTICE = "Replaying workflows. No step runs, but the code outside steps and on_start hooks do."
+_AFTER_DEPLOY = "once no worker has older code"
 _CURES = (
     "To let these jobs go on, put the change behind job.patched(...). "
     "If the code is unchanged, put each query, clock and loop over a set into a step."
@@ -51,6 +52,8 @@ class _TaskReport:
     causes: dict[str, _Cause] = field(default_factory=dict)
     #: By patch, the jobs that have or would get a false answer.
     old_paths: Counter[str] = field(default_factory=Counter)
+    #: By retired patch, the jobs that depend on its name being listed.
+    retired: Counter[str] = field(default_factory=Counter)
 
     @property
     def failed(self) -> int:
@@ -60,6 +63,8 @@ class _TaskReport:
         self.replayed += 1
         for name, answer in verdict.patches.items():
             self.old_paths[name] += not answer
+        for name, is_needed in verdict.retired.items():
+            self.retired[name] += is_needed
         if error := verdict.error:
             is_held = isinstance(error, Diverged)
             text = (
@@ -81,7 +86,12 @@ class _TaskReport:
             if count:
                 lines.append(f"  patch {name!r} must stay: {count} on its old path")
             elif is_complete and not self.causes:  # a job that was left out might still need it
-                lines.append(f"  patch {name!r} can be retired")
+                lines.append(f"  patch {name!r} can be retired, {_AFTER_DEPLOY}")
+        for name, count in sorted(self.retired.items()):
+            if count:
+                lines.append(f"  patch {name!r} must stay in retired_patches: {count} asked for it")
+            elif is_complete and not self.causes:
+                lines.append(f"  patch {name!r} can leave retired_patches, {_AFTER_DEPLOY}")
         return lines
 
 

@@ -27,8 +27,10 @@ _TIMEOUT_SECONDS = 60  # for a task that has none
 class Verdict(NamedTuple):
     #: It is None if the run has come back to its place.
     error: BaseException | None
-    #: The answers that it has, or would get, by the name of the patch.
+    #: The answers that it has, or would get, by the name of a patch that is not retired.
     patches: dict[str, bool]
+    #: For each retired patch, whether the job depends on its name being listed.
+    retired: dict[str, bool]
 
 
 class Trial:
@@ -50,7 +52,7 @@ class Trial:
             if verdict.error and may_be_stale and (now := await read_saved(self._read)) != saved:
                 verdict = await self._try_schedules(now)
         except NotFoundError:  # it has ended
-            return Verdict(None, {})
+            return Verdict(None, {}, {})
         return verdict
 
     async def _read(self, tail: str, query: JSON) -> JSON:
@@ -64,7 +66,14 @@ class Trial:
             workflow = workflow_of(job)
             if not (isinstance(error, Diverged) and workflow and workflow.branches.are_many):
                 break
-        return Verdict(error, workflow.patches.answers if workflow else {})
+        answers = workflow.patches.answers if workflow else {}
+        retired = held_of(job).retired_patches
+        binding = {patch["name"] for patch in saved.patches if not patch.get("waived")}
+        return Verdict(
+            error,
+            {name: answer for name, answer in answers.items() if name not in retired},
+            {name: name in binding for name in retired},
+        )
 
     def _make_job(self, saved: Saved) -> Job:
         lookup = self._lookup

@@ -133,7 +133,7 @@ class RecordedSteps(Generic[C]):
             case "status":
                 return self._set_status(body["name"], body["version"], body["value"])
             case "patch":
-                patch = {"name": body["name"], "value": body["value"]}
+                patch = {k: v for k, v in body.items() if k in ("name", "value", "waived")}
                 return {"patch": self._patches.setdefault(body["name"], patch)}
             case "fail":
                 self._fail(body, body.get("attempts", attempts))

@@ -531,7 +531,7 @@ def begin_replay(job: Job) -> None:
     """Even a handler that makes no call at all must come back to its place."""
     held = held_of(job)
     if "workflow" in held.item and (held.saved.steps or held.saved.patches):
-        job._open_workflow()  # noqa: SLF001
+        job._open_workflow().replay.check_retired_patches()  # noqa: SLF001
 
 
 class Ending:

@@ -14,21 +14,29 @@ class Patches:
         self._run = run
         saved = run.job.saved.patches
         self.answers = {patch["name"]: bool(patch["value"]) for patch in saved}
-        self._unsaved: dict[str, bool] = {}
+        retired = run.job.retired_patches
+        # This code has only their new paths, and so a worker that still has both must take those.
+        self._unsaved = dict.fromkeys(sorted(retired - self.answers.keys()), True)
+        self.answers |= self._unsaved
+        binding = {patch["name"] for patch in saved if not patch.get("waived")}
         #: The true answers that this run has not asked for. Code from before a patch never does.
-        self.owed = {p["name"] for p in saved if p["value"] and not p.get("waived")}
-        self.owed -= run.job.retired_patches
+        self.owed = {name for name in binding - retired if self.answers[name]}
+        #: The retired patches whose old paths the job needs.
+        self.retired_early = {name for name in binding & retired if not self.answers[name]}
 
     def ask(self, name: str, is_replaying: bool) -> bool:
         self.owed.discard(name)
         if name not in self.answers:
             if len(self.answers) >= _PATCHES_MAX:
-                cure = "retire old ones, and do not make their names from data"
+                cure = "drop old names from retired_patches, and make no name from data"
                 raise ValueError(f"a workflow may have {_PATCHES_MAX} patches: {cure}")
             self._unsaved[name] = self.answers.setdefault(name, not is_replaying)  # threads race
         return self.answers[name]
 
     async def save(self) -> None:
         for name, value in list(self._unsaved.items()):
-            await self._run.post("/step", {"action": "patch", "name": name, "value": value})
+            fields = {"action": "patch", "name": name, "value": value}
+            if name in self._run.job.retired_patches:
+                fields["waived"] = True
+            await self._run.post("/step", fields)
             self._unsaved.pop(name, None)

@@ -89,6 +89,13 @@ class Replay:
     def has_missed_place(self) -> bool:
         return bool(self._missing)
 
+    def check_retired_patches(self) -> None:
+        """The steps need not show that the job is on an old path, so this comes before them."""
+        if self._is_enforced and (names := self._patches.retired_early):
+            raise self.diverge(
+                f"needs the old path of the patch {min(names)!r}, which was retired too early"
+            )
+
     async def arrive(self, call: Call) -> None:
         """Return when the call may go on. One that has ended then has the turn."""
         run, branch = self._run, self._run.branch()

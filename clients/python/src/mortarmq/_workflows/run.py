@@ -75,7 +75,7 @@ class Run:
     def __init__(self, job: HeldJob, owner: object = None) -> None:
         self.job = job
         # Without this, the deploy that adds both the check and a patch would mix its paths.
-        has_patch = any(patch["value"] for patch in job.saved.patches)
+        has_patch = any(patch["value"] and not patch.get("waived") for patch in job.saved.patches)
         self.is_checked = job.keeps_place and (job.checks_replay or has_patch)
         self.branches = Branches(job, owner)
         self.turns = Turns()
