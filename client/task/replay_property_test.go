@@ -178,7 +178,11 @@ func (tr *trial) endRun(err error) bool {
 		tr.note("run %d ends with %s", tr.runs, text)
 	}
 	if !strings.Contains(text, "has diverged") {
-		tr.holds = 0
+		// The holds of an edit add up, since each may follow a run that was
+		// only blocked.
+		if tr.current != tr.edited {
+			tr.holds = 0
+		}
 		return false
 	}
 	tr.holds++
