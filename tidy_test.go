@@ -50,7 +50,7 @@ var rooms = []room{
 	{path: "internal/batchitem", may: []string{"internal/boundedjson", "internal/joboption/...", "client", "wire", "wire/api"}},
 	{path: "internal/endpoint", may: []string{"internal/joboption", "node/access", "wire", "wire/api"}},
 	{path: "internal/workflow", may: []string{"wire", "wire/api"}},
-	{path: "internal/workflow/action", det: true, may: []string{"internal/feature", "node/op", "wire", "wire/api"}},
+	{path: "internal/workflow/action", det: true, may: []string{"internal/feature", "internal/joboption", "node/op", "wire", "wire/api"}},
 	{path: "internal/feature", det: true},
 	{path: "internal/unexported"},
 	{path: "internal/reason", det: true, may: []string{"wire"}},
@@ -95,7 +95,7 @@ var rooms = []room{
 	{path: "node/internal/table", det: true, may: []string{"internal/container"}},
 	{path: "node/internal/workflows", det: true, may: []string{
 		"internal/container", "internal/joboption", "node/internal/history", "node/internal/jobid", "node/internal/table", "node/op", "node/work",
-		"internal/feature", "wire", "wire/api", "fault",
+		"internal/workflow/action", "internal/feature", "wire", "wire/api", "fault",
 	}},
 	{path: "node/internal/recorder", det: true, may: []string{
 		"internal/container", "internal/joboption", "node/internal/history", "node/internal/table", "node/internal/workflows", "node/op", "node/work",

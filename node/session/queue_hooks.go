@@ -7,6 +7,7 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/internal/joboption"
+	"github.com/mortarmq/mortarmq/internal/workflow/action"
 	"github.com/mortarmq/mortarmq/node/access"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/machine"
@@ -162,7 +163,7 @@ func (hs *hooks) readEnded(topic op.TopicID, h *machine.HookView) (format.Record
 
 // prepareHook makes env.proposal the op of a hook, unless its queue is missing.
 func (hs *hooks) prepareHook(source *machine.TopicView, h *machine.HookView, rec *format.Record) bool {
-	change := op.WorkflowChange{Action: op.WorkflowHook, Job: h.Ended, Index: uint32(h.On)}
+	change := action.NewHook(h.Ended, h.On)
 	text := joboption.OnCancel.In(rec.Headers)
 	if h.On == wire.JobDead {
 		text = joboption.OnDead.In(rec.Headers)
@@ -186,7 +187,7 @@ func (hs *hooks) prepareHook(source *machine.TopicView, h *machine.HookView, rec
 		ended.Workflow = hs.view.WorkflowID(h.Ended, tag).String()
 	}
 	target, _ := hs.view.Topic(queue.Topic)
-	change.ID = target.Serial
+	action.SetHookQueue(&change, target.Serial)
 	change.Cluster, change.Timestamp = wire.ClusterTag(hs.conns.cluster), uint64(hs.wall)
 	// It gets no key. With order=key it could otherwise wait behind the new job
 	// of its name, which waits for the hook.

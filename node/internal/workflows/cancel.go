@@ -36,9 +36,11 @@ func (t *tables) cancelDead(job op.Origin) {
 	}
 }
 
-// cancelNextChild takes the cancel of a workflow one child further. The end of
-// that child puts its own children on the agenda.
+// cancelNextChild cancels the next child of a cancelled workflow. If that child
+// has children, its own end puts it on the agenda, so the cancel works its way
+// down the tree.
 func (t *tables) cancelNextChild(w *workflow, from progress) {
+	assert(w.state == WorkflowCancelling, "M33.9")
 	r, ok := t.children.Ceiling(childRef{stepRef{w.id, from.step}, from.index}.key())
 	as, c := refOf(r.Key), r.Value
 	if !ok || as.jobRef != w.id {
@@ -52,7 +54,7 @@ func (t *tables) cancelNextChild(w *workflow, from progress) {
 	t.urgent.Set(w.agendaKey(), progress{as.index + 1, as.step})
 
 	switch job, isOpen := t.origin(c.job()); {
-	case !isOpen:
+	case !isOpen: // its queue is gone, and the sweep of its lane ends it
 	case t.cancelsWholeTrees():
 		t.cancelMember(c.job())
 	case c.state == childLiving:
@@ -77,9 +79,11 @@ func (t *tables) hookAwaitsChildren(w *workflow) bool {
 	return awaits(w)
 }
 
-// watchNextChild takes such a workflow past one child that has stopped with its
-// tree. At any other it looks again in the next second.
+// watchNextChild checks whether the next child of a cancelled workflow has
+// stopped, with its whole tree. If not, it retries in a second. After the last
+// child the hook becomes due.
 func (t *tables) watchNextChild(w *workflow, from progress) {
+	assert(w.state == workflowStopping, "M34.2")
 	r, ok := t.children.Ceiling(childRef{stepRef{w.id, from.step}, from.index}.key())
 	as := refOf(r.Key)
 	if !ok || as.jobRef != w.id {
@@ -103,8 +107,8 @@ func (t *tables) watchNextChild(w *workflow, from progress) {
 	t.stopping.Set(w.agendaKey(), from)
 }
 
-// cancelMember cancels a child in any state, or the job that retries have made
-// of it.
+// cancelMember cancels a child in any state. If the child was retried, it
+// cancels the current job.
 func (t *tables) cancelMember(member jobRef) {
 	w := t.findOrNew(member)
 	switch job, _ := t.origin(w.job()); {
@@ -123,7 +127,7 @@ func (t *tables) cancelMember(member jobRef) {
 	case w.state == WorkflowDead || t.host.JobInfo(job).LetterLive:
 		t.cancelDead(job)
 		t.noteAffected(w.job(), EffectCancelled)
-	case (w.state == WorkflowEnded || w.state == workflowKept) && w.children > 0:
+	case (w.state == WorkflowEnded || w.state == workflowKept) && w.children > 0: // it may have left children running
 		t.setWorkflowState(&w, WorkflowCancelling)
 	}
 }
@@ -153,16 +157,17 @@ func (t *tables) isCancelled(w *workflow) bool {
 		return true
 	}
 	current, isOpen := t.origin(w.job())
-	if !isOpen { // as in sweepLane
+	if !isOpen { // its queue is gone, so sweepLane will cancel it
 		return w.canGoOn()
 	}
 	job := t.host.JobInfo(current)
 	return job.State == wire.JobCancelled || job.Cancelling
 }
 
-// flagUnfinished follows an end of a workflow that leaves its children alone.
-// If some are not done, a later cancel from above needs the rows that lead to
-// them.
+// flagUnfinished is called when a workflow ends without cancelling its
+// children. If some of them are not done, it flags the workflow and its
+// ancestors. A later cancel from above needs their rows to reach those
+// children.
 func (t *tables) flagUnfinished(w *workflow) {
 	if w.children == 0 || w.depth == 0 || !t.cancelsWholeTrees() {
 		return
@@ -182,7 +187,8 @@ func (t *tables) flagUnfinished(w *workflow) {
 	t.flagAncestors(w)
 }
 
-// flagAncestors keeps the rows that lead to a workflow.
+// flagAncestors keeps the ancestors of a workflow from being freed while a
+// cancel may need them.
 func (t *tables) flagAncestors(w *workflow) {
 	for above := range t.ancestors(w.id) {
 		t.addFlag(&above, flagUnfinishedBelow)

@@ -38,7 +38,7 @@ const rowHasReplay = 0x40
 func (w workflowRow) Append(b []byte) []byte {
 	b = be.AppendUint32(be.AppendUint32(be.AppendUint64(b, uint64(w.current)), w.valueBytes), w.children)
 	b = be.AppendUint32(be.AppendUint32(b, w.user), w.sweepAt)
-	b = be.AppendUint16(be.AppendUint16(be.AppendUint16(b, w.steps), w.taken), w.waitsFor)
+	b = be.AppendUint16(be.AppendUint16(be.AppendUint16(b, w.steps), w.uncounted), w.waitsFor)
 	if w.replay == (replayState{}) {
 		return append(b, w.depth, byte(w.state))
 	}
@@ -50,7 +50,7 @@ func (w workflowRow) Append(b []byte) []byte {
 func (workflowRow) Read(r *table.Reader) workflowRow {
 	w := workflowRow{
 		current: op.Sequence(r.U64()), valueBytes: r.U32(), children: r.U32(), user: r.U32(), sweepAt: r.U32(),
-		steps: r.U16(), taken: r.U16(), waitsFor: r.U16(), depth: r.U8(), state: WorkflowState(r.U8()),
+		steps: r.U16(), uncounted: r.U16(), waitsFor: r.U16(), depth: r.U8(), state: WorkflowState(r.U8()),
 	}
 	if w.state&rowHasReplay != 0 {
 		w.state &^= rowHasReplay
@@ -68,9 +68,9 @@ func (sequenceRow) Read(r *table.Reader) sequenceRow { return sequenceRow{op.Seq
 const stepIsLong = 0x80
 
 func (s step) Append(b []byte) []byte {
-	b = be.AppendUint64(be.AppendUint64(b, s.name), s.detail)
+	b = be.AppendUint64(be.AppendUint64(b, s.name), s.wide)
 	b = be.AppendUint64(be.AppendUint64(b, uint64(s.record)), uint64(s.at))
-	b = be.AppendUint16(b, s.number)
+	b = be.AppendUint16(b, s.narrow)
 	kindAt := len(b)
 	b = append(b, byte(s.kind), byte(s.state))
 	if s.size != 0 || s.marks != 0 {
@@ -86,7 +86,7 @@ func (s step) Append(b []byte) []byte {
 
 func (step) Read(r *table.Reader) step {
 	s := step{
-		name: r.U64(), detail: r.U64(), record: op.Sequence(r.U64()), at: Time(r.U64()), number: r.U16(),
+		name: r.U64(), wide: r.U64(), record: op.Sequence(r.U64()), at: Time(r.U64()), narrow: r.U16(),
 		kind: StepKind(r.U8()), state: StepState(r.U8()),
 	}
 	if s.kind&stepIsLong != 0 {

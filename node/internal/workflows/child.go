@@ -10,7 +10,7 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// childSet is what a step has beside its row if it is a set.
+// childSet is the second row of a step that is a set of children.
 type childSet struct {
 	markRecord   op.Sequence // the parent's note on the first marked children; 0 if the step's record has it
 	spawned      uint32
@@ -44,8 +44,8 @@ const childLiving = wire.JobAny
 
 func (c child) job() jobRef { return jobRef{c.lane, c.seq} }
 
-// toldID is the id in the final outcome of a child whose row no longer names
-// that job. A handler may have named a step after it.
+// toldID returns the job id in a child's outcome. It is zero until the outcome
+// is final.
 type toldID wire.JobID
 
 // link leads from consecutive jobs to consecutive children of one set.
@@ -113,7 +113,9 @@ func (t *tables) ancestors(job jobRef) iter.Seq[workflow] {
 
 // addChild makes the newest job of a lane a living child.
 func (t *tables) addChild(job jobRef, as childRef, expires bool) {
+	assert(t.nextChild(job) == 0, "M33.3")
 	t.children.Set(as.key(), child{seq: job.seq, lane: job.lane, expires: expires})
+	// Children that are spawned in a row share one link.
 	before := jobRef{job.lane, job.seq - 1}.key()
 	if l, ok := t.links.Get(before); ok && l.at(job.seq) == as {
 		t.links.Set(job.key(), l)
@@ -129,6 +131,7 @@ func (t *tables) unlink(job jobRef) {
 	if last == 0 { // its lane is gone
 		return
 	}
+	assert(l.first <= job.seq, "M33.3")
 	if l.first < job.seq {
 		t.links.Set(jobRef{job.lane, job.seq - 1}.key(), l)
 	}
@@ -139,7 +142,8 @@ func (t *tables) unlink(job jobRef) {
 	}
 }
 
-// stateOf returns the state of a step as others are told it.
+// stateOf returns the state of a step for a caller. A set's failure is derived
+// and not stored, because a redrive of a child can take it back.
 func (t *tables) stateOf(ref stepRef, s *step) StepState {
 	if s.kind == StepSet && s.state == StepWaiting {
 		if set, _ := t.sets.Get(ref.key()); set.living() == 0 && set.failed > 0 && !set.skipsFailed {
@@ -213,9 +217,12 @@ func (x *workflowOp) admitChild(o *op.Op, set *childSet) op.GroupID {
 	return 0
 }
 
-// mark stores how far a parent has spawned, or seals the set. Each mark
-// replaces the last one, so it needs no room. A mark may describe the children
-// that follow it, so it can be rewritten only until one of them is stored.
+// mark stores how far a parent has spawned, so that its next run can go on from
+// there. With WorkflowSeal it closes the set instead.
+//
+// Each mark replaces the last one, so it needs no room. A mark may describe the
+// children that follow it, so it can be rewritten only until one of them is
+// stored.
 func (x *workflowOp) mark() {
 	if !x.begin(StepSet) {
 		return
@@ -247,6 +254,7 @@ func (x *workflowOp) mark() {
 	}
 	x.t.sets.Set(x.ref().key(), set)
 	if seals {
+		assert(x.step.state == StepSpawning && set.marked == set.spawned, "M33.2")
 		x.step.state = StepWaiting
 		x.t.steps.Set(x.ref().key(), x.step)
 		x.t.put(&x.w)
@@ -256,8 +264,9 @@ func (x *workflowOp) mark() {
 	}
 }
 
-// waitForSet suspends the job, or fixes the outcomes that its handler is about
-// to be told.
+// waitForSet suspends the job while children of the set live. Once all have
+// ended it makes their outcomes final, because the handler is about to build on
+// them.
 func (x *workflowOp) waitForSet() {
 	if !x.begin(StepSet) {
 		return
@@ -265,13 +274,13 @@ func (x *workflowOp) waitForSet() {
 	switch set, _ := x.t.sets.Get(x.ref().key()); {
 	case x.step.state == StepSpawning:
 		x.res.refuse(wire.CodeMalformedPayload, textSetNotSealed)
-	case x.step.state >= StepDone:
+	case x.step.state >= StepDone: // a replay
 	case set.living() > 0:
 		x.suspend()
 	case set.failed == 0 || set.skipsFailed || x.has(op.WorkflowAllowFailures):
 		x.finishStep(x.index, &x.step, StepDone)
 		x.noteEnded()
-	default: // it has failed
+	default: // it has failed, but stays open: a redrive may still replace an outcome
 		x.noteFoundEnded()
 	}
 }
@@ -302,8 +311,8 @@ func (x *workflowOp) cancelChild() {
 	}
 }
 
-// skipFailed lets the sets that have failed be told. Result.Count is their
-// number.
+// skipFailed lets a workflow go on past the sets that have failed. Result.Count
+// is their number.
 func (x *workflowOp) skipFailed() {
 	x.t.work.Visit(int(x.w.steps) / pairsPerVisit)
 	for i := range x.w.steps {
@@ -320,12 +329,13 @@ func (x *workflowOp) skipFailed() {
 // endChild records the outcome of a living child, and wakes its parent if it
 // was the last one.
 func (t *tables) endChild(as childRef, state wire.JobState, reason wire.JobReason) {
-	c, _ := t.children.Get(as.key())
-	assert(c.state == childLiving, "M33.3")
+	c, ok := t.children.Get(as.key())
+	assert(ok && c.state == childLiving && state != childLiving, "M33.3")
 	c.state, c.reason = state, reason
 	t.children.Set(as.key(), c)
 
 	set, _ := t.sets.Get(as.stepRef.key())
+	assert(set.living() > 0, "M33.2")
 	if state == wire.JobDone {
 		set.done++
 	} else {
@@ -339,15 +349,16 @@ func (t *tables) endChild(as childRef, state wire.JobState, reason wire.JobReaso
 	}
 }
 
-// noteSetEnded keeps the time for a StepFirst, which may also begin later.
+// noteSetEnded stores when the last child of a set has ended. A race needs that
+// time, even one that begins later.
 func (t *tables) noteSetEnded(w *workflow, index uint16) {
 	if t.host.Version() < feature.WorkflowBranches || !w.canGoOn() {
 		return
 	}
 	s, _ := t.steps.Get(stepRef{w.id, index}.key())
-	s.detail = uint64(t.host.Now())
+	s.setChildrenEndedAt(t.host.Now())
 	t.putStep(w, index, s)
-	if t.hasFlag(w, flagNeedsNewerWorker) { // no other has a StepFirst
+	if t.hasFlag(w, flagNeedsNewerWorker) { // only such a workflow can have a StepFirst
 		t.notify(w, t.listeners(w, &s))
 	}
 }
@@ -357,8 +368,8 @@ func (t *tables) hasSetEnded(w *workflow, index uint16) bool {
 	return set.living() == 0
 }
 
-// awaitedChild is childOf for a job whose outcome is not final, and whose
-// parent is not beyond a state.
+// awaitedChild returns which child a job is, if its outcome can still change
+// and its parent's state is upTo or an earlier one.
 func (t *tables) awaitedChild(job jobRef, upTo WorkflowState) (childRef, bool) {
 	as, ok := t.childOf(job)
 	if !ok {
@@ -369,11 +380,12 @@ func (t *tables) awaitedChild(job jobRef, upTo WorkflowState) (childRef, bool) {
 	return as, parent.state <= upTo && s.state < StepDone
 }
 
-// KeepOutcome gives the result or the error of a child that an op has ended a
-// record in the topic of its parent. The child's own topic may be gone first.
+// KeepOutcome copies the result or the error of a child into its parent's
+// topic. The child's own topic may be deleted before the parent reads it.
 func (t *tables) KeepOutcome(job op.Origin, timestamp uint64, result []byte) {
 	if as, ok := t.awaitedChild(t.jobRef(job), WorkflowDead); ok && !t.lane(as.lane).closed {
 		c, _ := t.children.Get(as.key())
+		assert(c.state != childLiving, "M33.3")
 		c.record = t.appendValue(as.lane, timestamp, result)
 		t.countOutcome(as.jobRef, len(result))
 		t.children.Set(as.key(), c)
@@ -389,6 +401,7 @@ func (t *tables) reviveChild(job jobRef, successor op.Sequence) bool {
 		return false
 	}
 	c, _ := t.children.Get(as.key())
+	assert(c.job() == job && c.state != childLiving, "M33.3")
 	t.releaseValue(as.lane, c.record)
 	t.unlink(job)
 	t.addChild(jobRef{job.lane, successor}, as, false)
@@ -398,15 +411,17 @@ func (t *tables) reviveChild(job jobRef, successor op.Sequence) bool {
 	t.sets.Set(as.stepRef.key(), set)
 	if t.host.Version() >= feature.WorkflowBranches {
 		s, _ := t.steps.Get(as.stepRef.key())
-		s.number++
+		s.raiseRevision()
 		s.order = 0 // its wait is open again
 		t.steps.Set(as.stepRef.key(), s)
 	}
 	return true
 }
 
-// linkFirstJob keeps a redriven child in its tree though its outcome is final.
-// Its first job never ends again, and leads to each later one.
+// linkFirstJob keeps a redriven child in its tree when its outcome is final
+// already, so that a cancel still reaches it. The link goes to the child's
+// first job. That job never ends again, so the outcome stays, and it leads to
+// each later job.
 func (t *tables) linkFirstJob(dead, first jobRef) {
 	as, ok := t.childOf(dead)
 	if !ok || dead == first {
@@ -414,6 +429,7 @@ func (t *tables) linkFirstJob(dead, first jobRef) {
 	}
 	c, _ := t.children.Get(as.key())
 	t.keepToldID(as, c)
+	assert(c.job() == dead && c.state != childLiving, "M33.3")
 	c.seq = first.seq
 	t.children.Set(as.key(), c)
 	t.unlink(dead)
@@ -431,20 +447,23 @@ func (t *tables) toldID(as childRef, c child) wire.JobID {
 	return t.idInLane(t.firstTag(c.job()), c.job())
 }
 
-// keepToldID comes before a change of the job in a child's row.
+// keepToldID saves the id that a parent was told. Call it before changing the
+// job in a child's row.
 func (t *tables) keepToldID(as childRef, c child) {
 	if id := t.toldID(as, c); id.Sequence != 0 {
 		t.toldIDs.Set(as.key(), toldID(id))
 	}
 }
 
-// loseChild parts a child from its job, whose lane is closed.
+// loseChild unlinks a child whose queue was reset or deleted. If it was living,
+// it ends as cancelled.
 func (t *tables) loseChild(job jobRef) {
 	as, _ := t.childOf(job)
 	c, _ := t.children.Get(as.key())
 	if t.host.Version() >= feature.JobSalts {
 		t.keepToldID(as, c)
 	}
+	assert(c.job() == job && t.lane(job.lane).closed, "M33.3")
 	c.lane, c.seq = 0, 0
 	t.children.Set(as.key(), c)
 	t.unlink(job)
@@ -453,9 +472,10 @@ func (t *tables) loseChild(job jobRef) {
 	}
 }
 
-// expireNextChild takes the expiry of the first set one child further. Other
-// jobs expire when a worker comes to them, but a parent must not wait for that.
-// It waits for all its children, so one timer for the set is enough.
+// expireNextChild checks the next child of the set that expires first, and
+// cancels it if it never started. Other jobs expire when a worker comes to
+// them, but a parent must not wait for that. A parent waits for all its
+// children, so one timer for the set is enough.
 func (t *tables) expireNextChild() {
 	r, _ := t.expiring.Ceiling(keyValue{})
 	ref := stepRef{jobRef{laneID(r.Key.Key), op.Sequence(r.Key.Value >> 16)}, uint16(r.Key.Value)}

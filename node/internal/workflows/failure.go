@@ -6,7 +6,7 @@ package workflows
 import (
 	"math"
 
-	"github.com/mortarmq/mortarmq/internal/joboption"
+	"github.com/mortarmq/mortarmq/internal/workflow/action"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -27,7 +27,7 @@ func (x *workflowOp) fail() {
 		return
 	}
 	s := &x.step
-	if s.state >= StepFailed || s.detail == uint64(x.Delivery) {
+	if s.state >= StepFailed || s.failedDelivery() == x.Delivery {
 		x.res.Deduplicated = true
 		return
 	}
@@ -35,14 +35,10 @@ func (x *workflowOp) fail() {
 		return
 	}
 
-	own := joboption.Retries(x.ID)
-	backoff, attempts := x.t.host.RetryPolicy(x.Job, s.number, own)
-	s.detail = uint64(x.Delivery)
-	if s.number < math.MaxUint16 {
-		s.number++
-	}
+	backoff, attempts := x.t.host.RetryPolicy(x.Job, s.failures(), action.Retries(&x.WorkflowChange))
+	s.setFailures(min(s.failures(), math.MaxUint16-1)+1, x.Delivery)
 	state := StepWaiting
-	if attempts > 0 && uint64(s.number) >= attempts {
+	if attempts > 0 && uint64(s.failures()) >= attempts {
 		state, backoff = StepFailed, 0
 	}
 	s.at = x.t.host.Now().add(backoff)
@@ -54,8 +50,9 @@ func (x *workflowOp) fail() {
 // hasFailed reports whether a step's function has failed, and may run again.
 func (s step) hasFailed() bool { return s.kind == StepValue && s.state < StepDone }
 
-// StepBackoff reports whether steps have counted the failure of a job's
-// delivery, and returns what is left of their longest backoff.
+// StepBackoff reports whether a step has counted the failure of a delivery. The
+// job's nack then counts no failure of its own, and waits for the longest
+// backoff that is left among those steps.
 func (t *tables) StepBackoff(job op.Origin, delivery op.DeliveryID) (backoff op.LogMillis, isCounted bool) {
 	w, ok := t.flagged(t.jobRef(job), flagStepFailed)
 	if !ok {
@@ -63,14 +60,15 @@ func (t *tables) StepBackoff(job op.Origin, delivery op.DeliveryID) (backoff op.
 	}
 	due := t.host.Now()
 	for _, s := range t.stepsWhere(&w, step.hasFailed) {
-		if s.detail == uint64(delivery) {
+		if s.failedDelivery() == delivery {
 			due, isCounted = max(due, s.at), true
 		}
 	}
 	return op.LogMillis(due - t.host.Now()), isCounted
 }
 
-// beginAtFailure is begin for a step or a set that exists.
+// beginAtFailure is begin for an op about a step or a set that must exist
+// already.
 func (x *workflowOp) beginAtFailure() bool {
 	x.index, x.step, x.exists = x.t.stepNamed(&x.w, HashName(x.Name))
 	if !x.checkReceipt() {
@@ -82,13 +80,14 @@ func (x *workflowOp) beginAtFailure() bool {
 	return x.exists
 }
 
-// catch makes a failure final, if it is still the one that the handler was
-// told.
+// catch makes a failure final, because the handler has caught it and goes on.
+// If a child was redriven since the handler was told, the failure is out of
+// date and the op has no effect.
 func (x *workflowOp) catch() {
 	if !x.beginAtFailure() || x.t.stateOf(x.ref(), &x.step) != StepFailed {
 		return
 	}
-	wasRedriven := x.step.kind == StepSet && x.Index != uint32(x.step.number)
+	wasRedriven := x.step.kind == StepSet && x.caughtRevision() != x.step.revision()
 	if wasRedriven || !x.mayRequireNewerWorker() {
 		return
 	}
@@ -98,7 +97,8 @@ func (x *workflowOp) catch() {
 	x.resetFailures()
 }
 
-// giveUp notes that a retry would only die of the same failure again.
+// giveUp notes that a final failure has left the handler. A plain retry of the
+// job would only meet that failure again.
 func (x *workflowOp) giveUp() {
 	switch {
 	case !x.beginAtFailure():
@@ -115,18 +115,20 @@ func (t *tables) resetStepFailures(w *workflow) {
 	if t.hasFlag(w, flagStepFailed) {
 		for _, s := range t.stepsWhere(w, step.hasFailed) {
 			s.state, s.at = StepWaiting, Forever
-			s.number, s.detail = 0, 0
+			s.setFailures(0, 0)
 			t.putStep(w, s.index, s.step)
 		}
 	}
 	t.removeFlag(w, flagStepFailed|flagGaveUp)
 }
 
-// forgetRowsMax bounds the rows of a workflow that is to forget some, because
-// forgotten rows count for no other limit. Apply depends on it.
+// forgetRowsMax bounds the rows of a workflow in which an operator can have
+// steps forgotten. Forgotten rows count for no other limit. Apply depends on
+// it.
 const forgetRowsMax = 4 * wire.MaxWorkflowSteps
 
-// forget takes a step and all later ones from a dead workflow.
+// forget makes a dead workflow forget a step and all later ones, so that a
+// retry runs them again.
 func (x *workflowOp) forget() {
 	w := &x.w
 	x.index, x.step, x.exists = x.t.stepNamed(w, HashName(x.Name))
@@ -136,14 +138,14 @@ func (x *workflowOp) forget() {
 	}
 	for _, s := range x.t.stepsWhere(w, func(s step) bool { return s.kind != StepSignal && !s.has(stepForgotten) }) {
 		switch {
-		case s.kind == StepStatus: // the new runs may set it less often
-			s.detail = 0
+		case s.kind == StepStatus: // the new runs may count fewer versions, and must still win
+			s.setVersion(0)
 		case s.kind == StepPatch: // its answer stays, but the place may now lie before it
 			s.marks |= stepWaived
 		case s.index >= x.index:
 			x.returnSignal(&s)
 			x.discard(&s.step)
-			w.taken++
+			w.uncounted++
 		case s.has(stepChooses): // it may want a signal that is returned
 			s.marks |= stepNotified
 		}
@@ -173,33 +175,32 @@ func (x *workflowOp) whyNotForget() string {
 	return ""
 }
 
-// returnSignal lets the signal of a forgotten wait be taken again. That of the
-// named step is discarded instead, because the operator wants another one.
+// returnSignal makes the signal of a forgotten wait available again. If the
+// operator has named that very wait, its signal is discarded instead, because
+// the operator wants another one.
 func (x *workflowOp) returnSignal(wait *numberedStep) {
-	if !wait.hasWinner() {
+	winner, ok := wait.winner()
+	if !ok {
 		return
 	}
-	signal, _ := x.t.steps.Get(stepRef{x.w.id, wait.number}.key())
+	signal, _ := x.t.steps.Get(stepRef{x.w.id, winner}.key())
 	switch {
-	case signal.kind != StepSignal:
+	case signal.kind != StepSignal: // a set has won the race
 		return
 	case wait.index == x.index:
 		x.discard(&signal)
 	default:
+		assert(signal.state == StepDone, "M33.10")
 		signal.state = StepWaiting
-		x.w.taken--
+		x.w.uncounted--
 	}
-	x.t.putStep(&x.w, wait.number, signal)
-}
-
-// hasWinner reports whether number names the step that has ended a wait.
-func (s *step) hasWinner() bool {
-	return s.state == StepDone && (s.kind == StepWait || s.kind == StepFirst)
+	x.t.putStep(&x.w, winner, signal)
 }
 
 // discard marks a row as forgotten, and frees its value. A set keeps its name
 // and its children, which a cancel must still reach.
 func (x *workflowOp) discard(s *step) {
+	assert(s.kind != StepStatus && s.kind != StepPatch, "M33.10")
 	x.w.valueBytes -= s.bytes()
 	if s.kind != StepSet {
 		x.t.releaseValue(x.w.id.lane, s.record)

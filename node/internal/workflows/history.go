@@ -20,12 +20,13 @@ func (t *tables) BytesInHistory() uint64 { return t.bytesInHistory }
 func (t *tables) moveToHistory(w *workflow, ended progress) {
 	job, _ := t.origin(w.id)
 	keep := t.host.KeepInHistory(job.Group)
-	until := ended.index + uint32((keep+999)/1000)
+	until := ended.endTime() + uint32((keep+999)/1000)
 	if keep == 0 || Time(until)*1000 <= t.host.Now() {
 		t.setWorkflowState(w, workflowFreeing)
 		return
 	}
 	t.leaveAgenda(w)
+	assert(w.state.mayBecome(workflowInHistory), "M33.9")
 	w.state, w.sweepAt = workflowInHistory, until
 	t.inHistory.Set(w.agendaKey(), ended)
 	t.put(w)

@@ -20,7 +20,7 @@ const (
 // on it.
 const holdMillisMax = 24 * 60 * 60 * 1000
 
-// workflowHold is what a workflow has beside its row while it is held.
+// workflowHold is a second row of a workflow that is held.
 type workflowHold struct {
 	record  op.Sequence // with the worker's version as its key and the error as its value, or 0
 	version WorkerVersion
@@ -37,8 +37,9 @@ func (workflowHold) Read(r *table.Reader) workflowHold {
 	return workflowHold{op.Sequence(r.U64()), WorkerVersion(r.U64()), Time(r.U64()), r.U32()}
 }
 
-// diverge holds the job. It is suspended like a job that waits, so it loses no
-// attempt, and counts for no limit of its queue.
+// diverge holds a job whose replay does not fit its saved steps. The job is
+// suspended like one that waits, so it loses no attempt, and counts for no
+// limit of its queue.
 func (x *workflowOp) diverge() {
 	if !x.checkReceipt() {
 		return
@@ -48,7 +49,7 @@ func (x *workflowOp) diverge() {
 		return
 	}
 	delay := min(op.LogMillis(x.Millis), holdMillisMax)
-	if x.w.replay.has(replayProceedsIfHeld) {
+	if x.w.replay.has(replayProceedsIfHeld) { // an operator has decided while this run was under way
 		x.giveUpWaits()
 		delay = 0
 	} else {
@@ -59,6 +60,7 @@ func (x *workflowOp) diverge() {
 
 func (x *workflowOp) addHold() {
 	job := x.w.job()
+	assert(x.w.state == WorkflowLiving && x.t.hasBegun(&x.w), "M33.7")
 	h, wasHeld := x.t.holds.Get(job.key())
 	if !wasHeld {
 		h.since = x.t.host.Now()
@@ -91,13 +93,15 @@ func (t *tables) endHold(w *workflow) {
 	w.replay.marks &^= replayProceedsIfHeld
 	t.releaseValue(w.id.lane, h.record)
 	t.holds.Delete(w.job().key())
+	assert(t.heldIn[w.id.lane] > 0, "M33.7")
 	t.heldIn[w.id.lane]--
 	if t.heldIn[w.id.lane] == 0 {
 		delete(t.heldIn, w.id.lane)
 	}
 }
 
-// EndHoldByFailure follows a failed attempt. The job has another error now.
+// EndHoldByFailure ends the hold of a job whose attempt has failed. The job now
+// shows that error instead.
 func (t *tables) EndHoldByFailure(failed op.Origin) {
 	job := t.jobRef(failed)
 	if _, ok := t.holdOf(job); ok {
@@ -119,6 +123,7 @@ func (x *workflowOp) proceed() {
 		return
 	}
 	e := x.t.host.Entry(x.currentJob())
+	assert(w.state == WorkflowLiving && e.Exists, "M33.7")
 	// A run that is under way may still heal the job, and then needs its waits.
 	if e.IsOut || e.HasExpired {
 		w.replay.marks |= replayProceedsIfHeld
@@ -138,10 +143,11 @@ func (x *workflowOp) giveUpWaits() {
 			s.marks |= stepWaived
 		} else {
 			x.discard(&s.step)
-			w.taken++
+			w.uncounted++
 		}
 		x.t.putStep(w, s.index, s.step)
 	}
+	assert(w.state == WorkflowLiving, "M33.7")
 	w.forgetPlace()
 	w.replay.marks |= replayProceeds
 	x.t.endHold(w)

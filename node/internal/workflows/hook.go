@@ -8,13 +8,14 @@ import (
 
 	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/internal/workflow/action"
 	"github.com/mortarmq/mortarmq/node/internal/table"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// hooksMax bounds the hooks beyond which a cancel of many jobs is refused, and
-// so is a new job with a hook. Apply depends on it.
+// hooksMax bounds the hooks that have not ended. At the bound, a cancel of many
+// jobs is refused, and so is a new job with a hook. Apply depends on it.
 const hooksMax = 1 << 20
 
 // TextHooksMax is that refusal.
@@ -114,7 +115,8 @@ func (t *tables) putHook(id HookID, h hook) {
 	}
 }
 
-// countHook adds a hook to what is derived, or with times -1 subtracts it.
+// countHook adds a hook to the derived counts and indexes. With times -1 it
+// subtracts the hook.
 func (t *tables) countHook(id HookID, h hook, times int) {
 	x, l := &t.hooks, t.lane(id.job.lane)
 	if h.workflow != 0 {
@@ -123,10 +125,10 @@ func (t *tables) countHook(id HookID, h hook, times int) {
 	if h.name != 0 {
 		addCount(&x.byName, hookedName{l.group, h.name}, times)
 	}
-	if h.letter.Sequence != 0 { // it has the error
+	if h.letter.Sequence != 0 { // the hook reads the error from the dead letter
 		x.pin(h.letter, times)
 	}
-	if h.phase != HookStored {
+	if h.phase != HookStored { // the leader builds the hook's job from this record
 		x.pin(Letter{l.topic, l.partition, id.job.seq, l.serial}, times)
 		addCount(&x.waiting, id.job.lane, times)
 	}
@@ -148,6 +150,7 @@ func addCount[K comparable](counts *map[K]int, key K, n int) {
 		*counts = map[K]int{}
 	}
 	(*counts)[key] += n
+	assert((*counts)[key] >= 0, "M34.1")
 	if (*counts)[key] == 0 {
 		delete(*counts, key)
 	}
@@ -182,7 +185,8 @@ func (t *tables) ForgetOnCancel(topic op.TopicID, p op.PartitionID) {
 	t.hooks.lastOnCancel.Delete(partitionRow(topic, p))
 }
 
-// MayHaveOnCancel reports whether the cancel of a job needs a row.
+// MayHaveOnCancel reports whether a job may have on_cancel. Apply reads no
+// record, so it only knows the newest job of the partition that has it.
 func (t *tables) MayHaveOnCancel(job op.Origin) bool {
 	if t.hooks.lastOnCancel.Len() == 0 {
 		return false
@@ -192,8 +196,8 @@ func (t *tables) MayHaveOnCancel(job op.Origin) bool {
 	return job.Sequence <= last.seq && g.HasWorkflows
 }
 
-// HookCancel comes before a cancel ends a job, which has a letter if it is
-// dead.
+// HookCancel adds the row for the on_cancel hook of a job, before a cancel ends
+// it. letter is its dead letter, if it is dead.
 func (t *tables) HookCancel(cancelled op.Origin, why wire.JobReason, letter Letter) {
 	if why == wire.JobReasonReplaced || !t.MayHaveOnCancel(cancelled) {
 		return
@@ -201,6 +205,8 @@ func (t *tables) HookCancel(cancelled op.Origin, why wire.JobReason, letter Lett
 	job := t.ensureLane(cancelled)
 	w := t.findOrNew(job)
 	hasStarted := t.host.Entry(cancelled).Attempts > 0 || letter.Sequence != 0 || w.id != job
+	// A child that never started has nothing to undo when its parent is
+	// cancelled, and there may be millions of them.
 	if as, isChild := t.childOf(job); isChild && !hasStarted {
 		if parent, _ := t.find(as.jobRef); parent.state == WorkflowCancelling {
 			return
@@ -223,7 +229,10 @@ func (t *tables) HookDeath(job op.Origin, why wire.JobReason, letter Letter) {
 }
 
 func (t *tables) addHook(id HookID, h hook) {
+	assert(h.phase != HookStored && id.job.lane != 0, "M34.1")
 	t.work.Visit(1)
+	// The tree below a hook has no hooks, or they could start each other for
+	// ever.
 	for above := range t.ancestors(id.job) {
 		if _, isHook := t.hooks.byJob.Get(above.job().key()); isHook || t.hasFlag(&above, flagHook) {
 			return
@@ -236,11 +245,12 @@ func (t *tables) addHook(id HookID, h hook) {
 }
 
 // startHook applies a WorkflowHook. With a Publish it stores the hook's job.
-// Alone it says that the ended job has no hook after all.
+// Without one, the leader has read the ended job's record and found no hook, so
+// the row is removed.
 func (t *tables) startHook(o *op.Op, c *op.WorkflowChange) Result {
-	id := HookID{t.jobRef(c.Job), wire.JobState(c.Index)}
+	id := HookID{t.jobRef(c.Job), action.HookEnd(c)}
 	h, ok := t.hooks.rows.Get(id.key())
-	if !ok || h.phase != HookDue {
+	if !ok || h.phase != HookDue { // an earlier leader has proposed it too
 		return Result{Deduplicated: true}
 	}
 	if o.Kind != op.KindPublish {
@@ -248,7 +258,7 @@ func (t *tables) startHook(o *op.Op, c *op.WorkflowChange) Result {
 		return Result{}
 	}
 	queue := t.host.QueueOf(o.Topic)
-	if queue == 0 || t.host.TopicInfo(o.Topic).Serial != c.ID {
+	if queue == 0 || t.host.TopicInfo(o.Topic).Serial != action.HookQueue(c) {
 		return Result{Code: wire.CodeUnknownTopic, Message: "the hook's queue was deleted"}
 	}
 	seq, isStored := t.host.Publish(o)
@@ -256,6 +266,7 @@ func (t *tables) startHook(o *op.Op, c *op.WorkflowChange) Result {
 		return Result{}
 	}
 	h.phase, h.job = HookStored, t.ensureLane(op.Origin{Group: queue, Partition: o.Partition, Sequence: seq})
+	assert(t.hooks.nextJob(h.job) == 0, "M34.1")
 	t.putHook(id, h)
 	// The hook's record has the id of the ended job, which must outlast a
 	// restore even if no job has ever saved a step.
@@ -265,7 +276,8 @@ func (t *tables) startHook(o *op.Op, c *op.WorkflowChange) Result {
 	return Result{}
 }
 
-// endHookJob follows the end of a job that may be a hook's.
+// endHookJob removes the hook that a job has run, if it has run one. That job
+// has just ended.
 func (t *tables) endHookJob(job jobRef, state wire.JobState) {
 	id, ok := t.hooks.byJob.Get(job.key())
 	if !ok {
@@ -281,7 +293,8 @@ func (t *tables) endHookJob(job jobRef, state wire.JobState) {
 
 // removeHook removes a hook, and releases what has waited for it.
 func (t *tables) removeHook(id HookID) {
-	h, _ := t.hooks.rows.Get(id.key())
+	h, ok := t.hooks.rows.Get(id.key())
+	assert(ok, "M34.1")
 	t.countHook(id, h, -1)
 	t.hooks.rows.Delete(id.key())
 	if w, ok := t.find(jobRef{id.job.lane, h.workflow}); ok && w.state == workflowKept {
@@ -308,7 +321,8 @@ func (t *tables) removeHookOfLane(id laneID) bool {
 	return true
 }
 
-// firstUnstoredHook returns such a hook of a partition's jobs up to last.
+// firstUnstoredHook returns the first hook of a partition's jobs up to last
+// whose own job is not published yet.
 func (t *tables) firstUnstoredHook(g op.GroupID, p op.PartitionID, last op.Sequence) (HookID, bool) {
 	start := jobRef{lane: t.front.laneOf(g, p)}
 	key, ok := t.hooks.unstored.Ceiling(start.key())

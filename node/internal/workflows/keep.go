@@ -9,13 +9,13 @@ import (
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
-// endedNow returns the row of the agenda of ended workflows for one that ends
-// now. Its index is that time, in the unit of sweepAt, or 0 below version 7.
+// endedNow returns the agenda's row for a workflow that ends now. Version 6
+// stores no time in it.
 func (t *tables) endedNow() progress {
 	if t.host.Version() < feature.KeptSteps {
 		return progress{}
 	}
-	return progress{index: t.sweepTime(0)}
+	return endedAt(t.sweepTime(0))
 }
 
 // Replan has sweeps give the ended workflows of a queue their new times.
@@ -29,7 +29,8 @@ func (t *tables) Replan(g op.GroupID) {
 	}
 }
 
-// replanNext takes one step of the walk over a lane.
+// replanNext gives the next ended workflow of a lane the time that the new
+// settings call for.
 func (t *tables) replanNext() {
 	walk, _ := t.replans.Ceiling(keyValue{})
 	id := laneID(walk.Key.Key)
@@ -52,10 +53,10 @@ func (t *tables) replanNext() {
 	keep := t.host.KeepFinished(queue.Group)
 	ended, _ := t.ended.Get(w.agendaKey())
 	t.leaveAgenda(&w)
-	if ended.index == 0 { // version 6 has not noted when it ended, so that may be just now
+	if ended.endTime() == 0 { // version 6 has not noted when it ended, so that may be just now
 		w.sweepAt = min(w.sweepAt, t.sweepTime(keep))
 	} else {
-		w.sweepAt = ended.index + uint32((keep+999)/1000)
+		w.sweepAt = ended.endTime() + uint32((keep+999)/1000)
 	}
 	t.ended.Set(w.agendaKey(), ended)
 	t.put(&w)

@@ -5,8 +5,8 @@ import (
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
-// workflowNote is what a workflow has beside its row after a failure or a
-// cancel. Most have none. Since version 7.
+// workflowNote is a second row of a workflow that has met a failure, a race or
+// a cancel. Most workflows have none. Since version 7.
 type workflowNote struct {
 	name  uint64 // HashName of the name that it had when it died, or 0
 	flags workflowFlag
@@ -16,7 +16,7 @@ type workflowFlag uint8
 
 // The flags. Their numbers are in checkpoints.
 const (
-	flagStepBegan        workflowFlag = 1 << iota // a nack has said so, before any step was saved
+	flagStepBegan        workflowFlag = 1 << iota // it has begun a step, though none may be saved
 	flagInCancelledTree                           // the cancel of an ancestor has found it running
 	flagUnfinishedBelow                           // it or a descendant has ended with children that were not done
 	flagNeedsNewerWorker                          // a worker without wire.FlagReceiveWorkflows would misread it
@@ -32,6 +32,8 @@ func (t *tables) hasFlag(w *workflow, flag workflowFlag) bool {
 
 // addFlag sets a flag of a stored workflow.
 func (t *tables) addFlag(w *workflow, flag workflowFlag) {
+	_, isStored := t.workflows.Get(w.id.key())
+	assert(isStored, "M33.6")
 	note, _ := t.notes.Get(w.id.key())
 	note.flags |= flag
 	t.notes.Set(w.id.key(), note)
@@ -54,8 +56,8 @@ func (t *tables) flagged(job jobRef, flag workflowFlag) (workflow, bool) {
 	return w, ok && t.hasFlag(&w, flag)
 }
 
-// hasBegun tells a workflow from a plain job, which has a row once it is
-// redriven.
+// hasBegun reports whether a row belongs to a real workflow. A plain job also
+// gets a row once it is redriven.
 func (t *tables) hasBegun(w *workflow) bool {
 	return w.steps > 0 || t.hasFlag(w, flagStepBegan)
 }

@@ -44,19 +44,22 @@ const textPatches = "a workflow has at most 256 patches: drop old names from the
 
 func (x *workflowOp) isEighth() bool { return x.t.host.Version() >= op.VersionEighth }
 
-// movePlace notes where the run is. The caller stores the workflow.
+// movePlace makes a call the workflow's place: the point that each later replay
+// must reach. A run that gets here has not diverged, so any hold ends. The
+// caller stores the workflow.
 func (x *workflowOp) movePlace(kind placeKind, index uint16) {
 	if !x.isEighth() {
 		return
 	}
+	assert(index <= x.w.steps || index == noStep, "M33.8")
 	r := &x.w.replay
 	r.placeKind, r.placeStep = kind, index
 	r.marks &^= replayProceeds
 	x.t.endHold(&x.w)
 }
 
-// nextOrder returns a new order, or 0 below version 8. The caller stores the
-// workflow.
+// nextOrder returns the next number in the order in which a workflow's calls
+// have ended, or 0 below version 8. The caller stores the workflow.
 func (x *workflowOp) nextOrder() uint32 {
 	if x.isEighth() {
 		x.w.replay.lastOrder++
@@ -71,18 +74,21 @@ func (x *workflowOp) endCall(kind placeKind) uint32 {
 	return x.nextOrder()
 }
 
-// noteEnded follows an op that has made its stored step final.
+// noteEnded gives an order to a stored step that the op has made final, and
+// makes it the place.
 func (x *workflowOp) noteEnded() {
 	if !x.isEighth() {
 		return
 	}
+	assert(x.step.state >= StepDone, "M33.8")
 	x.step.order = x.endCall(placeEnd)
 	x.t.putStep(&x.w, x.index, x.step)
 	x.t.put(&x.w)
 }
 
-// noteFoundEnded orders a wait that a signal or a child has ended, when a run
-// first asks for it. The place stays, because the request may be a repeat.
+// noteFoundEnded gives an order to a wait that a signal or a child has ended,
+// when a run first asks for it. The place stays, because the request may be a
+// repeat.
 func (x *workflowOp) noteFoundEnded() {
 	if x.step.order == 0 && x.isEighth() {
 		x.step.order = x.nextOrder()
@@ -124,7 +130,7 @@ func (x *workflowOp) patch() {
 			x.step.marks |= stepWaived
 		}
 		x.step.at = x.t.host.Now()
-		x.w.taken++
+		x.w.uncounted++
 		x.t.endHold(&x.w)
 		x.storeStep(StepDone)
 	}
@@ -195,8 +201,9 @@ func (t *tables) waitsOfSuspension(w *workflow, index uint16) []numberedStep {
 	return []numberedStep{{index, s}}
 }
 
-// derivePlace returns the waits of the last suspension, or the newest step if
-// a run has added that since.
+// derivePlace works out the place of a workflow that has none stored, because
+// it is older than version 8 or has forgotten steps. That is the waits of the
+// last suspension, or the newest step if a run has added one since.
 func (t *tables) derivePlace(w *workflow) []CallView {
 	named := t.stepsWhere(w, func(s step) bool { return s.isNamed() })
 	if len(named) == 0 {

@@ -9,7 +9,7 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// restartRow is what a workflow has beside its row once it uses restarts.
+// restartRow is a second row of a workflow that uses restarts.
 type restartRow struct {
 	arguments  op.Sequence // the record that replaces the job's value, or 0
 	at         Time        // of its last restart
@@ -43,7 +43,7 @@ func (x *workflowOp) prepareRestart() {
 	x.requireNewerWorker()
 
 	r, _ := x.t.restarts.Get(w.id.key())
-	r.idMillis, r.forSignals = x.Index, x.Action == op.WorkflowRestartForSignals
+	r.idMillis, r.forSignals = x.signalIDMillis(), x.Action == op.WorkflowRestartForSignals
 	if len(x.Value) > 0 {
 		x.t.releaseValue(w.id.lane, r.arguments)
 		r.arguments = x.t.appendValue(w.id.lane, x.Timestamp, x.Value)
@@ -75,8 +75,9 @@ func (t *tables) RestartForSignals(job op.Origin) (Result, bool) {
 }
 
 // leavesSignals reports whether a workflow has untaken signals that are worth a
-// restart. It must have taken one since the last restart, or else one must have
-// just missed a wait. So signals that it never takes do not keep it alive.
+// restart. That needs a sign that the handler wants them: it has taken a signal
+// since the last restart, or one came just after a wait had timed out.
+// Otherwise a signal that it never takes would keep it alive for ever.
 func (t *tables) leavesSignals(w *workflow, wasRestarted bool) bool {
 	untaken := t.stepsWhere(w, func(s step) bool { return s.isUntakenSignal() })
 	if len(untaken) == 0 {
@@ -92,10 +93,12 @@ func (t *tables) leavesSignals(w *workflow, wasRestarted bool) bool {
 	return false
 }
 
-// restart ends the delivery. The job is due again once its steps are gone, for
-// which a workflow with many children needs sweeps.
+// restart ends the delivery, and begins to delete the steps. The job is due
+// again once they are gone. With more children than one op may handle, sweeps
+// finish the work.
 func (x *workflowOp) restart(r restartRow) {
 	t, w := x.t, &x.w
+	assert(w.state == WorkflowLiving && !x.entry.IsCancelled, "M33.1")
 	r.count++
 	r.at, r.forSignals = t.host.Now(), false
 	t.restarts.Set(w.id.key(), r)
@@ -121,9 +124,10 @@ func (t *tables) isRestarting(w *workflow) bool {
 	return ok
 }
 
-// continueRestart parts a workflow from one child, or else completes its
-// restart.
+// continueRestart unlinks one child of a restarting workflow. If none is left,
+// it completes the restart.
 func (t *tables) continueRestart(w *workflow) {
+	assert(w.state == WorkflowLiving && t.isRestarting(w), "M33.1")
 	if w.children > 0 {
 		t.dropChild(w)
 		return
@@ -133,12 +137,13 @@ func (t *tables) continueRestart(w *workflow) {
 	t.makeDue(w)
 }
 
-// dropChild removes the last child of a set, so that the others keep M33. Its
-// job goes on alone.
+// dropChild removes the last child of a set, so that the numbers of the others
+// keep no hole. The child's job goes on without a parent.
 func (t *tables) dropChild(w *workflow) {
 	first, _ := t.children.Ceiling(w.id.key())
 	ref := refOf(first.Key).stepRef
 	set, _ := t.sets.Get(ref.key())
+	assert(ref.jobRef == w.id && set.spawned > 0, "M33.2")
 	set.spawned--
 	key := childRef{ref, set.spawned}.key()
 	c, _ := t.children.Get(key)
@@ -153,26 +158,27 @@ func (t *tables) dropChild(w *workflow) {
 	t.put(w)
 }
 
-// dropSteps leaves a workflow its untaken signals and its status, in their
-// order.
+// dropSteps deletes the steps of a workflow, except for its untaken signals and
+// its status. Those are numbered anew, in their order.
 func (t *tables) dropSteps(w *workflow) {
+	assert(w.children == 0, "M33.2")
 	steps := w.steps
 	r, _ := t.restarts.Get(w.id.key())
 	t.work.Visit(int(steps) / pairsPerVisit)
-	w.steps, w.taken, w.valueBytes = 0, 0, 0
+	w.steps, w.uncounted, w.valueBytes = 0, 0, 0
 	w.replay = replayState{marks: w.replay.marks & replayChecked}
 	for i := range steps {
 		key := stepRef{w.id, i}.key()
 		s, _ := t.steps.Get(key)
 		switch {
 		case s.kind == StepStatus:
-			s.detail = 0 // its version
-			w.taken++
+			s.setVersion(0)
+			w.uncounted++
 		case s.isUntakenSignal():
 			w.valueBytes += s.bytes()
 		default:
-			if s.kind == StepSignal && s.detail != 0 {
-				t.host.RememberID(t.signalID(w, s.name, s.detail), r.idMillis, w.user, w.id.seq)
+			if s.kind == StepSignal && s.senderID() != 0 { // its sender may still repeat it
+				t.host.RememberID(t.signalID(w, s.name, s.senderID()), r.idMillis, w.user, w.id.seq)
 			}
 			t.freeStep(key, s)
 			continue
@@ -192,7 +198,8 @@ func (t *tables) signalID(w *workflow, name, id uint64) op.MessageID {
 	return op.HashMessageID(l.topic, l.serial, true, be.AppendUint64(be.AppendUint64(text, name), id))
 }
 
-// cameBeforeRestart reports whether the op repeats such a signal.
+// cameBeforeRestart reports whether the op repeats a signal that was taken
+// before a restart.
 func (x *workflowOp) cameBeforeRestart(name uint64) bool {
 	if r, _ := x.t.restarts.Get(x.w.id.key()); r.count == 0 || x.ID == 0 {
 		return false

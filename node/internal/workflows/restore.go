@@ -20,12 +20,13 @@ type stamp struct {
 	at      Time
 }
 
-// era is the cluster in which a lane's jobs were published, from those of the
-// previous era on.
+// era is the cluster in which a range of a lane's jobs was published. The range
+// begins behind the previous era.
 type era struct{ cluster uint64 }
 
-// setStamp notes the cluster and the time of a change. Another cluster ends an
-// era in each lane. That happens once, at the first start after a restore.
+// setStamp stores the cluster and the time of a change. A new cluster means
+// that a backup was restored. Each lane then notes up to which job the old
+// cluster's ids hold.
 func (t *tables) setStamp(c *op.WorkflowChange) {
 	if old, ok := t.stamps.Get(keyValue{}); ok && old.cluster != c.Cluster {
 		t.work.Visit(t.lanes.Len() / entriesPerVisit)

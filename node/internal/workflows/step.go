@@ -1,14 +1,11 @@
 package workflows
 
-// This file has the steps of a workflow: their rows, saved values, status and
-// signals.
+// This file has the row of a step, and what each kind keeps in it.
 
 import (
 	"iter"
 
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/op"
-	"github.com/mortarmq/mortarmq/wire"
 )
 
 // StepKind says what a step of a workflow is.
@@ -41,22 +38,16 @@ const (
 )
 
 // step is a row of tables.steps. Its name and value are in its record.
-//
-//	kind        detail                        number
-//	StepValue   the delivery that failed last its failures
-//	StepSet     when its last child ended     its revision
-//	StepWait    HashName of its signal        the step that it has taken
-//	StepFirst   the nameBit of each rival     the step that has won
-//	StepSignal  its id
-//	StepStatus  its version
 type step struct {
-	name   uint64 // HashName
-	detail uint64
+	name uint64 // HashName
+	// wide and narrow are a union: each kind stores its own fields in them, so
+	// that millions of rows stay small. Only the accessors below touch them.
+	wide   uint64
 	record op.Sequence
 	// at is when it became final. Until then it is its deadline, the end of its
 	// backoff, the arrival of a signal, or forever.
 	at     Time
-	number uint16
+	narrow uint16
 	size   uint16 // of its value, in sizeUnit; 0 below version 7
 	kind   StepKind
 	state  StepState
@@ -66,6 +57,59 @@ type step struct {
 	order          uint32 // of the call that ends it, or 0
 	durationMillis uint32 // of the last attempt of a StepValue
 }
+
+// newStep returns a step without a deadline, which is not stored yet.
+func newStep(kind StepKind, name uint64) step { return step{name: name, kind: kind, at: Forever} }
+
+// newSignal returns an untaken signal. id is the sender's, or 0.
+func newSignal(name, id uint64) step {
+	return step{name: name, wide: id, kind: StepSignal, state: StepWaiting, at: Forever}
+}
+
+// as returns s for an accessor of one kind.
+func (s *step) as(kind StepKind) *step {
+	assert(s.kind == kind, "M33.10")
+	return s
+}
+
+// A StepValue has its failed attempts, and the delivery that failed last.
+
+func (s *step) failures() uint16              { return s.as(StepValue).narrow }
+func (s *step) failedDelivery() op.DeliveryID { return op.DeliveryID(s.as(StepValue).wide) }
+func (s *step) setFailures(n uint16, last op.DeliveryID) {
+	s.as(StepValue).narrow, s.wide = n, uint64(last)
+}
+
+// A StepSet has the time at which its last child ended, and a revision that
+// counts the redrives of its children.
+
+func (s *step) childrenEndedAt() Time      { return Time(s.as(StepSet).wide) }
+func (s *step) setChildrenEndedAt(at Time) { s.as(StepSet).wide = uint64(at) }
+func (s *step) revision() uint32           { return uint32(s.as(StepSet).narrow) }
+func (s *step) raiseRevision()             { s.as(StepSet).narrow++ }
+
+// A StepWait has the HashName of its signal, and a StepFirst the nameBit of each
+// rival. Once done, both have the number of the step that has ended them.
+
+func (s *step) awaitedName() uint64           { return s.as(StepWait).wide }
+func (s *step) setAwaitedName(name uint64)    { s.as(StepWait).wide = name }
+func (s *step) mayHaveRival(name uint64) bool { return s.as(StepFirst).wide&nameBit(name) != 0 }
+func (s *step) setRivals(bits uint64)         { s.as(StepFirst).wide = bits }
+func (s *step) winner() (index uint16, ok bool) {
+	return s.narrow, s.state == StepDone && s.awaitsOthers()
+}
+func (s *step) awaitsOthers() bool { return s.kind == StepWait || s.kind == StepFirst }
+
+func (s *step) setWinner(index uint16) {
+	assert(s.awaitsOthers(), "M33.10")
+	s.narrow = index
+}
+
+// A StepSignal has its sender's id. A StepStatus has its version.
+
+func (s *step) senderID() uint64    { return s.as(StepSignal).wide }
+func (s *step) version() uint32     { return uint32(s.as(StepStatus).wide) }
+func (s *step) setVersion(v uint32) { s.as(StepStatus).wide = uint64(v) }
 
 // sizeUnit lets the size of any value fit into the spare bytes of its row.
 const sizeUnit = 16
@@ -95,147 +139,6 @@ const (
 	stepPatched                         // a patch whose answer is true; this mark and the next are of version 8
 	stepWaived                          // a patch for which a run need not ask
 )
-
-// Refusals of a WorkflowChange.
-const (
-	TextWorkflowSteps    = "a workflow has at most 1024 steps, sets and waiting signals: hand the rest over to a new job"
-	TextWorkflowBytes    = "a workflow has at most 4 MiB of values in its steps and signals: store large ones elsewhere"
-	TextWorkflowChildren = "a workflow has at most 10000000 children: let each child do more, or have children of its own"
-	TextWorkflowDepth    = "a workflow has at most 16 levels of children: publish this job in a step instead"
-	TextWorkflowRoom     = "the broker has no room for more workflow state: workflows_max_bytes, or this user's share of it, is used up"
-	TextWorkflowEnded    = "the job has ended, and takes no signal"
-	TextWorkflowNoJob    = "the queue has no such job"
-	TextWorkflowGroup    = "only the default group of a queue has workflows"
-
-	textLargeWorkflowBytes = "a workflow has at most 8 MiB of values in its steps and taken signals: store large ones elsewhere"
-	textRestartableSteps   = "a workflow has at most 1024 steps, sets and waits: call restart before that, and the job begins anew without them"
-	textWaitingSignals     = "a workflow has at most 1024 waiting signals, with 4 MiB of values: send this one when it has taken some"
-	textStatusKeys         = "a workflow has at most 256 keys in its status: use fewer, and overwrite them"
-	textWorkflowDisk       = "the broker has no room for more workflow state: a disk is nearly full"
-	textStepKind           = "the workflow has a step of another kind with this name: give each step its own name"
-)
-
-// workflowOp is a WorkflowChange while it is applied. Its methods check all
-// that may refuse it before they change anything (M1).
-type workflowOp struct {
-	op.WorkflowChange
-	t     *tables
-	res   Result
-	entry Entry    // of the receipt, if checkReceipt has accepted one
-	w     workflow // not stored until it has a step
-
-	// The step that the op names. Without exists, it is the one to add.
-	index  uint16
-	step   step
-	exists bool
-}
-
-// Apply applies a Workflow op, or a Publish that spawns a child or stores a
-// hook. c is the op's change.
-func (t *tables) Apply(o *op.Op, c op.WorkflowChange) Result {
-	x := workflowOp{WorkflowChange: c, t: t}
-	switch x.Action {
-	case op.WorkflowSweep:
-		return Result{Count: t.sweep(x.has(op.WorkflowEarly))}
-	case op.WorkflowRestore:
-		t.setStamp(&c)
-		return Result{}
-	case op.WorkflowHook:
-		return t.startHook(o, &c)
-	}
-	if !x.findWorkflow() {
-		return x.res
-	}
-	switch x.Action {
-	case op.WorkflowSave:
-		x.save()
-	case op.WorkflowSpawn:
-		x.spawn(o)
-	case op.WorkflowMark:
-		x.mark()
-	case op.WorkflowWaitSet:
-		x.waitForSet()
-	case op.WorkflowWaitTime:
-		x.wait(StepTime)
-	case op.WorkflowWaitSignal:
-		x.wait(StepWait)
-	case op.WorkflowSignal:
-		x.signal()
-	case op.WorkflowSkipFailed:
-		x.skipFailed()
-	case op.WorkflowBegin:
-		x.noteStepBegan()
-	case op.WorkflowRestart, op.WorkflowRestartForSignals:
-		x.prepareRestart()
-	case op.WorkflowFail:
-		x.fail()
-	case op.WorkflowCatch:
-		x.catch()
-	case op.WorkflowGiveUp:
-		x.giveUp()
-	case op.WorkflowCancel:
-		x.cancelChild()
-	case op.WorkflowStatus:
-		x.setStatus()
-	case op.WorkflowWaitFirst:
-		x.wait(StepFirst)
-	case op.WorkflowSuspend:
-		x.suspendForAny()
-	case op.WorkflowForget:
-		x.forget()
-	case op.WorkflowPatch:
-		x.patch()
-	case op.WorkflowDiverge:
-		x.diverge()
-	case op.WorkflowProceed:
-		x.proceed()
-	case op.WorkflowWake:
-		x.wakeEarly()
-	}
-	if x.res.Code == wire.CodeOK {
-		x.res.Workflow.Step, x.res.Workflow.State = int(x.index), x.t.stateOf(x.ref(), &x.step)
-		x.res.Workflow.Order = x.orderOfCall()
-	}
-	return x.res
-}
-
-// Signal gives a job the signal of a Publish with a name.
-func (t *tables) Signal(c op.WorkflowChange) Result {
-	x := workflowOp{WorkflowChange: c, t: t}
-	if x.findWorkflow() {
-		x.signal()
-	}
-	return x.res
-}
-
-func (x *workflowOp) has(flag uint8) bool { return x.Flags&flag != 0 }
-
-func (x *workflowOp) ref() stepRef { return stepRef{x.w.id, x.index} }
-
-func (x *workflowOp) refuse(why WorkflowRefusal, text string) {
-	code := wire.CodeUnknownDelivery
-	if why == WorkflowAtLimit || why == WorkflowLacksRoom {
-		code = wire.CodeQuotaExceeded
-	}
-	x.res.refuse(code, text)
-	x.res.Workflow.Refusal = why
-}
-
-// findWorkflow sets w, or refuses.
-func (x *workflowOp) findWorkflow() bool {
-	g := x.t.host.GroupInfo(x.Job.Group)
-	switch job := x.Job; {
-	case uint16(job.Partition) >= g.Partitions, job.Sequence == 0 || job.Sequence > x.t.host.LastSeq(g.Topic, job.Partition):
-		x.refuse(WorkflowUnknownJob, TextWorkflowNoJob)
-		return false
-	case !g.HasWorkflows:
-		x.res.refuse(wire.CodeMalformedPayload, TextWorkflowGroup)
-		return false
-	}
-	x.w = x.t.findOrNew(x.t.jobRef(x.Job))
-	x.t.work.Visit(1 + int(x.w.steps)/entriesPerVisit)
-	return true
-}
 
 // stepsOf returns the steps of a workflow with their numbers. The caller does
 // not change the table meanwhile.
@@ -279,6 +182,7 @@ func (t *tables) stepsWhere(w *workflow, matches func(step) bool) (found []numbe
 }
 
 func (t *tables) putStep(w *workflow, index uint16, s step) {
+	assert(index <= w.steps, "M33.2")
 	t.steps.Set(stepRef{w.id, index}.key(), s)
 }
 
@@ -289,310 +193,4 @@ func (t *tables) stepNamed(w *workflow, name uint64) (uint16, step, bool) {
 // rowNamed finds a status or a patch. Each kind has its own names.
 func (t *tables) rowNamed(w *workflow, kind StepKind, name uint64) (uint16, step, bool) {
 	return t.firstStep(w, func(s step) bool { return s.name == name && s.kind == kind })
-}
-
-// begin checks the receipt of a worker's op, and finds its step. It returns
-// false if the op has its answer.
-func (x *workflowOp) begin(kind StepKind) bool {
-	name := HashName(x.Name)
-	if kind == StepStatus || kind == StepPatch {
-		x.index, x.step, x.exists = x.t.rowNamed(&x.w, kind, name)
-	} else {
-		x.index, x.step, x.exists = x.t.stepNamed(&x.w, name)
-	}
-	if !x.exists {
-		x.step = step{name: name, kind: kind, at: Forever}
-	}
-	if !x.checkReceipt() {
-		return false
-	}
-	if x.step.kind != kind {
-		x.res.refuse(wire.CodeMalformedPayload, textStepKind)
-		return false
-	}
-	return true
-}
-
-// checkReceipt sets entry. It returns false if the op has its answer.
-func (x *workflowOp) checkReceipt() bool {
-	switch e := x.t.host.Entry(x.Job); {
-	case !e.Exists:
-		x.res.refuse(wire.CodeUnknownDelivery, TextReceiptSettled)
-	case e.Delivery != x.Delivery:
-		x.res.refuse(wire.CodeUnknownDelivery, TextReceiptStale)
-	case e.WasSuspended && x.repeatsSuspension(): // the first answer was lost
-		x.res.Workflow.Suspended, x.res.Deduplicated = true, true
-	case e.WasSuspended:
-		x.res.refuse(wire.CodeUnknownDelivery, TextReceiptSuspended)
-	case !e.IsOut && !e.HasExpired:
-		x.res.refuse(wire.CodeUnknownDelivery, TextReceiptEnded)
-	case !e.IsOut && x.Checked && !x.w.replay.has(replayChecked): // as in mayRequireNewerWorker
-		x.res.refuse(wire.CodeUnknownDelivery, TextReceiptEnded)
-	default:
-		x.entry = e
-		if x.Checked { // it is stored with whatever the op records
-			x.w.replay.marks |= replayChecked
-		}
-		x.res.Cancelled = e.IsCancelled
-	}
-	return x.entry.Exists
-}
-
-// requireNewerWorker keeps a stored workflow from the workers that would
-// misread what the op records. mayRequireNewerWorker comes first.
-func (x *workflowOp) requireNewerWorker() { x.t.addFlag(&x.w, flagNeedsNewerWorker) }
-
-// mayRequireNewerWorker refuses if the lease has expired: the leader may have
-// planned the job's next lease already, for any worker.
-func (x *workflowOp) mayRequireNewerWorker() bool {
-	if !x.entry.IsOut && !x.t.hasFlag(&x.w, flagNeedsNewerWorker) {
-		x.res.refuse(wire.CodeUnknownDelivery, TextReceiptEnded)
-		return false
-	}
-	return true
-}
-
-// hasRule reports whether the log has a rule of package feature.
-func (x *workflowOp) hasRule(rule uint8) bool { return x.t.host.Version() >= rule }
-
-// waitingSignals counts the signals that no wait has taken.
-func (x *workflowOp) waitingSignals() (signals, bytes int) {
-	for _, s := range x.t.stepsOf(&x.w) {
-		if s.isUntakenSignal() {
-			signals++
-			bytes += int(s.bytes())
-		}
-	}
-	return signals, bytes
-}
-
-// admits reports whether the workflow may grow by so many steps and bytes of
-// values. Otherwise it refuses.
-func (x *workflowOp) admits(steps, bytes int) bool {
-	steps += int(x.w.steps - x.w.taken)
-	bytes += int(x.w.valueBytes)
-	bytesMax, textBytes, textSteps := wire.MaxWorkflowBytes, TextWorkflowBytes, TextWorkflowSteps
-	if x.hasRule(feature.LargeValues) {
-		bytesMax, textBytes, textSteps = wire.MaxLargeWorkflowBytes, textLargeWorkflowBytes, textRestartableSteps
-	}
-	// Waiting signals have their own limit, so that no sender can kill the job.
-	if x.hasRule(feature.SignalLimits) && (steps > wire.MaxWorkflowSteps || bytes > bytesMax) {
-		signals, signalBytes := x.waitingSignals()
-		steps -= signals
-		bytes -= signalBytes
-	}
-	switch {
-	case steps > wire.MaxWorkflowSteps:
-		x.refuse(WorkflowAtLimit, textSteps)
-	case bytes > bytesMax:
-		x.refuse(WorkflowAtLimit, textBytes)
-	default:
-		return x.hasRoom()
-	}
-	return false
-}
-
-// admitsValue is admits for an op that adds its step, or else replaces that
-// step's record, which takes no memory.
-func (x *workflowOp) admitsValue(bytes int) bool {
-	if !x.exists {
-		return x.admits(1, bytes)
-	}
-	if !x.has(op.WorkflowDiskFull) {
-		x.Flags &^= op.WorkflowNoRoom
-	}
-	return x.admits(0, bytes)
-}
-
-// hasRoom reports whether the broker has room for a row. Otherwise it refuses.
-func (x *workflowOp) hasRoom() bool {
-	switch {
-	case x.has(op.WorkflowNoRoom) && x.has(op.WorkflowDiskFull):
-		x.refuse(WorkflowLacksRoom, textWorkflowDisk)
-	case x.has(op.WorkflowNoRoom):
-		x.refuse(WorkflowLacksRoom, TextWorkflowRoom)
-	default:
-		return true
-	}
-	return false
-}
-
-// addStep is storeStep for a step that is progress.
-func (x *workflowOp) addStep(state StepState) {
-	x.storeStep(state)
-	x.resetFailures()
-}
-
-// storeStep stores the op's step with a new record, and the workflow.
-func (x *workflowOp) storeStep(state StepState) {
-	w := &x.w
-	if w.steps == 0 {
-		w.id.lane, w.user = x.t.ensureLane(x.Job).lane, x.User
-	}
-	x.t.setStamp(&x.WorkflowChange)
-	x.step.state = state
-	x.t.releaseValue(w.id.lane, x.step.record)
-	x.step.record = x.t.appendValue(w.id.lane, x.Timestamp, x.Value)
-	switch isCounted := x.step.kind == StepSignal || x.Action == op.WorkflowSave; {
-	case isCounted && x.hasRule(feature.LargeValues):
-		x.step.size = uint16((len(x.Value) + sizeUnit - 1) / sizeUnit)
-		w.valueBytes += x.step.bytes()
-	case isCounted:
-		w.valueBytes += uint32(len(x.Value))
-	}
-	x.t.putStep(w, x.index, x.step)
-	if !x.exists {
-		w.steps++
-	}
-	x.t.put(w)
-	if x.entry.Exists { // newer code has got past the failure
-		x.t.removeFlag(w, flagGaveUp)
-	}
-}
-
-// resetFailures gives a job that has made progress all its attempts again.
-func (x *workflowOp) resetFailures() {
-	if x.entry.Exists {
-		x.t.host.ResetFailures(x.Job)
-	}
-}
-
-// currentJob returns the job that runs the op's workflow. An operator or a
-// sender may have named the first job instead.
-func (x *workflowOp) currentJob() op.Origin {
-	return op.Origin{Group: x.Job.Group, Partition: x.Job.Partition, Sequence: x.w.current}
-}
-
-// finishStep makes a step final.
-func (x *workflowOp) finishStep(index uint16, s *step, state StepState) {
-	s.state, s.at = state, min(s.at, x.t.host.Now())
-	x.t.putStep(&x.w, index, *s)
-}
-
-// noteStepBegan makes a workflow of a job that has failed in its first step.
-func (x *workflowOp) noteStepBegan() {
-	w := &x.w
-	if !x.checkReceipt() || x.t.hasBegun(w) || !x.admits(0, 0) {
-		return
-	}
-	w.id.lane, w.user = x.t.ensureLane(x.Job).lane, x.User
-	x.t.setStamp(&x.WorkflowChange)
-	x.t.put(w)
-	x.t.addFlag(w, flagStepBegan)
-}
-
-func (x *workflowOp) save() {
-	switch {
-	case !x.begin(StepValue):
-	case x.step.state >= StepDone:
-		x.res.Deduplicated = true
-	case x.admitsValue(len(x.Value)):
-		x.step.at = x.t.host.Now()
-		x.step.order, x.step.durationMillis = x.endCall(placeEnd), x.DurationMillis
-		x.addStep(StepDone)
-	}
-}
-
-// setStatus stores a value, unless a replay has come with an earlier one. That
-// is no progress: a job that only reports must run out of attempts.
-func (x *workflowOp) setStatus() {
-	switch {
-	case !x.begin(StepStatus):
-	case uint64(x.Index) < x.step.detail:
-		x.res.Deduplicated = true
-	case x.exists && x.admitsValue(0), !x.exists && x.admitsStatusKey():
-		x.step.detail, x.step.at = uint64(x.Index), x.t.host.Now()
-		x.storeStep(StepDone)
-	}
-}
-
-// admitsStatusKey finds a row for a new key, or refuses. At the limit it takes
-// that of the oldest key from before a restart, so a job can live for ever.
-func (x *workflowOp) admitsStatusKey() bool {
-	keys := x.t.stepsWhere(&x.w, func(s step) bool { return s.kind == StepStatus })
-	if len(keys) < wire.MaxStatusKeys {
-		x.w.taken++
-		return x.hasRoom()
-	}
-	for _, key := range keys {
-		if key.detail == 0 && (!x.exists || key.record < x.step.record) {
-			x.index, x.step.record, x.exists = key.index, key.record, true
-		}
-	}
-	if !x.exists {
-		x.refuse(WorkflowAtLimit, textStatusKeys)
-		return false
-	}
-	return x.admitsValue(0)
-}
-
-// smallSignalBytes bounds an awaited signal that needs no room. Without that,
-// jobs that wait for signals could use up the quota and never end. Apply
-// depends on it.
-const smallSignalBytes = 1024
-
-func (x *workflowOp) signal() {
-	t, name := x.t, HashName(x.Name)
-	if x.w.state == workflowFreeing {
-		x.refuse(WorkflowHasEnded, TextWorkflowEnded)
-		return
-	}
-	// A repeat comes first, because the signal may have let the job end.
-	x.index, x.step, x.exists = x.t.firstStep(&x.w, func(s step) bool {
-		return s.kind == StepSignal && s.name == name && s.detail == x.ID && x.ID != 0
-	})
-	if x.exists || x.cameBeforeRestart(name) {
-		x.res.Deduplicated = true
-		return
-	}
-	job := t.host.JobInfo(x.currentJob())
-	if !x.w.canGoOn() || job.HasFinalEnd && !job.LetterLive {
-		x.refuse(WorkflowHasEnded, TextWorkflowEnded)
-		return
-	}
-
-	x.step = step{name: name, detail: x.ID, kind: StepSignal, state: StepWaiting, at: Forever}
-	if x.hasRule(feature.SignalLimits) {
-		x.step.at = t.host.Now()
-	}
-	at, wait, isTaken := x.t.firstStep(&x.w, func(s step) bool { return s.takes(&x.step) && s.at > t.host.Now() })
-	var listeners []numberedStep
-	if isTaken {
-		x.w.taken++
-	} else {
-		listeners = t.listeners(&x.w, &x.step)
-	}
-	if !x.admitsSignal(isTaken, isTaken || len(listeners) > 0) {
-		return
-	}
-	x.addStep(StepWaiting)
-	if job.LetterLive {
-		t.setWorkflowState(&x.w, WorkflowDead) // it may have had no row
-	}
-	if isTaken {
-		x.take(at, &wait, x.index, &x.step)
-		t.wake(&x.w, at)
-	}
-	t.notify(&x.w, listeners)
-}
-
-// admitsSignal reports whether the op's signal may be stored. Otherwise it
-// refuses.
-func (x *workflowOp) admitsSignal(isTaken, isAwaited bool) bool {
-	if isAwaited && len(x.Value) <= smallSignalBytes {
-		x.Flags &^= op.WorkflowNoRoom
-	}
-	if !x.hasRule(feature.SignalLimits) || isTaken {
-		return x.admits(1, len(x.Value))
-	}
-	signalsMax, bytesMax := wire.MaxWorkflowSteps, wire.MaxWorkflowBytes
-	if isAwaited { // signals that nobody wants must not keep this one out
-		signalsMax += signalsMax / 16
-		bytesMax += bytesMax / 16
-	}
-	if signals, bytes := x.waitingSignals(); signals >= signalsMax || bytes+len(x.Value) > bytesMax {
-		x.refuse(WorkflowAtLimit, textWaitingSignals)
-		return false
-	}
-	return x.hasRoom()
 }

@@ -154,18 +154,20 @@ func (t *tables) Step(job op.Origin, index int) (StepView, bool) {
 		view.Due = max(t.host.LogTimeOf(s.at), 1)
 	}
 
-	switch {
-	case s.kind == StepValue || s.kind == StepSignal:
-		view.ValueRecord, view.Failures = s.record, int(s.number)
+	switch won, hasWinner := s.winner(); {
+	case s.kind == StepValue:
+		view.ValueRecord, view.Failures = s.record, int(s.failures())
+	case s.kind == StepSignal:
+		view.ValueRecord = s.record
 	case s.kind == StepStatus:
-		view.ValueRecord, view.Version = s.record, uint32(s.detail)
-	case s.hasWinner():
-		winner, _ := t.steps.Get(stepRef{w.id, s.number}.key())
+		view.ValueRecord, view.Version = s.record, s.version()
+	case hasWinner:
+		winner, _ := t.steps.Get(stepRef{w.id, won}.key())
 		view.ValueRecord, view.Winner = winner.record, winner.kind
 	case s.kind == StepSet:
 		set, _ := t.sets.Get(ref.key())
 		view.Set = SetView{Spawned: set.spawned, Done: set.done, Failed: set.failed, Marked: set.marked, MarkRecord: set.markRecord}
-		view.Set.Revision, view.Set.Cancelled = uint32(s.number), s.has(stepCancelled)
+		view.Set.Revision, view.Set.Cancelled = s.revision(), s.has(stepCancelled)
 		view.Set.StartOrder, view.Set.CancelOrder = set.startOrder, set.cancelOrder
 		if s.state == StepSpawning && set.marked == 0 && set.markRecord == 0 {
 			view.Set.MarkRecord = s.record // a mark may have made the set
@@ -195,7 +197,7 @@ func (t *tables) StatusRecord(job op.Origin, key string) op.Sequence {
 	return s.record
 }
 
-// ReadySteps returns those in a list of wire.StepNames that can go on.
+// ReadySteps returns the waits in a list of wire.StepNames that can go on.
 func (t *tables) ReadySteps(job op.Origin, list []byte) (ready []string) {
 	w, _ := t.workflow(job)
 	waits, names := t.waitsNamed(&w, list)

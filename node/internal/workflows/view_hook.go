@@ -49,8 +49,8 @@ func (t *tables) NextWaitingHook(after HookID) (HookID, bool) {
 	return hookIDOf(key), ok
 }
 
-// WaitingHooks counts those of a partition's jobs, and tells the first of these
-// jobs. The group exists.
+// WaitingHooks counts the hooks of a partition's jobs that are not published
+// yet, and returns the first of those jobs.
 func (t *tables) WaitingHooks(id op.GroupID, p op.PartitionID) (count int, first op.Sequence) {
 	hook, ok := t.firstUnstoredHook(id, p, sequenceMask)
 	if !ok {

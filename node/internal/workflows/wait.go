@@ -12,9 +12,11 @@ import (
 
 const textNoSuchWait = "the workflow has no wait and no sealed set with one of these names: record each of them first"
 
-// wait applies a wait for a time, a signal, or the first of several things.
-// Unless it chooses, one that exists need not look for its signal: it would
-// have taken one that came in time.
+// wait applies a wait for a time, for a signal, or for the first of several
+// rivals. It ends the wait or suspends the job.
+//
+// A plain wait takes a signal as that arrives, so its repeat only checks the
+// deadline. A wait that chooses looks at its rivals in each repeat.
 func (x *workflowOp) wait(kind StepKind) {
 	if !x.begin(kind) {
 		return
@@ -42,7 +44,7 @@ func (x *workflowOp) wait(kind StepKind) {
 	}
 
 	switch {
-	case x.step.state != StepWaiting:
+	case x.step.state != StepWaiting: // addWait has found its signal
 	case x.step.has(stepChooses) && x.choose(&among):
 	case x.step.at > x.t.host.Now():
 		x.suspend()
@@ -60,7 +62,7 @@ func (x *workflowOp) wait(kind StepKind) {
 func (x *workflowOp) addWait() bool {
 	s := &x.step
 	if s.kind == StepWait {
-		s.detail = HashName(x.Signal)
+		s.setAwaitedName(HashName(x.Signal))
 	}
 	if x.Millis != op.NoTimeout || s.kind == StepTime {
 		// Log time is rounded down, so a whole wait needs one millisecond more.
@@ -75,7 +77,7 @@ func (x *workflowOp) addWait() bool {
 		return false
 	}
 	if hasCome {
-		x.w.taken++
+		x.w.uncounted++
 	}
 	x.movePlace(placeEnd, x.index)
 	x.addStep(StepWaiting)
@@ -87,11 +89,12 @@ func (x *workflowOp) addWait() bool {
 
 // takes reports whether s is an open wait that takes a signal as it comes.
 func (s *step) takes(signal *step) bool {
-	return s.kind == StepWait && s.state < StepDone && !s.has(stepChooses) && signal.isUntakenSignal() && s.detail == signal.name
+	return s.kind == StepWait && s.state < StepDone && !s.has(stepChooses) && signal.isUntakenSignal() && s.awaitedName() == signal.name
 }
 
 func (x *workflowOp) take(waitAt uint16, wait *step, signalAt uint16, signal *step) {
-	wait.number = signalAt
+	assert(signal.isUntakenSignal(), "M33.10")
+	wait.setWinner(signalAt)
 	x.finishStep(waitAt, wait, StepDone)
 	x.finishStep(signalAt, signal, StepDone)
 }
@@ -103,19 +106,21 @@ type rivals struct{ sets, signals []uint64 }
 // list. Another name with that bit only wakes the job in vain.
 func nameBit(name uint64) uint64 { return 1 << (name % 64) }
 
-// findRivals reads those of a StepFirst from the op, or refuses.
+// findRivals reads the rivals of a StepFirst from the op. It refuses if one of
+// them is a set that is not sealed.
 func (x *workflowOp) findRivals(r *rivals) bool {
-	x.step.detail = 0
+	var bits uint64
 	for text, isSignal := range wire.StepNames(x.Value) {
 		x.t.work.Visit(1)
 		name := HashName(text)
-		x.step.detail |= nameBit(name)
+		bits |= nameBit(name)
 		if isSignal {
 			r.signals = append(r.signals, name)
 		} else if !slices.Contains(r.sets, name) {
 			r.sets = append(r.sets, name)
 		}
 	}
+	x.step.setRivals(bits)
 	if len(x.t.stepsWhere(&x.w, r.hasSet)) < len(r.sets) {
 		x.res.refuse(wire.CodeMalformedPayload, textSetNotSealed)
 		return false
@@ -135,7 +140,7 @@ func (r *rivals) hasSignal(s step) bool {
 // signal to the worker. It returns false if none came before the deadline.
 func (x *workflowOp) choose(among *rivals) bool {
 	if x.step.kind == StepWait {
-		among.signals = []uint64{x.step.detail}
+		among.signals = []uint64{x.step.awaitedName()}
 	}
 	if x.has(op.WorkflowSetAside) {
 		x.setAside(among)
@@ -146,15 +151,15 @@ func (x *workflowOp) choose(among *rivals) bool {
 		x.step.marks &^= stepNotified
 		x.t.putStep(&x.w, x.index, x.step)
 	case winner.kind == StepSet:
-		x.step.number = winner.index
+		x.step.setWinner(winner.index)
 		x.finishStep(x.index, &x.step, StepDone)
-	case x.has(op.WorkflowCheck) && x.Index != offerOf(winner.index):
+	case x.has(op.WorkflowCheck) && x.offer() != offerOf(winner.index):
 		// If the worker dies now, the next run must come back to this wait.
 		x.step.marks |= stepNotified
 		x.t.putStep(&x.w, x.index, x.step)
 		x.res.Workflow.Offer = offerOf(winner.index)
 	default:
-		x.w.taken++
+		x.w.uncounted++
 		x.t.put(&x.w)
 		x.take(x.index, &x.step, winner.index, &winner.step)
 	}
@@ -164,20 +169,22 @@ func (x *workflowOp) choose(among *rivals) bool {
 // offerOf returns the number under which a signal is offered. 0 is none.
 func offerOf(index uint16) uint32 { return uint32(index) + 1 }
 
-// setAside marks the signal of the op's offer.
+// setAside marks the offered signal as one that the worker could not convert.
+// It stays untaken, and operators can see why.
 func (x *workflowOp) setAside(among *rivals) {
 	for _, s := range x.t.stepsWhere(&x.w, among.hasSignal) {
-		if offerOf(s.index) == x.Index {
+		if offerOf(s.index) == x.offer() {
 			s.marks |= stepSetAside
 			x.t.putStep(&x.w, s.index, s.step)
 		}
 	}
 }
 
-// earliest returns the rival that came first, and before the deadline. Signals
-// are offered in order, so this run has refused those before the op's offer.
+// earliest returns the rival that came first, if it came before the deadline.
+// It skips the signals before the op's offer: they are offered in order, so
+// this run has refused them already.
 func (x *workflowOp) earliest(among *rivals) (winner numberedStep, found bool) {
-	firstOffer, best := x.Index, x.step.at
+	firstOffer, best := x.offer(), x.step.at
 	if x.has(op.WorkflowSetAside) {
 		firstOffer++
 	}
@@ -185,7 +192,7 @@ func (x *workflowOp) earliest(among *rivals) (winner numberedStep, found bool) {
 		var came Time // it stays 0 for what came under version 6
 		switch {
 		case among.hasSet(s) && x.t.hasSetEnded(&x.w, index):
-			came = Time(s.detail)
+			came = s.childrenEndedAt()
 		case !among.hasSignal(s) || offerOf(index) < firstOffer:
 			continue
 		case s.at != Forever:
@@ -198,30 +205,32 @@ func (x *workflowOp) earliest(among *rivals) (winner numberedStep, found bool) {
 	return winner, found
 }
 
-// listeners returns the open waits that choose, and have yet to hear of a new
-// signal or of the end of a set.
+// listeners returns the open waits that choose and that news may end, unless
+// they are notified already. news is a new signal, or a set that has ended.
 func (t *tables) listeners(w *workflow, news *step) []numberedStep {
 	return t.stepsWhere(w, func(s step) bool {
 		if !s.has(stepChooses) || s.has(stepNotified) || s.state != StepWaiting {
 			return false
 		}
 		if s.kind == StepFirst {
-			return s.detail&nameBit(news.name) != 0
+			return s.mayHaveRival(news.name)
 		}
-		return news.kind == StepSignal && s.detail == news.name
+		return news.kind == StepSignal && s.awaitedName() == news.name
 	})
 }
 
-// notify has the handler repeat some waits. No subqueue is open.
+// notify marks waits as ready to be repeated, and wakes the job if it sleeps
+// for one of them.
 func (t *tables) notify(w *workflow, waits []numberedStep) {
 	for _, s := range waits {
+		assert(s.state == StepWaiting && s.has(stepChooses), "M33.4")
 		s.marks |= stepNotified
 		t.putStep(w, s.index, s.step)
 		t.wake(w, s.index)
 	}
 }
 
-// canGoOn reports whether the repeat of a wait may end it.
+// canGoOn reports whether a wait may end if its handler repeats it now.
 func (t *tables) canGoOn(w *workflow, s *numberedStep) bool {
 	if s.kind == StepSet {
 		return t.hasSetEnded(w, s.index)
@@ -242,7 +251,8 @@ func (t *tables) waitsNamed(w *workflow, list []byte) ([]numberedStep, map[uint6
 	}), names
 }
 
-// suspendForAny suspends the job, unless one of the op's steps can go on.
+// suspendForAny suspends the job until one of several recorded waits can go on.
+// If one can already, the op has no effect.
 func (x *workflowOp) suspendForAny() {
 	if !x.checkReceipt() {
 		return
@@ -280,7 +290,8 @@ func (x *workflowOp) repeatsSuspension() bool {
 	}
 }
 
-// suspend suspends the job for the op's step alone, unless the op holds it.
+// suspend suspends the job for the op's step alone. With WorkflowHold the
+// worker keeps the job, because other calls of its handler are still under way.
 func (x *workflowOp) suspend() {
 	if x.has(op.WorkflowHold) {
 		return
@@ -295,6 +306,7 @@ func (x *workflowOp) suspend() {
 // suspendUntil suspends the job. It is due again at the deadline of a step,
 // unless wake comes first.
 func (x *workflowOp) suspendUntil(index uint16, deadline Time) {
+	assert(deadline > x.t.host.Now(), "M33.4")
 	x.w.waitsFor = index
 	x.movePlace(placeSuspension, index)
 	x.t.put(&x.w)
@@ -303,6 +315,7 @@ func (x *workflowOp) suspendUntil(index uint16, deadline Time) {
 
 // endDelivery voids the op's receipt, and has the job sleep until a deadline.
 func (x *workflowOp) endDelivery(deadline Time) {
+	assert(x.entry.Exists && !x.res.Workflow.Suspended, "M33.4")
 	hasRun := x.Action != op.WorkflowDiverge
 	x.t.host.Suspend(x.Job, deadline, hasRun)
 	x.res.Workflow.Suspended = true
@@ -339,7 +352,8 @@ func (t *tables) WokeAt(job op.Origin) (Time, bool) {
 	return s.at, exists && hasWaited
 }
 
-// awaits reports whether the last suspension of a workflow was for a step.
+// awaits reports whether a step is among those for which a workflow was
+// suspended last.
 func (t *tables) awaits(w *workflow, index uint16) bool {
 	if w.waitsFor == index {
 		return true
@@ -349,7 +363,8 @@ func (t *tables) awaits(w *workflow, index uint16) bool {
 	return next.has(stepAwaited) && s.has(stepAwaited)
 }
 
-// wake makes a workflow due, if it is suspended at a step. No subqueue is open.
+// wake makes a workflow due if it sleeps for a step. The machine must not be in
+// the middle of changing a subqueue.
 func (t *tables) wake(w *workflow, index uint16) {
 	if t.awaits(w, index) {
 		t.makeDue(w)

@@ -5,6 +5,7 @@ package workflows
 
 import (
 	"crypto/sha256"
+	"slices"
 
 	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/node/internal/table"
@@ -67,6 +68,9 @@ func assert(ok bool, invariant string) {
 //  6. Each note belongs to a workflow, and each told id to a child.
 //  7. Each hold belongs to the current job of a living workflow.
 //  8. A place names steps that are not forgotten. No order is given twice.
+//  9. A workflow changes its state only as nextStates allows.
+//  10. A step keeps its kind. A final one never changes, unless it is a status
+//     or an operator has it forgotten.
 type tables struct {
 	front *Table
 	host  Host
@@ -84,7 +88,8 @@ type tables struct {
 	eras      table.Table[era]         // by the last job of a lane before a restore
 	salts     table.Table[saltRow]     // of closed lanes, by the last job with each
 
-	// The agendas have the workflows that a sweep must come to, by agendaKey.
+	// An agenda lists the workflows in some state, in the order in which sweeps
+	// must visit them (agendaKey).
 	urgent table.Table[progress] // cancelling, or being freed
 	dead   table.Table[progress]
 	ended  table.Table[progress]
@@ -92,26 +97,26 @@ type tables struct {
 	expiring table.Table[progress] // the sealed sets with children that expire, by expiryKey
 
 	// These are of version 7.
-	replans table.Table[sequenceRow]  // by laneID.key: where its walk goes on (workflow_keep.go)
+	replans table.Table[sequenceRow]  // by laneID.key: where its walk goes on (keep.go)
 	notes   table.Table[workflowNote] // by the first job
 	toldIDs table.Table[toldID]       // by childRef
 
 	hooks      hookTable
 	stopping   table.Table[progress]   // an agenda
-	kept       table.Table[progress]   // likewise, but no sweep comes to it
+	kept       table.Table[progress]   // an agenda that no sweep visits: the end of a hook moves its workflows on
 	restarts   table.Table[restartRow] // by the first job
-	restarting table.Table[progress]   // likewise: those that still have children from before
+	restarting table.Table[progress]   // by the first job: restarts that still have old children to unlink
 
 	holds table.Table[workflowHold] // by the current job; since version 8
 
-	// These are for history_steps (history_steps.go).
+	// These are for history_steps (history.go).
 	inHistory    table.Table[progress]  // an agenda, with the rows of ended
 	outcomeBytes table.Table[byteCount] // by the first job: of its children's outcomes
 
 	// The rest is derived from the tables.
 
 	closed pairSet           // laneID.key
-	bytes  [2]uint64         // of those that can go on, and of the others
+	bytes  [2]uint64         // of the living and the dead workflows, and of all others
 	shares map[uint32]uint64 // bytes[0] by user
 
 	withSteps    map[laneID]int // how many that can go on have steps
@@ -127,63 +132,6 @@ func newTables(front *Table) *tables {
 	return &tables{front: front, shares: map[uint32]uint64{}, withSteps: map[laneID]int{}, heldIn: map[laneID]int{}}
 }
 
-// lane is a partition of a default group, from its first workflow or child
-// until a reset or its deletion closes it. Sequences and ids are used again
-// after that, so rows name jobs by lane. Sweeps empty a closed lane.
-type lane struct {
-	group     op.GroupID
-	topic     op.TopicID
-	partition op.PartitionID
-	closed    bool
-	serial    uint64 // of the topic
-}
-
-// laneID names a lane. 0 is none.
-type laneID uint32
-
-func (id laneID) key() keyValue { return keyValue{Key: uint64(id)} }
-
-// jobRef names a job. The first job of a workflow also names the workflow.
-type jobRef struct {
-	lane laneID
-	seq  op.Sequence
-}
-
-// stepRef names a step of a workflow.
-type stepRef struct {
-	jobRef
-	step uint16
-}
-
-// childRef names a child in a set.
-type childRef struct {
-	stepRef
-	index uint32
-}
-
-// key packs lane, sequence, step and index into 32, 48, 16 and 32 bits.
-func (r childRef) key() keyValue {
-	return keyValue{uint64(r.lane)<<32 | uint64(r.seq)>>16, uint64(r.seq)<<48 | uint64(r.step)<<32 | uint64(r.index)}
-}
-
-func (r stepRef) key() keyValue { return childRef{stepRef: r}.key() }
-
-func (r jobRef) key() keyValue { return stepRef{jobRef: r}.key() }
-
-// refOf is the inverse of the three methods key.
-func refOf(k keyValue) childRef {
-	job := jobRef{laneID(k.Key >> 32), op.Sequence(k.Key<<16|k.Value>>48) & sequenceMask}
-	return childRef{stepRef{job, uint16(k.Value >> 32)}, uint32(k.Value)}
-}
-
-// nextJob returns the first job of a lane, from one on, that is a key, or 0.
-func nextJob[T table.Row[T]](t *table.Table[T], from jobRef) op.Sequence {
-	if r, ok := t.Ceiling(from.key()); ok && refOf(r.Key).lane == from.lane {
-		return refOf(r.Key).seq
-	}
-	return 0
-}
-
 // WorkflowState says how far a workflow is in its life.
 type WorkflowState uint8
 
@@ -193,11 +141,28 @@ const (
 	WorkflowDead                            // it goes on if its dead letter is redriven
 	WorkflowCancelling                      // sweeps are cancelling its children
 	WorkflowEnded                           // it is kept for keep_finished_ms
-	workflowFreeing
-	workflowStopping  // after WorkflowCancelling: a hook waits for its running children
-	workflowKept      // after WorkflowEnded: a hook may still read its steps
-	workflowInHistory // after WorkflowEnded: history_steps keeps it; since version 8
+	workflowFreeing                         // sweeps are deleting its rows
+	workflowStopping                        // after WorkflowCancelling: a hook waits for its running children
+	workflowKept                            // after WorkflowEnded: a hook may still read its steps
+	workflowInHistory                       // after WorkflowEnded: history_steps keeps it; since version 8
 )
+
+// nextStates has the states that may follow each one. A sweep that only plans
+// its next visit sets the same state again.
+var nextStates = [...][]WorkflowState{
+	WorkflowLiving:     {WorkflowLiving, WorkflowDead, WorkflowCancelling, WorkflowEnded},
+	WorkflowDead:       {WorkflowLiving, WorkflowDead, WorkflowCancelling, WorkflowEnded},
+	WorkflowCancelling: {workflowStopping, WorkflowEnded},
+	workflowStopping:   {WorkflowEnded, workflowFreeing},
+	WorkflowEnded:      {WorkflowEnded, WorkflowCancelling, workflowKept, workflowInHistory, workflowFreeing},
+	workflowKept:       {WorkflowEnded, WorkflowCancelling, workflowFreeing},
+	workflowInHistory:  {workflowInHistory, workflowFreeing},
+	workflowFreeing:    nil,
+}
+
+func (s WorkflowState) mayBecome(next WorkflowState) bool {
+	return slices.Contains(nextStates[s], next)
+}
 
 // workflowRow is what is stored of a workflow.
 type workflowRow struct {
@@ -207,7 +172,7 @@ type workflowRow struct {
 	user       uint32
 	sweepAt    uint32 // in its agenda: seconds of retry time
 	steps      uint16
-	taken      uint16 // of steps, those outside their limit: taken signals, status, patches and forgotten ones
+	uncounted  uint16 // the steps that count for no limit: taken signals, status, patches and forgotten ones
 	waitsFor   uint16 // the step at which it was suspended last, or noStep
 	depth      uint8
 	state      WorkflowState
@@ -226,7 +191,8 @@ const (
 
 func (w workflowRow) canGoOn() bool { return w.state <= WorkflowDead }
 
-// workflow is a copy of a row. tables.put stores it.
+// workflow is a copy of a row, with its id. A change takes effect when put
+// stores it.
 type workflow struct {
 	id jobRef
 	workflowRow
@@ -238,61 +204,20 @@ func (w *workflow) agendaKey() keyValue {
 	return keyValue{uint64(w.sweepAt)<<32 | uint64(w.id.lane), uint64(w.id.seq)}
 }
 
-// progress is the child with which the cancel of a workflow, or the expiry of
-// a set, goes on. For an ended workflow, see endedNow.
+// progress is a row of an agenda. It names the child with which the cancel of a
+// workflow, or the expiry of a set, goes on.
 type progress struct {
 	index uint32
 	step  uint16
 }
 
+// endedAt and endTime let the agendas of ended workflows keep the time of the
+// end in those bytes. It is in the unit of sweepAt, or 0 if it is not known.
+func endedAt(seconds uint32) progress { return progress{index: seconds} }
+
+func (p progress) endTime() uint32 { return p.index }
+
 type sequenceRow struct{ seq op.Sequence }
-
-func (t *tables) lane(id laneID) lane {
-	l, _ := t.lanes.Get(id.key())
-	return l
-}
-
-// jobRef names a job by its lane, which is 0 if its partition has no open one.
-func (t *tables) jobRef(job op.Origin) jobRef {
-	if job.Sequence > sequenceMask { // a client may have made it up
-		return jobRef{}
-	}
-	return jobRef{t.front.laneOf(job.Group, job.Partition), job.Sequence}
-}
-
-// origin is the inverse of jobRef. It returns false unless the lane is open.
-func (t *tables) origin(job jobRef) (op.Origin, bool) {
-	l, exists := t.lanes.Get(job.lane.key())
-	if !exists || l.closed {
-		return op.Origin{}, false
-	}
-	return op.Origin{Group: l.group, Partition: l.partition, Sequence: job.seq}, true
-}
-
-// ensureLane is jobRef for a job that is about to get a row.
-func (t *tables) ensureLane(job op.Origin) jobRef {
-	id := t.front.laneOf(job.Group, job.Partition)
-	if id == 0 {
-		topic := t.host.GroupInfo(job.Group).Topic
-		id = laneID(t.lanes.LastKey().Key + 1)
-		t.lanes.Set(id.key(), lane{group: job.Group, topic: topic, partition: job.Partition, serial: t.host.TopicInfo(topic).Serial})
-		t.front.open[partitionKey(job.Group, job.Partition)] = id
-	}
-	return jobRef{id, job.Sequence}
-}
-
-// CloseLane follows the reset or the deletion of a partition's group. It takes
-// constant time, and leaves the lane's rows to sweeps.
-func (t *tables) CloseLane(g op.GroupID, p op.PartitionID) {
-	if id := t.front.laneOf(g, p); id != 0 {
-		t.keepLaneSalts(id)
-		l := t.lane(id)
-		l.closed = true
-		t.lanes.Set(id.key(), l)
-		t.closed.Add(id.key())
-		delete(t.front.open, partitionKey(g, p))
-	}
-}
 
 // find returns the workflow whose first or current job is given.
 func (t *tables) find(job jobRef) (workflow, bool) {
@@ -307,8 +232,8 @@ func (t *tables) find(job jobRef) (workflow, bool) {
 // neither the first nor the current one of its workflow. Apply depends on it.
 const successorsMax = 16
 
-// workflowOfAnyJob is find, also for the jobs between the first and the current
-// one while their ends are known.
+// workflowOfAnyJob returns the workflow of any job that has run it. find knows
+// only the first and the current one, so this follows the chain of redrives.
 func (t *tables) workflowOfAnyJob(job op.Origin) (workflow, bool) {
 	if !t.front.HasLane(job.Group, job.Partition) {
 		return workflow{}, false
@@ -328,7 +253,8 @@ func (t *tables) IsWorkflowID(job op.Origin) bool {
 	return ok
 }
 
-// findOrNew is find, or else a workflow without steps that is not stored yet.
+// findOrNew returns the workflow of a job. If it has none, it returns a new one
+// without steps, which is not stored yet.
 func (t *tables) findOrNew(job jobRef) workflow {
 	w, ok := t.find(job)
 	if !ok {
@@ -342,6 +268,7 @@ func (t *tables) findOrNew(job jobRef) workflow {
 }
 
 func (t *tables) put(w *workflow) {
+	assert(w.id.lane != 0 && w.current >= w.id.seq, "M33.1")
 	if old, ok := t.workflows.Get(w.id.key()); ok {
 		t.count(&workflow{w.id, old}, -1)
 	}
@@ -351,6 +278,7 @@ func (t *tables) put(w *workflow) {
 
 // remove removes a stored workflow that has no steps left.
 func (t *tables) remove(w *workflow) {
+	assert(w.steps == 0 || w.state == workflowFreeing, "M33.2")
 	t.leaveAgenda(w)
 	t.count(w, -1)
 	t.notes.Delete(w.id.key())
@@ -363,7 +291,8 @@ func (t *tables) remove(w *workflow) {
 	t.workflows.Delete(w.id.key())
 }
 
-// count adds a workflow to what is derived, or with times -1 subtracts it.
+// count adds a workflow to the derived counts and indexes. With times -1 it
+// subtracts the workflow.
 func (t *tables) count(w *workflow, times int) {
 	bytes := uint64(times * (workflowSize + int(w.steps)*stepSize + int(w.children)*childSize))
 	if w.state == workflowInHistory {
@@ -388,7 +317,7 @@ func (t *tables) count(w *workflow, times int) {
 	t.indexName(w, times)
 }
 
-// agenda returns that of a state other than WorkflowLiving.
+// agenda returns the agenda of a state. WorkflowLiving has none.
 func (t *tables) agenda(state WorkflowState) *table.Table[progress] {
 	switch state {
 	case WorkflowDead:
@@ -412,7 +341,8 @@ func (t *tables) leaveAgenda(w *workflow) {
 }
 
 // deadCheckMillis is how often a sweep checks that a dead workflow still has
-// its dead letter. Letters go in too many ways for each of them to tell.
+// its dead letter. Polling is simpler than a call from each of the many ways in
+// which a letter can be removed.
 const deadCheckMillis = 300_000
 
 // sweepTime returns the first whole second of retry time after a wait.
@@ -422,6 +352,7 @@ func (t *tables) sweepTime(wait op.LogMillis) uint32 {
 
 // setWorkflowState stores a workflow with a state, and plans its next sweep.
 func (t *tables) setWorkflowState(w *workflow, state WorkflowState) {
+	assert(w.state.mayBecome(state), "M33.9")
 	t.leaveAgenda(w)
 	w.state, w.sweepAt = state, 0
 	if job, isOpen := t.origin(w.id); isOpen && (state == WorkflowDead || state == WorkflowEnded) {
@@ -449,7 +380,8 @@ func (t *tables) NextInWorkflow(from op.Origin) op.Sequence {
 	return lowest(lowest(t.nextChild(job), t.hooks.nextJob(job)), lowest(nextJob(&t.workflows, job), nextJob(&t.firstJobs, job)))
 }
 
-// EndJob follows the end of a job that may be a workflow or a child.
+// EndJob tells the tables that a job has ended. The job may be a hook, a child
+// and a workflow at once.
 func (t *tables) EndJob(ended op.Origin, state wire.JobState, reason wire.JobReason) {
 	job := t.jobRef(ended)
 	t.work.Visit(1)
@@ -458,19 +390,21 @@ func (t *tables) EndJob(ended op.Origin, state wire.JobState, reason wire.JobRea
 		t.endChild(as, state, reason)
 	}
 	if w, ok := t.find(job); ok {
+		assert(w.state == WorkflowLiving && w.job() == job, "M33.1")
 		t.endWorkflow(&w, state)
 	}
 }
 
-// endWorkflow follows the end of a workflow's job.
+// endWorkflow moves a workflow to the state that follows the end of its job.
 func (t *tables) endWorkflow(w *workflow, how wire.JobState) {
+	assert(w.canGoOn(), "M33.9")
 	t.restarting.Delete(w.id.key())
 	t.endHold(w)
 	cancelled := how == wire.JobCancelled || t.hasFlag(w, flagInCancelledTree)
 	switch {
-	case how == wire.JobDead:
+	case how == wire.JobDead: // a redrive may continue it, so its children go on too
 		t.setWorkflowState(w, WorkflowDead)
-	case !t.hasBegun(w):
+	case !t.hasBegun(w): // a plain job, whose row only tracked its redrives
 		t.remove(w)
 	case cancelled && w.children > 0:
 		t.setWorkflowState(w, WorkflowCancelling)
@@ -480,19 +414,22 @@ func (t *tables) endWorkflow(w *workflow, how wire.JobState) {
 	}
 }
 
-// redrivenMax bounds the redriven jobs beyond which one without steps gets a
-// new workflow id. Apply depends on it.
+// redrivenMax bounds the redriven jobs that are tracked. Beyond it, a redriven
+// job without steps gets a new workflow id. Apply depends on it.
 const redrivenMax = 1 << 17
 
-// Redrive makes the successor of a dead job take its place, as a
-// workflow and as a child. A job that failed in its first step has saved
-// nothing, but must keep its id too: that is the step's idempotency key.
+// Redrive lets the successor of a dead job take its place, as a workflow and as
+// a child. name is the HashName of the dead job's name, or 0.
+//
+// A job that failed in its first step has saved nothing. It must keep its id
+// all the same, because the id is that step's idempotency key.
 func (t *tables) Redrive(dead op.Origin, successor op.Sequence, name uint64) {
 	job := t.ensureLane(dead)
 	w := t.findOrNew(job)
 	// A cancel finds a child by its row, and the quota has bounded children.
 	hasRoom := t.firstJobs.Len() < redrivenMax || w.depth > 0 && t.cancelsWholeTrees()
 	if w.state == WorkflowDead || w.state == WorkflowLiving && hasRoom {
+		assert(w.job() == job && successor > job.seq, "M33.1")
 		t.firstJobs.Delete(job.key())
 		w.current, w.waitsFor = successor, noStep
 		t.firstJobs.Set(w.job().key(), sequenceRow{w.id.seq})
@@ -505,150 +442,13 @@ func (t *tables) Redrive(dead op.Origin, successor op.Sequence, name uint64) {
 	}
 }
 
-// sweepRowsMax bounds the rows that one sweep handles. Apply depends on it.
-const sweepRowsMax = 512
-
-// sweep applies a WorkflowSweep, and returns how many rows it has handled.
-func (t *tables) sweep(early bool) (rows uint64) {
-	for rows < sweepRowsMax && t.sweepRow(early) {
-		rows++
-	}
-	t.work.Visit(jobVisits * int(rows))
-	return rows
-}
-
-// sweepRow does the most urgent piece of work, and reports whether there was
-// one.
-func (t *tables) sweepRow(early bool) bool {
-	switch {
-	case t.urgent.Len() > 0:
-		if w, at := t.firstOn(&t.urgent); w.state == WorkflowCancelling {
-			t.cancelNextChild(&w, at)
-		} else {
-			t.freeRow(&w)
-		}
-	case t.closed.Len() > 0:
-		t.sweepLane(laneID(t.closed.First().Key))
-	case t.restarting.Len() > 0:
-		r, _ := t.restarting.Ceiling(keyValue{})
-		w, _ := t.find(refOf(r.Key).jobRef)
-		t.continueRestart(&w)
-	case firstDue(&t.stopping) <= t.host.Now():
-		w, at := t.firstOn(&t.stopping)
-		t.watchNextChild(&w, at)
-	case firstDue(&t.expiring) <= t.host.Now():
-		t.expireNextChild()
-	case firstDue(&t.dead) <= t.host.Now():
-		w, _ := t.firstOn(&t.dead)
-		job, _ := t.origin(w.job())
-		if t.host.JobInfo(job).LetterLive {
-			t.setWorkflowState(&w, WorkflowDead)
-		} else {
-			t.endWorkflow(&w, wire.JobForgotten)
-		}
-	case t.replans.Len() > 0:
-		t.replanNext()
-	case t.historyIsDue() <= t.host.Now() || early && t.inHistory.Len() > 0: // these give way before any other
-		w, _ := t.firstOn(&t.inHistory)
-		t.setWorkflowState(&w, workflowFreeing)
-	case firstDue(&t.ended) <= t.host.Now() || early && t.ended.Len() > 0:
-		w, ended := t.firstOn(&t.ended)
-		if t.hooks.byWorkflow[w.id] > 0 {
-			t.setWorkflowState(&w, workflowKept)
-		} else if !early && t.isNeededForCancel(&w) {
-			t.setWorkflowState(&w, WorkflowEnded)
-		} else if early {
-			t.setWorkflowState(&w, workflowFreeing)
-		} else {
-			t.moveToHistory(&w, ended)
-		}
-	default:
-		return false
-	}
-	return true
-}
-
-// firstDue returns when the first workflow of an agenda is due, or never.
-func firstDue(agenda *table.Table[progress]) Time {
-	if r, ok := agenda.Ceiling(keyValue{}); ok {
-		return Time(r.Key.Key>>32) * 1000
-	}
-	return never
-}
-
-// firstOn returns the first workflow of an agenda that is not empty.
-func (t *tables) firstOn(agenda *table.Table[progress]) (workflow, progress) {
-	r, _ := agenda.Ceiling(keyValue{})
-	w, _ := t.find(jobRef{laneID(r.Key.Key), op.Sequence(r.Key.Value)})
-	return w, r.Value
-}
-
-// sweepLane ends one child or workflow of a closed lane, or removes the lane.
-func (t *tables) sweepLane(id laneID) {
-	if t.removeHookOfLane(id) {
-		return
-	}
-	if seq := t.nextChild(jobRef{lane: id}); seq != 0 {
-		t.loseChild(jobRef{id, seq})
-		return
-	}
-	if seq := nextJob(&t.eras, jobRef{lane: id}); seq != 0 {
-		t.eras.Delete(jobRef{id, seq}.key())
-		return
-	}
-	if seq := nextJob(&t.salts, jobRef{lane: id}); seq != 0 {
-		t.salts.Delete(jobRef{id, seq}.key())
-		return
-	}
-	switch w, ok := t.find(jobRef{id, nextJob(&t.workflows, jobRef{lane: id})}); {
-	case !ok:
-		t.lanes.Delete(id.key())
-		t.closed.Remove(id.key())
-		delete(t.withSteps, id)
-	case w.canGoOn():
-		t.endWorkflow(&w, wire.JobCancelled)
-	default:
-		t.setWorkflowState(&w, workflowFreeing)
-	}
-}
-
-// freeRow frees a child of a workflow, or else a step, or else the workflow.
-func (t *tables) freeRow(w *workflow) {
-	if r, ok := t.children.Ceiling(w.id.key()); ok && refOf(r.Key).jobRef == w.id {
-		t.freeChild(r.Key, r.Value)
-		return
-	}
-	if r, ok := t.steps.Ceiling(w.id.key()); ok && refOf(r.Key).jobRef == w.id {
-		t.freeStep(r.Key, r.Value)
-		return
-	}
-	t.remove(w)
-}
-
-func (t *tables) freeChild(key keyValue, c child) {
-	t.unlink(c.job())
-	t.releaseValue(refOf(key).lane, c.record)
-	t.toldIDs.Delete(key)
-	t.children.Delete(key)
-}
-
-// freeStep frees a step that has no children left.
-func (t *tables) freeStep(key keyValue, s step) {
-	ref := refOf(key).stepRef
-	set, _ := t.sets.Get(key)
-	t.releaseValue(ref.lane, set.markRecord)
-	t.releaseValue(ref.lane, s.record)
-	t.expiring.Delete(set.expiryKey(ref))
-	t.sets.Delete(key)
-	t.steps.Delete(key)
-}
-
 // This section tracks which records of op.StepsPartition are still needed.
 
 // valuesKey tells a topic from a deleted one with its id.
 func valuesKey(id op.TopicID, serial uint64) uint64 { return serial<<16 | uint64(id) }
 
-// appendValue gives the op a record in the topic of an open lane.
+// appendValue stores a value in the steps partition of an open lane's topic,
+// and keeps the record from retention.
 func (t *tables) appendValue(id laneID, timestamp uint64, value []byte) op.Sequence {
 	l := t.lane(id)
 	seq := t.host.AppendValue(l.topic, timestamp, value)
@@ -662,13 +462,15 @@ func (t *tables) appendValue(id laneID, timestamp uint64, value []byte) op.Seque
 	return seq
 }
 
-// releaseValue leaves a record to retention. seq may be 0.
+// releaseValue lets retention remove a record, by cutting it out of its range.
+// seq may be 0 for none.
 func (t *tables) releaseValue(id laneID, seq op.Sequence) {
 	if seq == 0 {
 		return
 	}
 	l := t.lane(id)
-	r, _ := t.values.Ceiling(keyValue{valuesKey(l.topic, l.serial), uint64(seq)})
+	r, ok := t.values.Ceiling(keyValue{valuesKey(l.topic, l.serial), uint64(seq)})
+	assert(ok && r.Key.Key == valuesKey(l.topic, l.serial) && r.Value.seq <= seq, "M33.5")
 	if r.Value.seq < seq {
 		t.values.Set(keyValue{r.Key.Key, uint64(seq - 1)}, r.Value)
 	}

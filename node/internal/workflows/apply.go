@@ -1,0 +1,481 @@
+package workflows
+
+// This file applies the ops of workers: it checks their receipts and limits,
+// and stores values, status and signals.
+
+import (
+	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// Refusals of a WorkflowChange.
+const (
+	TextWorkflowSteps    = "a workflow has at most 1024 steps, sets and waiting signals: hand the rest over to a new job"
+	TextWorkflowBytes    = "a workflow has at most 4 MiB of values in its steps and signals: store large ones elsewhere"
+	TextWorkflowChildren = "a workflow has at most 10000000 children: let each child do more, or have children of its own"
+	TextWorkflowDepth    = "a workflow has at most 16 levels of children: publish this job in a step instead"
+	TextWorkflowRoom     = "the broker has no room for more workflow state: workflows_max_bytes, or this user's share of it, is used up"
+	TextWorkflowEnded    = "the job has ended, and takes no signal"
+	TextWorkflowNoJob    = "the queue has no such job"
+	TextWorkflowGroup    = "only the default group of a queue has workflows"
+
+	textLargeWorkflowBytes = "a workflow has at most 8 MiB of values in its steps and taken signals: store large ones elsewhere"
+	textRestartableSteps   = "a workflow has at most 1024 steps, sets and waits: call restart before that, and the job begins anew without them"
+	textWaitingSignals     = "a workflow has at most 1024 waiting signals, with 4 MiB of values: send this one when it has taken some"
+	textStatusKeys         = "a workflow has at most 256 keys in its status: use fewer, and overwrite them"
+	textWorkflowDisk       = "the broker has no room for more workflow state: a disk is nearly full"
+	textStepKind           = "the workflow has a step of another kind with this name: give each step its own name"
+)
+
+// workflowOp is a WorkflowChange while it is applied. Its methods check all
+// that may refuse it before they change anything (M1).
+type workflowOp struct {
+	op.WorkflowChange
+	t     *tables
+	res   Result
+	entry Entry    // of the receipt, if checkReceipt has accepted one
+	w     workflow // not stored until it has a step
+
+	// The step that the op names. Without exists, it is the one to add.
+	index  uint16
+	step   step
+	exists bool
+}
+
+// The Index of a change is a number of children, except where one of these
+// reads it.
+
+func (x *workflowOp) statusVersion() uint32  { return x.Index }
+func (x *workflowOp) caughtRevision() uint32 { return x.Index }
+func (x *workflowOp) offer() uint32          { return x.Index }
+func (x *workflowOp) signalIDMillis() uint32 { return x.Index }
+
+// Apply applies a Workflow op, or a Publish that spawns a child or stores a
+// hook. c is the op's change.
+func (t *tables) Apply(o *op.Op, c op.WorkflowChange) Result {
+	x := workflowOp{WorkflowChange: c, t: t}
+	switch x.Action {
+	case op.WorkflowSweep:
+		return Result{Count: t.sweep(x.has(op.WorkflowEarly))}
+	case op.WorkflowRestore:
+		t.setStamp(&c)
+		return Result{}
+	case op.WorkflowHook:
+		return t.startHook(o, &c)
+	}
+	if !x.findWorkflow() {
+		return x.res
+	}
+	switch x.Action {
+	case op.WorkflowSave:
+		x.save()
+	case op.WorkflowSpawn:
+		x.spawn(o)
+	case op.WorkflowMark:
+		x.mark()
+	case op.WorkflowWaitSet:
+		x.waitForSet()
+	case op.WorkflowWaitTime:
+		x.wait(StepTime)
+	case op.WorkflowWaitSignal:
+		x.wait(StepWait)
+	case op.WorkflowSignal:
+		x.signal()
+	case op.WorkflowSkipFailed:
+		x.skipFailed()
+	case op.WorkflowBegin:
+		x.noteStepBegan()
+	case op.WorkflowRestart, op.WorkflowRestartForSignals:
+		x.prepareRestart()
+	case op.WorkflowFail:
+		x.fail()
+	case op.WorkflowCatch:
+		x.catch()
+	case op.WorkflowGiveUp:
+		x.giveUp()
+	case op.WorkflowCancel:
+		x.cancelChild()
+	case op.WorkflowStatus:
+		x.setStatus()
+	case op.WorkflowWaitFirst:
+		x.wait(StepFirst)
+	case op.WorkflowSuspend:
+		x.suspendForAny()
+	case op.WorkflowForget:
+		x.forget()
+	case op.WorkflowPatch:
+		x.patch()
+	case op.WorkflowDiverge:
+		x.diverge()
+	case op.WorkflowProceed:
+		x.proceed()
+	case op.WorkflowWake:
+		x.wakeEarly()
+	}
+	if x.res.Code == wire.CodeOK {
+		x.res.Workflow.Step, x.res.Workflow.State = int(x.index), x.t.stateOf(x.ref(), &x.step)
+		x.res.Workflow.Order = x.orderOfCall()
+	}
+	return x.res
+}
+
+// Signal gives a job the signal of a Publish with a name.
+func (t *tables) Signal(c op.WorkflowChange) Result {
+	x := workflowOp{WorkflowChange: c, t: t}
+	if x.findWorkflow() {
+		x.signal()
+	}
+	return x.res
+}
+
+func (x *workflowOp) has(flag uint8) bool { return x.Flags&flag != 0 }
+
+func (x *workflowOp) ref() stepRef { return stepRef{x.w.id, x.index} }
+
+func (x *workflowOp) refuse(why WorkflowRefusal, text string) {
+	code := wire.CodeUnknownDelivery
+	if why == WorkflowAtLimit || why == WorkflowLacksRoom {
+		code = wire.CodeQuotaExceeded
+	}
+	x.res.refuse(code, text)
+	x.res.Workflow.Refusal = why
+}
+
+// findWorkflow sets w, or refuses.
+func (x *workflowOp) findWorkflow() bool {
+	g := x.t.host.GroupInfo(x.Job.Group)
+	switch job := x.Job; {
+	case uint16(job.Partition) >= g.Partitions, job.Sequence == 0 || job.Sequence > x.t.host.LastSeq(g.Topic, job.Partition):
+		x.refuse(WorkflowUnknownJob, TextWorkflowNoJob)
+		return false
+	case !g.HasWorkflows:
+		x.res.refuse(wire.CodeMalformedPayload, TextWorkflowGroup)
+		return false
+	}
+	x.w = x.t.findOrNew(x.t.jobRef(x.Job))
+	x.t.work.Visit(1 + int(x.w.steps)/entriesPerVisit)
+	return true
+}
+
+// begin checks the receipt of a worker's op, and finds its step or prepares a
+// new one. It returns false if the op is refused or is a repeat.
+func (x *workflowOp) begin(kind StepKind) bool {
+	name := HashName(x.Name)
+	if kind == StepStatus || kind == StepPatch {
+		x.index, x.step, x.exists = x.t.rowNamed(&x.w, kind, name)
+	} else {
+		x.index, x.step, x.exists = x.t.stepNamed(&x.w, name)
+	}
+	if !x.exists {
+		x.step = newStep(kind, name)
+	}
+	if !x.checkReceipt() {
+		return false
+	}
+	if x.step.kind != kind {
+		x.res.refuse(wire.CodeMalformedPayload, textStepKind)
+		return false
+	}
+	return true
+}
+
+// checkReceipt verifies that the op's delivery still holds the job, and sets
+// x.entry. It returns false if the op is refused or is a repeat.
+func (x *workflowOp) checkReceipt() bool {
+	switch e := x.t.host.Entry(x.Job); {
+	case !e.Exists:
+		x.res.refuse(wire.CodeUnknownDelivery, TextReceiptSettled)
+	case e.Delivery != x.Delivery:
+		x.res.refuse(wire.CodeUnknownDelivery, TextReceiptStale)
+	case e.WasSuspended && x.repeatsSuspension(): // the first answer was lost
+		x.res.Workflow.Suspended, x.res.Deduplicated = true, true
+	case e.WasSuspended:
+		x.res.refuse(wire.CodeUnknownDelivery, TextReceiptSuspended)
+	case !e.IsOut && !e.HasExpired: // an expired lease is still good, until the job is leased again
+		x.res.refuse(wire.CodeUnknownDelivery, TextReceiptEnded)
+	case !e.IsOut && x.Checked && !x.w.replay.has(replayChecked): // the next lease may be planned for a worker that cannot check
+		x.res.refuse(wire.CodeUnknownDelivery, TextReceiptEnded)
+	default:
+		assert(x.w.state == WorkflowLiving && x.w.current == x.Job.Sequence, "M33.1")
+		x.entry = e
+		if x.Checked { // it is stored with whatever the op records
+			x.w.replay.marks |= replayChecked
+		}
+		x.res.Cancelled = e.IsCancelled
+	}
+	return x.entry.Exists
+}
+
+// requireNewerWorker hides a stored workflow from workers of 0.5.0, which would
+// misread what the op records. Call mayRequireNewerWorker first.
+func (x *workflowOp) requireNewerWorker() { x.t.addFlag(&x.w, flagNeedsNewerWorker) }
+
+// mayRequireNewerWorker refuses if the lease has expired: the leader may have
+// planned the job's next lease already, for any worker.
+func (x *workflowOp) mayRequireNewerWorker() bool {
+	if !x.entry.IsOut && !x.t.hasFlag(&x.w, flagNeedsNewerWorker) {
+		x.res.refuse(wire.CodeUnknownDelivery, TextReceiptEnded)
+		return false
+	}
+	return true
+}
+
+// hasRule reports whether the log has a rule of package feature.
+func (x *workflowOp) hasRule(rule uint8) bool { return x.t.host.Version() >= rule }
+
+// waitingSignals counts the signals that no wait has taken.
+func (x *workflowOp) waitingSignals() (signals, bytes int) {
+	for _, s := range x.t.stepsOf(&x.w) {
+		if s.isUntakenSignal() {
+			signals++
+			bytes += int(s.bytes())
+		}
+	}
+	return signals, bytes
+}
+
+// admits reports whether the workflow may grow by so many steps and bytes of
+// values. If not, it refuses the op.
+func (x *workflowOp) admits(steps, bytes int) bool {
+	steps += int(x.w.steps - x.w.uncounted)
+	bytes += int(x.w.valueBytes)
+	bytesMax, textBytes, textSteps := wire.MaxWorkflowBytes, TextWorkflowBytes, TextWorkflowSteps
+	if x.hasRule(feature.LargeValues) {
+		bytesMax, textBytes, textSteps = wire.MaxLargeWorkflowBytes, textLargeWorkflowBytes, textRestartableSteps
+	}
+	// Waiting signals have their own limit, so that no sender can kill the job.
+	if x.hasRule(feature.SignalLimits) && (steps > wire.MaxWorkflowSteps || bytes > bytesMax) {
+		signals, signalBytes := x.waitingSignals()
+		steps -= signals
+		bytes -= signalBytes
+	}
+	switch {
+	case steps > wire.MaxWorkflowSteps:
+		x.refuse(WorkflowAtLimit, textSteps)
+	case bytes > bytesMax:
+		x.refuse(WorkflowAtLimit, textBytes)
+	default:
+		return x.hasRoom()
+	}
+	return false
+}
+
+// admitsValue is admits for an op that stores a value. If the step exists, the
+// op only replaces its record, which takes no memory.
+func (x *workflowOp) admitsValue(bytes int) bool {
+	if !x.exists {
+		return x.admits(1, bytes)
+	}
+	if !x.has(op.WorkflowDiskFull) { // the new record does take disk space
+		x.Flags &^= op.WorkflowNoRoom
+	}
+	return x.admits(0, bytes)
+}
+
+// hasRoom reports whether the broker has room for a row. Otherwise it refuses.
+func (x *workflowOp) hasRoom() bool {
+	switch {
+	case x.has(op.WorkflowNoRoom) && x.has(op.WorkflowDiskFull):
+		x.refuse(WorkflowLacksRoom, textWorkflowDisk)
+	case x.has(op.WorkflowNoRoom):
+		x.refuse(WorkflowLacksRoom, TextWorkflowRoom)
+	default:
+		return true
+	}
+	return false
+}
+
+// addStep stores a step that counts as progress, so the job gets its attempts
+// back.
+func (x *workflowOp) addStep(state StepState) {
+	x.storeStep(state)
+	x.resetFailures()
+}
+
+// storeStep stores the op's step with a new record, and the workflow.
+func (x *workflowOp) storeStep(state StepState) {
+	w := &x.w
+	assert(w.canGoOn(), "M33.9")
+	assert(x.exists == (x.index < w.steps), "M33.2")
+	assert(x.step.state < StepDone || x.step.kind == StepStatus, "M33.10")
+	if w.steps == 0 {
+		w.id.lane, w.user = x.t.ensureLane(x.Job).lane, x.User
+	}
+	x.t.setStamp(&x.WorkflowChange)
+	x.step.state = state
+	x.t.releaseValue(w.id.lane, x.step.record)
+	x.step.record = x.t.appendValue(w.id.lane, x.Timestamp, x.Value)
+	switch isCounted := x.step.kind == StepSignal || x.Action == op.WorkflowSave; {
+	case isCounted && x.hasRule(feature.LargeValues):
+		x.step.size = uint16((len(x.Value) + sizeUnit - 1) / sizeUnit)
+		w.valueBytes += x.step.bytes()
+	case isCounted:
+		w.valueBytes += uint32(len(x.Value))
+	}
+	x.t.putStep(w, x.index, x.step)
+	if !x.exists {
+		w.steps++
+	}
+	x.t.put(w)
+	if x.entry.Exists { // a run has recorded more, so new code has got past the failure
+		x.t.removeFlag(w, flagGaveUp)
+	}
+}
+
+// resetFailures gives a job that has made progress all its attempts again.
+func (x *workflowOp) resetFailures() {
+	if x.entry.Exists {
+		x.t.host.ResetFailures(x.Job)
+	}
+}
+
+// currentJob returns the job that runs the op's workflow. An operator or a
+// sender may have named the first job instead.
+func (x *workflowOp) currentJob() op.Origin {
+	return op.Origin{Group: x.Job.Group, Partition: x.Job.Partition, Sequence: x.w.current}
+}
+
+// finishStep makes a step final.
+func (x *workflowOp) finishStep(index uint16, s *step, state StepState) {
+	assert(s.state < StepDone && state >= StepDone, "M33.10")
+	assert(s.kind != StepSet || x.t.hasSetEnded(&x.w, index), "M33.2")
+	s.state, s.at = state, min(s.at, x.t.host.Now())
+	x.t.putStep(&x.w, index, *s)
+}
+
+// noteStepBegan makes a workflow of a job that has begun a step but saved none.
+// It can then be cancelled and retried like any workflow.
+func (x *workflowOp) noteStepBegan() {
+	w := &x.w
+	if !x.checkReceipt() || x.t.hasBegun(w) || !x.admits(0, 0) {
+		return
+	}
+	w.id.lane, w.user = x.t.ensureLane(x.Job).lane, x.User
+	x.t.setStamp(&x.WorkflowChange)
+	x.t.put(w)
+	x.t.addFlag(w, flagStepBegan)
+}
+
+func (x *workflowOp) save() {
+	switch {
+	case !x.begin(StepValue):
+	case x.step.state >= StepDone:
+		x.res.Deduplicated = true
+	case x.admitsValue(len(x.Value)):
+		x.step.at = x.t.host.Now()
+		x.step.order, x.step.durationMillis = x.endCall(placeEnd), x.DurationMillis
+		x.addStep(StepDone)
+	}
+}
+
+// setStatus stores the value of a status key, unless that has a later version
+// already. A replay sets old values again, and must not move the status
+// backwards.
+//
+// A status is no progress: a job that only reports must run out of attempts.
+func (x *workflowOp) setStatus() {
+	switch {
+	case !x.begin(StepStatus):
+	case x.statusVersion() < x.step.version():
+		x.res.Deduplicated = true
+	case x.exists && x.admitsValue(0), !x.exists && x.admitsStatusKey():
+		x.step.setVersion(x.statusVersion())
+		x.step.at = x.t.host.Now()
+		x.storeStep(StepDone)
+	}
+}
+
+// admitsStatusKey finds a row for a new key, or refuses. At the limit it reuses
+// the row of the oldest key that was not set since the last restart. So a job
+// that restarts with ever new keys can live for ever.
+func (x *workflowOp) admitsStatusKey() bool {
+	keys := x.t.stepsWhere(&x.w, func(s step) bool { return s.kind == StepStatus })
+	if len(keys) < wire.MaxStatusKeys {
+		x.w.uncounted++
+		return x.hasRoom()
+	}
+	for _, key := range keys {
+		if key.version() == 0 && (!x.exists || key.record < x.step.record) {
+			x.index, x.step.record, x.exists = key.index, key.record, true
+		}
+	}
+	if !x.exists {
+		x.refuse(WorkflowAtLimit, textStatusKeys)
+		return false
+	}
+	return x.admitsValue(0)
+}
+
+// smallSignalBytes bounds an awaited signal that needs no room. Without that,
+// jobs that wait for signals could use up the quota and never end. Apply
+// depends on it.
+const smallSignalBytes = 1024
+
+// signal stores a signal. An open wait for its name takes it at once. A wait
+// that chooses is only notified, and decides when its handler runs again.
+func (x *workflowOp) signal() {
+	t, name := x.t, HashName(x.Name)
+	if x.w.state == workflowFreeing {
+		x.refuse(WorkflowHasEnded, TextWorkflowEnded)
+		return
+	}
+	// A repeat comes first, because the signal may have let the job end.
+	x.index, x.step, x.exists = x.t.firstStep(&x.w, func(s step) bool {
+		return s.kind == StepSignal && s.name == name && s.senderID() == x.ID && x.ID != 0
+	})
+	if x.exists || x.cameBeforeRestart(name) {
+		x.res.Deduplicated = true
+		return
+	}
+	job := t.host.JobInfo(x.currentJob())
+	if !x.w.canGoOn() || job.HasFinalEnd && !job.LetterLive {
+		x.refuse(WorkflowHasEnded, TextWorkflowEnded)
+		return
+	}
+
+	x.step = newSignal(name, x.ID)
+	if x.hasRule(feature.SignalLimits) { // a race is decided by the time of arrival
+		x.step.at = t.host.Now()
+	}
+	at, wait, isTaken := x.t.firstStep(&x.w, func(s step) bool { return s.takes(&x.step) && s.at > t.host.Now() })
+	var listeners []numberedStep
+	if isTaken {
+		x.w.uncounted++
+	} else {
+		listeners = t.listeners(&x.w, &x.step)
+	}
+	if !x.admitsSignal(isTaken, isTaken || len(listeners) > 0) {
+		return
+	}
+	x.addStep(StepWaiting)
+	if job.LetterLive {
+		t.setWorkflowState(&x.w, WorkflowDead) // if its row is new, that says living
+	}
+	if isTaken {
+		x.take(at, &wait, x.index, &x.step)
+		t.wake(&x.w, at)
+	}
+	t.notify(&x.w, listeners)
+}
+
+// admitsSignal reports whether the op's signal may be stored. Otherwise it
+// refuses.
+func (x *workflowOp) admitsSignal(isTaken, isAwaited bool) bool {
+	if isAwaited && len(x.Value) <= smallSignalBytes {
+		x.Flags &^= op.WorkflowNoRoom
+	}
+	if !x.hasRule(feature.SignalLimits) || isTaken {
+		return x.admits(1, len(x.Value))
+	}
+	signalsMax, bytesMax := wire.MaxWorkflowSteps, wire.MaxWorkflowBytes
+	if isAwaited { // signals that nobody wants must not keep this one out
+		signalsMax += signalsMax / 16
+		bytesMax += bytesMax / 16
+	}
+	if signals, bytes := x.waitingSignals(); signals >= signalsMax || bytes+len(x.Value) > bytesMax {
+		x.refuse(WorkflowAtLimit, textWaitingSignals)
+		return false
+	}
+	return x.hasRoom()
+}

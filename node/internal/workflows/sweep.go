@@ -1,0 +1,153 @@
+package workflows
+
+// This file applies sweeps, which work off the agendas in bounded portions.
+
+import (
+	"github.com/mortarmq/mortarmq/node/internal/table"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// sweepRowsMax bounds the rows that one sweep handles. Apply depends on it.
+const sweepRowsMax = 512
+
+// sweep applies a WorkflowSweep, and returns how many rows it has handled.
+func (t *tables) sweep(early bool) (rows uint64) {
+	for rows < sweepRowsMax && t.sweepRow(early) {
+		rows++
+	}
+	t.work.Visit(jobVisits * int(rows))
+	return rows
+}
+
+// sweepRow does the most urgent piece of work, and reports whether there was
+// any. With early, room is short, and ended workflows are freed before their
+// time.
+func (t *tables) sweepRow(early bool) bool {
+	switch {
+	case t.urgent.Len() > 0:
+		if w, at := t.firstOn(&t.urgent); w.state == WorkflowCancelling {
+			t.cancelNextChild(&w, at)
+		} else {
+			t.freeRow(&w)
+		}
+	case t.closed.Len() > 0:
+		t.sweepLane(laneID(t.closed.First().Key))
+	case t.restarting.Len() > 0:
+		r, _ := t.restarting.Ceiling(keyValue{})
+		w, _ := t.find(refOf(r.Key).jobRef)
+		t.continueRestart(&w)
+	case firstDue(&t.stopping) <= t.host.Now():
+		w, at := t.firstOn(&t.stopping)
+		t.watchNextChild(&w, at)
+	case firstDue(&t.expiring) <= t.host.Now():
+		t.expireNextChild()
+	case firstDue(&t.dead) <= t.host.Now():
+		w, _ := t.firstOn(&t.dead)
+		job, _ := t.origin(w.job())
+		// A dead workflow lasts as long as a redrive is possible.
+		if t.host.JobInfo(job).LetterLive {
+			t.setWorkflowState(&w, WorkflowDead)
+		} else {
+			t.endWorkflow(&w, wire.JobForgotten)
+		}
+	case t.replans.Len() > 0:
+		t.replanNext()
+	case t.historyIsDue() <= t.host.Now() || early && t.inHistory.Len() > 0: // history is freed first
+		w, _ := t.firstOn(&t.inHistory)
+		t.setWorkflowState(&w, workflowFreeing)
+	case firstDue(&t.ended) <= t.host.Now() || early && t.ended.Len() > 0:
+		w, ended := t.firstOn(&t.ended)
+		if t.hooks.byWorkflow[w.id] > 0 { // its hook may still read its steps
+			t.setWorkflowState(&w, workflowKept)
+		} else if !early && t.isNeededForCancel(&w) {
+			t.setWorkflowState(&w, WorkflowEnded)
+		} else if early {
+			t.setWorkflowState(&w, workflowFreeing)
+		} else {
+			t.moveToHistory(&w, ended)
+		}
+	default:
+		return false
+	}
+	return true
+}
+
+// firstDue returns when the first workflow of an agenda is due, or never.
+func firstDue(agenda *table.Table[progress]) Time {
+	if r, ok := agenda.Ceiling(keyValue{}); ok {
+		return Time(r.Key.Key>>32) * 1000
+	}
+	return never
+}
+
+// firstOn returns the first workflow of an agenda that is not empty.
+func (t *tables) firstOn(agenda *table.Table[progress]) (workflow, progress) {
+	r, _ := agenda.Ceiling(keyValue{})
+	w, ok := t.find(jobRef{laneID(r.Key.Key), op.Sequence(r.Key.Value)})
+	assert(ok && w.state != WorkflowLiving && t.agenda(w.state) == agenda, "M33.1")
+	return w, r.Value
+}
+
+// sweepLane ends one child or workflow of a closed lane, or removes the lane.
+func (t *tables) sweepLane(id laneID) {
+	assert(t.lane(id).closed, "M33.1")
+	if t.removeHookOfLane(id) {
+		return
+	}
+	if seq := t.nextChild(jobRef{lane: id}); seq != 0 {
+		t.loseChild(jobRef{id, seq})
+		return
+	}
+	if seq := nextJob(&t.eras, jobRef{lane: id}); seq != 0 {
+		t.eras.Delete(jobRef{id, seq}.key())
+		return
+	}
+	if seq := nextJob(&t.salts, jobRef{lane: id}); seq != 0 {
+		t.salts.Delete(jobRef{id, seq}.key())
+		return
+	}
+	switch w, ok := t.find(jobRef{id, nextJob(&t.workflows, jobRef{lane: id})}); {
+	case !ok:
+		t.lanes.Delete(id.key())
+		t.closed.Remove(id.key())
+		delete(t.withSteps, id)
+	case w.canGoOn():
+		t.endWorkflow(&w, wire.JobCancelled)
+	default:
+		t.setWorkflowState(&w, workflowFreeing)
+	}
+}
+
+// freeRow deletes one row of a workflow: a child, or else a step, or else the
+// workflow's own. In that order no row ever names one that is gone.
+func (t *tables) freeRow(w *workflow) {
+	assert(w.state == workflowFreeing, "M33.2")
+	if r, ok := t.children.Ceiling(w.id.key()); ok && refOf(r.Key).jobRef == w.id {
+		t.freeChild(r.Key, r.Value)
+		return
+	}
+	if r, ok := t.steps.Ceiling(w.id.key()); ok && refOf(r.Key).jobRef == w.id {
+		t.freeStep(r.Key, r.Value)
+		return
+	}
+	t.remove(w)
+}
+
+func (t *tables) freeChild(key keyValue, c child) {
+	t.unlink(c.job())
+	t.releaseValue(refOf(key).lane, c.record)
+	t.toldIDs.Delete(key)
+	t.children.Delete(key)
+}
+
+// freeStep frees a step that has no children left.
+func (t *tables) freeStep(key keyValue, s step) {
+	ref := refOf(key).stepRef
+	set, _ := t.sets.Get(key)
+	t.releaseValue(ref.lane, set.markRecord)
+	t.releaseValue(ref.lane, s.record)
+	t.expiring.Delete(set.expiryKey(ref))
+	t.sets.Delete(key)
+	t.steps.Delete(key)
+}
