@@ -171,3 +171,16 @@ func TestLateRunCannotMark(t *testing.T) {
 	l.must(l.plain(job, op.WorkflowSave, "a"))
 	l.want("checked", l.v.Replays().IsChecked(job), false)
 }
+
+// Goal: a wait that was forgotten under version 7 is not the place afterwards.
+func TestPlaceAfterOldForget(t *testing.T) {
+	l := newWorkflowLogOf(t, op.VersionSeventh)
+	job := l.start(l.add(l.parents))
+	l.must(l.plain(job, op.WorkflowSave, "a"))
+	l.must(l.change(job, op.WorkflowWaitTime, "nap", op.WorkflowChange{Millis: 10}))
+	l.h.LogTime += 20
+	l.must(l.answer(op.KindDeadLetter, l.start(job)))
+	l.must(l.plain(job, op.WorkflowForget, "nap"))
+	l.m.settings.Version = op.VersionEighth
+	l.isAt(job, namedCall{api.CallStep, "a"})
+}

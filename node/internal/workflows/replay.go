@@ -193,7 +193,7 @@ func ownCalls(steps []numberedStep) (calls []CallView) {
 func (t *tables) waitsOfSuspension(w *workflow, index uint16) []numberedStep {
 	s, ok := t.steps.Get(stepRef{w.id, index}.key())
 	switch {
-	case !ok:
+	case !ok, s.has(stepForgotten): // a forget of version 7 has left waitsFor as it was
 		return nil
 	case s.has(stepAwaited):
 		return t.stepsWhere(w, func(s step) bool { return s.has(stepAwaited) })
