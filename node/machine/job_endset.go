@@ -224,7 +224,9 @@ func (e *ends) setLetter(seq op.Sequence, l Letter) {
 
 func (e *ends) letter(seq op.Sequence) Letter {
 	place, topic := e.detail(detailLetter, seq), e.detail(detailLetterTopic, seq)
-	return Letter{Topic: op.TopicID(place >> sequenceBits), Partition: op.PartitionID(topic), Sequence: op.Sequence(place % (1 << sequenceBits)), Serial: topic >> 16}
+	return Letter{
+		Topic: op.TopicID(place >> sequenceBits), Partition: op.PartitionID(topic), Sequence: op.Sequence(place % (1 << sequenceBits)), Serial: topic >> 16,
+	}
 }
 
 // aheadFrom returns the first range of ahead that ends at seq or above. e may

@@ -149,7 +149,7 @@ func (ws *workflows) changeOf(r request, m *wire.WorkflowRequest) op.WorkflowCha
 		c.Name, c.Index = nil, ws.signalIDMillis(op.TopicID(x.TopicID))
 	}
 	if m.Action == wire.WorkflowFail {
-		// A step has no timeout, so the wire has its retry policy in that field.
+		// A step has no timeout, so the wire uses that field for its policy.
 		action.SetRetries(&c, joboption.Retries(m.Millis))
 	}
 	if m.Action == wire.WorkflowWaitSignal {

@@ -88,8 +88,8 @@ func (s *step) setChildrenEndedAt(at Time) { s.as(StepSet).wide = uint64(at) }
 func (s *step) revision() uint32           { return uint32(s.as(StepSet).narrow) }
 func (s *step) raiseRevision()             { s.as(StepSet).narrow++ }
 
-// A StepWait has the HashName of its signal, and a StepFirst the nameBit of each
-// rival. Once done, both have the number of the step that has ended them.
+// A StepWait has the HashName of its signal, and a StepFirst the nameBit of
+// each rival. Once done, both have the number of the step that has ended them.
 
 func (s *step) awaitedName() uint64           { return s.as(StepWait).wide }
 func (s *step) setAwaitedName(name uint64)    { s.as(StepWait).wide = name }
