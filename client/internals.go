@@ -15,7 +15,7 @@ import (
 )
 
 // Client, Producer and Delivery embed these. So package task, the HTTP port and
-// the command line reach the methods of this file through unexported.Of.
+// the command line reach the methods of the types below through unexported.Of.
 type (
 	clientAccess   = unexported.Access[clientInternals]
 	producerAccess = unexported.Access[producerInternals]
@@ -65,20 +65,7 @@ func (x clientInternals) ChangeWorkflows(ctx context.Context, requests []workflo
 	return x.c.changeWorkflows(ctx, requests)
 }
 
-// AwaitStatus reads a status, and waits up to timeout for a value or the job's
-// end.
-func (x clientInternals) AwaitStatus(ctx context.Context, queue, job, key string, timeout time.Duration) (api.JobStatus, error) {
-	return x.c.awaitStatus(ctx, queue, job, key, timeout)
-}
-
 type producerInternals struct{ p *Producer }
-
-// PublishBatch publishes messages as one core.Batch: it does not wait for room.
-// It returns when it has called report for each message. The calls come from
-// several goroutines. The end of ctx cancels the publishes.
-func (x producerInternals) PublishBatch(ctx context.Context, messages []Message, report func(int, Result, error)) {
-	x.p.publishBatch(ctx, messages, report)
-}
 
 // jobInternals has no job for a delivery of a partitioned group.
 type jobInternals struct{ j *job }

@@ -160,7 +160,11 @@ func (p *Producer) PublishAllAsync(ctx context.Context, messages []Message, call
 	p.acceptAll(ctx, messages, nil, callback)
 }
 
-func (p *Producer) publishBatch(ctx context.Context, messages []Message, report func(int, Result, error)) {
+// PublishBatch publishes messages as one core.Batch: it does not wait for room.
+// It returns when it has called report for each message. The calls come from
+// several goroutines. The end of ctx cancels the publishes.
+func (x producerInternals) PublishBatch(ctx context.Context, messages []Message, report func(int, Result, error)) {
+	p := x.p
 	// A callback would cost a lone publish one more switch between goroutines.
 	if len(messages) == 1 {
 		w := publishWaiters.Get().(*publishWaiter)

@@ -144,15 +144,17 @@ func callAndWait[T any](ctx context.Context, c *Client, e endpoint.Of[T], args e
 	return answer, err
 }
 
-func (c *Client) awaitStatus(ctx context.Context, queue, id, key string, timeout time.Duration) (api.JobStatus, error) {
+// AwaitStatus reads a status, and waits up to timeout for a value or the job's
+// end.
+func (x clientInternals) AwaitStatus(ctx context.Context, queue, id, key string, timeout time.Duration) (api.JobStatus, error) {
 	args, deadline := endpoint.At(queue, id).With("key", key), time.Now().Add(timeout)
 	for {
 		began, pause := time.Now(), waitPause
 		wait := min(max(deadline.Sub(began), 0), api.JobWaitMax).Round(time.Millisecond)
-		status, err := callAndWait(ctx, c, endpoint.JobStatus, args, wait)
+		status, err := callAndWait(ctx, x.c, endpoint.JobStatus, args, wait)
 		if errors.Is(err, errNoRoomToWait) {
 			pause = pollPause
-			status, err = call(ctx, c, endpoint.JobStatus, args)
+			status, err = call(ctx, x.c, endpoint.JobStatus, args)
 		}
 		if err != nil || status.Found || status.Ended || !time.Now().Before(deadline) {
 			return status, err

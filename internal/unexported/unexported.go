@@ -7,7 +7,6 @@
 //	unexported.Of(c).IsConnected()
 //
 // The compiler infers the type that has the methods, and checks each call.
-// client/internals.go lists them.
 package unexported
 
 // Access holds the value that has the internal methods of a public type. It

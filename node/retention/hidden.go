@@ -39,20 +39,20 @@ func (p *Planner) beginHidden() bool {
 
 func (p *Planner) isUsed(h *hidden.Partition) bool {
 	id := p.round.topic
-	if h.Age == hidden.History {
+	if h.Age == op.SettingHistory {
 		return p.view.History(id).IsOn
 	}
 	return p.view.LastSeq(id, h.ID) >= p.view.FirstSeq(id, h.ID)
 }
 
 func (p *Planner) ruleOfHidden(id op.TopicID, h *hidden.Partition) rule {
-	switch h.Age {
-	case hidden.KeepFinished:
+	switch {
+	case h.Pin != nil:
+		return rule{settled: true}
+	case h.Age == op.SettingKeepFinished:
 		return p.ruleOfResults(id)
-	case hidden.History:
-		return rule{millis: p.setting(id, op.SettingHistory)}
 	}
-	return rule{settled: true}
+	return rule{millis: p.setting(id, h.Age)}
 }
 
 // ruleOfResults keeps results for as long as any shared group of the topic

@@ -12,7 +12,7 @@ type Holder struct {
 // Holder returns the message that blocks retention in a partition. It knows the
 // group from the last round, so only on the leader.
 func (p *Planner) Holder(id op.TopicID, part op.PartitionID) Holder {
-	t := p.topics[id]
+	t := p.topics[partitionKey{topic: id}]
 	if t == nil || !t.partitions[part].held {
 		return Holder{}
 	}

@@ -56,9 +56,8 @@ type Planner struct {
 	eraseWithin clock.Duration // see SetEraseWithin
 	erasures    erasures
 
-	topics  map[op.TopicID]*topic                    // those with a rule
-	hidden  map[op.PartitionID]map[op.TopicID]*topic // for each hidden partition, those that have used it
-	nextAt  clock.Instant                            // of the next round
+	topics  map[partitionKey]*topic // with a rule: partition 0 for all of the messages, and each hidden one
+	nextAt  clock.Instant           // of the next round
 	round   round
 	prompt  prompt
 	pending int // Trims, Drops, GroupDeletes and Ticks in the log's queue
@@ -91,11 +90,7 @@ func New(view machine.View, host Host, defaults op.Overrides) *Planner {
 // BeginEpoch is called when the node begins to serve.
 func (p *Planner) BeginEpoch() {
 	*p = Planner{view: p.view, host: p.host, defaults: p.defaults, memory: p.memory, eraseWithin: p.eraseWithin}
-	p.topics = map[op.TopicID]*topic{}
-	p.hidden = map[op.PartitionID]map[op.TopicID]*topic{}
-	for _, h := range hidden.Table {
-		p.hidden[h.ID] = map[op.TopicID]*topic{}
-	}
+	p.topics = map[partitionKey]*topic{}
 	p.prompt.listed = map[partitionKey]bool{}
 }
 
@@ -130,11 +125,11 @@ func (p *Planner) OnApplied(o *op.Op, res *machine.Result) {
 		}
 	case op.KindTopicDelete:
 		if res.Created == machine.CreatedDeleted {
-			delete(p.topics, res.TopicID)
-			delete(p.topics, res.TopicID+1)
-			for _, h := range hidden.Table {
-				delete(p.hidden[h.ID], res.TopicID)
-				delete(p.hidden[h.ID], res.TopicID+1)
+			for _, id := range [...]op.TopicID{res.TopicID, res.TopicID + 1} {
+				delete(p.topics, partitionKey{topic: id})
+				for _, h := range hidden.Table {
+					delete(p.topics, partitionKey{id, h.ID})
+				}
 			}
 		}
 	case op.KindDrop:

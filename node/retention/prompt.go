@@ -51,7 +51,7 @@ func (p *Planner) notePrompt(o *op.Op) {
 	case o.Kind == op.KindAck:
 		g, _ := p.view.Group(o.Group)
 		key := partitionKey{g.Topic, o.Partition}
-		if t := p.topics[g.Topic]; t != nil && t.isPrompt() && !x.listed[key] {
+		if t := p.topics[partitionKey{topic: g.Topic}]; t != nil && t.isPrompt() && !x.listed[key] {
 			x.listed[key] = true
 			x.acked.Push(key)
 		}

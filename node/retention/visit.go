@@ -88,20 +88,20 @@ func (p *Planner) ruleOf(id op.TopicID) rule {
 // continueTopic takes one step in the round's topic.
 func (p *Planner) continueTopic() {
 	r, v := &p.round, &p.round.visit
-	known, current := p.topics, p.ruleOf(r.topic)
+	key, current := partitionKey{topic: r.topic}, p.ruleOf(r.topic)
 	if r.hidden != nil {
-		known, current = p.hidden[r.hidden.ID], p.ruleOfHidden(r.topic, r.hidden)
+		key.part, current = r.hidden.ID, p.ruleOfHidden(r.topic, r.hidden)
 	}
-	t := known[r.topic]
+	t := p.topics[key]
 	// An erasure also takes what an earlier rule has removed.
 	if _, ok := p.view.Topic(r.topic); !ok || !current.removes() && !p.erasures.active {
-		delete(known, r.topic)
+		delete(p.topics, key)
 		r.left, *v = 0, visit{}
 		return
 	}
 	if t == nil || t.rule != current {
 		t, *v = &topic{rule: current, partitions: map[op.PartitionID]partition{}}, visit{}
-		known[r.topic] = t
+		p.topics[key] = t
 	}
 	r.ruled = true
 	p.prompt.wanted = p.prompt.wanted || r.hidden == nil && t.isPrompt()

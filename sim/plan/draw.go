@@ -28,7 +28,7 @@ func drawSingle(seed uint64) *Plan {
 // complete adds the parts of a plan that have randomness of their own. A new
 // part comes late, so that it changes the earlier ones of no seed.
 func complete(p *Plan) *Plan {
-	parts := []func(*Plan) *Plan{addQueues, addSchedules, addWorkflows, pinToSixth, addHistory, addRestores, addHealing, addErasure, addDeploys, pinToSeventh}
+	parts := []func(*Plan) *Plan{addQueues, addSchedules, addWorkflows, pinTo(6, 100), addHistory, addRestores, addHealing, addErasure, addDeploys, pinTo(7, 50)}
 	for _, add := range parts {
 		p = add(p)
 	}

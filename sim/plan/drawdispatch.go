@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"fmt"
 	"slices"
 
 	"github.com/mortarmq/mortarmq/clock"
@@ -51,35 +52,18 @@ func (g *queueGenerator) dieOnReceive(r *prng.Rand) {
 	}
 }
 
-// sixthPermille of the plans that have no older format begin with version 6.
-const sixthPermille = 100
-
-// pinToSixth lets some complete plans begin with format version 6, which has
-// all that they need. It has randomness of its own.
-func pinToSixth(p *Plan) *Plan {
-	// A plan with an upgrade and no pin begins with the oldest format.
-	if slices.Contains(p.Shape(), "upgrade") {
+// pinTo lets some complete plans begin with a released format version, which
+// has all that they need. It has randomness of its own.
+func pinTo(version int64, permille int) func(*Plan) *Plan {
+	return func(p *Plan) *Plan {
+		// A plan with an upgrade and no pin begins with the oldest format.
+		if !slices.Contains(p.Shape(), "upgrade") {
+			g := generator{plan: p, rand: prng.New(p.Seed).Fork(fmt.Sprint("format ", version)), kinds: kinds}
+			g.pin(g.rand, version, permille)
+			p.sort()
+		}
 		return p
 	}
-	g := generator{plan: p, rand: prng.New(p.Seed).Fork("format 6"), kinds: kinds}
-	g.pin(g.rand, 6, sixthPermille)
-	p.sort()
-	return p
-}
-
-// seventhPermille of the plans that have no older format begin with version 7.
-const seventhPermille = 50
-
-// pinToSeventh is pinToSixth for format version 7.
-func pinToSeventh(p *Plan) *Plan {
-	if slices.Contains(p.Shape(), "upgrade") {
-		return p
-	}
-	r := prng.New(p.Seed).Fork("format 7")
-	g := generator{plan: p, rand: r, kinds: kinds}
-	g.pin(r, 7, seventhPermille)
-	p.sort()
-	return p
 }
 
 // pin lets some plans begin with a released format version, unless they have an

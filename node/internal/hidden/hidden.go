@@ -13,8 +13,8 @@ import "github.com/mortarmq/mortarmq/node/op"
 type Partition struct {
 	ID op.PartitionID
 
-	// Age says when retention removes a record.
-	Age Age
+	// Age is the setting that says when retention removes a record.
+	Age op.Setting
 	// TrimMax bounds the records of one Trim by age, if Apply has work for
 	// each.
 	TrimMax op.Sequence
@@ -30,15 +30,6 @@ type Partition struct {
 	DeadLetterKind string   // likewise, if a dead-letter topic has the partition too
 	FreedBy        []string // the settings that free its space
 }
-
-// Age names the setting that says how long records are kept.
-type Age uint8
-
-// The ages. The zero value stands for none.
-const (
-	KeepFinished Age = iota + 1 // the longest keep_finished_ms of the topic's shared groups
-	History                     // history_ms
-)
 
 // Pins is the part of machine.View that knows which records are needed.
 type Pins interface {
@@ -58,10 +49,10 @@ const (
 // Their ids are on disk, and follow op.ResultsPartition without a gap.
 var Table = [...]Partition{
 	{
-		ID: op.ResultsPartition, Age: KeepFinished, TrimMax: op.TrimResultsMax, Reader: Lookups,
+		ID: op.ResultsPartition, Age: op.SettingKeepFinished, TrimMax: op.TrimResultsMax, Reader: Lookups,
 		Kind: "results", DeadLetterKind: "dead_letter_results", FreedBy: []string{"keep_finished_ms"},
 	},
-	{ID: op.HistoryPartition, Age: History, Reader: Lookups, Kind: "history", FreedBy: []string{"history_ms"}},
+	{ID: op.HistoryPartition, Age: op.SettingHistory, Reader: Lookups, Kind: "history", FreedBy: []string{"history_ms"}},
 	{ID: op.StepsPartition, Pin: Pins.NextLiveValues, Reader: Workflows, Kind: "steps", FreedBy: []string{"keep_finished_ms"}},
 }
 
