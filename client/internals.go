@@ -9,7 +9,6 @@ import (
 	"github.com/mortarmq/mortarmq/internal/endpoint"
 	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/internal/unexported"
-	"github.com/mortarmq/mortarmq/internal/workflow"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
@@ -57,12 +56,6 @@ func (clientInternals) DeliveryOf(found *api.Job) (*Delivery, error) {
 	j.Attempt = max(int(found.Attempts), 1)
 	j.Time, _ = time.Parse(time.RFC3339, found.Published)
 	return &j.Delivery, nil
-}
-
-// ChangeWorkflows saves steps, spawns children and waits, in one round trip and
-// in no order. Requests are repeated until ctx ends.
-func (x clientInternals) ChangeWorkflows(ctx context.Context, requests []workflow.Request[Message]) []workflow.Outcome {
-	return x.c.changeWorkflows(ctx, requests)
 }
 
 type producerInternals struct{ p *Producer }

@@ -16,15 +16,17 @@ import (
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
-func (c *Client) changeWorkflows(ctx context.Context, requests []workflow.Request[Message]) []workflow.Outcome {
+// ChangeWorkflows saves steps, spawns children and waits, in one round trip and
+// in no order. Requests are repeated until ctx ends.
+func (x clientInternals) ChangeWorkflows(ctx context.Context, requests []workflow.Request[Message]) []workflow.Outcome {
 	outcomes := make([]workflow.Outcome, len(requests))
 	var calls sync.WaitGroup
 	for i := range requests {
 		calls.Go(func() {
 			o := &outcomes[i]
-			body, err := c.encodeWorkflow(ctx, &requests[i])
+			body, err := x.c.encodeWorkflow(ctx, &requests[i])
 			if err == nil {
-				err = c.repeatCall(ctx, &wire.Call{Method: []byte(wire.MethodWorkflow), Body: body}, true, o, nil)
+				err = x.c.repeatCall(ctx, &wire.Call{Method: []byte(wire.MethodWorkflow), Body: body}, true, o, nil)
 			} else if _, hasCode := CodeOf(err); !hasCode {
 				err = &Error{Code: wire.CodeMalformedPayload, Message: err.Error()}
 			}
@@ -44,21 +46,8 @@ func (c *Client) encodeWorkflow(ctx context.Context, r *workflow.Request[Message
 	if m.Receipt, err = wire.ParseReceipt(r.Receipt); err != nil {
 		return nil, err
 	}
-	if r.Seal {
-		m.Flags |= wire.FlagWorkflowSeal
-	}
-	if r.AllowFailures {
-		m.Flags |= wire.FlagWorkflowAllowFailures
-	}
-	if r.Hold {
-		m.Flags |= wire.FlagWorkflowHold
-	}
-	if r.Check {
-		m.Flags |= wire.FlagWorkflowCheck
-	}
-	if r.SetAside {
-		m.Flags |= wire.FlagWorkflowSetAside
-	}
+	m.Flags = flagIf(r.Seal, wire.FlagWorkflowSeal) | flagIf(r.AllowFailures, wire.FlagWorkflowAllowFailures) |
+		flagIf(r.Hold, wire.FlagWorkflowHold) | flagIf(r.Check, wire.FlagWorkflowCheck) | flagIf(r.SetAside, wire.FlagWorkflowSetAside)
 	if r.Waived {
 		m.First = wire.PatchWaived
 	}
@@ -86,6 +75,13 @@ func (c *Client) encodeWorkflow(ctx context.Context, r *workflow.Request[Message
 		}
 	}
 	return m.Append(nil), m.Check()
+}
+
+func flagIf(isSet bool, flag uint8) uint8 {
+	if isSet {
+		return flag
+	}
+	return 0
 }
 
 // What is kept of a step's error, in bytes.

@@ -10,12 +10,11 @@ package feature
 
 // The features, oldest first.
 const (
-	Headers     uint8 = 3 // messages have headers
-	Delays      uint8 = 3 // a publish can have a delay
-	Settings    uint8 = 3 // topics and groups have settings of their own
-	Trims       uint8 = 3 // retention removes a partition's first records, and seals segments
-	GroupPurges uint8 = 3 // a purge can drop the messages of one group
-	Selections  uint8 = 3 // a purge or a redrive can select dead letters
+	Headers    uint8 = 3 // messages have headers
+	Delays     uint8 = 3 // a publish can have a delay
+	Settings   uint8 = 3 // topics and groups have settings of their own
+	Trims      uint8 = 3 // retention removes a partition's first records, and seals segments
+	Selections uint8 = 3 // a purge or a redrive can select messages, or a group
 
 	Queues           uint8 = 4 // shared groups and message ids
 	Configure        uint8 = 4 // one op creates a topic with its settings
@@ -54,7 +53,6 @@ const (
 	RetryKeepsName    uint8 = 6 // a dead job that is retried gets its name back
 	KeyRunsFailAlone  uint8 = 6 // a job that fails spares those behind it in its key
 	QueueDowntime     uint8 = 6 // leases, rates and waits make up for downtime too
-	SelectedDrops     uint8 = 6 // the drops of a purge say that an operator asked for them
 	ScheduleOwners    uint8 = 6 // a schedule's jobs count against the user who set it
 	NewestOccurrence  uint8 = 6 // a schedule without overlap runs the newest occurrence that is due
 	NthWeekdays       uint8 = 6 // a line of cron can have mon#1 or 5L

@@ -28,21 +28,17 @@ func (p *Planner) beginHidden() bool {
 	for r.nextHidden < len(hidden.Table) {
 		h := &hidden.Table[r.nextHidden]
 		r.nextHidden++
-		if p.isUsed(h) {
+		isUsed := p.view.LastSeq(r.topic, h.ID) >= p.view.FirstSeq(r.topic, h.ID)
+		if h.Age == op.SettingHistory {
+			isUsed = p.view.History(r.topic).IsOn
+		}
+		if isUsed {
 			r.hidden, r.left = h, 1
 			return true
 		}
 	}
 	r.hidden, r.nextHidden = nil, 0
 	return false
-}
-
-func (p *Planner) isUsed(h *hidden.Partition) bool {
-	id := p.round.topic
-	if h.Age == op.SettingHistory {
-		return p.view.History(id).IsOn
-	}
-	return p.view.LastSeq(id, h.ID) >= p.view.FirstSeq(id, h.ID)
 }
 
 func (p *Planner) ruleOfHidden(id op.TopicID, h *hidden.Partition) rule {

@@ -131,9 +131,9 @@ func (r request) wait() error {
 
 // sendWait completes a request from a body, and answers with its outcome.
 func (r request) sendWait(b *waitBody, wait workflowRequest) (err error) {
-	waitAction, known := action.Wait(b.Kind)
+	waitAction, known := action.Find("wait", b.Kind)
 	switch {
-	case !known:
+	case !known || b.Kind == "":
 		return service.Invalid("kind must be set, signal or wait, or with POST /step first")
 	case b.Kind == api.StepSet && b.Timeout+b.Until != "":
 		return service.Invalid("the wait for a set has no timeout and no until")
@@ -186,7 +186,7 @@ var stepFields = reflect.VisibleFields(reflect.TypeFor[stepBody]())
 
 // check refuses a field that would have no effect.
 func (b *stepBody) check() error {
-	a, known := action.Named(b.Action)
+	a, known := action.Find(b.Action, "")
 	if !known {
 		return service.Invalid("action must be fail, catch, give_up, cancel, status, patch, wait or suspend")
 	}
@@ -219,7 +219,7 @@ func (r request) step() error {
 	if b.Action == "wait" {
 		return r.sendWait(&b.waitBody, workflowRequest{Steps: b.Sets, Signals: b.Signals, Hold: b.Hold, Check: b.Check, Offer: b.Offer, SetAside: b.SetAside})
 	}
-	named, _ := action.Named(b.Action)
+	named, _ := action.Find(b.Action, "")
 	return r.changeWorkflow(b.stepName, workflowRequest{
 		Action: named, Value: b.Value, Version: b.Version, Revision: b.Revision, Steps: b.Steps, Log: b.Log,
 		Error: b.Error, Retries: api.Options{Attempts: b.Attempts, Backoff: b.Backoff, BackoffMax: b.BackoffMax}, Last: b.Last,

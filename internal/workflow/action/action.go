@@ -42,14 +42,9 @@ var Table = [...]Row{
 	wire.WorkflowPatch:             {op.WorkflowPatch, feature.CheckedReplay, "patch", "", "name value waived"},
 }
 
-// Named returns the first action that has a name in POST /step.
-func Named(name string) (wire.WorkflowAction, bool) {
-	i := slices.IndexFunc(Table[:], func(r Row) bool { return r.Name == name })
+// Find returns the first action that has a name in POST /step, and a kind of
+// wait if one is given.
+func Find(name, kind string) (wire.WorkflowAction, bool) {
+	i := slices.IndexFunc(Table[:], func(r Row) bool { return r.Name == name && (kind == "" || r.Kind == kind) })
 	return wire.WorkflowAction(i), name != "" && i >= 0
-}
-
-// Wait returns the action that waits for a kind of step.
-func Wait(kind string) (wire.WorkflowAction, bool) {
-	i := slices.IndexFunc(Table[:], func(r Row) bool { return r.Kind == kind })
-	return wire.WorkflowAction(i), kind != "" && i >= 0
 }

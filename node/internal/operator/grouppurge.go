@@ -24,8 +24,8 @@ type groupPurge struct {
 }
 
 func (c *change) beginGroupPurge(g machine.GroupView) {
-	if c.view.Settings().Version < feature.GroupPurges {
-		c.end(wire.CodeMetadataReadOnly, format.NeedsVersion("a purge of a group", feature.GroupPurges))
+	if c.view.Settings().Version < feature.Selections {
+		c.end(wire.CodeMetadataReadOnly, format.NeedsVersion("a purge of a group", feature.Selections))
 		return
 	}
 	if c.view.PurgeForgetsIDs(g.ID) {
@@ -71,7 +71,7 @@ func (c *change) continueGroupPurge(q *waitingQuery) {
 		tracked := min(c.view.NamesOf(c.group).Jobs/len(x.until)+all.Children+all.Living, int(x.until[p]-min(x.until[p], cursor.Floor)))
 		drops := 1 + (int(cursor.Handed)+int(cursor.Deferred)+tracked+hooks)/machine.DropMax
 		drop := op.Op{Kind: op.KindDrop, Topic: x.topic, Group: c.group, Partition: op.PartitionID(p), Sequence: x.until[p]}
-		if c.view.Settings().Version >= feature.SelectedDrops {
+		if c.view.Settings().Version >= feature.EndReasons {
 			drop.Cause = op.CauseSelected
 		}
 		for range min(drops, dropsPerBatch-c.inFlight) {

@@ -6,6 +6,7 @@ package workflows
 import (
 	"math"
 
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/workflow/action"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
@@ -151,7 +152,7 @@ func (x *workflowOp) forget() {
 		}
 		x.t.putStep(w, s.index, s.step)
 	}
-	if x.isEighth() {
+	if x.hasRule(feature.CheckedReplay) {
 		w.forgetPlace()
 	}
 	x.t.put(w)

@@ -4,6 +4,7 @@ package workflows
 // calls, and patches (workflows.md, "Places"). Since version 8.
 
 import (
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
@@ -42,13 +43,11 @@ func (r replayState) has(mark replayMarks) bool { return r.marks&mark != 0 }
 
 const textPatches = "a workflow has at most 256 patches: drop old names from the retired ones, and make no name from data"
 
-func (x *workflowOp) isEighth() bool { return x.t.host.Version() >= op.VersionEighth }
-
 // movePlace makes a call the workflow's place: the point that each later replay
 // must reach. A run that gets here has not diverged, so any hold ends. The
 // caller stores the workflow.
 func (x *workflowOp) movePlace(kind placeKind, index uint16) {
-	if !x.isEighth() {
+	if !x.hasRule(feature.CheckedReplay) {
 		return
 	}
 	assert(index <= x.w.steps || index == noStep, "M33.8")
@@ -61,7 +60,7 @@ func (x *workflowOp) movePlace(kind placeKind, index uint16) {
 // nextOrder returns the next number in the order in which a workflow's calls
 // have ended, or 0 below version 8. The caller stores the workflow.
 func (x *workflowOp) nextOrder() uint32 {
-	if x.isEighth() {
+	if x.hasRule(feature.CheckedReplay) {
 		x.w.replay.lastOrder++
 	}
 	return x.w.replay.lastOrder
@@ -77,7 +76,7 @@ func (x *workflowOp) endCall(kind placeKind) uint32 {
 // noteEnded gives an order to a stored step that the op has made final, and
 // makes it the place.
 func (x *workflowOp) noteEnded() {
-	if !x.isEighth() {
+	if !x.hasRule(feature.CheckedReplay) {
 		return
 	}
 	assert(x.step.state >= StepDone, "M33.8")
@@ -90,7 +89,7 @@ func (x *workflowOp) noteEnded() {
 // when a run first asks for it. The place stays, because the request may be a
 // repeat.
 func (x *workflowOp) noteFoundEnded() {
-	if x.step.order == 0 && x.isEighth() {
+	if x.step.order == 0 && x.hasRule(feature.CheckedReplay) {
 		x.step.order = x.nextOrder()
 		x.t.putStep(&x.w, x.index, x.step)
 		x.t.put(&x.w)
@@ -276,7 +275,7 @@ func (t *tables) IsChecked(job op.Origin) bool {
 // replay returns what is wrong with the place or the orders of a workflow, or
 // "".
 func (c *workflowCheck) replay(w *workflow) string {
-	if c.t.host.Version() < op.VersionEighth && w.replay != (replayState{}) {
+	if c.t.host.Version() < feature.CheckedReplay && w.replay != (replayState{}) {
 		return "it has a place below version 8"
 	}
 	if w.state == workflowFreeing || c.t.isRestarting(w) {
