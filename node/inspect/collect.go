@@ -215,6 +215,10 @@ func (t *TopicStats) subtractFloors() {
 func (i *Inspector) collectGroups(q *Query, f statsFilter, w *Wait, a *Answer) bool {
 	s := a.Stats
 	w.reads = 0
+	// A row is large, and a list that grew by doubling would be copied often.
+	if f == (statsFilter{}) && s.Groups == nil {
+		s.Groups = slices.Grow(s.Groups, i.view.Groups())
+	}
 	for g, ok := i.view.NextGroup(op.GroupID(w.after)); ok; g, ok = i.view.NextGroup(g.ID) {
 		if i.yield(w, a) {
 			return false
