@@ -201,10 +201,14 @@ func (r *run) warnOfUnchecked() {
 func (r *run) saveDecisions(ctx context.Context) error {
 	r.saving.Lock()
 	defer r.saving.Unlock()
+	// The end of a run frees its semaphores, so a branch may get to a patch
+	// that no replay would. These answers are older than the end, if
+	// saveFailures finds none.
+	unsaved := r.replay.TakeUnsaved()
 	if err := r.saveFailures(ctx); err != nil || !r.isChecked {
 		return err
 	}
-	for _, p := range r.replay.TakeUnsaved() {
+	for _, p := range unsaved {
 		o, err := r.change(ctx, request{Action: wire.WorkflowPatch, Name: p.Name, Value: strconv.AppendBool(nil, p.Value), Waived: p.Waived})
 		if err == nil && o.Patch.Value != p.Value {
 			err = client.Release(fmt.Errorf("the patch %q has another saved answer, so the run begins again", p.Name))
