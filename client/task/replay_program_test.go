@@ -87,10 +87,9 @@ type author struct {
 
 // scope says what may be drawn at a point of a program.
 type scope struct {
-	depth       int
-	inSemaphore bool // that its goroutine has taken itself
-	inBranch    bool // so it may not wait
-	inCatch     bool // so it may be cut short
+	depth    int
+	inBranch bool // so it may not wait
+	inCatch  bool // so it may be cut short
 }
 
 func (a *author) part(verb string, parts ...*part) *part {
@@ -106,7 +105,7 @@ func (a *author) timed(verb string) *part {
 	p := a.part(verb)
 	// Steps may tie, since the broker orders them. Nothing records who has won
 	// a tie between a step and slow code.
-	lengths := map[string][]time.Duration{"step": {0, 0, 10, 30, 110, 1300}, "slow": {0, 3, 47, 251, 1709}}[verb]
+	lengths := map[string][]time.Duration{"step": {0, 0, 10, 30, 110, 1300}, "slow": {0, 3, 47, 251, 1103, 1709}}[verb]
 	p.took = rapid.SampledFrom(lengths).Draw(a.T, "ms") * time.Millisecond
 	return p
 }
@@ -129,9 +128,6 @@ func (a *author) statement(s scope) *part {
 	}
 	if s.depth < 2 {
 		verbs = "branches race branches " + verbs + " branches"
-	}
-	if s.inSemaphore { // such a race may need more offers than holdsForGood
-		verbs = strings.Replace(verbs, "race", "", 1)
 	}
 	if s.depth < 2 && !s.inBranch && !s.inCatch {
 		verbs += " catch catch"
@@ -169,7 +165,7 @@ func (a *author) branches(s scope) *part {
 		styles = "unlimited limited cancelling"
 	}
 	p.style, p.limit = a.oneOf(styles), rapid.IntRange(1, 4).Draw(a.T, "limit")
-	s.inBranch, s.inSemaphore = true, s.inSemaphore || strings.HasSuffix(p.style, "semaphore")
+	s.inBranch = true
 	for range rapid.IntRange(2, 4).Draw(a.T, "width") {
 		p.parts = append(p.parts, a.list(s))
 	}

@@ -64,7 +64,9 @@ type trial struct {
 	mu              sync.Mutex
 	random          *rand.Rand
 	ticks, runs     int
-	holds, holdsMax int // in a row
+	holds, holdsMax int              // in a row
+	delivery        *client.Delivery // of the last run
+	hasDiverged     bool             // the last run
 	current         *part
 	hasEditGoneOn   bool
 	attempts        map[[2]int]int    // by round and step
@@ -100,7 +102,7 @@ func (tr *trial) play(t *testing.T) {
 			if d.Task() != drawn.Name() {
 				return next(ctx, d)
 			}
-			tr.beginRun()
+			tr.beginRun(d)
 			err := next(ctx, d)
 			if tr.endRun(err) {
 				isHeld.Store(true)
@@ -156,9 +158,15 @@ func (tr *trial) run(ctx context.Context, args round) (task.None, error) {
 	return task.None{}, err
 }
 
-func (tr *trial) beginRun() {
+func (tr *trial) beginRun(d *client.Delivery) {
 	tr.mu.Lock()
 	defer tr.mu.Unlock()
+	// A further run in the same delivery is no progress. The holds of an edit
+	// add up in any case.
+	if d != tr.delivery && !tr.hasDiverged && tr.current != tr.edited {
+		tr.holds = 0
+	}
+	tr.delivery = d
 	if tr.runs++; tr.runs == tr.deployAt {
 		tr.current, tr.holds = tr.edited, 0
 		tr.note("deploy")
@@ -177,12 +185,7 @@ func (tr *trial) endRun(err error) bool {
 	if tr.holds <= holdsOfEdit {
 		tr.note("run %d ends with %s", tr.runs, text)
 	}
-	if !strings.Contains(text, "has diverged") {
-		// The holds of an edit add up, since each may follow a run that was
-		// only blocked.
-		if tr.current != tr.edited {
-			tr.holds = 0
-		}
+	if tr.hasDiverged = strings.Contains(text, "has diverged"); !tr.hasDiverged {
 		return false
 	}
 	tr.holds++
@@ -229,6 +232,9 @@ func (tr *trial) effect(p *part, round int, name string) error {
 	defer tr.mu.Unlock()
 	key := [2]int{round, p.id}
 	tr.attempts[key]++
+	if tr.current != tr.edited {
+		tr.holds = 0
+	}
 	tr.note("attempt %d of %s", tr.attempts[key], name)
 	switch {
 	case p.fails < 0:

@@ -9,9 +9,10 @@ import (
 )
 
 // probe follows a run that has ended with err. If its replay was only blocked,
-// it returns errRunAgain, and may keep a proof for the next run.
+// or has lost a race, it returns errRunAgain, and may keep a proof for the
+// next run.
 func (r *run) probe(ctx context.Context, err error) error {
-	if d := divergenceIn(err); d == nil || !d.MayBeBlocked {
+	if d := divergenceIn(err); d == nil || !d.MayBeBlocked && !d.MayBeRace {
 		return err
 	}
 	if r.hasGoneOn.Load() { // so the next run has less to prove
@@ -61,7 +62,7 @@ func (r *run) rehearse(ctx context.Context) (dry *run, err error) {
 		case dry.proof != nil:
 			proof = dry.proof
 		case divergenceIn(err) != nil && dry.replay.HasBranches() && page.Holds+1 < replay.Schedules:
-			page.Holds++ // as the next offer would
+			page.Holds, proof = page.Holds+1, nil // as the next offer would
 		default:
 			return dry, err
 		}

@@ -23,6 +23,8 @@ type Divergence struct {
 	// MayBeBlocked says that a branch was waiting with a new call, and may have
 	// kept the others from a semaphore. A Probe can tell.
 	MayBeBlocked bool
+	// MayBeRace says that a Probe can search for a timing with other winners.
+	MayBeRace bool
 }
 
 // Error says what the run wanted, and where its place is.

@@ -13,8 +13,9 @@
 // that were asked for, and takes a time without any call for rest. A run that
 // asks for all its saved calls in order never meets a timer.
 //
-// A run that is blocked by a semaphore diverges too. Replay.Probe can then
-// prove that the code is unchanged, for a further run.
+// A run that is blocked by a semaphore diverges too, and so does one whose race
+// has another winner. Replay.Probe can then prove that the code is unchanged,
+// and find the timing for a further run.
 //
 // The package knows neither values nor the broker. Package task has those.
 package replay

@@ -8,27 +8,25 @@ import (
 	"time"
 )
 
-const (
-	// halvingsMax bounds how short the wait for an absent call gets. Each one
-	// that was in vain halves it, because a semaphore makes many look absent.
-	halvingsMax = 6
-	// The persistent schedule waits so often for this part of the patience.
-	persistentWaitsMax, persistentShare = 128, 16
-
-	noiseMax = 3 * time.Millisecond
-)
+// halvingsMax bounds how short the wait for an absent call gets. Each one that
+// was in vain halves it, because a semaphore makes many look absent.
+const halvingsMax = 6
 
 // gate is the part of a Replay that makes the calls of a checked run wait.
 type gate struct {
 	waiting []*waiter
 	turn    *waiter // it is returning, and the next one must not overtake it
 
-	timer *time.Timer // runs until the other branches count as resting
-	arms  int         // tells the timer from those that were stopped too late
+	timer    *time.Timer // runs until the other branches count as resting
+	armedFor time.Duration
+	arms     int // tells the timer from those that were stopped too late
 
 	patience  patience
 	delaysEnd time.Time // zero before the first delay
 	pauses    map[*savedCall]time.Duration
+
+	search *search // nil under a schedule that keeps the order
+	timing timing
 
 	cursor       int    // of inOrder: no call before it is waited for
 	skippedOrder uint32 // nor is one up to this order
@@ -38,6 +36,10 @@ type gate struct {
 	// missing. It may have held the semaphore that they need, so the replay
 	// goes on until they have come or the branches have ended.
 	isPastPlace bool
+	// isPlaceEarly says that the branches may have got there sooner than their
+	// steps did at first, and so may have won a race that they had lost.
+	isPlaceEarly bool
+	spared       time.Duration // what the steps of branches took, since the last wait
 
 	cleared           []Call          // that have gone on during the replay, and not returned
 	clearedGoroutines map[string]bool // whose last call was one of those
@@ -56,10 +58,9 @@ type waiter struct {
 func (w *waiter) isNew() bool    { return w.saved == nil }
 func (w *waiter) hasEnded() bool { return w.saved != nil && w.saved.hasEnded }
 
-// delay returns how long a saved call of a branch takes under the schedules
-// without an order.
+// delay returns how long a saved call of a branch takes to be asked for.
 func (r *Replay) delay(w *waiter) time.Duration {
-	if !r.opt.Checks || r.schedule < withDurations || !w.inBranch || !w.hasEnded() {
+	if !r.opt.Checks || r.schedule != withDurations || !w.inBranch || !w.hasEnded() {
 		return 0
 	}
 	r.mu.Lock()
@@ -68,9 +69,6 @@ func (r *Replay) delay(w *waiter) time.Duration {
 		r.delaysEnd = time.Now().Add(r.patience.limit(r.patience.length, false))
 	}
 	tieBreak := time.Duration(w.saved.order%100) * 10 * time.Microsecond
-	if r.schedule == withNoise {
-		tieBreak = rand.N(noiseMax)
-	}
 	return min(w.saved.took+tieBreak, time.Until(r.delaysEnd)/2)
 }
 
@@ -120,7 +118,11 @@ func (r *Replay) Pass(c Call) {
 // for as long as the replay waits. The caller holds mu, as for all below.
 func (r *Replay) advance(hasRested bool) {
 	r.disarm()
-	if r.turn != nil || r.stopped != nil || r.isOpen.Load() || r.probe != nil {
+	if r.probe != nil {
+		r.advanceProbe(hasRested)
+		return
+	}
+	if r.turn != nil || r.stopped != nil || r.isOpen.Load() {
 		return
 	}
 	if r.isReplaying.Load() {
@@ -128,7 +130,7 @@ func (r *Replay) advance(hasRested bool) {
 			r.offer(w, hasRested)
 			return
 		}
-		if len(r.waiting) == 0 || !r.arrive(hasRested) {
+		if len(r.waiting) == 0 || r.releaseKept(hasRested) || !r.arrive(hasRested) {
 			return
 		}
 		r.isReplaying.Store(false)
@@ -138,7 +140,7 @@ func (r *Replay) advance(hasRested bool) {
 
 func (r *Replay) firstInOrder() (first *waiter) {
 	for _, w := range r.waiting {
-		if w.saved != nil && w.saved.returnsInOrder() && (first == nil || w.saved.order < first.saved.order) {
+		if w.saved != nil && w.saved.returnsInOrder() && !r.timing.keeps(w) && (first == nil || w.saved.order < first.saved.order) {
 			first = w
 		}
 	}
@@ -160,23 +162,42 @@ func (r *Replay) offer(w *waiter, hasRested bool) {
 	isEarly := r.cursor < len(r.inOrder) && r.inOrder[r.cursor].order < w.saved.order
 	// The main goroutine seldom has a rival, and a removed step should not cost
 	// it a second at each wake.
-	mayHaveRival := r.schedule == withGaps || r.schedule < withDurations && w.inBranch
+	mayHaveRival := r.schedule == withGaps || r.schedule == inOrder && w.inBranch
 	if isEarly && mayHaveRival {
-		persists := r.schedule == persistent && r.skips < persistentWaitsMax
-		switch {
-		case !hasRested && persists:
-			r.arm(r.patience.length/persistentShare, false)
-			return
-		case !hasRested:
+		if !hasRested {
 			r.arm(r.patience.length>>min(r.skips, halvingsMax), false)
 			return
-		case !persists:
-			r.skippedOrder = w.saved.order
 		}
+		r.skippedOrder = w.saved.order
 		r.skips++
 	}
 	r.turn = w
 	r.release(nil, func(other *waiter) bool { return other == w })
+}
+
+// releaseKept reports whether a search keeps calls back. After each rest some
+// of them return, but not all, since two may be rivals.
+func (r *Replay) releaseKept(hasRested bool) bool {
+	var kept []*waiter
+	for _, w := range r.waiting {
+		if r.timing.keeps(w) && (r.probe != nil || w.saved.returnsInOrder()) {
+			kept = append(kept, w)
+		}
+	}
+	switch {
+	case len(kept) == 0:
+		return false
+	case !hasRested:
+		r.arm(r.search.rest, false)
+		return true
+	}
+	rand.Shuffle(len(kept), func(i, j int) { kept[i], kept[j] = kept[j], kept[i] })
+	for _, w := range kept[:(len(kept)+1)/2] {
+		delete(r.timing.kept, w.Call)
+	}
+	r.timing.rests--
+	r.advance(false)
+	return true
 }
 
 // arrive reports whether the replay is over. Each call that waits is new or
@@ -187,7 +208,7 @@ func (r *Replay) arrive(hasRested bool) bool {
 	switch {
 	case missing == nil && r.isPlaceAsked():
 		return true
-	case slices.ContainsFunc(r.waiting, r.isCleared):
+	case r.mayBeBlocked() && slices.ContainsFunc(r.waiting, r.isCleared):
 		r.releaseCleared(hasRested)
 		return false
 	case len(r.cleared) > 0: // its branch does not rest
@@ -195,7 +216,7 @@ func (r *Replay) arrive(hasRested bool) bool {
 	case r.isPastPlace && wanted == nil:
 		r.release(nil, everyone)
 		return false
-	case r.isPastPlace && !isBranchNew:
+	case r.isPastPlace && !isBranchNew && !r.isPlaceEarly:
 		return true
 	case !hasRested && !r.isAlone():
 		r.arm(r.patience.length, wanted != nil)
@@ -211,7 +232,7 @@ func (r *Replay) arrive(hasRested bool) bool {
 		r.diverge(d)
 		return false
 	case slices.ContainsFunc(r.waiting, func(w *waiter) bool { return w.inBranch }):
-		r.isPastPlace = true
+		r.isPastPlace, r.isPlaceEarly = true, r.armedFor < r.spared
 		r.release(nil, everyone)
 		return false
 	}
@@ -241,9 +262,10 @@ func (r *Replay) isAlone() bool {
 // not blocked have had their chance to come first.
 func (r *Replay) releaseCleared(hasRested bool) {
 	if !hasRested {
-		r.arm(r.opt.Proof.pause, false)
+		r.arm(r.pause(), false)
 		return
 	}
+	r.timing.rests--
 	r.release(nil, func(w *waiter) bool {
 		if !r.isCleared(w) {
 			return false
@@ -276,9 +298,14 @@ func (r *Replay) open(hasRested bool) {
 }
 
 func (r *Replay) diverge(d *Divergence) {
-	isAsleep := len(r.place) > 0 && r.place[0].suspends() && r.place[0].order == 0
-	d.MayBeBlocked = !isAsleep && slices.ContainsFunc(r.waiting, (*waiter).mayBlockOthers)
+	d.MayBeBlocked = r.mayBeBlocked()
+	d.MayBeRace = r.search != nil && r.hasBranches && d.Patch == ""
 	r.stop(d)
+}
+
+func (r *Replay) mayBeBlocked() bool {
+	isAsleep := len(r.place) > 0 && r.place[0].suspends() && r.place[0].order == 0
+	return !isAsleep && slices.ContainsFunc(r.waiting, (*waiter).mayBlockOthers)
 }
 
 func (r *Replay) stop(err error) {
@@ -297,6 +324,7 @@ func (r *Replay) release(verdict error, selects func(*waiter) bool) bool {
 		}
 		if verdict == nil {
 			w.pause = r.gapBefore(w.saved)
+			r.timing.noteReturn(w)
 		}
 		w.verdict <- verdict
 		return true
@@ -307,8 +335,7 @@ func (r *Replay) release(verdict error, selects func(*waiter) bool) bool {
 // gapBefore returns how long the schedule delays a saved call, which may be
 // nil.
 func (r *Replay) gapBefore(c *savedCall) time.Duration {
-	keepsGap := r.schedule == withGaps || r.schedule == someGaps && rand.N(2) == 0
-	if !keepsGap || !r.hasBranches {
+	if r.schedule != withGaps || !r.hasBranches || r.probe != nil {
 		return 0
 	}
 	if r.pauses == nil {
@@ -320,7 +347,8 @@ func (r *Replay) gapBefore(c *savedCall) time.Duration {
 // arm takes the other branches for resting if no call comes for so long.
 func (r *Replay) arm(wait time.Duration, endsRun bool) {
 	arms := r.arms
-	r.timer = time.AfterFunc(r.patience.limit(wait, endsRun), func() {
+	r.armedFor = r.patience.limit(wait, endsRun)
+	r.timer = time.AfterFunc(r.armedFor, func() {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		if r.arms == arms {

@@ -46,20 +46,18 @@ type schedule int
 const (
 	inOrder  schedule = iota // each as soon as the one before it has returned
 	withGaps                 // also as far apart as they have ended
-	someGaps                 // each gap is kept or not, at random
-	// The order also holds among the calls that a semaphore has made late.
-	persistent
-	// In no order, each after as long as its function took.
-	withDurations
-	// The same with noise, for a run whose goroutines overtook each other.
-	withNoise
+	// The others keep no order, and a run that diverges begins a search.
+	withDurations // each after as long as its function took
+	atOnce
 )
+
+func (s schedule) keepsOrder() bool { return s < withDurations }
 
 // Schedules is how many offers a test or a check tries.
 const Schedules = 3
 
 // scheduleOf comes back to each schedule, since patience grows meanwhile.
 func scheduleOf(holds uint32) schedule {
-	turns := [...]schedule{inOrder, withGaps, withDurations, persistent, someGaps, withDurations, persistent, withNoise}
+	turns := [...]schedule{inOrder, withGaps, withDurations, atOnce}
 	return turns[int(holds)%len(turns)]
 }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"math/big"
-	"math/rand/v2"
 	"slices"
 	"time"
 )
@@ -13,10 +12,13 @@ const (
 	// probePause lets the other branches come as far as they can, before the
 	// error of a new call may cancel them.
 	probePause = 10 * time.Millisecond
-	// A probe gives up after a second or so many runs that have found nothing,
-	// unless its job was held before. Then it has up to probeTimeMax.
+	// A probe gives up after so many runs that have found nothing. Without a
+	// search it also does after a second, unless its job was held before. Then
+	// it has up to probeTimeMax.
 	vainRunsMax  = 8
 	probeTimeMax = 16 * time.Second
+	// missesMax bounds the runs that diverge in spite of the Proof of a search.
+	missesMax = 8
 )
 
 // ErrNotRun is the error of a call that would have done something, in a run
@@ -29,7 +31,9 @@ var ErrNotRun = errors.New("mortarmq: this run only replays the workflow, and st
 type Proof struct {
 	index map[Call]int      // of each saved call in the sets below
 	with  map[Call]*big.Int // by new or open call
-	pause time.Duration     // the longest that a run needed
+
+	search *search // that has led to it, or nil
+	misses int
 }
 
 // add reports whether the run has shown anything new.
@@ -38,7 +42,7 @@ func (p *Proof) add(run *probeRun) (hasGrown bool) {
 		known := cmp.Or(p.with[c], new(big.Int))
 		all := new(big.Int).Or(known, &run.seen)
 		if p.with[c] == nil || all.Cmp(known) != 0 {
-			p.with[c], p.pause, hasGrown = all, max(p.pause, run.pause), true
+			p.with[c], hasGrown = all, true
 		}
 	}
 	return hasGrown
@@ -49,18 +53,25 @@ func (p *Proof) shows(c, saved Call) bool {
 	return isKnown && p.with[c].Bit(i) == 1
 }
 
+// showsAll reports whether c is the other outcome of no race.
+func (p *Proof) showsAll(c Call) bool {
+	all := new(big.Int).Lsh(big.NewInt(1), uint(len(p.index)))
+	return p.with[c] != nil && p.with[c].Cmp(all.Sub(all, big.NewInt(1))) == 0
+}
+
 // probeRun is one run of a probe.
 type probeRun struct {
 	*Proof
-	pause   time.Duration
-	failsAt time.Time // zero until it has made a call that fails
-	failed  []Call
-	seen    big.Int // the saved calls
-	count   int     // of those
+	mayBeBlocked bool
+	hasPaused    bool // before it failed a call
+	failed       []Call
+	seen         big.Int // the saved calls
+	count        int     // of those
 }
 
-// Probe follows a Divergence that MayBeBlocked. It finds out whether the code
-// has changed, or a new call only held a semaphore that the saved calls needed.
+// Probe follows a Divergence that MayBeBlocked or MayBeRace. It finds out
+// whether the code has changed, or only a race had another winner, or a new
+// call held a semaphore that the saved calls needed.
 // It calls run with a Replay that fails each new call, which frees the
 // semaphore. run must change nothing, and reports whether to go on. Probe
 // returns nil if some saved call was never asked for.
@@ -68,42 +79,43 @@ type probeRun struct {
 // One run is enough, unless an error cancels the branches behind it. Goroutines
 // start in another order each time, so further runs add up.
 func (r *Replay) Probe(run func(*Replay) bool) *Proof {
-	if r.opt.Proof != nil {
-		return nil // that has not helped
+	r.learn()
+	if proof := r.opt.Proof; proof != nil {
+		// A race that went well in the probe may have done so by luck.
+		if proof.misses++; r.search == nil || r.search.isOver() || proof.misses == missesMax {
+			return nil
+		}
+		return proof
 	}
 	probe := New(r.page, r.opt)
-	// A probe keeps no order, so only their durations can decide a race.
-	if r.page.Holds > 0 && probe.schedule < withDurations && rand.N(2) == 0 {
-		probe.schedule = withDurations
-	}
+	probe.search = r.search
 	return probe.prove(run)
 }
 
+// learn reports whether the search, if there is one, has a new plan after this
+// run.
+func (r *Replay) learn() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.search != nil && r.search.learn(&r.timing)
+}
+
 func (r *Replay) prove(run func(*Replay) bool) *Proof {
-	var extra time.Duration
-	if r.page.Holds > 0 {
-		extra = min(r.patience.length, probeTimeMax)
-	}
-	proof := &Proof{index: map[Call]int{}, with: map[Call]*big.Int{}}
+	proof := &Proof{index: map[Call]int{}, with: map[Call]*big.Int{}, search: r.search}
 	began, found := time.Now(), time.Now()
-	for vainRuns := 0; ; vainRuns++ {
-		vainTime := time.Since(found)
-		hasRuns := vainRuns == 0 || vainRuns < vainRunsMax && vainTime < firstPatience
-		if !hasRuns && vainTime >= extra || time.Since(began) > 4*max(extra, firstPatience) {
-			break
-		}
-		this := r.beginProbeRun(proof, extra)
+	for vainRuns := 0; r.triesAgain(vainRuns, time.Since(found), time.Since(began)); vainRuns++ {
+		this := r.beginProbeRun(proof)
 		if !run(r) {
 			return nil
 		}
 		r.mu.Lock()
 		hasGrown, isWhole := proof.add(this), this.count == r.asked
 		r.mu.Unlock()
+		if r.learn() || hasGrown {
+			vainRuns, found = -1, time.Now()
+		}
 		if isWhole && r.isProven() {
 			break
-		}
-		if hasGrown {
-			vainRuns, found = -1, time.Now()
 		}
 	}
 	if !r.isProven() {
@@ -112,15 +124,28 @@ func (r *Replay) prove(run func(*Replay) bool) *Proof {
 	return proof
 }
 
-func (r *Replay) beginProbeRun(proof *Proof, extra time.Duration) *probeRun {
-	run := &probeRun{Proof: proof, pause: probePause}
-	if rand.N(16) == 0 { // for branches with slow code
-		run.pause += extra / 8
+// triesAgain reports whether a probe is worth a further run.
+func (r *Replay) triesAgain(vainRuns int, vainTime, total time.Duration) bool {
+	if r.search != nil {
+		// Without a new call in a branch, the next run would be as the last.
+		return (vainRuns == 0 || vainRuns < vainRunsMax && r.probe.mayBeBlocked) && !r.search.isOver()
 	}
+	var extra time.Duration
+	if r.page.Holds > 0 {
+		extra = min(r.patience.length, probeTimeMax)
+	}
+	hasRuns := vainRuns == 0 || vainRuns < vainRunsMax && vainTime < firstPatience
+	return (hasRuns || vainTime < extra) && total <= 4*max(extra, firstPatience)
+}
+
+func (r *Replay) beginProbeRun(proof *Proof) *probeRun {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.probe, r.delaysEnd = run, time.Time{}
-	return run
+	r.probe, r.delaysEnd, r.patience.began = &probeRun{Proof: proof}, time.Time{}, time.Now()
+	if r.search != nil {
+		r.timing = r.search.plan(nil)
+	}
+	return r.probe
 }
 
 func (r *Replay) isProven() bool {
@@ -139,18 +164,40 @@ func (r *Replay) askInProbe(w *waiter) error {
 		run.count += 1 - int(run.seen.Bit(run.index[w.Call]))
 		run.seen.SetBit(&run.seen, run.index[w.Call], 1)
 	}
-	if w.hasEnded() {
-		r.mu.Unlock()
-		return nil
+	if !w.hasEnded() {
+		run.failed = append(run.failed, w.Call)
+		run.mayBeBlocked = run.mayBeBlocked || w.inBranch
 	}
-	run.failed = append(run.failed, w.Call)
-	if run.failsAt.IsZero() {
-		run.failsAt = time.Now().Add(run.pause)
-	}
-	pause := time.Until(run.failsAt)
+	w.verdict = make(chan error, 1)
+	r.waiting = append(r.waiting, w)
+	r.advance(false)
 	r.mu.Unlock()
-	time.Sleep(pause)
-	return ErrNotRun
+	return <-w.verdict
+}
+
+// advanceProbe is advance in a probe. New calls fail last, since one that is in
+// a race would win it by failing.
+func (r *Replay) advanceProbe(hasRested bool) {
+	r.release(nil, func(w *waiter) bool { return w.hasEnded() && !r.timing.keeps(w) })
+	if len(r.waiting) == 0 || r.releaseKept(hasRested) {
+		return
+	}
+	if !hasRested && (r.timing.rests > 0 || !r.probe.hasPaused) {
+		r.arm(r.pause(), false)
+		return
+	}
+	r.timing.rests--
+	r.probe.hasPaused = true
+	r.release(ErrNotRun, everyone)
+}
+
+// pause returns how long the other branches get, before a new call fails or is
+// cleared.
+func (r *Replay) pause() time.Duration {
+	if r.timing.rests > 0 {
+		return r.search.rest
+	}
+	return probePause
 }
 
 // isCleared reports whether a call may go on although the run is replaying. The

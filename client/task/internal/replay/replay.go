@@ -64,7 +64,12 @@ func New(page *api.Steps, opt Options) *Replay {
 	r.isOpen.Store(len(r.place) == 0 && len(r.patches.unasked) == 0 && r.stopped == nil)
 	r.patience = newPatience(page.Holds, opt.Timeout)
 	if opt.Proof != nil {
-		r.clearedGoroutines = map[string]bool{}
+		r.clearedGoroutines, r.search = map[string]bool{}, opt.Proof.search
+	} else if !r.schedule.keepsOrder() {
+		r.search = newSearch(r.patience)
+	}
+	if r.search != nil {
+		r.timing = r.search.plan(opt.Proof)
 	}
 	return r
 }
@@ -105,6 +110,11 @@ func (r *Replay) Ask(ctx context.Context, c Call) error {
 		return nil
 	}
 	w := &waiter{Call: c, saved: r.byCall[c], inBranch: inBranch()}
+	if w.isNew() && r.search != nil {
+		r.mu.Lock()
+		r.timing.noteNew(c)
+		r.mu.Unlock()
+	}
 	if w.isNew() && ctx.Err() == context.Canceled {
 		return nil // it is about to fail, as it may have in the last run
 	}
@@ -149,15 +159,19 @@ func (r *Replay) note(w *waiter) {
 		return
 	}
 	c.isAsked = true
+	if w.inBranch {
+		r.spared += c.took
+	}
 	if !r.isOpen.Load() {
 		r.asked++
 	}
 	// A wait runs alone, so all branches before it have ended. One with a
 	// renamed call would be waiting now, or in a probe would have failed.
-	if !c.suspends() || r.firstNew() != nil || r.probe != nil && !r.probe.failsAt.IsZero() {
+	if !c.suspends() || r.firstNew() != nil || r.probe != nil && len(r.probe.failed) > 0 {
 		return
 	}
 	r.forgottenOrder, r.forgottenRow = max(r.forgottenOrder, c.order), max(r.forgottenRow, c.row)
+	r.spared = 0
 	if c.isPlace {
 		r.forgottenRow = len(r.calls)
 	}
@@ -252,6 +266,8 @@ func (r *Replay) Stop(err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.probe != nil { // it serves further runs
+		r.timing.rests, r.probe.hasPaused = 0, true
+		r.advance(false)
 		return
 	}
 	r.stop(err)

@@ -1,0 +1,99 @@
+//go:build linux || darwin
+
+package task_test
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/mortarmq/mortarmq/broker/brokertest"
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/client/task"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// finishInBubble runs a checked workflow on a fake clock, until it is done.
+func finishInBubble(t *testing.T, flow func(ctx context.Context, isFirst bool) error) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, stop := context.WithTimeout(t.Context(), time.Hour)
+		c := brokertest.Start(t).Client()
+		app, _ := newApp(c, checked)
+		runs := 0
+		drawn.Handle(app, func(ctx context.Context, _ round) (task.None, error) {
+			runs++
+			return task.None{}, flow(ctx, runs == 1)
+		})
+		id := publishInBubble(ctx, app, c)
+		var worker sync.WaitGroup
+		worker.Go(func() { _ = app.Work(ctx, client.WorkerOptions{}) })
+		defer worker.Wait()
+		defer stop()
+		if end, err := c.WaitJob(ctx, "default", id, client.JobOptions{}); end.State != api.JobDone {
+			t.Errorf("the job is not done after %d runs: %v", runs, err)
+		}
+	})
+}
+
+func stepOf(ctx context.Context, name string, took time.Duration) error {
+	_, err := task.Step(ctx, name, func(context.Context) (int, error) {
+		time.Sleep(took)
+		return 0, nil
+	})
+	return err
+}
+
+// Goal: a timer that has won against a step wins in the retry too, whatever
+// the order and the durations that are saved suggest.
+func TestRaceKeepsItsWinner(t *testing.T) {
+	for name, times := range map[string]struct{ step, firstLag, timer time.Duration }{
+		"the step has ended first": {10 * time.Millisecond, time.Second, 500 * time.Millisecond},
+		"the step is the place":    {5 * time.Second, 0, 3 * time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			finishInBubble(t, func(ctx context.Context, isFirst bool) error {
+				quote := make(chan error, 1)
+				go func() {
+					err := stepOf(ctx, "quote", times.step)
+					if isFirst {
+						time.Sleep(times.firstLag)
+					}
+					quote <- err
+				}()
+				select {
+				case <-quote:
+					_, err := task.Step(ctx, "buy", func(context.Context) (int, error) {
+						t.Error("the step of the other winner runs")
+						return 0, nil
+					})
+					return err
+				case <-time.After(times.timer):
+				}
+				err := errors.Join(stepOf(ctx, "give-up", 0), <-quote)
+				if isFirst {
+					return errKilled
+				}
+				return err
+			})
+		})
+	}
+}
+
+// Goal: a branch that gets to a patch only because its run has ended leaves no
+// answer, which no replay would ask for.
+func TestPatchAfterTheEndOfARun(t *testing.T) {
+	finishInBubble(t, func(ctx context.Context, isFirst bool) error {
+		_, err := task.Step(ctx, "flaky", func(context.Context) (int, error) {
+			if isFirst {
+				return 0, errors.New("busy")
+			}
+			return 0, nil
+		})
+		// As in a branch that has waited for the semaphore of that step.
+		task.Patched(ctx, "late")
+		return errors.Join(err, task.SetStatus(ctx, "stage", "patched"))
+	})
+}
