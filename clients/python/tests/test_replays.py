@@ -239,3 +239,55 @@ def test_a_thread_that_always_wins_a_semaphore_holds_no_job_for_good(app: mortar
         for _ in range(3):
             test.drain(raise_errors=False)
         assert job.info().state == "done"
+
+
+@pytest.mark.parametrize("timer", ["timeout", "task"])
+def test_a_race_keeps_its_winner(app: mortarmq.App, timer: str) -> None:
+    """Goal: the loser is the place, and the timer outlasts the first offer's patience."""
+    runs, effects = itertools.count(), []
+
+    @app.task(backoff=0)
+    async def order() -> None:
+        job, is_first, has_given_up = mortarmq.current_async_job(), next(runs) == 0, asyncio.Event()
+
+        async def ask() -> None:
+            await has_given_up.wait()
+            await asyncio.sleep(0.02)
+
+        quote = asyncio.ensure_future(job.step("quote", ask))
+        if timer == "timeout":
+            await asyncio.wait([quote], timeout=0.2)
+        else:
+            nap = asyncio.create_task(asyncio.sleep(0.2))
+            await asyncio.wait([quote, nap], return_when=asyncio.FIRST_COMPLETED)
+            nap.cancel()
+        name = "buy" if quote.done() else "give-up"
+        await job.step(name, effects.append, name)
+        has_given_up.set()
+        await quote
+        if is_first:
+            raise ConnectionError("the worker crashes")
+
+    with app.testing() as test, patch.object(HeldJob, "patience", 0.08):
+        job = order.publish()
+        for _ in range(8):
+            test.drain(raise_errors=False)
+        assert (effects, job.info().state) == (["give-up"], "done")
+
+
+def test_a_removed_step_of_a_sequence_is_no_rival(app: mortarmq.App) -> None:
+    runs = itertools.count()
+
+    @app.task(backoff=0)
+    def order() -> None:
+        job, is_first = mortarmq.current_job(), next(runs) == 0
+        job.step("load", time.sleep, 0.03)
+        if is_first:
+            job.step("removed", int)
+        job.step("quote", time.sleep, 0.03)
+        if is_first:
+            raise ConnectionError("the worker crashes")
+
+    with app.worker(), patch.object(HeldJob, "patience", 0.001):
+        order.publish().result(60)
+    assert next(runs) == 2

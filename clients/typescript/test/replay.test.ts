@@ -5,7 +5,7 @@ import { performance } from "node:perf_hooks";
 import { test, type TestContext } from "node:test";
 import { setImmediate, setTimeout as sleep } from "node:timers/promises";
 import { install } from "@sinonjs/fake-timers";
-import { App, Reject, type JobInfo } from "mortarmq";
+import { App, Reject, type Job, type JobInfo } from "mortarmq";
 import { newQueue } from "./helpers.js";
 import { fakeBackend, killed, realBackend, type Around, type SavedStep } from "./replay/brokers.js";
 import { draw, edit, leavesOf, Random, Run } from "./replay/program.js";
@@ -200,6 +200,54 @@ for (const [mode, goal] of Object.entries(goals) as [Mode, string][]) {
 test("a patch behind a semaphore that the end of a run has freed holds nothing", () =>
   inVirtualTime(async () => {
     for (const seed of [2198, 3541]) await trial(seed, "unchanged", false);
+  }));
+
+/** Runs a checked workflow until it is done. Its first run crashes at its end. Counts its holds. */
+async function crashOnce(flow: (job: Job, isFirst: boolean) => Promise<void>): Promise<number> {
+  const app = new App({ strict: true, checkReplay: true, history: "1h", defaults: { backoff: 0 } });
+  let calls = 0;
+  const task = app.task("workflow", {}, async (_, running) => {
+    const isFirst = calls++ === 0;
+    await flow(running, isFirst);
+    if (isFirst) throw new Error("the worker crashes");
+  });
+  const recorder = app.testing();
+  const job = await task.publish({});
+  let holds = 0;
+  for (let round = 0; round < 8; round++) {
+    await recorder.drain({ throws: false });
+    holds = Math.max(holds, (await job.info()).held?.count ?? 0);
+  }
+  assert.equal((await job.info()).state, "done");
+  recorder.close();
+  return holds;
+}
+
+for (const steps of [[5000], [2900, 2000, 100]]) {
+  test(`a timer keeps its win against steps of ${steps.join(", ")} ms that end at the place`, () =>
+    inVirtualTime(async () => {
+      const effects: string[] = [];
+      await crashOnce(async (job) => {
+        const quote = (async () => {
+          for (const millis of steps) await job.step(`quote ${millis}`, () => sleep(millis));
+          return "buy";
+        })();
+        const name = await Promise.race([quote, sleep(3000, "give-up")]);
+        await job.step(name, () => void effects.push(name));
+        await quote;
+      });
+      assert.deepEqual(effects, ["give-up"]);
+    }));
+}
+
+test("a removed step of a sequence is no rival", () =>
+  inVirtualTime(async () => {
+    const holds = await crashOnce(async (job, isFirst) => {
+      await job.step("load", () => sleep(5000));
+      if (isFirst) await job.step("removed", () => null);
+      await job.step("quote", () => sleep(5000));
+    });
+    assert.equal(holds, 0);
   }));
 
 for (const [mode, goal] of Object.entries(goals) as [Mode, string][]) {

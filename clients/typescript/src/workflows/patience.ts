@@ -53,8 +53,20 @@ export class Patience {
    */
   async wait(stall: string, goesOn: boolean, signal: AbortSignal | undefined): Promise<boolean> {
     if (this.#isKnown(stall)) return false;
+    const hasMoved = await this.sleep(this.longest(goesOn), signal);
+    if (!hasMoved) this.remember(stall);
+    return hasMoved;
+  }
+
+  /** Returns the milliseconds that a wait may take now. */
+  longest(goesOn: boolean): number {
     const left = (this.#deadline - performance.now()) / (goesOn ? 2 : 1);
-    const hasMoved = await new Promise<boolean>((resolve) => {
+    return Math.max(Math.min(this.#millis, left), 0);
+  }
+
+  /** Like `wait`, but no other job spares it. */
+  sleep(millis: number, signal: AbortSignal | undefined): Promise<boolean> {
+    return new Promise((resolve) => {
       const end = (isInterrupted: boolean) => {
         clearTimeout(timer);
         signal?.removeEventListener("abort", interrupt);
@@ -62,12 +74,10 @@ export class Patience {
         resolve(isInterrupted);
       };
       const interrupt = () => end(true);
-      const timer = setTimeout(end, Math.max(Math.min(this.#millis, left), 0), false);
+      const timer = setTimeout(end, millis, false);
       signal?.addEventListener("abort", interrupt);
       this.#interrupt = interrupt;
     });
-    if (!hasMoved) this.remember(stall);
-    return hasMoved;
   }
 
   /** A branch has made a call. */

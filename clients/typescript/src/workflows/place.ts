@@ -27,6 +27,43 @@ export function endedBefore(a: Recorded, b: Recorded): boolean {
   return a.order && b.order ? a.order < b.order : a.time <= b.time;
 }
 
+/** Under a new name, such a call would have its effect again. */
+export const isRepeatable = ({ call, isEnded }: Recorded): boolean =>
+  call === "start" || (isEnded && (call === "step" || call === "wait"));
+
+// The worker's clock gives a duration, and the broker's an end. Both round, and they drift.
+const roundingMillis = 2;
+const drift = 0.01;
+
+/**
+ * Returns the unasked calls since the last wait that ended while a step was running. A timer may
+ * have won against that step. The steps until then took `sparedMillis`, which a replay does not.
+ */
+export function findRivals(
+  calls: Recorded[],
+  unasked: Set<Recorded>,
+): { rivals: Recorded[]; sparedMillis: number } {
+  const rivals: Recorded[] = [];
+  const steps: { begin: number; took: number }[] = [];
+  let firstBegin = Infinity;
+  for (const call of calls.filter(({ order }) => order).toSorted((a, b) => b.order! - a.order!)) {
+    const end = Date.parse(call.time);
+    const took = call.step.duration_ms;
+    if (unasked.has(call)) {
+      if (isRepeatable(call) && firstBegin < end) rivals.push(call);
+    } else if (isWait(call)) {
+      break;
+    } else if (took) {
+      const begin = end - took * (1 - drift) + roundingMillis;
+      steps.push({ begin, took });
+      firstBegin = Math.min(firstBegin, begin);
+    }
+  }
+  const lastEnd = Date.parse(rivals[0]?.time ?? "");
+  const before = steps.filter(({ begin }) => begin < lastEnd);
+  return { rivals, sparedMillis: before.reduce((sum, { took }) => sum + took, 0) };
+}
+
 /** Returns the recorded calls by their keys. */
 export function listCalls({ steps, place }: Saved): Map<string, Recorded> {
   const calls = new Map<string, Recorded>();

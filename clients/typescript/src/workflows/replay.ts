@@ -1,7 +1,17 @@
+import { performance } from "node:perf_hooks";
 import { failuresOf } from "../common/delivery.js";
 import { Patches } from "./patches.js";
 import { Patience, type ReplayOptions } from "./patience.js";
-import { describeCall, endedBefore, isWait, keyOf, listCalls, type Recorded } from "./place.js";
+import {
+  describeCall,
+  endedBefore,
+  findRivals,
+  isRepeatable,
+  isWait,
+  keyOf,
+  listCalls,
+  type Recorded,
+} from "./place.js";
 import { Diverged, PlaceReached, type Session } from "./session.js";
 import type { Call, Saved } from "./store.js";
 
@@ -35,7 +45,7 @@ export class Replay {
   readonly patches: Patches;
   /** The run has not come back to its place. */
   isReplaying = false;
-  /** Calls that would record something wait. That outlasts the replay while a patch is unasked. */
+  /** Calls that would record something wait. That outlasts the replay for a patch or a rival. */
   isGated = false;
   /** Is called when calls need no longer wait. */
   onOpen: (() => void) | undefined;
@@ -48,6 +58,8 @@ export class Replay {
   /** The calls with an order that are still to return before the place, last first. */
   #expected: Recorded[] = [];
   #placeOrder = Infinity;
+  /** The place has returned sooner than at first. Without these calls, it may have won a race. */
+  #rivals: Recorded[] = [];
   #returned: Recorded | undefined;
   /** Only a checked run has it. */
   #patience: Patience | undefined;
@@ -116,6 +128,7 @@ export class Replay {
     if (this.isGated && (this.isReplaying || !recorded?.isEnded)) {
       return this.#gate(describeCall(call), recorded, false);
     }
+    if (this.#rivals.length > 0) this.#patience?.onMove();
     const { turns } = this.#session;
     const hasTurn = recorded?.order && turns.isOn && turns.hasBranches;
     return hasTurn ? this.#session.track(turns.at(recorded.order!)) : undefined;
@@ -207,7 +220,7 @@ export class Replay {
         await session.untilIdle();
         session.throwIfEnded();
         this.#checkRetiredPatches();
-        if (this.#gates.size > 0) await (this.isReplaying ? this.#move() : this.#awaitPatches());
+        if (this.#gates.size > 0) await (this.isReplaying ? this.#move() : this.#awaitUnasked());
       }
     } catch (error) {
       this.#rejectAll(error);
@@ -235,17 +248,28 @@ export class Replay {
 
     const next = earliest(saved);
     const patience = this.#patience;
+    const signal = this.#session.host?.controller.signal;
+    const restBegan = performance.now();
     const goesOn = next !== undefined || !problem;
     const isHasty = next !== undefined && patience?.schedule === "hasty";
     // A deploy may have removed a step from a loop, so one wait in vain must do for all gaps.
     if (patience && !isHasty && !(goesOn && this.#hasWaitedInVain)) {
       const missing = this.#expected.at(-1) ?? this.#unasked.values().next().value;
       const stall = [missing && keyOf(missing), ...gates.slice(0, namedMax).map((g) => g.wanted)];
-      if (await patience.wait(stall.join(), goesOn, this.#session.host?.controller.signal)) return;
+      if (await patience.wait(stall.join(), goesOn, signal)) return;
       this.#hasWaitedInVain = true;
     }
     if (next) return this.#return(next);
     if (problem && patience) throw this.diverge(problem);
+    const isAtStep = this.#place.every(({ call, isEnded }) => call === "step" && isEnded);
+    // A timer gets the time that the steps took. A dry run needs none, since it runs no step.
+    if (patience && isAtStep && !this.#session.isDry) {
+      const { rivals, sparedMillis } = findRivals([...this.#calls.values()], this.#unasked);
+      const millis = Math.min(sparedMillis, patience.longest(true));
+      const left = millis - (performance.now() - restBegan);
+      if (left > 0 && (await patience.sleep(left, signal))) return;
+      if (millis < sparedMillis) this.#rivals = rivals;
+    }
     this.#arrive();
   }
 
@@ -305,18 +329,21 @@ export class Replay {
   #arrive(): void {
     this.isReplaying = false;
     this.#withheld = [];
-    if (this.patches.unasked.size === 0) return this.#open();
-    // A patch does not move the place, so it may lie behind it.
+    if (this.patches.unasked.size === 0 && this.#rivals.length === 0) return this.#open();
+    // A patch may lie behind the place, and a rival may need a semaphore that the place holds.
     this.#release([...this.#gates].filter(({ recorded }) => recorded?.isEnded));
   }
 
-  async #awaitPatches(): Promise<void> {
+  async #awaitUnasked(): Promise<void> {
     const [patch] = this.patches.unasked;
-    if (patch === undefined) return this.#open();
+    const rival = this.#rivals.find((call) => this.#unasked.has(call));
+    if (patch === undefined && !rival) return this.#open();
     const [first] = this.#gates;
-    const problem =
-      `the run wants ${first!.wanted} without asking for the patch "${patch}", whose new path ` +
-      "an earlier run has taken (if you have removed that patch, list it in retiredPatches)";
+    const problem = rival
+      ? `the run wants ${first!.wanted} and has left out ${describeCall(rival)}, so a race may ` +
+        `have another winner; the last run stopped at ${this.#describePlace()}`
+      : `the run wants ${first!.wanted} without asking for the patch "${patch}", whose new path ` +
+        "an earlier run has taken (if you have removed that patch, list it in retiredPatches)";
     if (await this.#patience!.wait(problem, false, this.#session.host?.controller.signal)) return;
     throw this.diverge(problem);
   }
@@ -362,10 +389,6 @@ export class Replay {
 }
 
 const isOpenWait = ({ call, isEnded }: Recorded): boolean => call === "wait" && !isEnded;
-
-/** Under a new name, such a call would have its effect again. */
-const isRepeatable = ({ call, isEnded }: Recorded): boolean =>
-  call === "start" || (isEnded && (call === "step" || call === "wait"));
 
 const timeOf = ({ recorded }: Gate): string => recorded?.time ?? "";
 

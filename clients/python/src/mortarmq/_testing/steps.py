@@ -110,6 +110,7 @@ class RecordedSteps(Generic[C]):
             raise _over_limit(f"{_BYTES_MAX >> 20} MiB of values")
         step = self._record(item["name"], "step", "done")
         step |= {"state": "done", "value": item["value"], "size": size}
+        step["duration_ms"] = item.get("duration_ms", 0)
         self._bytes += size
         return self._end_call(step)
 

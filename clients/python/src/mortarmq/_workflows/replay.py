@@ -14,6 +14,7 @@ from collections import deque
 from collections.abc import Callable
 
 from .._job import Diverged, JobCancelled, Suspended
+from .._queues.held import HeldJob
 from .._values import read_time
 from .branches import BRANCH_SECONDS
 from .detours import Detours
@@ -49,6 +50,8 @@ class Replay:
     1. A run is replaying until it has made all calls of its place.
     2. It is free to do new things once it has also asked for each patch that is saved as true.
        Such a patch may lie behind the place, because it is saved before the next step begins.
+    3. If it has got there sooner than its steps did at first, it may have won a race that it had
+       lost. Then it must also ask for the rivals of those steps.
     """
 
     def __init__(self, run: Run, patches: Patches) -> None:
@@ -67,6 +70,7 @@ class Replay:
         self._position = (job.id, saved.restarts, len(saved.steps), *self.place.calls)
         self._asked: set[Call] = set()
         self._missing = set(self.place.calls)
+        self._rivals: set[Call] = set()
         self._waiting: dict[object, Call] = {}
         #: For each call that has waited, the one that had returned last when it came.
         self._came_after: dict[Call, Call | None] = {}
@@ -102,6 +106,7 @@ class Replay:
         run.turns.leave(branch)
         self._asked.add(call)
         self._missing.discard(call)
+        self._rivals.discard(call)
         if self._detours:
             self._detours.note(call, branch, is_before_place=bool(self._missing))
         if not self.is_free:
@@ -134,8 +139,11 @@ class Replay:
                 raise JobCancelled("the run has diverged")
         except (JobCancelled, asyncio.CancelledError):
             # The wait for other branches must not cost the job an attempt.
-            if run.job.cancel_reason == "timeout" and self.is_held_back and order is None:
-                self.diverge(self.place.describe_miss(call))
+            if run.job.cancel_reason == "timeout" and self.is_held_back:
+                if self._rivals:
+                    self.diverge(self._describe_race(call))
+                elif order is None:
+                    self.diverge(self.place.describe_miss(call))
             raise
         finally:
             del self._waiting[branch]
@@ -185,7 +193,7 @@ class Replay:
         if tier is Tier.RETURNING or self.is_free:
             return True
         if not self.is_replaying:
-            return call in self.place.ended or self._has_asked_for_patches(call)
+            return call in self.place.ended or self._has_asked_for_all(call)
         if tier is Tier.ORDERED:
             return self._may_return(call)
         if tier is Tier.UNORDERED:
@@ -254,10 +262,25 @@ class Replay:
         if problem and self._position not in _reachable:
             self._give_up(problem)
             return False
+        self._rivals = set()
+        if skipped_effects and not (problem or self._missing or self._has_waited_for_rivals()):
+            return False
         self.is_replaying, self._run.job.withheld = False, None
-        if not self.is_held_back or not self._patches.owed:
+        if not self.is_held_back or not (self._patches.owed or self._rivals):
             self._set_free()
         return True
+
+    def _has_waited_for_rivals(self) -> bool:
+        """Give a timer the time that the steps took, or note its calls if that is too long."""
+        job = self._run.job
+        if not self._is_enforced or job.is_trial:  # a trial runs no winner's step
+            return True
+        rivals, spared = self.place.find_rivals(self._asked)
+        waited = time.monotonic() - self._moved_at
+        self._rivals = rivals if waited < spared else set()
+        # Nothing cuts this short: the timeout of `asyncio.wait` looks like rest, and a test with
+        # its lower `job.patience` would never end.
+        return waited >= min(spared, HeldJob.patience * 2 ** min(job.saved.holds, _DOUBLINGS_MAX))
 
     def _give_up(self, problem: str) -> None:
         """Hold the job. With threads, first find out whether one only waits for a semaphore.
@@ -290,8 +313,17 @@ class Replay:
                     return f"wants {call} and skips {old}; its place is {self.place}"
         return ""
 
-    def _has_asked_for_patches(self, call: Call) -> bool:
-        if not self._patches.owed:
+    def _describe_race(self, call: Call) -> str:
+        return (
+            f"wants {call} and skips {min(self._rivals)}, so a race may have another winner; "
+            f"its place is {self.place}"
+        )
+
+    def _has_asked_for_all(self, call: Call) -> bool:
+        if self._rivals:  # the place may have held a semaphore that they need
+            if self._have_stopped(is_last_chance=True):
+                self.diverge(self._describe_race(call))
+        elif not self._patches.owed:
             self._set_free()
         elif self._have_stopped(is_last_chance=True):
             place = f"; its place is {self.place}" if self.place.calls else ""
