@@ -72,7 +72,7 @@ def test_waiting_for_a_job_inside_a_task_is_told(app: mortarmq.App, caplog) -> N
         other.publish().result(60)
         assert not caplog.messages
         outer.publish().result(60)
-    [warning] = caplog.messages
+    [warning] = (line for line in caplog.messages if not line.startswith("stopping"))
     assert "current_job().call" in warning
 
 
@@ -88,7 +88,7 @@ def test_a_child_of_another_cluster_is_told(app: mortarmq.App, caplog) -> None:
 
         with app.worker():
             parent.publish().result(60)
-    [warning] = caplog.messages
+    [warning] = (line for line in caplog.messages if not line.startswith("stopping"))
     assert "child far: its app has another address" in warning
 
 

@@ -92,5 +92,5 @@ def test_a_hook_that_the_publisher_lacks_is_told(app: mortarmq.App, caplog) -> N
         assert not caplog.messages
         for _ in range(2):
             app.get_queue("default").publish({}, task="work").result(60)
-    [warning] = caplog.messages
+    [warning] = (line for line in caplog.messages if not line.startswith("stopping"))
     assert "give on_dead to the task in the program that publishes it" in warning
