@@ -7,7 +7,6 @@ wait of some other branch ends, perhaps for ever. And a replay would take it for
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import gc
 import re
 import sys
@@ -43,17 +42,14 @@ class Branches:
         self._calling: set[object] = set()
         self._older_threads = set(threading.enumerate() if job.saved.steps else ())
 
-    @contextlib.contextmanager
-    def calling(self, branch: object) -> Iterator[None]:
-        """Surround a call of the workflow."""
+    def begin_call(self, branch: object) -> None:
         self.root = self.root or branch
         self.are_many |= branch != self.root
         self._known.add(branch)
         self._calling.add(branch)
-        try:
-            yield
-        finally:
-            self._calling.discard(branch)
+
+    def end_call(self, branch: object) -> None:
+        self._calling.discard(branch)
 
     def is_one_branch(self, branch: object) -> bool:
         """A thread of a pool runs several, one after the other."""

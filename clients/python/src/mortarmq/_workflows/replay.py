@@ -160,9 +160,9 @@ class Replay:
         if self._run.is_checked and self._run.branches.are_many:
             self._run.turns.enter(self._run.branch(), Tier.UNRECORDED)
 
-    async def hand_over(self) -> None:
+    async def hand_over(self, branch: object) -> None:
         """Wait until the answers with a lower order have returned, as they will in a replay."""
-        run, branch = self._run, self._run.branch()
+        run = self._run
         if run.job.is_trial and self.is_free:
             raise run.stop(Suspended("the trial has reached its place"))
         if run.branches.are_many and run.turns.tier_of(branch) in (Tier.LIVE, Tier.UNRECORDED):

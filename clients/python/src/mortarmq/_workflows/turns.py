@@ -76,10 +76,11 @@ class Turns:
         with self._lock:
             rank = self._ranks[branch] = Rank(tier, order, time, next(self._arrivals))
             heapq.heappush(self._heap, (rank, branch))
-        self._wake_first()
+        if self._bells:
+            self._wake_first()
 
     def leave(self, branch: object) -> None:
-        if self._ranks.pop(branch, None):
+        if self._ranks.pop(branch, None) and self._bells:
             self._bells.pop(branch, None)
             self._wake_first()
 
@@ -113,5 +114,5 @@ class Turns:
             bell.ring()
 
     def _wake_first(self) -> None:
-        if self._bells and (bell := self._bells.get(self.first())):
+        if bell := self._bells.get(self.first()):
             bell.ring()

@@ -105,10 +105,11 @@ class Workflow(Run):
 
         async def workflow_call() -> object:
             branch = self.branch()
+            self.branches.begin_call(branch)
             try:
-                with counted(self.calls), self.branches.calling(branch):
+                with counted(self.calls):
                     value = await operation()
-                    await self.replay.hand_over()
+                    await self.replay.hand_over(branch)
                     return value
             except BrokerTooOld:
                 raise self.stop(RuntimeError(f"{label!r} {NEEDS_FORMAT_7}")) from None
@@ -118,6 +119,7 @@ class Workflow(Run):
                     raise self.stop(error) from None
                 raise
             finally:
+                self.branches.end_call(branch)
                 self.turns.leave(branch)
                 self._unfinished.remove(label)
 
@@ -434,13 +436,15 @@ class Workflow(Run):
         else:
             return
         branch = self.branch()
+        self.branches.begin_call(branch)
         try:
-            with counted(self.calls), self.branches.calling(branch):
+            with counted(self.calls):
                 await self._arrive(call)
         except (JobCancelled, Suspended):
             if not self.end:  # or else `finish` has the outcome
                 raise
         finally:
+            self.branches.end_call(branch)
             self.turns.leave(branch)
 
     async def let_steps_end(self, raised: BaseException | None) -> None:
