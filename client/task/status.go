@@ -104,9 +104,10 @@ func (r *run) storeDeferred(ctx context.Context) error {
 		// No saved call after it shows that an earlier run has come so far. But
 		// a run that has missed its place may be at an earlier point, and with
 		// branches that call may be a sibling's. There the number of calls
-		// tells.
+		// tells. An equal one is stored again, because a run that has repeated
+		// an earlier call after its replay has kept the stored number.
 		isLast := isOver && c.asked == r.replay.Asked()
-		isNew := isLast && (!r.replay.HasMissed() || c.version >= stored) || r.replay.HasBranches() && c.version > stored
+		isNew := isLast && (!r.replay.HasMissed() || c.version >= stored) || r.replay.HasBranches() && c.version >= stored
 		if hasValue && !isNew {
 			continue
 		}
