@@ -52,6 +52,7 @@ var rooms = []room{
 	{path: "internal/workflow", may: []string{"wire", "wire/api"}},
 	{path: "internal/workflow/action", det: true, may: []string{"internal/feature", "internal/joboption", "node/op", "wire", "wire/api"}},
 	{path: "internal/feature", det: true},
+	{path: "internal/membership", det: true, may: []string{"clock"}},
 	{path: "internal/unexported"},
 	{path: "internal/reason", det: true, may: []string{"wire"}},
 	{path: "internal/sqsid", may: []string{"wire"}},
@@ -79,8 +80,8 @@ var rooms = []room{
 	{path: "fault", det: true, may: []string{"github.com/pingcap/failpoint"}},
 	{path: "node/op", det: true, may: []string{"wire"}},
 	{path: "node/work", det: true},
-	{path: "node/format", det: true, may: []string{"internal/joboption", "node/op", "wire"}},
-	{path: "node/internal/quorum", det: true},
+	{path: "node/format", det: true, may: []string{"internal/membership", "internal/joboption", "node/op", "wire"}},
+	{path: "node/internal/quorum", det: true, may: []string{"internal/membership"}},
 	{path: "node/internal/limits", det: true},
 	{path: "node/internal/joberror", det: true, may: []string{"wire"}},
 	{path: "node/internal/gapset", det: true, may: []string{"node/op"}},
@@ -88,9 +89,9 @@ var rooms = []room{
 	{path: "node/internal/jobid", det: true, may: []string{"node/op", "wire"}},
 	{path: "node/internal/history", det: true, may: []string{"node/op", "wire"}},
 	{path: "node/internal/activity", det: true, may: []string{"internal/container", "node/op", "wire", "clock"}},
-	{path: "node/replica", det: true, may: []string{"node/internal/quorum", "node/op", "clock", "fault"}},
+	{path: "node/replica", det: true, may: []string{"internal/membership", "node/internal/quorum", "node/op", "clock", "fault"}},
 	{path: "node/store", det: true, may: []string{
-		"internal/feature", "internal/container", "node/op", "node/format", "node/work", "disk", "clock", "fault",
+		"internal/feature", "internal/membership", "internal/container", "node/op", "node/format", "node/work", "disk", "clock", "fault",
 	}},
 	{path: "node/internal/table", det: true, may: []string{"internal/container"}},
 	{path: "node/internal/workflows", det: true, may: []string{
@@ -128,7 +129,7 @@ var rooms = []room{
 		"node/internal/activity", "node/internal/joberror", "node/internal/steps", "clock", "node/format", "node/machine", "node/op", "wire", "wire/api",
 	}},
 	{path: "node/inspect", det: true, may: []string{
-		"internal/feature", "node/internal/hidden",
+		"internal/feature", "internal/membership", "node/internal/hidden",
 		"node/internal/history", "node/internal/jobfilter", "internal/joboption",
 		"node/internal/activity", "node/internal/jobid", "node/internal/limits", "node/internal/question", "node/internal/steps", "wire/api",
 		"node/internal/joberror", "node/access", "node/op", "node/work", "node/format", "node/machine", "node/session", "wire", "clock", "fault",
@@ -136,12 +137,12 @@ var rooms = []room{
 	{path: "node/internal/host", det: true, may: []string{"node/machine", "node/op", "node/replica", "node/session", "node/store", "clock", "fault", "wire"}},
 	{path: "node/internal/diskwatch", det: true, may: []string{"node/internal/host", "node/inspect", "node/replica", "clock", "disk"}},
 	{path: "node/internal/repair", det: true, may: []string{
-		"internal/feature",
+		"internal/feature", "internal/membership",
 		"node/internal/quorum", "node/internal/host", "node/catchup", "node/format", "node/inspect", "node/op", "node/replica",
 		"node/store", "node/store/inflight", "node/store/segment", "clock", "disk", "fault",
 	}},
 	{path: "node/internal/cluster", det: true, may: []string{
-		"internal/feature",
+		"internal/feature", "internal/membership",
 		"node/internal/quorum", "node/internal/diskwatch", "node/internal/host", "node/internal/repair", "node/format", "node/inspect",
 		"node/op", "node/peer", "node/replica", "node/session", "node/store", "clock", "fault", "net", "wire",
 	}},
@@ -159,7 +160,7 @@ var rooms = []room{
 		"node/session", "node/store", "node/work", "clock", "disk", "fault", "wire", "node/internal/scheduler", "node/internal/steps",
 	}},
 	{path: "node", det: true, may: []string{
-		"internal/feature",
+		"internal/feature", "internal/membership",
 		"internal/container", "node/op", "node/format", "node/replica", "node/store/...", "node/work", "node/machine", "node/session",
 		"wire", "clock", "disk", "net", "fault",
 	}},
@@ -172,7 +173,9 @@ var rooms = []room{
 	{path: "client/admin", may: []string{"internal/endpoint", "internal/unexported", "internal/reason", "client", "wire", "wire/api"}},
 	{path: "internal/backupsource", may: []string{"node/op", "node/format", "node/catchup"}},
 	{path: "internal/restoremark", may: []string{"node/format"}},
-	{path: "node/backup", may: []string{"internal/backupsource", "internal/restoremark", "wire/api", "node/op", "node/format", "node/machine", "node/catchup"}},
+	{path: "node/backup", may: []string{
+		"internal/membership", "internal/backupsource", "internal/restoremark", "wire/api", "node/op", "node/format", "node/machine", "node/catchup",
+	}},
 	{path: "gateway", may: []string{
 		"client", "client/admin", "wire", "wire/api", "node/access", "internal/...",
 		"github.com/prometheus/client_golang/...",
@@ -189,7 +192,7 @@ var rooms = []room{
 		"client/core", "net", "net/tcp", "wire", "wire/api", "clock/...", "go.opentelemetry.io/otel/propagation",
 	}},
 	{path: "sim", det: true, may: []string{
-		"internal/feature",
+		"internal/feature", "internal/membership",
 		"internal/calendar", "internal/container", "internal/planted", "internal/units", "node/...", "client/core", "wire", "wire/msgtrans", "clock", "disk",
 		"internal/joboption", "net", "fault", "checker",
 	}},

@@ -29,9 +29,9 @@ type Config struct {
 	DrainMax clock.Duration
 	Session  session.Config
 	Store    store.Options
-	// Peers are the three nodes of a cluster, this one too, or none: a single
-	// node. Secret is what they have in common, and Random is fresh for each
-	// process.
+	// Peers are the one or three founders of a cluster. A node with neither
+	// Peers nor Join is a single node. Secret is what the nodes have in common,
+	// and Random is fresh for each process.
 	Peers  []Peer
 	Secret []byte
 	// LeaderPriority has the ids of peers in the order in which they should
@@ -72,6 +72,10 @@ type Config struct {
 	// RetentionPausedBy names what keeps this node from removing anything while
 	// it leads, for the log. Default: nothing does.
 	RetentionPausedBy string
+	// Join has addresses at which other nodes listen for peers.
+	Join []string
+	// Advertise has this node's own addresses. Default: its entry in Peers.
+	Advertise Peer
 }
 
 func (c *Config) setDefaults() {
@@ -87,13 +91,13 @@ func (c *Config) setDefaults() {
 	if c.DrainMax == 0 {
 		c.DrainMax = 8 * clock.Second
 	}
-	if len(c.Peers) > 0 {
-		c.Session.Quorum = true
-		for _, p := range c.Peers {
-			if p.ID == c.Store.NodeID {
-				c.Session.AdvertisedAddr = p.ClientAddr
-			}
+	if !c.single() {
+		if c.Advertise.Addr == "" {
+			c.Advertise, _ = c.founder()
 		}
+		c.Advertise.ID = c.Store.NodeID
+		c.Session.Quorum = true
+		c.Session.AdvertisedAddr = c.Advertise.ClientAddr
 	}
 	c.Session.Version, c.Session.DeliveryMaxAttempts = c.Version, s.DeliveryMaxAttempts
 	c.Session.Defaults = c.Retention

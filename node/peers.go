@@ -23,7 +23,7 @@ func (c *Config) checkPeers() error {
 	if c.NewClusterID == [16]byte{} {
 		return errors.New("node: NewClusterID must not be zero")
 	}
-	if len(c.Peers) == 0 {
+	if c.single() {
 		return nil
 	}
 	seen := map[uint16]bool{}
@@ -31,20 +31,32 @@ func (c *Config) checkPeers() error {
 		seen[p.ID] = true
 	}
 	switch {
-	case len(c.Peers) != replica.NodesMax:
-		return errors.New("peers: a cluster has three nodes, and a single node has no peers")
+	case len(c.Peers) > 1 && len(c.Peers) != replica.NodesMax:
+		return errors.New("peers: a cluster begins with one node or three")
 	case len(seen) != len(c.Peers) || seen[0]:
 		return errors.New("peers: each node needs an id of its own, from 1 on")
-	case !seen[c.Store.NodeID]:
+	case !seen[c.Store.NodeID] && len(c.Join) == 0:
 		return errors.New("peers: this node's node_id is not among them")
+	case !seen[c.Store.NodeID] && c.Advertise.Addr == "":
+		return errors.New("advertise: a node that is not in peers must name its addresses")
 	case len(c.Secret) == 0:
 		return errors.New("a cluster needs a secret")
 	}
 	return nil
 }
 
-// single reports whether the node is a cluster of its own.
-func (c *Config) single() bool { return len(c.Peers) == 0 }
+// single reports whether the node has no peer port.
+func (c *Config) single() bool { return len(c.Peers) == 0 && len(c.Join) == 0 }
+
+// founder returns this node's entry in Peers.
+func (c *Config) founder() (Peer, bool) {
+	for _, p := range c.Peers {
+		if p.ID == c.Store.NodeID {
+			return p, true
+		}
+	}
+	return Peer{}, false
+}
 
 // peerIndex returns the position of this node among the peers, by id. It is -1
 // for a single node.

@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 
 	"github.com/mortarmq/mortarmq/internal/backupsource"
+	"github.com/mortarmq/mortarmq/internal/membership"
 	"github.com/mortarmq/mortarmq/node/catchup"
 	"github.com/mortarmq/mortarmq/node/format"
 )
@@ -91,6 +92,7 @@ func restoreDir(ctx context.Context, dir, dataDir string, o RestoreOptions) (non
 // a new history, so either its cluster id or its lineage is new.
 func (o RestoreOptions) superblock(sb format.Superblock) format.Superblock {
 	sb.NodeID, sb.Clustered, sb.Learner, sb.Lineage = cmp.Or(o.NodeID, 1), false, false, format.Lineage{}
+	sb.Joins = membership.NoJoins
 	if o.SameCluster {
 		rand.Read(sb.Lineage.Draw[:])
 	} else {

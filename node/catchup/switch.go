@@ -35,6 +35,7 @@ func (s *Switch) Commit(offer, own *format.Superblock) {
 	sb.FormatVersion, sb.NodeID, sb.Revision = own.FormatVersion, own.NodeID, own.Revision+1
 	sb.Promised = own.Promised // invariant 4
 	sb.Learner = own.Learner
+	sb.Joins = own.Joins
 	// Recovery fills the empty file, as if its preparation was interrupted.
 	sb.JournalFirst, sb.JournalCurrent = max(own.JournalFirst, own.JournalCurrent)+1, 0
 	slots := make([]byte, format.SuperblockSize)

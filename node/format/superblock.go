@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 
+	"github.com/mortarmq/mortarmq/internal/membership"
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
@@ -21,9 +22,9 @@ import (
 //	    16   16 cluster id
 //	    32    4 promised leader epoch
 //	    36    1 1 for a learner
-//	    37    1 1 for one of three nodes
+//	    37    1 1 if the cluster began with three nodes
 //	    38    1 1 if the data is dropped; zero before version 4
-//	    39    1 zero
+//	    39    1 membership.JoinState; zero before version 8
 //	    40   16 lineage: origin
 //	    56    8 lineage: draw
 //	    64    8 checkpoint: op, 0 for none
@@ -53,7 +54,8 @@ type Superblock struct {
 	Promised op.Epoch // the node takes part in no lower epoch
 	// Learner says that the node's votes and flushes do not count.
 	Learner bool
-	// Clustered says that the node is one of three.
+	// Clustered says that the cluster began with three nodes. Joins do not
+	// change it, so it helps to name a history.
 	Clustered bool
 	Lineage   Lineage
 
@@ -80,6 +82,8 @@ type Superblock struct {
 	// Dropped says that no other file of the directory counts. The node removes
 	// them, and takes a copy from another node.
 	Dropped bool
+	// Joins says whether nodes may join a single node, or have joined.
+	Joins membership.JoinState
 }
 
 // Sizes of the superblock's file, in bytes.
@@ -90,6 +94,7 @@ const (
 
 	installedAt, installedEnd = 36, 64
 	droppedAt                 = 38
+	joinsAt                   = 39
 )
 
 // SuperblockMagic begins each slot.
@@ -119,6 +124,9 @@ func (s *Superblock) Put(b []byte, slot uint8) {
 		}
 		if s.Dropped {
 			b[droppedAt] = 1
+		}
+		if b[4] >= VersionEighth {
+			b[joinsAt] = byte(s.Joins)
 		}
 		copy(b[40:], s.Lineage.Origin[:])
 		copy(b[56:], s.Lineage.Draw[:])
@@ -158,6 +166,11 @@ func DecodeSuperblock(b []byte, slot uint8) (s Superblock, err error) {
 		s.Dropped = true
 		zerosAt++
 	}
+	zerosEnd := joinsAt + 1
+	if joins := membership.JoinState(b[joinsAt]); s.FormatVersion >= VersionEighth && joins <= membership.Joining {
+		s.Joins = joins
+		zerosEnd--
+	}
 	s.NodeID = be.Uint16(b[6:])
 	s.Revision = be.Uint64(b[8:])
 	copy(s.ClusterID[:], b[16:])
@@ -167,7 +180,7 @@ func DecodeSuperblock(b []byte, slot uint8) (s Superblock, err error) {
 		copy(s.installed[:], b[installedAt:])
 	case b[installedAt] > 1 || b[installedAt+1] > 1:
 		return s, failed(ErrSuperblock, "a flag is neither 0 nor 1")
-	case !isZero(b[zerosAt:40]):
+	case !isZero(b[zerosAt:zerosEnd]):
 		return s, failed(ErrSuperblock, checkReserved)
 	default:
 		s.Learner = b[installedAt] == 1

@@ -2,6 +2,7 @@ package inspect
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/membership"
 	"github.com/mortarmq/mortarmq/node/internal/limits"
 )
 
@@ -28,8 +29,8 @@ type BrokerInfo struct {
 	// Limits is empty while the node recovers.
 	Limits []limits.Use
 
-	// Only in a cluster of three: this node's role, all three nodes, and why
-	// Quorum is not healthy.
+	// Only with a peer port: this node's role, the voters and this node, and
+	// why Quorum is not healthy.
 	Role     Role
 	Peers    []PeerInfo
 	Degraded string
@@ -38,6 +39,9 @@ type BrokerInfo struct {
 	CatchingUp bool
 	// Reports count the codes that are about nodes, since the start.
 	Reports []CodeCount
+	// Members are all nodes of the membership, and Revision is its revision.
+	Members  []membership.Status
+	Revision uint64
 }
 
 // QuorumState says whether a majority is there to commit changes.

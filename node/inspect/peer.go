@@ -11,9 +11,12 @@ const (
 	RoleLearner
 	RoleFollower
 	RoleLeader
+	RoleStandby
 )
 
-func (r Role) String() string { return [...]string{"unknown", "learner", "follower", "leader"}[r] }
+func (r Role) String() string {
+	return [...]string{"unknown", "learner", "follower", "leader", "standby"}[r]
+}
 
 // PeerInfo is a node of the cluster, as the node that answers knows it. Only a
 // leader hears both others all the time.

@@ -3,6 +3,7 @@ package inspect
 import (
 	"slices"
 
+	"github.com/mortarmq/mortarmq/internal/membership"
 	"github.com/mortarmq/mortarmq/node/access"
 	"github.com/mortarmq/mortarmq/node/internal/question"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -74,6 +75,8 @@ const (
 
 	QueryProceed // as QueryCancel
 	QueryWake    // likewise
+
+	QueryMembership // a change: Membership -> Broker
 )
 
 // IsChange reports whether queries of the kind put ops into the log or hand
@@ -83,7 +86,7 @@ func (k QueryKind) IsChange() bool {
 	case QueryGroupReset, QueryGroupDelete, QueryGroupPurge, QueryRedrive, QueryMove, QueryPurge,
 		QueryPublish, QuerySet, QueryConfigure, QueryBarrier, QueryTransfer, QueryCancel, QueryRetry:
 		return true
-	case QueryScheduleChange, QuerySignal, QueryProceed, QueryWake:
+	case QueryScheduleChange, QuerySignal, QueryProceed, QueryWake, QueryMembership:
 		return true
 	default:
 		return false
@@ -143,6 +146,8 @@ type Query struct {
 	Login *access.Login
 	// Typed is the request of a QueryTyped. Only this module can make one.
 	Typed question.Func
+	// Membership is the change of a QueryMembership.
+	Membership membership.Change
 }
 
 // Publish is the message of a QueryPublish. It is within the limits of a PUB.

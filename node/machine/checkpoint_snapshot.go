@@ -11,6 +11,9 @@ import (
 // number, and LoadMetadata reads all of them.
 const snapshotVersion = 2
 
+// snapshotWithMembership takes its place once the log has a membership.
+const snapshotWithMembership = 3
+
 // Bits of a topic and of a group in a snapshot.
 const (
 	topicPresent  = 1
@@ -29,7 +32,8 @@ const (
 //	version 1, mutation id 8, settings (attempts 2, backoff base 4, max 4,
 //	partitions 2, topics 2, window bytes 8; from version 2 on format version
 //	1, segment bytes 4), epoch floors (membership 4,
-//	assignment 4, ownership 8), last group id 2
+//	assignment 4, ownership 8), last group id 2; in version 3 the
+//	membership of the cluster, behind its length 2
 //	pairs 2, for each: 0 if deleted; else 1, partitions 2, epoch 4, name length
 //	1, name
 //	groups 2, for each in rising order of id: id 2, topic 2, start policy 1,
@@ -59,7 +63,11 @@ func (m *Machine) EncodeMetadata(b []byte) []byte {
 
 // appendMetadataHeader appends what a snapshot has before the first topic.
 func (m *Machine) appendMetadataHeader(b []byte) []byte {
-	b = putU64(append(b, snapshotVersion), m.mutation)
+	version := byte(snapshotVersion)
+	if m.membership != "" {
+		version = snapshotWithMembership
+	}
+	b = putU64(append(b, version), m.mutation)
 	s := &m.settings
 	b = putU32(putU32(putU16(b, s.DeliveryMaxAttempts), s.RetryBackoffBaseMs), s.RetryBackoffMaxMs)
 	b = putU64(putU16(putU16(b, s.PartitionDefaultCount), s.MaxTopics), s.ProducerWindowBytes)
@@ -67,6 +75,9 @@ func (m *Machine) appendMetadataHeader(b []byte) []byte {
 	f := &m.groups.floor
 	b = putU64(putU32(putU32(b, f.membership), f.assignment), uint64(f.ownership))
 	b = putU16(b, uint16(m.groups.lastID))
+	if version == snapshotWithMembership {
+		b = append(putU16(b, uint16(len(m.membership))), m.membership...)
+	}
 	return putU16(b, uint16(len(m.topics.pairs)))
 }
 
@@ -119,7 +130,7 @@ func (m *Machine) LoadMetadata(data []byte) error {
 	m.loading = true
 	r := &reader{Rest: data}
 	v := r.U8()
-	if v == 0 || v > snapshotVersion {
+	if v == 0 || v > snapshotWithMembership {
 		return damaged("metadata snapshot of version %d", v)
 	}
 	m.mutation = r.U64()
@@ -132,6 +143,9 @@ func (m *Machine) LoadMetadata(data []byte) error {
 	}
 	m.groups.floor = epochs{r.U32(), r.U32(), op.OwnershipEpoch(r.U64())}
 	m.groups.lastID = op.GroupID(r.U16())
+	if v == snapshotWithMembership {
+		m.membership = string(r.Take(int(r.U16())))
+	}
 	pairs := int(r.U16())
 	if pairs > wire.MaxTopicPairs {
 		return damaged("%d topics", pairs)

@@ -40,6 +40,8 @@ type Machine struct {
 	trimHeld op.Sequence   // how far the floors of those groups lower a Trim
 	dropped  []op.Sequence // see View.Dropped
 
+	membership string // the Name of the last KindMembership
+
 	topics     topicTable
 	groups     groupTable
 	dedup      dedupTable
@@ -232,6 +234,8 @@ func (m *Machine) applyMetadata(o *op.Op, res *Result) {
 		m.configure(o, res)
 	case op.KindShare:
 		m.share(o, res)
+	case op.KindMembership:
+		m.membership = string(o.Name)
 	default:
 		panic("machine: cannot apply " + o.Kind.String())
 	}

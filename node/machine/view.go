@@ -29,6 +29,10 @@ func (v View) Work() *work.Meter { return &v.m.work }
 // Settings returns those of the last EpochStart.
 func (v View) Settings() op.Settings { return v.m.settings }
 
+// Membership returns the content of the last op.KindMembership, which is empty
+// if there was none.
+func (v View) Membership() []byte { return []byte(v.m.membership) }
+
 // TopicByName returns a topic, or a dead-letter topic by its ".dlq" name.
 func (v View) TopicByName(name []byte) (TopicView, bool) {
 	dlq := op.TopicID(0)

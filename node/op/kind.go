@@ -152,6 +152,10 @@ const (
 	// KindHistory sets the terms of all histories. Since version 7.
 	KindHistory
 
+	// KindMembership records the nodes of the cluster, which Name has in the
+	// encoding of package membership. It is alone in its entry. Since version 8.
+	KindMembership
+
 	kindEnd
 )
 
@@ -160,7 +164,7 @@ var kindNames = [...]string{
 	"deliver", "ack", "nack", "expire", "dead_letter", "forget_producer", "group_delete", "group_reset",
 	"redrive", "purge", "set", "defer", "tick", "trim", "drop", "downtime", "skip", "shrink_window",
 	"configure", "share", "deal", "extend", "pause", "move", "cancel", "retry",
-	"schedule", "retime", "workflow", "history",
+	"schedule", "retime", "workflow", "history", "membership",
 }
 
 func (k Kind) String() string {
@@ -174,7 +178,7 @@ func (k Kind) String() string {
 func (k Kind) Metadata() bool {
 	switch k {
 	case KindEpochStart, KindTopicCreate, KindTopicDelete, KindJoin, KindLeave, KindRevoked, KindAssign,
-		KindGroupDelete, KindGroupReset, KindSet, KindConfigure, KindShare:
+		KindGroupDelete, KindGroupReset, KindSet, KindConfigure, KindShare, KindMembership:
 		return true
 	}
 	return false

@@ -2,6 +2,8 @@ package store
 
 import (
 	"github.com/mortarmq/mortarmq/disk"
+	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/internal/membership"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/store/inflight"
 )
@@ -27,7 +29,11 @@ type bootstrapper struct {
 	store    *Store
 	requests inflight.Requests
 	stage    bootstrapStage
-	learner  bool
+
+	// For the superblock.
+	learner   bool
+	clustered bool
+	joins     membership.JoinState
 }
 
 // dataDirs are the directories of a store, parents first.
@@ -44,8 +50,20 @@ func (s *Store) Bootstrap(id Identity, learner bool) {
 		panic("store: Bootstrap with an identity that is not this node's")
 	}
 	s.state, s.identity, s.bootstrapper.learner = stateBootstrapping, id, learner
+	s.bootstrapper.clustered = s.options.Membership.clustered()
+	if s.options.Membership == MembershipAcceptJoins && s.options.FormatVersion >= feature.Membership {
+		s.bootstrapper.joins = membership.AcceptsJoins
+	}
 	s.newSegments()
 	s.bootstrapper.enter(bootstrapDirs)
+}
+
+// Join is Bootstrap for a learner in a cluster that has recorded m. The
+// directory is then of that cluster's kind, whatever the configuration says.
+func (s *Store) Join(id Identity, m *membership.Membership) {
+	s.Bootstrap(id, true)
+	s.bootstrapper.clustered = !m.BeganAlone
+	s.bootstrapper.joins = membership.Joining
 }
 
 func (b *bootstrapper) enter(stage bootstrapStage) {
@@ -140,7 +158,7 @@ func (b *bootstrapper) writeSuperblock() {
 	s.superblock.writing = format.Superblock{
 		FormatVersion: s.options.FormatVersion, Revision: 1, JournalFirst: 1,
 		NodeID: s.identity.NodeID, ClusterID: s.identity.ClusterID, Lineage: s.identity.Lineage,
-		Learner: b.learner, Clustered: s.options.Membership.clustered(),
+		Learner: b.learner, Clustered: b.clustered, Joins: b.joins,
 	}
 	b.enter(bootstrapSuperblock)
 }

@@ -1,11 +1,15 @@
 package store
 
-import "github.com/mortarmq/mortarmq/node/format"
+import (
+	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/internal/membership"
+	"github.com/mortarmq/mortarmq/node/format"
+)
 
-// Membership is whether a node runs alone or as one of three (cluster.md, "From
-// one node to three"). The superblock says which it was. A directory of the
-// other kind is refused: a cluster's node that ran alone would commit without a
-// majority.
+// Membership is how a node is configured to run: alone, or with other nodes
+// (membership.md, "Starts"). The superblock says how it ran before. A directory
+// of another kind is refused: a cluster's node that ran alone would commit
+// without a majority.
 type Membership uint8
 
 // The kinds of membership.
@@ -19,9 +23,17 @@ const (
 	// MembershipGrow is MembershipCluster, and converts the directory of a
 	// single node, whatever its id was.
 	MembershipGrow
+	// MembershipJoin is for a node that has the key join, and no peers.
+	MembershipJoin
+	// MembershipAcceptJoins is MembershipJoin, and also takes the directory of
+	// a single node, which it prepares for joins.
+	MembershipAcceptJoins
 )
 
 func (m Membership) clustered() bool { return m == MembershipCluster || m == MembershipGrow }
+
+// hasOthers reports whether a directory is one of several in its cluster.
+func hasOthers(sb *format.Superblock) bool { return sb.Clustered || sb.Joins >= membership.Joined }
 
 // converted returns sb with the changes that recovery makes to it. A new
 // lineage is only valid once the journal is checked.
@@ -30,10 +42,14 @@ func (s *Store) converted(sb format.Superblock) format.Superblock {
 	case s.dropping:
 		sb.Dropped = true
 		sb.Learner = true
-	case o.Membership == MembershipGrow && (!sb.Clustered || sb.Lineage.Growing()):
+	case o.Membership == MembershipGrow && (!hasOthers(&sb) || sb.Lineage.Growing()):
 		sb.Clustered, sb.NodeID, sb.Lineage = true, o.NodeID, format.NewLineage(sb.Promised, s.recoverer.hash)
-	case o.Membership == MembershipShrink && sb.Clustered:
+		sb.Joins = membership.NoJoins
+	case o.Membership == MembershipShrink && hasOthers(&sb):
 		sb.Clustered, sb.Learner, sb.Lineage = false, false, format.Lineage{Draw: o.Draw}
+		sb.Joins = membership.NoJoins
+	case o.Membership == MembershipAcceptJoins && !hasOthers(&sb) && o.FormatVersion >= feature.Membership:
+		sb.Joins = membership.AcceptsJoins
 	}
 	return sb
 }
@@ -49,15 +65,35 @@ func (s *Store) Grow(lineage format.Lineage, learner bool) {
 	s.SetVote(w.Promised, learner)
 }
 
+// SetJoins begins to write a state into the superblock, and reports whether it
+// is durable and no other is being written.
+func (s *Store) SetJoins(state membership.JoinState) bool {
+	b := &s.superblock
+	if s.state == stateRunning && b.wanted.Joins != state {
+		b.wanted.Joins = state
+		b.startRound()
+	}
+	return b.durable.Joins == state && b.writing.Joins == state
+}
+
 // otherMembership returns why a directory is of the wrong kind, or "".
 func (o *Options) otherMembership(sb *format.Superblock) string {
+	isSingle := !sb.Clustered && sb.Joins == membership.NoJoins
 	switch {
+	case o.Membership == MembershipShrink && sb.Joins == membership.Joining:
+		return "this node was still joining, and has no complete copy: shrink the cluster to another node, or restore a backup"
 	case o.Membership == MembershipShrink && sb.Dropped:
 		return "this node has dropped its data to make room, and has no copy yet: shrink the cluster to one of the other nodes"
 	case o.Membership == MembershipSingle && sb.Clustered:
 		return "these files belong to a cluster of three, but peers is empty: set peers; " +
 			"if both other nodes are lost for good, see --shrink-and-accept-data-loss in docs/operate/cluster.md"
-	case o.Membership == MembershipCluster && !sb.Clustered:
+	case o.Membership == MembershipSingle && hasOthers(sb):
+		return "these files belong to a cluster with other nodes, but neither peers nor join is set: set join; " +
+			"if the voters are lost for good, see --shrink-and-accept-data-loss in docs/operate/cluster.md"
+	case o.Membership == MembershipJoin && isSingle:
+		return "these files belong to a single node, which would be a second broker beside those in join: " +
+			"start with an empty directory to join them, or once with --accept-joins to let them join this node"
+	case o.Membership == MembershipCluster && isSingle:
 		return "these files belong to a single node, but peers is set: see --grow-to-cluster in docs/operate/cluster.md"
 	}
 	return ""

@@ -2,6 +2,7 @@ package store
 
 import (
 	"github.com/mortarmq/mortarmq/disk"
+	"github.com/mortarmq/mortarmq/internal/membership"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/store/inflight"
@@ -108,6 +109,9 @@ func (s *Store) SetVote(promised op.Epoch, learner bool) {
 		panic("store: the promised epoch falls")
 	}
 	w.Promised, w.Learner = promised, learner
+	if w.Joins == membership.Joining && !learner {
+		w.Joins = membership.Joined
+	}
 	s.superblock.voteWanted = true
 	s.superblock.startRound()
 }
@@ -201,7 +205,7 @@ func (b *superblockWriter) finishRound() {
 	if !b.journalFileUnnamed() {
 		b.report()
 	}
-	if b.voteWanted || b.checkpointWanted || b.hasUnreported() {
+	if b.voteWanted || b.checkpointWanted || b.hasUnreported() || b.wanted.Joins != b.durable.Joins {
 		b.startRound()
 	}
 }

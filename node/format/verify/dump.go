@@ -109,6 +109,9 @@ func (d *dumper) superblock() {
 		if s.Clustered {
 			d.line("  one of three nodes")
 		}
+		if s.Joins != 0 {
+			d.line("  joins=%d", s.Joins)
+		}
 		if s.Lineage != (format.Lineage{}) {
 			d.line("  lineage_origin=%x lineage_draw=%x", s.Lineage.Origin, s.Lineage.Draw)
 		}
