@@ -116,7 +116,7 @@ var rooms = []room{
 		"node/internal/activity", "node/internal/joberror",
 		"internal/container", "node/access", "node/internal/quorum", "node/op", "node/work", "node/machine", "node/format", "wire", "clock", "net", "fault",
 	}},
-	{path: "node/peer", det: true, may: []string{"wire/msgtrans", "clock", "net", "fault"}},
+	{path: "node/peer", det: true, may: []string{"internal/membership", "wire/msgtrans", "clock", "net", "fault"}},
 	{path: "node/catchup", det: true, may: []string{"node/op", "node/format", "node/store/...", "disk", "clock", "fault"}},
 	{path: "node/retention", det: true, may: []string{
 		"internal/feature", "node/internal/hidden",

@@ -37,7 +37,7 @@ func (n *Node) exitDamaged(ev *store.Event) {
 	quarantine := wire.CodeMetadataQuarantined.String() + ": "
 	what, quarantined := strings.CutPrefix(ev.What, quarantine)
 	switch {
-	case !quarantined && !n.config.single() && n.config.Store.Membership != store.MembershipGrow:
+	case !quarantined && len(n.config.Peers) > 1 && n.config.Store.Membership != store.MembershipGrow:
 		// Other damage is replaced from a peer (package repair).
 		n.exit(true, "damage in "+where+what+"; nothing was changed; in a cluster restore no backup: "+
 			"while the other two nodes take publishes, move this directory away and start with an empty directory (runbook RB-1)")

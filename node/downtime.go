@@ -5,6 +5,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/internal/membership"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -37,8 +38,8 @@ func monoMillis(now clock.Reading) int64 { return now.Mono.Sub(0).Millis() }
 func (d *downtime) load(n *Node) {
 	wall := int64(n.store.Origin())
 	d.known = wall != 0
-	id, _, _ := n.store.Known()
-	d.restored = !d.known && (n.config.single() || id.Lineage.Growing())
+	sb, _ := n.store.Superblock()
+	d.restored = !d.known && (n.config.single() || sb.Joins == membership.AcceptsJoins || sb.Lineage.Growing())
 	d.origin = monoMillis(n.now) - (int64(n.now.Wall) - wall)
 }
 
@@ -113,7 +114,7 @@ func (d *downtime) propose(n *Node) {
 
 	// The work grows with the messages, as that of a start does. A failover
 	// must be quick, and the clocks of a cluster need not agree.
-	if !n.config.single() && !d.unknown {
+	if !n.cluster.IsOnlyVoter() && !d.unknown {
 		return
 	}
 	now := n.replica.LogTime(n.now.Mono) + n.view.Downtime() + op.LogMillis(millis)

@@ -15,8 +15,7 @@ import (
 // startReplica begins to take part in the replicated log.
 func (n *Node) startReplica(promised op.Epoch, learner bool) {
 	n.phase = host.Following
-	n.replica.Start(n.now.Mono, promised, learner)
-	n.cluster.OnReplicaStarted()
+	n.cluster.StartReplica(promised, learner)
 	n.applyCommitted()
 }
 
@@ -47,6 +46,7 @@ func (n *Node) beginEpoch() {
 	if id.Lineage.Draw != [8]byte{} && n.config.single() && n.view.Settings().Version < feature.JobSalts {
 		n.logf(LevelWarn, "this node was restored or shrunk, and may give new jobs the ids of lost ones: remove the key format_version to prevent that")
 	}
+	n.sessions.SetOnlyVoter(n.cluster.IsOnlyVoter())
 	n.sessions.OnEpoch(n.now, n.epoch, true)
 }
 

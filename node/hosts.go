@@ -36,6 +36,7 @@ func (h nodeHost) Store() *store.Store       { return h.store }
 func (h nodeHost) Replica() *replica.Replica { return h.replica }
 func (h nodeHost) Coverage() *fault.Coverage { return h.config.Coverage }
 func (h nodeHost) FollowRole()               { h.followRole() }
+func (h nodeHost) Fail(reason string)        { h.exit(true, reason) }
 
 func (h nodeHost) Logf(level host.Level, format string, args ...any) {
 	h.logf(Level(level), format, args...)
@@ -84,7 +85,6 @@ func (h repairHost) StartedAt() clock.WallMillis          { return h.startedAt.W
 func (h repairHost) Abandon()                             { h.abandon() }
 func (h repairHost) WriteJournal(b *op.Builder)           { journal{h.Node}.write(b) }
 func (h repairHost) LogDamage(format string, args ...any) { h.logDamage(format, args...) }
-func (h repairHost) Fail(reason string)                   { h.exit(true, reason) }
 func (h repairHost) JournalStalled() bool                 { return h.stalled }
 
 func (h repairHost) StallJournal(why string) { h.stalls.journalWaits(h.Node, "%s", why) }
@@ -106,7 +106,7 @@ func (h operatorHost) IndexIsFull() bool { return h.sessions.IndexIsFull() }
 
 func (h operatorHost) Inspector() *inspect.Inspector { return h.inspector }
 func (h operatorHost) Stopping() bool                { return h.drain.active }
-func (h operatorHost) NeedsQuorum() bool             { return h.config.Session.Quorum }
+func (h operatorHost) NeedsQuorum() bool             { return !h.cluster.IsOnlyVoter() }
 func (h operatorHost) Broker() inspect.BrokerInfo    { return source{h.Node}.Broker() }
 func (h operatorHost) HasDamage() bool               { return h.repairs.HasDamage() }
 func (h operatorHost) Answer(a inspect.Answer)       { h.out.Answers = append(h.out.Answers, a) }

@@ -3,7 +3,6 @@ package node
 import (
 	"encoding/binary"
 
-	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/internal/host"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/replica"
@@ -32,10 +31,13 @@ func newIncarnation(n *Node, phase host.Phase) incarnation {
 
 func newReplica(n *Node) *replica.Replica {
 	c := &n.config
+	self, roster := 0, n.cluster.Roster()
+	if roster != nil {
+		self = roster.Index(c.Store.NodeID)
+	}
 	return replica.New(replica.Config{
-		Self: max(0, c.peerIndex()), Nodes: max(1, len(c.Peers)), Seed: binary.BigEndian.Uint64(c.Random[:]),
+		Self: self, Nodes: 1, Roster: roster, Seed: binary.BigEndian.Uint64(c.Random[:]),
 		Lease: c.Timeouts.lease(), ElectionTimeout: c.Timeouts.Election, DiskTimeout: c.Timeouts.Disk, RestartWait: c.Timeouts.Restart,
-		Patience:   c.Timeouts.patienceStep() * clock.Duration(c.leaderRank()),
 		EpochStart: n.cluster.EpochStart(), Coverage: c.Coverage,
 	}, journal{n})
 }

@@ -91,7 +91,7 @@ func New(c Config) (*Node, error) {
 	n.work = n.machine.Work()
 	n.work.Max = c.TurnEntries
 	n.config.Store.Work = n.work
-	n.config.Store.Stagger = c.peerIndex() + 1
+	n.config.Store.Stagger = c.stagger()
 
 	n.repairs = repair.New(repairHost{nodeHost{n}}, c.repair())
 	n.cluster = cluster.New(clusterHost{nodeHost{n}}, c.cluster(), n.repairs, n.disk)

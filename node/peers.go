@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"encoding/binary"
 	"errors"
-	"slices"
 
 	"github.com/mortarmq/mortarmq/node/internal/cluster"
 	"github.com/mortarmq/mortarmq/node/internal/repair"
@@ -58,37 +57,34 @@ func (c *Config) founder() (Peer, bool) {
 	return Peer{}, false
 }
 
-// peerIndex returns the position of this node among the peers, by id. It is -1
-// for a single node.
-func (c *Config) peerIndex() int {
-	index := -1
-	for _, p := range c.Peers {
-		if p.ID <= c.Store.NodeID {
-			index++
-		}
-	}
-	return index
-}
-
-// leaderRank returns how many nodes should lead rather than this one. Those
-// that LeaderPriority leaves out follow the others, in the order of Peers.
-func (c *Config) leaderRank() int {
-	if len(c.LeaderPriority) == 0 {
+// stagger returns store.Options.Stagger: 0 for a single node, and for three
+// founders 1 to 3, in the order of their ids.
+func (c *Config) stagger() int {
+	if c.single() {
 		return 0
 	}
-	order := slices.Clone(c.LeaderPriority)
+	if _, ok := c.founder(); !ok {
+		return int(c.Store.NodeID-1)%replica.NodesMax + 1
+	}
+	position := 0
 	for _, p := range c.Peers {
-		if !slices.Contains(order, p.ID) {
-			order = append(order, p.ID)
+		if p.ID <= c.Store.NodeID {
+			position++
 		}
 	}
-	return max(0, slices.Index(order, c.Store.NodeID))
+	return position
 }
 
 // cluster returns what package cluster needs of c.
 func (c *Config) cluster() cluster.Config {
 	config := cluster.Config{
 		Self:              c.Store.NodeID,
+		Advertise:         cluster.Peer(c.Advertise),
+		Join:              c.Join,
+		LeaderPriority:    c.LeaderPriority,
+		PatienceStep:      c.Timeouts.patienceStep(),
+		RestartWait:       c.Timeouts.Restart,
+		EraseWithin:       c.Store.EraseWithin,
 		Secret:            c.Secret,
 		Random:            c.Random,
 		NewClusterID:      c.NewClusterID,

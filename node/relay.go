@@ -1,6 +1,9 @@
 package node
 
-import "github.com/mortarmq/mortarmq/node/replica"
+import (
+	"github.com/mortarmq/mortarmq/internal/membership"
+	"github.com/mortarmq/mortarmq/node/replica"
+)
 
 // Routes is what a driver needs to relay for clients and operators (cluster.md,
 // "Relays"). The relayed bytes never reach the turns of the node that relays.
@@ -9,6 +12,7 @@ type Routes struct {
 	// is known, and for a single node.
 	Leader uint16
 	// Linked has the ids of the nodes that this one has a link to, and zeros.
+	// It has room for the founders only: Node.Linked has all.
 	Linked [replica.NodesMax]uint16
 	// Relays reports whether the log has the format version that relays need.
 	// RelaysSoon reports whether all nodes know that version.
@@ -20,3 +24,7 @@ type Routes struct {
 
 // Routes returns the routes as of the last turn.
 func (n *Node) Routes() Routes { return Routes(n.cluster.Routes()) }
+
+// Linked returns the nodes that this one has a link to, with the addresses that
+// they have announced. The list is never modified.
+func (n *Node) Linked() []membership.Node { return n.cluster.Linked() }

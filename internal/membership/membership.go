@@ -9,6 +9,8 @@ package membership
 import (
 	"cmp"
 	"slices"
+
+	"github.com/mortarmq/mortarmq/clock"
 )
 
 // Limits.
@@ -21,6 +23,10 @@ const (
 	// AddrBytesMax is the length of the longest address.
 	AddrBytesMax = 255
 )
+
+// ListenTime is how long an only voter with a peer port waits before it leads
+// or founds a cluster. Every node that knows it dials it within that time.
+const ListenTime = 3 * clock.Second
 
 // Role is the part that a node has in its cluster. The numbers are on disk.
 type Role uint8

@@ -103,7 +103,7 @@ func (r *Relay) probe(to *route) error {
 		return nil
 	}
 	for _, other := range []string{to.Addr, r.peer(to.ID).Addr} {
-		if other != addr && r.probeAt(to, other) == nil {
+		if other != addr && other != "" && r.probeAt(to, other) == nil {
 			to.addr.Store(&other)
 			return nil
 		}

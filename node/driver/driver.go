@@ -15,6 +15,7 @@ import (
 	"github.com/mortarmq/mortarmq/clock/osclock"
 	"github.com/mortarmq/mortarmq/disk"
 	"github.com/mortarmq/mortarmq/internal/calendar"
+	"github.com/mortarmq/mortarmq/internal/membership"
 	"github.com/mortarmq/mortarmq/internal/relay"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/net/pipe"
@@ -106,6 +107,7 @@ type core interface {
 	Turn(now clock.Reading, in []node.Input, out *node.Effects)
 	Ready() bool
 	Routes() node.Routes
+	Linked() []membership.Node
 }
 
 // Open takes the port and then the data directory, which it makes if it is

@@ -10,6 +10,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/disk"
+	"github.com/mortarmq/mortarmq/internal/membership"
 	"github.com/mortarmq/mortarmq/internal/rarelog"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node"
@@ -24,7 +25,8 @@ type loop struct {
 	now     clock.Instant // of the last turn
 	inline  inlineWrites
 	watch   watchdog
-	routes  node.Routes // that the relay has
+	routes  node.Routes       // that the relay has
+	linked  []membership.Node // likewise
 
 	wrongTokens rarelog.Warning
 

@@ -4,6 +4,7 @@ package driver
 
 import (
 	"errors"
+	"slices"
 
 	"github.com/mortarmq/mortarmq/internal/relay"
 	"github.com/mortarmq/mortarmq/net"
@@ -13,7 +14,7 @@ import (
 // newRelay makes the relay of a node of a cluster, and returns what the network
 // needs of it. A single node has none.
 func (d *Driver) newRelay(o *Options) func(net.Plane, []byte) tcp.Diversion {
-	if len(o.Node.Peers) == 0 {
+	if len(o.Node.Peers) == 0 && len(o.Node.Join) == 0 {
 		return nil
 	}
 	options := relay.Options{
@@ -36,10 +37,10 @@ func (d *Driver) Relay() *relay.Relay { return d.relay }
 // updateRoutes tells the relay what a turn has changed.
 func (l *loop) updateRoutes() {
 	routes := l.node.Routes()
-	if routes == l.routes {
+	if routes == l.routes && slices.Equal(l.node.Linked(), l.linked) {
 		return
 	}
-	l.routes = routes
+	l.routes, l.linked = routes, l.node.Linked()
 
 	var hindrance error
 	switch {
@@ -50,10 +51,8 @@ func (l *loop) updateRoutes() {
 		hindrance = relay.Obstacle("relays need format version 4 on all three nodes")
 	}
 	var linked []relay.Peer
-	for i, id := range routes.Linked {
-		if id != 0 {
-			linked = append(linked, relay.Peer{ID: id, Addr: routes.Addrs[i], ClientAddr: routes.ClientAddrs[i]})
-		}
+	for _, n := range l.linked {
+		linked = append(linked, relay.Peer{ID: n.ID, Addr: n.Addr, ClientAddr: n.ClientAddr})
 	}
 	l.relay.SetLinks(routes.Leader, linked, hindrance)
 }

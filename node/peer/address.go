@@ -1,9 +1,11 @@
 package peer
 
 import (
-	"strings"
+	"cmp"
+	"fmt"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/membership"
 )
 
 // A node may come back at an address that the others do not have in their
@@ -14,8 +16,8 @@ import (
 // While a link is down it therefore dials too, but only to announce itself. The
 // other node closes that connection and dials back.
 //
-// Nothing is stored. After a restart a node knows only its table, and is told
-// again.
+// A node in Config.Peers is never dialed at a stored address. So a copy of a
+// cluster with a table of its own stays apart from the original.
 
 // announceEvery is how long a link is down before the node with the higher id
 // announces itself, and the pause between its attempts. It is longer than
@@ -29,7 +31,7 @@ type addresses struct{ peer, client string }
 // announcement returns what a node with the entry self announces.
 func announcement(self Peer, nodes int) addresses {
 	a := addresses{self.Addr, self.ClientAddr}
-	size := packetBytes + idsAt + 2*nodes + len(a.append(nil))
+	size := packetBytes + idsAt + 2*nodes + len(a.append(nil)) + flagsBytes
 	if size > unauthPacketBytes || max(len(a.peer), len(a.client)) > 255 {
 		return addresses{}
 	}
@@ -38,58 +40,46 @@ func announcement(self Peer, nodes int) addresses {
 
 // append appends each address behind one byte with its length.
 func (a addresses) append(b []byte) []byte {
-	if a == (addresses{}) {
-		return b
-	}
 	b = append(append(b, byte(len(a.peer))), a.peer...)
 	return append(append(b, byte(len(a.client))), a.client...)
 }
 
 // decodeAddresses reads what follows the ids of an introduction. An address
 // that is missing or cut off is empty.
-func decodeAddresses(b []byte) addresses {
+func decodeAddresses(b []byte) (a addresses, rest []byte) {
 	var texts [2]string
 	for i := range texts {
 		if len(b) == 0 || len(b) <= int(b[0]) {
-			break
+			return addresses{peer: texts[0]}, nil
 		}
 		end := 1 + int(b[0])
 		texts[i] = string(b[1:end])
 		b = b[end:]
 	}
-	return addresses{texts[0], texts[1]}
+	return addresses{texts[0], texts[1]}, b
 }
 
-// learn takes the addresses that the peer has announced.
-func (l *link) learn(a addresses, dialed bool) {
+// learn takes the addresses that the peer has announced on c.
+func (l *link) learn(a addresses, c *conn) {
 	known := l.announced.peer
-	l.announced = addresses{choose(a.peer, l.configured.peer), choose(a.client, l.configured.client)}
+	l.announced.peer = choose(a.peer, l.configured.peer, c.remote)
+	// Clients may be on the peer's machine, though this node is not.
+	l.announced.client = choose(a.client, l.configured.client, a.client)
 	// An address at which this node has just reached the peer stays in use.
-	if l.announced.peer != known && !dialed {
+	if l.announced.peer != known && !c.dialed {
 		l.addr = l.announced.peer
 	}
 }
 
 // choose returns the announced address, or the configured one if the announced
-// one cannot lead to the peer. A node never dials its own entry, so that entry
-// may say 0.0.0.0 or localhost in a cluster that works.
-func choose(announced, configured string) string {
-	host := hostOf(announced)
-	switch {
-	case host == "" || host == "0.0.0.0" || host == "[::]" || strings.HasSuffix(announced, ":0"):
+// one cannot lead to the peer. A loopback address can only if the peer is on
+// this machine. Where nothing is configured, seen tells that.
+func choose(announced, configured, seen string) string {
+	isLocal := membership.IsLoopback(cmp.Or(configured, seen))
+	if !membership.IsUsable(announced) || membership.IsLoopback(announced) && !isLocal {
 		return configured
-	case isLoopback(host) && !isLoopback(hostOf(configured)):
-		return configured
-	case strings.ContainsFunc(announced, func(r rune) bool { return r <= ' ' || r > '~' }):
-		return configured // it goes into logs and answers
 	}
 	return announced
-}
-
-func hostOf(addr string) string { return addr[:max(0, strings.LastIndexByte(addr, ':'))] }
-
-func isLoopback(host string) bool {
-	return host == "localhost" || host == "[::1]" || strings.HasPrefix(host, "127.")
 }
 
 // tryOtherAddress is called when a dial of failed has not led to the peer. The
@@ -97,9 +87,9 @@ func isLoopback(host string) bool {
 // only way to the peer from here.
 func (l *link) tryOtherAddress(failed string) {
 	if failed == l.announced.peer {
-		l.addr = l.configured.peer
+		l.addr = cmp.Or(l.configured.peer, failed)
 	} else {
-		l.addr = l.announced.peer
+		l.addr = cmp.Or(l.announced.peer, failed)
 	}
 }
 
@@ -107,7 +97,10 @@ func (l *link) tryOtherAddress(failed string) {
 // proved itself and fits. It ends the connection.
 func (p *Plane) onAnnouncement(l *link, c *conn, in *introduction) {
 	if !l.up() {
-		l.learn(in.addresses, false)
+		l.learn(in.addresses, c)
+		if l.announced.peer == "" {
+			p.refuse(c, fmt.Sprintf("it advertises %q, which does not lead to it from this machine", in.addresses.peer))
+		}
 		l.dialAt = min(l.dialAt, p.now)
 	}
 	p.introduce(c, dialsBack)

@@ -113,7 +113,7 @@ func TestChoose(t *testing.T) {
 		{"new\n:1", "old:1", "old:1"},
 		{"", "old:1", "old:1"},
 	} {
-		expect(t, choose(c.announced, c.configured), c.want)
+		expect(t, choose(c.announced, c.configured, ""), c.want)
 	}
 }
 
@@ -123,7 +123,9 @@ func TestAddressBytes(t *testing.T) {
 	const text = "\x03a:1\x04a:22"
 	a := announcement(Peer{Addr: "a:1", ClientAddr: "a:22"}, 3)
 	expect(t, string(a.append(nil)), text)
-	if decodeAddresses([]byte(text+"later")) != a || decodeAddresses([]byte(text[:8])) != (addresses{peer: "a:1"}) {
+	whole, rest := decodeAddresses([]byte(text + "later"))
+	cut, _ := decodeAddresses([]byte(text[:8]))
+	if whole != a || string(rest) != "later" || cut != (addresses{peer: "a:1"}) {
 		t.Error("they do not decode")
 	}
 	long := strings.Repeat("a", 250) + ":1"

@@ -58,12 +58,18 @@ func (p *Plane) accept(ev *net.Event) {
 
 // dial begins to open a connection to a peer.
 func (p *Plane) dial(l *link, ch channel) {
+	l.dialing = p.dialAddress(l.addr)
+	l.dialing.channel, l.dialing.peer = ch, l.id
+}
+
+// dialAddress begins to open a connection.
+func (p *Plane) dialAddress(addr string) *conn {
 	p.dials++
-	c := &conn{id: p.dials, remote: l.addr, dialed: true, channel: ch, peer: l.id, openedAt: p.now}
+	c := &conn{id: p.dials, remote: addr, dialed: true, openedAt: p.now}
 	c.reader.payloadMax = unauthPacketBytes - packetBytes
-	l.dialing = c
 	p.conns[c.id] = c
-	p.requests = append(p.requests, net.Request{Kind: net.RequestDial, Conn: c.id, Addr: l.addr})
+	p.requests = append(p.requests, net.Request{Kind: net.RequestDial, Conn: c.id, Addr: addr})
+	return c
 }
 
 // open sends the first packet of a dialed connection.
@@ -96,6 +102,7 @@ func (p *Plane) close(c *conn) {
 func (p *Plane) forget(c *conn) {
 	delete(p.conns, c.id)
 	p.admit(c)
+	p.probes = slices.DeleteFunc(p.probes, func(probe *conn) bool { return probe == c })
 	if p.reading == c {
 		p.reading = nil
 	}
@@ -112,6 +119,9 @@ func (p *Plane) admit(c *conn) {
 func (p *Plane) fail(c *conn, why string) {
 	l := p.link(c.peer)
 	switch {
+	case c.isProbe():
+		p.abort(c)
+		p.refuseUnauth(0, c.remote, why)
 	case c.ready, c.dialed && l.up():
 		p.end(l, why)
 	case c.dialed:

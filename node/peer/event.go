@@ -21,6 +21,8 @@ const (
 	// Addr is its remote address. Peer is the id that the other end has, claims
 	// or should have, or 0 if it said nothing. Repetitions are left out.
 	EventRefused
+	// EventFound answers Probe: the node at Addr says that it is Peer.
+	EventFound
 )
 
 // Event reports one thing that happened between this node and another.

@@ -31,6 +31,7 @@ const (
 	doubledID            // another process with this id is connected
 	otherLineage         // one cluster id, but two histories
 	dialsBack            // it has taken the announcement of a node with a higher id
+	noRoom               // it has PeersMax links
 )
 
 // proofBytes is the length of a challenge and of a proof.
@@ -52,10 +53,17 @@ type introduction struct {
 	verdict  verdict
 	instance [16]byte // names the process
 	lineage  Lineage
-	ids      []uint16 // all nodes of the cluster, in rising order
+	ids      []uint16 // of Config.Peers, in rising order
 
 	addresses addresses
+	recorded  bool // its log has a membership
 }
+
+// One byte of flags follows the addresses, unless it is 0.
+const (
+	flagsBytes   = 1
+	flagRecorded = 1
+)
 
 // append appends the payload, with zeros in the place of the proof.
 func (in *introduction) append(b []byte) []byte {
@@ -67,10 +75,16 @@ func (in *introduction) append(b []byte) []byte {
 	for _, id := range in.ids {
 		b = binary.BigEndian.AppendUint16(b, id)
 	}
-	return in.addresses.append(b)
+	switch {
+	case in.recorded:
+		return append(in.addresses.append(b), flagRecorded)
+	case in.addresses != addresses{}:
+		return in.addresses.append(b)
+	}
+	return b
 }
 
-// decode reads a payload. A later version may have more behind the addresses.
+// decode reads a payload. A later version may have more behind the flags.
 func (in *introduction) decode(b []byte) bool {
 	if len(b) < idsAt || len(b) < idsAt+2*int(b[countAt]) {
 		return false
@@ -83,7 +97,8 @@ func (in *introduction) decode(b []byte) bool {
 	for i := range in.ids {
 		in.ids[i] = binary.BigEndian.Uint16(b[idsAt+2*i:])
 	}
-	in.addresses = decodeAddresses(b[idsAt+2*len(in.ids):])
+	in.addresses, b = decodeAddresses(b[idsAt+2*len(in.ids):])
+	in.recorded = len(b) > 0 && b[0]&flagRecorded != 0
 	return true
 }
 
@@ -116,7 +131,7 @@ func (p *Plane) proof(c *conn, byDialer bool, r *route, payload []byte) []byte {
 
 // introduce sends the introduction of this node.
 func (p *Plane) introduce(c *conn, v verdict) {
-	in := introduction{version: p.cfg.Version, verdict: v, instance: p.instance, lineage: p.lineage, ids: p.ids, addresses: p.own}
+	in := introduction{version: p.cfg.Version, verdict: v, instance: p.instance, lineage: p.lineage, ids: p.ids, addresses: p.own, recorded: p.recorded}
 	r := newRoute(c.cluster, p.cfg.Self, c.peer)
 	payload := in.append(nil)
 	copy(payload, p.proof(c, c.dialed, &r, payload))
@@ -158,6 +173,8 @@ func (p *Plane) onChallenge(c *conn, r *route, payload []byte) {
 	switch {
 	case len(payload) < proofBytes || r.to() != p.cfg.Self:
 		p.fail(c, faultHeader)
+	case c.isProbe():
+		p.onFound(c, r.from())
 	case r.from() == p.cfg.Self:
 		p.fail(c, fmt.Sprintf("the node at this address has the id of this node, %d", p.cfg.Self))
 	case r.from() != c.peer:
@@ -196,20 +213,21 @@ func (p *Plane) onIntroduction(c *conn, r *route, payload []byte) {
 
 // judge accepts or refuses a peer that has authenticated.
 func (p *Plane) judge(c *conn, cluster [16]byte, in *introduction) {
-	l := p.link(c.peer)
-	v := accepted
 	c.cluster = p.clusterFor(c)
 	announcing := c.peer > p.cfg.Self && c.channel == control && in.addresses != addresses{}
-	switch {
-	case c.peer >= p.cfg.Self && !announcing:
+	if c.peer >= p.cfg.Self && !announcing {
 		p.fail(c, "the node with the higher id dialed")
 		return
-	case cluster != [16]byte{} && c.cluster != [16]byte{} && cluster != c.cluster:
-		v = otherCluster
-	case c.channel == control && cluster != [16]byte{} && cluster == c.cluster && !p.lineage.fits(in.lineage):
-		v = otherLineage
-	case l == nil || !slices.Equal(in.ids, p.ids):
-		v = otherPeers
+	}
+	var l *link
+	v := p.compare(c, cluster, in)
+	if v == accepted {
+		l = p.linkForGuest(c.peer)
+	}
+	switch {
+	case v != accepted:
+	case l == nil:
+		v = noRoom
 	case !announcing && l.isLate(c, in):
 		p.abort(c) // its other end is gone, or will find that its link has ended
 		return
@@ -236,13 +254,33 @@ func (p *Plane) judge(c *conn, cluster [16]byte, in *introduction) {
 	}
 }
 
+// compare says whether the other end of c belongs to this node's cluster.
+func (p *Plane) compare(c *conn, cluster [16]byte, in *introduction) verdict {
+	switch {
+	case cluster != [16]byte{} && c.cluster != [16]byte{} && cluster != c.cluster:
+		return otherCluster
+	case c.channel == control && cluster != [16]byte{} && cluster == c.cluster && !p.lineage.fits(in.lineage):
+		return otherLineage
+	case p.recorded || in.recorded:
+		return accepted // the log says who is a member
+	case p.link(c.peer) == nil || !slices.Equal(in.ids, p.ids):
+		return otherPeers
+	}
+	return accepted
+}
+
 // explain returns the reason why the node with an id was refused. Both ends
 // call it, with the cluster and the introduction of the other end.
 func (p *Plane) explain(v verdict, id uint16, cluster [16]byte, in *introduction) string {
 	switch v {
 	case otherCluster:
 		return fmt.Sprintf("it belongs to the cluster %x, this node to %x", cluster, p.cluster)
+	case noRoom:
+		return "too many nodes are connected: stop those that are no members"
 	case otherPeers:
+		if !slices.Contains(p.ids, p.cfg.Self) || len(in.ids) == 0 || slices.Equal(in.ids, p.ids) {
+			return "neither node has a recorded membership yet: if this lasts, upgrade the cluster to format version 8 before a node joins"
+		}
 		return fmt.Sprintf("its table of peers has the ids %d, that of this node %d", in.ids, p.ids)
 	case otherLineage:
 		return p.explainLineage(in.lineage)

@@ -16,11 +16,12 @@ import (
 //     announcement, and nil while the link is up.
 type link struct {
 	id        uint16
+	kind      linkKind
 	dials     bool // this node opens the link
 	announces bool // the peer opens it, and this node dials to announce itself
 	queues    [channels]queue
 
-	configured addresses
+	configured addresses // by Config.Peers or SetMembers
 	announced  addresses // equal to configured until the peer announces others
 	addr       string    // of the next dial
 
@@ -28,6 +29,7 @@ type link struct {
 	dialAt  clock.Instant // the next dial, while the link is down and dialing is nil
 	backoff clock.Duration
 	upAt    clock.Instant
+	seenAt  clock.Instant // see guestKept
 
 	cluster  [16]byte // of both ends; zero if neither has one
 	lineage  Lineage  // that the other end has named
@@ -106,7 +108,7 @@ func (p *Plane) ready(c *conn, cluster [16]byte, in *introduction) {
 		if c.dialed {
 			l.addr = c.remote // the bulk connection takes the same way
 		}
-		l.learn(in.addresses, c.dialed)
+		l.learn(in.addresses, c)
 		l.upAt, l.order, l.cluster, l.lineage, l.refusals = p.now, c.order, cluster, in.lineage, refusals{}
 		if cluster == [16]byte{} {
 			l.cluster = c.cluster
@@ -142,6 +144,7 @@ func (p *Plane) end(l *link, why string) {
 		p.abort(l.dialing)
 		l.dialing = nil
 	}
+	l.seenAt = p.now
 	if p.now >= l.upAt.Add(backoffMax) {
 		l.backoff = 0
 	}
@@ -172,6 +175,10 @@ func (p *Plane) Tick(now clock.Instant) {
 	for len(p.unauth) > 0 && now >= p.unauth[0].openedAt.Add(openTimeout) {
 		p.fail(p.unauth[0], "it did not introduce itself in time")
 	}
+	for len(p.probes) > 0 && now >= p.probes[0].openedAt.Add(openTimeout) {
+		p.fail(p.probes[0], "it does not answer")
+	}
+	p.dropGuests()
 	for i := range p.links {
 		l := &p.links[i]
 		if l.deadline() > now {
@@ -182,7 +189,10 @@ func (p *Plane) Tick(now clock.Instant) {
 			p.check(l)
 		case l.dialing != nil:
 			p.fail(l.dialing, "it does not answer")
-		case l.announces && l.backoff == 0:
+		case l.addr == "":
+			l.tryOtherAddress(l.addr)
+			l.retry(now)
+		case l.announces && l.backoff == 0 && l.kind == toConfigured:
 			l.retry(now) // the process has just started: the peer gets time to dial first
 		default:
 			p.dial(l, control)
@@ -209,6 +219,9 @@ func (p *Plane) NextDeadline() clock.Instant {
 	at := clock.Never
 	if len(p.unauth) > 0 {
 		at = p.unauth[0].openedAt.Add(openTimeout)
+	}
+	if len(p.probes) > 0 {
+		at = min(at, p.probes[0].openedAt.Add(openTimeout))
 	}
 	for i := range p.links {
 		at = min(at, p.links[i].deadline())

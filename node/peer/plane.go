@@ -18,7 +18,7 @@ const (
 	// QueueBytes is how much may be queued for one connection of a peer before
 	// Send accepts no further message.
 	QueueBytes = 8 << 20
-	// PeersMax is the largest number of nodes in a cluster.
+	// PeersMax is the most links that a node has, also to guests.
 	PeersMax = 16
 	// AcceptedMax is how many accepted sockets a plane needs: for
 	// unauthenticated connections, for the links, and some that are new or are
@@ -41,7 +41,7 @@ const (
 // Config configures a Plane.
 type Config struct {
 	Self   uint16 // the id of this node
-	Peers  []Peer // all nodes of the cluster, this one too
+	Peers  []Peer // the founders of the cluster
 	Secret []byte // the same on every node
 	// Random seeds the challenges. It must be fresh for each process.
 	Random [32]byte
@@ -51,6 +51,9 @@ type Config struct {
 	// Announce has this node tell the others its own entry in Peers, so that
 	// they find it at a new address. Announcements are accepted in any case.
 	Announce bool
+	// Advertise, unless its ID is 0, is announced in place of that entry. Peers
+	// may then lack this node.
+	Advertise Peer
 }
 
 // Peer is a node of the cluster.
@@ -80,10 +83,12 @@ type Plane struct {
 	cluster  [16]byte // zero: not known
 	lineage  Lineage
 	own      addresses // that this node announces
+	recorded bool      // see SetMembers
 
-	links      []link // one for each other node, by id
+	links      []link // one for each other node
 	conns      map[net.ConnID]*conn
 	unauth     []*conn
+	probes     []*conn    // oldest first
 	accepts    uint64     // connections that were accepted
 	dials      net.ConnID // the last one that was dialed
 	challenges uint64     // that were made
@@ -104,24 +109,24 @@ func New(cfg Config) *Plane {
 	mac := hmac.New(sha256.New, cfg.Random[:])
 	mac.Write([]byte("instance"))
 	copy(p.instance[:], mac.Sum(nil))
+	self := cfg.Advertise
 	for _, peer := range cfg.Peers {
 		p.ids = append(p.ids, peer.ID)
-		if peer.ID != cfg.Self {
-			p.links = append(p.links, newLink(peer, cfg.Self < peer.ID))
-		} else if cfg.Announce {
-			p.own = announcement(peer, len(cfg.Peers))
+		if peer.ID == cfg.Self && self.ID == 0 {
+			self = peer
 		}
 	}
 	slices.Sort(p.ids)
-	assert(len(slices.Compact(slices.Clone(p.ids))) == len(p.links)+1, "the table of peers lacks this node, or has an id twice")
-	slices.SortFunc(p.links, func(a, b link) int { return int(a.id) - int(b.id) })
-	for i := range p.links {
-		l := &p.links[i]
-		l.announces = !l.dials && p.own != addresses{}
-		if l.dials || l.announces {
-			l.dialAt = 0
+	assert(self.ID == cfg.Self && len(slices.Compact(slices.Clone(p.ids))) == len(p.ids), "the table of peers lacks this node, or has an id twice")
+	if cfg.Announce {
+		p.own = announcement(self, len(cfg.Peers))
+	}
+	for _, peer := range cfg.Peers {
+		if peer.ID != cfg.Self {
+			p.addLink(peer).kind = toConfigured
 		}
 	}
+	slices.SortFunc(p.links, func(a, b link) int { return int(a.id) - int(b.id) })
 	return p
 }
 

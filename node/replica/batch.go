@@ -6,9 +6,9 @@ import (
 )
 
 // Propose encodes o into the batch that is being collected. It returns false if
-// this node does not serve.
+// this node does not serve, or if o is a membership that must not be next.
 func (r *Replica) Propose(o *op.Op) bool {
-	if r.role != roleLeading {
+	if r.role != roleLeading || o.Kind == op.KindMembership && !r.mayChangeTo(o) {
 		return false
 	}
 	r.collect(o)
@@ -17,11 +17,15 @@ func (r *Replica) Propose(o *op.Op) bool {
 
 func (r *Replica) collect(o *op.Op) {
 	n := len(r.queue)
-	if n == 0 || r.queue[n-1].Len() >= r.limits.batch {
+	isChange := o.Kind == op.KindMembership // which has a batch to itself
+	if n == 0 || isChange || r.queue[n-1] == r.queuedChange || r.queue[n-1].Len() >= r.limits.batch {
 		r.queue = append(r.queue, r.window.builder())
 		n++
 	}
 	b := r.queue[n-1]
+	if isChange {
+		r.queuedChange = b
+	}
 	before := b.Len()
 	b.Add(o)
 	r.queued += b.Len() - before
@@ -66,7 +70,9 @@ func (r *Replica) Flush(now clock.Instant) {
 }
 
 // maySeal reports whether this node leads and has proposals to seal.
-func (r *Replica) maySeal() bool { return r.Leads() && len(r.queue) > 0 && !r.promising() }
+func (r *Replica) maySeal() bool {
+	return r.Leads() && len(r.queue) > 0 && !r.promising() && !r.changeWaits()
+}
 
 const (
 	// gatherBytes is the size from which a batch is sealed without waiting.
@@ -107,6 +113,12 @@ func (r *Replica) seal(now clock.Instant) {
 	r.window.add(b, first, r.last.Number)
 	r.race.begin(now, r.last.Number)
 	r.queuedAt = clock.Never
+	if b == r.queuedChange {
+		r.queuedChange = nil
+		e := b.Entry(0)
+		r.noteChange(&e)
+		r.adoptMembership(now)
+	}
 }
 
 // submit hands the oldest batch that is not in the Log to it.

@@ -1,11 +1,27 @@
 package replica
 
-import "github.com/mortarmq/mortarmq/node/op"
+import (
+	"github.com/mortarmq/mortarmq/node/internal/quorum"
+	"github.com/mortarmq/mortarmq/node/op"
+)
 
 // KeepFrom returns the lowest entry that another node may still need from the
 // journal. A follower learns it from the leader, because it may lead next. It
 // is 1 while nothing is known about some node.
-func (r *Replica) KeepFrom() op.Number { return r.appliedByAll + 1 }
+func (r *Replica) KeepFrom() op.Number {
+	if r.members == quorum.Only(r.config.Self) {
+		return r.applied.Number + 1
+	}
+	return r.appliedByAll + 1
+}
+
+// NeededBy is KeepFrom for one node. Only a leader can tell the nodes apart.
+func (r *Replica) NeededBy(index int) op.Number {
+	if r.Leads() {
+		return r.peers[index].appliedHint + 1
+	}
+	return r.KeepFrom()
+}
 
 // noteApplied records how far p has applied the log.
 func (r *Replica) noteApplied(p *peer, n op.Number) {

@@ -14,15 +14,15 @@ func (r *Replica) advanceCommit() {
 	own := min(r.flushed, r.last.Number)
 
 	// A follower that has lost data stays at 0. The majority is no smaller for
-	// that, so the leader then depends on the other follower.
-	var flushed [NodesMax]op.Number
+	// that, so the leader then depends on the other voters.
+	var flushed [quorum.IndexesMax]op.Number
 	flushed[r.config.Self] = own
 	for i := range r.others().All() {
 		if p := &r.peers[i]; p.counts() {
 			flushed[i] = p.flushed
 		}
 	}
-	n := quorum.ReachedByMajority(r.nodes, flushed[:])
+	n := quorum.ReachedByMajority(r.voters, flushed[:])
 
 	// The followers may be faster than the leader. It still waits for its own
 	// disk, because it applies only entries that it has flushed.
@@ -38,7 +38,7 @@ func (r *Replica) advanceCommit() {
 }
 
 // counts reports whether the follower's flushes count towards a majority.
-func (p *peer) counts() bool { return !p.learner && !p.lostEntries }
+func (p *peer) counts() bool { return !p.standby && !p.learner && !p.lostEntries }
 
 // onAppended handles a follower's answer to an Append.
 func (r *Replica) onAppended(now clock.Instant, m *Message) {
@@ -49,8 +49,8 @@ func (r *Replica) onAppended(now clock.Instant, m *Message) {
 		r.preVoteSoon(now)
 		return
 	}
-	if !r.Leads() || m.Epoch != r.promised {
-		return // an answer from an earlier epoch
+	if !r.Leads() || m.Epoch != r.promised || !r.members.Has(m.From) {
+		return // an answer from an earlier epoch, or of a removed node
 	}
 	p := &r.peers[m.From]
 	p.learner, p.applied = m.Learner, m.applied()

@@ -2,6 +2,7 @@ package replica
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/membership"
 	"github.com/mortarmq/mortarmq/node/internal/quorum"
 	"github.com/mortarmq/mortarmq/node/op"
 )
@@ -17,9 +18,10 @@ import (
 // The voter's side is wouldVote for a pre-vote. For a vote it is onVote, which
 // writes the promise, and then OnVoteDurable, which sends the answer.
 //
-// Two nodes are a majority. But if one of them has restarted and not caught up,
-// the third node has a veto: the two must wait while its log may be ahead of
-// the candidate's (invariant 12, restart.go).
+// Only the candidate checks who votes. The other nodes judge a request without
+// their memberships, which may be outdated. If the candidate or a voter has
+// restarted and not caught up, the remaining members have a veto while their
+// logs may be ahead of the candidate's (invariant 12, restart.go).
 
 // Tick handles the timers that have expired by now.
 func (r *Replica) Tick(now clock.Instant) {
@@ -41,8 +43,7 @@ func (r *Replica) Tick(now clock.Instant) {
 	case r.role == roleCandidate && r.highestSeen <= r.promised:
 		// No node has moved on to a later epoch, so a voter may still be
 		// syncing its promise. A new epoch would only make it start again.
-		r.scheduleRetry(now)
-		r.broadcast(Message{Kind: KindVote})
+		r.repeatRequest(now)
 	case r.wasJustPaused(now):
 		r.waitAfterPause(now)
 	default:
@@ -63,12 +64,13 @@ func (r *Replica) NextDeadline() clock.Instant {
 
 // preVote asks the others whether they would vote for this node, without
 // raising the epoch. So a node that is cut off uses up no epochs, and one that
-// lags does not depose a healthy leader.
+// lags does not depose a healthy leader. A standby asks too, though it can
+// never win: the answers tell it where the other logs end.
 func (r *Replica) preVote(now clock.Instant) {
 	r.role, r.leader = rolePreCandidate, nobody
 	r.votes = quorum.Only(r.config.Self)
 	r.scheduleRetry(now)
-	if r.hasMajority(now) { // a single node
+	if r.hasMajority(now) { // an only voter
 		r.campaign(now)
 		return
 	}
@@ -94,7 +96,7 @@ func (r *Replica) onPreVoted(now clock.Instant, m *Message) {
 // OnVoteDurable continues. If the epochs are used up, the replica halts.
 func (r *Replica) campaign(now clock.Instant) {
 	e := max(r.promised, r.highestSeen) + 1
-	for r.epochOwner(e) != r.config.Self {
+	for !r.owns(e) {
 		e++
 	}
 	if e > op.EpochMax {
@@ -107,13 +109,16 @@ func (r *Replica) campaign(now clock.Instant) {
 	r.promise(e)
 }
 
-// epochOwner returns the index of the only node that may campaign in epoch e.
-func (r *Replica) epochOwner(e op.Epoch) int { return int(e) % r.config.Nodes }
+// owns reports whether this voter is the one that may campaign in epoch e.
+func (r *Replica) owns(e op.Epoch) bool {
+	return r.alone || e%membership.Offsets == op.Epoch(r.self().Offset)
+}
 
 // promise raises this node's epoch to e, and starts writing that to the disk.
 // From now on the node rejects the leaders and candidates of earlier epochs.
 func (r *Replica) promise(e op.Epoch) {
-	r.promised, r.leader = e, nobody
+	r.promised = e
+	r.leader, r.followed, r.candidate = nobody, nobody, nobody
 	r.log.SetVote(e, r.learner)
 }
 
@@ -128,7 +133,7 @@ func (r *Replica) voteIsDurable() bool {
 	return r.promisedSaved == r.promised && r.learnerSaved == r.learner
 }
 
-// Votes reports whether this node is a voter: it is not a learner, either in
+// Votes reports whether this node grants votes: it is not a learner, either in
 // memory or on its disk.
 func (r *Replica) Votes() bool { return !r.learner && !r.learnerSaved }
 
@@ -147,11 +152,10 @@ func (r *Replica) OnVoteDurable(now clock.Instant, promised op.Epoch, learner bo
 	case r.leader != nobody:
 		// This node follows a leader, and dropped its Appends during the write.
 		r.askForResend()
-	case r.epochOwner(promised) != r.config.Self:
-		// The promise is a vote for the owner of the epoch. The timer starts
-		// only now, so that a slow sync here does not use up the candidate's
-		// time to win.
-		r.send(r.epochOwner(promised), Message{Kind: KindVoted, Yes: !learner})
+	case r.candidate != nobody:
+		// The timer starts only now, so that a slow sync here does not use up
+		// the candidate's time to win.
+		r.send(r.candidate, Message{Kind: KindVoted, Yes: !learner})
 		r.resetElectionTimer(now)
 	}
 }
@@ -159,10 +163,15 @@ func (r *Replica) OnVoteDurable(now clock.Instant, promised op.Epoch, learner bo
 // requestVotes asks the others for their votes, now that this node's own is
 // durable.
 func (r *Replica) requestVotes(now clock.Instant) {
-	r.scheduleRetry(now)
 	// Pre-votes bind nobody, so the count starts again.
 	r.votes = quorum.Only(r.config.Self)
-	if r.hasMajority(now) { // a single node
+	r.repeatRequest(now)
+}
+
+// repeatRequest asks for votes, unless those at hand suffice by now.
+func (r *Replica) repeatRequest(now clock.Instant) {
+	r.scheduleRetry(now)
+	if r.hasMajority(now) {
 		r.becomeLeader(now)
 		return
 	}
@@ -184,15 +193,21 @@ func (r *Replica) onVoted(now clock.Instant, m *Message) {
 // hasMajority reports whether the votes, or pre-votes, elect this node. After a
 // restart a vote may not count yet: see vetoed.
 func (r *Replica) hasMajority(now clock.Instant) bool {
+	if !r.voters.Has(r.config.Self) {
+		return false
+	}
+	if r.isOnlyVoter() {
+		return !r.vetoed(now, r.config.Self, r.logEnd())
+	}
 	valid := quorum.Only(r.config.Self)
-	for voter := range r.votes.Without(r.config.Self).All() {
+	for voter := range (r.votes & r.otherVoters()).All() {
 		// Won comes first because vetoed records coverage when it gives up on a
 		// silent node. That must not happen for a vote that is not needed.
-		if !r.nodes.Won(valid) && !r.vetoed(now, voter, r.logEnd()) {
+		if !r.voters.Won(valid) && !r.vetoed(now, voter, r.logEnd()) {
 			valid = valid.With(voter)
 		}
 	}
-	return r.nodes.Won(valid)
+	return r.voters.Won(valid)
 }
 
 // onPreVote answers a pre-vote. Nodes also send one as a probe, because every
@@ -242,11 +257,10 @@ func (r *Replica) notBehind(m *Message) bool {
 // onVote handles a candidate's request for a vote. A live leader is no reason
 // to refuse here: the candidate has won a pre-vote, or the leader has handed
 // over to it.
-func (r *Replica) onVote(now clock.Instant, m *Message) error {
-	if r.epochOwner(m.Epoch) != m.From {
-		return ErrMessage
-	}
-	repeated := m.Epoch == r.promised && r.leader == nobody
+func (r *Replica) onVote(now clock.Instant, m *Message) {
+	// A removed voter may not know that another one has its epochs now.
+	hasOtherCandidate := r.role == roleCandidate || r.candidate != nobody && r.candidate != m.From
+	repeated := m.Epoch == r.promised && r.leader == nobody && !hasOtherCandidate
 	outdated := m.Epoch <= r.promised && !repeated
 	switch {
 	case outdated || !r.mayVoteFor(now, m):
@@ -255,11 +269,12 @@ func (r *Replica) onVote(now clock.Instant, m *Message) error {
 		// OnVoteDurable sends the vote (invariant 1).
 		r.becomeFollower(now)
 		r.promise(m.Epoch)
+		r.candidate = m.From
 	case r.voteIsDurable():
-		// This node has voted for the sender already. The answer may be lost.
+		// An earlier answer may be lost, or the promise was no vote.
+		r.candidate = m.From
 		r.send(m.From, Message{Kind: KindVoted, Yes: true})
 	}
-	return nil
 }
 
 // becomeFollower makes this node a follower that knows no leader. If it led,
@@ -273,12 +288,11 @@ func (r *Replica) becomeFollower(now clock.Instant) {
 }
 
 // probePromises is what a learner does in place of a pre-vote. It may have
-// forgotten a promise, so it votes again only when it has heard the promises of
-// all other nodes (cluster.md, "Learners"). While it hears no leader, the
-// probes also tell a leader about it.
+// forgotten a promise, so it asks for those of all other members (becomeVoter).
+// While it hears no leader, the probes also tell a leader about it.
 func (r *Replica) probePromises(now clock.Instant) {
 	r.electionAt = now.Add(r.heartbeat())
-	for i := range r.others().All() {
+	for i := range r.witnesses().All() {
 		if !r.peers[i].met || !r.hearsLeader(now) {
 			r.send(i, Message{Kind: KindPreVote})
 		}

@@ -13,9 +13,6 @@ var ErrDivergent = errors.New("replica: the leader's log differs from this one i
 
 // onAppend handles a leader's entries or heartbeat.
 func (r *Replica) onAppend(now clock.Instant, m *Message) error {
-	if r.epochOwner(m.Epoch) != m.From {
-		return ErrMessage
-	}
 	if m.Epoch < r.promised {
 		// A promise that is not durable yet deposes nobody: a vote follows it,
 		// or it never completes.
@@ -26,10 +23,15 @@ func (r *Replica) onAppend(now clock.Instant, m *Message) error {
 	}
 	follows := r.leader == m.From && m.Epoch == r.promised
 	if !follows && !r.mayFollow(now, m) {
-		return nil // the third node still has its veto
+		return nil // another member still has its veto
 	}
-	if m.Epoch == r.promised && r.Leads() {
+	if !follows && m.Epoch == r.promised && r.leader != nobody {
 		return ErrMessage // an epoch has one leader
+	}
+	if !follows && r.mayHaveForgottenVote(m) {
+		r.becomeFollower(now)
+		r.promise(r.highestSeen)
+		return nil
 	}
 	r.acceptLeader(now, m)
 	if !r.voteIsDurable() || r.truncating {
@@ -39,6 +41,7 @@ func (r *Replica) onAppend(now clock.Instant, m *Message) error {
 		return nil
 	}
 	gap, err := r.appendEntries(m)
+	r.adoptMembership(now)
 	if err != nil {
 		return err
 	}
@@ -62,7 +65,8 @@ func (r *Replica) acceptLeader(now clock.Instant, m *Message) {
 		r.promise(m.Epoch)
 	}
 	if r.leader != m.From {
-		r.leader, r.followed = m.From, m.Epoch
+		r.leader, r.followed = m.From, m.From
+		r.candidate = nobody // the election is over
 		r.catchUpTo = m.Last.Number
 		r.heard, r.answeredAt = now, now
 	}
@@ -117,6 +121,7 @@ func (r *Replica) appendEntries(m *Message) (gap bool, err error) {
 			default:
 				r.window.addRaw(&e, r.submitted, r.limits.batch)
 				r.last, r.lastHeader = Position{n, hash}, e.Header
+				r.noteChange(&e)
 			}
 			prev = Position{n, hash}
 		}
@@ -146,7 +151,12 @@ func (r *Replica) checkEntry(data []byte, prev Position, epoch op.Epoch) (e op.E
 	if !h.CheckBody(e.Body) {
 		return e, nil, ErrMessage
 	}
-	return e, data[end:], e.Each(&r.check, func(int) error { return nil })
+	return e, data[end:], e.Each(&r.check, func(int) (err error) {
+		if r.check.Kind == op.KindMembership {
+			_, err = r.membershipIn(&e)
+		}
+		return err
+	})
 }
 
 // beginTruncate makes p the last entry. The entries above it were never
@@ -159,6 +169,7 @@ func (r *Replica) beginTruncate(p Position) {
 		r.lastHeader = r.window.entry(p.Number).Header
 	}
 	r.last, r.truncating = p, true
+	r.undoChanges(p.Number)
 }
 
 // finishTruncate drops the entries above last from memory and from the Log.
@@ -192,23 +203,35 @@ func (r *Replica) onFollowerFlushed(now clock.Instant) {
 	}
 }
 
-// becomeVoter makes a learner a voter again, once it has recovered both things
+// becomeVoter lets a learner count again, once it has recovered both things
 // that it may have lost (cluster.md, "Learners").
 func (r *Replica) becomeVoter(now clock.Instant) {
 	// Its entries: it needs all that the leader had when it began to follow.
 	if r.leader == nobody || min(r.flushed, r.matched) < r.catchUpTo {
 		return
 	}
-	// Its promise: the owner of a forgotten epoch has promised that epoch too.
-	for i := range r.others().All() {
-		if p := &r.peers[i]; !p.met || p.promised > r.promised {
-			return
-		}
+	// Its promise. An entry that was sealed after the loss, and committed
+	// without this node, is on a majority. A candidate that still counts a
+	// forgotten vote lacks that entry, and can no longer win.
+	committedWithout := r.commit > r.catchUpTo
+	if !committedWithout && !r.hasHighestPromise() {
+		return
 	}
 	r.config.Coverage.Reach("replica.learner_votes")
 	r.learner = false
 	r.resetElectionTimer(now)
 	r.log.SetVote(r.promised, false)
+}
+
+// hasHighestPromise reports whether all members have answered, and none has
+// promised more than this node. The owner of a forgotten epoch would have.
+func (r *Replica) hasHighestPromise() bool {
+	for i := range r.witnesses().All() {
+		if p := &r.peers[i]; !p.met || p.promised > r.promised {
+			return false
+		}
+	}
+	return true
 }
 
 // reportFlushed tells the leader how much of its log this node has flushed.

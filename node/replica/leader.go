@@ -21,6 +21,11 @@ type limits struct {
 
 var usual = limits{batch: 2 << 20, entries: 1 << 20, inFlight: 16, inFlightBytes: 8 << 20, keep: 32 << 20, received: 2 * PendingBytesMax}
 
+// standbyRest is the pause after an Append that has left a standby nothing to
+// get. Nobody waits for a standby, so it gets few and large Appends. They cost
+// the leader less, and those in flight then cover a long round trip.
+const standbyRest = 25 * clock.Millisecond
+
 // sent is an Append that is not answered yet.
 type sent struct {
 	last  op.Number
@@ -30,6 +35,7 @@ type sent struct {
 // peer is what this node knows about another one.
 type peer struct {
 	connected bool
+	standby   bool // of a member
 	met       bool // it has sent a message since this process began
 	promised  op.Epoch
 	heard     clock.Instant
@@ -44,6 +50,7 @@ type peer struct {
 	inFlight    []sent        // oldest first
 	bytes       int           // in flight
 	sentAt      clock.Instant // of the last Append
+	restUntil   clock.Instant // see standbyRest
 
 	// On the leader: what it has reported.
 	learner     bool
@@ -72,16 +79,20 @@ func (r *Replica) becomeLeader(now clock.Instant) {
 	r.logBase, r.logFrom = r.lastHeader.LogTime, now
 	r.epochStart = r.last.Number + 1
 	r.dropQueue()
-	for i := range r.peers {
-		p := &r.peers[i]
-		p.nextKnown, p.behind = false, false
-		p.learner, p.lostEntries = false, false
-		p.flushed, p.appliedHint = 0, r.appliedByAll
-		p.inFlight, p.bytes = p.inFlight[:0], 0
-		p.heard = now                       // the lease begins now
-		p.sentAt = now.Add(-r.config.Lease) // a heartbeat is due at once
+	for i := range r.others().All() {
+		r.resetProgress(now, &r.peers[i])
 	}
 	r.collect(&r.config.EpochStart)
+}
+
+// resetProgress forgets what a leader knew of a node.
+func (r *Replica) resetProgress(now clock.Instant, p *peer) {
+	p.nextKnown, p.behind = false, false
+	p.learner, p.lostEntries = false, false
+	p.flushed, p.appliedHint = 0, r.appliedByAll
+	p.inFlight, p.bytes = p.inFlight[:0], 0
+	p.heard = now                       // the lease begins now
+	p.sentAt = now.Add(-r.config.Lease) // a heartbeat is due at once
 }
 
 // Quorate reports whether this node leads and has heard from a majority within
@@ -99,7 +110,7 @@ func (r *Replica) heardMajoritySince(t clock.Instant) bool {
 			heard = heard.With(i)
 		}
 	}
-	return r.nodes.Won(heard)
+	return r.voters.Won(heard)
 }
 
 // Followers returns how many connected followers count towards this leader's
@@ -136,7 +147,7 @@ func (r *Replica) silent(now clock.Instant, p *peer) bool {
 // leaderDeadline returns when the next heartbeat, batch or check of the
 // majority is due.
 func (r *Replica) leaderDeadline() clock.Instant {
-	if r.config.Nodes == 1 {
+	if r.others() == 0 {
 		return clock.Never
 	}
 	// The check is at multiples of the lease, so that turns do not postpone it.
@@ -148,6 +159,9 @@ func (r *Replica) leaderDeadline() clock.Instant {
 	for i := range r.others().All() {
 		if p := &r.peers[i]; p.connected && !r.silent(r.replicatedAt, p) {
 			at = min(at, p.sentAt.Add(r.heartbeat()))
+			if p.restUntil > r.replicatedAt && r.canSendEntries(p) {
+				at = min(at, p.restUntil)
+			}
 		}
 	}
 	return at
@@ -157,12 +171,18 @@ func (r *Replica) leaderDeadline() clock.Instant {
 // one is due.
 func (r *Replica) replicate(now clock.Instant) {
 	r.replicatedAt = now
-	for i := range r.others().All() {
+	// Voters come first, because the journal is read for one node at a time.
+	r.replicateTo(now, r.otherVoters())
+	r.replicateTo(now, r.members&^r.voters)
+}
+
+func (r *Replica) replicateTo(now clock.Instant, nodes quorum.Set) {
+	for i := range nodes.All() {
 		p := &r.peers[i]
 		if !p.connected || r.silent(now, p) {
 			continue
 		}
-		for r.canSendEntries(p) {
+		for now >= p.restUntil && r.canSendEntries(p) {
 			if !r.sendNextEntries(now, i) {
 				break
 			}
@@ -173,10 +193,19 @@ func (r *Replica) replicate(now clock.Instant) {
 	}
 }
 
+// lastFor returns the last entry that p may get (invariant 15). With more, a
+// standby could be ahead of all voters, and veto them for ever.
+func (r *Replica) lastFor(p *peer) op.Number {
+	if p.standby {
+		return r.commit
+	}
+	return r.last.Number
+}
+
 // canSendEntries reports whether p lacks entries that this node has, and flow
 // control allows another Append.
 func (r *Replica) canSendEntries(p *peer) bool {
-	lacks := p.nextKnown && !p.behind && p.next.Number < r.last.Number
+	lacks := p.nextKnown && !p.behind && p.next.Number < r.lastFor(p)
 	return lacks && len(p.inFlight) < r.limits.inFlight && p.bytes < r.limits.inFlightBytes
 }
 
@@ -215,13 +244,20 @@ func (r *Replica) sendNextEntries(now clock.Instant, to int) bool {
 		return true
 	}
 	parts, bytes := len(r.parts), 0
-	end := from
-	for ; end < t.b.Entries() && bytes < r.limits.entries; end++ {
-		b := t.b.EntryBytes(end)
+	n, end := p.next.Number, t.last
+	if p.standby {
+		end = r.lastFor(p) // of all the batches since its last Append
+	}
+	for n < end && bytes < r.limits.entries {
+		n++
+		if n > t.last {
+			t, _ = r.window.find(n)
+		}
+		b := t.b.EntryBytes(int(n - t.first))
 		r.parts = append(r.parts, b)
 		bytes += len(b)
 	}
-	last := t.b.Entry(end - 1)
+	last := t.b.Entry(int(n - t.first))
 	r.sendEntries(now, to, Position{last.Header.Number, last.Hash()}, r.parts[parts:len(r.parts):len(r.parts)], bytes)
 	return true
 }
@@ -233,6 +269,9 @@ func (r *Replica) sendEntries(now clock.Instant, to int, last Position, entries 
 	p.next, p.nextMatches = last, true
 	p.inFlight = append(p.inFlight, sent{last.Number, bytes})
 	p.bytes += bytes
+	if p.standby && last.Number == r.lastFor(p) {
+		p.restUntil = now.Add(standbyRest)
+	}
 	r.sendAppend(now, to, m)
 }
 
@@ -283,9 +322,8 @@ func (r *Replica) OnJournalRead(now clock.Instant, number op.Number, data []byte
 		return
 	}
 	r.config.Coverage.Reach("replica.fed_from_journal")
-	r.read = append(r.read[:0], data...)
-	last := p.next
-	for rest := r.read; len(rest) > 0; {
+	last, rest := p.next, data
+	for len(rest) > 0 && last.Number < r.lastFor(p) {
 		h, err := op.DecodeHeader(rest)
 		if err != nil {
 			panic("replica: the journal returned what is no entry")
@@ -293,6 +331,7 @@ func (r *Replica) OnJournalRead(now clock.Instant, number op.Number, data []byte
 		last = Position{h.Number, op.HashHeader(rest)}
 		rest = rest[op.HeaderSize+int(h.BodyLen):]
 	}
+	r.read = append(r.read[:0], data[:len(data)-len(rest)]...)
 	r.parts = append(r.parts, r.read)
 	r.sendEntries(now, to, last, r.parts[len(r.parts)-1:len(r.parts):len(r.parts)], len(r.read))
 }
@@ -348,6 +387,7 @@ func (r *Replica) dropQueue() {
 		r.window.reuse(b)
 	}
 	r.queue, r.queued, r.queuedAt = r.queue[:0], 0, clock.Never
+	r.queuedChange = nil
 }
 
 // EndEpoch ends the epoch that this node leads. It accepts no more proposals,

@@ -42,8 +42,8 @@ type Position struct {
 	Hash   op.Hash
 }
 
-// Message is what one replica says to another. From and To are indexes in the
-// table of peers. Epoch is the sender's promise, or that of the vote.
+// Message is what one replica says to another. From and To are peer indexes.
+// Epoch is the sender's promise, or that of the vote.
 type Message struct {
 	Kind  Kind
 	From  int
@@ -80,7 +80,7 @@ type Message struct {
 	Prev Position
 	// Append: what is committed. Appended: what the sender has applied.
 	Commit Position
-	// Append: what both followers have applied, as far as the leader knows.
+	// Append: what all other members have applied, as far as the leader knows.
 	Everywhere op.Number
 
 	// Append: encoded entries, header and body, one after the other, cut

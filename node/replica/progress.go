@@ -41,7 +41,7 @@ func (r *Replica) Lease() clock.Duration { return r.config.Lease }
 // follower has flushed everything that was proposed.
 func (r *Replica) TransferTo(index int) bool {
 	p := &r.peers[index]
-	if !r.Leads() || len(r.queue) > 0 || !p.mayLead() || p.flushed < r.last.Number {
+	if !r.Leads() || len(r.queue) > 0 || !r.voters.Has(index) || !p.mayLead() || p.flushed < r.last.Number {
 		return false
 	}
 	r.send(index, Message{Kind: KindCampaign})

@@ -2,10 +2,10 @@ package replica
 
 import (
 	"cmp"
-	"slices"
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/fault"
+	"github.com/mortarmq/mortarmq/internal/membership"
 	"github.com/mortarmq/mortarmq/node/internal/quorum"
 	"github.com/mortarmq/mortarmq/node/op"
 )
@@ -33,7 +33,7 @@ type Log interface {
 // BACKPRESSURE).
 const PendingBytesMax = 256 << 20
 
-// NodesMax is the size of the largest cluster.
+// NodesMax is the largest number of nodes that found a cluster.
 const NodesMax = 3
 
 // nobody is the index of no node, such as a leader that is not known.
@@ -41,8 +41,8 @@ const nobody = -1
 
 // Config is the configuration of a replica.
 type Config struct {
-	// Self is this node's index in the table of peers, and Nodes the size of
-	// the table: 1 or 3.
+	// Self is this node's peer index. Nodes is the number of founders, 1 or 3,
+	// whose indexes count from 0.
 	Self, Nodes int
 	// Lease is how long a leader takes ops after it has heard a follower.
 	// Default 3 s. It is the default of the next three, too.
@@ -64,6 +64,8 @@ type Config struct {
 	EpochStart op.Op
 	// Coverage counts the states that a simulator run reaches. It may be nil.
 	Coverage *fault.Coverage
+	// Roster replaces Nodes for a node with a peer port. See SetMembership.
+	Roster *quorum.Roster
 }
 
 // role is what a node is in the epoch that it has promised.
@@ -84,12 +86,20 @@ const (
 // usable; see New.
 type Replica struct {
 	config Config
-	nodes  quorum.Set // learners too: a majority is more than half of all nodes
+	alone  bool // the node has no peer port
 	limits limits
 	log    Log
 	role   role
 	random uint64
 	out    []Message
+
+	// The membership (members.go).
+	roster       *quorum.Roster
+	changes      []change               // the applied membership, and those of later entries
+	adopted      *membership.Membership // that the next two are made of
+	voters       quorum.Set             // learners too: a majority is more than half of all voters
+	members      quorum.Set             // voters and standbys
+	queuedChange *op.Builder            // the batch in queue that has a change, or nil
 
 	// Elections (election.go, restart.go, timeouts.go).
 	promised      op.Epoch // invariant 1
@@ -98,10 +108,11 @@ type Replica struct {
 	learner       bool
 	learnerSaved  bool          // the flag that is on the disk
 	restarted     bool          // see Message.Restarted
-	linkedAt      clock.Instant // since when at least one node is connected
+	linkedAt      clock.Instant // since when another voter is connected
 	votes         quorum.Set    // granted to this node, in a pre-vote or in a vote
 	leader        int           // of the promised epoch, or nobody
-	followed      op.Epoch      // the last epoch whose leader this node has followed
+	followed      int           // the same, also after this node has given up on it
+	candidate     int           // to whom this node gives its vote in that epoch, or nobody
 	heard         clock.Instant // when the leader was heard last
 	electionAt    clock.Instant // the election timer
 	gaps          gaps
@@ -131,7 +142,7 @@ type Replica struct {
 	epochStart   op.Number    // the first entry of this epoch
 	logBase      op.LogMillis // log time at logFrom
 	logFrom      clock.Instant
-	peers        [NodesMax]peer
+	peers        [quorum.IndexesMax]peer
 	replicatedAt clock.Instant
 	readingFor   int      // the follower for which the journal is being read, or nobody
 	readEpoch    op.Epoch // in which that read began
@@ -156,14 +167,21 @@ func New(c Config, log Log) *Replica {
 	c.ElectionTimeout = cmp.Or(c.ElectionTimeout, c.Lease)
 	c.DiskTimeout = cmp.Or(c.DiskTimeout, c.Lease)
 	c.RestartWait = cmp.Or(c.RestartWait, c.Lease)
-	return &Replica{
-		config: c, nodes: quorum.Cluster(c.Nodes), limits: usual, log: log, random: c.Seed,
-		leader: nobody, readingFor: nobody, electionAt: clock.Never, queuedAt: clock.Never,
+	r := &Replica{
+		config: c, roster: c.Roster, limits: usual, log: log, random: c.Seed,
+		leader: nobody, followed: nobody, candidate: nobody, readingFor: nobody, electionAt: clock.Never, queuedAt: clock.Never,
 	}
+	var founders []uint16
+	if r.roster == nil {
+		r.roster, r.alone = new(quorum.Roster), c.Nodes == 1
+		for id := range uint16(c.Nodes) {
+			founders = append(founders, id+1)
+		}
+	}
+	r.SetMembership(membership.Founders(founders...))
+	r.adoptMembership(0)
+	return r
 }
-
-// others returns all nodes but this one.
-func (r *Replica) others() quorum.Set { return r.nodes.Without(r.config.Self) }
 
 // SetApplied sets the last entry that recovery has applied, and its header.
 // Recovery has applied all that is known to be committed. The caller then adds
@@ -182,7 +200,7 @@ func (r *Replica) Restore(e *op.Entry) {
 	r.window.addRaw(e, 0, r.limits.batch)
 	r.last, r.lastHeader = Position{e.Header.Number, e.Hash()}, e.Header
 	r.submitted, r.flushed = r.last.Number, r.last.Number
-	if r.config.Nodes == 1 {
+	if r.alone {
 		r.commit = r.last.Number // nobody else can have another log
 	}
 }
@@ -194,13 +212,24 @@ func (r *Replica) Start(now clock.Instant, promised op.Epoch, learner bool) {
 		panic("replica: started twice")
 	}
 	r.role = roleFollower
-	r.restarted = r.config.Nodes > 1 && promised > 0
+	for n := r.applied.Number + 1; n <= r.last.Number; n++ {
+		e := r.window.entry(n)
+		r.noteChange(&e)
+	}
+	r.adoptMembership(now)
+	r.restarted = !r.alone && promised > 0
 	r.promised, r.learner = promised, learner
 	r.promisedSaved, r.learnerSaved = promised, learner
-	// Only the others know whether a leader is alive, so the pre-vote is soon.
-	r.electionAt = now
-	if r.config.Nodes > 1 {
+	switch {
+	case !r.isOnlyVoter():
+		// Only the others know whether a leader is alive, so it asks them soon.
 		r.electionAt = now.Add(r.delay(r.config.ElectionTimeout/20, r.heartbeat()))
+	case r.restarted:
+		// Members that it has forgotten must be able to reach it first.
+		r.linkedAt = now
+		r.electionAt = now.Add(membership.ListenTime)
+	default:
+		r.electionAt = now
 	}
 }
 
@@ -287,6 +316,9 @@ func (r *Replica) NextCommitted() (op.Entry, bool) {
 	}
 	e := r.window.entry(r.applied.Number + 1)
 	r.applied, r.appliedHeader, r.applying = Position{e.Header.Number, e.Hash()}, e.Header, true
+	if len(r.changes) > 1 && r.changes[1].number == e.Header.Number {
+		r.changes = r.changes[1:]
+	}
 	if r.role == roleStarting && e.Header.Number >= r.epochStart {
 		r.role = roleLeading
 	}
@@ -313,10 +345,10 @@ func (r *Replica) Receive(now clock.Instant, m *Message) error {
 	}
 	p := &r.peers[m.From]
 	if !p.met {
-		// The sender's first report may lift its veto. If the third node leads,
+		// The sender's first report may lift its veto. If another node leads,
 		// this node may now follow it, and the probe fetches a heartbeat.
-		for third := range r.outside(m.From).All() {
-			r.probe(third)
+		for other := range r.outside(m.From).All() {
+			r.probe(other)
 		}
 	}
 	p.heard, p.promised, p.met = now, m.Epoch, true
@@ -328,7 +360,7 @@ func (r *Replica) Receive(now clock.Instant, m *Message) error {
 	case KindPreVoted:
 		r.onPreVoted(now, m)
 	case KindVote:
-		return r.onVote(now, m)
+		r.onVote(now, m)
 	case KindVoted:
 		r.onVoted(now, m)
 	case KindAppend:
@@ -336,7 +368,7 @@ func (r *Replica) Receive(now clock.Instant, m *Message) error {
 	case KindAppended:
 		r.onAppended(now, m)
 	case KindCampaign: // the leader hands over, so there is no pre-vote
-		if m.Epoch == r.promised && r.leader == m.From && !r.learner {
+		if m.Epoch == r.promised && r.leader == m.From && !r.learner && r.voters.Has(r.config.Self) {
 			r.campaign(now)
 		}
 	}
@@ -345,7 +377,8 @@ func (r *Replica) Receive(now clock.Instant, m *Message) error {
 
 // OnPeer is called when the connection to a node opens or closes.
 func (r *Replica) OnPeer(now clock.Instant, index int, connected bool) {
-	if connected && !slices.ContainsFunc(r.peers[:], func(p peer) bool { return p.connected }) {
+	// An only voter needs no link to lead, so its wait counts from its start.
+	if connected && !r.isOnlyVoter() && !r.hasLinkToVoter() {
 		r.linkedAt = now
 	}
 	p := &r.peers[index]
@@ -358,6 +391,16 @@ func (r *Replica) OnPeer(now clock.Instant, index int, connected bool) {
 		// The leader's connection broke, so its process may have ended.
 		r.preVoteSoon(now)
 	}
+}
+
+// hasLinkToVoter reports whether another voter is connected.
+func (r *Replica) hasLinkToVoter() bool {
+	for i := range r.otherVoters().All() {
+		if r.peers[i].connected {
+			return true
+		}
+	}
+	return false
 }
 
 // TakeMessages returns what is to be sent. The messages are borrowed until the
@@ -378,9 +421,10 @@ func (r *Replica) send(to int, m Message) {
 	r.out = append(r.out, m)
 }
 
-// broadcast queues m for all other nodes.
+// broadcast queues m for all other members, and for those that this log
+// lacks.
 func (r *Replica) broadcast(m Message) {
-	for i := range r.others().All() {
+	for i := range (r.others() | r.witnesses()).All() {
 		r.send(i, m)
 	}
 }

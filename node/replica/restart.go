@@ -12,14 +12,13 @@ import (
 // leader.
 //
 // Say that A and B committed an entry, and B lost it. B and C are a majority,
-// and could elect a leader without that entry. Only A knows better. So the node
-// outside such a majority has a veto (invariant 12). The veto ends when that
-// node reports a log that is not ahead, or after RestartWait of silence, so
-// that a dead node does not stop the cluster for ever.
+// and could elect a leader without that entry. Only A knows better. So each other
+// member has a veto (invariant 12). The veto ends when that member reports a
+// log that is not ahead, or after RestartWait of silence, so that a dead node
+// does not stop the cluster for ever.
 //
-// This holds only for three nodes, where a majority is a pair and each of the
-// two can check the pair by itself. In a larger cluster a voter would not know
-// which other nodes make up the majority.
+// The reports of a majority would not be enough: A may still lead, and count
+// the flush that B has lost.
 
 // logEnd is the last entry of a log. It decides which of two logs is ahead.
 type logEnd struct {
@@ -50,8 +49,8 @@ func reportOf(now clock.Instant, m *Message) report {
 	return report{at: now, log: m.logEnd(), learner: m.Learner && m.Kind != KindAppend, restarted: m.Restarted}
 }
 
-// outside returns the nodes other than this one and its partner.
-func (r *Replica) outside(partner int) quorum.Set { return r.others().Without(partner) }
+// outside returns the witnesses other than this node's partner.
+func (r *Replica) outside(partner int) quorum.Set { return r.witnesses().Without(partner) }
 
 // waitsAfterRestart reports whether this node has restarted, and follows nobody
 // yet.
@@ -65,7 +64,8 @@ func (r *Replica) probe(index int) {
 }
 
 // vetoed reports whether this node and partner must not yet form a majority for
-// a candidate or leader whose log ends at end.
+// a candidate or leader whose log ends at end. An only voter is its own
+// partner.
 func (r *Replica) vetoed(now clock.Instant, partner int, end logEnd) bool {
 	if !r.restarted && !r.peers[partner].report.restarted {
 		return false
@@ -76,21 +76,27 @@ func (r *Replica) vetoed(now clock.Instant, partner int, end logEnd) bool {
 		// it may be the only one that can reach the third.
 		wait = min(wait, r.config.Lease)
 	}
-	for i := range r.outside(partner).All() {
+	return r.vetoer(now, r.outside(partner), end, wait) != nobody
+}
+
+// vetoer returns one of nodes whose log may be ahead of end, and that has not
+// been silent for wait. It returns nobody if there is none.
+func (r *Replica) vetoer(now clock.Instant, nodes quorum.Set, end logEnd, wait clock.Duration) int {
+	for i := range nodes.All() {
 		third := &r.peers[i]
 		// A learner cannot lead, so waiting for it would not help.
 		if third.met && (third.report.learner || !third.report.log.aheadOf(end)) {
 			continue
 		}
-		// It is ahead, or has never answered. Time in which this node had no
-		// connection at all does not count as the other's silence.
+		// It is ahead, or has never answered. Time in which this node reached
+		// no voter at all does not count as the other's silence.
 		silentSince := max(r.linkedAt, third.report.at)
 		if now.Sub(silentSince) < wait {
-			return true
+			return i
 		}
 		r.config.Coverage.Reach("replica.third_not_heard")
 	}
-	return false
+	return nobody
 }
 
 // mayFollow reports whether this node may begin to follow the sender of an
@@ -102,26 +108,31 @@ func (r *Replica) mayFollow(now clock.Instant, m *Message) bool {
 	return !r.vetoed(now, m.From, m.logEnd())
 }
 
+// mayHaveForgottenVote reports whether this node must promise a later epoch
+// than that of an Append. Its disk may have lost a vote, which the candidate
+// still counts (invariant 16).
+func (r *Replica) mayHaveForgottenVote(m *Message) bool {
+	return r.restarted && !r.learner && r.highestSeen > m.Epoch
+}
+
 // Awaited returns the node that this one waits for after its restart, before it
 // votes or follows. It is for status reports.
 func (r *Replica) Awaited(now clock.Instant) (index int, ok bool) {
 	if !r.waitsAfterRestart() {
 		return nobody, false
 	}
-	for partner := range r.others().All() {
-		p := &r.peers[partner]
-		if !p.connected || !p.met || p.report.learner {
-			continue
-		}
-		best := p.report.log
-		if r.logEnd().aheadOf(best) {
-			best = r.logEnd()
-		}
-		for third := range r.outside(partner).All() {
-			if !r.peers[third].connected && r.vetoed(now, partner, best) {
-				return third, true
+	present, best := quorum.Only(r.config.Self), r.logEnd()
+	for i := range r.otherVoters().All() {
+		if p := &r.peers[i]; p.connected && p.met && !p.report.learner {
+			present = present.With(i)
+			if p.report.log.aheadOf(best) {
+				best = p.report.log
 			}
 		}
 	}
-	return nobody, false
+	if !r.voters.Won(present) {
+		return nobody, false // no leader could be elected anyway
+	}
+	index = r.vetoer(now, r.witnesses()&^present, best, r.config.RestartWait)
+	return index, index != nobody
 }

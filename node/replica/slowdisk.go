@@ -18,7 +18,7 @@ const (
 	// After hungTimeouts disk timeouts slowFactor is enough. A follower's time
 	// includes the link, so a large batch could excuse a dead disk for minutes.
 	hungTimeouts = 10
-	// A leader is slow if both followers are slowFactor times as fast for
+	// A leader is slow if a majority is slowFactor times as fast for
 	// slowBatches batches in a row.
 	slowFactor  = 4
 	slowBatches = 3
@@ -31,7 +31,7 @@ const (
 type race struct {
 	last  op.Number // of the batch; 0: the leader has flushed all
 	began clock.Instant
-	took  [NodesMax]clock.Duration // 0: the node has not flushed it yet
+	took  [quorum.IndexesMax]clock.Duration // 0: the node has not flushed it yet
 
 	lost      int // races in a row in which the leader was slow
 	lostSince clock.Instant
@@ -39,7 +39,7 @@ type race struct {
 }
 
 func (c *race) begin(now clock.Instant, last op.Number) {
-	c.last, c.began, c.took = last, now, [NodesMax]clock.Duration{}
+	c.last, c.began, c.took = last, now, [quorum.IndexesMax]clock.Duration{}
 }
 
 // onFlushed records how far a follower has flushed.
@@ -58,13 +58,13 @@ func (r *Replica) endRace(now clock.Instant) {
 	c.last = 0
 	own := now.Sub(c.began)
 	var faster quorum.Set
-	for i, took := range c.took {
-		if took != 0 && took*slowFactor <= own {
+	for i := range r.otherVoters().All() {
+		if took := c.took[i]; took != 0 && took*slowFactor <= own {
 			faster = faster.With(i)
 		}
 	}
 	// Without this disk, a commit would need a majority of followers.
-	if !r.nodes.Won(faster) || own < r.config.DiskTimeout/SlowShare {
+	if !r.voters.Won(faster) || own < r.config.DiskTimeout/SlowShare {
 		c.lost = 0
 		return
 	}
@@ -75,7 +75,7 @@ func (r *Replica) endRace(now clock.Instant) {
 	c.lostUntil = now
 }
 
-// Outpaced reports whether this leader has been much slower than both followers
+// Outpaced reports whether this leader has been much slower than a majority
 // for two disk timeouts. It still commits, so it can hand over in good order.
 func (r *Replica) Outpaced() bool {
 	c := &r.race
@@ -86,7 +86,7 @@ func (r *Replica) Outpaced() bool {
 // Log is busy. The followers then get it, and their flushes show whether their
 // disks are faster.
 func (r *Replica) sealsAhead(now clock.Instant) bool {
-	return r.config.Nodes > 1 && r.race.last == 0 && !r.truncating && now.Sub(r.queuedAt) >= r.heartbeat()
+	return !r.isOnlyVoter() && r.race.last == 0 && !r.truncating && now.Sub(r.queuedAt) >= r.heartbeat()
 }
 
 // stepDownIfDiskHangs ends the lead of a node whose oldest op has waited too

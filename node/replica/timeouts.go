@@ -49,7 +49,7 @@ func (r *Replica) OnBytes(now clock.Instant, index int) {
 	r.peers[index].heard = now
 	// This node may have begun a pre-vote while the link stalled. It returns to
 	// its leader now, and not only when the whole entry has arrived.
-	if r.role == rolePreCandidate && r.followed != 0 && r.followed == r.promised && r.epochOwner(r.promised) == index {
+	if r.role == rolePreCandidate && r.followed == index {
 		r.role, r.leader = roleFollower, index
 	}
 	if r.role == roleFollower && r.leader == index {
@@ -73,6 +73,9 @@ func (r *Replica) sendKeepalive(now clock.Instant) {
 	r.send(r.leader, Message{Kind: KindPreVoted})
 	r.answeredAt = now
 }
+
+// SetPatience replaces Config.Patience.
+func (r *Replica) SetPatience(d clock.Duration) { r.config.Patience = d }
 
 // resetElectionTimer sets when this node gives up on the leader.
 func (r *Replica) resetElectionTimer(now clock.Instant) {

@@ -436,7 +436,7 @@ func (dl *deadLetters) redirect(o *op.Op, name string, origin *format.Envelope) 
 	o.Headers = dl.headers
 	o.Envelope = nil
 	o.Timestamp = origin.Time // its age there begins now
-	if dl.cfg.Quorum {
+	if dl.hasOtherVoters() {
 		o.Flags |= op.FlagQuorum
 	}
 	return true

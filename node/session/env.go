@@ -30,6 +30,7 @@ type env struct {
 	quota      quota
 	delays     delays
 	stopping   bool          // Stop was called
+	onlyVoter  bool          // see SetOnlyVoter
 	retryAt    clock.Instant // when Tick repeats what was refused
 
 	// proposal is the op that propose sends. It is a field so that proposing
@@ -41,6 +42,9 @@ type env struct {
 
 	sets uint64 // counts the outcomes of Set ops
 }
+
+// hasOtherVoters reports whether a commit needs a majority of several nodes.
+func (e *env) hasOtherVoters() bool { return e.cfg.Quorum && !e.onlyVoter }
 
 // beginTurn stores the turn's reading of the clock.
 func (e *env) beginTurn(now clock.Reading) {

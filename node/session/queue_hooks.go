@@ -196,7 +196,7 @@ func (hs *hooks) prepareHook(source *machine.TopicView, h *machine.HookView, rec
 		Partition: op.PartitionID(hs.topics.choosePartition(&wire.Pub{TopicID: uint16(target.ID)}, target.Partitions)),
 		Value:     rec.Value, Headers: hook.Headers(ended, rec.Headers), Workflow: change.Append(nil),
 	}
-	if hs.cfg.Quorum {
+	if hs.hasOtherVoters() {
 		hs.proposal.Flags |= op.FlagQuorum
 	}
 	return true

@@ -113,7 +113,7 @@ func (c *clientConn) appendAnswer(b []byte, a *answer) []byte {
 	case conn.KindErr:
 		return c.appendErr(b, a)
 	case answerPub:
-		return appendPublished(b, a, c.conns.cfg.Quorum)
+		return appendPublished(b, a, c.conns.hasOtherVoters())
 	case answerDeclare:
 		m := wire.DeclareResult{TopicID: a.ID, PartitionCount: uint16(a.A), Created: wire.DeclareOutcome(a.B)}
 		return m.AppendOK(b)

@@ -116,6 +116,10 @@ func (s *Sessions) OnEvent(now clock.Reading, ev *net.Event) {
 // another number, and a receipt of one settles no job of the other.
 func (s *Sessions) SetLineage(draw uint64) { s.firstDelivery = draw % (idsMax / 2) }
 
+// SetOnlyVoter says, before OnEpoch, whether this node commits alone in spite
+// of Config.Quorum. Its answers then do not claim a quorum.
+func (s *Sessions) SetOnlyVoter(only bool) { s.onlyVoter = only }
+
 // OnEpoch is called when this node begins to lead an epoch, after its
 // EpochStart is applied, or when it ceases to lead. All volatile state is
 // rebuilt from the applied state. The node has called OnApplied with a refusal

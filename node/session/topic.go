@@ -176,7 +176,7 @@ func (e *env) refuseUnknown(r request, text string) {
 
 // refuseUnknownAs is refuseUnknown with another code.
 func (e *env) refuseUnknownAs(r request, code wire.Code, text string) {
-	if !e.cfg.Quorum {
+	if !e.hasOtherVoters() {
 		r.refuse(code, text)
 		return
 	}

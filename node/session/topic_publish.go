@@ -377,7 +377,7 @@ func (ts *topics) preparePublish(r request, m *wire.Pub, part op.PartitionID) *o
 	if delay := ts.delayOf(m); delay > 0 {
 		ts.addDelay(o, delay, m.At)
 	}
-	if ts.cfg.Quorum {
+	if ts.hasOtherVoters() {
 		o.Flags |= op.FlagQuorum
 	}
 	if id := ts.shareOf(r, m); id != 0 && m.ProducerSeq == 1 { // it makes a window

@@ -63,7 +63,12 @@ func (s *Store) Bootstrap(id Identity, learner bool) {
 func (s *Store) Join(id Identity, m *membership.Membership) {
 	s.Bootstrap(id, true)
 	s.bootstrapper.clustered = !m.BeganAlone
-	s.bootstrapper.joins = membership.Joining
+	switch {
+	case m.Node(id.NodeID).Role != membership.Voter:
+		s.bootstrapper.joins = membership.Joining
+	case m.BeganAlone:
+		s.bootstrapper.joins = membership.Joined
+	}
 }
 
 func (b *bootstrapper) enter(stage bootstrapStage) {

@@ -1,9 +1,13 @@
 package cluster
 
 import (
+	"fmt"
+
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/membership"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/internal/host"
+	"github.com/mortarmq/mortarmq/node/internal/quorum"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/peer"
 	"github.com/mortarmq/mortarmq/node/replica"
@@ -25,13 +29,15 @@ const (
 // bootstrap decides how a node starts whose data directory is empty, or is a
 // copy of a single node's (cluster.md, "First start"). If no other node was
 // ever in use, the cluster is new. Otherwise this node may have lost its data,
-// and becomes a learner.
+// and becomes a learner. So does a node that a leader has as a member
+// (membership.md, "Joining").
 type bootstrap struct {
-	active bool
-	states [replica.NodesMax]peerState
-	ids    [replica.NodesMax]store.Identity // without NodeID
-	askAt  clock.Instant                    // again
-	waits  string                           // for what, in words
+	active  bool
+	states  [quorum.IndexesMax]peerState
+	ids     [quorum.IndexesMax]store.Identity // without NodeID
+	askAt   clock.Instant                     // again
+	begunAt clock.Instant
+	waits   string // for what, in words
 
 	// Of a single node's directory; zero for an empty one.
 	growing  bool
@@ -43,13 +49,23 @@ type bootstrap struct {
 // EventRecovered of a single node's directory that joins a cluster.
 func (b *bootstrap) begin(c *replicated, ev *store.Event) {
 	*b = bootstrap{active: true, askAt: c.node.Now(), growing: ev.Kind == store.EventRecovered, promised: ev.Promised, last: ev.Number}
+	b.begunAt = c.node.Now()
 	if b.growing {
 		b.waits = "the data directory was a single node's: this node waits until both other nodes have the same copy"
 		c.node.Logf(host.Info, "%s", b.waits)
 		return
 	}
+	if !c.isOneOfThreeFounders() {
+		b.waits = "the data directory is empty: this node looks for a cluster, whose nodes must reach it at " + c.config.Advertise.Addr
+		c.node.Logf(host.Info, "%s", b.waits)
+		return
+	}
 	b.waits = "the data directory is empty: this node waits for both other nodes"
 	c.node.Logf(host.Info, "empty data directory: asking the other nodes whether the cluster is new")
+}
+
+func (c *replicated) isOneOfThreeFounders() bool {
+	return c.config.hasThreeFounders() && c.founders.Has(c.self)
 }
 
 // onLink takes EventUp or EventDown of a peer.
@@ -80,20 +96,86 @@ func (b *bootstrap) onMessage(c *replicated, peerIndex int, m *replica.Message) 
 	if m.Epoch > b.promised || m.Last.Number > b.last || m.Learner {
 		b.states[peerIndex] = peerInUse
 	}
+	if members := c.roster.Reported(peerIndex); members != nil && m.Kind == replica.KindAppend && !b.growing {
+		b.follow(c, b.ids[peerIndex], members)
+		return
+	}
 	b.decide(c)
 }
 
-// tick asks the nodes whose state is not known.
+// tick asks the nodes whose state is not known. It keeps asking those with a
+// membership, because a leader sends nothing to a silent node.
 func (b *bootstrap) tick(c *replicated) {
 	if !b.active || b.askAt > c.node.Now() {
 		return
 	}
 	b.askAt = c.node.Now().Add(probeEvery)
-	for peerIndex := range c.peers {
-		if b.states[peerIndex] == peerAsked {
+	for peerIndex := range c.up.All() {
+		if b.states[peerIndex] == peerAsked || c.roster.Reported(peerIndex) != nil {
 			c.probe(peerIndex)
 		}
 	}
+	b.explainWait(c)
+
+	hasListened := c.node.Now().Sub(b.begunAt) >= membership.ListenTime
+	if c.config.foundsAlone() && hasListened && !b.knowsCluster(c) {
+		b.finish(c, store.Identity{ClusterID: c.config.NewClusterID}, false)
+	}
+}
+
+// knowsCluster reports whether a node has shown that there is a cluster
+// already, which the founders may all have forgotten.
+func (b *bootstrap) knowsCluster(c *replicated) bool {
+	for peerIndex := range (c.up &^ c.founders).All() {
+		if b.states[peerIndex] >= peerAsked {
+			return true
+		}
+	}
+	return c.members.newest.IsRecorded()
+}
+
+// explainWait tells the operator what to do if no leader will reach this node.
+func (b *bootstrap) explainWait(c *replicated) {
+	withData := c.otherVoters()
+	for peerIndex := range withData.All() {
+		if b.states[peerIndex] == peerEmpty {
+			withData = withData.Without(peerIndex)
+		}
+	}
+	switch m := c.members.newest; {
+	case !m.IsRecorded() || b.waits == textTwoHistories:
+	case m.Node(c.config.Self).Role == membership.None:
+		b.waitFor(c, host.Warn, textNoMember(c.config.Self))
+	case withData == 0:
+		b.waitFor(c, host.Error, "the cluster is in use, but no voter has its data: "+
+			"put their directories back, or start a standby with --shrink-and-accept-data-loss")
+	case !c.isOneOfThreeFounders():
+		b.waitFor(c, host.Info, "the data directory is empty: this node waits for the leader, which must reach it at "+c.config.Advertise.Addr)
+	}
+}
+
+func (b *bootstrap) waitFor(c *replicated, level host.Level, text string) {
+	if b.waits != text {
+		b.waits = text
+		c.node.Logf(level, "%s", text)
+	}
+}
+
+// follow makes this node a learner of the leader that has reached it, whose
+// identity and membership are given.
+func (b *bootstrap) follow(c *replicated, id store.Identity, m *membership.Membership) {
+	for peerIndex := range c.up.All() {
+		if b.states[peerIndex] >= peerAsked && b.ids[peerIndex] != id {
+			b.waitFor(c, host.Error, textTwoHistories)
+			return
+		}
+	}
+	if n := m.Node(c.config.Self); !c.founders.Has(c.self) && n.Addr != "" && n.Addr != c.config.Advertise.Addr {
+		c.node.Fail(fmt.Sprintf("node_id %d belongs to the member at %s, and this node advertises %s: choose another id; "+
+			"to replace a standby, remove it and add it again; to replace a voter, list this node in peers", n.ID, n.Addr, c.config.Advertise.Addr))
+		return
+	}
+	b.finish(c, id, true)
 }
 
 func (b *bootstrap) deadline() clock.Instant {
@@ -105,10 +187,13 @@ func (b *bootstrap) deadline() clock.Instant {
 
 const textTwoHistories = "the other two nodes have different histories, and this node joins neither: their logs say what to do"
 
-// decide initializes the data directory once the state of both other nodes is
-// known.
+// decide initializes the data directory of one of three founders, once the
+// state of both others is known.
 func (b *bootstrap) decide(c *replicated) {
-	// This holds only for three nodes: it compares the two others.
+	if !c.isOneOfThreeFounders() {
+		return
+	}
+	// The founders have the first peer indexes, in the order of their ids.
 	ahead, behind := (c.self+1)%replica.NodesMax, (c.self+2)%replica.NodesMax
 	if b.states[ahead] < b.states[behind] {
 		ahead, behind = behind, ahead
@@ -122,13 +207,12 @@ func (b *bootstrap) decide(c *replicated) {
 	alike := most == least && b.growing == (most == peerGrowing)
 	switch {
 	case least >= peerUnused && id != b.ids[behind]:
-		if b.waits != textTwoHistories {
-			b.waits = textTwoHistories
-			c.node.Logf(host.Error, "%s", b.waits)
-		}
+		b.waitFor(c, host.Error, textTwoHistories)
 		return
 	case most >= peerUnused:
 		// The cluster has its identity, and this node takes it.
+	case b.knowsCluster(c):
+		return
 	case c.self != 0 || !alike:
 		// Only the first node chooses the identity, and only when all three are
 		// in the same state. It then reopens its links, which tells the others.
@@ -139,19 +223,28 @@ func (b *bootstrap) decide(c *replicated) {
 	default:
 		id.ClusterID = c.config.NewClusterID
 	}
+	b.finish(c, id, most == peerInUse)
+}
+
+// finish initializes the data directory.
+func (b *bootstrap) finish(c *replicated, id store.Identity, learner bool) {
 	id.NodeID = c.config.Self
 	b.active = false
-
-	learner := most == peerInUse
 	if learner {
 		c.node.Coverage().Reach("node.joined_as_learner")
 		c.node.Logf(host.Warn, "the cluster is in use, and this node lacks its data: it takes a copy, and its vote does not count until it has one")
 	} else {
-		c.node.Logf(host.Info, "the cluster is new: %d nodes", len(c.peers))
+		c.node.Logf(host.Info, "the cluster is new: %d nodes", c.founders.Len())
 	}
-	if b.growing {
+
+	// From now on the memberships of other histories do not count.
+	c.roster.Identity = identityOf(id)
+	switch m := c.roster.Newest(c.members.own); {
+	case b.growing:
 		c.node.Store().Grow(id.Lineage, learner)
-	} else {
+	case m.IsRecorded():
+		c.node.Store().Join(id, m)
+	default:
 		c.node.Store().Bootstrap(id, learner)
 	}
 }

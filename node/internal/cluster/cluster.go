@@ -2,8 +2,8 @@ package cluster
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/membership"
 	"github.com/mortarmq/mortarmq/net"
-	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/internal/diskwatch"
 	"github.com/mortarmq/mortarmq/node/internal/host"
@@ -15,8 +15,7 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// Cluster is the interface between a node and its cluster of one or three
-// nodes.
+// Cluster is the interface between a node and its cluster.
 type Cluster interface {
 	// Identify takes the identity of the node's files, as soon as it is known.
 	Identify(id store.Identity)
@@ -27,8 +26,13 @@ type Cluster interface {
 	// FinishGrowing handles the EventSuperblockDurable that turns a single
 	// node's directory into that of a cluster. It returns false for any other.
 	FinishGrowing(ev *store.Event) bool
-	// OnReplicaStarted tells a new replica which peers are connected.
-	OnReplicaStarted()
+	// Roster returns what a new replica needs to know of the other nodes, or nil
+	// without a peer port.
+	Roster() *quorum.Roster
+	// StartReplica starts a new replica with its membership and its links.
+	StartReplica(promised op.Epoch, learner bool)
+	// IsOnlyVoter reports whether this node is a majority by itself.
+	IsOnlyVoter() bool
 	// EpochStart returns the first op of an epoch of this node.
 	EpochStart() op.Op
 
@@ -49,8 +53,8 @@ type Cluster interface {
 	Refusing() wire.Code
 	// HasRoom reports whether the followers allow publishes of so many bytes.
 	HasRoom(bytes int64) bool
-	// FollowerRoom returns the most bytes of publishes that a follower can
-	// take, or math.MaxInt64 if none counts for a majority.
+	// FollowerRoom returns the most bytes of publishes that enough followers
+	// for a majority can take, or math.MaxInt64 if they set no limit.
 	FollowerRoom() int64
 
 	// HandOver begins to pass the lead to any follower, if that is possible.
@@ -79,6 +83,9 @@ type Cluster interface {
 	// Transfer executes QueryTransfer. leader is the id of the present one, or
 	// 0. It returns false while the handover is under way.
 	Transfer(q *Request, leader uint16, a *inspect.Answer) bool
+	// ChangeMembership executes QueryMembership. It returns false while the
+	// change is under way.
+	ChangeMembership(q *Request, a *inspect.Answer) bool
 	// NotServing returns the error for a request that needs a serving leader.
 	NotServing() (wire.Code, string)
 	// Describe fills in the fields of info about the other nodes and the
@@ -86,6 +93,9 @@ type Cluster interface {
 	Describe(info *inspect.BrokerInfo)
 	// Routes returns the routes as of the last turn.
 	Routes() Routes
+	// Linked returns the nodes that this one has a link to. The list is
+	// replaced when it changes.
+	Linked() []membership.Node
 }
 
 // Sessions is the part of session.Sessions that a cluster uses.
@@ -124,28 +134,10 @@ type Host interface {
 	LogBreach(text string)
 	// RefusesVersion ends the node if it cannot use a log of that version.
 	RefusesVersion(version uint8) bool
+	// Fail ends the node.
+	Fail(reason string)
 	// ExitDivergent ends the node, whose commits are not the leader's.
 	ExitDivergent(reason string)
-}
-
-// Config is the part of node.Config that is about the cluster.
-type Config struct {
-	Self         uint16 // this node's id
-	Peers        []Peer // none: a single node
-	Secret       []byte
-	Random       [32]byte
-	NewClusterID [16]byte
-	Settings     op.Settings
-	// UnwrittenBytesMax bounds the records that a follower keeps in memory for
-	// damaged partitions.
-	UnwrittenBytesMax int64
-}
-
-// Peer has the fields of node.Peer.
-type Peer struct {
-	ID         uint16
-	Addr       string
-	ClientAddr string
 }
 
 // Routes has the fields of node.Routes.
@@ -163,6 +155,10 @@ type Request struct {
 
 	round       uint64 // of readIndex, which it waits for; 0: none yet
 	handingOver bool   // QueryTransfer has begun a handover
+
+	// QueryMembership has proposed this revision in this epoch.
+	proposedIn op.Epoch
+	revision   uint64
 }
 
 // IsQuestion reports whether the inspector answers the query.
@@ -178,15 +174,8 @@ func (q *Request) IsQuestion() bool {
 // New returns the cluster of a node. With peers, it also connects repairs to
 // them.
 func New(node Host, config Config, repairs *repair.Manager, disk *diskwatch.Watch) Cluster {
-	if len(config.Peers) == 0 {
+	if len(config.Peers) == 0 && len(config.Join) == 0 {
 		return &single{node: node, config: config}
 	}
 	return newReplicated(node, config, repairs, disk)
-}
-
-// epochStart returns the first op of an epoch whose nodes all know a version.
-func (c *Config) epochStart(version uint8) op.Op {
-	o := op.Op{Kind: op.KindEpochStart, Settings: c.Settings}
-	o.Settings.Version = max(version, format.OldestInCluster)
-	return o
 }

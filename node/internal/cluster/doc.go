@@ -2,11 +2,14 @@
 // state from their messages. Package replica does elections and replication,
 // and package repair copies data between nodes.
 //
-// Cluster has two implementations: single.go for a node without peers, and
-// replicated.go for one of three. The latter passes each message to the parts
+// Cluster has two implementations: single.go for a node without a peer port,
+// and replicated.go for all others. The latter passes each message to the parts
 // that need it. Each part has a file and a struct, and only its own methods
 // write that struct:
 //
+//	members.go     who the members are, and the links to them
+//	changes.go     how a leader changes the membership
+//	lags.go        how far the standbys are behind in time
 //	bootstrap.go   what an empty directory means
 //	majority.go    whether a majority follows this leader
 //	handover.go    passes the lead to a follower
@@ -22,8 +25,8 @@
 //
 // Invariants:
 //
-//  1. A peer index is a position in the table of peers, which is sorted by id.
-//     All nodes agree on it.
+//  1. A node keeps its peer index while it has a link, or while a known
+//     membership or the configuration names it.
 //  2. A node opens no link until it has read its identity from disk, or found
 //     the directory empty. Otherwise a peer would mistake it for an empty node.
 package cluster

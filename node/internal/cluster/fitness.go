@@ -14,8 +14,8 @@ import (
 // fitness is what the other nodes said last about their disks (cluster.md,
 // "Degradation").
 type fitness struct {
-	room    [replica.NodesMax]int64 // bytes of publishes
-	damaged [replica.NodesMax]bool
+	room    [quorum.IndexesMax]int64 // bytes of publishes
+	damaged [quorum.IndexesMax]bool
 
 	overfull bool // this node is: see limitUnwritten
 
@@ -37,39 +37,31 @@ func (f *fitness) onMessage(m *replica.Message) {
 	f.damaged[m.From] = m.Damaged
 }
 
-// followerHasRoom reports whether a follower that counts can take publishes of
-// so many bytes. Of three nodes, one such follower is enough for a commit. If
-// none counts, majority.go refuses the publishes.
+// followerHasRoom reports whether enough followers for a commit can take
+// publishes of so many bytes. If too few count, majority.go refuses them.
 func (f *fitness) followerHasRoom(c *replicated, bytes int64) bool {
-	full := uint16(0)
-	for peerIndex, p := range c.peers {
-		if !c.counts(peerIndex) {
-			continue
-		}
-		if f.room[peerIndex] > bytes {
-			return true
-		}
-		full = p.ID
+	if f.followerRoom(c) > bytes {
+		return true
 	}
-	if full != 0 && f.log.Due(c.node.Now()) {
+	if f.log.Due(c.node.Now()) {
+		full := uint16(0)
+		for peerIndex := range c.counting().All() {
+			if f.room[peerIndex] <= bytes {
+				full = c.id(peerIndex)
+			}
+		}
 		c.node.Coverage().Reach("node.followers_full")
 		c.node.Logf(host.Warn, "publishes are refused, because no follower has room for them: free some disk space on node %d", full)
 	}
-	return full == 0
+	return false
 }
 
 // followerRoom implements Cluster.FollowerRoom.
 func (f *fitness) followerRoom(c *replicated) int64 {
-	most := int64(-1)
-	for peerIndex := range c.peers {
-		if c.counts(peerIndex) {
-			most = max(most, f.room[peerIndex])
-		}
+	if room, ok := c.ofLastNeeded(func(peerIndex int) int64 { return f.room[peerIndex] }); ok {
+		return room
 	}
-	if most < 0 {
-		return math.MaxInt64
-	}
-	return most
+	return math.MaxInt64
 }
 
 // onlyLeaderFull reports whether this leader has had no room for a while, and
@@ -80,12 +72,12 @@ func (f *fitness) onlyLeaderFull(c *replicated) bool {
 		return false
 	}
 	var fit quorum.Set
-	for peerIndex := range c.peers {
-		if c.counts(peerIndex) && f.room[peerIndex] > 0 {
+	for peerIndex := range c.counting().All() {
+		if f.room[peerIndex] > 0 {
 			fit = fit.With(peerIndex)
 		}
 	}
-	return c.voters.Won(fit) && c.node.Now().Sub(f.roomAt) >= fullHandoverAfter
+	return c.members.voters.Won(fit) && c.node.Now().Sub(f.roomAt) >= fullHandoverAfter
 }
 
 // unfit returns why this leader should hand over, or "". state names that for
@@ -98,7 +90,7 @@ func (f *fitness) unfit(c *replicated) (why, state string) {
 		return "this node has a damaged partition", "node.damaged_leader_hands_over"
 	case c.node.Replica().Outpaced():
 		return "this node's disk is much slower than those of both followers", "node.slow_leader_hands_over"
-	case c.disk.Info(c.node.Now()).State == inspect.DiskHung && c.node.Replica().Followers() >= c.voters.Majority():
+	case c.disk.Info(c.node.Now()).State == inspect.DiskHung && c.node.Replica().Followers() >= c.members.voters.Majority():
 		// Checkpoints or reads hang. The replica sees only the journal.
 		return "this node's disk hangs", "node.hung_leader_hands_over"
 	}
@@ -118,14 +110,14 @@ func (f *fitness) handOverIfUnfit(c *replicated) {
 	// The follower that is furthest: the other one may need entries that this
 	// node's disk does not give.
 	best, flushed := uint16(0), op.Number(0)
-	for peerIndex, p := range c.peers {
+	for peerIndex := range c.counting().All() {
 		// A leader cannot switch to repaired segments: any follower will do.
 		whole := !f.damaged[peerIndex] || c.repairs.SegmentsReady()
 		has := c.node.Replica().Progress(peerIndex).Flushed
 		// A damaged node gives no copy, and ends no repair during a handover.
 		isBehind := c.watches[peerIndex].lagging || c.node.Replica().NeedsCheckpoint(peerIndex)
-		if whole && c.counts(peerIndex) && !isBehind && (best == 0 || has > flushed) {
-			best, flushed = p.ID, has
+		if whole && !isBehind && (best == 0 || has > flushed) {
+			best, flushed = c.id(peerIndex), has
 		}
 	}
 	if best != 0 && c.handover.begin(c, best) {

@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/membership"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/internal/host"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -32,9 +33,8 @@ func (h *handover) begin(c *replicated, to uint16) bool {
 	if c.node.Phase() != host.Serving {
 		return false
 	}
-	for peerIndex, p := range c.peers {
-		wanted := to == 0 || to == p.ID
-		if !wanted || !c.counts(peerIndex) {
+	for peerIndex := range c.counting().All() {
+		if to != 0 && to != c.id(peerIndex) {
 			continue
 		}
 		now := c.node.Now()
@@ -69,10 +69,10 @@ func (h *handover) advance(c *replicated) {
 // successor returns the follower that is to lead. If two have every entry, it
 // is the one that was heard last.
 func (h *handover) successor(c *replicated) (best int, ok bool) {
-	for peerIndex, p := range c.peers {
+	for peerIndex := range c.counting().All() {
 		switch {
-		case peerIndex == c.self, h.to != 0 && h.to != p.ID:
-		case c.absence(peerIndex) != "", c.node.Replica().Progress(peerIndex).Flushed < c.node.Replica().Last():
+		case h.to != 0 && h.to != c.id(peerIndex):
+		case c.node.Replica().Progress(peerIndex).Flushed < c.node.Replica().Last():
 		case !ok || c.watches[peerIndex].heard > c.watches[best].heard:
 			best, ok = peerIndex, true
 		}
@@ -103,7 +103,9 @@ func (h *handover) transfer(c *replicated, q *Request, leader uint16, a *inspect
 		if !moved || !asAsked {
 			a.Refuse(wire.CodeElectionTimeout, "the follower has not taken over in time: see mortarmq broker status --peers")
 		}
-	case q.Node != 0 && c.indexOf(q.Node) < 0:
+	case c.members.current.Node(q.Node).Role == membership.Standby:
+		a.Refuse(wire.CodeMalformedPayload, fmt.Sprintf("node %d is a standby, and only a voter can lead", q.Node))
+	case q.Node != 0 && c.members.current.Node(q.Node).Role != membership.Voter:
 		a.Refuse(wire.CodeMalformedPayload, fmt.Sprintf("node %d is not in peers", q.Node))
 	case c.node.Phase() != host.Serving || h.active:
 		a.Refuse(c.NotServing())
@@ -114,7 +116,7 @@ func (h *handover) transfer(c *replicated, q *Request, leader uint16, a *inspect
 		h.advance(c)
 		return false
 	case q.Node != 0:
-		a.Refuse(wire.CodeInSyncReplicasNotEnough, fmt.Sprintf("node %d cannot lead: it %s", q.Node, c.absence(c.indexOf(q.Node))))
+		a.Refuse(wire.CodeInSyncReplicasNotEnough, fmt.Sprintf("node %d cannot lead: it %s", q.Node, c.absence(c.roster.Index(q.Node))))
 	default:
 		a.Refuse(wire.CodeInSyncReplicasNotEnough, "no follower can lead: see mortarmq broker status --peers")
 	}

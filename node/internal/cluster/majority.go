@@ -83,7 +83,7 @@ func (m *majority) verdict(c *replicated) wire.Code {
 // majorityConnected reports whether this leader and the followers that count
 // are a majority.
 func (c *replicated) majorityConnected() bool {
-	return 1+c.node.Replica().Followers() >= c.voters.Majority()
+	return 1+c.node.Replica().Followers() >= c.members.voters.Majority()
 }
 
 // stuckAfter returns how long commit may stand still. Slow disks get their
@@ -96,8 +96,8 @@ func (m *majority) stuckAfter(c *replicated) clock.Duration {
 // commit waits for, or 0. A long entry on a narrow link is not stuck.
 func (m *majority) sentForCommit(c *replicated) (at clock.Instant) {
 	commit := c.node.Replica().Commit()
-	for peerIndex, p := range c.peers {
-		movedAt, sending := c.plane.Sending(p.ID)
+	for peerIndex := range c.otherVoters().All() {
+		movedAt, sending := c.plane.Sending(c.id(peerIndex))
 		if sending && c.counts(peerIndex) && c.node.Replica().Progress(peerIndex).Flushed == commit {
 			at = max(at, movedAt)
 		}

@@ -1,9 +1,13 @@
 package cluster
 
 import (
+	"slices"
+
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/membership"
 	"github.com/mortarmq/mortarmq/node/internal/diskwatch"
 	"github.com/mortarmq/mortarmq/node/internal/host"
+	"github.com/mortarmq/mortarmq/node/internal/quorum"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/replica"
 	"github.com/mortarmq/mortarmq/wire"
@@ -26,18 +30,20 @@ type peerWatch struct {
 	last  op.Number
 
 	refusal string // why the last attempt to connect failed
+	follows bool   // it has answered an Append on its present link
 
 	lied bool // the log has reported it
 	lies uint64
 
 	// The node is expected to reach goal, which was the leader's last entry at
 	// goalAt. This node had written goalBytes by then.
-	goal      op.Number
-	goalOpen  bool // it did not have that entry then
-	goalEpoch op.Epoch
-	goalAt    clock.Instant
-	goalBytes uint64
-	lagging   bool
+	goal       op.Number
+	goalOpen   bool // it did not have that entry then
+	goalEpoch  op.Epoch
+	goalAt     clock.Instant
+	goalBytes  uint64
+	lagging    bool
+	erasureLog host.Throttle
 
 	took    clock.Duration    // until it reached its last goal
 	slowRun diskwatch.SlowRun // of its goals
@@ -46,6 +52,12 @@ type peerWatch struct {
 // setRefusal notes why an attempt to connect has failed, or "" when one has
 // not.
 func (w *peerWatch) setRefusal(why string) { w.refusal = why }
+
+// onLink is called when the node's link opens or closes.
+func (w *peerWatch) onLink() { w.follows = false }
+
+// forgetProgress is called when the node is added or removed.
+func (w *peerWatch) forgetProgress() { w.goalEpoch, w.lagging = 0, false }
 
 // onBytes notes that a part of a message has arrived.
 func (w *peerWatch) onBytes(now clock.Instant) { w.heard = now }
@@ -56,13 +68,14 @@ func (w *peerWatch) onMessage(c *replicated, m *replica.Message) {
 	w.heard = c.node.Now()
 	w.epoch = m.Epoch
 	w.last = m.Last.Number
+	w.follows = w.follows || m.Kind == replica.KindAppended
 
 	p := c.node.Replica().Progress(m.From)
 	if p.Lied && !w.lied {
 		w.lies++
 		c.node.Logf(host.Error, "node %d had synced op %d, and came back with op %d: "+
 			"its disk loses synced data, or its directory is an older copy; it does not count until it has caught up",
-			c.peers[m.From].ID, p.Flushed, m.Last.Number)
+			c.id(m.From), p.Flushed, m.Last.Number)
 	}
 	w.lied = p.Lied
 }
@@ -80,12 +93,13 @@ func (w *peerWatch) watchLag(c *replicated, peerIndex int) {
 	case flushed < w.goal:
 		if late && !w.lagging {
 			w.lagging = true
-			c.node.Logf(host.Warn, "%s: node %d is known to have op %d of %d", wire.CodeFollowerLag, c.peers[peerIndex].ID, flushed, last)
+			c.node.Logf(host.Warn, "%s: node %d is known to have op %d of %d", wire.CodeFollowerLag, c.id(peerIndex), flushed, last)
 		}
+		w.warnOfErasure(c, peerIndex)
 		return // the goal stays
 	case w.lagging && (!late || flushed >= last):
 		w.lagging = false
-		c.node.Logf(host.Info, "node %d has caught up", c.peers[peerIndex].ID)
+		c.node.Logf(host.Info, "node %d has caught up", c.id(peerIndex))
 	}
 
 	// A goal of another epoch, or one that it had already, says nothing about
@@ -103,6 +117,16 @@ func (w *peerWatch) watchLag(c *replicated, peerIndex int) {
 	w.goalBytes = written
 }
 
+// warnOfErasure logs that a member may keep removed records for too long. It
+// erases them only when it has applied their removal.
+func (w *peerWatch) warnOfErasure(c *replicated, peerIndex int) {
+	now, within := c.node.Now(), c.config.EraseWithin
+	if within > 0 && c.node.Replica().Leads() && now.Sub(w.goalAt) >= within/4 && w.erasureLog.Due(now) {
+		c.node.Logf(host.Warn, "node %d has been behind for a quarter of erase_within_ms, and still has records that were removed since: "+
+			"bring it back, or erase its disk", c.id(peerIndex))
+	}
+}
+
 // timeGoal notes how long the node took for the goal that it has reached.
 func (w *peerWatch) timeGoal(c *replicated) {
 	w.took = c.node.Now().Sub(w.goalAt)
@@ -113,7 +137,7 @@ func (w *peerWatch) timeGoal(c *replicated) {
 // the leader recently.
 func (c *replicated) leaderIndex() (peerIndex int, ok bool) {
 	peerIndex, ok = c.node.Replica().Leader()
-	return peerIndex, ok && (c.node.Replica().Leads() || c.up[peerIndex] && c.hears(peerIndex))
+	return peerIndex, ok && (c.node.Replica().Leads() || c.up.Has(peerIndex) && c.hears(peerIndex))
 }
 
 // hears reports whether a node was heard within the lease.
@@ -135,12 +159,12 @@ func (c *replicated) progress(peerIndex int) (flushed, last op.Number, ok bool) 
 	return flushed, last, peerIndex == c.self
 }
 
-// absence says why a node does not count for a majority, as far as this one
-// knows. It is empty if the node counts.
+// absence says why a member takes no part in the log, as far as this node
+// knows. It is empty if the member does.
 func (c *replicated) absence(peerIndex int) string {
 	self := peerIndex == c.self
 	switch p := c.node.Replica().Progress(peerIndex); {
-	case !self && !c.up[peerIndex]:
+	case !self && !c.up.Has(peerIndex):
 		return "is not connected"
 	case !self && !c.node.Replica().Leads():
 	case !self && !c.hears(peerIndex):
@@ -154,19 +178,40 @@ func (c *replicated) absence(peerIndex int) string {
 // counts reports whether a peer is a follower that makes a
 // majority with this leader.
 func (c *replicated) counts(peerIndex int) bool {
-	return peerIndex != c.self && c.absence(peerIndex) == ""
+	return c.otherVoters().Has(peerIndex) && c.absence(peerIndex) == ""
 }
 
-// syncTime returns how long the last sync took on the majority that commits. Of
-// three nodes, that is this one and the faster follower.
-func (c *replicated) syncTime() clock.Duration {
-	follower := clock.Duration(-1)
-	for peerIndex := range c.peers {
-		if took := c.watches[peerIndex].took; c.counts(peerIndex) && (follower < 0 || took < follower) {
-			follower = took
+// counting returns the followers that count.
+func (c *replicated) counting() (followers quorum.Set) {
+	for peerIndex := range c.otherVoters().All() {
+		if c.counts(peerIndex) {
+			followers = followers.With(peerIndex)
 		}
 	}
-	return max(c.disk.Info(c.node.Now()).SyncTook, follower)
+	return followers
+}
+
+// ofLastNeeded ranks the followers that count by a value, the highest first.
+// It returns the value of the last one that this leader needs for a majority.
+// ok is false if it needs none, or has too few.
+func (c *replicated) ofLastNeeded(value func(peerIndex int) int64) (last int64, ok bool) {
+	values := make([]int64, 0, membership.NodesMax)
+	for peerIndex := range c.counting().All() {
+		values = append(values, value(peerIndex))
+	}
+	needed := c.members.voters.Majority() - 1
+	if needed == 0 || len(values) < needed {
+		return 0, false
+	}
+	slices.Sort(values)
+	return values[len(values)-needed], true
+}
+
+// syncTime returns how long the last sync took on the majority that commits:
+// this node, and the fastest followers.
+func (c *replicated) syncTime() clock.Duration {
+	negated, _ := c.ofLastNeeded(func(peerIndex int) int64 { return -int64(c.watches[peerIndex].took) })
+	return max(c.disk.Info(c.node.Now()).SyncTook, clock.Duration(-negated))
 }
 
 // syncsWaitMax bounds allowSyncs, because one sync after a long stall does not

@@ -29,7 +29,7 @@ type readIndex struct {
 	needed    uint64 // the last round that a query or a client waits for
 	repeatAt  clock.Instant
 
-	answered [replica.NodesMax]uint64 // the last round, for each node
+	answered [quorum.IndexesMax]uint64 // the last round, for each node
 }
 
 const (
@@ -72,7 +72,7 @@ func (x *readIndex) admit(c *replicated, q *Request, a *inspect.Answer) bool {
 	if !q.readsState() {
 		return true
 	}
-	if q.round != 0 && q.round <= x.confirmed {
+	if q.round != 0 && q.round <= x.confirmed || c.IsOnlyVoter() && c.node.Phase() == host.Serving {
 		return true
 	}
 
@@ -121,7 +121,7 @@ func (x *readIndex) mark(c *replicated) quorum.Mark {
 // its epoch. If not, it asks for that. A commit counts too, so a PULL that has
 // waited for a publish needs no round.
 func (x *readIndex) ledAt(c *replicated, m quorum.Mark) bool {
-	if m.Round <= x.confirmed || m.Entry <= uint64(c.node.Replica().Commit()) {
+	if c.IsOnlyVoter() || m.Round <= x.confirmed || m.Entry <= uint64(c.node.Replica().Commit()) {
 		return true
 	}
 	x.needed = max(x.needed, m.Round)
@@ -156,8 +156,8 @@ func (x *readIndex) ask(c *replicated) {
 		c.node.Propose(host.Barrier(), session.Ref{Kind: host.RefRound, Arg: x.asked})
 		return
 	}
-	for peerIndex := range c.others().All() {
-		c.plane.Send(c.peers[peerIndex].ID, false, roundMessage(kindAskLeads, c.node.Epoch(), x.asked))
+	for peerIndex := range c.otherVoters().All() {
+		c.plane.Send(c.id(peerIndex), false, roundMessage(kindAskLeads, c.node.Epoch(), x.asked))
 	}
 }
 
@@ -185,13 +185,13 @@ func (x *readIndex) receive(c *replicated, peerIndex int, data []byte) error {
 	switch {
 	case data[0] == kindAskLeads:
 		if follows && leader == peerIndex && c.absence(c.self) == "" {
-			c.plane.Send(c.peers[peerIndex].ID, false, roundMessage(kindLeads, epoch, round))
+			c.plane.Send(c.id(peerIndex), false, roundMessage(kindLeads, epoch, round))
 		}
 	case round > x.asked:
 		return replica.ErrMessage
 	case c.counts(peerIndex):
 		x.answered[peerIndex] = max(x.answered[peerIndex], round)
-		x.confirm(quorum.ReachedByMajority(c.voters, x.answered[:]))
+		x.confirm(quorum.ReachedByMajority(c.members.voters, x.answered[:]))
 	}
 	return nil
 }

@@ -1,12 +1,12 @@
 package cluster
 
 import (
-	"cmp"
 	"fmt"
 	"math"
 	"slices"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/membership"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/internal/diskwatch"
@@ -20,27 +20,32 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// replicated is the cluster of one node of three.
+// replicated is the cluster of a node with a peer port.
 type replicated struct {
 	node    Host
 	config  Config
 	repairs *repair.Manager
 	disk    *diskwatch.Watch
 
-	peers  []Peer     // by id, this node too; with the addresses that they have announced
-	self   int        // this node's peer index
-	voters quorum.Set // the peer indexes of all nodes
-	plane  *peer.Plane
-	open   bool // the node may have links (invariant 2)
-	up     [replica.NodesMax]bool
+	roster    quorum.Roster
+	self      int        // this node's peer index
+	founders  quorum.Set // the nodes in Config.Peers
+	plane     *peer.Plane
+	open      bool // the node may have links (invariant 2)
+	up        quorum.Set
+	linked    []membership.Node       // the nodes in up
+	announced [quorum.IndexesMax]Peer // with the last link of each node
 
+	members   members
+	changes   changes
+	lags      lags
 	bootstrap bootstrap
 	majority  majority
 	handover  handover
 	fitness   fitness
 	versions  versions
 	readIndex readIndex
-	watches   [replica.NodesMax]peerWatch
+	watches   [quorum.IndexesMax]peerWatch
 	caughtUp  caughtUp
 	reports   reports
 	restart   restart
@@ -53,32 +58,63 @@ type replicated struct {
 }
 
 func newReplicated(node Host, config Config, repairs *repair.Manager, disk *diskwatch.Watch) *replicated {
-	c := &replicated{node: node, config: config, repairs: repairs, disk: disk, peers: slices.Clone(config.Peers)}
-	slices.SortFunc(c.peers, func(a, b Peer) int { return cmp.Compare(a.ID, b.ID) })
-	c.self = c.indexOf(config.Self)
-	c.voters = quorum.Cluster(len(c.peers))
+	c := &replicated{node: node, config: config, repairs: repairs, disk: disk}
+	founders := config.founders()
+	c.founders = c.roster.Nodes(founders, membership.Voter)
+	c.self = c.roster.Index(config.Self)
+	c.announced[c.self] = config.Advertise
 
 	plane := peer.Config{Self: config.Self, Secret: config.Secret, Random: config.Random, Version: uint16(config.Settings.Version)}
 	// An announcement needs no format version: it is never stored, and older
 	// releases ignore it.
 	plane.Announce = true
-	for _, p := range c.peers {
+	plane.Advertise = peer.Peer(config.Advertise)
+	for _, p := range config.Peers {
 		plane.Peers = append(plane.Peers, peer.Peer(p))
 	}
 	c.plane = peer.New(plane)
 	repairs.Connect(links{c})
+	c.members = members{own: founders, newest: founders, current: founders}
+	c.members.adopt(c)
 	return c
 }
 
-// others returns all nodes but this one.
-func (c *replicated) others() quorum.Set { return c.voters.Without(c.self) }
+// others returns all members but this node.
+func (c *replicated) others() quorum.Set { return c.members.all.Without(c.self) }
 
-// indexOf returns the peer index of a node, or -1.
-func (c *replicated) indexOf(id uint16) int {
-	return slices.IndexFunc(c.peers, func(p Peer) bool { return p.ID == id })
+// otherVoters returns all voters but this node.
+func (c *replicated) otherVoters() quorum.Set { return c.members.voters.Without(c.self) }
+
+func (c *replicated) IsOnlyVoter() bool       { return c.members.voters == quorum.Only(c.self) }
+func (c *replicated) Roster() *quorum.Roster  { return &c.roster }
+func (c *replicated) id(peerIndex int) uint16 { return c.roster.ID(peerIndex) }
+
+// peer returns a node with the addresses that it has announced, or else the
+// configured or the recorded ones.
+func (c *replicated) peer(peerIndex int) Peer {
+	if p := c.announced[peerIndex]; p.ID != 0 {
+		return p
+	}
+	n := c.members.current.Node(c.id(peerIndex))
+	for _, p := range c.config.Peers {
+		if p.ID == n.ID {
+			return p
+		}
+	}
+	return Peer{n.ID, n.Addr, n.ClientAddr}
+}
+
+// forget drops all that is known of a node, and frees its index.
+func (c *replicated) forget(peerIndex int) {
+	c.roster.Release(peerIndex)
+	c.node.Replica().Forget(peerIndex)
+	c.announced[peerIndex] = Peer{}
+	c.watches[peerIndex] = peerWatch{}
+	c.versions.forget(peerIndex)
 }
 
 func (c *replicated) Identify(id store.Identity) {
+	c.roster.Identity = identityOf(id)
 	c.plane.SetIdentity(id.ClusterID)
 	c.plane.SetLineage(peer.Lineage(id.Lineage))
 	// A single node's directory that joins a cluster gets its links in
@@ -93,6 +129,7 @@ func (c *replicated) Bootstrap(ev *store.Event) {
 }
 
 func (c *replicated) Join(ev *store.Event) {
+	c.node.Identify()
 	if ev.Identity.Lineage.Growing() {
 		c.Bootstrap(ev)
 		return
@@ -101,12 +138,21 @@ func (c *replicated) Join(ev *store.Event) {
 	c.node.StartReplica(ev.Promised, ev.Learner)
 }
 
-func (c *replicated) OnReplicaStarted() {
-	for peerIndex, up := range c.up {
-		if up {
-			c.node.Replica().OnPeer(c.node.Now(), peerIndex, true)
-		}
+func (c *replicated) StartReplica(promised op.Epoch, learner bool) {
+	r := c.node.Replica()
+	r.SetMembership(c.applied())
+	r.Start(c.node.Now(), promised, learner)
+	c.members.update(c)
+	for peerIndex := range c.up.All() {
+		r.OnPeer(c.node.Now(), peerIndex, true)
 	}
+}
+
+// configureReplica passes on what depends on the members.
+func (c *replicated) configureReplica() {
+	r := c.node.Replica()
+	r.SetEpochStart(c.EpochStart())
+	r.SetPatience(c.config.PatienceStep * clock.Duration(c.members.leaderRank(&c.config)))
 }
 
 func (c *replicated) OnEvent(ev *net.Event) bool {
@@ -126,8 +172,8 @@ func (c *replicated) OnEvent(ev *net.Event) bool {
 // leader.
 func (c *replicated) hearPartialMessages() {
 	now := c.node.Now()
-	for peerIndex := range c.peers {
-		part := c.plane.Receiving(c.peers[peerIndex].ID, now)
+	for peerIndex := range c.up.All() {
+		part := c.plane.Receiving(c.id(peerIndex), now)
 		isAppend := len(part) > 0 && replica.Kind(part[0]) == replica.KindAppend
 		if isAppend && !c.fitness.overfull {
 			c.watches[peerIndex].onBytes(now)
@@ -140,9 +186,10 @@ func (c *replicated) hearPartialMessages() {
 func (c *replicated) drain() {
 	for c.node.Phase() != host.Ended && c.plane.Next(&c.event) {
 		ev := &c.event
-		peerIndex := c.indexOf(ev.Peer)
+		peerIndex, known := c.roster.Find(ev.Peer)
 		switch ev.Kind {
 		case peer.EventUp:
+			peerIndex = c.roster.Index(ev.Peer)
 			c.watches[peerIndex].setRefusal("")
 			c.node.Logf(host.Info, "node %d is connected", ev.Peer)
 			c.setAddresses(peerIndex, Peer{ev.Peer, ev.Addr, ev.ClientAddr})
@@ -156,32 +203,48 @@ func (c *replicated) drain() {
 		case peer.EventRefused:
 			c.node.Logf(host.Warn, "no connection with node %d at %s: %s", ev.Peer, ev.Addr, ev.Why)
 			// The id is what the other end claimed, and may be no peer's.
-			if peerIndex >= 0 && !c.up[peerIndex] {
+			if known && !c.up.Has(peerIndex) {
 				c.watches[peerIndex].setRefusal(ev.Why)
+			}
+		case peer.EventFound:
+			if known {
+				c.changes.onFound(c, peerIndex, ev.Addr)
 			}
 		case peer.EventInvalid:
 		}
+		c.members.update(c)
 	}
 }
 
 // setAddresses takes the addresses with which a node has connected.
 func (c *replicated) setAddresses(peerIndex int, p Peer) {
-	if p != c.peers[peerIndex] && !slices.Contains(c.config.Peers, p) {
+	if c.founders.Has(peerIndex) && p != c.peer(peerIndex) && !slices.Contains(c.config.Peers, p) {
 		c.node.Logf(host.Warn, "node %d announces addr %s and client_addr %s, and this node uses them: correct its entry in peers",
 			p.ID, p.Addr, p.ClientAddr)
 	}
-	c.peers[peerIndex] = p
+	c.announced[peerIndex] = p
 }
 
 // onLink takes EventUp or EventDown.
 func (c *replicated) onLink(peerIndex int, ev *peer.Event) {
 	up := ev.Kind == peer.EventUp
-	c.up[peerIndex] = up
+	c.up = c.up.Without(peerIndex)
+	if up {
+		c.up = c.up.With(peerIndex)
+	}
+	c.linked = nil
+	for linked := range c.up.All() {
+		p := c.peer(linked)
+		c.linked = append(c.linked, membership.Node{ID: p.ID, Addr: p.Addr, ClientAddr: p.ClientAddr})
+	}
+	c.watches[peerIndex].onLink()
+	c.members.onLink(peerIndex)
+	c.changes.onLink(peerIndex)
 	c.repairs.OnLink(peerIndex, up)
 	if c.bootstrap.active {
 		c.bootstrap.onLink(c, peerIndex, ev)
 	}
-	// A replica that starts later hears of the link in OnReplicaStarted.
+	// A replica that starts later hears of the link in StartReplica.
 	if c.node.Phase() >= host.Following {
 		c.node.Replica().OnPeer(c.node.Now(), peerIndex, up)
 		c.node.FollowRole()
@@ -196,11 +259,15 @@ func (c *replicated) onMessage(peerIndex int, data []byte) {
 		err = c.repairs.Receive(peerIndex, data)
 	case isRoundMessage(data):
 		err = c.readIndex.receive(c, peerIndex, data)
+	case isLagMessage(data):
+		err = c.lags.receive(c, peerIndex, data)
+	case len(data) > 0 && data[0] == kindMembership:
+		err = c.members.receive(c, peerIndex, data)
 	default:
 		err = c.onReplicaMessage(peerIndex, data)
 	}
 
-	id := c.peers[peerIndex].ID
+	id := c.id(peerIndex)
 	switch {
 	case err == nil:
 	case err == replica.ErrDivergent:
@@ -226,7 +293,7 @@ func (c *replicated) onReplicaMessage(peerIndex int, data []byte) error {
 		c.bootstrap.onMessage(c, peerIndex, m)
 	}
 	c.repairs.Note(m)
-	if c.node.Phase() < host.Following {
+	if c.node.Phase() < host.Following || c.node.Phase() == host.Ended {
 		return nil
 	}
 	if c.fitness.overfull && m.Kind == replica.KindAppend {
@@ -234,6 +301,7 @@ func (c *replicated) onReplicaMessage(peerIndex int, data []byte) error {
 	}
 
 	err := c.node.Replica().Receive(c.node.Now(), m)
+	c.members.update(c)
 	c.watches[peerIndex].onMessage(c, m)
 	c.reports.onMessage(c, m)
 	c.fitness.onMessage(m)
@@ -247,8 +315,10 @@ func (c *replicated) onReplicaMessage(peerIndex int, data []byte) error {
 }
 
 func (c *replicated) Tick() {
+	c.members.update(c)
 	if c.open {
 		c.plane.Tick(c.node.Now())
+		c.members.probeJoin(c)
 	}
 	c.drain()
 	c.bootstrap.tick(c)
@@ -257,8 +327,10 @@ func (c *replicated) Tick() {
 	c.fitness.handOverIfUnfit(c)
 	c.versions.raise(c)
 	c.handover.advance(c)
+	c.changes.tick(c)
 
-	for peerIndex := range c.peers {
+	c.lags.tick(c)
+	for peerIndex := range c.members.all.All() {
 		c.watches[peerIndex].watchLag(c, peerIndex)
 	}
 	c.caughtUp.update(c.node)
@@ -270,6 +342,10 @@ func (c *replicated) Tick() {
 }
 
 func (c *replicated) SendMessages() {
+	c.members.update(c)
+	for peerIndex := range c.up.All() {
+		c.members.tell(c, peerIndex)
+	}
 	for _, m := range c.node.Replica().TakeMessages() {
 		c.send(&m)
 	}
@@ -283,7 +359,7 @@ func (c *replicated) send(m *replica.Message) {
 	m.Version = c.node.View().Settings().Version
 	m.Put(c.head[:])
 	c.parts = append(append(c.parts[:0], c.head[:]), m.Entries...)
-	c.plane.Send(c.peers[m.To].ID, false, c.parts...)
+	c.plane.Send(c.id(m.To), false, c.parts...)
 }
 
 // probeEvery is the time between two probes of a peer.
@@ -304,7 +380,7 @@ func (c *replicated) Deadline() clock.Instant {
 	if !c.open {
 		return at
 	}
-	return min(at, c.plane.NextDeadline(), c.handover.deadline(c.node.Now()), c.bootstrap.deadline())
+	return min(at, c.plane.NextDeadline(), c.handover.deadline(c.node.Now()), c.bootstrap.deadline(), c.members.deadline(c))
 }
 
 func (c *replicated) Refusing() wire.Code {
@@ -320,7 +396,7 @@ func (c *replicated) ShowLeader() {
 	}
 	leader := Peer{ID: wire.NoLeader}
 	if peerIndex, known := c.node.Replica().Leader(); known && peerIndex != c.self {
-		leader = c.peers[peerIndex]
+		leader = c.peer(peerIndex)
 	}
 	epoch := c.node.Replica().Epoch()
 	changed := c.node.Sessions().SetLeader(leader.ID, epoch, leader.ClientAddr)
@@ -349,4 +425,8 @@ func (c *replicated) Admit(q *Request, a *inspect.Answer) bool { return c.readIn
 
 func (c *replicated) Transfer(q *Request, leader uint16, a *inspect.Answer) bool {
 	return c.handover.transfer(c, q, leader, a)
+}
+
+func (c *replicated) ChangeMembership(q *Request, a *inspect.Answer) bool {
+	return c.changes.execute(c, q, a)
 }

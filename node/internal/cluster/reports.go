@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/membership"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/internal/host"
 	"github.com/mortarmq/mortarmq/node/internal/quorum"
@@ -24,9 +25,9 @@ type reports struct {
 	counts [len(reportedCodes)]uint64
 	logs   [len(reportedCodes)]host.Throttle
 
-	behind  [replica.NodesMax]bool // the node needs a checkpoint
-	learner [replica.NodesMax]bool // as it said last
-	gap     bool                   // the last Append did not continue the log
+	behind  [quorum.IndexesMax]bool // the node needs a checkpoint
+	learner [quorum.IndexesMax]bool // as it said last
+	gap     bool                    // the last Append did not continue the log
 
 	leaderless bool
 	since      clock.Instant
@@ -76,9 +77,13 @@ func (r *reports) onMessage(c *replicated, m *replica.Message) {
 
 func (r *reports) setBehind(c *replicated, peerIndex int, behind bool) {
 	if behind && !r.behind[peerIndex] {
-		r.report(c, host.Warn, wire.CodeCatchupRequired, textBehind(c.peers[peerIndex].ID))
+		r.report(c, host.Warn, wire.CodeCatchupRequired, textBehind(c.id(peerIndex)))
 	}
 	r.behind[peerIndex] = behind
+}
+
+func textNoMember(id uint16) string {
+	return fmt.Sprintf("this node is no member of the cluster: run mortarmq nodes add %d, or stop it", id)
 }
 
 func textBehind(id uint16) string {
@@ -87,8 +92,8 @@ func textBehind(id uint16) string {
 
 // tick is called in each turn. Heartbeats and pre-votes cause enough of them.
 func (r *reports) tick(c *replicated) {
-	for peerIndex, p := range c.peers {
-		if leads := c.node.Replica().Leads(); leads || p.ID != c.config.Self {
+	for peerIndex := range c.members.all.All() {
+		if leads := c.node.Replica().Leads(); leads || peerIndex != c.self {
 			r.setBehind(c, peerIndex, leads && c.node.Replica().NeedsCheckpoint(peerIndex))
 		}
 	}
@@ -124,19 +129,26 @@ func (r *reports) unclean(c *replicated) bool {
 	if c.node.Replica().Votes() {
 		withData = connected
 	}
-	for peerIndex, up := range c.up {
-		if !up {
-			continue
-		}
+	for peerIndex := range c.up.All() {
 		connected = connected.With(peerIndex)
 		if !r.learner[peerIndex] {
 			withData = withData.With(peerIndex)
 		}
 	}
-	return c.voters.Won(connected) && !c.voters.Won(withData)
+	return c.members.voters.Won(connected) && !c.members.voters.Won(withData)
 }
 
 func (r *reports) whyLeaderless(c *replicated) string {
+	switch {
+	case c.members.all == 0:
+		return "no leader is known, and this node's log names no members: check peers and join"
+	case c.members.current.Node(c.config.Self).Role == membership.None:
+		return textNoMember(c.config.Self)
+	case !c.members.voters.Has(c.self):
+		return "no leader is known, and a standby cannot lead: start the voters; if they are lost for good, see --shrink-and-accept-data-loss"
+	case c.IsOnlyVoter():
+		return "this node is the only voter, and listens for other members before it leads"
+	}
 	if c.bootstrap.clusterIsNew(c.node.Replica()) {
 		return "no leader is known: the cluster is new, and its first election needs a second node that has made its data directory"
 	}

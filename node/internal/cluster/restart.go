@@ -2,14 +2,14 @@ package cluster
 
 import (
 	"github.com/mortarmq/mortarmq/node/internal/host"
-	"github.com/mortarmq/mortarmq/node/replica"
+	"github.com/mortarmq/mortarmq/node/internal/quorum"
 )
 
 // restart warns when a restarted node stops waiting for a silent peer, and
 // leads or follows without it. The replica makes that decision.
 type restart struct {
-	pending bool                   // this node has restarted, and has known no leader since
-	awaited [replica.NodesMax]bool // the replica has waited for this peer
+	pending bool                    // this node has restarted, and has known no leader since
+	awaited [quorum.IndexesMax]bool // the replica has waited for this peer
 }
 
 const textWentOn = "this node has restarted, and goes on without node %d, which was silent for restart_wait_ms: " +
@@ -28,10 +28,10 @@ func (r *restart) tick(c *replicated) {
 		return
 	}
 	r.pending = false
-	for peerIndex, p := range c.peers {
-		silent := !c.watches[peerIndex].met || r.awaited[peerIndex] && !c.up[peerIndex]
-		if silent && peerIndex != c.self && peerIndex != leader {
-			c.node.Logf(host.Warn, textWentOn, p.ID)
+	for peerIndex := range c.others().All() {
+		silent := !c.watches[peerIndex].met || r.awaited[peerIndex] && !c.up.Has(peerIndex)
+		if silent && peerIndex != leader {
+			c.node.Logf(host.Warn, textWentOn, c.id(peerIndex))
 		}
 	}
 }

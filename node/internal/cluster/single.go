@@ -4,6 +4,7 @@ import (
 	"math"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/membership"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/internal/host"
@@ -13,7 +14,7 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// single is the cluster of a node without peers. It is its own majority.
+// single is the cluster of a node without a peer port.
 type single struct {
 	node   Host
 	config Config
@@ -33,6 +34,16 @@ func (s *single) Transfer(_ *Request, _ uint16, a *inspect.Answer) bool {
 	return true
 }
 
+func (s *single) StartReplica(promised op.Epoch, learner bool) {
+	s.node.Replica().Start(s.node.Now(), promised, learner)
+}
+
+func (s *single) ChangeMembership(_ *Request, a *inspect.Answer) bool {
+	a.Refuse(wire.CodeMalformedPayload, "this single node has no peer port: "+
+		"set cluster_secret_file, node_id and join, and restart it once with --accept-joins")
+	return true
+}
+
 func (s *single) NotServing() (wire.Code, string) {
 	return wire.CodeMetadataReadOnly, s.node.Sessions().ReadOnlyText()
 }
@@ -41,7 +52,8 @@ func (s *single) NotServing() (wire.Code, string) {
 
 func (*single) Identify(store.Identity)                 {}
 func (*single) FinishGrowing(*store.Event) bool         { return false }
-func (*single) OnReplicaStarted()                       {}
+func (*single) Roster() *quorum.Roster                  { return nil }
+func (*single) Linked() []membership.Node               { return nil }
 func (*single) OnEvent(*net.Event) bool                 { return false }
 func (*single) Tick()                                   {}
 func (*single) SendMessages()                           {}
@@ -58,6 +70,7 @@ func (*single) FollowerRoom() int64 { return math.MaxInt64 }
 
 // No other node can lead, so its state is always current.
 
+func (*single) IsOnlyVoter() bool                    { return true }
 func (*single) HandOver()                            {}
 func (*single) HandingOver() bool                    { return false }
 func (*single) ShowLeader()                          {}

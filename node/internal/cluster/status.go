@@ -1,9 +1,12 @@
 package cluster
 
 import (
+	"cmp"
 	"fmt"
+	"slices"
 
 	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/internal/membership"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/internal/host"
 	"github.com/mortarmq/mortarmq/wire"
@@ -13,7 +16,7 @@ import (
 func (c *replicated) peerInfo(peerIndex int) inspect.PeerInfo {
 	w := &c.watches[peerIndex]
 	info := inspect.PeerInfo{
-		ID: c.peers[peerIndex].ID, ClientAddr: c.peers[peerIndex].ClientAddr, Connected: c.up[peerIndex],
+		ID: c.id(peerIndex), ClientAddr: c.peer(peerIndex).ClientAddr, Connected: c.up.Has(peerIndex),
 		Met: w.met, Epoch: uint32(w.epoch), Silence: c.node.Now().Sub(w.heard), Lagging: w.lagging, LostSyncs: w.lies,
 	}
 	self := info.ID == c.config.Self
@@ -40,22 +43,51 @@ func (c *replicated) peerInfo(peerIndex int) inspect.PeerInfo {
 		// Its role is not known.
 	case p.Learner || p.Lied:
 		info.Role = inspect.RoleLearner
+	case !c.members.voters.Has(peerIndex):
+		info.Role = inspect.RoleStandby
 	default:
 		info.Role = inspect.RoleFollower
 	}
 	return info
 }
 
+// memberStatus returns what this node knows of a node of the membership.
+func (c *replicated) memberStatus(n membership.Node) membership.Status {
+	peerIndex := c.roster.Index(n.ID)
+	info, p := c.peerInfo(peerIndex), c.peer(peerIndex)
+	n.Addr, n.ClientAddr = p.Addr, p.ClientAddr
+	s := membership.Status{Node: n, Connected: info.Connected}
+	if n.Role == membership.Invited {
+		if c.node.Phase() == host.Serving {
+			s.Problem = fmt.Sprintf("node %d %s", n.ID, cmp.Or(c.changes.obstacle(c, peerIndex), "is being added"))
+		}
+		return s
+	}
+	s.Leads, s.Learner = info.Role == inspect.RoleLeader, info.Role == inspect.RoleLearner
+	s.HasProgress, s.LagEntries = info.HasProgress, info.Lag
+	s.Lag, s.HasLag = c.lags.of(c, peerIndex)
+	s.Problem = c.weakness(peerIndex, &info)
+	if n.Role == membership.Standby && s.Learner {
+		s.Problem = fmt.Sprintf("node %d has no complete copy yet", n.ID)
+	}
+	return s
+}
+
 func (c *replicated) Describe(info *inspect.BrokerInfo) {
-	for peerIndex := range c.peers {
+	for peerIndex := range c.members.voters.With(c.self).All() {
 		info.Peers = append(info.Peers, c.peerInfo(peerIndex))
 	}
-	info.Role = info.Peers[c.self].Role
+	slices.SortFunc(info.Peers, func(a, b inspect.PeerInfo) int { return cmp.Compare(a.ID, b.ID) })
+	for _, n := range c.members.current.Nodes {
+		info.Members = append(info.Members, c.memberStatus(n))
+	}
+	info.Revision = c.members.current.Revision
+	info.Role = c.peerInfo(c.self).Role
 	info.Reports = c.reports.totals()
 	info.CatchingUp = !c.caughtUp.done
 	leader, known := c.leaderIndex()
 	if known {
-		info.LeaderID = c.peers[leader].ID
+		info.LeaderID = c.id(leader)
 	}
 
 	info.Quorum = inspect.QuorumReadOnly
@@ -73,10 +105,10 @@ func (c *replicated) Describe(info *inspect.BrokerInfo) {
 		info.Degraded = c.majority.refusing.String() + ": changes are refused until a majority of the nodes answers"
 	default:
 		info.Quorum = inspect.QuorumHealthy
-		for peerIndex := range info.Peers {
-			if why := c.weakness(peerIndex, &info.Peers[peerIndex]); why != "" {
+		for _, m := range info.Members {
+			if m.Role == membership.Voter && m.Problem != "" {
 				info.Quorum = inspect.QuorumSoft
-				info.Degraded = why
+				info.Degraded = m.Problem
 			}
 		}
 	}
@@ -111,15 +143,22 @@ func (c *replicated) awaited() string {
 	if !ok {
 		return ""
 	}
-	return fmt.Sprintf("; this node has restarted, and waits for node %d before it takes part (restart_wait_ms)", c.peers[peerIndex].ID)
+	text := fmt.Sprintf("; this node has restarted, and waits for node %d before it takes part (restart_wait_ms)", c.id(peerIndex))
+	switch {
+	case c.members.voters.Has(peerIndex):
+		return text
+	case c.up.Has(peerIndex) && c.hears(peerIndex):
+		return text + ": that standby has entries that the voters have lost, so stop them, and start it with --shrink-and-accept-data-loss"
+	}
+	return text + ": start that standby, remove it with mortarmq nodes remove, or restart this node with a lower restart_wait_ms"
 }
 
 // refusals explains why nodes are not connected. The text is appended to a
 // reason.
 func (c *replicated) refusals() (text string) {
-	for peerIndex, p := range c.peers {
+	for peerIndex := range c.roster.Used().All() {
 		if why := c.watches[peerIndex].refusal; why != "" {
-			text += fmt.Sprintf("; node %d: %s", p.ID, why)
+			text += fmt.Sprintf("; node %d: %s", c.id(peerIndex), why)
 		}
 	}
 	return text
@@ -137,16 +176,16 @@ func (c *replicated) NotServing() (wire.Code, string) {
 	case !known:
 		return wire.CodeStaleLeaderEpoch, "this node does not lead, and knows no leader"
 	}
-	p := &c.peers[leader]
+	p := c.peer(leader)
 	return wire.CodeStaleLeaderEpoch, fmt.Sprintf("this node does not lead: ask the admin port of node %d; for clients, leader=%s", p.ID, p.ClientAddr)
 }
 
 func (c *replicated) Routes() (r Routes) {
 	if leader, known := c.leaderIndex(); known && c.node.Phase() >= host.Following {
-		r.Leader = c.peers[leader].ID
+		r.Leader = c.id(leader)
 	}
-	for peerIndex, p := range c.peers {
-		if c.up[peerIndex] {
+	for peerIndex := range r.Linked {
+		if p := &c.announced[peerIndex]; c.up.Has(peerIndex) {
 			r.Linked[peerIndex] = p.ID
 			r.Addrs[peerIndex], r.ClientAddrs[peerIndex] = p.Addr, p.ClientAddr
 		}
@@ -155,3 +194,5 @@ func (c *replicated) Routes() (r Routes) {
 	r.RelaysSoon = c.versions.common(c) >= feature.Relays
 	return r
 }
+
+func (c *replicated) Linked() []membership.Node { return c.linked }

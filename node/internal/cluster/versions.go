@@ -4,14 +4,14 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/internal/host"
-	"github.com/mortarmq/mortarmq/node/replica"
+	"github.com/mortarmq/mortarmq/node/internal/quorum"
 )
 
 // versions keeps the log at a format version that all nodes know (cluster.md,
 // "Versions").
 type versions struct {
-	known   [replica.NodesMax]uint16 // the highest of each other node; 0: it was never connected
-	raiseAt clock.Instant            // when a leader may try again
+	known   [quorum.IndexesMax]uint16 // the highest of each other node; 0: it was never connected
+	raiseAt clock.Instant             // when a leader may try again
 }
 
 // raiseEvery is the pause after a handover that was to raise the version.
@@ -22,19 +22,19 @@ func (v *versions) onUp(c *replicated, peerIndex int, version uint16) {
 	if own := uint16(c.config.Settings.Version); version != own && version != v.known[peerIndex] {
 		c.node.Logf(host.Warn, "node %d uses format versions up to %d, and this node up to %d: "+
 			"upgrade the older one, or remove its key format_version, when you need no way back",
-			c.peers[peerIndex].ID, version, own)
+			c.id(peerIndex), version, own)
 	}
 	v.known[peerIndex] = version
 	c.node.Replica().SetEpochStart(c.EpochStart())
 }
 
-// common returns the highest version that all nodes have said they support.
+func (v *versions) forget(peerIndex int) { v.known[peerIndex] = 0 }
+
+// common returns the highest version that all members have said they support.
 func (v *versions) common(c *replicated) uint8 {
 	version := uint16(c.config.Settings.Version)
-	for peerIndex, p := range c.peers {
-		if p.ID != c.config.Self {
-			version = min(version, v.known[peerIndex])
-		}
+	for peerIndex := range c.others().All() {
+		version = min(version, v.known[peerIndex])
 	}
 	return max(uint8(version), format.OldestInCluster)
 }
@@ -45,13 +45,18 @@ func (v *versions) raise(c *replicated) {
 	if !c.node.Accepts() || v.common(c) <= c.node.View().Settings().Version || c.node.Now() < v.raiseAt {
 		return
 	}
-	for peerIndex, p := range c.peers {
-		if p.ID != c.config.Self && !c.counts(peerIndex) {
+	for peerIndex := range c.others().All() {
+		if c.absence(peerIndex) != "" {
 			return
 		}
 	}
 	v.raiseAt = c.node.Now().Add(raiseEvery)
 	c.node.Coverage().Reach("node.version_raised")
 	c.node.Logf(host.Info, "all nodes know format version %d: the next leader epoch raises the log to it", v.common(c))
+	if c.IsOnlyVoter() {
+		c.node.Replica().StepDown(c.node.Now())
+		c.node.FollowRole()
+		return
+	}
 	c.handover.begin(c, 0)
 }

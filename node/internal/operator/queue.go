@@ -271,6 +271,12 @@ func (qs *Queue) answer(q *waitingQuery, a *inspect.Answer) bool {
 		done := qs.cluster.Transfer(&q.Request, info.LeaderID, a)
 		a.Broker = info
 		return done
+	case q.Kind == inspect.QueryMembership:
+		if !qs.cluster.ChangeMembership(&q.Request, a) {
+			return false
+		}
+		a.Broker = qs.node.Broker()
+		return true
 	case q.Kind == inspect.QueryBackupBegin, q.Kind == inspect.QueryBackupRead, q.Kind == inspect.QueryBackupEnd:
 		return qs.backups.answer(q, a)
 	case q.Kind.IsChange():

@@ -1,8 +1,7 @@
 // Package quorum does the arithmetic of majorities, for any set of nodes: who
 // has won a vote, how far a majority has come, and who the other nodes are.
 //
-// A node is named by its replica index: its position in the table of peers,
-// which is sorted by id and is the same on all nodes.
+// A node is named by its peer index, which a [Roster] gives it.
 //
 // Everything rests on one fact: two majorities of the same nodes have a node
 // in common. So a vote meets a node that has each committed entry.
@@ -18,8 +17,12 @@ import (
 	"math/bits"
 )
 
-// Set is a set of replica indexes, from 0 to 7. The zero value is empty.
-type Set uint8
+// IndexesMax bounds the peer indexes. A node needs one for each of its links,
+// and for each node of the few memberships that it knows at a time.
+const IndexesMax = 64
+
+// Set is a set of peer indexes. The zero value is empty.
+type Set uint64
 
 // Cluster returns the set of all nodes in a cluster of that size.
 func Cluster(nodes int) Set { return 1<<nodes - 1 }
@@ -37,13 +40,13 @@ func (s Set) Without(index int) Set { return s &^ Only(index) }
 func (s Set) Has(index int) bool { return s&Only(index) != 0 }
 
 // Len returns the number of nodes in s.
-func (s Set) Len() int { return bits.OnesCount8(uint8(s)) }
+func (s Set) Len() int { return bits.OnesCount64(uint64(s)) }
 
 // All yields the nodes of s in ascending order.
 func (s Set) All() iter.Seq[int] {
 	return func(yield func(int) bool) {
-		for rest := uint8(s); rest != 0; rest &= rest - 1 {
-			if !yield(bits.TrailingZeros8(rest)) {
+		for rest := uint64(s); rest != 0; rest &= rest - 1 {
+			if !yield(bits.TrailingZeros64(rest)) {
 				return
 			}
 		}
@@ -58,7 +61,7 @@ func (s Set) Majority() int { return s.Len()/2 + 1 }
 func (s Set) Won(votes Set) bool { return (s & votes).Len() >= s.Majority() }
 
 // ReachedByMajority returns the highest value that a majority of nodes has
-// reached. reached has each node's value, by replica index, and the zero value
+// reached. reached has each node's value, by peer index, and the zero value
 // for a node that does not count, such as a learner.
 func ReachedByMajority[T cmp.Ordered](nodes Set, reached []T) T {
 	var highest T

@@ -79,7 +79,7 @@ func (c *copier) switchIfReady() {
 // superblock returns this node's, and whether a copy may replace its files now.
 func (c *copier) superblock() (format.Superblock, bool) {
 	if r := &c.m.rebuild; r.own != nil {
-		return *r.own, r.sources() != nil
+		return *r.own, r.sources(c.m) != nil
 	}
 	return c.m.node.Store().Superblock()
 }

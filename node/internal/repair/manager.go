@@ -2,6 +2,7 @@ package repair
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/disk"
@@ -51,7 +52,10 @@ type Peers interface {
 	// Open reports whether this node may have links.
 	Open() bool
 	// Up returns which nodes are connected.
-	Up() [replica.NodesMax]bool
+	Up() quorum.Set
+	// Voters and Members are those of the newest membership that is known.
+	Voters() quorum.Set
+	Members() quorum.Set
 	// Counts reports whether a follower counts towards this leader's majority.
 	Counts(peerIndex int) bool
 	// HandingOver reports whether this node is passing the lead on.
@@ -87,7 +91,7 @@ type Manager struct {
 	// fields below are not used.
 	switches bool
 	env      catchup.Env
-	sources  [replica.NodesMax]*catchup.Source
+	sources  []*catchup.Source // by peer index, up to the highest that had a link
 	swap     *catchup.Switch
 	usage    catchup.Usage // of the disk by the store
 	copy     copier
@@ -125,9 +129,6 @@ func (m *Manager) Connect(peers Peers) {
 func (m *Manager) prepareSwitches() {
 	m.switches = true
 	m.env = catchup.Env{Host: envHost{m}, Coverage: m.node.Coverage()}
-	for peerIndex := range m.sources {
-		m.sources[peerIndex] = m.env.NewSource(peerIndex)
-	}
 	m.copy.init(m)
 	m.swap = m.env.NewSwitch(func() { m.node.Store().Start(m.node.Now()) })
 	m.segments.init(m)
@@ -137,20 +138,15 @@ func (m *Manager) prepareSwitches() {
 // alone reports whether no other node can help.
 func (m *Manager) alone() bool { return m.peers == nil }
 
-// others returns all nodes but this one.
-func (m *Manager) others() quorum.Set {
-	return quorum.Cluster(replica.NodesMax).Without(m.peers.Self())
+// connected returns the members that this node has a link to. Voters come
+// first, because a standby may be far away.
+func (m *Manager) connected() []int {
+	up, voters := m.peers.Up()&m.peers.Members(), m.peers.Voters()
+	return slices.AppendSeq(slices.Collect((up & voters).All()), (up &^ voters).All())
 }
 
-// connected returns the peers that this node has a link to.
-func (m *Manager) connected() (peerIndexes []int) {
-	for peerIndex, up := range m.peers.Up() {
-		if up {
-			peerIndexes = append(peerIndexes, peerIndex)
-		}
-	}
-	return peerIndexes
-}
+// isVoter reports whether this node is one.
+func (m *Manager) isVoter() bool { return m.peers.Voters().Has(m.peers.Self()) }
 
 // StartStore begins recovery. A switch may have to be finished first.
 func (m *Manager) StartStore() {
@@ -187,6 +183,9 @@ func IsMessage(data []byte) bool { return isPermitMessage(data) || catchup.IsMes
 
 // Receive takes a message of a peer. An error means that it broke the protocol.
 func (m *Manager) Receive(peerIndex int, data []byte) error {
+	if !m.peers.Members().Has(peerIndex) {
+		return nil // only members get data
+	}
 	if isPermitMessage(data) {
 		return m.permits.receive(peerIndex, data)
 	}
@@ -212,16 +211,29 @@ func (m *Manager) Receive(peerIndex int, data []byte) error {
 func (m *Manager) Note(msg *replica.Message) {
 	m.rebuild.note(msg)
 	m.permits.note(msg)
-	m.intake.note(m.node, msg)
+	if m.isVoter() { // no commit needs a standby
+		m.intake.note(m.node, msg)
+	}
 }
 
 // OnLink is called when the link to a peer opens or closes.
 func (m *Manager) OnLink(peerIndex int, up bool) {
+	for next := len(m.sources); next <= peerIndex; next++ {
+		m.sources = append(m.sources, m.env.NewSource(next))
+		m.segments.recordSources = append(m.segments.recordSources, m.env.NewDonor(next))
+	}
 	m.copy.fetcher.OnPeer(peerIndex, up)
 	m.segments.repairer.OnPeer(peerIndex)
 	// It may come back without its log.
 	m.rebuild.forget(peerIndex)
 	m.permits.forget(peerIndex)
+}
+
+// OnRemoved is called when a node has ceased to be a member.
+func (m *Manager) OnRemoved(peerIndex int) {
+	if peerIndex < len(m.sources) {
+		m.sources[peerIndex].End("this node is no member")
+	}
 }
 
 // Append writes a batch of the replica, now or when the disk has room.
@@ -248,8 +260,8 @@ func (m *Manager) CatchUp(leader int) {
 		return
 	}
 	sources := []int{leader}
-	for peerIndex, up := range m.peers.Up() {
-		if up && peerIndex != leader {
+	for _, peerIndex := range m.connected() {
+		if peerIndex != leader {
 			sources = append(sources, peerIndex)
 		}
 	}
@@ -296,9 +308,9 @@ func (m *Manager) Tick() {
 	m.node.Store().KeepJournalFrom(r.KeepFrom())
 	m.pace.advance(m.node.Now(), r.Commit(), m.node.Written())
 	r.HoldReads(m.pace.throttled())
-	for _, s := range m.sources {
+	for peerIndex, s := range m.sources {
 		s.Hold(m.pace.throttled())
-		s.Tick(r.KeepFrom(), m.node.Store().CheckpointOp())
+		s.Tick(r.NeededBy(peerIndex), m.node.Store().CheckpointOp())
 	}
 
 	// What it fetches. The last two may abandon the store.

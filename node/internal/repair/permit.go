@@ -8,6 +8,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/catchup"
 	"github.com/mortarmq/mortarmq/node/internal/host"
+	"github.com/mortarmq/mortarmq/node/internal/quorum"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/replica"
 )
@@ -18,8 +19,8 @@ import (
 //
 // Invariants:
 //
-//  1. A permit names an entry that is committed, and that all other nodes have
-//     flushed: the leader and the third node.
+//  1. A permit names an entry that is committed, and that all other voters have
+//     flushed. There are at least two of them, in a committed membership.
 //  2. A node drops only a log that ends below that entry, and only if it has
 //     promised no later epoch than the permit's. It checks that in the turn in
 //     which it ceases to answer, so a late permit is as safe as a prompt one.
@@ -31,8 +32,8 @@ type permits struct {
 	survey *catchup.Survey
 
 	// What the other nodes have said.
-	version uint8                          // of the log
-	flushes [replica.NodesMax]countedFlush // on their present links
+	version uint8                           // of the log
+	flushes [quorum.IndexesMax]countedFlush // on their present links
 
 	// Of a follower.
 	end   op.Number     // of its log, when it was looked at last
@@ -143,31 +144,31 @@ func (p *permits) tick() {
 	}
 }
 
-// ask asks both other nodes: a start that waits does not know which one leads.
+// ask asks all voters: a start that waits does not know which one leads.
 func (p *permits) ask(s catchup.Sizes) {
 	n := p.m.node
 	overhead := n.Store().Overhead(s.Total)
 	if n.Phase() < host.Following && s.Free >= overhead {
 		return // the start waits no longer, it only takes long
 	}
-	for peerIndex, up := range p.m.peers.Up() {
-		if up {
-			p.send(peerIndex, kindAskPermit, p.end, uint64(max(0, s.Free+s.Own-overhead)))
-		}
+	for peerIndex := range (p.m.peers.Up() & p.m.peers.Voters()).All() {
+		p.send(peerIndex, kindAskPermit, p.end, uint64(max(0, s.Free+s.Own-overhead)))
 	}
 }
 
 // redundantTo returns up to which entry the cluster can do without the log of a
-// peer (invariant 1). It is 0 unless both other nodes are undamaged.
+// peer (invariant 1). It is 0 unless the other voters are undamaged.
 func (p *permits) redundantTo(peerIndex int) op.Number {
 	n := p.m.node
 	if n.Phase() != host.Serving || p.m.HasDamage() || n.View().Settings().Version < feature.DropPermits {
 		return 0
 	}
-	// Of three nodes, the two that remain are just a majority, so both must
-	// have the entry. A larger cluster could ask for less than all.
+	others := p.m.peers.Voters().Without(p.m.peers.Self()).Without(peerIndex)
+	if _, settled := n.Replica().Membership(); !settled || others == 0 {
+		return 0
+	}
 	everywhere := n.Applied()
-	for other := range p.m.others().Without(peerIndex).All() {
+	for other := range others.All() {
 		flush := p.flushes[other]
 		if !p.m.peers.Counts(other) || flush.epoch != n.Epoch() {
 			return 0
@@ -183,6 +184,9 @@ func (p *permits) redundantTo(peerIndex int) op.Number {
 func (p *permits) consider(peerIndex int, end op.Number, room uint64) {
 	n := p.m.node
 	id := p.m.peers.ID(peerIndex)
+	if p.m.peers.Voters().Len() == 1 && p.log.Due(n.Now()) {
+		n.Logf(host.Warn, "the disk of node %d is full, and a standby of one voter never drops its data: give it more space", id)
+	}
 	if redundant := p.redundantTo(peerIndex); redundant <= end {
 		if redundant > 0 && n.Replica().Last() == end {
 			// A permit needs an entry that the peer lacks, and the log is idle.

@@ -2,6 +2,7 @@ package repair
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/membership"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/internal/host"
 	"github.com/mortarmq/mortarmq/node/internal/quorum"
@@ -14,12 +15,12 @@ import (
 // start (cluster.md, "Damaged nodes"), or the data that it has dropped ("Full
 // disks"). No store runs meanwhile.
 type rebuild struct {
-	own    *format.Superblock          // nil: there is nothing to replace
-	why    string                      // for people
-	closed bool                        // the old store is closed, and dropped files are gone
-	first  int                         // the peer that is asked first
-	voters quorum.Set                  // the other nodes that have said that they are no learners
-	last   [replica.NodesMax]op.Number // of their logs
+	own    *format.Superblock           // nil: there is nothing to replace
+	why    string                       // for people
+	closed bool                         // the old store is closed, and dropped files are gone
+	first  int                          // the peer that is asked first
+	intact quorum.Set                   // the other nodes that have said that they are no learners
+	last   [quorum.IndexesMax]op.Number // of their logs
 	askAt  clock.Instant
 }
 
@@ -32,7 +33,10 @@ func (r *rebuild) begin(m *Manager, ev *store.Event) bool {
 	if m.alone() || n.Phase() != host.Recovering || !identified || !m.peers.Open() {
 		return false
 	}
-	if m.config.Membership == store.MembershipGrow && !own.Clustered {
+	if own.Joins == membership.AcceptsJoins {
+		return false // no other node has joined
+	}
+	if m.config.Membership == store.MembershipGrow && !own.Clustered && own.Joins < membership.Joined {
 		return false // the directory is still a single node's
 	}
 
@@ -63,17 +67,17 @@ func (r *rebuild) resumeDrop(m *Manager) {
 
 // sources returns the nodes whose state may replace this one's, in the order in
 // which to ask them.
-func (r *rebuild) sources() (peerIndexes []int) {
+func (r *rebuild) sources(m *Manager) (peerIndexes []int) {
 	// A majority must still have its logs, so that each committed entry is on
-	// one of them. Of three nodes, those are both others.
-	if !quorum.Cluster(replica.NodesMax).Won(r.voters) {
+	// one of them.
+	if !m.peers.Voters().Won(r.intact) {
 		return nil
 	}
-	for i := range replica.NodesMax {
+	for i := range quorum.IndexesMax {
 		// A source must have reached this node's checkpoint, or whole segments
 		// would be lost.
-		peerIndex := (r.first + i) % replica.NodesMax
-		if r.voters.Has(peerIndex) && r.last[peerIndex] >= r.own.CheckpointOp {
+		peerIndex := (r.first + i) % quorum.IndexesMax
+		if (r.intact & m.peers.Voters()).Has(peerIndex) && r.last[peerIndex] >= r.own.CheckpointOp {
 			peerIndexes = append(peerIndexes, peerIndex)
 		}
 	}
@@ -87,12 +91,17 @@ func (r *rebuild) tick(m *Manager) {
 		return
 	}
 	r.askAt = n.Now().Add(ProbeEvery)
-	for peerIndex, up := range m.peers.Up() {
-		if up && (!r.voters.Has(peerIndex) || r.last[peerIndex] < r.own.CheckpointOp) {
+	if m.peers.Voters() == quorum.Only(m.peers.Self()) {
+		// A standby may lack acknowledged entries, so an operator must decide.
+		n.Fail("this node is damaged, and is the only voter: start a standby with --shrink-and-accept-data-loss, or restore a backup")
+		return
+	}
+	for peerIndex := range m.peers.Up().All() {
+		if !r.intact.Has(peerIndex) || r.last[peerIndex] < r.own.CheckpointOp {
 			m.peers.Probe(peerIndex)
 		}
 	}
-	if sources := r.sources(); sources != nil && r.closed {
+	if sources := r.sources(m); sources != nil && r.closed {
 		m.Fetch(sources, r.why)
 	}
 }
@@ -102,13 +111,13 @@ func (r *rebuild) tick(m *Manager) {
 func (r *rebuild) note(m *replica.Message) {
 	r.forget(m.From)
 	if !m.Learner || m.Kind == replica.KindAppend {
-		r.voters = r.voters.With(m.From)
+		r.intact = r.intact.With(m.From)
 	}
 	r.last[m.From] = m.Last.Number
 }
 
 // forget drops what a peer has said.
-func (r *rebuild) forget(peerIndex int) { r.voters = r.voters.Without(peerIndex) }
+func (r *rebuild) forget(peerIndex int) { r.intact = r.intact.Without(peerIndex) }
 
 func (r *rebuild) deadline() clock.Instant {
 	if r.own == nil {

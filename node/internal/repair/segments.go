@@ -4,7 +4,6 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/catchup"
 	"github.com/mortarmq/mortarmq/node/internal/host"
-	"github.com/mortarmq/mortarmq/node/replica"
 	"github.com/mortarmq/mortarmq/node/store"
 	"github.com/mortarmq/mortarmq/node/store/segment"
 )
@@ -14,7 +13,7 @@ import (
 type segments struct {
 	m             *Manager
 	repairer      *catchup.Mender
-	recordSources [replica.NodesMax]*catchup.Donor
+	recordSources []*catchup.Donor // as Manager.sources
 	log           host.Throttle
 	readyAt       clock.Instant // since when the repairer is Ready, if it is
 }
@@ -22,9 +21,6 @@ type segments struct {
 func (s *segments) init(m *Manager) {
 	s.m = m
 	s.repairer = m.env.NewMender(s, m.config.Seed, m.config.ChunkBytes)
-	for peerIndex := range s.recordSources {
-		s.recordSources[peerIndex] = m.env.NewDonor(peerIndex)
-	}
 }
 
 // tick does what is due, in each turn.

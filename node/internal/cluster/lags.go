@@ -1,0 +1,102 @@
+package cluster
+
+import (
+	"encoding/binary"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/internal/host"
+	"github.com/mortarmq/mortarmq/node/internal/quorum"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/replica"
+)
+
+// lags measures how far the standbys are behind in time, which is what a forced
+// shrink would lose (membership.md, "Lag"). A lag may be too high, but never
+// too low, and no two clocks are compared.
+type lags struct {
+	// On a voter, in log time.
+	applied [quorum.IndexesMax]op.LogMillis // of a standby's last applied entry, as it has reported
+	wholeAt [quorum.IndexesMax]op.LogMillis // when it last had all that this leader had committed
+
+	// On a standby.
+	reportAt clock.Instant
+	known    bool
+	hasUpTo  clock.Instant // it has all that was acknowledged before
+}
+
+// The messages (peers.md, "Membership"): kind, the standby's clock when it
+// reported, and milliseconds.
+const (
+	kindApplied = 115 // the log time of its last applied entry
+	kindLag     = 116 // the leader's answer
+	lagBytes    = 1 + 8 + 8
+
+	reportEvery = 200 * clock.Millisecond
+)
+
+func isLagMessage(b []byte) bool { return len(b) > 0 && (b[0] == kindApplied || b[0] == kindLag) }
+
+func lagMessage(kind byte, reportedAt clock.Instant, millis uint64) []byte {
+	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64([]byte{kind}, uint64(reportedAt)), millis)
+}
+
+// tick is called in each turn. Heartbeats cause enough of them.
+func (l *lags) tick(c *replicated) {
+	now, r := c.node.Now(), c.node.Replica()
+	standbys := c.members.all &^ c.members.voters
+	switch {
+	case c.node.Phase() == host.Serving:
+		for peerIndex := range standbys.All() {
+			if p := r.Progress(peerIndex); p.Flushed >= r.Commit() && !p.Lied {
+				l.wholeAt[peerIndex] = r.LogTime(now)
+			}
+		}
+	case c.node.Phase() == host.Following && standbys.Has(c.self) && now >= l.reportAt:
+		l.reportAt = now.Add(reportEvery)
+		_, _, logTime := c.node.View().Applied()
+		// Any voter may lead next, when this node is no longer there to tell.
+		for peerIndex := range c.members.voters.All() {
+			c.plane.Send(c.id(peerIndex), false, lagMessage(kindApplied, now, uint64(logTime)))
+		}
+	case standbys != 0:
+		clear(l.wholeAt[:]) // the next leader resumes log time at the last entry
+	}
+}
+
+// receive takes a report or its answer.
+func (l *lags) receive(c *replicated, peerIndex int, data []byte) error {
+	if len(data) != lagBytes {
+		return replica.ErrMessage
+	}
+	reportedAt := clock.Instant(binary.BigEndian.Uint64(data[1:]))
+	millis := binary.BigEndian.Uint64(data[9:])
+	if data[0] == kindLag {
+		l.known = true
+		l.hasUpTo = reportedAt.Add(-clock.Duration(millis) * clock.Millisecond)
+		return nil
+	}
+	if op.LogMillis(millis) < l.applied[peerIndex] {
+		l.forget(peerIndex) // it has lost entries
+	}
+	l.applied[peerIndex] = op.LogMillis(millis)
+	if lag, ok := l.of(c, peerIndex); ok && c.node.Accepts() {
+		c.plane.Send(c.id(peerIndex), false, lagMessage(kindLag, reportedAt, uint64(lag.Millis())))
+	}
+	return nil
+}
+
+// forget drops what is known of a node's log.
+func (l *lags) forget(peerIndex int) { l.applied[peerIndex], l.wholeAt[peerIndex] = 0, 0 }
+
+// of returns the lag of a standby. Only the leader and that standby know it.
+func (l *lags) of(c *replicated, peerIndex int) (lag clock.Duration, known bool) {
+	switch isStandby := (c.members.all &^ c.members.voters).Has(peerIndex); {
+	case isStandby && peerIndex == c.self && l.known:
+		return c.node.Now().Sub(l.hasUpTo), true
+	case isStandby && c.node.Phase() == host.Serving:
+		now := c.node.Replica().LogTime(c.node.Now())
+		hasUpTo := max(l.applied[peerIndex], l.wholeAt[peerIndex])
+		return clock.Duration(now-min(now, hasUpTo)) * clock.Millisecond, true
+	}
+	return 0, false
+}

@@ -1,0 +1,173 @@
+package cluster
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/internal/membership"
+	"github.com/mortarmq/mortarmq/node/internal/host"
+	"github.com/mortarmq/mortarmq/node/internal/quorum"
+	"github.com/mortarmq/mortarmq/node/peer"
+	"github.com/mortarmq/mortarmq/node/store"
+)
+
+// members follows the membership: it tells the other nodes which one this log
+// has, and keeps links and peer indexes for the nodes that matter
+// (membership.md, "Links").
+type members struct {
+	own    *membership.Membership // the last one in this node's log
+	newest *membership.Membership // that this node has heard of
+	// current is the leader's if one is known, and otherwise newest. A node
+	// that lags or has no log still knows thereby who is who.
+	current *membership.Membership
+
+	voters quorum.Set // of current
+	all    quorum.Set // its voters and standbys
+	named  quorum.Set // by any of the three, or by the configuration
+	told   quorum.Set // the nodes that have got own on their present links
+
+	probeAt clock.Instant // when the addresses in join are tried again
+}
+
+// kindMembership is the first byte of the message with a node's last
+// membership (peers.md, "Membership").
+const kindMembership = 114
+
+func identityOf(id store.Identity) membership.Identity {
+	return membership.Identity{ClusterID: id.ClusterID, Origin: id.Lineage.Origin, Draw: id.Lineage.Draw}
+}
+
+// applied returns the membership as of the last applied entry.
+func (c *replicated) applied() *membership.Membership {
+	if m, err := membership.Decode(c.node.View().Membership()); err == nil && m.Identity == c.roster.Identity {
+		return m
+	}
+	sb, _ := c.node.Store().Superblock()
+	switch {
+	case c.config.hasThreeFounders() && (sb.Clustered || sb.Joins == membership.NoJoins):
+		return c.config.founders()
+	case !sb.Clustered && sb.Joins < membership.Joined:
+		return membership.Founders(c.config.Self)
+	}
+	return &membership.Membership{} // a newcomer learns the members from the log
+}
+
+// update is called after anything that may change a membership or a link.
+func (m *members) update(c *replicated) {
+	own, r := m.own, c.node.Replica()
+	if c.node.Phase() >= host.Following {
+		own, _ = r.Membership()
+	}
+	newest := c.roster.Newest(own)
+	current := newest
+	if leader, known := r.Leader(); known {
+		current = cmp.Or(c.roster.Reported(leader), own)
+	}
+	if own != m.own {
+		m.told = 0
+	}
+	if own != m.own || newest != m.newest || current != m.current {
+		m.own, m.newest, m.current = own, newest, current
+		m.adopt(c)
+		c.configureReplica()
+	}
+	for peerIndex := range (c.roster.Used() &^ m.named &^ c.up).All() {
+		c.forget(peerIndex)
+	}
+}
+
+// adopt derives the sets and the links from the three memberships.
+func (m *members) adopt(c *replicated) {
+	before := m.all
+	m.voters = c.roster.Nodes(m.current, membership.Voter)
+	m.all = c.roster.Nodes(m.current, membership.Standby)
+	for peerIndex := range (before &^ m.all).All() {
+		c.repairs.OnRemoved(peerIndex)
+	}
+	for peerIndex := range (before ^ m.all).All() {
+		c.watches[peerIndex].forgetProgress()
+		c.lags.forget(peerIndex)
+	}
+
+	m.named = c.founders.With(c.self)
+	var wanted []peer.Peer
+	for _, known := range []*membership.Membership{m.current, m.newest, m.own} {
+		m.named |= c.roster.Nodes(known, membership.Invited)
+		for _, n := range known.Nodes {
+			if n.Role.IsMember() && n.ID != c.config.Self {
+				wanted = append(wanted, peer.Peer{ID: n.ID, Addr: n.Addr, ClientAddr: n.ClientAddr})
+			}
+		}
+	}
+	c.plane.SetMembers(wanted, m.own.IsRecorded())
+}
+
+// tell sends a peer this log's membership, unless it has it. That must precede
+// any message of the replica: the receiver decides by it whom to wait for.
+func (m *members) tell(c *replicated, peerIndex int) {
+	understands := c.versions.known[peerIndex] >= uint16(feature.Membership)
+	if m.told.Has(peerIndex) || !m.own.IsRecorded() || !understands {
+		return
+	}
+	if c.plane.Send(c.id(peerIndex), false, m.own.Append([]byte{kindMembership})) {
+		m.told = m.told.With(peerIndex)
+	}
+}
+
+// onLink is called when the link to a peer opens or closes.
+func (m *members) onLink(peerIndex int) { m.told = m.told.Without(peerIndex) }
+
+// receive takes the membership of a peer.
+func (m *members) receive(c *replicated, peerIndex int, data []byte) error {
+	reported, err := membership.Decode(data[1:])
+	if err == nil {
+		c.roster.SetReported(peerIndex, reported)
+	}
+	return err
+}
+
+// probeJoin looks for nodes at the addresses in join, while no leader is known.
+func (m *members) probeJoin(c *replicated) {
+	if c.node.Now() < m.deadline(c) {
+		return
+	}
+	m.probeAt = c.node.Now().Add(clock.Second)
+	for _, addr := range c.config.Join {
+		c.plane.Probe(addr)
+	}
+}
+
+func (m *members) deadline(c *replicated) clock.Instant {
+	if len(c.config.Join) == 0 {
+		return clock.Never
+	}
+	if _, known := c.leaderIndex(); known {
+		return clock.Never
+	}
+	return m.probeAt
+}
+
+// leaderRank returns how many voters should lead rather than this node. Those
+// that leader_priority leaves out come last: first the founders, in the order
+// of peers.
+func (m *members) leaderRank(config *Config) int {
+	if len(config.LeaderPriority) == 0 {
+		return 0
+	}
+	order := slices.Clone(config.LeaderPriority)
+	for _, p := range config.Peers {
+		order = append(order, p.ID)
+	}
+	for _, n := range m.own.Nodes {
+		order = append(order, n.ID)
+	}
+	rank := 0
+	for _, n := range m.own.Nodes {
+		if n.Role == membership.Voter && slices.Index(order, n.ID) < slices.Index(order, config.Self) {
+			rank++
+		}
+	}
+	return rank
+}
