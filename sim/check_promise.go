@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"math/bits"
 
+	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/disk"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node/format"
@@ -35,10 +36,18 @@ type watchedEpoch struct {
 	last       op.Number
 	voted, led bool
 	everywhere op.Number // the most that the leader has said both followers have
-	// By replica index: the node has said that it has fewer entries, or that it
+	// By slot: the node has said that it has fewer entries, or that it
 	// is a learner.
-	lost, learner [replica.NodesMax]bool
+	lost, learner [twinSlot]bool
+	askedAt       [twinSlot]clock.Instant // when the candidate last asked it for its vote
 }
+
+// epochOffsets is the modulus by which voters divide the epochs.
+const epochOffsets = 6
+
+// ownerOf returns the slot of the only node that may campaign in an epoch.
+// Founders have their offsets in the order of their ids.
+func ownerOf(e op.Epoch) int { return int(e) % epochOffsets }
 
 // promiser is what one node has promised.
 type promiser struct {
@@ -51,8 +60,11 @@ type promiser struct {
 	learns  bool // it was a learner after its last turn
 	ready   bool // it has recovered once
 	running bool // it had recovered after its last turn
-	met     uint // bit set of the replica indexes that have sent it a message
+	met     uint // bit set of the slots that have sent it a message
 	hears   heardLeader
+
+	startedAt  clock.Instant
+	learnsFrom op.Number // the first entry that was not committed when it began to learn
 }
 
 // The layout of a packet (peers.md, "The bytes").
@@ -119,19 +131,18 @@ func (p *promiseWatch) onMessage(n *simNode, m *replica.Message) {
 	switch {
 	case m.Kind == replica.KindPreVote && !m.Learner && int(m.Last.Number) < len(p.w.replicas.log)-1:
 		p.w.Coverage.Reach("sim.laggard_asks")
+	case (m.Kind == replica.KindVote || m.Kind == replica.KindAppend) && m.From != ownerOf(m.Epoch):
+		p.fail(n, m, "that epoch is not its own")
 	case m.Kind == replica.KindVote:
 		e.lastEpoch, e.last = m.LastEpoch, m.Last.Number
+		e.askedAt[m.To] = p.w.Now
 		p.checkSaved(n, m)
 	case m.Kind == replica.KindVoted && m.Yes:
-		if !e.led && cmp.Or(cmp.Compare(e.lastEpoch, m.LastEpoch), cmp.Compare(e.last, m.Last.Number)) < 0 {
-			p.fail(n, m, "the log of the candidate is behind its own")
-		}
-		e.voted = true
-		p.checkVoter(n, m)
+		p.checkVote(n, m, e)
 	case m.Kind == replica.KindAppend:
 		p.checkAppend(n, m, e)
 	case m.Kind != replica.KindAppended || m.Prev.Number == 0:
-	case m.To != int(m.Epoch)%replica.NodesMax:
+	case m.To != ownerOf(m.Epoch):
 		p.fail(n, m, "the node that it follows does not lead that epoch")
 	case m.Learner:
 		p.checkSaved(n, m)
@@ -141,6 +152,19 @@ func (p *promiseWatch) onMessage(n *simNode, m *replica.Message) {
 		}
 		p.checkVoter(n, m)
 	}
+}
+
+// checkVote checks a vote that is granted. A promise alone is no vote: a
+// restarted node also promises epochs that it has only heard of.
+func (p *promiseWatch) checkVote(n *simNode, m *replica.Message, e *watchedEpoch) {
+	switch {
+	case m.To != ownerOf(m.Epoch) || e.askedAt[m.From] <= p.nodes[n.slot].startedAt:
+		p.fail(n, m, "the receiver has not asked this process for its vote")
+	case !e.led && cmp.Or(cmp.Compare(e.lastEpoch, m.LastEpoch), cmp.Compare(e.last, m.Last.Number)) < 0:
+		p.fail(n, m, "the log of the candidate is behind its own")
+	}
+	e.voted = true
+	p.checkVoter(n, m)
 }
 
 // checkAppend checks what a leader sends.
@@ -175,8 +199,15 @@ func (p *promiseWatch) checkAppend(n *simNode, m *replica.Message, e *watchedEpo
 // checkLearner checks a node that has become a voter in this turn.
 func (p *promiseWatch) checkLearner(n *simNode) {
 	v, votes := &p.nodes[n.slot], n.process.Votes()
+	if !v.learns {
+		v.learnsFrom = op.Number(len(p.w.replicas.log))
+	}
 	if v.learns && votes && bits.OnesCount(v.met) < 2 && n.slot != twinSlot {
-		p.w.Fail(PropertyPromise, "%s is a learner no more, but has not heard the promises of both other nodes since its start", n.net.Name())
+		// Only a commit without it shows that no promise it forgot still counts.
+		if p.committable < v.learnsFrom {
+			p.w.Fail(PropertyPromise, "%s is a learner no more, but has neither heard all members nor seen a commit without it", n.net.Name())
+		}
+		v.owes = max(v.owes, v.learnsFrom)
 	}
 	if !v.ready && votes && n.process.Reloads() > 0 {
 		p.w.Fail(PropertyPromise, "%s could not recover and has given up its log, but is no learner", n.net.Name())
@@ -236,6 +267,7 @@ func (p *promiseWatch) checkRecovered(n *simNode) {
 func (p *promiseWatch) started(n *simNode) {
 	v := &p.nodes[n.slot]
 	v.learns, v.ready, v.running, v.met, v.hears = false, false, false, 0, heardLeader{}
+	v.startedAt = p.w.Now
 }
 
 // onWiped runs when a node loses its disk.
