@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"github.com/mortarmq/mortarmq/internal/membership"
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
@@ -19,7 +20,8 @@ func (c *cluster) apply(i int, e *op.Entry) {
 	if k > len(c.committed) {
 		c.committed = append(c.committed, p.Hash)
 		c.epochs = append(c.epochs, n.log.promised)
-		if !c.majorityHas(p) {
+		c.members = c.membersIn(n.log.entries[:min(k, len(n.log.entries))])
+		if !c.majorityHas(p, c.membersIn(n.log.entries)) {
 			c.t.Fatalf("node %d applied entry %d, which no majority has", i, k)
 		}
 	}
@@ -37,15 +39,18 @@ func (c *cluster) apply(i int, e *op.Entry) {
 
 // majorityHas reports whether p is on the disks of a majority of voters, or was
 // when they lost it.
-func (c *cluster) majorityHas(p Position) bool {
+func (c *cluster) majorityHas(p Position, m *membership.Membership) bool {
 	have := 0
-	for _, n := range c.nodes {
+	for i, n := range c.nodes {
+		if roleOf(m, i) != membership.Voter {
+			continue
+		}
 		lost := testLog{entries: n.lost}
 		if n.log.has(p) && !n.log.learner || lost.has(p) {
 			have++
 		}
 	}
-	return have > len(c.nodes)/2
+	return have > m.Count(membership.Voter)/2
 }
 
 // checkTurn checks node i at the end of its turn.
@@ -54,6 +59,7 @@ func (c *cluster) checkTurn(i int) {
 	if bytes := r.window.bytes; r.commit == r.last.Number && r.applied == r.last && bytes > 2*(r.limits.keep+r.limits.batch)+1<<21 {
 		c.t.Fatalf("node %d keeps %d bytes of entries that are applied", i, bytes)
 	}
+	c.checkMembers(i)
 	if !r.Leads() {
 		return
 	}
@@ -77,7 +83,9 @@ func (c *cluster) checkTurn(i int) {
 func (c *cluster) checkMessage(i int, m *Message) {
 	l := c.nodes[i].log
 	counts := m.Kind == KindVoted && m.Yes || m.Kind == KindAppended && m.Prev.Number > 0
-	switch {
+	switch self := c.nodes[i].r.self(); {
+	case m.Kind == KindVote && (self.Role != membership.Voter || m.Epoch%6 != op.Epoch(self.Offset)):
+		c.t.Fatalf("node %d campaigns in epoch %d, which is not its own", i, m.Epoch)
 	case counts && l.promised < m.Epoch:
 		c.t.Fatalf("node %d answers in epoch %d and has promised %d", i, m.Epoch, l.promised)
 	case counts && l.learner != m.Learner:

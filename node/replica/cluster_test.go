@@ -6,6 +6,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/fault"
+	"github.com/mortarmq/mortarmq/internal/membership"
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
@@ -26,6 +27,7 @@ type testNode struct {
 	slow    string       // what the disk does not complete: all, votes, entries, reads
 	paused  bool         // the process stands still
 	held    bool         // what it sends is on its way for long
+	checked Position     // see checkMembers
 }
 
 // packet is a message on its way, encoded.
@@ -33,18 +35,22 @@ type packet struct {
 	from, to int
 	data     []byte
 	text     string
+	members  *membership.Membership // the sender's, which a node tells first
 }
 
-// cluster is three replicas on one clock, with links that can be cut.
+// cluster is replicas on one clock, with links that can be cut.
 type cluster struct {
 	t     failer
 	now   clock.Instant
 	nodes []*testNode
-	links [NodesMax][NodesMax]bool // from, to: packets get through
+	links [membership.NodesMax][membership.NodesMax]bool // from, to: packets get through
 	sent  []packet
 	bytes int              // of all packets
 	trace *strings.Builder // nil: none
 	seed  uint64
+
+	founders *membership.Membership
+	members  *membership.Membership // the last one that was committed
 
 	limits    limits
 	coverage  *fault.Coverage
@@ -55,9 +61,17 @@ type cluster struct {
 }
 
 func newCluster(t failer, size int, seed uint64, l limits) *cluster {
+	return newClusterWithSpares(t, size, size, seed, l)
+}
+
+// newClusterWithSpares starts size nodes, of which the first ones are founders.
+// Node i has the id i+1.
+func newClusterWithSpares(t failer, founders, size int, seed uint64, l limits) *cluster {
 	c := &cluster{t: t, now: 1, seed: seed, limits: l, coverage: fault.NewCoverage(), led: map[op.Epoch]int{}}
+	c.founders = membership.Founders([]uint16{1, 2, 3}[:founders]...)
+	c.members = c.founders
 	for i := range size {
-		c.nodes = append(c.nodes, &testNode{log: &testLog{first: 1}})
+		c.nodes = append(c.nodes, &testNode{log: &testLog{first: 1, learner: i >= founders}})
 		for j := range size {
 			c.links[i][j] = i != j
 		}
@@ -76,7 +90,7 @@ func (c *cluster) start(i int) {
 	n.applied, n.logTime = nil, 0
 	c.seed++
 	n.r = New(Config{
-		Self: i, Nodes: len(c.nodes), Seed: c.seed * 7919,
+		Self: i, Nodes: len(c.nodes), Roster: c.newRoster(), Seed: c.seed * 7919,
 		EpochStart: op.Op{Kind: op.KindEpochStart}, Coverage: c.coverage,
 	}, l)
 	n.r.limits = c.limits
@@ -93,6 +107,7 @@ func (c *cluster) start(i int) {
 		c.apply(i, &e)
 		n.r.SetApplied(Position{e.Header.Number, e.Hash()}, &e.Header)
 	}
+	n.r.SetMembership(c.membersIn(l.entries[:commit]))
 	n.r.Start(c.now, l.promised, l.learner)
 	for j := range c.nodes {
 		if j != i && c.nodes[j].up && c.connected(i, j) {
@@ -127,11 +142,13 @@ func (c *cluster) crash(i int, vote bool, entries int) {
 // more loss would be beyond what three nodes survive.
 func (c *cluster) whole() bool {
 	for _, n := range c.nodes {
-		if n.log.learner || n.up && n.r.learner {
+		// A change that may yet take effect could leave too few voters.
+		_, settled := n.r.Membership()
+		if !settled && c.members.Count(membership.Voter) == 3 {
 			return false
 		}
 	}
-	return len(c.nodes) > 1
+	return !c.hasLearner() && c.members.Count(membership.Voter) >= 3
 }
 
 // wipe empties the disk of a node that is down, if the others are whole.
@@ -208,7 +225,7 @@ func (c *cluster) finish(i int) {
 			b = append(b, part...)
 		}
 		if c.links[i][m.To] {
-			p := packet{from: i, to: m.To, data: b}
+			p := packet{from: i, to: m.To, data: b, members: n.r.inForce()}
 			if c.trace != nil {
 				p.text = describe(m)
 			}
@@ -240,6 +257,7 @@ func (c *cluster) deliver(k int) {
 	if err := m.Decode(p.data, p.from, p.to); err != nil {
 		c.t.Fatalf("%v", err)
 	}
+	n.r.roster.SetReported(p.from, p.members)
 	if err := n.r.Receive(c.now, &m); err != nil {
 		c.t.Fatalf("node %d refuses %s of node %d: %v", p.to, m.Kind, p.from, err)
 	}

@@ -1,34 +1,34 @@
-// Package replica is the replicated log: elections, replication and commit, for
-// one node or three. It knows nothing of topics, files or connections. It
-// writes through the Log interface, and its messages are values that the caller
-// sends. The caller works in turns: it passes in messages, disk completions and
-// the time, and ends each turn with Flush and TakeMessages.
+// Package replica is the replicated log: elections, replication and commit. It
+// knows nothing of topics, files or connections. It writes through the Log
+// interface, and its messages are values that the caller sends. The caller
+// works in turns: it passes in messages, disk completions and the time, and
+// ends each turn with Flush and TakeMessages.
 //
 // Applications should not import it: it is machinery of MortarMQ.
 //
 // # The protocol
 //
 // It is Raft (Ongaro and Ousterhout, 2014) with pre-vote. The design is in
-// cluster.md. These are its words:
+// cluster.md and membership.md. These are its words:
 //
 //	op       one change of the broker's state; an entry holds one or more
 //	epoch    Raft's term
 //	promise  the highest epoch that a node has accepted: Raft's currentTerm
 //	flushed  written and synced to a node's disk
 //	applied  handed to the state machine by NextCommitted
-//	index    a node's position in the table of peers, the same on all nodes
-//	learner  a node that has lost data; its votes and flushes do not count
-//	voter    a node that is not a learner
+//	index    the number by which this process names a node
+//	voter    a member that may lead, and that majorities are counted of
+//	standby  a member that only gets the committed entries
+//	learner  a member that lacks data; its votes and flushes do not count
 //	lease    how long a leader takes ops after it last heard a majority
-//	veto     after a restart, a third node stops the other two from forming a
+//	veto     after a restart, any member stops the others from forming a
 //	         majority while its log may be ahead (invariant 12)
 //
 // It differs from the paper in five ways:
 //
-//   - Each epoch belongs to one node, the epoch modulo the number of nodes, and
-//     only that node campaigns in it. So an epoch has at most one candidate,
-//     and therefore at most one leader. Votes cannot split, and the promise is
-//     the vote: there is no votedFor.
+//   - Each voter has an offset, and campaigns only in the epochs that equal it
+//     modulo 6. So an epoch has at most one candidate that can win. Votes
+//     cannot split, and the disk needs only the promise: there is no votedFor.
 //   - Each entry has the hash of the one before it. Logs are matched by number
 //     and hash, not by index and term.
 //   - The leader is in every majority that commits. Two followers are not
@@ -36,7 +36,7 @@
 //   - A disk may lose writes that it reported as synced. A node that is found
 //     to have lost entries becomes a learner until it has caught up.
 //   - Such a loss cannot be seen right after a restart. So a restarted node
-//     asks the third node before it forms a majority with a second one.
+//     asks all members before it becomes part of a majority.
 //
 // # The life of an op
 //
@@ -72,8 +72,8 @@
 //
 //  1. A promise only rises. It is durable before this node votes, leads or
 //     writes an entry in that epoch.
-//  2. A node votes only for a candidate whose log is not behind its own: the
-//     epoch of the last entry decides, and then its number.
+//  2. A node votes only for a candidate that has asked, and whose log is not
+//     behind its own: the epoch of the last entry decides, and then its number.
 //  3. applied <= commit <= flushed <= last. Commit and applied never fall while
 //     the process runs, and nothing up to commit is ever truncated.
 //  4. Let n be the highest entry flushed by a majority that includes the
@@ -92,10 +92,17 @@
 //  11. Entries that were read from the journal are sent only in the epoch in
 //     which the read began: this log may have been truncated since.
 //  12. The veto: a node that has restarted and not caught up forms a majority
-//     with a second node only if the third is a learner, has reported a log
-//     that is not ahead of the candidate's or leader's, or has been silent for
-//     RestartWait. The candidate checks this in hasMajority, a voter in
-//     mayVoteFor, and a follower in mayFollow.
+//     only if each other member is a learner, has reported a log that is not
+//     ahead of the candidate's or leader's, or has been silent for RestartWait.
+//     The candidate checks this in hasMajority, a voter in mayVoteFor, and a
+//     follower in mayFollow.
+//  13. The last membership in the log is in force, committed or not. Only its
+//     voters count, and only they campaign.
+//  14. A change of the membership concerns one node, is alone in its entry, and
+//     is sealed only when all entries before it are committed.
+//  15. A standby is sent only committed entries.
+//  16. A restarted node follows no leader of an epoch below one that it has
+//     heard of.
 //
 // After RestartWait, availability comes before safety. If the restarted node's
 // disk has lost synced entries, and only the silent node still has them, they
@@ -121,7 +128,8 @@
 //	batch.go     from a proposed op to an entry in the Log
 //	commit.go    the commit rule, and the followers' answers that feed it
 //	election.go  pre-votes, promises and votes
-//	restart.go   the third node's veto after a restart
+//	restart.go   the other members' veto after a restart
+//	members.go   which membership is in force, and when it may change
 //	timeouts.go  heartbeats, and when a node campaigns
 //	leader.go    the leader's lease, and what it sends to the followers
 //	follower.go  what a follower does with an Append

@@ -95,7 +95,7 @@ func drawMessage(t *rapid.T, r *Replica, l *testLog) Message {
 		}
 		return p
 	}
-	from := r.epochOwner(r.promised)
+	from := int(r.promised) % 3
 	if from == 0 || chance(t, 6, "another") {
 		from = rapid.IntRange(1, 2).Draw(t, "from")
 	}
@@ -109,7 +109,7 @@ func drawMessage(t *rapid.T, r *Replica, l *testLog) Message {
 	if m.Kind != KindAppend || m.Epoch == 0 {
 		return m
 	}
-	for r.epochOwner(m.Epoch) != from && !chance(t, 20, "not the owner") {
+	for int(m.Epoch)%3 != from && !chance(t, 20, "not the owner") {
 		m.Epoch++
 	}
 	if rapid.Bool().Draw(t, "entries") {

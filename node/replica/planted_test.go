@@ -21,7 +21,8 @@ func TestMain(m *testing.M) {
 // foundWithin is how many random cases a planted bug may survive.
 const foundWithin = 1000
 
-// Goal: the random cases find every planted bug that is called replica_*.
+// Goal: the cases of lost data, or the random ones, find every planted bug that
+// is called replica_*.
 func TestPlanted(t *testing.T) {
 	bugs, err := overlay.Checkout("../..").Bugs()
 	if err != nil {
@@ -44,6 +45,12 @@ func findPlanted(t *testing.T, name string) {
 		t.Fatal(err)
 	}
 	defer fault.Pull(name)
+	for _, loss := range lossCases {
+		if what := runSeed(0, func(t *rapid.T, f failer) { loss.run(f, rapid.Uint64().Draw(t, "seed")) }); what != "" {
+			t.Logf("%s: %s", loss.name, what)
+			return
+		}
+	}
 	for n := range foundWithin {
 		if what := runSeed(n, func(t *rapid.T, f failer) { randomCase(t, f, nil) }); what != "" {
 			t.Logf("case %d: %s", n+1, what)

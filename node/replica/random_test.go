@@ -8,13 +8,15 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/membership"
 )
 
 const lease = 3 * clock.Second // Config's default
 
-// Goal: whatever crashes, is cut off or delayed, no two nodes lead one epoch,
-// all nodes apply the same entries in the same order, nothing that was applied
-// is lost; and when the faults end, the cluster serves again.
+// Goal: whatever crashes, is cut off or delayed, and however the members
+// change, no two nodes lead one epoch, all nodes apply the same entries in the
+// same order, nothing that was applied is lost; and when the faults end, the
+// cluster serves again.
 func TestRandomFaults(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) { randomCase(t, t, nil) })
 }
@@ -36,10 +38,14 @@ func randomCase(t *rapid.T, f failer, trace *strings.Builder) *cluster {
 	if chance(t, 20, "alone") {
 		size = 1
 	}
-	c := newCluster(f, size, rapid.Uint64Range(1, 1<<40).Draw(t, "seed"), small)
+	spares := rapid.SampledFrom([]int{0, 0, 0, 2, 4}).Draw(t, "spares")
+	c := newClusterWithSpares(f, size, size+spares, rapid.Uint64Range(1, 1<<40).Draw(t, "seed"), small)
 	c.trace = trace
 	c.settle(lease)
 	for range rapid.SampledFrom([]int{3, 20, 50}).Draw(t, "steps") {
+		if spares > 0 {
+			c.drawChanges(t)
+		}
 		switch rapid.IntRange(0, 5).Draw(t, "kind of step") {
 		case 0:
 			for range rapid.IntRange(1, 30).Draw(t, "small steps") {
@@ -93,6 +99,9 @@ func (c *cluster) checkEnd() {
 	}
 	c.settle(lease)
 	for i, n := range c.nodes {
+		if !roleOf(c.members, i).IsMember() {
+			continue
+		}
 		if len(n.applied) != len(c.committed) || n.r.last != c.nodes[l].r.last || n.r.applied != n.r.last {
 			c.t.Fatalf("node %d applied %d of %d, its log ends at %d", i, len(n.applied), len(c.committed), n.r.last.Number)
 		}
@@ -179,7 +188,7 @@ func (c *cluster) returnWithTail(t *rapid.T) {
 	if l == nobody || len(c.nodes) == 1 {
 		return
 	}
-	friend := (l + rapid.IntRange(1, 2).Draw(t, "friend")) % 3
+	friend := (l + rapid.IntRange(1, 2).Draw(t, "friend")) % len(c.nodes)
 	c.cutOff(l)
 	if rapid.Bool().Draw(t, "friend has it") {
 		c.connect(l, friend, true, false)
@@ -250,7 +259,7 @@ func (c *cluster) lie(t *rapid.T, i int) {
 	c.settle(2 * lease)
 	l := c.leader()
 	n := c.nodes[i]
-	if l == nobody || l == i || !c.whole() {
+	if l == nobody || l == i || !c.whole() || roleOf(c.members, i) != membership.Voter {
 		return
 	}
 	c.propose(l, 1)

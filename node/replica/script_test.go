@@ -10,6 +10,7 @@ import (
 	"github.com/cockroachdb/datadriven"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/membership"
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
@@ -17,7 +18,9 @@ import (
 // and every write. `go test ./node/replica -run TestScripts -rewrite` writes
 // the answers anew. The commands:
 //
-//	cluster N            starts N nodes with empty disks
+//	cluster N [SPARES]   starts N founders, and further nodes, with empty disks
+//	change NODE ROLE     has the leader make NODE a voter, a standby, or none
+//	quietly MS           as pass, but shows nothing
 //	pass MS              completes all that is under way, and lets time pass
 //	propose NODE N       has NODE propose N ops, one entry each
 //	slow NODE WHAT       NODE's disk completes none of WHAT (all, votes,
@@ -52,7 +55,11 @@ func TestScripts(t *testing.T) {
 				}
 				for _, d := range commands {
 					if d.Cmd == "cluster" {
-						c = newCluster(t, argument(t, d, 0), 1, usual)
+						size := 0
+						for i := range d.CmdArgs {
+							size += argument(t, d, i)
+						}
+						c = newClusterWithSpares(t, argument(t, d, 0), size, 1, usual)
 					}
 					c.trace = &out
 					c.run(t, d)
@@ -81,6 +88,14 @@ func (c *cluster) run(t *testing.T, d *datadriven.TestData) {
 	case "cluster":
 	case "pass":
 		c.settle(clock.Duration(arg(0)) * clock.Millisecond)
+	case "quietly":
+		c.trace = new(strings.Builder)
+		c.settle(clock.Duration(arg(0)) * clock.Millisecond)
+	case "change":
+		role := map[string]membership.Role{"standby": membership.Standby, "voter": membership.Voter}[d.CmdArgs[1].Key]
+		if !c.change(role, arg(0)) {
+			c.note("the change is refused")
+		}
 	case "propose":
 		for range arg(1) {
 			if !c.propose(arg(0), 1) {
@@ -131,6 +146,8 @@ func (c *cluster) showLogs() {
 			state = fmt.Sprintf("leads epoch %d", r.Epoch())
 		case r.learner:
 			state = "learner"
+		case r.self().Role == membership.Standby:
+			state = "standby"
 		default:
 			state = "follows"
 		}
