@@ -11,7 +11,8 @@
 //  2. The Fetcher reads file after file into the directory incoming. Each file
 //     tells which ones come next, so nothing is listed. A segment that this
 //     node has whole is not fetched: an empty file stands for it. Meanwhile the
-//     node votes with the log that it has.
+//     node votes with the log that it has. If the attempt fails, the next one
+//     reuses the segments that still match.
 //  3. When all is synced the node decides. If it takes the copy it abandons its
 //     store, and a [Switch] writes a superblock into incoming. That commits
 //     the copy: from then on a crash leads to the new state.
@@ -48,8 +49,9 @@
 //     were not fetched. So a copy never spreads damage.
 //  3. Step 4 may be interrupted anywhere, and leads to the same end.
 //  4. The new superblock has this node's promise and learner state.
-//  5. At most window chunks are asked for and not written. A Fetcher also holds
-//     one record or block, one index, and a position for each partition.
+//  5. At most windowMax chunks are asked for and not written. A Fetcher also
+//     holds one record or block, one index, a position for each partition, and
+//     the name of each segment that it has fetched.
 //  6. A pin ends when its follower has made no progress for stallMax.
 //  7. A failed sync ends the node.
 //  8. A new segment gets its name when it is whole and synced. A Mender holds
@@ -61,5 +63,5 @@
 //
 // It does not decide whether a copy is needed, or may replace the log:
 // node/replica does. It does not fetch parts of a segment, does not compress,
-// and does not continue a copy after one of the two processes has ended.
+// and does not continue a copy after the Fetcher's process has ended.
 package catchup

@@ -17,7 +17,7 @@ const (
 	retryEvery      = clock.Second      // a request that failed for lack of space or descriptors
 )
 
-// Host is the node. Other nodes are named by their index in the table of peers.
+// Host is the node. Other nodes are named by their peer index.
 type Host interface {
 	// Now returns the time of the turn.
 	Now() clock.Instant

@@ -30,6 +30,7 @@ type fetchStage uint8
 const (
 	fetchIdle     fetchStage = iota
 	fetchRemoving            // the files of a failed attempt
+	fetchSaving              // its segments
 	fetchAsking
 	fetchCopying
 	fetchReady
@@ -48,6 +49,8 @@ type Fetcher struct {
 	failures int  // since the last copy
 	noRoom   bool // see LacksRoom
 	nextAt   clock.Instant
+	saved    savedSegments
+	distant  bool // see SetDistant
 
 	// Of the attempt:
 	begunAt, sentAt clock.Instant
@@ -70,7 +73,12 @@ func (e *Env) NewFetcher(follower Follower, seed uint64, chunkBytes int) *Fetche
 }
 
 // Idle reports whether no attempt is under way, and its files are removed.
-func (f *Fetcher) Idle() bool { return f.stage == fetchIdle }
+func (f *Fetcher) Idle() bool { return f.stage == fetchIdle && f.saved.isEmpty() }
+
+// SetDistant says that the sources may be behind a slow and unreliable link, as
+// those of a standby. The Fetcher then asks for more at a time, and waits for a
+// broken link as long as the source keeps its checkpoint.
+func (f *Fetcher) SetDistant(distant bool) { f.distant = distant }
 
 // Active reports whether an attempt is under way.
 func (f *Fetcher) Active() bool { return f.stage >= fetchAsking }
@@ -163,6 +171,7 @@ func (f *Fetcher) OnPeer(index int, up bool) {
 	case !f.Active() || index != f.from:
 	case f.stage == fetchAsking:
 		f.GiveUp("the link broke")
+	case !up && f.distant:
 	case !up:
 		f.reconnectBy = f.Host.Now().Add(disconnectedMax)
 	default:
@@ -191,6 +200,8 @@ func (f *Fetcher) diskFailed(err disk.Errno) {
 	switch {
 	case f.stage == fetchRemoving:
 		f.Host.Fail(f.path, err)
+	case f.stage == fetchSaving:
+		f.removeFiles()
 	case f.stream.local:
 		f.download()
 	case f.last.Kind == disk.KindList: // of this node's own partition
@@ -200,7 +211,7 @@ func (f *Fetcher) diskFailed(err disk.Errno) {
 	}
 }
 
-// GiveUp ends the attempt, and removes its files.
+// GiveUp ends the attempt, and removes its files except whole segments.
 func (f *Fetcher) GiveUp(why string) {
 	f.Coverage.Reach("catchup.gave_up")
 	now := f.Host.Now()
@@ -214,7 +225,11 @@ func (f *Fetcher) GiveUp(why string) {
 	}
 	f.failures++
 	f.end(kindCancel, fetchRemoving)
-	f.do(func() { f.removeIncoming(func() { f.stage = fetchIdle }) }, closeFile())
+	if f.noRoom || f.saved.isEmpty() {
+		f.removeFiles()
+	} else {
+		f.saveSegments()
+	}
 	f.follower.GaveUp(f.from, why)
 }
 
@@ -236,6 +251,7 @@ func (f *Fetcher) Finish() *format.Superblock {
 		return nil
 	}
 	f.failures, f.noRoom = 0, false
+	f.saved = savedSegments{} // the switch removes the rest
 	f.end(kindDone, fetchIdle)
 	return &f.offer
 }

@@ -30,7 +30,8 @@ const (
 // Bounds of what is in flight.
 const (
 	chunkBytesMax = 256 << 10
-	window        = 4 // chunks
+	window        = 4  // chunks; a source before version 8 takes no more
+	windowMax     = 16 // of a distant Fetcher
 	reasonMax     = 256
 )
 

@@ -24,6 +24,14 @@ func (f *Fetcher) ownSize(first uint64) int64 {
 	return 0
 }
 
+// local returns where this node may have the present segment, and its size.
+func (f *Fetcher) local() (path string, size int64) {
+	if s, ok := f.saved.byFile[f.scan.file]; ok {
+		return s.path, s.size
+	}
+	return f.scan.file.path(&f.offer), f.ownSize(f.scan.file.first)
+}
+
 // mayHave reports whether this node may have the present file. Each node has
 // shared segments of its own.
 func (f *Fetcher) mayHave() bool {
@@ -31,7 +39,7 @@ func (f *Fetcher) mayHave() bool {
 	if s.file.kind != fileSegment || s.file.topic == format.SharedTopic {
 		return false
 	}
-	size := f.ownSize(s.file.first)
+	_, size := f.local()
 	return size > 0 && (!s.isActive() || size == s.end.Offset)
 }
 
@@ -41,7 +49,9 @@ func (f *Fetcher) checkOwn(at int64, buf []byte) {
 	f.do(func() {
 		f.noteProgress()
 		s := &f.scan
-		done, err := s.feed(buf[:f.last.N], f.ownSize(s.file.first))
+		_, size := f.local()
+		_, isSaved := f.saved.byFile[s.file]
+		done, err := s.feed(buf[:f.last.N], size)
 		// The store still runs. It appends to a segment until it has begun the
 		// next one, and recovery cuts only the last one back.
 		final := s.version == format.NewestSegment
@@ -49,7 +59,7 @@ func (f *Fetcher) checkOwn(at int64, buf []byte) {
 			final = max(f.ownSize(s.next), f.ownSize(s.following())) > 0 // the next one exists
 		}
 		switch {
-		case err != nil, done && !final:
+		case err != nil, done && !final && !isSaved:
 			f.download()
 		case !done:
 			f.checkOwn(at+f.last.N, buf)
@@ -71,5 +81,9 @@ func (f *Fetcher) compareOwn(m *Message) {
 	f.Coverage.Reach("catchup.segment_kept")
 	f.kept += s.offset
 	f.stream.local, f.stream.waiting = false, false
+	if saved, ok := f.saved.byFile[s.file]; ok {
+		f.reuse(saved)
+		return
+	}
 	f.do(f.stream.then, syncFile(), closeFile(), create(s.file.path(s.sb)), closeFile())
 }

@@ -19,6 +19,7 @@ type Source struct {
 	done    bool       // the files are sent, and only the journal is kept
 	attempt uint64
 	store   *store.Store // of the pin
+	room    int64        // for publishes, when the pin began
 	movedAt clock.Instant
 
 	reads []Message // that wait, of one stream
@@ -57,7 +58,7 @@ func (s *Source) Receive(m *Message, from *store.Store) error {
 		if len(s.reads) > 0 && s.reads[0].stream != m.stream {
 			s.reads = nil
 		}
-		if len(s.reads) == window {
+		if len(s.reads) == windowMax {
 			return ErrMessage
 		}
 		s.reads = append(s.reads, *m)
@@ -89,7 +90,7 @@ func (s *Source) offer(attempt uint64, from *store.Store) {
 		return
 	}
 	s.attempt, s.done, s.movedAt = attempt, false, s.Host.Now()
-	s.store = from
+	s.store, s.room = from, from.Room()
 	slot := make([]byte, format.SuperblockSlotSize)
 	s.pin.Superblock.Put(slot, 0)
 	s.send(s.to, Message{kind: kindOffer, attempt: attempt, file: file{kind: fileMetadata, first: s.pin.MetadataFirst}, data: slot})
@@ -177,6 +178,12 @@ func (s *Source) Tick(needed, checkpoint op.Number) {
 		s.Coverage.Reach("catchup.pin_expired")
 		s.End("the copy stood still")
 	}
+}
+
+// HasHalvedRoom reports whether half of this node's room for publishes has gone
+// while the pin kept files that a later checkpoint does not need.
+func (s *Source) HasHalvedRoom() bool {
+	return s.pin != nil && s.pin.Superblock.CheckpointOp < s.store.CheckpointOp() && s.store.Room() < s.room/2
 }
 
 // Deadline returns when Tick ends a pin, or Never if there is none.

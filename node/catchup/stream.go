@@ -28,7 +28,8 @@ func (f *Fetcher) fetch(then func()) {
 	s := &f.stream
 	*s = stream{id: s.id, spare: s.spare, then: then, size: -1, local: f.mayHave()}
 	if s.local {
-		f.do(func() { f.checkOwn(0, make([]byte, min(f.chunk, f.last.N))) }, open(f.scan.file.path(&f.offer), 0))
+		path, _ := f.local()
+		f.do(func() { f.checkOwn(0, make([]byte, min(f.chunk, f.last.N))) }, open(path, 0))
 		return
 	}
 	f.download()
@@ -39,7 +40,12 @@ func (f *Fetcher) download() {
 	f.scan = scan{file: f.scan.file, sb: &f.offer, positions: &f.positions, end: f.scan.end, rest: f.scan.rest[:0]}
 	f.stream.waiting, f.stream.local = true, false
 	f.restartReads()
-	f.do(f.writeNext, closeFile(), create(f.scan.file.path(&f.offer)))
+	steps := []disk.Request{closeFile()}
+	if outdated, ok := f.saved.byFile[f.scan.file]; ok {
+		delete(f.saved.byFile, f.scan.file)
+		steps = append(steps, remove(outdated.path))
+	}
+	f.do(f.writeNext, append(steps, create(f.scan.file.path(&f.offer)))...)
 }
 
 // restartReads asks again for all that has not arrived. Answers to earlier
@@ -57,7 +63,11 @@ func (f *Fetcher) restartReads() {
 // ask asks for as much as may be in flight (invariant 5).
 func (f *Fetcher) ask() {
 	s := &f.stream
-	for ; s.waiting && s.asked < max(s.size, 1) && s.asked < s.written+window*f.chunk; s.asked += f.chunk {
+	chunks := int64(window)
+	if f.distant {
+		chunks = windowMax
+	}
+	for ; s.waiting && s.asked < max(s.size, 1) && s.asked < s.written+chunks*f.chunk; s.asked += f.chunk {
 		f.sendToSource(Message{kind: kindRead, file: f.scan.file, stream: s.id, offset: s.asked, size: f.chunk})
 	}
 }
@@ -123,6 +133,9 @@ func (f *Fetcher) writeNext() {
 		s.written = end
 		s.spare = append(s.spare, chunk)
 		f.fetched += int64(len(chunk))
+		if done {
+			f.saved.add(f.scan.file, end)
+		}
 		then()
 	}, steps...)
 }

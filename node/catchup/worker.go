@@ -118,7 +118,7 @@ func (w *worker) walk(dir string, visit func(dir string, files []disk.DirEntry) 
 // removeIncoming removes an uncommitted copy, or the leftovers of a switch.
 func (w *worker) removeIncoming(then func()) { w.removeAll(format.IncomingDir, then) }
 
-// removeAll removes a directory at the root, with all that is in it.
+// removeAll removes a directory, with all that is in it.
 func (w *worker) removeAll(top string, then func()) {
 	w.walk(top, func(dir string, files []disk.DirEntry) (steps []disk.Request) {
 		for _, e := range files {

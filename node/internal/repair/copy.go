@@ -26,6 +26,7 @@ func (c *copier) init(m *Manager) {
 // begin begins an attempt, if one is due.
 func (c *copier) begin(sources []int, why string) {
 	n := c.m.node
+	c.fetcher.SetDistant(!c.m.isVoter())
 	from, begun := c.fetcher.Begin(sources)
 	if !begun {
 		return
@@ -43,6 +44,9 @@ func (c *copier) begin(sources []int, why string) {
 func (c *copier) tick() {
 	if c.fetcher.Active() && c.m.node.Replica().Last() > c.last {
 		c.fetcher.GiveUp("the log goes on without it")
+	}
+	if c.m.node.Replica().Last() > c.last || c.m.HasDamage() {
+		c.fetcher.Discard() // no copy is needed, or a repair needs the directory
 	}
 	c.fetcher.Tick()
 }

@@ -311,6 +311,9 @@ func (m *Manager) Tick() {
 	for peerIndex, s := range m.sources {
 		s.Hold(m.pace.throttled())
 		s.Tick(r.NeededBy(peerIndex), m.node.Store().CheckpointOp())
+		if !m.peers.Voters().Has(peerIndex) && s.HasHalvedRoom() {
+			s.End("the copy for a standby has taken half of its free space")
+		}
 	}
 
 	// What it fetches. The last two may abandon the store.
