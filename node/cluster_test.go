@@ -13,23 +13,30 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// testCluster is a world of three nodes on simulated disks and a simulated
-// network.
+// testCluster is a world of nodes on simulated disks and a simulated network.
 type testCluster struct {
 	*world
-	starts byte
-	change func(*Config) // of each node that starts
+	founders int
+	starts   byte
+	change   func(*Config) // of each node that starts
 }
 
 func newCluster(t testing.TB) *testCluster { return newClusterWith(t, func(*Config) {}) }
 
 func newClusterWith(t testing.TB, change func(*Config)) *testCluster {
-	c := &testCluster{world: newWorld(t, 3), change: change}
+	return newClusterOf(t, 3, 3, change)
+}
+
+// newClusterOf starts the founders. The other machines join when they start.
+func newClusterOf(t testing.TB, founders, machines int, change func(*Config)) *testCluster {
+	c := &testCluster{world: newWorld(t, machines), founders: founders, change: change}
 	c.net, c.patience = simnet.New(simnet.Options{Seed: 1}), 30*clock.Second
 	for i := range c.nodes {
 		c.nodes[i].disk = simdisk.New(simdisk.Options{Seed: uint64(i)})
 		c.nodes[i].host = c.net.Host(fmt.Sprint("node", i+1))
-		c.start(i)
+		if i < founders {
+			c.start(i)
+		}
 	}
 	return c
 }
@@ -42,10 +49,21 @@ func (c *testCluster) start(i int) {
 		Store:    store.Options{NodeID: uint16(i + 1), JournalFileBytes: 4 << 20, JournalCapBytes: 64 << 20},
 		Settings: op.Settings{DeliveryMaxAttempts: 5},
 	}
-	for id := uint16(1); id <= 3; id++ {
-		m.config.Peers = append(m.config.Peers, Peer{ID: id, Addr: fmt.Sprintf("node%d:7189", id), ClientAddr: fmt.Sprintf("node%d:7188", id)})
+	peer := func(i int) Peer {
+		return Peer{ID: uint16(i + 1), Addr: fmt.Sprintf("node%d:7189", i+1), ClientAddr: fmt.Sprintf("node%d:7188", i+1)}
 	}
-	if _, err := m.host.Listen(m.config.Peers[i].Addr, net.PlanePeer); err != nil {
+	switch {
+	case i >= c.founders:
+		m.config.Join, m.config.Advertise, m.config.Store.Membership = []string{peer(0).Addr}, peer(i), store.MembershipJoin
+	case c.founders == 1:
+		m.config.Peers, m.config.Store.Membership = []Peer{peer(0)}, store.MembershipAcceptJoins
+		if c.starts > 1 {
+			m.config.Join = []string{peer(1).Addr}
+		}
+	default:
+		m.config.Peers = []Peer{peer(0), peer(1), peer(2)}
+	}
+	if _, err := m.host.Listen(peer(i).Addr, net.PlanePeer); err != nil {
 		c.t.Fatal(err)
 	}
 	c.change(&m.config)

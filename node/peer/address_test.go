@@ -129,5 +129,6 @@ func TestAddressBytes(t *testing.T) {
 		t.Error("they do not decode")
 	}
 	long := strings.Repeat("a", 250) + ":1"
-	expect(t, string(announcement(Peer{Addr: long, ClientAddr: long}, 3).append(nil)), "")
+	in := introduction{addresses: announcement(Peer{Addr: long, ClientAddr: long}, 3)}
+	expect(t, string(in.append(nil)[idsAt:]), "")
 }

@@ -17,7 +17,7 @@
 //  1. Of two nodes the one with the lower id dials, first the control
 //     connection. It tries again after 50 ms, and after longer pauses of up to
 //     1 s. Each node announces its addresses, so that the other one finds it
-//     when it has moved (address.go).
+//     when it has moved (address.go). discovery.go says which nodes get links.
 //  2. Each end sends a challenge. Each end answers with a proof and introduces
 //     itself (handshake.go). The acceptor decides whether the two belong to one
 //     cluster.

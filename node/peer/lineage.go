@@ -41,6 +41,6 @@ func (p *Plane) explainLineage(other Lineage) string {
 	case other.growing():
 		return fmt.Sprintf(ranAlone, "that node")
 	}
-	return "it has another history than this node, of an earlier or later --grow-to-cluster: " +
+	return "it has another history than this node, of an earlier or later --grow-to-cluster, restore or forced shrink: " +
 		"stop the node whose directory does not belong here, move that away, and start it with an empty one (runbook RB-1)"
 }

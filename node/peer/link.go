@@ -189,7 +189,7 @@ func (p *Plane) Tick(now clock.Instant) {
 			p.check(l)
 		case l.dialing != nil:
 			p.fail(l.dialing, "it does not answer")
-		case l.addr == "":
+		case l.addr == "" && l.kind != toConfigured:
 			l.tryOtherAddress(l.addr)
 			l.retry(now)
 		case l.announces && l.backoff == 0 && l.kind == toConfigured:

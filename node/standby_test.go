@@ -1,0 +1,142 @@
+package node
+
+import (
+	"testing"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/fault"
+	"github.com/mortarmq/mortarmq/internal/membership"
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/internal/quorum"
+	"github.com/mortarmq/mortarmq/node/store"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// newSite returns a cluster of so many founders with a few segments of data.
+// Its late node is one more machine, which knows only the address of node 1 and
+// is not started.
+func newSite(t *testing.T, founders int) *lagging {
+	c := &lagging{marks: fault.NewCoverage(), late: founders}
+	c.testCluster = newClusterOf(t, founders, founders+1, func(config *Config) {
+		config.Coverage = c.marks
+		smallFiles(config)
+		if len(config.Peers) > 1 {
+			config.Store.Membership = store.MembershipCluster
+		}
+	})
+	c.until("a recorded membership", func() bool { return len(c.serving().view.Membership()) > 0 })
+	for _, name := range []string{"a", "c"} {
+		c.create(name, 1)
+	}
+	c.publish("a", 30, 15_000)
+	c.churn()
+	return c
+}
+
+func (c *lagging) changeMembers(change membership.Change) inspect.Answer {
+	c.serving()
+	return c.leader().ask(inspect.Query{Kind: inspect.QueryMembership, Membership: change})
+}
+
+func (c *lagging) inviteLate() {
+	c.t.Helper()
+	if a := c.changeMembers(membership.Change{Node: uint16(c.late + 1), Join: []string{"node2:7189"}}); a.Code != wire.CodeOK {
+		c.t.Fatal(a.Code, a.Message)
+	}
+}
+
+// lateStatus returns what m says of the late node.
+func (c *lagging) lateStatus(m *member) membership.Status {
+	return m.mustAsk(inspect.Query{Kind: inspect.QueryBroker}).Broker.Members[c.late]
+}
+
+// Goal: a node gets data only from its invitation to its removal. While it is
+// down, the cluster is healthy and shows a lag that covers what the node lacks.
+func TestStandby(t *testing.T) {
+	for _, founders := range []int{1, 3} {
+		c := newSite(t, founders)
+		c.start(c.late)
+		c.awaitLog(c.late, "mortarmq nodes add")
+		c.pass(5 * clock.Second)
+		if files := c.nodes[c.late].disk.Files(); len(files) > 0 {
+			t.Fatalf("an uninvited node has %q", files)
+		}
+		c.inviteLate()
+		c.caughtUp()
+		c.pass(clock.Second)
+		for _, m := range []*member{c.leader(), &c.nodes[c.late]} {
+			if s := c.lateStatus(m); s.Role != membership.Standby || s.Problem != "" || !s.HasLag || s.Lag > clock.Second {
+				t.Fatalf("node %d says %+v", m.config.Store.NodeID, s)
+			}
+		}
+
+		c.kill(c.late)
+		c.pass(20 * clock.Second)
+		c.publish("a", 1, 10)
+		c.pass(5 * clock.Second)
+		health := c.leader().mustAsk(inspect.Query{Kind: inspect.QueryBroker}).Broker.Quorum
+		if s := c.lateStatus(c.leader()); s.Lag < 5*clock.Second || s.Lag > 6*clock.Second || health != inspect.QuorumHealthy {
+			t.Fatalf("5 s after a publish without the standby: %v, %+v", health, s)
+		}
+		c.start(c.late)
+		c.level()
+
+		applied := c.nodes[c.late].node.Applied()
+		c.changeMembers(membership.Change{Node: uint16(c.late + 1), Remove: true})
+		c.publish("a", 1, 10)
+		c.pass(15 * clock.Second)
+		if now := c.nodes[c.late].node.Applied(); now != applied {
+			t.Fatalf("a removed node went from entry %d to %d", applied, now)
+		}
+		c.inviteLate()
+		c.caughtUp()
+	}
+}
+
+// Goal: a cluster that invites and removes nodes for ever does not run out of
+// peer indexes, and neither does a standby that replays all of that.
+func TestManyFormerNodes(t *testing.T) {
+	c := newSite(t, 1)
+	c.inviteLate()
+	c.start(c.late)
+	c.caughtUp()
+	c.kill(c.late)
+	for id := uint16(10); id < 10+quorum.IndexesMax; id++ {
+		c.changeMembers(membership.Change{Node: id})
+		c.changeMembers(membership.Change{Node: id, Remove: true})
+	}
+	c.start(c.late)
+	c.caughtUp()
+}
+
+// Goal: a copy whose source restarts keeps the segments that it has fetched.
+func TestInterruptedCopyReusesSegments(t *testing.T) {
+	c := newSite(t, 1)
+	c.inviteLate()
+	c.start(c.late)
+	fetcher := c.nodes[c.late].node.repairs.Fetcher()
+	for range 2 {
+		failed := c.marks.Count("catchup.gave_up")
+		c.until("two segments", func() bool { fetched, _ := fetcher.Bytes(); return fetcher.Active() && fetched > 150_000 })
+		c.kill(0)
+		c.start(0)
+		c.until("the attempt fails", func() bool { return c.marks.Count("catchup.gave_up") > failed })
+	}
+	c.caughtUp()
+	if fetched, kept := fetcher.Bytes(); kept < 240_000 {
+		t.Fatalf("the last attempt fetched %d bytes, and kept %d", fetched, kept)
+	}
+}
+
+// Goal: a source ends a standby's copy when half of its room has gone.
+func TestStandbyPinsHalfTheRoom(t *testing.T) {
+	c := newSite(t, 1)
+	c.inviteLate()
+	c.halfWay()
+	c.stall(20 * clock.Second)
+	c.churn()
+	c.want("catchup.gave_up", 0)
+	c.nodes[0].disk.SetCapacity(c.serving().store.Room() / 3)
+	c.awaitLog(c.late, "half of its free space")
+	c.caughtUp()
+}
