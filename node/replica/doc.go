@@ -92,10 +92,10 @@
 //  11. Entries that were read from the journal are sent only in the epoch in
 //     which the read began: this log may have been truncated since.
 //  12. The veto: a node that has restarted and not caught up forms a majority
-//     only if each other member is a learner, has reported a log that is not
-//     ahead of the candidate's or leader's, or has been silent for RestartWait.
-//     The candidate checks this in hasMajority, a voter in mayVoteFor, and a
-//     follower in mayFollow.
+//     only if each other member is a voter without its data, has reported a log
+//     that is not ahead of the candidate's or leader's, or has been silent for
+//     RestartWait. The candidate checks this in hasMajority, a voter in
+//     mayVoteFor, and a follower in mayFollow.
 //  13. The last membership in the log is in force, committed or not. Only its
 //     voters count, and only they campaign.
 //  14. A change of the membership concerns one node, is alone in its entry, and

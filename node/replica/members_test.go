@@ -171,6 +171,11 @@ var lossCases = []struct {
 }{
 	{"a standby vetoes an only voter that has forgotten it", func(t failer, seed uint64) {
 		c := grownCluster(t, seed, 1, 1)
+		if seed%2 == 0 { // its join has not ended
+			c.crash(0, true, 0)
+			c.nodes[1].log.learner = true
+			c.restartWith(1, 2)
+		}
 		c.restartWith(0, 1)
 		c.settle(10 * lease)
 		if awaited, _ := c.nodes[0].r.Awaited(c.now); c.leader() != nobody || awaited != 1 {

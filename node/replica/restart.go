@@ -2,6 +2,7 @@ package replica
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/membership"
 	"github.com/mortarmq/mortarmq/node/internal/quorum"
 	"github.com/mortarmq/mortarmq/node/op"
 )
@@ -84,8 +85,10 @@ func (r *Replica) vetoed(now clock.Instant, partner int, end logEnd) bool {
 func (r *Replica) vetoer(now clock.Instant, nodes quorum.Set, end logEnd, wait clock.Duration) int {
 	for i := range nodes.All() {
 		third := &r.peers[i]
-		// A learner cannot lead, so waiting for it would not help.
-		if third.met && (third.report.learner || !third.report.log.aheadOf(end)) {
+		// A learner cannot lead, so waiting for it would not help. But all of
+		// a standby's entries are committed, however few it has.
+		isStandby := r.roster.Newest(r.inForce()).Node(r.roster.ID(i)).Role == membership.Standby
+		if third.met && (third.report.learner && !isStandby || !third.report.log.aheadOf(end)) {
 			continue
 		}
 		// It is ahead, or has never answered. Time in which this node reached

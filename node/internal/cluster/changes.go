@@ -62,9 +62,14 @@ func (g *changes) tick(c *replicated) {
 			}
 			continue
 		}
-		// A process that only has a link may be a second one with that id.
-		isThatNode := peerIndex == c.self || c.watches[peerIndex].follows
-		if moved := c.withAddresses(n); isThatNode && moved != n {
+		moved := c.withAddresses(n)
+		if moved == n {
+			continue
+		}
+		// A process that only has a link may be a second one with that id, and
+		// a mistyped address must not replace one that works.
+		g.probe(c, peerIndex)
+		if peerIndex == c.self || c.watches[peerIndex].follows && g.reached.Has(peerIndex) {
 			g.change(c, m, moved, "has a new address")
 			return
 		}
@@ -114,7 +119,7 @@ func (c *replicated) withAddresses(n membership.Node) membership.Node {
 	return n
 }
 
-// probe dials an invited node at its advertised address. Its link does not show
+// probe dials a node at its advertised address. Its link does not show
 // that the address works, because the node may have opened that itself.
 func (g *changes) probe(c *replicated, peerIndex int) {
 	now, addr := c.node.Now(), c.peer(peerIndex).Addr

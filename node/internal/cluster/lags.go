@@ -11,8 +11,8 @@ import (
 )
 
 // lags measures how far the standbys are behind in time, which is what a forced
-// shrink would lose (membership.md, "Lag"). A lag may be too high, but never
-// too low, and no two clocks are compared.
+// shrink would lose (membership.md, "Lag"). It errs on the high side, and
+// compares no two clocks.
 type lags struct {
 	// On a voter, in log time.
 	applied [quorum.IndexesMax]op.LogMillis // of a standby's last applied entry, as it has reported
@@ -21,7 +21,7 @@ type lags struct {
 	// On a standby.
 	reportAt clock.Instant
 	known    bool
-	hasUpTo  clock.Instant // it has all that was acknowledged before
+	hasUpTo  clock.Instant // its lag counts from then
 }
 
 // The messages (peers.md, "Membership"): kind, the standby's clock when it
@@ -96,7 +96,9 @@ func (l *lags) of(c *replicated, peerIndex int) (lag clock.Duration, known bool)
 	case isStandby && c.node.Phase() == host.Serving:
 		now := c.node.Replica().LogTime(c.node.Now())
 		hasUpTo := max(l.applied[peerIndex], l.wholeAt[peerIndex])
-		return clock.Duration(now-min(now, hasUpTo)) * clock.Millisecond, true
+		lag = clock.Duration(now-min(now, hasUpTo)) * clock.Millisecond
+		// A leader that is cut off with its standby may have a successor.
+		return max(lag, c.node.Now().Sub(c.majorityHeardAt())), true
 	}
 	return 0, false
 }

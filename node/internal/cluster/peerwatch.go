@@ -146,6 +146,16 @@ func (c *replicated) hears(peerIndex int) bool {
 	return w.met && c.node.Now().Sub(w.heard) < c.node.Replica().Lease()
 }
 
+// majorityHeardAt returns when this voter last heard a majority.
+func (c *replicated) majorityHeardAt() clock.Instant {
+	var heard [quorum.IndexesMax]clock.Instant
+	heard[c.self] = c.node.Now()
+	for peerIndex := range c.otherVoters().All() {
+		heard[peerIndex] = c.watches[peerIndex].heard
+	}
+	return quorum.ReachedByMajority(c.members.voters, heard[:])
+}
+
 // progress returns what a node has flushed, and the leader's last entry. A
 // follower knows that only of itself.
 func (c *replicated) progress(peerIndex int) (flushed, last op.Number, ok bool) {
