@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 
 	"github.com/mortarmq/mortarmq/client"
@@ -57,6 +58,9 @@ func Open(o Options) (*Broker, error) {
 	}
 	for _, p := range c.Peers {
 		b.nodes = append(b.nodes, p.ClientAddr)
+	}
+	if own := c.Advertise.ClientAddr; own != "" && !slices.Contains(b.nodes, own) {
+		b.nodes = append(b.nodes, own)
 	}
 	b.closing, b.cancel = context.WithCancel(context.Background())
 	go b.run()

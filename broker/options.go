@@ -51,13 +51,13 @@ func (o Options) config() (*config.Config, error) {
 		return nil, err
 	}
 	c.DataDir, c.ListenClient, c.ListenAdmin = o.Dir, o.Config["listen_client"], o.Config["listen_admin"]
-	if len(c.Peers) > 0 && (o.InMemory || c.ListenClient == "") {
-		return nil, errors.New("peers: a node of a cluster needs Options.Dir and listen_client")
+	if c.ListenPeer != "" && (o.InMemory || c.ListenClient == "") {
+		return nil, errors.New("a node with peers or join needs Options.Dir and listen_client")
 	}
 	if c.HTTPByDefault() {
 		c.HTTP.Listen = ""
 	}
-	if len(c.Peers) > 0 && c.HTTP.Listen != "" && c.ListenAdmin == "" {
+	if c.ListenPeer != "" && c.HTTP.Listen != "" && c.ListenAdmin == "" {
 		return nil, errors.New("listen_http: in a cluster all nodes need listen_admin, because followers ask the leader there")
 	}
 	return c, nil
@@ -71,7 +71,7 @@ const (
 )
 
 func (o Options) server(c *config.Config) server.Options {
-	s := server.Options{Version: version(), Log: o.Log, Pipes: len(c.Peers) == 0, Limits: server.Limits{
+	s := server.Options{Version: version(), Log: o.Log, Pipes: c.ListenPeer == "", Limits: server.Limits{
 		Segments: segmentsOpen, Clients: c.MaxConnections, Strangers: strangersMax, Accepted: c.MaxConnections + strangersMax + closingMax,
 	}}
 	if s.Log == nil {

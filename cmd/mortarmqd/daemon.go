@@ -107,7 +107,7 @@ func (m Main) serve(c *config.Config) error {
 		log.Warn(text)
 	}
 	if c.Shrink {
-		log.Error("this node leaves its cluster for good: acknowledged messages that only the other two nodes have are lost; " +
+		log.Error("this node leaves its cluster for good: acknowledged messages that only the other nodes have are lost; " +
 			"never start those with their data again")
 	}
 	limits := server.Limits{

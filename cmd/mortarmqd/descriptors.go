@@ -38,9 +38,12 @@ const (
 	// otherFiles are for journal, checkpoint, snapshot, metadata and
 	// superblock, and for what each worker of the disk opens for a moment.
 	otherFiles = 64
-	// clusterDescriptors are for the peer port, the links that this node dials,
-	// the files that it copies, and the admin requests that it relays.
-	clusterDescriptors = peer.AcceptedMax + 16 + relay.AdminMax
+	// Each link that this node dials has two connections, and perhaps a probe.
+	dialedDescriptors = 3 * peer.PeersMax
+	// copyDescriptors are for the files that it copies from or to other nodes.
+	copyDescriptors = 16
+	// clusterDescriptors also cover the peer port, and relayed admin requests.
+	clusterDescriptors = dialedDescriptors + copyDescriptors + peer.AcceptedMax + relay.AdminMax
 )
 
 // descriptors is how the process divides its limit of open files.
@@ -84,7 +87,7 @@ func shareDescriptors(limit int, c *config.Config) (descriptors, error) {
 	}
 	d.files = max(d.segments, segmentsInUse) + otherFiles
 	kept := d.files + d.admin + baseDescriptors + spareDescriptors + d.unauth
-	if len(c.Peers) > 0 {
+	if c.ListenPeer != "" {
 		kept += clusterDescriptors
 	}
 	d.clients = min(limit-kept, c.MaxConnections)

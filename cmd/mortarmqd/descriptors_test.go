@@ -95,7 +95,7 @@ func TestDescriptorLimit(t *testing.T) {
 // Goal: a node of a cluster has descriptors for its files while all three ports
 // are full.
 func TestDescriptorsOfCluster(t *testing.T) {
-	d, err := shareDescriptors(1024, &config.Config{MaxConnections: 10_000, AdminMaxConnections: 64, Peers: make([]config.Peer, 3)})
+	d, err := shareDescriptors(1024, &config.Config{MaxConnections: 10_000, AdminMaxConnections: 64, ListenPeer: ":7189"})
 	if all := d.accepted() + d.admin + peer.AcceptedMax + d.files + baseDescriptors; err != nil || all > d.limit {
 		t.Fatalf("%d descriptors: %+v, %v", all, d, err)
 	}

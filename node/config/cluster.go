@@ -9,6 +9,8 @@ import (
 	"os"
 	"slices"
 	"strings"
+
+	"github.com/mortarmq/mortarmq/internal/feature"
 )
 
 // Peer is a node of the cluster, as the key peers has it.
@@ -18,39 +20,89 @@ type Peer struct {
 	ClientAddr string `json:"client_addr"`
 }
 
-// clusterNodes is how many nodes a cluster has.
+// clusterNodes is how many founders a cluster has, unless it has only one.
 const clusterNodes = 3
 
 // secretMin is the length of the shortest secret, in bytes.
 const secretMin = 16
 
-// resolveCluster reads the keys of a cluster. Without peers it has one node.
-func (c *Config) resolveCluster(env environment) error {
+// resolveCluster reads the keys of a cluster. Without peers and join it has one
+// node, and no peer port.
+func (c *Config) resolveCluster(env environment) (err error) {
 	if err := unmarshalStrict(c.values["peers"].text, &c.Peers); err != nil {
 		return fmt.Errorf(`peers: %w: each node is {"id": 1, "addr": "HOST:PORT", "client_addr": "HOST:PORT"}`, err)
 	}
 	if err := unmarshalStrict(c.values["leader_priority"].text, &c.LeaderPriority); err != nil {
 		return fmt.Errorf("leader_priority: %w: it is a list of node ids", err)
 	}
-	switch {
-	case c.LocalCluster: // each node checks the rest
+	c.Join, err = c.parseJoin(c.values["join"])
+	if err != nil {
+		return err
+	}
+	if c.LocalCluster { // each node checks the rest
 		return c.resolveLocal()
-	case c.Grow && len(c.Peers) == 0:
-		return errors.New("--grow-to-cluster is for a node of a cluster: set peers")
-	case c.Shrink && len(c.Peers) > 0:
-		return errors.New("--shrink-and-accept-data-loss makes a single node: remove peers")
+	}
+	if err := c.checkConversion(); err != nil {
+		return err
 	}
 	if err := c.resolvePeerTLS(); err != nil {
 		return err
 	}
-	path := c.values["cluster_secret_file"].text
-	if len(c.Peers) == 0 {
-		if len(c.LeaderPriority) > 0 {
-			return errors.New("leader_priority: a single node has no peers: remove it, or set peers")
-		}
-		c.ListenPeer = ""
-		return nil
+	if c.isSingle() {
+		return c.resolveSingle()
 	}
+
+	if err := c.checkPeers(); err != nil {
+		return err
+	}
+	if err := c.resolveSelf(env); err != nil {
+		return err
+	}
+	c.warnOfClientAddrs()
+	c.resolveLeaderPriority()
+	return c.resolveSecret()
+}
+
+func (c *Config) isSingle() bool { return len(c.Peers) == 0 && len(c.Join) == 0 }
+
+// founder returns this node's entry in peers.
+func (c *Config) founder() (Peer, bool) {
+	for _, p := range c.Peers {
+		if p.ID == c.NodeID {
+			return p, true
+		}
+	}
+	return Peer{}, false
+}
+
+// checkConversion checks the flags that convert a data directory.
+func (c *Config) checkConversion() error {
+	switch {
+	case c.Grow && len(c.Peers) <= 1:
+		return errors.New("--grow-to-cluster is for a node of a cluster: set peers to its three nodes")
+	case c.Shrink && !c.isSingle():
+		return errors.New("--shrink-and-accept-data-loss makes a single node: remove peers and join")
+	case c.AcceptJoins && len(c.Peers) > 1:
+		return errors.New("--accept-joins prepares a single node, and a cluster of three needs no preparation: remove the flag")
+	case c.AcceptJoins && c.isSingle():
+		return errors.New("--accept-joins: set join to the addresses of the nodes that will join this one")
+	}
+	return nil
+}
+
+// resolveSingle refuses the keys that need a peer port.
+func (c *Config) resolveSingle() error {
+	switch {
+	case len(c.LeaderPriority) > 0:
+		return errors.New("leader_priority: a single node has no peers: remove it, or set peers or join")
+	case c.hasAdvertise():
+		return errors.New("advertise: a single node has no peers: remove it, or set peers or join")
+	}
+	c.ListenPeer = ""
+	return nil
+}
+
+func (c *Config) checkPeers() error {
 	var ids []uint16
 	for _, p := range c.Peers {
 		if p.ID == 0 || slices.Contains(ids, p.ID) {
@@ -63,35 +115,64 @@ func (c *Config) resolveCluster(env environment) error {
 			}
 		}
 	}
-	if len(ids) != clusterNodes {
-		return fmt.Errorf("peers: has %d nodes: a cluster has three, and a single node has no peers", len(ids))
+	if len(ids) > 1 && len(ids) != clusterNodes {
+		return fmt.Errorf("peers: has %d nodes: a cluster begins with one or three, and further nodes use join", len(ids))
 	}
+	return nil
+}
+
+// resolveSelf sets this node's id and addresses.
+func (c *Config) resolveSelf(env environment) error {
 	if err := c.resolveNodeID(env); err != nil {
 		return err
 	}
-	switch {
-	case !slices.Contains(ids, c.NodeID):
-		return fmt.Errorf("peers: lacks this node, node_id %d", c.NodeID)
-	case path == unset || path == "":
-		return errors.New("cluster_secret_file: a cluster needs one: a file with the same random text on every node")
+	isPinnedTooLow := c.FormatVersion != 0 && c.FormatVersion < feature.Membership
+	switch _, isFounder := c.founder(); {
+	case isFounder:
+	case len(c.Join) == 0:
+		return fmt.Errorf("peers: lacks this node, node_id %d: correct that, or set join to add the node to a running cluster", c.NodeID)
+	case c.Grow:
+		return fmt.Errorf("--grow-to-cluster is for the nodes in peers: start node %d without it, and with an empty directory", c.NodeID)
+	case isPinnedTooLow:
+		return fmt.Errorf("join: needs format version %d, but format_version is %d: remove the pin on all nodes", feature.Membership, c.FormatVersion)
 	}
-	c.warnOfClientAddrs()
+	if err := checkAddr("listen_peer", c.ListenPeer); err != nil {
+		return err
+	}
+	return c.resolveAdvertise(env)
+}
+
+// resolveLeaderPriority defaults to the order of peers. It only warns of other
+// ids, because the log says which nodes vote, and the configuration does not.
+func (c *Config) resolveLeaderPriority() {
+	var founders []uint16
+	for _, p := range c.Peers {
+		founders = append(founders, p.ID)
+	}
 	if len(c.LeaderPriority) == 0 {
-		c.LeaderPriority = ids
+		c.LeaderPriority = founders
 	}
 	for _, id := range c.LeaderPriority {
-		if !slices.Contains(ids, id) {
-			return fmt.Errorf("leader_priority: node %d is not in peers", id)
+		if len(c.Join) == 0 && !slices.Contains(founders, id) {
+			c.warnf("leader_priority: node %d is not in peers, and is ignored unless it is a voter", id)
 		}
+	}
+}
+
+func (c *Config) resolveSecret() error {
+	path := c.values["cluster_secret_file"].text
+	if path == unset || path == "" {
+		return errors.New("cluster_secret_file: a cluster needs one: a file with the same random text on every node")
 	}
 	secret, err := os.ReadFile(path)
 	if err != nil {
 		return fmt.Errorf("cluster_secret_file: %w", err)
 	}
-	if c.ClusterSecret = c.secretOf(path, secret); len(c.ClusterSecret) < secretMin {
+	c.ClusterSecret = c.secretOf(path, secret)
+	if len(c.ClusterSecret) < secretMin {
 		return fmt.Errorf("cluster_secret_file: %s has fewer than %d characters", path, secretMin)
 	}
-	return checkAddr("listen_peer", c.ListenPeer)
+	return nil
 }
 
 // warnOfClientAddrs names each client_addr to which no client can be sent. It

@@ -21,6 +21,8 @@ type Config struct {
 	ListenAdmin             string
 	HTTP                    HTTP
 	Peers                   []Peer
+	Join                    []string
+	Advertise               Peer // this node; zero for a single node
 	LeaderPriority          []uint16
 	ElectionTimeoutMs       int64
 	DiskTimeoutMs           int64
@@ -65,6 +67,8 @@ type Config struct {
 	// Grow is set by --grow-to-cluster, Shrink by
 	// --shrink-and-accept-data-loss.
 	Grow, Shrink bool
+	// AcceptJoins is set by --accept-joins.
+	AcceptJoins bool
 	// CheckOnly is set by --check-config.
 	CheckOnly bool
 	// HealthCheck is set by --health-check: ready, live or healthy. Then only
@@ -78,6 +82,7 @@ type Config struct {
 
 	allowAnonymous bool
 
+	file         string // of --config, or ""
 	values       map[string]value
 	warnings     []string      // until TakeWarnings
 	certificates *certificates // nil without TLS

@@ -180,6 +180,7 @@ func TestDefaultsWrittenOut(t *testing.T) {
 			}
 		}
 		got.values, want.values = nil, nil
+		got.file = ""
 		if !reflect.DeepEqual(got, want) {
 			t.Errorf("%+v\n%+v", got, want)
 		}

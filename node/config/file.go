@@ -87,6 +87,11 @@ func (c *Config) setFromFile(name string, v any) error {
 		c.values[name] = value{text: string(text), source: "file"}
 		return nil
 	}
+	if _, isObject := v.(map[string]any); isObject && name == "advertise" { // like a node of peers
+		text, err := json.Marshal(v)
+		c.values[name] = value{text: string(text), source: "file"}
+		return err
+	}
 	if b, ok := v.(bool); ok != (k.kind == kindBool) {
 		if !ok {
 			return fmt.Errorf("%s: must be true or false", name)

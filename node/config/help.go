@@ -74,6 +74,8 @@ func (k key) placeholder() string {
 		return "SIZE"
 	case k.kind == kindList, k.name == "http_allowed_origins":
 		return "LIST"
+	case k.name == "advertise":
+		return "HOST[:PORT][/HOST[:PORT]]"
 	case k.name == "storage_reserve":
 		return "PERCENT%,SIZE"
 	case strings.HasSuffix(k.name, "_ms"):

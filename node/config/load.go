@@ -37,8 +37,9 @@ func load(args []string, env environment, usage io.Writer) (*Config, error) {
 		return nil, argumentError(flags)
 	}
 
-	if file := cmp.Or(flags.Lookup("config").Value.String(), env.variables[configVariable]); file != "" {
-		if err := c.readFile(file); err != nil {
+	c.file = cmp.Or(flags.Lookup("config").Value.String(), env.variables[configVariable])
+	if c.file != "" {
+		if err := c.readFile(c.file); err != nil {
 			return nil, err
 		}
 	}
@@ -79,7 +80,8 @@ func (c *Config) flagSet() *pflag.FlagSet {
 	flags.BoolVar(&c.LocalNode, "local-node", false, "")
 	flags.Lookup("local-node").Hidden = true
 	flags.BoolVar(&c.Grow, "grow-to-cluster", false, "take a copy of a single node's data directory as this node's; all three nodes need the same copy")
-	flags.BoolVar(&c.Shrink, "shrink-and-accept-data-loss", false, "run one node of a cluster alone, for good: what only the other two have is lost")
+	flags.BoolVar(&c.AcceptJoins, "accept-joins", false, "prepare a single node's data directory, so that the nodes in join can join it; needed once")
+	flags.BoolVar(&c.Shrink, "shrink-and-accept-data-loss", false, "run one node of a cluster alone, for good: what only the others have is lost")
 	flags.BoolVar(&c.VersionOnly, "version", false, "print the version and exit")
 	for _, k := range keys {
 		flags.String(flagName(k.name), k.fallback, k.usage)

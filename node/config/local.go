@@ -23,8 +23,8 @@ type LocalNode struct {
 
 // resolveLocal checks the keys for --local-cluster.
 func (c *Config) resolveLocal() error {
-	if len(c.Peers) > 0 || c.Grow || c.Shrink {
-		return errors.New("--local-cluster makes a new cluster of its own: remove peers, and flags that grow or shrink one")
+	if !c.isSingle() || c.hasAdvertise() || c.Grow || c.Shrink || c.AcceptJoins {
+		return errors.New("--local-cluster makes a new cluster of its own: remove peers, join, advertise, and flags that grow or shrink one")
 	}
 	if c.values["data_dir"].source == "default" {
 		c.DataDir = "./cluster-data"

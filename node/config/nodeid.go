@@ -3,6 +3,7 @@ package config
 import (
 	"fmt"
 	stdnet "net"
+	"regexp"
 	"strconv"
 	"strings"
 )
@@ -13,19 +14,42 @@ func (c *Config) resolveNodeID(env environment) error {
 	if c.values["node_id"].source != "default" {
 		return nil
 	}
+	if len(c.Join) > 0 {
+		return c.resolveJoiningID(env)
+	}
 	// These have always meant node 1 without the key, so a guess is not enough.
 	source := c.values["peers"].source
 	meansFirst := source == "file" || source == "program"
 	p, ok := env.findSelf(c.Peers, !meansFirst)
 	switch {
 	case ok:
-		c.NodeID = p.ID
-		c.values["node_id"] = value{text: strconv.Itoa(int(p.ID)), number: int64(p.ID), source: "hostname"}
+		c.setIDFromHost(p.ID)
 	case !meansFirst:
 		return fmt.Errorf("node_id: the host name %q is not that of exactly one node in peers: set node_id (%s), or the host name",
 			env.hostName, variableName("node_id"))
 	}
 	return nil
+}
+
+// resolveJoiningID is resolveNodeID for a node with join. That never defaults
+// to node 1, because a newcomer would then claim the id of a founder.
+func (c *Config) resolveJoiningID(env environment) error {
+	if p, ok := env.findSelf(c.Peers, false); ok {
+		c.setIDFromHost(p.ID)
+		return nil
+	}
+	ordinal, isPod := env.podOrdinal()
+	if !isPod {
+		return fmt.Errorf("node_id: a node with join has no default id: set node_id (%s), which is 1 for a broker that ran without it",
+			variableName("node_id"))
+	}
+	c.setIDFromHost(uint16(ordinal + 1))
+	return nil
+}
+
+func (c *Config) setIDFromHost(id uint16) {
+	c.NodeID = id
+	c.values["node_id"] = value{text: strconv.Itoa(int(id)), number: int64(id), source: "hostname"}
 }
 
 // findSelf returns the peer whose addr has this machine's name. With byOrdinal
@@ -40,18 +64,25 @@ func (env environment) findSelf(peers []Peer, byOrdinal bool) (Peer, bool) {
 	if len(named) == 1 {
 		return named[0], true
 	}
-	// The pods of a StatefulSet are NAME-0, NAME-1 and NAME-2. Other machines
-	// are as often counted from 1.
-	if !byOrdinal || env.variables["KUBERNETES_SERVICE_HOST"] == "" {
-		return Peer{}, false
-	}
-	pod, _, _ := strings.Cut(env.hostName, ".")
-	for i, p := range peers {
-		if strings.HasSuffix(pod, "-"+strconv.Itoa(i)) {
-			return p, true
-		}
+	if ordinal, isPod := env.podOrdinal(); byOrdinal && isPod && ordinal < len(peers) {
+		return peers[ordinal], true
 	}
 	return Peer{}, false
+}
+
+// podName matches the pods of a StatefulSet. Those of a Deployment end in five
+// random characters, which may all be digits.
+var podName = regexp.MustCompile(`^[^.]*-(0|[1-9]\d{0,3})(\.|$)`)
+
+// podOrdinal returns N in the pod NAME-N. Pods count from 0, but other machines
+// are as often counted from 1.
+func (env environment) podOrdinal() (int, bool) {
+	match := podName.FindStringSubmatch(env.hostName)
+	if match == nil || env.variables["KUBERNETES_SERVICE_HOST"] == "" {
+		return 0, false
+	}
+	ordinal, err := strconv.Atoi(match[1])
+	return ordinal, err == nil
 }
 
 // sameHost reports whether two names are equal, but for a domain that only one

@@ -14,7 +14,7 @@ func (c *Config) listsToJSON() error {
 	for _, list := range []struct {
 		key   string
 		parse func(items []string) (any, error)
-	}{{"peers", c.parsePeers}, {"leader_priority", parseIDs}} {
+	}{{"peers", c.parsePeers}, {"join", keepItems}, {"leader_priority", parseIDs}} {
 		v := c.values[list.key]
 		v.text = strings.TrimSpace(v.text)
 		if isJSONList(v.text) {
@@ -23,7 +23,7 @@ func (c *Config) listsToJSON() error {
 			c.values[list.key] = v
 			continue
 		}
-		parsed, err := list.parse(strings.Fields(strings.ReplaceAll(v.text, ",", " ")))
+		parsed, err := list.parse(splitList(v.text))
 		if err != nil {
 			return fmt.Errorf("%s: %w%s", list.key, err, v.where)
 		}
@@ -44,32 +44,43 @@ func isJSONList(text string) bool {
 	return text == "null" || ok && stdnet.ParseIP(address) == nil
 }
 
-// parsePeers parses nodes of the form [ID=]HOST[:PORT][/HOST[:PORT]]: addr, and
-// behind the slash client_addr. Ids count from 1, and a missing port is the one
-// on which this node listens.
+// splitList returns the items of a list in its short form.
+func splitList(text string) []string { return strings.Fields(strings.ReplaceAll(text, ",", " ")) }
+
+// parsePeers parses nodes whose ids count from 1, unless they name them.
 func (c *Config) parsePeers(items []string) (any, error) {
-	_, peerPort, _ := stdnet.SplitHostPort(c.values["listen_peer"].text)
-	_, clientPort, _ := stdnet.SplitHostPort(c.values["listen_client"].text)
 	peers := make([]Peer, len(items))
 	for i, item := range items {
-		idText, addrs, hasID := strings.Cut(item, "=")
-		if !hasID {
-			idText = strconv.Itoa(i + 1)
-			addrs = item
+		p, err := c.parsePeer(item, uint16(i+1))
+		if err != nil {
+			return nil, err
 		}
-		id, err := strconv.ParseUint(idText, 10, 16)
-		addr, clientAddr, hasClientAddr := strings.Cut(addrs, "/")
-		host, addr := withPort(addr, peerPort)
-		if !hasClientAddr {
-			clientAddr = host
-		}
-		clientHost, clientAddr := withPort(clientAddr, clientPort)
-		if err != nil || !isHost(host) || !isHost(clientHost) {
-			return nil, fmt.Errorf("%q is not HOST, or ID=HOST:PEER_PORT/HOST:CLIENT_PORT", item)
-		}
-		peers[i] = Peer{ID: uint16(id), Addr: addr, ClientAddr: clientAddr}
+		peers[i] = p
 	}
 	return peers, nil
+}
+
+// parsePeer parses [ID=]HOST[:PORT][/HOST[:PORT]]: addr, and behind the slash
+// client_addr. A missing port is the one on which this node listens.
+func (c *Config) parsePeer(item string, defaultID uint16) (Peer, error) {
+	_, peerPort, _ := stdnet.SplitHostPort(c.values["listen_peer"].text)
+	_, clientPort, _ := stdnet.SplitHostPort(c.values["listen_client"].text)
+	idText, addrs, hasID := strings.Cut(item, "=")
+	if !hasID {
+		idText = strconv.Itoa(int(defaultID))
+		addrs = item
+	}
+	id, err := strconv.ParseUint(idText, 10, 16)
+	addr, clientAddr, hasClientAddr := strings.Cut(addrs, "/")
+	host, addr := withPort(addr, peerPort)
+	if !hasClientAddr {
+		clientAddr = host
+	}
+	clientHost, clientAddr := withPort(clientAddr, clientPort)
+	if err != nil || !isHost(host) || !isHost(clientHost) {
+		return Peer{}, fmt.Errorf("%q is not HOST, or ID=HOST:PEER_PORT/HOST:CLIENT_PORT", item)
+	}
+	return Peer{ID: uint16(id), Addr: addr, ClientAddr: clientAddr}, nil
 }
 
 // withPort returns the host of HOST or HOST:PORT, and the address with a port.
@@ -85,6 +96,8 @@ func withPort(addr, port string) (host, complete string) {
 func isHost(text string) bool {
 	return stdnet.ParseIP(text) != nil || text != "" && !strings.ContainsAny(text, `:/=@"'{}[]`)
 }
+
+func keepItems(items []string) (any, error) { return items, nil }
 
 func parseIDs(items []string) (any, error) {
 	ids := make([]uint16, len(items))

@@ -19,8 +19,8 @@ func (c *Config) resolvePeerTLS() (err error) {
 		return nil
 	case len(keys) < 3:
 		return errors.New("tls_peer_cert_file, tls_peer_key_file and tls_peer_ca_file: set all three, or none")
-	case len(c.Peers) == 0:
-		return errors.New("tls_peer_cert_file: a single node has no peers: remove it, or set peers")
+	case c.isSingle():
+		return errors.New("tls_peer_cert_file: a single node has no peers: remove it, or set peers or join")
 	}
 	c.PeerTLS, err = watch(c, "TLS of the peer port", keys, c.parseTLS(keys, tls.VersionTLS13, "required"))
 	return err

@@ -42,11 +42,17 @@ func membership(c *config.Config) store.Membership {
 		return store.MembershipGrow
 	case c.Shrink:
 		return store.MembershipShrink
-	case len(c.Peers) > 0:
+	case len(c.Peers) > 1:
 		return store.MembershipCluster
+	case c.AcceptJoins, isSoleFounder(c):
+		return store.MembershipAcceptJoins
+	case len(c.Join) > 0:
+		return store.MembershipJoin
 	}
 	return store.MembershipSingle
 }
+
+func isSoleFounder(c *config.Config) bool { return len(c.Peers) == 1 && c.Peers[0].ID == c.NodeID }
 
 func driverOptions(c *config.Config, s *Options) driver.Options {
 	reserve := storeReserve(c.StorageReserve)
@@ -109,6 +115,8 @@ func driverOptions(c *config.Config, s *Options) driver.Options {
 	for _, p := range c.Peers {
 		o.Node.Peers = append(o.Node.Peers, node.Peer{ID: p.ID, Addr: p.Addr, ClientAddr: p.ClientAddr})
 	}
+	o.Node.Join = c.Join
+	o.Node.Advertise = node.Peer(c.Advertise)
 	o.Node.Secret, o.Node.LeaderPriority = c.ClusterSecret, c.LeaderPriority
 	rand.Read(o.Node.Random[:])
 	// crypto/rand.Read never fails: it ends the program instead.

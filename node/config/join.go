@@ -1,0 +1,122 @@
+package config
+
+import (
+	"errors"
+	"fmt"
+	stdnet "net"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/mortarmq/mortarmq/internal/membership"
+	"github.com/mortarmq/mortarmq/internal/textfile"
+)
+
+// parseJoin returns the addresses in a value of join. A missing port is the one
+// on which this node listens. The list is never nil.
+func (c *Config) parseJoin(v value) ([]string, error) {
+	var items []string
+	if err := unmarshalStrict(v.text, &items); err != nil {
+		return nil, fmt.Errorf(`join: must be a list of addresses, such as ["mq1", "mq2:7189"]%s`, v.where)
+	}
+	_, peerPort, _ := stdnet.SplitHostPort(c.values["listen_peer"].text)
+	addrs := []string{}
+	for _, item := range items {
+		_, addr := withPort(strings.TrimSpace(item), peerPort)
+		if err := checkDialable("join", addr); err != nil {
+			return nil, fmt.Errorf("%w%s", err, v.where)
+		}
+		if !slices.Contains(addrs, addr) {
+			addrs = append(addrs, addr)
+		}
+	}
+	if len(addrs) > membership.NodesMax {
+		return nil, fmt.Errorf("join: has %d addresses, but a cluster has at most %d nodes%s", len(addrs), membership.NodesMax, v.where)
+	}
+	return addrs, nil
+}
+
+// ReadJoin returns the key join as the next start would find it. Only the file
+// can have changed since this one.
+func (c *Config) ReadJoin() ([]string, error) {
+	v := c.values["join"]
+	isOverridden := v.source != "file" && v.source != "default"
+	if c.file == "" || isOverridden {
+		return c.parseJoin(v)
+	}
+	// A pipe cannot be read twice.
+	if info, err := os.Stat(textfile.Path(c.file)); err == nil && !info.Mode().IsRegular() {
+		return c.parseJoin(v)
+	}
+	next := withDefaults()
+	if err := next.readFile(c.file); err != nil {
+		return nil, err
+	}
+	return c.parseJoin(next.values["join"])
+}
+
+// resolveAdvertise sets this node's own addresses: those of the key, of its
+// entry in peers, or of its host name.
+func (c *Config) resolveAdvertise(env environment) error {
+	v := c.values["advertise"]
+	if !c.hasAdvertise() {
+		if founder, ok := c.founder(); ok {
+			c.Advertise = founder
+			return nil
+		}
+		if env.hostName == "" {
+			return errors.New("advertise: the host name is not known: set the address at which the other nodes reach this one")
+		}
+		v = value{text: env.hostName, source: "hostname"}
+	}
+
+	own, err := c.parseAdvertise(v.text)
+	if err != nil {
+		return fmt.Errorf("advertise: %w%s", err, v.where)
+	}
+	if own.ID != c.NodeID {
+		return fmt.Errorf("advertise: names node %d, but node_id is %d: leave the id out%s", own.ID, c.NodeID, v.where)
+	}
+	for _, addr := range []string{own.Addr, own.ClientAddr} {
+		if err := checkDialable("advertise", addr); err != nil {
+			return fmt.Errorf("%w%s", err, v.where)
+		}
+	}
+	c.Advertise = own
+	v.text = own.Addr + "/" + own.ClientAddr
+	c.values["advertise"] = v
+	return nil
+}
+
+func (c *Config) hasAdvertise() bool {
+	text := c.values["advertise"].text
+	return text != unset && text != ""
+}
+
+// parseAdvertise parses a node in either spelling of peers.
+func (c *Config) parseAdvertise(text string) (Peer, error) {
+	if !strings.HasPrefix(text, "{") {
+		return c.parsePeer(text, c.NodeID)
+	}
+	own := Peer{ID: c.NodeID}
+	err := unmarshalStrict(text, &own)
+	return own, err
+}
+
+// checkDialable refuses an address of the key name that no node could dial.
+func checkDialable(name, addr string) error {
+	if err := checkAddr(name, addr); err != nil {
+		return err
+	}
+	host, port, _ := stdnet.SplitHostPort(addr)
+	isOneHost := isHost(host) && slices.Equal(splitList(host), []string{host})
+	switch {
+	case !isOneHost, stdnet.ParseIP(host).IsUnspecified():
+		return fmt.Errorf("%s: %q is not the name or IP address of one machine: write HOST or HOST:PORT", name, host)
+	case strings.Trim(port, "0") == "":
+		return fmt.Errorf("%s: %q has port 0: name the port at which that node is reached", name, addr)
+	case len(addr) > membership.AddrBytesMax:
+		return fmt.Errorf("%s: an address may have %d bytes, and %q has more", name, membership.AddrBytesMax, addr)
+	}
+	return nil
+}
