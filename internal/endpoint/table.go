@@ -40,6 +40,17 @@ var (
 		"?text=TEXT&since=2d&after=NEXT: search the jobs of all queues")
 )
 
+// The membership.
+var (
+	Nodes   = row[api.Nodes]("GET /v1/nodes", forMonitors, "", "the nodes of the cluster, with their roles and lags")
+	AddNode = row[api.Nodes]("PUT /v1/nodes/{id}", forAdministrators, "force revision",
+		"?force=true&revision=N: permit a node to join as a standby",
+		repeatable)
+	RemoveNode = row[api.Nodes]("DELETE /v1/nodes/{id}", forAdministrators, "revision",
+		"?revision=N: remove a standby, or withdraw that permission",
+		repeatable)
+)
+
 // Topics.
 var (
 	Topics      = row[api.List[api.Topic]]("GET /v1/topics", forAnyUser, "", "all topics")

@@ -76,6 +76,9 @@ type Options struct {
 	// Relay, if set, passes requests on to other nodes, and brings theirs. It
 	// is that of the driver.
 	Relay *relay.Relay
+	// ReadJoin, if set, reads the key join anew. A sole founder needs it before
+	// it adds a node.
+	ReadJoin func() ([]string, error)
 }
 
 // Server is the admin port.

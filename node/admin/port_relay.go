@@ -77,7 +77,7 @@ func (h *handler) relayTarget(r *http.Request) (uint16, *failure) {
 	}
 	id, err := strconv.ParseUint(value, 10, 16)
 	if err != nil || h.options.Relay.ClientAddr(uint16(id)) == "" {
-		return 0, badRequest("%s must be %s or the id of a node in peers, not %q", api.RelayHeader, api.RelayLeader, value)
+		return 0, badRequest("%s must be %s or the id of a node that is in peers or connected, not %q", api.RelayHeader, api.RelayLeader, value)
 	}
 	return uint16(id), nil
 }

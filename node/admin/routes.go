@@ -50,6 +50,10 @@ func (h *handler) handlers() map[*endpoint.Endpoint]http.HandlerFunc {
 		endpoint.FindJobs:       h.findJobs,
 		endpoint.SearchAllJobs:  h.searchJobs,
 
+		endpoint.Nodes:      h.nodes,
+		endpoint.AddNode:    h.nodeChange,
+		endpoint.RemoveNode: h.nodeChange,
+
 		endpoint.Topics:            h.topics,
 		endpoint.Topic:             h.topic,
 		endpoint.CreateTopic:       h.topicCreate,

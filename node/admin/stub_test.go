@@ -70,6 +70,8 @@ func TestHealthLevels(t *testing.T) {
 		{inspect.BrokerInfo{Peers: three, Role: inspect.RoleFollower}, "healthy", 200, 200},
 		{inspect.BrokerInfo{Peers: three, Role: inspect.RoleFollower, CatchingUp: true}, "catching_up", 200, 503},
 		{inspect.BrokerInfo{Peers: three, Role: inspect.RoleFollower, Quorum: inspect.QuorumReadOnly}, "read_only", 503, 503},
+		{inspect.BrokerInfo{Peers: three, Role: inspect.RoleStandby}, "healthy", 200, 200},
+		{inspect.BrokerInfo{Peers: three, Role: inspect.RoleStandby, Quorum: inspect.QuorumReadOnly}, "read_only", 503, 503},
 		{inspect.BrokerInfo{Peers: three, Role: inspect.RoleLearner, Quorum: inspect.QuorumSoft}, "learner", 503, 503},
 		{inspect.BrokerInfo{Peers: three, Role: inspect.RoleLeader, Serving: true, Quorum: inspect.QuorumSoft}, "soft", 200, 200},
 		{inspect.BrokerInfo{Peers: three, Role: inspect.RoleLeader, Serving: true, Quorum: inspect.QuorumReadOnly}, "read_only", 503, 503},

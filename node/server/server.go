@@ -103,6 +103,9 @@ func Open(c *config.Config, o Options) (*Server, error) {
 		LastBackupFile: lastBackupFile(c, &o), AnonymousRead: c.AdminAnonymousRead, Origins: c.HTTP.Origins,
 		MaxWaits: maxWaits(o.Limits.MemoryBytes), ReloadFailures: failures.load,
 	}
+	if isSoleFounder(c) {
+		adminOptions.ReadJoin = c.ReadJoin
+	}
 	s.Driver.ServeCalls(admin.Calls(s.Driver, adminOptions))
 	if httpPort != nil {
 		s.gateway = s.serveHTTP(httpPort, c, &o, adminOptions)

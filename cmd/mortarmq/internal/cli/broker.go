@@ -73,7 +73,7 @@ func leaderTransfer(ctx context.Context, c *call, a *admin.Client) error {
 var peerColumns = []string{"node_id", "role", "connected", "leader_epoch", "flushed_op", "lag", "last_heard_ms", "client_addr"}
 
 func brokerStatusFlags(f *pflag.FlagSet, c *call) {
-	c.values = f.Bool("peers", false, "print a line for each node of the cluster instead")
+	c.values = f.Bool("peers", false, "print a line for each voter and for this node instead")
 }
 
 func (c *call) peerTable(peers []api.Peer) *table {

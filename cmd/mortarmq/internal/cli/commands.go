@@ -176,6 +176,17 @@ func commands() []command {
 		{name: "leader get", summary: "show who leads", run: withAdmin(leaderGet), columns: columnList("leader_id leader_epoch quorum_state")},
 		{name: "leader transfer", args: "[--to NODE]", summary: "hand the lead over to a follower",
 			run: withAdmin(leaderTransfer), flags: leaderTransferFlags, columns: columnList("leader_id leader_epoch")},
+		{name: "nodes list", summary: "list the nodes of the cluster, with their roles and lags", run: withAdmin(nodesList),
+			columns: columnList("node_id role state lag_entries lag_ms addr client_addr problem"),
+			details: "role is voter, standby or invited. state is leader, connected, learner or disconnected.\n" +
+				"A standby has everything that was acknowledged more than lag_ms ago.\n" +
+				"A node that reaches no leader shows its own view, and only its own lag."},
+		{name: "nodes add", args: "NODE", summary: "permit a node to join as a standby", run: withAdmin(nodesAdd), flags: nodesAddFlags,
+			columns: columnList("node_id role"),
+			details: "NODE is its node_id. Its role is invited until the leader has reached it."},
+		{name: "nodes remove", args: "NODE", summary: "remove a standby, or withdraw its permission to join", run: withAdmin(nodesRemove), destructive: true,
+			columns: columnList("result"),
+			details: "result is removed or not_found. The node keeps running, and keeps its data."},
 		{name: "broker status", summary: "show the broker's state", run: withAdmin(brokerStatus), flags: brokerStatusFlags,
 			columns: columnList("node_id uptime_s connections version"),
 			details: "With --peers: " + strings.Join(peerColumns, ", ") + "."},

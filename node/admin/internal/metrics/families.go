@@ -164,7 +164,7 @@ var (
 	clusterCodes   = counter("cluster_reports_total", "How often this node has reported a code about its cluster.", "code")
 	relayedClients = gauge("relayed_connections", "Client connections that this node relays to the leader.")
 	relaysFailed   = counter("relays_failed_total", "Connections and admin requests that this node was asked to relay, and could not.")
-	peerRole       = gauge("peer_role", "0 unknown, 1 learner, 2 follower, 3 leader.", "peer")
+	peerRole       = gauge("peer_role", "0 unknown, 1 learner, 2 follower, 3 leader, 4 standby.", "peer")
 	peerConnected  = gauge("peer_connected", "1 while this node has a link to the node.", "peer")
 	peerEpoch      = gauge("peer_leader_epoch", "Leader epoch that the node named last.", "peer")
 	peerSilence    = gauge("peer_last_heard_seconds", "Seconds since the node's last message. Followers hear each other in elections only.", "peer")
@@ -172,6 +172,8 @@ var (
 	peerLag        = gauge("peer_lag_entries", "Journal entries of the leader that the node has not synced.", "peer")
 	peerLagging    = gauge("peer_lagging", "1 while the node is more than 10 s or 64 MiB behind (FOLLOWER_LAG).", "peer")
 	peerLostSyncs  = counter("peer_lost_syncs_total", "How often the node came back with less than it had synced.", "peer")
+	voter          = gauge("voter", "1 if this node is a voter; 0 on a standby, and on a node that is no member.")
+	standbyLag     = gauge("standby_lag_seconds", "The standby has all that was acknowledged longer ago than this; +Inf if that is not known.", "peer")
 )
 
 var tlsExpiry = gauge("tls_expiry_timestamp_seconds",

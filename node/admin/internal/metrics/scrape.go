@@ -8,6 +8,7 @@
 package metrics
 
 import (
+	"math"
 	"net/http"
 	"runtime"
 	"strconv"
@@ -18,6 +19,7 @@ import (
 	"github.com/prometheus/common/expfmt"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/membership"
 	"github.com/mortarmq/mortarmq/internal/relay"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/internal/activity"
@@ -162,6 +164,7 @@ func (c Scrape) cluster(e emitter) {
 	b := &c.Stats.Broker
 	if len(b.Peers) > 0 {
 		e.put(leaderID, float64(b.LeaderID))
+		memberMetrics(e, b)
 	}
 	if c.Relay != nil {
 		clients, failed := c.Relay.Counts()
@@ -186,6 +189,29 @@ func (c Scrape) cluster(e emitter) {
 			e.put(peerLag, float64(p.Lag), id)
 		}
 	}
+}
+
+// memberMetrics puts this node's role, and the lags that it can know: its own,
+// and on a leader that of each standby.
+func memberMetrics(e emitter, b *inspect.BrokerInfo) {
+	isVoter := false
+	for _, m := range b.Members {
+		if m.ID == b.NodeID {
+			isVoter = m.Role == membership.Voter
+		}
+		isWatched := m.ID == b.NodeID || b.Role == inspect.RoleLeader
+		if m.Role != membership.Standby || !isWatched {
+			continue
+		}
+		// Without a series, no alert would fire for a standby that has heard no
+		// leader since its start.
+		lag := math.Inf(1)
+		if m.HasLag {
+			lag = seconds(m.Lag)
+		}
+		e.put(standbyLag, lag, strconv.Itoa(int(m.ID)))
+	}
+	e.flag(voter, isVoter)
 }
 
 // namedMetrics puts the metrics of topics and groups.

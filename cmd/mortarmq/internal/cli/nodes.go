@@ -1,0 +1,97 @@
+package cli
+
+import (
+	"context"
+	"strconv"
+
+	"github.com/spf13/pflag"
+
+	"github.com/mortarmq/mortarmq/client/admin"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+func nodesList(ctx context.Context, c *call, a *admin.Client) error {
+	nodes, err := a.Nodes(ctx)
+	if err != nil {
+		return err
+	}
+	t := c.table()
+	for _, n := range nodes.Items {
+		t.row(n.NodeID, n.Role, n.State, cellOf(n.LagEntries), cellOf(n.LagMs), textCell(n.Addr), textCell(n.ClientAddr), textCell(n.Problem))
+	}
+	if err := t.print(); err != nil {
+		return err
+	}
+	if nodes.NodeID != nodes.LeaderID {
+		c.sayf("node %d reaches no leader, so this is its own view", nodes.NodeID)
+	}
+	return nil
+}
+
+func nodesAddFlags(f *pflag.FlagSet, c *call) {
+	c.values = f.Bool("force", false, "add it although restart_wait_ms is never: while it is down, no restarted node takes part")
+}
+
+func nodesAdd(ctx context.Context, c *call, a *admin.Client) error {
+	id, err := parseNodeID(c.args[0])
+	if err != nil {
+		return err
+	}
+	nodes, err := a.AddNode(ctx, id, admin.AddNodeOptions{Force: *c.values.(*bool)})
+	if err != nil {
+		return err
+	}
+	role := roleOf(nodes, id)
+	if role == "invited" {
+		c.notef("start the node with an empty directory, --node-id %d and --join; mortarmq nodes list shows its progress", id)
+	}
+	t := c.table()
+	t.row(id, role)
+	return t.print()
+}
+
+func nodesRemove(ctx context.Context, c *call, a *admin.Client) error {
+	id, err := parseNodeID(c.args[0])
+	if err != nil {
+		return err
+	}
+	if err := c.confirm(ctx, "Remove node %d from the cluster at %s?", id, c.admin); err != nil {
+		return err
+	}
+	before, err := a.Nodes(ctx)
+	if err != nil {
+		return err
+	}
+	// The list may be a follower's outdated one, so ask the leader in any case.
+	after, err := a.RemoveNode(ctx, id, admin.RemoveNodeOptions{})
+	if err != nil {
+		return err
+	}
+	t := c.table()
+	if roleOf(before, id) == "" && after.Revision == before.Revision {
+		t.row("not_found")
+		return t.print()
+	}
+	c.sayf("any data on node %d remains, and erasure no longer reaches it: stop the node, and delete its data directory", id)
+	c.sayf("remove its address from your clients and load balancers")
+	t.row("removed")
+	return t.print()
+}
+
+func parseNodeID(text string) (uint16, error) {
+	id, err := strconv.ParseUint(text, 10, 16)
+	if err != nil || id == 0 {
+		return 0, usagef("NODE must be the node_id of one node, such as 4, not %q", text)
+	}
+	return uint16(id), nil
+}
+
+// roleOf returns the role of a node, or "" if the membership does not name it.
+func roleOf(nodes api.Nodes, id uint16) string {
+	for _, n := range nodes.Items {
+		if n.NodeID == id {
+			return n.Role
+		}
+	}
+	return ""
+}

@@ -1,0 +1,95 @@
+package admin
+
+import (
+	"math"
+	"net/http"
+	"strconv"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/membership"
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// nodes needs no leader: after the loss of a site, an operator asks the standby
+// how far behind it is.
+func (h *handler) nodes(w http.ResponseWriter, r *http.Request) {
+	if a, ok := h.queryOrReply(w, r, inspect.Query{Kind: inspect.QueryBroker}); ok {
+		reply(w, http.StatusOK, nodesBody(&a.Broker))
+	}
+}
+
+// nodeChange invites a node, or for DELETE removes it.
+func (h *handler) nodeChange(w http.ResponseWriter, r *http.Request) {
+	change, f := h.readNodeChange(r)
+	if f != nil {
+		f.reply(w)
+		return
+	}
+	a, f := h.query(r.Context(), inspect.Query{Kind: inspect.QueryMembership, Membership: change}, changeTimeout)
+	if f != nil {
+		if f.code == wire.CodeMutationFenced {
+			f.status = http.StatusConflict // the same revision will never work
+		}
+		f.reply(w)
+		return
+	}
+	reply(w, http.StatusOK, nodesBody(&a.Broker))
+}
+
+func (h *handler) readNodeChange(r *http.Request) (membership.Change, *failure) {
+	p := readParams(r)
+	id, err := strconv.ParseUint(r.PathValue("id"), 10, 16)
+	if err != nil || id == 0 || id == math.MaxUint16 {
+		p.fail("the id of a node is a number from 1 to 65534, not %q", r.PathValue("id"))
+	}
+	change := membership.Change{
+		Node: uint16(id), Remove: r.Method == http.MethodDelete,
+		Force: p.Get("force") == "true", Revision: p.number("revision", 0, 1, math.MaxUint64),
+	}
+	if p.Has("force") && !change.Force && p.Get("force") != "false" {
+		p.fail("force must be true or false")
+	}
+	if h.options.ReadJoin != nil && !change.Remove {
+		change.Join, err = h.options.ReadJoin()
+		if err != nil {
+			p.fail("correct the leader's configuration first: %v", err)
+		}
+	}
+	return change, p.failure
+}
+
+func nodesBody(b *inspect.BrokerInfo) api.Nodes {
+	body := api.Nodes{NodeID: b.NodeID, LeaderID: b.LeaderID, Revision: Uint64(b.Revision), Items: []api.Node{}}
+	if len(b.Peers) == 0 { // without a peer port it has no membership
+		body.LeaderID = b.NodeID
+		body.Items = []api.Node{{NodeID: b.NodeID, Role: membership.Voter.String(), State: "leader"}}
+		return body
+	}
+	for _, m := range b.Members {
+		n := api.Node{NodeID: m.ID, Role: m.Role.String(), State: nodeState(&m), Addr: m.Addr, ClientAddr: m.ClientAddr, Problem: m.Problem}
+		if m.HasProgress {
+			n.LagEntries = &m.LagEntries
+		}
+		if m.HasLag {
+			// The lag bounds a loss, so it is rounded up.
+			millis := (m.Lag + clock.Millisecond - 1).Millis()
+			n.LagMs = &millis
+		}
+		body.Items = append(body.Items, n)
+	}
+	return body
+}
+
+func nodeState(m *membership.Status) string {
+	switch {
+	case !m.Connected:
+		return "disconnected"
+	case m.Leads:
+		return "leader"
+	case m.Learner:
+		return "learner"
+	}
+	return "connected"
+}

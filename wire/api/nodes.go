@@ -1,0 +1,31 @@
+package api
+
+// Nodes is the body of /v1/nodes: the membership of a cluster.
+type Nodes struct {
+	// NodeID is the node that has answered, and LeaderID is 0 if it knows no
+	// leader. Only a leader knows the lag of other nodes.
+	NodeID   uint16 `json:"node_id"`
+	LeaderID uint16 `json:"leader_id"`
+	// Revision counts the changes of the membership. It is 0 until the log has
+	// recorded one.
+	Revision Uint64 `json:"revision"`
+	Items    []Node `json:"items"`
+}
+
+// Node is one node of a membership. A lag that is not known is null.
+type Node struct {
+	NodeID uint16 `json:"node_id"`
+	// Role is voter, standby, or invited for a node that has not joined yet.
+	Role string `json:"role"`
+	// State is leader, connected, disconnected, or learner for a connected node
+	// that has no complete copy yet.
+	State      string `json:"state"`
+	Addr       string `json:"addr"`
+	ClientAddr string `json:"client_addr"`
+	// LagEntries counts the leader's entries that the node has not synced.
+	LagEntries *uint64 `json:"lag_entries"`
+	// LagMs is set for a standby, which has everything that was acknowledged
+	// longer ago than this.
+	LagMs   *int64 `json:"lag_ms"`
+	Problem string `json:"problem,omitempty"`
+}
