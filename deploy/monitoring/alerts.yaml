@@ -38,9 +38,10 @@ groups:
           summary: "{{ $labels.job }} has no majority and refuses publishes."
           runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-1-quorum-degraded
 
+      # A standby that is cut off reports 2 as well, but no majority needs it.
       - alert: MortarMQQuorumDegraded
         expr: |
-          max by (job, namespace) (mortarmq_quorum_state{job=~".*mortarmq.*"}) > 0
+          max by (job, namespace) (mortarmq_quorum_state{job=~".*mortarmq.*"} unless mortarmq_voter{job=~".*mortarmq.*"} == 0) > 0
           and min by (job, namespace) (mortarmq_quorum_state{job=~".*mortarmq.*"}) < 2
         for: 5m
         labels:
@@ -48,6 +49,17 @@ groups:
         annotations:
           summary: "The next failure of a node stops {{ $labels.job }}."
           runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-1-quorum-degraded
+
+      # The leader and the standby each report an upper bound. Hence min.
+      - alert: MortarMQStandbyLagging
+        expr: |
+          min by (job, namespace, peer) (mortarmq_standby_lag_seconds{job=~".*mortarmq.*"}) > 30
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Standby {{ $labels.peer }} of {{ $labels.job }} is more than 30 seconds behind."
+          runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-18-a-standby-lags
 
       # A rolling restart changes the leader up to three times.
       - alert: MortarMQLeaderChangesOften

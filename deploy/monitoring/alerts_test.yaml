@@ -47,6 +47,26 @@ tests:
               summary: "No MortarMQ node answers Prometheus."
               runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-5-node-down
 
+  - name: a standby is cut off, which does not degrade the quorum
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_quorum_state{job="mortarmq",instance="a"}', values: 0x20}
+      - {series: 'mortarmq_quorum_state{job="mortarmq",instance="d"}', values: 0x4 2x15}
+      - {series: 'mortarmq_voter{job="mortarmq",instance="a"}', values: 1x20}
+      - {series: 'mortarmq_voter{job="mortarmq",instance="d"}', values: 0x20}
+      - {series: 'mortarmq_standby_lag_seconds{job="mortarmq",instance="a",peer="4"}', values: 0 50 0 0 0+60x16}
+      - {series: 'mortarmq_standby_lag_seconds{job="mortarmq",instance="d",peer="4"}', values: 0 50 0 0 0+60x16}
+    alert_rule_test:
+      - {eval_time: 3m, alertname: MortarMQStandbyLagging, exp_alerts: []}
+      - eval_time: 8m
+        alertname: MortarMQStandbyLagging
+        exp_alerts:
+          - exp_labels: {severity: warning, job: mortarmq, peer: "4"}
+            exp_annotations:
+              summary: "Standby 4 of mortarmq is more than 30 seconds behind."
+              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-18-a-standby-lags
+      - {eval_time: 15m, alertname: MortarMQQuorumDegraded, exp_alerts: []}
+
   - name: one node is cut off, then the majority is lost
     interval: 1m
     input_series:

@@ -76,6 +76,35 @@ var operateSessions = []session{
 		mortarmq tail orders --from earliest --follow=false`,
 		prints: []string{"orders\t4\tactive", "from the single node\n"}},
 
+	{name: "standby of three", page: "docs/operate/standby.md", script: threeAddresses + `
+		docs/cluster/cluster.sh start
+		healthy
+		{Add one to a cluster 1}
+		await 'mortarmq nodes list' '*standby?connected*'
+		{Replace or remove one 1}
+		mortarmq nodes remove 4`,
+		prints: []string{"4\tinvited\n", "\tvoter\tleader\t", "data on node 4 remains", "from your clients", "removed\n", "not_found\n"}},
+	{name: "standby of one", page: "docs/operate/standby.md", needs: []string{"openssl"}, script: `
+		mortarmqd & serving
+		echo from the single node | mortarmq pub orders
+		kill $!; wait $!
+		{Add one to a single node 1} &
+		serving
+		{Add one to a single node 2} &
+		await 'mortarmq nodes list' '*standby?connected*'
+		mortarmq tail orders --from earliest --follow=false --admin 127.0.0.1:7192`,
+		prints: []string{"2\tinvited\n", "from the single node\n"}},
+	{name: "RB-19", page: "docs/operate/runbooks.md", script: threeAddresses + `
+		docs/cluster/cluster.sh start 1 2 3 4
+		healthy
+		echo from the first site | mortarmq pub orders
+		mortarmq nodes add 4
+		await 'mortarmq nodes list' '*standby?connected?0*'
+		{RB-19: the first site is lost 1} &
+		healthy
+		mortarmq tail orders --from earliest --follow=false`,
+		prints: []string{"4\tstandby\t", "reaches no leader", "from the first site\n"}},
+
 	{name: "RB-1, RB-13 and RB-3", page: "docs/operate/runbooks.md", needs: []string{"curl"}, script: threeAddresses + `
 		docs/cluster/cluster.sh start
 		{RB-1: quorum degraded 1}
