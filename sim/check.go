@@ -112,8 +112,8 @@ func checksOf(n *simNode) []check {
 	if len(w.Queues) > 0 {
 		checks = append(checks, &w.queues, &receiveWatch{}, &probationWatch{}, &w.results, &w.lookups)
 	}
-	if w.Plan.Knob("nodes") > 1 {
-		checks = append(checks, &w.replicas, &w.promises, &n.drop, &n.handover, &deposedWatch{})
+	if w.Plan.Knob("nodes")+w.Plan.Knob("standbys") > 1 {
+		checks = append(checks, &w.replicas, &w.promises, &w.members, &w.standbys, &n.drop, &n.handover, &deposedWatch{})
 	}
 	if w.Plan.Knob("variety") != 0 {
 		checks = append(checks, &w.checkpoints)

@@ -263,13 +263,13 @@ func (s *slowWatch) allWellFor(span clock.Duration) bool {
 // slow disk, beside two followers with fast ones.
 func (s *slowWatch) checkSlowLeader(n *simNode) {
 	w := s.w
-	if n != w.leader {
+	if n != w.leader || w.hasSoleFounder() {
 		return
 	}
 	takes := n.disk.SyncDelay()
 	alone := n.serving() && takes >= slowSync && !w.Waived(PropertySlowLeader, "a slow leader goes",
 		waiver.When(!s.allWellFor(clock.Second), "a node was in trouble"), s.ifLinkLags(n))
-	for _, other := range w.nodes {
+	for _, other := range w.founders {
 		alone = alone && (other == n || other.disk.SyncDelay() == 0)
 	}
 	if !alone || s.slowLeader != n {

@@ -60,9 +60,10 @@ type promiser struct {
 	learns  bool // it was a learner after its last turn
 	ready   bool // it has recovered once
 	running bool // it had recovered after its last turn
-	met     uint // bit set of the slots that have sent it a message
+	met     uint // bit set of the founders that have sent it a message
 	hears   heardLeader
 
+	toJoiner   map[net.ConnID]bool // the connections whose other end is no voter
 	startedAt  clock.Instant
 	learnsFrom op.Number // the first entry that was not committed when it began to learn
 }
@@ -88,7 +89,7 @@ func (p *promiseWatch) beforeEffects(n *simNode, reqs []net.Request, _ []disk.Re
 			part = append(part, b...)
 			b = part
 		}
-		if rest := p.readPackets(n, b); len(rest) != len(part) {
+		if rest := p.readPackets(n, r.Conn, b); len(rest) != len(part) {
 			n.peerBytes[r.Conn] = append(part[:0], rest...)
 		} else if len(part) > 0 {
 			n.peerBytes[r.Conn] = part
@@ -97,7 +98,7 @@ func (p *promiseWatch) beforeEffects(n *simNode, reqs []net.Request, _ []disk.Re
 }
 
 // readPackets reads the whole packets in b, and returns the rest.
-func (p *promiseWatch) readPackets(n *simNode, b []byte) []byte {
+func (p *promiseWatch) readPackets(n *simNode, conn net.ConnID, b []byte) []byte {
 	for len(b) >= msgtrans.HeaderBytes {
 		h, err := msgtrans.ParseHeader(b)
 		if err != nil {
@@ -107,6 +108,9 @@ func (p *promiseWatch) readPackets(n *simNode, b []byte) []byte {
 			break
 		}
 		to, payload := binary.BigEndian.Uint16(b[packetReceiverAt:]), b[msgtrans.HeaderBytes+h.ExtBytes:h.PacketBytes()]
+		if int(to) > len(p.w.founders) {
+			p.nodes[n.slot].toJoiner[conn] = true
+		}
 		if h.Biz == packetMessage && p.message.Decode(payload, int(n.id)-1, int(to)-1) == nil {
 			p.onMessage(n, &p.message)
 		}
@@ -121,7 +125,9 @@ func (p *promiseWatch) onMessage(n *simNode, m *replica.Message) {
 		e = new(watchedEpoch)
 		p.epochs[m.Epoch] = e
 	}
-	p.nodes[m.To].met |= 1 << m.From
+	if n.isFounder() {
+		p.nodes[m.To].met |= 1 << m.From
+	}
 	p.nodes[n.slot].hears.onSent(n, m)
 	p.w.slow.onSent(n, m)
 	if m.Kind == replica.KindAppended {
@@ -131,7 +137,7 @@ func (p *promiseWatch) onMessage(n *simNode, m *replica.Message) {
 	switch {
 	case m.Kind == replica.KindPreVote && !m.Learner && int(m.Last.Number) < len(p.w.replicas.log)-1:
 		p.w.Coverage.Reach("sim.laggard_asks")
-	case (m.Kind == replica.KindVote || m.Kind == replica.KindAppend) && m.From != ownerOf(m.Epoch):
+	case (m.Kind == replica.KindVote || m.Kind == replica.KindAppend) && (m.From != ownerOf(m.Epoch) || !n.isFounder()):
 		p.fail(n, m, "that epoch is not its own")
 	case m.Kind == replica.KindVote:
 		e.lastEpoch, e.last = m.LastEpoch, m.Last.Number
@@ -147,7 +153,7 @@ func (p *promiseWatch) onMessage(n *simNode, m *replica.Message) {
 	case m.Learner:
 		p.checkSaved(n, m)
 	default:
-		if p.w.replicas.written[m.Prev.Hash].epoch == m.Epoch {
+		if n.isFounder() && p.w.replicas.written[m.Prev.Hash].epoch == m.Epoch {
 			p.committable = max(p.committable, m.Prev.Number)
 		}
 		p.checkVoter(n, m)
@@ -163,19 +169,20 @@ func (p *promiseWatch) checkVote(n *simNode, m *replica.Message, e *watchedEpoch
 	case !e.led && cmp.Or(cmp.Compare(e.lastEpoch, m.LastEpoch), cmp.Compare(e.last, m.Last.Number)) < 0:
 		p.fail(n, m, "the log of the candidate is behind its own")
 	}
-	e.voted = true
+	e.voted = e.voted || n.isFounder()
 	p.checkVoter(n, m)
 }
 
 // checkAppend checks what a leader sends.
 func (p *promiseWatch) checkAppend(n *simNode, m *replica.Message, e *watchedEpoch) {
 	switch {
-	case !e.voted:
-		p.fail(n, m, "no other node has voted for it")
+	case !e.voted && !p.w.hasSoleFounder():
+		p.fail(n, m, "no other voter has voted for it")
 	case len(m.Entries) == 0:
 		if m.Prev.Number > 0 && !p.w.replicas.leadsTo(m.Prev, m.Last) {
 			p.fail(n, m, "the entry that it vouches for is not in its log")
 		}
+	case m.To >= len(p.w.founders): // it may have joined after all others had these entries
 	case e.lost[m.To] && m.Prev.Number < e.everywhere && !m.Learner && !e.learner[m.To] && !p.waived(n, "a follower that has lost entries is made a learner"):
 		p.fail(n, m, "the follower had flushed these entries, has lost them, and is not made a learner")
 	}
@@ -189,7 +196,7 @@ func (p *promiseWatch) checkAppend(n *simNode, m *replica.Message, e *watchedEpo
 	if m.Everywhere > e.last { // otherwise an earlier leader may have said so
 		e.everywhere = max(e.everywhere, m.Everywhere)
 	}
-	if m.Learner && p.nodes[m.To].hears.hasToldLearner(m) {
+	if m.Learner && m.To < len(p.w.founders) && p.nodes[m.To].hears.hasToldLearner(m) {
 		p.fail(n, m, "it has heard that the follower is a learner, and still holds its loss against it")
 	}
 	v := &p.nodes[n.slot]
@@ -202,7 +209,10 @@ func (p *promiseWatch) checkLearner(n *simNode) {
 	if !v.learns {
 		v.learnsFrom = op.Number(len(p.w.replicas.log))
 	}
-	if v.learns && votes && bits.OnesCount(v.met) < 2 && n.slot != twinSlot {
+	heardAll := bits.TrailingZeros(^(v.met | 1<<n.slot)) >= len(p.w.founders)
+	heardMajority := bits.OnesCount(v.met) > len(p.w.founders)/2
+	if v.learns && votes && !heardAll && n.slot != twinSlot {
+		p.w.Coverage.Reach("sim.learner_recovers_by_commit")
 		// Only a commit without it shows that no promise it forgot still counts.
 		if p.committable < v.learnsFrom {
 			p.w.Fail(PropertyPromise, "%s is a learner no more, but has neither heard all members nor seen a commit without it", n.net.Name())
@@ -212,7 +222,19 @@ func (p *promiseWatch) checkLearner(n *simNode) {
 	if !v.ready && votes && n.process.Reloads() > 0 {
 		p.w.Fail(PropertyPromise, "%s could not recover and has given up its log, but is no learner", n.net.Name())
 	}
+	if !v.ready && n.process.Ready() && n.process.Reloads() > 0 && !heardMajority && n.slot != twinSlot {
+		p.w.Fail(PropertyPromise, "%s could not recover, and has given up its log before it heard a majority of the voters", n.net.Name())
+	}
 	v.learns, v.ready = n.process.Ready() && !votes, v.ready || n.process.Ready()
+}
+
+// mayBeCommitted reports whether the voters have done all that the commit of an
+// entry needs.
+func (p *promiseWatch) mayBeCommitted(number op.Number, hash op.Hash) bool {
+	if log := p.w.replicas.log; int(number) < len(log) {
+		return log[number] == hash || p.w.replicas.waiveLoss()
+	}
+	return number <= p.committable && p.w.onMajority(func(t *journalTracker) bool { return t.entries[hash] })
 }
 
 // checkVoter checks a vote, or a reported flush, that counts towards a quorum.
@@ -267,7 +289,7 @@ func (p *promiseWatch) checkRecovered(n *simNode) {
 func (p *promiseWatch) started(n *simNode) {
 	v := &p.nodes[n.slot]
 	v.learns, v.ready, v.running, v.met, v.hears = false, false, false, 0, heardLeader{}
-	v.startedAt = p.w.Now
+	v.startedAt, v.toJoiner = p.w.Now, map[net.ConnID]bool{}
 }
 
 // onWiped runs when a node loses its disk.

@@ -3,6 +3,7 @@ package sim
 import (
 	"fmt"
 	"slices"
+	"sort"
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/disk"
@@ -31,7 +32,8 @@ type replicaWatch struct {
 	blindCheck
 	w           *world
 	written     map[op.Hash]writtenEntry
-	log         []op.Hash // the entries that any node has applied, by number
+	log         []op.Hash        // the entries that any node has applied, by number
+	last        replica.Position // the entry that was sealed last
 	digests     map[op.Number][16]byte
 	leaders     map[op.Epoch]incarnationOf
 	nodes       [twinSlot + 1]watchedNode
@@ -41,8 +43,10 @@ type replicaWatch struct {
 
 // writtenEntry is an entry that a node has given to its disk.
 type writtenEntry struct {
-	before op.Hash
-	epoch  op.Epoch
+	before  op.Hash
+	epoch   op.Epoch
+	logTime op.LogMillis
+	commit  op.Number // when it was sealed
 }
 
 // incarnationOf names one life of one node.
@@ -85,7 +89,34 @@ func newReplicaWatch(w *world) replicaWatch {
 // entryWritten learns an entry.
 func (r *replicaWatch) entryWritten(e *op.Entry, hash op.Hash) {
 	checkVersion(r.w, e)
-	r.written[hash] = writtenEntry{e.Header.PrevHash, e.Header.Epoch}
+	if _, isKnown := r.written[hash]; !isKnown {
+		r.last = replica.Position{Number: e.Header.Number, Hash: hash}
+	}
+	r.written[hash] = writtenEntry{e.Header.PrevHash, e.Header.Epoch, e.Header.LogTime, e.Header.Commit}
+}
+
+// olderThan returns how far the log was committed a span of log time before its
+// last applied entry was sealed.
+func (r *replicaWatch) olderThan(span clock.Duration) op.Number {
+	entries, newest := r.log[1:], r.written[r.log[len(r.log)-1]].logTime
+	older := sort.Search(len(entries), func(i int) bool { return int64(newest-r.written[entries[i]].logTime) <= span.Millis() })
+	return r.written[r.log[older]].commit
+}
+
+// collect notes what has become durable on a node. A sole founder may commit
+// that, though no packet shows it.
+func (r *replicaWatch) collect(n *simNode) {
+	n.journal.collect()
+	if !r.w.hasSoleFounder() || !n.isFounder() {
+		return
+	}
+	p := &r.w.promises
+	for e := r.last; e.Number > p.committable; e.Number-- {
+		if n.journal.entries[e.Hash] {
+			p.committable = e.Number
+		}
+		e.Hash = r.written[e.Hash].before
+	}
 }
 
 // leadsTo reports whether p may be in the log that ends with last.
@@ -105,7 +136,7 @@ func (r *replicaWatch) beforeEffects(n *simNode, _ []net.Request, _ []disk.Reque
 	if n.swapped && n.process.Ready() {
 		r.w.Fail(PropertyPromise, "%s runs with the directory, and so the promises, of another node", n.net.Name())
 	}
-	n.journal.collect()
+	r.collect(n)
 	seen := &r.nodes[n.slot]
 	if n.process.Reloads() > seen.reloads {
 		n.journal.reset() // the node has abandoned its journal
@@ -158,11 +189,11 @@ func (r *replicaWatch) checkApplied(n *simNode, number op.Number, hash op.Hash) 
 // was unreachable for as long as a restarted node waits.
 func (r *replicaWatch) waiveLoss() bool {
 	w, last := r.w, r.log[len(r.log)-1]
-	away := slices.ContainsFunc(w.nodes, func(n *simNode) bool {
+	away := slices.ContainsFunc(w.founders, func(n *simNode) bool {
 		awayAt := r.nodes[n.slot].awayAt
 		return n != w.model.victim && n.journal.entries[last] && awayAt != 0 && awayAt > r.committedAt.Add(-troubleEchoes)
 	})
-	ifBothFailed := waiver.When(w.model.beyond != nil && away, "one disk is spoiled, and another node was away")
+	ifBothFailed := waiver.When(w.model.beyond != nil && w.model.victim.isFounder() && away, "one disk is spoiled, and another node was away")
 	if !w.Waived(PropertyAgreement, "nothing that is committed is lost", ifBothFailed) {
 		return false
 	}
@@ -175,8 +206,8 @@ func (r *replicaWatch) waiveLoss() bool {
 // reachable: every majority without it includes a node that it answers.
 func (r *replicaWatch) noteReach() {
 	w := r.w
-	for _, n := range w.nodes {
-		linked := slices.ContainsFunc(w.nodes, func(o *simNode) bool {
+	for _, n := range w.founders {
+		linked := slices.ContainsFunc(w.founders, func(o *simNode) bool {
 			a, b := n.net.Name(), o.net.Name()
 			return o != n && (w.Now > max(n.health.Last(stage.Cut), o.health.Last(stage.Cut)) || !w.Net.IsCut(a, b) && !w.Net.IsCut(b, a))
 		})
@@ -226,12 +257,14 @@ func (r *replicaWatch) checkFailover(n *simNode) {
 }
 
 // checkLease reports a leader that accepts changes although it has heard
-// nothing from its peers for long. After a pause it may need a few turns to
+// nothing from a voter for long. After a pause it may need a few turns to
 // notice that.
 func (r *replicaWatch) checkLease(n *simNode) {
 	seen, now := &r.nodes[n.slot], n.clock.Read().Mono
-	heard := slices.ContainsFunc(n.events, func(e net.Event) bool { return e.Plane != net.PlaneClient && len(e.Data) > 0 })
-	if heard || !n.serving() {
+	heard := slices.ContainsFunc(n.events, func(e net.Event) bool {
+		return e.Plane != net.PlaneClient && len(e.Data) > 0 && !r.w.promises.nodes[n.slot].toJoiner[e.Conn]
+	})
+	if heard || r.w.hasSoleFounder() || !n.serving() {
 		seen.heardAt = now
 	}
 	silence := now.Sub(seen.heardAt)
@@ -239,7 +272,7 @@ func (r *replicaWatch) checkLease(n *simNode) {
 		return
 	}
 	if !r.w.Waived(PropertyLate, "a leader that hears nobody refuses changes", waiver.When(r.w.Now <= n.pausedUntil.Add(clock.Second), "it was paused")) {
-		r.w.Fail(PropertyLate, "%s takes changes, but has heard no other node for %d ms", n.net.Name(), silence.Millis())
+		r.w.Fail(PropertyLate, "%s takes changes, but has heard no other voter for %d ms", n.net.Name(), silence.Millis())
 	}
 }
 
@@ -271,7 +304,7 @@ func (r *replicaWatch) checkLeader(n *simNode) {
 // leader has led in this turn, or in the one before.
 func (r *replicaWatch) checkHint(n *simNode, result []byte) {
 	var m wire.ConnectResult
-	if !r.w.clustered() || m.Decode(result, wire.FlagConnectServerInfo) != nil || !m.HasHint {
+	if !r.w.clustered() || r.w.standbys.isSingle || m.Decode(result, wire.FlagConnectServerInfo) != nil || !m.HasHint {
 		return
 	}
 	// After a pause, one turn may both begin an epoch and end it.
@@ -281,22 +314,22 @@ func (r *replicaWatch) checkHint(n *simNode, result []byte) {
 	}
 }
 
-// majorityWellSince returns since when no fault has hit two of the nodes.
+// majorityWellSince returns since when no fault has hit a majority of voters.
 func (r *replicaWatch) majorityWellSince() clock.Instant {
 	var until []clock.Instant
-	for _, n := range r.w.nodes {
+	for _, n := range r.w.founders {
 		if n.lacksRoom() {
 			n.trouble(0)
 		}
 		until = append(until, n.health.Last(stage.Down))
 	}
 	slices.Sort(until)
-	return until[1]
+	return until[len(until)/2]
 }
 
 // allVoted reports whether the cluster is formed: each node was a voter.
 func (r *replicaWatch) allVoted() bool {
-	return !slices.ContainsFunc(r.nodes[:twinSlot], func(n watchedNode) bool { return !n.voted })
+	return !slices.ContainsFunc(r.nodes[:len(r.w.founders)], func(n watchedNode) bool { return !n.voted })
 }
 
 // converge waits until every node of a cluster votes and has applied all
@@ -341,8 +374,7 @@ func (r *replicaWatch) lagging() string {
 }
 
 // dropWatch checks a node of a cluster that drops its data to free disk space.
-// Both other nodes must be voters, and must have every committed entry that it
-// drops.
+// All other voters, at least two, must have every committed entry that it drops.
 type dropWatch struct {
 	blindCheck
 	applied op.Number     // the highest since its disk was last empty
@@ -387,7 +419,10 @@ func (d *dropWatch) checkDrop(n *simNode, s *format.Superblock) {
 	if slices.ContainsFunc(w.nodes, func(o *simNode) bool { return o.binaryVersion() < feature.DropPermits }) {
 		w.Fail(PropertyAgreement, "%s drops its data beside a node that knows no permits", n.net.Name())
 	}
-	for _, other := range w.nodes {
+	if w.hasSoleFounder() {
+		w.Fail(PropertyPromise, "%s drops its data, which only one voter has", n.net.Name())
+	}
+	for _, other := range w.founders {
 		if other == n || w.Waived(PropertyPromise, "the others have what a node drops", w.model.ifSpoiled(other),
 			waiver.When(other.swapped, "the disks are swapped"), waiver.When(wipedUnnoticed(other, n), "a disk was just wiped"),
 		) {

@@ -58,6 +58,13 @@ var injectors = withActorEvents(map[string]injector{
 	"old_copy":     onNodes(injectOldCopy),
 	"twin":         onNodes(injectTwin),
 
+	"join":         injectJoin,
+	"add_node":     injectChange,
+	"remove_node":  injectChange,
+	"accept_joins": injectAcceptJoins,
+	"wrong_dir":    injectWrongDir,
+	"lost_site":    injectLostSite,
+
 	"set":     func(w *world, e *plan.Event) { w.settings.begin(e) },
 	"backup":  startBackup,
 	"restore": onNodes(injectRestore),
@@ -135,7 +142,7 @@ func injectHeal(w *world, e *plan.Event) {
 		w.After(clock.Second, func() { injectHeal(w, e) })
 		return
 	}
-	if e.On("majority") && w.clustered() {
+	if e.On("majority") && !w.hasSoleFounder() {
 		w.nodes[e.Seed%3].crash(crash{down: clock.Instant(w.Plan.End).Sub(w.Now), why: "kill"})
 	}
 	w.After(troubleEchoes, func() {
@@ -186,7 +193,7 @@ func silenceConns(h *simnet.Host) {
 }
 
 func injectPartition(w *world, h *simnet.Host, e *plan.Event) {
-	for _, n := range w.nodes {
+	for _, n := range w.machines {
 		cutFrom(n, h, e)
 	}
 }
@@ -219,7 +226,7 @@ func (w *world) slowLink(h *simnet.Host, e *plan.Event) {
 // changeLinks sets the links between a host and the nodes for a span.
 func (w *world) changeLinks(h *simnet.Host, span clock.Duration, l simnet.Link) {
 	w.HealthOf(h).Note(stage.SlowLink, w.Now, w.Now.Add(span))
-	for _, n := range w.nodes {
+	for _, n := range w.machines {
 		a, b := h.Name(), n.net.Name()
 		w.Net.SetLink(a, b, l)
 		w.Net.SetLink(b, a, l)
@@ -245,7 +252,7 @@ func (w *world) endAfter(span clock.Duration, what any, undo func()) {
 // resetLink gives the links between a host and the nodes their usual delay
 // again.
 func (w *world) resetLink(h *simnet.Host) {
-	for _, n := range w.nodes {
+	for _, n := range w.machines {
 		if h != n.net {
 			w.Net.ResetLink(h.Name(), n.net.Name())
 			w.Net.ResetLink(n.net.Name(), h.Name())

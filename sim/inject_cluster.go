@@ -4,8 +4,8 @@ import (
 	"strings"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/membership"
 	"github.com/mortarmq/mortarmq/node/inspect"
-	"github.com/mortarmq/mortarmq/node/replica"
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
 	"github.com/mortarmq/mortarmq/sim/plan"
 	"github.com/mortarmq/mortarmq/sim/simclock"
@@ -14,19 +14,11 @@ import (
 )
 
 // onNodes makes an injector that applies f to the nodes that the event names.
-// In a cluster, all faults that destroy data hit the same node, and only while
-// the others can do without its data.
 func onNodes(f func(*simNode, *plan.Event)) injector {
 	return func(w *world, e *plan.Event) {
 		nodes := w.nodesNamed(e.Word("node"))
 		if w.clustered() && (e.Kind.Beyond || e.Kind.Name == "wipe" || e.Kind.Name == "twin") {
-			if w.model.victim == nil && len(nodes) > 0 && w.replicas.allVoted() {
-				w.model.victim = nodes[0]
-			}
-			if w.model.victim == nil || w.lacksOtherThan(w.model.victim) {
-				return
-			}
-			nodes = []*simNode{w.model.victim}
+			nodes = w.victimFor(nodes, e)
 		}
 		for _, n := range nodes {
 			if n.swapped {
@@ -48,6 +40,25 @@ func onNodes(f func(*simNode, *plan.Event)) injector {
 			f(n, e)
 		}
 	}
+}
+
+// victimFor returns the node that a fault which destroys data hits in place of
+// the named ones. All such faults hit the same node, and only while the others
+// can do without its data. Any standby may also be wiped.
+func (w *world) victimFor(named []*simNode, e *plan.Event) []*simNode {
+	if w.hasSoleFounder() && len(named) > 0 && named[0].isFounder() {
+		named = w.joiners
+	}
+	if e.Kind.Name == "wipe" && len(named) > 0 && !named[0].isFounder() {
+		return named[:1]
+	}
+	if w.model.victim == nil && len(named) > 0 && w.replicas.allVoted() {
+		w.model.victim = named[0]
+	}
+	if w.model.victim == nil || w.lacksOtherThan(w.model.victim) {
+		return nil
+	}
+	return []*simNode{w.model.victim}
 }
 
 func injectSplit(n *simNode, e *plan.Event) {
@@ -97,6 +108,7 @@ func (n *simNode) wipe(down clock.Duration) {
 	n.crash(crash{kind: simdisk.Kill, down: down, why: "wipe"})
 	n.journal.reset()
 	n.w.promises.onWiped(n)
+	n.w.members.standbys[n.slot].shown = 0
 	n.drop = dropWatch{wipedAt: n.w.Now}
 	n.newDisk(n.rand.Uint64())
 	if n.w.Quiesced {
@@ -170,9 +182,9 @@ func injectSwapDirs(n *simNode, e *plan.Event) {
 }
 
 // twinSlot is the slot of the twin machine, after those of the nodes.
-const twinSlot = replica.NodesMax
+const twinSlot = membership.NodesMax
 
-// twin is a fourth machine that runs with the id of one of the nodes. Nobody
+// twin is a further machine that runs with the id of one of the nodes. Nobody
 // has its address, so it reaches only the nodes that it dials. It is checked
 // like a node, and no fault hits it.
 type twin struct {
@@ -199,12 +211,11 @@ func injectOldCopy(n *simNode, e *plan.Event) {
 // injectTwin starts a twin of the node. A run has one at most.
 func injectTwin(n *simNode, e *plan.Event) {
 	w := n.w
-	if len(w.fastest.rates) > twinSlot || w.model.spoiled(n) {
+	if w.fastest.rates[twinSlot] != 0 || w.model.spoiled(n) {
 		return
 	}
 	t := newSimNode(w, n.id, "twin")
 	t.slot, t.upgraded = twinSlot, n.upgraded
-	w.fastest.rates = append(w.fastest.rates, 0)
 	t.setClockRate(simclock.RateNormal)
 	if e.On("copy") {
 		t.disk = n.disk.Clone()

@@ -45,6 +45,10 @@ type simNode struct {
 	health    *stage.Health
 	room      roomWatch
 	upgraded  bool
+	join      joinOptions
+
+	isSubstitute bool               // see substitute
+	reconfigure  func(*node.Config) // of a substitute, or nil
 
 	// Its checks. Faults and other checks look at some of them.
 	checks    []check
@@ -122,7 +126,11 @@ func (n *simNode) onDiskEffect(e simdisk.Effect) {
 
 // start begins an incarnation.
 func (n *simNode) start() {
-	process, err := node.New(n.config())
+	config := n.config()
+	if n.reconfigure != nil {
+		n.reconfigure(&config)
+	}
+	process, err := node.New(config)
 	if err != nil {
 		n.w.Fail(PropertyPlan, "the plan's knobs make no node: %v", err)
 		return
@@ -140,10 +148,13 @@ func (n *simNode) start() {
 	}
 	n.disk.Restart()
 	n.net.Restart()
-	n.listen(n.addr(), net.PlaneClient)
-	if n.w.clustered() {
+	if !n.isSubstitute {
+		n.listen(n.addr(), net.PlaneClient)
+	}
+	if len(config.Peers)+len(config.Join) > 0 {
 		n.listen(n.peerAddr(), net.PlanePeer)
-	} else {
+	}
+	if !n.w.clustered() {
 		n.beginTerm(n.term + 1)
 	}
 	n.w.Record("node start", uint64(n.incarnation))

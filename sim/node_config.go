@@ -1,6 +1,8 @@
 package sim
 
 import (
+	"cmp"
+
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/internal/calendar"
 	"github.com/mortarmq/mortarmq/node"
@@ -15,7 +17,7 @@ import (
 func (n *simNode) addr() string { return n.net.Name() + ":7000" }
 
 // peerAddr is where the other nodes reach the node.
-func (n *simNode) peerAddr() string { return n.net.Name() + ":7001" }
+func (n *simNode) peerAddr() string { return cmp.Or(n.join.addr, n.net.Name()+":7001") }
 
 // drainMax is how long a stop may take to answer what the node has accepted.
 const drainMax = 2 * clock.Second
@@ -94,10 +96,11 @@ func (n *simNode) config() node.Config {
 	if w.clustered() {
 		c.Secret = []byte("between nodes")
 		n.rand.Fill(c.Random[:])
-		for _, o := range w.nodes {
+		for _, o := range w.founders {
 			c.Peers = append(c.Peers, node.Peer{ID: o.id, Addr: o.peerAddr(), ClientAddr: o.addr()})
 			c.LeaderPriority = append(c.LeaderPriority, o.id)
 		}
+		w.standbys.configure(n, &c)
 	}
 	return c
 }
@@ -140,7 +143,7 @@ func (n *simNode) segmentBytes() int64 {
 // next start.
 func (n *simNode) binaryVersion() uint8 {
 	switch k := &n.w.knobs; {
-	case n.upgraded:
+	case n.upgraded, !n.isFounder():
 		return format.Newest
 	case k.formatVersion > 0:
 		return min(max(k.formatVersion, format.OldestPinned), format.Newest)

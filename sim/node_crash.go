@@ -209,7 +209,7 @@ func (n *simNode) onExit(e *node.Exit) {
 		return
 	}
 	n.failures++
-	if !n.w.model.allowsExit(n, e) {
+	if !n.w.standbys.correctsAddress(n) && !n.w.model.allowsExit(n, e) {
 		return
 	}
 	if t := n.crashes.afterFailure; t != nil {
@@ -228,7 +228,7 @@ func (n *simNode) clearFaults() {
 	n.crashes = crashPlan{last: n.crashes.last}
 	n.pausedUntil = 0
 	n.setClockRate(simclock.RateNormal)
-	if n.process == nil && !n.restarting {
+	if n.process == nil && !n.restarting && n.incarnation > 0 {
 		n.start()
 	}
 }

@@ -110,6 +110,12 @@ const (
 	PropertyDeposed    = "deposed-leader" // a leader answered an operator from its own state, though its successor served
 	PropertyFailover   = "failover"       // a majority was healthy for long, and none of its nodes served
 
+	PropertyMembership   = "membership"    // a change of the membership broke a rule, or was confirmed before its commit
+	PropertyStandby      = "standby"       // a node that is no voter got entries that it must not have, or a standby stayed behind
+	PropertyStandbyLag   = "standby-lag"   // a standby lacked more than its lag said
+	PropertySecondBroker = "second-broker" // a node with an empty or outdated directory began a history of its own
+	PropertyShrink       = "forced-shrink" // a shrunk standby lost what it had, or did not forget the other nodes
+
 	PropertySlowLeader   = "slow-leader"   // a leader stayed though its disk was much slower than those of both followers
 	PropertyStableLeader = "stable-leader" // a node campaigned against a leader while all nodes were healthy
 

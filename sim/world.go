@@ -41,8 +41,12 @@ type world struct {
 	rand    *prng.Rand
 
 	// The nodes.
-	nodes     []*simNode // one or three
-	leader    *simNode   // the one that has served the highest epoch, or the first
+	machines  []*simNode // the founders, and then the joiners
+	founders  []*simNode // one or three, which vote
+	joiners   []*simNode // which may become standbys
+	nodes     []*simNode // the founders, and after the fault phase also the standbys
+	standbys  standbyOperator
+	leader    *simNode // the one that has served the highest epoch, or the first
 	fastest   fastestClock
 	wallMax   clock.WallMillis // the latest that a node has read
 	lastQuery uint64
@@ -51,7 +55,8 @@ type world struct {
 	// The faults.
 	model      faultModel
 	rot        segmentRot
-	healed     bool        // no more happen
+	healed     bool // no more happen
+	healedAt   clock.Instant
 	faultCount int         // that have happened
 	lasting    map[any]int // that have not ended, see endAfter
 
@@ -62,6 +67,7 @@ type world struct {
 	settings  settingsModel
 	replicas  replicaWatch
 	promises  promiseWatch
+	members   memberWatch
 	slow      slowWatch
 	retained  *retentionWatch // nil without retention
 	delays    delays
@@ -99,6 +105,7 @@ func newWorld(p *plan.Plan, o Options) *world {
 	w.settings = settingsModel{w: w, lastSent: map[groupMessage]sentMessage{}}
 	w.replicas = newReplicaWatch(w)
 	w.promises = promiseWatch{w: w, epochs: map[op.Epoch]*watchedEpoch{}}
+	w.members, w.standbys = newMemberWatch(w), newStandbyOperator(w)
 	w.slow = newSlowWatch(w)
 	w.retained = newRetentionWatch(w)
 	w.delays = newDelays(p)
@@ -111,7 +118,7 @@ func newWorld(p *plan.Plan, o Options) *world {
 
 	w.actors = actor.New(w.Stage, actorWorld{w}, &w.leases, &w.delays, &w.model)
 	w.startNodes()
-	w.actors.Start(actorNodes(w.nodes), w.rand.SubSeed("admin"))
+	w.actors.Start(actorNodes(w.knownToClients()), w.rand.SubSeed("admin"))
 
 	for i := range p.Events {
 		e := &p.Events[i]
@@ -128,7 +135,7 @@ func (w *world) onNetEffect(e simnet.Effect) {
 // nextDue is the next instant at which anything is due.
 func (w *world) nextDue() clock.Instant {
 	at := min(w.NextTimer(), w.Net.NextDeadline(), w.actors.Due())
-	for _, n := range w.nodes {
+	for _, n := range w.machines {
 		at = min(at, n.due())
 	}
 	return at
@@ -146,7 +153,7 @@ func (w *world) step(end clock.Instant) bool {
 	w.Now = max(w.Now, at)
 	w.FireTimers()
 	w.Net.Advance(w.Now)
-	for _, n := range w.nodes {
+	for _, n := range w.machines {
 		n.advance()
 	}
 	w.actors.Advance()
@@ -183,12 +190,12 @@ func (w *world) quiesce() {
 
 // heal ends the faults of the network and of the nodes' machines.
 func (w *world) heal() {
-	w.healed = true
+	w.healed, w.healedAt = true, w.Now
 	w.Net.HealAll()
 	for _, h := range w.actors.Hosts() {
 		w.resetLink(h)
 	}
-	for _, n := range w.nodes {
+	for _, n := range w.machines {
 		w.resetLink(n.net)
 		n.clearFaults()
 	}

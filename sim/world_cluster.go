@@ -9,42 +9,58 @@ import (
 	"github.com/mortarmq/mortarmq/sim/simclock"
 )
 
-// startNodes makes the machines of the plan and starts a node on each.
+// startNodes makes the machines of the plan and starts the founders.
 func (w *world) startNodes() {
-	count := int(w.Plan.Knob("nodes"))
+	founders := int(w.Plan.Knob("nodes"))
+	count := founders + int(w.Plan.Knob("standbys"))
 	for i := range count {
 		suffix := ""
 		if count > 1 {
 			suffix = strconv.Itoa(i + 1)
 		}
-		w.nodes = append(w.nodes, newSimNode(w, uint16(i+1), suffix))
-		w.fastest.rates = append(w.fastest.rates, simclock.RateNormal)
+		w.machines = append(w.machines, newSimNode(w, uint16(i+1), suffix))
+		w.fastest.rates[i] = simclock.RateNormal
 	}
+	w.fastest.lowestRate, w.fastest.highestRate = simclock.RateNormal, simclock.RateNormal
+	w.founders, w.joiners = w.machines[:founders], w.machines[founders:]
+	w.nodes = slices.Clone(w.founders)
 	w.leader = w.nodes[0]
 	for _, n := range w.nodes {
 		n.start()
 	}
 }
 
-// clustered reports whether the plan has three nodes.
-func (w *world) clustered() bool { return len(w.nodes) > 1 }
+// clustered reports whether the plan has several machines.
+func (w *world) clustered() bool { return len(w.machines) > 1 }
+
+// hasSoleFounder reports whether one node is a majority.
+func (w *world) hasSoleFounder() bool { return len(w.founders) == 1 }
+
+// isFounder reports whether the node has the id of a founder, and so votes.
+func (n *simNode) isFounder() bool { return int(n.id) <= len(n.w.founders) }
+
+// knownToClients returns the founders, and the first machine that may join.
+func (w *world) knownToClients() []*simNode {
+	return w.machines[:min(len(w.founders)+1, len(w.machines))]
+}
 
 // onMajority reports whether has is true for the journals of a majority. A node
 // whose disk lies about syncs is counted in: it cannot know better.
 func (w *world) onMajority(has func(*journalTracker) bool) bool {
 	count := 0
-	for _, n := range w.nodes {
+	for _, n := range w.founders {
 		if has(&n.journal) || w.Waived(PropertyDurable, "a node without the write does not count", w.model.ifLiesTo(n)) {
 			count++
 		}
 	}
-	return count > len(w.nodes)/2
+	return count > len(w.founders)/2
 }
 
 // nodesNamed returns the nodes that a word of a plan stands for now.
 func (w *world) nodesNamed(word string) []*simNode {
 	at := int(w.leader.id - 1)
-	byRole := slices.Concat(w.nodes[at:], w.nodes[:at])
+	three := w.machines[:min(3, len(w.machines))]
+	byRole := slices.Concat(three[at:], three[:at])
 	switch word {
 	case "leader":
 		return byRole[:1]
@@ -59,10 +75,16 @@ func (w *world) nodesNamed(word string) []*simNode {
 	case "all":
 		return byRole
 	case "victim":
-		return slices.DeleteFunc(byRole, func(n *simNode) bool { return n != w.model.victim })
+		return slices.DeleteFunc(slices.Clone(w.machines), func(n *simNode) bool { return n != w.model.victim })
 	}
-	id := word[1] - '0'
-	return w.nodes[id-1 : id]
+	id := int(word[1] - '0')
+	if word[0] == 's' {
+		id += len(w.founders)
+	}
+	if id > len(w.machines) {
+		return nil
+	}
+	return w.machines[id-1 : id]
 }
 
 // trouble notes that a fault hits the node from now on for a span.
@@ -75,13 +97,15 @@ func (n *simNode) wellFor() clock.Duration { return n.w.Now.Sub(n.health.Last(st
 
 // fastestClock runs at each instant as fast as the fastest clock of a node.
 type fastestClock struct {
-	rates   []int64       // of the nodes' clocks, in permille
-	since   clock.Instant // of the world: when a rate changed last
-	reading clock.Instant // then
+	rates   [twinSlot + 1]int64 // of the nodes' clocks, in permille
+	since   clock.Instant       // of the world: when a rate changed last
+	reading clock.Instant       // then
+
+	lowestRate, highestRate int64 // that any clock has had
 }
 
 func (c *fastestClock) read(now clock.Instant) clock.Instant {
-	return c.reading + (now-c.since)*clock.Instant(slices.Max(c.rates))/simclock.RateNormal
+	return c.reading + (now-c.since)*clock.Instant(slices.Max(c.rates[:]))/simclock.RateNormal
 }
 
 // setClockRate sets how fast the node's monotonic clock runs, in permille.
@@ -89,6 +113,7 @@ func (n *simNode) setClockRate(rate int64) {
 	c, now := &n.w.fastest, n.w.Now
 	c.reading, c.since = c.read(now), now
 	c.rates[n.slot] = rate
+	c.lowestRate, c.highestRate = min(c.lowestRate, rate), max(c.highestRate, rate)
 	n.clock.Advance(now)
 	n.clock.SetRate(rate)
 }

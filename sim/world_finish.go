@@ -28,7 +28,7 @@ const (
 // work, the clients leave, the node stops, and its files are verified. Then the
 // node starts once more, its logs are read, and the history is judged.
 func (w *world) finish() {
-	if w.Stopped || !w.retained.awaitFinished() || !w.drain() {
+	if w.Stopped || !w.standbys.settle() || !w.retained.awaitFinished() || !w.drain() {
 		return
 	}
 	w.runUntil(w.Now.Add(restTime), func() bool { return false })

@@ -11,8 +11,9 @@ import (
 
 // nodeWords name nodes: by their role when the event happens, or by their ids.
 // "follower" has the next id after the leader, and "third" is the other one.
-// "victim" is the node whose disk has lost data, if there is one.
-var nodeWords = []string{"leader", "follower", "third", "followers", "leader_and_follower", "all", "n1", "n2", "n3", "victim"}
+// "victim" is the node whose disk has lost data, if there is one. Beside a sole
+// founder, the first two standbys stand for the other two nodes.
+var nodeWords = append([]string{"leader", "follower", "third", "followers", "leader_and_follower", "all", "n1", "n2", "n3", "victim"}, standbyWords...)
 
 var nodeParam = Param{Name: "node", Unit: Word, Words: nodeWords, What: "the nodes of a cluster that are hit"}
 
@@ -64,7 +65,8 @@ const clusterStretch = 3
 // DrawCluster makes the random plan of a seed for three nodes. It has the
 // events of Draw, each aimed at some of the nodes, and the faults that only a
 // cluster can have. Or it is about elections alone, or about slow machines.
-// Or it begins with a scenario.
+// Or it begins with a scenario. A third of the plans have standbys, and some of
+// those have only one founder.
 func DrawCluster(seed uint64) *Plan { return addVariety(drawCluster(seed)) }
 
 func drawCluster(seed uint64) *Plan {
@@ -81,7 +83,7 @@ func drawCluster(seed uint64) *Plan {
 	}
 	p := draw(seed)
 	p.setKnob("election_timeout", timeout*millisecond)
-	return complete(p)
+	return addStandbys(complete(p))
 }
 
 // drawMixed makes a plan for three nodes with every kind of event.
@@ -108,19 +110,42 @@ func drawMixed(seed uint64) *Plan {
 // CheckNodes returns an error if the plan cannot be run with its number of
 // nodes.
 func (p *Plan) CheckNodes() error {
-	switch p.Knob("nodes") {
-	case 2:
+	switch nodes := p.Knob("nodes"); {
+	case nodes == 2:
 		return errors.New("knob nodes must be 1 or 3")
-	case 3:
-		return nil
+	case nodes+p.Knob("standbys") > machinesMax:
+		return fmt.Errorf("the knobs nodes and standbys may add up to %d", machinesMax)
 	}
 	for i := range p.Events {
-		e := &p.Events[i]
-		if e.Kind.About == Cluster && e.Kind.Name != "upgrade" || e.Kind.param("node") != nil && e.Word("node") != "leader" {
-			return fmt.Errorf("%q needs a cluster: add \"knob nodes 3\"", e.String())
+		if lacks := p.lacksFor(&p.Events[i]); lacks != "" {
+			return fmt.Errorf("%q needs %s", p.Events[i].String(), lacks)
 		}
 	}
 	return nil
+}
+
+// lacksFor describes the machines that the plan lacks for an event, or is "".
+func (p *Plan) lacksFor(e *Event) string {
+	name, hit := e.Kind.Name, "leader"
+	for _, arg := range [...]string{"node", "standby"} {
+		if e.Kind.param(arg) != nil {
+			hit = e.Word(arg)
+		}
+	}
+	standby, standbys := slices.Index(standbyWords, hit), int(p.Knob("standbys"))
+	alone := p.Knob("nodes") == 1
+	needsOthers := e.Kind.About == Cluster && name != "upgrade" || hit != "leader"
+	switch {
+	case standby >= standbys:
+		return fmt.Sprintf(`"knob standbys %d"`, standby+1)
+	case (name == "accept_joins" || name == "wrong_dir") && (!alone || standbys == 0):
+		return "one node with standbys"
+	case needsOthers && alone && standbys == 0:
+		return `a cluster: add "knob nodes 3"`
+	case slices.Contains(pairedKinds, name) && (alone || standby >= 0):
+		return "one of three founders"
+	}
+	return ""
 }
 
 func (g *generator) splits(r *prng.Rand) {

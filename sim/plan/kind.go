@@ -31,7 +31,7 @@ const (
 	Disk     Subject = "disk"
 	Clock    Subject = "clock"
 	Network  Subject = "network"
-	Cluster  Subject = "cluster" // they need three nodes, except upgrade
+	Cluster  Subject = "cluster" // they need several nodes, except upgrade
 	Client   Subject = "client"
 	Load     Subject = "load" // what clients do, good ones and bad ones
 	Operator Subject = "operator"
@@ -51,7 +51,7 @@ func (k *Kind) startsClient() bool { return k.param("id") != nil }
 // Kinds returns every kind of event, by subject.
 func Kinds() []*Kind { return kinds }
 
-var kinds = slices.Concat(processKinds, diskKinds, clockKinds, networkKinds, clusterKinds, clientKinds, loadKinds, queueKinds, dispatchKinds,
+var kinds = slices.Concat(processKinds, diskKinds, clockKinds, networkKinds, clusterKinds, standbyKinds, clientKinds, loadKinds, queueKinds, dispatchKinds,
 	jobChangeKinds, scheduleKinds, workflowKinds, operatorKinds, healKinds, scenarioKinds)
 
 func kindNamed(list []*Kind, name string) *Kind {

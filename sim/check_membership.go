@@ -1,0 +1,231 @@
+package sim
+
+import (
+	"slices"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/disk"
+	"github.com/mortarmq/mortarmq/internal/membership"
+	"github.com/mortarmq/mortarmq/net"
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/sim/internal/stage"
+)
+
+// memberWatch checks the memberships that nodes write to their journals, and
+// what the machines that join have on their disks:
+//
+//   - A change is alone in its entry, follows a committed log, and concerns one
+//     node. An operator has asked for it, and is answered after its commit.
+//   - A standby holds only committed entries, and a node outside the membership
+//     gets none. Neither creates a cluster.
+//   - A standby lacks no more than its lag says, and keeps up while all is well.
+//
+// The founders are the voters for good. promiseWatch and replicaWatch count only
+// them.
+type memberWatch struct {
+	blindCheck
+	w        *world
+	inForce  map[op.Hash]*membership.Membership // in the log that ends with an entry; nil before the first one
+	applied  []*membership.Membership           // by revision
+	newest   *membership.Membership             // that was written
+	standbys [twinSlot]watchedStandby
+	askAt    clock.Instant // for the lags, again
+	op       op.Op         // reused
+}
+
+// watchedStandby is what was seen of a machine that joins.
+type watchedStandby struct {
+	mayHave op.Number     // the last entry that was sealed while the membership named it
+	addedAt clock.Instant // the last time
+	had     op.Number     // the most that any of its disks has held
+	shown   op.Number     // what its present disk holds, by the lags that it has shown
+}
+
+const (
+	lagEvery = 700 * clock.Millisecond
+	// standbyLagMax is how far a standby may be behind in a healed world.
+	standbyLagMax = 15 * clock.Second
+)
+
+func newMemberWatch(w *world) memberWatch {
+	none := new(membership.Membership)
+	return memberWatch{w: w, inForce: map[op.Hash]*membership.Membership{}, applied: []*membership.Membership{none}, newest: none}
+}
+
+// current returns the last membership that any node has applied.
+func (c *memberWatch) current() *membership.Membership { return c.applied[len(c.applied)-1] }
+
+// isChanging reports whether the leader's log has a later one.
+func (c *memberWatch) isChanging() bool {
+	return c.newest.Revision > c.current().Revision && op.Epoch(c.newest.Epoch) >= c.w.leader.epoch
+}
+
+func (c *memberWatch) entryWritten(e *op.Entry, hash op.Hash) {
+	if _, isKnown := c.inForce[hash]; isKnown {
+		return
+	}
+	before := c.inForce[e.Header.PrevHash]
+	c.inForce[hash] = before
+	err := e.Each(&c.op, func(int) error {
+		if c.op.Kind != op.KindMembership {
+			return nil
+		}
+		m, err := membership.Decode(c.op.Name)
+		if err == nil {
+			c.inForce[hash], c.newest = m, m
+			c.checkChange(&e.Header, before, m)
+		}
+		return err
+	})
+	if err != nil {
+		c.w.Fail(PropertyMembership, "entry %d: %v", e.Header.Number, err)
+	}
+	for _, n := range c.w.joiners {
+		if before != nil && before.Node(n.id).Role != membership.None {
+			s := &c.standbys[n.slot]
+			s.mayHave = max(s.mayHave, e.Header.Number)
+		}
+	}
+}
+
+// checkChange compares a membership with the one before it in the same log.
+func (c *memberWatch) checkChange(h *op.Header, before, after *membership.Membership) {
+	w := c.w
+	for _, n := range w.founders { // this turn may be the first to see their syncs
+		w.replicas.collect(n)
+	}
+	if h.Ops != 1 || !w.promises.mayBeCommitted(h.Number-1, h.PrevHash) {
+		w.Fail(PropertyMembership, "the membership in entry %d is not alone, or follows an entry that is not committed", h.Number)
+	}
+	changed := 0
+	for _, n := range w.machines {
+		is := after.Node(n.id)
+		if n.isFounder() != (is.Role == membership.Voter) || n.isFounder() && int(is.Offset) != n.slot {
+			w.Fail(PropertyMembership, "entry %d gives %s the role %v and the offset %d", h.Number, n.net.Name(), is.Role, is.Offset)
+		}
+		if before == nil || before.Node(n.id) == is {
+			continue
+		}
+		changed++
+		if was := before.Node(n.id).Role; !c.isPermitted(n, was, is, before.Revision) {
+			w.Fail(PropertyMembership, "entry %d changes %s from %v to %v at %q, but nobody has asked for that, or reached it there",
+				h.Number, n.net.Name(), was, is.Role, is.Addr)
+		}
+	}
+	if changed > 1 {
+		w.Fail(PropertyMembership, "entry %d changes %d nodes", h.Number, changed)
+	}
+}
+
+func (c *memberWatch) isPermitted(n *simNode, was membership.Role, is membership.Node, revision uint64) bool {
+	switch is.Role {
+	case was:
+		c.w.Coverage.Reach("sim.member_moved")
+		return true
+	case membership.Standby:
+		c.w.Coverage.Reach("sim.standby_added")
+		c.standbys[n.slot].addedAt = c.w.Now
+		return was == membership.Invited && is.Addr != n.wrongAddr()
+	case membership.Invited:
+		return was == membership.None && c.w.standbys.hasAsked(n.id, false, revision)
+	default:
+		c.w.Coverage.Reach("sim.node_removed")
+		return c.w.standbys.hasAsked(n.id, true, revision)
+	}
+}
+
+func (c *memberWatch) opApplied(_ *simNode, _ *op.Header, o *op.Op, _ *machine.Result) {
+	if o.Kind != op.KindMembership {
+		return
+	}
+	if m, err := membership.Decode(o.Name); err == nil && m.Revision == uint64(len(c.applied)) {
+		c.applied = append(c.applied, m)
+	}
+}
+
+// checkConfirmed checks a change that was answered with OK. It must have held
+// in a committed membership at some instant since the request.
+func (c *memberWatch) checkConfirmed(asked *askedChange) {
+	holds := func(m *membership.Membership) bool {
+		return (m.Node(asked.Node).Role == membership.None) == asked.Remove
+	}
+	if !slices.ContainsFunc(c.applied[asked.revision:], holds) {
+		c.w.Fail(PropertyMembership, "%s confirms a change of node%d that is not committed", asked.node.net.Name(), asked.Node)
+	}
+}
+
+// beforeEffects checks what a machine that joins gives to its disk.
+func (c *memberWatch) beforeEffects(n *simNode, _ []net.Request, reqs []disk.Request) {
+	if n.isFounder() {
+		return
+	}
+	w, s := c.w, &c.standbys[n.slot]
+	for i := range reqs {
+		if sb, ok := writtenSuperblock(&reqs[i]); ok && sb.ClusterID != w.ClusterID {
+			w.Fail(PropertySecondBroker, "%s has the key join, and creates a cluster", n.net.Name())
+		}
+	}
+	for _, write := range n.journal.submitted {
+		s.had = max(s.had, write.last)
+		if !w.promises.mayBeCommitted(write.last, write.entries[len(write.entries)-1]) {
+			w.Fail(PropertyStandby, "%s writes entry %d, which is not committed", n.net.Name(), write.last)
+		}
+	}
+	s.had = max(s.had, n.process.Applied())
+	if s.had > s.mayHave {
+		w.Fail(PropertyStandby, "%s has entry %d, but no membership after entry %d names it", n.net.Name(), s.had, s.mayHave)
+	}
+}
+
+// afterTurn asks the leader and the standbys for the lags, as a dashboard does.
+func (c *memberWatch) afterTurn(n *simNode) {
+	w := c.w
+	if w.Now < c.askAt || w.Quiesced || !n.serving() || c.current().Count(membership.Standby) == 0 {
+		return
+	}
+	c.askAt = w.Now.Add(lagEvery)
+	n.query(inspect.Query{Kind: inspect.QueryBroker})
+	for _, standby := range w.joiners {
+		if standby.process != nil && c.current().Node(standby.id).Role == membership.Standby {
+			standby.query(inspect.Query{Kind: inspect.QueryBroker})
+			c.checkKeepsUp(standby)
+		}
+	}
+}
+
+// checkKeepsUp checks a standby in a healed world, where a founder may be dead.
+func (c *memberWatch) checkKeepsUp(n *simNode) {
+	w := c.w
+	since := w.Now.Add(-standbyLagMax)
+	if !w.leader.health.Strict || max(w.healedAt, n.outOfReachUntil, w.promises.nodes[n.slot].startedAt, c.standbys[n.slot].addedAt) > since {
+		return
+	}
+	w.Coverage.Reach("sim.standby_keeps_up")
+	if due := w.replicas.olderThan(standbyLagMax); n.process.Applied() < due || !n.process.Votes() {
+		w.Fail(PropertyStandby, "all is well since %s, but %s is a learner, or has applied %d of the %d entries from before",
+			stage.FormatInstant(since), n.net.Name(), n.process.Applied(), due)
+	}
+}
+
+// answered checks the lags that a node shows. They are in log time, which stands
+// still while no node leads.
+func (c *memberWatch) answered(n *simNode, a *inspect.Answer) {
+	w := c.w
+	for _, status := range a.Broker.Members {
+		if !status.HasLag || status.Role != membership.Standby {
+			continue
+		}
+		// A standby adds the time of its own clock since the leader's last word.
+		lag := status.Lag*clock.Duration(w.fastest.highestRate)/clock.Duration(w.fastest.lowestRate) + stage.Rounding
+		s, due := &c.standbys[status.ID-1], w.replicas.olderThan(lag)
+		if status.ID == n.id {
+			s.shown = max(s.shown, due)
+		}
+		if s.had < due {
+			w.Note(PropertyStandbyLag, "%s shows a lag of %d ms for node%d, which has %d of the %d entries from before",
+				n.net.Name(), status.Lag.Millis(), status.ID, s.had, due)
+		}
+	}
+}

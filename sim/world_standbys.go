@@ -1,0 +1,249 @@
+package sim
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/internal/membership"
+	"github.com/mortarmq/mortarmq/node"
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/store"
+	"github.com/mortarmq/mortarmq/sim/plan"
+	"github.com/mortarmq/mortarmq/sim/simdisk"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// standbyOperator starts the machines that are no founders, and asks the leader
+// to add and remove them.
+//
+// During the fault phase these machines are not in world.nodes. So no trouble of
+// theirs waives a check of the founders, who must do as well as without them.
+type standbyOperator struct {
+	blindCheck
+	w       *world
+	changes []*askedChange
+
+	// Of a sole founder:
+	isSingle   bool          // it has no peer port yet
+	wasSingle  bool          // so it has no peers
+	beforeJoin *simdisk.Disk // a copy from before the first request, which also gave it the key join
+}
+
+// joinOptions is how the operator has configured a machine that joins.
+type joinOptions struct {
+	addr         string // if it has moved
+	wrongAddress bool
+	viaOne       bool
+}
+
+// askedChange is one run of `mortarmq nodes add` or `nodes remove`.
+type askedChange struct {
+	membership.Change
+	once bool
+	done bool
+
+	// The last try.
+	query       uint64 // 0 once it is answered
+	node        *simNode
+	incarnation int
+	revision    uint64 // that was applied then
+}
+
+// changeRetry is the pause between two tries of an operator.
+const changeRetry = 300 * clock.Millisecond
+
+func newStandbyOperator(w *world) standbyOperator {
+	isSingle := slices.Contains(w.Plan.Shape(), "accept_joins")
+	return standbyOperator{w: w, isSingle: isSingle, wasSingle: isSingle}
+}
+
+// configure changes the configuration of a founder of three into that of n.
+func (o *standbyOperator) configure(n *simNode, c *node.Config) {
+	w := o.w
+	self := node.Peer{ID: n.id, Addr: n.peerAddr(), ClientAddr: n.addr()}
+	if n.join.wrongAddress {
+		self.Addr = n.wrongAddr()
+	}
+	c.Store.Membership = store.MembershipCluster
+	switch {
+	case !n.isFounder():
+		c.Join, c.Advertise = peerAddrs(w.founders), self
+		if n.join.viaOne || o.wasSingle {
+			c.Join, c.Peers = c.Join[:1], nil
+		}
+		if len(c.Peers) < 2 {
+			c.Store.Membership = store.MembershipJoin
+		}
+	case !w.hasSoleFounder():
+	case o.isSingle:
+		c.Peers, c.Store.Membership = nil, store.MembershipSingle
+	case o.wasSingle:
+		c.Peers, c.Join, c.Advertise = nil, peerAddrs(w.joiners), self
+		c.Store.Membership = store.MembershipAcceptJoins
+	default:
+		c.Store.Membership = store.MembershipAcceptJoins
+		if o.beforeJoin != nil {
+			c.Join = peerAddrs(w.joiners)
+		}
+	}
+}
+
+// wrongAddr is an address of the machine at which nobody listens.
+func (n *simNode) wrongAddr() string { return n.net.Name() + ":9" }
+
+func peerAddrs(nodes []*simNode) (addrs []string) {
+	for _, n := range nodes {
+		addrs = append(addrs, n.peerAddr())
+	}
+	return addrs
+}
+
+func injectAcceptJoins(w *world, e *plan.Event) {
+	n := w.founders[0]
+	switch {
+	case w.Quiesced || !w.standbys.isSingle:
+	case !n.serving() || n.process.Machine().View().Settings().Version < feature.Membership:
+		w.After(changeRetry, func() { injectAcceptJoins(w, e) })
+	default:
+		w.standbys.isSingle = false
+		n.trouble(drainMax)
+		n.stop(0)
+	}
+}
+
+func injectJoin(w *world, e *plan.Event) {
+	n := w.joiners[e.Int("standby")]
+	n.crash(crash{kind: simdisk.Kill, why: "kill"})
+	n.join.wrongAddress, n.join.viaOne = e.Word("address") == "wrong", e.On("via_one")
+	if e.Word("address") == "new" {
+		n.join.addr = fmt.Sprintf("%s:%d", n.net.Name(), 7002+n.incarnation)
+	}
+	if n.incarnation == 0 {
+		n.start()
+	}
+}
+
+// correctsAddress handles the exit of an empty node that has the id of a member
+// at another address. It reports false for any other exit.
+func (o *standbyOperator) correctsAddress(n *simNode) bool {
+	recorded := o.w.members.newest.Node(n.id).Addr
+	if n.isFounder() || n.disk.Size(format.SuperblockName) >= 0 || recorded == "" || recorded == n.peerAddr() {
+		return false
+	}
+	o.w.Coverage.Reach("sim.empty_node_elsewhere_refused")
+	n.join.addr = recorded
+	return true
+}
+
+func injectChange(w *world, e *plan.Event) {
+	c := &askedChange{once: e.On("once")}
+	c.Node, c.Remove = w.joiners[e.Int("standby")].id, e.Kind.Name == "remove_node"
+	if e.On("guarded") {
+		c.Revision = w.members.current().Revision
+	}
+	w.standbys.changes = append(w.standbys.changes, c)
+	w.standbys.pursue(c)
+}
+
+// pursue asks the leader for a change until the operator is done.
+func (o *standbyOperator) pursue(c *askedChange) {
+	w := o.w
+	isOutdated := c.Revision != 0 && c.Revision != w.members.current().Revision
+	switch {
+	case c.done:
+		return
+	case c.query != 0 && c.node.process != nil && c.node.incarnation == c.incarnation: // the answer is still due
+	case c.node != nil && (c.once || isOutdated), w.Quiesced && !o.canChange():
+		c.done = true
+	case w.leader.serving():
+		o.ask(c, w.leader)
+	}
+	w.After(changeRetry, func() { o.pursue(c) })
+}
+
+// canChange reports whether the founders are configured to record a membership.
+func (o *standbyOperator) canChange() bool {
+	return !o.isSingle && !slices.ContainsFunc(o.w.founders, func(n *simNode) bool { return n.binaryVersion() < feature.Membership })
+}
+
+func (o *standbyOperator) ask(c *askedChange, n *simNode) {
+	if o.w.hasSoleFounder() {
+		c.Join = peerAddrs(o.w.joiners)
+		if o.beforeJoin == nil {
+			o.beforeJoin = n.copyDisk()
+		}
+	}
+	c.node, c.incarnation, c.revision = n, n.incarnation, o.w.members.current().Revision
+	c.query = n.query(inspect.Query{Kind: inspect.QueryMembership, Membership: c.Change})
+}
+
+func (o *standbyOperator) answered(_ *simNode, a *inspect.Answer) {
+	for _, c := range o.changes {
+		if c.query != a.ID {
+			continue
+		}
+		o.w.Trace("the change of node %d is answered: %v %s", c.Node, a.Code, a.Message)
+		c.query, c.done = 0, a.Code == wire.CodeOK
+		if c.done {
+			o.w.members.checkConfirmed(c)
+		}
+	}
+}
+
+// hasAsked reports whether an operator may have caused a change of a revision.
+func (o *standbyOperator) hasAsked(id uint16, remove bool, revision uint64) bool {
+	return slices.ContainsFunc(o.changes, func(c *askedChange) bool {
+		return c.Node == id && c.Remove == remove && (c.Revision == 0 || c.Revision == revision)
+	})
+}
+
+// settle waits until the membership is final. It then adds the standbys to the
+// nodes that must converge, and switches the other machines off, so that nobody
+// can wait for them. It reports false when the run has ended.
+func (o *standbyOperator) settle() bool {
+	w := o.w
+	if len(w.joiners) == 0 {
+		return true
+	}
+	if !w.runUntil(w.Now.Add(declareMax), func() bool { return o.unsettled() == "" }) {
+		w.failStuck(o.unsettled())
+		return false
+	}
+	for _, n := range w.joiners {
+		if w.members.current().Node(n.id).Role == membership.Standby {
+			w.nodes = append(w.nodes, n)
+			continue
+		}
+		n.stopping = true
+		n.crash(crash{kind: simdisk.Kill, why: "it is no member"})
+	}
+	return true
+}
+
+// unsettled describes what settle waits for, "" for nothing.
+func (o *standbyOperator) unsettled() string {
+	w := o.w
+	switch {
+	case !w.leader.serving():
+		return "no node serves"
+	case slices.ContainsFunc(o.changes, func(c *askedChange) bool { return !c.done }):
+		return "an operator cannot change the membership"
+	case w.members.isChanging():
+		return "a change of the membership is not committed"
+	}
+	for _, n := range w.joiners {
+		switch m := w.members.current().Node(n.id); {
+		case n.restarting:
+			return n.net.Name() + " is down: " + n.lastDown
+		case n.incarnation == 0 || n.join.wrongAddress:
+		case m.Role == membership.Invited:
+			return n.net.Name() + " is invited, and is not added"
+		case m.Role == membership.Standby && m.Addr != n.peerAddr():
+			return fmt.Sprintf("the membership has the address %q in place of %s", m.Addr, n.peerAddr())
+		}
+	}
+	return ""
+}
