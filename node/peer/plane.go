@@ -138,7 +138,9 @@ func (p *Plane) SetIdentity(cluster [16]byte) {
 		return
 	}
 	p.cluster = cluster
-	p.reopen("the cluster id of this node has changed", func(l *link) bool { return l.cluster != cluster })
+	// An empty node has links to any lineage. SetLineage does not end them if
+	// the one that it adopts is zero.
+	p.reopen("the cluster id of this node has changed", func(l *link) bool { return l.cluster != cluster || !p.lineage.fits(l.lineage) })
 }
 
 // reopen ends the links that are outdated, and those that are being opened.

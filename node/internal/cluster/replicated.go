@@ -115,8 +115,8 @@ func (c *replicated) forget(peerIndex int) {
 
 func (c *replicated) Identify(id store.Identity) {
 	c.roster.Identity = identityOf(id)
-	c.plane.SetIdentity(id.ClusterID)
 	c.plane.SetLineage(peer.Lineage(id.Lineage))
+	c.plane.SetIdentity(id.ClusterID)
 	// A single node's directory that joins a cluster gets its links in
 	// Bootstrap.
 	c.open = !id.Lineage.Growing()
