@@ -123,11 +123,11 @@ func (c *memberWatch) isPermitted(n *simNode, was membership.Role, is membership
 	switch is.Role {
 	case was:
 		c.w.Coverage.Reach("sim.member_moved")
-		return true
+		return is.Addr != n.wrongAddr()
 	case membership.Standby:
 		c.w.Coverage.Reach("sim.standby_added")
 		c.standbys[n.slot].addedAt = c.w.Now
-		return was == membership.Invited && is.Addr != n.wrongAddr()
+		return was == membership.Invited && is.Addr != "" && is.Addr != n.wrongAddr()
 	case membership.Invited:
 		return was == membership.None && c.w.standbys.hasAsked(n.id, false, revision)
 	default:

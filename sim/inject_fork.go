@@ -123,11 +123,24 @@ func injectLostSite(w *world, e *plan.Event) {
 	s := n.substitute(e.Lasts()+shrunkFor, c).node
 	s.disk, s.reconfigure = n.copyDisk(), c.configure
 	s.start()
-	w.After(e.Lasts()+shrunkFor, func() {
-		if !c.alone {
-			w.Fail(PropertyShrink, "%s was shrunk by force, but does not serve with a membership of its own", n.net.Name())
+	w.After(e.Lasts()+shrunkFor-1, func() { c.checkApart(s) })
+}
+
+// checkApart checks the shrunk node just before it is switched off.
+func (c *shrinkWatch) checkApart(n *simNode) {
+	w := n.w
+	if !c.alone || !n.serving() {
+		w.Fail(PropertyShrink, "%s was shrunk by force, but does not serve with a membership of its own", n.net.Name())
+	}
+	for _, other := range w.machines {
+		if n.hasLinkTo(other) && other.hasLinkTo(n) && other.process.Ready() {
+			w.Fail(PropertyShrink, "%s was shrunk by force, and has a link to %s of its former cluster", n.net.Name(), other.net.Name())
 		}
-	})
+	}
+}
+
+func (n *simNode) hasLinkTo(other *simNode) bool {
+	return n.process != nil && slices.ContainsFunc(n.process.Linked(), func(m membership.Node) bool { return m.ID == other.id })
 }
 
 func (c *shrinkWatch) configure(config *node.Config) {
