@@ -164,11 +164,9 @@ func (b *bootstrap) waitFor(c *replicated, level host.Level, text string) {
 // follow makes this node a learner of the leader that has reached it, whose
 // identity and membership are given.
 func (b *bootstrap) follow(c *replicated, id store.Identity, m *membership.Membership) {
-	for peerIndex := range c.up.All() {
-		if b.states[peerIndex] >= peerAsked && b.ids[peerIndex] != id {
-			b.waitFor(c, host.Error, textTwoHistories)
-			return
-		}
+	if b.seesOtherHistory(c, id) {
+		b.waitFor(c, host.Error, textTwoHistories)
+		return
 	}
 	if n := m.Node(c.config.Self); !c.founders.Has(c.self) && n.Addr != "" && n.Addr != c.config.Advertise.Addr {
 		c.node.Fail(fmt.Sprintf("node_id %d belongs to the member at %s, and this node advertises %s: choose another id; "+
@@ -176,6 +174,17 @@ func (b *bootstrap) follow(c *replicated, id store.Identity, m *membership.Membe
 		return
 	}
 	b.finish(c, id, true)
+}
+
+// seesOtherHistory reports whether a link leads to a node that has data, and
+// another identity than id.
+func (b *bootstrap) seesOtherHistory(c *replicated, id store.Identity) bool {
+	for peerIndex := range c.up.All() {
+		if b.states[peerIndex] >= peerAsked && b.ids[peerIndex] != id {
+			return true
+		}
+	}
+	return false
 }
 
 func (b *bootstrap) deadline() clock.Instant {
@@ -206,7 +215,7 @@ func (b *bootstrap) decide(c *replicated) {
 	id := b.ids[ahead]
 	alike := most == least && b.growing == (most == peerGrowing)
 	switch {
-	case least >= peerUnused && id != b.ids[behind]:
+	case most >= peerUnused && b.seesOtherHistory(c, id):
 		b.waitFor(c, host.Error, textTwoHistories)
 		return
 	case most >= peerUnused:
