@@ -20,10 +20,10 @@ import (
 //     node. An operator has asked for it, and is answered after its commit.
 //   - A standby holds only committed entries, and a node outside the membership
 //     gets none. Neither creates a cluster.
-//   - A standby lacks no more than its lag says, and keeps up while all is well.
+//   - A standby lacks no more than its lag says, and keeps up if all is well.
 //
-// The founders are the voters for good. promiseWatch and replicaWatch count only
-// them.
+// The founders are the voters for good. promiseWatch and replicaWatch count
+// only them.
 type memberWatch struct {
 	blindCheck
 	w        *world
@@ -209,15 +209,16 @@ func (c *memberWatch) checkKeepsUp(n *simNode) {
 	}
 }
 
-// answered checks the lags that a node shows. They are in log time, which stands
-// still while no node leads.
+// answered checks the lags that a node shows. They are in log time, which
+// stands still while no node leads.
 func (c *memberWatch) answered(n *simNode, a *inspect.Answer) {
 	w := c.w
 	for _, status := range a.Broker.Members {
 		if !status.HasLag || status.Role != membership.Standby {
 			continue
 		}
-		// A standby adds the time of its own clock since the leader's last word.
+		// A standby adds the time of its own clock since the leader's last
+		// word.
 		lag := status.Lag*clock.Duration(w.fastest.highestRate)/clock.Duration(w.fastest.lowestRate) + stage.Rounding
 		s, due := &c.standbys[status.ID-1], w.replicas.olderThan(lag)
 		if status.ID == n.id {

@@ -213,7 +213,8 @@ func (p *promiseWatch) checkLearner(n *simNode) {
 	heardMajority := bits.OnesCount(v.met) > len(p.w.founders)/2
 	if v.learns && votes && !heardAll && n.slot != twinSlot {
 		p.w.Coverage.Reach("sim.learner_recovers_by_commit")
-		// Only a commit without it shows that no promise it forgot still counts.
+		// Only a commit without it shows that no promise it forgot still
+		// counts.
 		if p.committable < v.learnsFrom {
 			p.w.Fail(PropertyPromise, "%s is a learner no more, but has neither heard all members nor seen a commit without it", n.net.Name())
 		}

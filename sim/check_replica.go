@@ -374,7 +374,8 @@ func (r *replicaWatch) lagging() string {
 }
 
 // dropWatch checks a node of a cluster that drops its data to free disk space.
-// All other voters, at least two, must have every committed entry that it drops.
+// All other voters, at least two, must have every committed entry that it
+// drops.
 type dropWatch struct {
 	blindCheck
 	applied op.Number     // the highest since its disk was last empty

@@ -17,10 +17,11 @@ import (
 
 // This file has the faults that could fork the history of a cluster. The models
 // follow only one history. So a substitute takes the place of a node for a
-// while: it has that node's address, but its own disk, one check and no clients.
+// while: it has that node's address, but its own disk, one check and no
+// clients.
 
-// substitute kills the node for a span, and returns a machine with an empty disk
-// that can run in its place until then. The caller starts it.
+// substitute kills the node for a span, and returns a machine with an empty
+// disk that can run in its place until then. The caller starts it.
 func (n *simNode) substitute(span clock.Duration, c check) *twin {
 	w := n.w
 	n.crash(crash{kind: simdisk.Kill, down: span + clock.Millisecond, why: "another directory takes its place"})

@@ -19,8 +19,9 @@ import (
 // standbyOperator starts the machines that are no founders, and asks the leader
 // to add and remove them.
 //
-// During the fault phase these machines are not in world.nodes. So no trouble of
-// theirs waives a check of the founders, who must do as well as without them.
+// During the fault phase these machines are not in world.nodes. So no trouble
+// of theirs waives a check of the founders, who must do as well as without
+// them.
 type standbyOperator struct {
 	blindCheck
 	w       *world
