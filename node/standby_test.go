@@ -78,6 +78,14 @@ func TestStandby(t *testing.T) {
 		if s := c.lateStatus(c.leader()); s.Lag < 5*clock.Second || s.Lag > 6*clock.Second || health != inspect.QuorumHealthy {
 			t.Fatalf("5 s after a publish without the standby: %v, %+v", health, s)
 		}
+		for i := range founders {
+			c.kill(i)
+			c.start(i)
+		}
+		c.serving()
+		if s := c.lateStatus(c.leader()); s.HasLag {
+			t.Fatalf("the next leader cannot know the lag, and says %+v", s)
+		}
 		c.start(c.late)
 		c.level()
 

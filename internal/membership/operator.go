@@ -29,8 +29,8 @@ type Status struct {
 	// entries the node has not flushed.
 	HasProgress bool
 	LagEntries  uint64
-	// HasLag says that the Lag of a standby is known. It lacks at most what was
-	// acknowledged in so much of the time in which the cluster had a leader.
+	// HasLag says that the Lag of a standby is known. The standby has all that
+	// was acknowledged longer ago than Lag.
 	HasLag bool
 	Lag    clock.Duration
 	// Problem says in words what is wrong with the node, or is empty.

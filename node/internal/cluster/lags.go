@@ -14,14 +14,17 @@ import (
 // shrink would lose (membership.md, "Lag"). It errs on the high side, and
 // compares no two clocks.
 type lags struct {
-	// On a voter, in log time.
+	// On the leader, in log time. That stands still between two epochs, so only
+	// a time of the present epoch tells an age.
+	epoch   op.Epoch
+	epochAt op.LogMillis                    // when this node began to serve it
 	applied [quorum.IndexesMax]op.LogMillis // of a standby's last applied entry, as it has reported
 	wholeAt [quorum.IndexesMax]op.LogMillis // when it last had all that this leader had committed
 
 	// On a standby.
 	reportAt clock.Instant
 	known    bool
-	hasUpTo  clock.Instant // its lag counts from then
+	hasUpTo  clock.Instant // it has all that was acknowledged before
 }
 
 // The messages (peers.md, "Membership"): kind, the standby's clock when it
@@ -46,6 +49,9 @@ func (l *lags) tick(c *replicated) {
 	standbys := c.members.all &^ c.members.voters
 	switch {
 	case c.node.Phase() == host.Serving:
+		if l.epoch != c.node.Epoch() {
+			*l = lags{epoch: c.node.Epoch(), epochAt: r.LogTime(now)}
+		}
 		for peerIndex := range standbys.All() {
 			if p := r.Progress(peerIndex); p.Flushed >= r.Commit() && !p.Lied {
 				l.wholeAt[peerIndex] = r.LogTime(now)
@@ -54,12 +60,9 @@ func (l *lags) tick(c *replicated) {
 	case c.node.Phase() == host.Following && standbys.Has(c.self) && now >= l.reportAt:
 		l.reportAt = now.Add(reportEvery)
 		_, _, logTime := c.node.View().Applied()
-		// Any voter may lead next, when this node is no longer there to tell.
-		for peerIndex := range c.members.voters.All() {
-			c.plane.Send(c.id(peerIndex), false, lagMessage(kindApplied, now, uint64(logTime)))
+		if leader, known := r.Leader(); known {
+			c.plane.Send(c.id(leader), false, lagMessage(kindApplied, now, uint64(logTime)))
 		}
-	case standbys != 0:
-		clear(l.wholeAt[:]) // the next leader resumes log time at the last entry
 	}
 }
 
@@ -93,12 +96,12 @@ func (l *lags) of(c *replicated, peerIndex int) (lag clock.Duration, known bool)
 	switch isStandby := (c.members.all &^ c.members.voters).Has(peerIndex); {
 	case isStandby && peerIndex == c.self && l.known:
 		return c.node.Now().Sub(l.hasUpTo), true
-	case isStandby && c.node.Phase() == host.Serving:
+	case isStandby && c.node.Phase() == host.Serving && l.epoch == c.node.Epoch():
 		now := c.node.Replica().LogTime(c.node.Now())
 		hasUpTo := max(l.applied[peerIndex], l.wholeAt[peerIndex])
 		lag = clock.Duration(now-min(now, hasUpTo)) * clock.Millisecond
 		// A leader that is cut off with its standby may have a successor.
-		return max(lag, c.node.Now().Sub(c.majorityHeardAt())), true
+		return max(lag, c.node.Now().Sub(c.majorityHeardAt())), hasUpTo > l.epochAt
 	}
 	return 0, false
 }

@@ -27,14 +27,15 @@ type replicated struct {
 	repairs *repair.Manager
 	disk    *diskwatch.Watch
 
-	roster    quorum.Roster
-	self      int        // this node's peer index
-	founders  quorum.Set // the nodes in Config.Peers
-	plane     *peer.Plane
-	open      bool // the node may have links (invariant 2)
-	up        quorum.Set
-	linked    []membership.Node       // the nodes in up
-	announced [quorum.IndexesMax]Peer // with the last link of each node
+	roster      quorum.Roster
+	self        int        // this node's peer index
+	founders    quorum.Set // the nodes in Config.Peers
+	plane       *peer.Plane
+	open        bool // the node may have links (invariant 2)
+	up          quorum.Set
+	linked      []membership.Node       // the nodes in up
+	announced   [quorum.IndexesMax]Peer // with the last link of each node
+	joinRefusal string                  // why an address in join failed last, since the last link
 
 	members   members
 	changes   changes
@@ -201,11 +202,7 @@ func (c *replicated) drain() {
 		case peer.EventMessage:
 			c.onMessage(peerIndex, ev.Data)
 		case peer.EventRefused:
-			c.node.Logf(host.Warn, "no connection with node %d at %s: %s", ev.Peer, ev.Addr, ev.Why)
-			// The id is what the other end claimed, and may be no peer's.
-			if known && !c.up.Has(peerIndex) {
-				c.watches[peerIndex].setRefusal(ev.Why)
-			}
+			c.onRefused(ev)
 		case peer.EventFound:
 			if known {
 				c.changes.onFound(c, peerIndex, ev.Addr)
@@ -213,6 +210,21 @@ func (c *replicated) drain() {
 		case peer.EventInvalid:
 		}
 		c.members.update(c)
+	}
+}
+
+// onRefused logs why a connection has failed, and keeps that for the status.
+func (c *replicated) onRefused(ev *peer.Event) {
+	// The id is what the other end claimed, and may be no peer's.
+	peerIndex, known := c.roster.Find(ev.Peer)
+	if !known && slices.Contains(c.config.Join, ev.Addr) {
+		c.joinRefusal = fmt.Sprintf("no connection with %s of join: %s", ev.Addr, ev.Why)
+		c.node.Logf(host.Warn, "%s", c.joinRefusal)
+		return
+	}
+	c.node.Logf(host.Warn, "no connection with node %d at %s: %s", ev.Peer, ev.Addr, ev.Why)
+	if known && !c.up.Has(peerIndex) {
+		c.watches[peerIndex].setRefusal(ev.Why)
 	}
 }
 
@@ -232,7 +244,7 @@ func (c *replicated) onLink(peerIndex int, ev *peer.Event) {
 	if up {
 		c.up = c.up.With(peerIndex)
 	}
-	c.linked = nil
+	c.linked, c.joinRefusal = nil, ""
 	for linked := range c.up.All() {
 		p := c.peer(linked)
 		c.linked = append(c.linked, membership.Node{ID: p.ID, Addr: p.Addr, ClientAddr: p.ClientAddr})

@@ -156,6 +156,9 @@ func (c *replicated) awaited() string {
 // refusals explains why nodes are not connected. The text is appended to a
 // reason.
 func (c *replicated) refusals() (text string) {
+	if c.up == 0 && c.joinRefusal != "" {
+		text = "; " + c.joinRefusal
+	}
 	for peerIndex := range c.roster.Used().All() {
 		if why := c.watches[peerIndex].refusal; why != "" {
 			text += fmt.Sprintf("; node %d: %s", c.id(peerIndex), why)
