@@ -57,8 +57,9 @@ var queueStatesWanted = []string{
 	"sim.result_read", "sim.result_expired", "sim.job_awaited", "sim.jobs_listed", "sim.cancel_told",
 }
 
-// coverageSeeds are so many that each state is reached.
-const coverageSeeds = 160
+// coverageSeeds bounds the search. It is so high that a state which one plan in
+// a hundred reaches is not missed by chance when the generator changes.
+const coverageSeeds = 1000
 
 // Each check must be judged in judgedPercent of the runs that reach it. That is
 // less than many seeds give, because a few vary more. Fewer than judgedRunsMin
@@ -80,13 +81,13 @@ var askedAfterHarm = []string{
 // Goal: random plans reach every state worth reaching, each plan on the way
 // holds, and no check is silenced in many of them.
 func TestCoverage(t *testing.T) {
-	testtime.Long(t, "up to 320 seeds")
-	t.Run("one node", func(t *testing.T) { reach(t, false, slices.Concat(statesWanted, queueStatesWanted)) })
-	t.Run("cluster", func(t *testing.T) { reach(t, true, slices.Concat(clusterStatesWanted, queueStatesWanted)) })
+	testtime.Long(t, "hundreds of seeds")
+	t.Run("one node", func(t *testing.T) { reach(t, plan.Draw, slices.Concat(statesWanted, queueStatesWanted)) })
+	t.Run("cluster", func(t *testing.T) { reach(t, plan.DrawCluster, slices.Concat(clusterStatesWanted, queueStatesWanted)) })
 }
 
 // reach runs seeds until they have reached the states.
-func reach(t *testing.T, cluster bool, wanted []string) {
+func reach(t *testing.T, draw func(uint64) *plan.Plan, wanted []string) {
 	t.Parallel()
 	reached := map[string]uint64{}
 	var counts []CheckCount
@@ -99,7 +100,7 @@ func reach(t *testing.T, cluster bool, wanted []string) {
 		return names
 	}
 	for seed := uint64(1); seed <= coverageSeeds; seed++ {
-		r := Run(plan.DrawWithoutVariety(seed, cluster), Options{})
+		r := Run(draw(seed), Options{})
 		if r.Status != Held {
 			t.Fatalf("seed %d: %s at %d: %s", seed, r.Property, r.At, r.What)
 		}

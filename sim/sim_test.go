@@ -130,7 +130,11 @@ func TestPanicOfSimulator(t *testing.T) {
 	inject := injectors["producer"]
 	defer func() { injectors["producer"] = inject }()
 	injectors["producer"] = func(*world, *plan.Event) { panic("a bug") }
-	if r := Run(plan.Draw(1), Options{}); r.Property != PropertyPanic {
+	p, err := plan.Parse("mortarmq-plan 2\nend 1s\ntopic t 1\nat 0 producer id=0 topic=0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if r := Run(p, Options{}); r.Property != PropertyPanic {
 		t.Fatalf("%v: %s", r.Status, r.What)
 	}
 }

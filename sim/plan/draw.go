@@ -25,8 +25,8 @@ func drawSingle(seed uint64) *Plan {
 	return complete(draw(seed, stretch, alone))
 }
 
-// complete adds the parts of a plan that have randomness of their own. A new
-// part comes late, so that it changes the earlier ones of no seed.
+// complete adds the parts that every kind of plan may have. Each part sees what
+// the earlier ones have added.
 func complete(p *Plan) *Plan {
 	parts := []func(*Plan) *Plan{addQueues, addSchedules, addWorkflows, pinTo(6, 100), addHistory, addRestores, addHealing, addErasure, addDeploys, pinTo(7, 50)}
 	for _, add := range parts {
@@ -39,7 +39,7 @@ func complete(p *Plan) *Plan {
 // does not matter. The fault phase lasts stretch times 4 to 16 s: in a short
 // one faults overlap, and in a long one the broker gets work done between them.
 func draw(seed uint64, stretch int64, kinds []*Kind) *Plan {
-	g := generator{plan: &Plan{Seed: seed, Expect: ExpectHeld}, rand: prng.New(prng.Mix(seed, 0x6d6f72746172)), kinds: kinds}
+	g := generator{plan: &Plan{Seed: seed, Expect: ExpectHeld}, rand: prng.New(seed).Fork("plan"), kinds: kinds}
 	g.poisoned = g.rand.Fork("poisoned").Bool(poisonPermille)
 	g.plan.End = clock.Duration(g.rand.Fork("end").Range(4, 16)*stretch) * clock.Second
 	g.knobs()

@@ -12,10 +12,8 @@ var entityKind = &Kind{Name: "entity_client", About: Load,
 		permille("fail", "requests in place of which a run fails"),
 		{Name: "hook_queue_after", Unit: Time, Max: 60_000 * millisecond, What: "when the queue of some hooks is made, if this is the first such client"}}}
 
-// addEntities adds entities to a plan that is complete. It has randomness of
-// its own.
-func addEntities(p *Plan) *Plan {
-	r := prng.New(p.Seed).ForkN("entities", 13269044) // this stream spares the plans of the seeds in sim/planted
+// addEntities adds entities to a plan that is complete.
+func addEntities(p *Plan, r *prng.Rand) *Plan {
 	if !r.Bool(entitiesPermille) {
 		return p
 	}

@@ -17,7 +17,7 @@ const shrinksWithin = 50 * clock.Second
 // rule of retention, one more message holds its segment until the disks were
 // searched.
 func addErasure(p *Plan) *Plan {
-	r := prng.New(prng.Mix(p.Seed, 0x6572617365))
+	r := prng.New(p.Seed).Fork("erasure")
 	if !r.Bool(erasurePermille) {
 		return p
 	}

@@ -27,7 +27,7 @@ var resourceKnobs = []string{"disk_bytes", "groups_bytes", "output_bytes", "max_
 // majority under load. It leaves alone those that are about damage or about
 // small limits (corners.go).
 func addHealing(p *Plan) *Plan {
-	r := prng.New(prng.Mix(p.Seed, 0x6865616c0cd4))
+	r := prng.New(p.Seed).Fork("healing")
 	damages := func(e Event) bool { return e.Kind.Beyond || e.Kind.Name == "segment_rot" }
 	if !r.Bool(healedPermille) || p.Knob("audit") != 0 || slices.ContainsFunc(p.Events, damages) {
 		return p

@@ -13,7 +13,7 @@ func TestMutate(t *testing.T) {
 		if p.String() != before || Mutate(p, seed).String() != text {
 			t.Fatalf("seed %d changes the parent, or gives two mutants", seed)
 		}
-		if _, err := Parse(text); err != nil || len(mutant.Events) > mutatedEventsMax {
+		if _, err := Parse(text); err != nil || len(mutant.Events) > max(mutatedEventsMax, len(p.Events)) {
 			t.Fatalf("seed %d: %d events, %v", seed, len(mutant.Events), err)
 		}
 		same += bit(text == before)

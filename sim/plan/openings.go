@@ -21,17 +21,16 @@ const openingPermille = 80
 // afterOpening is for how long random faults follow the scenario.
 const afterOpening = 6 * clock.Second
 
-// hasOpening reports whether the plan of a seed begins with a scenario. With
-// this constant hardly any of the low seeds does, on which tests rely.
+// hasOpening reports whether the plan of a seed begins with a scenario.
 func hasOpening(seed uint64) bool {
-	return prng.New(prng.Mix(seed, 0x6f70656e1e88)).Bool(openingPermille)
+	return prng.New(seed).Fork("has opening").Bool(openingPermille)
 }
 
 // drawOpening makes a plan that begins with a scenario. Its events get new
 // seeds, and the knobs that it leaves open are random.
 func drawOpening(seed uint64, nodes int64) *Plan {
 	r := prng.New(seed).Fork("opening")
-	p := pickOpening(r.Fork("which"), nodes)
+	p := pickOpening(r, nodes)
 	own := p.Knobs
 	p.Seed, p.Reach, p.Knobs = seed, nil, nil
 	(&generator{plan: p, rand: r}).knobs()
@@ -58,23 +57,20 @@ func drawOpening(seed uint64, nodes int64) *Plan {
 	return p
 }
 
-// pickOpening draws a scenario that needs no more nodes than given. Each draws
-// a lot of its own, so a new one leaves the seeds of the others as they are,
-// except those that it wins.
-func pickOpening(r *prng.Rand, nodes int64) (picked *Plan) {
+// pickOpening draws a scenario that needs no more nodes than given.
+func pickOpening(r *prng.Rand, nodes int64) *Plan {
 	files, _ := openings.ReadDir("openings") // go:embed has found it
-	highest := uint64(0)
-	for _, file := range files {
-		text, _ := openings.ReadFile("openings/" + file.Name())
+	for {
+		name := files[r.Intn(len(files))].Name()
+		text, _ := openings.ReadFile("openings/" + name)
 		p, err := Parse(string(text))
 		if err != nil {
-			panic("plan: " + file.Name() + ": " + err.Error())
+			panic("plan: " + name + ": " + err.Error())
 		}
-		if lot := r.Fork(file.Name()).Uint64(); lot >= highest && p.Knob("nodes") <= nodes {
-			picked, highest = p, lot
+		if p.Knob("nodes") <= nodes {
+			return p
 		}
 	}
-	return picked
 }
 
 // faultsAfterOpening draws faults of clients and nodes. None destroys data,

@@ -125,7 +125,6 @@ func TestDrawsAreIndependent(t *testing.T) {
 
 // Goal: a plan that fails is cut down to what makes it fail.
 func TestShrink(t *testing.T) {
-	p := Draw(1)
 	runs := 0
 	fails := func(c *Plan) bool {
 		runs++
@@ -139,8 +138,9 @@ func TestShrink(t *testing.T) {
 		}
 		return hostile && published >= 3
 	}
-	if !fails(p) {
-		t.Fatalf("the plan has neither: take another seed\n%s", p)
+	p := Draw(1)
+	for !fails(p) {
+		p = Draw(p.Seed + 1)
 	}
 	small := Shrink(p, fails, 1000)
 	if len(small.Events) != 2 || len(small.Knobs) != 0 || !fails(small) {

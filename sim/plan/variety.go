@@ -10,8 +10,10 @@ import (
 const varietyPermille = 550
 
 // DrawWithoutVariety returns the plan of Draw or DrawCluster without the knob
-// variety and the load that comes with it. Tests that rely on certain seeds use
-// it, so that more variety does not outdate those.
+// variety and the load that comes with it.
+//
+// Deprecated: Use Draw or DrawCluster. Any release may draw another plan for a
+// seed, so keep the text of a plan that you rely on.
 func DrawWithoutVariety(seed uint64, cluster bool) *Plan {
 	if cluster {
 		return drawCluster(seed)
@@ -44,7 +46,7 @@ func addVariety(p *Plan) *Plan {
 	if p.Knob("erase_within") == 0 && p.hasRetentionRule() && r.Bool(500) {
 		p = withErasure(p, r)
 	}
-	g.addRareMeetings()
+	g.addRareMeetings(r)
 	p.sort()
 	return p
 }
@@ -53,9 +55,8 @@ func addVariety(p *Plan) *Plan {
 const rareMeetingsPermille = 600
 
 // addRareMeetings lets logs meet expiries, and an operator meet workflows in
-// short-lived states. It has randomness of its own.
-func (g *generator) addRareMeetings() {
-	r := prng.New(g.plan.Seed).ForkN("meetings", 63) // this stream spares the plans of the seeds in sim/planted
+// short-lived states.
+func (g *generator) addRareMeetings(r *prng.Rand) {
 	if !r.Bool(rareMeetingsPermille) {
 		return
 	}

@@ -64,7 +64,7 @@ func addWorkflows(p *Plan) *Plan {
 		return p
 	}
 	if !r.Bool(workflowsPermille) {
-		return addEntities(p)
+		return addEntities(p, r)
 	}
 	g := generator{plan: p, rand: r, kinds: kinds, nextClient: p.firstFreeClient()}
 	for range 1 + r.Intn(2) {
@@ -87,8 +87,8 @@ func addWorkflows(p *Plan) *Plan {
 		at := starts[r.Intn(len(starts))] + clock.Duration(r.Range(0, pick(r, 50, 500, 4000)*millisecond))
 		g.add(r, min(at, p.End-1), "change_workflows", num("queue", r.Intn(2)), num("do", change), num("n", times))
 	}
-	g.addDeadTrees()
-	g.addBranches()
+	g.addDeadTrees(r)
+	g.addBranches(r)
 	p.sort()
 	return p
 }
@@ -99,9 +99,8 @@ func (p *Plan) staysPinned() bool {
 }
 
 // addDeadTrees adds trees with many failures, and operators who cancel, retry
-// and redrive them. It has randomness of its own.
-func (g *generator) addDeadTrees() {
-	r := prng.New(g.plan.Seed).ForkN("dead trees", 1113303) // this stream spares the plans of the seeds in sim/planted
+// and redrive them.
+func (g *generator) addDeadTrees(r *prng.Rand) {
 	if !r.Bool(deadTreesPermille) {
 		return
 	}
@@ -123,9 +122,8 @@ func (g *generator) addDeadTrees() {
 }
 
 // addBranches adds workflows that catch failures and race, an older worker, and
-// an operator who signals and retries them. It has randomness of its own.
-func (g *generator) addBranches() {
-	r := prng.New(g.plan.Seed).ForkN("branches", 64859551) // this stream spares the plans of most seeds in sim/planted
+// an operator who signals and retries them.
+func (g *generator) addBranches(r *prng.Rand) {
 	if !r.Bool(branchesPermille) {
 		return
 	}
