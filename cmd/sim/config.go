@@ -63,6 +63,7 @@ const usage = `Run the broker in a simulated world with faults, and check its pr
   sim -seed 1 --report run.html      also draw the run, for a browser
   sim --check-determinism -seed 1    run the seed twice, in two processes, and compare
   sim --planted NAME --seeds 1..50   run with a planted bug (build tag faults)
+  sim mutate --since COMMIT          count the mechanical bugs that seeds find; see sim mutate --help
   sim --list-events                  list what a plan can contain
 
 Exit codes: 0 held, 1 a property broke, 2 bad usage, 3 inconclusive.

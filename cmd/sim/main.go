@@ -34,6 +34,12 @@ func run(args []string, stdout, stderr io.Writer) int {
 	if len(args) > 0 && args[0] == "farm" {
 		return c.runFarm(args[1:])
 	}
+	if len(args) > 0 && args[0] == "mutate" {
+		if err := c.runMutate(args[1:]); err != nil {
+			return c.badUsage(err)
+		}
+		return 0
+	}
 	if err := c.parse(args); err != nil {
 		return c.badUsage(err)
 	}

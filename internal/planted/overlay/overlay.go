@@ -78,6 +78,11 @@ type Overlay struct {
 	Stale error
 }
 
+// Replace returns an overlay that has the given files, and no planted bugs.
+func (c Checkout) Replace(files map[string]string) *Overlay {
+	return &Overlay{checkout: c, Files: files}
+}
+
 // Apply applies the edits of bugs.
 func (c Checkout) Apply(bugs []planted.Bug) *Overlay {
 	o := &Overlay{checkout: c, Files: map[string]string{}}
