@@ -204,6 +204,10 @@ var rooms = []room{
 		"sim/internal/...", "sim/plan", "sim/prng", "sim/queue", "sim/simnet", "node/...", "client/core", "wire", "clock", "net",
 		"checker", "wire/api", "internal/joboption",
 	}},
+	{path: "sim/internal/small", det: true, may: []string{
+		"sim/internal/...", "sim/prng", "node/format", "node/machine", "node/op", "wire", "clock",
+		"internal/feature", "internal/joboption", "internal/workflow/action",
+	}},
 	{path: "sim/simtrans", det: true, may: []string{"wire/msgtrans", "clock", "net", "sim/simnet", "sim/prng"}},
 	{path: "sim/report", may: []string{"sim/...", "checker", "node/op", "node/format", "node/replica", "wire", "clock", "disk"}},
 	{path: "checker", may: []string{"wire", "github.com/anishathalye/porcupine"}},

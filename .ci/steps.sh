@@ -29,7 +29,7 @@ sim() { go run ./cmd/sim --out "$out" "$@"; }
 fresh_seeds() {
   local base=$((draw % 1000000 * 1000))
   echo "seeds $((base + $1))..$((base + $2))"
-  sim --workers 2 --seeds "$((base + $1))..$((base + $2))"
+  sim --workers 2 --seeds "$((base + $1))..$((base + $2))" "${@:3}"
 }
 
 # enumerate STATES tries that many states of the disk at each effect of the short plans.
@@ -107,7 +107,10 @@ step_determinism() {
   sim --check-determinism --seeds 1..10 --cluster | grep -v ^deterministic
 }
 
-step_seeds() { fresh_seeds 0 99; }
+step_seeds() {
+  fresh_seeds 0 99
+  fresh_seeds 0 399 --machine
+}
 
 ## full
 

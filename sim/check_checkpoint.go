@@ -64,6 +64,11 @@ func (c *checkpointWatch) opApplied(n *simNode, h *op.Header, o *op.Op, res *mac
 	if c.applied.seen.index == 0 && h.Number != last.entry+1 {
 		c.lost = "the log has gone back"
 	}
+	c.follow(w, h, o, res)
+}
+
+// follow must get each op of the log once.
+func (c *checkpointWatch) follow(w *world, h *op.Header, o *op.Op, res *machine.Result) {
 	if w.Waived(PropertyReplay, "a checkpoint has the state at its beginning", c.lost, w.model.ifRolledBack()) {
 		return
 	}

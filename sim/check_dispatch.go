@@ -67,16 +67,23 @@ func (q *queueWatch) opProposed(n *simNode, o *op.Op, now op.LogMillis) {
 	v := n.process.Machine().View()
 	meter := *v.Work()
 	trial := g.clone()
-	trial.beginDeal(o)
 	trial.expectAcks(n)
+	g.judgeDeal(trial, v, o, now, func(jobs []jobStart) []jobStart { return withoutWithheld(n, g.id, jobs) })
+	*v.Work() = meter // this is not the node's work
+}
+
+// judgeDeal tries a batch on a copy of the group. offered leaves out the jobs
+// that the leader may withhold.
+func (g *queueGroup) judgeDeal(trial *queueGroup, v machine.View, o *op.Op, now op.LogMillis, offered func([]jobStart) []jobStart) {
+	trial.beginDeal(o)
 	for k := range o.Steps() {
 		if s := o.Step(k); g.isPending(&s) {
-			trial.judgePending(n, &s, now)
+			trial.judgePending(&s, offered(trial.knownStartable(v, now)))
 			g.choices = newDispatchWatch()
 			break // only such steps follow
 		} else if s.Action == op.ActionLease {
 			chosen := trial.models[s.Partition].start(int(s.Sequence) - 1)
-			g.choices.judge(chosen, withoutWithheld(n, g.id, trial.rivals(v, chosen, now)), trial.running())
+			g.choices.judge(chosen, offered(trial.rivals(v, chosen, now)), trial.running())
 			chosen.model.jobs[chosen.i].state = jobInFlight
 			trial.noteStart(chosen.key(), now)
 		} else if s.Action == op.ActionTooLate {
@@ -86,7 +93,6 @@ func (q *queueWatch) opProposed(n *simNode, o *op.Op, now op.LogMillis) {
 			g.choices = newDispatchWatch()
 		}
 	}
-	*v.Work() = meter // this is not the node's work
 }
 
 // lookAheadMax is how many ops may be pending for a leader to count on the acks
@@ -133,10 +139,9 @@ func (g *queueGroup) isPending(s *op.Step) bool {
 }
 
 // judgePending checks that the job of a pending publish overtakes none.
-func (g *queueGroup) judgePending(n *simNode, s *op.Step, now op.LogMillis) {
-	n.w.Coverage.Reach("sim.lease_behind_publish")
-	v := n.process.Machine().View()
-	for _, r := range withoutWithheld(n, g.id, g.knownStartable(v, now)) {
+func (g *queueGroup) judgePending(s *op.Step, startable []jobStart) {
+	g.models[s.Partition].w.Coverage.Reach("sim.lease_behind_publish")
+	for _, r := range startable {
 		r.model.fail(PropertyStarvation, r.i, "it could start, and job %d of partition %d does, which is not published yet", s.Sequence, s.Partition)
 	}
 }

@@ -135,10 +135,13 @@ func (c *jobHistory) opProposed(n *simNode, o *op.Op, _ op.LogMillis) {
 }
 
 func (c *jobHistory) opApplied(n *simNode, h *op.Header, o *op.Op, res *machine.Result) {
-	if !c.applied.isNew(n, h) || res.Code != wire.CodeOK {
-		return
+	if c.applied.isNew(n, h) && res.Code == wire.CodeOK {
+		c.follow(n.w, n.process.Machine().View(), h, o, res)
 	}
-	v := n.process.Machine().View()
+}
+
+// follow must get each accepted op of the log once.
+func (c *jobHistory) follow(w *world, v machine.View, h *op.Header, o *op.Op, res *machine.Result) {
 	if a := &res.Append; a.Present && a.Partition < op.ResultsPartition && v.History(a.Topic).IsOn {
 		t, _ := v.Topic(a.Topic)
 		g, _ := v.DefaultGroup(t.Name)
@@ -159,7 +162,7 @@ func (c *jobHistory) opApplied(n *simNode, h *op.Header, o *op.Op, res *machine.
 	}
 	switch {
 	case o.Kind == op.KindDeal:
-		c.onDeal(n.w, v, o)
+		c.onDeal(w, v, o)
 	case o.Kind == op.KindGroupReset:
 		for _, j := range c.jobs {
 			j.isReset = j.isReset || j.Group == o.Group && j.Partition == o.Partition
@@ -199,6 +202,8 @@ func (c *jobHistory) onDeal(w *world, v machine.View, o *op.Op) {
 			continue
 		}
 		switch d, _ := v.Delivery(o.Group, s.Partition, s.Sequence); {
+		case d.State == machine.DeliveryDead: // by dead_letter_on_receive
+			j.isDying = true
 		case d.Delivery != o.Delivery+op.DeliveryID(i):
 		case s.Action == op.ActionPostpone: // it uses up an id, but no worker gets the job
 			w.Coverage.Reach("sim.history_postponed")
@@ -266,7 +271,10 @@ func (c *jobHistory) judge(w *world) {
 		w.Fail(PropertyHistoryBytes, "the histories have %d bytes, and may have %d", size, most)
 		return
 	}
-	v := w.leader.process.Machine().View()
+	c.compareAll(w, w.leader.process.Machine().View(), events)
+}
+
+func (c *jobHistory) compareAll(w *world, v machine.View, events map[eventPlace][]byte) {
 	for _, j := range c.jobs {
 		if t, _ := v.Topic(j.topic.ID); t.Serial != j.topic.Serial || j.isReset || j.event < v.History(t.ID).First {
 			continue

@@ -341,6 +341,8 @@ func (m *jobModel) agrees(v machine.View, i int, got *machine.JobView) bool {
 	switch {
 	case !slices.Contains(lookupStates[j.state], got.State):
 		return false
+	case got.State == wire.JobForgotten && j.mayForget:
+		return true
 	case got.State == wire.JobForgotten:
 		return j.endedAt == 0 || m.hasGaps && j.end != wire.JobCancelled || m.w.leader.late.leaderTime(v)+v.Downtime()+1 >= j.endedAt+v.KeepFinished(m.group.id)
 	case j.endedIn >= feature.EndReasons && j.end != 0 && j.end != wire.JobDone && (got.Reason != j.reason || got.ReplacedBy != j.replacedBy):

@@ -83,16 +83,19 @@ func (q *queueWatch) opApplied(n *simNode, h *op.Header, o *op.Op, res *machine.
 		q.allowMoved(o, res)
 		q.allowReset(n.process.Machine().View(), o)
 	}
-	if !q.log.isNew(n, h) {
-		return
+	if q.log.isNew(n, h) {
+		q.followOp(n.process.Machine().View(), h, o, res)
 	}
+}
+
+// followOp must get each op of the log once.
+func (q *queueWatch) followOp(v machine.View, h *op.Header, o *op.Op, res *machine.Result) {
 	if res.Code != wire.CodeOK {
 		if g := q.groups[o.Group]; g != nil && o.Kind == op.KindExtend && int(o.Partition) < len(g.models) && q.w.model.ifRolledBack() == "" {
 			g.models[o.Partition].extendRefused(o)
 		}
 		return
 	}
-	v := n.process.Machine().View()
 	if o.Kind == op.KindConfigure {
 		q.addTopic(o, res.TopicID, v.Settings().Version)
 	}

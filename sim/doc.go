@@ -42,6 +42,9 @@
 // follows their ops (check_queue.go, model_job.go), and their history is
 // written from the frames at the nodes (check_receive.go).
 //
+// A plan with the knob machine has no nodes and no clients. Package
+// internal/small drives one state machine under the same models (machine.go).
+//
 // The fault model (model_fault.go) says which faults the node must survive.
 // After a fault beyond it the node may refuse to go on, if it names the damage.
 // A reason to skip a check is a waiver, and every waiver is counted

@@ -78,7 +78,7 @@ func withActorEvents(all map[string]injector) map[string]injector {
 // and every injector a kind of event.
 func checkInjectors(kinds []*plan.Kind, injectors map[string]injector) error {
 	for _, k := range kinds {
-		if injectors[k.Name] == nil {
+		if injectors[k.Name] == nil && k.Name != "act" { // package small takes those
 			return fmt.Errorf("package sim has no injector for the event %s", k.Name)
 		}
 	}

@@ -29,6 +29,7 @@ type jobModel struct {
 	looksUp    bool        // it has had a cancel, a retry, a name or a reset, so lookups are compared
 	hasGaps    bool        // ahead of the group, when that began or was reset
 	resets     int
+	keep       op.LogMillis // keep_finished_ms before the last op
 }
 
 type modelJob struct {
@@ -49,6 +50,7 @@ type modelJob struct {
 	cancelled bool          // while it was in flight
 	end       wire.JobState // of one that was acknowledged, given up or cancelled
 	endedAt   op.LogMillis  // plus downtime; 0 if the log keeps no ends
+	mayForget bool          // its end has been older than keep_finished_ms, which may have risen since
 	result    *modelResult  // of its ack, or nil
 	dropped   bool          // it was settled without an ack
 	successor op.Sequence   // that a retry has made of a dead one
@@ -434,9 +436,11 @@ func (m *jobModel) observe(v machine.View, after *op.Op) {
 			}
 		case jobDying, jobSettled:
 			m.noteReason(v, i)
+			j.mayForget = j.mayForget || j.endedAt != 0 && now+v.Downtime()+1 >= j.endedAt+m.keep
 		default:
 		}
 	}
+	m.keep = v.KeepFinished(m.group.id)
 	m.compareCounts(v, after)
 	if m.looksUp {
 		m.compareLookups(v, after)

@@ -76,6 +76,9 @@ func Run(p *plan.Plan, o Options) *Result {
 		return &Result{Status: BadPlan, Property: PropertyPlan, What: err.Error()}
 	}
 	w := newWorld(p, o)
+	if p.Knob("machine") != 0 {
+		return runMachine(w)
+	}
 	defer w.backups.stop()
 	w.Guard("the simulator", func() {
 		w.runUntil(clock.Instant(p.End), func() bool { return w.Quiesced })

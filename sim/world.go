@@ -110,6 +110,9 @@ func newWorld(p *plan.Plan, o Options) *world {
 	w.audit = audit{w: w, on: p.Knob("audit") != 0, open: map[uint64]question{}}
 
 	w.actors = actor.New(w.Stage, actorWorld{w}, &w.leases, &w.delays, &w.model)
+	if p.Knob("machine") != 0 {
+		return w
+	}
 	w.startNodes()
 	w.actors.Start(actorNodes(w.nodes), w.rand.SubSeed("admin"))
 

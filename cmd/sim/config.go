@@ -27,6 +27,7 @@ type config struct {
 
 	// How.
 	cluster      bool
+	machine      bool
 	from         uint64
 	workers      int
 	trace        bool
@@ -55,6 +56,7 @@ const usage = `Run the broker in a simulated world with faults, and check its pr
   sim -seed 1                        run one seed
   sim --seeds 1..1000 --workers 2    run a range of seeds
   sim --cluster -seed 1              run one seed on three nodes
+  sim --machine --seeds 1..1000      run seeds on the state machine alone
   sim --minutes 10                   run seeds for 10 minutes
   sim farm --minutes 10 --dir DIR    a campaign that can be resumed; see sim farm --help
   sim --replay FILE                  run a scenario, or a plan that failed
@@ -75,6 +77,7 @@ func (c *config) parse(args []string) error {
 	f.Uint64Var(&c.seed, "seed", 0, "run this seed")
 	f.StringVar(&c.seeds, "seeds", "", "run seeds A..B")
 	f.BoolVar(&c.cluster, "cluster", false, "seeds make plans for three nodes")
+	f.BoolVar(&c.machine, "machine", false, "seeds make plans for the state machine alone")
 	f.Uint64Var(&c.from, "from", 1, "with --minutes: the first seed")
 	f.IntVar(&c.workers, "workers", 1, "number of runs in parallel")
 	f.Float64Var(&c.minutes, "minutes", 0, "run seeds for this many minutes; 0.1 is 6 seconds")
@@ -144,6 +147,8 @@ func (c *config) check(oneSeed bool) (err error) {
 		return errors.New("exactly one of these is required: -seed N, --seeds A..B, --minutes M, --replay FILE, --convert FILE, --list-events, --list-planted")
 	}
 	switch {
+	case c.machine && c.cluster:
+		return errors.New("--machine runs no node: leave out --cluster")
 	case oneSeed:
 		c.first, c.last = c.seed, c.seed
 	case c.minutes > 0:

@@ -96,6 +96,9 @@ func (c *config) draw(seed uint64) *plan.Plan {
 	if c.cluster {
 		return plan.DrawCluster(seed)
 	}
+	if c.machine {
+		return plan.DrawMachine(seed)
+	}
 	return plan.Draw(seed)
 }
 
@@ -103,6 +106,9 @@ func (c *config) draw(seed uint64) *plan.Plan {
 func (c *config) seedArgs(seed uint64) string {
 	if c.cluster {
 		return fmt.Sprintf("--cluster -seed %d", seed)
+	}
+	if c.machine {
+		return fmt.Sprintf("--machine -seed %d", seed)
 	}
 	return fmt.Sprintf("-seed %d", seed)
 }

@@ -19,10 +19,13 @@ func (c *config) print(p *plan.Plan, r *sim.Result, took time.Duration) {
 	if p.Title != "" {
 		fmt.Fprintln(c.stdout, p.Title)
 	}
-	fmt.Fprintf(c.stdout, "%s: seed %d: %d events, %d client operations, %d committed messages, %d deliveries, %d faults, %d restarts; "+
-		"%.1f simulated seconds in %.2f s (%.0f per second)\n",
-		verdict(p, r), p.Seed, r.Events, r.Operations, r.Committed, r.Deliveries, r.Faults, r.Restarts,
-		seconds(r), took.Seconds(), seconds(r)/max(took.Seconds(), 1e-9))
+	work := fmt.Sprintf("%d client operations, %d committed messages, %d deliveries, %d faults, %d restarts",
+		r.Operations, r.Committed, r.Deliveries, r.Faults, r.Restarts)
+	if p.Knob("machine") != 0 {
+		work = fmt.Sprintf("%d ops", r.Operations)
+	}
+	fmt.Fprintf(c.stdout, "%s: seed %d: %d events, %s; %.1f simulated seconds in %.2f s (%.0f per second)\n",
+		verdict(p, r), p.Seed, r.Events, work, seconds(r), took.Seconds(), seconds(r)/max(took.Seconds(), 1e-9))
 	if r.Refused != "" {
 		fmt.Fprintf(c.stdout, "the broker refused to run, as required after %s: %s\n", r.Beyond, r.Refused)
 	} else if r.Beyond != "" {
@@ -105,7 +108,11 @@ func (c *config) writePlan(p *plan.Plan, r *sim.Result, ending string) {
 
 // shrinkPlan looks for a smaller plan that breaks the same property.
 func (c *config) shrinkPlan(p *plan.Plan, r *sim.Result) (*plan.Plan, *sim.Result) {
-	small, result, runs := sim.Shrink(p, r, sim.ShrinkRuns)
+	budget := sim.ShrinkRuns
+	if p.Knob("machine") != 0 { // it has an event for each action, and a run is cheap
+		budget *= 10
+	}
+	small, result, runs := sim.Shrink(p, r, budget)
 	fmt.Fprintf(c.stdout, "shrunk from %d events to %d in %d runs\n", len(p.Events), len(small.Events), runs)
 	return small, result
 }

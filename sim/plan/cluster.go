@@ -108,6 +108,12 @@ func drawMixed(seed uint64) *Plan {
 // CheckNodes returns an error if the plan cannot be run with its number of
 // nodes.
 func (p *Plan) CheckNodes() error {
+	isSmall := p.Knob("machine") != 0
+	for i := range p.Events {
+		if e := &p.Events[i]; e.Kind.Name != "queue" && isSmall != (e.Kind.Name == "act") {
+			return fmt.Errorf("%q does not fit: act needs \"knob machine 1\", which allows only act and queue", e.String())
+		}
+	}
 	switch p.Knob("nodes") {
 	case 2:
 		return errors.New("knob nodes must be 1 or 3")

@@ -52,7 +52,7 @@ func (k *Kind) startsClient() bool { return k.param("id") != nil }
 func Kinds() []*Kind { return kinds }
 
 var kinds = slices.Concat(processKinds, diskKinds, clockKinds, networkKinds, clusterKinds, clientKinds, loadKinds, queueKinds, dispatchKinds,
-	jobChangeKinds, scheduleKinds, workflowKinds, operatorKinds, healKinds, scenarioKinds)
+	jobChangeKinds, scheduleKinds, workflowKinds, machineKinds, operatorKinds, healKinds, scenarioKinds)
 
 func kindNamed(list []*Kind, name string) *Kind {
 	if i := slices.IndexFunc(list, func(k *Kind) bool { return k.Name == name }); i >= 0 {

@@ -58,6 +58,7 @@ const (
 // checkpoints files many times.
 var knobs = []*Knob{
 	// The broker's configuration.
+	{flag("machine", 0, "1: the small simulator runs the state machine alone, with the events queue and act"), nil},
 	{Param{Name: "nodes", Unit: Count, Min: 1, Max: 3, Default: 1, What: "1, or 3 for a cluster"}, nil},
 	{Param{Name: "election_timeout", Unit: Time, Min: 100 * millisecond, Max: 3 * second, Default: 3 * second,
 		What: "how long a follower waits for a silent leader; random plans also have the broker's 700 ms"}, nil},

@@ -37,7 +37,7 @@ func Parse(text string) (*Plan, error) {
 			return nil, fmt.Errorf("%w: line %d: %w", ErrPlan, i+1, err)
 		}
 	}
-	if len(p.Topics) == 0 || p.End <= 0 {
+	if len(p.Topics) == 0 && p.Knob("machine") == 0 || p.End <= 0 {
 		return nil, fmt.Errorf("%w: it needs a topic and an end", ErrPlan)
 	}
 	p.sort()

@@ -10,6 +10,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
 	"github.com/mortarmq/mortarmq/sim/internal/waiver"
 	"github.com/mortarmq/mortarmq/sim/plan"
@@ -147,6 +148,19 @@ func (w *Actors) Start(nodes []Node, seed uint64) {
 	w.nodes = nodes
 	w.admin = newAdmin(w, seed)
 	w.others = append(w.others, w.admin)
+}
+
+// ModelledQueues replaces Start in a run without nodes. It returns the queues
+// that the models expect: those of the plan, or else those of workflows.
+func (w *Actors) ModelledQueues() (queues []*op.Configuration) {
+	if len(w.Queues) == 0 {
+		w.workflowOperator.ready = true
+		return []*op.Configuration{workflowQueue(0), workflowQueue(1)}
+	}
+	for _, q := range w.Queues {
+		queues = append(queues, configurationOf(q))
+	}
+	return queues
 }
 
 // all returns the actors in the order of their turns.

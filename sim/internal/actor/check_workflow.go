@@ -23,12 +23,13 @@ type workflowWatch struct {
 	lost waiver.Reason // why it no longer follows the log
 	now  op.LogMillis  // with all downtime
 
-	jobs      map[op.Origin]*workflowJob // by their first and their current job
-	open      []*workflowJob             // living, or dead with a dead letter; oldest first
-	ended     []*workflowJob             // with steps, less than workflowKeep ago
-	runs      map[uint64]*workflowJob    // by the deliveries that have made a request
-	signalled map[string]bool            // the values of all accepted signals
-	saved     [][]byte                   // the last values of steps
+	jobs      map[op.Origin]*workflowJob    // by their first and their current job
+	open      []*workflowJob                // living, or dead with a dead letter; oldest first
+	ended     []*workflowJob                // with steps, less than workflowKeep ago
+	runs      map[uint64]*workflowJob       // by the deliveries that have made a request
+	resetIDs  map[op.Origin][]droppedSignal // of jobs that were reset
+	signalled map[string]bool               // the values of all accepted signals
+	saved     [][]byte                      // the last values of steps
 
 	expected    expectedChange
 	asked       map[askedChange]bool
@@ -139,7 +140,7 @@ func newWorkflowWatch(w *Actors) workflowWatch {
 	return workflowWatch{
 		w: w, jobs: map[op.Origin]*workflowJob{}, runs: map[uint64]*workflowJob{}, signalled: map[string]bool{},
 		asked: map[askedChange]bool{}, sentSignals: map[string]*api.Signal{}, signalIDs: map[uint64]string{},
-		versions: map[op.ReceiveID]string{},
+		versions: map[op.ReceiveID]string{}, resetIDs: map[op.Origin][]droppedSignal{},
 	}
 }
 
@@ -255,6 +256,9 @@ func (m *workflowWatch) follow(v machine.View, o *op.Op, c *op.WorkflowChange, r
 		}
 	}
 
+	if c.Action == op.WorkflowHook { // it names a job that has ended
+		return
+	}
 	switch j := m.job(v, c.Job); {
 	case j == nil:
 	case c.Action == op.WorkflowSignal:
@@ -286,6 +290,7 @@ func (m *workflowWatch) forget(v machine.View, o *op.Op) {
 			continue
 		}
 		delete(m.jobs, at)
+		m.resetIDs[at] = append(m.resetIDs[at], j.dropped...)
 		j.loseState()
 		j.cutOff = j.cutOff || !cancelsWholeTrees(v)
 		if j.canGoOn() {

@@ -57,6 +57,9 @@ func (m *workflowWatch) signal(v machine.View, j *workflowJob, c *op.WorkflowCha
 	isRepeat := slices.ContainsFunc(j.signals, repeats) || slices.ContainsFunc(j.dropped, func(s droppedSignal) bool {
 		return repeats(s.workflowSignal) && (m.now < s.at+signalIDMillis || res.Deduplicated)
 	})
+	if res.Deduplicated && !isRepeat { // an id may outlast a reset, as that of a message does
+		isRepeat = slices.ContainsFunc(m.resetIDs[j.first], func(s droppedSignal) bool { return repeats(s.workflowSignal) })
+	}
 	if m.judges(PropertySignalOnce, "a signal is stored once") && isRepeat != res.Deduplicated {
 		m.fail(PropertySignalOnce, j, "the signal %q is a repeat: %t; it is dropped: %t", c.Value, isRepeat, res.Deduplicated)
 	}

@@ -235,11 +235,7 @@ func (k *workflowOperator) send() {
 	}
 	for i, queue := range workflowQueues {
 		if _, ok := v.GroupByName([]byte(wire.DefaultGroupName(queue))); !ok {
-			c := &op.Configuration{Topic: queue, Create: true, Queue: true, Partitions: uint16(1 + i)}
-			c.Settings = c.Settings.With(op.SettingGroupIdle, 0).With(op.SettingAttempts, workflowAttempts).With(op.SettingRetentionSettled, 0).
-				With(op.SettingBackoffBase, workflowBackoffMillis).With(op.SettingBackoffMax, workflowBackoffMaxMillis).
-				With(op.SettingLease, uint64(workflowLease.Millis())).With(op.SettingKeepFinished, uint64(workflowKeep.Millis()))
-			k.ask(n, inspect.Query{Kind: inspect.QueryConfigure, Topic: queue, Configuration: c})
+			k.ask(n, inspect.Query{Kind: inspect.QueryConfigure, Topic: queue, Configuration: workflowQueue(i)})
 			return
 		}
 	}
@@ -247,6 +243,14 @@ func (k *workflowOperator) send() {
 	if len(k.changes) > 0 {
 		k.ask(n, k.changes[0])
 	}
+}
+
+func workflowQueue(i int) *op.Configuration {
+	c := &op.Configuration{Topic: workflowQueues[i], Create: true, Queue: true, Partitions: uint16(1 + i)}
+	c.Settings = c.Settings.With(op.SettingGroupIdle, 0).With(op.SettingAttempts, workflowAttempts).With(op.SettingRetentionSettled, 0).
+		With(op.SettingBackoffBase, workflowBackoffMillis).With(op.SettingBackoffMax, workflowBackoffMaxMillis).
+		With(op.SettingLease, uint64(workflowLease.Millis())).With(op.SettingKeepFinished, uint64(workflowKeep.Millis()))
+	return c
 }
 
 func (k *workflowOperator) ask(n Node, q inspect.Query) {

@@ -53,6 +53,9 @@ type Stage struct {
 	// longer follow it then.
 	QueuesLost bool
 
+	// Inapplicable is a property of a layer that the run lacks, or "".
+	Inapplicable string
+
 	Findings []checker.Finding
 	Noted    []checker.Finding // see Note
 
@@ -134,7 +137,7 @@ func FormatInstant(t clock.Instant) string {
 
 // Fail ends the run: a property broke.
 func (s *Stage) Fail(property, format string, args ...any) {
-	if s.Stopped {
+	if s.Stopped || property == s.Inapplicable {
 		return
 	}
 	what := fmt.Sprintf(format, args...)
@@ -148,7 +151,7 @@ func (s *Stage) Fail(property, format string, args ...any) {
 // after all other findings, so the run shows which other checks see the same
 // mistake. Only the first finding of each property is kept.
 func (s *Stage) Note(property, format string, args ...any) {
-	if !slices.ContainsFunc(s.Noted, func(f checker.Finding) bool { return f.Property == property }) {
+	if property != s.Inapplicable && !slices.ContainsFunc(s.Noted, func(f checker.Finding) bool { return f.Property == property }) {
 		what := fmt.Sprintf(format, args...)
 		s.Trace("FINDING %s: %s", property, what)
 		s.Noted = append(s.Noted, checker.Finding{Property: property, At: checker.Time(s.Now), What: what})

@@ -1,0 +1,403 @@
+package small
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/internal/joboption"
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/sim/internal/actor"
+	"github.com/mortarmq/mortarmq/sim/internal/stage"
+	"github.com/mortarmq/mortarmq/sim/prng"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+const (
+	leaseMillis = 1000
+	monthMillis = 30 * 24 * 60 * 60 * 1000
+)
+
+func oneOf[T any](r *prng.Rand, values ...T) T { return values[r.Intn(len(values))] }
+
+// millis draws from the same few spans as a plan's gaps, so that deadlines tie.
+func (l *Leader) millis() uint64 {
+	return oneOf[uint64](l.rand, 1, 1, 50, 50, 100, 1000, 1000, 3_600_000, 2*monthMillis)
+}
+
+func (l *Leader) name() []byte { return []byte(oneOf(l.rand, "a", "a", "b", "ab")) }
+
+func (l *Leader) has(version uint8) bool { return l.view.Settings().Version >= version }
+
+func (l *Leader) hasWorkflows() bool { return len(l.Queues) == 0 }
+
+// uses draws whether an action has an option. Each plan has its own share for
+// each option, which is often 0.
+func (l *Leader) uses(option string) bool {
+	return l.rand.Bool([]int{0, 0, 200, 700}[prng.Mix(l.Plan.Seed, stage.SumText(option))%4])
+}
+
+// Play takes the actions of the plan.
+func (l *Leader) Play() {
+	l.elect(cmp.Or(uint8(l.Plan.Knob("format_version")), format.Newest))
+	l.setTerms()
+	for _, q := range l.queues {
+		l.apply(q.Op())
+	}
+	last := clock.Duration(0)
+	for _, e := range l.Plan.Events {
+		if e.Kind.Name != "act" || l.Stopped {
+			continue
+		}
+		l.Now, last = l.Now.Add(e.At-last), e.At // an await may have skipped time
+		l.RecordOf("event ", e.Word("do"), e.Seed)
+		l.rand = prng.New(e.Seed)
+		if rival := e.Word("rival"); rival != "" {
+			l.rival = func() { l.act(rival) }
+		}
+		l.act(e.Word("do"))
+		l.rival, l.inRival = nil, false
+	}
+}
+
+func (l *Leader) act(do string) {
+	r := l.rand
+	queue := oneOf(r, l.queues...)
+	g, _ := l.view.DefaultGroup(queue.Topic)
+	p := op.PartitionID(r.Intn(int(g.Partitions)))
+	seq := op.Sequence(r.Range(1, int64(l.view.LastSeq(g.Topic, p))+1))
+	switch do {
+	case "publish":
+		l.publish(g)
+	case "dispatch":
+		l.dispatch(g, oneOf(r, 1, 3, 20))
+	case "expire":
+		if r.Bool(200) {
+			l.skipTo(l.now() + leaseMillis + 1)
+		}
+		l.expire()
+	case "bury":
+		l.bury()
+	case "sweep":
+		l.sweep()
+	case "await":
+		l.skipTo(l.nextDeadline() - oneOf[op.LogMillis](r, 0, 0, 1))
+	case "elect":
+		l.elect(l.view.Settings().Version)
+		l.apply(op.Op{Kind: op.KindDowntime, DelayMillis: uint32(min(l.millis(), monthMillis))})
+	case "upgrade":
+		l.elect(format.Newest)
+	case "terms":
+		l.setTerms()
+	case "set":
+		l.set(g)
+	case "trim":
+		l.trim(oneOf(r, g.Topic, g.Topic.Twin()), oneOf(r, p, p, op.StepsPartition, op.ResultsPartition, op.HistoryPartition), seq)
+	case "purge":
+		l.apply(op.Op{Kind: op.KindDrop, Cause: op.CauseSelected, Topic: g.Topic, Group: g.ID, Partition: p, Sequence: seq - 1})
+	case "purge_dead":
+		l.apply(op.Op{Kind: op.KindPurge, Cause: oneOf(r, 0, op.CauseSelected), Topic: g.Topic.Twin(), Partition: p, Sequence: 1 + seq/4})
+	case "reset":
+		l.apply(op.Op{Kind: op.KindGroupReset, Group: g.ID, Partition: p, Sequence: seq})
+	case "delete":
+		if l.hasWorkflows() { // the model of plain queues follows no deletion
+			l.apply(op.Op{Kind: op.KindTopicDelete, Name: []byte(queue.Topic)})
+			l.jobs = slices.DeleteFunc(l.jobs, func(j *job) bool { return j.Group == g.ID })
+			l.apply(queue.Op())
+		}
+	case "cancel":
+		l.changeJob(op.KindCancel, l.pick(func(j *job) bool { return !l.hasEnded(j) || l.isDead(j) }))
+	case "retry":
+		l.changeJob(op.KindRetry, l.pick(func(j *job) bool { return l.lookUp(j).Due != 0 }))
+	case "redrive":
+		l.redrive(l.pick(l.isDead))
+	case "signal", "skip_failed", "forget", "proceed", "wake":
+		l.operate(changes[do])
+	default:
+		l.work(g, do)
+	}
+}
+
+func (l *Leader) elect(version uint8) {
+	l.rival = nil // it would belong to the last epoch
+	l.header.Epoch++
+	l.apply(op.Op{Kind: op.KindEpochStart, Settings: op.Settings{Version: version, SegmentMaxBytes: 1 << 20}})
+}
+
+func (l *Leader) setTerms() {
+	terms := l.view.HistoryTerms()
+	terms.WallOffset, terms.SegmentBytes = int64(l.wall())-int64(l.now()), 4096
+	terms.IsDefault, terms.LacksRoom = l.rand.Bool(700), l.rand.Bool(100)
+	if l.has(feature.HistorySteps) {
+		terms.DefaultMillis, terms.KeepsSteps, terms.StepBytes = l.millis(), l.rand.Bool(500), oneOf[uint64](l.rand, 500, 1<<20)
+	}
+	if l.has(feature.History) {
+		l.apply(op.Op{Kind: op.KindHistory, History: terms.Append(nil)})
+	}
+}
+
+// settings are those that change. Queues of workflows change the first four.
+var settings = []op.Setting{
+	op.SettingKeepFinished, op.SettingHistory, op.SettingHistorySteps, op.SettingFair,
+	op.SettingPaused, op.SettingMaxRunning, op.SettingMaxRunningPerKey, op.SettingMaxRate, op.SettingMaxRatePerKey, op.SettingMaxBurst,
+	op.SettingMaxUnsettled, op.SettingRetryJitter, op.SettingDelayHoldsKey, op.SettingDeadLetterOnReceive, op.SettingKeyRunFailsTogether,
+	op.SettingRetryKeepsName, op.SettingReplaceKeepsDue,
+}
+
+func (l *Leader) set(g machine.GroupView) {
+	s := oneOf(l.rand, settings...)
+	if l.hasWorkflows() {
+		s = oneOf(l.rand, settings[:4]...)
+	}
+	info, value := s.Info(), uint64(l.rand.Range(1, 4))
+	switch info.Unit {
+	case op.UnitMillis:
+		value = l.millis()
+	case op.UnitRate:
+		value *= oneOf[uint64](l.rand, 1, 3600, 36_000)
+	default:
+	}
+	value = min(max(value, info.Min), info.Max)
+	if !info.OfGroups || l.rand.Bool(700) {
+		g.ID = 0
+	}
+	if l.rand.Bool(250) || s == op.SettingPaused && l.rand.Bool(600) {
+		value = op.Unset
+	}
+	if l.has(info.Since) {
+		l.apply(op.NewSet(g.Topic, g.ID, op.Overrides("").With(s, value)))
+	}
+}
+
+func (l *Leader) trim(t op.TopicID, p op.PartitionID, to op.Sequence) {
+	if last := l.view.LastSeq(t, p); last >= l.view.FirstSeq(t, p) {
+		l.apply(op.Op{Kind: op.KindTrim, Topic: t, Partition: p, Sequence: min(to, last)})
+	}
+}
+
+// newJob draws a publish without a name, and tells the models its options.
+func (l *Leader) newJob(g machine.GroupView) op.Op {
+	r, own := l.rand, stage.JobOptions{Task: "task"}
+	o := op.Op{Kind: op.KindPublish, Topic: g.Topic, Partition: op.PartitionID(r.Intn(int(g.Partitions))), Timestamp: l.wall()}
+	o.Value, o.Unindexed = fmt.Append(nil, r.Uint64()), l.uses("unindexed")
+	if l.uses("keys") {
+		o.Flags, o.Key = op.FlagKey, l.name()
+		o.Partition = op.PartitionID(wire.Partition(o.Key, g.Partitions))
+	}
+	if l.uses("priorities") {
+		o.Priority = wire.Priority(r.Range(-2, 2))
+	}
+	if l.uses("expires") {
+		own.ExpiresMillis = int64(l.millis())
+	}
+	if l.uses("retries") && !l.hasWorkflows() {
+		own.HasAttempts, own.Attempts = r.Bool(500), r.Range(0, 3)
+		own.HasAttempts = own.HasAttempts || own.Attempts > 0
+		own.BackoffMillis, own.BackoffMaxMillis = oneOf[int64](r, 0, 50, 3_600_000), oneOf[int64](r, 0, 100)
+	}
+	o.Headers = own.Headers()
+	for _, hook := range []*joboption.Option{joboption.OnDead, joboption.OnCancel} {
+		if l.hasWorkflows() && l.has(hook.Since) && l.uses(hook.Name) {
+			o.Headers = wire.AppendHeader(o.Headers, string(rune(hook.Tag)), "hook?queue="+oneOf(r, l.queues...).Topic)
+		}
+	}
+	if l.uses("delays") {
+		delay := l.millis()
+		if delay > uint64(wire.MaxPubDelayMillis) {
+			o.LongDelayMillis = delay
+		} else {
+			o.Flags, o.DelayMillis = o.Flags|op.FlagDelay, uint32(delay)
+		}
+		o.Headers = joboption.AppendDue(o.Headers, l.wall()+delay)
+	}
+	l.Jobs[stage.Identity(o.Key, o.Value)] = stage.Job{Priority: o.Priority, Options: own}
+	return o
+}
+
+func (l *Leader) publish(g machine.GroupView) {
+	o := l.newJob(g)
+	switch {
+	case !l.uses("names"):
+	case !l.hasWorkflows():
+		o.Name, o.Replace = l.name(), l.uses("replace")
+	case l.has(joboption.IfRunning.Since):
+		o.Name = l.name()
+		o.Headers = wire.AppendHeader(o.Headers, string(rune(joboption.IfRunning.Tag)), oneOf(l.rand, joboption.Join, joboption.Cancel))
+	}
+	if len(o.Name) == 0 && l.uses("ids") {
+		o.Flags |= op.FlagID
+		o.ID, o.WindowMillis = op.MessageID{byte(g.Topic), byte(l.rand.Intn(4))}, oneOf[uint32](l.rand, 0, 50, 1000)
+	}
+	l.apply(o)
+}
+
+// pick draws a job that suits, now and then any job, or returns nil. The job
+// with the highest hash wins, so it stays the choice when the shrinker removes
+// others.
+func (l *Leader) pick(suits func(*job) bool) (best *job) {
+	salt, takesAny := l.rand.Uint64(), l.rand.Bool(60)
+	for _, j := range l.jobs {
+		if (best == nil || prng.Mix(salt, j.tag) > prng.Mix(salt, best.tag)) && (takesAny || suits(j)) {
+			best = j
+		}
+	}
+	return best
+}
+
+func (l *Leader) hasEnded(j *job) bool { return l.view.Settled(j.Group, j.Partition, j.Sequence) }
+
+func (l *Leader) isDead(j *job) bool { return l.lookUp(j).LetterLive }
+
+func (l *Leader) changeJob(kind op.Kind, j *job) {
+	if j == nil {
+		return
+	}
+	o := op.NewJobsOp(kind, j.topic, j.Group, j.Partition, wire.JobAny)
+	switch {
+	case kind == op.KindRetry:
+		o.Cause = uint8(oneOf(l.rand, wire.JobDelayed, wire.JobRetrying))
+	case !l.hasWorkflows() && !l.Quiesced:
+		o.Cause = uint8(oneOf(l.rand, wire.JobAny, wire.JobAny, wire.JobDelayed, wire.JobReady, wire.JobRunning))
+	}
+	o.AppendJob(j.Sequence)
+	l.apply(o)
+}
+
+func (l *Leader) redrive(j *job) {
+	if j == nil || !j.letter.Present {
+		return
+	}
+	o := j.record
+	o.Kind, o.Cause, o.Origin, o.Timestamp = op.KindRedrive, op.CauseSelected, j.Origin, l.wall()
+	o.Topic, o.Partition, o.Sequence = j.letter.Topic, j.letter.Partition, j.letter.Sequence
+	if !o.Topic.IsTwin() {
+		o.Kind, o.Cause, o.Group = op.KindMove, 0, l.view.Readers(o.Topic)[0]
+		o.Flags, o.Target, o.TargetPartition = o.Flags|op.FlagTarget, j.topic, j.Partition
+	}
+	l.apply(o)
+}
+
+// work lets a worker act. Its receipt is mostly good, or has just expired.
+func (l *Leader) work(g machine.GroupView, do string) {
+	r, rival := l.rand, l.rival
+	// A rival starts no job, because a group has one dispatch at a time.
+	if !l.inRival && (l.view.Leases() == 0 || r.Bool(100)) {
+		l.rival = nil
+		if !slices.ContainsFunc(l.jobs, func(j *job) bool { return !l.hasEnded(j) }) {
+			l.publish(g)
+		}
+		l.dispatch(g, 1)
+		l.rival = rival
+	}
+	j := l.pick(func(j *job) bool {
+		view := l.lookUp(j)
+		return view.State == wire.JobRunning || view.Expired && !l.hasEnded(j)
+	})
+	if j == nil {
+		return
+	}
+	o := j.receipt(op.KindNack, j.deliveries[r.Weighted(30, 1)])
+	switch {
+	case o.Delivery == 0:
+	case do == "ack":
+		l.ack(j, o.Delivery)
+	case do == "extend":
+		o.Kind, o.DelayMillis = op.KindExtend, oneOf[uint32](r, 50, 1000, 3_600_000)
+		l.apply(o)
+	case do == "reject" && r.Bool(700):
+		l.deadLetter(j, o.Delivery, op.CauseReject)
+	case do == "reject":
+		o.Reason = op.NackReject
+		l.apply(o)
+	case do == "release":
+		o.Reason = oneOf(r, op.NackRelease, op.NackUnseen, op.NackUnseenUnlessRepeated, op.NackDecline)
+		l.apply(o)
+	case do == "nack":
+		o.Text = oneOf(r, nil, l.name())
+		if !l.hasWorkflows() && l.uses("nack delays") {
+			o.Flags, o.DelayMillis = op.FlagDelay, oneOf[uint32](r, 0, 50, 1000)
+		}
+		l.apply(o)
+	case l.hasWorkflows():
+		l.step(j, op.WorkflowChange{Action: changes[do], Job: j.Origin, Delivery: o.Delivery, Millis: op.NoTimeout})
+	}
+}
+
+func (l *Leader) ack(j *job, delivery op.DeliveryID) {
+	o := j.receipt(op.KindAck, delivery)
+	o.Value, o.Timestamp = oneOf(l.rand, nil, l.name()), l.wall()
+	if t, _ := l.view.Topic(j.topic); !l.hasWorkflows() {
+		o.Value = l.Queue(t.Name).Result(uint16(j.Partition), uint64(j.Sequence))
+	}
+	o.HasResult = o.Value != nil
+	l.apply(o)
+}
+
+// Drain lifts all limits and lets workers finish every job. It cancels only
+// the jobs that wait without a deadline.
+func (l *Leader) Drain() {
+	l.Quiesced = true
+	unset := op.Overrides("").With(op.SettingPaused, op.Unset).With(op.SettingMaxRate, op.Unset).With(op.SettingMaxRatePerKey, op.Unset)
+	for g, ok := l.view.NextGroup(0); ok; g, ok = l.view.NextGroup(g.ID) {
+		l.apply(op.NewSet(g.Topic, 0, unset))
+		l.apply(op.NewSet(g.Topic, g.ID, unset))
+	}
+	l.finishJobs()
+}
+
+func (l *Leader) finishJobs() {
+	const roundsMax = 1000
+	for round := 0; !l.Stopped; round++ {
+		before := l.header.Number
+		l.bury()
+		l.sweep()
+		for g, ok := l.view.NextGroup(0); ok; g, ok = l.view.NextGroup(g.ID) {
+			l.dispatch(g, op.DealMax/2)
+		}
+		isIdle := l.header.Number == before
+		var living *job
+		for _, j := range l.jobs {
+			switch view := l.lookUp(j); {
+			case view.State == wire.JobRunning:
+				l.ack(j, j.deliveries[0])
+			case view.State == wire.JobSuspended && view.Due == 0 && isIdle:
+				l.changeJob(op.KindCancel, j)
+			case !l.hasEnded(j):
+				living = j
+			}
+		}
+		switch {
+		case round == roundsMax:
+			l.Fail(actor.PropertyWakeUp, "workers take every job, and the work does not end: %+v", cmp.Or(living, &job{}).Origin)
+		case l.header.Number != before:
+		case living == nil:
+			return
+		default:
+			l.skipTo(l.nextDeadline())
+		}
+	}
+}
+
+// Retire purges the dead letters, and lets every time of retention pass.
+func (l *Leader) Retire() {
+	for range 5 { // sweeps free some state in stages
+		l.skipTo(l.now() + 3*monthMillis)
+		for g, ok := l.view.NextGroup(0); ok; g, ok = l.view.NextGroup(g.ID) {
+			for p := range op.PartitionID(g.Partitions) {
+				l.apply(op.Op{Kind: op.KindPurge, Topic: g.Topic.Twin(), Partition: p, Sequence: l.view.LastSeq(g.Topic.Twin(), p)})
+			}
+			for _, p := range []op.PartitionID{0, 1, 2, op.ResultsPartition, op.StepsPartition, op.HistoryPartition} {
+				l.trim(g.Topic, p, l.view.LastSeq(g.Topic, p))
+			}
+		}
+		l.finishJobs()
+		runs, _ := l.view.Ends()
+		for range min(runs, 4+runs/4) { // each op sweeps a few
+			l.apply(op.Op{Kind: op.KindTick})
+		}
+	}
+}

@@ -1,0 +1,324 @@
+// Package small drives the state machine alone, without disk, network or
+// sessions. It turns each action of a plan into the ops that a leader would
+// propose, and applies them at once. Package sim lets its models judge them.
+package small
+
+import (
+	"cmp"
+	"encoding/binary"
+	"math"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/joboption"
+	"github.com/mortarmq/mortarmq/internal/workflow/action"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/sim/internal/actor"
+	"github.com/mortarmq/mortarmq/sim/internal/stage"
+	"github.com/mortarmq/mortarmq/sim/prng"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+const never op.LogMillis = math.MaxInt64
+
+// Models judge what a Leader does.
+type Models interface {
+	// Planned gets each dispatch batch. One without steps has found no job.
+	Planned(deal *op.Op, now op.LogMillis)
+	Applied(*op.Header, *op.Op, *machine.Result)
+}
+
+// Leader stands in for all that surrounds the state machine.
+type Leader struct {
+	*stage.Stage
+	view    machine.View
+	machine *machine.Machine
+	models  Models
+	queues  []*op.Configuration
+
+	rand     *prng.Rand // of the action under way
+	rival    func()     // runs before the next op
+	inRival  bool
+	header   op.Header
+	delivery op.DeliveryID
+	plan     machine.Plan
+	jobs     []*job // of the queues that exist, oldest first
+	byPlace  map[op.Origin]*job
+	// idleUntil has the timers of the groups that have no job to start. An op
+	// removes a group if a node would wake it for that op.
+	idleUntil map[op.GroupID]op.LogMillis
+}
+
+// job is a stored record, and what its workers have.
+type job struct {
+	op.Origin
+	topic      op.TopicID
+	tag        uint64 // random, see pick
+	record     op.Op
+	source     *job // of a dead letter in a queue
+	letter     machine.Append
+	deliveries [2]op.DeliveryID // the last one first
+}
+
+// New returns the leader of an empty machine.
+func New(s *stage.Stage, m *machine.Machine, models Models, queues []*op.Configuration) *Leader {
+	return &Leader{Stage: s, view: m.View(), machine: m, models: models, queues: queues, rand: prng.New(s.Plan.Seed),
+		byPlace: map[op.Origin]*job{}, idleUntil: map[op.GroupID]op.LogMillis{}}
+}
+
+func (l *Leader) now() op.LogMillis { return 1 + op.LogMillis(clock.Duration(l.Now).Millis()) }
+
+func (l *Leader) wall() uint64 { return uint64(l.TrueWall()) + uint64(l.view.Downtime()) }
+
+func (l *Leader) skipTo(t op.LogMillis) {
+	l.Now = max(l.Now, clock.Instant(clock.Duration(t-1)*clock.Millisecond))
+}
+
+// apply commits an op in an entry of its own.
+func (l *Leader) apply(proposed op.Op) (res machine.Result) {
+	if rival := l.rival; rival != nil {
+		l.rival, l.inRival = nil, true
+		rival()
+	}
+	var o op.Op
+	if _, err := o.Decode(proposed.Append(nil)); err != nil {
+		panic("an op does not decode: " + proposed.Kind.String())
+	}
+	l.header.Number++
+	l.header.LogTime = l.now()
+	l.machine.Apply(&l.header, &o, &res)
+
+	if a := res.Append; a.Present && a.Partition < op.ResultsPartition && !a.Topic.IsTwin() {
+		j := &job{Origin: op.Origin{Group: l.view.Readers(a.Topic)[0], Partition: a.Partition, Sequence: a.Sequence}, topic: a.Topic, tag: l.rand.Uint64()}
+		j.record = op.Op{Flags: o.Flags & op.FlagKey, Key: o.Key, Value: o.Value, Headers: o.Headers, Priority: o.Priority, Timestamp: a.Timestamp}
+		l.jobs, l.byPlace[j.Origin] = append(l.jobs, j), j
+		delete(l.idleUntil, j.Group)
+	}
+	delete(l.idleUntil, o.Group)
+	for _, affected := range l.view.Affected() {
+		delete(l.idleUntil, affected.Job.Group)
+	}
+	if res.Workflow.Suspended || res.Cancelled {
+		delete(l.idleUntil, o.WorkflowChange().Job.Group)
+	}
+	if o.Kind.Metadata() {
+		clear(l.idleUntil)
+	}
+	l.models.Applied(&l.header, &o, &res)
+	return res
+}
+
+// change applies a workflow's change, with the publish of a job if o is one.
+func (l *Leader) change(c op.WorkflowChange, o op.Op) machine.Result {
+	c.Timestamp, c.Cluster = l.wall(), wire.ClusterTag(l.ClusterID)
+	o.Kind, o.Workflow = cmp.Or(o.Kind, op.KindWorkflow), c.Append(nil)
+	return l.apply(o)
+}
+
+// dispatch gives up to most jobs of a group to one receive.
+func (l *Leader) dispatch(g machine.GroupView, most int) {
+	for more := true; more && !l.Stopped; {
+		deal := op.Op{Kind: op.KindDeal, Group: g.ID, Timestamp: l.wall()}
+		l.addIndexSteps(g, &deal)
+		leases := 0
+		if deal.Steps() == 0 {
+			leases = l.addStarts(g, &deal, most)
+		}
+		deal.Delivery = l.delivery + 1
+		l.delivery += op.DeliveryID(deal.Steps())
+		l.models.Planned(&deal, l.now())
+		if deal.Steps() == 0 {
+			at, _ := l.plan.Wake()
+			l.idleUntil[g.ID] = min(at, never)
+			return
+		}
+		if until := l.idleUntil[g.ID]; leases > 0 && l.now() < until {
+			l.Fail(actor.PropertyWakeUp, "%s can start %+v at %d, and nothing wakes it before %d", g.Name, deal.Step(0), l.now(), until)
+		}
+		hadRival := l.rival != nil
+		if res := l.apply(deal); res.Count == 0 && !res.Dead && !hadRival {
+			l.Fail(actor.PropertyWakeUp, "%s plans %+v, and that has no effect", g.Name, deal.Step(0))
+		}
+		for i := range deal.Steps() {
+			s := deal.Step(i)
+			if d, _ := l.view.Delivery(g.ID, s.Partition, s.Sequence); d.Delivery == deal.Delivery+op.DeliveryID(i) {
+				j := l.jobAt(g.ID, s.Partition, s.Sequence)
+				j.deliveries = [2]op.DeliveryID{d.Delivery, j.deliveries[0]}
+			}
+		}
+		more = leases == 0
+	}
+}
+
+func (l *Leader) jobAt(g op.GroupID, p op.PartitionID, seq op.Sequence) *job {
+	return l.byPlace[op.Origin{Group: g, Partition: p, Sequence: seq}]
+}
+
+func (l *Leader) addIndexSteps(g machine.GroupView, deal *op.Op) {
+	for p := range op.PartitionID(g.Partitions) {
+		q := l.view.Queue(g.ID, p)
+		if !q.LacksIndex() {
+			continue
+		}
+		if step, ok := q.PlainStep(); ok {
+			deal.AppendStep(step)
+			continue
+		}
+		for seq := range q.Unindexed(false, l.now()) {
+			record := &l.jobAt(g.ID, p, seq).record
+			deal.AppendStep(q.IndexStep(seq, record.Key, record.Priority))
+		}
+	}
+}
+
+func (l *Leader) addStarts(g machine.GroupView, deal *op.Op, most int) (leases int) {
+	for !l.plan.Begin(l.view, g.ID, l.now(), false) { // each call does a bounded part
+	}
+	receive := op.ReceiveID(l.rand.Uint64())
+	next, ok := l.plan.Next()
+	for ok && leases < most {
+		q, record := l.view.Queue(g.ID, next.Partition), &l.jobAt(g.ID, next.Partition, next.Sequence).record
+		delayed, _ := l.view.NotDue(g.Topic, next.Partition, next.Sequence, l.now(), 1)
+		step := op.Step{Partition: next.Partition, Sequence: next.Sequence}
+		ok = false
+		switch {
+		case next.Unreached && delayed > 0, q.IsOnHold(next.Sequence):
+			step.Action = op.ActionDefer
+			l.plan.Pass()
+		case l.isTooLate(g.ID, next):
+			step.Action = op.ActionTooLate
+			l.plan.Pass()
+		default:
+			step.Receive, step.LeaseMillis, step.Retries = receive, leaseMillis, uint64(joboption.RetriesIn(record.Headers))
+			if l.view.KeepsHistory(g.ID) {
+				deal.History = appendStart(deal.History, deal.Steps(), joboption.Task.In(record.Headers))
+			}
+			leases++
+			l.plan.Take()
+			if receive%2 == 0 { // it asks for key runs
+				next, ok = l.plan.NextOfKey()
+			}
+		}
+		deal.AppendStep(step)
+		if !ok || l.isTooLate(g.ID, next) {
+			next, ok = l.plan.Next()
+		}
+	}
+	return leases
+}
+
+func (l *Leader) isTooLate(g op.GroupID, planned machine.PlannedJob) bool {
+	j := l.jobAt(g, planned.Partition, planned.Sequence)
+	latest, expires := joboption.LatestStart(j.record.Headers, j.record.Timestamp)
+	return expires && l.wall() > latest && l.entry(j).Attempts == 0 && j.source == nil
+}
+
+// appendStart encodes a history.Start, which is internal to the node, with a
+// step and a task alone.
+func appendStart(b []byte, step int, task []byte) []byte {
+	b = append(binary.AppendUvarint(b, uint64(step)), 0, 0, 0, byte(len(task)))
+	return append(append(b, task...), 0, 0)
+}
+
+func (l *Leader) entry(j *job) machine.DeliveryView {
+	d, _ := l.view.Delivery(j.Group, j.Partition, j.Sequence)
+	return d
+}
+
+func (l *Leader) lookUp(j *job) machine.JobView {
+	view, _ := l.view.Job(j.Group, j.Partition, j.Sequence, l.now())
+	return view
+}
+
+func (j *job) receipt(kind op.Kind, delivery op.DeliveryID) op.Op {
+	return op.Op{Kind: kind, Group: j.Group, Partition: j.Partition, Sequence: j.Sequence, Delivery: delivery}
+}
+
+func (l *Leader) expire() {
+	for _, j := range l.jobs {
+		if view := l.lookUp(j); view.State == wire.JobRunning && view.Due <= l.now() {
+			l.apply(j.receipt(op.KindExpire, j.deliveries[0]))
+		}
+	}
+}
+
+func (l *Leader) bury() {
+	for _, j := range l.jobs {
+		if d := l.entry(j); d.State == machine.DeliveryDead {
+			l.deadLetter(j, d.Delivery, op.CauseAttempts)
+		}
+	}
+}
+
+func (l *Leader) deadLetter(j *job, delivery op.DeliveryID, cause uint8) {
+	o := j.record
+	o.Kind, o.Cause, o.Delivery = op.KindDeadLetter, cause, delivery
+	o.Topic, o.Group, o.Partition, o.Sequence = j.topic, j.Group, j.Partition, j.Sequence
+	t, _ := l.view.Topic(j.topic)
+	target, hasTarget := l.view.DefaultGroup(t.DeadLetterTopic)
+	if hasTarget {
+		o.Flags |= op.FlagTarget
+		o.Target, o.TargetPartition, o.Timestamp = target.Topic, j.Partition%op.PartitionID(target.Partitions), l.wall()
+		if len(o.Key) > 0 {
+			o.TargetPartition = op.PartitionID(wire.Partition(o.Key, target.Partitions))
+		}
+	}
+	if a := l.apply(o).Append; a.Present {
+		j.letter = a
+		if hasTarget {
+			l.jobAt(target.ID, a.Partition, a.Sequence).source = j
+		}
+	}
+}
+
+// sweep does the work that ends have left, and stores the hooks that are due.
+func (l *Leader) sweep() {
+	l.machine.Sweep()
+	if due, ok := l.view.NextWorkflowSweep(); ok && due <= l.now() {
+		l.change(op.WorkflowChange{Action: op.WorkflowSweep}, op.Op{})
+	}
+	for id, ok := l.view.NextWaitingHook(machine.HookID{}); ok; id, ok = l.view.NextWaitingHook(id) {
+		if h, exists := l.view.Hook(id); exists && h.Phase == machine.HookDue {
+			l.storeHook(h, l.byPlace[h.Ended])
+		}
+	}
+}
+
+func (l *Leader) storeHook(h machine.HookView, j *job) {
+	c, text := action.NewHook(h.Ended, h.On), joboption.OnCancel.In(j.record.Headers)
+	if h.On == wire.JobDead {
+		text = joboption.OnDead.In(j.record.Headers)
+	}
+	if text == nil {
+		l.change(c, op.Op{})
+		return
+	}
+	hook, _ := joboption.ParseHook(string(text))
+	source, _ := l.view.Topic(j.topic)
+	target, _ := l.view.TopicByName([]byte(cmp.Or(hook.Queue, source.Name)))
+	id := l.view.JobID(l.view.JobTag(j.topic, wire.ClusterTag(l.ClusterID)), j.topic, j.Partition, j.Sequence)
+	ended := joboption.Ended{Job: id.String(), Queue: source.Name, State: h.On.String(), Reason: h.Reason.String()}
+	action.SetHookQueue(&c, target.Serial)
+	l.change(c, op.Op{Kind: op.KindPublish, Topic: target.ID, Timestamp: l.wall(), Value: j.record.Value, Headers: hook.Headers(ended, j.record.Headers)})
+}
+
+// nextDeadline returns the next log time at which anything is due, or now.
+func (l *Leader) nextDeadline() op.LogMillis {
+	next := never
+	consider := func(t op.LogMillis) {
+		if t > l.now() {
+			next = min(next, t)
+		}
+	}
+	for _, j := range l.jobs {
+		consider(l.lookUp(j).Due)
+		consider(l.idleUntil[j.Group])
+	}
+	if due, ok := l.view.NextWorkflowSweep(); ok && !l.Quiesced { // dead workflows are swept again and again
+		consider(due)
+	}
+	if next == never {
+		return l.now()
+	}
+	return next
+}

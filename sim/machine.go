@@ -1,0 +1,126 @@
+package sim
+
+import (
+	"bytes"
+	"fmt"
+
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/sim/internal/small"
+	"github.com/mortarmq/mortarmq/sim/internal/stage"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// checkEvery is how many ops share one check of the machine's invariants.
+const checkEvery = 16
+
+// machineRun is a run of the small simulator: a world without nodes, whose
+// models follow one state machine. It implements small.Models.
+type machineRun struct {
+	*world
+	machine *machine.Machine
+	events  map[eventPlace][]byte // of all histories
+}
+
+func runMachine(w *world) *Result {
+	r := &machineRun{world: w, machine: machine.New(), events: map[eventPlace][]byte{}}
+	w.Inapplicable = PropertyAsAsked                   // no session translates a request
+	w.leader = &simNode{w: w, health: &stage.Health{}} // the models ask for its troubles
+	w.checkpoints.started(w.leader)
+	w.jobHistory.started(w.leader)
+
+	v, leader := r.machine.View(), small.New(w.Stage, r.machine, r, w.actors.ModelledQueues())
+	w.Guard("the state machine", func() {
+		leader.Play()
+		w.jobHistory.compareAll(w, v, r.events)
+		leader.Drain()
+		w.jobHistory.compareAll(w, v, r.events)
+		leader.Retire()
+		r.checkEmpty(v)
+	})
+	w.recordReached()
+	w.showHistory()
+	result := w.result()
+	ops, _, _ := v.Applied()
+	result.Operations = uint64(ops)
+	return result
+}
+
+func (r *machineRun) Planned(deal *op.Op, now op.LogMillis) {
+	v, g := r.machine.View(), r.queues.groups[deal.Group]
+	if g == nil {
+		return
+	}
+	g.checkExpiry(deal)
+	g.judgeDeal(g.clone(), v, deal, now, func(jobs []jobStart) []jobStart { return jobs })
+	for _, m := range g.models {
+		if seq := m.ready(now, v.Downtime()); seq != 0 && deal.Steps() == 0 {
+			m.fail(PropertyReceiverWaits, int(seq)-1, "it could start at %d, and is not offered", now)
+		}
+	}
+}
+
+func (r *machineRun) Applied(h *op.Header, o *op.Op, res *machine.Result) {
+	if r.Stopped {
+		return
+	}
+	v := r.machine.View()
+	if r.options.Trace != nil {
+		r.Trace("applies %d: %s: %v %s", h.Number, describeOp(o), res.Code, res.Message)
+	}
+	r.RecordOf("op ", o.Kind.String(), uint64(res.Code), uint64(res.Sequence), uint64(res.Due), res.Count)
+	if res.Code == wire.CodeOK {
+		r.jobHistory.follow(r.world, v, h, o, res)
+	}
+	for _, e := range v.HistoryRecords() {
+		r.events[eventPlace{e.Topic, e.Sequence}] = bytes.Clone(e.Value)
+	}
+	r.queues.followOp(v, h, o, res)
+	r.actors.FollowWorkflows(v, o, res, "")
+	if r.Plan.Knob("variety") != 0 {
+		r.checkpoints.follow(r.world, h, o, res)
+	}
+	if h.Number%checkEvery != 0 {
+		return
+	}
+	if err := r.machine.Check(); err != nil {
+		r.Fail(PropertyInvariant, "%v", err)
+	}
+}
+
+func (r *machineRun) checkEmpty(v machine.View) {
+	runs, ahead := v.Ends()
+	delayed, deferred := v.Delays()
+	ids, _ := v.MessageIDs(0)
+	left := [...]int{runs, ahead, delayed, deferred, ids, v.Leases(), v.Parked(), v.ResultChains(), v.Names().Bytes, int(v.StepBytesInHistory())}
+	if left != [len(left)]int{} || v.Workflows() != (machine.WorkflowCounts{}) {
+		r.Fail(PropertyLeak, "all jobs and retention have ended, and the machine counts %v and %+v", left, v.Workflows())
+	}
+}
+
+// describeOp tells what an action has drawn, since its plan does not.
+func describeOp(o *op.Op) string {
+	text := fmt.Sprintf("%v topic=%d job={%d %d %d} delivery=%d", o.Kind, o.Topic, o.Group, o.Partition, o.Sequence, o.Delivery)
+	switch o.Kind {
+	case op.KindWorkflow:
+		text = "workflow"
+	case op.KindPublish:
+		text += fmt.Sprintf(" key=%s name=%s replace=%t priority=%v delay=%d headers=%q", o.Key, o.Name, o.Replace, o.Priority, o.Delay(), o.Headers)
+	case op.KindDeal:
+		for i := range o.Steps() {
+			text += fmt.Sprintf(" action %d for {%d %d %d}", o.Step(i).Action, o.Group, o.Step(i).Partition, o.Step(i).Sequence)
+		}
+	case op.KindSet:
+		setting, value := o.Changes().At(0)
+		text += fmt.Sprintf(" %v=%s", setting, setting.Format(value))
+	case op.KindCancel, op.KindRetry:
+		text += fmt.Sprintf(" sequence=%d state=%v", o.JobAt(0), o.OnlyState())
+	default:
+		text += fmt.Sprintf(" cause=%d reason=%d millis=%d origin=%v", o.Cause, o.Reason, o.DelayMillis, o.Origin)
+	}
+	if c := o.WorkflowChange(); c.Action != 0 {
+		text += fmt.Sprintf(" %v %s job=%v delivery=%d flags=%x index=%d millis=%d id=%d checked=%t signal=%s value=%q",
+			c.Action, c.Name, c.Job, c.Delivery, c.Flags, c.Index, int64(c.Millis), c.ID, c.Checked, c.Signal, c.Value)
+	}
+	return text
+}
