@@ -175,6 +175,25 @@ a branch that is past its saved calls keeps its status while a sibling replays:
     - expect: done
     - {status: stage, value: packed}
 
+a status is stored again after a failed run has repeated an earlier value:
+  needs: [handles, retries]
+  strict: true
+  check_replay: true
+  tasks:
+    order:
+      attempts: 3
+      do:
+        # The second run acts like one in which the first branch was slow, and was then killed.
+        - {list: [step: bill, {set_status: stage, value: packing}, fail: killed], if: {run: 2}}
+        - together:
+            - list: [{set_status: stage, value: packing}, {set_status: stage, value: packed}]
+            - list: [sleep: 100, step: bill]
+        - {fail: killed, if: {run: 1}}
+  events:
+    - publish: order
+    - expect: done
+    - {status: stage, value: packed}
+
 a checked replay does not repeat the log:
   needs: [history]
   strict: true

@@ -61,9 +61,12 @@ class Statuses:
             return
         if not self._replay.is_replaying:
             doubtful, self._doubtful = self._doubtful, {}
+            # The stored number may belong to another value: after a missed place, or if a slow
+            # branch has repeated an earlier call after its replay. Without the check, branches
+            # need not repeat their values in order.
+            may_differ = self._replay.has_missed_place or (run.is_checked and run.branches.are_many)
             for key, status in doubtful.items():
-                # After a missed place, a value has taken the position of the stored one.
-                if status.version > self._stored[key] or self._replay.has_missed_place:
+                if status.version > self._stored[key] or may_differ:
                     self._unsent.setdefault(key, status)
         for key in list(self._unsent):
             # A running step goes on to its end, even if a failure beside it has ended the run.
