@@ -11,7 +11,7 @@ import sys
 import threading
 import time
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import FIRST_COMPLETED, ThreadPoolExecutor, wait
 from dataclasses import dataclass, field
 from typing import Any, Protocol
 
@@ -32,7 +32,7 @@ class Node:
     number: int
     name: str = ""
     body: list[Node] = field(default_factory=list)
-    #: Of a step, its failures. Of a group, the threads of its pool.
+    #: Of a step, its failures. Of a group, the threads of its pool. Of a contest, its timeout.
     count: int = 0
     is_slow: bool = False
 
@@ -83,10 +83,13 @@ class Drawing:
         weights["status"] = 0 if "catch" in within else 3
         if depth < 2:
             weights |= {"group": 1, "catch": 2, "semaphore": 0 if "semaphore" in within else 4}
+            weights["contest"] = 2
         [kind] = draw.choices(list(weights), list(weights.values()))
         match kind:
             case "group":
                 return self.group(depth, within)
+            case "contest":
+                return self.contest()
             case "semaphore":
                 return self.node(kind, self.sequence(depth + 1, within | {kind}).body)
             case "catch":
@@ -101,6 +104,24 @@ class Drawing:
                 )
         return self.node(kind, count=draw.randint(0, 1))
 
+    def contest(self) -> Node:
+        """Draw a race outside the broker: a step in slow code, against a step or a timer."""
+        draw = self.draw
+
+        def step() -> Node:
+            return self.node("step", is_slow=draw.random() < 0.5)
+
+        def lag() -> list[Node]:
+            return [self.node("slow")] * draw.randint(0, 2)
+
+        rivals = [[*lag(), step(), *lag()]]
+        # A lone rival runs against the timeout of the wait for it. Threads have the real clock,
+        # on which so short a timer ties with anything.
+        timers = [[[self.node("slow"), *lag()]], []] if self.is_async else []
+        rivals += draw.choice([[[step()]], *timers])
+        bodies = [self.node("rival", body) for body in rivals]
+        return self.node("contest", bodies, count=draw.randint(1, 12))
+
     def edit(self, program: Node) -> tuple[str, Node]:
         """Return the kind of an edit, and a copy of the program with it."""
         program, draw = copy.deepcopy(program), self.draw
@@ -111,11 +132,13 @@ class Drawing:
             draw.choice(["rename", "insert", "remove", "swap"]),
             draw.randrange(len(script)),
         )
+        # A contest that has moved behind the place may get another winner.
+        swapped = f"{script[index - 1]} {script[index]}"
         if kind == "rename" and named:
             draw.choice(named).name += "x"
         elif kind == "remove":
             del script[index]
-        elif kind == "swap" and script[-1].kind != "restart":
+        elif kind == "swap" and script[-1].kind != "restart" and "contest" not in swapped:
             script[index - 1], script[index] = script[index], script[index - 1]
         else:
             script.insert(index, self.node(draw.choice(["step", "wait"])))
@@ -127,6 +150,7 @@ class Observer(Protocol):
 
     def may_die(self) -> None: ...
     def has_effect(self, node: Node) -> None: ...
+    def has_winner(self, other_step: str) -> None: ...
     def waits_for(self, name: str, signal: str) -> None: ...
     def has_set_status(self, node: Node) -> None: ...
 
@@ -163,6 +187,34 @@ class Interpreter:
             runs = [(contextvars.copy_context().run, run_now, self.run(n)) for n in node.body]
             for future in [pool.submit(*run) for run in runs]:
                 future.result()
+
+    async def do_contest(self, node: Node) -> None:
+        """Take a step that is named after the winner, while the loser still runs."""
+        # Half a unit avoids ties with slow code, which have no right answer.
+        timeout = (node.count + 0.5) * SLOW_SECONDS if len(node.body) == 1 else None
+        runs = [self.do_list(rival) for rival in node.body]
+        if self.is_async:
+            tasks = [asyncio.create_task(run) for run in runs]
+            try:
+                done, _ = await asyncio.wait(tasks, timeout=timeout, return_when=FIRST_COMPLETED)
+                await self.reward(node, tasks, done)
+                await asyncio.gather(*tasks)
+            finally:
+                for task in tasks:
+                    task.cancel()
+            return
+        with ThreadPoolExecutor() as pool:
+            futures = [pool.submit(contextvars.copy_context().run, run_now, run) for run in runs]
+            await self.reward(node, futures, wait(futures, timeout, FIRST_COMPLETED).done)
+            for future in futures:
+                future.result()
+
+    async def reward(self, node: Node, rivals: list[Any], done: set[Any]) -> None:
+        for rival in done:
+            rival.result()
+        won, lost = f"{node.name}-won", f"{node.name}-lost"
+        name, other = (won, lost) if rivals[0] in done else (lost, won)
+        await self.outcome(self.job.step(name, self.observer.has_winner, other))
 
     async def do_semaphore(self, node: Node) -> None:
         await self.outcome(self.semaphore.acquire())

@@ -59,15 +59,19 @@ class Story:
 
     def begin_run(self, job: mortarmq.Job, round: int) -> Life:
         saved = held_of(job).saved
+        if saved.holds and held_of(job).is_trial:  # a probe has the code of the run that follows
+            return Life(self, job, 0)
         self.runs += 1
         if round != self.round:
             self.round, self.finished = round, set()
+        if self.runs == self.deploy_at and saved.holds >= 3:  # it would come after the probes
+            self.deploy_at += 1
         if self.runs == self.deploy_at:
             self.program = self.new_program
             nodes = {node.name: node.number for node, _ in self.old_program.walk()}
             unseen = {call["name"] for call in saved.place or ()}
             for name, step in saved.steps.items():
-                if step["kind"] == "step" and step["state"] == "done":
+                if step["kind"] == "step" and step["state"] == "done" and name in nodes:
                     self.finished.add(nodes[name])
                 elif step["kind"] not in ("step", "set") and (
                     step["state"] == "waiting" or (name in unseen and not step.get("order"))
@@ -135,6 +139,10 @@ class Life:
             self.story.faults.append(f"{node.name} has run again")
         if skipped := self.story.open_waits:
             self.story.faults.append(f"{node.name} has run before {skipped}")
+
+    def has_winner(self, other_step: str) -> None:
+        if other_step in held_of(self.job).saved.steps:
+            self.story.faults.append(f"a race has another winner, though {other_step} is saved")
 
     def waits_for(self, name: str, signal: str) -> None:
         self.story.open_waits.discard(name)

@@ -9,7 +9,7 @@ import threading
 import time
 import urllib.request
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, wait
 from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import patch
@@ -273,6 +273,65 @@ def test_a_race_keeps_its_winner(app: mortarmq.App, timer: str) -> None:
         for _ in range(8):
             test.drain(raise_errors=False)
         assert (effects, job.info().state) == (["give-up"], "done")
+
+
+@pytest.mark.parametrize("is_async", [True, False])
+def test_timers_win_again_against_steps_that_were_saved_first(
+    app: mortarmq.App, is_async: bool
+) -> None:
+    """Goal: a worker finds the winners of several races, though nothing that is saved has them."""
+    runs, effects = itertools.count(), []
+
+    async def coroutine(job, number: int, lags: bool, seconds: float) -> None:
+        is_decided = asyncio.Event()
+
+        async def ask() -> None:
+            await job.step(f"quote {number}", int)
+            if lags:
+                await is_decided.wait()
+
+        quote = asyncio.create_task(ask())
+        await asyncio.wait([quote], timeout=seconds)
+        name = f"buy {number}" if quote.done() else f"give up {number}"
+        await job.step(name, effects.append, name)
+        is_decided.set()
+        await quote
+
+    def plain(job, number: int, lags: bool, seconds: float) -> None:
+        is_decided = threading.Event()
+
+        def ask() -> None:
+            job.step(f"quote {number}", int)
+            if lags:
+                is_decided.wait()
+
+        with ThreadPoolExecutor() as pool:
+            has_won = wait([pool.submit(ask)], seconds).done
+            name = f"buy {number}" if has_won else f"give up {number}"
+            job.step(name, effects.append, name)
+            is_decided.set()
+
+    def races() -> list[tuple[int, bool, float]]:
+        is_first = next(runs) == 0
+        return [(0, is_first, 0.1), (1, False, 60 if is_first else 0.1), (2, is_first, 0.1)]
+
+    @app.task
+    async def with_tasks() -> None:
+        job = mortarmq.current_async_job()
+        for race in races():
+            await coroutine(job, *race)
+        await job.wait("pause", 0.1)
+
+    @app.task
+    def with_threads() -> None:
+        job = mortarmq.current_job()
+        for race in races():
+            plain(job, *race)
+        job.wait("pause", 0.1)
+
+    with app.worker(), patch.object(HeldJob, "patience", 0.1):
+        (with_tasks if is_async else with_threads).publish().result(60)
+    assert effects == ["give up 0", "buy 1", "give up 2"]
 
 
 def test_a_removed_step_of_a_sequence_is_no_rival(app: mortarmq.App) -> None:

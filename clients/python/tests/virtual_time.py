@@ -19,7 +19,7 @@ import pytest
 from mortarmq._loop import run_now
 from mortarmq._registry import Registry
 from mortarmq._testing import steps
-from mortarmq._workflows import replay, run, waits
+from mortarmq._workflows import replay, run, search, waits, workflow
 
 REQUEST_SECONDS_MAX = 0.002
 
@@ -84,7 +84,7 @@ class Clock(selectors.SelectSelector):
 
         for name, method in ("io", io), ("save", save), ("pause", pause):
             patch.setattr(run.Run, name, method)
-        for module in replay, waits:
+        for module in replay, run, search, waits, workflow:
             patch.setattr(module, "time", SimpleNamespace(monotonic=self.monotonic, time=time.time))
         patch.setattr(steps, "_now", now)
         patch.setattr(Registry, "finish", lambda _, call: clock.finish(call))

@@ -82,7 +82,7 @@ class Trial:
         held = HeldJob(item)
         held.backend, held.saved = self._backend, saved
         held.is_trial = held.checks_replay = True  # also for a task that would not be held
-        held.patience /= 2**saved.holds
+        held.set_offer_patience(HeldJob.patience)
         job = Job(item, held)
         job.bytes = saved.arguments or job.bytes
         return job

@@ -21,6 +21,8 @@ from .timeout import Timeout
 
 CancelReason: TypeAlias = Literal["cancelled", "lease lost", "shutdown", "timeout"]
 
+_DOUBLINGS_MAX = 10
+
 #: The job of the task whose function is running.
 running_task: ContextVar[HeldJob | None] = ContextVar("mortarmq_task", default=None)
 
@@ -42,6 +44,10 @@ class Saved:
     proceed: bool = False
     #: How often in a row it has been held.
     holds: int = 0
+
+    @property
+    def patience_factor(self) -> int:
+        return 1 << min(self.holds, _DOUBLINGS_MAX)
 
 
 class HeldJob:
@@ -130,6 +136,14 @@ class HeldJob:
     def keeps_place(self) -> bool:
         """Whether its broker has format version 8."""
         return "keeps_place" in self.item
+
+    @property
+    def offer_patience(self) -> float:
+        """`patience`, as the holds have doubled it."""
+        return self.patience * self.saved.patience_factor
+
+    def set_offer_patience(self, seconds: float) -> None:
+        self.patience = seconds / self.saved.patience_factor
 
     @property
     def workflow_id(self) -> str:

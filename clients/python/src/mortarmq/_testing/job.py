@@ -279,7 +279,7 @@ class FakeJob(RecordedJob):
         if self._step_began or self._workflow_id != self.id:
             held.item["workflow"] = self._workflow_id
             run_now(load_saved(held))
-            held.patience /= 2**held.saved.holds  # a test is not to get slower and slower
+            held.set_offer_patience(HeldJob.patience)  # a test is not to get slower and slower
         return held
 
     def _succeed(self, job: Job) -> None:

@@ -13,6 +13,7 @@ from .._tasks.definition import Definition
 from .._tasks.middleware import Chain
 from .._values import JSON
 from .._workflows.job import Ending, Job, begin_replay, held_of, workflow_of
+from .._workflows.search import probes
 from .capture import Capture
 from .ended import make_ended, read_end, warn_of_missing_hooks
 from .outcomes import drop_result
@@ -45,13 +46,10 @@ class TaskHandler:
         result = None  # if middleware swallows an error
         with self._middleware.enter(job), Ending(job):
             begin_replay(job)
-            if name := self._task.signature().ended_parameter:
-                arguments = {name: make_ended(job, block_on(read_end(job)), self._tasks)}
-            else:
-                arguments = self._load(job, given)
-            result = self._task.function(**arguments)
-            if inspect.iscoroutine(result):  # a plain decorator hides a coroutine function
-                result = self._finish(result)
+            for probe in probes(job):
+                with probe as copy, Ending(copy):
+                    self._call(copy, given)
+            result = self._call(job, given)
             held_of(job).returned = result
         if request := self._restart_for_signals(job):
             block_on(request)
@@ -63,15 +61,32 @@ class TaskHandler:
         with self._middleware.enter(job):
             async with Ending(job):
                 begin_replay(job)
-                if name := self._task.signature().ended_parameter:
-                    arguments = {name: make_ended(job, await read_end(job), self._tasks)}
-                else:
-                    arguments = self._load(job, given)
-                result = await self._task.function(**arguments)
+                for probe in probes(job):
+                    with probe as copy:
+                        async with Ending(copy):
+                            await self._call_async(copy, given)
+                result = await self._call_async(job, given)
                 held_of(job).returned = result
         if request := self._restart_for_signals(job):
             await request
         return self._dump_result(job, result)
+
+    def _call(self, job: Job, given: JSON) -> object:
+        if name := self._task.signature().ended_parameter:
+            arguments = {name: make_ended(job, block_on(read_end(job)), self._tasks)}
+        else:
+            arguments = self._load(job, given)
+        result = self._task.function(**arguments)
+        if inspect.iscoroutine(result):  # a plain decorator hides a coroutine function
+            return self._finish(result)
+        return result
+
+    async def _call_async(self, job: Job, given: JSON) -> object:
+        if name := self._task.signature().ended_parameter:
+            arguments = {name: make_ended(job, await read_end(job), self._tasks)}
+        else:
+            arguments = self._load(job, given)
+        return await self._task.function(**arguments)
 
     def _begin(self, job: Job) -> JSON:
         held, signature = held_of(job), self._task.signature()

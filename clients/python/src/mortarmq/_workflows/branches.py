@@ -71,7 +71,19 @@ class Branches:
         """Report whether anything but the end of a call could bring a further call."""
         if is_green():  # greenlets cannot be listed
             return True
-        return any(self._is_busy(task, _JOINS) for task in self._tasks()) or any(self._threads())
+        has_busy_task = any(self._is_busy(task, _JOINS) for task in self._tasks())
+        return has_busy_task or self.has_timer() or any(self._threads())
+
+    def has_timer(self) -> bool:
+        """Report whether a timeout may end a wait for other tasks, as in `asyncio.wait`."""
+        loop: Any = asyncio._get_running_loop()
+        if not (loop and self.are_many):
+            return False
+        if not hasattr(loop, "_scheduled"):  # uvloop does not show its timers
+            return True
+        handles = [*loop._scheduled, *loop._ready]  # noqa: SLF001
+        timers = (h for h in handles if isinstance(h, asyncio.TimerHandle) and not h.cancelled())
+        return any(_context_of(timer).get(running_task) is self._job for timer in timers)
 
     def _tasks(self) -> set[asyncio.Task[Any]]:
         known = {each for each in list(self._known) if isinstance(each, asyncio.Task)}
@@ -120,7 +132,7 @@ class Branches:
         return not _waits_in(future, idle) and self._is_busy(awaited, idle)
 
 
-def _context_of(task: asyncio.Task[Any]) -> Context:
+def _context_of(task: asyncio.Task[Any] | asyncio.Handle) -> Context:
     if sys.version_info >= (3, 12):
         return task.get_context()
     # Before that version only the garbage collector is told.

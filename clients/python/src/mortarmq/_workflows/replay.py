@@ -21,9 +21,9 @@ from .detours import Detours
 from .patches import Patches
 from .place import Call, Place
 from .run import Run
+from .timing import Timing, Trace
 from .turns import Tier
 
-_DOUBLINGS_MAX = 10
 # A task that is seen to be busy is worth this much more patience than one that may be absent.
 _BUSY_PATIENCE = 5
 # After one wait in vain, the rest of a replay assumes that the missing calls were removed.
@@ -40,9 +40,6 @@ _CURES = (
     "put each query, clock, random number and loop over a set into a step."
 )
 
-#: The jobs, with their places, for which `_give_up` has found that this code is right.
-_reachable: deque[tuple[object, ...]] = deque(maxlen=4096)
-
 
 class Replay:
     """Knows whether a run is replaying, for the check, the status, the log and patches.
@@ -53,6 +50,10 @@ class Replay:
     3. If it has got there sooner than its steps did at first, it may have won a race that it had
        lost. Then it must also ask for the rivals of those steps.
     """
+
+    #: A search sets these two. Only its probes have a trace.
+    timing = Timing()
+    trace: Trace | None = None
 
     def __init__(self, run: Run, patches: Patches) -> None:
         self._run = run
@@ -67,7 +68,6 @@ class Replay:
         #: Reports whether the run has yet to repeat a call of `set_status`.
         self.owes_status: Callable[[], bool] = bool
         self._verdict = ""  # see `_give_up`
-        self._position = (job.id, saved.restarts, len(saved.steps), *self.place.calls)
         self._asked: set[Call] = set()
         self._missing = set(self.place.calls)
         self._rivals: set[Call] = set()
@@ -76,10 +76,10 @@ class Replay:
         self._came_after: dict[Call, Call | None] = {}
         ordered = (c for c, order in self.place.ended.items() if order and c not in self.place.late)
         self._expected = deque(sorted(ordered, key=self.place.ended.__getitem__))
-        self._returned: set[Call] = set()
+        self._passed: set[Call] = set()  # later calls do not wait for these
         self._last_returned: Call | None = None
         self._moved_at = time.monotonic()
-        self._patience: float = job.patience * 2 ** min(saved.holds, _DOUBLINGS_MAX)
+        self._patience: float = job.offer_patience
         self._gap_patience: float = self._patience
         if self._is_enforced and self.is_replaying:
             job.withheld = deque(maxlen=_WITHHELD_LINES_MAX)
@@ -122,20 +122,19 @@ class Replay:
     async def _wait_for_turn(self, call: Call, branch: object) -> None:
         run, place = self._run, self.place
         order = place.ended.get(call)
-        if order is None:
-            run.turns.enter(branch, Tier.FAILED if place.has_failed(call) else Tier.NEW)
-        elif call in place.late:
-            run.turns.enter(branch, Tier.LATE, order or sys.maxsize, place.time_of(call))
-        else:
-            tier = Tier.ORDERED if order else Tier.UNORDERED
-            run.turns.enter(branch, tier, order, place.time_of(call))
+        self._line_up(call, branch)
+        if self.timing.delayed:
+            self._end_delays(call)
+        if self.trace and not place.has_recorded(call):
+            self.trace.new_calls.append(len(self.trace.racers))
         self._waiting[branch], self._moved_at = call, time.monotonic()
         self._came_after[call] = self._last_returned
         try:
             await self._until_first(branch, self._may_go)
             run.raise_if_ended()
             run.job.raise_if_cancelled()
-            if self._verdict and (order is None or call in place.late):
+            if self.trace and self._verdict and (order is None or call in place.late):
+                self.trace.ended.add(call)
                 raise JobCancelled("the run has diverged")
         except (JobCancelled, asyncio.CancelledError):
             # The wait for other branches must not cost the job an attempt.
@@ -152,8 +151,36 @@ class Replay:
             run.turns.leave(branch)
         else:
             run.turns.enter(branch, Tier.RETURNING)
-            self._returned.add(call)
+            self._note_return(call)
+
+    def _line_up(self, call: Call, branch: object) -> None:
+        turns, place = self._run.turns, self.place
+        order = place.ended.get(call)
+        if order is None:
+            turns.enter(branch, Tier.FAILED if place.has_failed(call) else Tier.NEW)
+        elif call in place.late:
+            turns.enter(branch, Tier.LATE, order or sys.maxsize, place.time_of(call))
+        elif call in self.timing.hurried:
+            turns.enter(branch, Tier.RETURNING)
+        elif call in self.timing.delayed and self._asked.isdisjoint(self.timing.delayed[call]):
+            turns.enter(branch, Tier.DELAYED, order)
+            self._passed.add(call)
+        else:
+            tier = Tier.ORDERED if order else Tier.UNORDERED
+            turns.enter(branch, tier, order, place.time_of(call))
+
+    def _end_delays(self, arrived: Call) -> None:
+        for branch, call in self._waiting.copy().items():
+            if arrived in self.timing.delayed.get(call, ()):
+                self._run.turns.promote(branch, Tier.DELAYED, Tier.ORDERED)
+
+    def _note_return(self, call: Call) -> None:
+        self._passed.add(call)
+        # After a hurried call, the ones that it has overtaken would seem to be long past.
+        if call not in self.timing.hurried:
             self._last_returned = call
+        if self.trace and (self._waiting or self._run.branches.any_may_move()):
+            self.trace.racers.append(call)
 
     def hold_others(self) -> None:
         """Keep the answers of other branches back during a request that a replay leaves out."""
@@ -198,11 +225,13 @@ class Replay:
             return self._may_return(call)
         if tier is Tier.UNORDERED:
             return self._have_paused(self._gap_patience)
+        if tier is Tier.DELAYED:
+            return self._have_stopped()
         return self._has_reached_place(call) and self._may_go(branch)
 
     def _may_return(self, call: Call) -> bool:
         expected, ended, turns = self._expected, self.place.ended, self._run.turns
-        while expected and expected[0] in self._returned:
+        while expected and expected[0] in self._passed:
             expected.popleft()
         if not expected or ended[call] <= ended[expected[0]]:
             # A failure may cancel the other branches, which had reached their waits before it.
@@ -211,8 +240,8 @@ class Replay:
             return self._have_paused(self._pause_before(call))
         if not self._have_stopped():
             return False
-        if (unordered := turns.first_of(Tier.UNORDERED)) is not None:  # the gap may lie behind it
-            turns.enter(unordered, Tier.RETURNING)
+        if passed := turns.first_of(Tier.UNORDERED) or turns.first_of(Tier.DELAYED):
+            turns.enter(passed, Tier.RETURNING)  # the gap may lie behind it
             return False
         while ended[expected[0]] < ended[call]:
             expected.popleft()
@@ -222,10 +251,14 @@ class Replay:
         """Return how long busy branches get before a call returns.
 
         Slow code decides who wins a semaphore, so no one choice suits all programs. Each
-        offer of a held job makes another: none, all they need, what they had, and then any.
+        offer of a held job makes another: none, all they need, what they had, and then
+        none and any in turn.
         """
         holds = self._run.job.saved.holds
-        choice = holds if holds < 3 else random.Random(f"{holds} {call}").randrange(3)
+        if holds < 3:
+            choice = holds
+        else:
+            choice = 0 if holds % 2 else random.Random(f"{holds} {call}").randrange(3)
         if choice < 2:
             return choice * self._gap_patience
         times = [self.place.time_of(each) for each in (self._last_returned, call) if each]
@@ -259,7 +292,7 @@ class Replay:
             problem = f"has come back to its place, {place}, but skips {min(skipped_waits)}"
         else:
             problem = self._describe_renaming(new, skipped_effects)
-        if problem and self._position not in _reachable:
+        if problem and not self.timing.lock_holders.issuperset(waiting):
             self._give_up(problem)
             return False
         self._rivals = set()
@@ -280,17 +313,17 @@ class Replay:
         self._rivals = rivals if waited < spared else set()
         # Nothing cuts this short: the timeout of `asyncio.wait` looks like rest, and a test with
         # its lower `job.patience` would never end.
-        return waited >= min(spared, HeldJob.patience * 2 ** min(job.saved.holds, _DOUBLINGS_MAX))
+        return waited >= min(spared, HeldJob.patience * job.saved.patience_factor)
 
     def _give_up(self, problem: str) -> None:
-        """Hold the job. With threads, first find out whether one only waits for a semaphore.
+        """Hold the job. A probe first finds out whether a thread only waits for a semaphore.
 
         No schedule decides which thread gets that before its first call. So the calls that wait
         are ended, and the other threads get their saved ones. If those ask for everything, the
-        code is right, and the job's next run in this process need not wait for them.
+        code is right, and the run after the probe need not wait for them.
         """
         run = self._run
-        if run.is_awaited() or not run.branches.are_many or run.job.saved.holds < 2:
+        if run.is_awaited() or not run.branches.are_many or not self.trace:
             self.diverge(problem)
         else:
             self._verdict = problem
@@ -298,10 +331,12 @@ class Replay:
 
     def finish(self) -> None:
         """The handler has ended."""
-        if self._verdict:
+        if self.trace:
             place = self.place
-            if self._asked >= {*place.calls, *place.open_waits, *place.effects}:
-                _reachable.append(self._position)
+            recorded = frozenset([*place.calls, *place.open_waits, *place.effects])
+            self.trace.missed = recorded - self._asked
+            self.trace.has_reached_place = self.is_free
+        if self._verdict:
             self.diverge(self._verdict)
 
     def _describe_renaming(self, new: list[Call], skipped: set[Call]) -> str:

@@ -9,6 +9,7 @@ import heapq
 import itertools
 import math
 import threading
+from contextvars import Context
 from typing import NamedTuple
 
 from .._host import unpatched
@@ -21,10 +22,11 @@ class Tier(enum.IntEnum):
     UNRECORDED = 1  # it sets a status, which takes time only outside a replay
     ORDERED = 2  # its call has ended before the place
     UNORDERED = 3  # the same, but the broker has given it no order
-    LATE = 4  # its call has ended, and is the place or came after it
-    NEW = 5  # its call is new, or is still open
-    FAILED = 6  # it has a failure to tell, which comes when all others have gone on
-    LIVE = 7  # it has, or expects, an answer of the broker
+    DELAYED = 4  # its call has ended before the place, and is to lose a race
+    LATE = 5  # its call has ended, and is the place or came after it
+    NEW = 6  # its call is new, or is still open
+    FAILED = 7  # it has a failure to tell, which comes when all others have gone on
+    LIVE = 8  # it has, or expects, an answer of the broker
 
 
 class Rank(NamedTuple):
@@ -52,7 +54,9 @@ class _Bell:
         if isinstance(self._event, threading.Event):
             self._event.wait(seconds)
         else:
-            timer = asyncio.get_running_loop().call_later(seconds, self._event.set)
+            # In the job's context it would look like a timer of the handler.
+            loop = asyncio.get_running_loop()
+            timer = loop.call_later(seconds, self._event.set, context=Context())
             try:
                 await self._event.wait()
             finally:
@@ -78,6 +82,15 @@ class Turns:
             heapq.heappush(self._heap, (rank, branch))
         if self._bells:
             self._wake_first()
+
+    def promote(self, branch: object, old: Tier, new: Tier) -> None:
+        """Move another branch, unless its thread has gone on meanwhile."""
+        with self._lock:
+            rank = self._ranks.get(branch)
+            if rank and rank.tier is old:
+                rank = self._ranks[branch] = rank._replace(tier=new)
+                heapq.heappush(self._heap, (rank, branch))
+        self._wake_first()
 
     def leave(self, branch: object) -> None:
         if self._ranks.pop(branch, None) and self._bells:

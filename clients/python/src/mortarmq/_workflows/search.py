@@ -1,0 +1,140 @@
+"""Finds a timing under which a job that is held again and again comes back to its place.
+
+Nothing records who has won a race between a step and code outside steps. But a wrong winner shows:
+the run makes a new call, and misses a saved one. So probes, which save nothing and run no step,
+each delay or hurry one saved call near a new call. A change stays if fewer calls are missed.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from collections.abc import Generator, Iterator
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+from .._job import JobCancelled, Suspended
+from .._queues.held import CancelReason, HeldJob, running_task
+from .job import Job, begin_replay, held_of, running_job, workflow_of
+from .place import Call
+from .timing import Timing, Trace
+
+if TYPE_CHECKING:
+    from .replay import Replay
+
+# The earlier offers each try a fixed timing, which runs the handler only once.
+_HOLDS_MIN = 3
+_PATIENCE_SECONDS_MAX = 16
+# A search ends if it has found nothing in so many times the patience of its probes.
+_WAITS_MAX = 32
+
+
+class _ProbeJob(HeldJob):
+    """A copy of a delivery, so that the branches which a probe leaves behind cannot act for it."""
+
+    def __init__(self, job: HeldJob, patience: float) -> None:
+        vars(self).update(vars(job))
+        self._job = job
+        self.is_trial = True
+        self.log = self.timeout = self.tell_supervisor = None
+        self.set_offer_patience(patience)
+
+    @property
+    def cancel_reason(self) -> CancelReason | None:
+        return self._job.cancel_reason
+
+    @cancel_reason.setter
+    def cancel_reason(self, reason: CancelReason | None) -> None:
+        self._job.cancel_reason = reason
+
+    def sleep(self, seconds: float) -> None:
+        self._job.sleep(seconds)
+
+
+Probe = contextlib.AbstractContextManager[Job]
+
+
+def probes(job: Job) -> Iterator[Probe]:
+    """Yield blocks in which to call the handler. After the last one, the job has its timing."""
+    workflow = workflow_of(job)
+    if workflow and workflow.replay.is_held_back and workflow.job.saved.holds >= _HOLDS_MIN:
+        yield from _Search(job, workflow.replay).run()
+
+
+class _Search:
+    def __init__(self, job: Job, replay: Replay) -> None:
+        self._job = job
+        self._held = held_of(job)
+        self._replay = replay
+        patience = max(self._held.offer_patience / 4, HeldJob.patience)
+        self._patience = min(patience, _PATIENCE_SECONDS_MAX)
+
+    def run(self) -> Iterator[Probe]:
+        timing, trace = Timing(), Trace()
+        yield self._probe(timing, trace)
+        while trace.missed and not trace.has_reached_place:
+            better = yield from self._improve(timing, trace)
+            if not better:
+                return
+            timing, trace = better
+        self._replay.timing = replace(timing, lock_holders=frozenset(trace.ended))
+
+    def _improve(
+        self, timing: Timing, best: Trace
+    ) -> Generator[Probe, None, tuple[Timing, Trace] | None]:
+        """Return the first change of one call that misses fewer calls."""
+        ends = time.monotonic() + _WAITS_MAX * self._patience
+        for call, is_early in self._suspects(best):
+            if time.monotonic() > ends or self._is_timeout_near():
+                break
+            trace = Trace()
+            yield self._probe(_change(timing, call, is_early, best.missed), trace)
+            if len(trace.missed) < len(best.missed):
+                # The calls that are still missed belong to other races.
+                return _change(timing, call, is_early, best.missed - trace.missed), trace
+        return None
+
+    def _suspects(self, trace: Trace) -> list[tuple[Call, bool]]:
+        """Return the calls near a new call, the nearest first, and whether each came before it."""
+        suspects = []
+        # Slow code lets other branches come between cause and effect, so each offer looks further.
+        for distance in range(min(self._held.saved.holds, len(trace.racers))):
+            for position in trace.new_calls or [len(trace.racers)]:
+                for index in position - 1 - distance, position + distance:
+                    if 0 <= index < len(trace.racers):
+                        suspects.append((trace.racers[index], index < position))
+        return list(dict.fromkeys(suspects))
+
+    def _is_timeout_near(self) -> bool:
+        """The run that follows needs time for its steps."""
+        timeout = self._held.timeout
+        return timeout is not None and timeout.left() < timeout.seconds / 2
+
+    @contextlib.contextmanager
+    def _probe(self, timing: Timing, trace: Trace) -> Iterator[Job]:
+        held = _ProbeJob(self._held, self._patience)
+        job = Job(held.item, held)
+        job.bytes, job.headers = self._job.bytes, self._job.headers
+        begin_replay(job)
+        workflow = workflow_of(job)
+        assert workflow
+        workflow.replay.timing, workflow.replay.trace = timing, trace
+        job_token, task_token = running_job.set(job), running_task.set(held)
+        try:
+            # The run that follows reports the errors of the handler.
+            with contextlib.suppress(Exception, JobCancelled, Suspended):
+                yield job
+        finally:
+            running_job.reset(job_token)
+            running_task.reset(task_token)
+            workflow.stop(JobCancelled("the probe has ended"))
+            if held.cancel_reason == "timeout":  # a search must not cost the job an attempt
+                place = self._replay.place
+                self._replay.diverge(f"has not come back to its place, {place}, before its timeout")
+        held.raise_if_cancelled()
+
+
+def _change(timing: Timing, call: Call, is_early: bool, awaited: frozenset[Call]) -> Timing:
+    if is_early:
+        return Timing({**timing.delayed, call: awaited}, timing.hurried - {call})
+    return Timing(timing.delayed, timing.hurried | {call})
