@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import functools
 import marshal
 import sys
@@ -39,9 +38,9 @@ class Converter:
         self._place = place
         self._hint = hint
         try:
-            # A field may name a class that is defined later. Then the first use tries again.
-            with contextlib.suppress(NameError):
-                self._schema = schema_of(hint)
+            self._schema = schema_of(hint)
+        except NameError:
+            pass  # a field may name a class that is defined later, so the first use tries again
         except pydantic.PydanticSchemaGenerationError as error:
             problem = f"{hint!r} cannot travel as JSON: use an id, a dataclass or a pydantic model"
             raise TypeError(strictness.text(place, problem)) from error

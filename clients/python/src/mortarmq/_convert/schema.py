@@ -76,6 +76,8 @@ class Schema:
 
 def schema_of(hint: Any) -> Schema:
     """Return a schema without building one for each step or signal."""
+    if type(hint) is type:  # the text of a plain class adds nothing
+        return _shared_schema(hint, "")
     try:
         hash(hint)
     except TypeError:

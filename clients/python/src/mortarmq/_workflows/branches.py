@@ -34,7 +34,7 @@ class Branches:
 
     def __init__(self, job: HeldJob, owner: object) -> None:
         self._job = job
-        self._owner = owner  # the handler's Job
+        self.owner = owner  # the handler's Job
         self.root: object = job.root_task or job.root_thread
         #: A call has come from another branch than the handler's own.
         self.are_many = False
@@ -111,7 +111,7 @@ class Branches:
                 _EXECUTOR,
                 "run",
             )
-            if runs_work or any(value is self._owner for value in list(frame.f_locals.values())):
+            if runs_work or any(value is self.owner for value in list(frame.f_locals.values())):
                 return False
         return True
 

@@ -12,17 +12,26 @@ class Patches:
 
     def __init__(self, run: Run) -> None:
         self._run = run
-        saved = run.job.saved.patches
-        self.answers = {patch["name"]: bool(patch["value"]) for patch in saved}
-        retired = run.job.retired_patches
-        # This code has only their new paths, and so a worker that still has both must take those.
-        self._unsaved = dict.fromkeys(sorted(retired - self.answers.keys()), True)
-        self.answers |= self._unsaved
-        binding = {patch["name"] for patch in saved if not patch.get("waived")}
+        self.answers: dict[str, bool] = {}
+        self._unsaved: dict[str, bool] = {}
         #: The true answers that this run has not asked for. Code from before a patch never does.
-        self.owed = {name for name in binding - retired if self.answers[name]}
+        self.owed: set[str] = set()
         #: The retired patches whose old paths the job needs.
-        self.retired_early = {name for name in binding & retired if not self.answers[name]}
+        self.retired_early: list[str] = []
+        retired = run.job.retired_patches
+        for patch in run.job.saved.patches:
+            name, answer = patch["name"], bool(patch["value"])
+            self.answers[name] = answer
+            if patch.get("waived"):
+                continue
+            if answer and name not in retired:
+                self.owed.add(name)
+            elif not answer and name in retired:
+                self.retired_early.append(name)
+        # This code has only their new paths, and so a worker that still has both must take those.
+        for name in sorted(retired):
+            if name not in self.answers:
+                self.answers[name] = self._unsaved[name] = True
 
     def ask(self, name: str, is_replaying: bool) -> bool:
         self.owed.discard(name)

@@ -82,6 +82,9 @@ class Place:
         #: The calls that return only after the replay, although they have ended.
         self.late = {call for call, order in self.ended.items() if order > last}
         self.late.update(self.calls, self.open_waits)
+        early = (call for call, order in self.ended.items() if order and call not in self.late)
+        #: The other calls that have an order, sorted by it.
+        self.ordered = sorted(early, key=self.ended.__getitem__)
 
     def _add(self, step: JSON) -> None:
         own = _own_call(step)

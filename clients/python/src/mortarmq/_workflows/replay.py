@@ -14,7 +14,7 @@ from collections import deque
 from collections.abc import Callable
 
 from .._job import Diverged, JobCancelled, Suspended
-from .._queues.held import HeldJob
+from .._queues.held import HeldJob, Saved
 from .._values import read_time
 from .branches import BRANCH_SECONDS
 from .detours import Detours
@@ -39,6 +39,7 @@ _CURES = (
     "this code with `mortarmq jobs proceed`. If the code is unchanged, it is not deterministic: "
     "put each query, clock, random number and loop over a set into a step."
 )
+_START = Place(Saved())
 
 
 class Replay:
@@ -59,7 +60,7 @@ class Replay:
         self._run = run
         self._patches = patches
         job, saved = run.job, run.job.saved
-        self.place = Place(saved)
+        self.place = Place(saved) if saved.steps or saved.place else _START
         self._is_enforced = run.is_checked and not saved.proceed
         may_warn = job.strictness.is_strict and saved.place and not run.is_checked
         self._detours = Detours(run, self.place) if may_warn else None
@@ -74,8 +75,7 @@ class Replay:
         self._waiting: dict[object, Call] = {}
         #: For each call that has waited, the one that had returned last when it came.
         self._came_after: dict[Call, Call | None] = {}
-        ordered = (c for c, order in self.place.ended.items() if order and c not in self.place.late)
-        self._expected = deque(sorted(ordered, key=self.place.ended.__getitem__))
+        self._expected = self.place.ordered[::-1]  # the next one is the last
         self._passed: set[Call] = set()  # later calls do not wait for these
         self._last_returned: Call | None = None
         self._moved_at = time.monotonic()
@@ -102,14 +102,15 @@ class Replay:
 
     async def arrive(self, call: Call) -> None:
         """Return when the call may go on. One that has ended then has the turn."""
-        run, branch = self._run, self._run.branch()
+        run = self._run
+        branch = run.branch()
         run.turns.leave(branch)
-        self._asked.add(call)
         self._missing.discard(call)
-        self._rivals.discard(call)
         if self._detours:
             self._detours.note(call, branch, is_before_place=bool(self._missing))
         if not self.is_free:
+            self._asked.add(call)
+            self._rivals.discard(call)
             # Branches that share a status must repeat its values in their old order.
             keeps_order = run.job.saved.status and run.branches.are_many and run.is_awaited()
             if self._is_enforced or keeps_order:
@@ -231,9 +232,9 @@ class Replay:
 
     def _may_return(self, call: Call) -> bool:
         expected, ended, turns = self._expected, self.place.ended, self._run.turns
-        while expected and expected[0] in self._passed:
-            expected.popleft()
-        if not expected or ended[call] <= ended[expected[0]]:
+        while expected and expected[-1] in self._passed:
+            expected.pop()
+        if not expected or ended[call] <= ended[expected[-1]]:
             # A failure may cancel the other branches, which had reached their waits before it.
             if self.place.has_failed(call) and not self.place.open_waits <= self._asked:
                 return self._have_stopped()
@@ -243,8 +244,8 @@ class Replay:
         if passed := turns.first_of(Tier.UNORDERED) or turns.first_of(Tier.DELAYED):
             turns.enter(passed, Tier.RETURNING)  # the gap may lie behind it
             return False
-        while ended[expected[0]] < ended[call]:
-            expected.popleft()
+        while ended[expected[-1]] < ended[call]:
+            expected.pop()
         return True
 
     def _pause_before(self, call: Call) -> float:

@@ -46,6 +46,21 @@ def step_name(owner: object) -> str:
     return name if job is owner else ""
 
 
+class inside_step:
+    """Sets `running_step` for the length of a block."""
+
+    __slots__ = ("_step", "_token")
+
+    def __init__(self, owner: object, name: str) -> None:
+        self._step = (owner, name)
+
+    def __enter__(self) -> None:
+        self._token = running_step.set(self._step)
+
+    def __exit__(self, *_: object) -> None:
+        running_step.reset(self._token)
+
+
 class counted:
     """Adds a member for the length of a block. Unlike a number, a set is safe for threads."""
 
@@ -112,8 +127,8 @@ class Run:
             answer = await request
             order = answer.get("order", 0)
         finally:
-            if order:
-                self._last_order = max(self._last_order, order)
+            self._last_order = max(self._last_order, order)
+            if order and self.branches.are_many:
                 self.turns.enter(branch, Tier.LIVE, order)
             else:
                 self.turns.leave(branch)
@@ -144,7 +159,10 @@ class Run:
 
     async def work(self) -> contextlib.AbstractContextManager[None]:
         """Wait for the answer to a wait under way, and return a block that holds back others."""
-        await self.until(lambda: not self.job.may_suspend)
+        self.raise_if_ended()
+        self.job.raise_if_cancelled()
+        if self.job.may_suspend:
+            await self.until(lambda: not self.job.may_suspend)
         return counted(self.working)
 
     @contextlib.contextmanager
@@ -205,9 +223,10 @@ class Run:
     def body(self, fields: JSON, **encoded: bytes) -> bytes:
         """Return a JSON object of the receipt, `fields`, and values that are JSON already."""
         mark = {"checked": True} if self.is_checked else {}
-        head = to_json({"receipt": self.job.item["receipt"], **mark, **fields}).encode()
-        rest = (b',"%b":%b' % (name.encode(), value) for name, value in encoded.items())
-        return head[:-1] + b"".join(rest) + b"}"
+        body = to_json({"receipt": self.job.item["receipt"], **mark, **fields}).encode()
+        for name, value in encoded.items():
+            body = b'%b,"%b":%b}' % (body[:-1], name.encode(), value)
+        return body
 
     async def save(self, item: bytes) -> JSON:
         """Save the value of a step. Unlike `io`, it needs no task on the I/O loop."""

@@ -30,7 +30,6 @@ class Statuses:
         self._sending: dict[str, object] = {}
         # The last value of each key in the replay. Its branch may have been killed before it.
         self._doubtful: dict[str, _Status] = {}
-        replay.owes_status = self._is_behind
 
     def set(self, key: str, data: bytes, is_in_step: bool) -> None:
         self._calls[key] += not is_in_step
@@ -48,7 +47,7 @@ class Statuses:
             if status.branch == branch and self._run.branches.is_one_branch(branch):
                 self._doubtful.pop(key, None)
 
-    def _is_behind(self) -> bool:
+    def is_behind(self) -> bool:
         return any(2 * self._calls[key] + 1 < version for key, version in self._stored.items())
 
     @property

@@ -14,6 +14,8 @@ from typing import NamedTuple
 
 from .._host import unpatched
 
+_real_lock = unpatched("_thread", "allocate_lock")
+
 
 class Tier(enum.IntEnum):
     """Why a branch is in line. A lower one goes first."""
@@ -73,7 +75,7 @@ class Turns:
         self._bells: dict[object, _Bell] = {}
         self._arrivals = itertools.count()
         # Nothing waits while it is held, so a real lock suits tasks and greenlets too.
-        self._lock = unpatched("_thread", "allocate_lock")()
+        self._lock = _real_lock()
 
     def enter(self, branch: object, tier: Tier, order: float = math.inf, time: str = "") -> None:
         """Put a branch in line, or move it."""

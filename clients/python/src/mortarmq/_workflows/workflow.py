@@ -11,10 +11,11 @@ import contextlib
 import inspect
 import re
 import time
-from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+import weakref
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from datetime import datetime
 from functools import partial
-from typing import Any
+from typing import Any, cast
 
 from .._convert.converter import Converter, StepConverter
 from .._convert.signals import dump_value
@@ -42,7 +43,7 @@ from .place import RESTART, RETURN, Call, fatal_error
 from .races import Child, Winner
 from .replay import Replay
 from .results import Results, describe_failures, first_of
-from .run import BrokerTooOld, Run, counted, running_step, step_name
+from .run import BrokerTooOld, Run, counted, inside_step, step_name
 from .saved import saved_value
 from .statuses import Statuses
 from .waits import LoadSignal, OpenWaits, deadline_fields
@@ -61,6 +62,10 @@ def _check_name(name: str, what: str = "a step's name") -> None:
 class Workflow(Run):
     """What a job knows of its steps in this run. It is made at the first use."""
 
+    # These are made at their first use.
+    _waits: OpenWaits | None = None
+    _statuses: Statuses | None = None
+
     def __init__(self, job: HeldJob, owner: object) -> None:
         super().__init__(job, owner)
         self._owner = owner  # the handler's Job
@@ -69,14 +74,26 @@ class Workflow(Run):
         self._saving: set[object] = set()
         self._started: dict[str, ChildSet] = {}
         self._ended_sets: dict[str, JSON] = {}
-        self.failures = Failures(self)
-        self.patches = Patches(self)
-        self.replay = Replay(self, self.patches)
-        self._waits = OpenWaits(self, self.failures, self._save_decisions)
-        self._statuses = Statuses(self, self.replay, self._save_decisions)
+        # Without cycles a run is freed at once. Collecting them would cost a tenth of its time.
+        run = weakref.proxy(self)
+        self.failures = Failures(run)
+        self.patches = Patches(run)
+        self.replay = Replay(run, self.patches)
         #: The steps whose last failure has left the handler. `close` sets it.
         self.fatal_steps: list[str] = []
         job.set_step_began()
+        if job.saved.status:  # the replay asks whether it has repeated them
+            self._open_statuses()
+
+    def _open_waits(self) -> OpenWaits:
+        waits = self._waits or OpenWaits(self, self.failures, self._save_decisions)
+        return cast(OpenWaits, vars(self).setdefault("_waits", waits))  # threads may race
+
+    def _open_statuses(self) -> Statuses:
+        statuses = self._statuses or Statuses(self, self.replay, self._save_decisions)
+        statuses = vars(self).setdefault("_statuses", statuses)  # threads may race
+        self.replay.owes_status = statuses.is_behind
+        return statuses
 
     def perform(self, operation: Callable[..., Awaitable[object]], name: str, *args: Any) -> Any:
         """Return the value of an operation, or a coroutine of it if the caller can await one."""
@@ -101,37 +118,38 @@ class Workflow(Run):
 
     def _begin(self, label: str, operation: Callable[[], Awaitable[object]]) -> Any:
         self._unfinished.append(label)
-        is_awaited = self.is_awaited()
+        call = self._workflow_call(label, operation)
+        return call if self.is_awaited() else run_now(call)
 
-        async def workflow_call() -> object:
-            branch = self.branch()
-            self.branches.begin_call(branch)
-            try:
-                with counted(self.calls):
-                    value = await operation()
-                    await self.replay.hand_over(branch)
-                    return value
-            except BrokerTooOld:
-                raise self.stop(RuntimeError(f"{label!r} {NEEDS_FORMAT_7}")) from None
-            except Exception as error:
-                # Nothing records it, so an `except` would take a branch that a replay does not.
-                if self.job.strictness.is_strict and not isinstance(error, StepFailed):
-                    raise self.stop(error) from None
-                raise
-            finally:
-                self.branches.end_call(branch)
-                self.turns.leave(branch)
-                self._unfinished.remove(label)
-
-        return workflow_call() if is_awaited else run_now(workflow_call())
+    async def _workflow_call(
+        self, label: str, operation: Callable[[], Awaitable[object]]
+    ) -> object:
+        branch = self.branch()
+        self.branches.begin_call(branch)
+        try:
+            with counted(self.calls):
+                value = await operation()
+                await self.replay.hand_over(branch)
+                return value
+        except BrokerTooOld:
+            raise self.stop(RuntimeError(f"{label!r} {NEEDS_FORMAT_7}")) from None
+        except Exception as error:
+            # Nothing records it, so an `except` would take a branch that a replay does not.
+            if self.job.strictness.is_strict and not isinstance(error, StepFailed):
+                raise self.stop(error) from None
+            raise
+        finally:
+            self.branches.end_call(branch)
+            self.turns.leave(branch)
+            self._unfinished.remove(label)
 
     async def _arrive(self, call: Call, kind: str = "") -> JSON:
         """Wait for the replay, and return what is saved of the call. `kind` is that of its step."""
         step = self._find(call.name, kind) if kind else {}
-        if self.replay.place.has_recorded(call):
+        if self._statuses and self.replay.place.has_recorded(call):
             self._statuses.confirm()
         await self.replay.arrive(call)
-        if self._statuses.has_unsent and self.replay.is_free:
+        if self._statuses and self._statuses.has_unsent and self.replay.is_free:
             await self._statuses.send()
         return step
 
@@ -182,7 +200,7 @@ class Workflow(Run):
         await self.failures.tell(failure, step, self._names[name])
 
     async def _execute(self, name: str, function: Callable[[], object]) -> object:
-        with self._inside(name), self.job.timing_step(name), step_span("step", name):
+        with inside_step(self._owner, name), self.job.timing_step(name), step_span("step", name):
             value = function()
             if not inspect.isawaitable(value):
                 return value
@@ -239,14 +257,6 @@ class Workflow(Run):
                     await self.persist(save)
                 raise
 
-    @contextlib.contextmanager
-    def _inside(self, name: str) -> Iterator[None]:
-        token = running_step.set((self._owner, name))
-        try:
-            yield
-        finally:
-            running_step.reset(token)
-
     async def map(self, name: str, task: Any, items: Any, cursor: Any, allow: bool) -> Results[Any]:
         children = ChildSet(self, name, task)
         await self._spawn(name, partial(children.spawn, items, cursor))
@@ -281,7 +291,7 @@ class Workflow(Run):
         with await self.work():
             if not saved or saved["state"] == "spawning":
                 await self._save_decisions()
-                with self._inside(name):  # a replay skips the items, as it does a step
+                with inside_step(self._owner, name):  # a replay skips the items too
                     await spawn(saved)
             if not saved:
                 self.reset_failures()
@@ -306,8 +316,8 @@ class Workflow(Run):
         # No run has seen this end yet. Without branches its order is of no use.
         is_unordered = self.replay.place.ended.get(call) == 0 and call in self.replay.place.late
         if is_unordered and self.is_checked and self.branches.are_many and not self.job.is_trial:
-            await self._waits.get_order(fields)
-        return await self._waits.wait(fields, saved, load)
+            await self._open_waits().get_order(fields)
+        return await self._open_waits().wait(fields, saved, load)
 
     async def wait(self, name: str, limit: Duration | datetime) -> None:
         fields = {"name": name, "kind": "wait", **deadline_fields(limit)}
@@ -376,13 +386,13 @@ class Workflow(Run):
             raise ValueError(f"a status may have {SMALL_VALUE_BYTES_MAX} bytes, not {len(data)}")
         is_in_step = bool(step_name(self._owner))
         if self.job.backend:
-            self._statuses.set(key, data, is_in_step)
+            self._open_statuses().set(key, data, is_in_step)
         return self._begin("set_status", partial(self._send_status, is_in_step))
 
     async def _send_status(self, is_in_step: bool) -> None:
         if not is_in_step:
             self.replay.hold_others()
-        await self._statuses.send(is_in_step)
+        await self._open_statuses().send(is_in_step)
 
     async def restart(self, args: Sequence[object], kwargs: Mapping[str, object]) -> None:
         if not self.job.dump_arguments:
@@ -391,7 +401,7 @@ class Workflow(Run):
         if (size := len(value.encode())) > VALUE_BYTES_MAX:
             raise ValueError(f"a restart's arguments may have {VALUE_BYTES_MAX} bytes, not {size}")
         await self._arrive(RESTART)
-        with await self._waits.take_turn():
+        with await self._open_waits().take_turn():
             await self.post("/restart", {"value": value})
 
     async def restart_for_signals(self) -> None:
@@ -422,7 +432,8 @@ class Workflow(Run):
     async def end_replay(self, raised: BaseException | None) -> None:
         """To end the job is new, so it too waits for the replay. A retry would replay again."""
         self.replay.finish()
-        is_needed = not self.replay.is_free or self._statuses.has_unsent or self.job.is_trial
+        has_status = self._statuses and self._statuses.has_unsent
+        is_needed = not self.replay.is_free or has_status or self.job.is_trial
         if self.end or not is_needed:
             return
         if raised is None:
@@ -473,4 +484,6 @@ class Workflow(Run):
             self.fatal_steps = failed_steps(error)
         self.stop(JobCancelled("the run has ended"))
         release_log(self.job)  # it has missed its place, so its lines were no repeats
+        if not self.calls:  # the last cycle is the one with the handler's Job
+            self._owner = self.branches.owner = None
         return error
