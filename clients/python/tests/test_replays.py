@@ -2,12 +2,14 @@
 
 import asyncio
 import contextvars
+import gc
 import itertools
 import json
 import sys
 import threading
 import time
 import urllib.request
+import weakref
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor, wait
 from pathlib import Path
@@ -20,6 +22,7 @@ from conftest import Command, output, until
 
 import mortarmq
 from mortarmq._queues.held import HeldJob
+from mortarmq._workflows.job import held_of
 from mortarmq.testing import Broker
 
 
@@ -332,6 +335,46 @@ def test_timers_win_again_against_steps_that_were_saved_first(
     with app.worker(), patch.object(HeldJob, "patience", 0.1):
         (with_tasks if is_async else with_threads).publish().result(60)
     assert effects == ["give up 0", "buy 1", "give up 2"]
+
+
+def test_a_probe_leaves_the_run_its_timeout_and_its_log(app: mortarmq.App) -> None:
+    """Goal: a rollback heals a job that was held three times, and whose replay is slow."""
+    runs = itertools.count()
+
+    @app.task(timeout=3, attempts=1)
+    def order() -> int:
+        job, run = mortarmq.current_job(), next(runs)
+        job.log.warning("run %d", run)
+        if run > 3:
+            job.sleep(1.6)
+        job.wait("renamed" if 1 <= run <= 3 else "pause", 0.1)
+        return run
+
+    app.queue("default", history_ms=60_000)
+    with app.worker():
+        job = order.publish()
+        assert job.result(60) == 5
+    log = "".join(run.get("log", "") for run in job.history().runs)
+    assert "run 5" in log and "run 4" not in log
+
+
+def test_a_run_of_steps_is_freed_without_the_garbage_collector(app: mortarmq.App) -> None:
+    jobs = weakref.WeakSet()
+
+    @app.task
+    def order() -> None:
+        job = mortarmq.current_job()
+        jobs.add(held_of(job))
+        job.step("load", int)
+
+    gc.disable()
+    try:
+        with app.worker(concurrency=1):
+            for _ in range(10):
+                order.publish().result(60)
+            assert len(jobs) <= 3  # the worker's variables may still have the last ones
+    finally:
+        gc.enable()
 
 
 def test_a_removed_step_of_a_sequence_is_no_rival(app: mortarmq.App) -> None:

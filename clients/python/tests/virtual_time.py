@@ -5,12 +5,14 @@ So its seed decides all that it does. Threads keep the real clock.
 """
 
 import asyncio
+import contextlib
 import random
 import selectors
 import threading
 import time
 from collections.abc import Coroutine
 from datetime import datetime, timezone
+from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
@@ -22,6 +24,16 @@ from mortarmq._testing import steps
 from mortarmq._workflows import replay, run, search, waits, workflow
 
 REQUEST_SECONDS_MAX = 0.002
+
+
+def _any_thread_awaits_a_core() -> bool:
+    """Only Linux says so. Such a thread may have been woken, and still look as if it rests."""
+    for thread in Path("/proc/self/task").glob("*"):
+        with contextlib.suppress(OSError):
+            state = (thread / "stat").read_text().rpartition(") ")[2][:1]
+            if state in ("R", "D") and int(thread.name) != threading.get_native_id():
+                return True
+    return False
 
 
 class Clock(selectors.SelectSelector):
@@ -82,6 +94,18 @@ class Clock(selectors.SelectSelector):
             moment = datetime.fromtimestamp(clock.monotonic(), timezone.utc)
             return moment.isoformat(timespec="microseconds")
 
+        have_stopped = replay.Replay._have_stopped  # noqa: SLF001
+
+        def have_really_stopped(self: replay.Replay, is_last_chance: bool = False) -> bool:
+            """On a busy machine, any thread can outlast the short patience of a test."""
+            if clock.is_virtual or not self.is_held_back:
+                return have_stopped(self, is_last_chance)
+            if not have_stopped(self, is_last_chance=True):
+                return False
+            is_moving = _any_thread_awaits_a_core() or self._run.branches.any_is_busy()
+            return not is_moving and have_stopped(self, is_last_chance=True)
+
+        patch.setattr(replay.Replay, "_have_stopped", have_really_stopped)
         for name, method in ("io", io), ("save", save), ("pause", pause):
             patch.setattr(run.Run, name, method)
         for module in replay, run, search, waits, workflow:

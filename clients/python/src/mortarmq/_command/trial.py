@@ -13,6 +13,7 @@ from .._errors import NotFoundError
 from .._job import Diverged
 from .._loop import Reply
 from .._queues.held import HeldJob, Saved
+from .._queues.timeout import Timeout
 from .._registry import Registry
 from .._transport.http import segment
 from .._values import JSON
@@ -94,6 +95,7 @@ class Trial:
             handler, is_async, timeout = self._app.route(held)
         except Exception as error:
             return error
+        held.timeout = Timeout(timeout or _TIMEOUT_SECONDS)
         context = contextvars.copy_context()
         context.run(running_job.set, job)
 
@@ -119,11 +121,11 @@ class Trial:
             run = partial(Reply(ended).send_outcome, call_handler)
             # Unlike an executor's, this thread lets the process exit if the handler hangs.
             threading.Thread(target=run, name="mortarmq-check", daemon=True).start()
-        seconds = timeout or _TIMEOUT_SECONDS
-        await asyncio.wait([ended], timeout=seconds)
+        while not ended.done() and held.timeout.left() > 0:  # a search renews it
+            await asyncio.wait([ended], timeout=held.timeout.left())
         if ended.done():
             return ended.result()
         held.cancel_reason = "timeout"
         held.wake()
         ended.cancel()
-        return TimeoutError(f"it is not back at its place after {seconds:g}s")
+        return TimeoutError(f"it is not back at its place after {held.timeout.seconds:g}s")

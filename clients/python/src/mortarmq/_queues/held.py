@@ -211,6 +211,11 @@ class HeldJob:
             timeout.end_step(name)
             self._tell_of_renewal(timeout)
 
+    def renew_timeout(self) -> None:
+        if self.timeout:
+            self.timeout.renew()
+            self._tell("renewed")
+
     def _tell_of_renewal(self, timeout: Timeout) -> None:
         if timeout.is_per_step and not self.cancelled:
             self._tell("renewed")

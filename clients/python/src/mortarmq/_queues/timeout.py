@@ -23,6 +23,9 @@ class Timeout:
     def left(self) -> float:
         return self._began + self.seconds - time.monotonic()
 
+    def renew(self) -> None:
+        self._began = time.monotonic()
+
     def begin_step(self, name: str, strictness: Strictness) -> None:
         self._running[name] = now = time.monotonic()
         if self.is_per_step:

@@ -206,7 +206,7 @@ class Replay:
             elif not is_awaited and run.branches.are_many and self._lets_threads_pass():
                 await run.pause()
             is_first = turns.first() == branch
-            if is_first and not run.end and may_go(branch):
+            if is_first and not (run.end or self._verdict) and may_go(branch):
                 return
             if not (run.end or self._verdict):
                 await turns.sleep(branch, is_awaited, _LOOK_SECONDS if is_first else _SLEEP_SECONDS)
@@ -336,7 +336,7 @@ class Replay:
             place = self.place
             recorded = frozenset([*place.calls, *place.open_waits, *place.effects])
             self.trace.missed = recorded - self._asked
-            self.trace.has_reached_place = self.is_free
+            self.trace.has_reached_place = self.is_free and not self._verdict
         if self._verdict:
             self.diverge(self._verdict)
 

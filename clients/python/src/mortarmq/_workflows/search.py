@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 
 from .._job import JobCancelled, Suspended
 from .._queues.held import CancelReason, HeldJob, running_task
+from .._queues.log import RunLog
 from .job import Job, begin_replay, held_of, running_job, workflow_of
 from .place import Call
 from .timing import Timing, Trace
@@ -36,7 +37,8 @@ class _ProbeJob(HeldJob):
         vars(self).update(vars(job))
         self._job = job
         self.is_trial = True
-        self.log = self.timeout = self.tell_supervisor = None
+        self.log = RunLog()
+        self.timeout = self.tell_supervisor = None
         self.set_offer_patience(patience)
 
     @property
@@ -68,6 +70,8 @@ class _Search:
         self._replay = replay
         patience = max(self._held.offer_patience / 4, HeldJob.patience)
         self._patience = min(patience, _PATIENCE_SECONDS_MAX)
+        if timeout := self._held.timeout:  # a probe may wait several times
+            self._patience = min(self._patience, timeout.seconds / 4)
 
     def run(self) -> Iterator[Probe]:
         timing, trace = Timing(), Trace()
@@ -85,7 +89,7 @@ class _Search:
         """Return the first change of one call that misses fewer calls."""
         ends = time.monotonic() + _WAITS_MAX * self._patience
         for call, is_early in self._suspects(best):
-            if time.monotonic() > ends or self._is_timeout_near():
+            if time.monotonic() > ends:
                 break
             trace = Trace()
             yield self._probe(_change(timing, call, is_early, best.missed), trace)
@@ -104,11 +108,6 @@ class _Search:
                     if 0 <= index < len(trace.racers):
                         suspects.append((trace.racers[index], index < position))
         return list(dict.fromkeys(suspects))
-
-    def _is_timeout_near(self) -> bool:
-        """The run that follows needs time for its steps."""
-        timeout = self._held.timeout
-        return timeout is not None and timeout.left() < timeout.seconds / 2
 
     @contextlib.contextmanager
     def _probe(self, timing: Timing, trace: Trace) -> Iterator[Job]:
@@ -132,6 +131,7 @@ class _Search:
                 place = self._replay.place
                 self._replay.diverge(f"has not come back to its place, {place}, before its timeout")
         held.raise_if_cancelled()
+        self._held.renew_timeout()
 
 
 def _change(timing: Timing, call: Call, is_early: bool, awaited: frozenset[Call]) -> Timing:

@@ -91,7 +91,7 @@ class Workflow(Run):
 
     def _open_statuses(self) -> Statuses:
         statuses = self._statuses or Statuses(self, self.replay, self._save_decisions)
-        statuses = vars(self).setdefault("_statuses", statuses)  # threads may race
+        statuses = cast(Statuses, vars(self).setdefault("_statuses", statuses))  # threads may race
         self.replay.owes_status = statuses.is_behind
         return statuses
 
