@@ -43,6 +43,7 @@ type Client struct {
 
 	jobs                jobQueue
 	publishCallbacks    publishCallbacks
+	publishWaiters      *sync.Pool
 	connectionCallbacks callbackQueue // Options.OnConnection
 	closeOnce           sync.Once
 	handshakes          handshakes
@@ -84,6 +85,8 @@ func Dial(ctx context.Context, opt Options) (*Client, error) {
 		opt.Seed = binary.LittleEndian.Uint64(b[:])
 	}
 	c := &Client{
+		publishWaiters: newWaiterPool(),
+
 		opt: opt, clock: osclock.New(), done: make(chan struct{}), connected: make(chan struct{}), failed: make(chan struct{}),
 		connectionCallbacks: callbackQueue{limit: connectionCallbacksMax},
 		declares:            map[uint64]chan core.Event{}, producers: map[core.Handle]*Producer{}, runners: map[core.Handle]runner{},

@@ -42,11 +42,15 @@ type publishWaiter struct {
 	repeats, isRepeating bool
 }
 
-var publishWaiters = sync.Pool{New: func() any { return &publishWaiter{done: make(chan struct{}, 1)} }}
+// newWaiterPool returns the pool of one Client. With a global one, a channel
+// could leave its testing/synctest bubble, and that is fatal.
+func newWaiterPool() *sync.Pool {
+	return &sync.Pool{New: func() any { return &publishWaiter{done: make(chan struct{}, 1)} }}
+}
 
-func (w *publishWaiter) release() {
+func (w *publishWaiter) release(pool *sync.Pool) {
 	*w = publishWaiter{done: w.done}
-	publishWaiters.Put(w)
+	pool.Put(w)
 }
 
 // Publish publishes a message and waits until it is stored.
@@ -60,8 +64,8 @@ func (w *publishWaiter) release() {
 // At a limit of the broker, such as max_delayed, it waits for room. The
 // publishes of other goroutines go on meanwhile, unless the Producer has an ID.
 func (p *Producer) Publish(ctx context.Context, m Message) (Result, error) {
-	w := publishWaiters.Get().(*publishWaiter)
-	defer w.release()
+	w := p.c.publishWaiters.Get().(*publishWaiter)
+	defer w.release(p.c.publishWaiters)
 	w.repeats = true
 	res, err := p.try(ctx, m, w)
 	if !w.isRepeating {
@@ -167,8 +171,8 @@ func (x producerInternals) PublishBatch(ctx context.Context, messages []Message,
 	p := x.p
 	// A callback would cost a lone publish one more switch between goroutines.
 	if len(messages) == 1 {
-		w := publishWaiters.Get().(*publishWaiter)
-		defer w.release()
+		w := p.c.publishWaiters.Get().(*publishWaiter)
+		defer w.release(p.c.publishWaiters)
 		res, err := p.try(ctx, messages[0], w)
 		report(0, res, err)
 		return
