@@ -103,7 +103,10 @@ type api interface {
 }
 
 // Serve serves on l until Drain or Close.
-func Serve(l *stdnet.TCPListener, o Options) *Server {
+func Serve(l *stdnet.TCPListener, o Options) *Server { return serveOn(l, o) }
+
+// serveOn also takes a listener without sockets, for tests in virtual time.
+func serveOn(l stdnet.Listener, o Options) *Server {
 	s := &Server{options: o, service: service.New(service.Options{Network: o.Network, Admin: o.Admin, Timeout: o.Hold, MaxWaits: o.MaxWaits, Log: o.Log})}
 	s.sqs.StoreUnenforced = o.SQSStoreUnenforced
 	s.limits.BytesMax = cmp.Or(o.BytesMax, BytesMax)

@@ -26,7 +26,7 @@ type listener struct {
 	refused  atomic.Uint64
 }
 
-func newListener(socket *stdnet.TCPListener, most int, plain bool) *listener {
+func newListener(socket stdnet.Listener, most int, plain bool) *listener {
 	l := &listener{Listener: socket, plain: plain, refusals: make(chan struct{}, refusalsMax)}
 	l.pool = connlimit.Pool{Max: most, Refuse: l.refuse}
 	return l
@@ -77,7 +77,7 @@ func (l *listener) refuse(c stdnet.Conn) {
 type conn struct{ *connlimit.Conn }
 
 // CloseWrite lets net/http end an answer without a reset.
-func (c conn) CloseWrite() error { return c.Conn.Conn.(*stdnet.TCPConn).CloseWrite() }
+func (c conn) CloseWrite() error { return c.Conn.Conn.(interface{ CloseWrite() error }).CloseWrite() }
 
 // noteState is the ConnState of the http.Server.
 func noteState(accepted stdnet.Conn, state http.ConnState) {
