@@ -6,9 +6,15 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/fault"
+	"github.com/mortarmq/mortarmq/internal/planted/overlay"
 	"github.com/mortarmq/mortarmq/sim"
 	"github.com/mortarmq/mortarmq/sim/plan"
 )
+
+func TestMain(m *testing.M) {
+	overlay.RerunTests()
+	m.Run()
+}
 
 // Goal: enumeration finds bugs of the store that the scenario alone does not
 // show. The text of its plan breaks the same way, and holds without the bug.

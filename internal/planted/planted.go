@@ -10,7 +10,7 @@
 //
 //	property: promise
 //	nodes: 3
-//	seeds: 7 2
+//	scenarios: cluster_failover
 //
 //	in node/replica notBehind
 //	- m.Last.Number >= r.last.Number
@@ -40,7 +40,6 @@ package planted
 import (
 	"errors"
 	"fmt"
-	"strconv"
 	"strings"
 )
 
@@ -63,9 +62,6 @@ type Bug struct {
 	Also []string
 	// Cluster ("nodes: 3") says that only a cluster shows the bug.
 	Cluster bool
-	// Seeds once caught the bug, and are tried first. A stale one only costs
-	// time.
-	Seeds []uint64
 	// NoSeeds ("seeds: none") says that random plans do not reach the bug.
 	NoSeeds bool
 	// Scenarios names the files in scenarios/ that must break with the bug.
@@ -130,24 +126,12 @@ func (b *Bug) parseField(line string) error {
 		}
 		b.Cluster = value == "3"
 	case "seeds":
-		return b.parseSeeds(value)
+		if value != "none" {
+			return fmt.Errorf(`seeds can only be "none", not %q: keep the plan as a scenario`, value)
+		}
+		b.NoSeeds = true
 	default:
 		return fmt.Errorf("%q is no field (property, also, nodes, seeds, scenarios), and an edit begins with \"in DIRECTORY NAME\"", key)
-	}
-	return nil
-}
-
-func (b *Bug) parseSeeds(value string) error {
-	if value == "none" {
-		b.NoSeeds = true
-		return nil
-	}
-	for _, word := range strings.Fields(value) {
-		seed, err := strconv.ParseUint(word, 10, 64)
-		if err != nil {
-			return fmt.Errorf("seeds has numbers or \"none\", not %q", word)
-		}
-		b.Seeds = append(b.Seeds, seed)
 	}
 	return nil
 }
