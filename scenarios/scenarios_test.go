@@ -44,6 +44,11 @@ func TestScenarios(t *testing.T) {
 			if p.Knob("nodes") > 1 {
 				testtime.Slow(t, "the scenarios of clusters take half a minute")
 			}
+			for _, e := range p.Events {
+				if e.When != "" { // it must not wait in vain
+					p.Reach = append(p.Reach, "when."+e.When)
+				}
+			}
 			r := sim.Run(p, sim.Options{})
 			if sim.Failed(p, r) {
 				t.Errorf("%v, expected %s: %s at %d: %s (refused: %q)", r.Status, p.Expect, r.Property, r.At, r.What, r.Refused)

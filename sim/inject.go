@@ -83,20 +83,43 @@ func checkInjectors(kinds []*plan.Kind, injectors map[string]injector) error {
 		}
 	}
 	for name := range injectors { // order-free: any of them will do
-		if !declared(kinds, name) {
+		if !slices.ContainsFunc(kinds, func(k *plan.Kind) bool { return k.Name == name }) {
 			return fmt.Errorf("package plan does not declare the event %s, which has an injector", name)
 		}
 	}
 	return nil
 }
 
-func declared(kinds []*plan.Kind, name string) bool {
-	for _, k := range kinds {
-		if k.Name == name {
-			return true
-		}
+// waitingEvent is an event whose time has come, and that waits for its mark.
+type waitingEvent struct {
+	*plan.Event
+	before uint64 // how often the run had reached the mark by that time
+}
+
+// begin is called at the time of an event.
+func (w *world) begin(e *plan.Event) {
+	if e.When == "" {
+		w.inject(e)
+		return
 	}
-	return false
+	w.waiting = append(w.waiting, waitingEvent{e, w.Coverage.Count(e.When)})
+}
+
+// noticeMarks schedules the events whose marks were reached since its last
+// call. by is the node that has run meanwhile, if any. No fault can begin in
+// the middle of a node's code, so even one without a delay takes a timer.
+func (w *world) noticeMarks(by *simNode) {
+	w.waiting = slices.DeleteFunc(w.waiting, func(e waitingEvent) bool {
+		if w.Coverage.Count(e.When) == e.before {
+			return false
+		}
+		w.After(e.After, func() {
+			w.marked = by
+			w.inject(e.Event)
+			w.marked = nil
+		})
+		return true
+	})
 }
 
 // inject makes an event of the plan happen. After the fault phase none does.
@@ -108,6 +131,9 @@ func (w *world) inject(e *plan.Event) {
 	w.Record("event "+e.Kind.Name, e.Seed)
 	if e.Kind.Fault() {
 		w.faultCount++
+	}
+	if e.When != "" {
+		w.Coverage.Reach("when." + e.When)
 	}
 	w.showEvent(e)
 	injectors[e.Kind.Name](w, e)

@@ -59,9 +59,10 @@ func composedMarks() map[string][]string {
 		`what + "_without_descriptor"`:             each("node.*_without_descriptor", "journal", "segment_or_checkpoint"),
 		`"checkpoint." + n.op.Kind.String()`: each("checkpoint.*", "publish", "deliver", "ack", "nack", "dead_letter", "defer", "join", "leave",
 			"expire", "revoked", "redrive", "purge", "set", "group_reset", "group_delete", "topic_delete"),
-		// These two count whatever comes by. Not every code can reach a client.
+		// These count whatever comes by. Not every code can reach a client.
 		`"code." + code.String()`: {"code.SEQ_GAP"},
 		`"fault." + e.Kind.Name`:  {"fault.handover"},
+		`"when." + e.When`:        {"when.node.checkpoint"},
 	}
 }
 
@@ -84,6 +85,13 @@ func TestMarks(t *testing.T) {
 			}
 		}
 	})
+	for seed := range uint64(200) {
+		for _, e := range plan.DrawCluster(seed).Events {
+			if e.When != "" && !found[e.When] {
+				t.Fatalf("random plans wait for %s, which is not in the source", e.When)
+			}
+		}
+	}
 	for _, mark := range demanded {
 		if !found[mark] && !strings.HasPrefix(mark, "code.") && !strings.HasPrefix(mark, "fault.") && !strings.HasPrefix(mark, waivedPrefix) {
 			t.Errorf("%s is demanded, and is neither in the source nor in composedMarks", mark)

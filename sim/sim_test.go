@@ -87,6 +87,29 @@ func runWith(t *testing.T, text string, at clock.Duration, do func(w *world)) *R
 	return w.result()
 }
 
+// Goal: a fault waits for the first mark after its time, and then hits the node
+// that has reached it, once.
+func TestFaultOnMark(t *testing.T) {
+	const text = `mortarmq-plan 2
+end 9s
+knob nodes 3
+topic t 1
+at 0 kill when=node.low_space
+at 4s kill when=node.drain after=1s node=marked
+at 4s kill when=replica.epoch_started
+at 5s stop node=third
+at 7s stop node=follower
+`
+	r := runWith(t, text, 6500*clock.Millisecond, func(w *world) {
+		if n := w.nodesNamed("third")[0]; n.incarnation != 3 || n.lastDown != "kill" {
+			t.Errorf("the third node has started %d times, last after %q", n.incarnation, n.lastDown)
+		}
+	})
+	if r.Status != Held || r.Faults != 3 {
+		t.Fatalf("%v after %d faults: %s", r.Status, r.Faults, r.What)
+	}
+}
+
 // Goal: damage that no fault of the plan accounts for is not waived. The run
 // breaks, though the node names the damage and refuses as it should.
 func TestDamageWithoutFault(t *testing.T) {

@@ -54,6 +54,8 @@ type world struct {
 	healed     bool        // no more happen
 	faultCount int         // that have happened
 	lasting    map[any]int // that have not ended, see endAfter
+	waiting    []waitingEvent
+	marked     *simNode // has reached the mark of the event that is being injected, or nil
 
 	// The checks that all nodes share.
 	log       logModel
@@ -118,7 +120,7 @@ func newWorld(p *plan.Plan, o Options) *world {
 
 	for i := range p.Events {
 		e := &p.Events[i]
-		w.At(clock.Instant(e.At)+1, func() { w.inject(e) })
+		w.At(clock.Instant(e.At)+1, func() { w.begin(e) })
 	}
 	w.At(clock.Instant(p.End), w.quiesce)
 	return w
@@ -149,10 +151,13 @@ func (w *world) step(end clock.Instant) bool {
 	w.Now = max(w.Now, at)
 	w.FireTimers()
 	w.Net.Advance(w.Now)
+	w.noticeMarks(nil)
 	for _, n := range w.nodes {
 		n.advance()
+		w.noticeMarks(n)
 	}
 	w.actors.Advance()
+	w.noticeMarks(nil)
 	return true
 }
 

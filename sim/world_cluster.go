@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"slices"
 	"strconv"
 
@@ -58,6 +59,8 @@ func (w *world) nodesNamed(word string) []*simNode {
 		return byRole[:2]
 	case "all":
 		return byRole
+	case "marked":
+		return []*simNode{cmp.Or(w.marked, w.leader)}
 	case "victim":
 		return slices.DeleteFunc(byRole, func(n *simNode) bool { return n != w.model.victim })
 	}

@@ -11,8 +11,9 @@ import (
 
 // nodeWords name nodes: by their role when the event happens, or by their ids.
 // "follower" has the next id after the leader, and "third" is the other one.
-// "victim" is the node whose disk has lost data, if there is one.
-var nodeWords = []string{"leader", "follower", "third", "followers", "leader_and_follower", "all", "n1", "n2", "n3", "victim"}
+// "victim" is the node whose disk has lost data, if there is one. "marked" has
+// reached the mark that the event waited for, and is otherwise the leader.
+var nodeWords = []string{"leader", "follower", "third", "followers", "leader_and_follower", "all", "n1", "n2", "n3", "victim", "marked"}
 
 var nodeParam = Param{Name: "node", Unit: Word, Words: nodeWords, What: "the nodes of a cluster that are hit"}
 
@@ -90,7 +91,9 @@ func drawMixed(seed uint64) *Plan {
 	p.setKnob("nodes", 3)
 	for i := range p.Events {
 		e := &p.Events[i]
-		if e.Kind.param("node") != nil && e.Kind.Name != "upgrade" {
+		if e.Kind.param("node") != nil && e.When != "" {
+			e.Args = append(e.Args, hits("marked"))
+		} else if e.Kind.param("node") != nil && e.Kind.Name != "upgrade" {
 			e.Args = append(e.Args, num("node", prng.New(e.Seed).Fork("node").Weighted(9, 3, 3, 2, 2, 1)))
 		}
 		if e.Kind.Beyond { // such damage shows only after a restart

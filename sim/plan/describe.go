@@ -11,6 +11,7 @@ import (
 func Describe() string {
 	var b strings.Builder
 	b.WriteString("Events: at TIME EVENT NAME=VALUE ... seed=N\n")
+	b.WriteString("With when=MARK [after=TIME], an event waits from its time on for that mark.\n")
 	for _, subject := range subjects {
 		fmt.Fprintf(&b, "\n%s\n", subject)
 		for _, k := range kinds {

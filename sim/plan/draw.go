@@ -55,6 +55,7 @@ func draw(seed uint64, stretch int64, kinds []*Kind) *Plan {
 			k.draw(&g, g.rand.Fork("event "+k.Name))
 		}
 	}
+	g.repeatOnMarks()
 	g.corners(g.rand.Fork("corners"))
 	g.longJobs(g.rand.Fork("long jobs"))
 	g.stuckJob()

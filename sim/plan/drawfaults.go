@@ -1,6 +1,8 @@
 package plan
 
 import (
+	"slices"
+
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/sim/prng"
 )
@@ -38,6 +40,37 @@ func sometimesBeyond(permille int, one func(g *generator, r *prng.Rand, at clock
 			g.add(r, min(again, g.plan.End), "kill")
 			again += clock.Duration(r.Range(50, 300)) * clock.Millisecond
 		}
+	}
+}
+
+// The marks that random faults wait for. Each begins a short span in which much
+// is at stake.
+var (
+	nodeMarks = []string{"node.checkpoint", "node.torn_tail", "node.segment_cut_back", "node.drain", "node.journal_full", "replica.epoch_started",
+		"read.cold", "store.compacted", "sim.trimmed", "sim.dead_letter", "sim.revoked", "sim.workflow_woken"}
+	clusterMarks = []string{"replica.campaign", "replica.truncated", "replica.fed_from_journal", "replica.learner_votes", "node.deposed",
+		"store.pinned", "catchup.switched"}
+)
+
+// markedPermille of the plans repeat a quarter of their faults on a mark.
+const markedPermille = 300
+
+// repeatOnMarks only copies faults, so a kind that the plan lacks stays absent.
+func (g *generator) repeatOnMarks() {
+	if !g.rand.Fork("marks").Bool(markedPermille) {
+		return
+	}
+	marks := nodeMarks
+	if kindNamed(g.kinds, "split") != nil { // the plan is for three nodes
+		marks = slices.Concat(nodeMarks, clusterMarks)
+	}
+	for _, e := range g.plan.Events {
+		r := prng.New(e.Seed).Fork("mark")
+		if !e.Kind.Fault() || e.Kind.Beyond || e.Kind.Name == "upgrade" || !r.Bool(250) {
+			continue
+		}
+		g.plan.Events = append(g.plan.Events, Event{At: e.At / 2, Kind: e.Kind, Args: slices.Clone(e.Args), Seed: r.Uint64(),
+			When: marks[r.Intn(len(marks))], After: clock.Duration(r.Range(0, pick(r, 0, 1, 20)*millisecond))})
 	}
 }
 

@@ -34,7 +34,7 @@ func Mutate(p *Plan, seed uint64) *Plan {
 		case how == 2 || len(c.Events) >= mutatedEventsMax:
 			c.Events = slices.Delete(c.Events, i, i+1)
 		default:
-			c.Events = append(c.Events, Event{At: c.near(r, e.At), Kind: e.Kind, Args: slices.Clone(e.Args), Seed: r.Uint64()})
+			c.Events = append(c.Events, Event{At: c.near(r, e.At), Kind: e.Kind, Args: slices.Clone(e.Args), Seed: r.Uint64(), When: e.When, After: e.After})
 		}
 	}
 	c.sort()

@@ -27,7 +27,7 @@ func TestMutate(t *testing.T) {
 // Goal: a failure that needs one fault shrinks to one node, one partition and
 // the seconds up to that fault.
 func TestShrinkCluster(t *testing.T) {
-	p, err := Parse(magic + "\nend 60s\nknob nodes 3\ntopic a 8\ntopic b 4\nat 1s split\nat 2500ms kill node=third down=9s seed=1\n")
+	p, err := Parse(magic + "\nend 60s\nknob nodes 3\ntopic a 8\ntopic b 4\nat 1s split\nat 2500ms kill when=node.deposed after=1s node=third down=9s seed=1\n")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -109,18 +109,34 @@ func (p *Plan) parseEvent(at, kind string, args []string) error {
 			return fmt.Errorf("%s: %w", kind, err)
 		}
 	}
+	if e.After != 0 && e.When == "" {
+		return fmt.Errorf("%s: after needs when=MARK", kind)
+	}
 	p.Events = append(p.Events, e)
 	return nil
 }
 
-func (e *Event) parseArg(text string) error {
+// afterMark declares Event.After.
+var afterMark = Param{Name: "after", Unit: Time, Max: 24 * hour}
+
+func (e *Event) parseArg(text string) (err error) {
 	name, value, ok := strings.Cut(text, "=")
 	if !ok {
 		return fmt.Errorf("%q is not NAME=VALUE", text)
 	}
-	if name == "seed" {
-		var err error
+	switch name {
+	case "seed":
 		e.Seed, err = strconv.ParseUint(value, 10, 64)
+		return err
+	case "when":
+		if !strings.Contains(value, ".") {
+			return fmt.Errorf("when=%s names no mark, such as node.checkpoint: see cmd/sim --marks", value)
+		}
+		e.When = value
+		return nil
+	case afterMark.Name:
+		v, err := afterMark.parse(value)
+		e.After = clock.Duration(v)
 		return err
 	}
 	p := e.Kind.param(name)

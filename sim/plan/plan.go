@@ -22,6 +22,7 @@ import (
 //	topic orders 4
 //	at 1500us producer id=0 topic=0 seed=99
 //	at 2s kill down=300ms seed=4
+//	at 2s power_loss when=node.checkpoint after=1ms seed=5
 //
 // Lines that are empty or begin with # are comments.
 type Plan struct {
@@ -55,6 +56,11 @@ type Event struct {
 	Kind *Kind
 	Args []Arg
 	Seed uint64
+
+	// When names a mark (fault.Coverage), or is "". From At on the event waits
+	// until the run reaches that mark, and happens After later.
+	When  string
+	After clock.Duration
 }
 
 // Int returns the argument called name, or its default. It panics when the
@@ -169,6 +175,9 @@ func (p *Plan) String() string {
 func (e *Event) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "at %s %s", formatNumber(Time, int64(e.At)), e.Kind.Name)
+	if e.When != "" {
+		fmt.Fprintf(&b, " when=%s after=%s", e.When, formatNumber(Time, int64(e.After)))
+	}
 	for _, a := range e.Args {
 		fmt.Fprintf(&b, " %s=%s", a.Name, e.Kind.param(a.Name).format(a.Value))
 	}

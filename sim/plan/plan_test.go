@@ -42,6 +42,8 @@ func TestBadPlans(t *testing.T) {
 		{head + "at 1s kill on=journal_wirte", "line 4: kill: on=journal_wirte is not one of now, journal_write"},
 		{head + "at 1s kill mid_turn=2", "line 4: kill: mid_turn=2 is out of range: 0 or 1"},
 		{head + "at 1s expect_counters floor_mix=2", "line 4: expect_counters: there is no argument floor_mix"},
+		{head + "at 1s kill when=soon", "line 4: kill: when=soon names no mark"},
+		{head + "at 1s kill after=1s", "line 4: kill: after needs when=MARK"},
 		{head + "at 1s purge topic=4 seed=1", "there is no topic 4: at 1s purge topic=4"},
 	} {
 		if _, err := Parse(c[0]); err == nil || !strings.Contains(err.Error(), c[1]) {

@@ -17,6 +17,7 @@ import (
 func Shrink(p *Plan, fails func(*Plan) bool, budget int) *Plan {
 	s := shrinker{best: p.clone(), fails: fails, budget: budget}
 	for first := true; s.dropEvents() || first; first = false {
+		s.dropMarks()
 		s.dropArgs()
 		s.dropKnobs()
 		s.halveArgs()
@@ -68,6 +69,17 @@ func (s *shrinker) dropEvents() bool {
 		}
 	}
 	return len(s.best.Events) < before
+}
+
+// dropMarks lets events happen at their time, without waiting for a mark.
+func (s *shrinker) dropMarks() {
+	for i, e := range s.best.Events {
+		if e.When != "" {
+			c := s.best.clone()
+			c.Events[i].When, c.Events[i].After = "", 0
+			s.try(c)
+		}
+	}
 }
 
 // dropArgs keeps those that name a client, a topic or a group.
