@@ -25,7 +25,7 @@ lint: ## format, style, types and linters
 sim: ## 100 seeds of the simulator
 	go run ./cmd/sim --seeds 1..100
 
-planted: ## each planted bug once
+planted: ## the planted bugs that have a scenario
 	go test -tags faults -overlay "$$(go run ./internal/planted/mkoverlay)" ./sim ./node ./node/replica -run Planted -short
 
 scenarios: ## the regressions

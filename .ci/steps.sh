@@ -164,7 +164,7 @@ step_more_seeds() { fresh_seeds 100 199; }
 step_coverage() { MORTARMQ_LONG_TESTS=1 go test ./sim -run '^TestCoverage$' -timeout 1h; }
 
 step_planted() {
-  # A bug that its noted seeds no longer catch is searched for in up to a thousand.
+  # The simulator tries only the bugs that have a scenario. The night searches seeds.
   test_planted ./sim ./node ./node/replica -run Planted -short -timeout 1h
   test_planted ./scenarios -run ScenariosSee -timeout 1h
 }
@@ -213,7 +213,7 @@ step_nightly_fuzz() {
 }
 
 step_nightly_simulator() {
-  test_planted ./sim ./node ./node/replica -run Planted -timeout 3h # each bug from five starts
+  test_planted ./sim ./node ./node/replica -run Planted -timeout 3h # random plans must find the bugs
   enumerate 1024
   go build -race -o "$tmp/sim-race" ./cmd/sim
   sim --check-determinism --other-program "$tmp/sim-race" --seeds 1..200

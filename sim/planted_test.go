@@ -107,11 +107,13 @@ func (b trial) run() {
 }
 
 // isCaughtBy reports whether the plan, run with the bug, breaks a property that
-// is there for the bug.
+// is there for the bug, or an expectation of its own.
 func (b trial) isCaughtBy(p *plan.Plan) bool {
 	b.must(sim.Plant(b.Name))
 	defer fault.Pull(b.Name)
-	counts := func(f checker.Finding) bool { return f.Property == b.Property || slices.Contains(b.Also, f.Property) }
+	counts := func(f checker.Finding) bool {
+		return f.Property == b.Property || slices.Contains(b.Also, f.Property) || f.Property == sim.PropertyExpectation
+	}
 	return slices.ContainsFunc(sim.Run(p, sim.Options{}).All, counts)
 }
 

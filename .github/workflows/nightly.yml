@@ -1,4 +1,4 @@
-# Fresh seeds, every planted bug from five starts, long property tests, fuzzing.
+# Fresh seeds, a search for the planted bugs, long property tests, fuzzing.
 name: nightly
 on:
   schedule:
