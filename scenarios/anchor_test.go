@@ -11,34 +11,7 @@ import (
 
 // unanchored are old scenarios that reach no mark of their subject. They still
 // run, but may no longer test what their comments say. Add none.
-var unanchored = []string{
-	"batch_closed_while_applying",
-	"caller_joins_in_an_outage",
-	"cancelled_child_is_rejected",
-	"checkpoint_before_first_op",
-	"cluster_copy_makes_majority",
-	"cluster_credit_set_refused",
-	"cluster_cut_before_written",
-	"cluster_epoch_of_one_turn",
-	"cluster_expire_behind_a_pause",
-	"cluster_group_held_twice",
-	"cluster_journal_stall_defers_expiry",
-	"cluster_only_delivery_lost",
-	"cluster_pre_vote_after_promise",
-	"cluster_read_waits_for_open",
-	"cluster_same_leader_after_power_loss",
-	"cluster_suspect_runs_over_handovers",
-	"cluster_wall_step_before_repair",
-	"epoch_whose_sync_failed",
-	"large_write_while_journal_file_grows",
-	"nack_delay_over_wall_step",
-	"new_owner_loads_partition",
-	"renewals_wait_in_a_stall",
-	"signal_after_failures",
-	"stop_after_a_long_pause",
-	"suspects_after_partition",
-	"unsettled_limit_reached",
-}
+var unanchored = []string{"cluster_same_leader_after_power_loss"}
 
 // Goal: a scenario fails when it stops testing its subject, because it must
 // reach a state or catch a planted bug.

@@ -39,7 +39,8 @@ func TestPlanted(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, b := range bugs {
-		if b.Property == "" || testing.Short() && len(b.Scenarios) == 0 {
+		b.NoSeeds = b.NoSeeds || b.Property == ""
+		if len(b.Scenarios) == 0 && (testing.Short() || b.NoSeeds) {
 			continue
 		}
 		t.Run(b.Name, func(t *testing.T) {
@@ -80,53 +81,59 @@ type trial struct {
 }
 
 func (b trial) run() {
-	var catching []string
-	var drifted []*plan.Plan
-	for _, name := range b.Scenarios {
-		text, err := os.ReadFile("../scenarios/" + name + ".txt")
-		b.must(err)
-		p, err := plan.Parse(string(text))
-		b.must(err)
-		switch {
-		case b.isCaughtBy(p):
-			catching = append(catching, name)
-		case *rewrite:
-			drifted = append(drifted, p)
-		default:
-			b.t.Errorf("%s does not break %s: mend it, or replace it with -rewrite", name, b.Property)
-		}
+	if !slices.Contains(planted.Built, b.Name) {
+		b.t.Fatal("its edits are stale: see go test ./internal/planted/...")
 	}
+	catching := slices.DeleteFunc(slices.Clone(b.Scenarios), b.hasDrifted)
 	switch {
 	case *rewrite && len(catching) > 0:
 		b.noteScenarios(catching...)
 	case *rewrite:
-		b.noteScenarios(b.writeScenario(b.search(drifted...)))
+		b.noteScenarios(b.writeScenario(b.search()))
 	case !testing.Short() && !b.NoSeeds:
 		b.search()
 	}
 }
 
+// hasDrifted reports whether a scenario no longer catches the bug. With
+// -rewrite it first looks for a timing that does, and saves that.
+func (b trial) hasDrifted(scenario string) bool {
+	file := "../scenarios/" + scenario + ".txt"
+	text, err := os.ReadFile(file)
+	b.must(err)
+	p, err := plan.Parse(string(text))
+	b.must(err)
+	if b.isCaughtBy(p) {
+		return false
+	}
+	if !*rewrite {
+		b.t.Errorf("%s no longer catches the bug: mend it, or try -rewrite", scenario)
+		return true
+	}
+	for range 50 {
+		if p = retimed(p); b.isCaughtBy(p) && !sim.Failed(p, sim.Run(p, sim.Options{})) {
+			b.must(os.WriteFile(file, regexp.MustCompile(`(?m)^seed .*`).ReplaceAll(text, fmt.Append(nil, "seed ", p.Seed)), 0o644))
+			return false
+		}
+	}
+	return true
+}
+
 // isCaughtBy reports whether the plan, run with the bug, breaks a property that
 // is there for the bug, or an expectation of its own.
 func (b trial) isCaughtBy(p *plan.Plan) bool {
-	b.must(sim.Plant(b.Name))
+	b.must(fault.Plant(b.Name))
 	defer fault.Pull(b.Name)
-	counts := func(f checker.Finding) bool {
+	return slices.ContainsFunc(sim.Run(p, sim.Options{}).All, func(f checker.Finding) bool {
+		if b.Property == "" {
+			return f.Property != sim.PropertyReach
+		}
 		return f.Property == b.Property || slices.Contains(b.Also, f.Property) || f.Property == sim.PropertyExpectation
-	}
-	return slices.ContainsFunc(sim.Run(p, sim.Options{}).All, counts)
+	})
 }
 
-// search returns a plan that catches the bug, and holds without it. Before the
-// random plans it tries the drifted ones with other timings.
-func (b trial) search(drifted ...*plan.Plan) *plan.Plan {
-	for _, p := range drifted {
-		for range 100 {
-			if p = retimed(p); b.isCaughtBy(p) {
-				return p
-			}
-		}
-	}
+// search returns a random plan that catches the bug, and holds without it.
+func (b trial) search() *plan.Plan {
 	draw := plan.Draw
 	if b.Cluster {
 		draw = plan.DrawCluster
@@ -177,9 +184,9 @@ func (b trial) writeScenario(p *plan.Plan) string {
 func (b trial) noteScenarios(names ...string) {
 	data, err := os.ReadFile("../" + b.File())
 	b.must(err)
-	text := regexp.MustCompile(`(?m)^scenarios:.*\n`).ReplaceAllString(string(data), "")
-	fields := regexp.MustCompile(`(?m)(^(property|also|nodes|seeds):.*\n)+`).FindString(text)
-	text = strings.Replace(text, fields, fields+"scenarios: "+strings.Join(names, " ")+"\n", 1)
+	fields := regexp.MustCompile(`(?m)(^(property|also|nodes|seeds|scenarios):.*\n)+`).FindString(string(data))
+	others := regexp.MustCompile(`scenarios:.*\n`).ReplaceAllString(fields, "")
+	text := strings.Replace(string(data), fields, others+"scenarios: "+strings.Join(names, " ")+"\n", 1)
 	b.must(os.WriteFile("../"+b.File(), []byte(text), 0o644))
 }
 

@@ -10,7 +10,7 @@
 //
 //	property: promise
 //	nodes: 3
-//	scenarios: cluster_failover
+//	scenarios: planted_replica_vote_for_shorter_log
 //
 //	in node/replica notBehind
 //	- m.Last.Number >= r.last.Number
@@ -56,7 +56,7 @@ type Bug struct {
 	What string // the first line
 
 	// Property is the simulator's property that must catch the bug. Without
-	// one, the bug is only for the tests of its package.
+	// one, the bug is only for its scenarios or the tests of its package.
 	Property string
 	// Also has the properties that may break first, for the same reason.
 	Also []string
