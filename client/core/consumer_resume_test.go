@@ -40,6 +40,18 @@ func TestSuspensionEnds(t *testing.T) {
 	}
 }
 
+// Goal: a handler is stuck by the lease of its delivery, and not by the shorter
+// default of the broker, which the consumer has while it joins again.
+func TestNotStuckWhileJoining(t *testing.T) {
+	w, _ := suspendedConsumer(t, true)
+	s, began := w.core.subscriber.consumers[0], w.now
+	w.until("a second has passed", func() bool { return s.now.Sub(began) > clock.Second })
+	s.settings.lease = clock.Second / stuckLeases
+	if !s.partitions[0].isWorking() {
+		t.Error("the handler counts as stuck")
+	}
+}
+
 // Goal: a handler that ends during a suspension does not run again, also when
 // the member cannot be resumed.
 func TestKeptAckOfLostMember(t *testing.T) {

@@ -129,6 +129,15 @@ func TestWorkerRunsASuspectAlone(t *testing.T) {
 	}
 }
 
+// Goal: suspects run alone also if the first of them comes twice in one turn.
+func TestSuspectComesTwice(t *testing.T) {
+	s := newWorkerScript(t, WorkerOptions{Slots: 3})
+	s.log = nil
+	s.serve('b', 903, 904, 903)
+	s.ok()
+	s.expect("unseen 903; run 904")
+}
+
 // newNeighbours returns two workers of one process, each in a Core of its own.
 // The second runs job 1. pass lets time pass for both, and answers them.
 func newNeighbours(t *testing.T) (a, b *script, pass func(clock.Duration)) {
