@@ -17,8 +17,7 @@ broke() {
   [ "$code" = 1 ]
 }
 
-# Seed 6 breaks early in its run, so it is quick to shrink.
-for seed in $(seq 6 100); do
+for seed in $(seq 1000); do
   if broke -seed "$seed"; then break; fi
 done
 broke -seed "$seed" --shrink --report run.html

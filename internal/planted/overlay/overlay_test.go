@@ -100,7 +100,7 @@ func TestBadFiles(t *testing.T) {
 		"":                      "the first line",
 		"what\nproperti: x":     `b.txt:2: "properti" is no field`,
 		"what\nnodes: 2":        "b.txt:2: nodes is 1 or 3",
-		"what\nseeds: 1 x":      "b.txt:2: seeds has numbers",
+		"what\nseeds: 7":        "b.txt:2: seeds can only",
 		"what\n\nin p\nreturn ": "b.txt:4: a line of an edit",
 	} {
 		if _, err := planted.Parse("b", text); !strings.Contains(fmt.Sprint(err), want) {
