@@ -16,8 +16,9 @@ import (
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
-// finishInBubble runs a checked workflow on a fake clock, until it is done.
-func finishInBubble(t *testing.T, flow func(ctx context.Context, isFirst bool) error) {
+// finishInBubble runs a checked workflow on a fake clock, until it is done. It
+// returns the status "stage".
+func finishInBubble(t *testing.T, flow func(ctx context.Context, isFirst bool) error) (stage string) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, stop := context.WithTimeout(t.Context(), time.Hour)
 		c := brokertest.Start(t).Client()
@@ -34,8 +35,11 @@ func finishInBubble(t *testing.T, flow func(ctx context.Context, isFirst bool) e
 		defer stop()
 		if end, err := c.WaitJob(ctx, "default", id, client.JobOptions{}); end.State != api.JobDone {
 			t.Errorf("the job is not done after %d runs: %v", runs, err)
+			return
 		}
+		must(drawn.Job(app, id).Status(ctx, "stage", &stage, 0))
 	})
+	return stage
 }
 
 func stepOf(ctx context.Context, name string, took time.Duration) error {
@@ -96,4 +100,31 @@ func TestPatchAfterTheEndOfARun(t *testing.T) {
 		task.Patched(ctx, "late")
 		return errors.Join(err, task.SetStatus(ctx, "stage", "patched"))
 	})
+}
+
+// Goal: a status ends at its last value, though a slow branch has repeated an
+// earlier one after its replay, and that run was killed.
+func TestStatusRepeatedBySlowBranch(t *testing.T) {
+	runs := 0
+	stage := finishInBubble(t, func(ctx context.Context, _ bool) error {
+		runs++
+		loaded := make(chan error, 1)
+		go func() {
+			time.Sleep(10 * time.Millisecond)
+			loaded <- stepOf(ctx, "load", 0)
+		}()
+		if runs == 2 {
+			time.Sleep(100 * time.Millisecond) // until the replay is over
+		}
+		err := task.SetStatus(ctx, "stage", "first")
+		if runs != 2 {
+			err = errors.Join(err, task.SetStatus(ctx, "stage", "last"))
+		}
+		err = errors.Join(err, <-loaded)
+		if runs < 3 {
+			return errKilled
+		}
+		return err
+	})
+	wantText(t, stage, "last")
 }
