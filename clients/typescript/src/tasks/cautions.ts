@@ -1,4 +1,5 @@
 // Warnings about jobs that would go wrong without an error, and that no single call could refuse.
+import { performance } from "node:perf_hooks";
 import type { Delivery } from "../common/delivery.js";
 import { NotFoundError } from "../common/errors.js";
 import type { Strictness } from "../common/strictness.js";
@@ -14,6 +15,7 @@ interface Definition {
 }
 
 const framesMax = 200;
+const stacksPerSecond = 32;
 const lookupMillis = 3000;
 
 /**
@@ -23,6 +25,8 @@ const lookupMillis = 3000;
 export class Handlers {
   readonly #queue: string;
   #running = 0;
+  #stacksLeft = 0;
+  #refillAt = 0;
 
   constructor(queue: string) {
     this.#queue = queue;
@@ -40,7 +44,7 @@ export class Handlers {
 
   /** Warns if the caller holds a slot that the job may need for which it is about to wait. */
   onWait({ name, strictness }: Definition): void {
-    if (this.#running === 0 || !this.#isInside()) return;
+    if (this.#running === 0 || !this.#mayReadStack() || !this.#isInside()) return;
     strictness.warn({
       place: "a wait for its result",
       problem:
@@ -48,6 +52,17 @@ export class Handlers {
         "so both hang when no other slot is free",
       cure: `run ${name} as a child with job.call, which frees the slot`,
     });
+  }
+
+  /** A stack costs a tenth of a short job, so a busy process looks only at some of its waits. */
+  #mayReadStack(): boolean {
+    const now = performance.now();
+    if (now >= this.#refillAt) {
+      this.#refillAt = now + 1000;
+      this.#stacksLeft = stacksPerSecond;
+    }
+    this.#stacksLeft--;
+    return this.#stacksLeft >= 0;
   }
 
   #isInside(): boolean {

@@ -70,7 +70,7 @@ export class Steps {
       this.#failures.noteUnguarded(name);
       throw error;
     }
-    return this.#save(name, value, began);
+    return await this.#save(name, value, began);
   }
 
   /** Runs a step whose failures the broker counts. */
@@ -82,7 +82,7 @@ export class Steps {
   ): Promise<Step> {
     const { delivery, host } = this.#session;
     if (options) refuseUnknown("options", options, { attempts: 1, backoff: 1, backoffMax: 1 });
-    const retried = { name, ...encodeRetries(options ?? {}) };
+    const retried: RetriedStep = options ? { name, ...encodeRetries(options) } : { name };
     const attempts = attemptsOf({
       ...delivery,
       failures: saved.steps.get(name)?.failures ?? 0,
@@ -101,7 +101,7 @@ export class Steps {
       this.#running.delete(retried);
       host?.onSteps([...this.#running]);
     }
-    return this.#save(name, value, began);
+    return await this.#save(name, value, began);
   }
 
   #callFunction(
@@ -125,7 +125,8 @@ export class Steps {
   #notesOf(began: number): Notes {
     const { delivery, notes } = this.#session;
     if (!delivery.keeps_place) return notes;
-    return { ...notes, duration_ms: Math.max(Math.ceil(performance.now() - began), 1) };
+    const millis = Math.max(Math.ceil(performance.now() - began), 1);
+    return { checked: notes.checked, duration_ms: millis };
   }
 
   async #save(name: string, value: unknown, began: number): Promise<Step> {

@@ -421,7 +421,13 @@ export class Workflow implements Calls {
     operation: (saved: Saved) => Promise<T>,
     isGuarded?: boolean,
   ): Promise<T> {
-    const perform = async () => {
+    const performWith = (saved: Saved) => {
+      const savedKind = saved.steps.get(name)?.kind ?? kind;
+      if (savedKind === kind) return operation(saved);
+      this.holdIfReplaying(`the run wants a ${kind} "${name}", which was saved as a ${savedKind}`);
+      throw invalid(`"${name}" was saved as a ${savedKind}: give this ${kind} a new name`);
+    };
+    const perform = () => {
       checkName("a step", name);
       if (this.#names.has(name)) {
         throw invalid(
@@ -432,15 +438,7 @@ export class Workflow implements Calls {
       if (!this.stepBegan) this.#session.host?.onSteps([]);
       this.stepBegan = true;
       this.#names.add(name);
-      const saved = this.#loaded ?? (await this.#read());
-      const savedKind = saved.steps.get(name)?.kind ?? kind;
-      if (savedKind !== kind) {
-        this.holdIfReplaying(
-          `the run wants a ${kind} "${name}", which was saved as a ${savedKind}`,
-        );
-        throw invalid(`"${name}" was saved as a ${savedKind}: give this ${kind} a new name`);
-      }
-      return operation(saved);
+      return this.#loaded ? performWith(this.#loaded) : this.#read().then(performWith);
     };
     return this.#enter(name, kind, perform, isGuarded);
   }
