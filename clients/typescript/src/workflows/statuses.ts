@@ -48,10 +48,12 @@ export class Statuses {
     const isNewer = (stored?.time ?? "") <= this.#replay.time;
     // Another branch may have moved the place before the last run got to this call. And if a
     // deploy has dropped the place, this call may be the first one of the new path.
-    const isMissing = () =>
-      this.#replay.hasMissedPlace
-        ? count >= stored!.version
-        : (turns.hasBranches || isNewer) && count > stored!.version;
+    const isMissing = () => {
+      const mayBeNew = this.#replay.hasMissedPlace || turns.hasBranches;
+      if (count > stored!.version) return mayBeNew || isNewer;
+      // A slow branch that has repeated an earlier call after its replay has kept the number.
+      return mayBeNew && count === stored!.version && JSON.stringify(stored!.value) !== json;
+    };
     this.#waiting.set(key, () => (!isRepeat || isMissing() ? store() : undefined));
     return session.track(turns.at(0));
   }
