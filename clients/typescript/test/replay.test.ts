@@ -26,7 +26,8 @@ async function trial(seed: number, mode: Mode, isReal: boolean): Promise<string>
   const isChecked = mode !== "unchecked";
   // After an edit, code that is slower than the replay's patience looks like code that is gone.
   const slowMillis = isReal ? 30 : mode === "edited" ? 300 : 3000;
-  const original = draw(random, { slowMillis, isChecked });
+  const hasTimers = isChecked && seed % 3 === 0;
+  const original = draw(random, { slowMillis, isChecked, hasTimers });
   const edited = mode === "edited" ? edit(random, original) : original;
   const signals = leavesOf(original)
     .filter(({ kind }) => kind === "signal" || kind === "first")
@@ -136,6 +137,11 @@ async function trial(seed: number, mode: Mode, isReal: boolean): Promise<string>
       warnings.filter((line) => line.includes("checkReplay")),
       [],
     );
+    const won = (await backend.steps(queue, job.id)).filter(
+      ({ name, state }) => state === "done" && name.includes(" won by "),
+    );
+    const races = new Set(won.map(({ name }) => name.split(" won by ")[0]));
+    assert.equal(races.size, won.length, "a race has two winners");
     for (const [key, value] of final!.statuses) assert.equal(await job.status(key), value, key);
     const { runs: all } = await job.history();
     return holds > 0 || all.some(({ outcome }) => outcome === "held") ? "held for a while" : "done";
@@ -202,6 +208,11 @@ test("a patch behind a semaphore that the end of a run has freed holds nothing",
     for (const seed of [2198, 3541]) await trial(seed, "unchanged", false);
   }));
 
+test("a branch in slow code is not taken for a removed one, so no race gets two winners", () =>
+  inVirtualTime(async () => {
+    for (const seed of [690, 837, 1008, 1248, 1818, 3870]) await trial(seed, "unchanged", false);
+  }));
+
 /** Runs a checked workflow until it is done. Its first run crashes at its end. Counts its holds. */
 async function crashOnce(flow: (job: Job, isFirst: boolean) => Promise<void>): Promise<number> {
   const app = new App({ strict: true, checkReplay: true, history: "1h", defaults: { backoff: 0 } });
@@ -239,6 +250,46 @@ for (const steps of [[5000], [2900, 2000, 100]]) {
       assert.deepEqual(effects, ["give-up"]);
     }));
 }
+
+/** Lets a timer of 500 ms race against a step with slow code after it. Saves the winner. */
+async function raceTimer(job: Job, name: string, stepMillis: number): Promise<string> {
+  const quote = job.step(`quote ${name}`, () => sleep(stepMillis)).then(() => sleep(300, "buy"));
+  const winner = await Promise.race([quote, sleep(500, "give-up")]);
+  await job.step(`${winner} ${name}`, () => null);
+  await quote;
+  return winner;
+}
+
+test("races against timers keep their winners, though each needs another timing", () =>
+  inVirtualTime(async () => {
+    await crashOnce(async (job) => {
+      for (const name of "abcde") {
+        assert.equal(await raceTimer(job, `fast ${name}`, 150), "buy");
+        assert.equal(await raceTimer(job, `slow ${name}`, 400), "give-up");
+      }
+    });
+  }));
+
+test("a status ends at its last value, after a slow branch has repeated an earlier one", () =>
+  inVirtualTime(async () => {
+    const app = new App({ strict: true, checkReplay: true, logger: { warn() {} } });
+    const task = app.task("workflow", { backoff: 0 }, async (_, job) => {
+      const report = async () => {
+        if (job.attempt === 2) await sleep(100); // until the replay is over
+        await job.setStatus("stage", "first");
+        if (job.attempt === 2) throw new Error("the worker crashes");
+        await job.setStatus("stage", "last");
+      };
+      await Promise.all([report(), job.step("load", () => sleep(10))]);
+      if (job.attempt === 1) throw new Error("the worker crashes");
+    });
+    const recorder = app.testing();
+    const job = await task.publish({});
+    for (let round = 0; round < 3; round++) await recorder.drain({ throws: false });
+    assert.equal((await job.info()).state, "done");
+    assert.equal(await job.status("stage"), "last");
+    recorder.close();
+  }));
 
 test("a removed step of a sequence is no rival", () =>
   inVirtualTime(async () => {

@@ -6,6 +6,7 @@ import { Log } from "../common/log.js";
 import { concluding } from "../worker/job.js";
 import { Run, type Owner, type Program } from "../worker/run.js";
 import { scheduleCount } from "../workflows/patience.js";
+import type { Search } from "../workflows/search.js";
 import { Diverged } from "../workflows/session.js";
 import type { StepsPage, Store } from "../workflows/store.js";
 
@@ -32,23 +33,25 @@ export interface DryRun {
 const millisWithoutTimeout = 120_000;
 const silent = new Log({ warn() {}, error() {}, info() {}, debug() {} }, "");
 
-/** Code with branches gets each schedule, as the offers of a held job would give it. */
+/** Code that depends on timing gets each schedule, as the offers of a held job would give it. */
 export async function dryRun(program: Omit<Program, "store">, job: DryRun): Promise<Verdict> {
   const names = program.replayOptions?.(job.delivery.task ?? "")?.retiredPatches ?? [];
   const binding = job.steps.patches?.filter(({ waived }) => !waived).map(({ name }) => name) ?? [];
   const retired = new Map(names.map((name) => [name, binding.includes(name)]));
   for (let holds = 0; ; holds++) {
-    const verdict = await replayOnce(program, job, holds);
-    const mayPass = verdict.error instanceof Diverged && verdict.error.hasBranches;
-    if (!mayPass || holds === scheduleCount - 2) return { ...verdict, retired };
+    const verdict = await replayOffer(program, job, holds);
+    const mayPass = verdict.error instanceof Diverged && verdict.error.dependsOnTiming;
+    if (!mayPass || holds === scheduleCount - 1) return { ...verdict, retired };
   }
 }
 
-async function replayOnce(
+async function replayOffer(
   program: Omit<Program, "store">,
-  { queue, delivery, steps, store }: DryRun,
+  job: DryRun,
   holds: number,
+  search?: Search,
 ): Promise<Omit<Verdict, "retired">> {
+  const { queue, delivery, steps, store } = job;
   const patches = new Map(steps.patches?.map(({ name, value }) => [name, value]));
   const hasPlace = Boolean(steps.place?.calls.length);
   const needsPatch = steps.patches?.some(({ value, waived }) => value && !waived);
@@ -62,6 +65,7 @@ async function replayOnce(
     silent,
   );
   run.isDry = true;
+  run.search = search;
   const millis = program.timeouts?.get(delivery.task ?? "") ?? millisWithoutTimeout;
   let timer: NodeJS.Timeout | undefined;
   await run.loadValue();
@@ -73,6 +77,7 @@ async function replayOnce(
     return { patches: run.workflow!.patches };
   } catch (error) {
     const hasDiverged = error instanceof Diverged;
+    if (hasDiverged && error.search) return replayOffer(program, job, holds, error.search);
     const problem = hasDiverged ? error.problem : String(decisiveOf(error)).split("\n")[0]!;
     return { problem, error, hasDiverged, patches: run.workflow!.patches };
   } finally {

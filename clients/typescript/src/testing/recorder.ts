@@ -333,9 +333,9 @@ export class Recorder {
     const { job, workflow, failsAtEnd } = entry;
     entry.failsAtEnd = false;
     entry.heldSince = workflow!.holds++ === 0 ? new Date().toISOString() : entry.heldSince;
-    // With branches, unchanged code may need the schedule of a later offer.
-    const mayPass = job.error instanceof Diverged && job.error.hasBranches && !failsAtEnd;
-    job.state = mayPass && workflow!.holds < scheduleCount - 1 ? "ready" : "held";
+    // Unchanged code may need the schedule of a later offer.
+    const mayPass = job.error instanceof Diverged && job.error.dependsOnTiming && !failsAtEnd;
+    job.state = mayPass && workflow!.holds < scheduleCount ? "ready" : "held";
   }
 
   #settle(entry: Entry, { nack, result, suspended }: Outcome, log: TestLog): void {

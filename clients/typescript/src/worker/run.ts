@@ -6,6 +6,7 @@ import type { Log, LogLevel } from "../common/log.js";
 import { encode, type Encoded } from "../common/payload.js";
 import type { Strictness } from "../common/strictness.js";
 import type { ReplayOptions } from "../workflows/patience.js";
+import type { Search } from "../workflows/search.js";
 import type { Host } from "../workflows/session.js";
 import type { RetriedStep, Store } from "../workflows/store.js";
 import { Workflow } from "../workflows/workflow.js";
@@ -91,6 +92,7 @@ export class Run implements JobLink, Host, LogContext {
   reason: MortarMQError | undefined;
   workflow: Workflow | undefined;
   timeout: Timeout | undefined;
+  search: Search | undefined;
   isDone = false;
   isDry = false;
   /** Those that a timeout would fail. */

@@ -8,6 +8,7 @@ import { tellOfLoss } from "../common/losses.js";
 import { encode, toJSON, type Encoded } from "../common/payload.js";
 import { timeoutError } from "../workflows/failures.js";
 import { withoutNumbers } from "../workflows/patience.js";
+import type { Search } from "../workflows/search.js";
 import { Diverged, GivenBack, NoPlace, NoRoom } from "../workflows/session.js";
 import {
   largeValueBytesMax,
@@ -113,13 +114,15 @@ export class Runner implements Executor {
     }
   }
 
-  async #run(attempt: Attempt): Promise<void> {
+  async #run(attempt: Attempt, search?: Search): Promise<void> {
     const { delivery, owner } = attempt;
     const { receipt } = delivery;
-    if (attempt.aborted || !owner.mayStart(attempt)) return giveBack(attempt);
+    const hasStarted = search !== undefined;
+    if (attempt.aborted || !(hasStarted || owner.mayStart(attempt))) return giveBack(attempt);
     this.#watch ??= this.#watchEventLoop();
     const { handler, restartsForSignals } = this.#program;
     const run = new Run(attempt, this.#program, this.#log);
+    run.search = search;
     this.#runs.set(attempt, run);
     run.timeout = this.#startTimeout(attempt, run);
     const logEnd = this.#log.isDebugging ? this.#logStart(delivery) : undefined;
@@ -145,6 +148,9 @@ export class Runner implements Executor {
         outcome.needsResult ||= await run.useWorkflow().hasParent();
       }
     } catch (error) {
+      if (error instanceof Diverged && error.search && !run.reason) {
+        return this.#runAgain(attempt, run, error.search);
+      }
       outcome = { receipt, nack: this.#onFailure(delivery, run, error) };
     }
     if (
@@ -162,6 +168,15 @@ export class Runner implements Executor {
     run.flush();
     this.#runs.delete(attempt);
     owner.finish(outcome);
+  }
+
+  /** A run that has diverged has done nothing, so the next one can use its delivery. */
+  #runAgain(attempt: Attempt, last: Run, search: Search): Promise<void> {
+    last.timeout?.clear();
+    last.flush();
+    this.#runs.delete(attempt);
+    attempt.owner.onRenew?.(attempt.delivery.receipt);
+    return this.#run(attempt, search);
   }
 
   /** Returns the function that logs the end. */

@@ -1,6 +1,7 @@
 import { performance } from "node:perf_hooks";
 import { clearTimeout, setTimeout } from "node:timers";
 import { setTimeout as sleep } from "node:timers/promises";
+import { Search } from "./search.js";
 
 /** What a task says about the replays of its jobs. */
 export interface ReplayOptions {
@@ -14,11 +15,11 @@ export interface ReplayOptions {
 }
 
 /**
- * Slow code beside a semaphore can defeat any one way to replay, so each offer of a held job takes
- * the next. They return a saved call at once, after the time that it took at first, after a rest,
- * or at once even if earlier calls are still missing.
+ * Slow code in a race or beside a semaphore can defeat any one way to replay, so each offer of a
+ * held job takes the next. They return a saved call at once, after the time that it took at first,
+ * or even if earlier calls are still missing. A search then corrects that last timing.
  */
-const schedules = ["eager", "recorded", "resting", "hasty"] as const;
+const schedules = ["eager", "recorded", "hasty"] as const;
 
 const firstMillis = 1000;
 const millisWithoutTimeout = 64_000;
@@ -34,17 +35,27 @@ export const scheduleCount = schedules.length;
  */
 export class Patience {
   readonly schedule: (typeof schedules)[number];
+  readonly search: Search | undefined;
+  /** Earlier offers have tried each schedule. */
+  readonly hasTriedAll: boolean;
+  readonly #place: string;
   readonly #stalls: ReplayOptions["stalls"];
   readonly #millis: number;
   /** The run must not lose an attempt by timing out. */
   readonly #deadline: number;
   #interrupt: (() => void) | undefined;
 
-  constructor({ timeoutMillis, stalls }: ReplayOptions, holds: number) {
+  /** `search` is that of the last run, if this one is in the same offer. */
+  constructor(options: ReplayOptions, holds: number, place: string, search: Search | undefined) {
+    const { timeoutMillis, stalls } = options;
+    this.#place = place;
     this.schedule = schedules[holds % schedules.length]!;
+    this.hasTriedAll = holds >= schedules.length;
     this.#stalls = stalls;
     this.#millis = Math.min(firstMillis * 2 ** holds, timeoutMillis ?? millisWithoutTimeout);
     this.#deadline = performance.now() + 0.9 * (timeoutMillis ?? Infinity);
+    const maySearch = this.schedule === "hasty" && !this.#isKnown(`hasty ${place}`);
+    this.search = search ?? (maySearch ? new Search(this.#millis) : undefined);
   }
 
   /**
@@ -52,9 +63,12 @@ export class Patience {
    * must not each keep a slot for that. A run that goes on in any case keeps time for its steps.
    */
   async wait(stall: string, goesOn: boolean, signal: AbortSignal | undefined): Promise<boolean> {
+    // A search learns from the new calls that come late.
+    if (this.search)
+      return this.sleep(Math.min(this.search.restMillis, this.longest(goesOn)), signal);
     if (this.#isKnown(stall)) return false;
     const hasMoved = await this.sleep(this.longest(goesOn), signal);
-    if (!hasMoved) this.remember(stall);
+    if (!hasMoved) this.#remember(stall);
     return hasMoved;
   }
 
@@ -85,16 +99,21 @@ export class Patience {
     this.#interrupt?.();
   }
 
-  /** Takes the schedule's pause before one of `calls` returns, unless runs diverge at `place`. */
-  pause(place: string, calls: number, recordedMillis: number): Promise<void> | undefined {
-    if (this.schedule !== "recorded" && this.schedule !== "resting") return undefined;
-    if (this.#isKnown(place)) return undefined;
-    const share = Math.min(this.#millis, (this.#deadline - performance.now()) / 2) / calls;
-    const millis = this.schedule === "resting" ? share : Math.min(recordedMillis, share);
+  /** Takes the schedule's pause before one of `calls` returns, unless that has not helped others. */
+  pause(calls: number, recordedMillis: number): Promise<void> | undefined {
+    if (this.schedule !== "recorded" || this.#isKnown(`recorded ${this.#place}`)) return undefined;
+    const millis = Math.min(recordedMillis, this.longest(true) / calls);
     return millis >= 1 ? sleep(millis) : undefined;
   }
 
-  remember(stall: string): void {
+  /** The run has diverged. Returns the search, if that wants another run. */
+  onDiverged(): Search | undefined {
+    if (this.search?.advance()) return this.search;
+    this.#remember(`${this.schedule} ${this.#place}`);
+    return undefined;
+  }
+
+  #remember(stall: string): void {
     if (this.#stalls.size === stallsMax) this.#stalls.clear();
     const until = performance.now() + sparedFactor * this.#millis;
     if (!this.#isKnown(stall))

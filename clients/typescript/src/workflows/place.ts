@@ -35,6 +35,18 @@ export const isRepeatable = ({ call, isEnded }: Recorded): boolean =>
 const roundingMillis = 2;
 const drift = 0.01;
 
+/** Returns when a step began. Nothing records that of an attempt before the last. */
+function beginOf({ time, step }: Recorded): number {
+  if (step.failures) return -Infinity;
+  return Date.parse(time) - (step.duration_ms ?? 0) * (1 - drift) + roundingMillis;
+}
+
+/** Reports whether `call` had ended when `later` began, so that they cannot have been in a race. */
+export function isPast(call: Recorded, later: Recorded): boolean {
+  if (endedBefore(later, call)) return false;
+  return !later.step.duration_ms || Date.parse(call.time) <= beginOf(later);
+}
+
 /**
  * Returns the unasked calls since the last wait that ended while a step was running. A timer may
  * have won against that step. The steps until then took `sparedMillis`, which a replay does not.
@@ -54,7 +66,7 @@ export function findRivals(
     } else if (isWait(call)) {
       break;
     } else if (took) {
-      const begin = end - took * (1 - drift) + roundingMillis;
+      const begin = beginOf(call);
       steps.push({ begin, took });
       firstBegin = Math.min(firstBegin, begin);
     }
@@ -62,6 +74,32 @@ export function findRivals(
   const lastEnd = Date.parse(rivals[0]?.time ?? "");
   const before = steps.filter(({ begin }) => begin < lastEnd);
   return { rivals, sparedMillis: before.reduce((sum, { took }) => sum + took, 0) };
+}
+
+/** A call that began within this time of the last one's end had no slow code before it. */
+export const promptMillis = 100;
+
+/**
+ * Reports whether an unasked call came after a pause, and beside a call of another branch. Then it
+ * is more likely behind slow code than removed.
+ */
+export function hasSlowBranch(calls: Recorded[], unasked: Set<Recorded>): boolean {
+  const openLast = ({ order }: Recorded) => order ?? Number.MAX_SAFE_INTEGER;
+  const newestFirst = calls.toSorted((a, b) => openLast(b) - openLast(a));
+  let firstBegin = Infinity;
+  for (const [i, call] of newestFirst.entries()) {
+    if (!unasked.has(call)) {
+      const begin = isWait(call) ? Date.parse(call.step.time ?? "") : beginOf(call);
+      firstBegin = Math.min(firstBegin, begin);
+      continue;
+    }
+    const end = Date.parse(call.time);
+    const before = newestFirst[i + 1];
+    const pause =
+      end - (call.step.duration_ms ?? 0) - (before ? Date.parse(before.time) : firstBegin);
+    if (firstBegin < end && pause > promptMillis) return true;
+  }
+  return false;
 }
 
 /** Returns the recorded calls by their keys. */

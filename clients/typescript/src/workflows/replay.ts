@@ -6,10 +6,13 @@ import {
   describeCall,
   endedBefore,
   findRivals,
+  hasSlowBranch,
+  isPast,
   isRepeatable,
   isWait,
   keyOf,
   listCalls,
+  promptMillis,
   type Recorded,
 } from "./place.js";
 import { Diverged, PlaceReached, type Session } from "./session.js";
@@ -64,6 +67,8 @@ export class Replay {
   /** Only a checked run has it. */
   #patience: Patience | undefined;
   #hasWaitedInVain = false;
+  /** A call has come later than a turn of the event loop after the saved one before it. */
+  #hasSlowCode = false;
   #isMoving = false;
   #withheld: (() => void)[] = [];
   /** The run is not checked, but a check would have had a place to compare. */
@@ -101,11 +106,19 @@ export class Replay {
     // Otherwise code from before the deploy that added the check and a patch would mix both paths.
     if (this.patches.unasked.size > 0) session.setChecked(true);
     const isChecked = (session.isChecked || session.isDry) && !saved.proceeds;
-    if (isChecked) this.#patience = new Patience(this.#options, saved.holds);
 
     this.#calls = listCalls(saved);
     const calls = [...this.#calls.values()];
     this.#place = calls.filter(({ isPlace }) => isPlace);
+    const { host } = session;
+    if (isChecked) {
+      this.#patience = new Patience(
+        this.#options,
+        saved.holds,
+        this.#describePlace(),
+        host?.search,
+      );
+    }
     this.#placeOrder = Math.min(...this.#place.map(({ order }) => order ?? Infinity));
     this.#expected = calls.filter((call) => call.order && this.#isBeforePlace(call));
     this.#expected.sort((a, b) => b.order! - a.order!);
@@ -156,12 +169,12 @@ export class Replay {
   diverge(problem: string): Error {
     const { isReplaying } = this;
     const place = this.#describePlace();
-    this.#patience?.remember(place);
     return this.#stop(
       new Diverged(
         isReplaying ? `${problem}, but the last run stopped at ${place}` : problem,
         this.#options.version,
-        this.#session.turns.hasBranches,
+        this.#dependsOnTiming(),
+        this.#patience?.onDiverged(),
       ),
     );
   }
@@ -186,6 +199,13 @@ export class Replay {
     }
   }
 
+  /** A timer makes no call, so a race against one need not show as branches. */
+  #dependsOnTiming(): boolean {
+    if (this.#session.turns.hasBranches || this.#hasSlowCode) return true;
+    const last = this.#returned;
+    return last !== undefined && [...this.#unasked].some((call) => !isPast(last, call));
+  }
+
   #noteNew(wanted: string): void {
     if (this.#place.every((call) => this.#unasked.has(call))) this.#firstNew ??= wanted;
   }
@@ -207,8 +227,11 @@ export class Replay {
   #gate(wanted: string, recorded: Recorded | undefined, isEnd: boolean): Promise<void> {
     return new Promise((resolve, reject) => {
       this.#gates.add({ wanted, recorded, isEnd, after: this.#returned, resolve, reject });
+      if (!recorded) this.#patience?.search?.onNew(wanted);
       this.#patience?.onMove();
-      if (!this.#isMoving) void this.#moveAll();
+      if (this.#isMoving) return;
+      this.#hasSlowCode ||= this.#returned !== undefined;
+      void this.#moveAll();
     });
   }
 
@@ -216,11 +239,12 @@ export class Replay {
     const session = this.#session;
     this.#isMoving = true;
     try {
+      await session.untilIdle();
       while (this.#gates.size > 0) {
-        await session.untilIdle();
         session.throwIfEnded();
         this.#checkRetiredPatches();
-        if (this.#gates.size > 0) await (this.isReplaying ? this.#move() : this.#awaitUnasked());
+        await (this.isReplaying ? this.#move() : this.#awaitUnasked());
+        if (this.isGated) await session.untilIdle();
       }
     } catch (error) {
       this.#rejectAll(error);
@@ -251,9 +275,9 @@ export class Replay {
     const signal = this.#session.host?.controller.signal;
     const restBegan = performance.now();
     const goesOn = next !== undefined || !problem;
-    const isHasty = next !== undefined && patience?.schedule === "hasty";
     // A deploy may have removed a step from a loop, so one wait in vain must do for all gaps.
-    if (patience && !isHasty && !(goesOn && this.#hasWaitedInVain)) {
+    const skipsGap = goesOn && this.#hasWaitedInVain && !patience?.search;
+    if (patience && !skipsGap) {
       const missing = this.#expected.at(-1) ?? this.#unasked.values().next().value;
       const stall = [missing && keyOf(missing), ...gates.slice(0, namedMax).map((g) => g.wanted)];
       if (await patience.wait(stall.join(), goesOn, signal)) return;
@@ -261,20 +285,37 @@ export class Replay {
     }
     if (next) return this.#return(next);
     if (problem && patience) throw this.diverge(problem);
+    // A dry run runs no step, so it cannot run that of another winner.
+    if (!patience || this.#session.isDry) return this.#arrive();
+    await this.#arriveWithGaps(patience, performance.now() - restBegan);
+  }
+
+  /** The unasked calls may be those of a race's winner, so they get more time first. */
+  async #arriveWithGaps(patience: Patience, restedMillis: number): Promise<void> {
+    const { turns, host } = this.#session;
+    const calls = [...this.#calls.values()];
     const isAtStep = this.#place.every(({ call, isEnded }) => call === "step" && isEnded);
-    // A timer gets the time that the steps took. A dry run needs none, since it runs no step.
-    if (patience && isAtStep && !this.#session.isDry) {
-      const { rivals, sparedMillis } = findRivals([...this.#calls.values()], this.#unasked);
-      const millis = Math.min(sparedMillis, patience.longest(true));
-      const left = millis - (performance.now() - restBegan);
-      if (left > 0 && (await patience.sleep(left, signal))) return;
-      if (millis < sparedMillis) this.#rivals = rivals;
+    // A timer gets the time that the steps took.
+    const { rivals, sparedMillis } = findRivals(isAtStep ? calls : [], this.#unasked);
+    const wantedMillis = Math.max(sparedMillis, turns.hasBranches ? promptMillis : 0);
+    const millis = Math.min(wantedMillis, patience.longest(true));
+    const left = millis - restedMillis;
+    if (left > 0 && (await patience.sleep(left, host?.controller.signal))) return;
+
+    if (!patience.hasTriedAll && hasSlowBranch(calls, this.#unasked)) {
+      this.#rivals = [...this.#unasked].filter(isRepeatable);
+    } else if (millis < sparedMillis) {
+      this.#rivals = rivals;
     }
     this.#arrive();
   }
 
-  /** Returns the saved call before which no other can be missing. */
+  /** Returns the saved call that need not wait for a missing one. */
   #findDue(saved: Gate[]): Gate | undefined {
+    if (this.#patience?.schedule === "hasty") {
+      const search = this.#unasked.size > 0 ? this.#patience.search : undefined;
+      return earliest(saved.filter(({ wanted }) => !search?.keeps(wanted)));
+    }
     const nextOrder = this.#expected.at(-1)?.order ?? Infinity;
     // With branches, a checked run gives a wait its order before it goes on. So a wait that has
     // none has probably ended since, and must not overtake the calls that went on without it.
@@ -292,10 +333,11 @@ export class Replay {
     if (this.#patience && this.#unasked.size > 0) {
       const gap = Date.parse(call.time) - Date.parse(this.#returned?.time ?? "");
       const took = gap >= 0 ? gap : (call.step.duration_ms ?? 0);
-      await this.#patience.pause(this.#describePlace(), this.#calls.size, took);
+      await this.#patience.pause(this.#calls.size, took);
     }
     while ((this.#expected.at(-1)?.order ?? Infinity) <= (call.order ?? 0)) this.#expected.pop();
     this.#returned = call;
+    this.#patience?.search?.onReturn(gate.wanted);
     this.#gates.delete(gate);
     gate.resolve();
   }
@@ -319,7 +361,7 @@ export class Replay {
     const isHasty = this.#patience?.schedule === "hasty";
     for (const { wanted, after } of fresh.filter(({ isEnd }) => !isEnd)) {
       const replaced = unasked.find(
-        (call) => isRepeatable(call) && (isHasty || !after || endedBefore(after, call)),
+        (call) => isRepeatable(call) && (isHasty || !after || !isPast(call, after)),
       );
       if (replaced) return `the run wants ${wanted} in place of ${describeCall(replaced)}`;
     }

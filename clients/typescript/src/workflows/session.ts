@@ -6,6 +6,7 @@ import { invalid, MortarMQError, needsNewerBroker, UnavailableError } from "../c
 import type { Encoded } from "../common/payload.js";
 import type { Strictness } from "../common/strictness.js";
 import { isForeign } from "../transport/transport.js";
+import type { Search } from "./search.js";
 import {
   tryMillis,
   type Answer,
@@ -40,6 +41,8 @@ export interface Host {
   readonly controller: AbortController;
   /** The run ends at its place, and changes nothing. */
   readonly isDry: boolean;
+  /** The search that has asked for this run. */
+  readonly search: Search | undefined;
   /** Stops waiting for the handler. */
   cutOff?: () => void;
 }
@@ -71,9 +74,16 @@ export class Diverged extends Suspended {
   /** What the run wanted, and where it should have got. */
   readonly problem: string;
   /** With another schedule the same code may get there. */
-  readonly hasBranches: boolean;
+  readonly dependsOnTiming: boolean;
+  /** It is there if the job should run again with another timing, before it is held. */
+  readonly search: Search | undefined;
 
-  constructor(problem: string, version: string | undefined, hasBranches: boolean) {
+  constructor(
+    problem: string,
+    version: string | undefined,
+    dependsOnTiming: boolean,
+    search?: Search,
+  ) {
     const worker = version ? `the version "${version}"` : "no version";
     super(
       `the replay has diverged: ${problem}. This worker has ${worker}.\n` +
@@ -84,7 +94,8 @@ export class Diverged extends Suspended {
         "a query or the time: put that into a step.",
     );
     this.problem = problem;
-    this.hasBranches = hasBranches;
+    this.dependsOnTiming = dependsOnTiming;
+    this.search = search;
     // The stack would show only the library.
     this.stack = `${this.name}: ${this.message}`;
   }

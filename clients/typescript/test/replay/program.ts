@@ -37,6 +37,7 @@ export interface Leaf {
 
 export type Node =
   | Leaf
+  | { kind: "timer"; millis: number }
   | { kind: "status"; key: string; value: string }
   | { kind: "catch"; body: Node[]; cure: Node[] }
   | { kind: "all" | "allSettled" | "race"; name: string; limit: number; branches: Node[][] };
@@ -51,16 +52,17 @@ export interface Shape {
   slowMillis: number;
   /** Without the check, a race and a patch are not safe. */
   isChecked: boolean;
+  /** Some races are decided by timers outside steps. */
+  hasTimers: boolean;
 }
 
 const kinds: Kind[] = ["step", "step", "step", "step", "wait", "signal", "signal", "call"];
 const rareKinds: Kind[] = ["map", "cancel", "first", "patch"];
 
-export function draw(random: Random, { slowMillis, isChecked }: Shape): Program {
+export function draw(random: Random, { slowMillis, isChecked, hasTimers }: Shape): Program {
   const hasSlowCode = random.below(3) === 0;
   let names = 0;
-  const leaf = (): Leaf => {
-    const kind = random.pick(random.below(6) === 0 ? rareKinds : kinds);
+  const leaf = (kind = random.pick(random.below(6) === 0 ? rareKinds : kinds)): Leaf => {
     // Only letters, so that no two names are one call of a loop.
     const name = `${kind} ${[...String(++names)].map((digit) => "abcdefghij"[+digit]).join("")}`;
     return {
@@ -74,7 +76,17 @@ export function draw(random: Random, { slowMillis, isChecked }: Shape): Program 
   };
   const list = (depth: number, key: string): Node[] =>
     Array.from({ length: 1 + random.below(3) }, () => node(depth, key));
+  const length = () => random.below(random.pick([10, slowMillis / 10, slowMillis]));
+  const timer = (): Node => ({ kind: "timer", millis: length() });
+  const step = (): Node => ({ ...leaf("step"), millis: length() });
+  const timedRace = (): Node => ({
+    kind: "race",
+    name: `race ${++names}`,
+    limit: 9,
+    branches: [[timer(), step(), timer()], [random.pick([step, timer])()]],
+  });
   const node = (depth: number, key: string): Node => {
+    if (hasTimers && random.below(5) === 0) return timedRace();
     const choice = random.below(depth < 2 ? 10 : 6);
     if (choice < 5) return leaf();
     if (choice === 5) return { kind: "status", key, value: `value ${++names}` };
@@ -85,7 +97,7 @@ export function draw(random: Random, { slowMillis, isChecked }: Shape): Program 
       limit: random.pick([1, 2, 9, 9]),
       // Slow code decides which of two branches sets a shared key last.
       branches: Array.from({ length: 2 + random.below(2) }, () =>
-        list(depth + 1, hasSlowCode || !isChecked ? `key ${++names}` : key),
+        list(depth + 1, hasSlowCode || hasTimers || !isChecked ? `key ${++names}` : key),
       ),
     };
   };
@@ -163,6 +175,7 @@ export class Run {
       this.asked.add(node.name);
       return this.#call(node);
     }
+    if (node.kind === "timer") return sleep(node.millis);
     if (node.kind === "status") {
       const value = `${node.value} of round ${this.#round}`;
       await this.#job.setStatus(node.key, value);
