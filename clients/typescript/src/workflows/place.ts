@@ -35,9 +35,8 @@ export const isRepeatable = ({ call, isEnded }: Recorded): boolean =>
 const roundingMillis = 2;
 const drift = 0.01;
 
-/** Returns when a step began. Nothing records that of an attempt before the last. */
+/** Returns when the last attempt of a step began. */
 function beginOf({ time, step }: Recorded): number {
-  if (step.failures) return -Infinity;
   return Date.parse(time) - (step.duration_ms ?? 0) * (1 - drift) + roundingMillis;
 }
 
@@ -79,25 +78,32 @@ export function findRivals(
 /** A call that began within this time of the last one's end had no slow code before it. */
 export const promptMillis = 100;
 
+const openLast = ({ order }: Recorded): number => order ?? Number.MAX_SAFE_INTEGER;
+
 /**
  * Reports whether an unasked call came after a pause, and beside a call of another branch. Then it
  * is more likely behind slow code than removed.
  */
-export function hasSlowBranch(calls: Recorded[], unasked: Set<Recorded>): boolean {
-  const openLast = ({ order }: Recorded) => order ?? Number.MAX_SAFE_INTEGER;
+export function hasSlowBranch(
+  calls: Recorded[],
+  unasked: Set<Recorded>,
+  hasBranches: boolean,
+): boolean {
   const newestFirst = calls.toSorted((a, b) => openLast(b) - openLast(a));
+  const beginOfAll = Math.min(...calls.map(beginOf));
   let firstBegin = Infinity;
   for (const [i, call] of newestFirst.entries()) {
-    if (!unasked.has(call)) {
-      const begin = isWait(call) ? Date.parse(call.step.time ?? "") : beginOf(call);
-      firstBegin = Math.min(firstBegin, begin);
-      continue;
+    if (unasked.has(call)) {
+      const before = newestFirst[i + 1];
+      const pause = beginOf(call) - (before ? Date.parse(before.time) : beginOfAll);
+      if (firstBegin < Date.parse(call.time) && pause > promptMillis) return true;
+    } else if (call.call === "step") {
+      // Nothing records when a first attempt began. A sequence that sleeps must not be held for it.
+      const isUnknown = call.step.failures && (hasBranches || call.isPlace);
+      firstBegin = Math.min(firstBegin, isUnknown ? -Infinity : beginOf(call));
+    } else if (call.call === "wait" || (call.call === "result" && hasBranches)) {
+      firstBegin = Math.min(firstBegin, Date.parse(call.step.time ?? call.time));
     }
-    const end = Date.parse(call.time);
-    const before = newestFirst[i + 1];
-    const pause =
-      end - (call.step.duration_ms ?? 0) - (before ? Date.parse(before.time) : firstBegin);
-    if (firstBegin < end && pause > promptMillis) return true;
   }
   return false;
 }

@@ -203,7 +203,8 @@ export class Replay {
   #dependsOnTiming(): boolean {
     if (this.#session.turns.hasBranches || this.#hasSlowCode) return true;
     const last = this.#returned;
-    return last !== undefined && [...this.#unasked].some((call) => !isPast(last, call));
+    if (!last) return false;
+    return [...this.#unasked].some((call) => call.step.failures || !isPast(last, call));
   }
 
   #noteNew(wanted: string): void {
@@ -302,7 +303,7 @@ export class Replay {
     const left = millis - restedMillis;
     if (left > 0 && (await patience.sleep(left, host?.controller.signal))) return;
 
-    if (!patience.hasTriedAll && hasSlowBranch(calls, this.#unasked)) {
+    if (!patience.hasTriedAll && hasSlowBranch(calls, this.#unasked, turns.hasBranches)) {
       this.#rivals = [...this.#unasked].filter(isRepeatable);
     } else if (millis < sparedMillis) {
       this.#rivals = rivals;

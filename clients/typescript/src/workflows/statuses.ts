@@ -13,6 +13,8 @@ export class Statuses {
   readonly #keys = new Map<string, { calls: number; written?: Promise<void> }>();
   /** By key: stores the last value that has waited for the replay, if that is still necessary. */
   readonly #waiting = new Map<string, () => Promise<void> | undefined>();
+  /** The keys whose stored value the replay has set. */
+  readonly #repeated = new Set<string>();
 
   constructor(session: Session, failures: Failures, replay: Replay) {
     this.#session = session;
@@ -46,13 +48,17 @@ export class Statuses {
     session.throwIfEnded();
     const isRepeat = this.#replay.isReplaying && stored !== undefined;
     const isNewer = (stored?.time ?? "") <= this.#replay.time;
-    // Another branch may have moved the place before the last run got to this call. And if a
-    // deploy has dropped the place, this call may be the first one of the new path.
+    const isStored = JSON.stringify(stored?.value) === json;
+    if (isStored) this.#repeated.add(key);
     const isMissing = () => {
-      const mayBeNew = this.#replay.hasMissedPlace || turns.hasBranches;
-      if (count > stored!.version) return mayBeNew || isNewer;
-      // A slow branch that has repeated an earlier call after its replay has kept the number.
-      return mayBeNew && count === stored!.version && JSON.stringify(stored!.value) !== json;
+      // If a deploy has dropped the place, this call may be the first one of the new path.
+      if (this.#replay.hasMissedPlace) return count >= stored!.version;
+      // Another branch may have moved the place before the last run got to this call.
+      if (count > stored!.version) return turns.hasBranches || isNewer;
+      // A slow branch that has set an earlier value again after its replay has kept the number.
+      // Without the check, branches need not repeat their values in order.
+      const mayBeEarlier = session.isChecked && (turns.hasBranches || this.#repeated.has(key));
+      return count === stored!.version && !isStored && mayBeEarlier;
     };
     this.#waiting.set(key, () => (!isRepeat || isMissing() ? store() : undefined));
     return session.track(turns.at(0));
