@@ -59,6 +59,8 @@ type world struct {
 	healedAt   clock.Instant
 	faultCount int         // that have happened
 	lasting    map[any]int // that have not ended, see endAfter
+	waiting    []waitingEvent
+	marked     *simNode // has reached the mark of the event that is being injected, or nil
 
 	// The checks that all nodes share.
 	log       logModel
@@ -117,12 +119,15 @@ func newWorld(p *plan.Plan, o Options) *world {
 	w.audit = audit{w: w, on: p.Knob("audit") != 0, open: map[uint64]question{}}
 
 	w.actors = actor.New(w.Stage, actorWorld{w}, &w.leases, &w.delays, &w.model)
+	if p.Knob("machine") != 0 {
+		return w
+	}
 	w.startNodes()
 	w.actors.Start(actorNodes(w.knownToClients()), w.rand.SubSeed("admin"))
 
 	for i := range p.Events {
 		e := &p.Events[i]
-		w.At(clock.Instant(e.At)+1, func() { w.inject(e) })
+		w.At(clock.Instant(e.At)+1, func() { w.begin(e) })
 	}
 	w.At(clock.Instant(p.End), w.quiesce)
 	return w
@@ -153,10 +158,13 @@ func (w *world) step(end clock.Instant) bool {
 	w.Now = max(w.Now, at)
 	w.FireTimers()
 	w.Net.Advance(w.Now)
+	w.noticeMarks(nil)
 	for _, n := range w.machines {
 		n.advance()
+		w.noticeMarks(n)
 	}
 	w.actors.Advance()
+	w.noticeMarks(nil)
 	return true
 }
 

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"slices"
 	"strconv"
 
@@ -74,6 +75,8 @@ func (w *world) nodesNamed(word string) []*simNode {
 		return byRole[:2]
 	case "all":
 		return byRole
+	case "marked":
+		return []*simNode{cmp.Or(w.marked, w.leader)}
 	case "victim":
 		return slices.DeleteFunc(slices.Clone(w.machines), func(n *simNode) bool { return n != w.model.victim })
 	}

@@ -34,6 +34,12 @@ func run(args []string, stdout, stderr io.Writer) int {
 	if len(args) > 0 && args[0] == "farm" {
 		return c.runFarm(args[1:])
 	}
+	if len(args) > 0 && args[0] == "mutate" {
+		if err := c.runMutate(args[1:]); err != nil {
+			return c.badUsage(err)
+		}
+		return 0
+	}
 	if err := c.parse(args); err != nil {
 		return c.badUsage(err)
 	}
@@ -90,6 +96,9 @@ func (c *config) draw(seed uint64) *plan.Plan {
 	if c.cluster {
 		return plan.DrawCluster(seed)
 	}
+	if c.machine {
+		return plan.DrawMachine(seed)
+	}
 	return plan.Draw(seed)
 }
 
@@ -97,6 +106,9 @@ func (c *config) draw(seed uint64) *plan.Plan {
 func (c *config) seedArgs(seed uint64) string {
 	if c.cluster {
 		return fmt.Sprintf("--cluster -seed %d", seed)
+	}
+	if c.machine {
+		return fmt.Sprintf("--machine -seed %d", seed)
 	}
 	return fmt.Sprintf("-seed %d", seed)
 }

@@ -11,9 +11,10 @@ import (
 
 // nodeWords name nodes: by their role when the event happens, or by their ids.
 // "follower" has the next id after the leader, and "third" is the other one.
-// "victim" is the node whose disk has lost data, if there is one. Beside a sole
-// founder, the first two standbys stand for the other two nodes.
-var nodeWords = append([]string{"leader", "follower", "third", "followers", "leader_and_follower", "all", "n1", "n2", "n3", "victim"}, standbyWords...)
+// "victim" is the node whose disk has lost data, if there is one. "marked" has
+// reached the mark that the event waited for, and is otherwise the leader.
+// Beside a sole founder, the first two standbys stand for the other two nodes.
+var nodeWords = append([]string{"leader", "follower", "third", "followers", "leader_and_follower", "all", "n1", "n2", "n3", "victim", "marked"}, standbyWords...)
 
 var nodeParam = Param{Name: "node", Unit: Word, Words: nodeWords, What: "the nodes of a cluster that are hit"}
 
@@ -92,7 +93,9 @@ func drawMixed(seed uint64) *Plan {
 	p.setKnob("nodes", 3)
 	for i := range p.Events {
 		e := &p.Events[i]
-		if e.Kind.param("node") != nil && e.Kind.Name != "upgrade" {
+		if e.Kind.param("node") != nil && e.When != "" {
+			e.Args = append(e.Args, hits("marked"))
+		} else if e.Kind.param("node") != nil && e.Kind.Name != "upgrade" {
 			e.Args = append(e.Args, num("node", prng.New(e.Seed).Fork("node").Weighted(9, 3, 3, 2, 2, 1)))
 		}
 		if e.Kind.Beyond { // such damage shows only after a restart
@@ -110,6 +113,12 @@ func drawMixed(seed uint64) *Plan {
 // CheckNodes returns an error if the plan cannot be run with its number of
 // nodes.
 func (p *Plan) CheckNodes() error {
+	isSmall := p.Knob("machine") != 0
+	for i := range p.Events {
+		if e := &p.Events[i]; e.Kind.Name != "queue" && isSmall != (e.Kind.Name == "act") {
+			return fmt.Errorf("%q does not fit: act needs \"knob machine 1\", which allows only act and queue", e.String())
+		}
+	}
 	switch nodes := p.Knob("nodes"); {
 	case nodes == 2:
 		return errors.New("knob nodes must be 1 or 3")

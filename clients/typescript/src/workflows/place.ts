@@ -35,6 +35,17 @@ export const isRepeatable = ({ call, isEnded }: Recorded): boolean =>
 const roundingMillis = 2;
 const drift = 0.01;
 
+/** Returns when the last attempt of a step began. */
+function beginOf({ time, step }: Recorded): number {
+  return Date.parse(time) - (step.duration_ms ?? 0) * (1 - drift) + roundingMillis;
+}
+
+/** Reports whether `call` had ended when `later` began, so that they cannot have been in a race. */
+export function isPast(call: Recorded, later: Recorded): boolean {
+  if (endedBefore(later, call)) return false;
+  return !later.step.duration_ms || Date.parse(call.time) <= beginOf(later);
+}
+
 /**
  * Returns the unasked calls since the last wait that ended while a step was running. A timer may
  * have won against that step. The steps until then took `sparedMillis`, which a replay does not.
@@ -54,7 +65,7 @@ export function findRivals(
     } else if (isWait(call)) {
       break;
     } else if (took) {
-      const begin = end - took * (1 - drift) + roundingMillis;
+      const begin = beginOf(call);
       steps.push({ begin, took });
       firstBegin = Math.min(firstBegin, begin);
     }
@@ -62,6 +73,39 @@ export function findRivals(
   const lastEnd = Date.parse(rivals[0]?.time ?? "");
   const before = steps.filter(({ begin }) => begin < lastEnd);
   return { rivals, sparedMillis: before.reduce((sum, { took }) => sum + took, 0) };
+}
+
+/** A call that began within this time of the last one's end had no slow code before it. */
+export const promptMillis = 100;
+
+const openLast = ({ order }: Recorded): number => order ?? Number.MAX_SAFE_INTEGER;
+
+/**
+ * Reports whether an unasked call came after a pause, and beside a call of another branch. Then it
+ * is more likely behind slow code than removed.
+ */
+export function hasSlowBranch(
+  calls: Recorded[],
+  unasked: Set<Recorded>,
+  hasBranches: boolean,
+): boolean {
+  const newestFirst = calls.toSorted((a, b) => openLast(b) - openLast(a));
+  const beginOfAll = Math.min(...calls.map(beginOf));
+  let firstBegin = Infinity;
+  for (const [i, call] of newestFirst.entries()) {
+    if (unasked.has(call)) {
+      const before = newestFirst[i + 1];
+      const pause = beginOf(call) - (before ? Date.parse(before.time) : beginOfAll);
+      if (firstBegin < Date.parse(call.time) && pause > promptMillis) return true;
+    } else if (call.call === "step") {
+      // Nothing records when a first attempt began. A sequence that sleeps must not be held for it.
+      const isUnknown = call.step.failures && (hasBranches || call.isPlace);
+      firstBegin = Math.min(firstBegin, isUnknown ? -Infinity : beginOf(call));
+    } else if (call.call === "wait" || (call.call === "result" && hasBranches)) {
+      firstBegin = Math.min(firstBegin, Date.parse(call.step.time ?? call.time));
+    }
+  }
+  return false;
 }
 
 /** Returns the recorded calls by their keys. */

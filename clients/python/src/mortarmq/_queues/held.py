@@ -21,6 +21,8 @@ from .timeout import Timeout
 
 CancelReason: TypeAlias = Literal["cancelled", "lease lost", "shutdown", "timeout"]
 
+_DOUBLINGS_MAX = 10
+
 #: The job of the task whose function is running.
 running_task: ContextVar[HeldJob | None] = ContextVar("mortarmq_task", default=None)
 
@@ -42,6 +44,10 @@ class Saved:
     proceed: bool = False
     #: How often in a row it has been held.
     holds: int = 0
+
+    @property
+    def patience_factor(self) -> int:
+        return 1 << min(self.holds, _DOUBLINGS_MAX)
 
 
 class HeldJob:
@@ -132,6 +138,14 @@ class HeldJob:
         return "keeps_place" in self.item
 
     @property
+    def offer_patience(self) -> float:
+        """`patience`, as the holds have doubled it."""
+        return self.patience * self.saved.patience_factor
+
+    def set_offer_patience(self, seconds: float) -> None:
+        self.patience = seconds / self.saved.patience_factor
+
+    @property
     def workflow_id(self) -> str:
         return str(self.item.get("workflow", self.id))
 
@@ -196,6 +210,11 @@ class HeldJob:
         finally:
             timeout.end_step(name)
             self._tell_of_renewal(timeout)
+
+    def renew_timeout(self) -> None:
+        if self.timeout:
+            self.timeout.renew()
+            self._tell("renewed")
 
     def _tell_of_renewal(self, timeout: Timeout) -> None:
         if timeout.is_per_step and not self.cancelled:

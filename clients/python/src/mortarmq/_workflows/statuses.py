@@ -30,7 +30,6 @@ class Statuses:
         self._sending: dict[str, object] = {}
         # The last value of each key in the replay. Its branch may have been killed before it.
         self._doubtful: dict[str, _Status] = {}
-        replay.owes_status = self._is_behind
 
     def set(self, key: str, data: bytes, is_in_step: bool) -> None:
         self._calls[key] += not is_in_step
@@ -48,7 +47,7 @@ class Statuses:
             if status.branch == branch and self._run.branches.is_one_branch(branch):
                 self._doubtful.pop(key, None)
 
-    def _is_behind(self) -> bool:
+    def is_behind(self) -> bool:
         return any(2 * self._calls[key] + 1 < version for key, version in self._stored.items())
 
     @property
@@ -61,9 +60,12 @@ class Statuses:
             return
         if not self._replay.is_replaying:
             doubtful, self._doubtful = self._doubtful, {}
+            # The stored number may belong to another value: after a missed place, or if a slow
+            # branch has repeated an earlier call after its replay. Without the check, branches
+            # need not repeat their values in order.
+            may_differ = self._replay.has_missed_place or (run.is_checked and run.branches.are_many)
             for key, status in doubtful.items():
-                # After a missed place, a value has taken the position of the stored one.
-                if status.version > self._stored[key] or self._replay.has_missed_place:
+                if status.version > self._stored[key] or may_differ:
                     self._unsent.setdefault(key, status)
         for key in list(self._unsent):
             # A running step goes on to its end, even if a failure beside it has ended the run.
