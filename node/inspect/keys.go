@@ -94,7 +94,9 @@ func (ks *Keys) add(k KeyCount) {
 		return
 	}
 	ks.Items[at].Waiting += k.Waiting
-	ks.Items[at].Running += k.Running
+	if k.Key != "" { // each partition counts the keyless jobs that run in all of them
+		ks.Items[at].Running += k.Running
+	}
 }
 
 // keyList is the progress of a QueryKeys.
