@@ -350,6 +350,10 @@ func (l *loader) finish() error {
 	for _, w := range l.windows {
 		table.linkOrder(w)
 	}
+	// The checkpoint may have begun between a Trim and its sweep.
+	for key := range l.m.delays.history.past { // order-free: they go into a set
+		l.m.delays.history.onTrim(key)
+	}
 	if err := l.finishGaps(); err != nil {
 		return err
 	}

@@ -53,6 +53,25 @@ func TestDueTimeOutlivesItsDelay(t *testing.T) {
 	}
 }
 
+// Goal: a due time goes with its record, even if the node restarts between the
+// Trim and the sweep.
+func TestTrimmedDueTimeGoesAfterRestart(t *testing.T) {
+	l := newLog(t, op.Settings{})
+	id := l.topic("t", 1)
+	l.must(delayedOp(id, 100))
+	l.h.LogTime = 1000
+	l.must(op.Op{Kind: op.KindTick})
+	l.sweep()
+	l.must(op.Op{Kind: op.KindTrim, Topic: id, Sequence: 1})
+	l.m.BeginCheckpoint()
+	m := l.checkpoint(l.m.EncodeMetadata(nil), func() {})
+	for m.Sweep() {
+	}
+	if n := m.delays.history.count; n != 0 {
+		t.Fatalf("%d due times of trimmed records", n)
+	}
+}
+
 // Goal: at its limit the history of a busy partition is thinned, and that of a
 // quiet one stays. No message seems older than it is, or much younger.
 func TestDueHistoryIsThinned(t *testing.T) {
