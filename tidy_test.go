@@ -52,7 +52,7 @@ var rooms = []room{
 	{path: "internal/workflow", may: []string{"wire", "wire/api"}},
 	{path: "internal/workflow/action", det: true, may: []string{"internal/feature", "internal/joboption", "node/op", "wire", "wire/api"}},
 	{path: "internal/feature", det: true},
-	{path: "internal/unexported"},
+	{path: "internal/unexported", det: true},
 	{path: "internal/reason", det: true, may: []string{"wire"}},
 	{path: "internal/sqsid", may: []string{"wire"}},
 	{path: "internal/planted", det: true},
@@ -95,14 +95,14 @@ var rooms = []room{
 	{path: "node/internal/table", det: true, may: []string{"internal/container"}},
 	{path: "node/internal/workflows", det: true, may: []string{
 		"internal/container", "internal/joboption", "node/internal/history", "node/internal/jobid", "node/internal/table", "node/op", "node/work",
-		"internal/workflow/action", "internal/feature", "wire", "wire/api", "fault",
+		"internal/workflow/action", "internal/feature", "node/internal/limits", "wire", "wire/api", "fault",
 	}},
 	{path: "node/internal/recorder", det: true, may: []string{
 		"internal/container", "internal/joboption", "node/internal/history", "node/internal/table", "node/internal/workflows", "node/op", "node/work",
 		"internal/feature", "wire", "fault",
 	}},
 	{path: "node/machine", det: true, may: []string{
-		"internal/feature", "node/internal/hidden",
+		"internal/feature", "internal/unexported", "node/internal/hidden",
 		"node/internal/gapset", "node/internal/history", "node/internal/recorder", "node/internal/table", "node/internal/workflows",
 		"internal/container", "internal/joboption", "node/internal/jobid", "node/internal/limits", "node/op", "node/work", "wire", "fault",
 	}},
@@ -128,7 +128,7 @@ var rooms = []room{
 		"node/internal/activity", "node/internal/joberror", "node/internal/steps", "clock", "node/format", "node/machine", "node/op", "wire", "wire/api",
 	}},
 	{path: "node/inspect", det: true, may: []string{
-		"internal/feature", "node/internal/hidden",
+		"internal/feature", "internal/unexported", "node/internal/hidden",
 		"node/internal/history", "node/internal/jobfilter", "internal/joboption",
 		"node/internal/activity", "node/internal/jobid", "node/internal/limits", "node/internal/question", "node/internal/steps", "wire/api",
 		"node/internal/joberror", "node/access", "node/op", "node/work", "node/format", "node/machine", "node/session", "wire", "clock", "fault",
@@ -189,7 +189,7 @@ var rooms = []room{
 		"client/core", "net", "net/tcp", "wire", "wire/api", "clock/...", "go.opentelemetry.io/otel/propagation",
 	}},
 	{path: "sim", det: true, may: []string{
-		"internal/feature",
+		"internal/feature", "internal/unexported",
 		"internal/calendar", "internal/container", "internal/planted", "internal/units", "node/...", "client/core", "wire", "wire/msgtrans", "clock", "disk",
 		"internal/joboption", "net", "fault", "checker",
 	}},
@@ -200,7 +200,7 @@ var rooms = []room{
 		"internal/joboption", "fault", "checker",
 	}},
 	{path: "sim/internal/actor", det: true, may: []string{
-		"internal/feature",
+		"internal/feature", "internal/unexported",
 		"sim/internal/...", "sim/plan", "sim/prng", "sim/queue", "sim/simnet", "node/...", "client/core", "wire", "clock", "net",
 		"checker", "wire/api", "internal/joboption",
 	}},

@@ -1,5 +1,5 @@
-// Package unexported lets MortarMQ's own packages call methods that client and
-// client/admin do not export, because an exported name is promised for ever.
+// Package unexported lets MortarMQ's own packages call methods that public
+// packages do not export, because an exported name is promised for ever.
 //
 // A public type embeds an [Access] under an unexported name. That gives it the
 // method access, which no other package can name, so only [Of] can call it:

@@ -2,7 +2,10 @@ package inspect
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/unexported"
 	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/internal/jobfilter"
+	"github.com/mortarmq/mortarmq/node/internal/question"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/session"
@@ -69,12 +72,34 @@ type sharedSessions interface {
 
 // Inspector answers the queries to one node.
 type Inspector struct {
+	blanksAccess
 	view     machine.View
 	sessions Sessions
 	source   Source
 	shared   sharedSessions // nil if sessions knows no shared groups
 	ages     ages
 }
+
+// blanks has the zero value of each request whose type is internal to the node.
+// The simulator cannot name those types, so it copies these and fills them in.
+type blanks struct {
+	Steps       question.Steps
+	Status      question.Status
+	Children    question.Children
+	Workflows   question.Workflows
+	SearchSteps question.SearchSteps[uint8]
+	SeekHistory question.SeekHistory
+	HistoryPage question.HistoryPage
+	LastJobs    question.LastJobs
+	Ended       question.Ended
+	HasJob      question.HasJob
+	ID          question.ID
+	Tasks       question.Tasks
+	Finished    question.Finished
+	Filter      jobfilter.Filter
+}
+
+type blanksAccess = unexported.Access[blanks]
 
 // New returns an Inspector that reads from view, sessions and source.
 func New(view machine.View, sessions Sessions, source Source) *Inspector {

@@ -69,7 +69,9 @@ func (v View) History(id op.TopicID) history.Span { return v.m.history.Span(id) 
 
 // HistoryEntry returns where the lookup of a job begins.
 func (v View) HistoryEntry(id op.TopicID, p op.PartitionID, seq op.Sequence) history.Entry {
-	return v.m.history.Entry(id, p, seq)
+	e := v.m.history.Entry(id, p, seq)
+	e.LateRuns = v.m.limits.LateRuns
+	return e
 }
 
 // HistoryHasJob reports whether a queue's history has the content of a job from

@@ -78,14 +78,14 @@ func (m *Machine) saltAppended(h *op.Header, a *Append) {
 	if n := len(known.Salts); n > 0 && known.Salts[n-1].Epoch == h.Epoch {
 		return
 	}
-	if len(known.Salts) >= saltsKept {
+	if len(known.Salts) >= m.limits.SaltsKept {
 		oldest := m.oldestWithID(t.readers[dlq], partitionKey{a.Topic, a.Partition})
-		for len(known.Salts) >= saltsKept && known.Salts[1].First <= oldest {
+		for len(known.Salts) >= m.limits.SaltsKept && known.Salts[1].First <= oldest {
 			known.Salts = known.Salts[1:]
 			known.HasForgotten = true
 		}
 	}
-	if len(known.Salts) == saltsMax {
+	if len(known.Salts) == m.limits.Salts {
 		return
 	}
 

@@ -1,11 +1,14 @@
 package machine
 
 import (
+	"cmp"
 	"strconv"
 
 	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/internal/joboption"
+	"github.com/mortarmq/mortarmq/internal/unexported"
 	"github.com/mortarmq/mortarmq/node/internal/gapset"
+	"github.com/mortarmq/mortarmq/node/internal/limits"
 	"github.com/mortarmq/mortarmq/node/internal/recorder"
 	"github.com/mortarmq/mortarmq/node/internal/workflows"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -29,6 +32,9 @@ const noPartition op.PartitionID = container.NoIndex
 // Machine is the replicated state. Only Apply changes it, and the loading of a
 // checkpoint before the first Apply.
 type Machine struct {
+	machineAccess
+	limits limits.State
+
 	// Of the entry that was applied last.
 	number  op.Number
 	epoch   op.Epoch
@@ -78,7 +84,7 @@ func New() *Machine {
 // Reset returns to the state before the first op. Views and the meter stay
 // valid.
 func (m *Machine) Reset() {
-	*m = Machine{work: m.work}
+	*m = Machine{machineAccess: unexported.Grant(internals{m}), limits: cmp.Or(m.limits, defaultLimits), work: m.work}
 	m.topics.byName = make(map[string]uint16)
 	m.topics.redriven = make(map[partitionKey]*deadLetterRanges)
 	m.topics.gaps = make(map[partitionKey]gapset.Set)
@@ -91,7 +97,7 @@ func (m *Machine) Reset() {
 	m.dedup.shares = make(map[uint32]uint64)
 	m.dedup.checkpoint, m.ledger.checkpoint = &m.checkpoint, &m.checkpoint
 	m.dedup.topics = &m.topics
-	m.workflows.Init(host{m.View()}, &m.work)
+	m.workflows.Init(host{m.View()}, &m.work, &m.limits)
 	m.history.Init(host{m.View()}, &m.work)
 	m.ends.limit, m.ends.chainsLimit = EndsMax, ResultChainsMax
 	m.ledger.texts.version = &m.settings.Version

@@ -276,7 +276,7 @@ func (q queue) addRun(s *subqueue, r jobRun) {
 	runs := &q.c.deferred.runs
 	runs.jobs += r.len()
 	before, ok := runs.from(r.first - 1)
-	extends := ok && before.last == r.first-1 && before.tag == r.tag && before.len()+r.len() <= runMax
+	extends := ok && before.last == r.first-1 && before.tag == r.tag && before.len()+r.len() <= q.m.limits.RunJobs
 	if !extends {
 		runs.pairs.Add(r.pair())
 		q.indexRun(s, r, (*pairSet).Add, 1)

@@ -302,7 +302,7 @@ func (q queue) indexNext(last op.Sequence, tag jobTag, left *int) {
 	s := q.open(tag.key)
 	for ; q.c.next <= last && *left > 0; *left-- {
 		first := q.c.next
-		end := q.m.unsettledUntil(q.g, q.part, first, min(last, first+runMax-1))
+		end := q.m.unsettledUntil(q.g, q.part, first, min(last, first+op.Sequence(q.m.limits.RunJobs)-1))
 		switch job, delayed := q.m.firstDelayed(key, op.Gap{First: first, Last: end}); {
 		case delayed && job.Sequence == first:
 			end = first

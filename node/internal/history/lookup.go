@@ -2,12 +2,13 @@ package history
 
 import (
 	"bytes"
+	"cmp"
 
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
-// lateRuns is how many of a job's last runs a Lookup returns.
-const lateRuns = 45
+// LateRuns is how many of a job's last runs a Lookup returns.
+const LateRuns = 45
 
 // Span is what a queue's history has at present.
 type Span struct {
@@ -33,6 +34,7 @@ type Entry struct {
 	HasEnded bool
 	Trail           // unless it has ended
 	Running  *Event // its present run, with Outcome Running, or nil
+	LateRuns int    // replaces the constant, unless it is 0
 }
 
 // Lookup collects the events of one job. It reads nothing itself, so it can
@@ -110,7 +112,7 @@ func (l *Lookup) takeRun(f *Found) {
 		l.Found = append(l.Found, *f)
 	}
 	l.LastRun = f.Run.Previous
-	if len(l.Found) >= lateRuns {
+	if len(l.Found) >= cmp.Or(l.LateRuns, LateRuns) {
 		l.LastRun = min(l.LastRun, l.EarlyRun)
 	}
 }

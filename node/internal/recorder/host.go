@@ -40,6 +40,7 @@ type rows interface {
 	Stored() []table.Stored
 	Load(rows table.Stored, r *table.Reader)
 	Check() error
+	CountRows(note func(table string, rows int))
 }
 
 // Host is what the recorder needs of the machine. A method without a comment is

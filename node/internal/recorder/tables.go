@@ -324,3 +324,9 @@ func (j *historyJob) run() history.Run {
 	}
 	return run
 }
+
+// CountRows tells note the size of each table that is empty without jobs.
+func (h *tables) CountRows(note func(table string, rows int)) {
+	note("chains of histories", h.chains.Len())
+	note("jobs of histories", h.jobs.Len())
+}

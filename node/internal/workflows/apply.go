@@ -245,13 +245,13 @@ func (x *workflowOp) admits(steps, bytes int) bool {
 		bytesMax, textBytes, textSteps = wire.MaxLargeWorkflowBytes, textLargeWorkflowBytes, textRestartableSteps
 	}
 	// Waiting signals have their own limit, so that no sender can kill the job.
-	if x.hasRule(feature.SignalLimits) && (steps > wire.MaxWorkflowSteps || bytes > bytesMax) {
+	if x.hasRule(feature.SignalLimits) && (steps > x.t.limits.Steps || bytes > bytesMax) {
 		signals, signalBytes := x.waitingSignals()
 		steps -= signals
 		bytes -= signalBytes
 	}
 	switch {
-	case steps > wire.MaxWorkflowSteps:
+	case steps > x.t.limits.Steps:
 		x.refuse(WorkflowAtLimit, textSteps)
 	case bytes > bytesMax:
 		x.refuse(WorkflowAtLimit, textBytes)
@@ -391,7 +391,7 @@ func (x *workflowOp) setStatus() {
 // that restarts with ever new keys can live for ever.
 func (x *workflowOp) admitsStatusKey() bool {
 	keys := x.t.stepsWhere(&x.w, func(s step) bool { return s.kind == StepStatus })
-	if len(keys) < wire.MaxStatusKeys {
+	if len(keys) < x.t.limits.StatusKeys {
 		x.w.uncounted++
 		return x.hasRoom()
 	}
@@ -468,9 +468,9 @@ func (x *workflowOp) admitsSignal(isTaken, isAwaited bool) bool {
 	if !x.hasRule(feature.SignalLimits) || isTaken {
 		return x.admits(1, len(x.Value))
 	}
-	signalsMax, bytesMax := wire.MaxWorkflowSteps, wire.MaxWorkflowBytes
+	signalsMax, bytesMax := x.t.limits.Signals, wire.MaxWorkflowBytes
 	if isAwaited { // signals that nobody wants must not keep this one out
-		signalsMax += signalsMax / 16
+		signalsMax += (signalsMax + 15) / 16
 		bytesMax += bytesMax / 16
 	}
 	if signals, bytes := x.waitingSignals(); signals >= signalsMax || bytes+len(x.Value) > bytesMax {

@@ -175,3 +175,17 @@ func (c *workflowCheck) keeps(w *workflow, seq op.Sequence) bool {
 	live, ok := c.t.NextLiveValues(l.topic, seq)
 	return l.closed || ok && live.First <= seq && c.t.host.NextKept(l.topic, op.StepsPartition, seq) == seq
 }
+
+// CountRows tells note the size of each table that is empty without jobs.
+func (t *tables) CountRows(note func(table string, rows int)) {
+	for i, rows := range t.Stored() {
+		switch rows {
+		case &t.lanes, &t.stamps, &t.eras, &t.hooks.lastOnCancel: // these last as long as their queues
+		default:
+			note(fmt.Sprint("table ", i, " of workflows"), rows.Len())
+		}
+	}
+	note("indexes of workflows", t.closed.Len()+len(t.shares)+t.byFormerName.Len()+t.checked)
+	note("bytes of workflows", int(t.bytes[0]+t.bytes[1]+t.bytesInHistory))
+	note("indexes of hooks", t.hooks.pins.Len()+len(t.hooks.byWorkflow)+len(t.hooks.byName)+len(t.hooks.waiting))
+}

@@ -209,7 +209,7 @@ func (x *workflowOp) admitChild(o *op.Op, set *childSet) op.GroupID {
 		x.res.refuse(wire.CodeMalformedPayload, textChildNumber)
 	case x.w.depth >= wire.MaxWorkflowDepth:
 		x.refuse(WorkflowAtLimit, TextWorkflowDepth)
-	case x.w.children >= wire.MaxWorkflowChildren:
+	case int(x.w.children) >= x.t.limits.Children:
 		x.refuse(WorkflowAtLimit, TextWorkflowChildren)
 	case x.admits(steps, 0):
 		return queue

@@ -119,7 +119,7 @@ func (x *workflowOp) patch() {
 	case !x.begin(StepPatch):
 	case x.exists:
 		x.res.Deduplicated = true
-	case len(x.t.stepsWhere(&x.w, step.isPatch)) >= wire.MaxPatches:
+	case len(x.t.stepsWhere(&x.w, step.isPatch)) >= x.t.limits.Patches:
 		x.refuse(WorkflowAtLimit, textPatches)
 	case x.hasRoom():
 		if string(x.Value) == "true" {

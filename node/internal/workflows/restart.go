@@ -113,8 +113,8 @@ func (x *workflowOp) restart(r restartRow) {
 	}
 
 	t.restarting.Set(w.id.key(), progress{})
-	t.work.Visit(jobVisits * int(min(w.children, sweepRowsMax)))
-	for i := 0; i <= sweepRowsMax && t.isRestarting(w); i++ {
+	t.work.Visit(jobVisits * min(int(w.children), t.limits.SweepRows))
+	for i := 0; i <= t.limits.SweepRows && t.isRestarting(w); i++ {
 		t.continueRestart(w)
 	}
 }

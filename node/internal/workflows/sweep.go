@@ -8,12 +8,12 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// sweepRowsMax bounds the rows that one sweep handles. Apply depends on it.
-const sweepRowsMax = 512
+// SweepRowsMax bounds the rows that one sweep handles. Apply depends on it.
+const SweepRowsMax = 512
 
 // sweep applies a WorkflowSweep, and returns how many rows it has handled.
 func (t *tables) sweep(early bool) (rows uint64) {
-	for rows < sweepRowsMax && t.sweepRow(early) {
+	for rows < uint64(t.limits.SweepRows) && t.sweepRow(early) {
 		rows++
 	}
 	t.work.Visit(jobVisits * int(rows))

@@ -4,6 +4,7 @@ import (
 	"iter"
 
 	"github.com/mortarmq/mortarmq/node/internal/jobid"
+	"github.com/mortarmq/mortarmq/node/internal/limits"
 	"github.com/mortarmq/mortarmq/node/internal/table"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/work"
@@ -28,9 +29,9 @@ type Table struct {
 }
 
 // Init makes t an empty table. It must not be copied afterwards.
-func (t *Table) Init(host Host, meter *work.Meter) {
+func (t *Table) Init(host Host, meter *work.Meter, most *limits.State) {
 	rows := newTables(t)
-	rows.host, rows.work = host, meter
+	rows.host, rows.work, rows.limits = host, meter, most
 	*t = Table{rows: rows, Replays: Replays{rows, t}, open: map[uint64]laneID{}}
 }
 
@@ -88,6 +89,7 @@ type rows interface {
 	Stored() []table.Stored
 	FinishLoad()
 	Check() error
+	CountRows(note func(table string, rows int))
 }
 
 // queries are the methods of rows that change nothing.

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/internal/container"
+	"github.com/mortarmq/mortarmq/node/internal/limits"
 	"github.com/mortarmq/mortarmq/node/internal/table"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/work"
@@ -72,9 +73,10 @@ func assert(ok bool, invariant string) {
 //  10. A step keeps its kind. A final one never changes, unless it is a status
 //     or an operator has it forgotten.
 type tables struct {
-	front *Table
-	host  Host
-	work  *work.Meter
+	front  *Table
+	host   Host
+	work   *work.Meter
+	limits *limits.State
 
 	lanes     table.Table[lane]        // by laneID.key
 	workflows table.Table[workflowRow] // by the first job

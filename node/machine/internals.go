@@ -1,0 +1,62 @@
+package machine
+
+import (
+	"fmt"
+
+	"github.com/mortarmq/mortarmq/internal/unexported"
+	"github.com/mortarmq/mortarmq/node/internal/history"
+	"github.com/mortarmq/mortarmq/node/internal/limits"
+	"github.com/mortarmq/mortarmq/node/internal/workflows"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// internals has the methods of a Machine that only the simulator calls, through
+// package unexported.
+type internals struct{ m *Machine }
+
+type machineAccess = unexported.Access[internals]
+
+// defaultLimits are those of every real broker.
+var defaultLimits = limits.State{
+	Steps: wire.MaxWorkflowSteps, Signals: wire.MaxWorkflowSteps, StatusKeys: wire.MaxStatusKeys,
+	Patches: wire.MaxPatches, Children: wire.MaxWorkflowChildren, SweepRows: workflows.SweepRowsMax,
+	Salts: saltsMax, SaltsKept: saltsKept, RunJobs: runMax, LateRuns: history.LateRuns,
+}
+
+// Limits returns the limits, which may be lowered before the first op. They
+// outlast a Reset.
+func (x internals) Limits() *limits.State { return &x.m.limits }
+
+// Leftovers names the tables that have rows about messages or jobs. It is empty
+// once all of those have ended, and every time of retention is over. Dedup
+// windows are left out: they go only when their memory is needed.
+func (x internals) Leftovers() (tables []string) {
+	m := x.m
+	note := func(table string, rows int) {
+		if rows != 0 {
+			tables = append(tables, fmt.Sprintf("%s (%d)", table, rows))
+		}
+	}
+	note("ledger", m.ledger.Len()+m.ledger.cancelled.Len())
+	note("errors", len(m.ledger.texts.byEntry))
+	note("message ids", len(m.ids.byID)+m.ids.fronts.Len()+len(m.ids.shares))
+	note("delays", m.delays.count+m.delays.deferred+len(m.delays.pending)+m.delays.fronts.Len())
+	note("past delays", m.delays.history.count+len(m.delays.history.past))
+	note("gaps", len(m.topics.gaps))
+	note("names", m.names.Jobs+m.names.Bytes)
+	for _, g := range m.groups.byID {
+		for p := op.PartitionID(0); g != nil && uint16(p) < g.partitions; p++ {
+			for i := 0; g.ends(p) != nil && i < int(endSets); i++ {
+				note(fmt.Sprintf("set %d of the ends of %q", i, g.name), g.ends(p).sets[i].Len())
+			}
+		}
+	}
+	// An empty index stays, and only a later start drops a key from its rate.
+	if t := m.shared.tally; t != (tally{indexes: t.indexes, tats: t.tats}) {
+		tables = append(tables, fmt.Sprintf("indexes %+v", t))
+	}
+	m.workflows.CountRows(note)
+	m.history.CountRows(note)
+	return tables
+}
