@@ -118,7 +118,7 @@ func checksOf(n *simNode) []check {
 	if w.Plan.Knob("variety") != 0 {
 		checks = append(checks, &w.checkpoints)
 	}
-	return append(checks, &w.requests, &w.schedules, &w.judge, &w.settings, &w.audit, &w.backups, &w.jobIDs, &w.jobHistory, actorChecks{w: w})
+	return append(checks, &w.requests, &w.schedules, &w.judge, &w.settings, &w.audit, &w.backups, &w.jobIDs, &w.jobHistory, &w.contents, actorChecks{w: w})
 }
 
 // firstApplied lets a check see each op of the log once, across restarts and

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"iter"
@@ -15,11 +16,13 @@ import (
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/format/verify"
 	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/store"
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
 	"github.com/mortarmq/mortarmq/sim/internal/waiver"
 	"github.com/mortarmq/mortarmq/sim/plan"
+	"github.com/mortarmq/mortarmq/sim/prng"
 	"github.com/mortarmq/mortarmq/sim/simdisk"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -51,8 +54,8 @@ type backupRun struct {
 	event                      *plan.Event
 	node                       *simNode
 	incarnation, term, reloads int // of the node, when the backup began
-	began                      clock.Instant
-	applied                    op.Number         // then
+	began, ended               clock.Instant
+	applied                    op.Number         // when it began
 	digests                    map[op.Number]any // of the node's next states
 
 	resume, stop func()
@@ -157,7 +160,7 @@ func (b *backupRun) run(yield func(struct{}) bool) {
 			b.pinEndsAt = b.node.uptime().Add(pinLasts)
 		}
 	}
-	b.done = true
+	b.done, b.ended = true, b.w.Now
 }
 
 // attempt copies the files of one checkpoint, and judges them.
@@ -206,11 +209,11 @@ func (b *backupRun) copyFile(to *restored, f *catchup.File, chunk []byte) (err e
 			return fmt.Errorf("%s at offset %d: %w", f.Path(), f.Checked(), err)
 		}
 	}
-	to.write(f.Path(), data[:f.Checked()])
-	if name, index := f.Index(); index != nil {
-		to.write(name, index)
+	err = to.restore(f.Path(), data[:f.Checked()])
+	if name, index := f.Index(); index != nil && err == nil {
+		err = to.restore(name, index)
 	}
-	return nil
+	return err
 }
 
 // mayLoseFiles reports whether something has happened that a pin does not
@@ -268,6 +271,7 @@ func awaitBackups(w *world) bool {
 type restored struct {
 	of      *backupRun // nil for the copy of a directory
 	disk    *simdisk.Disk
+	cluster [16]byte
 	process *node.Node
 	now     clock.Reading
 	out     node.Effects
@@ -281,7 +285,24 @@ type logPosition struct {
 }
 
 func newRestored(b *backupRun) *restored {
-	return &restored{of: b, disk: simdisk.New(simdisk.Options{Capacity: 4 * largeDisk}), now: clock.Reading{Wall: 1}}
+	r := &restored{of: b, cluster: b.w.ClusterID, disk: simdisk.New(simdisk.Options{Capacity: 4 * largeDisk}), now: clock.Reading{Wall: 1}}
+	if b.event.On("new_cluster") {
+		prng.New(b.event.Seed).Fill(r.cluster[:])
+	}
+	return r
+}
+
+// fileBytes implements format.Rewritable.
+type fileBytes []byte
+
+func (f fileBytes) ReadAt(b []byte, at int64) (int, error)  { return bytes.NewReader(f).ReadAt(b, at) }
+func (f fileBytes) WriteAt(b []byte, at int64) (int, error) { return copy(f[at:], b), nil }
+
+// restore writes a file of the backup, with the id of its new cluster.
+func (r *restored) restore(name string, data []byte) error {
+	err := format.SetCluster(fileBytes(data), r.cluster)
+	r.write(name, data)
+	return err
 }
 
 func (r *restored) execute(reqs ...disk.Request) {
@@ -306,11 +327,14 @@ func (r *restored) write(name string, data []byte) {
 		disk.Request{Kind: disk.KindWrite, Buf: data}, disk.Request{Kind: disk.KindClose})
 }
 
-// start finishes the directory as `mortarmq restore --same-cluster` does,
-// verifies it, and runs the node until it has recovered.
+// start finishes the directory as `mortarmq restore` does, verifies it,
+// and runs the node until it has recovered.
 func (r *restored) start() error {
 	sb, slots, journalBytes := r.of.offer, make([]byte, format.SuperblockSize), r.of.w.Plan.Knob("journal_file_bytes")
 	sb.NodeID, sb.Clustered, sb.Learner, sb.Lineage, sb.JournalFirst, sb.JournalCurrent = 1, false, false, format.Lineage{}, 1, 0
+	if r.of.event.On("new_cluster") {
+		sb.ClusterID, r.now.Wall = r.cluster, r.of.w.wallMax+clock.WallMillis(aeon.Millis())
+	}
 	sb.Put(slots, 0)
 	sb.Put(slots[format.SuperblockSlotSize:], 1)
 	r.makeDirs(format.TopicsDir + "/")
@@ -326,13 +350,20 @@ func (r *restored) start() error {
 
 // run starts a node on the disk, and runs it until it has recovered.
 func (r *restored) run(w *world, o store.Options) (err error) {
-	o.JournalFileBytes = w.Plan.Knob("journal_file_bytes")
+	o.JournalFileBytes, o.EraseWithin = w.Plan.Knob("journal_file_bytes"), clock.Hour
 	r.history = otherHistory{w: w, node: r}
 	r.process, err = node.New(node.Config{NewClusterID: w.ClusterID, Store: o, OnApplied: r.history.opApplied})
 	if err != nil {
 		return err
 	}
+	withLimits(w.Plan, r.process.Machine())
 	return r.until(r.process.Following)
+}
+
+// ask runs the node until r.out has the answer to a query.
+func (r *restored) ask(q inspect.Query) error {
+	q.ID = 1
+	return r.until(func() bool { return len(r.out.Answers) > 0 }, node.Input{Kind: node.InputQuery, Query: q})
 }
 
 // until runs turns of the node until done reports true. The first turn gets the
@@ -382,7 +413,35 @@ func (r *restored) check() error {
 	if err == nil {
 		err = r.history.goOn()
 	}
+	if err == nil && b.event.On("new_cluster") {
+		err = r.checkWorkflows()
+	}
+	if err == nil && b.event.On("new_cluster") {
+		err = r.empty()
+	}
 	return err
+}
+
+// checkWorkflows looks up the living workflows of a backup under their old ids.
+// The backup is so old that all their deadlines have passed.
+func (r *restored) checkWorkflows() error {
+	v := r.process.Machine().View()
+	for _, j := range r.history.jobs {
+		t, _ := v.Topic(j.topic)
+		g, _ := v.DefaultGroup(t.Name)
+		flow, _ := v.Workflow(op.Origin{Group: g.ID, Partition: op.PartitionID(j.id.Partition), Sequence: op.Sequence(j.id.Sequence)})
+		if flow.Steps == 0 || flow.State != machine.WorkflowLiving || v.JobTag(t.ID, wire.ClusterTag(r.of.w.ClusterID)) != j.tag {
+			continue
+		}
+		r.of.w.Coverage.Reach("sim.workflow_restored")
+		if err := r.ask(inspect.Query{Kind: inspect.QueryJob, Topic: t.Name, Jobs: &inspect.JobQuery{IDs: []wire.JobID{j.id}}}); err != nil {
+			return err
+		}
+		if a := &r.out.Answers[0]; a.Code != wire.CodeOK || a.Jobs[0].ID != j.id || a.Jobs[0].WaitsFor != nil && a.Jobs[0].WaitsFor.Until != "" {
+			return fmt.Errorf("the workflow %v has lost its id, or sleeps past its deadline: %s%+v", j.id, a.Message, a.Jobs)
+		}
+	}
+	return nil
 }
 
 // acknowledged returns the payloads that the backup must have, and
@@ -412,8 +471,8 @@ func (r *restored) compare(topic int, wanted map[logPosition]uint64) error {
 	from := slices.Repeat([]uint64{1}, t.Partitions)
 	for p := range from {
 		for from[p] <= uint64(r.process.Machine().View().LastSeq(op.TopicID(id), op.PartitionID(p))) {
-			q := inspect.Query{ID: 1, Kind: inspect.QueryTail, Topic: t.Name, From: slices.Clone(from), Max: 1000}
-			if err := r.until(func() bool { return len(r.out.Answers) > 0 }, node.Input{Kind: node.InputQuery, Query: q}); err != nil {
+			q := inspect.Query{Kind: inspect.QueryTail, Topic: t.Name, From: slices.Clone(from), Max: 1000}
+			if err := r.ask(q); err != nil {
 				return err
 			}
 			a := &r.out.Answers[0]

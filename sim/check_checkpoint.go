@@ -46,7 +46,7 @@ func (c *checkpointWatch) started(n *simNode) {
 	c.applied.restarted(n)
 	if c.machine == nil {
 		c.rand, c.seen = prng.New(n.w.Plan.Seed).Fork("checkpoints"), map[opClass]int{}
-		c.begin(machine.New())
+		c.begin(withLimits(n.w.Plan, machine.New()))
 	}
 }
 
@@ -100,7 +100,7 @@ func (c *checkpointWatch) beginsBefore(o *op.Op) bool {
 // replayed the ops since.
 func (c *checkpointWatch) recover(w *world) {
 	w.Coverage.Reach("sim.checkpoint_loaded")
-	m, err := c.load()
+	m, err := c.load(w)
 	if err == nil && m.Digest() != c.digest {
 		err = errors.New("it has another state than at its beginning")
 	}
@@ -126,8 +126,8 @@ func (c *checkpointWatch) recover(w *world) {
 	}
 }
 
-func (c *checkpointWatch) load() (*machine.Machine, error) {
-	m := machine.New()
+func (c *checkpointWatch) load(w *world) (*machine.Machine, error) {
+	m := withLimits(w.Plan, machine.New())
 	err := errors.Join(m.LoadMetadata(c.metadata), m.LoadLogPiece(c.finish(machine.PieceLog)), m.LoadCursorPiece(c.finish(machine.PieceCursor)))
 	if err != nil {
 		return nil, err

@@ -10,15 +10,17 @@ import (
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/sim/internal/stage"
 	"github.com/mortarmq/mortarmq/sim/internal/waiver"
+	"github.com/mortarmq/mortarmq/sim/simdisk"
 )
 
-// This file has the part of retentionWatch that looks at the disks while
-// delayed messages still wait. At the end of a run nothing holds a segment.
+// This file has the part of retentionWatch that looks at the disks under load,
+// and while delayed messages still wait. At the end nothing holds a segment.
 
 const (
 	// markerSize is how much of a value is searched for in the files.
-	markerSize = 24
+	markerSize = 16
 	// markersMax bounds these searches for a partition.
 	markersMax = 16
 )
@@ -140,19 +142,19 @@ func (r *retentionWatch) stillStored(f finishedRecords) string {
 	return r.fileInGap(format.PartitionDirOf(f.topic.ID, f.topic.Generation, f.part)+"/", l)
 }
 
-// markers returns the beginnings of the values of some removed records. It
+// markers returns the ends of the values of some removed records. It
 // leaves out those that another record has too, such as a dead letter.
 func (r *retentionWatch) markers(l *copiedLog, seqs []op.Sequence) (markers [][]byte) {
 	for i := len(seqs) - 1; i >= 0; i -= 1 + len(seqs)/markersMax {
 		if seq := seqs[i]; int(seq) <= len(l.records) && l.isGone(seq) && len(l.records[seq-1].Value) >= markerSize {
-			markers = append(markers, l.records[seq-1].Value[:markerSize])
+			markers = appendMarker(markers, l.records[seq-1].Value)
 		}
 	}
 	return slices.DeleteFunc(markers, func(marker []byte) bool {
 		n := 0
 		for _, other := range r.logs { // order-free: a sum
 			for i := range other.records {
-				if bytes.HasPrefix(other.records[i].Value, marker) {
+				if bytes.HasSuffix(other.records[i].Value, marker) {
 					n++
 				}
 			}
@@ -167,14 +169,71 @@ func fileWith(w *world, markers [][]byte) string {
 		return ""
 	}
 	for _, n := range w.nodes {
-		for _, path := range n.files("") {
-			file := n.disk.ReadFile(path)
-			has := slices.ContainsFunc(markers, func(marker []byte) bool { return bytes.Contains(file, marker) })
-			if has && !w.Waived(PropertySpace, "no trimmed segment stays", w.model.ifSpoiled(n)) {
-				return fmt.Sprintf("%s keeps the value of a removed message in %s", n.net.Name(), path)
-			}
+		if found := findMarker(n.disk, markers); found != "" && !w.Waived(PropertySpace, "no trimmed segment stays", w.model.ifSpoiled(n)) {
+			return fmt.Sprintf("%s keeps %s", n.net.Name(), found)
 		}
 	}
 	w.Coverage.Reach("sim.erased")
 	return ""
+}
+
+// appendMarker appends the end of a value, unless that is so plain that a file
+// may have it by chance.
+func appendMarker(markers [][]byte, value []byte) [][]byte {
+	marker := bytes.Clone(value[len(value)-markerSize:])
+	if len(slices.Compact(slices.Sorted(slices.Values(marker)))) < markerSize/2 {
+		return markers
+	}
+	return append(markers, marker)
+}
+
+// findMarker describes a marker that is in some file, or returns "".
+func findMarker(d *simdisk.Disk, markers [][]byte) string {
+	for _, path := range d.Files() {
+		file := d.ReadFile(path)
+		if i := slices.IndexFunc(markers, func(marker []byte) bool { return bytes.Contains(file, marker) }); i >= 0 {
+			return fmt.Sprintf("the removed content %q in %s", markers[i], path)
+		}
+	}
+	return ""
+}
+
+// erasureSlack is what an erasure may take beyond erase_within, which plans
+// make shorter than a few rounds of retention.
+const erasureSlack = 5 * clock.Second
+
+// checkErased runs every second beside the load. It searches the disks for
+// records that were removed before an instant, if all nodes were well since.
+func (r *retentionWatch) checkErased(markers [][]byte, since clock.Instant) {
+	if r == nil || r.w.Plan.Span("erase_within") == 0 {
+		return
+	}
+	w := r.w
+	switch {
+	case !w.Ready || !w.wasCalmSince(since):
+		markers, since = nil, w.Now
+	case len(markers) == 0 && w.leader.process.Machine().View().Settings().Version >= feature.Erasure:
+		since = w.Now
+		for _, id := range w.TopicIDs {
+			if l := r.log(op.TopicID(id), 0); l.trimmed > 0 && l.olderTo == 0 {
+				markers = append(markers, r.markers(l, []op.Sequence{l.trimmed/2 + 1, l.trimmed})...)
+			}
+		}
+	case len(markers) > 0 && w.Now.Sub(since) >= w.Plan.Span("erase_within")+r.rules.longestGrace+erasureSlack:
+		w.Coverage.Reach("sim.erased_in_time")
+		if found := fileWith(w, markers); found != "" {
+			w.Fail(PropertySpace, "after erase_within, %s", found)
+		}
+		markers = nil
+	}
+	if !w.Quiesced || len(markers) > 0 {
+		w.After(clock.Second, func() { r.checkErased(markers, since) })
+	}
+}
+
+// wasCalmSince reports whether no trouble and no backup can have kept files.
+func (w *world) wasCalmSince(since clock.Instant) bool {
+	isTroubled := func(n *simNode) bool { return n.process == nil || n.health.Last(stage.AnyTrouble) >= since }
+	mayPin := func(b *backupRun) bool { return !b.done || b.pinEndsAt != 0 || b.ended >= since }
+	return w.Service.Last(stage.AnyTrouble) < since && !slices.ContainsFunc(w.nodes, isTroubled) && !slices.ContainsFunc(w.backups.runs, mayPin)
 }

@@ -20,7 +20,6 @@ import (
 const (
 	keptValueBytes = 4 << 10
 	keptFirstRuns  = 5
-	keptLastRuns   = 45
 	// historyTrimTime is how long a new leader may take to trim histories.
 	historyTrimTime = 3 * clock.Second
 )
@@ -30,9 +29,10 @@ const (
 // effect, which requestWatch compares with the requests.
 type jobHistory struct {
 	blindCheck
-	applied firstApplied
-	jobs    []*toldJob
-	byPlace map[op.Origin]*toldJob
+	applied  firstApplied
+	jobs     []*toldJob
+	byPlace  map[op.Origin]*toldJob
+	lateRuns int // the knob
 
 	logs     map[uint64][]string     // that clients have sent, by delivery
 	versions map[op.ReceiveID]string // likewise
@@ -86,6 +86,7 @@ type toldRun struct {
 func (c *jobHistory) started(n *simNode) {
 	c.applied.restarted(n)
 	if c.byPlace == nil {
+		c.lateRuns = int(n.w.Plan.Knob("late_runs"))
 		c.byPlace, c.logs, c.versions = map[op.Origin]*toldJob{}, map[uint64][]string{}, map[op.ReceiveID]string{}
 		c.earlyLogs, c.hadLog = map[uint64][]string{}, map[runInEpoch]bool{}
 	}
@@ -363,7 +364,7 @@ func (c *jobHistory) compare(v machine.View, j *toldJob, events map[eventPlace][
 	}
 
 	runs := j.endedRuns()
-	if l.Runs != uint64(len(runs)) || len(l.Found) != min(len(runs), keptFirstRuns+keptLastRuns) {
+	if l.Runs != uint64(len(runs)) || len(l.Found) != min(len(runs), keptFirstRuns+c.lateRuns) {
 		return fmt.Sprintf("it counts %d runs and shows %d, but they were %+v", l.Runs, len(l.Found), runs)
 	}
 	for _, f := range l.Found {

@@ -4,7 +4,6 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/net"
-	"github.com/mortarmq/mortarmq/node"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -24,28 +23,50 @@ type jobIDs struct {
 	ofRun []*storedJob // the jobs that the nodes of the run have stored
 
 	byPlace   map[wire.JobID]wire.JobID // the ids of those, by withoutSalt
-	saltsLost bool                      // old jobs may have other ids now
+	forgotten map[wire.JobID]bool       // likewise: they have other ids now
 }
 
 // storedJob is a job, as it was when it got its id.
 type storedJob struct {
-	id      wire.JobID
-	topic   op.TopicID
-	tag     wire.JobTag // of the topic
-	entry   op.Header   // tells it from other jobs at its place
-	version uint8       // of the log
+	id         wire.JobID
+	topic      op.TopicID
+	tag        wire.JobTag // of the topic
+	entry      op.Header   // tells it from other jobs at its place
+	version    uint8       // of the log
+	sharesSalt bool        // with an earlier epoch, because its partition has max_salts
 }
 
 func (c *jobIDs) opApplied(n *simNode, h *op.Header, _ *op.Op, res *machine.Result) {
 	v := n.process.Machine().View()
-	j, isNew := c.add(n.w, v, h, &res.Append)
+	j, isNew := c.add(n.w, n.w.ClusterID, v, h, &res.Append)
 	if isNew {
 		c.ofRun = append(c.ofRun, j)
 	}
 	if j != nil {
 		c.byPlace[withoutSalt(j.id)] = j.id
-		c.saltsLost = c.saltsLost || v.Salts(j.topic).Of(res.Append.Partition).HasForgotten
+		c.dropForgotten(n.w, v, j)
 	}
+}
+
+// dropForgotten stops judging the jobs before j whose salts are forgotten.
+// Their records must be gone.
+func (c *jobIDs) dropForgotten(w *world, v machine.View, j *storedJob) {
+	p, place := op.PartitionID(j.id.Partition), withoutSalt(j.id)
+	for place.Sequence = j.lastUnsalted(v); place.Sequence > 0 && !c.forgotten[place]; place.Sequence-- {
+		w.Coverage.Reach("sim.salt_forgotten")
+		if op.Sequence(place.Sequence) >= v.FirstSeq(j.topic, p) {
+			w.Fail(PropertyJobID, "job %v is stored, and its salt is forgotten", c.byPlace[place])
+		}
+		c.forgotten[place] = true
+	}
+}
+
+// lastUnsalted returns the last job of j's partition whose salt is forgotten.
+func (j *storedJob) lastUnsalted(v machine.View) uint64 {
+	if known := v.Salts(j.topic).Of(op.PartitionID(j.id.Partition)); known.HasForgotten {
+		return uint64(known.Salts[0].First - 1)
+	}
+	return 0
 }
 
 // withoutSalt keeps the parts of an id that name topic, partition and sequence.
@@ -58,7 +79,7 @@ func withoutSalt(id wire.JobID) wire.JobID {
 // record from before its topic's first shared group got none.
 func (c *jobIDs) checkTold(w *world, where string, id wire.JobID) {
 	want, isKnown := c.byPlace[withoutSalt(id)]
-	forgotten := waiver.When(c.saltsLost, "old salts are forgotten")
+	forgotten := waiver.When(c.forgotten[withoutSalt(id)], "old salts are forgotten")
 	if isKnown && !w.Waived(PropertyJobID, "a job has one id in all answers", w.model.IfLoss(), w.model.ifRolledBack(), forgotten) && id != want {
 		w.Fail(PropertyJobID, "job %v has the id %v in %s", want, id, where)
 	}
@@ -99,22 +120,26 @@ func (c *jobIDs) answered(n *simNode, a *inspect.Answer) {
 }
 
 // add checks the id of an appended record. It returns nil if that is no job.
-func (c *jobIDs) add(w *world, v machine.View, h *op.Header, a *machine.Append) (j *storedJob, isNew bool) {
-	tag := v.JobTag(a.Topic, wire.ClusterTag(w.ClusterID))
+func (c *jobIDs) add(w *world, cluster [16]byte, v machine.View, h *op.Header, a *machine.Append) (j *storedJob, isNew bool) {
+	tag := v.JobTag(a.Topic, wire.ClusterTag(cluster))
 	if !a.Present || tag == 0 || a.Partition >= op.ResultsPartition {
 		return nil, false
 	}
-	j = &storedJob{v.JobID(tag, a.Topic, a.Partition, a.Sequence), a.Topic, tag, *h, v.Settings().Version}
+	j = &storedJob{v.JobID(tag, a.Topic, a.Partition, a.Sequence), a.Topic, tag, *h, v.Settings().Version, false}
+	if salts := v.Salts(a.Topic).Of(a.Partition).Salts; len(salts) == int(w.Plan.Knob("max_salts")) && salts[len(salts)-1].Epoch != h.Epoch {
+		w.Coverage.Reach("sim.salts_full")
+		j.sharesSalt = true
+	}
 	other := c.byID[j.id]
 	if other == nil {
 		if c.byID == nil {
-			c.byID, c.byPlace = map[wire.JobID]*storedJob{}, map[wire.JobID]wire.JobID{}
+			c.byID, c.byPlace, c.forgotten = map[wire.JobID]*storedJob{}, map[wire.JobID]wire.JobID{}, map[wire.JobID]bool{}
 		}
 		c.byID[j.id] = j
 		return j, true
 	}
 	// Older formats do not promise this.
-	if other.entry != j.entry && max(other.version, j.version) >= feature.JobSalts {
+	if other.entry != j.entry && max(other.version, j.version) >= feature.JobSalts && !j.sharesSalt && !other.sharesSalt {
 		w.Fail(PropertyJobID, "%v names a job of entry %d in epoch %d, and another of entry %d in epoch %d",
 			j.id, other.entry.Number, other.entry.Epoch, h.Number, h.Epoch)
 	}
@@ -139,7 +164,7 @@ func (o *otherHistory) opApplied(h *op.Header, _ *op.Op, res *machine.Result) {
 			}
 		}
 	}
-	if j, _ := o.w.jobIDs.add(o.w, o.node.process.Machine().View(), h, &res.Append); j != nil {
+	if j, _ := o.w.jobIDs.add(o.w, o.node.cluster, o.node.process.Machine().View(), h, &res.Append); j != nil {
 		o.jobs = append(o.jobs, j)
 	}
 }
@@ -153,8 +178,8 @@ func (o *otherHistory) goOn() error {
 		if v.JobTag(t.ID, cluster) == 0 {
 			continue
 		}
-		q := inspect.Query{ID: 1, Kind: inspect.QueryPublish, Topic: t.Name, Publish: &inspect.Publish{Value: []byte("new")}}
-		if err := r.until(func() bool { return len(r.out.Answers) > 0 }, node.Input{Kind: node.InputQuery, Query: q}); err != nil {
+		q := inspect.Query{Kind: inspect.QueryPublish, Topic: t.Name, Publish: &inspect.Publish{Value: []byte("new")}}
+		if err := r.ask(q); err != nil {
 			return err
 		}
 		if r.out.Answers[0].Code == wire.CodeOK {
@@ -162,7 +187,7 @@ func (o *otherHistory) goOn() error {
 		}
 	}
 	for _, j := range o.jobs {
-		if v.JobTag(j.topic, cluster) != j.tag { // its queue was deleted
+		if v.JobTag(j.topic, cluster) != j.tag || j.id.Sequence <= j.lastUnsalted(v) { // it is long gone
 			continue
 		}
 		id := v.JobID(j.tag, j.topic, op.PartitionID(j.id.Partition), op.Sequence(j.id.Sequence))
@@ -181,16 +206,7 @@ func injectRestore(n *simNode, _ *plan.Event) {
 	if n.process == nil || !n.process.Votes() {
 		return
 	}
-	r := &restored{disk: n.disk.Clone(), now: clock.Reading{Mono: w.Now, Wall: 1}}
-	r.disk.Crash(simdisk.Kill)
-	r.disk.ClearFaults()
-	r.disk.SetCapacity(4 * largeDisk)
-	r.disk.Restart()
-
-	err := r.run(w, store.Options{NodeID: n.id, Membership: store.MembershipShrink})
-	if err == nil {
-		err = r.until(r.process.Serving)
-	}
+	r, err := runCopy(n, 1)
 	if err == nil {
 		err = r.history.goOn()
 	}
@@ -198,4 +214,17 @@ func injectRestore(n *simNode, _ *plan.Event) {
 	if err != nil && !w.Waived(PropertyBackup, "a copy of a directory runs alone", w.model.ifSpoiled(n), rotten) {
 		w.Fail(PropertyBackup, "a copy of the directory of %s: %v", n.net.Name(), err)
 	}
+}
+
+// runCopy runs a copy of a node's directory until it serves.
+func runCopy(n *simNode, wall clock.WallMillis) (*restored, error) {
+	r := &restored{disk: n.disk.Clone(), cluster: n.w.ClusterID, now: clock.Reading{Mono: n.w.Now, Wall: wall}}
+	r.disk.Crash(simdisk.Kill)
+	r.disk.ClearFaults()
+	r.disk.SetCapacity(4 * largeDisk)
+	r.disk.Restart()
+	if err := r.run(n.w, store.Options{NodeID: n.id, Membership: store.MembershipShrink}); err != nil {
+		return nil, err
+	}
+	return r, r.until(r.process.Serving)
 }

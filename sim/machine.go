@@ -23,7 +23,7 @@ type machineRun struct {
 }
 
 func runMachine(w *world) *Result {
-	r := &machineRun{world: w, machine: machine.New(), events: map[eventPlace][]byte{}}
+	r := &machineRun{world: w, machine: withLimits(w.Plan, machine.New()), events: map[eventPlace][]byte{}}
 	w.Inapplicable = PropertyAsAsked                   // no session translates a request
 	w.leader = &simNode{w: w, health: &stage.Health{}} // the models ask for its troubles
 	w.checkpoints.started(w.leader)

@@ -127,6 +127,7 @@ func (n *simNode) start() {
 		n.w.Fail(PropertyPlan, "the plan's knobs make no node: %v", err)
 		return
 	}
+	withLimits(n.w.Plan, process.Machine())
 	n.incarnation++
 	n.process, n.restarting, n.users = process, false, n.w.Users
 	n.clock.Advance(n.w.Now)

@@ -3,12 +3,15 @@ package sim
 import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/internal/calendar"
+	"github.com/mortarmq/mortarmq/internal/unexported"
 	"github.com/mortarmq/mortarmq/node"
 	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/session"
 	"github.com/mortarmq/mortarmq/node/store"
 	"github.com/mortarmq/mortarmq/sim/internal/actor"
+	"github.com/mortarmq/mortarmq/sim/plan"
 )
 
 // addr is where clients reach the node.
@@ -148,4 +151,14 @@ func (n *simNode) binaryVersion() uint8 {
 		return format.OldestInCluster
 	}
 	return format.Newest
+}
+
+// withLimits gives a new machine the limits of a plan.
+func withLimits(p *plan.Plan, m *machine.Machine) *machine.Machine {
+	l, knob := unexported.Of(m).Limits(), func(name string) int { return int(p.Knob(name)) }
+	l.Steps, l.Signals, l.Children = knob("max_steps"), knob("max_signals"), knob("max_children")
+	l.StatusKeys, l.Patches = knob("max_status_keys"), knob("max_patches")
+	l.SweepRows, l.RunJobs, l.LateRuns = knob("sweep_rows"), knob("run_jobs"), knob("late_runs")
+	l.Salts, l.SaltsKept = knob("max_salts"), max(knob("max_salts")/16, 2)
+	return m
 }

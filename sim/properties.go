@@ -24,11 +24,11 @@ const (
 	PropertyLiveness     = actor.PropertyLiveness     // clients or groups did not finish in time after the fault phase
 	PropertyLate         = "late"                     // the node answered, delivered or ended something too late
 	PropertyStop         = "stop"                     // a stop left something unanswered, or counted a failed attempt
-	PropertyLeak         = "leak"                     // connections are left after their clients have gone
+	PropertyLeak         = "leak"                     // connections, rows or content outlast their clients and their retention
 
 	PropertyLeaseCharge     = "charge-per-lease"           // a failed attempt was counted twice, without cause, or not at all
 	PropertyMoves           = "fewest-moves"               // a change of members moved too many partitions, or left unequal shares
-	PropertyNumbers         = "admin-numbers"              // depth, lag, stats or explain differ from the model
+	PropertyNumbers         = actor.PropertyNumbers        // an answer to an operator differs from the model
 	PropertyStrictOrder     = actor.PropertyStrictOrder    // the client library let a message overtake under StrictOrder
 	PropertyWindow          = actor.PropertyWindow         // a repeat within the dedup window was not recognized
 	PropertyPullLimits      = "pull-limits"                // a PULL was sent more than it asked for

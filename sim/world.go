@@ -80,6 +80,7 @@ type world struct {
 	results     resultWatch
 	lookups     lookupWatch
 	history     historyWatch
+	contents    contentSample
 
 	beforeEnding map[string]uint64 // the coverage before the last stop of the nodes
 }
@@ -96,6 +97,7 @@ func newWorld(p *plan.Plan, o Options) *world {
 	w.model.w = w
 	w.log = logModel{groups: map[string]op.GroupID{}, sizes: map[recordPlace]uint64{}}
 	w.judge.w = w
+	w.contents.seen = map[opClass]uint{}
 	w.history = newHistoryWatch(w)
 	w.leases = newLeaseWatch(w)
 	w.settings = settingsModel{w: w, lastSent: map[groupMessage]sentMessage{}}
@@ -123,6 +125,7 @@ func newWorld(p *plan.Plan, o Options) *world {
 		w.At(clock.Instant(e.At)+1, func() { w.begin(e) })
 	}
 	w.At(clock.Instant(p.End), w.quiesce)
+	w.retained.checkErased(nil, 0)
 	return w
 }
 

@@ -108,19 +108,23 @@ func (c actorChecks) opApplied(n *simNode, h *op.Header, o *op.Op, res *machine.
 	}
 }
 
-// afterTurn checks that an idle leader lets no receive wait beside a workflow
-// that was woken. The next receive would hide that.
+// afterTurn checks that an idle leader lets no receive wait beside a job that
+// can start. The next receive would hide that. receiveWatch does so for the
+// plan's queues.
 func (c actorChecks) afterTurn(n *simNode) {
 	l := &n.late
 	if n != c.w.leader || !l.served || l.unfinished || l.stop.begun || n.process.Pending() > 0 || n.process.Applied() != c.w.actorLog.seen.entry {
 		return
 	}
 	isFull := func(conn *lateConn) bool { return l.ifUnread(conn, stage.Resume) != "" }
-	for _, job := range c.w.actors.WokenWorkflows(n.process.Machine().View()) {
+	now := l.leaderTime(n.process.Machine().View())
+	for _, job := range c.w.actors.ReadyWorkflows(now - min(now, op.LogMillis(stage.Resume.Millis()))) {
 		full := waiver.When(slices.ContainsFunc(l.conns, isFull), "a client had much to read")
-		waived := c.w.Waived(PropertyReceiverWaits, "an idle leader owes its workflows nothing", n.health.If(holdsJobsBack), l.ifReading(), full)
-		if !waived && n.process.Sessions().ExplainShared(job.Group).Waiting > 0 {
-			c.w.Fail(PropertyReceiverWaits, "a receive waits, and the workflow %+v is woken", job)
+		workers := n.process.Sessions().ExplainShared(job.Group)
+		doubted := waiver.When(workers.Doubted != "", "the free workers keep failing")
+		waived := c.w.Waived(PropertyReceiverWaits, "an idle leader owes its workflows nothing", n.health.If(holdsJobsBack), l.ifReading(), full, doubted)
+		if !waived && workers.Waiting > 0 {
+			c.w.Fail(PropertyReceiverWaits, "a receive waits, and the workflow %+v can start", job)
 		}
 	}
 }

@@ -50,6 +50,7 @@ func (w *world) finish() {
 	}
 	w.Findings = append(w.Findings, found...)
 	w.jobHistory.judge(w)
+	checkEmpty(w)
 }
 
 // judgeHistory returns what package checker finds in a history that has its

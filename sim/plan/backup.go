@@ -11,6 +11,7 @@ var backupKind = &Kind{Name: "backup", About: Operator, draw: (*generator).backu
 	Args: []Param{
 		{Name: "chunk", Unit: Bytes, Min: 100, Max: 256 << 10, Default: 256 << 10, What: "the most that one read asks for"},
 		{Name: "gap", Unit: Time, Max: minute, What: "between two reads"},
+		flag("new_cluster", 0, "1: it is restored much later, under another cluster id"),
 		{Name: "vanish", Unit: Count, Max: 1_000_000, What: "its program dies after so many reads; 0: never"}}}
 
 func (g *generator) backups(r *prng.Rand) {

@@ -232,3 +232,9 @@ func (g *generator) adminQueries(r *prng.Rand) {
 		g.add(r, g.anytime(r), "admin_queries", num("n", r.Range(1, 40)))
 	}
 }
+
+func (g *generator) questions(r *prng.Rand) {
+	for range r.Intn(5) {
+		g.add(r, g.anytime(r), "questions", num("n", 30), num("gap", pick(r, 3, 30, 300)*millisecond))
+	}
+}

@@ -8,7 +8,7 @@ import (
 )
 
 // erasurePermille of the plans erase removed content every few seconds.
-const erasurePermille = 300
+const erasurePermille = 650
 
 // shrinksWithin leaves time for the pin of an abandoned backup to end.
 const shrinksWithin = 50 * clock.Second
@@ -21,18 +21,18 @@ func addErasure(p *Plan) *Plan {
 	if !r.Bool(erasurePermille) {
 		return p
 	}
-	return withErasure(p, r)
-}
-
-func withErasure(p *Plan, r *prng.Rand) *Plan {
-	p.setKnob("erase_within", pick(r, 2*second, 8*second))
+	p.setKnob("erase_within", pick(r, 2*second, 8*second, 8*second))
+	g := generator{plan: p, kinds: kinds}
+	if !p.hasRetentionRule() { // something must be removed
+		g.add(r, g.anytime(r)/2, "set", num("topic", 0), num("retention_settled", 1))
+		p.sort()
+	}
 	i := slices.IndexFunc(p.Events, func(e Event) bool { return e.Kind.Name == "publish" && e.Int("delay") > 0 })
 	if !p.hasRetentionRule() || p.Knob("checkpoint_every") > 5*second {
 		return p
 	}
 	p.setKnob("shrinks_within", int64(shrinksWithin))
 	if i >= 0 && p.Knob("max_delayed") >= 10 {
-		g := generator{plan: p, kinds: kinds}
 		g.add(r, p.Events[i].At, "publish", num("client", p.Events[i].Int("client")), num("delay", p.End+shrinksWithin+10*clock.Second))
 		p.sort()
 	}

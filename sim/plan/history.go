@@ -13,7 +13,7 @@ const historyPermille = 400
 // off and on. It has randomness of its own.
 func addHistory(p *Plan) *Plan {
 	r := prng.New(p.Seed).Fork("history")
-	hasJobs := slices.Contains(p.Shape(), "queue") || slices.Contains(p.Shape(), "workflows")
+	hasJobs := slices.Contains(p.Shape(), "queue") || slices.Contains(p.Shape(), "change_workflows")
 	if !r.Bool(historyPermille) || !hasJobs {
 		return p
 	}

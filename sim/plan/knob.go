@@ -45,6 +45,11 @@ func sometimes(permille int, values ...int64) func(*prng.Rand) (int64, bool) {
 	}
 }
 
+// limit declares a limit of the state machine, which some plans lower.
+func limit(name string, real int64, what string, small ...int64) *Knob {
+	return &Knob{Param{Name: name, Unit: Count, Min: 1, Max: real, Default: real, What: "the most " + what}, sometimes(250, small...)}
+}
+
 const (
 	microsecond = int64(clock.Microsecond)
 	millisecond = int64(clock.Millisecond)
@@ -145,7 +150,22 @@ var knobs = []*Knob{
 		sometimes(250, 2, 10)},
 	{Param{Name: "variety", Unit: Flag, Max: 1,
 		What: "1: clients leave out optional fields and share a few names and ids, and each op is also applied during a checkpoint"}, nil},
+	{Param{Name: "swarm", Unit: Count, Max: math.MaxInt32, What: "decides which actions workers and operators leave out or prefer; 0: none"},
+		func(r *prng.Rand) (int64, bool) { return r.Range(1, math.MaxInt32), r.Bool(700) }},
+	{Param{Name: "empties", Unit: Flag, Max: 1, What: "1: in the end, and after a restore, a copy of the broker runs until it must keep nothing"},
+		oneOf(1)},
 	{Param{Name: "audit", Unit: Flag, Max: 1, What: "1: depth, lag, stats and explain are asked for and compared with a model"}, nil},
+
+	// Limits that are constants in a real broker.
+	limit("max_steps", 1024, "steps of a workflow", 2, 4, 7),
+	limit("max_signals", 1024, "waiting signals of a workflow", 1, 3),
+	limit("max_status_keys", 256, "keys in the status of a workflow", 1, 2),
+	limit("max_patches", 256, "patches of a workflow", 1, 2),
+	limit("max_children", 10_000_000, "children of a workflow", 2, 5),
+	limit("sweep_rows", 512, "rows of workflows that one op frees or cancels", 1, 3, 10),
+	limit("max_salts", 4096, "salts of job ids in a partition", 2, 4),
+	limit("run_jobs", 1<<13, "jobs in one run of a queue's index", 2, 5),
+	limit("late_runs", 45, "last runs of a job that its history shows", 1, 3),
 
 	// Retention, for all topics (retention.go).
 	{Param{Name: "retention_settled", Unit: Flag, Max: 1, What: "1: messages that every group has settled are removed"}, nil},

@@ -156,6 +156,9 @@ var operatorKinds = []*Kind{
 		What: "The admin side is asked for more than an answer may hold.",
 		Args: []Param{times("how many questions"),
 			flag("everywhere", 0, "1: each node that believes it leads is asked instead, also for changes that need no op")}},
+	{Name: "questions", About: Operator, draw: (*generator).questions,
+		What: "An operator asks all kinds of questions about groups, jobs, workflows and histories, and judges the answers.",
+		Args: []Param{times("how many"), {Name: "gap", Unit: Time, Max: minute, What: "between two"}}},
 }
 
 var scenarioKinds = []*Kind{

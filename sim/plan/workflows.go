@@ -8,36 +8,33 @@ import (
 )
 
 // workflowsPermille of the plans that come to the newest format version have
-// workflows. That is about a quarter of all.
-const workflowsPermille = 320
-
-// deadTreesPermille of those have trees that die, and half of these have little
-// room for workflows.
-const deadTreesPermille = 350
-
-// branchesPermille of those with workflows have some that fail and race.
-const branchesPermille = 350
+// workflows.
+const workflowsPermille = 620
 
 var (
 	workflowSteps   = []string{"any", "save", "wait", "signal", "set"}
 	workflowChanges = []string{
 		"signal", "cancel", "retry", "skip_failed", "redrive", "purge_dead", "purge", "reset", "delete", "cancel_tree", "retry_tree", "from_step", "any",
-		"untried", "proceed", "wake",
+		"untried", "proceed", "wake", "keep",
 	}
 
 	workflowQueue = Param{Name: "queue", Unit: Index, Max: 1, What: "which of the two queues of workflows"}
 )
 
+var workerArgs = []Param{id,
+	permille("odd", "requests at which it does so"),
+	permille("fail", "runs that fail at their end"),
+	permille("fail_step", "runs that are rejected in a step that is not saved"),
+	permille("diverges", "runs that diverge; above 0 it checks its replays, and each restart changes its version"),
+	flag("outruns_cancel", 0, "1: an improvised run mostly succeeds as soon as its job is cancelled"),
+	flag("older", 0, "1: its receives do not say that it can replay all workflows"),
+	{Name: "pages", Unit: Count, Max: 1024, What: "above 0, a run first reads the saved steps, so many at a time"},
+}
+
 var workflowKinds = []*Kind{
 	{Name: "workflow_worker", About: Load,
 		What: "A client starts that runs workflows. It also repeats requests, abandons jobs and uses stale receipts.",
-		Args: []Param{id,
-			permille("odd", "requests at which it does so"),
-			permille("fail", "runs that fail at their end"),
-			permille("fail_step", "runs that are rejected in a step that is not saved"),
-			permille("diverges", "runs that diverge; above 0 it checks its replays, and each restart changes its version"),
-			flag("outruns_cancel", 0, "1: an improvised run mostly succeeds as soon as its job is cancelled"),
-			flag("older", 0, "1: its receives do not say that it can replay all workflows")}},
+		Args: workerArgs},
 	{Name: "workflows", About: Load,
 		What: "Jobs are published that save steps, wait, take signals and have children. They have two queues of their own.",
 		Args: []Param{workflowQueue,
@@ -48,47 +45,55 @@ var workflowKinds = []*Kind{
 			flag("branches", 0, "1: they also catch failures, race, set signals aside and have a status"),
 			flag("improvises", 0, "1: each run makes other random requests, also with a receipt that it has given back")}},
 	{Name: "change_workflows", About: Operator,
-		What: "Workflows are signalled, cancelled, retried, woken or let proceed, or their queue is redriven, purged, reset or deleted.",
-		Args: []Param{workflowQueue,
+		What: "Workflows are signalled, cancelled, retried, woken or let proceed, or their queue is redriven, purged, reset, deleted or keeps them longer.",
+		Args: []Param{{Name: "queue", Unit: Index, Max: 3, What: "which queue of workflows; 2 and 3 are those of entity_client"},
 			{Name: "do", Unit: Word, Words: workflowChanges, What: "what happens"},
 			{Name: "n", Unit: Count, Min: 1, Max: 1000, Default: 1, What: "how often"},
 			{Name: "gap", Unit: Time, Max: minute, What: "between two changes"}}},
-	entityKind,
+	{Name: "entity_client", About: Load,
+		What: "A workflow_worker starts for two more queues, and publishes named workflows with signals and hooks. An operator cancels and retries them.",
+		Args: slices.Concat(workerArgs, []Param{
+			permille("improvises", "workflows that make random requests; the others take signals and restart, and may fail at each request"),
+			{Name: "hook_queue_after", Unit: Time, Max: minute, What: "when the queue of some hooks is made, if this is the first such client"},
+			{Name: "n", Unit: Count, Max: unbounded, Default: unbounded, What: "how many it publishes"}})},
 }
 
 // addWorkflows adds workflows to a plan that is complete, with their workers
-// and their operator. It has randomness of its own.
+// and their operator. Each plan has only some of the kinds of workflows, of
+// workers and of changes, because one would often hide what another reaches.
 func addWorkflows(p *Plan) *Plan {
 	r := prng.New(p.Seed).Fork("workflows")
-	if p.staysPinned() {
+	if p.staysPinned() || !r.Bool(workflowsPermille) {
 		return p
 	}
-	if !r.Bool(workflowsPermille) {
-		return addEntities(p, r)
-	}
 	g := generator{plan: p, rand: r, kinds: kinds, nextClient: p.firstFreeClient()}
-	for range 1 + r.Intn(2) {
-		id := g.addClient(r, early(r), "workflow_worker", num("odd", pick(r, 0, 50, 200)), num("fail", pick(r, 0, 100, 300)))
-		for range r.Intn(3) {
-			g.add(r, g.anytime(r), [...]string{"client_crash", "client_stall"}[r.Intn(2)], num("client", id), forMillis(r, 10, 3000))
+	if r.Bool(150) {
+		p.setKnob("workflows_max_bytes", pick(r, 2<<10, 8<<10, 32<<10))
+	}
+	changes := make([]int, len(workflowChanges))
+	for i := range changes {
+		changes[i] = int(pick(r, 0, 0, 1, 3))
+	}
+	changes[slices.Index(workflowChanges, "any")] += 4
+
+	hasNames := r.Bool(450)
+	if hasNames {
+		at := g.anytime(r) / 2
+		g.addWorkers(at, "entity_client", num("fail", pick(r, 10, 50, 150)), num("improvises", pick(r, 0, 500, 1000)),
+			num("hook_queue_after", pick(r, 0, 3000, 20_000)*millisecond), num("n", pick(r, 15, 40)))
+		for i := range clock.Duration(3) {
+			g.addChanges(at+i*clock.Second, num("queue", pick(r, 2, 2, 2, 3)), changes)
 		}
 	}
-	starts := make([]clock.Duration, 3+r.Intn(4))
-	for i := range starts {
-		starts[i] = g.peak(r)
-		g.add(r, starts[i], "workflows", num("queue", r.Intn(2)), num("n", pick(r, 1, 2, 5)), num("depth", pick(r, 1, 2)), num("children", pick(r, 1, 3, 6)))
-	}
-	for range 4 + r.Intn(16) {
-		change, times := r.Weighted(8, 5, 4, 2, 2, 1, 1, 1, 1), int64(1)
-		if workflowChanges[change] == "signal" {
-			times = pick(r, 1, 4, 12)
+	if !hasNames || r.Bool(200) {
+		g.addWorkers(early(r), "workflow_worker", num("fail", pick(r, 0, 100, 300, 700)))
+		for range 2 + r.Intn(4) {
+			at, queue := g.peak(r), num("queue", r.Intn(2))
+			kind := [...]Arg{num("improvises", 1), num("branches", 1), word("first", workflowSteps, "set"), num("first", 0)}[r.Weighted(3, 2, 2, 1)]
+			g.add(r, at, "workflows", queue, kind, num("n", pick(r, 2, 4)), num("depth", pick(r, 1, 1, 2, 2, 3)), num("children", pick(r, 1, 3)))
+			g.addChanges(at, queue, changes)
 		}
-		// Most workflows end within seconds, so a random time would miss them.
-		at := starts[r.Intn(len(starts))] + clock.Duration(r.Range(0, pick(r, 50, 500, 4000)*millisecond))
-		g.add(r, min(at, p.End-1), "change_workflows", num("queue", r.Intn(2)), num("do", change), num("n", times))
 	}
-	g.addDeadTrees(r)
-	g.addBranches(r)
 	p.sort()
 	return p
 }
@@ -98,68 +103,42 @@ func (p *Plan) staysPinned() bool {
 	return p.Knob("format_version") != 0 && !slices.Contains(p.Shape(), "upgrade")
 }
 
-// addDeadTrees adds trees with many failures, and operators who cancel, retry
-// and redrive them.
-func (g *generator) addDeadTrees(r *prng.Rand) {
-	if !r.Bool(deadTreesPermille) {
-		return
-	}
-	if r.Bool(500) {
-		g.plan.setKnob("workflows_max_bytes", pick(r, 2<<10, 8<<10, 32<<10))
-	}
-	for range 2 {
-		g.addClient(r, early(r), "workflow_worker", num("fail", pick(r, 400, 800)), num("fail_step", pick(r, 0, 100, 200)))
-	}
-	for range 2 + r.Intn(3) {
-		at, queue := g.anytime(r), num("queue", r.Intn(2))
-		g.add(r, at, "workflows", queue, num("n", pick(r, 2, 4)), num("first", slices.Index(workflowSteps, "set")), num("depth", pick(r, 1, 2, 3)))
-		for range 3 + r.Intn(5) {
-			at += clock.Duration(r.Range(0, pick(r, 200, 1500)*millisecond))
-			do := [...]string{"cancel_tree", "retry_tree", "redrive", "skip_failed"}[r.Weighted(4, 3, 1, 1)]
-			g.add(r, min(at, g.plan.End-1), "change_workflows", queue, num("do", slices.Index(workflowChanges, do)))
-		}
-	}
-}
-
-// addBranches adds workflows that catch failures and race, an older worker, and
-// an operator who signals and retries them.
-func (g *generator) addBranches(r *prng.Rand) {
-	if !r.Bool(branchesPermille) {
-		return
-	}
-	g.addClient(r, early(r), "workflow_worker", num("odd", pick(r, 0, 100)), num("fail", pick(r, 200, 500)))
-	g.addClient(r, early(r), "workflow_worker", num("older", 1))
-	for range 2 + r.Intn(2) {
-		at, queue := g.anytime(r), num("queue", r.Intn(2))
-		g.add(r, at, "workflows", queue, num("n", pick(r, 2, 5)), num("children", 1), num("branches", 1))
-		for range 4 + r.Intn(6) {
-			at += clock.Duration(r.Range(0, pick(r, 200, 1500)*millisecond))
-			do := [...]string{"signal", "from_step", "retry", "redrive"}[r.Weighted(4, 3, 2, 1)]
-			g.add(r, min(at, g.plan.End-1), "change_workflows", queue, num("do", slices.Index(workflowChanges, do)), num("n", pick(r, 1, 3)))
-		}
-	}
-}
-
-// deploysPermille of the plans with workflows have workers that check replays.
-const deploysPermille = 250
-
-// addDeploys adds such workers to a complete plan, beside those that cannot
-// check. It has randomness of its own.
-func addDeploys(p *Plan) *Plan {
-	r := prng.New(p.Seed).Fork("deploys")
-	if !r.Bool(deploysPermille) || !slices.Contains(p.Shape(), "workflow_worker") {
-		return p
-	}
-	g := generator{plan: p, rand: r, kinds: kinds, nextClient: p.firstFreeClient()}
-	for range 2 {
-		id := g.addClient(r, early(r), "workflow_worker", num("odd", pick(r, 0, 100)), num("fail", pick(r, 0, 200)), num("diverges", pick(r, 100, 500)))
+// addWorkers adds the workers of two queues, which crash and stall.
+func (g *generator) addWorkers(at clock.Duration, kind string, args ...Arg) {
+	r := g.rand
+	for range 1 + r.Intn(2) {
+		id := g.addClient(r, at, kind, slices.Concat(args, []Arg{
+			num("odd", pick(r, 0, 50, 200)), num("fail_step", pick(r, 0, 0, 100)), num("diverges", pick(r, 0, 0, 0, 100, 400)),
+			num("outruns_cancel", r.Intn(2)), num("pages", pick(r, 0, 2, 1024)),
+		})...)
 		for range r.Intn(3) {
-			g.add(r, g.anytime(r), "client_crash", num("client", id), forMillis(r, 10, 1000))
+			g.add(r, g.anytime(r), [...]string{"client_crash", "client_stall"}[r.Intn(2)], num("client", id), forMillis(r, 10, 3000))
 		}
 	}
-	for _, do := range [...]string{"proceed", "wake"} {
-		g.add(r, g.peak(r), "change_workflows", num("queue", r.Intn(2)), num("do", slices.Index(workflowChanges, do)), num("n", 20), num("gap", 200*millisecond))
+	if kind == "workflow_worker" && r.Bool(250) {
+		g.addClient(r, at, kind, num("older", 1))
 	}
-	p.sort()
-	return p
+}
+
+// changeTimes says how often in a row a change comes, if more than once.
+var changeTimes = map[string]int64{
+	"any": 40, "untried": 300, "signal": 12, "proceed": 20, "wake": 10, "retry": 3, "from_step": 3, "cancel_tree": 3, "retry_tree": 3, "keep": 3,
+}
+
+// addChanges adds changes, questions and restores soon after workflows begin.
+// Most end within seconds, so a random time would miss them.
+func (g *generator) addChanges(begin clock.Duration, queue Arg, weights []int) {
+	r := g.rand
+	soon := func() clock.Duration {
+		return min(begin+clock.Duration(r.Range(0, pick(r, 50, 500, 3000)*millisecond)), g.plan.End-1)
+	}
+	for range 2 + r.Intn(4) {
+		do := r.Weighted(weights...)
+		n := max(changeTimes[workflowChanges[do]], 1)
+		g.add(r, soon(), "change_workflows", queue, num("do", do), num("n", n), num("gap", pick(r, 1200, 3000)*millisecond/n))
+	}
+	g.add(r, soon(), "questions", num("n", 20), num("gap", pick(r, 10, 100)*millisecond))
+	if r.Bool(80) {
+		g.add(r, soon(), "backup", num("new_cluster", 1))
+	}
 }

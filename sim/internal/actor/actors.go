@@ -107,11 +107,14 @@ type Actors struct {
 	workflows        workflowWatch
 	entities         entityOperator
 
-	hostileCount int
-	discardCount int
-	replaceCount int
-	cyclerCount  int
-	hangOver     bool // no handler hangs any more
+	ops            int       // that any node has applied
+	lastEntry      op.Number // that has the last of them
+	hostileCount   int
+	discardCount   int
+	replaceCount   int
+	cyclerCount    int
+	hasOlderWorker bool
+	hangOver       bool // no handler hangs any more
 }
 
 // actorKnobs caches the knobs that actors read for every message. Looking them
@@ -121,6 +124,7 @@ type actorKnobs struct {
 	randomPermille int // permille
 	inFlight       int64
 	variety        bool
+	swarm          uint64
 }
 
 // New returns an empty set of actors. It creates the users file, so call it
@@ -128,12 +132,13 @@ type actorKnobs struct {
 func New(s *stage.Stage, outside World, leases Leases, delays Delays, faults Faults) *Actors {
 	w, p := &Actors{Stage: s, World: outside, leases: leases, delays: delays, faults: faults}, s.Plan
 	w.knobs = actorKnobs{lease: p.Span("lease"), randomPermille: int(p.Knob("whims")), inFlight: p.Knob("in_flight"), variety: p.Knob("variety") != 0}
+	w.knobs.swarm = uint64(p.Knob("swarm"))
 	w.operator.w = w
 	w.queries.w = w
 	w.keeper.w = w
 	w.timekeeper.w = w
 	w.lookups.w = w
-	w.workflowOperator.w = w
+	w.workflowOperator = workflowOperator{w: w, workers: map[string]*workflowWorker{}, tried: map[situation]int{}}
 	w.workflows = newWorkflowWatch(w)
 	w.entities.entityWatch = newEntityWatch(w)
 	w.publishes = publishWatch{w: w, index: map[uint64]int{}}
@@ -254,7 +259,7 @@ func (w *Actors) Unfinished() string {
 			}
 		}
 	}
-	return cmp.Or(w.operator.unfinished(), w.keeper.unfinished(), w.timekeeper.unfinished(), w.workflowOperator.unfinished(), w.entities.unfinished())
+	return cmp.Or(w.operator.unfinished(), w.keeper.unfinished(), w.timekeeper.unfinished(), w.workflowOperator.unfinished())
 }
 
 // Disconnect lets every actor leave.

@@ -346,7 +346,7 @@ func (c *caller) onJob(m *wire.Msg) {
 
 // drawCall returns the frame of an ack, nack or extend.
 func (c *caller) drawCall(r wire.Receipt) []byte {
-	switch c.rand.Weighted(4, 4, 3) {
+	switch c.w.choose(c.rand, "calls", 4, 4, 3) {
 	case 0:
 		return c.w.ackFrame(r)
 	case 1:

@@ -13,8 +13,8 @@ import (
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
-// entityWatch is a model of hooks, joined names and restarts. It takes the ends
-// of single jobs from the node, and works out what must follow from them.
+// entityWatch is a model of hooks and joined names. It takes the ends of
+// single jobs from the node, and works out what must follow from them.
 type entityWatch struct {
 	w    *Actors
 	lost waiver.Reason
@@ -51,10 +51,7 @@ type entityJob struct {
 	hookHoldsName       bool // it was cancelled while it had its name
 	freedEarly          bool // it had ended when the broker freed state for room
 
-	steps      int           // after the last op that it has lived through
-	untaken    []op.Sequence // the records of its signals
-	hasTaken   bool          // since its last restart
-	forSignals bool
+	steps int // after the last op that it has lived through
 }
 
 func newEntityWatch(w *Actors) entityWatch {
@@ -84,14 +81,20 @@ func (j *entityJob) above(matches func(*entityJob) bool) *entityJob {
 	return j.parent.above(matches)
 }
 
-func (m *entityWatch) hasLiving() bool { return slices.ContainsFunc(m.open, (*entityJob).lives) }
-
 // FollowEntities is FollowWorkflows for the jobs of entityClient.
 func (w *Actors) FollowEntities(v machine.View, o *op.Op, res *machine.Result, lost waiver.Reason) {
 	m := &w.entities.entityWatch
 	m.lost = cmp.Or(m.lost, lost)
 	if g, _ := v.Group(o.Group); !w.entities.ready || m.lost != "" || res.Code != wire.CodeOK || w.IsPlanned(g.Topic) || w.IsPlanned(o.Topic) {
 		return
+	}
+	if o.Kind == op.KindGroupReset || o.Kind == op.KindTopicDelete {
+		for at := range m.jobs { // order-free: any of them
+			if _, exists := v.Group(at.Group); !exists || at.Group == o.Group {
+				m.lost = "a queue with hooks was reset or deleted"
+				return
+			}
+		}
 	}
 	c := o.WorkflowChange()
 	if o.Kind == op.KindPublish && res.Append.Present && string(joboption.IfRunning.In(o.Headers)) == joboption.Join {
@@ -129,8 +132,6 @@ func (m *entityWatch) follow(v machine.View, o *op.Op, c *op.WorkflowChange, res
 		}
 	case c.Action == op.WorkflowHook && m.jobs[c.Job] != nil:
 		m.require(!m.owed[jobEnd{c.Job, wire.JobState(c.Index)}], PropertyHookOnce, "only a purge drops a hook", m.jobs[c.Job])
-	case c.Action == op.WorkflowRestartForSignals && !res.Cancelled && m.jobs[c.Job] != nil:
-		m.jobs[c.Job].forSignals = true
 	case c.Action == op.WorkflowRestart && res.Workflow.Suspended && !res.Deduplicated:
 		m.restart(m.jobs[c.Job])
 	case o.Kind == op.KindAck && res.Workflow.Suspended:
@@ -162,7 +163,6 @@ func (m *entityWatch) followPublish(v machine.View, at op.Origin, queue string, 
 	if j := m.jobs[at]; c.Action == op.WorkflowSignal && res.StepRecord.Present {
 		m.require(!m.signalled[string(c.Value)] && j.lives(), PropertySignalKept, "a signal is stored once, in a living job", j)
 		m.signalled[string(c.Value)] = true
-		j.untaken = append(j.untaken, res.StepRecord.Sequence)
 	}
 }
 
@@ -211,10 +211,6 @@ func (m *entityWatch) checkHookJob(v machine.View, hook *entityJob, o *op.Op) {
 }
 
 func (m *entityWatch) restart(j *entityJob) {
-	if len(j.untaken) > 0 {
-		m.w.Coverage.Reach("sim.restarted_with_signals")
-	}
-	j.hasTaken, j.forSignals = false, false
 	for _, child := range m.jobs { // order-free: each on its own
 		if child.parent == j {
 			child.parent = nil
@@ -232,9 +228,7 @@ func (m *entityWatch) observe(v machine.View, j *entityJob, o *op.Op, isSweep bo
 			m.checkCleanedUp(j)
 		}
 		j.started, j.steps = view.Attempts > 0 || j.wasRetried, w.Steps
-		j.forSignals = j.forSignals && !view.Cancelling
 		j.hookHoldsName, j.isCancelling = !view.IsDying(), view.Cancelling
-		m.checkSignals(v, j)
 		if j.readsSteps > 0 {
 			ended, _ := v.Workflow(j.hookOf.job)
 			m.require(ended.Steps >= j.readsSteps, PropertyHookOnce, "the steps stay until the hook has ended", j)
@@ -260,9 +254,6 @@ func (m *entityWatch) observe(v machine.View, j *entityJob, o *op.Op, isSweep bo
 }
 
 func (m *entityWatch) onEnd(j *entityJob, isSilent bool) {
-	if j.end == wire.JobDone && j.forSignals && j.hasTaken {
-		m.require(len(j.untaken) == 0, PropertySignalKept, "a job restarts for its signals", j)
-	}
 	hasHook := j.end == wire.JobDead && j.options.OnDead != "" || j.end == wire.JobCancelled && j.options.OnCancel != ""
 	switch hook := j.above(func(a *entityJob) bool { return a.hookOf != nil }); {
 	case !hasHook || isSilent:
@@ -275,21 +266,6 @@ func (m *entityWatch) onEnd(j *entityJob, isSilent bool) {
 	case !hook.lives(): // the broker may have forgotten that it was a hook
 		m.optional[jobEnd{j.at, j.end}] = true
 	}
-}
-
-// checkSignals verifies that a job takes its signals in order, and still has
-// all others.
-func (m *entityWatch) checkSignals(v machine.View, j *entityJob) {
-	var waiting []op.Sequence
-	for i := range j.steps {
-		s, _ := v.Step(j.at, i)
-		if s.Kind == machine.StepSignal && s.State == machine.StepWaiting {
-			waiting = append(waiting, s.Record)
-		} else if s.Kind == machine.StepWait && len(j.untaken) > 0 && s.ValueRecord == j.untaken[0] {
-			j.untaken, j.hasTaken = j.untaken[1:], true
-		}
-	}
-	m.require(slices.Equal(waiting, j.untaken), PropertySignalKept, "a signal stays until a wait takes it, in order", j)
 }
 
 // checkCleanedUp judges the first start of a job that has cancelled others.

@@ -19,17 +19,19 @@ import (
 // the log, and the deliveries and ends of single jobs from the node. Values,
 // counts, wake-ups and the fate of children follow from its own rules.
 type workflowWatch struct {
-	w    *Actors
-	lost waiver.Reason // why it no longer follows the log
-	now  op.LogMillis  // with all downtime
+	w      *Actors
+	lost   waiver.Reason // why it no longer follows the log
+	now    op.LogMillis  // with all downtime
+	limits workflowLimits
 
-	jobs      map[op.Origin]*workflowJob    // by their first and their current job
-	open      []*workflowJob                // living, or dead with a dead letter; oldest first
-	ended     []*workflowJob                // with steps, less than workflowKeep ago
-	runs      map[uint64]*workflowJob       // by the deliveries that have made a request
-	resetIDs  map[op.Origin][]droppedSignal // of jobs that were reset
-	signalled map[string]bool               // the values of all accepted signals
-	saved     [][]byte                      // the last values of steps
+	jobs      map[op.Origin]*workflowJob      // by their first and their current job
+	open      []*workflowJob                  // living, or dead with a dead letter; oldest first
+	ended     []*workflowJob                  // with steps, that are not freed yet
+	runs      map[uint64]*workflowJob         // by the deliveries that have made a request
+	resetIDs  map[op.Origin][]droppedSignal   // of jobs that were reset
+	retries   map[op.Origin]joboption.Retries // the options of entities and hooks
+	signalled map[string]bool                 // the values of all accepted signals
+	saved     [][]byte                        // the last values of steps
 
 	expected    expectedChange
 	asked       map[askedChange]bool
@@ -46,7 +48,11 @@ type workflowJob struct {
 	value     string
 	end       wire.JobState // JobAny while it lives
 	state     wire.JobState // after the last op, while it can go on
+	due       op.LogMillis  // of that state; 0 if an op has made it ready
 	endedAt   op.LogMillis
+	endedIn   uint8       // the log's version
+	ops       int         // that have named it
+	result    string      // in its outcome, if it is done
 	vanished  bool        // a reset or a deletion has ended it, and a sweep must tell its parent
 	failures  int         // at most, since its last new step or child
 	outcome   op.Sequence // the record that its end has given its parent
@@ -58,6 +64,7 @@ type workflowJob struct {
 
 	spawner   *workflowJob // its parent, also after a redrive that leaves its outcome as it is
 	spawned   []*workflowJob
+	children  int         // since its last restart
 	cutOff    bool        // no cancel need pass through it
 	letter    op.Sequence // of its last death
 	stepBegan bool        // a nack has said so
@@ -67,7 +74,6 @@ type workflowJob struct {
 	sent    []*api.Signal // by the operator
 	waitsAt *workflowStep // while it is suspended
 	voided  op.DeliveryID // by its last suspension
-	woken   bool          // an op has ended that suspension before its deadline
 
 	jobBranches
 	jobReceipt
@@ -140,7 +146,7 @@ func newWorkflowWatch(w *Actors) workflowWatch {
 	return workflowWatch{
 		w: w, jobs: map[op.Origin]*workflowJob{}, runs: map[uint64]*workflowJob{}, signalled: map[string]bool{},
 		asked: map[askedChange]bool{}, sentSignals: map[string]*api.Signal{}, signalIDs: map[uint64]string{},
-		versions: map[op.ReceiveID]string{}, resetIDs: map[op.Origin][]droppedSignal{},
+		versions: map[op.ReceiveID]string{}, resetIDs: map[op.Origin][]droppedSignal{}, limits: limitsOf(w.Plan), retries: map[op.Origin]joboption.Retries{},
 	}
 }
 
@@ -156,7 +162,9 @@ func (m *workflowWatch) fail(property string, j *workflowJob, format string, arg
 // longer the one of the earlier calls.
 func (w *Actors) FollowWorkflows(v machine.View, o *op.Op, res *machine.Result, lost waiver.Reason) {
 	m := &w.workflows
-	if !w.workflowOperator.ready {
+	w.ops++
+	w.lastEntry, _, _ = v.Applied()
+	if !w.workflowOperator.ready && !w.entities.ready {
 		return
 	}
 	m.lost = cmp.Or(m.lost, lost)
@@ -166,10 +174,13 @@ func (w *Actors) FollowWorkflows(v machine.View, o *op.Op, res *machine.Result, 
 	_, _, now := v.Applied()
 	m.now = now + v.Downtime()
 	c := o.WorkflowChange()
+	if c.Action == op.WorkflowSignal && o.Kind == op.KindPublish {
+		c, res = publishedSignal(v, o, *res)
+	}
 	if res.Code == wire.CodeOK {
 		m.follow(v, o, &c, res)
 	} else if j := m.jobs[c.Job]; j != nil {
-		m.checkRefusal(j, &c, res)
+		m.checkRefusal(v, j, &c, res)
 	}
 	if res.Workflow.Refusal == machine.WorkflowLacksRoom {
 		w.Coverage.Reach("sim.workflow_lacks_room")
@@ -185,7 +196,8 @@ func (w *Actors) FollowWorkflows(v machine.View, o *op.Op, res *machine.Result, 
 		m.checkOpen(v, j)
 		m.checkUncancelled(v, j, o, res)
 	}
-	if j := m.jobs[cmp.Or(c.Job, o.Origin, jobNamedBy(o))]; j != nil && j.canGoOn() {
+	if j := m.jobs[cmp.Or(c.Job, o.Origin, jobNamedBy(o))]; j != nil && j.canGoOn() && !j.isRestarting {
+		j.ops++
 		m.checkRows(v, j)
 	}
 	if c.Action == op.WorkflowSweep {
@@ -220,6 +232,10 @@ func (m *workflowWatch) idOf(v machine.View, job op.Origin) wire.JobID {
 }
 
 func (m *workflowWatch) follow(v machine.View, o *op.Op, c *op.WorkflowChange, res *machine.Result) {
+	if t, _ := v.Topic(res.Append.Topic); hasEntities(t.Name) {
+		g, _ := v.DefaultGroup(t.Name)
+		m.retries[op.Origin{Group: g.ID, Partition: res.Append.Partition, Sequence: res.Append.Sequence}] = joboption.RetriesIn(o.Headers)
+	}
 	var stored *workflowJob
 	switch a := &res.Append; {
 	case o.Kind == op.KindGroupReset || o.Kind == op.KindTopicDelete || o.Kind == op.KindGroupDelete:
@@ -377,6 +393,7 @@ func (m *workflowWatch) followStep(v machine.View, j *workflowJob, s *workflowSt
 			s.children = append(s.children, child)
 			s.lastChild = child
 			j.spawned = append(j.spawned, child)
+			j.children++
 		}
 	case op.WorkflowMark:
 		s.mark(c, res)
@@ -431,7 +448,7 @@ func (m *workflowWatch) wait(j *workflowJob, s *workflowStep, c *op.WorkflowChan
 	case res.Workflow.Suspended && (c.Flags&op.WorkflowHold != 0 || s.canGoOn(m.now)):
 		m.fail(PropertyWakeUp, j, "it is suspended at the step %s, which is held or can go on", s.name)
 	case res.Workflow.Suspended:
-		j.waitsAt, j.voided, j.woken = s, c.Delivery, false
+		j.waitsAt, j.voided = s, c.Delivery
 		j.alsoWaitsAt = nil
 	case c.Flags&op.WorkflowHold != 0 && !s.canGoOn(m.now):
 	case !s.isOver(m.now):
@@ -459,7 +476,7 @@ func (m *workflowWatch) observeEnd(v machine.View, j *workflowJob, o *op.Op, res
 	view := j.view(v)
 	// The reject of a job that was cancelled while it ran makes no dead letter.
 	if j.end == wire.JobAny && (o.HasResult || o.Kind == op.KindDeadLetter && view.State != wire.JobCancelled) {
-		j.outcome = res.StepRecord.Sequence
+		j.outcome, j.result = res.StepRecord.Sequence, string(o.Value)
 		if j.parent != nil && j.parent.canGoOn() && m.judges(PropertyChildCounts, "a parent gets each result") && j.outcome == 0 {
 			m.fail(PropertyChildCounts, j, "it is %v, and its parent does not get the result or the error", view.State)
 		}
@@ -468,7 +485,7 @@ func (m *workflowWatch) observeEnd(v machine.View, j *workflowJob, o *op.Op, res
 		m.w.Coverage.Reach("sim.dead_member_cancelled")
 	}
 	if j.end == wire.JobAny && view.State != wire.JobDead && len(j.steps) > 0 && !isSweep {
-		j.endedAt = m.now
+		j.endedAt, j.endedIn = m.now, v.Settings().Version
 		m.ended = append(m.ended, j)
 	}
 	j.end, j.waitsAt = view.State, nil
@@ -489,24 +506,42 @@ func (m *workflowWatch) observeEnd(v machine.View, j *workflowJob, o *op.Op, res
 	}
 }
 
-// checkEnded verifies that finished workflows keep their steps for their time.
+// checkEnded verifies that finished workflows keep their steps for their time,
+// also after that has changed.
 func (m *workflowWatch) checkEnded(v machine.View) {
+	next, isPlanned := v.NextWorkflowSweep()
+	isSwept := !isPlanned || next != 0 && next+v.Downtime() > m.now
 	m.ended = slices.DeleteFunc(m.ended, func(j *workflowJob) bool {
-		return m.jobs[j.at] != j || m.now >= j.endedAt+op.LogMillis(workflowKeep.Millis())
-	})
-	for _, j := range m.ended {
-		if w, _ := v.Workflow(j.at); w.Steps < len(j.steps) {
-			m.fail(PropertyStepKept, j, "its steps are freed %d ms after its end", m.now-j.endedAt)
+		if m.jobs[j.at] != j {
+			return true
 		}
-	}
+		w, _ := v.Workflow(j.at)
+		age, keep := m.now-j.endedAt, v.KeepFinished(j.at.Group)
+		mayBeNeeded := len(j.spawned) > 0 || j.spawner != nil || v.MayHaveOnCancel(j.at) || j.letter != 0 || v.KeepsSteps(j.at.Group)
+		if j.endedIn < feature.KeptSteps { // a change may not reach it
+			keep, mayBeNeeded = op.LogMillis(workflowKeep.Millis()), true
+		}
+		isFreed := w.Steps < len(j.steps)
+		if isFreed && age < keep || !isFreed && isSwept && !mayBeNeeded && age > keep+2000 {
+			m.fail(PropertyStepKept, j, "%d ms after its end its steps are freed: %t, with keep_finished_ms %d", age, isFreed, keep)
+		}
+		return isFreed
+	})
 }
 
 // checkOpen compares a living or a dead job with the model.
 func (m *workflowWatch) checkOpen(v machine.View, j *workflowJob) {
 	view := j.view(v)
 	j.state = view.State
+	if j.state != wire.JobReady || j.due+v.Downtime() > m.now { // otherwise a timer must wake it, which may be late
+		j.due = view.Due
+	}
 	m.expected.observe(j, &view)
 	sweeping := isSweeping(v)
+	if j.isRestarting && (view.State != wire.JobSuspended || !sweeping) {
+		m.w.Coverage.Reach("sim.restarted_by_sweeps")
+		m.finishRestart(j)
+	}
 	if j.parent != nil && (j.end == wire.JobAny || len(j.steps) > 0) {
 		isOrphan := j.parent.end == wire.JobCancelled && !view.Cancelling && !j.spared
 		if m.judges(PropertyTreeCancelled, "no child outlives a cancel") && isOrphan && !sweeping {
@@ -539,18 +574,17 @@ func (m *workflowWatch) checkSuspension(j *workflowJob, view *machine.JobView, s
 	if s == nil || !m.judges(PropertyWakeUp, "a job is suspended until its condition holds") {
 		return
 	}
-	mayWake, mustWake, deadline := false, false, noDeadline
+	mayWake, mustWake := false, false
 	for _, s := range append([]*workflowStep{s}, j.alsoWaitsAt...) {
 		_, vanished := s.counts()
 		over := s.isOver(m.now) || s.hasNews || s.hasEndedRival()
 		mayWake = mayWake || over || s.kind == machine.StepFirst // a race may wake in vain
 		mustWake = mustWake || over && (vanished == 0 || !sweeping)
-		deadline = min(deadline, s.deadline)
 	}
 	switch suspended := view.State == wire.JobSuspended; {
 	case !suspended && mayWake:
 		m.w.Coverage.Reach("sim.workflow_woken")
-		j.waitsAt, j.woken = nil, m.now < deadline
+		j.waitsAt = nil
 	case !suspended:
 		m.fail(PropertyWakeUp, j, "it is %v, and the condition of its step %s does not hold", view.State, s.name)
 	case mustWake:
@@ -579,14 +613,14 @@ func (m *workflowWatch) checkSet(v machine.View, j *workflowJob, s *workflowStep
 	}
 }
 
-// WokenWorkflows returns the jobs that a child or a signal has woken, and that
-// have not started again.
-func (w *Actors) WokenWorkflows(v machine.View) (jobs []op.Origin) {
+// ReadyWorkflows returns the jobs that any worker of their queue could start at
+// a log time, whatever has made them ready.
+func (w *Actors) ReadyWorkflows(now op.LogMillis) (jobs []op.Origin) {
 	for _, j := range w.workflows.open {
-		if !j.woken || j.newerSince != 0 || j.checkedSince != 0 || w.workflows.lost != "" {
+		if j.end != wire.JobAny || j.newerSince != 0 && w.hasOlderWorker || j.checkedSince != 0 || j.holds > 0 || w.workflows.lost != "" {
 			continue
 		}
-		if d, _ := v.Delivery(j.at.Group, j.at.Partition, j.at.Sequence); d.Delivery == j.voided {
+		if j.due <= now && (j.state == wire.JobReady || j.due != 0 && j.state != wire.JobRunning) {
 			jobs = append(jobs, j.at)
 		}
 	}
@@ -676,7 +710,7 @@ func (m *workflowWatch) checkSignalled(s *api.Signal) {
 // unneededSegment describes a full segment of values that no workflow needs and
 // that retention has not taken, or is "".
 func (m *workflowWatch) unneededSegment(v machine.View) string {
-	for _, queue := range workflowQueues {
+	for _, queue := range madeQueues(v) {
 		t, _ := v.TopicByName([]byte(queue))
 		starts := m.w.Leader().Segments(t.ID, t.Generation, op.StepsPartition)
 		for i := 1; i < len(starts); i++ {
@@ -694,7 +728,7 @@ func (m *workflowWatch) leftover(v machine.View) string {
 	if c := v.Workflows(); c.Steps+c.Children+c.Suspended > 0 {
 		return fmt.Sprintf("%+v", c)
 	}
-	for _, queue := range workflowQueues {
+	for _, queue := range madeQueues(v) {
 		t, _ := v.TopicByName([]byte(queue))
 		if r, ok := v.NextLiveValues(t.ID, 0); ok {
 			return fmt.Sprintf("the values %d to %d of %s", r.First, r.Last, queue)

@@ -32,6 +32,7 @@ type statusValue struct {
 	version uint32
 	record  op.Sequence
 	index   int
+	text    string
 }
 
 // stepBranches is that part of a workflowStep.
@@ -117,8 +118,11 @@ func (m *workflowWatch) followBranch(v machine.View, j *workflowJob, s *workflow
 		if j.status == nil {
 			j.status = map[string]statusValue{}
 		}
+		if _, isKnown := j.status[string(c.Name)]; !isKnown && len(j.status) >= m.limits.statusKeys {
+			delete(j.status, j.oldestUnsetKey())
+		}
 		if key := string(c.Name); c.Index >= j.status[key].version {
-			j.status[key] = statusValue{c.Index, res.StepRecord.Sequence, res.Workflow.Step}
+			j.status[key] = statusValue{c.Index, res.StepRecord.Sequence, res.Workflow.Step, string(c.Value)}
 		}
 	case op.WorkflowSuspend:
 		m.suspendForAny(v, j, c, res)
@@ -140,7 +144,7 @@ func (m *workflowWatch) suspendForAny(v machine.View, j *workflowJob, c *op.Work
 	if res.Workflow.Suspended {
 		m.w.Coverage.Reach("sim.suspended_for_any")
 		j.waitsAt, j.alsoWaitsAt = waits[0], waits[1:]
-		j.voided, j.woken = c.Delivery, false
+		j.voided = c.Delivery
 	} else {
 		ready = v.ReadySteps(j.at, c.Value)
 	}
@@ -175,7 +179,11 @@ func (m *workflowWatch) failStep(v machine.View, j *workflowJob, s *workflowStep
 	}
 	s.failures++
 	s.failedIn, s.value, s.record = c.Delivery, string(c.Value), res.StepRecord.Sequence
-	if attempts := joboption.Retries(c.ID).Attempts(workflowAttempts); attempts > 0 && uint64(s.failures) >= attempts {
+	ofQueue := uint64(workflowAttempts)
+	if hasEntities(j.queue) {
+		ofQueue = m.retries[j.at].Attempts(entityAttempts)
+	}
+	if attempts := joboption.Retries(c.ID).Attempts(ofQueue); attempts > 0 && uint64(s.failures) >= attempts {
 		s.state = api.StepFailed
 		return
 	}
@@ -287,10 +295,11 @@ func (m *workflowWatch) forgetSteps(v machine.View, j *workflowJob, name []byte)
 		}
 	}
 	for key, value := range j.status { // order-free: each on its own
-		j.status[key] = statusValue{record: value.record, index: value.index}
+		j.status[key] = statusValue{record: value.record, index: value.index, text: value.text}
 	}
 	j.steps, j.forgottenRun = j.steps[:from], j.lastRun
 	j.wentOn, j.hasForgotten = true, true
+	j.forgets++
 	if v.Settings().Version >= feature.CheckedReplay {
 		j.forgetPlace()
 	}

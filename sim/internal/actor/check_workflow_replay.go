@@ -155,7 +155,7 @@ func (m *workflowWatch) patch(j *workflowJob, c *op.WorkflowChange) {
 // diverge follows a hold. checkAccepted has seen that it charges nothing.
 func (m *workflowWatch) diverge(v machine.View, j *workflowJob, c *op.WorkflowChange, res *machine.Result) {
 	m.w.Coverage.Reach("sim.workflow_held")
-	j.voided, j.waitsAt, j.woken, j.stepBegan = c.Delivery, nil, false, true
+	j.voided, j.waitsAt, j.stepBegan = c.Delivery, nil, true
 	_, _, due := v.Applied()
 	if j.proceedsIfHeld {
 		j.giveUpWaits()

@@ -7,8 +7,10 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/sim/plan"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
@@ -119,9 +121,11 @@ func (j *workflowJob) isMalformed(c *op.WorkflowChange) bool {
 }
 
 // checkRefusal judges an op that the node has refused.
-func (m *workflowWatch) checkRefusal(j *workflowJob, c *op.WorkflowChange, res *machine.Result) {
+func (m *workflowWatch) checkRefusal(v machine.View, j *workflowJob, c *op.WorkflowChange, res *machine.Result) {
 	isWrong := false
 	switch s := j.step(c.Name); {
+	case res.Workflow.Refusal == machine.WorkflowAtLimit:
+		m.checkLimits(v, j, c, res)
 	case c.Action == op.WorkflowSignal:
 		isWrong = res.Code != wire.CodeQuotaExceeded && j.canGoOn() && (c.Job == j.first || c.Job == j.at)
 	case c.Action == op.WorkflowSpawn: // the child's queue may refuse it
@@ -149,6 +153,7 @@ func (m *workflowWatch) checkAccepted(v machine.View, j *workflowJob, s *workflo
 		m.fail(PropertyStepKept, j, "the op %v for %q is accepted, and does not fit the steps", c.Action, c.Name)
 		return false
 	}
+	m.checkLimits(v, j, c, res)
 	if res.StepRecord.Present && c.Action != op.WorkflowDiverge && (s == nil || c.Action != op.WorkflowMark) {
 		j.wentOn = true
 	}
@@ -227,4 +232,57 @@ func (m *workflowWatch) followRetry(v machine.View, j *workflowJob, o *op.Op) {
 	case charge == 0 && d.Due != due:
 		m.fail(PropertyBackoff, j, "it is due at %d, and its failed steps at %d", d.Due, due)
 	}
+}
+
+// workflowLimits has the knobs that bound one workflow.
+type workflowLimits struct{ steps, signals, statusKeys, patches, children int }
+
+func limitsOf(p *plan.Plan) workflowLimits {
+	knob := func(name string) int { return int(p.Knob(name)) }
+	return workflowLimits{knob("max_steps"), knob("max_signals"), knob("max_status_keys"), knob("max_patches"), knob("max_children")}
+}
+
+// checkLimits judges an op that is accepted, or refused at a limit.
+func (m *workflowWatch) checkLimits(v machine.View, j *workflowJob, c *op.WorkflowChange, res *machine.Result) {
+	s, isRefused := j.step(c.Name), res.Code != wire.CodeOK
+	_, makesStep := stepKinds[c.Action]
+	exceeds := makesStep && s == nil && len(j.steps) >= m.limits.steps
+	switch c.Action {
+	case op.WorkflowSpawn:
+		exceeds = exceeds || j.children >= m.limits.children && (isRefused || res.Append.Present)
+	case op.WorkflowStatus:
+		_, isKnown := j.status[string(c.Name)]
+		exceeds = !isKnown && len(j.status) >= m.limits.statusKeys && j.oldestUnsetKey() == ""
+	case op.WorkflowPatch:
+		exceeds = len(j.patches) >= m.limits.patches && !slices.ContainsFunc(j.patches, func(p savedPatch) bool { return p.name == string(c.Name) })
+	case op.WorkflowSignal:
+		exceeds = j.waitingSignals() >= m.limits.signals
+		for _, s := range j.steps {
+			switch wants := slices.Contains(s.signals, string(c.Name)); {
+			case s.state != api.StepWaiting:
+			case s.chooses: // it may have a little more room
+				exceeds = exceeds && (isRefused || j.waitingSignals() > m.limits.signals*17/16)
+			case wants && !s.isOver(m.now):
+				exceeds = false
+			}
+		}
+	}
+	if isRefused {
+		m.w.Coverage.Reach("sim.workflow_at_limit")
+	}
+	if exceeds != isRefused && v.Settings().Version >= feature.SignalLimits { // before, signals count as steps
+		m.fail(PropertyStepKept, j, "the op %v for %q exceeds a limit: %t, and has the answer %v %s", c.Action, c.Name, exceeds, res.Code, res.Message)
+	}
+}
+
+func (j *workflowJob) waitingSignals() int { return len(j.page().Signals) }
+
+// oldestUnsetKey returns the key of the status that a new one may replace.
+func (j *workflowJob) oldestUnsetKey() (oldest string) {
+	for key, value := range j.status { // order-free: a minimum
+		if value.version == 0 && (oldest == "" || value.record < j.status[oldest].record) {
+			oldest = key
+		}
+	}
+	return oldest
 }

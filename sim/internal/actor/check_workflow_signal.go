@@ -28,6 +28,8 @@ type jobRestarts struct {
 	restarts     uint32
 	arguments    op.Sequence
 	forSignals   bool
+	isRestarting bool // sweeps are unlinking its children
+	forgets      int  // how often it has lost steps
 	hasForgotten bool // some steps, since its last restart
 	dropped      []droppedSignal
 }
@@ -66,6 +68,7 @@ func (m *workflowWatch) signal(v machine.View, j *workflowJob, c *op.WorkflowCha
 	if isRepeat {
 		return
 	}
+	m.checkLimits(v, j, c, res)
 	if !j.canGoOn() {
 		m.fail(PropertySignalOnce, j, "it is %v, and accepts a signal", j.end)
 	}
@@ -168,17 +171,27 @@ func (j *workflowJob) restartsAtAck() (must, may bool) {
 // alone.
 func (m *workflowWatch) restart(v machine.View, j *workflowJob, delivery op.DeliveryID) {
 	m.w.Coverage.Reach("sim.workflow_restarted")
-	if view := j.view(v); view.State == wire.JobSuspended || view.State == wire.JobRunning || view.Attempts != 1 {
+	j.isRestarting = j.children > int(m.w.Plan.Knob("sweep_rows"))
+	if view := j.view(v); (view.State == wire.JobSuspended) != j.isRestarting || view.State == wire.JobRunning || view.Attempts != 1 {
 		m.fail(PropertyWakeUp, j, "after its restart it is %v, at attempt %d", view.State, view.Attempts)
 	}
 	j.restarts++
+	j.forgets++
 	j.jobReplay = jobReplay{checkedSince: j.checkedSince, mayBeChecked: j.mayBeChecked}
-	j.steps, j.failures = nil, 0
-	j.voided, j.forgottenRun, j.woken = delivery, delivery, false
+	j.steps, j.failures, j.children = nil, 0, 0
+	j.voided, j.forgottenRun = delivery, delivery
 	j.forSignals, j.hasForgotten, j.gaveUp = false, false, false
 	for _, child := range j.spawned {
 		child.spawner, child.parent, child.in = nil, nil, nil
 	}
+	if !j.isRestarting {
+		m.finishRestart(j)
+	}
+}
+
+// finishRestart drops the taken signals, and numbers the other rows anew.
+func (m *workflowWatch) finishRestart(j *workflowJob) {
+	j.isRestarting = false
 	for _, signal := range j.signals {
 		if signal.taken {
 			j.dropped = append(j.dropped, droppedSignal{signal, m.now})
@@ -188,6 +201,7 @@ func (m *workflowWatch) restart(v machine.View, j *workflowJob, delivery op.Deli
 
 	var rows []int
 	for _, signal := range j.signals {
+		m.w.Coverage.Reach("sim.restarted_with_signals")
 		rows = append(rows, int(signal.offer)-1)
 	}
 	for _, value := range j.status { // order-free: sorted below
@@ -198,6 +212,20 @@ func (m *workflowWatch) restart(v machine.View, j *workflowJob, delivery op.Deli
 		signal.offer = uint32(slices.Index(rows, int(signal.offer)-1) + 1)
 	}
 	for key, value := range j.status { // order-free: each on its own
-		j.status[key] = statusValue{record: value.record, index: slices.Index(rows, value.index)}
+		j.status[key] = statusValue{record: value.record, index: slices.Index(rows, value.index), text: value.text}
 	}
+}
+
+// publishedSignal restates the signal of a publish as an op of its own. It has
+// no job if it was not stored: entityWatch judges that.
+func publishedSignal(v machine.View, o *op.Op, res machine.Result) (op.WorkflowChange, *machine.Result) {
+	c := o.WorkflowChange()
+	c.Job, res.Deduplicated = op.Origin{}, false
+	if t, _ := v.Topic(o.Topic); res.StepRecord.Present {
+		g, _ := v.DefaultGroup(t.Name)
+		c.Job = op.Origin{Group: g.ID, Partition: res.Partition, Sequence: res.Sequence}
+		w, _ := v.Workflow(c.Job)
+		res.Workflow.Step = w.Steps - 1
+	}
+	return c, &res
 }

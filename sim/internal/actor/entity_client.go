@@ -24,17 +24,18 @@ const (
 	entityProducer core.Handle = 1
 )
 
-// entityClient publishes entities and plain jobs, and runs them and their
-// hooks. entityWatch judges the outcome.
+// entityClient is a workflowWorker that also publishes: entities, and other
+// jobs with names and hooks. entityWatch judges those names and hooks.
 type entityClient struct {
-	*coreProcess
+	*workflowWorker
 	canPublish bool
 	published  int
 	signals    map[uint64]string // the values of unanswered ones, by Ref
 }
 
 func newEntityClient(w *Actors, id int, e *plan.Event) actor {
-	c := &entityClient{coreProcess: newCoreProcess(w, id, e)}
+	c := &entityClient{workflowWorker: workerOf(newCoreProcess(w, id, e), workflowQueues[2:])}
+	c.entities = c
 	c.onStart, c.onEffects = c.begin, c.takeEffects
 	w.entities.begin(c.rand.Fork("operator"), e)
 	c.start()
@@ -45,8 +46,7 @@ func (c *entityClient) begin() {
 	c.canPublish, c.signals = false, map[uint64]string{}
 	c.openProducer()
 	c.publish()
-	c.receive(entityQueue)
-	c.receive(hookQueue)
+	c.beginReceives()
 }
 
 func (c *entityClient) openProducer() {
@@ -71,9 +71,7 @@ func (c *entityClient) takeEffects() {
 		}
 		delete(c.signals, p.Ref)
 	}
-	for i := range c.out.Received {
-		c.onReceived(&c.out.Received[i])
-	}
+	c.takeJobs()
 }
 
 func (c *entityClient) unfinished() string {
@@ -98,7 +96,7 @@ func (c *entityClient) drawHooks() (o api.Options) {
 
 // publish sends a job now and then, and some of them twice.
 func (c *entityClient) publish() {
-	if c.w.Quiesced {
+	if c.w.Quiesced || int64(c.published) >= c.spec.Int("n") {
 		return
 	}
 	c.within([...]clock.Duration{5, 300}[c.rand.Intn(2)]*clock.Millisecond, c.publish)
@@ -109,7 +107,7 @@ func (c *entityClient) publish() {
 	id, kind, options := fmt.Sprint(c.net.Name(), "-", c.published), kindEntity, c.drawHooks()
 	in := core.Input{Kind: core.InputPublish, Handle: entityProducer, Partition: core.AnyPartition, ID: []byte(id), RetryID: true}
 	identity := joboption.Identity{IfRunning: joboption.Join, Signal: "a", SignalValue: fmt.Appendf(nil, "%q", id)}
-	switch c.rand.Weighted(12, 2, 2, 1) {
+	switch c.w.choose(c.rand, "publishes", 12, 2, 2, 1) {
 	case 0:
 		in.Name = fmt.Append(nil, "name", c.rand.Intn(3))
 	case 1:
@@ -124,7 +122,12 @@ func (c *entityClient) publish() {
 	}
 	headers, _ := joboption.Encode(options)
 	more, _ := identity.Encode(true, false)
-	in.Headers, in.Value = append(headers, more...), append([]byte(kind+" "+id), identity.SignalValue...)
+	value := []byte(kind + " " + id)
+	if c.spec.Int("improvises") > 0 && c.draws("improvises") {
+		value = workflowProgram{Seed: c.rand.Uint64(), Depth: oneOf(c.rand, 1, 1, 2), Improvises: true}.encode()
+	}
+	in.Headers, in.Value = append(headers, more...), append(value, identity.SignalValue...)
+	c.w.workflows.sentSignals[string(identity.SignalValue)] = &api.Signal{Name: identity.Signal}
 	if c.w.knobs.variety {
 		in.Headers = wire.AppendHeader(in.Headers, oneOf(c.rand, entityHeader, joboption.HeaderEndedTask), id)
 	}
@@ -133,35 +136,16 @@ func (c *entityClient) publish() {
 	}
 }
 
-func (c *entityClient) receive(queue string) {
-	if !c.w.entities.ready {
-		c.within(200*clock.Millisecond, func() { c.receive(queue) })
-		return
-	}
-	options := &core.ReceiveOptions{Max: 4, Wait: workflowReceiveWait, MustExist: true, Anonymous: true, Workflows: true}
-	c.receives[c.send(core.Input{Kind: core.InputReceive, Topic: queue, Receive: options})] = queue
-}
-
-func (c *entityClient) onReceived(r *core.Received) {
-	c.receiveAgain(r, c.receive)
-	for _, j := range r.Jobs {
-		value := string(j.Value)
-		if wire.Headers(j.Headers).Get(joboption.HeaderEndedJob) != nil {
-			value = [...]string{kindLeaf, kindLeaf, kindChild}[j.Receipt.Sequence%3] + " of a hook"
-		}
-		c.run(j.Receipt, c.requestsOf(value))
-	}
-}
-
 // requestsOf returns what each run of a job asks for, until a wait times out.
-func (c *entityClient) requestsOf(value string) (all []wire.WorkflowRequest) {
+func (c *entityClient) requestsOf(j *core.Job) (all []wire.WorkflowRequest) {
+	value := string(j.Value)
+	if wire.Headers(j.Headers).Get(joboption.HeaderEndedJob) != nil {
+		value = [...]string{kindLeaf, kindLeaf, kindChild}[j.Receipt.Sequence%3] + " of a hook"
+	}
 	kind, id, _ := strings.Cut(value, " ")
 	spawn := func(kind string) wire.WorkflowRequest {
-		headers, _ := joboption.Encode(c.drawHooks())
-		child := wire.Pub{Partition: wire.PartitionAny, Flags: wire.FlagPubHeaders, Headers: headers, Value: []byte(kind + " " + id)}
-		return wire.WorkflowRequest{
-			Action: wire.WorkflowSpawn, Flags: wire.FlagWorkflowSeal, Name: []byte("set"), Queue: []byte(entityQueue), Children: []wire.Pub{child},
-		}
+		children := []wire.Pub{c.child([]byte(kind + " " + id))}
+		return wire.WorkflowRequest{Action: wire.WorkflowSpawn, Flags: wire.FlagWorkflowSeal, Name: []byte("set"), Queue: []byte(entityQueue), Children: children}
 	}
 	switch kind {
 	case kindChild:
@@ -178,9 +162,9 @@ func (c *entityClient) requestsOf(value string) (all []wire.WorkflowRequest) {
 	return nil
 }
 
-// run makes the remaining requests of a delivery, and then settles it. That is
-// slow enough for signals and cancels to come in between.
-func (c *entityClient) run(receipt wire.Receipt, rest []wire.WorkflowRequest) {
+// runScript makes the remaining requests of a delivery, and then settles it.
+// That is slow enough for signals and cancels to come in between.
+func (c *entityClient) runScript(receipt wire.Receipt, rest []wire.WorkflowRequest) {
 	switch {
 	case c.draws("fail"):
 		if how := c.rand.Intn(3); how < 2 { // otherwise the lease expires
@@ -191,20 +175,18 @@ func (c *entityClient) run(receipt wire.Receipt, rest []wire.WorkflowRequest) {
 		c.within(workflowLease/2, func() { c.settle(receipt, core.SettleAck) })
 		return
 	}
-	q := rest[0]
-	q.Receipt = receipt
 	if c.rand.Bool(100) {
-		c.callWorkflow(&q, func(*workflowAnswer) {})
+		c.call(receipt, rest[0], func(*workflowAnswer) {})
 	}
-	c.callWorkflow(&q, func(a *workflowAnswer) {
+	c.call(receipt, rest[0], func(a *workflowAnswer) {
 		switch {
 		case a == nil:
 			c.settle(receipt, core.SettleRetry)
 		case a.Suspended:
 		case a.Step != nil && a.Step.State == api.StepTimedOut:
-			c.run(receipt, []wire.WorkflowRequest{{Action: wire.WorkflowRestartForSignals}})
+			c.runScript(receipt, []wire.WorkflowRequest{{Action: wire.WorkflowRestartForSignals}})
 		default:
-			c.within(20*clock.Millisecond, func() { c.run(receipt, rest[1:]) })
+			c.within(20*clock.Millisecond, func() { c.runScript(receipt, rest[1:]) })
 		}
 	})
 }

@@ -53,6 +53,7 @@ var Injectors = map[string]func(*Actors, *plan.Event){
 	"reset_group":   beginJob,
 	"delete_group":  beginJob,
 	"schedule":      func(w *Actors, e *plan.Event) { w.timekeeper.begin(e) },
+	"questions":     (*Actors).askQuestions,
 	"admin_queries": func(w *Actors, e *plan.Event) { w.queries.begin(e) },
 }
 

@@ -1,6 +1,7 @@
 package actor
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/mortarmq/mortarmq/clock"
@@ -21,6 +22,7 @@ type adminQueries struct {
 type openQuery struct {
 	id       uint64
 	bytesMax int
+	then     func(*inspect.Answer)
 }
 
 var queryKinds = [...]inspect.QueryKind{
@@ -54,7 +56,14 @@ func (q *adminQueries) ask(r *prng.Rand) {
 		query.Group = groupName(int64(topic), int64(r.Intn(3)))
 	}
 	q.w.Record("admin query", uint64(query.Kind), uint64(query.Bytes))
-	q.open = append(q.open, openQuery{n.Query(query), query.Bytes})
+	q.send(query, func(*inspect.Answer) {})
+}
+
+// send asks the leader. If that dies first, then is never called.
+func (q *adminQueries) send(query inspect.Query, then func(*inspect.Answer)) {
+	if n := q.w.Leader(); n.Serving() {
+		q.open = append(q.open, openQuery{n.Query(query), cmp.Or(query.Bytes, inspect.AnswerBytesMax), then})
+	}
 }
 
 // askEverywhere asks each node that believes it leads. Its changes need no op,
@@ -87,7 +96,7 @@ func (q *adminQueries) takeAnswer(a *inspect.Answer) {
 	if i < 0 {
 		return
 	}
-	bytesMax := q.open[i].bytesMax
+	bytesMax, then := q.open[i].bytesMax, q.open[i].then
 	q.open = slices.Delete(q.open, i, i+1)
 	if n := answerBytes(a); n > bytesMax {
 		q.w.Fail(PropertyMemory, "an answer of the admin side holds %d bytes, %d were allowed", n, bytesMax)
@@ -95,6 +104,7 @@ func (q *adminQueries) takeAnswer(a *inspect.Answer) {
 	if a.TooLarge {
 		q.w.Coverage.Reach("sim.answer_too_large")
 	}
+	then(a)
 }
 
 // answerBytes returns how much memory an answer holds at least.

@@ -17,9 +17,10 @@ import (
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
-// workflowQueues have the plan's workflows, in one partition and in two. Unlike
-// the plan's queues they may be deleted.
-var workflowQueues = [...]string{"workflows0", "workflows1"}
+// workflowQueues have the plan's workflows. Unlike the plan's queues they may
+// be deleted. The first two keep their records, and entityOperator makes the
+// others.
+var workflowQueues = [...]string{"workflows0", "workflows1", entityQueue, hookQueue}
 
 const (
 	workflowAttempts         = 3
@@ -39,11 +40,12 @@ const (
 // change at a time. After the fault phase it sends the signals that they still
 // wait for, purges the dead ones, and waits until all state is freed.
 type workflowOperator struct {
-	w      *Actors
-	rand   *prng.Rand      // nil before the first event
-	worker *workflowWorker // the last one, or nil
-	ready  bool            // the queues have been made
-	ended  bool
+	w       *Actors
+	rand    *prng.Rand                 // nil before the first event
+	workers map[string]*workflowWorker // the last one of each queue
+	makes   []string                   // the first two queues, once an event names one
+	ready   bool                       // those have been made
+	ended   bool
 
 	changes  []inspect.Query
 	asked    inspect.Query // its ID is 0 once it has an answer
@@ -56,6 +58,7 @@ type workflowOperator struct {
 	tried map[situation]int
 
 	signals   int
+	jobsSeen  int
 	drainedAt clock.Instant
 	searchAt  clock.Instant // the next search of the disks
 	keptSince clock.Instant // of a segment that nobody needs, or 0
@@ -63,9 +66,9 @@ type workflowOperator struct {
 
 func (k *workflowOperator) begin(e *plan.Event) {
 	r, queue := prng.New(e.Seed), workflowQueues[e.Int("queue")]
-	if k.rand == nil {
-		k.rand, k.tried = r.Fork("operator"), map[situation]int{}
-		k.w.After(0, k.pursue)
+	k.start(r)
+	if !hasEntities(queue) {
+		k.makes = workflowQueues[:2]
 	}
 	for i := range clock.Duration(e.Int("n")) {
 		if e.Kind.Name == "change_workflows" {
@@ -77,6 +80,28 @@ func (k *workflowOperator) begin(e *plan.Event) {
 		k.add(inspect.Query{Kind: inspect.QueryPublish, Topic: queue, Publish: &inspect.Publish{Value: p.encode()}})
 	}
 	k.send()
+}
+
+func (k *workflowOperator) start(r *prng.Rand) {
+	if k.rand == nil {
+		k.rand = r.Fork("operator")
+		k.w.After(0, k.pursue)
+	}
+}
+
+func hasEntities(queue string) bool { return queue == entityQueue || queue == hookQueue }
+
+// madeQueues returns those of workflowQueues that exist.
+func madeQueues(v machine.View) []string {
+	return slices.DeleteFunc(slices.Clone(workflowQueues[:]), func(queue string) bool { _, ok := v.DefaultGroup(queue); return !ok })
+}
+
+// keep changes how long a queue keeps its ended workflows.
+func (k *workflowOperator) keep(queue string, span clock.Duration, inHistory uint64) {
+	k.add(inspect.Query{Kind: inspect.QuerySet, Topic: queue, Changes: op.Overrides("").With(op.SettingKeepFinished, uint64(span.Millis()))})
+	if k.w.Leader().BinaryVersion() >= op.SettingHistorySteps.Info().Since {
+		k.add(inspect.Query{Kind: inspect.QuerySet, Topic: queue, Changes: op.Overrides("").With(op.SettingHistorySteps, inHistory)})
+	}
 }
 
 func (k *workflowOperator) add(q inspect.Query) { k.changes = append(k.changes, q) }
@@ -97,7 +122,7 @@ func (k *workflowOperator) changeAfter(pause clock.Duration, r *prng.Rand, queue
 func (k *workflowOperator) change(r *prng.Rand, queue, do string) {
 	switch group := wire.DefaultGroupName(queue); do {
 	case "any":
-		k.change(r, queue, [...]string{"signal", "retry", "from_step", "skip_failed", "redrive", "cancel"}[r.Weighted(28, 4, 6, 2, 2, 1)])
+		k.change(r, queue, [...]string{"signal", "retry", "from_step", "skip_failed", "redrive", "cancel"}[k.w.choose(r, "changes", 28, 4, 6, 2, 2, 1)])
 	case "untried":
 		k.changeUntried(r)
 	case "redrive":
@@ -110,9 +135,11 @@ func (k *workflowOperator) change(r *prng.Rand, queue, do string) {
 		to := [...]inspect.ResetKind{inspect.ResetToEarliest, inspect.ResetToLatest}[r.Intn(2)]
 		k.add(inspect.Query{Kind: inspect.QueryGroupReset, Group: group, Reset: inspect.ResetTo{To: to}})
 	case "delete":
-		if k.worker != nil {
-			k.worker.send(core.Input{Kind: core.InputDelete, Topic: queue})
+		if worker := k.workers[queue]; worker != nil {
+			worker.send(core.Input{Kind: core.InputDelete, Topic: queue})
 		}
+	case "keep":
+		k.keep(queue, oneOf[clock.Duration](r, 1, 3, 15)*workflowKeep, r.Uint64n(2))
 	case "proceed":
 		k.changeOneOf(r, queue, inspect.QueryProceed, func(j *workflowJob) bool { return j.holds > 0 })
 	case "wake":
@@ -176,7 +203,7 @@ func (k *workflowOperator) changeTree(r *prng.Rand, queue string, cancels bool) 
 		return
 	}
 	race := []inspect.Query{q}
-	for _, name := range workflowQueues {
+	for _, name := range workflowQueues[slices.Index(workflowQueues[:], queue)/2*2:][:2] {
 		race = slices.Insert(race, r.Weighted(1, 3), inspect.Query{Kind: inspect.QueryRedrive, Topic: name, Max: 100})
 	}
 	for _, q := range race {
@@ -206,9 +233,13 @@ func (k *workflowOperator) signal(j *workflowJob, name string) {
 	}
 }
 
-// wantsWorkers is false during a reset, which is refused beside workers.
-func (k *workflowOperator) wantsWorkers() bool {
-	return k.ready && !k.ended && (len(k.changes) == 0 || k.changes[0].Kind != inspect.QueryGroupReset)
+// wants is false during a reset, which is refused beside workers.
+func (k *workflowOperator) wants(worker *workflowWorker) bool {
+	hasQueues := k.ready && !k.ended
+	if worker.entities != nil {
+		hasQueues = k.w.entities.ready
+	}
+	return hasQueues && (len(k.changes) == 0 || k.changes[0].Kind != inspect.QueryGroupReset)
 }
 
 func (k *workflowOperator) pursue() {
@@ -233,13 +264,13 @@ func (k *workflowOperator) send() {
 	if v.Settings().Version < feature.Workflows {
 		return
 	}
-	for i, queue := range workflowQueues {
+	for i, queue := range k.makes {
 		if _, ok := v.GroupByName([]byte(wire.DefaultGroupName(queue))); !ok {
 			k.ask(n, inspect.Query{Kind: inspect.QueryConfigure, Topic: queue, Configuration: workflowQueue(i)})
 			return
 		}
 	}
-	k.ready = true
+	k.ready = k.makes != nil
 	if len(k.changes) > 0 {
 		k.ask(n, k.changes[0])
 	}
@@ -255,7 +286,7 @@ func workflowQueue(i int) *op.Configuration {
 
 func (k *workflowOperator) ask(n Node, q inspect.Query) {
 	k.tree, k.unsure = nil, k.unsure && n.Process().Pending() > 0
-	if q.Kind == inspect.QueryRetry && !q.Jobs.SkipFailed && q.Jobs.FromStep == "" && !k.unsure && !k.hasRival {
+	if q.Kind == inspect.QueryRetry && !q.Jobs.SkipFailed && q.Jobs.FromStep == "" && !k.unsure && !k.hasRival && !hasEntities(q.Topic) {
 		for _, j := range k.w.workflows.open {
 			if j.id(j.at) == q.Jobs.IDs[0] && j.end == wire.JobDead {
 				k.tree = j.deadTree()
@@ -283,7 +314,8 @@ func (k *workflowOperator) takeAnswer(a *inspect.Answer) {
 	if q.Kind == inspect.QueryConfigure {
 		return
 	}
-	if a.Code != wire.CodeOK && q.Jobs == nil && clock.Duration(k.refusals)*keeperPause < 2*workflowLease {
+	isEarly := a.Code == wire.CodeUnknownTopic && q.Topic == hookQueue
+	if a.Code != wire.CodeOK && q.Jobs == nil && !isEarly && clock.Duration(k.refusals)*keeperPause < 2*workflowLease {
 		k.refusals++
 		return
 	}
@@ -301,7 +333,8 @@ func (k *workflowOperator) finish(v machine.View) {
 	if old != "" && !slices.ContainsFunc(k.w.nodes, func(n Node) bool { return n.BinaryVersion() < feature.Workflows }) {
 		return // the log is about to be upgraded
 	}
-	idle := waiver.When(k.worker == nil, "no worker has started")
+	lacksWorker := func(queue string) bool { return k.workers[queue] == nil }
+	idle := waiver.When(slices.ContainsFunc(slices.Concat(k.makes, madeQueues(v)), lacksWorker), "no worker has started")
 	if m.lost != "" || old != "" || idle != "" {
 		k.ended = k.w.Waived(PropertyWorkflowFreed, "all state is freed", m.lost, old, idle)
 		return
@@ -312,20 +345,32 @@ func (k *workflowOperator) finish(v machine.View) {
 	for _, j := range m.open {
 		if s := j.waitsAt; s != nil && len(s.signals) > 0 && s.deadline == noDeadline {
 			k.signal(j, s.signals[0])
+			if j.waitingSignals() >= m.limits.signals { // that may be refused
+				k.add(inspect.Query{Kind: inspect.QueryCancel, Topic: j.queue, Jobs: &inspect.JobQuery{IDs: []wire.JobID{j.id(j.at)}}})
+			}
 		}
 	}
-	switch {
-	case k.busyQueue(v) != "":
-		k.drainedAt = 0
+	switch isLate := k.w.Now.Sub(k.drainedAt) > workflowFreedWithin; {
+	case k.busyQueue(v) != "" || len(m.jobs) != k.jobsSeen: // a hook may come and die between two looks
+		k.drainedAt, k.jobsSeen = 0, len(m.jobs)
 	case k.drainedAt == 0:
 		k.drainedAt = k.w.Now
-		for _, queue := range workflowQueues {
+		for _, queue := range madeQueues(v) {
 			k.change(k.rand, queue, "purge_dead")
+			if g, _ := v.DefaultGroup(queue); v.KeepFinished(g.ID) != op.LogMillis(workflowKeep.Millis()) || v.KeepsSteps(g.ID) {
+				k.keep(queue, workflowKeep, 0)
+			}
+		}
+	case k.w.entities.ready && isLate && k.w.Waived(PropertyHookOnce, "each end gets its hook", k.w.faults.IfDamage()):
+		k.ended = true
+	case len(k.w.entities.owed) > 0 && k.w.entities.lost == "":
+		if isLate {
+			k.w.Fail(PropertyHookOnce, "%d ends have no hook, long after the last job", len(k.w.entities.owed))
 		}
 	case m.leftover(v) == "":
 		k.w.Judged(PropertyWorkflowFreed, "all state is freed")
 		k.ended = !k.awaitsErasure(v)
-	case k.w.Now.Sub(k.drainedAt) > workflowFreedWithin:
+	case isLate:
 		k.w.Fail(PropertyWorkflowFreed, "a minute after the end of the last job, the broker has %s", m.leftover(v))
 	}
 }
@@ -349,7 +394,7 @@ func (k *workflowOperator) awaitsRetention(v machine.View) bool {
 // disks.
 func (k *workflowOperator) awaitsErasure(v machine.View) bool {
 	within := k.w.Plan.Span("erase_within")
-	if !k.w.knobs.variety || within == 0 || v.Settings().Version < feature.Erasure {
+	if within == 0 || v.Settings().Version < feature.Erasure {
 		return false
 	}
 	if k.w.Now < k.searchAt {
@@ -368,7 +413,7 @@ func (k *workflowOperator) awaitsErasure(v machine.View) bool {
 
 // busyQueue returns a queue that has unsettled jobs, or "".
 func (k *workflowOperator) busyQueue(v machine.View) string {
-	for _, queue := range workflowQueues {
+	for _, queue := range madeQueues(v) {
 		g, _ := v.GroupByName([]byte(wire.DefaultGroupName(queue)))
 		for p := range op.PartitionID(g.Partitions) {
 			if c, _ := v.Cursor(g.ID, p); c.Unsettled > 0 {

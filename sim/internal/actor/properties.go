@@ -3,6 +3,7 @@ package actor
 // Properties that actors check. Package sim exports and explains them.
 const (
 	PropertyExpectation    = "expectation"
+	PropertyNumbers        = "admin-numbers"
 	PropertyMemory         = "memory"
 	PropertyAvailability   = "availability"
 	PropertyLiveness       = "liveness"

@@ -1,9 +1,13 @@
 package actor
 
-// This file has what clients do with the knob variety. Without the knob it
-// draws no random number.
+// This file has what clients do with the knobs variety and swarm. Without
+// them it draws no further random number.
 
-import "github.com/mortarmq/mortarmq/sim/prng"
+import (
+	"slices"
+
+	"github.com/mortarmq/mortarmq/sim/prng"
+)
 
 // sharedNames serve as keys, ids, and names of jobs, steps and signals alike.
 // One is the prefix of another, and two differ only in case.
@@ -25,4 +29,17 @@ func (w *Actors) vary(r *prng.Rand, name []byte) []byte {
 		return drawName(r)
 	}
 	return name
+}
+
+// choose draws one of some actions by their weights. With the knob swarm, the
+// whole run leaves out some actions of each choice, and prefers others.
+func (w *Actors) choose(r *prng.Rand, choice string, weights ...int) int {
+	swarm, own := prng.New(w.knobs.swarm).Fork(choice), slices.Clone(weights)
+	for i := range own {
+		own[i] *= oneOf(swarm, 0, 1, 1, 4)
+	}
+	if w.knobs.swarm == 0 || slices.Max(own) == 0 {
+		own = weights
+	}
+	return r.Weighted(own...)
 }

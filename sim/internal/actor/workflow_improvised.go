@@ -27,12 +27,13 @@ type improvisedRun struct {
 // improvisedSets has the number of children by the name of a set.
 var improvisedSets = map[string]int{"a": 1, "b": 1, "ab": 3, "A": 0}
 
-// improvise begins a run. The model stands in for the list of earlier steps.
-func (k *workflowWorker) improvise(receipt wire.Receipt, depth int) {
+// improvise begins a run that knows some earlier steps.
+func (k *workflowWorker) improvise(receipt wire.Receipt, depth int, saved []api.Step) {
 	x := &improvisedRun{workflowWorker: k, receipt: receipt, depth: depth}
-	if j := k.w.workflows.jobOf(receipt); j != nil {
-		for _, s := range j.steps {
-			x.noteStep([]byte(s.name), s.isSet(), s.state)
+	for _, s := range saved {
+		x.noteStep([]byte(s.Name), s.Kind == api.StepSet, s.State)
+		if s.Kind == api.StepSet && s.State == api.StepFailed { // a retry may yet end it otherwise
+			x.waits = append(x.waits, []byte(s.Name))
 		}
 	}
 	x.next()
@@ -91,7 +92,7 @@ func (x *improvisedRun) end() {
 	if x.depth == 0 {
 		acks = 10
 	}
-	x.settle(x.receipt, [...]core.Settle{core.SettleAck, core.SettleRetry, core.SettleRelease, core.SettleReject}[x.rand.Weighted(acks, 5, 2, 2)])
+	x.settle(x.receipt, [...]core.Settle{core.SettleAck, core.SettleRetry, core.SettleRelease, core.SettleReject}[x.w.choose(x.rand, "ends", acks, 5, 2, 2)])
 	x.isOver = true
 	x.pause()
 }
@@ -158,7 +159,7 @@ func (x *improvisedRun) drawRequest() wire.WorkflowRequest {
 		wire.WorkflowWaitTime: 2, wire.WorkflowWaitSignal: 5, wire.WorkflowWaitFirst: 2 + 4*min(len(x.sets), 1), wire.WorkflowSuspend: 1 + min(len(x.waits), 3),
 		wire.WorkflowRestart: 1, wire.WorkflowRestartForSignals: 1,
 	}
-	q := wire.WorkflowRequest{Action: wire.WorkflowAction(r.Weighted(weights[:]...))}
+	q := wire.WorkflowRequest{Action: wire.WorkflowAction(x.w.choose(r, "requests", weights[:]...))}
 	switch q.Action {
 	case wire.WorkflowSave, wire.WorkflowCatch, wire.WorkflowGiveUp:
 		q.Name = x.name("step")
@@ -190,7 +191,7 @@ func (x *improvisedRun) drawRequest() wire.WorkflowRequest {
 func (x *improvisedRun) drawSpawn(q *wire.WorkflowRequest) {
 	r := x.rand
 	q.Name, q.Value = drawName(r), oneOf(r, nil, []byte("mark"))
-	q.Queue = []byte(workflowQueues[slices.Index(sharedNames[:], string(q.Name))%len(workflowQueues)])
+	q.Queue = []byte(x.queues[slices.Index(sharedNames[:], string(q.Name))%len(x.queues)])
 	end := improvisedSets[string(q.Name)]
 	if r.Bool(250) {
 		end = r.Intn(end + 1)
@@ -200,8 +201,18 @@ func (x *improvisedRun) drawSpawn(q *wire.WorkflowRequest) {
 	}
 	for i := int(q.First); i < end; i++ {
 		child := workflowProgram{Seed: uint64(i), Depth: x.depth - 1, Improvises: true}
-		q.Children = append(q.Children, wire.Pub{Partition: wire.PartitionAny, Value: child.encode()})
+		q.Children = append(q.Children, x.child(child.encode()))
 	}
+}
+
+// child returns the publish of a child, which has hooks beside entities.
+func (k *workflowWorker) child(value []byte) wire.Pub {
+	child := wire.Pub{Partition: wire.PartitionAny, Value: value}
+	if k.entities != nil {
+		child.Flags = wire.FlagPubHeaders
+		child.Headers, _ = joboption.Encode(k.entities.drawHooks())
+	}
+	return child
 }
 
 func (x *improvisedRun) drawWait(q *wire.WorkflowRequest) {

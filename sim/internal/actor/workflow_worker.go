@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"math"
+	"slices"
 
 	"github.com/mortarmq/mortarmq/client/core"
 	"github.com/mortarmq/mortarmq/clock"
@@ -92,39 +93,55 @@ type workflowAnswer struct {
 	Ready     []string
 }
 
-// workflowWorker runs workflows with the core of the client library. It replays
-// one by repeating all its requests, so each run asks for all earlier answers
-// again. workflowWatch judges them.
+// workflowWorker runs the workflows of two queues with the core of the client
+// library. A replay reads the saved steps, or else repeats all requests.
+// workflowWatch judges the answers.
 type workflowWorker struct {
 	*coreProcess
-	placesKeptFrom uint64 // the first delivery that it has checked
+	queues         []string
+	entities       *entityClient // that embeds it, or nil
+	placesKeptFrom uint64        // the first delivery that it has checked
 }
 
 func newWorkflowWorker(w *Actors, id int, e *plan.Event) actor {
-	k := &workflowWorker{newCoreProcess(w, id, e), math.MaxUint64}
-	k.onStart = func() {
-		for _, queue := range workflowQueues {
-			k.receive(queue)
-		}
-	}
-	k.onEffects = func() {
-		for i := range k.out.Received {
-			k.onReceived(&k.out.Received[i])
-		}
-	}
-	if !e.On("older") { // alone, it could not finish every workflow
-		w.workflowOperator.worker = k
-	}
+	k := workerOf(newCoreProcess(w, id, e), workflowQueues[:2])
+	k.onStart, k.onEffects = k.beginReceives, k.takeJobs
 	k.start()
 	return k
 }
 
+func workerOf(p *coreProcess, queues []string) *workflowWorker {
+	k := &workflowWorker{coreProcess: p, queues: queues, placesKeptFrom: math.MaxUint64}
+	p.w.hasOlderWorker = p.w.hasOlderWorker || p.spec.On("older")
+	for _, queue := range queues {
+		if !p.spec.On("older") { // alone, it could not finish every workflow
+			p.w.workflowOperator.workers[queue] = k
+		}
+	}
+	return k
+}
+
+func (k *workflowWorker) beginReceives() {
+	for _, queue := range k.queues {
+		k.receive(queue)
+	}
+}
+
+func (k *workflowWorker) takeJobs() {
+	for i := range k.out.Received {
+		k.onReceived(&k.out.Received[i])
+	}
+}
+
 func (k *workflowWorker) receive(queue string) {
-	if !k.w.workflowOperator.wantsWorkers() {
+	if !k.w.workflowOperator.wants(k) {
 		k.within(200*clock.Millisecond, func() { k.receive(queue) })
 		return
 	}
-	options := &core.ReceiveOptions{Max: 1 + k.rand.Intn(8), Wait: workflowReceiveWait, MustExist: true, Anonymous: true}
+	options := &core.ReceiveOptions{Max: 4, Wait: workflowReceiveWait, MustExist: true, Anonymous: true}
+	if k.entities == nil {
+		options.Max = 1 + k.rand.Intn(8)
+	}
 	options.Workflows = !k.spec.On("older")
 	if k.checks() {
 		k.announceChecks(options)
@@ -142,7 +159,8 @@ func (k *workflowWorker) onReceived(r *core.Received) {
 			k.w.workflows.checkUncheckingWorker(j.Receipt)
 		}
 		var p workflowProgram
-		if err := json.Unmarshal(j.Value, &p); err != nil {
+		isProgram := json.Unmarshal(j.Value, &p) == nil
+		if !isProgram && k.entities == nil {
 			k.w.Fail(PropertyChildOnce, "%s delivers the job %q, which nobody has published", queue, j.Value)
 			return
 		}
@@ -153,12 +171,34 @@ func (k *workflowWorker) onReceived(r *core.Received) {
 		if j.KeepsPlace && k.beginChecked(j.Receipt) {
 			continue
 		}
-		if p.Improvises {
-			k.improvise(j.Receipt, p.Depth)
-			continue
+		id := wire.JobID{Tag: j.JobTag, Partition: j.Receipt.Partition, Sequence: j.Receipt.Sequence}
+		switch {
+		case !isProgram:
+			k.entities.runScript(j.Receipt, k.entities.requestsOf(&j))
+		case k.spec.Int("pages") > 0:
+			life := k.core
+			k.w.readSteps(queue, id, k.w.workflows.jobOf(j.Receipt), int(k.spec.Int("pages")), func(saved []api.Step) {
+				if k.core == life {
+					k.replay(j.Receipt, p, saved)
+				}
+			})
+		case p.Improvises:
+			k.improvise(j.Receipt, p.Depth, k.w.workflows.jobOf(j.Receipt).page().Items)
+		default:
+			k.run(j.Receipt, p.requests())
 		}
-		k.run(j.Receipt, p.requests())
 	}
+}
+
+// replay leaves out the requests for steps that are done, as a library does.
+func (k *workflowWorker) replay(receipt wire.Receipt, p workflowProgram, saved []api.Step) {
+	if p.Improvises {
+		k.improvise(receipt, p.Depth, saved)
+		return
+	}
+	k.run(receipt, slices.DeleteFunc(p.requests(), func(q wire.WorkflowRequest) bool {
+		return slices.ContainsFunc(saved, func(s api.Step) bool { return s.Name == string(q.Name) && s.State == api.StepDone })
+	}))
 }
 
 // run makes the remaining requests of a delivery, and then settles it.

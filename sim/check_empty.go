@@ -1,0 +1,116 @@
+package sim
+
+// This file checks that a broker keeps nothing in the end. That takes weeks, so
+// it runs a copy of a node, whose clock can jump.
+
+import (
+	"fmt"
+	"math/bits"
+	"slices"
+	"strings"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/unexported"
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+)
+
+const (
+	// aeon is longer than any delay, window or retention of a plan.
+	aeon = 1001 * clock.Hour
+	// aeonsMax allows for times that begin only when another has ended.
+	aeonsMax = 60
+)
+
+// checkEmpty runs at the end, while the leader serves.
+func checkEmpty(w *world) {
+	if w.Stopped || w.Plan.Knob("empties") == 0 || w.Waived(PropertyLeak, "nothing outlasts its retention", w.model.ifSpoiled(w.leader)) {
+		return
+	}
+	r, err := runCopy(w.leader, w.wallMax)
+	if err == nil {
+		err = r.empty()
+	}
+	if err != nil {
+		w.Fail(PropertyLeak, "a copy of %s: %v", w.leader.net.Name(), err)
+	}
+}
+
+// empty ends all jobs, and lets time pass until every table is empty and no
+// file has any content.
+func (r *restored) empty() error {
+	left := ""
+	for range aeonsMax {
+		for _, q := range clearingChanges(r.process.Machine().View()) {
+			if err := r.ask(q); err != nil {
+				return err
+			}
+		}
+		r.now = clock.Reading{Mono: r.now.Mono.Add(aeon), Wall: r.now.Wall + clock.WallMillis(aeon.Millis())}
+		if err := r.until(func() bool { return r.disk.Idle() && r.out.Deadline > r.now.Mono.Add(100*clock.Millisecond) }); err != nil {
+			return err
+		}
+		if left = r.leftover(); left == "" {
+			r.history.w.Coverage.Reach("sim.all_empty")
+			return nil
+		}
+	}
+	return fmt.Errorf("long after all jobs and retention have ended, it keeps %s", left)
+}
+
+// clearingChanges returns what an operator must do so that nothing is kept.
+func clearingChanges(v machine.View) (changes []inspect.Query) {
+	rules := op.Overrides("").With(op.SettingRetentionMillis, 1).With(op.SettingDeadLetterRetention, 1).With(op.SettingRetentionForce, 1)
+	for t, ok := v.NextTopic(0); ok; t, ok = v.NextTopic(t.ID) {
+		if !t.IsTwin && v.TopicOverrides(t.ID).Value(op.SettingRetentionMillis) != 1 {
+			changes = append(changes, inspect.Query{Kind: inspect.QuerySet, Topic: t.Name, Changes: rules})
+		}
+		for _, s := range v.Schedules(t.ID, "") {
+			deletion := &inspect.ScheduleQuery{Name: s.Name, Action: op.ScheduleDelete}
+			changes = append(changes, inspect.Query{Kind: inspect.QueryScheduleChange, Topic: t.Name, Schedule: deletion})
+		}
+		if g, isQueue := v.DefaultGroup(t.Name); isQueue { // a hook may wait for a queue that never comes
+			changes = append(changes, inspect.Query{Kind: inspect.QueryGroupPurge, Group: g.Name})
+		}
+	}
+	// Ends leave only as other ops sweep them.
+	ends, _ := v.Ends()
+	first, _ := v.NextTopic(0)
+	return append(changes, slices.Repeat([]inspect.Query{{Kind: inspect.QuerySet, Topic: first.Name, Changes: rules}}, min(ends, 4)+ends/16)...)
+}
+
+func (r *restored) leftover() string {
+	if tables := unexported.Of(r.process.Machine()).Leftovers(); len(tables) > 0 {
+		return strings.Join(tables, ", ")
+	}
+	v := r.process.Machine().View()
+	for t, ok := v.NextTopic(0); ok; t, ok = v.NextTopic(t.ID) {
+		for _, p := range [...]op.PartitionID{0, op.ResultsPartition, op.StepsPartition, op.HistoryPartition} {
+			if first, last := v.FirstSeq(t.ID, p), v.LastSeq(t.ID, p); last > 0 && first <= last {
+				return fmt.Sprintf("the records %d to %d of %s partition %d", first, last, t.Name, p)
+			}
+		}
+	}
+	return findMarker(r.disk, r.history.w.contents.markers)
+}
+
+// contentSample keeps markers of the values and errors in the log: those of the
+// first op of each class, of the 8th, of the 64th, and so on.
+type contentSample struct {
+	blindCheck
+	seen    map[opClass]uint
+	markers [][]byte
+}
+
+func (c *contentSample) opApplied(_ *simNode, _ *op.Header, o *op.Op, _ *machine.Result) {
+	change := o.WorkflowChange()
+	for _, content := range [...][]byte{o.Value, o.Text, change.Value} {
+		if class := (opClass{o.Kind, change.Action}); len(content) >= markerSize {
+			c.seen[class]++
+			if n := c.seen[class]; bits.OnesCount(n) == 1 && bits.Len(n)%3 == 1 {
+				c.markers = appendMarker(c.markers, content)
+			}
+		}
+	}
+}

@@ -1,0 +1,197 @@
+package actor
+
+// This file reads workflows as workers and operators do, and compares the pages
+// with workflowWatch.
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"slices"
+	"strconv"
+
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+var toldKinds = map[machine.StepKind]string{
+	machine.StepValue: api.StepValue, machine.StepSet: api.StepSet, machine.StepTime: api.StepWait,
+	machine.StepWait: api.StepSignal, machine.StepFirst: api.StepFirst,
+}
+
+// page returns what all pages of a job's steps must have. j may be nil.
+func (j *workflowJob) page() (p api.Steps) {
+	if j == nil {
+		return p
+	}
+	p.Restarts = j.restarts
+	for _, s := range j.steps {
+		step := api.Step{Name: s.name, Kind: toldKinds[s.kind], State: s.toldState(), Value: []byte(s.value), Children: new(s.counted), Revision: s.revision}
+		step.Order, step.StartOrder, step.CancelOrder, step.Cancelled = s.order, s.startOrder, s.cancelOrder, s.cancelled
+		if s.kind == machine.StepFirst {
+			step.Winner = new(s.winner)
+		}
+		if s.hasFailed() {
+			p.Failures = append(p.Failures, step)
+		} else {
+			p.Items = append(p.Items, step)
+		}
+	}
+	for _, s := range j.signals {
+		if !s.taken {
+			p.Signals = append(p.Signals, api.PendingSignal{Name: s.name, SetAside: s.isSetAside})
+		}
+	}
+	for key, value := range j.status { // order-free: linesOf sorts them
+		p.Status = append(p.Status, api.StatusEntry{Key: key, Version: value.version, Value: []byte(value.text)})
+	}
+	for _, patch := range j.patches {
+		p.Patches = append(p.Patches, api.Patch{Name: patch.name, Value: patch.value, Waived: patch.waived})
+	}
+	return p
+}
+
+// linesOf describes a page without its times.
+func linesOf(p api.Steps) []string {
+	lines := []string{fmt.Sprint(p.Restarts, " restarts, ", len(p.Failures), " failures, patches ", p.Patches)}
+	for i, s := range slices.Concat(p.Items, p.Failures) {
+		value := string(s.Value) + cmp.Or(s.Error, &api.StepError{}).Message
+		lines = append(lines, fmt.Sprintln("step", i, s.Name, s.Kind, s.State, value, cmp.Or(s.Children, &api.ChildCounts{}), cmp.Or(s.Winner, &api.Winner{}),
+			s.Revision, s.Order, s.StartOrder, s.CancelOrder, s.Cancelled))
+	}
+	for i, s := range p.Signals {
+		lines = append(lines, fmt.Sprintln("signal", i, s.Name, s.SetAside))
+	}
+	for _, s := range p.Status {
+		lines = append(lines, fmt.Sprintln("status", s.Key, s.Version, string(s.Value)))
+	}
+	slices.Sort(lines)
+	return lines
+}
+
+// readSteps reads all pages of a job's steps, and judges them if j is its
+// model. It gives up at a refusal.
+func (w *Actors) readSteps(queue string, id wire.JobID, j *workflowJob, size int, then func([]api.Step)) {
+	began, before := *cmp.Or(j, &workflowJob{}), j.page()
+	var all api.Steps
+	var read func(after int)
+	read = func(after int) {
+		steps, q := blank.Steps, inspect.Query{Kind: inspect.QueryTyped, Topic: queue}
+		steps.Job, steps.After, steps.Max = id, after, size
+		page := typed(&q.Typed, steps.Answer)
+		w.queries.send(q, func(a *inspect.Answer) {
+			if a.Code != wire.CodeOK {
+				return
+			}
+			if after == 0 {
+				all = *page
+			} else {
+				all.Items, all.Failures = append(all.Items, page.Items...), append(all.Failures, page.Failures...)
+				all.Signals, all.Status = append(all.Signals, page.Signals...), append(all.Status, page.Status...)
+			}
+			if next, err := strconv.Atoi(page.Next); err == nil {
+				read(next)
+				return
+			}
+			if j != nil && j.canGoOn() && j.at == began.at && id == j.id(j.at) && j.forgets == began.forgets && !began.isRestarting {
+				w.workflows.checkPages(j, before, all, j.ops == began.ops)
+			}
+			then(all.Items)
+		})
+		w.Leader().WantTurn()
+	}
+	read(0)
+}
+
+// checkPages judges pages whose job had the steps in before when they were
+// begun. If it has moved on meanwhile, they must still have what was done.
+func (m *workflowWatch) checkPages(j *workflowJob, before, got api.Steps, hadNoOp bool) {
+	if !m.judges(PropertyStepKept, "a replay reads what was saved") {
+		return
+	}
+	m.w.Coverage.Reach("sim.steps_read")
+	want := linesOf(before)
+	isWrong := hadNoOp && slices.Equal(want, linesOf(j.page())) && !slices.Equal(want, linesOf(got))
+	for _, s := range before.Items {
+		isSame := func(told api.Step) bool {
+			return told.Name == s.Name && told.State == s.State && bytes.Equal(told.Value, s.Value)
+		}
+		isWrong = isWrong || s.State == api.StepDone && !slices.ContainsFunc(got.Items, isSame)
+	}
+	for _, c := range j.place {
+		isWrong = isWrong || hadNoOp && !slices.Contains(got.Place.Calls, api.ReplayCall{Name: c.step.name, Call: c.call})
+	}
+	if isWrong {
+		m.fail(PropertyStepKept, j, "its pages have %.200q at the place %v, and not %.200q", linesOf(got), got.Place, want)
+	}
+}
+
+func (x *inquiry) askStatus() {
+	status := blank.Status
+	status.Job, status.Key = x.model.id(x.model.first), oneOf(x.rand, "a", "b", workflowStatusKey)
+	told := typed(&x.Typed, status.Answer)
+	x.ask(inspect.QueryTyped, func(*inspect.Answer) bool {
+		want, isSet := x.model.status[status.Key]
+		return told.Current == x.id && told.Found == isSet && string(told.Value) == want.text && told.Ended == (x.model.end != wire.JobAny)
+	})
+}
+
+func (x *inquiry) askChildren() {
+	for _, s := range x.model.steps {
+		if !s.isSet() {
+			continue
+		}
+		list := blank.Children
+		list.Job, list.Set, list.After, list.Max, list.Failed = x.id, s.name, x.rand.Weighted(3, 1), x.Max, x.rand.Bool(300)
+		page := typed(&x.Typed, list.Answer)
+		x.ask(inspect.QueryTyped, func(*inspect.Answer) bool {
+			var got, want []string
+			for _, c := range page.Items {
+				got = append(got, fmt.Sprint(c.Index, c.State == api.ChildLiving, c.Error != "", *cmp.Or(c.Result, new(""))))
+			}
+			for i := list.After; i < len(s.children) && strconv.Itoa(i) != page.Next; i++ {
+				c, result := s.children[i], ""
+				if c.end == wire.JobDone && c.outcome != 0 {
+					result = c.result
+				}
+				if hasFailed := c.end != wire.JobAny && c.end != wire.JobDone; hasFailed || !list.Failed {
+					want = append(want, fmt.Sprint(i, c.end == wire.JobAny, hasFailed, result))
+				}
+			}
+			return slices.Equal(got, want) && len(got) <= list.Max
+		})
+	}
+}
+
+func (x *inquiry) askWorkflows() {
+	list := blank.Workflows
+	list.Max = x.Max
+	page := typed(&x.Typed, list.Answer)
+	x.ask(inspect.QueryTyped, func(a *inspect.Answer) bool {
+		i := slices.IndexFunc(a.Jobs, func(j inspect.JobInfo) bool { return j.ID == x.id })
+		if i < 0 {
+			return !page.Done || len(x.model.steps) == 0
+		}
+		return slices.Equal(linesOf(page.Steps[i]), linesOf(x.model.page())) && page.Total >= len(a.Jobs)
+	})
+}
+
+// askSearch searches for workflows with a status, or for those with a failure.
+func (x *inquiry) askSearch() {
+	search, wantsFailure := blank.SearchSteps, x.rand.Bool(500)
+	search.Meets = func(_ *format.Record, isFailure bool) uint8 { return map[bool]uint8{wantsFailure: 1}[isFailure] }
+	hits := typed(&x.Typed, search.Answer)
+	x.ask(inspect.QueryTyped, func(*inspect.Answer) bool {
+		isFound, meets := false, len(x.model.status) > 0
+		if wantsFailure {
+			meets = slices.ContainsFunc(x.model.steps, func(s *workflowStep) bool { return s.kind == machine.StepValue && s.state != api.StepDone })
+		}
+		for _, hit := range hits.Items {
+			isFound = isFound || hit.Current == x.id
+		}
+		return isFound == meets || meets && !hits.Done
+	})
+}
