@@ -170,6 +170,15 @@ func (g *JobGroup) JobID(job op.Origin) wire.JobID {
 	return g.view.JobID(g.Tag, g.Topic, job.Partition, job.Sequence)
 }
 
+// recordOf returns the record that describes a job: its dead letter, or else
+// its own.
+func (g *JobGroup) recordOf(j *JobInfo) (op.TopicID, op.PartitionID, op.Sequence) {
+	if l := j.Letter; l.Sequence != 0 {
+		return l.Topic, l.Partition, l.Sequence
+	}
+	return g.Topic, op.PartitionID(j.ID.Partition), op.Sequence(j.ID.Sequence)
+}
+
 // FindJobs returns the group of a query about jobs, and checks that its topic
 // has the jobs that it names. Otherwise it refuses, and returns false.
 func (i *Inspector) FindJobs(q *Query, refuse func(wire.Code, string)) (JobGroup, bool) {
@@ -405,10 +414,8 @@ func (i *Inspector) readPublished(g *JobGroup, j *JobInfo) session.Lookup {
 	if !i.readStepNames(g, j) {
 		return session.LookupPending
 	}
-	topic, part, seq := g.Topic, op.PartitionID(j.ID.Partition), op.Sequence(j.ID.Sequence)
-	if l := j.Letter; l.Sequence != 0 {
-		topic, part, seq = l.Topic, l.Partition, l.Sequence
-	} else if i.view.NextKept(topic, part, seq) != seq {
+	topic, part, seq := g.recordOf(j)
+	if j.Letter.Sequence == 0 && i.view.NextKept(topic, part, seq) != seq {
 		return session.LookupHit
 	}
 	rec, found := i.source.Record(topic, part, seq)
@@ -556,7 +563,7 @@ func (i *Inspector) answerTyped(q *Query, w *Wait, a *Answer) bool {
 		case found == session.LookupPending:
 			waits = i.awaitRead(w, a)
 		case found == session.LookupDamaged:
-			a.Refuse(wire.CodeInternal, i.source.Unreadable(g.Topic, op.PartitionID(id.Partition), op.Sequence(id.Sequence)))
+			a.Refuse(wire.CodeInternal, i.source.Unreadable(g.recordOf(&j)))
 		case i.addJob(q, &j, a):
 			return true
 		case len(a.Jobs) == 0:
@@ -645,7 +652,7 @@ func (i *Inspector) listJob(q *Query, g *JobGroup, w *Wait, a *Answer) (goesOn, 
 		case found == session.LookupPending:
 			return false, !i.awaitRead(w, a)
 		case found != session.LookupHit && want.needsRecord():
-			a.Refuse(wire.CodeInternal, i.source.Unreadable(g.Topic, at.Partition, at.Sequence))
+			a.Refuse(wire.CodeInternal, i.source.Unreadable(g.recordOf(&j)))
 			return false, true
 		}
 		w.jobs.reads++
