@@ -51,7 +51,8 @@ ALWAYS = 100
 
 
 class Drawing:
-    def __init__(self, draw: random.Random, is_async: bool) -> None:
+    def __init__(self, draw: random.Random, is_async: bool, has_contests: bool) -> None:
+        self.has_contests = has_contests
         self.draw = draw
         self.is_async = is_async
         self.numbers = itertools.count(1)
@@ -83,7 +84,7 @@ class Drawing:
         weights["status"] = 0 if "catch" in within else 3
         if depth < 2:
             weights |= {"group": 1, "catch": 2, "semaphore": 0 if "semaphore" in within else 4}
-            weights["contest"] = 2
+            weights["contest"] = 2 if self.has_contests else 0
         [kind] = draw.choices(list(weights), list(weights.values()))
         match kind:
             case "group":

@@ -38,11 +38,11 @@ stories: dict[str, Story] = {}  # by the key of their jobs
 class Story:
     """The life of one job: its kills, its deploy, and what has come of them."""
 
-    def __init__(self, seed: int) -> None:
+    def __init__(self, seed: int, has_contests: bool = True) -> None:
         self.seed = seed
         self.draw = draw = random.Random(seed)
         self.is_async = draw.random() < 0.85
-        drawing = Drawing(draw, self.is_async)
+        drawing = Drawing(draw, self.is_async, has_contests)
         self.program = self.old_program = drawing.program()
         self.edit, self.new_program = drawing.edit(self.program)
         self.deploy_at = draw.randint(2, 5) if seed % 2 else 0  # the number of a run
@@ -241,7 +241,8 @@ def test_with_the_fake(app: mortarmq.App, clock: Clock) -> None:
 def test_without_the_check(app: mortarmq.App, clock: Clock, caplog) -> None:
     """Goal: unchanged code never warns, and ends."""
     publish = define_tasks(app, check_replay=False)
-    for story in map(Story, range(FIRST, FIRST + PROGRAMS // 2)):
+    for seed in range(FIRST, FIRST + PROGRAMS // 2):
+        story = Story(seed, has_contests=False)  # only the check keeps their winners
         # Its first new call ends the replay, so a slow branch may then repeat an old status.
         story.deploy_at, story.has_status_order = 0, False
         clock.is_virtual, clock.draw = story.is_async, random.Random(story.seed)
@@ -252,7 +253,9 @@ def test_without_the_check(app: mortarmq.App, clock: Clock, caplog) -> None:
 def test_with_a_broker(mortarmq_broker: object, app: mortarmq.App) -> None:
     """Goal: the fake agrees with the broker."""
     publish = define_tasks(app)
-    living = {story: publish(story) for story in map(Story, range(FIRST, FIRST + REAL_PROGRAMS))}
+    # On the real clock, the short timers of contests would tie with anything.
+    drawn = [Story(seed, has_contests=False) for seed in range(FIRST, FIRST + REAL_PROGRAMS)]
+    living = {story: publish(story) for story in drawn}
     with app.worker(concurrency=4):
         while living:
             for story, handle in list(living.items()):
