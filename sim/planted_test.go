@@ -160,7 +160,7 @@ func retimed(p *plan.Plan) *plan.Plan {
 // which it is saved.
 func (b trial) writeScenario(p *plan.Plan) string {
 	p.Title, p.Reach = "The planted bug "+b.Name+" is caught", nil
-	// The very smallest plan tends to need one lucky timing, and would drift with
+	// The smallest plan tends to need one lucky timing, and would drift with
 	// the next change. So once a plan works with three timings, all must.
 	isSteady := func(c *plan.Plan) bool { return b.isCaughtBy(retimed(c)) && b.isCaughtBy(retimed(retimed(c))) }
 	steady := isSteady(p)
