@@ -210,7 +210,8 @@ test("a patch behind a semaphore that the end of a run has freed holds nothing",
 
 test("a branch in slow code is not taken for a removed one, so no race gets two winners", () =>
   inVirtualTime(async () => {
-    for (const seed of [690, 837, 1008, 1248, 1818, 3870]) await trial(seed, "unchanged", false);
+    const seeds = [690, 837, 1008, 1248, 1818, 3870, 16_638];
+    for (const seed of seeds) await trial(seed, "unchanged", false);
   }));
 
 /** Runs a checked workflow until it is done. Its first run crashes at its end. Counts its holds. */

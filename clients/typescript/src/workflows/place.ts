@@ -98,8 +98,10 @@ export function hasSlowBranch(
       const pause = beginOf(call) - (before ? Date.parse(before.time) : beginOfAll);
       if (firstBegin < Date.parse(call.time) && pause > promptMillis) return true;
     } else if (call.call === "step") {
-      // Nothing records when a first attempt began. A sequence that sleeps must not be held for it.
-      const isUnknown = call.step.failures && (hasBranches || call.isPlace);
+      // Nothing records when a first attempt began, and one that was killed leaves no failure.
+      // But a sequence that sleeps must not be held for that.
+      const isRetried = Boolean(call.step.failures);
+      const isUnknown = hasBranches ? isRetried || call.isPlace : isRetried && call.isPlace;
       firstBegin = Math.min(firstBegin, isUnknown ? -Infinity : beginOf(call));
     } else if (call.call === "wait" || (call.call === "result" && hasBranches)) {
       firstBegin = Math.min(firstBegin, Date.parse(call.step.time ?? call.time));
