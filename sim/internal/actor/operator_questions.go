@@ -235,7 +235,8 @@ func (x *inquiry) askJob() {
 		}
 		if m := x.model; m != nil {
 			hasParent := m.parent == nil || !m.parent.canGoOn() || j.Parent != nil && j.Parent.Queue == m.parent.queue
-			return hasParent && j.Restarts == m.restarts && (j.Held != nil) == (m.holds > 0 && m.end == wire.JobAny)
+			hasID := len(m.steps) == 0 || j.Workflow == m.id(m.first).String()
+			return hasParent && hasID && j.Restarts == m.restarts && (j.Held != nil) == (m.holds > 0 && m.end == wire.JobAny)
 		}
 		return j.ID == x.id && j.HasFinalEnd() == x.stateOf(x.job.Sequence).Ended()
 	})

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/mortarmq/mortarmq/client/core"
 	"github.com/mortarmq/mortarmq/clock"
@@ -155,6 +156,8 @@ func (k *coreProcess) callWorkflow(q *wire.WorkflowRequest, then func(*workflowA
 		k.w.Trace("workflow: delivery %x, step %s: %d %.200s%s", q.Receipt.DeliveryID, q.Name, c.Status, c.Body, c.Err.Message)
 		var a workflowAnswer
 		switch {
+		case strings.Contains(c.Err.Message+string(c.Body), "store the value elsewhere"): // none is that large
+			k.w.Fail(PropertyStepKept, "the step %s is refused for its %d bytes", q.Name, len(q.Value))
 		case c.Err.Failed() || c.Status != 200:
 			then(nil)
 		case json.Unmarshal(c.Body, &a) != nil, a.Step == nil && !a.Suspended && !slices.Contains(answeredWithoutStep, q.Action):
