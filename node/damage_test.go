@@ -186,3 +186,18 @@ func TestExitReasonOnDamage(t *testing.T) {
 		})
 	}
 }
+
+// Goal: a search that meets a damaged dead letter names that record. The
+// partition of its job is whole, and goes on taking jobs.
+func TestDamagedLetterSparesItsQueue(t *testing.T) {
+	f := newFlows(t, func(c *Config) { c.Store.CarryBytes = 1 })
+	dead := f.reject(f.newJob())
+	f.restartCold()
+	if !f.disk.Rot(fmt.Sprintf("topics/%d/%d/1.mqs", dead.TopicID+1, dead.id.Partition), format.SegmentHeaderSize+20, []byte{0xFF}) {
+		t.Fatal("no segment to rot")
+	}
+	f.kill()
+	a := f.ask(inspect.Query{Kind: inspect.QueryJobs, Topic: "q", Jobs: &inspect.JobQuery{State: wire.JobDead, Task: "any"}})
+	f.contains(a.Message, "q.dlq")
+	f.equal(f.node.repairs.Damaged(op.TopicID(dead.TopicID), op.PartitionID(dead.id.Partition)), false)
+}
