@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 
+	"github.com/mortarmq/mortarmq/internal/unexported"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/internal/small"
@@ -13,6 +14,9 @@ import (
 
 // checkEvery is how many ops share one check of the machine's invariants.
 const checkEvery = 16
+
+// retirementsMax allows for times that begin only when another has ended.
+const retirementsMax = 20
 
 // machineRun is a run of the small simulator: a world without nodes, whose
 // models follow one state machine. It implements small.Models.
@@ -35,8 +39,14 @@ func runMachine(w *world) *Result {
 		w.jobHistory.compareAll(w, v, r.events)
 		leader.Drain()
 		w.jobHistory.compareAll(w, v, r.events)
-		leader.Retire()
-		r.checkEmpty(v)
+		w.actors.CheckHooksStored()
+		leftovers := unexported.Of(r.machine).Leftovers
+		for i := 0; i < retirementsMax && len(leftovers()) > 0; i++ {
+			leader.Retire()
+		}
+		if tables := leftovers(); len(tables) > 0 {
+			w.Fail(PropertyLeak, "long after all jobs and retention have ended, the machine keeps %v", tables)
+		}
 	})
 	w.recordReached()
 	w.showHistory()
@@ -77,6 +87,7 @@ func (r *machineRun) Applied(h *op.Header, o *op.Op, res *machine.Result) {
 	}
 	r.queues.followOp(v, h, o, res)
 	r.actors.FollowWorkflows(v, o, res, "")
+	r.actors.FollowEntities(v, o, res, "")
 	if r.Plan.Knob("variety") != 0 {
 		r.checkpoints.follow(r.world, h, o, res)
 	}
@@ -85,16 +96,6 @@ func (r *machineRun) Applied(h *op.Header, o *op.Op, res *machine.Result) {
 	}
 	if err := r.machine.Check(); err != nil {
 		r.Fail(PropertyInvariant, "%v", err)
-	}
-}
-
-func (r *machineRun) checkEmpty(v machine.View) {
-	runs, ahead := v.Ends()
-	delayed, deferred := v.Delays()
-	ids, _ := v.MessageIDs(0)
-	left := [...]int{runs, ahead, delayed, deferred, ids, v.Leases(), v.Parked(), v.ResultChains(), v.Names().Bytes, int(v.StepBytesInHistory())}
-	if left != [len(left)]int{} || v.Workflows() != (machine.WorkflowCounts{}) {
-		r.Fail(PropertyLeak, "all jobs and retention have ended, and the machine counts %v and %+v", left, v.Workflows())
 	}
 }
 

@@ -10,7 +10,7 @@ import (
 // each model something to judge.
 func TestMachineSeeds(t *testing.T) {
 	reached := map[string]uint64{}
-	for seed := uint64(1); seed <= 20; seed++ {
+	for seed := uint64(1); seed <= 30; seed++ {
 		drawn := plan.DrawMachine(seed)
 		r := Run(drawn, Options{})
 		if r.Status != Held {

@@ -3,8 +3,6 @@ package machine
 import (
 	"testing"
 
-	"pgregory.net/rapid"
-
 	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
@@ -106,29 +104,4 @@ func TestRestartWithManyChildren(t *testing.T) {
 	l.want("sweeps", l.sweep(0), 2)
 	l.start(job)
 	l.want("signals, steps, children", [3]int{l.v.UntakenSignals(job), l.v.Workflows().Steps, l.v.Workflows().Children}, [3]int{1, 1, 0})
-}
-
-// randomHookOp is randomOp with hooks, if_running and restarts.
-func (l *workflowLog) randomHookOp(t *rapid.T) {
-	pick := func(n int) int { return int(mix(rapid.Uint64().Draw(t, "choice")+uint64(l.h.Number)) % uint64(n)) }
-	g := l.queue([]string{"parents", "children", "ordered"}[pick(3)])
-	running := op.Origin{Group: g, Sequence: l.v.NextJob(g, 0, wire.JobRunning, JobPosition{}, l.h.LogTime).Sequence}
-	switch pick(12) {
-	case 0, 1:
-		o := l.hooked(g)
-		identity, _ := joboption.Identity{IfRunning: []string{"", joboption.Join, joboption.Cancel}[pick(3)]}.Encode(true, false)
-		o.Name, o.Headers, o.Replace = []byte("n"), append(identity, o.Headers...), identity == nil && pick(2) == 0
-		if identity != nil {
-			o.Workflow = l.change(op.Origin{}, op.WorkflowSignal, "go", op.WorkflowChange{Flags: uint8(pick(4) / 3)}).Workflow
-		}
-		l.do(o)
-	case 2:
-		l.storeHook(g)
-	case 3:
-		l.dieWithHooks(running)
-	case 4:
-		l.do(l.change(running, op.WorkflowRestart+op.WorkflowAction(pick(2)), "", op.WorkflowChange{Value: make([]byte, pick(2))}))
-	default:
-		l.randomOp(t)
-	}
 }

@@ -7,9 +7,6 @@ import (
 	"strings"
 	"testing"
 
-	"pgregory.net/rapid"
-
-	"github.com/mortarmq/mortarmq/node/internal/history"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -395,123 +392,6 @@ func TestWorkflowLimitsApart(t *testing.T) {
 	if res := l.do(l.plain(job, op.WorkflowSave, "more")); !strings.Contains(res.Message, "call restart") {
 		t.Errorf("the refusal does not name the cure: %s", res.Message)
 	}
-}
-
-// randomOp does something to one of the newest jobs, whether or not it fits.
-func (l *workflowLog) randomOp(t *rapid.T) {
-	// rapid prefers small numbers, but these ops need an even mix.
-	pick := func(n int) int { return int(mix(rapid.Uint64().Draw(t, "choice")+uint64(l.h.Number)) % uint64(n)) }
-	names := []string{"parents", "children", "ordered"}
-	g := l.queue(names[pick(3)])
-	l.children = l.queue(names[pick(2)])
-	job := op.Origin{Group: g, Sequence: op.Sequence(max(1, int(l.v.LastSeq(l.topicOf(g), 0))-pick(4)))}
-	if next := l.next(g); l.m.groups.find(g).holds(0).has(next.Sequence) {
-		aside := op.Op{Kind: op.KindDeal, Group: g}
-		aside.AppendStep(op.Step{Action: op.ActionDefer, Sequence: next.Sequence})
-		l.must(aside)
-	} else if next.Sequence != 0 && pick(2) == 0 {
-		job = l.start(next)
-	}
-
-	var o op.Op
-	switch n := pick(41); {
-	case n == 40:
-		o = keepFor(names[pick(3)], uint64(1+pick(4))*testKeepMillis/4)
-	case n < 2 || l.cursor(g, 0).Unsettled == 0 && n < 20:
-		l.add(g)
-		return
-	case n < 5 && l.v.Settings().Version >= op.VersionEighth:
-		action := []op.WorkflowAction{op.WorkflowPatch, op.WorkflowDiverge, op.WorkflowDiverge, op.WorkflowProceed, op.WorkflowWake}[pick(5)]
-		o = l.change(job, action, "a", op.WorkflowChange{Millis: uint64(pick(2)) * 50_000, Value: []byte("true"), Checked: pick(2) == 0})
-	case n < 10 && l.v.Settings().Version >= op.VersionSeventh:
-		o = l.randomBranch(job, pick)
-	case n < 20:
-		action := op.WorkflowAction(1 + pick(int(op.WorkflowBegin)))
-		name := []string{"", "a", "set", "set", "set", "nap", strconv.Itoa(pick(3)), "go", "", "", "", ""}[action]
-		c := op.WorkflowChange{Flags: uint8(pick(16) &^ pick(2)), Index: uint32(pick(2)), Millis: uint64(pick(2)) * 50_000, Value: []byte("v")}
-		c.Cluster = uint64(pick(2))
-		o = l.change(job, action, name, c)
-	case n < 24:
-		w, _ := l.v.Workflow(job)
-		if _, has := l.v.FindStep(job, []byte("set")); !has && l.job(job).State == wire.JobRunning && w.Depth < 3 {
-			l.fanOut(job, uint32(pick(4)))
-		}
-		return
-	case n < 33:
-		o = l.answer([]op.Kind{op.KindAck, op.KindNack, op.KindExpire, op.KindDeadLetter, op.KindDeadLetter}[pick(5)], job)
-	case n < 37:
-		job.Sequence = l.v.NextJob(g, 0, wire.JobDead, JobPosition{}, l.h.LogTime).Sequence
-		l.redrive(job)
-		return
-	case n < 38:
-		l.sweep(60_000)
-		o = op.Op{Kind: op.KindTrim, Topic: l.topicOf(g), Partition: op.StepsPartition, Sequence: 1000}
-	default:
-		o = jobEnds[[]string{"cancel", "cancel", "cancel", "purge", "reset", "delete"}[pick(6)]](l, job)
-	}
-	l.must(op.Op{Kind: op.KindTick})
-	before := l.m.Digest()
-	l.h.Number--
-	if res := l.do(o); res.Code != wire.CodeOK && l.m.Digest() != before {
-		t.Fatalf("the refusal %q left a trace", res.Message)
-	}
-}
-
-// randomBranch returns an op about a failure, a race or the status.
-func (l *workflowLog) randomBranch(job op.Origin, pick func(int) int) op.Op {
-	action := op.WorkflowFail + op.WorkflowAction(pick(9))
-	name := []string{"a", "set", "race"}[pick(3)]
-	c := op.WorkflowChange{Flags: uint8(pick(8)) * op.WorkflowHold, Index: uint32(pick(3)), Millis: 50_000}
-	switch action {
-	case op.WorkflowWaitFirst:
-		name, c.Value = "race", []byte([]string{"\tgo", "set\n\tgo"}[pick(2)])
-	case op.WorkflowSuspend:
-		c.Value = []byte("race\n" + name)
-	case op.WorkflowForget:
-		job.Sequence = l.v.NextJob(job.Group, 0, wire.JobDead, JobPosition{}, l.h.LogTime).Sequence
-	case op.WorkflowForget + 1:
-		l.id++
-		o := op.Op{Kind: op.KindDeal, Group: job.Group, Delivery: op.DeliveryID(l.id)}
-		o.AppendStep(op.Step{Action: op.ActionPostpone, Sequence: l.next(job.Group).Sequence})
-		return o
-	default:
-	}
-	return l.change(job, action, name, c)
-}
-
-// Goal: any ops keep M33, a checkpoint has the state of its beginning, and in
-// the end all state is freed.
-func TestWorkflowsAtRandom(t *testing.T) {
-	rapid.Check(t, func(rt *rapid.T) {
-		l := newWorkflowLogOf(rapidTB{t, rt}, rapid.SampledFrom([]uint8{op.VersionEighth, op.VersionSeventh, op.VersionSixth}).Draw(rt, "version"))
-		randomOp := l.randomOp
-		if l.v.Settings().Version >= op.VersionSeventh && rapid.Bool().Draw(rt, "hooks") {
-			randomOp = l.randomHookOp
-		}
-		if l.v.Settings().Version >= op.VersionEighth && rapid.Bool().Draw(rt, "history_steps") {
-			l.setTerms(history.Terms{SegmentBytes: 1 << 20, IsDefault: true, KeepsSteps: true, DefaultMillis: 3 * testKeepMillis / 2, StepBytes: 2000})
-		}
-		for range 5 {
-			for range 40 {
-				randomOp(rt)
-			}
-			l.m.BeginCheckpoint()
-			digest, counts := l.m.Digest(), l.v.Workflows()
-			l.m = l.checkpoint(l.m.EncodeMetadata(nil), func() { randomOp(rt) })
-			l.v = l.m.View()
-			l.want("digest", l.m.Digest(), digest)
-			l.want("counts", l.v.Workflows(), counts)
-		}
-		for range 2 { // the cancel of a purged parent leaves hooks of its dead children
-			for g, ok := l.v.NextGroup(0); ok; g, ok = l.v.NextGroup(g.ID) {
-				l.must(op.Op{Kind: op.KindDrop, Cause: op.CauseSelected, Topic: g.Topic, Group: g.ID, Sequence: 1000})
-				l.must(op.Op{Kind: op.KindPurge, Topic: g.Topic.Twin(), Sequence: 1000})
-			}
-			l.sweep(2 * testKeepMillis)
-			l.sweep(2 * testKeepMillis)
-		}
-		l.want("left", l.v.Workflows(), WorkflowCounts{})
-	})
 }
 
 // apply is must without its check, which is too slow for many jobs.

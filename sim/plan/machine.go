@@ -11,7 +11,7 @@ import (
 // The actions of the small simulator, by who takes them.
 var (
 	leaderActions   = strings.Fields("dispatch expire bury sweep await")
-	rareActions     = strings.Fields("elect upgrade terms trim purge purge_dead reset delete")
+	rareActions     = strings.Fields("elect upgrade restore free_early terms trim purge purge_dead reset delete")
 	clientActions   = strings.Fields("publish ack nack reject release extend cancel retry redrive set")
 	workflowActions = strings.Fields("save fail catch give_up status spawn wait_set cancel_child sleep wait_signal first suspend " +
 		"restart restart_for_signals begin patch diverge signal skip_failed forget proceed wake")
@@ -33,6 +33,12 @@ func DrawMachine(seed uint64) *Plan {
 	p := &Plan{Seed: seed, Expect: ExpectHeld, Knobs: []Arg{num("machine", 1), num("format_version", pick(r, 0, 0, 0, 0, 0, 7, 7, 6))}}
 	p.setKnob("variety", pick(r, 0, 0, 1)) // checkpoints double the cost
 	g := generator{plan: p, kinds: kinds}
+	p.setKnob("entities", pick(r, 0, 1))
+	for _, name := range strings.Fields("max_steps max_signals max_status_keys max_patches max_children sweep_rows max_salts run_jobs late_runs") {
+		if limit, isLowered := knobNamed(name).draw(r); isLowered {
+			p.setKnob(name, limit)
+		}
+	}
 	queues := r.Weighted(6, 3, 1)
 	for i := range queues {
 		target := -1
@@ -47,6 +53,9 @@ func DrawMachine(seed uint64) *Plan {
 		g.add(r, 0, "act", word("do", actions, "set"))
 	}
 	weights := drawWeights(r, queues == 0)
+	if queues == 0 && p.Knob("entities") != 0 { // these would stop the model of hooks
+		weights[slices.Index(actions, "reset")], weights[slices.Index(actions, "delete")] = 0, 0
+	}
 	gaps := []int{1000, int(pick(r, 0, 300)), int(pick(r, 0, 30, 300)), int(pick(r, 0, 5, 50)), int(pick(r, 0, 0, 5)), int(pick(r, 0, 0, 5))}
 	for range pick(r, 200, 400, 800) {
 		p.End += clock.Duration([]int64{0, millisecond, 50 * millisecond, second, hour, 1000 * hour}[r.Weighted(gaps...)])

@@ -158,9 +158,15 @@ func (w *Actors) Start(nodes []Node, seed uint64) {
 // ModelledQueues replaces Start in a run without nodes. It returns the queues
 // that the models expect: those of the plan, or else those of workflows.
 func (w *Actors) ModelledQueues() (queues []*op.Configuration) {
+	if len(w.Queues) == 0 && w.Plan.Knob("entities") != 0 {
+		w.entities.ready = true
+		return []*op.Configuration{queueOfEntities(entityQueue), queueOfEntities(hookQueue)}
+	}
 	if len(w.Queues) == 0 {
 		w.workflowOperator.ready = true
-		return []*op.Configuration{workflowQueue(0), workflowQueue(1)}
+		second := workflowQueue(1)
+		second.ByKey = w.Plan.Seed%4 == 0 // seldom, because it then takes no children
+		return []*op.Configuration{workflowQueue(0), second}
 	}
 	for _, q := range w.Queues {
 		queues = append(queues, configurationOf(q))

@@ -51,7 +51,8 @@ type entityJob struct {
 	hookHoldsName       bool // it was cancelled while it had its name
 	freedEarly          bool // it had ended when the broker freed state for room
 
-	steps int // after the last op that it has lived through
+	steps    int    // after the last op that it has lived through
+	attempts uint16 // likewise
 }
 
 func newEntityWatch(w *Actors) entityWatch {
@@ -227,6 +228,7 @@ func (m *entityWatch) observe(v machine.View, j *entityJob, o *op.Op, isSweep bo
 		if !j.started && view.Attempts > 0 && j.cancelsFirst {
 			m.checkCleanedUp(j)
 		}
+		j.attempts = view.Attempts
 		j.started, j.steps = view.Attempts > 0 || j.wasRetried, w.Steps
 		j.hookHoldsName, j.isCancelling = !view.IsDying(), view.Cancelling
 		if j.readsSteps > 0 {
@@ -236,10 +238,13 @@ func (m *entityWatch) observe(v machine.View, j *entityJob, o *op.Op, isSweep bo
 		return
 	}
 	if view.State != j.end {
+		if o.Kind == op.KindNack && o.Reason >= op.NackUnseen && j.attempts == 1 { // that takes its only start back
+			j.started = j.wasRetried
+		}
 		j.hookHoldsName = j.hookHoldsName && j.lives()
 		j.end, j.readsSteps = view.State, 0
 		m.reasons[jobEnd{j.at, j.end}] = view.Reason
-		m.onEnd(j, o.Kind == op.KindDrop || isSweep && !j.started)
+		m.onEnd(j, o.Kind == op.KindDrop || isSweep && !j.started && view.Reason != wire.JobReasonTooLate)
 	}
 	if j.end == wire.JobDead && !view.LetterLive {
 		j.end = wire.JobForgotten
@@ -263,7 +268,7 @@ func (m *entityWatch) onEnd(j *entityJob, isSilent bool) {
 		m.optional[jobEnd{j.at, j.end}] = true
 	case hook == nil:
 		m.owed[jobEnd{j.at, j.end}] = true
-	case !hook.lives(): // the broker may have forgotten that it was a hook
+	case !hook.lives(), j.above(func(a *entityJob) bool { return a.freedEarly }) != nil: // the broker may have forgotten that it was a hook
 		m.optional[jobEnd{j.at, j.end}] = true
 	}
 }
@@ -296,6 +301,13 @@ func (m *entityWatch) checkNames(v machine.View) {
 		}
 		started[j.name] += min(int(view.Attempts), 1)
 		m.require(living[j.name] <= 1 && started[j.name] <= 1, PropertyOneLiving, "a joined name has one living job", j)
+	}
+}
+
+// CheckHooksStored must be called when all jobs have ended and no hook is due.
+func (w *Actors) CheckHooksStored() {
+	if m := &w.entities; !w.Waived(PropertyHookOnce, "each end gets its hook", m.lost) && len(m.owed) > 0 {
+		w.Fail(PropertyHookOnce, "%d ends have no hook after the last job", len(m.owed))
 	}
 }
 

@@ -62,12 +62,15 @@ type workflowJob struct {
 	expiry op.LogMillis  // it may not expire before; 0 if it never does
 	spared bool          // it may outlive the cancel of its parent
 
-	spawner   *workflowJob // its parent, also after a redrive that leaves its outcome as it is
-	spawned   []*workflowJob
-	children  int         // since its last restart
-	cutOff    bool        // no cancel need pass through it
-	letter    op.Sequence // of its last death
-	stepBegan bool        // a nack has said so
+	spawner    *workflowJob // its parent, also after a redrive that leaves its outcome as it is
+	leaves     *workflowJob // its spawner, while a restart may not have unlinked it yet
+	spawned    []*workflowJob
+	children   int         // since its last restart
+	cutOff     bool        // no cancel need pass through it
+	letter     op.Sequence // of its last death
+	depth      int         // at most: a restart of an ancestor may lower it
+	wasOverdue bool        // at a sweep after its end
+	stepBegan  bool        // a nack has said so
 
 	steps   []*workflowStep
 	signals []*workflowSignal
@@ -240,6 +243,13 @@ func (m *workflowWatch) follow(v machine.View, o *op.Op, c *op.WorkflowChange, r
 	switch a := &res.Append; {
 	case o.Kind == op.KindGroupReset || o.Kind == op.KindTopicDelete || o.Kind == op.KindGroupDelete:
 		m.forget(v, o)
+	case o.Kind == op.KindDeal:
+		for i := range o.Steps() {
+			s := o.Step(i)
+			if j := m.jobs[op.Origin{Group: o.Group, Partition: s.Partition, Sequence: s.Sequence}]; j != nil && s.Action == op.ActionPostpone {
+				j.waitsAt = nil // it stays suspended, but now waits for a worker
+			}
+		}
 	case o.Kind == op.KindExpire || o.Kind == op.KindNack || o.Kind == op.KindAck:
 		if j := m.jobs[jobNamedBy(o)]; j != nil {
 			m.followReturn(v, j, o, res)
@@ -394,6 +404,7 @@ func (m *workflowWatch) followStep(v machine.View, j *workflowJob, s *workflowSt
 			s.lastChild = child
 			j.spawned = append(j.spawned, child)
 			j.children++
+			child.depth = j.depth + 1
 		}
 	case op.WorkflowMark:
 		s.mark(c, res)
@@ -522,7 +533,8 @@ func (m *workflowWatch) checkEnded(v machine.View) {
 			keep, mayBeNeeded = op.LogMillis(workflowKeep.Millis()), true
 		}
 		isFreed := w.Steps < len(j.steps)
-		if isFreed && age < keep || !isFreed && isSwept && !mayBeNeeded && age > keep+2000 {
+		j.wasOverdue = j.wasOverdue || age >= keep // once the freeing has begun, a longer time comes too late
+		if isFreed && !j.wasOverdue || !isFreed && isSwept && !mayBeNeeded && age > keep+2000 {
 			m.fail(PropertyStepKept, j, "%d ms after its end its steps are freed: %t, with keep_finished_ms %d", age, isFreed, keep)
 		}
 		return isFreed

@@ -3,6 +3,8 @@ package actor
 // This file has the part of workflowWatch that judges cancels since version 7.
 
 import (
+	"cmp"
+
 	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -26,7 +28,7 @@ func (j *workflowJob) inCancelledTree() (cancelled, isHeldUp bool) {
 // mayBeSwept reports whether a cancel may have reached an ancestor. The model
 // does not see that of one whose dead letter was purged.
 func (j *workflowJob) mayBeSwept() bool {
-	for above := j.spawner; above != nil; above = above.spawner {
+	for above := cmp.Or(j.spawner, j.leaves); above != nil; above = cmp.Or(above.spawner, above.leaves) {
 		if !above.canGoOn() && above.end != wire.JobDone || above.cancelledByParent {
 			return true
 		}

@@ -203,8 +203,8 @@ func (m *workflowWatch) followReturn(v machine.View, j *workflowJob, o *op.Op, r
 		j.failures++
 		j.expired = o.Delivery
 	case o.Reason == op.NackRetry:
-		m.followRetry(v, j, o)
-		if j.runs(o.Delivery) || o.Delivery == j.expired && o.Delivery != j.givenBack {
+		m.followRetry(v, j, o, res.Spared)
+		if j.runs(o.Delivery) || o.Delivery == j.expired && o.Delivery != j.givenBack && j.delivery.State != machine.DeliveryDead {
 			j.endHold()
 		}
 		j.givenBack = o.Delivery
@@ -215,9 +215,12 @@ func (m *workflowWatch) followReturn(v machine.View, j *workflowJob, o *op.Op, r
 
 // followRetry follows a failure. If steps have counted it, the job waits for
 // the longest of their backoffs and is not charged.
-func (m *workflowWatch) followRetry(v machine.View, j *workflowJob, o *op.Op) {
+func (m *workflowWatch) followRetry(v machine.View, j *workflowJob, o *op.Op, isSpared bool) {
 	_, _, due := v.Applied()
 	charge := 1
+	if g, _ := v.Group(o.Group); isSpared && g.ByKey { // the model of queues judges key runs
+		charge = 0
+	}
 	for _, s := range j.steps {
 		if s.hasFailed() && s.failedIn == o.Delivery {
 			step, _ := v.Step(j.at, s.index)
@@ -250,6 +253,7 @@ func (m *workflowWatch) checkLimits(v machine.View, j *workflowJob, c *op.Workfl
 	switch c.Action {
 	case op.WorkflowSpawn:
 		exceeds = exceeds || j.children >= m.limits.children && (isRefused || res.Append.Present)
+		exceeds = exceeds || isRefused && j.depth >= wire.MaxWorkflowDepth
 	case op.WorkflowStatus:
 		_, isKnown := j.status[string(c.Name)]
 		exceeds = !isKnown && len(j.status) >= m.limits.statusKeys && j.oldestUnsetKey() == ""

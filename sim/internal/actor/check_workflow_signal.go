@@ -182,6 +182,7 @@ func (m *workflowWatch) restart(v machine.View, j *workflowJob, delivery op.Deli
 	j.voided, j.forgottenRun = delivery, delivery
 	j.forSignals, j.hasForgotten, j.gaveUp = false, false, false
 	for _, child := range j.spawned {
+		child.leaves = child.spawner
 		child.spawner, child.parent, child.in = nil, nil, nil
 	}
 	if !j.isRestarting {
@@ -192,6 +193,9 @@ func (m *workflowWatch) restart(v machine.View, j *workflowJob, delivery op.Deli
 // finishRestart drops the taken signals, and numbers the other rows anew.
 func (m *workflowWatch) finishRestart(j *workflowJob) {
 	j.isRestarting = false
+	for _, child := range j.spawned {
+		child.leaves = nil
+	}
 	for _, signal := range j.signals {
 		if signal.taken {
 			j.dropped = append(j.dropped, droppedSignal{signal, m.now})

@@ -63,13 +63,17 @@ func (k *entityOperator) pursue() {
 func (k *entityOperator) hasQueue(n Node, name string) bool {
 	_, exists := n.Process().Machine().View().DefaultGroup(name)
 	if !exists {
-		c := &op.Configuration{Topic: name, Create: true, Queue: true, Partitions: 2}
-		c.Settings = c.Settings.With(op.SettingAttempts, entityAttempts).With(op.SettingRetentionSettled, 1).With(op.SettingRetentionGrace, 0).
-			With(op.SettingBackoffBase, 50).With(op.SettingBackoffMax, 500).With(op.SettingRetentionForce, 0).
-			With(op.SettingLease, uint64(workflowLease.Millis())).With(op.SettingKeepFinished, uint64(workflowKeep.Millis()))
-		n.Query(inspect.Query{Kind: inspect.QueryConfigure, Topic: name, Configuration: c})
+		n.Query(inspect.Query{Kind: inspect.QueryConfigure, Topic: name, Configuration: queueOfEntities(name)})
 	}
 	return exists
+}
+
+func queueOfEntities(name string) *op.Configuration {
+	c := &op.Configuration{Topic: name, Create: true, Queue: true, Partitions: 2}
+	c.Settings = c.Settings.With(op.SettingAttempts, entityAttempts).With(op.SettingRetentionSettled, 1).With(op.SettingRetentionGrace, 0).
+		With(op.SettingBackoffBase, 50).With(op.SettingBackoffMax, 500).With(op.SettingRetentionForce, 0).
+		With(op.SettingLease, uint64(workflowLease.Millis())).With(op.SettingKeepFinished, uint64(workflowKeep.Millis()))
+	return c
 }
 
 func (k *entityOperator) interfere(n Node, v machine.View) {

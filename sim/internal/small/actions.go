@@ -3,6 +3,7 @@ package small
 import (
 	"cmp"
 	"fmt"
+	"math"
 	"slices"
 
 	"github.com/mortarmq/mortarmq/clock"
@@ -91,6 +92,12 @@ func (l *Leader) act(do string) {
 		l.apply(op.Op{Kind: op.KindDowntime, DelayMillis: uint32(min(l.millis(), monthMillis))})
 	case "upgrade":
 		l.elect(format.Newest)
+	case "restore":
+		l.ClusterID[0]++
+		l.elect(l.view.Settings().Version)
+		l.change(op.WorkflowChange{Action: op.WorkflowRestore}, op.Op{})
+	case "free_early":
+		l.change(op.WorkflowChange{Action: op.WorkflowSweep, Flags: op.WorkflowEarly}, op.Op{})
 	case "terms":
 		l.setTerms()
 	case "set":
@@ -222,17 +229,23 @@ func (l *Leader) publish(g machine.GroupView) {
 	o := l.newJob(g)
 	switch {
 	case !l.uses("names"):
-	case !l.hasWorkflows():
+	case !l.hasWorkflows(), l.Plan.Knob("entities") == 0 && l.rand.Bool(500):
 		o.Name, o.Replace = l.name(), l.uses("replace")
 	case l.has(joboption.IfRunning.Since):
-		o.Name = l.name()
+		o.Name = fmt.Appendf(nil, "%s%d", l.name(), g.ID) // the model expects a name in one queue
 		o.Headers = wire.AppendHeader(o.Headers, string(rune(joboption.IfRunning.Tag)), oneOf(l.rand, joboption.Join, joboption.Cancel))
+		if l.uses("signals") {
+			l.change(op.WorkflowChange{Action: op.WorkflowSignal, Name: l.name(), Value: o.Value}, o)
+			return
+		}
 	}
 	if len(o.Name) == 0 && l.uses("ids") {
 		o.Flags |= op.FlagID
 		o.ID, o.WindowMillis = op.MessageID{byte(g.Topic), byte(l.rand.Intn(4))}, oneOf[uint32](l.rand, 0, 50, 1000)
 	}
-	l.apply(o)
+	if res := l.apply(o); res.Code != wire.CodeOK {
+		l.Fail(actor.PropertyPublishes, "a publish is refused without cause: %s", res.Message)
+	}
 }
 
 // pick draws a job that suits, now and then any job, or returns nil. The job
@@ -350,7 +363,7 @@ func (l *Leader) Drain() {
 }
 
 func (l *Leader) finishJobs() {
-	const roundsMax = 1000
+	const roundsMax = 10_000
 	for round := 0; !l.Stopped; round++ {
 		before := l.header.Number
 		l.bury()
@@ -370,34 +383,34 @@ func (l *Leader) finishJobs() {
 				living = j
 			}
 		}
-		switch {
+		switch _, hookWaits := l.view.NextWaitingHook(machine.HookID{}); {
 		case round == roundsMax:
 			l.Fail(actor.PropertyWakeUp, "workers take every job, and the work does not end: %+v", cmp.Or(living, &job{}).Origin)
 		case l.header.Number != before:
-		case living == nil:
+		case living == nil && !hookWaits:
 			return
 		default:
-			l.skipTo(l.nextDeadline())
+			l.skipTo(max(l.nextDeadline(), l.now()+1000)) // sweeps go by whole seconds
 		}
 	}
 }
 
 // Retire purges the dead letters, and lets every time of retention pass.
 func (l *Leader) Retire() {
-	for range 5 { // sweeps free some state in stages
-		l.skipTo(l.now() + 3*monthMillis)
-		for g, ok := l.view.NextGroup(0); ok; g, ok = l.view.NextGroup(g.ID) {
-			for p := range op.PartitionID(g.Partitions) {
-				l.apply(op.Op{Kind: op.KindPurge, Topic: g.Topic.Twin(), Partition: p, Sequence: l.view.LastSeq(g.Topic.Twin(), p)})
-			}
-			for _, p := range []op.PartitionID{0, 1, 2, op.ResultsPartition, op.StepsPartition, op.HistoryPartition} {
-				l.trim(g.Topic, p, l.view.LastSeq(g.Topic, p))
-			}
+	l.skipTo(l.now() + 3*monthMillis)
+	for g, ok := l.view.NextGroup(0); ok; g, ok = l.view.NextGroup(g.ID) {
+		for p := range op.PartitionID(g.Partitions) {
+			l.apply(op.Op{Kind: op.KindPurge, Topic: g.Topic.Twin(), Partition: p, Sequence: l.view.LastSeq(g.Topic.Twin(), p)})
+			l.trim(g.Topic, p, math.MaxInt64)
 		}
-		l.finishJobs()
-		runs, _ := l.view.Ends()
-		for range min(runs, 4+runs/4) { // each op sweeps a few
-			l.apply(op.Op{Kind: op.KindTick})
+		for p := op.ResultsPartition; p <= op.HistoryPartition; p++ {
+			l.trim(g.Topic, p, math.MaxInt64)
 		}
+	}
+	l.setTerms() // only these sweep the rows of a history that has no events left
+	l.finishJobs()
+	runs, _ := l.view.Ends()
+	for range min(runs, 4+runs/4) { // each op sweeps a few
+		l.apply(op.Op{Kind: op.KindTick})
 	}
 }

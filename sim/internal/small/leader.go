@@ -6,7 +6,6 @@ package small
 import (
 	"cmp"
 	"encoding/binary"
-	"math"
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/internal/joboption"
@@ -19,7 +18,8 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-const never op.LogMillis = math.MaxInt64
+// never is beyond every run, and before the time of a wait without a deadline.
+const never op.LogMillis = 1 << 42
 
 // Models judge what a Leader does.
 type Models interface {
@@ -141,7 +141,7 @@ func (l *Leader) dispatch(g machine.GroupView, most int) {
 		}
 		for i := range deal.Steps() {
 			s := deal.Step(i)
-			if d, _ := l.view.Delivery(g.ID, s.Partition, s.Sequence); d.Delivery == deal.Delivery+op.DeliveryID(i) {
+			if d, _ := l.view.Delivery(g.ID, s.Partition, s.Sequence); d.Delivery == deal.Delivery+op.DeliveryID(i) && s.Action == op.ActionLease {
 				j := l.jobAt(g.ID, s.Partition, s.Sequence)
 				j.deliveries = [2]op.DeliveryID{d.Delivery, j.deliveries[0]}
 			}
@@ -188,6 +188,9 @@ func (l *Leader) addStarts(g machine.GroupView, deal *op.Op, most int) (leases i
 		case l.isTooLate(g.ID, next):
 			step.Action = op.ActionTooLate
 			l.plan.Pass()
+		case l.view.NeedsNewerWorker(op.Origin{Group: g.ID, Partition: next.Partition, Sequence: next.Sequence}) && l.rand.Bool(50):
+			step.Action = op.ActionPostpone // as if only older workers were waiting
+			l.plan.Take()
 		default:
 			step.Receive, step.LeaseMillis, step.Retries = receive, leaseMillis, uint64(joboption.RetriesIn(record.Headers))
 			if l.view.KeepsHistory(g.ID) {
