@@ -142,7 +142,7 @@ func (q *QueueView) countUnreached(n *Counts, now delayTime) {
 			if visits++; x.Key > uint64(now) || visits > lagMax {
 				break
 			}
-			if x.Value >= uint64(next) {
+			if x.Value >= uint64(next) && !s.isFreed(op.Sequence(x.Value)) {
 				n.Delayed--
 				ahead = min(ahead, op.Sequence(x.Value))
 			}
