@@ -298,6 +298,7 @@ func (m *workflowWatch) follow(v machine.View, o *op.Op, c *op.WorkflowChange, r
 		m.proceed(j)
 	case c.Action == op.WorkflowWake:
 		j.waitsAt = nil
+	case c.Action == op.WorkflowSkipFailed && c.Job != j.first && c.Job != j.at: // a job between two retries names no workflow
 	case c.Action == op.WorkflowSkipFailed:
 		for _, s := range j.steps {
 			s.skipsFailed = s.skipsFailed || s.state == api.StepWaiting && s.hasEnded() && s.counted.Failed > 0
