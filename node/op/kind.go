@@ -153,7 +153,8 @@ const (
 	KindHistory
 
 	// KindMembership records the nodes of the cluster, which Name has in the
-	// encoding of package membership. It is alone in its entry. Since version 8.
+	// encoding of package membership. It is alone in its entry.
+	// Since version 8.
 	KindMembership
 
 	kindEnd

@@ -13,10 +13,10 @@ import (
 // leader.
 //
 // Say that A and B committed an entry, and B lost it. B and C are a majority,
-// and could elect a leader without that entry. Only A knows better. So each other
-// member has a veto (invariant 12). The veto ends when that member reports a
-// log that is not ahead, or after RestartWait of silence, so that a dead node
-// does not stop the cluster for ever.
+// and could elect a leader without that entry. Only A knows better. So each
+// other member has a veto (invariant 12). The veto ends when that member
+// reports a log that is not ahead, or after RestartWait of silence, so that a
+// dead node does not stop the cluster for ever.
 //
 // The reports of a majority would not be enough: A may still lead, and count
 // the flush that B has lost.

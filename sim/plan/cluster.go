@@ -15,7 +15,8 @@ import (
 // reached the mark that the event waited for, and is otherwise the leader.
 // Beside a sole founder, the first two standbys stand for the other two nodes.
 var nodeWords = append([]string{"leader", "follower", "third", "followers", "leader_and_follower", "all", "n1", "n2", "n3",
-	"victim", "marked"}, standbyWords...)
+	"victim", "marked"},
+	standbyWords...)
 
 var nodeParam = Param{Name: "node", Unit: Word, Words: nodeWords, What: "the nodes of a cluster that are hit"}
 

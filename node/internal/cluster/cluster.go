@@ -26,8 +26,7 @@ type Cluster interface {
 	// FinishGrowing handles the EventSuperblockDurable that turns a single
 	// node's directory into that of a cluster. It returns false for any other.
 	FinishGrowing(ev *store.Event) bool
-	// Roster returns what a new replica needs to know of the other nodes, or nil
-	// without a peer port.
+	// Roster returns the peer indexes, or nil without a peer port.
 	Roster() *quorum.Roster
 	// StartReplica starts a new replica with its membership and its links.
 	StartReplica(promised op.Epoch, learner bool)
