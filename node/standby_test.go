@@ -131,7 +131,7 @@ func TestInterruptedCopyReusesSegments(t *testing.T) {
 		c.until("the attempt fails", func() bool { return c.marks.Count("catchup.gave_up") > failed })
 	}
 	c.caughtUp()
-	if fetched, kept := fetcher.Bytes(); kept < 240_000 {
+	if fetched, kept := fetcher.Bytes(); kept < 240_000 || c.marks.Count("catchup.segment_reused") < 4 {
 		t.Fatalf("the last attempt fetched %d bytes, and kept %d", fetched, kept)
 	}
 }
