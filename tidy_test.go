@@ -82,6 +82,7 @@ var rooms = []room{
 	{path: "node/work", det: true},
 	{path: "node/format", det: true, may: []string{"internal/membership", "internal/joboption", "node/op", "wire"}},
 	{path: "node/internal/quorum", det: true, may: []string{"internal/membership"}},
+	{path: "node/internal/invariant", det: true},
 	{path: "node/internal/limits", det: true},
 	{path: "node/internal/joberror", det: true, may: []string{"wire"}},
 	{path: "node/internal/gapset", det: true, may: []string{"node/op"}},
@@ -91,6 +92,7 @@ var rooms = []room{
 	{path: "node/internal/activity", det: true, may: []string{"internal/container", "node/op", "wire", "clock"}},
 	{path: "node/replica", det: true, may: []string{"internal/membership", "node/internal/quorum", "node/op", "clock", "fault"}},
 	{path: "node/store", det: true, may: []string{
+		"internal/unexported", "node/internal/invariant",
 		"internal/feature", "internal/membership", "internal/container", "node/op", "node/format", "node/work", "disk", "clock", "fault",
 	}},
 	{path: "node/internal/table", det: true, may: []string{"internal/container"}},
@@ -110,6 +112,7 @@ var rooms = []room{
 	{path: "node/access", det: true, may: []string{"wire", "fault"}},
 	{path: "node/internal/steps", det: true, may: []string{"node/internal/workflows", "node/format", "node/machine", "node/op", "wire", "wire/api", "clock"}},
 	{path: "node/session", det: true, may: []string{
+		"internal/unexported", "node/internal/invariant",
 		"internal/feature", "internal/workflow/action", "node/internal/hidden",
 		"node/internal/history", "internal/reason", "node/internal/limits", "node/internal/steps", "wire/api",
 		"internal/joboption", "node/internal/workflows",
@@ -160,6 +163,7 @@ var rooms = []room{
 		"node/session", "node/store", "node/work", "clock", "disk", "fault", "wire", "node/internal/scheduler", "node/internal/steps",
 	}},
 	{path: "node", det: true, may: []string{
+		"internal/unexported",
 		"internal/feature", "internal/membership",
 		"internal/container", "node/op", "node/format", "node/replica", "node/store/...", "node/work", "node/machine", "node/session",
 		"wire", "clock", "disk", "net", "fault",

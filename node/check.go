@@ -5,16 +5,28 @@ import (
 	"fmt"
 	"math"
 
+	"github.com/mortarmq/mortarmq/internal/unexported"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/internal/hidden"
+	"github.com/mortarmq/mortarmq/node/internal/invariant"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
 // Check verifies that the store has exactly the partitions that the machine
-// has, with the same number of records. It is for tests, and holds between two
-// turns.
+// has, with the same number of records, and the invariants of store and
+// sessions. It is for tests, and holds between two turns.
 func (n *Node) Check() error {
+	var r invariant.Report
+	r.Add(n.checkPartitions())
+	unexported.Of(n.store)(&r)
+	if n.Serving() {
+		unexported.Of(n.sessions)(&r, n.Pending() == 0)
+	}
+	return r.Err
+}
+
+func (n *Node) checkPartitions() error {
 	stored := 0
 	// Shared segments are the store's own.
 	for t, p, last := n.store.NextPartition(format.SharedTopic, math.MaxUint16); last != 0; t, p, last = n.store.NextPartition(t, p) {

@@ -2,6 +2,7 @@ package session
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/unexported"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node/internal/hidden"
 	"github.com/mortarmq/mortarmq/node/machine"
@@ -19,6 +20,7 @@ import (
 // may propose ops. What it returns is borrowed until the next call of any
 // method.
 type Sessions struct {
+	checkAccess
 	env // shared by the parts
 
 	conns       connections // connections and their users: CONNECT and PING
@@ -47,6 +49,7 @@ func New(cfg Config, m *machine.Machine, b Broker) *Sessions {
 		panic(err)
 	}
 	s := &Sessions{env: env{cfg: cfg.withDefaults(), view: m.View(), broker: b, reads: readIndexOf(b), work: m.Work()}}
+	s.checkAccess = unexported.Grant(s.check)
 	e := &s.env
 	s.conns = connections{env: e, pool: conn.NewPool(s.cfg.connLimits(), s.work), byID: map[net.ConnID]*clientConn{}}
 	s.conns.users = users{current: cfg.Users, accounts: map[string]*account{}, members: &s.members}

@@ -8,6 +8,7 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/internal/invariant"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
@@ -258,4 +259,11 @@ func (w *world) reportLost(code wire.Code) {
 	kept := slices.Clone(w.queue)
 	w.failAll(code)
 	w.queue = kept
+}
+
+// check returns an error if an invariant of the sessions is broken.
+func check(w *world) error {
+	var r invariant.Report
+	w.s.check(&r, len(w.queue) == 0)
+	return r.Err
 }

@@ -5,6 +5,8 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/disk"
+	"github.com/mortarmq/mortarmq/internal/unexported"
+	"github.com/mortarmq/mortarmq/node/internal/invariant"
 	"github.com/mortarmq/mortarmq/node/store/inflight"
 	"github.com/mortarmq/mortarmq/node/store/journal"
 	"github.com/mortarmq/mortarmq/node/store/segment"
@@ -59,6 +61,7 @@ const (
 
 // Store is a node's files. Only one turn at a time may use it.
 type Store struct {
+	checkAccess
 	options  Options
 	state    state
 	identity Identity
@@ -101,6 +104,7 @@ func New(o Options) *Store {
 	}
 	o = o.withDefaults()
 	s := &Store{options: o}
+	s.checkAccess = unexported.Grant(s.check)
 	s.journal = journal.New(journal.Options{
 		FileBytes: o.JournalFileBytes, FileBytesMin: o.JournalFileBytesMin, FreeFiles: int(max(1, o.CheckpointBytes/o.JournalFileBytes)),
 		IdleWriteAfter: o.IdleWriteAfter, RetryEvery: o.RetryEvery, ReadChunkBytes: o.ReadChunkBytes,
@@ -262,3 +266,8 @@ func (s *Store) Tick(now clock.Instant) {
 }
 
 func utoa(n uint64) string { return strconv.FormatUint(n, 10) }
+
+// checkAccess lets the node call Store.check.
+type checkAccess = unexported.Access[func(*invariant.Report)]
+
+func (s *Store) check(r *invariant.Report) { unexported.Of(s.segments)(r) }

@@ -9,6 +9,7 @@ import (
 	"github.com/mortarmq/mortarmq/disk"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/format/verify"
+	"github.com/mortarmq/mortarmq/node/internal/invariant"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/work"
 	"github.com/mortarmq/mortarmq/sim/simdisk"
@@ -56,6 +57,11 @@ func (w *world) boot() {
 // completions and events.
 func (w *world) turn() {
 	w.reqs = w.s.Take(w.reqs[:0])
+	var report invariant.Report
+	w.s.check(&report)
+	if report.Err != nil {
+		w.t.Fatalf("%v", report.Err)
+	}
 	if w.meter != nil {
 		if err := w.meter.Check(); err != nil {
 			w.t.Fatalf("%v", err)
@@ -76,7 +82,6 @@ func (w *world) turn() {
 	if w.checkpointing {
 		w.saved = w.s.CheckpointTails(w.saved, len(w.saved)+3000)
 	}
-	w.s.check()
 }
 
 // pass advances the time to the next thing that happens, at most to limit.
@@ -279,48 +284,4 @@ func same(a, b *format.Record) bool {
 func smallOptions() Options {
 	return Options{SegmentMaxBytes: 48 << 10, TailBytesMax: 64 << 10, ReadCacheBytes: 64 << 10, ReadChunkBytes: 8 << 10,
 		CarryBytes: 4 << 10, HandlesMax: 6, Owner: 3, ClusterID: [16]byte{1, 2}, ScrubPause: clock.Second}
-}
-
-// check asserts invariants whose check is costly: the counters of memory, and
-// the chunks of every partition.
-func (s *Set) check() {
-	var clean, dirtyCap, dirty, cached int64
-	for p := s.topics.from(0); p != nil; p = s.topics.from(p.key() + 1) {
-		seen := p.tail.dirty == nil
-		var last op.Sequence
-		for c := p.tail.chunks.Front(); c != nil; c = c.link.Next() {
-			seen = seen || c == p.tail.dirty
-			assert(last == 0 || c.first == last+1 || p.isRemoved(c.first-1), "check: a gap between chunks")
-			last = c.last
-			if c.evictable() {
-				assert(c.written == len(c.buf), "check: a clean chunk that is not written")
-				clean += int64(cap(c.buf))
-			} else if !p.isFrozen() {
-				dirtyCap += int64(cap(c.buf))
-				dirty += int64(len(c.buf) - c.written)
-			}
-		}
-		assert(seen && (last == 0 || last == p.last), "check: the tail does not end with the last record")
-		size := p.shared.size
-		for _, t := range p.shared.tails {
-			size -= int64(t.Length)
-		}
-		assert(size == 0, "check: the size of the shared tails is wrong")
-		end := p.written
-		if n := len(p.shared.tails); n > 0 {
-			end = p.shared.tails[n-1].Last
-		}
-		assert(end == p.last || p.tail.chunks.Front() != nil && p.gaps().Skip(end+1) >= p.tail.chunks.Front().first, "check: a record is nowhere")
-		for c := p.reads.cached.Front(); c != nil; c = c.link.Next() {
-			cached += int64(cap(c.buf))
-		}
-	}
-	busy := false // dropped partitions whose memory a writer still uses
-	for _, t := range s.removals.topics.All() {
-		busy = busy || t.busy > 0
-	}
-	if !busy {
-		assert(clean == s.tails.clean.bytes && dirtyCap == s.tails.dirtyCap && dirty == s.tails.dirtyBytes &&
-			cached == s.cache.chunks.bytes, "check: the accounts are wrong")
-	}
 }

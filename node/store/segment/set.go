@@ -8,6 +8,7 @@ import (
 	"github.com/mortarmq/mortarmq/disk"
 	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/internal/unexported"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/work"
@@ -33,6 +34,7 @@ type Position = format.Position
 
 // Set is the segments of all partitions. The package comment describes it.
 type Set struct {
+	checkAccess
 	options Options
 	now     clock.Instant
 	retryAt clock.Instant // of all that waits for space or for a file descriptor
@@ -72,6 +74,7 @@ func New(o Options) *Set {
 	}
 	o = o.withDefaults()
 	s := &Set{options: o, retryAt: clock.Never}
+	s.checkAccess = unexported.Grant(s.check)
 	s.work.Meter = new(work.Meter)
 	s.pool.max = o.TailBytesMax / 4
 	s.files.files = make(map[fileKey]*file)

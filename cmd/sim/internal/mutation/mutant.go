@@ -43,7 +43,7 @@ type edit struct {
 // part of the test.
 var (
 	checkingCall = regexp.MustCompile(`(^|\.)(assert|panic|Reach)$`)
-	checkingFunc = regexp.MustCompile(`^[cC]heck([A-Z]\w*)? func\([^\[]*\) (error|string)$|^assert `)
+	checkingFunc = regexp.MustCompile(`^[cC]heck([A-Z]\w*)? func\([^\[]*\) (error|string)$|^assert |invariant\.Report`)
 )
 
 // comparisons has the switch for each operator, and the operator it becomes.

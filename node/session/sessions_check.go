@@ -4,17 +4,57 @@ import (
 	"fmt"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/unexported"
+	"github.com/mortarmq/mortarmq/node/internal/invariant"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/session/internal/conn"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// check returns an error if an invariant of the structs is broken. When no op
-// waits in the log's queue it also compares the unsettled messages with the
-// machine's ledger.
-func check(w *world) error {
-	s := w.s
+// checkAccess lets the node call Sessions.check.
+type checkAccess = unexported.Access[func(r *invariant.Report, isSettled bool)]
+
+// check verifies the invariants of all parts. isSettled says that every
+// proposed op has its outcome. Then nothing may be reserved for an op, and the
+// unsettled messages must be those of the machine's ledger.
+func (s *Sessions) check(r *invariant.Report, isSettled bool) {
+	r.Add(s.checkGroups(isSettled))
+	s.shared.Check(r, isSettled)
+	invariant.Recount(r, "connections by id", len(s.conns.byID), s.conns.slots.inUse())
+	calls := 0
+	for _, n := range s.workflows.perConn { // order-free: sums
+		calls += n
+	}
+	r.Require(len(s.workflows.perConn) <= calls, "only connections with calls are listed")
+	if !isSettled {
+		return
+	}
+	invariant.Recount(r, "calls of workflows", calls, s.workflows.ready.Len()+s.workflows.stalled.Len())
+	invariant.Recount(r, "proposed calls", len(s.workflows.byRef), 0)
+	invariant.Recount(r, "proposed ops of workflows", s.workflows.proposed, 0)
+	invariant.Recount(r, "proposed hooks", s.hooks.inFlight, 0)
+	invariant.Recount(r, "proposed bytes of dead letters", s.deadLetters.bytes, 0)
+	invariant.Recount(r, "proposed due times", s.delays.proposed, 0)
+	invariant.Recount(r, "proposed message ids", s.topics.idsProposed, 0)
+	invariant.Recount(r, "proposed dedup windows", s.topics.shares.proposed, 0)
+	invariant.Recount(r, "producers being forgotten", s.topics.forgetting, 0)
+	invariant.Recount(r, "audits of proposed ops", len(s.conns.audits.proposed), 0)
+	invariant.Recount(r, "reserved partitions", s.quota.declaring.sum, 0)
+	invariant.Recount(r, "reserved bytes of groups", s.quota.joining.sum, 0)
+	invariant.Recount(r, "reserved names", len(s.quota.declaring.byName)+len(s.quota.joining.byName), 0)
+	if s.Connections() > 0 {
+		return
+	}
+	invariant.Recount(r, "unanswered requests", s.conns.pool.Stats().Unanswered, 0)
+	connections := int64(0)
+	for _, a := range s.conns.users.accounts { // order-free: sums
+		connections += a.connections
+	}
+	invariant.Recount(r, "connections of users", connections, 0)
+}
+
+func (s *Sessions) checkGroups(isSettled bool) error {
 	if err := s.conns.pool.CheckInvariants(); err != nil {
 		return err
 	}
@@ -37,7 +77,7 @@ func check(w *world) error {
 			if int(gp.part) != p || gp.group != g || s.groups.partitions.at(gp.index) != gp {
 				return fmt.Errorf("groups invariant 2: partition %d of group %d is another one", p, id)
 			}
-			if err := checkPartition(w, gp); err != nil {
+			if err := checkPartition(s, gp, isSettled); err != nil {
 				return fmt.Errorf("group %d partition %d: %w", id, p, err)
 			}
 		}
@@ -130,8 +170,8 @@ func checkMember(s *Sessions, m *member) error {
 	return nil
 }
 
-func checkPartition(w *world, gp *groupPartition) error {
-	ds := &w.s.deliveries
+func checkPartition(s *Sessions, gp *groupPartition, isSettled bool) error {
+	ds := &s.deliveries
 	if gp.owner == nil && gp.unsettled > 0 {
 		return fmt.Errorf("group partition invariant 3: %d messages without an owner", gp.unsettled)
 	}
@@ -180,18 +220,25 @@ func checkPartition(w *world, gp *groupPartition) error {
 			return fmt.Errorf("sequence %d is not in the table, or not below %d", seq, gp.nextFirst)
 		}
 	}
-	if len(w.queue) > 0 || gp.owner == nil || gp.loading {
+	if !isSettled || gp.owner == nil || gp.loading {
 		return nil
 	}
-	return checkLedger(w, gp, seen)
+	return checkLedger(s, gp, seen)
 }
 
 // checkLedger compares the unsettled messages of a partition with the machine's
 // ledger.
-func checkLedger(w *world, gp *groupPartition, seen map[op.Sequence]*unsettled) error {
-	v, group := w.m.View(), gp.group.id
+func checkLedger(s *Sessions, gp *groupPartition, seen map[op.Sequence]*unsettled) error {
+	v, group := s.view, gp.group.id
 	cv, _ := v.Cursor(group, gp.part)
-	if cv.NextFirst != gp.nextFirst || cv.Handed != gp.unsettled {
+	// A message that retention has dropped stays here until its delivery ends.
+	dropped := uint32(0)
+	for seq, msg := range seen { // order-free: counts
+		if msg.state == msgLeased && v.Settled(group, gp.part, seq) {
+			dropped++
+		}
+	}
+	if cv.NextFirst != gp.nextFirst || cv.Handed+dropped != gp.unsettled {
 		return fmt.Errorf("next %d, %d unsettled; the ledger has %d and %d", gp.nextFirst, gp.unsettled, cv.NextFirst, cv.Handed)
 	}
 	states := map[machine.DeliveryState]msgState{
@@ -202,9 +249,14 @@ func checkLedger(w *world, gp *groupPartition, seen map[op.Sequence]*unsettled) 
 		if msg == nil {
 			return fmt.Errorf("sequence %d is unsettled in the ledger only", d.Sequence)
 		}
+		// A delivery ends with its leader's epoch, unless its member resumes.
+		isInherited := d.State == machine.DeliveryOut && uint64(d.Delivery) < op.MakeID(s.ids.epoch, 0)
+		if isInherited && msg.state == msgWaiting {
+			d.State = machine.DeliveryWaiting
+		}
 		if msg.state != states[d.State] || msg.delivery != d.Delivery || msg.attempts != d.Attempts {
-			return fmt.Errorf("sequence %d: state %d delivery %s attempts %d, the ledger has %d %s %d", d.Sequence, msg.state,
-				showID(uint64(msg.delivery)), msg.attempts, states[d.State], showID(uint64(d.Delivery)), d.Attempts)
+			return fmt.Errorf("sequence %d: state %d delivery %x attempts %d, the ledger has %d %x %d", d.Sequence, msg.state,
+				msg.delivery, msg.attempts, states[d.State], d.Delivery, d.Attempts)
 		}
 	}
 	return nil
