@@ -115,6 +115,9 @@ func checksOf(n *simNode) []check {
 	if w.Plan.Knob("nodes")+w.Plan.Knob("standbys") > 1 {
 		checks = append(checks, &w.replicas, &w.promises, &w.members, &w.standbys, &n.drop, &n.handover, &deposedWatch{})
 	}
+	if w.Plan.Knob("early_turns") != 0 && w.Plan.Knob("nodes")+w.Plan.Knob("standbys") == 1 {
+		checks = append(checks, &deadlineWatch{})
+	}
 	if w.Plan.Knob("variety") != 0 {
 		checks = append(checks, &w.checkpoints)
 	}

@@ -72,6 +72,7 @@ func (n *simNode) config() node.Config {
 			EraseWithin:             p.Span("erase_within"),
 			CheckpointEvery:         p.Span("checkpoint_every"),
 			SegmentMaxBytes:         n.segmentBytes(),
+			SegmentHandlesMax:       int(p.Knob("segment_handles")),
 			CarryBytes:              p.Knob("carry_bytes"),
 			TailBytesMax:            p.Knob("tail_bytes"),
 			ReadCacheBytes:          p.Knob("read_cache_bytes"),

@@ -123,6 +123,7 @@ var knobs = []*Knob{
 	{Param{Name: "read_cache_bytes", Unit: Bytes, Min: 256 << 10, Max: 1 << 30, Default: 64 << 20,
 		What: "memory for records that were read; one read takes a 256th or 8 KiB, all larger ones a quarter"},
 		sometimes(250, 256<<10)},
+	{Param{Name: "segment_handles", Unit: Count, Max: 1 << 20, What: "segment files that stay open, or 0 for the broker's default"}, sometimes(250, 2, 8)},
 	{Param{Name: "turn_entries", Unit: Count, Min: 1, Max: math.MaxInt32, Default: 4096,
 		What: "entries that a turn of the broker visits, beside its longest step"},
 		sometimes(500, 1, 100)},
@@ -221,6 +222,8 @@ var knobs = []*Knob{
 		oneOfTimes(clock.Microsecond, 10, 50, 500)},
 	{Param{Name: "partial_turns", Unit: Permille, Max: 1000, Default: 300, What: "turns that are given only a part of the inputs that wait"},
 		oneOf(0, 300, 700)},
+	{Param{Name: "early_turns", Unit: Count, Max: 1, What: "1: a single node gets turns before its deadlines, and must have nothing to do in them"},
+		sometimes(750, 1)},
 	{Param{Name: "wall_start", Unit: Millis, Max: unbounded, Default: 1_750_000_000_000, What: "the wall clock at the start, in ms since 1970"}, nil},
 
 	{Param{Name: "drain_max", Unit: Time, Min: 1, Max: 1000 * hour, Default: 10 * minute,
