@@ -23,6 +23,8 @@ It needs Unix, a checkout and the go command. Survivors do not change the exit c
 
 `
 
+const machineSeedsPerRun = 25
+
 // runMutate runs the command "sim mutate".
 func (c *config) runMutate(args []string) error {
 	var sample mutation.Sample
@@ -32,7 +34,7 @@ func (c *config) runMutate(args []string) error {
 	f.IntVar(&sample.Size, "sample", 100, "the number of mutants in each sample")
 	f.Uint64Var(&sample.Seed, "sample-seed", 1, "the seed that draws the mutants")
 	f.StringVar(&c.seeds, "seeds", "1..300", "run seeds A..B: odd ones on one node, even ones on three")
-	tries := f.Int("tries", 30, "the most seeds that one mutant is tried on")
+	tries := f.Int("tries", 30, "the most runs that one mutant is tried on")
 	f.IntVar(&c.workers, "workers", runtime.GOMAXPROCS(0), "number of runs in parallel")
 	f.StringVar(&c.out, "dir", "sim-failures/mutants", "the directory for the mutated program")
 	if err := c.parseFlags(f, mutateUsage, args); err != nil {
@@ -52,6 +54,12 @@ func (c *config) runMutate(args []string) error {
 		c.cluster = seed%2 == 0
 		runs = append(runs, c.seedArgs(seed))
 	}
+	// The small simulator is cheap and so goes first. It gets a third of the
+	// tries, because it cannot see all that the large one sees.
+	for i := range uint64(*tries / 3) {
+		from := first + i*machineSeedsPerRun
+		runs = append(runs, fmt.Sprintf("--machine --seeds %d..%d", from, from+machineSeedsPerRun-1))
+	}
 
 	var samples [][]*mutation.Mutant
 	for _, list := range *packages {
@@ -67,7 +75,7 @@ func (c *config) runMutate(args []string) error {
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(c.stderr, "running %d seeds to see which mutants they reach\n", len(runs))
+	fmt.Fprintf(c.stderr, "making %d runs to see which mutants they reach\n", len(runs))
 	if err := program.Test(runs, *tries, c.workers, c.stderr); err != nil {
 		return err
 	}
@@ -86,7 +94,7 @@ func (c *config) printMutants(title string, mutants []*mutation.Mutant) {
 		case m.KilledBy != "":
 			killed = append(killed, fmt.Sprintf("killed %s in try %d by %s\n", what, m.Tries+1, m.KilledBy))
 		case m.Reached > 0:
-			survived = append(survived, fmt.Sprintf("survived %s in %d of the %d seeds that reach it\n", what, m.Tries, m.Reached))
+			survived = append(survived, fmt.Sprintf("survived %s in %d of the %d runs that reach it\n", what, m.Tries, m.Reached))
 		default:
 			unreached = append(unreached, fmt.Sprintf("unreached %s\n", what))
 		}
