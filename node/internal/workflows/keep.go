@@ -41,23 +41,23 @@ func (t *tables) replanNext() {
 		return
 	}
 	t.replans.Set(walk.Key, sequenceRow{w.id.seq + 1})
-	if w.state == workflowInHistory {
-		ended, _ := t.inHistory.Get(w.agendaKey())
-		t.moveToHistory(&w, ended)
-		return
-	}
-	if w.state != WorkflowEnded {
+	if w.state != WorkflowEnded && w.state != workflowInHistory {
 		return
 	}
 
 	keep := t.host.KeepFinished(queue.Group)
-	ended, _ := t.ended.Get(w.agendaKey())
-	t.leaveAgenda(&w)
-	if ended.endTime() == 0 { // version 6 has not noted when it ended, so that may be just now
-		w.sweepAt = min(w.sweepAt, t.sweepTime(keep))
-	} else {
-		w.sweepAt = ended.endTime() + uint32((keep+999)/1000)
+	ended, _ := t.agenda(w.state).Get(w.agendaKey())
+	until := ended.endTime() + uint32((keep+999)/1000)
+	// A longer keep_finished_ms takes a workflow back from the history.
+	if w.state == workflowInHistory && Time(until)*1000 <= t.host.Now() {
+		t.moveToHistory(&w, ended)
+		return
 	}
+	if ended.endTime() == 0 { // version 6 has not noted when it ended, so that may be just now
+		until = min(w.sweepAt, t.sweepTime(keep))
+	}
+	t.leaveAgenda(&w)
+	w.state, w.sweepAt = WorkflowEnded, until
 	t.ended.Set(w.agendaKey(), ended)
 	t.put(&w)
 }

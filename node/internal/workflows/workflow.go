@@ -158,7 +158,7 @@ var nextStates = [...][]WorkflowState{
 	workflowStopping:   {WorkflowEnded, workflowFreeing},
 	WorkflowEnded:      {WorkflowEnded, WorkflowCancelling, workflowKept, workflowInHistory, workflowFreeing},
 	workflowKept:       {WorkflowEnded, WorkflowCancelling, workflowFreeing},
-	workflowInHistory:  {workflowInHistory, workflowFreeing},
+	workflowInHistory:  {WorkflowEnded, workflowInHistory, workflowFreeing},
 	workflowFreeing:    nil,
 }
 
