@@ -131,11 +131,11 @@ func injectJoin(w *world, e *plan.Event) {
 // at another address. It reports false for any other exit.
 func (o *standbyOperator) correctsAddress(n *simNode) bool {
 	recorded := o.w.members.newest.Node(n.id).Addr
-	if n.isFounder() || n.disk.Size(format.SuperblockName) >= 0 || recorded == "" || recorded == n.peerAddr() {
+	if n.isFounder() || n.disk.Size(format.SuperblockName) >= 0 || recorded == "" || recorded == n.peerAddr() && !n.join.wrongAddress {
 		return false
 	}
 	o.w.Coverage.Reach("sim.empty_node_elsewhere_refused")
-	n.join.addr = recorded
+	n.join.addr, n.join.wrongAddress = recorded, false
 	return true
 }
 
