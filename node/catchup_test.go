@@ -55,6 +55,18 @@ func TestCatchUp(t *testing.T) {
 	}
 }
 
+// Goal: a restarted node that needs a copy waits for a dead one only once.
+func TestCatchUpBesideDeadNode(t *testing.T) {
+	c := newBehind(t, nil)
+	c.kill(c.other)
+	c.start(c.late)
+	late := c.nodes[c.late].node
+	c.until("the switch", func() bool { return late.Reloads() > 0 })
+	if took := c.until("it follows", func() bool { _, ok := late.replica.Leader(); return ok }); took >= late.config.Timeouts.Restart {
+		t.Fatalf("it follows %d ms after the switch", took.Millis())
+	}
+}
+
 // Goal: a copy goes on over links that break again and again.
 func TestCatchUpLinksBreak(t *testing.T) {
 	c := newBehind(t, nil)

@@ -35,6 +35,7 @@ type sent struct {
 // peer is what this node knows about another one.
 type peer struct {
 	connected bool
+	givenUp   bool // see GiveUpOn
 	standby   bool // of a member
 	met       bool // it has sent a message since this process began
 	promised  op.Epoch

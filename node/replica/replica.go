@@ -383,6 +383,7 @@ func (r *Replica) OnPeer(now clock.Instant, index int, connected bool) {
 	}
 	p := &r.peers[index]
 	p.connected, p.nextKnown = connected, false
+	p.givenUp = false
 	switch {
 	case connected:
 		p.heard, p.sentAt = now, now.Add(-r.config.Lease)

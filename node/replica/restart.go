@@ -94,13 +94,17 @@ func (r *Replica) vetoer(now clock.Instant, nodes quorum.Set, end logEnd, wait c
 		// It is ahead, or has never answered. Time in which this node reached
 		// no voter at all does not count as the other's silence.
 		silentSince := max(r.linkedAt, third.report.at)
-		if now.Sub(silentSince) < wait {
+		if now.Sub(silentSince) < wait && !third.givenUp {
 			return i
 		}
 		r.config.Coverage.Reach("replica.third_not_heard")
 	}
 	return nobody
 }
+
+// GiveUpOn ends the veto of a node until it connects. An earlier replica of
+// this process has waited for it already.
+func (r *Replica) GiveUpOn(index int) { r.peers[index].givenUp = true }
 
 // mayFollow reports whether this node may begin to follow the sender of an
 // Append. A learner may follow anybody: its flushes do not count.

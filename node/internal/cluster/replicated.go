@@ -112,6 +112,7 @@ func (c *replicated) forget(peerIndex int) {
 	c.announced[peerIndex] = Peer{}
 	c.watches[peerIndex] = peerWatch{}
 	c.versions.forget(peerIndex)
+	c.restart.forget(peerIndex)
 }
 
 func (c *replicated) Identify(id store.Identity) {
@@ -146,6 +147,11 @@ func (c *replicated) StartReplica(promised op.Epoch, learner bool) {
 	c.members.update(c)
 	for peerIndex := range c.up.All() {
 		r.OnPeer(c.node.Now(), peerIndex, true)
+	}
+	// A switch to a copy loses nothing, so a second wait would only add to the
+	// outage.
+	for peerIndex := range c.restart.givenUp.All() {
+		r.GiveUpOn(peerIndex)
 	}
 }
 
@@ -243,6 +249,7 @@ func (c *replicated) onLink(peerIndex int, ev *peer.Event) {
 	c.up = c.up.Without(peerIndex)
 	if up {
 		c.up = c.up.With(peerIndex)
+		c.restart.forget(peerIndex)
 	}
 	c.linked, c.joinRefusal = nil, ""
 	for linked := range c.up.All() {

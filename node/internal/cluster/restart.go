@@ -10,10 +10,17 @@ import (
 type restart struct {
 	pending bool                    // this node has restarted, and has known no leader since
 	awaited [quorum.IndexesMax]bool // the replica has waited for this peer
+	givenUp quorum.Set              // it has waited in vain for these, and they have not connected since
 }
 
 const textWentOn = "this node has restarted, and goes on without node %d, which was silent for restart_wait_ms: " +
 	"acknowledged messages are at risk only if this node's disk lost synced data; start node %[1]d"
+
+// forget is called when the link to a peer opens, or its index is freed.
+func (r *restart) forget(peerIndex int) {
+	r.awaited[peerIndex] = false
+	r.givenUp = r.givenUp.Without(peerIndex)
+}
 
 // tick is called in each turn.
 func (r *restart) tick(c *replicated) {
@@ -30,6 +37,9 @@ func (r *restart) tick(c *replicated) {
 	r.pending = false
 	for peerIndex := range c.others().All() {
 		silent := !c.watches[peerIndex].met || r.awaited[peerIndex] && !c.up.Has(peerIndex)
+		if r.awaited[peerIndex] && !c.up.Has(peerIndex) {
+			r.givenUp = r.givenUp.With(peerIndex)
+		}
 		if silent && peerIndex != leader {
 			c.node.Logf(host.Warn, textWentOn, c.id(peerIndex))
 		}
