@@ -45,6 +45,7 @@ func TestBackup(t *testing.T) {
 	t.Run("UnderLoad", func(t *testing.T) { backupTest{t, tool}.underLoad() })
 	t.Run("Metric", func(t *testing.T) { backupTest{t, tool}.metric() })
 	t.Run("Cluster", func(t *testing.T) { backupTest{t, tool}.cluster() })
+	t.Run("AcrossJoin", func(t *testing.T) { backupTest{t, tool}.acrossJoin() })
 }
 
 type backupTest struct {

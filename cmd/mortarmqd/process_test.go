@@ -4,7 +4,9 @@ package main
 
 import (
 	"bufio"
+	"cmp"
 	"encoding/json"
+	"flag"
 	"fmt"
 	"io"
 	"net/http"
@@ -29,6 +31,8 @@ const asDaemon = "TEST_MORTARMQD_RUNS_DAEMON"
 // tethered makes the test binary end when its standard input does, and so with
 // the test that started it, however that ends.
 const tethered = "TEST_MORTARMQD_ENDS_WITH_INPUT"
+
+var otherBroker = flag.String("broker", "", "path of a mortarmqd that the tests start in place of this tree's, to compare figures")
 
 // tether ties cmd to this process.
 func tether(cmd *exec.Cmd) error {
@@ -86,7 +90,7 @@ type process struct {
 // start runs a broker and waits until its ports are open.
 func start(t *testing.T, args ...string) *process {
 	t.Helper()
-	return startAs(t, exec.Command(os.Args[0], append([]string{"--log-format", "json"}, args...)...))
+	return startAs(t, exec.Command(cmp.Or(*otherBroker, os.Args[0]), append([]string{"--log-format", "json"}, args...)...))
 }
 
 // startAs runs the broker that cmd starts, which must log in JSON.

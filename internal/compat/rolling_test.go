@@ -4,6 +4,7 @@ package compat
 
 import (
 	"context"
+	"flag"
 	"fmt"
 	"os"
 	"strings"
@@ -20,6 +21,8 @@ const (
 	loadProducers = 4
 	loadPause     = 10 * time.Millisecond // after each publish of a producer
 )
+
+var rollingKills = flag.Bool("rolling.kills", false, "after each restart, TestRollingUpgrade lets each node lead, and kills it")
 
 // traffic is producers and a consumer that go on while nodes are replaced.
 type traffic struct {
@@ -133,8 +136,10 @@ func TestRollingUpgrade(t *testing.T) { againstLastRelease(t, testRollingUpgrade
 
 func testRollingUpgrade(t *testing.T, r release, old, now programs) {
 	c := newCluster(t)
+	var starts [3]func() // each starts a node as it ran last
 	for i := range c.nodes {
-		c.start(i, old)
+		starts[i] = func() { c.start(i, old) }
+		starts[i]()
 	}
 	c.lead(0)
 	tr := c.startTraffic()
@@ -146,6 +151,14 @@ func testRollingUpgrade(t *testing.T, r release, old, now programs) {
 		endLongest = jobs.hold()
 	}
 
+	killEach := func() {
+		for i := range c.nodes {
+			c.lead(i).kill()
+			tr.flows()
+			starts[i]()
+		}
+		c.lead(0)
+	}
 	roll := func(version uint8, p programs, args ...string) {
 		if jobs != nil {
 			defer jobs.hold()()
@@ -160,6 +173,10 @@ func testRollingUpgrade(t *testing.T, r release, old, now programs) {
 			}
 			if got := versionOf(t, c.dataDir(i)); got != version {
 				t.Fatalf("node %d has version %d with %s %v", i+1, got, p, args)
+			}
+			starts[i] = func() { c.start(i, p, args...) }
+			if *rollingKills {
+				killEach()
 			}
 		}
 	}
