@@ -16,6 +16,7 @@ func (c *Client) Nodes(ctx context.Context) (api.Nodes, error) {
 
 // AddNodeOptions are the options of AddNode. The zero value works.
 type AddNodeOptions struct {
+	_ struct{}
 	// Force adds the node although restart_wait_ms is never. While that standby
 	// is down, no restarted node can take part in the cluster.
 	Force bool
@@ -32,6 +33,7 @@ func (c *Client) AddNode(ctx context.Context, node uint16, o AddNodeOptions) (ap
 
 // RemoveNodeOptions are the options of RemoveNode. The zero value works.
 type RemoveNodeOptions struct {
+	_ struct{}
 	// Revision is as in AddNodeOptions.
 	Revision uint64
 }

@@ -38,12 +38,10 @@ const (
 	// otherFiles are for journal, checkpoint, snapshot, metadata and
 	// superblock, and for what each worker of the disk opens for a moment.
 	otherFiles = 64
-	// Each link that this node dials has two connections, and perhaps a probe.
-	dialedDescriptors = 3 * peer.PeersMax
-	// copyDescriptors are for the files that it copies from or to other nodes.
-	copyDescriptors = 16
-	// clusterDescriptors also cover the peer port, and relayed admin requests.
-	clusterDescriptors = dialedDescriptors + copyDescriptors + peer.AcceptedMax + relay.AdminMax
+	// clusterDescriptors are for the peer port, the files that this node
+	// copies, and the admin requests that it relays. AcceptedMax has room for
+	// all links, also those that this node dials.
+	clusterDescriptors = peer.AcceptedMax + 16 + relay.AdminMax
 )
 
 // descriptors is how the process divides its limit of open files.
@@ -88,7 +86,7 @@ func shareDescriptors(limit int, c *config.Config) (descriptors, error) {
 	d.files = max(d.segments, segmentsInUse) + otherFiles
 	kept := d.files + d.admin + baseDescriptors + spareDescriptors + d.unauth
 	if c.ListenPeer != "" {
-		kept += clusterDescriptors
+		kept += clusterDescriptors + len(c.Join) // each address is probed
 	}
 	d.clients = min(limit-kept, c.MaxConnections)
 	if d.clients < 1 {

@@ -134,7 +134,9 @@ func TestStandbyRate(t *testing.T) {
 		}
 		var ratios []float64
 		for range *standbyRounds {
-			ratios = append(ratios, measure(with)/measure(without))
+			rate := measure(with)
+			with.awaitCaughtUp(standbyID) // or it would slow the other broker
+			ratios = append(ratios, rate/measure(without))
 		}
 		slices.Sort(ratios)
 		t.Logf("%d publishes with a standby, %d without; ratios %.2f", published[with], published[without], ratios)

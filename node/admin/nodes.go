@@ -69,7 +69,8 @@ func nodesBody(b *inspect.BrokerInfo) api.Nodes {
 	}
 	for _, m := range b.Members {
 		n := api.Node{NodeID: m.ID, Role: m.Role.String(), State: nodeState(&m), Addr: m.Addr, ClientAddr: m.ClientAddr, Problem: m.Problem}
-		if m.HasProgress {
+		// Without a leader, 0 would claim that a node lacks nothing.
+		if m.HasProgress && b.LeaderID != 0 {
 			n.LagEntries = &m.LagEntries
 		}
 		if m.HasLag {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	stdnet "net"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -103,13 +104,15 @@ func (c *Config) parseAdvertise(text string) (Peer, error) {
 	return own, err
 }
 
+var dnsName = regexp.MustCompile(`^[\w.-]+$`)
+
 // checkDialable refuses an address of the key name that no node could dial.
 func checkDialable(name, addr string) error {
 	if err := checkAddr(name, addr); err != nil {
 		return err
 	}
 	host, port, _ := stdnet.SplitHostPort(addr)
-	isOneHost := isHost(host) && slices.Equal(splitList(host), []string{host})
+	isOneHost := dnsName.MatchString(host) || stdnet.ParseIP(host) != nil
 	switch {
 	case !isOneHost, stdnet.ParseIP(host).IsUnspecified():
 		return fmt.Errorf("%s: %q is not the name or IP address of one machine: write HOST or HOST:PORT", name, host)

@@ -31,6 +31,8 @@ func TestJoin(t *testing.T) {
 		"--join mq1 --peers mq1,mq2,mq3":    "has no default id",
 		"--join mq1 --peers mq1,mq4,mq3":    "node_id\t2\thostname",
 		"--join tcp://mq1":                  "error: join:",
+		"--join mq1;mq2":                    "not the name or IP address of one machine",
+		"--join ｍｑ1":                        "not the name or IP address of one machine",
 		"--join [1]":                        "must be a list of addresses",
 		"--join a,b,c,d,e,f,g,h,i":          "at most 8 nodes",
 		"--peers mq4":                       "node_id\t1\thostname",

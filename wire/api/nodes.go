@@ -2,6 +2,7 @@ package api
 
 // Nodes is the body of /v1/nodes: the membership of a cluster.
 type Nodes struct {
+	_ struct{}
 	// NodeID is the node that has answered, and LeaderID is 0 if it knows no
 	// leader. Only a leader knows the lag of other nodes.
 	NodeID   uint16 `json:"node_id"`
@@ -14,6 +15,7 @@ type Nodes struct {
 
 // Node is one node of a membership. A lag that is not known is null.
 type Node struct {
+	_      struct{}
 	NodeID uint16 `json:"node_id"`
 	// Role is voter, standby, or invited for a node that has not joined yet.
 	Role string `json:"role"`

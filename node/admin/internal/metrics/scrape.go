@@ -203,8 +203,8 @@ func memberMetrics(e emitter, b *inspect.BrokerInfo) {
 		if m.Role != membership.Standby || !isWatched {
 			continue
 		}
-		// Without a series, no alert would fire for a standby that has heard no
-		// leader since its start.
+		// Without a series, no alert would fire for a standby that has been
+		// silent since the leader's election.
 		lag := math.Inf(1)
 		if m.HasLag {
 			lag = seconds(m.Lag)
