@@ -90,7 +90,7 @@ func (s *Source) offer(attempt uint64, from *store.Store) {
 		return
 	}
 	s.attempt, s.done, s.movedAt = attempt, false, s.Host.Now()
-	s.store, s.room = from, from.Room()
+	s.store, s.room = from, from.Headroom()
 	slot := make([]byte, format.SuperblockSlotSize)
 	s.pin.Superblock.Put(slot, 0)
 	s.send(s.to, Message{kind: kindOffer, attempt: attempt, file: file{kind: fileMetadata, first: s.pin.MetadataFirst}, data: slot})
@@ -183,7 +183,7 @@ func (s *Source) Tick(needed, checkpoint op.Number) {
 // HasHalvedRoom reports whether half of this node's room for publishes has gone
 // while the pin kept files that a later checkpoint does not need.
 func (s *Source) HasHalvedRoom() bool {
-	return s.pin != nil && s.pin.Superblock.CheckpointOp < s.store.CheckpointOp() && s.store.Room() < s.room/2
+	return s.pin != nil && s.pin.Superblock.CheckpointOp < s.store.CheckpointOp() && s.store.Headroom() < s.room/2
 }
 
 // Deadline returns when Tick ends a pin, or Never if there is none.

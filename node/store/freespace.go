@@ -195,9 +195,9 @@ func (s *Store) HasRoom(bytes int64) bool {
 	return false
 }
 
-// Room returns a number of bytes that HasRoom would accept: at least half of
-// the largest one.
-func (s *Store) Room() int64 {
+// Headroom returns the free space above the reserve. Unlike Room it does not
+// jump, so two readings can be compared.
+func (s *Store) Headroom() int64 {
 	f := &s.freeSpace
 	switch {
 	case !f.known:
@@ -205,8 +205,14 @@ func (s *Store) Room() int64 {
 	case f.low:
 		return 0
 	}
-	room := max(0, f.left()-f.wanted(0))
-	for room > 0 && f.lacks(room) {
+	return max(0, f.left()-f.wanted(0))
+}
+
+// Room returns a number of bytes that HasRoom would accept: at least half of
+// the largest one.
+func (s *Store) Room() int64 {
+	f, room := &s.freeSpace, s.Headroom()
+	for f.known && room > 0 && f.lacks(room) {
 		room /= 2
 	}
 	return room
