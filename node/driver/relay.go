@@ -24,6 +24,11 @@ func (d *Driver) newRelay(o *Options) func(net.Plane, []byte) tcp.Diversion {
 		ClientsMax: (o.Node.Session.MaxConnections + 1) / 2,
 		Adopt:      func(s tcp.Stream, caller string) { d.net.Adopt(s, caller) },
 	}
+	// The first entry with an id counts, and Peers may lack this node.
+	if own := o.Node.Advertise; own.Addr != "" {
+		own.ID = options.Self
+		options.Peers = append(options.Peers, relay.Peer(own))
+	}
 	for _, p := range o.Node.Peers {
 		options.Peers = append(options.Peers, relay.Peer(p))
 	}
