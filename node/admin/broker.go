@@ -41,7 +41,7 @@ func brokerBody(b *inspect.BrokerInfo) Broker {
 	case len(b.Peers) > 0 && b.Quorum == inspect.QuorumReadOnly:
 		body.Level, body.Reason = "read_only", b.Degraded
 	case b.Role == inspect.RoleLearner:
-		body.Level, body.Reason = "learner", b.Degraded
+		body.Level, body.Reason = "learner", cmp.Or(b.Degraded, "this node has no complete copy yet")
 	case b.CatchingUp:
 		body.Level, body.Reason = "catching_up", cmp.Or(b.Degraded, "this node has not reached the leader's log since its start")
 	case len(b.Damaged) > 0:
