@@ -40,10 +40,11 @@ type edit struct {
 }
 
 // The broker's checks of itself and its marks are not mutated, because they are
-// part of the test.
+// part of the test. A check that takes a slice validates input, so it is
+// mutated.
 var (
 	checkingCall = regexp.MustCompile(`(^|\.)(assert|panic|Reach)$`)
-	checkingFunc = regexp.MustCompile(`^[cC]heck([A-Z]\w*)? func\([^\[]*\) (error|string)$|^assert |invariant\.Report`)
+	checkingFunc = regexp.MustCompile(`^[cC]heck([A-Z]\w*)? func\(([^\[]|map\[)*\) (error|string)$|^assert |invariant\.Report`)
 )
 
 // comparisons has the switch for each operator, and the operator it becomes.

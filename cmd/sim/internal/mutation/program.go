@@ -32,7 +32,7 @@ var (
 	switchesSource string
 
 	packageClause = regexp.MustCompile(`(?m)^package \w+`)
-	failureLine   = regexp.MustCompile(`(?m)^(  \w+ at |hang:|panic:|fatal error:).{0,100}`)
+	failureLine   = regexp.MustCompile(`(?m)^(  \S+ at |hang:|panic:|fatal error:).{0,100}`)
 )
 
 // Program is a build with mutants. Its environment variable MUTANTS has the IDs
