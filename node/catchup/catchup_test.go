@@ -57,8 +57,8 @@ func FuzzDecode(f *testing.F) {
 func TestSourceBoundsReads(t *testing.T) {
 	s := (&Env{Host: &host{}}).NewSource(0)
 	s.pin, s.attempt = &store.Pin{}, aRead.attempt
-	for i := range window + 2 { // the first one is under way
-		if err := s.Receive(&aRead, nil); (err != nil) != (i == window+1) {
+	for i := range windowMax + 2 { // the first one is under way
+		if err := s.Receive(&aRead, nil); (err != nil) != (i == windowMax+1) {
 			t.Fatal(i, err)
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/common/expfmt"
 
+	"github.com/mortarmq/mortarmq/internal/membership"
 	"github.com/mortarmq/mortarmq/internal/relay"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/internal/activity"
@@ -35,7 +36,10 @@ func TestMetricsDocs(t *testing.T) {
 			{Name: "s", Shared: true, ByKey: true, HasOldestReady: true, Held: inspect.HoldPaused, Priorities: inspect.Priorities{{Waiting: 1, HasOldest: true}}},
 		},
 		Rejected: []inspect.CodeCount{{}}, LatencyCount: 1, Journal: inspect.JournalStats{CheckpointOp: 1},
-		Broker: inspect.BrokerInfo{Limits: []limits.Use{{}}, Reports: []inspect.CodeCount{{}}, Peers: []inspect.PeerInfo{{Met: true, HasProgress: true}}},
+		Broker: inspect.BrokerInfo{
+			Limits: []limits.Use{{}}, Reports: []inspect.CodeCount{{}}, Peers: []inspect.PeerInfo{{Met: true, HasProgress: true}},
+			Members: []membership.Status{{Node: membership.Node{Role: membership.Standby}}},
+		},
 	}, Relay: relay.New(relay.Options{}), Expiries: map[string]time.Time{"tls_cert_file": {}}, ReloadFailures: map[string]bool{"users": true}})
 	families, err := one.Gather()
 	if err != nil {
