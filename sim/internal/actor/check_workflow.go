@@ -23,6 +23,8 @@ type workflowWatch struct {
 	lost   waiver.Reason // why it no longer follows the log
 	now    op.LogMillis  // with all downtime
 	limits workflowLimits
+	// wasAtLimit says that a request was refused for one of the limits.
+	wasAtLimit bool
 
 	jobs      map[op.Origin]*workflowJob      // by their first and their current job
 	open      []*workflowJob                  // living, or dead with a dead letter; oldest first

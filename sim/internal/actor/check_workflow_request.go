@@ -125,6 +125,7 @@ func (m *workflowWatch) checkRefusal(v machine.View, j *workflowJob, c *op.Workf
 	isWrong := false
 	switch s := j.step(c.Name); {
 	case res.Workflow.Refusal == machine.WorkflowAtLimit:
+		m.wasAtLimit = true
 		m.checkLimits(v, j, c, res)
 	case c.Action == op.WorkflowSignal:
 		isWrong = res.Code != wire.CodeQuotaExceeded && j.canGoOn() && (c.Job == j.first || c.Job == j.at)

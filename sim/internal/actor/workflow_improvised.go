@@ -27,8 +27,15 @@ type improvisedRun struct {
 // improvisedSets has the number of children by the name of a set.
 var improvisedSets = map[string]int{"a": 1, "b": 1, "ab": 3, "A": 0}
 
+// improvisedJobsMax is the number of jobs in all beyond which a run spawns no
+// more. The hooks of children improvise too, so depth alone is no bound.
+const improvisedJobsMax = 300
+
 // improvise begins a run that knows some earlier steps.
 func (k *workflowWorker) improvise(receipt wire.Receipt, depth int, saved []api.Step) {
+	if len(k.w.workflows.jobs) > improvisedJobsMax {
+		depth = 0
+	}
 	x := &improvisedRun{workflowWorker: k, receipt: receipt, depth: depth}
 	for _, s := range saved {
 		x.noteStep([]byte(s.Name), s.Kind == api.StepSet, s.State)

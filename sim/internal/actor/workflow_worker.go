@@ -226,6 +226,10 @@ func (k *workflowWorker) run(receipt wire.Receipt, rest []wire.WorkflowRequest) 
 		switch {
 		case a == nil && k.rand.Bool(600):
 			k.within(300*clock.Millisecond, func() { k.run(receipt, rest) })
+		case a == nil && k.w.Quiesced && k.w.workflows.wasAtLimit:
+			// The handler catches the refusal. A worker that went on failing
+			// would wait 5 minutes for each last attempt, by the rule of probation.
+			k.settle(receipt, core.SettleAck)
 		case a == nil:
 			k.settle(receipt, core.SettleRetry)
 		case a.Suspended:
