@@ -154,7 +154,7 @@ func (r *retentionWatch) markers(l *copiedLog, seqs []op.Sequence) (markers [][]
 		n := 0
 		for _, other := range r.logs { // order-free: a sum
 			for i := range other.records {
-				if bytes.HasSuffix(other.records[i].Value, marker) {
+				if bytes.Contains(other.records[i].Value, marker) {
 					n++
 				}
 			}
