@@ -228,7 +228,7 @@ func (k *workflowWorker) run(receipt wire.Receipt, rest []wire.WorkflowRequest) 
 			k.within(300*clock.Millisecond, func() { k.run(receipt, rest) })
 		case a == nil && k.w.Quiesced && k.w.workflows.wasAtLimit:
 			// The handler catches the refusal. A worker that went on failing
-			// would wait 5 minutes for each last attempt, by the rule of probation.
+			// would wait probation_wait_ms for each last attempt.
 			k.settle(receipt, core.SettleAck)
 		case a == nil:
 			k.settle(receipt, core.SettleRetry)
