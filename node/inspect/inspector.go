@@ -72,12 +72,12 @@ type sharedSessions interface {
 
 // Inspector answers the queries to one node.
 type Inspector struct {
-	blanksAccess
-	view     machine.View
-	sessions Sessions
-	source   Source
-	shared   sharedSessions // nil if sessions knows no shared groups
-	ages     ages
+	blanksAccess //lint:ignore U1000 the simulator reads it through package unexported
+	view         machine.View
+	sessions     Sessions
+	source       Source
+	shared       sharedSessions // nil if sessions knows no shared groups
+	ages         ages
 }
 
 // blanks has the zero value of each request whose type is internal to the node.
