@@ -74,6 +74,7 @@ const (
 	CheckedReplay uint8 = 8 // a workflow's place, its patches, and the order and duration of its steps
 	HeldJobs      uint8 = 8 // a workflow that has diverged is held, and an operator can wake a job
 	HistorySteps  uint8 = 8 // a history can keep the steps of finished workflows
+	ClosedEras    uint8 = 8 // a restore keeps the ids of children whose queue was reset or deleted
 	HookStamps    uint8 = 8 // a stored hook leaves a stamp, as a step does
 	Membership    uint8 = 8 // the log records the nodes of the cluster, and nodes can join
 )

@@ -7,6 +7,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/internal/jobid"
 	"github.com/mortarmq/mortarmq/node/internal/table"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -31,13 +32,26 @@ func (t *tables) setStamp(c *op.WorkflowChange) {
 	if old, ok := t.stamps.Get(keyValue{}); ok && old.cluster != c.Cluster {
 		t.work.Visit(t.lanes.Len() / entriesPerVisit)
 		for key, l := range t.lanes.From(keyValue{}) {
-			last := jobRef{laneID(key.Key), t.host.LastSeq(l.topic, l.partition)}
-			if !l.closed && nextJob(&t.eras, last) == 0 {
-				t.eras.Set(last.key(), era{old.cluster})
-			}
+			t.endEra(laneID(key.Key), l, old.cluster)
 		}
 	}
 	t.stamps.Set(keyValue{}, stamp{c.Cluster, c.Timestamp, t.host.Now()})
+}
+
+// endEra notes that a lane's jobs since its last era are those of a cluster.
+func (t *tables) endEra(id laneID, l lane, cluster uint64) {
+	last := jobRef{id, t.host.LastSeq(l.topic, l.partition)}
+	if l.closed {
+		if t.host.Version() < feature.ClosedEras {
+			return
+		}
+		// Parents still need the ids of its children. Its topic may be gone,
+		// but it gets no more jobs, so the era can cover all sequences.
+		last.seq = sequenceMask
+	}
+	if nextJob(&t.eras, last) == 0 {
+		t.eras.Set(last.key(), era{cluster})
+	}
 }
 
 // Stamp returns the cluster in which the newest step was stored. wall

@@ -256,6 +256,8 @@ func (m *workflowWatch) follow(v machine.View, o *op.Op, c *op.WorkflowChange, r
 		if j := m.jobs[jobNamedBy(o)]; j != nil {
 			m.followReturn(v, j, o, res)
 		}
+	case c.Action == op.WorkflowRestore && v.Settings().Version < feature.ClosedEras:
+		m.forgetIDsInClosedLanes(v)
 	case c.Action == op.WorkflowSweep && c.Flags&op.WorkflowEarly != 0:
 		m.ended = nil
 		for _, j := range m.jobs { // order-free: each on its own

@@ -84,3 +84,17 @@ func (m *workflowWatch) checkOutcomes(v machine.View, parent op.Origin, s *workf
 		s.toldIDs[got.Index] = got.ToldID
 	}
 }
+
+// forgetIDsInClosedLanes follows a restore under version 7, which may change
+// the id of a child whose queue was reset or deleted.
+func (m *workflowWatch) forgetIDsInClosedLanes(v machine.View) {
+	for _, j := range m.open {
+		for _, s := range j.steps {
+			for child := range v.Children(j.at, s.index, 0) {
+				if child.Job == (op.Origin{}) {
+					delete(s.toldIDs, child.Index)
+				}
+			}
+		}
+	}
+}
