@@ -117,6 +117,9 @@ func (n *Node) applyOps() bool {
 				n.config.Coverage.Reach("checkpoint." + n.op.Kind.String())
 			}
 		}
+		if n.op.Kind == op.KindMembership {
+			n.sessions.SetOnlyVoter(n.cluster.IsOnlyVoter())
+		}
 		if a.own {
 			n.reportResult(h)
 		} else if n.op.Kind == op.KindEpochStart {

@@ -40,7 +40,7 @@ func (n *Node) exitDamaged(ev *store.Event) {
 	case !quarantined && len(n.config.Peers) > 1 && n.config.Store.Membership != store.MembershipGrow:
 		// Other damage is replaced from a peer (package repair).
 		n.exit(true, "damage in "+where+what+"; nothing was changed; in a cluster restore no backup: "+
-			"while the other two nodes take publishes, move this directory away and start with an empty directory (runbook RB-1)")
+			"while the other nodes take publishes, move this directory away and start with an empty directory (runbook RB-1)")
 	case !quarantined:
 		n.exit(true, "damage in "+where+what+"; nothing was changed; restore it from a backup (mortarmq verify lists all damage)")
 	case strings.Contains(what, format.QuarantineDir):

@@ -185,6 +185,7 @@ func (n *Node) onInput(in *Input) {
 		n.work.Step(work.Inputs, stepStop)
 		n.drain.begin(n)
 	case InputUsers:
+		n.config.Session.Users = in.Users
 		n.sessions.OnUsers(n.now, in.Users)
 	case InputCallResult:
 		n.sessions.OnCallResult(n.now, in.Result)

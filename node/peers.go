@@ -7,6 +7,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/node/internal/cluster"
 	"github.com/mortarmq/mortarmq/node/internal/repair"
+	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/replica"
 )
 
@@ -95,6 +96,43 @@ func (c *Config) cluster() cluster.Config {
 		config.Peers = append(config.Peers, cluster.Peer(p))
 	}
 	return config
+}
+
+// leaderKeys returns the keys that apply to the whole cluster while this node
+// leads. Those that fit a node to its machine are not among them.
+func (c *Config) leaderKeys() []cluster.LeaderKey {
+	s := &c.Session
+	tokens := uint64(0)
+	for _, digest := range s.TokenDigests {
+		tokens += binary.BigEndian.Uint64(digest[:]) // in any order
+	}
+	keys := []cluster.LeaderKey{
+		{Name: "users_file", Value: s.Users.Fingerprint()},
+		{Name: "token_digest_file", Value: tokens},
+		{Name: op.SettingAttempts.String(), Value: uint64(c.Settings.DeliveryMaxAttempts)},
+		{Name: op.SettingLease.String(), Value: uint64(s.DeliveryLease.Millis())},
+		{Name: op.SettingBackoffBase.String(), Value: uint64(c.Settings.RetryBackoffBaseMs)},
+		{Name: op.SettingBackoffMax.String(), Value: uint64(c.Settings.RetryBackoffMaxMs)},
+		{Name: "partition_default_count", Value: uint64(c.Settings.PartitionDefaultCount)},
+		{Name: "max_topics", Value: uint64(c.Settings.MaxTopics)},
+		{Name: "max_partitions", Value: uint64(s.MaxPartitions)},
+		{Name: "max_delayed", Value: uint64(s.MaxDelayed)},
+		{Name: "max_message_ids", Value: uint64(s.MaxMessageIDs)},
+		{Name: "groups_max_bytes", Value: s.GroupsMaxBytes},
+		{Name: "workflows_max_bytes", Value: s.WorkflowsMaxBytes},
+		{Name: "history_max_bytes", Value: uint64(c.HistoryMaxBytes)},
+		{Name: "erase_within_ms", Value: uint64(c.Store.EraseWithin.Millis())},
+		{Name: "publish_rate_limit", Value: uint64(s.PublishRateLimit)},
+		{Name: "poll_max_wait_ms", Value: uint64(max(0, s.PollMaxWait).Millis())},
+		{Name: "credit_initial_count", Value: uint64(s.CreditCount)},
+		{Name: "credit_initial_bytes", Value: uint64(s.CreditBytes)},
+	}
+	for setting := op.SettingBackoffMax + 1; setting < op.SettingEnd; setting++ {
+		if setting.Info().HasKey {
+			keys = append(keys, cluster.LeaderKey{Name: setting.String(), Value: c.Retention.Value(setting)})
+		}
+	}
+	return keys
 }
 
 // repair returns what package repair needs of c.

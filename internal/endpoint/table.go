@@ -49,6 +49,9 @@ var (
 	RemoveNode = row[api.Nodes]("DELETE /v1/nodes/{id}", forAdministrators, "revision",
 		"?revision=N: remove a standby, or withdraw that permission",
 		repeatable)
+	SetVoters = row[api.Nodes]("PUT /v1/voters", forAdministrators, "ids from force",
+		"?ids=1,2,4&from=1,2,3&force=true: take one step towards these voters",
+		repeatable)
 )
 
 // Topics.

@@ -118,6 +118,54 @@ func (m *Membership) Count(role Role) (count int) {
 	return count
 }
 
+// IDs returns the nodes that have a role, or a higher one.
+func (m *Membership) IDs(atLeast Role) (ids IDs) {
+	for _, n := range m.Nodes {
+		if n.Role >= atLeast {
+			ids = append(ids, n.ID)
+		}
+	}
+	return ids
+}
+
+// NextStep returns the node that changes next on the way to other voters, with
+// its new role. All new voters must be among the working nodes.
+//
+// Departing voters that do not work go first, because they only enlarge the
+// majority. Then promotions and demotions take turns. The leader goes last, so
+// the lead moves only once.
+func (m *Membership) NextStep(target, working IDs, leader uint16) Node {
+	voters := m.IDs(Voter)
+	newcomers, departing := target.Without(voters), voters.Without(target)
+	down, followers := departing.Without(working), departing.Without(IDs{leader})
+	hasSurplus := len(voters) > len(target) && len(voters)%2 == 0
+	switch {
+	case len(down) > 0:
+		return m.demoted(down[0])
+	case len(newcomers) > 0 && !hasSurplus:
+		return m.promoted(newcomers[0])
+	case len(followers) > 0:
+		return m.demoted(followers[0])
+	}
+	return m.demoted(leader)
+}
+
+// promoted returns a node as a voter, with the lowest free offset.
+func (m *Membership) promoted(id uint16) Node {
+	n := m.Node(id)
+	n.Role = Voter
+	for slices.ContainsFunc(m.Nodes, func(other Node) bool { return other.Role == Voter && other.Offset == n.Offset }) {
+		n.Offset++
+	}
+	return n
+}
+
+func (m *Membership) demoted(id uint16) Node {
+	n := m.Node(id)
+	n.Role, n.Offset = Standby, 0
+	return n
+}
+
 // With returns the next revision, in which n replaces the node with its id.
 // The role None removes that node.
 func (m *Membership) With(n Node, epoch uint32) *Membership {

@@ -7,7 +7,11 @@ type Change struct {
 	// Node is invited, or with Remove taken out of the membership.
 	Node   uint16
 	Remove bool
-	// Force invites a node although restart_wait_ms is never.
+	// Voters, unless it is nil, asks for one step towards these voters instead.
+	// From, unless it is nil, has the voters that the operator saw last.
+	Voters, From IDs
+	// Force invites a node although restart_wait_ms is never, and promotes one
+	// whose configuration differs from the leader's.
 	Force bool
 	// Revision, unless it is 0, is the membership that the operator has seen.
 	// The change is refused if there has been another one since.

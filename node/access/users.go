@@ -2,8 +2,10 @@ package access
 
 import (
 	"crypto/sha256"
+	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"unicode"
 )
@@ -55,6 +57,8 @@ type Users struct {
 	byDigest map[Digest]*Login
 	byName   map[string]*User
 	byKeyID  map[string]Key
+
+	fingerprint uint64
 }
 
 // New checks the users and takes ownership of them. Without any, nobody is let
@@ -73,8 +77,34 @@ func New(list []User) (*Users, error) {
 		if err := us.addKeys(&list[i]); err != nil {
 			return nil, fmt.Errorf("user %q: %w", list[i].Name, err)
 		}
+		us.fingerprint += list[i].fingerprint()
 	}
 	return us, nil
+}
+
+// Fingerprint returns a hash with which two nodes can compare their users. The
+// order of users, tokens and rules does not matter. It is 0 for nil.
+func (us *Users) Fingerprint() uint64 {
+	if us == nil {
+		return 0
+	}
+	return us.fingerprint + 1 // an empty list lets nobody in, and nil everybody
+}
+
+func (u *User) fingerprint() uint64 {
+	facts := []string{fmt.Sprintf("%q %t %d", u.Name, u.Monitor, u.Quota)}
+	for _, d := range u.Digests {
+		facts = append(facts, fmt.Sprintf("token %x", d))
+	}
+	for _, r := range u.Rules {
+		facts = append(facts, fmt.Sprintf("rule %d %q", r.Rights, r.Pattern))
+	}
+	for _, k := range u.Keys {
+		facts = append(facts, "key "+k.Token())
+	}
+	slices.Sort(facts)
+	sum := sha256.Sum256([]byte(strings.Join(slices.Compact(facts), "\n")))
+	return binary.BigEndian.Uint64(sum[:])
 }
 
 func (us *Users) add(u *User) error {

@@ -108,7 +108,7 @@ var rightsCases = []struct{ request, who string }{
 	{"POST /v1/queues/a.b/jobs/proceed?state=held", "operate mover"}, {"POST /v1/queues/a/jobs/proceed?state=held", ""},
 	{"POST /v1/queues/a.b/jobs/wake?task=t", "operate mover"}, {"POST /v1/queues/a/jobs/wake?task=t", ""},
 	{"GET /v1/backups/1", ""}, {"DELETE /v1/backups/1", ""}, {"POST /v1/backups/completed", ""},
-	{"GET /v1/nodes", "monitor"}, {"PUT /v1/nodes/4", ""}, {"DELETE /v1/nodes/4", ""},
+	{"GET /v1/nodes", "monitor"}, {"PUT /v1/nodes/4", ""}, {"DELETE /v1/nodes/4", ""}, {"PUT /v1/voters?ids=1", ""},
 	{"POST /v1/leader/transfer", ""}, {"DELETE /v1/groups/theirs", ""},
 	{"DELETE /v1/groups/ours", "operate"}, // then it is gone
 }

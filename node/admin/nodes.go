@@ -22,9 +22,46 @@ func (h *handler) nodes(w http.ResponseWriter, r *http.Request) {
 
 // nodeChange invites a node, or for DELETE removes it.
 func (h *handler) nodeChange(w http.ResponseWriter, r *http.Request) {
-	change, f := h.readNodeChange(r)
-	if f != nil {
-		f.reply(w)
+	p := readParams(r)
+	id, err := strconv.ParseUint(r.PathValue("id"), 10, 16)
+	if err != nil || id == 0 || id == math.MaxUint16 {
+		p.fail("the id of a node is a number from 1 to 65534, not %q", r.PathValue("id"))
+	}
+	revision := p.number("revision", 0, 1, math.MaxUint64)
+	h.changeMembership(w, r, p, membership.Change{Node: uint16(id), Remove: r.Method == http.MethodDelete, Revision: revision})
+}
+
+// votersChange takes one step towards other voters.
+func (h *handler) votersChange(w http.ResponseWriter, r *http.Request) {
+	p := readParams(r)
+	ids := func(name string) membership.IDs {
+		list, err := membership.ParseIDs(p.Get(name))
+		if err != nil {
+			p.fail("%s: %v", name, err)
+		}
+		return list
+	}
+	change := membership.Change{Voters: ids("ids")}
+	if p.Has("from") {
+		change.From = ids("from")
+	}
+	h.changeMembership(w, r, p, change)
+}
+
+// changeMembership completes a change, and replies with the new membership.
+func (h *handler) changeMembership(w http.ResponseWriter, r *http.Request, p *params, change membership.Change) {
+	change.Force = p.Get("force") == "true"
+	if p.Has("force") && !change.Force && p.Get("force") != "false" {
+		p.fail("force must be true or false")
+	}
+	if h.options.ReadJoin != nil && !change.Remove {
+		var err error
+		if change.Join, err = h.options.ReadJoin(); err != nil {
+			p.fail("correct the leader's configuration first: %v", err)
+		}
+	}
+	if p.failure != nil {
+		p.failure.reply(w)
 		return
 	}
 	a, f := h.query(r.Context(), inspect.Query{Kind: inspect.QueryMembership, Membership: change}, changeTimeout)
@@ -36,28 +73,6 @@ func (h *handler) nodeChange(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	reply(w, http.StatusOK, nodesBody(&a.Broker))
-}
-
-func (h *handler) readNodeChange(r *http.Request) (membership.Change, *failure) {
-	p := readParams(r)
-	id, err := strconv.ParseUint(r.PathValue("id"), 10, 16)
-	if err != nil || id == 0 || id == math.MaxUint16 {
-		p.fail("the id of a node is a number from 1 to 65534, not %q", r.PathValue("id"))
-	}
-	change := membership.Change{
-		Node: uint16(id), Remove: r.Method == http.MethodDelete,
-		Force: p.Get("force") == "true", Revision: p.number("revision", 0, 1, math.MaxUint64),
-	}
-	if p.Has("force") && !change.Force && p.Get("force") != "false" {
-		p.fail("force must be true or false")
-	}
-	if h.options.ReadJoin != nil && !change.Remove {
-		change.Join, err = h.options.ReadJoin()
-		if err != nil {
-			p.fail("correct the leader's configuration first: %v", err)
-		}
-	}
-	return change, p.failure
 }
 
 func nodesBody(b *inspect.BrokerInfo) api.Nodes {

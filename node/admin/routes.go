@@ -53,6 +53,7 @@ func (h *handler) handlers() map[*endpoint.Endpoint]http.HandlerFunc {
 		endpoint.Nodes:      h.nodes,
 		endpoint.AddNode:    h.nodeChange,
 		endpoint.RemoveNode: h.nodeChange,
+		endpoint.SetVoters:  h.votersChange,
 
 		endpoint.Topics:            h.topics,
 		endpoint.Topic:             h.topic,

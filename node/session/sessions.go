@@ -119,8 +119,8 @@ func (s *Sessions) OnEvent(now clock.Reading, ev *net.Event) {
 // another number, and a receipt of one settles no job of the other.
 func (s *Sessions) SetLineage(draw uint64) { s.firstDelivery = draw % (idsMax / 2) }
 
-// SetOnlyVoter says, before OnEpoch, whether this node commits alone in spite
-// of Config.Quorum. Its answers then do not claim a quorum.
+// SetOnlyVoter says whether this node commits alone in spite of Config.Quorum.
+// Its answers then do not claim a quorum.
 func (s *Sessions) SetOnlyVoter(only bool) { s.onlyVoter = only }
 
 // OnEpoch is called when this node begins to lead an epoch, after its

@@ -170,7 +170,7 @@ func (b *bootstrap) follow(c *replicated, id store.Identity, m *membership.Membe
 	}
 	if n := m.Node(c.config.Self); !c.founders.Has(c.self) && n.Addr != "" && n.Addr != c.config.Advertise.Addr {
 		c.node.Fail(fmt.Sprintf("node_id %d belongs to the member at %s, and this node advertises %s: choose another id; "+
-			"to replace a standby, remove it and add it again; to replace a voter, list this node in peers", n.ID, n.Addr, c.config.Advertise.Addr))
+			"to replace a standby, remove it and add it again; to replace a voter, use a new id and mortarmq voters set, or list this node in peers", n.ID, n.Addr, c.config.Advertise.Addr))
 		return
 	}
 	b.finish(c, id, true)
@@ -194,7 +194,7 @@ func (b *bootstrap) deadline() clock.Instant {
 	return b.askAt
 }
 
-const textTwoHistories = "the other two nodes have different histories, and this node joins neither: their logs say what to do"
+const textTwoHistories = "the other nodes have different histories, and this node joins neither: their logs say what to do"
 
 // decide initializes the data directory of one of three founders, once the
 // state of both others is known.

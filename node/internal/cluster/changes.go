@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"fmt"
 
 	"github.com/mortarmq/mortarmq/clock"
@@ -15,14 +16,18 @@ import (
 )
 
 // changes is the leader's part in changing the membership (membership.md,
-// "Changes"). Operators invite and remove nodes. By itself the leader only
-// records the founders, adds an invited node that has come, and follows a
-// member to a new address.
+// "Changes"). Operators invite, promote, demote and remove nodes. By itself the
+// leader only records the founders, adds an invited node that has come, and
+// follows a member to a new address.
 type changes struct {
 	checkAt   clock.Instant
 	probeAt   clock.Instant
 	barrierAt clock.Instant
 	reached   quorum.Set // at their advertised addresses, since their links opened
+
+	// In this epoch a departing leader tries no handover before that time.
+	handoverIn op.Epoch
+	handoverAt clock.Instant
 }
 
 const (
@@ -160,6 +165,11 @@ func (g *changes) obstacle(c *replicated, peerIndex int) string {
 	return ""
 }
 
+// progressOf says what an invited node waits for.
+func (g *changes) progressOf(c *replicated, peerIndex int) string {
+	return cmp.Or(g.obstacle(c, peerIndex), "is being added")
+}
+
 const textFoundsAlone = "the leader would found a second cluster if it lost its directory: " +
 	"first name another node in its key join"
 
@@ -192,6 +202,9 @@ func (g *changes) propose(c *replicated, m *membership.Membership) wire.Code {
 func (g *changes) execute(c *replicated, q *Request, a *inspect.Answer) bool {
 	m, settled := c.node.Replica().Membership()
 	version := c.node.View().Settings().Version
+	if q.Membership.Join != nil {
+		c.config.Join = q.Membership.Join
+	}
 	switch {
 	case q.proposedIn != 0 && (q.proposedIn != c.node.Epoch() || c.majority.refusing != wire.CodeOK):
 		a.Refuse(wire.CodeQuorumLost, "the leader has lost its majority, and the change may or may not take effect: run the command again")
@@ -209,54 +222,63 @@ func (g *changes) execute(c *replicated, q *Request, a *inspect.Answer) bool {
 	case !settled || !m.IsRecorded():
 		q.Wait.Next = c.node.Now().Add(checkEvery)
 		return false
+	case q.Membership.Voters != nil:
+		return q.step.advance(c, m, q, a)
 	default:
-		return g.begin(c, m, q, a)
+		return g.inviteOrRemove(c, m, q.Membership.Node, q, a)
 	}
 	return true
 }
 
-// begin proposes an operator's change. It returns true if the answer is known
-// without that.
-func (g *changes) begin(c *replicated, m *membership.Membership, q *Request, a *inspect.Answer) bool {
+// inviteOrRemove proposes an operator's change of a node. It returns true if
+// the answer is known without that.
+func (g *changes) inviteOrRemove(c *replicated, m *membership.Membership, id uint16, q *Request, a *inspect.Answer) bool {
 	want := &q.Membership
-	if want.Join != nil {
-		c.config.Join = want.Join
-	}
-	n, what := membership.Node{ID: want.Node, Role: membership.Invited}, "may join"
+	n, what := membership.Node{ID: id, Role: membership.Invited}, "may join"
 	if want.Remove {
 		n.Role, what = membership.None, "is removed"
 	}
-	if isAbsent := m.Node(n.ID).Role == membership.None; isAbsent == want.Remove {
+	if isAbsent := m.Node(id).Role == membership.None; isAbsent == want.Remove {
 		return true // an earlier request has done it
 	}
-	code, text := c.refusalOf(want, m)
-	if code == wire.CodeOK {
-		code = g.change(c, m, n, what)
-	}
-	if code != wire.CodeOK {
+	if code, text := c.refusalOf(want, m, id); code != wire.CodeOK {
 		a.Refuse(code, text)
+		return true
+	}
+	return g.changeFor(c, m, n, what, q, a)
+}
+
+// changeFor is change for a request, which then waits for the commit. It
+// returns true if a has a refusal instead.
+func (g *changes) changeFor(c *replicated, m *membership.Membership, n membership.Node, what string, q *Request, a *inspect.Answer) bool {
+	if code := g.change(c, m, n, what); code != wire.CodeOK {
+		a.Refuse(code, "")
 		return true
 	}
 	q.proposedIn, q.revision = c.node.Epoch(), m.Revision+1
 	return false
 }
 
-// refusalOf returns why an operator's change of m is refused, or CodeOK.
-func (c *replicated) refusalOf(want *membership.Change, m *membership.Membership) (wire.Code, string) {
+func textTooManyNodes(nodes int) string {
+	return fmt.Sprintf("a cluster has at most %d nodes, including invited ones, and this would make %d: first remove a standby with mortarmq nodes remove; "+
+		"five voters move to new machines in two rounds, three and then two", membership.NodesMax, nodes)
+}
+
+// refusalOf returns why a node is not invited or removed, or CodeOK.
+func (c *replicated) refusalOf(want *membership.Change, m *membership.Membership, id uint16) (wire.Code, string) {
 	switch {
-	case want.Node == 0:
+	case id == 0:
 		return wire.CodeMalformedPayload, "node ids begin with 1"
 	case want.Revision != 0 && want.Revision != m.Revision:
 		return wire.CodeMutationFenced, fmt.Sprintf("the change is for revision %d of the membership, which now has %d: "+
 			"see mortarmq nodes list, and try again", want.Revision, m.Revision)
-	case m.Node(want.Node).Role == membership.Voter:
+	case m.Node(id).Role == membership.Voter:
 		return wire.CodeMalformedPayload, fmt.Sprintf("node %d is a voter, and only a standby can be removed: "+
-			"to replace its machine, start the new one with its id and an empty directory", want.Node)
+			"first name the other voters in mortarmq voters set", id)
 	case want.Remove:
 		// The other refusals are about a further node.
 	case len(m.Nodes) == membership.NodesMax:
-		return wire.CodeQuotaExceeded, fmt.Sprintf("a cluster has at most %d nodes, including invited ones: "+
-			"first remove one with mortarmq nodes remove", membership.NodesMax)
+		return wire.CodeQuotaExceeded, textTooManyNodes(len(m.Nodes) + 1)
 	case c.config.foundsAlone():
 		return wire.CodeMalformedPayload, textFoundsAlone
 	case c.config.RestartWait >= waitsForEver && !want.Force:

@@ -114,6 +114,8 @@ type Host interface {
 	Pending() int
 	// Applying reports whether an entry is applied in part.
 	Applying() bool
+	// LeaderKeys returns what this node would impose as the leader.
+	LeaderKeys() []LeaderKey
 
 	// Identify calls Cluster.Identify, if the store knows the identity by now.
 	Identify() bool
@@ -158,6 +160,7 @@ type Request struct {
 	// QueryMembership has proposed this revision in this epoch.
 	proposedIn op.Epoch
 	revision   uint64
+	step       voterStep
 }
 
 // IsQuestion reports whether the inspector answers the query.

@@ -56,6 +56,18 @@ func (c *Config) founders() *membership.Membership {
 	return membership.Founders(ids...)
 }
 
+// byPriority returns voters in the order in which they should lead. Those that
+// LeaderPriority leaves out come last: first the founders, in the order of
+// Peers.
+func (c *Config) byPriority(voters membership.IDs) membership.IDs {
+	order := slices.Clone(c.LeaderPriority)
+	for _, p := range c.Peers {
+		order = append(order, p.ID)
+	}
+	order = append(order, voters...)
+	return slices.SortedFunc(slices.Values(voters), func(a, b uint16) int { return slices.Index(order, a) - slices.Index(order, b) })
+}
+
 func (c *Config) hasThreeFounders() bool { return len(c.Peers) == replica.NodesMax }
 
 // foundsAlone reports whether this node creates a cluster of one when its

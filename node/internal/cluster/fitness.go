@@ -51,7 +51,7 @@ func (f *fitness) followerHasRoom(c *replicated, bytes int64) bool {
 			}
 		}
 		c.node.Coverage().Reach("node.followers_full")
-		c.node.Logf(host.Warn, "publishes are refused, because no follower has room for them: free some disk space on node %d", full)
+		c.node.Logf(host.Warn, "publishes are refused, because too few followers have room for them: free some disk space on node %d", full)
 	}
 	return false
 }
@@ -89,7 +89,7 @@ func (f *fitness) unfit(c *replicated) (why, state string) {
 	case c.repairs.HasDamage():
 		return "this node has a damaged partition", "node.damaged_leader_hands_over"
 	case c.node.Replica().Outpaced():
-		return "this node's disk is much slower than those of both followers", "node.slow_leader_hands_over"
+		return "this node's disk is much slower than those of the followers", "node.slow_leader_hands_over"
 	case c.disk.Info(c.node.Now()).State == inspect.DiskHung && c.node.Replica().Followers() >= c.members.voters.Majority():
 		// Checkpoints or reads hang. The replica sees only the journal.
 		return "this node's disk hangs", "node.hung_leader_hands_over"

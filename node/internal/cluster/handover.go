@@ -23,8 +23,8 @@ type handover struct {
 	until  clock.Instant
 }
 
-// handoverAskEvery is the time after which a follower is asked again, or the
-// other one: the first may stand still.
+// handoverAskEvery is the time after which a follower is asked again, or
+// another one: the first may stand still.
 const handoverAskEvery = 600 * clock.Millisecond
 
 // begin begins a handover to a node, or to any for 0. It returns false
@@ -66,8 +66,8 @@ func (h *handover) advance(c *replicated) {
 	}
 }
 
-// successor returns the follower that is to lead. If two have every entry, it
-// is the one that was heard last.
+// successor returns the follower that is to lead. If several have every entry,
+// it is the one that was heard last.
 func (h *handover) successor(c *replicated) (best int, ok bool) {
 	for peerIndex := range c.counting().All() {
 		switch {

@@ -46,7 +46,7 @@ func lagMessage(kind byte, reportedAt clock.Instant, millis uint64) []byte {
 // tick is called in each turn. Heartbeats cause enough of them.
 func (l *lags) tick(c *replicated) {
 	now, r := c.node.Now(), c.node.Replica()
-	standbys := c.members.all &^ c.members.voters
+	standbys := c.members.standbys()
 	switch {
 	case c.node.Phase() == host.Serving:
 		if l.epoch != c.node.Epoch() {
@@ -93,7 +93,7 @@ func (l *lags) forget(peerIndex int) { l.applied[peerIndex], l.wholeAt[peerIndex
 
 // of returns the lag of a standby. Only the leader and that standby know it.
 func (l *lags) of(c *replicated, peerIndex int) (lag clock.Duration, known bool) {
-	switch isStandby := (c.members.all &^ c.members.voters).Has(peerIndex); {
+	switch isStandby := c.members.standbys().Has(peerIndex); {
 	case isStandby && peerIndex == c.self && l.known:
 		return c.node.Now().Sub(l.hasUpTo), true
 	case isStandby && c.node.Phase() == host.Serving && l.epoch == c.node.Epoch():

@@ -104,6 +104,9 @@ func (m *members) adopt(c *replicated) {
 	c.plane.SetMembers(wanted, m.own.IsRecorded())
 }
 
+// standbys returns the members that do not vote.
+func (m *members) standbys() quorum.Set { return m.all &^ m.voters }
+
 // tell sends a peer this log's membership, unless it has it. That must precede
 // any message of the replica: the receiver decides by it whom to wait for.
 func (m *members) tell(c *replicated, peerIndex int) {
@@ -149,25 +152,10 @@ func (m *members) deadline(c *replicated) clock.Instant {
 	return m.probeAt
 }
 
-// leaderRank returns how many voters should lead rather than this node. Those
-// that leader_priority leaves out come last: first the founders, in the order
-// of peers.
+// leaderRank returns how many voters should lead rather than this node.
 func (m *members) leaderRank(config *Config) int {
 	if len(config.LeaderPriority) == 0 {
 		return 0
 	}
-	order := slices.Clone(config.LeaderPriority)
-	for _, p := range config.Peers {
-		order = append(order, p.ID)
-	}
-	for _, n := range m.own.Nodes {
-		order = append(order, n.ID)
-	}
-	rank := 0
-	for _, n := range m.own.Nodes {
-		if n.Role == membership.Voter && slices.Index(order, n.ID) < slices.Index(order, config.Self) {
-			rank++
-		}
-	}
-	return rank
+	return max(0, slices.Index(config.byPriority(m.own.IDs(membership.Voter)), config.Self))
 }

@@ -180,7 +180,7 @@ func (c *replicated) absence(peerIndex int) string {
 	case !self && !c.hears(peerIndex):
 		return "does not answer"
 	case p.Learner || p.Lied:
-		return "is a learner, and does not count until it has a copy and has heard both other nodes"
+		return "is a learner, and does not count until it has a copy and has heard the other nodes"
 	}
 	return ""
 }

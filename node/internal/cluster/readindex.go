@@ -199,5 +199,14 @@ func (x *readIndex) receive(c *replicated, peerIndex int, data []byte) error {
 // confirm notes that a majority has answered a round.
 func (x *readIndex) confirm(round uint64) { x.confirmed = max(x.confirmed, round) }
 
+// confirmIfOnlyVoter ends the rounds that were waited for when the last other
+// voter was demoted. Nobody would answer them.
+func (x *readIndex) confirmIfOnlyVoter(c *replicated) {
+	if c.IsOnlyVoter() && c.node.Phase() == host.Serving {
+		x.asked = max(x.asked, x.needed)
+		x.confirm(x.asked)
+	}
+}
+
 // knowsRounds reports whether all nodes know the messages of a round.
 func knowsRounds(n host.Node) bool { return n.View().Settings().Version >= feature.ReadRounds }

@@ -39,6 +39,7 @@ type replicated struct {
 
 	members   members
 	changes   changes
+	profiles  profiles
 	lags      lags
 	bootstrap bootstrap
 	majority  majority
@@ -259,6 +260,7 @@ func (c *replicated) onLink(peerIndex int, ev *peer.Event) {
 	c.watches[peerIndex].onLink()
 	c.members.onLink(peerIndex)
 	c.changes.onLink(peerIndex)
+	c.profiles.onLink(peerIndex)
 	c.repairs.OnLink(peerIndex, up)
 	if c.bootstrap.active {
 		c.bootstrap.onLink(c, peerIndex, ev)
@@ -278,6 +280,8 @@ func (c *replicated) onMessage(peerIndex int, data []byte) {
 		err = c.repairs.Receive(peerIndex, data)
 	case isRoundMessage(data):
 		err = c.readIndex.receive(c, peerIndex, data)
+	case isProfileMessage(data):
+		err = c.profiles.receive(c, peerIndex, data)
 	case isLagMessage(data):
 		err = c.lags.receive(c, peerIndex, data)
 	case len(data) > 0 && data[0] == kindMembership:
@@ -347,6 +351,7 @@ func (c *replicated) Tick() {
 	c.versions.raise(c)
 	c.handover.advance(c)
 	c.changes.tick(c)
+	c.readIndex.confirmIfOnlyVoter(c)
 
 	c.lags.tick(c)
 	for peerIndex := range c.members.all.All() {

@@ -152,10 +152,11 @@ func (r *reports) whyLeaderless(c *replicated) string {
 	if c.bootstrap.clusterIsNew(c.node.Replica()) {
 		return "no leader is known: the cluster is new, and its first election needs a second node that has made its data directory"
 	}
+	needed := [...]string{"one", "two", "three", "four"}[c.members.voters.Majority()-1]
 	if r.election == wire.CodeUncleanElectionRejected {
-		return "no leader is elected, because fewer than two of the connected nodes have their data: start a node that has, or see runbook RB-1"
+		return "no leader is elected, because fewer than " + needed + " of the connected nodes have their data: start a node that has, or see runbook RB-1"
 	}
-	return "no leader is known: an election needs two nodes that have their data"
+	return "no leader is known: an election needs " + needed + " nodes that have their data"
 }
 
 // leaderlessReason is the reason in the status of a node that knows no leader.

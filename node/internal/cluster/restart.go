@@ -36,11 +36,10 @@ func (r *restart) tick(c *replicated) {
 	}
 	r.pending = false
 	for peerIndex := range c.others().All() {
-		silent := !c.watches[peerIndex].met || r.awaited[peerIndex] && !c.up.Has(peerIndex)
 		if r.awaited[peerIndex] && !c.up.Has(peerIndex) {
 			r.givenUp = r.givenUp.With(peerIndex)
 		}
-		if silent && peerIndex != leader {
+		if silent := !c.watches[peerIndex].met || r.givenUp.Has(peerIndex); silent && peerIndex != leader {
 			c.node.Logf(host.Warn, textWentOn, c.id(peerIndex))
 		}
 	}

@@ -38,7 +38,10 @@ func (s *single) StartReplica(promised op.Epoch, learner bool) {
 	s.node.Replica().Start(s.node.Now(), promised, learner)
 }
 
-func (s *single) ChangeMembership(_ *Request, a *inspect.Answer) bool {
+func (s *single) ChangeMembership(q *Request, a *inspect.Answer) bool {
+	if q.Membership.Voters.Equal(membership.IDs{s.config.Self}) {
+		return true
+	}
 	a.Refuse(wire.CodeMalformedPayload, "this single node has no peer port: "+
 		"set cluster_secret_file, node_id and join, and restart it once with --accept-joins")
 	return true

@@ -59,7 +59,7 @@ func (c *replicated) memberStatus(n membership.Node) membership.Status {
 	s := membership.Status{Node: n, Connected: info.Connected}
 	if n.Role == membership.Invited {
 		if c.node.Phase() == host.Serving {
-			s.Problem = fmt.Sprintf("node %d %s", n.ID, cmp.Or(c.changes.obstacle(c, peerIndex), "is being added"))
+			s.Problem = fmt.Sprintf("node %d %s", n.ID, c.changes.progressOf(c, peerIndex))
 		}
 		return s
 	}
@@ -95,7 +95,7 @@ func (c *replicated) Describe(info *inspect.BrokerInfo) {
 	case c.bootstrap.active:
 		info.Degraded = c.bootstrap.waits + c.refusals()
 	case c.repairs.Rebuilding() != "":
-		info.Degraded = c.repairs.Rebuilding() + ": it takes another node's state as soon as both others run and vote" + c.refusals()
+		info.Degraded = c.repairs.Rebuilding() + ": it takes another node's state as soon as a majority of the voters runs and has its data" + c.refusals()
 	case c.node.Phase() < host.Following:
 	case !known:
 		info.Degraded = c.reports.leaderlessReason(c) + c.awaited() + c.refusals()
@@ -105,6 +105,10 @@ func (c *replicated) Describe(info *inspect.BrokerInfo) {
 		info.Degraded = c.majority.refusing.String() + ": changes are refused until a majority of the nodes answers"
 	default:
 		info.Quorum = inspect.QuorumHealthy
+		if voters := c.members.voters.Len(); voters%2 == 0 {
+			info.Quorum = inspect.QuorumSoft
+			info.Degraded = fmt.Sprintf("a change has left %d voters, which survive no more failures than %d: finish it with mortarmq voters set", voters, voters-1)
+		}
 		for _, m := range info.Members {
 			if m.Role == membership.Voter && m.Problem != "" {
 				info.Quorum = inspect.QuorumSoft

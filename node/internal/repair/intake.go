@@ -109,6 +109,6 @@ func (i *intake) tick(n Host) {
 	case i.closed:
 		n.StallJournal("a damaged partition cannot be repaired: this node takes no entries until it may drop its data and take a copy (runbook RB-1)")
 	case n.Now().Sub(i.throttledAt) >= throttledQuietly:
-		n.StallJournal("the disk is full: this node takes no entries until it has room, and the other two go on (runbook RB-1)")
+		n.StallJournal("the disk is full: this node takes no entries until it has room, and the others go on (runbook RB-1)")
 	}
 }

@@ -194,7 +194,7 @@ func (p *permits) consider(peerIndex int, end op.Number, room uint64) {
 			return
 		}
 		if n.Phase() == host.Serving && n.Replica().Last() > end && p.log.Due(n.Now()) {
-			n.Logf(host.Warn, "the disk of node %d is full, and it keeps its data until both other nodes are whole and ahead of it", id)
+			n.Logf(host.Warn, "the disk of node %d is full, and it keeps its data until all other voters are whole and ahead of it", id)
 		}
 		return
 	}
@@ -233,7 +233,7 @@ func (p *permits) use(leader int, entry op.Number, epoch uint64) {
 		n.Coverage().Reach("repair.dropped_for_holes")
 		why = "a damaged partition cannot be repaired"
 	}
-	n.Logf(host.Warn, "%s, and both other nodes have more than this one: "+
+	n.Logf(host.Warn, "%s, and all other voters have more than this one: "+
 		"with the permission of node %d it drops its data, and takes a copy", why, p.m.peers.ID(leader))
 	m.rebuild.first = leader
 	m.copy.fetcher.Forget()

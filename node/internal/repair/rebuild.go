@@ -42,7 +42,7 @@ func (r *rebuild) begin(m *Manager, ev *store.Event) bool {
 
 	n.Coverage().Reach("repair.rebuild")
 	n.LogDamage("%s offset %d sequence %d: %s; "+
-		"this node takes another node's state as soon as both others run and vote (runbook RB-1)", ev.Path, ev.Offset, ev.Sequence, ev.What)
+		"this node takes another node's state as soon as a majority of the voters runs and has its data (runbook RB-1)", ev.Path, ev.Offset, ev.Sequence, ev.What)
 	// It gives up entries that it has acknowledged, so it must not vote.
 	own.Learner = true
 	*r = rebuild{own: &own, why: "this node is damaged", askAt: n.Now().Add(ProbeEvery)}

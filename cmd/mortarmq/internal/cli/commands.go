@@ -187,6 +187,11 @@ func commands() []command {
 		{name: "nodes remove", args: "NODE", summary: "remove a standby, or withdraw its permission to join", run: withAdmin(nodesRemove), destructive: true,
 			columns: columnList("result"),
 			details: "result is removed or not_found. The node keeps running, and keeps its data."},
+		{name: "voters set", args: "NODES", summary: "grow, shrink or move the cluster: make these nodes the voters", run: withAdmin(votersSet),
+			flags: votersSetFlags, destructive: true, columns: columnList("node_id role"),
+			details: "NODES has one, three or five ids, such as 1,2,4. The other voters become standbys.\n" +
+				"It permits new nodes to join, waits until they have caught up, and changes one node at a time.\n" +
+				"Run it again after an interruption."},
 		{name: "broker status", summary: "show the broker's state", run: withAdmin(brokerStatus), flags: brokerStatusFlags,
 			columns: columnList("node_id uptime_s connections version"),
 			details: "With --peers: " + strings.Join(peerColumns, ", ") + "."},

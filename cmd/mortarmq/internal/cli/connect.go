@@ -70,7 +70,7 @@ func (c *call) reportConnections(ctx context.Context) func(string, error) {
 	}
 }
 
-const hintNoLeader = "an election is under way, or there is no quorum of two nodes"
+const hintNoLeader = "an election is under way, or there is no quorum of the voters"
 
 // knowsNoLeader reports whether a node has answered, and knew no leader.
 func knowsNoLeader(err error) bool { return strings.Contains(err.Error(), "does not know who leads") }

@@ -1,0 +1,124 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/endpoint"
+	"github.com/mortarmq/mortarmq/internal/membership"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+const (
+	// stepPauseMax is the longest pause before a refused step is tried again.
+	stepPauseMax = 2 * time.Second
+	// outageMax is how long SetVoters goes on without a leader that serves.
+	outageMax = time.Minute
+)
+
+// SetVotersOptions are the options of SetVoters. The zero value works.
+type SetVotersOptions struct {
+	_ struct{}
+	// Force promotes a node although its users or its configuration differ from
+	// the leader's, and adds one although restart_wait_ms is never.
+	Force bool
+	// Progress, if set, gets a line for people after each step, and whenever
+	// the change begins to wait for something else.
+	Progress func(text string)
+}
+
+// SetVoters makes one, three or five nodes the voters while the cluster serves,
+// and returns the new membership. The other voters become standbys.
+//
+// It permits unknown nodes to join, and waits until all new voters have caught
+// up, for as long as ctx allows. It then changes one node at a time. After an
+// error some of those steps may be done: call it again to finish the change, or
+// with the former voters to undo it.
+func (c *Client) SetVoters(ctx context.Context, voters []uint16, o SetVotersOptions) (api.Nodes, error) {
+	if err := membership.IDs(voters).CheckAsVoters(); err != nil {
+		return api.Nodes{}, &client.Error{Code: wire.CodeMalformedPayload, Message: err.Error()}
+	}
+	change := voterChange{options: o, servedAt: time.Now()}
+	for {
+		args := endpoint.At().With("ids", commaList(voters)).With("from", commaList(change.seen))
+		nodes, err := call(ctx, c, endpoint.SetVoters, args.With("force", endpoint.UnlessZero(o.Force)))
+		if err != nil {
+			if err := change.waitAfter(ctx, err); err != nil {
+				return api.Nodes{}, err
+			}
+			continue
+		}
+		change.onStep(nodes)
+		if change.seen.Equal(voters) {
+			return nodes, nil
+		}
+	}
+}
+
+// voterChange is the state of one call of SetVoters.
+type voterChange struct {
+	options  SetVotersOptions
+	seen     membership.IDs // the voters after the last step
+	servedAt time.Time      // when a serving leader answered last
+	news     string         // the last progress
+	pause    time.Duration
+}
+
+func (v *voterChange) report(news string) {
+	if news == v.news {
+		return
+	}
+	v.news, v.pause = news, retryPause
+	if v.options.Progress != nil {
+		v.options.Progress(news)
+	}
+}
+
+func (v *voterChange) onStep(nodes api.Nodes) {
+	v.seen, v.servedAt = nil, time.Now()
+	for _, n := range nodes.Items {
+		if n.Role == membership.Voter.String() {
+			v.seen = append(v.seen, n.NodeID)
+		}
+	}
+	v.report("voters: " + v.seen.String())
+}
+
+// waitAfter pauses after a step that has failed. It returns an error if the
+// step is not worth another try.
+func (v *voterChange) waitAfter(ctx context.Context, failure error) error {
+	refusal, isRefusal := errors.AsType[*client.Error](failure)
+	switch {
+	case ctx.Err() != nil:
+		return fmt.Errorf("mortarmq: the change of the voters is not finished (%s): %w", cmp.Or(v.news, "no answer yet"), ctx.Err())
+	case isRefusal && refusal.Code == wire.CodeInSyncReplicasNotEnough:
+		v.servedAt = time.Now()
+		v.report("waiting: " + refusal.Message)
+	case v.isOutage(failure) && time.Since(v.servedAt) < outageMax:
+		v.report("waiting for a leader that serves")
+	default:
+		return failure
+	}
+	select {
+	case <-ctx.Done(): // the next request fails at once
+	case <-time.After(v.pause):
+	}
+	v.pause = min(2*v.pause, stepPauseMax)
+	return nil
+}
+
+// isOutage reports whether a failover or a restart can explain a failure.
+func (v *voterChange) isOutage(failure error) bool {
+	switch code, _ := client.CodeOf(failure); code {
+	case wire.CodeStaleLeaderEpoch, wire.CodeMetadataReadOnly, wire.CodeLeaseExpired, wire.CodeReadOnlyDegraded, wire.CodeBackpressure:
+		return true
+	default:
+		// Before any answer, a wrong address is more likely.
+		return errors.Is(failure, client.ErrOutcomeUnknown) || errors.Is(failure, client.ErrNoBroker) && v.news != ""
+	}
+}

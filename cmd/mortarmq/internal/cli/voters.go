@@ -1,0 +1,58 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/mortarmq/mortarmq/client/admin"
+	"github.com/mortarmq/mortarmq/internal/membership"
+	"github.com/mortarmq/mortarmq/internal/units"
+)
+
+type votersSetOptions struct {
+	force   bool
+	timeout time.Duration
+}
+
+func votersSetFlags(f *pflag.FlagSet, c *call) {
+	o := new(votersSetOptions)
+	c.values = o
+	f.BoolVar(&o.force, "force", false, "promote a node whose users or configuration differ from the leader's, and add one although restart_wait_ms is never")
+	f.Var((*units.DurationFlag)(&o.timeout), "timeout", "give up after this long, such as 10m, and keep the steps that are done; 0 means no limit")
+}
+
+func votersSet(ctx context.Context, c *call, a *admin.Client) error {
+	o := c.values.(*votersSetOptions)
+	ids, err := membership.ParseIDs(c.args[0])
+	if err != nil {
+		return usagef("%v", err)
+	}
+	// Somebody who types "voters set 3" may well mean three voters.
+	if len(ids) == 1 {
+		if err := c.confirm(ctx, "Make node %d the only voter of the cluster at %s, so that it survives no failure?", ids[0], c.admin); err != nil {
+			return err
+		}
+	}
+	if o.timeout > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, o.timeout)
+		defer cancel()
+	}
+	nodes, err := a.SetVoters(ctx, ids, admin.SetVotersOptions{Force: o.force, Progress: func(text string) { c.notef("%s", text) }})
+	if err != nil && ctx.Err() != nil {
+		return fmt.Errorf("%w; run the command again to go on", err)
+	}
+	if err != nil {
+		return err
+	}
+
+	t := c.table()
+	for _, n := range nodes.Items {
+		t.row(n.NodeID, n.Role)
+	}
+	c.notef("give your clients the addresses of all voters, which mortarmq nodes list shows")
+	return t.print()
+}

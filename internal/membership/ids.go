@@ -1,0 +1,68 @@
+package membership
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// IDs is a set of node ids.
+type IDs []uint16
+
+// ParseIDs reads ids with commas between them.
+func ParseIDs(text string) (IDs, error) {
+	var ids IDs
+	for item := range strings.SplitSeq(text, ",") {
+		id, err := strconv.ParseUint(strings.TrimSpace(item), 10, 16)
+		if err != nil {
+			return nil, fmt.Errorf("%q is not a list of node ids, such as 1,2,4", text)
+		}
+		ids = append(ids, uint16(id))
+	}
+	return ids, nil
+}
+
+func (ids IDs) String() string {
+	texts := make([]string, len(ids))
+	for i, id := range ids {
+		texts[i] = strconv.Itoa(int(id))
+	}
+	return strings.Join(texts, ",")
+}
+
+// Has reports whether id is in the set.
+func (ids IDs) Has(id uint16) bool { return slices.Contains(ids, id) }
+
+// Without returns the ids that are not in others.
+func (ids IDs) Without(others IDs) IDs { return slices.DeleteFunc(slices.Clone(ids), others.Has) }
+
+// Equal reports whether two sets have the same ids.
+func (ids IDs) Equal(others IDs) bool { return len(ids.Without(others))+len(others.Without(ids)) == 0 }
+
+// HasMajorityIn reports whether more than half of the ids are in others.
+func (ids IDs) HasMajorityIn(others IDs) bool { return 2*len(ids.Without(others)) < len(ids) }
+
+// IsBetween reports whether steps from one set towards another can lead to ids.
+func (ids IDs) IsBetween(from, to IDs) bool {
+	strangers := ids.Without(from).Without(to)
+	return len(strangers) == 0 && !slices.ContainsFunc(from.Without(ids), to.Has)
+}
+
+// CheckAsVoters returns an error if an operator may not ask for these voters.
+func (ids IDs) CheckAsVoters() error {
+	if len(ids)%2 == 0 || len(ids) >= Offsets {
+		return fmt.Errorf("a cluster has one, three or five voters, not %d: name each node that is to vote, such as 1,2,4", len(ids))
+	}
+	for i, id := range ids {
+		if id == 0 || id == math.MaxUint16 {
+			return errors.New("the id of a node is a number from 1 to 65534")
+		}
+		if ids[:i].Has(id) {
+			return fmt.Errorf("node %d is named twice", id)
+		}
+	}
+	return nil
+}
