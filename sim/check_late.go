@@ -440,7 +440,7 @@ type lastDial struct {
 
 // onDial checks the pause before a dial that opens a link.
 func (l *lateWatch) onDial(r *net.Request) {
-	if !slices.ContainsFunc(l.w.founders, func(n *simNode) bool { return n.id > l.node.id && n.peerAddr() == r.Addr }) {
+	if l.w.changesVoters() || !slices.ContainsFunc(l.w.founders, func(n *simNode) bool { return n.id > l.node.id && n.peerAddr() == r.Addr }) {
 		return // this node only announces its address, or the other may be no member
 	}
 	if d := l.dials[r.Addr]; d.closed && l.mono.Sub(max(d.closedAt, l.resumedAt)) > redialMax+lateMax {

@@ -177,8 +177,8 @@ func (h *handoverWatch) answered(n *simNode, a *inspect.Answer) {
 // slowWatch knows how slow the disks and links of a cluster are. A slow node
 // counts as healthy, and only widens the time limits. It checks that
 //
-//   - a leader that is much slower than both followers does not stay, and
-//   - no node campaigns against a leader while all three are healthy.
+//   - a leader that is much slower than its followers does not stay, and
+//   - no node campaigns against a leader while all are healthy.
 type slowWatch struct {
 	w *world
 
@@ -263,13 +263,13 @@ func (s *slowWatch) allWellFor(span clock.Duration) bool {
 // slow disk, beside two followers with fast ones.
 func (s *slowWatch) checkSlowLeader(n *simNode) {
 	w := s.w
-	if n != w.leader || w.hasSoleFounder() {
+	if n != w.leader || len(w.voters) < 3 {
 		return
 	}
 	takes := n.disk.SyncDelay()
 	alone := n.serving() && takes >= slowSync && !w.Waived(PropertySlowLeader, "a slow leader goes",
 		waiver.When(!s.allWellFor(clock.Second), "a node was in trouble"), s.ifLinkLags(n))
-	for _, other := range w.founders {
+	for _, other := range w.voters {
 		alone = alone && (other == n || other.disk.SyncDelay() == 0)
 	}
 	if !alone || s.slowLeader != n {

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/mortarmq/mortarmq/clock"
@@ -10,32 +11,37 @@ import (
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/replica"
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
 )
 
 // memberWatch checks the memberships that nodes write to their journals, and
-// what the machines that join have on their disks:
+// what standbys have on their disks:
 //
 //   - A change is alone in its entry, follows a committed log, and concerns one
 //     node. An operator has asked for it, and is answered after its commit.
 //   - A standby holds only committed entries, and a node outside the membership
 //     gets none. Neither creates a cluster.
 //   - A standby lacks no more than its lag says, and keeps up if all is well.
+//   - The leader promotes only a node that has caught up, and leaves a majority
+//     that it can rely on.
 //
-// The founders are the voters for good. promiseWatch and replicaWatch count
-// only them.
+// promiseWatch and replicaWatch count the voters that it has read.
 type memberWatch struct {
 	blindCheck
-	w        *world
-	inForce  map[op.Hash]*membership.Membership // in the log that ends with an entry; nil before the first one
-	applied  []*membership.Membership           // by revision
-	newest   *membership.Membership             // that was written
-	standbys [twinSlot]watchedStandby
-	askAt    clock.Instant // for the lags, again
-	op       op.Op         // reused
+	w             *world
+	inForce       map[op.Hash]*membership.Membership // in the log that ends with an entry
+	applied       []*membership.Membership           // by revision, beginning with the founders
+	newest        *membership.Membership             // that was written
+	possible      []*membership.Membership           // the last applied one, and later ones that were written
+	sealedAlone   [twinSlot + 1]replica.Position     // the last entry of each node as the only voter
+	lossMetChange bool                               // a membership was written while half of its voters lacked their data
+	standbys      [twinSlot]watchedStandby
+	askAt         clock.Instant // for the lags, again
+	op            op.Op         // reused
 }
 
-// watchedStandby is what was seen of a machine that joins.
+// watchedStandby is what was seen of a machine as a standby.
 type watchedStandby struct {
 	mayHave op.Number     // the last entry that was sealed while the membership named it
 	addedAt clock.Instant // the last time
@@ -50,8 +56,26 @@ const (
 )
 
 func newMemberWatch(w *world) memberWatch {
-	none := new(membership.Membership)
-	return memberWatch{w: w, inForce: map[op.Hash]*membership.Membership{}, applied: []*membership.Membership{none}, newest: none}
+	founders := membership.Founders([]uint16{1, 2, 3}[:w.Plan.Knob("nodes")]...)
+	return memberWatch{w: w, inForce: map[op.Hash]*membership.Membership{}, newest: founders,
+		applied: []*membership.Membership{founders}, possible: []*membership.Membership{founders}}
+}
+
+// at returns the membership of the log that ends with an entry. A majority of
+// its voters commits that entry.
+func (c *memberWatch) at(hash op.Hash) *membership.Membership {
+	return cmp.Or(c.inForce[hash], c.applied[0])
+}
+
+// anySince reports whether holds is true of a membership that may have been in
+// force since a revision was applied. Some nodes had the one before it then.
+func (c *memberWatch) anySince(revision uint64, holds func(*membership.Membership) bool) bool {
+	return slices.ContainsFunc(c.applied[max(revision, 1)-1:], holds) || slices.ContainsFunc(c.possible, holds)
+}
+
+// hasVoted reports whether a node has ever been a voter.
+func (c *memberWatch) hasVoted(n *simNode) bool {
+	return c.anySince(0, func(m *membership.Membership) bool { return m.Node(n.id).Role == membership.Voter })
 }
 
 // current returns the last membership that any node has applied.
@@ -66,7 +90,7 @@ func (c *memberWatch) entryWritten(e *op.Entry, hash op.Hash) {
 	if _, isKnown := c.inForce[hash]; isKnown {
 		return
 	}
-	before := c.inForce[e.Header.PrevHash]
+	before := c.at(e.Header.PrevHash)
 	c.inForce[hash] = before
 	err := e.Each(&c.op, func(int) error {
 		if c.op.Kind != op.KindMembership {
@@ -75,6 +99,7 @@ func (c *memberWatch) entryWritten(e *op.Entry, hash op.Hash) {
 		m, err := membership.Decode(c.op.Name)
 		if err == nil {
 			c.inForce[hash], c.newest = m, m
+			c.possible = append(c.possible, m)
 			c.checkChange(&e.Header, before, m)
 		}
 		return err
@@ -82,18 +107,19 @@ func (c *memberWatch) entryWritten(e *op.Entry, hash op.Hash) {
 	if err != nil {
 		c.w.Fail(PropertyMembership, "entry %d: %v", e.Header.Number, err)
 	}
-	for _, n := range c.w.joiners {
-		if before != nil && before.Node(n.id).Role != membership.None {
-			s := &c.standbys[n.slot]
-			s.mayHave = max(s.mayHave, e.Header.Number)
-		}
+	for _, n := range before.Nodes {
+		s := &c.standbys[n.ID-1]
+		s.mayHave = max(s.mayHave, e.Header.Number)
+	}
+	if m := c.inForce[hash]; m.Count(membership.Voter) == 1 {
+		c.sealedAlone[m.IDs(membership.Voter)[0]-1] = replica.Position{Number: e.Header.Number, Hash: hash}
 	}
 }
 
 // checkChange compares a membership with the one before it in the same log.
 func (c *memberWatch) checkChange(h *op.Header, before, after *membership.Membership) {
 	w := c.w
-	for _, n := range w.founders { // this turn may be the first to see their syncs
+	for _, n := range w.machines { // this turn may be the first to see their syncs
 		w.replicas.collect(n)
 	}
 	if h.Ops != 1 || !w.promises.mayBeCommitted(h.Number-1, h.PrevHash) {
@@ -101,25 +127,52 @@ func (c *memberWatch) checkChange(h *op.Header, before, after *membership.Member
 	}
 	changed := 0
 	for _, n := range w.machines {
-		is := after.Node(n.id)
-		if n.isFounder() != (is.Role == membership.Voter) || n.isFounder() && int(is.Offset) != n.slot {
+		was, is := before.Node(n.id), after.Node(n.id)
+		if was.Role == is.Role && was.Offset != is.Offset || !before.IsRecorded() && was.Role != is.Role {
 			w.Fail(PropertyMembership, "entry %d gives %s the role %v and the offset %d", h.Number, n.net.Name(), is.Role, is.Offset)
 		}
-		if before == nil || before.Node(n.id) == is {
+		if !before.IsRecorded() || was == is {
 			continue
 		}
 		changed++
-		if was := before.Node(n.id).Role; !c.isPermitted(n, was, is, before.Revision) {
+		if !c.isPermitted(n, was.Role, is, before.Revision) {
 			w.Fail(PropertyMembership, "entry %d changes %s from %v to %v at %q, but nobody has asked for that, or reached it there",
-				h.Number, n.net.Name(), was, is.Role, is.Addr)
+				h.Number, n.net.Name(), was.Role, is.Role, is.Addr)
 		}
 	}
 	if changed > 1 {
 		w.Fail(PropertyMembership, "entry %d changes %d nodes", h.Number, changed)
 	}
+	if before.Count(membership.Voter) != after.Count(membership.Voter) {
+		c.checkStep(h, before, after)
+	}
+}
+
+// checkStep checks a promotion or a demotion. The leader must have seen that a
+// majority of the new voters still flushes, and so does a promoted node: since
+// the request they have reported an entry, and not as learners.
+func (c *memberWatch) checkStep(h *op.Header, before, after *membership.Membership) {
+	w, voters := c.w, after.IDs(membership.Voter)
+	c.lossMetChange = c.lossMetChange || !w.survivesLossOf(nil)
+	var working membership.IDs
+	epoch := w.promises.epochs[h.Epoch]
+	for _, id := range voters {
+		if epoch != nil && (int(id)-1 == epoch.leader || epoch.flushed[id-1] > w.standbys.logAtOldestRequest()) {
+			working = append(working, id)
+		}
+	}
+	if !voters.HasMajorityIn(working) || len(voters.Without(before.IDs(membership.Voter)).Without(working)) > 0 {
+		w.Fail(PropertyMembership, "entry %d makes %v the voters, but only %v have flushed an entry since the request", h.Number, voters, working)
+	}
 }
 
 func (c *memberWatch) isPermitted(n *simNode, was membership.Role, is membership.Node, revision uint64) bool {
+	if (was == membership.Voter) != (is.Role == membership.Voter) {
+		wants := func(asked *askedChange) bool {
+			return asked.Voters != nil && asked.Voters.Has(n.id) == (is.Role == membership.Voter)
+		}
+		return min(was, is.Role) == membership.Standby && slices.ContainsFunc(c.w.standbys.changes, wants)
+	}
 	switch is.Role {
 	case was:
 		c.w.Coverage.Reach("sim.member_moved")
@@ -141,7 +194,21 @@ func (c *memberWatch) opApplied(_ *simNode, _ *op.Header, o *op.Op, _ *machine.R
 		return
 	}
 	if m, err := membership.Decode(o.Name); err == nil && m.Revision == uint64(len(c.applied)) {
-		c.applied = append(c.applied, m)
+		c.adopt(m)
+	}
+}
+
+// adopt takes the next membership that is committed.
+func (c *memberWatch) adopt(m *membership.Membership) {
+	w := c.w
+	if m.Count(membership.Voter) != len(w.voters) {
+		w.Coverage.Reach("sim.voters_changed")
+	}
+	c.applied = append(c.applied, m)
+	c.possible = append(slices.DeleteFunc(c.possible, func(p *membership.Membership) bool { return p.Revision <= m.Revision }), m)
+	w.voters = w.votersOf(m)
+	if !w.standbys.hasSettled {
+		w.nodes = slices.DeleteFunc(slices.Clone(w.machines), func(n *simNode) bool { return !m.Node(n.id).Role.IsMember() || !c.hasVoted(n) })
 	}
 }
 
@@ -149,6 +216,9 @@ func (c *memberWatch) opApplied(_ *simNode, _ *op.Header, o *op.Op, _ *machine.R
 // in a committed membership at some instant since the request.
 func (c *memberWatch) checkConfirmed(asked *askedChange) {
 	holds := func(m *membership.Membership) bool {
+		if asked.Voters != nil {
+			return asked.Voters.Equal(m.IDs(membership.Voter))
+		}
 		return (m.Node(asked.Node).Role == membership.None) == asked.Remove
 	}
 	if !slices.ContainsFunc(c.applied[asked.revision:], holds) {
@@ -156,20 +226,21 @@ func (c *memberWatch) checkConfirmed(asked *askedChange) {
 	}
 }
 
-// beforeEffects checks what a machine that joins gives to its disk.
+// beforeEffects checks what a node gives to its disk.
 func (c *memberWatch) beforeEffects(n *simNode, _ []net.Request, reqs []disk.Request) {
-	if n.isFounder() {
+	if n.slot == twinSlot {
 		return
 	}
 	w, s := c.w, &c.standbys[n.slot]
 	for i := range reqs {
-		if sb, ok := writtenSuperblock(&reqs[i]); ok && sb.ClusterID != w.ClusterID {
+		if sb, ok := writtenSuperblock(&reqs[i]); ok && !n.isFounder() && sb.ClusterID != w.ClusterID {
 			w.Fail(PropertySecondBroker, "%s has the key join, and creates a cluster", n.net.Name())
 		}
 	}
 	for _, write := range n.journal.submitted {
 		s.had = max(s.had, write.last)
-		if !w.promises.mayBeCommitted(write.last, write.entries[len(write.entries)-1]) {
+		last := write.entries[len(write.entries)-1]
+		if c.at(last).Node(n.id).Role != membership.Voter && !w.promises.mayBeCommitted(write.last, last) {
 			w.Fail(PropertyStandby, "%s writes entry %d, which is not committed", n.net.Name(), write.last)
 		}
 	}
@@ -187,7 +258,7 @@ func (c *memberWatch) afterTurn(n *simNode) {
 	}
 	c.askAt = w.Now.Add(lagEvery)
 	n.query(inspect.Query{Kind: inspect.QueryBroker})
-	for _, standby := range w.joiners {
+	for _, standby := range w.machines {
 		if standby.process != nil && c.current().Node(standby.id).Role == membership.Standby {
 			standby.query(inspect.Query{Kind: inspect.QueryBroker})
 			c.checkKeepsUp(standby)
@@ -195,7 +266,7 @@ func (c *memberWatch) afterTurn(n *simNode) {
 	}
 }
 
-// checkKeepsUp checks a standby in a healed world, where a founder may be dead.
+// checkKeepsUp checks a standby in a healed world, where a voter may be dead.
 func (c *memberWatch) checkKeepsUp(n *simNode) {
 	w := c.w
 	since := w.Now.Add(-standbyLagMax)

@@ -9,6 +9,7 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/disk"
 	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/internal/membership"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node"
 	"github.com/mortarmq/mortarmq/node/machine"
@@ -59,7 +60,11 @@ func (j *judge) beforeEffects(n *simNode, _ []net.Request, _ []disk.Request) {
 // checkAcknowledged runs when a client learns that its message is safe.
 func (j *judge) checkAcknowledged(m messageKey) {
 	j.checks++
-	if !j.w.onMajority(func(t *journalTracker) bool { return t.isDurable(m) }) {
+	// The answer may be for a repeat, and come long after the commit.
+	isSafeIn := func(voters *membership.Membership) bool {
+		return j.w.onMajority(voters, func(t *journalTracker) bool { return t.isDurable(m) })
+	}
+	if !slices.ContainsFunc(j.w.members.applied, isSafeIn) {
 		j.w.Fail(PropertyDurable,
 			"a client was told that message %x is in topic %d partition %d; durable journal writes do not hold it on a majority of the nodes",
 			m.identity, m.topic, m.partition)

@@ -3,10 +3,10 @@ package sim
 import (
 	"cmp"
 	"encoding/binary"
-	"math/bits"
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/disk"
+	"github.com/mortarmq/mortarmq/internal/membership"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -23,31 +23,42 @@ type promiseWatch struct {
 	w      *world
 	epochs map[op.Epoch]*watchedEpoch
 	nodes  [twinSlot + 1]promiser
-	// committable is the highest entry that a follower has flushed in the
-	// entry's own epoch.
+	// committable is the highest entry that enough followers for a majority
+	// have flushed in the entry's own epoch.
 	committable op.Number
 	won         int             // epochs in which a node has sent as the leader
 	message     replica.Message // reused
 }
 
-// watchedEpoch is the election of one epoch.
+// candidacy is the campaign of one node in one epoch.
+type candidacy struct {
+	members   *membership.Membership // the last in its log, or nil before its first request
+	lastEpoch op.Epoch               // of its log
+	last      op.Number
+	askedAt   [twinSlot]clock.Instant // when it last asked each node for its vote
+	votes     membership.IDs
+}
+
+// watchedEpoch is the election of one epoch, and what its leader was told.
 type watchedEpoch struct {
-	lastEpoch  op.Epoch // of the candidate's log
-	last       op.Number
-	voted, led bool
-	everywhere op.Number // the most that the leader has said both followers have
+	// A removed voter may not know that another one has its epochs now.
+	candidates [twinSlot]candidacy
+	led        bool
+	leader     int                 // its slot
+	flushed    [twinSlot]op.Number // by slot, of the entries of this epoch
+	everywhere op.Number           // the most that the leader has said all followers have
 	// By slot: the node has said that it has fewer entries, or that it
 	// is a learner.
 	lost, learner [twinSlot]bool
-	askedAt       [twinSlot]clock.Instant // when the candidate last asked it for its vote
 }
 
 // epochOffsets is the modulus by which voters divide the epochs.
 const epochOffsets = 6
 
-// ownerOf returns the slot of the only node that may campaign in an epoch.
-// Founders have their offsets in the order of their ids.
-func ownerOf(e op.Epoch) int { return int(e) % epochOffsets }
+// owns reports whether a membership lets a node campaign in an epoch.
+func owns(m *membership.Membership, id uint16, e op.Epoch) bool {
+	return m.Node(id).Role == membership.Voter && op.Epoch(m.Node(id).Offset) == e%epochOffsets
+}
 
 // promiser is what one node has promised.
 type promiser struct {
@@ -57,13 +68,15 @@ type promiser struct {
 	owes    op.Number         // the last entry that it knew to be committed, or that was when its disk was wiped
 
 	// Since its process began:
-	learns  bool // it was a learner after its last turn
-	ready   bool // it has recovered once
-	running bool // it had recovered after its last turn
-	met     uint // bit set of the founders that have sent it a message
+	learns  bool           // it was a learner after its last turn
+	ready   bool           // it has recovered once
+	running bool           // it had recovered after its last turn
+	met     membership.IDs // the nodes that have sent it a message
 	hears   heardLeader
 
-	toJoiner   map[net.ConnID]bool // the connections whose other end is no voter
+	members    *membership.Membership // the last in its log, as far as that is known
+	peerOf     map[net.ConnID]uint16
+	revision   uint64 // of the membership that was applied at its start
 	startedAt  clock.Instant
 	learnsFrom op.Number // the first entry that was not committed when it began to learn
 }
@@ -108,8 +121,8 @@ func (p *promiseWatch) readPackets(n *simNode, conn net.ConnID, b []byte) []byte
 			break
 		}
 		to, payload := binary.BigEndian.Uint16(b[packetReceiverAt:]), b[msgtrans.HeaderBytes+h.ExtBytes:h.PacketBytes()]
-		if int(to) > len(p.w.founders) {
-			p.nodes[n.slot].toJoiner[conn] = true
+		if to != 0 {
+			p.nodes[n.slot].peerOf[conn] = to
 		}
 		if h.Biz == packetMessage && p.message.Decode(payload, int(n.id)-1, int(to)-1) == nil {
 			p.onMessage(n, &p.message)
@@ -125,9 +138,10 @@ func (p *promiseWatch) onMessage(n *simNode, m *replica.Message) {
 		e = new(watchedEpoch)
 		p.epochs[m.Epoch] = e
 	}
-	if n.isFounder() {
-		p.nodes[m.To].met |= 1 << m.From
+	if to := &p.nodes[m.To]; !to.met.Has(n.id) {
+		to.met = append(to.met, n.id)
 	}
+	p.noteLogEnd(n, m.Last.Hash)
 	p.nodes[n.slot].hears.onSent(n, m)
 	p.w.slow.onSent(n, m)
 	if m.Kind == replica.KindAppended {
@@ -137,69 +151,117 @@ func (p *promiseWatch) onMessage(n *simNode, m *replica.Message) {
 	switch {
 	case m.Kind == replica.KindPreVote && !m.Learner && int(m.Last.Number) < len(p.w.replicas.log)-1:
 		p.w.Coverage.Reach("sim.laggard_asks")
-	case (m.Kind == replica.KindVote || m.Kind == replica.KindAppend) && (m.From != ownerOf(m.Epoch) || !n.isFounder()):
-		p.fail(n, m, "that epoch is not its own")
 	case m.Kind == replica.KindVote:
-		e.lastEpoch, e.last = m.LastEpoch, m.Last.Number
-		e.askedAt[m.To] = p.w.Now
-		p.checkSaved(n, m)
+		p.checkRequest(n, m, &e.candidates[m.From])
 	case m.Kind == replica.KindVoted && m.Yes:
 		p.checkVote(n, m, e)
 	case m.Kind == replica.KindAppend:
 		p.checkAppend(n, m, e)
 	case m.Kind != replica.KindAppended || m.Prev.Number == 0:
-	case m.To != ownerOf(m.Epoch):
+	case !e.led || m.To != e.leader:
 		p.fail(n, m, "the node that it follows does not lead that epoch")
 	case m.Learner:
 		p.checkSaved(n, m)
 	default:
-		if n.isFounder() && p.w.replicas.written[m.Prev.Hash].epoch == m.Epoch {
-			p.committable = max(p.committable, m.Prev.Number)
-		}
+		p.noteFlush(m, e)
 		p.checkVoter(n, m)
 	}
+}
+
+// noteLogEnd notes the membership of a node whose log ends with an entry.
+func (p *promiseWatch) noteLogEnd(n *simNode, last op.Hash) {
+	if m, isWritten := p.w.members.inForce[last]; isWritten {
+		p.nodes[n.slot].members = m
+	}
+}
+
+// noteFlush advances committable after a follower's report.
+func (p *promiseWatch) noteFlush(m *replica.Message, e *watchedEpoch) {
+	written := p.w.replicas.written
+	if written[m.Prev.Hash].epoch != m.Epoch {
+		return
+	}
+	e.flushed[m.From] = max(e.flushed[m.From], m.Prev.Number)
+	for at := m.Prev; at.Number > p.committable && written[at.Hash].epoch == m.Epoch; at.Number-- {
+		members, count := p.w.members.at(at.Hash), 0
+		for _, n := range members.Nodes {
+			if slot := int(n.ID) - 1; n.Role == membership.Voter && (slot == e.leader || e.flushed[slot] >= at.Number) {
+				count++
+			}
+		}
+		if count > members.Count(membership.Voter)/2 {
+			p.committable = at.Number
+		}
+		at.Hash = written[at.Hash].before
+	}
+}
+
+// checkRequest checks a request for a vote.
+func (p *promiseWatch) checkRequest(n *simNode, m *replica.Message, c *candidacy) {
+	c.members, c.lastEpoch, c.last = p.nodes[n.slot].members, m.LastEpoch, m.Last.Number
+	c.askedAt[m.To] = p.w.Now
+	if !owns(c.members, n.id, m.Epoch) {
+		p.fail(n, m, "that epoch is not its own")
+	}
+	p.checkSaved(n, m)
+}
+
+// checkElection checks the first Append of an epoch.
+func (p *promiseWatch) checkElection(n *simNode, m *replica.Message, e *watchedEpoch) {
+	c := &e.candidates[m.From]
+	switch members := cmp.Or(c.members, p.nodes[n.slot].members); {
+	case !owns(members, n.id, m.Epoch):
+		p.fail(n, m, "that epoch is not its own")
+	case !members.IDs(membership.Voter).HasMajorityIn(append(c.votes, n.id)):
+		p.fail(n, m, "no majority of its voters has voted for it")
+	}
+	if int(n.process.Applied()) < len(p.w.replicas.log)-1 {
+		p.w.Coverage.Reach("sim.leads_before_replay")
+	}
+	e.led, e.leader = true, m.From
+	p.won++
 }
 
 // checkVote checks a vote that is granted. A promise alone is no vote: a
 // restarted node also promises epochs that it has only heard of.
 func (p *promiseWatch) checkVote(n *simNode, m *replica.Message, e *watchedEpoch) {
+	c := &e.candidates[m.To]
 	switch {
-	case m.To != ownerOf(m.Epoch) || e.askedAt[m.From] <= p.nodes[n.slot].startedAt:
+	case c.askedAt[m.From] <= p.nodes[n.slot].startedAt:
 		p.fail(n, m, "the receiver has not asked this process for its vote")
-	case !e.led && cmp.Or(cmp.Compare(e.lastEpoch, m.LastEpoch), cmp.Compare(e.last, m.Last.Number)) < 0:
+	case !e.led && cmp.Or(cmp.Compare(c.lastEpoch, m.LastEpoch), cmp.Compare(c.last, m.Last.Number)) < 0:
 		p.fail(n, m, "the log of the candidate is behind its own")
 	}
-	e.voted = e.voted || n.isFounder()
+	c.votes = append(c.votes, n.id)
 	p.checkVoter(n, m)
 }
 
 // checkAppend checks what a leader sends.
 func (p *promiseWatch) checkAppend(n *simNode, m *replica.Message, e *watchedEpoch) {
+	if !e.led {
+		p.checkElection(n, m, e)
+	}
+	v := &p.nodes[n.slot]
+	toVoter := v.members.Node(uint16(m.To+1)).Role == membership.Voter
 	switch {
-	case !e.voted && !p.w.hasSoleFounder():
-		p.fail(n, m, "no other voter has voted for it")
+	case m.From != e.leader:
+		p.fail(n, m, "another node leads that epoch")
+	case v.members.Node(n.id).Role != membership.Voter:
+		p.fail(n, m, "its own log calls it no voter")
 	case len(m.Entries) == 0:
 		if m.Prev.Number > 0 && !p.w.replicas.leadsTo(m.Prev, m.Last) {
 			p.fail(n, m, "the entry that it vouches for is not in its log")
 		}
-	case m.To >= len(p.w.founders): // it may have joined after all others had these entries
+	case !toVoter: // it may have joined after all others had these entries
 	case e.lost[m.To] && m.Prev.Number < e.everywhere && !m.Learner && !e.learner[m.To] && !p.waived(n, "a follower that has lost entries is made a learner"):
 		p.fail(n, m, "the follower had flushed these entries, has lost them, and is not made a learner")
 	}
-	if !e.led && int(n.process.Applied()) < len(p.w.replicas.log)-1 {
-		p.w.Coverage.Reach("sim.leads_before_replay")
-	}
-	if !e.led {
-		e.led = true
-		p.won++
-	}
-	if m.Everywhere > e.last { // otherwise an earlier leader may have said so
+	if m.Everywhere > e.candidates[m.From].last { // otherwise an earlier leader may have said so
 		e.everywhere = max(e.everywhere, m.Everywhere)
 	}
-	if m.Learner && m.To < len(p.w.founders) && p.nodes[m.To].hears.hasToldLearner(m) {
+	if m.Learner && toVoter && p.nodes[m.To].hears.hasToldLearner(m) {
 		p.fail(n, m, "it has heard that the follower is a learner, and still holds its loss against it")
 	}
-	v := &p.nodes[n.slot]
 	v.owes = max(v.owes, n.process.Applied())
 }
 
@@ -209,9 +271,12 @@ func (p *promiseWatch) checkLearner(n *simNode) {
 	if !v.learns {
 		v.learnsFrom = op.Number(len(p.w.replicas.log))
 	}
-	heardAll := bits.TrailingZeros(^(v.met | 1<<n.slot)) >= len(p.w.founders)
-	heardMajority := bits.OnesCount(v.met) > len(p.w.founders)/2
-	if v.learns && votes && !heardAll && n.slot != twinSlot {
+	// It may go by an older membership than the last one.
+	heardAll := func(m *membership.Membership) bool {
+		return len(m.IDs(membership.Voter).Without(append(v.met, n.id))) == 0
+	}
+	heardMajority := func(m *membership.Membership) bool { return m.IDs(membership.Voter).HasMajorityIn(v.met) }
+	if v.learns && votes && !p.w.members.anySince(v.revision, heardAll) && n.slot != twinSlot {
 		p.w.Coverage.Reach("sim.learner_recovers_by_commit")
 		// Only a commit without it shows that no promise it forgot still
 		// counts.
@@ -223,7 +288,7 @@ func (p *promiseWatch) checkLearner(n *simNode) {
 	if !v.ready && votes && n.process.Reloads() > 0 {
 		p.w.Fail(PropertyPromise, "%s could not recover and has given up its log, but is no learner", n.net.Name())
 	}
-	if !v.ready && n.process.Ready() && n.process.Reloads() > 0 && !heardMajority && n.slot != twinSlot {
+	if !v.ready && n.process.Ready() && n.process.Reloads() > 0 && !p.w.members.anySince(v.revision, heardMajority) && n.slot != twinSlot {
 		p.w.Fail(PropertyPromise, "%s could not recover, and has given up its log before it heard a majority of the voters", n.net.Name())
 	}
 	v.learns, v.ready = n.process.Ready() && !votes, v.ready || n.process.Ready()
@@ -235,7 +300,7 @@ func (p *promiseWatch) mayBeCommitted(number op.Number, hash op.Hash) bool {
 	if log := p.w.replicas.log; int(number) < len(log) {
 		return log[number] == hash || p.w.replicas.waiveLoss()
 	}
-	return number <= p.committable && p.w.onMajority(func(t *journalTracker) bool { return t.entries[hash] })
+	return number <= p.committable && p.w.onMajority(p.w.members.at(hash), func(t *journalTracker) bool { return t.entries[hash] })
 }
 
 // checkVoter checks a vote, or a reported flush, that counts towards a quorum.
@@ -289,8 +354,9 @@ func (p *promiseWatch) checkRecovered(n *simNode) {
 // started forgets the state of the previous process.
 func (p *promiseWatch) started(n *simNode) {
 	v := &p.nodes[n.slot]
-	v.learns, v.ready, v.running, v.met, v.hears = false, false, false, 0, heardLeader{}
-	v.startedAt, v.toJoiner = p.w.Now, map[net.ConnID]bool{}
+	v.learns, v.ready, v.running, v.met, v.hears = false, false, false, nil, heardLeader{}
+	v.startedAt, v.peerOf = p.w.Now, map[net.ConnID]uint16{}
+	v.members, v.revision = cmp.Or(v.members, p.w.members.current()), p.w.members.current().Revision
 }
 
 // onWiped runs when a node loses its disk.

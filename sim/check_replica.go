@@ -8,6 +8,7 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/disk"
 	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/internal/membership"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -32,8 +33,7 @@ type replicaWatch struct {
 	blindCheck
 	w           *world
 	written     map[op.Hash]writtenEntry
-	log         []op.Hash        // the entries that any node has applied, by number
-	last        replica.Position // the entry that was sealed last
+	log         []op.Hash // the entries that any node has applied, by number
 	digests     map[op.Number][16]byte
 	leaders     map[op.Epoch]incarnationOf
 	nodes       [twinSlot + 1]watchedNode
@@ -60,6 +60,7 @@ type watchedNode struct {
 	applied op.Number
 	reloads int
 	voted   bool          // it was a voter once
+	learns  bool          // it is wiped or a learner, whether it runs or not
 	heardAt clock.Instant // by its own clock, see checkLease
 
 	reachedAt clock.Instant // when another node could hear it last
@@ -89,9 +90,6 @@ func newReplicaWatch(w *world) replicaWatch {
 // entryWritten learns an entry.
 func (r *replicaWatch) entryWritten(e *op.Entry, hash op.Hash) {
 	checkVersion(r.w, e)
-	if _, isKnown := r.written[hash]; !isKnown {
-		r.last = replica.Position{Number: e.Header.Number, Hash: hash}
-	}
 	r.written[hash] = writtenEntry{e.Header.PrevHash, e.Header.Epoch, e.Header.LogTime, e.Header.Commit}
 }
 
@@ -103,15 +101,12 @@ func (r *replicaWatch) olderThan(span clock.Duration) op.Number {
 	return r.written[r.log[older]].commit
 }
 
-// collect notes what has become durable on a node. A sole founder may commit
+// collect notes what has become durable on a node. An only voter may commit
 // that, though no packet shows it.
 func (r *replicaWatch) collect(n *simNode) {
 	n.journal.collect()
-	if !r.w.hasSoleFounder() || !n.isFounder() {
-		return
-	}
 	p := &r.w.promises
-	for e := r.last; e.Number > p.committable; e.Number-- {
+	for e := r.w.members.sealedAlone[n.slot]; e.Number > p.committable; e.Number-- {
 		if n.journal.entries[e.Hash] {
 			p.committable = e.Number
 		}
@@ -142,6 +137,9 @@ func (r *replicaWatch) beforeEffects(n *simNode, _ []net.Request, _ []disk.Reque
 		n.journal.reset() // the node has abandoned its journal
 	}
 	seen.reloads = n.process.Reloads()
+	if n.process.Ready() {
+		seen.learns = !n.process.Votes()
+	}
 	if n.process.Votes() {
 		seen.voted, n.failures = true, 0
 	} else {
@@ -151,7 +149,7 @@ func (r *replicaWatch) beforeEffects(n *simNode, _ []net.Request, _ []disk.Reque
 		seen.applied = applied
 		r.checkApplied(n, applied, n.process.AppliedHash())
 		if applied > r.w.promises.committable {
-			r.w.Fail(PropertyPromise, "%s has applied entry %d, but no voter has reported it, or a later one, as flushed in that entry's epoch", n.net.Name(), applied)
+			r.w.Fail(PropertyPromise, "%s has applied entry %d, but too few voters have reported it, or a later one, as flushed in that entry's epoch", n.net.Name(), applied)
 		}
 		if applied%digestEvery == 0 {
 			r.checkState(n)
@@ -172,7 +170,7 @@ func (r *replicaWatch) checkApplied(n *simNode, number op.Number, hash op.Hash) 
 	for ; int(number) >= len(r.log); number, hash = number-1, r.written[hash].before {
 		added = append(added, hash)
 		r.w.judge.checks++
-		if !r.w.onMajority(func(t *journalTracker) bool { return t.entries[hash] }) {
+		if !r.w.onMajority(r.w.members.at(hash), func(t *journalTracker) bool { return t.entries[hash] }) {
 			r.w.Fail(PropertyDurable, "%s has applied entry %d, which is not durable on a majority of the nodes", n.net.Name(), number)
 		}
 	}
@@ -189,11 +187,11 @@ func (r *replicaWatch) checkApplied(n *simNode, number op.Number, hash op.Hash) 
 // was unreachable for as long as a restarted node waits.
 func (r *replicaWatch) waiveLoss() bool {
 	w, last := r.w, r.log[len(r.log)-1]
-	away := slices.ContainsFunc(w.founders, func(n *simNode) bool {
+	away := slices.ContainsFunc(w.nodes, func(n *simNode) bool {
 		awayAt := r.nodes[n.slot].awayAt
 		return n != w.model.victim && n.journal.entries[last] && awayAt != 0 && awayAt > r.committedAt.Add(-troubleEchoes)
 	})
-	ifBothFailed := waiver.When(w.model.beyond != nil && w.model.victim.isFounder() && away, "one disk is spoiled, and another node was away")
+	ifBothFailed := waiver.When(w.model.beyond != nil && w.members.hasVoted(w.model.victim) && away, "one disk is spoiled, and another node was away")
 	if !w.Waived(PropertyAgreement, "nothing that is committed is lost", ifBothFailed) {
 		return false
 	}
@@ -206,8 +204,8 @@ func (r *replicaWatch) waiveLoss() bool {
 // reachable: every majority without it includes a node that it answers.
 func (r *replicaWatch) noteReach() {
 	w := r.w
-	for _, n := range w.founders {
-		linked := slices.ContainsFunc(w.founders, func(o *simNode) bool {
+	for _, n := range w.voters {
+		linked := slices.ContainsFunc(w.voters, func(o *simNode) bool {
 			a, b := n.net.Name(), o.net.Name()
 			return o != n && (w.Now > max(n.health.Last(stage.Cut), o.health.Last(stage.Cut)) || !w.Net.IsCut(a, b) && !w.Net.IsCut(b, a))
 		})
@@ -252,7 +250,7 @@ func (r *replicaWatch) checkFailover(n *simNode) {
 	late := w.Now.Sub(max(r.ledAt, r.majorityWellSince())) - bound
 	copies := waiver.When(late > 0 && late <= w.slow.copyTime(), "a slow disk may be taking a copy")
 	if !w.Waived(PropertyFailover, "no failover is late", waiver.When(late <= 0, "two nodes were in trouble or lacked room"), copies) {
-		w.Fail(PropertyFailover, "no node has served since %s, and two are well since %s", stage.FormatInstant(r.ledAt), stage.FormatInstant(r.majorityWellSince()))
+		w.Fail(PropertyFailover, "no node has served since %s, and a majority is well since %s", stage.FormatInstant(r.ledAt), stage.FormatInstant(r.majorityWellSince()))
 	}
 }
 
@@ -261,10 +259,12 @@ func (r *replicaWatch) checkFailover(n *simNode) {
 // notice that.
 func (r *replicaWatch) checkLease(n *simNode) {
 	seen, now := &r.nodes[n.slot], n.clock.Read().Mono
+	own := &r.w.promises.nodes[n.slot]
 	heard := slices.ContainsFunc(n.events, func(e net.Event) bool {
-		return e.Plane != net.PlaneClient && len(e.Data) > 0 && !r.w.promises.nodes[n.slot].toJoiner[e.Conn]
+		id, isKnown := own.peerOf[e.Conn]
+		return e.Plane != net.PlaneClient && len(e.Data) > 0 && (!isKnown || own.members.Node(id).Role == membership.Voter)
 	})
-	if heard || r.w.hasSoleFounder() || !n.serving() {
+	if heard || own.members.Count(membership.Voter) == 1 || !n.serving() {
 		seen.heardAt = now
 	}
 	silence := now.Sub(seen.heardAt)
@@ -314,17 +314,21 @@ func (r *replicaWatch) checkHint(n *simNode, result []byte) {
 	}
 }
 
-// majorityWellSince returns since when no fault has hit a majority of voters.
-func (r *replicaWatch) majorityWellSince() clock.Instant {
-	var until []clock.Instant
-	for _, n := range r.w.founders {
-		if n.lacksRoom() {
-			n.trouble(0)
+// majorityWellSince returns since when no fault has hit a majority of voters,
+// in each membership that may be in force.
+func (r *replicaWatch) majorityWellSince() (since clock.Instant) {
+	for _, m := range r.w.members.possible {
+		var until []clock.Instant
+		for _, n := range r.w.votersOf(m) {
+			if n.lacksRoom() {
+				n.trouble(0)
+			}
+			until = append(until, n.health.Last(stage.Down))
 		}
-		until = append(until, n.health.Last(stage.Down))
+		slices.Sort(until)
+		since = max(since, until[len(until)/2])
 	}
-	slices.Sort(until)
-	return until[len(until)/2]
+	return since
 }
 
 // allVoted reports whether the cluster is formed: each node was a voter.
@@ -420,10 +424,10 @@ func (d *dropWatch) checkDrop(n *simNode, s *format.Superblock) {
 	if slices.ContainsFunc(w.nodes, func(o *simNode) bool { return o.binaryVersion() < feature.DropPermits }) {
 		w.Fail(PropertyAgreement, "%s drops its data beside a node that knows no permits", n.net.Name())
 	}
-	if w.hasSoleFounder() {
+	if len(slices.DeleteFunc(slices.Clone(w.voters), func(o *simNode) bool { return o == n })) < 2 {
 		w.Fail(PropertyPromise, "%s drops its data, which only one voter has", n.net.Name())
 	}
-	for _, other := range w.founders {
+	for _, other := range w.voters {
 		if other == n || w.Waived(PropertyPromise, "the others have what a node drops", w.model.ifSpoiled(other),
 			waiver.When(other.swapped, "the disks are swapped"), waiver.When(wipedUnnoticed(other, n), "a disk was just wiped"),
 		) {

@@ -59,6 +59,7 @@ var injectors = withActorEvents(map[string]injector{
 	"twin":         onNodes(injectTwin),
 
 	"join":         injectJoin,
+	"set_voters":   injectSetVoters,
 	"add_node":     injectChange,
 	"remove_node":  injectChange,
 	"accept_joins": injectAcceptJoins,
@@ -157,8 +158,8 @@ func onHost(f func(*world, *simnet.Host, *plan.Event)) injector {
 }
 
 // injectHeal ends the faults while the load goes on. Once all nodes are back,
-// one may die for good. When the others have had time to notice, no trouble of
-// theirs waives a check.
+// a minority may die for good. When the others have had time to notice, no
+// trouble of theirs waives a check.
 func injectHeal(w *world, e *plan.Event) {
 	if w.Quiesced {
 		return
@@ -168,8 +169,11 @@ func injectHeal(w *world, e *plan.Event) {
 		w.After(clock.Second, func() { injectHeal(w, e) })
 		return
 	}
-	if e.On("majority") && !w.hasSoleFounder() {
-		w.nodes[e.Seed%3].crash(crash{down: clock.Instant(w.Plan.End).Sub(w.Now), why: "kill"})
+	// A change that is under way may still count on the nodes that die.
+	if e.On("majority") && !w.standbys.isSettingVoters() {
+		for i := range uint64(len(w.voters)-1) / 2 {
+			w.voters[(e.Seed+i)%uint64(len(w.voters))].crash(crash{down: clock.Instant(w.Plan.End).Sub(w.Now), why: "kill"})
+		}
 	}
 	w.After(troubleEchoes, func() {
 		for _, n := range w.nodes {

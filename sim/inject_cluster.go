@@ -17,12 +17,15 @@ import (
 func onNodes(f func(*simNode, *plan.Event)) injector {
 	return func(w *world, e *plan.Event) {
 		nodes := w.nodesNamed(e.Word("node"))
-		if w.clustered() && (e.Kind.Beyond || e.Kind.Name == "wipe" || e.Kind.Name == "twin") {
+		if w.clustered() && destroysData(e) {
 			nodes = w.victimFor(nodes, e)
 		}
 		for _, n := range nodes {
 			if n.swapped {
 				continue // the fault would hit the disk of another node
+			}
+			if w.changesVoters() && destroysData(e) && (!w.replicas.allVoted() || !w.survivesLossOf(n)) {
+				continue
 			}
 			if w.clustered() {
 				w.Trace("%s is hit: %s", n.net.Name(), e)
@@ -42,10 +45,18 @@ func onNodes(f func(*simNode, *plan.Event)) injector {
 	}
 }
 
+func destroysData(e *plan.Event) bool {
+	return e.Kind.Beyond || e.Kind.Name == "wipe" || e.Kind.Name == "twin"
+}
+
 // victimFor returns the node that a fault which destroys data hits in place of
 // the named ones. All such faults hit the same node, and only while the others
-// can do without its data. Any standby may also be wiped.
+// can do without its data. Any standby may also be wiped, and where the voters
+// change, any minority of them.
 func (w *world) victimFor(named []*simNode, e *plan.Event) []*simNode {
+	if w.changesVoters() && e.Kind.Name == "wipe" {
+		return named
+	}
 	if w.hasSoleFounder() && len(named) > 0 && named[0].isFounder() {
 		named = w.joiners
 	}
@@ -108,6 +119,7 @@ func (n *simNode) wipe(down clock.Duration) {
 	n.crash(crash{kind: simdisk.Kill, down: down, why: "wipe"})
 	n.journal.reset()
 	n.w.promises.onWiped(n)
+	n.w.replicas.nodes[n.slot].learns = true
 	n.w.members.standbys[n.slot].shown = 0
 	n.drop = dropWatch{wipedAt: n.w.Now}
 	n.newDisk(n.rand.Uint64())

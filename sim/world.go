@@ -42,9 +42,10 @@ type world struct {
 
 	// The nodes.
 	machines  []*simNode // the founders, and then the joiners
-	founders  []*simNode // one or three, which vote
+	founders  []*simNode // one or three
+	voters    []*simNode // of the last membership that was applied
 	joiners   []*simNode // which may become standbys
-	nodes     []*simNode // the founders, and after the fault phase also the standbys
+	nodes     []*simNode // the members that have ever voted, and after the fault phase all
 	standbys  standbyOperator
 	leader    *simNode // the one that has served the highest epoch, or the first
 	fastest   fastestClock
@@ -221,6 +222,7 @@ type knobs struct {
 	attempts                     int64
 	groupsBytes, outputBytes     int64
 	upgrades                     bool // the nodes begin with an older binary
+	setsVoters                   bool
 	formatVersion                uint8
 	electionTimeout, restartWait clock.Duration
 }
@@ -233,6 +235,7 @@ func knobsOf(p *plan.Plan) knobs {
 		partialTurns: int(p.Knob("partial_turns")),
 		attempts:     p.Knob("attempts"),
 		groupsBytes:  p.Knob("groups_bytes"), outputBytes: p.Knob("output_bytes"),
-		upgrades: slices.Contains(p.Shape(), "upgrade"), formatVersion: uint8(p.Knob("format_version")),
+		setsVoters: slices.Contains(p.Shape(), "set_voters"),
+		upgrades:   slices.Contains(p.Shape(), "upgrade"), formatVersion: uint8(p.Knob("format_version")),
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"strconv"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/membership"
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
 	"github.com/mortarmq/mortarmq/sim/simclock"
 )
@@ -24,7 +25,7 @@ func (w *world) startNodes() {
 	}
 	w.fastest.lowestRate, w.fastest.highestRate = simclock.RateNormal, simclock.RateNormal
 	w.founders, w.joiners = w.machines[:founders], w.machines[founders:]
-	w.nodes = slices.Clone(w.founders)
+	w.nodes, w.voters = slices.Clone(w.founders), w.founders
 	w.leader = w.nodes[0]
 	for _, n := range w.nodes {
 		n.start()
@@ -34,41 +35,59 @@ func (w *world) startNodes() {
 // clustered reports whether the plan has several machines.
 func (w *world) clustered() bool { return len(w.machines) > 1 }
 
-// hasSoleFounder reports whether one node is a majority.
+// hasSoleFounder reports whether the cluster begins with one node.
 func (w *world) hasSoleFounder() bool { return len(w.founders) == 1 }
 
-// isFounder reports whether the node has the id of a founder, and so votes.
+// isFounder reports whether the node has the id of a founder.
 func (n *simNode) isFounder() bool { return int(n.id) <= len(n.w.founders) }
 
-// knownToClients returns the founders, and the first machine that may join.
+// knownToClients returns the founders, and the first machine that may join,
+// or all machines that may come to vote.
 func (w *world) knownToClients() []*simNode {
+	if w.changesVoters() {
+		return w.machines
+	}
 	return w.machines[:min(len(w.founders)+1, len(w.machines))]
 }
 
-// onMajority reports whether has is true for the journals of a majority. A node
-// whose disk lies about syncs is counted in: it cannot know better.
-func (w *world) onMajority(has func(*journalTracker) bool) bool {
+// onMajority reports whether has is true for the journals of a majority of the
+// voters of m. A node whose disk lies about syncs is counted in: it cannot know
+// better.
+func (w *world) onMajority(m *membership.Membership, has func(*journalTracker) bool) bool {
 	count := 0
-	for _, n := range w.founders {
-		if has(&n.journal) || w.Waived(PropertyDurable, "a node without the write does not count", w.model.ifLiesTo(n)) {
+	for _, node := range m.Nodes {
+		n := w.machines[node.ID-1]
+		if node.Role == membership.Voter && (has(&n.journal) || w.Waived(PropertyDurable, "a node without the write does not count", w.model.ifLiesTo(n))) {
 			count++
 		}
 	}
-	return count > len(w.founders)/2
+	return count > m.Count(membership.Voter)/2
+}
+
+// byRole returns the leader, and the voters after it in the order of their ids.
+// Other machines make up for missing voters, up to three.
+func (w *world) byRole() []*simNode {
+	var voters, others []*simNode
+	for _, n := range slices.Concat(w.machines[w.leader.id-1:], w.machines[:w.leader.id-1]) {
+		if n.id == w.leader.id || slices.Contains(w.voters, n) {
+			voters = append(voters, n)
+		} else {
+			others = append(others, n)
+		}
+	}
+	return append(voters, others...)[:min(max(3, len(voters)), len(w.machines))]
 }
 
 // nodesNamed returns the nodes that a word of a plan stands for now.
 func (w *world) nodesNamed(word string) []*simNode {
-	at := int(w.leader.id - 1)
-	three := w.machines[:min(3, len(w.machines))]
-	byRole := slices.Concat(three[at:], three[:at])
+	byRole := w.byRole()
 	switch word {
 	case "leader":
 		return byRole[:1]
 	case "follower":
 		return byRole[1:2]
 	case "third":
-		return byRole[2:]
+		return byRole[2:min(3, len(byRole))]
 	case "followers":
 		return byRole[1:]
 	case "leader_and_follower":

@@ -101,11 +101,13 @@ func (w *world) failStuck(reason string) {
 	m := &w.model
 	lost := waiver.When(m.lossWaived, "clients wait for messages that are lost")
 	refused := waiver.When(!w.clustered() && m.damageNamed, "a damaged partition is refused")
-	if !w.Waived(PropertyLiveness, "nothing stays stuck", lost, refused) {
+	// A leader cannot know of a loss that comes just before its step.
+	halved := waiver.When(w.changesVoters() && w.members.lossMetChange && !w.survivesLossOf(nil), "a change has met the loss of half of its voters' disks")
+	if !w.Waived(PropertyLiveness, "nothing stays stuck", lost, refused, halved) {
 		w.Fail(PropertyLiveness, "at %s, %s after the fault phase: %s", stage.FormatInstant(w.Now), stage.FormatInstant(w.Now-clock.Instant(w.Plan.End)), reason)
 		return
 	}
-	if !m.lossWaived {
+	if !m.lossWaived && refused != "" {
 		m.refused = "a partition is damaged and was refused: " + reason
 	}
 	w.Stopped = true

@@ -10,6 +10,7 @@ import (
 	"github.com/mortarmq/mortarmq/node"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/store"
 	"github.com/mortarmq/mortarmq/sim/plan"
 	"github.com/mortarmq/mortarmq/sim/simdisk"
@@ -17,15 +18,16 @@ import (
 )
 
 // standbyOperator starts the machines that are no founders, and asks the leader
-// to add and remove them.
+// to change the membership.
 //
-// During the fault phase these machines are not in world.nodes. So no trouble
-// of theirs waives a check of the founders, who must do as well as without
-// them.
+// During the fault phase a machine is not in world.nodes until it has voted. So
+// no trouble of it waives a check of the voters, who must do as well as without
+// it.
 type standbyOperator struct {
 	blindCheck
-	w       *world
-	changes []*askedChange
+	w          *world
+	changes    []*askedChange
+	hasSettled bool
 
 	// Of a sole founder:
 	isSingle   bool          // it has no peer port yet
@@ -40,17 +42,19 @@ type joinOptions struct {
 	viaOne       bool
 }
 
-// askedChange is one run of `mortarmq nodes add` or `nodes remove`.
+// askedChange is one run of `nodes add`, `nodes remove` or `voters set`.
 type askedChange struct {
 	membership.Change
 	once bool
 	done bool
+	run  votersRun
 
 	// The last try.
 	query       uint64 // 0 once it is answered
 	node        *simNode
 	incarnation int
-	revision    uint64 // that was applied then
+	revision    uint64    // that was applied then
+	logEnd      op.Number // likewise
 }
 
 // changeRetry is the pause between two tries of an operator.
@@ -145,24 +149,34 @@ func injectChange(w *world, e *plan.Event) {
 	if e.On("guarded") {
 		c.Revision = w.members.current().Revision
 	}
-	w.standbys.changes = append(w.standbys.changes, c)
-	w.standbys.pursue(c)
+	w.standbys.begin(c)
+}
+
+func (o *standbyOperator) begin(c *askedChange) {
+	o.changes = append(o.changes, c)
+	o.pursue(c)
 }
 
 // pursue asks the leader for a change until the operator is done.
 func (o *standbyOperator) pursue(c *askedChange) {
+	if !c.done {
+		o.try(c)
+		o.w.After(changeRetry, func() { o.pursue(c) })
+	}
+}
+
+// try asks the leader once, if it is time for that.
+func (o *standbyOperator) try(c *askedChange) {
 	w := o.w
 	isOutdated := c.Revision != 0 && c.Revision != w.members.current().Revision
 	switch {
 	case c.done:
-		return
 	case c.query != 0 && c.node.process != nil && c.node.incarnation == c.incarnation: // the answer is still due
 	case c.node != nil && (c.once || isOutdated), w.Quiesced && !o.canChange():
 		c.done = true
 	case w.leader.serving():
 		o.ask(c, w.leader)
 	}
-	w.After(changeRetry, func() { o.pursue(c) })
 }
 
 // canChange reports whether the founders are configured to record a membership.
@@ -178,6 +192,7 @@ func (o *standbyOperator) ask(c *askedChange, n *simNode) {
 		}
 	}
 	c.node, c.incarnation, c.revision = n, n.incarnation, o.w.members.current().Revision
+	c.logEnd = n.process.Applied()
 	c.query = n.query(inspect.Query{Kind: inspect.QueryMembership, Membership: c.Change})
 }
 
@@ -186,18 +201,40 @@ func (o *standbyOperator) answered(_ *simNode, a *inspect.Answer) {
 		if c.query != a.ID {
 			continue
 		}
-		o.w.Trace("the change of node %d is answered: %v %s", c.Node, a.Code, a.Message)
-		c.query, c.done = 0, a.Code == wire.CodeOK
-		if c.done {
+		o.w.Trace("the change %+v is answered: %v %s", c.Change, a.Code, a.Message)
+		c.query = 0
+		switch {
+		case c.Voters != nil:
+			o.onStepAnswered(c, a)
+		case a.Code == wire.CodeOK:
+			c.done = true
 			o.w.members.checkConfirmed(c)
+		default: // another operator may have promoted the node
+			c.done = c.Remove && o.w.members.current().Node(c.Node).Role == membership.Voter
 		}
 	}
+}
+
+// isSettingVoters reports whether the voters may change at any moment.
+func (o *standbyOperator) isSettingVoters() bool {
+	return slices.ContainsFunc(o.changes, func(c *askedChange) bool { return c.Voters != nil && !c.done })
+}
+
+// logAtOldestRequest returns how far the leader had applied its log when it got
+// the oldest step that is not answered. It is 0 if there is none.
+func (o *standbyOperator) logAtOldestRequest() (end op.Number) {
+	for _, c := range o.changes {
+		if c.Voters != nil && c.query != 0 && (end == 0 || c.logEnd < end) {
+			end = c.logEnd
+		}
+	}
+	return end
 }
 
 // hasAsked reports whether an operator may have caused a change of a revision.
 func (o *standbyOperator) hasAsked(id uint16, remove bool, revision uint64) bool {
 	return slices.ContainsFunc(o.changes, func(c *askedChange) bool {
-		return c.Node == id && c.Remove == remove && (c.Revision == 0 || c.Revision == revision)
+		return (c.Node == id || c.Voters.Has(id)) && c.Remove == remove && (c.Revision == 0 || c.Revision == revision)
 	})
 }
 
@@ -206,15 +243,16 @@ func (o *standbyOperator) hasAsked(id uint16, remove bool, revision uint64) bool
 // can wait for them. It reports false when the run has ended.
 func (o *standbyOperator) settle() bool {
 	w := o.w
-	if len(w.joiners) == 0 {
+	if len(w.joiners) == 0 && !w.changesVoters() {
 		return true
 	}
 	if !w.runUntil(w.Now.Add(declareMax), func() bool { return o.unsettled() == "" }) {
 		w.failStuck(o.unsettled())
 		return false
 	}
-	for _, n := range w.joiners {
-		if w.members.current().Node(n.id).Role == membership.Standby {
+	o.hasSettled, w.nodes = true, nil
+	for _, n := range w.machines {
+		if w.members.current().Node(n.id).Role.IsMember() {
 			w.nodes = append(w.nodes, n)
 			continue
 		}
@@ -235,8 +273,9 @@ func (o *standbyOperator) unsettled() string {
 	case w.members.isChanging():
 		return "a change of the membership is not committed"
 	}
-	for _, n := range w.joiners {
+	for _, n := range w.machines {
 		switch m := w.members.current().Node(n.id); {
+		case m.Role == membership.Voter:
 		case n.restarting:
 			return n.net.Name() + " is down: " + n.lastDown
 		case n.incarnation == 0 || n.join.wrongAddress:

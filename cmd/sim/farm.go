@@ -9,6 +9,7 @@ import (
 	"os/signal"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"syscall"
 	"time"
 
@@ -17,6 +18,7 @@ import (
 	"github.com/mortarmq/mortarmq/cmd/internal/version"
 	"github.com/mortarmq/mortarmq/cmd/sim/internal/farm"
 	"github.com/mortarmq/mortarmq/sim"
+	"github.com/mortarmq/mortarmq/sim/plan"
 )
 
 const farmUsage = `Run a campaign of many seeds. The same command resumes it.
@@ -87,6 +89,7 @@ func (c *config) parseFarm(args []string) (farm.Options, error) {
 	f.Float64Var(&c.minutes, "minutes", 0, "start runs for this many minutes")
 	f.StringVar(&c.seeds, "seeds", "", "run seeds A..B (default from 1 on)")
 	f.IntVar(&o.Nodes, "nodes", 0, "1 or 3 (default one node for odd seeds, three for even ones)")
+	f.StringVar(&o.With, "with", "", usageWith)
 	f.IntVar(&o.Workers, "workers", runtime.GOMAXPROCS(0), "number of runs in parallel")
 	f.IntVar(&o.GuidedPercent, "guided", 20, "percent of the runs that mutate a plan which reached a rare state")
 	f.IntVar(&o.ShrinkRuns, "shrink-runs", sim.ShrinkRuns, "the most runs that shrinking one failure may take")
@@ -99,6 +102,8 @@ func (c *config) parseFarm(args []string) (farm.Options, error) {
 		err = errors.New("farm needs --dir DIR, and --minutes M or --seeds A..B")
 	case o.OneBuild && c.seeds == "":
 		err = errors.New("--clean needs --seeds A..B")
+	case o.With != "" && (c.seeds == "" || o.OneBuild || !isEventKind(o.With)):
+		err = errors.New("--with takes a kind of sim --list-events, needs --seeds, and excludes --clean")
 	case o.Nodes != 0 && o.Nodes != 1 && o.Nodes != 3:
 		err = errors.New("--nodes must be 1 or 3")
 	case o.GuidedPercent < 0 || o.GuidedPercent > 99:
@@ -112,4 +117,10 @@ func (c *config) parseFarm(args []string) (farm.Options, error) {
 		o.Build, err = exactBuild()
 	}
 	return o, err
+}
+
+const usageWith = "skip the seeds whose plans lack this kind of event, such as set_voters"
+
+func isEventKind(name string) bool {
+	return slices.ContainsFunc(plan.Kinds(), func(k *plan.Kind) bool { return k.Name == name })
 }

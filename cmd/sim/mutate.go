@@ -34,6 +34,7 @@ func (c *config) runMutate(args []string) error {
 	f.IntVar(&sample.Size, "sample", 100, "the number of mutants in each sample")
 	f.Uint64Var(&sample.Seed, "sample-seed", 1, "the seed that draws the mutants")
 	f.StringVar(&c.seeds, "seeds", "1..300", "run seeds A..B: odd ones on one node, even ones on three")
+	with := f.String("with", "", usageWith)
 	tries := f.Int("tries", 30, "the most runs that one mutant is tried on")
 	f.IntVar(&c.workers, "workers", runtime.GOMAXPROCS(0), "number of runs in parallel")
 	f.StringVar(&c.out, "dir", "sim-failures/mutants", "the directory for the mutated program")
@@ -52,7 +53,12 @@ func (c *config) runMutate(args []string) error {
 	var runs []string
 	for seed := first; seed <= last; seed++ {
 		c.cluster = seed%2 == 0
-		runs = append(runs, c.seedArgs(seed))
+		if *with == "" || slices.Contains(c.draw(seed).Shape(), *with) {
+			runs = append(runs, c.seedArgs(seed))
+		}
+	}
+	if len(runs) == 0 {
+		return fmt.Errorf("no plan of these seeds has the event %q", *with)
 	}
 	// The small simulator is cheap and so goes first. It gets a third of the
 	// tries, because it cannot see all that the large one sees.

@@ -10,7 +10,7 @@ import (
 )
 
 // nodeWords name nodes: by their role when the event happens, or by their ids.
-// "follower" has the next id after the leader, and "third" is the other one.
+// "follower" and "third" are the next two voters after the leader.
 // "victim" is the node whose disk has lost data, if there is one. "marked" has
 // reached the mark that the event waited for, and is otherwise the leader.
 // Beside a sole founder, the first two standbys stand for the other two nodes.
@@ -69,7 +69,7 @@ const clusterStretch = 3
 // events of Draw, each aimed at some of the nodes, and the faults that only a
 // cluster can have. Or it is about elections alone, or about slow machines.
 // Or it begins with a scenario. A third of the plans have standbys, and some of
-// those have only one founder.
+// those have only one founder. One in nine changes its voters.
 func DrawCluster(seed uint64) *Plan { return addVariety(drawCluster(seed)) }
 
 func drawCluster(seed uint64) *Plan {
@@ -77,6 +77,9 @@ func drawCluster(seed uint64) *Plan {
 		return drawOpening(seed, 3)
 	}
 	r := prng.New(seed)
+	if r.Fork("voters").Bool(votersPermille) {
+		return drawVoters(seed)
+	}
 	draw, timeout := drawMixed, pick(r.Fork("election timeout"), 700, 3000)
 	switch {
 	case r.Fork("slow").Bool(slowPermille):
@@ -145,7 +148,7 @@ func (p *Plan) lacksFor(e *Event) string {
 	}
 	standby, standbys := slices.Index(standbyWords, hit), int(p.Knob("standbys"))
 	alone := p.Knob("nodes") == 1
-	needsOthers := e.Kind.About == Cluster && name != "upgrade" || hit != "leader"
+	needsOthers := e.Kind.About == Cluster && name != "upgrade" || hit != "leader" || name == "set_voters"
 	switch {
 	case standby >= standbys:
 		return fmt.Sprintf(`"knob standbys %d"`, standby+1)

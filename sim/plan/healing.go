@@ -9,7 +9,7 @@ import (
 
 var healKinds = []*Kind{{Name: "heal", About: Operator,
 	What: "All faults end, and no more happen. Soon no trouble of a node waives a check, so the plan needs ample resources and whole disks.",
-	Args: []Param{flag("majority", 0, "1: as soon as all of three nodes vote, one dies for the rest of the fault phase")}}}
+	Args: []Param{flag("majority", 0, "1: as soon as all nodes vote, a minority dies for the rest of the fault phase")}}}
 
 // healedPermille of the plans that can heal do so. That is a quarter of all.
 const healedPermille = 440

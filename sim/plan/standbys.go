@@ -25,7 +25,7 @@ var changeParams = []Param{standbyParam,
 	flag("guarded", 0, "1: the request names the revision that the operator saw before the first try"),
 }
 
-// standbyKinds need the knob standbys. addStandbys draws them.
+// standbyKinds need the knob standbys. addStandbys and drawVoters draw them.
 var standbyKinds = []*Kind{
 	{Name: "join", About: Operator, What: "A machine starts with the key join, or restarts if it runs.",
 		Args: []Param{standbyParam,
@@ -34,6 +34,7 @@ var standbyKinds = []*Kind{
 		}},
 	{Name: "add_node", About: Operator, Args: changeParams, What: "An operator invites a machine."},
 	{Name: "remove_node", About: Operator, Args: changeParams, What: "An operator removes a standby or its invitation. The machine keeps running."},
+	setVotersKind,
 	{Name: "accept_joins", About: Operator, What: "A sole founder restarts with a peer port. Until then it was a single node."},
 	{Name: "wrong_dir", About: Cluster, What: "A sole founder dies, and runs with another directory for a while. It must not lead with that.",
 		Args: []Param{{Name: "with", Unit: Word, Words: wrongDirWords, What: "that directory"}, lasting(5 * second)}},

@@ -236,7 +236,7 @@ func (k *keeper) checkRedriven(c *queueChange) {
 // IsPurging reports whether an operator is purging a group, which has the name
 // that it has inside the broker.
 func (w *Actors) IsPurging(group string) bool {
-	if group == wire.DefaultGroupName(entityQueue) && w.entities.hasPurged {
+	if group == wire.DefaultGroupName(entityQueue) && w.entities.hasPurged || slices.Contains(w.workflowOperator.unsurePurges, group) {
 		return true
 	}
 	for _, own := range [...][]inspect.Query{w.timekeeper.changes, w.workflowOperator.changes} {

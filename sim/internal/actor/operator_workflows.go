@@ -47,13 +47,14 @@ type workflowOperator struct {
 	ready   bool                       // those have been made
 	ended   bool
 
-	changes  []inspect.Query
-	asked    inspect.Query // its ID is 0 once it has an answer
-	term     int           // of the node that was asked
-	refusals int           // counts those of the first change
-	tree     []deadChild   // that asked must redrive
-	unsure   bool          // a change has failed, and may still be applied
-	hasRival bool          // another operator may have redriven a parent without its children
+	changes      []inspect.Query
+	asked        inspect.Query // its ID is 0 once it has an answer
+	term         int           // of the node that was asked
+	refusals     int           // counts those of the first change
+	tree         []deadChild   // that asked must redrive
+	unsure       bool          // a change has failed, and may still be applied
+	unsurePurges []string      // the groups of such changes, if they are purges
+	hasRival     bool          // another operator may have redriven a parent without its children
 
 	tried map[situation]int
 
@@ -286,6 +287,9 @@ func workflowQueue(i int) *op.Configuration {
 
 func (k *workflowOperator) ask(n Node, q inspect.Query) {
 	k.tree, k.unsure = nil, k.unsure && n.Process().Pending() > 0
+	if !k.unsure {
+		k.unsurePurges = nil
+	}
 	if q.Kind == inspect.QueryRetry && !q.Jobs.SkipFailed && q.Jobs.FromStep == "" && !k.unsure && !k.hasRival && !hasEntities(q.Topic) {
 		for _, j := range k.w.workflows.open {
 			if j.id(j.at) == q.Jobs.IDs[0] && j.end == wire.JobDead {
@@ -321,6 +325,9 @@ func (k *workflowOperator) takeAnswer(a *inspect.Answer) {
 	}
 	if q.Kind == inspect.QuerySignal && a.Code == wire.CodeOK {
 		k.w.workflows.checkSignalled(q.Jobs.Signal)
+	}
+	if q.Kind == inspect.QueryGroupPurge && k.unsure {
+		k.unsurePurges = append(k.unsurePurges, q.Group)
 	}
 	k.changes, k.refusals = k.changes[1:], 0
 	k.w.After(0, k.send)

@@ -25,6 +25,7 @@ type Options struct {
 	Dir           string // one process at a time may use it
 	First, Last   uint64 // the seeds; Last is below 1<<64 - 1
 	Nodes         int    // 1, 3, or 0 for one node with odd seeds and three with even ones
+	With          string // a kind of event; seeds whose plans lack it are skipped
 	Workers       int    // at least 1
 	GuidedPercent int    // of the runs are mutants, 0 to 99
 	ShrinkRuns    int    // the budget of runs for shrinking one failure
@@ -110,6 +111,9 @@ func (f *farm) take() *job {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	s := f.state
+	for f.With != "" && s.Next <= f.Last && !slices.Contains(f.draw(s.Next).Shape(), f.With) {
+		s.Next++
+	}
 	if f.err != nil || f.tooManyFailed() || s.Next > f.Last && len(f.resumed) == 0 {
 		return nil
 	}
@@ -124,11 +128,14 @@ func (f *farm) take() *job {
 	} else {
 		s.Next, s.Open = seed+1, append(s.Open, seed)
 	}
-	draw := plan.Draw
+	return &job{name: fmt.Sprintf("seed-%d", seed), plan: f.draw(seed)}
+}
+
+func (f *farm) draw(seed uint64) *plan.Plan {
 	if f.Nodes == 3 || f.Nodes == 0 && seed%2 == 0 {
-		draw = plan.DrawCluster
+		return plan.DrawCluster(seed)
 	}
-	return &job{name: fmt.Sprintf("seed-%d", seed), plan: draw(seed)}
+	return plan.Draw(seed)
 }
 
 // count adds a job that has run to the state. The seed of a failure that cannot

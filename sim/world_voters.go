@@ -1,0 +1,123 @@
+package sim
+
+import (
+	"slices"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/membership"
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/sim/plan"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// votersRun is what a run of `mortarmq voters set` has beside its askedChange.
+type votersRun struct {
+	stepsLeft int            // until it is interrupted, if above 0
+	retires   membership.IDs // are removed at its end
+	steppedAt clock.Instant  // or when it began
+}
+
+// stepMax is how long one step may take in a healed world, with its copies.
+const stepMax = standbyLagMax
+
+func injectSetVoters(w *world, e *plan.Event) {
+	c := &askedChange{run: votersRun{stepsLeft: int(e.Int("steps")), steppedAt: w.Now}}
+	for digits := e.Int("ids"); digits > 0; digits /= 10 {
+		c.Voters = slices.Insert(c.Voters, 0, uint16(digits%10))
+	}
+	if c.Voters.CheckAsVoters() != nil || int(slices.Max(c.Voters)) > len(w.machines) {
+		return // the plan was shrunk or mutated
+	}
+	if e.On("retire") {
+		c.run.retires = w.members.current().IDs(membership.Voter).Without(c.Voters)
+	}
+	w.standbys.begin(c)
+}
+
+// onStepAnswered goes on after the answer to a step.
+func (o *standbyOperator) onStepAnswered(c *askedChange, a *inspect.Answer) {
+	w := o.w
+	if a.Code != wire.CodeOK {
+		o.onStepRefused(c, a)
+		return
+	}
+	c.From, c.run.steppedAt = nil, w.Now
+	for _, n := range a.Broker.Members {
+		if n.Role == membership.Voter {
+			c.From = append(c.From, n.ID)
+		}
+	}
+	c.run.stepsLeft--
+	switch {
+	case c.From.Equal(c.Voters):
+		w.Coverage.Reach("sim.voters_set")
+		c.done = true
+		w.members.checkConfirmed(c)
+		for _, id := range c.run.retires {
+			o.begin(&askedChange{Change: membership.Change{Node: id, Remove: true}})
+		}
+	case c.run.stepsLeft == 0:
+		c.done = true
+	default:
+		w.After(clock.Millisecond, func() { o.try(c) })
+	}
+}
+
+// onStepRefused checks that a refusal has a cause, and decides whether the
+// operator gives up.
+func (o *standbyOperator) onStepRefused(c *askedChange, a *inspect.Answer) {
+	w := o.w
+	if a.Code == wire.CodeMutationFenced {
+		w.Coverage.Reach("sim.operators_collide")
+		c.done = true
+		if !slices.ContainsFunc(o.changes, func(other *askedChange) bool { return other.Voters != nil && !other.Voters.Equal(c.Voters) }) {
+			w.Fail(PropertyMembership, "no other operator has changed the voters, but the leader says: %s", a.Message)
+		}
+		return
+	}
+
+	var running membership.IDs
+	since := max(c.run.steppedAt, w.healedAt)
+	for _, n := range w.machines {
+		if n.process != nil && !n.join.wrongAddress {
+			running = append(running, n.id)
+			since = max(since, n.outOfReachUntil, w.promises.nodes[n.slot].startedAt)
+		}
+		c.done = c.done || w.Quiesced && c.Voters.Has(n.id) && (n.incarnation == 0 || n.join.wrongAddress)
+	}
+	newcomers := c.Voters.Without(w.members.current().IDs(membership.Voter))
+	isPossible := o.canChange() && c.Voters.HasMajorityIn(running) && len(newcomers.Without(running)) == 0
+	if !isPossible {
+		c.run.steppedAt = w.Now
+	} else if w.leader.health.Strict && w.Now.Sub(since) > stepMax {
+		w.Fail(PropertyMembership, "all is well, but voters set %v takes no step: %v %s", c.Voters, a.Code, a.Message)
+	}
+}
+
+// changesVoters reports whether other nodes than the founders may vote.
+func (w *world) changesVoters() bool { return w.knobs.setsVoters }
+
+// votersOf returns the machines that vote in a membership.
+func (w *world) votersOf(m *membership.Membership) (voters []*simNode) {
+	for _, id := range m.IDs(membership.Voter) {
+		voters = append(voters, w.machines[id-1])
+	}
+	return voters
+}
+
+// lacksData reports whether the cluster cannot rely on the node's directory.
+func (n *simNode) lacksData() bool {
+	return n.w.replicas.nodes[n.slot].learns || n.drop.dropped || n.w.model.spoiled(n)
+}
+
+// survivesLossOf reports whether a majority of the voters has its data, beside
+// lost, in each membership that may be in force. lost may be nil.
+func (w *world) survivesLossOf(lost *simNode) bool {
+	var intact membership.IDs
+	for _, n := range w.machines {
+		if n != lost && !n.lacksData() {
+			intact = append(intact, n.id)
+		}
+	}
+	return !slices.ContainsFunc(w.members.possible, func(m *membership.Membership) bool { return !m.IDs(membership.Voter).HasMajorityIn(intact) })
+}
