@@ -94,6 +94,13 @@ func (q *waitingQuery) isFree() bool {
 	return q.Kind == inspect.QueryBroker || q.Kind == inspect.QueryTransfer
 }
 
+// isBlocked reports whether a change waits for a read, or pauses after a
+// refusal.
+func (q *waitingQuery) isBlocked(now clock.Instant) bool {
+	pauses := q.Wait.Next > now && q.Wait.Next != clock.Never
+	return q.change != nil && !q.change.ended && (q.change.awaitsRead || pauses)
+}
+
 // New returns an empty queue. The ids of backups follow from seed.
 func New(node Host, c cluster.Cluster, seed uint64) *Queue {
 	return &Queue{node: node, work: node.Work(), cluster: c, backups: backups{node: node, cluster: c, seed: seed}, waits: newWaits(node)}
@@ -199,12 +206,12 @@ func (qs *Queue) Tick(now clock.Instant, inputs bool) {
 	workBefore := qs.work.Turn().Entries
 	for i := range qs.waiting {
 		q := &qs.waiting[i]
-		awaitsRead := q.change != nil && q.change.awaitsRead && !q.change.ended
-		due := q.postponed || hasEvent || q.change != nil && !awaitsRead || q.Wait.Next <= now
+		isBlocked := q.isBlocked(now)
+		due := q.postponed || hasEvent || q.change != nil && !isBlocked || q.Wait.Next <= now
 		noBudget := !q.isFree() && (now < qs.restUntil || qs.work.Full(work.Queries))
 		switch {
-		case !due && (q.IsQuestion() || awaitsRead || noBudget):
-			// A query that waits for a read is looked at only after an event.
+		case !due && (q.IsQuestion() || isBlocked || noBudget):
+			// A query that has to wait is looked at only after an event.
 			// Otherwise enough of them would keep each other awake, and leave
 			// no budget to schedules and retention.
 			others = append(others, *q)
