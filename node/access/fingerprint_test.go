@@ -1,0 +1,33 @@
+package access
+
+import "testing"
+
+// Goal: whatever changes what a user may do changes the fingerprint, and the
+// order of the file does not.
+func TestFingerprint(t *testing.T) {
+	of := func(change func(list []User)) uint64 {
+		list := []User{{Name: "a", Digests: []Digest{{1}, {2}}, Rules: []Rule{{Publish, "x"}}}, {Name: "b", Digests: []Digest{{3}}}}
+		change(list)
+		users, err := New(list)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return users.Fingerprint()
+	}
+	usual := of(func([]User) {})
+	if of(func(l []User) { l[0].Digests = []Digest{{2}, {1}}; l[0], l[1] = l[1], l[0] }) != usual {
+		t.Error("the order matters")
+	}
+	for name, change := range map[string]func([]User){
+		"owner":   func(l []User) { l[0].Digests, l[1].Digests = l[1].Digests, l[0].Digests },
+		"right":   func(l []User) { l[0].Rules[0].Rights = Consume },
+		"pattern": func(l []User) { l[0].Rules[0].Pattern = "y" },
+		"monitor": func(l []User) { l[1].Monitor = true },
+		"quota":   func(l []User) { l[1].Quota.Connections = 1 },
+		"key":     func(l []User) { l[1].Keys = []Key{{"AAAAAAAAAAAAAAAAAAAA", "0123456789012345678901234567890123456789"}} },
+	} {
+		if of(change) == usual {
+			t.Errorf("another %s goes unnoticed", name)
+		}
+	}
+}

@@ -1,0 +1,119 @@
+package node
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/disk"
+	"github.com/mortarmq/mortarmq/internal/membership"
+	"github.com/mortarmq/mortarmq/node/access"
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/internal/repair"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// newSiteWithStandby returns three voters that node 1 leads, and the standby 4.
+func newSiteWithStandby(t *testing.T) *lagging {
+	c := newSite(t, 3)
+	c.inviteLate()
+	c.start(c.late)
+	c.caughtUp()
+	c.leader().mustAsk(inspect.Query{Kind: inspect.QueryTransfer, Node: 1})
+	c.level()
+	return c
+}
+
+func (c *lagging) voters() string {
+	m, _ := c.serving().replica.Membership()
+	return m.IDs(membership.Voter).String()
+}
+
+// setVoters takes all steps of a change, and returns the voters after each.
+func (c *lagging) setVoters(change membership.Change) string {
+	c.t.Helper()
+	var steps []string
+	for tries := 0; c.voters() != change.Voters.String(); tries++ {
+		switch a := c.changeMembers(change); {
+		case a.Code == wire.CodeOK:
+			steps = append(steps, c.voters())
+		case tries > 20:
+			c.t.Fatal(steps, a.Code, a.Message)
+		default:
+			c.pass(100 * clock.Millisecond)
+		}
+	}
+	return strings.Join(steps, " ")
+}
+
+func (c *lagging) restartLateWith(change func(*Config)) {
+	usual := c.change
+	c.change = func(config *Config) { usual(config); change(config) }
+	c.kill(c.late)
+	c.start(c.late)
+	c.level()
+}
+
+// Goal: a step that could stop or harm the cluster is refused with its reason.
+// The log is idle, so a hung disk shows only in the step's own entry.
+func TestVotersRefused(t *testing.T) {
+	hang := func(c *lagging, i int) { c.nodes[i].disk.StallUntil(disk.LaneJournal, c.now.Mono.Add(clock.Hour)) }
+	replace := membership.Change{Voters: membership.IDs{1, 2, 4}}
+	for _, test := range []struct {
+		want   string
+		change membership.Change
+		before func(c *lagging)
+	}{
+		{"node 4 is not connected", replace, func(c *lagging) { c.kill(3) }},
+		{"node 4 lags", replace, func(c *lagging) { hang(c, 3) }},
+		{"node 4 has no link to node 2", replace, func(c *lagging) { c.net.Partition([]string{"node2"}, []string{"node4"}); c.pass(20 * clock.Second) }},
+		{"node 4 has no room", replace, func(c *lagging) { c.nodes[3].disk.SetCapacity(c.nodes[3].disk.Used() + 1<<16); c.pass(20 * clock.Second) }},
+		{"node 4 has a damaged partition", replace, func(c *lagging) {
+			c.stall(clock.Hour)
+			c.nodes[3].node.out = new(Effects)
+			c.nodes[3].node.repairs.AddDamage(repair.Damage{Topic: 1, What: "a bad checksum"})
+		}},
+		{"its history_ms is 5000 where the leader's is 0", replace, func(c *lagging) {
+			c.restartLateWith(func(config *Config) { config.Retention = config.Retention.With(op.SettingHistory, 5000) })
+		}},
+		{"its users_file differs", replace, func(c *lagging) {
+			c.restartLateWith(func(config *Config) { config.Session.Users, _ = access.New(nil) })
+		}},
+		{"voters 3 have no majority without 3", membership.Change{Voters: membership.IDs{3}}, func(c *lagging) { hang(c, 2) }},
+		{"voters 1,2,3 have no majority without 2,3", membership.Change{Voters: membership.IDs{1}}, func(c *lagging) { hang(c, 1); hang(c, 2) }},
+		{"another operator", membership.Change{Voters: membership.IDs{1, 2, 4}, From: membership.IDs{1, 2}}, func(*lagging) {}},
+		{"two rounds", membership.Change{Voters: membership.IDs{5, 6, 7, 8, 9}}, func(*lagging) {}},
+	} {
+		t.Run(test.want, func(t *testing.T) {
+			c := newSiteWithStandby(t)
+			test.before(c)
+			if a := c.changeMembers(test.change); !strings.Contains(a.Message, test.want) || c.voters() != "1,2,3" {
+				t.Fatalf("%v %q, and the voters are %s", a.Code, a.Message, c.voters())
+			}
+		})
+	}
+}
+
+// Goal: a dead voter goes first, the leader goes last, and force promotes a
+// node with another configuration.
+func TestVotersChange(t *testing.T) {
+	c := newSiteWithStandby(t)
+	c.restartLateWith(func(config *Config) { config.HistoryMaxBytes = 1 << 30 })
+	c.kill(2)
+	c.changeMembers(membership.Change{Voters: membership.IDs{1, 2, 4}, Force: true})
+	if info := c.info(0); c.voters() != "1,2" || info.Quorum != inspect.QuorumSoft || !strings.Contains(info.Degraded, "voters set") {
+		t.Fatalf("after one step the voters are %s: %v %q", c.voters(), info.Quorum, info.Degraded)
+	}
+	c.setVoters(membership.Change{Voters: membership.IDs{1, 2, 4}, Force: true})
+	if steps := c.setVoters(membership.Change{Voters: membership.IDs{4}}); steps != "1,4 4" {
+		t.Fatalf("the steps are %s", steps)
+	}
+	c.kill(0)
+	c.kill(1)
+	c.pass(20 * clock.Second)
+	c.publish("a", 1, 10)
+	if info := c.info(3); info.Quorum != inspect.QuorumHealthy {
+		t.Fatalf("the only voter says %v %q", info.Quorum, info.Degraded)
+	}
+}
