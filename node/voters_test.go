@@ -41,7 +41,7 @@ func (c *lagging) setVoters(change membership.Change) string {
 		case tries > 20:
 			c.t.Fatal(steps, a.Code, a.Message)
 		default:
-			c.pass(100 * clock.Millisecond)
+			c.pass(clock.Second)
 		}
 	}
 	return strings.Join(steps, " ")

@@ -20,14 +20,11 @@ import (
 // leader only records the founders, adds an invited node that has come, and
 // follows a member to a new address.
 type changes struct {
-	checkAt   clock.Instant
-	probeAt   clock.Instant
-	barrierAt clock.Instant
-	reached   quorum.Set // at their advertised addresses, since their links opened
-
-	// In this epoch a departing leader tries no handover before that time.
-	handoverIn op.Epoch
-	handoverAt clock.Instant
+	checkAt    clock.Instant
+	probeAt    clock.Instant
+	barrierAt  clock.Instant
+	reached    quorum.Set    // at their advertised addresses, since their links opened
+	handoverAt clock.Instant // from then on a departing leader may hand over
 }
 
 const (
@@ -43,6 +40,9 @@ const (
 // node that waits for one keeps sending messages.
 func (g *changes) tick(c *replicated) {
 	now := c.node.Now()
+	if !c.node.Accepts() {
+		g.handoverAt = now.Add(leadsAtLeast)
+	}
 	m, settled := c.node.Replica().Membership()
 	if now < g.checkAt || !settled || !c.node.Accepts() {
 		return
@@ -208,10 +208,10 @@ func (g *changes) execute(c *replicated, q *Request, a *inspect.Answer) bool {
 	switch {
 	case q.proposedIn != 0 && (q.proposedIn != c.node.Epoch() || c.majority.refusing != wire.CodeOK):
 		a.Refuse(wire.CodeQuorumLost, "the leader has lost its majority, and the change may or may not take effect: run the command again")
-	case q.proposedIn != 0 && (settled || m.Revision > q.revision):
-		// It is committed: a leader changes only a committed membership.
 	case q.proposedIn != 0:
-		return false
+		// This also waits for a later change, because the answer shows the
+		// membership that is in force.
+		return settled
 	case c.majority.refusing != wire.CodeOK:
 		a.Refuse(c.majority.refusing, "")
 	case !c.node.Accepts():
@@ -255,7 +255,7 @@ func (g *changes) changeFor(c *replicated, m *membership.Membership, n membershi
 		a.Refuse(code, "")
 		return true
 	}
-	q.proposedIn, q.revision = c.node.Epoch(), m.Revision+1
+	q.proposedIn = c.node.Epoch()
 	return false
 }
 

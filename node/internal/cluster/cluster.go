@@ -157,9 +157,8 @@ type Request struct {
 	round       uint64 // of readIndex, which it waits for; 0: none yet
 	handingOver bool   // QueryTransfer has begun a handover
 
-	// QueryMembership has proposed this revision in this epoch.
+	// QueryMembership has proposed its change in this epoch.
 	proposedIn op.Epoch
-	revision   uint64
 	step       voterStep
 }
 

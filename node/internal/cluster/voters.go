@@ -32,9 +32,10 @@ const (
 	flushWaitMax = 20 * clock.Second
 	// flushCheckEvery is how often a step looks at the nodes meanwhile.
 	flushCheckEvery = 20 * clock.Millisecond
-	// demotionHandoverEvery is the pause after a handover that failed. The
-	// leader takes no changes while it tries.
-	demotionHandoverEvery = 10 * clock.Second
+	// leadsAtLeast is how long a departing leader takes changes before it hands
+	// over. So handovers that fail do not stop the cluster, and two operators
+	// do not pass the lead back and forth.
+	leadsAtLeast = 3 * clock.Second
 
 	// codeNotYet refuses a step that may be possible later.
 	codeNotYet = wire.CodeInSyncReplicasNotEnough
@@ -170,10 +171,10 @@ func (s *voterStep) unfitToVote(c *replicated, m *membership.Membership, id uint
 // handOverTo passes the lead to a voter that stays, and returns the news for
 // the operator. A demoted leader could have the best log, and not campaign.
 func (g *changes) handOverTo(c *replicated, target, working membership.IDs) string {
-	now, successor := c.node.Now(), uint16(0)
-	if g.handoverIn == c.node.Epoch() && now < g.handoverAt {
-		return fmt.Sprintf("no node has taken the lead from node %d, which will ask again: see mortarmq nodes list", c.config.Self)
+	if c.node.Now() < g.handoverAt {
+		return fmt.Sprintf("node %d will hand the lead over in a moment", c.config.Self)
 	}
+	successor := uint16(0)
 	for _, id := range c.config.byPriority(target) {
 		// A damaged leader would hand the lead back.
 		if successor == 0 && working.Has(id) && !c.fitness.damaged[c.roster.Index(id)] {
@@ -184,7 +185,6 @@ func (g *changes) handOverTo(c *replicated, target, working membership.IDs) stri
 		return fmt.Sprintf("none of the nodes %v is fit to lead: see mortarmq nodes list", target)
 	}
 	c.node.Coverage().Reach("node.departing_leader_hands_over")
-	g.handoverIn, g.handoverAt = c.node.Epoch(), now.Add(demotionHandoverEvery)
 	c.handover.advance(c)
 	return fmt.Sprintf("node %d hands the lead over to node %d", c.config.Self, successor)
 }
