@@ -117,3 +117,22 @@ func TestQueriesBounded(t *testing.T) {
 		t.Fatalf("%d refused", refused)
 	}
 }
+
+// Goal: changes that pause after a refusal take no work in a turn without an
+// event. Otherwise retention would get no budget, and ask for turn after turn.
+func TestPausedChangesRest(t *testing.T) {
+	h := newHarness(t, nil)
+	h.makeDeadLetters(h.connect().declare("orders", 1), 2, 10)
+	const changes = 20
+	h.node.config.PendingBytesMax = -1
+	for range changes {
+		h.begin(inspect.Query{Kind: inspect.QueryRedrive, Topic: "orders", Max: 10})
+	}
+	h.turn()
+	h.runTurn()
+	if work := h.node.work.Turn().Entries; h.node.queries.Len() != changes || work >= changes {
+		t.Fatalf("%d changes wait, and a turn visits %d entries", h.node.queries.Len(), work)
+	}
+	h.node.config.PendingBytesMax = 1 << 20
+	h.until("their answers", func() bool { return h.node.queries.Len() == 0 })
+}
