@@ -174,7 +174,7 @@ var rooms = []room{
 		"github.com/klauspost/compress/gzip",
 	}},
 	{path: "node/driver", may: []string{"internal/...", "wire", "clock/...", "disk/...", "net/...", "node/..."}},
-	{path: "client/admin", may: []string{"internal/endpoint", "internal/unexported", "internal/reason", "client", "wire", "wire/api"}},
+	{path: "client/admin", may: []string{"internal/endpoint", "internal/membership", "internal/unexported", "internal/reason", "client", "wire", "wire/api"}},
 	{path: "internal/backupsource", may: []string{"node/op", "node/format", "node/catchup"}},
 	{path: "internal/restoremark", may: []string{"node/format"}},
 	{path: "node/backup", may: []string{

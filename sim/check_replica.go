@@ -149,7 +149,8 @@ func (r *replicaWatch) beforeEffects(n *simNode, _ []net.Request, _ []disk.Reque
 		seen.applied = applied
 		r.checkApplied(n, applied, n.process.AppliedHash())
 		if applied > r.w.promises.committable {
-			r.w.Fail(PropertyPromise, "%s has applied entry %d, but too few voters have reported it, or a later one, as flushed in that entry's epoch", n.net.Name(), applied)
+			r.w.Fail(PropertyPromise, "%s has applied entry %d, but too few voters have reported it, or a later one, as flushed in that entry's epoch",
+				n.net.Name(), applied)
 		}
 		if applied%digestEvery == 0 {
 			r.checkState(n)
@@ -250,7 +251,8 @@ func (r *replicaWatch) checkFailover(n *simNode) {
 	late := w.Now.Sub(max(r.ledAt, r.majorityWellSince())) - bound
 	copies := waiver.When(late > 0 && late <= w.slow.copyTime(), "a slow disk may be taking a copy")
 	if !w.Waived(PropertyFailover, "no failover is late", waiver.When(late <= 0, "two nodes were in trouble or lacked room"), copies) {
-		w.Fail(PropertyFailover, "no node has served since %s, and a majority is well since %s", stage.FormatInstant(r.ledAt), stage.FormatInstant(r.majorityWellSince()))
+		w.Fail(PropertyFailover, "no node has served since %s, and a majority is well since %s",
+			stage.FormatInstant(r.ledAt), stage.FormatInstant(r.majorityWellSince()))
 	}
 }
 

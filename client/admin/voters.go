@@ -51,13 +51,36 @@ func (c *Client) SetVoters(ctx context.Context, voters []uint16, o SetVotersOpti
 			if err := change.waitAfter(ctx, err); err != nil {
 				return api.Nodes{}, err
 			}
+			// A call that waits for long must not undo what another one does
+			// meanwhile, so it needs the voters even before its first step.
+			if change.seen == nil {
+				change.seen = c.leadersVoters(ctx)
+			}
 			continue
 		}
-		change.onStep(nodes)
+		change.seen, change.servedAt = votersIn(nodes), time.Now()
+		change.report("voters: " + change.seen.String())
 		if change.seen.Equal(voters) {
 			return nodes, nil
 		}
 	}
+}
+
+// leadersVoters returns the voters as the leader has them, or nil.
+func (c *Client) leadersVoters(ctx context.Context) membership.IDs {
+	if nodes, err := c.Nodes(ctx); err == nil && nodes.NodeID == nodes.LeaderID {
+		return votersIn(nodes)
+	}
+	return nil
+}
+
+func votersIn(nodes api.Nodes) (ids membership.IDs) {
+	for _, n := range nodes.Items {
+		if n.Role == membership.Voter.String() {
+			ids = append(ids, n.NodeID)
+		}
+	}
+	return ids
 }
 
 // voterChange is the state of one call of SetVoters.
@@ -77,16 +100,6 @@ func (v *voterChange) report(news string) {
 	if v.options.Progress != nil {
 		v.options.Progress(news)
 	}
-}
-
-func (v *voterChange) onStep(nodes api.Nodes) {
-	v.seen, v.servedAt = nil, time.Now()
-	for _, n := range nodes.Items {
-		if n.Role == membership.Voter.String() {
-			v.seen = append(v.seen, n.NodeID)
-		}
-	}
-	v.report("voters: " + v.seen.String())
 }
 
 // waitAfter pauses after a step that has failed. It returns an error if the

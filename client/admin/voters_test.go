@@ -49,9 +49,10 @@ func (l *steppingLeader) RoundTrip(r *http.Request) (*http.Response, error) {
 // a while. It reports each change once, and tells the leader what it has seen.
 func TestSetVoters(t *testing.T) {
 	for _, test := range []struct{ answers, progress, failure string }{
-		{"lags lags 1,2,3,4 handover dead 1,2,4", "waiting: lags|voters: 1,2,3,4|waiting for a leader that serves|voters: 1,2,4", "<nil>"},
+		{"lags 1,2,3 lags 1,2,3,4 handover dead 1,2,4", "waiting: lags|voters: 1,2,3,4|waiting for a leader that serves|voters: 1,2,4", "<nil>"},
 		{"1,2,3,4 lags", "voters: 1,2,3,4|waiting: lags", "not finished (waiting: lags)"},
 		{"1,2,3,4 dead", "voters: 1,2,3,4|waiting for a leader that serves", "connection reset"},
+		{"lags 1,2,3,4 rival", "waiting: lags", "rival"},
 		{"1,2,3,4 rival", "voters: 1,2,3,4", "rival"},
 	} {
 		synctest.Test(t, func(t *testing.T) {

@@ -170,7 +170,8 @@ func (b *bootstrap) follow(c *replicated, id store.Identity, m *membership.Membe
 	}
 	if n := m.Node(c.config.Self); !c.founders.Has(c.self) && n.Addr != "" && n.Addr != c.config.Advertise.Addr {
 		c.node.Fail(fmt.Sprintf("node_id %d belongs to the member at %s, and this node advertises %s: choose another id; "+
-			"to replace a standby, remove it and add it again; to replace a voter, use a new id and mortarmq voters set, or list this node in peers", n.ID, n.Addr, c.config.Advertise.Addr))
+			"to replace a standby, remove it and add it again; "+
+			"to replace a voter, use a new id and mortarmq voters set, or list this node in peers", n.ID, n.Addr, c.config.Advertise.Addr))
 		return
 	}
 	b.finish(c, id, true)
