@@ -85,7 +85,7 @@ func (o *Options) otherMembership(sb *format.Superblock) string {
 	case o.Membership == MembershipShrink && sb.Dropped:
 		return "this node has dropped its data to make room, and has no copy yet: shrink the cluster to one of the other nodes"
 	case o.Membership == MembershipSingle && sb.Clustered:
-		return "these files belong to a cluster of three, but peers is empty: set peers; " +
+		return "these files belong to a cluster that began with three nodes, but peers is empty: set peers or join; " +
 			"if a majority of the voters is lost for good, see --shrink-and-accept-data-loss in docs/operate/cluster.md"
 	case o.Membership == MembershipSingle && hasOthers(sb):
 		return "these files belong to a cluster with other nodes, but neither peers nor join is set: set join; " +
