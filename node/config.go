@@ -97,6 +97,7 @@ func (c *Config) setDefaults() {
 		}
 		c.Advertise.ID = c.Store.NodeID
 		c.Session.Quorum = true
+		c.Session.Joins = len(c.Join) > 0
 		c.Session.AdvertisedAddr = c.Advertise.ClientAddr
 	}
 	c.Session.Version, c.Session.DeliveryMaxAttempts = c.Version, s.DeliveryMaxAttempts

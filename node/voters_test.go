@@ -78,7 +78,11 @@ func TestVotersRefused(t *testing.T) {
 			c.restartLateWith(func(config *Config) { config.Retention = config.Retention.With(op.SettingHistory, 5000) })
 		}},
 		{"its users_file differs", replace, func(c *lagging) {
-			c.restartLateWith(func(config *Config) { config.Session.Users, _ = access.New(nil) })
+			nobody, _ := access.New(nil)
+			somebody, _ := access.New([]access.User{{Name: "a", Digests: []access.Digest{{1}}}})
+			c.restartLateWith(func(config *Config) { config.Session.Users = nobody })
+			c.nodes[0].node.config.Session.Users = nobody
+			c.nodes[3].in = append(c.nodes[3].in, Input{Kind: InputUsers, Users: somebody})
 		}},
 		{"voters 3 have no majority without 3", membership.Change{Voters: membership.IDs{3}}, func(c *lagging) { hang(c, 2) }},
 		{"voters 1,2,3 have no majority without 2,3", membership.Change{Voters: membership.IDs{1}}, func(c *lagging) { hang(c, 1); hang(c, 2) }},
@@ -115,5 +119,33 @@ func TestVotersChange(t *testing.T) {
 	c.publish("a", 1, 10)
 	if info := c.info(3); info.Quorum != inspect.QuorumHealthy {
 		t.Fatalf("the only voter says %v %q", info.Quorum, info.Degraded)
+	}
+}
+
+// Goal: a departing leader hands over to the first of leader_priority.
+func TestVotersSuccessor(t *testing.T) {
+	c := newSiteWithStandby(t)
+	usual := c.change
+	c.change = func(config *Config) { usual(config); config.LeaderPriority = []uint16{1, 3} }
+	c.kill(0)
+	c.start(0)
+	c.level()
+	c.leader().mustAsk(inspect.Query{Kind: inspect.QueryTransfer, Node: 1})
+	if steps := c.setVoters(membership.Change{Voters: membership.IDs{2, 3, 4}}); steps != "1,2,3,4 2,3,4" || c.leader() != &c.nodes[2] {
+		t.Fatalf("after %s node %d leads", steps, c.leader().config.Store.NodeID)
+	}
+}
+
+// Goal: a current read does not go on waiting for the last other voter when
+// that is demoted.
+func TestVotersEndRounds(t *testing.T) {
+	c := newSiteWithStandby(t)
+	alone, leader := membership.Change{Voters: membership.IDs{1}}, c.serving().cluster
+	c.changeMembers(alone)
+	c.leader().begin(inspect.Query{Kind: inspect.QueryMembership, Membership: alone})
+	c.until("one voter", func() bool { return leader.LedAt(leader.Mark()) })
+	c.pass(clock.Second)
+	if needed, confirmed := leader.Rounds(); confirmed < needed {
+		t.Fatalf("round %d is awaited, and %d is confirmed", needed, confirmed)
 	}
 }

@@ -35,6 +35,7 @@ type memberWatch struct {
 	newest        *membership.Membership             // that was written
 	possible      []*membership.Membership           // the last applied one, and later ones that were written
 	sealedAlone   [twinSlot + 1]replica.Position     // the last entry of each node as the only voter
+	askedAbove    [twinSlot + 1]op.Number            // see opProposed
 	lossMetChange bool                               // a membership was written while half of its voters lacked their data
 	standbys      [twinSlot]watchedStandby
 	askAt         clock.Instant // for the lags, again
@@ -157,12 +158,20 @@ func (c *memberWatch) checkStep(h *op.Header, before, after *membership.Membersh
 	var working membership.IDs
 	epoch := w.promises.epochs[h.Epoch]
 	for _, id := range voters {
-		if epoch != nil && (int(id)-1 == epoch.leader || epoch.flushed[id-1] > w.standbys.logAtOldestRequest()) {
+		if epoch != nil && (int(id)-1 == epoch.leader || epoch.flushed[id-1] > c.askedAbove[epoch.leader]) {
 			working = append(working, id)
 		}
 	}
 	if !voters.HasMajorityIn(working) || len(voters.Without(before.IDs(membership.Voter)).Without(working)) > 0 {
 		w.Fail(PropertyMembership, "entry %d makes %v the voters, but only %v have flushed an entry since the request", h.Number, voters, working)
+	}
+}
+
+// opProposed notes the request behind a change. That may have its answer before
+// the change is sealed, if the leader loses its majority in between.
+func (c *memberWatch) opProposed(n *simNode, o *op.Op, _ op.LogMillis) {
+	if o.Kind == op.KindMembership {
+		c.askedAbove[n.slot] = c.w.standbys.logAtOldestRequest()
 	}
 }
 

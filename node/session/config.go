@@ -91,6 +91,8 @@ type Config struct {
 	FirstEpochIDs uint64
 	// Version is the program's, told in SERVER_INFO; at most 255 bytes.
 	Version string
+	// Joins says that an empty node waits until a cluster takes it.
+	Joins bool
 }
 
 // Fixed times (protocol.md, broker.md).

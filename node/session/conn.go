@@ -191,6 +191,12 @@ func (s *Sessions) connect(c *clientConn, f wire.Frame) {
 		c.RefuseToken()
 		return
 	}
+	// A newcomer may wait for an operator. Its clients would lose their leases
+	// meanwhile, while another of their addresses leads to the leader.
+	if s.cfg.Joins && !s.conns.identified && m.ClientFlags&wire.FlagConnectServerInfo != 0 {
+		c.TurnAway("this node has not joined a cluster yet: try another node")
+		return
+	}
 	if !s.conns.users.mayConnect(login) {
 		c.TurnAway(textUserConnections)
 		return
