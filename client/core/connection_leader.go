@@ -189,11 +189,13 @@ type leaderDiscovery struct {
 	*env
 	conn *connection
 
-	id       net.ConnID // of the query; 0 between two queries
-	asked    net.ConnID // counts the queries
-	reader   wire.FrameReader
-	nextAddr int
-	due      clock.Instant // when the query times out, or the pause after it ends
+	id         net.ConnID // of the query; 0 between two queries
+	asked      net.ConnID // counts the queries
+	reader     wire.FrameReader
+	nextAddr   int
+	askedAt    clock.Instant
+	unanswered int           // queries in a row that have timed out
+	due        clock.Instant // when the query times out, or the pause after it ends
 	// Until refusedUntil, a refusal for lack of a majority is a reason to ask.
 	// By then the refused request has been repeated.
 	refusedUntil clock.Instant
@@ -262,6 +264,7 @@ func (l *leaderDiscovery) timers() {
 		return
 	}
 	if l.id != 0 {
+		l.unanswered++
 		l.end()
 		return
 	}
@@ -270,9 +273,20 @@ func (l *leaderDiscovery) timers() {
 		l.nextAddr = (l.nextAddr + 1) % len(l.options.Addrs)
 		addr = l.options.Addrs[l.nextAddr]
 	}
-	l.id, l.due = LookoutConn|(l.options.FirstConn+l.asked), l.now.Add(l.options.ConnectTimeout)
+	l.id, l.due = LookoutConn|(l.options.FirstConn+l.asked), l.now.Add(l.patience())
+	l.askedAt = l.now
 	l.asked++
 	l.out.Requests = append(l.out.Requests, net.Request{Kind: net.RequestDial, Conn: l.id, Addr: addr})
+}
+
+// patience returns how long the next query may take. Of three nodes, both
+// others must be alive to elect a leader. Each further address may be dead too,
+// so as many queries are given up early. Then a slow link is more likely.
+func (l *leaderDiscovery) patience() clock.Duration {
+	if l.unanswered < len(l.options.Addrs)-3 {
+		return min(2*l.options.LookoutAfter, l.options.ConnectTimeout)
+	}
+	return l.options.ConnectTimeout
 }
 
 // end ends the query, if there is one.
@@ -300,7 +314,8 @@ func (l *leaderDiscovery) onNet(ev *net.Event) {
 		var ok wire.OK
 		var res wire.ConnectResult
 		if whole && f.Op == wire.OpOK && ok.Decode(f.Payload) == nil && res.Decode(ok.Result, clientFlags) == nil {
-			l.onConnectAnswer(l.due.Add(-l.options.ConnectTimeout))
+			l.unanswered = 0
+			l.onConnectAnswer(l.askedAt)
 			l.onAnswer(&res)
 		}
 		if whole || err != nil {

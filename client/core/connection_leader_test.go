@@ -257,3 +257,15 @@ func TestSilentLeaderLeadsAgain(t *testing.T) {
 		}
 	}
 }
+
+// Goal: a second silent node of five does not keep the client from the leader
+// for a whole timeout.
+func TestDiscoverySkipsSilentNode(t *testing.T) {
+	w := newRelayWorld(t, "x:1", "y:1", "a:1", "b:1", "c:1")
+	w.silent = map[string]bool{"x:1": true, "y:1": true}
+	began := w.now
+	w.until("the leader", func() bool { return w.core.conn.phase == phaseOpen })
+	if took := w.now.Sub(began); took < clock.Second || took >= w.core.options.ConnectTimeout {
+		t.Fatalf("it took %d ms", took.Millis())
+	}
+}
