@@ -216,6 +216,9 @@ func (c *memberWatch) adopt(m *membership.Membership) {
 	c.applied = append(c.applied, m)
 	c.possible = append(slices.DeleteFunc(c.possible, func(p *membership.Membership) bool { return p.Revision <= m.Revision }), m)
 	w.voters = w.votersOf(m)
+	if w.changesVoters() {
+		w.After(clock.Second, w.standbys.renewJoins)
+	}
 	if !w.standbys.hasSettled {
 		w.nodes = slices.DeleteFunc(slices.Clone(w.machines), func(n *simNode) bool { return !m.Node(n.id).Role.IsMember() || !c.hasVoted(n) })
 	}

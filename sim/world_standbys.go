@@ -40,6 +40,7 @@ type joinOptions struct {
 	addr         string // if it has moved
 	wrongAddress bool
 	viaOne       bool
+	viaAll       bool // its key join names all machines
 }
 
 // askedChange is one run of `nodes add`, `nodes remove` or `voters set`.
@@ -93,6 +94,9 @@ func (o *standbyOperator) configure(n *simNode, c *node.Config) {
 		if o.beforeJoin != nil {
 			c.Join = peerAddrs(w.joiners)
 		}
+	}
+	if n.join.viaAll {
+		c.Join = peerAddrs(w.machines)
 	}
 }
 

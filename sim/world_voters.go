@@ -7,6 +7,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/membership"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/sim/plan"
+	"github.com/mortarmq/mortarmq/sim/simdisk"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -91,6 +92,18 @@ func (o *standbyOperator) onStepRefused(c *askedChange, a *inspect.Answer) {
 		c.run.steppedAt = w.Now
 	} else if w.leader.health.Strict && w.Now.Sub(since) > stepMax {
 		w.Fail(PropertyMembership, "all is well, but voters set %v takes no step: %v %s", c.Voters, a.Code, a.Message)
+	}
+}
+
+// renewJoins restarts the invited nodes with more addresses once the first
+// founder is no member. It may be the only node that they know.
+func (o *standbyOperator) renewJoins() {
+	m := o.w.members.current()
+	for _, n := range o.w.machines {
+		if !m.Node(1).Role.IsMember() && m.Node(n.id).Role == membership.Invited && !n.join.viaAll {
+			n.join.viaAll = true
+			n.crash(crash{kind: simdisk.Kill, why: "kill"})
+		}
 	}
 }
 

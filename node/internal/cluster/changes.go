@@ -154,9 +154,9 @@ func (g *changes) obstacle(c *replicated, peerIndex int) string {
 	case known != 0 && known < uint16(version):
 		return fmt.Sprintf("uses format versions up to %d, and the log has %d: upgrade it, or remove its key format_version", known, version)
 	case !c.up.Has(peerIndex) && refusal != "":
-		return "is not connected: " + refusal + "; check its key advertise"
+		return "is not connected: " + refusal + "; check its key advertise, and that its key join names a member"
 	case !c.up.Has(peerIndex):
-		return fmt.Sprintf("is not connected: start it with an empty directory, --node-id %d and --join", p.ID)
+		return fmt.Sprintf("is not connected: start it with an empty directory, --node-id %d and --join with the address of a member", p.ID)
 	case !g.reached.Has(peerIndex) || !c.config.mayRecord(p.Addr):
 		return fmt.Sprintf("has not been reached at %q: if this lasts, correct its key advertise", p.Addr)
 	case c.config.foundsAlone():
