@@ -163,7 +163,7 @@ func awaitDashboard(t *testing.T, aboutJobs bool) {
 	for _, q := range dashboardQueries(t) {
 		switch {
 		case jobs.MatchString(q) != aboutJobs:
-		case strings.Contains(q, "outbox"): // no relay runs, so it need only be valid
+		case strings.Contains(q, "outbox"), strings.Contains(q, "standby"): // none runs, so it need only be valid
 			series(t, variables.Replace(q))
 		default:
 			awaitSeries(t, variables.Replace(q), 2*time.Minute)

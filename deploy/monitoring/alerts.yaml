@@ -39,16 +39,51 @@ groups:
           runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-1-quorum-degraded
 
       # A standby that is cut off reports 2 as well, but no majority needs it.
+      # An even number of voters is always soft, and has its own alert.
       - alert: MortarMQQuorumDegraded
         expr: |
           max by (job, namespace) (mortarmq_quorum_state{job=~".*mortarmq.*"} unless mortarmq_voter{job=~".*mortarmq.*"} == 0) > 0
           and min by (job, namespace) (mortarmq_quorum_state{job=~".*mortarmq.*"}) < 2
+          unless max by (job, namespace) (mortarmq_nodes{job=~".*mortarmq.*", role="voter"}) % 2 == 0
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: "The next failure of a node stops {{ $labels.job }}."
+          summary: "A voter of {{ $labels.job }} is down, behind or unfit."
           runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-1-quorum-degraded
+
+      # Of three voters, QuorumDegraded says the same.
+      - alert: MortarMQNoSpareVoter
+        expr: |
+          max by (job, namespace) (mortarmq_spare_voters{job=~".*mortarmq.*"}) == 0
+          and max by (job, namespace) (mortarmq_nodes{job=~".*mortarmq.*", role="voter"}) > 3
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The next failure of a voter stops {{ $labels.job }}."
+          runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-1-quorum-degraded
+
+      # Newcomers copy as standbys, so a change passes an even number in seconds.
+      - alert: MortarMQVoterChangeUnfinished
+        expr: |
+          max by (job, namespace) (mortarmq_nodes{job=~".*mortarmq.*", role="voter"}) % 2 == 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A change has left {{ $labels.job }} with an even number of voters."
+          runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-1-quorum-degraded
+
+      - alert: MortarMQNodeNotJoined
+        expr: |
+          max by (job, namespace) (mortarmq_nodes{job=~".*mortarmq.*", role="invited"}) > 0
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A node was added to {{ $labels.job }}, and has not joined."
+          runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-18-a-standby-lags
 
       # The leader and the standby each report an upper bound. Hence min.
       - alert: MortarMQStandbyLagging
@@ -61,7 +96,7 @@ groups:
           summary: "Standby {{ $labels.peer }} of {{ $labels.job }} is more than 30 seconds behind."
           runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-18-a-standby-lags
 
-      # A rolling restart changes the leader up to three times.
+      # A rolling restart changes the leader up to once for each voter.
       - alert: MortarMQLeaderChangesOften
         expr: |
           max by (job, namespace) (changes(mortarmq_leader_epoch{job=~".*mortarmq.*"}[15m])) > 6
@@ -235,6 +270,17 @@ groups:
         annotations:
           summary: "{{ $labels.topic }}{{ with $labels.group }} (group {{ . }}){{ end }} has new dead letters: {{ $value }}."
           runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-8-dead-letters
+
+      # Leaving the instance out keeps the alert going when the leader changes.
+      - alert: MortarMQNodeBusy
+        expr: |
+          max by (job, namespace) (rate(mortarmq_turn_seconds_total{job=~".*mortarmq.*"}[5m])) > 0.7
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The busiest node of {{ $labels.job }} works {{ $value | humanizePercentage }} of the time."
+          runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-10-a-limit-is-reached
 
       - alert: MortarMQLimitNear
         expr: |

@@ -79,7 +79,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: mortarmq}
             exp_annotations:
-              summary: "The next failure of a node stops mortarmq."
+              summary: "A voter of mortarmq is down, behind or unfit."
               runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-1-quorum-degraded
       - {eval_time: 6m, alertname: MortarMQQuorumLost, exp_alerts: []}
       - eval_time: 12m
@@ -90,6 +90,76 @@ tests:
               summary: "mortarmq has no majority and refuses publishes."
               runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-1-quorum-degraded
       - {eval_time: 12m, alertname: MortarMQQuorumDegraded, exp_alerts: []}
+
+  - name: an only voter has no spare, and five lose one and then another
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_nodes{job="mortarmq",instance="a",role="voter"}', values: 1x9 5x20}
+      - {series: 'mortarmq_spare_voters{job="mortarmq",instance="a"}', values: 0x9 1x9 0x10}
+      - {series: 'mortarmq_quorum_state{job="mortarmq",instance="a"}', values: 0x9 1x20}
+    alert_rule_test:
+      - {eval_time: 9m, alertname: MortarMQNoSpareVoter, exp_alerts: []}
+      - {eval_time: 19m, alertname: MortarMQNoSpareVoter, exp_alerts: []}
+      - eval_time: 19m
+        alertname: MortarMQQuorumDegraded
+        exp_alerts:
+          - exp_labels: {severity: warning, job: mortarmq}
+            exp_annotations:
+              summary: "A voter of mortarmq is down, behind or unfit."
+              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-1-quorum-degraded
+      - eval_time: 23m
+        alertname: MortarMQNoSpareVoter
+        exp_alerts:
+          - exp_labels: {severity: warning, job: mortarmq}
+            exp_annotations:
+              summary: "The next failure of a voter stops mortarmq."
+              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-1-quorum-degraded
+      - {eval_time: 23m, alertname: MortarMQVoterChangeUnfinished, exp_alerts: []}
+
+  - name: one change passes four voters, and the next stays there
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_nodes{job="mortarmq",instance="a",role="voter"}', values: 3 4 5x7 4x10}
+      - {series: 'mortarmq_quorum_state{job="mortarmq",instance="a"}', values: 0 1 0x7 1x10}
+    alert_rule_test:
+      - {eval_time: 2m, alertname: MortarMQVoterChangeUnfinished, exp_alerts: []}
+      - eval_time: 16m
+        alertname: MortarMQVoterChangeUnfinished
+        exp_alerts:
+          - exp_labels: {severity: warning, job: mortarmq}
+            exp_annotations:
+              summary: "A change has left mortarmq with an even number of voters."
+              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-1-quorum-degraded
+      - {eval_time: 16m, alertname: MortarMQQuorumDegraded, exp_alerts: []}
+
+  - name: an invited node never comes
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_nodes{job="mortarmq",instance="a",role="invited"}', values: 1x40}
+    alert_rule_test:
+      - {eval_time: 20m, alertname: MortarMQNodeNotJoined, exp_alerts: []}
+      - eval_time: 31m
+        alertname: MortarMQNodeNotJoined
+        exp_alerts:
+          - exp_labels: {severity: warning, job: mortarmq}
+            exp_annotations:
+              summary: "A node was added to mortarmq, and has not joined."
+              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-18-a-standby-lags
+
+  - name: a burst is silent, and a lasting load is not
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_turn_seconds_total{job="mortarmq",instance="a"}', values: 0+60x10 606+6x9 714+54x30}
+    alert_rule_test:
+      - {eval_time: 10m, alertname: MortarMQNodeBusy, exp_alerts: []}
+      - {eval_time: 20m, alertname: MortarMQNodeBusy, exp_alerts: []}
+      - eval_time: 45m
+        alertname: MortarMQNodeBusy
+        exp_alerts:
+          - exp_labels: {severity: warning, job: mortarmq}
+            exp_annotations:
+              summary: "The busiest node of mortarmq works 90% of the time."
+              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-10-a-limit-is-reached
 
   - name: a rolling restart, then a leader that does not last
     interval: 1m

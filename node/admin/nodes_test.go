@@ -3,6 +3,7 @@
 package admin
 
 import (
+	"fmt"
 	"net/http/httptest"
 	"strings"
 	"testing"
@@ -42,6 +43,38 @@ func TestStandbyMetrics(t *testing.T) {
 		}
 		if got := strings.Join(series, ", "); got != c.want {
 			t.Errorf("%v: %s, want %s", c.role, got, c.want)
+		}
+	}
+}
+
+// Goal: the leader counts the nodes of each role, and the voters that may still
+// fail. A learner or a silent voter is none of those.
+func TestSpareVoters(t *testing.T) {
+	const leader, follower = inspect.RoleLeader, inspect.RoleFollower
+	for _, c := range []struct {
+		voters []inspect.Role
+		spare  int
+	}{
+		{[]inspect.Role{leader}, 0},
+		{[]inspect.Role{leader, follower, follower}, 1},
+		{[]inspect.Role{leader, follower, follower, follower}, 1},
+		{[]inspect.Role{leader, follower, follower, follower, follower}, 2},
+		{[]inspect.Role{leader, follower, follower, inspect.RoleLearner, inspect.RoleUnknown}, 0},
+		{[]inspect.Role{leader, inspect.RoleUnknown, inspect.RoleUnknown}, 0},
+	} {
+		info := inspect.BrokerInfo{NodeID: 1, Role: leader, Members: []membership.Status{{Node: membership.Node{ID: 9, Role: membership.Standby}}}}
+		for i, role := range c.voters {
+			info.Peers = append(info.Peers, inspect.PeerInfo{ID: uint16(i + 1), Role: role})
+			info.Members = append(info.Members, membership.Status{Node: membership.Node{ID: uint16(i + 1), Role: membership.Voter}})
+		}
+		server := httptest.NewServer(Handler(stub{inspect.Answer{Stats: &inspect.Stats{Broker: info}}}, Options{}))
+		_, text := get(t, server, "", "/metrics")
+		server.Close()
+		wanted := map[string]int{`nodes{role="voter"}`: len(c.voters), `nodes{role="standby"}`: 1, `nodes{role="invited"}`: 0, "spare_voters": c.spare}
+		for series, value := range wanted {
+			if !strings.Contains(text, fmt.Sprintf("\nmortarmq_%s %d\n", series, value)) {
+				t.Errorf("%v: %s is not %d", c.voters, series, value)
+			}
 		}
 	}
 }

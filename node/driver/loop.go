@@ -21,8 +21,9 @@ type loop struct {
 	*Driver
 	ended   chan error // gets the result of Run
 	timer   *time.Timer
-	timerAt clock.Instant // when the timer fires, Never while it is not set
-	now     clock.Instant // of the last turn
+	timerAt clock.Instant  // when the timer fires, Never while it is not set
+	now     clock.Instant  // of the last turn
+	busy    clock.Duration // of all turns since the node was ready
 	inline  inlineWrites
 	watch   watchdog
 	routes  node.Routes       // that the relay has
@@ -186,12 +187,19 @@ func (l *loop) turn() {
 		}
 	}
 	for i := range l.out.Answers {
+		if stats := l.out.Answers[i].Stats; stats != nil {
+			stats.BusySeconds = time.Duration(l.busy).Seconds()
+		}
 		l.queries.answer(&l.out.Answers[i])
 	}
 	for _, call := range l.out.Calls {
 		l.calls.execute(call, l.token.notify)
 	}
-	if !l.ready && l.node.Ready() {
+	if l.ready {
+		// An inline journal write is not counted. One publisher that waits for
+		// each answer would otherwise make a node with much room look busy.
+		l.busy += l.clock.Read().Mono.Sub(now.Mono)
+	} else if l.node.Ready() {
 		l.ready = true
 		close(l.serving)
 		if !l.stopSent && l.listener != nil {

@@ -53,7 +53,7 @@ func (l *loop) updateRoutes() {
 	case routes.RelaysSoon: // as in the first moments of a new cluster
 		hindrance = errors.New("the log is about to reach format version 4")
 	default:
-		hindrance = relay.Obstacle("relays need format version 4 on all three nodes")
+		hindrance = relay.Obstacle("relays need format version 4 on all nodes")
 	}
 	var linked []relay.Peer
 	for _, n := range l.linked {

@@ -19,7 +19,7 @@ func (r Role) String() string {
 }
 
 // PeerInfo is a node of the cluster, as the node that answers knows it. Only a
-// leader hears both others all the time.
+// leader hears all others all the time.
 type PeerInfo struct {
 	ID         uint16
 	ClientAddr string

@@ -47,6 +47,10 @@ type Stats struct {
 	HistoryTrims   uint64 // by this node, likewise or for history_max_bytes
 
 	TurnEntriesMax int // the most that one turn has visited, recovery aside
+
+	// BusySeconds is the time that all turns have taken since the node was
+	// ready. The driver fills it in, because the node reads no clock.
+	BusySeconds float64
 }
 
 // CodeCount is how many ERR frames carried a code since the start.

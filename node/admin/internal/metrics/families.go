@@ -116,6 +116,7 @@ var (
 	diskWait        = gauge("disk_wait_seconds", "For how long a queue of the disk has had requests and completed none.")
 	journalStalled  = gauge("journal_stalled", "1 while nothing is acknowledged because the disk is full or no file descriptor is left.")
 	turnEntriesMax  = gauge("turn_entries_max", "The most entries that one turn has visited since the node was ready.")
+	turnSeconds     = counter("turn_seconds_total", "Time spent in turns, without waits for the disk. Its rate says how busy the node is, from 0 to 1.")
 	checkpointOp    = gauge("checkpoint_op", "Journal entry of the last checkpoint since the start, or 0 if there is none.")
 	checkpointAge   = gauge("checkpoint_age_seconds", "Seconds since the last checkpoint. Absent before the first one.")
 	diskFree        = gauge("disk_free_bytes", "Free bytes of the file system that holds data_dir.")
@@ -158,7 +159,7 @@ var (
 	taskSeconds   = prometheus.NewDesc("mortarmq_task_run_seconds", "Time from the lease of an attempt to its success or failure.", taskLabels, nil)
 )
 
-// The metrics of a cluster of three.
+// The metrics of a cluster.
 var (
 	leaderID       = gauge("leader_id", "Id of the node that leads, or 0 if none is known.")
 	clusterCodes   = counter("cluster_reports_total", "How often this node has reported a code about its cluster.", "code")
@@ -173,6 +174,8 @@ var (
 	peerLagging    = gauge("peer_lagging", "1 while the node is more than 10 s or 64 MiB behind (FOLLOWER_LAG).", "peer")
 	peerLostSyncs  = counter("peer_lost_syncs_total", "How often the node came back with less than it had synced.", "peer")
 	voter          = gauge("voter", "1 if this node is a voter; 0 on a standby, and on a node that is no member.")
+	nodeCount      = gauge("nodes", "Nodes of the membership by role: voter, standby or invited. Only on the leader.", "role")
+	spareVoters    = gauge("spare_voters", "How many more voters can fail without stopping the cluster. Only on the leader.")
 	standbyLag     = gauge("standby_lag_seconds", "The standby has all that was acknowledged longer ago than this; +Inf if that is not known.", "peer")
 )
 

@@ -156,6 +156,7 @@ func (c Scrape) journal(e emitter) {
 	e.histogram(flushSeconds, &c.Stats.FlushMicros, 1e6)
 	e.histogram(batchBytes, &c.Stats.BatchBytes, 1)
 	e.put(turnEntriesMax, float64(c.Stats.TurnEntriesMax))
+	e.put(turnSeconds, c.Stats.BusySeconds)
 	e.histogram(entryOps, &c.Stats.EntryOps, 1)
 	e.histogram(e2eSeconds, &c.Stats.E2EMillis, 1e3)
 }
@@ -212,6 +213,30 @@ func memberMetrics(e emitter, b *inspect.BrokerInfo) {
 		e.put(standbyLag, lag, strconv.Itoa(int(m.ID)))
 	}
 	e.flag(voter, isVoter)
+	if b.Role == inspect.RoleLeader {
+		sizeMetrics(e, b)
+	}
+}
+
+// sizeMetrics is for the leader, because only that hears all voters, and a
+// removed node may keep an outdated membership for ever.
+func sizeMetrics(e emitter, b *inspect.BrokerInfo) {
+	counts := map[membership.Role]int{membership.Voter: 0, membership.Standby: 0, membership.Invited: 0}
+	for _, m := range b.Members {
+		counts[m.Role]++
+	}
+	for role, count := range counts {
+		e.put(nodeCount, float64(count), role.String())
+	}
+
+	working := 0
+	for _, p := range b.Peers {
+		if p.Role == inspect.RoleLeader || p.Role == inspect.RoleFollower {
+			working++
+		}
+	}
+	majority := counts[membership.Voter]/2 + 1
+	e.put(spareVoters, float64(max(working-majority, 0)))
 }
 
 // namedMetrics puts the metrics of topics and groups.

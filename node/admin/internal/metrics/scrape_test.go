@@ -38,7 +38,7 @@ func TestMetricsDocs(t *testing.T) {
 		Rejected: []inspect.CodeCount{{}}, LatencyCount: 1, Journal: inspect.JournalStats{CheckpointOp: 1},
 		Broker: inspect.BrokerInfo{
 			Limits: []limits.Use{{}}, Reports: []inspect.CodeCount{{}}, Peers: []inspect.PeerInfo{{Met: true, HasProgress: true}},
-			Members: []membership.Status{{Node: membership.Node{Role: membership.Standby}}},
+			Members: []membership.Status{{Node: membership.Node{Role: membership.Standby}}}, Role: inspect.RoleLeader,
 		},
 	}, Relay: relay.New(relay.Options{}), Expiries: map[string]time.Time{"tls_cert_file": {}}, ReloadFailures: map[string]bool{"users": true}})
 	families, err := one.Gather()
