@@ -57,6 +57,7 @@ var measurements = []struct {
 	{"backlog", (*run).backlog}, {"flood", (*run).flood}, {"sizing", (*run).sizing},
 	{"clients", (*run).clients}, {"tasks", (*run).tasks}, {"layers", (*run).layers}, {"workflows", (*run).workflows},
 	{"queues", (*run).queues}, {"search", (*run).search}, {"delayed", (*run).delayed}, {"versions", (*run).versions},
+	{"leader", (*run).leader},
 }
 
 func main() {
@@ -96,7 +97,7 @@ func measure() error {
 	pflag.StringVar(&r.broker, "broker", "", "mortarmqd to measure, instead of one built from the checkout")
 	pflag.StringSliceVar(&r.loads, "loads", []string{loadOne, "1000", "10000", loadNoWait}, "for queues: numbers of queues, or "+loadNoWait)
 	pflag.StringSliceVar(&r.columns, "columns", allColumns(), "for clients, tasks and layers: the loads to measure")
-	pflag.DurationVar(&r.warmUp, "warm-up", 2*time.Second, "for queues, versions, clients, tasks and layers: time under load before it is measured")
+	pflag.DurationVar(&r.warmUp, "warm-up", 2*time.Second, "for queues, leader, versions, clients, tasks and layers: time under load before it is measured")
 	pflag.BoolVar(&r.noGrace, "no-grace", false, "for queues: set retention_grace_ms to 0")
 	pflag.StringVar(&r.profiles, "profile", "", "for queues and dispatch: directory for a CPU profile of each node in each turn")
 	pflag.IntVar(&r.fanIn, "fan-in", 10_000, "for workflows: children of one parent")

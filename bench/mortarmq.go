@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"strconv"
@@ -110,6 +111,26 @@ func (m *mortar) Close() error {
 		m.admin.Close()
 	}
 	return m.processes.Close()
+}
+
+// leaderAdmin returns the address of the leader's admin port.
+func (m *mortar) leaderAdmin(ctx context.Context) (string, error) {
+	if len(m.admins) == 1 {
+		return m.admins[0], nil
+	}
+	var id float64
+	err := m.await(ctx, func() error {
+		metrics, err := scrape(ctx, m.admins[0])
+		id = metrics["mortarmq_leader_id"]
+		if err == nil && id == 0 {
+			return errors.New("node 1 knows no leader")
+		}
+		return err
+	})
+	if err != nil {
+		return "", err
+	}
+	return m.admins[int(id)-1], nil
 }
 
 func (m *mortar) connect(ctx context.Context) (*client.Client, error) {

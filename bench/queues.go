@@ -178,11 +178,7 @@ func (f *flow) startWorker(ctx context.Context, c *client.Client, queue string) 
 	}
 	f.running.Go(func() {
 		f.failed.note(w.Run(ctx, func(context.Context, *client.Delivery) error {
-			f.done.Add(1)
-			select {
-			case <-f.room:
-			default: // there is no limit, or the job ran twice
-			}
+			f.finish()
 			return nil
 		}))
 	})
@@ -196,15 +192,29 @@ func (f *flow) publish(ctx context.Context, producers []*client.Producer) {
 		f.failed.note(err)
 		f.published.Add(1)
 	}
-	for i := 0; ctx.Err() == nil && f.failed.err() == nil; i++ {
-		if f.room != nil {
-			select {
-			case f.room <- struct{}{}:
-			case <-ctx.Done():
-				return
-			}
-		}
+	for i := 0; f.awaitRoom(ctx); i++ {
 		f.failed.note(producers[i%len(producers)].PublishAsync(ctx, job, stored))
+	}
+}
+
+// awaitRoom waits until another job may be published. It returns false once the
+// flow has stopped or failed.
+func (f *flow) awaitRoom(ctx context.Context) bool {
+	if f.room != nil {
+		select {
+		case f.room <- struct{}{}:
+		case <-ctx.Done():
+		}
+	}
+	return ctx.Err() == nil && f.failed.err() == nil
+}
+
+// finish counts a job as done, and gives its room back.
+func (f *flow) finish() {
+	f.done.Add(1)
+	select {
+	case <-f.room:
+	default: // there is no limit, or the job ran twice
 	}
 }
 
