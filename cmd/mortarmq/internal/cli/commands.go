@@ -187,6 +187,10 @@ func commands() []command {
 		{name: "nodes remove", args: "NODE", summary: "remove a standby, or withdraw its permission to join", run: withAdmin(nodesRemove), destructive: true,
 			columns: columnList("result"),
 			details: "result is removed or not_found. The node keeps running, and keeps its data."},
+		{name: "nodes scale", args: "STEP REPLICAS", summary: "make the voters follow a StatefulSet; the Helm chart runs it", run: nodesScale, flags: nodesScaleFlags,
+			details: "The nodes 1 to REPLICAS become the voters. Each STEP waits until it is done, and can be repeated.\n" +
+				"prepare demotes the pods that will stop. invite permits new pods to join.\n" +
+				"finish promotes those, and removes the stopped ones."},
 		{name: "voters set", args: "NODES", summary: "grow, shrink or move the cluster: make these nodes the voters", run: withAdmin(votersSet),
 			flags: votersSetFlags, destructive: true, columns: columnList("node_id role"),
 			details: "NODES has one, three or five ids, such as 1,2,4. The other voters become standbys.\n" +

@@ -27,7 +27,7 @@ var validUses = map[string]string{
 	"jobs wait":     "t jkpc6tewa7tnpe001hpjg",
 	"schedules set": "t s --every 1h", "schedules list": "t", "schedules show": "t s", "schedules pause": "t s", "schedules resume": "t s",
 	"schedules run": "t s", "schedules delete": "t s",
-	"nodes list": "", "nodes add": "4", "nodes remove": "4", "voters set": "1,2,4",
+	"nodes list": "", "nodes add": "4", "nodes remove": "4", "voters set": "1,2,4", "nodes scale": "finish 3 --timeout 50ms",
 	"outbox schema": "", "outbox relay": "--until-end", "outbox status": "", "outbox retry": "",
 	"work": "t -- cat", "dev": "-- true", "bench": "--runs 1 --loads 1x1",
 }

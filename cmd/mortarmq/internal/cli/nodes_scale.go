@@ -1,0 +1,247 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/mortarmq/mortarmq/client/admin"
+	"github.com/mortarmq/mortarmq/internal/membership"
+	"github.com/mortarmq/mortarmq/internal/units"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+const (
+	// podsMax is the highest node id that belongs to a StatefulSet.
+	podsMax = 5
+	// scalePause is the time between two tries of a step.
+	scalePause = time.Second
+)
+
+// podIDs has the node ids for each allowed number of replicas.
+var podIDs = map[string]membership.IDs{"1": {1}, "3": {1, 2, 3}, "5": {1, 2, 3, 4, 5}}
+
+// errCannotScale marks a failure that no further try will mend.
+var errCannotScale = errors.New("the size cannot change")
+
+// scaling makes the membership follow a StatefulSet, whose pod N is node N+1
+// (packaging.md, "Changing the chart's size"). Each step starts from the live
+// membership, so it can be repeated.
+type scaling struct {
+	fromFile string
+	domain   string
+	timeout  time.Duration
+
+	call   *call
+	admin  *admin.Client
+	pods   membership.IDs
+	former membership.IDs // the pods so far
+	news   string         // the last progress
+}
+
+type scaleStep func(context.Context, api.Nodes) error
+
+func nodesScaleFlags(f *pflag.FlagSet, c *call) {
+	s := &scaling{call: c}
+	c.values = s
+	f.StringVar(&s.fromFile, "from-file", "", "for prepare: a file with the replicas so far; if it does not exist, the size stays")
+	f.StringVar(&s.domain, "domain", "", "what follows a pod's name in its host name; nodes elsewhere are left alone")
+	f.Var((*units.DurationFlag)(&s.timeout), "timeout", "give up after this long, such as 10m; 0 means no limit")
+}
+
+func nodesScale(ctx context.Context, c *call) error {
+	s := c.values.(*scaling)
+	name, replicas := c.args[0], c.args[1]
+	step := map[string]scaleStep{"prepare": s.prepare, "invite": s.invite, "finish": s.finish}[name]
+	s.pods = podIDs[replicas]
+	switch {
+	case step == nil:
+		return usagef("STEP must be prepare, invite or finish, not %q", name)
+	case s.pods == nil:
+		return usagef("REPLICAS must be 1, 3 or 5, not %q", replicas)
+	case name == "prepare":
+		if err := s.readFormer(); err != nil {
+			return err
+		}
+		// No node is asked, because this may be the upgrade that mends them.
+		if s.former.Equal(s.pods) {
+			c.notef("the size stays %s", replicas)
+			return nil
+		}
+	}
+	if s.timeout > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, s.timeout)
+		defer cancel()
+	}
+	return s.repeat(ctx, step)
+}
+
+// readFormer reads --from-file. The chart of 0.6.0 wrote none, and an upgrade
+// from it cannot change the size.
+func (s *scaling) readFormer() error {
+	if s.fromFile == "" {
+		return usagef("prepare needs --from-file")
+	}
+	text, err := os.ReadFile(s.fromFile)
+	if errors.Is(err, os.ErrNotExist) {
+		s.former = s.pods
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	s.former = podIDs[strings.TrimSpace(string(text))]
+	if s.former == nil {
+		return usagef("--from-file: %s must contain 1, 3 or 5", s.fromFile)
+	}
+	return nil
+}
+
+// repeat tries a step until it succeeds. It also outlasts the broker's
+// refusals, because pods get new configurations and secrets at different times.
+func (s *scaling) repeat(ctx context.Context, step scaleStep) error {
+	for {
+		// A client stays with a node that answers, even if that has no leader.
+		a, err := s.call.adminClient(ctx)
+		if err != nil {
+			return err
+		}
+		s.admin = a
+		nodes, err := a.Nodes(ctx)
+		if err == nil {
+			err = step(ctx, nodes)
+		}
+		if err == nil || errors.Is(err, errCannotScale) {
+			return err
+		}
+		if ctx.Err() == nil {
+			s.report("waiting: " + errorText(err))
+		}
+		select {
+		case <-ctx.Done():
+			return fmt.Errorf("the step is not finished in time: %w", s.call.adminError(err))
+		case <-time.After(scalePause):
+		}
+	}
+}
+
+func (s *scaling) report(news string) {
+	if news != s.news {
+		s.news = news
+		s.call.notef("%s", news)
+	}
+}
+
+// prepare runs before the StatefulSet changes. It demotes the pods that will be
+// stopped.
+func (s *scaling) prepare(ctx context.Context, nodes api.Nodes) error {
+	if nodes.Revision == 0 {
+		if err := checkLeaderAnswered(nodes); err != nil {
+			return err
+		}
+		return fmt.Errorf("%w: the log has recorded no membership: first let all pods restart with growable, and without format_version", errCannotScale)
+	}
+	if err := s.checkOutsiders(nodes); err != nil {
+		return fmt.Errorf("%w: %w", errCannotScale, err)
+	}
+	// Growth needs no leader: the new pods may be the voters that are missing.
+	if len(s.pods) > len(s.former) {
+		return nil
+	}
+	return s.setVoters(ctx)
+}
+
+// invite runs while the pods start, which are not ready until they have joined.
+func (s *scaling) invite(ctx context.Context, nodes api.Nodes) error {
+	if err := checkLeaderAnswered(nodes); err != nil {
+		return err
+	}
+	for _, id := range s.pods {
+		if roleOf(nodes, id) != "" {
+			continue
+		}
+		// The refusal under restart_wait_ms=never is meant for lasting standbys.
+		if _, err := s.admin.AddNode(ctx, id, admin.AddNodeOptions{Force: true}); err != nil {
+			return err
+		}
+		s.report(fmt.Sprintf("node %d may join", id))
+	}
+	return nil
+}
+
+// finish runs after the StatefulSet has changed. It promotes the new pods, and
+// removes those that have stopped.
+func (s *scaling) finish(ctx context.Context, nodes api.Nodes) error {
+	if err := errors.Join(checkLeaderAnswered(nodes), s.checkOutsiders(nodes)); err != nil {
+		return err
+	}
+	// A log that is pinned to an old format refuses even the present voters.
+	if !votersOf(nodes).Equal(s.pods) {
+		if err := s.setVoters(ctx); err != nil {
+			return err
+		}
+	}
+	for _, n := range nodes.Items {
+		if s.pods.Has(n.NodeID) || !s.isPod(n) {
+			continue
+		}
+		// It may still relay clients, which a removed node cannot.
+		if n.State != "disconnected" {
+			return fmt.Errorf("node %d has not stopped", n.NodeID)
+		}
+		if _, err := s.admin.RemoveNode(ctx, n.NodeID, admin.RemoveNodeOptions{}); err != nil {
+			return err
+		}
+		s.report(fmt.Sprintf("node %d is removed, and erasure no longer reaches its data: delete its volume", n.NodeID))
+	}
+	return nil
+}
+
+func (s *scaling) setVoters(ctx context.Context) error {
+	_, err := s.admin.SetVoters(ctx, s.pods, admin.SetVotersOptions{Progress: s.report})
+	return err
+}
+
+// isPod reports whether a node belongs to the StatefulSet. One that has never
+// connected has no address.
+func (s *scaling) isPod(n api.Node) bool {
+	return n.NodeID <= podsMax && (n.Addr == "" || strings.Contains(n.Addr, s.domain+":"))
+}
+
+// checkOutsiders keeps a step from promoting or demoting a node that is no pod,
+// such as the standby in a second site.
+func (s *scaling) checkOutsiders(nodes api.Nodes) error {
+	for _, n := range nodes.Items {
+		switch {
+		case s.isPod(n):
+		case n.Role == membership.Voter.String():
+			return fmt.Errorf("node %d at %s is a voter, and no pod: make only pods the voters with mortarmq voters set", n.NodeID, n.Addr)
+		case s.pods.Has(n.NodeID):
+			return fmt.Errorf("node %d at %s has the id of a pod: remove it, and add it again with an id above %d", n.NodeID, n.Addr, podsMax)
+		}
+	}
+	return nil
+}
+
+// checkLeaderAnswered refuses another node's view, which may be outdated.
+func checkLeaderAnswered(nodes api.Nodes) error {
+	if nodes.NodeID != nodes.LeaderID {
+		return fmt.Errorf("node %d reaches no leader", nodes.NodeID)
+	}
+	return nil
+}
+
+func votersOf(nodes api.Nodes) (ids membership.IDs) {
+	for _, n := range nodes.Items {
+		if n.Role == membership.Voter.String() {
+			ids = append(ids, n.NodeID)
+		}
+	}
+	return ids
+}
