@@ -34,13 +34,13 @@ func TestChart(t *testing.T) {
 	m, k := newCluster(t)
 	m.prints(m.manual("kubernetes.md", "Install", 1), "\tleader\t")
 	m.await(healthy)
-	m.prints("kubectl get pods -o jsonpath='{.items[*].spec.nodeName}' | xargs -n1 | sort | xargs", "m0 m1 m2")
+	m.prints("kubectl get pods -o jsonpath='{.items[*].spec.nodeName}' | xargs -n1 | sort -u | wc -l", "3")
 	m.refuses("mortarmq topics list --token-file ''", "AUTH")
 	m.run("kubectl get secret mortarmq -o jsonpath='{.data.monitor-token}' | base64 -d > monitor.token")
 	m.prints(`curl -sf -H "Authorization: Bearer $(cat monitor.token)" http://127.0.0.1:7190/metrics`, "mortarmq_quorum_state 0")
 	m.run(publish)
 
-	m.underLoad(k, false, m.manual("kubernetes.md", "Change it", 1))
+	m.underLoad(k, false, 3, func() { m.run(m.manual("kubernetes.md", "Change it", 1)) })
 	m.askAsKEDA()
 
 	t.Log("wrong values")
@@ -75,7 +75,9 @@ func TestChartWithTLS(t *testing.T) {
 	m, k := newCluster(t)
 	m.run(m.manual("kubernetes.md", "TLS", 1) + saveToken)
 	m.run("export MORTARMQ_TLS_CA_FILE=tls.crt MORTARMQ_TLS_SERVER_NAME=mortarmq; mortarmq leader get")
-	m.underLoad(k, true, "kubectl rollout restart statefulset/mortarmq; kubectl rollout status statefulset/mortarmq")
+	m.underLoad(k, true, 3, func() {
+		m.run("kubectl rollout restart statefulset/mortarmq; kubectl rollout status statefulset/mortarmq")
+	})
 	m.run(m.manual("kubernetes.md", "Backup", 1))
 }
 
@@ -139,10 +141,10 @@ func (m *machine) askAsKEDA() {
 	m.prints(curl+" | tr -d ' '", fmt.Sprintf("%q:1,", field("valueLocation")))
 }
 
-// underLoad runs a script that must restart all three nodes, while two clients
+// underLoad makes a change that must start so many brokers, while two clients
 // publish. One is a container, which can reach the leader. The other has only
 // the Service. Each message must be acknowledged, and stored once.
-func (m *machine) underLoad(k *kubelet, withTLS bool, script string) {
+func (m *machine) underLoad(k *kubelet, withTLS bool, starts int64, change func()) {
 	m.Helper()
 	clients := map[string]string{
 		"outside": "mortarmq",
@@ -162,8 +164,8 @@ func (m *machine) underLoad(k *kubelet, withTLS bool, script string) {
 		m.await(outside + " tail " + topic + " --from earliest --count 1")
 	}
 	before := k.started.Load()
-	m.run(script)
-	if n := k.started.Load() - before; n != 3 {
+	change()
+	if n := k.started.Load() - before; n != starts {
 		m.Fatalf("%d pods were started", n)
 	}
 	m.run("ls *.exit && exit 1; touch stop")

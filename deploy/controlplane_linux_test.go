@@ -26,7 +26,7 @@ func (m *machine) withAPIServer() {
 	m.await("kubectl get namespace default")
 }
 
-// withKubernetes gives the machine a real control plane, three machines to
+// withKubernetes gives the machine a real control plane, five machines to
 // schedule on, volumes, and a stand-in for their kubelets.
 func (m *machine) withKubernetes() *kubelet {
 	m.withAPIServer()
@@ -38,11 +38,11 @@ func (m *machine) withKubernetes() *kubelet {
 	var objects strings.Builder
 	objects.WriteString(`{"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "provisioner": "kubernetes.io/no-provisioner", "allowVolumeExpansion": true,
 		"metadata": {"name": "local", "annotations": {"storageclass.kubernetes.io/is-default-class": "true"}}}`)
-	for i := range 3 {
+	for i := range 5 {
 		fmt.Fprintf(&objects, `{"apiVersion": "v1", "kind": "Node", "metadata": {"name": "m%d", "labels": {"kubernetes.io/hostname": "m%[1]d"}},
 			"status": {"capacity": {"cpu": "8", "memory": "32Gi", "pods": "20"}}}`, i)
 	}
-	for i := range 12 {
+	for i := range 16 {
 		fmt.Fprintf(&objects, `{"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": "v%d"},
 			"spec": {"storageClassName": "local", "capacity": {"storage": "10Gi"}, "accessModes": ["ReadWriteOnce", "ReadWriteMany"],
 			"hostPath": {"path": "%s/v%[1]d"}}}`, i, m.dir)

@@ -18,7 +18,7 @@ import (
 // kubelet it restarts nothing.
 type kubelet struct {
 	m       *machine
-	started atomic.Int64 // pods
+	started atomic.Int64 // pods, without those of Jobs
 	// Podman can lose a name in its DNS if it starts or stops two containers at
 	// once.
 	network sync.Mutex
@@ -47,7 +47,6 @@ func startKubelet(m *machine) *kubelet {
 					continue
 				}
 				seen[p.Metadata.UID] = true
-				k.started.Add(1)
 				running.Go(func() {
 					if err := k.run(ctx, p); err != nil {
 						m.Errorf("pod %s: %v", p.Metadata.Name, err)
@@ -78,19 +77,51 @@ func (k *kubelet) run(ctx context.Context, p *pod) error {
 		}
 	}
 	c := &p.Spec.Containers[0]
-	if p.Spec.RestartPolicy == "Never" {
-		if _, err := k.podman(append([]string{"run", "--rm"}, p.podmanArgs(c, volumes)...)...); err != nil {
-			return err
-		}
-		return api(http.MethodPatch, "pods/"+name+"/status", `{"status": {"phase": "Succeeded"}}`, nil)
-	}
-
 	if _, err := k.podman(append([]string{"run", "-d", "--name", name}, p.podmanArgs(c, volumes)...)...); err != nil {
 		return err
 	}
+	if p.Spec.RestartPolicy == "Never" {
+		return k.finishJob(ctx, p)
+	}
+	k.started.Add(1)
 	if err := k.watch(ctx, p); err != nil || ctx.Err() != nil {
 		return err
 	}
+	return k.stop(p)
+}
+
+// finishJob reports how the pod of a Job ends, unless it is deleted before.
+func (k *kubelet) finishJob(ctx context.Context, p *pod) error {
+	name := p.Metadata.Name
+	phase := make(chan string, 1)
+	go func() {
+		if code, err := k.m.call("podman", "wait", name); err != nil || code != "0" {
+			phase <- "Failed"
+			return
+		}
+		phase <- "Succeeded"
+	}()
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case end := <-phase:
+			return api(http.MethodPatch, "pods/"+name+"/status", fmt.Sprintf(`{"status": {"phase": %q}}`, end), nil)
+		case <-time.After(kubeletEvery):
+		}
+		var now pod
+		if err := api(http.MethodGet, "pods/"+name, "", &now); err != nil {
+			return err
+		}
+		if now.Metadata.DeletionTimestamp != "" {
+			return k.stop(p)
+		}
+	}
+}
+
+// stop ends a pod that is being deleted.
+func (k *kubelet) stop(p *pod) error {
+	name, c := p.Metadata.Name, &p.Spec.Containers[0]
 	time.Sleep(time.Duration(c.Lifecycle.PreStop.Sleep.Seconds) * time.Second)
 	if _, err := k.podman("rm", "--force", "--time", fmt.Sprint(p.Spec.TerminationGracePeriodSeconds), name); err != nil {
 		return err

@@ -71,7 +71,8 @@ func (p *pod) podmanArgs(c *container, volumes map[string]string) []string {
 	args := []string{"--network", "pods", "--no-healthcheck", "--image-volume", "ignore", "--security-opt", "no-new-privileges",
 		"--user", fmt.Sprintf("%d:%d", user.RunAsUser, user.RunAsGroup), "--group-add", fmt.Sprint(user.FSGroup),
 		"--memory", strings.TrimSuffix(c.Resources.Limits.Memory, "i"), "--cap-drop", strings.Join(c.SecurityContext.Capabilities.Drop, ","),
-		fmt.Sprint("--read-only=", c.SecurityContext.ReadOnlyRootFilesystem), "--read-only-tmpfs=false"}
+		fmt.Sprint("--read-only=", c.SecurityContext.ReadOnlyRootFilesystem), "--read-only-tmpfs=false",
+		"-e", "KUBERNETES_SERVICE_HOST=127.0.0.1"} // by it a broker knows that it is a pod
 	if p.Spec.Subdomain != "" {
 		args = append(args, "--hostname", p.Spec.Hostname, "--network-alias", p.Spec.Hostname+"."+p.Spec.Subdomain+".default.svc.cluster.local")
 	}

@@ -1,7 +1,10 @@
 # See docs/operate/kubernetes.md.
 
-# 1 or 3. It cannot change after the installation.
+# 1, 3 or 5.
 replicas: 3
+# Lets later upgrades change replicas while the cluster serves. Switching it on
+# restarts the nodes once. It needs an image newer than 0.6.0.
+growable: false
 
 image:
   repository: mortarmq
@@ -44,7 +47,7 @@ service:
 clusterDomain: cluster.local
 
 # required: no two nodes on one machine. preferred: for a cluster with fewer
-# than three machines, where one failure can stop the broker.
+# machines than replicas, where one failure can stop the broker.
 antiAffinity: required
 nodeSelector: {}
 tolerations: []

@@ -5,31 +5,6 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 app.kubernetes.io/component: backup
 {{- end }}
 
-{{- define "mortarmq.backupEnv" -}}
-- {name: MORTARMQ_ADMIN, value: "{{ include "mortarmq.hosts" . | replace " " ":7190," }}:7190"}
-{{ include "mortarmq.credentials" . }}
-{{- end }}
-
-{{- define "mortarmq.backupMounts" -}}
-- {name: auth, mountPath: /etc/mortarmq/auth, readOnly: true}
-{{- if .Values.tls.secretName }}
-- {name: tls, mountPath: /etc/mortarmq/tls, readOnly: true}
-{{- end }}
-{{- end }}
-
-{{- define "mortarmq.backupVolumes" -}}
-- name: auth
-  secret:
-    secretName: {{ include "mortarmq.secret" . | quote }}
-    items: [{key: admin-token, path: admin-token}]
-{{- with .Values.tls.secretName }}
-- name: tls
-  secret:
-    secretName: {{ quote . }}
-    items: [{key: ca.crt, path: ca.crt}]
-{{- end }}
-{{- end }}
-
 {{/* Kubernetes copies each of these fields to the other, so an upgrade must remove both to end the role. */}}
 {{- define "mortarmq.s3Role" -}}
 {{- with (.Values.s3).serviceAccountName -}}

@@ -25,10 +25,10 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" | 
 {{- printf "%s-nodes.%s.svc.%s" (include "mortarmq.name" .) .Release.Namespace .Values.clusterDomain -}}
 {{- end }}
 
-{{/* The host names of all nodes, with spaces between them. */}}
+{{/* The host names of the first nodes, with spaces between them. It takes the chart's context as root, and a count. */}}
 {{- define "mortarmq.hosts" -}}
-{{- range $i := until (int .Values.replicas) -}}
-{{ if $i }} {{ end }}{{ include "mortarmq.name" $ }}-{{ $i }}.{{ include "mortarmq.domain" $ }}
+{{- range $i := until (int .count) -}}
+{{ if $i }} {{ end }}{{ include "mortarmq.name" $.root }}-{{ $i }}.{{ include "mortarmq.domain" $.root }}
 {{- end -}}
 {{- end }}
 
@@ -37,13 +37,20 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" | 
 {{- /* The root of a volume has lost+found, and restore needs an empty directory. */ -}}
 {{- $own := dict "data_dir" "/data/mortarmq" "users_file" "/etc/mortarmq/auth/users.json" -}}
 {{- $own = merge $own (dict "listen_client" "0.0.0.0:7188" "listen_http" "0.0.0.0:7180" "listen_admin" "0.0.0.0:7190") -}}
-{{- $cluster := gt (int .Values.replicas) 1 -}}
+{{- $reserved := list "node_id" "peers" -}}
+{{- $hosts := splitList " " (include "mortarmq.hosts" (dict "root" . "count" .Values.replicas)) -}}
+{{- $cluster := include "mortarmq.clustered" . -}}
 {{- if $cluster -}}
   {{- $peers := list -}}
-  {{- range $i, $host := splitList " " (include "mortarmq.hosts" .) -}}
+  {{- range $i, $host := slice $hosts 0 (min 3 (len $hosts)) -}}
     {{- $peers = append $peers (dict "id" (add1 $i) "addr" (printf "%s:7189" $host) "client_addr" (printf "%s:7188" $host)) -}}
   {{- end -}}
   {{- $own = merge $own (dict "peers" $peers "listen_peer" "0.0.0.0:7189" "cluster_secret_file" "/etc/mortarmq/auth/cluster-secret") -}}
+{{- end -}}
+{{- if include "mortarmq.joins" . -}}
+  {{- /* A single pod names only itself. It still founds the cluster then, and no other pod can take itself for node 1. */ -}}
+  {{- $_ := set $own "join" $hosts -}}
+  {{- $reserved = append $reserved "advertise" -}}
 {{- end -}}
 {{- if .Values.tls.secretName -}}
   {{- $own = merge $own (dict "tls_cert_file" "/etc/mortarmq/tls/tls.crt" "tls_key_file" "/etc/mortarmq/tls/tls.key") -}}
@@ -52,7 +59,7 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" | 
   {{- end -}}
 {{- end -}}
 {{- range $key, $value := .Values.config -}}
-  {{- if or (hasKey $own $key) (has $key (list "node_id" "peers")) -}}
+  {{- if or (hasKey $own $key) (has $key $reserved) -}}
     {{- fail (printf "config.%s: the chart sets this key itself" $key) -}}
   {{- end -}}
   {{- $_ := set $own $key $value -}}
@@ -60,7 +67,16 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" | 
 {{- toPrettyJson $own -}}
 {{- end }}
 
-{{/* What the pods of the broker and of the backup have in common. */}}
+{{/* A change of it restarts the pods. Running nodes learn of new ones from the log. */}}
+{{- define "mortarmq.checksum" -}}
+{{- $config := include "mortarmq.config" . -}}
+{{- if include "mortarmq.joins" . -}}
+  {{- $config = omit (fromJson $config) "peers" "join" | toJson -}}
+{{- end -}}
+{{- sha256sum $config -}}
+{{- end }}
+
+{{/* What all pods have in common. */}}
 {{- define "mortarmq.pod" -}}
 automountServiceAccountToken: false
 enableServiceLinks: false
@@ -96,5 +112,33 @@ securityContext:
 - {name: MORTARMQ_TOKEN_FILE, value: /etc/mortarmq/auth/admin-token}
 {{- if .Values.tls.secretName }}
 - {name: MORTARMQ_TLS_CA_FILE, value: /etc/mortarmq/tls/ca.crt}
+{{- end }}
+{{- end }}
+
+{{/* What a pod needs to use the admin ports. */}}
+{{- define "mortarmq.adminEnv" -}}
+{{- /* All possible nodes are named, so that a change of size does not restart the backup. */ -}}
+{{- $count := ternary .Values.replicas 5 (not .Values.growable) -}}
+- {name: MORTARMQ_ADMIN, value: "{{ include "mortarmq.hosts" (dict "root" . "count" $count) | replace " " ":7190," }}:7190"}
+{{ include "mortarmq.credentials" . }}
+{{- end }}
+
+{{- define "mortarmq.adminMounts" -}}
+- {name: auth, mountPath: /etc/mortarmq/auth, readOnly: true}
+{{- if .Values.tls.secretName }}
+- {name: tls, mountPath: /etc/mortarmq/tls, readOnly: true}
+{{- end }}
+{{- end }}
+
+{{- define "mortarmq.adminVolumes" -}}
+- name: auth
+  secret:
+    secretName: {{ include "mortarmq.secret" . | quote }}
+    items: [{key: admin-token, path: admin-token}]
+{{- with .Values.tls.secretName }}
+- name: tls
+  secret:
+    secretName: {{ quote . }}
+    items: [{key: ca.crt, path: ca.crt}]
 {{- end }}
 {{- end }}

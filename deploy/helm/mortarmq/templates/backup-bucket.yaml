@@ -29,8 +29,8 @@ spec:
           command: [mortarmq, backup, {{ quote .url }}, --every, {{ .every | default "1m" | quote }}, --keep, {{ quote $keep }}]
           args: {{ toJson .extraArgs }}
           {{- include "mortarmq.s3" $ | nindent 10 }}
-            {{- include "mortarmq.backupEnv" $ | nindent 12 }}
-          volumeMounts: {{- include "mortarmq.backupMounts" $ | nindent 12 }}
-      volumes: {{- include "mortarmq.backupVolumes" $ | nindent 8 }}
+            {{- include "mortarmq.adminEnv" $ | nindent 12 }}
+          volumeMounts: {{- include "mortarmq.adminMounts" $ | nindent 12 }}
+      volumes: {{- include "mortarmq.adminVolumes" $ | nindent 8 }}
 {{- end }}
 {{- end }}

@@ -26,12 +26,12 @@ spec:
               {{- include "mortarmq.container" $ | nindent 14 }}
               command: [mortarmq, backup, {{ printf "/backup/%s" .directory | quote }}]
               args: {{ toJson .extraArgs }}
-              env: {{- include "mortarmq.backupEnv" $ | nindent 16 }}
+              env: {{- include "mortarmq.adminEnv" $ | nindent 16 }}
               volumeMounts:
                 - {name: backup, mountPath: /backup}
-                {{- include "mortarmq.backupMounts" $ | nindent 16 }}
+                {{- include "mortarmq.adminMounts" $ | nindent 16 }}
           volumes:
             - {name: backup, persistentVolumeClaim: {claimName: {{ quote .claimName }}}}
-            {{- include "mortarmq.backupVolumes" $ | nindent 12 }}
+            {{- include "mortarmq.adminVolumes" $ | nindent 12 }}
 {{- end }}
 {{- end }}

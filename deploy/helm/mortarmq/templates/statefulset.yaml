@@ -1,5 +1,4 @@
 {{- $name := include "mortarmq.name" . }}
-{{- $cluster := gt (int .Values.replicas) 1 }}
 {{- $restores := or .Values.restore.claimName .Values.restore.url }}
 {{- $scheme := ternary "HTTP" "HTTPS" (empty .Values.tls.secretName) }}
 {{- $present := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
@@ -7,11 +6,7 @@
 {{- if ne (toString $size) (toString .Values.storage.size) }}
   {{- fail (printf "storage.size: this release has %s, and an upgrade alone cannot change it. See \"Grow the volumes\" in docs/operate/kubernetes.md" $size) }}
 {{- end }}
-{{- $installed := dig "metadata" "annotations" "mortarmq/nodes" "" $present }}
-{{- if and $installed (ne (int $installed) (int .Values.replicas)) }}
-  {{- $remedy := "Restore a backup into a new release: see docs/operate/kubernetes.md" }}
-  {{- fail (printf "replicas: this release has %s, and its volumes fit no other number. %s" $installed $remedy) }}
-{{- end }}
+{{- include "mortarmq.checkSize" . }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -20,6 +15,9 @@ metadata:
   labels: {{- include "mortarmq.labels" . | nindent 4 }}
   annotations:
     mortarmq/nodes: {{ quote .Values.replicas }}
+    {{- if .Values.growable }}
+    mortarmq/growable: "true"
+    {{- end }}
     mortarmq/storage: {{ quote .Values.storage.size }}
 spec:
   replicas: {{ .Values.replicas }}
@@ -34,14 +32,14 @@ spec:
         {{- include "mortarmq.selector" . | nindent 8 }}
         {{- with .Values.podLabels }}{{ toYaml . | nindent 8 }}{{ end }}
       annotations:
-        checksum/config: {{ include "mortarmq.config" . | sha256sum | quote }}
+        checksum/config: {{ include "mortarmq.checksum" . | quote }}
         {{- with .Values.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
     spec:
       {{- include "mortarmq.pod" . | nindent 6 }}
       {{- with .Values.priorityClassName }}
       priorityClassName: {{ quote . }}
       {{- end }}
-      {{- if $cluster }}
+      {{- if include "mortarmq.clustered" . }}
       {{- $nodes := dict "labelSelector" (dict "matchLabels" (include "mortarmq.selector" . | fromYaml)) }}
       affinity:
         podAntiAffinity:
@@ -79,13 +77,16 @@ spec:
       containers:
         - name: mortarmq
           {{- include "mortarmq.container" . | nindent 10 }}
-          {{- if and $cluster $restores }}
+          {{- if and $restores (gt (int .Values.replicas) 1) }}
           args: [--grow-to-cluster]
           {{- end }}
           env:
             - {name: MORTARMQD_CONFIG, value: /etc/mortarmq/config/mortarmq.json}
-            # The rest is for "kubectl exec POD -- mortarmq ...".
             - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
+            {{- if include "mortarmq.joins" . }}
+            - {name: MORTARMQD_ADVERTISE, value: "$(POD_NAME).{{ include "mortarmq.domain" . }}"}
+            {{- end }}
+            # The rest is for "kubectl exec POD -- mortarmq ...".
             - {name: MORTARMQ_ADDR, value: "$(POD_NAME).{{ include "mortarmq.domain" . }}:7188"}
             - {name: MORTARMQ_ADMIN, value: "$(POD_NAME).{{ include "mortarmq.domain" . }}:7190"}
             {{- include "mortarmq.credentials" . | nindent 12 }}
