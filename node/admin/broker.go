@@ -5,8 +5,10 @@ import (
 	"fmt"
 	"net/http"
 	"strconv"
+	"strings"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/membership"
 	"github.com/mortarmq/mortarmq/internal/relay"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/wire"
@@ -51,7 +53,7 @@ func brokerBody(b *inspect.BrokerInfo) Broker {
 	case b.Disk.State == inspect.DiskSlow:
 		body.Level, body.Reason = "disk_slow", b.Disk.Reason
 	case b.Quorum == inspect.QuorumSoft:
-		body.Level, body.Reason = "soft", b.Degraded
+		body.Level, body.Reason = "soft", softReason(b)
 	default:
 		body.Level = "healthy"
 	}
@@ -62,6 +64,18 @@ const (
 	levelDamaged = "damaged"
 	levelNoRelay = "no_relay"
 )
+
+// softReason names all voters with a problem. Of five, one may be spared for a
+// restart if one is down, but not if two are.
+func softReason(b *inspect.BrokerInfo) string {
+	reasons := []string{b.Degraded}
+	for _, m := range b.Members {
+		if m.Role == membership.Voter && m.Problem != "" && m.Problem != b.Degraded {
+			reasons = append(reasons, m.Problem)
+		}
+	}
+	return strings.Join(reasons, "; ")
+}
 
 func damagedReason(list []inspect.DamageInfo) string {
 	first, others := &list[0], ""

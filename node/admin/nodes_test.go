@@ -78,3 +78,16 @@ func TestSpareVoters(t *testing.T) {
 		}
 	}
 }
+
+// Goal: a soft quorum's reason names each voter that has a problem, once.
+func TestSoftReason(t *testing.T) {
+	body := brokerBody(&inspect.BrokerInfo{Serving: true, Quorum: inspect.QuorumSoft, Degraded: "node 5 is slow", Members: []membership.Status{
+		{Node: membership.Node{ID: 1, Role: membership.Voter}},
+		{Node: membership.Node{ID: 2, Role: membership.Voter}, Problem: "node 2 is not connected"},
+		{Node: membership.Node{ID: 5, Role: membership.Voter}, Problem: "node 5 is slow"},
+		{Node: membership.Node{ID: 6, Role: membership.Standby}, Problem: "node 6 is not connected"},
+	}})
+	if body.Reason != "node 5 is slow; node 2 is not connected" {
+		t.Error(body.Reason)
+	}
+}
