@@ -26,6 +26,7 @@ import (
 type node struct {
 	*broker.Broker
 	t      testing.TB
+	config map[string]string
 	reopen func() *node // after Close
 	url    string       // of the admin port
 	client *client.Client
@@ -43,7 +44,7 @@ func openNode(t testing.TB, dir string, config map[string]string) *node {
 	}
 	t.Cleanup(func() { _ = b.Close() })
 	reopen := func() *node { return openNode(t, dir, config) }
-	return &node{Broker: b, t: t, reopen: reopen, url: "http://" + b.AdminAddr() + "/"}
+	return &node{Broker: b, t: t, config: config, reopen: reopen, url: "http://" + b.AdminAddr() + "/"}
 }
 
 func (n *node) dial(token string) *node {

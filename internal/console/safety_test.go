@@ -204,7 +204,7 @@ func TestFailover(t *testing.T) {
 	p.wait(`document.body.innerText.match(/ free/g)?.length === 3`)
 
 	must(0, nodes[leader-1].Close())
-	p.see("one node needs attention", "unreachable", "leader")
+	p.see("2 of 3 voters work", "needs attention", "unreachable", "leader")
 	follower.dial("").publish("later", 1, order)
 	p.see("2 logs")
 	p.open("publish?topic=orders")

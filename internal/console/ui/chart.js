@@ -159,11 +159,11 @@ export class Charts {
   /**
    * Asks every node, because each has the time in which it led. It waits for
    * none: a node that is away must not hold up the page.
-   * @param {Broker} broker
+   * @param {{node_id: number}[] | undefined} nodes undefined for a single node
    * @param {() => void} [answered]
    */
-  refresh(broker, answered) {
-    for (const node of broker.peers?.map((p) => p.node_id) ?? [undefined]) {
+  refresh(nodes, answered) {
+    for (const node of nodes?.map((n) => n.node_id) ?? [undefined]) {
       this.pull(node).then(answered);
     }
   }

@@ -5,15 +5,16 @@ import { get } from "./api.js";
 import { Charts } from "./chart.js";
 import { getOverview } from "./counts.js";
 import { h, update } from "./dom.js";
-import { bytes, counted, duration, number, sentence } from "./format.js";
+import { counted, duration, number, sentence } from "./format.js";
+import { getMembers, nodeTable } from "./nodes.js";
 import { queueColumns } from "./topics.js";
 import { isTroubled, troubles } from "./trouble.js";
-import { badge, card, figure, groupLink, link, note, table, tiles, topicLink } from "./widgets.js";
+import { card, groupLink, link, note, table, tiles, topicLink } from "./widgets.js";
 
 /** @type {Record<string, string[]>} tone and words, by the broker's level */
 const levels = {
   healthy: ["good", "The broker is healthy"],
-  soft: ["warn", "The cluster works, but one node needs attention"],
+  soft: ["warn", "The cluster works, but needs attention"],
   catching_up: ["warn", "This node is catching up"],
   learner: ["warn", "This node is copying the cluster's data"],
   recovering: ["warn", "The broker is starting"],
@@ -40,7 +41,9 @@ export function overviewPage({ root, me }) {
   let sums;
   /** @type {Broker} */
   let broker;
-  const drawNodes = () => update(nodes, nodeTable(broker, charts.nodes));
+  /** @type {Member[] | undefined} */
+  let members;
+  const drawNodes = () => update(nodes, nodeTable(broker, members, charts.nodes));
   return async () => {
     const lists = Promise.all([
       { sort: "attention" }, { sort: "attention", kind: "queue" }, { sort: "waiting" }, { sort: "oldest_waiting" },
@@ -50,7 +53,8 @@ export function overviewPage({ root, me }) {
     broker = await get("v1/broker");
     update(health, healthLine(broker, sums));
     if (seesAll) {
-      charts.refresh(broker, drawNodes);
+      members = await getMembers(broker);
+      charts.refresh(members?.filter((m) => m.role !== "invited"), drawNodes);
       drawNodes();
     }
 
@@ -136,30 +140,4 @@ function ranking(title, topics, measure, format) {
     topicLink(t),
     h("progress", { value: measure(t), max: measure(rows[0]), "aria-hidden": "true" }),
     h("span", {}, format(measure(t)))))));
-}
-
-/**
- * @param {Broker} broker
- * @param {Map<number | undefined, NodeHistory>} answers by node
- */
-function nodeTable(broker, answers) {
-  const peers = broker.peers ?? [{ node_id: broker.node_id, client_addr: "", role: "single node", connected: true, lag: 0, lagging: false }];
-  const of = (/** @type {Peer} */ p) => answers.get(broker.peers && p.node_id);
-  /** @param {Peer} p */
-  const role = (p) => {
-    if (!p.connected && p.node_id !== broker.node_id) return badge("bad", "unreachable");
-    return [badge(p.role === "leader" ? "good" : "plain", p.role), p.lagging && badge("warn", "lags")];
-  };
-  /** @param {NodeHistory | undefined} n */
-  const disk = (n) => n && n.total_bytes > 0 && [
-    h("progress", { class: "wide", value: n.total_bytes - n.free_bytes, max: n.total_bytes, "aria-hidden": "true" }),
-    `${bytes(n.free_bytes)} free`,
-  ];
-  return card("Nodes", table([
-    { title: "Node", cell: (p) => [h("b", {}, String(p.node_id)), h("small", { class: "wide" }, p.client_addr)] },
-    { title: "Role", cell: role },
-    { title: "Lag", kind: "number", cell: (p) => (p.lag === null ? figure(0) : counted(p.lag, "op")) },
-    { title: "Disk", kind: "number", cell: (p) => disk(of(p)) || figure(0) },
-    { title: "Sync", kind: "number", cell: (p) => figure((of(p)?.sync_us ?? 0) / 1000, duration) },
-  ], peers));
 }

@@ -80,7 +80,7 @@ export function queuePage(view) {
     // The overview may be seconds old, and a pause must show at once.
     const mine = known && { ...known, held: g.held, retrying: g.retrying, held_jobs: g.held_jobs ?? 0, still: known.still && !g.held };
     if (!t) return;
-    charts.refresh(broker);
+    charts.refresh(broker.peers);
     const states = statesOf(t, g);
     if (!view.params.has("state")) remember(view, { state: firstState(states, mine) });
     update(bar, facts(t, g, mine, group), me.may.includes("operate") && h("div", { class: "buttons" },

@@ -17,7 +17,7 @@ export function topicPage({ root, topic, me }) {
   return async () => {
     /** @type {[Overview, Topic, Broker]} */
     const [overview, stored, broker] = await Promise.all([getOverview({ topic }), get(`v1/topics/${segment(topic)}`), get("v1/broker")]);
-    charts.refresh(broker);
+    charts.refresh(broker.peers);
     const t = overview.items[0]; // none for a dead-letter topic that no group reads
     update(numbers, t && tiles(t, me.may.includes("read") ? address("dead", { topic }) : undefined));
     update(groups, card("Groups", t?.groups ? groupTable(t) : note("No group reads this topic, so no message counts as ready. Start one: ",
