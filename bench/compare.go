@@ -14,6 +14,7 @@ const (
 	nameCeiling   = "bare log, fdatasync"
 	nameQueue     = "MortarMQ queue"
 	nameBefore    = "MortarMQ before"
+	nameJetStream = "JetStream, sync always"
 	columnCharted = "publish 64x16"
 	columnWork    = "receive and ack"
 )
@@ -27,7 +28,7 @@ var brokers = []contestant{
 	{nameQueue, mortarWith(asQueue)},
 	{"MortarMQ partitioned group", mortarWith(asLog)},
 	{nameBefore, mortarWith(asBefore)},
-	{"JetStream, sync always", startJetStream},
+	{nameJetStream, startJetStream},
 	{"Redis streams, appendfsync always", startRedis},
 	{"RabbitMQ quorum queue", startRabbit},
 	{"River, synchronous commit", startRiver},
@@ -85,9 +86,9 @@ func parseShape(shape string) (connections, window int) {
 	return number(left), number(right)
 }
 
-// turn is one round of one contestant. Rates are in thousands a second.
-func (r *run) turn(ctx context.Context, e entrant, rates, times *table) error {
-	consumes := false
+// publishTurn publishes in each of --shapes, and reports whether the contestant
+// can also consume.
+func (r *run) publishTurn(ctx context.Context, e entrant, rates *table) (consumes bool, err error) {
 	for _, shape := range r.shapes {
 		connections, window := parseShape(shape)
 		err := withQueue(ctx, e, connections, func(all []connection) error {
@@ -97,17 +98,23 @@ func (r *run) turn(ctx context.Context, e entrant, rates, times *table) error {
 			return err
 		})
 		if err != nil {
-			return err
+			return false, err
 		}
 	}
-	if r.publishOnly {
-		return nil
+	return consumes, nil
+}
+
+// turn is one round of one contestant. Rates are in thousands a second.
+func (r *run) turn(ctx context.Context, e entrant, rates, times *table) error {
+	consumes, err := r.publishTurn(ctx, e, rates)
+	if err != nil || r.publishOnly {
+		return err
 	}
 	if !consumes {
 		return r.latencyTurn(ctx, e, times)
 	}
 
-	err := withQueue(ctx, e, 16, func(all []connection) error {
+	err = withQueue(ctx, e, 16, func(all []connection) error {
 		n, _, err := publish(ctx, all, 256, 256, r.duration, 1_000_000)
 		if err == nil && n < backlogMin {
 			_, _, err = publish(ctx, all, 256, 256, time.Minute, backlogMin-n)

@@ -57,7 +57,7 @@ var measurements = []struct {
 	{"backlog", (*run).backlog}, {"flood", (*run).flood}, {"sizing", (*run).sizing},
 	{"clients", (*run).clients}, {"tasks", (*run).tasks}, {"layers", (*run).layers}, {"workflows", (*run).workflows},
 	{"queues", (*run).queues}, {"search", (*run).search}, {"delayed", (*run).delayed}, {"versions", (*run).versions},
-	{"leader", (*run).leader},
+	{"leader", (*run).leader}, {"voters", (*run).voters},
 }
 
 func main() {
@@ -85,7 +85,7 @@ func measure() error {
 	parent := pflag.String("dir", os.TempDir(), "where the data goes; it must be on a real disk")
 	pflag.StringVar(&r.chart, "chart", "", "file for an SVG chart of compare")
 	pflag.StringVar(&r.page, "page", "", "Markdown file in which to renew the tables that have the same titles")
-	pflag.StringSliceVar(&r.shapes, "shapes", []string{"1x1", "16x1", "64x1", "64x16"}, "for compare: connections, and publishes under way on each")
+	pflag.StringSliceVar(&r.shapes, "shapes", []string{"1x1", "16x1", "64x1", "64x16"}, "for compare and voters: connections, and publishes under way on each")
 	pflag.BoolVar(&r.publishOnly, "publish-only", false, "for compare: leave out consuming and latency, and renew only the share of the bare log")
 	pflag.StringVar(&r.peers, "peers", "peers", "directory that install-peers has filled")
 	pflag.StringVar(&r.before, "before", "", "mortarmqd of another version, to compare with")

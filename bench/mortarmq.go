@@ -7,8 +7,10 @@ import (
 	"os"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/client/admin"
 )
 
 // use is how a benchmark uses MortarMQ.
@@ -19,6 +21,9 @@ const (
 	asLog        // 16 partitions, and a partitioned group
 	asBefore     // a queue, with the program of --before
 )
+
+// founders is how many nodes begin a cluster. Further ones join it.
+const founders = 3
 
 // mortar is a MortarMQ cluster.
 type mortar struct {
@@ -52,7 +57,7 @@ func (r *run) startMortar(ctx context.Context, p *processes, nodes int, u use, f
 	}
 	peers := freeAddrs(nodes)
 	var list []string
-	for i, addr := range peers {
+	for i, addr := range peers[:min(nodes, founders)] {
 		list = append(list, fmt.Sprintf(`{"id": %d, "addr": %q, "client_addr": %q}`, i+1, addr, m.addrs[i]))
 	}
 	for i := range nodes {
@@ -68,9 +73,31 @@ func (r *run) startMortar(ctx context.Context, p *processes, nodes int, u use, f
 			}
 			args = append(args, "--config", p.path(i, "config.json"), "--node-id", strconv.Itoa(i+1))
 		}
+		if i >= founders {
+			args = append(args, "--join", peers[0], "--advertise", "127.0.0.1")
+		}
 		m.args = append(m.args, args)
 	}
-	return m, m.launch(ctx)
+	if err := m.launch(ctx); err != nil || nodes <= founders {
+		return m, err
+	}
+	return m, m.promoteAll(ctx)
+}
+
+// promoteAll makes each node a voter.
+func (m *mortar) promoteAll(ctx context.Context) error {
+	operator, err := admin.New(admin.Options{Addrs: m.admins})
+	if err != nil {
+		return err
+	}
+	var ids []uint16
+	for i := range m.admins {
+		ids = append(ids, uint16(i+1))
+	}
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
+	defer cancel()
+	_, err = operator.SetVoters(ctx, ids, admin.SetVotersOptions{})
+	return err
 }
 
 // launch starts all nodes, and waits until they accept a write.

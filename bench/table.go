@@ -87,8 +87,5 @@ func figure(x float64) string {
 }
 
 func nodesText(nodes int) string {
-	if nodes == 1 {
-		return "one node"
-	}
-	return "three nodes"
+	return map[int]string{1: "one node", 3: "three nodes", 5: "five nodes"}[nodes]
 }
