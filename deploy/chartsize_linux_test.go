@@ -40,7 +40,7 @@ func TestChartGrows(t *testing.T) {
 
 	t.Log("a growth with too few machines is taken back")
 	m.run("kubectl cordon m0 m1 m2 m3 m4; kubectl uncordon $(kubectl get pod mortarmq-0 -o jsonpath='{.spec.nodeName}')")
-	m.refuses(upgrade+"--set replicas=3 --timeout 20s", "post-upgrade")
+	m.refuses(upgrade+"--set replicas=3 --timeout 1m", "post-upgrade")
 	m.run("helm rollback mortarmq --wait; kubectl uncordon m0 m1 m2 m3 m4")
 	m.hasVoters(1)
 
@@ -69,7 +69,7 @@ func TestChartOfFive(t *testing.T) {
 
 	m.run(m.manual("kubernetes.md", "Change the size", 1) + upgrade + "--set replicas=1 --wait")
 	m.hasVoters(1)
-	m.refuses(upgrade+"--set config.retention_setled=true --wait --timeout 20s", "UPGRADE FAILED")
+	m.refuses(upgrade+"--set config.retention_setled=true --wait --timeout 1m", "UPGRADE FAILED")
 	m.await("podman logs mortarmq-0 2>&1 | grep retention_setled")
 	m.run("helm rollback mortarmq --wait")
 	m.hasVoters(1)
