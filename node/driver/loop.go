@@ -188,7 +188,7 @@ func (l *loop) turn() {
 	}
 	for i := range l.out.Answers {
 		if stats := l.out.Answers[i].Stats; stats != nil {
-			stats.BusySeconds = time.Duration(l.busy).Seconds()
+			stats.Busy = l.busy
 		}
 		l.queries.answer(&l.out.Answers[i])
 	}

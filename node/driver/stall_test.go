@@ -216,23 +216,23 @@ func TestSecondStopWhileStalled(t *testing.T) {
 }
 
 // Goal: a node is busy during its turns, and not while it waits for the disk.
-func TestBusySeconds(t *testing.T) {
+func TestBusyTime(t *testing.T) {
 	d, s := openStalling(t)
 	p := runDriver(t, d).declared()
-	times := func() (busy, idle float64) {
+	times := func() (busy, idle time.Duration) {
 		a, err := d.Query(t.Context(), inspect.Query{Kind: inspect.QueryStats})
 		if err != nil {
 			t.Fatal(err)
 		}
-		return a.Stats.BusySeconds, time.Duration(a.Stats.Broker.Uptime).Seconds() - a.Stats.BusySeconds
+		return time.Duration(a.Stats.Busy), time.Duration(a.Stats.Broker.Uptime - a.Stats.Busy)
 	}
 	busyBefore, idleBefore := times()
 	published := s.stall(p)
 	// No turn can answer before the watchdog has seen the write twice. So a
 	// slow machine only adds to the idle time.
 	busy, idle := times()
-	if busy <= busyBefore || idle-idleBefore < watchPeriod.Seconds() {
-		t.Errorf("busy for %g s, and idle for %g s", busy-busyBefore, idle-idleBefore)
+	if busy <= busyBefore || idle-idleBefore < watchPeriod {
+		t.Errorf("busy for %v, and idle for %v", busy-busyBefore, idle-idleBefore)
 	}
 	s.on.Store(false)
 	close(s.release)

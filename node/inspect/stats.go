@@ -48,9 +48,9 @@ type Stats struct {
 
 	TurnEntriesMax int // the most that one turn has visited, recovery aside
 
-	// BusySeconds is the time that all turns have taken since the node was
-	// ready. The driver fills it in, because the node reads no clock.
-	BusySeconds float64
+	// Busy is the time that all turns have taken since the node was ready. The
+	// driver fills it in, because the node reads no clock.
+	Busy clock.Duration
 }
 
 // CodeCount is how many ERR frames carried a code since the start.

@@ -166,7 +166,7 @@ func (s *scaling) invite(ctx context.Context, nodes api.Nodes) error {
 		if roleOf(nodes, id) != "" {
 			continue
 		}
-		// The refusal under restart_wait_ms=never is meant for lasting standbys.
+		// The refusal under restart_wait_ms=never is for lasting standbys.
 		if _, err := s.admin.AddNode(ctx, id, admin.AddNodeOptions{Force: true}); err != nil {
 			return err
 		}

@@ -156,7 +156,7 @@ func (c Scrape) journal(e emitter) {
 	e.histogram(flushSeconds, &c.Stats.FlushMicros, 1e6)
 	e.histogram(batchBytes, &c.Stats.BatchBytes, 1)
 	e.put(turnEntriesMax, float64(c.Stats.TurnEntriesMax))
-	e.put(turnSeconds, c.Stats.BusySeconds)
+	e.put(turnSeconds, seconds(c.Stats.Busy))
 	e.histogram(entryOps, &c.Stats.EntryOps, 1)
 	e.histogram(e2eSeconds, &c.Stats.E2EMillis, 1e3)
 }
