@@ -108,7 +108,8 @@ func (c *memberWatch) entryWritten(e *op.Entry, hash op.Hash) {
 	if err != nil {
 		c.w.Fail(PropertyMembership, "entry %d: %v", e.Header.Number, err)
 	}
-	for _, n := range before.Nodes {
+	// A leader may add an invited node in an entry that waits for its disk.
+	for _, n := range slices.Concat(before.Nodes, c.inForce[hash].Nodes) {
 		s := &c.standbys[n.ID-1]
 		s.mayHave = max(s.mayHave, e.Header.Number)
 	}
