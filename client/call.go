@@ -63,13 +63,14 @@ func (c *Client) callInto(ctx context.Context, r endpoint.Request, answer any, w
 // after an unknown outcome only if m is repeatable.
 func (c *Client) repeatCall(ctx context.Context, m *wire.Call, repeatable bool, answer any, whenBusy error) error {
 	unknown := false
+	isChange := string(m.Method) != http.MethodGet && string(m.Method) != wire.MethodStream
 	for pause := callPauseMin; ; pause = min(2*pause, callPauseMax) {
 		outcome := c.callOnce(ctx, m)
 		if outcome.Status == http.StatusOK {
 			return decodeAnswer(outcome.Body, answer)
 		}
 		e := callError(&outcome)
-		unknown = string(m.Method) != http.MethodGet && (unknown || e.Unknown)
+		unknown = isChange && (unknown || e.Unknown)
 		e.Unknown = unknown
 		if outcome.Err.Reason == core.ReasonCanceled {
 			return withContext(ctx, e)

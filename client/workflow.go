@@ -1,10 +1,12 @@
 package client
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"math"
 	"slices"
 	"sync"
@@ -41,7 +43,7 @@ func (c *Client) encodeWorkflow(ctx context.Context, r *workflow.Request[Message
 	m := wire.WorkflowRequest{
 		Action: r.Action, Name: []byte(r.Name), Signal: []byte(r.Signal), Value: r.Value, Log: []byte(r.Log),
 		Queue: []byte(r.Queue), First: cmp.Or(r.First, r.Offer, r.Revision, r.Version), Children: make([]wire.Pub, len(r.Children)),
-		Checked: r.Checked, DurationMillis: uint32(min(millisUp(r.Duration), math.MaxUint32)),
+		Checked: r.Checked, SharesStream: r.SharesStream, DurationMillis: uint32(min(millisUp(r.Duration), math.MaxUint32)),
 	}
 	if m.Receipt, err = wire.ParseReceipt(r.Receipt); err != nil {
 		return nil, err
@@ -56,6 +58,8 @@ func (c *Client) encodeWorkflow(ctx context.Context, r *workflow.Request[Message
 		err = encodeFailure(&m, r)
 	case wire.WorkflowWaitFirst, wire.WorkflowSuspend:
 		m.Value, err = encodeNames(r.Steps, r.Signals)
+	case wire.WorkflowWrite:
+		m.Value, err = encodeChunks(r.Chunks)
 	default:
 	}
 	if err != nil {
@@ -119,6 +123,26 @@ func encodeNames(steps, signals []string) (list []byte, err error) {
 		list = append(append(list, name...), '\n')
 	}
 	return list, nil
+}
+
+// encodeChunks is the inverse of wire.ChunksByStep.
+func encodeChunks(chunks []api.Chunk) ([]byte, error) {
+	var lines bytes.Buffer
+	step := ""
+	for _, chunk := range chunks {
+		if chunk.Step != step {
+			step = chunk.Step
+			if err := wire.CheckStepName([]byte(step)); err != nil && step != "" {
+				return nil, err
+			}
+			lines.WriteString("\t" + step + "\n")
+		}
+		if err := json.Compact(&lines, chunk.Value); err != nil {
+			return nil, fmt.Errorf("a chunk is a JSON value: %w", err)
+		}
+		lines.WriteByte('\n')
+	}
+	return lines.Bytes(), nil
 }
 
 // millisUp rounds up, so that nothing is early.

@@ -47,6 +47,10 @@ const (
 	// WorkflowPatch saves Value, which is "true" or "false", unless the patch
 	// Name has an answer. First is 0 or PatchWaived. It needs format version 8.
 	WorkflowPatch
+	// WorkflowWrite adds the chunks in Value to the job's stream: see
+	// ChunksByStep. First counts the chunks that the delivery has written
+	// before. It needs format version 8.
+	WorkflowWrite
 
 	workflowActionEnd
 )
@@ -81,6 +85,12 @@ const (
 	workflowLongSize       = 5
 )
 
+// The flags in the first byte of those fields.
+const (
+	longChecked uint8 = 1 << iota
+	longSharesStream
+)
+
 var errWorkflowShort = malformed("the request of a workflow ends before its last field")
 
 // WorkflowRequest saves a step, spawns children or waits (protocol.md,
@@ -92,7 +102,7 @@ var errWorkflowShort = malformed("the request of a workflow ends before its last
 //	2       30    receipt: cluster, topic, group, partition, sequence, delivery
 //	32      8     millis
 //	40      4     first
-//	44      1+4   with LONG: checked, duration_ms
+//	44      1+4   with LONG: bit0 CHECKED and bit1 SHARES_STREAM, duration_ms
 //	        4+N   each with its length: name, signal, queue, value
 //	        rest  a PUB frame for each child
 //	        L+2   with bit 7 of the flags: log, log_len
@@ -105,6 +115,7 @@ type WorkflowRequest struct {
 
 	// These need format version 8, of which FlagMsgKeepsPlace tells.
 	Checked        bool   // only a receive with FlagReceiveChecks gets the job from now on
+	SharesStream   bool   // the children of this spawn write to their parent's stream
 	DurationMillis uint32 // of the step's function, in a save or a failure
 
 	// These are borrowed from the payload.
@@ -147,7 +158,7 @@ func (m *WorkflowRequest) Check() error {
 		return malformed("a wait has either a timeout or a time until which it waits")
 	case m.Action == WorkflowSpawn && len(m.Value) > MaxSetMark:
 		return malformed("the mark of a spawn has at most 4096 bytes")
-	case len(m.Children) > MaxSpawn || m.First > MaxWorkflowChildren:
+	case len(m.Children) > MaxSpawn || m.First > MaxWorkflowChildren && m.Action != WorkflowWrite:
 		return malformed("a spawn has at most 1000 children, and begins at 10000000 at most")
 	case m.Action != WorkflowSpawn && len(m.Children) > 0, WorkflowWaitSet <= m.Action && m.Action <= WorkflowWaitSignal && len(m.Value) > 0:
 		return malformed("only a spawn has children, and a wait has no value")
@@ -155,7 +166,7 @@ func (m *WorkflowRequest) Check() error {
 	if err := m.checkValue(); err != nil {
 		return err
 	}
-	concernsNoStep := WorkflowSuspend <= m.Action && m.Action <= WorkflowRestartForSignals
+	concernsNoStep := WorkflowSuspend <= m.Action && m.Action <= WorkflowRestartForSignals || m.Action == WorkflowWrite
 	if concernsNoStep && len(m.Name)+len(m.Signal) == 0 {
 		return nil
 	}
@@ -176,6 +187,8 @@ func (m *WorkflowRequest) checkValue() error {
 		return checkNames(m.Value, MaxWaitFirst, "a wait for the first names 1 to 64 sets and signals")
 	case WorkflowSuspend:
 		return checkNames(m.Value, MaxWorkflowSteps, "a suspension names 1 to 1024 steps")
+	case WorkflowWrite:
+		return checkChunks(m.Value)
 	case WorkflowPatch:
 		if string(m.Value) != "true" && string(m.Value) != "false" {
 			return malformed("the value of a patch is true or false")
@@ -219,7 +232,8 @@ func (m *WorkflowRequest) Decode(p []byte) error {
 			return errWorkflowShort
 		}
 		m.Action &^= WorkflowAction(workflowIsLong)
-		m.Checked, m.DurationMillis = p[0] != 0, be.Uint32(p[1:])
+		m.Checked, m.SharesStream = p[0]&longChecked != 0, p[0]&longSharesStream != 0
+		m.DurationMillis = be.Uint32(p[1:])
 		p = p[workflowLongSize:]
 	}
 	if m.Flags&flagWorkflowLog != 0 {
@@ -266,13 +280,16 @@ func (m *WorkflowRequest) Append(b []byte) []byte {
 	b = be.AppendUint16(be.AppendUint16(be.AppendUint16(b, r.TopicID), r.GroupID), r.Partition)
 	b = be.AppendUint64(be.AppendUint64(b, r.Sequence), r.DeliveryID)
 	b = be.AppendUint32(be.AppendUint64(b, m.Millis), m.First)
-	if m.Checked || m.DurationMillis != 0 {
+	if m.Checked || m.SharesStream || m.DurationMillis != 0 {
 		b[start] |= workflowIsLong
-		var checked byte
+		var flags uint8
 		if m.Checked {
-			checked = 1
+			flags |= longChecked
 		}
-		b = be.AppendUint32(append(b, checked), m.DurationMillis)
+		if m.SharesStream {
+			flags |= longSharesStream
+		}
+		b = be.AppendUint32(append(b, flags), m.DurationMillis)
 	}
 	for _, field := range [...][]byte{m.Name, m.Signal, m.Queue, m.Value} {
 		b = append(be.AppendUint32(b, uint32(len(field))), field...)

@@ -1,6 +1,7 @@
 package core
 
 import (
+	"maps"
 	"slices"
 
 	"github.com/mortarmq/mortarmq/clock"
@@ -24,11 +25,12 @@ type caller struct {
 	waiting []*wire.Call // calls and cancels that are not sent yet, in order
 	// open are the calls of this connection that have no result yet. The broker
 	// counts a cancelled one until then, too.
-	open []openCall
+	open  map[uint64]openCall
+	reads int // those of them that read streams, which the broker limits apart
 }
 
 type openCall struct {
-	id        uint64
+	isRead    bool
 	cancelled bool
 }
 
@@ -55,8 +57,9 @@ func (k *caller) execute(in *Input) {
 
 // cancel executes InputCancelCall.
 func (k *caller) cancel(ref uint64) {
-	if i := k.find(ref); i >= 0 && !k.open[i].cancelled {
-		k.open[i].cancelled = true
+	if o, ok := k.open[ref]; ok && !o.cancelled {
+		o.cancelled = true
+		k.open[ref] = o
 		k.waiting = slices.Insert(k.waiting, 0, &wire.Call{ID: ref, Cancel: true})
 		k.finish(ref, Err{Reason: ReasonCanceled, Unknown: true})
 	} else if i := slices.IndexFunc(k.waiting, func(m *wire.Call) bool { return m.ID == ref && !m.Cancel }); i >= 0 {
@@ -65,8 +68,16 @@ func (k *caller) cancel(ref uint64) {
 	}
 }
 
-func (k *caller) find(id uint64) int {
-	return slices.IndexFunc(k.open, func(o openCall) bool { return o.id == id })
+func isStreamRead(m *wire.Call) bool { return string(m.Method) == wire.MethodStream }
+
+func (k *caller) addOpen(m *wire.Call) {
+	if k.open == nil {
+		k.open = map[uint64]openCall{}
+	}
+	k.open[m.ID] = openCall{isRead: isStreamRead(m)}
+	if isStreamRead(m) {
+		k.reads++
+	}
 }
 
 func (k *caller) send() {
@@ -77,7 +88,7 @@ func (k *caller) send() {
 	}
 	for len(k.waiting) > 0 && k.conn.hasRoom() {
 		m := k.waiting[0]
-		if !m.Cancel && len(k.open) >= wire.MaxCallsPerConn {
+		if !m.Cancel && !isStreamRead(m) && len(k.open)-k.reads >= wire.MaxCallsPerConn {
 			return
 		}
 		k.waiting[0], k.waiting = nil, k.waiting[1:]
@@ -86,7 +97,7 @@ func (k *caller) send() {
 			continue
 		}
 		if !m.Cancel {
-			k.open = append(k.open, openCall{id: m.ID})
+			k.addOpen(m)
 		}
 		k.conn.buf = m.Append(k.conn.buf)
 		k.conn.request(request{op: wire.OpDeclare, adminCall: m})
@@ -95,7 +106,7 @@ func (k *caller) send() {
 
 // lacksFor says why the broker is too old for a call, or returns "".
 func (k *caller) lacksFor(m *wire.Call) string {
-	switch features, ofWorkflow := k.conn.server.features, string(m.Method) == wire.MethodWorkflow; {
+	switch features, ofWorkflow := k.conn.server.features, string(m.Method) == wire.MethodWorkflow || isStreamRead(m); {
 	case ofWorkflow && features&wire.FeatureWorkflows == 0:
 		return "workflows need a broker with format version 6: upgrade it"
 	case !ofWorkflow && !m.Cancel && features&wire.FeatureCalls == 0:
@@ -114,14 +125,17 @@ func (k *caller) deadline() clock.Instant {
 
 // report ends an open call with its outcome.
 func (k *caller) report(outcome Called) {
-	i := k.find(outcome.Ref)
-	if i < 0 {
+	o, ok := k.open[outcome.Ref]
+	if !ok {
 		return
 	}
-	if !k.open[i].cancelled {
+	if !o.cancelled {
 		k.out.Called = append(k.out.Called, outcome)
 	}
-	k.open = slices.Delete(k.open, i, i+1)
+	if o.isRead {
+		k.reads--
+	}
+	delete(k.open, outcome.Ref)
 }
 
 // onResult handles the NOTICE that ends a call.
@@ -144,12 +158,12 @@ func (k *caller) onErr(m *wire.Call, err Err) {
 // endOpen fails the calls that were sent, because their connection has ended.
 func (k *caller) endOpen(err Err) {
 	err.Unknown = true
-	for _, o := range k.open {
-		if !o.cancelled {
-			k.finish(o.id, err)
+	for _, id := range slices.Sorted(maps.Keys(k.open)) { // order-free: sorted
+		if !k.open[id].cancelled {
+			k.finish(id, err)
 		}
 	}
-	k.open = nil
+	k.open, k.reads = nil, 0
 	k.waiting = slices.DeleteFunc(k.waiting, func(m *wire.Call) bool { return m.Cancel })
 }
 

@@ -73,6 +73,7 @@ const (
 
 	CheckedReplay uint8 = 8 // a workflow's place, its patches, and the order and duration of its steps
 	HeldJobs      uint8 = 8 // a workflow that has diverged is held, and an operator can wake a job
+	Streams       uint8 = 8 // a job can write chunks to its stream
 	HistorySteps  uint8 = 8 // a history can keep the steps of finished workflows
 	HookStamps    uint8 = 8 // a stored hook leaves a stamp, as a step does
 	Membership    uint8 = 8 // the log records the nodes of the cluster, and nodes can join

@@ -63,6 +63,10 @@ type Request[Message any] struct {
 	Checked  bool          // the run checks its replay, and so must all later ones
 	Duration time.Duration // of the function, for a save or a failure
 	Waived   bool          // of a patch: no run needs to ask for it
+
+	// So do these. A write numbers the chunks of its delivery from First on.
+	Chunks       []api.Chunk
+	SharesStream bool // of a spawn: the children write to their parent's stream
 }
 
 // Outcome is the answer to a Request. Beside Order, at most one field is set,

@@ -13,6 +13,10 @@ import (
 // it. Since version 6.
 const StepsPartition = ResultsPartition + 1
 
+// StreamsPartition is where a queue has the chunks of its jobs' streams. No
+// client can name it either. Since version 8.
+const StreamsPartition = HistoryPartition + 1
+
 // WorkflowAction is what a WorkflowChange does.
 type WorkflowAction uint8
 
@@ -92,13 +96,18 @@ const (
 	// WorkflowWake makes a suspended Job due.
 	WorkflowWake
 
+	// WorkflowWrite adds the lines of Value to a stream, as chunks of the step
+	// Name. Index counts the earlier chunks of Delivery, which fences it. With
+	// WorkflowNoRoom it leaves a gap instead. Since version 8.
+	WorkflowWrite
+
 	workflowActionEnd
 )
 
 var workflowActionNames = [...]string{
 	"invalid", "save", "spawn", "mark", "wait_set", "wait_time", "wait_signal", "signal", "skip_failed", "sweep", "restore", "begin",
 	"fail", "catch", "give_up", "cancel", "status", "wait_first", "suspend", "forget", "restart", "restart_for_signals", "hook",
-	"patch", "diverge", "proceed", "wake",
+	"patch", "diverge", "proceed", "wake", "write",
 }
 
 func (a WorkflowAction) String() string {
@@ -142,7 +151,7 @@ const NoTimeout uint64 = math.MaxUint64
 //	    54    8 cluster
 //	    62    1 length of the name
 //	    63    1 length of the signal
-//	    64  1+4 if it is long: checked, duration
+//	    64  1+4 if it is long: bit 0 checked and bit 1 shares stream, duration
 //	            name, signal, value
 type WorkflowChange struct {
 	Action    WorkflowAction
@@ -161,6 +170,7 @@ type WorkflowChange struct {
 
 	// These are of version 8.
 	Checked        bool   // the run checks its replay, and so must all later ones
+	SharesStream   bool   // Spawn: the child writes to the stream of Job
 	DurationMillis uint32 // Save, Fail: how long the function took
 }
 
@@ -170,11 +180,17 @@ const (
 	workflowLongSize = 5
 )
 
+// The flags of a long change.
+const (
+	longChecked uint8 = 1 << iota
+	longSharesStream
+)
+
 // Valid reports whether c may be proposed. Any other does not decode.
 func (c *WorkflowChange) Valid() bool {
 	valueMax := 0
 	switch c.Action {
-	case WorkflowSave, WorkflowSuspend, WorkflowRestart:
+	case WorkflowSave, WorkflowSuspend, WorkflowRestart, WorkflowWrite:
 		valueMax = wire.MaxLargeValue
 	case WorkflowSignal, WorkflowFail, WorkflowStatus, WorkflowWaitFirst, WorkflowPatch, WorkflowDiverge:
 		valueMax = wire.MaxStepValue
@@ -194,13 +210,16 @@ func (c *WorkflowChange) Append(b []byte) []byte {
 	b = be.AppendUint64(be.AppendUint64(b, c.Millis), c.ID)
 	b = be.AppendUint64(be.AppendUint64(b, c.Timestamp), c.Cluster)
 	b = append(b, byte(len(c.Name)), byte(len(c.Signal)))
-	if c.Checked || c.DurationMillis != 0 {
+	if c.Checked || c.SharesStream || c.DurationMillis != 0 {
 		b[start] |= workflowIsLong
-		var checked byte
+		var flags uint8
 		if c.Checked {
-			checked = 1
+			flags |= longChecked
 		}
-		b = be.AppendUint32(append(b, checked), c.DurationMillis)
+		if c.SharesStream {
+			flags |= longSharesStream
+		}
+		b = be.AppendUint32(append(b, flags), c.DurationMillis)
 	}
 	return append(append(append(b, c.Name...), c.Signal...), c.Value...)
 }
@@ -223,7 +242,8 @@ func (o *Op) WorkflowChange() (c WorkflowChange) {
 	}
 	c.Action, c.Flags = WorkflowAction(b[0]&^workflowIsLong), b[1]
 	if nameStart > workflowFixed {
-		c.Checked, c.DurationMillis = b[workflowFixed] != 0, be.Uint32(b[workflowFixed+1:])
+		c.Checked, c.SharesStream = b[workflowFixed]&longChecked != 0, b[workflowFixed]&longSharesStream != 0
+		c.DurationMillis = be.Uint32(b[workflowFixed+1:])
 	}
 	c.Job.decode(b[2:14])
 	c.Delivery = DeliveryID(be.Uint64(b[14:]))

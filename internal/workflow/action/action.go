@@ -40,6 +40,7 @@ var Table = [...]Row{
 	wire.WorkflowRestart:           {op.WorkflowRestart, feature.WorkflowBranches, "", "", ""},
 	wire.WorkflowRestartForSignals: {op.WorkflowRestartForSignals, feature.WorkflowBranches, "", "", ""},
 	wire.WorkflowPatch:             {op.WorkflowPatch, feature.CheckedReplay, "patch", "", "name value waived"},
+	wire.WorkflowWrite:             {op.WorkflowWrite, feature.Streams, "", "", ""},
 }
 
 // Find returns the first action that has a name in POST /step, and a kind of

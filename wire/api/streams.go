@@ -1,0 +1,44 @@
+package api
+
+import "encoding/json"
+
+// Chunk is a value that a run writes to its job's stream.
+type Chunk struct {
+	Step  string          `json:"step,omitempty"` // the step that is running, or "" outside steps
+	Value json.RawMessage `json:"value"`
+}
+
+// The types of a StreamEvent.
+const (
+	StreamChunk  = "chunk"
+	StreamReset  = "reset"  // the chunks of Span are void; without a Span, all that the reader has
+	StreamStatus = "status" // Key has a new Value
+	StreamGap    = "gap"    // chunks are missing here
+	StreamEnd    = "end"    // the job has ended in State
+)
+
+// StreamEvent is an event of a job's stream.
+type StreamEvent struct {
+	Type   string `json:"type"`
+	Cursor string `json:"cursor"` // resumes after this event
+
+	// Span is the same for the chunks that a reset can only void together.
+	Span  uint64 `json:"span,omitempty"`
+	Step  string `json:"step,omitempty"`  // that wrote the chunk
+	Child string `json:"child,omitempty"` // the id of the child that wrote the chunk
+	Index uint32 `json:"index,omitempty"` // of that child in its set
+
+	Key   string          `json:"key,omitempty"`
+	Value json.RawMessage `json:"value,omitempty"`
+	State string          `json:"state,omitempty"`
+}
+
+// StreamPage has the events that follow a cursor.
+type StreamPage struct {
+	Events []StreamEvent `json:"events"`
+	Cursor string        `json:"cursor"`         // for the next read
+	More   bool          `json:"more,omitempty"` // the page stops before the newest event
+	// Ended says that Cursor is after the job's end. Only a retry of the job
+	// adds further events.
+	Ended bool `json:"ended,omitempty"`
+}

@@ -1,0 +1,136 @@
+package wire
+
+import (
+	"bytes"
+	"encoding/json"
+	"iter"
+	"unicode/utf8"
+)
+
+// MethodStream is the method of a Call whose body is a StreamRead. It needs
+// format version 8.
+const MethodStream = "STREAM"
+
+// The limits of a job's stream.
+const (
+	// MaxChunk bounds the JSON of one chunk, in bytes.
+	MaxChunk = 64 << 10
+	// MaxWriteChunks bounds the chunks of one WorkflowWrite.
+	MaxWriteChunks = 1000
+	// MaxWriteBytes bounds the JSON of those chunks together.
+	MaxWriteBytes = 256 << 10
+	// MaxStreamBytes is how much of its newest chunks a stream keeps. Apply
+	// depends on it.
+	MaxStreamBytes = 16 << 20
+	// MaxStreamReadsPerConn bounds the open reads of a connection. They do not
+	// count towards MaxCallsPerConn.
+	MaxStreamReadsPerConn = 1 << 15
+)
+
+const flagStreamWait = 1
+
+var errStreamRead = malformed("the read of a stream has a byte of flags, a queue, a job and a cursor")
+
+// StreamRead asks for the events of a job's stream that follow a cursor
+// (protocol.md, "Streams"). Its result is an api.StreamPage.
+//
+//	offset  size  field
+//	0       1     flags: bit0 WAIT
+//	1       4+N   each with its length: queue, job, cursor
+type StreamRead struct {
+	Wait bool // until there is an event, or the call is cancelled
+	// These are borrowed from the payload. An empty cursor is the start.
+	Queue, Job, Cursor []byte
+}
+
+// Decode reads the body of a call. After an error m is undefined.
+func (m *StreamRead) Decode(p []byte) error {
+	if len(p) == 0 || p[0] > flagStreamWait {
+		return errStreamRead
+	}
+	m.Wait = p[0] == flagStreamWait
+	p = p[1:]
+	for _, field := range [...]*[]byte{&m.Queue, &m.Job, &m.Cursor} {
+		*field, p = cutSized(p)
+		if *field == nil {
+			return errStreamRead
+		}
+	}
+	return nil
+}
+
+// Append appends the body of the call.
+func (m *StreamRead) Append(b []byte) []byte {
+	var flags byte
+	if m.Wait {
+		flags = flagStreamWait
+	}
+	b = append(b, flags)
+	for _, field := range [...][]byte{m.Queue, m.Job, m.Cursor} {
+		b = append(be.AppendUint32(b, uint32(len(field))), field...)
+	}
+	return b
+}
+
+// ChunksByStep splits the Value of a WorkflowWrite into the names of steps and
+// the lines of their chunks. Each chunk is a line of JSON. A line that begins
+// with a tab names the step of the chunks after it. The name is empty outside
+// steps, as it is at the start.
+func ChunksByStep(value []byte) iter.Seq2[[]byte, []byte] {
+	return func(yield func(step, lines []byte) bool) {
+		var step []byte
+		for rest := value; len(rest) > 0; {
+			if rest[0] == '\t' {
+				step, rest, _ = bytes.Cut(rest[1:], []byte("\n"))
+				continue
+			}
+			end := len(rest)
+			if i := bytes.Index(rest, []byte("\n\t")); i >= 0 {
+				end = i + 1
+			}
+			if !yield(step, rest[:end]) {
+				return
+			}
+			rest = rest[end:]
+		}
+	}
+}
+
+// checkChunks checks the Value of a WorkflowWrite. The broker copies chunks
+// into pages and Server-Sent Events as they are, so none may break out of them.
+func checkChunks(value []byte) error {
+	chunks, size := 0, 0
+	for step, lines := range ChunksByStep(value) {
+		if len(step) > 0 {
+			if err := CheckStepName(step); err != nil {
+				return err
+			}
+		}
+		for line := range bytes.Lines(lines) {
+			chunk, isWhole := bytes.CutSuffix(line, []byte("\n"))
+			chunks++
+			size += len(chunk)
+			switch {
+			case len(chunk) > MaxChunk:
+				return malformed("a chunk has at most 64 KiB of JSON: split it")
+			case chunks > MaxWriteChunks || size > MaxWriteBytes:
+				return malformed("a write has at most 1000 chunks, with 256 KiB of JSON")
+			case !isWhole || !isLineOfJSON(chunk):
+				return malformed("a chunk is one line of JSON in UTF-8")
+			}
+		}
+	}
+	if chunks == 0 {
+		return malformed("a write has at least one chunk")
+	}
+	return nil
+}
+
+func isLineOfJSON(chunk []byte) bool {
+	// A decoder limits the depth, and a page nests its chunks three levels down.
+	const surelyShallow = 1024
+	if len(chunk) > surelyShallow && !json.Valid(bytes.Join([][]byte{[]byte("[[["), []byte("]]]")}, chunk)) {
+		return false
+	}
+	return json.Valid(chunk) && utf8.Valid(chunk) && bytes.IndexByte(chunk, '\r') < 0
+}
