@@ -19,6 +19,7 @@ deploys: [fake]
 history: [fake]
 # Its jobs run only while the test waits for them.
 events during a run: [fake]
+live streams: [fake]
 
 # In Go only steps may overlap, and an app cannot declare order=key.
 parallel waits: [go]

@@ -29,7 +29,12 @@ const program = bundle("src/worker/thread-main.ts");
 const id = createHash("sha256").update(program).update(bundle("src/index.ts")).digest("hex");
 const define = { THREAD_PROGRAM: JSON.stringify(program), BUILD_ID: JSON.stringify(id) };
 
-const entryPoints = { index: "src/entry.ts", testing: "src/testing.ts", nestjs: "src/nestjs.ts" };
+const entryPoints = {
+  index: "src/entry.ts",
+  testing: "src/testing.ts",
+  nestjs: "src/nestjs.ts",
+  browser: "src/browser.ts",
+};
 buildSync({ ...common, entryPoints, define, outdir, format: "esm" });
 buildSync({
   ...common,

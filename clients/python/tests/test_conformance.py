@@ -116,6 +116,13 @@ def expand(value: Any, variables: Callable[[str], Any] = {}.__getitem__) -> Any:
     return re.sub(r"\$(\w+)", lambda name: str(variables(name[1])), value)
 
 
+def values_of(events: list[mortarmq.StreamEvent]) -> list[Any]:
+    chunks: list[mortarmq.StreamEvent] = []
+    for event in events:
+        event.apply(chunks)
+    return [chunk.value for chunk in chunks]
+
+
 def finish(script: Coroutine[Any, Any, Any]) -> Any:
     """Run a script in a plain function. There the library blocks, so nothing yields."""
     try:
@@ -304,6 +311,9 @@ class Run:
     async def do_set_status(self, key: str, value: Any) -> None:
         await self.outcome(self.job.set_status(self.expand(key), self.expand(value)))
 
+    async def do_write(self, value: Any) -> None:
+        await self.outcome(self.job.write(self.expand(value)))
+
     async def do_restart(self, args: Words) -> None:
         await self.outcome(self.job.restart(**self.expand(args)))
 
@@ -370,6 +380,7 @@ class World(contextlib.ExitStack):
         self.jobs: dict[str, Any] = {}  # by label; "" is the last one published
         self.labels: dict[str, str] = {}  # by id
         self.published: dict[str, Any] = {}  # unlike `jobs`, not replaced by a retry
+        self.followed: dict[str, list[mortarmq.StreamEvent]] = {}  # by label
         self.prefix = f"case{next(case_numbers)}-"
         self.working = contextlib.ExitStack()
         self.do_deploy(case.tasks)
@@ -588,6 +599,25 @@ class World(contextlib.ExitStack):
         elif timeout:
             self.start_worker()
         assert self.jobs[job].status(key, timeout=timeout) == expand(value)
+
+    def do_stream(self, values: list[Any], job: str = "", state: str = "") -> None:
+        async def read() -> list[mortarmq.StreamEvent]:
+            handle = next(iter(self.tasks.values())).ajob(self.jobs[job].id)
+            return [event async for event in handle.stream()]
+
+        events = asyncio.run(read()) if self.is_async else list(self.jobs[job].stream())
+        assert values_of(events) == list(map(expand, values))
+        assert (events[-1].type, events[-1].state) == ("end", state or events[-1].state)
+
+    def do_follow(self, values: list[Any], job: str = "") -> None:
+        self.start_worker()
+        events = self.followed.setdefault(job, [])
+        after = events[-1].cursor if events else None
+        for event in self.jobs[job].stream(after=after, timeout=PATIENCE_SECONDS):
+            events.append(event)
+            if values_of(events) == values:
+                break
+        assert values_of(events) == values
 
     def do_children(self, counts: Words, job: str = "") -> None:
         assert counts.items() <= self.jobs[job].info().children.items()

@@ -15,6 +15,7 @@ export const {
   Suspended,
   StepFailed,
   ChildFailed,
+  applyEvent,
   jobLogFields,
   MortarMQError,
   AuthError,

@@ -8,12 +8,14 @@ export { MortarMQError, NotFoundError, UnavailableError } from "./common/errors.
 export type { JobHistory, JobRun } from "./common/history.js";
 export { JobFailedError, type JobInfo, type JobState } from "./common/info.js";
 export type { JobOptions, MessageOptions, Payload, Priority } from "./common/payload.js";
+export { applyEvent, type StreamChunk, type StreamEvent } from "./common/stream-events.js";
 export { Client } from "./queues/client.js";
 export type { JobHandle, RetryOptions, StatusOptions, WaitOptions } from "./queues/handle.js";
 export type { PublishOptions } from "./queues/publisher.js";
 export type { JobFilter, Queue, QueueInfo, QueueOptions, Settings } from "./queues/queue.js";
 export type { Schedule, ScheduleOptions, Schedules } from "./queues/schedules.js";
 export type { Search, SearchFilter } from "./queues/search.js";
+export type { StreamOptions, StreamUrlOptions } from "./queues/stream.js";
 export type { AppWorker } from "./tasks/app-worker.js";
 export type { Ended, EndedChild, EndedWithChildren } from "./tasks/hooks.js";
 export type { Outbox } from "./tasks/outbox.js";

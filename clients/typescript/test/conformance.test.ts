@@ -2,8 +2,10 @@
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
+import { isDeepStrictEqual } from "node:util";
 import {
   App,
+  applyEvent,
   type AppWorker,
   type EndedWithChildren,
   type Job,
@@ -11,6 +13,8 @@ import {
   type JobInfo,
   type Queue,
   type Recorder,
+  type StreamChunk,
+  type StreamEvent,
   type Task,
   type TaskHandle,
 } from "mortarmq";
@@ -32,6 +36,12 @@ const camelCase = (name: string) =>
   name.replaceAll(/_(.)/g, (_, letter: string) => letter.toUpperCase());
 const stateOf = (info: JobInfo) => (info.held ? "held" : info.suspended ? "suspended" : info.state);
 
+function valuesOf(events: StreamEvent[]): unknown[] {
+  const chunks: StreamChunk[] = [];
+  for (const event of events) applyEvent(chunks, event);
+  return chunks.map(({ value }) => value);
+}
+
 function assertFields(all: Words, wanted: Words): void {
   assert.deepEqual(
     Object.fromEntries(Object.keys(wanted).map((name) => [name, all[name] ?? null])),
@@ -50,6 +60,7 @@ class World implements Surroundings {
   /** The handles that publishes have returned, which a retry does not replace. */
   readonly #published = new Map<string, TaskHandle>();
   readonly #runs = new Map<string, number>();
+  readonly #followed: Record<string, StreamEvent[]> = {};
   readonly #log: string[] = [];
   readonly #prefix = `${newQueue().name}-`;
   readonly #case: Case;
@@ -159,6 +170,10 @@ class World implements Surroundings {
         const value = await this.#jobs.get(e.job)!.status(e.subject, { timeout: e.timeout });
         return assert.deepEqual(value ?? null, e.value ?? null);
       }
+      case "stream":
+        return this.#compareStream(e);
+      case "follow":
+        return this.#follow(e);
       case "children":
         return assertFields({ ...(await this.#jobs.get(e.job)!.info()).children }, e.subject);
       case "runs":
@@ -287,6 +302,27 @@ class World implements Surroundings {
   #remember(label: string, job: Handle): void {
     this.#jobs.set(label, job).set("", job);
     if (!this.labels.has(job.id)) this.labels.set(job.id, label);
+  }
+
+  async #compareStream(e: Event & { verb: "stream" }): Promise<void> {
+    const events = [];
+    for await (const event of this.#jobs.get(e.job)!.stream()) events.push(event);
+    assert.deepEqual(
+      valuesOf(events),
+      e.subject.map((value) => expand(value)),
+    );
+    assertFields({ ...events.at(-1) }, { type: "end", ...(e.state && { state: e.state }) });
+  }
+
+  async #follow(e: Event & { verb: "follow" }): Promise<void> {
+    await this.#work(0);
+    const events = (this.#followed[e.job] ??= []);
+    const options = { after: events.at(-1)?.cursor, timeout: patienceMillis };
+    for await (const event of this.#jobs.get(e.job)!.stream(options)) {
+      events.push(event);
+      if (isDeepStrictEqual(valuesOf(events), e.subject)) break;
+    }
+    assert.deepEqual(valuesOf(events), e.subject);
   }
 
   async #compareRuns(e: Event & { verb: "runs" }): Promise<void> {

@@ -20,6 +20,7 @@ from ._info import JobInfo, QueueInfo, ScheduleInfo, State
 from ._job import ChildFailed, Decline, JobCancelled, Reject, RetryLater, StepFailed, Suspended
 from ._queues.handles import AsyncJobHandle, JobHandle
 from ._queues.search import SearchOptions
+from ._queues.stream import StreamEvent
 from ._sync import Client, Queue
 from ._tasks.call import Call
 from ._tasks.options import CallOptions, StepOptions, TaskDefaults, TaskOptions
@@ -78,6 +79,7 @@ __all__ = [
     "State",
     "StepFailed",
     "StepOptions",
+    "StreamEvent",
     "Suspended",
     "Task",
     "TaskDefaults",

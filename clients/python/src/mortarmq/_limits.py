@@ -11,7 +11,7 @@ from ._values import JSON, read_bytes, read_time, to_json
 
 #: Of a result or the value of a step.
 VALUE_BYTES_MAX = 512 << 10
-#: Of a signal or a status, and before format 7 of all values.
+#: Of a signal, a status or a chunk, and before format 7 of all values.
 SMALL_VALUE_BYTES_MAX = 64 << 10
 
 _DELAY_MAX = "400d"

@@ -157,7 +157,7 @@ export class Supervisor implements Executor, ChildEvents {
     const isAlone = child.jobs.size === 1;
     for (const job of child.jobs.values()) {
       const { attempt, timeoutMillis, hasTimedOut, hasWaited } = job;
-      attempt.delivery.isRepeated = true;
+      attempt.delivery.rerun = (attempt.delivery.rerun ?? 0) + 1;
       const hasHung = isAlone && child.isKilled && child.age > deadlineOf(job);
       if (hasTimedOut || hasHung) {
         const text = `${timedOut(timeoutMillis)}, and did not stop until its process ended`;

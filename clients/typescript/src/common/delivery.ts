@@ -19,8 +19,8 @@ export interface Delivery extends WireContent {
   workflow?: string;
   /** Its queue keeps a history, which takes the log of the run. */
   history?: boolean;
-  /** A supervisor runs it once more, so it may have saved steps since it was delivered. */
-  isRepeated?: boolean;
+  /** How often a supervisor has run it again. Then it may have saved steps since it was delivered. */
+  rerun?: number;
   /** The version of the code that its receive has named, and that the history will show. */
   version?: string;
 }

@@ -6,9 +6,16 @@ import { decodeJob, hasEnded, JobFailedError, type JobInfo } from "../common/inf
 import { checkOptions, refuseUnknown, warnOnce } from "../common/options.js";
 import type { Payload } from "../common/payload.js";
 import { ResultPayload } from "../common/result.js";
+import type { StreamEvent } from "../common/stream-events.js";
 import type { Strictness } from "../common/strictness.js";
 import type { Transport } from "../transport/transport.js";
 import { checkName, encodeSignal } from "../workflows/store.js";
+import {
+  encodeStreamUrl,
+  readStream,
+  type StreamOptions,
+  type StreamUrlOptions,
+} from "./stream.js";
 import { jobPath, pollMillis, Waits, type JobAddress } from "./waits.js";
 
 export interface WaitOptions {
@@ -59,6 +66,10 @@ export function jobWithoutId(message: string): JobRef {
     retry: refuse,
     signal: refuse,
     status: refuse,
+    stream: () => {
+      throw invalid(message);
+    },
+    streamUrl: refuse,
   };
 }
 
@@ -228,6 +239,28 @@ export class JobHandle<T = unknown, R = unknown> {
       if (answer.found) return (answer.value ?? null) as V;
       if (answer.ended || performance.now() >= deadline) return undefined;
     }
+  }
+
+  /**
+   * Yields the events of the job's stream as they come. It begins with what the job has written so
+   * far, lasts through retries and failovers, and stops after `end`.
+   *
+   * @param options - A cursor to resume `after`, and a `timeout` or a `signal` that ends the loop.
+   */
+  stream<V = unknown>(options: StreamOptions = {}): AsyncGenerator<StreamEvent<V>, void> {
+    return readStream(this.#transport, `${jobPath(this.#address)}/stream`, options);
+  }
+
+  /**
+   * Resolves to a signed address at which a browser can read this stream, and nothing else.
+   *
+   * @param options - How long it works, which keys of the status it shows, and the broker's public name.
+   */
+  async streamUrl(options: StreamUrlOptions = {}): Promise<string> {
+    const route = `${jobPath(this.#address)}/stream/url`;
+    const call = { expect: "path", body: encodeStreamUrl(options) };
+    const { path } = await this.#transport.call<{ path: string }>("POST", route, call);
+    return (options.baseUrl ?? this.#transport.currentUrl).replace(/\/$/, "") + path;
   }
 
   async #call(

@@ -17,6 +17,14 @@ export class CreatingTransport extends Transport {
     return this.#inner.options;
   }
 
+  override get currentUrl(): string {
+    return this.#inner.currentUrl;
+  }
+
+  override follow(path: string, signal: AbortSignal): AsyncIterable<Uint8Array> {
+    return this.#inner.follow(path, signal);
+  }
+
   override call<T>(method: string, path: string, call: Call): Promise<T> {
     const send = () => this.#inner.call<T>(method, path, call);
     const deletesQueue = method === "DELETE" && path === this.#path;

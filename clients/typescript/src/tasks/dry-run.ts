@@ -93,6 +93,7 @@ function readOnly(store: Store, first: StepsPage): Store {
     children: (job, query) => store.children(job, query),
     hasParent: (job) => store.hasParent(job),
     save: refuse,
+    write: refuse,
     spawn: refuse,
     change: refuse,
   };

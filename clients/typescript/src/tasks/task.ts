@@ -13,6 +13,7 @@ import {
   type Returned,
 } from "../common/payload.js";
 import type { Schema } from "../common/schema.js";
+import type { StreamEvent } from "../common/stream-events.js";
 import type { Strictness } from "../common/strictness.js";
 import {
   resultOf,
@@ -23,6 +24,7 @@ import {
   type StatusOptions,
   type WaitOptions,
 } from "../queues/handle.js";
+import type { StreamOptions, StreamUrlOptions } from "../queues/stream.js";
 import type { PublishOptions } from "../queues/publisher.js";
 import { concluding, Job } from "../worker/job.js";
 import type { ReplayOptions } from "../workflows/patience.js";
@@ -348,6 +350,26 @@ export class TaskHandle<Result = unknown> {
    */
   status<V = unknown>(key: string, options: StatusOptions = {}): Promise<V | undefined> {
     return this.#job.status(key, options);
+  }
+
+  /**
+   * Yields the events of the job's stream as they come. It begins with what the job has written so
+   * far, lasts through retries and failovers, and stops after `end`.
+   *
+   * @param options - A cursor to resume `after`, and a `timeout` or a `signal` that ends the loop.
+   */
+  stream<V = unknown>(options: StreamOptions = {}): AsyncGenerator<StreamEvent<V>, void> {
+    this.#cautions?.onWait?.();
+    return this.#job.stream(options);
+  }
+
+  /**
+   * Resolves to a signed address at which a browser can read this stream, and nothing else.
+   *
+   * @param options - How long it works, which keys of the status it shows, and the broker's public name.
+   */
+  streamUrl(options: StreamUrlOptions = {}): Promise<string> {
+    return this.#job.streamUrl(options);
   }
 
   /**

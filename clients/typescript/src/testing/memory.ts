@@ -18,7 +18,9 @@ import {
   type Store,
   type Wait,
   type WireChild,
+  type Write,
 } from "../workflows/store.js";
+import { MemoryStream, type WireChunk } from "./stream.js";
 
 type Outcome = Pick<JobInfo, "state" | "error"> & { job: string; result?: string; endedAt: number };
 
@@ -28,7 +30,7 @@ export interface Surroundings {
   depth(): number;
   /** In milliseconds. It jumps when a wait is skipped. */
   now(): number;
-  adopt(child: string, set: string, index: number): void;
+  adopt(child: string, set: string, index: number, sharesStream: boolean): void;
   outcomeOf(child: string): Outcome;
   cancel(child: string): void;
   maxAttempts(): number;
@@ -94,6 +96,7 @@ export class MemoryStore implements Store {
   value: string | undefined;
   /** The steps whose failures in this run count in place of the job's. */
   readonly counted = new Set<string>();
+  readonly stream = new MemoryStream();
   readonly #test: Surroundings;
   readonly #steps = new Map<string, Kept>();
   readonly #statuses = new Map<string, { version: number; json: string; time: string }>();
@@ -155,6 +158,7 @@ export class MemoryStore implements Store {
       const message = `the failure of "${this.#givenUp}" is saved, so a retry would end the same way`;
       throw refusal(`${message}: pass fromStep (--from-step)`, "failure_saved");
     }
+    this.stream.voidOpen();
     for (const step of this.#steps.values()) {
       if (step.kind === "step" && !isFinal(step))
         Object.assign(step, { state: "retrying", failures: 0 });
@@ -175,6 +179,7 @@ export class MemoryStore implements Store {
     for (const status of this.#statuses.values()) status.version = 0;
     for (const patch of this.#patches.values()) patch.waived = true;
     const newest = [...this.#steps.values()].at(-1);
+    this.stream.voidFrom(newest?.name ?? "", (step) => !this.#steps.has(step));
     this.#place = newest
       ? [newest.jobs ? { name: newest.name, call: "start" } : ownCall(newest)]
       : [];
@@ -254,10 +259,19 @@ export class MemoryStore implements Store {
     }
     const step = { name, kind: "step", state: "done", json } as const;
     const kept = Object.assign(this.#keep(step), step, { duration_ms: notes.duration_ms });
+    this.stream.keepStep(name);
     return { order: this.#end(kept) };
   }
 
-  async spawn(_receipt: string, { name, children, mark, seal }: Spawn): Promise<Answer> {
+  async write({ receipt }: Write, chunks: string[]): Promise<Answer> {
+    for (const chunk of chunks) this.stream.write(receipt, parseJSON(chunk) as WireChunk);
+    return {};
+  }
+
+  async spawn(
+    _receipt: string,
+    { name, children, mark, seal, stream = false }: Spawn,
+  ): Promise<Answer> {
     if (this.#test.depth() === depthMax) throw beyondLimit(`${depthMax} levels of children`);
     const set = this.#keep({ name, kind: "set", state: "spawning", jobs: [] });
     const jobs = set.jobs!;
@@ -266,7 +280,7 @@ export class MemoryStore implements Store {
         throw invalid(`the task of "${name}" belongs to another app than the one under test`);
       }
       const child = record();
-      this.#test.adopt(child, name, jobs.length);
+      this.#test.adopt(child, name, jobs.length, stream);
       jobs.push(child);
     }
     Object.assign(set, { mark, marked: jobs.length, state: seal ? "waiting" : "spawning" });
@@ -309,6 +323,8 @@ export class MemoryStore implements Store {
   }
 
   #moveTo(...calls: Call[]): void {
+    const isCatch = calls.some(({ name }) => this.#steps.get(name)?.state === "caught");
+    if (!isCatch || toJSON(calls) !== toJSON(this.#place)) this.stream.onPlace(calls);
     this.#place = calls;
     this.holds = 0;
   }
@@ -351,6 +367,7 @@ export class MemoryStore implements Store {
     if (step.jobs) this.#decideSet(step, false);
     if (step.state === "failed") {
       Object.assign(step, { state: "caught", told: this.#outcomes(step) });
+      this.stream.voidStep(step.name);
       this.#end(step);
     }
     this.counted.delete(step.name);
@@ -365,11 +382,13 @@ export class MemoryStore implements Store {
       this.#statuses.delete(stale[0]);
     }
     this.#statuses.set(key, { version, json, time: this.#stamp() });
+    this.stream.onStatus(key, parseJSON(json));
   }
 
   #restart(value: string | undefined): Answer {
     this.value = value ?? this.value;
     this.restarts++;
+    this.stream.onRestart();
     this.awaited = [];
     this.#steps.clear();
     this.#patches.clear();

@@ -5,7 +5,9 @@ import { decodeJob, hasEnded, type JobInfo, type JobState } from "../common/info
 import { Log } from "../common/log.js";
 import { refuseUnknown } from "../common/options.js";
 import { encode, parseJSON, type WireContent } from "../common/payload.js";
+import type { StreamEvent } from "../common/stream-events.js";
 import { statusMillis, type JobRef, type RetryOptions } from "../queues/handle.js";
+import { encodeStreamUrl, streamMillis, type StreamOptions } from "../queues/stream.js";
 import { queueDefaults } from "../tasks/declarations.js";
 import { encodeHooks, hookTargets } from "../tasks/hooks.js";
 import type { Registry, StandIn } from "../tasks/registry.js";
@@ -39,6 +41,8 @@ export interface RecordedJob {
   steps?: Record<string, unknown>;
   /** What it has given to `setStatus`, by key. */
   status?: Record<string, unknown>;
+  /** The values in its stream, without those that a retry has taken back. */
+  readonly chunks?: unknown[];
   /** The lines of all its runs, as a history has them. */
   log?: string;
   waitsFor?: JobInfo["waitsFor"];
@@ -231,6 +235,8 @@ export class Recorder {
       state: delay || at ? "delayed" : "ready",
       attempts: 0,
     };
+    // Children write to it too. It is not enumerable, because tests compare whole jobs.
+    Object.defineProperty(job, "chunks", { get: () => this.#chunks(job.id) });
     const key = encode(options.key ?? "");
     const headers = Object.entries(options.headers).map(([name, text]) => ({ name, value: text }));
     const content = {
@@ -263,6 +269,7 @@ export class Recorder {
     job.state = "running";
     if (!entry.outcome?.suspended && !entry.outcome?.nack?.diverged) job.attempts++;
     entry.workflow?.counted.clear();
+    entry.workflow?.stream.voidOpen();
     const delivery = {
       ...content,
       receipt: job.id,
@@ -380,6 +387,7 @@ export class Recorder {
     delete entry.job.waitsFor;
     entry.reason = reason;
     entry.endedAt = ++this.#ticks;
+    entry.workflow?.stream.onEnd(state);
   }
 
   #startHook(entry: Entry, option: "onDead" | "onCancel"): void {
@@ -407,10 +415,11 @@ export class Recorder {
       tick: () => ++this.#ticks,
       maxAttempts: () => this.#maxAttempts(entry.job),
       cancel: (id) => this.#cancelTree(this.#current(id), true),
-      adopt: (id, set, index) => {
+      adopt: (id, set, index, sharesStream) => {
         const child = this.#find(id);
         child.depth = entry.depth + 1;
         child.isInHook = entry.isInHook;
+        if (sharesStream) this.#workflowOf(child).stream.share(entry.workflow!.stream, set, index);
         const { job } = this.#current(entry.job.id);
         child.job.parent = { queue: job.queue, job: job.id, set, index };
       },
@@ -516,6 +525,36 @@ export class Recorder {
     return read();
   }
 
+  #chunks(id: string): unknown[] {
+    const events = this.#current(id).workflow?.stream.events() ?? [];
+    return events.filter((event) => event.type === "chunk").map(({ value }) => value);
+  }
+
+  /** Runs the jobs, as nobody else would. The reader may send a signal before a wait is skipped. */
+  async *#stream(id: string, options: StreamOptions): AsyncGenerator<StreamEvent, void> {
+    const limit = this.#now + (streamMillis(options) ?? Number.MAX_VALUE);
+    let after = options.after || undefined;
+    for (;;) {
+      options.signal?.throwIfAborted();
+      const entry = this.#current(id);
+      const { job } = entry;
+      if (isLiving(job)) await this.drain({ throws: false, skipWaits: false });
+      const events = entry.workflow?.stream.events(after) ?? [];
+      after = entry.workflow?.stream.cursor ?? "0";
+      const { state } = job;
+      yield* events;
+      if (state === "done" || state === "dead" || state === "cancelled") {
+        const cursor = `${after}.${entry.endedAt}`;
+        if (cursor !== options.after) yield { type: "end", cursor, state };
+        return;
+      }
+      if (state === "held") throw job.error;
+      if (events.length === 0 && !this.#skipWait(limit)) {
+        throw new DOMException(`job ${id} is still ${state}`, "TimeoutError");
+      }
+    }
+  }
+
   #find(id: string): Entry {
     const entry = this.#entries.get(id);
     if (!entry) throw new NotFoundError("UNKNOWN_JOB", `the test has no job ${id}`);
@@ -591,6 +630,13 @@ export class Recorder {
       retry: (options = {}) => after((entry) => this.#retry(entry, options), true),
       status: async <V>(key: string, options = {}) =>
         (await this.#status(this.#current(id), key, statusMillis(key, options))) as V | undefined,
+      stream: <V>(options = {}) =>
+        this.#stream(id, options) as AsyncGenerator<StreamEvent<V>, void>,
+      streamUrl: async (options = {}) => {
+        encodeStreamUrl(options); // checks them
+        const base = options.baseUrl?.replace(/\/$/, "") ?? "http://mortarmq.invalid";
+        return `${base}/v1/streams/${this.#find(id).job.id}`;
+      },
       signal: async (signal, value, options = {}) => {
         const entry = this.#current(id);
         const strictness = this.#registry.strictnessOf(entry.job.task);

@@ -2,6 +2,7 @@ import http from "node:http";
 import https from "node:https";
 import net from "node:net";
 import tls, { type ConnectionOptions } from "node:tls";
+import { silenceMillis } from "../common/stream-events.js";
 import { Connection, idleMillis, type Exchange, type Listener } from "./connection.js";
 
 /** Its path is escaped, and its headers are lines of ASCII. */
@@ -60,17 +61,37 @@ export class Pool {
     return socket.on("close", () => this.#sockets.delete(socket));
   }
 
-  #sendWithAgent({ body, ...options }: Request, listener: Listener): Exchange {
+  /** Yields the body of an event stream, until it ends, fails or falls silent. */
+  async *follow(request: Omit<Request, "body">, signal: AbortSignal): AsyncGenerator<Uint8Array> {
+    const sent = this.#request({ ...request, signal, timeout: silenceMillis });
+    sent.on("timeout", () => sent.destroy());
+    try {
+      const response = await new Promise<http.IncomingMessage>((resolve, reject) => {
+        sent.on("response", resolve).on("error", reject).end();
+      });
+      if (response.headers["content-type"]?.startsWith("text/event-stream")) yield* response;
+    } catch {
+      // The reader's next call says what is wrong, if that lasts.
+    } finally {
+      sent.destroy();
+    }
+  }
+
+  #request(options: http.RequestOptions): http.ClientRequest {
     const module = this.#tls ? https : http;
     this.#agent ??= new module.Agent({ keepAlive: true, timeout: idleMillis, ...this.#tls });
     const { host: hostname, port } = this.#address;
-    const request = module.request({
+    return module.request({
       ...options,
       protocol: this.#tls ? "https:" : "http:",
       hostname,
       port,
       agent: this.#agent,
     });
+  }
+
+  #sendWithAgent({ body, ...options }: Request, listener: Listener): Exchange {
+    const request = this.#request(options);
     const exchange = { connected: false, abort: (error: Error) => request.destroy(error) };
     request.on("error", listener.onError);
     request.on("socket", (socket) => {

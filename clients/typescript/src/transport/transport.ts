@@ -8,6 +8,7 @@ import {
   invalid,
   MortarMQError,
   needsNewerBroker,
+  needsStreams,
   NotFoundError,
   unavailable,
   UnavailableError,
@@ -166,6 +167,19 @@ export class Transport {
         );
       }
     }
+  }
+
+  /** The address of the node that has last served. */
+  get currentUrl(): string {
+    const { origin, prefix } = this.#nodes.current;
+    return origin + prefix;
+  }
+
+  /** Makes one try to read an event stream, at the node that has last served. */
+  follow(path: string, signal: AbortSignal): AsyncIterable<Uint8Array> {
+    const { current, token } = this.#nodes;
+    const headers = { ...(token && { authorization: `Bearer ${token}` }) };
+    return current.pool.follow({ method: "GET", path: current.prefix + path, headers }, signal);
   }
 
   /** Sends further requests to the next node. */
@@ -350,6 +364,7 @@ const tooOld = /unknown (field "|path "\/v1\/topics\/|parameter "worker")/;
 const lacksTasks =
   /unknown (field|parameter) "(task|attempts|backoff|backoff_max|expires|decline)"/;
 const lacksWorkflows = /unknown (path "[^"]*\/(save|spawn|wait|signal)"|parameter "skip_failed")/;
+const lacksStreams = /unknown (path "[^"]*\/stream\/(page|url)"|field "stream")/;
 const needsFormat7 = "needs a broker with format version 7";
 const lacksFormat7 = [
   /unknown path "[^"]*\/(step|restart|status|history)"/,
@@ -358,6 +373,7 @@ const lacksFormat7 = [
 ];
 
 function withAdvice(message: string): string {
+  if (lacksStreams.test(message)) return `${message}; ${needsStreams}`;
   if (lacksWorkflows.test(message)) return `${message}; workflows need a broker newer than 0.4.0`;
   if (lacksTasks.test(message)) {
     return `${message}; tasks and a job's own options need a broker newer than 0.4.0`;

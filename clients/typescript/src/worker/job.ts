@@ -164,6 +164,16 @@ export class Job<T = unknown, Args = T> extends Payload<T> {
     this.#link.report(json);
   }
 
+  /**
+   * Adds a value to the job's stream. It resolves at once, unless the broker is far behind. If the
+   * step or the attempt runs again, its chunks are taken back. A replay repeats none.
+   *
+   * @param chunk - Up to 64 KiB of JSON, such as a token of a model. A larger one throws at once.
+   */
+  write(chunk: unknown): Promise<void> {
+    return this.#link.useWorkflow().write(chunk);
+  }
+
   /** Like `console`. Its lines go to the worker's output, and into the queue's history. */
   get log(): JobLog {
     this.#log ??= makeJobLog((level, text) => this.#link.log(level, text));

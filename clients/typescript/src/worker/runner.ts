@@ -130,7 +130,9 @@ export class Runner implements Executor {
     try {
       const { isChecked } = run.replayOptions;
       if (isChecked && !delivery.keeps_place) throw new NoPlace();
-      if (delivery.workflow || (isChecked && delivery.isRepeated)) await run.loadValue();
+      const isRerun = delivery.rerun && delivery.keeps_place;
+      if (isRerun) await run.useWorkflow().takeBackChunks();
+      if (delivery.workflow || isRerun) await run.loadValue();
       const call = () => inLogContext(run, () => handler(run.job));
       const value = await concluding(run.job, () =>
         run.timeout && owner.callTimed ? owner.callTimed(receipt, call) : call(),

@@ -52,6 +52,10 @@ export class Failures {
     return this.#thrown.size > this.#saves;
   }
 
+  get hasUnsavedSet(): boolean {
+    return [...this.#told.values()].some(({ kind, state }) => kind === "set" && state !== "caught");
+  }
+
   isTold(error: unknown): boolean {
     return this.#told.has(error as StepFailed);
   }

@@ -70,6 +70,7 @@ export class Replay {
   /** A call has come later than a turn of the event loop after the saved one before it. */
   #hasSlowCode = false;
   #isMoving = false;
+  #hasNewCall = false;
   #withheld: (() => void)[] = [];
   /** The run is not checked, but a check would have had a place to compare. */
   #mayWarn = false;
@@ -96,6 +97,12 @@ export class Replay {
   /** The run has not asked for all calls of its place. */
   get hasMissedPlace(): boolean {
     return this.#place.some((call) => this.#unasked.has(call));
+  }
+
+  /** The handler is in code that an earlier run has passed. Without the gates, its calls tell. */
+  get isRepeating(): boolean {
+    if (this.isGated) return this.isReplaying;
+    return this.isReplaying && !this.#hasNewCall && this.hasMissedPlace;
   }
 
   /** Takes what earlier runs have left, before the handler's first call goes on. */
@@ -136,6 +143,7 @@ export class Replay {
   /** Returns a promise if the call must wait for its turn, or for the end of the replay. */
   ask(call: Call): Promise<void> | undefined {
     const recorded = this.#calls.size > 0 ? this.#calls.get(keyOf(call)) : undefined;
+    this.#hasNewCall ||= !recorded;
     if (recorded) this.#unasked.delete(recorded);
     else if (this.#mayWarn) this.#noteNew(describeCall(call));
     if (this.isGated && (this.isReplaying || !recorded?.isEnded)) {

@@ -17,6 +17,7 @@ import {
 } from "./store.js";
 import { Turns } from "./turns.js";
 import { allowUnhandled } from "./unawaited.js";
+import { StreamWriter } from "./writer.js";
 
 /** What a workflow needs of the attempt that runs it. */
 export interface Host {
@@ -145,6 +146,9 @@ export class Session {
   hasOldBroker = false;
   /** By `performance.now()`. */
   lastCallEnded = 0;
+  /** Gives the writer the chunks that need no longer wait. */
+  releaseChunks: (() => void) | undefined;
+  #writer: StreamWriter | undefined;
   readonly #working = new Set<Promise<unknown>>();
   /** Calls that are about to go on. They hold back a suspension, but not each other. */
   readonly #pausing = new Set<Promise<unknown>>();
@@ -241,7 +245,7 @@ export class Session {
     const { receipt, job } = this.delivery;
     let triesLeft = 2;
     let hasFailed = false;
-    return this.request(async (store) => {
+    return this.record(async (store) => {
       if (log !== undefined && hasFailed) await store.hasParent(job);
       try {
         return await store.change(receipt, { ...change, ...this.notes }, log);
@@ -255,7 +259,7 @@ export class Session {
   }
 
   change(change: Change): Promise<Answer> {
-    return this.request((store) =>
+    return this.record((store) =>
       store.change(this.delivery.receipt, { ...change, ...this.notes }),
     );
   }
@@ -270,6 +274,32 @@ export class Session {
   /** Does work that a replay repeats, before any other branch goes on or the job suspends. */
   next<T>(work: Promise<T>): Promise<T> {
     return this.track(this.turns.next(work));
+  }
+
+  get writer(): StreamWriter {
+    this.#writer ??= new StreamWriter((first, chunks) => this.write(first, chunks));
+    return this.#writer;
+  }
+
+  /** A refusal ends the run, because its job must not be done with chunks missing. */
+  async write(first: number, chunks: string[]): Promise<void> {
+    const { receipt, rerun } = this.delivery;
+    try {
+      await this.request((store) => store.write({ receipt, rerun, first }, chunks));
+    } catch (error) {
+      throw this.stop(new Interrupted("write", error));
+    }
+  }
+
+  /** Returns a promise unless the chunks so far are stored. */
+  flushChunks(): Promise<void> | undefined {
+    this.releaseChunks?.();
+    return this.#writer?.flush();
+  }
+
+  /** Like `request`, for one that records something, and so must not overtake a chunk. */
+  record<T>(send: (store: Store) => Promise<T>): Promise<T> {
+    return this.flushChunks()?.then(() => this.request(send)) ?? this.request(send);
   }
 
   /** Repeats a request through an outage, in which leases stand still. */

@@ -145,7 +145,7 @@ export class Steps {
       const saving = this.#failures.savePatches();
       if (saving) await saving;
       const save = (store: Store) => store.save(session.delivery.receipt, name, json, notes);
-      const answer = session.store && (await session.inOrder(session.request(save)));
+      const answer = session.store && (await session.inOrder(session.record(save)));
       session.onNewStep();
       // The first run gets the value as a replay will.
       return answer?.step ?? { name, kind: "step", state: "done", value: parseJSON(json) };

@@ -106,6 +106,15 @@ export interface Spawn extends Notes {
   children: NewChild[];
   mark?: string;
   seal: boolean;
+  /** The children write to their parent's stream. */
+  stream?: boolean;
+}
+
+/** Numbers the chunks of a request, so that the broker recognizes a repeat. */
+export interface Write {
+  receipt: string;
+  rerun?: number;
+  first: number;
 }
 
 export interface Wait {
@@ -200,6 +209,7 @@ export interface Store {
   hasParent(job: string): Promise<boolean>;
   /** The answer has the step if the name had a value already. */
   save(receipt: string, name: string, json: string, notes: Notes): Promise<Answer>;
+  write(write: Write, chunks: string[]): Promise<Answer>;
   spawn(receipt: string, spawn: Spawn): Promise<Answer>;
   /** `log` is that of the run, for a change that may end it. */
   change(receipt: string, change: Change & Notes, log?: string): Promise<Answer>;
@@ -212,7 +222,7 @@ interface Save {
 }
 
 export const stepsMax = 1024;
-/** Of a signal and a status. Before format version 7, it is the limit of all values. */
+/** Of a signal, a status and a chunk. Before format version 7, it is the limit of all values. */
 export const valueBytesMax = 65_536;
 /** Of a step's value and a result. */
 export const largeValueBytesMax = 524_288;
@@ -268,7 +278,7 @@ export function checkName(what: string, name: string): void {
   }
 }
 
-/** Returns the JSON of the value of a step, a signal or a status. */
+/** Returns the JSON of the value of a step, a signal, a status or a chunk. */
 export function encodeValue(value: unknown, bytesMax = valueBytesMax): string {
   const json = toJSON(value ?? null);
   const size = Buffer.byteLength(json);
@@ -303,16 +313,67 @@ export function encodeSignal(
 const withField = (fields: object, name: string, json: string): string =>
   `${JSON.stringify(fields).slice(0, -1)},"${name}":${json}}`;
 
-/**
- * The workflows of one queue. One batch of saves is under way at a time, and those of other jobs
- * gather meanwhile.
- */
+/** Saves the steps, or the chunks, of a queue's jobs. While one batch is under way, the next gathers. */
+class Saves {
+  readonly #post: (call: Request) => Promise<Outcomes<Answer>>;
+  readonly #saves: Save[] = [];
+  #isSaving = false;
+
+  constructor(post: (call: Request) => Promise<Outcomes<Answer>>) {
+    this.#post = post;
+  }
+
+  add(item: string): Promise<Answer> {
+    return new Promise((resolve, reject) => {
+      this.#saves.push({ item, resolve, reject });
+      if (!this.#isSaving) void this.#saveAll();
+    });
+  }
+
+  async #saveAll(): Promise<void> {
+    this.#isSaving = true;
+    // Jobs that were just answered get a turn to run their next step.
+    for (await nextTurn(); this.#saves.length > 0; await nextTurn()) {
+      let bytes = 0;
+      const end = this.#saves.findIndex(
+        ({ item }, i) =>
+          i === requestItemsMax || (bytes += Buffer.byteLength(item)) > requestBytesMax,
+      );
+      await this.#saveBatch(this.#saves.splice(0, end < 0 ? Infinity : Math.max(end, 1)));
+    }
+    this.#isSaving = false;
+  }
+
+  async #saveBatch(batch: Save[]): Promise<void> {
+    try {
+      const body = `{"items":[${batch.map(({ item }) => item).join()}]}`;
+      const { items } = await this.#post({ expect: batch.length, body });
+      for (const [i, answer] of items.entries()) {
+        if (answer.error) batch[i]!.reject(fromWire(answer.error));
+        else batch[i]!.resolve(answer);
+      }
+    } catch (error) {
+      if (error instanceof InvalidError && batch.length > 1) {
+        // One job's value, or a proxy's limit, must not fail the others.
+        await Promise.all(
+          [batch.slice(0, batch.length >> 1), batch.slice(batch.length >> 1)].map((half) =>
+            this.#saveBatch(half),
+          ),
+        );
+      } else {
+        for (const save of batch) save.reject(error);
+      }
+    }
+  }
+}
+
+/** The workflows of one queue. */
 export class BrokerStore implements Store {
   readonly #transport: Transport;
   readonly #queue: string;
   readonly #path: string;
-  readonly #saves: Save[] = [];
-  #isSaving = false;
+  readonly #steps = new Saves((call) => this.#call("POST", "/save", call));
+  readonly #chunks = new Saves((call) => this.#call("POST", "/write", call));
 
   constructor(transport: Transport, queue: string) {
     this.#transport = transport;
@@ -339,11 +400,11 @@ export class BrokerStore implements Store {
   }
 
   save(receipt: string, name: string, json: string, notes: Notes): Promise<Answer> {
-    return new Promise((resolve, reject) => {
-      const item = withField({ receipt, name, ...notes }, "value", json);
-      this.#saves.push({ item, resolve, reject });
-      if (!this.#isSaving) void this.#saveAll();
-    });
+    return this.#steps.add(withField({ receipt, name, ...notes }, "value", json));
+  }
+
+  write(write: Write, chunks: string[]): Promise<Answer> {
+    return this.#chunks.add(withField(write, "chunks", `[${chunks.join()}]`));
   }
 
   spawn(receipt: string, { children, parent: job, ...fields }: Spawn): Promise<Answer> {
@@ -368,45 +429,6 @@ export class BrokerStore implements Store {
       expect: hasEmptyAnswer ? [] : ["step", "suspended", "ready", "patch"],
       body: toJSON({ receipt, ...(hasOwnRoute ? fields : change), log }),
     });
-  }
-
-  async #saveAll(): Promise<void> {
-    this.#isSaving = true;
-    // Jobs that were just answered get a turn to run their next step.
-    for (await nextTurn(); this.#saves.length > 0; await nextTurn()) {
-      let bytes = 0;
-      const end = this.#saves.findIndex(
-        ({ item }, i) =>
-          i === requestItemsMax || (bytes += Buffer.byteLength(item)) > requestBytesMax,
-      );
-      await this.#saveBatch(this.#saves.splice(0, end < 0 ? Infinity : Math.max(end, 1)));
-    }
-    this.#isSaving = false;
-  }
-
-  async #saveBatch(batch: Save[]): Promise<void> {
-    try {
-      const body = `{"items":[${batch.map(({ item }) => item).join()}]}`;
-      const { items } = await this.#call<Outcomes<Answer>>("POST", "/save", {
-        expect: batch.length,
-        body,
-      });
-      for (const [i, answer] of items.entries()) {
-        if (answer.error) batch[i]!.reject(fromWire(answer.error));
-        else batch[i]!.resolve(answer);
-      }
-    } catch (error) {
-      if (error instanceof InvalidError && batch.length > 1) {
-        // One job's value, or a proxy's limit, must not fail the others.
-        await Promise.all(
-          [batch.slice(0, batch.length >> 1), batch.slice(batch.length >> 1)].map((half) =>
-            this.#saveBatch(half),
-          ),
-        );
-      } else {
-        for (const save of batch) save.reject(error);
-      }
-    }
   }
 
   #read<T>(job: string, tail: string, call: Request): Promise<T> {

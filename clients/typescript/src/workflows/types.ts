@@ -26,6 +26,8 @@ export interface ChildOptions extends Omit<MessageOptions, "task"> {
   queue?: string;
   /** The child starts no sooner than this. */
   delay?: Duration;
+  /** The child's `write` goes to this job's stream, and not to its own. */
+  parentStream?: boolean;
 }
 
 export interface MapOptions<Args = unknown, Cursor = unknown> extends ChildOptions {
@@ -104,6 +106,7 @@ export interface Calls {
   start(name: string, task: ChildTask, args: unknown, options: ChildOptions): Promise<Child>;
   first(name: string, among: readonly Contender[], options: FirstOptions): Promise<unknown>;
   setStatus(key: string, value: unknown): Promise<void>;
+  write(chunk: unknown): Promise<void>;
   patched(name: string): boolean;
   /** Throws if the problem keeps a checked run from its place. */
   holdIfReplaying(problem: string): void;

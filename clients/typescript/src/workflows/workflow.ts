@@ -11,6 +11,7 @@ import { refuseUnknown } from "../common/options.js";
 import { jobOptions, type Encoded } from "../common/payload.js";
 import type { Schema } from "../common/schema.js";
 import type { Strictness } from "../common/strictness.js";
+import { Chunks } from "./chunks.js";
 import { Failures } from "./failures.js";
 import type { ReplayOptions } from "./patience.js";
 import { Replay } from "./replay.js";
@@ -60,6 +61,7 @@ const childOptions = {
   key: 1,
   priority: 1,
   headers: 1,
+  parentStream: 1,
   ...jobOptions,
 } as const;
 const contendersMax = 64;
@@ -76,6 +78,7 @@ export class Workflow implements Calls {
   readonly #steps: Steps;
   readonly #waiter: Waiter;
   readonly #statuses: Statuses;
+  #chunks: Chunks | undefined;
   readonly #names = new Set<string>();
   /** The kind of each call that has not ended, by name. */
   readonly #unfinished = new Map<string, string>();
@@ -145,11 +148,12 @@ export class Workflow implements Calls {
       if (!step || step.state === "retrying" || (step.state === "failed" && !isGuarded)) {
         // The handler gets the error of a plain step, and may try it again.
         const allowRetry = () => this.#names.delete(name);
-        step = await this.#work(name, () =>
-          isGuarded
+        step = await this.#work(name, () => {
+          this.#chunks?.onStep(name);
+          return isGuarded
             ? this.#steps.runGuarded(name, run, saved, options)
-            : this.#steps.runPlain(name, run, saved, allowRetry),
-        );
+            : this.#steps.runPlain(name, run, saved, allowRetry);
+        });
       }
       return step.state === "done" ? (step.value ?? null) : this.#failures.tell(step);
     };
@@ -212,7 +216,7 @@ export class Workflow implements Calls {
             cursor,
             strictness: this.#session.strictness,
             prepare: (item) => prepare(item, ofChildren),
-            send: (spawn) => this.#spawn(spawn),
+            send: (spawn) => this.#spawn(spawn, options),
           },
           set,
         );
@@ -295,6 +299,16 @@ export class Workflow implements Calls {
         if (!isInStep) session.turns.leave();
       }
     });
+  }
+
+  write(chunk: unknown): Promise<void> {
+    this.#chunks ??= new Chunks(this.#session, this.#failures, this.#replay);
+    return this.#chunks.write(chunk, this.#steps.outer?.name) ?? Promise.resolve();
+  }
+
+  /** Voids what a process that has died has written under this delivery. */
+  takeBackChunks(): Promise<void> {
+    return this.#session.write(0, []);
   }
 
   patched(name: string): boolean {
@@ -385,6 +399,8 @@ export class Workflow implements Calls {
       setImmediate(() => (this.#hasUnwound = true));
       return undefined;
     }
+    // A failure has ended the session.
+    if (this.#chunks) await session.flushChunks()?.catch(() => {});
     if (session.end) throw session.end instanceof Interrupted ? session.end.cause : session.end;
     if (handler.status === "rejected") throw await this.#failures.onThrow(handler.reason);
     if (unawaited) {
@@ -518,11 +534,9 @@ export class Workflow implements Calls {
   }
 
   #read(): Promise<Saved> {
-    const { job, workflow, isRepeated } = this.#session.delivery;
+    const { job, workflow, rerun } = this.#session.delivery;
     this.#saved ??= readSaved(async (after) =>
-      workflow || isRepeated
-        ? this.#session.request((store) => store.steps(job, after))
-        : { items: [] },
+      workflow || rerun ? this.#session.request((store) => store.steps(job, after)) : { items: [] },
     ).then((saved) => {
       this.#replay.begin(saved);
       return (this.#loaded = saved);
@@ -544,7 +558,10 @@ export class Workflow implements Calls {
   ): Promise<void> {
     return this.#fill(name, saved, async () => {
       const child = await preparerOf(task)(args, options);
-      await this.#spawn({ name, queue: child.queue, first: 0, children: [child], seal: true });
+      await this.#spawn(
+        { name, queue: child.queue, first: 0, children: [child], seal: true },
+        options,
+      );
     });
   }
 
@@ -557,12 +574,14 @@ export class Workflow implements Calls {
     if (!set) this.#session.onNewStep();
   }
 
-  async #spawn(spawn: Omit<Spawn, "parent">): Promise<void> {
+  async #spawn(spawn: Omit<Spawn, "parent">, options: ChildOptions): Promise<void> {
     const session = this.#session;
     session.throwIfEnded();
     const { receipt, job: parent } = session.delivery;
-    const send = (store: Store) => store.spawn(receipt, { ...spawn, parent, ...session.notes });
-    await session.inOrder(session.request(send));
+    const stream = options.parentStream || undefined;
+    const send = (store: Store) =>
+      store.spawn(receipt, { ...spawn, parent, stream, ...session.notes });
+    await session.inOrder(session.record(send));
   }
 
   async #wait(saved: Saved, wait: Wait, check?: Check): Promise<Step> {

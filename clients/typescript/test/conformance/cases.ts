@@ -61,6 +61,7 @@ const statement = z.discriminatedUnion("verb", [
   line("cancel", text, guard),
   line("first", text, { ...guard, children: names, signals: names, timeout: text.optional() }),
   line("set_status", text, { ...guard, value: z.unknown() }),
+  line("write", z.unknown(), guard),
   line("restart", words, guard),
   line("call", text, { ...guard, ...ofJob, task: text }),
   line("map", text, {
@@ -131,6 +132,8 @@ const event = z.discriminatedUnion("verb", [
   line("result", text, { ...common, follow_retries: flag, value: z.unknown().optional() }),
   line("reach", text, common),
   line("status", text, { ...common, job, value: z.unknown().optional(), timeout: text.optional() }),
+  line("stream", z.array(z.unknown()), { ...common, job, state: text.optional() }),
+  line("follow", z.array(z.unknown()), { ...common, job }),
   line("children", words, { ...common, job }),
   line("runs", z.array(z.partialRecord(z.enum(["error", "log", "version", "not_log"]), text)), {
     ...common,

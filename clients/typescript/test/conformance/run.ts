@@ -114,6 +114,8 @@ export class Run {
         return job.log.info(this.#expand(s.subject));
       case "app_log":
         return console[s.level](this.#expand(s.subject));
+      case "write":
+        return job.write(this.#expand(s.subject));
       case "value":
         return this.#expand(s.subject);
       case "effect":

@@ -389,6 +389,7 @@ class Supervisor:
             else:
                 # It runs again with this delivery, and must read the steps that it has saved since.
                 job.item["workflow"] = job.workflow_id
+                job.item["rerun"] = job.item.get("rerun", 0) + 1
                 suspects.append(job)
         if suspects:
             self._suspects += suspects

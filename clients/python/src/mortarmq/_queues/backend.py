@@ -7,6 +7,7 @@ from typing import Any, Protocol, TypeVar
 
 from .._info import JobInfo
 from .._loop import Reply
+from .._transport.events import EventSource
 from .._values import JSON
 
 T = TypeVar("T")
@@ -41,6 +42,15 @@ class Backend(Protocol):
 
     def save(self, queue: str, item: bytes, reply: Reply[JSON]) -> None:
         """Save the value of a step. Return at once, and send the outcome to `reply`."""
+
+    def write(self, queue: str, item: bytes, reply: Reply[JSON]) -> None:
+        """Like `save`, for the chunks of a stream."""
+
+    async def follow(self, queue: str, tail: str, cursor: str) -> EventSource | None:
+        """Try to open the live events of a stream. It is for the I/O loop."""
+
+    def current_url(self) -> str:
+        """Return the address of the node that has last served."""
 
     async def wait(self, queue: str, id: str, timeout: float | None) -> JobInfo:
         """Wait until a job has ended. It is for the I/O loop."""

@@ -19,6 +19,7 @@ from .._errors import (
 from .._host import PerProcess
 from .._info import JobInfo
 from .._loop import Reply, note, on_io_loop
+from .._transport.events import EventSource
 from .._transport.http import ClientOptions, Http, segment
 from .._values import JSON, IfSupported
 from .backend import Backend
@@ -45,7 +46,7 @@ class Cluster(Backend):
         self.fast_transport = self._http.fast_transport
         self.urls = self._http._urls  # noqa: SLF001
         self._publishers: PerProcess[dict[str, Publisher]] = PerProcess(dict)
-        self._saves: PerProcess[dict[str, Saves]] = PerProcess(dict)
+        self._saves: PerProcess[dict[tuple[str, str], Saves]] = PerProcess(dict)
         self._waits = PerProcess(partial(Waits, self._http))
         self._unsupported: set[str] = set()
         self.new_queue = new_queue
@@ -103,10 +104,22 @@ class Cluster(Backend):
         return publishers[queue]
 
     def save(self, queue: str, item: bytes, reply: Reply[JSON]) -> None:
+        self._batches(queue, "/save").mailbox.put((item, reply))
+
+    def write(self, queue: str, item: bytes, reply: Reply[JSON]) -> None:
+        self._batches(queue, "/write").mailbox.put((item, reply))
+
+    def _batches(self, queue: str, tail: str) -> Saves:
         saves = self._saves.get()
-        if queue not in saves:
-            saves.setdefault(queue, Saves(partial(self.call, queue, "POST")))
-        saves[queue].mailbox.put((item, reply))
+        if (queue, tail) not in saves:
+            saves.setdefault((queue, tail), Saves(partial(self.call, queue, "POST", tail)))
+        return saves[queue, tail]
+
+    async def follow(self, queue: str, tail: str, cursor: str) -> EventSource | None:
+        return await self._http.follow(segment(queue) + tail, cursor)
+
+    def current_url(self) -> str:
+        return self._http.current_url
 
     async def wait(self, queue: str, id: str, timeout: float | None) -> JobInfo:
         return await self._waits.get().wait(queue, id, timeout)

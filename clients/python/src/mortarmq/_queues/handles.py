@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import inspect
 import json
 import logging
 import os
 import time
-from collections.abc import Callable, Coroutine, Generator
+from collections.abc import AsyncGenerator, Callable, Coroutine, Generator, Sequence
 from typing import Any, Concatenate, NamedTuple, ParamSpec, TypeVar, cast, overload
 
 from .._durations import Duration, any_seconds, duration
@@ -21,6 +22,7 @@ from .._values import JSON, Value
 from .answers import read_job
 from .connection import Connection
 from .held import running_task
+from .stream import StreamEvent, StreamReader
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -248,6 +250,47 @@ class AsyncJobHandle:
         body = signal_body(self._strictness, signal, value, id, type)
         await self._request("POST", "/signal", None, body)
 
+    def _open_stream(self, after: str | None, timeout: Duration | None) -> StreamReader:
+        self._warn_if_in_task()
+        backend = self._job.connection.backend()
+        return StreamReader(backend, self._job.queue, self._known_id(), after, timeout)
+
+    async def stream(
+        self, *, after: str | None = None, timeout: Duration | None = None
+    ) -> AsyncGenerator[StreamEvent, None]:
+        """Yield the events of the job's stream as they come. The last one is `end`.
+
+        It begins with what the job has written so far, and lasts through retries and failovers.
+
+        Args:
+            after: The `cursor` of the last event that an earlier reader has seen.
+            timeout: How long to read before TimeoutError is raised. The job goes on. By default
+                there is no limit.
+        """
+        with contextlib.closing(self._open_stream(after, timeout)) as reader:
+            while not reader.has_ended:
+                for event in await on_io_loop(reader.read()):
+                    yield event
+
+    async def stream_url(
+        self, *, expires: Duration = "1h", status: Sequence[str] = (), base_url: str | None = None
+    ) -> str:
+        """Return a signed address at which a browser can read this stream, and nothing else.
+
+        Args:
+            expires: How long the address works, up to 7 days.
+            status: The keys of the status that it shows. By default it shows none.
+            base_url: Where browsers reach the broker, such as "https://example.com/mq" or "/mq".
+                The default is this client's address.
+        """
+        if isinstance(status, str):
+            raise TypeError(f"status is a list of keys, as in status=[{status!r}]")
+        body = {"expires": duration(expires), "status": list(status)}
+        answer = await self._request("POST", "/stream/url", None, body)
+        if base_url is None:
+            base_url = self._job.connection.backend().current_url()
+        return base_url.rstrip("/") + str(answer["path"])
+
     def __await__(self) -> Generator[Any, None, Value]:
         return self.result().__await__()
 
@@ -271,6 +314,23 @@ class JobHandle:
     result = blocking(AsyncJobHandle.result)
     cancel = blocking(AsyncJobHandle.cancel)
     retry = blocking(AsyncJobHandle.retry)
+    stream_url = blocking(AsyncJobHandle.stream_url)
+
+    def stream(
+        self, *, after: str | None = None, timeout: Duration | None = None
+    ) -> Generator[StreamEvent, None, None]:
+        """Yield the events of the job's stream as they come. The last one is `end`.
+
+        It begins with what the job has written so far, and lasts through retries and failovers.
+
+        Args:
+            after: The `cursor` of the last event that an earlier reader has seen.
+            timeout: How long to read before TimeoutError is raised. The job goes on. By default
+                there is no limit.
+        """
+        with contextlib.closing(self._async._open_stream(after, timeout)) as reader:  # noqa: SLF001
+            while not reader.has_ended:
+                yield from block_on(reader.read())
 
     @overload
     def status(self, key: str, *, timeout: Duration | None = None, type: type[T]) -> T | None: ...

@@ -18,6 +18,7 @@ from .._values import JSON
 from .backend import Backend
 from .log import RunLog
 from .timeout import Timeout
+from .writer import StreamWriter
 
 CancelReason: TypeAlias = Literal["cancelled", "lease lost", "shutdown", "timeout"]
 
@@ -89,6 +90,7 @@ class HeldJob:
     has_signals = False
     log: RunLog | None = None
     timeout: Timeout | None = None
+    writer: StreamWriter | None = None
     #: The level from which the application's own lines enter `log`.
     capture_level: int | None = None
     #: The asyncio task of a test that calls a plain handler.
@@ -224,6 +226,14 @@ class HeldJob:
         log = self.log or vars(self).setdefault("log", RunLog())  # threads may race
         log.add(line)
         self._tell("log", line)
+
+    def open_writer(self) -> StreamWriter:
+        assert self.backend
+        if not self.writer:
+            writer = StreamWriter(self.backend, self.item, lambda: self.cancelled)
+            vars(self).setdefault("writer", writer)  # threads may race
+        assert self.writer
+        return self.writer
 
     def _tell(self, *message: object) -> None:
         if self.tell_supervisor:

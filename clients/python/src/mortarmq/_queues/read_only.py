@@ -7,6 +7,7 @@ from typing import Any, NoReturn, TypeVar
 
 from .._info import JobInfo
 from .._loop import Reply
+from .._transport.events import EventSource
 from .._values import JSON
 from .backend import Backend
 
@@ -40,6 +41,15 @@ class ReadOnly(Backend):
 
     def save(self, queue: str, item: bytes, reply: Reply[JSON]) -> None:
         raise AssertionError("a trial run ends before it saves a step")
+
+    def write(self, queue: str, item: bytes, reply: Reply[JSON]) -> None:
+        raise AssertionError("a trial run writes no chunk")
+
+    async def follow(self, queue: str, tail: str, cursor: str) -> EventSource | None:
+        return await self._real.follow(queue, tail, cursor)
+
+    def current_url(self) -> str:
+        return self._real.current_url()
 
     async def wait(self, queue: str, id: str, timeout: float | None) -> JobInfo:
         return await self._real.wait(queue, id, timeout)

@@ -1,4 +1,4 @@
-"""Batches of steps' values. It runs on the I/O loop.
+"""Batches of steps' values, or of chunks. It runs on the I/O loop.
 
 As with publishes, a queue has one batch under way, and what comes meanwhile forms the next.
 """
@@ -21,7 +21,7 @@ BATCH_BYTES_MAX = 512 << 10
 
 
 class Saves:
-    """Saves the steps of all jobs of one queue."""
+    """Saves the steps, or the chunks, of all jobs of one queue."""
 
     def __init__(self, post: Callable[..., Awaitable[JSON]]) -> None:
         self._post = post
@@ -55,5 +55,5 @@ class Saves:
 
     async def _send(self, items: list[bytes]) -> list[JSON | Exception]:
         body = b'{"items":[%b]}' % b",".join(items)
-        answer = await self._post("/save", body=body, items=[len(items)], timeout=TRY_SECONDS)
+        answer = await self._post(body=body, items=[len(items)], timeout=TRY_SECONDS)
         return [error_of(item["error"]) if "error" in item else item for item in answer["items"]]

@@ -92,6 +92,8 @@ class CallOptions(JobOptions, total=False):
     """A second publish with this id is not stored, within the queue's `dedup_window_ms`."""
     headers: Mapping[str, str] | None
     """Text that travels beside the value."""
+    parent_stream: bool
+    """A child's `write` goes to the stream of its parent, and not to its own."""
     using: str | None
     """The alias of the Django database whose commit `publish_on_commit` waits for."""
     outbox: object

@@ -51,7 +51,12 @@ class Sender:
             self.task.strictness.tell("option unique", problem, cure)
         return Sender(self.task, self.options | options, self.get_connection, self.middleware)
 
+    def _refuse_parent_stream(self) -> None:
+        if self.options.get("parent_stream"):
+            raise ValueError("parent_stream is for a child: use job.call, job.start or job.map")
+
     def send(self, value: str) -> JobRef:
+        self._refuse_parent_stream()
         if line := self._line_from_template(value):
             return self.connection.backend().publish(self.queue, line, self._published(self.queue))
         with self.publishing(value) as call:
@@ -64,6 +69,7 @@ class Sender:
         return self._job_in_outbox() if database else job
 
     async def asend(self, value: str) -> JobRef:
+        self._refuse_parent_stream()
         if line := self._line_from_template(value):
             return await self.connection.apublish(self.queue, line, self._published(self.queue))
         with self.publishing(value) as call:

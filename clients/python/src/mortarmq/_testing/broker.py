@@ -15,6 +15,7 @@ from .._queues.answers import read_job
 from .._queues.backend import Backend
 from .._registry import Registry
 from .._strict import Strictness
+from .._transport.events import EventSource
 from .._values import JSON, to_json
 from .job import FakeJob
 from .steps import refused_retry
@@ -100,6 +101,18 @@ class FakeBroker(Backend):
         step = json.loads(item)
         return self._find(queue, step["receipt"]).workflow.save(step)
 
+    def write(self, queue: str, item: bytes, reply: Reply[JSON]) -> None:
+        body = json.loads(item)
+        job = self._find(queue, body["receipt"])
+        job.workflow.stream.write(job.id, body["chunks"])
+        reply.send({})
+
+    async def follow(self, queue: str, tail: str, cursor: str) -> EventSource | None:
+        raise TimeoutError("the job has not ended: in app.testing(), drain() runs it")
+
+    def current_url(self) -> str:
+        return "http://mortarmq.invalid"
+
     async def call(
         self, queue: str, method: str, tail: str = "", query: Any = None, body: Any = None, **_: Any
     ) -> JSON:
@@ -118,6 +131,10 @@ class FakeBroker(Backend):
                 job, key = self._find(queue, id).current(), query["key"]
                 value = job.status.get(key)
                 return {"found": key in job.status, "value": value, "ended": job.has_ended()}
+            case "GET", "jobs", id, "stream", "page":
+                return self._read_stream(self._find(queue, id), query["after"])
+            case "POST", "jobs", id, "stream", "url":
+                return {"path": f"/v1/streams/{self._find(queue, id).id}"}
             case "GET", "jobs", id, "children":
                 return self._find(queue, id).workflow.list_children(query)
             case "POST", "jobs", id, "signal":
@@ -127,7 +144,7 @@ class FakeBroker(Backend):
             case "POST", "spawn":
                 body = json.loads(body)
                 job = self._find(queue, body["receipt"])
-                return job.workflow.spawn(body, partial(self._store_child, job, body["queue"]))
+                return job.workflow.spawn(body, partial(self._store_child, job, body))
             case "POST", "wait":
                 body = json.loads(body)
                 return self._find(queue, body["receipt"]).workflow.wait(body, self.skipped)
@@ -154,6 +171,11 @@ class FakeBroker(Backend):
                 return job
         raise NotFoundError(f"queue {queue} has no job {id}", "UNKNOWN_JOB", 404)
 
+    def _read_stream(self, job: FakeJob, after: str | None) -> JSON:
+        while job.successor:
+            job = job.successor
+        return job.workflow.stream.page(after, job.id, job.state if job.has_ended() else None)
+
     def _retry(self, job: FakeJob, query: JSON) -> JSON:
         if job.state == "dead" and "if_running" in job.line and not job.successor:
             living = {(other.queue, other.unique) for other in self.jobs if not other.has_ended()}
@@ -172,13 +194,17 @@ class FakeBroker(Backend):
             self._strictness(job.task).tell(place, problem, cure, error=InvalidError)
         return {"job": job.id, "deduplicated": not job.workflow.signal(body)}
 
-    def _store_child(self, parent: FakeJob, queue: str, line: JSON) -> FakeJob:
+    def _store_child(self, parent: FakeJob, spawn: JSON, line: JSON) -> FakeJob:
+        queue, name = spawn["queue"], spawn["name"]
         if self._app.settings.get(queue, {}).get("order"):
             raise InvalidError(f"a child cannot go to {queue}, which has order=key", status=400)
         child = self._new_job(queue, line)
         child.may_have_hooks = parent.may_have_hooks
         child.parent = parent
         child.workflow.depth = parent.workflow.depth + 1
+        if spawn.get("stream"):
+            index = len(parent.workflow.children[name])
+            child.workflow.stream.share(parent.workflow.stream, name, index)
         self.jobs.append(child)
         return child
 

@@ -16,7 +16,7 @@ from .._durations import seconds
 from .._info import StateOrSuspended
 from .._job import Decline, Diverged, Reject, RetryLater, deciding_error
 from .._limits import VALUE_BYTES_MAX
-from .._loop import log, run_now
+from .._loop import block_on, log, run_now
 from .._queues.held import HeldJob
 from .._registry import Registry
 from .._values import JSON, message, read_bytes, read_headers, read_text, read_time
@@ -28,6 +28,15 @@ from .steps import RecordedSteps, moments
 _numbers = itertools.count(1)
 # A replay with branches may need another schedule, which each offer of a held job brings.
 _OFFERS_MAX = 4
+
+
+@contextlib.contextmanager
+def _storing_chunks(job: HeldJob) -> Iterator[None]:
+    try:
+        yield
+    finally:
+        if job.writer:
+            block_on(job.writer.flush())
 
 
 class RecordedJob:
@@ -91,6 +100,11 @@ class RecordedJob:
     def status(self) -> dict[str, Any]:
         """What it has given to `set_status`, as plain JSON, by key."""
         return {key: status["value"] for key, status in self._steps.status.items()}
+
+    @property
+    def chunks(self) -> list[Any]:
+        """The values in its stream, without those that a retry has taken back."""
+        return [event["value"] for event in self._steps.stream.events() if event["type"] == "chunk"]
 
     @property
     def waits_for(self) -> str | None:
@@ -179,6 +193,7 @@ class FakeJob(RecordedJob):
     def _end(self, state: StateOrSuspended, reason: str = "") -> None:
         self.state, self._reason, self.held = state, reason, False
         self.ended_at = self.ended_at or next(moments)
+        self._steps.stream.on_end(state)
         option = {"dead": "on_dead", "cancelled": "on_cancel"}.get(state)
         if option and option in self._line and self.may_have_hooks:
             self._start_hook(self._line[option])
@@ -243,11 +258,12 @@ class FakeJob(RecordedJob):
         held = self._deliver()
         if not held.is_trial:
             self._run = held
+            self._steps.stream.void_open()
         job = Job(held.item, held)
         token = running_job.set(job)
         strays.running.add(held)
         try:
-            with Ending(job):
+            with _storing_chunks(held), Ending(job):
                 yield job
             self._check_result(held)
         except Diverged as error:

@@ -11,6 +11,7 @@ from .._durations import seconds
 from .._errors import ConflictError, error_of
 from .._info import StateOrSuspended
 from .._values import JSON, read_time, to_json
+from .stream import RecordedStream
 
 # The broker's limits, so that a test finds a workflow that outgrows them.
 _STEPS_MAX = 1024
@@ -61,6 +62,7 @@ class RecordedSteps(Generic[C]):
         self.waiting: list[JSON] = []
         self.status: dict[str, JSON] = {}
         self.restarts = 0
+        self.stream = RecordedStream()
         #: Its job has died of a saved failure.
         self.has_given_up = False
         #: The sets whose failed children a retry has skipped.
@@ -81,11 +83,14 @@ class RecordedSteps(Generic[C]):
 
     def _move_place(self, steps: list[JSON], call: str = "") -> None:
         calls = {"step": "step", "set": "result"}
-        self._place = [
+        place = [
             {"name": step["name"], "call": call or calls.get(step["kind"], "wait")}
             for step in steps
         ]
-        self.holds = 0
+        is_catch_of_place = place == self._place and any(s["state"] == "caught" for s in steps)
+        if not is_catch_of_place:
+            self.stream.on_place(place)
+        self._place, self.holds = place, 0
 
     def _end_call(self, step: JSON, call: str = "") -> JSON:
         """Make a call the place, and return the answer to its request."""
@@ -112,6 +117,7 @@ class RecordedSteps(Generic[C]):
         step |= {"state": "done", "value": item["value"], "size": size}
         step["duration_ms"] = item.get("duration_ms", 0)
         self._bytes += size
+        self.stream.keep_step(item["name"])
         return self._end_call(step)
 
     def page(self) -> JSON:
@@ -141,6 +147,7 @@ class RecordedSteps(Generic[C]):
                 return self._end_call(self.steps[body["name"]])
             case "catch" if self.steps[body["name"]]["state"] != "caught":
                 self.steps[body["name"]]["state"] = "caught"
+                self.stream.void_step(body["name"])
                 self.has_failed_step = False
                 return self._end_call(self.steps[body["name"]])
             case "cancel" if "cancel_order" not in self.steps[body["name"]]:
@@ -165,6 +172,7 @@ class RecordedSteps(Generic[C]):
                 raise _over_limit(f"{_STATUS_KEYS_MAX} keys of status")
             del self.status[before_restart[0]]
         self.status[key] = {"key": key, "version": version, "value": value}
+        self.stream.append({"type": "status", "key": key, "value": value})
         return {}
 
     def has_signal_for_restart(self) -> bool:
@@ -176,6 +184,7 @@ class RecordedSteps(Generic[C]):
 
     def restart(self) -> None:
         self.restarts += 1
+        self.stream.on_restart()
         self._forget(list(self.steps))
         self._patches.clear()
 
@@ -191,6 +200,7 @@ class RecordedSteps(Generic[C]):
         elif self.has_given_up:
             raise refused_retry("it has died of a saved failure: retry it with from_step")
         self.has_given_up = False
+        self.stream.void_open()
         for step in self.steps.values():
             if step["kind"] == "step" and step["state"] in ("retrying", "failed"):
                 step |= {"state": "retrying", "failures": 0}
@@ -203,6 +213,8 @@ class RecordedSteps(Generic[C]):
             raise refused_retry("children of those steps have not ended")
         for name in names[1:]:
             self.signals += self.steps[name].get("taken", ())
+        kept = list(self.steps)[: -len(names)]
+        self.stream.void_from(kept[-1] if kept else "", names)
         self._forget(names)
 
     def _forget(self, names: list[str]) -> None:

@@ -21,7 +21,6 @@ from typing import NamedTuple, TypedDict, TypeVar
 from urllib.parse import quote, urlencode
 
 import aiohttp
-from aiohttp.http import HttpProcessingError
 from yarl import URL
 
 from .._durations import Duration, any_seconds
@@ -32,6 +31,7 @@ from .._values import JSON, check_options, to_json
 from .channel import Channel
 from .dev import dev_url, warn_of_ignored
 from .direct import Connector, Direct
+from .events import NETWORK_ERRORS, EventSource
 from .exchange import Broken
 from .files import load_tls, read_token
 from .flight import Flight, Try
@@ -55,14 +55,17 @@ _SUCCESS_FIELDS = frozenset(
         "suspended",
         "ready",
         "found",
+        "events",
+        "expires",
     )
 )
 _ERROR_FIELDS = ("code", "name", "message")
-_NETWORK_ERRORS = (Broken, aiohttp.ClientError, HttpProcessingError, OSError, asyncio.TimeoutError)
 _SECRETS_OF_URL = re.compile(r"(?<=//)[^/]*@|[?#].*")
 # A node holds a request for up to 15 s, and then says why it cannot serve.
 _PATIENCE_SECONDS = 17
 _CONNECT_SECONDS = 5
+# A stream without events has a comment every 15 s.
+_STREAM_SILENCE_SECONDS = 35
 # A larger body is written in pieces.
 _WRITE_BYTES_MAX = 1 << 20
 # A larger body takes time to send, which only aiohttp's session tells from a broker's silence.
@@ -509,6 +512,32 @@ class Http:
 
         return await on_io_loop(send())
 
+    @property
+    def current_url(self) -> str:
+        """It has no password, so it may be shown."""
+        return _SECRETS_OF_URL.sub("", self._urls[self._current])
+
+    async def follow(self, path: str, cursor: str) -> EventSource | None:
+        """Make one try to open a stream, at the address that last worked."""
+        url, pool = self._urls[self._current], self._open()
+        limits = aiohttp.ClientTimeout(
+            sock_connect=_CONNECT_SECONDS, sock_read=_STREAM_SILENCE_SECONDS
+        )
+        try:
+            response = await pool.session.get(
+                URL(f"{url}/v1/topics{path}", encoded=True),
+                headers=self._headers(path, math.inf) | {"Last-Event-ID": cursor},
+                timeout=limits,
+                allow_redirects=False,
+                server_hostname=pool.server_name(url),
+            )
+        except NETWORK_ERRORS:
+            return None
+        if response.content_type == "text/event-stream":
+            return EventSource(response)
+        response.close()
+        return None
+
     def _note_served(self, url: str) -> None:
         self._served = True
         if self._down:
@@ -565,7 +594,7 @@ class Http:
             drop_frames(error)
             advice = "see ca_file and server_name"
             raise UnavailableError(f"{url}: {error.certificate_error}: {advice}") from error
-        except _NETWORK_ERRORS as error:
+        except NETWORK_ERRORS as error:
             drop_frames(error)
             if isinstance(error, aiohttp.ClientResponseError) and not self._served:
                 advice = "use the broker's listen_http, by default port 7180"

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, TypeAlias
 from .._errors import MortarMQError, UnavailableError
 from .._job import Decline, Diverged, JobCancelled, Reject, RetryLater, deciding_error
 from .._limits import VALUE_BYTES_MAX
-from .._loop import block_on, log
+from .._loop import block_on, log, note
 from .._queues.held import HeldJob
 from .._sentry import is_new_kind, tell_sentry
 from .._values import JSON, to_bytes, to_json
@@ -160,6 +160,18 @@ def outcome_of(
     if workflow and isinstance(outcome, Nack) and not outcome.release:
         return replace(outcome, step_began=True)
     return outcome
+
+
+def after_chunks(job: HeldJob, outcome: Outcome) -> Outcome:
+    """A job must not be done with chunks missing. It is for the I/O loop."""
+    assert job.writer
+    if not job.writer.error or isinstance(outcome, Nack):
+        return outcome
+    text = f"its chunks cannot be stored: {job.writer.error}"
+    note(logging.WARNING, "job %s is not done, because %s", job.label, text)
+    if job.cancelled or job.writer.has_lost_lease:
+        return RELEASE
+    return Nack(error_text(text), step_began=job.step_began, is_last=is_last_failure(job))
 
 
 def _held(job: HeldJob, error: Diverged) -> Nack:

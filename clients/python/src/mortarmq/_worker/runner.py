@@ -25,7 +25,7 @@ from .._values import current_trace
 from .._workflows import strays
 from .._workflows.job import Job, running_job
 from .._workflows.saved import load_saved
-from .outcomes import Outcome, error_text, outcome_of, timed_out
+from .outcomes import Outcome, after_chunks, error_text, outcome_of, timed_out
 
 Handler: TypeAlias = Callable[[Job], object]
 #: Returns a job's handler, whether that is a coroutine function, and its timeout in seconds.
@@ -257,7 +257,16 @@ class LocalRunner:
                 self._ended.put((job, outcome_of(run.view, run.timeout, value, None)))
 
     def _end(self, ended: tuple[HeldJob, Outcome]) -> None:
-        strays.running.discard(ended[0])
-        if timer := self._runs.pop(ended[0]).timer:
+        job, outcome = ended
+        strays.running.discard(job)
+        if timer := self._runs[job].timer:
             timer.cancel()
-        self._done(*ended)
+        if job.writer and job.writer.is_behind:
+            flush = spawn(job.writer.flush())
+            flush.add_done_callback(lambda _: self._report(job, after_chunks(job, outcome)))
+        else:
+            self._report(job, outcome)
+
+    def _report(self, job: HeldJob, outcome: Outcome) -> None:
+        del self._runs[job]
+        self._done(job, outcome)

@@ -146,6 +146,9 @@ class ChildSet:
         run, queue = self._run, self._queue
         run.job.raise_if_cancelled()
         fields = {"name": self.name, "queue": queue, "first": first, **fields}
+        if self._sender.options.get("parent_stream"):
+            fields["stream"] = True
+        await run.flush_chunks()
         body = run.body(fields, items=b"[%b]" % b",".join(lines))
 
         def send() -> Awaitable[JSON]:

@@ -43,6 +43,10 @@ class Failures:
         #: The steps that count their failures, but whose asyncio task the handler has cancelled.
         self.abandoned: set[str] = set()
 
+    @property
+    def has_unsaved_set(self) -> bool:
+        return any(step["kind"] == "set" for step in list(self._unsaved.values()))
+
     async def count(
         self, name: str, error: BaseException, options: JSON | None, began: float
     ) -> JSON:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import threading
-from collections.abc import AsyncIterable, Callable, Coroutine, Iterable, Mapping
+from collections.abc import AsyncIterable, Awaitable, Callable, Coroutine, Iterable, Mapping
 from contextvars import ContextVar
 from datetime import datetime, timezone
 from functools import cached_property, partial
@@ -44,6 +44,7 @@ from .._values import (
     to_json,
 )
 from . import strays
+from .chunks import WRITTEN, check_writable, encode_chunk, send_chunk
 from .logger import JobLogger
 from .races import AsyncChild, Child, Winner
 from .results import Outcome, Results
@@ -76,8 +77,8 @@ class Job(Value):
 
     `step`, `call`, `map`, `start`, `first`, `wait` and `wait_for_signal` make it a workflow. After
     a wait or a failure its handler runs again from the top, and they return what they have returned
-    before. Each needs a name of its own. In a coroutine they are awaited, as are `set_status`
-    and `restart`.
+    before. Each needs a name of its own. In a coroutine they are awaited, as are `set_status`,
+    `write` and `restart`.
     """
 
     _workflow: Workflow | None = None  # it is made when needed, so that other jobs pay nothing
@@ -162,6 +163,28 @@ class Job(Value):
             raise ValueError(f"progress may have {_PROGRESS_BYTES_MAX} bytes of JSON, not {size}")
         self._tell_if_stray("progress")
         self._held.progress = text
+
+    def write(self, chunk: object) -> None:
+        """Add a value to the job's stream. It waits only if the broker is far behind.
+
+        If the step or the attempt runs again, its chunks are taken back. A replay repeats none.
+
+        Args:
+            chunk: Plain JSON of up to 64 KiB, such as a token of a model.
+        """
+        return cast(None, self._write(chunk))
+
+    def _write(self, value: object) -> Awaitable[None]:
+        held, step = self._held, step_name(self)
+        chunk = encode_chunk(value, step)
+        self._tell_if_stray("chunk")
+        if not held.backend or held.is_trial:
+            return WRITTEN
+        check_writable(held)
+        # A plain job does not become a workflow by writing.
+        if self._workflow or held.saved.steps:
+            return self._open_workflow().chunks.write(chunk, step)
+        return send_chunk(held, chunk)
 
     def _tell_if_stray(self, place: str) -> None:
         if self._stray_of:
@@ -438,6 +461,8 @@ class AsyncJob(Job):
         def first(self, /, *args: Any, **kwargs: Any) -> Any: ...
 
         async def set_status(self, key: str, value: object, *, type: Any = None) -> None: ...  # type: ignore[override]
+
+        def write(self, chunk: object) -> Awaitable[None]: ...  # type: ignore[override]
 
         async def restart(self, /, *args: object, **kwargs: object) -> NoReturn: ...  # type: ignore[override]
 

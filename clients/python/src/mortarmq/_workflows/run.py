@@ -176,8 +176,19 @@ class Run:
             if not self.is_suspended:
                 self.job.set_may_suspend(False)
 
+    async def flush_chunks(self) -> None:
+        """Wait until the chunks so far are stored. It comes before anything is recorded."""
+        writer = self.job.writer
+        if writer and writer.is_behind:
+            await self.io(writer.flush())
+            if writer.has_lost_lease:
+                self.job.cancel_reason = "lease lost"
+            if writer.error:
+                raise self.stop(writer.error)
+
     async def post(self, path: str, fields: JSON, **encoded: bytes) -> JSON:
         """Send a change of the workflow. If it suspends the job, the run ends."""
+        await self.flush_chunks()
         may_be_empty = fields.get("action") == "status" or "for_signals" in fields
         request = partial(self.request, "POST", path, may_be_empty=may_be_empty)
         try:
@@ -231,6 +242,7 @@ class Run:
     async def save(self, item: bytes) -> JSON:
         """Save the value of a step. Unlike `io`, it needs no task on the I/O loop."""
         assert self.job.backend
+        await self.flush_chunks()
         is_awaited = self.is_awaited()
         reply: Reply[JSON] = Reply(asyncio.Future()) if is_awaited else Reply.for_one_wait()
         self.job.backend.save(self.job.queue, item, reply)

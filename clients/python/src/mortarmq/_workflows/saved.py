@@ -36,6 +36,8 @@ async def load_saved(job: HeldJob) -> None:
     """It comes before the handler, because a restart may have replaced the job's arguments."""
     run = Run(job)
     try:
+        if "rerun" in job.item and job.keeps_place:
+            await job.open_writer().send([])  # takes back what the dead process has written
         job.saved = await read_saved(run.read)
     except JobCancelled as cancel:
         raise run.end or cancel from None

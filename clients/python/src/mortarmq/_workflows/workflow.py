@@ -36,6 +36,7 @@ from .._queues.held import HeldJob
 from .._tasks.spans import records_spans, step_span
 from .._values import JSON
 from .children import ChildSet
+from .chunks import Chunks
 from .failures import Failures
 from .logger import release_log
 from .patches import Patches
@@ -79,6 +80,7 @@ class Workflow(Run):
         self.failures = Failures(run)
         self.patches = Patches(run)
         self.replay = Replay(run, self.patches)
+        self.chunks = Chunks(run, self.replay, self.failures)
         #: The steps whose last failure has left the handler. `close` sets it.
         self.fatal_steps: list[str] = []
         job.set_step_began()
@@ -149,6 +151,7 @@ class Workflow(Run):
         if self._statuses and self.replay.place.has_recorded(call):
             self._statuses.confirm()
         await self.replay.arrive(call)
+        self.chunks.on_call(call)
         if self._statuses and self._statuses.has_unsent and self.replay.is_free:
             await self._statuses.send()
         return step
@@ -157,6 +160,7 @@ class Workflow(Run):
         """It comes before anything that a replay would not skip."""
         await self.failures.save()
         await self.patches.save()
+        self.chunks.release()
 
     def patched(self, name: str) -> bool:
         _check_name(name, "the name of a patch")
@@ -176,6 +180,7 @@ class Workflow(Run):
                 self.failures.unrecorded.discard(name)
                 self.failures.abandoned.discard(name)
                 await self._save_decisions()
+                self.chunks.on_step(name)
                 began = time.monotonic()
                 if counts_failures:
                     self.job.set_open_step(name, (step.get("failures", 0), options or {}))
@@ -401,6 +406,7 @@ class Workflow(Run):
         if (size := len(value.encode())) > VALUE_BYTES_MAX:
             raise ValueError(f"a restart's arguments may have {VALUE_BYTES_MAX} bytes, not {size}")
         await self._arrive(RESTART)
+        self.chunks.close()
         with await self._open_waits().take_turn():
             await self.post("/restart", {"value": value})
 
@@ -470,6 +476,7 @@ class Workflow(Run):
         self.replay.finish()
         if self.is_suspended:
             return None
+        self.chunks.close()
         # A `gather` that has raised a failure leaves its other branches behind.
         forgotten = len(self._unfinished) - (len(self.calls) if self.failures.told else 0)
         if forgotten > 0 and not error:

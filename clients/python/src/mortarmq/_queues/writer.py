@@ -1,0 +1,105 @@
+"""Sends the chunks of one run to its job's stream."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+from collections import deque
+from collections.abc import Callable
+
+from .._errors import MortarMQError, UnavailableError
+from .._loop import Reply, io_loop, spawn
+from .._transport.http import back_off
+from .._values import JSON, to_json
+from .backend import Backend
+
+# The broker's limits for one write.
+_BATCH_CHUNKS_MAX = 1000
+_BATCH_BYTES_MAX = 256 << 10
+#: With so many bytes unstored, a handler waits for the broker.
+AHEAD_BYTES_MAX = 1 << 20
+
+
+class StreamWriter:
+    """`add` is for any thread, and the coroutines are for the I/O loop.
+
+    1. One request is under way at a time, and what comes meanwhile forms the next.
+    2. A request numbers its chunks, so the broker recognizes a repeat.
+    3. After `error`, nothing more is sent, and the run must not succeed.
+    """
+
+    def __init__(self, backend: Backend, item: JSON, is_cancelled: Callable[[], bool]) -> None:
+        self._backend = backend
+        self._queue: str = item["topic"]
+        self._fields = {name: item[name] for name in ("receipt", "rerun") if name in item}
+        self._is_cancelled = is_cancelled
+        self._unstored: deque[bytes] = deque()
+        self._stored = 0
+        self._is_sending = False
+        self._progress = asyncio.Event()
+        #: An estimate, because threads may race. It is exact again whenever all is stored.
+        self.ahead_bytes = 0
+        self.error: Exception | None = None
+
+    @property
+    def is_behind(self) -> bool:
+        return bool(self._unstored)
+
+    @property
+    def has_lost_lease(self) -> bool:
+        codes = ("UNKNOWN_DELIVERY", "STALE_OWNER")
+        return isinstance(self.error, MortarMQError) and self.error.code in codes
+
+    def add(self, chunk: bytes) -> None:
+        self.ahead_bytes += len(chunk)
+        self._unstored.append(chunk)
+        if not self._is_sending:
+            io_loop().call_soon_threadsafe(self._start)
+
+    async def flush(self) -> None:
+        """Wait for the chunks so far, or for `error`. A busy neighbour does not prolong that."""
+        wanted = self._stored + len(self._unstored)
+        while self._stored < wanted and not self.error:
+            await self._progress.wait()
+
+    def _start(self) -> None:
+        if self._unstored and not (self._is_sending or self.error):
+            self._is_sending = True
+            spawn(self._send_next())
+
+    async def _send_next(self) -> None:
+        batch = self._next_batch()
+        try:
+            await self.send(batch)
+        except Exception as error:
+            self.error = error
+        else:
+            self._stored += len(batch)
+            size = sum(len(self._unstored.popleft()) for _ in batch)
+            self.ahead_bytes = self.ahead_bytes - size if self._unstored else 0
+        self._progress.set()
+        self._progress.clear()
+        # In this order, no chunk of another thread is left behind.
+        self._is_sending = False
+        self._start()
+
+    def _next_batch(self) -> list[bytes]:
+        # By index, because an iterator fails if another thread appends.
+        chunks = [self._unstored[i] for i in range(min(len(self._unstored), _BATCH_CHUNKS_MAX))]
+        sizes = itertools.accumulate(map(len, chunks))
+        return chunks[: sum(size <= _BATCH_BYTES_MAX for size in sizes)]
+
+    async def send(self, chunks: list[bytes]) -> None:
+        """Repeat a write through an outage, in which leases stand still."""
+        head = to_json(self._fields | {"first": self._stored}).encode()
+        item = b'%b,"chunks":[%b]}' % (head[:-1], b",".join(chunks))
+        for failures in itertools.count(1):
+            reply: Reply[JSON] = Reply(asyncio.Future())
+            self._backend.write(self._queue, item, reply)
+            try:
+                await reply.wait_async()
+                return
+            except UnavailableError:
+                if self._is_cancelled():
+                    raise
+            await back_off(failures)

@@ -1,0 +1,131 @@
+"""Decides which chunks of a run go to its job's stream, and when."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Callable, Coroutine, Generator
+from typing import Any
+
+from .._errors import NEEDS_STREAMS
+from .._job import JobCancelled
+from .._limits import SMALL_VALUE_BYTES_MAX
+from .._loop import block_on, on_io_loop
+from .._queues.held import HeldJob
+from .._queues.writer import AHEAD_BYTES_MAX
+from .._values import to_json
+from .failures import Failures
+from .place import Call
+from .replay import Replay
+from .run import Run
+
+
+class Written:
+    """What `Job.write` returns. Unlike a coroutine, it does not have to be awaited."""
+
+    def __init__(self, wait: Callable[[], Coroutine[Any, Any, None]] | None = None) -> None:
+        self._wait = wait
+
+    def __await__(self) -> Generator[Any, None, None]:
+        if self._wait:
+            yield from self._wait().__await__()
+
+
+WRITTEN = Written()
+
+
+def encode_chunk(value: object, step: str) -> bytes:
+    data = to_json(value).encode()
+    if len(data) > SMALL_VALUE_BYTES_MAX:
+        raise ValueError(f"a chunk may have {SMALL_VALUE_BYTES_MAX} bytes of JSON, not {len(data)}")
+    if step:
+        return b'{"step":%b,"value":%b}' % (to_json(step).encode(), data)
+    return b'{"value":%b}' % data
+
+
+def check_writable(job: HeldJob) -> None:
+    if not job.keeps_place:
+        raise RuntimeError(NEEDS_STREAMS)
+    if job.has_run:
+        raise JobCancelled("the run has ended")
+    if job.writer and job.writer.error:
+        if job.writer.has_lost_lease:
+            job.cancel_reason = "lease lost"
+        job.raise_if_cancelled()
+        raise job.writer.error
+
+
+def send_chunk(job: HeldJob, chunk: bytes) -> Written:
+    """Pass a chunk to the writer, and hold back a handler that is far ahead."""
+    writer = job.open_writer()
+    writer.add(chunk)
+    if writer.ahead_bytes < AHEAD_BYTES_MAX:
+        return WRITTEN
+    if asyncio._get_running_loop() and writer.ahead_bytes < 2 * AHEAD_BYTES_MAX:
+        return Written(lambda: on_io_loop(writer.flush()))
+    # This also bounds the memory of a coroutine that does not await its writes.
+    block_on(writer.flush())
+    return WRITTEN
+
+
+class Chunks:
+    """The chunks of a workflow's run.
+
+    The broker makes a chunk outside steps final when the run next moves its place. So:
+
+    1. A replay drops those before its place, which are final already.
+    2. One that follows a child's failure waits until that is saved, which may move the place to
+       before the chunk. Otherwise it would be final, and the next run would write it again.
+    """
+
+    def __init__(self, run: Run, replay: Replay, failures: Failures) -> None:
+        self._run = run
+        self._replay = replay
+        self._failures = failures
+        self._waiting: deque[bytes] = deque()
+        self._steps: set[str] = set()  # that have written in this run
+        self._past_place: set[object] = set()
+
+    def on_call(self, call: Call) -> None:
+        """Without the check, one branch may pass its place while another still replays."""
+        if self._replay.is_replaying and call in self._replay.place.late:
+            self._past_place.add(self._run.branch())
+        self.release()
+
+    def on_step(self, name: str) -> None:
+        """The broker cannot see that a handler tries a step again within one run."""
+        if name in self._steps:
+            self._steps.remove(name)
+            self._run.job.open_writer().add(to_json({"step": name, "reset": True}).encode())
+
+    def write(self, chunk: bytes, step: str) -> Written:
+        run, replay = self._run, self._replay
+        if step:
+            self._steps.add(step)
+            return send_chunk(run.job, chunk)
+        is_repeat = replay.is_replaying and run.branch() not in self._past_place
+        # The end of a run passes through `finally` blocks, which the next run reaches again.
+        if is_repeat or run.end:
+            return WRITTEN
+        if self._must_wait():
+            self._waiting.append(chunk)
+            return WRITTEN
+        self.release()
+        return send_chunk(run.job, chunk)
+
+    def _must_wait(self) -> bool:
+        return self._replay.is_held_back or self._failures.has_unsaved_set
+
+    def release(self) -> None:
+        """Send the chunks that need no longer wait."""
+        if self._waiting and not self._must_wait():
+            self._send_waiting()
+
+    def close(self) -> None:
+        """The handler ends or restarts, so no failure will be saved any more."""
+        if not (self._run.end or self._replay.is_held_back):
+            self._send_waiting()
+
+    def _send_waiting(self) -> None:
+        while self._waiting:
+            self._run.job.open_writer().add(self._waiting.popleft())

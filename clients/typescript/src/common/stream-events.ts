@@ -1,0 +1,64 @@
+// The events of a job's stream. Browsers run this file too, so it imports nothing.
+
+/** A value that a job has written. */
+export interface StreamChunk<V = unknown> {
+  type: "chunk";
+  cursor: string;
+  value: V;
+  /** A reset with this span takes the chunk back. */
+  span: number;
+  /** The step that wrote it. */
+  step?: string;
+  /** The id of the child that wrote it. */
+  child?: string;
+  /** The position of that child in its `map`. 0 is left out. */
+  index?: number;
+}
+
+/**
+ * A `reset` takes back the chunks of its span, or all if it has none. A `gap` says that chunks are
+ * missing. A reader can resume after any event's `cursor`.
+ */
+export type StreamEvent<V = unknown> =
+  | StreamChunk<V>
+  | { type: "reset"; cursor: string; span?: number }
+  | { type: "status"; cursor: string; key: string; value: unknown }
+  | { type: "gap"; cursor: string }
+  | { type: "end"; cursor: string; state: "done" | "dead" | "cancelled" | "forgotten" };
+
+/** A stream without events has a comment every 15 s. After this time, its connection is dead. */
+export const silenceMillis = 35_000;
+
+/**
+ * Appends the event if it is a chunk, and removes the void chunks if it is a reset.
+ *
+ * @param chunks - The chunks so far. The array is changed in place.
+ * @param event - The next event of the stream.
+ */
+export function applyEvent<V>(chunks: StreamChunk<V>[], event: StreamEvent<V>): void {
+  if (event.type === "chunk") chunks.push(event);
+  if (event.type !== "reset") return;
+  for (const chunk of chunks.splice(0)) {
+    if (event.span && chunk.span !== event.span) chunks.push(chunk);
+  }
+}
+
+/**
+ * Returns a function that takes the next bytes of a response, and returns the events that they
+ * complete. The broker puts each whole event into one line of data.
+ */
+export function eventParser<V>(
+  parse: (json: string) => unknown,
+): (bytes: Uint8Array) => StreamEvent<V>[] {
+  const decoder = new TextDecoder();
+  let rest = "";
+  return (bytes) => {
+    const lines = (rest + decoder.decode(bytes, { stream: true })).split("\n");
+    rest = lines.pop()!;
+    const events = lines
+      .filter((line) => line.startsWith("data:"))
+      .map((line) => parse(line.slice("data:".length)) as StreamEvent<V>);
+    // A failure has no cursor. If it lasts, the next request is refused with it.
+    return events.filter((event) => "cursor" in event);
+  };
+}

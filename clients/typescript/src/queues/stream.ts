@@ -1,0 +1,105 @@
+// Reads a job's stream.
+import { clearTimeout, setTimeout } from "node:timers";
+import { setTimeout as sleep } from "node:timers/promises";
+import { millis, type Duration } from "../common/duration.js";
+import { refuseUnknown } from "../common/options.js";
+import { parseJSON } from "../common/payload.js";
+import { eventParser, type StreamEvent } from "../common/stream-events.js";
+import { withQuery, type Transport } from "../transport/transport.js";
+
+export interface StreamOptions {
+  /** The `cursor` of the last event that an earlier reader has seen. */
+  after?: string;
+  /** After this time the loop throws a `TimeoutError`, and the job goes on. Default: none. */
+  timeout?: Duration;
+  /** When it aborts, the loop throws, and the job goes on. */
+  signal?: AbortSignal;
+}
+
+export interface StreamUrlOptions {
+  /** How long the address works, up to 7 days. Default: an hour. */
+  expires?: Duration;
+  /** The keys of the status that it shows. Default: none. */
+  status?: string[];
+  /**
+   * Where browsers reach the broker, such as `https://example.com/mq` or `/mq`. Default: this
+   * client's address.
+   */
+  baseUrl?: string;
+}
+
+interface StreamPage<V> {
+  events: StreamEvent<V>[] | null;
+  cursor: string;
+  more?: boolean;
+  ended?: boolean;
+}
+
+/** Checks the options of `stream`, and returns how long it may take. */
+export function streamMillis(options: StreamOptions): number | undefined {
+  refuseUnknown("stream", options, { after: 1, timeout: 1, signal: 1 });
+  return options.timeout === undefined ? undefined : millis("timeout", options.timeout, 0, "24d");
+}
+
+/** Checks the options of `streamUrl`, and returns the body of its request. */
+export function encodeStreamUrl(options: StreamUrlOptions): object {
+  refuseUnknown("streamUrl", options, { expires: 1, status: 1, baseUrl: 1 });
+  const { expires = "1h", status } = options;
+  return { expires: `${millis("expires", expires, 1, "7d")}ms`, status };
+}
+
+export async function* readStream<V>(
+  transport: Transport,
+  path: string,
+  options: StreamOptions,
+): AsyncGenerator<StreamEvent<V>, void> {
+  const limit = streamMillis(options);
+  const { after, signal } = options;
+  signal?.throwIfAborted();
+  const reading = new AbortController();
+  const abort = () => reading.abort(signal?.reason);
+  const timeOut = () => reading.abort(new DOMException("the job has not ended", "TimeoutError"));
+  const timer = limit === undefined ? undefined : setTimeout(timeOut, limit);
+  signal?.addEventListener("abort", abort);
+  try {
+    yield* readFrom<V>(transport, path, after || undefined, reading.signal);
+  } finally {
+    clearTimeout(timer);
+    signal?.removeEventListener("abort", abort);
+  }
+}
+
+/**
+ * Reads pages until it has caught up, and then follows the live events. Whenever those break off,
+ * it asks for a page again. That is an ordinary call, so it finds a node that serves, and throws a
+ * refusal.
+ */
+async function* readFrom<V>(
+  transport: Transport,
+  path: string,
+  after: string | undefined,
+  signal: AbortSignal,
+): AsyncGenerator<StreamEvent<V>, void> {
+  let breaks = 0;
+  for (;;) {
+    const call = { expect: "events", query: { after }, hasValues: true, signal };
+    const page = await transport.call<StreamPage<V>>("GET", `${path}/page`, call);
+    yield* page.events ?? [];
+    if (page.ended) return;
+    after = page.cursor;
+    if (page.more) continue;
+
+    const parse = eventParser<V>(parseJSON);
+    for await (const bytes of transport.follow(withQuery(path, { after }), signal)) {
+      for (const event of parse(bytes)) {
+        after = event.cursor;
+        breaks = 0;
+        yield event;
+        if (event.type === "end") return;
+      }
+    }
+    breaks++;
+    const pause = Math.min(50 * 2 ** breaks, 1000) * (0.5 + Math.random() / 2);
+    await sleep(pause, undefined, { signal }).catch(() => signal.throwIfAborted());
+  }
+}

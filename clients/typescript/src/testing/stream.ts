@@ -1,0 +1,135 @@
+import type { StreamEvent } from "../common/stream-events.js";
+import type { Call } from "../workflows/store.js";
+
+export interface WireChunk {
+  step?: string;
+  value?: unknown;
+  reset?: boolean;
+}
+
+let lastSpan = 0;
+
+/** The stream of one job in a test, by the broker's rules. */
+export class MemoryStream {
+  readonly #events: StreamEvent[] = [];
+  readonly #void = new Set<number>();
+  /** The stream that gets its chunks. Without one they are dropped. */
+  #target: MemoryStream | undefined = this;
+  #index = 0;
+  /** The children that write here. */
+  readonly #sharers: { name: string; child: MemoryStream }[] = [];
+  /** The spans since the last restart, with their steps. Outside steps, the name is empty. */
+  #written: { name: string; span: number }[] = [];
+  readonly #open = new Map<string, number>();
+  /** How many spans there were when each step became the place. */
+  readonly #marks = new Map<string, number>();
+
+  get cursor(): string {
+    return String(this.#events.length);
+  }
+
+  get #nextCursor(): string {
+    return String(this.#events.length + 1);
+  }
+
+  share(parent: MemoryStream, set: string, index: number): void {
+    this.#target = parent.#target;
+    this.#index = index;
+    parent.#sharers.push({ name: set, child: this });
+  }
+
+  write(job: string, { step = "", value, reset }: WireChunk): void {
+    const target = this.#target;
+    if (reset) return this.voidStep(step);
+    if (!target) return;
+    if (!this.#open.has(step)) {
+      this.#open.set(step, ++lastSpan);
+      this.#written.push({ name: step, span: lastSpan });
+    }
+    target.#events.push({
+      type: "chunk",
+      cursor: target.#nextCursor,
+      span: this.#open.get(step)!,
+      value,
+      ...(step && { step }),
+      ...(target !== this && { child: job }),
+      ...(this.#index > 0 && { index: this.#index }),
+    });
+  }
+
+  onStatus(key: string, value: unknown): void {
+    this.#events.push({ type: "status", cursor: this.#nextCursor, key, value });
+  }
+
+  onPlace(calls: Call[]): void {
+    this.keepStep("");
+    for (const { name, call } of calls) {
+      // A retry resumes at the start of a set.
+      if (call !== "result" && call !== "cancel") this.#marks.set(name, this.#written.length);
+    }
+  }
+
+  keepStep(step: string): void {
+    this.#open.delete(step);
+  }
+
+  voidStep(step: string): void {
+    const span = this.#open.get(step);
+    this.#open.delete(step);
+    if (span) this.#reset(span);
+  }
+
+  voidOpen(): void {
+    for (const step of this.#open.keys()) this.voidStep(step);
+  }
+
+  /** Takes back what a retry from a step will write again. */
+  voidFrom(place: string, isForgotten: (name: string) => boolean): void {
+    this.voidOpen();
+    const mark = this.#marks.get(place) ?? 0;
+    for (const [i, { name, span }] of this.#written.entries()) {
+      if (name ? isForgotten(name) : i >= mark) this.#reset(span);
+    }
+    for (const { name, child } of this.#sharers) {
+      if (isForgotten(name)) child.voidFrom("", () => true);
+    }
+  }
+
+  #reset(span: number): void {
+    const target = this.#target;
+    if (!target) return;
+    target.#void.add(span);
+    target.#events.push({ type: "reset", cursor: target.#nextCursor, span });
+  }
+
+  onRestart(): void {
+    this.onEnd("done");
+    this.#written = [];
+  }
+
+  onEnd(state: string): void {
+    const isTarget = this.#target === this;
+    if (state === "done") this.keepStep("");
+    // The partial text of a dead or cancelled job stays, unless that is a child.
+    if (state === "done" || !isTarget) this.voidOpen();
+    if (state !== "dead" && isTarget) this.#dropSharers();
+  }
+
+  #dropSharers(): void {
+    for (const { child } of this.#sharers.splice(0)) {
+      child.voidOpen();
+      child.#target = undefined;
+      child.#dropSharers();
+    }
+  }
+
+  /** A reader gets no void chunk, and resets only for the chunks that it may have. */
+  events(after = "0"): StreamEvent[] {
+    const first = Number.parseInt(after);
+    const had = new Set(this.#events.slice(0, first).map((e) => e.type === "chunk" && e.span));
+    return this.#events.slice(first).filter((event) => {
+      if (event.type === "reset") return had.has(event.span!);
+      return event.type !== "chunk" || !this.#void.has(event.span);
+    });
+  }
+}

@@ -1,0 +1,68 @@
+import { ConflictError, invalid, needsStreams } from "../common/errors.js";
+import { tellOfLoss } from "../common/losses.js";
+import type { Failures } from "./failures.js";
+import type { Replay } from "./replay.js";
+import type { Session } from "./session.js";
+import { encodeValue } from "./store.js";
+
+/**
+ * Decides which chunks of a run go to its job's stream, and when. The broker makes a chunk outside
+ * steps final when the run next moves its place. So:
+ *
+ * 1. A replay drops those before its place, which are final already.
+ * 2. One that follows a child's failure waits until that is saved, which may move the place to
+ *    before the chunk. Otherwise it would be final, and the next run would write it again.
+ */
+export class Chunks {
+  readonly #session: Session;
+  readonly #failures: Failures;
+  readonly #replay: Replay;
+  readonly #waiting: string[] = [];
+  /** Those that have written in this run. */
+  readonly #steps = new Set<string>();
+
+  constructor(session: Session, failures: Failures, replay: Replay) {
+    this.#session = session;
+    this.#failures = failures;
+    this.#replay = replay;
+    session.releaseChunks = () => this.#release();
+  }
+
+  /** Returns a promise if the handler should wait. */
+  write(value: unknown, step: string | undefined): Promise<void> | undefined {
+    const session = this.#session;
+    const json = encodeValue(value);
+    tellOfLoss(session.strictness, "chunk", value);
+    if (!session.store || session.isDry) return undefined;
+    if (!session.delivery.keeps_place) throw new ConflictError("UNSUPPORTED_VERSION", needsStreams);
+    if (session.host?.isDone) throw invalid("the handler of this job has ended");
+    this.#release();
+    if (step !== undefined) {
+      this.#steps.add(step);
+      return session.writer.add(`{"step":${JSON.stringify(step)},"value":${json}}`);
+    }
+    // The end of a run passes through `finally` blocks, which the next run reaches again.
+    if (this.#replay.isRepeating || session.isSuspended) return undefined;
+    if (session.end) return session.flushChunks();
+    const chunk = `{"value":${json}}`;
+    if (!this.#mustWait()) return session.writer.add(chunk);
+    this.#waiting.push(chunk);
+    return undefined;
+  }
+
+  /** The broker cannot see that a handler tries a step again within one run. */
+  onStep(step: string): void {
+    this.#release();
+    if (this.#steps.delete(step))
+      void this.#session.writer.add(JSON.stringify({ step, reset: true }));
+  }
+
+  #mustWait(): boolean {
+    return this.#replay.isGated || (this.#failures.hasUnsavedSet && !this.#session.isOver);
+  }
+
+  #release(): void {
+    if (this.#waiting.length === 0 || this.#mustWait() || this.#session.end) return;
+    for (const chunk of this.#waiting.splice(0)) void this.#session.writer.add(chunk);
+  }
+}
