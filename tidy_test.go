@@ -96,7 +96,9 @@ var rooms = []room{
 		"internal/feature", "internal/membership", "internal/container", "node/op", "node/format", "node/work", "disk", "clock", "fault",
 	}},
 	{path: "node/internal/table", det: true, may: []string{"internal/container"}},
+	{path: "node/internal/streams", det: true, may: []string{"internal/container", "node/internal/limits", "node/internal/table", "node/op", "node/work", "wire"}},
 	{path: "node/internal/workflows", det: true, may: []string{
+		"node/internal/streams",
 		"internal/container", "internal/joboption", "node/internal/history", "node/internal/jobid", "node/internal/table", "node/op", "node/work",
 		"internal/workflow/action", "internal/feature", "node/internal/limits", "wire", "wire/api", "fault",
 	}},
@@ -106,16 +108,19 @@ var rooms = []room{
 	}},
 	{path: "node/machine", det: true, may: []string{
 		"internal/feature", "internal/unexported", "node/internal/hidden",
-		"node/internal/gapset", "node/internal/history", "node/internal/recorder", "node/internal/table", "node/internal/workflows",
+		"node/internal/gapset", "node/internal/history", "node/internal/recorder", "node/internal/table", "node/internal/streams", "node/internal/workflows",
 		"internal/container", "internal/joboption", "node/internal/jobid", "node/internal/limits", "node/op", "node/work", "wire", "fault",
 	}},
 	{path: "node/access", det: true, may: []string{"wire", "fault"}},
+	{path: "node/internal/streampage", det: true, may: []string{
+		"node/internal/steps", "node/internal/streams", "node/internal/workflows", "node/format", "node/machine", "node/op", "wire", "wire/api",
+	}},
 	{path: "node/internal/steps", det: true, may: []string{"node/internal/workflows", "node/format", "node/machine", "node/op", "wire", "wire/api", "clock"}},
 	{path: "node/session", det: true, may: []string{
 		"internal/unexported", "node/internal/invariant",
 		"internal/feature", "internal/workflow/action", "node/internal/hidden",
 		"node/internal/history", "internal/reason", "node/internal/limits", "node/internal/steps", "wire/api",
-		"internal/joboption", "node/internal/workflows",
+		"internal/joboption", "node/internal/workflows", "node/internal/streampage", "node/internal/streams",
 		"node/internal/activity", "node/internal/joberror",
 		"internal/container", "node/access", "node/internal/quorum", "node/op", "node/work", "node/machine", "node/format", "wire", "clock", "net", "fault",
 	}},

@@ -59,6 +59,7 @@ func (c *Client) encodeWorkflow(ctx context.Context, r *workflow.Request[Message
 	case wire.WorkflowWaitFirst, wire.WorkflowSuspend:
 		m.Value, err = encodeNames(r.Steps, r.Signals)
 	case wire.WorkflowWrite:
+		m.Millis = uint64(r.Rerun)
 		m.Value, err = encodeChunks(r.Chunks)
 	default:
 	}
@@ -136,6 +137,10 @@ func encodeChunks(chunks []api.Chunk) ([]byte, error) {
 				return nil, err
 			}
 			lines.WriteString("\t" + step + "\n")
+		}
+		if chunk.Reset {
+			lines.WriteByte('\n')
+			continue
 		}
 		if err := json.Compact(&lines, chunk.Value); err != nil {
 			return nil, fmt.Errorf("a chunk is a JSON value: %w", err)

@@ -226,6 +226,9 @@ func (n *Node) storeResult(h *op.Header, encoded []byte) {
 	}
 	if n.result.StepRecord.Present {
 		key, value := steps.Content(&n.op)
+		if n.result.StepRecord.Partition == op.StreamsPartition {
+			value = n.view.Streams().Record
+		}
 		n.storeOwn(&n.result.StepRecord, key, value)
 	}
 	n.storeHistory()

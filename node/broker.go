@@ -1,6 +1,8 @@
 package node
 
 import (
+	"bytes"
+
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/internal/quorum"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -22,6 +24,12 @@ func (b broker) Propose(o *op.Op, ref session.Ref) wire.Code {
 	n := b.n
 	if code := b.Refusing(); code != wire.CodeOK {
 		return code
+	}
+	if isWrite(o) {
+		b.dropChunksWithoutRoom(o)
+		if b.isBackedUp(o) {
+			return wire.CodeBackpressure
+		}
 	}
 	if needsRoom(o) && !b.fitsDisk(o) {
 		if n.keeper.GiveWay() {
@@ -58,6 +66,24 @@ func (b broker) Propose(o *op.Op, ref session.Ref) wire.Code {
 		n.keeper.OnProposed(o)
 	}
 	return wire.CodeOK
+}
+
+func isWrite(o *op.Op) bool {
+	return o.Kind == op.KindWorkflow && o.WorkflowChange().Action == op.WorkflowWrite
+}
+
+// dropChunksWithoutRoom turns a write whose chunks cannot be stored into one
+// that leaves a gap. Its job must go on.
+func (b broker) dropChunksWithoutRoom(o *op.Op) {
+	c := o.WorkflowChange()
+	queue, _ := b.n.view.Group(b.n.view.Streams().StreamOwner(c.Job).Group)
+	if c.Flags&op.WorkflowNoRoom == 0 && b.hasRoom(o) && !b.Damaged(queue.Topic, op.StreamsPartition) {
+		return
+	}
+	c.Flags |= op.WorkflowNoRoom
+	// Apply only counts the lines, so the journal need not hold their content.
+	c.Value = bytes.Repeat([]byte("\n"), bytes.Count(c.Value, []byte("\n")))
+	o.Workflow = c.Append(nil)
 }
 
 // borrowShare is the part of the reserve that children's results may take.
@@ -148,8 +174,8 @@ func (b broker) admitsResult(o *op.Op) bool {
 
 // hasRoom reports whether the disks take the content of o above their reserves.
 func (b broker) hasRoom(o *op.Op) bool {
-	bytes := int64(b.n.replica.Pending() + o.ContentSize() + len(o.Workflow))
-	return b.n.store.HasRoom(bytes) && b.n.cluster.HasRoom(bytes)
+	size := int64(b.n.replica.Pending() + o.ContentSize() + len(o.Workflow))
+	return b.n.store.HasRoom(size) && b.n.cluster.HasRoom(size)
 }
 
 // needsRoom reports whether o is refused while the disk or the log's queue is
@@ -214,6 +240,11 @@ func (b broker) Pending() int { return b.n.refs.Len() }
 // Record looks a record up, see Node.record.
 func (b broker) Record(topic op.TopicID, part op.PartitionID, seq op.Sequence) (format.Record, session.Lookup) {
 	return b.n.record(segment.ForDelivery, topic, part, seq)
+}
+
+// CachedRecord is Record, but begins no read.
+func (b broker) CachedRecord(topic op.TopicID, part op.PartitionID, seq op.Sequence) (format.Record, session.Lookup) {
+	return b.n.record(segment.ForMetric, topic, part, seq)
 }
 
 // LogTime returns the log time of an op that is proposed now.

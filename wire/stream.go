@@ -75,7 +75,8 @@ func (m *StreamRead) Append(b []byte) []byte {
 // ChunksByStep splits the Value of a WorkflowWrite into the names of steps and
 // the lines of their chunks. Each chunk is a line of JSON. A line that begins
 // with a tab names the step of the chunks after it. The name is empty outside
-// steps, as it is at the start.
+// steps, as it is at the start. An empty line resets the step, and is returned
+// as a step without lines.
 func ChunksByStep(value []byte) iter.Seq2[[]byte, []byte] {
 	return func(yield func(step, lines []byte) bool) {
 		var step []byte
@@ -84,14 +85,17 @@ func ChunksByStep(value []byte) iter.Seq2[[]byte, []byte] {
 				step, rest, _ = bytes.Cut(rest[1:], []byte("\n"))
 				continue
 			}
-			end := len(rest)
-			if i := bytes.Index(rest, []byte("\n\t")); i >= 0 {
-				end = i + 1
+			end := 0
+			for line := range bytes.Lines(rest) {
+				if line[0] == '\t' || line[0] == '\n' {
+					break
+				}
+				end += len(line)
 			}
 			if !yield(step, rest[:end]) {
 				return
 			}
-			rest = rest[end:]
+			rest = rest[max(end, 1):]
 		}
 	}
 }
@@ -101,10 +105,13 @@ func ChunksByStep(value []byte) iter.Seq2[[]byte, []byte] {
 func checkChunks(value []byte) error {
 	chunks, size := 0, 0
 	for step, lines := range ChunksByStep(value) {
-		if len(step) > 0 {
+		if len(step) > 0 || len(lines) == 0 {
 			if err := CheckStepName(step); err != nil {
 				return err
 			}
+		}
+		if len(lines) == 0 {
+			chunks++
 		}
 		for line := range bytes.Lines(lines) {
 			chunk, isWhole := bytes.CutSuffix(line, []byte("\n"))
@@ -120,8 +127,8 @@ func checkChunks(value []byte) error {
 			}
 		}
 	}
-	if chunks == 0 {
-		return malformed("a write has at least one chunk")
+	if chunks == 0 && len(value) > 0 || chunks > MaxWriteChunks {
+		return malformed("a write has at most 1000 chunks, and names no step without any")
 	}
 	return nil
 }

@@ -48,8 +48,8 @@ const (
 	// Name has an answer. First is 0 or PatchWaived. It needs format version 8.
 	WorkflowPatch
 	// WorkflowWrite adds the chunks in Value to the job's stream: see
-	// ChunksByStep. First counts the chunks that the delivery has written
-	// before. It needs format version 8.
+	// ChunksByStep. First counts the chunks that the run has written before,
+	// and Millis the earlier runs of its delivery. It needs format version 8.
 	WorkflowWrite
 
 	workflowActionEnd

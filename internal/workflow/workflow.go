@@ -66,7 +66,8 @@ type Request[Message any] struct {
 
 	// So do these. A write numbers the chunks of its delivery from First on.
 	Chunks       []api.Chunk
-	SharesStream bool // of a spawn: the children write to their parent's stream
+	Rerun        uint32 // of a write: a higher one begins its delivery anew, even without chunks
+	SharesStream bool   // of a spawn: the children write to their parent's stream
 }
 
 // Outcome is the answer to a Request. Beside Order, at most one field is set,

@@ -158,6 +158,7 @@
 //	    each end once, and no job stays suspended once its condition holds.
 //	M34 A hook has a row from the end of its job until its own end.
 //	M35 A topic has a row among the histories exactly while it records.
+//	M36 Retention keeps exactly the records that streams name.
 //
 // # What it does not do
 //

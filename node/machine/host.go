@@ -129,8 +129,8 @@ func (h host) Publish(o *op.Op) (op.Sequence, bool) {
 	return res.Sequence, res.Append.Present
 }
 
-func (h host) AppendValue(id op.TopicID, timestamp uint64, value []byte) op.Sequence {
-	h.m.appended.StepRecord = h.appendTo(partitionKey{id, op.StepsPartition}, timestamp, value)
+func (h host) AppendValue(id op.TopicID, p op.PartitionID, timestamp uint64, value []byte) op.Sequence {
+	h.m.appended.StepRecord = h.appendTo(partitionKey{id, p}, timestamp, value)
 	return h.m.appended.StepRecord.Sequence
 }
 

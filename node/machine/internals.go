@@ -6,6 +6,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/unexported"
 	"github.com/mortarmq/mortarmq/node/internal/history"
 	"github.com/mortarmq/mortarmq/node/internal/limits"
+	"github.com/mortarmq/mortarmq/node/internal/streams"
 	"github.com/mortarmq/mortarmq/node/internal/workflows"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
@@ -21,6 +22,7 @@ type machineAccess = unexported.Access[internals]
 var defaultLimits = limits.State{
 	Steps: wire.MaxWorkflowSteps, Signals: wire.MaxWorkflowSteps, StatusKeys: wire.MaxStatusKeys,
 	Patches: wire.MaxPatches, Children: wire.MaxWorkflowChildren, SweepRows: workflows.SweepRowsMax,
+	StreamBytes: wire.MaxStreamBytes, Spans: streams.SpansMax,
 	Salts: saltsMax, SaltsKept: saltsKept, RunJobs: runMax, LateRuns: history.LateRuns,
 }
 

@@ -10,6 +10,7 @@ package machine
 
 import (
 	"github.com/mortarmq/mortarmq/internal/joboption"
+	"github.com/mortarmq/mortarmq/node/internal/workflows"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -28,6 +29,7 @@ var endStates = [...]struct{ inHistory, inWorkflow wire.JobState }{
 // and counted. No subqueue is open. It does nothing in a partitioned group.
 // Only the last of them may be a workflow or a child (nextInWorkflow).
 func (m *Machine) endJobs(g *group, p op.PartitionID, kind endSet, first, last op.Sequence, cause endCause) {
+	m.workflows.Streams.Wake(workflows.JobRange{First: g.job(p, first), Last: g.job(p, last)})
 	if m.history.HasTerms {
 		m.history.RecordEnd(g.job(p, first), last, endStates[kind].inHistory, cause.reason())
 	}
@@ -65,6 +67,7 @@ func (m *Machine) endDeadJob(g *group, o *op.Op, a *Append, d death) {
 // endJobsByReset ends all jobs of a partition whose cursor was reset. Those
 // from its next on begin again.
 func (m *Machine) endJobsByReset(g *group, p op.PartitionID) {
+	m.workflows.Streams.Wake(workflows.WholeGroup(g.id))
 	m.workflows.CloseLane(g.id, p)
 	for _, t := range g.tables() {
 		if t.reset != nil {
@@ -76,6 +79,7 @@ func (m *Machine) endJobsByReset(g *group, p op.PartitionID) {
 // endJobsByDeletion ends all jobs of a group that is deleted, alone or with its
 // topic.
 func (m *Machine) endJobsByDeletion(g *group) {
+	m.workflows.Streams.Wake(workflows.WholeGroup(g.id))
 	for p := range op.PartitionID(g.partitions) {
 		m.workflows.CloseLane(g.id, p)
 	}

@@ -261,6 +261,9 @@ func (q queue) leaseAgain(e *ledgerEntry, s *op.Step, id op.DeliveryID) bool {
 	if e.attempts > 0 && !e.wasSuspended() {
 		q.c.retries++
 	}
+	if q.m.workflows.HasLane(e.group, e.partition) {
+		q.m.workflows.BeginRun(e.job())
+	}
 	if e.attempts == 0 && s.Retries != 0 { // postpone has made the entry without them
 		q.setNote(noteRetries, e.seq, s.Retries)
 	}

@@ -80,7 +80,7 @@ type Result struct {
 	Workflow WorkflowResult
 	// StepRecord is a record for op.StepsPartition, beside any Append. It holds
 	// the op's WorkflowChange, or the result or error of the child that an Ack
-	// or a DeadLetter has ended.
+	// or a DeadLetter has ended. That of a write is for op.StreamsPartition.
 	StepRecord Append
 
 	Append Append

@@ -82,6 +82,14 @@ const (
 // Replays returns the places, patches and holds of workflows.
 func (v View) Replays() workflows.Replays { return v.m.workflows.Replays }
 
+// Streams returns the streams of jobs.
+func (v View) Streams() *workflows.Streams { return &v.m.workflows.Streams }
+
+// NextLiveChunks returns the next needed record of streams.
+func (v View) NextLiveChunks(id op.TopicID, from op.Sequence) (op.Gap, bool) {
+	return v.Streams().NextLiveChunks(id, from)
+}
+
 // Workflow returns the workflow of a job.
 func (v View) Workflow(job op.Origin) (WorkflowView, bool) { return v.m.workflows.Workflow(job) }
 

@@ -98,7 +98,8 @@ const (
 
 	// WorkflowWrite adds the lines of Value to a stream, as chunks of the step
 	// Name. Index counts the earlier chunks of Delivery, which fences it. With
-	// WorkflowNoRoom it leaves a gap instead. Since version 8.
+	// WorkflowNoRoom it leaves a gap instead. Without lines it voids the open
+	// span of the step. ID counts the reruns of Delivery. Since version 8.
 	WorkflowWrite
 
 	workflowActionEnd

@@ -1,14 +1,18 @@
 package session
 
 import (
+	"encoding/json"
+	"fmt"
 	"slices"
 	"strconv"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/reason"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node/access"
 	"github.com/mortarmq/mortarmq/node/work"
 	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
 )
 
 // callBytesMax bounds the open calls of all connections together.
@@ -82,6 +86,17 @@ func (cs *connections) call(r request, payload []byte) {
 		all.effects = append(all.effects, call)
 	}
 	r.ok()
+}
+
+// refuseCall ends a call that the sessions execute themselves with a refusal.
+func (c *clientConn) refuseCall(id uint64, code wire.Code, text string) {
+	if text == "" {
+		text = c.conns.refusalText(code)
+	}
+	refusal := api.Error{Code: fmt.Sprintf("%04X", uint16(code)), Name: code.String(), Message: text, Reason: reason.Of(code, text)}
+	body, _ := json.Marshal(refusal) // it has no raw part
+	c.conns.work.Copy(len(body))
+	c.SendCallResult(&wire.CallResult{ID: id, Status: statusRefused, Body: body})
 }
 
 // cancelCalls is called when a connection has closed.

@@ -8,11 +8,11 @@ import (
 	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/joboption"
-	"github.com/mortarmq/mortarmq/internal/reason"
 	"github.com/mortarmq/mortarmq/internal/workflow/action"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node/access"
 	"github.com/mortarmq/mortarmq/node/internal/steps"
+	"github.com/mortarmq/mortarmq/node/internal/streams"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/work"
@@ -92,6 +92,9 @@ func (ws *workflows) execute(r request, call *wire.Call) {
 	if !ws.admit(r, m.Receipt) || !r.hasVersion("a workflow", feature.Workflows) || !ws.keepLog(r, m.Receipt, m.Log) {
 		return
 	}
+	if (m.Action == wire.WorkflowWrite || m.SharesStream) && !r.hasVersion("the stream of a job", feature.Streams) {
+		return
+	}
 	if usesBranches(&m) && !r.hasVersion("this call of a workflow", feature.WorkflowBranches) {
 		return
 	}
@@ -108,7 +111,7 @@ func (ws *workflows) execute(r request, call *wire.Call) {
 		r.refuse(wire.CodeQuotaExceeded, steps.TextValue)
 	case m.Flags&(wire.FlagWorkflowTimeout|wire.FlagWorkflowUntil) != 0 && change.Millis > wire.MaxLongDelayMillis:
 		r.refuse(wire.CodeQuotaExceeded, "a workflow has at most 400 days for one wait: wait several times")
-	case ws.broker.Damaged(topic, op.StepsPartition):
+	case ws.broker.Damaged(topic, op.StepsPartition) && m.Action != wire.WorkflowWrite:
 		r.refuse(wire.CodeInternal, ws.broker.Unreadable(topic, op.StepsPartition, 0))
 	default:
 		ws.proposeCall(r, &workflowCall{conn: r.c.ID(), id: call.ID, topic: topic, tag: ws.conns.jobTag(topic)}, &m, &change)
@@ -133,7 +136,7 @@ func (ws *workflows) changeOf(r request, m *wire.WorkflowRequest) op.WorkflowCha
 		Action: action.Table[m.Action].Op, Name: m.Name, Value: m.Value, Index: m.First + uint32(len(m.Children)),
 		Job:      jobOf(x),
 		Delivery: op.DeliveryID(x.DeliveryID), User: r.c.shareID(), Timestamp: uint64(ws.wall), Millis: op.NoTimeout,
-		Checked: m.Checked || m.Action == wire.WorkflowPatch, DurationMillis: m.DurationMillis,
+		Checked: m.Checked || m.Action == wire.WorkflowPatch, DurationMillis: m.DurationMillis, SharesStream: m.SharesStream,
 	}
 	if m.Flags&wire.FlagWorkflowTimeout != 0 {
 		c.Millis = m.Millis
@@ -147,6 +150,10 @@ func (ws *workflows) changeOf(r request, m *wire.WorkflowRequest) op.WorkflowCha
 	}
 	if m.Action == wire.WorkflowRestart || m.Action == wire.WorkflowRestartForSignals {
 		c.Name, c.Index = nil, ws.signalIDMillis(op.TopicID(x.TopicID))
+	}
+	if m.Action == wire.WorkflowWrite {
+		c.Name, c.Checked = nil, false // it records no call
+		action.SetRerun(&c, uint32(m.Millis))
 	}
 	if m.Action == wire.WorkflowFail {
 		// A step has no timeout, so the wire uses that field for its policy.
@@ -216,7 +223,9 @@ func (ws *workflows) checkRoom(c *op.WorkflowChange) {
 
 	w, _ := ws.view.Workflow(c.Job)
 	_, isChild := ws.view.Parent(c.Job)
-	if w.Steps == 0 && !isChild {
+	if c.Action == op.WorkflowWrite {
+		limit /= 2 // a job can go on without its chunks, but not without its steps
+	} else if w.Steps == 0 && !isChild {
 		limit = newWorkflowsMax(limit)
 	}
 	if w.Steps == 0 {
@@ -242,15 +251,41 @@ func (ws *workflows) proposeCall(r request, call *workflowCall, m *wire.Workflow
 	if len(m.Children) > 0 && !ws.spawn(r, m, *change, ref) {
 		return
 	}
-	if code := ws.proposeChange(change, ref); code != wire.CodeOK {
+	if code := ws.proposeOps(change, ref); code != wire.CodeOK {
 		r.refuse(code, "")
 		return
 	}
-	ws.proposed++
 	call.ops = ws.proposed - before
 	ws.byRef[ref.Arg] = call
 	ws.perConn[call.conn]++
 	r.ok()
+}
+
+// proposeOps proposes the last op of a call. A write becomes one op for each
+// run of chunks with the same step.
+func (ws *workflows) proposeOps(c *op.WorkflowChange, ref Ref) wire.Code {
+	if c.Action != op.WorkflowWrite || len(c.Value) == 0 {
+		return ws.proposeCounted(c, ref)
+	}
+	ws.work.Copy(len(c.Value))
+	part := *c
+	for step, lines := range wire.ChunksByStep(c.Value) {
+		ws.work.Visit(1)
+		part.Name, part.Value = step, lines
+		if code := ws.proposeCounted(&part, ref); code != wire.CodeOK {
+			return code
+		}
+		part.Index += streams.Count(step, lines)
+	}
+	return wire.CodeOK
+}
+
+func (ws *workflows) proposeCounted(c *op.WorkflowChange, ref Ref) wire.Code {
+	code := ws.proposeChange(c, ref)
+	if code == wire.CodeOK {
+		ws.proposed++
+	}
+	return code
 }
 
 func (ws *workflows) proposeChange(c *op.WorkflowChange, ref Ref) wire.Code {
@@ -378,7 +413,7 @@ func (ws *workflows) onCallOutcome(ref uint64, o *op.Op, res *machine.Result) {
 
 	call.result.Order = res.Workflow.Order
 	switch c := o.WorkflowChange(); {
-	case call.code != wire.CodeOK:
+	case call.code != wire.CodeOK, c.Action == op.WorkflowWrite:
 	case res.Workflow.Suspended:
 		call.result.Suspended = true
 	case res.Cancelled:
@@ -435,18 +470,13 @@ func (ws *workflows) sendResult(c *clientConn, call *workflowCall) bool {
 	if call.value != 0 && (c.OutputFull() || !ws.readValue(call)) {
 		return false
 	}
-	m := wire.CallResult{ID: call.id, Status: statusOK}
-	var body any = &call.result
-	if code, text := call.code, call.message; code != wire.CodeOK {
-		if text == "" {
-			text = ws.conns.refusalText(code)
-		}
-		m.Status = statusRefused
-		body = api.Error{Code: fmt.Sprintf("%04X", uint16(code)), Name: code.String(), Message: text, Reason: reason.Of(code, text)}
+	if call.code != wire.CodeOK {
+		c.refuseCall(call.id, call.code, call.message)
+		return true
 	}
-	m.Body, _ = json.Marshal(body) // steps.Value has checked the only raw part
-	ws.work.Copy(len(m.Body))
-	c.SendCallResult(&m)
+	body, _ := json.Marshal(&call.result) // steps.Value has checked the only raw part
+	ws.work.Copy(len(body))
+	c.SendCallResult(&wire.CallResult{ID: call.id, Status: statusOK, Body: body})
 	return true
 }
 

@@ -107,14 +107,20 @@ func (s *Sessions) execute(c *clientConn, f wire.Frame) {
 	}
 }
 
-// declare executes DECLARE, which also carries calls. Those of workflows need
-// no driver, and neither do the cancels with which a client probes meanwhile.
+// declare executes DECLARE, which also carries calls. Those of workflows and
+// streams need no driver, and neither do the cancels with which a client probes
+// meanwhile.
 func (s *Sessions) declare(r request, payload []byte) {
 	var m wire.Call
 	switch isCall := m.Decode(payload) == nil; {
 	case isCall && !m.Cancel && string(m.Method) == wire.MethodWorkflow:
 		s.workflows.execute(r, &m)
-	case isCall && m.Cancel, s.cfg.Calls && wire.IsCall(payload):
+	case isCall && !m.Cancel && string(m.Method) == wire.MethodStream:
+		s.streams.execute(r, &m)
+	case isCall && m.Cancel:
+		s.streams.cancel(r.c.ID(), m.ID)
+		s.conns.call(r, payload)
+	case s.cfg.Calls && wire.IsCall(payload):
 		s.conns.call(r, payload)
 	default:
 		s.topics.declare(r, payload)

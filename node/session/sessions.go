@@ -35,6 +35,7 @@ type Sessions struct {
 	receipts    receipts // ACK and NACK with RECEIPT
 	workflows   workflows
 	hooks       hooks
+	streams     streamReads
 
 	sharedFirst bool   // see serve
 	round       uint64 // the last confirmed one that wakeConfirmed has seen
@@ -65,6 +66,7 @@ func New(cfg Config, m *machine.Machine, b Broker) *Sessions {
 	s.receives = receives{env: e, shared: s.shared}
 	s.receipts = receipts{env: e, shared: s.shared, conns: &s.conns, deadLetters: &s.deadLetters, workflows: &s.workflows}
 	s.workflows = workflows{receipts: &s.receipts, topics: &s.topics, byRef: map[uint64]*workflowCall{}, perConn: map[net.ConnID]int{}}
+	s.streams = streamReads{env: e, conns: &s.conns, all: map[uint64]*streamRead{}, readers: map[net.ConnID]*streamReader{}}
 	s.hooks.workflows = &s.workflows
 	s.leader.refusal = notLeading
 	s.beginEpoch(0)
@@ -109,6 +111,7 @@ func (s *Sessions) OnEvent(now clock.Reading, ev *net.Event) {
 		if c.receiver != nil {
 			c.receiver.Abandon()
 		}
+		s.streams.onClosed(ev.Conn)
 		s.conns.remove(c)
 	case net.EventInvalid, net.EventOpened:
 	}
@@ -161,6 +164,7 @@ func (s *Sessions) beginEpoch(epoch op.Epoch) {
 	s.delays = delays{}
 	s.deadLetters.reset()
 	s.hooks.reset()
+	s.streams.onEpoch()
 	s.deliveries.reset()
 	s.members.reset()
 	s.groups.reset()
@@ -188,6 +192,7 @@ func (s *Sessions) OnRecords(now clock.Reading, t op.TopicID, part op.PartitionI
 	s.shared.OnRecords(t)
 	if h := hidden.Find(part); h != nil && h.Reader == hidden.Workflows {
 		s.workflows.resumeAt = s.now
+		s.streams.resume(&s.streams.loading)
 	}
 }
 
@@ -199,6 +204,7 @@ func (s *Sessions) OnGroupRemoved(now clock.Reading, id op.GroupID) {
 		s.members.loseGroup(g)
 	}
 	s.shared.Activity.DropGroup(id)
+	s.streams.onGroupRemoved(id)
 }
 
 // Tick does what is due now.
@@ -240,7 +246,7 @@ func (s *Sessions) NextDeadline() clock.Instant {
 	if s.hasWork() {
 		return s.now
 	}
-	at := min(s.conns.pool.NextDeadline(), s.workflows.deadline(), s.hooks.nextRun())
+	at := min(s.conns.pool.NextDeadline(), s.workflows.deadline(), s.streams.deadline(), s.hooks.nextRun())
 	if s.leader.leading {
 		at = min(at, s.leaseClock.nextTurn(s.nextLeaseDeadline()), s.groups.assignAt, s.groups.grace.endsAt, s.nextTick(), s.retryAt, s.shared.Deadline())
 		if s.now < s.deliveries.pausedUntil {
@@ -294,6 +300,7 @@ func (s *Sessions) EndTurn(now clock.Reading, out []net.Request) []net.Request {
 		s.conns.pool.GrantRoom()
 	}
 	s.pulls.endTurn()
+	s.streams.serve()
 
 	// Leases pause while an ACK could not take effect.
 	frozen := s.broker.Refusing() != wire.CodeOK || s.stopping
@@ -309,6 +316,7 @@ func (s *Sessions) wakeConfirmed() {
 		s.round = confirmed
 		s.pulls.wakeUnconfirmed()
 		s.shared.OnConfirmed()
+		s.streams.resume(&s.streams.unconfirmed)
 	}
 }
 

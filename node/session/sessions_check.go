@@ -21,6 +21,7 @@ type checkAccess = unexported.Access[func(r *invariant.Report, isSettled bool)]
 func (s *Sessions) check(r *invariant.Report, isSettled bool) {
 	r.Add(s.checkGroups(isSettled))
 	s.shared.Check(r, isSettled)
+	s.streams.check(r)
 	invariant.Recount(r, "connections by id", len(s.conns.byID), s.conns.slots.inUse())
 	calls := 0
 	for _, n := range s.workflows.perConn { // order-free: sums

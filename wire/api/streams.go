@@ -5,7 +5,10 @@ import "encoding/json"
 // Chunk is a value that a run writes to its job's stream.
 type Chunk struct {
 	Step  string          `json:"step,omitempty"` // the step that is running, or "" outside steps
-	Value json.RawMessage `json:"value"`
+	Value json.RawMessage `json:"value,omitempty"`
+	// Reset, in place of a value, voids the chunks that Step has written in this
+	// run, because the run calls it again.
+	Reset bool `json:"reset,omitempty"`
 }
 
 // The types of a StreamEvent.

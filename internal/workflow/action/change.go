@@ -29,3 +29,9 @@ func SetHookQueue(c *op.WorkflowChange, serial uint64) { c.ID = serial }
 
 // HookQueue returns what SetHookQueue has set.
 func HookQueue(c *op.WorkflowChange) uint64 { return c.ID }
+
+// SetRerun tells a WorkflowWrite how often its delivery was run before.
+func SetRerun(c *op.WorkflowChange, n uint32) { c.ID = uint64(n) }
+
+// Rerun returns what SetRerun has set.
+func Rerun(c *op.WorkflowChange) uint32 { return uint32(c.ID) }

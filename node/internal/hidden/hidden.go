@@ -34,6 +34,7 @@ type Partition struct {
 // Pins is the part of machine.View that knows which records are needed.
 type Pins interface {
 	NextLiveValues(topic op.TopicID, from op.Sequence) (op.Gap, bool)
+	NextLiveChunks(topic op.TopicID, from op.Sequence) (op.Gap, bool)
 }
 
 // Reader is the part of the leader that waits for a partition's records.
@@ -42,7 +43,7 @@ type Reader uint8
 // The readers.
 const (
 	Lookups   Reader = iota // node/inspect, which tries again after any read
-	Workflows               // the calls of workflows in node/session
+	Workflows               // the calls of workflows and streams in node/session
 )
 
 // Table has the hidden partitions, in the order in which retention visits them.
@@ -54,6 +55,7 @@ var Table = [...]Partition{
 	},
 	{ID: op.HistoryPartition, Age: op.SettingHistory, Reader: Lookups, Kind: "history", FreedBy: []string{"history_ms"}},
 	{ID: op.StepsPartition, Pin: Pins.NextLiveValues, Reader: Workflows, Kind: "steps", FreedBy: []string{"keep_finished_ms"}},
+	{ID: op.StreamsPartition, Pin: Pins.NextLiveChunks, Reader: Workflows, Kind: "streams", FreedBy: []string{"keep_finished_ms"}},
 }
 
 // Find returns the row of a partition, or nil if it is not hidden.

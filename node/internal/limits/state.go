@@ -6,6 +6,8 @@ package limits
 type State struct {
 	Steps, Signals, StatusKeys, Patches, Children int // of one workflow
 
+	StreamBytes, Spans int // of one stream
+
 	SweepRows int // that one op frees or cancels
 	Salts     int // of a partition
 	SaltsKept int // though their jobs are gone

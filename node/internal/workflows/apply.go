@@ -5,6 +5,7 @@ package workflows
 
 import (
 	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/node/internal/streams"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -112,6 +113,8 @@ func (t *tables) Apply(o *op.Op, c op.WorkflowChange) Result {
 		x.proceed()
 	case op.WorkflowWake:
 		x.wakeEarly()
+	case op.WorkflowWrite:
+		x.write()
 	}
 	if x.res.Code == wire.CodeOK {
 		x.res.Workflow.Step, x.res.Workflow.State = int(x.index), x.t.stateOf(x.ref(), &x.step)
@@ -366,6 +369,7 @@ func (x *workflowOp) save() {
 		x.step.at = x.t.host.Now()
 		x.step.order, x.step.durationMillis = x.endCall(placeEnd), x.DurationMillis
 		x.addStep(StepDone)
+		x.t.streams.Keep(x.w.member(), streams.KeyOfStep(x.step.name), x.index)
 	}
 }
 
@@ -383,6 +387,7 @@ func (x *workflowOp) setStatus() {
 		x.step.setVersion(x.statusVersion())
 		x.step.at = x.t.host.Now()
 		x.storeStep(StepDone)
+		x.t.front.Streams.Wake(JobRange{x.Job, x.Job})
 	}
 }
 

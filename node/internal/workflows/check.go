@@ -18,7 +18,7 @@ type workflowCheck struct {
 
 type rowCounts struct{ firstJobs, onAgendas, steps, sets, children, linked, values, notes, formerNames, toldIDs, holds int }
 
-// Check verifies M33 and M34.
+// Check verifies M33, M34 and M36.
 func (t *tables) Check() error {
 	c, memory := workflowCheck{t: t}, newTables(nil)
 	memory.outcomeBytes = t.outcomeBytes // it is only read
@@ -54,7 +54,7 @@ func (t *tables) Check() error {
 	if stored != c.found || memory.bytes != t.bytes || memory.bytesInHistory != t.bytesInHistory || len(t.front.open)+t.closed.Len() != t.lanes.Len() {
 		return fmt.Errorf("machine: M33: workflows have %+v and %d bytes, the tables %+v and %d", c.found, memory.bytes, stored, t.bytes)
 	}
-	return c.hooks()
+	return cmp.Or(c.hooks(), t.streams.Check(streamHost{t}))
 }
 
 // workflow returns what is wrong with a workflow, or "".
@@ -180,7 +180,7 @@ func (c *workflowCheck) keeps(w *workflow, seq op.Sequence) bool {
 func (t *tables) CountRows(note func(table string, rows int)) {
 	for i, rows := range t.Stored() {
 		switch rows {
-		case &t.lanes, &t.stamps, &t.eras, &t.hooks.lastOnCancel: // these last as long as their queues
+		case &t.lanes, &t.stamps, &t.eras, &t.hooks.lastOnCancel, &t.freedEarly: // these last as long as their queues
 		default:
 			note(fmt.Sprint("table ", i, " of workflows"), rows.Len())
 		}

@@ -14,12 +14,13 @@ var be = binary.BigEndian
 
 // Stored returns the tables by their numbers, so a new one goes last.
 func (t *tables) Stored() []table.Stored {
-	return []table.Stored{
+	own := []table.Stored{
 		&t.lanes, &t.workflows, &t.firstJobs, &t.steps, &t.sets, &t.children, &t.links, &t.values, &t.urgent, &t.dead, &t.ended,
 		&t.expiring, &t.stamps, &t.eras, &t.notes, &t.toldIDs, &t.replans, &t.salts,
 		&t.hooks.rows, &t.hooks.lastOnCancel, &t.stopping, &t.kept, &t.restarts, &t.restarting,
-		&t.holds, &t.inHistory, &t.outcomeBytes,
+		&t.holds, &t.inHistory, &t.outcomeBytes, &t.freedEarly,
 	}
+	return append(own, t.streams.Stored()...)
 }
 
 func (l lane) Append(b []byte) []byte {
@@ -123,13 +124,23 @@ func (childSet) Read(r *table.Reader) childSet {
 	return s
 }
 
+// childSharesStream is set in the last byte of a child. Since version 8.
+const childSharesStream = 2
+
 func (c child) Append(b []byte) []byte {
 	b = be.AppendUint64(be.AppendUint64(b, uint64(c.seq)), uint64(c.record))
-	return table.AppendBool(append(be.AppendUint32(b, uint32(c.lane)), byte(c.state), byte(c.reason)), c.expires)
+	b = table.AppendBool(append(be.AppendUint32(b, uint32(c.lane)), byte(c.state), byte(c.reason)), c.expires)
+	if c.sharesStream {
+		b[len(b)-1] |= childSharesStream
+	}
+	return b
 }
 
 func (child) Read(r *table.Reader) child {
-	return child{op.Sequence(r.U64()), op.Sequence(r.U64()), laneID(r.U32()), wire.JobState(r.U8()), wire.JobReason(r.U8()), r.U8() == 1}
+	c := child{seq: op.Sequence(r.U64()), record: op.Sequence(r.U64()), lane: laneID(r.U32()), state: wire.JobState(r.U8()), reason: wire.JobReason(r.U8())}
+	flags := r.U8()
+	c.expires, c.sharesStream = flags&^childSharesStream == 1, flags&childSharesStream != 0
+	return c
 }
 
 func (l link) Append(b []byte) []byte {
@@ -172,6 +183,7 @@ func (toldID) Read(r *table.Reader) toldID {
 
 // FinishLoad derives what is not stored.
 func (t *tables) FinishLoad() {
+	t.streams.FinishLoad()
 	for key, lane := range t.lanes.From(keyValue{}) {
 		if lane.closed {
 			t.closed.Add(key)

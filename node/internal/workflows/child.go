@@ -37,6 +37,8 @@ type child struct {
 	state   wire.JobState
 	reason  wire.JobReason
 	expires bool
+
+	sharesStream bool // it writes to its parent's stream; since version 8
 }
 
 // childLiving is the state of a child that has no outcome.
@@ -111,10 +113,11 @@ func (t *tables) ancestors(job jobRef) iter.Seq[workflow] {
 	}
 }
 
-// addChild makes the newest job of a lane a living child.
-func (t *tables) addChild(job jobRef, as childRef, expires bool) {
+// addChild makes the newest job of a lane a living child. c has its options.
+func (t *tables) addChild(job jobRef, as childRef, c child) {
 	assert(t.nextChild(job) == 0, "M33.3")
-	t.children.Set(as.key(), child{seq: job.seq, lane: job.lane, expires: expires})
+	c.seq, c.lane = job.seq, job.lane
+	t.children.Set(as.key(), c)
 	// Children that are spawned in a row share one link.
 	before := jobRef{job.lane, job.seq - 1}.key()
 	if l, ok := t.links.Get(before); ok && l.at(job.seq) == as {
@@ -185,7 +188,8 @@ func (x *workflowOp) spawn(o *op.Op) {
 		set.expiresAt = max(set.expiresAt, x.t.sweepTime(op.LogMillis(x.Millis)))
 	}
 	x.t.sets.Set(x.ref().key(), set)
-	x.t.addChild(x.t.ensureLane(op.Origin{Group: g, Partition: o.Partition, Sequence: seq}), childRef{x.ref(), x.Index}, x.Millis != 0)
+	job := x.t.ensureLane(op.Origin{Group: g, Partition: o.Partition, Sequence: seq})
+	x.t.addChild(job, childRef{x.ref(), x.Index}, child{expires: x.Millis != 0, sharesStream: x.SharesStream})
 }
 
 // admitChild returns the group of a new child, or refuses.
@@ -404,7 +408,7 @@ func (t *tables) reviveChild(job jobRef, successor op.Sequence) bool {
 	assert(c.job() == job && c.state != childLiving, "M33.3")
 	t.releaseValue(as.lane, c.record)
 	t.unlink(job)
-	t.addChild(jobRef{job.lane, successor}, as, false)
+	t.addChild(jobRef{job.lane, successor}, as, child{sharesStream: c.sharesStream})
 
 	set, _ := t.sets.Get(as.stepRef.key())
 	set.failed--

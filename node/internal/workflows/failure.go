@@ -8,6 +8,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/workflow/action"
+	"github.com/mortarmq/mortarmq/node/internal/streams"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -93,6 +94,7 @@ func (x *workflowOp) catch() {
 		return
 	}
 	x.finishStep(x.index, &x.step, StepCaught)
+	x.t.streams.Void(x.w.member(), streams.KeyOfStep(x.step.name))
 	x.noteEnded()
 	x.requireNewerWorker()
 	x.resetFailures()
@@ -154,6 +156,7 @@ func (x *workflowOp) forget() {
 	}
 	if x.hasRule(feature.CheckedReplay) {
 		w.forgetPlace()
+		x.t.voidAfterPlace(w)
 	}
 	x.t.put(w)
 	x.t.removeFlag(w, flagGaveUp)

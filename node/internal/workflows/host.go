@@ -48,9 +48,9 @@ type Host interface {
 	RememberID(id op.MessageID, windowMillis, user uint32, seq op.Sequence)
 	// Publish stores the job of an op. If it refuses, the op has that answer.
 	Publish(o *op.Op) (seq op.Sequence, isStored bool)
-	// AppendValue gives the op a record in op.StepsPartition. An op has one at
+	// AppendValue gives the op a record in a hidden partition. An op has one at
 	// most.
-	AppendValue(id op.TopicID, timestamp uint64, value []byte) op.Sequence
+	AppendValue(id op.TopicID, p op.PartitionID, timestamp uint64, value []byte) op.Sequence
 	// ResetFailures gives a job all its attempts again, and ResetAttempts makes
 	// its last delivery count as its first.
 	ResetFailures(job op.Origin)

@@ -57,7 +57,7 @@ func (t *tables) flagged(job jobRef, flag workflowFlag) (workflow, bool) {
 }
 
 // hasBegun reports whether a row belongs to a real workflow. A plain job also
-// gets a row once it is redriven.
+// gets a row once it is redriven, or writes to a stream.
 func (t *tables) hasBegun(w *workflow) bool {
 	return w.steps > 0 || t.hasFlag(w, flagStepBegan)
 }

@@ -51,6 +51,7 @@ func (x *workflowOp) movePlace(kind placeKind, index uint16) {
 		return
 	}
 	assert(index <= x.w.steps || index == noStep, "M33.8")
+	x.keepChunksBeforePlace()
 	r := &x.w.replay
 	r.placeKind, r.placeStep = kind, index
 	r.marks &^= replayProceeds

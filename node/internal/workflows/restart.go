@@ -106,6 +106,7 @@ func (x *workflowOp) restart(r restartRow) {
 	t.removeFlag(w, flagGaveUp|flagStepFailed)
 	x.resetFailures()
 	x.suspendUntil(noStep, Forever)
+	t.streams.DropClaims(w.member())
 	t.host.ResetAttempts(x.Job)
 	// An open wait must take no signal meanwhile.
 	for _, s := range t.stepsWhere(w, func(s step) bool { return s.kind == StepWait && s.state == StepWaiting }) {

@@ -58,11 +58,13 @@ func (t *tables) sweepRow(early bool) bool {
 		t.setWorkflowState(&w, workflowFreeing)
 	case firstDue(&t.ended) <= t.host.Now() || early && t.ended.Len() > 0:
 		w, ended := t.firstOn(&t.ended)
-		if t.hooks.byWorkflow[w.id] > 0 { // its hook may still read its steps
+		if t.streams.Has(w.member()) { // it goes with the result, whatever keeps the steps
+			t.freeStreamRow(&w)
+		} else if t.hooks.byWorkflow[w.id] > 0 { // its hook may still read its steps
 			t.setWorkflowState(&w, workflowKept)
 		} else if !early && t.isNeededForCancel(&w) {
 			t.setWorkflowState(&w, WorkflowEnded)
-		} else if early {
+		} else if early || !t.hasBegun(&w) {
 			t.setWorkflowState(&w, workflowFreeing)
 		} else {
 			t.moveToHistory(&w, ended)
@@ -110,6 +112,7 @@ func (t *tables) sweepLane(id laneID) {
 	switch w, ok := t.find(jobRef{id, nextJob(&t.workflows, jobRef{lane: id})}); {
 	case !ok:
 		t.lanes.Delete(id.key())
+		t.freedEarly.Delete(id.key())
 		t.closed.Remove(id.key())
 		delete(t.withSteps, id)
 	case w.canGoOn():
@@ -131,7 +134,9 @@ func (t *tables) freeRow(w *workflow) {
 		t.freeStep(r.Key, r.Value)
 		return
 	}
-	t.remove(w)
+	if !t.streams.FreeRow(w.member()) {
+		t.remove(w)
+	}
 }
 
 func (t *tables) freeChild(key keyValue, c child) {

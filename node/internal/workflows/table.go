@@ -20,6 +20,7 @@ import (
 type Table struct {
 	rows
 	Replays Replays
+	Streams Streams
 
 	// These are of the op that was applied last.
 	Affected []AffectedJob
@@ -32,11 +33,15 @@ type Table struct {
 func (t *Table) Init(host Host, meter *work.Meter, most *limits.State) {
 	rows := newTables(t)
 	rows.host, rows.work, rows.limits = host, meter, most
-	*t = Table{rows: rows, Replays: Replays{rows, t}, open: map[uint64]laneID{}}
+	rows.streams.Init(streamHost{rows}, meter, most)
+	*t = Table{rows: rows, Replays: Replays{rows, t}, Streams: Streams{streamQueries: rows}, open: map[uint64]laneID{}}
 }
 
 // BeginOp comes before each op.
-func (t *Table) BeginOp() { t.Affected, t.DueHooks = t.Affected[:0], t.DueHooks[:0] }
+func (t *Table) BeginOp() {
+	t.Affected, t.DueHooks = t.Affected[:0], t.DueHooks[:0]
+	t.Streams.Changed = t.Streams.Changed[:0]
+}
 
 // HasLanes reports whether HasLane holds for any partition.
 func (t *Table) HasLanes() bool { return len(t.open) > 0 }
@@ -64,6 +69,7 @@ type rows interface {
 	Signal(c op.WorkflowChange) Result
 
 	// What happens to jobs.
+	BeginRun(job op.Origin)
 	RestartForSignals(job op.Origin) (Result, bool)
 	EndJob(ended op.Origin, state wire.JobState, reason wire.JobReason)
 	KeepOutcome(job op.Origin, timestamp uint64, result []byte)

@@ -338,9 +338,9 @@ func (t *tables) Counts() WorkflowCounts {
 	return WorkflowCounts{
 		Living: t.workflows.Len() - t.dead.Len() - ended - t.stopping.Len() - t.kept.Len(), Dead: t.dead.Len(), Ended: ended,
 		Steps: t.steps.Len(), Children: t.children.Len(),
-		Bytes: t.bytes[0], EndedBytes: t.bytes[1],
+		Bytes: t.bytes[0] + t.streams.Memory().Living, EndedBytes: t.bytes[1] + t.streams.Memory().Ended,
 	}
 }
 
 // BytesOf returns a user's part of WorkflowCounts.Bytes.
-func (t *tables) BytesOf(user uint32) uint64 { return t.shares[user] }
+func (t *tables) BytesOf(user uint32) uint64 { return t.shares[user] + t.streams.Memory().ByUser[user] }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/node/internal/limits"
+	"github.com/mortarmq/mortarmq/node/internal/streams"
 	"github.com/mortarmq/mortarmq/node/internal/table"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/work"
@@ -114,6 +115,10 @@ type tables struct {
 	// These are for history_steps (history.go).
 	inHistory    table.Table[progress]  // an agenda, with the rows of ended
 	outcomeBytes table.Table[byteCount] // by the first job: of its children's outcomes
+
+	// These are of version 8 too (stream.go).
+	streams    streams.Table
+	freedEarly table.Table[sequenceRow] // by laneID.key: the newest job that has lost its stream for lack of room
 
 	// The rest is derived from the tables.
 
@@ -402,11 +407,12 @@ func (t *tables) endWorkflow(w *workflow, how wire.JobState) {
 	assert(w.canGoOn(), "M33.9")
 	t.restarting.Delete(w.id.key())
 	t.endHold(w)
+	t.endStream(w, how)
 	cancelled := how == wire.JobCancelled || t.hasFlag(w, flagInCancelledTree)
 	switch {
 	case how == wire.JobDead: // a redrive may continue it, so its children go on too
 		t.setWorkflowState(w, WorkflowDead)
-	case !t.hasBegun(w): // a plain job, whose row only tracked its redrives
+	case !t.hasBegun(w) && !t.streams.Has(w.member()): // a plain job, whose row only tracked its redrives
 		t.remove(w)
 	case cancelled && w.children > 0:
 		t.setWorkflowState(w, WorkflowCancelling)
@@ -437,6 +443,7 @@ func (t *tables) Redrive(dead op.Origin, successor op.Sequence, name uint64) {
 		t.firstJobs.Set(w.job().key(), sequenceRow{w.id.seq})
 		t.setWorkflowState(&w, WorkflowLiving)
 		t.resetStepFailures(&w)
+		t.streams.VoidOpen(w.member())
 	}
 	t.noteFormerName(jobRef{job.lane, successor}, name)
 	if !t.reviveChild(job, successor) && t.cancelsWholeTrees() {
@@ -453,7 +460,7 @@ func valuesKey(id op.TopicID, serial uint64) uint64 { return serial<<16 | uint64
 // and keeps the record from retention.
 func (t *tables) appendValue(id laneID, timestamp uint64, value []byte) op.Sequence {
 	l := t.lane(id)
-	seq := t.host.AppendValue(l.topic, timestamp, value)
+	seq := t.host.AppendValue(l.topic, op.StepsPartition, timestamp, value)
 	before := keyValue{valuesKey(l.topic, l.serial), uint64(seq - 1)}
 	first, ok := t.values.Get(before)
 	if !ok {

@@ -1,0 +1,64 @@
+package streampage
+
+import (
+	"encoding/base64"
+	"encoding/binary"
+
+	"github.com/mortarmq/mortarmq/node/internal/streams"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// TextCursor refuses what ParseCursor cannot read.
+const TextCursor = "this is no cursor of a stream: pass that of an event unchanged, or none for the start"
+
+// Cursor is all that the broker knows of a reader. The zero value is the start.
+type Cursor struct {
+	tag      uint64           // see tagOf
+	position streams.Position // the reader has all items before it
+	chunks   uint64           // and so many chunks of the next one
+	// began is where the stream ended at the first read, until the reader is
+	// there. The resets before it concern no chunk that the reader has.
+	began    streams.Position
+	status   op.Sequence // the record of the last status that it has got
+	endedJob op.Sequence // the job whose end it has just got, or 0
+}
+
+const cursorFields = 6
+
+// tagOf tells a stream from one with other chunks at the same positions, which
+// a job has after a restore, or after a reset of its group.
+func tagOf(queue wire.JobTag, birth op.DeliveryID) uint64 {
+	const goldenRatio, tagBits = 0x9E3779B97F4A7C15, 35
+	return (uint64(queue) ^ uint64(birth)) * goldenRatio >> (64 - tagBits)
+}
+
+func (c *Cursor) isAtStart() bool { return c.position == 0 && c.chunks == 0 }
+
+func (c *Cursor) moveTo(p streams.Position) {
+	c.position, c.chunks = p, 0
+	if p >= c.began { // so readers that have caught up have the same cursor
+		c.began = 0
+	}
+}
+
+func (c *Cursor) appendText(b []byte) []byte {
+	raw := make([]byte, 0, cursorFields*binary.MaxVarintLen64)
+	for _, n := range [cursorFields]uint64{c.tag, uint64(c.position), c.chunks, uint64(c.began), uint64(c.status), uint64(c.endedJob)} {
+		raw = binary.AppendUvarint(raw, n)
+	}
+	// The letter keeps it from looking like a flag on a command line.
+	return base64.RawURLEncoding.AppendEncode(append(b, 'c'), raw)
+}
+
+// ParseCursor reads the cursor of an event or a page. No text is the start.
+func ParseCursor(text []byte) (Cursor, bool) {
+	if len(text) == 0 {
+		return Cursor{}, true
+	}
+	raw, err := base64.RawURLEncoding.AppendDecode(nil, text[1:])
+	var n [cursorFields]uint64
+	rest, ok := streams.CutVarints(raw, n[:])
+	c := Cursor{n[0], streams.Position(n[1]), n[2], streams.Position(n[3]), op.Sequence(n[4]), op.Sequence(n[5])}
+	return c, text[0] == 'c' && err == nil && ok && len(rest) == 0
+}

@@ -1,0 +1,69 @@
+package streams
+
+import (
+	"fmt"
+	"maps"
+	"math/bits"
+
+	"github.com/mortarmq/mortarmq/internal/container"
+	"github.com/mortarmq/mortarmq/node/op"
+)
+
+// Facts is what Check asks of the state around the streams.
+type Facts interface {
+	// FitsMember reports whether a job exists, and has ended for good or not.
+	FitsMember(j Job, ended bool) bool
+	// KeepsChunks reports whether retention has left a record of a stream.
+	KeepsChunks(stream Job, seq op.Sequence) bool
+}
+
+type rowCounts struct{ entries, void, open, claims, pins int }
+
+// Check verifies M36 by a walk over all rows.
+func (t *Table) Check(facts Facts) error {
+	var found rowCounts
+	for key, row := range t.members.From(container.Pair{}) {
+		job, _ := splitKey(key)
+		m := member{job, row}
+		if !facts.FitsMember(job, m.ended) || !t.checkEntries(&m, facts, &found) {
+			return fmt.Errorf("machine: M36: %+v does not fit its job or its entries", m)
+		}
+		found.open += int(m.open)
+		found.claims += int(m.claims)
+	}
+	stored := rowCounts{entries: t.entries.Len(), void: t.void.Len(), open: t.open.Len(), claims: t.claims.Len()}
+	for _, word := range t.pins.From(container.Pair{}) {
+		stored.pins += bits.OnesCount64(uint64(word))
+	}
+	memory := t.countMemory()
+	if stored != found || memory.Living != t.memory.Living || memory.Ended != t.memory.Ended || !maps.Equal(memory.ByUser, t.memory.ByUser) {
+		return fmt.Errorf("machine: M36: streams have %+v and %+v, the tables %+v and %+v", found, memory, stored, t.memory)
+	}
+	return nil
+}
+
+func (t *Table) checkEntries(s *member, facts Facts, found *rowCounts) bool {
+	end, bytes := s.Trimmed, uint64(0)
+	for range s.entries() {
+		e, ok := t.entries.Get(s.job.key(end.entry() + 1))
+		switch e.kind {
+		case Chunks:
+			found.pins += int(e.items)
+			for i := range e.items {
+				seq := e.record(i)
+				ok = ok && t.NextPinned(t.host.TopicKey(s.job), seq) == seq && facts.KeepsChunks(s.job, seq)
+			}
+		case Reset:
+			found.void++
+			ok = t.IsVoid(s.job, e.span)
+		case Gap:
+		}
+		if !ok {
+			return false
+		}
+		found.entries++
+		bytes += uint64(e.bytes)
+		end = positionAt(end.entry()+1, e.items)
+	}
+	return end == s.Last && bytes == s.bytes
+}

@@ -1,0 +1,265 @@
+package streams
+
+// This file has writes, and the life of their spans:
+//
+//	open --Keep--> final --VoidFrom--> void
+//	  '--Void, VoidOpen-----------------^
+
+import (
+	"bytes"
+
+	"github.com/mortarmq/mortarmq/node/op"
+)
+
+// Span numbers the chunks of one run of a step, or those that a run has written
+// outside steps between two of its calls. A stream counts its spans from 1.
+type Span uint64
+
+// These bound the work of one op. Apply depends on them.
+const (
+	// SpansMax bounds the spans of a job and its children between two restarts.
+	SpansMax = 1 << 14
+	// openMax bounds the open spans of a run.
+	openMax = 1024
+)
+
+// StepKey stands for the name of a step.
+type StepKey uint64
+
+// Outside is the StepKey of the chunks outside steps.
+const Outside StepKey = 0
+
+// KeyOfStep returns the key for the hash of a step's name.
+func KeyOfStep(hash uint64) StepKey { return StepKey(hash&numberMask | 1) }
+
+type openSpan struct{ span Span }
+
+// claim ties a span to the number of a member's step. If the member forgets
+// that step, the span is void. The writer gets its claim when the span becomes
+// final, and its ancestors get theirs at once.
+type claim struct{ step uint16 }
+
+// mark is a row that has only its key.
+type mark struct{}
+
+// Link is a job on the way from a writer to its stream.
+type Link struct {
+	Job  Job
+	User uint32
+	Set  uint16 // of an ancestor: the step that has spawned the link before it
+}
+
+// Run is one execution of a handler. A worker whose process has crashed may run
+// a job again without a new delivery.
+type Run struct {
+	Delivery op.DeliveryID
+	Rerun    uint32
+}
+
+// Write is an op that adds chunks of one step. Without any chunk it voids the
+// step's open span, or outside steps only tells of its run.
+type Write struct {
+	Path         []Link // from the writer up to the job that has the stream
+	Run          Run
+	First, Count uint32 // the numbers of its chunks in the run
+	Step         StepKey
+	Record       Record // without its span
+	Timestamp    uint64
+
+	LacksRoom bool // readers get a gap instead
+	IsTooLate bool // the chunks are only counted
+}
+
+// Written returns how many chunks a run of a job's last delivery has written,
+// and whether a rerun has replaced it.
+func (t *Table) Written(j Job, run Run) (chunks uint32, isReplaced bool) {
+	m, _ := t.find(j)
+	if m.run == run {
+		return m.written, false
+	}
+	return 0, m.run.Delivery == run.Delivery && m.run.Rerun > run.Rerun
+}
+
+// Write stores the chunks that are no repeats. Its run is not replaced, and has
+// written all chunks before First.
+func (t *Table) Write(w *Write) {
+	job := w.Path[0].Job
+	before, _ := t.find(job)
+	end := w.First + w.Count
+	if before.run != w.Run {
+		t.VoidOpen(job)
+		before.written = 0
+	} else if end <= before.written {
+		return
+	}
+	for range before.written - w.First {
+		_, w.Record.Lines, _ = bytes.Cut(w.Record.Lines, newline)
+	}
+	isOnPath := t.join(w)
+	writer, _ := t.find(job)
+	writer.run, writer.written = w.Run, end
+	t.put(&writer)
+
+	if len(w.Record.Lines) == 0 {
+		t.Void(job, w.Step)
+	} else if isOnPath && !w.IsTooLate {
+		t.store(w, writer.target)
+	}
+}
+
+// join makes members of the jobs on a path. It reports false if one of them has
+// written to another stream: a restart has cut it off since.
+func (t *Table) join(w *Write) bool {
+	target, birth := w.Path[len(w.Path)-1].Job, w.Run.Delivery
+	if s, ok := t.find(target); ok {
+		birth = s.birth
+	}
+	isOnPath := true
+	for _, link := range w.Path {
+		m, ok := t.find(link.Job)
+		if !ok {
+			m.target, m.birth, m.user = target, birth, link.User
+			t.put(&m)
+		}
+		isOnPath = isOnPath && m.target == target
+	}
+	return isOnPath
+}
+
+func (t *Table) store(w *Write, target Job) {
+	if !w.LacksRoom {
+		w.Record.Span = t.spanFor(w, target)
+	}
+	s, _ := t.find(target)
+	if lines := w.Record.Lines; w.Record.Span == 0 {
+		t.addGap(&s)
+	} else {
+		t.addRecord(&s, t.host.AppendChunks(target, w.Record, w.Timestamp), len(lines)-bytes.Count(lines, newline))
+	}
+	t.trim(&s)
+	t.put(&s)
+	t.host.NoteChanged(target)
+}
+
+// spanFor returns the open span of a write, or opens one. At a limit it returns
+// 0.
+func (t *Table) spanFor(w *Write, target Job) Span {
+	job := w.Path[0].Job
+	if o, ok := t.open.Get(job.key(uint64(w.Step))); ok {
+		return o.span
+	}
+	for _, link := range w.Path {
+		if m, _ := t.find(link.Job); m.open >= openMax || int(m.open+m.claims) >= t.limits.Spans {
+			return 0
+		}
+	}
+	s, _ := t.find(target)
+	s.lastSpan++
+	t.put(&s)
+
+	writer, _ := t.find(job)
+	writer.open++
+	t.put(&writer)
+	t.open.Set(job.key(uint64(w.Step)), openSpan{s.lastSpan})
+	for _, ancestor := range w.Path[1:] {
+		t.addClaim(ancestor.Job, s.lastSpan, ancestor.Set)
+	}
+	return s.lastSpan
+}
+
+// closeSpan removes the open span of a step, if there is one.
+func (t *Table) closeSpan(j Job, step StepKey) (Span, bool) {
+	o, ok := t.open.Get(j.key(uint64(step)))
+	if ok {
+		t.open.Delete(j.key(uint64(step)))
+		m, _ := t.find(j)
+		m.open--
+		t.put(&m)
+	}
+	return o.span, ok
+}
+
+// Keep makes the open span of a step final. It stays until the job forgets the
+// step with a number.
+func (t *Table) Keep(j Job, step StepKey, number uint16) {
+	if span, ok := t.closeSpan(j, step); ok {
+		t.addClaim(j, span, number)
+	}
+}
+
+// Void voids the open span of a step.
+func (t *Table) Void(j Job, step StepKey) {
+	if span, ok := t.closeSpan(j, step); ok {
+		t.addReset(j, span)
+	}
+}
+
+// VoidOpen voids all open spans of a job.
+func (t *Table) VoidOpen(j Job) {
+	m, _ := t.find(j)
+	t.work.Visit(int(m.open) / rowsPerVisit)
+	for range m.open {
+		step, _, _ := nextRow(&t.open, j, 0)
+		t.Void(j, StepKey(step))
+	}
+}
+
+// VoidFrom voids the spans of a job's steps from a number on, also those that
+// their children have written.
+func (t *Table) VoidFrom(j Job, number uint16) {
+	m, _ := t.find(j)
+	t.work.Visit(int(m.claims) / rowsPerVisit)
+	from := uint64(0)
+	for range m.claims {
+		span, c, _ := nextRow(&t.claims, j, from)
+		if c.step >= number {
+			t.removeClaim(j, span)
+			t.addReset(j, Span(span))
+		}
+		from = span + 1
+	}
+}
+
+// addReset voids a span in the stream of a member. A reset takes no disk space,
+// so it cannot fail.
+func (t *Table) addReset(j Job, span Span) {
+	m, _ := t.find(j)
+	s, _ := t.find(m.target)
+	// A child can outlive the stream, and a later stream can have its key.
+	if s.birth != m.birth || s.ended || t.IsVoid(s.job, span) {
+		return
+	}
+	t.void.Set(s.job.key(uint64(span)), mark{})
+	t.addEntry(&s, entry{kind: Reset, span: span})
+	t.put(&s)
+	t.host.NoteChanged(s.job)
+}
+
+func (t *Table) addClaim(j Job, span Span, step uint16) {
+	t.claims.Set(j.key(uint64(span)), claim{step})
+	m, _ := t.find(j)
+	m.claims++
+	t.put(&m)
+}
+
+func (t *Table) removeClaim(j Job, span uint64) {
+	t.claims.Delete(j.key(span))
+	m, _ := t.find(j)
+	m.claims--
+	t.put(&m)
+}
+
+// DropClaims puts all spans out of the reach of a job's VoidFrom, because it
+// begins anew without its steps.
+func (t *Table) DropClaims(j Job) {
+	m, _ := t.find(j)
+	t.work.Visit(int(m.claims) / rowsPerVisit)
+	for range m.claims {
+		t.dropFirstClaim(j)
+	}
+}
+
+func (t *Table) dropFirstClaim(j Job) {
+	span, _, _ := nextRow(&t.claims, j, 0)
+	t.removeClaim(j, span)
+}

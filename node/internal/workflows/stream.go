@@ -1,0 +1,244 @@
+package workflows
+
+// This file applies writes, and tells package streams which work has counted
+// (streams.md). Since version 8.
+
+import (
+	"slices"
+
+	"github.com/mortarmq/mortarmq/internal/workflow/action"
+	"github.com/mortarmq/mortarmq/node/internal/streams"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+const textChunkNumber = "the delivery has written fewer chunks than this request expects: send its writes one after the other"
+
+// Streams is what the node and the leader read about streams.
+type Streams struct {
+	streamQueries
+
+	// These are of the op that was applied last, and borrowed until the next.
+	Changed []JobRange // whose readers may have news
+	Record  []byte     // the value of its record in op.StreamsPartition, if it has one
+}
+
+type streamQueries interface {
+	Stream(job op.Origin) StreamView
+	StatusAfter(job op.Origin, after op.Sequence) []op.Sequence
+	StreamOwner(writer op.Origin) op.Origin
+	NextLiveChunks(id op.TopicID, from op.Sequence) (op.Gap, bool)
+}
+
+// JobRange is the jobs of a group from First to Last.
+type JobRange struct{ First, Last op.Origin }
+
+// WholeGroup returns the range of all jobs of a group.
+func WholeGroup(g op.GroupID) JobRange {
+	return JobRange{op.Origin{Group: g}, op.Origin{Group: g, Partition: wire.MaxPartitions}}
+}
+
+// Wake adds to Changed.
+func (s *Streams) Wake(jobs JobRange) {
+	if n := len(s.Changed); n == 0 || s.Changed[n-1] != jobs {
+		s.Changed = append(s.Changed, jobs)
+	}
+}
+
+// StreamView is the stream of a job.
+type StreamView struct {
+	streams.View
+	MayBeFreed bool // if the job has ended, it may have lost a stream for lack of room
+}
+
+func (w *workflow) member() streams.Job { return streams.Job{Lane: uint32(w.id.lane), First: w.id.seq} }
+
+// write adds chunks to the stream of the op's job, or to that of an ancestor.
+// It is no progress, and makes no workflow of a plain job. But the job gets a
+// row even without room, because its readers must learn of the gap.
+func (x *workflowOp) write() {
+	t, w := x.t, &x.w
+	if !x.checkReceipt() {
+		return
+	}
+	run := streams.Run{Delivery: x.Delivery, Rerun: action.Rerun(&x.WorkflowChange)}
+	written, isReplaced := t.streams.Written(w.member(), run)
+	if isReplaced {
+		return
+	}
+	if x.Index > written {
+		x.res.refuse(wire.CodeMalformedPayload, textChunkNumber)
+		return
+	}
+	if !t.streams.Has(w.member()) {
+		if w.steps == 0 {
+			w.id.lane, w.user = t.ensureLane(x.Job).lane, x.User
+		}
+		t.setStamp(&x.WorkflowChange)
+		t.put(w)
+	}
+
+	write := streams.Write{Run: run, First: x.Index, Count: streams.Count(x.Name, x.Value), Timestamp: x.Timestamp, LacksRoom: x.has(op.WorkflowNoRoom)}
+	write.Record.Lines = x.Value
+	write.Path, write.IsTooLate = t.pathToStream(make([]streams.Link, 0, 4), *w)
+	if len(write.Path) > 1 {
+		as, _ := t.childOf(w.job())
+		write.Record.Child, write.Record.Index = t.idInLane(t.firstTag(w.id), w.id), as.index
+	}
+	if len(x.Name) > 0 {
+		name := HashName(x.Name)
+		_, s, _ := t.stepNamed(w, name)
+		write.Step = streams.KeyOfStep(name)
+		write.IsTooLate = write.IsTooLate || s.state >= StepDone
+	}
+	t.streams.Write(&write)
+}
+
+// pathToStream appends a writer and the ancestors that share their stream with
+// it. It stops at one that takes no more chunks.
+func (t *tables) pathToStream(path []streams.Link, w workflow) (_ []streams.Link, isCut bool) {
+	path = append(path, streams.Link{Job: w.member(), User: w.user})
+	for {
+		as, isChild := t.childOf(w.job())
+		if c, _ := t.children.Get(as.key()); !isChild || !c.sharesStream {
+			return path, false
+		}
+		t.work.Visit(1)
+		w, _ = t.find(as.jobRef)
+		set, _ := t.steps.Get(as.stepRef.key())
+		if !w.canGoOn() || t.isRestarting(&w) || t.lane(w.id.lane).closed || set.state >= StepDone {
+			return path, true
+		}
+		path = append(path, streams.Link{Job: w.member(), User: w.user, Set: as.step})
+	}
+}
+
+// keepChunksBeforePlace comes before the place moves. A replay withholds the
+// chunks outside steps until it is at its place, so those are final now.
+func (x *workflowOp) keepChunksBeforePlace() {
+	// A worker sends a catch late, after what the failure's handler has written.
+	// If a replay would stop at that failure already, it writes those again.
+	if x.Action == op.WorkflowCatch && x.t.streams.Has(x.w.member()) {
+		isFailure := func(c CallView) bool { return c.Step == int(x.index) && c.Call == x.step.ownCall() }
+		if slices.ContainsFunc(x.t.place(&x.w), isFailure) {
+			return
+		}
+	}
+	x.t.streams.Keep(x.w.member(), streams.Outside, x.w.steps)
+}
+
+// BeginRun voids the chunks that a job's earlier runs have left open. Until its
+// next lease, the last of those runs could still have succeeded.
+func (t *tables) BeginRun(job op.Origin) {
+	if !t.streams.IsEmpty() {
+		w, _ := t.find(t.jobRef(job))
+		t.streams.VoidOpen(w.member())
+	}
+}
+
+// voidAfterPlace follows the loss of steps. The next run writes again all that
+// comes after the newest step that remains.
+func (t *tables) voidAfterPlace(w *workflow) {
+	if !t.streams.Has(w.member()) {
+		return
+	}
+	from := 0
+	for _, call := range t.place(w) {
+		from = call.Step + 1
+	}
+	t.streams.VoidFrom(w.member(), uint16(from))
+}
+
+// endStream decides on the open spans of a job that has ended. After a failure
+// they stay in the job's own stream, whose readers learn of that end. They leave
+// the stream of a parent, which goes on without this work.
+func (t *tables) endStream(w *workflow, how wire.JobState) {
+	job := w.member()
+	if how == wire.JobDone {
+		t.streams.Keep(job, streams.Outside, w.steps)
+	}
+	if hasOwn := t.streams.View(job).Birth != 0; how == wire.JobDone || !hasOwn {
+		t.streams.VoidOpen(job)
+	}
+	if how != wire.JobDead {
+		t.streams.End(job)
+	}
+}
+
+// freeStreamRow frees a row of an ended job's stream.
+func (t *tables) freeStreamRow(w *workflow) {
+	if Time(w.sweepAt)*1000 > t.host.Now() {
+		newest, _ := t.freedEarly.Get(w.id.lane.key())
+		t.freedEarly.Set(w.id.lane.key(), sequenceRow{max(newest.seq, w.current)})
+	}
+	t.streams.FreeRow(w.member())
+}
+
+// Stream returns the stream of a job.
+func (t *tables) Stream(job op.Origin) StreamView {
+	w, _ := t.find(t.jobRef(job))
+	newest, _ := t.freedEarly.Get(w.id.lane.key())
+	return StreamView{t.streams.View(w.member()), job.Sequence <= newest.seq}
+}
+
+// StatusAfter returns the records of a job's status that follow one, in order.
+func (t *tables) StatusAfter(job op.Origin, after op.Sequence) (records []op.Sequence) {
+	w, _ := t.workflow(job)
+	for _, s := range t.stepsWhere(&w, func(s step) bool { return s.kind == StepStatus && s.record > after }) {
+		records = append(records, s.record)
+	}
+	slices.Sort(records)
+	return records
+}
+
+// StreamOwner returns the job whose stream gets the chunks of a writer.
+func (t *tables) StreamOwner(writer op.Origin) op.Origin {
+	path, _ := t.pathToStream(make([]streams.Link, 0, 4), t.findOrNew(t.jobRef(writer)))
+	if len(path) == 1 {
+		return writer
+	}
+	owner, _ := t.origin(refOfMember(path[len(path)-1].Job))
+	return owner
+}
+
+// NextLiveChunks is NextLiveValues for op.StreamsPartition. Its ranges have one
+// record each.
+func (t *tables) NextLiveChunks(id op.TopicID, from op.Sequence) (op.Gap, bool) {
+	topic := t.host.TopicInfo(id)
+	seq := t.streams.NextPinned(valuesKey(id, topic.Serial), from)
+	return op.Gap{First: seq, Last: seq}, topic.Exists && seq != 0
+}
+
+func refOfMember(j streams.Job) jobRef { return jobRef{laneID(j.Lane), j.First} }
+
+// streamHost implements streams.Host and streams.Facts.
+type streamHost struct{ t *tables }
+
+func (h streamHost) AppendChunks(stream streams.Job, r streams.Record, timestamp uint64) op.Sequence {
+	topic, out := h.t.lane(laneID(stream.Lane)).topic, &h.t.front.Streams
+	r.LastValue = h.t.host.LastSeq(topic, op.StepsPartition)
+	out.Record = r.Append(out.Record[:0])
+	return h.t.host.AppendValue(topic, op.StreamsPartition, timestamp, out.Record)
+}
+
+func (h streamHost) TopicKey(j streams.Job) uint64 {
+	l := h.t.lane(laneID(j.Lane))
+	return valuesKey(l.topic, l.serial)
+}
+
+func (h streamHost) NoteChanged(stream streams.Job) {
+	w, _ := h.t.find(refOfMember(stream))
+	if job, isOpen := h.t.origin(w.job()); isOpen {
+		h.t.front.Streams.Wake(JobRange{job, job})
+	}
+}
+
+func (h streamHost) FitsMember(j streams.Job, ended bool) bool {
+	w, ok := h.t.find(refOfMember(j))
+	return ok && w.canGoOn() != ended
+}
+
+func (h streamHost) KeepsChunks(stream streams.Job, seq op.Sequence) bool {
+	l := h.t.lane(laneID(stream.Lane))
+	return l.closed || h.t.host.NextKept(l.topic, op.StreamsPartition, seq) == seq
+}

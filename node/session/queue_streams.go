@@ -1,0 +1,389 @@
+package session
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/container"
+	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/net"
+	"github.com/mortarmq/mortarmq/node/access"
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/internal/invariant"
+	"github.com/mortarmq/mortarmq/node/internal/quorum"
+	"github.com/mortarmq/mortarmq/node/internal/streampage"
+	state "github.com/mortarmq/mortarmq/node/internal/workflows"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/work"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+const (
+	// streamReadsMax bounds the open reads of all connections.
+	streamReadsMax = 2 * wire.MaxStreamReadsPerConn
+	// diskReadsMax bounds the reads that load records. Deliveries wait behind
+	// them.
+	diskReadsMax = 16
+	// outputPause is the time between two looks at a full output.
+	outputPause = 10 * clock.Millisecond
+	// readsPerVisit weighs reads that only move to another list.
+	readsPerVisit = 16
+)
+
+// streamReads executes the calls that read streams. A read holds no events: its
+// page is made from its cursor when its connection has room.
+//
+// Invariant 1: an open read is in all and in the byID of its reader. It is also
+// in exactly one of waiting, unconfirmed, cold, loading and its reader's ready.
+// A reader with ready reads is in turns or in full.
+type streamReads struct {
+	*env
+	conns *connections
+
+	all        map[uint64]*streamRead // by number
+	lastNumber uint64
+	readers    map[net.ConnID]*streamReader
+
+	turns    container.FIFO[*streamReader] // each gets one page at a time
+	full     container.FIFO[*streamReader] // wait for room in their output
+	resumeAt clock.Instant                 // of full
+
+	waiting     container.PairSet           // for an event, by waitKey
+	unconfirmed container.FIFO[*streamRead] // for proof that this node still leads
+	cold        container.FIFO[*streamRead] // for their turn at the disk
+	loading     container.FIFO[*streamRead] // for a record
+	atDisk      []*streamRead               // have their turn, and may load records
+
+	page []byte // scratch
+}
+
+// streamReader is a connection with open reads.
+type streamReader struct {
+	conn  net.ConnID
+	byID  map[uint64]*streamRead
+	ready container.FIFO[*streamRead]
+}
+
+// streamRead is a read without a result.
+type streamRead struct {
+	reader     *streamReader
+	id, number uint64
+	arrived    quorum.Mark
+
+	queue  []byte
+	job    wire.JobID
+	cursor streampage.Cursor
+	waits  bool
+
+	awaited op.Origin // zero unless it is in waiting
+}
+
+const readNumberMask = 1<<48 - 1
+
+// waitKey orders reads by their jobs, because one op can end a range of jobs.
+func waitKey(job op.Origin, number uint64) container.Pair {
+	return container.Pair{
+		Key:   uint64(job.Group)<<48 | uint64(job.Partition)<<32 | uint64(job.Sequence)>>16,
+		Value: uint64(job.Sequence)<<48 | number,
+	}
+}
+
+// execute executes a call with wire.MethodStream.
+func (sr *streamReads) execute(r request, call *wire.Call) {
+	var m wire.StreamRead
+	if err := m.Decode(call.Body); err != nil {
+		r.refuseMalformed(err)
+		return
+	}
+	job, err := wire.ParseJobID(string(m.Job))
+	cursor, isCursor := streampage.ParseCursor(m.Cursor)
+	reader := sr.readers[r.c.ID()]
+	if reader == nil {
+		reader = &streamReader{conn: r.c.ID(), byID: map[uint64]*streamRead{}}
+	}
+	switch {
+	case !r.hasVersion("the stream of a job", feature.Streams):
+	case err != nil:
+		r.refuse(wire.CodeMalformedPayload, err.Error())
+	case !isCursor:
+		r.refuse(wire.CodeMalformedPayload, streampage.TextCursor)
+	case wire.CheckTopicName(m.Queue) != nil:
+		r.refuse(wire.CodeInvalidTopic, "this is not the name of a queue")
+	case reader.byID[call.ID] != nil:
+		r.refuse(wire.CodeMalformedPayload, "an open read has this call id: give each call its own")
+	case len(reader.byID) >= wire.MaxStreamReadsPerConn || len(sr.all) >= streamReadsMax:
+		r.refuse(wire.CodeBackpressure, "too many reads of streams are open: try again")
+	default:
+		sr.lastNumber++
+		x := &streamRead{
+			reader: reader, id: call.ID, number: sr.lastNumber, arrived: sr.reads.Mark(),
+			queue: slices.Clone(m.Queue), job: job, cursor: cursor, waits: m.Wait,
+		}
+		sr.readers[reader.conn] = reader
+		sr.all[x.number], reader.byID[x.id] = x, x
+		sr.makeReady(x)
+		r.ok()
+	}
+}
+
+func (sr *streamReads) makeReady(x *streamRead) {
+	if x.reader.ready.Empty() {
+		sr.turns.Push(x.reader)
+	}
+	x.reader.ready.Push(x)
+}
+
+func (sr *streamReads) resume(reads *container.FIFO[*streamRead]) {
+	sr.work.Visit(reads.Len() / readsPerVisit)
+	for !reads.Empty() {
+		sr.makeReady(reads.Pop())
+	}
+}
+
+// wake ends the wait of a read, if it waits for an event.
+func (sr *streamReads) wake(x *streamRead) {
+	if x.awaited.Sequence != 0 {
+		sr.waiting.Remove(waitKey(x.awaited, x.number))
+		x.awaited = op.Origin{}
+		sr.makeReady(x)
+	}
+}
+
+func (sr *streamReads) wakeJobs(jobs state.JobRange) {
+	first, last := waitKey(jobs.First, 0), waitKey(jobs.Last, readNumberMask)
+	for woken := 0; ; woken++ {
+		key, ok := sr.waiting.Ceiling(first)
+		if !ok || key.Key > last.Key || key.Key == last.Key && key.Value > last.Value {
+			sr.work.Visit(woken / readsPerVisit)
+			return
+		}
+		sr.wake(sr.all[key.Value&readNumberMask])
+	}
+}
+
+// onApplied is called after every op.
+func (sr *streamReads) onApplied() {
+	if sr.waiting.Len() > 0 {
+		for _, jobs := range sr.view.Streams().Changed {
+			sr.wakeJobs(jobs)
+		}
+	}
+}
+
+func (sr *streamReads) onGroupRemoved(id op.GroupID) { sr.wakeJobs(state.WholeGroup(id)) }
+
+// onEpoch has all reads looked at, so that they find the new leader.
+func (sr *streamReads) onEpoch() {
+	sr.wakeJobs(state.JobRange{Last: state.WholeGroup(^op.GroupID(0)).Last})
+	sr.resume(&sr.unconfirmed)
+	sr.resume(&sr.loading)
+}
+
+// cancel has a read answered without further waiting, if it is open.
+func (sr *streamReads) cancel(conn net.ConnID, id uint64) {
+	if reader := sr.readers[conn]; reader != nil && reader.byID[id] != nil {
+		reader.byID[id].waits = false
+		sr.wake(reader.byID[id])
+	}
+}
+
+func (sr *streamReads) onClosed(conn net.ConnID) {
+	if reader := sr.readers[conn]; reader != nil {
+		sr.work.Visit(len(reader.byID) / readsPerVisit)
+		for _, id := range slices.Sorted(maps.Keys(reader.byID)) { // order-free: sorted
+			sr.wake(reader.byID[id])
+		}
+	}
+}
+
+// serve answers as many reads as this turn may.
+func (sr *streamReads) serve() {
+	if sr.now >= sr.resumeAt {
+		sr.resumeAt = sr.now.Add(outputPause)
+		for !sr.full.Empty() {
+			sr.turns.Push(sr.full.Pop())
+		}
+	}
+	for !sr.turns.Empty() && !sr.work.Full(work.Queries) {
+		sr.work.Step(work.Queries, "read of a stream")
+		sr.work.Visit(1)
+		reader := sr.turns.Pop()
+		c := sr.conns.byID[reader.conn]
+		if c != nil && c.OutputFull() {
+			sr.full.Push(reader)
+			// A client that reads nothing must not keep others from the disk.
+			for _, x := range slices.Clone(sr.atDisk) {
+				if x.reader == reader {
+					sr.leaveDisk(x)
+				}
+			}
+			continue
+		}
+		x := reader.ready.Pop()
+		if !reader.ready.Empty() {
+			sr.turns.Push(reader)
+		}
+		if c == nil || sr.answer(c, x) {
+			sr.remove(x)
+		}
+	}
+}
+
+func (sr *streamReads) remove(x *streamRead) {
+	sr.leaveDisk(x)
+	delete(sr.all, x.number)
+	delete(x.reader.byID, x.id)
+	if len(x.reader.byID) == 0 {
+		delete(sr.readers, x.reader.conn)
+	}
+}
+
+// answer sends the result of a read, or lists it as waiting and returns false.
+func (sr *streamReads) answer(c *clientConn, x *streamRead) bool {
+	if !sr.leader.leading {
+		code, text := sr.notServing()
+		c.refuseCall(x.id, code, text)
+		return true
+	}
+	var page streampage.Page
+	topic, job, refusal := sr.findJob(c, x)
+	if refusal.code == wire.CodeOK {
+		page, refusal = sr.readPage(x, topic, job)
+	}
+	isRefused := refusal.code != wire.CodeOK
+	switch {
+	case page.IsStuck && !isRefused:
+		sr.awaitDisk(x)
+		return false
+	case page.IsIdle && x.waits:
+		x.awaited = page.Current
+		sr.waiting.Add(waitKey(x.awaited, x.number))
+	case (isRefused || page.MayBeStale || !x.waits) && !sr.reads.LedAt(x.arrived):
+		sr.unconfirmed.Push(x)
+	case isRefused:
+		c.refuseCall(x.id, refusal.code, refusal.text)
+		return true
+	default:
+		c.SendCallResult(&wire.CallResult{ID: x.id, Status: statusOK, Body: page.JSON})
+		return true
+	}
+	sr.leaveDisk(x)
+	return false
+}
+
+// readRefusal says why a read gets no page. The zero value is no refusal.
+type readRefusal struct {
+	code wire.Code
+	text string
+}
+
+// findJob checks a read anew for each answer, because rights and queues may
+// change while it waits.
+func (sr *streamReads) findJob(c *clientConn, x *streamRead) (_ op.TopicID, _ op.Origin, refusal readRefusal) {
+	t, hasTopic := sr.view.TopicByName(x.queue)
+	g, isQueue := sr.view.DefaultGroup(t.Name)
+	job := op.Origin{Group: g.ID, Partition: op.PartitionID(x.job.Partition), Sequence: op.Sequence(x.job.Sequence)}
+	rights := access.Read | access.Consume | access.Operate
+	if !hasTopic || sr.topicSetting(t.ID, op.SettingPrivateResults) == 0 {
+		rights |= access.Publish
+	}
+	switch {
+	case !c.may(rights, x.queue):
+		refusal = readRefusal{wire.CodeNotPermitted, "this user may not read the results of this queue, nor its streams: ask the operator"}
+	case !hasTopic:
+		refusal = readRefusal{wire.CodeUnknownTopic, "no such queue"}
+	case !isQueue:
+		refusal = readRefusal{wire.CodeUnknownGroup, "the topic is no queue, and only the jobs of a queue have streams"}
+	case x.job.Partition >= t.Partitions, job.Sequence == 0, job.Sequence > sr.view.LastSeq(t.ID, job.Partition),
+		!sr.view.IsJobID(sr.conns.jobTag(t.ID), t.ID, x.job):
+		refusal = readRefusal{wire.CodeUnknownJob, state.TextWorkflowNoJob}
+	}
+	return t.ID, job, refusal
+}
+
+// recordCache is the part of a Broker that looks a record up in memory alone.
+type recordCache interface {
+	CachedRecord(topic op.TopicID, part op.PartitionID, seq op.Sequence) (format.Record, Lookup)
+}
+
+func (sr *streamReads) readPage(x *streamRead, topic op.TopicID, job op.Origin) (_ streampage.Page, refusal readRefusal) {
+	lookUp := sr.broker.Record
+	if cache, ok := sr.broker.(recordCache); ok && !slices.Contains(sr.atDisk, x) {
+		lookUp = cache.CachedRecord
+	}
+	src := streampage.Source{View: sr.view, Now: sr.broker.LogTime(), Tag: sr.conns.jobTag(topic)}
+	src.Record = func(part op.PartitionID, seq op.Sequence) (format.Record, bool) {
+		rec, found := lookUp(topic, part, seq)
+		if found != LookupHit && found != LookupPending {
+			refusal = readRefusal{wire.CodeInternal, sr.broker.Unreadable(topic, part, seq)}
+		}
+		return rec, found == LookupHit
+	}
+	page := streampage.Read(sr.page[:0], &src, job, x.cursor)
+	sr.page = page.JSON
+	if !page.IsStuck { // the reader first gets all that precedes any damage
+		return page, readRefusal{}
+	}
+	return page, refusal
+}
+
+// awaitDisk lists a read whose next record is not in memory.
+func (sr *streamReads) awaitDisk(x *streamRead) {
+	switch {
+	case slices.Contains(sr.atDisk, x):
+		sr.loading.Push(x)
+	case len(sr.atDisk) < diskReadsMax:
+		sr.atDisk = append(sr.atDisk, x)
+		sr.makeReady(x)
+	default:
+		sr.cold.Push(x)
+	}
+}
+
+// leaveDisk passes a read's turn at the disk on, if it has one.
+func (sr *streamReads) leaveDisk(x *streamRead) {
+	if i := slices.Index(sr.atDisk, x); i >= 0 {
+		sr.atDisk = slices.Delete(sr.atDisk, i, i+1)
+		if !sr.cold.Empty() {
+			sr.awaitDisk(sr.cold.Pop())
+		}
+	}
+}
+
+// deadline returns when a turn is needed though nothing happens.
+func (sr *streamReads) deadline() clock.Instant {
+	switch {
+	case !sr.turns.Empty():
+		return sr.now
+	case !sr.full.Empty():
+		return max(sr.now, sr.resumeAt)
+	}
+	return clock.Never
+}
+
+// check verifies invariant 1.
+func (sr *streamReads) check(r *invariant.Report) {
+	open, busyReaders := 0, 0
+	listed := sr.waiting.Len() + sr.unconfirmed.Len() + sr.cold.Len() + sr.loading.Len()
+	for _, reader := range sr.readers { // order-free: sums
+		open += len(reader.byID)
+		listed += reader.ready.Len()
+		busyReaders += min(reader.ready.Len(), 1)
+	}
+	invariant.Recount(r, "reads of streams by connection", open, len(sr.all))
+	invariant.Recount(r, "listed reads of streams", listed, len(sr.all))
+	invariant.Recount(r, "readers with ready reads", busyReaders, sr.turns.Len()+sr.full.Len())
+	r.Require(max(len(sr.readers), len(sr.atDisk)) <= open, "only open reads have a reader or a turn at the disk")
+	r.Require(sr.cold.Empty() || len(sr.atDisk) == diskReadsMax, "a read waits for the disk only while all turns are taken")
+	r.Require(sr.waiting.Len() == 0 || sr.leader.leading && len(sr.conns.byID) > 0, "reads wait only at a leader, and with a connection")
+}
+
+// StreamPage returns the JSON that a read of a stream would get from a state.
+// It is for checkers, which supply the records of the job's topic.
+func StreamPage(v machine.View, tag wire.JobTag, job op.Origin, cursor string, record func(op.PartitionID, op.Sequence) (format.Record, bool)) []byte {
+	after, _ := streampage.ParseCursor([]byte(cursor))
+	_, _, now := v.Applied()
+	return streampage.Read(nil, &streampage.Source{View: v, Now: now, Tag: tag, Record: record}, job, after).JSON
+}
