@@ -54,6 +54,8 @@ var rooms = []room{
 	{path: "internal/feature", det: true},
 	{path: "internal/membership", det: true, may: []string{"clock"}},
 	{path: "internal/unexported", det: true},
+	{path: "internal/signing", det: true},
+	{path: "internal/streamurl", may: []string{"internal/signing", "golang.org/x/crypto/chacha20poly1305"}},
 	{path: "internal/reason", det: true, may: []string{"wire"}},
 	{path: "internal/sqsid", may: []string{"wire"}},
 	{path: "internal/planted", det: true},
@@ -107,6 +109,7 @@ var rooms = []room{
 		"internal/feature", "wire", "fault",
 	}},
 	{path: "node/machine", det: true, may: []string{
+		"internal/signing",
 		"internal/feature", "internal/unexported", "node/internal/hidden",
 		"node/internal/gapset", "node/internal/history", "node/internal/recorder", "node/internal/table", "node/internal/streams", "node/internal/workflows",
 		"internal/container", "internal/joboption", "node/internal/jobid", "node/internal/limits", "node/op", "node/work", "wire", "fault",
@@ -132,11 +135,13 @@ var rooms = []room{
 	}},
 	{path: "node/internal/jobfilter", det: true, may: []string{"internal/errorline", "node/internal/history", "wire"}},
 	{path: "node/internal/question", det: true, may: []string{
+		"internal/signing", "node/internal/streampage",
 		"internal/feature",
 		"node/internal/history", "node/internal/jobid", "node/internal/workflows",
 		"node/internal/activity", "node/internal/joberror", "node/internal/steps", "clock", "node/format", "node/machine", "node/op", "wire", "wire/api",
 	}},
 	{path: "node/inspect", det: true, may: []string{
+		"internal/signing",
 		"internal/feature", "internal/membership", "internal/unexported", "node/internal/hidden",
 		"node/internal/history", "node/internal/jobfilter", "internal/joboption",
 		"node/internal/activity", "node/internal/jobid", "node/internal/limits", "node/internal/question", "node/internal/steps", "wire/api",
@@ -162,6 +167,7 @@ var rooms = []room{
 		"internal/feature", "node/internal/host", "node/machine", "node/op", "node/session", "node/work", "clock", "wire",
 	}},
 	{path: "node/internal/operator", det: true, may: []string{
+		"internal/signing",
 		"internal/feature",
 		"internal/joboption", "internal/shellword", "node/internal/gapset",
 		"internal/container", "node/internal/cluster", "node/internal/host", "node/catchup", "node/format", "node/inspect", "node/machine", "node/op",
@@ -189,7 +195,7 @@ var rooms = []room{
 		"client", "client/admin", "wire", "wire/api", "node/access", "internal/...",
 		"github.com/prometheus/client_golang/...",
 	}},
-	{path: "node/server", may: []string{"clock", "disk", "internal/restoremark", "node/...", "gateway", "client", "net", "net/pipe", "net/tcp"}},
+	{path: "node/server", may: []string{"clock", "disk", "internal/restoremark", "internal/signing", "node/...", "gateway", "client", "net", "net/pipe", "net/tcp"}},
 	{path: "broker", may: []string{"client", "clock", "disk", "net/pipe", "node/config", "node/server", "sim/simdisk"}},
 	{path: "client/task", may: []string{"internal/...", "client", "client/core", "wire", "wire/api", "go.opentelemetry.io/otel/..."}},
 	{path: "examples/tasks", may: []string{"client", "client/task"}},

@@ -21,4 +21,6 @@
 //
 // A request of SQS that names an access key is verified here, and then has the
 // token that package access derives from that key.
+// So is a request for the signed address of a stream (signed.go), with a token
+// of package signing. Such an address is never logged.
 package gateway

@@ -19,6 +19,7 @@ import (
 	"github.com/mortarmq/mortarmq/gateway/internal/service"
 	"github.com/mortarmq/mortarmq/gateway/internal/sqs"
 	"github.com/mortarmq/mortarmq/internal/rarelog"
+	"github.com/mortarmq/mortarmq/internal/signing"
 	"github.com/mortarmq/mortarmq/node/access"
 )
 
@@ -27,6 +28,9 @@ const (
 	BytesMax = 256 << 20
 	// BytesMin holds the largest body.
 	BytesMin = 48 << 20
+
+	defaultEventStreams  = 1024
+	defaultStreamReaders = 10_000
 
 	headerBytesMax = 32 << 10
 	// idleTimeout is longer than those of common load balancers, so that they
@@ -72,6 +76,16 @@ type Options struct {
 	Log     *slog.Logger
 	// SQSStoreUnenforced lets a queue have attributes that have no effect.
 	SQSStoreUnenforced bool
+	// MaxEventStreams bounds the requests that follow a topic. Default 1024.
+	MaxEventStreams int
+	// MaxStreamReaders bounds those that follow a job. Default 10 000.
+	MaxStreamReaders int
+	// ReaderConnections of these do not count for MaxConnections. Further
+	// readers may take three quarters of that, and leave the rest to workers.
+	ReaderConnections int
+	// SigningKey returns the key of signed addresses as this node has it.
+	// Default nil: no address is valid.
+	SigningKey func(context.Context) (signing.Key, error)
 }
 
 // Server is the HTTP port.
@@ -85,13 +99,15 @@ type Server struct {
 	listener *listener
 	metrics  *metrics
 
+	addresses signedAddresses
+
 	requests   atomic.Int64 // under way
 	unverified atomic.Int64 // those of them that are in verify
 	handlers   sync.RWMutex // each request holds it for reading
 	closing    sync.Once
 	serving    sync.WaitGroup
 
-	wrongTokens, wrongSignatures rarelog.Warning
+	wrongTokens, wrongSignatures, wrongAddresses rarelog.Warning
 }
 
 // api is one of the two codecs.
@@ -112,9 +128,14 @@ func serveOn(l stdnet.Listener, o Options) *Server {
 	s.limits.BytesMax = cmp.Or(o.BytesMax, BytesMax)
 	s.limits.Timeout = cmp.Or(o.Timeout, 10*time.Second)
 	s.listener = newListener(l, o.MaxConnections, o.TLS == nil)
+	s.listener.pool.Exempt = s.exemptReaders
+	s.own.MaxEventStreams = int64(cmp.Or(o.MaxEventStreams, defaultEventStreams))
+	s.own.MaxReaders = int64(min(cmp.Or(o.MaxStreamReaders, defaultStreamReaders), o.ReaderConnections+o.MaxConnections*3/4))
+	s.addresses = signedAddresses{options: &s.options, readers: map[*signedReader]struct{}{}, counts: map[string]int{}}
+	s.service.Go(s.addresses.revokeUntilDone)
 	s.metrics = newMetrics(s)
 	s.http = &http.Server{
-		Handler: http.HandlerFunc(s.serve), ConnState: noteState, ErrorLog: log.New(&rareWriter{log: o.Log}, "", 0),
+		Handler: http.HandlerFunc(s.serve), ConnState: noteState, ConnContext: noteSocket, ErrorLog: log.New(&rareWriter{log: o.Log}, "", 0),
 		ReadTimeout: s.limits.Timeout, IdleTimeout: idleTimeout, MaxHeaderBytes: headerBytesMax,
 		// Its default buffers 1 MiB of bodies that nobody has asked for.
 		HTTP2: &http.HTTP2Config{MaxReceiveBufferPerConnection: 256 << 10, MaxReadFrameSize: 16 << 10, WriteByteTimeout: s.limits.Timeout},
@@ -130,6 +151,11 @@ func serveOn(l stdnet.Listener, o Options) *Server {
 	}
 	s.serving.Go(func() { _ = s.http.Serve(accepted) }) // it ends with Close
 	return s
+}
+
+// exemptReaders returns how many requests do not count for MaxConnections.
+func (s *Server) exemptReaders() int {
+	return min(int(s.own.Readers.Load()), s.options.ReaderConnections)
 }
 
 // Addr returns the address that the port listens on.
@@ -167,7 +193,8 @@ func (s *Server) serve(w http.ResponseWriter, in *http.Request) {
 	defer s.handlers.RUnlock()
 
 	var a api = &s.own
-	if sqs.Matches(in) {
+	signed := isSigned(in)
+	if !signed && sqs.Matches(in) {
 		a = &s.sqs
 	}
 	r := &httpio.Request{Request: in, W: w, Limits: &s.limits}
@@ -175,19 +202,28 @@ func (s *Server) serve(w http.ResponseWriter, in *http.Request) {
 	defer r.End()
 
 	defer s.requests.Add(-1)
-	if s.requests.Add(1) > int64(s.options.MaxConnections) {
+	if s.requests.Add(1) > int64(s.options.MaxConnections+s.exemptReaders()) {
 		a.Refuse(r, service.Busy("%d requests are under way: raise http_max_connections", s.options.MaxConnections))
+		return
+	}
+	if signed {
+		s.serveSigned(r)
 		return
 	}
 	token, ok := s.admit(r, a)
 	if !ok {
-		// net/http waits for the rest of the body, and the connection is busy
-		// meanwhile. If it is closed already, there is nothing to bound.
-		_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(strangerBodyTimeout))
+		boundBody(r)
 		return
 	}
 	r.Caller = service.Caller{Service: s.service, Token: token, User: s.userOf(token), Addr: in.RemoteAddr}
 	a.Serve(r)
+}
+
+// boundBody limits the time for a body that nobody reads. net/http waits for
+// it, and the connection is busy meanwhile.
+func boundBody(r *httpio.Request) {
+	// If the connection is closed already, there is nothing to bound.
+	_ = http.NewResponseController(r.W).SetReadDeadline(time.Now().Add(strangerBodyTimeout))
 }
 
 // rareWriter logs the complaints of net/http, which anyone can cause.

@@ -31,8 +31,8 @@ type use struct {
 }
 
 // uses returns every request that is about a topic, in an order in which each
-// succeeds. receipt is of a message in the queue q.
-func uses(receipt string) []use {
+// succeeds. receipt and job are of a message in the queue q.
+func uses(receipt, job string) []use {
 	one := object{"ReceiptHandle": receipt, "VisibilityTimeout": 60}
 	entry := object{"Id": "a", "ReceiptHandle": receipt, "VisibilityTimeout": 60}
 	list := `{"receipts": ["` + receipt + `"]}`
@@ -45,6 +45,10 @@ func uses(receipt string) []use {
 		{request: "POST q/receive", rights: "consume"},
 		{request: "POST q/extend", rights: "consume", body: list},
 		{request: "GET q/events", rights: "consume|operate"},
+		{request: "POST q/write", rights: "consume", body: `{"items": [{"receipt": "` + receipt + `", "chunks": [{"value": 1}]}]}`},
+		{request: "GET q/jobs/" + job + "/stream", rights: "publish|consume|operate"},
+		{request: "GET q/jobs/" + job + "/stream/page", rights: "publish|consume|operate"},
+		{request: "POST q/jobs/" + job + "/stream/url", rights: "publish|consume|operate"},
 		{request: "DELETE new", rights: "delete"},
 
 		{request: "CreateQueue", rights: "create", in: object{"QueueName": "new", "tags": object{"a": "b"}}},
@@ -102,7 +106,8 @@ func without(rights ...string) []string {
 func TestRights(t *testing.T) {
 	outsider := user("outsider")
 	users := []object{user("root", allRights...), outsider, user("create publish", "create", "publish"),
-		user("operate publish", "operate", "publish"), user("no consume|operate", without("consume", "operate")...)}
+		user("operate publish", "operate", "publish"), user("no consume|operate", without("consume", "operate")...),
+		user("no publish|consume|operate", "create", "delete", "signal")}
 	for _, right := range allRights {
 		outsider[right] = []string{"elsewhere"}
 		users = append(users, user(right, right), user("no "+right, without(right)...))
@@ -110,11 +115,11 @@ func TestRights(t *testing.T) {
 	c := start(t, "users_file="+usersFile(t, users...))
 	root := c.as("root")
 	root.deadLetters(20)
-	root.post("q/messages", "x")
+	job := root.post("q/messages", "x").get("job")
 
 	task := root.sqs("StartMessageMoveTask", "", object{"SourceArn": arn("dead"), "DestinationArn": arn("q"), "MaxNumberOfMessagesPerSecond": 1}).ok()
 	cancel := use{request: "CancelMessageMoveTask", rights: "operate", in: object{"TaskHandle": task.get("TaskHandle")}}
-	for _, u := range append([]use{cancel}, uses(root.post("q/receive?lease=1h", "").get("items.0.receipt"))...) {
+	for _, u := range append([]use{cancel}, uses(root.post("q/receive?lease=1h", "").get("items.0.receipt"), job)...) {
 		t.Log(u.request, u.rights)
 		u.checkRefused(u.send(c.as("outsider")), 403, "NOT_PERMITTED", "AccessDenied")
 		for right := range strings.FieldsSeq(u.rights) {
@@ -193,7 +198,8 @@ func TestTokens(t *testing.T) {
 			right := n.as(secret)
 			right.createQueue("q", nil)
 			n.as("any").sqs("SendMessage", "q", object{"MessageBody": "x"}, "X-Amz-Security-Token", secret).ok()
-			all := append(uses(right.post("q/receive?lease=1h", "").get("items.0.receipt")), use{request: "ListQueues"})
+			held := right.post("q/receive?lease=1h", "")
+			all := append(uses(held.get("items.0.receipt"), held.get("items.0.job")), use{request: "ListQueues"})
 			before := right.attributes("q").body
 
 			var refusals sync.WaitGroup // each takes a pause
@@ -228,7 +234,7 @@ func TestBrowsers(t *testing.T) {
 		{"Sec-Fetch-Site", "cross-site"},
 		{"Host", "other.example.com:7180", "Origin", "http://other.example.com:7180", "Sec-Fetch-Site", "same-origin"},
 	} {
-		for _, u := range append(uses("r"), use{request: "OPTIONS q/messages"}) {
+		for _, u := range append(uses("r", "j"), use{request: "OPTIONS q/messages"}) {
 			a := u.send(c, page...)
 			u.checkRefused(a, 403, "NOT_PERMITTED", "AccessDenied")
 			if a.header.Get("Access-Control-Allow-Origin") != "" {

@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"context"
 	"crypto/tls"
 	"fmt"
 	"math"
@@ -8,6 +9,7 @@ import (
 	"net/http"
 	"sync/atomic"
 
+	"github.com/mortarmq/mortarmq/gateway/internal/httpio"
 	"github.com/mortarmq/mortarmq/internal/connlimit"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -79,12 +81,23 @@ type conn struct{ *connlimit.Conn }
 // CloseWrite lets net/http end an answer without a reset.
 func (c conn) CloseWrite() error { return c.Conn.Conn.(interface{ CloseWrite() error }).CloseWrite() }
 
-// noteState is the ConnState of the http.Server.
-func noteState(accepted stdnet.Conn, state http.ConnState) {
+// connOf returns the connection below any TLS.
+func connOf(accepted stdnet.Conn) conn {
 	if secured, ok := accepted.(*tls.Conn); ok {
 		accepted = secured.NetConn()
 	}
-	switch c := accepted.(conn); state {
+	return accepted.(conn)
+}
+
+// noteSocket is the ConnContext of the http.Server.
+func noteSocket(ctx context.Context, accepted stdnet.Conn) context.Context {
+	socket, _ := connOf(accepted).Conn.Conn.(httpio.Socket) // a test may have none
+	return httpio.WithSocket(ctx, socket)
+}
+
+// noteState is the ConnState of the http.Server.
+func noteState(accepted stdnet.Conn, state http.ConnState) {
+	switch c := connOf(accepted); state {
 	case http.StateActive:
 		c.SetBusy()
 	case http.StateIdle:

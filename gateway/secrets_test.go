@@ -60,6 +60,7 @@ func startMarked(t *testing.T, config map[string]string) *marked {
 	write("POST", "q/save", `{"items": [{"receipt": "`+running+`", "name": "secret-step", "value": "secret-step-value"}]}`)
 	write("POST", "q/step", `{"receipt": "`+running+`", "action": "fail", "name": "f", "error": {"message": "secret-step-error"}}`)
 	write("POST", "q/step", `{"receipt": "`+running+`", "action": "status", "name": "k", "value": "secret-result"}`)
+	write("POST", "q/write", `{"items": [{"receipt": "`+running+`", "chunks": [{"value": "secret-result"}]}]}`)
 	m.makeQueue("parts")
 	write("POST", "q/spawn", `{"receipt": "`+running+`", "name": "s", "queue": "parts", "items": [{"value": 1}], "mark": "secret-mark"}`)
 	write("POST", "parts/ack", resultAck(receive("parts"), `"secret-child-result"`, ""))
@@ -86,6 +87,9 @@ func httpPort(c caller) port {
 			c.t.Error(err)
 		}
 		if a.header.Get("Content-Type") == "text/event-stream" { // try does not read it
+			if strings.Contains(p.target, "/jobs/") { // a job's stream counts as its result
+				return "secret-result", true
+			}
 			return "secret-stream", true
 		}
 		return fmt.Sprint(a.header, a.body), a.status == http.StatusOK
@@ -148,6 +152,7 @@ func (m *marked) httpProbes() []probe {
 	if err := json.Unmarshal([]byte(m.do("GET", "/openapi.json", "").body), &document); err != nil {
 		m.t.Fatal(err)
 	}
+	delete(document.Paths, "/v1/streams/{address}") // no token opens it: see TestSignedAddress
 	var routes []string
 	for path, methods := range document.Paths {
 		delete(methods, "parameters")

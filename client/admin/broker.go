@@ -24,3 +24,9 @@ func (c *Client) TransferLeader(ctx context.Context, node uint16) (api.Leader, e
 	defer c.leader.Store(nil)
 	return call(ctx, c, endpoint.TransferLeader, endpoint.At().With("to", endpoint.UnlessZero(node)))
 }
+
+// RotateSigningKey replaces the key of the signed addresses of streams. All
+// addresses that were made before stop working, and their readers are closed.
+func (c *Client) RotateSigningKey(ctx context.Context) (api.SigningKey, error) {
+	return call(ctx, c, endpoint.RotateSigningKey, endpoint.At())
+}

@@ -111,7 +111,7 @@ func (m Main) serve(c *config.Config) error {
 			"never start those with their data again")
 	}
 	limits := server.Limits{
-		Segments: files.segments, Clients: files.clients, Strangers: files.unauth, Accepted: files.accepted(), HTTP: files.http,
+		Segments: files.segments, Clients: files.clients, Strangers: files.unauth, Accepted: files.accepted(), HTTP: files.http, HTTPReaders: files.readers,
 		MemoryBytes: memoryLimit(),
 	}
 	hangUp := make(chan os.Signal, 1)

@@ -52,6 +52,7 @@ type descriptors struct {
 	admin    int // connections of the admin port, with those that are new or are being closed
 	clients  int // connections of clients
 	http     int // connections of the HTTP port
+	readers  int // further ones, for readers of streams
 	unauth   int // connections before CONNECT, beside those of clients
 }
 
@@ -103,6 +104,9 @@ func shareDescriptors(limit int, c *config.Config) (descriptors, error) {
 	}
 	more := min(max(0, limit-kept-d.clients-d.http), segmentsPlenty-d.segments)
 	d.segments, d.files = d.segments+more, d.files+more
+	if c.HTTP.Listen != "" {
+		d.readers = min(max(0, limit-kept-d.clients-d.http-more), c.HTTP.MaxStreamReaders)
+	}
 	return d, nil
 }
 

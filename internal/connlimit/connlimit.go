@@ -30,6 +30,8 @@ const (
 type Pool struct {
 	// Max is the number of connections.
 	Max int
+	// Exempt, if set, returns how many connections do not count for Max now.
+	Exempt func() int
 	// Wait is how long a new connection waits for room.
 	Wait time.Duration
 	// Refuse gets a connection for which there is no room, and must close it.
@@ -64,7 +66,11 @@ func (p *Pool) Accept(l stdnet.Listener) (*Conn, error) {
 func (p *Pool) admit(accepted stdnet.Conn) *Conn {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if len(p.conns) >= p.Max {
+	counted := len(p.conns)
+	if p.Exempt != nil {
+		counted -= p.Exempt()
+	}
+	if counted >= p.Max {
 		idle := p.longestIdle()
 		if idle == nil {
 			return nil

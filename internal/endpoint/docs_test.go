@@ -44,6 +44,8 @@ func TestRouteDocs(t *testing.T) {
 
 // aboutHTTP describes the endpoints that the admin port lacks, by their action.
 var aboutHTTP = map[string]string{
+	"write":   "write chunks to the [streams](streams.md#over-http) of jobs",
+	"stream":  "follow a job's stream, as server-sent events",
 	"publish": "[publish](http.md#publish) the body as it is",
 	"batch":   "publish many messages",
 	"receive": "[lease messages](http.md#receive-and-settle)",

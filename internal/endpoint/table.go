@@ -228,6 +228,21 @@ var (
 		"?jobs=JOB,JOB: let some held jobs proceed")
 )
 
+// The streams of jobs.
+var (
+	Write      = httpRow("write", "POST /write", forConsumers, "")
+	JobStream  = httpRow("stream", "GET /jobs/{job}/stream", forSubmitters, "after")
+	StreamPage = row[api.StreamPage]("GET /v1/queues/{name}/jobs/{job}/stream/page", forSubmitters, "after",
+		"?after=CURSOR: the next events of a job's stream, without waiting",
+		onHTTP("stream_page", "GET /jobs/{job}/stream/page"))
+	StreamURL = row[api.StreamURL]("GET /v1/queues/{name}/jobs/{job}/stream/url", forSubmitters, "",
+		"a signed address of a job's stream, as the body says",
+		takes(api.StreamURLSpec{}), onHTTP("stream_url", "POST /jobs/{job}/stream/url"))
+	RotateSigningKey = row[api.SigningKey]("POST /v1/signing-key/rotate", forAdministrators, "",
+		"replace the key of signed addresses, which ends all of them",
+		repeatable)
+)
+
 // Schedules.
 var (
 	Schedules = row[api.Schedules]("GET /v1/queues/{name}/schedules", forReaders, "after max",

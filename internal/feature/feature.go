@@ -76,5 +76,6 @@ const (
 	Streams       uint8 = 8 // a job can write chunks to its stream
 	HistorySteps  uint8 = 8 // a history can keep the steps of finished workflows
 	HookStamps    uint8 = 8 // a stored hook leaves a stamp, as a step does
+	SigningKey    uint8 = 8 // the log has a key for the signed addresses of streams
 	Membership    uint8 = 8 // the log records the nodes of the cluster, and nodes can join
 )

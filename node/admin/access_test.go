@@ -43,7 +43,7 @@ func withUsers(t *testing.T, q Querier) *handler {
 	if err != nil {
 		t.Fatal(err)
 	}
-	h := newHandler(q, Options{Users: func() *access.Users { return users }})
+	h := newHandler(q, Options{HTTPAddr: "127.0.0.1:7180", Users: func() *access.Users { return users }})
 	return &h
 }
 
@@ -107,6 +107,11 @@ var rightsCases = []struct{ request, who string }{
 	{"GET /v1/queues/a.b/workflows", "consume read operate mover"}, {"GET /v1/queues/a/workflows", ""},
 	{"POST /v1/queues/a.b/jobs/proceed?state=held", "operate mover"}, {"POST /v1/queues/a/jobs/proceed?state=held", ""},
 	{"POST /v1/queues/a.b/jobs/wake?task=t", "operate mover"}, {"POST /v1/queues/a/jobs/wake?task=t", ""},
+	{"GET /v1/queues/a.b/jobs/jkpc6tewa7tnpe001hpjg/stream/page", "publish consume read operate mover"},
+	{"GET /v1/queues/a/jobs/jkpc6tewa7tnpe001hpjg/stream/page", ""},
+	{"GET /v1/queues/a.b/jobs/jkpc6tewa7tnpe001hpjg/stream/url", "publish consume read operate mover"},
+	{"GET /v1/queues/a/jobs/jkpc6tewa7tnpe001hpjg/stream/url", ""},
+	{"POST /v1/signing-key/rotate", ""},
 	{"GET /v1/backups/1", ""}, {"DELETE /v1/backups/1", ""}, {"POST /v1/backups/completed", ""},
 	{"GET /v1/nodes", "monitor"}, {"PUT /v1/nodes/4", ""}, {"DELETE /v1/nodes/4", ""},
 	{"POST /v1/leader/transfer", ""}, {"DELETE /v1/groups/theirs", ""},

@@ -113,12 +113,15 @@ type handler struct {
 func (s *Server) Addr() string { return s.addr }
 
 // ConsoleURL returns the address of the console for a browser on this machine.
-func (s *Server) ConsoleURL() string {
-	u := url.URL{Scheme: "http", Host: s.addr, Path: console.Path}
-	if s.options.TLS != nil {
+func (s *Server) ConsoleURL() string { return s.localURL(s.addr, console.Path) }
+
+// localURL returns how a browser on this machine reaches a port's address.
+func (h *handler) localURL(addr, path string) string {
+	u := url.URL{Scheme: "http", Host: addr, Path: path}
+	if h.options.TLS != nil {
 		u.Scheme = "https"
 	}
-	if host, port, _ := stdnet.SplitHostPort(s.addr); stdnet.ParseIP(host).IsUnspecified() {
+	if host, port, _ := stdnet.SplitHostPort(addr); stdnet.ParseIP(host).IsUnspecified() {
 		u.Host = stdnet.JoinHostPort("localhost", port)
 	}
 	return u.String()

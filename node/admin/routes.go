@@ -107,6 +107,10 @@ func (h *handler) handlers() map[*endpoint.Endpoint]http.HandlerFunc {
 		endpoint.Signal:      h.signal,
 		endpoint.SignalNamed: h.signal,
 
+		endpoint.StreamPage:       h.streamPage,
+		endpoint.StreamURL:        h.streamURL,
+		endpoint.RotateSigningKey: h.rotateSigningKey,
+
 		endpoint.ProceedJob:      h.changeJob(inspect.QueryProceed),
 		endpoint.WakeJob:         h.changeJob(inspect.QueryWake),
 		endpoint.ProceedJobs:     orNamed(h.changeJobs(inspect.QueryProceed, proceedStates), h.changeJob(inspect.QueryProceed)),

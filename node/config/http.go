@@ -15,6 +15,8 @@ type HTTP struct {
 	Origins []string
 	// SQSStoreUnenforced lets a queue have attributes that have no effect.
 	SQSStoreUnenforced bool
+	// These bound the requests that follow a job, and a topic.
+	MaxStreamReaders, MaxEventStreams int
 }
 
 // HTTPByDefault reports whether nobody has set listen_http. Then the broker
@@ -25,6 +27,8 @@ func (c *Config) HTTPByDefault() bool { return c.values["listen_http"].source ==
 func (c *Config) resolveHTTP() error {
 	listen := c.values["listen_http"]
 	c.HTTP = HTTP{MaxConnections: int(c.values["http_max_connections"].number)}
+	c.HTTP.MaxStreamReaders = int(c.values["http_max_stream_readers"].number)
+	c.HTTP.MaxEventStreams = int(c.values["http_max_event_streams"].number)
 	c.HTTP.SQSStoreUnenforced = c.values["sqs_store_unenforced"].text == "true"
 
 	// Whoever moves the client port may run several brokers on one machine. And

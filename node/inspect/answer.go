@@ -1,6 +1,7 @@
 package inspect
 
 import (
+	"github.com/mortarmq/mortarmq/internal/signing"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/internal/jobid"
 	"github.com/mortarmq/mortarmq/node/work"
@@ -58,6 +59,7 @@ type Answer struct {
 	Priorities *Priorities
 	Backup     BackupAnswer
 	Workers    Workers
+	SigningKey signing.Key
 
 	Records     []format.Record
 	Salts       *jobid.Salts // of the topic of Records

@@ -179,6 +179,9 @@ func (i *Inspector) Answer(q *Query, w *Wait, a *Answer) bool {
 	case QueryBroker:
 		a.Broker = i.source.Broker()
 		return true
+	case QuerySigningKey:
+		a.SigningKey = i.view.SigningKey()
+		return true
 	case QueryStats:
 		return i.answerStats(q, w, a)
 	default:

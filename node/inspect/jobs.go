@@ -540,18 +540,19 @@ func (i *Inspector) answerTyped(q *Query, w *Wait, a *Answer) bool {
 		return waits
 	}
 	s.IsOverdue = func() bool { return w.expired(s.Instant) }
-	s.ReadStep = func(seq op.Sequence) (format.Record, bool) {
+	s.ReadRecord = func(part op.PartitionID, seq op.Sequence) (format.Record, bool) {
 		if seq == 0 {
 			return format.Record{}, true
 		}
-		rec, found := i.source.Record(g.Topic, op.StepsPartition, seq)
+		rec, found := i.source.Record(g.Topic, part, seq)
 		if found == session.LookupPending {
 			waits = i.awaitRead(w, a)
 		} else if found != session.LookupHit {
-			a.Refuse(wire.CodeInternal, i.source.Unreadable(g.Topic, op.StepsPartition, seq))
+			a.Refuse(wire.CodeInternal, i.source.Unreadable(g.Topic, part, seq))
 		}
 		return rec, found == session.LookupHit
 	}
+	s.ReadStep = func(seq op.Sequence) (format.Record, bool) { return s.ReadRecord(op.StepsPartition, seq) }
 	s.ReadHistory = func(seq op.Sequence) (format.Record, bool) {
 		rec, ok := i.readHistory(g.Topic, seq)
 		waits = !ok && i.awaitRead(w, a)

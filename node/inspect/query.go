@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/internal/membership"
+	"github.com/mortarmq/mortarmq/internal/signing"
 	"github.com/mortarmq/mortarmq/node/access"
 	"github.com/mortarmq/mortarmq/node/internal/question"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -77,6 +78,9 @@ const (
 	QueryWake    // likewise
 
 	QueryMembership // a change: Membership -> Broker
+
+	QuerySigningKey    // -> SigningKey: as far as this node has applied the log
+	QueryNewSigningKey // a change: SigningKey -> SigningKey: the one in force afterwards
 )
 
 // IsChange reports whether queries of the kind put ops into the log or hand
@@ -86,7 +90,7 @@ func (k QueryKind) IsChange() bool {
 	case QueryGroupReset, QueryGroupDelete, QueryGroupPurge, QueryRedrive, QueryMove, QueryPurge,
 		QueryPublish, QuerySet, QueryConfigure, QueryBarrier, QueryTransfer, QueryCancel, QueryRetry:
 		return true
-	case QueryScheduleChange, QuerySignal, QueryProceed, QueryWake, QueryMembership:
+	case QueryScheduleChange, QuerySignal, QueryProceed, QueryWake, QueryMembership, QueryNewSigningKey:
 		return true
 	default:
 		return false
@@ -148,6 +152,8 @@ type Query struct {
 	Typed question.Func
 	// Membership is the change of a QueryMembership.
 	Membership membership.Change
+	// SigningKey is the key that a QueryNewSigningKey proposes.
+	SigningKey signing.Key
 }
 
 // Publish is the message of a QueryPublish. It is within the limits of a PUB.

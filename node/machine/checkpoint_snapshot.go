@@ -14,6 +14,9 @@ const snapshotVersion = 2
 // snapshotWithMembership takes its place once the log has a membership.
 const snapshotWithMembership = 3
 
+// snapshotWithKey takes the place of both once the log has a signing key.
+const snapshotWithKey = 4
+
 // Bits of a topic and of a group in a snapshot.
 const (
 	topicPresent  = 1
@@ -32,8 +35,9 @@ const (
 //	version 1, mutation id 8, settings (attempts 2, backoff base 4, max 4,
 //	partitions 2, topics 2, window bytes 8; from version 2 on format version
 //	1, segment bytes 4), epoch floors (membership 4,
-//	assignment 4, ownership 8), last group id 2; in version 3 the
-//	membership of the cluster, behind its length 2
+//	assignment 4, ownership 8), last group id 2; from version 3 on the
+//	membership of the cluster, behind its length 2; in version 4 the
+//	signing key (number 4, secret 32)
 //	pairs 2, for each: 0 if deleted; else 1, partitions 2, epoch 4, name length
 //	1, name
 //	groups 2, for each in rising order of id: id 2, topic 2, start policy 1,
@@ -67,6 +71,9 @@ func (m *Machine) appendMetadataHeader(b []byte) []byte {
 	if m.membership != "" {
 		version = snapshotWithMembership
 	}
+	if m.signingKey.Number != 0 {
+		version = snapshotWithKey
+	}
 	b = putU64(append(b, version), m.mutation)
 	s := &m.settings
 	b = putU32(putU32(putU16(b, s.DeliveryMaxAttempts), s.RetryBackoffBaseMs), s.RetryBackoffMaxMs)
@@ -75,8 +82,11 @@ func (m *Machine) appendMetadataHeader(b []byte) []byte {
 	f := &m.groups.floor
 	b = putU64(putU32(putU32(b, f.membership), f.assignment), uint64(f.ownership))
 	b = putU16(b, uint16(m.groups.lastID))
-	if version == snapshotWithMembership {
+	if version >= snapshotWithMembership {
 		b = append(putU16(b, uint16(len(m.membership))), m.membership...)
+	}
+	if version >= snapshotWithKey {
+		b = append(putU32(b, m.signingKey.Number), m.signingKey.Secret[:]...)
 	}
 	return putU16(b, uint16(len(m.topics.pairs)))
 }
@@ -130,7 +140,7 @@ func (m *Machine) LoadMetadata(data []byte) error {
 	m.loading = true
 	r := &reader{Rest: data}
 	v := r.U8()
-	if v == 0 || v > snapshotWithMembership {
+	if v == 0 || v > snapshotWithKey {
 		return damaged("metadata snapshot of version %d", v)
 	}
 	m.mutation = r.U64()
@@ -143,8 +153,12 @@ func (m *Machine) LoadMetadata(data []byte) error {
 	}
 	m.groups.floor = epochs{r.U32(), r.U32(), op.OwnershipEpoch(r.U64())}
 	m.groups.lastID = op.GroupID(r.U16())
-	if v == snapshotWithMembership {
+	if v >= snapshotWithMembership {
 		m.membership = string(r.Take(int(r.U16())))
+	}
+	if v >= snapshotWithKey {
+		m.signingKey.Number = r.U32()
+		copy(m.signingKey.Secret[:], r.Take(len(m.signingKey.Secret)))
 	}
 	pairs := int(r.U16())
 	if pairs > wire.MaxTopicPairs {

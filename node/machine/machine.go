@@ -6,6 +6,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/internal/joboption"
+	"github.com/mortarmq/mortarmq/internal/signing"
 	"github.com/mortarmq/mortarmq/internal/unexported"
 	"github.com/mortarmq/mortarmq/node/internal/gapset"
 	"github.com/mortarmq/mortarmq/node/internal/limits"
@@ -47,6 +48,7 @@ type Machine struct {
 	dropped  []op.Sequence // see View.Dropped
 
 	membership string // the Name of the last KindMembership
+	signingKey signing.Key
 
 	topics     topicTable
 	groups     groupTable
@@ -242,6 +244,11 @@ func (m *Machine) applyMetadata(o *op.Op, res *Result) {
 		m.share(o, res)
 	case op.KindMembership:
 		m.membership = string(o.Name)
+	case op.KindSigningKey:
+		if o.Sequence == op.Sequence(m.signingKey.Number+1) {
+			m.signingKey.Number++
+			copy(m.signingKey.Secret[:], o.Name)
+		}
 	default:
 		panic("machine: cannot apply " + o.Kind.String())
 	}

@@ -3,6 +3,7 @@ package machine
 import (
 	"iter"
 
+	"github.com/mortarmq/mortarmq/internal/signing"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/work"
 	"github.com/mortarmq/mortarmq/wire"
@@ -32,6 +33,9 @@ func (v View) Settings() op.Settings { return v.m.settings }
 // Membership returns the content of the last op.KindMembership, which is empty
 // if there was none.
 func (v View) Membership() []byte { return []byte(v.m.membership) }
+
+// SigningKey returns the key of signed addresses, or the zero value.
+func (v View) SigningKey() signing.Key { return v.m.signingKey }
 
 // TopicByName returns a topic, or a dead-letter topic by its ".dlq" name.
 func (v View) TopicByName(name []byte) (TopicView, bool) {

@@ -157,6 +157,11 @@ const (
 	// Since version 8.
 	KindMembership
 
+	// KindSigningKey replaces the key of signed addresses, if Sequence is the
+	// number that follows the present key's. Name has the secret.
+	// Since version 8.
+	KindSigningKey
+
 	kindEnd
 )
 
@@ -165,7 +170,7 @@ var kindNames = [...]string{
 	"deliver", "ack", "nack", "expire", "dead_letter", "forget_producer", "group_delete", "group_reset",
 	"redrive", "purge", "set", "defer", "tick", "trim", "drop", "downtime", "skip", "shrink_window",
 	"configure", "share", "deal", "extend", "pause", "move", "cancel", "retry",
-	"schedule", "retime", "workflow", "history", "membership",
+	"schedule", "retime", "workflow", "history", "membership", "signing_key",
 }
 
 func (k Kind) String() string {
@@ -179,7 +184,7 @@ func (k Kind) String() string {
 func (k Kind) Metadata() bool {
 	switch k {
 	case KindEpochStart, KindTopicCreate, KindTopicDelete, KindJoin, KindLeave, KindRevoked, KindAssign,
-		KindGroupDelete, KindGroupReset, KindSet, KindConfigure, KindShare, KindMembership:
+		KindGroupDelete, KindGroupReset, KindSet, KindConfigure, KindShare, KindMembership, KindSigningKey:
 		return true
 	}
 	return false

@@ -4,6 +4,7 @@ package server
 
 import (
 	"cmp"
+	"context"
 	"crypto/sha256"
 	"errors"
 	"fmt"
@@ -12,8 +13,10 @@ import (
 	"syscall"
 
 	"github.com/mortarmq/mortarmq/gateway"
+	"github.com/mortarmq/mortarmq/internal/signing"
 	"github.com/mortarmq/mortarmq/node/admin"
 	"github.com/mortarmq/mortarmq/node/config"
+	"github.com/mortarmq/mortarmq/node/inspect"
 )
 
 // bindHTTP takes the address of the HTTP port. It returns nil if the broker
@@ -42,12 +45,35 @@ func (s *Server) serveHTTP(l *stdnet.TCPListener, c *config.Config, o *Options, 
 		o.Log.Warn("the HTTP port serves only while this node leads: " + rl.Hindrance().Error())
 	}
 	host, _, _ := stdnet.SplitHostPort(c.HTTP.Listen)
+	readers := c.HTTP.MaxStreamReaders
+	if ao.MaxWaits > 0 { // memory is short, and a reader costs as much as a wait
+		readers = min(readers, ao.MaxWaits/2)
+	}
+	readerConnections := readers
+	if o.Limits.HTTP != 0 {
+		readerConnections = o.Limits.HTTPReaders
+	}
 	return gateway.Serve(l, gateway.Options{
 		Network: s.newLeaderNetwork, Admin: admin.Handler(s.Driver, ao), Accepts: accepts(c), Users: c.Users, TLS: c.ClientTLS,
 		Host: host, Origins: c.HTTP.Origins, MaxConnections: cmp.Or(o.Limits.HTTP, c.HTTP.MaxConnections),
 		BytesMax: max(gateway.BytesMax*budgetPercent(o.Limits.MemoryBytes)/100, gateway.BytesMin), Log: o.Log,
 		Hold: o.HTTPHold, Timeout: o.HTTPTimeout, SQSStoreUnenforced: c.HTTP.SQSStoreUnenforced, MaxWaits: ao.MaxWaits,
+		MaxEventStreams: c.HTTP.MaxEventStreams, MaxStreamReaders: readers, ReaderConnections: readerConnections, SigningKey: s.signingKey,
 	})
+}
+
+// signingKey returns the key as far as this node has applied the log.
+func (s *Server) signingKey(ctx context.Context) (signing.Key, error) {
+	select {
+	case <-s.Driver.Ready():
+	default:
+		return signing.Key{}, errors.New("the broker is starting")
+	}
+	a, err := s.Driver.Query(ctx, inspect.Query{Kind: inspect.QuerySigningKey})
+	if err == nil && a.Code != 0 {
+		err = errors.New(a.Message)
+	}
+	return a.SigningKey, err
 }
 
 // accepts returns a function that checks a token, or nil if no token is needed.

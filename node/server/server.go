@@ -42,6 +42,8 @@ type Limits struct {
 	Strangers int // connections before CONNECT, beside those of clients
 	Accepted  int // both, and those that are being closed
 	HTTP      int // connections of the HTTP port; 0: http_max_connections
+	// HTTPReaders are further connections for readers of streams, if HTTP is set.
+	HTTPReaders int
 
 	// MemoryBytes is what the process may use, or 0. Below 2 GiB the budgets of
 	// buffers and caches shrink with it.
@@ -106,10 +108,13 @@ func Open(c *config.Config, o Options) (*Server, error) {
 	if isSoleFounder(c) {
 		adminOptions.ReadJoin = c.ReadJoin
 	}
+	if httpPort != nil {
+		adminOptions.HTTPAddr = httpPort.Addr().String()
+	}
 	s.Driver.ServeCalls(admin.Calls(s.Driver, adminOptions))
 	if httpPort != nil {
 		s.gateway = s.serveHTTP(httpPort, c, &o, adminOptions)
-		adminOptions.HTTPAddr, adminOptions.HTTPMetrics = s.gateway.Addr(), s.gateway.Metrics()
+		adminOptions.HTTPMetrics = s.gateway.Metrics()
 	}
 	if port != nil {
 		s.admin = admin.Serve(port, c.ListenAdmin, s.Driver, adminOptions)

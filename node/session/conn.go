@@ -1,7 +1,6 @@
 package session
 
 import (
-	"crypto/sha256"
 	"crypto/subtle"
 	"math"
 	"strconv"
@@ -29,9 +28,10 @@ type clientConn struct {
 	conn.Conn
 	conns *connections
 
-	remote    string                // the client's address
-	user      *connUser             // nil before CONNECT, and without users
-	publishes container.TokenBucket // of publish_rate_limit
+	remote     string                // the client's address
+	user       *connUser             // nil before CONNECT, and without users
+	credential *credential           // nil before CONNECT, and without tokens
+	publishes  container.TokenBucket // of publish_rate_limit
 
 	known        *knownIDs // nil until the client is told a topic id
 	subs         []*member
@@ -185,7 +185,7 @@ func (s *Sessions) connect(c *clientConn, f wire.Frame) {
 		return
 	}
 
-	login, ok := s.authenticate(m.Token)
+	login, proved, ok := s.authenticate(m.Token)
 	if !ok {
 		c.auditWrongToken()
 		c.RefuseToken()
@@ -200,6 +200,7 @@ func (s *Sessions) connect(c *clientConn, f wire.Frame) {
 		return
 	}
 	c.setUser(login)
+	c.credential = proved
 	c.flags = m.ClientFlags
 
 	// SERVER_INFO names the cluster. If that is not known yet, OnIdentity
@@ -215,11 +216,10 @@ func (s *Sessions) connect(c *clientConn, f wire.Frame) {
 
 // accepts reports whether a token is right. It compares the token's digest with
 // every digest that is configured, in constant time.
-func (s *Sessions) accepts(token []byte) bool {
+func (s *Sessions) accepts(digest access.Digest) bool {
 	if len(s.cfg.TokenDigests) == 0 {
 		return true
 	}
-	digest := sha256.Sum256(token)
 	found := 0
 	for k := range s.cfg.TokenDigests {
 		found |= subtle.ConstantTimeCompare(digest[:], s.cfg.TokenDigests[k][:])

@@ -35,7 +35,7 @@ type Call struct {
 	Kind           CallKind
 	Conn           net.ConnID
 	ID             uint64
-	Digest         access.Digest // of the connection's token, if there are users
+	Digest         access.Digest // of the connection's token, if the broker has tokens
 	From           string
 	Method, Target string
 	Body           []byte
@@ -77,8 +77,8 @@ func (cs *connections) call(r request, payload []byte) {
 		return
 	default:
 		call := Call{Conn: c.ID(), ID: m.ID, From: c.remote, Method: string(m.Method), Target: string(m.Target), Body: slices.Clone(m.Body)}
-		if c.user != nil {
-			call.Digest = c.user.Digest
+		if c.credential != nil {
+			call.Digest = c.credential.digest
 		}
 		c.calls++
 		all.open++

@@ -163,12 +163,21 @@ func (sr *streamReads) wakeJobs(jobs state.JobRange) {
 	}
 }
 
+func (sr *streamReads) wakeAll() {
+	sr.wakeJobs(state.JobRange{Last: state.WholeGroup(^op.GroupID(0)).Last})
+}
+
 // onApplied is called after every op.
-func (sr *streamReads) onApplied() {
-	if sr.waiting.Len() > 0 {
-		for _, jobs := range sr.view.Streams().Changed {
-			sr.wakeJobs(jobs)
-		}
+func (sr *streamReads) onApplied(o *op.Op) {
+	if sr.waiting.Len() == 0 {
+		return
+	}
+	for _, jobs := range sr.view.Streams().Changed {
+		sr.wakeJobs(jobs)
+	}
+	// Publishers lose their right, also to a stream that is quiet.
+	if (o.Kind == op.KindSet || o.Kind == op.KindConfigure) && o.Changes().Value(op.SettingPrivateResults) != 0 {
+		sr.wakeAll()
 	}
 }
 
@@ -176,7 +185,7 @@ func (sr *streamReads) onGroupRemoved(id op.GroupID) { sr.wakeJobs(state.WholeGr
 
 // onEpoch has all reads looked at, so that they find the new leader.
 func (sr *streamReads) onEpoch() {
-	sr.wakeJobs(state.JobRange{Last: state.WholeGroup(^op.GroupID(0)).Last})
+	sr.wakeAll()
 	sr.resume(&sr.unconfirmed)
 	sr.resume(&sr.loading)
 }
@@ -290,7 +299,7 @@ func (sr *streamReads) findJob(c *clientConn, x *streamRead) (_ op.TopicID, _ op
 		rights |= access.Publish
 	}
 	switch {
-	case !c.may(rights, x.queue):
+	case !c.may(rights, x.queue), c.hasRotatedKey():
 		refusal = readRefusal{wire.CodeNotPermitted, "this user may not read the results of this queue, nor its streams: ask the operator"}
 	case !hasTopic:
 		refusal = readRefusal{wire.CodeUnknownTopic, "no such queue"}

@@ -102,7 +102,7 @@ func (s *Sessions) OnApplied(now clock.Reading, h *op.Header, o *op.Op, res *mac
 	s.onQuotaOutcome(o)
 	s.workflows.onOutcome(o, res, ref)
 	s.hooks.onApplied(o, res, ref)
-	s.streams.onApplied()
+	s.streams.onApplied(o)
 	switch o.Kind {
 	case op.KindPublish:
 		s.onPublished(o, res, ref)

@@ -78,6 +78,9 @@ func (s *Sessions) execute(c *clientConn, f wire.Frame) {
 		s.refuseNotLeading(r, f)
 		return
 	}
+	if c.isStreamReader() && !r.permitReader(f) {
+		return
+	}
 
 	switch f.Op {
 	case wire.OpPub:

@@ -68,13 +68,53 @@ func (s *Sessions) OnUsers(now clock.Reading, next *access.Users) {
 	s.conns.updateAll()
 }
 
-// authenticate reports whether a token is right. login is nil without users.
-func (s *Sessions) authenticate(token []byte) (login *access.Login, ok bool) {
-	if s.conns.users.current == nil {
-		return nil, s.accepts(token)
+// credential is what a connection has proved with its token.
+type credential struct {
+	digest access.Digest // of that token, or of the one that a reader token stands for
+	// signingKey is the number of the key that has made a reader token, or 0.
+	signingKey uint32
+}
+
+// authenticate reports whether a token is right. login is nil without users,
+// and proved is nil for an ordinary client of a broker without tokens.
+func (s *Sessions) authenticate(token []byte) (login *access.Login, proved *credential, ok bool) {
+	key, users := s.conns.view.SigningKey(), s.conns.users.current
+	switch issuer, isReader := key.IssuerOf(token); {
+	case isReader:
+		proved = &credential{issuer, key.Number}
+	case users == nil && len(s.cfg.TokenDigests) == 0:
+		return nil, nil, true
+	default:
+		proved = &credential{digest: sha256.Sum256(token)}
 	}
-	login = s.conns.users.current.Find(sha256.Sum256(token))
-	return login, login != nil
+	if users == nil {
+		return nil, proved, s.accepts(proved.digest)
+	}
+	login = users.Find(proved.digest)
+	return login, proved, login != nil
+}
+
+// isStreamReader reports whether the connection has a reader token (package
+// signing).
+func (c *clientConn) isStreamReader() bool {
+	return c.credential != nil && c.credential.signingKey != 0
+}
+
+// hasRotatedKey reports whether the key of its reader token was replaced.
+func (c *clientConn) hasRotatedKey() bool {
+	return c.isStreamReader() && c.credential.signingKey != c.conns.view.SigningKey().Number
+}
+
+// permitReader refuses all that a reader token asks for, except reads of
+// streams and their cancels.
+func (r request) permitReader(f wire.Frame) bool {
+	var m wire.Call
+	isCall := f.Op == wire.OpDeclare && m.Decode(f.Payload) == nil
+	ok := isCall && (m.Cancel || string(m.Method) == wire.MethodStream && !r.c.hasRotatedKey())
+	if !ok {
+		r.refuse(wire.CodeNotPermitted, "this token only reads streams, until its key is rotated")
+	}
+	return ok
 }
 
 // accountOf returns the account of a current user. A new quota begins with full

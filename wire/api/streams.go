@@ -1,6 +1,9 @@
 package api
 
-import "encoding/json"
+import (
+	"encoding/json"
+	"slices"
+)
 
 // Chunk is a value that a run writes to its job's stream.
 type Chunk struct {
@@ -34,6 +37,19 @@ type StreamEvent struct {
 	Key   string          `json:"key,omitempty"`
 	Value json.RawMessage `json:"value,omitempty"`
 	State string          `json:"state,omitempty"`
+}
+
+// Apply returns the chunks that count after the event, given those before it.
+// It appends a chunk, removes what a reset voids, and ignores other events.
+// Like append, it may change the array of chunks.
+func (e StreamEvent) Apply(chunks []StreamEvent) []StreamEvent {
+	switch e.Type {
+	case StreamChunk:
+		return append(chunks, e)
+	case StreamReset:
+		return slices.DeleteFunc(chunks, func(c StreamEvent) bool { return e.Span == 0 || c.Span == e.Span })
+	}
+	return chunks
 }
 
 // StreamPage has the events that follow a cursor.

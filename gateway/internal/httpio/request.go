@@ -4,6 +4,7 @@ package httpio
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"errors"
 	"io"
@@ -328,10 +329,40 @@ func (r *Request) DeliverBytes(kind ContentType, data []byte) bool {
 	return r.Reply(http.StatusOK, kind, data) == nil && r.Flush() == nil
 }
 
-// Sent clears the write deadline of Send, and reports whether that worked. With
-// HTTP/2 the deadline would end a stream that pauses.
-func (r *Request) Sent() bool {
-	return http.NewResponseController(r.W).SetWriteDeadline(time.Time{}) == nil
+// Socket is the TCP connection of a request.
+type Socket interface{ SetWriteBuffer(bytes int) error }
+
+type socketKey struct{}
+
+// WithSocket returns the context for the requests of a connection.
+func WithSocket(ctx context.Context, s Socket) context.Context {
+	return context.WithValue(ctx, socketKey{}, s)
+}
+
+// ShrinkSocket keeps the kernel from buffering megabytes for a caller who reads
+// nothing. The connection then serves no further request. One of HTTP/2 is left
+// alone, because other requests share it.
+func (r *Request) ShrinkSocket() {
+	if s, ok := r.Context().Value(socketKey{}).(Socket); ok && r.ProtoMajor == 1 {
+		r.W.Header().Set("Connection", "close")
+		_ = s.SetWriteBuffer(64 << 10) // if the connection is closed, Write says so
+	}
+}
+
+// SendEvents writes and flushes events of a stream. ReserveEvents has counted
+// their memory. Counting it again as Send does would let stalled readers use up
+// the budget of other requests.
+func (r *Request) SendEvents(events []byte) error {
+	// If the connection is closed, Write says so.
+	_ = http.NewResponseController(r.W).SetWriteDeadline(r.Limits.deadline(len(events)))
+	if _, err := r.W.Write(events); err != nil {
+		return err
+	}
+	if err := r.Flush(); err != nil {
+		return err
+	}
+	// With HTTP/2 the deadline would end a stream that pauses.
+	return http.NewResponseController(r.W).SetWriteDeadline(time.Time{})
 }
 
 // Bearer returns the bearer token of a request, or "".

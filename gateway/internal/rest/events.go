@@ -4,34 +4,26 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
-	"net/http"
 	"strconv"
 	"strings"
 	"time"
 
-	"github.com/mortarmq/mortarmq/gateway/internal/httpio"
 	"github.com/mortarmq/mortarmq/gateway/internal/service"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
 const (
-	streamsMax = 256
-	pageMax    = 1000
+	pageMax = 1000
 	// A stream asks for new messages after a pause that doubles while there
 	// are none.
 	pollMin, pollMax = 20 * time.Millisecond, 320 * time.Millisecond
-	// quietMax keeps proxies from closing a stream without messages.
-	quietMax = 15 * time.Second
 	// checkEvery is how often a stream without messages checks whether its
 	// topic was replaced.
 	checkEvery = 2 * time.Second
 	// idBytesMax is the size of an id for each partition.
 	idBytesMax = 21
 )
-
-var eventsType = httpio.ContentType{"text/event-stream"}
 
 // stream is the answer to a request for events.
 //
@@ -54,8 +46,8 @@ func tagOf(t *api.Topic) string { return fmt.Sprintf("0%d%05d", t.CreatedEpoch, 
 
 func (r request) events() error {
 	defer r.api.streams.Add(-1)
-	if r.api.streams.Add(1) > streamsMax {
-		return service.Busy("this node serves %d streams of events, which is its limit", streamsMax)
+	if r.api.streams.Add(1) > r.api.MaxEventStreams {
+		return service.Busy("this node serves %d streams of events, which is its limit: raise http_max_event_streams", r.api.MaxEventStreams)
 	}
 	ctx, cancel := context.WithCancel(r.Context())
 	defer cancel()
@@ -71,9 +63,7 @@ func (r request) events() error {
 	if _, err := s.readPage(ctx); err != nil {
 		return err
 	}
-	r.W.Header().Set("Cache-Control", "no-store")
-	r.W.Header().Set("X-Accel-Buffering", "no") // for nginx
-	if r.Reply(http.StatusOK, eventsType, nil) == nil {
+	if beginEvents(r.Request, nil) == nil {
 		s.follow(ctx)
 	}
 	return nil
@@ -149,7 +139,7 @@ func (s *stream) resume(t *api.Topic, id string) (replaced bool, err error) {
 func (s *stream) restart(t *api.Topic) {
 	s.tag, s.next = tagOf(t), earliest(t)
 	s.writeID()
-	s.write("replaced", map[string]string{"message": "the topic was deleted and made anew: the stream goes on with its oldest message"})
+	writeEvent(&s.events, "replaced", map[string]string{"message": "the topic was deleted and made anew: the stream goes on with its oldest message"})
 }
 
 // follow sends events until the caller goes, or the topic cannot be read.
@@ -160,7 +150,7 @@ func (s *stream) follow(ctx context.Context) {
 		case ctx.Err() != nil:
 			return
 		case err != nil:
-			s.write("failure", errorOf(service.FailureOf(err)))
+			writeEvent(&s.events, "failure", errorOf(service.FailureOf(err)))
 			s.send()
 			return
 		case more:
@@ -187,12 +177,12 @@ func (s *stream) readPage(ctx context.Context) (more bool, err error) {
 	}
 
 	if page.Removed > 0 {
-		s.write("removed", map[string]uint64{"count": page.Removed})
+		writeEvent(&s.events, "removed", map[string]uint64{"count": page.Removed})
 	}
 	for _, record := range page.Items {
 		s.next[record.Partition] = record.Sequence + 1
 		s.writeID()
-		s.write("", record)
+		writeEvent(&s.events, "", record)
 	}
 	copy(s.next, page.Next)
 	return len(page.Items) > 0, nil
@@ -253,19 +243,6 @@ func (s *stream) writeID() {
 	s.events.Write(append(append(b, s.tag...), '\n'))
 }
 
-// write ends an event. That of a message has no name.
-func (s *stream) write(name string, data any) {
-	if name != "" {
-		s.events.WriteString("event: " + name + "\n")
-	}
-	s.events.WriteString("data: ")
-	// JSON has no line break, so a message cannot end its event.
-	enc := json.NewEncoder(&s.events)
-	enc.SetEscapeHTML(false)
-	_ = enc.Encode(data) // the types of events always encode
-	s.events.WriteByte('\n')
-}
-
 // send reports whether the caller is still there.
 func (s *stream) send() bool {
 	defer s.release()
@@ -278,5 +255,5 @@ func (s *stream) send() bool {
 		events = []byte(":\n\n")
 	}
 	s.sentAt = time.Now()
-	return s.Send(events) == nil && s.Flush() == nil && s.Sent()
+	return s.SendEvents(events) == nil
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/batchitem"
 	"github.com/mortarmq/mortarmq/internal/endpoint"
 	"github.com/mortarmq/mortarmq/internal/joboption"
+	"github.com/mortarmq/mortarmq/internal/streamurl"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
@@ -46,6 +47,7 @@ var schemaNames = map[reflect.Type]string{
 	reflect.TypeFor[api.Place]():       "Place",
 	reflect.TypeFor[api.ScheduleSet](): "Schedule",
 	reflect.TypeFor[api.Step]():        "Step",
+	reflect.TypeFor[api.StreamEvent](): "StreamEvent",
 	reflect.TypeFor[api.Declared]():    "Topic",
 	reflect.TypeFor[delivery]():        "Delivery",
 	reflect.TypeFor[endedJobs]():       "EndedJobs",
@@ -111,10 +113,22 @@ func (d *describer) describe() object {
 		}
 		paths[path] = d.merge(paths[path], object{"parameters": wildcards, strings.ToLower(rt.HTTP.Method): d.operation(rt)})
 	}
+	paths[streamurl.Prefix+"{address}"] = d.signedStream()
 	for t, name := range schemaNames {
 		schemas[name] = d.structSchema(t)
 	}
 	return d.merge(d.Document, object{"paths": paths, "components": object{"schemas": d.merge(schemas, d.Schemas)}})
+}
+
+// signedStream describes the one path that is not below a topic.
+func (d *describer) signedStream() object {
+	address := object{"name": "address", "in": "path", "required": true, "schema": object{"type": "string"}}
+	return object{"parameters": []any{address}, "get": d.merge(d.operation(route{Endpoint: endpoint.JobStream}), object{
+		"operationId": "signed_stream",
+		"summary":     "Follow a signed address",
+		"description": "The stream for which stream_url has made the address. It needs no token, and allows any origin.",
+		"security":    []any{},
+	})}
 }
 
 func (d *describer) operation(rt route) object {

@@ -30,9 +30,13 @@ var (
 	textType = httpio.ContentType{"text/plain; charset=utf-8"}
 )
 
-// API serves the requests. The zero value works.
+// API serves the requests.
 type API struct {
-	streams atomic.Int32 // of events
+	MaxEventStreams int64 // of topics
+	MaxReaders      int64 // of the streams of jobs
+
+	Readers atomic.Int64
+	streams atomic.Int64 // of events
 }
 
 // request is a request about a topic.

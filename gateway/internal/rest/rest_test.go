@@ -84,3 +84,15 @@ func FuzzBatch(f *testing.F) {
 		}
 	})
 }
+
+// Goal: a page that is cut for lack of memory has an event, and the reader goes
+// on right after its last one.
+func TestShortened(t *testing.T) {
+	small, large := api.StreamEvent{Cursor: "small"}, api.StreamEvent{Cursor: "large", Value: make([]byte, 2*shortPageBytes)}
+	for kept, events := range map[int][]api.StreamEvent{1: {large, small}, 2: {small, small, large}} {
+		got := shortened(api.StreamPage{Events: events, Cursor: "end", Ended: true})
+		if len(got.Events) != kept || got.Cursor != events[kept-1].Cursor || !got.More || got.Ended {
+			t.Errorf("%d events up to %s, more %v, ended %v", len(got.Events), got.Cursor, got.More, got.Ended)
+		}
+	}
+}

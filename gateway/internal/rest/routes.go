@@ -70,6 +70,11 @@ var handlers = map[*endpoint.Endpoint]handler{
 	endpoint.Workflows:   {serve: request.forwardRaw},
 	endpoint.Signal:      {serve: request.signal},
 	endpoint.SignalNamed: {serve: request.signal},
+
+	endpoint.Write:      {serve: request.writeChunks, body: reflect.TypeFor[writeBody](), answer: reflect.TypeFor[written]()},
+	endpoint.JobStream:  {serve: request.jobStream},
+	endpoint.StreamPage: {serve: request.forwardRaw},
+	endpoint.StreamURL:  {serve: request.streamURL},
 }
 
 var routes = listRoutes()

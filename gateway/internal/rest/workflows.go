@@ -90,6 +90,8 @@ type spawnBody struct {
 	Items []batchitem.Item `json:"items,omitempty" max:"1000"` // wire.MaxSpawn
 	Mark  string           `json:"mark,omitempty"`
 	Seal  bool             `json:"seal,omitempty"`
+
+	Stream bool `json:"stream,omitempty"`
 }
 
 func (r request) spawn() error {
@@ -97,7 +99,7 @@ func (r request) spawn() error {
 	if err := r.decodeUpTo(batchBytesMax, &b); err != nil {
 		return err
 	}
-	spawn := workflowRequest{Action: wire.WorkflowSpawn, Queue: b.Queue, First: b.First, Value: []byte(b.Mark), Seal: b.Seal}
+	spawn := workflowRequest{Action: wire.WorkflowSpawn, Queue: b.Queue, First: b.First, Value: []byte(b.Mark), Seal: b.Seal, SharesStream: b.Stream}
 	for i := range b.Items {
 		m, err := b.Items[i].Message()
 		if err != nil {

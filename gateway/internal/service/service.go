@@ -1,9 +1,10 @@
 // Package service does what a request to the HTTP port asks for, as a client of
 // the broker with the caller's token. It knows nothing of the two APIs.
 //
-// Requests with one token share two clients, one to publish and one for all
-// else, and a producer for each topic. While there is no leader a request
-// waits. All of these are cached, and expire when they are not used.
+// Requests with one token share a client to publish, one to read the streams of
+// jobs, one for all else, and a producer for each topic. All of these are
+// cached, and expire when they are not used. While there is no leader a request
+// waits.
 package service
 
 import (
@@ -39,6 +40,7 @@ const (
 const (
 	forPublishing = "publish"
 	forReceiving  = "receive"
+	forStreams    = "streams"
 )
 
 // Options say how a Service reaches the broker.
@@ -64,6 +66,7 @@ type Service struct {
 	producers    cache[producer]
 	descriptions cache[*description]
 	pages        cache[Page] // only while they are read
+	streamReads  streamReads
 
 	requestSlots, streamSlots slots
 	publishes                 progress
@@ -80,6 +83,8 @@ func New(o Options) *Service {
 	s := &Service{options: o}
 	s.requestSlots.taken = make(chan struct{}, requestSlots)
 	s.streamSlots.taken = make(chan struct{}, streamSlots)
+	s.streamReads.catchUps.taken = make(chan struct{}, catchUpsMax)
+	s.streamReads.byKey = map[streamReadKey]*StreamRead{}
 	s.closing, s.close = context.WithCancel(context.Background())
 	s.draining, s.drain = context.WithCancel(s.closing)
 

@@ -166,6 +166,7 @@ func (d *dumper) op(o *op.Op) string {
 		s += " suspects=" + suspectsText(o, n)
 	case o.HasHoles():
 		s += " holes=" + strconv.Itoa(o.Holes().Len())
+	case o.Kind == op.KindSigningKey: // a dump may end up in a bug report
 	case len(o.Name) > 0:
 		s += " name=" + d.text(o.Name)
 	}

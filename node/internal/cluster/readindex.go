@@ -56,7 +56,7 @@ func isRoundMessage(b []byte) bool {
 // readsState reports whether the outcome of q depends on the replicated state.
 func (q *Request) readsState() bool {
 	switch q.Kind {
-	case inspect.QueryBroker, inspect.QueryTransfer, inspect.QueryBackupRead, inspect.QueryBackupEnd:
+	case inspect.QueryBroker, inspect.QuerySigningKey, inspect.QueryTransfer, inspect.QueryBackupRead, inspect.QueryBackupEnd:
 		return false
 	case inspect.QueryBarrier:
 		return false // its own op is the proof

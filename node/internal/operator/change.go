@@ -2,6 +2,8 @@ package operator
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/internal/signing"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/internal/host"
@@ -55,7 +57,8 @@ type change struct {
 	jobs       jobChange
 	configured inspect.Answer // configure: the topic as its op has left it
 
-	schedule *inspect.ScheduleAnswer // as its op has left it
+	schedule   *inspect.ScheduleAnswer // as its op has left it
+	signingKey signing.Key             // likewise
 }
 
 // changePause is how long a change waits after its op was refused with
@@ -94,6 +97,7 @@ func (c *change) report(a *inspect.Answer) {
 	a.Settings = c.settings
 	a.Purged = c.purged
 	a.Schedules = c.schedule
+	a.SigningKey = c.signingKey
 	c.walk.report(a)
 	c.reportReset(a)
 	if len(c.configured.Topics) > 0 {
@@ -157,6 +161,8 @@ func (c *change) begin(q *waitingQuery) {
 		c.beginMove(q)
 	case inspect.QueryCancel, inspect.QueryRetry, inspect.QueryProceed, inspect.QueryWake:
 		c.checkHolds(&q.Query) // continueJobs checks the rest in each turn
+	case inspect.QueryNewSigningKey:
+		c.proposeSigningKey(&q.Query)
 	case inspect.QueryBarrier:
 		c.proposeOrEnd(host.Barrier())
 		c.ended = true
@@ -192,6 +198,16 @@ func (c *change) begin(q *waitingQuery) {
 		}
 		c.beginReset(q, g)
 	}
+}
+
+func (c *change) proposeSigningKey(q *inspect.Query) {
+	if c.view.Settings().Version < feature.SigningKey {
+		c.end(wire.CodeMetadataReadOnly, format.NeedsVersion("a signed address", feature.SigningKey))
+		return
+	}
+	key := q.SigningKey
+	c.proposeOrEnd(&op.Op{Kind: op.KindSigningKey, Sequence: op.Sequence(key.Number), Name: key.Secret[:]})
+	c.ended = true
 }
 
 // checkUnused ends the change if a group has members or workers.
@@ -263,6 +279,8 @@ func (c *change) onApplied(o *op.Op, res *machine.Result) {
 	case op.KindGroupReset:
 		// With kept messages, Skips lead on to a later sequence.
 		c.sequences[o.Partition] = max(c.sequences[o.Partition], uint64(res.Sequence))
+	case op.KindSigningKey:
+		c.signingKey = c.view.SigningKey()
 	case op.KindSet:
 		c.settings = c.node.Inspector().Settings(o.Topic, o.Group)
 	case op.KindPurge, op.KindDrop:

@@ -50,8 +50,9 @@ type State struct {
 	// If Yield returns true or ReadStep false, Answer returns what it has. That
 	// is the answer, or else Answer is called again with Resumed.
 	Yield       func() bool
-	ReadStep    func(op.Sequence) (format.Record, bool) // in op.StepsPartition; 0 gives an empty record
-	ReadHistory func(op.Sequence) (format.Record, bool) // as ReadStep; a damaged record is empty
+	ReadStep    func(op.Sequence) (format.Record, bool)                 // in op.StepsPartition; 0 gives an empty record
+	ReadHistory func(op.Sequence) (format.Record, bool)                 // as ReadStep; a damaged record is empty
+	ReadRecord  func(op.PartitionID, op.Sequence) (format.Record, bool) // as ReadStep, in any partition
 	Resumed     bool
 	// IsOverdue reports whether Answer is called no more, even for a record.
 	IsOverdue func() bool

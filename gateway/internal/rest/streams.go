@@ -1,0 +1,271 @@
+package rest
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/mortarmq/mortarmq/gateway/internal/httpio"
+	"github.com/mortarmq/mortarmq/gateway/internal/service"
+	"github.com/mortarmq/mortarmq/internal/endpoint"
+	"github.com/mortarmq/mortarmq/internal/streamurl"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+const (
+	// retryField tells an EventSource to reconnect after a second.
+	retryField = "retry: 1000\n\n"
+	// A reader that took so long to accept its events may be far behind.
+	slowSend = 100 * time.Millisecond
+	// shortPageBytes is where a page is cut if there is no memory for all of it.
+	shortPageBytes = 32 << 10
+	// eventOverhead is what an event takes beside its strings, rounded up.
+	eventOverhead = 128
+)
+
+type writeBody struct {
+	Items []struct {
+		Receipt string      `json:"receipt"`
+		First   uint32      `json:"first,omitempty"`
+		Rerun   uint32      `json:"rerun,omitempty"`
+		Chunks  []api.Chunk `json:"chunks" max:"1000"` // wire.MaxWriteChunks
+	} `json:"items" max:"1024"`
+}
+
+// written has an item for each of a writeBody.
+type written struct {
+	Items  []writtenItem `json:"items"`
+	Failed int           `json:"failed"`
+}
+
+type writtenItem struct {
+	Error *api.Error `json:"error,omitempty"`
+}
+
+func (r request) writeChunks() error {
+	var body writeBody
+	if err := r.decodeUpTo(ackBytesMax, &body); err != nil {
+		return err
+	}
+	if body.Items == nil {
+		return service.Invalid(`the body must be {"items": [...]}, each with receipt, first and chunks`)
+	}
+	writes := make([]workflowRequest, len(body.Items))
+	for i, item := range body.Items {
+		if err := r.ReserveDecoded(headerOverhead * len(item.Chunks)); err != nil {
+			return err
+		}
+		writes[i] = workflowRequest{Action: wire.WorkflowWrite, Receipt: item.Receipt, First: item.First, Rerun: item.Rerun, Chunks: item.Chunks}
+	}
+	outcomes, err := r.Caller.ChangeWorkflows(r.Context(), r.topic, writes...)
+	answer := written{Items: make([]writtenItem, len(outcomes))}
+	for i, o := range outcomes {
+		if o.Err != nil {
+			answer.Items[i].Error = errorOf(service.FailureOf(o.Err))
+			answer.Failed++
+		}
+	}
+	return r.answer(answer, err)
+}
+
+func (r request) streamURL() error {
+	var spec api.StreamURLSpec
+	if err := r.decode(&spec); err != nil {
+		return err
+	}
+	scheme := "http://"
+	if r.TLS != nil {
+		scheme = "https://"
+	}
+	spec.BaseURL = cmp.Or(spec.BaseURL, scheme+r.Host)
+	return r.answer(service.Call(r.Context(), r.Caller, endpoint.StreamURL, r.adminArgs().WithBody(spec)))
+}
+
+func (r request) jobStream() error { return r.serveStream(r.Context(), nil) }
+
+// ServeSigned answers a request whose signed address is verified, until ctx
+// ends.
+func (a *API) ServeSigned(ctx context.Context, r *httpio.Request, grant *streamurl.Grant) error {
+	if r.Method != http.MethodGet {
+		return wrongMethod(r, http.MethodGet)
+	}
+	query, err := parseQuery(r.URL.RawQuery, endpoint.JobStream.HTTP.Params)
+	if err != nil {
+		return err
+	}
+	return request{Request: r, api: a, topic: grant.Queue, item: grant.Job, query: query}.serveStream(ctx, grant)
+}
+
+// RefuseSigned is Refuse for a signed address. An EventSource gives up for good
+// at any status but 200. So a failure that will pass is sent as an event.
+func (a *API) RefuseSigned(r *httpio.Request, err error) {
+	f := signedFailure(err)
+	if f.Status != http.StatusServiceUnavailable || f.Code == wire.CodeBackpressure {
+		a.Refuse(r, f)
+		return
+	}
+	events := bytes.NewBufferString(retryField)
+	writeEvent(events, "failure", errorOf(f))
+	_ = beginEvents(r, events.Bytes()) // the caller has gone
+}
+
+// ErrRevoked refuses a signed address whose issuer has lost its right.
+var ErrRevoked = service.Forbidden("this address was revoked: ask the application for a new one")
+
+// signedFailure hides what the broker says about the issuer's token and rights.
+func signedFailure(err error) *service.Failure {
+	if own, ok := errors.AsType[*service.Failure](err); ok {
+		return own
+	}
+	f := service.FailureOf(err)
+	if f.Status == http.StatusUnauthorized || f.Status == http.StatusForbidden {
+		return ErrRevoked
+	}
+	return f
+}
+
+// streamReader sends a job's stream to one caller. It reads the next page only
+// when the last one is sent, so a slow caller holds one page at most.
+type streamReader struct {
+	request
+	grant    *streamurl.Grant // nil for a caller with a token
+	at       service.StreamPosition
+	hasEnded bool
+	quiet    *time.Timer // fires when nothing was sent for quietMax
+}
+
+func (r request) serveStream(ctx context.Context, grant *streamurl.Grant) error {
+	defer r.api.Readers.Add(-1)
+	if r.api.Readers.Add(1) > r.api.MaxReaders {
+		return service.Busy("this node serves %d readers of streams: raise http_max_stream_readers, or the limits of open files and memory", r.api.MaxReaders)
+	}
+	s := streamReader{request: r, grant: grant, quiet: time.NewTimer(quietMax)}
+	defer s.quiet.Stop()
+	s.at = service.StreamPosition{Topic: r.topic, Job: r.item, Cursor: cmp.Or(r.Header.Get("Last-Event-ID"), r.query.Get("after"))}
+
+	var err error
+	for err == nil && !s.hasEnded {
+		err = s.relayPage(ctx)
+	}
+	if err == nil || !s.hasBegun() {
+		return err
+	}
+	if r.Caller.Draining().Err() == nil {
+		if grant != nil {
+			err = signedFailure(err)
+		}
+		var event bytes.Buffer
+		writeEvent(&event, "failure", errorOf(service.FailureOf(err)))
+		_ = s.send(event.Bytes()) // the caller has gone
+	}
+	return nil
+}
+
+// hasBegun reports whether the status of the answer is sent. That follows the
+// first page, which may be refused.
+func (s *streamReader) hasBegun() bool { return s.Status != 0 }
+
+func (s *streamReader) relayPage(ctx context.Context) error {
+	page, err := s.awaitPage(ctx)
+	if err != nil {
+		return err
+	}
+	if !s.hasBegun() && page.Ended && len(page.Events) == 0 {
+		s.hasEnded = true
+		s.Status = http.StatusNoContent
+		s.W.Header().Set("Cache-Control", "no-store") // a retry of the job changes the answer
+		s.W.WriteHeader(s.Status)
+		return nil
+	}
+
+	// Waiting for memory would let stalled readers delay this one.
+	if free := s.Limits.ReserveEvents(sizeOfEvents(page.Events)); free != nil {
+		defer free()
+	} else {
+		page = shortened(page)
+	}
+	s.at.Cursor = page.Cursor
+	s.at.Wait = !page.More
+	s.hasEnded = page.Ended
+
+	began := time.Now()
+	err = s.send(s.encode(page.Events))
+	if time.Since(began) > slowSend {
+		s.at.Wait = false
+	}
+	return err
+}
+
+// awaitPage reads the next page, and meanwhile keeps the connection alive.
+func (s *streamReader) awaitPage(ctx context.Context) (none api.StreamPage, _ error) {
+	read, leave := s.Caller.ReadStream(s.at)
+	defer leave()
+	for {
+		select {
+		case <-read.Done:
+			return read.Page, cmp.Or(context.Cause(ctx), read.Err)
+		case <-ctx.Done():
+			return none, context.Cause(ctx)
+		case <-s.quiet.C:
+			if !s.hasBegun() {
+				continue
+			}
+			if err := s.send([]byte(":\n\n")); err != nil {
+				return none, err
+			}
+		}
+	}
+}
+
+func sizeOfEvents(events []api.StreamEvent) (n int) {
+	for i := range events {
+		e := &events[i]
+		n += eventOverhead + 2*len(e.Cursor) + len(e.Step) + len(e.Child) + len(e.Key) + len(e.Value)
+	}
+	return n
+}
+
+// shortened returns the first events of a page, and at least one.
+func shortened(page api.StreamPage) api.StreamPage {
+	size := 0
+	for i := range page.Events {
+		size += sizeOfEvents(page.Events[i : i+1])
+		if i > 0 && size > shortPageBytes {
+			return api.StreamPage{Events: page.Events[:i], Cursor: page.Events[i-1].Cursor, More: true}
+		}
+	}
+	return page
+}
+
+// encode returns the events that the caller may see.
+func (s *streamReader) encode(events []api.StreamEvent) []byte {
+	var b bytes.Buffer
+	b.Grow(sizeOfEvents(events))
+	for i := range events {
+		e := &events[i]
+		if e.Type == api.StreamStatus && s.grant != nil && !slices.Contains(s.grant.Status, e.Key) {
+			continue
+		}
+		b.WriteString("id: " + e.Cursor + "\n")
+		writeEvent(&b, e.Type, e)
+	}
+	return b.Bytes()
+}
+
+func (s *streamReader) send(events []byte) error {
+	if !s.hasBegun() {
+		s.ShrinkSocket()
+		if err := beginEvents(s.Request, []byte(retryField)); err != nil {
+			return err
+		}
+	} else if len(events) == 0 {
+		return nil
+	}
+	s.quiet.Reset(quietMax)
+	return s.SendEvents(events)
+}

@@ -1,0 +1,106 @@
+package service
+
+import (
+	"context"
+	"sync"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// catchUpsMax bounds the reads of stored events that are under way. Each may
+// bring a full page, while a read that waits brings only what is new.
+const catchUpsMax = 32
+
+// StreamPosition says which page of a job's stream a reader wants.
+type StreamPosition struct {
+	Topic, Job, Cursor string
+	// Wait makes the read wait for an event. It is for a reader that has
+	// caught up.
+	Wait bool
+}
+
+// StreamRead is a read of one page. Readers that are at the same position with
+// the same token share it, so the leader's work does not grow with the audience
+// of a job.
+type StreamRead struct {
+	Done chan struct{}  // closed when Page and Err are set
+	Page api.StreamPage // must not be changed
+	Err  error
+
+	readers int
+	cancel  context.CancelFunc
+}
+
+type streamReadKey struct {
+	token string
+	StreamPosition
+}
+
+// streamReads has the reads that are under way.
+type streamReads struct {
+	catchUps slots
+
+	mu    sync.Mutex
+	byKey map[streamReadKey]*StreamRead
+}
+
+// ReadStream begins a read, or joins one. The caller must call leave. The read
+// is cancelled when its last reader has left.
+func (c Caller) ReadStream(at StreamPosition) (_ *StreamRead, leave func()) {
+	all, k := &c.streamReads, streamReadKey{c.Token, at}
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	read := all.byKey[k]
+	if read == nil {
+		ctx, cancel := context.WithCancel(c.draining)
+		read = &StreamRead{Done: make(chan struct{}), cancel: cancel}
+		all.byKey[k] = read
+		c.tasks.Go(func() {
+			defer close(read.Done)
+			read.Page, read.Err = c.readStream(ctx, at)
+			all.mu.Lock()
+			defer all.mu.Unlock()
+			all.end(k, read)
+		})
+	}
+	read.readers++
+	return read, func() { all.leave(k, read) }
+}
+
+func (all *streamReads) leave(k streamReadKey, read *StreamRead) {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	read.readers--
+	if read.readers == 0 {
+		all.end(k, read)
+	}
+}
+
+// end keeps further readers from joining a read. The caller holds mu.
+func (all *streamReads) end(k streamReadKey, read *StreamRead) {
+	read.cancel()
+	if all.byKey[k] == read {
+		delete(all.byKey, k)
+	}
+}
+
+func (c Caller) readStream(ctx context.Context, at StreamPosition) (page api.StreamPage, err error) {
+	if !at.Wait {
+		var cancel context.CancelFunc
+		ctx, cancel = c.withTimeout(ctx)
+		defer cancel()
+	}
+	err = c.withClient(ctx, key{c.Token, forStreams}, func(cl *client.Client) error {
+		if !at.Wait {
+			slots := &c.streamReads.catchUps
+			if !slots.take(ctx) {
+				return context.Cause(ctx)
+			}
+			defer func() { <-slots.taken }()
+		}
+		page, err = cl.ReadStream(ctx, at.Topic, at.Job, at.Cursor, at.Wait)
+		return err
+	})
+	return page, err
+}

@@ -1,0 +1,181 @@
+package gateway
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"net/http"
+	"path"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/mortarmq/mortarmq/gateway/internal/httpio"
+	"github.com/mortarmq/mortarmq/gateway/internal/rest"
+	"github.com/mortarmq/mortarmq/gateway/internal/service"
+	"github.com/mortarmq/mortarmq/internal/endpoint"
+	"github.com/mortarmq/mortarmq/internal/signing"
+	"github.com/mortarmq/mortarmq/internal/streamurl"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+const (
+	// keyMaxAge is how long the port keeps the signing key. So wrong addresses
+	// cost the node few queries, however many they are.
+	keyMaxAge = 50 * time.Millisecond
+	// keyPatience is how long a request waits for its key to be replicated.
+	keyPatience = time.Second
+	// revokeEvery is how often the addresses that have readers are checked.
+	revokeEvery = time.Second
+)
+
+// isSigned reports whether a request is for a signed address. A proxy that
+// exposes only those may choose by the cleaned path and pass on the raw one, or
+// the reverse. Neither must lead to another route.
+func isSigned(r *http.Request) bool {
+	return strings.HasPrefix(r.URL.Path, streamurl.Prefix) || strings.HasPrefix(path.Clean(r.URL.Path)+"/", streamurl.Prefix)
+}
+
+// serveSigned answers a request for a signed address. That is all its caller
+// needs, so the page may have any origin, and the port any name.
+func (s *Server) serveSigned(r *httpio.Request) {
+	r.Action = "signed_stream"
+	r.W.Header().Set("Access-Control-Allow-Origin", "*")
+	if r.ContentLength != 0 { // none is read
+		boundBody(r)
+	}
+	if answerPreflight(r) {
+		return
+	}
+	key, grant, err := s.addresses.verify(r.Context(), r.URL.Path)
+	if err != nil {
+		s.wrongAddresses.Log(s.options.Log, "a signed address was refused", "port", "http", "remote", r.RemoteAddr, "error", err)
+		holdOff(r)
+		s.own.RefuseSigned(r, err)
+		return
+	}
+
+	ctx, leave, err := s.addresses.enter(r.Context(), r.URL.Path, &signedReader{key: key, grant: grant})
+	if err == nil {
+		defer leave()
+		r.Caller = service.Caller{Service: s.service, Token: key.ReaderToken(signing.Issuer(grant.Issuer)), Addr: r.RemoteAddr}
+		err = s.own.ServeSigned(ctx, r, &grant)
+	}
+	if err != nil {
+		s.own.RefuseSigned(r, err)
+	}
+}
+
+// signedAddresses verifies addresses, counts their readers, and ends those.
+type signedAddresses struct {
+	options *Options
+
+	keyMu    sync.Mutex // held while the node is asked
+	key      signing.Key
+	keyErr   error
+	keyUntil time.Time
+
+	mu      sync.Mutex
+	readers map[*signedReader]struct{}
+	counts  map[string]int // of readers, by path
+}
+
+type signedReader struct {
+	key   signing.Key
+	grant streamurl.Grant
+	end   context.CancelCauseFunc
+}
+
+// currentKey returns the key as far as this node has applied the log.
+func (a *signedAddresses) currentKey() (signing.Key, error) {
+	a.keyMu.Lock()
+	defer a.keyMu.Unlock()
+	if a.options.SigningKey != nil && !time.Now().Before(a.keyUntil) {
+		ctx, cancel := context.WithTimeout(context.Background(), keyPatience)
+		defer cancel()
+		a.key, a.keyErr = a.options.SigningKey(ctx)
+		a.keyUntil = time.Now().Add(keyMaxAge)
+	}
+	return a.key, a.keyErr
+}
+
+func (a *signedAddresses) verify(ctx context.Context, address string) (key signing.Key, grant streamurl.Grant, err error) {
+	for began := time.Now(); ; {
+		if key, err = a.currentKey(); err != nil {
+			return key, grant, err
+		}
+		grant, err = streamurl.Open(key, address, time.Now())
+		switch {
+		case err == nil && !a.issuerMayRead(&grant):
+			return key, grant, rest.ErrRevoked
+		case err == nil:
+			return key, grant, nil
+		case !errors.Is(err, streamurl.ErrNewerKey):
+			return key, grant, service.Forbidden("%v", err)
+		case time.Since(began) > keyPatience || !service.Sleep(ctx, keyMaxAge):
+			return key, grant, err
+		}
+	}
+}
+
+// issuerMayRead is this node's view. The leader has the last word, each time it
+// answers a read.
+func (a *signedAddresses) issuerMayRead(g *streamurl.Grant) bool {
+	if a.options.Users == nil {
+		return true
+	}
+	login := a.options.Users().Find(signing.Issuer(g.Issuer))
+	return login != nil && login.May(endpoint.JobStream.Permit.Rights, g.Queue)
+}
+
+var (
+	errExpired        = service.Forbidden("%v", streamurl.ErrExpired)
+	errTooManyReaders = &service.Failure{
+		Status: http.StatusTooManyRequests, Code: wire.CodeBackpressure,
+		Message: "this address has 16 readers on this node, which is its limit: give each viewer an address of its own",
+	}
+)
+
+// enter adds a reader. The context that it returns ends with the address.
+func (a *signedAddresses) enter(ctx context.Context, address string, r *signedReader) (_ context.Context, leave func(), _ error) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.counts[address] >= streamurl.ReadersMax {
+		return nil, nil, errTooManyReaders
+	}
+	ctx, cancel := context.WithDeadlineCause(ctx, time.UnixMilli(r.grant.Expires), errExpired)
+	ctx, r.end = context.WithCancelCause(ctx)
+	a.counts[address]++
+	a.readers[r] = struct{}{}
+
+	return ctx, func() {
+		cancel()
+		a.mu.Lock()
+		defer a.mu.Unlock()
+		delete(a.readers, r)
+		a.counts[address]--
+		if a.counts[address] == 0 {
+			delete(a.counts, address)
+		}
+	}, nil
+}
+
+// revokeUntilDone ends the readers whose key or issuer is gone, even if their
+// streams are quiet.
+func (a *signedAddresses) revokeUntilDone(ctx context.Context) {
+	for service.Sleep(ctx, revokeEvery) {
+		a.mu.Lock()
+		readers := slices.Collect(maps.Keys(a.readers))
+		a.mu.Unlock()
+		if len(readers) == 0 {
+			continue
+		}
+		key, _ := a.currentKey() // without one, no reader's key is older
+		for _, r := range readers {
+			if r.key.Number < key.Number || !a.issuerMayRead(&r.grant) {
+				r.end(rest.ErrRevoked)
+			}
+		}
+	}
+}

@@ -1,0 +1,134 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"crypto/sha256"
+	"net/http"
+	"net/url"
+	"strings"
+	"time"
+
+	"github.com/mortarmq/mortarmq/internal/signing"
+	"github.com/mortarmq/mortarmq/internal/streamurl"
+	"github.com/mortarmq/mortarmq/internal/units"
+	"github.com/mortarmq/mortarmq/node/access"
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/internal/question"
+	"github.com/mortarmq/mortarmq/node/internal/streampage"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// streamPage never waits for an event, because this port has few connections.
+func (h *handler) streamPage(w http.ResponseWriter, r *http.Request) {
+	if h.isStranger(r) { // as for a result
+		h.refuseToken(w, r, "reading a stream from another machine requires a client token")
+		return
+	}
+	p := readParams(r)
+	after, ok := streampage.ParseCursor([]byte(p.Get("after")))
+	if !ok {
+		p.fail("after: %s", streampage.TextCursor)
+	}
+	page, f := askQueue(h, r, p, question.StreamPage{Job: p.jobIDs([]string{r.PathValue("job")})[0], After: after})
+	if f != nil {
+		f.reply(w)
+		return
+	}
+	beginJSON(w, http.StatusOK)
+	_, _ = w.Write(append(page, '\n')) // the reader has gone
+}
+
+// streamURL answers with a signed address. The first one makes the key.
+func (h *handler) streamURL(w http.ResponseWriter, r *http.Request) {
+	if !h.hasToken(r) {
+		h.refuseToken(w, r, "a signed address requires a client token")
+		return
+	}
+	p := readParams(r)
+	job := p.jobIDs([]string{r.PathValue("job")})[0]
+	spec, lifetime := h.readStreamURLSpec(w, r, p)
+	key, f := askQueue(h, r, p, question.SigningKey{Job: job})
+	if f == nil && key.Number == 0 {
+		key, f = h.replaceKey(r.Context(), pathName(r), key)
+	}
+	if f != nil {
+		f.reply(w)
+		return
+	}
+
+	issuer, expires := h.issuerOf(r), time.Now().Add(lifetime)
+	path := streamurl.Sign(key, streamurl.Grant{Queue: pathName(r), Job: job.String(), Status: spec.Status, Expires: expires.UnixMilli(), Issuer: issuer[:]})
+	if len(path) > streamurl.PathBytesMax {
+		badRequest("the address would have more than %d bytes: name fewer keys in status", streamurl.PathBytesMax).reply(w)
+		return
+	}
+	reply(w, http.StatusOK, api.StreamURL{URL: strings.TrimRight(spec.BaseURL, "/") + path, Path: path, Expires: expires.UTC().Format(time.RFC3339)})
+}
+
+// readStreamURLSpec fills in the defaults, and notes any fault in p.
+func (h *handler) readStreamURLSpec(w http.ResponseWriter, r *http.Request, p *params) (spec api.StreamURLSpec, lifetime time.Duration) {
+	if r.ContentLength != 0 {
+		p.failure = cmp.Or(p.failure, readBody(w, r, &spec, `{"expires": "1h", "status": ["phase"]}`))
+	}
+	lifetime, err := units.Parameter("expires", cmp.Or(spec.Expires, streamurl.DefaultLifetime.String()), streamurl.LifetimeMax)
+	if err != nil || lifetime <= 0 {
+		p.fail("expires must be a duration such as 1h, above 0 and at most 7d")
+	}
+	for _, key := range spec.Status {
+		if wire.CheckStepName([]byte(key)) != nil {
+			p.fail("a key in status must be 1 to 255 bytes of UTF-8 without control characters")
+		}
+	}
+
+	base, err := url.Parse(spec.BaseURL)
+	switch {
+	case spec.BaseURL == "" && h.options.HTTPAddr == "":
+		p.fail("the leader has no HTTP port: set listen_http, or name another node's in base_url")
+	case spec.BaseURL == "":
+		spec.BaseURL = h.localURL(h.options.HTTPAddr, "")
+	case err != nil, strings.ContainsAny(spec.BaseURL, "?#"), base.Host == "" && !strings.HasPrefix(base.Path, "/"):
+		p.fail("base_url must be an address such as https://mq.example.com, or a path such as /mq")
+	}
+	return spec, lifetime
+}
+
+// issuerOf returns the digest of the caller's token, if the broker has tokens.
+func (h *handler) issuerOf(r *http.Request) signing.Issuer {
+	if digest, isCall := r.Context().Value(digestKey{}).(access.Digest); isCall {
+		return digest
+	}
+	if h.options.Users == nil && len(h.options.TokenDigests) == 0 {
+		return signing.Issuer{}
+	}
+	token, _ := bearer(r)
+	return sha256.Sum256([]byte(token))
+}
+
+func (h *handler) rotateSigningKey(w http.ResponseWriter, r *http.Request) {
+	// A new leader may lag, and would then replace a key that is already gone.
+	if _, ok := h.queryOrReply(w, r, inspect.Query{Kind: inspect.QueryBarrier}); !ok {
+		return
+	}
+	a, ok := h.queryOrReply(w, r, inspect.Query{Kind: inspect.QuerySigningKey})
+	if !ok {
+		return
+	}
+	key, f := h.replaceKey(r.Context(), "", a.SigningKey)
+	if f != nil {
+		f.reply(w)
+		return
+	}
+	reply(w, http.StatusOK, api.SigningKey{Number: key.Number})
+}
+
+// replaceKey returns the successor of a key. Of requests that race, all get the
+// one that came first. topic is the one on which the caller's right is checked.
+func (h *handler) replaceKey(ctx context.Context, topic string, old signing.Key) (signing.Key, *failure) {
+	next := signing.Key{Number: old.Number + 1}
+	rand.Read(next.Secret[:])
+	a, f := h.query(ctx, inspect.Query{Kind: inspect.QueryNewSigningKey, Topic: topic, SigningKey: next}, changeTimeout)
+	return a.SigningKey, f
+}

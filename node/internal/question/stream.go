@@ -1,0 +1,61 @@
+package question
+
+import (
+	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/internal/signing"
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/internal/streampage"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// findStream is findJob, and refuses a caller who may not read its stream.
+func (s *State) findStream(id wire.JobID) (none op.Origin, ok bool) {
+	switch {
+	case s.View.Settings().Version < feature.Streams:
+		s.Refuse(wire.CodeMetadataReadOnly, format.NeedsVersion("the stream of a job", feature.Streams))
+	case !s.SeesResults(s.Group.Topic):
+		s.Refuse(wire.CodeNotPermitted, "the queue has private_results, and a stream needs the right read, consume or operate: ask the operator")
+	default:
+		return s.findJob(id)
+	}
+	return none, false
+}
+
+// StreamPage asks for the events of a job's stream that follow a cursor.
+type StreamPage struct {
+	Job   wire.JobID
+	After streampage.Cursor
+}
+
+// Answer returns the JSON of an api.StreamPage.
+func (q StreamPage) Answer(s *State) []byte {
+	job, ok := s.findStream(q.Job)
+	if !ok {
+		return nil
+	}
+	isWhole := true
+	read := func(part op.PartitionID, seq op.Sequence) (rec format.Record, _ bool) {
+		rec, isWhole = s.ReadRecord(part, seq)
+		return rec, isWhole
+	}
+	page := streampage.Read(nil, &streampage.Source{View: s.View, Now: s.Now, Tag: s.Tag, Record: read}, job, q.After)
+	// A page that lacks a record is made anew when that is loaded, so only the
+	// last one is counted.
+	if (isWhole || s.IsOverdue()) && !s.Reserve(len(page.JSON)) {
+		s.TooLarge()
+		return nil
+	}
+	return page.JSON
+}
+
+// SigningKey asks for the key with which to sign the address of a job's stream.
+type SigningKey struct{ Job wire.JobID }
+
+// Answer returns the zero value if there is none yet.
+func (q SigningKey) Answer(s *State) (none signing.Key) {
+	if _, ok := s.findStream(q.Job); !ok {
+		return none
+	}
+	return s.View.SigningKey()
+}
