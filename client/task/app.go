@@ -263,9 +263,11 @@ func (a *App) Handler(queue string) client.Handler {
 			log = &logBuffer{delivery: d}
 			defer log.flush()
 		}
+		chunks := &chunkWriter{ctx: ctx}
 		for proof := (*replay.Proof)(nil); ; {
 			r := a.newRun(queue, d.Task(), cmp.Or(d.Workflow(), d.JobID()), brokerStore{brokerReader{a, queue, d.JobID()}, d})
 			r.delivery, r.log, r.keepsPlace = d, log, d.KeepsPlace()
+			r.chunks = chunks
 			if err := r.work(ctx, proof); !r.runsAgain {
 				return err
 			}
@@ -291,6 +293,7 @@ func (r *run) work(ctx context.Context, proof *replay.Proof) error {
 
 	r.report(ctx, slog.LevelDebug, "a job starts")
 	err = r.app.wrapRun(r.queue, r.handler(f))(context.WithValue(ctx, runKey{}, r), r.delivery)
+	err = cmp.Or(r.finishStream(), err) // here, because middleware may write too
 	end := r.endWith(nil)
 	if end == nil && r.rejects(ctx, err) {
 		err = client.Reject(err)

@@ -35,6 +35,7 @@ var (
 		"step": "do options", "call": "task args options", "map": "task items args options allow_failures cursor do",
 		"wait": "duration unawaited", "wait_for_signal": "timeout name typed", "set_status": "value", "restart": "",
 		"start": "task args options", "result": "", "cancel": "", "first": "children signals timeout", "await_published": "", "patched": "do else",
+		"write": "",
 	}
 	eventWords = map[string]string{
 		"publish": "args options label deduplicated same_as", "publish_json": "json", "signal": "value id job unique times",
@@ -42,7 +43,7 @@ var (
 		"call_in_place": "", "create": "", "schedule": "task", "sync": "", "deploy": "version", "proceed": "", "wake": "",
 		"expect": "job waits_for result error", "effects": "", "counts": "", "stored": "job", "settings": "", "logged": "times",
 		"reach": "", "status": "job value timeout", "children": "job", "runs": "job", "search": "finds",
-		"pause": "", "resume": "", "queue_info": "", "purge_dead": "", "health": "",
+		"pause": "", "resume": "", "queue_info": "", "purge_dead": "", "health": "", "stream": "job state", "follow": "job",
 	}
 )
 
@@ -96,6 +97,8 @@ type caseOptions struct {
 	Headers    map[string]string
 	IfRunning  string `yaml:"if_running"`
 	Signal     []any
+
+	ParentStream bool `yaml:"parent_stream"`
 }
 
 // ofPublish puts the prefix before the name of a queue.
@@ -193,7 +196,7 @@ func (s *statement) UnmarshalYAML(n *yaml.Node) error {
 type caseEvent struct {
 	caseLine `yaml:"-"`
 
-	Refused, Label, JSON, Job, ID, Unique, Task, Error, Timeout, Version string
+	Refused, Label, JSON, Job, ID, Unique, Task, Error, Timeout, Version, State string
 
 	Deploy       map[string]caseTask
 	Create       client.Settings

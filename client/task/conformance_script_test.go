@@ -146,6 +146,8 @@ func (r scriptRun) perform(s *statement) (value any, err error) {
 		_, _ = must(r.world.tasks[text].Publish(r.ctx, r.world.app, caseArgs{}, task.PublishOptions{})).Result(ctx)
 	case "log":
 		task.Log(r.ctx).InfoContext(r.ctx, text)
+	case "write":
+		err = task.Write(r.ctx, expand(s.subject, r.variable))
 	case "app_log":
 		r.world.logger.Log(r.ctx, s.Level, text)
 	case "value":
@@ -281,7 +283,7 @@ func (r scriptRun) together(script []statement, limit int) ([]any, error) {
 }
 
 func (r scriptRun) childOptions(s *statement) task.ChildOptions {
-	return task.ChildOptions{PublishOptions: s.Options.ofPublish(r.world.prefix), AllowFailures: s.AllowFailures}
+	return task.ChildOptions{PublishOptions: s.Options.ofPublish(r.world.prefix), AllowFailures: s.AllowFailures, ParentStream: s.Options.ParentStream}
 }
 
 func (r scriptRun) mapItems(s *statement) ([]any, error) {

@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"reflect"
 	"regexp"
 	"slices"
 	"strings"
@@ -64,10 +65,11 @@ type world struct {
 	declared map[string]caseTask
 	tasks    map[string]*task.Task[caseArgs, any]
 	log      lines
-	logger   *slog.Logger // of the app, and of the application
-	line     int          // of the present event
-	stop     func()       // ends the worker, once there is one
-	tested   []*caseJob   // the jobs of the fake
+	logger   *slog.Logger          // of the app, and of the application
+	line     int                   // of the present event
+	stop     func()                // ends the worker, once there is one
+	tested   []*caseJob            // the jobs of the fake
+	readers  map[string]caseReader // of follow, by label
 
 	mu      sync.Mutex
 	effects []string
@@ -91,7 +93,7 @@ type caseJob struct {
 func newWorld(t *testing.T, given *conformanceCase, c *client.Client, prefix string) *world {
 	w := &world{
 		t: t, given: given, c: c, prefix: prefix, tasks: map[string]*task.Task[caseArgs, any]{},
-		effects: []string{}, runs: map[string]int{}, jobs: map[string]*caseJob{}, labels: map[string]string{},
+		effects: []string{}, runs: map[string]int{}, jobs: map[string]*caseJob{}, labels: map[string]string{}, readers: map[string]caseReader{},
 	}
 	w.deploy(given.Tasks, "")
 	return w
@@ -364,6 +366,11 @@ func (w *world) happenAtBroker(e *caseEvent) (err error) {
 		var value any
 		found := must(w.job(e.Job).Status(ctx, e.text, &value, caseDuration(e.Timeout)))
 		w.wantEqual([]any{found, value}, []any{e.Value != nil, e.Value})
+	case "stream":
+		w.wantChunks(e, caseReader{})
+	case "follow":
+		w.startWorker()
+		w.readers[e.Job] = w.wantChunks(e, w.readers[e.Job])
 	case "runs":
 		w.wantRuns(w.job(e.Job), e.Runs)
 	case "search":
@@ -395,6 +402,41 @@ func (w *world) happenAtBroker(e *caseEvent) (err error) {
 		w.t.Fatalf("line %d: %s is not implemented", w.line, e.verb)
 	}
 	return err
+}
+
+// caseReader is a reader of a stream that applies resets.
+type caseReader struct {
+	chunks []api.StreamEvent
+	last   api.StreamEvent
+}
+
+// wantChunks reads on to the end, or for follow until it has the chunks.
+func (w *world) wantChunks(e *caseEvent, r caseReader) caseReader {
+	ctx, cancel := context.WithTimeout(w.t.Context(), casePatience)
+	defer cancel()
+	got, want := []any{}, []any{}
+	for _, value := range e.subject.([]any) {
+		want = append(want, recode[any](expand(value, nil)))
+	}
+	for event, err := range w.job(e.Job).Stream(ctx, task.StreamOptions{After: r.last.Cursor}) {
+		if err != nil {
+			w.t.Fatalf("line %d: %v after %.100v", w.line, err, got)
+		}
+		r = caseReader{event.Apply(r.chunks), event}
+		if e.verb == "stream" && event.Type != api.StreamEnd {
+			continue
+		}
+		got = got[:0]
+		for _, chunk := range r.chunks {
+			got = append(got, recode[any](chunk.Value))
+		}
+		if reflect.DeepEqual(got, want) {
+			break
+		}
+	}
+	w.wantEqual(got, want)
+	w.wantEqual(r.last.State, cmp.Or(e.State, r.last.State))
+	return r
 }
 
 func (w *world) wantHealth(state string) {

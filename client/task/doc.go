@@ -38,6 +38,9 @@
 // where its last run stopped is held, and does nothing. Patched keeps the old
 // path for old runs, and App.Check finds such runs before a deploy.
 //
+// Write adds a chunk to the job's stream, such as a token of a model. Programs
+// read it with Job.Stream, and browsers from Job.StreamURL.
+//
 // The package has no worker loop of its own: the guarantees of package client
 // hold, and its errors such as Reject and RetryAfter work in a task. It cannot
 // stop a function that ignores its context; client.WorkerOptions.HandlerMax

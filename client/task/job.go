@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"iter"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
@@ -125,6 +126,32 @@ func (j Job[Result]) Status(ctx context.Context, key string, value any, timeout 
 		return false, fmt.Errorf("the status %q of job %s: %w", key, j.ID, err)
 	}
 	return ok, nil
+}
+
+// StreamOptions configure Job.Stream.
+type StreamOptions = client.StreamOptions
+
+// Stream yields what the job writes with Write, the changes of its status, and
+// at last its end or an error. The job need not have started, and may have
+// ended. A retry takes back chunks with a reset: see api.StreamEvent.Apply.
+func (j Job[Result]) Stream(ctx context.Context, opt StreamOptions) iter.Seq2[api.StreamEvent, error] {
+	if j.ID == "" {
+		return func(yield func(api.StreamEvent, error) bool) { yield(api.StreamEvent{}, errNoID) }
+	}
+	j.warnOfHeldSlot(ctx)
+	return j.app.c.Stream(ctx, j.Queue, j.ID, opt)
+}
+
+// StreamURLOptions configure Job.StreamURL.
+type StreamURLOptions = client.StreamURLOptions
+
+// StreamURL returns a signed address from which a browser's EventSource reads
+// the job's stream, and nothing else. See client.Client.StreamURL.
+func (j Job[Result]) StreamURL(ctx context.Context, opt StreamURLOptions) (string, error) {
+	if j.ID == "" {
+		return "", errNoID
+	}
+	return j.app.c.StreamURL(ctx, j.Queue, j.ID, opt)
 }
 
 // Cancel ends the job at once if it waits. If it runs, the context of its

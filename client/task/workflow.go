@@ -114,6 +114,9 @@ func runStep[T any](ctx context.Context, name string, opt *StepOptions, f func(c
 		}
 		inner, span := traceStep(context.WithValue(ctx, stepKey{}, name), name)
 		defer func() { endSpan(span, "", cause) }()
+		if r.chunks != nil {
+			r.chunks.beginStep(r, name)
+		}
 		var made T
 		began := time.Now()
 		endStep := r.timeout.beginStep(name)

@@ -21,7 +21,7 @@ func (t *Task[Args, Result]) Start(ctx context.Context, name string, args Args, 
 	list := func(_ string, spawn func(Args, string) error) error { return spawn(args, "") }
 	c := call{name: name, kind: api.StepSet, role: api.CallStart, neverWaits: true, isReplay: isSealed}
 	set, err := r.step(ctx, c, func(saved *api.Step) (*api.Step, error) {
-		return &api.Step{Name: name, Kind: api.StepSet, State: api.StepWaiting}, t.spawn(ctx, name, saved, list, &opt.PublishOptions)
+		return &api.Step{Name: name, Kind: api.StepSet, State: api.StepWaiting}, t.spawn(ctx, name, saved, list, &opt)
 	})
 	if err != nil {
 		return Child[Result]{}, err

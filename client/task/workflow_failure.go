@@ -144,7 +144,7 @@ func (r *run) saveFailures(ctx context.Context) error {
 		r.hasFailedStep.Store(false)
 		r.resetFailures()
 	}
-	return nil
+	return r.writeDeferred(context.Background()) // Write has accepted them, so no cancel may drop them
 }
 
 func (r *run) toldFailures() []*toldFailure {

@@ -37,6 +37,7 @@ type run struct {
 	delivery *client.Delivery // nil in Task.Test
 	store    store
 	log      *logBuffer
+	chunks   *chunkWriter // nil in Task.Test and in a dry run
 	timeout  *runTimeout
 	ctx      context.Context          // as the function has got it
 	lastWait atomic.Pointer[api.Step] // it is over, and has no span yet
@@ -61,7 +62,8 @@ type run struct {
 	wasStopped     atomic.Bool // ctx had ended when the function returned
 	hasTakenSignal atomic.Bool
 	expectsSignals atomic.Bool
-	saving         sync.Mutex // guards toldFailure.isSaved; it comes before mu
+	saving         sync.Mutex  // guards toldFailure.isSaved and deferredChunks; it comes before mu
+	deferredChunks []api.Chunk // see mayCatchMovePlace
 
 	mu        sync.Mutex
 	idle      sync.Cond            // busy has fallen
@@ -73,6 +75,8 @@ type run struct {
 	unguarded map[string]bool // steps whose own error the function has got
 	end       error           // replaces whatever the function returns
 	result    any             // for ResultOf
+
+	hasOverlap bool // two calls were under way at once
 }
 
 // call describes one call of the workflow.
@@ -343,6 +347,7 @@ func (r *run) begin(ctx context.Context, c call) (*api.Step, error) {
 	}
 	r.used[c.name] = true
 	r.busy++
+	r.hasOverlap = r.hasOverlap || r.busy > 1
 	r.waiting = !c.neverWaits
 	return saved, nil
 }
@@ -441,6 +446,12 @@ func (r *run) send(ctx context.Context, req request) (*api.Step, error) {
 // change changes the workflow. An answer after which the function must not go
 // on ends the run.
 func (r *run) change(ctx context.Context, req request) (none workflow.Outcome, _ error) {
+	// The broker decides by the order of requests which chunks are final.
+	if r.chunks != nil && req.Action != wire.WorkflowWrite {
+		if err := r.chunks.flush(); err != nil {
+			return none, err
+		}
+	}
 	req.Checked = r.isChecked
 	if !r.keepsPlace {
 		req.Duration = 0

@@ -24,6 +24,9 @@ type ChildOptions struct {
 	// any other is dead. A dead parent's retry runs the dead children again.
 	// After a retry with SkipFailed their results are zero.
 	AllowFailures bool
+	// ParentStream sends what the children Write to the stream of the current
+	// job, in place of their own. Each such chunk names its child.
+	ParentStream bool
 }
 
 // Call runs the task as a child of the current job, and returns its result. It
@@ -73,7 +76,7 @@ func (t *Task[Args, Result]) MapFrom(ctx context.Context, name string, list func
 	r := runOf(ctx)
 	set, err := r.step(ctx, call{name: name, kind: api.StepSet, role: api.CallResult, startsSet: true}, func(saved *api.Step) (*api.Step, error) {
 		if !isSealed(saved) {
-			if err := t.spawn(ctx, name, saved, list, &opt.PublishOptions); err != nil {
+			if err := t.spawn(ctx, name, saved, list, &opt); err != nil {
 				return nil, err
 			}
 		}
@@ -92,17 +95,21 @@ func isSealed(set *api.Step) bool { return set != nil && set.State != api.StepSp
 
 // spawn stores the children that a set lacks, and seals it.
 func (t *Task[Args, Result]) spawn(ctx context.Context, name string, saved *api.Step, list func(string, func(Args, string) error) error,
-	opt *PublishOptions,
+	opt *ChildOptions,
 ) error {
 	if opt.Unique != "" || opt.Replace || opt.IfRunning != "" || opt.Signal != "" || opt.ID != "" || opt.Outbox != nil {
 		return fmt.Errorf("mortarmq: the children of %q cannot have Unique, Replace, IfRunning, Signal, ID or Outbox: publish such a job in a step", name)
 	}
 	r := runOf(ctx)
+	if opt.ParentStream && !r.keepsPlace {
+		return errNoStreams
+	}
 	t.warnOfOtherCluster(ctx, r)
 	s := newSpawner(r, name, cmp.Or(opt.Queue, t.opt.Queue), saved)
+	s.sharesStream = opt.ParentStream
 	var failed error // list may ignore it, and the set must not be sealed then
 	err := list(string(s.resumed.Cursor), func(args Args, cursor string) error {
-		m, err := t.message(r.app, args, opt)
+		m, err := t.message(r.app, args, &opt.PublishOptions)
 		if failed = cmp.Or(failed, err); failed == nil {
 			failed = s.add(ctx, m, cursor)
 		}

@@ -39,6 +39,8 @@ type spawner struct {
 	set, queue string
 	collect    Publisher // adds a child to filling, behind the middleware
 
+	sharesStream bool
+
 	resumed position // up to here, earlier runs have stored all children
 	check   position // the items must lead to this one
 	at      position // after the last item
@@ -124,6 +126,7 @@ func (s *spawner) send(ctx context.Context, seal bool) error {
 		return err
 	}
 	req := request{Action: wire.WorkflowSpawn, Name: s.set, Queue: s.queue, First: s.fullEnd.Count - uint32(len(s.full)), Children: s.full, Seal: seal}
+	req.SharesStream = s.sharesStream
 	if !seal {
 		req.Value, _ = json.Marshal(mark{s.fullEnd, s.at}) // it has only plain values
 	}

@@ -1,0 +1,219 @@
+package task
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// Write holds a caller back while so much is not stored yet.
+const (
+	aheadChunksMax = 4 * wire.MaxWriteChunks
+	aheadBytesMax  = 4 * wire.MaxWriteBytes
+)
+
+var errNoStreams = errors.New("mortarmq: a stream needs a broker with format version 8, and a job of the queue's default group")
+
+// Write adds value, as up to 64 KiB of JSON, to the stream of the current job,
+// which Job.Stream reads. It waits only if it is far ahead of the broker. A
+// step is saved, and a run ends, only after its chunks are stored.
+//
+// Inside a step, pass the context that the step's function has got. If that
+// step runs again, readers are told that its earlier chunks are void. Outside
+// steps, a replay does not write again what an earlier run has written.
+//
+// Without a job it does nothing. In Task.Test it only checks the value.
+func Write(ctx context.Context, value any) error {
+	r := runOf(ctx)
+	if r == nil {
+		return nil
+	}
+	text, err := encodeAny(r.strictness, "a chunk", value)
+	if err := cmp.Or(err, checkSize(text, wire.MaxChunk)); err != nil {
+		return client.Reject(fmt.Errorf("a chunk cannot be written: %w", err))
+	}
+	step, isInStep := ctx.Value(stepKey{}).(string)
+	switch {
+	case r.chunks == nil, !isInStep && r.replay.IsReplaying():
+		return nil
+	case !r.keepsPlace:
+		return errNoStreams
+	case isInStep: // it may finish, even if the step beside it has ended the run
+		return r.chunks.add(ctx, r, api.Chunk{Step: step, Value: text})
+	}
+
+	r.saving.Lock()
+	defer r.saving.Unlock()
+	r.deferredChunks = append(r.deferredChunks, api.Chunk{Value: text})
+	if r.mayCatchMovePlace() {
+		return r.endWith(nil)
+	}
+	return r.writeDeferred(ctx)
+}
+
+// mayCatchMovePlace reports whether a failure is not saved as caught yet, and
+// may not be the call that was recorded last. Its catch would make an earlier
+// chunk final, and yet the next run would write that again. The caller holds
+// saving.
+func (r *run) mayCatchMovePlace() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.ContainsFunc(r.told, func(f *toldFailure) bool {
+		hasJustFailed := f.step.Kind == api.StepValue && f.cause != nil && !r.hasOverlap
+		return !f.isSaved && !hasJustFailed
+	})
+}
+
+// writeDeferred writes the chunks outside steps, unless the run has ended. The
+// caller holds saving.
+func (r *run) writeDeferred(ctx context.Context) error {
+	deferred := r.deferredChunks
+	r.deferredChunks = nil
+	for _, chunk := range deferred {
+		if err := r.endWith(nil); err != nil {
+			return err
+		}
+		if err := r.chunks.add(ctx, r, chunk); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// finishStream returns when all chunks of the run are stored.
+func (r *run) finishStream() error {
+	r.saving.Lock()
+	defer r.saving.Unlock()
+	_ = r.writeDeferred(context.Background()) // flush or the run's end has the error
+	return r.chunks.flush()
+}
+
+// chunkWriter sends the chunks of one delivery. It has one request under way,
+// and the next one takes all that has come meanwhile.
+//
+// Invariant: a goroutine runs send exactly while pending is not empty.
+type chunkWriter struct {
+	ctx context.Context // of the delivery
+
+	mu       sync.Mutex
+	pending  []api.Chunk     // not stored yet; the first has the number stored
+	bytes    int             // of their values
+	stored   uint32          // counts the chunks before them
+	answered chan struct{}   // closed by the next answer; nil while nobody waits
+	err      error           // why it takes no further chunk
+	steps    map[string]bool // those that have written since they last began
+}
+
+func (w *chunkWriter) add(ctx context.Context, r *run, chunk api.Chunk) error {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for len(w.pending) >= aheadChunksMax || w.bytes >= aheadBytesMax {
+		if err := context.Cause(ctx); err != nil {
+			return err
+		}
+		w.awaitAnswer(ctx.Done())
+	}
+	if w.err != nil {
+		return w.err
+	}
+	if w.steps == nil {
+		w.steps = map[string]bool{}
+	}
+	w.steps[chunk.Step] = true
+	w.push(r, chunk)
+	return nil
+}
+
+// beginStep voids what the step has written before in this delivery. The broker
+// cannot see that a function tries a step again.
+func (w *chunkWriter) beginStep(r *run, name string) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.steps[name] && w.err == nil {
+		delete(w.steps, name)
+		w.push(r, api.Chunk{Step: name, Reset: true})
+	}
+}
+
+// push is called with mu.
+func (w *chunkWriter) push(r *run, chunk api.Chunk) {
+	w.pending = append(w.pending, chunk)
+	w.bytes += len(chunk.Value)
+	if len(w.pending) == 1 {
+		go w.send(r)
+	}
+}
+
+// awaitAnswer releases mu until a request is answered, or stop is closed.
+func (w *chunkWriter) awaitAnswer(stop <-chan struct{}) {
+	if w.answered == nil {
+		w.answered = make(chan struct{})
+	}
+	answered := w.answered
+	w.mu.Unlock()
+	defer w.mu.Lock()
+	select {
+	case <-answered:
+	case <-stop:
+	}
+}
+
+func (w *chunkWriter) send(r *run) {
+	for more := true; more; {
+		req, size := w.nextRequest()
+		_, err := r.change(w.ctx, req)
+		if err != nil { // the run must not succeed without these chunks
+			err = r.endWith(err)
+		}
+		more = w.onAnswer(len(req.Chunks), size, err)
+	}
+}
+
+// nextRequest returns the oldest chunks that fit into one, and their size.
+func (w *chunkWriter) nextRequest() (_ request, size int) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	n := 0
+	for n < min(len(w.pending), wire.MaxWriteChunks) && size+len(w.pending[n].Value) <= wire.MaxWriteBytes {
+		size += len(w.pending[n].Value)
+		n++
+	}
+	return request{Action: wire.WorkflowWrite, First: w.stored, Chunks: w.pending[:n:n]}, size
+}
+
+// onAnswer reports whether further chunks are to be sent.
+func (w *chunkWriter) onAnswer(chunks, size int, err error) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.answered != nil {
+		close(w.answered)
+		w.answered = nil
+	}
+	if err != nil {
+		w.pending, w.bytes, w.err = nil, 0, err
+		return false
+	}
+	w.pending = w.pending[chunks:]
+	w.bytes -= size
+	w.stored += uint32(chunks)
+	return len(w.pending) > 0
+}
+
+// flush waits until the chunks that were added so far are stored. It does not
+// wait for later ones, or a step that keeps writing would hold up the others.
+func (w *chunkWriter) flush() error {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	goal := w.stored + uint32(len(w.pending))
+	for w.stored < goal && w.err == nil {
+		w.awaitAnswer(nil) // a request gives up soon after ctx has ended
+	}
+	return w.err
+}

@@ -1,0 +1,76 @@
+package task
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"testing/synctest"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/workflow"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// slowStore answers each request when the test says so.
+type slowStore struct {
+	store
+	requests chan request
+	answers  chan error
+}
+
+func (s slowStore) change(_ context.Context, req request) workflow.Outcome {
+	s.requests <- req
+	return workflow.Outcome{Err: <-s.answers}
+}
+
+// Goal: the first chunk goes at once, later ones go together, and a writer that
+// is far ahead waits. Its step is saved only after all of them are stored.
+func TestWriteBatches(t *testing.T) {
+	for _, lastAnswer := range []error{nil, client.ErrReceiptGone} {
+		synctest.Test(t, func(t *testing.T) {
+			s := slowStore{requests: make(chan request, 2), answers: make(chan error)}
+			r := NewApp(nil, AppOptions{}).newRun("q", "t", "id", s)
+			r.ctx = context.WithValue(t.Context(), runKey{}, r)
+			r.chunks, r.keepsPlace = &chunkWriter{ctx: r.ctx}, true
+			r.beginReplay(nil)
+			goOn, ended := make(chan struct{}), make(chan error)
+			written := 0
+			go func() {
+				_, err := Step(r.ctx, "s", func(ctx context.Context) (_ int, err error) {
+					for ; written <= aheadChunksMax && err == nil; written++ {
+						err = Write(ctx, written)
+						<-goOn
+					}
+					return 0, err
+				})
+				ended <- err
+			}()
+			wantOnly := func(action wire.WorkflowAction, first, chunks int) {
+				t.Helper()
+				synctest.Wait()
+				if req := <-s.requests; req.Action != action || int(req.First) != first || len(req.Chunks) != chunks || len(s.requests) > 0 {
+					t.Fatalf("got action %v with %d chunks from %d, and %d more requests", req.Action, len(req.Chunks), req.First, len(s.requests))
+				}
+			}
+
+			wantOnly(wire.WorkflowWrite, 0, 1)
+			close(goOn)
+			synctest.Wait()
+			if written != aheadChunksMax {
+				t.Errorf("it is %d chunks ahead", written)
+			}
+			for first := 1; first < aheadChunksMax; first += wire.MaxWriteChunks {
+				s.answers <- nil
+				wantOnly(wire.WorkflowWrite, first, wire.MaxWriteChunks)
+			}
+			s.answers <- lastAnswer
+			if lastAnswer == nil {
+				wantOnly(wire.WorkflowSave, 0, 0)
+				s.answers <- nil
+			}
+			if err := <-ended; !errors.Is(err, lastAnswer) {
+				t.Error(err)
+			}
+		})
+	}
+}
