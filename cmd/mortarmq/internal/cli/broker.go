@@ -91,3 +91,16 @@ func cellOf[T any](v *T) any {
 	}
 	return *v
 }
+
+func signingKeyRotate(ctx context.Context, c *call, a *admin.Client) error {
+	if err := c.confirm(ctx, "End all signed addresses of the broker at %s?", c.admin); err != nil {
+		return err
+	}
+	key, err := a.RotateSigningKey(ctx)
+	if err != nil {
+		return err
+	}
+	t := c.table()
+	t.row(key.Number)
+	return t.print()
+}

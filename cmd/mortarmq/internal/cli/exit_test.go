@@ -13,6 +13,7 @@ import (
 
 // validUses has the arguments of one valid call of each command.
 var validUses = map[string]string{
+	"jobs follow": "t --name n", "signing-key rotate": "",
 	"topics describe": "t", "topics set": "t max_unsettled=1", "groups set": "g max_unsettled=1",
 	"topics create": "t", "topics delete": "t", "topics list": "", "groups list": "", "groups describe": "g", "groups reset": "g --to latest",
 	"groups delete": "g", "explain": "t 0", "dlq list": "t", "dlq show": "t", "dlq redrive": "t", "dlq purge": "t", "leader get": "", "leader transfer": "",
