@@ -72,3 +72,18 @@ def hangs() -> None:
 @app.task(timeout=1)
 async def blocks_loop() -> None:
     wait_for("never")
+
+
+@app.task
+def narrate() -> int:
+    job = mortarmq.current_job()
+    job.step("first", job.write, "saved")
+    job.write(os.getpid())
+    wait_for("go")
+    job.write("last")
+    return os.getpid()
+
+
+@app.task
+def exits() -> None:
+    os._exit(3)

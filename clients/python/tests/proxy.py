@@ -62,6 +62,8 @@ class Relay(BaseHTTPRequestHandler):
     def answer(self, status: int, body: bytes) -> None:
         self.send_response(status)
         self.send_header("Content-Length", str(len(body)))
+        if self.path.endswith("/stream"):
+            self.send_header("Content-Type", "text/event-stream")
         if self.server.location:
             self.send_header("Location", self.server.location)
         self.end_headers()

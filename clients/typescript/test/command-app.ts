@@ -32,6 +32,13 @@ app.task("workflow", options, async (_, job) => {
   await job.wait("rest", 1);
   return (await job.map("all", healthy, [{}, {}])).length;
 });
+app.task("narrates", options, async (_, job) => {
+  await job.step("first", () => job.write("saved"));
+  await job.write(process.pid);
+  while (!existsSync("go")) await sleep(20);
+  await job.write("last");
+  return process.pid;
+});
 app.task("lingers", options, (_, job) => {
   console.log("began");
   // The supervisor has not got the outcome of this run when the process ends.

@@ -71,9 +71,12 @@ export async function proxy(
   cut = "",
 ) {
   const counts: Record<string, number> = {};
+  /** Given in place of the broker's, by action. */
+  const answers: Record<string, string> = {};
   const server = http.createServer(async (request, response) => {
     const action = request.url!.split("?")[0]!.split("/").at(-1)!;
     const nth = (counts[action] = (counts[action] ?? 0) + 1);
+    if (answers[action]) return void response.end(answers[action]);
     if (delay > 0) await sleep(delay);
     if (request.socket.destroyed) return;
     const forward = http.request(
@@ -84,6 +87,7 @@ export async function proxy(
         if (!body || lose(action, nth)) {
           response.destroy();
         } else {
+          if (action === "stream") response.setHeader("content-type", "text/event-stream");
           response.writeHead(answer.statusCode!).end(cut ? String(body).replaceAll(cut, "") : body);
         }
       },
@@ -94,7 +98,7 @@ export async function proxy(
   });
   await once(server.listen(0, "127.0.0.1"), "listening");
   t.after(() => server.close().unref());
-  return { url: `http://127.0.0.1:${(server.address() as AddressInfo).port}`, counts };
+  return { url: `http://127.0.0.1:${(server.address() as AddressInfo).port}`, counts, answers };
 }
 
 /**

@@ -10,7 +10,7 @@ import { encodeValue } from "./store.js";
  * steps final when the run next moves its place. So:
  *
  * 1. A replay drops those before its place, which are final already.
- * 2. One that follows a child's failure waits until that is saved, which may move the place to
+ * 2. One that follows a caught failure waits until that is saved, if this may move the place to
  *    before the chunk. Otherwise it would be final, and the next run would write it again.
  */
 export class Chunks {
@@ -58,7 +58,7 @@ export class Chunks {
   }
 
   #mustWait(): boolean {
-    return this.#replay.isGated || (this.#failures.hasUnsavedSet && !this.#session.isOver);
+    return this.#replay.isGated || (this.#failures.mayMovePlace && !this.#session.isOver);
   }
 
   #release(): void {

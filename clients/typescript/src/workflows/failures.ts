@@ -52,8 +52,10 @@ export class Failures {
     return this.#thrown.size > this.#saves;
   }
 
-  get hasUnsavedSet(): boolean {
-    return [...this.#told.values()].some(({ kind, state }) => kind === "set" && state !== "caught");
+  /** Saving the failures may do so. A step that has failed alone is the place already. */
+  get mayMovePlace(): boolean {
+    const unsaved = [...this.#told.values()].filter(({ state }) => state !== "caught");
+    return unsaved.some(({ kind }) => kind === "set" || this.#session.turns.hasBranches);
   }
 
   isTold(error: unknown): boolean {

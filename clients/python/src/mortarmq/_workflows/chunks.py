@@ -74,7 +74,7 @@ class Chunks:
     The broker makes a chunk outside steps final when the run next moves its place. So:
 
     1. A replay drops those before its place, which are final already.
-    2. One that follows a child's failure waits until that is saved, which may move the place to
+    2. One that follows a caught failure waits until that is saved, if this may move the place to
        before the chunk. Otherwise it would be final, and the next run would write it again.
     """
 
@@ -114,7 +114,7 @@ class Chunks:
         return send_chunk(run.job, chunk)
 
     def _must_wait(self) -> bool:
-        return self._replay.is_held_back or self._failures.has_unsaved_set
+        return self._replay.is_held_back or self._failures.may_move_place
 
     def release(self) -> None:
         """Send the chunks that need no longer wait."""

@@ -44,7 +44,10 @@ class Failures:
         self.abandoned: set[str] = set()
 
     @property
-    def has_unsaved_set(self) -> bool:
+    def may_move_place(self) -> bool:
+        """Whether `save` may do so. A step that has failed alone is the place already."""
+        if self._run.branches.are_many:
+            return bool(self._unsaved)
         return any(step["kind"] == "set" for step in list(self._unsaved.values()))
 
     async def count(

@@ -172,7 +172,9 @@ class Job(Value):
         Args:
             chunk: Plain JSON of up to 64 KiB, such as a token of a model.
         """
-        return cast(None, self._write(chunk))
+        written = self._write(chunk)
+        # Elsewhere it must be None, or a lambda that writes would pass for a coroutine function.
+        return cast(None, written if asyncio._get_running_loop() else None)
 
     def _write(self, value: object) -> Awaitable[None]:
         held, step = self._held, step_name(self)

@@ -1,0 +1,146 @@
+// A job's stream under faults, and in a page. Its rules are in the conformance suite.
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { writeFileSync } from "node:fs";
+import http from "node:http";
+import type { AddressInfo } from "node:net";
+import { test } from "node:test";
+import { App, applyEvent, type StreamChunk } from "mortarmq";
+import { watchStream } from "mortarmq/browser";
+import { startBroker } from "mortarmq/testing";
+import { command, pathOf } from "./command.js";
+import { broker, newQueue, proxy, until, work } from "./helpers.js";
+
+async function all<T>(items: AsyncIterable<T>): Promise<T[]> {
+  const list = [];
+  for await (const item of items) list.push(item);
+  return list;
+}
+
+test("chunks travel in batches, and a repeated batch is stored once", async (t) => {
+  const { url, counts } = await proxy(t, (action, nth) => action === "write" && nth === 2);
+  const queue = newQueue();
+  const job = await queue.publish("");
+  const numbers = Array.from({ length: 3000 }, (_, n) => n);
+  work(t, broker.client({ url }).queue(queue.name), (run) => numbers.forEach((n) => run.write(n)));
+  const events = await all(job.stream());
+  assert.deepEqual(
+    events.map((event) => (event.type === "chunk" ? event.value : event.type)),
+    [...numbers, "end"],
+  );
+  assert.equal(counts.write, 4);
+  assert.deepEqual(await all(job.stream({ after: events.at(-1)!.cursor })), []);
+});
+
+test("a reader does not poll", async (t) => {
+  const { url, counts } = await proxy(t);
+  const queue = newQueue();
+  const { id } = await queue.publish("");
+  work(t, queue, (run) => until(() => counts.stream).then(() => run.write("a")));
+  const events = await all(broker.client({ url }).queue(queue.name).job(id).stream());
+  assert.deepEqual([events.length, counts], [2, { page: 1, stream: 1 }]);
+});
+
+test("neither a job nor a step succeeds if its chunk is refused", async (t) => {
+  const refusal = '{"items":[{"error":{"name":"MESSAGE_TOO_LARGE","message":"refused"}}]}';
+  const { url, counts, answers } = await proxy(t);
+  answers.write = refusal;
+  const queue = newQueue();
+  work(t, broker.client({ url }).queue(queue.name), (run) =>
+    run.text() === "step" ? run.step("draft", () => run.write("a")) : run.write("a"),
+  );
+  for (const kind of ["job", "step"]) {
+    const { state, error } = await (await queue.publish(kind, { attempts: 1 })).wait();
+    assert.deepEqual([state, counts.save], ["dead", undefined]);
+    assert.match(error!, /refused/);
+  }
+});
+
+test("an outage holds back a writer", async (t) => {
+  let isDown = true;
+  const { url, counts } = await proxy(t, (action) => action === "write" && isDown);
+  const queue = newQueue();
+  const job = await queue.publish("");
+  let written = 0;
+  work(t, broker.client({ url }).queue(queue.name), async (run) => {
+    for (; written < 60; written++) await run.write("x".repeat(60_000));
+  });
+  await until(() => counts.write! > 2);
+  assert.equal(written, 17);
+  isDown = false;
+  assert.equal((await all(job.stream())).length, 61);
+});
+
+test("a reader stops at its timeout or its signal", async () => {
+  const job = await newQueue().publish("");
+  await assert.rejects(all(job.stream({ timeout: 200 })), { name: "TimeoutError" });
+  await assert.rejects(all(job.stream({ signal: AbortSignal.abort() })), { name: "AbortError" });
+  const views = watchStream(await job.streamUrl(), { signal: AbortSignal.timeout(200) });
+  await assert.rejects(all(views), { name: "TimeoutError" });
+});
+
+test("a job takes back its chunks when a neighbour ends its process", async (t) => {
+  const queue = newQueue();
+  const run = command(t, queue, pathOf("./command-app.js"), "--concurrency", "2");
+  const job = await queue.publish({}, { task: "narrates", attempts: 1 });
+  const chunks: StreamChunk[] = [];
+  let events = 0;
+  for await (const event of job.stream()) {
+    applyEvent(chunks, event);
+    if (++events !== 2) continue;
+    await queue.publish({}, { task: "segfaults", attempts: 1 });
+    await until(() => run.output.includes("SIGSEGV"));
+    writeFileSync(`${run.cwd}/go`, "");
+  }
+  assert.deepEqual(
+    chunks.map(({ value }) => value),
+    ["saved", (await job.result()).json(), "last"],
+  );
+});
+
+test("a page resumes after half an event and a 502, and stops at a refusal", async (t) => {
+  const bodies = [
+    'data: {"type":"chunk","cursor":"1","span":1,"value":"old"}\n\ndata: {"type":"chu',
+    502,
+    'data: {"type":"reset","cursor":"2"}\n\ndata: {"type":"chunk","cursor":"3","span":2,"value":"new"}\n\n',
+    403,
+  ];
+  const asked: unknown[] = [];
+  const server = http.createServer((request, response) => {
+    const body = bodies[asked.push(request.url) - 1];
+    if (typeof body === "number") response.writeHead(body).end();
+    else response.writeHead(200, { "content-type": "text/event-stream" }).end(body);
+  });
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  t.after(() => server.close());
+  const views = watchStream(`http://127.0.0.1:${(server.address() as AddressInfo).port}/`);
+  assert.equal((await views.next()).value?.text, "old");
+  assert.equal((await views.next()).value?.text, "new");
+  await assert.rejects(views.next(), /403/);
+  assert.deepEqual(asked, ["/", "/?after=1", "/?after=1", "/?after=3"]);
+});
+
+test("a broker without streams is named as the cause", async (t) => {
+  const old = await startBroker({ args: ["--format-version", "7"] });
+  const queue = newQueue(old.client());
+  const job = await queue.publish("", { attempts: 1 });
+  work(t, queue, (run) => run.write("a"));
+  t.after(() => old.stop());
+  assert.match((await job.wait()).error!, /stream needs a broker with format version 8/);
+  await assert.rejects(job.streamUrl(), /format version 8/);
+  await assert.rejects(all(job.stream()), /format version 8/);
+});
+
+test("in a test, a reader runs the job, and can answer it before its wait is skipped", async () => {
+  const app = new App({ strict: true });
+  const chat = app.task("chat", {}, async (_, job) => {
+    await job.setStatus("asks", true);
+    await job.write(await job.waitForSignal("name", { timeout: "1h" }));
+  });
+  const recorder = app.testing();
+  const job = await chat.publish({});
+  for await (const { type } of job.stream()) {
+    if (type === "status") await job.signal("name", "Anna");
+  }
+  assert.deepEqual(recorder.jobs[0]!.chunks, ["Anna"]);
+});
