@@ -1,0 +1,311 @@
+# A reader that applies resets ends with exactly the chunks of the work that counted.
+
+chunks are values of JSON, and keep their order:
+  needs: [handles]
+  tasks:
+    chat: {do: [write: "a\n\ndata: ü", {step: draft, do: [write: {tool: search}, write: null]}, write: 0]}
+  events:
+    - publish: chat
+    - expect: done
+    - {stream: ["a\n\ndata: ü", {tool: search}, null, 0], state: done}
+
+a job that writes nothing has only an end:
+  needs: [handles]
+  tasks:
+    chat: {do: [value: 1]}
+  events:
+    - publish: chat
+    - expect: done
+    - {stream: [], state: done}
+
+a chunk may have 64 KiB:
+  needs: [handles]
+  tasks:
+    chat: {do: [{repeat: 5, do: [write: $bytes65536]}, write: $bytes65537]}
+  events:
+    - publish: chat
+    - {expect: dead, error: '65536|64 KiB'}
+    - stream: [$bytes65536, $bytes65536, $bytes65536, $bytes65536, $bytes65536]
+
+a retry takes back the chunks of its job:
+  needs: [handles, retries]
+  tasks:
+    chat: {attempts: 2, do: [write: run $run, {fail: overloaded, if: {run: 1}}]}
+  events:
+    - publish: chat
+    - expect: done
+    - stream: [run 2]
+
+a retry takes back only the step that runs again:
+  needs: [handles, retries]
+  strict: true
+  tasks:
+    chat:
+      attempts: 2
+      do:
+        - write: top $run
+        - {step: plan, do: [write: plan $run]}
+        - write: between $run
+        - {step: draft, do: [write: draft $run, {fail: overloaded, if: {run: 1}}]}
+        - write: bottom $run
+  events:
+    - publish: chat
+    - expect: done
+    - stream: [top 1, plan 1, between 1, draft 2, bottom 2]
+
+a chunk behind the place is written anew:
+  needs: [handles, retries]
+  tasks:
+    chat: {attempts: 2, do: [write: top $run, step: plan, write: bottom $run, {fail: a bug, if: {run: 1}}]}
+  events:
+    - publish: chat
+    - expect: done
+    - stream: [top 1, bottom 2]
+
+a replay that fails before its place repeats no chunk:
+  needs: [handles]
+  tasks:
+    chat: {do: [write: top, {fail: a bug, if: {run: 2}}, wait_for_signal: go]}
+  events:
+    - publish: chat
+    - {expect: suspended, waits_for: go}
+    - signal: go
+    - expect: dead
+    - {stream: [top], state: dead}
+
+a step that is tried again within a run takes back its chunks:
+  needs: [handles]
+  tasks:
+    chat: {do: [{catch: [{step: draft, do: [write: first, fail: overloaded]}]}, {step: draft, do: [write: second]}]}
+  events:
+    - publish: chat
+    - expect: done
+    - stream: [second]
+
+a caught failure takes back its step, and what follows it comes once:
+  needs: [handles, retries]
+  strict: true
+  tasks:
+    chat:
+      attempts: 2
+      do:
+        - {catch: [{step: draft, do: [write: half, reject: refused]}], of: step, do: [write: sorry]}
+        - {set_status: stage, value: failed}
+        - {fail: a bug, if: {run: 1}}
+  events:
+    - publish: chat
+    - expect: done
+    - stream: [sorry]
+
+a chunk after a failure beside another step comes once:
+  needs: [handles, retries]
+  strict: true
+  tasks:
+    chat:
+      attempts: 2
+      do:
+        - catch: [together: [{step: slow, do: [sleep: 200]}, {step: draft, do: [reject: refused]}]]
+          of: step
+          do: [write: sorry]
+        - {set_status: stage, value: failed}
+        - {fail: a bug, if: {run: 1}}
+  events:
+    - publish: chat
+    - expect: done
+    - stream: [sorry]
+
+a chunk after the failure of a child comes once:
+  needs: [handles, retries]
+  strict: true
+  tasks:
+    part: {do: [reject: refused]}
+    chat:
+      attempts: 2
+      do:
+        - {start: draft, task: part}
+        - wait_for_signal: go
+        - {catch: [result: draft], of: child, do: [write: sorry]}
+        - {set_status: stage, value: failed}
+        - {fail: a bug, if: {run: 2}}
+  events:
+    - publish: chat
+    - {expect: dead, job: part 0}
+    - {expect: suspended, waits_for: go}
+    - signal: go
+    - expect: done
+    - stream: [sorry]
+
+wakes and restarts take nothing back, and repeat nothing:
+  needs: [handles]
+  strict: true
+  check_replay: true
+  tasks:
+    chat: {do: [write: before $n, {wait: pause, duration: 10ms}, write: after $n, {restart: {n: 1}, if: {n: 0}}]}
+  events:
+    - publish: chat
+    - expect: done
+    - stream: [before 0, after 0, before 1, after 1]
+
+a branch writes after its wait while another one still waits:
+  needs: [handles, parallel waits]
+  strict: true
+  check_replay: true
+  tasks:
+    other: {do: []}
+    chat: {do: [together: [list: [write: a, wait_for_signal: left, write: c, effect: c $n], list: [write: b, wait_for_signal: right, write: d, effect: d $n]]]}
+  events:
+    - publish: chat
+    - publish: other # it gets the slot once both waits are recorded, in either order
+    - expect: done
+    - {signal: left, job: chat}
+    - reach: c 0
+    - {signal: right, job: chat}
+    - {expect: done, job: chat}
+    - {stream: [a, b, c, d], job: chat}
+    - {publish: chat, args: {n: 1}}
+    - publish: other
+    - expect: done
+    - {signal: right, job: chat}
+    - reach: d 1
+    - {signal: left, job: chat}
+    - {expect: done, job: chat}
+    - {stream: [a, b, d, c], job: chat}
+
+without the check, a branch that has passed its wait writes at once:
+  needs: [handles, parallel waits]
+  strict: true
+  tasks:
+    other: {do: []}
+    chat: {do: [together: [list: [wait_for_signal: left, write: a], wait_for_signal: right]]}
+  events:
+    - publish: chat
+    - publish: other
+    - expect: done
+    - {signal: left, job: chat}
+    - {expect: suspended, waits_for: right, job: chat}
+    - cancel: chat
+    - {stream: [a], job: chat}
+
+a dead job keeps its chunks until it is retried:
+  needs: [handles, retry of a dead job]
+  strict: true
+  tasks:
+    chat:
+      do:
+        - {step: plan, do: [write: plan $run]}
+        - catch: [{step: draft, do: [write: draft $run, {reject: refused, if: {run: 1}}]}]
+          of: step
+          do: [write: sorry, rethrow: plain]
+  events:
+    - publish: chat
+    - expect: dead
+    - {stream: [plan 1, draft 1, sorry], state: dead}
+    - retry: chat
+    - expect: done
+    - {stream: [plan 1, draft 2], state: done}
+
+a retry from a step takes back all after the step before it:
+  needs: [handles, retry from a step]
+  strict: true
+  tasks:
+    part: {do: [write: part $run]}
+    chat:
+      do:
+        - write: top
+        - {step: plan, do: [write: plan $run]}
+        - write: between $run
+        - {step: draft, do: [write: draft $run]}
+        - {call: check, task: part, options: {parent_stream: true}}
+        - {reject: refused, if: {run: 2}}
+  events:
+    - publish: chat
+    - expect: dead
+    - {retry: chat, from_step: draft}
+    - expect: done
+    - stream: [top, plan 1, between 3, draft 3, part 2]
+
+a cancel ends the stream:
+  needs: [handles]
+  tasks:
+    chat: {do: [write: hello, wait_for_signal: go]}
+  events:
+    - publish: chat
+    - {expect: suspended, waits_for: go}
+    - cancel: chat
+    - {stream: [hello], state: cancelled}
+
+a child writes to its parent's stream only if it is told to:
+  needs: [handles]
+  tasks:
+    part: {do: [write: part $n]}
+    chat:
+      do:
+        - write: top
+        - {call: own, task: part, args: {n: 1}}
+        - {call: shared, task: part, args: {n: 2}, options: {parent_stream: true}}
+        - {map: all, task: part, items: [3], options: {parent_stream: true}}
+        - write: bottom
+  events:
+    - publish: chat
+    - expect: done
+    - stream: [top, part 2, part 3, bottom]
+    - {stream: [part 1], job: part 1}
+    - {stream: [], job: part 2}
+
+the retry of a grandchild takes back its chunks:
+  needs: [handles, retries]
+  tasks:
+    model: {attempts: 2, do: [write: run $run, {fail: overloaded, if: {run: 1}}]}
+    part: {do: [{call: ask, task: model, options: {parent_stream: true}}]}
+    chat: {do: [{call: all, task: part, options: {parent_stream: true}}]}
+  events:
+    - publish: chat
+    - expect: done
+    - stream: [run 2]
+
+a child that dies takes back its chunks:
+  needs: [handles]
+  tasks:
+    part: {do: [write: part $n, {reject: refused, if: {n: 1}}]}
+    chat: {do: [{map: all, task: part, items: [1, 2], allow_failures: true, options: {parent_stream: true}}]}
+  events:
+    - publish: chat
+    - expect: done
+    - stream: [part 2]
+
+a child's chunks are dropped after its parent's end:
+  needs: [handles]
+  tasks:
+    part: {do: [write: late]}
+    chat: {do: [{start: later, task: part, options: {parent_stream: true}}, write: bye]}
+  events:
+    - publish: chat
+    - {expect: done, job: part 0}
+    - stream: [bye]
+
+a reader that resumes gets a reset for what it has seen:
+  needs: [handles, live streams]
+  strict: true
+  tasks:
+    chat:
+      attempts: 2
+      backoff: 1h
+      backoff_max: 1h
+      do:
+        - write: top
+        - {step: draft, do: [write: draft $run, {fail: overloaded, if: {run: 1}}]}
+  events:
+    - publish: chat
+    - follow: [top, draft 1]
+    - expect: retrying
+    - retry: chat
+    - follow: [top, draft 2]
+
+a chunk arrives while its step runs:
+  needs: [handles, live streams]
+  tasks:
+    chat: {do: [{step: draft, do: [write: a, write: b, sleep: 600000]}]}
+  events:
+    - publish: chat
+    - follow: [a, b]
+    - expect: running
