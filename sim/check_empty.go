@@ -86,7 +86,7 @@ func (r *restored) leftover() string {
 	}
 	v := r.process.Machine().View()
 	for t, ok := v.NextTopic(0); ok; t, ok = v.NextTopic(t.ID) {
-		for _, p := range [...]op.PartitionID{0, op.ResultsPartition, op.StepsPartition, op.HistoryPartition} {
+		for _, p := range [...]op.PartitionID{0, op.ResultsPartition, op.StepsPartition, op.HistoryPartition, op.StreamsPartition} {
 			if first, last := v.FirstSeq(t.ID, p), v.LastSeq(t.ID, p); last > 0 && first <= last {
 				return fmt.Sprintf("the records %d to %d of %s partition %d", first, last, t.Name, p)
 			}

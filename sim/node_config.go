@@ -162,6 +162,7 @@ func withLimits(p *plan.Plan, m *machine.Machine) *machine.Machine {
 	l, knob := unexported.Of(m).Limits(), func(name string) int { return int(p.Knob(name)) }
 	l.Steps, l.Signals, l.Children = knob("max_steps"), knob("max_signals"), knob("max_children")
 	l.StatusKeys, l.Patches = knob("max_status_keys"), knob("max_patches")
+	l.StreamBytes, l.Spans = knob("max_stream_bytes"), knob("max_spans")
 	l.SweepRows, l.RunJobs, l.LateRuns = knob("sweep_rows"), knob("run_jobs"), knob("late_runs")
 	l.Salts, l.SaltsKept = knob("max_salts"), max(knob("max_salts")/16, 2)
 	return m

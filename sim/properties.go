@@ -83,6 +83,7 @@ const (
 	PropertySignalOnce    = actor.PropertySignalOnce    // a signal was lost, or taken twice or out of order
 	PropertyTreeCancelled = actor.PropertyTreeCancelled // a cancel missed a child, or hit one of another parent
 	PropertyBranchKept    = actor.PropertyBranchKept    // a told failure or winner changed, or an older worker got such a job
+	PropertyStreamExact   = actor.PropertyStreamExact   // a reader of a stream lacks a chunk that counts, keeps a void one, or is not woken
 	PropertyPlaceKept     = actor.PropertyPlaceKept     // a place, an order, a patch or a hold is wrong, or a checked job went unchecked
 	PropertyCancelFinal   = actor.PropertyCancelFinal   // a retry or a redrive started a member of a cancelled tree
 	PropertyTreeRetried   = actor.PropertyTreeRetried   // the retry of a workflow missed a dead child

@@ -157,6 +157,7 @@ var knobs = []*Knob{
 		func(r *prng.Rand) (int64, bool) { return r.Range(1, math.MaxInt32), r.Bool(700) }},
 	{Param{Name: "empties", Unit: Flag, Max: 1, What: "1: in the end, and after a restore, a copy of the broker runs until it must keep nothing"},
 		oneOf(1)},
+	{Param{Name: "streams", Unit: Flag, Max: 1, What: "1: the workers of workflows also write chunks, and follow streams"}, sometimes(500, 1)},
 	{Param{Name: "audit", Unit: Flag, Max: 1, What: "1: depth, lag, stats and explain are asked for and compared with a model"}, nil},
 
 	// Limits that are constants in a real broker.
@@ -165,6 +166,8 @@ var knobs = []*Knob{
 	limit("max_status_keys", 256, "keys in the status of a workflow", 1, 2),
 	limit("max_patches", 256, "patches of a workflow", 1, 2),
 	limit("max_children", 10_000_000, "children of a workflow", 2, 5),
+	limit("max_stream_bytes", 16<<20, "bytes that a stream keeps", 100, 4000),
+	limit("max_spans", 1<<14, "spans of a stream between two restarts", 2, 10),
 	limit("sweep_rows", 512, "rows of workflows that one op frees or cancels", 1, 3, 10),
 	limit("max_salts", 4096, "salts of job ids in a partition", 2, 4),
 	limit("run_jobs", 1<<13, "jobs in one run of a queue's index", 2, 5),

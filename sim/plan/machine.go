@@ -39,6 +39,11 @@ func DrawMachine(seed uint64) *Plan {
 			p.setKnob(name, limit)
 		}
 	}
+	for _, name := range strings.Fields("streams max_stream_bytes max_spans") {
+		if value, isSet := knobNamed(name).draw(prng.New(seed).Fork(name)); isSet {
+			p.setKnob(name, value)
+		}
+	}
 	queues := r.Weighted(6, 3, 1)
 	for i := range queues {
 		target := -1

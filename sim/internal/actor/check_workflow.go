@@ -35,6 +35,7 @@ type workflowWatch struct {
 	signalled map[string]bool                 // the values of all accepted signals
 	saved     [][]byte                        // the last values of steps
 
+	streams     streamModel
 	expected    expectedChange
 	asked       map[askedChange]bool
 	sentSignals map[string]*api.Signal  // by their values
@@ -84,6 +85,7 @@ type workflowJob struct {
 	jobReceipt
 	jobRestarts
 	jobReplay
+	jobStream
 }
 
 type workflowStep struct {
@@ -149,7 +151,7 @@ func (s *workflowStep) isOver(now op.LogMillis) bool {
 
 func newWorkflowWatch(w *Actors) workflowWatch {
 	return workflowWatch{
-		w: w, jobs: map[op.Origin]*workflowJob{}, runs: map[uint64]*workflowJob{}, signalled: map[string]bool{},
+		w: w, jobs: map[op.Origin]*workflowJob{}, runs: map[uint64]*workflowJob{}, signalled: map[string]bool{}, streams: newStreamModel(w.Plan),
 		asked: map[askedChange]bool{}, sentSignals: map[string]*api.Signal{}, signalIDs: map[uint64]string{},
 		versions: map[op.ReceiveID]string{}, resetIDs: map[op.Origin][]droppedSignal{}, limits: limitsOf(w.Plan), retries: map[op.Origin]joboption.Retries{},
 	}
@@ -208,6 +210,7 @@ func (w *Actors) FollowWorkflows(v machine.View, o *op.Op, res *machine.Result, 
 	if c.Action == op.WorkflowSweep {
 		m.checkEnded(v)
 	}
+	m.followStreams(v, &c, res)
 }
 
 func jobNamedBy(o *op.Op) op.Origin {
@@ -296,6 +299,7 @@ func (m *workflowWatch) follow(v machine.View, o *op.Op, c *op.WorkflowChange, r
 		j.stepBegan = true
 	case c.Action == op.WorkflowForget:
 		m.forgetSteps(v, j, c.Name)
+		m.voidForgotten(j)
 	case c.Action == op.WorkflowProceed:
 		m.proceed(j)
 	case c.Action == op.WorkflowWake:
@@ -319,6 +323,7 @@ func (m *workflowWatch) forget(v machine.View, o *op.Op) {
 			continue
 		}
 		delete(m.jobs, at)
+		j.loseStream()
 		m.resetIDs[at] = append(m.resetIDs[at], j.dropped...)
 		j.loseState()
 		j.cutOff = j.cutOff || !cancelsWholeTrees(v)
@@ -350,6 +355,7 @@ func (m *workflowWatch) redrive(v machine.View, j *workflowJob, successor op.Seq
 	j.at.Sequence, j.end, j.failures, j.outcome = successor, wire.JobAny, 0, 0
 	m.jobs[j.at] = j
 	j.resetStepFailures()
+	m.voidOpen(j, anyChunk)
 	j.endHold()
 }
 
@@ -363,6 +369,10 @@ func (m *workflowWatch) request(v machine.View, j *workflowJob, c *op.WorkflowCh
 	isStale := j.end != wire.JobAny || c.Delivery == j.voided || c.Delivery == j.givenBack || unsettled && d.Delivery != c.Delivery
 	if m.judges(PropertyStepKept, "a stale receipt changes nothing") && isStale {
 		m.fail(PropertyStepKept, j, "the stale delivery %x may %v at the step %s", c.Delivery, c.Action, c.Name)
+	}
+	if c.Action == op.WorkflowWrite {
+		m.followWrite(j, c, res)
+		return
 	}
 	m.runs[uint64(c.Delivery)] = j
 	j.lastRun = c.Delivery
@@ -405,6 +415,7 @@ func (m *workflowWatch) followStep(v machine.View, j *workflowJob, s *workflowSt
 			child.spawner, child.parent, child.in = j, j, s
 			s.children = append(s.children, child)
 			s.lastChild = child
+			child.sharesStream = c.SharesStream
 			j.spawned = append(j.spawned, child)
 			j.children++
 			child.depth = j.depth + 1
@@ -518,6 +529,7 @@ func (m *workflowWatch) observeEnd(v machine.View, j *workflowJob, o *op.Op, res
 			m.fail(PropertyTreeCancelled, j, "a sweep cancels it, and it has no ancestor that is cancelled")
 		}
 	}
+	m.endStream(j, o.Kind == op.KindAck && jobNamedBy(o) == j.at && res.Code == wire.CodeOK)
 }
 
 // checkEnded verifies that finished workflows keep their steps for their time,
@@ -727,12 +739,19 @@ func (m *workflowWatch) checkSignalled(s *api.Signal) {
 func (m *workflowWatch) unneededSegment(v machine.View) string {
 	for _, queue := range madeQueues(v) {
 		t, _ := v.TopicByName([]byte(queue))
-		starts := m.w.Leader().Segments(t.ID, t.Generation, op.StepsPartition)
-		for i := 1; i < len(starts); i++ {
-			live, ok := v.NextLiveValues(t.ID, starts[i-1])
-			if (!ok || live.First >= starts[i]) && v.NextKept(t.ID, op.StepsPartition, starts[i-1]) < starts[i] {
-				return fmt.Sprintf("the values %d to %d of %s", starts[i-1], starts[i]-1, queue)
-			}
+		if kept := cmp.Or(m.unneededIn(v, &t, op.StepsPartition, v.NextLiveValues), m.unneededIn(v, &t, op.StreamsPartition, v.NextLiveChunks)); kept != "" {
+			return kept
+		}
+	}
+	return ""
+}
+
+func (m *workflowWatch) unneededIn(v machine.View, t *machine.TopicView, p op.PartitionID, nextLive func(op.TopicID, op.Sequence) (op.Gap, bool)) string {
+	starts := m.w.Leader().Segments(t.ID, t.Generation, p)
+	for i := 1; i < len(starts); i++ {
+		live, ok := nextLive(t.ID, starts[i-1])
+		if (!ok || live.First >= starts[i]) && v.NextKept(t.ID, p, starts[i-1]) < starts[i] {
+			return fmt.Sprintf("the records %d to %d of %s partition %d", starts[i-1], starts[i]-1, t.Name, p)
 		}
 	}
 	return ""

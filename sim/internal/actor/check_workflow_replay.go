@@ -93,6 +93,7 @@ func (m *workflowWatch) followPlace(v machine.View, j *workflowJob, before stepP
 		s.order = j.nextOrder()
 	}
 	if place != nil {
+		m.followCallInStream(j, c)
 		j.place, j.proceeds = place, false
 		j.endHold()
 	}

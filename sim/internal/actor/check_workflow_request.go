@@ -124,6 +124,8 @@ func (j *workflowJob) isMalformed(c *op.WorkflowChange) bool {
 func (m *workflowWatch) checkRefusal(v machine.View, j *workflowJob, c *op.WorkflowChange, res *machine.Result) {
 	isWrong := false
 	switch s := j.step(c.Name); {
+	case c.Action == op.WorkflowWrite:
+		isWrong = j.runs(c.Delivery) && !m.skipsChunks(c)
 	case res.Workflow.Refusal == machine.WorkflowAtLimit:
 		m.wasAtLimit = true
 		m.checkLimits(v, j, c, res)

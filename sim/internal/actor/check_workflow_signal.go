@@ -176,6 +176,7 @@ func (m *workflowWatch) restart(v machine.View, j *workflowJob, delivery op.Deli
 		m.fail(PropertyWakeUp, j, "after its restart it is %v, at attempt %d", view.State, view.Attempts)
 	}
 	j.restarts++
+	j.restartStream()
 	j.forgets++
 	j.jobReplay = jobReplay{checkedSince: j.checkedSince, mayBeChecked: j.mayBeChecked}
 	j.steps, j.failures, j.children = nil, 0, 0

@@ -37,6 +37,7 @@ const (
 	PropertySignalOnce     = "signal-once"
 	PropertyTreeCancelled  = "tree-cancelled"
 	PropertyBranchKept     = "branch-kept"
+	PropertyStreamExact    = "stream-exact"
 	PropertyPlaceKept      = "place-kept"
 	PropertyCancelFinal    = "cancel-final"
 	PropertyTreeRetried    = "tree-retried"

@@ -100,7 +100,8 @@ type workflowWorker struct {
 	*coreProcess
 	queues         []string
 	entities       *entityClient // that embeds it, or nil
-	placesKeptFrom uint64        // the first delivery that it has checked
+	streams        workerStreams
+	placesKeptFrom uint64 // the first delivery that it has checked
 }
 
 func newWorkflowWorker(w *Actors, id int, e *plan.Event) actor {
@@ -168,6 +169,7 @@ func (k *workflowWorker) onReceived(r *core.Received) {
 			k.send(core.Input{Kind: core.InputReceipt, Receipt: &j.Receipt, Settle: core.SettleReject, StepBegan: true})
 			continue
 		}
+		k.beginStream(j.Receipt)
 		if j.KeepsPlace && k.beginChecked(j.Receipt) {
 			continue
 		}
@@ -260,6 +262,7 @@ func (k *workflowWorker) call(receipt wire.Receipt, q wire.WorkflowRequest, then
 		q.Value = fmt.Appendf(nil, `"%0*x"`, [...]int{1, 3000}[k.rand.Weighted(9, 1)], k.rand.Uint64())
 	}
 	k.addChecks(&q)
+	k.addChunks(&q)
 	k.w.workflows.noteAsked(&q)
 	k.callWorkflow(&q, func(a *workflowAnswer) {
 		if a != nil {

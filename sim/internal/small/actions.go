@@ -56,6 +56,8 @@ func (l *Leader) Play() {
 		}
 		l.Now, last = l.Now.Add(e.At-last), e.At // an await may have skipped time
 		l.RecordOf("event ", e.Word("do"), e.Seed)
+		l.rand = prng.New(e.Seed).Fork("streams")
+		l.actOnStreams()
 		l.rand = prng.New(e.Seed)
 		if rival := e.Word("rival"); rival != "" {
 			l.rival = func() { l.act(rival) }
@@ -405,6 +407,9 @@ func (l *Leader) Retire() {
 		}
 		for p := op.ResultsPartition; p <= op.HistoryPartition; p++ {
 			l.trim(g.Topic, p, math.MaxInt64)
+		}
+		if l.hasStreams() {
+			l.trim(g.Topic, op.StreamsPartition, math.MaxInt64)
 		}
 	}
 	l.setTerms() // only these sweep the rows of a history that has no events left

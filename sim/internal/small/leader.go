@@ -52,6 +52,7 @@ type Leader struct {
 // job is a stored record, and what its workers have.
 type job struct {
 	op.Origin
+	written    actor.ChunkRun
 	topic      op.TopicID
 	tag        uint64 // random, see pick
 	record     op.Op

@@ -102,6 +102,7 @@ func (l *Leader) step(j *job, c op.WorkflowChange) {
 	if l.uses("no room") && r.Bool(100) {
 		c.Flags |= op.WorkflowNoRoom
 	}
+	l.writeBefore(j, &c)
 	setsAside := c.Flags & op.WorkflowSetAside
 	c.Flags &^= setsAside // only a signal that was offered can be set aside
 	told := l.change(c, op.Op{}).Workflow
@@ -133,6 +134,7 @@ func (l *Leader) spawn(c *op.WorkflowChange) {
 		child, spawn := l.newJob(g), *c
 		latest, _ := joboption.LatestStart(child.Headers, l.wall())
 		spawn.Action, spawn.Millis = op.WorkflowSpawn, latest-min(latest, l.wall())
+		spawn.SharesStream = l.hasStreams() && l.rand.Bool(700)
 		l.change(spawn, child)
 		c.Index++
 	}

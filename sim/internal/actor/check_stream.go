@@ -1,0 +1,299 @@
+package actor
+
+// This file has the part of workflowWatch that knows which chunks a stream has,
+// and which of them are void. It keeps every chunk, and knows no spans.
+
+import (
+	"bytes"
+	"fmt"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/sim/internal/waiver"
+	"github.com/mortarmq/mortarmq/sim/plan"
+	"github.com/mortarmq/mortarmq/sim/prng"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// streamModel is that part of workflowWatch.
+type streamModel struct {
+	rand       *prng.Rand                 // nil without the knob streams
+	isOn       bool                       // the log has streams, too
+	runs       map[op.DeliveryID]ChunkRun // after their last write
+	records    map[recordPlace]format.Record
+	readers    []*stateReader
+	closed     []*workflowJob // that are not overdue yet
+	freedEarly bool           // a sweep may have freed streams before their time
+}
+
+func newStreamModel(p *plan.Plan) streamModel {
+	if p.Knob("streams") == 0 {
+		return streamModel{}
+	}
+	return streamModel{rand: prng.New(p.Seed).Fork("streams"), runs: map[op.DeliveryID]ChunkRun{}, records: map[recordPlace]format.Record{}}
+}
+
+type recordPlace struct {
+	topic     op.TopicID
+	partition op.PartitionID
+	sequence  op.Sequence
+}
+
+// jobStream is that part of a workflowJob.
+type jobStream struct {
+	sharesStream bool
+	openChunks   []*modelChunk // that it has written
+	claims       []chunkClaim  // since its last restart
+	claimedIn    int           // the writes that have brought those
+
+	chunks          []*modelChunk // of its own stream
+	unjudged        waiver.Reason // why the model does not know them
+	closedIn        int           // the op that has ended it for good
+	closedAt        op.LogMillis
+	isStreamOverdue bool // at a sweep since
+}
+
+type modelChunk struct {
+	value, step    string
+	writer, target *workflowJob
+	delivery       op.DeliveryID
+	index          int // of its writer in a set
+	isDropped      bool
+	writtenIn      int // counts ops
+	voidIn         int // or 0
+}
+
+// chunkClaim says when a job that forgets steps takes a chunk back.
+type chunkClaim struct {
+	*modelChunk
+	owner  *workflowStep   // if it loses this step or set
+	before []*workflowStep // or, outside steps, if no later step than these remains
+}
+
+// ChunkRun numbers the chunks of a run.
+type ChunkRun struct {
+	Delivery    op.DeliveryID
+	Rerun, Next uint32
+}
+
+// Line returns the run's next chunk, which no other has.
+func (r *ChunkRun) Line() []byte {
+	r.Next++
+	sum := prng.Mix(uint64(r.Delivery), uint64(r.Rerun)<<32|uint64(r.Next))
+	width := 16
+	if sum%16 == 0 {
+		width = 3000
+	}
+	return fmt.Appendf(nil, "\"%x.%d.%d %0*x\"\n", uint64(r.Delivery), r.Rerun, r.Next, width, sum)
+}
+
+// skipsChunks reports whether a write comes before an earlier one of its run.
+func (m *workflowWatch) skipsChunks(c *op.WorkflowChange) bool {
+	run := m.streams.runs[c.Delivery]
+	return uint32(c.ID) > run.Rerun && c.Index > 0 || uint32(c.ID) == run.Rerun && c.Index > run.Next
+}
+
+// followWrite follows an accepted write.
+func (m *workflowWatch) followWrite(j *workflowJob, c *op.WorkflowChange, res *machine.Result) {
+	if m.skipsChunks(c) {
+		m.fail(PropertyStreamExact, j, "a write from chunk %d on is accepted after %+v", c.Index, m.streams.runs[c.Delivery])
+	}
+	values := m.newChunks(j, c)
+	path := j.pathToStream()
+	if s := j.step(c.Name); len(values) == 0 || len(path) == 0 || s != nil && s.isFinal() {
+		return
+	}
+	target, mayLackRoom := path[len(path)-1], c.Flags&op.WorkflowNoRoom != 0
+	for _, member := range path {
+		member.claimedIn++
+		mayLackRoom = mayLackRoom || member.claimedIn > int(m.w.Plan.Knob("max_spans"))
+	}
+	if !res.StepRecord.Present && !mayLackRoom && target.unjudged == "" {
+		m.fail(PropertyStreamExact, j, "the chunk %.30s is dropped without cause", values[0])
+	}
+	m.noteSaved(values[0])
+	for _, value := range values {
+		chunk := &modelChunk{value: value, step: string(c.Name), writer: j, target: target, delivery: c.Delivery, writtenIn: m.w.ops}
+		chunk.isDropped = !res.StepRecord.Present
+		target.chunks, j.openChunks = append(target.chunks, chunk), append(j.openChunks, chunk)
+		if chunk.step == "" {
+			j.claims = append(j.claims, chunkClaim{modelChunk: chunk, before: slices.Clone(j.steps)})
+		}
+		for _, child := range path[:len(path)-1] {
+			m.w.Coverage.Reach("sim.stream_shared")
+			chunk.index = slices.Index(j.in.children, j)
+			child.parent.claims = append(child.parent.claims, chunkClaim{modelChunk: chunk, owner: child.in})
+		}
+	}
+}
+
+// newChunks follows the numbering of a write, and returns what is no repeat.
+func (m *workflowWatch) newChunks(j *workflowJob, c *op.WorkflowChange) (values []string) {
+	run := m.streams.runs[c.Delivery]
+	if uint32(c.ID) < run.Rerun {
+		return nil
+	}
+	if uint32(c.ID) > run.Rerun {
+		m.voidOpen(j, anyChunk)
+		run = ChunkRun{Rerun: uint32(c.ID)}
+	}
+	run.Delivery = c.Delivery
+	if len(c.Value) == 0 && len(c.Name) > 0 && c.Index == run.Next {
+		run.Next++
+		m.voidOpen(j, ofStep(c.Name))
+	}
+	for i, line := range slices.Collect(bytes.Lines(c.Value)) {
+		if c.Index+uint32(i) == run.Next {
+			want := run.Line()
+			if c.Flags&op.WorkflowNoRoom == 0 && !bytes.Equal(line, want) {
+				m.fail(PropertyStreamExact, j, "the log has the chunk %.30s in the place of %.30s", line, want)
+			}
+			values = append(values, string(bytes.TrimSpace(want)))
+		}
+	}
+	m.streams.runs[c.Delivery] = run
+	return values
+}
+
+// pathToStream returns j and the ancestors through which its chunks go, or nil
+// if they must reach no stream that is judged.
+func (j *workflowJob) pathToStream() []*workflowJob {
+	path := []*workflowJob{j}
+	for ; j.sharesStream; j = j.parent {
+		if j.parent != nil && j.parent.end == wire.JobForgotten {
+			for above := j.parent; above != nil; above = above.parent {
+				above.unjudged = "only a later sweep finds a dead letter gone"
+			}
+		}
+		if j.parent == nil || !j.parent.canGoOn() || j.in.isFinal() {
+			j.unjudged = "a child that has lost its parent may have a stream of its own"
+			return nil
+		}
+		path = append(path, j.parent)
+	}
+	return path
+}
+
+func anyChunk(*modelChunk) bool { return true }
+
+func ofStep(name []byte) func(*modelChunk) bool {
+	return func(c *modelChunk) bool { return c.step == string(name) }
+}
+
+// closeChunks takes the open chunks that match.
+func (j *workflowJob) closeChunks(matches func(*modelChunk) bool) (closed []*modelChunk) {
+	for _, c := range j.openChunks {
+		if matches(c) {
+			closed = append(closed, c)
+		}
+	}
+	j.openChunks = slices.DeleteFunc(j.openChunks, matches)
+	return closed
+}
+
+func (m *workflowWatch) voidOpen(j *workflowJob, matches func(*modelChunk) bool) {
+	for _, c := range j.closeChunks(matches) {
+		m.void(c)
+	}
+}
+
+func (m *workflowWatch) void(c *modelChunk) {
+	switch t := c.target; {
+	case c.voidIn != 0:
+	case t.closedIn == 0:
+		c.voidIn = m.w.ops
+	case t.closedIn == m.w.ops || t.end == wire.JobForgotten:
+		t.unjudged = "the order of its end and a child's failure is not known"
+	}
+}
+
+// followCallInStream comes before a call moves the place of a job.
+func (m *workflowWatch) followCallInStream(j *workflowJob, c *op.WorkflowChange) {
+	s := j.step(c.Name)
+	switch c.Action {
+	case op.WorkflowSave:
+		for _, chunk := range j.closeChunks(ofStep(c.Name)) {
+			j.claims = append(j.claims, chunkClaim{modelChunk: chunk, owner: s})
+		}
+	case op.WorkflowCatch:
+		m.voidOpen(j, ofStep(c.Name))
+		if j.place == nil && len(j.openChunks) > 0 {
+			j.openChunks[0].target.unjudged = "the model has no place from format 7"
+		}
+		if slices.Contains(j.place, s.ownCall()) { // a replay writes them again
+			return
+		}
+	default:
+	}
+	j.closeChunks(ofStep(nil))
+}
+
+func (j *workflowJob) restartStream() {
+	j.closeChunks(ofStep(nil))
+	j.claims, j.claimedIn = nil, len(j.openChunks)
+}
+
+// voidForgotten comes after a job has lost steps to an operator.
+func (m *workflowWatch) voidForgotten(j *workflowJob) {
+	for _, c := range j.claims {
+		isLost := !slices.Contains(j.steps, c.owner)
+		if c.owner == nil {
+			isLost = len(j.steps) == 0 || slices.Contains(c.before, j.steps[len(j.steps)-1])
+		}
+		if isLost && !slices.Contains(j.openChunks, c.modelChunk) { // the retry voids those
+			m.w.Coverage.Reach("sim.stream_forgotten")
+			m.void(c.modelChunk)
+		}
+	}
+}
+
+// endStream follows an end of a job.
+func (m *workflowWatch) endStream(j *workflowJob, isDone bool) {
+	if isDone {
+		j.closeChunks(ofStep(nil))
+	}
+	m.voidOpen(j, func(c *modelChunk) bool { return isDone || c.target != j })
+	if !j.canGoOn() {
+		j.closedIn, j.closedAt = m.w.ops, m.now
+		m.streams.closed = append(m.streams.closed, j)
+	}
+}
+
+// loseStream follows the reset or the deletion of a job's queue.
+func (j *workflowJob) loseStream() {
+	j.unjudged = "its queue was reset or deleted"
+	for _, c := range j.openChunks {
+		c.target.unjudged = "only a later sweep ends a child whose queue is gone"
+	}
+}
+
+// followStreams comes after the rest of the model has followed an op.
+func (m *workflowWatch) followStreams(v machine.View, c *op.WorkflowChange, res *machine.Result) {
+	if m.streams.rand == nil {
+		return
+	}
+	if a := res.StepRecord; a.Present && c.Action == op.WorkflowWrite {
+		m.streams.records[recordPlace{a.Topic, a.Partition, a.Sequence}] = format.Record{Key: bytes.Clone(c.Name), Value: bytes.Clone(v.Streams().Record)}
+	} else if a.Present && c.Action == op.WorkflowStatus {
+		m.streams.records[recordPlace{a.Topic, a.Partition, a.Sequence}] = format.Record{Key: bytes.Clone(c.Name), Value: bytes.Clone(c.Value)}
+	}
+	if c.Action == op.WorkflowSweep {
+		m.streams.freedEarly = m.streams.freedEarly || c.Flags&op.WorkflowEarly != 0
+		m.streams.closed = slices.DeleteFunc(m.streams.closed, func(j *workflowJob) bool {
+			j.isStreamOverdue = m.jobs[j.at] != j || m.now-j.closedAt >= v.KeepFinished(j.at.Group)
+			return j.isStreamOverdue
+		})
+	}
+	for _, j := range m.open {
+		if j.end == wire.JobAny {
+			m.voidOpen(j, func(c *modelChunk) bool { return c.delivery != j.delivery.Delivery })
+		}
+	}
+	m.streams.isOn = v.Settings().Version >= feature.Streams
+	if m.streams.isOn {
+		m.runStateReaders(v)
+	}
+}
