@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -14,8 +15,10 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/testbroker"
 	"github.com/mortarmq/mortarmq/internal/unexported"
 	"github.com/mortarmq/mortarmq/internal/workflow"
+	"github.com/mortarmq/mortarmq/node/driver"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
@@ -66,7 +69,7 @@ func (r *pageReader) events() (events []api.StreamEvent) {
 	return events
 }
 
-// wants compares the new events, each as its value, state or type with its span.
+// wants compares the new events. Each is its value, state or type, and span.
 func (r *pageReader) wants(want string) {
 	r.t.Helper()
 	var got []string
@@ -181,4 +184,78 @@ func TestStreamReadRefusals(t *testing.T) {
 			t.Errorf("%+v: %v", c, err)
 		}
 	}
+}
+
+// queueOn starts a node with a queue.
+func queueOn(t *testing.T, o driver.Options) (_ *queue, stop func()) {
+	d, stop := testbroker.Start(t, o)
+	q := &queue{Client: testbroker.Dial(t, d.ClientAddr(), ""), t: t, ctx: t.Context()}
+	var err error
+	q.producer, err = q.Producer(q.ctx, "jobs", client.ProducerOptions{Queue: true})
+	q.check(err)
+	return q, stop
+}
+
+// Goal: a log of format 7 gets nothing of streams, and the refusals say why.
+func TestStreamsNeedFormat8(t *testing.T) {
+	t.Parallel()
+	o := testbroker.Options(t)
+	o.Node.Settings.Version = 7
+	q, _ := queueOn(t, o)
+	_, readErr := q.ReadStream(q.ctx, "jobs", q.submit(client.Message{}), "", true)
+	run := q.nextRun()
+	spawn := runRequest{Action: wire.WorkflowSpawn, Name: "set", Queue: "jobs", Children: []client.Message{{}}, SharesStream: true}
+	for _, err := range []error{readErr, run.write("", "1"), run.ask(spawn)} {
+		if !strings.Contains(fmt.Sprint(err), "the stream of a job needs format version 8") {
+			t.Error(err)
+		}
+	}
+}
+
+// Goal: without memory, chunks become one gap. Steps and resets go on.
+func TestStreamWithoutRoom(t *testing.T) {
+	t.Parallel()
+	o := testbroker.Options(t)
+	o.Node.Session.WorkflowsMaxBytes = 4096
+	q, _ := queueOn(t, o)
+	live := pageReader{queue: q, job: q.submit(client.Message{})}
+	run := q.nextRun()
+	for i := range 80 {
+		q.check(run.write(strconv.Itoa(i), "1"))
+	}
+	events := live.events()
+	if gap := slices.IndexFunc(events, func(e api.StreamEvent) bool { return e.Type == api.StreamGap }); gap < 2 || gap != len(events)-1 {
+		t.Fatalf("event %d of %d is the first gap", gap, len(events))
+	}
+	q.check(run.ask(runRequest{Action: wire.WorkflowSave, Name: "0"}))
+	q.check(run.write("1", ""))
+	live.wants("reset/2")
+}
+
+// Goal: after a restart, more readers than may use the disk at once all get the
+// whole stream.
+func TestStreamFromDisk(t *testing.T) {
+	t.Parallel()
+	const chunks = 40
+	o := testbroker.Options(t)
+	o.Node.Store.CarryBytes, o.Node.Store.SegmentReadBytes = 1, 8<<10
+	q, stop := queueOn(t, o)
+	id := q.submit(client.Message{})
+	run := q.nextRun()
+	for range chunks {
+		q.check(run.write("", strings.Repeat("1", 3000)))
+	}
+	q.check(q.Ack(q.ctx, run.receipt))
+	stop()
+
+	q, _ = queueOn(t, o)
+	var readers sync.WaitGroup
+	for range 60 {
+		readers.Go(func() {
+			if events := (&pageReader{queue: q, job: id}).events(); len(events) != chunks+1 {
+				t.Errorf("%d events", len(events))
+			}
+		})
+	}
+	readers.Wait()
 }

@@ -50,7 +50,7 @@ type Topic struct {
 
 // DiskUse is the space that one kind of a topic's data takes on the leader.
 type DiskUse struct {
-	// Kind is messages, results, steps, history, dead_letters or
+	// Kind is messages, results, steps, streams, history, dead_letters or
 	// dead_letter_results.
 	Kind  string `json:"kind"`
 	Bytes uint64 `json:"bytes"`
