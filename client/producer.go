@@ -82,6 +82,17 @@ type Message struct {
 	// reason too_late.
 	Expires time.Duration
 
+	// These three need a broker with format version 8.
+
+	// Cost is what the job's first start and each retry take from max_rate and
+	// max_rate_per_key, at most the queue's max_cost. 0 stands for 1.
+	Cost int
+	// FreeWakes lets a workflow go on after a wait at no cost, in place of 1.
+	FreeWakes bool
+	// InheritKey gives the job's Key to its hooks, and in package task to its
+	// children, unless their queue has order=key.
+	InheritKey bool
+
 	// The options below need a queue, and a broker with format version 7.
 
 	// OnDead and OnCancel name a task. The broker stores one job of it when
@@ -117,6 +128,10 @@ const (
 func (m *Message) options() api.Options {
 	o := api.Options{Task: m.Task, Backoff: optionText(m.Backoff), BackoffMax: optionText(m.BackoffMax), Expires: optionText(m.Expires)}
 	o.OnDead, o.OnCancel = m.OnDead, m.OnCancel
+	o.FreeWakes, o.InheritKey = api.SwitchOf(m.FreeWakes), api.SwitchOf(m.InheritKey)
+	if m.Cost != 0 {
+		o.Cost = json.Number(strconv.Itoa(m.Cost))
+	}
 	if m.Attempts == UnlimitedAttempts {
 		o.Attempts = "0"
 	} else if m.Attempts != 0 {

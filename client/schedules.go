@@ -42,11 +42,15 @@ type Schedule struct {
 	Backoff, BackoffMax time.Duration
 	Expires             time.Duration
 	OnDead, OnCancel    string
+	Cost                int
+	FreeWakes           bool
+	InheritKey          bool
 }
 
 func (s *Schedule) options() api.Options {
 	m := Message{Task: s.Task, Attempts: s.Attempts, Backoff: s.Backoff, BackoffMax: s.BackoffMax, Expires: s.Expires}
 	m.OnDead, m.OnCancel = s.OnDead, s.OnCancel
+	m.Cost, m.FreeWakes, m.InheritKey = s.Cost, s.FreeWakes, s.InheritKey
 	return m.options()
 }
 

@@ -54,6 +54,8 @@ func (c *Client) encodeWorkflow(ctx context.Context, r *workflow.Request[Message
 		m.First = wire.PatchWaived
 	}
 	switch r.Action {
+	case wire.WorkflowCost:
+		m.Millis = r.Cost
 	case wire.WorkflowFail:
 		err = encodeFailure(&m, r)
 	case wire.WorkflowWaitFirst, wire.WorkflowSuspend:

@@ -51,6 +51,9 @@ const (
 	// ChunksByStep. First counts the chunks that the run has written before,
 	// and Millis the earlier runs of its delivery. It needs format version 8.
 	WorkflowWrite
+	// WorkflowCost reports that the run has cost Millis so far, at most MaxCost.
+	// It is for any job of a shared group, and needs format version 8.
+	WorkflowCost
 
 	workflowActionEnd
 )
@@ -166,7 +169,7 @@ func (m *WorkflowRequest) Check() error {
 	if err := m.checkValue(); err != nil {
 		return err
 	}
-	concernsNoStep := WorkflowSuspend <= m.Action && m.Action <= WorkflowRestartForSignals || m.Action == WorkflowWrite
+	concernsNoStep := WorkflowSuspend <= m.Action && m.Action <= WorkflowRestartForSignals || m.Action == WorkflowWrite || m.Action == WorkflowCost
 	if concernsNoStep && len(m.Name)+len(m.Signal) == 0 {
 		return nil
 	}
@@ -189,6 +192,10 @@ func (m *WorkflowRequest) checkValue() error {
 		return checkNames(m.Value, MaxWorkflowSteps, "a suspension names 1 to 1024 steps")
 	case WorkflowWrite:
 		return checkChunks(m.Value)
+	case WorkflowCost:
+		if m.Millis > MaxCost || len(m.Value) > 0 || m.Flags != 0 {
+			return malformed("the cost of a run is a whole number from 0 to 1000000000, and comes without a value or flags")
+		}
 	case WorkflowPatch:
 		if string(m.Value) != "true" && string(m.Value) != "false" {
 			return malformed("the value of a patch is true or false")

@@ -78,6 +78,48 @@ func TestHeld(t *testing.T) {
 	}
 }
 
+// Goal: explain names the cost that a bucket saves up for, its debt, and the
+// limits that a key has of its own.
+func TestCostIsExplained(t *testing.T) {
+	c, ctx := brokertest.Start(t).Client(), t.Context()
+	for name, x := range map[string]struct{ setting, key, held, why string }{
+		"queue": {"max_rate", "", "rate_limit", "max_rate=1/h allows"},
+		"keys":  {"max_rate_per_key", "a", "key_rate_limit", "max_rate_per_key=1/h"},
+		"own":   {"", "a", "key_limit", "its own, max_rate=1/h max_burst=100"},
+	} {
+		queueWith(t, c, name, client.QueueOptions{}, client.Settings{"max_burst": "100"}, "")
+		if x.setting != "" {
+			check(t, c.SetTopic(ctx, name, client.Settings{x.setting: "1/h"}))
+		} else {
+			_, err := c.SetLimit(ctx, name, "a", client.Settings{"max_rate": "1/h"})
+			check(t, err)
+		}
+		p, err := c.Producer(ctx, name, client.ProducerOptions{})
+		check(t, err)
+		for range 2 {
+			_, err := p.Publish(ctx, client.Message{Key: []byte("a"), Cost: 70})
+			check(t, err)
+		}
+		wantWhy := func(text string) {
+			t.Helper()
+			all, err := admin.Through(c).Explain(ctx, name, 0, "")
+			check(t, err)
+			if got := all[0]; got.Holds != x.held || !strings.Contains(got.Why, x.why) || !strings.Contains(got.Why, text) {
+				t.Errorf("%s is explained as %s: %s; want %q", name, got.Holds, got.Why, text)
+			}
+		}
+
+		jobs, err := c.Receive(ctx, name, client.ReceiveOptions{Max: 10})
+		check(t, err)
+		wantWhy("a cost of 70, and the bucket holds 30 of max_burst=100")
+		check(t, c.ReportCost(ctx, jobs[0].Receipt, 500))
+		wantWhy("a debt of 400")
+		_, err = c.ClearDebt(ctx, name, x.key)
+		check(t, err)
+		wantWhy("the bucket holds 0 of")
+	}
+}
+
 // Goal: waiting jobs are counted by priority and by key, over all partitions,
 // and explain names the failed job that blocks a key.
 func TestWaitingJobs(t *testing.T) {

@@ -243,6 +243,27 @@ var (
 		repeatable)
 )
 
+// The limits of single keys. A key may have any bytes, so it is no part of the
+// path.
+var (
+	Limits = row[api.Limits]("GET /v1/queues/{name}/limits", forReaders, "group after max",
+		"?after=NEXT&max=N: the keys that have limits of their own",
+		onHTTP("list_limits", "GET /limits"))
+	Limit = row[api.Limit]("GET /v1/queues/{name}/limit", forReaders, "group key",
+		"?key=K: the limits and the balance of a key, or of the queue",
+		onHTTP("show_limit", "GET /limit"))
+	SetLimit = row[api.Limit]("PUT /v1/queues/{name}/limit", forOperators, "group key max_rate max_burst max_running",
+		"?key=K&max_rate=R&max_burst=N&max_running=N: give a key limits of its own",
+		repeatable, onHTTP("set_limit", "PUT /limit"))
+	RemoveLimit = row[api.Limit]("DELETE /v1/queues/{name}/limit", forOperators, "group key",
+		"?key=K: remove them",
+		repeatable, onHTTP("remove_limit", "DELETE /limit"))
+	// A repeat could forgive a later debt.
+	ClearDebt = row[api.Limit]("DELETE /v1/queues/{name}/debt", forOperators, "group key",
+		"?key=K: forgive the debt of a key, or of the queue",
+		onHTTP("clear_debt", "DELETE /debt"))
+)
+
 // Schedules.
 var (
 	Schedules = row[api.Schedules]("GET /v1/queues/{name}/schedules", forReaders, "after max",

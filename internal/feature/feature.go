@@ -75,6 +75,7 @@ const (
 	HeldJobs      uint8 = 8 // a workflow that has diverged is held, and an operator can wake a job
 	Streams       uint8 = 8 // a job can write chunks to its stream
 	HistorySteps  uint8 = 8 // a history can keep the steps of finished workflows
+	Costs         uint8 = 8 // a job has a cost, and a key can have limits of its own
 	HookStamps    uint8 = 8 // a stored hook leaves a stamp, as a step does
 	SigningKey    uint8 = 8 // the log has a key for the signed addresses of streams
 	Membership    uint8 = 8 // the log records the nodes of the cluster, and nodes can join

@@ -22,7 +22,7 @@ var spellings = []string{"90s", "1h30m", "1w", "7 days", "1h 30m", "1.5H", " 5 M
 func TestConformanceCases(t *testing.T) {
 	want := "# Generated from internal/joboption by: " + casesCommand + "\n"
 	for _, o := range All {
-		if o.Type != Text { // its value is the name of a definition
+		if (o.Type == Number || o.Type == Duration) && o != Cost { // a queue has its own limit for that
 			want += rangeCase(o)
 		}
 	}

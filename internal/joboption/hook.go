@@ -34,10 +34,10 @@ const (
 type Hook struct {
 	Queue       string // "" stands for that of the ended job
 	Priority    wire.Priority
-	api.Options // only Task, Attempts, Backoff and BackoffMax
+	api.Options // only Task and hookOptions
 }
 
-var hookRetries = [...]*Option{Attempts, Backoff, BackoffMax}
+var hookOptions = [...]*Option{Attempts, Backoff, BackoffMax, Cost, FreeWakes, InheritKey}
 
 // String is the inverse of ParseHook.
 func (h Hook) String() string {
@@ -48,7 +48,7 @@ func (h Hook) String() string {
 	if h.Priority != wire.PriorityNormal {
 		query.Set("priority", h.Priority.String())
 	}
-	for _, o := range hookRetries {
+	for _, o := range hookOptions {
 		if text := *o.Field(&h.Options); text != "" {
 			query.Set(o.Name, text)
 		}
@@ -87,14 +87,40 @@ func (h *Hook) set(name, value string) (err error) {
 		h.Priority, err = wire.ParsePriority(value)
 		return err
 	}
-	for _, o := range hookRetries {
+	for _, o := range hookOptions {
 		if o.Name == name {
 			*o.Field(&h.Options) = value
 			_, err = o.Parse(value)
 			return err
 		}
 	}
-	return fmt.Errorf("a hook takes queue, priority, attempts, backoff and backoff_max, not %.40q", name)
+	return fmt.Errorf("a hook takes queue, priority, attempts, backoff, backoff_max, cost, free_wakes and inherit_key, not %.40q", name)
+}
+
+// costHeaders returns how many headers the hook's job needs beyond hookHeaders.
+func (h Hook) costHeaders() (n int) {
+	for _, o := range [...]*Option{Cost, FreeWakes, InheritKey} {
+		if *o.Field(&h.Options) != "" {
+			n++
+		}
+	}
+	return n
+}
+
+// NewerThan returns an option of the hook that a log of this version may not
+// have, or nil.
+func (h Hook) NewerThan(version uint8) *Option {
+	for _, o := range hookOptions {
+		if o.Since > version && *o.Field(&h.Options) != "" {
+			return o
+		}
+	}
+	return nil
+}
+
+// InheritsKey reports whether the hook or the ended job has InheritKey.
+func (h Hook) InheritsKey(ofEnded wire.Headers) bool {
+	return h.InheritKey.IsOn() || InheritKey.In(ofEnded) != nil
 }
 
 func checkHook(text string) error {
@@ -115,6 +141,7 @@ func Hooks(h wire.Headers, valueSize int) (hooks []Hook, err error) {
 		return nil, nil
 	}
 	count, _ := h.Count()
+	count += max(hooks[0].costHeaders(), hooks[len(hooks)-1].costHeaders())
 	if count+hookHeaders > wire.MaxHeaders || len(h)+hookBytes > min(wire.MaxHeadersLen, wire.MaxValueLen-valueSize) {
 		return nil, errors.New("a job with a hook needs room for 10 more headers of 1 KiB in all: make its headers or its value smaller")
 	}

@@ -32,6 +32,7 @@ const (
 	Text     Type = iota // UTF-8 without control characters; the range is of its bytes
 	Number               // stored in decimal
 	Duration             // such as 90s; stored as a Number of milliseconds
+	Switch               // true or false; only true is stored
 )
 
 // Option is a row of the table.
@@ -97,8 +98,27 @@ var (
 	}
 )
 
+// These say what a job takes from the rates of its queue, and under which key.
+var (
+	Cost = &Option{
+		Name: "cost", Tag: 8, Type: Number, Min: 1, Max: wire.MaxCost, Since: 8,
+		Help:  "the `number` that a job's first start and each retry take from the queue's rates; default 1",
+		Field: func(o *api.Options) *string { return (*string)(&o.Cost) },
+	}
+	FreeWakes = &Option{
+		Name: "free_wakes", Tag: 9, Type: Switch, Since: 8,
+		Help:  "let a workflow go on after a wait without taking anything from the queue's rates",
+		Field: func(o *api.Options) *string { return (*string)(&o.FreeWakes) },
+	}
+	InheritKey = &Option{
+		Name: "inherit_key", Tag: 10, Type: Switch, Since: 8,
+		Help:  "give a job's key to its children and hooks, unless their queue has order=key",
+		Field: func(o *api.Options) *string { return (*string)(&o.InheritKey) },
+	}
+)
+
 // All is the table, in rising order of tag.
-var All = []*Option{Task, Attempts, Backoff, BackoffMax, Expires, OnDead, OnCancel}
+var All = []*Option{Task, Attempts, Backoff, BackoffMax, Expires, OnDead, OnCancel, Cost, FreeWakes, InheritKey}
 
 // ofPub has the options that a PUB may have, in the same order.
 var ofPub = slices.Concat(All, []*Option{IfRunning, signalName, signalSize})
@@ -115,8 +135,12 @@ func Names() string {
 // Flag returns the name of the option's flag.
 func (o *Option) Flag() string { return strings.ReplaceAll(o.Name, "_", "-") }
 
-// Parse returns the value to store for what a user has written.
+// Parse returns the value to store for what a user has written. It is empty for
+// a Switch that is off.
 func (o *Option) Parse(text string) (value string, err error) {
+	if o.Type == Switch && text == "false" {
+		return "", nil
+	}
 	value = text
 	if o.Type == Duration {
 		if len(text) > units.DurationBytesMax {
@@ -134,7 +158,9 @@ func (o *Option) Parse(text string) (value string, err error) {
 // check returns an error unless Parse could have returned the value.
 func (o *Option) check(value string) error {
 	n, valid := int64(len(value)), utf8.ValidString(value) && !strings.ContainsFunc(value, unicode.IsControl)
-	if o.Type != Text {
+	if o.Type == Switch {
+		n, valid = 0, api.Switch(value).IsOn()
+	} else if o.Type != Text {
 		n, _ = strconv.ParseInt(value, 10, 64)
 		valid = strconv.FormatInt(n, 10) == value
 	}
@@ -155,6 +181,8 @@ func (o *Option) Rule() string {
 	switch o.Type {
 	case Number:
 		return fmt.Sprintf("%s must be a whole number from %d to %d", o.Name, o.Min, o.Max)
+	case Switch:
+		return o.Name + " must be true or false"
 	case Duration:
 		return fmt.Sprintf("%s must be a time from %dms to %dd, such as 90s", o.Name, o.Min, o.Max/dayMillis)
 	default:
@@ -202,7 +230,9 @@ func Encode(options api.Options) (h wire.Headers, err error) {
 		if err != nil {
 			return nil, err
 		}
-		h = o.append(h, value)
+		if value != "" {
+			h = o.append(h, value)
+		}
 	}
 	return h, nil
 }

@@ -58,6 +58,7 @@ type Request[Message any] struct {
 
 	Revision uint32 // of the set whose failure is caught
 	Version  uint32 // of a status
+	Cost     uint64 // of the run so far
 
 	// These need client.Delivery.KeepsPlace.
 	Checked  bool          // the run checks its replay, and so must all later ones

@@ -117,6 +117,12 @@ func (h *handler) handlers() map[*endpoint.Endpoint]http.HandlerFunc {
 		endpoint.WakeJobs:        orNamed(h.changeJobs(inspect.QueryWake, wakeStates), h.changeJob(inspect.QueryWake)),
 		endpoint.ProceedSelected: h.changeSelected(inspect.QueryProceed, proceedStates),
 
+		endpoint.Limits:      h.limitList,
+		endpoint.Limit:       h.limitShow,
+		endpoint.SetLimit:    h.limitSet,
+		endpoint.RemoveLimit: h.limitRemove,
+		endpoint.ClearDebt:   h.debtClear,
+
 		endpoint.Schedules:      h.schedules,
 		endpoint.Schedule:       h.schedule,
 		endpoint.SetSchedule:    h.scheduleSet,

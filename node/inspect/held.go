@@ -4,6 +4,8 @@ package inspect
 // is then not stalled, and more workers would not help.
 
 import (
+	"cmp"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -18,6 +20,7 @@ const (
 	HoldRateLimit       Hold = "rate_limit"        // max_rate allows no start now
 	HoldKeyRunningLimit Hold = "key_running_limit" // the keys of the ready jobs have reached max_running_per_key, or some of them max_rate_per_key
 	HoldKeyRateLimit    Hold = "key_rate_limit"    // the keys of the ready jobs have reached max_rate_per_key
+	HoldKeyLimit        Hold = "key_limit"         // the keys of the ready jobs have reached limits of their own
 )
 
 // heldBy returns what keeps all jobs of a group from starting, or "". ready
@@ -27,7 +30,8 @@ func (i *Inspector) heldBy(g *machine.GroupView, ready uint64) Hold {
 		return ""
 	}
 	now := i.source.LogTime()
-	switch limits := i.view.Limits(g.ID, now); {
+	limits := i.view.Limits(g.ID, now)
+	switch {
 	case limits.Paused:
 		return HoldPaused
 	case ready == 0:
@@ -44,6 +48,8 @@ func (i *Inspector) heldBy(g *machine.GroupView, ready uint64) Hold {
 		hold = HoldKeyRunningLimit
 	case i.valueFor(g, op.SettingMaxRatePerKey) > 0:
 		hold = HoldKeyRateLimit
+	case limits.LimitedKeys > 0:
+		hold = HoldKeyLimit
 	}
 	if hold == "" || i.hasStartable(g) {
 		return ""
@@ -54,7 +60,8 @@ func (i *Inspector) heldBy(g *machine.GroupView, ready uint64) Hold {
 // isLimited reports whether a group has a limit, reached or not.
 func (i *Inspector) isLimited(g *machine.GroupView) bool {
 	limits := [...]op.Setting{op.SettingMaxRunning, op.SettingMaxRate, op.SettingMaxRunningPerKey, op.SettingMaxRatePerKey}
-	return g.Shared && slices.ContainsFunc(limits[:], func(s op.Setting) bool { return i.valueFor(g, s) > 0 })
+	isSet := func(s op.Setting) bool { return i.valueFor(g, s) > 0 }
+	return g.Shared && (slices.ContainsFunc(limits[:], isSet) || i.view.NextLimitedKey(g.ID, "") != "")
 }
 
 // hasStartable reports whether the dispatcher would find a job for a receive,
@@ -82,16 +89,36 @@ func (s *sharedStall) whyHeld(hold Hold) string {
 	}
 
 	why := s.message(s.counts.OldestReady) + " is ready, and "
-	switch hold {
+	switch now := s.source.LogTime(); hold {
 	case HoldRunningLimit:
 		return why + counted(uint64(s.group.Leases), "job") + " in flight use up " + s.limits(op.SettingMaxRunning)
 	case HoldRateLimit:
-		next := s.view.Limits(s.group.ID, s.source.LogTime()).RateUntil
-		return why + s.limits(op.SettingMaxRate) + " allows the next start in " + seconds(s.until(next))
+		limits, bucket := s.view.Limits(s.group.ID, now), s.view.GroupLimit(s.group.ID, now)
+		return why + s.limits(op.SettingMaxRate) + " allows the next start in " + seconds(s.until(limits.RateUntil)) + costNote(bucket, limits.NextCost)
 	default:
 		s.findKey(s.counts.OldestReady)
-		return why + "every key with ready jobs has reached " + s.limits(op.SettingMaxRunningPerKey, op.SettingMaxRatePerKey)
+		return why + "every key with ready jobs has reached " + s.keyLimits(s.view.KeyLimit(s.group.ID, s.x.Key, now))
 	}
+}
+
+// keyLimits names the limits per key, given those of the oldest ready job.
+func (s *sharedStall) keyLimits(l machine.LimitView) string {
+	text := s.limits(op.SettingMaxRunningPerKey, op.SettingMaxRatePerKey)
+	if l.Own {
+		text = fmt.Sprintf("its limit: this one has its own, max_rate=%s max_burst=%d max_running=%d", op.SettingMaxRate.Format(l.Rate), l.Burst, l.Running)
+	}
+	return cmp.Or(text, "its own limit") + costNote(l, s.queue.AwaitedCost(l.Key))
+}
+
+// costNote names a debt, or a cost that a bucket cannot pay yet, or returns "".
+func costNote(l machine.LimitView, next uint32) string {
+	switch {
+	case l.Balance < 0:
+		return fmt.Sprintf("; the bucket has a debt of %d, which mortarmq limits clear-debt forgives", -l.Balance)
+	case l.Rate != 0 && next > 1:
+		return fmt.Sprintf("; the next job has a cost of %d, and the bucket holds %d of max_burst=%d", next, l.Balance, l.Burst)
+	}
+	return ""
 }
 
 // limits names those of some limits that the group has, with their values.

@@ -76,6 +76,7 @@ const (
 
 	QueryProceed // as QueryCancel
 	QueryWake    // likewise
+	QueryLimit   // a change: Topic, Group, Limit
 
 	QueryMembership // a change: Membership -> Broker
 
@@ -88,7 +89,7 @@ const (
 func (k QueryKind) IsChange() bool {
 	switch k {
 	case QueryGroupReset, QueryGroupDelete, QueryGroupPurge, QueryRedrive, QueryMove, QueryPurge,
-		QueryPublish, QuerySet, QueryConfigure, QueryBarrier, QueryTransfer, QueryCancel, QueryRetry:
+		QueryPublish, QuerySet, QueryConfigure, QueryBarrier, QueryTransfer, QueryCancel, QueryRetry, QueryLimit:
 		return true
 	case QueryScheduleChange, QuerySignal, QueryProceed, QueryWake, QueryMembership, QueryNewSigningKey:
 		return true
@@ -145,6 +146,7 @@ type Query struct {
 	Configuration *op.Configuration
 	Jobs          *JobQuery
 	Schedule      *ScheduleQuery
+	Limit         *op.LimitChange
 	// Login, if set, is the user whose quotas a QueryPublish or a
 	// QueryScheduleChange uses.
 	Login *access.Login

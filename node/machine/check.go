@@ -325,7 +325,7 @@ func (m *Machine) checkShared() error {
 		if g == nil || g.shared == nil {
 			continue
 		}
-		sum := tally{tats: g.shared.limiters[limiterOfGroup].len() + g.shared.limiters[limiterOfKeys].len()}
+		sum := tally{tats: g.shared.limiters[limiterOfGroup].len() + g.shared.limiters[limiterOfKeys].len(), limitedKeys: g.shared.keyLimits.keys}
 		for p := g.cursors.Next(0); uint16(p) < g.partitions; p = g.cursors.Next(p + 1) {
 			q, what := m.View().Queue(g.id, p), ""
 			if g.shared.parks {
@@ -360,9 +360,9 @@ type recount struct {
 }
 
 type keyRecount struct {
-	running, retries, delayed int32
-	queued, pairs             int
-	delivered                 bool // it has an entry
+	running, retries, free, delayed int32
+	queued, pairs                   int
+	delivered                       bool // it has an entry
 }
 
 // check returns what is wrong with a queueIndex, or "".
@@ -433,6 +433,9 @@ func (r *recount) entries() string {
 			}
 		case DeliveryWaiting:
 			k.retries++
+			if r.isFreeWake(e) {
+				k.free++
+			}
 			r.waits[levelOf(tag.priority)]++
 			if ordered && k.delivered {
 				r.found.blocked++
@@ -487,7 +490,7 @@ func (r *recount) deferred() string {
 
 func (r *recount) subqueue(s *subqueue) string {
 	k := r.of(s.key)
-	if (keyRecount{s.running, s.retries, s.delayed, s.queued, s.jobs.Len(), k.delivered}) != *k {
+	if (keyRecount{s.running, s.retries, s.free, s.delayed, s.queued, s.jobs.Len(), k.delivered}) != *k {
 		return fmt.Sprintf("does not have %+v", *k)
 	}
 	if first, ok := s.next(sectionQueued, keyValue{}); ok && first != s.firstRun {
@@ -511,14 +514,14 @@ func (r *recount) subqueue(s *subqueue) string {
 	return ""
 }
 
-// mayBeHeldUpLater reports whether an ordered subqueue has a delayed job that
-// is on hold. It holds up its key once it is due, and a leader ranks by a time
-// that is ahead of the log's.
+// mayBeHeldUpLater reports whether a subqueue has an awaited job, or is ordered
+// and has a delayed job that is on hold. Either holds up its key once it is
+// due, and a leader ranks by a time that is ahead of the log's.
 func (r *recount) mayBeHeldUpLater(s *subqueue) bool {
 	for p := range s.jobs.From(uint64(sectionHolding) << sectionShift) {
 		if s.ordered && r.holds().has(op.Sequence(p.Value)) {
 			return true
 		}
 	}
-	return false
+	return s.awaited.seq != 0
 }

@@ -16,14 +16,19 @@ func (g *group) encodeIndex(p op.PartitionID, w *tableWriter) {
 		w.addSet(tagJobTags, p, &l.tags)
 		w.addSet(tagRetries, p, &l.notes[noteRetries])
 		w.addSet(tagDeclines, p, &l.notes[noteDeclines])
+		w.addSet(tagCharges, p, &l.notes[noteCharge])
 		if l.plainTo != 0 {
 			w.addPair(tagPlainTo, g.id, p, keyValue{Key: uint64(l.plainTo)})
 		}
 	}
 }
 
-// encodeRates encodes the limiters of the whole group with partition 0.
+// encodeRates encodes the limiters of the whole group, and the limits of its
+// keys, with partition 0.
 func (g *group) encodeRates(p op.PartitionID, w *tableWriter) {
+	if p == 0 {
+		w.addSet(tagKeyLimits, p, &g.shared.keyLimits.slots)
+	}
 	for which, l := range g.shared.limiters {
 		if l != nil && p == 0 {
 			w.addPair(tagRate, g.id, op.PartitionID(which), keyValue{l.rate.interval, l.rate.burst})
@@ -66,9 +71,11 @@ func (q queue) load(tag byte, which int, p keyValue) bool {
 	case tagJobTags:
 		q.addTag(op.Sequence(p.Key), unpackTag(p.Value))
 		return unpackTag(p.Value).priority.Valid()
-	case tagRetries, tagDeclines:
+	case tagRetries, tagDeclines, tagCharges:
 		q.setNote(noteKind(tag-tagRetries), op.Sequence(p.Key), p.Value)
 		return p.Value != 0
+	case tagKeyLimits:
+		return q.m.loadKeyLimit(q.g, p)
 	case tagPlainTo:
 		q.plainTo = op.Sequence(p.Key)
 		return true

@@ -43,6 +43,8 @@ import (
 //	job tags      as deferred, with jobTag.pack in place of due
 //	retries       as deferred, with joboption.Retries in place of due
 //	declines      as deferred, with their number in place of due
+//	charges       as deferred, with noteCharge in place of due
+//	key limits    as deferred, in partition 0, with the pairs of keyLimits
 //	too late      as deferred, with one pair: ends.tooLate, 0
 //	plain to      as deferred, with one pair: queueIndex.plainTo, 0
 //	rate          group 2, limiter 2, interval 8, burst 8; counted as an entry
@@ -92,6 +94,12 @@ const (
 	tagTooLate  byte = 121
 	tagRetries       = 122 + byte(noteRetries)
 	tagDeclines      = 122 + byte(noteDeclines)
+)
+
+// These are of version 8.
+const (
+	tagCharges        = 122 + byte(noteCharge)
+	tagKeyLimits byte = 125
 )
 
 // tagManyGaps is of version 5.

@@ -18,6 +18,8 @@ type sharedGroup struct {
 	names    container.Sparse[op.PartitionID, names] // only for partitions that have had a job with a name
 	inLines  int                                     // the retried jobs among those (job_names.go)
 
+	keyLimits keyLimits
+
 	// The rest differs from node to node, and Apply decides nothing by it.
 
 	policy     policy
@@ -26,6 +28,7 @@ type sharedGroup struct {
 	// they are served. After a restart all keys begin as equals.
 	clock         uint64
 	keylessServed uint64
+	awaited       awaitedJob // by the group's bucket
 }
 
 // newShared returns the state of a new shared group.

@@ -185,9 +185,12 @@ func (h host) Suspend(job op.Origin, until workflows.Time, hasRun bool) {
 	if texts := &m.ledger.texts; e.failures == 0 && q.c.texts > 0 { // it has got past its last error
 		texts.count(q.c, e.group, -texts.free(e))
 	}
+	if !hasRun {
+		q.noteUnseen(e)
+	}
 	q.listFailed(e, at)
 	if !hasRun { // so it must not use up the queue's rate
-		q.uncountStart(at.tag.key, e.delivery)
+		q.refundUnseen(e, at.tag.key)
 	}
 	if e.marks&markCancelled != 0 {
 		m.settleCancelled(g, e.partition, e.seq, causeOf(wire.JobReasonCancelled))

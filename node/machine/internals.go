@@ -55,7 +55,7 @@ func (x internals) Leftovers() (tables []string) {
 		}
 	}
 	// An empty index stays, and only a later start drops a key from its rate.
-	if t := m.shared.tally; t != (tally{indexes: t.indexes, tats: t.tats}) {
+	if t := m.shared.tally; t != (tally{indexes: t.indexes, tats: t.tats, limitedKeys: t.limitedKeys}) {
 		tables = append(tables, fmt.Sprintf("indexes %+v", t))
 	}
 	m.workflows.CountRows(note)

@@ -37,7 +37,7 @@ var jobTables []jobTable
 // Loading a table leads back to the list, so it cannot have an initializer.
 func init() {
 	jobTables = []jobTable{{
-		tags:       []byte{tagRuns, tagJobTags, tagPlainTo, tagRetries, tagDeclines},
+		tags:       []byte{tagRuns, tagJobTags, tagPlainTo, tagRetries, tagDeclines, tagCharges},
 		encode:     (*group).encodeIndex,
 		load:       (*loader).shared,
 		finishLoad: (*loader).finishQueueIndex,
@@ -53,7 +53,7 @@ func init() {
 		remove: (*Machine).removeNames,
 	}, {
 		// Rates outlast a reset, and the tally of the index counts them.
-		tags:   []byte{tagRate, tagTATs, tagMeters},
+		tags:   []byte{tagRate, tagTATs, tagMeters, tagKeyLimits},
 		encode: (*group).encodeRates,
 		load:   (*loader).shared,
 	}, {

@@ -162,6 +162,10 @@ func (m *Machine) Apply(h *op.Header, o *op.Op, res *Result) {
 	case op.KindExtend:
 		m.extend(o, res)
 		res.Cancelled = res.Code == wire.CodeOK && m.View().IsCancelled(o.Group, o.Delivery)
+	case op.KindCharge:
+		m.settleCost(o, res)
+	case op.KindLimit:
+		m.changeLimit(o, res)
 	case op.KindPause:
 		m.shared.paused += op.LogMillis(o.DelayMillis)
 	case op.KindMove:

@@ -158,9 +158,16 @@ func (q queue) index(e *ledgerEntry, at listing, change func(*pairSet, keyValue)
 		if !e.wasSuspended() {
 			change(&q.returned, keyValue{Key: uint64(e.seq)})
 		}
+		in := sectionDelivered
+		if q.isFreeWake(e) {
+			in = sectionFree
+			s.free += int32(times)
+			q.free += times
+			q.m.shared.count(q.g, tally{free: 1}, times)
+		}
 		if !s.ordered {
 			q.indexWaiting(e, change, times)
-			change(&s.jobs, s.pair(sectionDelivered, at.tag.priority, e.due, e.seq))
+			change(&s.jobs, s.pair(in, at.tag.priority, e.due, e.seq))
 		}
 	case DeliveryDead:
 	}

@@ -20,6 +20,7 @@ const (
 type candidate struct {
 	seq      op.Sequence
 	priority wire.Priority
+	free     bool // its start costs nothing
 	section  section
 	pairKey  uint64 // of its pair in the subqueue
 	age      uint64 // lower is older: the due time in delay time, or the sequence of a new job
@@ -31,6 +32,9 @@ func (c *candidate) kind() jobKind {
 	}
 	return kindDue
 }
+
+// isFirst reports whether the job was never delivered.
+func (c *candidate) isFirst() bool { return c.section != sectionDelivered && c.section != sectionFree }
 
 // precedes reports whether c starts before another job of its kind.
 func (c *candidate) precedes(other *candidate) bool {
@@ -53,10 +57,38 @@ func (at *position) skipFirsts() {
 // pass moves past a candidate.
 func (at *position) pass(c *candidate) { at[c.section] = keyValue{c.pairKey, uint64(c.seq) + 1} }
 
-// candidates returns the best job of each kind that a subqueue has at now,
-// whatever the limits are. wake is the log time at which a better one comes
-// due, or never.
-func (q queue) candidates(s *subqueue, at *position, now op.LogMillis) (best [jobKinds]candidate, wake op.LogMillis) {
+// candidates returns the best job of each kind that a subqueue has at now, and
+// that its key's budget may pay for. wake is the log time at which a better one
+// comes due or can be paid for, or never.
+func (q queue) candidates(s *subqueue, at *position, b *budget, now op.LogMillis) (best [jobKinds]candidate, wake op.LogMillis) {
+	best, wake = q.nextOfKinds(s, at, now)
+	if b.limits() {
+		wake = min(wake, b.keepAffordable(s, &best, now))
+	}
+	free, freeWake := q.nextFree(s, at, now)
+	if free.precedes(&best[kindDue]) {
+		best[kindDue] = free
+	}
+	return best, min(wake, freeWake)
+}
+
+// nextFree returns the best job of a subqueue whose start costs nothing.
+func (q queue) nextFree(s *subqueue, at *position, now op.LogMillis) (c candidate, wake op.LogMillis) {
+	if s.free == 0 {
+		return c, never
+	}
+	if !s.ordered {
+		return q.nextRetry(s, sectionFree, at, now)
+	}
+	first, wake := q.firstInOrder(s, at, now)
+	if !first.free {
+		return c, wake
+	}
+	return first, wake
+}
+
+// nextOfKinds is candidates without a budget, and without sectionFree.
+func (q queue) nextOfKinds(s *subqueue, at *position, now op.LogMillis) (best [jobKinds]candidate, wake op.LogMillis) {
 	if s.ordered {
 		first, wake := q.firstInOrder(s, at, now)
 		if !q.holds().has(first.seq) {
@@ -64,7 +96,7 @@ func (q queue) candidates(s *subqueue, at *position, now op.LogMillis) (best [jo
 		}
 		return best, wake
 	}
-	retry, retryWake := q.nextRetry(s, at, now)
+	retry, retryWake := q.nextRetry(s, sectionDelivered, at, now)
 	delayed, delayWake := q.nextDelayed(s, at, now)
 	best[kindDue] = retry
 	if delayed.precedes(&retry) {
@@ -85,7 +117,9 @@ func (q queue) firstInOrder(s *subqueue, at *position, now op.LogMillis) (first 
 		case e.retryAt() > q.m.retryTimeAt(now):
 			return first, q.m.logTimeOfRetry(e.retryAt())
 		default:
-			return q.dueCandidate(sectionDelivered, p, q.m.delayTimeOfRetry(e.retryAt())), never
+			first = q.dueCandidate(sectionDelivered, p, q.m.delayTimeOfRetry(e.retryAt()))
+			first.free = q.isFreeWake(e)
+			return first, never
 		}
 	}
 
@@ -110,13 +144,13 @@ func (q queue) firstInOrder(s *subqueue, at *position, now op.LogMillis) (first 
 	return q.dueCandidate(sectionHolding, p, due), never
 }
 
-func (q queue) nextRetry(s *subqueue, at *position, now op.LogMillis) (c candidate, wake op.LogMillis) {
+func (q queue) nextRetry(s *subqueue, in section, at *position, now op.LogMillis) (c candidate, wake op.LogMillis) {
 	if s.retries == 0 {
 		return c, never
 	}
-	p, ok, next := nextDue(s, sectionDelivered, at[sectionDelivered], q.m.retryTimeAt(now))
+	p, ok, next := nextDue(s, in, at[in], q.m.retryTimeAt(now))
 	if ok {
-		c = q.dueCandidate(sectionDelivered, p, q.m.delayTimeOfRetry(dueOf[retryTime](p)))
+		c = q.dueCandidate(in, p, q.m.delayTimeOfRetry(dueOf[retryTime](p)))
 	}
 	return c, q.m.logTimeOfRetry(next)
 }
@@ -137,7 +171,7 @@ func (q queue) nextDelayed(s *subqueue, at *position, now op.LogMillis) (c candi
 
 func (q queue) dueCandidate(in section, p keyValue, due delayTime) candidate {
 	tag, _ := q.tagOf(op.Sequence(p.Value))
-	return candidate{op.Sequence(p.Value), tag.priority, in, p.Key, uint64(due)}
+	return candidate{op.Sequence(p.Value), tag.priority, in == sectionFree, in, p.Key, uint64(due)}
 }
 
 func (q queue) nextQueued(s *subqueue, at *position) candidate {
@@ -150,5 +184,5 @@ func (q queue) nextQueued(s *subqueue, at *position) candidate {
 	if p.Key == from.Key {
 		r.first = max(r.first, op.Sequence(from.Value))
 	}
-	return candidate{r.first, r.tag.priority, sectionQueued, p.Key, uint64(r.first)}
+	return candidate{r.first, r.tag.priority, false, sectionQueued, p.Key, uint64(r.first)}
 }

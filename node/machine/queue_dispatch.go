@@ -4,6 +4,7 @@ import (
 	"math"
 
 	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -159,7 +160,7 @@ func (q queue) postpone(s *op.Step, id op.DeliveryID) bool {
 	q.list(e, at)
 	if isNew {
 		e.attempts = 0
-		q.uncountStart(at.tag.key, id)
+		q.refundUnseen(e, at.tag.key)
 	}
 	return true
 }
@@ -182,31 +183,22 @@ func (q queue) skip(seq op.Sequence) bool {
 // lease starts a job, unless a limit or the order of its key forbids that.
 // Which of the jobs that may start comes first is the leader's choice (Plan).
 func (q queue) lease(s *op.Step, id op.DeliveryID) bool {
-	if room, _ := q.m.groupRoom(q.g, q.m.logTime); room == 0 {
+	charged := q.nextCharge(s.Sequence, joboption.Price(s.Price))
+	if q.policy.room(q.g.shared.tally.leases) == 0 || !q.affords(limiterOfGroup, 0, charged.cost) {
 		return false
 	}
 	if s.Sequence != q.c.next {
 		if n := q.m.ledger.find(q.c, s.Sequence); n != 0 {
-			return q.leaseAgain(q.m.ledger.At(n), s, id)
+			return q.leaseAgain(q.m.ledger.At(n), s, id, charged)
 		}
 	}
-	return q.leaseFirst(s, id)
+	return q.leaseFirst(s, id, charged)
 }
 
-// groupRoom returns how many jobs a group may start at now. If its rate allows
-// none, next is when it does.
-func (m *Machine) groupRoom(g *group, now op.LogMillis) (n int, next op.LogMillis) {
-	return m.groupRoomWith(g, g.shared.tally.leases, now)
-}
-
-// groupRoomWith is groupRoom with so many running jobs.
-func (m *Machine) groupRoomWith(g *group, running int, now op.LogMillis) (n int, next op.LogMillis) {
-	p := m.policyOf(g)
-	if p.paused {
-		return 0, 0
-	}
-	n, next = m.rateRoom(g, limiterOfGroup, p.rate, 0, now)
-	return min(n, roomUnder(p.maxRunning, running)), next
+// affords reports whether a key's bucket in a limiter can pay a cost now.
+func (q queue) affords(which int, key keyID, cost uint32) bool {
+	b := q.m.bucketOf(q.g, which, key, q.m.logTime)
+	return b.wait(cost) == 0
 }
 
 // entriesMax returns how many entries a cursor may have. From format 5 on those
@@ -219,7 +211,7 @@ func (m *Machine) entriesMax(g *group) uint32 {
 }
 
 // leaseFirst leases a job that was never delivered.
-func (q queue) leaseFirst(s *op.Step, id op.DeliveryID) bool {
+func (q queue) leaseFirst(s *op.Step, id op.DeliveryID, charged charge) bool {
 	c, seq := q.c, s.Sequence
 	job, indexed := undelivered{}, false
 	if seq != c.next {
@@ -227,7 +219,7 @@ func (q queue) leaseFirst(s *op.Step, id op.DeliveryID) bool {
 			return false
 		}
 	}
-	if c.count == q.m.entriesMax(q.g) || q.holds().has(seq) || !q.keyAllows(job.tag.key) || !q.mayStartFirst(&job, s.Receive) {
+	if c.count == q.m.entriesMax(q.g) || q.holds().has(seq) || !q.keyAllows(job.tag.key, charged.cost) || !q.mayStartFirst(&job, s.Receive) {
 		return false
 	}
 
@@ -244,17 +236,17 @@ func (q queue) leaseFirst(s *op.Step, id op.DeliveryID) bool {
 	}
 	q.setNote(noteRetries, seq, s.Retries)
 	q.beginLease(e, s, id)
-	q.countStart(at, kind)
+	q.countStart(seq, at, kind, charged)
 	q.list(e, at)
 	q.m.takeName(q.g, JobPlace{q.part, seq})
 	return true
 }
 
 // leaseAgain leases a job that waits for its next attempt.
-func (q queue) leaseAgain(e *ledgerEntry, s *op.Step, id op.DeliveryID) bool {
+func (q queue) leaseAgain(e *ledgerEntry, s *op.Step, id op.DeliveryID, charged charge) bool {
 	tag, _ := q.tagOf(e.seq)
 	isDue := e.state == DeliveryWaiting && e.retryAt() <= q.m.retryTime()
-	if !isDue || !q.keyAllows(tag.key) || !q.followsOwn(tag.key, e.seq, s.Receive) {
+	if !isDue || !q.keyAllows(tag.key, charged.cost) || !q.followsOwn(tag.key, e.seq, s.Receive) {
 		return false
 	}
 	at := q.unlist(e)
@@ -268,31 +260,30 @@ func (q queue) leaseAgain(e *ledgerEntry, s *op.Step, id op.DeliveryID) bool {
 		q.setNote(noteRetries, e.seq, s.Retries)
 	}
 	q.beginLease(e, s, id)
-	q.countStart(at, kindDue)
+	q.countStart(e.seq, at, kindDue, charged)
 	q.list(e, at)
 	return true
 }
 
 // keyAllows reports whether the limits per key let a job start.
-func (q queue) keyAllows(key keyID) bool {
+func (q queue) keyAllows(key keyID, cost uint32) bool {
 	if !q.policy.keyed {
 		return key != keyUnread
 	}
 	if key < keyNone || q.lacksRunningKeys() {
 		return false
 	}
-	if q.policy.maxRunningPerKey == 0 && !q.policy.ratePerKey.limits() {
+	if !q.policy.mayLimitRunningKeys && !q.policy.ratePerKey.limits() {
 		return true
 	}
-	room, _ := q.keyRoom(q.subqueues.find(key), q.m.logTime)
-	return room > 0
+	return q.keyRoom(q.subqueues.find(key)) > 0 && q.affords(limiterOfKeys, key, cost)
 }
 
 // lacksRunningKeys reports whether max_running_per_key cannot be checked yet,
 // because jobs that started before it was set still lack their keys.
 func (q queue) lacksRunningKeys() bool {
 	s := q.subqueues.special[keyIgnored]
-	return q.policy.maxRunningPerKey > 0 && s != nil && s.running > 0
+	return q.policy.mayLimitRunningKeys && s != nil && s.running > 0
 }
 
 // followsOwn reports whether order=key lets a receive have a job that was
@@ -334,17 +325,23 @@ func (q queue) mayResume(e *ledgerEntry) bool {
 		return q.mayLease(key, job{seq: e.seq}, e.seq, e.receive())
 	}
 	tag, _ := q.tagOf(e.seq)
-	keyIsFull := q.policy.maxRunningPerKey > 0 &&
-		(tag.key < keyNone || q.lacksRunningKeys() || q.runningOf(q.subqueues.find(tag.key)) >= q.policy.maxRunningPerKey)
+	keyIsFull := q.policy.mayLimitRunningKeys &&
+		(tag.key < keyNone || q.lacksRunningKeys() || q.keyRoom(q.subqueues.find(tag.key)) == 0)
 	return !keyIsFull && roomUnder(q.policy.maxRunning, q.g.shared.tally.leases) > 0 && q.followsOwn(tag.key, e.seq, e.receive())
 }
 
 // countStart notes a start for the rates, and for whose turn comes next.
-func (q queue) countStart(at listing, kind jobKind) {
-	q.m.countStart(q.g, limiterOfGroup, q.policy.rate, 0)
-	q.m.countStart(q.g, limiterOfKeys, q.policy.ratePerKey, at.tag.key)
-
+func (q queue) countStart(seq op.Sequence, at listing, kind jobKind, charged charge) {
+	q.chargeStart(seq, at.tag.key, charged)
 	s := at.subqueue
+	if s.awaited.seq == seq {
+		s.awaited = awaitedJob{}
+	}
+	// A free wake that overtakes must not use up the turn of the job that waits
+	// for the group's bucket. That job could wait for ever.
+	if charged.cost == 0 && !q.affords(limiterOfGroup, 0, q.m.nextCost(q.g)) {
+		return
+	}
 	q.served = q.g.shared.tick()
 	q.dueTurn = q.dueTurn.after(at.tag.priority, kind)
 	s.served = q.served
@@ -354,20 +351,14 @@ func (q queue) countStart(at listing, kind jobKind) {
 	}
 }
 
-// uncountStart gives the rates back the start of a job that no handler has
-// seen.
-func (q queue) uncountStart(key keyID, id op.DeliveryID) {
-	q.m.refundStart(q.g, limiterOfGroup, 0, id)
-	if !q.m.refundStart(q.g, limiterOfKeys, key, id) {
-		return
+// nextCost returns the cost that a group's bucket must pay next, as far as this
+// node knows.
+func (m *Machine) nextCost(g *group) uint32 {
+	a := g.shared.awaited
+	if a.seq == 0 || m.View().Settled(g.id, a.part, a.seq) {
+		return 1
 	}
-	// The key waits for a timer in each partition that it was published to.
-	q.m.work.Visit(int(q.g.partitions) / 8)
-	for p := range op.PartitionID(q.g.partitions) {
-		if l := q.g.shared.queueIndex(p); l != nil && l.subqueues.byKey[key] != nil {
-			q.m.changeQueue(q.g, p).rerank(l.subqueues.byKey[key], q.m.logTime)
-		}
-	}
+	return a.cost
 }
 
 func (q queue) beginLease(e *ledgerEntry, s *op.Step, id op.DeliveryID) {

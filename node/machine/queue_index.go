@@ -36,6 +36,7 @@ type queueIndex struct {
 	runs    int                // of the cursor
 	tagged  int                // delayed jobs in tags
 	blocked int                // jobs that wait behind the first one of an ordered subqueue
+	free    int                // jobs that wait, and whose next start costs nothing
 	waits   [priorityCount]int // jobs that are neither in flight nor dead, by level
 
 	// These differ from node to node, and Apply decides nothing by them.
@@ -76,6 +77,9 @@ type tally struct {
 	parked    int
 	notes     int
 	suspended int
+	free      int
+
+	limitedKeys int // they have a limit on their number, and none on their bytes
 }
 
 // The bytes that are counted for a queueIndex: a little more than its real
@@ -109,6 +113,8 @@ func (t *tally) add(x tally, times int) {
 	t.parked += x.parked * times
 	t.notes += x.notes * times
 	t.suspended += x.suspended * times
+	t.free += x.free * times
+	t.limitedKeys += x.limitedKeys * times
 }
 
 // tally returns what one queueIndex holds.
@@ -116,7 +122,7 @@ func (l *queueIndex) tally() tally {
 	t := tally{
 		indexes: 1, leases: l.inFlight.Len(), runs: l.runs, tags: l.tags.Len(), tagged: l.tagged, blocked: l.blocked,
 		subqueues: len(l.subqueues.all), keyed: l.keys.bySeq.Len(), parked: l.parked,
-		notes: l.notes[noteRetries].Len() + l.notes[noteDeclines].Len(), suspended: l.suspended.Len(),
+		notes: l.notes[noteRetries].Len() + l.notes[noteDeclines].Len() + l.notes[noteCharge].Len(), suspended: l.suspended.Len(), free: l.free,
 	}
 	if s := l.subqueues.special[keyNone]; s != nil {
 		t.keyless = int(s.running)
@@ -131,6 +137,7 @@ type noteKind uint8
 const (
 	noteRetries  noteKind = iota // the job's joboption.Retries
 	noteDeclines                 // how often it was declined since a handler last failed it
+	noteCharge                   // the charge of its last run; since version 8
 	noteKinds
 )
 

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/internal/container"
+	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -17,7 +18,8 @@ import (
 // Its time depends on the jobs that it yields, and not on the backlog.
 type Plan struct {
 	planning
-	room       int             // starts that a pause and the group's limits allow
+	room       int             // starts that a pause and max_running allow
+	bucket     bucket          // of the group, less the starts so far
 	partitions []partitionPlan // those that may have a job
 	byRank     container.Heap[*partitionPlan]
 	chosen     choice
@@ -26,6 +28,7 @@ type Plan struct {
 
 // planning is what the partitions of a Plan share.
 type planning struct {
+	group   *sharedGroup
 	policy  *policy
 	now     op.LogMillis
 	wake    op.LogMillis
@@ -33,6 +36,8 @@ type planning struct {
 	keyless share  // the jobs without a key are one key, in whatever partition
 	visits  []*visit
 	used    int // of visits
+
+	onlyFree bool // the group waits for its bucket, so only free wakes start
 }
 
 // choice is a job, and where the Plan has found it.
@@ -40,6 +45,7 @@ type choice struct {
 	in   *partitionPlan
 	from *visit
 	job  candidate
+	cost uint32
 }
 
 // PlannedJob is a job that a Plan yields.
@@ -97,12 +103,14 @@ func (p *Plan) Begin(v View, id op.GroupID, now op.LogMillis, lacksMemory bool) 
 	for _, old := range p.visits[:p.used] {
 		old.subqueue = nil // it may be removed before the next use
 	}
-	p.planning = planning{policy: m.policyOf(g), now: now, wake: never, clock: g.shared.clock, visits: p.visits}
+	p.planning = planning{group: g.shared, policy: m.policyOf(g), now: now, wake: never, clock: g.shared.clock, visits: p.visits}
 	p.partitions, p.byRank = p.partitions[:0], p.byRank[:0]
 	acks := p.takeAcks(v, id)
-	var next op.LogMillis
-	if p.room, next = m.groupRoomWith(g, g.shared.tally.leases-len(acks), now); p.room == 0 {
-		p.wakeAt(next)
+	p.room, p.bucket = p.policy.room(g.shared.tally.leases-len(acks)), m.bucketOf(g, limiterOfGroup, 0, now)
+	if p.room > 0 {
+		p.awaitBucket(1)
+	}
+	if p.room == 0 {
 		return true
 	}
 
@@ -124,6 +132,24 @@ func (p *Plan) Begin(v View, id op.GroupID, now op.LogMillis, lacksMemory bool) 
 	}
 	if p.policy.keyed && len(acks) > 0 {
 		p.countAcks(acks)
+	}
+	return true
+}
+
+// awaitBucket reports whether the group's bucket cannot pay a cost yet. No job
+// that costs anything starts then, so that cheap ones cannot starve a dear one.
+func (p *Plan) awaitBucket(cost uint32) bool {
+	wait := p.bucket.wait(cost)
+	if wait == 0 {
+		return false
+	}
+	p.wakeAt(p.now + wait)
+	p.onlyFree = true
+	if p.group.tally.free == 0 {
+		p.room = 0
+	}
+	for i := range p.partitions {
+		p.partitions[i].rewind()
 	}
 	return true
 }
@@ -152,13 +178,14 @@ func (p *Plan) partition(part op.PartitionID) *partitionPlan {
 
 // Next returns the job that starts next:
 //
-//  1. None while the group is paused, or at one of its limits.
+//  1. None while the group is paused, or at one of its limits. Its rate does
+//     not hold back a free wake.
 //  2. Otherwise one of the highest priority that has a job that may start.
 //  3. With fair, one of the key with the fewest running jobs, and among those
 //     of the key that was served longest ago.
 //  4. Within that, new jobs take turns with those that have come due.
 //
-// The same job comes again until Take, Pass or Hold is called.
+// The same job comes again until Take, Pass or Hold is called, or Afford fails.
 func (p *Plan) Next() (PlannedJob, bool) {
 	if p.room == 0 { // 1
 		return PlannedJob{}, false
@@ -192,15 +219,53 @@ func (p *Plan) lowestRank() (*partitionPlan, *visit) {
 }
 
 func (p *Plan) choose(in *partitionPlan, from *visit, job candidate) PlannedJob {
-	p.chosen = choice{in, from, job}
+	p.chosen = choice{in, from, job, 1}
+	if job.free {
+		p.chosen.cost = 0
+	}
 	return PlannedJob{in.view.part, job.seq, job.seq >= in.view.c.next}
 }
 
-// Take starts the job that was returned last.
+// Afford reports whether the rates can pay for the job that was returned last,
+// given its op.Step.Price. If they cannot, the plan goes on without it and the
+// jobs that must wait behind it.
+func (p *Plan) Afford(price uint32) bool {
+	if price == 0 { // a plan yields no job unless a cost of 1 can be paid
+		return true
+	}
+	c := &p.chosen
+	c.cost = c.in.queue.nextCharge(c.job.seq, joboption.Price(price)).cost
+	job := awaitedJob{c.job.seq, c.cost, c.in.view.part}
+	if b := &c.from.share.budget; b.wait(c.cost) > 0 {
+		b.saver, b.goal = c.from.subqueue, c.job
+		c.in.await(c.from.subqueue, job)
+		c.in.evaluate(c.from)
+		return false
+	}
+	if p.awaitBucket(c.cost) {
+		p.group.awaited = job
+		return false
+	}
+	return true
+}
+
+// Take starts the job that was returned last. Without Afford it counts as one
+// that has no cost of its own.
 func (p *Plan) Take() {
-	p.room--
 	p.clock++
+	p.chosen.from.share.budget.take(p.chosen.cost)
 	p.chosen.in.take(p.chosen.from, &p.chosen.job)
+	p.pay(p.chosen.cost)
+}
+
+// pay counts a start against the group's limits.
+func (p *Plan) pay(cost uint32) {
+	p.room--
+	if cost > 0 && p.bucket.limits() {
+		p.group.awaited = awaitedJob{}
+		p.bucket.take(cost)
+		p.awaitBucket(1)
+	}
 }
 
 // NextOfKey may follow Take. With order=key it returns the next job of the same
@@ -232,6 +297,7 @@ func (p *Plan) Hold() { p.chosen.in.hold(p.chosen.from, &p.chosen.job) }
 func (p *Plan) HoldRetries() {
 	in, from := p.chosen.in, p.chosen.from
 	from.at[sectionDelivered] = keyValue{Key: math.MaxUint64}
+	from.at[sectionFree] = keyValue{Key: math.MaxUint64}
 	from.closed = from.subqueue.ordered
 	in.evaluate(from)
 	if !p.policy.fair { // with fair, the keys with new jobs are in this set too
@@ -249,7 +315,7 @@ func (p *Plan) IsHeld() bool { return p.room == 0 }
 // its key allowed that.
 func (p *Plan) TakesNew(part op.PartitionID) bool {
 	in := p.partition(part)
-	return in != nil && min(p.room, in.room, in.firsts) > 0
+	return in != nil && !p.onlyFree && min(p.room, in.room, in.firsts) > 0
 }
 
 // TakePending may follow once Next has returned none. It starts a job whose
@@ -264,12 +330,13 @@ func (p *Plan) TakePending(view *QueueView, before int, key op.KeyHash, alone bo
 	isNext := in == nil || in.unreached > view.Last
 	if p.policy.keyed {
 		s := view.l.subqueues.find(keyIDOf(cmp.Or(key, op.NoKey)))
-		isNext = alone && !view.LacksIndex() && (s == nil || s.waiting() == 0 && !s.ordered)
+		mustSave := key == 0 && p.keyless.budget.saver != nil
+		isNext = alone && !mustSave && !view.LacksIndex() && (s == nil || s.waiting() == 0 && !s.ordered)
 	}
-	if !isNext || p.room == 0 || before >= room {
+	if !isNext || p.room == 0 || p.onlyFree || before >= room {
 		return false
 	}
-	p.room--
+	p.pay(1)
 	return true
 }
 
@@ -321,7 +388,8 @@ type partitionPlan struct {
 
 // share is how much of the workers a key has, with the starts of the Plan.
 type share struct {
-	room    int // starts that the limits per key allow
+	room    int // starts that its limit on running jobs allows
+	budget  budget
 	running int
 	served  uint64
 	known   bool
@@ -397,13 +465,16 @@ func (in *partitionPlan) rewind() {
 	for kind := range jobKinds {
 		in.unvisited[kind], _ = in.ready(kind).Ceiling(keyValue{})
 	}
-	if in.firsts == 0 {
+	if in.firsts == 0 || in.onlyFree {
 		in.unvisited[kindNew] = keyValue{}
 	}
 }
 
 // ready returns the ranked subqueues that may offer a job of a kind.
 func (in *partitionPlan) ready(kind jobKind) *pairSet {
+	if in.onlyFree {
+		return &in.queue.subqueues.ready[readyFree]
+	}
 	if in.firsts == 0 {
 		return &in.queue.subqueues.ready[readyRetries]
 	}
@@ -418,7 +489,7 @@ func (in *partitionPlan) visitKey(key keyID) {
 	}
 	s.visit = uint32(in.used)
 	v := in.visit(s)
-	if v.share.room == 0 { // its key has used up its rate in another partition
+	if v.share.budget.limits() && v.best == [jobKinds]candidate{} { // its key may have used up its rate in another partition
 		in.queue.rerank(s, in.now)
 	}
 	in.offer(v)
@@ -438,9 +509,8 @@ func (in *partitionPlan) visit(s *subqueue) *visit {
 		v.share, served = &in.keyless, in.queue.g.shared.keylessServed
 	}
 	if !v.share.known {
-		room, next := in.queue.keyRoom(s, in.now)
-		in.wakeAt(next)
-		*v.share = share{room, in.queue.runningOf(s), served, true}
+		*v.share = share{room: in.queue.keyRoom(s), running: in.queue.runningOf(s), served: served, known: true}
+		v.share.budget.bucket = in.queue.m.bucketOf(in.queue.g, limiterOfKeys, s.key, in.now)
 	}
 	in.evaluate(v)
 	return v
@@ -460,8 +530,7 @@ func (in *partitionPlan) countAck(seq op.Sequence) {
 		v = in.visit(s)
 	}
 	v.share.running--
-	room, _ := in.queue.m.rateRoom(in.queue.g, limiterOfKeys, in.policy.ratePerKey, s.key, in.now)
-	v.share.room = min(room, roomUnder(in.policy.maxRunningPerKey, v.share.running))
+	v.share.room = roomUnder(in.queue.m.maxRunningOf(in.queue.g, s.key), v.share.running)
 	if first, _ := s.next(sectionDelivered, v.at[sectionDelivered]); s.ordered && op.Sequence(first.Value) == seq {
 		v.at[sectionDelivered] = keyValue{first.Key, first.Value + 1}
 		in.evaluate(v)
@@ -475,11 +544,17 @@ func (in *partitionPlan) evaluate(v *visit) {
 		v.at.skipFirsts()
 	}
 	v.spent = false
-	if v.subqueue.hasOnlyRuns() {
+	if in.onlyFree {
+		free, wake := in.queue.nextFree(v.subqueue, &v.at, in.now)
+		v.best = [jobKinds]candidate{kindDue: free}
+		in.wakeAt(wake)
+		return
+	}
+	if v.subqueue.hasOnlyRuns() && !v.share.budget.limits() {
 		v.best[kindNew] = in.queue.nextQueued(v.subqueue, &v.at)
 	} else {
 		var wake op.LogMillis
-		v.best, wake = in.queue.candidates(v.subqueue, &v.at, in.now)
+		v.best, wake = in.queue.candidates(v.subqueue, &v.at, &v.share.budget, in.now)
 		in.wakeAt(wake)
 	}
 
@@ -540,8 +615,9 @@ func (in *partitionPlan) bestOf(kind jobKind) (rank, *visit) {
 			return 0, nil
 		}
 		first := &(*offers)[0]
-		if in.firsts == 0 {
-			in.evaluate(first.visit) // its best job may be a new one
+		sharesBudget := first.visit == in.keylessVisit && in.keyless.budget.limits()
+		if in.firsts == 0 || in.onlyFree || sharesBudget {
+			in.evaluate(first.visit) // other starts may have ruled out its best job
 		}
 		switch rank := in.ranksOf(first.visit)[kind]; rank {
 		case first.rank:
@@ -584,7 +660,7 @@ func (in *partitionPlan) take(v *visit, job *candidate) {
 	v.share.served = in.clock
 
 	in.advance(v, job)
-	if job.section != sectionDelivered {
+	if job.isFirst() {
 		if in.firsts--; in.firsts == 0 {
 			in.rewind()
 		}
@@ -597,6 +673,32 @@ func (in *partitionPlan) take(v *visit, job *candidate) {
 	default:
 		in.evaluate(v)
 	}
+	in.endSaving(v, job)
+}
+
+// await notes which job of a subqueue waits for its key's bucket, so that later
+// plans neither visit the key nor read the job's record too early.
+func (in *partitionPlan) await(s *subqueue, job awaitedJob) {
+	s.awaited = job
+	if s.key >= keyFirst {
+		in.queue.rerank(s, in.now)
+	}
+}
+
+// endSaving lets a key go on if the plan has moved past the job that it has
+// saved up for.
+func (in *partitionPlan) endSaving(v *visit, job *candidate) {
+	switch {
+	case !v.share.budget.savesFor(v.subqueue, job):
+	case v == in.keylessVisit:
+		// Other partitions have withdrawn their offers. If this one went on
+		// alone, they would never get a turn.
+		in.wakeAt(in.now + 1)
+	default:
+		v.share.budget.saver = nil
+		in.evaluate(v)
+		in.offer(v)
+	}
 }
 
 func (in *partitionPlan) pass(v *visit, job *candidate) {
@@ -605,9 +707,13 @@ func (in *partitionPlan) pass(v *visit, job *candidate) {
 	if v.subqueue.ordered { // its next job may be of the other kind, or of a higher priority
 		in.offer(v)
 	}
+	in.endSaving(v, job)
 }
 
 func (in *partitionPlan) hold(v *visit, job *candidate) {
+	if v.subqueue.awaited.seq == job.seq { // it now waits for something else
+		in.await(v.subqueue, awaitedJob{})
+	}
 	switch {
 	case v.subqueue.ordered:
 		v.closed = true
@@ -618,6 +724,7 @@ func (in *partitionPlan) hold(v *visit, job *candidate) {
 		v.at.pass(job)
 	}
 	in.evaluate(v)
+	in.endSaving(v, job)
 }
 
 // advance moves a visit past a job.

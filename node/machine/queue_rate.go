@@ -1,8 +1,6 @@
 package machine
 
 import (
-	"math/bits"
-
 	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/op"
 )
@@ -15,7 +13,7 @@ const burstNanosMax = 1 << 62
 
 // rate limits how often jobs start. The zero value is no limit.
 type rate struct {
-	interval uint64 // between two starts, in ns
+	interval uint64 // in which a cost of 1 is regained, in ns
 	burst    uint64
 }
 
@@ -30,10 +28,13 @@ func newRate(value, burst uint64) rate {
 
 func (r rate) limits() bool { return r.interval != 0 }
 
-// limiter holds keys to a rate, by the generic cell rate algorithm. Each start
-// moves the key's theoretical arrival time (TAT) on by one interval, and that
-// may be ahead of retry time by burst intervals at most. So any window has at
-// most rate x window + burst starts.
+// capacity returns the time in which the whole burst is regained, in ns.
+func (r rate) capacity() uint64 { return r.burst * r.interval }
+
+// limiter holds keys to a rate, by the generic cell rate algorithm. A start
+// moves the key's theoretical arrival time (TAT) on by one interval for each
+// unit of its cost. How far that is ahead of retry time is the used part of the
+// key's bucket.
 //
 // A TAT that has passed says nothing, and later starts remove it.
 type limiter struct {
@@ -46,12 +47,21 @@ type limiter struct {
 // meter is what a limiter knows of one key. Format 5 has only the TAT.
 type meter struct {
 	tat      uint64
-	started  uint64 // when its last job did, in ns of retry time
+	started  uint64 // when it was last charged, in ns of retry time
 	interval uint64 // of the rate that tat was computed with
-	deal     uint64 // the first delivery id of the Deal with that job
+	deal     uint64 // the first delivery id of the Deal that charged it last, or 0
+	debt     uint64 // by how much tat was beyond the burst at that time, in ns
 }
 
-func (x *meter) details() [3]*uint64 { return [...]*uint64{&x.started, &x.interval, &x.deal} }
+func (x *meter) details() [4]*uint64 { return [...]*uint64{&x.started, &x.interval, &x.deal, &x.debt} }
+
+// meterOf returns the meter of a bucket, as of a time in ns.
+func meterOf(b bucket, nanos, deal uint64) meter {
+	if b.used == 0 {
+		return meter{}
+	}
+	return meter{nanos + b.used, nanos, b.interval, deal, b.debt()}
+}
 
 func detailKey(key keyID, i int) uint64 { return uint64(key)*4 + uint64(i) }
 
@@ -83,7 +93,7 @@ func (l *limiter) find(key keyID) (x meter) {
 // tat returns the TAT of a meter under a rate. A key keeps the part of the
 // burst that it had used at its last start, and regains that at the rate now in
 // force. So a change of settings grants no burst, and need not visit any key.
-// In format 5 it does grant one.
+// In format 5 it does grant one. A debt stays, whatever the burst becomes.
 func (l *limiter) tat(r rate, x meter) uint64 {
 	if x.interval == 0 {
 		if l == nil || l.rate != r {
@@ -91,44 +101,26 @@ func (l *limiter) tat(r rate, x meter) uint64 {
 		}
 		return x.tat
 	}
-	ahead := x.tat - x.started
-	if ahead/x.interval >= r.burst {
-		return x.started + r.burst*r.interval
-	}
-	hi, lo := bits.Mul64(ahead, r.interval)
-	ahead, _ = bits.Div64(hi, lo, x.interval)
-	return x.started + ahead
+	used := min(scale(x.tat-x.started-x.debt, r.interval, x.interval), r.capacity())
+	return x.started + min(used+scale(x.debt, r.interval, x.interval), usedNanosMax)
 }
 
-// room returns how many jobs of a key may start now. If none may, next is when
-// one does.
-func (l *limiter) room(r rate, key keyID, now retryTime) (n int, next retryTime) {
-	if !r.limits() {
-		return unlimited, 0
-	}
+// bucket returns the bucket of a meter under a rate.
+func (l *limiter) bucket(r rate, x meter, now retryTime) bucket {
 	nanos := uint64(now) * nanosPerMilli
-	ahead, allowed := max(l.tat(r, l.find(key)), nanos)-nanos, r.burst*r.interval
-	if ahead+r.interval <= allowed {
-		return int((allowed - ahead) / r.interval), 0
-	}
-	return 0, now + retryTime((ahead+r.interval-allowed+nanosPerMilli-1)/nanosPerMilli)
+	return bucket{r, max(l.tat(r, x), nanos) - nanos}
 }
 
 // charge counts a start. deal is 0 in format 5.
-func (l *limiter) charge(r rate, key keyID, now retryTime, deal op.DeliveryID) {
-	nanos, before := uint64(now)*nanosPerMilli, l.find(key)
-	after := meter{tat: max(l.tat(r, before), nanos) + r.interval}
-	if deal != 0 {
-		after = meter{after.tat, nanos, r.interval, uint64(deal)}
+func (l *limiter) charge(r rate, key keyID, cost uint32, now retryTime, deal op.DeliveryID) {
+	before := l.find(key)
+	b := l.bucket(r, before, now)
+	b.take(cost)
+	after := meterOf(b, uint64(now)*nanosPerMilli, uint64(deal))
+	if deal == 0 {
+		after = meter{tat: after.tat}
 	}
 	l.replace(key, before, after)
-
-	// Two go for each that comes, so the limiter shrinks with its use.
-	for range 2 {
-		if oldest := l.byTAT.First(); oldest.Key <= nanos {
-			l.retire(r, keyID(oldest.Value), nanos)
-		}
-	}
 }
 
 // retire removes a key whose TAT has passed, unless the rate was lowered since,
@@ -136,7 +128,7 @@ func (l *limiter) charge(r rate, key keyID, now retryTime, deal op.DeliveryID) {
 func (l *limiter) retire(r rate, key keyID, nanos uint64) {
 	before, after := l.find(key), meter{}
 	if tat := l.tat(r, before); tat > nanos {
-		after = meter{tat, before.started, r.interval, before.deal}
+		after = meterOf(bucket{r, tat - before.started}, before.started, before.deal)
 	}
 	l.replace(key, before, after)
 }
@@ -169,17 +161,21 @@ func (l *limiter) len() int {
 	return l.byKey.Len() + (l.details.Len()+1)/2
 }
 
-// rateRoom is limiter.room for one of a group's limiters, in log time.
-func (m *Machine) rateRoom(g *group, which int, r rate, key keyID, now op.LogMillis) (n int, next op.LogMillis) {
-	n, at := g.shared.limiters[which].room(r, key, m.retryTimeAt(now))
-	return n, m.logTimeOfRetry(at)
+// bucketOf returns the bucket of a key in one of a group's limiters.
+func (m *Machine) bucketOf(g *group, which int, key keyID, now op.LogMillis) bucket {
+	r, l := m.rateOf(g, which, key), g.shared.limiters[which]
+	if !r.limits() {
+		return bucket{}
+	}
+	return l.bucket(r, l.find(key), m.retryTimeAt(now))
 }
 
-// countStart counts a start in one of a group's limiters.
-func (m *Machine) countStart(g *group, which int, r rate, key keyID) {
-	l := g.shared.limiters[which]
+// countStart counts a start in one of a group's limiters, and reports whether
+// its key has a rate there.
+func (m *Machine) countStart(g *group, which int, key keyID, cost uint32) bool {
+	r, l := m.rateOf(g, which, key), g.shared.limiters[which]
 	if l == nil && !r.limits() {
-		return
+		return false
 	}
 	m.changeCursor(g, 0) // a checkpoint has the limiters with this cursor
 	before := l.len()
@@ -187,22 +183,53 @@ func (m *Machine) countStart(g *group, which int, r rate, key keyID) {
 	if l == nil || l.rate != r && !keepsStarts {
 		l = &limiter{rate: r}
 	}
+	othersMayHaveRates := which == limiterOfKeys && g.shared.keyLimits.keys > 0
 	switch {
-	case !r.limits():
+	case !r.limits() && !othersMayHaveRates:
 		l = nil
 	case keepsStarts:
-		l.charge(r, key, m.retryTime(), m.shared.dealFirst)
+		l.charge(r, key, cost, m.retryTime(), m.shared.dealFirst)
 	default:
-		l.charge(r, key, m.retryTime(), 0)
+		l.charge(r, key, cost, m.retryTime(), 0)
 	}
 	g.shared.limiters[which] = l
+	m.retireMeters(g, which)
 	m.shared.count(g, tally{tats: l.len() - before}, 1)
+	return r.limits()
+}
+
+// retireMeters follows a start. Two keys go for each that comes, so a limiter
+// shrinks with its use.
+func (m *Machine) retireMeters(g *group, which int) {
+	l, nanos := g.shared.limiters[which], uint64(m.retryTime())*nanosPerMilli
+	for range 2 {
+		if l.len() > 0 && l.byTAT.First().Key <= nanos {
+			key := keyID(l.byTAT.First().Value)
+			l.retire(m.rateOf(g, which, key), key, nanos)
+		}
+	}
+}
+
+// correctBucket stores a bucket that has changed without a start.
+func (m *Machine) correctBucket(g *group, which int, key keyID, b bucket) {
+	if !b.limits() {
+		return
+	}
+	m.changeCursor(g, 0)
+	if g.shared.limiters[which] == nil {
+		g.shared.limiters[which] = &limiter{rate: b.rate}
+	}
+	l := g.shared.limiters[which]
+	size, before := l.len(), l.find(key)
+	l.replace(key, before, meterOf(b, uint64(m.retryTime())*nanosPerMilli, 0))
+	m.shared.count(g, tally{tats: l.len() - size}, 1)
 }
 
 // refundStart takes a start out of one of a group's limiters, and reports
-// whether it could. It cannot once a later Deal has charged the key: time
-// may have repaid a part of this start by then, which would count twice.
-func (m *Machine) refundStart(g *group, which int, key keyID, id op.DeliveryID) bool {
+// whether it could. It cannot once a later Deal has charged the key, or its
+// bucket was corrected: time may have repaid a part of this start by then,
+// which would count twice.
+func (m *Machine) refundStart(g *group, which int, key keyID, id op.DeliveryID, cost uint32) bool {
 	l := g.shared.limiters[which]
 	before := l.find(key)
 	if before.deal == 0 || uint64(id) < before.deal {
@@ -210,9 +237,10 @@ func (m *Machine) refundStart(g *group, which int, key keyID, id op.DeliveryID) 
 	}
 	m.changeCursor(g, 0)
 	size, after := l.len(), meter{}
-	if before.tat-before.started > before.interval {
+	if refund := scale(uint64(cost), before.interval, 1); before.tat-before.started > refund {
 		after = before
-		after.tat -= before.interval
+		after.tat -= refund
+		after.debt -= min(after.debt, refund)
 	}
 	l.replace(key, before, after)
 	m.shared.count(g, tally{tats: l.len() - size}, 1)

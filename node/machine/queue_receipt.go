@@ -82,10 +82,13 @@ func (m *Machine) nackShared(g *group, o *op.Op, res *Result) {
 	if reason >= op.NackUnseen && e.attempts > e.failures && (e.attempts > 1 || !(hasLane && m.workflows.HasRun(e.job()))) {
 		e.attempts--
 	}
+	if reason >= op.NackUnseen {
+		q.noteUnseen(e)
+	}
 	m.ledger.texts.offer(g, e, o.Text)
 	q.listFailed(e, at)
 	if reason >= op.NackUnseen {
-		q.uncountStart(at.tag.key, e.delivery)
+		q.refundUnseen(e, at.tag.key)
 	}
 	res.Due, res.Dead = m.logTimeOfRetry(e.retryAt()), e.state == DeliveryDead
 }
@@ -154,20 +157,30 @@ func (m *Machine) expireShared(g *group, o *op.Op, res *Result) {
 	res.Due, res.Dead = m.logTimeOfRetry(e.retryAt()), e.state == DeliveryDead
 }
 
-// extend sets the deadline of a delivery. Result.Due is the new one.
-func (m *Machine) extend(o *op.Op, res *Result) {
+// findRun returns the entry of a delivery that its worker has not ended, or nil
+// if it refuses.
+func (m *Machine) findRun(o *op.Op, res *Result) (*group, *ledgerEntry) {
 	g := m.groups.find(o.Group)
 	if g == nil || g.shared == nil {
 		res.refuse(wire.CodeUnknownDelivery, workflows.TextReceiptSettled)
-		return
+		return nil, nil
 	}
 	n := m.findReceipt(g, o, res)
 	if n == 0 {
-		return
+		return nil, nil
 	}
 	e := m.ledger.At(n)
 	if e.state != DeliveryOut && !e.hasExpired() {
 		res.refuse(wire.CodeUnknownDelivery, workflows.TextReceiptEnded)
+		return nil, nil
+	}
+	return g, e
+}
+
+// extend sets the deadline of a delivery. Result.Due is the new one.
+func (m *Machine) extend(o *op.Op, res *Result) {
+	g, e := m.findRun(o, res)
+	if e == nil {
 		return
 	}
 	q := m.changeQueue(g, o.Partition)

@@ -21,11 +21,13 @@ type subqueue struct {
 
 	running int32 // jobs in flight
 	retries int32 // jobs that wait for their next attempt
+	free    int32 // those of them whose start costs nothing
 	delayed int32 // jobs that were published with a delay, due or not
 	queued  int   // jobs in runs
 
 	// The rest differs from node to node, and Apply decides nothing by it.
 
+	awaited awaitedJob      // by its key's bucket
 	served  uint64          // see sharedGroup.clock
 	ranks   [readySets]rank // under which it is in subqueues.ready, or 0
 	timer   delayTime       // under which it is in subqueues.timers, or 0
@@ -48,6 +50,7 @@ const (
 	sectionDelayed           // by due time in delay time
 	sectionQueued            // the runs (see runPair)
 	sectionHolding           // without a time: the jobs that are set aside; in an ordered subqueue the delayed ones again
+	sectionFree              // as sectionDelivered, for the wakes that cost nothing; an ordered subqueue has none
 	sectionCount
 )
 
@@ -183,7 +186,10 @@ const (
 	// readyRetries ranks them by their retries alone. At max_unsettled only
 	// those may start, and the other sets may have millions without one.
 	readyRetries = jobKinds
-	readySets    = readyRetries + 1
+	// readyFree ranks them by their free wakes, which alone may start while the
+	// group waits for its bucket.
+	readyFree = readyRetries + 1
+	readySets = readyFree + 1
 )
 
 // rank orders subqueues: the lowest goes first. Its top bits are the priority.
@@ -261,11 +267,9 @@ func (q queue) subqueue(key keyID) *subqueue {
 	return s
 }
 
-// keyRoom returns how many jobs of a subqueue the limits per key allow to start
-// at now. If the rate allows none, next is when it does.
-func (q queue) keyRoom(s *subqueue, now op.LogMillis) (n int, next op.LogMillis) {
-	n, next = q.m.rateRoom(q.g, limiterOfKeys, q.policy.ratePerKey, s.key, now)
-	return min(n, roomUnder(q.policy.maxRunningPerKey, q.runningOf(s))), next
+// keyRoom returns how many more jobs of a subqueue's key may be in flight.
+func (q queue) keyRoom(s *subqueue) int {
+	return roomUnder(q.m.maxRunningOf(q.g, s.key), q.runningOf(s))
 }
 
 // runningOf returns how many jobs of a subqueue's key are in flight. Jobs
@@ -299,25 +303,26 @@ func (q queue) rerank(s *subqueue, now op.LogMillis) {
 // ranksAt returns the ranks of a subqueue, and the delay time at which they may
 // improve, or 0.
 func (q queue) ranksAt(s *subqueue, now op.LogMillis) (ranks [readySets]rank, timer delayTime) {
-	if s.waiting() == 0 {
+	if s.waiting() == 0 || q.keyRoom(s) == 0 {
 		return ranks, 0
 	}
-	room, wake := q.keyRoom(s, now)
-	if room > 0 && q.policy.fair && s.hasOnlyRuns() { // most starts and acks come this way
+	whole := q.m.bucketOf(q.g, limiterOfKeys, s.key, now)
+	if !whole.limits() && q.policy.fair && s.hasOnlyRuns() { // most starts and acks come this way
 		ranks[0] = fairRank(s.runAt(s.firstRun).tag.priority, int(s.running), s.served)
 		return ranks, 0
 	}
-	if room > 0 {
-		var at position
-		var best [jobKinds]candidate
-		best, wake = q.candidates(s, &at, now)
-		byKind := ranksOf(&best, q.policy.fair, int(s.running), s.served)
-		copy(ranks[:], byKind[:])
-		if s.retries > 0 {
-			at.skipFirsts()
-			best, _ = q.candidates(s, &at, now)
-			ranks[readyRetries] = ranksOf(&best, q.policy.fair, int(s.running), s.served)[kindDue]
-		}
+	var at position
+	best, wake := q.candidates(s, &at, &budget{bucket: whole}, now)
+	byKind := ranksOf(&best, q.policy.fair, int(s.running), s.served)
+	copy(ranks[:], byKind[:])
+	if s.retries > 0 {
+		at.skipFirsts()
+		retries, retryWake := q.candidates(s, &at, &budget{bucket: whole}, now)
+		ranks[readyRetries] = ranksOf(&retries, q.policy.fair, int(s.running), s.served)[kindDue]
+		wake = min(wake, retryWake)
+	}
+	if free, _ := q.nextFree(s, &at, now); free.seq != 0 {
+		ranks[readyFree] = ranksOf(&[jobKinds]candidate{kindDue: free}, q.policy.fair, int(s.running), s.served)[kindDue]
 	}
 	if wake == 0 || wake == never {
 		return ranks, 0

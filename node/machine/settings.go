@@ -108,7 +108,17 @@ type policy struct {
 	maxUnsettled int
 	maxBlocked   int
 
-	runFailsTogether bool
+	runFailsTogether    bool
+	mayLimitRunningKeys bool // it has max_running_per_key, or keys with limits of their own
+}
+
+// room returns how many jobs the pause and max_running let start beside so many
+// running ones.
+func (p *policy) room(running int) int {
+	if p.paused {
+		return 0
+	}
+	return roomUnder(p.maxRunning, running)
 }
 
 // ranking is the part of a policy that the ranks of subqueues depend on.
@@ -117,6 +127,7 @@ type ranking struct {
 	delayHoldsKey    bool
 	maxRunningPerKey int
 	ratePerKey       rate
+	burst            uint64 // a key with a rate of its own may use it
 }
 
 // policyOf returns the policy of a shared group. It is read again after each
@@ -135,13 +146,15 @@ func (m *Machine) readPolicy(g *group) (p policy) {
 	p.fair = value(op.SettingFair) != 0
 	p.delayHoldsKey = value(op.SettingDelayHoldsKey) != 0
 	p.maxRunningPerKey = int(value(op.SettingMaxRunningPerKey))
-	p.ratePerKey = newRate(value(op.SettingMaxRatePerKey), value(op.SettingMaxBurst))
-	p.keyed = g.shared.byKey || p.fair || p.maxRunningPerKey > 0 || p.ratePerKey.limits()
+	p.burst = value(op.SettingMaxBurst)
+	p.ratePerKey = newRate(value(op.SettingMaxRatePerKey), p.burst)
+	p.mayLimitRunningKeys = p.maxRunningPerKey > 0 || g.shared.keyLimits.keys > 0
+	p.keyed = g.shared.byKey || p.fair || p.mayLimitRunningKeys || p.ratePerKey.limits()
 
 	// A group cannot undo the pause of its topic.
 	p.paused = g.overrides.Value(op.SettingPaused)+m.topics.overrides(g.topic).Value(op.SettingPaused) != 0
 	p.maxRunning = int(value(op.SettingMaxRunning))
-	p.rate = newRate(value(op.SettingMaxRate), value(op.SettingMaxBurst))
+	p.rate = newRate(value(op.SettingMaxRate), p.burst)
 	p.maxUnsettled = int(m.ownSetting(g, op.SettingMaxUnsettled))
 	p.maxBlocked = int(value(op.SettingMaxBlocked))
 	p.runFailsTogether = value(op.SettingKeyRunFailsTogether) != 0

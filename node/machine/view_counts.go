@@ -211,7 +211,7 @@ func (v View) Startable(id op.GroupID, ready uint64, now op.LogMillis) uint64 {
 		}
 	}
 	v.m.work.Visit((int(g.partitions) + d.keys) / pairsPerVisit)
-	return min(ready, uint64(min(n, roomUnder(policy.maxRunning, g.shared.tally.leases), d.rateRoom(limiterOfGroup, policy.rate, 0))))
+	return min(ready, uint64(min(n, roomUnder(policy.maxRunning, g.shared.tally.leases), d.rateRoom(limiterOfGroup, 0)+d.free)))
 }
 
 // demand is the progress of Startable.
@@ -221,20 +221,24 @@ type demand struct {
 	now op.LogMillis
 
 	keys    int // that it has looked at
+	free    int // due jobs that may be free wakes, which no rate holds back
 	keyless int // room left for jobs without a key, which all partitions share
 }
 
-func (d *demand) rateRoom(which int, r rate, key keyID) int {
-	if !r.limits() {
+// rateRoom counts each job with a cost of 1.
+func (d *demand) rateRoom(which int, key keyID) int {
+	b := d.m.bucketOf(d.g, which, key, d.now+demandMillis)
+	switch {
+	case !b.limits():
 		return unlimited
+	case b.debt() > 0:
+		return 0
 	}
-	n, _ := d.m.rateRoom(d.g, which, r, key, d.now+demandMillis)
-	return max(n, int(demandMillis*nanosPerMilli/r.interval))
+	return max(int(b.balance()), int(demandMillis*nanosPerMilli/b.interval))
 }
 
 func (d *demand) keyRoom(key keyID, running int) int {
-	policy := d.m.policyOf(d.g)
-	return min(roomUnder(policy.maxRunningPerKey, running), d.rateRoom(limiterOfKeys, policy.ratePerKey, key))
+	return min(roomUnder(d.m.maxRunningOf(d.g, key), running), d.rateRoom(limiterOfKeys, key))
 }
 
 func (d *demand) ofPartition(view *QueueView) int {
@@ -242,12 +246,14 @@ func (d *demand) ofPartition(view *QueueView) int {
 	retries := q.waiting.Len() - q.waiting.CountFrom(uint64(d.m.retryTimeAt(d.now))+1)
 	firsts := min(view.unsettled()-uint64(q.c.count), uint64(roomUnder(q.policy.maxUnsettled, q.unacked())))
 	n := min(retries+int(firsts), roomUnder(wire.MaxUnsettled, q.inFlight.Len()))
+	free := min(retries, q.free)
+	d.free += free
 
 	// A job that the index is still to take may have any key.
 	if !q.policy.keyed || d.g.shared.parks || view.LacksIndex() && view.IndexRoom() > 0 {
 		return n
 	}
-	ofKeys := d.ofKeys(q)
+	ofKeys := d.ofKeys(q) + free
 	if view.LacksIndex() {
 		// Only a waiting receive makes the leader look behind a full index.
 		ofKeys++
@@ -272,6 +278,8 @@ func (d *demand) ofKeys(q queue) (n int) {
 	each := d.keyRoom(keyUnread, 0)
 	if d.g.shared.byKey {
 		each = 1
+	} else if d.g.shared.keyLimits.keys > 0 {
+		each = unlimited
 	}
 	return int(min(int64(n)+int64(len(all)-seen)*int64(each), unlimited))
 }
@@ -279,7 +287,7 @@ func (d *demand) ofKeys(q queue) (n int) {
 // dueIn counts the jobs of a key that wait neither for a time nor for another
 // job. If one delay or backoff has ended, all count as ended.
 func (d *demand) dueIn(q queue, s *subqueue) int {
-	best, _ := q.candidates(s, &position{}, d.now)
+	best, _ := q.candidates(s, &position{}, &budget{}, d.now)
 	switch {
 	case best[kindDue].seq == 0 && best[kindNew].seq == 0:
 		return 0

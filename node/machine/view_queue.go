@@ -439,6 +439,8 @@ type GroupLimits struct {
 	Paused      bool
 	RunningFull bool         // max_running jobs are in flight
 	RateUntil   op.LogMillis // max_rate allows the next start at this log time; 0: now
+	NextCost    uint32       // of that start, or 1 if it is not known
+	LimitedKeys int          // that have limits of their own
 }
 
 // Limits returns the limits that a shared group has reached at now.
@@ -448,6 +450,22 @@ func (v View) Limits(id op.GroupID, now op.LogMillis) GroupLimits {
 		return GroupLimits{}
 	}
 	p := v.m.policyOf(g)
-	_, until := v.m.rateRoom(g, limiterOfGroup, p.rate, 0, now)
-	return GroupLimits{p.paused, roomUnder(p.maxRunning, g.shared.tally.leases) == 0, until}
+	limits := GroupLimits{
+		Paused: p.paused, RunningFull: roomUnder(p.maxRunning, g.shared.tally.leases) == 0,
+		NextCost: v.m.nextCost(g), LimitedKeys: g.shared.keyLimits.keys,
+	}
+	b := v.m.bucketOf(g, limiterOfGroup, 0, now)
+	if wait := b.wait(limits.NextCost); wait > 0 {
+		limits.RateUntil = now + wait
+	}
+	return limits
+}
+
+// AwaitedCost returns the cost of the job that a key saves up for, or 0.
+func (q *QueueView) AwaitedCost(key string) uint32 {
+	s := q.l.subqueues.find(idOfKey(key))
+	if s == nil || q.m.View().Settled(q.g.id, q.part, s.awaited.seq) {
+		return 0
+	}
+	return s.awaited.cost
 }

@@ -57,12 +57,13 @@ type Step struct {
 	Count       uint32        // ActionIndex: of consecutive messages
 	Priority    wire.Priority // ActionIndex
 	Retries     uint64        // ActionLease: the job's own, as a joboption.Retries
+	Price       uint32        // ActionLease: its joboption.Price, which is in the extension
 }
 
 // NewDeal returns a Deal without steps. It takes over the memory of an earlier
 // one, which may be the zero Op.
 func NewDeal(group GroupID, earlier *Op) Op {
-	return Op{Kind: KindDeal, Group: group, Name: earlier.Name[:0]}
+	return Op{Kind: KindDeal, Group: group, Name: earlier.Name[:0], Envelope: earlier.Envelope[:0]}
 }
 
 // AppendStep adds a step to a Deal. Step i leases under the delivery id
@@ -72,6 +73,9 @@ func (o *Op) AppendStep(s Step) {
 	short, long := s.LeaseMillis, uint64(s.Receive)
 	if s.Action == ActionIndex {
 		short, long = s.Count, uint64(uint8(s.Priority))
+	}
+	if s.Price != 0 {
+		o.appendPrice(s.Price)
 	}
 	action, last := byte(s.Action), uint64(s.Key)
 	if s.Retries != 0 {
@@ -97,6 +101,7 @@ func (o *Op) Step(i int) Step {
 	if b[0] == leaseWithRetries && s.Key != 0 {
 		s.Action, s.Retries, s.Key = ActionLease, uint64(s.Key), 0
 	}
+	s.Price = o.price(i)
 	return s
 }
 

@@ -20,7 +20,7 @@ func (o *Op) decodeLayout(b []byte) ([]byte, error) {
 	switch o.Kind {
 	case KindPublish:
 		return o.decodeID(o.decodeUser(o.decodeDelay(o.decodePublish(b))))
-	case KindDeliver, KindDefer, KindAck, KindNack, KindExpire, KindDowntime, KindExtend, KindPause:
+	case KindDeliver, KindDefer, KindAck, KindNack, KindExpire, KindDowntime, KindExtend, KindPause, KindCharge:
 		return o.decodeDelivery(b)
 	case KindDeadLetter, KindRedrive, KindMove:
 		return o.decodeRecord(b)
@@ -173,7 +173,7 @@ func (o *Op) decodeNamed(b []byte) ([]byte, error) {
 	if o.Kind == KindLeave && o.Cause == CauseSuspects && (nameLen%SuspectSize != 0 || nameLen > SuspectsMax*SuspectSize) {
 		return nil, errOp
 	}
-	if o.Kind == KindSet && !ValidOverrides(o.Name) {
+	if o.Kind == KindSet && !ValidOverrides(o.Name) || o.Kind == KindLimit && !o.hasValidLimit() {
 		return nil, errOp
 	}
 	if (o.Kind == KindCancel || o.Kind == KindRetry) && !o.hasValidJobs() {

@@ -34,7 +34,7 @@ func (o *Op) layoutSize() int {
 		return publishFixed + len(o.Key) + len(o.Value) + o.delaySize() + o.userSize() + o.idSize()
 	case KindDeliver, KindDefer:
 		return deliverFixed
-	case KindAck, KindNack, KindExpire, KindDowntime, KindExtend, KindPause:
+	case KindAck, KindNack, KindExpire, KindDowntime, KindExtend, KindPause, KindCharge:
 		return settleFixed
 	case KindDeadLetter, KindRedrive, KindMove:
 		return recordFixed + len(o.Key) + len(o.Envelope) + len(o.Value)
@@ -65,7 +65,7 @@ func (o *Op) appendLayout(b []byte) []byte {
 		return o.appendID(o.appendUser(o.appendDelay(o.appendPublish(b))))
 	case KindDeliver, KindDefer:
 		return o.appendDeliver(b)
-	case KindAck, KindNack, KindExpire, KindDowntime, KindExtend, KindPause:
+	case KindAck, KindNack, KindExpire, KindDowntime, KindExtend, KindPause, KindCharge:
 		return o.appendSettle(b)
 	case KindDeadLetter, KindRedrive, KindMove:
 		return o.appendRecord(b)

@@ -32,6 +32,7 @@ const (
 	fieldSchedule  byte = 12 // Publish, Schedule: a ScheduleChange
 
 	fieldDealTime byte = 16 // Deal: Timestamp, 8
+	fieldPrices   byte = 17 // Deal: Step.Price, 4 for each step; since version 8
 
 	fieldJobName byte = 20 // Publish: Name
 	fieldReplace byte = 21 // Publish with a name: the byte 1
@@ -61,6 +62,9 @@ func (o *Op) fieldsSize() (n int) {
 	if o.hasDealTime() {
 		n += fieldFixed + 8
 	}
+	if o.hasPrices() {
+		n += fieldFixed + len(o.Envelope)
+	}
 	if len(o.Workflow) > 0 {
 		n += fieldFixed + len(o.Workflow)
 	}
@@ -85,6 +89,9 @@ func (o *Op) appendFields(b []byte) []byte {
 	b = o.appendTimeFields(b)
 	if o.hasDealTime() {
 		b = binary.BigEndian.AppendUint64(beginField(b, fieldDealTime, 8), o.Timestamp)
+	}
+	if o.hasPrices() {
+		b = append(beginField(b, fieldPrices, len(o.Envelope)), o.Envelope...)
 	}
 	b = o.appendResult(o.appendNameFields(b))
 	if len(o.Workflow) > 0 {
@@ -118,6 +125,8 @@ func (o *Op) decodeField(tag byte, value []byte) bool {
 		}
 		o.Timestamp = binary.BigEndian.Uint64(value)
 		return o.hasDealTime()
+	case fieldPrices:
+		return o.decodePrices(value)
 	case fieldResult:
 		return o.decodeResult(value)
 	case fieldWorkflow:

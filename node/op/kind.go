@@ -162,6 +162,13 @@ const (
 	// Since version 8.
 	KindSigningKey
 
+	// KindCharge settles what Delivery, in a shared Group, has really cost
+	// (NewCharge). Since version 8.
+	KindCharge
+	// KindLimit changes the limits of one key in the shared Group, or clears a
+	// debt (NewLimit). Since version 8.
+	KindLimit
+
 	kindEnd
 )
 
@@ -171,6 +178,7 @@ var kindNames = [...]string{
 	"redrive", "purge", "set", "defer", "tick", "trim", "drop", "downtime", "skip", "shrink_window",
 	"configure", "share", "deal", "extend", "pause", "move", "cancel", "retry",
 	"schedule", "retime", "workflow", "history", "membership", "signing_key",
+	"charge", "limit",
 }
 
 func (k Kind) String() string {

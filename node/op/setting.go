@@ -50,6 +50,7 @@ const (
 	SettingPrivateResults
 	SettingHistory
 	SettingHistorySteps
+	SettingMaxCost
 
 	// SettingEnd is one above the last setting.
 	SettingEnd
@@ -218,8 +219,8 @@ var settingInfos = [SettingEnd]SettingInfo{
 	},
 	SettingMaxBurst: {
 		Name: "max_burst", Since: VersionFifth, OfGroups: true, SharedOnly: true,
-		Default: 1, Min: 1, Max: 1_000_000,
-		Usage: "jobs that may start at once under max_rate and max_rate_per_key, after a quiet time",
+		Default: 1, Min: 1, Max: wire.MaxCost,
+		Usage: "jobs, or their cost, that may start at once under max_rate and max_rate_per_key, after a quiet time",
 	},
 	SettingRetryJitter: {
 		Name: "retry_jitter_percent", Since: VersionFifth, OfGroups: true,
@@ -290,6 +291,11 @@ var settingInfos = [SettingEnd]SettingInfo{
 		Name: "history_steps", Since: VersionEighth, HasKey: true,
 		Unit: UnitBool, Default: 0, Min: 0, Max: 1,
 		Usage: "keep the steps, signals, status and result of a finished workflow for history_ms, if that is longer than keep_finished_ms",
+	},
+	SettingMaxCost: {
+		Name: "max_cost", Since: VersionEighth,
+		Default: 1_000_000, Min: 1, Max: wire.MaxCost,
+		Usage: "highest cost that a job may be published with; max_rate and max_rate_per_key count each job by its cost",
 	},
 }
 

@@ -189,12 +189,16 @@ func (hs *hooks) prepareHook(source *machine.TopicView, h *machine.HookView, rec
 	target, _ := hs.view.Topic(queue.Topic)
 	action.SetHookQueue(&change, target.Serial)
 	change.Cluster, change.Timestamp = wire.ClusterTag(hs.conns.cluster), uint64(hs.wall)
-	// It gets no key. With order=key it could otherwise wait behind the new job
-	// of its name, which waits for the hook.
 	hs.proposal = op.Op{
 		Kind: op.KindPublish, Topic: target.ID, Priority: hook.Priority, Timestamp: uint64(hs.wall), Unindexed: hs.indexIsFull(),
 		Partition: op.PartitionID(hs.topics.choosePartition(&wire.Pub{TopicID: uint16(target.ID)}, target.Partitions)),
 		Value:     rec.Value, Headers: hook.Headers(ended, rec.Headers), Workflow: change.Append(nil),
+	}
+	// With order=key it gets no key. It could otherwise wait behind the new job
+	// of its name, which waits for the hook.
+	if len(rec.Key) > 0 && hook.InheritsKey(rec.Headers) && !queue.ByKey {
+		hs.proposal.Flags, hs.proposal.Key = op.FlagKey, rec.Key
+		hs.proposal.Partition = op.PartitionID(wire.Partition(rec.Key, target.Partitions))
 	}
 	if hs.hasOtherVoters() {
 		hs.proposal.Flags |= op.FlagQuorum
@@ -202,8 +206,8 @@ func (hs *hooks) prepareHook(source *machine.TopicView, h *machine.HookView, rec
 	return true
 }
 
-// AdmitHooks returns why a user cannot give a job of a topic the hooks in its
-// headers, or CodeOK. user is nil in a broker without users.
+// AdmitHooks returns why a user cannot give a job of a topic the hooks or the
+// cost in its headers, or CodeOK. user is nil in a broker without users.
 func (s *Sessions) AdmitHooks(user *access.Login, topic op.TopicID, h wire.Headers, valueSize int) (wire.Code, string) {
 	return s.admitHooks(user, topic, h, valueSize)
 }
@@ -213,6 +217,9 @@ func (e *env) admitHooks(user *access.Login, topic op.TopicID, h wire.Headers, v
 	if err != nil {
 		return wire.CodeMutationNotPackable, err.Error()
 	}
+	if code, why := e.admitCost(topic, h); code != wire.CodeOK {
+		return code, why
+	}
 	if len(all) == 0 {
 		return wire.CodeOK, ""
 	}
@@ -221,12 +228,29 @@ func (e *env) admitHooks(user *access.Login, topic op.TopicID, h wire.Headers, v
 		if name := cmp.Or(hook.Queue, t.Name); user != nil && !user.May(access.Publish, name) {
 			return wire.CodeNotPermitted, fmt.Sprintf("this user may not publish to %.64q, the queue of the job's hook: ask the operator", name)
 		}
+		if o := hook.NewerThan(e.view.Settings().Version); o != nil {
+			return wire.CodeMetadataReadOnly, format.NeedsVersion("the option "+o.Name+" of a hook", o.Since)
+		}
+		queue, _ := e.view.TopicByName([]byte(cmp.Or(hook.Queue, t.Name))) // a missing one has the default
+		options, _ := joboption.Encode(hook.Options)                       // ParseHook has checked them
+		if code, why := e.admitCost(queue.ID, options); code != wire.CodeOK {
+			return code, "the job's hook: " + why
+		}
 	}
 	if _, isQueue := e.view.DefaultGroup(t.Name); !isQueue {
 		return wire.CodeUnknownGroup, "only a job of a queue can have a hook, and the topic is no queue: make it one (mortarmq topics create NAME --queue)"
 	}
 	if e.view.HooksAreFull() {
 		return wire.CodeQuotaExceeded, machine.TextHooksMax
+	}
+	return wire.CodeOK, ""
+}
+
+// admitCost returns why a topic takes no job with the cost in h, or CodeOK.
+func (e *env) admitCost(topic op.TopicID, h wire.Headers) (wire.Code, string) {
+	cost, _ := joboption.Cost.NumberIn(h)
+	if most := e.topicSetting(topic, op.SettingMaxCost); cost > most {
+		return wire.CodeMutationNotPackable, fmt.Sprintf("a cost of %d is above the queue's max_cost of %d: lower it, or raise that (mortarmq topics set)", cost, most)
 	}
 	return wire.CodeOK, ""
 }

@@ -95,6 +95,10 @@ func (ws *workflows) execute(r request, call *wire.Call) {
 	if (m.Action == wire.WorkflowWrite || m.SharesStream) && !r.hasVersion("the stream of a job", feature.Streams) {
 		return
 	}
+	if m.Action == wire.WorkflowCost {
+		ws.reportCost(r, call.ID, &m)
+		return
+	}
 	if usesBranches(&m) && !r.hasVersion("this call of a workflow", feature.WorkflowBranches) {
 		return
 	}
@@ -103,8 +107,7 @@ func (ws *workflows) execute(r request, call *wire.Call) {
 	}
 	topic, change := op.TopicID(m.Receipt.TopicID), ws.changeOf(r, &m)
 	switch {
-	case ws.perConn[r.c.ID()] >= wire.MaxCallsPerConn || len(ws.byRef)+ws.ready.Len()+ws.stalled.Len() >= workflowCallsMax:
-		r.refuse(wire.CodeBackpressure, "too many requests of workflows wait for their results: try again")
+	case !ws.admitsCall(r):
 	case len(m.Value) > wire.MaxLargeValue && m.Action != wire.WorkflowStatus:
 		r.refuse(wire.CodeQuotaExceeded, textLargeValue)
 	case !change.Valid(), len(m.Value) > wire.MaxStepValue && ws.view.Settings().Version < feature.LargeValues:
@@ -116,6 +119,32 @@ func (ws *workflows) execute(r request, call *wire.Call) {
 	default:
 		ws.proposeCall(r, &workflowCall{conn: r.c.ID(), id: call.ID, topic: topic, tag: ws.conns.jobTag(topic)}, &m, &change)
 	}
+}
+
+// admitsCall reports whether one more call may be open, or else refuses it.
+func (ws *workflows) admitsCall(r request) bool {
+	if ws.perConn[r.c.ID()] >= wire.MaxCallsPerConn || len(ws.byRef)+ws.ready.Len()+ws.stalled.Len() >= workflowCallsMax {
+		r.refuse(wire.CodeBackpressure, "too many requests of workflows wait for their results: try again")
+		return false
+	}
+	return true
+}
+
+// reportCost executes a wire.WorkflowCost, which makes no workflow of its job.
+func (ws *workflows) reportCost(r request, callID uint64, m *wire.WorkflowRequest) {
+	if !r.hasVersion("the report of a cost", feature.Costs) || !ws.admitsCall(r) {
+		return
+	}
+	ws.lastRef++
+	ws.proposal = op.NewCharge(jobOf(m.Receipt), op.DeliveryID(m.Receipt.DeliveryID), uint32(m.Millis))
+	if code := ws.propose(Ref{Kind: refWorkflow, Arg: ws.lastRef}); code != wire.CodeOK {
+		r.refuse(code, "")
+		return
+	}
+	ws.proposed++
+	ws.byRef[ws.lastRef] = &workflowCall{conn: r.c.ID(), id: callID, ops: 1}
+	ws.perConn[r.c.ID()]++
+	r.ok()
 }
 
 const textLargeValue = "a workflow has at most 512 KiB in one step: store the value elsewhere, and keep its address"
@@ -413,7 +442,7 @@ func (ws *workflows) onCallOutcome(ref uint64, o *op.Op, res *machine.Result) {
 
 	call.result.Order = res.Workflow.Order
 	switch c := o.WorkflowChange(); {
-	case call.code != wire.CodeOK, c.Action == op.WorkflowWrite:
+	case call.code != wire.CodeOK, c.Action == op.WorkflowWrite, o.Kind == op.KindCharge:
 	case res.Workflow.Suspended:
 		call.result.Suspended = true
 	case res.Cancelled:

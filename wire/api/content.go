@@ -42,6 +42,12 @@ type Options struct {
 	// end, like "release" or "release?queue=stock&attempts=10".
 	OnDead   string `json:"on_dead,omitempty"`
 	OnCancel string `json:"on_cancel,omitempty"`
+	// Cost is what the job's first start and each retry take from the rates of
+	// its queue. A wake takes 1, or with FreeWakes nothing.
+	Cost      json.Number `json:"cost,omitempty"`
+	FreeWakes Switch      `json:"free_wakes,omitempty"`
+	// InheritKey passes the job's key on to its children and hooks.
+	InheritKey Switch `json:"inherit_key,omitempty"`
 }
 
 // Header is a header of a message in JSON. Its value is encoded as in Content.

@@ -76,7 +76,8 @@ type Group struct {
 	// if it had more workers. Scale workers by it.
 	Runnable uint64 `json:"runnable"`
 	// Held is set while a pause or a limit keeps all its jobs from starting:
-	// paused, running_limit, rate_limit, key_running_limit or key_rate_limit.
+	// paused, running_limit, rate_limit, key_running_limit, key_rate_limit or
+	// key_limit.
 	Held string `json:"held,omitempty"`
 	// Priorities counts the waiting jobs, the highest priority first. It is
 	// empty if all have the normal one, and in a list.

@@ -94,6 +94,8 @@ func (d *describer) noteOptions() {
 			schema["maxLength"] = o.Max
 		case joboption.Number:
 			schema["type"], schema["minimum"], schema["maximum"] = "integer", o.Min, o.Max
+		case joboption.Switch:
+			schema["type"] = "boolean"
 		case joboption.Duration: // a schema cannot say its range
 		}
 		d.Fields["option."+o.Name], d.Parameters[o.Name] = schema, object{"schema": schema}

@@ -1,6 +1,7 @@
 package rest
 
 import (
+	"cmp"
 	"encoding/json"
 	"reflect"
 	"slices"
@@ -180,6 +181,7 @@ type stepBody struct {
 	Revision uint32          `json:"revision,omitempty"`
 	Value    json.RawMessage `json:"value,omitempty"`
 	Version  uint32          `json:"version,omitempty"`
+	Cost     *uint64         `json:"cost,omitempty"`
 	Waived   bool            `json:"waived,omitempty"`
 	Steps    []string        `json:"steps,omitempty" max:"1024"` // wire.MaxWorkflowSteps
 }
@@ -190,7 +192,7 @@ var stepFields = reflect.VisibleFields(reflect.TypeFor[stepBody]())
 func (b *stepBody) check() error {
 	a, known := action.Find(b.Action, "")
 	if !known {
-		return service.Invalid("action must be fail, catch, give_up, cancel, status, patch, wait or suspend")
+		return service.Invalid("action must be fail, catch, give_up, cancel, status, patch, cost, wait or suspend")
 	}
 	taken := strings.Fields("action receipt checked " + action.Table[a].Fields)
 	for _, f := range stepFields {
@@ -204,6 +206,8 @@ func (b *stepBody) check() error {
 		return service.Invalid("sets and signals need the kind first")
 	case b.Check && b.Kind != api.StepFirst && b.Kind != api.StepSignal:
 		return service.Invalid("check needs the kind signal or first")
+	case a == wire.WorkflowCost && b.Cost == nil:
+		return service.Invalid("the action cost needs a cost")
 	case b.Offer != 0 && !b.Check, b.SetAside && b.Offer == 0:
 		return service.Invalid("offer needs check, and set_aside needs offer")
 	}
@@ -225,7 +229,7 @@ func (r request) step() error {
 	return r.changeWorkflow(b.stepName, workflowRequest{
 		Action: named, Value: b.Value, Version: b.Version, Revision: b.Revision, Steps: b.Steps, Log: b.Log,
 		Error: b.Error, Retries: api.Options{Attempts: b.Attempts, Backoff: b.Backoff, BackoffMax: b.BackoffMax}, Last: b.Last,
-		Duration: millis(b.DurationMs), Waived: b.Waived,
+		Duration: millis(b.DurationMs), Waived: b.Waived, Cost: *cmp.Or(b.Cost, new(uint64)),
 	})
 }
 

@@ -71,9 +71,12 @@ var Rows = append([]Row{
 func carriedRows() (rows []Row) {
 	for _, o := range joboption.All {
 		field := fieldOf(o)
-		rows = append(rows, Row{Name: o.Name, Help: o.Help, Parse: func(m *client.Message, text string, _ Source) error {
-			return setField(reflect.ValueOf(m).Elem().FieldByIndex(field.Index), o, text)
-		}})
+		in := func(m *client.Message) reflect.Value { return reflect.ValueOf(m).Elem().FieldByIndex(field.Index) }
+		row := Row{Name: o.Name, Help: o.Help, Parse: func(m *client.Message, text string, _ Source) error { return setField(in(m), o, text) }}
+		if o.Type == joboption.Switch {
+			row.Switch = func(m *client.Message) *bool { return in(m).Addr().Interface().(*bool) }
+		}
+		rows = append(rows, row)
 	}
 	return rows
 }
@@ -87,8 +90,8 @@ func fieldOf(o *joboption.Option) reflect.StructField {
 	return field
 }
 
-// setField sets a string, an int or a time.Duration. An empty text is no
-// option, as an empty key is no key.
+// setField sets a string, a bool, an int or a time.Duration. An empty text is
+// no option, as an empty key is no key.
 func setField(field reflect.Value, o *joboption.Option, text string) error {
 	if text == "" {
 		field.SetZero()
@@ -100,6 +103,10 @@ func setField(field reflect.Value, o *joboption.Option, text string) error {
 	}
 	if o.Type == joboption.Text {
 		field.SetString(value)
+		return nil
+	}
+	if o.Type == joboption.Switch {
+		field.SetBool(value != "")
 		return nil
 	}
 	n, err := strconv.ParseInt(value, 10, 64)

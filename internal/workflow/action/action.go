@@ -41,6 +41,7 @@ var Table = [...]Row{
 	wire.WorkflowRestartForSignals: {op.WorkflowRestartForSignals, feature.WorkflowBranches, "", "", ""},
 	wire.WorkflowPatch:             {op.WorkflowPatch, feature.CheckedReplay, "patch", "", "name value waived"},
 	wire.WorkflowWrite:             {op.WorkflowWrite, feature.Streams, "", "", ""},
+	wire.WorkflowCost:              {0, feature.Costs, "cost", "", "cost"}, // its op is a Charge
 }
 
 // Find returns the first action that has a name in POST /step, and a kind of

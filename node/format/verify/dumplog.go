@@ -102,6 +102,9 @@ func (d *dumper) op(o *op.Op) string {
 	if o.Kind == op.KindConfigure {
 		return d.configuration(o)
 	}
+	if o.Kind == op.KindCharge {
+		return fmt.Sprintf("charge group=%d partition=%d sequence=%d delivery=%d cost=%d", o.Group, o.Partition, o.Sequence, o.Delivery, o.Cost())
+	}
 	s := o.Kind.String()
 	for _, f := range [...]struct {
 		name  string
@@ -139,6 +142,9 @@ func (d *dumper) op(o *op.Op) string {
 		return s + fmt.Sprintf(" partition=%d last=%d kept=%d", o.Partition, o.Cut, o.Kept())
 	case op.KindCancel, op.KindRetry:
 		return s + jobsText(o)
+	case op.KindLimit:
+		c := o.LimitChange()
+		return s + fmt.Sprintf(" key=%s clear_debt=%t", d.text([]byte(c.Key)), c.ClearDebt) + changesText(c.Limits)
 	case op.KindSet:
 		return s + changesText(o.Changes())
 	case op.KindLeave, op.KindRevoked:

@@ -48,6 +48,9 @@ func stepsText(o *op.Op) string {
 		if s.Action == op.ActionLease || s.Action == op.ActionRenew {
 			b = fmt.Appendf(b, " lease_ms=%d receive=%x", s.LeaseMillis, s.Receive)
 		}
+		if price := joboption.Price(s.Price); price != 0 {
+			b = fmt.Appendf(b, " cost=%d wake_cost=%d", price.OfStart(), price.OfWake())
+		}
 		if s.Action == op.ActionIndex {
 			b = fmt.Appendf(b, " count=%d%s", s.Count, priorityText(s.Priority))
 		}

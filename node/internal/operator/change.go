@@ -149,6 +149,8 @@ func (c *change) begin(q *waitingQuery) {
 	switch q.Kind {
 	case inspect.QuerySet:
 		c.proposeSet(&q.Query)
+	case inspect.QueryLimit:
+		c.proposeLimit(&q.Query)
 	case inspect.QueryPublish:
 		c.proposePublish(&q.Query)
 	case inspect.QuerySignal:

@@ -40,6 +40,16 @@ func (c *change) proposeSet(q *inspect.Query) {
 	}
 }
 
+// proposeLimit proposes the op of a QueryLimit.
+func (c *change) proposeLimit(q *inspect.Query) {
+	if c.view.Settings().Version < feature.Costs {
+		c.end(wire.CodeMetadataReadOnly, format.NeedsVersion("a key's own limit or a debt", feature.Costs))
+	} else if g, ok := c.node.Inspector().FindJobs(q, c.end); ok {
+		c.proposeOrEnd(new(op.NewLimit(g.Topic, g.ID, *q.Limit)))
+	}
+	c.ended = true
+}
+
 // checkVersion ends the change if the log may not name one of its settings. An
 // older binary would halt at such an op, and at every replay.
 func (c *change) checkVersion(changes op.Overrides) bool {

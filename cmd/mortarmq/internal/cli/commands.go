@@ -156,6 +156,19 @@ func commands() []command {
 			run: withAdmin(dlqRedrive), flags: dlqRedriveFlags, columns: columnList("redriven skipped")},
 		{name: "dlq purge", args: "TOPIC", summary: "discard the dead letters", run: withAdmin(dlqPurge), flags: selectFlags, destructive: true,
 			columns: columnList("purged")},
+		{name: "limits set", args: "QUEUE KEY LIMIT=VALUE...", summary: "give a key its own rate, burst or concurrency", run: withAdmin(limitsSet),
+			flags: limitsFlags, columns: limitColumns,
+			details: "LIMIT is max_rate, max_burst or max_running. They replace all limits that the key had.\n" +
+				"For one that is left out, the queue's limit per key applies.\n" + limitsHelp},
+		{name: "limits remove", args: "QUEUE KEY", summary: "put a key back under the queue's limits per key", run: withAdmin(limitsRemove),
+			flags: limitsFlags, columns: limitColumns, details: limitsHelp},
+		{name: "limits list", args: "QUEUE", summary: "list the keys that have limits of their own", run: withAdmin(limitsList),
+			flags: limitsFlags, columns: limitColumns, details: limitsHelp},
+		{name: "limits show", args: "QUEUE [KEY]", summary: "show the limits and the balance of a queue or a key", run: withAdmin(limitsShow),
+			flags: limitsFlags, columns: limitColumns, details: limitsHelp},
+		{name: "limits clear-debt", args: "QUEUE [KEY]", summary: "forgive the debt of a queue or a key", run: withAdmin(limitsClearDebt),
+			flags: limitsFlags, columns: limitColumns,
+			details: "That leaves the bucket empty. Without KEY, it also forgives the debt of the jobs without a key.\n" + limitsHelp},
 		{name: "schedules set", args: "QUEUE NAME --cron LINE|--every TIME", summary: "make or change a schedule, which publishes a job at given times",
 			run: withAdmin(schedulesSet), flags: schedulesSetFlags, columns: columnList("result next"),
 			details: "result is created or existed. A queue that does not exist is created. The flags replace all that\n" +
@@ -266,8 +279,8 @@ func (c *command) takes(n int) bool {
 	if strings.Contains(c.args, "[JOB]") { // the command knows whether --name stands for it
 		return least <= n && n <= len(strings.Fields(c.args))
 	}
-	if c.args == "[QUEUE]" {
-		return n <= 1
+	if c.args == "[QUEUE]" || c.args == "QUEUE [KEY]" {
+		return n == least || n == least+1
 	}
 	return n == least || n > least && strings.HasSuffix(strings.TrimSuffix(c.args, "]"), "...")
 }

@@ -33,7 +33,15 @@ func schedulesSetFlags(f *pflag.FlagSet, c *call) {
 	f.Var((*headersFlag)(&o.headers), "header", "a header of every job; may be repeated")
 	f.StringVar(&o.spec.Priority, "priority", "normal", "priority of every job: lowest, low, normal, high or highest")
 	for _, option := range joboption.All {
-		f.StringVar(option.Field(&o.options), option.Flag(), "", option.Help)
+		field := option.Field(&o.options)
+		if option.Type != joboption.Switch {
+			f.StringVar(field, option.Flag(), "", option.Help)
+			continue
+		}
+		f.BoolFunc(option.Flag(), option.Help, func(text string) (err error) {
+			*field, err = option.Parse(text)
+			return err
+		})
 	}
 	f.StringVar(&o.spec.Missed, "missed", api.MissedOnce, "once: one job stands for all occurrences that are more than 60 s late; skip: they get none")
 	f.StringVar(&o.spec.Overlap, "overlap", api.OverlapSkip, "skip: runs neither pile up nor overlap; allow: they may")

@@ -49,7 +49,7 @@ func (gs *Groups) OnProposed(o *op.Op) {
 	}
 	if o.Kind == op.KindPublish && gs.looksAhead() && isOrdinary(o) {
 		p.ordinary, p.key = true, op.HashKey(o.Key)
-		p.content = jobContent{o.ContentSize(), joboption.RetriesIn(o.Headers)}
+		p.content = jobContent{bytes: o.ContentSize(), retries: joboption.RetriesIn(o.Headers)}
 		p.task = append(p.task[:0], joboption.Task.In(o.Headers)...)
 		gs.Notify(o.Topic)
 	}
@@ -57,7 +57,7 @@ func (gs *Groups) OnProposed(o *op.Op) {
 
 func isOrdinary(o *op.Op) bool {
 	_, expires := joboption.LatestStart(o.Headers, o.Timestamp)
-	return !expires && o.Delay() == 0 && o.Priority == wire.PriorityNormal && len(o.Name) == 0 && len(o.Schedule) == 0
+	return !expires && joboption.PriceIn(o.Headers) == 0 && o.Delay() == 0 && o.Priority == wire.PriorityNormal && len(o.Name) == 0 && len(o.Schedule) == 0
 }
 
 func (gs *Groups) looksAhead() bool { return gs.host.Pending() <= lookAheadMax }
@@ -151,6 +151,7 @@ func (d *dispatch) pendingJobs() (jobs int, content jobContent) {
 	for p := range d.gs.pendingOps() {
 		switch p.kind {
 		case op.KindAck, op.KindNack, op.KindExtend, op.KindExpire, op.KindDeal, op.KindDeliver, op.KindTick, op.KindTrim, op.KindWorkflow:
+		case op.KindCharge:
 		case op.KindHistory:
 			if !d.keepsHistory { // it may begin one, and the lease would lack its notes
 				return 0, content
@@ -163,7 +164,7 @@ func (d *dispatch) pendingJobs() (jobs int, content jobContent) {
 				return 0, content
 			}
 			jobs++
-			content = jobContent{max(content.bytes, p.content.bytes), p.content.retries}
+			content = jobContent{bytes: max(content.bytes, p.content.bytes), retries: p.content.retries}
 		default: // it may add a job to the topic, or change the group
 			return 0, content
 		}

@@ -145,6 +145,10 @@ func (d *dispatch) start(job machine.PlannedJob) bool {
 		d.plan.Pass()
 		return true
 	}
+	content := contentOf(&rec)
+	if !d.plan.Afford(uint32(content.price)) {
+		return true
+	}
 
 	r := d.nextTaker(rec.ContentSize())
 	if r == nil {
@@ -167,7 +171,7 @@ func (d *dispatch) start(job machine.PlannedJob) bool {
 		d.withhold()
 		return true
 	}
-	d.assign(r, s, job.Sequence, 0, contentOf(&rec))
+	d.assign(r, s, job.Sequence, 0, content)
 	d.noteStart(r, s, &rec)
 	d.plan.Take()
 	if r.KeyRuns {
@@ -345,7 +349,11 @@ func (d *dispatch) fillFromKey(r *receive, s *scan) {
 		if !ok || d.isForOthers(&rec) || d.isTooLate(s, job.Sequence, &rec) || !r.hasRoomFor(rec.ContentSize()) {
 			return
 		}
-		d.assign(r, s, job.Sequence, 0, contentOf(&rec))
+		content := contentOf(&rec)
+		if !d.plan.Afford(uint32(content.price)) {
+			return
+		}
+		d.assign(r, s, job.Sequence, 0, content)
 		d.noteStart(r, s, &rec)
 		d.plan.Take()
 	}

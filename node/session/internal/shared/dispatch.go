@@ -320,10 +320,11 @@ const jobsReserved = 64
 type jobContent struct {
 	bytes   int
 	retries joboption.Retries
+	price   joboption.Price
 }
 
 func contentOf(rec *format.Record) jobContent {
-	return jobContent{rec.ContentSize(), joboption.RetriesIn(rec.Headers)}
+	return jobContent{rec.ContentSize(), joboption.RetriesIn(rec.Headers), joboption.PriceIn(rec.Headers)}
 }
 
 // assign adds the step that leases a job to a receive.
@@ -340,7 +341,7 @@ func (d *dispatch) assign(r *receive, s *scan, seq op.Sequence, key op.KeyHash, 
 	d.shortestLease = min(d.shortestLease, d.leaseFor(r))
 	d.batch.AppendStep(op.Step{
 		Action: op.ActionLease, Partition: s.part, Sequence: seq, Receive: r.ID, LeaseMillis: d.leaseFor(r), Key: key,
-		Retries: uint64(content.retries),
+		Retries: uint64(content.retries), Price: uint32(content.price),
 	})
 	d.group.nextPart = s.part + 1
 }

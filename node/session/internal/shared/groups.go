@@ -282,7 +282,7 @@ func (gs *Groups) OnDeadLetterRefused(id op.GroupID) {
 func (gs *Groups) OnOutcome(o *op.Op, res *machine.Result) {
 	gs.onReceipt(o, res)
 	switch o.Kind {
-	case op.KindSet, op.KindConfigure, op.KindShare, op.KindGroupReset, op.KindSkip, op.KindMove, op.KindCancel, op.KindDrop:
+	case op.KindSet, op.KindConfigure, op.KindShare, op.KindGroupReset, op.KindSkip, op.KindMove, op.KindCancel, op.KindDrop, op.KindLimit:
 		gs.onChange(o, res)
 	case op.KindTopicDelete, op.KindGroupDelete:
 		gs.dispatch, gs.plan = dispatch{}, machine.Plan{} // they may hold on to a large index

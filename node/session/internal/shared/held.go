@@ -7,10 +7,11 @@ import "github.com/mortarmq/mortarmq/node/op"
 // a limit: then the client must not take the queue for empty.
 func (d *dispatch) heldBy() string {
 	view, id := d.gs.view, d.group.id
-	if view.Limits(id, d.now).Paused {
+	limits := view.Limits(id, d.now)
+	if limits.Paused {
 		return "paused"
 	}
-	limited := false
+	limited := limits.LimitedKeys > 0
 	for _, s := range [...]op.Setting{op.SettingMaxRunning, op.SettingMaxRunningPerKey, op.SettingMaxRate, op.SettingMaxRatePerKey} {
 		limited = limited || view.GroupSetting(id, s, s.Info().Default) != 0
 	}

@@ -125,7 +125,7 @@ func (gs *Groups) onSent(r *receive, d *machine.DeliveryView, rec *format.Record
 // onReceipt counts the outcome of an op for the worker and the task whose
 // delivery it names.
 func (gs *Groups) onReceipt(o *op.Op, res *machine.Result) {
-	if res.Code != wire.CodeOK {
+	if res.Code != wire.CodeOK || o.Kind == op.KindCharge {
 		return
 	}
 	if o.Kind != op.KindExtend {

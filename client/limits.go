@@ -1,0 +1,63 @@
+package client
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/mortarmq/mortarmq/internal/endpoint"
+	"github.com/mortarmq/mortarmq/internal/workflow"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// SetLimit gives a key of a queue its own "max_rate", "max_burst" and
+// "max_running", in place of all that it had. For one that is left out, the
+// queue's limit per key applies, and "0" is no limit. Like RemoveLimit and
+// ClearDebt, it needs the right operate and a broker with format version 8.
+func (c *Client) SetLimit(ctx context.Context, queue, key string, limits Settings) (api.Limit, error) {
+	return call(ctx, c, endpoint.SetLimit, endpoint.At(queue).WithSettings(limits).With("key", key))
+}
+
+// RemoveLimit puts a key back under its queue's limits per key.
+func (c *Client) RemoveLimit(ctx context.Context, queue, key string) (api.Limit, error) {
+	return call(ctx, c, endpoint.RemoveLimit, endpoint.At(queue).With("key", key))
+}
+
+// ClearDebt forgives the debt of a key, which leaves its bucket empty. An empty
+// key stands for the queue itself and for its jobs without a key.
+func (c *Client) ClearDebt(ctx context.Context, queue, key string) (api.Limit, error) {
+	return call(ctx, c, endpoint.ClearDebt, endpoint.At(queue).With("key", key))
+}
+
+// Limit returns the limits in force for a key, and its balance. An empty key
+// stands for the queue itself.
+func (c *Client) Limit(ctx context.Context, queue, key string) (api.Limit, error) {
+	return call(ctx, c, endpoint.Limit, endpoint.At(queue).With("key", key))
+}
+
+// Limits returns all keys of a queue that have limits of their own, in no
+// order.
+func (c *Client) Limits(ctx context.Context, queue string) (all []api.Limit, err error) {
+	for after := ""; ; {
+		page, err := call(ctx, c, endpoint.Limits, endpoint.At(queue).With("after", after))
+		if err != nil {
+			return nil, err
+		}
+		all, after = append(all, page.Items...), page.Next
+		if after == "" {
+			return all, nil
+		}
+	}
+}
+
+// ReportCost says what the delivery of a receipt has really cost so far. The
+// rates of its queue and its key settle the difference to what it was charged.
+// After the first report only a higher total has an effect, so a repeat is
+// harmless. It needs a broker with format version 8.
+func (c *Client) ReportCost(ctx context.Context, receipt Receipt, total int) error {
+	if total < 0 {
+		return &Error{Code: wire.CodeMalformedPayload, Message: fmt.Sprintf("a cost cannot be negative, as %d is", total)}
+	}
+	report := workflow.Request[Message]{Action: wire.WorkflowCost, Receipt: string(receipt), Cost: uint64(total)}
+	return clientInternals{c}.ChangeWorkflows(ctx, []workflow.Request[Message]{report})[0].Err
+}

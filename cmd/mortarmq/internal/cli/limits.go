@@ -1,0 +1,93 @@
+package cli
+
+import (
+	"context"
+
+	"github.com/spf13/pflag"
+
+	"github.com/mortarmq/mortarmq/client/admin"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+var limitColumns = columnList("key max_rate max_burst max_running balance own")
+
+const limitsHelp = "A limit of 0 is no limit. balance is the cost that may start now, or a debt if it is negative.\n" +
+	"own says whether the key has limits of its own."
+
+func limitsFlags(f *pflag.FlagSet, c *call) {
+	c.values = f.String("group", "", "a shared group of the topic, in place of the queue's own")
+}
+
+func (c *call) limitRef() admin.LimitRef {
+	ref := admin.LimitRef{Queue: c.args[0], Group: *c.values.(*string)}
+	if len(c.args) > 1 {
+		ref.Key = c.args[1]
+	}
+	return ref
+}
+
+func limitsShow(ctx context.Context, c *call, a *admin.Client) error {
+	return c.printLimit(a.Limit(ctx, c.limitRef()))
+}
+
+func limitsSet(ctx context.Context, c *call, a *admin.Client) error {
+	limits, err := parseChanges(c.args[2:], true)
+	if err != nil {
+		return err
+	}
+	return c.printLimit(a.SetLimit(ctx, c.limitRef(), limits))
+}
+
+func limitsRemove(ctx context.Context, c *call, a *admin.Client) error {
+	return c.printLimit(a.RemoveLimit(ctx, c.limitRef()))
+}
+
+func limitsClearDebt(ctx context.Context, c *call, a *admin.Client) error {
+	return c.printLimit(a.ClearDebt(ctx, c.limitRef()))
+}
+
+func limitsList(ctx context.Context, c *call, a *admin.Client) error {
+	t, ref := c.table(), c.limitRef()
+	for after := ""; ; {
+		page, err := a.Limits(ctx, ref.Queue, ref.Group, after)
+		if err != nil {
+			return err
+		}
+		if err := addLimitRows(t, page.Items...); err != nil {
+			return err
+		}
+		after = page.Next
+		if after == "" {
+			return t.print()
+		}
+		if err := t.stream(); err != nil {
+			return err
+		}
+	}
+}
+
+func (c *call) printLimit(l api.Limit, err error) error {
+	if err != nil {
+		return err
+	}
+	t := c.table()
+	if err := addLimitRows(t, l); err != nil {
+		return err
+	}
+	return t.print()
+}
+
+func addLimitRows(t *table, limits ...api.Limit) error {
+	for _, l := range limits {
+		key, _, err := (&api.Content{Key: l.Key, KeyEncoding: l.KeyEncoding}).Bytes()
+		if err != nil {
+			return err
+		}
+		var balance any = emptyCell{}
+		if l.Balance != nil {
+			balance = *l.Balance
+		}
+		t.row(bytesCell(key), l.MaxRate, l.MaxBurst, l.MaxRunning, balance, l.Own)
+	}
+	return nil
+}

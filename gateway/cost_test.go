@@ -1,0 +1,82 @@
+//go:build linux || darwin
+
+package gateway_test
+
+import (
+	"fmt"
+	"testing"
+)
+
+func (c caller) reportCost(receipt, cost string) answer {
+	return c.do("POST", "/v1/topics/q/step", fmt.Sprintf(`{"action": "cost", "receipt": %q, "cost": %s}`, receipt, cost))
+}
+
+// Goal: a key gets limits of its own, its jobs take their costs, and a report
+// corrects them.
+func TestCost(t *testing.T) {
+	c := start(t)
+	c.do("PUT", "/v1/topics/q", `{"queue": true, "settings": {"max_cost": 100}}`).ok()
+	c.do("POST", "/v1/topics/q/messages?cost=101", "x").refused(400, "MUTATION_NOT_PACKABLE", "max_cost of 100")
+	c.do("POST", "/v1/topics/q/messages?on_dead=undo%3Fcost=101", "x").refused(400, "MUTATION_NOT_PACKABLE", "hook: a cost of 101")
+	c.do("POST", "/v1/topics/q/messages?cost=0", "x").refused(400, "MALFORMED_PAYLOAD", "cost must be")
+	c.do("POST", "/v1/topics/q/messages?free_wakes=yes", "x").refused(400, "MALFORMED_PAYLOAD", "true or false")
+	for query, why := range map[string]string{"key=a": "at least one", "max_burst=1": "key must", "key=a&max_rate=5": "such as 10/s"} {
+		c.do("PUT", "/v1/topics/q/limit?"+query, "").refused(400, "MALFORMED_PAYLOAD", why)
+	}
+
+	// The queue learns the keys of its backlog when one of them gets a limit.
+	for range 3 {
+		c.do("POST", "/v1/topics/q/messages?key=a&cost=60&free_wakes=true&inherit_key=false", "x").ok()
+	}
+	c.do("PUT", "/v1/topics/q/limit?key=a&max_rate=1/h&max_burst=100", "").has("own", "true", "max_rate", "1/h", "balance", "100")
+	first := c.post("q/receive?max=9&wait=30s", "").has("items.0.cost", "60", "items.0.free_wakes", "true").get("items.0.receipt")
+	c.do("GET", "/v1/topics/q/limit?key=a", "").has("balance", "40")
+	c.reportCost(first, "null").refused(400, "MALFORMED_PAYLOAD", "needs a cost")
+	c.reportCost(first, "1000000001").refused(400, "MALFORMED_PAYLOAD", "from 0 to")
+	c.reportCost(first, "10").ok()
+	c.reportCost(c.post("q/receive?max=9", "").get("items.0.receipt"), "200").ok()
+	c.do("GET", "/v1/topics/q/limits", "").has("items.0.key", "a", "items.0.balance", "-110")
+	c.do("DELETE", "/v1/topics/q/debt?key=a", "").has("balance", "0", "own", "true")
+
+	c.do("PUT", "/v1/topics/q/limit?key=b&max_running=2", "").has("max_running", "2", "max_rate", "0")
+	page := c.do("GET", "/v1/topics/q/limits?max=1", "")
+	if keys := page.get("items.0.key") + c.do("GET", "/v1/topics/q/limits?after="+page.get("next"), "").get("items.0.key"); keys != "ab" && keys != "ba" {
+		t.Errorf("two pages have the keys %q", keys)
+	}
+	c.do("DELETE", "/v1/topics/q/limit?key=a", "").has("own", "false")
+	c.post("q/receive", "").has("items.0.sequence", "3")
+}
+
+// Goal: a hook gets the key of its job if either has inherit_key, unless its
+// queue has order=key.
+func TestHookInheritsKey(t *testing.T) {
+	c := start(t)
+	c.makeQueue("q")
+	c.do("PUT", "/v1/topics/hooks", `{"queue": true, "partitions": 4}`).ok()
+	c.do("PUT", "/v1/topics/ordered", `{"queue": true, "order": "key"}`).ok()
+	for _, x := range []struct{ queue, more, key string }{
+		{"hooks", "", ""}, {"hooks", "&inherit_key=true", "a"}, {"hooks", "%26inherit_key=true", "a"}, {"ordered", "&inherit_key=true", ""},
+	} {
+		job := c.do("POST", "/v1/topics/q/messages?key=a&on_cancel=undo%3Fcost=7%26queue="+x.queue+x.more, "x").get("job")
+		c.do("DELETE", "/v1/topics/q/jobs/"+job, "").ok()
+		c.post(x.queue+"/receive?wait=30s", "").has("items.0.key", x.key, "items.0.cost", "7")
+	}
+}
+
+// Goal: a node that is pinned to format 7 stores nothing about costs.
+func TestCostNeedsFormat8(t *testing.T) {
+	c := start(t, "format_version=7")
+	c.makeQueue("q")
+	c.do("POST", "/v1/topics/q/messages?free_wakes=false", "x").ok()
+	for _, a := range []answer{
+		c.do("POST", "/v1/topics/q/messages?cost=2", "x"),
+		c.do("POST", "/v1/topics/q/messages?free_wakes=true", "x"),
+		c.do("POST", "/v1/topics/q/messages?inherit_key=true", "x"),
+		c.do("POST", "/v1/topics/q/messages?on_dead=undo%3Fcost=2", "x"),
+		c.reportCost(c.post("q/receive", "").get("items.0.receipt"), "5"),
+		c.do("PATCH", "/v1/topics/q", `{"settings": {"max_cost": 5}}`),
+		c.do("PUT", "/v1/topics/q/limit?key=a&max_burst=2", ""), c.do("DELETE", "/v1/topics/q/debt", ""),
+	} {
+		a.has("reason", "format_version").refused(503, "METADATA_READ_ONLY", "format version 8")
+	}
+}

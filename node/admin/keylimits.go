@@ -1,0 +1,104 @@
+package admin
+
+import (
+	"encoding/hex"
+	"net/http"
+	"strings"
+
+	"github.com/mortarmq/mortarmq/node/config"
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/internal/question"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+func limitBody(l machine.LimitView) api.Limit {
+	body := api.Limit{Own: l.Own, MaxRate: op.SettingMaxRate.Format(l.Rate), MaxBurst: l.Burst, MaxRunning: l.Running}
+	body.Key, body.KeyEncoding = api.EncodeText([]byte(l.Key))
+	if l.Rate != 0 {
+		body.Balance = &l.Balance
+	}
+	return body
+}
+
+func (h *handler) limitList(w http.ResponseWriter, r *http.Request) {
+	p := readParams(r)
+	after, err := hex.DecodeString(p.Get("after"))
+	if err != nil {
+		p.fail("after must be the field next of an earlier answer")
+	}
+	most := int(p.number("max", question.LimitsMax, 1, question.LimitsMax))
+	page, f := askQueue(h, r, p, question.Limits{After: string(after), Max: most})
+	if f != nil {
+		f.reply(w)
+		return
+	}
+	body := api.Limits{Items: []api.Limit{}}
+	for _, l := range page.Items {
+		body.Items = append(body.Items, limitBody(l))
+		if page.More {
+			body.Next = hex.EncodeToString([]byte(l.Key))
+		}
+	}
+	reply(w, http.StatusOK, body)
+}
+
+func (h *handler) limitShow(w http.ResponseWriter, r *http.Request) {
+	p := readParams(r)
+	l, f := askQueue(h, r, p, question.Limit(p.Get("key")))
+	if f != nil {
+		f.reply(w)
+		return
+	}
+	reply(w, http.StatusOK, limitBody(l))
+}
+
+func (h *handler) limitSet(w http.ResponseWriter, r *http.Request) {
+	p := readParams(r)
+	var limits op.Overrides
+	for _, s := range [...]op.Setting{op.SettingMaxRatePerKey, op.SettingMaxBurst, op.SettingMaxRunningPerKey} {
+		name := strings.TrimSuffix(s.String(), "_per_key")
+		if !p.Has(name) {
+			continue
+		}
+		if _, value, err := config.ParseSetting(name, p.Get(name), true); err != nil {
+			p.fail("%v", err)
+		} else if value != op.Unset {
+			limits = limits.With(s, value)
+		}
+	}
+	if limits == "" && p.failure == nil {
+		p.fail("give the key at least one of max_rate, max_burst and max_running, or remove its limits")
+	}
+	h.changeLimit(w, r, p, op.LimitChange{Limits: limits})
+}
+
+func (h *handler) limitRemove(w http.ResponseWriter, r *http.Request) {
+	h.changeLimit(w, r, readParams(r), op.LimitChange{})
+}
+
+func (h *handler) debtClear(w http.ResponseWriter, r *http.Request) {
+	h.changeLimit(w, r, readParams(r), op.LimitChange{ClearDebt: true})
+}
+
+// changeLimit makes a change for the key in the parameters, and answers with
+// the limits that are then in force.
+func (h *handler) changeLimit(w http.ResponseWriter, r *http.Request, p *params, change op.LimitChange) {
+	q := jobQuery(r, p, inspect.QueryLimit)
+	change.Key = p.Get("key")
+	q.Limit = &change
+	if len(change.Key) > wire.MaxKeyLen || change.Key == "" && !change.ClearDebt {
+		p.fail("key must have 1 to %d bytes", wire.MaxKeyLen)
+	}
+	f := p.failure
+	if f == nil {
+		_, f = h.query(r.Context(), q, changeTimeout)
+	}
+	if f != nil {
+		f.reply(w)
+		return
+	}
+	h.limitShow(w, r)
+}

@@ -1,0 +1,82 @@
+package op
+
+// This file has what ops say about costs and limits (cost.md). All of it is of
+// version 8.
+
+import "encoding/binary"
+
+// A Deal has the prices of its steps in Envelope, up to the last one that is
+// not 0.
+const priceSize = 4
+
+func (o *Op) hasPrices() bool { return o.Kind == KindDeal && len(o.Envelope) > 0 }
+
+// appendPrice gives a price to the step that is appended next.
+func (o *Op) appendPrice(price uint32) {
+	o.Envelope = append(o.Envelope, make([]byte, o.Steps()*priceSize-len(o.Envelope))...)
+	o.Envelope = binary.BigEndian.AppendUint32(o.Envelope, price)
+}
+
+func (o *Op) price(step int) uint32 {
+	if step*priceSize >= len(o.Envelope) {
+		return 0
+	}
+	return binary.BigEndian.Uint32(o.Envelope[step*priceSize:])
+}
+
+func (o *Op) decodePrices(value []byte) bool {
+	o.Envelope = value
+	return o.Kind == KindDeal && len(value)%priceSize == 0 && len(value) <= o.Steps()*priceSize
+}
+
+// NewCharge returns a Charge, which says what a delivery has cost so far.
+func NewCharge(job Origin, delivery DeliveryID, cost uint32) Op {
+	return Op{Kind: KindCharge, Group: job.Group, Partition: job.Partition, Sequence: job.Sequence, Delivery: delivery, DelayMillis: cost}
+}
+
+// Cost returns the cost that a Charge reports.
+func (o *Op) Cost() uint32 { return o.DelayMillis }
+
+// LimitChange is what a Limit does. It is in the op's Name:
+//
+//	offset size field
+//	     0    1 1 with ClearDebt, otherwise 0
+//	     1    1 length of the key
+//	     2      key, limits
+type LimitChange struct {
+	// Key has at most wire.MaxKeyLen bytes. It is empty only with ClearDebt,
+	// and then stands for the group and its jobs without a key.
+	Key string
+	// Limits replace those that the key has of its own, so none removes them.
+	// They are SettingMaxRunningPerKey, SettingMaxRatePerKey and
+	// SettingMaxBurst.
+	Limits Overrides
+	// ClearDebt forgives a debt, and leaves the limits as they are.
+	ClearDebt bool
+}
+
+const limitFixed = 2
+
+// NewLimit returns a Limit for a shared group, which reads topic.
+func NewLimit(topic TopicID, group GroupID, c LimitChange) Op {
+	b := append([]byte{0, byte(len(c.Key))}, c.Key...)
+	if c.ClearDebt {
+		b[0] = 1
+	}
+	return Op{Kind: KindLimit, Topic: topic, Group: group, Name: append(b, c.Limits...)}
+}
+
+// LimitChange returns a copy of what a Limit says.
+func (o *Op) LimitChange() LimitChange {
+	keyEnd := limitFixed + int(o.Name[1])
+	return LimitChange{Key: string(o.Name[limitFixed:keyEnd]), Limits: Overrides(o.Name[keyEnd:]), ClearDebt: o.Name[0] == 1}
+}
+
+func (o *Op) hasValidLimit() bool {
+	if len(o.Name) < limitFixed || o.Name[0] > 1 {
+		return false
+	}
+	keyEnd := limitFixed + int(o.Name[1])
+	lacksKey := keyEnd == limitFixed && o.Name[0] == 0
+	return !lacksKey && keyEnd <= len(o.Name) && ValidOverrides(o.Name[keyEnd:])
+}
