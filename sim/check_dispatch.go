@@ -85,7 +85,7 @@ func (g *queueGroup) judgeDeal(trial *queueGroup, v machine.View, o *op.Op, now 
 			chosen := trial.models[s.Partition].start(int(s.Sequence) - 1)
 			g.choices.judge(chosen, offered(trial.rivals(v, chosen, now)), trial.running())
 			chosen.model.jobs[chosen.i].state = jobInFlight
-			trial.noteStart(chosen.key(), now)
+			trial.noteStart(chosen.model.message(chosen.i), now)
 		} else if s.Action == op.ActionTooLate {
 			break // its end frees a name or room, which only the next batch can use
 		} else if s.Action == op.ActionSkip {
@@ -158,14 +158,17 @@ func (g *queueGroup) rivals(v machine.View, chosen jobStart, now op.LogMillis) (
 }
 
 // knownStartable returns the jobs that could start, and that the leader must
-// know of.
+// know of. A key that may have saved up for a job starts that one first, so its
+// other jobs are left out.
 func (g *queueGroup) knownStartable(v machine.View, now op.LogMillis) (jobs []jobStart) {
+	_, dearest := g.dearest(func(*jobModel, int) bool { return true })
 	for _, m := range g.models {
 		if m.w.Waived(PropertyPriority, "the dispatcher knows all jobs", m.ifLags()) {
 			continue
 		}
 		for _, s := range m.startable(now, v.Downtime()) {
-			if m.ifCannotDefer(v, op.Sequence(s.i+1), now) == "" {
+			maySave := dearest[s.key()] > 1 && g.keyRate(s.key()).Starts != 0
+			if !maySave && m.ifCannotDefer(v, op.Sequence(s.i+1), now) == "" {
 				jobs = append(jobs, s)
 			}
 		}

@@ -66,6 +66,7 @@ type queueGroup struct {
 	own               op.Overrides // its settings
 	keyed             bool         // what needsKeys said after the last change
 	starts, keyStarts rateModel
+	keyLimits         map[string]op.Overrides
 	deal              op.DeliveryID // the first id of its last dispatch batch, from format 6 on
 	choices           dispatchWatch
 	acks              []proposedAck // the last ones
@@ -302,7 +303,7 @@ func (q *queueWatch) addGroup(v machine.View, o *op.Op, id op.GroupID) {
 	if t == nil || q.groups[id] != nil {
 		return
 	}
-	g := &queueGroup{topic: t, id: id, name: nameInHistory(view.Name), choices: newDispatchWatch()}
+	g := &queueGroup{topic: t, id: id, name: nameInHistory(view.Name), choices: newDispatchWatch(), keyLimits: map[string]op.Overrides{}}
 	g.keyed = g.needsKeys()
 	q.groups[id] = g
 	for p := range op.PartitionID(view.Partitions) {
@@ -428,6 +429,8 @@ func (q *queueWatch) follow(v machine.View, g *queueGroup, o *op.Op, res *machin
 		g.topic.ExpiredAt[uint64(o.Delivery)] = q.w.Now
 	case op.KindDeal:
 		q.deal(v, g, o)
+	case op.KindLimit:
+		g.changeLimit(v, o.LimitChange())
 	case op.KindCancel, op.KindRetry:
 		q.changeJobs(v, g.models[o.Partition], o, res)
 	case op.KindGroupReset:

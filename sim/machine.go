@@ -111,6 +111,8 @@ func describeOp(o *op.Op) string {
 		for i := range o.Steps() {
 			text += fmt.Sprintf(" action %d for {%d %d %d}", o.Step(i).Action, o.Group, o.Step(i).Partition, o.Step(i).Sequence)
 		}
+	case op.KindLimit:
+		text += fmt.Sprintf(" %#v", o.LimitChange())
 	case op.KindSet:
 		setting, value := o.Changes().At(0)
 		text += fmt.Sprintf(" %v=%s", setting, setting.Format(value))

@@ -57,13 +57,23 @@ func (g *queueGroup) isPaused() bool {
 	return g.own.Get(op.SettingPaused, 0)+g.topic.own.Get(op.SettingPaused, 0) > 0
 }
 
-func (g *queueGroup) rateOf(s op.Setting) rate {
-	return rate{op.RateOf(uint64(g.setting(s))), g.setting(op.SettingMaxBurst)}
+// keySetting returns a key's own value, or else the group's.
+func (g *queueGroup) keySetting(key string, s op.Setting) int64 {
+	return int64(g.keyLimits[key].Get(s, uint64(g.setting(s))))
+}
+
+func (g *queueGroup) keyRate(key string) rate {
+	return rate{op.RateOf(uint64(g.keySetting(key, op.SettingMaxRatePerKey))), g.keySetting(key, op.SettingMaxBurst)}
+}
+
+// groupRate is the same for all keys.
+func (g *queueGroup) groupRate(string) rate {
+	return rate{op.RateOf(uint64(g.setting(op.SettingMaxRate))), g.setting(op.SettingMaxBurst)}
 }
 
 // needsKeys reports whether the dispatcher must know the key of each job.
 func (g *queueGroup) needsKeys() bool {
-	return g.topic.ByKey || g.setting(op.SettingFair)+g.setting(op.SettingMaxRunningPerKey)+g.setting(op.SettingMaxRatePerKey) > 0
+	return g.topic.ByKey || len(g.keyLimits) > 0 || g.setting(op.SettingFair)+g.setting(op.SettingMaxRunningPerKey)+g.setting(op.SettingMaxRatePerKey) > 0
 }
 
 // runningJobs counts the jobs of a group that are in flight.
@@ -91,19 +101,18 @@ func (g *queueGroup) runningLimit(r runningJobs, key string) op.Setting {
 	if most := g.setting(op.SettingMaxRunning); most > 0 && r.all >= most {
 		return op.SettingMaxRunning
 	}
-	if most := g.setting(op.SettingMaxRunningPerKey); most > 0 && r.byKey[key] >= most {
+	if most := g.keySetting(key, op.SettingMaxRunningPerKey); most > 0 && r.byKey[key] >= most {
 		return op.SettingMaxRunningPerKey
 	}
 	return 0
 }
 
-// rateLimit returns the setting that forbids a start of a key at a log time, or
-// 0. allows is mayAllow or mustAllow.
-func (g *queueGroup) rateLimit(key string, at op.LogMillis, allows func(*rateModel, rate, string, op.LogMillis) bool) op.Setting {
-	switch {
-	case !allows(&g.starts, g.rateOf(op.SettingMaxRate), "", at):
+// rateLimit returns the setting that forbids a start at a log time, or 0.
+func (g *queueGroup) rateLimit(s jobStart, at op.LogMillis) op.Setting {
+	switch cost := s.model.message(s.i).cost(); {
+	case !g.starts.mayAllow(g.groupRate(""), "", cost, at):
 		return op.SettingMaxRate
-	case !allows(&g.keyStarts, g.rateOf(op.SettingMaxRatePerKey), key, at):
+	case !g.keyStarts.mayAllow(g.keyRate(s.key()), s.key(), cost, at):
 		return op.SettingMaxRatePerKey
 	}
 	return 0
@@ -116,13 +125,16 @@ const rateRounding op.LogMillis = 1
 // time, if a receive waits.
 func (m *jobModel) startable(now, downtime op.LogMillis) []jobStart {
 	g := m.group
-	if g.isPaused() {
+	// A bucket may save up for any job that is due.
+	ofGroup, ofKey := g.dearest(func(m *jobModel, i int) bool { return m.jobs[i].state != jobInFlight && m.isDue(i, now, downtime) })
+	early := now - min(now, rateRounding)
+	if g.isPaused() || !g.starts.mustAllow(g.groupRate(""), "", max(ofGroup, 1), early) {
 		return nil
 	}
 	running, limited := g.running(), map[string]bool{}
 	return slices.DeleteFunc(m.available(now, downtime), func(s jobStart) bool {
 		if _, known := limited[s.key()]; !known {
-			limited[s.key()] = g.runningLimit(running, s.key()) != 0 || g.rateLimit(s.key(), now-min(now, rateRounding), (*rateModel).mustAllow) != 0
+			limited[s.key()] = g.runningLimit(running, s.key()) != 0 || !g.keyStarts.mustAllow(g.keyRate(s.key()), s.key(), max(ofKey[s.key()], 1), early)
 		}
 		return limited[s.key()]
 	})
@@ -190,8 +202,8 @@ func (g *queueGroup) checkLimits(s jobStart, now op.LogMillis) {
 	if g.isPaused() {
 		s.model.fail(PropertyPaused, s.i, "it starts while its group is paused")
 	}
-	if limit := cmp.Or(g.runningLimit(g.running(), s.key()), g.rateLimit(s.key(), now, (*rateModel).mayAllow)); limit != 0 {
-		s.model.fail(PropertyLimits, s.i, "it starts at %d with the key %q, beyond %v=%s", now, s.key(), limit, limit.Format(uint64(g.setting(limit))))
+	if limit := cmp.Or(g.runningLimit(g.running(), s.key()), g.rateLimit(s, now)); limit != 0 {
+		s.model.fail(PropertyLimits, s.i, "it starts at %d with the key %q, beyond %v=%s", now, s.key(), limit, limit.Format(uint64(g.keySetting(s.key(), limit))))
 	}
 }
 
@@ -202,15 +214,29 @@ func (g *queueGroup) beginDeal(o *op.Op) {
 }
 
 // noteStart counts a start against the rates.
-func (g *queueGroup) noteStart(key string, now op.LogMillis) {
-	g.starts.add(g.rateOf(op.SettingMaxRate), "", now, g.deal)
-	g.keyStarts.add(g.rateOf(op.SettingMaxRatePerKey), key, now, g.deal)
+func (g *queueGroup) noteStart(job *queueMessage, now op.LogMillis) runCharge {
+	g.starts.add(g.groupRate, "", job.cost(), now, g.deal)
+	g.keyStarts.add(g.keyRate, job.key, job.cost(), now, g.deal)
+	if len(g.keyLimits) == 0 && g.keyRate(job.key).Starts == 0 {
+		g.keyStarts.keys = nil
+	}
+	taken := func(r rate) int64 {
+		if r.Starts == 0 && job.cost() > 1 {
+			return 0
+		}
+		return job.cost()
+	}
+	return runCharge{ofGroup: taken(g.groupRate("")), ofKey: taken(g.keyRate(job.key))}
 }
 
 // refundStart follows a job that has come back unseen.
 func (m *jobModel) refundStart(i int) {
-	ofGroup := m.group.starts.refund("", m.jobs[i].delivery)
-	if ofKey := m.group.keyStarts.refund(m.message(i).key, m.jobs[i].delivery); ofKey || ofGroup {
+	j := &m.jobs[i]
+	if j.charge.reported {
+		return
+	}
+	ofGroup := m.group.starts.refund("", j.delivery, j.charge.ofGroup)
+	if ofKey := m.group.keyStarts.refund(m.message(i).key, j.delivery, j.charge.ofKey); ofKey || ofGroup {
 		m.w.Coverage.Reach("sim.start_refunded")
 	}
 }
@@ -225,116 +251,4 @@ func (g *queueGroup) clone() *queueGroup {
 		c.models = append(c.models, &copied)
 	}
 	return &c
-}
-
-// rate is a setting of max_rate or max_rate_per_key, with max_burst.
-type rate struct {
-	op.Rate
-	burst int64
-}
-
-// A bucket counts in billionths of a start. bucketRounding is far above what
-// the model and the broker lose by rounding.
-const (
-	wholeStart     = 1_000_000_000
-	bucketRounding = wholeStart / 100_000
-)
-
-// usedAfter returns how much of the burst is still used some ms later.
-func (r rate) usedAfter(used, millis int64) int64 {
-	regained := min(millis*int64(r.Starts), r.burst*int64(r.PeriodMillis))
-	return min(used, r.burst*wholeStart) - regained*wholeStart/int64(r.PeriodMillis)
-}
-
-// rateModel has the starts under one of a group's rates.
-type rateModel struct {
-	rate rate                 // of the last start
-	keys map[string]keyStarts // those of max_rate are under ""
-
-	downtime op.LogMillis // by which the times of starts are ahead of log time
-}
-
-// keyStarts is the starts of one key. They are checked by windows while the
-// rate stays, and by a token bucket over its changes.
-type keyStarts struct {
-	times []int64 // since the rate has changed
-	last  int64
-	deal  op.DeliveryID // the first id of the last one's batch; 0 in format 5
-	// least and most bound the burst that was used after the last one. They
-	// differ because any start may let the broker forget an idle key, which a
-	// lower rate would have held back.
-	least, most int64
-}
-
-// mayAllow reports whether one more start at a log time keeps the rate.
-func (m *rateModel) mayAllow(r rate, key string, at op.LogMillis) bool {
-	k, now := m.keys[key], int64(at+m.downtime)
-	if r.Starts == 0 || r != m.rate && k.deal == 0 {
-		return true
-	}
-	for i, from := range k.times {
-		// No window has more than rate × window + burst starts.
-		excess := int64(len(k.times)-i+1) - r.burst
-		if r == m.rate && excess*int64(r.PeriodMillis) > max(now-from, 0)*int64(r.Starts) {
-			return false
-		}
-	}
-	return r.usedAfter(k.least, now-k.last) <= (r.burst-1)*wholeStart+bucketRounding
-}
-
-// mustAllow reports whether the rate is no reason to hold a start back.
-func (m *rateModel) mustAllow(r rate, key string, at op.LogMillis) bool {
-	k := m.keys[key]
-	return r.Starts == 0 || k.most == 0 || r.usedAfter(k.most, int64(at+m.downtime)-k.last) <= (r.burst-1)*wholeStart
-}
-
-// add counts a start. In format 5, one under another rate begins anew.
-func (m *rateModel) add(r rate, key string, at op.LogMillis, deal op.DeliveryID) {
-	changed, now := r != m.rate, int64(at+m.downtime)
-	m.rate = r
-	if r.Starts == 0 {
-		m.keys = nil
-		return
-	}
-	if m.keys == nil || changed && deal == 0 {
-		m.keys = map[string]keyStarts{}
-	}
-	for name, k := range m.keys { // order-free: each on its own
-		if changed {
-			k.times = nil
-		}
-		k.least = min(k.least, r.burst*wholeStart)
-		if changed && k.deal == 0 || r.usedAfter(k.least, now-k.last) <= bucketRounding {
-			k.least = 0
-		}
-		m.keys[name] = k
-	}
-	k := m.keys[key]
-	m.keys[key] = keyStarts{
-		times: append(slices.Clip(k.times), now), // a clone has the same array
-		last:  now, deal: deal,
-		least: max(r.usedAfter(k.least, now-k.last), 0) + wholeStart,
-		most:  max(r.usedAfter(k.most, now-k.last), 0) + wholeStart,
-	}
-}
-
-// refund takes back a start of a key's last batch, and reports whether the
-// delivery is such a one.
-func (m *rateModel) refund(key string, id op.DeliveryID) bool {
-	k := m.keys[key]
-	if k.deal == 0 || id < k.deal {
-		return false
-	}
-	k.times = k.times[:max(len(k.times)-1, 0)]
-	k.least, k.most = max(k.least-wholeStart, 0), max(k.most-wholeStart, 0)
-	m.keys[key] = k
-	return true
-}
-
-func (m *rateModel) clone() rateModel {
-	c := rateModel{m.rate, map[string]keyStarts{}, m.downtime}
-	for key, k := range m.keys { // order-free: a copy
-		c.keys[key] = k
-	}
-	return c
 }

@@ -40,6 +40,7 @@ type modelJob struct {
 	receive  op.ReceiveID
 	until    op.LogMillis // the deadline in flight, the due time while it waits
 	grace    op.LogMillis // until when it may stay in flight after a Pause
+	charge   runCharge
 	failures int64
 	declines int  // since a handler last failed it
 	expired  bool // its last lease has expired, and that attempt may still be uncounted
@@ -115,7 +116,7 @@ func (m *jobModel) apply(v machine.View, o *op.Op, res *machine.Result) {
 	case op.KindMove:
 		m.jobs[o.Sequence-1].state = jobSettled
 		return
-	case op.KindAck, op.KindNack, op.KindExtend, op.KindExpire, op.KindDeadLetter:
+	case op.KindAck, op.KindNack, op.KindExtend, op.KindExpire, op.KindDeadLetter, op.KindCharge:
 	default:
 		return
 	}
@@ -168,9 +169,12 @@ func (m *jobModel) apply(v machine.View, o *op.Op, res *machine.Result) {
 				m.refundStart(i)
 			}
 		}
+	case op.KindCharge:
+		m.reportCost(i, held, int64(o.Cost()), now)
 	default:
 		m.extend(i, held, now+op.LogMillis(o.DelayMillis))
 	}
+	m.checkBalances(v, i)
 }
 
 func (m *jobModel) noteEnd(v machine.View, i int, end wire.JobState) {
@@ -344,9 +348,9 @@ func (m *jobModel) step(v machine.View, s *op.Step, id op.DeliveryID) (started b
 		m.checkLease(i, now, now+v.Downtime())
 		m.checkOrder(i, s.Receive)
 		m.group.checkLimits(jobStart{model: m, i: i}, now)
-		m.group.noteStart(m.message(i).key, now)
+		charged := m.group.noteStart(m.message(i), now)
 		*j = modelJob{state: jobInFlight, delivery: id, receive: s.Receive, until: until, failures: j.failures,
-			name: j.name, turn: j.turn, attempts: j.attempts + 1, errorText: j.errorText, declines: j.declines}
+			name: j.name, turn: j.turn, attempts: j.attempts + 1, errorText: j.errorText, declines: j.declines, charge: charged}
 		if sent := m.w.leader.late.leaderTime(v); sent > now+op.LogMillis(lateMax.Millis()) {
 			j.grace = sent + op.LogMillis(s.LeaseMillis/2) // its commit was slow
 		}

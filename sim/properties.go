@@ -62,12 +62,12 @@ const (
 	PropertyAsAsked  = actor.PropertyAsAsked  // an op differs from what its client or operator has asked for
 	PropertyAttempts = actor.PropertyAttempts // a job was charged an attempt that no handler has made
 
-	PropertyPriority   = "priority"   // a job started while one of a higher priority could
-	PropertyLimits     = "limits"     // a job started or ran on beyond a limit of its group, or an extend was refused below it
-	PropertyFairShare  = "fair-share" // a key got more of the workers than fair allows
-	PropertyStarvation = "starvation" // new jobs, due jobs or those of a partition did not get their turn
-	PropertyPaused     = "paused"     // a job started in a paused group
-	PropertyLeaseKept  = "lease-kept" // a lease ended otherwise than by its receipt, its deadline or an operator
+	PropertyPriority   = "priority"           // a job started while one of a higher priority could
+	PropertyLimits     = actor.PropertyLimits // a job started or ran on beyond a limit of its group, or an extend was refused below it
+	PropertyFairShare  = "fair-share"         // a key got more of the workers than fair allows
+	PropertyStarvation = "starvation"         // new jobs, due jobs or those of a partition did not get their turn
+	PropertyPaused     = "paused"             // a job started in a paused group
+	PropertyLeaseKept  = "lease-kept"         // a lease ended otherwise than by its receipt, its deadline or an operator
 
 	PropertyOwnAttempts = "own-attempts" // a job with its own attempts died sooner or later than by those
 	PropertyOwnBackoff  = "own-backoff"  // a job with its own backoff was due at another time

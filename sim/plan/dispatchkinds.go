@@ -11,7 +11,7 @@ var priorityArgs = []Param{
 	permille("mixed", "jobs that have a random priority instead"),
 }
 
-// dispatchKinds are drawn together, by addDispatch.
+// dispatchKinds are drawn by addDispatch and addCosts.
 var dispatchKinds = []*Kind{
 	{Name: "set_jobs", About: Operator,
 		What: "The settings that are named change, of a queue or of one of its shared groups. 0 is the way back to the default.",
@@ -36,6 +36,16 @@ var dispatchKinds = []*Kind{
 			flag("retry_keeps_name", 0, "retry_keeps_name, of a topic"),
 			flag("replace_keeps_due", 0, "replace_keeps_due, of a topic"),
 			flag("off", 0, "1: where 0 is a value, it is set, so a group does not inherit from its topic")}},
+	{Name: "limit_key", About: Operator,
+		What: "A key of a queue gets the limits that are named, in place of those that it had. They end with the fault phase.",
+		Args: []Param{queue,
+			{Name: "key", Unit: Index, Max: 99, What: "which of the producers' keys"},
+			{Name: "rate", Unit: Count, Max: 1_000_000, What: "its cost a minute; 0: no limit"},
+			{Name: "burst", Unit: Count, Min: 1, Max: 1000, Default: 1, What: "its burst"},
+			{Name: "running", Unit: Count, Max: 1 << 16, What: "its jobs in flight; 0: no limit"}}},
+	{Name: "clear_debt", About: Operator,
+		What: "The debt of a key or of a queue is forgiven.",
+		Args: []Param{queue, {Name: "key", Unit: Index, Min: -1, Max: 99, Default: -1, What: "which of the producers' keys; -1: the queue"}}},
 	{Name: "reset_jobs", About: Operator,
 		What: "A shared group goes on at another place of its topic, as soon as it has no worker and no lease in the fault phase.",
 		Args: []Param{queue, sharedGroup,

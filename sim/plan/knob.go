@@ -64,6 +64,7 @@ const (
 var knobs = []*Knob{
 	// The broker's configuration.
 	{flag("machine", 0, "1: the small simulator runs the state machine alone, with the events queue and act"), nil},
+	{flag("costs", 0, "1, with machine: jobs have costs and free wakes, and keys can have limits"), nil},
 	{flag("entities", 0, "1, with machine: every name has if_running, and the model of hooks follows too"), nil},
 	{Param{Name: "nodes", Unit: Count, Min: 1, Max: 3, Default: 1, What: "1, or 3 for a cluster"}, nil},
 	{Param{Name: "standbys", Unit: Count, Max: machinesMax - 1, What: "further machines, which can join those nodes"}, nil},

@@ -22,8 +22,9 @@ var (
 var machineKinds = []*Kind{{Name: "act", About: Load,
 	What: "With the knob machine, a client, an operator or the leader acts. The event's seed chooses the job and the details.",
 	Args: []Param{
-		{Name: "do", Unit: Word, Words: actions, What: "the action; await skips to the next deadline, and bury makes dead letters"},
-		{Name: "rival", Unit: Word, Words: rivalActions, Default: none, What: "an action that is committed after this one was planned, and before it"},
+		{Name: "do", Unit: Word, Words: slices.Concat(actions, costActions), What: "the action; await skips to the next deadline, and bury makes dead letters"},
+		{Name: "rival", Unit: Word, Words: slices.Concat(rivalActions, costActions), Default: none,
+			What: "an action that is committed after this one was planned, and before it"},
 	}}}
 
 // DrawMachine makes the random plan of a seed for the state machine alone. Its
@@ -71,7 +72,7 @@ func DrawMachine(seed uint64) *Plan {
 		g.add(r, p.End, "act", args...)
 	}
 	p.End += clock.Second
-	return p
+	return addCostActions(p)
 }
 
 // drawWeights leaves many actions out and makes a few frequent. With an even

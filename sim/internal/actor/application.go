@@ -217,10 +217,27 @@ func (a *application) reader(h core.Handle) *reader {
 func (a *application) handle(d *core.Job) {
 	if r := a.reader(d.Consumer); r != nil {
 		a.w.handlers.checkTerms(r, d)
+		if r.shared {
+			a.reportCosts(r.queue, d.Receipt)
+		}
 		r.run(d.Delivery, d.Receipt)
 		return
 	}
 	a.w.Fail(PropertyHandlers, "client %d is handed a message for %d, which is no consumer or worker that runs", a.id, d.Consumer)
+}
+
+// reportCosts lets some runs report costs: at once, and again after a while,
+// when many have ended. The model judges those that the log accepts.
+func (a *application) reportCosts(q *stage.Queue, receipt wire.Receipt) {
+	r := prng.New(prng.Mix(a.spec.Seed, receipt.DeliveryID))
+	if !r.Bool(int(q.Int("reports"))) {
+		return
+	}
+	for _, delay := range [...]int64{0, r.Range(0, 300)} {
+		report := wire.WorkflowRequest{Action: wire.WorkflowCost, Receipt: receipt, Millis: uint64(r.Range(0, r.Range(0, 2*q.Int("cost"))))}
+		call := &wire.Call{Method: []byte(wire.MethodWorkflow), Body: report.Append(nil)}
+		a.after(clock.Duration(delay)*clock.Millisecond, func() { a.queueInput(core.Input{Kind: core.InputCall, Ref: uint64(a.newHandle()), Call: call}) })
+	}
 }
 
 func (a *application) onEvent(e *core.Event) {

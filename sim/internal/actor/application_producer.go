@@ -83,6 +83,9 @@ func (p *jobProducer) publish() {
 	in.Priority = p.drawPriority()
 	job := p.jobOf(&in)
 	job.Options = p.drawOptions()
+	if most := p.queue.Int("cost"); most > 0 && p.queue.Version >= feature.Costs {
+		job.Options.Cost = max(p.rand.ForkN("cost", uint64(p.left)).Range(-most, most), 0)
+	}
 	in.Headers = append(job.Options.Headers(), in.Headers...)
 	a.w.Jobs[stage.Identity(in.Key, in.Value)] = job
 	p.left--

@@ -25,6 +25,8 @@ var Injectors = map[string]func(*Actors, *plan.Event){
 	"queue":         func(w *Actors, e *plan.Event) { w.keeper.begin(e) },
 	"purge_jobs":    func(w *Actors, e *plan.Event) { w.keeper.begin(e) },
 	"redrive_jobs":  func(w *Actors, e *plan.Event) { w.keeper.begin(e) },
+	"limit_key":     func(w *Actors, e *plan.Event) { w.keeper.begin(e) },
+	"clear_debt":    func(w *Actors, e *plan.Event) { w.keeper.begin(e) },
 	"set_jobs":      func(w *Actors, e *plan.Event) { w.keeper.begin(e) },
 	"cancel_jobs":   func(w *Actors, e *plan.Event) { w.keeper.begin(e) },
 	"retry_jobs":    func(w *Actors, e *plan.Event) { w.keeper.begin(e) },

@@ -23,6 +23,7 @@ type keeper struct {
 	w       *Actors
 	changes []*queueChange
 	paused  []*queueChange // all that have paused something
+	lifts   []*queueChange // undo the limits of queues with costs, after the fault phase
 	refused bool           // the fault phase is over, and the format version has no queues
 
 	moves   int  // that answers have counted
@@ -43,6 +44,10 @@ type queueChange struct {
 	cancels int               // where those of its last query begin in the history
 }
 
+func (c *queueChange) isSetting() bool {
+	return c.Kind == inspect.QuerySet || c.Kind == inspect.QueryLimit
+}
+
 const keeperPause = 50 * clock.Millisecond
 
 func (k *keeper) begin(e *plan.Event) {
@@ -52,6 +57,8 @@ func (k *keeper) begin(e *plan.Event) {
 		k.add(&queueChange{queue: q, Query: inspect.Query{Kind: inspect.QueryGroupPurge, Group: groupInBroker(q, e)}})
 	case e.Kind.Name == "set_jobs":
 		k.set(q, e)
+	case e.Kind.Name == "limit_key", e.Kind.Name == "clear_debt":
+		k.limit(q, e)
 	case e.Kind.Name == "reset_jobs":
 		k.reset(q, e)
 	case e.Kind.Name == "cancel_jobs", e.Kind.Name == "retry_jobs":
@@ -143,7 +150,7 @@ func (k *keeper) takeAnswer(a *inspect.Answer) {
 	c := k.changes[i]
 	k.w.Trace("keeper: %v %s", a.Code, a.Message)
 	c.query = 0
-	if c.Jobs != nil { // it is not repeated after a refusal
+	if c.Jobs != nil && c.Limit == nil { // it is not repeated after a refusal
 		k.confirmCancels(c, a)
 		if c.Kind == inspect.QueryJobs && a.Code == wire.CodeOK && c.onListed(a) {
 			k.w.lookups.follow(&c.Query)
@@ -157,7 +164,7 @@ func (k *keeper) takeAnswer(a *inspect.Answer) {
 	}
 	k.changes = slices.Delete(k.changes, i, i+1)
 	switch {
-	case a.Code != wire.CodeOK || c.queue == nil || c.Kind == inspect.QuerySet || c.Kind == inspect.QueryGroupReset:
+	case a.Code != wire.CodeOK || c.queue == nil || c.isSetting() || c.Kind == inspect.QueryGroupReset:
 	case c.Kind == inspect.QueryGroupPurge:
 		k.checkPurged(c)
 	case c.Kind == inspect.QueryMove:
@@ -299,11 +306,46 @@ func (k *keeper) set(q *stage.Queue, e *plan.Event) {
 	if e.On("paused") {
 		k.paused = append(k.paused, c)
 	}
+	if q.Int("cost") > 0 && e.Int("rate")+e.Int("rate_per_key") > 0 {
+		lift := *c
+		lift.Changes = op.Overrides("").With(op.SettingMaxRate, op.Unset).With(op.SettingMaxRatePerKey, op.Unset)
+		k.lifts = append(k.lifts, &lift)
+	}
 	k.add(c)
 }
 
-// resumeAll ends the pauses of the plan, so that its queues can drain.
+// limit begins what an event limit_key or clear_debt asks for.
+func (k *keeper) limit(q *stage.Queue, e *plan.Event) {
+	changeOf := func(c op.LimitChange) *queueChange {
+		return &queueChange{queue: q, Query: inspect.Query{Kind: inspect.QueryLimit, Topic: q.Name, Jobs: &inspect.JobQuery{}, Limit: &c}}
+	}
+	c := op.LimitChange{ClearDebt: e.Kind.Name == "clear_debt"}
+	if e.Int("key") >= 0 {
+		c.Key = fmt.Sprint("k", e.Int("key"))
+	}
+	for _, a := range e.Args {
+		switch value := uint64(a.Value); a.Name {
+		case "rate":
+			c.Limits = c.Limits.With(op.SettingMaxRatePerKey, value*60)
+		case "burst":
+			c.Limits = c.Limits.With(op.SettingMaxBurst, value)
+		case "running":
+			c.Limits = c.Limits.With(op.SettingMaxRunningPerKey, value)
+			q.HadRunningLimit = true
+		}
+	}
+	if c.Limits != "" {
+		k.lifts = append(k.lifts, changeOf(op.LimitChange{Key: c.Key}))
+	}
+	k.add(changeOf(c))
+}
+
+// resumeAll ends the pauses and the debts of the plan, so that its queues can
+// drain.
 func (k *keeper) resumeAll() {
+	for _, c := range k.lifts {
+		k.add(c)
+	}
 	for _, c := range k.paused {
 		resume := inspect.Query{Kind: inspect.QuerySet, Topic: c.Topic, Group: c.Group, Changes: op.Overrides("").With(op.SettingPaused, op.Unset)}
 		k.add(&queueChange{queue: c.queue, Query: resume})
@@ -322,10 +364,10 @@ func (k *keeper) reset(q *stage.Queue, e *plan.Event) {
 // mustWait reports whether a change of settings comes too early. Those of a
 // queue go one after the other, so that no pause overtakes its resume.
 func (k *keeper) mustWait(c *queueChange) bool {
-	if c.Kind != inspect.QuerySet {
+	if !c.isSetting() {
 		return false
 	}
-	first := slices.IndexFunc(k.changes, func(o *queueChange) bool { return o.Kind == inspect.QuerySet && o.queue == c.queue })
+	first := slices.IndexFunc(k.changes, func(o *queueChange) bool { return o.isSetting() && o.queue == c.queue })
 	return !c.queue.Ready || k.changes[first] != c
 }
 
@@ -334,9 +376,9 @@ func (k *keeper) mustWait(c *queueChange) bool {
 func (k *keeper) givesUp(c *queueChange) bool {
 	pinned := slices.ContainsFunc(k.w.nodes, func(n Node) bool {
 		_, newer := c.Changes.NewerThan(n.BinaryVersion())
-		return newer || n.BinaryVersion() < feature.JobIndex
+		return newer || n.BinaryVersion() < feature.JobIndex || c.Limit != nil && n.BinaryVersion() < feature.Costs
 	})
-	return k.w.Quiesced && (c.Kind == inspect.QueryGroupReset || c.Kind == inspect.QuerySet && pinned)
+	return k.w.Quiesced && (c.Kind == inspect.QueryGroupReset || c.isSetting() && pinned)
 }
 
 // retriedStates are the words of the event retry_jobs.

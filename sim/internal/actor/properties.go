@@ -2,6 +2,7 @@ package actor
 
 // Properties that actors check. Package sim exports and explains them.
 const (
+	PropertyLimits         = "limits"
 	PropertyExpectation    = "expectation"
 	PropertyNumbers        = "admin-numbers"
 	PropertyMemory         = "memory"

@@ -104,6 +104,12 @@ func (l *Leader) act(do string) {
 		l.setTerms()
 	case "set":
 		l.set(g)
+	case "set_rate":
+		l.setRate(g)
+	case "limit_key":
+		l.limitKey(g)
+	case "clear_debt":
+		l.changeLimit(g, op.LimitChange{Key: string(oneOf(r, nil, l.name())), ClearDebt: true})
 	case "trim":
 		l.trim(oneOf(r, g.Topic, g.Topic.Twin()), oneOf(r, p, p, op.StepsPartition, op.ResultsPartition, op.HistoryPartition), seq)
 	case "purge":
@@ -207,6 +213,9 @@ func (l *Leader) newJob(g machine.GroupView) op.Op {
 		own.HasAttempts, own.Attempts = r.Bool(500), r.Range(0, 3)
 		own.HasAttempts = own.HasAttempts || own.Attempts > 0
 		own.BackoffMillis, own.BackoffMaxMillis = oneOf[int64](r, 0, 50, 3_600_000), oneOf[int64](r, 0, 100)
+	}
+	if l.hasCosts() {
+		own.Cost, own.FreeWakes = l.cost(), r.Bool(500)
 	}
 	o.Headers = own.Headers()
 	for _, hook := range []*joboption.Option{joboption.OnDead, joboption.OnCancel} {
@@ -320,6 +329,10 @@ func (l *Leader) work(g machine.GroupView, do string) {
 	case o.Delivery == 0:
 	case do == "ack":
 		l.ack(j, o.Delivery)
+	case do == "report":
+		if l.hasCosts() {
+			l.apply(op.NewCharge(j.Origin, o.Delivery, uint32(l.cost())))
+		}
 	case do == "extend":
 		o.Kind, o.DelayMillis = op.KindExtend, oneOf[uint32](r, 50, 1000, 3_600_000)
 		l.apply(o)
@@ -360,6 +373,7 @@ func (l *Leader) Drain() {
 	for g, ok := l.view.NextGroup(0); ok; g, ok = l.view.NextGroup(g.ID) {
 		l.apply(op.NewSet(g.Topic, 0, unset))
 		l.apply(op.NewSet(g.Topic, g.ID, unset))
+		l.removeKeyLimits(g)
 	}
 	l.finishJobs()
 }

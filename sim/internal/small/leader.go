@@ -59,6 +59,7 @@ type job struct {
 	source     *job // of a dead letter in a queue
 	letter     machine.Append
 	deliveries [2]op.DeliveryID // the last one first
+	wakes      wakes
 }
 
 // New returns the leader of an empty machine.
@@ -87,7 +88,9 @@ func (l *Leader) apply(proposed op.Op) (res machine.Result) {
 	}
 	l.header.Number++
 	l.header.LogTime = l.now()
+	buckets := l.bucketsOf(&o)
 	l.machine.Apply(&l.header, &o, &res)
+	l.followCosts(&o, &res, buckets)
 
 	if a := res.Append; a.Present && a.Partition < op.ResultsPartition && !a.Topic.IsTwin() {
 		j := &job{Origin: op.Origin{Group: l.view.Readers(a.Topic)[0], Partition: a.Partition, Sequence: a.Sequence}, topic: a.Topic, tag: l.rand.Uint64()}
@@ -129,6 +132,7 @@ func (l *Leader) dispatch(g machine.GroupView, most int) {
 		l.delivery += op.DeliveryID(deal.Steps())
 		l.models.Planned(&deal, l.now())
 		if deal.Steps() == 0 {
+			l.checkFreeWakes(g)
 			at, _ := l.plan.Wake()
 			l.idleUntil[g.ID] = min(at, never)
 			return
@@ -181,6 +185,7 @@ func (l *Leader) addStarts(g machine.GroupView, deal *op.Op, most int) (leases i
 		q, record := l.view.Queue(g.ID, next.Partition), &l.jobAt(g.ID, next.Partition, next.Sequence).record
 		delayed, _ := l.view.NotDue(g.Topic, next.Partition, next.Sequence, l.now(), 1)
 		step := op.Step{Partition: next.Partition, Sequence: next.Sequence}
+		price := uint32(joboption.PriceIn(record.Headers))
 		ok = false
 		switch {
 		case next.Unreached && delayed > 0, q.IsOnHold(next.Sequence):
@@ -189,11 +194,15 @@ func (l *Leader) addStarts(g machine.GroupView, deal *op.Op, most int) (leases i
 		case l.isTooLate(g.ID, next):
 			step.Action = op.ActionTooLate
 			l.plan.Pass()
+		case !l.plan.Afford(price):
+			next, ok = l.plan.Next()
+			continue
 		case l.view.NeedsNewerWorker(op.Origin{Group: g.ID, Partition: next.Partition, Sequence: next.Sequence}) && l.rand.Bool(50):
 			step.Action = op.ActionPostpone // as if only older workers were waiting
 			l.plan.Take()
 		default:
 			step.Receive, step.LeaseMillis, step.Retries = receive, leaseMillis, uint64(joboption.RetriesIn(record.Headers))
+			step.Price = price
 			if l.view.KeepsHistory(g.ID) {
 				deal.History = appendStart(deal.History, deal.Steps(), joboption.Task.In(record.Headers))
 			}

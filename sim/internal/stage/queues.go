@@ -67,6 +67,9 @@ type JobOptions struct {
 	Attempts    int64
 
 	BackoffMillis, BackoffMaxMillis, ExpiresMillis int64
+
+	Cost      int64
+	FreeWakes bool
 }
 
 // AttemptsOr returns the job's attempts, given those of its queue.
@@ -91,6 +94,10 @@ func (o JobOptions) Headers() (h wire.Headers) {
 	add(joboption.Backoff, o.BackoffMillis, false)
 	add(joboption.BackoffMax, o.BackoffMaxMillis, false)
 	add(joboption.Expires, o.ExpiresMillis, false)
+	add(joboption.Cost, o.Cost, false)
+	if o.FreeWakes {
+		h = wire.AppendHeader(h, string(rune(joboption.FreeWakes.Tag)), "true")
+	}
 	return h
 }
 

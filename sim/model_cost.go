@@ -1,0 +1,91 @@
+package sim
+
+import (
+	"github.com/mortarmq/mortarmq/checker"
+	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+)
+
+// This file follows reported costs, the limits of single keys and cleared
+// debts, and compares the buckets with the machine's.
+
+// runCharge is what the rates of a group and of a key have taken for a run.
+type runCharge struct {
+	ofGroup, ofKey int64
+	reported       bool
+}
+
+// reportCost follows a Charge. held says that the run has not ended.
+func (m *jobModel) reportCost(i int, held bool, cost int64, now op.LogMillis) {
+	g, key, c := m.group, m.message(i).key, &m.jobs[i].charge
+	if !held {
+		m.fail(checker.PropertyReceipts, i, "it reports a cost while it is %v", m.jobs[i].state)
+	}
+	if c.reported && cost <= c.ofGroup {
+		return
+	}
+	m.w.Coverage.Reach("sim.cost_reported")
+	g.starts.correct(g.groupRate(""), "", cost-c.ofGroup, now)
+	if m.lacksIndex { // the group may not know the job's key yet
+		g.keyStarts.doubt(key, cost-c.ofKey, now)
+	} else {
+		g.keyStarts.correct(g.keyRate(key), key, cost-c.ofKey, now)
+	}
+	*c = runCharge{cost, cost, true}
+}
+
+// changeLimit follows a Limit.
+func (g *queueGroup) changeLimit(v machine.View, c op.LimitChange) {
+	_, _, now := v.Applied()
+	switch coverage := g.models[0].w.Coverage; {
+	case c.ClearDebt:
+		ofGroup := c.Key == "" && g.starts.clearDebt(g.groupRate(""), "", now)
+		if g.keyStarts.clearDebt(g.keyRate(c.Key), c.Key, now) || ofGroup {
+			coverage.Reach("sim.debt_cleared")
+		}
+	case c.Limits == "":
+		delete(g.keyLimits, c.Key)
+	default:
+		coverage.Reach("sim.key_limited")
+		g.keyLimits[c.Key] = c.Limits
+	}
+	for _, m := range g.models {
+		m.mayLag = m.mayLag || !g.keyed && g.needsKeys()
+	}
+	g.keyed, g.choices = g.needsKeys(), newDispatchWatch()
+}
+
+// checkBalances compares the buckets that a job is charged to.
+func (m *jobModel) checkBalances(v machine.View, i int) {
+	g, key := m.group, m.message(i).key
+	if g.topic.FirstVersion < feature.RateChanges {
+		return
+	}
+	_, _, now := v.Applied()
+	compare := func(model *rateModel, r rate, actual machine.LimitView, whose string) {
+		least, most := model.used(r, actual.Key, now)
+		used := (r.burst - actual.Balance) * wholeStart // rounded up
+		if r.Starts != 0 && (used < least-bucketRounding || used >= most+wholeStart+bucketRounding) {
+			m.fail(PropertyLimits, i, "the bucket of its %s holds %d of %d, and the model has used %d to %d billionths", whose, actual.Balance, r.burst, least, most)
+		}
+	}
+	compare(&g.starts, g.groupRate(""), v.GroupLimit(g.id, now), "group")
+	compare(&g.keyStarts, g.keyRate(key), v.KeyLimit(g.id, key, now), "key")
+}
+
+// dearest returns the highest cost among some of a group's jobs, and that for
+// each of their keys.
+func (g *queueGroup) dearest(counts func(m *jobModel, i int) bool) (ofAll int64, byKey map[string]int64) {
+	byKey = map[string]int64{}
+	for _, m := range g.models {
+		for i := range m.jobs {
+			if job := m.message(i); job.cost() > 1 && m.jobs[i].state < jobDying && counts(m, i) {
+				ofAll, byKey[job.key] = max(ofAll, job.cost()), max(byKey[job.key], job.cost())
+			}
+		}
+	}
+	return ofAll, byKey
+}
+
+func (m *queueMessage) cost() int64 { return max(m.options.Cost, 1) }

@@ -1,0 +1,72 @@
+package plan
+
+import (
+	"slices"
+
+	"github.com/mortarmq/mortarmq/sim/prng"
+)
+
+// Shares of the plans that have costs.
+const (
+	costsPermille        = 600 // of those with a busy queue, from format 6 on
+	machineCostsPermille = 350 // of those for the state machine alone
+)
+
+// costActions are those of the small simulator that need the knob costs.
+var costActions = []string{"report", "set_rate", "limit_key", "clear_debt"}
+
+// addCosts gives costs and tight rates to the busy queue of a complete plan. It
+// has randomness of its own.
+func addCosts(p *Plan) *Plan {
+	r := prng.New(p.Seed).Fork("costs")
+	busy := slices.IndexFunc(p.Events, func(e Event) bool { return e.Kind.Name == "queue" && e.Int("queue") == busyQueueNumber })
+	beginsOld := p.Knob("format_version") == 0 && slices.Contains(p.Shape(), "upgrade") || 0 < p.Knob("format_version") && p.Knob("format_version") < 6
+	if busy < 0 || beginsOld || !r.Bool(costsPermille) {
+		return p
+	}
+	p.Events[busy].Args = append(p.Events[busy].Args, num("cost", pick(r, 3, 12, 40)), num("reports", pick(r, 0, 300, 800)))
+	g, queue := generator{plan: p, kinds: kinds}, num("queue", busyQueueNumber)
+	g.add(r, early(r), "set_jobs", queue, num("rate", pick(r, 0, 1200, 7000)), num("rate_per_key", pick(r, 0, 600, 3000)), num("burst", pick(r, 2, 10, 30)))
+	for range r.Intn(8) {
+		args := []Arg{queue, num("key", r.Intn(3))}
+		for _, limit := range []Arg{num("rate", pick(r, 0, 300, 7000)), num("burst", pick(r, 1, 20)), num("running", pick(r, 0, 1, 3))} {
+			if r.Bool(450) {
+				args = append(args, limit)
+			}
+		}
+		g.add(r, g.anytime(r), "limit_key", args...)
+	}
+	for range r.Intn(6) {
+		g.add(r, g.anytime(r), "clear_debt", queue, num("key", pick(r, -1, -1, 0, 1)))
+	}
+	p.sort()
+	return p
+}
+
+// addCostActions is addCosts for a plan of the small simulator.
+func addCostActions(p *Plan) *Plan {
+	r := prng.New(p.Seed).Fork("costs")
+	if !r.Bool(machineCostsPermille) {
+		return p
+	}
+	p.setKnob("costs", 1)
+	weights := []int{int(pick(r, 0, 10, 30)), int(pick(r, 1, 5)), int(pick(r, 0, 2, 8)), int(pick(r, 0, 2, 8))}
+	g, others, permille := generator{plan: p, kinds: kinds}, p.Events, int(pick(r, 30, 200))
+	draw := func(arg string) Arg {
+		return word(arg, machineKinds[0].param(arg).Words, costActions[r.Weighted(weights...)])
+	}
+	p.Events = nil
+	for range 4 {
+		g.add(r, 0, "act", word("do", machineKinds[0].param("do").Words, "set_rate"))
+	}
+	for _, e := range others {
+		if e.Kind.Name == "act" && e.Word("rival") == "" && r.Bool(permille/4) {
+			e.Args = append(e.Args, draw("rival"))
+		}
+		p.Events = append(p.Events, e)
+		if r.Bool(permille) {
+			g.add(r, e.At, "act", draw("do"))
+		}
+	}
+	return p
+}
