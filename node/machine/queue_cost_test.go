@@ -247,7 +247,7 @@ func TestCheapJobsStarveNoDearOne(t *testing.T) {
 				}
 				q.withFreeWakes(q.add(part, key, 1))
 				if variant&4 != 0 {
-					q.add(0, fmt.Sprint("other", round%3), 1)
+					q.add(op.PartitionID(round%3%2), fmt.Sprint("other", round%3), 1)
 				}
 				if round == 12 {
 					dear = q.add(0, key, 10)
