@@ -33,7 +33,7 @@ var (
 		"list": "", "together": "limit", "repeat": "do", "catch": "of do", "value": "", "effect": "", "sleep": "",
 		"fail": "", "fail_permanently": "", "reject": "", "decline": "", "retry_later": "", "rethrow": "", "reach": "", "log": "", "app_log": "level",
 		"step": "do options", "call": "task args options", "map": "task items args options allow_failures cursor do",
-		"wait": "duration unawaited", "wait_for_signal": "timeout name typed", "set_status": "value", "restart": "",
+		"wait": "duration unawaited", "wait_for_signal": "timeout name typed", "set_status": "value", "restart": "", "report_cost": "",
 		"start": "task args options", "result": "", "cancel": "", "first": "children signals timeout", "await_published": "", "patched": "do else",
 		"write": "",
 	}
@@ -44,6 +44,7 @@ var (
 		"expect": "job waits_for result error", "effects": "", "counts": "", "stored": "job", "settings": "", "logged": "times",
 		"reach": "", "status": "job value timeout", "children": "job", "runs": "job", "search": "finds",
 		"pause": "", "resume": "", "queue_info": "", "purge_dead": "", "health": "", "stream": "job state", "follow": "job",
+		"limit": "value", "limits": "", "set_limit": "value", "remove_limit": "", "clear_debt": "",
 	}
 )
 
@@ -94,6 +95,9 @@ type caseOptions struct {
 	BackoffMax string `yaml:"backoff_max"`
 	Attempts   *int
 	Replace    bool
+	Cost       int
+	FreeWakes  bool `yaml:"free_wakes"`
+	InheritKey bool `yaml:"inherit_key"`
 	Headers    map[string]string
 	IfRunning  string `yaml:"if_running"`
 	Signal     []any
@@ -106,6 +110,7 @@ func (o caseOptions) ofPublish(prefix string) task.PublishOptions {
 	opt := task.PublishOptions{
 		Key: o.Key, Unique: o.Unique, Replace: o.Replace, ID: o.ID, IfRunning: o.IfRunning,
 		Delay: caseDuration(o.Delay), BackoffMax: caseDuration(o.BackoffMax), Expires: caseDuration(o.Expires),
+		Cost: o.Cost, FreeWakes: o.FreeWakes, InheritKey: o.InheritKey,
 	}
 	if o.Signal != nil {
 		opt.Signal, opt.SignalValue = o.Signal[0].(string), o.Signal[1]
@@ -133,6 +138,7 @@ func (o caseOptions) ofTask(prefix string) task.Options {
 	return task.Options{
 		Queue: cmp.Or(p.Queue, prefix+"main"), Priority: *cmp.Or(p.Priority, new(client.PriorityNormal)),
 		Attempts: p.Attempts, Backoff: p.Backoff, BackoffMax: p.BackoffMax, Expires: p.Expires,
+		Cost: p.Cost, FreeWakes: p.FreeWakes, InheritKey: p.InheritKey,
 	}
 }
 

@@ -188,6 +188,8 @@ func (r scriptRun) callWorkflow(s *statement, text string) (value any, err error
 		err = r.children[text].Cancel(r.ctx)
 	case "first":
 		return r.first(s, text)
+	case "report_cost":
+		err = task.ReportCost(r.ctx, recode[int](s.subject))
 	case "set_status":
 		err = task.SetStatus(r.ctx, text, expand(s.Value, r.variable))
 	case "patched":

@@ -383,6 +383,8 @@ func (w *world) happenAtBroker(e *caseEvent) (err error) {
 		err = w.app.Resume(ctx, main)
 	case "queue_info":
 		w.wantFields(recode[map[string]any](must(w.app.Queue(ctx, main))), e.subject)
+	case "limit", "limits", "set_limit", "remove_limit", "clear_debt":
+		err = w.limit(ctx, main, e)
 	case "purge_dead":
 		must(w.app.Queue(ctx, main))
 		purged, err := w.c.PurgeDead(ctx, main)
@@ -437,6 +439,33 @@ func (w *world) wantChunks(e *caseEvent, r caseReader) caseReader {
 	w.wantEqual(got, want)
 	w.wantEqual(r.last.State, cmp.Or(e.State, r.last.State))
 	return r
+}
+
+// limit plays an event about the limits of keys.
+func (w *world) limit(ctx context.Context, queue string, e *caseEvent) (err error) {
+	must(w.app.Queue(ctx, queue))
+	switch e.verb {
+	case "set_limit":
+		limits := client.Settings{}
+		for name, value := range recode[map[string]any](e.Value) {
+			limits[name] = fmt.Sprint(value)
+		}
+		_, err = w.c.SetLimit(ctx, queue, e.text, limits)
+	case "remove_limit":
+		_, err = w.c.RemoveLimit(ctx, queue, e.text)
+	case "clear_debt":
+		_, err = w.c.ClearDebt(ctx, queue, e.text)
+	case "limit":
+		w.wantFields(recode[map[string]any](must(w.c.Limit(ctx, queue, e.text))), e.Value)
+	default:
+		var keys []string
+		for _, l := range must(w.c.Limits(ctx, queue)) {
+			keys = append(keys, l.Key)
+		}
+		slices.Sort(keys)
+		w.wantEqual(keys, e.subject)
+	}
+	return err
 }
 
 func (w *world) wantHealth(state string) {

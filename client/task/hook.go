@@ -22,8 +22,10 @@ type Hook interface {
 
 func (t *Task[Args, Result]) hookWith(app *App, _ Args) joboption.Hook {
 	own := t.opt.withDefaults(app)
-	options := StepOptions{own.Attempts, own.Backoff, own.BackoffMax}.text()
-	options.Task = t.name
+	options := optionsOf(&client.Message{
+		Task: t.name, Attempts: own.Attempts, Backoff: own.Backoff, BackoffMax: own.BackoffMax,
+		Cost: own.Cost, FreeWakes: own.FreeWakes, InheritKey: own.InheritKey,
+	})
 	return joboption.Hook{Queue: own.Queue, Priority: own.Priority, Options: options}
 }
 

@@ -69,12 +69,21 @@ type Options struct {
 	// TimeoutPerStep begins Timeout anew whenever a step starts or ends, so
 	// each step gets all of it. The context then has no Deadline.
 	TimeoutPerStep bool
+
+	// Cost is what a job's first start and each retry take from the rates of
+	// its queue. Default 1. ReportCost corrects it.
+	Cost int
+	// FreeWakes lets a workflow go on after a wait at no cost, in place of 1.
+	FreeWakes bool
+	// InheritKey gives a child or a hook without a Key that of its parent. It
+	// may be set on either of them.
+	InheritKey bool
 }
 
 // Validate returns an error if Define would refuse the options.
 func (o Options) Validate() error {
 	switch {
-	case o.Attempts < client.UnlimitedAttempts || o.Backoff < client.NoBackoff || min(o.Timeout, o.BackoffMax, o.Expires, o.Every) < 0:
+	case o.Cost < 0 || o.Attempts < client.UnlimitedAttempts || o.Backoff < client.NoBackoff || min(o.Timeout, o.BackoffMax, o.Expires, o.Every) < 0:
 		return errors.New("an option is negative")
 	case o.Cron != "" && o.Every != 0:
 		return errors.New("it has both Cron and Every")
@@ -142,6 +151,9 @@ type PublishOptions struct {
 	Backoff, BackoffMax time.Duration
 	Expires             time.Duration
 	Priority            *client.Priority // such as new(client.PriorityHigh)
+	Cost                int
+	FreeWakes           bool
+	InheritKey          bool
 
 	// IfRunning says what happens while a job with this Unique lives. It is
 	// client.IfRunningJoin, client.IfRunningCancel, or "" for a second job.

@@ -170,7 +170,7 @@ func (a *App) declareSchedule(ctx context.Context, name string, o Options, overw
 		Cron: o.Cron, TZ: o.TZ, Every: o.Every,
 		Task: name, Value: []byte("{}"), Headers: client.Headers{contentType, {Name: appHeader, Value: a.opt.Name}},
 		Priority: o.Priority, Attempts: o.Attempts, Backoff: o.Backoff, BackoffMax: o.BackoffMax, Expires: o.Expires,
-		OnDead: a.hookText(o.OnDead), OnCancel: a.hookText(o.OnCancel),
+		OnDead: a.hookText(o.OnDead), OnCancel: a.hookText(o.OnCancel), Cost: o.Cost, FreeWakes: o.FreeWakes, InheritKey: o.InheritKey,
 	})
 	for _, warning := range set.Warnings {
 		a.log().WarnContext(ctx, warning, "queue", o.Queue, "task", name)
@@ -188,7 +188,9 @@ func (a *App) matches(o Options, s api.Schedule) bool {
 	times := slices.Equal(strings.Fields(o.Cron), strings.Fields(s.Cron)) && cmp.Or(o.TZ, "UTC") == cmp.Or(s.TZ, "UTC") && same(o.Every, s.Every)
 	retries := int64(max(o.Attempts, 0)) == attempts && same(o.Backoff, s.Backoff) && same(o.BackoffMax, s.BackoffMax)
 	ends := a.hookText(o.OnDead) == s.OnDead && a.hookText(o.OnCancel) == s.OnCancel
-	return times && retries && ends && same(o.Expires, s.Expires) && o.Priority.String() == cmp.Or(s.Priority, "normal")
+	cost, _ := s.Cost.Int64()
+	costs := int64(o.Cost) == cost && o.FreeWakes == s.FreeWakes.IsOn() && o.InheritKey == s.InheritKey.IsOn()
+	return times && retries && ends && costs && same(o.Expires, s.Expires) && o.Priority.String() == cmp.Or(s.Priority, "normal")
 }
 
 // prune looks at all queues that the user may see, because the app may have

@@ -104,6 +104,7 @@ func (t *Task[Args, Result]) message(app *App, args Args, opt *PublishOptions) (
 		BackoffMax: cmp.Or(opt.BackoffMax, own.BackoffMax),
 		Expires:    cmp.Or(opt.Expires, own.Expires),
 		OnDead:     app.hookText(own.OnDead), OnCancel: app.hookText(own.OnCancel),
+		Cost: cmp.Or(opt.Cost, own.Cost), FreeWakes: opt.FreeWakes || own.FreeWakes, InheritKey: opt.InheritKey || own.InheritKey,
 		IfRunning: opt.IfRunning, Signal: opt.Signal,
 	}
 	m.Headers.Set(contentType.Name, contentType.Value)

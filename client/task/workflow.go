@@ -72,8 +72,12 @@ type StepOptions struct {
 	Backoff, BackoffMax time.Duration
 }
 
-func (o StepOptions) text() (text api.Options) {
-	fields := optiontext.Fields(&client.Message{Attempts: o.Attempts, Backoff: o.Backoff, BackoffMax: o.BackoffMax})
+func (o StepOptions) text() api.Options {
+	return optionsOf(&client.Message{Attempts: o.Attempts, Backoff: o.Backoff, BackoffMax: o.BackoffMax})
+}
+
+func optionsOf(m *client.Message) (text api.Options) {
+	fields := optiontext.Fields(m)
 	for _, option := range joboption.All {
 		if value, ok := fields[option.Name]; ok {
 			*option.Field(&text) = fmt.Sprint(value)

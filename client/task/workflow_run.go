@@ -57,6 +57,8 @@ type run struct {
 	// after a new call has failed.
 	isDry, isProbe, stopsAtPlace bool
 
+	cost atomic.Uint64 // that it has reported
+
 	hasGoneOn      atomic.Bool // with a call that is not only replayed
 	hasFailedStep  atomic.Bool // so a nack costs the job no attempt
 	wasStopped     atomic.Bool // ctx had ended when the function returned

@@ -314,6 +314,9 @@ class Run:
     async def do_write(self, value: Any) -> None:
         await self.outcome(self.job.write(self.expand(value)))
 
+    async def do_report_cost(self, cost: int) -> None:
+        await self.outcome(self.job.report_cost(cost))
+
     async def do_restart(self, args: Words) -> None:
         await self.outcome(self.job.restart(**self.expand(args)))
 
@@ -536,6 +539,22 @@ class World(contextlib.ExitStack):
     def do_queue_info(self, fields: Words) -> None:
         info = self.app.get_queue(self.main.name).info()
         assert {name: getattr(info, name) for name in fields} == fields
+
+    def do_limit(self, key: str, value: Words) -> None:
+        limit = self.main.limit(key)
+        assert {name: getattr(limit, name) for name in value} == value
+
+    def do_limits(self, keys: list[str]) -> None:
+        assert sorted(limit.key for limit in self.main.limits()) == keys
+
+    def do_set_limit(self, key: str, value: Words) -> None:
+        self.app.get_queue(self.main.name).set_limit(key, **value)
+
+    def do_remove_limit(self, key: str) -> None:
+        self.main.remove_limit(key)
+
+    def do_clear_debt(self, key: str) -> None:
+        self.main.clear_debt(key)
 
     def do_purge_dead(self, count: int) -> None:
         assert self.app.get_queue(self.main.name).purge_dead() == count

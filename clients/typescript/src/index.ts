@@ -11,6 +11,7 @@ export type { JobOptions, MessageOptions, Payload, Priority } from "./common/pay
 export { applyEvent, type StreamChunk, type StreamEvent } from "./common/stream-events.js";
 export { Client } from "./queues/client.js";
 export type { JobHandle, RetryOptions, StatusOptions, WaitOptions } from "./queues/handle.js";
+export type { KeyLimits, LimitInfo } from "./queues/key-limits.js";
 export type { PublishOptions } from "./queues/publisher.js";
 export type { JobFilter, Queue, QueueInfo, QueueOptions, Settings } from "./queues/queue.js";
 export type { Schedule, ScheduleOptions, Schedules } from "./queues/schedules.js";

@@ -131,6 +131,22 @@ class World implements Surroundings {
           { ...(await this.#app.getQueue(this.#main.name).info()) },
           { ...this.options(e.subject) },
         );
+      case "limit":
+        return assertFields(
+          { ...(await this.#main.limit(e.subject)) },
+          { ...this.options(e.value) },
+        );
+      case "limits":
+        return assert.deepEqual(
+          (await this.#main.limits()).map(({ key }) => key).sort(),
+          e.subject,
+        );
+      case "set_limit":
+        return this.#app.getQueue(this.#main.name).setLimit(e.subject, e.value);
+      case "remove_limit":
+        return this.#main.removeLimit(e.subject);
+      case "clear_debt":
+        return this.#main.clearDebt(e.subject);
       case "purge_dead":
         return assert.equal(await this.#app.getQueue(this.#main.name).purgeDead(), e.subject);
       case "health": {

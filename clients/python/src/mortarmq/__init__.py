@@ -16,7 +16,7 @@ from ._errors import (
     UnavailableError,
 )
 from ._hooks import Ended, EndedChild, EndedChildren
-from ._info import JobInfo, QueueInfo, ScheduleInfo, State
+from ._info import JobInfo, LimitInfo, QueueInfo, ScheduleInfo, State
 from ._job import ChildFailed, Decline, JobCancelled, Reject, RetryLater, StepFailed, Suspended
 from ._queues.handles import AsyncJobHandle, JobHandle
 from ._queues.search import SearchOptions
@@ -64,6 +64,7 @@ __all__ = [
     "JobFilter",
     "JobHandle",
     "JobInfo",
+    "LimitInfo",
     "MortarMQError",
     "NotFoundError",
     "Outcome",

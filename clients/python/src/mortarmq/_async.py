@@ -12,9 +12,9 @@ from typing_extensions import Self, Unpack
 
 from ._durations import Duration, duration
 from ._errors import ConflictError, InvalidError, MortarMQError, NotFoundError, is_too_old
-from ._info import JobInfo, QueueInfo, ScheduleInfo, State, StateOrSuspended
+from ._info import JobInfo, LimitInfo, QueueInfo, ScheduleInfo, State, StateOrSuspended
 from ._loop import note
-from ._queues.answers import read_job, read_queue, read_schedule
+from ._queues.answers import read_job, read_limit, read_queue, read_schedule
 from ._queues.connection import BaseClient, connection_of
 from ._queues.handles import AsyncJobHandle, JobRef, marks_missing_value, signal_body
 from ._queues.search import SearchOptions, Selection, change_query, search_pages
@@ -301,6 +301,56 @@ class AsyncQueue:
     async def resume(self) -> None:
         """Undo `pause`."""
         await self._call("POST", "/resume")
+
+    async def set_limit(
+        self,
+        key: str | bytes,
+        *,
+        max_rate: str | Literal[0] | None = None,
+        max_burst: int | None = None,
+        max_running: int | None = None,
+    ) -> LimitInfo:
+        """Give a key its own limits, in place of all that it had. It creates a missing queue.
+
+        For a limit that is left out, the queue's limit per key applies. 0 is no limit.
+
+        Args:
+            key: The key, such as a customer's id.
+            max_rate: The cost that may start in a period, such as "100000/m".
+            max_burst: The cost that may start at once, after a quiet time.
+            max_running: The jobs that may run at once.
+        """
+        own = {"max_rate": max_rate, "max_burst": max_burst, "max_running": max_running}
+        return read_limit(await self._call("PUT", "/limit", {"key": key, **own}, create=True))
+
+    async def remove_limit(self, key: str | bytes) -> LimitInfo:
+        """Put a key back under the queue's limits per key.
+
+        Args:
+            key: The key of an earlier `set_limit`.
+        """
+        return read_limit(await self._call("DELETE", "/limit", {"key": key}))
+
+    async def limit(self, key: str | bytes | None = None) -> LimitInfo:
+        """Return the limits in force, and the balance.
+
+        Args:
+            key: A key, or None for the whole queue.
+        """
+        return read_limit(await self._call("GET", "/limit", {"key": key or None}))
+
+    async def limits(self) -> list[LimitInfo]:
+        """List the keys that have limits of their own, in no order."""
+        return [read_limit(item) async for item in self._pages("/limits", {})]
+
+    async def clear_debt(self, key: str | bytes | None = None) -> LimitInfo:
+        """Forgive a debt, which leaves the bucket empty.
+
+        Args:
+            key: A key, or None for the whole queue and its jobs without a key.
+        """
+        query = {"key": key or None}
+        return read_limit(await self._call("DELETE", "/debt", query, repeatable=False))
 
     async def delete(self) -> None:
         """Delete the queue with all its jobs."""

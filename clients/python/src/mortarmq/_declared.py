@@ -16,7 +16,7 @@ from ._loop import note
 from ._queues.connection import BaseClient, connection_of
 from ._tasks.options import TaskOptions
 from ._transport.http import back_off
-from ._values import JSON, read_headers, settings_body
+from ._values import JSON, cost_fields, read_headers, settings_body
 
 _APP_HEADER = "mortarmq-app"
 
@@ -32,7 +32,7 @@ _NEW_QUEUE_SETTINGS = {
 
 def _comparable(schedule: JSON) -> JSON:
     """Return a declared or a stored schedule in one spelling."""
-    fields = {name: schedule.get(name) for name in ("task", "attempts")}
+    fields = {name: schedule.get(name) for name in ("task", "attempts")} | cost_fields(schedule)
     # The broker takes a zone out of the line, where it may stand first or last.
     words = (schedule.get("cron") or "").split()
     zone = schedule.get("tz") or "UTC"

@@ -71,12 +71,14 @@ NEEDS_RELEASE = "this client needs MortarMQ 0.4.0 or later"
 NEEDS_FORMAT_7 = "needs a broker with format version 7"
 NEEDS_FORMAT_8 = "needs a broker with format version 8"
 NEEDS_STREAMS = f"a job's stream {NEEDS_FORMAT_8}: upgrade it, and lift its pin on the format"
+NEEDS_COSTS = f"counting costs {NEEDS_FORMAT_8}: upgrade it, and lift its pin on the format"
 
 # These refusals come from a broker that is too old.
 _NOT_UNDERSTOOD = re.compile(r'(message \d+: )?unknown (field|parameter|path) "|this path takes ')
 _NEWER_OPTION = re.compile(r'"(task|attempts|backoff|backoff_max|expires)"')
 _OF_WORKFLOWS = re.compile(r'/(save|spawn|wait|signal)"|"skip_failed"')
 _OF_STREAMS = re.compile(r'/stream/(page|url)"|field "stream"')
+_OF_COSTS = re.compile(r'/(limits?|debt)"|"(cost|free_wakes|inherit_key)"')
 _OF_FORMAT_7 = re.compile(
     r'/(step|restart|status|history)"|"(on_dead|on_cancel|if_running|signal(_value)?|from_step)"'
     r'|parameter "(text|error|with_name|version|parent|since|until|count)"'
@@ -112,6 +114,8 @@ def _classify(body: dict[str, Any], status: int) -> MortarMQError:
     if code == "MALFORMED_PAYLOAD" and _NOT_UNDERSTOOD.match(message):
         if _OF_STREAMS.search(message):
             message = f"{message}; {NEEDS_STREAMS}"
+        elif _OF_COSTS.search(message):
+            message = f"{message}; {NEEDS_COSTS}"
         elif _OF_FORMAT_7.search(message):
             message = f"{message}; this {NEEDS_FORMAT_7}"
         elif _OF_WORKFLOWS.search(message):

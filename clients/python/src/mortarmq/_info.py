@@ -142,6 +142,22 @@ class QueueInfo:
 
 
 @dataclass(frozen=True)
+class LimitInfo:
+    """The limits in force for a key, or for a whole queue."""
+
+    key: str
+    own: bool
+    """Whether the key has limits of its own."""
+    max_rate: str
+    """Such as "10/s", or "0" for no limit."""
+    max_burst: int
+    max_running: int
+    balance: int | None
+    """The cost that may start now, or a debt if it is negative. It is None without a rate."""
+    raw: JSON = field(repr=False)
+
+
+@dataclass(frozen=True)
 class ScheduleInfo:
     """A schedule. `next` has its next five times, and `last_job` is an id."""
 

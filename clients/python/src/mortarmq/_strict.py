@@ -19,6 +19,7 @@ class Strictness:
         self.is_strict = is_strict
         self._prefix = f"task {task}: " if task else ""
         self._warned: dict[str, object] = {}
+        self._looked_at: set[str] = set()
 
     def tell(
         self,
@@ -41,6 +42,13 @@ class Strictness:
         mine = object()  # of threads that race, only one finds its own
         if len(self._warned) < _PLACES_MAX and self._warned.setdefault(key, mine) is mine:
             log.warning("%s", self.text(place + path, problem, cure))
+
+    def is_first_look(self, place: str) -> bool:
+        """Report whether a check that costs a request is still to be made."""
+        is_first = place not in self._looked_at and len(self._looked_at) < _PLACES_MAX
+        if is_first:
+            self._looked_at.add(place)
+        return is_first
 
     def text(self, *parts: str) -> str:
         """Join a place, its problem and the cure, behind the name of the task."""

@@ -16,6 +16,9 @@ from ._hooks import HOOKS, Hook, hook_text
 Priority: TypeAlias = Literal["lowest", "low", "normal", "high", "highest"]
 JSON: TypeAlias = dict[str, Any]
 
+COST_MAX = 1_000_000_000
+SWITCHES = ("free_wakes", "inherit_key")
+
 #: The trace headers of the job whose handler is running.
 current_trace: ContextVar[Mapping[str, str] | None] = ContextVar("mortarmq_trace", default=None)
 
@@ -40,6 +43,12 @@ class JobOptions(TypedDict, total=False):
     """The task that the broker starts when the job dies."""
     on_cancel: Hook | str | None
     """The task that the broker starts when the job is cancelled or expires."""
+    cost: int | None
+    """What its first start and each retry take from the queue's rates. The default is 1."""
+    free_wakes: bool | None
+    """A workflow goes on after a wait at no cost, in place of 1."""
+    inherit_key: bool | None
+    """A child or a hook without a key gets its parent's, if either of them has this."""
 
 
 class MessageOptions(JobOptions, total=False):
@@ -157,6 +166,20 @@ def retry_fields(options: Mapping[str, Any]) -> JSON:
     return fields
 
 
+def check_cost(cost: object, least: int) -> None:
+    if not (type(cost) is int and least <= cost <= COST_MAX):
+        raise ValueError(f"cost must be a whole number from {least} to {COST_MAX}, not {cost!r}")
+
+
+def cost_fields(options: Mapping[str, Any]) -> JSON:
+    """Leave out the defaults, which a broker before format version 8 would refuse."""
+    fields: JSON = {name: True for name in SWITCHES if options.get(name)}
+    if (cost := options.get("cost")) is not None:
+        check_cost(cost, 1)
+        fields["cost"] = cost
+    return fields
+
+
 def message(value: object, options: MessageOptions, trace: Mapping[str, str] | None = None) -> JSON:
     """Describe a job, for a batch or a schedule."""
     headers = dict(trace or ())
@@ -171,7 +194,7 @@ def message(value: object, options: MessageOptions, trace: Mapping[str, str] | N
         line["priority"] = priority
     if task := options.get("task"):
         line["task"] = task
-    line |= retry_fields(options)
+    line |= retry_fields(options) | cost_fields(options)
     if (expires := options.get("expires")) is not None:
         line["expires"] = duration(expires)
     for option in HOOKS:

@@ -95,6 +95,9 @@ export function fromWire(wire: WireError, status = 0): MortarMQError {
   return error;
 }
 
+export const needsCosts =
+  "costs need a broker with format version 8: upgrade it, and lift its pin on the format";
+
 export const needsStreams =
   "a job's stream needs a broker with format version 8: upgrade it, and lift its pin on the format";
 

@@ -17,9 +17,17 @@ export interface JobOptions {
   backoffMax?: Duration;
   /** A job that has not started this long after it was due is cancelled. */
   expires?: Duration;
+  /** What its first start and each retry take from the queue's rates. Default 1. */
+  cost?: number;
+  /** A workflow goes on after a wait at no cost, in place of 1. */
+  freeWakes?: boolean;
+  /** A child or a hook without a key gets its parent's, if either of them has this. */
+  inheritKey?: boolean;
 }
 
-export const jobOptions = { attempts: 1, backoff: 1, backoffMax: 1, expires: 1 } as const;
+/** Those for which an app can have defaults. */
+export const retryOptions = { attempts: 1, backoff: 1, backoffMax: 1, expires: 1 } as const;
+export const jobOptions = { ...retryOptions, cost: 1, freeWakes: 1, inheritKey: 1 } as const;
 
 /** What a job carries beside its value. */
 export interface MessageOptions extends JobOptions {
@@ -165,10 +173,31 @@ export function encodeRetries({ attempts, backoff, backoffMax }: JobOptions): Wi
   };
 }
 
+export const costMax = 1_000_000_000;
+
+export function checkCost(cost: number, least: number): void {
+  if (!Number.isInteger(cost) || cost < least || cost > costMax) {
+    throw invalid(`cost must be a whole number from ${least} to ${costMax}, not ${inspect(cost)}`);
+  }
+}
+
+export interface WireCosts {
+  cost?: number;
+  free_wakes?: true;
+  inherit_key?: true;
+}
+
+/** Leaves out the defaults, which a broker before format version 8 would refuse. */
+export function encodeCosts({ cost, freeWakes, inheritKey }: JobOptions): WireCosts {
+  if (cost !== undefined) checkCost(cost, 1);
+  return { cost, free_wakes: freeWakes || undefined, inherit_key: inheritKey || undefined };
+}
+
 /** Returns the fields that a publish and a schedule have in common. */
 export function encodeMessage(value: unknown, options: MessageOptions): Record<string, unknown> {
   const { key, priority, headers, task, expires } = options;
   const retries = encodeRetries(options);
+  const costs = encodeCosts(options);
   let content = encode(value);
   if (content.value.length > 1 << 20) {
     const bytes = Buffer.from(content.value, content.value_encoding);
@@ -195,6 +224,9 @@ export function encodeMessage(value: unknown, options: MessageOptions): Record<s
     backoff: retries.backoff,
     backoff_max: retries.backoff_max,
     expires: encodeDuration("expires", expires, 1, "400d"),
+    cost: costs.cost,
+    free_wakes: costs.free_wakes,
+    inherit_key: costs.inherit_key,
   };
 }
 

@@ -19,6 +19,7 @@ export class Strictness {
   readonly #subject: string;
   readonly #logger: () => Logger | undefined;
   readonly #warned = new Set<string>();
+  readonly #lookedAt = new Set<string>();
 
   /** `subject` is, for example, `task bill`. A framework may set the logger later. */
   constructor(subject: string, isStrict = false, logger: () => Logger | undefined = () => console) {
@@ -43,6 +44,13 @@ export class Strictness {
     if (this.#warned.has(place) || this.#warned.size === placesMax) return;
     this.#warned.add(place);
     new Log(this.#logger() ?? console, this.#subject).warn(textOf(finding));
+  }
+
+  /** Reports whether a check that costs a request is still to be made. */
+  isFirstLook(place: string): boolean {
+    if (this.#lookedAt.has(place) || this.#lookedAt.size === placesMax) return false;
+    this.#lookedAt.add(place);
+    return true;
   }
 
   describe(finding: Finding): string {

@@ -1,13 +1,14 @@
 import { ConflictError, invalid, NotFoundError, withCallersStack } from "../common/errors.js";
 import { decodeJob, type JobInfo, type JobState, type WireJob } from "../common/info.js";
-import { checkOptions, withoutLookalikes } from "../common/options.js";
+import { checkOptions, refuseUnknown, withoutLookalikes } from "../common/options.js";
 import { Strictness } from "../common/strictness.js";
 import { queuePath, type Call, type Transport } from "../transport/transport.js";
 import type { Handler } from "../worker/run.js";
 import { Runner } from "../worker/runner.js";
 import { Worker, type WorkerOptions } from "../worker/worker.js";
-import { BrokerStore, encodeSignal } from "../workflows/store.js";
+import { BrokerStore, encodeSignal, type Page } from "../workflows/store.js";
 import { JobHandle, type RetryOptions } from "./handle.js";
+import { decodeLimit, type KeyLimits, type LimitInfo, type WireLimit } from "./key-limits.js";
 import { Publisher, publishOptions, toItem, type PublishOptions } from "./publisher.js";
 import { Schedules } from "./schedules.js";
 import { Search, toQuery, type SearchFilter, type Selection } from "./search.js";
@@ -334,6 +335,66 @@ export class Queue<T = unknown, R = unknown> {
       expect: "paused",
       query: { group: groupOf("resume", options) },
     });
+  }
+
+  /**
+   * Gives a key its own limits, in place of all that it had. It creates a missing queue.
+   *
+   * @param key - Such as a customer's id.
+   * @param limits - Its rate, burst and concurrency.
+   */
+  async setLimit(key: string, limits: KeyLimits): Promise<LimitInfo> {
+    refuseUnknown("setLimit", limits, { max_rate: 1, max_burst: 1, max_running: 1 });
+    const call = { expect: "max_burst", query: { key, ...limits } };
+    const set = () => this.#transport.call<WireLimit>("PUT", `${this.#path}/limit`, call);
+    return decodeLimit(await this.#transport.withQueue(this.#path, set));
+  }
+
+  /**
+   * Puts a key back under the queue's limits per key.
+   *
+   * @param key - That of an earlier `setLimit`.
+   */
+  async removeLimit(key: string): Promise<LimitInfo> {
+    return decodeLimit(
+      await this.#call("DELETE", "/limit", { expect: "max_burst", query: { key } }),
+    );
+  }
+
+  /**
+   * Returns the limits in force, and the balance.
+   *
+   * @param key - Without one, they are those of the whole queue.
+   */
+  async limit(key?: string): Promise<LimitInfo> {
+    const query = { key: key || undefined };
+    return decodeLimit(await this.#call("GET", "/limit", { expect: "max_burst", query }));
+  }
+
+  /** Lists the keys that have limits of their own, in no order. */
+  async limits(): Promise<LimitInfo[]> {
+    const all: LimitInfo[] = [];
+    let after: string | undefined;
+    do {
+      const page: Page<WireLimit> = await this.#call("GET", "/limits", {
+        expect: "items",
+        query: { after },
+      });
+      all.push(...page.items.map(decodeLimit));
+      after = page.next;
+    } while (after);
+    return all;
+  }
+
+  /**
+   * Forgives a debt, which leaves the bucket empty.
+   *
+   * @param key - Without one, it is that of the whole queue and of its jobs without a key.
+   */
+  async clearDebt(key?: string): Promise<LimitInfo> {
+    // A repeat could forgive a later debt.
+    const call = { expect: "max_burst", query: { key: key || undefined }, unsafe: true };
+    return decodeLimit(await this.#call("DELETE", "/debt", call));
   }
 
   /** Discards all dead jobs of the queue, and resolves to their number. */

@@ -240,6 +240,9 @@ function comparable(schedule: Record<string, unknown>): Record<string, unknown> 
     priority,
     on_dead: schedule.on_dead,
     on_cancel: schedule.on_cancel,
+    cost: schedule.cost,
+    free_wakes: schedule.free_wakes,
+    inherit_key: schedule.inherit_key,
     ...Object.fromEntries(times),
   };
 }

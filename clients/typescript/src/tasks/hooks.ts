@@ -1,6 +1,7 @@
 // The tasks that the broker starts when a job is dead or cancelled.
 import { invalid, NotFoundError, UnavailableError } from "../common/errors.js";
 import {
+  encodeCosts,
   encodeRetries,
   parseJSON,
   Payload,
@@ -87,6 +88,7 @@ function encodeHook(option: string, task: HookOptions["onDead"]): string | undef
   const options = {
     queue: defaults.queue,
     ...encodeRetries(defaults),
+    ...encodeCosts(defaults),
     priority: defaults.priority,
   };
   return withQuery(encodeURIComponent(name), options);

@@ -5,7 +5,7 @@ import { millis, type Duration } from "../common/duration.js";
 import { invalid, InvalidError, withCallersStack } from "../common/errors.js";
 import { logLevels, type Log, type Logger, type LogLevel } from "../common/log.js";
 import { refuseUnknown } from "../common/options.js";
-import { encodeMessage, jobOptions, parseJSON, toJSON } from "../common/payload.js";
+import { encodeMessage, jobOptions, parseJSON, retryOptions, toJSON } from "../common/payload.js";
 import { isPromise, type Schema } from "../common/schema.js";
 import { Strictness, type Finding } from "../common/strictness.js";
 import { Client, transports } from "../queues/client.js";
@@ -101,9 +101,10 @@ type TaskDefaults = Pick<
   "queue" | "timeout" | "priority" | "rejectOn" | "attempts" | "backoff" | "backoffMax" | "expires"
 >;
 
-const defaultOptions = { queue: 1, timeout: 1, priority: 1, rejectOn: 1, ...jobOptions } as const;
+const defaultOptions = { queue: 1, timeout: 1, priority: 1, rejectOn: 1, ...retryOptions } as const;
 const taskOptions = {
   ...defaultOptions,
+  ...jobOptions,
   schema: 1,
   strict: 1,
   cron: 1,

@@ -29,6 +29,7 @@ import type { PublishOptions } from "../queues/publisher.js";
 import { concluding, Job } from "../worker/job.js";
 import type { ReplayOptions } from "../workflows/patience.js";
 import type { NewChild } from "../workflows/store.js";
+import { withInheritedKey } from "../workflows/costs.js";
 import { preparers, Workflow } from "../workflows/workflow.js";
 import { checkSent } from "./arguments.js";
 import { warnOfNullSignal } from "./cautions.js";
@@ -182,9 +183,10 @@ export class Task<Input, Result, Args = Input> {
     this.#definition = definition;
     this.#backend = backend;
     hookTargets.set(this, definition);
-    preparers.set(this, (args, options) =>
-      backend.prepareChild(definition, this.#callOf(args, options)),
-    );
+    preparers.set(this, (args, given, parent) => {
+      const options = withInheritedKey(given, definition.defaults.inheritKey, parent);
+      return backend.prepareChild(definition, this.#callOf(args, options));
+    });
   }
 
   /** States the type of the result, for a task that is declared without a handler. */

@@ -299,6 +299,8 @@ export class MemoryStore implements Store {
         return { step: this.#fail(change) };
       case "catch":
         return { step: this.#catch(this.#steps.get(change.name)!) };
+      case "cost":
+        return {};
       case "give_up":
         this.#givenUp = change.name;
         return {};

@@ -246,6 +246,7 @@ export class Recorder {
       headers,
       key: key.value,
       key_encoding: key.value_encoding,
+      inherit_key: options.inheritKey,
     };
     this.#entries.set(job.id, {
       job,
@@ -404,7 +405,14 @@ export class Recorder {
       "ended-reason": reason,
       ...(workflow?.hasBegun && { "ended-workflow": workflowId(entry)! }),
     };
-    entry.hook = this.#add(name, { ...defaults, headers }, content.value);
+    const inherits =
+      (job.options.inheritKey || defaults.inheritKey) &&
+      !this.#registry.queues.get(defaults.queue)?.order;
+    entry.hook = this.#add(
+      name,
+      { ...defaults, headers, ...(inherits && { key: job.options.key }) },
+      content.value,
+    );
     entry.hook.isInHook = true;
   }
 

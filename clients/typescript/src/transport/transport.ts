@@ -8,6 +8,7 @@ import {
   invalid,
   MortarMQError,
   needsNewerBroker,
+  needsCosts,
   needsStreams,
   NotFoundError,
   unavailable,
@@ -30,7 +31,7 @@ export interface Call {
   expect: string | string[] | number;
   /** The answer has JSON of users, whose large integers must keep their digits. */
   hasValues?: boolean;
-  query?: Record<string, string | number | undefined>;
+  query?: Record<string, string | number | true | undefined>;
   /** JSON, or an object to write as JSON. */
   body?: string | object;
   idempotencyKey?: string;
@@ -365,6 +366,7 @@ const lacksTasks =
   /unknown (field|parameter) "(task|attempts|backoff|backoff_max|expires|decline)"/;
 const lacksWorkflows = /unknown (path "[^"]*\/(save|spawn|wait|signal)"|parameter "skip_failed")/;
 const lacksStreams = /unknown (path "[^"]*\/stream\/(page|url)"|field "stream")/;
+const lacksCosts = /unknown (path "[^"]*\/(limits?|debt)"|field "(cost|free_wakes|inherit_key)")/;
 const needsFormat7 = "needs a broker with format version 7";
 const lacksFormat7 = [
   /unknown path "[^"]*\/(step|restart|status|history)"/,
@@ -373,6 +375,7 @@ const lacksFormat7 = [
 ];
 
 function withAdvice(message: string): string {
+  if (lacksCosts.test(message)) return `${message}; ${needsCosts}`;
   if (lacksStreams.test(message)) return `${message}; ${needsStreams}`;
   if (lacksWorkflows.test(message)) return `${message}; workflows need a broker newer than 0.4.0`;
   if (lacksTasks.test(message)) {

@@ -174,6 +174,17 @@ export class Job<T = unknown, Args = T> extends Payload<T> {
     return this.#link.useWorkflow().write(chunk);
   }
 
+  /**
+   * Says what this run has really cost. Call it inside the step that has had the cost. The calls of
+   * one run add up, and their sum replaces what the run was charged. A replay reports nothing again.
+   * If the broker does not take the report, it only warns.
+   *
+   * @param cost - A whole number from 0 on, such as the tokens that a model has used.
+   */
+  reportCost(cost: number): Promise<void> {
+    return this.#link.useWorkflow().reportCost(cost);
+  }
+
   /** Like `console`. Its lines go to the worker's output, and into the queue's history. */
   get log(): JobLog {
     this.#log ??= makeJobLog((level, text) => this.#link.log(level, text));

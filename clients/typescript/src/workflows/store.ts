@@ -150,6 +150,7 @@ export type Change =
   | ({ action: "restart"; for_signals?: true } & Partial<Encoded>)
   | { action: "catch" | "give_up" | "cancel"; name: string; revision?: number }
   | { action: "patch"; name: string; value: boolean; waived?: boolean }
+  | { action: "cost"; cost: number }
   | { action: "suspend"; steps: string[] };
 
 export interface Answer {
@@ -207,6 +208,8 @@ export interface Store {
     query: { set: string; after?: string; state?: "failed"; max?: number },
   ): Promise<Page<WireChild>>;
   hasParent(job: string): Promise<boolean>;
+  /** Whether a queue is known to limit or share by key. Only a broker does either. */
+  isKeyed?(queue: string): Promise<boolean>;
   /** The answer has the step if the name had a value already. */
   save(receipt: string, name: string, json: string, notes: Notes): Promise<Answer>;
   write(write: Write, chunks: string[]): Promise<Answer>;
@@ -233,6 +236,9 @@ export const requestItemsMax = 1000;
 export const requestBytesMax = 1 << 19;
 /** How long one call of a BrokerStore keeps trying. */
 export const tryMillis = 10_000;
+/** The same for a call that only decides about a warning. */
+const adviceMillis = 2000;
+const keyedSettings = ["fair", "max_rate_per_key", "max_running_per_key"];
 
 export const isFinal = ({ state }: Pick<Step, "state">): boolean =>
   state === "done" || state === "timed_out" || state === "caught";
@@ -399,6 +405,18 @@ export class BrokerStore implements Store {
     }
   }
 
+  async isKeyed(queue: string): Promise<boolean> {
+    type Described = { settings: { name: string; value: number }[] };
+    try {
+      const call = { expect: "settings", timeoutMillis: adviceMillis };
+      const { settings } = await this.#transport.call<Described>("GET", queuePath(queue), call);
+      return settings.some(({ name, value }) => keyedSettings.includes(name) && value !== 0);
+    } catch (error) {
+      if (error instanceof MortarMQError) return false;
+      throw error;
+    }
+  }
+
   save(receipt: string, name: string, json: string, notes: Notes): Promise<Answer> {
     return this.#steps.add(withField({ receipt, name, ...notes }, "value", json));
   }
@@ -424,7 +442,8 @@ export class BrokerStore implements Store {
     // A broker before format version 7 serves these waits too.
     const isPlainWait = action === "wait" && !change.hold && !change.check && !change.sets;
     const hasOwnRoute = isPlainWait || action === "restart";
-    const hasEmptyAnswer = action === "status" || action === "give_up" || "for_signals" in change;
+    const hasEmptyAnswer =
+      ["status", "give_up", "cost"].includes(action) || "for_signals" in change;
     return this.#call("POST", hasOwnRoute ? `/${action}` : "/step", {
       expect: hasEmptyAnswer ? [] : ["step", "suspended", "ready", "patch"],
       body: toJSON({ receipt, ...(hasOwnRoute ? fields : change), log }),

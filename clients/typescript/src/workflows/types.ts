@@ -19,7 +19,7 @@ export type ResultOf<T extends ChildTask> = Awaited<
 export type StepFunction<R> = (step: { key: string }) => R | PromiseLike<R>;
 
 /** These replace the job's options for one step. */
-export type StepOptions = Omit<JobOptions, "expires">;
+export type StepOptions = Pick<JobOptions, "attempts" | "backoff" | "backoffMax">;
 
 export interface ChildOptions extends Omit<MessageOptions, "task"> {
   /** In place of the task's queue. */
@@ -107,6 +107,7 @@ export interface Calls {
   first(name: string, among: readonly Contender[], options: FirstOptions): Promise<unknown>;
   setStatus(key: string, value: unknown): Promise<void>;
   write(chunk: unknown): Promise<void>;
+  reportCost(cost: number): Promise<void>;
   patched(name: string): boolean;
   /** Throws if the problem keeps a checked run from its place. */
   holdIfReplaying(problem: string): void;

@@ -8,10 +8,11 @@ import { invalid, needsNewerBroker } from "../common/errors.js";
 import { shorten } from "../common/log.js";
 import { tellOfLoss } from "../common/losses.js";
 import { refuseUnknown } from "../common/options.js";
-import { jobOptions, type Encoded } from "../common/payload.js";
+import { checkCost, jobOptions, type Encoded } from "../common/payload.js";
 import type { Schema } from "../common/schema.js";
 import type { Strictness } from "../common/strictness.js";
 import { Chunks } from "./chunks.js";
+import { sendCost, warnOfLostKey } from "./costs.js";
 import { Failures } from "./failures.js";
 import type { ReplayOptions } from "./patience.js";
 import { Replay } from "./replay.js";
@@ -50,7 +51,7 @@ import type {
 import { allowUnhandled } from "./unawaited.js";
 import { Waiter, type Check } from "./waiter.js";
 
-type Prepare = (args: unknown, options: ChildOptions) => Promise<NewChild>;
+type Prepare = (args: unknown, options: ChildOptions, parent: Delivery) => Promise<NewChild>;
 
 /** How each Task makes a child. */
 export const preparers = new WeakMap<object, Prepare>();
@@ -87,6 +88,7 @@ export class Workflow implements Calls {
   #loaded: Saved | undefined;
   readonly #hasCheck: boolean;
   #callsAfterEnd = 0;
+  #reportedCost = 0;
   /** A suspension has passed the `catch` blocks of all branches. */
   #hasUnwound = false;
 
@@ -215,7 +217,7 @@ export class Workflow implements Calls {
             items,
             cursor,
             strictness: this.#session.strictness,
-            prepare: (item) => prepare(item, ofChildren),
+            prepare: (item) => prepare(item, ofChildren, this.#session.delivery),
             send: (spawn) => this.#spawn(spawn, options),
           },
           set,
@@ -309,6 +311,13 @@ export class Workflow implements Calls {
   /** Voids what a process that has died has written under this delivery. */
   takeBackChunks(): Promise<void> {
     return this.#session.write(0, []);
+  }
+
+  async reportCost(cost: number): Promise<void> {
+    checkCost(cost, 0);
+    if (!this.#steps.outer && this.#replay.isRepeating) return;
+    this.#reportedCost += cost;
+    await sendCost(this.#session, this.#reportedCost);
   }
 
   patched(name: string): boolean {
@@ -557,7 +566,7 @@ export class Workflow implements Calls {
     options: ChildOptions,
   ): Promise<void> {
     return this.#fill(name, saved, async () => {
-      const child = await preparerOf(task)(args, options);
+      const child = await preparerOf(task)(args, options, this.#session.delivery);
       await this.#spawn(
         { name, queue: child.queue, first: 0, children: [child], seal: true },
         options,
@@ -579,8 +588,14 @@ export class Workflow implements Calls {
     session.throwIfEnded();
     const { receipt, job: parent } = session.delivery;
     const stream = options.parentStream || undefined;
-    const send = (store: Store) =>
-      store.spawn(receipt, { ...spawn, parent, stream, ...session.notes });
+    const [child] = spawn.children;
+    const send = async (store: Store) => {
+      const answer = await store.spawn(receipt, { ...spawn, parent, stream, ...session.notes });
+      // Only now is the queue sure to exist.
+      if (child && session.delivery.key && session.strictness.isStrict)
+        await warnOfLostKey(session, child);
+      return answer;
+    };
     await session.inOrder(session.record(send));
   }
 

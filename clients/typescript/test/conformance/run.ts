@@ -161,6 +161,8 @@ export class Run {
       }
       case "set_status":
         return job.setStatus(s.subject, this.#expand(s.value));
+      case "report_cost":
+        return job.reportCost(s.subject);
       case "restart":
         return job.restart(this.#expand(s.subject));
       case "call":

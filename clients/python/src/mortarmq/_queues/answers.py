@@ -5,7 +5,7 @@ from __future__ import annotations
 from datetime import datetime
 
 from .._errors import NEEDS_RELEASE, InvalidError
-from .._info import JobInfo, QueueInfo, ScheduleInfo
+from .._info import JobInfo, LimitInfo, QueueInfo, ScheduleInfo
 from .._values import JSON, Value, read_bytes, read_headers, read_text, read_time
 
 
@@ -42,6 +42,11 @@ def read_queue(raw: JSON) -> QueueInfo:
     names = ("ready", "in_flight", "delayed", "retrying", "blocked", "dead_letters", "paused")
     settings = {s["name"]: s.get("text", s["value"]) for s in raw.get("settings", ())}
     return QueueInfo(**{name: raw[name] for name in names}, settings=settings, raw=raw)
+
+
+def read_limit(raw: JSON) -> LimitInfo:
+    fields = {name: raw[name] for name in ("own", "max_rate", "max_burst", "max_running")}
+    return LimitInfo(read_text(raw, "key"), **fields, balance=raw.get("balance"), raw=raw)
 
 
 def read_schedule(raw: JSON) -> ScheduleInfo:

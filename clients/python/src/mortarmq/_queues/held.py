@@ -91,6 +91,8 @@ class HeldJob:
     log: RunLog | None = None
     timeout: Timeout | None = None
     writer: StreamWriter | None = None
+    #: Those that its handler has reported in this run.
+    costs: list[int] | None = None
     #: The level from which the application's own lines enter `log`.
     capture_level: int | None = None
     #: The asyncio task of a test that calls a plain handler.

@@ -8,7 +8,7 @@ from typing import Any, Literal, TypeAlias, TypedDict, cast, get_args
 
 from .._durations import Duration, seconds
 from .._transport.http import segment
-from .._values import JobOptions, Priority, check_options
+from .._values import JobOptions, Priority, check_options, cost_fields
 
 _ATTEMPTS_MAX = 1000
 # Other job queues set these on a task.
@@ -121,6 +121,7 @@ def check_values(options: Mapping[str, Any], known: frozenset[str]) -> None:
         cure = 'limits belong to a queue, as in app.queue("api", max_rate="5/s", max_running=2)'
         raise TypeError(f"unknown option {min(limits)!r}: {cure}")
     check_options(options, known)
+    cost_fields(options)
     for name, value in options.items():
         if name == "queue":
             segment(value or "")

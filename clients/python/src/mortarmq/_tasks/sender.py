@@ -13,7 +13,15 @@ from .._hooks import hook_text
 from .._queues.connection import Connection
 from .._queues.handles import JobRef
 from .._transport.http import segment
-from .._values import JSON, IfSupported, bytes_field, current_trace, retry_fields
+from .._values import (
+    JSON,
+    IfSupported,
+    bytes_field,
+    cost_fields,
+    current_trace,
+    retry_fields,
+    to_json,
+)
 from .call import Call, line_of
 from .definition import Definition
 from .middleware import Chain
@@ -113,6 +121,7 @@ class Sender:
             cure = "give it the one parameter `ended: mortarmq.Ended`"
             raise TypeError(f"task {self.task.name} is used as a hook: {cure}")
         query = {"queue": self.queue, **retry_fields(self.options)}
+        query |= {name: to_json(value) for name, value in cost_fields(self.options).items()}
         if priority := self.options.get("priority"):
             query["priority"] = priority
         return f"{hook_text(self.task.name)}?{urlencode(query, quote_via=quote)}"

@@ -206,6 +206,9 @@ class FakeJob(RecordedJob):
         headers = self.headers | {f"ended-{name}": value for name, value in ended.items()}
         line = message(read_bytes(self._line, "value"), {"task": unquote(task), "headers": headers})
         queue = options.pop("queue", self.queue)
+        inherits = "inherit_key" in options or "inherit_key" in self._line
+        if inherits and not self._app.settings.get(queue, {}).get("order"):
+            line |= {name: v for name, v in self._line.items() if name in ("key", "key_encoding")}
         hook = FakeJob(self._app, queue, line | options, self._store)
         hook.may_have_hooks = False
         self.hooks.append(hook)

@@ -137,6 +137,8 @@ class RecordedSteps(Generic[C]):
                 if not ready:
                     self._move_place(self.waiting)
                 return {"ready": ready} if ready else {"suspended": True}
+            case "cost":
+                return {}
             case "status":
                 return self._set_status(body["name"], body["version"], body["value"])
             case "patch":

@@ -55,6 +55,7 @@ _SUCCESS_FIELDS = frozenset(
         "suspended",
         "ready",
         "found",
+        "max_burst",
         "events",
         "expires",
     )

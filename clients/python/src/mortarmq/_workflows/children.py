@@ -20,6 +20,7 @@ from .._job import Reject
 from .._queues.saves import BATCH_BYTES_MAX, BATCH_ITEMS_MAX
 from .._tasks.task import Arguments, Task, sender_of, value_of
 from .._values import JSON, to_json
+from .costs import warn_if_keyed, with_inherited_key
 from .run import Run
 
 _CURSOR_BYTES_MAX = 1024
@@ -42,7 +43,7 @@ class ChildSet:
     def __init__(self, run: Run, name: str, task: Task[..., Any]) -> None:
         if not isinstance(task, Task):
             raise TypeError(f"{name!r} needs a task, not {task!r}: a function goes into a step")
-        self._sender = sender_of(task)
+        self._sender = with_inherited_key(run.job, sender_of(task))
         for option in ("unique", "id", "outbox"):
             if self._sender.options.get(option) is not None:
                 advice = "publish such a job in a step"
@@ -58,6 +59,7 @@ class ChildSet:
         self._queue = task.queue
         self._items: Any = None
         self._is_async = False
+        self._lacks_key = False  # a child does, behind the middleware
 
     async def spawn_one(self, args: Sequence[object], kwargs: Mapping[str, Any], _: JSON) -> None:
         await self._send(0, [self._line(self.task.signature().dump(args, kwargs))], {"seal": True})
@@ -128,6 +130,7 @@ class ChildSet:
 
     def _line(self, value: str) -> bytes:
         with self._sender.publishing(value) as call:
+            self._lacks_key |= not call.options.get("key")
             return to_json(self._sender.line(call)).encode()
 
     def _check_cursor(self, data: bytes) -> str:
@@ -166,3 +169,7 @@ class ChildSet:
             create = partial(run.job.backend.call, queue, "PUT", body=spec)
             await run.io(run.persist(create))
             await send()
+        job = run.job
+        has_lost_key = self._lacks_key and job.item.get("key")
+        if has_lost_key and job.strictness.is_strict and job.strictness.is_first_look(queue):
+            await run.io(warn_if_keyed(job, queue))

@@ -98,14 +98,17 @@ class Chunks:
             self._steps.remove(name)
             self._run.job.open_writer().add(to_json({"step": name, "reset": True}).encode())
 
+    def is_repeat(self) -> bool:
+        """Report whether an earlier run has passed the caller's code."""
+        return self._replay.is_replaying and self._run.branch() not in self._past_place
+
     def write(self, chunk: bytes, step: str) -> Written:
-        run, replay = self._run, self._replay
+        run = self._run
         if step:
             self._steps.add(step)
             return send_chunk(run.job, chunk)
-        is_repeat = replay.is_replaying and run.branch() not in self._past_place
         # The end of a run passes through `finally` blocks, which the next run reaches again.
-        if is_repeat or run.end:
+        if self.is_repeat() or run.end:
             return WRITTEN
         if self._must_wait():
             self._waiting.append(chunk)

@@ -36,6 +36,7 @@ from .._values import (
     JSON,
     Priority,
     Value,
+    check_cost,
     read_bytes,
     read_headers,
     read_text,
@@ -386,6 +387,19 @@ class Job(Value):
         self._tell_if_stray("status")
         return cast(None, self._open_workflow().set_status(key, value, type))
 
+    def report_cost(self, cost: int) -> None:
+        """Say what this run has really cost. Call it inside the step that has had the cost.
+
+        The calls of one run add up, and their sum replaces what the run was charged. A replay
+        reports nothing again. If the broker does not take the report, it only warns.
+
+        Args:
+            cost: A whole number from 0 on, such as the tokens that a model has used.
+        """
+        check_cost(cost, 0)
+        self._tell_if_stray("cost")
+        return cast(None, self._open_workflow().report_cost(cost))
+
     def patched(self, name: str) -> bool:
         """Tell new runs from those that had passed this point before the code was changed.
 
@@ -461,6 +475,8 @@ class AsyncJob(Job):
             self, name: str, /, *rivals: _Rival, timeout: _Limit, types: _Types = None
         ) -> _Awaited[Winner | None]: ...
         def first(self, /, *args: Any, **kwargs: Any) -> Any: ...
+
+        async def report_cost(self, cost: int) -> None: ...  # type: ignore[override]
 
         async def set_status(self, key: str, value: object, *, type: Any = None) -> None: ...  # type: ignore[override]
 

@@ -36,7 +36,8 @@ from .._queues.held import HeldJob
 from .._tasks.spans import records_spans, step_span
 from .._values import JSON
 from .children import ChildSet
-from .chunks import Chunks
+from .chunks import WRITTEN, Chunks
+from .costs import add_cost, send_cost
 from .failures import Failures
 from .logger import release_log
 from .patches import Patches
@@ -398,6 +399,18 @@ class Workflow(Run):
         if not is_in_step:
             self.replay.hold_others()
         await self._open_statuses().send(is_in_step)
+
+    def report_cost(self, cost: int) -> Any:
+        job = self.job
+        is_repeat = not step_name(self._owner) and self.chunks.is_repeat()
+        if not job.backend or job.is_trial or is_repeat or self.is_suspended:
+            return WRITTEN if self.is_awaited() else None
+        call = self._send_cost(add_cost(job, cost))
+        return call if self.is_awaited() else run_now(call)
+
+    async def _send_cost(self, total: int) -> None:
+        with counted(self.working):  # a suspension would void the receipt
+            await self.io(send_cost(self.job, total))
 
     async def restart(self, args: Sequence[object], kwargs: Mapping[str, object]) -> None:
         if not self.job.dump_arguments:

@@ -1,0 +1,71 @@
+package task
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+var errNoCosts = errors.New("mortarmq: costs need a broker with format version 8: upgrade it, and lift its pin on the format")
+
+// ReportCost says what the current run has really cost, such as the tokens of a
+// model's answer. The calls of one run add up, and their sum replaces what the
+// run was charged. Call it inside the step that has had the cost, with that
+// step's context. A replay reports nothing again.
+//
+// If the broker refuses the report, it only warns, because the step would lose
+// a result that is already paid for. Without a job, and in Task.Test, it only
+// checks the number.
+func ReportCost(ctx context.Context, cost int) error {
+	if cost < 0 || cost > wire.MaxCost {
+		return fmt.Errorf("mortarmq: a cost must be a whole number from 0 to %d, not %d", wire.MaxCost, cost)
+	}
+	r := runOf(ctx)
+	if r == nil || r.delivery == nil || r.isDry || ctx.Value(stepKey{}) == nil && r.replay.IsReplaying() {
+		return nil
+	}
+	if !r.keepsPlace {
+		return errNoCosts
+	}
+	total := min(r.cost.Add(uint64(cost)), wire.MaxCost)
+	if err := r.store.change(ctx, request{Action: wire.WorkflowCost, Cost: total}).Err; err != nil {
+		r.warn("the report of a cost", fmt.Errorf("%w: the run keeps its last charge", err))
+	}
+	return nil
+}
+
+// passKeyOn gives a child without a key that of the run's job, if either has
+// InheritKey.
+func (r *run) passKeyOn(child *client.Message) {
+	if d := r.delivery; d != nil && len(d.Key) > 0 && len(child.Key) == 0 && (child.InheritKey || d.Options().InheritKey.IsOn()) {
+		child.Key = d.Key
+	}
+}
+
+// adviceTimeout bounds a request whose answer only decides about a warning.
+const adviceTimeout = 2 * time.Second
+
+// warnOfLostKey tells a strict task, once, that its children without a key
+// share one key's limits.
+func (r *run) warnOfLostKey(ctx context.Context, queue string, child *client.Message) {
+	hasLostKey := r.delivery != nil && len(r.delivery.Key) > 0 && len(child.Key) == 0
+	if !hasLostKey || !r.isStrict() || !r.app.warned.add(r.task, "the settings of "+queue) {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, adviceTimeout)
+	defer cancel()
+	q, _ := r.app.c.Queue(ctx, queue) // after a failure it has no settings
+	if slices.ContainsFunc(q.Settings, countsByKey) {
+		r.warn("a child in "+queue, errors.New("it has no key though its parent has one, and that queue counts by key: give it a Key, or set InheritKey"))
+	}
+}
+
+func countsByKey(s api.Setting) bool {
+	return s.Value != 0 && (s.Name == "fair" || s.Name == "max_rate_per_key" || s.Name == "max_running_per_key")
+}

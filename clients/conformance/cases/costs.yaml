@@ -1,0 +1,141 @@
+# Under a rate of 1/d, a balance changes only by what a case does.
+
+a job has the cost of its task, unless its publish gives another:
+  needs: [handles]
+  tasks: {plain: {}, ask: {cost: 40, free_wakes: true, inherit_key: true}}
+  events:
+    - publish: plain
+    - stored: {cost: null, free_wakes: null, inherit_key: null}
+    - publish: ask
+    - stored: {cost: 40, free_wakes: true, inherit_key: true}
+    - {publish: ask, options: {cost: 7}}
+    - stored: {cost: 7}
+    - {publish: plain, options: {cost: -2}, refused: cost}
+    - {publish: plain, options: {cost: 1000000001}, refused: cost}
+    - {publish: plain, options: {cost: 1000001}, refused: max_cost, only: [broker]}
+
+the reports of a run add up, and replace its charge:
+  queues: {main: {max_rate: 1/d, max_burst: 100}}
+  tasks:
+    ask:
+      cost: 60
+      do:
+        - {step: first, do: [report_cost: 10]}
+        - {step: second, do: [report_cost: 15]}
+  events:
+    - publish: ask
+    - expect: done
+    - {limit: "", value: {balance: 75}, only: [broker]}
+
+a negative cost is refused:
+  tasks: {ask: {do: [report_cost: -1]}}
+  events:
+    - publish: ask
+    - {expect: dead, error: cost must be a whole number from 0}
+
+a wake costs 1, and a replay reports nothing again:
+  needs: [scheduling]
+  queues: {main: {max_rate: 1/d, max_burst: 100}}
+  tasks: {ask: {cost: 60, do: [report_cost: 10, wait_for_signal: go]}}
+  events:
+    - publish: ask
+    - expect: suspended
+    - signal: go
+    - expect: done
+    - {limit: "", value: {balance: 89}}
+
+a free wake starts in spite of a debt, and can report a cost of its own:
+  needs: [scheduling]
+  queues: {main: {max_rate: 1/d, max_burst: 10}}
+  tasks: {ask: {cost: 60, free_wakes: true, do: [wait_for_signal: go, report_cost: 5]}}
+  events:
+    - publish: ask
+    - expect: suspended
+    - signal: go
+    - expect: done
+    - {limit: "", value: {balance: -55}}
+    - clear_debt: ""
+    - {limit: "", value: {balance: 0}}
+
+a key has its own limits until they are removed:
+  needs: [scheduling]
+  queues: {main: {max_running_per_key: 3}}
+  tasks: {ask: {cost: 60}}
+  events:
+    - {set_limit: a b/ü&, value: {max_rate: 1/d, max_burst: 50}}
+    - {set_limit: other, value: {max_running: 0}}
+    - {set_limit: other, value: {max_rate: fast}, refused: max_rate}
+    - limits: [a b/ü&, other]
+    - {limit: other, value: {max_running: 0}}
+    - {publish: ask, options: {key: a b/ü&}}
+    - expect: done
+    - {limit: a b/ü&, value: {own: true, max_rate: 1/d, max_running: 3, balance: -10}}
+    - clear_debt: a b/ü&
+    - {limit: a b/ü&, value: {balance: 0}}
+    - {publish: ask, options: {key: a b/ü&}}
+    - remove_limit: a b/ü&
+    - expect: done
+    - limits: [other]
+
+a child without a key inherits one if it or its parent asks for that:
+  needs: [handles]
+  tasks:
+    part: {do: [value: $key]}
+    heir: {inherit_key: true, do: [value: $key]}
+    whole:
+      do:
+        - list:
+            - {call: plain, task: part}
+            - {map: many, task: part, items: [1]}
+            - {call: by task, task: heir}
+            - {call: by call, task: part, options: {inherit_key: true}}
+            - {call: own, task: heir, options: {key: own}}
+  events:
+    - {publish: whole, options: {key: acme}}
+    - {expect: done, result: ["", [""], acme, acme, own]}
+    - {publish: whole, options: {key: acme, inherit_key: true}}
+    - {expect: done, result: [acme, [acme], acme, acme, own]}
+
+a hook has the cost of its task, and inherits a key if it or its job asks for that:
+  needs: [handles]
+  queues: {main: {max_rate_per_key: 1/d, max_burst: 100}}
+  tasks:
+    undo: {hook: true, cost: 20, do: [effect: "undo [$key]"]}
+    heir: {hook: true, inherit_key: true, do: [effect: "heir [$key]"]}
+    first: {on_dead: undo, do: [reject: bad]}
+    second: {on_dead: heir, do: [reject: bad]}
+  events:
+    - {publish: first, options: {key: acme}}
+    - reach: undo []
+    - {publish: first, options: {key: acme, inherit_key: true}}
+    - reach: undo [acme]
+    - {limit: acme, value: {balance: 78}, only: [broker]}
+    - {publish: second, options: {key: acme}}
+    - reach: heir [acme]
+
+a hook inherits no key in a queue that is ordered by key:
+  needs: [handles, declared order]
+  queues: {main: {order: key}}
+  tasks:
+    undo: {hook: true, do: [effect: "undo [$key]"]}
+    first: {on_dead: undo, inherit_key: true, do: [reject: bad]}
+  events:
+    - {publish: first, options: {key: acme}}
+    - reach: undo []
+
+a strict task is told once that its children lose their key in a queue that counts by key:
+  needs: [scheduling]
+  strict: true
+  queues: {shared: {fair: true}, limited: {max_running_per_key: 2}}
+  tasks:
+    plain: {}
+    part: {queue: shared}
+    heir: {queue: limited, inherit_key: true}
+    whole: {do: [{call: a, task: plain}, {call: b, task: part}, {call: c, task: part}, {call: d, task: heir}]}
+    keyless: {do: [{call: a, task: part}]}
+  events:
+    - publish: keyless
+    - expect: done
+    - {publish: whole, options: {key: acme}}
+    - expect: done
+    - {logged: no key though its parent has one, times: 1}

@@ -1,0 +1,50 @@
+"""What a run does about the limits of queues: it reports its cost, and passes its key on."""
+
+from __future__ import annotations
+
+import contextlib
+
+from .._errors import NEEDS_COSTS, MortarMQError
+from .._queues.held import HeldJob
+from .._tasks.sender import Sender
+from .._values import COST_MAX, read_text, to_json
+
+_KEYED_SETTINGS = ("fair", "max_rate_per_key", "max_running_per_key")
+_ADVICE_SECONDS = 2
+
+
+def add_cost(job: HeldJob, cost: int) -> int:
+    """Return the sum of the run's reports, with this one."""
+    if not job.keeps_place:
+        raise RuntimeError(NEEDS_COSTS)
+    costs: list[int] = vars(job).setdefault("costs", [])  # threads may race
+    costs.append(cost)
+    return min(sum(costs), COST_MAX)
+
+
+async def send_cost(job: HeldJob, total: int) -> None:
+    """A failure only warns, because the step would lose a result that is already paid for."""
+    assert job.backend
+    body = to_json({"action": "cost", "receipt": job.item["receipt"], "cost": total}).encode()
+    try:
+        await job.backend.call(job.queue, "POST", "/step", body=body, may_be_empty=True)
+    except MortarMQError as error:
+        job.strictness.warn("the report of a cost", error.message, "the run keeps its last charge")
+
+
+def with_inherited_key(parent: HeldJob, child: Sender) -> Sender:
+    inherits = parent.item.get("inherit_key") or child.options.get("inherit_key")
+    if inherits and parent.item.get("key") and not child.options.get("key"):
+        return child.with_options({"key": read_text(parent.item, "key")})
+    return child
+
+
+async def warn_if_keyed(parent: HeldJob, queue: str) -> None:
+    """Tell a task that its children without a key share one key's limits."""
+    assert parent.backend
+    with contextlib.suppress(MortarMQError):
+        settings = (await parent.backend.call(queue, "GET", timeout=_ADVICE_SECONDS))["settings"]
+        if any(each["name"] in _KEYED_SETTINGS and each["value"] for each in settings):
+            problem = "it has no key though its parent has one, and that queue counts by key"
+            cure = "give it a key, or set inherit_key=True"
+            parent.strictness.warn(f"a child in {queue}", problem, cure)
