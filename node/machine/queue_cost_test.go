@@ -239,7 +239,12 @@ func TestCheapJobsStarveNoDearOne(t *testing.T) {
 	for variant := range 16 {
 		forBothRates(t, func(q *pricedQueue) {
 			key, part := []string{"k", ""}[variant&1], op.PartitionID(variant&1)
-			q.set(op.SettingFair, uint64(variant>>1&1))
+			// Beside other keys, only fair gives the jobs without a key turns
+			// between partitions (cost.md, "Buckets").
+			needsFair := key == "" && variant&4 != 0 && q.rate == op.SettingMaxRatePerKey
+			if variant&2 != 0 || needsFair {
+				q.set(op.SettingFair, 1)
+			}
 			seen, dear := map[op.Origin]int{}, op.Origin{}
 			for round := 0; seen[dear] < 2; round++ {
 				if round == 400 {

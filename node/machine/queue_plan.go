@@ -427,6 +427,11 @@ func (in *partitionPlan) begin(p *planning, lacksMemory bool) {
 	in.queue = in.view.queue()
 	q := &in.queue
 	in.dueTurn, in.served = q.dueTurn, q.served
+	if s := q.subqueues.special[keyNone]; s != nil && p.policy.fair {
+		// With fair, only the jobs without a key tie between partitions. The
+		// starts of other keys must not use up their turns.
+		in.served = s.served
+	}
 	if p.policy.keyed && q.lacksRunningKeys() {
 		return
 	}
@@ -652,7 +657,9 @@ func (in *partitionPlan) takeTurns(v *visit) candidate {
 // take counts the start of a job, as Apply will.
 func (in *partitionPlan) take(v *visit, job *candidate) {
 	in.room--
-	in.served, in.moved = in.clock, true
+	if !in.policy.fair || in.keylessVisit == nil || v == in.keylessVisit {
+		in.served, in.moved = in.clock, true
+	}
 	in.dueTurn = in.dueTurn.after(job.priority, job.kind())
 	v.dueTurn = v.dueTurn.after(job.priority, job.kind())
 	v.share.room--
