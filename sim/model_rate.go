@@ -1,7 +1,6 @@
 package sim
 
 import (
-	"maps"
 	"slices"
 
 	"github.com/mortarmq/mortarmq/node/op"
@@ -188,4 +187,10 @@ func (m *rateModel) clearDebt(r rate, key string, at op.LogMillis) bool {
 	return true
 }
 
-func (m *rateModel) clone() rateModel { return rateModel{maps.Clone(m.keys), m.downtime} }
+func (m *rateModel) clone() rateModel {
+	c := rateModel{downtime: m.downtime}
+	for key, k := range m.keys { // order-free: a copy
+		c.set(key, k)
+	}
+	return c
+}

@@ -51,7 +51,7 @@ const (
 	// ChunksByStep. First counts the chunks that the run has written before,
 	// and Millis the earlier runs of its delivery. It needs format version 8.
 	WorkflowWrite
-	// WorkflowCost reports that the run has cost Millis so far, at most MaxCost.
+	// WorkflowCost reports that the run has cost Millis so far, up to MaxCost.
 	// It is for any job of a shared group, and needs format version 8.
 	WorkflowCost
 

@@ -250,7 +250,7 @@ func (e *env) admitHooks(user *access.Login, topic op.TopicID, h wire.Headers, v
 func (e *env) admitCost(topic op.TopicID, h wire.Headers) (wire.Code, string) {
 	cost, _ := joboption.Cost.NumberIn(h)
 	if most := e.topicSetting(topic, op.SettingMaxCost); cost > most {
-		return wire.CodeMutationNotPackable, fmt.Sprintf("a cost of %d is above the queue's max_cost of %d: lower it, or raise that (mortarmq topics set)", cost, most)
+		return wire.CodeMutationNotPackable, fmt.Sprintf("a cost of %d is above the queue's max_cost of %d: raise that (mortarmq topics set)", cost, most)
 	}
 	return wire.CodeOK, ""
 }
