@@ -39,7 +39,7 @@ a wake costs 1, and a replay reports nothing again:
   tasks: {ask: {cost: 60, do: [report_cost: 10, wait_for_signal: go]}}
   events:
     - publish: ask
-    - expect: suspended
+    - {expect: suspended, waits_for: go}
     - signal: go
     - expect: done
     - {limit: "", value: {balance: 89}}
@@ -50,7 +50,7 @@ a free wake starts in spite of a debt, and can report a cost of its own:
   tasks: {ask: {cost: 60, free_wakes: true, do: [wait_for_signal: go, report_cost: 5]}}
   events:
     - publish: ask
-    - expect: suspended
+    - {expect: suspended, waits_for: go}
     - signal: go
     - expect: done
     - {limit: "", value: {balance: -55}}
@@ -126,7 +126,7 @@ a hook inherits no key in a queue that is ordered by key:
 a strict task is told once that its children lose their key in a queue that counts by key:
   needs: [scheduling]
   strict: true
-  queues: {shared: {fair: true}, limited: {max_running_per_key: 2}}
+  queues: {shared: {fair: 1}, limited: {max_running_per_key: 2}}
   tasks:
     plain: {}
     part: {queue: shared}
