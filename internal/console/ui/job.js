@@ -1,4 +1,4 @@
-// One job: its times, its worker, its progress, its timeline, its error, its result and its value.
+// One job: its times, its worker, its progress, its stream, its timeline, its error, its result and its value.
 
 import { address } from "./address.js";
 import { ApiError, post, queuePath, segment } from "./api.js";
@@ -8,6 +8,7 @@ import { coverage, readJob } from "./history.js";
 import { progressBar } from "./jobcells.js";
 import { cancel, changeJobs, changeMatching, proceed, retry } from "./jobchanges.js";
 import { facts, savedValue, shortened, shownBytes, value, wholeValue } from "./payload.js";
+import { StreamView } from "./stream.js";
 import { timelineCard } from "./timeline.js";
 import { action, ask, badge, card, groupName, jobLink, link, moment, note, stateBadge, stateOf } from "./widgets.js";
 import { cancelTree, readStatusValue, readStepValue, resume, retryFromStep, sendSignal, skipFailed, waitsFor, wake, WorkflowReader } from "./workflow.js";
@@ -45,8 +46,9 @@ export function jobPage(view) {
   const { root, topic, params, me } = view;
   const group = params.get("group") ?? "";
   const id = params.get("job") ?? "";
-  const content = h("div", { class: "stack" });
-  root.append(content);
+  const [head, content] = [h("div"), h("div")];
+  const stream = new StreamView(topic, id);
+  root.append(h("div", { class: "stack" }, head, stream.element, content));
   const reader = new WorkflowReader(topic);
   let nextAt = 0;
 
@@ -65,11 +67,12 @@ export function jobPage(view) {
     const offered = me.may.includes("operate") ? changes(topic, group, j, workflow.steps) : [];
     const buttons = offered.map(([verb, kind, change]) => h("button", { class: kind, onclick: action(() => change().then(load)) }, verb));
     const body = j.value === undefined ? undefined : shortened(j.value, j.value_encoding);
-    update(content,
+    update(head,
       h("div", { class: "bar" },
         h("div", {}, h("h2", { class: "subject" }, h("b", {}, j.task ?? `Job ${j.job}`), stateBadge(j.state), j.cancelling && badge("warn", "cancelling")),
           note(meaning(j))),
-        h("div", { class: "buttons" }, buttons)),
+        h("div", { class: "buttons" }, buttons)));
+    update(content,
       h("div", { class: "beside facts-right" },
         h("div", { class: "stack" },
           j.progress !== undefined && card("Progress", progressBar(j.progress), value(shortened(JSON.stringify(j.progress)))),
@@ -91,6 +94,7 @@ export function jobPage(view) {
   };
   return async () => {
     if (Date.now() >= nextAt) await load();
+    if (!group) void stream.follow();
   };
 }
 
