@@ -57,6 +57,7 @@ var measurements = []struct {
 	{"backlog", (*run).backlog}, {"flood", (*run).flood}, {"sizing", (*run).sizing},
 	{"clients", (*run).clients}, {"tasks", (*run).tasks}, {"layers", (*run).layers}, {"workflows", (*run).workflows},
 	{"queues", (*run).queues}, {"search", (*run).search}, {"delayed", (*run).delayed}, {"versions", (*run).versions},
+	{"stream-latency", (*run).streamLatency}, {"stream-writers", (*run).streamWriters}, {"stream-readers", (*run).streamReaders},
 }
 
 func main() {
@@ -98,7 +99,7 @@ func measure() error {
 	pflag.StringSliceVar(&r.columns, "columns", allColumns(), "for clients, tasks and layers: the loads to measure")
 	pflag.DurationVar(&r.warmUp, "warm-up", 2*time.Second, "for queues, versions, clients, tasks and layers: time under load before it is measured")
 	pflag.BoolVar(&r.noGrace, "no-grace", false, "for queues: set retention_grace_ms to 0")
-	pflag.StringVar(&r.profiles, "profile", "", "for queues and dispatch: directory for a CPU profile of each node in each turn")
+	pflag.StringVar(&r.profiles, "profile", "", "for queues, dispatch and stream-writers: directory for a CPU profile of each node in each turn")
 	pflag.IntVar(&r.fanIn, "fan-in", 10_000, "for workflows: children of one parent")
 	pflag.StringVar(&r.keep, "keep", "", "for search: directory in which the filled brokers stay for the next run")
 	pflag.Usage = func() {
