@@ -16,6 +16,8 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/signing"
+	"github.com/mortarmq/mortarmq/internal/streamurl"
 	"github.com/mortarmq/mortarmq/internal/testbroker"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/server"
@@ -331,4 +333,10 @@ func TestSignedAddressInCluster(t *testing.T) {
 	for _, r := range readers {
 		r.want("chunk 2", "end done", "closed")
 	}
+}
+
+// Goal: a node that lacks the key of an address lets an EventSource come back.
+func TestSignedAddressAtLaggingNode(t *testing.T) {
+	address := streamurl.Sign(signing.Key{Number: 1}, streamurl.Grant{})
+	start(t).follow(address, "").want("failure QUORUM_LOST", "closed")
 }

@@ -49,3 +49,19 @@ func TestSnapshotPieces(t *testing.T) {
 		}
 	})
 }
+
+// Goal: of two signing keys with one number the first wins, and a snapshot has
+// the key in force.
+func TestSigningKey(t *testing.T) {
+	l := newLog(t, op.Settings{})
+	for i, number := range []op.Sequence{1, 2, 2, 1, 4} {
+		l.apply(op.Op{Kind: op.KindSigningKey, Sequence: number, Name: bytes.Repeat([]byte{byte(i)}, 32)})
+	}
+	loaded := New()
+	if err := loaded.LoadMetadata(l.m.EncodeMetadata(nil)); err != nil {
+		t.Fatal(err)
+	}
+	if key := loaded.View().SigningKey(); key.Number != 2 || !bytes.Equal(key.Secret[:], bytes.Repeat([]byte{1}, 32)) {
+		t.Errorf("%+v", key)
+	}
+}

@@ -42,7 +42,7 @@ type Limits struct {
 	Strangers int // connections before CONNECT, beside those of clients
 	Accepted  int // both, and those that are being closed
 	HTTP      int // connections of the HTTP port; 0: http_max_connections
-	// HTTPReaders are further connections for readers of streams, if HTTP is set.
+	// HTTPReaders adds connections for readers of streams, if HTTP is set.
 	HTTPReaders int
 
 	// MemoryBytes is what the process may use, or 0. Below 2 GiB the budgets of

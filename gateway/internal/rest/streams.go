@@ -22,7 +22,7 @@ const (
 	retryField = "retry: 1000\n\n"
 	// A reader that took so long to accept its events may be far behind.
 	slowSend = 100 * time.Millisecond
-	// shortPageBytes is where a page is cut if there is no memory for all of it.
+	// shortPageBytes is where a page is cut if memory is short.
 	shortPageBytes = 32 << 10
 	// eventOverhead is what an event takes beside its strings, rounded up.
 	eventOverhead = 128
