@@ -195,7 +195,9 @@ var rooms = []room{
 		"client", "client/admin", "wire", "wire/api", "node/access", "internal/...",
 		"github.com/prometheus/client_golang/...",
 	}},
-	{path: "node/server", may: []string{"clock", "disk", "internal/restoremark", "internal/signing", "node/...", "gateway", "client", "net", "net/pipe", "net/tcp"}},
+	{path: "node/server", may: []string{
+		"clock", "disk", "internal/restoremark", "internal/signing", "node/...", "gateway", "client", "net", "net/pipe", "net/tcp",
+	}},
 	{path: "broker", may: []string{"client", "clock", "disk", "net/pipe", "node/config", "node/server", "sim/simdisk"}},
 	{path: "client/task", may: []string{"internal/...", "client", "client/core", "wire", "wire/api", "go.opentelemetry.io/otel/..."}},
 	{path: "examples/tasks", may: []string{"client", "client/task"}},

@@ -104,6 +104,7 @@ func commands() []command {
 			columns: jobFactColumns,
 			details: "The exit status is 0 only if the job is done. It uses --addr, and waits over restarts of the broker."},
 		{name: "jobs follow", args: "QUEUE [JOB]", summary: "print a job's stream until the job ends", run: jobsFollow, flags: jobsFollowFlags,
+			columns: columnList("type cursor span step child index key value state"), columnsFlag: "--json",
 			details: "Strings are joined into a text, and any other chunk gets a line. Resets, gaps and the status go to standard error.\n" +
 				"--json prints each event as a line. The exit status is 1 if the stream ends in another state than done. It uses --addr."},
 		{name: "jobs list", args: "QUEUE [--state S]", summary: "list the jobs of a queue", run: withAdmin(jobsList), flags: jobsListFlags,
