@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"reflect"
 	"regexp"
 	"slices"
 	"strings"
@@ -64,10 +65,11 @@ type world struct {
 	declared map[string]caseTask
 	tasks    map[string]*task.Task[caseArgs, any]
 	log      lines
-	logger   *slog.Logger // of the app, and of the application
-	line     int          // of the present event
-	stop     func()       // ends the worker, once there is one
-	tested   []*caseJob   // the jobs of the fake
+	logger   *slog.Logger          // of the app, and of the application
+	line     int                   // of the present event
+	stop     func()                // ends the worker, once there is one
+	tested   []*caseJob            // the jobs of the fake
+	readers  map[string]caseReader // of follow, by label
 
 	mu      sync.Mutex
 	effects []string
@@ -91,7 +93,7 @@ type caseJob struct {
 func newWorld(t *testing.T, given *conformanceCase, c *client.Client, prefix string) *world {
 	w := &world{
 		t: t, given: given, c: c, prefix: prefix, tasks: map[string]*task.Task[caseArgs, any]{},
-		effects: []string{}, runs: map[string]int{}, jobs: map[string]*caseJob{}, labels: map[string]string{},
+		effects: []string{}, runs: map[string]int{}, jobs: map[string]*caseJob{}, labels: map[string]string{}, readers: map[string]caseReader{},
 	}
 	w.deploy(given.Tasks, "")
 	return w
@@ -364,6 +366,11 @@ func (w *world) happenAtBroker(e *caseEvent) (err error) {
 		var value any
 		found := must(w.job(e.Job).Status(ctx, e.text, &value, caseDuration(e.Timeout)))
 		w.wantEqual([]any{found, value}, []any{e.Value != nil, e.Value})
+	case "stream":
+		w.wantChunks(e, caseReader{})
+	case "follow":
+		w.startWorker()
+		w.readers[e.Job] = w.wantChunks(e, w.readers[e.Job])
 	case "runs":
 		w.wantRuns(w.job(e.Job), e.Runs)
 	case "search":
@@ -376,6 +383,8 @@ func (w *world) happenAtBroker(e *caseEvent) (err error) {
 		err = w.app.Resume(ctx, main)
 	case "queue_info":
 		w.wantFields(recode[map[string]any](must(w.app.Queue(ctx, main))), e.subject)
+	case "limit", "limits", "set_limit", "remove_limit", "clear_debt":
+		err = w.limit(ctx, main, e)
 	case "purge_dead":
 		must(w.app.Queue(ctx, main))
 		purged, err := w.c.PurgeDead(ctx, main)
@@ -393,6 +402,68 @@ func (w *world) happenAtBroker(e *caseEvent) (err error) {
 		w.wantFields(settings, e.subject)
 	default:
 		w.t.Fatalf("line %d: %s is not implemented", w.line, e.verb)
+	}
+	return err
+}
+
+// caseReader is a reader of a stream that applies resets.
+type caseReader struct {
+	chunks []api.StreamEvent
+	last   api.StreamEvent
+}
+
+// wantChunks reads on to the end, or for follow until it has the chunks.
+func (w *world) wantChunks(e *caseEvent, r caseReader) caseReader {
+	ctx, cancel := context.WithTimeout(w.t.Context(), casePatience)
+	defer cancel()
+	got, want := []any{}, []any{}
+	for _, value := range e.subject.([]any) {
+		want = append(want, recode[any](expand(value, nil)))
+	}
+	for event, err := range w.job(e.Job).Stream(ctx, task.StreamOptions{After: r.last.Cursor}) {
+		if err != nil {
+			w.t.Fatalf("line %d: %v after %.100v", w.line, err, got)
+		}
+		r = caseReader{event.Apply(r.chunks), event}
+		if e.verb == "stream" && event.Type != api.StreamEnd {
+			continue
+		}
+		got = got[:0]
+		for _, chunk := range r.chunks {
+			got = append(got, recode[any](chunk.Value))
+		}
+		if reflect.DeepEqual(got, want) {
+			break
+		}
+	}
+	w.wantEqual(got, want)
+	w.wantEqual(r.last.State, cmp.Or(e.State, r.last.State))
+	return r
+}
+
+// limit plays an event about the limits of keys.
+func (w *world) limit(ctx context.Context, queue string, e *caseEvent) (err error) {
+	must(w.app.Queue(ctx, queue))
+	switch e.verb {
+	case "set_limit":
+		limits := client.Settings{}
+		for name, value := range recode[map[string]any](e.Value) {
+			limits[name] = fmt.Sprint(value)
+		}
+		_, err = w.c.SetLimit(ctx, queue, e.text, limits)
+	case "remove_limit":
+		_, err = w.c.RemoveLimit(ctx, queue, e.text)
+	case "clear_debt":
+		_, err = w.c.ClearDebt(ctx, queue, e.text)
+	case "limit":
+		w.wantFields(recode[map[string]any](must(w.c.Limit(ctx, queue, e.text))), e.Value)
+	default:
+		var keys []string
+		for _, l := range must(w.c.Limits(ctx, queue)) {
+			keys = append(keys, l.Key)
+		}
+		slices.Sort(keys)
+		w.wantEqual(keys, e.subject)
 	}
 	return err
 }

@@ -39,6 +39,8 @@ type spawner struct {
 	set, queue string
 	collect    Publisher // adds a child to filling, behind the middleware
 
+	sharesStream bool
+
 	resumed position // up to here, earlier runs have stored all children
 	check   position // the items must lead to this one
 	at      position // after the last item
@@ -75,6 +77,7 @@ func (s *spawner) add(ctx context.Context, m client.Message, cursor string) erro
 	if len(cursor) > cursorMax {
 		return fmt.Errorf("mortarmq: a cursor of %q has %d bytes, and may have %d", s.set, len(cursor), cursorMax)
 	}
+	s.run.passKeyOn(&m)
 	size := len(m.Key) + len(m.Value)
 	for _, h := range m.Headers {
 		size += len(h.Name) + len(h.Value)
@@ -124,12 +127,16 @@ func (s *spawner) send(ctx context.Context, seal bool) error {
 		return err
 	}
 	req := request{Action: wire.WorkflowSpawn, Name: s.set, Queue: s.queue, First: s.fullEnd.Count - uint32(len(s.full)), Children: s.full, Seal: seal}
+	req.SharesStream = s.sharesStream
 	if !seal {
 		req.Value, _ = json.Marshal(mark{s.fullEnd, s.at}) // it has only plain values
 	}
 	s.full, s.fullEnd = s.filling, s.at
 	s.filling, s.fillBytes = nil, 0
 	_, err := s.run.send(ctx, req)
+	if err == nil && len(req.Children) > 0 {
+		s.run.warnOfLostKey(ctx, s.queue, &req.Children[0])
+	}
 	return err
 }
 

@@ -231,6 +231,42 @@ var (
 		"?jobs=JOB,JOB: let some held jobs proceed")
 )
 
+// The streams of jobs.
+var (
+	Write      = httpRow("write", "POST /write", forConsumers, "")
+	JobStream  = httpRow("stream", "GET /jobs/{job}/stream", forSubmitters, "after")
+	StreamPage = row[api.StreamPage]("GET /v1/queues/{name}/jobs/{job}/stream/page", forSubmitters, "after",
+		"?after=CURSOR: the next events of a job's stream, without waiting",
+		onHTTP("stream_page", "GET /jobs/{job}/stream/page"))
+	StreamURL = row[api.StreamURL]("GET /v1/queues/{name}/jobs/{job}/stream/url", forSubmitters, "",
+		"a signed address of a job's stream, as the body says",
+		takes(api.StreamURLSpec{}), onHTTP("stream_url", "POST /jobs/{job}/stream/url"))
+	RotateSigningKey = row[api.SigningKey]("POST /v1/signing-key/rotate", forAdministrators, "",
+		"replace the key of signed addresses, which ends all of them",
+		repeatable)
+)
+
+// The limits of single keys. A key may have any bytes, so it is no part of the
+// path.
+var (
+	Limits = row[api.Limits]("GET /v1/queues/{name}/limits", forReaders, "group after max",
+		"?after=NEXT&max=N: the keys that have limits of their own",
+		onHTTP("list_limits", "GET /limits"))
+	Limit = row[api.Limit]("GET /v1/queues/{name}/limit", forReaders, "group key",
+		"?key=K: the limits and the balance of a key, or of the queue",
+		onHTTP("show_limit", "GET /limit"))
+	SetLimit = row[api.Limit]("PUT /v1/queues/{name}/limit", forOperators, "group key max_rate max_burst max_running",
+		"?key=K&max_rate=R&max_burst=N&max_running=N: give a key limits of its own",
+		repeatable, onHTTP("set_limit", "PUT /limit"))
+	RemoveLimit = row[api.Limit]("DELETE /v1/queues/{name}/limit", forOperators, "group key",
+		"?key=K: remove them",
+		repeatable, onHTTP("remove_limit", "DELETE /limit"))
+	// A repeat could forgive a later debt.
+	ClearDebt = row[api.Limit]("DELETE /v1/queues/{name}/debt", forOperators, "group key",
+		"?key=K: forgive the debt of a key, or of the queue",
+		onHTTP("clear_debt", "DELETE /debt"))
+)
+
 // Schedules.
 var (
 	Schedules = row[api.Schedules]("GET /v1/queues/{name}/schedules", forReaders, "after max",

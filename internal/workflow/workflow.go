@@ -58,11 +58,17 @@ type Request[Message any] struct {
 
 	Revision uint32 // of the set whose failure is caught
 	Version  uint32 // of a status
+	Cost     uint64 // of the run so far
 
 	// These need client.Delivery.KeepsPlace.
 	Checked  bool          // the run checks its replay, and so must all later ones
 	Duration time.Duration // of the function, for a save or a failure
 	Waived   bool          // of a patch: no run needs to ask for it
+
+	// So do these. A write numbers the chunks of its delivery from First on.
+	Chunks       []api.Chunk
+	Rerun        uint32 // of a write: a higher one begins its delivery anew, even without chunks
+	SharesStream bool   // of a spawn: the children write to their parent's stream
 }
 
 // Outcome is the answer to a Request. Beside Order, at most one field is set,

@@ -108,11 +108,21 @@ func (h *handler) handlers() map[*endpoint.Endpoint]http.HandlerFunc {
 		endpoint.Signal:      h.signal,
 		endpoint.SignalNamed: h.signal,
 
+		endpoint.StreamPage:       h.streamPage,
+		endpoint.StreamURL:        h.streamURL,
+		endpoint.RotateSigningKey: h.rotateSigningKey,
+
 		endpoint.ProceedJob:      h.changeJob(inspect.QueryProceed),
 		endpoint.WakeJob:         h.changeJob(inspect.QueryWake),
 		endpoint.ProceedJobs:     orNamed(h.changeJobs(inspect.QueryProceed, proceedStates), h.changeJob(inspect.QueryProceed)),
 		endpoint.WakeJobs:        orNamed(h.changeJobs(inspect.QueryWake, wakeStates), h.changeJob(inspect.QueryWake)),
 		endpoint.ProceedSelected: h.changeSelected(inspect.QueryProceed, proceedStates),
+
+		endpoint.Limits:      h.limitList,
+		endpoint.Limit:       h.limitShow,
+		endpoint.SetLimit:    h.limitSet,
+		endpoint.RemoveLimit: h.limitRemove,
+		endpoint.ClearDebt:   h.debtClear,
 
 		endpoint.Schedules:      h.schedules,
 		endpoint.Schedule:       h.schedule,

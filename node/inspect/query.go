@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/internal/membership"
+	"github.com/mortarmq/mortarmq/internal/signing"
 	"github.com/mortarmq/mortarmq/node/access"
 	"github.com/mortarmq/mortarmq/node/internal/question"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -75,8 +76,12 @@ const (
 
 	QueryProceed // as QueryCancel
 	QueryWake    // likewise
+	QueryLimit   // a change: Topic, Group, Limit
 
 	QueryMembership // a change: Membership -> Broker
+
+	QuerySigningKey    // -> SigningKey: as far as this node has applied the log
+	QueryNewSigningKey // a change: SigningKey -> SigningKey: the one in force afterwards
 )
 
 // IsChange reports whether queries of the kind put ops into the log or hand
@@ -84,9 +89,9 @@ const (
 func (k QueryKind) IsChange() bool {
 	switch k {
 	case QueryGroupReset, QueryGroupDelete, QueryGroupPurge, QueryRedrive, QueryMove, QueryPurge,
-		QueryPublish, QuerySet, QueryConfigure, QueryBarrier, QueryTransfer, QueryCancel, QueryRetry:
+		QueryPublish, QuerySet, QueryConfigure, QueryBarrier, QueryTransfer, QueryCancel, QueryRetry, QueryLimit:
 		return true
-	case QueryScheduleChange, QuerySignal, QueryProceed, QueryWake, QueryMembership:
+	case QueryScheduleChange, QuerySignal, QueryProceed, QueryWake, QueryMembership, QueryNewSigningKey:
 		return true
 	default:
 		return false
@@ -141,6 +146,7 @@ type Query struct {
 	Configuration *op.Configuration
 	Jobs          *JobQuery
 	Schedule      *ScheduleQuery
+	Limit         *op.LimitChange
 	// Login, if set, is the user whose quotas a QueryPublish or a
 	// QueryScheduleChange uses.
 	Login *access.Login
@@ -148,6 +154,8 @@ type Query struct {
 	Typed question.Func
 	// Membership is the change of a QueryMembership.
 	Membership membership.Change
+	// SigningKey is the key that a QueryNewSigningKey proposes.
+	SigningKey signing.Key
 }
 
 // Publish is the message of a QueryPublish. It is within the limits of a PUB.

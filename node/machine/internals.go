@@ -6,6 +6,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/unexported"
 	"github.com/mortarmq/mortarmq/node/internal/history"
 	"github.com/mortarmq/mortarmq/node/internal/limits"
+	"github.com/mortarmq/mortarmq/node/internal/streams"
 	"github.com/mortarmq/mortarmq/node/internal/workflows"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
@@ -21,6 +22,7 @@ type machineAccess = unexported.Access[internals]
 var defaultLimits = limits.State{
 	Steps: wire.MaxWorkflowSteps, Signals: wire.MaxWorkflowSteps, StatusKeys: wire.MaxStatusKeys,
 	Patches: wire.MaxPatches, Children: wire.MaxWorkflowChildren, SweepRows: workflows.SweepRowsMax,
+	StreamBytes: wire.MaxStreamBytes, Spans: streams.SpansMax,
 	Salts: saltsMax, SaltsKept: saltsKept, RunJobs: runMax, LateRuns: history.LateRuns,
 }
 
@@ -53,7 +55,7 @@ func (x internals) Leftovers() (tables []string) {
 		}
 	}
 	// An empty index stays, and only a later start drops a key from its rate.
-	if t := m.shared.tally; t != (tally{indexes: t.indexes, tats: t.tats}) {
+	if t := m.shared.tally; t != (tally{indexes: t.indexes, tats: t.tats, limitedKeys: t.limitedKeys}) {
 		tables = append(tables, fmt.Sprintf("indexes %+v", t))
 	}
 	m.workflows.CountRows(note)

@@ -157,6 +157,18 @@ const (
 	// Since version 8.
 	KindMembership
 
+	// KindSigningKey replaces the key of signed addresses, if Sequence is the
+	// number that follows the present key's. Name has the secret.
+	// Since version 8.
+	KindSigningKey
+
+	// KindCharge settles what Delivery, in a shared Group, has really cost
+	// (NewCharge). Since version 8.
+	KindCharge
+	// KindLimit changes the limits of one key in the shared Group, or clears a
+	// debt (NewLimit). Since version 8.
+	KindLimit
+
 	kindEnd
 )
 
@@ -165,7 +177,8 @@ var kindNames = [...]string{
 	"deliver", "ack", "nack", "expire", "dead_letter", "forget_producer", "group_delete", "group_reset",
 	"redrive", "purge", "set", "defer", "tick", "trim", "drop", "downtime", "skip", "shrink_window",
 	"configure", "share", "deal", "extend", "pause", "move", "cancel", "retry",
-	"schedule", "retime", "workflow", "history", "membership",
+	"schedule", "retime", "workflow", "history", "membership", "signing_key",
+	"charge", "limit",
 }
 
 func (k Kind) String() string {
@@ -179,7 +192,7 @@ func (k Kind) String() string {
 func (k Kind) Metadata() bool {
 	switch k {
 	case KindEpochStart, KindTopicCreate, KindTopicDelete, KindJoin, KindLeave, KindRevoked, KindAssign,
-		KindGroupDelete, KindGroupReset, KindSet, KindConfigure, KindShare, KindMembership:
+		KindGroupDelete, KindGroupReset, KindSet, KindConfigure, KindShare, KindMembership, KindSigningKey:
 		return true
 	}
 	return false

@@ -64,6 +64,7 @@ const (
 var knobs = []*Knob{
 	// The broker's configuration.
 	{flag("machine", 0, "1: the small simulator runs the state machine alone, with the events queue and act"), nil},
+	{flag("costs", 0, "1, with machine: jobs have costs and free wakes, and keys can have limits"), nil},
 	{flag("entities", 0, "1, with machine: every name has if_running, and the model of hooks follows too"), nil},
 	{Param{Name: "nodes", Unit: Count, Min: 1, Max: 3, Default: 1, What: "1, or 3 for a cluster"}, nil},
 	{Param{Name: "standbys", Unit: Count, Max: machinesMax - 1, What: "further machines, which can join those nodes"}, nil},
@@ -157,6 +158,7 @@ var knobs = []*Knob{
 		func(r *prng.Rand) (int64, bool) { return r.Range(1, math.MaxInt32), r.Bool(700) }},
 	{Param{Name: "empties", Unit: Flag, Max: 1, What: "1: in the end, and after a restore, a copy of the broker runs until it must keep nothing"},
 		oneOf(1)},
+	{Param{Name: "streams", Unit: Flag, Max: 1, What: "1: the workers of workflows also write chunks, and follow streams"}, sometimes(500, 1)},
 	{Param{Name: "audit", Unit: Flag, Max: 1, What: "1: depth, lag, stats and explain are asked for and compared with a model"}, nil},
 
 	// Limits that are constants in a real broker.
@@ -165,6 +167,8 @@ var knobs = []*Knob{
 	limit("max_status_keys", 256, "keys in the status of a workflow", 1, 2),
 	limit("max_patches", 256, "patches of a workflow", 1, 2),
 	limit("max_children", 10_000_000, "children of a workflow", 2, 5),
+	limit("max_stream_bytes", 16<<20, "bytes that a stream keeps", 100, 4000),
+	limit("max_spans", 1<<14, "spans of a stream between two restarts", 2, 10),
 	limit("sweep_rows", 512, "rows of workflows that one op frees or cancels", 1, 3, 10),
 	limit("max_salts", 4096, "salts of job ids in a partition", 2, 4),
 	limit("run_jobs", 1<<13, "jobs in one run of a queue's index", 2, 5),

@@ -22,8 +22,9 @@ var (
 var machineKinds = []*Kind{{Name: "act", About: Load,
 	What: "With the knob machine, a client, an operator or the leader acts. The event's seed chooses the job and the details.",
 	Args: []Param{
-		{Name: "do", Unit: Word, Words: actions, What: "the action; await skips to the next deadline, and bury makes dead letters"},
-		{Name: "rival", Unit: Word, Words: rivalActions, Default: none, What: "an action that is committed after this one was planned, and before it"},
+		{Name: "do", Unit: Word, Words: slices.Concat(actions, costActions), What: "the action; await skips to the next deadline, and bury makes dead letters"},
+		{Name: "rival", Unit: Word, Words: slices.Concat(rivalActions, costActions), Default: none,
+			What: "an action that is committed after this one was planned, and before it"},
 	}}}
 
 // DrawMachine makes the random plan of a seed for the state machine alone. Its
@@ -37,6 +38,11 @@ func DrawMachine(seed uint64) *Plan {
 	for _, name := range strings.Fields("max_steps max_signals max_status_keys max_patches max_children sweep_rows max_salts run_jobs late_runs") {
 		if limit, isLowered := knobNamed(name).draw(r); isLowered {
 			p.setKnob(name, limit)
+		}
+	}
+	for _, name := range strings.Fields("streams max_stream_bytes max_spans") {
+		if value, isSet := knobNamed(name).draw(prng.New(seed).Fork(name)); isSet {
+			p.setKnob(name, value)
 		}
 	}
 	queues := r.Weighted(6, 3, 1)
@@ -66,7 +72,7 @@ func DrawMachine(seed uint64) *Plan {
 		g.add(r, p.End, "act", args...)
 	}
 	p.End += clock.Second
-	return p
+	return addCostActions(p)
 }
 
 // drawWeights leaves many actions out and makes a few frequent. With an even

@@ -2,6 +2,7 @@ package actor
 
 // Properties that actors check. Package sim exports and explains them.
 const (
+	PropertyLimits         = "limits"
 	PropertyExpectation    = "expectation"
 	PropertyNumbers        = "admin-numbers"
 	PropertyMemory         = "memory"
@@ -37,6 +38,7 @@ const (
 	PropertySignalOnce     = "signal-once"
 	PropertyTreeCancelled  = "tree-cancelled"
 	PropertyBranchKept     = "branch-kept"
+	PropertyStreamExact    = "stream-exact"
 	PropertyPlaceKept      = "place-kept"
 	PropertyCancelFinal    = "cancel-final"
 	PropertyTreeRetried    = "tree-retried"

@@ -16,10 +16,11 @@ from ._errors import (
     UnavailableError,
 )
 from ._hooks import Ended, EndedChild, EndedChildren
-from ._info import JobInfo, QueueInfo, ScheduleInfo, State
+from ._info import JobInfo, LimitInfo, QueueInfo, ScheduleInfo, State
 from ._job import ChildFailed, Decline, JobCancelled, Reject, RetryLater, StepFailed, Suspended
 from ._queues.handles import AsyncJobHandle, JobHandle
 from ._queues.search import SearchOptions
+from ._queues.stream import StreamEvent
 from ._sync import Client, Queue
 from ._tasks.call import Call
 from ._tasks.options import CallOptions, StepOptions, TaskDefaults, TaskOptions
@@ -63,6 +64,7 @@ __all__ = [
     "JobFilter",
     "JobHandle",
     "JobInfo",
+    "LimitInfo",
     "MortarMQError",
     "NotFoundError",
     "Outcome",
@@ -78,6 +80,7 @@ __all__ = [
     "State",
     "StepFailed",
     "StepOptions",
+    "StreamEvent",
     "Suspended",
     "Task",
     "TaskDefaults",

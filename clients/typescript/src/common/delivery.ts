@@ -15,12 +15,13 @@ export interface Delivery extends WireContent {
   keeps_place?: boolean;
   on_dead?: string;
   on_cancel?: string;
+  inherit_key?: boolean;
   /** The id of its workflow, if there is state to read. */
   workflow?: string;
   /** Its queue keeps a history, which takes the log of the run. */
   history?: boolean;
-  /** A supervisor runs it once more, so it may have saved steps since it was delivered. */
-  isRepeated?: boolean;
+  /** How often a supervisor has run it again. Then it may have saved steps since it was delivered. */
+  rerun?: number;
   /** The version of the code that its receive has named, and that the history will show. */
   version?: string;
 }

@@ -19,13 +19,15 @@ export type ResultOf<T extends ChildTask> = Awaited<
 export type StepFunction<R> = (step: { key: string }) => R | PromiseLike<R>;
 
 /** These replace the job's options for one step. */
-export type StepOptions = Omit<JobOptions, "expires">;
+export type StepOptions = Pick<JobOptions, "attempts" | "backoff" | "backoffMax">;
 
 export interface ChildOptions extends Omit<MessageOptions, "task"> {
   /** In place of the task's queue. */
   queue?: string;
   /** The child starts no sooner than this. */
   delay?: Duration;
+  /** The child's `write` goes to this job's stream, and not to its own. */
+  parentStream?: boolean;
 }
 
 export interface MapOptions<Args = unknown, Cursor = unknown> extends ChildOptions {
@@ -104,6 +106,8 @@ export interface Calls {
   start(name: string, task: ChildTask, args: unknown, options: ChildOptions): Promise<Child>;
   first(name: string, among: readonly Contender[], options: FirstOptions): Promise<unknown>;
   setStatus(key: string, value: unknown): Promise<void>;
+  write(chunk: unknown): Promise<void>;
+  reportCost(cost: number): Promise<void>;
   patched(name: string): boolean;
   /** Throws if the problem keeps a checked run from its place. */
   holdIfReplaying(problem: string): void;

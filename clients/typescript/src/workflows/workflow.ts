@@ -8,9 +8,11 @@ import { invalid, needsNewerBroker } from "../common/errors.js";
 import { shorten } from "../common/log.js";
 import { tellOfLoss } from "../common/losses.js";
 import { refuseUnknown } from "../common/options.js";
-import { jobOptions, type Encoded } from "../common/payload.js";
+import { checkCost, jobOptions, type Encoded } from "../common/payload.js";
 import type { Schema } from "../common/schema.js";
 import type { Strictness } from "../common/strictness.js";
+import { Chunks } from "./chunks.js";
+import { sendCost, warnOfLostKey } from "./costs.js";
 import { Failures } from "./failures.js";
 import type { ReplayOptions } from "./patience.js";
 import { Replay } from "./replay.js";
@@ -49,7 +51,7 @@ import type {
 import { allowUnhandled } from "./unawaited.js";
 import { Waiter, type Check } from "./waiter.js";
 
-type Prepare = (args: unknown, options: ChildOptions) => Promise<NewChild>;
+type Prepare = (args: unknown, options: ChildOptions, parent: Delivery) => Promise<NewChild>;
 
 /** How each Task makes a child. */
 export const preparers = new WeakMap<object, Prepare>();
@@ -60,6 +62,7 @@ const childOptions = {
   key: 1,
   priority: 1,
   headers: 1,
+  parentStream: 1,
   ...jobOptions,
 } as const;
 const contendersMax = 64;
@@ -76,6 +79,7 @@ export class Workflow implements Calls {
   readonly #steps: Steps;
   readonly #waiter: Waiter;
   readonly #statuses: Statuses;
+  #chunks: Chunks | undefined;
   readonly #names = new Set<string>();
   /** The kind of each call that has not ended, by name. */
   readonly #unfinished = new Map<string, string>();
@@ -84,6 +88,7 @@ export class Workflow implements Calls {
   #loaded: Saved | undefined;
   readonly #hasCheck: boolean;
   #callsAfterEnd = 0;
+  #reportedCost = 0;
   /** A suspension has passed the `catch` blocks of all branches. */
   #hasUnwound = false;
 
@@ -145,11 +150,12 @@ export class Workflow implements Calls {
       if (!step || step.state === "retrying" || (step.state === "failed" && !isGuarded)) {
         // The handler gets the error of a plain step, and may try it again.
         const allowRetry = () => this.#names.delete(name);
-        step = await this.#work(name, () =>
-          isGuarded
+        step = await this.#work(name, () => {
+          this.#chunks?.onStep(name);
+          return isGuarded
             ? this.#steps.runGuarded(name, run, saved, options)
-            : this.#steps.runPlain(name, run, saved, allowRetry),
-        );
+            : this.#steps.runPlain(name, run, saved, allowRetry);
+        });
       }
       return step.state === "done" ? (step.value ?? null) : this.#failures.tell(step);
     };
@@ -211,8 +217,8 @@ export class Workflow implements Calls {
             items,
             cursor,
             strictness: this.#session.strictness,
-            prepare: (item) => prepare(item, ofChildren),
-            send: (spawn) => this.#spawn(spawn),
+            prepare: (item) => prepare(item, ofChildren, this.#session.delivery),
+            send: (spawn) => this.#spawn(spawn, options),
           },
           set,
         );
@@ -295,6 +301,23 @@ export class Workflow implements Calls {
         if (!isInStep) session.turns.leave();
       }
     });
+  }
+
+  write(chunk: unknown): Promise<void> {
+    this.#chunks ??= new Chunks(this.#session, this.#failures, this.#replay);
+    return this.#chunks.write(chunk, this.#steps.outer?.name) ?? Promise.resolve();
+  }
+
+  /** Voids what a process that has died has written under this delivery. */
+  takeBackChunks(): Promise<void> {
+    return this.#session.write(0, []);
+  }
+
+  async reportCost(cost: number): Promise<void> {
+    checkCost(cost, 0);
+    if (!this.#steps.outer && this.#replay.isRepeating) return;
+    this.#reportedCost += cost;
+    await sendCost(this.#session, this.#reportedCost);
   }
 
   patched(name: string): boolean {
@@ -385,6 +408,8 @@ export class Workflow implements Calls {
       setImmediate(() => (this.#hasUnwound = true));
       return undefined;
     }
+    // A failure has ended the session.
+    if (this.#chunks) await session.flushChunks()?.catch(() => {});
     if (session.end) throw session.end instanceof Interrupted ? session.end.cause : session.end;
     if (handler.status === "rejected") throw await this.#failures.onThrow(handler.reason);
     if (unawaited) {
@@ -518,11 +543,9 @@ export class Workflow implements Calls {
   }
 
   #read(): Promise<Saved> {
-    const { job, workflow, isRepeated } = this.#session.delivery;
+    const { job, workflow, rerun } = this.#session.delivery;
     this.#saved ??= readSaved(async (after) =>
-      workflow || isRepeated
-        ? this.#session.request((store) => store.steps(job, after))
-        : { items: [] },
+      workflow || rerun ? this.#session.request((store) => store.steps(job, after)) : { items: [] },
     ).then((saved) => {
       this.#replay.begin(saved);
       return (this.#loaded = saved);
@@ -543,8 +566,11 @@ export class Workflow implements Calls {
     options: ChildOptions,
   ): Promise<void> {
     return this.#fill(name, saved, async () => {
-      const child = await preparerOf(task)(args, options);
-      await this.#spawn({ name, queue: child.queue, first: 0, children: [child], seal: true });
+      const child = await preparerOf(task)(args, options, this.#session.delivery);
+      await this.#spawn(
+        { name, queue: child.queue, first: 0, children: [child], seal: true },
+        options,
+      );
     });
   }
 
@@ -557,12 +583,20 @@ export class Workflow implements Calls {
     if (!set) this.#session.onNewStep();
   }
 
-  async #spawn(spawn: Omit<Spawn, "parent">): Promise<void> {
+  async #spawn(spawn: Omit<Spawn, "parent">, options: ChildOptions): Promise<void> {
     const session = this.#session;
     session.throwIfEnded();
     const { receipt, job: parent } = session.delivery;
-    const send = (store: Store) => store.spawn(receipt, { ...spawn, parent, ...session.notes });
-    await session.inOrder(session.request(send));
+    const stream = options.parentStream || undefined;
+    const [child] = spawn.children;
+    const send = async (store: Store) => {
+      const answer = await store.spawn(receipt, { ...spawn, parent, stream, ...session.notes });
+      // Only now is the queue sure to exist.
+      if (child && session.delivery.key && session.strictness.isStrict)
+        await warnOfLostKey(session, child);
+      return answer;
+    };
+    await session.inOrder(session.record(send));
   }
 
   async #wait(saved: Saved, wait: Wait, check?: Check): Promise<Step> {

@@ -114,6 +114,8 @@ export class Run {
         return job.log.info(this.#expand(s.subject));
       case "app_log":
         return console[s.level](this.#expand(s.subject));
+      case "write":
+        return job.write(this.#expand(s.subject));
       case "value":
         return this.#expand(s.subject);
       case "effect":
@@ -159,6 +161,8 @@ export class Run {
       }
       case "set_status":
         return job.setStatus(s.subject, this.#expand(s.value));
+      case "report_cost":
+        return job.reportCost(s.subject);
       case "restart":
         return job.restart(this.#expand(s.subject));
       case "call":

@@ -103,6 +103,10 @@ func commands() []command {
 		{name: "jobs wait", args: "QUEUE [JOB]", summary: "wait until a job has ended, and show it", run: jobsWait, flags: jobsWaitFlags,
 			columns: jobFactColumns,
 			details: "The exit status is 0 only if the job is done. It uses --addr, and waits over restarts of the broker."},
+		{name: "jobs follow", args: "QUEUE [JOB]", summary: "print a job's stream until the job ends", run: jobsFollow, flags: jobsFollowFlags,
+			columns: columnList("type cursor span step child index key value state"), columnsFlag: "--json",
+			details: "Strings are joined into a text, and any other chunk gets a line. Resets, gaps and the status go to standard error.\n" +
+				"--json prints each event as a line. The exit status is 1 if the stream ends in another state than done. It uses --addr."},
 		{name: "jobs list", args: "QUEUE [--state S]", summary: "list the jobs of a queue", run: withAdmin(jobsList), flags: jobsListFlags,
 			columns: columnList("job state attempts priority key published due worker error name task progress"),
 			details: "error sums up the job's last error."},
@@ -153,6 +157,19 @@ func commands() []command {
 			run: withAdmin(dlqRedrive), flags: dlqRedriveFlags, columns: columnList("redriven skipped")},
 		{name: "dlq purge", args: "TOPIC", summary: "discard the dead letters", run: withAdmin(dlqPurge), flags: selectFlags, destructive: true,
 			columns: columnList("purged")},
+		{name: "limits set", args: "QUEUE KEY LIMIT=VALUE...", summary: "give a key its own rate, burst or concurrency", run: withAdmin(limitsSet),
+			flags: limitsFlags, columns: limitColumns,
+			details: "LIMIT is max_rate, max_burst or max_running. They replace all limits that the key had.\n" +
+				"For one that is left out, the queue's limit per key applies.\n" + limitsHelp},
+		{name: "limits remove", args: "QUEUE KEY", summary: "put a key back under the queue's limits per key", run: withAdmin(limitsRemove),
+			flags: limitsFlags, columns: limitColumns, details: limitsHelp},
+		{name: "limits list", args: "QUEUE", summary: "list the keys that have limits of their own", run: withAdmin(limitsList),
+			flags: limitsFlags, columns: limitColumns, details: limitsHelp},
+		{name: "limits show", args: "QUEUE [KEY]", summary: "show the limits and the balance of a queue or a key", run: withAdmin(limitsShow),
+			flags: limitsFlags, columns: limitColumns, details: limitsHelp},
+		{name: "limits clear-debt", args: "QUEUE [KEY]", summary: "forgive the debt of a queue or a key", run: withAdmin(limitsClearDebt),
+			flags: limitsFlags, columns: limitColumns,
+			details: "That leaves the bucket empty. Without KEY, it also forgives the debt of the jobs without a key.\n" + limitsHelp},
 		{name: "schedules set", args: "QUEUE NAME --cron LINE|--every TIME", summary: "make or change a schedule, which publishes a job at given times",
 			run: withAdmin(schedulesSet), flags: schedulesSetFlags, columns: columnList("result next"),
 			details: "result is created or existed. A queue that does not exist is created. The flags replace all that\n" +
@@ -243,6 +260,9 @@ func commands() []command {
 			run: verifyDir, flags: backupChoiceFlags, offline: true, columns: columnList("level path offset sequence what")},
 		{name: "dump", args: "FILE", summary: "print a file of the data directory as text", run: dumpFile, flags: dumpFlags, offline: true,
 			details: "With --messages it prints the messages of a whole directory, also of a damaged one."},
+		{name: "signing-key rotate", summary: "end all signed addresses of streams", run: withAdmin(signingKeyRotate), destructive: true,
+			columns: columnList("number"),
+			details: "It replaces their key with a random one, and disconnects their readers. number counts the keys so far."},
 		{name: "new-token", args: "FILE", summary: "write a random token into a new file and print its digest", run: newToken, offline: true},
 		{name: "hash-token", summary: "print the digest line of a token read from standard input", run: hashToken, offline: true},
 		{name: "bench", summary: "measure durable publishing and compare it with the device's limit", run: runBench, flags: benchFlags,
@@ -269,8 +289,8 @@ func (c *command) takes(n int) bool {
 	if strings.Contains(c.args, "[JOB]") { // the command knows whether --name stands for it
 		return least <= n && n <= len(strings.Fields(c.args))
 	}
-	if c.args == "[QUEUE]" {
-		return n <= 1
+	if c.args == "[QUEUE]" || c.args == "QUEUE [KEY]" {
+		return n == least || n == least+1
 	}
 	return n == least || n > least && strings.HasSuffix(strings.TrimSuffix(c.args, "]"), "...")
 }

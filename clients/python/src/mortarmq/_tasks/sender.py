@@ -13,7 +13,15 @@ from .._hooks import hook_text
 from .._queues.connection import Connection
 from .._queues.handles import JobRef
 from .._transport.http import segment
-from .._values import JSON, IfSupported, bytes_field, current_trace, retry_fields
+from .._values import (
+    JSON,
+    IfSupported,
+    bytes_field,
+    cost_fields,
+    current_trace,
+    retry_fields,
+    to_json,
+)
 from .call import Call, line_of
 from .definition import Definition
 from .middleware import Chain
@@ -51,7 +59,12 @@ class Sender:
             self.task.strictness.tell("option unique", problem, cure)
         return Sender(self.task, self.options | options, self.get_connection, self.middleware)
 
+    def _refuse_parent_stream(self) -> None:
+        if self.options.get("parent_stream"):
+            raise ValueError("parent_stream is for a child: use job.call, job.start or job.map")
+
     def send(self, value: str) -> JobRef:
+        self._refuse_parent_stream()
         if line := self._line_from_template(value):
             return self.connection.backend().publish(self.queue, line, self._published(self.queue))
         with self.publishing(value) as call:
@@ -64,6 +77,7 @@ class Sender:
         return self._job_in_outbox() if database else job
 
     async def asend(self, value: str) -> JobRef:
+        self._refuse_parent_stream()
         if line := self._line_from_template(value):
             return await self.connection.apublish(self.queue, line, self._published(self.queue))
         with self.publishing(value) as call:
@@ -107,6 +121,7 @@ class Sender:
             cure = "give it the one parameter `ended: mortarmq.Ended`"
             raise TypeError(f"task {self.task.name} is used as a hook: {cure}")
         query = {"queue": self.queue, **retry_fields(self.options)}
+        query |= {name: to_json(value) for name, value in cost_fields(self.options).items()}
         if priority := self.options.get("priority"):
             query["priority"] = priority
         return f"{hook_text(self.task.name)}?{urlencode(query, quote_via=quote)}"

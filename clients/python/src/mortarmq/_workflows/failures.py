@@ -43,6 +43,13 @@ class Failures:
         #: The steps that count their failures, but whose asyncio task the handler has cancelled.
         self.abandoned: set[str] = set()
 
+    @property
+    def may_move_place(self) -> bool:
+        """Whether `save` may do so. A step that has failed alone is the place already."""
+        if self._run.branches.are_many:
+            return bool(self._unsaved)
+        return any(step["kind"] == "set" for step in list(self._unsaved.values()))
+
     async def count(
         self, name: str, error: BaseException, options: JSON | None, began: float
     ) -> JSON:

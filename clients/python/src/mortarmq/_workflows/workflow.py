@@ -36,6 +36,8 @@ from .._queues.held import HeldJob
 from .._tasks.spans import records_spans, step_span
 from .._values import JSON
 from .children import ChildSet
+from .chunks import WRITTEN, Chunks
+from .costs import add_cost, send_cost
 from .failures import Failures
 from .logger import release_log
 from .patches import Patches
@@ -79,6 +81,7 @@ class Workflow(Run):
         self.failures = Failures(run)
         self.patches = Patches(run)
         self.replay = Replay(run, self.patches)
+        self.chunks = Chunks(run, self.replay, self.failures)
         #: The steps whose last failure has left the handler. `close` sets it.
         self.fatal_steps: list[str] = []
         job.set_step_began()
@@ -149,6 +152,7 @@ class Workflow(Run):
         if self._statuses and self.replay.place.has_recorded(call):
             self._statuses.confirm()
         await self.replay.arrive(call)
+        self.chunks.on_call(call)
         if self._statuses and self._statuses.has_unsent and self.replay.is_free:
             await self._statuses.send()
         return step
@@ -157,6 +161,7 @@ class Workflow(Run):
         """It comes before anything that a replay would not skip."""
         await self.failures.save()
         await self.patches.save()
+        self.chunks.release()
 
     def patched(self, name: str) -> bool:
         _check_name(name, "the name of a patch")
@@ -176,6 +181,7 @@ class Workflow(Run):
                 self.failures.unrecorded.discard(name)
                 self.failures.abandoned.discard(name)
                 await self._save_decisions()
+                self.chunks.on_step(name)
                 began = time.monotonic()
                 if counts_failures:
                     self.job.set_open_step(name, (step.get("failures", 0), options or {}))
@@ -394,6 +400,18 @@ class Workflow(Run):
             self.replay.hold_others()
         await self._open_statuses().send(is_in_step)
 
+    def report_cost(self, cost: int) -> Any:
+        job = self.job
+        is_repeat = not step_name(self._owner) and self.chunks.is_repeat()
+        if not job.backend or job.is_trial or is_repeat or self.is_suspended:
+            return WRITTEN if self.is_awaited() else None
+        call = self._send_cost(add_cost(job, cost))
+        return call if self.is_awaited() else run_now(call)
+
+    async def _send_cost(self, total: int) -> None:
+        with counted(self.working):  # a suspension would void the receipt
+            await self.io(send_cost(self.job, total))
+
     async def restart(self, args: Sequence[object], kwargs: Mapping[str, object]) -> None:
         if not self.job.dump_arguments:
             raise RuntimeError("only the job of a task can restart")
@@ -401,6 +419,7 @@ class Workflow(Run):
         if (size := len(value.encode())) > VALUE_BYTES_MAX:
             raise ValueError(f"a restart's arguments may have {VALUE_BYTES_MAX} bytes, not {size}")
         await self._arrive(RESTART)
+        self.chunks.close()
         with await self._open_waits().take_turn():
             await self.post("/restart", {"value": value})
 
@@ -470,6 +489,7 @@ class Workflow(Run):
         self.replay.finish()
         if self.is_suspended:
             return None
+        self.chunks.close()
         # A `gather` that has raised a failure leaves its other branches behind.
         forgotten = len(self._unfinished) - (len(self.calls) if self.failures.told else 0)
         if forgotten > 0 and not error:
