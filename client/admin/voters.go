@@ -113,7 +113,7 @@ func (v *voterChange) waitAfter(ctx context.Context, failure error) error {
 		v.servedAt = time.Now()
 		v.report("waiting: " + refusal.Message)
 	case v.isOutage(failure) && time.Since(v.servedAt) < outageMax:
-		v.report("waiting for a leader that serves")
+		v.report("waiting for a leader that serves: a change needs a majority of the present voters, so see runbook RB-1 if this lasts")
 	default:
 		return failure
 	}

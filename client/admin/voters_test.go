@@ -48,10 +48,11 @@ func (l *steppingLeader) RoundTrip(r *http.Request) (*http.Response, error) {
 // Goal: SetVoters waits for a newcomer as long as it may, and for a leader only
 // a while. It reports each change once, and tells the leader what it has seen.
 func TestSetVoters(t *testing.T) {
+	const outage = "waiting for a leader that serves: a change needs a majority of the present voters, so see runbook RB-1 if this lasts"
 	for _, test := range []struct{ answers, progress, failure string }{
-		{"lags 1,2,3 lags 1,2,3,4 handover dead 1,2,4", "waiting: lags|voters: 1,2,3,4|waiting for a leader that serves|voters: 1,2,4", "<nil>"},
+		{"lags 1,2,3 lags 1,2,3,4 handover dead 1,2,4", "waiting: lags|voters: 1,2,3,4|" + outage + "|voters: 1,2,4", "<nil>"},
 		{"1,2,3,4 lags", "voters: 1,2,3,4|waiting: lags", "not finished (waiting: lags)"},
-		{"1,2,3,4 dead", "voters: 1,2,3,4|waiting for a leader that serves", "connection reset"},
+		{"1,2,3,4 dead", "voters: 1,2,3,4|" + outage, "connection reset"},
 		{"lags 1,2,3,4 rival", "waiting: lags", "rival"},
 		{"1,2,3,4 rival", "voters: 1,2,3,4", "rival"},
 	} {

@@ -2,7 +2,6 @@ package cli
 
 import (
 	"context"
-	"fmt"
 	"time"
 
 	"github.com/spf13/pflag"
@@ -43,7 +42,8 @@ func votersSet(ctx context.Context, c *call, a *admin.Client) error {
 	}
 	nodes, err := a.SetVoters(ctx, ids, admin.SetVotersOptions{Force: o.force, Progress: func(text string) { c.notef("%s", text) }})
 	if err != nil && ctx.Err() != nil {
-		return fmt.Errorf("%w; run the command again to go on", err)
+		// A signal replaces the error's text, so the advice has its own line.
+		c.notef("the steps that are done stay in force: run the command again to go on")
 	}
 	if err != nil {
 		return err
