@@ -141,7 +141,7 @@ step_guides() { .ci/clients guides; }
 
 step_packages() { .ci/packages; }
 
-step_upgrade() { .ci/clients upgrade; }
+step_upgrade() { .ci/clients upgrade voters; }
 
 step_deploy() { .ci/deploy; }
 

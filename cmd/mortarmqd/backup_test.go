@@ -14,7 +14,6 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -38,10 +37,7 @@ var (
 func TestBackup(t *testing.T) {
 	testtime.Slow(t, "it builds the command line, and moves much data")
 	t.Parallel()
-	tool := filepath.Join(t.TempDir(), "mortarmq")
-	if out, err := exec.Command("go", "build", "-ldflags=-s", "-o", tool, "../mortarmq").CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, out)
-	}
+	tool := buildProgram(t, "../mortarmq")
 	t.Run("UnderLoad", func(t *testing.T) { backupTest{t, tool}.underLoad() })
 	t.Run("Metric", func(t *testing.T) { backupTest{t, tool}.metric() })
 	t.Run("Cluster", func(t *testing.T) { backupTest{t, tool}.cluster() })

@@ -50,6 +50,9 @@ func TestMain(m *testing.M) {
 		}()
 	}
 	if os.Getenv(asDaemon) == "1" {
+		if len(os.Args) > 1 && os.Args[1] == onVolatileDisk {
+			runOnVolatileDisk(os.Args[2:])
+		}
 		main()
 	}
 	signal.Reset(syscall.SIGTERM, syscall.SIGINT) // a test ends like any program

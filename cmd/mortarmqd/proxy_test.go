@@ -17,7 +17,7 @@ type proxy struct {
 	target   atomic.Pointer[string]
 	cut      atomic.Bool // bytes wait, as if all packets were lost
 	// observe, if set, returns what sees the bytes of a new connection before
-	// they are passed on.
+	// they are passed on. At the connection's end it gets an empty slice.
 	observe func() (toBroker, toClient func([]byte))
 }
 
@@ -75,10 +75,10 @@ func (p *proxy) pass(to, from stdnet.Conn, see func([]byte)) {
 		for p.cut.Load() {
 			time.Sleep(10 * time.Millisecond)
 		}
+		see(buf[:n])
 		if err != nil {
 			return
 		}
-		see(buf[:n])
 		if _, err := to.Write(buf[:n]); err != nil {
 			return
 		}

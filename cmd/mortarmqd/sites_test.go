@@ -23,15 +23,18 @@ import (
 
 var standbyDir = flag.String("standby.dir", "", "where the standby keeps its data, so that it does not share the voters' disk")
 
-const standbyID = 4
+const (
+	standbyID   = 4
+	machinesMax = 10
+)
 
 // twoSites is one or three voters, and a standby.
 type twoSites struct {
 	backupTest
 	files  *testCluster // for its directory, its waits and its logs
 	voters []int
-	nodes  [standbyID + 1]siteNode // by id
-	flags  []string                // of every node
+	nodes  [machinesMax + 1]siteNode // by id
+	flags  []string                  // of every node
 }
 
 type siteNode struct {
@@ -45,7 +48,7 @@ type siteNode struct {
 func newTwoSites(t *testing.T, voters int, link *longLink) *twoSites {
 	s := &twoSites{backupTest: backupTest{T: t}, files: newTestCluster(t, nil), voters: []int{1, 2, 3}[:voters]}
 	s.flags = []string{"--cluster-secret-file", s.files.write("secret", []byte(s.files.dir)), "--storage-reserve", "0", "--disk-timeout-ms", "60000"}
-	for id := 1; id <= standbyID; id++ {
+	for id := 1; id <= machinesMax; id++ {
 		n := siteNode{dir: s.files.dataDir(id - 1), peerAddr: testkit.FreeAddr(t), clientAddr: testkit.FreeAddr(t)}
 		n.remoteAddr = n.peerAddr
 		if link != nil {
@@ -198,6 +201,34 @@ func (s *twoSites) list(ids ...int) api.Nodes {
 	nodes, err := s.admin(ids...).Nodes(s.Context())
 	s.check(err)
 	return nodes
+}
+
+// leaderView waits for a leader, and returns its list of the nodes.
+func (s *twoSites) leaderView() (nodes api.Nodes) {
+	s.Helper()
+	s.files.until("a leader", func() bool {
+		nodes = s.list(s.voters...)
+		return nodes.NodeID == nodes.LeaderID
+	})
+	return nodes
+}
+
+func (s *twoSites) leader() int { return int(s.leaderView().LeaderID) }
+
+func (s *twoSites) withRole(role string) (ids []int) {
+	for _, n := range s.leaderView().Items {
+		if n.Role == role {
+			ids = append(ids, int(n.NodeID))
+		}
+	}
+	return ids
+}
+
+func (s *twoSites) checkVoters() {
+	s.Helper()
+	if got := s.withRole("voter"); !slices.Equal(got, slices.Sorted(slices.Values(s.voters))) {
+		s.Fatalf("the voters are %v, not %v", got, s.voters)
+	}
 }
 
 func (s *twoSites) admin(ids ...int) *admin.Client {

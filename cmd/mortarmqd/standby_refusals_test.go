@@ -202,6 +202,8 @@ func refusedOldFormat(t *testing.T) {
 	s.flags = append(s.flags, "--format-version", "7")
 	s.startVoters()
 	s.refuses(s.invite(standbyID), "format_version")
+	_, err := s.admin(s.voters...).SetVoters(t.Context(), []uint16{1}, admin.SetVotersOptions{})
+	s.refuses(err, "format_version")
 	s.start(standbyID, s.joining(standbyID, 1, "--format-version", "0"))
 	s.awaitLogged(1, "format version 8 before a node joins")
 }
