@@ -1,5 +1,5 @@
 #!/bin/sh
-# Three brokers on one machine, to try a cluster; node 4 is a standby. Run it from anywhere:
+# Three brokers on one machine, to try a cluster; nodes 4 and 5 can join it. Run it from anywhere:
 #
 #   cluster.sh start [N]   starts node N, or all three; flags after it go to mortarmqd
 #   cluster.sh stop [N]    stops it in order: a leader hands over first
@@ -54,8 +54,8 @@ pause) for n in ${nodes:-1}; do signal STOP "$n"; done ;;
 resume) for n in ${nodes:-1}; do signal CONT "$n"; done ;;
 status) "${MORTARMQ:-mortarmq}" --admin 127.0.0.1:7191,127.0.0.1:7192,127.0.0.1:7193 broker status --peers ;;
 clean)
-  for n in 1 2 3 4; do end KILL "$n"; done
-  rm -rf node1 node2 node3 node4 node?.log secret
+  for n in 1 2 3 4 5; do end KILL "$n"; done
+  rm -rf node1 node2 node3 node4 node5 node?.log secret
   ;;
 *)
   sed -n '2,12s/^# \{0,1\}//p' "$here/cluster.sh"

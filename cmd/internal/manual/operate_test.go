@@ -76,6 +76,31 @@ var operateSessions = []session{
 		mortarmq tail orders --from earliest --follow=false`,
 		prints: []string{"orders\t4\tactive", "from the single node\n"}},
 
+	{name: "voters from one", page: "docs/operate/resize.md", needs: []string{"openssl"}, script: `
+		mortarmqd & serving
+		echo from the single node | mortarmq pub orders
+		kill $!; wait $!
+		{Prepare a single node 1} &
+		serving
+		{Grow 1}
+		healthy
+		mortarmq leader transfer --to 3
+		mortarmq tail orders --from earliest --follow=false`,
+		prints: []string{"3\tvoter\n", "from the single node\n"}},
+	{name: "voters from three", page: "docs/operate/resize.md", script: threeAddresses + `
+		docs/cluster/cluster.sh start
+		healthy
+		{Grow 2}
+		{Shrink 1}
+		healthy`,
+		prints: []string{"5\tvoter\n", "1\tstandby\n", "removed\n", "removed\n"}},
+	{name: "voters in RB-13", page: "docs/operate/runbooks.md", script: threeAddresses + `
+		docs/cluster/cluster.sh start
+		healthy
+		{With a new node 1}
+		healthy`,
+		prints: []string{"3\tstandby\n4\tvoter\n", "removed\n"}},
+
 	{name: "standby of three", page: "docs/operate/standby.md", script: threeAddresses + `
 		docs/cluster/cluster.sh start
 		healthy
@@ -88,9 +113,10 @@ var operateSessions = []session{
 		mortarmqd & serving
 		echo from the single node | mortarmq pub orders
 		kill $!; wait $!
-		{Add one to a single node 1} &
+		openssl rand -hex 32 > secret
+		mortarmqd --node-id 1 --cluster-secret-file secret --listen-peer 127.0.0.1:7171 --advertise 127.0.0.1 --join 127.0.0.1:7172 --accept-joins &
 		serving
-		{Add one to a single node 2} &
+		{Add one to a single node 1} &
 		await 'mortarmq nodes list' '*standby?connected*'
 		mortarmq tail orders --from earliest --follow=false --admin 127.0.0.1:7192`,
 		prints: []string{"2\tinvited\n", "from the single node\n"}},

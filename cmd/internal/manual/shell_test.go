@@ -144,7 +144,7 @@ func need(t *testing.T, names ...string) {
 
 // copyExample copies the script and the configurations of docs/cluster.
 func copyExample(t *testing.T, to string, edit func(string) string) {
-	for _, name := range []string{"cluster.sh", "node1.json", "node2.json", "node3.json", "node4.json"} {
+	for _, name := range []string{"cluster.sh", "node1.json", "node2.json", "node3.json", "node4.json", "node5.json"} {
 		path := filepath.Join("docs/cluster", name)
 		write(t, filepath.Join(to, path), edit(read(t, filepath.Join(root, path))))
 	}
