@@ -89,6 +89,8 @@ func (q *writeQueue) relieveMemory() {
 		case p == nil:
 			at--
 		case p.mayOutwait(s):
+			// The shared segment may have grown into a list that was passed.
+			s.work.again = s.work.again || shared
 			return
 		case s.shared.canShare(p):
 			if s.shared.isFull() || !s.work.begin(work.Writes, "tail for a shared segment") {
