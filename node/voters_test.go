@@ -149,3 +149,16 @@ func TestVotersEndRounds(t *testing.T) {
 		t.Fatalf("round %d is awaited, and %d is confirmed", needed, confirmed)
 	}
 }
+
+// Goal: a founder that was removed and stopped does not fill the log for ever.
+func TestVotersForgetFounder(t *testing.T) {
+	c := newSiteWithStandby(t)
+	c.setVoters(membership.Change{Voters: membership.IDs{1, 2, 4}})
+	c.changeMembers(membership.Change{Node: 3, Remove: true})
+	c.kill(2)
+	c.nodes[0].logs = nil
+	c.pass(10 * clock.Second)
+	if logs := strings.Join(c.nodes[0].logs, "\n"); strings.Contains(logs, "no connection with node 3") {
+		t.Fatal(logs)
+	}
+}

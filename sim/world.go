@@ -193,7 +193,11 @@ func (w *world) quiesce() {
 	w.Quiesced = true
 	w.Record("quiesce")
 	w.heal()
-	for _, n := range w.nodes {
+	mayLead := w.nodes
+	if w.changesVoters() {
+		mayLead = w.machines
+	}
+	for _, n := range mayLead {
 		n.health.Strict = false // nodes come back, and all stop in the end
 		n.widenWindows()
 	}

@@ -229,10 +229,20 @@ func (c *replicated) onRefused(ev *peer.Event) {
 		c.node.Logf(host.Warn, "%s", c.joinRefusal)
 		return
 	}
+	if c.hasLeft(ev.Peer) && ev.Addr == c.peer(peerIndex).Addr {
+		return
+	}
 	c.node.Logf(host.Warn, "no connection with node %d at %s: %s", ev.Peer, ev.Addr, ev.Why)
 	if known && !c.up.Has(peerIndex) {
 		c.watches[peerIndex].setRefusal(ev.Why)
 	}
+}
+
+// hasLeft reports whether a founder was removed. It stays in peers, and is
+// still dialed, so that it finds no reason to found a new cluster.
+func (c *replicated) hasLeft(id uint16) bool {
+	m := c.members.current
+	return m.IsRecorded() && m.Node(id).Role == membership.None && c.config.founders().Node(id).Role == membership.Voter
 }
 
 // setAddresses takes the addresses with which a node has connected.
