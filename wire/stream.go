@@ -134,7 +134,7 @@ func checkChunks(value []byte) error {
 }
 
 func isLineOfJSON(chunk []byte) bool {
-	// A decoder limits the depth, and a page nests its chunks three levels down.
+	// A decoder limits the depth, and a page adds three levels to a chunk.
 	const surelyShallow = 1024
 	if len(chunk) > surelyShallow && !json.Valid(bytes.Join([][]byte{[]byte("[[["), []byte("]]]")}, chunk)) {
 		return false

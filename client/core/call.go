@@ -1,7 +1,6 @@
 package core
 
 import (
-	"maps"
 	"slices"
 
 	"github.com/mortarmq/mortarmq/clock"
@@ -158,7 +157,12 @@ func (k *caller) onErr(m *wire.Call, err Err) {
 // endOpen fails the calls that were sent, because their connection has ended.
 func (k *caller) endOpen(err Err) {
 	err.Unknown = true
-	for _, id := range slices.Sorted(maps.Keys(k.open)) { // order-free: sorted
+	ids := make([]uint64, 0, len(k.open))
+	for id := range k.open { // order-free: sorted below
+		ids = append(ids, id)
+	}
+	slices.Sort(ids)
+	for _, id := range ids {
 		if !k.open[id].cancelled {
 			k.finish(id, err)
 		}

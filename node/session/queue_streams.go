@@ -1,7 +1,6 @@
 package session
 
 import (
-	"maps"
 	"slices"
 
 	"github.com/mortarmq/mortarmq/clock"
@@ -56,7 +55,8 @@ type streamReads struct {
 	loading     container.FIFO[*streamRead] // for a record
 	atDisk      []*streamRead               // have their turn, and may load records
 
-	page []byte // scratch
+	goesFirst bool   // see tick
+	page      []byte // scratch
 }
 
 // streamReader is a connection with open reads.
@@ -201,9 +201,23 @@ func (sr *streamReads) cancel(conn net.ConnID, id uint64) {
 func (sr *streamReads) onClosed(conn net.ConnID) {
 	if reader := sr.readers[conn]; reader != nil {
 		sr.work.Visit(len(reader.byID) / readsPerVisit)
-		for _, id := range slices.Sorted(maps.Keys(reader.byID)) { // order-free: sorted
+		ids := make([]uint64, 0, len(reader.byID))
+		for id := range reader.byID { // order-free: sorted below
+			ids = append(ids, id)
+		}
+		slices.Sort(ids)
+		for _, id := range ids {
 			sr.wake(reader.byID[id])
 		}
+	}
+}
+
+// tick comes before the queries, schedules and retention of a turn. Reads share
+// one budget with those, so the two sides alternate in going first.
+func (sr *streamReads) tick() {
+	sr.goesFirst = !sr.goesFirst && !sr.turns.Empty()
+	if sr.goesFirst {
+		sr.serve()
 	}
 }
 

@@ -220,6 +220,7 @@ func (s *Sessions) Tick(now clock.Reading) {
 		s.proposeTickIfDue()
 		s.proposeAgain()
 	}
+	s.streams.tick()
 }
 
 // proposeAgain proposes what was refused or had to wait for a record.

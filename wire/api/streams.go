@@ -9,8 +9,8 @@ import (
 type Chunk struct {
 	Step  string          `json:"step,omitempty"` // the step that is running, or "" outside steps
 	Value json.RawMessage `json:"value,omitempty"`
-	// Reset, in place of a value, voids the chunks that Step has written in this
-	// run, because the run calls it again.
+	// Reset, in place of a value, voids the chunks that Step has written in
+	// this run, because the run calls it again.
 	Reset bool `json:"reset,omitempty"`
 }
 

@@ -35,7 +35,7 @@ type Source struct {
 	View machine.View
 	Now  op.LogMillis
 	Tag  wire.JobTag // that the queue has today
-	// Record returns a record of the job's topic, or false if it is not at hand.
+	// Record returns a record of the job's topic, if it is at hand.
 	Record func(op.PartitionID, op.Sequence) (format.Record, bool)
 }
 
@@ -46,8 +46,8 @@ type Page struct {
 
 	IsIdle  bool // there is nothing to tell until Current changes
 	IsStuck bool // it got nowhere, because Source.Record returned false
-	// MayBeStale says that a deposed leader could be wrong about it. Other pages
-	// have only committed events, which are true on any node.
+	// MayBeStale says that a deposed leader could be wrong about it. Other
+	// pages have only committed events, which are true on any node.
 	MayBeStale bool
 }
 

@@ -2,7 +2,6 @@ package streams
 
 import (
 	"fmt"
-	"maps"
 	"math/bits"
 
 	"github.com/mortarmq/mortarmq/internal/container"
@@ -36,7 +35,11 @@ func (t *Table) Check(facts Facts) error {
 		stored.pins += bits.OnesCount64(uint64(word))
 	}
 	memory := t.countMemory()
-	if stored != found || memory.Living != t.memory.Living || memory.Ended != t.memory.Ended || !maps.Equal(memory.ByUser, t.memory.ByUser) {
+	sharesFit := len(memory.ByUser) == len(t.memory.ByUser)
+	for user, bytes := range memory.ByUser { // order-free: all must fit
+		sharesFit = sharesFit && t.memory.ByUser[user] == bytes
+	}
+	if stored != found || memory.Living != t.memory.Living || memory.Ended != t.memory.Ended || !sharesFit {
 		return fmt.Errorf("machine: M36: streams have %+v and %+v, the tables %+v and %+v", found, memory, stored, t.memory)
 	}
 	return nil

@@ -116,8 +116,8 @@ func (t *tables) pathToStream(path []streams.Link, w workflow) (_ []streams.Link
 // keepChunksBeforePlace comes before the place moves. A replay withholds the
 // chunks outside steps until it is at its place, so those are final now.
 func (x *workflowOp) keepChunksBeforePlace() {
-	// A worker sends a catch late, after what the failure's handler has written.
-	// If a replay would stop at that failure already, it writes those again.
+	// A worker sends a catch late, after what the failure's handler has
+	// written. A replay that stops at that failure already writes those again.
 	if x.Action == op.WorkflowCatch && x.t.streams.Has(x.w.member()) {
 		isFailure := func(c CallView) bool { return c.Step == int(x.index) && c.Call == x.step.ownCall() }
 		if slices.ContainsFunc(x.t.place(&x.w), isFailure) {
@@ -150,8 +150,8 @@ func (t *tables) voidAfterPlace(w *workflow) {
 }
 
 // endStream decides on the open spans of a job that has ended. After a failure
-// they stay in the job's own stream, whose readers learn of that end. They leave
-// the stream of a parent, which goes on without this work.
+// they stay in the job's own stream, whose readers learn of that end. They
+// leave the stream of a parent, which goes on without this work.
 func (t *tables) endStream(w *workflow, how wire.JobState) {
 	job := w.member()
 	if how == wire.JobDone {
