@@ -170,3 +170,24 @@ func TestHitPartitionIsRepairedFirst(t *testing.T) {
 		}
 	}
 }
+
+// Goal: a set that asks for no turn has nothing to write, also when tails were
+// shared while a short-lived partition stays in memory.
+func TestShortLivedHidesNoWrite(t *testing.T) {
+	o := smallOptions()
+	o.CarryBytes, o.TailBytesMax = 64<<10, 256<<10
+	o.SegmentMaxBytes = 1 << 20
+	w := trimmer{newWorld(t, 1, o), map[op.PartitionID]bool{}}
+	w.recover(nil)
+	w.append(0)
+	w.s.topics.find(1, 0).life.shortUntil = 100
+	for n := range 2000 {
+		w.append(op.PartitionID(1 + n%3))
+		w.s.writes.relieveMemory()
+		load, asks := w.s.writes.load(), w.s.work.again
+		if w.s.writes.relieveMemory(); !asks && w.s.writes.load() > load {
+			t.Fatalf("after record %d a write waits for an unrelated turn", n)
+		}
+		w.settle()
+	}
+}
