@@ -9,6 +9,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/internal/quorum"
 	"github.com/mortarmq/mortarmq/node/store"
+	"github.com/mortarmq/mortarmq/sim/simdisk"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -147,4 +148,16 @@ func TestStandbyPinsHalfTheRoom(t *testing.T) {
 	c.nodes[0].disk.SetCapacity(c.serving().store.Room() / 3)
 	c.awaitLog(c.late, "half of its free space")
 	c.caughtUp()
+}
+
+// Goal: a standby does not wait long for a dead source while it reaches others.
+func TestStandbyLeavesDeadSource(t *testing.T) {
+	c := newSite(t, 3)
+	c.inviteLate()
+	c.halfWay()
+	c.leader().halt(simdisk.Kill)
+	c.pass(10 * clock.Second)
+	if !c.nodes[c.late].node.Votes() {
+		t.Fatalf("it has no copy yet: %q", c.nodes[c.late].logs)
+	}
 }

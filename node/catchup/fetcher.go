@@ -2,6 +2,7 @@ package catchup
 
 import (
 	"cmp"
+	"slices"
 	"strconv"
 
 	"github.com/mortarmq/mortarmq/clock"
@@ -98,6 +99,10 @@ func (f *Fetcher) Bytes() (fetched, kept int64) { return f.fetched, f.kept }
 // the first of sources, and after each failure the next one.
 func (f *Fetcher) Begin(sources []int) (from int, begun bool) {
 	now := f.Host.Now()
+	if f.distant && f.Active() && !slices.Contains(sources, f.from) {
+		// Other nodes are in reach, so the source has failed and not the link.
+		f.reconnectBy = min(f.reconnectBy, now.Add(disconnectedMax))
+	}
 	if f.stage != fetchIdle || now < f.nextAt {
 		return 0, false
 	}
