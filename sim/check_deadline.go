@@ -17,7 +17,7 @@ const (
 type deadlineWatch struct {
 	blindCheck
 	earlyAt clock.Instant
-	asked   clock.Instant // the deadline, on the node's own clock
+	sleptAt clock.Instant
 }
 
 func (d *deadlineWatch) started(*simNode) { d.earlyAt = clock.Never }
@@ -25,13 +25,13 @@ func (d *deadlineWatch) started(*simNode) { d.earlyAt = clock.Never }
 func (d *deadlineWatch) afterTurn(n *simNode) {
 	switch {
 	case n.w.Now != d.earlyAt || len(n.inputs) > 0:
-	case n.clock.Read().Mono >= d.asked: // its clock has sped up meanwhile
+	case n.clockChangedAt >= d.sleptAt: // a timer or a schedule may be due early
 	case len(n.out.Disk) > 0:
 		n.w.Fail(PropertyLate, "the node had asked for no turn, but had work for the disk: %s", n.disk.Describe(&n.out.Disk[0]))
 	case len(n.out.Net)+len(n.out.Answers) > 0:
 		n.w.Fail(PropertyLate, "the node had asked for no turn, but had something for a client or an operator")
 	}
-	d.earlyAt, d.asked = clock.Never, n.out.Deadline
+	d.earlyAt, d.sleptAt = clock.Never, n.w.Now
 	if n.deadline != clock.Never && n.deadline.Sub(n.w.Now) >= sleepMin {
 		d.earlyAt = n.deadline.Add(-earlyBy)
 		n.deadline = d.earlyAt

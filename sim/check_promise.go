@@ -146,7 +146,9 @@ func (p *promiseWatch) onMessage(n *simNode, m *replica.Message) {
 	p.w.slow.onSent(n, m)
 	if m.Kind == replica.KindAppended {
 		e.learner[m.From] = e.learner[m.From] || m.Learner
-		e.lost[m.From] = e.lost[m.From] || m.Last.Number < e.everywhere
+		// A standby may have been no member when all others got these entries.
+		isVoter := p.w.members.current().Node(n.id).Role == membership.Voter
+		e.lost[m.From] = e.lost[m.From] || isVoter && m.Last.Number < e.everywhere
 	}
 	switch {
 	case m.Kind == replica.KindPreVote && !m.Learner && int(m.Last.Number) < len(p.w.replicas.log)-1:

@@ -186,7 +186,7 @@ func injectHeal(w *world, e *plan.Event) {
 }
 
 func injectWallStep(n *simNode, e *plan.Event) {
-	n.w.model.wallStepped = true
+	n.w.model.wallStepped, n.clockChangedAt = true, n.w.Now
 	n.clock.StepWall(e.Span("by").Millis())
 	n.wallSteps.add(e.Span("by"))
 	if n.process != nil && !n.process.Ready() { // it may not have read its journal yet

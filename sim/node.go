@@ -89,6 +89,7 @@ type simNode struct {
 	failures        int // exits by failure since the node last served
 	died            stateAtCrash
 	outOfReachUntil clock.Instant // the end of the last fault that hit it, except splits
+	clockChangedAt  clock.Instant // its rate, or a step of its wall clock
 
 	// Memory that turns reuse.
 	inputs []node.Input

@@ -138,6 +138,7 @@ func (n *simNode) setClockRate(rate int64) {
 	c.lowestRate, c.highestRate = min(c.lowestRate, rate), max(c.highestRate, rate)
 	n.clock.Advance(now)
 	n.clock.SetRate(rate)
+	n.clockChangedAt = now
 }
 
 // uptime reads a clock that never runs slower than the broker's log time.
