@@ -1,0 +1,47 @@
+// The script of index.html. The run's id is in the page's address, so a reload shows the same run.
+import { watchStream } from "mortarmq/browser";
+
+const query = new URLSearchParams(location.search);
+const run = query.get("run");
+const path = `/runs/${encodeURIComponent(run ?? "")}`;
+const element = (id: string) => document.getElementById(id)!;
+let approval: { turn: number; text: string } | undefined;
+
+async function post(route: string, fields: object = {}): Promise<string> {
+  const headers = { "content-type": "application/json" };
+  const response = await fetch(route, { method: "POST", headers, body: JSON.stringify(fields) });
+  if (!response.ok) throw new Error(`the server answers ${response.status}`);
+  return response.json();
+}
+
+function showStatus(status: Record<string, unknown>, state: string | undefined): void {
+  approval = state ? undefined : (status.approval as typeof approval);
+  element("proposal").textContent = approval?.text ?? "";
+  element("approval").hidden = !approval;
+  element("state").textContent = state ?? (approval ? "waiting for approval" : "working");
+}
+
+element("ask").addEventListener("submit", async (event) => {
+  event.preventDefault();
+  const fields = Object.fromEntries(new FormData(event.target as HTMLFormElement));
+  location.search = String(new URLSearchParams({ ...fields, run: await post("/runs", fields) }));
+});
+const decide = (isAllowed: boolean) =>
+  post(`${path}/approval`, { turn: approval?.turn, isAllowed });
+element("approve").addEventListener("click", () => decide(true));
+element("deny").addEventListener("click", () => decide(false));
+addEventListener("unhandledrejection", ({ reason }) => (element("state").textContent = reason));
+if (run) {
+  for (const field of document.querySelectorAll<HTMLInputElement>("form [name]")) {
+    field.value = query.get(field.name) ?? "";
+  }
+  element("state").textContent = "waiting for a worker, or for the tenant's budget";
+  void post(`${path}/address`).then(show);
+}
+
+async function show(address: string): Promise<void> {
+  for await (const { text, status, state } of watchStream(address)) {
+    element("answer").textContent = text;
+    showStatus(status, state);
+  }
+}
