@@ -28,10 +28,9 @@ type clientConn struct {
 	conn.Conn
 	conns *connections
 
-	remote     string                // the client's address
-	user       *connUser             // nil before CONNECT, and without users
-	credential *credential           // nil before CONNECT, and without tokens
-	publishes  container.TokenBucket // of publish_rate_limit
+	remote    string                // the client's address
+	user      *connUser             // nil before CONNECT, and without users
+	publishes container.TokenBucket // of publish_rate_limit
 
 	known        *knownIDs // nil until the client is told a topic id
 	subs         []*member
@@ -42,6 +41,7 @@ type clientConn struct {
 	gen        uint32 // counts the connections that had this slot
 	epochs     uint32 // lags behind connections.epochs while subs and pulls belong to an ended epoch
 	leaderLost uint32 // leadership.lost when the connection was opened
+	signingKey uint32 // as in credential
 	flags      uint16 // client_flags of CONNECT: what the client understands
 	lastSubID  uint16 // subscription ids count from 1
 	calls      uint16 // that have no result yet
@@ -200,7 +200,10 @@ func (s *Sessions) connect(c *clientConn, f wire.Frame) {
 		return
 	}
 	c.setUser(login)
-	c.credential = proved
+	c.signingKey = proved.signingKey
+	if len(s.cfg.TokenDigests) > 0 {
+		s.conns.users.digests[c.ID()] = proved.digest
+	}
 	c.flags = m.ClientFlags
 
 	// SERVER_INFO names the cluster. If that is not known yet, OnIdentity

@@ -77,8 +77,9 @@ func (cs *connections) call(r request, payload []byte) {
 		return
 	default:
 		call := Call{Conn: c.ID(), ID: m.ID, From: c.remote, Method: string(m.Method), Target: string(m.Target), Body: slices.Clone(m.Body)}
-		if c.credential != nil {
-			call.Digest = c.credential.digest
+		call.Digest = cs.users.digests[c.ID()]
+		if c.user != nil {
+			call.Digest = c.user.Digest
 		}
 		c.calls++
 		all.open++

@@ -75,6 +75,7 @@ func (cs *connections) remove(c *clientConn) {
 	delete(cs.byID, c.ID())
 	cs.cancelCalls(c)
 	c.setUser(nil)
+	delete(cs.users.digests, c.ID())
 	if c.pulls != nil {
 		cs.stats.WaitingPulls -= c.pulls.n
 	}

@@ -5,6 +5,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/internal/container"
+	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node/access"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -24,6 +25,9 @@ type users struct {
 	current  *access.Users // nil: there are none, and every client may do everything
 	accounts map[string]*account
 	members  *members
+	// digests has the token of each connection under Config.TokenDigests. A
+	// signed address names the one that has asked for it.
+	digests map[net.ConnID]access.Digest
 }
 
 // account is what one user has used.
@@ -75,17 +79,16 @@ type credential struct {
 	signingKey uint32
 }
 
-// authenticate reports whether a token is right. login is nil without users,
-// and proved is nil for an ordinary client of a broker without tokens.
-func (s *Sessions) authenticate(token []byte) (login *access.Login, proved *credential, ok bool) {
+// authenticate reports whether a token is right. login is nil without users.
+func (s *Sessions) authenticate(token []byte) (login *access.Login, proved credential, ok bool) {
 	key, users := s.conns.view.SigningKey(), s.conns.users.current
 	switch issuer, isReader := key.IssuerOf(token); {
 	case isReader:
-		proved = &credential{issuer, key.Number}
+		proved = credential{issuer, key.Number}
 	case users == nil && len(s.cfg.TokenDigests) == 0:
-		return nil, nil, true
+		return nil, proved, true
 	default:
-		proved = &credential{digest: sha256.Sum256(token)}
+		proved = credential{digest: sha256.Sum256(token)}
 	}
 	if users == nil {
 		return nil, proved, s.accepts(proved.digest)
@@ -97,12 +100,12 @@ func (s *Sessions) authenticate(token []byte) (login *access.Login, proved *cred
 // isStreamReader reports whether the connection has a reader token (package
 // signing).
 func (c *clientConn) isStreamReader() bool {
-	return c.credential != nil && c.credential.signingKey != 0
+	return c.signingKey != 0
 }
 
 // hasRotatedKey reports whether the key of its reader token was replaced.
 func (c *clientConn) hasRotatedKey() bool {
-	return c.isStreamReader() && c.credential.signingKey != c.conns.view.SigningKey().Number
+	return c.isStreamReader() && c.signingKey != c.conns.view.SigningKey().Number
 }
 
 // permitReader refuses all that a reader token asks for, except reads of
