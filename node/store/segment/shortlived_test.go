@@ -175,11 +175,13 @@ func TestHitPartitionIsRepairedFirst(t *testing.T) {
 // shared while a short-lived partition stays in memory.
 func TestShortLivedHidesNoWrite(t *testing.T) {
 	o := smallOptions()
-	o.CarryBytes, o.TailBytesMax = 64<<10, 256<<10
+	o.CarryBytes, o.TailBytesMax = 64<<10, 200<<10
 	o.SegmentMaxBytes = 1 << 20
 	w := trimmer{newWorld(t, 1, o), map[op.PartitionID]bool{}}
 	w.recover(nil)
-	w.append(0)
+	for range 90 {
+		w.append(0)
+	}
 	w.s.topics.find(1, 0).life.shortUntil = 100
 	for n := range 2000 {
 		w.append(op.PartitionID(1 + n%3))
