@@ -47,6 +47,32 @@ func TestCost(t *testing.T) {
 	c.post("q/receive", "").has("items.0.sequence", "3")
 }
 
+// Goal: only an operator changes limits or clears a debt, a publisher sees no
+// keys, and only a consumer reports a cost.
+func TestCostRights(t *testing.T) {
+	c := start(t, "users_file="+usersFile(t, user("all", allRights...), user("publish", "publish"), user("consume", "consume"), user("operate", "operate")))
+	c.as("all").makeQueue("q")
+	c.as("all").post("q/messages", "x")
+	receipt := c.as("all").post("q/receive", "").get("items.0.receipt")
+	for _, right := range []string{"publish", "consume", "operate"} {
+		want := func(a answer, isAllowed bool) {
+			t.Helper()
+			if isAllowed {
+				a.ok()
+			} else {
+				a.refused(403, "NOT_PERMITTED", "")
+			}
+		}
+		u := c.as(right)
+		want(u.do("GET", "/v1/topics/q/limits", ""), right != "publish")
+		want(u.do("GET", "/v1/topics/q/limit?key=a", ""), right != "publish")
+		want(u.do("PUT", "/v1/topics/q/limit?key=a&max_burst=2", ""), right == "operate")
+		want(u.do("DELETE", "/v1/topics/q/limit?key=a", ""), right == "operate")
+		want(u.do("DELETE", "/v1/topics/q/debt", ""), right == "operate")
+		want(u.reportCost(receipt, "5"), right == "consume")
+	}
+}
+
 // Goal: a hook gets the key of its job if either has inherit_key, unless its
 // queue has order=key.
 func TestHookInheritsKey(t *testing.T) {

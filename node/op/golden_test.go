@@ -15,7 +15,7 @@ var rewrite = flag.Bool("rewrite", false, "write the golden bytes of the layouts
 
 const goldenOps = "testdata/ops.txt"
 
-var sampleChange = WorkflowChange{WorkflowSave, WorkflowNoRoom, Origin{3, 2, 4}, 5, 6, 7, 8, 9, 10, 11, []byte("n"), []byte("s"), []byte("v"), false, 0}
+var sampleChange = WorkflowChange{WorkflowSave, WorkflowNoRoom, Origin{3, 2, 4}, 5, 6, 7, 8, 9, 10, 11, []byte("n"), []byte("s"), []byte("v"), false, false, 0}
 
 // Goal: only a change with a field of version 8 has the long layout, whose
 // bytes never change.
@@ -38,6 +38,31 @@ func TestWorkflowChange(t *testing.T) {
 		t.Errorf("it decodes to %+v", got)
 	}
 	for _, bad := range []Op{{Kind: KindPublish, Workflow: whole}, {Kind: KindWorkflow, Workflow: whole[:workflowFixed+1]}} {
+		if _, err := o.Decode(bad.Append(nil)); err == nil {
+			t.Errorf("%+v decodes", bad)
+		}
+	}
+}
+
+// Goal: the prices of a Deal have bytes that never change, and an op about
+// costs that nobody could have written does not decode.
+func TestCostLayouts(t *testing.T) {
+	deal, o := NewDeal(3, &Op{}), Op{}
+	for _, price := range []uint32{0, 0x0a0b, 0} {
+		deal.AppendStep(Step{Sequence: 1, Price: price})
+	}
+	b := deal.Append(nil)
+	if _, err := o.Decode(b); err != nil || len(b) != deal.Size() || !strings.HasPrefix(hex.EncodeToString(b), "fd0000000d"+"1100000008"+"00000000"+"00000a0b") {
+		t.Fatalf("%x: %v", b, err)
+	}
+	if o.Step(0).Price != 0 || o.Step(1).Price != 0x0a0b || o.Step(2).Price != 0 {
+		t.Errorf("it decodes to %+v", o)
+	}
+	for _, bad := range []Op{
+		{Kind: KindDeal, Envelope: deal.Envelope}, {Kind: KindDeal, Name: deal.Name, Envelope: []byte{1}},
+		{Kind: KindLimit}, {Kind: KindLimit, Name: []byte{2, 0}}, {Kind: KindLimit, Name: []byte{0, 2, 'k'}},
+		NewLimit(1, 3, LimitChange{}), NewLimit(1, 3, LimitChange{Key: "k", Limits: "x"}),
+	} {
 		if _, err := o.Decode(bad.Append(nil)); err == nil {
 			t.Errorf("%+v decodes", bad)
 		}
@@ -83,6 +108,8 @@ func samples() []Op {
 		{Kind: KindDeliver, Group: 3, Partition: 2, Count: 10, Sequence: 4, Delivery: 5, Ownership: 6},
 		{Kind: KindDefer, Group: 3, Partition: 2, Count: 10, Sequence: 4, Ownership: 6},
 		{Kind: KindTick},
+		NewCharge(Origin{3, 2, 4}, 5, 4000),
+		NewLimit(1, 3, LimitChange{Key: "key", Limits: Overrides("").With(SettingMaxBurst, 7)}),
 		{Kind: KindShrinkWindow, Topic: 1, Partition: 2, ProducerID: 7, Sequence: 4},
 		{Kind: KindSkip, Group: 3, Partition: 2, Sequence: 4, Cut: 9, Ownership: 6, Name: []byte{0, 0, 0, 0, 0, 0, 0, 5}},
 		{Kind: KindDowntime, DelayMillis: 16_000},

@@ -99,7 +99,7 @@ func drawOp(t *rapid.T) Op {
 		_, o.Partition, o.Group = id()
 		o.Count = rapid.Uint32().Draw(t, "count")
 		o.Sequence, o.Delivery, o.Ownership = Sequence(u64.Draw(t, "s")), DeliveryID(u64.Draw(t, "d")), OwnershipEpoch(u64.Draw(t, "o"))
-	case KindAck, KindNack, KindExpire, KindDowntime, KindExtend, KindPause:
+	case KindAck, KindNack, KindExpire, KindDowntime, KindExtend, KindPause, KindCharge:
 		_, o.Partition, o.Group = id()
 		o.Reason, o.DelayMillis = rapid.Byte().Draw(t, "reason"), rapid.Uint32().Draw(t, "delay")
 		o.Sequence, o.Delivery, o.Ownership = Sequence(u64.Draw(t, "s")), DeliveryID(u64.Draw(t, "d")), OwnershipEpoch(u64.Draw(t, "o"))
@@ -159,6 +159,9 @@ func drawOp(t *rapid.T) Op {
 		o.Name = raw("name", 255)
 		if k == KindSet {
 			o.Name = []byte(Overrides("").With(drawSetting(t), u64.Draw(t, "value")))
+		}
+		if k == KindLimit {
+			o.Name = NewLimit(0, 0, LimitChange{Key: string(o.Name), ClearDebt: true}).Name
 		}
 		if k == KindLeave && rapid.Bool().Draw(t, "suspects") {
 			o.Cause = CauseSuspects

@@ -55,7 +55,7 @@ func TestSettingDefaultsNeverChange(t *testing.T) {
 		SettingLease: 30_000, SettingAttempts: 5, SettingBackoffBase: 1000, SettingBackoffMax: 30_000,
 		SettingMaxUnsettled: 65_536, SettingMessageBytes: 16_776_192, SettingRetentionGrace: 60_000,
 		SettingMaxBlocked: 1_000_000, SettingDedupWindow: 300_000, SettingRevokeMax: 3_600_000,
-		SettingMaxBurst: 1, SettingProbation: 1, SettingKeepFinished: 86_400_000, SettingProbationWait: 300_000,
+		SettingMaxBurst: 1, SettingProbation: 1, SettingKeepFinished: 86_400_000, SettingProbationWait: 300_000, SettingMaxCost: 1_000_000,
 	}
 	for s := Setting(1); s < SettingEnd; s++ {
 		if got := s.Info().Default; got != frozen[s] {

@@ -138,7 +138,7 @@ class World implements Surroundings {
         );
       case "limits":
         return assert.deepEqual(
-          (await this.#main.limits()).map(({ key }) => key).sort(),
+          (await this.#main.limits()).map(({ key }) => key).toSorted(),
           e.subject,
         );
       case "set_limit":
