@@ -38,7 +38,7 @@ func (i *Inspector) heldBy(g *machine.GroupView, ready uint64) Hold {
 		return ""
 	case limits.RunningFull:
 		return HoldRunningLimit
-	case limits.RateUntil != 0:
+	case limits.RateUntil != 0 && (limits.NextCost > 1 || !i.hasStartable(g)): // a free wake may only lack a worker
 		return HoldRateLimit
 	}
 
