@@ -184,7 +184,12 @@ func IsMessage(data []byte) bool { return isPermitMessage(data) || catchup.IsMes
 // Receive takes a message of a peer. An error means that it broke the protocol.
 func (m *Manager) Receive(peerIndex int, data []byte) error {
 	if !m.peers.Members().Has(peerIndex) {
-		return nil // only members get data
+		// Only members get data. But a node that is starting does not know them
+		// yet, and a copy that it has forgotten must not wait for its timeout.
+		if msg, err := catchup.Decode(data); err == nil && msg.ForSource() {
+			return m.sources[peerIndex].Receive(&msg, nil)
+		}
+		return nil
 	}
 	if isPermitMessage(data) {
 		return m.permits.receive(peerIndex, data)
