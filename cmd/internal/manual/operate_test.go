@@ -215,6 +215,10 @@ var referenceSessions = []session{
 		{Publish 1}
 		{Follow a topic 1} || [[ $? == 28 ]] # curl's time is up`,
 		prints: []string{`"deduplicated":false`, `"failed":0`, `"failed":0`}},
+	{name: "streams", page: "docs/reference/streams.md", needs: []string{"curl", "jq"}, script: `
+		mortarmqd & serving
+		{Over HTTP 1}`,
+		prints: []string{`"Because"`, "event: end"}},
 	{name: "input", page: "docs/reference/input.md", script: `
 		mortarmqd & serving
 		{The input of pub 1}

@@ -58,11 +58,11 @@ func TestResume(t *testing.T) {
 	finish(t, first)
 	var ran []uint64
 	s := finish(t, newFarm(killed, 7, func(p *plan.Plan) *sim.Result {
-		ran = append(ran, p.Seed, uint64(p.Knob("nodes")))
+		ran = append(ran, p.Seed, uint64(min(2, p.Knob("nodes")+p.Knob("standbys"))))
 		return &sim.Result{}
 	}))
-	if !slices.Equal(ran, []uint64{4, 3, 5, 1, 6, 3, 7, 1}) || s.Seeds.Runs != 7 || len(s.Open) != 0 {
-		t.Fatalf("seeds and their nodes: %v; open: %v; %s", ran, s.Open, s.Summary())
+	if !slices.Equal(ran, []uint64{4, 2, 5, 1, 6, 2, 7, 1}) || s.Seeds.Runs != 7 || len(s.Open) != 0 {
+		t.Fatalf("seeds, each with 2 for a cluster: %v; open: %v; %s", ran, s.Open, s.Summary())
 	}
 	other := newFarm(killed, 7, nil)
 	other.Nodes = 3
@@ -140,5 +140,24 @@ func TestGuided(t *testing.T) {
 	}
 	if rare := s.Until["rare"]; s.Until["usual"] != (Until{1, 10}) || rare.First < 10 || rare.Tenth < rare.First+9 {
 		t.Fatalf("runs until the states were reached: %v", s.Until)
+	}
+}
+
+// Goal: With leaves out the seeds that lack an event, and only those.
+func TestWith(t *testing.T) {
+	var ran, want []uint64
+	f := newFarm(t.TempDir(), 60, func(p *plan.Plan) *sim.Result {
+		ran = append(ran, p.Seed)
+		return &sim.Result{}
+	})
+	f.With, f.Nodes = "handover", 3
+	finish(t, f)
+	for seed := uint64(1); seed <= 60; seed++ {
+		if slices.Contains(plan.DrawCluster(seed).Shape(), "handover") {
+			want = append(want, seed)
+		}
+	}
+	if !slices.Equal(ran, want) || len(want)%60 == 0 {
+		t.Fatalf("it ran %v, and not %v", ran, want)
 	}
 }
