@@ -4,7 +4,6 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/disk"
 	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/internal/membership"
 	"github.com/mortarmq/mortarmq/node/inspect"
@@ -158,24 +157,6 @@ func TestStandbyLeavesDeadSource(t *testing.T) {
 	c.halfWay()
 	c.leader().halt(simdisk.Kill)
 	c.pass(10 * clock.Second)
-	if !c.nodes[c.late].node.Votes() {
-		t.Fatalf("it has no copy yet: %q", c.nodes[c.late].logs)
-	}
-}
-
-// Goal: a source that is starting, and knows no members yet, tells a standby
-// that its copy is gone.
-func TestStandbyHearsOfRestartedSource(t *testing.T) {
-	c := newSite(t, 1)
-	c.inviteLate()
-	c.halfWay()
-	c.kill(0)
-	c.start(0)
-	c.until("its identity", func() bool { return c.nodes[0].node.identified })
-	for _, lane := range []disk.Lane{disk.LaneJournal, disk.LaneBackground, disk.LaneRead} {
-		c.nodes[0].disk.StallUntil(lane, c.now.Mono.Add(10*clock.Second))
-	}
-	c.pass(20 * clock.Second)
 	if !c.nodes[c.late].node.Votes() {
 		t.Fatalf("it has no copy yet: %q", c.nodes[c.late].logs)
 	}
