@@ -9,6 +9,7 @@ import (
 	"sync"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/client/task/internal/replay"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
@@ -21,15 +22,21 @@ const (
 
 var errNoStreams = errors.New("mortarmq: a stream needs a broker with format version 8, and a job of the queue's default group")
 
+// errParallelWrite makes the job dead, because a retry could take the chunk for
+// a repeat, and succeed without it.
+var errParallelWrite = client.Reject(errors.New("mortarmq: a replay could repeat or omit a chunk that is written in parallel with a step or a wait: " +
+	"write it inside a step, with the context that the step's function has got, or in the task's own goroutine after all branches have ended"))
+
 // Write adds value, as up to 64 KiB of JSON, to the stream of the current job,
 // which Job.Stream reads. It waits only if it is far ahead of the broker. A
 // step is saved, and a run ends, only after its chunks are stored.
 //
 // Inside a step, pass the context that the step's function has got. If that
 // step runs again, readers are told that its earlier chunks are void. Outside
-// steps, a replay does not write again what an earlier run has written.
+// steps, a replay does not write again what an earlier run has written. In
+// parallel branches, a write outside steps makes the job dead.
 //
-// Without a job it does nothing. In Task.Test it only checks the value.
+// Without a job it does nothing. In Task.Test it only checks the call.
 func Write(ctx context.Context, value any) error {
 	r := runOf(ctx)
 	if r == nil {
@@ -41,7 +48,11 @@ func Write(ctx context.Context, value any) error {
 	}
 	step, isInStep := ctx.Value(stepKey{}).(string)
 	switch {
-	case r.chunks == nil, !isInStep && r.replay.IsReplaying():
+	case r.isDry, !isInStep && r.replay.IsReplaying():
+		return nil
+	case !isInStep && !r.admitWrite():
+		return r.endWith(errParallelWrite)
+	case r.chunks == nil:
 		return nil
 	case !r.keepsPlace:
 		return errNoStreams
@@ -56,6 +67,35 @@ func Write(ctx context.Context, value any) error {
 		return r.endWith(nil)
 	}
 	return r.writeDeferred(ctx)
+}
+
+// fanOut is what other goroutines have done since the last call from the task's
+// own. A call makes the chunks outside steps final, and a replay cannot tell
+// which of them came before it. So goroutines may either call or write. The
+// second of the two is refused, whatever their timing.
+type fanOut struct{ hasCall, hasWrite bool }
+
+// admitWrite notes a write outside steps, and reports whether it is allowed.
+func (r *run) admitWrite() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if !replay.InBranch() {
+		return r.busy == 0
+	}
+	r.fanOut.hasWrite = true
+	return r.busy == 0 && !r.fanOut.hasCall
+}
+
+// admitCall notes a call, and reports whether the writes so far allow it.
+func (r *run) admitCall() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if !replay.InBranch() {
+		r.fanOut = fanOut{}
+		return true
+	}
+	r.fanOut.hasCall = true
+	return !r.fanOut.hasWrite
 }
 
 // mayCatchMovePlace reports whether a failure is not saved as caught yet, and

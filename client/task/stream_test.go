@@ -3,6 +3,7 @@ package task
 import (
 	"context"
 	"errors"
+	"sync"
 	"testing"
 	"testing/synctest"
 
@@ -72,5 +73,45 @@ func TestWriteBatches(t *testing.T) {
 				t.Error(err)
 			}
 		})
+	}
+}
+
+// Goal: goroutines may not both write and call, even if they happen not to
+// overlap. The task's own goroutine may write before and after them.
+func TestWriteInBranch(t *testing.T) {
+	type action func(context.Context)
+	write := func(ctx context.Context) { _ = Write(ctx, "a") }
+	step := func(ctx context.Context) {
+		_, _ = Step(ctx, "s", func(context.Context) (int, error) { return 0, nil })
+	}
+	branch := func(do action) action {
+		return func(ctx context.Context) {
+			var all sync.WaitGroup
+			all.Go(func() { do(ctx) })
+			all.Wait()
+		}
+	}
+	for name, c := range map[string]struct {
+		actions []action
+		want    error
+	}{
+		"write first": {[]action{branch(write), branch(step)}, errParallelWrite},
+		"step first":  {[]action{branch(step), branch(write)}, errParallelWrite},
+		"own writes":  {[]action{write, branch(step), write}, nil},
+		"own step":    {[]action{branch(write), step, branch(write)}, nil},
+	} {
+		s := slowStore{requests: make(chan request, 1), answers: make(chan error)}
+		close(s.answers)
+		r := NewApp(nil, AppOptions{}).newRun("q", "t", "id", s)
+		r.beginReplay(nil)
+		_, err := r.call(context.WithValue(t.Context(), runKey{}, r), func(ctx context.Context) ([]byte, error) {
+			for _, do := range c.actions {
+				do(ctx)
+			}
+			return nil, nil
+		})
+		if !errors.Is(err, c.want) {
+			t.Errorf("%s: got %v, want %v", name, err, c.want)
+		}
 	}
 }

@@ -79,6 +79,7 @@ type run struct {
 	result    any             // for ResultOf
 
 	hasOverlap bool // two calls were under way at once
+	fanOut     fanOut
 }
 
 // call describes one call of the workflow.
@@ -228,6 +229,9 @@ func recovering[T any](ctx context.Context, f func(context.Context) (T, error)) 
 func (r *run) step(ctx context.Context, c call, take func(*api.Step) (*api.Step, error)) (step *api.Step, err error) {
 	if r == nil {
 		return nil, errNoJob(c.name)
+	}
+	if !r.admitCall() {
+		return nil, r.endWith(errParallelWrite)
 	}
 	c.isGuarded = c.isGuarded || r.isStrict()
 	turn := replay.Call{Name: c.name, Kind: c.role}

@@ -146,45 +146,121 @@ wakes and restarts take nothing back, and repeat nothing:
     - expect: done
     - stream: [before 0, after 0, before 1, after 1]
 
-a branch writes after its wait while another one still waits:
-  needs: [handles, parallel waits]
+a chunk beside a parallel step is refused, without a retry and despite a catch:
   strict: true
   check_replay: true
   tasks:
-    other: {do: []}
-    chat: {do: [together: [list: [write: a, wait_for_signal: left, write: c, effect: c $n], list: [write: b, wait_for_signal: right, write: d, effect: d $n]]]}
+    chat:
+      attempts: 2
+      do:
+        - effect: top
+        - together:
+            - {step: slow, do: [effect: began, reach: tried]}
+            - list: [reach: began, catch: [write: a], effect: tried]
   events:
     - publish: chat
-    - publish: other # it gets the slot once both waits are recorded, in either order
-    - expect: done
-    - {signal: left, job: chat}
-    - reach: c 0
-    - {signal: right, job: chat}
-    - {expect: done, job: chat}
-    - {stream: [a, b, c, d], job: chat}
-    - {publish: chat, args: {n: 1}}
-    - publish: other
-    - expect: done
-    - {signal: right, job: chat}
-    - reach: d 1
-    - {signal: left, job: chat}
-    - {expect: done, job: chat}
-    - {stream: [a, b, d, c], job: chat}
+    - {expect: dead, error: write it inside a step}
+    - effects: [top, began, tried]
 
-without the check, a branch that has passed its wait writes at once:
+parallel branches may not write after their children:
+  needs: [parallel waits]
+  strict: true
+  tasks:
+    part: {do: [value: 1]}
+    chat: {do: [together: [list: [{call: left, task: part}, write: a], list: [{call: right, task: part}, write: b]]]}
+  events:
+    - publish: chat
+    - {expect: dead, error: write it inside a step}
+
+parallel branches may not write after their steps:
+  needs: [parallel waits]
+  strict: true
+  tasks:
+    chat: {do: [together: [list: [step: left, write: a], list: [step: right, write: b]]]}
+  events:
+    - publish: chat
+    - {expect: dead, error: write it inside a step}
+
+a chunk beside a parallel wait is refused:
   needs: [handles, parallel waits]
   strict: true
   tasks:
-    other: {do: []}
-    chat: {do: [together: [list: [wait_for_signal: left, write: a], wait_for_signal: right]]}
+    chat: {do: [together: [list: [step: left, write: a], wait_for_signal: right]]}
   events:
     - publish: chat
-    - publish: other
+    - {expect: dead, error: write it inside a step}
+    - stream: []
+
+chunks before, inside and after parallel steps come once:
+  needs: [handles, retries]
+  strict: true
+  tasks:
+    chat:
+      attempts: 2
+      do:
+        - write: top
+        - together: [{step: left, do: [write: part]}, {step: right, do: [write: part]}]
+        - write: joined
+        - {fail: a bug, if: {run: 1}}
+        - {wait: pause, duration: 10ms}
+        - write: bottom
+  events:
+    - publish: chat
     - expect: done
-    - {signal: left, job: chat}
-    - {expect: suspended, waits_for: right, job: chat}
-    - cancel: chat
-    - {stream: [a], job: chat}
+    - stream: [top, part, part, joined, bottom]
+
+parallel branches without calls may write:
+  needs: [handles]
+  strict: true
+  check_replay: true
+  tasks:
+    chat: {do: [step: plan, together: [write: a, write: a], {wait: pause, duration: 10ms}]}
+  events:
+    - publish: chat
+    - expect: done
+    - stream: [a, a]
+
+a chunk after two parallel failures comes once:
+  needs: [handles]
+  strict: true
+  tasks:
+    chat:
+      do:
+        - catch: [together: [{step: left, do: [reject: refused]}, {step: right, do: [reject: refused]}]]
+          of: step
+          do: [write: sorry]
+        - {wait: pause, duration: 10ms}
+  events:
+    - publish: chat
+    - expect: done
+    - stream: [sorry]
+
+a chunk after a failure that leaves a parallel wait behind comes once:
+  needs: [handles, parallel waits]
+  strict: true
+  tasks:
+    chat:
+      do:
+        - {catch: [together: [wait_for_signal: never, {step: draft, do: [reject: refused]}]], of: step, do: [write: sorry]}
+        - {wait: pause, duration: 10ms}
+  events:
+    - publish: chat
+    - expect: done
+    - stream: [sorry]
+
+a parallel branch that catches its own failure repeats no chunk:
+  needs: [handles, parallel waits]
+  strict: true
+  tasks:
+    chat: {do: [together: [wait_for_signal: go, {catch: [{step: draft, do: [reject: refused]}], of: step, do: [write: sorry]}]]}
+  events:
+    - publish: chat
+    - {expect: dead, error: write it inside a step, only: [python]}
+    # TypeScript cannot tell this from a catch around all branches.
+    - {expect: suspended, waits_for: go, only: [typescript]}
+    - {signal: go, only: [typescript]}
+    - {expect: done, only: [typescript]}
+    - {stream: [sorry], only: [typescript]}
 
 a dead job keeps its chunks until it is retried:
   needs: [handles, retry of a dead job]

@@ -71,6 +71,23 @@ test("an outage holds back a writer", async (t) => {
   assert.equal((await all(job.stream())).length, 61);
 });
 
+test("writes that are not awaited have a limit, also if their step catches its error", async (t) => {
+  const { url, counts } = await proxy(t);
+  const queue = newQueue();
+  const job = await queue.publish("", { attempts: 1 });
+  let written = 0;
+  work(t, broker.client({ url }).queue(queue.name), (run) =>
+    run.step("draft", () => {
+      assert.throws(() => {
+        for (; written < 300; written++) void run.write("x".repeat(60_000));
+      });
+    }),
+  );
+  const { state, error } = await job.wait();
+  assert.deepEqual([state, written, counts.save], ["dead", 280, undefined]);
+  assert.match(error!, /16 MiB of chunks are not stored yet: await each job.write/);
+});
+
 test("a reader stops at its timeout or its signal", async () => {
   const job = await newQueue().publish("");
   await assert.rejects(all(job.stream({ timeout: 200 })), { name: "TimeoutError" });

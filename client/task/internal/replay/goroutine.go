@@ -19,9 +19,9 @@ var mainFrame = func() uintptr {
 	return caller[0]
 }()
 
-// inBranch reports whether Main is missing from the caller's stack. A context
+// InBranch reports whether Main is missing from the caller's stack. A context
 // could not tell, because goroutines share theirs.
-func inBranch() bool {
+func InBranch() bool {
 	var frames [16]uintptr
 	for skip := 2; ; skip += len(frames) {
 		n := runtime.Callers(skip, frames[:])

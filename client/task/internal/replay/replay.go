@@ -109,7 +109,7 @@ func (r *Replay) Ask(ctx context.Context, c Call) error {
 	if r.isOpen.Load() && !r.HasMissed() {
 		return nil
 	}
-	w := &waiter{Call: c, saved: r.byCall[c], inBranch: inBranch()}
+	w := &waiter{Call: c, saved: r.byCall[c], inBranch: InBranch()}
 	if w.isNew() && r.search != nil {
 		r.mu.Lock()
 		r.timing.noteNew(c)

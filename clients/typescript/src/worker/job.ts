@@ -168,6 +168,9 @@ export class Job<T = unknown, Args = T> extends Payload<T> {
    * Adds a value to the job's stream. It resolves at once, unless the broker is far behind. If the
    * step or the attempt runs again, its chunks are taken back. A replay repeats none.
    *
+   * In parallel branches, a write outside steps makes the job dead. If writes are not awaited, the
+   * run fails once 16 MiB of them wait for the broker.
+   *
    * @param chunk - Up to 64 KiB of JSON, such as a token of a model. A larger one throws at once.
    */
   write(chunk: unknown): Promise<void> {

@@ -1,9 +1,13 @@
+import { Reject } from "../common/control.js";
 import { ConflictError, invalid, needsStreams } from "../common/errors.js";
 import { tellOfLoss } from "../common/losses.js";
 import type { Failures } from "./failures.js";
 import type { Replay } from "./replay.js";
 import type { Session } from "./session.js";
 import { encodeValue } from "./store.js";
+
+/** Nothing can hold back a handler that does not await its writes, so its run fails here. */
+const unstoredBytesMax = 16 << 20;
 
 /**
  * Decides which chunks of a run go to its job's stream, and when. The broker makes a chunk outside
@@ -12,12 +16,15 @@ import { encodeValue } from "./store.js";
  * 1. A replay drops those before its place, which are final already.
  * 2. One that follows a caught failure waits until that is saved, if this may move the place to
  *    before the chunk. Otherwise it would be final, and the next run would write it again.
+ * 3. One beside a call of another branch is refused. That call moves the place at any moment, so a
+ *    replay could not tell whether the chunk is final.
  */
 export class Chunks {
   readonly #session: Session;
   readonly #failures: Failures;
   readonly #replay: Replay;
   readonly #waiting: string[] = [];
+  #waitingBytes = 0;
   /** Those that have written in this run. */
   readonly #steps = new Set<string>();
 
@@ -28,8 +35,12 @@ export class Chunks {
     session.releaseChunks = () => this.#release();
   }
 
-  /** Returns a promise if the handler should wait. */
-  write(value: unknown, step: string | undefined): Promise<void> | undefined {
+  /** Returns a promise if the handler should wait. `beside` names a call that is under way. */
+  write(
+    value: unknown,
+    step: string | undefined,
+    beside: string | undefined,
+  ): Promise<void> | undefined {
     const session = this.#session;
     const json = encodeValue(value);
     tellOfLoss(session.strictness, "chunk", value);
@@ -37,6 +48,7 @@ export class Chunks {
     if (!session.delivery.keeps_place) throw new ConflictError("UNSUPPORTED_VERSION", needsStreams);
     if (session.host?.isDone) throw invalid("the handler of this job has ended");
     this.#release();
+    this.#checkRoom();
     if (step !== undefined) {
       this.#steps.add(step);
       return session.writer.add(`{"step":${JSON.stringify(step)},"value":${json}}`);
@@ -44,9 +56,11 @@ export class Chunks {
     // The end of a run passes through `finally` blocks, which the next run reaches again.
     if (this.#replay.isRepeating || session.isSuspended) return undefined;
     if (session.end) return session.flushChunks();
+    if (beside !== undefined) return this.#refuse(beside);
     const chunk = `{"value":${json}}`;
     if (!this.#mustWait()) return session.writer.add(chunk);
     this.#waiting.push(chunk);
+    this.#waitingBytes += Buffer.byteLength(chunk);
     return undefined;
   }
 
@@ -57,6 +71,28 @@ export class Chunks {
       void this.#session.writer.add(JSON.stringify({ step, reset: true }));
   }
 
+  /** The job is dead at once, because a retry could take the chunk for a repeat and drop it. */
+  #refuse(beside: string): Promise<never> {
+    const refusal = new Reject(
+      `a replay could repeat or omit a chunk that is written in parallel with "${beside}": ` +
+        "write it inside a step, or after all branches have ended",
+    );
+    return Promise.reject(this.#session.stop(refusal));
+  }
+
+  #checkRoom(): void {
+    const { writer } = this.#session;
+    if (writer.aheadBytes + this.#waitingBytes < unstoredBytesMax) return;
+    const cure =
+      this.#waitingBytes > writer.aheadBytes ? "write them inside a step" : "await each job.write";
+    const end = this.#session.stop(
+      invalid(`${unstoredBytesMax >> 20} MiB of chunks are not stored yet: ${cure}`),
+    );
+    // A step that catches the error must not be saved with chunks missing.
+    writer.fail(end);
+    throw end;
+  }
+
   #mustWait(): boolean {
     return this.#replay.isGated || (this.#failures.mayMovePlace && !this.#session.isOver);
   }
@@ -64,5 +100,6 @@ export class Chunks {
   #release(): void {
     if (this.#waiting.length === 0 || this.#mustWait() || this.#session.end) return;
     for (const chunk of this.#waiting.splice(0)) void this.#session.writer.add(chunk);
+    this.#waitingBytes = 0;
   }
 }

@@ -42,7 +42,7 @@ const unordered = 2 ** 32;
  *
  * 1. Until then saved calls return in the order in which they ended, and all others wait.
  * 2. A checked run that cannot get there has diverged, and has recorded nothing.
- * 3. Any other run goes on at its first new call. It keeps rule 1 only for the sake of a status.
+ * 3. Any other run goes on at its first new call. It keeps rule 1 only for a status or a chunk.
  */
 export class Replay {
   readonly patches: Patches;
@@ -135,7 +135,10 @@ export class Replay {
     }
     this.isReplaying = this.#place.length > 0;
     this.#mayWarn = this.isReplaying && !isChecked && !saved.proceeds && saved.place !== undefined;
-    const needsOrder = isChecked || session.isChecked || saved.statuses.size > 0;
+    // After a failure the handler may write a chunk while other branches still wait.
+    const hasCaught =
+      saved.place !== undefined && calls.some(({ step }) => step.state === "caught");
+    const needsOrder = isChecked || session.isChecked || saved.statuses.size > 0 || hasCaught;
     const { unasked, retiredEarly } = this.patches;
     this.isGated = (this.isReplaying && needsOrder) || unasked.size > 0 || Boolean(retiredEarly);
   }

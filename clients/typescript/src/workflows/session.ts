@@ -266,7 +266,7 @@ export class Session {
 
   /** Resolves to the answer of a request that may end a call, when it is that call's turn. */
   inOrder(request: Promise<Answer>): Promise<Answer> {
-    return this.turns.inOrder(request, ({ step, order }) =>
+    return this.turns.inOrder(this.turns.apart(request), ({ step, order }) =>
       step?.state === "failed" ? undefined : order,
     );
   }

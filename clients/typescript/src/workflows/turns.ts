@@ -43,6 +43,14 @@ export class Turns {
     return this.inOrder(work, () => 0);
   }
 
+  /**
+   * Without the check, the answers of one batch would reach their branches together. A chunk that
+   * follows one of them would then pass for a chunk after the join, and be refused only sometimes.
+   */
+  apart<T>(request: Promise<T>): Promise<T> {
+    return this.hasBranches && !this.isOn ? request.finally(() => this.at(0)) : request;
+  }
+
   /** Resolves when all lower orders have had their turn. */
   at(order: number, ticket = ++this.#tickets): Promise<void> {
     return new Promise((resolve) => {

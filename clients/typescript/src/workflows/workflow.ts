@@ -83,6 +83,8 @@ export class Workflow implements Calls {
   readonly #names = new Set<string>();
   /** The kind of each call that has not ended, by name. */
   readonly #unfinished = new Map<string, string>();
+  /** The unfinished calls, except those that a failure has left behind, as in a Promise.all. */
+  readonly #underWay = new Set<string>();
   readonly #children = new Map<string, Child>();
   #saved: Promise<Saved> | undefined;
   #loaded: Saved | undefined;
@@ -305,7 +307,8 @@ export class Workflow implements Calls {
 
   write(chunk: unknown): Promise<void> {
     this.#chunks ??= new Chunks(this.#session, this.#failures, this.#replay);
-    return this.#chunks.write(chunk, this.#steps.outer?.name) ?? Promise.resolve();
+    const [beside] = this.#underWay;
+    return this.#chunks.write(chunk, this.#steps.outer?.name, beside) ?? Promise.resolve();
   }
 
   /** Voids what a process that has died has written under this delivery. */
@@ -483,11 +486,13 @@ export class Workflow implements Calls {
         throw invalid(`"${name}" needs a job: publish the task, or use app.testing()`);
       }
       this.#unfinished.set(name, kind);
+      this.#underWay.add(name);
       this.#session.turns.enter();
       try {
         return await operation();
       } finally {
         this.#unfinished.delete(name);
+        this.#underWay.delete(name);
         this.#session.turns.leave();
         this.#session.lastCallEnded = performance.now();
       }
@@ -529,6 +534,7 @@ export class Workflow implements Calls {
           cure: "put what the branch awaits into a step",
         });
       }
+      if (this.#failures.isTold(cause)) this.#underWay.clear();
       const endsRun = (isGuarded || needsNewerBroker(cause)) && !this.#failures.isTold(cause);
       const error = endsRun && !session.isOver ? session.stop(new Interrupted(name, cause)) : cause;
       // The end of a run rejects all its calls. One that nobody awaits any more must not end the
@@ -621,7 +627,9 @@ export class Workflow implements Calls {
     // Another branch must not suspend the job while this one reads.
     const read = (query: object) =>
       session.next(
-        session.request((store) => store.children(delivery.job, { set: name, ...query })),
+        session.turns.apart(
+          session.request((store) => store.children(delivery.job, { set: name, ...query })),
+        ),
       );
     if (set.state !== "failed" && set.state !== "caught") {
       return new PagedResults(set, read, allowFailures);

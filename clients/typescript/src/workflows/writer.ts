@@ -11,7 +11,7 @@ type Send = (first: number, chunks: string[]) => Promise<unknown>;
  * Sends the chunks of one run to its job's stream.
  *
  * 1. One request is under way at a time, and what comes meanwhile forms the next.
- * 2. After a failure nothing more is sent, and each flush rejects.
+ * 2. After a failure no chunk is added, and each flush rejects.
  */
 export class StreamWriter {
   #hasFailed = false;
@@ -25,6 +25,11 @@ export class StreamWriter {
 
   constructor(send: Send) {
     this.#send = send;
+  }
+
+  /** The size of the chunks that are not stored yet. */
+  get aheadBytes(): number {
+    return this.#aheadBytes;
   }
 
   /** Returns a promise if the handler should wait. */
@@ -43,7 +48,15 @@ export class StreamWriter {
 
   /** Returns a promise unless all is stored. A neighbour that goes on writing does not prolong it. */
   flush(): Promise<void> | undefined {
-    return this.#aheadBytes > 0 ? this.#last : undefined;
+    return this.#aheadBytes > 0 || this.#hasFailed ? this.#last : undefined;
+  }
+
+  /** Takes no further chunk. A flush rejects once the earlier ones are stored. */
+  fail(error: Error): void {
+    if (this.#hasFailed) return;
+    this.#hasFailed = true;
+    this.#last = this.#last.then(() => Promise.reject(error));
+    this.#last.catch(() => {});
   }
 
   #openBatch(): { chunks: string[]; bytes: number } {

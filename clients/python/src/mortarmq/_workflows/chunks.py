@@ -8,7 +8,7 @@ from collections.abc import Callable, Coroutine, Generator
 from typing import Any
 
 from .._errors import NEEDS_STREAMS
-from .._job import JobCancelled
+from .._job import JobCancelled, Reject
 from .._limits import SMALL_VALUE_BYTES_MAX
 from .._loop import block_on, on_io_loop
 from .._queues.held import HeldJob
@@ -18,6 +18,12 @@ from .failures import Failures
 from .place import Call
 from .replay import Replay
 from .run import Run
+
+_IN_PARALLEL = (
+    "a replay could repeat or omit a chunk that is written in parallel with a step or a wait: "
+    "write it inside a step, or after all branches have ended. A thread is inside a step only if "
+    "it has the step's context, as with asyncio.to_thread or contextvars.copy_context().run"
+)
 
 
 class Written:
@@ -76,6 +82,8 @@ class Chunks:
     1. A replay drops those before its place, which are final already.
     2. One that follows a caught failure waits until that is saved, if this may move the place to
        before the chunk. Otherwise it would be final, and the next run would write it again.
+    3. One in a parallel branch is refused. Another branch moves the place at any moment, so a
+       replay could not tell whether the chunk is final.
     """
 
     def __init__(self, run: Run, replay: Replay, failures: Failures) -> None:
@@ -85,6 +93,20 @@ class Chunks:
         self._waiting: deque[bytes] = deque()
         self._steps: set[str] = set()  # that have written in this run
         self._past_place: set[object] = set()
+        self._calling: set[object] = set()  # the branches whose call may move the place
+        self._overlapped: set[object] = set()  # the branches whose calls have overlapped
+
+    def begin_call(self, branch: object) -> None:
+        self._calling.add(branch)
+        if len(self._calling) > 1:
+            self._overlapped |= self._calling
+
+    def end_call(self, branch: object) -> None:
+        self._calling.discard(branch)
+
+    def on_failure(self) -> None:
+        """A `gather` that raises leaves its other calls behind, and the handler may write again."""
+        self._calling.clear()
 
     def on_call(self, call: Call) -> None:
         """Without the check, one branch may pass its place while another still replays."""
@@ -110,11 +132,22 @@ class Chunks:
         # The end of a run passes through `finally` blocks, which the next run reaches again.
         if self.is_repeat() or run.end:
             return WRITTEN
+        if self._is_in_parallel():
+            # A retry could take the chunk for a repeat, and succeed without it.
+            raise run.stop(Reject(_IN_PARALLEL))
         if self._must_wait():
             self._waiting.append(chunk)
             return WRITTEN
         self.release()
         return send_chunk(run.job, chunk)
+
+    def _is_in_parallel(self) -> bool:
+        if self._calling:
+            return True
+        # A branch that happens to end last is refused too. A thread may have other work by now.
+        branch = self._run.branch()
+        is_side_task = isinstance(branch, asyncio.Task) and branch is not self._run.branches.root
+        return is_side_task and branch in self._overlapped
 
     def _must_wait(self) -> bool:
         return self._replay.is_held_back or self._failures.may_move_place

@@ -169,6 +169,7 @@ class Job(Value):
         """Add a value to the job's stream. It waits only if the broker is far behind.
 
         If the step or the attempt runs again, its chunks are taken back. A replay repeats none.
+        In parallel branches, a write outside steps makes the job dead.
 
         Args:
             chunk: Plain JSON of up to 64 KiB, such as a token of a model.

@@ -119,16 +119,20 @@ class Workflow(Run):
         if outer := step_name(self._owner):
             raise RuntimeError(f"{name!r} is inside step {outer!r}, which a replay would skip")
 
-    def _begin(self, label: str, operation: Callable[[], Awaitable[object]]) -> Any:
+    def _begin(
+        self, label: str, operation: Callable[[], Awaitable[object]], moves_place: bool = True
+    ) -> Any:
         self._unfinished.append(label)
-        call = self._workflow_call(label, operation)
+        call = self._workflow_call(label, operation, moves_place)
         return call if self.is_awaited() else run_now(call)
 
     async def _workflow_call(
-        self, label: str, operation: Callable[[], Awaitable[object]]
+        self, label: str, operation: Callable[[], Awaitable[object]], moves_place: bool
     ) -> object:
         branch = self.branch()
         self.branches.begin_call(branch)
+        if moves_place:
+            self.chunks.begin_call(branch)
         try:
             with counted(self.calls):
                 value = await operation()
@@ -136,15 +140,20 @@ class Workflow(Run):
                 return value
         except BrokerTooOld:
             raise self.stop(RuntimeError(f"{label!r} {NEEDS_FORMAT_7}")) from None
+        except StepFailed:
+            self.chunks.on_failure()
+            raise
         except Exception as error:
             # Nothing records it, so an `except` would take a branch that a replay does not.
-            if self.job.strictness.is_strict and not isinstance(error, StepFailed):
+            if self.job.strictness.is_strict:
                 raise self.stop(error) from None
             raise
         finally:
             self.branches.end_call(branch)
             self.turns.leave(branch)
             self._unfinished.remove(label)
+            if moves_place:
+                self.chunks.end_call(branch)
 
     async def _arrive(self, call: Call, kind: str = "") -> JSON:
         """Wait for the replay, and return what is saved of the call. `kind` is that of its step."""
@@ -393,7 +402,7 @@ class Workflow(Run):
         is_in_step = bool(step_name(self._owner))
         if self.job.backend:
             self._open_statuses().set(key, data, is_in_step)
-        return self._begin("set_status", partial(self._send_status, is_in_step))
+        return self._begin("set_status", partial(self._send_status, is_in_step), moves_place=False)
 
     async def _send_status(self, is_in_step: bool) -> None:
         if not is_in_step:
