@@ -81,3 +81,12 @@ func LatestStart(h wire.Headers, stored uint64) (latest uint64, expires bool) {
 	dueAt, _ := due.NumberIn(h)
 	return max(stored, dueAt) + span, true
 }
+
+// ExpiresIn returns how many ms after wall a job is too late for its first
+// start. It returns 0 if that time does not lie ahead.
+func ExpiresIn(headers []byte, timestamp, wall uint64) uint64 {
+	if latest, expires := LatestStart(headers, timestamp); expires && wall <= latest {
+		return latest - wall + 1
+	}
+	return 0
+}

@@ -6,9 +6,10 @@ import "github.com/mortarmq/mortarmq/node/op"
 // for. Only a record has its job's cost, so the leader remembers this one. The
 // zero value is none.
 type awaitedJob struct {
-	seq  op.Sequence
-	cost uint32
-	part op.PartitionID
+	seq   op.Sequence
+	cost  uint32
+	part  op.PartitionID
+	until op.LogMillis // when it may have expired, and must be read again
 }
 
 // budget is a key's bucket as a Plan has left it. While the key saves up for a
@@ -27,12 +28,13 @@ func (b *budget) savesFor(s *subqueue, job *candidate) bool {
 // keepAffordable removes the jobs of a subqueue that must wait for the bucket.
 // It returns when the first of them can be paid for, or never.
 func (b *budget) keepAffordable(s *subqueue, best *[jobKinds]candidate, now op.LogMillis) (wake op.LogMillis) {
+	wake = never
 	for _, job := range best {
-		if job.seq != 0 && job.seq == s.awaited.seq && (b.saver == nil || job.priority > b.goal.priority) {
+		isAwaited := job.seq != 0 && job.seq == s.awaited.seq && now < s.awaited.until
+		if isAwaited && (b.saver == nil || job.priority > b.goal.priority) {
 			b.saver, b.goal = s, job
 		}
 	}
-	wake = never
 	for kind := range best {
 		job, cost := &best[kind], uint32(1)
 		switch {
@@ -40,6 +42,9 @@ func (b *budget) keepAffordable(s *subqueue, best *[jobKinds]candidate, now op.L
 			continue
 		case b.savesFor(s, job):
 			cost = s.awaited.cost
+			if b.wait(cost) > 0 {
+				wake = min(wake, s.awaited.until)
+			}
 		case b.saver != nil && job.priority <= b.goal.priority:
 			*job = candidate{}
 			continue

@@ -59,7 +59,7 @@ func (q *pricedQueue) dispatch(after op.LogMillis) (started []op.Origin) {
 	for next, ok := plan.Next(); ok; next, ok = plan.Next() {
 		job := op.Origin{Group: q.group, Partition: next.Partition, Sequence: next.Sequence}
 		q.looks++
-		if plan.Afford(q.prices[job]) {
+		if plan.Afford(q.prices[job], 0) {
 			plan.Take()
 			q.delivery++
 			o.AppendStep(op.Step{Partition: job.Partition, Sequence: job.Sequence, Receive: 1, Price: q.prices[job]})
@@ -352,4 +352,25 @@ func TestLimitedKeysMax(t *testing.T) {
 	if n := q.m.shared.tally.limitedKeys; n != 0 {
 		t.Errorf("%d keys are counted without a queue", n)
 	}
+}
+
+// Goal: a dear job is looked at again when it expires, so that the jobs behind
+// it do not wait until its bucket could have paid for it.
+func TestAwaitedJobExpires(t *testing.T) {
+	forBothRates(t, func(q *pricedQueue) {
+		q.want(0, q.add(0, "k", 5))
+		dear, now := q.add(0, "k", 10), q.h.LogTime
+		var plan Plan
+		for _, at := range []op.LogMillis{now, now + 100} {
+			for !plan.Begin(q.v, q.group, at, false) {
+			}
+			if job, _ := plan.Next(); job.Sequence != dear.Sequence || plan.Afford(q.prices[dear], 100) {
+				q.t.Fatalf("at %d the plan yields %+v", at, job)
+			}
+			plan.Next()
+			if wake, _ := plan.Wake(); wake != at+100 {
+				q.t.Fatalf("at %d the plan sleeps until %d", at, wake)
+			}
+		}
+	})
 }

@@ -228,14 +228,18 @@ func (p *Plan) choose(in *partitionPlan, from *visit, job candidate) PlannedJob 
 
 // Afford reports whether the rates can pay for the job that was returned last,
 // given its op.Step.Price. If they cannot, the plan goes on without it and the
-// jobs that must wait behind it.
-func (p *Plan) Afford(price uint32) bool {
+// jobs that must wait behind it, but at most until it expires. expiresIn is 0
+// if it does not.
+func (p *Plan) Afford(price uint32, expiresIn op.LogMillis) bool {
 	if price == 0 { // a plan yields no job unless a cost of 1 can be paid
 		return true
 	}
 	c := &p.chosen
 	c.cost = c.in.queue.nextCharge(c.job.seq, joboption.Price(price)).cost
-	job := awaitedJob{c.job.seq, c.cost, c.in.view.part}
+	job := awaitedJob{c.job.seq, c.cost, c.in.view.part, never}
+	if expiresIn > 0 {
+		job.until = p.now + expiresIn
+	}
 	if b := &c.from.share.budget; b.wait(c.cost) > 0 {
 		b.saver, b.goal = c.from.subqueue, c.job
 		c.in.await(c.from.subqueue, job)
@@ -244,6 +248,7 @@ func (p *Plan) Afford(price uint32) bool {
 	}
 	if p.awaitBucket(c.cost) {
 		p.group.awaited = job
+		p.wakeAt(job.until)
 		return false
 	}
 	return true

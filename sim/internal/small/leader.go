@@ -194,7 +194,7 @@ func (l *Leader) addStarts(g machine.GroupView, deal *op.Op, most int) (leases i
 		case l.isTooLate(g.ID, next):
 			step.Action = op.ActionTooLate
 			l.plan.Pass()
-		case !l.plan.Afford(price):
+		case !l.plan.Afford(price, op.LogMillis(joboption.ExpiresIn(record.Headers, record.Timestamp, l.wall()))):
 			next, ok = l.plan.Next()
 			continue
 		case l.view.NeedsNewerWorker(op.Origin{Group: g.ID, Partition: next.Partition, Sequence: next.Sequence}) && l.rand.Bool(50):

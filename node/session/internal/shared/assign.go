@@ -146,7 +146,7 @@ func (d *dispatch) start(job machine.PlannedJob) bool {
 		return true
 	}
 	content := contentOf(&rec)
-	if !d.plan.Afford(uint32(content.price)) {
+	if !d.afford(&rec, content.price) {
 		return true
 	}
 
@@ -283,6 +283,15 @@ func (d *dispatch) isForOthers(rec *format.Record) bool {
 	return only != nil && string(only) != d.state.Name
 }
 
+// afford is Plan.Afford for a job's record.
+func (d *dispatch) afford(rec *format.Record, price joboption.Price) bool {
+	if price == 0 {
+		return true
+	}
+	expiresIn := joboption.ExpiresIn(rec.Headers, rec.Timestamp, uint64(d.gs.host.Wall()))
+	return d.plan.Afford(uint32(price), op.LogMillis(expiresIn))
+}
+
 // isTooLate reports whether a job has expired before its first start.
 func (d *dispatch) isTooLate(s *scan, seq op.Sequence, rec *format.Record) bool {
 	latest, expires := joboption.LatestStart(rec.Headers, rec.Timestamp)
@@ -350,7 +359,7 @@ func (d *dispatch) fillFromKey(r *receive, s *scan) {
 			return
 		}
 		content := contentOf(&rec)
-		if !d.plan.Afford(uint32(content.price)) {
+		if !d.afford(&rec, content.price) {
 			return
 		}
 		d.assign(r, s, job.Sequence, 0, content)
