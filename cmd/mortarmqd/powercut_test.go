@@ -158,7 +158,7 @@ func (d *volatileDisk) loseUnsynced() {
 // Goal: a power cut keeps what was synced, and nothing else.
 func TestVolatileDisk(t *testing.T) {
 	d := openVolatileDisk(t.TempDir())
-	defer d.Disk.Close()
+	defer d.Disk.(*osdisk.Disk).Close()
 	d.Submit([]disk.Request{
 		{Kind: disk.KindOpen, Handle: 1, Path: "file", Flags: disk.FlagCreate},
 		{Kind: disk.KindWrite, Handle: 1, Buf: []byte("synced")},
