@@ -105,12 +105,24 @@ func (t *Table) addRecord(s *member, seq op.Sequence, bytes int) {
 // trim removes the oldest entries that a stream need not keep.
 func (t *Table) trim(s *member) {
 	for range trimsMax {
-		oldest, _ := t.entries.Get(s.job.key(s.Trimmed.entry() + 1))
-		if s.bytes-uint64(oldest.bytes) < uint64(t.limits.StreamBytes) && s.entries() <= entriesMax {
+		if !t.canSpareBlock(s) && s.entries() <= entriesMax {
 			return
 		}
 		t.trimOldest(s)
 	}
+}
+
+// canSpareBlock reports whether a stream is full without its oldest block. The
+// resets and gaps before that go only with it, or a reader that has missed no
+// chunk would get a gap.
+func (t *Table) canSpareBlock(s *member) bool {
+	full := uint64(t.limits.StreamBytes)
+	for i := uint64(1); i <= trimsMax && s.bytes >= full; i++ {
+		if e, _ := t.entries.Get(s.job.key(s.Trimmed.entry() + i)); e.kind == Chunks {
+			return s.bytes-uint64(e.bytes) >= full
+		}
+	}
+	return s.bytes >= full
 }
 
 func (t *Table) trimOldest(s *member) {
