@@ -177,7 +177,7 @@ func (m *workflowWatch) proceed(j *workflowJob) {
 	switch {
 	case j.holds == 0:
 		m.fail(PropertyPlaceKept, j, "it proceeds, and is not held")
-	case j.runs(id), id == j.expired && id != j.givenBack && id != j.voided:
+	case j.runs(id), id == j.expired && id != j.givenBack && id != j.voided && j.delivery.State != machine.DeliveryDead:
 		j.proceedsIfHeld = true
 	default:
 		j.giveUpWaits()
