@@ -68,7 +68,10 @@ func TestVotersRefused(t *testing.T) {
 		{"node 4 is not connected", replace, func(c *lagging) { c.kill(3) }},
 		{"node 4 lags", replace, func(c *lagging) { hang(c, 3) }},
 		{"node 4 has no link to node 2", replace, func(c *lagging) { c.net.Partition([]string{"node2"}, []string{"node4"}); c.pass(20 * clock.Second) }},
-		{"node 4 has no room", replace, func(c *lagging) { c.nodes[3].disk.SetCapacity(c.nodes[3].disk.Used() + 1<<16); c.pass(20 * clock.Second) }},
+		{"node 4 has no room", replace, func(c *lagging) {
+			c.nodes[3].disk.SetCapacity(c.nodes[3].disk.Used() + 1<<16)
+			c.pass(20 * clock.Second)
+		}},
 		{"node 4 has a damaged partition", replace, func(c *lagging) {
 			c.stall(clock.Hour)
 			c.nodes[3].node.out = new(Effects)

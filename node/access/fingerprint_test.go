@@ -24,7 +24,9 @@ func TestFingerprint(t *testing.T) {
 		"pattern": func(l []User) { l[0].Rules[0].Pattern = "y" },
 		"monitor": func(l []User) { l[1].Monitor = true },
 		"quota":   func(l []User) { l[1].Quota.Connections = 1 },
-		"key":     func(l []User) { l[1].Keys = []Key{{"AAAAAAAAAAAAAAAAAAAA", "0123456789012345678901234567890123456789"}} },
+		"key": func(l []User) {
+			l[1].Keys = []Key{{"AAAAAAAAAAAAAAAAAAAA", "0123456789012345678901234567890123456789"}}
+		},
 	} {
 		if of(change) == usual {
 			t.Errorf("another %s goes unnoticed", name)
