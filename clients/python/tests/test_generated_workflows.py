@@ -83,8 +83,12 @@ class Story:
     def advance(self, handle: Any) -> bool:
         """Do what the job waits for. Report whether it has ended."""
         info = handle.info()
-        if info.held and self.program is self.new_program:
+        if info.held and self.program is not self.old_program:
             self.program, self.was_held = self.old_program, True  # a rollback must heal it
+        elif info.held and self.skips_new_step(info.raw["held"]["error"]):
+            # Slow threads had held the job for a moment, after the new code had saved a step.
+            # The rollback is then a deploy that does not fit, and the new code must finish.
+            self.program = self.old_program = self.new_program
         elif info.held:
             self.holds = info.raw["held"].get("count", self.holds + 1)
             assert self.holds < HOLDS_MAX, f"{self}: {info.raw['held']['error']}"
@@ -96,6 +100,11 @@ class Story:
                 with contextlib.suppress(mortarmq.NotFoundError):  # it has ended meanwhile
                     handle.signal(signal)
         return info.has_ended
+
+    def skips_new_step(self, error: str) -> bool:
+        old = {node.name for node, _ in self.old_program.walk()}
+        added = {node.name for node, _ in self.new_program.walk()} - old
+        return any(f"skips the step {name!r}" in error for name in added)
 
     def judge(self, handle: Any) -> None:
         assert (handle.info().state, self.faults) == ("done", []), f"{self}: {handle.info().error}"
