@@ -31,14 +31,14 @@ type job struct {
 
 	keepsHistory bool
 	keepsPlace   bool
-	mayHold      bool
+	mayWait      bool
 }
 
 func (j *job) init(in *core.Job) {
 	j.receipt = in.Receipt
 	j.tag = in.JobTag
 	j.keepsHistory, j.keepsPlace = in.KeepsHistory, in.KeepsPlace
-	j.mayHold = in.MayHold
+	j.mayWait = in.MayWait
 	j.failures.Store(uint32(in.Failures))
 	j.workflow, j.firstTag = in.Workflow, in.WorkflowTag
 	j.Delivery = Delivery{Partition: in.Partition, Sequence: in.Sequence, Attempt: int(in.Attempt), Redelivered: in.Redelivered,
@@ -57,9 +57,9 @@ func (d *Delivery) KeepsHistory() bool { return d.job != nil && d.job.keepsHisto
 // ChecksReplay are told.
 func (d *Delivery) KeepsPlace() bool { return d.job != nil && d.job.keepsPlace }
 
-// MayHold reports whether the job may wait in its worker until a slot is free.
+// MayWait reports whether the job may wait in its worker until a slot is free.
 // Only a Worker or a receive with WorkAhead is told.
-func (d *Delivery) MayHold() bool { return d.job != nil && d.job.mayHold }
+func (d *Delivery) MayWait() bool { return d.job != nil && d.job.mayWait }
 
 // JobID returns the id of the job, for Client.Job and its kin. It is the same
 // for each attempt. It is "" in a partitioned group, and from a broker without

@@ -89,7 +89,7 @@ type ReceiveOptions struct {
 	// Anonymous exempts a call without a Worker from probation. It is for a
 	// proxy that cannot tell its callers apart.
 	Anonymous bool
-	// WorkAhead asks for Delivery.MayHold.
+	// WorkAhead asks for Delivery.MayWait.
 	WorkAhead bool
 	// Ahead is how many of the Max messages the caller could not start at once.
 	// Only messages that it may hold fill those places, and an older broker

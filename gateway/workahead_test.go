@@ -37,16 +37,16 @@ func TestJobsAhead(t *testing.T) {
 		}
 		got := c.post(name+"/receive?max=9&ahead=8", "").has("items.#", strconv.Itoa(x.want))
 		if x.want > 1 {
-			got.has("items.0.may_hold", "true", "items.1.may_hold", "true")
+			got.has("items.0.may_wait", "true", "items.1.may_wait", "true")
 		}
 		c.post(name+"/receive?max=9&ahead=9&wait=1m", "").has("items.#", "0")
 		if x.want < 4 {
-			c.post(name+"/receive?ahead=0", "").has("items.0.sequence", strconv.Itoa(x.want+1), "items.0.may_hold", "")
+			c.post(name+"/receive?ahead=0", "").has("items.0.sequence", strconv.Itoa(x.want+1), "items.0.may_wait", "")
 		}
 	}
 }
 
-// Goal: only a caller that works ahead is told of may_hold. A job that it gives
+// Goal: only a caller that works ahead is told of may_wait. A job that it gives
 // back unseen keeps its attempt, and its last attempt is not held.
 func TestJobsAheadComeBack(t *testing.T) {
 	c := start(t)
@@ -54,14 +54,14 @@ func TestJobsAheadComeBack(t *testing.T) {
 	for range 3 {
 		c.post("q/messages?attempts=2", "x")
 	}
-	c.post("q/receive", "").has("items.#", "1", "items.0.may_hold", "")
-	second := c.post("q/receive", "", "Mortarmq-Work-Ahead", "1").has("items.0.may_hold", "true").get("items.0.receipt")
-	third := c.post("q/ack", `{"receipts": ["`+second+`"], "next": {"max": 2, "ahead": 2}}`).has("next.0.may_hold", "true").get("next.0.receipt")
+	c.post("q/receive", "").has("items.#", "1", "items.0.may_wait", "")
+	second := c.post("q/receive", "", "Mortarmq-Work-Ahead", "1").has("items.0.may_wait", "true").get("items.0.receipt")
+	third := c.post("q/ack", `{"receipts": ["`+second+`"], "next": {"max": 2, "ahead": 2}}`).has("next.0.may_wait", "true").get("next.0.receipt")
 	c.post("q/nack", `{"receipts": ["`+third+`"], "release": true, "unseen": true}`).has("failed", "0")
 	third = c.post("q/receive?ahead=1", "").has("items.0.attempt", "1").get("items.0.receipt")
 	c.post("q/nack", `{"receipts": ["`+third+`"], "delay": "0s"}`).has("failed", "0")
 	c.post("q/receive?ahead=1", "").has("items.#", "0")
-	c.post("q/receive?ahead=0", "").has("items.0.attempt", "2", "items.0.may_hold", "")
+	c.post("q/receive?ahead=0", "").has("items.0.attempt", "2", "items.0.may_wait", "")
 
 	c.do("POST", "/v1/topics/q/nack", `{"receipts": [], "unseen": true}`).refused(400, "MALFORMED_PAYLOAD", "set release")
 	for _, ahead := range []string{"3", "-1", "x"} {

@@ -10,11 +10,11 @@ import (
 )
 
 // checkHolding checks a job that the node lets wait in its worker: one with
-// MAY_HOLD, or one beyond the free slots of its receive.
+// MAY_WAIT, or one beyond the free slots of its receive.
 func (r *receiveWatch) checkHolding(x *openReceive, m *wire.Msg) {
-	mayHold := m.Flags&wire.FlagMsgMayHold != 0
+	mayWait := m.Flags&wire.FlagMsgMayWait != 0
 	isAhead := x.ahead > 0 && x.brought > x.max
-	if !mayHold && !isAhead {
+	if !mayWait && !isAhead {
 		return
 	}
 	if isAhead {
@@ -27,7 +27,7 @@ func (r *receiveWatch) checkHolding(x *openReceive, m *wire.Msg) {
 	// A repeat brings its jobs in another order, and a limit may come after the
 	// lease. The worker gives such a job back, which attemptWatch checks.
 	hasSameID := func(o checker.Receive) bool { return o.ID == x.id }
-	if !mayHold && (x.settings != g.describeSettings() || slices.ContainsFunc(r.w.Rec.Jobs.Receives[:x.index], hasSameID)) {
+	if !mayWait && (x.settings != g.describeSettings() || slices.ContainsFunc(r.w.Rec.Jobs.Receives[:x.index], hasSameID)) {
 		return
 	}
 	model, i := g.models[m.Partition], int(m.Sequence)-1

@@ -29,9 +29,9 @@ const (
 	// broker keeps the places of workflows. It is set if the receive has
 	// FlagReceiveChecks.
 	FlagMsgKeepsPlace uint16 = 1 << 10
-	// FlagMsgMayHold says that the job may wait in its worker for a slot. It is
+	// FlagMsgMayWait says that the job may wait in its worker for a slot. It is
 	// set only if the receive has FlagReceiveAhead.
-	FlagMsgMayHold uint16 = 1 << 11
+	FlagMsgMayWait uint16 = 1 << 11
 	// FlagMsgFirstTime means that the time of the first delivery follows. It is
 	// set if the broker knows that time, and the receive asked for it with
 	// FlagReceiveFirstTime.

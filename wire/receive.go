@@ -15,7 +15,7 @@ const (
 	FlagReceiveByKey uint16 = 1 << 7
 	// FlagReceiveKeyRuns accepts several messages of one key, in their order.
 	FlagReceiveKeyRuns uint16 = 1 << 8
-	// FlagReceiveAhead says that Ahead follows, and asks for FlagMsgMayHold. An
+	// FlagReceiveAhead says that Ahead follows, and asks for FlagMsgMayWait. An
 	// older broker ignores both. In any other SUB this bit is FlagSubResume.
 	FlagReceiveAhead uint16 = 1 << 10
 	// FlagReceiveWorker says that Worker follows. Without it the connection is

@@ -172,7 +172,7 @@
 //	    receive, except handlers that are stuck, and has the turn of its
 //	    process.
 //	C19 With WorkAhead, a job that is no suspect waits for a slot only if it
-//	    has MayHold, and for at most aheadWaitMax.
+//	    has MayWait, and for at most aheadWaitMax.
 //
 // # What it does not do
 //

@@ -31,7 +31,7 @@ type Job struct {
 
 	KeepsHistory bool // its queue records its runs and logs
 	KeepsPlace   bool // the broker keeps the places of workflows
-	MayHold      bool // it may wait for a slot: see ReceiveOptions.WorkAhead
+	MayWait      bool // it may wait for a slot: see ReceiveOptions.WorkAhead
 }
 
 // Received is the outcome of an InputReceive. It has jobs, an error, or neither

@@ -131,7 +131,7 @@ func (rc *receiver) onMsg(f wire.Frame) error {
 		r.jobs = make([]Job, 0, r.expected())
 	}
 	r.jobs = append(r.jobs, Job{Delivery: d, Receipt: m.Receipt(wire.ClusterTag(rc.directory.identity.cluster)),
-		MayHold:  m.Flags&wire.FlagMsgMayHold != 0,
+		MayWait:  m.Flags&wire.FlagMsgMayWait != 0,
 		Workflow: m.Workflow, WorkflowTag: m.WorkflowTag, KeepsHistory: m.Flags&wire.FlagMsgHistory != 0, KeepsPlace: m.Flags&wire.FlagMsgKeepsPlace != 0,
 		Lease: clock.Duration(m.LeaseMillis) * clock.Millisecond, MaxAttempts: m.MaxAttempts, Failures: failuresOf(&m), FirstTime: m.FirstTime, JobTag: m.JobTag})
 	r.uncertain = true
@@ -250,7 +250,7 @@ type ReceiveOptions struct {
 	WorkerVersion string
 	// Anonymous makes a receive without a Worker one of no worker.
 	Anonymous bool
-	// WorkAhead asks for Job.MayHold.
+	// WorkAhead asks for Job.MayWait.
 	WorkAhead bool
 	// Ahead is how many of Max have no free slot yet. It implies WorkAhead. If
 	// none has a slot, the receive does not wait.

@@ -52,7 +52,7 @@ func (w *worker) resizeWindow(r *receive, jobs []Job) {
 	}
 	work := min(max(2*clock.Duration(a.roundTrip), aheadWorkMin), aheadWorkMax)
 	perSlot := int(min(work/clock.Duration(a.jobTime), aheadJobsMax))
-	if perSlot == 0 || !jobs[len(jobs)-1].MayHold {
+	if perSlot == 0 || !jobs[len(jobs)-1].MayWait {
 		a.window = 0
 		return
 	}
@@ -124,7 +124,7 @@ func (w *worker) hasJobThatNeedsSlot() bool {
 		if j.arrivedAt != w.now {
 			break
 		}
-		if !j.MayHold {
+		if !j.MayWait {
 			return true
 		}
 	}

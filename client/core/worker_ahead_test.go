@@ -11,7 +11,7 @@ import (
 // asks for one more with the receive e.
 func newAheadScript(t *testing.T) *script {
 	s := newWorkerScript(t, WorkerOptions{WorkAhead: true})
-	s.msgFlags = wire.FlagMsgMayHold
+	s.msgFlags = wire.FlagMsgMayWait
 	s.serve('b', 1)
 	s.pass(clock.Millisecond)
 	s.finish(1, SettleAck)
@@ -77,7 +77,7 @@ func TestWorkerRepeatsARefill(t *testing.T) {
 
 // Goal: slow jobs, and jobs that may not be held, cost no extra request.
 func TestWorkerDoesNotWorkAhead(t *testing.T) {
-	for flags, jobTime := range map[uint16]clock.Duration{0: clock.Millisecond, wire.FlagMsgMayHold: aheadWorkMax + 1} {
+	for flags, jobTime := range map[uint16]clock.Duration{0: clock.Millisecond, wire.FlagMsgMayWait: aheadWorkMax + 1} {
 		s := newWorkerScript(t, WorkerOptions{WorkAhead: true})
 		s.msgFlags = flags
 		s.serve('b', 1)

@@ -154,13 +154,13 @@ def test_acks_fail(patient: None, proxied: mortarmq.Queue, proxy: Proxy) -> None
 def test_room_of_several_queues() -> None:
     """Goal: queues share the window, and none asks ahead while another needs a free slot."""
     held = ahead.Ahead(1, lambda: 0)
-    busy = ahead.Source(print, print, may_hold=True, has_more=True)
+    busy = ahead.Source(print, print, may_wait=True, has_more=True)
     other = ahead.Source(print, print)
     held.sources, held.window.size = [busy, other], 8
     assert held.room(busy) == 0
     with held.receiving(other, 0, wait=1):
         assert held.room(busy) == 8
-    other.may_hold = other.has_more = True
+    other.may_wait = other.has_more = True
     with held.receiving(other, 5, wait=0):
         assert held.room(busy) == 3
 

@@ -45,7 +45,7 @@ type terms struct {
 	Workflow    string `json:"workflow,omitempty"`
 	History     bool   `json:"history,omitempty"`
 	KeepsPlace  bool   `json:"keeps_place,omitempty"`
-	MayHold     bool   `json:"may_hold,omitempty"`
+	MayWait     bool   `json:"may_wait,omitempty"`
 }
 
 func (r request) receive() error {
@@ -84,7 +84,7 @@ func deliveries(ds []*client.Delivery) []delivery {
 		for _, h := range d.Headers() {
 			content.Headers = append(content.Headers, api.MakeHeader(h.Name, []byte(h.Value)))
 		}
-		t := terms{d.Lease.Milliseconds(), d.MaxAttempts, d.Failures(), d.Suspect, d.Workflow(), d.KeepsHistory(), d.KeepsPlace(), d.MayHold()}
+		t := terms{d.Lease.Milliseconds(), d.MaxAttempts, d.Failures(), d.Suspect, d.Workflow(), d.KeepsHistory(), d.KeepsPlace(), d.MayWait()}
 		if i == 0 || !d.Time.Equal(ds[i-1].Time) { // the jobs of a batch share their time
 			published = api.FormatTime(d.Time)
 		}

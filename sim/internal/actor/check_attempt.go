@@ -21,7 +21,7 @@ import (
 //   - A job that the application never sees is not left to expire.
 //   - A receive that a lost connection has cut off is repeated, because the
 //     broker may hold jobs for it.
-//   - With WorkAhead, a job without MAY_HOLD starts at once or goes back.
+//   - With WorkAhead, a job without MAY_WAIT starts at once or goes back.
 type attemptWatch struct {
 	w    *Actors
 	life *life
@@ -177,7 +177,7 @@ func (t *attemptWatch) onAnswer(f wire.Frame) {
 		if r := t.receives[msg.OwnershipEpoch]; r != nil {
 			receipt := msg.Receipt(wire.ClusterTag(t.w.ClusterID))
 			// A suspect has its slot, but waits until it is alone.
-			needsSlot := r.worksAhead && msg.Flags&(wire.FlagMsgMayHold|wire.FlagMsgSuspect) == 0
+			needsSlot := r.worksAhead && msg.Flags&(wire.FlagMsgMayWait|wire.FlagMsgSuspect) == 0
 			r.jobs = append(r.jobs, unseenDelivery{Receipt: receipt, needsSlot: needsSlot, lease: clock.Duration(msg.LeaseMillis) * clock.Millisecond})
 		}
 	case f.Op == wire.OpNotice && end.Decode(f.Payload) == nil:
@@ -254,7 +254,7 @@ func (t *attemptWatch) onNamed(r wire.Receipt) {
 
 func (t *attemptWatch) checkStart(r wire.Receipt) {
 	if d := t.unseen[jobOfReceipt(r)]; d.Receipt == r && d.needsSlot && d.at != t.w.Now {
-		t.w.Note(PropertyWorkAhead, "client %d has held delivery %x of sequence %d, which lacks MAY_HOLD", t.life.client, r.DeliveryID, r.Sequence)
+		t.w.Note(PropertyWorkAhead, "client %d has held delivery %x of sequence %d, which lacks MAY_WAIT", t.life.client, r.DeliveryID, r.Sequence)
 	}
 }
 

@@ -12,7 +12,7 @@ export interface Delivery extends WireContent {
   failures?: number;
   suspect?: boolean;
   /** A worker that works ahead may let it wait for a slot. */
-  may_hold?: boolean;
+  may_wait?: boolean;
   /** The broker has format version 8, and takes the fields of a checked run. */
   keeps_place?: boolean;
   on_dead?: string;

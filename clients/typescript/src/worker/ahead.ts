@@ -75,7 +75,7 @@ export class WorkAhead {
     if (deliveries.length === 0) return;
     this.#recent.jobs *= decay;
     this.#recent.millis *= decay;
-    if (!deliveries.at(-1)!.may_hold) return this.stopAsking();
+    if (!deliveries.at(-1)!.may_wait) return this.stopAsking();
     const largest = Math.max(...deliveries.map(({ value }) => value?.length ?? 0));
     const doubled = Math.max(2 * this.window, 1);
     this.#windowMax = Math.min(doubled, jobsMax, Math.floor(charsMax / largest));
@@ -93,7 +93,7 @@ export class WorkAhead {
     const now = performance.now();
     const unmarked: Delivery[] = [];
     for (const delivery of deliveries) {
-      if (delivery.may_hold) this.#held.push({ delivery, since: now });
+      if (delivery.may_wait) this.#held.push({ delivery, since: now });
       else unmarked.push(delivery);
     }
     const first = unmarked.splice(0, this.#slots - this.#startedAt.size);

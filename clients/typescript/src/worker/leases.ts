@@ -106,7 +106,7 @@ interface Lease {
   since: number;
   state: "running" | "cancelled" | "lost" | "settling";
   /** The broker allows it to be held, so it has an attempt to spare. */
-  mayHold: boolean | undefined;
+  mayWait: boolean | undefined;
   /** The latest one, as JSON. */
   progress?: string;
   log?: RunLog;
@@ -382,7 +382,7 @@ export class Leases implements Neighbour {
     this.#running += items.length;
     if (version !== undefined) for (const d of items) d.version = version;
     for (const d of items) {
-      this.#leases.set(d.receipt, { job: d.job, since, state: "running", mayHold: d.may_hold });
+      this.#leases.set(d.receipt, { job: d.job, since, state: "running", mayWait: d.may_wait });
     }
     // The answer may have been under way for so long that another worker has the jobs.
     return since - request.since > this.#leaseMillis / 2 ? this.#confirm(items, signal) : items;
@@ -496,9 +496,9 @@ export class Leases implements Neighbour {
     // keeps it away.
     const delay = this.#turn.isWithOther(this) ? suspectDelay : undefined;
     this.#accept(
-      deliveries.map(({ receipt, suspect, may_hold }) => ({
+      deliveries.map(({ receipt, suspect, may_wait }) => ({
         receipt,
-        nack: { release: true, unseen: may_hold || undefined, delay: suspect ? delay : undefined },
+        nack: { release: true, unseen: may_wait || undefined, delay: suspect ? delay : undefined },
       })),
     );
   }
@@ -628,9 +628,9 @@ export class Leases implements Neighbour {
         lease.state = "settling";
         if (lease.log) outcome.log = lease.log.text;
         // The ack of a last attempt must not wait for held jobs, because one may kill the worker.
-        const mayWait = !outcome.nack && (lease.mayHold || !this.#ahead?.held);
+        const mayKeep = !outcome.nack && (lease.mayWait || !this.#ahead?.held);
         if (outcome.nack?.unseen) unseen.push(outcome);
-        else if (this.#keepsAcks && mayWait) this.#kept.push(outcome);
+        else if (this.#keepsAcks && mayKeep) this.#kept.push(outcome);
         else this.#outcomes.push(outcome);
       }
     }

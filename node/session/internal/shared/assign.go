@@ -144,7 +144,7 @@ func (d *dispatch) start(job machine.PlannedJob) bool {
 		d.wait.add(opsApplied) // its end may free a name
 		d.plan.Pass()
 		return true
-	case d.isAhead && !d.mayHoldPlanned(s, job.Sequence, &rec):
+	case d.isAhead && !d.mayWaitPlanned(s, job.Sequence, &rec):
 		// If others overtook it, they would keep every slot busy for ever.
 		d.needsSlot = true
 		return false

@@ -172,8 +172,8 @@ func (rr *Receiver) send(r *receive) bool {
 		}
 		m := &gs.message
 		*m = gs.messageOf(r, j.part, &d, gs.view.MaxAttempts(id, j.part, j.seq))
-		if gs.mayWorkAhead(r) && gs.mayHold(id, &d, m.MaxAttempts, rec.Key) {
-			m.Flags |= wire.FlagMsgMayHold
+		if gs.mayWorkAhead(r) && gs.mayWait(id, &d, m.MaxAttempts, rec.Key) {
+			m.Flags |= wire.FlagMsgMayWait
 		}
 		gs.record = rec
 		rr.client.SetContent(m, &gs.record)

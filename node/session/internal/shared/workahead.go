@@ -17,8 +17,8 @@ func (gs *Groups) mayWorkAhead(r *receive) bool {
 	return r.WorksAhead && !r.worker.isFailing() && gs.view.Settings().Version >= feature.JobIndex
 }
 
-// mayHold reports whether a job may wait in a worker for a slot.
-func (gs *Groups) mayHold(id op.GroupID, job *machine.DeliveryView, attempts uint16, key []byte) bool {
+// mayWait reports whether a job may wait in a worker for a slot.
+func (gs *Groups) mayWait(id op.GroupID, job *machine.DeliveryView, attempts uint16, key []byte) bool {
 	// The loss of the worker costs an attempt. That must not be the job's last,
 	// nor its second in a row.
 	isLastAttempt := attempts != 0 && job.Charges >= attempts-1
@@ -29,13 +29,13 @@ func (gs *Groups) mayHold(id op.GroupID, job *machine.DeliveryView, attempts uin
 	return !gs.view.IsLimited(id, key)
 }
 
-// mayHoldPlanned is mayHold before the lease. The state learns of a job's own
+// mayWaitPlanned is mayWait before the lease. The state learns of a job's own
 // attempts only with its first lease, so they are read from the record.
-func (d *dispatch) mayHoldPlanned(s *scan, seq op.Sequence, rec *format.Record) bool {
+func (d *dispatch) mayWaitPlanned(s *scan, seq op.Sequence, rec *format.Record) bool {
 	job, _ := s.view.Delivery(seq)
 	known := d.gs.view.MaxAttempts(d.group.id, s.part, seq)
 	attempts := joboption.RetriesIn(rec.Headers).Attempts(uint64(known))
-	return d.gs.mayHold(d.group.id, &job, uint16(attempts), rec.Key)
+	return d.gs.mayWait(d.group.id, &job, uint16(attempts), rec.Key)
 }
 
 // findTaker is hasTaker. Once every free slot has a job, it goes on with the

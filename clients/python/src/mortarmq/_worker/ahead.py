@@ -86,8 +86,8 @@ class Source:
 
     start: Callable[[HeldJob], None]
     give_back: Callable[[HeldJob], None]
-    #: Its last delivery had `may_hold`.
-    may_hold: bool = False
+    #: Its last delivery had `may_wait`.
+    may_wait: bool = False
     #: Its last receive was filled, so another one is worth a request even without a free slot.
     has_more: bool = False
     #: It waits at the broker, and so needs no slot.
@@ -119,7 +119,7 @@ class Ahead:
             if other is not source and not (other.has_more or other.is_polling):
                 return 0
             room -= other.asked
-        return max(room, 0) if source.may_hold else 0
+        return max(room, 0) if source.may_wait else 0
 
     def wants_refill(self, source: Source) -> bool:
         """Report whether a queue should receive although no slot is free."""
@@ -140,12 +140,12 @@ class Ahead:
     def on_answer(self, source: Source, jobs: Sequence[HeldJob], most: int) -> None:
         """Take note of the jobs that a receive for `most` of them has brought."""
         if jobs:
-            source.may_hold = may_hold(jobs[-1])
+            source.may_wait = may_wait(jobs[-1])
             long_ago = time.perf_counter() - _WAIT_SECONDS_MAX
             slow = sum(began < long_ago for began in self._running.values())
             largest = max(len(job.item.get("value", "")) for job in jobs)
             self.window.resize(max(self._concurrency - slow, 0), largest)
-        source.has_more = source.may_hold and len(jobs) >= most
+        source.has_more = source.may_wait and len(jobs) >= most
 
     def hold(self, source: Source, job: HeldJob) -> None:
         self._held[job] = (source, time.perf_counter())
@@ -196,5 +196,5 @@ class Ahead:
             self.give_back()
 
 
-def may_hold(job: HeldJob) -> bool:
-    return bool(job.item.get("may_hold"))
+def may_wait(job: HeldJob) -> bool:
+    return bool(job.item.get("may_wait"))

@@ -24,7 +24,7 @@ from .._loop import log, note, spawn
 from .._queues.held import CancelReason, HeldJob
 from .._transport.http import back_off, in_halves
 from .._values import JSON
-from .ahead import Ahead, Source, may_hold
+from .ahead import Ahead, Source, may_wait
 from .outcomes import RELEASE, SUSPENDED, Nack, Outcome, describe_outcome, why_result_is_needed
 from .runner import Runner
 from .suspects import turns
@@ -387,11 +387,11 @@ class Leases:
         except InvalidError:
             if not extra:
                 raise
-            source.may_hold = source.has_more = False  # the node is of an older release
+            source.may_wait = source.has_more = False  # the node is of an older release
             self._receive_max = 0
             return []
         # The repeat of a receive may bring jobs that were meant to be held, without saying so.
-        urgent = [lease for lease in leases if not may_hold(lease.job)]
+        urgent = [lease for lease in leases if not may_wait(lease.job)]
         for lease in urgent[max(most, self._runner.free()) :]:
             self._give_back(lease)
         ahead.on_answer(source, [lease.job for lease in leases], most + extra)
@@ -399,10 +399,10 @@ class Leases:
 
     def _hold(self, ahead: Ahead, leases: list[_Lease]) -> list[_Lease]:
         """Hold the jobs that have no slot, and return the others."""
-        others = [lease for lease in leases if not may_hold(lease.job)]
+        others = [lease for lease in leases if not may_wait(lease.job)]
         spare = 0 if ahead.has_jobs() else self._slots.free() + len(leases)
         for lease in leases:
-            if not may_hold(lease.job):
+            if not may_wait(lease.job):
                 continue
             if len(others) < spare:
                 others.append(lease)
@@ -531,7 +531,7 @@ class Leases:
     def _give_back(self, lease: _Lease) -> None:
         # Without a delay, a suspect would come straight back while the turn is taken.
         postpone = lease.suspect and self._turn.owner and not self._stops
-        knows_unseen = may_hold(lease.job) or self._source.may_hold
+        knows_unseen = may_wait(lease.job) or self._source.may_wait
         release = _UNSEEN if knows_unseen and not lease.suspect else RELEASE
         self._settle(lease, _POSTPONE if postpone else release)
         self._slots.changed()
@@ -657,7 +657,7 @@ class Leases:
             return
         self._move(lease, _State.SETTLING)
         # The ack of a last attempt must not wait for a refill: a crash would make the job dead.
-        is_urgent = (self._counts[_State.AHEAD] or self._source.asked) and not may_hold(lease.job)
+        is_urgent = (self._counts[_State.AHEAD] or self._source.asked) and not may_wait(lease.job)
         if self._keeps_acks and not is_urgent and not isinstance(outcome, Nack):
             lease.outcome = outcome
             self._kept[lease] = None
