@@ -87,14 +87,6 @@ class _Loop(_BaseLoop):
         transport.max_size = _READ_BYTES_MAX
         return transport
 
-    def _read_from_self(self) -> None:
-        # asyncio reads on until an exception, which doubles the cost of a wake-up by another
-        # thread. The bytes mean nothing, because this loop handles no signals.
-        try:
-            self._ssock.recv(4096)  # type: ignore[attr-defined]
-        except (AttributeError, BlockingIOError):
-            super()._read_from_self()  # type: ignore[misc]
-
 
 class _Threads:
     """The threads of one process."""

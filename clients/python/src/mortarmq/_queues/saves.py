@@ -5,12 +5,11 @@ As with publishes, a queue has one batch under way, and what comes meanwhile for
 
 from __future__ import annotations
 
-import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 
 from .._errors import error_of
-from .._loop import Mailbox, Reply, io_loop, kept, send_all
+from .._loop import Mailbox, Reply, io_loop, send_all, spawn
 from .._transport.http import in_halves
 from .._values import JSON
 
@@ -35,8 +34,7 @@ class Saves:
         self._waiting.append(save)
         if not self._is_sending:
             self._is_sending = True
-            # The callback of `spawn` would cost each step a further turn of the loop.
-            kept.add(asyncio.create_task(self._run()))
+            spawn(self._run())
 
     async def _run(self) -> None:
         while self._waiting:
@@ -54,7 +52,6 @@ class Saves:
                 answers = [error] * len(batch)
             send_all(zip([reply for _, reply in batch], answers, strict=True))
         self._is_sending = False
-        kept.discard(asyncio.current_task())
 
     async def _send(self, items: list[bytes]) -> list[JSON | Exception]:
         body = b'{"items":[%b]}' % b",".join(items)
