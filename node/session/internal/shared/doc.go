@@ -46,7 +46,7 @@
 //
 //  1. A group runs no dispatch while ops of its last one have no outcome. So a
 //     dispatch has nothing to undo. It may count on pending acks and publishes
-//     (ahead.go): if one fails, Apply refuses the lease.
+//     (sharedcommit.go): if one fails, Apply refuses the lease.
 //  2. A job is sent only after its lease is committed.
 //  3. With order=key, a job is leased only if it is the first unsettled one of
 //     its key, or if the same receive gets all before it.
