@@ -7,7 +7,7 @@ from pathlib import Path
 import references
 import yaml
 from convert import heading_text, parse
-from pages import MERMAID, Pages, target
+from pages import Pages, target
 from references import Navigation
 
 HERE = Path(__file__).parent
@@ -55,7 +55,6 @@ def build(repository: Path, tools: Path, work: Path) -> None:
     ]
     settings = yaml.safe_load((HERE / "zensical.yml").read_text())
     settings["nav"] = [{"Home": home}, *sections, {"Libraries": libraries}]
-    pages.copy(MERMAID, tools / "node_modules/@mermaid-js/tiny/dist/mermaid.tiny.js")
     pages.copy("assets/site.css", HERE / "site.css")
     pages.finish()
 

@@ -9,7 +9,6 @@ from urllib.parse import quote, unquote, urlsplit
 import yaml
 from convert import convert, fence
 
-MERMAID = "assets/mermaid.js"
 _PICTURES = {".png", ".svg", ".jpg", ".gif"}
 # A reader can limit a search to the pages with one tag.
 _TAGS = {
@@ -87,11 +86,7 @@ class Pages:
 
     def _page(self, path: str) -> str:
         source = (self.repository / path).read_text()
-        text = convert(source, lambda address: self._resolve(path, address))
-        if "```mermaid" in text:
-            # Without this the theme would load it from another host.
-            text += f'\n<script src="{link(self._name(path), MERMAID)}"></script>\n'
-        return text
+        return convert(source, lambda address: self._resolve(path, address))
 
     def _resolve(self, page: str, address: str) -> str:
         url = urlsplit(address)

@@ -79,12 +79,6 @@ def test_search_finds_the_manual_and_each_api(page):
     page.wait_for_url("**/dead-letters.html*")
 
 
-def test_diagrams_are_drawn(page):
-    page.goto("docs/design/reading.html")
-    expect(page.locator("div.mermaid").first).to_be_visible()
-    expect(page.get_by_text("sequenceDiagram")).to_have_count(0)
-
-
 def test_pages_fit_a_telephone(page):
     page.set_viewport_size({"width": 375, "height": 700})
     for name in (

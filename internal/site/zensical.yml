@@ -29,8 +29,7 @@ markdown_extensions:
   - toc: { permalink: true, toc_depth: 3 }
   - pymdownx.escapeall
   - pymdownx.highlight: { pygments_lang_class: true }
-  - pymdownx.superfences:
-      custom_fences: [{ name: mermaid, class: mermaid }]
+  - pymdownx.superfences
   - pymdownx.tabbed: { alternate_style: true }
 plugins:
   - search
