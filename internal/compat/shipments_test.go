@@ -58,6 +58,9 @@ func startShipments(s shop) *shipments {
 	}
 	t.Cleanup(func() { cl.Close() })
 
+	for _, queue := range shipmentQueues {
+		s.do("", "topics create %s --queue --set history_ms=1d", queue)
+	}
 	load := &shipments{shop: s, db: db, client: cl}
 	for _, command := range releasedCommands("shipments") {
 		s.background(command + " work")
@@ -155,10 +158,48 @@ func (s *shipments) finish() {
 	s.t.Logf("%d runs of steps were not saved", s.count("runs WHERE returns = 0"))
 }
 
+// begun returns the shipments that have saved a step.
+func (s *shipments) begun() []int { return s.numbers("SELECT DISTINCT shipment FROM saved") }
+
+// checkFound fails unless a search of o's broker finds each of these shipments,
+// among the living jobs or in the history.
+func (s *shipments) checkFound(o operator, ids []int) {
+	s.t.Helper()
+	w := o.worker("")
+	defer w.Close()
+	found := map[string]bool{}
+	for _, queue := range shipmentQueues {
+		for job, err := range w.Search(s.t.Context(), queue, client.JobSelection{Task: "ship"}) {
+			if err != nil {
+				s.t.Fatal(err)
+			}
+			found[job.Name] = true
+		}
+	}
+	for _, id := range ids {
+		if !found[strconv.Itoa(id)] {
+			s.t.Fatalf("a search finds %d shipments, but not number %d", len(found), id)
+		}
+	}
+}
+
+// checkBackup adds a backup of the cluster to the bucket, and restores it with
+// the same programs.
+func (s *shipments) checkBackup(p programs, nodes []*broker, bucket string) {
+	s.t.Helper()
+	begun := s.begun()
+	p.against(nodes...).withBucket(bucket).do("", "backup %s", backupsURL)
+	restored := p.start(s.t, p.restoreBucket(s.t, bucket)).ready()
+	s.checkFound(p.against(restored), begun)
+	restored.stop()
+	s.t.Logf("%s has restored all %d shipments from the bucket", p, len(begun))
+}
+
 // Goal: the steps of upgrading.md for three nodes and the outbox relay, while
 // the last release's workers in Python and TypeScript run workflows. The
 // cluster is upgraded with the format pinned, taken back, and upgraded for
-// good. No workflow is lost, and no saved step runs again.
+// good. No workflow is lost, and no saved step runs again. The history stays
+// whole, and one bucket takes the backups of all stages.
 func TestUpgradeUnderReleasedWorkers(t *testing.T) {
 	if *released == "" {
 		t.Skip("it needs the released libraries and PostgreSQL: run .ci/clients upgrade")
@@ -191,9 +232,10 @@ func TestUpgradeUnderReleasedWorkers(t *testing.T) {
 	eventually(t, "sleeping workflows", func() bool { return load.count("saved WHERE step = 'send'") >= 40 })
 	asleep := load.numbers("SELECT shipment FROM saved WHERE step = 'send'")
 
+	bucket := t.TempDir()
 	roll := func(version uint8, p programs, args ...string) {
 		c.lead(0)
-		s.do("", "backup %s", t.TempDir()) // it also leaves a checkpoint for p to read
+		load.checkBackup(old, c.nodes[:], bucket) // it also leaves a checkpoint for p to read
 		for i, n := range c.nodes {
 			n.stop()
 			c.start(i, p, append(args, "--listen-http", n.http, "--listen-admin", n.admin)...)
@@ -224,7 +266,6 @@ func TestUpgradeUnderReleasedWorkers(t *testing.T) {
 	for queue := range s.commands {
 		s.finishOrders(queue)
 	}
-	backup := t.TempDir()
-	now.against(c.nodes[:]...).do("", "backup %s", backup)
-	now.must(t, "mortarmq verify "+backup)
+	load.checkFound(s.operator, load.begun())
+	load.checkBackup(now, c.nodes[:], bucket)
 }
