@@ -65,6 +65,7 @@ step_lint_go() {
   go run $staticcheck ./...
   go -C bench vet .
   go -C bench run $staticcheck .
+  go -C examples/go list -deps -test >/dev/null # its go.sum needs all that the broker imports
 }
 
 step_lint_scripts() {
