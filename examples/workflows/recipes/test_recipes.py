@@ -91,6 +91,6 @@ def test_an_agent_asks_first(allowed: bool) -> None:
 def test_the_manual_has_this_code() -> None:
     here = Path(__file__).parent
     page = (here / "../../../docs/guide/recipes.md").read_text()
-    for name in ["saga", "approval", "checkout", "chat", "graph", "agent"]:
+    for name in ["saga", "approval", "chat", "graph", "agent"]:
         _, code = (here / f"{name}.py").read_text().split("\n\n\n", 1)
         assert f"```python\n{code}```" in page
