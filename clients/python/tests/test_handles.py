@@ -25,14 +25,13 @@ def test_none_as_a_signal_is_told(app: mortarmq.App, caplog) -> None:
 
     with app.testing() as test:
         handle = decide.options(unique="a").publish()
-        with pytest.raises(TypeError, match="None arrives as True"):
-            handle.signal("decision", None, type=int | None)
         handle.signal("decision")
         app.client.queue("default").signal("a", "other")
         assert not caplog.messages
         handle.signal("decision", None)
+        handle.signal("typed", None, type=int | None)
         app.client.queue("default").signal("a", "other", value=None)
-        assert ["None arrives as True" in line for line in caplog.messages] == [True, True]
+        assert ["None arrives as True" in line for line in caplog.messages] == [True] * 3
         test.drain()
         assert handle.result() is True
 

@@ -71,8 +71,8 @@ def signal_body(
     if data == b"null" and value is not _NO_VALUE:
         problem = "None arrives as True, because a wait returns None only for its timeout"
         cure = "send False or another value, or True if the signal needs none"
-        # Without a type, released programs pass None to mean no value, and that works.
-        (strictness.warn if hint is None else strictness.tell)(place, problem, cure)
+        # Released programs pass None to mean no value, so even a strict task only warns.
+        strictness.warn(place, problem, cure)
     # With an id, the request is safe to repeat.
     return {"signal": signal, "value": json.loads(data), "id": id or os.urandom(12).hex()}
 
