@@ -137,6 +137,57 @@ without the check, the next question is shown after a deploy drops the open one:
     - {expect: suspended, waits_for: age}
     - {status: question, value: age}
 
+a retry with fewer calls replaces the status after branches:
+  needs: [handles, retries]
+  tasks:
+    export:
+      attempts: 2
+      do:
+        - together: [step: load, step: count]
+        - {list: [{set_status: stage, value: working}, {set_status: stage, value: failed}, fail: no disk], if: {run: 1}}
+        - {set_status: stage, value: ready}
+  events:
+    - publish: export
+    - expect: done
+    - {status: stage, value: ready}
+
+the next question is shown after branches, and a deploy that drops an answered one:
+  needs: [deploys]
+  tasks:
+    survey:
+      do:
+        - &branches {together: [step: load, step: count]}
+        - list: [{set_status: question, value: name}, wait_for_signal: name]
+        - *age
+        - *town
+  events:
+    - publish: survey
+    - signal: name
+    - {expect: suspended, waits_for: age}
+    - deploy: {survey: {do: [*branches, *age, *town]}}
+    - signal: age
+    - {expect: suspended, waits_for: town}
+    - {status: question, value: town}
+
+# A workflow that began under 0.6.0 may have named its later steps after this order.
+without the check, a status leaves saved calls in the order of the code:
+  needs: [handles, await, parallel waits]
+  strict: true
+  tasks:
+    order:
+      do:
+        - {set_status: stage, value: began}
+        - together:
+            - list: [{step: slow, do: [sleep: 100]}, {effect: slow, if: {run: 2}}]
+            - list: [step: fast, {effect: fast, if: {run: 2}}]
+        - wait_for_signal: go
+  events:
+    - publish: order
+    - {expect: suspended, waits_for: go}
+    - signal: go
+    - expect: done
+    - effects: [slow, fast]
+
 a replay stores only the keys that have no value:
   needs: [deploys]
   strict: true

@@ -170,7 +170,8 @@ parallel branches may not write after their children:
     chat: {do: [together: [list: [{call: left, task: part}, write: a], list: [{call: right, task: part}, write: b]]]}
   events:
     - publish: chat
-    - {expect: dead, error: write it inside a step}
+    # Until the first chunk, TypeScript hands over the answers of one batch together, as it is released.
+    - {expect: dead, error: write it inside a step, except: [typescript fake]}
 
 parallel branches may not write after their steps:
   needs: [parallel waits]
@@ -179,6 +180,20 @@ parallel branches may not write after their steps:
     chat: {do: [together: [list: [step: left, write: a], list: [step: right, write: b]]]}
   events:
     - publish: chat
+    # Until the first chunk, TypeScript hands over the answers of one batch together, as it is released.
+    - {expect: dead, error: write it inside a step, except: [typescript]}
+
+parallel branches may not write after a first chunk and their steps or children:
+  needs: [parallel waits]
+  strict: true
+  tasks:
+    part: {do: [value: 1]}
+    steps: {do: [write: top, together: [list: [step: left, write: a], list: [step: right, write: b]]]}
+    calls: {do: [write: top, together: [list: [{call: left, task: part}, write: a], list: [{call: right, task: part}, write: b]]]}
+  events:
+    - publish: steps
+    - {expect: dead, error: write it inside a step}
+    - publish: calls
     - {expect: dead, error: write it inside a step}
 
 a chunk beside a parallel wait is refused:

@@ -62,6 +62,52 @@ for (const isRecorded of [true, false]) {
     isRecorded ? "workflows in a recorder" : "workflows on a broker",
     { timeout: 600_000 },
     () => {
+      test("without the check, branches go on in the order of 0.6.0", async (t) => {
+        const { start } = setUp(t, isRecorded);
+        const runs: string[][] = [];
+        const handle = await start(async (job) => {
+          const order: string[] = [];
+          runs.push(order);
+          const wrapped = async () => job.step("wrapped", () => "wrapped");
+          const steps = [wrapped(), job.step("direct", () => "direct")];
+          await Promise.all(steps.map(async (step) => order.push(await step)));
+          await job.waitForSignal("go");
+        });
+        await handle.suspension();
+        await handle.signal("go");
+        await handle.result();
+        assert.deepEqual(runs.map(String), ["direct,wrapped", "direct,wrapped"]);
+      });
+
+      test("without the check, saved calls of different kinds return as in 0.6.0", async (t) => {
+        const { start } = setUp(t, isRecorded);
+        const handle = await start(async (job) => {
+          const order: string[] = [];
+          const steps = async () => {
+            for (const name of "abcdefgh") order.push(await job.step(name, () => name));
+          };
+          await Promise.all([steps(), job.first("race", ["go"]).then(() => order.push("race"))]);
+          await job.waitForSignal("end"); // the next run finds all calls saved
+          return order.join();
+        });
+        await handle.signal("go");
+        await handle.suspension();
+        await handle.signal("end");
+        assert.equal(await handle.result(), "a,race,b,c,d,e,f,g,h");
+      });
+
+      test("a first chunk is refused between the answers of one batch", async (t) => {
+        const { start } = setUp(t, isRecorded);
+        const handle = await start((job) =>
+          Promise.all(["a", "b"].map(async (name) => job.write(await job.step(name, () => name)))),
+        );
+        await assert.rejects(handle.result(), /write it inside a step/);
+        const joined = await start(async (job) =>
+          job.write(await Promise.all(["a", "b"].map((name) => job.step(name, () => name)))),
+        );
+        await joined.result();
+      });
+
       test("a replay gets the same answers, and a suspension is no error", async (t) => {
         const { app, start, double, warnings } = setUp(t, isRecorded);
         const seen = new Set<string>();

@@ -42,7 +42,8 @@ const unordered = 2 ** 32;
  *
  * 1. Until then saved calls return in the order in which they ended, and all others wait.
  * 2. A checked run that cannot get there has diverged, and has recorded nothing.
- * 3. Any other run goes on at its first new call. It keeps rule 1 only for a status or a chunk.
+ * 3. Any other run goes on at its first new call. It keeps rule 1 only for a chunk, because
+ *    workflows that began under 0.6.0 may have named their steps after the order of the code.
  */
 export class Replay {
   readonly patches: Patches;
@@ -50,7 +51,9 @@ export class Replay {
   isReplaying = false;
   /** Calls that would record something wait. That outlasts the replay for a patch or a rival. */
   isGated = false;
-  /** Is called when calls need no longer wait. */
+  /** Saved calls return in the order in which they ended, and not as the code asks for them. */
+  isOrdered = false;
+  /** Is called when calls need no longer wait. Without an order, at each call after the replay. */
   onOpen: (() => void) | undefined;
   readonly #session: Session;
   readonly #options: ReplayOptions;
@@ -137,9 +140,11 @@ export class Replay {
     this.#mayWarn = this.isReplaying && !isChecked && !saved.proceeds && saved.place !== undefined;
     // After a failure the handler may have written a chunk while other branches still waited.
     const mayRepeatChunk = saved.hasChunks && calls.some(({ step }) => step.state === "caught");
-    const needsOrder = isChecked || session.isChecked || saved.statuses.size > 0 || mayRepeatChunk;
+    const needsOrder = isChecked || session.isChecked || mayRepeatChunk;
     const { unasked, retiredEarly } = this.patches;
     this.isGated = (this.isReplaying && needsOrder) || unasked.size > 0 || Boolean(retiredEarly);
+    this.isOrdered = this.isGated || needsOrder;
+    session.turns.hasChunks ||= saved.hasChunks;
   }
 
   /** Returns a promise if the call must wait for its turn, or for the end of the replay. */
@@ -151,6 +156,10 @@ export class Replay {
     if (this.isGated && (this.isReplaying || !recorded?.isEnded)) {
       return this.#gate(describeCall(call), recorded, false);
     }
+    if (!this.isOrdered) {
+      if (recorded?.isEnded) this.#returned = recorded;
+      if (!this.isRepeating) this.onOpen?.();
+    }
     if (this.#rivals.length > 0) this.#patience?.onMove();
     const { turns } = this.#session;
     const hasTurn = recorded?.order && turns.isOn && turns.hasBranches;
@@ -160,6 +169,7 @@ export class Replay {
   /** Like `ask`, for a restart and for an end of the handler that would be the job's. */
   askToEnd(wanted: string): Promise<void> | undefined {
     if (this.#mayWarn) this.#noteNew(wanted);
+    if (!this.isOrdered) this.onOpen?.();
     return this.isGated ? this.#gate(wanted, undefined, true) : undefined;
   }
 

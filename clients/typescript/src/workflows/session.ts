@@ -184,6 +184,10 @@ export class Session {
     return this.#working.size > 0 || this.#pausing.size > 0 || this.pendingWait !== undefined;
   }
 
+  get workCount(): number {
+    return this.#working.size;
+  }
+
   /** Runs something that needs the receipt. It may throw at once. */
   work<T>(run: () => Promise<T>): Promise<T> {
     if (this.pendingWait) return this.pendingWait.then(() => this.work(run));

@@ -143,6 +143,8 @@ export interface Status {
   time?: string;
   /** A page of steps has only short ones. */
   value?: unknown;
+  /** The start of the JSON of a long value, in its place. */
+  preview?: string;
 }
 
 export type Change =

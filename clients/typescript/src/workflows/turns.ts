@@ -17,10 +17,17 @@ export class Turns {
   hasBranches = false;
   /** Only a checked run orders the answers to its requests. */
   isOn = false;
+  /** The job has written to its stream, in this run or an earlier one. */
+  hasChunks = false;
   readonly #unanswered = new Set<Promise<unknown>>();
   readonly #ready: Ready[] = [];
   #calls = 0;
   #tickets = 0;
+
+  /** No two calls overlap at this moment. */
+  get isAlone(): boolean {
+    return this.#calls <= 1;
+  }
 
   /** Counts a call of the handler until `leave`. */
   enter(): void {
@@ -47,9 +54,10 @@ export class Turns {
   /**
    * Without the check, the answers of one batch would reach their branches together. A chunk that
    * follows one of them would then pass for a chunk after the join, and be refused only sometimes.
+   * A job without chunks does get them together, as in 0.6.0, and as its replays will.
    */
   apart<T>(request: Promise<T>): Promise<T> {
-    if (!this.hasBranches || this.isOn) return request;
+    if (!this.hasBranches || !this.hasChunks || this.isOn) return request;
     // Node runs all microtasks between two immediates, so one turn of the loop serves the batch.
     return new Promise((resolve, reject) => {
       request.then(

@@ -153,7 +153,7 @@ export class Workflow implements Calls {
       }
       let step = saved.steps.get(name);
       // Each await costs two promises, and AsyncLocalStorage makes those slow.
-      const turn = this.#replay.ask({ name, call: "step" });
+      const turn = this.#replay.ask({ name, call: "step" }) ?? this.#statuses.catchUp(saved, step);
       if (turn) await turn;
       if (!step || step.state === "retrying" || (step.state === "failed" && !isGuarded)) {
         // The handler gets the error of a plain step, and may try it again.
@@ -265,7 +265,7 @@ export class Workflow implements Calls {
   }
 
   first(name: string, among: readonly Contender[], options: FirstOptions): Promise<unknown> {
-    const race = this.#perform(name, "first", async (saved) => {
+    return this.#perform(name, "first", async (saved) => {
       refuseUnknown("first", options, { timeout: 1 });
       const { timeout } = options;
       const { sets, schemas } = this.#sortContenders(name, among);
@@ -285,12 +285,15 @@ export class Workflow implements Calls {
       }
       const child = this.#children.get(winner);
       if (!child) throw invalid(`"${winner}" has won "${name}", but this run has not started it`);
-      return { name: winner, child };
+      // The child's result is a call of its own, which must not look like another branch.
+      this.#unfinished.delete(name);
+      this.#session.turns.leave();
+      try {
+        return { name: winner, value: await child.result() };
+      } finally {
+        this.#session.turns.enter();
+      }
     });
-    // The child's result is a call of its own.
-    return race.then(async (won) =>
-      won?.child ? { name: won.name, value: await won.child.result() } : won,
-    );
   }
 
   setStatus(key: string, value: unknown): Promise<void> {
@@ -313,6 +316,7 @@ export class Workflow implements Calls {
 
   write(chunk: unknown): Promise<void> {
     this.#chunks ??= new Chunks(this.#session, this.#failures, this.#replay);
+    this.#session.turns.hasChunks = true;
     const [beside] = this.#underWay;
     return this.#chunks.write(chunk, this.#steps.outer?.name, beside) ?? Promise.resolve();
   }
@@ -406,6 +410,7 @@ export class Workflow implements Calls {
     // If the replay fails, that has ended the session.
     const turn = ending && this.#replay.askToEnd(ending)?.catch(() => {});
     if (turn) await turn;
+    if (ending) this.#statuses.storeSkipped();
     const unawaited = isFirst && this.#findUnawaited();
     session.isOver = true;
     if (isFirst && (ending || this.isSuspended)) this.#replay.warnOfNewPath(!session.end);
@@ -472,7 +477,10 @@ export class Workflow implements Calls {
       if (!this.stepBegan) this.#session.host?.onSteps([]);
       this.stepBegan = true;
       this.#names.add(name);
-      return this.#loaded ? performWith(this.#loaded) : this.#read().then(performWith);
+      const loaded = this.#loaded;
+      // Microtasks decide the order of an unordered replay, so a call takes as many as in 0.6.0.
+      if (loaded && (this.#replay.isOrdered || loaded.steps.size === 0)) return performWith(loaded);
+      return this.#read().then(performWith);
     };
     return this.#enter(name, kind, perform, isGuarded);
   }
@@ -498,12 +506,24 @@ export class Workflow implements Calls {
         return await operation();
       } finally {
         this.#unfinished.delete(name);
-        this.#underWay.delete(name);
+        this.#leaveUnderWay(name);
         this.#session.turns.leave();
         this.#session.lastCallEnded = performance.now();
       }
     };
     return this.#guard(name, kind, enter, isGuarded);
+  }
+
+  /**
+   * Before a job's first chunk, the answers of one batch reach their branches together. So a new call
+   * stays under way until just before its own branch goes on, which is two microtasks from now.
+   */
+  #leaveUnderWay(name: string): void {
+    const { hasBranches, hasChunks, isOn } = this.#session.turns;
+    const mayShareBatch = hasBranches && !hasChunks && !isOn && !this.#loaded?.steps.has(name);
+    const leave = () => void this.#underWay.delete(name);
+    if (mayShareBatch) void Promise.resolve().then().then(leave);
+    else leave();
   }
 
   /**
@@ -591,6 +611,7 @@ export class Workflow implements Calls {
     const set = saved.steps.get(name);
     const turn = this.#replay.ask({ name, call: "start" });
     if (turn) await turn;
+    else if (!set) await this.#statuses.catchUp(saved, set);
     if (!set || set.state === "spawning") await this.#work(name, spawn);
     if (!set) this.#session.onNewStep();
   }
@@ -622,7 +643,9 @@ export class Workflow implements Calls {
           misfitCure,
         );
     }
-    return this.#waiter.wait(saved, wait, check);
+    const step = await this.#waiter.wait(saved, wait, check);
+    await this.#statuses.catchUp(saved, saved.steps.get(wait.name));
+    return step;
   }
 
   async #join(name: string, saved: Saved, allowFailures: boolean): Promise<Results<unknown>> {

@@ -114,9 +114,10 @@ class Replay:
         if not self.is_free:
             self._asked.add(call)
             self._rivals.discard(call)
-            # Branches that share a status must repeat its values in their old order.
+            # Branches that share a status must repeat its values in their old order. Without the
+            # check, the names of steps may depend on the order of the code, so that stays.
             keeps_order = run.job.saved.status and run.branches.are_many and run.is_awaited()
-            if self._is_enforced or keeps_order:
+            if self._is_enforced or (run.is_checked and keeps_order):
                 await self._wait_for_turn(call, branch)
             elif not (self._missing and self.place.has_recorded(call)):
                 self._set_free()

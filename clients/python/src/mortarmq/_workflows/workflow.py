@@ -162,8 +162,10 @@ class Workflow(Run):
             self._statuses.confirm()
         await self.replay.arrive(call)
         self.chunks.on_call(call)
-        if self._statuses and self._statuses.has_unsent and self.replay.is_free:
-            await self._statuses.send()
+        # Without the check, a request would change the order in which saved calls return.
+        may_send = self.is_checked or call not in self.replay.place.ended
+        if self._statuses and self._statuses.has_unsent and self.replay.is_free and may_send:
+            await self._statuses.send_all()
         return step
 
     async def _save_decisions(self) -> None:
@@ -184,6 +186,8 @@ class Workflow(Run):
         converter = StepConverter(self.job.strictness, f"step {name!r}", function)
         counts_failures = self.job.strictness.is_strict or options is not None
         step, cause = await self._arrive(Call(name, "step"), "step"), None
+        if self._statuses:
+            await self._statuses.catch_up(step)
         with await self.work():
             state = step.get("state")
             if state not in ("done", "caught") and not (state == "failed" and counts_failures):
@@ -303,6 +307,8 @@ class Workflow(Run):
 
     async def _spawn(self, name: str, spawn: Callable[[JSON], Awaitable[None]]) -> None:
         saved = await self._arrive(Call(name, "start"), "set")
+        if self._statuses and not saved:
+            await self._statuses.catch_up(saved)
         with await self.work():
             if not saved or saved["state"] == "spawning":
                 await self._save_decisions()
@@ -332,7 +338,10 @@ class Workflow(Run):
         is_unordered = self.replay.place.ended.get(call) == 0 and call in self.replay.place.late
         if is_unordered and self.is_checked and self.branches.are_many and not self.job.is_trial:
             await self._open_waits().get_order(fields)
-        return await self._open_waits().wait(fields, saved, load)
+        step = await self._open_waits().wait(fields, saved, load)
+        if self._statuses:
+            await self._statuses.catch_up(saved)
+        return step
 
     async def wait(self, name: str, limit: Duration | datetime) -> None:
         fields = {"name": name, "kind": "wait", **deadline_fields(limit)}
@@ -402,12 +411,16 @@ class Workflow(Run):
         is_in_step = bool(step_name(self._owner))
         if self.job.backend:
             self._open_statuses().set(key, data, is_in_step)
-        return self._begin("set_status", partial(self._send_status, is_in_step), moves_place=False)
+        return self._begin(
+            "set_status", partial(self._send_status, key, is_in_step), moves_place=False
+        )
 
-    async def _send_status(self, is_in_step: bool) -> None:
+    async def _send_status(self, key: str, is_in_step: bool) -> None:
         if not is_in_step:
             self.replay.hold_others()
-        await self._open_statuses().send(is_in_step)
+        statuses = self._open_statuses()
+        if self.is_checked or statuses.is_unsent(key):
+            await statuses.send(is_in_step)
 
     def report_cost(self, cost: int) -> Any:
         job = self.job
