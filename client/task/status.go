@@ -1,6 +1,7 @@
 package task
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"fmt"
@@ -9,7 +10,9 @@ import (
 	"sync/atomic"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/client/task/internal/replay"
 	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
 )
 
 // statuses is what a run knows of its job's status.
@@ -20,6 +23,47 @@ type statuses struct {
 
 	deferred    []statusCall // the last one of each key in the replay
 	hasDeferred atomic.Bool
+
+	earlier map[string]*earlierStatus // until this run stores another value
+}
+
+// earlierStatus is a value that an earlier run has stored.
+type earlierStatus struct {
+	api.StatusEntry
+	isRepeated, isRepeatedInBranch bool // by this run
+}
+
+func (e *earlierStatus) hasValue(text []byte) bool {
+	start, isCut := bytes.CutSuffix([]byte(e.Preview), []byte("…"))
+	return bytes.Equal(e.Value, text) || isCut && bytes.HasPrefix(text, start)
+}
+
+func (s *statuses) load(saved []api.StatusEntry) {
+	s.earlier = map[string]*earlierStatus{}
+	for _, entry := range saved {
+		s.earlier[entry.Key] = &earlierStatus{StatusEntry: entry}
+		s.setVersion(entry.Key, entry.Version)
+	}
+}
+
+// noteRepeat reports whether a call without the check only repeats an earlier
+// run's. Goroutines then replay in any order, so the place cannot tell, and the
+// number of calls does. A run that never sets the stored value has taken
+// another path, and replaces it.
+func (s *statuses) noteRepeat(c statusCall) bool {
+	e := s.earlier[c.key]
+	if e == nil || c.version > e.Version {
+		return false
+	}
+	inBranch := replay.InBranch()
+	if e.hasValue(c.text) {
+		e.isRepeated = true
+		e.isRepeatedInBranch = e.isRepeatedInBranch || inBranch
+	}
+	if inBranch {
+		return c.version < e.Version || e.isRepeated
+	}
+	return e.isRepeatedInBranch
 }
 
 func (s *statuses) setVersion(key string, version uint32) {
@@ -69,6 +113,9 @@ func SetStatus(ctx context.Context, key string, value any) error {
 	}
 	s.calls[key]++
 	c := statusCall{key, text, 2 * s.calls[key], r.replay.Asked()}
+	if !r.isChecked && s.noteRepeat(c) {
+		return nil
+	}
 	if r.replay.IsOpen() {
 		if err := r.saveDecisions(ctx); err != nil {
 			return err
@@ -130,6 +177,9 @@ func (r *run) storeDeferred(ctx context.Context) error {
 func (r *run) storeStatus(ctx context.Context, c statusCall) error {
 	version := max(c.version, r.status.versions[c.key])
 	r.status.setVersion(c.key, version)
+	if e := r.status.earlier[c.key]; e != nil && !e.hasValue(c.text) {
+		delete(r.status.earlier, c.key)
+	}
 	if _, err := r.send(ctx, request{Action: wire.WorkflowStatus, Name: c.key, Value: c.text, Version: version}); err != nil {
 		return r.endWith(err)
 	}

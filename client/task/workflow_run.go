@@ -132,9 +132,7 @@ func (r *run) load(saved *api.Steps) {
 	for _, s := range slices.Concat(saved.Failures, saved.Items) {
 		r.saved[s.Name] = &s
 	}
-	for _, s := range saved.Status {
-		r.status.setVersion(s.Key, s.Version)
-	}
+	r.status.load(saved.Status)
 }
 
 // keyPrefix differs after each restart.

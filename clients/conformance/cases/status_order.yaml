@@ -81,6 +81,21 @@ branches share a status after steps:
     - expect: done
     - {status: stage, value: a}
 
+a long status stays when a replay swaps the calls:
+  needs: [handles]
+  tasks:
+    order:
+      do:
+        - {set_status: stage, value: early, if: {run: 1}}
+        - set_status: stage
+          value: &long [&line the page of steps has only the start of a value as long as this, *line, *line, *line, *line]
+        - {set_status: stage, value: early, if: {run: 2}}
+        - {wait: pause, duration: 10ms}
+  events:
+    - publish: order
+    - expect: done
+    - {status: stage, value: *long}
+
 a retry that takes another path replaces the status:
   needs: [handles, retries]
   tasks:
