@@ -235,6 +235,16 @@ func TestSearchSteps(t *testing.T) {
 	c.finds("error=approval")
 }
 
+// Goal: a cancel takes the spaces of its text literally, unlike a search.
+func TestCancelByExactText(t *testing.T) {
+	c := start(t)
+	c.makeQueue("q")
+	c.post("q/messages", `{"order": 47 }`)
+	other := c.post("q/messages", `{"order":4711}`).get("job")
+	c.do("DELETE", "/v1/topics/q/jobs?count=9&text="+url.QueryEscape(`"order": 47 `), "").has("changed", "1")
+	c.finds("state=ready&text="+url.QueryEscape(`"order": 4711`), other)
+}
+
 // Goal: after keep_finished_ms only history_steps keeps a workflow's steps and
 // result. Otherwise the history says that they are gone.
 func TestHistorySteps(t *testing.T) {

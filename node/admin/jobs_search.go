@@ -173,6 +173,7 @@ func (s *jobSearch) endsHere() bool {
 }
 
 func (s *jobSearch) run(ctx context.Context, queue, group string) *failure {
+	s.filter.IgnoresSpaces = true
 	f := s.open(ctx, queue, group)
 	s.began = time.Now()
 	if f == nil && !s.at.InLists && !s.at.InSteps && s.leadIn != 0 {
@@ -326,7 +327,7 @@ func (s *jobSearch) lookUpOnce(ctx context.Context, q *searchedQueue, id wire.Jo
 	}
 	s.seen[id] = true
 	job := &inspect.JobQuery{IDs: []wire.JobID{id}, Brief: record != 0} // a history has enough of its value
-	j, f := s.lookUp(ctx, inspect.Query{Kind: inspect.QueryJob, Topic: q.queue, Group: q.group, Jobs: job})
+	j, f := s.lookUpIn(ctx, q, job)
 	if f != nil {
 		return nil, f
 	}
@@ -334,6 +335,27 @@ func (s *jobSearch) lookUpOnce(ctx context.Context, q *searchedQueue, id wire.Jo
 		if e.At > record && s.at.Start.has(q.queue, e) && s.filter.HasTime(e.Time) && s.isHit(&e.Event) && s.selects(j) {
 			return nil, nil
 		}
+	}
+	return j, nil
+}
+
+// lookUpIn returns a job. If the filter names its parent by the second id that
+// a restore has given it, the filter gets the one that answers show.
+func (s *jobSearch) lookUpIn(ctx context.Context, q *searchedQueue, job *inspect.JobQuery) (*pastJob, *failure) {
+	j, f := s.lookUp(ctx, inspect.Query{Kind: inspect.QueryJob, Topic: q.queue, Group: q.group, Jobs: job})
+	if f != nil || j.Parent == nil {
+		return j, f
+	}
+	shown, mayBe := s.filter.MayBeParent(j.Parent.Job)
+	if !mayBe || shown == s.filter.Parent {
+		return j, nil
+	}
+	isSame, f := askGroup(ctx, s.handler, j.Parent.Queue, "", question.HasJob(s.filter.Parent))
+	if f != nil && !f.isGone() {
+		return nil, f
+	}
+	if isSame {
+		s.filter.Parent = shown
 	}
 	return j, nil
 }

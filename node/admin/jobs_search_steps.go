@@ -58,7 +58,7 @@ func (s *jobSearch) searchStepsPage(ctx context.Context, q *searchedQueue) *fail
 			break
 		}
 		job := &inspect.JobQuery{IDs: []wire.JobID{hit.Current}}
-		j, f := s.lookUp(ctx, inspect.Query{Kind: inspect.QueryJob, Topic: q.queue, Group: q.group, Jobs: job})
+		j, f := s.lookUpIn(ctx, q, job)
 		if f != nil {
 			return f
 		}

@@ -98,6 +98,15 @@ func (i *Inspector) formerParent(ref history.Ref) *api.Parent {
 	return &api.Parent{Queue: t.Name, Job: id.String()}
 }
 
+// namesParent reports whether a filter has one of the ids of a parent.
+func (i *Inspector) namesParent(f *jobfilter.Filter, parent *api.Parent) bool {
+	if _, mayBe := f.MayBeParent(parent.Job); !mayBe {
+		return false
+	}
+	t, ok := i.view.TopicByName([]byte(parent.Queue))
+	return ok && i.view.IsJobID(i.sessions.(jobSessions).JobTag(t.ID), t.ID, f.Parent)
+}
+
 // summaryVisits is what the summary of an error costs.
 const summaryVisits = 32
 
@@ -108,7 +117,7 @@ func (i *Inspector) passes(f *jobfilter.Filter, g *JobGroup, j *JobInfo) bool {
 		return true
 	}
 	wanted, job := f.Conditions(), g.Origin(j.ID)
-	hasParent := wanted&jobfilter.ByParent == 0 || j.Parent != nil && j.Parent.Job == f.Parent.String()
+	hasParent := wanted&jobfilter.ByParent == 0 || j.Parent != nil && i.namesParent(f, j.Parent)
 	if !hasParent || !f.HasTime(max(uint64(j.EndedAt), j.Record.Timestamp)) {
 		return false
 	}

@@ -18,6 +18,9 @@ type Filter struct {
 	Task, Key, Name, Worker, Version string // each as a whole
 
 	Text Text // in value, key, name, task or an error
+	// IgnoresSpaces also finds a Text that is JSON with other spaces. Only a
+	// search sets it, because a cancel must take no more than it was told to.
+	IgnoresSpaces bool
 	// Error is a part of an error outside of its stack frames, or what
 	// errorline.Group makes of one.
 	Error Text
@@ -69,7 +72,7 @@ func (f *Filter) Met(e *history.Event, of Conditions) Conditions {
 		met |= ByName.when(string(j.Name) == f.Name) | ByKey.when(string(j.Key) == f.Key)
 		met |= ByParent.when(uint64(j.Parent.Sequence) == f.Parent.Sequence && uint16(j.Parent.Partition) == f.Parent.Partition)
 		if of&ByText != 0 {
-			met |= ByText.when(f.Text.InJSON(j.Value) || f.Text.In(j.Key) || f.Text.In(j.Name) || f.Text.In(e.Task))
+			met |= ByText.when(f.hasTextInJSON(j.Value) || f.Text.In(j.Key) || f.Text.In(j.Name) || f.Text.In(e.Task))
 		}
 	}
 	if r := &e.Run; e.Parts&history.HasRun != 0 {
@@ -82,12 +85,16 @@ func (f *Filter) Met(e *history.Event, of Conditions) Conditions {
 
 // MetByStatus returns the conditions that a value of a workflow's status meets.
 func (f *Filter) MetByStatus(value []byte) Conditions {
-	return ByText.when(f.Text != "" && f.Text.InJSON(value))
+	return ByText.when(f.Text != "" && f.hasTextInJSON(value))
 }
 
 // MetByFailure returns those that a step's failure meets.
 func (f *Filter) MetByFailure(text []byte) Conditions {
 	return ByText.when(f.Text != "" && f.Text.In(text)) | ByError.when(f.Error != "" && f.hasError(text))
+}
+
+func (f *Filter) hasTextInJSON(b []byte) bool {
+	return f.Text.InJSON(b) || f.IgnoresSpaces && f.Text.inRespaced(b)
 }
 
 func (f *Filter) hasError(text []byte) bool {
@@ -104,6 +111,13 @@ func (f *Filter) hasError(text []byte) bool {
 	return summary == string(f.Error) || errorline.Group(summary) == string(f.Error)
 }
 
+// MayBeParent reports whether an id has the place of Parent. A job from before
+// a restore has two ids, which only its queue can tell from those of others.
+func (f *Filter) MayBeParent(text string) (wire.JobID, bool) {
+	id, err := wire.ParseJobID(text)
+	return id, err == nil && id.Partition == f.Parent.Partition && id.Sequence == f.Parent.Sequence
+}
+
 // HasTime reports whether a time in Unix ms is selected.
 func (f *Filter) HasTime(ms uint64) bool { return ms >= f.Since && (f.Until == 0 || ms <= f.Until) }
 
@@ -116,7 +130,7 @@ func (f *Filter) MayMeet(encoded []byte, c Conditions) bool {
 	case ByKey:
 		return bytes.Contains(encoded, []byte(f.Key))
 	case ByText:
-		return f.Text.InJSON(encoded)
+		return f.hasTextInJSON(encoded)
 	default:
 		return true
 	}

@@ -63,12 +63,12 @@ func (t Text) inCopy(b []byte) bool {
 }
 
 // InJSON is In, but also finds the text as a string of JSON may have it. Python
-// writes "Müller" as "M\u00fcller", and Go "A&B" as "A\u0026B". A text with a
-// key, such as "order": 4711, is found with and without its spaces.
-func (t Text) InJSON(b []byte) bool {
-	if t.inEscaped(b, true) {
-		return true
-	}
+// writes "Müller" as "M\u00fcller", and Go "A&B" as "A\u0026B".
+func (t Text) InJSON(b []byte) bool { return t.inEscaped(b, true) }
+
+// inRespaced finds a text with a key, such as "order": 4711, in JSON that has
+// other spaces.
+func (t Text) inRespaced(b []byte) bool {
 	if !strings.Contains(string(t), `":`) {
 		return false
 	}

@@ -35,7 +35,8 @@ func TestInJSON(t *testing.T) {
 		"\"to\": \"Müller, A \\\": b\",\n  \"n\": [1, 2": `{"to":"M\u00fcller, A \": b","n":[1,2]}`,
 		"XXXXXXYX": strings.Repeat("x", 30<<10) + "yx",
 	} {
-		if !text.InJSON([]byte(value)) || (text + "!").InJSON([]byte(value)) {
+		right, wrong := Filter{Text: text, IgnoresSpaces: true}, Filter{Text: text + "!", IgnoresSpaces: true}
+		if !right.hasTextInJSON([]byte(value)) || wrong.hasTextInJSON([]byte(value)) {
 			t.Errorf("%q in %.40q", text, value)
 		}
 	}
