@@ -28,17 +28,21 @@ type RestoreOptions struct {
 	// PauseRetention adds the file PauseName, so that the broker removes
 	// nothing.
 	PauseRetention bool
+	// KeepPartial leaves the files of a failed restore for the next call,
+	// unless the backup is damaged.
+	KeepPartial bool
 	// Once makes a restore succeed, and copy nothing, if one with this option
 	// has made the directory from the same backup. A broker may have run since.
+	// It implies KeepPartial.
 	Once bool
 	// Progress counts the bytes that are in place, unless it is nil.
 	Progress *atomic.Int64
 }
 
 // Restore makes dataDir, which is empty or missing, the directory of a single
-// node with the backup in dir. If the backup's files are damaged, it leaves
-// dataDir empty. After any other failure, or a crash, the next call goes on
-// with what is there. No broker starts on it meanwhile.
+// node with the backup in dir. If that fails, it leaves dataDir empty. After a
+// crash, or a failure with KeepPartial, the next call goes on with what is
+// there. No broker starts on it meanwhile.
 //
 // If root calls it, the files go to the owner of dataDir, or to the owner of
 // the directory above it if dataDir is missing.
@@ -140,6 +144,12 @@ func (r *restorer) run(was format.Superblock, metadataFirst uint64, dataDir stri
 	r.earlier = backupsource.New(r.readEarlier, "restore", 0)
 	r.to = newTree(dataDir)
 	r.to.owner = owner
+	keepsPartial := o.KeepPartial || o.Once
+	defer func() {
+		if err != nil && !keepsPartial {
+			err = errors.Join(err, r.to.abandon())
+		}
+	}()
 	sb, err := r.to.begin(was, o)
 	if err != nil {
 		return none, err
@@ -148,12 +158,14 @@ func (r *restorer) run(was format.Superblock, metadataFirst uint64, dataDir stri
 
 	err = catchup.Walk(&was, metadataFirst, r.restoreFile)
 	if errors.Is(err, backupsource.ErrDamaged) {
-		return none, errors.Join(err, r.to.abandon())
-	} else if err != nil {
+		keepsPartial = false
+	}
+	if err != nil {
 		return none, err
 	}
 	if err := checkState(dataDir, &sb, "backup"); err != nil {
-		return none, errors.Join(err, r.to.abandon())
+		keepsPartial = false
+		return none, err
 	}
 	if o.PauseRetention {
 		err = r.to.pauseRetention() // before the superblock lets a broker start

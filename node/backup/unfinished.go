@@ -66,6 +66,10 @@ func (t *tree) complete() error {
 
 // abandon empties the tree. The mark goes last.
 func (t *tree) abandon() error {
+	// complete may have failed after its rename.
+	if err := t.remove(format.SuperblockName); err != nil {
+		return err
+	}
 	if err := t.removeRestored(); err != nil {
 		return err
 	}

@@ -30,8 +30,8 @@ var backupColumns = []string{"cluster_id", "op", "copied_bytes", "kept_bytes"}
 const backupRetryMax = time.Minute
 
 type backupOptions struct {
-	rate, keep string
-	every      time.Duration
+	rate, keep      string
+	every, patience time.Duration
 }
 
 func backupFlags(f *pflag.FlagSet, c *call) {
@@ -39,6 +39,7 @@ func backupFlags(f *pflag.FlagSet, c *call) {
 	c.values = o
 	f.StringVar(&o.rate, "rate", "16MiB", "bytes per second that are fetched at most; 0 means no limit")
 	f.Var((*units.DurationFlag)(&o.every), "every", "keep running, and begin a backup this often")
+	addStoreWaitFlag(f, &o.patience)
 	f.StringVar(&o.keep, "keep", "", "in a bucket, thin out old backups and remove those beyond this age, such as 30d; or all")
 }
 
@@ -68,11 +69,10 @@ func takeBackup(ctx context.Context, c *call, a *admin.Client) error {
 	if o.every != 0 && (o.every < time.Second || o.every > api.BackupEveryMax) {
 		return usagef("--every: %v is out of range (1s to 31d)", o.every)
 	}
-	patience := storePatience
-	if o.every != 0 {
-		patience = 0 // a series tries again by itself, and frees the broker meanwhile
+	if o.every != 0 && o.patience != 0 {
+		return usagef("--every tries again by itself, and frees the broker meanwhile: leave out --store-wait")
 	}
-	store, err := c.openStore(ctx, c.args[0], patience)
+	store, err := c.openStore(ctx, c.args[0], o.patience)
 	if err != nil {
 		return err
 	}

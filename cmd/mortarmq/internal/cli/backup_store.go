@@ -23,8 +23,9 @@ import (
 // A scheme has two letters or more, because C:// is a path on Windows.
 var urlScheme = regexp.MustCompile(`^\s*([A-Za-z][A-Za-z0-9+.-]+)://`)
 
-// storePatience is how long a command waits for a store that is away.
-const storePatience = 10 * time.Minute
+func addStoreWaitFlag(f *pflag.FlagSet, patience *time.Duration) {
+	f.Var((*units.DurationFlag)(patience), "store-wait", "wait this long for a bucket that goes away, such as 10m")
+}
 
 // openStore returns nil if place is a directory.
 func (c *call) openStore(ctx context.Context, place string, patience time.Duration) (*s3store.Store, error) {
@@ -32,6 +33,8 @@ func (c *call) openStore(ctx context.Context, place string, patience time.Durati
 	switch {
 	case match == nil && strings.HasPrefix(place, "s3:"):
 		return nil, usagef("write s3://BUCKET/PREFIX for a bucket, or ./s3:... for a directory")
+	case match == nil && patience != 0:
+		return nil, usagef("--store-wait needs an s3:// URL")
 	case match == nil:
 		return nil, nil
 	case !strings.EqualFold(match[1], "s3"):
@@ -67,10 +70,15 @@ func takenBy(b offsite.Backup) string {
 
 func backupTime(b offsite.Backup) string { return b.Time.Format("2006-01-02T15:04:05.000Z07:00") }
 
-// backupChoice says which backups of a store are meant.
-type backupChoice struct{ timeline, at string }
+// backupChoice says which backups of a store are meant, and how long to wait
+// for it.
+type backupChoice struct {
+	timeline, at string
+	patience     time.Duration
+}
 
 func (o *backupChoice) addFlags(f *pflag.FlagSet) {
+	addStoreWaitFlag(f, &o.patience)
 	f.StringVar(&o.timeline, "timeline", "", "in a bucket, the timeline that backups list names")
 	f.StringVar(&o.at, "at", "", "in a bucket, the last backup up to this time, such as -2h or 2026-01-31T12:00:00Z")
 }
@@ -91,7 +99,7 @@ type chosenBackups struct {
 // find returns nothing if the first argument is a directory, and otherwise one
 // timeline or more.
 func (o *backupChoice) find(ctx context.Context, c *call) ([]chosenBackups, error) {
-	store, err := c.openStore(ctx, c.args[0], storePatience)
+	store, err := c.openStore(ctx, c.args[0], o.patience)
 	if err == nil && store == nil && *o != (backupChoice{}) {
 		err = usagef("a directory holds one backup, so --at and --timeline need an s3:// URL")
 	}

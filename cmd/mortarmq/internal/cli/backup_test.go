@@ -6,11 +6,15 @@ import (
 	"bufio"
 	"crypto/sha256"
 	"io"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/mortarmq/mortarmq/internal/testtime"
 )
 
 // Goal: backup, restore and verify refuse what they must, and say why.
@@ -28,6 +32,8 @@ func TestBackupRefusals(t *testing.T) {
 		{"backup @/b --rate 5", exitUsage, "--rate"},
 		{"backup @/b --every 1m", exitRefused, "requires a token"},
 		{"backup @/b --every 10ms", exitUsage, "out of range"},
+		{"backup @/b --store-wait 1m", exitUsage, "needs an s3:// URL"},
+		{"backup s3://bucket/mq --store-wait 1m --every 1m", exitUsage, "tries again by itself"},
 		{"backup @/b --keep 1d", exitUsage, "holds one backup"},
 		{"backup gs://bucket/mq", exitUsage, "gs:// is not known"},
 		{"backup s3:/bucket/mq", exitUsage, "write s3://"},
@@ -59,6 +65,30 @@ func TestBackupRefusals(t *testing.T) {
 	} {
 		if out, code := b.run(strings.ReplaceAll(step.line, "@", top)); code != step.code || !strings.Contains(out, step.text) {
 			t.Errorf("%s: exit %d: %s", step.line, code, out)
+		}
+	}
+}
+
+// Goal: a command waits for a store that is away only if it is told to.
+func TestStoreWait(t *testing.T) {
+	testtime.Waits(t)
+	var failuresLeft atomic.Int32
+	store := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		if failuresLeft.Add(-1) >= 0 {
+			w.WriteHeader(http.StatusServiceUnavailable)
+			return
+		}
+		http.Error(w, "<Error><Code>NoSuchBucket</Code></Error>", http.StatusNotFound)
+	}))
+	defer store.Close()
+	t.Setenv("AWS_ENDPOINT_URL", store.URL)
+	t.Setenv("AWS_ACCESS_KEY_ID", "id")
+	t.Setenv("AWS_SECRET_ACCESS_KEY", "secret")
+	b := newBroker(t, nil)
+	for line, waits := range map[string]bool{"backup": false, "verify": false, "backup --store-wait 1h": true, "verify --store-wait 1h": true} {
+		failuresLeft.Store(8) // all tries of one request
+		if out, _ := b.run(line + " s3://bucket/mq"); strings.Contains(out, "NoSuchBucket") != waits {
+			t.Errorf("%s: %s", line, out)
 		}
 	}
 }

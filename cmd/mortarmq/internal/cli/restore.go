@@ -29,6 +29,7 @@ func restoreFlags(f *pflag.FlagSet, c *call) {
 	o.addFlags(f)
 	f.BoolVar(&o.SameCluster, "same-cluster", false, "keep the cluster_id; only if the old broker is gone for good")
 	f.BoolVar(&o.PauseRetention, "pause-retention", false, "the broker removes nothing, until DATA_DIR/"+backup.PauseName+" is removed")
+	f.BoolVar(&o.KeepPartial, "keep-partial", false, "after a failure or an interrupt, leave the files for the next try; --once does so too")
 	f.BoolVar(&o.Once, "once", false, "succeed and change nothing if restore --once has made DATA_DIR from this backup; for init containers")
 	f.Uint16Var(&o.NodeID, "node-id", 1, "node_id of the broker that will use DATA_DIR")
 }

@@ -30,8 +30,8 @@ func (w watchedReads) Read(ctx context.Context, path string, offset int64, into 
 	return w.Broker.Read(ctx, path, offset, into)
 }
 
-// Goal: a restore that is killed at any read, or fails, goes on with what it
-// has. No broker starts on the directory meanwhile.
+// Goal: a restore that is killed at any read, or fails with KeepPartial, goes
+// on with what it has. No broker starts on the directory meanwhile.
 func TestRestoreGoesOn(t *testing.T) {
 	s := newSite(t, "")
 	s.publish(2500)
@@ -54,16 +54,24 @@ func TestRestoreGoesOn(t *testing.T) {
 		killed = append(killed, copyOf(whole))
 		return nil
 	}}, whole, backup.RestoreOptions{}))
-	failed, reads := t.TempDir(), 0
-	_, err := backup.RestoreFrom(t.Context(), watchedReads{must(h.Open(t.Context(), b)), func() error {
-		if reads++; reads == len(killed) {
-			return errors.New("the store is away")
+	failAtLastRead := func(o backup.RestoreOptions) string {
+		dir, reads := t.TempDir(), 0
+		_, err := backup.RestoreFrom(t.Context(), watchedReads{must(h.Open(t.Context(), b)), func() error {
+			if reads++; reads == len(killed) {
+				return errors.New("the store is away")
+			}
+			return nil
+		}}, dir, o)
+		if err == nil {
+			t.Fatal("no error")
 		}
-		return nil
-	}}, failed, backup.RestoreOptions{})
-	if err == nil {
-		t.Fatal("no error")
+		return dir
 	}
+	if left := must(os.ReadDir(failAtLastRead(backup.RestoreOptions{}))); len(left) > 0 {
+		t.Errorf("by default a failure leaves %v", left)
+	}
+	failed := failAtLastRead(backup.RestoreOptions{KeepPartial: true})
+	evicted := failAtLastRead(backup.RestoreOptions{Once: true})
 	early := t.TempDir()
 	must(0, os.Mkdir(early+"/journal", 0o700))
 	must(0, os.WriteFile(early+"/journal/unfinished-restore.tmp", nil, 0o600))
@@ -71,7 +79,7 @@ func TestRestoreGoesOn(t *testing.T) {
 	rotten, otherOptions, otherBackup := copyOf(failed), copyOf(failed), copyOf(failed)
 	must(0, os.Truncate(must(filepath.Glob(rotten + "/topics/1/*/1.mqs"))[0], 5000))
 
-	for _, dir := range append(killed, rotten, failed) {
+	for _, dir := range append(killed, rotten, failed, evicted) {
 		if started, err := broker.Open(broker.Options{Dir: dir, Log: slog.New(slog.DiscardHandler)}); err == nil {
 			t.Fatal("a broker starts", started.Close())
 		} else if !strings.Contains(err.Error(), "run mortarmq restore again") {
