@@ -87,7 +87,7 @@ restore:
   at: "" # the time of a backup in that list; needed for three nodes
   claimName: ""
   directory: mortarmq
-  once: true # a new pod keeps a volume that is restored already; false for an image up to 0.6.0
+  once: false # true: a new pod keeps what is restored already; it needs an image newer than 0.6.0
   extraArgs: [] # of mortarmq restore
 
 # How backup.url and restore.url are reached.
