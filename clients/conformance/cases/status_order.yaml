@@ -81,6 +81,22 @@ branches share a status after steps:
     - expect: done
     - {status: stage, value: a}
 
+a retry that swaps the branches keeps their newer status:
+  needs: [handles, retries, await, events during a run]
+  strict: true
+  tasks:
+    order:
+      attempts: 2
+      do:
+        - together:
+            - list: [{step: a, do: [reach: b]}, {set_status: stage, value: a}, {effect: a again, if: {run: 2}}]
+            - list: [step: b, {reach: a again, if: {run: 2}}, {set_status: stage, value: b}, effect: b]
+        - {fail: busy, if: {run: 1}}
+  events:
+    - publish: order
+    - expect: done
+    - {status: stage, value: a}
+
 a long status stays when a replay swaps the calls:
   needs: [handles]
   tasks:

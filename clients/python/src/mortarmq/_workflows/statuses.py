@@ -45,6 +45,7 @@ class Statuses:
         # The last value of each key that is a repeat by its count, but has come after the place.
         self._skipped: dict[str, _Status] = {}
         self._repeated: set[str] = set()  # the keys whose stored value this run has set again
+        self._repeated_in_pool: set[str] = set()  # by another thread than the handler's
         self._replaced: set[str] = set()  # those that it has sent
         self._held: list[str] = []  # when each step or wait has ended that is held back
         self._latest_end = ""  # among those that have gone on
@@ -65,10 +66,23 @@ class Statuses:
         has_branches = run.branches.are_many or status.branch != run.branches.root
         if has_branches and not run.is_checked and run.is_awaited():
             self._set_by_count(key, status, is_stored)
+        elif not run.is_checked and self._note_repeat(key, status, is_stored):
+            return
         elif not self._replay.is_replaying:
             self._unsent[key] = status
         elif status.version >= self._stored[key]:
             self._doubtful[key] = status
+
+    def _note_repeat(self, key: str, status: _Status, is_stored: bool) -> bool:
+        """Report whether a thread only repeats a call, though another may have passed the place."""
+        stored = self._stored[key]
+        if status.version > stored or key in self._unsent:
+            return False
+        if status.branch == self._run.branches.root:
+            return is_stored or key in self._repeated_in_pool
+        if is_stored:
+            self._repeated_in_pool.add(key)
+        return status.version < stored or key in self._repeated
 
     def _set_by_count(self, key: str, status: _Status, is_stored: bool) -> None:
         stored = self._stored[key]
