@@ -76,6 +76,9 @@ func takeBackup(ctx context.Context, c *call, a *admin.Client) error {
 	if err != nil {
 		return err
 	}
+	if store == nil && o.patience != 0 {
+		return usagef("--store-wait needs an s3:// URL")
+	}
 	keep, err := o.keepFor(store != nil)
 	if err != nil {
 		return err

@@ -33,8 +33,6 @@ func (c *call) openStore(ctx context.Context, place string, patience time.Durati
 	switch {
 	case match == nil && strings.HasPrefix(place, "s3:"):
 		return nil, usagef("write s3://BUCKET/PREFIX for a bucket, or ./s3:... for a directory")
-	case match == nil && patience != 0:
-		return nil, usagef("--store-wait needs an s3:// URL")
 	case match == nil:
 		return nil, nil
 	case !strings.EqualFold(match[1], "s3"):
@@ -100,7 +98,7 @@ type chosenBackups struct {
 // timeline or more.
 func (o *backupChoice) find(ctx context.Context, c *call) ([]chosenBackups, error) {
 	store, err := c.openStore(ctx, c.args[0], o.patience)
-	if err == nil && store == nil && *o != (backupChoice{}) {
+	if err == nil && store == nil && (o.timeline != "" || o.at != "") {
 		err = usagef("a directory holds one backup, so --at and --timeline need an s3:// URL")
 	}
 	if store == nil {

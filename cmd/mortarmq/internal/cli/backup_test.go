@@ -69,7 +69,7 @@ func TestBackupRefusals(t *testing.T) {
 	}
 }
 
-// Goal: a command waits for a store that is away only if it is told to.
+// Goal: only a restore waits for a store that is away without being told to.
 func TestStoreWait(t *testing.T) {
 	testtime.Waits(t)
 	var failuresLeft atomic.Int32
@@ -85,9 +85,12 @@ func TestStoreWait(t *testing.T) {
 	t.Setenv("AWS_ACCESS_KEY_ID", "id")
 	t.Setenv("AWS_SECRET_ACCESS_KEY", "secret")
 	b := newBroker(t, nil)
-	for line, waits := range map[string]bool{"backup": false, "verify": false, "backup --store-wait 1h": true, "verify --store-wait 1h": true} {
+	for line, waits := range map[string]bool{
+		"backup s3://bucket/mq": false, "backup s3://bucket/mq --store-wait 1h": true,
+		"verify s3://bucket/mq": false, "restore s3://bucket/mq " + t.TempDir(): true,
+	} {
 		failuresLeft.Store(8) // all tries of one request
-		if out, _ := b.run(line + " s3://bucket/mq"); strings.Contains(out, "NoSuchBucket") != waits {
+		if out, _ := b.run(line); strings.Contains(out, "NoSuchBucket") != waits {
 			t.Errorf("%s: %s", line, out)
 		}
 	}

@@ -26,6 +26,7 @@ type restoreOptions struct {
 func restoreFlags(f *pflag.FlagSet, c *call) {
 	o := &restoreOptions{}
 	c.values = o
+	o.patience = 10 * time.Minute // a failure would discard all that has arrived
 	o.addFlags(f)
 	f.BoolVar(&o.SameCluster, "same-cluster", false, "keep the cluster_id; only if the old broker is gone for good")
 	f.BoolVar(&o.PauseRetention, "pause-retention", false, "the broker removes nothing, until DATA_DIR/"+backup.PauseName+" is removed")
