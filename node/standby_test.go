@@ -4,11 +4,9 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/internal/membership"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/internal/quorum"
-	"github.com/mortarmq/mortarmq/node/store"
 	"github.com/mortarmq/mortarmq/sim/simdisk"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -17,14 +15,7 @@ import (
 // Its late node is one more machine, which knows only the address of node 1 and
 // is not started.
 func newSite(t *testing.T, founders int) *lagging {
-	c := &lagging{marks: fault.NewCoverage(), late: founders}
-	c.testCluster = newClusterOf(t, founders, founders+1, func(config *Config) {
-		config.Coverage = c.marks
-		smallFiles(config)
-		if len(config.Peers) > 1 {
-			config.Store.Membership = store.MembershipCluster
-		}
-	})
+	c := newEmptySite(t, founders, nil)
 	c.until("a recorded membership", func() bool { return len(c.serving().view.Membership()) > 0 })
 	for _, name := range []string{"a", "c"} {
 		c.create(name, 1)

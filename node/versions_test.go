@@ -1,12 +1,19 @@
 package node
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/calendar"
+	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/simdisk"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
 )
 
 // Goal: the log stays at its version while one node knows no higher one,
@@ -91,5 +98,50 @@ func TestPinnedNode(t *testing.T) {
 	c.pass(5 * clock.Second)
 	if !strings.Contains(late.exit, "log of the cluster") || !strings.Contains(late.exit, "format_version 3 cannot") {
 		t.Fatalf("a pin below the log: %q", late.exit)
+	}
+}
+
+// Goal: a pinned log takes an operator's request from its version on. Before
+// that, the refusal names the version.
+func TestOperatorNeedsVersion(t *testing.T) {
+	schedule := func(cron string) *inspect.ScheduleQuery {
+		return &inspect.ScheduleQuery{Name: "s", Action: op.ScheduleSet, Spec: op.ScheduleSpec{Cron: cron, Zone: "UTC"}}
+	}
+	task, _ := joboption.Encode(api.Options{Task: "t"})
+	cost, _ := joboption.Encode(api.Options{Cost: "2"})
+	requests := map[uint8][]inspect.Query{
+		3: {
+			{Kind: inspect.QuerySet, Changes: op.Overrides("").With(op.SettingMessageBytes, 5000)},
+			{Kind: inspect.QueryGroupPurge, Group: "g"},
+		},
+		4: {{Kind: inspect.QueryConfigure, Configuration: &op.Configuration{Topic: "q", Queue: true}}},
+		5: {
+			{Kind: inspect.QueryPublish, Publish: &inspect.Publish{Priority: wire.PriorityHigh}},
+			{Kind: inspect.QueryScheduleChange, Schedule: schedule("0 0 * * *")},
+			{Kind: inspect.QuerySet, Changes: op.Overrides("").With(op.SettingMaxRunning, 5)},
+		},
+		6: {{Kind: inspect.QueryScheduleChange, Schedule: schedule("0 0 * * mon#1")}, {Kind: inspect.QueryPublish, Publish: &inspect.Publish{Headers: task}}},
+		8: {
+			limitQuery(op.LimitChange{ClearDebt: true}),
+			{Kind: inspect.QueryPublish, Publish: &inspect.Publish{Headers: cost}},
+			{Kind: inspect.QueryWake, Jobs: &inspect.JobQuery{State: wire.JobSuspended}},
+			{Kind: inspect.QueryCancel, Jobs: &inspect.JobQuery{State: wire.JobHeld}},
+		},
+	}
+	for since, queries := range requests {
+		for _, version := range []uint8{since - 1, since} {
+			h := newHarness(t, func(c *Config) { c.Calendar, c.Settings.Version = new(calendar.Calendar), version })
+			p := h.connect()
+			p.join(p.declare("q", 1), "g", 1, 1)
+			h.ask(inspect.Query{Kind: inspect.QueryConfigure, Topic: "q", Configuration: &op.Configuration{Topic: "q", Queue: true}})
+			for _, q := range queries {
+				q.Topic = "q"
+				if a := h.ask(q); version < since {
+					wantWords(t, a.Message, fmt.Sprint("format version ", since))
+				} else if a.Code != wire.CodeOK {
+					t.Errorf("version %d refuses query %d: %s", version, q.Kind, a.Message)
+				}
+			}
+		}
 	}
 }

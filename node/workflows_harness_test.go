@@ -3,6 +3,7 @@ package node
 import (
 	"encoding/json"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/mortarmq/mortarmq/clock"
@@ -38,12 +39,16 @@ type flowResult struct {
 }
 
 func newFlows(t *testing.T, change func(*Config)) *flows {
-	f := &flows{harness: newHarness(t, func(c *Config) {
+	return flowsOn(newHarness(t, func(c *Config) {
 		c.Store.SegmentMaxBytes, c.Store.CheckpointEvery = 64<<10, clock.Second
 		if change != nil {
 			change(c)
 		}
-	})}
+	}))
+}
+
+func flowsOn(h *harness) *flows {
+	f := &flows{harness: h}
 	for _, name := range []string{"q", "kids"} {
 		f.mustAsk(inspect.Query{Kind: inspect.QueryConfigure, Topic: name, Configuration: &op.Configuration{Topic: name, Create: true, Queue: true}})
 	}
@@ -130,6 +135,16 @@ func (f *flows) call(j flowJob, name string, m wire.WorkflowRequest) (r flowResu
 	}
 }
 
+func (f *flows) mustCall(j flowJob, name string, m wire.WorkflowRequest) {
+	f.t.Helper()
+	f.equal(f.call(j, name, m).Error, api.Error{})
+}
+
+func (f *flows) setStatus(j flowJob, key, value string) {
+	f.t.Helper()
+	f.mustCall(j, key, wire.WorkflowRequest{Action: wire.WorkflowStatus, First: 1, Value: []byte(value)})
+}
+
 func (f *flows) save(j flowJob, name, value string) flowResult {
 	return f.call(j, name, wire.WorkflowRequest{Value: []byte(value)})
 }
@@ -194,5 +209,12 @@ func (f *flows) equal(got, want any) {
 	f.t.Helper()
 	if got != want {
 		f.t.Fatalf("got %+v, want %+v", got, want)
+	}
+}
+
+func wantWords(t testing.TB, text, words string) {
+	t.Helper()
+	if !strings.Contains(text, words) {
+		t.Errorf("%q lacks %q", text, words)
 	}
 }

@@ -141,3 +141,52 @@ func TestHoldIsKept(t *testing.T) {
 	f.equal([3]any{held.Error, held.Version, held.Count}, [3]any{"why", "v2", uint32(6)})
 	f.equal(f.steps(j).Place.Calls[0].Name, "a")
 }
+
+// Goal: a new version gets all held jobs, in several batches. Workers that come
+// and go do not have them replayed again at once.
+func TestDivergedJobsAreOfferedInWalks(t *testing.T) {
+	const jobs = 25
+	f := newFlows(t, nil)
+	for range jobs {
+		f.holdForAnHour(f.newJob())
+	}
+	f.equal(f.mustAsk(inspect.Query{Kind: inspect.QueryGroup, Group: wire.DefaultGroupName("q")}).Groups[0].Counts.HeldJobs, uint64(jobs))
+	replayAll := func(worker, version string) {
+		for i := range jobs {
+			if i > 0 {
+				f.awaitAs(worker, version)
+			}
+			j, _ := f.within(2 * clock.Second)
+			f.holdForAnHour(j)
+		}
+	}
+	f.awaitAs("a", "")
+	replayAll("a", "")
+	f.awaitAs("b", "")
+	f.pass(9*clock.Second + 500*clock.Millisecond)
+	f.equal(f.hasDelivery(), false)
+	replayAll("b", "")
+	f.awaitAs("c", "v3")
+	replayAll("c", "v3")
+	f.awaitAs("d", "v2")
+	f.pass(15 * clock.Second)
+	f.equal(f.hasDelivery(), false)
+}
+
+// holdForAnHour holds a job as if version v2 had diverged many times.
+func (f *flows) holdForAnHour(j flowJob) {
+	change := op.WorkflowChange{Action: op.WorkflowDiverge, Name: []byte("v2"), Millis: 3_600_000, Delivery: op.DeliveryID(j.DeliveryID)}
+	change.Job = op.Origin{Group: op.GroupID(j.GroupID), Sequence: op.Sequence(j.Sequence)}
+	f.node.sessions.CompleteWorkflowChange(&change)
+	f.equal(broker{f.node}.Propose(&op.Op{Kind: op.KindWorkflow, Workflow: change.Append(nil)}, noRef), wire.CodeOK)
+	f.mustAsk(inspect.Query{Kind: inspect.QueryBarrier})
+}
+
+// Goal: explain names held jobs, as the reason or beside it.
+func TestExplainHeldJobs(t *testing.T) {
+	f := newFlows(t, nil)
+	f.holdForAnHour(f.newJob())
+	f.explains(inspect.HoldHeldJobs, "nothing is ready, with 1 held workflow")
+	f.newJob()
+	f.explains(inspect.HoldLease, "also has 1 held workflow")
+}

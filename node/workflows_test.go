@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/disk"
 	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/internal/reason"
 	"github.com/mortarmq/mortarmq/node/access"
@@ -352,5 +353,24 @@ func TestWorkflowRights(t *testing.T) {
 		q := typedQuery(&question.Children{Job: j.id, Set: "set", Max: 1})
 		q.Scope = &access.Scope{User: &list[i], Rights: access.Consume}
 		f.equal(f.mustAsk(q).Typed.(api.Children).Items[0].Result == nil, list[i].Name == "publisher")
+	}
+}
+
+// Goal: a connection has a bounded number of open calls, of whichever kind, and
+// their results make room again.
+func TestWorkflowCallsAreBounded(t *testing.T) {
+	f := newFlows(t, nil)
+	j := f.newJob()
+	for _, m := range []wire.WorkflowRequest{{Name: []byte("a")}, {Action: wire.WorkflowCost}, {Action: wire.WorkflowWrite}} {
+		m.Receipt = j.Receipt
+		answers := map[wire.Op]int{}
+		f.p.onFrame = func(frame wire.Frame) { answers[frame.Op]++ }
+		f.disk.StallUntil(disk.LaneJournal, f.now.Mono.Add(clock.Second))
+		for id := range uint64(wire.MaxCallsPerConn + 1) {
+			f.p.send((&wire.Call{ID: id + 1, Method: []byte(wire.MethodWorkflow), Body: m.Append(nil)}).Append(nil))
+		}
+		f.pass(2 * clock.Second)
+		f.equal([2]int{answers[wire.OpNotice], answers[wire.OpErr]}, [2]int{wire.MaxCallsPerConn, 1})
+		f.p.check(f.node.Check())
 	}
 }

@@ -87,3 +87,13 @@ func TestWorkerDoesNotWorkAhead(t *testing.T) {
 		s.expect("wait b 1; joined; run 1; ack 1; wait c 1; run 2")
 	}
 }
+
+// Goal: one slow job moves the estimate of a job's time only a little.
+func TestWorkerAheadAverage(t *testing.T) {
+	var a movingAverage
+	a.add(6 * clock.Millisecond)
+	a.add(clock.Hour)
+	if got := clock.Duration(a); got != 9*clock.Millisecond {
+		t.Errorf("the average is %d ms", got.Millis())
+	}
+}
