@@ -211,3 +211,14 @@ func TestStatusOfIncompleteStandby(t *testing.T) {
 	c.until("an exit", func() bool { return c.nodes[c.late].node == nil })
 	wantWords(t, c.nodes[c.late].exit, "was still joining")
 }
+
+// Goal: a node that has joined lists its peers by id, not as it has met them.
+func TestPeersAreListedByID(t *testing.T) {
+	c := newEmptySite(t, 3, nil)
+	c.joinLate()
+	var ids []uint16
+	for _, p := range c.info(c.late).Peers {
+		ids = append(ids, p.ID)
+	}
+	wantWords(t, fmt.Sprint(ids), "[1 2 3 4]")
+}

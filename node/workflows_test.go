@@ -374,3 +374,32 @@ func TestWorkflowCallsAreBounded(t *testing.T) {
 		f.p.check(f.node.Check())
 	}
 }
+
+// Goal: a log of version 7 takes a large step, and one of version 6 does not.
+func TestLargeStepNeedsVersion(t *testing.T) {
+	for version, refusal := range map[uint8]string{6: "QUOTA_EXCEEDED", 7: ""} {
+		f := newFlows(t, func(c *Config) { c.Settings.Version = version })
+		f.equal(f.save(f.newJob(), "a", strings.Repeat("1", wire.MaxStepValue+1)).Name, refusal)
+	}
+}
+
+// Goal: the memory of a finished workflow is counted while its steps are kept.
+func TestEndedWorkflowIsCounted(t *testing.T) {
+	f := newFlows(t, nil)
+	j := f.newJob()
+	f.save(j, "a", "1")
+	living := f.node.view.Workflows()
+	f.finish(j, "")
+	ended := f.node.view.Workflows()
+	f.equal([2]uint64{ended.Bytes, ended.EndedBytes}, [2]uint64{0, living.Bytes})
+}
+
+// Goal: a hook is refused on a plain topic, where it would never run.
+func TestHookNeedsQueue(t *testing.T) {
+	f := newFlows(t, nil)
+	f.p.declare("log", 1)
+	headers, err := joboption.Encode(api.Options{OnDead: "undo?queue=q"})
+	f.p.check(err)
+	a := f.ask(inspect.Query{Kind: inspect.QueryPublish, Topic: "log", Publish: &inspect.Publish{Headers: headers}})
+	wantWords(t, a.Message, "only a job of a queue can have a hook")
+}
