@@ -206,7 +206,9 @@ func injectRestore(n *simNode, _ *plan.Event) {
 	if n.process == nil || !n.process.Votes() {
 		return
 	}
-	r, err := runCopy(n, 1)
+	// Only their clocks tell two copies of one state apart. Both are far
+	// behind, so that nothing expires.
+	r, err := runCopy(n, 1+clock.WallMillis(w.Now.Sub(0)/clock.Millisecond))
 	if err == nil {
 		err = r.history.goOn()
 	}
