@@ -190,3 +190,20 @@ func TestExplainHeldJobs(t *testing.T) {
 	f.newJob()
 	f.explains(inspect.HoldLease, "also has 1 held workflow")
 }
+
+// Goal: a job that is kept for a busy worker of another version starts as soon
+// as an operator lets it proceed.
+func TestProceedWakesReceive(t *testing.T) {
+	f := newFlows(t, nil)
+	j := f.holdOften("a", "v2", 3)
+	f.mustAsk(inspect.Query{Kind: inspect.QueryPublish, Topic: "q", Publish: &inspect.Publish{Priority: wire.PriorityHigh}})
+	f.awaitAs("b", "v1")
+	f.within(clock.Second)
+	f.pass(5 * clock.Second)
+	f.awaitAs("a", "v2")
+	f.pass(50 * clock.Millisecond)
+	f.equal(f.hasDelivery(), false)
+	f.equal(f.about(inspect.QueryProceed, j, inspect.JobQuery{}).Code, wire.CodeOK)
+	started, _ := f.within(100 * clock.Millisecond)
+	f.equal(started.Sequence, j.Sequence)
+}

@@ -131,7 +131,10 @@ func (x *workflowOp) proceed() {
 		return
 	}
 	x.giveUpWaits()
-	x.t.makeDue(&x.w)
+	if !x.t.sleeps(w) { // it is due, and may have been kept from a waiting worker
+		x.t.noteAffected(w.job(), EffectWoken)
+	}
+	x.t.makeDue(w)
 }
 
 // giveUpWaits ends a hold, so that the next run goes its own way. Open waits
