@@ -36,7 +36,8 @@ func TestPrometheus(t *testing.T) {
 	m.start("while sleep 1; do curl -s -d y http://127.0.0.1:7161/v1/topics/clicks/messages; done")
 	m.start("exec mortarmq sub clicks --group stats")
 	m.run("seq 5 | mortarmq pub orders; mortarmq sub orders --group billing --from earliest --count 1")
-	m.run("echo resize | mortarmq pub jobs --queue")
+	m.run("mortarmq topics create jobs --queue --order key") // or it has no series of blocked jobs
+	m.run("echo resize | mortarmq pub jobs --key a")
 	m.refuses("mortarmq topics create orders --partitions 2", "TOPIC_EXISTS_MISMATCH")
 
 	awaitDashboard(t, false)
