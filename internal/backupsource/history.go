@@ -101,10 +101,17 @@ func Relate(ctx context.Context, earlier, later *History) (Relation, error) {
 	if earlier.checkpoint.number > later.checkpoint.number {
 		earlier, later = later, earlier
 	}
-	if relation := relateMetadata(earlier, later); relation != Undecided {
-		return relation, nil
+	byMetadata := relateMetadata(earlier, later)
+	if byMetadata == Diverged || earlier.checkpoint.number == later.checkpoint.number {
+		return byMetadata, nil
 	}
-	return relateRecords(ctx, earlier, later)
+	// Equal metadata is no proof: clients that wait for a broker can reach two
+	// copies in the same millisecond of log time.
+	byRecords, err := relateRecords(ctx, earlier, later)
+	if byRecords == Undecided {
+		return byMetadata, err
+	}
+	return byRecords, err
 }
 
 func relateMetadata(earlier, later *History) Relation {

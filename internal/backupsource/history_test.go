@@ -3,6 +3,7 @@ package backupsource
 import (
 	"testing"
 
+	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
@@ -28,6 +29,21 @@ func TestRelateMetadata(t *testing.T) {
 	} {
 		if got := relateMetadata(backup, &History{checkpoint: start(30, c.epoch), metadata: c.metadata}); got != c.want {
 			t.Errorf("%s: %d", name, got)
+		}
+	}
+}
+
+// Goal: records tell a copy even if a client has reached both brokers at the
+// same moment after their starts.
+func TestRelateEqualMetadata(t *testing.T) {
+	history := func(end op.Number, timestamp uint64) *History {
+		record := format.Record{Kind: format.RecordLocal, Sequence: 1, Timestamp: timestamp}
+		tail := format.Tail{Position: format.Position{Topic: 1}, Records: record.Append(nil)}
+		return &History{checkpoint: entry{number: end, epoch: 2}, metadata: []entry{{12, 2, 500, true}}, tails: Tails{{Topic: 1}: tail}}
+	}
+	for timestamp, want := range map[uint64]Relation{100: Continued, 200: Diverged} {
+		if got, err := Relate(t.Context(), history(20, 100), history(30, timestamp)); got != want || err != nil {
+			t.Errorf("a record of time %d: %d, %v", timestamp, got, err)
 		}
 	}
 }
