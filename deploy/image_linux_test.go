@@ -87,6 +87,9 @@ func TestCompose(t *testing.T) {
 	m.run(m.manual("containers.md", "Compose", 1) + consume + one + "down --volumes")
 
 	m.prints(m.manual("containers.md", "Compose", 2), "leader")
+	// Unless it is set, the address of Podman's bridge can change with each new
+	// container. The others then lose their DNS until their ARP entries expire.
+	m.run("ip -br link show type bridge | while read -r name _ address _; do ip link set $name address $address; done")
 	m.env = append(m.env, "MORTARMQ_ADDR=127.0.0.1:7181,127.0.0.1:7182,127.0.0.1:7183", "MORTARMQ_ADMIN=127.0.0.1:7191,127.0.0.1:7192,127.0.0.1:7193")
 	for _, node := range []string{"node1", "node2", "node3"} {
 		m.run("echo paid | docker run --rm -i --network mortarmq-cluster_default --entrypoint mortarmq mortarmq pub orders --addr " + node + ":7188")
