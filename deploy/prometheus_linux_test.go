@@ -20,7 +20,7 @@ func TestPrometheus(t *testing.T) {
 	m.unpack()
 	m.env = append(m.env, "MORTARMQ_ADDR=127.0.0.1:7181,127.0.0.1:7182,127.0.0.1:7183", "MORTARMQ_ADMIN=127.0.0.1:7191,127.0.0.1:7192,127.0.0.1:7193",
 		"MORTARMQD_PEERS=127.0.0.1:7171/127.0.0.1:7181,127.0.0.1:7172/127.0.0.1:7182,127.0.0.1:7173/127.0.0.1:7183", "MORTARMQD_CLUSTER_SECRET_FILE=secret")
-	m.run("openssl rand -hex 32 > secret; for n in 1 2 3; do mkdir disk$n; mount -t tmpfs -o size=2g tmpfs disk$n; done")
+	m.run("openssl rand -hex 32 > secret; for n in 1 2 3; do mkdir disk$n; mount -t tmpfs -o size=4g tmpfs disk$n; done")
 	t.Cleanup(func() { m.run("umount disk?") })
 	var kill [4]func()
 	for n := 1; n <= 3; n++ {
@@ -65,10 +65,10 @@ func TestPrometheus(t *testing.T) {
 	m.run(m.manual("runbooks.md", "RB-7: old backlog", 1))
 
 	const leave = "fallocate -l $(($(df --output=avail -BM disk1 | tr -dc 0-9) - %d))M $(mktemp -p disk1)"
-	m.run(fmt.Sprintf(leave, 350)) // the reserve is 205 MiB
+	m.run(fmt.Sprintf(leave, 700)) // the reserve is 410 MiB, and near it the journal takes 180 more
 	fires("DiskFilling", `instance="127.0.0.1:7191"`)
 	noOthers()
-	m.run(fmt.Sprintf(leave, 150))
+	m.run(fmt.Sprintf(leave, 300))
 	fires("DiskFull", `instance="127.0.0.1:7191"`)
 	m.run("rm disk1/tmp.*")
 
