@@ -114,7 +114,8 @@ func (r *reader) narrowSearch(s *Set, err disk.Errno) {
 func (r *reader) startRebuild(s *Set) {
 	r.dropChunk(s) // largeReads invariant 2
 	s.files.release(r.index)
-	r.index = nil
+	s.files.release(r.data) // it is open if a wrong entry has led there
+	r.data, r.index = nil, nil
 	r.rebuild = s.rebuilds.start(r, r.p, r.segment)
 	r.step = readRebuilt
 }

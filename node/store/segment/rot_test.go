@@ -118,6 +118,32 @@ func (w *world) checkAppendsKept(at []Position) {
 	}
 }
 
+// Goal: whichever byte of an index is wrong, a read returns its record and then
+// releases the segment. Retention would wait for ever behind one in use.
+func TestWrongIndexLeavesNoFileInUse(t *testing.T) {
+	world, at := filled(t, smallOptions())
+	path := "topics/1/0/" + format.SegmentName(1, format.IndexSuffix)
+	index := world.d.ReadFile(path)
+	for offset := format.SegmentHeaderSize; offset < len(index); offset++ {
+		entry, err := format.DecodeIndexEntry(index[offset-(offset-format.SegmentHeaderSize)%format.IndexEntrySize:])
+		if err != nil {
+			t.Fatal(err)
+		}
+		w := *world
+		w.d = world.d.Clone()
+		w.d.Rot(path, int64(offset), []byte{1})
+		w.boot()
+		w.recover(at)
+
+		want := record(1, 0, entry.Sequence+1, 700)
+		if got, st := w.read(1, 0, want.Sequence); st != Hit || !same(&got, &want) {
+			t.Fatalf("byte %d: status %d", offset, st)
+		}
+		w.until(EventScrubbed, nil)
+		w.settle() // each turn counts the users of files
+	}
+}
+
 // Goal: a read that fails once is repeated.
 func TestReadErrorOnce(t *testing.T) {
 	w, at := filled(t, smallOptions())
