@@ -38,14 +38,21 @@ func certificates() (server, client *tls.Config) {
 // io.EOF, and so is a close with CodeNormal. Another code is returned as an
 // error.
 func TestOneStream(t *testing.T) {
+	// Each has its own listener: a late packet of the refused handshake could
+	// take a slot that is offered again.
+	oneStream(t, CodeNormal)
+	oneStream(t, CodeRefused)
+}
+
+func oneStream(t *testing.T, code Code) {
 	server, client := certificates()
-	var slots atomic.Int64
+	var taken atomic.Bool
+	ended := make(chan struct{})
 	l, err := Listen("127.0.0.1:0", server, ListenOptions{Admit: func(stdnet.Addr) Slot {
-		if slots.Add(1) > 1 {
-			slots.Add(-1)
+		if taken.Swap(true) {
 			return nil
 		}
-		return slotFunc(func(error) { slots.Add(-1) })
+		return slotFunc(func(error) { close(ended) })
 	}})
 	if err != nil {
 		t.Fatal(err)
@@ -54,43 +61,39 @@ func TestOneStream(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	served := serveStreams(ctx, l)
-	for _, code := range []Code{CodeNormal, CodeRefused} {
-		c, err := Dial(ctx, l.Addr().String(), client, Options{})
-		if err != nil {
-			t.Fatal(err)
-		}
-		if _, err := Dial(ctx, l.Addr().String(), client, Options{}); !IsRefused(err) {
-			t.Fatalf("a connection that is not admitted: %v", err)
-		}
-		if _, err := c.Write([]byte("ping")); err != nil {
-			t.Fatal(err)
-		}
-		if err := c.CloseWrite(); err != nil {
-			t.Fatal(err)
-		}
-		s := <-served
-		got, err := io.ReadAll(s)
-		if err != nil || string(got) != "ping" {
-			t.Fatalf("%q, %v", got, err)
-		}
-		if _, err := s.conn.OpenStream(); err == nil {
-			t.Fatal("the client admits a stream of the server's")
-		}
-		if _, err := c.conn.OpenStream(); err == nil {
-			t.Fatal("the server admits a second stream")
-		}
-		_ = s.CloseWith(code, "")
-		_, err = c.Read(make([]byte, 1))
-		if code == CodeNormal && !errors.Is(err, io.EOF) || code == CodeRefused && !IsRefused(err) {
-			t.Fatalf("closed with %d: %v", code, err)
-		}
-		if err := c.Close(); err != nil {
-			t.Fatal(err)
-		}
-		for slots.Load() != 0 {
-			time.Sleep(time.Millisecond)
-		}
+	c, err := Dial(ctx, l.Addr().String(), client, Options{})
+	if err != nil {
+		t.Fatal(err)
 	}
+	if _, err := Dial(ctx, l.Addr().String(), client, Options{}); !IsRefused(err) {
+		t.Fatalf("a connection that is not admitted: %v", err)
+	}
+	if _, err := c.Write([]byte("ping")); err != nil {
+		t.Fatal(err)
+	}
+	if err := c.CloseWrite(); err != nil {
+		t.Fatal(err)
+	}
+	s := <-served
+	got, err := io.ReadAll(s)
+	if err != nil || string(got) != "ping" {
+		t.Fatalf("%q, %v", got, err)
+	}
+	if _, err := s.conn.OpenStream(); err == nil {
+		t.Fatal("the client admits a stream of the server's")
+	}
+	if _, err := c.conn.OpenStream(); err == nil {
+		t.Fatal("the server admits a second stream")
+	}
+	_ = s.CloseWith(code, "")
+	_, err = c.Read(make([]byte, 1))
+	if code == CodeNormal && !errors.Is(err, io.EOF) || code == CodeRefused && !IsRefused(err) {
+		t.Fatalf("closed with %d: %v", code, err)
+	}
+	if err := c.Close(); err != nil {
+		t.Fatal(err)
+	}
+	<-ended
 }
 
 // serveStreams returns a channel of the connections that l accepts until ctx
