@@ -30,6 +30,7 @@ const meanings = {
   max_rate: "How often a job may start, such as 10/s, 300/15m or 1000/d. 0 is no limit.",
   max_rate_per_key: "How often a job of one key may start. 0 is no limit.",
   max_burst: "Jobs that may start at once under a rate, after a quiet time.",
+  max_cost: "Highest cost that a job may be published with. Rates count each job by its cost.",
   retry_jitter_percent: "Each backoff is shortened at random by up to this much.",
   probation: "Give few jobs to a worker that fails all of them while others succeed.",
   probation_wait_ms: "Time for which a last attempt waits for a busy worker, rather than go to a failing one.",
