@@ -22,10 +22,11 @@ const (
 // their jobs. It awaits no answer, and so races with workflowOperator.
 type entityOperator struct {
 	entityWatch
-	rand        *prng.Rand // nil without an entityClient
-	hookQueueAt clock.Instant
-	ready       bool
-	hasPurged   bool
+	rand         *prng.Rand // nil without an entityClient
+	hookQueueAt  clock.Instant
+	ready        bool
+	hasHookQueue bool
+	hasPurged    bool
 }
 
 func (k *entityOperator) begin(r *prng.Rand, e *plan.Event) {
@@ -37,7 +38,8 @@ func (k *entityOperator) begin(r *prng.Rand, e *plan.Event) {
 }
 
 func (k *entityOperator) pursue() {
-	if k.w.workflowOperator.ended {
+	// A hook keeps its record from retention until its queue is made.
+	if k.w.workflowOperator.ended && (!k.ready || k.hasHookQueue) {
 		return
 	}
 	k.w.After(clock.Duration(k.rand.Range(1, 600))*clock.Millisecond, k.pursue)
@@ -50,8 +52,11 @@ func (k *entityOperator) pursue() {
 		return
 	}
 	k.ready = true
+	if _, waits := v.NextWaitingHook(machine.HookID{}); waits && k.w.workflowOperator.ended {
+		k.w.Coverage.Reach("sim.hook_after_last_workflow")
+	}
 	if k.w.Quiesced || k.w.Now >= k.hookQueueAt {
-		k.hasQueue(n, hookQueue)
+		k.hasHookQueue = k.hasQueue(n, hookQueue)
 	}
 	if !k.w.Quiesced {
 		k.interfere(n, v)
