@@ -58,8 +58,8 @@ func TestMaxRunningOverFailovers(t *testing.T) {
 	}
 }
 
-// Goal: over kills of the leader, no window of log time has more starts than
-// rate and burst allow.
+// Goal: over kills of the leader, no window of time has more starts than rate
+// and burst allow.
 func TestMaxRateOverFailovers(t *testing.T) {
 	testtime.Long(t, "its jobs start at ten a second")
 	const interval, burst = 100, 5 // ms, jobs
@@ -78,29 +78,40 @@ func TestMaxRateOverFailovers(t *testing.T) {
 			}
 		}
 	}
-	// Log time stands still while there is no leader.
 	t.Logf("%.3f of the rate", float64((len(starts)-burst)*interval)/float64(starts[len(starts)-1]-starts[0]))
 }
 
-// startTimes returns the log time of the last lease of each job in a node's
-// journal, in rising order. Earlier ones were never committed.
+// startTimes returns the time of the last lease of each job in a node's
+// journal, in rising order. Rates go by log time plus downtime, and so does it.
 func startTimes(t *testing.T, dir string) []op.LogMillis {
-	starts := map[op.Sequence]op.LogMillis{}
+	// The files may also have an earlier copy of an entry, or a replaced one.
+	entries := map[op.Number]op.Entry{}
 	files, _ := filepath.Glob(filepath.Join(dir, "journal", "*"))
 	for _, name := range files {
 		for e := range journalEntries(t, name) {
-			var o op.Op
-			err := e.Each(&o, func(int) error {
-				for i := 0; o.Kind == op.KindDeal && i < o.Steps(); i++ {
-					if s := o.Step(i); s.Action == op.ActionLease {
-						starts[s.Sequence] = e.Header.LogTime
-					}
-				}
-				return nil
-			})
-			if err != nil {
-				t.Fatal(err)
+			if e.Header.Epoch >= entries[e.Header.Number].Header.Epoch {
+				entries[e.Header.Number] = e
 			}
+		}
+	}
+
+	starts := map[op.Sequence]op.LogMillis{}
+	var downtime op.LogMillis
+	for _, number := range slices.Sorted(maps.Keys(entries)) {
+		e, o := entries[number], op.Op{}
+		err := e.Each(&o, func(int) error {
+			if o.Kind == op.KindDowntime {
+				downtime += op.LogMillis(o.DelayMillis)
+			}
+			for i := 0; o.Kind == op.KindDeal && i < o.Steps(); i++ {
+				if s := o.Step(i); s.Action == op.ActionLease {
+					starts[s.Sequence] = e.Header.LogTime + downtime
+				}
+			}
+			return nil
+		})
+		if err != nil {
+			t.Fatal(err)
 		}
 	}
 	return slices.Sorted(maps.Values(starts))
