@@ -347,9 +347,8 @@ func (gs *Groups) OnOutcome(o *op.Op, res *machine.Result) {
 	// Leases make room in the index, also for jobs that came after their batch
 	// was planned.
 	mayIndex := o.Kind == op.KindDeal && gs.view.LacksIndex(g.id)
-	// Any op may have made a job ready for a receive. A group without receives
-	// and leases runs once more, to be removed.
-	if failed || mayIndex || g.runsAgain || g.hasDemand() || !gs.hasLeases(g) {
+	// Any op may have made a job ready for a receive.
+	if failed || mayIndex || g.runsAgain || g.hasDemand() || gs.needsCleanUp(g) {
 		gs.wake(g)
 	}
 }
@@ -370,9 +369,11 @@ func (gs *Groups) sleepIfDrained(g *group) bool {
 	return true
 }
 
-func (gs *Groups) hasLeases(g *group) bool {
+// needsCleanUp reports whether a group without receives must run once more: to
+// be removed, or for sweepJobs.
+func (gs *Groups) needsCleanUp(g *group) bool {
 	state, _ := gs.view.Group(g.id)
-	return state.Leases > 0
+	return state.Leases == 0 || state.Leases < g.running.Len()
 }
 
 // OnSuspended is called when a wait has ended a delivery. To its worker that is
