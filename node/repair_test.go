@@ -145,6 +145,29 @@ func TestRepairBesideLoss(t *testing.T) {
 	}
 }
 
+// Goal: the return of the only node that has a record ends the pause of a
+// repair, however long that has grown (seed 96201108).
+func TestRepairWhenDonorReturns(t *testing.T) {
+	for wait := 35 * clock.Second; wait < 50*clock.Second; wait += 8 * clock.Second {
+		c := newStored(t)
+		leader := int(c.serving().config.Store.NodeID - 1)
+		donor := 3 - leader - c.late
+		c.kill(donor)
+		for _, i := range []int{leader, c.late} {
+			c.nodes[i].disk.Rot(segmentOfA(1), 500, []byte{1})
+		}
+		c.read(c.late, 1, 0, 1, session.LookupDamaged)
+		c.pass(wait)
+		c.want("repair.switched", 0)
+
+		c.start(donor)
+		c.pass(4 * clock.Second)
+		if c.marks.Count("repair.switched") == 0 {
+			t.Fatalf("after %d ms without the donor, the repair still pauses", wait.Millis())
+		}
+	}
+}
+
 // Goal: lost files come back as they were.
 func TestRepairLostFiles(t *testing.T) {
 	for _, prefix := range []string{"topics/1/", "topics/1/0/1.", "topics/1/0/5.", "topics/1/0/5.mqs", "topics/1/0/13."} {

@@ -2,6 +2,7 @@ package catchup
 
 import (
 	"cmp"
+	"slices"
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/disk"
@@ -134,6 +135,11 @@ func (m *Mender) ask(sources []int) {
 
 // OnPeer is called when a node is connected, or no longer.
 func (m *Mender) OnPeer(index int) {
+	// It may have the record, and the cluster may be waiting for this repair.
+	// After a reload all links are new, which must not shorten the pause.
+	if m.lacking && !m.reload && slices.Contains(m.node.Donors(), index) {
+		m.pause, m.nextAt = 0, min(m.nextAt, m.Host.Now().Add(repairPauseMin))
+	}
 	if g := &m.repair; len(g.sources) > 0 && g.sources[0] == index {
 		m.ask(g.sources[1:])
 	}

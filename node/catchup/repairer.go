@@ -50,6 +50,7 @@ type Mender struct {
 	pause    clock.Duration
 	nextAt   clock.Instant
 	hopeless struct{ now, last bool } // of this round and of the last one: see Hopeless
+	lacking  bool                     // the last round has missed a record that no Donor gave
 
 	// Of the round:
 	store    *store.Store
@@ -100,7 +101,7 @@ func (m *Mender) Begin(s *store.Store) {
 		m.pause, m.hopeless.last = 0, false
 	}
 	m.stage, m.store, m.position = repairSealed, s, segment.RepairWalk{}
-	m.reload, m.fetched = false, 0
+	m.reload, m.lacking, m.fetched = false, false, 0
 }
 
 // Tick is called in each turn, after the inputs. It handles at most one chunk

@@ -151,6 +151,7 @@ func (m *Mender) takeSalvaged(b []byte, bytes int) {
 // notFound gives the repair up: no node has its next record.
 func (m *Mender) notFound() {
 	g := &m.repair
+	m.lacking = true
 	m.hopeless.now = m.hopeless.now || m.store.CannotMend(g.Topic, g.Partition, g.next)
 	m.skip(fmt.Sprintf("no other node has given record %d", g.next))
 }
