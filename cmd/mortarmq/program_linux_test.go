@@ -179,6 +179,18 @@ func (p *script) count(name string) (alive, all int) {
 	return alive, all
 }
 
+// foreground returns the name of the process whose group has the script's
+// terminal, or "" if that has ended.
+func (p *script) foreground() string {
+	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", p.cmd.Process.Pid))
+	if err != nil {
+		return ""
+	}
+	const tpgid = 7 // see proc_pid_stat(5)
+	name, _ := os.ReadFile("/proc/" + strings.Fields(string(stat))[tpgid] + "/comm")
+	return strings.TrimSpace(string(name))
+}
+
 // awaitSleepers waits until n processes of the session run sleep.
 func (p *script) awaitSleepers(n int) {
 	p.s.t.Helper()

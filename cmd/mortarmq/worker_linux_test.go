@@ -208,6 +208,8 @@ func TestJobControl(t *testing.T) {
 		w.await("the command to get the terminal again", func() bool { return strings.Count(p.output.String(), "has it until it ends") == 2 })
 		fmt.Fprintln(keyboard, "one")
 		p.awaitOutput("asks 2")
+		// An earlier Ctrl-C would only make the worker wait for the job.
+		w.await("the second command to get the terminal", func() bool { return p.foreground() == "sh" })
 		fmt.Fprint(keyboard, "\x03")
 		p.awaitOutput("exit code 0")
 		w.expectIntact()
