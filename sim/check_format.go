@@ -76,6 +76,11 @@ var opFeatures = [...]struct {
 			hasFieldOf(o, feature.CheckedReplay) || hasStep(o, func(s op.Step) bool { return s.Action > op.ActionPostpone }) ||
 			c.Action > op.WorkflowHook || c.Checked || c.DurationMillis != 0 || selectsHeld
 	}},
+	{feature.KeyPauses, func(o *op.Op) bool {
+		return o.Kind > op.KindLimit || o.Cause > op.CauseHoles || o.Kind == op.KindNack && o.Reason > op.NackDecline ||
+			hasFieldOf(o, feature.KeyPauses) || hasStep(o, func(s op.Step) bool { return s.Action > op.ActionPostpone }) ||
+			o.WorkflowChange().Action > op.WorkflowWrite
+	}},
 }
 
 // hasStep reports whether o is a Deal with a step that matches.
@@ -89,7 +94,7 @@ func hasStep(o *op.Op, matches func(op.Step) bool) bool {
 }
 
 // fieldsSince has the released version that brought each tag of an extension.
-var fieldsSince = map[byte]uint8{1: 5, 2: 5, 3: 5, 10: 5, 11: 5, 12: 5, 16: 5, 20: 5, 21: 5, 24: 5, 28: 6, 40: 7}
+var fieldsSince = map[byte]uint8{1: 5, 2: 5, 3: 5, 10: 5, 11: 5, 12: 5, 16: 5, 17: 8, 20: 5, 21: 5, 24: 5, 28: 6, 40: 7}
 
 // hasFieldOf reports whether o has a field that no earlier version knows.
 func hasFieldOf(o *op.Op, version uint8) bool {

@@ -80,4 +80,6 @@ const (
 	HookStamps    uint8 = 8 // a stored hook leaves a stamp, as a step does
 	SigningKey    uint8 = 8 // the log has a key for the signed addresses of streams
 	Membership    uint8 = 8 // the log records the nodes of the cluster, and nodes can join
+
+	KeyPauses uint8 = 9 // a single key can be paused
 )

@@ -33,9 +33,11 @@ const (
 	VersionSeventh = op.VersionSeventh
 	// VersionEighth has the layouts that formats.md lists under "Version 8".
 	VersionEighth = op.VersionEighth
+	// VersionNinth has the layouts that formats.md lists under "Version 9".
+	VersionNinth = op.VersionNinth
 
 	// versionLast is the latest version of this list.
-	versionLast = VersionEighth
+	versionLast = VersionNinth
 )
 
 const (

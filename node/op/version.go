@@ -19,3 +19,6 @@ const VersionSeventh uint8 = 7
 
 // VersionEighth is format.VersionEighth, likewise.
 const VersionEighth uint8 = 8
+
+// VersionNinth is format.VersionNinth, likewise.
+const VersionNinth uint8 = 9

@@ -28,7 +28,9 @@ func drawSingle(seed uint64) *Plan {
 // complete adds the parts that every kind of plan may have. Each part sees what
 // the earlier ones have added.
 func complete(p *Plan) *Plan {
-	parts := []func(*Plan) *Plan{addQueues, addSchedules, addWorkflows, pinTo(6, 100), addHistory, addRestores, addHealing, addErasure, pinTo(7, 50), addCosts}
+	parts := []func(*Plan) *Plan{
+		addQueues, addSchedules, addWorkflows, pinTo(6, 100), addHistory, addRestores, addHealing, addErasure, pinTo(7, 50), addCosts, pinTo(8, 50),
+	}
 	for _, add := range parts {
 		p = add(p)
 	}
