@@ -3,6 +3,7 @@
 import {
   applyEvent,
   eventParser,
+  interruptible,
   silenceMillis,
   type StreamChunk,
   type StreamEvent,
@@ -32,20 +33,27 @@ const retryMillis = 1000;
  * @param url - The address from a handle's `streamUrl`.
  * @param options - When `signal` aborts, the connection closes and the loop throws.
  */
-export async function* watchStream<V = unknown>(
+export function watchStream<V = unknown>(
   url: string,
   options: { signal?: AbortSignal } = {},
+): AsyncGenerator<StreamView<V>, void> {
+  return interruptible(({ signal }) => readViews<V>(url, signal), options.signal);
+}
+
+async function* readViews<V>(
+  url: string,
+  signal: AbortSignal,
 ): AsyncGenerator<StreamView<V>, void> {
   let view: StreamView<V> = { chunks: [], text: "", status: {}, hasGap: false };
   let query = "";
   for (;;) {
-    for await (const events of connect<V>(url + query, options.signal)) {
+    for await (const events of connect<V>(url + query, signal)) {
       query = `?after=${events.at(-1)!.cursor}`;
       view = withEvents(view, events);
       yield view;
       if (view.state) return;
     }
-    options.signal?.throwIfAborted();
+    signal.throwIfAborted();
     await new Promise((resolve) => setTimeout(resolve, retryMillis * (0.5 + Math.random())));
   }
 }

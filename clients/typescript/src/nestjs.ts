@@ -4,6 +4,7 @@ import { ContextIdFactory, ModuleRef, ModulesContainer } from "@nestjs/core";
 import type { App } from "./app.js";
 import { refuseUnknown } from "./common/options.js";
 import { registries, shared } from "./common/shared.js";
+import { warnOfGenerator } from "./common/strictness.js";
 import type { AppWorker } from "./tasks/app-worker.js";
 import type { Registry } from "./tasks/registry.js";
 import type { Task, TaskHandler } from "./tasks/task.js";
@@ -98,7 +99,10 @@ class Lifecycle {
   onApplicationBootstrap(): void {
     for (const mark of marks) {
       const handler = this.#registry.tasks.has(mark.task.name) && this.#findHandler(mark);
-      if (handler) this.#removers.push(mark.task.handle(handler));
+      if (!handler) continue;
+      const method: unknown = Reflect.get(mark.prototype, mark.method);
+      warnOfGenerator(this.#registry.strictnessOf(mark.task.name), method);
+      this.#removers.push(mark.task.handle(handler));
     }
     const { work = true, ...options } = this.#options;
     const nest = new Logger("MortarMQ");

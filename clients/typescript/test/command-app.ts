@@ -74,3 +74,8 @@ for (const [name, start] of Object.entries(writers)) {
 app.task("obeys", { ...options, timeout: 100 }, (_, { signal }) =>
   once(spawn("sleep", ["600"], { signal }), "exit"),
 );
+app.task("leaves", options, ({ millis }: { millis: number }) => {
+  const code = `setTimeout(() => require("fs").writeSync(1, "ended ${millis}"), ${millis})`;
+  new Worker("setInterval(() => {}, 1000)", { eval: true }).unref();
+  return new Worker(code, { eval: true }).threadId;
+});

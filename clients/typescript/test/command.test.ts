@@ -29,6 +29,15 @@ describe("mortarmq-worker", { concurrency: 3, timeout: 600_000 }, () => {
     assert.deepEqual(run.output.match(/stepped|lost|workflow has failed/g), ["stepped"]);
   });
 
+  test("a process waits briefly for a job's threads, and names those that it cuts off", async (t) => {
+    const queue = newQueue();
+    for (const millis of [100, 600_000]) await publish(queue, "leaves", { millis });
+    const run = command(t, queue, app, "--max-jobs", "1", "--until-end");
+    assert.equal(await run.exit, 0, run.output);
+    assert.match(run.output, /ended 100/);
+    assert.equal(run.output.match(/cuts off thread \d+: /g)?.length, 1, run.output);
+  });
+
   for (const task of ["shell", "thread"]) {
     test(`the ${task} of a job that times out never runs beside the retry`, async (t) => {
       const queue = newQueue();

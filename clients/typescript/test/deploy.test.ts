@@ -78,6 +78,31 @@ describe("deploys", { concurrency: 3 }, () => {
     assert.equal((await queue.info()).ready, 0);
   });
 
+  test("check names the workflows of a renamed signal, and those in a former queue", async (t) => {
+    const own = await startBroker();
+    t.after(own.stop);
+    const queue = own.client().queue("default");
+    const worker = queue.work((job) => job.waitForSignal("old", { step: "approval" }), {
+      signals: false,
+    });
+    const { id } = await sleeping(queue, 120);
+    await worker.close();
+    const code = `import { App } from "${pathToFileURL(pathOf("../dist/index.js"))}";
+      export const app = new App({ defaults: { queue: process.env.QUEUE } });
+      app.task("refund", {}, (_, job) => job.waitForSignal("new", { step: "approval" }));`;
+    for (const [served, flags, status, report] of [
+      [queue, [], 1, /signal "new" .* saved for the signal "old"/],
+      [newQueue(), [], 0, /1 workflows are in the queue default, which this code does not serve/],
+      [newQueue(), ["--fail-on-unserved"], 1, /does not serve/],
+    ] as const) {
+      const options = { files: { "app.mjs": code }, url: own.url };
+      const checking = commandWith(options, t, served, ["check", "app.mjs", ...flags]);
+      assert.equal(await checking.exit, status, checking.output);
+      assert.match(checking.output, report);
+      assert.ok(checking.output.includes(id));
+    }
+  });
+
   test("check finds the jobs that could not start", async (t) => {
     const queue = newQueue();
     const fitting = await queue.publish({ amount: 10 }, { task: "refund" });

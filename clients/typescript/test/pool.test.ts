@@ -15,7 +15,7 @@ const sized = (header = "") =>
 const chunked = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n";
 
 /** Gives the first request this answer, byte by byte, and later ones a plain one. */
-async function serve(t: TestContext, first: string, thenEnds = false) {
+async function serve(t: TestContext, first: string, thenEnds = false, fastTransport?: boolean) {
   const seen = { sockets: [] as Socket[], requests: 0 };
   const server = createServer({ noDelay: true }, (socket) => {
     seen.sockets.push(socket);
@@ -33,7 +33,10 @@ async function serve(t: TestContext, first: string, thenEnds = false) {
   });
   return {
     seen,
-    queue: new Client({ url: `127.0.0.1:${(server.address() as AddressInfo).port}` }).queue("jobs"),
+    queue: new Client({
+      url: `127.0.0.1:${(server.address() as AddressInfo).port}`,
+      fastTransport,
+    }).queue("jobs"),
   };
 }
 
@@ -63,6 +66,19 @@ test("what a proxy says on an idle connection is no answer to the next request",
   await queue.publish("b");
   assert.equal(seen.requests, 2);
 });
+
+for (const isFast of [true, false]) {
+  test(`a process that was frozen connects anew, with fastTransport ${isFast}`, async (t) => {
+    const { seen, queue } = await serve(t, sized(), false, isFast);
+    await queue.publish("a");
+    await queue.publish("b");
+    await nextTurn();
+    const thawed = Date.now() + 20_000;
+    t.mock.method(Date, "now", () => thawed);
+    await queue.publish("c");
+    assert.deepEqual([seen.requests, seen.sockets.length], [3, 2]);
+  });
+}
 
 test("requests pass node:http only while a mock or a tracer has replaced it", async (t) => {
   let requests = 0;

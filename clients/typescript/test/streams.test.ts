@@ -17,6 +17,10 @@ async function all<T>(items: AsyncIterable<T>): Promise<T[]> {
   return list;
 }
 
+async function* yielding(): AsyncGenerator<string> {
+  yield "token";
+}
+
 test("chunks travel in batches, and a repeated batch is stored once", async (t) => {
   const { url, counts } = await proxy(t, (action, nth) => action === "write" && nth === 2);
   const queue = newQueue();
@@ -113,6 +117,39 @@ test("a reader stops at its timeout or its signal", async () => {
   await assert.rejects(all(job.stream({ signal: AbortSignal.abort() })), { name: "AbortError" });
   const views = watchStream(await job.streamUrl(), { signal: AbortSignal.timeout(200) });
   await assert.rejects(all(views), { name: "TimeoutError" });
+});
+
+test("closing a reader ends its connection, also while it waits for an event", async (t) => {
+  let open = 0;
+  const server = http.createServer((request, response) => {
+    if (request.url!.includes("/page")) return void response.end('{"events":[],"cursor":"0"}');
+    open++;
+    response.on("close", () => open--);
+    response.writeHead(200, { "content-type": "text/event-stream" }).flushHeaders();
+  });
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  t.after(() => server.close().closeAllConnections());
+  const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
+  const job = broker.client({ url }).queue("chat").job("1");
+  for (const method of ["return", "throw"]) {
+    for (const reader of [job.stream(), watchStream(url)]) {
+      const pending = reader.next();
+      await until(() => open === 1);
+      if (method === "return") await reader.return();
+      else await assert.rejects(reader.throw(new Error("gone")), /gone/);
+      assert.equal((await pending).done, true);
+      await until(() => open === 0);
+    }
+  }
+});
+
+test("a handler that yields its chunks gets a warning", (t) => {
+  const { warnings } = work(t, newQueue(), yielding);
+  const app = new App({ logger: { warn: (line) => warnings.push(line) } });
+  app.task("chat", {}, yielding);
+  app.task("bound", {}, yielding.bind(null));
+  app.task("plain", {}, async () => {});
+  assert.equal(warnings.filter((line) => line.includes("generator function")).length, 3);
 });
 
 test("a job takes back its chunks when a neighbour ends its process", async (t) => {

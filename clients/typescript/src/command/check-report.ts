@@ -1,5 +1,6 @@
 import type { Verdict } from "../tasks/dry-run.js";
 import { withoutNumbers } from "../workflows/patience.js";
+import type { Unserved } from "./unserved.js";
 
 /** The jobs that have one problem. */
 interface Group {
@@ -24,6 +25,7 @@ const groupsMax = 100;
 
 /** What `check` has found, by task and cause. */
 export class CheckReport {
+  readonly unserved: Unserved[] = [];
   readonly #sample: number;
   readonly #tasks = new Map<string, OfTask>();
   readonly #unstartable = new Map<string, Map<string, Group>>();
@@ -76,10 +78,21 @@ export class CheckReport {
 
   toString(): string {
     const names = [...this.#tasks.keys()].toSorted();
-    const lines = names.flatMap((task) => describeTask(task, this.#tasks.get(task)!));
+    const lines = names.flatMap((task) => {
+      const found = this.#tasks.get(task)!;
+      const hasUnserved = this.unserved.some((each) => each.task === task);
+      return [...describeTask(task, found), ...describePatches(found, hasUnserved)];
+    });
     if (lines.length === 0) lines.push("there are no workflows to replay");
     for (const [task, groups] of this.#unstartable) {
       lines.push(`${task}:`, ...[...groups.values()].flatMap(describeGroup));
+    }
+    lines.push(...this.unserved.flatMap(describeUnserved));
+    if (this.unserved.length > 0) {
+      lines.push(
+        "Keep a worker on each such queue until its workflows have ended. " +
+          "With --fail-on-unserved, they fail this check.",
+      );
     }
     return lines.join("\n");
   }
@@ -97,25 +110,38 @@ function describeGroup({ text, count, jobs }: Group): string[] {
   return [`  ${count} ${text}`, `    for example ${jobs.join(", ")}`];
 }
 
+function describeUnserved({ task, queue, jobs, isPartial }: Unserved): string[] {
+  const count = `${isPartial ? "at least " : ""}${jobs.length}`;
+  return [
+    `task ${task}: ${count} workflows are in the queue ${queue}, which this code does not serve`,
+    `    such as ${jobs.slice(0, jobsNamed).join(", ")}`,
+  ];
+}
+
 function describeTask(task: string, found: OfTask): string[] {
-  const { admitted, isPartial, groups, patches, retired } = found;
+  const { admitted, isPartial, groups } = found;
   const problems = [...groups.values()].toSorted((a, b) => b.count - a.count);
   const fine = problems.reduce((left, { count }) => left - count, admitted);
-  const lines = [
+  return [
     `${task}: ${fine} of ${admitted}${isPartial ? " sampled" : ""} workflows would go on`,
+    ...problems.flatMap(describeGroup),
   ];
-  lines.push(...problems.flatMap(describeGroup));
+}
+
+function describePatches(found: OfTask, hasUnserved: boolean): string[] {
+  const { isPartial, groups, patches, retired } = found;
+  const hasSeenAll = !isPartial && !hasUnserved && groups.size === 0;
+  const lines: string[] = [];
   for (const [name, old] of patches) {
     let advice = "can be retired, once no worker has older code";
     if (old > 0) advice = `is still needed by ${old}`;
-    else if (isPartial || problems.length > 0)
-      advice = "may still be needed: not all were replayed";
+    else if (!hasSeenAll) advice = "may still be needed: not all were replayed";
     lines.push(`  the patch "${name}" ${advice}`);
   }
   for (const [name, count] of retired) {
     if (count > 0) {
       lines.push(`  the patch "${name}" must stay in retiredPatches: ${count} asked for it`);
-    } else if (!isPartial && problems.length === 0) {
+    } else if (hasSeenAll) {
       lines.push(`  the patch "${name}" can leave retiredPatches, once no worker has older code`);
     }
   }

@@ -14,6 +14,7 @@ import type { Page, StepsPage } from "../workflows/store.js";
 import { CheckReport } from "./check-report.js";
 import { load } from "./load.js";
 import { stderr } from "./stderr.js";
+import { findUnserved } from "./unserved.js";
 
 export interface CheckFlags {
   kind: "check";
@@ -22,6 +23,7 @@ export interface CheckFlags {
   queues: string[];
   /** How many workflows of each task are replayed. */
   sample: number;
+  failsOnUnserved: boolean;
 }
 
 interface Listed {
@@ -44,7 +46,8 @@ const needsFormat8 =
   "check needs a broker with format version 8: upgrade the broker and raise its format version";
 
 /** Returns the exit status. */
-export async function check({ file, queues, sample }: CheckFlags): Promise<number> {
+export async function check(flags: CheckFlags): Promise<number> {
+  const { file, queues, sample } = flags;
   command.isChecking = true;
   stderr.warn(
     "mortarmq: no step runs and nothing is changed, but start hooks and the code outside steps do run",
@@ -64,12 +67,14 @@ export async function check({ file, queues, sample }: CheckFlags): Promise<numbe
     for (const queue of queues.length > 0 ? queues : worked) {
       await new QueueCheck(registry, queue, report).run();
     }
+    for await (const found of findUnserved(registry)) report.unserved.push(found);
   } finally {
     await registry.hooks.stop(registry.logger);
     await resources?.close?.();
   }
   await new Promise((resolve) => process.stdout.write(printable(`${report}\n`), resolve));
-  return report.hasProblems ? 1 : 0;
+  const leavesWorkflows = flags.failsOnUnserved && report.unserved.length > 0;
+  return report.hasProblems || leavesWorkflows ? 1 : 0;
 }
 
 class QueueCheck {

@@ -8,6 +8,7 @@ import type { Outcome } from "../worker/leases.js";
 import type { Attempt, Owner } from "../worker/run.js";
 import type { Runner } from "../worker/runner.js";
 import { followImports } from "./imports.js";
+import { Leftovers } from "./leftovers.js";
 import { explain, load, type Loaded } from "./load.js";
 import { beatMillis, type Envelope, type Order, type Report } from "./messages.js";
 import { Subprocesses } from "./subprocesses.js";
@@ -74,6 +75,7 @@ function ownerOf(queue: string): Owner {
 async function serve({ registry, setup }: Loaded): Promise<void> {
   const resources = await setup?.();
   await registry.hooks.start();
+  const leftovers = new Leftovers();
   const exit = new Promise<void>((resolve) =>
     process.on("message", ({ mortarmq: order }: Envelope<Order>) => {
       if (order?.kind === "jobs") {
@@ -117,7 +119,8 @@ async function serve({ registry, setup }: Loaded): Promise<void> {
   await exit;
   await registry.hooks.stop(registry.logger);
   await resources?.close?.();
-  await flushTelemetry();
+  const log = new Log(registry.logger ?? console, `process ${process.pid}`);
+  await Promise.all([flushTelemetry(), leftovers.wait(log)]);
 }
 
 new NodeThread(guard, {

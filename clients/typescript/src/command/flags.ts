@@ -26,6 +26,7 @@ export const usage = `usage: mortarmq-worker FILE [flags]         runs the tasks
 of check:
   --queues A,B       default: all that have handlers
   --sample N         replay only N workflows of each task
+  --fail-on-unserved fail if workflows are in a queue that this code does not serve
 
 of dev:
   --port N           of HTTP (default 7180). The console is at N+10, and 0 takes free ports
@@ -117,7 +118,7 @@ function parseCheck(args: string[]): CheckFlags {
   const { values, positionals } = parseArgs({
     args,
     allowPositionals: true,
-    options: { queues: { ...text, multiple: true }, sample: text },
+    options: { queues: { ...text, multiple: true }, sample: text, "fail-on-unserved": toggle },
   });
   return {
     kind: "check",
@@ -126,6 +127,7 @@ function parseCheck(args: string[]): CheckFlags {
       ...new Set(values.queues?.flatMap((list) => list.split(",").map((name) => name.trim()))),
     ],
     sample: count("--sample", values.sample) ?? Infinity,
+    failsOnUnserved: values["fail-on-unserved"],
   };
 }
 

@@ -62,3 +62,37 @@ export function eventParser<V>(
     return events.filter((event) => "cursor" in event);
   };
 }
+
+/**
+ * Returns the generator of `read`, whose signal aborts with `outer`, and at `return` or `throw`.
+ * A plain generator queues those calls behind a pending `next`, which may wait for days.
+ */
+export function interruptible<T>(
+  read: (reading: AbortController) => AsyncGenerator<T, void>,
+  outer: AbortSignal | undefined,
+): AsyncGenerator<T, void> {
+  const reading = new AbortController();
+  const abort = () => reading.abort(outer?.reason);
+  let isClosed = false;
+  async function* untilClosed(): AsyncGenerator<T, void> {
+    outer?.throwIfAborted();
+    outer?.addEventListener("abort", abort);
+    try {
+      yield* read(reading);
+    } catch (error) {
+      if (!isClosed || error !== reading.signal.reason) throw error;
+    } finally {
+      outer?.removeEventListener("abort", abort);
+    }
+  }
+  const generator = untilClosed();
+  for (const method of ["return", "throw"] as const) {
+    const close = generator[method].bind(generator);
+    generator[method] = (value: void) => {
+      isClosed = true;
+      reading.abort();
+      return close(value);
+    };
+  }
+  return generator;
+}

@@ -61,3 +61,15 @@ export class Strictness {
 function textOf({ place, path = "", problem, cure }: Finding): string {
   return `${place}${path}: ${problem}: ${cure}`;
 }
+
+/** Calling a generator function runs none of its code, and that looks like a success. */
+export function warnOfGenerator(strictness: Strictness, handler: unknown): void {
+  // Unlike util.types, the tag also recognizes a bound function.
+  const tag = Object.prototype.toString.call(handler);
+  if (!tag.endsWith("GeneratorFunction]")) return;
+  strictness.warn({
+    place: "its handler",
+    problem: "it is a generator function, so its code never runs and each job counts as done",
+    cure: "use an async function, and call job.write in place of yield",
+  });
+}

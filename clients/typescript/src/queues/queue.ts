@@ -1,7 +1,7 @@
 import { ConflictError, invalid, NotFoundError, withCallersStack } from "../common/errors.js";
 import { decodeJob, type JobInfo, type JobState, type WireJob } from "../common/info.js";
 import { checkOptions, refuseUnknown, withoutLookalikes } from "../common/options.js";
-import { Strictness } from "../common/strictness.js";
+import { Strictness, warnOfGenerator } from "../common/strictness.js";
 import { queuePath, type Call, type Transport } from "../transport/transport.js";
 import type { Handler } from "../worker/run.js";
 import { Runner } from "../worker/runner.js";
@@ -146,6 +146,7 @@ export class Queue<T = unknown, R = unknown> {
     if (typeof handler !== "function") throw invalid("the handler must be a function");
     const store = new BrokerStore(this.#transport, this.name);
     const strictness = new Strictness(this.name, false, () => options.logger);
+    warnOfGenerator(strictness, handler);
     const program = {
       handler: handler as Handler,
       store: () => store,

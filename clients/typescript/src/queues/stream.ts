@@ -4,7 +4,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { millis, type Duration } from "../common/duration.js";
 import { refuseUnknown } from "../common/options.js";
 import { parseJSON } from "../common/payload.js";
-import { eventParser, type StreamEvent } from "../common/stream-events.js";
+import { eventParser, interruptible, type StreamEvent } from "../common/stream-events.js";
 import { withQuery, type Transport } from "../transport/transport.js";
 
 export interface StreamOptions {
@@ -48,25 +48,21 @@ export function encodeStreamUrl(options: StreamUrlOptions): object {
   return { expires: `${millis("expires", expires, 1, "7d")}ms`, status };
 }
 
-export async function* readStream<V>(
+export function readStream<V>(
   transport: Transport,
   path: string,
   options: StreamOptions,
 ): AsyncGenerator<StreamEvent<V>, void> {
-  const limit = streamMillis(options);
-  const { after, signal } = options;
-  signal?.throwIfAborted();
-  const reading = new AbortController();
-  const abort = () => reading.abort(signal?.reason);
-  const timeOut = () => reading.abort(new DOMException("the job has not ended", "TimeoutError"));
-  const timer = limit === undefined ? undefined : setTimeout(timeOut, limit);
-  signal?.addEventListener("abort", abort);
-  try {
-    yield* readFrom<V>(transport, path, after || undefined, reading.signal);
-  } finally {
-    clearTimeout(timer);
-    signal?.removeEventListener("abort", abort);
-  }
+  return interruptible(async function* (reading) {
+    const limit = streamMillis(options);
+    const timeOut = () => reading.abort(new DOMException("the job has not ended", "TimeoutError"));
+    const timer = limit === undefined ? undefined : setTimeout(timeOut, limit);
+    try {
+      yield* readFrom<V>(transport, path, options.after || undefined, reading.signal);
+    } finally {
+      clearTimeout(timer);
+    }
+  }, options?.signal);
 }
 
 /**

@@ -14,7 +14,7 @@ import {
 } from "../common/payload.js";
 import type { Schema } from "../common/schema.js";
 import type { StreamEvent } from "../common/stream-events.js";
-import type { Strictness } from "../common/strictness.js";
+import { warnOfGenerator, type Strictness } from "../common/strictness.js";
 import {
   resultOf,
   waitOptions,
@@ -205,6 +205,7 @@ export class Task<Input, Result, Args = Input> {
       throw invalid(`the handler of ${this.name} must be a function`);
     }
     if (definition.handler) throw invalid(`the task ${this.name} has a handler already`);
+    warnOfGenerator(definition.strictness, handler);
     definition.handler = handler as Definition["handler"];
     return () => {
       if (definition.handler === handler) definition.handler = undefined;

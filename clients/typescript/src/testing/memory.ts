@@ -45,9 +45,8 @@ interface Signal {
   isSetAside?: boolean;
 }
 
-interface Kept extends Omit<Step, "value" | "children"> {
+interface Kept extends Omit<Step, "value" | "children" | "until"> {
   json?: string;
-  signal?: string;
   /** What a wait for a signal or a `first` waits for. */
   signals?: string[];
   sets?: string[];
@@ -230,7 +229,7 @@ export class MemoryStore implements Store {
         version,
         value: parseJSON(json),
       })),
-      signals: this.#signals,
+      signals: this.#signals.map(({ name, isSetAside }) => ({ name, set_aside: isSetAside })),
       restarts: this.restarts,
       arguments: this.value,
       place: { calls: this.#place },
@@ -512,6 +511,8 @@ export class MemoryStore implements Store {
   }
 
   #show(step: Kept): Step {
-    return { ...step, value: parseJSON(step.json ?? "null"), children: this.#count([step]) };
+    // A run compares the deadline with the real time, whereas that of a test jumps.
+    const until = this.#isDue(step) ? step.time : undefined;
+    return { ...step, until, value: parseJSON(step.json ?? "null"), children: this.#count([step]) };
   }
 }

@@ -1,4 +1,5 @@
 import type { OnReadOpts, Socket } from "node:net";
+import { performance } from "node:perf_hooks";
 import { HTTPParser } from "http-parser-js";
 
 /** Gets the one outcome of a request. */
@@ -16,6 +17,21 @@ export interface Exchange {
 
 export const idleMillis = 60_000;
 const idleConnectionsMax = 256;
+/** A firewall may have forgotten a connection that has been idle for longer. */
+const freshMillis = 15_000;
+
+/**
+ * When a connection became idle. A frozen process, such as a serverless function, runs no timer
+ * that would close it. Some hosts stop the monotonic clock too, so both clocks count.
+ */
+export class IdleSince {
+  readonly #monotonic = performance.now();
+  readonly #wall = Date.now();
+
+  get isStale(): boolean {
+    return Math.max(performance.now() - this.#monotonic, Date.now() - this.#wall) > freshMillis;
+  }
+}
 
 /** All sockets of a thread read into it, and each read is parsed before the next. */
 const readBuffer = Buffer.allocUnsafe(64 << 10);
@@ -23,6 +39,7 @@ const readBuffer = Buffer.allocUnsafe(64 << 10);
 /** A connection of HTTP/1.1, for one request at a time. */
 export class Connection implements Exchange {
   connected = false;
+  idleSince: IdleSince | undefined;
   readonly #socket: Socket;
   readonly #idle: Connection[];
   readonly #parser = new HTTPParser(HTTPParser.RESPONSE);
@@ -54,7 +71,7 @@ export class Connection implements Exchange {
     this.#socket = connect({ buffer: readBuffer, callback: (size) => this.#read(size) });
     this.#socket.setNoDelay().setKeepAlive(true, 1000);
     this.#socket.on("connect", () => (this.connected = true));
-    this.#socket.on("timeout", () => this.#listener || this.#close());
+    this.#socket.on("timeout", () => this.#listener || this.close());
     this.#socket.on("error", (error) => this.abort(error));
     this.#socket.on("close", () =>
       this.abort(Object.assign(new Error("socket hang up"), { code: "ECONNRESET" })),
@@ -62,7 +79,7 @@ export class Connection implements Exchange {
     this.#socket.on("end", () => {
       this.#parser.finish(); // an answer without a length ends here
       if (this.#isComplete) this.#complete();
-      this.#close();
+      this.close();
     });
   }
 
@@ -72,7 +89,7 @@ export class Connection implements Exchange {
   }
 
   abort(error: Error): void {
-    this.#close();
+    this.close();
     this.#takeListener()?.onError(error);
   }
 
@@ -101,9 +118,10 @@ export class Connection implements Exchange {
     ) {
       if (this.#socket.timeout !== this.#keepMillis) this.#socket.setTimeout(this.#keepMillis);
       this.#socket.unref(); // it does not keep the process alive
+      this.idleSince = new IdleSince();
       this.#idle.push(this);
     } else {
-      this.#close();
+      this.close();
     }
     this.#takeListener()?.onAnswer(this.#status, text, this.#location);
   }
@@ -114,7 +132,7 @@ export class Connection implements Exchange {
     return listener;
   }
 
-  #close(): void {
+  close(): void {
     const at = this.#idle.indexOf(this);
     if (at >= 0) this.#idle.splice(at, 1);
     this.#socket.destroy();

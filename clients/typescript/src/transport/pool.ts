@@ -3,7 +3,7 @@ import https from "node:https";
 import net from "node:net";
 import tls, { type ConnectionOptions } from "node:tls";
 import { silenceMillis } from "../common/stream-events.js";
-import { Connection, idleMillis, type Exchange, type Listener } from "./connection.js";
+import { Connection, idleMillis, IdleSince, type Exchange, type Listener } from "./connection.js";
 
 /** Its path is escaped, and its headers are lines of ASCII. */
 export interface Request {
@@ -26,6 +26,8 @@ export class Pool {
   readonly #sockets = new Set<net.Socket>();
   readonly #idle: Connection[] = [];
   #agent: http.Agent | undefined;
+  /** For the sockets of the agent. */
+  readonly #idleSince = new WeakMap<net.Socket, IdleSince>();
 
   constructor(url: URL, tlsOptions: ConnectionOptions, isFast: boolean | undefined) {
     this.#isFast = isFast;
@@ -46,6 +48,7 @@ export class Pool {
     for (const name of Object.keys(request.headers)) {
       head += `${name}: ${request.headers[name]}\r\n`;
     }
+    while (this.#idle.at(-1)?.idleSince?.isStale) this.#idle.pop()!.close();
     const connection =
       this.#idle.pop() ?? new Connection((onread) => this.#connect(onread), this.#idle);
     connection.send(`${head}\r\n${request.body}`, listener);
@@ -79,7 +82,13 @@ export class Pool {
 
   #request(options: http.RequestOptions): http.ClientRequest {
     const module = this.#tls ? https : http;
-    this.#agent ??= new module.Agent({ keepAlive: true, timeout: idleMillis, ...this.#tls });
+    if (!this.#agent) {
+      this.#agent = new module.Agent({ keepAlive: true, timeout: idleMillis, ...this.#tls });
+      this.#agent.on("free", (socket: net.Socket) => this.#idleSince.set(socket, new IdleSince()));
+    }
+    for (const socket of Object.values(this.#agent.freeSockets ?? {}).flat()) {
+      if (socket && this.#idleSince.get(socket)?.isStale) socket.destroy();
+    }
     const { host: hostname, port } = this.#address;
     return module.request({
       ...options,

@@ -1,3 +1,4 @@
+import { performance } from "node:perf_hooks";
 import { Reject } from "../common/control.js";
 import { ConflictError, invalid, needsStreams } from "../common/errors.js";
 import { tellOfLoss } from "../common/losses.js";
@@ -8,6 +9,9 @@ import { encodeValue } from "./store.js";
 
 /** Nothing can hold back a handler that does not await its writes, so its run fails here. */
 const unstoredBytesMax = 16 << 20;
+/** The bounds of the time for which a suspension waits for a further chunk. */
+const quietMillisMin = 50;
+const quietMillisMax = 500;
 
 /**
  * Decides which chunks of a run go to its job's stream, and when. The broker makes a chunk outside
@@ -18,6 +22,8 @@ const unstoredBytesMax = 16 << 20;
  *    before the chunk. Otherwise it would be final, and the next run would write it again.
  * 3. One beside a call of another branch is refused. That call moves the place at any moment, so a
  *    replay could not tell whether the chunk is final.
+ * 4. A suspended job can no longer be refused. So after a series of chunks, a wait leaves time for
+ *    the next one to show that their branch has not ended.
  */
 export class Chunks {
   readonly #session: Session;
@@ -27,6 +33,9 @@ export class Chunks {
   #waitingBytes = 0;
   /** Those that have written in this run. */
   readonly #steps = new Set<string>();
+  /** When the run last wrote outside steps, and the longest pause between such writes. */
+  #writtenAt = 0;
+  #pauseMillis = 0;
 
   constructor(session: Session, failures: Failures, replay: Replay) {
     this.#session = session;
@@ -35,11 +44,11 @@ export class Chunks {
     session.releaseChunks = () => this.#release();
   }
 
-  /** Returns a promise if the handler should wait. `beside` names a call that is under way. */
+  /** Returns a promise if the handler should wait. `underWay` names the calls beside it. */
   write(
     value: unknown,
     step: string | undefined,
-    beside: string | undefined,
+    underWay: ReadonlySet<string>,
   ): Promise<void> | undefined {
     const session = this.#session;
     const json = encodeValue(value);
@@ -53,10 +62,14 @@ export class Chunks {
       this.#steps.add(step);
       return session.writer.add(`{"step":${JSON.stringify(step)},"value":${json}}`);
     }
-    // The end of a run passes through `finally` blocks, which the next run reaches again.
-    if (this.#replay.isRepeating || session.isSuspended) return undefined;
-    if (session.end) return session.flushChunks();
+    if (session.isSuspended) return this.#dropAfterSuspension();
+    const { isRepeating } = this.#replay;
+    if (session.end) return isRepeating ? undefined : session.flushChunks();
+    // The last run has stored no chunk beside the wait at which it stopped, so that is no repeat.
+    const beside = [...underWay].find((name) => !isRepeating || this.#replay.stoppedAtWait(name));
     if (beside !== undefined) return this.#refuse(beside);
+    if (isRepeating) return undefined;
+    this.#expectNext();
     const chunk = `{"value":${json}}`;
     if (!this.#mustWait()) return session.writer.add(chunk);
     this.#waiting.push(chunk);
@@ -69,6 +82,27 @@ export class Chunks {
     this.#release();
     if (this.#steps.delete(step))
       void this.#session.writer.add(JSON.stringify({ step, reset: true }));
+  }
+
+  /** The end of a run passes through `finally` blocks, which the next run reaches again. */
+  #dropAfterSuspension(): undefined {
+    if (!this.#session.isOver || this.#writtenAt === 0) return;
+    this.#session.strictness.warn({
+      place: "chunk of a suspended job",
+      problem: "its branch still writes while another waits, so a replay may repeat or omit chunks",
+      cure: "write them inside a step, or after all branches have ended",
+    });
+  }
+
+  #expectNext(): void {
+    const now = performance.now();
+    const isSeries = this.#writtenAt > this.#session.lastCallEnded;
+    this.#pauseMillis = isSeries ? Math.max(this.#pauseMillis, now - this.#writtenAt) : 0;
+    this.#writtenAt = now;
+    // A faster writer shows itself while its earlier chunks are being stored.
+    if (this.#pauseMillis < 1) return;
+    const quietMillis = Math.min(quietMillisMin + 2 * this.#pauseMillis, quietMillisMax);
+    this.#session.chunkExpectedUntil = now + quietMillis;
   }
 
   /** The job is dead at once, because a retry could take the chunk for a repeat and drop it. */

@@ -108,6 +108,10 @@ export class Replay {
     return this.isReplaying && !this.#hasNewCall && this.hasMissedPlace;
   }
 
+  stoppedAtWait(name: string): boolean {
+    return this.#place.some((call) => call.name === name && call.call === "wait");
+  }
+
   /** Takes what earlier runs have left, before the handler's first call goes on. */
   begin(saved: Saved): void {
     const session = this.#session;
@@ -171,6 +175,11 @@ export class Replay {
     if (this.#mayWarn) this.#noteNew(wanted);
     if (!this.isOrdered) this.onOpen?.();
     return this.isGated ? this.#gate(wanted, undefined, true) : undefined;
+  }
+
+  /** The handler has thrown an error that will be retried. */
+  onFailure(): void {
+    if (!this.isOrdered) this.onOpen?.();
   }
 
   patched(name: string): boolean {

@@ -150,6 +150,8 @@ export class Session {
   lastCallEnded = 0;
   /** Gives the writer the chunks that need no longer wait. */
   releaseChunks: (() => void) | undefined;
+  /** Until this time of `performance.now()`, another branch may be about to write a chunk. */
+  chunkExpectedUntil = 0;
   #writer: StreamWriter | undefined;
   readonly #working = new Set<Promise<unknown>>();
   /** Calls that are about to go on. They hold back a suspension, but not each other. */
@@ -234,6 +236,8 @@ export class Session {
     this.throwIfEnded();
     const send = async () => {
       await prepare();
+      const quietMillis = this.chunkExpectedUntil - performance.now();
+      if (quietMillis > 0) await sleep(quietMillis);
       const answer = await this.#changeWithLog(change, this.host?.onWait());
       if (answer.suspended) throw this.stop(new Suspended(why));
       return answer;
@@ -252,6 +256,8 @@ export class Session {
     let triesLeft = 2;
     let hasFailed = false;
     return this.record(async (store) => {
+      // A chunk may have been refused meanwhile. A suspension would void that outcome.
+      if (this.end && !hasFailed) throw this.end;
       if (log !== undefined && hasFailed) await store.hasParent(job);
       try {
         return await store.change(receipt, { ...change, ...this.notes }, log);

@@ -4,7 +4,7 @@ import { invalid } from "../common/errors.js";
 import { formatPath } from "../common/path.js";
 import { ask, describeIssues, type Schema, type Validation } from "../common/schema.js";
 import type { Strictness } from "../common/strictness.js";
-import type { Step } from "./store.js";
+import type { Saved, Step } from "./store.js";
 
 const refusal = (signal: string, why: string): string =>
   `the value of the signal "${signal}" is refused: ${why}`;
@@ -43,4 +43,24 @@ export async function convertSignal(
     strictness.warn({ place: `signal "${signal}"`, path: formatPath(dropped), ...droppedField });
   }
   return checked.value;
+}
+
+export const renameCure =
+  "Keep the old signal behind job.patched(), or run `mortarmq jobs wake` and then " +
+  "`mortarmq jobs proceed` for the job.";
+
+/** Describes an open wait that listens for another signal than the code now names. */
+export function findRename(
+  { steps, signals }: Saved,
+  name: string,
+  signal: string,
+): string | undefined {
+  const { state, signal: old = signal, until = "" } = steps.get(name) ?? {};
+  if (state !== "waiting" || old === signal) return undefined;
+  const hasArrived = signals.some((pending) => pending.name === old && !pending.set_aside);
+  if (hasArrived || Date.parse(until) <= Date.now()) return undefined;
+  return (
+    `the run waits for the signal "${signal}" in the wait "${name}", ` +
+    `which was saved for the signal "${old}"`
+  );
 }

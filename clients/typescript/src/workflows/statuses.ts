@@ -69,6 +69,7 @@ export class Statuses {
     const store = (isDue?: () => boolean) =>
       session.work(() => turns.next((state.written = write(isDue))));
     const isMissing = () => {
+      if (!session.isChecked && this.#isNews(key, json, count, stored!)) return true;
       // If a deploy has dropped the place, this call may be the first one of the new path.
       if (replay.hasMissedPlace && count === stored!.version) return !isStored;
       // Another branch may have moved the place before the last run got to this call.
@@ -114,6 +115,14 @@ export class Statuses {
       }
       return false;
     });
+  }
+
+  /** Reports whether a retry has another value for the call that set a key last, or a later call. */
+  #isNews(key: string, json: string, count: number, stored: Status): boolean {
+    // A step's value has an odd number, and a restart or a retry from a step resets it.
+    const isCounted = stored.version > 0 && stored.version % 2 === 0;
+    if (!isCounted || hasValue(stored, json)) return false;
+    return count > stored.version || (count === stored.version && !this.#repeated.has(key));
   }
 
   /** Call it when the branches have nothing left to repeat. */

@@ -34,6 +34,9 @@ export interface Step {
   /** It changes when a failed child of the set is retried. */
   revision?: number;
   cancelled?: boolean;
+  /** What a wait waits for, and until when. */
+  signal?: string;
+  until?: string;
   winner?: { kind: "set" | "signal"; name: string };
   /** The number of a signal that the wait may take or set aside. */
   offer?: number;
@@ -173,10 +176,16 @@ export interface Page<T> {
   next?: string;
 }
 
+/** A signal that no wait has taken. */
+export interface PendingSignal {
+  name: string;
+  set_aside?: boolean;
+}
+
 export interface StepsPage extends Page<Step> {
   failures?: Step[];
   status?: (Status & { key: string })[];
-  signals?: unknown[];
+  signals?: PendingSignal[];
   restarts?: number;
   arguments?: string;
   arguments_encoding?: "base64";
@@ -191,8 +200,7 @@ export interface StepsPage extends Page<Step> {
 export interface Saved {
   steps: Map<string, Step>;
   statuses: Map<string, Status>;
-  /** Some are untaken. */
-  hasSignals: boolean;
+  signals: PendingSignal[];
   /** An earlier run, or a child that shares its stream, has written some. */
   hasChunks: boolean;
   restarts: number;
@@ -254,7 +262,7 @@ export async function readSaved(read: (after?: string) => Promise<StepsPage>): P
   const saved: Saved = {
     steps: new Map(),
     statuses: new Map(),
-    hasSignals: false,
+    signals: [],
     hasChunks: false,
     restarts: 0,
     proceeds: false,
@@ -267,7 +275,7 @@ export async function readSaved(read: (after?: string) => Promise<StepsPage>): P
     const { items, failures = [], status = [], signals = [], restarts = 0 } = page;
     for (const step of [...failures, ...items]) saved.steps.set(step.name, step);
     for (const stored of status) saved.statuses.set(stored.key, stored);
-    saved.hasSignals ||= signals.length > 0;
+    saved.signals.push(...signals);
     saved.restarts ||= restarts;
     if (page.arguments !== undefined) {
       saved.value = { value: page.arguments, value_encoding: page.arguments_encoding };

@@ -99,7 +99,7 @@ export class Waiter {
     // A signal that is offered is taken in exactly one run, which then makes the span.
     const wantsOffers = isForSignals && Boolean(check ?? findTracer());
     const isNew = !saved.steps.has(wait.name);
-    let mayPark = wait.kind === "set" || !(isNew || (isForSignals && saved.hasSignals));
+    let mayPark = wait.kind === "set" || !(isNew || (isForSignals && saved.signals.length > 0));
     let reply: Reply = {};
     while (session.strictness.isStrict && !session.hasOldBroker) {
       await session.afterTurn();

@@ -18,7 +18,7 @@ import type { ReplayOptions } from "./patience.js";
 import { Replay } from "./replay.js";
 import { describeFailures, PagedResults, retryAdvice } from "./results.js";
 import { Interrupted, Session, type Host, misfitCure } from "./session.js";
-import { convertSignal, findMisfit } from "./signals.js";
+import { convertSignal, findMisfit, findRename, renameCure } from "./signals.js";
 import { Spawner } from "./spawner.js";
 import { Statuses } from "./statuses.js";
 import { Steps } from "./steps.js";
@@ -255,6 +255,12 @@ export class Workflow implements Calls {
       refuseUnknown("waitForSignal", options, { timeout: 1, step: 1, schema: 1 });
       checkName("a signal", signal);
       this.mayHaveSignals = true;
+      const problem = findRename(saved, name, signal);
+      if (problem) {
+        this.holdIfReplaying(problem, renameCure);
+        const cure = "give the wait a new name, or set checkReplay: true";
+        this.#session.strictness.warn({ place: `wait "${name}"`, problem, cure });
+      }
       const step = await this.#wait(
         saved,
         { name, kind: "signal", signal, ...(timeout !== undefined && deadlineOf(timeout)) },
@@ -317,8 +323,7 @@ export class Workflow implements Calls {
   write(chunk: unknown): Promise<void> {
     this.#chunks ??= new Chunks(this.#session, this.#failures, this.#replay);
     this.#session.turns.hasChunks = true;
-    const [beside] = this.#underWay;
-    return this.#chunks.write(chunk, this.#steps.outer?.name, beside) ?? Promise.resolve();
+    return this.#chunks.write(chunk, this.#steps.outer?.name, this.#underWay) ?? Promise.resolve();
   }
 
   /** Voids what a process that has died has written under this delivery. */
@@ -379,7 +384,7 @@ export class Workflow implements Calls {
   /** Returns the value that a restart has given the job, if any has. */
   async restartedWith(): Promise<Encoded | undefined> {
     const saved = await this.#read();
-    this.mayHaveSignals ||= saved.hasSignals;
+    this.mayHaveSignals ||= saved.signals.length > 0;
     return saved.value;
   }
 
@@ -411,6 +416,7 @@ export class Workflow implements Calls {
     const turn = ending && this.#replay.askToEnd(ending)?.catch(() => {});
     if (turn) await turn;
     if (ending) this.#statuses.storeSkipped();
+    else this.#replay.onFailure();
     const unawaited = isFirst && this.#findUnawaited();
     session.isOver = true;
     if (isFirst && (ending || this.isSuspended)) this.#replay.warnOfNewPath(!session.end);
