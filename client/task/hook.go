@@ -17,10 +17,12 @@ import (
 // Hook is a *Task whose arguments are Ended, for Options.OnDead and OnCancel.
 type Hook interface {
 	// Ended lets the compiler refuse a task with other arguments.
-	hookWith(*App, Ended) joboption.Hook
+	hookWith(Ended) *definition
 }
 
-func (t *Task[Args, Result]) hookWith(app *App, _ Args) joboption.Hook {
+func (t *Task[Args, Result]) hookWith(Args) *definition { return &t.def }
+
+func (t *definition) asHook(app *App) joboption.Hook {
 	own := t.opt.withDefaults(app)
 	options := optionsOf(&client.Message{
 		Task: t.name, Attempts: own.Attempts, Backoff: own.Backoff, BackoffMax: own.BackoffMax,
@@ -33,7 +35,7 @@ func (a *App) hookText(h Hook) string {
 	if h == nil {
 		return ""
 	}
-	return h.hookWith(a, Ended{}).String()
+	return h.hookWith(Ended{}).asHook(a).String()
 }
 
 // warnOfMissingHooks tells a worker that the publisher has another declaration

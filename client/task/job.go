@@ -1,17 +1,13 @@
 package task
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"iter"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/internal/unexported"
-	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
@@ -22,10 +18,8 @@ type Job[Result any] struct {
 	// Deduplicated says that it is an earlier job with the same Unique or ID.
 	Deduplicated bool
 
-	strictness
+	strictness strictness
 }
-
-var errNoID = errors.New("mortarmq: the job has no id; one from an outbox can be found later by its Unique")
 
 // Result waits until the job has ended, and returns its result. The error is a
 // *JobError unless the job is done. A done job without a result gives the zero
@@ -47,85 +41,21 @@ type ResultOptions struct {
 
 // ResultWith is Result with options.
 func (j Job[Result]) ResultWith(ctx context.Context, opt ResultOptions) (result Result, err error) {
-	if j.ID == "" {
-		return result, errNoID
-	}
-	j.warnOfHeldSlot(ctx)
-	for id := j.ID; ; {
-		info, err := j.app.c.WaitJob(ctx, j.Queue, id, client.JobOptions{})
-		if err != nil {
-			return result, err
-		}
-		if id = retryOf(&info); id == "" || !opt.FollowRetries {
-			return resultOf[Result](j.strictness, &info)
-		}
-	}
-}
-
-// retryOf returns the newest job that retries have made of j, or "".
-func retryOf(j *api.Job) string {
-	if j.Current == j.ID {
-		return j.Successor
-	}
-	return cmp.Or(j.Current, j.Successor)
-}
-
-// warnOfHeldSlot warns a task that waits for a job of its own queue. Each queue
-// has its own slots, so a wait for another queue holds up only itself.
-func (j Job[Result]) warnOfHeldSlot(ctx context.Context) {
-	r := runOf(ctx)
-	if r == nil || r.queue != j.Queue {
-		return
-	}
-	if info, err := j.Info(ctx); err == nil && !info.HasEnded() {
-		r.warn("the wait for "+j.task, errors.New("it holds a slot that the other job needs, and hangs once all slots do so: "+
-			"use Call, which frees the slot"))
-	}
-}
-
-// resultOf returns the result of a job that has ended.
-func resultOf[Result any](s strictness, j *api.Job) (result Result, err error) {
-	switch {
-	case j.State != api.JobDone:
-		return result, &JobError{*j}
-	case j.ResultWithheld:
-		return result, fmt.Errorf("%w to see the result of job %s", client.ErrNotPermitted, j.ID)
-	}
-	value, err := j.ResultBytes()
-	if err != nil {
-		return result, err
-	}
-	return decodeValue[Result](s, resultPlace, "the result of job "+j.ID, value)
+	err = (*untypedJob)(&j).result(ctx, opt, &result)
+	return result, err
 }
 
 // Info returns the job's state, progress and last error, and the counts of the
 // children that it waits for.
 func (j Job[Result]) Info(ctx context.Context) (api.Job, error) {
-	if j.ID == "" {
-		return api.Job{}, errNoID
-	}
-	return j.app.c.Job(ctx, j.Queue, j.ID, client.JobOptions{})
+	return (*untypedJob)(&j).info(ctx)
 }
 
 // Status decodes what the job has stored with SetStatus into value, which is a
 // pointer or nil. It waits up to timeout for the key, and needs no worker. ok
 // is false if the key has no value by then, or at the job's end.
 func (j Job[Result]) Status(ctx context.Context, key string, value any, timeout time.Duration) (ok bool, err error) {
-	if j.ID == "" {
-		return false, errNoID
-	}
-	status, err := unexported.Of(j.app.c).AwaitStatus(ctx, j.Queue, j.ID, key, timeout)
-	text, ok := status.Value, status.Found
-	if code, _ := client.CodeOf(err); code == wire.CodeUnknownOp {
-		err = errOldBroker
-	}
-	if err == nil && ok && value != nil {
-		err = json.Unmarshal(text, value)
-	}
-	if err != nil {
-		return false, fmt.Errorf("the status %q of job %s: %w", key, j.ID, err)
-	}
-	return ok, nil
+	return (*untypedJob)(&j).status(ctx, key, value, timeout)
 }
 
 // StreamOptions configure Job.Stream.
@@ -135,11 +65,7 @@ type StreamOptions = client.StreamOptions
 // at last its end or an error. The job need not have started, and may have
 // ended. A retry takes back chunks with a reset: see api.StreamEvent.Apply.
 func (j Job[Result]) Stream(ctx context.Context, opt StreamOptions) iter.Seq2[api.StreamEvent, error] {
-	if j.ID == "" {
-		return func(yield func(api.StreamEvent, error) bool) { yield(api.StreamEvent{}, errNoID) }
-	}
-	j.warnOfHeldSlot(ctx)
-	return j.app.c.Stream(ctx, j.Queue, j.ID, opt)
+	return (*untypedJob)(&j).stream(ctx, opt)
 }
 
 // StreamURLOptions configure Job.StreamURL.
@@ -148,35 +74,19 @@ type StreamURLOptions = client.StreamURLOptions
 // StreamURL returns a signed address from which a browser's EventSource reads
 // the job's stream, and nothing else. See client.Client.StreamURL.
 func (j Job[Result]) StreamURL(ctx context.Context, opt StreamURLOptions) (string, error) {
-	if j.ID == "" {
-		return "", errNoID
-	}
-	return j.app.c.StreamURL(ctx, j.Queue, j.ID, opt)
+	return (*untypedJob)(&j).streamURL(ctx, opt)
 }
 
 // Cancel ends the job at once if it waits. If it runs, the context of its
 // function ends with the cause client.ErrCancelled.
 func (j Job[Result]) Cancel(ctx context.Context) (api.Job, error) {
-	if j.ID == "" {
-		return api.Job{}, errNoID
-	}
-	if err := j.app.refuseInDryRun(ctx, "a cancel"); err != nil {
-		return api.Job{}, err
-	}
-	return j.app.c.CancelJob(ctx, j.Queue, j.ID, client.JobOptions{})
+	return (*untypedJob)(&j).cancel(ctx)
 }
 
 // Signal sends the job a value as JSON, which it takes with WaitForSignal. For
 // a signal with an id, or by the job's Unique, see client.Client.SignalJob.
 func (j Job[Result]) Signal(ctx context.Context, signal string, value any) error {
-	if j.ID == "" {
-		return errNoID
-	}
-	text, err := encodeSignal(j.strictness, signal, value)
-	if err = cmp.Or(err, j.app.refuseInDryRun(ctx, "a signal")); err == nil {
-		_, err = j.app.c.SignalJob(ctx, j.Queue, j.ID, api.Signal{Name: signal, Value: text}, client.JobOptions{})
-	}
-	return err
+	return (*untypedJob)(&j).signal(ctx, signal, value)
 }
 
 // JobError says that a job is dead, cancelled or forgotten.

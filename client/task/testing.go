@@ -33,35 +33,40 @@ import (
 // broker's limits fails the test of a strict task. Any other task gets a
 // warning.
 func (t *Task[Args, Result]) Test(ctx context.Context, app *App, args Args, signals ...api.Signal) (result Result, err error) {
+	err = t.def.test(ctx, app, &args, signals, &result)
+	return result, err
+}
+
+func (t *definition) test(ctx context.Context, app *App, args pointer, signals []api.Signal, result pointer) error {
 	m, err := t.message(app, args, &PublishOptions{})
 	if err != nil {
-		return result, err
+		return err
 	}
 	s := t.strictness(app)
 	if err := s.tell("options", cmp.Or(checkJobs(t.opt.Queue, m), checkEvery(t.opt.Every))); err != nil {
-		return result, err
+		return err
 	}
 	world := &testWorld{app: app}
 	job := &testJob{world: world, id: "test", queue: t.opt.Queue, message: m}
 	for _, signal := range signals {
 		if err := s.tell(signalPlace(signal.Name), checkSignal(signal)); err != nil {
-			return result, err
+			return err
 		}
 		if signal.ID == "" || !slices.ContainsFunc(job.signals, func(earlier api.Signal) bool { return earlier.ID == signal.ID }) {
 			job.signals = append(job.signals, signal)
 		}
 	}
 	if err := s.tell("signals", checkWaitingSignals(job.signals)); err != nil {
-		return result, err
+		return err
 	}
 	world.jobs = []*testJob{job}
 	if err := world.finish(ctx); err != nil {
-		return result, errors.Join(job.failure(), err)
+		return errors.Join(job.failure(), err)
 	}
 	if err := job.failure(); err != nil {
-		return result, err
+		return err
 	}
-	return decodeValue[Result](s, resultPlace, "the result", job.result)
+	return decodeValue(s, resultPlace, "the result", job.result, result)
 }
 
 func checkJobs(queue string, jobs ...client.Message) error {

@@ -17,11 +17,19 @@ const (
 	resultPlace    = "result"
 )
 
+// pointer points to a value of a type that the application has chosen, as the
+// argument of json.Unmarshal does.
+type pointer = any
+
+func valueAt(p pointer) any { return reflect.ValueOf(p).Elem().Interface() }
+
+func setZero(p pointer) { reflect.ValueOf(p).Elem().SetZero() }
+
 func stepPlace(name string) string   { return fmt.Sprintf("step %q", name) }
 func signalPlace(name string) string { return fmt.Sprintf("signal %q", name) }
 
-func encode(s strictness, place string, marshal func(any) ([]byte, *roundtrip.Loss, error), pointer any) ([]byte, error) {
-	text, loss, err := marshal(pointer)
+func encode(s strictness, place string, marshal func(any) ([]byte, *roundtrip.Loss, error), value pointer) ([]byte, error) {
+	text, loss, err := marshal(value)
 	if loss != nil {
 		err = s.tell(place, loss)
 	}
@@ -35,12 +43,12 @@ func checkSize(text []byte, limit int) error {
 	return nil
 }
 
-func encodeArgs[Args any](s strictness, args Args) ([]byte, error) {
+func encodeArgs(s strictness, args pointer) ([]byte, error) {
 	wrong := func(err error) error { return fmt.Errorf("mortarmq: the arguments of task %q: %w", s.task, err) }
-	if err := validate(&args); err != nil {
+	if err := validate(args); err != nil {
 		return nil, wrong(err)
 	}
-	value, loss, err := roundtrip.Marshal(&args)
+	value, loss, err := roundtrip.Marshal(args)
 	switch {
 	case err != nil:
 		return nil, wrong(err)
@@ -54,12 +62,12 @@ func encodeArgs[Args any](s strictness, args Args) ([]byte, error) {
 	return value, nil
 }
 
-func encodeResult[Result any](s strictness, result Result) ([]byte, error) {
-	if _, ok := any(result).(None); ok {
+func encodeResult(s strictness, result pointer) ([]byte, error) {
+	if _, ok := valueAt(result).(None); ok {
 		return nil, nil
 	}
 	// Each failure is a Reject: a retry would do the work again, and end alike.
-	value, loss, err := roundtrip.MarshalValue(&result)
+	value, loss, err := roundtrip.MarshalValue(result)
 	if len(value) > wire.MaxLargeValue {
 		err = errors.New(wire.ResultTooLarge(len(value)))
 	}
@@ -103,13 +111,14 @@ type unknownError struct{ error }
 
 // decodeArgs refuses no loss once the workflow has begun, because that would
 // leave its work half done.
-func decodeArgs[Args any](s strictness, value []byte, hasBegun bool) (args Args, err error) {
+func decodeArgs(s strictness, argsType reflect.Type, value []byte, hasBegun bool) (args pointer, err error) {
+	args = reflect.New(argsType).Interface()
 	var losses []*roundtrip.Loss
 	if len(value) > 0 {
-		args, losses, err = roundtrip.Unmarshal[Args](value)
+		losses, err = roundtrip.Unmarshal(value, args)
 	}
 	if err != nil || len(losses) > 0 {
-		if name, ok := findUnknownArgument[Args](value); ok {
+		if name, ok := findUnknownArgument(argsType, value); ok {
 			return args, unknownError{fmt.Errorf("unknown argument %q", name)}
 		}
 	}
@@ -125,19 +134,19 @@ func decodeArgs[Args any](s strictness, value []byte, hasBegun bool) (args Args,
 		}
 	}
 	if err == nil {
-		err = validate(&args)
+		err = validate(args)
 	}
 	return args, err
 }
 
 // findUnknownArgument tries each top-level field alone, because the decoder
 // does not say how deep an unknown field is.
-func findUnknownArgument[Args any](value []byte) (name string, ok bool) {
+func findUnknownArgument(argsType reflect.Type, value []byte) (name string, ok bool) {
 	var fields map[string]json.RawMessage
 	_ = json.Unmarshal(value, &fields) // the caller has that error
 	for name := range fields {
 		alone, _ := json.Marshal(map[string]any{name: nil})
-		if _, losses, _ := roundtrip.Unmarshal[Args](alone); len(losses) > 0 {
+		if losses, _ := roundtrip.Unmarshal(alone, reflect.New(argsType).Interface()); len(losses) > 0 {
 			return name, true
 		}
 	}
@@ -153,16 +162,16 @@ func validate(args any) error {
 
 // decodeValue only warns of a loss, because a stored value cannot be sent
 // again. what names the value in an error.
-func decodeValue[T any](s strictness, place, what string, text []byte) (value T, err error) {
-	if _, none := any(&value).(*None); none || len(text) == 0 {
-		return value, nil
+func decodeValue(s strictness, place, what string, text []byte, into pointer) error {
+	if _, none := into.(*None); none || len(text) == 0 {
+		return nil
 	}
-	value, losses, err := roundtrip.Unmarshal[T](text)
+	losses, err := roundtrip.Unmarshal(text, into)
 	if err != nil {
-		return value, fmt.Errorf("mortarmq: %s: %w", what, err)
+		return fmt.Errorf("mortarmq: %s: %w", what, err)
 	}
 	for _, loss := range losses {
 		s.warn(place, loss)
 	}
-	return value, nil
+	return nil
 }

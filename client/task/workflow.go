@@ -62,7 +62,7 @@ func StepKey(ctx context.Context) string {
 // In a strict task it is StepWith without options. In any other it returns the
 // error of f, and the next run calls f again.
 func Step[T any](ctx context.Context, name string, f func(context.Context) (T, error)) (value T, err error) {
-	return runStep(ctx, name, nil, f)
+	return typedStep(ctx, name, nil, f)
 }
 
 // StepOptions replace the job's retries for one step, unless they are zero.
@@ -90,10 +90,18 @@ func optionsOf(m *client.Message) (text api.Options) {
 // a panic, gives a *StepFailed. Any other error ends the run as ErrSuspended
 // does. So the steps below an "if err != nil" run only after the last failure.
 func StepWith[T any](ctx context.Context, name string, opt StepOptions, f func(context.Context) (T, error)) (T, error) {
-	return runStep(ctx, name, &opt, f)
+	return typedStep(ctx, name, &opt, f)
 }
 
-func runStep[T any](ctx context.Context, name string, opt *StepOptions, f func(context.Context) (T, error)) (value T, err error) {
+func typedStep[T any](ctx context.Context, name string, opt *StepOptions, f func(context.Context) (T, error)) (value T, err error) {
+	err = runStep(ctx, name, opt, &value, func(ctx context.Context) (pointer, error) {
+		made, err := f(ctx)
+		return &made, err
+	})
+	return value, err
+}
+
+func runStep(ctx context.Context, name string, opt *StepOptions, into pointer, f func(context.Context) (pointer, error)) error {
 	r := runOf(ctx)
 	c := call{name: name, kind: api.StepValue, role: api.CallStep, neverWaits: true, isGuarded: opt != nil || r != nil && r.isStrict()}
 	c.isReplay = func(saved *api.Step) bool { return c.isGuarded && saved.State == api.StepFailed }
@@ -101,7 +109,7 @@ func runStep[T any](ctx context.Context, name string, opt *StepOptions, f func(c
 		if step.State != api.StepDone {
 			return nil
 		}
-		value, err = decodeValue[T](r.strictness, stepPlace(name), "the value of step "+name, step.Value)
+		err = decodeValue(r.strictness, stepPlace(name), "the value of step "+name, step.Value, into)
 		if err = r.misfit(err); err != nil && c.isGuarded {
 			return r.endWith(err)
 		}
@@ -121,7 +129,7 @@ func runStep[T any](ctx context.Context, name string, opt *StepOptions, f func(c
 		if r.chunks != nil {
 			r.chunks.beginStep(r, name)
 		}
-		var made T
+		var made pointer
 		began := time.Now()
 		endStep := r.timeout.beginStep(name)
 		if c.isGuarded {
@@ -132,28 +140,29 @@ func runStep[T any](ctx context.Context, name string, opt *StepOptions, f func(c
 		endStep()
 		switch {
 		case cause == nil:
-			return r.save(ctx, name, &made, time.Since(began), &ticket)
+			return r.save(ctx, name, made, time.Since(began), &ticket)
 		case c.isGuarded:
 			return r.fail(ctx, name, opt, cause, time.Since(began))
 		}
 		return nil, cause
 	})
 	if err != nil {
-		return *new(T), err
+		setZero(into)
+		return err
 	}
 	if step.State != api.StepDone {
 		failure := &StepFailed{Step: name, Type: step.Error.Type, Message: step.Error.Message}
 		if cause != nil {
 			Log(ctx).WarnContext(ctx, "a step has failed for the last time", "step", name, "error", cause)
 		}
-		return value, cmp.Or[error](r.tellFailure(failure, step, cause), failure)
+		return cmp.Or[error](r.tellFailure(failure, step, cause), failure)
 	}
-	return value, nil
+	return nil
 }
 
 // save sets ticket in a checked run. The caller leaves the line with it.
-func (r *run) save(ctx context.Context, name string, pointer any, took time.Duration, ticket **replay.Ticket) (*api.Step, error) {
-	text, err := encode(r.strictness, stepPlace(name), roundtrip.Marshal, pointer)
+func (r *run) save(ctx context.Context, name string, value pointer, took time.Duration, ticket **replay.Ticket) (*api.Step, error) {
+	text, err := encode(r.strictness, stepPlace(name), roundtrip.Marshal, value)
 	err = cmp.Or(err, checkSize(text, wire.MaxLargeValue))
 	if err != nil { // a retry would only repeat the step's effect
 		return nil, r.endWith(client.Reject(fmt.Errorf("step %q has run, but its value cannot be saved: %w", name, err)))
@@ -187,12 +196,16 @@ func Wait(ctx context.Context, name string, d time.Duration) error {
 // and no steps. Its id, name, parent, status and untaken signals stay. t must
 // be the job's own task. The error is never nil: see ErrSuspended.
 func (t *Task[Args, Result]) Restart(ctx context.Context, args Args) error {
+	return t.def.restart(ctx, &args)
+}
+
+func (t *definition) restart(ctx context.Context, args pointer) error {
 	r, c := runOf(ctx), call{name: "Restart"}
 	if r == nil {
 		return errNoJob(c.name)
 	}
 	value, err := encodeArgs(r.strictness, args)
-	if _, isHook := any(args).(Ended); isHook || t.name != r.task {
+	if t.isHook() || t.name != r.task {
 		err = fmt.Errorf("mortarmq: a job of task %q cannot restart as %q: it must be its own task, and no hook", r.task, t.name)
 	} else if tooLarge := checkSize(value, wire.MaxLargeValue); tooLarge != nil {
 		err = client.Reject(fmt.Errorf("the value of a restart: %w", tooLarge))

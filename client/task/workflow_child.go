@@ -2,13 +2,17 @@ package task
 
 import (
 	"context"
+	"fmt"
 
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
 // Child is a job that the current run has started with Task.Start.
-type Child[Result any] struct {
+type Child[Result any] struct{ set childSet }
+
+// childSet is the children that a run has started under one name.
+type childSet struct {
 	strictness
 	name          string
 	allowFailures bool
@@ -16,40 +20,52 @@ type Child[Result any] struct {
 
 // Start runs the task as a child of the current job, and does not wait for it.
 // A later run gets the same child by its name, which First also returns.
-func (t *Task[Args, Result]) Start(ctx context.Context, name string, args Args, opt ChildOptions) (Child[Result], error) {
+func (t *Task[Args, Result]) Start(ctx context.Context, name string, args Args, opt ChildOptions) (child Child[Result], err error) {
+	err = t.def.start(ctx, name, &args, &opt, &child.set)
+	return child, err
+}
+
+func (t *definition) start(ctx context.Context, name string, args pointer, opt *ChildOptions, started *childSet) error {
 	r := runOf(ctx)
-	list := func(_ string, spawn func(Args, string) error) error { return spawn(args, "") }
 	c := call{name: name, kind: api.StepSet, role: api.CallStart, neverWaits: true, isReplay: isSealed}
 	set, err := r.step(ctx, c, func(saved *api.Step) (*api.Step, error) {
-		return &api.Step{Name: name, Kind: api.StepSet, State: api.StepWaiting}, t.spawn(ctx, name, saved, list, &opt)
+		return &api.Step{Name: name, Kind: api.StepSet, State: api.StepWaiting}, t.spawn(ctx, name, saved, itemList{only: args}, opt)
 	})
 	if err != nil {
-		return Child[Result]{}, err
+		return err
 	}
 	r.remember(set)
-	return Child[Result]{t.strictness(r.app), name, opt.AllowFailures}, nil
+	*started = childSet{t.strictness(r.app), name, opt.AllowFailures}
+	return nil
 }
 
 // Result suspends the job until the child has ended: see ErrSuspended. It
 // returns what Task.Call would.
 func (c Child[Result]) Result(ctx context.Context) (result Result, err error) {
+	err = c.set.await(ctx, &result)
+	return result, err
+}
+
+func (c *childSet) await(ctx context.Context, result pointer) error {
 	r := runOf(ctx)
 	set, err := r.step(ctx, call{name: c.name, kind: api.StepSet, role: api.CallResult, isRepeat: true}, func(*api.Step) (*api.Step, error) {
 		return r.send(ctx, request{Action: wire.WorkflowWaitSet, Name: c.name, AllowFailures: c.allowFailures})
 	})
 	if err != nil {
-		return result, err
+		return err
 	}
 	r.remember(set)
 	if err := r.checkSet(ctx, set); err != nil {
-		return result, err
+		return err
 	}
-	return onlyResult(ctx, c.name, results[Result](ctx, c.strictness, c.name, c.allowFailures))
+	return c.onlyResult(ctx, result)
 }
 
 // Cancel ends the child and the jobs below it, unless it is done. It does not
 // wait for a running child to stop.
-func (c Child[Result]) Cancel(ctx context.Context) error {
+func (c Child[Result]) Cancel(ctx context.Context) error { return c.set.cancel(ctx) }
+
+func (c *childSet) cancel(ctx context.Context) error {
 	r := runOf(ctx)
 	cancel := call{name: c.name, kind: api.StepSet, role: api.CallCancel, isRepeat: true, neverWaits: true}
 	cancel.isReplay = func(set *api.Step) bool { return set.Cancelled }
@@ -57,4 +73,39 @@ func (c Child[Result]) Cancel(ctx context.Context) error {
 		return r.send(ctx, request{Action: wire.WorkflowCancel, Name: c.name})
 	})
 	return err
+}
+
+// eachResult decodes one result after the other, and calls yield with its
+// error.
+func (c *childSet) eachResult(ctx context.Context, result pointer, yield func(error) bool) {
+	r := runOf(ctx)
+	for child, err := range children(ctx, c.name, "") {
+		setZero(result)
+		if err == nil && (child.State == api.JobDone || c.allowFailures) {
+			err = decodeResult(c.strictness, jobOfChild(&child), result)
+			if child.State == api.JobDone && !child.ResultWithheld {
+				err = r.misfit(err)
+			}
+		}
+		_, isOutcome := err.(*JobError)
+		if !isOutcome {
+			err = r.endIfStrict(err)
+		}
+		if !yield(err) || err != nil && !isOutcome {
+			return
+		}
+	}
+}
+
+func (c *childSet) onlyResult(ctx context.Context, result pointer) (err error) {
+	hasChild := false
+	c.eachResult(ctx, result, func(outcome error) bool {
+		hasChild, err = true, outcome
+		return false
+	})
+	if hasChild {
+		return err
+	}
+	r := runOf(ctx)
+	return r.endIfStrict(r.misfit(fmt.Errorf("mortarmq: %q was saved as a set without children: give it a new name", c.name)))
 }

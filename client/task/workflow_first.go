@@ -3,6 +3,7 @@ package task
 import (
 	"context"
 	"fmt"
+	"reflect"
 	"time"
 
 	"github.com/mortarmq/mortarmq/wire"
@@ -12,35 +13,43 @@ import (
 // Case is a child or a signal that First waits for. Get it from Child.Into or
 // Signal.
 type Case struct {
+	_     [0]func() // it is not comparable
 	name  string
-	kind  string                  // api.StepSet or api.StepSignal
-	check func(text []byte) error // nil if any signal fits
-	store func(ctx context.Context, first *api.Step) error
+	child *childSet // nil for a signal
+	into  pointer   // has a type, but may be nil
+}
+
+func (c *Case) kind() string {
+	if c.child != nil {
+		return api.StepSet
+	}
+	return api.StepSignal
+}
+
+// store reads the value with which the case has won.
+func (c *Case) store(ctx context.Context, first *api.Step) (err error) {
+	into := reflect.ValueOf(c.into)
+	won := reflect.New(into.Type().Elem())
+	if c.child != nil {
+		err = c.child.await(ctx, won.Interface())
+	} else {
+		err = decodeSignal(ctx, c.name, first, won.Interface())
+	}
+	if err == nil && !into.IsNil() {
+		into.Elem().Set(won.Elem())
+	}
+	return err
 }
 
 // Into returns the child as a Case. If it wins, First stores its result in
 // result, which may be nil.
 func (c Child[Result]) Into(result *Result) Case {
-	return Case{name: c.name, kind: api.StepSet, store: func(ctx context.Context, _ *api.Step) error {
-		won, err := c.Result(ctx)
-		if err == nil && result != nil {
-			*result = won
-		}
-		return err
-	}}
+	return Case{name: c.set.name, child: &c.set, into: result}
 }
 
 // Signal returns the Case of a signal. If it wins, First stores its value in
 // value. Signal[any](name, nil) ignores the value.
-func Signal[T any](name string, value *T) Case {
-	return Case{name: name, kind: api.StepSignal, check: signalCheck[T](), store: func(ctx context.Context, first *api.Step) error {
-		won, err := decodeSignal[T](ctx, name, first)
-		if err == nil && value != nil {
-			*value = won
-		}
-		return err
-	}}
-}
+func Signal[T any](name string, value *T) Case { return Case{name: name, into: value} }
 
 // First suspends the job until one of up to 64 children has ended or signals
 // has come: see ErrSuspended. It returns the winner's name, or "" after the
@@ -61,11 +70,11 @@ func First(ctx context.Context, name string, timeout time.Duration, cases ...Cas
 		}
 		wait, checks := request{Action: wire.WorkflowWaitFirst, Name: name}, signalChecks{}
 		for _, c := range cases {
-			if c.kind == api.StepSet {
+			if c.child != nil {
 				wait.Steps = append(wait.Steps, c.name)
 			} else {
 				wait.Signals = append(wait.Signals, c.name)
-				checks[c.name] = c.check
+				checks[c.name] = signalCheck(c.into)
 			}
 		}
 		return r.awaitSignals(ctx, wait, timeout, checks)
@@ -73,8 +82,8 @@ func First(ctx context.Context, name string, timeout time.Duration, cases ...Cas
 	if err != nil || step.State == api.StepTimedOut {
 		return "", err
 	}
-	won := byName[step.Winner.Name]
-	if won.kind != step.Winner.Kind {
+	won, isCase := byName[step.Winner.Name]
+	if !isCase || won.kind() != step.Winner.Kind {
 		err := fmt.Errorf("mortarmq: %q was won by %q, which is no longer among its cases: put it back", name, step.Winner.Name)
 		return "", r.endWith(r.misfit(err))
 	}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"reflect"
 	"strings"
 	"time"
 
@@ -32,19 +33,40 @@ type ChildOptions struct {
 // Call runs the task as a child of the current job, and returns its result. It
 // is Map with one item. name identifies the call, as in Step.
 func (t *Task[Args, Result]) Call(ctx context.Context, name string, args Args, opt ChildOptions) (result Result, err error) {
-	results, err := t.Map(ctx, name, []Args{args}, opt)
-	if err != nil {
-		return result, err
-	}
-	return onlyResult(ctx, name, results)
+	err = t.def.call(ctx, name, &args, &opt, &result)
+	return result, err
 }
 
-func onlyResult[Result any](ctx context.Context, set string, results iter.Seq2[Result, error]) (result Result, _ error) {
-	for result, err := range results {
-		return result, err
+func (t *definition) call(ctx context.Context, name string, args pointer, opt *ChildOptions, result pointer) error {
+	set, err := t.runChildren(ctx, name, itemList{only: args}, opt)
+	if err != nil {
+		return err
 	}
-	r := runOf(ctx)
-	return result, r.endIfStrict(r.misfit(fmt.Errorf("mortarmq: %q was saved as a set without children: give it a new name", set)))
+	return set.onlyResult(ctx, result)
+}
+
+// itemList has the arguments of a set's children, in one of its fields.
+type itemList struct {
+only, slice pointer
+lazy func(after string, spawn func(args pointer, cursor string) error) error
+}
+
+// each works as the list of Task.MapFrom.
+func (l itemList) each(after string, spawn func(args pointer, cursor string) error) error {
+if l.lazy != nil {
+return l.lazy(after, spawn)
+}
+if l.only != nil {
+return spawn(l.only, "")
+}
+for _, item := range reflect.ValueOf(l.slice).Elem().Seq2() {
+args := reflect.New(item.Type()) // a copy, which its Validate may change
+args.Elem().Set(item)
+if err := spawn(args.Interface(), ""); err != nil {
+return err
+}
+}
+return nil
 }
 
 // Map runs the task for each item, as children of the current job, and suspends
@@ -56,14 +78,7 @@ func onlyResult[Result any](ctx context.Context, set string, results iter.Seq2[R
 // runs ignore items. If a run has stored only some and their items have
 // changed, the job is dead.
 func (t *Task[Args, Result]) Map(ctx context.Context, name string, items []Args, opt ChildOptions) (iter.Seq2[Result, error], error) {
-	return t.MapFrom(ctx, name, func(_ string, spawn func(Args, string) error) error {
-		for _, args := range items {
-			if err := spawn(args, ""); err != nil {
-				return err
-			}
-		}
-		return nil
-	}, opt)
+	return mapItems[Result](ctx, &t.def, name, itemList{slice: &items}, &opt)
 }
 
 // MapFrom is Map for items that are not in memory. list calls spawn for each
@@ -73,10 +88,29 @@ func (t *Task[Args, Result]) Map(ctx context.Context, name string, items []Args,
 func (t *Task[Args, Result]) MapFrom(ctx context.Context, name string, list func(after string, spawn func(item Args, cursor string) error) error,
 	opt ChildOptions,
 ) (iter.Seq2[Result, error], error) {
+	each := func(after string, spawn func(pointer, string) error) error {
+		return list(after, func(item Args, cursor string) error { return spawn(&item, cursor) })
+	}
+	return mapItems[Result](ctx, &t.def, name, itemList{lazy: each}, &opt)
+}
+
+func mapItems[Result any](ctx context.Context, t *definition, name string, list itemList, opt *ChildOptions) (iter.Seq2[Result, error], error) {
+	set, err := t.runChildren(ctx, name, list, opt)
+	if err != nil {
+		return nil, err
+	}
+	return func(yield func(Result, error) bool) {
+		var result Result
+		set.eachResult(ctx, &result, func(err error) bool { return yield(result, err) })
+	}, nil
+}
+
+// runChildren starts a set, and waits for its end.
+func (t *definition) runChildren(ctx context.Context, name string, list itemList, opt *ChildOptions) (*childSet, error) {
 	r := runOf(ctx)
 	set, err := r.step(ctx, call{name: name, kind: api.StepSet, role: api.CallResult, startsSet: true}, func(saved *api.Step) (*api.Step, error) {
 		if !isSealed(saved) {
-			if err := t.spawn(ctx, name, saved, list, &opt); err != nil {
+			if err := t.spawn(ctx, name, saved, list, opt); err != nil {
 				return nil, err
 			}
 		}
@@ -88,15 +122,13 @@ func (t *Task[Args, Result]) MapFrom(ctx context.Context, name string, list func
 	if err != nil {
 		return nil, err
 	}
-	return results[Result](ctx, t.strictness(r.app), name, opt.AllowFailures), nil
+	return &childSet{t.strictness(r.app), name, opt.AllowFailures}, nil
 }
 
 func isSealed(set *api.Step) bool { return set != nil && set.State != api.StepSpawning }
 
 // spawn stores the children that a set lacks, and seals it.
-func (t *Task[Args, Result]) spawn(ctx context.Context, name string, saved *api.Step, list func(string, func(Args, string) error) error,
-	opt *ChildOptions,
-) error {
+func (t *definition) spawn(ctx context.Context, name string, saved *api.Step, list itemList, opt *ChildOptions) error {
 	if opt.Unique != "" || opt.Replace || opt.IfRunning != "" || opt.Signal != "" || opt.ID != "" || opt.Outbox != nil {
 		return fmt.Errorf("mortarmq: the children of %q cannot have Unique, Replace, IfRunning, Signal, ID or Outbox: publish such a job in a step", name)
 	}
@@ -108,7 +140,7 @@ func (t *Task[Args, Result]) spawn(ctx context.Context, name string, saved *api.
 	s := newSpawner(r, name, cmp.Or(opt.Queue, t.opt.Queue), saved)
 	s.sharesStream = opt.ParentStream
 	var failed error // list may ignore it, and the set must not be sealed then
-	err := list(string(s.resumed.Cursor), func(args Args, cursor string) error {
+	err := list.each(string(s.resumed.Cursor), func(args pointer, cursor string) error {
 		m, err := t.message(r.app, args, &opt.PublishOptions)
 		if failed = cmp.Or(failed, err); failed == nil {
 			failed = s.add(ctx, m, cursor)
@@ -126,7 +158,7 @@ const clusterPatience = time.Second
 
 // warnOfOtherCluster warns if only an app of another cluster handles the task.
 // A child is stored beside its parent, where that app never finds it.
-func (t *Task[Args, Result]) warnOfOtherCluster(ctx context.Context, r *run) {
+func (t *definition) warnOfOtherCluster(ctx context.Context, r *run) {
 	if _, isHandled := r.app.routes[t.name]; isHandled || r.delivery == nil {
 		return
 	}
@@ -156,27 +188,6 @@ func (r *run) checkSet(ctx context.Context, set *api.Step) error {
 		return r.endWith(client.Reject(withRetryAdvice(failure)))
 	}
 	return cmp.Or[error](r.tellFailure(&failure.StepFailed, set, nil), failure)
-}
-
-func results[Result any](ctx context.Context, s strictness, set string, allowFailures bool) iter.Seq2[Result, error] {
-	return func(yield func(Result, error) bool) {
-		for child, err := range children(ctx, set, "") {
-			var result Result
-			if err == nil && (child.State == api.JobDone || allowFailures) {
-				result, err = resultOf[Result](s, jobOfChild(&child))
-				if child.State == api.JobDone && !child.ResultWithheld {
-					err = runOf(ctx).misfit(err)
-				}
-			}
-			_, isOutcome := err.(*JobError)
-			if !isOutcome {
-				err = runOf(ctx).endIfStrict(err)
-			}
-			if !yield(result, err) || err != nil && !isOutcome {
-				return
-			}
-		}
-	}
 }
 
 // children yields those of a set of the current job. A failure to read them

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"reflect"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client/task/internal/roundtrip"
@@ -28,51 +29,56 @@ type SignalOptions struct {
 // A strict task sets a signal aside and goes on waiting if its value is no T,
 // or fails T's method Validate() error.
 func WaitForSignal[T any](ctx context.Context, signal string, opt SignalOptions) (value T, ok bool, err error) {
+	ok, err = waitForSignal(ctx, signal, opt, &value)
+	return value, ok, err
+}
+
+func waitForSignal(ctx context.Context, signal string, opt SignalOptions, into pointer) (ok bool, err error) {
 	r := runOf(ctx)
 	wait := request{Action: wire.WorkflowWaitSignal, Name: cmp.Or(opt.Step, signal), Signal: signal}
 	c := call{name: wait.Name, kind: api.StepSignal, role: api.CallWait}
 	c.read = func(step *api.Step) (err error) {
 		if ok = step.State != api.StepTimedOut; ok {
-			value, err = decodeSignal[T](ctx, signal, step)
+			err = decodeSignal(ctx, signal, step, into)
 		}
 		return err
 	}
 	_, err = r.step(ctx, c, func(*api.Step) (*api.Step, error) {
-		return r.awaitSignals(ctx, wait, opt.Timeout, signalChecks{signal: signalCheck[T]()})
+		return r.awaitSignals(ctx, wait, opt.Timeout, signalChecks{signal: signalCheck(into)})
 	})
-	return value, ok && err == nil, err
+	return ok && err == nil, err
 }
 
-// decodeSignal returns the value that a wait has taken.
-func decodeSignal[T any](ctx context.Context, signal string, wait *api.Step) (T, error) {
+// decodeSignal decodes the value that a wait has taken.
+func decodeSignal(ctx context.Context, signal string, wait *api.Step, into pointer) error {
 	r := runOf(ctx)
 	r.hasTakenSignal.Store(true)
-	value, err := decodeValue[T](r.strictness, signalPlace(signal), "the value of signal "+signal, wait.Value)
+	err := decodeValue(r.strictness, signalPlace(signal), "the value of signal "+signal, wait.Value, into)
 	if err = r.misfit(err); err != nil {
 		err = r.endIfStrict(fmt.Errorf("%w; to wait again, retry the dead job with --from-step %s", err, shellword.Quote(wait.Name)))
 	}
-	return value, err
+	return err
 }
 
 // signalChecks has the signalCheck of each signal of a wait.
 type signalChecks map[string]func(text []byte) error
 
-// signalCheck returns a function that says why a value is no T. It returns nil
-// if all values fit.
-func signalCheck[T any]() func([]byte) error {
-	switch any(new(T)).(type) {
-	case *any, *None, *json.RawMessage:
+// signalCheck returns a function that says why a value does not fit the type
+// of into. It returns nil if all values fit.
+func signalCheck(into pointer) func([]byte) error {
+	switch into.(type) {
+	case nil, *any, *None, *json.RawMessage:
 		return nil
 	}
 	return func(text []byte) (err error) {
-		var value T
+		value := reflect.New(reflect.TypeOf(into).Elem()).Interface()
 		if len(text) > 0 {
-			value, _, err = roundtrip.Unmarshal[T](text)
+			_, err = roundtrip.Unmarshal(text, value)
 		}
 		if err != nil {
 			return err
 		}
-		return validate(&value)
+		return validate(value)
 	}
 }
 

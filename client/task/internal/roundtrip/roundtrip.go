@@ -102,14 +102,15 @@ func unreadable(cause any) *Loss {
 
 // Unmarshal is json.Unmarshal. It also returns an unknown field and a rounded
 // integer, in that order, if the text has them.
-func Unmarshal[T any](text []byte) (value T, losses []*Loss, err error) {
+func Unmarshal(text []byte, pointer any) (losses []*Loss, err error) {
+	value := reflect.ValueOf(pointer).Elem()
 	decoder := json.NewDecoder(bytes.NewReader(text))
 	decoder.DisallowUnknownFields()
-	refusal := decoder.Decode(&value)
+	refusal := decoder.Decode(pointer)
 	if refusal != nil || decoder.InputOffset() != int64(len(text)) {
-		value = *new(T)
-		if err := json.Unmarshal(text, &value); err != nil {
-			return value, nil, err
+		value.SetZero()
+		if err := json.Unmarshal(text, pointer); err != nil {
+			return nil, err
 		}
 	}
 	if refusal != nil { // the two decoders differ in nothing else
@@ -118,10 +119,10 @@ func Unmarshal[T any](text []byte) (value T, losses []*Loss, err error) {
 		loss.IsUnknownField = true
 		losses = append(losses, loss)
 	}
-	if loss := findRounded(text, reflect.ValueOf(&value).Elem()); loss != nil {
+	if loss := findRounded(text, value); loss != nil {
 		losses = append(losses, loss)
 	}
-	return value, losses, nil
+	return losses, nil
 }
 
 // findRounded compares got with a copy whose interfaces hold exact numbers.

@@ -117,7 +117,7 @@ func TestUnmarshal(t *testing.T) {
 		`{"new": 1, "Extra": -9007199254740993}`: "add the field Extra: an integer",
 		`{} {}`:                                  "after top-level value",
 	} {
-		if _, losses, err := Unmarshal[order]([]byte(text)); !strings.Contains(fmt.Sprint(losses, err), want) {
+		if losses, err := Unmarshal([]byte(text), new(order)); !strings.Contains(fmt.Sprint(losses, err), want) {
 			t.Errorf("%s: got %v and %v, want %q", text, losses, err, want)
 		}
 	}

@@ -1,0 +1,153 @@
+package task
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+	"sync/atomic"
+	"weak"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/joboption"
+)
+
+// definition is a Task without its type parameters. A program compiles every
+// method of Task, Job and Child again for each of its tasks. So those methods
+// only convert types, and leave all work to types that are not generic.
+type definition struct {
+	name string
+	opt  Options
+	args reflect.Type
+
+	handler *lastHandler
+}
+
+func (t *definition) init(name string, opt *Options, args pointer) {
+	*t = definition{name: name, opt: *opt, args: reflect.TypeOf(args).Elem(), handler: new(lastHandler)}
+	t.opt.Queue = cmp.Or(opt.Queue, defaultQueue)
+	_, err := joboption.Task.Parse(name)
+	if t.args.Kind() != reflect.Struct && t.args.Kind() != reflect.Map {
+		err = fmt.Errorf("its arguments must be a struct or a map, not %v", t.args)
+	}
+	if err := cmp.Or(err, opt.Validate()); err != nil {
+		panic(fmt.Sprintf("mortarmq: task %q: %v", name, err))
+	}
+}
+
+func (t *definition) isHook() bool { return t.args == reflect.TypeFor[Ended]() }
+
+func (t *definition) publish(ctx context.Context, app *App, args pointer, opt *PublishOptions) (untypedJob, error) {
+	m, err := t.message(app, args, opt)
+	if err := cmp.Or(err, app.refuseInDryRun(ctx, "a publish")); err != nil {
+		return untypedJob{}, err
+	}
+	queue := cmp.Or(opt.Queue, t.opt.Queue)
+	publish := app.publisher(queue)
+	if opt.Outbox != nil {
+		// An older broker would refuse the row for AppOptions.History, so that
+		// is left to the queue's first worker.
+		publish = opt.Outbox.publisher(t.strictness(app), queue, queueSpec(app.opt.Queues[queue]))
+	}
+	stored, err := app.wrapPublish(queue, publish)(ctx, m)
+	if err != nil {
+		return untypedJob{}, err
+	}
+	return untypedJob{ID: stored.JobID(), Queue: queue, Deduplicated: stored.Deduplicated, strictness: t.strictness(app)}, nil
+}
+
+func (t *definition) strictness(app *App) strictness {
+	return strictness{app, t.name, t.opt.Strict}
+}
+
+func (t *definition) message(app *App, args pointer, opt *PublishOptions) (client.Message, error) {
+	value, err := encodeArgs(t.strictness(app), args)
+	if err != nil {
+		return client.Message{}, err
+	}
+	own := t.opt.withDefaults(app)
+	m := client.Message{
+		Task: t.name, Value: value, Key: []byte(opt.Key), Headers: slices.Clone(opt.Headers),
+		ID: opt.ID, Name: opt.Unique, Replace: opt.Replace, Delay: opt.Delay, At: opt.At,
+		Priority:   *cmp.Or(opt.Priority, &own.Priority),
+		Attempts:   cmp.Or(opt.Attempts, own.Attempts),
+		Backoff:    cmp.Or(opt.Backoff, own.Backoff),
+		BackoffMax: cmp.Or(opt.BackoffMax, own.BackoffMax),
+		Expires:    cmp.Or(opt.Expires, own.Expires),
+		OnDead:     app.hookText(own.OnDead), OnCancel: app.hookText(own.OnCancel),
+		Cost: cmp.Or(opt.Cost, own.Cost), FreeWakes: opt.FreeWakes || own.FreeWakes, InheritKey: opt.InheritKey || own.InheritKey,
+		IfRunning: opt.IfRunning, Signal: opt.Signal,
+	}
+	m.Headers.Set(contentType.Name, contentType.Value)
+	if opt.SignalValue != nil {
+		m.SignalValue, err = encodeSignal(t.strictness(app), opt.Signal, opt.SignalValue)
+	}
+	return m, err
+}
+
+var errWrongArguments = errors.New("wrong arguments")
+
+var contentType = client.Header{Name: "content-type", Value: "application/json"}
+
+func (t *definition) handle(app *App, f func(ctx context.Context, args pointer) (result pointer, _ error)) {
+	if _, ok := app.routes[t.name]; ok {
+		panic(fmt.Sprintf("mortarmq: two tasks are named %q", t.name))
+	}
+	if t.opt.CheckReplay != nil && *t.opt.CheckReplay && !t.strictness(app).isStrict() {
+		panic(fmt.Sprintf("mortarmq: task %q has CheckReplay, so it or its app must be Strict", t.name))
+	}
+	isChecked := *cmp.Or(t.opt.CheckReplay, &app.opt.CheckReplay) && t.strictness(app).isStrict()
+	if len(t.opt.RetiredPatches.list()) > 0 && !isChecked {
+		panic(fmt.Sprintf("mortarmq: task %q has RetiredPatches, so it needs CheckReplay", t.name))
+	}
+	t.handler.set(app)
+	finish := func(ctx context.Context, args pointer) ([]byte, error) {
+		result, err := f(ctx, args)
+		if err != nil {
+			return nil, err
+		}
+		if r := runOf(ctx); r != nil { // middleware may have replaced ctx
+			r.setResult(valueAt(result))
+		}
+		return encodeResult(t.strictness(app), result)
+	}
+	if t.isHook() {
+		hook := func(ctx context.Context, ended Ended) ([]byte, error) { return finish(ctx, &ended) }
+		app.routes[t.name] = app.hookRoute(t.opt.withDefaults(app), hook)
+		return
+	}
+	checkArgs := func(value []byte) error {
+		_, err := decodeArgs(t.strictness(app), t.args, value, false)
+		return err
+	}
+	app.routes[t.name] = route{Options: t.opt.withDefaults(app), checkArgs: checkArgs, bind: func(value []byte, hasBegun bool) (function, error) {
+		args, err := decodeArgs(t.strictness(app), t.args, value, hasBegun)
+		if _, isUnknown := err.(unknownError); isUnknown {
+			return nil, err
+		}
+		return func(ctx context.Context) ([]byte, error) {
+			if err != nil { // only now, so that middleware sees the failure
+				refundCost(ctx)
+				return nil, fmt.Errorf("%w: %w", errWrongArguments, err)
+			}
+			return finish(ctx, args)
+		}, nil
+	}}
+}
+
+// lastHandler has the app that was last given a task's function, for a warning.
+// A Task is usually global, so it must not keep that app alive.
+type lastHandler struct {
+	pointer atomic.Pointer[weak.Pointer[App]]
+}
+
+func (h *lastHandler) set(app *App) { h.pointer.Store(new(weak.Make(app))) }
+
+func (h *lastHandler) app() *App {
+	if last := h.pointer.Load(); last != nil {
+		return last.Value()
+	}
+	return nil
+}

@@ -1,0 +1,134 @@
+package task
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"iter"
+	"time"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/unexported"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// untypedJob is a Job without its type parameter: see definition.
+type untypedJob Job[None]
+
+var errNoID = errors.New("mortarmq: the job has no id; one from an outbox can be found later by its Unique")
+
+func (j *untypedJob) result(ctx context.Context, opt ResultOptions, into pointer) error {
+	if j.ID == "" {
+		return errNoID
+	}
+	j.warnOfHeldSlot(ctx)
+	for id := j.ID; ; {
+		info, err := j.strictness.app.c.WaitJob(ctx, j.Queue, id, client.JobOptions{})
+		if err != nil {
+			return err
+		}
+		if id = retryOf(&info); id == "" || !opt.FollowRetries {
+			return decodeResult(j.strictness, &info, into)
+		}
+	}
+}
+
+// retryOf returns the newest job that retries have made of j, or "".
+func retryOf(j *api.Job) string {
+	if j.Current == j.ID {
+		return j.Successor
+	}
+	return cmp.Or(j.Current, j.Successor)
+}
+
+// warnOfHeldSlot warns a task that waits for a job of its own queue. Each queue
+// has its own slots, so a wait for another queue holds up only itself.
+func (j *untypedJob) warnOfHeldSlot(ctx context.Context) {
+	r := runOf(ctx)
+	if r == nil || r.queue != j.Queue {
+		return
+	}
+	if info, err := j.info(ctx); err == nil && !info.HasEnded() {
+		r.warn("the wait for "+j.strictness.task, errors.New("it holds a slot that the other job needs, and hangs once all slots do so: "+
+			"use Call, which frees the slot"))
+	}
+}
+
+// decodeResult decodes the result of a job that has ended.
+func decodeResult(s strictness, j *api.Job, into pointer) error {
+	switch {
+	case j.State != api.JobDone:
+		return &JobError{*j}
+	case j.ResultWithheld:
+		return fmt.Errorf("%w to see the result of job %s", client.ErrNotPermitted, j.ID)
+	}
+	value, err := j.ResultBytes()
+	if err != nil {
+		return err
+	}
+	return decodeValue(s, resultPlace, "the result of job "+j.ID, value, into)
+}
+
+func (j *untypedJob) info(ctx context.Context) (api.Job, error) {
+	if j.ID == "" {
+		return api.Job{}, errNoID
+	}
+	return j.strictness.app.c.Job(ctx, j.Queue, j.ID, client.JobOptions{})
+}
+
+func (j *untypedJob) status(ctx context.Context, key string, value any, timeout time.Duration) (ok bool, err error) {
+	if j.ID == "" {
+		return false, errNoID
+	}
+	status, err := unexported.Of(j.strictness.app.c).AwaitStatus(ctx, j.Queue, j.ID, key, timeout)
+	text, ok := status.Value, status.Found
+	if code, _ := client.CodeOf(err); code == wire.CodeUnknownOp {
+		err = errOldBroker
+	}
+	if err == nil && ok && value != nil {
+		err = json.Unmarshal(text, value)
+	}
+	if err != nil {
+		return false, fmt.Errorf("the status %q of job %s: %w", key, j.ID, err)
+	}
+	return ok, nil
+}
+
+func (j *untypedJob) stream(ctx context.Context, opt StreamOptions) iter.Seq2[api.StreamEvent, error] {
+	if j.ID == "" {
+		return func(yield func(api.StreamEvent, error) bool) { yield(api.StreamEvent{}, errNoID) }
+	}
+	j.warnOfHeldSlot(ctx)
+	return j.strictness.app.c.Stream(ctx, j.Queue, j.ID, opt)
+}
+
+func (j *untypedJob) streamURL(ctx context.Context, opt StreamURLOptions) (string, error) {
+	if j.ID == "" {
+		return "", errNoID
+	}
+	return j.strictness.app.c.StreamURL(ctx, j.Queue, j.ID, opt)
+}
+
+func (j *untypedJob) cancel(ctx context.Context) (api.Job, error) {
+	if j.ID == "" {
+		return api.Job{}, errNoID
+	}
+	if err := j.strictness.app.refuseInDryRun(ctx, "a cancel"); err != nil {
+		return api.Job{}, err
+	}
+	return j.strictness.app.c.CancelJob(ctx, j.Queue, j.ID, client.JobOptions{})
+}
+
+func (j *untypedJob) signal(ctx context.Context, signal string, value any) error {
+	if j.ID == "" {
+		return errNoID
+	}
+	text, err := encodeSignal(j.strictness, signal, value)
+	if err = cmp.Or(err, j.strictness.app.refuseInDryRun(ctx, "a signal")); err == nil {
+		_, err = j.strictness.app.c.SignalJob(ctx, j.Queue, j.ID, api.Signal{Name: signal, Value: text}, client.JobOptions{})
+	}
+	return err
+}
