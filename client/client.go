@@ -45,6 +45,7 @@ type Client struct {
 	publishCallbacks    publishCallbacks
 	publishWaiters      *sync.Pool
 	connectionCallbacks callbackQueue // Options.OnConnection
+	connectionWatchers  sync.Map      // its keys are the *func(error) of WatchConnection
 	closeOnce           sync.Once
 	handshakes          handshakes
 	withoutHistory      sync.Map // the queues of which Search has warned
@@ -180,6 +181,10 @@ func (c *Client) connectionChanged(addr string, err error) {
 	c.mu.Unlock()
 	if c.opt.OnConnection != nil {
 		c.connectionCallbacks.add(func() { c.opt.OnConnection(addr, err) })
+		return
+	}
+	for watch := range c.connectionWatchers.Range {
+		c.connectionCallbacks.add(func() { (*watch.(*func(error)))(err) })
 	}
 }
 

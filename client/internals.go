@@ -3,6 +3,7 @@ package client
 import (
 	"cmp"
 	"context"
+	"errors"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client/core"
@@ -30,6 +31,12 @@ func (x clientInternals) Send(ctx context.Context, r endpoint.Request, answer an
 
 // IsConnected reports whether the Client has a connection now.
 func (x clientInternals) IsConnected() bool { return x.c.hasConnection.Load() }
+
+// WatchConnection calls watch in place of a missing Options.OnConnection.
+func (x clientInternals) WatchConnection(watch func(error)) (stop func()) {
+	x.c.connectionWatchers.Store(&watch, nil)
+	return func() { x.c.connectionWatchers.Delete(&watch) }
+}
 
 // DeliveryOf returns the Delivery that a worker would get of a job. It has no
 // receipt, and is only for reading.
@@ -65,6 +72,12 @@ type jobInternals struct{ j *job }
 
 // ResetFailures follows the broker, which does so for each new step.
 func (x jobInternals) ResetFailures() { x.j.failures.Store(0) }
+
+// IsDecline reports whether a handler's error comes from Decline.
+func (jobInternals) IsDecline(err error) bool {
+	e, ok := errors.AsType[*settleError](err)
+	return ok && e.decline
+}
 
 // StepBegan makes the job's nack say that a step has begun.
 func (x jobInternals) StepBegan() {

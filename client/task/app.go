@@ -66,6 +66,7 @@ type App struct {
 	reported  reportedKinds
 	working   workCalls
 	checks    atomic.Int32 // calls of Check under way
+	stuck     atomic.Int32 // see Health.Stuck
 }
 
 // route is a task that an App handles.
@@ -198,6 +199,9 @@ func (a *App) Resume(ctx context.Context, queue string) error {
 // It only warns of those that differ, and of a right that it lacks: see Sync.
 // It also warns of a schedule that is no longer declared, and of a queue that
 // lacks the retries that an app would have given it.
+//
+// It logs outages and trouble, unless client.Options.OnConnection and
+// opt.OnTrouble handle those.
 func (a *App) Work(ctx context.Context, opt client.WorkerOptions, queues ...string) error {
 	if len(a.routes) == 0 {
 		return errors.New("mortarmq: the app handles no task: call Handle of a task first")
@@ -220,6 +224,10 @@ func (a *App) Work(ctx context.Context, opt client.WorkerOptions, queues ...stri
 	}
 	a.warnOfLeftovers(ctx, queues)
 	opt.Version = cmp.Or(opt.Version, a.opt.Version)
+	if opt.OnTrouble == nil {
+		opt.OnTrouble = func(err error) { a.log().Warn("a worker has trouble with the broker", "error", err) }
+	}
+	defer a.reportOutages()()
 
 	ended := make(chan error)
 	for _, queue := range queues {
@@ -227,7 +235,7 @@ func (a *App) Work(ctx context.Context, opt client.WorkerOptions, queues ...stri
 			w, err := a.c.Worker(ctx, queue, opt)
 			if err == nil {
 				working.unstarted.Add(-1)
-				err = w.Run(ctx, a.Handler(queue))
+				err = a.runWorker(ctx, queue, w)
 			}
 			ended <- err
 		}()
@@ -240,6 +248,15 @@ func (a *App) Work(ctx context.Context, opt client.WorkerOptions, queues ...stri
 		}
 	}
 	return err
+}
+
+func (a *App) runWorker(ctx context.Context, queue string, w *client.Worker) error {
+	ended := make(chan struct{})
+	var reporter sync.WaitGroup
+	reporter.Go(func() { a.reportStop(ctx, queue, w, ended) })
+	defer reporter.Wait()
+	defer close(ended)
+	return w.Run(ctx, a.Handler(queue))
 }
 
 func (a *App) taskQueues() (queues []string) {
@@ -309,6 +326,8 @@ func (r *run) work(ctx context.Context, proof *replay.Proof) error {
 	case divergenceIn(end) != nil: // whatever middleware has made of it
 		r.reportOnce(ctx, "a job is held", end)
 		return end
+	case errors.Is(context.Cause(ctx), client.ErrReceiptGone), errors.Is(end, client.ErrReceiptGone):
+		r.report(ctx, slog.LevelWarn, "a job has lost its lease, and may run again")
 	case err != nil:
 		r.reportFailure(ctx, err)
 	default:

@@ -4,8 +4,10 @@ package task_test
 
 import (
 	"context"
+	"io"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/mortarmq/mortarmq/broker/brokertest"
@@ -46,7 +48,7 @@ func TestHealth(t *testing.T) {
 	b := brokertest.Start(t, "listen_client=127.0.0.1:0")
 	c := must(client.Dial(t.Context(), client.Options{Addrs: []string{b.ClientAddr()}}))
 	defer c.Close()
-	app, _ := newApp(c, task.AppOptions{})
+	app, log := newApp(c, task.AppOptions{})
 	want := func(health task.Health) {
 		t.Helper()
 		if !eventually(func() bool { return app.Health() == health }) {
@@ -72,6 +74,60 @@ func TestHealth(t *testing.T) {
 	want(task.Health{Live: true, Ready: true})
 	b.Close()
 	want(task.Health{Live: true, Reason: "the broker does not answer"})
+	eventually(func() bool { return strings.Contains(log.String(), "keeps trying") })
+	wantText(t, log, "the broker does not answer; the worker keeps trying")
+}
+
+// Goal: a function that ignores its timeout shows in the log, in Health and at
+// a stop, and still keeps its result.
+func TestStuckFunction(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		app, log := newApp(brokertest.Start(t).Client(), task.AppOptions{})
+		hang := task.Define[task.None, string]("hang", task.Options{Timeout: time.Second})
+		hang.Handle(app, func(context.Context, task.None) (string, error) {
+			time.Sleep(time.Minute)
+			return "late", nil
+		})
+		stop := work(t, app)
+		job := must(hang.Publish(t.Context(), app, task.None{}, task.PublishOptions{}))
+		time.Sleep(5 * time.Second)
+		wantText(t, log, `cause="timed out after 1s`)
+		wantText(t, app.Health().Stuck, "1")
+		stop()
+		wantText(t, log, "stopping: waiting for stuck jobs")
+		wantText(t, must(job.Result(t.Context())), "late")
+		synctest.Wait()
+		wantText(t, app.Health().Stuck, "0")
+	})
+}
+
+// Goal: the worker's log tells of a run that neither succeeds nor counts as a
+// failure.
+func TestReportsOfOtherEnds(t *testing.T) {
+	untilStopped := func(ctx context.Context) (string, error) {
+		<-ctx.Done()
+		return "", io.ErrUnexpectedEOF
+	}
+	for want, c := range map[string]struct {
+		opt client.WorkerOptions
+		f   func(context.Context) (string, error)
+	}{
+		"left to another worker":    {f: func(context.Context) (string, error) { return "", client.Decline(io.EOF) }},
+		"after it was told to stop": {f: untilStopped},
+		"has lost its lease": {client.WorkerOptions{Lease: time.Second, HandlerMax: time.Second}, func(ctx context.Context) (string, error) {
+			time.Sleep(5 * time.Second)
+			return task.Step(context.WithoutCancel(ctx), "late", succeed)
+		}},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			app, log := newApp(brokertest.Start(t).Client(), task.AppOptions{})
+			must(strictFlow(app, c.f).Publish(t.Context(), app, task.None{}, task.PublishOptions{Attempts: 1}))
+			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+			defer cancel()
+			wantText(t, app.Work(ctx, c.opt), "deadline")
+			wantText(t, log, want)
+		})
+	}
 }
 
 // Goal: below format 7, a result of over 64 KiB ends a task's function for

@@ -8,6 +8,7 @@ import (
 	"io"
 	"math/rand/v2"
 	"os"
+	"slices"
 	"sync"
 	"time"
 
@@ -26,6 +27,9 @@ const (
 	// jobsPerState bounds the jobs whose arguments are checked. Each costs a
 	// request, and a backlog may have millions.
 	jobsPerState = 200
+	// unservedMax bounds the workflows that are read of a queue that the app
+	// does not serve.
+	unservedMax = 1000
 )
 
 // ErrCheckFailed is the error of App.Check if a run would diverge, or fails
@@ -42,6 +46,10 @@ type CheckOptions struct {
 	// Output gets the report, by default os.Stdout. Progress gets a line every
 	// two seconds, by default os.Stderr.
 	Output, Progress io.Writer
+	// FailOnUnserved fails the check if a task has workflows in a queue that
+	// the app does not serve, as after a change of Options.Queue. By default
+	// they are only listed, because old workers may be draining that queue.
+	FailOnUnserved bool
 
 	_ struct{}
 }
@@ -86,7 +94,10 @@ func (a *App) Check(ctx context.Context, opt CheckOptions) error {
 			return fmt.Errorf("checking queue %q: %w", queue, err)
 		}
 	}
-	c.report.IsSample = opt.Sample > 0
+	if err := c.findUnserved(ctx, slices.Concat(queues, a.taskQueues())); err != nil {
+		return fmt.Errorf("looking for workflows in other queues: %w", err)
+	}
+	c.report.IsSample, c.report.FailsOnUnserved = opt.Sample > 0, opt.FailOnUnserved
 	if _, err := io.WriteString(cmp.Or[io.Writer](opt.Output, os.Stdout), c.report.String()); err != nil {
 		return fmt.Errorf("writing the report: %w", err)
 	}
@@ -143,6 +154,49 @@ func (c *check) checkQueue(ctx context.Context, queue string) error {
 		if err := c.checkStart(ctx, queue, id); err != nil {
 			return fmt.Errorf("job %s: %w", id, err)
 		}
+	}
+	return nil
+}
+
+// findUnserved reports the workflows of the app's tasks in all other queues
+// that the user may read.
+func (c *check) findUnserved(ctx context.Context, served []string) error {
+	err := c.app.eachQueue(ctx, func(queue string) error {
+		if slices.Contains(served, queue) {
+			return nil
+		}
+		return c.countUnserved(ctx, queue)
+	})
+	if errors.Is(err, client.ErrNotPermitted) {
+		fmt.Fprintln(c.progress, "This user may not list queues, so workflows in other queues are not found.")
+		return nil
+	}
+	return err
+}
+
+func (c *check) countUnserved(ctx context.Context, queue string) error {
+	byTask := map[string][]string{}
+	after := ""
+	for seen := 0; seen < unservedMax; {
+		page, err := c.app.c.Workflows(ctx, queue, after, 0)
+		if errors.Is(err, client.ErrNotPermitted) || errors.Is(err, client.ErrNotFound) {
+			break
+		}
+		if err != nil {
+			return err
+		}
+		for _, w := range page.Items {
+			if _, isKnown := c.app.routes[w.Job.Task]; isKnown {
+				byTask[w.Job.Task] = append(byTask[w.Job.Task], w.Job.ID)
+			}
+		}
+		seen += len(page.Items)
+		if after = page.Next; after == "" {
+			break
+		}
+	}
+	for task, jobs := range byTask {
+		c.report.AddUnserved(checkreport.Unserved{Task: task, Queue: queue, Jobs: jobs, IsCut: after != ""})
 	}
 	return nil
 }

@@ -2,9 +2,11 @@ package task
 
 import (
 	"context"
+	"log/slog"
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/mortarmq/mortarmq/internal/unexported"
 )
@@ -20,6 +22,11 @@ type Health struct {
 	// Reason is "" if they are ready, and otherwise "starting", "stopping",
 	// "stopped" or "the broker does not answer".
 	Reason string
+	// Stuck counts the functions that are still running two seconds after their
+	// context has ended, as at a timeout or a cancel. Only a restart of the
+	// process can stop them. They may merely be late, so they change neither
+	// Live nor Ready: let your probe decide how many are too many.
+	Stuck int
 }
 
 // Health describes the running calls of Work. It makes no request, so it
@@ -28,9 +35,41 @@ type Health struct {
 func (a *App) Health() Health {
 	health := a.working.health()
 	if health.Ready && !unexported.Of(a.c).IsConnected() {
-		return Health{Live: true, Reason: "the broker does not answer"}
+		health = Health{Live: true, Reason: "the broker does not answer"}
 	}
+	health.Stuck = int(a.stuck.Load())
 	return health
+}
+
+// stuckAfter is how long a function may take to return after the end of its
+// context.
+const stuckAfter = 2 * time.Second
+
+// watchForStuck logs and counts a function that ignores its context. The caller
+// calls onReturn after the function.
+func (r *run) watchForStuck() (onReturn func()) {
+	if r.delivery == nil || r.isDry {
+		return func() {}
+	}
+	returned := make(chan struct{})
+	stop := context.AfterFunc(r.ctx, func() {
+		select {
+		case <-returned:
+			return
+		case <-time.After(stuckAfter):
+		}
+		r.report(r.ctx, slog.LevelWarn, "a job is stuck: its context has ended, but its function has not returned. Pass the context to whatever it waits for. "+
+			"WorkerOptions.HandlerMax gives such a job to another worker, and Health.Stuck shows it to a probe",
+			slog.Any("cause", r.withTimeout(context.Cause(r.ctx))))
+		r.app.stuck.Add(1)
+		<-returned
+		r.report(r.ctx, slog.LevelInfo, "a stuck job has returned")
+		r.app.stuck.Add(-1)
+	})
+	return func() {
+		stop()
+		close(returned)
+	}
 }
 
 // workCall is a call of App.Work that has not returned.

@@ -101,6 +101,25 @@ func TestCheck(t *testing.T) {
 	wantText(t, report, "replayed: 2.")
 }
 
+// Goal: Check names the sleepers of a task that has moved to another queue, and
+// those whose signal was renamed.
+func TestCheckFindsStrandedWorkflows(t *testing.T) {
+	c := brokertest.Start(t).Client()
+	job := sleepingRefunds(t, c, 120)[0]
+	check := func(queue string, failOnUnserved bool) string {
+		app, report := task.NewApp(c, checked), new(lines)
+		task.Define[claim, bool]("refund", task.Options{Queue: queue}).Handle(app, func(ctx context.Context, _ claim) (bool, error) {
+			approved, _, err := task.WaitForSignal[bool](ctx, "decision", task.SignalOptions{Step: "approval"})
+			return approved, err
+		})
+		err := app.Check(t.Context(), task.CheckOptions{Output: report, Progress: io.Discard, FailOnUnserved: failOnUnserved})
+		return fmt.Sprint(err, report)
+	}
+	wantText(t, check("money", false), "<nil> task refund: 1 workflows are in the queue default, which this code does not serve\n    such as "+job.ID)
+	wantText(t, check("money", true), task.ErrCheckFailed.Error())
+	wantText(t, check("default", false), "1 would be held: it waits for the signal 'decision'")
+}
+
 // Goal: a patch can be retired when only runs on its new path live.
 func TestCheckRetiresPatch(t *testing.T) {
 	c := brokertest.Start(t).Client()

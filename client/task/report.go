@@ -8,8 +8,10 @@ import (
 	"sync"
 	"time"
 
+	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/client/core"
 	"github.com/mortarmq/mortarmq/internal/errorline"
+	"github.com/mortarmq/mortarmq/internal/unexported"
 )
 
 // Within reportPeriod, so many kinds of failure of one task are reported before
@@ -33,7 +35,14 @@ func (r *run) reportFailure(ctx context.Context, err error) {
 	d, how := r.delivery, settlementOf(err)
 	isLast := d.MaxAttempts > 0 && d.Failures()+1 >= d.MaxAttempts && !r.hasFailedStep.Load()
 	level, text := slog.LevelWarn, "a job has failed"
+	isTheStop := errors.Is(err, context.Canceled) || errors.Is(err, context.Cause(ctx)) || errors.Is(err, client.ErrCancelled)
 	switch {
+	case how == core.SettleRelease && errors.Is(err, client.ErrQuota):
+		text = "a job waits for room at the broker"
+	case unexported.Of(d).IsDecline(err):
+		text = "a job is left to another worker"
+	case how == core.SettleRetry && ctx.Err() != nil && !isTheStop:
+		text = "a job has returned an error after it was told to stop"
 	case how != core.SettleReject && (how != core.SettleRetry || ctx.Err() != nil):
 		level, text = slog.LevelDebug, "a job was stopped or given back"
 	case how == core.SettleReject || isLast:
@@ -52,6 +61,51 @@ func (r *run) reportOnce(ctx context.Context, text string, err error) {
 		level = slog.LevelError
 	}
 	r.report(ctx, level, text, slog.Any("error", err))
+}
+
+// reportOutages logs when the client loses the broker, and when it has it back.
+func (a *App) reportOutages() (stop func()) {
+	isDown := false
+	return unexported.Of(a.c).WatchConnection(func(err error) {
+		switch {
+		case errors.Is(err, client.ErrClosed):
+		case err != nil && !isDown:
+			a.log().Warn("the broker does not answer; the worker keeps trying", "error", err)
+		case err == nil && isDown:
+			a.log().Info("the broker serves again")
+		}
+		isDown = err != nil
+	})
+}
+
+// stopReportPeriod is longer than the default grace, and shorter than the 30
+// seconds after which many platforms kill a process.
+const stopReportPeriod = 15 * time.Second
+
+// reportStop says what a stopping worker waits for, until it has ended.
+func (a *App) reportStop(ctx context.Context, queue string, w *client.Worker, ended <-chan struct{}) {
+	select {
+	case <-ctx.Done():
+	case <-ended:
+		return
+	}
+	for pause := time.Second; ; pause = stopReportPeriod {
+		select {
+		case <-time.After(pause):
+		case <-ended:
+			return
+		}
+		stats := w.Stats()
+		if stats.Running == 0 {
+			continue
+		}
+		log := a.log().With("queue", queue, "jobs", stats.Running, "oldest", stats.OldestRunning.Round(time.Second))
+		if a.stuck.Load() == 0 {
+			log.Info("stopping: waiting for running jobs")
+		} else {
+			log.Warn("stopping: waiting for stuck jobs. To stop without them, close the client or end the process")
+		}
+	}
 }
 
 // reportedKinds has the kinds of failure that were reported in this period.

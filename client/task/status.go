@@ -66,6 +66,20 @@ func (s *statuses) noteRepeat(c statusCall) bool {
 	return e.isRepeatedInBranch
 }
 
+// isNews reports whether a call without the check has a value that no earlier
+// run has set, such as the number of the attempt, and is not behind the stored
+// one.
+func (s *statuses) isNews(c statusCall) bool {
+	e := s.earlier[c.key]
+	if e == nil || e.Version == 0 || e.hasValue(c.text) {
+		return false
+	}
+	if e.Version%2 == 1 { // a step has set it, which this run may have skipped
+		return false
+	}
+	return c.version > e.Version || c.version == e.Version && !e.isRepeated
+}
+
 func (s *statuses) setVersion(key string, version uint32) {
 	if s.versions == nil {
 		s.versions = map[string]uint32{}
@@ -155,6 +169,7 @@ func (r *run) storeDeferred(ctx context.Context) error {
 		// an earlier call after its replay has kept the stored number.
 		isLast := isOver && c.asked == r.replay.Asked()
 		isNew := isLast && (!r.replay.HasMissed() || c.version >= stored) || r.replay.HasBranches() && c.version >= stored
+		isNew = isNew || !r.isChecked && r.status.isNews(c)
 		if hasValue && !isNew {
 			continue
 		}

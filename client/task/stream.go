@@ -20,6 +20,10 @@ const (
 	aheadBytesMax  = 4 * wire.MaxWriteBytes
 )
 
+// deferredChunksMax bounds the memory of tiny chunks, each of which takes about
+// 64 bytes besides its value.
+const deferredChunksMax = wire.MaxStreamBytes / 64
+
 var errNoStreams = errors.New("mortarmq: a stream needs a broker with format version 8, and a job of the queue's default group")
 
 // errParallelWrite makes the job dead, because a retry could take the chunk for
@@ -66,7 +70,7 @@ func Write(ctx context.Context, value any) error {
 
 	r.saving.Lock()
 	defer r.saving.Unlock()
-	if r.deferredBytes+len(text) > wire.MaxStreamBytes {
+	if r.deferredBytes+len(text) > wire.MaxStreamBytes || len(r.deferredChunks) == deferredChunksMax {
 		return r.endWith(errTooMuchDeferred)
 	}
 	r.deferredBytes += len(text)

@@ -80,13 +80,17 @@ func TestWriteBatches(t *testing.T) {
 
 // Goal: the chunks that wait behind a caught failure have a limit.
 func TestDeferredChunksAreBounded(t *testing.T) {
+	fillDeferred(t, strings.Repeat("x", wire.MaxChunk-len(`""`)), wire.MaxStreamBytes/wire.MaxChunk)
+	fillDeferred(t, "", deferredChunksMax)
+}
+
+func fillDeferred(t *testing.T, chunk string, fitting int) {
 	r := NewApp(nil, AppOptions{}).newRun("q", "t", "id", slowStore{})
 	r.ctx = context.WithValue(t.Context(), runKey{}, r)
 	r.chunks, r.keepsPlace = &chunkWriter{ctx: r.ctx}, true
 	r.beginReplay(nil)
 	r.told = []*toldFailure{{step: &api.Step{}}}
-	chunk := strings.Repeat("x", wire.MaxChunk-len(`""`))
-	for range wire.MaxStreamBytes / wire.MaxChunk {
+	for range fitting {
 		if err := Write(r.ctx, chunk); err != nil {
 			t.Fatal(err)
 		}

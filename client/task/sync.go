@@ -43,7 +43,8 @@ func (a *App) Sync(ctx context.Context, opt SyncOptions) error {
 		}
 	}
 	if opt.Prune {
-		return a.prune(ctx)
+		// The app may have given up a queue with its last task.
+		return a.eachQueue(ctx, func(queue string) error { return a.pruneQueue(ctx, queue) })
 	}
 	return nil
 }
@@ -193,16 +194,15 @@ func (a *App) matches(o Options, s api.Schedule) bool {
 	return times && retries && ends && costs && same(o.Expires, s.Expires) && o.Priority.String() == cmp.Or(s.Priority, "normal")
 }
 
-// prune looks at all queues that the user may see, because the app may have
-// given up a queue with its last task.
-func (a *App) prune(ctx context.Context) error {
+// eachQueue visits all queues that the user may see.
+func (a *App) eachQueue(ctx context.Context, visit func(queue string) error) error {
 	for after := ""; ; {
 		page, err := endpoint.Call(ctx, unexported.Of(a.c), endpoint.Queues, endpoint.At().With("after", after))
 		if err != nil {
 			return err
 		}
 		for _, q := range page.Items {
-			if err := a.pruneQueue(ctx, q.Name); err != nil {
+			if err := visit(q.Name); err != nil {
 				return err
 			}
 		}

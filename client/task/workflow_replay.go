@@ -148,6 +148,7 @@ func (r *run) diverge(d *replay.Divergence) error {
 	if d.RetiredEarly != "" {
 		cure = "Roll back to the code with task.Patched, until no job is on the old path."
 	}
+	cure = cmp.Or(d.Cure, cure)
 	if d.MayBeBlocked {
 		cure += " Take a semaphore before its goroutine starts, as errgroup's SetLimit does."
 	}

@@ -100,6 +100,8 @@ type call struct {
 	// the start of the set that it waits for.
 	role      string
 	startsSet bool
+	// verify fails if the call is not the one that was saved. It may be nil.
+	verify func(*api.Step) error
 	// read decodes the step that answers the call. It may be nil.
 	read func(*api.Step) error
 }
@@ -171,6 +173,7 @@ func (r *run) call(ctx context.Context, f function) ([]byte, error) {
 	var result []byte
 	var err error
 	replay.Main(func() {
+		defer r.watchForStuck()()
 		result, err = recovering(r.ctx, f)
 		r.hasReturned.Store(true)
 		r.wasStopped.Store(r.ctx.Err() != nil)
@@ -255,6 +258,11 @@ func (r *run) step(ctx context.Context, c call, take func(*api.Step) (*api.Step,
 	}
 	isAnswered := saved != nil && (isFinal(saved) || c.isReplay != nil && c.isReplay(saved))
 	defer func() { r.leave(c, isAnswered) }()
+	if saved != nil && c.verify != nil {
+		if err := c.verify(saved); err != nil {
+			return nil, err
+		}
+	}
 	step = saved
 	if !isAnswered {
 		if step, err = r.goOn(ctx, c, saved, take); err != nil {

@@ -7,8 +7,10 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
+	"slices"
 	"time"
 
+	"github.com/mortarmq/mortarmq/client/task/internal/replay"
 	"github.com/mortarmq/mortarmq/client/task/internal/roundtrip"
 	"github.com/mortarmq/mortarmq/internal/shellword"
 	"github.com/mortarmq/mortarmq/wire"
@@ -37,6 +39,7 @@ func waitForSignal(ctx context.Context, signal string, opt SignalOptions, into p
 	r := runOf(ctx)
 	wait := request{Action: wire.WorkflowWaitSignal, Name: cmp.Or(opt.Step, signal), Signal: signal}
 	c := call{name: wait.Name, kind: api.StepSignal, role: api.CallWait}
+	c.verify = func(saved *api.Step) error { return r.verifySignal(saved, signal) }
 	c.read = func(step *api.Step) (err error) {
 		if ok = step.State != api.StepTimedOut; ok {
 			err = decodeSignal(ctx, signal, step, into)
@@ -47,6 +50,28 @@ func waitForSignal(ctx context.Context, signal string, opt SignalOptions, into p
 		return r.awaitSignals(ctx, wait, opt.Timeout, signalChecks{signal: signalCheck(into)})
 	})
 	return ok && err == nil, err
+}
+
+// verifySignal finds an open wait whose signal a deploy has renamed. The broker
+// keeps waiting for the old one.
+func (r *run) verifySignal(wait *api.Step, signal string) error {
+	if wait.State != api.StepWaiting || wait.Signal == "" || wait.Signal == signal {
+		return nil
+	}
+	hasArrived := slices.ContainsFunc(r.page.Signals, func(s api.PendingSignal) bool { return s.Name == wait.Signal && !s.SetAside })
+	until, err := time.Parse(time.RFC3339, wait.Until)
+	if hasArrived || err == nil && time.Now().After(until) {
+		return nil
+	}
+	problem := fmt.Sprintf("it waits for the signal '%s' in the wait '%s', which was saved for the signal '%s'", signal, wait.Name, wait.Signal)
+	if !r.replay.Checks() {
+		r.warn(signalPlace(signal), errors.New(problem+": give the wait a new name, or set CheckReplay"))
+		return nil
+	}
+	return r.diverge(&replay.Divergence{
+		Mismatch: problem,
+		Cure:     "Keep the old signal behind task.Patched, or run `mortarmq jobs wake` and then `mortarmq jobs proceed` for the job.",
+	})
 }
 
 // decodeSignal decodes the value that a wait has taken.

@@ -48,10 +48,19 @@ type Result struct {
 
 // Report has the results so far. The zero value works, from any goroutine.
 type Report struct {
-	IsSample bool
+	IsSample        bool
+	FailsOnUnserved bool
 
-	mu    sync.Mutex
-	tasks map[string]*taskReport
+	mu       sync.Mutex
+	tasks    map[string]*taskReport
+	unserved []Unserved
+}
+
+// Unserved has the workflows of a task in a queue that the code does not serve.
+type Unserved struct {
+	Task, Queue string
+	Jobs        []string
+	IsCut       bool // the queue may have more
 }
 
 type taskReport struct {
@@ -105,6 +114,13 @@ func (r *Report) Add(task, job string, result Result) {
 	}
 }
 
+// AddUnserved lists workflows that were not replayed.
+func (r *Report) AddUnserved(u Unserved) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.unserved = append(r.unserved, u)
+}
+
 func (t *taskReport) addCause(job string, outcome Outcome, cause string) {
 	// The steps of a loop differ only in their numbers.
 	key := groupKey{outcome, strings.Join(strings.FieldsFunc(cause, unicode.IsDigit), "")}
@@ -127,6 +143,9 @@ func (t *taskReport) failed() int { return t.counts[Held] + t.counts[Strays] + t
 // HasFailed reports whether a run would diverge, fail before its place, or not
 // start.
 func (r *Report) HasFailed() bool {
+	if r.FailsOnUnserved && len(r.unserved) > 0 {
+		return true
+	}
 	return slices.ContainsFunc(slices.Collect(maps.Values(r.tasks)), func(t *taskReport) bool { return t.failed()+t.counts[CannotStart] > 0 })
 }
 
@@ -140,10 +159,27 @@ func (r *Report) String() string {
 		failed += t.failed()
 		fmt.Fprintf(&b, "task %s: %d would go on\n", printable(name), t.counts[GoesOn])
 		t.writeGroups(&b)
-		t.writePatches(&b, r.IsSample)
+		isPartial := r.IsSample || slices.ContainsFunc(r.unserved, func(u Unserved) bool { return u.Task == name })
+		t.writePatches(&b, isPartial)
 	}
+	r.writeUnserved(&b)
 	fmt.Fprintf(&b, "Workflows replayed: %d. Not back at their place: %d.\n", replayed, failed)
 	return b.String()
+}
+
+func (r *Report) writeUnserved(b *strings.Builder) {
+	slices.SortStableFunc(r.unserved, func(x, y Unserved) int { return cmp.Compare(x.Task, y.Task) })
+	for _, u := range r.unserved {
+		count := strconv.Itoa(len(u.Jobs))
+		if u.IsCut {
+			count = "at least " + count
+		}
+		fmt.Fprintf(b, "task %s: %s workflows are in the queue %s, which this code does not serve\n    such as %s\n",
+			printable(u.Task), count, printable(u.Queue), strings.Join(u.Jobs[:min(len(u.Jobs), samplesMax)], ", "))
+	}
+	if len(r.unserved) > 0 {
+		b.WriteString("Keep a worker on each such queue until its workflows have ended. With CheckOptions.FailOnUnserved, they fail this check.\n")
+	}
 }
 
 func (t *taskReport) writeGroups(b *strings.Builder) {
@@ -153,12 +189,12 @@ func (t *taskReport) writeGroups(b *strings.Builder) {
 	}
 }
 
-func (t *taskReport) writePatches(b *strings.Builder, isSample bool) {
+func (t *taskReport) writePatches(b *strings.Builder, isPartial bool) {
 	for _, name := range slices.Sorted(maps.Keys(t.oldPath)) {
 		switch n := t.oldPath[name]; {
 		case n > 0:
 			fmt.Fprintf(b, "  patch %q is still needed: %d on its old path\n", name, n)
-		case isSample || t.failed() > 0:
+		case isPartial || t.failed() > 0:
 			fmt.Fprintf(b, "  patch %q: none found on its old path, but not all were replayed to their place\n", name)
 		default:
 			fmt.Fprintf(b, "  patch %q can be retired, once no worker has older code\n", name)
@@ -167,7 +203,7 @@ func (t *taskReport) writePatches(b *strings.Builder, isSample bool) {
 	for _, name := range slices.Sorted(maps.Keys(t.retired)) {
 		if n := t.retired[name]; n > 0 {
 			fmt.Fprintf(b, "  patch %q must stay in RetiredPatches: %d asked for it\n", name, n)
-		} else if !isSample && t.failed() == 0 {
+		} else if !isPartial && t.failed() == 0 {
 			fmt.Fprintf(b, "  patch %q can leave RetiredPatches, once no worker has older code\n", name)
 		}
 	}

@@ -22,6 +22,10 @@ type Divergence struct {
 	// IsOfType says that the Problem is a saved value or an argument that does
 	// not fit its type.
 	IsOfType bool
+	// Mismatch says how a call differs from the saved one of its name.
+	Mismatch string
+	// Cure replaces the usual advice.
+	Cure string
 
 	// MayBeBlocked says that a branch was waiting with a new call, and may have
 	// kept the others from a semaphore. A Probe can tell.
@@ -38,6 +42,8 @@ func (d *Divergence) Error() string {
 	}
 	place := "its last run stopped at " + strings.Join(places, " and ")
 	switch {
+	case d.Mismatch != "":
+		return d.Mismatch
 	case d.RetiredEarly != "":
 		return fmt.Sprintf("it needs the old path of the patch %q, which was retired too early", d.RetiredEarly)
 	case d.Problem != "":
