@@ -12,7 +12,8 @@ import (
 // readPages returns the text of each Markdown file in the repository, by path.
 func readPages(t *testing.T) map[string]string {
 	pages := map[string]string{}
-	for _, pattern := range []string{"*.md", ".github/*.md", "docs/*.md", "docs/*/*.md", "docs/*/*/*.md", "examples/*.md", "examples/*/*.md", "clients/*/*.md"} {
+	patterns := strings.Fields("*.md .github/*.md bench/*.md docs/*.md docs/*/*.md docs/*/*/*.md examples/*.md examples/*/*.md clients/*/*.md")
+	for _, pattern := range patterns {
 		names, err := filepath.Glob(pattern)
 		if err != nil {
 			t.Fatal(err)

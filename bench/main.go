@@ -1,6 +1,7 @@
-// Command bench makes the figures of docs/reference/performance.md, in one run
-// on one Linux machine. It starts every server itself, on loopback, and lets
-// the contestants take turns. One that is not installed is left out.
+// Command bench makes the figures of docs/reference/performance.md and of this
+// directory's README, in one run on one Linux machine. It starts every server
+// itself, on loopback, and lets the contestants take turns. One that is not
+// installed is left out.
 //
 // It is a module of its own, so that the clients of other brokers are no
 // dependencies of MortarMQ.
@@ -37,9 +38,9 @@ type run struct {
 	columns       []string
 	warmUp        time.Duration
 	noGrace       bool
-	profiles      string // a directory, or ""
-	chart         string // a file, or ""
-	page          string // a file, or ""
+	profiles      string   // a directory, or ""
+	chart         string   // a file, or ""
+	pages         []string // Markdown files
 	shapes        []string
 	publishOnly   bool
 	keep          string // a directory, or ""
@@ -105,7 +106,7 @@ func measure() error {
 	}
 	parent := pflag.String("dir", os.TempDir(), "where the data goes; it must be on a real disk")
 	pflag.StringVar(&r.chart, "chart", "", "file for an SVG chart of compare")
-	pflag.StringVar(&r.page, "page", "", "Markdown file in which to renew the tables that have the same titles")
+	pflag.StringArrayVar(&r.pages, "page", nil, "Markdown file in which to renew the tables that have the same titles (repeatable)")
 	pflag.StringSliceVar(&r.shapes, "shapes", []string{"1x1", "16x1", "64x1", "64x16"},
 		"for compare, slow-publish and voters: connections, and publishes under way on each")
 	pflag.BoolVar(&r.publishOnly, "publish-only", false, "for compare: leave out consuming, and renew only the share of the bare log")

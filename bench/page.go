@@ -7,27 +7,36 @@ import (
 	"slices"
 )
 
-// report prints tables. With --page each also replaces the first table of that
-// page whose first cell is its title.
+// report prints tables, and writes them into the files that --page names.
 func (r *run) report(tables ...*table) error {
 	for _, t := range tables {
 		t.print()
-		if r.page == "" || len(t.rows) == 0 {
+		if len(t.rows) == 0 {
 			continue
 		}
-		text, err := os.ReadFile(r.page)
-		if err != nil {
-			return err
+		for _, page := range r.pages {
+			if err := renewTable(page, t); err != nil {
+				return err
+			}
 		}
-		old := regexp.MustCompile(`(?m)^\| ` + regexp.QuoteMeta(t.title) + ` \|.*\n\|---.*\n(\|.*\n)*`)
-		at := old.FindIndex(text)
-		if at == nil {
-			continue // the page shows a selection
-		}
-		if err := os.WriteFile(r.page, slices.Concat(text[:at[0]], t.markdown(), text[at[1]:]), 0o644); err != nil {
-			return err
-		}
-		log.Printf("renewed the table %q", t.title)
 	}
+	return nil
+}
+
+// renewTable replaces the first table of a page whose first cell is t's title.
+func renewTable(page string, t *table) error {
+	text, err := os.ReadFile(page)
+	if err != nil {
+		return err
+	}
+	old := regexp.MustCompile(`(?m)^\| ` + regexp.QuoteMeta(t.title) + ` \|.*\n\|---.*\n(\|.*\n)*`)
+	at := old.FindIndex(text)
+	if at == nil {
+		return nil // the page shows a selection
+	}
+	if err := os.WriteFile(page, slices.Concat(text[:at[0]], t.markdown(), text[at[1]:]), 0o644); err != nil {
+		return err
+	}
+	log.Printf("renewed the table %q", t.title)
 	return nil
 }
