@@ -12,12 +12,16 @@ from references import Navigation
 
 HERE = Path(__file__).parent
 INDEX = "docs/README.md"
+INTERNALS = "Internals"
 PYTHON_README = "clients/python/README.md"
 TYPESCRIPT_README = "clients/typescript/README.md"
 
 
-def manual(pages: Pages) -> Navigation:
-    """Returns a section for each heading of the index, with the pages that it links to."""
+def manual(pages: Pages) -> dict[str, Navigation]:
+    """Returns a section for each heading of the index, with the pages that it links to.
+
+    The search skips the internals, except for the sections that the index links to by anchor.
+    """
     links: list[tuple[str, str]] = []
     section = ""
     for node in parse((pages.repository / INDEX).read_text()).walk():
@@ -37,15 +41,19 @@ def manual(pages: Pages) -> Navigation:
             continue
         placed.add(path)
         name = pages.add(path, INDEX)
+        if section == INTERNALS:
+            anchors = {link.partition("#")[2] for _, link in links if link.startswith(f"{page}#")}
+            pages.exclude_from_search(path, keep=anchors)
         first_line = (pages.repository / path).read_text().partition("\n")[0]
         sections.setdefault(section, []).append({heading_text(parse(first_line)): name})
-    return [{title: entries} for title, entries in sections.items()]
+    return sections
 
 
 def build(repository: Path, tools: Path, work: Path) -> None:
     pages = Pages(repository, work / "pages")
     home = [{"MortarMQ": pages.add("README.md")}, {"All pages": pages.add(INDEX)}]
     sections = manual(pages)
+    internals = sections.pop(INTERNALS)
     libraries = [
         {"Python library": pages.add(PYTHON_README)},
         {"Python API": references.python(pages)},
@@ -54,7 +62,8 @@ def build(repository: Path, tools: Path, work: Path) -> None:
         {"Go API": references.go(pages, work)},
     ]
     settings = yaml.safe_load((HERE / "zensical.yml").read_text())
-    settings["nav"] = [{"Home": home}, *sections, {"Libraries": libraries}]
+    tabs = {"Home": home, **sections, "Libraries": libraries, INTERNALS: internals}
+    settings["nav"] = [{title: entries} for title, entries in tabs.items()]
     pages.copy("assets/site.css", HERE / "site.css")
     pages.finish()
 

@@ -6,7 +6,7 @@ renders the prose, and only headings and code stay Markdown.
 
 import re
 import textwrap
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from itertools import groupby
 
 from markdown_it import MarkdownIt
@@ -28,14 +28,17 @@ def heading_text(heading: SyntaxTreeNode) -> str:
     return "".join(node.content for node in heading.walk() if node.type in ("text", "code_inline"))
 
 
-def convert(text: str, resolve: Callable[[str], str]) -> str:
-    """Returns the page, with each link's and picture's address passed through resolve."""
+def convert(text: str, resolve: Callable[[str], str], search_only: Collection[str] = ()) -> str:
+    """Returns the page, with each link's and picture's address passed through resolve.
+
+    If search_only has anchors, all other sections are excluded from the search.
+    """
     parts = []
     for blocks in _group_tabs(parse(text).children):
         if _language(blocks[0]) != _language(blocks[-1]):
             parts.append(_tabs(blocks))
         else:
-            parts.extend(_block(block, resolve) for block in blocks)
+            parts.extend(_block(block, resolve, search_only) for block in blocks)
     return "\n\n".join(parts) + "\n"
 
 
@@ -84,9 +87,13 @@ def _tabs(blocks: list[SyntaxTreeNode]) -> str:
     return "\n\n".join(parts)
 
 
-def _block(block: SyntaxTreeNode, resolve: Callable[[str], str]) -> str:
+def _block(
+    block: SyntaxTreeNode, resolve: Callable[[str], str], search_only: Collection[str]
+) -> str:
     if block.type == "heading":
-        return f"{'#' * int(block.tag[1])} {block.children[0].content} {{#{block.attrs['id']}}}"
+        anchor = block.attrs["id"]
+        exclude = " data-search-exclude" if search_only and anchor not in search_only else ""
+        return f"{'#' * int(block.tag[1])} {block.children[0].content} {{#{anchor}{exclude}}}"
     if block.type in ("fence", "code_block"):
         return fence(block.content, _lexer(block))
     html = _parser.renderer.render(block.to_tokens(), _parser.options, {})

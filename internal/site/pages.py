@@ -15,7 +15,6 @@ _TAGS = {
     "docs/guide/": "Guide",
     "docs/operate/": "Operate",
     "docs/reference/": "Reference",
-    "docs/design/": "Design",
     "api/python/": "Python API",
     "api/typescript/": "TypeScript API",
     "api/go/": "Go API",
@@ -33,6 +32,7 @@ class Pages:
         self.out = out
         self._added: set[str] = set()
         self._waiting: list[str] = []
+        self._search_only: dict[str, set[str]] = {}
 
     def add(self, path: str, origin: str = "the site") -> str:
         """Includes a file or folder of the repository, and returns its name in the site."""
@@ -44,6 +44,10 @@ class Pages:
             self._added.add(path)
             self._waiting.append(path)
         return self._name(path)
+
+    def exclude_from_search(self, path: str, *, keep: set[str]) -> None:
+        """Excludes a page from the search, except for the sections whose anchors are in keep."""
+        self._search_only[path] = keep
 
     def write(self, name: str, text: str, *, searched: bool = True) -> None:
         tags = [tag for folder, tag in _TAGS.items() if name.startswith(folder)]
@@ -63,7 +67,7 @@ class Pages:
             if source.is_dir():
                 self.write(name, self._folder(path), searched=False)
             elif source.suffix == ".md":
-                self.write(name, self._page(path))
+                self._write_page(path)
             elif source.suffix in _PICTURES:
                 self.copy(name, source)
             else:
@@ -84,9 +88,11 @@ class Pages:
         place.parent.mkdir(parents=True, exist_ok=True)
         return place
 
-    def _page(self, path: str) -> str:
+    def _write_page(self, path: str) -> None:
         source = (self.repository / path).read_text()
-        return convert(source, lambda address: self._resolve(path, address))
+        kept = self._search_only.get(path, set())
+        text = convert(source, lambda address: self._resolve(path, address), kept)
+        self.write(self._name(path), text, searched=path not in self._search_only or bool(kept))
 
     def _resolve(self, page: str, address: str) -> str:
         url = urlsplit(address)

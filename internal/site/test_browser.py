@@ -1,5 +1,6 @@
 """The built site in Chromium. It is served below a path, as many hosts do."""
 
+import json
 import shutil
 import threading
 from functools import partial
@@ -77,6 +78,16 @@ def test_search_finds_the_manual_and_each_api(page):
         expect(result).to_be_visible()
     result.click()
     page.wait_for_url("**/dead-letters.html*")
+
+
+def test_search_has_only_the_internals_that_operators_need():
+    items = json.loads((DIST / "site/search.json").read_text())["items"]
+    internals = ("docs/design/", "docs/reference/formats", "docs/reference/protocol", "SIMULATION")
+    assert {item["location"] for item in items if item["location"].startswith(internals)} == {
+        "docs/design/cluster.html#not-built-yet",
+        "docs/design/cluster.html#what-can-still-lose-data",
+        "docs/reference/formats.html#under-an-older-version",
+    }
 
 
 def test_pages_fit_a_telephone(page):
