@@ -29,7 +29,7 @@ var operateSessions = []session{
 		mortarmq topics create events
 		mortarmq topics create jobs --queue
 		{Retention 1}
-		{If messages do not go 1}
+		{If messages are not deleted 1}
 		{Personal data 1}`,
 		prints: []string{"dlq_retention_ms\t1209600000", "retention_ms\tvalue=604800000"}},
 	{name: "console", page: "docs/operate/console.md", script: `
