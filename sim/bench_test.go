@@ -12,6 +12,7 @@ import (
 func BenchmarkSeeds(b *testing.B) {
 	b.Run("one", func(b *testing.B) { benchmarkSeeds(b, plan.Draw) })
 	b.Run("three", func(b *testing.B) { benchmarkSeeds(b, plan.DrawCluster) })
+	b.Run("dense", func(b *testing.B) { benchmarkSeeds(b, plan.DrawDense) })
 }
 
 func benchmarkSeeds(b *testing.B, draw func(uint64) *plan.Plan) {

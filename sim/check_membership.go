@@ -82,6 +82,23 @@ func (c *memberWatch) hasVoted(n *simNode) bool {
 // current returns the last membership that any node has applied.
 func (c *memberWatch) current() *membership.Membership { return c.applied[len(c.applied)-1] }
 
+// onDiskOf returns the last committed membership that a node has made durable.
+func (c *memberWatch) onDiskOf(n *simNode) *membership.Membership {
+	for _, hash := range slices.Backward(c.w.replicas.log) {
+		if n.journal.entries[hash] {
+			return c.at(hash)
+		}
+	}
+	return c.applied[0]
+}
+
+// hasJoinSince reports whether a node may be a member that is none in old.
+func (c *memberWatch) hasJoinSince(old *membership.Membership) bool {
+	return slices.ContainsFunc(c.possible, func(m *membership.Membership) bool {
+		return len(m.IDs(membership.Standby).Without(old.IDs(membership.Standby))) > 0
+	})
+}
+
 // isChanging reports whether the leader's log has a later one.
 func (c *memberWatch) isChanging() bool {
 	return c.newest.Revision > c.current().Revision && op.Epoch(c.newest.Epoch) >= c.w.leader.epoch

@@ -204,12 +204,14 @@ type twin struct {
 }
 
 // injectOldCopy copies the node's disk. When the event's duration is over, the
-// node is killed and restarts from that copy.
+// node is killed and restarts from that copy. That is left out if another node
+// has joined meanwhile (cluster.md, "What can still lose data").
 func injectOldCopy(n *simNode, e *plan.Event) {
 	w, original, old := n.w, n.disk, n.disk.Clone()
 	old.Crash(simdisk.Kill)
+	known := w.members.onDiskOf(n)
 	w.After(e.Lasts(), func() {
-		if n.disk != original || w.Quiesced {
+		if n.disk != original || w.Quiesced || w.members.hasJoinSince(known) {
 			return
 		}
 		w.model.onBeyond(e, 2)

@@ -27,6 +27,7 @@ type config struct {
 
 	// How.
 	cluster      bool
+	dense        bool
 	machine      bool
 	from         uint64
 	workers      int
@@ -56,6 +57,7 @@ const usage = `Run the broker in a simulated world with faults, and check its pr
   sim -seed 1                        run one seed
   sim --seeds 1..1000 --workers 2    run a range of seeds
   sim --cluster -seed 1              run one seed on three nodes
+  sim --dense --seeds 1..100         run seeds on a cluster with many faults and little load
   sim --machine --seeds 1..1000      run seeds on the state machine alone
   sim --minutes 10                   run seeds for 10 minutes
   sim farm --minutes 10 --dir DIR    a campaign that can be resumed; see sim farm --help
@@ -77,6 +79,7 @@ func (c *config) parse(args []string) error {
 	f.Uint64Var(&c.seed, "seed", 0, "run this seed")
 	f.StringVar(&c.seeds, "seeds", "", "run seeds A..B")
 	f.BoolVar(&c.cluster, "cluster", false, "seeds make plans for three nodes")
+	f.BoolVar(&c.dense, "dense", false, "seeds make only dense plans: a cluster with many faults and little load")
 	f.BoolVar(&c.machine, "machine", false, "seeds make plans for the state machine alone")
 	f.Uint64Var(&c.from, "from", 1, "with --minutes: the first seed")
 	f.IntVar(&c.workers, "workers", 1, "number of runs in parallel")
@@ -149,6 +152,8 @@ func (c *config) check(oneSeed bool) (err error) {
 	switch {
 	case c.machine && c.cluster:
 		return errors.New("--machine runs no node: leave out --cluster")
+	case c.machine && c.dense:
+		return errors.New("--machine runs no node: leave out --dense")
 	case oneSeed:
 		c.first, c.last = c.seed, c.seed
 	case c.minutes > 0:

@@ -93,6 +93,9 @@ func (c *config) plant(name string, args []string) (code int, done bool) {
 
 // draw makes the random plan of a seed.
 func (c *config) draw(seed uint64) *plan.Plan {
+	if c.dense {
+		return plan.DrawDense(seed)
+	}
 	if c.cluster {
 		return plan.DrawCluster(seed)
 	}
@@ -104,6 +107,9 @@ func (c *config) draw(seed uint64) *plan.Plan {
 
 // seedArgs returns the arguments that run a seed again.
 func (c *config) seedArgs(seed uint64) string {
+	if c.dense {
+		return fmt.Sprintf("--dense -seed %d", seed)
+	}
 	if c.cluster {
 		return fmt.Sprintf("--cluster -seed %d", seed)
 	}

@@ -55,8 +55,8 @@ var clusterKinds = hittingNodes([]*Kind{
 		What: "The connections of a node stand still while new ones work. Then they come alive."},
 	{Name: "swap_dirs", About: Cluster, Args: []Param{lasting(second)}, draw: repeated((*generator).swapDirs, 1),
 		What: "A node and the next one die, and start with each other's data directories for a while."},
-	{Name: "old_copy", About: Cluster, Beyond: true, Args: []Param{lasting(5 * second)}, // for scenarios
-		What: "A node's directory is copied. Later the node dies, and starts from that copy."},
+	{Name: "old_copy", About: Cluster, Beyond: true, Args: []Param{lasting(5 * second)}, // DrawDense draws it
+		What: "A node's directory is copied. Later the node dies, and starts from that copy, unless a node has joined since."},
 	{Name: "twin", About: Cluster, // a scripted start draws it
 		What: "A fourth machine runs with the id of a node.",
 		Args: []Param{{Name: "copy", Unit: Flag, Max: 1, What: "1: with a copy of the node's directory; 0: with an empty one"}, lasting(5 * second)}},
@@ -68,11 +68,19 @@ const clusterStretch = 3
 // DrawCluster makes the random plan of a seed for three nodes. It has the
 // events of Draw, each aimed at some of the nodes, and the faults that only a
 // cluster can have. Or it is about elections alone, or about slow machines.
-// Or it begins with a scenario. A third of the plans have standbys, and some of
-// those have only one founder. One in nine changes its voters.
-func DrawCluster(seed uint64) *Plan { return addVariety(drawCluster(seed)) }
+// Or it begins with a scenario, or is the plan of DrawDense. Some plans have
+// standbys, begin with only one founder, or change their voters.
+func DrawCluster(seed uint64) *Plan {
+	if isDense(seed) {
+		return DrawDense(seed)
+	}
+	return addVariety(drawCluster(seed))
+}
 
 func drawCluster(seed uint64) *Plan {
+	if isDense(seed) {
+		return DrawDense(seed)
+	}
 	if hasOpening(seed) {
 		return drawOpening(seed, 3)
 	}
@@ -80,16 +88,17 @@ func drawCluster(seed uint64) *Plan {
 	if r.Fork("voters").Bool(votersPermille) {
 		return drawVoters(seed)
 	}
-	draw, timeout := drawMixed, pick(r.Fork("election timeout"), 700, 3000)
+	draw, finish, timeout := drawMixed, complete, pick(r.Fork("election timeout"), 700, 3000)
 	switch {
 	case r.Fork("slow").Bool(slowPermille):
 		draw, timeout = drawSlow, 700
 	case r.Fork("elections").Bool(electionsPermille):
-		draw = drawElections
+		// Queues and workflows would take most of the run, and add no election.
+		draw, finish = drawElections, addHealing
 	}
 	p := draw(seed)
 	p.setKnob("election_timeout", timeout*millisecond)
-	return addStandbys(complete(p))
+	return addStandbys(finish(p))
 }
 
 // drawMixed makes a plan for three nodes with every kind of event.

@@ -70,7 +70,7 @@ var knobs = []*Knob{
 	{Param{Name: "standbys", Unit: Count, Max: machinesMax - 1, What: "further machines, which can join those nodes"}, nil},
 	{Param{Name: "election_timeout", Unit: Time, Min: 100 * millisecond, Max: 3 * second, Default: 3 * second,
 		What: "how long a follower waits for a silent leader; random plans also have the broker's 700 ms"}, nil},
-	{Param{Name: "restart_wait", Unit: Time, Min: second, Max: 1000 * hour, Default: 3 * second, What: "how long a restarted node waits for a silent one"}, nil},
+	{Param{Name: "restart_wait", Unit: Time, Min: second, Max: endlessWait, Default: 3 * second, What: "how long a restarted node waits for a silent one"}, nil},
 	{Param{Name: "journal_file_bytes", Unit: Bytes, Min: 16 << 10, Max: 1 << 30, Default: 256 << 10, What: "size of a journal file"},
 		oneOf(32<<10, 64<<10, 256<<10, 1<<20)},
 	{Param{Name: "journal_file_min_bytes", Unit: Bytes, Min: 16 << 10, Max: 1 << 30, Default: 1 << 30, What: "its size under little load, if that is less"},

@@ -107,6 +107,62 @@ func TestPlansDiffer(t *testing.T) {
 	}
 }
 
+// neverDrawn has the kinds of event that no random plan draws, with the reasons.
+var neverDrawn = map[string]string{
+	"member":          "it does only what its steps say; raw_client is its random counterpart",
+	"step":            "it states the response that it expects, which only a scenario's author knows",
+	"expect_counters": "it states exact counters, which only a scenario's author knows",
+}
+
+// Goal: random plans draw every kind of event, unless neverDrawn says why not.
+func TestEveryEventIsDrawn(t *testing.T) {
+	drawn := map[string]bool{}
+	for seed := uint64(1); seed <= 1000; seed++ {
+		if hasOpening(seed) {
+			continue // its first events are written, not drawn
+		}
+		for _, e := range slices.Concat(Draw(seed).Events, DrawCluster(seed).Events) {
+			drawn[e.Kind.Name] = true
+		}
+	}
+	for _, e := range DrawMachine(1).Events {
+		drawn[e.Kind.Name] = true
+	}
+
+	for _, k := range Kinds() {
+		if !drawn[k.Name] && neverDrawn[k.Name] == "" {
+			t.Errorf("no random plan has %s: draw it, or give the reason in neverDrawn", k.Name)
+		}
+	}
+	for name := range neverDrawn { // order-free: each is checked
+		if drawn[name] || kindNamed(kinds, name) == nil {
+			t.Errorf("%s is drawn, or is no event: remove it from neverDrawn", name)
+		}
+	}
+}
+
+// Goal: dense plans are valid, are a share of the plans of a cluster, and have
+// old copies only where the cluster must survive them.
+func TestDensePlans(t *testing.T) {
+	const seeds = 200
+	shared := 0
+	for seed := uint64(1); seed <= seeds; seed++ {
+		text := DrawDense(seed).String()
+		p, err := Parse(text)
+		if err != nil {
+			t.Fatalf("seed %d: %v", seed, err)
+		}
+		shared += bit(DrawCluster(seed).String() == text)
+		mayLoseData := p.Knob("restart_wait") != endlessWait || slices.Contains(p.Shape(), "wipe")
+		if mayLoseData && slices.Contains(p.Shape(), "old_copy") {
+			t.Errorf("seed %d has old copies, and a wipe or a restart wait that ends", seed)
+		}
+	}
+	if shared < seeds/8 || shared > seeds/2 {
+		t.Errorf("%d of %d plans of a cluster are dense", shared, seeds)
+	}
+}
+
 // Goal: what is drawn for one kind of event depends neither on its place in the
 // registry nor on other kinds.
 func TestDrawsAreIndependent(t *testing.T) {

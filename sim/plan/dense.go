@@ -1,0 +1,167 @@
+package plan
+
+import (
+	"slices"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/sim/prng"
+)
+
+// densePermille of the plans of a cluster are dense.
+const densePermille = 250
+
+// The faults of a dense plan begin between these instants. The cluster forms
+// before, and the last faults end after.
+const (
+	denseFrom  = clock.Second
+	denseUntil = 15 * clock.Second
+)
+
+// denseFaultMillisMax is how long a fault of a dense plan lasts at most: two
+// election timeouts.
+const denseFaultMillisMax = 1400
+
+// endlessWait outlasts every run, so it stands for restart_wait_ms=never.
+const endlessWait = 1000 * hour
+
+// isDense reports whether DrawCluster makes a dense plan from the seed.
+func isDense(seed uint64) bool { return prng.New(seed).Fork("dense").Bool(densePermille) }
+
+// DrawDense makes a random plan for a cluster with almost no load, and a fault
+// every 20 to 800 ms. Its run spends its time on elections, restarts and logs
+// that differ, so it tests replication much faster than other plans do.
+func DrawDense(seed uint64) *Plan {
+	r := prng.New(seed).Fork("dense plan")
+	p := &Plan{Seed: seed, Expect: ExpectHeld, End: denseUntil + 1500*clock.Millisecond, Topics: []Topic{{"t0", 1}}}
+	g := denseGenerator{
+		generator: generator{plan: p, rand: r, kinds: kinds},
+		faults:    []string{"kill"},
+		marks:     []string{"replica.epoch_started", "replica.campaign", "replica.truncated"},
+	}
+	g.setUp(r.Fork("set-up"))
+	if r.Bool(300) {
+		g.voterChanges(r.Fork("voters"))
+	}
+
+	// Disks lose data in only one way in a plan, so that a majority keeps it.
+	switch r.Weighted(2, 1, 2) {
+	case 0:
+		g.oldCopies(r.Fork("old copies"))
+	case 1:
+		g.faults = append(g.faults, "wipe")
+	}
+
+	// Each plan leaves some kinds of fault out, and prefers others.
+	for _, kind := range []string{"kill", "power_loss", "handover", "cut_all", "split", "disk_stall", "pause"} {
+		g.faults = append(g.faults, slices.Repeat([]string{kind}, int(pick(r, 0, 1, 3)))...)
+	}
+	gapMillisMax := pick(r, 300, 500, 800)
+	for at := denseFrom; at < denseUntil; at += between(r, 20, gapMillisMax) {
+		g.fault(prng.New(r.Uint64()), at)
+	}
+	p.sort()
+	return p
+}
+
+// denseGenerator makes one dense plan.
+type denseGenerator struct {
+	generator
+	faults []string // the kinds to draw from; one that is repeated is more likely
+	marks  []string // that a fault may wait for
+}
+
+// setUp draws the knobs, and just enough load for logs to differ.
+func (g *denseGenerator) setUp(r *prng.Rand) {
+	p := g.plan
+	p.setKnob("nodes", 3)
+	p.setKnob("election_timeout", 700*millisecond)
+	p.setKnob("restart_wait", pick(r, second, 3*second, endlessWait))
+	p.setKnob("journal_file_bytes", 32<<10)
+	p.setKnob("checkpoint_every", pick(r, 1, 5, 5)*second)
+	p.setKnob("in_flight", 16)
+	p.setKnob("publishes_after", 3)
+	p.setKnob("link_delay_max", pick(r, 500, 5000)*microsecond)
+	p.setKnob("partial_turns", pick(r, 0, 300))
+
+	const gap = 120 * clock.Millisecond
+	id := g.addClient(r, 0, "producer", num("topic", 0), num("plain", r.Intn(2)))
+	g.add(r, latestEarly, "publish", num("client", id), num("n", denseUntil/gap), num("size", 16), num("gap", gap))
+}
+
+// voterChanges adds machines, and an operator who keeps choosing other voters.
+func (g *denseGenerator) voterChanges(r *prng.Rand) {
+	standbys := int(pick(r, 1, 2, 2))
+	g.plan.setKnob("standbys", int64(standbys))
+	for i := range standbys {
+		g.add(r, 0, "join", num("standby", i))
+		g.add(r, 0, "add_node", num("standby", i))
+	}
+	for at := denseFrom; at < denseUntil; at += between(r, 1000, 3000) {
+		g.add(r, at, "set_voters", drawVoterIDs(r, 3+standbys, false))
+	}
+	g.marks = append(g.marks, "node.promoted", "node.demoted")
+}
+
+// oldCopies restarts one node from older copies of its directory. With endless
+// restart waits the cluster must lose nothing by that, so no loss is waived.
+func (g *denseGenerator) oldCopies(r *prng.Rand) {
+	g.plan.setKnob("restart_wait", endlessWait)
+	victim := hits([]string{"n1", "n2", "n3"}[r.Intn(3)])
+	for at := denseFrom; at < denseUntil; {
+		age := between(r, 100, denseFaultMillisMax)
+		g.add(r, at, "old_copy", victim, num("for", age))
+		at += age + between(r, 20, 800)
+	}
+}
+
+// fault draws one fault. It often hits a node that has just changed its role.
+func (g *denseGenerator) fault(r *prng.Rand, at clock.Duration) {
+	if r.Bool(300) {
+		g.lag(r, at-150*clock.Millisecond)
+	}
+
+	kind := g.faults[r.Intn(len(g.faults))]
+	args := denseArgs(r, kind)
+	switch {
+	case r.Bool(300):
+		g.add(r, at, kind, append(args, hits("marked"))...)
+		e := &g.plan.Events[len(g.plan.Events)-1]
+		e.When = g.marks[r.Intn(len(g.marks))]
+		e.After = clock.Duration(r.Range(1, pick(r, 500, 5000))) * clock.Microsecond
+	case kind == "handover":
+		g.add(r, at, kind)
+	default:
+		g.add(r, at, kind, append(args, hits([]string{"leader", "follower", "third"}[r.Weighted(3, 1, 1)]))...)
+	}
+}
+
+// lag keeps the newest entries from some nodes, or from their disks.
+func (g *denseGenerator) lag(r *prng.Rand, at clock.Duration) {
+	lasts := forMillis(r, 1, pick(r, 300, 900))
+	if r.Bool(500) {
+		g.add(r, at, "split", hits([]string{"follower", "followers"}[r.Intn(2)]), lasts)
+		return
+	}
+	g.add(r, at, "disk_stall", hits([]string{"leader", "follower"}[r.Intn(2)]), word("lane", laneWords, "journal"), lasts)
+}
+
+// denseArgs draws the arguments of a brief fault, except the nodes that it hits.
+func denseArgs(r *prng.Rand, kind string) []Arg {
+	down := num("down", between(r, 1, pick(r, 1, 300)))
+	lasts := forMillis(r, 1, pick(r, 300, denseFaultMillisMax))
+	switch kind {
+	case "kill":
+		return []Arg{down, num("mid_turn", r.Intn(2))}
+	case "power_loss":
+		return []Arg{down, word("on", onWords, []string{"now", "journal_write", "superblock_write"}[r.Intn(3)])}
+	case "wipe":
+		return []Arg{down}
+	case "split":
+		return []Arg{num("dir", r.Intn(len(dirWords))), lasts}
+	case "disk_stall":
+		return []Arg{num("lane", r.Intn(len(laneWords))), lasts}
+	case "pause":
+		return []Arg{lasts}
+	}
+	return nil
+}
