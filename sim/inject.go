@@ -101,7 +101,13 @@ func checkInjectors(kinds []*plan.Kind, injectors map[string]injector) error {
 // waitingEvent is an event whose time has come, and that waits for its mark.
 type waitingEvent struct {
 	*plan.Event
-	before uint64 // how often the run had reached the mark by that time
+	awaits awaitedMark
+}
+
+// awaitedMark is a mark, and how often the run had reached it when a wait began.
+type awaitedMark struct {
+	name   string
+	before uint64
 }
 
 // begin is called at the time of an event.
@@ -110,15 +116,24 @@ func (w *world) begin(e *plan.Event) {
 		w.inject(e)
 		return
 	}
-	w.waiting = append(w.waiting, waitingEvent{e, w.Coverage.Count(e.When)})
+	mark := awaitedMark{e.When, w.Coverage.Count(e.When)}
+	w.waiting = append(w.waiting, waitingEvent{e, mark})
+	if !slices.Contains(w.awaited, mark) {
+		w.awaited = append(w.awaited, mark)
+	}
 }
 
 // noticeMarks schedules the events whose marks were reached since its last
 // call. by is the node that has run meanwhile, if any. No fault can begin in
 // the middle of a node's code, so even one without a delay takes a timer.
 func (w *world) noticeMarks(by *simNode) {
+	isReached := func(m awaitedMark) bool { return w.Coverage.Count(m.name) != m.before }
+	if !slices.ContainsFunc(w.awaited, isReached) {
+		return
+	}
+	w.awaited = slices.DeleteFunc(w.awaited, isReached)
 	w.waiting = slices.DeleteFunc(w.waiting, func(e waitingEvent) bool {
-		if w.Coverage.Count(e.When) == e.before {
+		if !isReached(e.awaits) {
 			return false
 		}
 		w.After(e.After, func() {

@@ -61,7 +61,8 @@ type world struct {
 	faultCount int         // that have happened
 	lasting    map[any]int // that have not ended, see endAfter
 	waiting    []waitingEvent
-	marked     *simNode // has reached the mark of the event that is being injected, or nil
+	awaited    []awaitedMark // their marks, each once: these are looked up in every step
+	marked     *simNode      // has reached the mark of the event that is being injected, or nil
 
 	// The checks that all nodes share.
 	log       logModel

@@ -21,6 +21,9 @@ const (
 // election timeouts.
 const denseFaultMillisMax = 1400
 
+// denseGap is the time between two publishes.
+const denseGap = 120 * clock.Millisecond
+
 // endlessWait outlasts every run, so it stands for restart_wait_ms=never.
 const endlessWait = 1000 * hour
 
@@ -56,8 +59,13 @@ func DrawDense(seed uint64) *Plan {
 		g.faults = append(g.faults, slices.Repeat([]string{kind}, int(pick(r, 0, 1, 3)))...)
 	}
 	gapMillisMax := pick(r, 300, 500, 800)
+	forksPermille := int(pick(r, 0, 200, 500))
 	for at := denseFrom; at < denseUntil; at += between(r, 20, gapMillisMax) {
-		g.fault(prng.New(r.Uint64()), at)
+		if r.Bool(forksPermille) {
+			g.fork(r, at)
+		} else {
+			g.fault(r, at)
+		}
 	}
 	p.sort()
 	return p
@@ -77,15 +85,17 @@ func (g *denseGenerator) setUp(r *prng.Rand) {
 	p.setKnob("election_timeout", 700*millisecond)
 	p.setKnob("restart_wait", pick(r, second, 3*second, endlessWait))
 	p.setKnob("journal_file_bytes", 32<<10)
+	// Each restart allocates its buffers anew, so small ones make a run faster.
+	p.setKnob("read_chunk_bytes", 32<<10)
+	p.setKnob("read_cache_bytes", 256<<10)
 	p.setKnob("checkpoint_every", pick(r, 1, 5, 5)*second)
 	p.setKnob("in_flight", 16)
 	p.setKnob("publishes_after", 3)
 	p.setKnob("link_delay_max", pick(r, 500, 5000)*microsecond)
 	p.setKnob("partial_turns", pick(r, 0, 300))
 
-	const gap = 120 * clock.Millisecond
 	id := g.addClient(r, 0, "producer", num("topic", 0), num("plain", r.Intn(2)))
-	g.add(r, latestEarly, "publish", num("client", id), num("n", denseUntil/gap), num("size", 16), num("gap", gap))
+	g.add(r, latestEarly, "publish", num("client", id), num("n", denseUntil/denseGap), num("size", 16), num("gap", denseGap))
 }
 
 // voterChanges adds machines, and an operator who keeps choosing other voters.
@@ -117,7 +127,7 @@ func (g *denseGenerator) oldCopies(r *prng.Rand) {
 // fault draws one fault. It often hits a node that has just changed its role.
 func (g *denseGenerator) fault(r *prng.Rand, at clock.Duration) {
 	if r.Bool(300) {
-		g.lag(r, at-150*clock.Millisecond)
+		g.lag(r, at-denseGap)
 	}
 
 	kind := g.faults[r.Intn(len(g.faults))]
@@ -133,6 +143,13 @@ func (g *denseGenerator) fault(r *prng.Rand, at clock.Duration) {
 	default:
 		g.add(r, at, kind, append(args, hits([]string{"leader", "follower", "third"}[r.Weighted(3, 1, 1)]))...)
 	}
+}
+
+// fork leaves the leader with an entry that no other node has. Its connections
+// break, so the others elect a successor without waiting for a timeout.
+func (g *denseGenerator) fork(r *prng.Rand, at clock.Duration) {
+	g.add(r, at-denseGap, "split", num("for", denseGap+between(r, 50, pick(r, 200, 900))))
+	g.add(r, at, "cut_all")
 }
 
 // lag keeps the newest entries from some nodes, or from their disks.
