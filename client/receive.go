@@ -80,6 +80,9 @@ type ReceiveOptions struct {
 	// ChecksReplay says that the caller can also check a replay. Without it, it
 	// gets no workflow of a task that asks for the check.
 	ChecksReplay bool
+	// HonoursFacts says, with ChecksReplay, that the caller also honours the
+	// facts of steps. Without it, it gets no workflow that has recorded some.
+	HonoursFacts bool
 	// Worker names the caller, as WorkerOptions.Name does. Default "": all such
 	// calls on the Client's connection are one worker.
 	Worker string
@@ -186,7 +189,7 @@ func (c *Client) awaitReceive(ctx context.Context, in *core.Input, answer chan c
 func (o ReceiveOptions) core(topic string) *core.ReceiveOptions {
 	opt := &core.ReceiveOptions{Max: o.Max, MaxBytes: uint32(min(o.MaxBytes, math.MaxInt32)), Wait: clock.Duration(o.Wait),
 		Lease: clock.Duration(o.Lease), KeyRuns: o.KeyRuns, OrderByKey: o.OrderByKey, MustExist: o.MustExist, FirstTime: o.FirstTime, Workflows: o.Workflows,
-		ChecksReplay: o.ChecksReplay, WorkAhead: o.WorkAhead, Ahead: o.Ahead,
+		ChecksReplay: o.ChecksReplay, HonoursFacts: o.HonoursFacts, WorkAhead: o.WorkAhead, Ahead: o.Ahead,
 		Worker: o.Worker, WorkerVersion: o.WorkerVersion, Anonymous: o.Anonymous}
 	if o.ID != "" {
 		// One connection serves all groups, so their ids must differ.

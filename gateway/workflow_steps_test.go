@@ -11,9 +11,10 @@ import (
 // flow is a job of the queue q, and a worker that has its last delivery.
 type flow struct {
 	caller
-	id, receipt string
-	checks      bool   // the worker says that it can check a replay
-	version     string // of the worker, and its name
+	id, receipt  string
+	checks       bool // the worker says that it can check a replay
+	honoursFacts bool
+	version      string // of the worker, and its name
 }
 
 func startFlow(t *testing.T, query string, settings ...string) *flow {
@@ -39,6 +40,9 @@ func (f *flow) receive(wait string) answer {
 	level := "2"
 	if f.checks {
 		level = "3"
+	}
+	if f.honoursFacts {
+		level = "4"
 	}
 	return f.do("POST", "/v1/topics/q/receive?lease=1h&wait="+wait+"&worker="+f.version, "", "Mortarmq-Workflows", level, "Mortarmq-Worker-Version", f.version)
 }

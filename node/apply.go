@@ -228,11 +228,11 @@ func (n *Node) storeResult(h *op.Header, encoded []byte) {
 		})
 	}
 	if n.result.StepRecord.Present {
-		key, value := steps.Content(&n.op)
+		content := steps.Content(&n.op)
 		if n.result.StepRecord.Partition == op.StreamsPartition {
-			value = n.view.Streams().Record
+			content.Value = n.view.Streams().Record
 		}
-		n.storeOwn(&n.result.StepRecord, key, value)
+		n.storeOwn(&n.result.StepRecord, &content)
 	}
 	n.storeHistory()
 	if n.op.Kind == op.KindTrim && n.result.Code == wire.CodeOK {
@@ -250,10 +250,10 @@ func (n *Node) storeResult(h *op.Header, encoded []byte) {
 
 // storeOwn appends a record that no client has published: a workflow's step, a
 // child's outcome, or an event of a history.
-func (n *Node) storeOwn(a *machine.Append, key, value []byte) {
+func (n *Node) storeOwn(a *machine.Append, content *format.Record) {
 	rec := format.Record{
 		Kind: format.RecordKind(a.Kind), First: a.First, SegmentMax: n.view.Settings().SegmentMaxBytes,
-		Sequence: a.Sequence, Timestamp: a.Timestamp, LeaderEpoch: a.LeaderEpoch, Key: key, Value: value,
+		Sequence: a.Sequence, Timestamp: a.Timestamp, LeaderEpoch: a.LeaderEpoch, Key: content.Key, Headers: content.Headers, Value: content.Value,
 	}
 	if len(rec.Key) > 0 {
 		rec.Flags = format.RecordFlagKey

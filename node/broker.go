@@ -186,7 +186,7 @@ func needsRoom(o *op.Op) bool {
 		return true
 	case op.KindWorkflow:
 		switch action := o.WorkflowChange().Action; action {
-		case op.WorkflowFail, op.WorkflowStatus, op.WorkflowWaitFirst, op.WorkflowRestart, op.WorkflowPatch, op.WorkflowDiverge:
+		case op.WorkflowFail, op.WorkflowStatus, op.WorkflowWaitFirst, op.WorkflowRestart, op.WorkflowPatch, op.WorkflowDiverge, op.WorkflowBeginStep:
 			return true
 		default:
 			return action < op.WorkflowSkipFailed

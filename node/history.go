@@ -52,7 +52,7 @@ func (h keeperHost) BytesFrom(t op.TopicID, first op.Sequence) (bytes int64, pen
 func (n *Node) storeHistory() {
 	var bytes int64
 	for _, r := range n.view.HistoryRecords() {
-		n.storeOwn(&r.Append, nil, r.Value)
+		n.storeOwn(&r.Append, &format.Record{Value: r.Value})
 		bytes += int64(format.RecordHeaderSize + len(r.Value))
 	}
 	if n.applying.own {

@@ -76,6 +76,10 @@ var opFeatures = [...]struct {
 			hasFieldOf(o, feature.CheckedReplay) || hasStep(o, func(s op.Step) bool { return s.Action > op.ActionPostpone }) ||
 			c.Action > op.WorkflowHook || c.Checked || c.DurationMillis != 0 || selectsHeld
 	}},
+	{feature.StepFacts, func(o *op.Op) bool {
+		c := o.WorkflowChange()
+		return len(c.Facts) > 0 || c.Question
+	}},
 	{feature.KeyPauses, func(o *op.Op) bool {
 		return o.Kind > op.KindLimit || o.Cause > op.CauseHoles || o.Kind == op.KindNack && o.Reason > op.NackDecline ||
 			hasFieldOf(o, feature.KeyPauses) || hasStep(o, func(s op.Step) bool { return s.Action > op.ActionPostpone }) ||

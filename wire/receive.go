@@ -31,10 +31,14 @@ const (
 	// FlagReceiveChecks says, with FlagReceiveWorkflows, that the worker can
 	// check a replay. Other receives get no checked workflow.
 	FlagReceiveChecks uint16 = 1 << 15
+	// FlagReceiveFacts says, with FlagReceiveChecks, that the worker honours
+	// the facts of steps. Other receives get no workflow that has some. An
+	// older broker ignores it. In any other SUB this bit is FlagSubFinish.
+	FlagReceiveFacts uint16 = 1 << 9
 )
 
 const receiveFlags = FlagSubMustExist | FlagSubReceive | FlagReceiveWait | FlagReceiveCancel | FlagReceiveByKey | FlagReceiveKeyRuns |
-	FlagReceiveWorker | FlagReceiveFirstTime | FlagReceiveVersion | FlagReceiveWorkflows | FlagReceiveChecks | FlagReceiveAhead
+	FlagReceiveWorker | FlagReceiveFirstTime | FlagReceiveVersion | FlagReceiveWorkflows | FlagReceiveChecks | FlagReceiveAhead | FlagReceiveFacts
 
 // LeaseOfGroup in place of a lease stands for the group's delivery_lease_ms.
 const LeaseOfGroup uint32 = 1<<32 - 1

@@ -2,6 +2,7 @@ package wire
 
 import (
 	"bytes"
+	"cmp"
 	"iter"
 	"unicode"
 	"unicode/utf8"
@@ -55,6 +56,10 @@ const (
 	// It is for any job of a shared group, and needs format version 8.
 	WorkflowCost
 
+	// WorkflowBeginStep records that the function of a step is about to run. It
+	// needs format version 9.
+	WorkflowBeginStep
+
 	workflowActionEnd
 )
 
@@ -92,7 +97,12 @@ const (
 const (
 	longChecked uint8 = 1 << iota
 	longSharesStream
+	longQuestion
 )
+
+// workflowHasFacts is set in the action of a request that has the fields of
+// format version 9. So an older broker rejects it as an unknown action.
+const workflowHasFacts uint8 = 1 << 6
 
 var errWorkflowShort = malformed("the request of a workflow ends before its last field")
 
@@ -100,13 +110,14 @@ var errWorkflowShort = malformed("the request of a workflow ends before its last
 // "Workflows"). It is fenced by its receipt, and safe to repeat.
 //
 //	offset  size  field
-//	0       1     action; bit 7: LONG
+//	0       1     action; bit 7: LONG, bit 6: FACTS
 //	1       1     flags
 //	2       30    receipt: cluster, topic, group, partition, sequence, delivery
 //	32      8     millis
 //	40      4     first
-//	44      1+4   with LONG: bit0 CHECKED and bit1 SHARES_STREAM, duration_ms
+//	44      1+4   with LONG: bit0 CHECKED, bit1 SHARES_STREAM and bit2 QUESTION, duration_ms
 //	        4+N   each with its length: name, signal, queue, value
+//	        4+F   with FACTS: the facts, with their length
 //	        rest  a PUB frame for each child
 //	        L+2   with bit 7 of the flags: log, log_len
 type WorkflowRequest struct {
@@ -128,6 +139,11 @@ type WorkflowRequest struct {
 	Value    []byte // of a save, or the mark of a spawn
 	Children []Pub  // their topics and partitions are ignored
 	Log      []byte // of the run that this request may end
+
+	// These need format version 9. After either one, only a receive with
+	// FlagReceiveFacts gets the job.
+	Facts    []byte // JSON that is stored with the step, and not interpreted; it is borrowed too
+	Question bool   // the wait takes only a signal that arrives while it is open
 }
 
 // CheckStepName returns why a step or a signal cannot have a name, or nil.
@@ -166,7 +182,7 @@ func (m *WorkflowRequest) Check() error {
 	case m.Action != WorkflowSpawn && len(m.Children) > 0, WorkflowWaitSet <= m.Action && m.Action <= WorkflowWaitSignal && len(m.Value) > 0:
 		return malformed("only a spawn has children, and a wait has no value")
 	}
-	if err := m.checkValue(); err != nil {
+	if err := cmp.Or(m.checkValue(), m.checkFacts()); err != nil {
 		return err
 	}
 	concernsNoStep := WorkflowSuspend <= m.Action && m.Action <= WorkflowRestartForSignals || m.Action == WorkflowWrite || m.Action == WorkflowCost
@@ -182,7 +198,7 @@ func (m *WorkflowRequest) Check() error {
 // checkValue checks the Value of the actions from format version 7 on.
 func (m *WorkflowRequest) checkValue() error {
 	switch m.Action {
-	case WorkflowCatch, WorkflowGiveUp, WorkflowCancel, WorkflowRestartForSignals:
+	case WorkflowCatch, WorkflowGiveUp, WorkflowCancel, WorkflowRestartForSignals, WorkflowBeginStep:
 		if len(m.Value) > 0 {
 			return malformed("this request of a workflow has no value")
 		}
@@ -204,6 +220,21 @@ func (m *WorkflowRequest) checkValue() error {
 			return malformed("first is 1 for a patch that is waived, and otherwise 0")
 		}
 	default:
+	}
+	return nil
+}
+
+// checkFacts checks the fields of format version 9.
+func (m *WorkflowRequest) checkFacts() error {
+	if m.Question && m.Action != WorkflowWaitSignal {
+		return malformed("only a wait for a signal can be a question")
+	}
+	switch m.Action {
+	case WorkflowSave, WorkflowFail, WorkflowBeginStep, WorkflowSpawn, WorkflowWaitTime, WorkflowWaitSignal, WorkflowWaitFirst:
+	default:
+		if len(m.Facts) > 0 {
+			return malformed("only a request that can create a step has facts")
+		}
 	}
 	return nil
 }
@@ -233,6 +264,8 @@ func (m *WorkflowRequest) Decode(p []byte) error {
 	}
 	*m = WorkflowRequest{Action: WorkflowAction(p[0]), Flags: p[1], Millis: be.Uint64(p[32:]), First: be.Uint32(p[40:])}
 	m.Receipt = Receipt{be.Uint64(p[2:]), be.Uint16(p[10:]), be.Uint16(p[12:]), be.Uint16(p[14:]), be.Uint64(p[16:]), be.Uint64(p[24:])}
+	hasFacts := p[0]&workflowHasFacts != 0
+	m.Action &^= WorkflowAction(workflowHasFacts)
 	p = p[workflowFixed:]
 	if uint8(m.Action)&workflowIsLong != 0 {
 		if len(p) < workflowLongSize {
@@ -240,6 +273,7 @@ func (m *WorkflowRequest) Decode(p []byte) error {
 		}
 		m.Action &^= WorkflowAction(workflowIsLong)
 		m.Checked, m.SharesStream = p[0]&longChecked != 0, p[0]&longSharesStream != 0
+		m.Question = hasFacts && p[0]&longQuestion != 0
 		m.DurationMillis = be.Uint32(p[1:])
 		p = p[workflowLongSize:]
 	}
@@ -254,6 +288,12 @@ func (m *WorkflowRequest) Decode(p []byte) error {
 	for _, field := range [...]*[]byte{&m.Name, &m.Signal, &m.Queue, &m.Value} {
 		*field, p = cutSized(p)
 		if *field == nil {
+			return errWorkflowShort
+		}
+	}
+	if hasFacts {
+		m.Facts, p = cutSized(p)
+		if m.Facts == nil {
 			return errWorkflowShort
 		}
 	}
@@ -287,7 +327,7 @@ func (m *WorkflowRequest) Append(b []byte) []byte {
 	b = be.AppendUint16(be.AppendUint16(be.AppendUint16(b, r.TopicID), r.GroupID), r.Partition)
 	b = be.AppendUint64(be.AppendUint64(b, r.Sequence), r.DeliveryID)
 	b = be.AppendUint32(be.AppendUint64(b, m.Millis), m.First)
-	if m.Checked || m.SharesStream || m.DurationMillis != 0 {
+	if m.Checked || m.SharesStream || m.Question || m.DurationMillis != 0 {
 		b[start] |= workflowIsLong
 		var flags uint8
 		if m.Checked {
@@ -296,10 +336,17 @@ func (m *WorkflowRequest) Append(b []byte) []byte {
 		if m.SharesStream {
 			flags |= longSharesStream
 		}
+		if m.Question {
+			flags |= longQuestion
+		}
 		b = be.AppendUint32(append(b, flags), m.DurationMillis)
 	}
 	for _, field := range [...][]byte{m.Name, m.Signal, m.Queue, m.Value} {
 		b = append(be.AppendUint32(b, uint32(len(field))), field...)
+	}
+	if len(m.Facts) > 0 || m.Question {
+		b[start] |= workflowHasFacts
+		b = append(be.AppendUint32(b, uint32(len(m.Facts))), m.Facts...)
 	}
 	for i := range m.Children {
 		b = m.Children[i].Append(b)

@@ -38,3 +38,15 @@ func TestLongWorkflowRequest(t *testing.T) {
 		t.Errorf("the bytes are %x, want %x", got, want)
 	}
 }
+
+// Goal: the fields of format version 9 keep their bytes.
+func TestWorkflowRequestWithFacts(t *testing.T) {
+	m := WorkflowRequest{Action: WorkflowWaitSignal, Name: []byte("q"), Facts: []byte("{}"), Question: true}
+	want := "\xc4" + string(make([]byte, workflowFixed-1)) + "\x04\x00\x00\x00\x00" + "\x00\x00\x00\x01q" + string(make([]byte, 12)) + "\x00\x00\x00\x02{}"
+	if got := m.Append(nil); string(got) != want {
+		t.Errorf("the bytes are %x, want %x", got, want)
+	}
+	if err := m.Decode([]byte(want)); err != nil || m.Action != WorkflowWaitSignal || string(m.Facts) != "{}" || !m.Question {
+		t.Errorf("it decodes to %+v, %v", m, err)
+	}
+}

@@ -35,3 +35,7 @@ const (
 // MaxPatches bounds the patches that a workflow has saved since its last
 // restart. Since format version 8.
 const MaxPatches = 256
+
+// MaxStepFacts bounds the facts of one step, in bytes. They count towards
+// MaxLargeWorkflowBytes. Since format version 9.
+const MaxStepFacts = 256 << 10

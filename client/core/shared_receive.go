@@ -244,6 +244,8 @@ type ReceiveOptions struct {
 	Workflows bool
 	// ChecksReplay sets that flag and wire.FlagReceiveChecks.
 	ChecksReplay bool
+	// HonoursFacts sets wire.FlagReceiveFacts, which needs ChecksReplay.
+	HonoursFacts bool
 	// Worker names the worker. Default: the connection is the worker.
 	Worker string
 	// WorkerVersion is that of the worker's code. An older broker gets none.
@@ -342,6 +344,9 @@ func newFrame(topic, group string, opt *ReceiveOptions) (wire.Receive, Err) {
 	}
 	if opt.ChecksReplay {
 		m.Flags |= wire.FlagReceiveWorkflows | wire.FlagReceiveChecks
+	}
+	if opt.HonoursFacts {
+		m.Flags |= wire.FlagReceiveFacts
 	}
 	if opt.Workflows {
 		m.Flags |= wire.FlagReceiveWorkflows

@@ -120,7 +120,7 @@ func (sh *shared) newWorker(in *Input, d *directory) {
 	frame, err := newFrame(in.Topic, in.Group, &ReceiveOptions{
 		Lease: w.opt.Lease, OrderByKey: w.opt.OrderByKey, Latest: w.opt.Latest, Worker: w.opt.Name, WorkerVersion: w.opt.Version,
 		WorkAhead:    w.opt.WorkAhead,
-		ChecksReplay: true, // package task comes with this one, and any handler may lead to it
+		ChecksReplay: true, HonoursFacts: true, // package task comes with this one, and any handler may lead to it
 	})
 	if w.opt.Lease == NoLease {
 		err = errLease(wire.OpSub)

@@ -81,5 +81,6 @@ const (
 	SigningKey    uint8 = 8 // the log has a key for the signed addresses of streams
 	Membership    uint8 = 8 // the log records the nodes of the cluster, and nodes can join
 
+	StepFacts uint8 = 9 // a step can have facts, a recorded start, or be a question
 	KeyPauses uint8 = 9 // a single key can be paused
 )

@@ -26,6 +26,7 @@ const (
 	JobEnded       = "job_ended"        // the job takes no more signals
 	ChildrenFailed = "children_failed"  // a retry needs skip_failed
 	FailureSaved   = "failure_saved"    // a retry needs from_step
+	QuestionClosed = "question_closed"  // the question of this signal has its answer, or has timed out
 )
 
 // The reasons for which one publish may lack room while others are stored.
@@ -72,6 +73,8 @@ var phrases = []struct {
 	{JobEnded, wire.CodeUnknownJob, "takes no signal"},
 	{ChildrenFailed, wire.CodeGroupExistsMismatch, "cannot be redriven"},
 	{FailureSaved, wire.CodeGroupExistsMismatch, "a failure that is saved"},
+	{QuestionClosed, wire.CodeGroupExistsMismatch, "question is closed"},
+	{QuestionClosed, wire.CodeMutationNotPackable, "question is closed"}, // the signal of a publish
 }
 
 // Of returns the reason of a refusal, or "" if its code says all.

@@ -69,6 +69,10 @@ type Request[Message any] struct {
 	Chunks       []api.Chunk
 	Rerun        uint32 // of a write: a higher one begins its delivery anew, even without chunks
 	SharesStream bool   // of a spawn: the children write to their parent's stream
+
+	// These need format version 9.
+	Facts    []byte // a JSON object, which comes back as api.Step.Facts
+	Question bool   // the wait takes only a signal that arrives while it is open
 }
 
 // Outcome is the answer to a Request. Beside Order, at most one field is set,

@@ -15,7 +15,9 @@ var rewrite = flag.Bool("rewrite", false, "write the golden bytes of the layouts
 
 const goldenOps = "testdata/ops.txt"
 
-var sampleChange = WorkflowChange{WorkflowSave, WorkflowNoRoom, Origin{3, 2, 4}, 5, 6, 7, 8, 9, 10, 11, []byte("n"), []byte("s"), []byte("v"), false, false, 0}
+var sampleChange = WorkflowChange{
+	WorkflowSave, WorkflowNoRoom, Origin{3, 2, 4}, 5, 6, 7, 8, 9, 10, 11, []byte("n"), []byte("s"), []byte("v"), false, false, 0, nil, false,
+}
 
 // Goal: only a change with a field of version 8 has the long layout, whose
 // bytes never change.
@@ -26,6 +28,23 @@ func TestLongWorkflowChange(t *testing.T) {
 	want := "97" + hex.EncodeToString(sampleChange.Append(nil)[1:workflowFixed]) + "01" + "0a0b0c0d" + "6e7376"
 	if got := o.WorkflowChange(); hex.EncodeToString(o.Workflow) != want || !reflect.DeepEqual(got, long) {
 		t.Errorf("%x decodes to %+v", o.Workflow, got)
+	}
+}
+
+// Goal: the fields of version 9 keep their bytes, and facts that are cut short
+// do not decode.
+func TestWorkflowChangeWithFacts(t *testing.T) {
+	c := sampleChange
+	c.Facts, c.Question = []byte("{}"), true
+	o := Op{Workflow: c.Append(nil)}
+	want := "81" + hex.EncodeToString(sampleChange.Append(nil)[1:workflowFixed]) + "0c" + "00000000" + "000000027b7d" + "6e7376"
+	if got := o.WorkflowChange(); hex.EncodeToString(o.Workflow) != want || !reflect.DeepEqual(got, c) {
+		t.Errorf("%x decodes to %+v", o.Workflow, got)
+	}
+	for size := range len(o.Workflow) - len(c.Value) {
+		if got := (&Op{Workflow: o.Workflow[:size]}).WorkflowChange(); got.Valid() {
+			t.Errorf("%d bytes decode to %+v", size, got)
+		}
 	}
 }
 

@@ -102,13 +102,17 @@ const (
 	// span of the step. ID counts the reruns of Delivery. Since version 8.
 	WorkflowWrite
 
+	// WorkflowBeginStep adds the step Name without an outcome, unless it
+	// exists. It is fenced by Delivery. Since version 9.
+	WorkflowBeginStep
+
 	workflowActionEnd
 )
 
 var workflowActionNames = [...]string{
 	"invalid", "save", "spawn", "mark", "wait_set", "wait_time", "wait_signal", "signal", "skip_failed", "sweep", "restore", "begin",
 	"fail", "catch", "give_up", "cancel", "status", "wait_first", "suspend", "forget", "restart", "restart_for_signals", "hook",
-	"patch", "diverge", "proceed", "wake", "write",
+	"patch", "diverge", "proceed", "wake", "write", "begin_step",
 }
 
 func (a WorkflowAction) String() string {
@@ -153,6 +157,8 @@ const NoTimeout uint64 = math.MaxUint64
 //	    62    1 length of the name
 //	    63    1 length of the signal
 //	    64  1+4 if it is long: bit 0 checked and bit 1 shares stream, duration
+//	            since version 9, bit 2 question and bit 3 has facts
+//	    69  4+F if it has facts: their length, facts
 //	            name, signal, value
 type WorkflowChange struct {
 	Action    WorkflowAction
@@ -173,18 +179,25 @@ type WorkflowChange struct {
 	Checked        bool   // the run checks its replay, and so must all later ones
 	SharesStream   bool   // Spawn: the child writes to the stream of Job
 	DurationMillis uint32 // Save, Fail: how long the function took
+
+	// These are of version 9.
+	Facts    []byte // are stored in the step's record, if the op writes that
+	Question bool   // WaitSignal: it takes only a signal that arrives while it is open
 }
 
 const (
 	workflowFixed    = 64
 	workflowIsLong   = 0x80
 	workflowLongSize = 5
+	factsLenSize     = 4
 )
 
 // The flags of a long change.
 const (
 	longChecked uint8 = 1 << iota
 	longSharesStream
+	longQuestion
+	longHasFacts
 )
 
 // Valid reports whether c may be proposed. Any other does not decode.
@@ -199,7 +212,7 @@ func (c *WorkflowChange) Valid() bool {
 		valueMax = wire.MaxSetMark
 	}
 	isKnown := 0 < c.Action && c.Action < workflowActionEnd
-	return isKnown && max(len(c.Name), len(c.Signal)) <= wire.MaxStepName && len(c.Value) <= valueMax
+	return isKnown && max(len(c.Name), len(c.Signal)) <= wire.MaxStepName && len(c.Value) <= valueMax && len(c.Facts) <= wire.MaxStepFacts
 }
 
 // Append appends the encoding of c, which is valid, to b.
@@ -211,18 +224,49 @@ func (c *WorkflowChange) Append(b []byte) []byte {
 	b = be.AppendUint64(be.AppendUint64(b, c.Millis), c.ID)
 	b = be.AppendUint64(be.AppendUint64(b, c.Timestamp), c.Cluster)
 	b = append(b, byte(len(c.Name)), byte(len(c.Signal)))
-	if c.Checked || c.SharesStream || c.DurationMillis != 0 {
+	if flags := c.longFlags(); flags != 0 || c.DurationMillis != 0 {
 		b[start] |= workflowIsLong
-		var flags uint8
-		if c.Checked {
-			flags |= longChecked
-		}
-		if c.SharesStream {
-			flags |= longSharesStream
-		}
 		b = be.AppendUint32(append(b, flags), c.DurationMillis)
 	}
+	if len(c.Facts) > 0 {
+		b = append(be.AppendUint32(b, uint32(len(c.Facts))), c.Facts...)
+	}
 	return append(append(append(b, c.Name...), c.Signal...), c.Value...)
+}
+
+func (c *WorkflowChange) longFlags() (flags uint8) {
+	if c.Checked {
+		flags |= longChecked
+	}
+	if c.SharesStream {
+		flags |= longSharesStream
+	}
+	if c.Question {
+		flags |= longQuestion
+	}
+	if len(c.Facts) > 0 {
+		flags |= longHasFacts
+	}
+	return flags
+}
+
+// decodeLong reads the fields of a long change, and returns what follows them.
+func (c *WorkflowChange) decodeLong(b []byte) (rest []byte, ok bool) {
+	if len(b) < workflowLongSize {
+		return nil, false
+	}
+	be, flags, rest := binary.BigEndian, b[0], b[workflowLongSize:]
+	c.Checked, c.SharesStream, c.Question = flags&longChecked != 0, flags&longSharesStream != 0, flags&longQuestion != 0
+	c.DurationMillis = be.Uint32(b[1:])
+	if flags&longHasFacts == 0 {
+		return rest, true
+	}
+	if len(rest) < factsLenSize || uint64(be.Uint32(rest)) > uint64(len(rest)-factsLenSize) {
+		return nil, false
+	}
+	end := factsLenSize + int(be.Uint32(rest))
+	c.Facts = rest[factsLenSize:end:end]
+	return rest[end:], true
 }
 
 // WorkflowChange decodes o.Workflow. It returns the zero value if there is
@@ -232,26 +276,22 @@ func (o *Op) WorkflowChange() (c WorkflowChange) {
 	if len(b) < workflowFixed {
 		return c
 	}
-	nameStart := workflowFixed
+	rest, ok := b[workflowFixed:], true
 	if b[0]&workflowIsLong != 0 {
-		nameStart += workflowLongSize
+		rest, ok = c.decodeLong(rest)
 	}
-	nameEnd := nameStart + int(b[62])
+	nameEnd := int(b[62])
 	signalEnd := nameEnd + int(b[63])
-	if signalEnd > len(b) {
-		return c
+	if !ok || signalEnd > len(rest) {
+		return WorkflowChange{}
 	}
 	c.Action, c.Flags = WorkflowAction(b[0]&^workflowIsLong), b[1]
-	if nameStart > workflowFixed {
-		c.Checked, c.SharesStream = b[workflowFixed]&longChecked != 0, b[workflowFixed]&longSharesStream != 0
-		c.DurationMillis = be.Uint32(b[workflowFixed+1:])
-	}
 	c.Job.decode(b[2:14])
 	c.Delivery = DeliveryID(be.Uint64(b[14:]))
 	c.User, c.Index = be.Uint32(b[22:]), be.Uint32(b[26:])
 	c.Millis, c.ID, c.Timestamp = be.Uint64(b[30:]), be.Uint64(b[38:]), be.Uint64(b[46:])
 	c.Cluster = be.Uint64(b[54:])
-	c.Name, c.Signal, c.Value = b[nameStart:nameEnd:nameEnd], b[nameEnd:signalEnd:signalEnd], b[signalEnd:]
+	c.Name, c.Signal, c.Value = rest[:nameEnd:nameEnd], rest[nameEnd:signalEnd:signalEnd], rest[signalEnd:]
 	return c
 }
 

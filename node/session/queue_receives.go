@@ -201,6 +201,8 @@ func abilityOf(flags uint16) shared.Ability {
 		return shared.RunsSteps
 	case flags&wire.FlagReceiveChecks == 0:
 		return shared.ReplaysAll
+	case flags&wire.FlagReceiveFacts == 0:
+		return shared.ChecksReplays
 	}
-	return shared.ChecksReplays
+	return shared.HonoursFacts
 }

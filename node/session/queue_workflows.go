@@ -107,7 +107,10 @@ func (ws *workflows) execute(r request, call *wire.Call) {
 	}
 	topic, change := op.TopicID(m.Receipt.TopicID), ws.changeOf(r, &m)
 	switch {
+	case action.UsesFacts(&change) && !r.hasVersion("a workflow with an edition, a question or the start of a step", feature.StepFacts):
 	case !ws.admitsCall(r):
+	case len(m.Facts) > wire.MaxStepFacts:
+		r.refuse(wire.CodeQuotaExceeded, "a workflow has at most 256 KiB of facts in one step")
 	case len(m.Value) > wire.MaxLargeValue && m.Action != wire.WorkflowStatus:
 		r.refuse(wire.CodeQuotaExceeded, textLargeValue)
 	case !change.Valid(), len(m.Value) > wire.MaxStepValue && ws.view.Settings().Version < feature.LargeValues:
@@ -166,7 +169,9 @@ func (ws *workflows) changeOf(r request, m *wire.WorkflowRequest) op.WorkflowCha
 		Job:      jobOf(x),
 		Delivery: op.DeliveryID(x.DeliveryID), User: r.c.shareID(), Timestamp: uint64(ws.wall), Millis: op.NoTimeout,
 		Checked: m.Checked || m.Action == wire.WorkflowPatch, DurationMillis: m.DurationMillis, SharesStream: m.SharesStream,
+		Facts: m.Facts, Question: m.Question,
 	}
+	c.Checked = c.Checked || action.UsesFacts(&c)
 	if m.Flags&wire.FlagWorkflowTimeout != 0 {
 		c.Millis = m.Millis
 	} else if m.Flags&wire.FlagWorkflowUntil != 0 {
@@ -280,6 +285,7 @@ func (ws *workflows) proposeCall(r request, call *workflowCall, m *wire.Workflow
 	if len(m.Children) > 0 && !ws.spawn(r, m, *change, ref) {
 		return
 	}
+	dropLateFacts(change)
 	if code := ws.proposeOps(change, ref); code != wire.CodeOK {
 		r.refuse(code, "")
 		return
@@ -288,6 +294,14 @@ func (ws *workflows) proposeCall(r request, call *workflowCall, m *wire.Workflow
 	ws.byRef[ref.Arg] = call
 	ws.perConn[call.conn]++
 	r.ok()
+}
+
+// dropLateFacts leaves the facts of a spawn only in the op that can create its
+// set. Otherwise the log would repeat them for each child.
+func dropLateFacts(c *op.WorkflowChange) {
+	if (c.Action == op.WorkflowSpawn || c.Action == op.WorkflowMark) && c.Index > 0 {
+		c.Facts = nil
+	}
 }
 
 // proposeOps proposes the last op of a call. A write becomes one op for each
@@ -368,6 +382,7 @@ func (ws *workflows) spawn(r request, m *wire.WorkflowRequest, c op.WorkflowChan
 		}
 		latest, _ := joboption.LatestStart(child.Headers, c.Timestamp)
 		c.Millis = latest - min(latest, c.Timestamp)
+		dropLateFacts(&c)
 		ws.change = c.Append(ws.change[:0])
 		o := ws.topics.preparePublish(r, child, op.PartitionID(part))
 		o.Workflow = ws.change
@@ -452,7 +467,7 @@ func (ws *workflows) onCallOutcome(ref uint64, o *op.Op, res *machine.Result) {
 	case c.Action == op.WorkflowPatch:
 		view, _ := ws.view.Step(c.Job, res.Workflow.Step)
 		call.result.Patch = &api.Patch{Name: string(c.Name), Value: view.Patched, Waived: view.Waived}
-	case c.Action == op.WorkflowStatus, c.Action == op.WorkflowGiveUp, c.Action == op.WorkflowRestartForSignals:
+	case c.Action == op.WorkflowStatus, c.Action == op.WorkflowGiveUp, c.Action == op.WorkflowRestartForSignals, c.Action == op.WorkflowBeginStep:
 	case c.Action != op.WorkflowSave || res.Deduplicated:
 		view, _ := ws.view.Step(c.Job, res.Workflow.Step)
 		if offer := res.Workflow.Offer; offer != 0 {

@@ -159,6 +159,7 @@ var knobs = []*Knob{
 	{Param{Name: "empties", Unit: Flag, Max: 1, What: "1: in the end, and after a restore, a copy of the broker runs until it must keep nothing"},
 		oneOf(1)},
 	{Param{Name: "streams", Unit: Flag, Max: 1, What: "1: the workers of workflows also write chunks, and follow streams"}, sometimes(500, 1)},
+	{Param{Name: "facts", Unit: Flag, Max: 1, What: "1: workers that check replays also record facts and starts of steps, and ask questions"}, sometimes(500, 1)},
 	{Param{Name: "audit", Unit: Flag, Max: 1, What: "1: depth, lag, stats and explain are asked for and compared with a model"}, nil},
 
 	// Limits that are constants in a real broker.

@@ -40,7 +40,7 @@ func DrawMachine(seed uint64) *Plan {
 			p.setKnob(name, limit)
 		}
 	}
-	for _, name := range strings.Fields("streams max_stream_bytes max_spans") {
+	for _, name := range strings.Fields("facts streams max_stream_bytes max_spans") {
 		if value, isSet := knobNamed(name).draw(prng.New(seed).Fork(name)); isSet {
 			p.setKnob(name, value)
 		}

@@ -14,6 +14,7 @@ const (
 // The states of a step. The last three are final.
 const (
 	StepSpawning = "spawning" // its set is not sealed
+	StepBegun    = "begun"    // the start of its function is recorded, but no outcome
 	StepWaiting  = "waiting"
 	StepRetrying = "retrying" // its function has failed, and has attempts left
 	StepFailed   = "failed"   // it is out of attempts, or children have failed; a retry may still change that
@@ -70,6 +71,13 @@ type Step struct {
 	CancelOrder uint32 `json:"cancel_order,omitempty"`
 	// DurationMs is how long the last attempt of its function took.
 	DurationMs uint32 `json:"duration_ms,omitempty"`
+
+	// Facts is what the worker has recorded about the call, so that a replay
+	// can compare it. Only a page without the parameter cut has it.
+	Facts json.RawMessage `json:"facts,omitempty"`
+	// Question says that the wait takes only a signal that arrives while it is
+	// open.
+	Question bool `json:"question,omitempty"`
 }
 
 // StepError is the failure of a step's function.
@@ -118,6 +126,12 @@ type Steps struct {
 	// are not in Items, where an older worker would take them for saved.
 	Failures []Step        `json:"failures,omitempty"`
 	Status   []StatusEntry `json:"status,omitempty"`
+
+	// Begun has the steps in the state StepBegun.
+	Begun []Step `json:"begun,omitempty"`
+	// HasForgotten says that this page leaves out a step or a set that may have
+	// had an effect, because the job was retried from an earlier step.
+	HasForgotten bool `json:"has_forgotten,omitempty"`
 }
 
 // StatusEntry is one key of a workflow's status. Preview has the start of a
@@ -143,6 +157,9 @@ type PendingSignal struct {
 	Time string `json:"time"`
 	// SetAside says that a worker could not convert its value.
 	SetAside bool `json:"set_aside,omitempty"`
+	// Unasked says that it answers a question, but came too early or too late.
+	// No wait will take it.
+	Unasked bool `json:"unasked,omitempty"`
 }
 
 // ChildLiving is the state of a child that has not ended.

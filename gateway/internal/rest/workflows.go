@@ -24,15 +24,17 @@ const (
 	workflowsHeader = "Mortarmq-Workflows"
 	levelReplays    = 2
 	levelChecks     = 3
+	levelFacts      = 4
 )
 
 type workflowRequest = workflow.Request[client.Message]
 
 // stepName is what a save, a spawn and a wait have in common.
 type stepName struct {
-	Receipt string `json:"receipt"`
-	Name    string `json:"name"`
-	Checked bool   `json:"checked,omitempty"`
+	Receipt string          `json:"receipt"`
+	Name    string          `json:"name"`
+	Checked bool            `json:"checked,omitempty"`
+	Facts   json.RawMessage `json:"facts,omitempty"`
 }
 
 func millis(n uint32) time.Duration { return time.Duration(n) * time.Millisecond }
@@ -42,6 +44,7 @@ type saveBody struct {
 		stepName
 		Value      json.RawMessage `json:"value,omitempty"`
 		DurationMs uint32          `json:"duration_ms,omitempty"`
+		Begin      bool            `json:"begin,omitempty"`
 	} `json:"items" max:"1024"`
 }
 
@@ -69,7 +72,10 @@ func (r request) save() error {
 	for i, item := range body.Items {
 		saves[i] = workflowRequest{
 			Action: wire.WorkflowSave, Receipt: item.Receipt, Name: item.Name, Value: item.Value,
-			Checked: item.Checked, Duration: millis(item.DurationMs),
+			Checked: item.Checked, Duration: millis(item.DurationMs), Facts: item.Facts,
+		}
+		if item.Begin {
+			saves[i].Action = wire.WorkflowBeginStep
 		}
 	}
 	outcomes, err := r.Caller.ChangeWorkflows(r.Context(), r.topic, saves...)
@@ -126,7 +132,7 @@ type waitBody struct {
 
 func (r request) wait() error {
 	var b waitBody
-	if err := r.decode(&b); err != nil {
+	if err := r.decodeUpTo(jsonBytesMax+wire.MaxStepFacts, &b); err != nil {
 		return err
 	}
 	return r.sendWait(&b, workflowRequest{})
@@ -170,6 +176,7 @@ type stepBody struct {
 	Check    bool     `json:"check,omitempty"`
 	Offer    uint32   `json:"offer,omitempty"`
 	SetAside bool     `json:"set_aside,omitempty"`
+	Question bool     `json:"question,omitempty"`
 
 	Error      api.StepError `json:"error,omitzero"`
 	Attempts   json.Number   `json:"attempts,omitempty"`
@@ -192,7 +199,7 @@ var stepFields = reflect.VisibleFields(reflect.TypeFor[stepBody]())
 func (b *stepBody) check() error {
 	a, known := action.Find(b.Action, "")
 	if !known {
-		return service.Invalid("action must be fail, catch, give_up, cancel, status, patch, cost, wait or suspend")
+		return service.Invalid("action must be fail, catch, give_up, cancel, status, patch, cost, begin, wait or suspend")
 	}
 	taken := strings.Fields("action receipt checked " + action.Table[a].Fields)
 	for _, f := range stepFields {
@@ -223,7 +230,9 @@ func (r request) step() error {
 		return err
 	}
 	if b.Action == "wait" {
-		return r.sendWait(&b.waitBody, workflowRequest{Steps: b.Sets, Signals: b.Signals, Hold: b.Hold, Check: b.Check, Offer: b.Offer, SetAside: b.SetAside})
+		return r.sendWait(&b.waitBody, workflowRequest{
+			Steps: b.Sets, Signals: b.Signals, Hold: b.Hold, Check: b.Check, Offer: b.Offer, SetAside: b.SetAside, Question: b.Question,
+		})
 	}
 	named, _ := action.Find(b.Action, "")
 	return r.changeWorkflow(b.stepName, workflowRequest{
@@ -245,7 +254,7 @@ func (r request) jobStatus() error {
 }
 
 func (r request) changeWorkflow(step stepName, change workflowRequest) error {
-	change.Receipt, change.Name, change.Checked = step.Receipt, step.Name, step.Checked
+	change.Receipt, change.Name, change.Checked, change.Facts = step.Receipt, step.Name, step.Checked, step.Facts
 	outcomes, err := r.Caller.ChangeWorkflows(r.Context(), r.topic, change)
 	if err != nil {
 		return err

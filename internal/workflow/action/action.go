@@ -21,7 +21,7 @@ type Row struct {
 	Fields string // that POST /step takes for it, beside receipt and checked
 }
 
-const waitFields = "name kind signal timeout until allow_failures sets signals hold check offer set_aside log"
+const waitFields = "name kind signal timeout until allow_failures sets signals hold check offer set_aside log facts question"
 
 // Table has a row for each action of the wire.
 var Table = [...]Row{
@@ -31,7 +31,7 @@ var Table = [...]Row{
 	wire.WorkflowWaitTime:          {op.WorkflowWaitTime, feature.Workflows, "wait", api.StepWait, waitFields},
 	wire.WorkflowWaitSignal:        {op.WorkflowWaitSignal, feature.Workflows, "wait", api.StepSignal, waitFields},
 	wire.WorkflowWaitFirst:         {op.WorkflowWaitFirst, feature.WorkflowBranches, "wait", api.StepFirst, waitFields},
-	wire.WorkflowFail:              {op.WorkflowFail, feature.WorkflowBranches, "fail", "", "name error attempts backoff backoff_max last duration_ms"},
+	wire.WorkflowFail:              {op.WorkflowFail, feature.WorkflowBranches, "fail", "", "name error attempts backoff backoff_max last duration_ms facts"},
 	wire.WorkflowCatch:             {op.WorkflowCatch, feature.WorkflowBranches, "catch", "", "name revision"},
 	wire.WorkflowGiveUp:            {op.WorkflowGiveUp, feature.WorkflowBranches, "give_up", "", "name"},
 	wire.WorkflowCancel:            {op.WorkflowCancel, feature.WorkflowBranches, "cancel", "", "name"},
@@ -42,6 +42,7 @@ var Table = [...]Row{
 	wire.WorkflowPatch:             {op.WorkflowPatch, feature.CheckedReplay, "patch", "", "name value waived"},
 	wire.WorkflowWrite:             {op.WorkflowWrite, feature.Streams, "", "", ""},
 	wire.WorkflowCost:              {0, feature.Costs, "cost", "", "cost"}, // its op is a Charge
+	wire.WorkflowBeginStep:         {op.WorkflowBeginStep, feature.StepFacts, "begin", "", "name facts"},
 }
 
 // Find returns the first action that has a name in POST /step, and a kind of
@@ -49,4 +50,10 @@ var Table = [...]Row{
 func Find(name, kind string) (wire.WorkflowAction, bool) {
 	i := slices.IndexFunc(Table[:], func(r Row) bool { return r.Name == name && (kind == "" || r.Kind == kind) })
 	return wire.WorkflowAction(i), name != "" && i >= 0
+}
+
+// UsesFacts reports whether a change needs feature.StepFacts, and a worker that
+// honours what it records.
+func UsesFacts(c *op.WorkflowChange) bool {
+	return len(c.Facts) > 0 || c.Question || c.Action == op.WorkflowBeginStep
 }

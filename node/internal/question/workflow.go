@@ -162,6 +162,9 @@ func (q *Steps) nameIn(s *State, seq op.Sequence) (string, bool) {
 
 // add adds a step to the page, and reports whether the next one may follow.
 func (q *Steps) add(s *State, job op.Origin, view *machine.StepView) bool {
+	if view.Forgotten && (view.Kind == machine.StepValue || view.Kind == machine.StepSet) {
+		q.answer.HasForgotten = true
+	}
 	if view.Forgotten || view.Kind == workflows.StepPatch {
 		return true
 	}
@@ -178,10 +181,13 @@ func (q *Steps) add(s *State, job op.Origin, view *machine.StepView) bool {
 		}
 		q.named = step
 		steps.SetName(&q.named, &rec)
+		if _, facts := steps.Split(&rec); q.Cut == 0 {
+			q.named.Facts = steps.Value(facts)
+		}
 	}
-	step.Name, step.Time, step.Signal = q.named.Name, q.named.Time, q.named.Signal
+	step.Name, step.Time, step.Signal, step.Facts = q.named.Name, q.named.Time, q.named.Signal, q.named.Facts
 	if view.Kind == machine.StepSignal {
-		q.answer.Signals = append(q.answer.Signals, api.PendingSignal{Name: step.Name, Time: step.Time, SetAside: view.SetAside})
+		q.answer.Signals = append(q.answer.Signals, api.PendingSignal{Name: step.Name, Time: step.Time, SetAside: view.SetAside, Unasked: view.Unasked})
 		return q.page.reserve(s, len(step.Name))
 	}
 
@@ -190,7 +196,8 @@ func (q *Steps) add(s *State, job op.Origin, view *machine.StepView) bool {
 	case !ok:
 		return false
 	case view.Kind == machine.StepSet:
-		step.Mark = string(rec.Value)
+		mark, _ := steps.Split(&rec)
+		step.Mark = string(mark)
 		if q.WithResults && !q.addOnlyChild(s, job, &step) {
 			return false
 		}
@@ -203,12 +210,14 @@ func (q *Steps) add(s *State, job op.Origin, view *machine.StepView) bool {
 	case view.Kind == machine.StepStatus:
 		entry := api.StatusEntry{Key: step.Name, Version: view.Version, Time: step.Time, Value: step.Value, Preview: step.Preview}
 		q.answer.Status = append(q.answer.Status, entry)
+	case view.Begun:
+		q.answer.Begun = append(q.answer.Begun, step)
 	case view.Kind == machine.StepValue && view.State < machine.StepDone:
 		q.answer.Failures = append(q.answer.Failures, step)
 	default:
 		q.answer.Items = append(q.answer.Items, step)
 	}
-	return q.page.reserve(s, len(step.Name)+len(rec.Key)+len(step.Signal)+cmp.Or(len(step.Preview), len(step.Value), len(rec.Value)))
+	return q.page.reserve(s, len(step.Name)+len(rec.Key)+len(step.Signal)+len(step.Facts)+cmp.Or(len(step.Preview), len(step.Value), len(rec.Value)))
 }
 
 // addOnlyChild gives the page's next step its Child, if it should have one. It

@@ -2,6 +2,7 @@ package question
 
 import (
 	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/internal/steps"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
@@ -91,7 +92,7 @@ func (q *SearchSteps[C]) search(s *State, first op.Origin) bool {
 		}
 		s.View.Work().Visit(1)
 		q.visits++
-		hasFailed := step.Kind == machine.StepValue && step.State != machine.StepDone
+		hasFailed := step.Kind == machine.StepValue && step.State != machine.StepDone && !step.Begun
 		if step.Forgotten || step.Kind != machine.StepStatus && !hasFailed {
 			continue
 		}
@@ -100,6 +101,7 @@ func (q *SearchSteps[C]) search(s *State, first op.Origin) bool {
 			return false
 		}
 		s.View.Work().Copy(len(rec.Value))
+		rec.Value, _ = steps.Split(&rec)
 		q.met |= q.Meets(&rec, hasFailed)
 	}
 }

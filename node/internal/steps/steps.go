@@ -11,11 +11,16 @@
 //	a patch              its name  "true" or "false"
 //	a hold               a version its error
 //	a child              none      its result or its error
+//
+// Since version 9, a step's facts follow the value in its record. A header then
+// has their length.
 package steps
 
 import (
 	"bytes"
 	"encoding/json"
+	"slices"
+	"strconv"
 	"strings"
 	"unicode/utf8"
 
@@ -32,18 +37,38 @@ import (
 const TextValue = "a workflow has at most 64 KiB in a signal or a status, and below format version 7 in a step: " +
 	"store the value elsewhere, and keep its address"
 
-// Content returns the key and the value of an op's machine.Result.StepRecord.
-func Content(o *op.Op) (key, value []byte) {
-	switch c := o.WorkflowChange(); {
+// factsHeader has the length of a record's facts, in decimal.
+const factsHeader = "facts"
+
+// Content returns the key, headers and value of an op's
+// machine.Result.StepRecord.
+func Content(o *op.Op) format.Record {
+	c := o.WorkflowChange()
+	rec := format.Record{Key: c.Name, Value: c.Value}
+	switch {
 	case o.Kind == op.KindAck:
-		return nil, o.Value
+		return format.Record{Value: o.Value}
 	case o.Kind == op.KindDeadLetter:
-		return nil, errorOf(o)
+		return format.Record{Value: errorOf(o)}
 	case c.Action == op.WorkflowWaitSignal:
-		return c.Name, c.Signal
-	default:
-		return c.Name, c.Value
+		rec.Value = c.Signal
 	}
+	if len(c.Facts) > 0 {
+		rec.Headers = wire.AppendHeader(nil, factsHeader, strconv.AppendInt(nil, int64(len(c.Facts)), 10))
+		rec.Value = slices.Concat(rec.Value, c.Facts)
+	}
+	return rec
+}
+
+// Split returns the value and the facts in a step's record.
+func Split(rec *format.Record) (value, facts []byte) {
+	for name, text := range wire.Headers(rec.Headers).All {
+		if n, _ := strconv.Atoi(string(text)); string(name) == factsHeader && 0 < n && n <= len(rec.Value) {
+			end := len(rec.Value) - n
+			return rec.Value[:end], rec.Value[end:]
+		}
+	}
+	return rec.Value, nil
 }
 
 // errorOf returns the text of a dead letter. In a named dead-letter topic that
@@ -82,6 +107,10 @@ func Describe(v machine.View, s *machine.StepView, now op.LogMillis, wall clock.
 	if s.Kind == machine.StepValue && s.State == machine.StepWaiting {
 		step.State = api.StepRetrying
 	}
+	if s.Begun {
+		step.State = api.StepBegun
+	}
+	step.Question = s.Question
 	if s.Kind == machine.StepFirst && s.ValueRecord != 0 {
 		step.Winner = &api.Winner{Kind: kinds[s.Winner]}
 	}
@@ -105,7 +134,8 @@ func Describe(v machine.View, s *machine.StepView, now op.LogMillis, wall clock.
 func SetName(step *api.Step, rec *format.Record) {
 	step.Name, step.Time = string(rec.Key), api.FormatMillis(rec.Timestamp)
 	if step.Kind == api.StepSignal {
-		step.Signal = string(rec.Value)
+		signal, _ := Split(rec)
+		step.Signal = string(signal)
 	}
 }
 
@@ -115,17 +145,18 @@ func SetValue(step *api.Step, rec *format.Record, cut int) {
 	if step.Winner != nil {
 		step.Winner.Name = string(rec.Key)
 	}
-	switch start := Preview(rec.Value, cut); {
-	case step.Winner != nil && step.Winner.Kind == api.StepSet:
+	value, _ := Split(rec)
+	switch start := Preview(value, cut); {
+	case step.State == api.StepBegun, step.Winner != nil && step.Winner.Kind == api.StepSet:
 	case step.Kind == api.StepValue && step.State != api.StepDone:
 		step.Error = &api.StepError{}
-		if json.Unmarshal(rec.Value, step.Error) != nil { // from a faulty client
-			step.Error.Message = string(rec.Value)
+		if json.Unmarshal(value, step.Error) != nil { // from a faulty client
+			step.Error.Message = string(value)
 		}
 	case start != "":
 		step.Preview = start
 	default:
-		step.Value = Value(rec.Value)
+		step.Value = Value(value)
 	}
 }
 

@@ -115,6 +115,8 @@ func (t *tables) Apply(o *op.Op, c op.WorkflowChange) Result {
 		x.wakeEarly()
 	case op.WorkflowWrite:
 		x.write()
+	case op.WorkflowBeginStep:
+		x.beginStep()
 	}
 	if x.res.Code == wire.CodeOK {
 		x.res.Workflow.Step, x.res.Workflow.State = int(x.index), x.t.stateOf(x.ref(), &x.step)
@@ -197,14 +199,12 @@ func (x *workflowOp) checkReceipt() bool {
 		x.res.refuse(wire.CodeUnknownDelivery, TextReceiptSuspended)
 	case !e.IsOut && !e.HasExpired: // an expired lease is still good, until the job is leased again
 		x.res.refuse(wire.CodeUnknownDelivery, TextReceiptEnded)
-	case !e.IsOut && x.Checked && !x.w.replay.has(replayChecked): // the next lease may be planned for a worker that cannot check
+	case !e.IsOut && x.workerNeeds()&^x.w.replay.marks != 0: // the next lease may be planned for an older worker
 		x.res.refuse(wire.CodeUnknownDelivery, TextReceiptEnded)
 	default:
 		assert(x.w.state == WorkflowLiving && x.w.current == x.Job.Sequence, "M33.1")
 		x.entry = e
-		if x.Checked { // it is stored with whatever the op records
-			x.w.replay.marks |= replayChecked
-		}
+		x.w.replay.marks |= x.workerNeeds() // they are stored with whatever the op records
 		x.res.Cancelled = e.IsCancelled
 	}
 	return x.entry.Exists
@@ -239,10 +239,10 @@ func (x *workflowOp) waitingSignals() (signals, bytes int) {
 }
 
 // admits reports whether the workflow may grow by so many steps and bytes of
-// values. If not, it refuses the op.
+// values, and by the op's facts. If not, it refuses the op.
 func (x *workflowOp) admits(steps, bytes int) bool {
 	steps += int(x.w.steps - x.w.uncounted)
-	bytes += int(x.w.valueBytes)
+	bytes += int(x.w.valueBytes) + len(x.Facts)
 	bytesMax, textBytes, textSteps := wire.MaxWorkflowBytes, TextWorkflowBytes, TextWorkflowSteps
 	if x.hasRule(feature.LargeValues) {
 		bytesMax, textBytes, textSteps = wire.MaxLargeWorkflowBytes, textLargeWorkflowBytes, textRestartableSteps
@@ -273,7 +273,7 @@ func (x *workflowOp) admitsValue(bytes int) bool {
 	if !x.has(op.WorkflowDiskFull) { // the new record does take disk space
 		x.Flags &^= op.WorkflowNoRoom
 	}
-	return x.admits(0, bytes)
+	return x.admits(0, bytes-int(x.step.bytes()))
 }
 
 // hasRoom reports whether the broker has room for a row. Otherwise it refuses.
@@ -309,13 +309,7 @@ func (x *workflowOp) storeStep(state StepState) {
 	x.step.state = state
 	x.t.releaseValue(w.id.lane, x.step.record)
 	x.step.record = x.t.appendValue(w.id.lane, x.Timestamp, x.Value)
-	switch isCounted := x.step.kind == StepSignal || x.Action == op.WorkflowSave; {
-	case isCounted && x.hasRule(feature.LargeValues):
-		x.step.size = uint16((len(x.Value) + sizeUnit - 1) / sizeUnit)
-		w.valueBytes += x.step.bytes()
-	case isCounted:
-		w.valueBytes += uint32(len(x.Value))
-	}
+	x.countBytes()
 	x.t.putStep(w, x.index, x.step)
 	if !x.exists {
 		w.steps++
@@ -324,6 +318,22 @@ func (x *workflowOp) storeStep(state StepState) {
 	if x.entry.Exists { // a run has recorded more, so new code has got past the failure
 		x.t.removeFlag(w, flagGaveUp)
 	}
+}
+
+// countBytes charges the workflow for the step's new record, in place of its
+// old one. Errors, marks and the status are free.
+func (x *workflowOp) countBytes() {
+	bytes := len(x.Facts)
+	if x.step.kind == StepSignal || x.Action == op.WorkflowSave {
+		bytes += len(x.Value)
+	}
+	if !x.hasRule(feature.LargeValues) {
+		x.w.valueBytes += uint32(bytes)
+		return
+	}
+	x.w.valueBytes -= x.step.bytes()
+	x.step.size = uint16((bytes + sizeUnit - 1) / sizeUnit)
+	x.w.valueBytes += x.step.bytes()
 }
 
 // resetFailures gives a job that has made progress all its attempts again.
@@ -358,6 +368,23 @@ func (x *workflowOp) noteStepBegan() {
 	x.t.setStamp(&x.WorkflowChange)
 	x.t.put(w)
 	x.t.addFlag(w, flagStepBegan)
+}
+
+// beginStep records the start of a step's function, in the row that its save or
+// failure will take over. A start is no progress: a step that crashes its
+// worker must use up the job's attempts.
+func (x *workflowOp) beginStep() {
+	switch {
+	case !x.begin(StepValue):
+	case !x.entry.IsOut: // the function would run concurrently with the job's next attempt, or with its hook
+		x.res.refuse(wire.CodeUnknownDelivery, TextReceiptEnded)
+	case x.res.Cancelled: // the worker is told, and does not run the function
+	case x.exists:
+		x.res.Deduplicated = true
+	case x.admits(1, 0):
+		x.movePlace(placeEnd, x.index)
+		x.storeStep(StepSpawning)
+	}
 }
 
 func (x *workflowOp) save() {
@@ -436,6 +463,10 @@ func (x *workflowOp) signal() {
 	job := t.host.JobInfo(x.currentJob())
 	if !x.w.canGoOn() || job.HasFinalEnd && !job.LetterLive {
 		x.refuse(WorkflowHasEnded, TextWorkflowEnded)
+		return
+	}
+	if x.isQuestionClosed(name) {
+		x.res.refuse(wire.CodeGroupExistsMismatch, textQuestionClosed)
 		return
 	}
 

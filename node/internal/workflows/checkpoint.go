@@ -68,6 +68,10 @@ func (sequenceRow) Read(r *table.Reader) sequenceRow { return sequenceRow{op.Seq
 // Since version 7.
 const stepIsLong = 0x80
 
+// stepHasMoreMarks is set in the kind of a row that ends with the high byte of
+// its marks. Since version 9.
+const stepHasMoreMarks = 0x20
+
 func (s step) Append(b []byte) []byte {
 	b = be.AppendUint64(be.AppendUint64(b, s.name), s.wide)
 	b = be.AppendUint64(be.AppendUint64(b, uint64(s.record)), uint64(s.at))
@@ -81,6 +85,10 @@ func (s step) Append(b []byte) []byte {
 	if s.order != 0 || s.durationMillis != 0 {
 		b[kindAt] |= rowHasReplay
 		b = be.AppendUint32(be.AppendUint32(b, s.order), s.durationMillis)
+	}
+	if more := byte(s.marks >> 8); more != 0 {
+		b[kindAt] |= stepHasMoreMarks
+		b = append(b, more)
 	}
 	return b
 }
@@ -97,6 +105,10 @@ func (step) Read(r *table.Reader) step {
 	if s.kind&rowHasReplay != 0 {
 		s.kind &^= rowHasReplay
 		s.order, s.durationMillis = r.U32(), r.U32()
+	}
+	if s.kind&stepHasMoreMarks != 0 {
+		s.kind &^= stepHasMoreMarks
+		s.marks |= stepMarks(r.U8()) << 8
 	}
 	return s
 }

@@ -50,7 +50,7 @@ func (x *workflowOp) fail() {
 }
 
 // hasFailed reports whether a step's function has failed, and may run again.
-func (s step) hasFailed() bool { return s.kind == StepValue && s.state < StepDone }
+func (s step) hasFailed() bool { return s.kind == StepValue && s.state < StepDone && !s.hasOnlyBegun() }
 
 // StepBackoff reports whether a step has counted the failure of a delivery. The
 // job's nack then counts no failure of its own, and waits for the longest

@@ -5,6 +5,7 @@ package workflows
 
 import (
 	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/internal/workflow/action"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
@@ -37,9 +38,22 @@ const (
 	replayChecked        replayMarks = 1 << iota // only a worker that can check a replay gets the job
 	replayProceeds                               // runs check nothing until one moves the place
 	replayProceedsIfHeld                         // an operator has let it proceed while it was running
+	replayHasFacts                               // only a worker that honours the facts of steps gets the job; since version 9
 )
 
 func (r replayState) has(mark replayMarks) bool { return r.marks&mark != 0 }
+
+// workerNeeds returns the marks with which the op keeps its job from workers
+// that would misread it.
+func (x *workflowOp) workerNeeds() replayMarks {
+	switch {
+	case action.UsesFacts(&x.WorkflowChange):
+		return replayChecked | replayHasFacts
+	case x.Checked:
+		return replayChecked
+	}
+	return 0
+}
 
 const textPatches = "a workflow has at most 256 patches: drop old names from the retired ones, and make no name from data"
 
@@ -106,6 +120,8 @@ func (x *workflowOp) orderOfCall() uint32 {
 	case op.WorkflowCancel:
 		set, _ := x.t.sets.Get(x.ref().key())
 		return set.cancelOrder
+	case op.WorkflowBeginStep:
+		return 0
 	case op.WorkflowGiveUp: // it is no call, and released libraries accept only an empty answer
 		return 0
 	default:
@@ -272,6 +288,13 @@ func (t *tables) IsChecked(job op.Origin) bool {
 	}
 	w, _ := t.workflow(job)
 	return w.replay.has(replayChecked)
+}
+
+// HasFacts reports whether only a receive with wire.FlagReceiveFacts may get a
+// job. Such a job is also checked.
+func (t *tables) HasFacts(job op.Origin) bool {
+	w, _ := t.workflow(job)
+	return w.replay.has(replayHasFacts)
 }
 
 // replay returns what is wrong with the place or the orders of a workflow, or

@@ -79,7 +79,7 @@ func (t *tables) RestartForSignals(job op.Origin) (Result, bool) {
 // since the last restart, or one came just after a wait had timed out.
 // Otherwise a signal that it never takes would keep it alive for ever.
 func (t *tables) leavesSignals(w *workflow, wasRestarted bool) bool {
-	untaken := t.stepsWhere(w, func(s step) bool { return s.isUntakenSignal() })
+	untaken := t.stepsWhere(w, func(s step) bool { return s.isAvailableSignal() })
 	if len(untaken) == 0 {
 		return false
 	}
@@ -159,8 +159,8 @@ func (t *tables) dropChild(w *workflow) {
 	t.put(w)
 }
 
-// dropSteps deletes the steps of a workflow, except for its untaken signals and
-// its status. Those are numbered anew, in their order.
+// dropSteps deletes the steps of a workflow, except for its available signals
+// and its status. Those are numbered anew, in their order.
 func (t *tables) dropSteps(w *workflow) {
 	assert(w.children == 0, "M33.2")
 	steps := w.steps
@@ -175,7 +175,7 @@ func (t *tables) dropSteps(w *workflow) {
 		case s.kind == StepStatus:
 			s.setVersion(0)
 			w.uncounted++
-		case s.isUntakenSignal():
+		case s.isAvailableSignal():
 			w.valueBytes += s.bytes()
 		default:
 			if s.kind == StepSignal && s.senderID() != 0 { // its sender may still repeat it

@@ -29,7 +29,7 @@ type StepState uint8
 // The states. Their numbers are in checkpoints. Those from StepDone on are
 // final.
 const (
-	StepSpawning StepState = iota // a set that is not sealed
+	StepSpawning StepState = iota // a set that is not sealed; since version 9, a step that has only begun
 	StepWaiting                   // also an untaken signal, a step with attempts left, and a set of which no handler was told
 	StepFailed                    // a step that is out of attempts; or such a set with failed children, for which it is not stored
 	StepDone
@@ -48,7 +48,7 @@ type step struct {
 	// backoff, the arrival of a signal, or forever.
 	at     Time
 	narrow uint16
-	size   uint16 // of its value, in sizeUnit; 0 below version 7
+	size   uint16 // of its value and facts, in sizeUnit; 0 below version 7
 	kind   StepKind
 	state  StepState
 	marks  stepMarks
@@ -121,12 +121,19 @@ func (s *step) has(mark stepMarks) bool { return s.marks&mark != 0 }
 
 func (s *step) isUntakenSignal() bool { return s.kind == StepSignal && s.state == StepWaiting }
 
+// isAvailableSignal reports whether s is a signal that a wait may still take.
+func (s *step) isAvailableSignal() bool { return s.isUntakenSignal() && !s.has(stepUnasked) }
+
+// hasOnlyBegun reports whether the start of a step's function is recorded, but
+// no outcome.
+func (s *step) hasOnlyBegun() bool { return s.kind == StepValue && s.state == StepSpawning }
+
 // isNamed reports whether a handler's call finds the row by its name.
 func (s *step) isNamed() bool {
 	return s.kind != StepSignal && s.kind != StepStatus && s.kind != StepPatch && !s.has(stepForgotten)
 }
 
-type stepMarks uint8
+type stepMarks uint16
 
 // The marks of a step, since version 7. Their numbers are in checkpoints.
 const (
@@ -138,6 +145,8 @@ const (
 	stepForgotten                       // by a WorkflowForget; the row stays, so that others keep their numbers
 	stepPatched                         // a patch whose answer is true; this mark and the next are of version 8
 	stepWaived                          // a patch for which a run need not ask
+	stepQuestion                        // a wait that takes only a signal that arrives while it is open; this mark and the next are of version 9
+	stepUnasked                         // a signal that has missed its question, and that no wait takes
 )
 
 // stepsOf returns the steps of a workflow with their numbers. The caller does

@@ -179,6 +179,7 @@ func (r Replays) Hold(job op.Origin) (HoldView, bool) {
 type replays interface {
 	Replay(job op.Origin) ReplayView
 	IsChecked(job op.Origin) bool
+	HasFacts(job op.Origin) bool
 	Hold(job op.Origin) (HoldView, bool)
 	HeldJobs(id op.GroupID) (held int)
 	HeldIn(id op.GroupID, p op.PartitionID) int

@@ -123,6 +123,10 @@ type StepView struct {
 	DurationMillis uint32 // of a StepValue
 	Patched        bool   // the answer of a StepPatch
 	Waived         bool   // a run need not ask for that
+
+	Begun    bool // a StepValue has no outcome yet
+	Question bool // of a StepWait
+	Unasked  bool // of a StepSignal
 }
 
 // SetView counts the children of a set.
@@ -148,6 +152,7 @@ func (t *tables) Step(job op.Origin, index int) (StepView, bool) {
 	view := StepView{Kind: s.kind, State: t.stateOf(ref, &s), Record: s.record, SetAside: s.has(stepSetAside), Forgotten: s.has(stepForgotten)}
 	view.Order, view.DurationMillis = s.order, s.durationMillis
 	view.Patched, view.Waived = s.has(stepPatched), s.has(stepWaived)
+	view.Begun, view.Question, view.Unasked = s.hasOnlyBegun(), s.has(stepQuestion), s.has(stepUnasked)
 	if s.state >= StepDone {
 		view.HasEndTime, view.EndedAgo = true, op.LogMillis(t.host.Now()-s.at)
 	} else if s.at != Forever && s.kind != StepSignal && s.state != StepFailed {
@@ -155,6 +160,7 @@ func (t *tables) Step(job op.Origin, index int) (StepView, bool) {
 	}
 
 	switch won, hasWinner := s.winner(); {
+	case view.Begun:
 	case s.kind == StepValue:
 		view.ValueRecord, view.Failures = s.record, int(s.failures())
 	case s.kind == StepSignal:

@@ -10,7 +10,11 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-const textNoSuchWait = "the workflow has no wait and no sealed set with one of these names: record each of them first"
+// Refusals of the ops about waits.
+const (
+	textQuestionClosed = "this question is closed: it was answered already, or has timed out"
+	textNoSuchWait     = "the workflow has no wait and no sealed set with one of these names: record each of them first"
+)
 
 // wait applies a wait for a time, for a signal, or for the first of several
 // rivals. It ends the wait or suspends the job.
@@ -33,7 +37,7 @@ func (x *workflowOp) wait(kind StepKind) {
 	if isNewToWorkers && !x.mayRequireNewerWorker() {
 		return
 	}
-	if kind == StepFirst || kind == StepWait && x.has(op.WorkflowCheck) {
+	if kind == StepFirst || kind == StepWait && (x.has(op.WorkflowCheck) || x.Question) {
 		x.step.marks |= stepChooses
 	}
 	if !x.exists && !x.addWait() {
@@ -55,6 +59,7 @@ func (x *workflowOp) wait(kind StepKind) {
 	}
 	if x.step.state >= StepDone {
 		x.noteEnded()
+		x.markUnasked()
 	}
 }
 
@@ -63,6 +68,9 @@ func (x *workflowOp) addWait() bool {
 	s := &x.step
 	if s.kind == StepWait {
 		s.setAwaitedName(HashName(x.Signal))
+	}
+	if s.kind == StepWait && x.Question {
+		s.marks |= stepQuestion
 	}
 	if x.Millis != op.NoTimeout || s.kind == StepTime {
 		// Log time is rounded down, so a whole wait needs one millisecond more.
@@ -84,12 +92,41 @@ func (x *workflowOp) addWait() bool {
 	if hasCome {
 		x.take(x.index, s, at, &signal)
 	}
+	x.markUnasked()
 	return true
+}
+
+// markUnasked is called when the op's wait opens, and when it ends. If it is a
+// question, any answer that is waiting then was not given to it while it was
+// open, or has lost to an earlier one. Such a signal stays for operators to
+// see, but must never approve anything.
+func (x *workflowOp) markUnasked() {
+	if !x.step.has(stepQuestion) {
+		return
+	}
+	for _, s := range x.t.stepsWhere(&x.w, func(s step) bool { return s.isAvailableSignal() && s.name == x.step.awaitedName() }) {
+		s.marks |= stepUnasked
+		x.t.putStep(&x.w, s.index, s.step)
+	}
+}
+
+// isQuestionClosed reports whether the newest wait for a signal is a question
+// that has ended.
+func (x *workflowOp) isQuestionClosed(signal uint64) (isClosed bool) {
+	if !x.w.replay.has(replayHasFacts) || x.t.isRestarting(&x.w) {
+		return false
+	}
+	for _, s := range x.t.stepsOf(&x.w) {
+		if s.kind == StepWait && s.isNamed() && s.awaitedName() == signal {
+			isClosed = s.has(stepQuestion) && s.state >= StepDone
+		}
+	}
+	return isClosed
 }
 
 // takes reports whether s is an open wait that takes a signal as it comes.
 func (s *step) takes(signal *step) bool {
-	return s.kind == StepWait && s.state < StepDone && !s.has(stepChooses) && signal.isUntakenSignal() && s.awaitedName() == signal.name
+	return s.kind == StepWait && s.state < StepDone && !s.has(stepChooses) && signal.isAvailableSignal() && s.awaitedName() == signal.name
 }
 
 func (x *workflowOp) take(waitAt uint16, wait *step, signalAt uint16, signal *step) {
@@ -133,7 +170,7 @@ func (r *rivals) hasSet(s step) bool {
 }
 
 func (r *rivals) hasSignal(s step) bool {
-	return s.isUntakenSignal() && slices.Contains(r.signals, s.name)
+	return s.isAvailableSignal() && slices.Contains(r.signals, s.name)
 }
 
 // choose ends the op's wait with the rival that came first, or offers that

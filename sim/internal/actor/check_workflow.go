@@ -19,10 +19,11 @@ import (
 // the log, and the deliveries and ends of single jobs from the node. Values,
 // counts, wake-ups and the fate of children follow from its own rules.
 type workflowWatch struct {
-	w      *Actors
-	lost   waiver.Reason // why it no longer follows the log
-	now    op.LogMillis  // with all downtime
-	limits workflowLimits
+	w          *Actors
+	lost       waiver.Reason // why it no longer follows the log
+	now        op.LogMillis  // with all downtime
+	limits     workflowLimits
+	keepsFacts bool // the log has the format for them
 	// wasAtLimit says that a request was refused for one of the limits.
 	wasAtLimit bool
 
@@ -89,14 +90,16 @@ type workflowJob struct {
 }
 
 type workflowStep struct {
-	name     string
-	kind     machine.StepKind
-	state    string // as in api.Step; a set is never StepFailed
-	value    string
-	signals  []string // that it waits for
-	deadline op.LogMillis
-	index    int
-	record   op.Sequence // has the value
+	name       string
+	kind       machine.StepKind
+	state      string // as in api.Step; a set is never StepFailed
+	value      string
+	facts      string
+	isQuestion bool
+	signals    []string // that it waits for
+	deadline   op.LogMillis
+	index      int
+	record     op.Sequence // has the value
 
 	// Only a set has these.
 	children    []*workflowJob
@@ -179,7 +182,7 @@ func (w *Actors) FollowWorkflows(v machine.View, o *op.Op, res *machine.Result, 
 		return
 	}
 	_, _, now := v.Applied()
-	m.now = now + v.Downtime()
+	m.now, m.keepsFacts = now+v.Downtime(), v.Settings().Version >= feature.StepFacts
 	c := o.WorkflowChange()
 	if c.Action == op.WorkflowSignal && o.Kind == op.KindPublish {
 		c, res = publishedSignal(v, o, *res)
@@ -406,6 +409,7 @@ func (m *workflowWatch) followStep(v machine.View, j *workflowJob, s *workflowSt
 	case op.WorkflowSave:
 		if !s.isFinal() {
 			s.state, s.value, s.record = api.StepDone, string(c.Value), res.StepRecord.Sequence
+			s.facts = string(c.Facts)
 			m.noteSaved(s.value)
 		}
 	case op.WorkflowSpawn:
@@ -425,9 +429,13 @@ func (m *workflowWatch) followStep(v machine.View, j *workflowJob, s *workflowSt
 	case op.WorkflowMark:
 		s.mark(c, res)
 	default:
-		s.chooses = s.chooses || c.Flags&op.WorkflowCheck != 0
-		if !s.chooses || s.isFinal() || !m.choose(v, j, s, c, res) {
+		s.chooses = s.chooses || c.Flags&op.WorkflowCheck != 0 || c.Question
+		wasFinal := s.isFinal()
+		if !s.chooses || wasFinal || !m.choose(v, j, s, c, res) {
 			m.wait(j, s, c, res)
+		}
+		if s.isFinal() && !wasFinal {
+			m.markUnasked(j, s)
 		}
 	}
 }
@@ -453,6 +461,7 @@ func (s *workflowStep) mark(c *op.WorkflowChange, res *machine.Result) {
 
 func (m *workflowWatch) addStep(j *workflowJob, c *op.WorkflowChange, res *machine.Result) *workflowStep {
 	s := &workflowStep{name: string(c.Name), kind: stepKinds[c.Action], state: api.StepWaiting, deadline: noDeadline, index: res.Workflow.Step}
+	s.facts, s.isQuestion = string(c.Facts), c.Question
 	j.steps = append(j.steps, s)
 	switch {
 	case c.Action == op.WorkflowSave:
@@ -461,9 +470,10 @@ func (m *workflowWatch) addStep(j *workflowJob, c *op.WorkflowChange, res *machi
 	case c.Millis != op.NoTimeout: // log time is rounded down, so a whole wait takes 1 ms more
 		s.deadline = m.now + op.LogMillis(c.Millis+min(c.Millis, 1))
 	}
-	s.chooses = s.kind == machine.StepFirst || c.Flags&op.WorkflowCheck != 0
+	s.chooses = s.kind == machine.StepFirst || c.Flags&op.WorkflowCheck != 0 || c.Question
 	if s.kind == machine.StepWait {
 		s.signals = []string{string(c.Signal)}
+		m.markUnasked(j, s)
 		m.takeSignal(j, s)
 	}
 	return s
@@ -718,7 +728,7 @@ func (m *workflowWatch) checkAnswer(q *wire.WorkflowRequest, a *workflowAnswer) 
 	case told.Offer != 0:
 		m.checkOffer(j, told)
 	case told.State == api.StepWaiting && q.Flags&wire.FlagWorkflowHold != 0:
-	case q.Action == wire.WorkflowCatch && (told.State == api.StepWaiting || told.State == api.StepSpawning):
+	case q.Action == wire.WorkflowCatch && (told.State == api.StepWaiting || told.State == api.StepSpawning || told.State == api.StepBegun):
 	case told.Error != nil && told.State != api.StepCaught:
 	case told.State == api.StepCaught || told.Winner != nil:
 		m.checkBranchAnswer(j, s, told)

@@ -106,6 +106,8 @@ func (m *workflowWatch) needNewerWorker(j *workflowJob) {
 // step that it names, or nil.
 func (m *workflowWatch) followBranch(v machine.View, j *workflowJob, s *workflowStep, c *op.WorkflowChange, res *machine.Result) bool {
 	switch c.Action {
+	case op.WorkflowBeginStep:
+		m.beginStep(j, s, c, res)
 	case op.WorkflowFail:
 		m.failStep(v, j, s, c, res)
 	case op.WorkflowCatch:
@@ -169,15 +171,26 @@ func (j *workflowJob) named(list []byte) (steps []*workflowStep, signals []strin
 	return steps, signals
 }
 
+func (m *workflowWatch) beginStep(j *workflowJob, s *workflowStep, c *op.WorkflowChange, res *machine.Result) {
+	if j.hasSeenLease() && !j.runs(c.Delivery) {
+		m.fail(PropertyStepKept, j, "it may begin the step %s without a lease", c.Name)
+	}
+	if s == nil && !res.Cancelled {
+		m.w.Coverage.Reach("sim.step_begun")
+		j.steps = append(j.steps, &workflowStep{name: string(c.Name), state: api.StepBegun, facts: string(c.Facts), index: res.Workflow.Step})
+	}
+}
+
 func (m *workflowWatch) failStep(v machine.View, j *workflowJob, s *workflowStep, c *op.WorkflowChange, res *machine.Result) {
 	if s == nil {
 		s = &workflowStep{name: string(c.Name), state: api.StepRetrying, index: res.Workflow.Step}
 		j.steps = append(j.steps, s)
 	}
-	if s.state != api.StepRetrying || s.failedIn == c.Delivery {
+	if s.state != api.StepRetrying && s.state != api.StepBegun || s.failedIn == c.Delivery {
 		return
 	}
 	s.failures++
+	s.state, s.facts = api.StepRetrying, string(c.Facts)
 	s.failedIn, s.value, s.record = c.Delivery, string(c.Value), res.StepRecord.Sequence
 	ofQueue := uint64(workflowAttempts)
 	if hasEntities(j.queue) {

@@ -34,15 +34,19 @@ func (j *workflowJob) page() (p api.Steps) {
 		if s.kind == machine.StepFirst {
 			step.Winner = new(s.winner)
 		}
-		if s.hasFailed() {
+		step.Facts, step.Question = []byte(s.facts), s.isQuestion
+		switch {
+		case s.state == api.StepBegun:
+			p.Begun = append(p.Begun, step)
+		case s.hasFailed():
 			p.Failures = append(p.Failures, step)
-		} else {
+		default:
 			p.Items = append(p.Items, step)
 		}
 	}
 	for _, s := range j.signals {
 		if !s.taken {
-			p.Signals = append(p.Signals, api.PendingSignal{Name: s.name, SetAside: s.isSetAside})
+			p.Signals = append(p.Signals, api.PendingSignal{Name: s.name, SetAside: s.isSetAside, Unasked: s.isUnasked})
 		}
 	}
 	for key, value := range j.status { // order-free: linesOf sorts them
@@ -57,13 +61,13 @@ func (j *workflowJob) page() (p api.Steps) {
 // linesOf describes a page without its times.
 func linesOf(p api.Steps) []string {
 	lines := []string{fmt.Sprint(p.Restarts, " restarts, ", len(p.Failures), " failures, patches ", p.Patches)}
-	for i, s := range slices.Concat(p.Items, p.Failures) {
+	for i, s := range slices.Concat(p.Items, p.Failures, p.Begun) {
 		value := string(s.Value) + cmp.Or(s.Error, &api.StepError{}).Message
 		lines = append(lines, fmt.Sprintln("step", i, s.Name, s.Kind, s.State, value, cmp.Or(s.Children, &api.ChildCounts{}), cmp.Or(s.Winner, &api.Winner{}),
-			s.Revision, s.Order, s.StartOrder, s.CancelOrder, s.Cancelled))
+			s.Revision, s.Order, s.StartOrder, s.CancelOrder, s.Cancelled, string(s.Facts), s.Question))
 	}
 	for i, s := range p.Signals {
-		lines = append(lines, fmt.Sprintln("signal", i, s.Name, s.SetAside))
+		lines = append(lines, fmt.Sprintln("signal", i, s.Name, s.SetAside, s.Unasked))
 	}
 	for _, s := range p.Status {
 		lines = append(lines, fmt.Sprintln("status", s.Key, s.Version, string(s.Value)))
@@ -91,6 +95,7 @@ func (w *Actors) readSteps(queue string, id wire.JobID, j *workflowJob, size int
 			} else {
 				all.Items, all.Failures = append(all.Items, page.Items...), append(all.Failures, page.Failures...)
 				all.Signals, all.Status = append(all.Signals, page.Signals...), append(all.Status, page.Status...)
+				all.Begun = append(all.Begun, page.Begun...)
 			}
 			if next, err := strconv.Atoi(page.Next); err == nil {
 				read(next)
@@ -187,7 +192,9 @@ func (x *inquiry) askSearch() {
 	x.ask(inspect.QueryTyped, func(*inspect.Answer) bool {
 		isFound, meets := false, len(x.model.status) > 0
 		if wantsFailure {
-			meets = slices.ContainsFunc(x.model.steps, func(s *workflowStep) bool { return s.kind == machine.StepValue && s.state != api.StepDone })
+			meets = slices.ContainsFunc(x.model.steps, func(s *workflowStep) bool {
+				return s.kind == machine.StepValue && (s.hasFailed() || s.state == api.StepCaught)
+			})
 		}
 		for _, hit := range hits.Items {
 			isFound = isFound || hit.Current == x.id

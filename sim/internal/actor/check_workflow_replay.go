@@ -109,6 +109,9 @@ func (m *workflowWatch) followPlace(v machine.View, j *workflowJob, before stepP
 	if c.Checked && place != nil && !isChecked && !res.Cancelled {
 		m.fail(PropertyPlaceKept, j, "the checked op %v does not mark it", c.Action)
 	}
+	if len(c.Facts) > 0 && res.StepRecord.Present && !res.Cancelled && !v.Replays().HasFacts(j.at) {
+		m.fail(PropertyPlaceKept, j, "the op %v stores facts, and a worker that ignores them may get the job", c.Action)
+	}
 }
 
 // orderChange returns the call that has changed a step, and orders it if it has

@@ -30,7 +30,7 @@ func (j *workflowJob) runs(id op.DeliveryID) bool {
 
 // stepKinds has the kind of step that an action needs.
 var stepKinds = map[op.WorkflowAction]machine.StepKind{
-	op.WorkflowSave: machine.StepValue, op.WorkflowFail: machine.StepValue,
+	op.WorkflowSave: machine.StepValue, op.WorkflowFail: machine.StepValue, op.WorkflowBeginStep: machine.StepValue,
 	op.WorkflowSpawn: machine.StepSet, op.WorkflowMark: machine.StepSet, op.WorkflowWaitSet: machine.StepSet, op.WorkflowCancel: machine.StepSet,
 	op.WorkflowWaitTime: machine.StepTime, op.WorkflowWaitSignal: machine.StepWait, op.WorkflowWaitFirst: machine.StepFirst,
 }
@@ -130,15 +130,15 @@ func (m *workflowWatch) checkRefusal(v machine.View, j *workflowJob, c *op.Workf
 		m.wasAtLimit = true
 		m.checkLimits(v, j, c, res)
 	case c.Action == op.WorkflowSignal:
-		isWrong = res.Code != wire.CodeQuotaExceeded && j.canGoOn() && (c.Job == j.first || c.Job == j.at)
+		isWrong = res.Code != wire.CodeQuotaExceeded && !j.hasClosedQuestion(c.Name) && j.canGoOn() && (c.Job == j.first || c.Job == j.at)
 	case c.Action == op.WorkflowSpawn: // the child's queue may refuse it
 	case res.Workflow.Refusal == machine.WorkflowLacksRoom: // a replay needs none
-		isWrong = c.Flags&op.WorkflowNoRoom == 0 || s != nil && !s.hasFailed() && c.Action != op.WorkflowStatus
+		isWrong = c.Flags&op.WorkflowNoRoom == 0 || s != nil && !s.hasFailed() && s.state != api.StepBegun && c.Action != op.WorkflowStatus
 	case j.runs(c.Delivery):
 		isWrong = !j.isMalformed(c)
 	case c.Action == op.WorkflowSave && c.Delivery == j.expired && j.end == wire.JobAny: // it counts until the next lease
 		isLast := j.delivery.Delivery == c.Delivery && j.delivery.State == machine.DeliveryWaiting
-		marks := c.Checked && j.checkedSince == 0
+		marks := c.Checked && j.checkedSince == 0 || len(c.Facts) > 0 && !v.Replays().HasFacts(j.at)
 		isWrong = isLast && !marks && c.Delivery != j.givenBack && c.Delivery != j.voided && !j.isMalformed(c)
 	}
 	if isWrong {
@@ -188,7 +188,7 @@ func isProgress(s *workflowStep, c *op.WorkflowChange, res *machine.Result) bool
 		return s.isCaughtBy(c)
 	case op.WorkflowRestart:
 		return !res.Cancelled
-	case op.WorkflowFail, op.WorkflowStatus, op.WorkflowSuspend, op.WorkflowRestartForSignals, op.WorkflowPatch, op.WorkflowDiverge:
+	case op.WorkflowFail, op.WorkflowStatus, op.WorkflowSuspend, op.WorkflowRestartForSignals, op.WorkflowPatch, op.WorkflowDiverge, op.WorkflowBeginStep:
 		return false
 	default:
 		return s == nil
@@ -257,6 +257,8 @@ func (m *workflowWatch) checkLimits(v machine.View, j *workflowJob, c *op.Workfl
 	case op.WorkflowSpawn:
 		exceeds = exceeds || j.children >= m.limits.children && (isRefused || res.Append.Present)
 		exceeds = exceeds || isRefused && j.depth >= wire.MaxWorkflowDepth
+	case op.WorkflowBeginStep:
+		exceeds = exceeds && !res.Cancelled
 	case op.WorkflowStatus:
 		_, isKnown := j.status[string(c.Name)]
 		exceeds = !isKnown && len(j.status) >= m.limits.statusKeys && j.oldestUnsetKey() == ""

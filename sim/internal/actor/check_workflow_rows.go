@@ -14,6 +14,7 @@ import (
 )
 
 var stepStates = map[string]machine.StepState{
+	api.StepBegun:    machine.StepSpawning,
 	api.StepSpawning: machine.StepSpawning, api.StepWaiting: machine.StepWaiting, api.StepRetrying: machine.StepWaiting,
 	api.StepFailed: machine.StepFailed, api.StepDone: machine.StepDone, api.StepTimedOut: machine.StepTimedOut, api.StepCaught: machine.StepCaught,
 }
@@ -37,7 +38,7 @@ func (m *workflowWatch) checkRows(v machine.View, j *workflowJob) {
 	}
 	for _, s := range j.signals {
 		row, _ := v.Step(j.at, int(s.offer)-1)
-		if s.taken != (row.State != machine.StepWaiting) || !s.taken && (row.Record != s.record || row.SetAside != s.isSetAside) {
+		if s.taken != (row.State != machine.StepWaiting) || !s.taken && (row.Record != s.record || row.SetAside != s.isSetAside || row.Unasked != s.isUnasked) {
 			m.fail(PropertySignalKept, j, "it has the signal %+v, and the node has %+v", *s, row)
 		}
 	}
@@ -56,7 +57,7 @@ func (m *workflowWatch) checkStep(v machine.View, j *workflowJob, s *workflowSte
 	row, _ := v.Step(j.at, s.index)
 	awaitsDeadline := s.state == api.StepWaiting && m.now < s.deadline && s.deadline != noDeadline
 	switch set := &row.Set; {
-	case row.Kind != s.kind || row.State != stepStates[s.toldState()] || row.Forgotten:
+	case row.Kind != s.kind || row.State != stepStates[s.toldState()] || row.Forgotten || row.Question != s.isQuestion:
 		m.fail(PropertyStepKept, j, "the step %s is %s, and the node has %+v", s.name, s.toldState(), row)
 	case awaitsDeadline && row.Due+v.Downtime() != s.deadline:
 		m.fail(PropertyWakeUp, j, "the step %s waits until %d, and not %d", s.name, row.Due+v.Downtime(), s.deadline)

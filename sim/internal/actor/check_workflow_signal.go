@@ -18,10 +18,14 @@ type workflowSignal struct {
 	id          uint64 // 0 for none
 	taken       bool
 	isSetAside  bool
+	isUnasked   bool
 	record      op.Sequence
 	offer       uint32 // the number of its row, plus 1
 	came        op.LogMillis
 }
+
+// isSpent reports whether no wait may take the signal.
+func (s *workflowSignal) isSpent() bool { return s.taken || s.isUnasked }
 
 // jobRestarts is that part of a workflowJob.
 type jobRestarts struct {
@@ -72,6 +76,9 @@ func (m *workflowWatch) signal(v machine.View, j *workflowJob, c *op.WorkflowCha
 	if !j.canGoOn() {
 		m.fail(PropertySignalOnce, j, "it is %v, and accepts a signal", j.end)
 	}
+	if j.hasClosedQuestion(c.Name) {
+		m.fail(PropertySignalOnce, j, "it accepts an answer to the closed question %s", c.Name)
+	}
 	signal := &workflowSignal{
 		name: string(c.Name), value: string(c.Value), id: c.ID, record: res.StepRecord.Sequence, offer: uint32(res.Workflow.Step + 1), came: m.arrival(v),
 	}
@@ -102,7 +109,26 @@ func (m *workflowWatch) checkSentSignal(j *workflowJob, c *op.WorkflowChange) {
 }
 
 func (s *workflowStep) wants(signal *workflowSignal) bool {
-	return !signal.taken && slices.Contains(s.signals, signal.name)
+	return !signal.isSpent() && slices.Contains(s.signals, signal.name)
+}
+
+// markUnasked follows the start and the end of a wait.
+func (m *workflowWatch) markUnasked(j *workflowJob, s *workflowStep) {
+	for _, signal := range j.signals {
+		if s.isQuestion && s.wants(signal) {
+			m.w.Coverage.Reach("sim.answer_unasked")
+			signal.isUnasked = true
+		}
+	}
+}
+
+func (j *workflowJob) hasClosedQuestion(signal []byte) bool {
+	for _, s := range slices.Backward(j.steps) {
+		if s.kind == machine.StepWait && s.signals[0] == string(signal) {
+			return s.isQuestion && s.isFinal()
+		}
+	}
+	return false
 }
 
 // takeSignal gives a plain wait the oldest signal of its name, if there is one.
@@ -156,7 +182,7 @@ func (j *workflowJob) restartsAtAck() (must, may bool) {
 	newest, hasTaken := 0, false
 	for _, signal := range j.signals {
 		hasTaken = hasTaken || signal.taken
-		if !signal.taken {
+		if !signal.isSpent() {
 			newest = int(signal.offer)
 		}
 	}
@@ -198,11 +224,11 @@ func (m *workflowWatch) finishRestart(j *workflowJob) {
 		child.leaves = nil
 	}
 	for _, signal := range j.signals {
-		if signal.taken {
+		if signal.isSpent() {
 			j.dropped = append(j.dropped, droppedSignal{signal, m.now})
 		}
 	}
-	j.signals = slices.DeleteFunc(j.signals, func(s *workflowSignal) bool { return s.taken })
+	j.signals = slices.DeleteFunc(j.signals, (*workflowSignal).isSpent)
 
 	var rows []int
 	for _, signal := range j.signals {

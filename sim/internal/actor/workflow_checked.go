@@ -13,9 +13,11 @@ import (
 
 func (k *workflowWorker) checks() bool { return k.spec.Int("diverges") > 0 }
 
+func (k *workflowWorker) recordsFacts() bool { return k.w.Plan.Knob("facts") != 0 }
+
 // announceChecks completes a receive. Each restart of the process is a deploy.
 func (k *workflowWorker) announceChecks(options *core.ReceiveOptions) {
-	options.ChecksReplay, options.Worker = true, k.net.Name()
+	options.ChecksReplay, options.HonoursFacts, options.Worker = true, k.recordsFacts(), k.net.Name()
 	options.WorkerVersion = [...]string{"", "v1", "v2"}[(k.spec.Seed%3+k.life)%3]
 	options.ID = k.rand.Uint64() | 1
 	k.w.workflows.versions[op.ReceiveID(options.ID)] = options.WorkerVersion
@@ -51,4 +53,21 @@ func (k *workflowWorker) addChecks(q *wire.WorkflowRequest) {
 	if q.Action == wire.WorkflowSave || q.Action == wire.WorkflowFail {
 		q.DurationMillis = uint32(k.rand.Intn(3))
 	}
+	if k.recordsFacts() && k.w.workflows.keepsFacts && k.rand.Bool(700) {
+		k.addFacts(q)
+	}
+}
+
+// addFacts completes a request as a library with an edition does.
+func (k *workflowWorker) addFacts(q *wire.WorkflowRequest) {
+	switch q.Action {
+	case wire.WorkflowSave, wire.WorkflowFail:
+		k.call(q.Receipt, wire.WorkflowRequest{Action: wire.WorkflowBeginStep, Name: q.Name}, func(*workflowAnswer) {})
+	case wire.WorkflowWaitSignal: // without a timeout, it could wait for ever for an answer that came early
+		q.Question = q.Flags&wire.FlagWorkflowTimeout != 0 && k.entities == nil
+	case wire.WorkflowBeginStep, wire.WorkflowSpawn, wire.WorkflowWaitTime, wire.WorkflowWaitFirst:
+	default:
+		return
+	}
+	q.Facts = fmt.Appendf(nil, `{"after":%d}`, k.rand.Intn(1000))
 }

@@ -146,7 +146,7 @@ func (k *coreProcess) receiveAgain(r *core.Received, receive func(queue string))
 }
 
 var answeredWithoutStep = []wire.WorkflowAction{
-	wire.WorkflowWrite,
+	wire.WorkflowWrite, wire.WorkflowBeginStep,
 	wire.WorkflowSave, wire.WorkflowGiveUp, wire.WorkflowStatus, wire.WorkflowSuspend, wire.WorkflowRestartForSignals, wire.WorkflowPatch,
 }
 

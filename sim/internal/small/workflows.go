@@ -102,6 +102,9 @@ func (l *Leader) step(j *job, c op.WorkflowChange) {
 	if l.uses("no room") && r.Bool(100) {
 		c.Flags |= op.WorkflowNoRoom
 	}
+	if l.Plan.Knob("facts") != 0 && l.has(feature.StepFacts) && r.Bool(700) {
+		l.addFacts(&c)
+	}
 	l.writeBefore(j, &c)
 	setsAside := c.Flags & op.WorkflowSetAside
 	c.Flags &^= setsAside // only a signal that was offered can be set aside
@@ -124,6 +127,22 @@ func (l *Leader) step(j *job, c op.WorkflowChange) {
 	if next.Action != 0 {
 		l.step(j, next)
 	}
+}
+
+// addFacts gives a change facts. It may also make it a start or a question.
+func (l *Leader) addFacts(c *op.WorkflowChange) {
+	switch c.Action {
+	case op.WorkflowSave, op.WorkflowFail:
+		if l.rand.Bool(400) {
+			c.Action, c.Value, c.ID = op.WorkflowBeginStep, nil, 0
+		}
+	case op.WorkflowWaitSignal:
+		c.Question = l.rand.Bool(700)
+	case op.WorkflowWaitTime, op.WorkflowWaitFirst:
+	default:
+		return
+	}
+	c.Facts, c.Checked = fmt.Append(nil, l.rand.Intn(1000)), true
 }
 
 // spawn publishes the first children of a set, and makes c their mark.

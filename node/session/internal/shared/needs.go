@@ -13,6 +13,7 @@ const (
 	RunsSteps     Ability = iota // as 0.5.0 did
 	ReplaysAll                   // also caught failures, races and restarts
 	ChecksReplays                // also checked workflows
+	HonoursFacts                 // also those whose steps have facts
 )
 
 // code is what a worker runs, as far as its last receive has told.
@@ -38,6 +39,9 @@ func (d *dispatch) needsOf(s *scan, seq op.Sequence) (n needs) {
 	v, job := d.gs.view, op.Origin{Group: d.group.id, Partition: s.part, Sequence: seq}
 	if v.Replays().IsChecked(job) {
 		n.ability = ChecksReplays
+		if v.Replays().HasFacts(job) {
+			n.ability = HonoursFacts
+		}
 	} else if v.NeedsNewerWorker(job) {
 		n.ability = ReplaysAll
 	}

@@ -202,7 +202,7 @@ func (gs *Groups) messageOf(r *receive, part op.PartitionID, d *machine.Delivery
 		m.Flags |= wire.FlagMsgFirstTime
 		m.FirstTime = d.First
 	}
-	if r.Ability == ChecksReplays && gs.view.Settings().Version >= feature.CheckedReplay {
+	if r.Ability >= ChecksReplays && gs.view.Settings().Version >= feature.CheckedReplay {
 		m.Flags |= wire.FlagMsgKeepsPlace
 	}
 	if d.Attempts > 1 {

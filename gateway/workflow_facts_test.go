@@ -1,0 +1,115 @@
+//go:build linux || darwin
+
+package gateway_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+func startWithFacts(t *testing.T) *flow {
+	f := startChecked(t, "")
+	f.honoursFacts = true
+	return f
+}
+
+func (f *flow) ask(name string, fields ...string) answer {
+	return f.step("wait", name, append(fields, `"kind": "signal", "question": true`)...)
+}
+
+// Goal: each kind of step keeps its facts apart from its value, and only a
+// worker that honours them gets the job.
+func TestFactsOfSteps(t *testing.T) {
+	f := startWithFacts(t)
+	f.step("fail", "a", `"facts": {"n": 1}, "error": {"type": "T", "message": "m"}`).has("step.error.message", "m")
+	f.about("GET", "/steps").has("failures.0.facts.n", "1", "failures.0.error.type", "T")
+	f.post("q/save", `{"items": [`+f.body(`"name": "a", "value": 7, "facts": {"n": 2}`)+`]}`).has("failed", "0")
+	f.save("a", "8").has("items.0.step.value", "7")
+	f.post("q/spawn", f.body(`"name": "full", "queue": "parts", "items": [{"value": "x"}, {"value": "y"}], "mark": "m", "facts": {"n": 3}`))
+	f.post("q/spawn", f.body(`"name": "empty", "queue": "parts", "mark": "m", "facts": {"n": 4}`))
+	f.step("wait", "w", `"kind": "signal", "hold": true, "facts": {"n": 5}`)
+	f.step("wait", "w", `"kind": "signal", "facts": {"n": 6}`).has("suspended", "true")
+	f.job(f.id).has("waits_for.signal", "w")
+	f.signal("w", "9")
+
+	f.about("GET", "/steps").has("items.0.value", "7", "items.0.facts.n", "2", "items.1.mark", "m", "items.1.facts.n", "3",
+		"items.2.mark", "m", "items.2.facts.n", "4", "items.3.value", "9", "items.3.signal", "w", "items.3.facts.n", "5")
+	f.about("GET", "/steps?cut=100").has("items.0.value", "7", "items.0.facts", "")
+	f.honoursFacts = false
+	f.receive("0s").has("items.#", "0")
+	f.honoursFacts = true
+	f.run().has("items.0.keeps_place", "true")
+}
+
+// Goal: facts are bounded for each step and for the workflow, and those of a
+// start no longer count once the step is saved.
+func TestLimitsOfFacts(t *testing.T) {
+	f := startWithFacts(t)
+	facts := func(size int) string { return `"facts": "` + strings.Repeat("x", size-2) + `"` }
+	isAtLimit := func(a answer) bool { return a.get("reason") == "workflow_limit" }
+	if !isAtLimit(f.step("begin", "a", facts(wire.MaxStepFacts+1))) {
+		t.Error("one byte too many is accepted")
+	}
+	for i := range wire.MaxLargeWorkflowBytes / wire.MaxStepFacts {
+		f.step("begin", fmt.Sprint(i), facts(wire.MaxStepFacts)).has("reason", "")
+	}
+	if !isAtLimit(f.step("begin", "a", facts(2))) {
+		t.Error("a full workflow accepts more facts")
+	}
+	f.save("0", "1").has("failed", "0")
+	f.step("begin", "a", facts(1000)).has("reason", "")
+}
+
+// Goal: a start is the place, outlasts a retry and shares the row of its step.
+// A cancelled job records none.
+func TestStartOfStep(t *testing.T) {
+	f := startWithFacts(t)
+	f.step("begin", "pay", `"facts": {"once": true}`).has("order", "")
+	f.nack(true)
+	f.about("POST", "/retry")
+	f.run()
+	f.isAt("step pay").has("begun.0.state", "begun", "begun.0.facts.once", "true", "begun.0.error", "", "items.#", "0", "failures", "")
+	f.save("pay", "1").has("items.0.order", "1")
+	f.post("q/save", `{"items": [`+f.body(`"name": "ship", "begin": true`)+`]}`).has("failed", "0")
+	f.step("begin", "pay")
+	f.isAt("step ship").has("items.0.value", "1", "begun.#", "1", "has_forgotten", "")
+
+	f.nack(true)
+	f.about("POST", "/retry?from_step=ship")
+	f.run()
+	f.about("DELETE", "")
+	f.step("begin", "mail").refused(409, "JOB_CANCELLED", "cancelled")
+	f.about("GET", "/steps").has("begun", "", "has_forgotten", "true")
+}
+
+// Goal: a question takes only the first answer that arrives while it is open.
+// Each other answer is shown or rejected, and none reaches the next question.
+func TestQuestion(t *testing.T) {
+	f := startWithFacts(t)
+	f.signal("ok", `"early"`)
+	f.ask("ok").has("suspended", "true")
+	f.job(f.id).has("waits_for.question", "true")
+	f.signal("ok", `"first"`)
+	f.signal("ok", `"second"`)
+	f.run()
+	f.ask("ok").has("step.value", "first")
+	f.about("GET", "/steps").has("signals.#", "2", "signals.0.unasked", "true", "signals.1.unasked", "true")
+	f.signal("ok", `"late"`).has("reason", "question_closed").refused(409, "GROUP_EXISTS_MISMATCH", "answered already")
+
+	f.post("q/restart", f.body(`"value": "x"`))
+	f.run()
+	f.about("GET", "/steps").has("signals", "")
+	f.ask("ok", `"timeout": "0s"`).has("step.state", "timed_out")
+	f.signal("ok", "true").has("reason", "question_closed")
+}
+
+// Goal: a broker that is pinned to format 8 stores none of this, and says why.
+func TestFactsWhenPinned(t *testing.T) {
+	f := startChecked(t, "", "format_version=8")
+	for _, a := range []answer{f.step("begin", "a"), f.step("fail", "a", `"facts": {}`), f.ask("ok")} {
+		a.has("reason", "format_version")
+	}
+}
