@@ -400,3 +400,32 @@ a chunk arrives while its step runs:
     - publish: chat
     - follow: [a, b]
     - expect: running
+
+a branch that goes on writing after another has begun to wait is refused:
+  needs: [handles, parallel waits]
+  strict: true
+  tasks:
+    chat:
+      do:
+        - together:
+            - {repeat: 100, do: [write: $i, effect: wrote $i, sleep: 15]}
+            - list: [reach: wrote 3, wait_for_signal: go]
+  events:
+    - publish: chat
+    - {expect: dead, error: write it inside a step}
+
+a step keeps all its chunks when another branch begins to wait:
+  needs: [handles, parallel waits]
+  strict: true
+  tasks:
+    chat:
+      do:
+        - together:
+            - {step: answer, do: [{repeat: 6, do: [write: $i, effect: wrote $i, sleep: 15]}]}
+            - list: [reach: wrote 1, wait_for_signal: go]
+  events:
+    - publish: chat
+    - {expect: suspended, waits_for: go}
+    - signal: go
+    - expect: done
+    - stream: [0, 1, 2, 3, 4, 5]

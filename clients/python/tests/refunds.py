@@ -18,7 +18,11 @@ def mail() -> None:
     pass
 
 
-@app.task("refund", retired_patches=["higher-threshold"] if CODE == "retired" else [])
+@app.task(
+    "refund",
+    queue="moved" if CODE == "moved" else "default",
+    retired_patches=["higher-threshold"] if CODE == "retired" else [],
+)
 def refund(amount: int) -> str:
     job = mortarmq.current_job()
     job.step("load", int)
@@ -31,8 +35,9 @@ def refund(amount: int) -> str:
     return "paid"
 
 
-@app.task("review")
+@app.task("review", queue="moved" if CODE == "moved" else "default")
 async def review() -> None:
     job = mortarmq.current_async_job()
     job.log.warning("nobody has reviewed it")
-    await job.wait_for_signal("approved" if CODE == "new" else "approval")
+    step = "approved" if CODE == "new" else "approval"
+    await job.wait_for_signal("verdict" if CODE == "renamed" else step, step=step)

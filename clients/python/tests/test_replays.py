@@ -92,6 +92,20 @@ def test_check_finds_it_beforehand(deploy) -> None:
     assert not Path("paid").exists()
 
 
+def test_check_finds_a_renamed_signal(deploy) -> None:
+    put_to_sleep(job := refunds.review.publish())
+    assert deploy("renamed", "check refunds").wait() == 1
+    assert f"saved for the signal 'approval'\n    such as {job.id}" in output()
+
+
+def test_check_finds_workflows_in_a_former_queue(deploy) -> None:
+    put_to_sleep(job := refunds.review.publish())
+    assert deploy("moved", "check refunds").wait() == 0
+    assert "task review: 1 workflows are in the queue default" in output() and job.id in output()
+    assert deploy("moved", "check refunds --fail-on-unserved").wait() == 1
+    assert deploy("moved", "check refunds --fail-on-unserved --queues default").wait() == 0
+
+
 def test_check_finds_jobs_that_could_not_start(deploy) -> None:
     queue = refunds.app.get_queue("default")
     refunds.refund.publish(10)

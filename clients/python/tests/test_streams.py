@@ -37,6 +37,30 @@ def test_lost_answer(queue: Queue, mortarmq_broker: Broker) -> None:
         assert 3 < proxy.seen.count("write") < 300
 
 
+def test_chunks_beside_a_wait_are_not_lost() -> None:
+    """Goal: a replay does not take the chunks that a suspension has cut off for repeats."""
+    app = mortarmq.App(strict=True, check_replay=True)
+
+    @app.task
+    async def chat() -> None:
+        job = mortarmq.current_async_job()
+
+        async def talk() -> None:
+            await job.write("a")
+            await asyncio.sleep(0.3)
+            await job.write("b")
+
+        talking = asyncio.create_task(talk())
+        await asyncio.sleep(0)
+        await job.wait("pause", 60)
+        await talking
+
+    with app.testing() as test:
+        chat.publish()
+        with pytest.raises(mortarmq.Reject, match="in parallel"):
+            test.drain()
+
+
 def test_waiting_chunks_are_bounded(mortarmq_broker: Broker) -> None:
     """Goal: chunks that wait after a caught failure have a limit, whose error cannot be hidden."""
     app = mortarmq.App(strict=True)

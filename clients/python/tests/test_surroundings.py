@@ -55,6 +55,21 @@ def job():
     assert "awaited" in output() and "is killed" not in output()
 
 
+@pytest.mark.parametrize(("kind", "slots"), [("def", 1), ("def", 2), ("async def", 1)])
+def test_threads_get_time_at_an_exit(command: Command, kind: str, slots: int) -> None:
+    """Goal: a short one finishes, and a long one is named unless it is meant as a daemon."""
+    write_app(f"""
+@app.task("job")
+{kind} job():
+    threading.Timer(1, print, ["mailed"]).start()
+    threading.Thread(target=time.sleep, args=[3600], name="upload").start()
+    threading.Thread(target=time.sleep, args=[3600], daemon=True).start()
+""")
+    publish()
+    assert command(f"worker shop --until-end --max-jobs 1 --concurrency {slots}").wait() == 0
+    assert "mailed" in output() and "'upload' (1 in all)" in output()
+
+
 def test_dict_config(command: Command) -> None:
     """Goal: failures are logged after it, even if a job calls it. `disabled` itself still works."""
     write_app("""

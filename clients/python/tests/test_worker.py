@@ -330,3 +330,19 @@ def test_pause_ends(
         started.wait()
         assert other.publish("x").result().text == "served"
         end.set()
+
+
+def test_whole_numbers_of_other_types(queue: mortarmq.Queue) -> None:
+    """Goal: a count of tokens that arithmetic has made a float does not repeat a paid call."""
+    queue.configure(max_running=2.0)
+    job = queue.publish("", cost=5.0, attempts=1.0)
+    with queue.worker(lambda job: job.report_cost(650.0)):
+        assert job.wait().state == "done"
+    for cost in 1.5, float("nan"), float("inf"), True, "5":
+        with pytest.raises(ValueError, match="whole number"):
+            queue.publish("", cost=cost)
+
+
+def test_a_generator_as_a_handler(queue: mortarmq.Queue, caplog) -> None:
+    queue.worker(lambda job: (yield))
+    assert "its body never runs" in caplog.text

@@ -11,7 +11,7 @@ import threading
 from collections.abc import Callable
 from concurrent.futures import Future
 from dataclasses import dataclass
-from typing import Any, Generic, TypeVar
+from typing import Any, Generic, TypeVar, cast
 
 T = TypeVar("T")
 
@@ -144,3 +144,12 @@ def at_exit(call: Callable[[], None]) -> None:
     # A child of Celery skips both.
     if signals := sys.modules.get("celery.signals"):
         signals.worker_process_shutdown.connect(lambda **_: call(), weak=False)
+
+
+class _ImplicitDaemon(int):
+    """A true value for `Thread.daemon`, which new threads inherit."""
+
+
+#: Handlers run on daemon threads. This tells the threads that have only inherited that from those
+#: which their author has declared safe to kill.
+IMPLICIT_DAEMON = cast(bool, _ImplicitDaemon(True))

@@ -8,7 +8,7 @@ from base64 import b64decode, b64encode
 from collections.abc import Mapping
 from contextvars import ContextVar
 from datetime import datetime, timedelta
-from typing import Any, Literal, TypeAlias, TypedDict, cast
+from typing import Any, Literal, SupportsInt, TypeAlias, TypedDict, cast
 
 from ._durations import Duration, duration
 from ._hooks import HOOKS, Hook, hook_text
@@ -16,6 +16,7 @@ from ._hooks import HOOKS, Hook, hook_text
 Priority: TypeAlias = Literal["lowest", "low", "normal", "high", "highest"]
 JSON: TypeAlias = dict[str, Any]
 
+ATTEMPTS_MAX = 1000
 COST_MAX = 1_000_000_000
 SWITCHES = ("free_wakes", "inherit_key")
 
@@ -159,24 +160,36 @@ def check_options(options: Mapping[str, object], known: frozenset[str]) -> None:
 def retry_fields(options: Mapping[str, Any]) -> JSON:
     fields = {}
     if (attempts := options.get("attempts")) is not None:
-        fields["attempts"] = attempts
+        number = whole_number(attempts, 0, ATTEMPTS_MAX)
+        fields["attempts"] = attempts if number is None else number  # the broker refuses others
     for option in ("backoff", "backoff_max"):
         if (length := options.get(option)) is not None:
             fields[option] = duration(length)
     return fields
 
 
-def check_cost(cost: object, least: int) -> None:
-    if not (type(cost) is int and least <= cost <= COST_MAX):
+def whole_number(value: object, least: int, most: int) -> int | None:
+    """Return a whole number in a range as an int, even if it is a float, a Decimal or numpy's."""
+    if isinstance(value, bool) or not isinstance(value, SupportsInt):
+        return None
+    try:
+        number = int(value)
+    except (ValueError, OverflowError):  # NaN or infinity
+        return None
+    return number if number == value and least <= number <= most else None
+
+
+def check_cost(cost: object, least: int) -> int:
+    if (number := whole_number(cost, least, COST_MAX)) is None:
         raise ValueError(f"cost must be a whole number from {least} to {COST_MAX}, not {cost!r}")
+    return number
 
 
 def cost_fields(options: Mapping[str, Any]) -> JSON:
     """Leave out the defaults, which a broker before format version 8 would refuse."""
     fields: JSON = {name: True for name in SWITCHES if options.get(name)}
     if (cost := options.get("cost")) is not None:
-        check_cost(cost, 1)
-        fields["cost"] = cost
+        fields["cost"] = check_cost(cost, 1)
     return fields
 
 
@@ -250,6 +263,8 @@ def settings_body(settings: Mapping[str, object]) -> JSON:
     def text(value: object) -> object:
         if value is None:
             return "default"
+        if isinstance(value, float) and value.is_integer():
+            return int(value)
         return duration(value) if isinstance(value, timedelta) else value
 
     return {name: text(value) for name, value in settings.items()}

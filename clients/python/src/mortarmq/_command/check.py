@@ -21,6 +21,7 @@ from .._values import JSON
 from .._worker.lifespan import in_new_thread
 from .target import CommandError, describe_failure, load_app
 from .trial import Trial, Verdict
+from .unserved import Unserved, find_unserved
 from .unstarted import find_obstacle, list_unstarted
 
 _SAMPLE_IDS = 3
@@ -33,6 +34,10 @@ _AFTER_DEPLOY = "once no worker has older code"
 _CURES = (
     "To let these jobs go on, put the change behind job.patched(...). "
     "If the code is unchanged, put each query, clock and loop over a set into a step."
+)
+_UNSERVED_CURE = (
+    "Keep a worker on each such queue until its workflows have ended. "
+    "With --fail-on-unserved, they fail this check."
 )
 _START_CURES = "Keep the old name of a task, and give each new argument or field a default."
 
@@ -108,6 +113,8 @@ class _Check:
         self._concurrency: int = args.concurrency
         self._reports: defaultdict[str, _TaskReport] = defaultdict(_TaskReport)
         self._unstartable: defaultdict[str, _TaskReport] = defaultdict(_TaskReport)
+        self._unserved: list[Unserved] = []
+        self._fails_on_unserved: bool = args.fail_on_unserved
         self._cures: set[str] = set()
         self._are_queues_named = bool(args.queues)
         self._is_complete = True
@@ -122,6 +129,7 @@ class _Check:
         try:
             for queue in self._queues:
                 await self._check_queue(queue)
+            self._unserved = await find_unserved(self._app, {*self._queues, *self._app.queues()})
         finally:
             await self._app.lifespan.stop(in_thread)
 
@@ -190,7 +198,8 @@ class _Check:
         for name, report in sorted(self._reports.items()):
             passed = report.replayed - report.failed
             print(f"task {_printable(name)}: {passed} of {report.replayed} go on")
-            for line in report.lines(self._is_complete):
+            has_others = any(each.task == name for each in self._unserved)
+            for line in report.lines(self._is_complete and not has_others):
                 print(line)
             task = self._app.tasks.get(name)
             if report.causes and task and not task.checks_replay:
@@ -205,7 +214,18 @@ class _Check:
             failed += report.failed
         if self._unstartable:
             print(_START_CURES)
-        return failed
+        return failed + self._print_unserved()
+
+    def _print_unserved(self) -> int:
+        """Return how many of them fail the check. Old workers may still be draining their queue."""
+        for task, queue, ids, is_complete in sorted(self._unserved):
+            count = len(ids) if is_complete else f"at least {len(ids)}"
+            where = f"in the queue {_printable(queue)}, which this code does not serve"
+            print(f"task {task}: {count} workflows are {where}")
+            print(f"    such as {', '.join(ids[:_SAMPLE_IDS])}")
+        if self._unserved:
+            print(_UNSERVED_CURE)
+        return sum(len(each.ids) for each in self._unserved) if self._fails_on_unserved else 0
 
 
 def check(target: str, args: argparse.Namespace) -> int:

@@ -26,6 +26,7 @@ import os
 import signal
 import socket
 import sys
+import time
 from concurrent.futures import Future
 from dataclasses import astuple, dataclass
 from typing import Any
@@ -41,7 +42,7 @@ from .._worker.output import drop_unread_output
 from .._worker.runner import LocalRunner
 from .._worker.worker import wait_awake
 from .main_thread import MainThread
-from .offspring import Offspring, watch
+from .offspring import Offspring, wait_for_threads, watch
 from .process import Link
 from .reload import Imports
 from .target import CommandError, describe_failure, load_or_exit, set_up_logging
@@ -50,6 +51,8 @@ from .target import CommandError, describe_failure, load_or_exit, set_up_logging
 TICK_SECONDS = 0.25
 #: The time for a handler to stop, and for a process to answer.
 STOP_TICKS = 12
+# Of the 5 seconds that a process has for its exit, the threads of its jobs may use so many.
+_THREADS_SECONDS = 3
 
 
 def _memory() -> int:
@@ -108,6 +111,10 @@ class _Child:
         self._measuring = False
         self.ended: asyncio.Future[None] = self._loop.create_future()
         watch(self._loop, self._find_offspring)
+
+    @property
+    def is_idle(self) -> bool:
+        return not self._jobs
 
     async def open(self, fd: int) -> None:
         await self._link.open(socket.socket(fileno=fd))
@@ -283,7 +290,10 @@ def main(
         child = _Child(app, concurrency, max_memory, home, main, Imports() if reload else None)
         await on_io_loop(child.open(fd))
         await wait_awake(child.ended)
-        await app.lifespan.stop(in_thread)
+        deadline = time.monotonic() + _THREADS_SECONDS
+        await app.lifespan.stop(in_thread)  # first, because a hook may end those threads
+        if child.is_idle:  # the threads of a stuck job would only delay its retry
+            await wait_for_threads(deadline)
 
     def run() -> None:
         # asyncio.run would wait for a handler that does not stop.

@@ -130,6 +130,11 @@ def add_check_arguments(parser: argparse.ArgumentParser) -> None:
     add("--queues", type=_names, action="extend", metavar="A,B", help="default: all of the app")
     add("--sample", type=_count, metavar="N", help="replay about so many of each queue, not all")
     add("--concurrency", type=_count, default=8, metavar="N", help="replays at once (default: 8)")
+    add(
+        "--fail-on-unserved",
+        action="store_true",
+        help="also fail for workflows of the app's tasks in queues that it does not serve",
+    )
 
 
 def _sync(target: str, args: argparse.Namespace) -> int:

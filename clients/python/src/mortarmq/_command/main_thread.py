@@ -15,7 +15,7 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from functools import partial
 
-from .._host import unpatched
+from .._host import IMPLICIT_DAEMON, unpatched
 from .._job import JobCancelled
 from .._queues.held import HeldJob
 from .._worker.runner import Abandoned, Handler, Router
@@ -100,8 +100,8 @@ class MainThread:
     def _as_own_thread(self) -> Iterator[None]:
         """Give functions what they have with more slots: a daemon thread that no loop shares."""
         thread = vars(threading.current_thread())
-        # New threads inherit it, so one that a job leaves behind does not hold up the exit.
-        thread["_daemonic"] = True
+        # New threads inherit it, so one that a job leaves behind cannot hold up the exit for ever.
+        thread["_daemonic"] = IMPLICIT_DAEMON
         asyncio._set_running_loop(self._left_running)  # noqa: SLF001
         try:
             yield

@@ -12,6 +12,7 @@ import os
 import subprocess
 import sys
 import threading
+import time
 import traceback
 import weakref
 from collections.abc import Callable
@@ -20,6 +21,8 @@ from contextvars import Context
 from multiprocessing.process import BaseProcess
 from typing import Any, TypeAlias
 
+from .._host import IMPLICIT_DAEMON
+from .._loop import io_loop, log
 from .._queues.held import HeldJob
 from .._workflows.job import held_of, running_job
 
@@ -27,6 +30,11 @@ from .._workflows.job import held_of, running_job
 _Probe: TypeAlias = Callable[[], bool]
 
 _PRUNE_FROM = 64
+_NAMED_THREADS_MAX = 10
+_UNTIL_KILL_SECONDS = 1.5
+
+# The threads that jobs have started without asking for a daemon.
+_threads: weakref.WeakSet[threading.Thread] = weakref.WeakSet()
 
 
 class Offspring:
@@ -75,6 +83,8 @@ def _probe_future(_: object, future: Any) -> _Probe:
 
 
 def _probe_thread(thread: threading.Thread, _: object) -> _Probe:
+    if thread.daemon is IMPLICIT_DAEMON or not thread.daemon:
+        _threads.add(thread)
     reference = weakref.ref(thread)
     return lambda: (found := reference()) is not None and found.is_alive()
 
@@ -126,3 +136,27 @@ def watch(loop: asyncio.AbstractEventLoop, find: Callable[[HeldJob], Offspring |
     wrap(BaseProcess, "start", "a subprocess", _probe_process)
     wrap(ProcessPoolExecutor, "submit", "a subprocess", _probe_future)
     wrap(loop, "create_task", "an asyncio task", _probe_future)
+
+
+async def wait_for_threads(deadline: float) -> None:
+    """Let the threads that jobs have left behind finish, and name those that do not."""
+    while _left_behind(is_daemon=True) and time.monotonic() < deadline:  # noqa: ASYNC110
+        await asyncio.sleep(0.02)
+    _name_threads(is_daemon=True)
+    # Python waits for the others at its exit, until the supervisor kills the process.
+    last_moment = deadline + _UNTIL_KILL_SECONDS - time.monotonic()
+    io_loop().call_soon_threadsafe(io_loop().call_later, last_moment, _name_threads, False)
+
+
+def _left_behind(is_daemon: bool) -> list[threading.Thread]:
+    return [each for each in threading.enumerate() if each in _threads and each.daemon == is_daemon]
+
+
+def _name_threads(is_daemon: bool) -> None:
+    if threads := _left_behind(is_daemon):
+        text = (
+            "the process exits, and cuts off threads that its jobs have started: %s (%d in all): "
+            "join them in the task, or pass daemon=True if they may be killed"
+        )
+        names = ", ".join(repr(thread.name) for thread in threads[:_NAMED_THREADS_MAX])
+        log.warning(text, names, len(threads))

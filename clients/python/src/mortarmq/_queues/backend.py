@@ -40,6 +40,10 @@ class Backend(Protocol):
     ) -> JSON:
         """Send a request about a queue. `tail` follows the queue's name in the path."""
 
+    async def list_queues(self) -> list[str]:
+        """Return the names of the queues that the caller may see. A fake has none."""
+        return []
+
     def save(self, queue: str, item: bytes, reply: Reply[JSON]) -> None:
         """Save the value of a step. Return at once, and send the outcome to `reply`."""
 

@@ -79,6 +79,15 @@ class Cluster(Backend):
         await self.call(queue, "PUT", body=spec, timeout=deadline - time.monotonic())
         return await request(timeout=deadline - time.monotonic())
 
+    async def list_queues(self) -> list[str]:
+        names: list[str] = []
+        after = None
+        while True:
+            page = await self._http.request("GET", "", {"after": after})
+            names += [queue["name"] for queue in page["items"]]
+            if not (after := page.get("next")):
+                return names
+
     def _without_refused(self, body: JSON, error: MortarMQError) -> JSON | None:
         """Return the body without the optional setting that the broker has refused, if any."""
         for name, value in body.get("settings", {}).items():

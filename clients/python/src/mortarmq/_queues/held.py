@@ -38,6 +38,8 @@ class Saved:
     #: Those of the last restart.
     arguments: bytes | None = None
     has_signals: bool = False
+    #: The names of the untaken signals that are not set aside.
+    usable_signals: set[str] = field(default_factory=set)
     #: The calls at which the last run stopped. It is None if the broker keeps no place.
     place: list[JSON] | None = None
     patches: list[JSON] = field(default_factory=list)
@@ -93,6 +95,8 @@ class HeldJob:
     log: RunLog | None = None
     timeout: Timeout | None = None
     writer: StreamWriter | None = None
+    #: The task or thread that has last written a chunk outside steps, and when.
+    last_write: tuple[object, float] | None = None
     #: Those that its handler has reported in this run.
     costs: list[int] | None = None
     #: The level from which the application's own lines enter `log`.

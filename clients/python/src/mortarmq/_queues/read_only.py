@@ -39,6 +39,9 @@ class ReadOnly(Backend):
         options.pop("create", None)
         return await self._real.call(queue, method, *args, **options)
 
+    async def list_queues(self) -> list[str]:
+        return await self._real.list_queues()
+
     def save(self, queue: str, item: bytes, reply: Reply[JSON]) -> None:
         raise AssertionError("a trial run ends before it saves a step")
 

@@ -8,9 +8,8 @@ from typing import Any, Literal, TypeAlias, TypedDict, cast, get_args
 
 from .._durations import Duration, seconds
 from .._transport.http import segment
-from .._values import JobOptions, Priority, check_options, cost_fields
+from .._values import ATTEMPTS_MAX, JobOptions, Priority, check_options, cost_fields, whole_number
 
-_ATTEMPTS_MAX = 1000
 # Other job queues set these on a task.
 _LIMITS = frozenset(("rate_limit", "max_rate", "concurrency", "max_running"))
 
@@ -129,8 +128,8 @@ def check_values(options: Mapping[str, Any], known: frozenset[str]) -> None:
             continue
         elif name == "priority" and value not in get_args(Priority):
             raise ValueError(f"priority is one of {', '.join(get_args(Priority))}, not {value!r}")
-        elif name == "attempts" and not (type(value) is int and 0 <= value <= _ATTEMPTS_MAX):
-            raise ValueError(f"attempts is 1 to {_ATTEMPTS_MAX}, or 0 for no end, not {value!r}")
+        elif name == "attempts" and whole_number(value, 0, ATTEMPTS_MAX) is None:
+            raise ValueError(f"attempts is 1 to {ATTEMPTS_MAX}, or 0 for no end, not {value!r}")
         elif name == "timeout_per_step" and not isinstance(value, bool):
             raise TypeError(
                 f"timeout_per_step is True or False, not {value!r}: timeout has the time"

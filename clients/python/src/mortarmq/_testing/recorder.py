@@ -36,7 +36,8 @@ class Recorder:
         """Run the jobs on this thread until none waits, without waiting for delays.
 
         A workflow runs again from the top after each wait, as in a worker. With `check_replay`
-        it is replayed once more at its end, which finds code that is not deterministic.
+        it is replayed once more at its end, and fails if that takes another path. The date and the
+        order of a set stay the same in a test, so it does not find code that depends on them.
 
         Args:
             raise_errors: Raises the first exception of a task here. Otherwise a job is retried

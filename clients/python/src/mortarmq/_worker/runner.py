@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from functools import cached_property, partial
 from typing import Protocol, TypeAlias
 
+from .._host import IMPLICIT_DAEMON
 from .._loop import Mailbox, Post, io_loop, note, post_log, spawn
 from .._queues.backend import Backend
 from .._queues.held import CancelReason, HeldJob
@@ -171,7 +172,9 @@ class LocalRunner:
         if self._threads < running:
             self._threads += 1
             # Unlike an executor's, these threads let the process exit if a handler hangs.
-            threading.Thread(target=self._serve, name="mortarmq-handler", daemon=True).start()
+            threading.Thread(
+                target=self._serve, name="mortarmq-handler", daemon=IMPLICIT_DAEMON
+            ).start()
         jobs.put(run)
 
     def _time_out(self, run: _Run, timeout: Timeout) -> None:

@@ -261,6 +261,9 @@ class Worker:
 def route_to(handler: Handler) -> Router:
     if not callable(handler):
         raise TypeError(f"a handler must be a function of one job, not {handler!r}")
+    if inspect.isgeneratorfunction(handler) or inspect.isasyncgenfunction(handler):
+        problem = "is a generator function, so its body never runs, yet its jobs are done"
+        log.warning("the handler %r %s: replace yield with job.write(...)", handler, problem)
     route = (handler, inspect.iscoroutinefunction(handler), None)
     return lambda _: route
 

@@ -60,6 +60,12 @@ class Branches:
         tasks = (each for each in list(self._known) if isinstance(each, asyncio.Task))
         return any(self._is_busy(task, _RESTS) for task in tasks)
 
+    def is_busy(self, branch: object) -> bool:
+        """A thread counts as busy while it lives, unless it is the handler's own."""
+        if isinstance(branch, asyncio.Task):
+            return self._is_busy(branch, _RESTS)
+        return branch != self.root and any(each.ident == branch for each in threading.enumerate())
+
     def any_is_busy(self) -> bool:
         """Like `any_task_is_busy`, but also for threads, and for those without a call so far."""
         if any(self._is_busy(task, _RESTS) for task in self._tasks()):

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import threading
+import time
 from collections import deque
 from collections.abc import Callable, Coroutine, Generator
 from typing import Any
@@ -21,6 +23,8 @@ from .run import Run
 
 # A stream keeps no more than this.
 _WAITING_BYTES_MAX = 16 << 20
+# After so long a pause, a busy branch is taken to have finished writing.
+_PAUSE_SECONDS = 1
 
 _IN_PARALLEL = (
     "a replay could repeat or omit a chunk that is written in parallel with a step or a wait: "
@@ -64,6 +68,11 @@ def check_writable(job: HeldJob) -> None:
         raise job.writer.error
 
 
+def note_write(job: HeldJob) -> None:
+    task = asyncio._get_running_loop() and asyncio.current_task()
+    job.last_write = (task or threading.get_ident(), time.monotonic())
+
+
 def send_chunk(job: HeldJob, chunk: bytes) -> Written:
     """Pass a chunk to the writer, and hold back a handler that is far ahead."""
     writer = job.open_writer()
@@ -99,6 +108,7 @@ class Chunks:
         self._past_place: set[object] = set()
         self._calling: set[object] = set()  # the branches whose call may move the place
         self._overlapped: set[object] = set()  # the branches whose calls have overlapped
+        self._at_place: set[object] = set()  # the branches in a wait for which the job has slept
 
     def begin_call(self, branch: object) -> None:
         self._calling.add(branch)
@@ -107,6 +117,24 @@ class Chunks:
 
     def end_call(self, branch: object) -> None:
         self._calling.discard(branch)
+        self._at_place.discard(branch)
+
+    def on_wait(self, call: Call) -> None:
+        if call in self._replay.place.calls:
+            self._at_place.add(self._run.branch())
+
+    async def wait_for_writer(self) -> None:
+        """Let a branch that is still writing meet the refusal. A suspension would cut it off."""
+        run = self._run
+        if not run.job.last_write:
+            return
+        branch, wrote_at = run.job.last_write
+
+        def has_finished() -> bool:
+            is_over = branch in self._calling or time.monotonic() > wrote_at + _PAUSE_SECONDS
+            return is_over or not run.branches.is_busy(branch)
+
+        await run.until(has_finished)
 
     def on_failure(self) -> None:
         """A `gather` that raises leaves its other calls behind, and the handler may write again."""
@@ -133,8 +161,10 @@ class Chunks:
         if step:
             self._steps.add(step)
             return send_chunk(run.job, chunk)
+        # The last run was suspended at this point, so it cannot have stored the chunk.
+        is_beside_place = not self._at_place.isdisjoint(self._calling)
         # The end of a run passes through `finally` blocks, which the next run reaches again.
-        if self.is_repeat() or run.end:
+        if run.end or (self.is_repeat() and not is_beside_place):
             return WRITTEN
         if self._is_in_parallel():
             # A retry could take the chunk for a repeat, and succeed without it.

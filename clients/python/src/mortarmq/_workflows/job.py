@@ -45,7 +45,7 @@ from .._values import (
     to_json,
 )
 from . import strays
-from .chunks import WRITTEN, check_writable, encode_chunk, send_chunk
+from .chunks import WRITTEN, check_writable, encode_chunk, note_write, send_chunk
 from .logger import JobLogger
 from .races import AsyncChild, Child, Winner
 from .results import Outcome, Results
@@ -185,6 +185,8 @@ class Job(Value):
         if not held.backend or held.is_trial:
             return WRITTEN
         check_writable(held)
+        if not step:
+            note_write(held)
         # A plain job does not become a workflow by writing.
         if self._workflow or held.saved.steps:
             return self._open_workflow().chunks.write(chunk, step)
@@ -397,7 +399,7 @@ class Job(Value):
         Args:
             cost: A whole number from 0 on, such as the tokens that a model has used.
         """
-        check_cost(cost, 0)
+        cost = check_cost(cost, 0)
         self._tell_if_stray("cost")
         return cast(None, self._open_workflow().report_cost(cost))
 

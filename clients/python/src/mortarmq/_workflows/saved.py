@@ -22,6 +22,8 @@ async def read_saved(
         saved.status |= {status["key"]: status for status in page.get("status", ())}
         saved.restarts = page.get("restarts", saved.restarts)
         saved.has_signals |= bool(page.get("signals"))
+        usable = (signal for signal in page.get("signals", ()) if not signal.get("set_aside"))
+        saved.usable_signals.update(signal["name"] for signal in usable)
         if "place" in page:
             saved.place, saved.patches = page["place"].get("calls") or [], page.get("patches", [])
             saved.proceed, saved.holds = page.get("proceed", False), page.get("holds", 0)

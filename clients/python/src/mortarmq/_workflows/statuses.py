@@ -44,6 +44,8 @@ class Statuses:
         self._doubtful: dict[str, _Status] = {}
         # The last value of each key that is a repeat by its count, but has come after the place.
         self._skipped: dict[str, _Status] = {}
+        # The values that an unchecked replay has changed, such as the number of the attempt.
+        self._changed: dict[str, _Status] = {}
         self._repeated: set[str] = set()  # the keys whose stored value this run has set again
         self._repeated_in_pool: set[str] = set()  # by another thread than the handler's
         self._replaced: set[str] = set()  # those that it has sent
@@ -56,6 +58,7 @@ class Statuses:
         status = _Status(data, 2 * self._calls[key] + is_in_step, self._run.branch())
         self._doubtful.pop(key, None)
         self._skipped.pop(key, None)
+        self._changed.pop(key, None)
         if is_in_step or key not in self._stored or key in self._replaced:
             self._unsent[key] = status
             return
@@ -70,8 +73,18 @@ class Statuses:
             return
         elif not self._replay.is_replaying:
             self._unsent[key] = status
+        elif not (run.is_checked or is_stored) and self._replaces_stored(key, status):
+            self._changed[key] = status
         elif status.version >= self._stored[key]:
             self._doubtful[key] = status
+
+    def _replaces_stored(self, key: str, status: _Status) -> bool:
+        """Report whether this is the call that stored the value, or a later one."""
+        stored = self._stored[key]
+        # No call of a replay stands for a value from a step (odd), or from forgotten steps (0).
+        if stored % 2 or not stored:
+            return False
+        return status.version > stored or (status.version == stored and key not in self._repeated)
 
     def _note_repeat(self, key: str, status: _Status, is_stored: bool) -> bool:
         """Report whether a thread only repeats a call, though another may have passed the place."""
@@ -148,7 +161,14 @@ class Statuses:
 
     @property
     def has_unsent(self) -> bool:
-        return bool(self._unsent or self._doubtful or self._skipped)
+        return bool(self._unsent or self._doubtful or self._skipped or self._changed)
+
+    async def send_changed(self) -> None:
+        """Send the changed values, once no later call of the replay can supersede them."""
+        changed, self._changed = self._changed, {}
+        if changed:
+            self._unsent.update(changed)
+            await self.send()
 
     def is_unsent(self, key: str) -> bool:
         return key in self._unsent
@@ -159,6 +179,7 @@ class Statuses:
             await self._hold(_THIS_RUN)
         skipped, self._skipped = self._skipped, {}
         self._unsent.update(skipped)
+        await self.send_changed()
         await self.send()
 
     async def send(self, is_in_step: bool = False) -> None:

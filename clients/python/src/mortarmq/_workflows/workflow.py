@@ -34,7 +34,7 @@ from .._limits import SMALL_VALUE_BYTES_MAX, VALUE_BYTES_MAX
 from .._loop import run_now
 from .._queues.held import HeldJob
 from .._tasks.spans import records_spans, step_span
-from .._values import JSON
+from .._values import JSON, read_time
 from .children import ChildSet
 from .chunks import WRITTEN, Chunks
 from .costs import add_cost, send_cost
@@ -53,6 +53,10 @@ from .waits import LoadSignal, OpenWaits, deadline_fields
 _NOT_IN_A_NAME = re.compile(r"[\x00-\x1f\x7f-\x9f\ud800-\udfff]")
 _NAME_BYTES_MAX = 255
 _RIVALS_MAX = 64
+_SIGNAL_CURE = (
+    "Keep the old signal behind job.patched(...), or run `mortarmq jobs wake` and then "
+    "`mortarmq jobs proceed` for the job."
+)
 
 
 def _check_name(name: str, what: str = "a step's name") -> None:
@@ -164,8 +168,11 @@ class Workflow(Run):
         self.chunks.on_call(call)
         # Without the check, a request would change the order in which saved calls return.
         may_send = self.is_checked or call not in self.replay.place.ended
-        if self._statuses and self._statuses.has_unsent and self.replay.is_free and may_send:
-            await self._statuses.send_all()
+        if self._statuses and self._statuses.has_unsent and self.replay.is_free:
+            if may_send:
+                await self._statuses.send_all()
+            elif not self.branches.are_many:
+                await self._statuses.send_changed()
         return step
 
     async def _save_decisions(self) -> None:
@@ -333,15 +340,38 @@ class Workflow(Run):
 
     async def _wait(self, fields: JSON, load: LoadSignal | None = None) -> JSON:
         call = Call(fields["name"], "result" if fields["kind"] == "set" else "wait")
+        if "signal" in fields:
+            self._check_signal(call.name, fields["signal"])
+        self.chunks.on_wait(call)
         saved = await self._arrive(call, fields["kind"])
         # No run has seen this end yet. Without branches its order is of no use.
         is_unordered = self.replay.place.ended.get(call) == 0 and call in self.replay.place.late
         if is_unordered and self.is_checked and self.branches.are_many and not self.job.is_trial:
             await self._open_waits().get_order(fields)
+        if not saved or saved["state"] == "waiting":
+            await self.chunks.wait_for_writer()
         step = await self._open_waits().wait(fields, saved, load)
         if self._statuses:
             await self._statuses.catch_up(saved)
         return step
+
+    def _check_signal(self, name: str, signal: str) -> None:
+        """The broker keeps an open wait's first signal, so a new name would never end it."""
+        saved = self.job.saved
+        step = saved.steps.get(name, {})
+        old = step.get("signal") or signal
+        if old == signal or step["state"] != "waiting" or old in saved.usable_signals:
+            return
+        if "until" in step and read_time(step["until"]).timestamp() <= time.time():
+            return
+        problem = (
+            f"waits for the signal {signal!r} in the wait {name!r}, "
+            f"which was saved for the signal {old!r}"
+        )
+        if self.is_checked:
+            raise self.replay.diverge(problem, _SIGNAL_CURE)
+        cure = "give the wait a new name, or set check_replay=True"
+        self.job.strictness.warn(f"signal {signal!r}", f"job {self.job.id} {problem}", cure)
 
     async def wait(self, name: str, limit: Duration | datetime) -> None:
         fields = {"name": name, "kind": "wait", **deadline_fields(limit)}
@@ -486,6 +516,9 @@ class Workflow(Run):
         ):
             call = fatal_error(raised)
         else:
+            if self._statuses and isinstance(raised, Exception):
+                with contextlib.suppress(MortarMQError, JobCancelled):  # the run's error stands
+                    await self._statuses.send_changed()
             return
         branch = self.branch()
         self.branches.begin_call(branch)
