@@ -195,12 +195,12 @@ func (c *cluster) lead(i int) *broker {
 }
 
 // awaitNewestLog waits until the cluster has raised its format.
-func (c *cluster) awaitNewestLog(now programs) {
-	t := c.t
+func (p programs) awaitNewestLog(nodes ...*broker) {
+	t := nodes[0].t
 	eventually(t, "a log of the newest version", func() bool {
 		backup := t.TempDir() // it has the version of the log
-		now.run(t, now.against(c.nodes[:]...).env, "", "mortarmq backup "+backup)
-		return strings.Contains(now.run(t, nil, "", "mortarmq verify "+backup).said, fmt.Sprint("format version ", format.Newest))
+		p.run(t, p.against(nodes...).env, "", "mortarmq backup "+backup)
+		return strings.Contains(p.run(t, nil, "", "mortarmq verify "+backup).said, fmt.Sprint("format version ", format.Newest))
 	})
 }
 

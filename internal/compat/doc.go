@@ -12,8 +12,9 @@
 //	records/COMMIT/plans.txt.gz   plans of the simulator
 //	records/COMMIT/python.txt     the public API of each library, as the
 //	records/COMMIT/typescript.txt scripts in the directory libraries print it
-//	stored/COMMIT/                a data directory, a backup and a bucket; and
-//	                              the workflows and outbox rows of orders/
+//	stored/COMMIT/                a data directory, a backup, a bucket, a voter
+//	                              with its standby; and the workflows and
+//	                              outbox rows of orders/
 //	orders/                       applications that use the libraries
 //	frozen.txt                    the hashes of all stored data in the tree
 //	exports.txt                   what machinery exports since the last release

@@ -93,6 +93,13 @@ func (s shop) beginOrders(queue string) {
 	}
 	s.do("", "jobs cancel %s --name cancelled", trips)
 	eventually(s.t, "two failed hooks in "+trips, func() bool { return len(s.jobs(trips, "--task undo --state retrying")) == 2 })
+	agents := queue + "-agents"
+	eventually(s.t, "two sleepers in "+agents, func() bool { return len(s.jobs(agents, "--state suspended")) == 2 })
+	s.do("", "jobs wake %s --name held", agents)
+	eventually(s.t, "a held job in "+agents, func() bool { return len(s.jobs(agents, "--state held")) == 1 })
+	// A lease that the kill leaves behind would delay the next worker.
+	s.do("", "topics pause %s", agents)
+	eventually(s.t, "a standstill in "+agents, func() bool { return s.jobs(agents, "--state running") == nil })
 	_ = stop(os.Kill) // the error only names the signal
 }
 
@@ -173,6 +180,9 @@ func TestStoredByLibraries(t *testing.T) {
 			hooks := s.jobs(queue+"-trips", "--task undo")
 			s.finishOrders(queue)
 			s.finishTrips(queue+"-trips", hooks)
+			if r.format >= format.VersionEighth {
+				s.finishAgents(queue + "-agents")
+			}
 		}
 	})
 }
@@ -215,4 +225,22 @@ func (s shop) finishTrips(queue string, hooks []string) {
 		results += s.do("", "jobs wait %s %s", queue, hook)
 	}
 	says(s.t, results, "dead before", "cancelled before")
+}
+
+// finishAgents needs the same worker, whose code heals the held job. Both jobs
+// keep the patch that they took, skip the one that was added since, and repeat
+// no chunk.
+func (s shop) finishAgents(queue string) {
+	w := s.worker("")
+	defer w.Close()
+	jobs, held := s.jobs(queue, ""), s.jobs(queue, "--state held")
+	if len(jobs) != 2 || len(held) != 1 {
+		s.t.Fatalf("%s has the jobs %v, of which %v are held", queue, jobs, held)
+	}
+	s.do("", "topics resume %s", queue)
+	for _, job := range jobs {
+		s.do("", "jobs signal %s %s reviewed true", queue, job)
+		says(s.t, s.do("", "jobs wait %s %s", queue, job), "before true false")
+		w.hasStream(queue, job, "hello before", "plan before", "bye after")
+	}
 }

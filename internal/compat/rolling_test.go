@@ -185,7 +185,7 @@ func testRollingUpgrade(t *testing.T, r release, old, now programs) {
 	roll(r.format, old)
 	roll(r.format, now, r.pin())
 	roll(format.Newest, now)
-	c.awaitNewestLog(now)
+	now.awaitNewestLog(c.nodes[:]...)
 	tr.flows()
 	if jobs != nil {
 		jobs.flows()

@@ -129,6 +129,25 @@ topics disk --json
 jobs rerun audited missing
 `
 
+// costSession follows historySession on a broker that knows costs, streams and
+// held jobs.
+const costSession = `
+topics create model --queue --set max_cost=1000
+*limits set model acme max_rate=1000/d max_burst=1000 max_running=2
+*pub model --key acme --name first --cost 10 --inherit-key --free-wakes
+*jobs show model --name first
+*limits list model
+*limits show model acme
+*limits clear-debt model acme
+*limits remove model acme
+jobs list model --state held
+*jobs proceed model --state held --yes
+jobs wake model --name first
+jobs follow model --name missing
+pub model --cost 5000
+*signing-key rotate --yes
+`
+
 // offline is commands that use files. They work in the directory DIR.
 const offline = `
 *backup DIR/backup
@@ -172,6 +191,8 @@ GET /v1/queues/reports/schedules
 GET /v1/queues/tasks/tasks
 GET /v1/queues/audited/jobs/search?state=done
 GET /v1/schedules
+GET /v1/queues/model/limit?key=acme
+GET /v1/queues/model/workflows
 GET /no-such-path
 `
 
@@ -189,6 +210,9 @@ func (f facts) addSessions(o operator, version uint8) {
 	}
 	if version >= format.VersionSeventh {
 		f.addSession(o, sessionPrefix, historySession)
+	}
+	if version >= format.VersionEighth {
+		f.addSession(o, sessionPrefix, costSession)
 	}
 }
 
@@ -268,6 +292,10 @@ POST /v1/topics/web/messages?name=flow&task=fulfil&attempts=3&backoff=1s&backoff
 POST /v1/topics/web/jobs/signal?name=flow {"signal": "approved", "value": 17, "id": "once"}
 GET /v1/topics/web/jobs?name=flow
 POST /v1/topics/web/save {"items": [{"receipt": "none", "name": "charge", "value": 1}]}
+POST /v1/topics/web/write {"items": [{"receipt": "none", "first": 0, "chunks": [{"value": 1}]}]}
+PUT /v1/topics/web/limit?key=anna&max_rate=10/m&max_burst=5
+GET /v1/topics/web/limits
+DELETE /v1/topics/web/limit?key=anna
 DELETE /v1/topics/web
 `
 

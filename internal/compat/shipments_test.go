@@ -218,7 +218,7 @@ func TestUpgradeUnderReleasedWorkers(t *testing.T) {
 	s := shop{operator: old.against(c.nodes[:]...), commands: releasedCommands("orders")}
 	s.env = append(append(os.Environ(), s.env...), "MORTARMQ_URL="+strings.Join(urls, ","))
 	s.run(s.do("", "outbox schema"), psql)
-	// The orders stay dead, half spawned or suspended through all restarts.
+	// The orders stay dead, half spawned, suspended or held through all restarts.
 	for queue := range s.commands {
 		s.beginOrders(queue)
 	}
@@ -258,13 +258,14 @@ func TestUpgradeUnderReleasedWorkers(t *testing.T) {
 	roll(r.format, old)
 	roll(r.format, now, r.pin())
 	roll(format.Newest, now)
-	c.awaitNewestLog(now)
+	now.awaitNewestLog(c.nodes[:]...)
 	load.flows()
 
 	t.Logf("%d workflows have slept through all 12 restarts", load.count("shipments WHERE NOT signalled AND id = ANY($1)", asleep))
 	load.finish()
 	for queue := range s.commands {
 		s.finishOrders(queue)
+		s.finishAgents(queue + "-agents")
 	}
 	load.checkFound(s.operator, load.begun())
 	load.checkBackup(now, c.nodes[:], bucket)

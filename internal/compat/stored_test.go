@@ -67,6 +67,7 @@ func recordStored(t *testing.T, r release, p programs) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	recordStandby(t, r, p)
 }
 
 // Goal: this tree finds in the directory and the backup of every release what

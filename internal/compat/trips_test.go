@@ -114,14 +114,19 @@ func (o operator) finishTrips(tag string) {
 	w.runHook("undo", "refund", "travelling", travelling)
 }
 
-// takeTrip leases the only job that is ready, as a worker that can replay all
-// workflows.
 func (w worker) takeTrip(name string) *client.Delivery {
 	w.o.t.Helper()
-	options := client.ReceiveOptions{Max: 100, Wait: patience, Lease: client.MaxLease, Workflows: true, WorkerVersion: "1.4.2"}
-	jobs, err := w.Receive(w.o.t.Context(), "trips"+w.tag, options)
-	if err != nil || len(jobs) != 1 || string(jobs[0].Value) != name {
-		w.o.t.Fatalf("trips%s delivers %+v, want %s: %v", w.tag, jobs, name, err)
+	return w.take("trips", name, client.ReceiveOptions{WorkerVersion: "1.4.2"})
+}
+
+// take leases the only job that is ready, as a worker that can replay
+// workflows.
+func (w worker) take(queue, value string, options client.ReceiveOptions) *client.Delivery {
+	w.o.t.Helper()
+	options.Max, options.Wait, options.Lease, options.Workflows = 100, patience, client.MaxLease, true
+	jobs, err := w.Receive(w.o.t.Context(), queue+w.tag, options)
+	if err != nil || len(jobs) != 1 || string(jobs[0].Value) != value {
+		w.o.t.Fatalf("%s%s delivers %+v, want %s: %v", queue, w.tag, jobs, value, err)
 	}
 	return jobs[0]
 }

@@ -78,6 +78,9 @@ func (o operator) fill(tag string, version uint8) {
 	if version >= format.VersionSeventh {
 		o.fillTrips(tag)
 	}
+	if version >= format.VersionEighth {
+		o.fillAgents(tag)
+	}
 }
 
 // finish publishes to and consumes from all that fill has left.
@@ -98,6 +101,9 @@ func (o operator) finish(version uint8) {
 		}
 		if version >= format.VersionSeventh {
 			o.finishTrips(m[1])
+		}
+		if version >= format.VersionEighth {
+			o.finishAgents(m[1])
 		}
 	}
 }
@@ -140,6 +146,12 @@ func (o operator) state() (lines []string) {
 		if withListedJobs.MatchString(topic[0]) {
 			add("", "jobs list "+topic[0], 6)
 			add("", "jobs list "+topic[0]+" --state dead", 5)
+		}
+		if strings.HasPrefix(topic[0], "agents") { // the state of a held job changes with time
+			add("", "jobs list "+topic[0]+" --state held", 1)
+		}
+		if strings.HasPrefix(topic[0], "model") { // and so does a balance
+			add("", "limits list "+topic[0], 4)
 		}
 		if strings.HasPrefix(topic[0], "timers") {
 			add("", "schedules list "+topic[0], 5)

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	stdnet "net"
+	"net/netip"
 	"slices"
 	"testing"
 )
@@ -26,6 +27,12 @@ func FreeAddr(t testing.TB, offsets ...int) string {
 	}
 	t.Fatal("no port is free")
 	return ""
+}
+
+// ReserveAddr is FreeAddr for an address that it has returned in an earlier
+// run. It reports whether the address was free.
+func ReserveAddr(t testing.TB, addr string) bool {
+	return reserve(t, int(netip.MustParseAddrPort(addr).Port()))
 }
 
 func loopback(port int) string { return fmt.Sprint("127.0.0.1:", port) }

@@ -1,4 +1,4 @@
-"""A plugin of pytest, with which the tests of release 0.6.0 run against today's package."""
+"""A pytest plugin that runs the last release's tests against today's package."""
 
 from collections.abc import Iterator
 

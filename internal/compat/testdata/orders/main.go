@@ -14,6 +14,7 @@ import (
 	"os"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -163,6 +164,40 @@ func publishTrips(ctx context.Context, app *task.App) error {
 	return nil
 }
 
+// This task needs format version 8.
+var assist = task.Define[journey, string]("assist", task.Options{Queue: "go-agents", Strict: new(true), CheckReplay: new(true)})
+
+// begun has the kinds of agent that this process has run.
+var begun sync.Map
+
+func runAssist(ctx context.Context, j journey) (string, error) {
+	early, late := task.Patched(ctx, "early"), stage == "after" && task.Patched(ctx, "late")
+	if err := task.Write(ctx, "hello "+stage); err != nil {
+		return "", err
+	}
+	plan, err := task.Step(ctx, "plan", func(ctx context.Context) (string, error) { return stage, task.Write(ctx, "plan "+stage) })
+	if err != nil {
+		return "", err
+	}
+	signal := "reviewed"
+	if _, isReplay := begun.LoadOrStore(j.Kind, true); isReplay && stage == "before" {
+		signal = "renamed" // as after a faulty deploy
+	}
+	if _, _, err := task.WaitForSignal[bool](ctx, signal, task.SignalOptions{}); err != nil {
+		return "", err
+	}
+	return fmt.Sprint(plan, " ", early, " ", late), task.Write(ctx, "bye "+stage)
+}
+
+func publishAgents(ctx context.Context, app *task.App) error {
+	for _, kind := range []string{"waiting", "held"} {
+		if _, err := assist.Publish(ctx, app, journey{Kind: kind}, task.PublishOptions{Unique: kind, Key: "acme", Cost: 5}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 func publish(ctx context.Context, app *task.App) error {
 	day := time.Date(2030, 5, 17, 0, 0, 0, 0, time.UTC)
 	db, err := pgx.Connect(ctx, "")
@@ -202,8 +237,9 @@ func main() {
 	trip.Handle(app, runTrip)
 	quote.Handle(app, func(context.Context, task.None) (int, error) { return 7, nil })
 	undo.Handle(app, runUndo)
+	assist.Handle(app, runAssist)
 	if stage == "before" {
-		if err := errors.Join(publish(ctx, app), publishTrips(ctx, app)); err != nil {
+		if err := errors.Join(publish(ctx, app), publishTrips(ctx, app), publishAgents(ctx, app)); err != nil {
 			log.Fatal(err)
 		}
 	}

@@ -57,7 +57,24 @@ const trip = app.task("trip", { ...trips, onDead: undo, onCancel: undo }, async 
   return [round, booked, paid, won.name, won.value, answer.name].join(" ");
 });
 
+// This task needs format version 8.
+const begun = new Set();
+const assist = app.task("assist", { queue: "typescript-agents", strict: true, checkReplay: true }, async ({ kind }, job) => {
+  const [early, late] = [job.patched("early"), stage === "after" && job.patched("late")];
+  await job.write(`hello ${stage}`);
+  const plan = await job.step("plan", async () => {
+    await job.write(`plan ${stage}`);
+    return stage;
+  });
+  const diverges = stage === "before" && begun.has(kind);
+  begun.add(kind);
+  await job.waitForSignal(diverges ? "renamed" : "reviewed");
+  await job.write(`bye ${stage}`);
+  return [plan, early, late].join(" ");
+});
+
 if (stage === "before") {
+  for (const kind of ["waiting", "held"]) await assist.publish({ kind }, { unique: kind, key: "acme", cost: 5 });
   for (const kind of ["waiting", "cancelled", "dead"]) await trip.publish({ kind, round: 1 }, { unique: kind });
   const order = { total: "9.90", day: new Date("2030-05-17") };
   const outbox = new pg.Client();

@@ -99,7 +99,31 @@ def trip(kind: str, turn: int) -> str:
     return f"{turn} {booked} {paid} {won.name} {won.value} {answer.name}"
 
 
+begun: set[str] = set()
+
+
+def make_plan() -> str:
+    mortarmq.current_job().write(f"plan {STAGE}")
+    return STAGE
+
+
+# This task needs format version 8.
+@app.task("assist", queue="python-agents", strict=True, check_replay=True)
+def assist(kind: str) -> str:
+    job = mortarmq.current_job()
+    early, late = job.patched("early"), STAGE == "after" and job.patched("late")
+    job.write(f"hello {STAGE}")
+    plan = job.step("plan", make_plan)
+    diverges = STAGE == "before" and kind in begun
+    begun.add(kind)
+    job.wait_for_signal("renamed" if diverges else "reviewed", type=bool)
+    job.write(f"bye {STAGE}")
+    return f"{plan} {early} {late}".lower()
+
+
 if STAGE == "before":
+    for name in ("waiting", "held"):
+        assist.options(unique=name, key="acme", cost=5).publish(name)
     for name in ("waiting", "cancelled", "dead"):
         trip.options(unique=name).publish(name, 1)
     order = Decimal("9.90"), date(2030, 5, 17)

@@ -1,0 +1,108 @@
+//go:build linux || darwin
+
+package compat
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/mortarmq/mortarmq/internal/testkit"
+	"github.com/mortarmq/mortarmq/internal/testtime"
+	"github.com/mortarmq/mortarmq/node/format"
+)
+
+// The ids of the nodes of a pair.
+const voterID, standbyID = 1, 2
+
+// pair is a single voter and its standby. Their directory has both data
+// directories, their secret, and the peer addresses that their log records.
+type pair struct {
+	t   *testing.T
+	dir string
+}
+
+func (s pair) path(name string) string { return filepath.Join(s.dir, name) }
+
+func (s pair) dataDir(id int) string { return s.path(fmt.Sprint("node", id)) }
+
+func (s pair) addresses() []string { return readLines(s.t, s.path("addresses")) }
+
+func (s pair) start(id int, p programs, args ...string) *broker {
+	own, other := s.addresses()[id-1], s.addresses()[2-id]
+	return p.start(s.t, s.dataDir(id), append(args, "--node-id", fmt.Sprint(id), "--cluster-secret-file", s.path("secret"),
+		"--listen-peer", own, "--listen-client", testkit.FreeAddr(s.t), "--advertise", "127.0.0.1", "--join", other)...)
+}
+
+// awaitStandby waits until the standby has all entries.
+func (o operator) awaitStandby() {
+	o.t.Helper()
+	eventually(o.t, "a standby without lag", func() bool { return strings.Contains(o.do("", "nodes list"), "\tstandby\tconnected\t0\t") })
+}
+
+// recordStandby freezes a pair of a release as a kill leaves it. The standby
+// has joined after half of the data was written, and a third node is invited.
+func recordStandby(t *testing.T, r release, p programs) {
+	s := pair{t, t.TempDir()}
+	writeLines(t, s.path("addresses"), []string{testkit.FreeAddr(t), testkit.FreeAddr(t)})
+	if err := os.WriteFile(s.path("secret"), []byte("the secret of a pair that only tests use"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	voter := p.start(t, s.dataDir(voterID)).ready()
+	p.against(voter).fillAgents("1")
+	voter.stop()
+
+	voter = s.start(voterID, p, "--accept-joins").ready()
+	o := p.against(voter)
+	o.do("", "nodes add %d", standbyID)
+	standby := s.start(standbyID, p)
+	o.awaitStandby()
+	o.do("", "backup %s", t.TempDir()) // so that a checkpoint has the membership
+	o.do("", "nodes add 3")
+	o.fillAgents("2")
+	writeLines(t, r.stored("standby.txt"), o.state())
+	o.awaitStandby()
+	voter.kill()
+	standby.kill()
+	if err := Pack(s.dir, r.stored("standby.tar.gz")); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// Goal: a release's voter and standby keep their roles in this tree. The
+// standby continues to follow, and has everything when it takes over.
+func TestStoredStandby(t *testing.T) {
+	testtime.Slow(t, "it starts three brokers for each release")
+	now := currentPrograms(t)
+	t.Parallel()
+	forReleases(t, func(t *testing.T, r release) {
+		if r.format < format.VersionEighth {
+			t.Skip("it has no standbys")
+		}
+		s := pair{t, t.TempDir()}
+		unpack(t, r.stored("standby.tar.gz"), s.dir)
+		now.must(t, "mortarmq verify "+s.dataDir(standbyID))
+		// The nodes dial the addresses in their log, which another test may hold.
+		for _, address := range s.addresses() {
+			eventually(t, address+" to be free", func() bool { return testkit.ReserveAddr(t, address) })
+		}
+
+		standby, voter := s.start(standbyID, now), s.start(voterID, now).ready()
+		o := now.against(voter)
+		o.awaitStandby()
+		now.awaitNewestLog(voter)
+		says(t, o.do("", "nodes list"), "3\tinvited")
+		sameState(t, "the voter", o.state(), readLines(t, r.stored("standby.txt")))
+		o.finishAgents("2")
+		want := o.state()
+		o.awaitStandby()
+		voter.kill()
+		standby.stop()
+
+		o = now.against(now.start(t, s.dataDir(standbyID), "--node-id", fmt.Sprint(standbyID), "--shrink-and-accept-data-loss").ready())
+		sameState(t, "the standby", o.state(), want)
+		o.finishAgents("1")
+	})
+}
