@@ -1,6 +1,7 @@
 package deploy
 
 import (
+	"os"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -19,6 +20,32 @@ func TestWorkflowsPrepareTheRunner(t *testing.T) {
 		if runs && (!strings.Contains(before, "uses: ./.github/actions/prepare") || strings.Contains(before, "ubuntu-latest")) {
 			t.Errorf("%s runs .ci/run on a runner that is not prepared", path)
 		}
+	}
+}
+
+// Goal: every package has the version of the changelog's newest release. In the
+// release workflow, so has the tag.
+func TestOneVersion(t *testing.T) {
+	find := func(path, pattern string) string {
+		match := regexp.MustCompile("(?m)" + pattern).FindStringSubmatch(read(t, path))
+		if match == nil {
+			t.Fatalf("%s has no version", path)
+		}
+		return match[1]
+	}
+	want := find("../CHANGELOG.md", `^## (\S+)`) // server/version reads it there
+	for path, pattern := range map[string]string{
+		"../package.json":                    `^  "version": "(.*)"`,
+		"../clients/typescript/package.json": `^  "version": "(.*)"`,
+		"../clients/python/pyproject.toml":   `^version = "(.*)"`,
+		"helm/mortarmq/Chart.yaml":           `^version: (.*)`,
+	} {
+		if got := find(path, pattern); got != want {
+			t.Errorf("%s has the version %s, but CHANGELOG.md begins with %s", path, got, want)
+		}
+	}
+	if tag, ok := strings.CutPrefix(os.Getenv("GITHUB_REF"), "refs/tags/v"); ok && tag != want {
+		t.Errorf("the tag is v%s, but the packages have the version %s", tag, want)
 	}
 }
 

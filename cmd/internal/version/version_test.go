@@ -15,7 +15,7 @@ import (
 func TestPackaged(t *testing.T) {
 	const main = `package main; import "github.com/mortarmq/mortarmq/cmd/internal/version"; func main() { print(version.String()) }`
 	files := map[string]string{
-		"go.mod": "module github.com/mortarmq/mortarmq\n", "CHANGELOG.md": "## Unreleased\n## 1.2.3 (abc)\n",
+		"go.mod": "module github.com/mortarmq/mortarmq\n", "CHANGELOG.md": "## 1.2.3 (unreleased)\n## 1.2.2 (abc)\n",
 		"cmd/mortarmqd/main.go": main, "cmd/mortarmq/main.go": main,
 	}
 	for _, name := range []string{"cmd/internal/version/version.go", "deploy/server/compile", "deploy/server/version"} {
