@@ -1,7 +1,7 @@
 // Builds the package as ESM and as CommonJS: node build.cjs [DIRECTORY]
 // tsc adds the declarations, in DIRECTORY/types.
 const { createHash } = require("node:crypto");
-const { copyFileSync, mkdirSync, writeFileSync } = require("node:fs");
+const { copyFileSync, mkdirSync, readFileSync, writeFileSync } = require("node:fs");
 const { join, resolve } = require("node:path");
 const { buildSync } = require("esbuild");
 
@@ -27,7 +27,12 @@ const bundle = (file) =>
 // The thread's program is a string, because an application's bundler would leave a file behind.
 const program = bundle("src/worker/thread-main.ts");
 const id = createHash("sha256").update(program).update(bundle("src/index.ts")).digest("hex");
-const define = { THREAD_PROGRAM: JSON.stringify(program), BUILD_ID: JSON.stringify(id) };
+const { version } = JSON.parse(readFileSync(join(__dirname, "package.json"), "utf8"));
+const define = {
+  THREAD_PROGRAM: JSON.stringify(program),
+  BUILD_ID: JSON.stringify(id),
+  VERSION: JSON.stringify(version),
+};
 
 const entryPoints = {
   index: "src/entry.ts",

@@ -28,6 +28,8 @@ export class App {
   constructor(options: AppOptions = {}) {
     refuseUnknown("App", options, {
       name: 1,
+      edition: 1,
+      without: 1,
       strict: 1,
       checkReplay: 1,
       logger: 1,

@@ -3,6 +3,7 @@ export { App } from "./app.js";
 export { Decline, Reject, RetryLater, Suspended } from "./common/control.js";
 export { ChildFailed, StepFailed } from "./common/control.js";
 export type { Duration } from "./common/duration.js";
+export type { Edition, Rule } from "./common/edition.js";
 export { AuthError, ConflictError, InvalidError } from "./common/errors.js";
 export { MortarMQError, NotFoundError, UnavailableError } from "./common/errors.js";
 export type { JobHistory, JobRun } from "./common/history.js";
@@ -18,7 +19,7 @@ export type { Schedule, ScheduleOptions, Schedules } from "./queues/schedules.js
 export type { Search, SearchFilter } from "./queues/search.js";
 export type { StreamOptions, StreamUrlOptions } from "./queues/stream.js";
 export type { AppWorker } from "./tasks/app-worker.js";
-export type { Ended, EndedChild, EndedWithChildren } from "./tasks/hooks.js";
+export type { Ended, EndedChild, EndedWithChildren, EndedWithStarts } from "./tasks/hooks.js";
 export type { Outbox } from "./tasks/outbox.js";
 export type { AppOptions } from "./tasks/registry.js";
 export type {
@@ -38,6 +39,7 @@ export { jobLogFields, type JobLog } from "./worker/job-log.js";
 export type { Handler } from "./worker/run.js";
 export type { Worker, WorkerOptions } from "./worker/worker.js";
 export type {
+  AskOptions,
   Child,
   ChildOptions,
   ChildOutcome,

@@ -7,7 +7,7 @@ import {
   App,
   applyEvent,
   type AppWorker,
-  type EndedWithChildren,
+  type EndedWithStarts,
   type Job,
   type JobHandle,
   type JobInfo,
@@ -82,6 +82,7 @@ class World implements Surroundings {
     );
     if (options.queue) options.queue = this.#prefix + String(options.queue);
     if ("rejectOn" in options) options.rejectOn = options.rejectOn ? [Permanent] : [];
+    if (options.without) options.without = (options.without as string[]).map(camelCase);
     if (options.defaults) options.defaults = this.options(options.defaults as Words);
     for (const hook of ["onDead", "onCancel"]) {
       if (options[hook]) options[hook] = this.tasks.get(String(options[hook]));
@@ -112,7 +113,7 @@ class World implements Surroundings {
         return this.#main.schedules.set(e.subject, { every: "300d", task: e.task, value: {} });
       case "deploy":
         await this.close();
-        return this.#deploy(e.subject, e.version);
+        return this.#deploy(e.subject, e.version, e.edition);
       case "proceed":
       case "wake": {
         const path = `/v1/topics/${this.#main.name}/jobs/${this.#jobs.get(e.subject)!.id}/${e.verb}`;
@@ -231,7 +232,7 @@ class World implements Surroundings {
     await this.#worker?.close({ grace: 0 });
   }
 
-  #deploy(tasks: Case["tasks"], version?: string): void {
+  #deploy(tasks: Case["tasks"], version?: string, edition = this.#case.edition): void {
     const { app, strict, check_replay: checkReplay, queues, middleware } = this.#case;
     const { process_hooks: hasHooks, result_middleware: seesResults, ...options } = app;
     const logger = { warn: (line: string) => this.#log.push(line), info() {} };
@@ -240,7 +241,8 @@ class World implements Surroundings {
       strict,
       checkReplay,
       logger,
-      ...this.options(options),
+      edition,
+      ...this.options({ ...options, without: this.#case.without }),
       ...(version && { version }),
     });
     this.#worker = undefined;
@@ -272,7 +274,7 @@ class World implements Surroundings {
       : this.#app.task<Words, Words>(name, { ...options, schema });
     task.handle(async (args, job: Job) => {
       const { n = 0, ...others } = hook
-        ? await this.#variablesOf(args as unknown as EndedWithChildren)
+        ? await this.#variablesOf(args as unknown as EndedWithStarts)
         : args;
       const label = `${name} ${n}`;
       const run = (this.#runs.get(label) ?? 0) + 1;
@@ -283,7 +285,7 @@ class World implements Surroundings {
     this.tasks.set(name, task);
   }
 
-  async #variablesOf(ended: EndedWithChildren): Promise<Words> {
+  async #variablesOf(ended: EndedWithStarts): Promise<Words> {
     const children = [];
     for await (const { name, index, result } of ended.children())
       children.push([name, index, result]);
@@ -294,6 +296,7 @@ class World implements Surroundings {
       ended_reason: ended.reason,
       ended_error: ended.error,
       ended_steps: ended.steps,
+      ended_begun: ended.begun?.toSorted() ?? null,
       ended_children: children,
     };
   }

@@ -1,14 +1,12 @@
 // Generated workflows are killed at any point, and edited. SEED, RUNS and REAL_RUNS choose others.
 import assert from "node:assert/strict";
-import { syncBuiltinESMExports } from "node:module";
-import { performance } from "node:perf_hooks";
 import { test, type TestContext } from "node:test";
-import { setImmediate, setTimeout as sleep } from "node:timers/promises";
-import { install } from "@sinonjs/fake-timers";
-import { App, Reject, type Job, type JobInfo } from "mortarmq";
+import { setTimeout as sleep } from "node:timers/promises";
+import { App, Reject, type Ended, type Job, type JobInfo } from "mortarmq";
 import { newQueue } from "./helpers.js";
 import { fakeBackend, killed, realBackend, type Around, type SavedStep } from "./replay/brokers.js";
-import { draw, edit, leavesOf, Random, Run } from "./replay/program.js";
+import { draw, edit, hasKind, leavesOf, Random, Run } from "./replay/program.js";
+import { inVirtualTime } from "./replay/time.js";
 
 type Mode = "unchanged" | "edited" | "unchecked";
 
@@ -16,18 +14,22 @@ const firstSeed = Number(process.env.SEED ?? 1);
 const runs = Number(process.env.RUNS ?? 100);
 const realRuns = Number(process.env.REAL_RUNS ?? 4);
 const holdsMax = 40;
-const realImmediate = setImmediate;
 
 const isOpen = ({ kind, state }: SavedStep) => kind !== "set" && state === "waiting";
 
 /** Runs one program to its end, or until an edit has it held. Returns how it went. */
-async function trial(seed: number, mode: Mode, isReal: boolean): Promise<string> {
+async function trial(
+  seed: number,
+  mode: Mode,
+  isReal: boolean,
+  hasEdition = false,
+): Promise<string> {
   const random = new Random(seed);
   const isChecked = mode !== "unchecked";
   // After an edit, code that is slower than the replay's patience looks like code that is gone.
   const slowMillis = isReal ? 30 : mode === "edited" ? 300 : 3000;
   const hasTimers = isChecked && seed % 3 === 0;
-  const original = draw(random, { slowMillis, isChecked, hasTimers });
+  const original = draw(random, { slowMillis, isChecked, hasTimers, hasEdition });
   const edited = mode === "edited" ? edit(random, original) : original;
   const signals = leavesOf(original)
     .filter(({ kind }) => kind === "signal" || kind === "first")
@@ -63,6 +65,7 @@ async function trial(seed: number, mode: Mode, isReal: boolean): Promise<string>
   const defaults = { queue, backoff: 0, attempts: 50 };
   const app = new App({
     url: backend.url,
+    edition: hasEdition ? "0.8" : undefined,
     strict: true,
     checkReplay: isChecked,
     history: "1h",
@@ -83,27 +86,40 @@ async function trial(seed: number, mode: Mode, isReal: boolean): Promise<string>
   const asked = new Set<string>();
   let latest: Run | undefined;
   let final: Run | undefined;
-  const task = app.task<{ round?: number }>("workflow", {}, async ({ round = 0 }, running) => {
-    isKilled = false;
-    if (runsBeforeEdit-- === 0 && !final) {
-      const steps = await backend.steps(queue, running.id);
-      const done = steps.filter(({ state }) => state === "done").map(({ name }) => name);
-      left = { round, effects: new Set(done), waits: steps.filter(isOpen).map(({ name }) => name) };
-    }
-    latest = new Run(running, round, child, (effect) => {
-      effects.push(`${effect} of round ${round}`);
-      if (left?.round === round && left.effects.has(effect)) violations.push(`repeats ${effect}`);
-    });
-    for (const name of left?.round === round ? [] : (left?.waits ?? [])) {
-      if (!asked.has(name)) violations.push(`skips ${name}`);
-    }
-    const run = latest;
-    try {
-      await run.run(left ? edited : original);
-    } finally {
-      if (left?.round === round) for (const name of run.asked) asked.add(name);
-    }
-  });
+  // With a hook, the edition records the start of each step.
+  const onCancel = hasEdition && seed % 4 === 1 ? app.task<Ended>("undo") : undefined;
+  const isUnordered = hasKind(original, "loop") && seed % 5 < 2;
+  const task = app.task<{ round?: number }>(
+    "workflow",
+    { onCancel },
+    async ({ round = 0 }, running) => {
+      isKilled = false;
+      if (runsBeforeEdit-- === 0 && !final) {
+        const steps = await backend.steps(queue, running.id);
+        const done = steps.filter(({ state }) => state === "done").map(({ name }) => name);
+        left = {
+          round,
+          effects: new Set(done),
+          waits: steps.filter(isOpen).map(({ name }) => name),
+        };
+      }
+      latest = new Run(running, round, child, (effect) => {
+        effects.push(`${effect} of round ${round}`);
+        if (left?.round === round && left.effects.has(effect)) violations.push(`repeats ${effect}`);
+      });
+      for (const name of left?.round === round ? [] : (left?.waits ?? [])) {
+        if (!asked.has(name)) violations.push(`skips ${name}`);
+      }
+      const run = latest;
+      run.hidesWinners = hasEdition && mode === "unchanged" && seed % 2 === 0;
+      if (isUnordered) run.items.push(...run.items.splice(0, random.below(3)));
+      try {
+        await run.run(left ? edited : original);
+      } finally {
+        if (left?.round === round) for (const name of run.asked) asked.add(name);
+      }
+    },
+  );
   app.use({
     async run(running, next) {
       const result = await next();
@@ -121,6 +137,8 @@ async function trial(seed: number, mode: Mode, isReal: boolean): Promise<string>
     for (let round = 0; info.state !== "done"; round++) {
       const why = `${info.held?.error ?? info.error ?? info.waitsFor?.name}`;
       assert.ok(round < backend.roundsMax && info.state !== "dead", `it is ${info.state}: ${why}`);
+      if (isUnordered && info.held?.error.includes("have moved")) return "held for its loop";
+      if (hasEdition && hasKind(original, "race") && !left && holds > 8) return "held for a race";
       assert.ok(holds < holdsMax, `it stays held: ${why}`);
       if (info.held && left && info.held.count >= (isReal ? 1 : 6)) break;
       if (info.suspended) await sendSignal();
@@ -132,7 +150,10 @@ async function trial(seed: number, mode: Mode, isReal: boolean): Promise<string>
     if (info.state !== "done") return "held";
 
     assert.deepEqual(left?.waits.filter((name) => !asked.has(name)) ?? [], [], "it skips a wait");
+    const starts = effects.filter((effect) => effect.startsWith("start of"));
+    assert.equal(new Set(starts).size, starts.length, "a step with atMostOnce runs twice");
     if (left) return "edited and done";
+    assert.deepEqual(final!.surprises, []);
     assert.deepEqual(
       warnings.filter((line) => line.includes("checkReplay")),
       [],
@@ -146,44 +167,26 @@ async function trial(seed: number, mode: Mode, isReal: boolean): Promise<string>
     const { runs: all } = await job.history();
     return holds > 0 || all.some(({ outcome }) => outcome === "held") ? "held for a while" : "done";
   } catch (error) {
-    if (runs === 1) console.log(JSON.stringify({ original, edited, effects }));
+    const steps = await backend.steps(queue, job.id);
+    if (runs === 1) console.log(JSON.stringify({ original, edited, effects, steps }));
     throw error;
   } finally {
     await backend.close();
   }
 }
 
-/** Runs the event loop without real waits, until the work has ended. */
-async function inVirtualTime(work: () => Promise<void>): Promise<void> {
-  const timers = ["Timeout", "Interval", "Immediate"] as const;
-  const toFake = timers.flatMap((timer) => [`set${timer}`, `clear${timer}`] as const);
-  const clock = install({ now: Date.now(), toFake: [...toFake, "Date"] });
-  Object.defineProperty(performance, "now", { value: () => clock.now, configurable: true });
-  syncBuiltinESMExports();
-  // Stacks take much of the time, because each fake timer has one.
-  const { stackTraceLimit } = Error;
-  Error.stackTraceLimit = 0;
-  let isOver = false;
-  const working = work().finally(() => (isOver = true));
-  working.catch(() => {});
-  while (!isOver) {
-    await realImmediate();
-    clock.next();
-  }
-  Error.stackTraceLimit = stackTraceLimit;
-  clock.uninstall();
-  Reflect.deleteProperty(performance, "now");
-  syncBuiltinESMExports();
-  return working;
-}
-
-async function tryAll(t: TestContext, mode: Mode, isReal: boolean): Promise<void> {
+async function tryAll(
+  t: TestContext,
+  mode: Mode,
+  isReal: boolean,
+  hasEdition = false,
+): Promise<void> {
   const counts: Record<string, number> = {};
   const failures: string[] = [];
   const seeds = Array.from({ length: isReal ? realRuns : runs }, (_, i) => firstSeed + i).values();
   const work = async () => {
     for (const seed of seeds) {
-      await trial(seed, mode, isReal).then(
+      await trial(seed, mode, isReal, hasEdition).then(
         (end) => (counts[end] = (counts[end] ?? 0) + 1),
         (error: Error) => failures.push(`SEED=${seed}: ${error.message.slice(0, 300)}`),
       );
@@ -203,6 +206,16 @@ const goals: Record<Mode, string> = {
 for (const [mode, goal] of Object.entries(goals) as [Mode, string][]) {
   test(`the fake: ${goal}`, (t) => inVirtualTime(() => tryAll(t, mode, false)));
 }
+const editionGoals = [
+  ["unchanged", "unchanged code keeps its path, and only a race or an unordered loop may hold it"],
+  ["edited", goals.edited],
+] as const;
+
+for (const [mode, goal] of editionGoals) {
+  test(`the edition in the fake: ${goal}`, (t) =>
+    inVirtualTime(() => tryAll(t, mode, false, true)));
+}
+
 test("a patch behind a semaphore that the end of a run has freed holds nothing", () =>
   inVirtualTime(async () => {
     for (const seed of [2198, 3541]) await trial(seed, "unchanged", false);
@@ -304,4 +317,8 @@ test("a removed step of a sequence is no rival", () =>
 
 for (const [mode, goal] of Object.entries(goals) as [Mode, string][]) {
   test(`a broker: ${goal}`, (t) => tryAll(t, mode, true));
+}
+
+for (const [mode, goal] of editionGoals) {
+  test(`the edition with a broker: ${goal}`, (t) => tryAll(t, mode, true, true));
 }

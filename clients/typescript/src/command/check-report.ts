@@ -14,6 +14,8 @@ interface OfTask {
   /** The sample has left some out. */
   isPartial: boolean;
   groups: Map<string, Group>;
+  /** The jobs that would go on, though the arguments of a saved call have changed. */
+  changed: Map<string, Group>;
   /** By name: how many jobs have, or would get, the answer false. */
   patches: Map<string, number>;
   /** By retired patch: how many jobs depend on its name being listed. */
@@ -39,6 +41,10 @@ export class CheckReport {
     return [...this.#tasks.values()].some(({ groups }) => groups.size > 0);
   }
 
+  get hasChangedArguments(): boolean {
+    return [...this.#tasks.values()].some(({ changed }) => changed.size > 0);
+  }
+
   /** Reports whether the sample has room for one more workflow of a task. */
   admits(task: string): boolean {
     if (!this.#tasks.has(task)) {
@@ -46,6 +52,7 @@ export class CheckReport {
         admitted: 0,
         isPartial: false,
         groups: new Map(),
+        changed: new Map(),
         patches: new Map(),
         retired: new Map(),
       });
@@ -57,7 +64,10 @@ export class CheckReport {
   }
 
   add(task: string, job: string, isChecked: boolean, verdict: Verdict): void {
-    const { groups, patches, retired } = this.#tasks.get(task)!;
+    const { groups, changed, patches, retired } = this.#tasks.get(task)!;
+    if (verdict.changedCall !== undefined) {
+      addTo(changed, `have changed arguments in "${verdict.changedCall}"`, job);
+    }
     for (const [name, value] of verdict.patches) {
       if (!verdict.retired.has(name)) patches.set(name, (patches.get(name) ?? 0) + (value ? 0 : 1));
     }
@@ -86,6 +96,12 @@ export class CheckReport {
     if (lines.length === 0) lines.push("there are no workflows to replay");
     for (const [task, groups] of this.#unstartable) {
       lines.push(`${task}:`, ...[...groups.values()].flatMap(describeGroup));
+    }
+    if (this.hasChangedArguments) {
+      lines.push(
+        "A saved call keeps its result when its arguments change. " +
+          "If that is harmless, --accept-changed-arguments lets this check pass.",
+      );
     }
     lines.push(...this.unserved.flatMap(describeUnserved));
     if (this.unserved.length > 0) {
@@ -124,7 +140,7 @@ function describeTask(task: string, found: OfTask): string[] {
   const fine = problems.reduce((left, { count }) => left - count, admitted);
   return [
     `${task}: ${fine} of ${admitted}${isPartial ? " sampled" : ""} workflows would go on`,
-    ...problems.flatMap(describeGroup),
+    ...[...problems, ...found.changed.values()].flatMap(describeGroup),
   ];
 }
 

@@ -24,6 +24,7 @@ export interface CheckFlags {
   /** How many workflows of each task are replayed. */
   sample: number;
   failsOnUnserved: boolean;
+  acceptsChangedArguments: boolean;
 }
 
 interface Listed {
@@ -74,7 +75,8 @@ export async function check(flags: CheckFlags): Promise<number> {
   }
   await new Promise((resolve) => process.stdout.write(printable(`${report}\n`), resolve));
   const leavesWorkflows = flags.failsOnUnserved && report.unserved.length > 0;
-  return report.hasProblems || leavesWorkflows ? 1 : 0;
+  const changesArguments = report.hasChangedArguments && !flags.acceptsChangedArguments;
+  return report.hasProblems || leavesWorkflows || changesArguments ? 1 : 0;
 }
 
 class QueueCheck {
@@ -177,7 +179,7 @@ class QueueCheck {
       const again = await this.#get<StepsPage>(path, undefined);
       if (!isDeepStrictEqual(again, steps)) verdict = await this.#replay(job, again);
     }
-    this.#report.add(task, job.job, definition?.replay.isChecked ?? false, verdict);
+    this.#report.add(task, job.job, definition?.replay.rules.has("checkReplay") ?? false, verdict);
   }
 
   #replay(job: WireJob, steps: StepsPage): Promise<Verdict> {

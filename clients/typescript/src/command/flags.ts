@@ -27,6 +27,8 @@ of check:
   --queues A,B       default: all that have handlers
   --sample N         replay only N workflows of each task
   --fail-on-unserved fail if workflows are in a queue that this code does not serve
+  --accept-changed-arguments
+                     pass although saved calls now have other arguments
 
 of dev:
   --port N           of HTTP (default 7180). The console is at N+10, and 0 takes free ports
@@ -118,7 +120,12 @@ function parseCheck(args: string[]): CheckFlags {
   const { values, positionals } = parseArgs({
     args,
     allowPositionals: true,
-    options: { queues: { ...text, multiple: true }, sample: text, "fail-on-unserved": toggle },
+    options: {
+      queues: { ...text, multiple: true },
+      sample: text,
+      "fail-on-unserved": toggle,
+      "accept-changed-arguments": toggle,
+    },
   });
   return {
     kind: "check",
@@ -128,6 +135,7 @@ function parseCheck(args: string[]): CheckFlags {
     ],
     sample: count("--sample", values.sample) ?? Infinity,
     failsOnUnserved: values["fail-on-unserved"],
+    acceptsChangedArguments: values["accept-changed-arguments"],
   };
 }
 

@@ -16,7 +16,7 @@ export class Suspended extends Error {
 export class StepFailed extends Error {
   override name = "StepFailed";
   readonly step: string;
-  /** The name of the exception or of its class, or `Timeout`. */
+  /** The name of the exception or of its class, or else `Timeout` or `Interrupted`. */
   readonly type: string;
 
   /**
@@ -29,6 +29,14 @@ export class StepFailed extends Error {
     super(error.message ?? "");
     this.step = step;
     this.type = error.type;
+  }
+
+  /**
+   * The step has timed out, or an `atMostOnce` step was interrupted. It may have had its effect, so
+   * ask the other system before you repeat or undo it.
+   */
+  get outcomeUnknown(): boolean {
+    return this.name !== "ChildFailed" && ["Timeout", "Interrupted"].includes(this.type);
   }
 }
 

@@ -12,7 +12,9 @@ export interface Declared {
   settings: Settings;
   /** The bodies of their requests. Each is named like its task. */
   schedules: Record<string, unknown>[];
-  tasks: { name: string; hasAttempts: boolean; isChecked: boolean }[];
+  tasks: { name: string; hasAttempts: boolean; isChecked: boolean; recordsFacts: boolean }[];
+  /** The settings that apply only if the app creates the queue. */
+  initial?: Settings;
 }
 
 /** All that an app declares. */
@@ -25,6 +27,7 @@ export interface Declarations {
 export interface WireSettings {
   settings: { name: string; value: number; source: string; text?: string }[];
   ignored?: string[];
+  format_version?: number;
 }
 
 /** The header that says which app has made a schedule. */
@@ -64,7 +67,7 @@ export function queueSpec(declared: Declared | undefined, overrides?: object): o
   return {
     queue: true,
     order: declared?.order,
-    settings: { ...queueDefaults, ...declared?.settings, ...overrides },
+    settings: { ...queueDefaults, ...declared?.initial, ...declared?.settings, ...overrides },
   };
 }
 

@@ -5,8 +5,7 @@ import type { Delivery } from "../common/delivery.js";
 import { Log } from "../common/log.js";
 import { concluding } from "../worker/job.js";
 import { Run, type Owner, type Program } from "../worker/run.js";
-import { scheduleCount } from "../workflows/patience.js";
-import type { Search } from "../workflows/search.js";
+import { offersTried } from "../workflows/patience.js";
 import { Diverged } from "../workflows/session.js";
 import type { StepsPage, Store } from "../workflows/store.js";
 
@@ -16,6 +15,8 @@ export interface Verdict {
   problem?: string;
   error?: unknown;
   hasDiverged?: boolean;
+  /** The first call whose arguments differ from the recorded ones. */
+  changedCall?: string;
   /** The answers that the job has, or would get. */
   patches: Map<string, boolean>;
   /** For each retired patch, whether the job depends on its name being listed. */
@@ -33,7 +34,7 @@ export interface DryRun {
 const millisWithoutTimeout = 120_000;
 const silent = new Log({ warn() {}, error() {}, info() {}, debug() {} }, "");
 
-/** Code that depends on timing gets each schedule, as the offers of a held job would give it. */
+/** Code that depends on timing gets several offers, as a held job would. */
 export async function dryRun(program: Omit<Program, "store">, job: DryRun): Promise<Verdict> {
   const names = program.replayOptions?.(job.delivery.task ?? "")?.retiredPatches ?? [];
   const binding = job.steps.patches?.filter(({ waived }) => !waived).map(({ name }) => name) ?? [];
@@ -41,7 +42,7 @@ export async function dryRun(program: Omit<Program, "store">, job: DryRun): Prom
   for (let holds = 0; ; holds++) {
     const verdict = await replayOffer(program, job, holds);
     const mayPass = verdict.error instanceof Diverged && verdict.error.dependsOnTiming;
-    if (!mayPass || holds === scheduleCount - 1) return { ...verdict, retired };
+    if (!mayPass || holds === offersTried - 1) return { ...verdict, retired };
   }
 }
 
@@ -49,7 +50,7 @@ async function replayOffer(
   program: Omit<Program, "store">,
   job: DryRun,
   holds: number,
-  search?: Search,
+  hint?: object,
 ): Promise<Omit<Verdict, "retired">> {
   const { queue, delivery, steps, store } = job;
   const patches = new Map(steps.patches?.map(({ name, value }) => [name, value]));
@@ -65,7 +66,7 @@ async function replayOffer(
     silent,
   );
   run.isDry = true;
-  run.search = search;
+  run.hint = hint;
   const millis = program.timeouts?.get(delivery.task ?? "") ?? millisWithoutTimeout;
   let timer: NodeJS.Timeout | undefined;
   await run.loadValue();
@@ -74,10 +75,10 @@ async function replayOffer(
       timer = setTimeout(() => reject(new Error(`its code takes more than ${millis} ms`)), millis);
       concluding(run.job, () => program.handler(run.job)).then(resolve, reject);
     });
-    return { patches: run.workflow!.patches };
+    return { patches: run.workflow!.patches, changedCall: run.workflow!.changedCall };
   } catch (error) {
     const hasDiverged = error instanceof Diverged;
-    if (hasDiverged && error.search) return replayOffer(program, job, holds, error.search);
+    if (hasDiverged && error.hint) return replayOffer(program, job, holds, error.hint);
     const problem = hasDiverged ? error.problem : String(decisiveOf(error)).split("\n")[0]!;
     return { problem, error, hasDiverged, patches: run.workflow!.patches };
   } finally {
@@ -92,6 +93,7 @@ function readOnly(store: Store, first: StepsPage): Store {
     steps: async (job, after) => (after === undefined ? first : store.steps(job, after)),
     children: (job, query) => store.children(job, query),
     hasParent: (job) => store.hasParent(job),
+    begin: refuse,
     save: refuse,
     write: refuse,
     spawn: refuse,

@@ -12,7 +12,9 @@ import type { Strictness } from "../common/strictness.js";
 import type { JobRef } from "../queues/handle.js";
 import { withQuery } from "../transport/transport.js";
 import type { Job } from "../worker/job.js";
+import type { Notebook } from "../workflows/notebook.js";
 import { resultOfChild } from "../workflows/results.js";
+import { stepKeyOf } from "../workflows/steps.js";
 import { readSaved, type Step, type Store } from "../workflows/store.js";
 
 /** What the handler of a hook gets in place of arguments. */
@@ -41,6 +43,23 @@ export interface EndedWithChildren<Args = Record<string, unknown>> extends Ended
   children(): AsyncIterable<EndedChild>;
 }
 
+/** Every hook gets this too. It tells a compensation what may need to be undone. */
+export interface EndedWithStarts<Args = Record<string, unknown>> extends EndedWithChildren<Args> {
+  /**
+   * The names of the steps and children that may have had an effect since the last restart, also
+   * those that failed or were interrupted. It is never incomplete. It is undefined if the starts are
+   * not known, as in a workflow that began without an edition or has recorded nothing yet. Then
+   * undo everything.
+   */
+  readonly begun: readonly string[] | undefined;
+  /**
+   * Returns the idempotency key that a step of the ended job has been given.
+   *
+   * @param name - The name of the step.
+   */
+  stepKey(name: string): string;
+}
+
 /** A child of an ended job that is done. */
 export interface EndedChild {
   /** The name of its `call`, `start` or `map`. */
@@ -52,7 +71,7 @@ export interface EndedChild {
 
 /** A Task whose handler takes an Ended. */
 interface HookTask {
-  run: (ended: Ended<never>) => Promise<unknown>;
+  run: (ended: EndedWithStarts<never>) => Promise<unknown>;
 }
 
 export interface HookOptions {
@@ -97,9 +116,11 @@ function encodeHook(option: string, task: HookOptions["onDead"]): string | undef
 export const isHookJob = ({ headers }: Job): boolean =>
   "ended-job" in headers && "ended-queue" in headers;
 
+/** It also loads the notes of the ended job into `notebook`. */
 export async function readEnded(
   hook: Job,
   strictness: Strictness,
+  notebook: Notebook,
   find: (queue: string, id: string) => { job: JobRef; store: Store },
 ): Promise<Ended<unknown>> {
   // A handler may pass its headers on to other jobs, which are no hooks.
@@ -118,7 +139,9 @@ export async function readEnded(
     error: "",
     steps: {} as Ended["steps"],
   });
-  const unread = new Set(take("workflow") ? ["error", "steps"] : ["error"]);
+  const workflow = take("workflow");
+  const unread = new Set(workflow ? ["error", "steps"] : ["error"]);
+  addHidden(ended, "stepKey", (name: string) => stepKeyOf(ended.job, 0, name));
   const { job, store } = find(ended.queue, ended.job);
   try {
     const info = await job.info();
@@ -128,8 +151,24 @@ export async function readEnded(
     if (!info.workflow) {
       throw new NotFoundError("UNKNOWN_JOB", `the steps of job ${ended.job} are no longer kept`);
     }
-    const { steps, value: restarted } = await readSaved((after) => store.steps(ended.job, after));
+    const {
+      steps,
+      value: restarted,
+      restarts,
+      hasForgotten,
+    } = await readSaved((after) => store.steps(ended.job, after));
     const all = [...steps.values()];
+    notebook.load(all);
+    addHidden(ended, "stepKey", (name: string) => stepKeyOf(info.workflow!, restarts, name));
+    if (notebook.get("starts") && !hasForgotten) {
+      const begun = all.filter(({ kind }) => kind === "step" || kind === "set");
+      begun.sort((a, b) => Date.parse(a.time!) - Date.parse(b.time!));
+      addHidden(
+        ended,
+        "begun",
+        begun.map(({ name }) => name),
+      );
+    }
     if (restarted) {
       ended.arguments = argumentsOf(new Payload(restarted.value, restarted.value_encoding));
     }
@@ -142,19 +181,23 @@ export async function readEnded(
       throw error;
     };
     for (const field of unread) Object.defineProperty(ended, field, { get, enumerable: false });
-    if (unread.has("steps")) withChildren(ended, get);
+    if (unread.has("steps"))
+      for (const method of ["children", "stepKey"]) addHidden(ended, method, get);
   }
   return ended;
 }
 
-/** The method is not enumerable, so that an Ended stays plain JSON. */
+/** The property is not enumerable, so that an Ended stays the same plain JSON. */
+function addHidden(ended: object, name: string, value: unknown): void {
+  Object.defineProperty(ended, name, { value, configurable: true });
+}
+
 export function withChildren<T extends object>(
   ended: T,
   children: EndedWithChildren["children"] = async function* () {},
 ): T & Pick<EndedWithChildren, "children"> {
-  const property = { value: children, configurable: true };
-  return Object.defineProperty(ended, "children", property) as T &
-    Pick<EndedWithChildren, "children">;
+  addHidden(ended, "children", children);
+  return ended as T & Pick<EndedWithChildren, "children">;
 }
 
 async function* readChildren(store: Store, job: string, steps: Step[]): AsyncGenerator<EndedChild> {

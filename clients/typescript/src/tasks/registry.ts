@@ -2,6 +2,13 @@ import { inspect } from "node:util";
 import { Decline, Reject } from "../common/control.js";
 import type { Delivery } from "../common/delivery.js";
 import { millis, type Duration } from "../common/duration.js";
+import {
+  recordingRules,
+  resolveRules,
+  type Edition,
+  type Rule,
+  type RuleOptions,
+} from "../common/edition.js";
 import { invalid, InvalidError, withCallersStack } from "../common/errors.js";
 import { logLevels, type Log, type Logger, type LogLevel } from "../common/log.js";
 import { checkFlag, refuseUnknown } from "../common/options.js";
@@ -21,10 +28,12 @@ import {
   hasBegun,
   holdIfReplaying,
   isDryRun,
+  stabilizeArguments,
   type Job,
 } from "../worker/job.js";
 import type { Program } from "../worker/run.js";
 import { Runner } from "../worker/runner.js";
+import { Notebook } from "../workflows/notebook.js";
 import { misfitCure } from "../workflows/session.js";
 import {
   BrokerStore,
@@ -34,6 +43,7 @@ import {
   type StepsPage,
   type Store,
 } from "../workflows/store.js";
+import { TypedValue } from "../workflows/values.js";
 import { checkArguments, checkSent, type Checked } from "./arguments.js";
 import { Handlers, warnOfMissingHooks, warnOfNullSignal, warnOfOtherCluster } from "./cautions.js";
 import { CreatingTransport } from "./creating-transport.js";
@@ -74,6 +84,14 @@ export interface AppOptions extends ClientOptions {
    */
   name?: string;
   /**
+   * Turns on all behaviour that this release recommends, such as `strict` and `checkReplay`. An
+   * edition never changes, and an explicit option wins over it. Its workers need a broker with
+   * format version 9. Default: none.
+   */
+  edition?: Edition;
+  /** Rules of the edition to turn off, such as `["keepRaces"]`. */
+  without?: readonly Rule[];
+  /**
    * Tasks refuse what would otherwise go wrong with only a warning, such as a value that JSON
    * changes. Default false.
    */
@@ -107,6 +125,9 @@ const taskOptions = {
   ...defaultOptions,
   ...jobOptions,
   schema: 1,
+  edition: 1,
+  without: 1,
+  formerNames: 1,
   strict: 1,
   cron: 1,
   tz: 1,
@@ -129,6 +150,7 @@ const priorities = ["lowest", "low", "normal", "high", "highest"];
  */
 export class Registry {
   readonly name: string | undefined;
+  /** A task is also here under its former names. */
   readonly tasks = new Map<string, Definition>();
   readonly timeouts = new Map<string, number>();
   readonly middleware: Middleware[] = [];
@@ -136,9 +158,9 @@ export class Registry {
   logger: Logger | undefined;
   standIn: StandIn | undefined;
   readonly #queues = new Map<string, Declared>();
-  readonly #timedPerStep = new Set<string>();
   readonly #strictness: Strictness;
-  readonly #checksReplay: boolean;
+  readonly #ruleOptions: RuleOptions;
+  readonly #initialSettings: Declared["initial"];
   readonly #version: string | undefined;
   readonly #captureLogs: LogLevel | undefined;
   /** What each queue of this program declares, unless it has a setting of its own. */
@@ -157,7 +179,9 @@ export class Registry {
   constructor({
     name,
     strict,
-    checkReplay = false,
+    checkReplay,
+    edition,
+    without,
     logger,
     history,
     historySteps,
@@ -167,6 +191,9 @@ export class Registry {
     ...options
   }: AppOptions) {
     checkDefaults(defaults);
+    this.#ruleOptions = { edition, without, strict, checkReplay, historySteps };
+    const rules = resolveRules(this.#ruleOptions);
+    if (rules.has("replaceKeepsDue")) this.#initialSettings = { replace_keeps_due: 1 };
     if (version) checkName("a version", version);
     if (captureLogs !== undefined && !logLevels.includes(captureLogs)) {
       throw invalid(
@@ -182,13 +209,14 @@ export class Registry {
       checkFlag("historySteps", historySteps);
       if (historySteps && history === undefined) throw invalid("historySteps needs history");
       this.#settings.history_steps = historySteps;
+    } else if (rules.has("historySteps") && this.#settings.history_ms) {
+      this.#settings.history_steps = true;
     }
-    checkFlag("checkReplay", checkReplay);
-    if (checkReplay && !strict) throw invalid("checkReplay needs strict: true");
-    this.#checksReplay = checkReplay;
+    checkFlag("checkReplay", checkReplay ?? false);
+    if (checkReplay && !rules.has("strict")) throw invalid("checkReplay needs strict: true");
     this.name = name;
     this.logger = logger;
-    this.#strictness = new Strictness("app", strict, () => this.logger);
+    this.#strictness = new Strictness("app", strict ?? rules.has("strict"), () => this.logger);
     this.#options = options;
   }
 
@@ -221,7 +249,13 @@ export class Registry {
   declared(queue: string): Declared {
     queuePath(queue); // checks the name
     if (!this.#queues.has(queue)) {
-      this.#queues.set(queue, { queue, settings: {}, schedules: [], tasks: [] });
+      this.#queues.set(queue, {
+        queue,
+        settings: {},
+        schedules: [],
+        tasks: [],
+        initial: this.#initialSettings,
+      });
     }
     return this.#queues.get(queue)!;
   }
@@ -254,10 +288,23 @@ export class Registry {
   #define(name: string, options: TaskOptions & { schema?: Schema }): Definition {
     const { queue = "default", schema, strict, timeout, cron, tz, every, ...others } = options;
     const { restartForSignals: restartsForSignals = false, rejectOn, ...rest } = others;
-    const { timeoutPerStep = false, checkReplay, retiredPatches = [], ...ofJobs } = rest;
+    const { timeoutPerStep = false, checkReplay, retiredPatches = [], ...remaining } = rest;
+    const {
+      edition = this.#ruleOptions.edition,
+      without: _,
+      formerNames = [],
+      ...ofJobs
+    } = remaining;
+    const rules = resolveRules(this.#ruleOptions, options);
+    if (!Array.isArray(formerNames)) throw invalid("formerNames takes an array of names");
+    for (const former of formerNames) {
+      checkName("a task", former);
+      if (this.tasks.has(former)) throw invalid(`two tasks have the name ${former}`);
+    }
+    const names = [name, ...formerNames];
     checkFlag("timeoutPerStep", timeoutPerStep);
     const rejects = compileRejectOn(rejectOn);
-    const isStrict = strict ?? this.#strictness.isStrict;
+    const isStrict = strict ?? rules.has("strict");
     const strictness = new Strictness(`task ${name}`, isStrict, () => this.logger);
     if (schema !== undefined && typeof schema?.["~standard"]?.validate !== "function") {
       throw invalid("schema must be a Standard Schema, such as z.object({...})");
@@ -267,7 +314,7 @@ export class Registry {
     if (tz !== undefined && cron === undefined && (every !== undefined || !("cron" in options))) {
       throw invalid("tz needs cron");
     }
-    const isChecked = checkReplay ?? (this.#checksReplay && isStrict);
+    const isChecked = checkReplay ?? rules.has("checkReplay");
     checkFlag("checkReplay", isChecked);
     if (isChecked && !isStrict) throw invalid("checkReplay needs strict: true");
     if (!Array.isArray(retiredPatches)) throw invalid("retiredPatches takes an array of names");
@@ -277,8 +324,7 @@ export class Registry {
     encodeMessage("", ofJobs); // checks the others
     const hooks = encodeHooks(ofJobs);
     if (timeout !== undefined && timeout !== null) {
-      this.timeouts.set(name, millis("timeout", timeout, 1));
-      if (timeoutPerStep) this.#timedPerStep.add(name);
+      for (const each of names) this.timeouts.set(each, millis("timeout", timeout, 1));
     }
 
     const declared = this.declared(queue);
@@ -303,13 +349,17 @@ export class Registry {
         }),
       });
     }
+    // A schedule has no key, and so stays as it is.
+    if (rules.has("inheritKey")) ofJobs.inheritKey = true;
     const definition = {
       name,
+      formerNames: [...formerNames],
       schema,
       strictness,
       restartsForSignals,
       replay: {
-        isChecked,
+        rules,
+        hasEdition: Boolean(edition),
         retiredPatches: [...retiredPatches],
         timeoutMillis: this.timeouts.get(name),
         version: this.#version,
@@ -318,8 +368,14 @@ export class Registry {
       rejects,
       defaults: { queue, ...ofJobs },
     };
-    this.tasks.set(name, definition);
-    declared.tasks.push({ name, hasAttempts: ofJobs.attempts !== undefined, isChecked });
+    for (const each of names) this.tasks.set(each, definition);
+    const recordsFacts = recordingRules.some((rule) => rules.has(rule));
+    declared.tasks.push({
+      name,
+      hasAttempts: ofJobs.attempts !== undefined,
+      isChecked,
+      recordsFacts,
+    });
     return definition;
   }
 
@@ -433,6 +489,7 @@ export class Registry {
       return new TaskHandle(jobInOutbox);
     }
     const cautions = {
+      followsRetries: definition.replay.rules.has("followRetries"),
       onWait: () => this.#handlers.get(queue)?.onWait(definition),
       onNullSignal: (signal: string) => warnOfNullSignal(definition, signal),
     };
@@ -477,7 +534,6 @@ export class Registry {
       strictness: (task) => this.strictnessOf(task),
       hasJSONResults: true,
       timeouts: this.timeouts,
-      hasTimeoutPerStep: (task) => this.#timedPerStep.has(task),
       captureLogs: this.#captureLogs,
       replayOptions: (task) => this.tasks.get(task)?.replay,
       restartsForSignals: (task) => this.tasks.get(task)!.restartsForSignals,
@@ -528,6 +584,8 @@ export class Registry {
       if (findings?.[0]) {
         return this.#onDroppedField(job, findings[0]).then(() => proceed({ args }));
       }
+      const stable = schema && problem === undefined && stabilizeArguments(job, schema, args);
+      if (stable) return stable.then((restored) => this.#wrap(job, () => handler(restored, job)));
       // Middleware sees a failure, but no job that is declined.
       return this.#wrap(job, () => {
         if (problem === undefined) return handler(args, job);
@@ -550,13 +608,18 @@ export class Registry {
   }
 
   async #ended(hook: Job): Promise<Ended<unknown>> {
-    const ended = await readEnded(hook, this.strictnessOf(hook.task), (queue, id) => ({
+    const notebook = new Notebook();
+    const ended = await readEnded(hook, this.strictnessOf(hook.task), notebook, (queue, id) => ({
       job: this.job(this.tasks.get(hook.task)!, queue, id),
       store: this.standIn?.store(id) ?? new BrokerStore(this.transport, queue),
     }));
     try {
-      const checked = await checkArguments(this.tasks.get(ended.task)?.schema, ended.arguments);
-      if (checked.problem === undefined) ended.arguments = checked.args;
+      const schema = this.tasks.get(ended.task)?.schema;
+      const json = toJSON(ended.arguments);
+      const { problem, args } = await checkArguments(schema, ended.arguments);
+      if (problem !== undefined) return ended;
+      const typed = schema && notebook.get("arguments") && new TypedValue(schema, json, args);
+      ended.arguments = typed ? await typed.restore(notebook, "arguments") : args;
     } catch {
       // The job may have died of its arguments. Then the hook gets them as they are.
     }

@@ -1,4 +1,5 @@
-import { MortarMQError } from "../common/errors.js";
+import { needsFacts } from "../common/edition.js";
+import { ConflictError, MortarMQError } from "../common/errors.js";
 import { Log, type Logger } from "../common/log.js";
 import { decodeHeaders } from "../common/payload.js";
 import type { WireSchedule } from "../queues/schedules.js";
@@ -26,8 +27,9 @@ export class Review {
     this.#signal = signal;
   }
 
-  /** Call it after the queue has got its declarations. */
+  /** Call it after the queue has got its declarations. It rejects if the broker is too old. */
   async ofServed(declared: Declared): Promise<void> {
+    await this.#format(declared);
     await Promise.all([
       this.#places(declared),
       this.#retries(declared),
@@ -40,6 +42,15 @@ export class Review {
     const others = new Set(["default", ...this.#app.queues.map(({ queue }) => queue)]);
     for (const { queue } of served) others.delete(queue);
     await Promise.all([...others].map((queue) => this.#schedules(queue, false)));
+  }
+
+  /** Otherwise each step would run, and then fail to be saved. */
+  async #format({ queue, tasks }: Declared): Promise<void> {
+    const recording = tasks.find(({ recordsFacts }) => recordsFacts);
+    if (!recording) return;
+    const described = await this.#get<WireSettings>(queuePath(queue), { expect: "settings" });
+    if (!described || (described.format_version ?? 0) >= 9) return;
+    throw new ConflictError("UNSUPPORTED_VERSION", `the task ${recording.name}: ${needsFacts}`);
   }
 
   async #places({ queue, tasks }: Declared): Promise<void> {

@@ -1,4 +1,5 @@
 import type { Duration } from "../common/duration.js";
+import type { Edition, Rule } from "../common/edition.js";
 import { invalid } from "../common/errors.js";
 import type { JobHistory } from "../common/history.js";
 import type { JobInfo } from "../common/info.js";
@@ -27,17 +28,32 @@ import {
 import type { StreamOptions, StreamUrlOptions } from "../queues/stream.js";
 import type { PublishOptions } from "../queues/publisher.js";
 import { concluding, Job } from "../worker/job.js";
-import type { ReplayOptions } from "../workflows/patience.js";
+import type { ReplayOptions } from "../workflows/session.js";
 import type { NewChild } from "../workflows/store.js";
 import { withInheritedKey } from "../workflows/costs.js";
 import { preparers, Workflow } from "../workflows/workflow.js";
 import { checkSent } from "./arguments.js";
 import { warnOfNullSignal } from "./cautions.js";
-import { hookTargets, withChildren, type EndedWithChildren, type HookOptions } from "./hooks.js";
+import {
+  hookTargets,
+  withChildren,
+  type EndedWithChildren,
+  type EndedWithStarts,
+  type HookOptions,
+} from "./hooks.js";
 import type { Outbox } from "./outbox.js";
 import type { RejectOn } from "./reject-on.js";
 
 export interface TaskOptions extends JobOptions, HookOptions {
+  /** In place of the app's `edition`, to migrate one task at a time. Null means none. */
+  edition?: Edition | null;
+  /** Rules of the edition to turn off for this task, in addition to the app's. */
+  without?: readonly Rule[];
+  /**
+   * The names that this task had before. It also runs the jobs that were published under them, and
+   * a sleeping parent accepts it in place of them.
+   */
+  formerNames?: readonly string[];
   /** In place of the app's `strict`. */
   strict?: boolean;
   /** Default `default`. */
@@ -123,6 +139,7 @@ export interface Middleware {
 /** A task as its app keeps it. */
 export interface Definition {
   name: string;
+  formerNames: readonly string[];
   schema: Schema | undefined;
   strictness: Strictness;
   restartsForSignals: boolean;
@@ -183,9 +200,12 @@ export class Task<Input, Result, Args = Input> {
     this.#definition = definition;
     this.#backend = backend;
     hookTargets.set(this, definition);
-    preparers.set(this, (args, given, parent) => {
-      const options = withInheritedKey(given, definition.defaults.inheritKey, parent);
-      return backend.prepareChild(definition, this.#callOf(args, options));
+    preparers.set(this, {
+      names: [definition.name, ...definition.formerNames],
+      prepare: (args, given, parent) => {
+        const options = withInheritedKey(given, definition.defaults.inheritKey, parent);
+        return backend.prepareChild(definition, this.#callOf(args, options));
+      },
     });
   }
 
@@ -246,7 +266,7 @@ export class Task<Input, Result, Args = Input> {
   async run(args: GivenInPlace<Input>): Promise<Result> {
     const { schema, strictness, handler, isHook } = this.#definition;
     if (!handler) throw invalid(`the task ${this.name} has no handler`);
-    const { children, ...fields } = (args ?? {}) as Partial<EndedWithChildren>;
+    const { children, stepKey, ...fields } = (args ?? {}) as Partial<EndedWithStarts>;
     if (isHook) args = fields as GivenInPlace<Input>;
     const value = toJSON(args ?? {});
     const checked = await checkSent(schema, args ?? {}, value);
@@ -254,6 +274,7 @@ export class Task<Input, Result, Args = Input> {
     for (const finding of checked.findings ?? []) strictness.tell(finding);
     const arrived = schema ? checked.args : parseJSON(value);
     if (isHook) withChildren(arrived as object, children);
+    if (isHook && stepKey) Object.defineProperty(arrived, "stepKey", { value: stepKey });
     const delivery = {
       receipt: "",
       job: "",
@@ -288,12 +309,14 @@ export class Task<Input, Result, Args = Input> {
     refuseUnknown("job", options, { queue: 1 });
     return new TaskHandle(this.#backend.job(this.#definition, options.queue ?? this.queue, id), {
       onNullSignal: (signal) => warnOfNullSignal(this.#definition, signal),
+      followsRetries: this.#definition.replay.rules.has("followRetries"),
     });
   }
 }
 
-/** Warns of uses of a handle that may go wrong. */
+/** What a task adds to its handles: a default, and warnings of uses that may go wrong. */
 interface Cautions {
+  followsRetries?: boolean;
   onWait?(): void;
   onNullSignal(signal: string): void;
 }
@@ -331,7 +354,8 @@ export class TaskHandle<Result = unknown> {
   async wait(options: WaitOptions = {}): Promise<JobInfo<unknown, Result>> {
     refuseUnknown("a wait for a job", options, waitOptions);
     this.#cautions?.onWait?.();
-    return this.#job.wait(options);
+    const { followRetries = this.#cautions?.followsRetries } = options;
+    return this.#job.wait({ ...options, followRetries });
   }
 
   /**

@@ -51,6 +51,8 @@ interface Kept extends Omit<Step, "value" | "children" | "until"> {
   signals?: string[];
   sets?: string[];
   taken?: Signal;
+  /** The tick at which a question was asked. */
+  askedAt?: number;
   /** The worker checks its signals, so an arrival does not end it. */
   check?: boolean;
   until?: number;
@@ -103,6 +105,7 @@ export class MemoryStore implements Store {
   #place: Call[] = [];
   #lastOrder = 0;
   #lastStamp = 0;
+  #hasForgotten = false;
   readonly #signalIds = new Set<string>();
   /** Those that are untaken, oldest first. */
   #signals: Signal[] = [];
@@ -159,7 +162,7 @@ export class MemoryStore implements Store {
     }
     this.stream.voidOpen();
     for (const step of this.#steps.values()) {
-      if (step.kind === "step" && !isFinal(step))
+      if (step.kind === "step" && !isFinal(step) && step.state !== "begun")
         Object.assign(step, { state: "retrying", failures: 0 });
       if (step.state === "failed" && skipFailed) this.#decideSet(step, true);
     }
@@ -172,6 +175,7 @@ export class MemoryStore implements Store {
     if (forgotten.some((step) => this.#endOf(step) === Infinity)) {
       throw refusal(`children of the steps from "${name}" on have not ended`);
     }
+    this.#hasForgotten = true;
     for (const step of forgotten) this.#steps.delete(step.name);
     this.#signals.push(...forgotten.slice(1).flatMap(({ taken }) => taken ?? []));
     this.#signals.sort((a, b) => a.sentAt - b.sentAt);
@@ -188,6 +192,13 @@ export class MemoryStore implements Store {
   /** Reports whether the signal is new. */
   signal(name: string, json: string, id: string | undefined): boolean {
     if (id && this.#signalIds.has(id)) return false;
+    const asked = this.#steps.get(name);
+    if (asked?.question && isFinal(asked)) {
+      throw refusal(
+        `the question "${name}" is closed, so this answer does not count`,
+        "question_closed",
+      );
+    }
     const signals = [...this.#signals, { name, json, sentAt: this.#test.tick() }];
     if (signals.length > signalsMax || bytesOf(signals) > signalBytesMax) {
       throw beyondLimit(`${signalsMax} waiting signals, of ${signalBytesMax} bytes in all`);
@@ -213,7 +224,8 @@ export class MemoryStore implements Store {
 
   /** Reports whether the ack of the job restarts it. */
   restartsAtAck(): boolean {
-    if (!this.#restartsForSignals || this.#signals.length === 0) return false;
+    if (!this.#restartsForSignals || this.#signals.every((signal) => this.#isUnasked(signal)))
+      return false;
     // Signals that the job never takes must not keep it alive.
     if (![...this.#steps.values()].some(({ taken }) => taken)) return false;
     this.#restart(undefined);
@@ -229,7 +241,12 @@ export class MemoryStore implements Store {
         version,
         value: parseJSON(json),
       })),
-      signals: this.#signals.map(({ name, isSetAside }) => ({ name, set_aside: isSetAside })),
+      signals: this.#signals.map((signal) => ({
+        name: signal.name,
+        set_aside: signal.isSetAside,
+        unasked: this.#isUnasked(signal),
+      })),
+      has_forgotten: this.#hasForgotten,
       restarts: this.restarts,
       arguments: this.value,
       place: { calls: this.#place },
@@ -253,11 +270,18 @@ export class MemoryStore implements Store {
     return this.#test.depth() > 0;
   }
 
+  async begin(_receipt: string, name: string, { facts }: Notes): Promise<Answer> {
+    if (!this.#steps.has(name)) {
+      this.#moveTo(ownCall(this.#keep({ name, kind: "step", state: "begun", facts })));
+    }
+    return {};
+  }
+
   async save(_receipt: string, name: string, json: string, notes: Notes): Promise<Answer> {
     if (bytesOf([...this.#steps.values(), { json }]) > bytesMax) {
       throw beyondLimit(`${bytesMax} bytes of values`);
     }
-    const step = { name, kind: "step", state: "done", json } as const;
+    const step = { name, kind: "step", state: "done", json, facts: notes.facts } as const;
     const kept = Object.assign(this.#keep(step), step, { duration_ms: notes.duration_ms });
     this.stream.keepStep(name);
     return { order: this.#end(kept) };
@@ -270,10 +294,10 @@ export class MemoryStore implements Store {
 
   async spawn(
     _receipt: string,
-    { name, children, mark, seal, stream = false }: Spawn,
+    { name, children, mark, seal, facts, stream = false }: Spawn,
   ): Promise<Answer> {
     if (this.#test.depth() === depthMax) throw beyondLimit(`${depthMax} levels of children`);
-    const set = this.#keep({ name, kind: "set", state: "spawning", jobs: [] });
+    const set = this.#keep({ name, kind: "set", state: "spawning", jobs: [], facts });
     const jobs = set.jobs!;
     for (const { record } of children) {
       if (!record) {
@@ -354,9 +378,9 @@ export class MemoryStore implements Store {
     return this.#patches.get(name)!;
   }
 
-  #fail({ name, error, last, attempts = this.#test.maxAttempts() }: Failure): Step {
+  #fail({ name, error, last, facts, attempts = this.#test.maxAttempts() }: Failure): Step {
     const step = this.#keep({ name, kind: "step", state: "retrying" });
-    step.error = error;
+    Object.assign(step, { state: "retrying", error, facts });
     step.failures = (step.failures ?? 0) + 1;
     if (last || (attempts > 0 && step.failures >= attempts)) step.state = "failed";
     this.counted.add(name);
@@ -392,6 +416,8 @@ export class MemoryStore implements Store {
     this.restarts++;
     this.stream.onRestart();
     this.awaited = [];
+    this.#signals = this.#signals.filter((signal) => !this.#isUnasked(signal));
+    this.#hasForgotten = false;
     this.#steps.clear();
     this.#patches.clear();
     this.#moveTo();
@@ -404,7 +430,19 @@ export class MemoryStore implements Store {
     const { name, kind, signal, signals = signal ? [signal] : [], sets, timeout } = wait;
     const until = timeout ? this.#test.now() + Number.parseInt(timeout) : wait.until?.getTime();
     if (!this.#steps.has(name)) this.#moveTo({ name, call: "wait" });
-    const step = this.#keep({ name, kind, signal, signals, sets, state: "waiting", until });
+    const { facts, question } = wait;
+    const asked = question && { question, askedAt: this.#test.tick() };
+    const step = this.#keep({
+      name,
+      kind,
+      signal,
+      signals,
+      sets,
+      state: "waiting",
+      until,
+      facts,
+      ...asked,
+    });
     if (isFinal(step)) {
       step.order ??= ++this.#lastOrder;
       return { step: this.#show(step), order: step.order };
@@ -478,8 +516,13 @@ export class MemoryStore implements Store {
     return undefined;
   }
 
-  #signalsFor({ signals = [] }: Kept): Signal[] {
-    return this.#signals.filter(({ name }) => signals.includes(name));
+  #signalsFor({ signals = [], askedAt = 0 }: Kept): Signal[] {
+    return this.#signals.filter(({ name, sentAt }) => signals.includes(name) && sentAt > askedAt);
+  }
+
+  #isUnasked({ name, sentAt }: Signal): boolean {
+    const step = this.#steps.get(name);
+    return step?.askedAt !== undefined && (sentAt < step.askedAt || isFinal(step));
   }
 
   #isDue({ until = Infinity }: Kept): boolean {

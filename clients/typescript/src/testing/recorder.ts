@@ -17,7 +17,7 @@ import type { Outcome } from "../worker/leases.js";
 import type { Owner } from "../worker/run.js";
 import { Runner } from "../worker/runner.js";
 import { describeUntaken } from "../worker/untaken.js";
-import { scheduleCount } from "../workflows/patience.js";
+import { offersTried } from "../workflows/patience.js";
 import { Diverged } from "../workflows/session.js";
 import { encodeSignal, encodeValue } from "../workflows/store.js";
 import { MemoryStore, refusal } from "./memory.js";
@@ -140,7 +140,8 @@ export class Recorder {
    *
    * A workflow suspends and replays as with a worker. When nothing else can run, the wait with the
    * earliest deadline ends, unless `skipWaits` is false. With `checkReplay`, a workflow is replayed
-   * once more at its end, which finds code outside steps that differs between runs.
+   * once more at its end, which finds a second run that makes other calls. It does not find
+   * code that reads a clock outside steps, unless that changes the calls within the test.
    *
    * @param options - Both `throws` and `skipWaits` are true by default.
    */
@@ -323,7 +324,7 @@ export class Recorder {
   /** Holds a job that would be done, if a crash just before its end would have held it. */
   async #replayAtEnd(entry: Entry, delivery: Delivery): Promise<void> {
     const { job, outcome, workflow } = entry;
-    const { isChecked } = this.#registry.tasks.get(job.task)!.replay;
+    const isChecked = this.#registry.tasks.get(job.task)!.replay.rules.has("checkReplay");
     if (!isChecked || !workflow || outcome!.nack || outcome!.suspended) return;
     const again = { ...delivery, workflow: workflowId(entry) };
     const { hasDiverged, error } = await this.#registry.dryRun(
@@ -343,7 +344,7 @@ export class Recorder {
     entry.heldSince = workflow!.holds++ === 0 ? new Date().toISOString() : entry.heldSince;
     // Unchanged code may need the schedule of a later offer.
     const mayPass = job.error instanceof Diverged && job.error.dependsOnTiming && !failsAtEnd;
-    job.state = mayPass && workflow!.holds < scheduleCount ? "ready" : "held";
+    job.state = mayPass && workflow!.holds < offersTried ? "ready" : "held";
   }
 
   #settle(entry: Entry, { nack, result, suspended }: Outcome, log: TestLog): void {

@@ -10,8 +10,10 @@ import {
   type Priority,
   type Returned,
 } from "../common/payload.js";
+import type { Schema } from "../common/schema.js";
 import type {
   ArgsOf,
+  AskOptions,
   Calls,
   Child,
   Contender,
@@ -42,7 +44,12 @@ export interface JobLink {
   rejects?(error: unknown): boolean;
   readonly isDry?: boolean;
   /** Stops waiting for the handler. */
-  cutOff?: () => void;
+  cutOff?: (error?: Error) => void;
+  /** The handler reads its signal outside steps. */
+  onSignalRead?(): void;
+  /** The handler has returned. Throws if its result must be discarded. */
+  onReturn?(): void;
+  stabilize?(schema: Schema, args: unknown): Promise<unknown> | undefined;
 }
 
 const progressBytesMax = 1024;
@@ -61,6 +68,7 @@ export async function concluding(job: Job, handler: () => unknown): Promise<unkn
       link.cutOff = reject;
       Promise.resolve(handler()).then(resolve, reject);
     });
+    link.onReturn?.();
   } catch (reason) {
     if (!link.workflow) throw reason;
     return link.workflow.conclude({ status: "rejected", reason });
@@ -76,6 +84,15 @@ export function hasBegun(job: Job): Promise<boolean> {
 /** Ends a run that is checking its replay, and holds its job. Any other goes on. */
 export function holdIfReplaying(job: Job, problem: string, cure: string): void {
   linkOf(job).workflow?.holdIfReplaying(problem, cure);
+}
+
+/** Returns a promise of the arguments if a workflow may have recorded their defaults. */
+export function stabilizeArguments(
+  job: Job,
+  schema: Schema,
+  args: unknown,
+): Promise<unknown> | undefined {
+  return linkOf(job).stabilize?.(schema, args);
 }
 
 /** Reports whether the run only replays its job, for a check or a test. */
@@ -139,9 +156,15 @@ export class Job<T = unknown, Args = T> extends Payload<T> {
   /**
    * Aborts with a MortarMQError whose code is `JOB_CANCELLED`, `LEASE_LOST`, `SHUTDOWN` or
    * `TIMEOUT`.
+   *
+   * Many SDKs return a partial result when their signal aborts. So with an edition, a step or a
+   * handler that has read this signal loses its result after any abort but a cancel, and runs again.
    */
   get signal(): AbortSignal {
-    return this.#link.controller.signal; // Node makes it on first use, which is slow
+    const step = this.#link.workflow?.runningStep;
+    if (step) step.hasReadSignal = true;
+    else this.#link.onSignalRead?.();
+    return step?.signal ?? this.#link.controller.signal; // Node makes it on first use, which is slow
   }
 
   get traceparent(): string | undefined {
@@ -211,9 +234,9 @@ export class Job<T = unknown, Args = T> extends Payload<T> {
   }
 
   /**
-   * Gives a step retries of its own. In any task, its last failure is then a StepFailed.
+   * Gives a step options of its own. In any task, its last failure is then a StepFailed.
    *
-   * @param options - The attempts and backoff of the step.
+   * @param options - The step's retries, its `timeout`, its `input`, and `atMostOnce`.
    */
   options(options: StepOptions = {}): Pick<Job, "step"> {
     return {
@@ -324,6 +347,36 @@ export class Job<T = unknown, Args = T> extends Payload<T> {
   waitForSignal<V = unknown>(signal: string, options: SignalWaitOptions<V>): Promise<V | undefined>;
   waitForSignal(signal: string, options: SignalWaitOptions = {}): Promise<unknown> {
     return this.#link.useWorkflow().waitForSignal(signal, options);
+  }
+
+  /**
+   * Shows a subject in the status `questions`, and resolves to the answer. An answer counts only if
+   * it arrives while the question is open. If a replay has another subject, the job is held. It
+   * needs an edition or `checkReplay`.
+   *
+   * @param name - Unique within the workflow. The answer is the signal of this name.
+   * @param subject - What a person decides about. All open subjects may have 64 KiB of JSON.
+   * @param options - A `schema` for an answer other than true or false.
+   */
+  ask<Answer = boolean>(
+    name: string,
+    subject: unknown,
+    options?: AskOptions<Answer> & { timeout?: undefined },
+  ): Promise<Answer>;
+  /**
+   * Asks a question, and resolves to its answer, or to undefined after the timeout.
+   *
+   * @param name - Unique within the workflow. The answer is the signal of this name.
+   * @param subject - What a person decides about. All open subjects may have 64 KiB of JSON.
+   * @param options - A `timeout`, and a `schema` for an answer other than true or false.
+   */
+  ask<Answer = boolean>(
+    name: string,
+    subject: unknown,
+    options: AskOptions<Answer>,
+  ): Promise<Answer | undefined>;
+  ask(name: string, subject: unknown, options: AskOptions<unknown> = {}): Promise<unknown> {
+    return this.#link.useWorkflow().ask(name, subject, options);
   }
 
   /**

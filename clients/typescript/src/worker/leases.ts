@@ -157,7 +157,7 @@ export class Leases implements Neighbour {
   /** Under a supervisor it changes with the processes. */
   readonly #version: () => string | undefined;
   /** What the worker says of itself when it asks for jobs. */
-  readonly #headers: Record<string, string> = { "mortarmq-workflows": "3" };
+  readonly #headers: Record<string, string> = { "mortarmq-workflows": "4" };
   readonly #ending = new AbortController();
   #stopping = false;
   /** Aborts the open receive, at a stop or a pause. */

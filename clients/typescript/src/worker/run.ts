@@ -1,14 +1,16 @@
 import { performance } from "node:perf_hooks";
 import { setTimeout } from "node:timers";
 import { labelOf, type Delivery } from "../common/delivery.js";
+import type { Rule } from "../common/edition.js";
 import { MortarMQError } from "../common/errors.js";
 import type { Log, LogLevel } from "../common/log.js";
+import { isMistake } from "../common/mistakes.js";
 import { encode, type Encoded } from "../common/payload.js";
+import type { Schema } from "../common/schema.js";
 import type { Strictness } from "../common/strictness.js";
-import type { ReplayOptions } from "../workflows/patience.js";
-import type { Search } from "../workflows/search.js";
-import type { Host } from "../workflows/session.js";
+import type { Host, ReplayOptions } from "../workflows/session.js";
 import type { RetriedStep, Store } from "../workflows/store.js";
+import { TypedValue } from "../workflows/values.js";
 import { Workflow } from "../workflows/workflow.js";
 import { Job, type JobLink } from "./job.js";
 import { uncaptured, type LogContext } from "./job-log.js";
@@ -61,14 +63,13 @@ export interface Program {
   /** From this level on, the lines of `console` go into the log of a run too. */
   captureLogs?: LogLevel;
   rejects?(task: string, error: unknown): boolean;
-  hasTimeoutPerStep?(task: string): boolean;
   replayOptions?(task: string): ReplayOptions | undefined;
   restartsForSignals?(task: string): boolean;
   /** Checks the arguments of a restart, and returns their JSON. */
   encodeArguments?(task: string, args: unknown): Promise<string>;
 }
 
-const unchecked: ReplayOptions = { isChecked: false, retiredPatches: [], stalls: new Map() };
+const unchecked: ReplayOptions = { rules: new Set(), retiredPatches: [], stalls: new Map() };
 const progressMillis = 100;
 
 // All jobs share these getters. V8 would keep a job's own ones, and with them the whole run, until
@@ -92,7 +93,8 @@ export class Run implements JobLink, Host, LogContext {
   reason: MortarMQError | undefined;
   workflow: Workflow | undefined;
   timeout: Timeout | undefined;
-  search: Search | undefined;
+  hint: object | undefined;
+  readonly began = performance.now();
   isDone = false;
   isDry = false;
   /** Those that a timeout would fail. */
@@ -103,6 +105,9 @@ export class Run implements JobLink, Host, LogContext {
   #logWriter: LogWriter | undefined;
   #unsent: string | undefined;
   #reportAt = 0;
+  #hasReadSignal = false;
+  #hasReturned = false;
+  #typedArguments: TypedValue | undefined;
 
   constructor(attempt: Attempt, program: Program, log: Log) {
     this.queue = attempt.owner.queue;
@@ -134,7 +139,9 @@ export class Run implements JobLink, Host, LogContext {
         store,
         this,
       );
+      this.workflow.typedArguments = this.#typedArguments;
       this.#followAttempts(this.workflow);
+      this.#watchSignal();
     }
     return this.workflow;
   }
@@ -160,7 +167,64 @@ export class Run implements JobLink, Host, LogContext {
 
   rejects(error: unknown): boolean {
     // An abort may cause any error.
-    return !this.reason && this.#program.rejects?.(this.job.task, error) === true;
+    if (this.reason) return false;
+    if (this.#program.rejects?.(this.job.task, error)) return true;
+    const problem = "no retry can fix it, but each repeats the work before it";
+    return isMistake(error) && this.#applies("rejectMistakes", "a mistake in a call", problem);
+  }
+
+  stabilize(schema: Schema, args: unknown): Promise<unknown> | undefined {
+    const json = this.job.text() || "{}";
+    if (this.workflow) return this.workflow.stabilize("arguments", schema, json, args);
+    // Only its first call shows that a job is a workflow.
+    if (this.replayOptions.rules.has("stableValues"))
+      this.#typedArguments = new TypedValue(schema, json, args);
+    return undefined;
+  }
+
+  onSignalRead(): void {
+    if (this.#hasReadSignal) return;
+    this.#hasReadSignal = true;
+    this.#watchSignal();
+  }
+
+  /** After `const { signal } = job`, a step reads the signal without the job's getter. */
+  #watchSignal(): void {
+    const { workflow } = this;
+    if (!workflow || !this.#hasReadSignal) return;
+    const { signal } = this.controller;
+    for (const name of ["aborted", "addEventListener"]) {
+      Object.defineProperty(signal, name, {
+        configurable: true,
+        get() {
+          if (workflow.runningStep) workflow.runningStep.hasReadSignal = true;
+          return Reflect.get(Object.getPrototypeOf(signal), name, signal);
+        },
+        set: (value) => Object.defineProperty(signal, name, { value, writable: true }),
+      });
+    }
+  }
+
+  onReturn(): void {
+    // Middleware returns later, and an abort in between has not cut the handler short.
+    if (this.#hasReturned) return;
+    this.#hasReturned = true;
+    if (this.#hasReadSignal && !this.job.suspended) this.checkInterrupted();
+  }
+
+  checkInterrupted(): void {
+    if (!this.reason || this.reason.code === "JOB_CANCELLED") return;
+    const problem = "it is kept, though job.signal has aborted and may have cut it short";
+    if (this.#applies("discardInterrupted", "a result after an abort", problem)) throw this.reason;
+  }
+
+  /** Reports whether the task has a rule. A strict task without an edition gets a warning. */
+  #applies(rule: Rule, place: string, problem: string): boolean {
+    const { rules, hasEdition } = this.replayOptions;
+    if (this.strictness.isStrict && !hasEdition) {
+      this.strictness.warn({ place, problem, cure: `set edition: "0.8" for its rule ${rule}` });
+    }
+    return rules.has(rule);
   }
 
   onSteps(running: RetriedStep[]): void {

@@ -8,7 +8,6 @@ import { tellOfLoss } from "../common/losses.js";
 import { encode, toJSON, type Encoded } from "../common/payload.js";
 import { timeoutError } from "../workflows/failures.js";
 import { withoutNumbers } from "../workflows/patience.js";
-import type { Search } from "../workflows/search.js";
 import { Diverged, GivenBack, NoPlace, NoRoom } from "../workflows/session.js";
 import {
   largeValueBytesMax,
@@ -116,21 +115,21 @@ export class Runner implements Executor {
     }
   }
 
-  async #run(attempt: Attempt, search?: Search): Promise<void> {
+  async #run(attempt: Attempt, hint?: object): Promise<void> {
     const { delivery, owner } = attempt;
     const { receipt } = delivery;
-    const hasStarted = search !== undefined;
+    const hasStarted = hint !== undefined;
     if (attempt.aborted || !(hasStarted || owner.mayStart(attempt))) return giveBack(attempt);
     this.#watch ??= this.#watchEventLoop();
     const { handler, restartsForSignals } = this.#program;
     const run = new Run(attempt, this.#program, this.#log);
-    run.search = search;
+    run.hint = hint;
     this.#runs.set(attempt, run);
     run.timeout = this.#startTimeout(attempt, run);
     const logEnd = this.#log.isDebugging ? this.#logStart(delivery) : undefined;
     let outcome: Outcome;
     try {
-      const { isChecked } = run.replayOptions;
+      const isChecked = run.replayOptions.rules.has("checkReplay");
       if (isChecked && !delivery.keeps_place) throw new NoPlace();
       const isRerun = delivery.rerun && delivery.keeps_place;
       if (isRerun) await run.useWorkflow().takeBackChunks();
@@ -152,8 +151,8 @@ export class Runner implements Executor {
         outcome.needsResult ||= await run.useWorkflow().hasParent();
       }
     } catch (error) {
-      if (error instanceof Diverged && error.search && !run.reason) {
-        return this.#runAgain(attempt, run, error.search);
+      if (error instanceof Diverged && error.hint && !run.reason) {
+        return this.#runAgain(attempt, run, error.hint);
       }
       outcome = { receipt, nack: this.#onFailure(delivery, run, error) };
     }
@@ -174,13 +173,13 @@ export class Runner implements Executor {
     owner.finish(outcome);
   }
 
-  /** A run that has diverged has done nothing, so the next one can use its delivery. */
-  #runAgain(attempt: Attempt, last: Run, search: Search): Promise<void> {
+  /** A run that has diverged still has its lease, so the next one can use its delivery. */
+  #runAgain(attempt: Attempt, last: Run, hint: object): Promise<void> {
     last.timeout?.clear();
     last.flush();
     this.#runs.delete(attempt);
     attempt.owner.onRenew?.(attempt.delivery.receipt);
-    return this.#run(attempt, search);
+    return this.#run(attempt, hint);
   }
 
   /** Returns the function that logs the end. */
@@ -199,7 +198,7 @@ export class Runner implements Executor {
     if (millis === undefined) return undefined;
     return new Timeout({
       millis,
-      isPerStep: this.#program.hasTimeoutPerStep?.(task) ?? false,
+      isPerStep: run.replayOptions.rules.has("timeoutPerStep"),
       strictness: run.strictness,
       onRenew: () => owner.onRenew?.(receipt),
       onEnd: () => {

@@ -2,6 +2,7 @@ import { performance } from "node:perf_hooks";
 import { Reject } from "../common/control.js";
 import { ConflictError, invalid, needsStreams } from "../common/errors.js";
 import { tellOfLoss } from "../common/losses.js";
+import { checkUse } from "../common/mistakes.js";
 import type { Failures } from "./failures.js";
 import type { Replay } from "./replay.js";
 import type { Session } from "./session.js";
@@ -51,8 +52,8 @@ export class Chunks {
     underWay: ReadonlySet<string>,
   ): Promise<void> | undefined {
     const session = this.#session;
-    const json = encodeValue(value);
-    tellOfLoss(session.strictness, "chunk", value);
+    const json = checkUse("a chunk", () => encodeValue(value));
+    checkUse("job.write", () => tellOfLoss(session.strictness, "chunk", value));
     if (!session.store || session.isDry) return undefined;
     if (!session.delivery.keeps_place) throw new ConflictError("UNSUPPORTED_VERSION", needsStreams);
     if (session.host?.isDone) throw invalid("the handler of this job has ended");
@@ -63,10 +64,14 @@ export class Chunks {
       return session.writer.add(`{"step":${JSON.stringify(step)},"value":${json}}`);
     }
     if (session.isSuspended) return this.#dropAfterSuspension();
+    if (this.#replay.isProbing) return undefined;
     const { isRepeating } = this.#replay;
     if (session.end) return isRepeating ? undefined : session.flushChunks();
     // The last run has stored no chunk beside the wait at which it stopped, so that is no repeat.
-    const beside = [...underWay].find((name) => !isRepeating || this.#replay.stoppedAtWait(name));
+    const [first] = underWay;
+    const beside = isRepeating
+      ? this.#replay.place.find(({ name, call }) => call === "wait" && underWay.has(name))?.name
+      : first;
     if (beside !== undefined) return this.#refuse(beside);
     if (isRepeating) return undefined;
     this.#expectNext();

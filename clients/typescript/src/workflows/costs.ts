@@ -1,5 +1,4 @@
 // What a run does about the limits of queues: it reports its cost, and passes its key on.
-import type { Delivery } from "../common/delivery.js";
 import { ConflictError, MortarMQError, needsCosts } from "../common/errors.js";
 import { costMax, decodeKey } from "../common/payload.js";
 import type { Session } from "./session.js";
@@ -25,8 +24,12 @@ export async function sendCost(session: Session, total: number): Promise<void> {
 export function withInheritedKey(
   options: ChildOptions,
   ofTask: boolean | undefined,
-  parent: Delivery,
+  { delivery: parent, options: { rules } }: Session,
 ): ChildOptions {
+  if (rules.has("inheritKey")) {
+    if ((options.inheritKey ?? ofTask) === false) return options;
+    options = { ...options, inheritKey: true };
+  }
   const inherits = parent.inherit_key || (options.inheritKey ?? ofTask);
   const lacksKey = parent.key && (options.key ?? "").length === 0;
   return inherits && lacksKey ? { ...options, key: decodeKey(parent) } : options;

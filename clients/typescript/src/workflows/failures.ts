@@ -6,6 +6,7 @@ import {
   RetryLater,
   StepFailed,
 } from "../common/control.js";
+import { MortarMQError } from "../common/errors.js";
 import { causesOf, chainOf, describe, isError, shorten } from "../common/log.js";
 import type { Patches } from "./patches.js";
 import { retryAdvice } from "./results.js";
@@ -17,6 +18,11 @@ const messageCharsMax = 4096;
 const linksMax = 10_000;
 
 export const timeoutError = (message: string): StepError => ({ type: "Timeout", message });
+
+/** A step has outlasted its own `timeout`. */
+export class StepTimeout extends MortarMQError {
+  override name = "Timeout";
+}
 
 /**
  * The failed steps and children of one run.
@@ -58,6 +64,12 @@ export class Failures {
     return unsaved.some(({ kind }) => kind === "set" || this.#session.turns.hasBranches);
   }
 
+  /** Returns the highest order among the first `count` failures that the handler was told. */
+  lastOrderOf(count: number): number {
+    if (count === 0) return 0;
+    return Math.max(...[...this.#told.values()].slice(0, count).map(({ order = 0 }) => order));
+  }
+
   isTold(error: unknown): boolean {
     return this.#told.has(error as StepFailed);
   }
@@ -90,7 +102,9 @@ export class Failures {
     }
     let step: Step | undefined;
     try {
-      const last = decisive instanceof Reject || session.host?.rejects(thrown) === true;
+      const last =
+        decisive instanceof Reject ||
+        (!(thrown instanceof StepTimeout) && session.host?.rejects(thrown) === true);
       await this.savePatches();
       step = session.store
         ? (await session.change({ action: "fail", ...retried, error, last })).step
@@ -118,6 +132,7 @@ export class Failures {
     if (step.state !== "caught") this.#unsaved.add(failure);
     // The handler may be awaiting another branch first.
     allowUnhandled(failure);
+    this.#session.grace?.start(failure);
     throw failure;
   }
 

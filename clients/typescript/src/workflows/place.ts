@@ -21,94 +21,9 @@ export function describeCall({ name, call }: Call): string {
     : `the ${call} of the child "${name}"`;
 }
 
-export const isWait = ({ call }: Call): boolean => call === "wait" || call === "result";
-
-export function endedBefore(a: Recorded, b: Recorded): boolean {
-  return a.order && b.order ? a.order < b.order : a.time <= b.time;
-}
-
 /** Under a new name, such a call would have its effect again. */
 export const isRepeatable = ({ call, isEnded }: Recorded): boolean =>
   call === "start" || (isEnded && (call === "step" || call === "wait"));
-
-// The worker's clock gives a duration, and the broker's an end. Both round, and they drift.
-const roundingMillis = 2;
-const drift = 0.01;
-
-/** Returns when the last attempt of a step began. */
-function beginOf({ time, step }: Recorded): number {
-  return Date.parse(time) - (step.duration_ms ?? 0) * (1 - drift) + roundingMillis;
-}
-
-/** Reports whether `call` had ended when `later` began, so that they cannot have been in a race. */
-export function isPast(call: Recorded, later: Recorded): boolean {
-  if (endedBefore(later, call)) return false;
-  return !later.step.duration_ms || Date.parse(call.time) <= beginOf(later);
-}
-
-/**
- * Returns the unasked calls since the last wait that ended while a step was running. A timer may
- * have won against that step. The steps until then took `sparedMillis`, which a replay does not.
- */
-export function findRivals(
-  calls: Recorded[],
-  unasked: Set<Recorded>,
-): { rivals: Recorded[]; sparedMillis: number } {
-  const rivals: Recorded[] = [];
-  const steps: { begin: number; took: number }[] = [];
-  let firstBegin = Infinity;
-  for (const call of calls.filter(({ order }) => order).toSorted((a, b) => b.order! - a.order!)) {
-    const end = Date.parse(call.time);
-    const took = call.step.duration_ms;
-    if (unasked.has(call)) {
-      if (isRepeatable(call) && firstBegin < end) rivals.push(call);
-    } else if (isWait(call)) {
-      break;
-    } else if (took) {
-      const begin = beginOf(call);
-      steps.push({ begin, took });
-      firstBegin = Math.min(firstBegin, begin);
-    }
-  }
-  const lastEnd = Date.parse(rivals[0]?.time ?? "");
-  const before = steps.filter(({ begin }) => begin < lastEnd);
-  return { rivals, sparedMillis: before.reduce((sum, { took }) => sum + took, 0) };
-}
-
-/** A call that began within this time of the last one's end had no slow code before it. */
-export const promptMillis = 100;
-
-const openLast = ({ order }: Recorded): number => order ?? Number.MAX_SAFE_INTEGER;
-
-/**
- * Reports whether an unasked call came after a pause, and beside a call of another branch. Then it
- * is more likely behind slow code than removed.
- */
-export function hasSlowBranch(
-  calls: Recorded[],
-  unasked: Set<Recorded>,
-  hasBranches: boolean,
-): boolean {
-  const newestFirst = calls.toSorted((a, b) => openLast(b) - openLast(a));
-  const beginOfAll = Math.min(...calls.map(beginOf));
-  let firstBegin = Infinity;
-  for (const [i, call] of newestFirst.entries()) {
-    if (unasked.has(call)) {
-      const before = newestFirst[i + 1];
-      const pause = beginOf(call) - (before ? Date.parse(before.time) : beginOfAll);
-      if (firstBegin < Date.parse(call.time) && pause > promptMillis) return true;
-    } else if (call.call === "step") {
-      // Nothing records when a first attempt began, and one that was killed leaves no failure.
-      // But a sequence that sleeps must not be held for that.
-      const isRetried = Boolean(call.step.failures);
-      const isUnknown = hasBranches ? isRetried || call.isPlace : isRetried && call.isPlace;
-      firstBegin = Math.min(firstBegin, isUnknown ? -Infinity : beginOf(call));
-    } else if (call.call === "wait" || (call.call === "result" && hasBranches)) {
-      firstBegin = Math.min(firstBegin, Date.parse(call.step.time ?? call.time));
-    }
-  }
-  return false;
-}
 
 /** Returns the recorded calls by their keys. */
 export function listCalls({ steps, place }: Saved): Map<string, Recorded> {

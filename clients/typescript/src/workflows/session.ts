@@ -2,11 +2,13 @@ import { performance } from "node:perf_hooks";
 import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promises";
 import { Reject, Suspended } from "../common/control.js";
 import type { Delivery } from "../common/delivery.js";
+import type { Rules } from "../common/edition.js";
 import { invalid, MortarMQError, needsNewerBroker, UnavailableError } from "../common/errors.js";
 import type { Encoded } from "../common/payload.js";
 import type { Strictness } from "../common/strictness.js";
 import { isForeign } from "../transport/transport.js";
-import type { Search } from "./search.js";
+import { Grace } from "./grace.js";
+import { Notebook } from "./notebook.js";
 import {
   tryMillis,
   type Answer,
@@ -19,8 +21,25 @@ import { Turns } from "./turns.js";
 import { allowUnhandled } from "./unawaited.js";
 import { StreamWriter } from "./writer.js";
 
+/** What a task says about the runs of its jobs. */
+export interface ReplayOptions {
+  rules: Rules;
+  /** Then a rule that is off was turned off on purpose. */
+  hasEdition?: boolean;
+  retiredPatches: readonly string[];
+  timeoutMillis?: number;
+  /** Of the app. */
+  version?: string;
+  /** By its description: how long a run has waited at a stall in vain, and until when that holds. */
+  stalls: Map<string, { millis: number; until: number }>;
+}
+
 /** What a workflow needs of the attempt that runs it. */
 export interface Host {
+  /** By `performance.now()`. */
+  readonly began: number;
+  /** A call that has read the job's signal has returned. Throws if its result must be discarded. */
+  checkInterrupted(): void;
   /** Why the job's signal has aborted. */
   readonly reason: MortarMQError | undefined;
   /** The handler has returned, and the job is done. */
@@ -42,10 +61,10 @@ export interface Host {
   readonly controller: AbortController;
   /** The run ends at its place, and changes nothing. */
   readonly isDry: boolean;
-  /** The search that has asked for this run. */
-  readonly search: Search | undefined;
+  /** That of the Diverged which has asked for this run. */
+  readonly hint: object | undefined;
   /** Stops waiting for the handler. */
-  cutOff?: () => void;
+  cutOff?: (error?: Error) => void;
 }
 
 /** Ends a run whose job goes back, and loses no attempt. To its handler that is one more wait. */
@@ -82,25 +101,33 @@ export class Diverged extends Suspended {
   override name = "Diverged";
   /** What the run wanted, and where it should have got. */
   readonly problem: string;
-  /** With another schedule the same code may get there. */
+  /** At a later offer the same code may get there. */
   readonly dependsOnTiming: boolean;
-  /** It is there if the job should run again with another timing, before it is held. */
-  readonly search: Search | undefined;
+  /** What the replay has learned, if the job should run again with that before it is held. */
+  readonly hint: object | undefined;
 
   constructor(
     problem: string,
     version: string | undefined,
     dependsOnTiming: boolean,
-    search?: Search,
+    hint?: object,
     cure = pathCure,
   ) {
     const worker = version ? `the version "${version}"` : "no version";
     super(`the replay has diverged: ${problem}. This worker has ${worker}.\n  ${cure}`);
     this.problem = problem;
     this.dependsOnTiming = dependsOnTiming;
-    this.search = search;
+    this.hint = hint;
     // The stack would show only the library.
     this.stack = `${this.name}: ${this.message}`;
+  }
+}
+
+/** Fails a call in a probe. It ends the call's branch, and not the run. */
+export class Probed extends Suspended {
+  constructor() {
+    super("this call is left for the next run");
+    allowUnhandled(this);
   }
 }
 
@@ -136,7 +163,10 @@ export class Session {
   /** A task that is called in place has neither. */
   readonly store: Store | undefined;
   readonly host: Host | undefined;
+  readonly options: ReplayOptions;
   readonly turns = new Turns();
+  readonly notebook = new Notebook();
+  readonly grace: Grace | undefined;
   /** Goes with each request that records something. */
   notes: Notes = {};
   end: Error | undefined;
@@ -157,11 +187,20 @@ export class Session {
   /** Calls that are about to go on. They hold back a suspension, but not each other. */
   readonly #pausing = new Set<Promise<unknown>>();
 
-  constructor(delivery: Delivery, strictness: Strictness, store?: Store, host?: Host) {
+  constructor(
+    delivery: Delivery,
+    strictness: Strictness,
+    options: ReplayOptions,
+    store?: Store,
+    host?: Host,
+  ) {
     this.delivery = delivery;
     this.strictness = strictness;
     this.store = store;
     this.host = host;
+    this.options = options;
+    this.setChecked(options.rules.has("checkReplay"));
+    if (host && options.rules.has("endHandler")) this.grace = new Grace(this);
   }
 
   get isSuspended(): boolean {
@@ -240,6 +279,7 @@ export class Session {
       if (quietMillis > 0) await sleep(quietMillis);
       const answer = await this.#changeWithLog(change, this.host?.onWait());
       if (answer.suspended) throw this.stop(new Suspended(why));
+      this.turns.advance(orderOf(answer));
       return answer;
     };
     const answer = send().finally(() => (this.pendingWait = undefined));
@@ -278,9 +318,7 @@ export class Session {
 
   /** Resolves to the answer of a request that may end a call, when it is that call's turn. */
   inOrder(request: Promise<Answer>): Promise<Answer> {
-    return this.turns.inOrder(this.turns.apart(request), ({ step, order }) =>
-      step?.state === "failed" ? undefined : order,
-    );
+    return this.turns.inOrder(this.turns.apart(request), orderOf);
   }
 
   /** Does work that a replay repeats, before any other branch goes on or the job suspends. */
@@ -340,7 +378,8 @@ export class Session {
 
   /** Lets the run go on without format version 7. Throws an error that has another cause. */
   fallBack(error: unknown): void {
-    if (!needsNewerBroker(error)) throw error;
+    // A checked run has format version 8, so the broker has refused its facts.
+    if (!needsNewerBroker(error) || this.isChecked) throw error;
     this.hasOldBroker = true;
     this.strictness.warn({
       place: "the broker",
@@ -355,9 +394,21 @@ export class Session {
   }
 
   stop(end: Error): Error {
+    const isInHandler = this.host?.cutOff !== undefined && !this.isOver;
+    if (!this.end && isInHandler) this.grace?.start();
     this.end ??= end;
     allowUnhandled(this.end);
     return this.end;
+  }
+
+  /** Stops waiting for the handler, as if it had thrown this error. */
+  abandon(error: Error): void {
+    this.strictness.warn({
+      place: "its handler",
+      problem: `it has not ended with its run (${error.message}), and is abandoned`,
+      cure: "let the error of each branch reach the handler, for example with Promise.all",
+    });
+    this.host?.cutOff?.(error);
   }
 
   throwIfEnded(): void {
@@ -366,6 +417,10 @@ export class Session {
     if (this.isOver) throw invalid("the handler of this job has ended");
   }
 }
+
+/** A failure has its turn only when it is caught. */
+const orderOf = ({ step, order }: Answer): number | undefined =>
+  step?.state === "failed" ? undefined : order;
 
 /** Older brokers do not name the cure for too many steps. */
 function withCure(limit: string): string {

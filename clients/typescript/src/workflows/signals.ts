@@ -31,6 +31,7 @@ export async function convertSignal(
   schema: Schema | undefined,
   { name, value = null }: Step,
   strictness: Strictness,
+  stabilize: (output: unknown) => unknown,
 ): Promise<unknown> {
   if (!schema) return value;
   const checked = await schema["~standard"].validate(value);
@@ -42,7 +43,7 @@ export async function convertSignal(
   if (dropped) {
     strictness.warn({ place: `signal "${signal}"`, path: formatPath(dropped), ...droppedField });
   }
-  return checked.value;
+  return stabilize(checked.value);
 }
 
 export const renameCure =

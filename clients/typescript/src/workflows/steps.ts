@@ -1,18 +1,22 @@
 import { AsyncLocalStorage } from "node:async_hooks";
 import { randomUUID } from "node:crypto";
+import { setMaxListeners } from "node:events";
 import { performance } from "node:perf_hooks";
+import { clearTimeout, setTimeout } from "node:timers";
 import { Reject } from "../common/control.js";
 import { attemptsOf, type Attempts } from "../common/delivery.js";
-import { MortarMQError } from "../common/errors.js";
+import { millis } from "../common/duration.js";
+import { invalid, MortarMQError } from "../common/errors.js";
 import { tellOfLoss } from "../common/losses.js";
-import { refuseUnknown } from "../common/options.js";
+import { checkFlag, refuseUnknown } from "../common/options.js";
 import { encodeRetries, parseJSON } from "../common/payload.js";
 import { findTracer } from "../common/tracing.js";
-import type { Failures } from "./failures.js";
+import { StepTimeout, type Failures } from "./failures.js";
 import type { Session } from "./session.js";
 import {
   encodeValue,
   largeValueBytesMax,
+  type Facts,
   type Notes,
   type RetriedStep,
   type Saved,
@@ -25,7 +29,34 @@ interface Running {
   steps: Steps;
   name: string;
   attempts?: Attempts;
+  hasReadSignal?: boolean;
+  /** Stands for the job's signal in a step with a timeout. */
+  signal?: AbortSignal;
+  /** Its timeout has failed it, so what its function still writes is dropped. */
+  isAbandoned?: boolean;
 }
+
+/** A step whose function has to run. */
+export interface StepCall {
+  name: string;
+  run: StepFunction<unknown>;
+  options: StepOptions | undefined;
+  facts: Facts;
+}
+
+const stepOptions = {
+  attempts: 1,
+  backoff: 1,
+  backoffMax: 1,
+  timeout: 1,
+  atMostOnce: 1,
+  input: 1,
+  compare: 1,
+} as const;
+
+/** Returns the idempotency key of a step. */
+export const stepKeyOf = (workflow: string, restarts: number, name: string): string =>
+  restarts > 0 ? `${workflow}.${restarts}:${name}` : `${workflow}:${name}`;
 
 const runningStep = new AsyncLocalStorage<Running>();
 
@@ -54,38 +85,43 @@ export class Steps {
     return runningStep.run({ steps: this, name }, run);
   }
 
+  /** Notes that all starts will be recorded, if no earlier run can have begun a step unnoticed. */
+  noteFirstRun({ steps }: Saved): void {
+    const { delivery, notebook } = this.#session;
+    const { job, workflow = job, attempt, rerun } = delivery;
+    const isFirst = steps.size === 0 && attempt === 1 && !rerun && workflow === job;
+    if (isFirst && this.#recordsStarts()) notebook.add("starts", true);
+  }
+
   /** Runs a step whose error goes to the handler, and counts against the job. */
-  async runPlain(
-    name: string,
-    run: StepFunction<unknown>,
-    saved: Saved,
-    onThrow: () => void,
-  ): Promise<Step> {
+  async runPlain(call: StepCall, saved: Saved, onThrow: () => void): Promise<Step> {
+    if (this.#mustBegin(call, saved)) await this.#begin(call);
     const began = performance.now();
     let value: unknown;
     try {
-      value = await this.#callFunction(name, run, saved);
+      value = await this.#callFunction(call, saved);
     } catch (error) {
       onThrow();
-      this.#failures.noteUnguarded(name);
+      this.#failures.noteUnguarded(call.name);
       throw error;
     }
-    return await this.#save(name, value, began);
+    return await this.#save(call, value, began);
   }
 
   /** Runs a step whose failures the broker counts. */
-  async runGuarded(
-    name: string,
-    run: StepFunction<unknown>,
-    saved: Saved,
-    options: StepOptions | undefined,
-  ): Promise<Step> {
-    const { delivery, host } = this.#session;
-    if (options) refuseUnknown("options", options, { attempts: 1, backoff: 1, backoffMax: 1 });
+  async runGuarded(call: StepCall, saved: Saved): Promise<Step> {
+    const { delivery, host, notebook } = this.#session;
+    const { name, options, facts } = call;
+    if (options) this.#checkOptions(options);
     const retried: RetriedStep = options ? { name, ...encodeRetries(options) } : { name };
+    const before = saved.steps.get(name);
+    if (facts.once && before) return this.#refuseRepeat(before, facts);
+    if (facts.once) retried.attempts = 1;
+    if (this.#mustBegin(call, saved)) await this.#begin(call);
+    retried.facts = notebook.withCarried(name, facts);
     const attempts = attemptsOf({
       ...delivery,
-      failures: saved.steps.get(name)?.failures ?? 0,
+      failures: before?.failures ?? 0,
       max_attempts: retried.attempts ?? delivery.max_attempts,
     });
     this.#running.add(retried);
@@ -93,27 +129,77 @@ export class Steps {
     const began = performance.now();
     let value: unknown;
     try {
-      value = await this.#callFunction(name, run, saved, attempts);
+      value = await this.#callFunction(call, saved, attempts);
     } catch (error) {
-      const timed = { ...retried, ...this.#notesOf(began) };
+      const timed = { ...retried, ...this.#notesOf(call, began) };
       return await this.#failures.count(timed, error, options !== undefined);
     } finally {
       this.#running.delete(retried);
       host?.onSteps([...this.#running]);
     }
-    return await this.#save(name, value, began);
+    return await this.#save(call, value, began);
+  }
+
+  #checkOptions(options: StepOptions): void {
+    refuseUnknown("options", options, stepOptions);
+    const { timeout = 1, atMostOnce = false, compare = true, attempts = 1 } = options;
+    millis("timeout", timeout, 1);
+    checkFlag("atMostOnce", atMostOnce);
+    checkFlag("compare", compare);
+    if (!atMostOnce) return;
+    if (attempts !== 1) throw invalid(`a step with atMostOnce cannot have ${attempts} attempts`);
+    if (!this.#session.options.rules.has("checkReplay")) {
+      throw invalid("atMostOnce needs an edition, or a strict task with checkReplay: true");
+    }
+  }
+
+  /** A hook relies on the note, so it binds a worker without the rule too. */
+  #recordsStarts(): boolean {
+    const { delivery, options, notebook } = this.#session;
+    const hasHook = Boolean(delivery.on_dead || delivery.on_cancel);
+    return hasHook && (options.rules.has("recordStarts") || notebook.get("starts") === true);
+  }
+
+  #mustBegin({ name, facts }: StepCall, { steps }: Saved): boolean {
+    if (!this.#session.store || steps.has(name)) return false;
+    return facts.once ?? this.#recordsStarts();
+  }
+
+  async #begin({ name, facts }: StepCall): Promise<void> {
+    const session = this.#session;
+    const notes = { ...session.notes, facts: session.notebook.attach(name, facts) };
+    await session.record((store) => store.begin(session.delivery.receipt, name, notes));
+  }
+
+  /** Fails a step that runs at most once, and that an earlier run has begun. */
+  async #refuseRepeat({ name, error }: Step, own: Facts): Promise<Step> {
+    const session = this.#session;
+    error ??= {
+      type: "Interrupted",
+      message: `"${name}" runs at most once and was interrupted, so its outcome is unknown`,
+    };
+    const facts = session.notebook.attach(name, own);
+    const { step } = await session.change({ action: "fail", name, error, last: true, facts });
+    return step!;
   }
 
   #callFunction(
-    name: string,
-    run: StepFunction<unknown>,
+    { name, run, options }: StepCall,
     { restarts }: Saved,
     attempts?: Attempts,
   ): Promise<unknown> {
     const { job, workflow = job, task } = this.#session.delivery;
-    const id = workflow || (this.#idInPlace ??= randomUUID());
-    const key = restarts > 0 ? `${id}.${restarts}:${name}` : `${id}:${name}`;
-    const untimed = async () => runningStep.run({ steps: this, name, attempts }, run, { key });
+    const key = stepKeyOf(workflow || (this.#idInPlace ??= randomUUID()), restarts, name);
+    const running: Running = { steps: this, name, attempts };
+    const unlimited = async () => {
+      const value = await runningStep.run(running, run, { key });
+      if (running.hasReadSignal) this.#session.host?.checkInterrupted();
+      return value;
+    };
+    const limit = options?.timeout;
+    const untimed = limit
+      ? () => this.#limit(running, millis("timeout", limit), unlimited)
+      : unlimited;
     const timeout = this.#session.host?.timeout;
     const call = timeout ? () => timeout.time(name, untimed) : untimed;
     const tracer = findTracer();
@@ -122,16 +208,42 @@ export class Steps {
     return tracer({ kind: "step", subject: name, attributes }, call);
   }
 
-  #notesOf(began: number): Notes {
-    const { delivery, notes } = this.#session;
-    if (!delivery.keeps_place) return notes;
-    const millis = Math.max(Math.ceil(performance.now() - began), 1);
-    return { checked: notes.checked, duration_ms: millis };
+  /** Rejects at the step's own timeout, even if its function ignores the signal. */
+  #limit(running: Running, limitMillis: number, call: () => Promise<unknown>): Promise<unknown> {
+    const ofJob = this.#session.host?.controller.signal;
+    const controller = new AbortController();
+    const abort = () => controller.abort(ofJob?.reason);
+    if (ofJob?.aborted) abort();
+    // Node would suspect a leak at the eleventh parallel step.
+    if (ofJob) setMaxListeners(0, ofJob);
+    ofJob?.addEventListener("abort", abort);
+    running.signal = controller.signal;
+    let timer: NodeJS.Timeout;
+    return new Promise((resolve, reject) => {
+      timer = setTimeout(() => {
+        const error = new StepTimeout("TIMEOUT", `timed out after ${limitMillis / 1000} s`);
+        running.isAbandoned = true;
+        reject(error);
+        controller.abort(error);
+      }, limitMillis);
+      call().then(resolve, reject);
+    }).finally(() => {
+      clearTimeout(timer);
+      ofJob?.removeEventListener("abort", abort);
+    });
   }
 
-  async #save(name: string, value: unknown, began: number): Promise<Step> {
+  #notesOf({ name, facts }: StepCall, began: number): Notes {
+    const { delivery, notes, notebook } = this.#session;
+    if (!delivery.keeps_place) return notes;
+    const took = Math.max(Math.ceil(performance.now() - began), 1);
+    return { checked: notes.checked, duration_ms: took, facts: notebook.attach(name, facts) };
+  }
+
+  async #save(call: StepCall, value: unknown, began: number): Promise<Step> {
     const session = this.#session;
-    const notes = this.#notesOf(began);
+    const { name } = call;
+    const notes = this.#notesOf(call, began);
     let json = "";
     try {
       json = encodeValue(value, largeValueBytesMax);

@@ -1,9 +1,18 @@
 import { randomUUID } from "node:crypto";
 import { setImmediate as nextTurn } from "node:timers/promises";
-import { fromWire, invalid, InvalidError, MortarMQError } from "../common/errors.js";
+import { needsFacts } from "../common/edition.js";
+import {
+  ConflictError,
+  fromWire,
+  invalid,
+  InvalidError,
+  MortarMQError,
+  needsNewerBroker,
+} from "../common/errors.js";
 import type { WireJob } from "../common/info.js";
 import { tellOfLoss } from "../common/losses.js";
 import { refuseUnknown } from "../common/options.js";
+import type { Path } from "../common/path.js";
 import { toJSON, type Encoded, type WireRetries } from "../common/payload.js";
 import type { Strictness } from "../common/strictness.js";
 import {
@@ -20,7 +29,7 @@ export interface Step {
   name: string;
   kind: "step" | "set" | "wait" | "signal" | "first";
   /** A failure is `caught` once it is saved for all later runs. */
-  state: "spawning" | "waiting" | "retrying" | "failed" | "caught" | "done" | "timed_out";
+  state: "begun" | "spawning" | "waiting" | "retrying" | "failed" | "caught" | "done" | "timed_out";
   value?: unknown;
   time?: string;
   ended?: string;
@@ -47,6 +56,50 @@ export interface Step {
   children?: { spawned: number; done: number; failed: number };
   /** The only child of a set that is done, if its result is short. */
   child?: WireChild;
+  /** The wait takes only a signal that has arrived after its start. */
+  question?: boolean;
+  /** Only a page has them. */
+  facts?: Facts;
+}
+
+/** What a run records about a call, for later runs to compare. The broker only stores it. */
+export interface Facts {
+  /** The highest order that had been returned to the handler when it made the call. */
+  after?: number;
+  /** The time since the start of that run. */
+  elapsed_ms?: number;
+  /** A timer or I/O outside steps came just before the call. */
+  late?: true;
+  /** Another call was in flight, which a crash may have left without a record. */
+  parallel?: true;
+  /** The wait for the set begins as its start returns. */
+  joins?: true;
+  /** The task of a child. */
+  fn?: string;
+  /** A digest of the arguments. */
+  args?: string;
+  value?: ValueFacts;
+  /** The step runs at most once. */
+  once?: true;
+  /** Of a question. */
+  subject?: unknown;
+  /** Lets the console offer Yes and No. */
+  answer?: "bool";
+  /** See Notebook. */
+  notes?: Record<string, Facts | true>;
+}
+
+/** What a schema has made of a value. */
+export interface ValueFacts {
+  /** The field names of each object type, by its path. */
+  fields: Record<string, string[]>;
+  defaults: Default[];
+}
+
+export interface Default {
+  path: Path;
+  json: string;
+  date?: true;
 }
 
 /** One call of a handler. A set has three. */
@@ -65,6 +118,7 @@ export interface Patch {
 /** What a request may say to a broker that keeps places. */
 export interface Notes {
   checked?: true;
+  facts?: Facts;
   duration_ms?: number;
 }
 
@@ -74,7 +128,7 @@ export interface StepError {
 }
 
 /** A step whose failures the broker counts. */
-export type RetriedStep = WireRetries & { name: string };
+export type RetriedStep = WireRetries & { name: string; facts?: Facts };
 
 export type Failure = RetriedStep & { error: StepError; last?: boolean } & Notes;
 
@@ -136,6 +190,8 @@ export interface Wait {
   hold?: boolean;
   /** The wait takes only a signal whose `offer` the worker has accepted. */
   check?: boolean;
+  question?: true;
+  facts?: Facts;
   offer?: number;
   set_aside?: boolean;
 }
@@ -180,10 +236,14 @@ export interface Page<T> {
 export interface PendingSignal {
   name: string;
   set_aside?: boolean;
+  /** It has arrived while its question was not open. */
+  unasked?: boolean;
 }
 
 export interface StepsPage extends Page<Step> {
   failures?: Step[];
+  begun?: Step[];
+  has_forgotten?: boolean;
   status?: (Status & { key: string })[];
   signals?: PendingSignal[];
   restarts?: number;
@@ -203,6 +263,8 @@ export interface Saved {
   signals: PendingSignal[];
   /** An earlier run, or a child that shares its stream, has written some. */
   hasChunks: boolean;
+  /** A retry from a step has removed some. */
+  hasForgotten: boolean;
   restarts: number;
   /** The job's value, if a restart has replaced it. */
   value?: Encoded;
@@ -225,6 +287,8 @@ export interface Store {
   hasParent(job: string): Promise<boolean>;
   /** Whether a queue is known to limit or share by key. Only a broker does either. */
   isKeyed?(queue: string): Promise<boolean>;
+  /** Records that a step is about to run. */
+  begin(receipt: string, name: string, notes: Notes): Promise<Answer>;
   /** The answer has the step if the name had a value already. */
   save(receipt: string, name: string, json: string, notes: Notes): Promise<Answer>;
   write(write: Write, chunks: string[]): Promise<Answer>;
@@ -264,6 +328,7 @@ export async function readSaved(read: (after?: string) => Promise<StepsPage>): P
     statuses: new Map(),
     signals: [],
     hasChunks: false,
+    hasForgotten: false,
     restarts: 0,
     proceeds: false,
     holds: 0,
@@ -272,8 +337,9 @@ export async function readSaved(read: (after?: string) => Promise<StepsPage>): P
   let after: string | undefined;
   do {
     const page = await read(after);
-    const { items, failures = [], status = [], signals = [], restarts = 0 } = page;
-    for (const step of [...failures, ...items]) saved.steps.set(step.name, step);
+    const { items, failures = [], begun = [], status = [], signals = [], restarts = 0 } = page;
+    for (const step of [...begun, ...failures, ...items]) saved.steps.set(step.name, step);
+    saved.hasForgotten ||= page.has_forgotten ?? false;
     for (const stored of status) saved.statuses.set(stored.key, stored);
     saved.signals.push(...signals);
     saved.restarts ||= restarts;
@@ -434,6 +500,10 @@ export class BrokerStore implements Store {
     }
   }
 
+  begin(receipt: string, name: string, notes: Notes): Promise<Answer> {
+    return this.#steps.add(toJSON({ receipt, name, begin: true, ...notes })).catch(explainFormat);
+  }
+
   save(receipt: string, name: string, json: string, notes: Notes): Promise<Answer> {
     return this.#steps.add(withField({ receipt, name, ...notes }, "value", json));
   }
@@ -461,10 +531,11 @@ export class BrokerStore implements Store {
     const hasOwnRoute = isPlainWait || action === "restart";
     const hasEmptyAnswer =
       ["status", "give_up", "cost"].includes(action) || "for_signals" in change;
-    return this.#call("POST", hasOwnRoute ? `/${action}` : "/step", {
+    const answer = this.#call<Answer>("POST", hasOwnRoute ? `/${action}` : "/step", {
       expect: hasEmptyAnswer ? [] : ["step", "suspended", "ready", "patch"],
       body: toJSON({ receipt, ...(hasOwnRoute ? fields : change), log }),
     });
+    return action === "wait" && change.question ? answer.catch(explainFormat) : answer;
   }
 
   #read<T>(job: string, tail: string, call: Request): Promise<T> {
@@ -478,4 +549,9 @@ export class BrokerStore implements Store {
       ...call,
     });
   }
+}
+
+function explainFormat(error: unknown): never {
+  const isOld = needsNewerBroker(error) || String(error).includes("unknown field");
+  throw isOld ? new ConflictError("UNSUPPORTED_VERSION", needsFacts) : error;
 }

@@ -1,3 +1,4 @@
+import { nextTick } from "node:process";
 import { setImmediate } from "node:timers";
 import { setImmediate as nextTurn } from "node:timers/promises";
 
@@ -19,6 +20,11 @@ export class Turns {
   isOn = false;
   /** The job has written to its stream, in this run or an earlier one. */
   hasChunks = false;
+  /** The highest order that has been handed to the handler. */
+  clock = 0;
+  /** The latest call did not follow straight on another, so a timer or I/O has come before it. */
+  isLate = false;
+  #isChained = false;
   readonly #unanswered = new Set<Promise<unknown>>();
   readonly #ready: Ready[] = [];
   #calls = 0;
@@ -29,13 +35,27 @@ export class Turns {
     return this.#calls <= 1;
   }
 
-  /** Counts a call of the handler until `leave`. */
-  enter(): void {
+  /** Counts a call of the handler until `leave`. If it `chains`, one right after it is not late. */
+  enter(chains = true): void {
     if (++this.#calls > 1) this.hasBranches = true;
+    this.isLate = !this.#isChained;
+    if (chains) this.#chain();
   }
 
-  leave(): void {
+  leave(chains = true): void {
     this.#calls--;
+    if (chains) this.#chain();
+  }
+
+  /** A tick that a microtask schedules runs when no further microtask is left. */
+  #chain(): void {
+    if (!this.isOn || this.#isChained) return;
+    this.#isChained = true;
+    nextTick(() => (this.#isChained = false));
+  }
+
+  advance(order = 0): void {
+    this.clock = Math.max(this.clock, order);
   }
 
   /** Resolves to the answer when its turn has come, or at once if it has no order. */
@@ -83,8 +103,9 @@ export class Turns {
     } finally {
       this.#unanswered.delete(request);
     }
-    const order = this.hasBranches ? orderOf(answer) : undefined;
-    if (order !== undefined) await this.at(order, ticket);
+    const order = orderOf(answer);
+    if (order !== undefined && this.hasBranches) await this.at(order, ticket);
+    this.advance(order);
     return answer;
   }
 

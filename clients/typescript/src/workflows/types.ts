@@ -19,7 +19,34 @@ export type ResultOf<T extends ChildTask> = Awaited<
 export type StepFunction<R> = (step: { key: string }) => R | PromiseLike<R>;
 
 /** These replace the job's options for one step. */
-export type StepOptions = Pick<JobOptions, "attempts" | "backoff" | "backoffMax">;
+export type StepOptions = Pick<JobOptions, "attempts" | "backoff" | "backoffMax"> & {
+  /**
+   * After this time the attempt of the step fails with the type `Timeout`, and `job.signal` aborts
+   * if it was read inside the step. A function that ignores the signal keeps running, and its result
+   * is dropped. Use this in place of a `Promise.race` against a timer. The task's timeout still applies.
+   */
+  timeout?: Duration;
+  /**
+   * Records the start of the step before it runs, and never retries it. If it fails or is
+   * interrupted, it throws a StepFailed, which has `outcomeUnknown`. Only a retry with `fromStep`,
+   * or a broker that has lost the record, runs it again. It needs an edition or `checkReplay`.
+   */
+  atMostOnce?: boolean;
+  /**
+   * The plain data that the step's function works on. With an edition, a replay warns if it has
+   * changed, and holds the job if the items of a loop have moved. Only a digest is stored.
+   */
+  input?: unknown;
+  /** False turns off the comparison of `input`. */
+  compare?: boolean;
+};
+
+export interface AskOptions<Answer = boolean> {
+  /** Up to 400 days. Default: none. */
+  timeout?: Duration | Date;
+  /** A Standard Schema for the answer. By default the answer must be true or false. */
+  schema?: Schema<unknown, Answer>;
+}
 
 export interface ChildOptions extends Omit<MessageOptions, "task"> {
   /** In place of the task's queue. */
@@ -105,6 +132,9 @@ export interface Calls {
   waitForSignal(signal: string, options: SignalWaitOptions): Promise<unknown>;
   start(name: string, task: ChildTask, args: unknown, options: ChildOptions): Promise<Child>;
   first(name: string, among: readonly Contender[], options: FirstOptions): Promise<unknown>;
+  ask(name: string, subject: unknown, options: AskOptions<unknown>): Promise<unknown>;
+  /** The step that the caller is inside. */
+  readonly runningStep: { hasReadSignal?: boolean; signal?: AbortSignal } | undefined;
   setStatus(key: string, value: unknown): Promise<void>;
   write(chunk: unknown): Promise<void>;
   reportCost(cost: number): Promise<void>;

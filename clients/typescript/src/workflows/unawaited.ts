@@ -13,6 +13,9 @@ type Emit = (event: string | symbol, ...args: unknown[]) => boolean;
 
 /** The errors that need no handler, and the promises that they have rejected. */
 const harmless = new WeakSet<object>();
+/** By error: the promises that it has rejected, and that had no handler then. */
+const rejected = new WeakMap<object, object[]>();
+const handledLate = new WeakSet<object>();
 /** An event that only the filter answers. */
 const ping = Symbol("mortarmq");
 let realProcess: { emit: Emit } | undefined;
@@ -36,13 +39,21 @@ export function allowUnhandled(error: unknown): void {
   };
 }
 
+/** Reports whether an error of `allowUnhandled` has ended a branch that nobody awaits. */
+export function isUnhandled(error: Error): boolean {
+  return rejected.get(error)?.every((promise) => !handledLate.has(promise)) ?? false;
+}
+
 function isSwallowed(event: string | symbol, [first, second]: unknown[]): boolean {
   switch (event) {
     case "unhandledRejection":
       if (!isHarmless(first)) return false;
-      if (isContainer(second)) harmless.add(second);
+      if (!isContainer(second)) return true;
+      harmless.add(second);
+      if (isContainer(first)) rejected.set(first, [...(rejected.get(first) ?? []), second]);
       return true;
     case "rejectionHandled":
+      if (isContainer(first)) handledLate.add(first);
       return harmless.has(first as object);
     // These come first under --unhandled-rejections=strict.
     case "uncaughtExceptionMonitor":

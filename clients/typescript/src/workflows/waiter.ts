@@ -6,10 +6,21 @@ import { findTracer } from "../common/tracing.js";
 import type { Failures } from "./failures.js";
 import type { Replay } from "./replay.js";
 import { Interrupted, type Session } from "./session.js";
-import { isFinal, type Answer, type Saved, type Step, type Wait } from "./store.js";
+import { isFinal, type Answer, type Facts, type Saved, type Step, type Wait } from "./store.js";
 
 /** Returns what is wrong with the signal that a step offers, if anything is. */
 export type Check = (offered: Step) => Promise<string | undefined>;
+
+/** What a call adds to its wait. */
+export interface WaitPlan {
+  check?: Check;
+  /** Returns those for the request that creates the wait. */
+  facts?(): Facts;
+  /** Adds notes before a new wait is recorded. */
+  prepare?(): Promise<void>;
+  /** Is called when the broker has the wait, and before the job suspends. */
+  announce?(): Promise<unknown>;
+}
 
 type Reply = Pick<Wait, "offer" | "set_aside">;
 
@@ -47,16 +58,16 @@ export class Waiter {
   }
 
   /** Returns the step when its wait is over, or ends the run. */
-  async wait(saved: Saved, wait: Wait, check?: Check): Promise<Step> {
+  async wait(saved: Saved, wait: Wait, plan: WaitPlan): Promise<Step> {
     const before = saved.steps.get(wait.name);
-    const turn = this.#replay.ask({
+    const turn = this.#replay.request({
       name: wait.name,
       call: wait.kind === "set" ? "result" : "wait",
     });
     if (before && isFinal(before)) {
       this.#returning.add(wait.name);
       if (turn) await turn;
-      if (this.#lacksOrder(before)) await this.#takeOrder(wait);
+      if (!before.order && this.#replay.ordersWaits) await this.#takeOrder(wait);
       this.#returning.delete(wait.name);
       if (findTracer() && this.#wasWokenBy(before, saved)) this.#trace(before);
       return before;
@@ -64,18 +75,12 @@ export class Waiter {
     this.#open.set(wait.name, this.#failures.told);
     try {
       if (turn) await turn;
-      const step = await this.#untilOver(saved, wait, check);
+      const step = await this.#untilOver(saved, wait, plan);
       if (before?.state !== "failed") this.#trace({ time: before?.time, ...step });
       return step;
     } finally {
       this.#open.delete(wait.name);
     }
-  }
-
-  /** Later replays must know which of the branches has gone on first. */
-  #lacksOrder({ order }: Step): boolean {
-    const { isChecked, turns } = this.#session;
-    return !order && isChecked && turns.hasBranches && !this.#replay.isGated;
   }
 
   /** Asks one at a time, so that the waits keep the order of their ends. */
@@ -93,7 +98,8 @@ export class Waiter {
     });
   }
 
-  async #untilOver(saved: Saved, wait: Wait, check: Check | undefined): Promise<Step> {
+  async #untilOver(saved: Saved, wait: Wait, plan: WaitPlan): Promise<Step> {
+    const { check } = plan;
     const session = this.#session;
     const isForSignals = wait.kind === "signal" || wait.kind === "first";
     // A signal that is offered is taken in exactly one run, which then makes the span.
@@ -101,27 +107,42 @@ export class Waiter {
     const isNew = !saved.steps.has(wait.name);
     let mayPark = wait.kind === "set" || !(isNew || (isForSignals && saved.signals.length > 0));
     let reply: Reply = {};
+    if (isNew && plan.prepare) await session.track(plan.prepare());
+    let announce = isNew ? plan.announce : undefined;
+    let facts: Facts | undefined;
+    const factsOnce = () => {
+      // A set has got its facts at its start.
+      if (isNew && wait.kind !== "set")
+        facts ??= session.notebook.attach(wait.name, plan.facts?.() ?? {});
+      return facts;
+    };
     while (session.strictness.isStrict && !session.hasOldBroker) {
       await session.afterTurn();
-      const hold = this.#open.size > 1 || session.isBusy || this.#mayBeAbandoned();
+      const hold =
+        announce !== undefined || this.#open.size > 1 || session.isBusy || this.#mayBeAbandoned();
       if (hold && mayPark) await this.#park(wait.name);
       const options = { hold: hold || undefined, check: wantsOffers || undefined };
-      const step = await this.#send({ ...wait, ...reply, ...options }, isNew).catch((error) =>
-        session.fallBack(error),
+      const step = await this.#send({ ...wait, ...reply, ...options }, isNew, factsOnce).catch(
+        (error) => session.fallBack(error),
       );
       if (!step) break;
       if (step.state !== "waiting") return step;
+      if (announce) await announce();
+      announce = undefined;
       mayPark = !step.offer;
       reply = step.offer ? await session.track(this.#judge(step, check)) : {};
     }
     await session.untilIdle();
-    return this.#send(wait, isNew);
+    return this.#send(wait, isNew, factsOnce);
   }
 
-  async #send(wait: Wait, isNew: boolean): Promise<Step> {
+  async #send(wait: Wait, isNew: boolean, facts: () => Facts | undefined): Promise<Step> {
     const session = this.#session;
-    const change = { action: "wait", ...wait } as const;
-    const saveFailures = () => this.#failures.save();
+    const change = { action: "wait" as const, ...wait };
+    const saveFailures = async () => {
+      await this.#failures.save();
+      change.facts = facts();
+    };
     const { step } = await (wait.hold
       ? session.work(() => session.inOrder(saveFailures().then(() => session.change(change))))
       : session.suspend(change, `the job waits for "${wait.name}"`, saveFailures));

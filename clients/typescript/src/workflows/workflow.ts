@@ -1,23 +1,37 @@
 import { performance } from "node:perf_hooks";
 import { setImmediate } from "node:timers";
-import { inspect } from "node:util";
+import { inspect, isDeepStrictEqual } from "node:util";
 import { decisiveOf, Reject } from "../common/control.js";
 import { attemptsOf, type Attempts, type Delivery } from "../common/delivery.js";
 import { millis, type Duration } from "../common/duration.js";
 import { invalid, needsNewerBroker } from "../common/errors.js";
 import { shorten } from "../common/log.js";
 import { tellOfLoss } from "../common/losses.js";
+import { checkUse, mistake } from "../common/mistakes.js";
 import { refuseUnknown } from "../common/options.js";
-import { checkCost, jobOptions, type Encoded } from "../common/payload.js";
+import { isContainer } from "../common/path.js";
+import { checkCost, jobOptions, parseJSON, toJSON, type Encoded } from "../common/payload.js";
 import type { Schema } from "../common/schema.js";
 import type { Strictness } from "../common/strictness.js";
 import { Chunks } from "./chunks.js";
+import { Comparison, type Hold } from "./comparison.js";
 import { sendCost, warnOfLostKey } from "./costs.js";
 import { Failures } from "./failures.js";
-import type { ReplayOptions } from "./patience.js";
-import { Replay } from "./replay.js";
+import { LegacyReplay } from "./legacy/replay.js";
+import { LegacyStatuses } from "./legacy/statuses.js";
+import { Patches } from "./patches.js";
+import { Questions, subjectCure, yesOrNo } from "./questions.js";
+import type { Replay, Stamp } from "./replay.js";
 import { describeFailures, PagedResults, retryAdvice } from "./results.js";
-import { Interrupted, Session, type Host, misfitCure } from "./session.js";
+import { Sequencer } from "./sequencer.js";
+import {
+  Interrupted,
+  misfitCure,
+  Probed,
+  Session,
+  type Host,
+  type ReplayOptions,
+} from "./session.js";
 import { convertSignal, findMisfit, findRename, renameCure } from "./signals.js";
 import { Spawner } from "./spawner.js";
 import { Statuses } from "./statuses.js";
@@ -25,8 +39,10 @@ import { Steps } from "./steps.js";
 import {
   checkName,
   encodeValue,
+  isFinal,
   readSaved,
   stepsMax,
+  type Facts,
   type NewChild,
   type Saved,
   type Spawn,
@@ -35,6 +51,7 @@ import {
   type Wait,
 } from "./store.js";
 import type {
+  AskOptions,
   Calls,
   Child,
   ChildOptions,
@@ -49,12 +66,27 @@ import type {
   StepOptions,
 } from "./types.js";
 import { allowUnhandled } from "./unawaited.js";
-import { Waiter, type Check } from "./waiter.js";
+import { TypedValue } from "./values.js";
+import { Waiter, type WaitPlan } from "./waiter.js";
 
-type Prepare = (args: unknown, options: ChildOptions, parent: Delivery) => Promise<NewChild>;
+interface Preparer {
+  /** The task's name, and then its former names. */
+  names: readonly string[];
+  prepare(args: unknown, options: ChildOptions, parent: Session): Promise<NewChild>;
+}
 
 /** How each Task makes a child. */
-export const preparers = new WeakMap<object, Prepare>();
+export const preparers = new WeakMap<object, Preparer>();
+
+/** The start of a `call`, a `start` or a `map`. */
+interface Start {
+  name: string;
+  task: ChildTask;
+  /** Of the arguments. */
+  digest: string | undefined;
+  stamp: Stamp | undefined;
+  joins?: true;
+}
 
 const childOptions = {
   queue: 1,
@@ -73,12 +105,17 @@ export class Workflow implements Calls {
   stepBegan = false;
   /** Signals have come, or the handler expects some. */
   mayHaveSignals = false;
+  /** The job's arguments, if their defaults are to be recorded with its first call. */
+  typedArguments: TypedValue | undefined;
   readonly #session: Session;
-  readonly #replay: Replay;
+  readonly #patches: Patches;
   readonly #failures: Failures;
   readonly #steps: Steps;
-  readonly #waiter: Waiter;
-  readonly #statuses: Statuses;
+  readonly #comparison: Comparison;
+  #replay!: Replay;
+  #waiter!: Waiter;
+  #statuses!: Statuses;
+  #questions: Questions | undefined;
   #chunks: Chunks | undefined;
   readonly #names = new Set<string>();
   /** The kind of each call that has not ended, by name. */
@@ -101,28 +138,47 @@ export class Workflow implements Calls {
     store?: Store,
     host?: Host,
   ) {
-    this.#session = new Session(delivery, strictness, store, host);
-    this.#hasCheck = options.isChecked;
-    this.#replay = new Replay(this.#session, options);
-    this.#failures = new Failures(this.#session, this.#replay.patches);
+    this.#session = new Session(delivery, strictness, options, store, host);
+    this.#hasCheck = options.rules.has("checkReplay");
+    this.#patches = new Patches(this.#session);
+    this.#failures = new Failures(this.#session, this.#patches);
     this.#steps = new Steps(this.#session, this.#failures);
-    this.#statuses = new Statuses(this.#session, this.#failures, this.#replay);
-    this.#waiter = new Waiter(this.#session, this.#failures, this.#replay);
+    this.#comparison = new Comparison(this.#session, this.#hold);
+    this.#useEngine(options.rules.has("keepRaces"));
+  }
+
+  #useEngine(isSequenced: boolean): void {
+    const session = this.#session;
+    const failures = this.#failures;
+    this.#replay = isSequenced
+      ? new Sequencer(session, this.#patches, failures)
+      : new LegacyReplay(session, this.#patches);
+    this.#statuses = new (isSequenced ? Statuses : LegacyStatuses)(session, failures, this.#replay);
+    this.#waiter = new Waiter(session, failures, this.#replay);
+  }
+
+  /** The first call whose arguments differ from the recorded ones. */
+  get changedCall(): string | undefined {
+    return this.#comparison.changed;
+  }
+
+  get runningStep(): Calls["runningStep"] {
+    return this.#steps.outer;
   }
 
   /** The answers of `patched`, also those that earlier runs have saved. */
   get patches(): Map<string, boolean> {
-    return this.#replay.patches.answers;
+    return this.#patches.answers;
   }
 
   get isSuspended(): boolean {
     return this.#session.isSuspended;
   }
 
-  /** A checked run is suspended, and its handler has not ended yet. */
+  /** A checked run is suspended or probed, and its handler has not ended yet. */
   get isUnwinding(): boolean {
     const { isChecked, isSuspended, isOver } = this.#session;
-    return isChecked && isSuspended && !isOver;
+    return isChecked && (isSuspended || this.#replay.isProbing) && !isOver;
   }
 
   /** Resolves when the wait that is under way has its answer. */
@@ -147,22 +203,33 @@ export class Workflow implements Calls {
   step(name: string, run: StepFunction<unknown>, options?: StepOptions): Promise<unknown> {
     const session = this.#session;
     const isGuarded = options !== undefined || session.strictness.isStrict;
-    const operation = async (saved: Saved) => {
+    const args = options?.compare === false ? undefined : this.#comparison.digest(options?.input);
+    const operation = async (saved: Saved, stamp: Stamp | undefined) => {
       if (typeof run !== "function") {
         throw invalid(`step "${name}" takes a function, so that a replay can skip it`);
       }
       let step = saved.steps.get(name);
+      this.#comparison.compare(step, run, args);
       // Each await costs two promises, and AsyncLocalStorage makes those slow.
-      const turn = this.#replay.ask({ name, call: "step" }) ?? this.#statuses.catchUp(saved, step);
+      const turn =
+        this.#replay.request({ name, call: "step" }) ?? this.#statuses.catchUp?.(saved, step);
       if (turn) await turn;
-      if (!step || step.state === "retrying" || (step.state === "failed" && !isGuarded)) {
+      const once = options?.atMostOnce || step?.facts?.once;
+      const isCounted = isGuarded || once;
+      const isDecided = step?.state === "failed" ? isCounted : step && isFinal(step);
+      if (!step || !isDecided) {
+        this.#comparison.checkNew(name, run, args);
         // The handler gets the error of a plain step, and may try it again.
         const allowRetry = () => this.#names.delete(name);
         step = await this.#work(name, () => {
           this.#chunks?.onStep(name);
-          return isGuarded
-            ? this.#steps.runGuarded(name, run, saved, options)
-            : this.#steps.runPlain(name, run, saved, allowRetry);
+          // A retried step keeps the moment of its first attempt.
+          const facts = { ...(step?.facts ?? stamp?.()), args, once };
+          const watched = args ? this.#comparison.watch(name, run, options?.input) : run;
+          const call = { name, run: watched, options, facts };
+          return isCounted
+            ? this.#steps.runGuarded(call, saved)
+            : this.#steps.runPlain(call, saved, allowRetry);
         });
       }
       return step.state === "done" ? (step.value ?? null) : this.#failures.tell(step);
@@ -171,25 +238,29 @@ export class Workflow implements Calls {
   }
 
   call(name: string, task: ChildTask, args: unknown, options: ChildOptions): Promise<unknown> {
-    return this.#perform(name, "set", async (saved) => {
+    const digest = this.#comparison.digest(args);
+    return this.#perform(name, "set", async (saved, stamp) => {
       refuseUnknown("call", options, childOptions);
-      await this.#startChild(name, saved, task, args, options);
+      await this.#startChild({ name, task, digest, stamp, joins: true }, saved, args, options);
       return (await this.#join(name, saved, false)).at(0);
     });
   }
 
   start(name: string, task: ChildTask, args: unknown, options: ChildOptions): Promise<Child> {
-    return this.#perform(name, "set", async (saved) => {
+    const digest = this.#comparison.digest(args);
+    return this.#perform(name, "set", async (saved, stamp) => {
       refuseUnknown("start", options, childOptions);
-      await this.#startChild(name, saved, task, args, options);
+      await this.#startChild({ name, task, digest, stamp }, saved, args, options);
       let result: Promise<unknown> | undefined;
       let cancelled: Promise<void> | undefined;
       const session = this.#session;
-      const join = async () => (await this.#join(name, saved, false)).at(0);
+      const join = async () => (await this.#join(name, saved, false, this.#replay.stamp?.())).at(0);
       const cancel = async () => {
-        await this.#replay.ask({ name, call: "cancel" });
+        const made = this.#replay.stamp?.();
+        await this.#replay.request({ name, call: "cancel" });
         if (saved.steps.get(name)?.cancelled) return;
         await this.#work(name, () => session.inOrder(session.change({ action: "cancel", name })));
+        if (made) session.notebook.add(`cancel:${name}`, made());
       };
       const forget = (error: unknown) => {
         cancelled = undefined; // the handler may try it again
@@ -206,7 +277,10 @@ export class Workflow implements Calls {
   }
 
   map(name: string, task: ChildTask, items: Items, options: MapOptions): Promise<Results<unknown>> {
-    return this.#perform(name, "set", async (saved) => {
+    // Other lists can be read only once. The order of a Set is that of its results.
+    const list = items instanceof Set ? [...items] : items;
+    const digest = Array.isArray(list) ? this.#comparison.digest(list) : undefined;
+    return this.#perform(name, "set", async (saved, stamp) => {
       refuseUnknown("map", options, { allowFailures: 1, cursor: 1, ...childOptions });
       const { allowFailures = false, cursor, ...ofChildren } = options;
       if (cursor && typeof items !== "function") {
@@ -214,9 +288,9 @@ export class Workflow implements Calls {
           `with a cursor, the items of "${name}" must be a function of the last cursor`,
         );
       }
-      const prepare = preparerOf(task);
+      const { prepare } = preparerOf(task);
       const set = saved.steps.get(name);
-      await this.#fill(name, saved, async () => {
+      await this.#fill({ name, task, digest, stamp, joins: true }, saved, async (facts) => {
         const queue = options.queue ?? task.queue;
         const spawner = new Spawner(
           {
@@ -225,8 +299,8 @@ export class Workflow implements Calls {
             items,
             cursor,
             strictness: this.#session.strictness,
-            prepare: (item) => prepare(item, ofChildren, this.#session.delivery),
-            send: (spawn) => this.#spawn(spawn, options),
+            prepare: (item) => prepare(item, ofChildren, this.#session),
+            send: (spawn) => this.#spawn({ ...spawn, facts }, options),
           },
           set,
         );
@@ -244,14 +318,14 @@ export class Workflow implements Calls {
   }
 
   wait(name: string, limit: Duration | Date): Promise<void> {
-    return this.#perform(name, "wait", async (saved) => {
-      await this.#wait(saved, { name, kind: "wait", ...deadlineOf(limit) });
+    return this.#perform(name, "wait", async (saved, facts) => {
+      await this.#wait(saved, { name, kind: "wait", ...deadlineOf(limit) }, { facts });
     });
   }
 
   waitForSignal(signal: string, options: SignalWaitOptions): Promise<unknown> {
     const { step: name = signal, timeout, schema } = options;
-    return this.#perform(name, "signal", async (saved) => {
+    return this.#perform(name, "signal", async (saved, facts) => {
       refuseUnknown("waitForSignal", options, { timeout: 1, step: 1, schema: 1 });
       checkName("a signal", signal);
       this.mayHaveSignals = true;
@@ -264,14 +338,46 @@ export class Workflow implements Calls {
       const step = await this.#wait(
         saved,
         { name, kind: "signal", signal, ...(timeout !== undefined && deadlineOf(timeout)) },
-        schema && (({ value }) => findMisfit(signal, schema, value)),
+        {
+          facts,
+          prepare: this.#expect(name, schema),
+          check: schema && (({ value }) => findMisfit(signal, schema, value)),
+        },
       );
       return step.state === "timed_out" ? undefined : this.#takeSignal(signal, schema, step);
     });
   }
 
+  ask(name: string, given: unknown, options: AskOptions<unknown>): Promise<unknown> {
+    const session = this.#session;
+    return this.#perform(name, "signal", async (saved, stamp) => {
+      refuseUnknown("ask", options, { timeout: 1, schema: 1 });
+      if (!this.#hasCheck) {
+        throw invalid("job.ask needs an edition, or a strict task with checkReplay: true");
+      }
+      const { timeout, schema = yesOrNo } = options;
+      const subject = parseJSON(this.#encode(`subject of "${name}"`, given));
+      const before = saved.steps.get(name);
+      if (before?.question && !isDeepStrictEqual(before.facts?.subject ?? null, subject)) {
+        this.#hold(name, `the question "${name}" was asked with another subject`, subjectCure);
+      }
+      this.mayHaveSignals = true;
+      const questions = (this.#questions ??= new Questions(session, saved));
+      const deadline = timeout !== undefined && deadlineOf(timeout);
+      const wait = { name, kind: "signal", signal: name, question: true, ...deadline } as const;
+      const step = await this.#wait(saved, wait, {
+        check: ({ value }) => findMisfit(name, schema, value),
+        facts: () => ({ ...stamp?.(), subject, answer: options.schema ? undefined : "bool" }),
+        prepare: this.#expect(name, options.schema),
+        announce: () => questions.show(name, subject),
+      });
+      await questions.close(step);
+      return step.state === "timed_out" ? undefined : this.#takeSignal(name, schema, step);
+    });
+  }
+
   first(name: string, among: readonly Contender[], options: FirstOptions): Promise<unknown> {
-    return this.#perform(name, "first", async (saved) => {
+    return this.#perform(name, "first", async (saved, facts) => {
       refuseUnknown("first", options, { timeout: 1 });
       const { timeout } = options;
       const { sets, schemas } = this.#sortContenders(name, among);
@@ -282,7 +388,7 @@ export class Workflow implements Calls {
       const step = await this.#wait(
         saved,
         { name, kind: "first", sets, signals, ...(timeout !== undefined && deadlineOf(timeout)) },
-        [...schemas.values()].some(Boolean) ? check : undefined,
+        { facts, check: [...schemas.values()].some(Boolean) ? check : undefined },
       );
       if (step.state === "timed_out") return undefined;
       const { kind, name: winner } = step.winner!;
@@ -306,21 +412,23 @@ export class Workflow implements Calls {
     const session = this.#session;
     return this.#guard(key, "status", async () => {
       checkName("a status", key);
-      const json = encodeValue(value);
-      tellOfLoss(session.strictness, `status "${key}"`, value);
-      if (!session.store) return;
+      const json = this.#encode(`status "${key}"`, value);
+      if (!session.store || this.#steps.outer?.isAbandoned) return;
       const isInStep = this.#steps.outer !== undefined;
-      if (!isInStep) session.turns.enter();
+      // A status records no time, so the call after a late one must count as late too.
+      if (!isInStep) session.turns.enter(false);
+      const { isLate } = session.turns;
       try {
         const { statuses } = this.#loaded ?? (await session.track(this.#read()));
         await this.#statuses.set(key, json, isInStep, statuses.get(key));
       } finally {
-        if (!isInStep) session.turns.leave();
+        if (!isInStep) session.turns.leave(!isLate);
       }
     });
   }
 
   write(chunk: unknown): Promise<void> {
+    if (this.#steps.outer?.isAbandoned) return Promise.resolve();
     this.#chunks ??= new Chunks(this.#session, this.#failures, this.#replay);
     this.#session.turns.hasChunks = true;
     return this.#chunks.write(chunk, this.#steps.outer?.name, this.#underWay) ?? Promise.resolve();
@@ -345,7 +453,7 @@ export class Workflow implements Calls {
     }
     const outer = this.#steps.outer;
     if (outer)
-      throw invalid(`the patch "${name}" is inside "${outer.name}", which a replay would skip`);
+      throw mistake(`the patch "${name}" is inside "${outer.name}", which a replay would skip`);
     // The end of a run frees its semaphores. A branch that gets here only for that reason must not
     // leave an answer, which a step beside it would save, and no replay would ask for.
     if (this.#session.end) throw this.#session.end;
@@ -354,6 +462,35 @@ export class Workflow implements Calls {
 
   holdIfReplaying(problem: string, cure?: string): void {
     if (this.#replay.isChecking) throw this.#replay.diverge(problem, cure);
+  }
+
+  /** Returns the output of a schema, with the defaults that it had in the first run. */
+  stabilize(
+    key: string,
+    schema: Schema,
+    json: string,
+    output: unknown,
+  ): Promise<unknown> | undefined {
+    const session = this.#session;
+    if (!session.options.rules.has("stableValues") && !session.notebook.get(key)) return undefined;
+    return new TypedValue(schema, json, output).stabilize(session, key, this.#hold);
+  }
+
+  /** The recorded fact stays, so a run that may proceed must tell all later runs to accept it. */
+  readonly #hold: Hold = (key, problem, cure) => {
+    const { notebook } = this.#session;
+    if (this.#loaded?.proceeds) notebook.add(`accepted:${key}`, true);
+    if (!notebook.get(`accepted:${key}`)) throw this.#replay.diverge(problem, cure);
+  };
+
+  /** An earlier run has got past a value that a replay refuses, so a rollback can fix that. */
+  #encode(place: string, value: unknown): string {
+    const encode = () => {
+      const json = encodeValue(value);
+      tellOfLoss(this.#session.strictness, place, value);
+      return json;
+    };
+    return this.#replay.isRepeating ? encode() : checkUse(`the ${place}`, encode);
   }
 
   /** Keeps back a line that a replay repeats, and reports whether it has. */
@@ -367,7 +504,7 @@ export class Workflow implements Calls {
       const value =
         args === undefined ? {} : await session.track(session.host!.encodeArguments(args));
       await this.#read();
-      await this.#replay.askToEnd("to restart");
+      await this.#replay.requestEnd("to restart");
       await session.afterWork();
       return session.suspend({ action: "restart", ...value }, "the job restarts", () =>
         this.#failures.save(),
@@ -412,14 +549,14 @@ export class Workflow implements Calls {
     const session = this.#session;
     const isFirst = !session.isOver;
     const ending = isFirst && !session.end ? this.#describeEnd(handler) : undefined;
+    const turn = ending ? this.#replay.requestEnd(ending) : this.#replay.requestFailure();
     // If the replay fails, that has ended the session.
-    const turn = ending && this.#replay.askToEnd(ending)?.catch(() => {});
-    if (turn) await turn;
-    if (ending) this.#statuses.storeSkipped();
-    else this.#replay.onFailure();
+    if (turn) await turn.catch(() => {});
+    if (ending) this.#statuses.storeSkipped?.();
     const unawaited = isFirst && this.#findUnawaited();
     session.isOver = true;
-    if (isFirst && (ending || this.isSuspended)) this.#replay.warnOfNewPath(!session.end);
+    session.grace?.clear();
+    if (isFirst && (ending || this.isSuspended)) this.#replay.warnOfNewPath?.(!session.end);
     this.#replay.end();
     // Promise.all rejects at the first failure. The other steps have their effects, so they must
     // still be saved.
@@ -463,12 +600,13 @@ export class Workflow implements Calls {
   #perform<T>(
     name: string,
     kind: Step["kind"],
-    operation: (saved: Saved) => Promise<T>,
+    operation: (saved: Saved, stamp: Stamp | undefined) => Promise<T>,
     isGuarded?: boolean,
   ): Promise<T> {
+    let stamp: Stamp | undefined;
     const performWith = (saved: Saved) => {
       const savedKind = saved.steps.get(name)?.kind ?? kind;
-      if (savedKind === kind) return operation(saved);
+      if (savedKind === kind) return operation(saved, stamp);
       this.holdIfReplaying(`the run wants a ${kind} "${name}", which was saved as a ${savedKind}`);
       throw invalid(`"${name}" was saved as a ${savedKind}: give this ${kind} a new name`);
     };
@@ -483,6 +621,7 @@ export class Workflow implements Calls {
       if (!this.stepBegan) this.#session.host?.onSteps([]);
       this.stepBegan = true;
       this.#names.add(name);
+      stamp = this.#replay.stamp?.();
       const loaded = this.#loaded;
       // Microtasks decide the order of an unordered replay, so a call takes as many as in 0.6.0.
       if (loaded && (this.#replay.isOrdered || loaded.steps.size === 0)) return performWith(loaded);
@@ -501,7 +640,7 @@ export class Workflow implements Calls {
     const enter = async () => {
       this.#session.throwIfEnded();
       const outer = this.#steps.outer;
-      if (outer) throw invalid(`"${name}" is inside "${outer.name}", which a replay would skip`);
+      if (outer) throw mistake(`"${name}" is inside "${outer.name}", which a replay would skip`);
       if (kind !== "step" && !this.#session.store) {
         throw invalid(`"${name}" needs a job: publish the task, or use app.testing()`);
       }
@@ -559,6 +698,7 @@ export class Workflow implements Calls {
     }
     const isLate = session.pendingWait !== undefined || this.#hasUnwound;
     const call: Promise<T> = operation().catch((cause: unknown) => {
+      if (cause instanceof Probed) throw cause;
       if (isLate && session.isSuspended && session.strictness.isStrict) {
         session.strictness.warn({
           place: `${kind} "${name}"`,
@@ -582,13 +722,30 @@ export class Workflow implements Calls {
 
   #read(): Promise<Saved> {
     const { job, workflow, rerun } = this.#session.delivery;
-    this.#saved ??= readSaved(async (after) =>
-      workflow || rerun ? this.#session.request((store) => store.steps(job, after)) : { items: [] },
-    ).then((saved) => {
-      this.#replay.begin(saved);
+    this.#saved ??= readSaved(async (after) => {
+      if (workflow || rerun) return this.#session.request((store) => store.steps(job, after));
+      if (this.typedArguments)
+        await this.typedArguments.stabilize(this.#session, "arguments", this.#hold);
+      return { items: [] };
+    }).then((saved) => {
+      this.#begin(saved);
       return (this.#loaded = saved);
     });
     return this.#saved;
+  }
+
+  /** A job with saved steps gets here before its handler is called, so the engine can still change. */
+  #begin(saved: Saved): void {
+    const steps = [...saved.steps.values()];
+    const lacksFacts = steps.some(({ facts }) => facts?.after === undefined);
+    if (lacksFacts && this.#replay instanceof Sequencer) this.#useEngine(false);
+    this.#session.notebook.load(steps);
+    this.#steps.noteFirstRun(saved);
+    this.#replay.begin(saved);
+    if (steps.some(({ question }) => question)) {
+      this.#questions = new Questions(this.#session, saved);
+      this.#replay.onOpen.push(() => this.#questions!.repair());
+    }
   }
 
   /** Runs the part of a call that a replay skips. */
@@ -596,29 +753,30 @@ export class Workflow implements Calls {
     return this.#session.work(() => this.#failures.save(name).then(run));
   }
 
-  #startChild(
-    name: string,
-    saved: Saved,
-    task: ChildTask,
-    args: unknown,
-    options: ChildOptions,
-  ): Promise<void> {
-    return this.#fill(name, saved, async () => {
-      const child = await preparerOf(task)(args, options, this.#session.delivery);
+  #startChild(start: Start, saved: Saved, args: unknown, options: ChildOptions): Promise<void> {
+    const { name, task } = start;
+    return this.#fill(start, saved, async (facts) => {
+      const child = await preparerOf(task).prepare(args, options, this.#session);
       await this.#spawn(
-        { name, queue: child.queue, first: 0, children: [child], seal: true },
+        { name, queue: child.queue, first: 0, children: [child], seal: true, facts },
         options,
       );
     });
   }
 
   /** Starts the children of a set, unless an earlier run has started all. */
-  async #fill(name: string, saved: Saved, spawn: () => Promise<void>): Promise<void> {
+  async #fill(start: Start, saved: Saved, spawn: (facts?: Facts) => Promise<void>): Promise<void> {
+    const { name, task, digest, stamp, joins } = start;
     const set = saved.steps.get(name);
-    const turn = this.#replay.ask({ name, call: "start" });
+    const compared = this.#comparison.compareChild(set, preparerOf(task).names, digest);
+    const turn = this.#replay.request({ name, call: "start" });
     if (turn) await turn;
-    else if (!set) await this.#statuses.catchUp(saved, set);
-    if (!set || set.state === "spawning") await this.#work(name, spawn);
+    else if (!set) await this.#statuses.catchUp?.(saved, set);
+    if (!set) this.#comparison.checkNew(name, task.name, digest);
+    const facts = () =>
+      this.#session.notebook.attach(name, { ...stamp?.(), ...compared, joins: stamp && joins });
+    if (!set || set.state === "spawning")
+      await this.#work(name, () => spawn(set ? undefined : facts()));
     if (!set) this.#session.onNewStep();
   }
 
@@ -638,7 +796,8 @@ export class Workflow implements Calls {
     await session.inOrder(session.record(send));
   }
 
-  async #wait(saved: Saved, wait: Wait, check?: Check): Promise<Step> {
+  async #wait(saved: Saved, wait: Wait, plan: WaitPlan = {}): Promise<Step> {
+    const { check } = plan;
     const before = saved.steps.get(wait.name);
     const hasSignal = before?.state === "done" && (before.winner?.kind ?? before.kind) === "signal";
     if (hasSignal && check && this.#replay.isChecking) {
@@ -649,12 +808,17 @@ export class Workflow implements Calls {
           misfitCure,
         );
     }
-    const step = await this.#waiter.wait(saved, wait, check);
-    await this.#statuses.catchUp(saved, saved.steps.get(wait.name));
+    const step = await this.#waiter.wait(saved, wait, plan);
+    await this.#statuses.catchUp?.(saved, saved.steps.get(wait.name));
     return step;
   }
 
-  async #join(name: string, saved: Saved, allowFailures: boolean): Promise<Results<unknown>> {
+  async #join(
+    name: string,
+    saved: Saved,
+    allowFailures: boolean,
+    stamp?: Stamp,
+  ): Promise<Results<unknown>> {
     const session = this.#session;
     const { delivery, strictness } = session;
     const set = await this.#wait(saved, {
@@ -662,6 +826,7 @@ export class Workflow implements Calls {
       kind: "set",
       allow_failures: allowFailures,
     });
+    if (stamp && !saved.steps.get(name)?.order) session.notebook.add(`result:${name}`, stamp());
     // Another branch must not suspend the job while this one reads.
     const read = (query: object) =>
       session.next(
@@ -681,8 +846,20 @@ export class Workflow implements Calls {
     throw session.stop(new Reject(`${message}\n  ${retryAdvice}`));
   }
 
+  #expect(name: string, schema: Schema | undefined): WaitPlan["prepare"] {
+    if (!schema || !this.#session.options.rules.has("stableValues")) return undefined;
+    return () => new TypedValue(schema, "{}", {}).noteExpected(this.#session, `signal:${name}`);
+  }
+
   #takeSignal(signal: string, schema: Schema | undefined, step: Step): Promise<unknown> {
-    return this.#session.next(convertSignal(signal, schema, step, this.#session.strictness));
+    const json = schema ? toJSON(step.value ?? null) : "";
+    const stabilize = (output: unknown) =>
+      isContainer(output)
+        ? (this.stabilize(`signal:${step.name}`, schema!, json, output) ?? output)
+        : output;
+    return this.#session.next(
+      convertSignal(signal, schema, step, this.#session.strictness, stabilize),
+    );
   }
 
   /** Returns the names of the children of a `first`, and the schema of each of its signals. */
@@ -714,10 +891,10 @@ export class Workflow implements Calls {
   }
 }
 
-function preparerOf(task: ChildTask): Prepare {
-  const prepare = preparers.get(task);
-  if (!prepare) throw invalid("a child needs a task, as app.task returns it");
-  return prepare;
+function preparerOf(task: ChildTask): Preparer {
+  const preparer = preparers.get(task);
+  if (!preparer) throw invalid("a child needs a task, as app.task returns it");
+  return preparer;
 }
 
 function deadlineOf(limit: Duration | Date): Pick<Wait, "timeout" | "until"> {

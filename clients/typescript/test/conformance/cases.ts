@@ -9,6 +9,7 @@ const names = z.array(text).default([]);
 const words = z.record(text, z.unknown());
 const settings = z.record(text, text.or(z.number()));
 const flag = z.boolean().default(false);
+const edition = z.literal("0.8").optional();
 const places = z.array(text.regex(/^((go|python|typescript)( broker| fake)?|broker|fake)$/));
 
 /** Returns the schema of the lines that begin with a verb. */
@@ -22,7 +23,9 @@ function line<Verb extends string, Subject extends z.ZodType, Rest extends z.Zod
 
 function splitVerb(written: unknown): unknown {
   const [[verb, subject] = [], ...rest] = Object.entries(written as object);
-  return { verb, subject, ...Object.fromEntries(rest) };
+  // The word `subject` of a question is not the subject of its verb.
+  const others = rest.map(([word, value]) => [word === "subject" ? "about" : word, value]);
+  return { verb, subject, ...Object.fromEntries(others) };
 }
 
 /** Its items are Statements. A type that is inferred cannot refer to itself. */
@@ -35,6 +38,8 @@ const ofJob = { args: words.default({}), options: words.default({}) };
 const statement = z.discriminatedUnion("verb", [
   line("list", script, guard),
   line("together", script, { ...guard, limit: z.number().default(Infinity) }),
+  line("race", script, guard),
+  line("ask", text, { ...guard, about: z.unknown(), timeout: text.optional() }),
   line("patched", text, { ...guard, do: script.optional(), else: body }),
   line("repeat", z.number(), { ...guard, do: body }),
   line("catch", script, {
@@ -118,7 +123,7 @@ const event = z.discriminatedUnion("verb", [
   line("call_in_place", text, common),
   line("create", settings, common),
   line("schedule", text, { ...common, task: text }),
-  line("deploy", tasks, { ...common, version: text.optional() }),
+  line("deploy", tasks, { ...common, edition, version: text.optional() }),
   line("proceed", text, common),
   line("wake", text, common),
   line("pause", z.null(), common),
@@ -174,6 +179,9 @@ const oneCase = z.strictObject({
   needs: z.array(z.enum(Object.keys(features))).default([]),
   queues: z.record(text, settings).default({}),
   app: words.default({}),
+  edition,
+  without: names,
+  released_engine: flag,
   large: flag,
   work_ahead: flag,
   middleware: flag,
@@ -190,8 +198,10 @@ export type Words = z.infer<typeof words>;
 
 export const cases = new Map<string, Case>();
 for (const file of readdirSync(new URL("cases", suite))) {
-  for (const [name, each] of Object.entries(read(`cases/${file}`, oneCase)))
-    cases.set(`${basename(file, ".yaml")}: ${name}`, each);
+  for (const [name, each] of Object.entries(read(`cases/${file}`, oneCase))) {
+    const title = `${basename(file, ".yaml")}: ${name}`;
+    cases.set(title, each);
+  }
 }
 
 function noVariable(name: string): never {

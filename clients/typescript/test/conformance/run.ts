@@ -88,6 +88,12 @@ export class Run {
         const limited = limiter(s.limit);
         return Promise.all(s.subject.map((each) => limited(() => this.script([each]))));
       }
+      case "race":
+        return Promise.race(s.subject.map((each) => this.script([each])));
+      case "ask":
+        return (
+          (await job.ask(s.subject, this.#expand(s.about), { timeout: s.timeout })) ?? "timed out"
+        );
       case "patched": {
         const answer = job.patched(s.subject);
         return s.do ? this.script(answer ? s.do : s.else) : answer;
@@ -136,7 +142,7 @@ export class Run {
       case "retry_later":
         throw new RetryLater(s.subject);
       case "step": {
-        const stepper = s.options ? job.options(world.options(s.options)) : job;
+        const stepper = s.options ? job.options(world.options(this.#expand(s.options))) : job;
         return stepper.step(this.#expand(s.subject), ({ key }) => {
           this.#variables.step_key = key.replace(job.workflowId, String(this.#variables.workflow));
           return this.script(s.do);
@@ -198,7 +204,11 @@ export class Run {
     if (s.of && !(error instanceof (s.of === "step" ? StepFailed : ChildFailed))) throw error;
     this.#caught = error;
     if (error instanceof StepFailed) {
-      Object.assign(this.#variables, { error_type: error.type, error_message: error.message });
+      Object.assign(this.#variables, {
+        error_type: error.type,
+        error_message: error.message,
+        outcome_unknown: error.outcomeUnknown,
+      });
     }
     return s.do ? this.script(s.do) : "caught";
   }

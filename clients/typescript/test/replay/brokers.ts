@@ -31,7 +31,7 @@ export interface Backend {
 }
 
 type Method = (...args: unknown[]) => Promise<{ items: SavedStep[] }>;
-type Store = Record<"steps" | "save" | "spawn" | "change", Method>;
+type Store = Record<"steps" | "begin" | "save" | "spawn" | "change", Method>;
 type Registries = WeakMap<App, { standIn: { store(job: string): Store } }>;
 
 export function fakeBackend(around: Around): Backend {
@@ -47,7 +47,7 @@ export function fakeBackend(around: Around): Backend {
     },
     watch(job) {
       const store = storeOf(job);
-      for (const method of ["save", "spawn", "change"] as const) {
+      for (const method of ["begin", "save", "spawn", "change"] as const) {
         const send = store[method].bind(store);
         store[method] = (...args) => around(() => send(...args));
       }

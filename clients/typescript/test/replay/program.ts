@@ -21,7 +21,8 @@ export class Random {
   }
 }
 
-type Kind = "step" | "wait" | "signal" | "call" | "map" | "cancel" | "first" | "patch";
+type Kind =
+  "step" | "wait" | "signal" | "call" | "map" | "cancel" | "first" | "patch" | "once" | "ask";
 
 export interface Leaf {
   kind: Kind;
@@ -38,6 +39,8 @@ export interface Leaf {
 export type Node =
   | Leaf
   | { kind: "timer"; millis: number }
+  | { kind: "loop"; name: string }
+  | { kind: "pool"; limit: number; branches: Node[][] }
   | { kind: "status"; key: string; value: string }
   | { kind: "catch"; body: Node[]; cure: Node[] }
   | { kind: "all" | "allSettled" | "race"; name: string; limit: number; branches: Node[][] };
@@ -54,12 +57,17 @@ export interface Shape {
   isChecked: boolean;
   /** Some races are decided by timers outside steps. */
   hasTimers: boolean;
+  /** It adds pools, loops over unordered items, questions, and steps that run at most once. */
+  hasEdition: boolean;
 }
 
 const kinds: Kind[] = ["step", "step", "step", "step", "wait", "signal", "signal", "call"];
 const rareKinds: Kind[] = ["map", "cancel", "first", "patch"];
 
-export function draw(random: Random, { slowMillis, isChecked, hasTimers }: Shape): Program {
+export function draw(
+  random: Random,
+  { slowMillis, isChecked, hasTimers, hasEdition }: Shape,
+): Program {
   const hasSlowCode = random.below(3) === 0;
   let names = 0;
   const leaf = (kind = random.pick(random.below(6) === 0 ? rareKinds : kinds)): Leaf => {
@@ -85,7 +93,17 @@ export function draw(random: Random, { slowMillis, isChecked, hasTimers }: Shape
     limit: 9,
     branches: [[timer(), step(), timer()], [random.pick([step, timer])()]],
   });
+  const pool = (): Node => ({
+    kind: "pool",
+    limit: 2 + random.below(2),
+    branches: Array.from({ length: 3 + random.below(3) }, () => [leaf("step")]),
+  });
+  const loop = (): Node => ({ kind: "loop", name: leaf().name });
+  const once = () => leaf("once");
   const node = (depth: number, key: string): Node => {
+    if (hasEdition && random.below(6) === 0) {
+      return random.pick([pool, pool, once, once, loop, () => leaf("ask"), () => leaf("cancel")])();
+    }
     if (hasTimers && random.below(5) === 0) return timedRace();
     const choice = random.below(depth < 2 ? 10 : 6);
     if (choice < 5) return leaf();
@@ -113,6 +131,9 @@ function listsOf(nodes: Node[]): Node[][] {
   });
   return [nodes, ...inner.flatMap(listsOf)];
 }
+
+export const hasKind = ({ body }: Program, wanted: Node["kind"]): boolean =>
+  listsOf(body).some((nodes) => nodes.some(({ kind }) => kind === wanted));
 
 export const leavesOf = ({ body }: Program): Leaf[] =>
   listsOf(body).flatMap((nodes) => nodes.filter((node) => "effect" in node));
@@ -148,6 +169,12 @@ export class Run {
   readonly asked = new Set<string>();
   /** The last value that it has set for each key. */
   readonly statuses = new Map<string, string>();
+  /** The step after a race has one name for all winners, so only its value shows a change. */
+  hidesWinners = false;
+  /** The order in which this run finds the items of a loop. */
+  items = ["anna", "bob", "carl"];
+  /** What it has seen that differs from an earlier run. */
+  readonly surprises: string[] = [];
   readonly #job: Job;
   readonly #round: number;
   readonly #child: ChildTask;
@@ -176,6 +203,14 @@ export class Run {
       return this.#call(node);
     }
     if (node.kind === "timer") return sleep(node.millis);
+    if (node.kind === "loop") return this.#loop(node.name);
+    if (node.kind === "pool") {
+      const queue = node.branches.values();
+      const consume = async () => {
+        for (const nodes of queue) await this.#list(nodes).catch(onlyFailures);
+      };
+      return Promise.all(Array.from({ length: node.limit }, consume));
+    }
     if (node.kind === "status") {
       const value = `${node.value} of round ${this.#round}`;
       await this.#job.setStatus(node.key, value);
@@ -196,12 +231,26 @@ export class Run {
     if (node.kind === "race") {
       const winner = await Promise.race(branches).catch(onlyFailures);
       const name = `${node.name} won by ${winner}`;
-      await this.#job.step(name, () => this.#onEffect(name));
+      const saved = await this.#job.step(this.hidesWinners ? node.name : name, () => {
+        this.#onEffect(name);
+        return name;
+      });
+      if (saved !== name) this.surprises.push(`${name}, and before ${saved}`);
     }
     for (const outcome of await settled) {
       if (outcome.status === "rejected") onlyFailures(outcome.reason);
     }
     return undefined;
+  }
+
+  async #loop(name: string): Promise<void> {
+    const paid = new Set<string>();
+    for (const [i, input] of this.items.entries()) {
+      paid.add(
+        await this.#job.options({ input: [name, input] }).step(`${name} pays ${i}`, () => input),
+      );
+    }
+    if (paid.size < this.items.length) this.surprises.push(`${name} pays somebody twice`);
   }
 
   async #call({ kind, name, effect, millis, failures }: Leaf): Promise<unknown> {
@@ -215,6 +264,13 @@ export class Run {
     switch (kind) {
       case "step":
         return job.options({ attempts: 2 }).step(name, work);
+      case "once":
+        return job.options({ atMostOnce: true }).step(name, () => {
+          this.#onEffect(`start of ${effect}`);
+          return work();
+        });
+      case "ask":
+        return job.ask(name, effect, { timeout: millis });
       case "patch":
         return job.step(`${name} is ${job.patched(name)}`, () => null);
       case "wait":

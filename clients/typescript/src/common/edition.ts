@@ -1,0 +1,92 @@
+// An edition is a fixed set of rules. Other code asks for a rule by name, and never for an edition.
+import { inspect } from "node:util";
+import { invalid } from "./errors.js";
+
+/** Of the package, from build.cjs. */
+declare const VERSION: string;
+
+/** An entry never changes after its release. */
+const editions = {
+  "0.8": [
+    "strict",
+    "checkReplay",
+    "timeoutPerStep",
+    "followRetries",
+    "inheritKey",
+    "historySteps",
+    "replaceKeepsDue",
+    "discardInterrupted",
+    "stableValues",
+    "compareCalls",
+    "keepRaces",
+    "endHandler",
+    "rejectMistakes",
+    "recordStarts",
+  ],
+} as const;
+
+/** The release whose recommended behaviour an app or a task adopts. */
+export type Edition = keyof typeof editions;
+
+/** One behaviour that an edition turns on, and that `without` can turn off. */
+export type Rule = (typeof editions)[Edition][number];
+
+export type Rules = ReadonlySet<Rule>;
+
+/** These record facts in a workflow, so they need `checkReplay` and format version 9. */
+export const recordingRules: readonly Rule[] = [
+  "stableValues",
+  "compareCalls",
+  "keepRaces",
+  "recordStarts",
+];
+
+export const needsFacts =
+  "the edition, job.ask and atMostOnce need a broker with format version 9: upgrade it, and lift " +
+  "its pin on the format. Until then, an edition works with " +
+  `without: ${JSON.stringify(recordingRules)}`;
+
+/** The rules that are options too. */
+const optionRules = [
+  "strict",
+  "checkReplay",
+  "timeoutPerStep",
+  "inheritKey",
+  "historySteps",
+] as const;
+const knownRules: Rules = new Set(Object.values(editions).flat());
+
+export interface RuleOptions extends Partial<Record<(typeof optionRules)[number], boolean>> {
+  edition?: Edition | null;
+  without?: readonly Rule[];
+}
+
+/** Returns the rules of an app, or of one of its tasks. */
+export function resolveRules(app: RuleOptions, task: RuleOptions = {}): Rules {
+  const rules = new Set(rulesOf(task.edition === undefined ? app.edition : task.edition));
+  for (const { without = [] } of [app, task]) {
+    if (!Array.isArray(without) || !without.every((rule) => knownRules.has(rule))) {
+      const names = [...knownRules].join(", ");
+      throw invalid(`without takes an array of the rules ${names}, not ${inspect(without)}`);
+    }
+    for (const rule of without) rules.delete(rule);
+  }
+  for (const rule of optionRules) {
+    const isOn = task[rule] ?? app[rule];
+    // The option passes a key down one level, and the rule through the whole tree.
+    if (isOn && rule !== "inheritKey") rules.add(rule);
+    if (isOn === false) rules.delete(rule);
+  }
+  if (!rules.has("strict")) rules.delete("checkReplay");
+  if (!rules.has("checkReplay")) for (const rule of recordingRules) rules.delete(rule);
+  return rules;
+}
+
+function rulesOf(edition: RuleOptions["edition"]): readonly Rule[] {
+  if (edition === undefined || edition === null) return [];
+  if (typeof edition === "string" && Object.hasOwn(editions, edition)) return editions[edition];
+  throw invalid(
+    `mortarmq ${VERSION} has no edition ${inspect(edition)}: ` +
+      `use "${Object.keys(editions).join('" or "')}", or upgrade the package`,
+  );
+}

@@ -1,0 +1,104 @@
+import { digestOf } from "./digest.js";
+import type { Session } from "./session.js";
+import type { Facts, Step } from "./store.js";
+import type { StepFunction } from "./types.js";
+
+/** Holds the job, unless an operator has accepted the difference under this key. */
+export type Hold = (key: string, problem: string, cure?: string) => void;
+
+/** The name of a child's task, or the function of a step. */
+type Callee = string | StepFunction<unknown>;
+
+const movedCure =
+  "Restore the order of the items, for example by rolling back. In new code, name each call after " +
+  "its item's id, and not after its index.";
+const taskCure =
+  "If the task was renamed, list its old name in formerNames. Otherwise put the change behind " +
+  "job.patched().";
+
+/** The rule `compareCalls`: the same name must mean the same call in every run. */
+export class Comparison {
+  /** The first call whose arguments have changed. */
+  changed: string | undefined;
+  readonly #session: Session;
+  readonly #hold: Hold;
+  readonly #isOn: boolean;
+  /** The names of the mismatched calls, by callee and recorded digest. */
+  readonly #recorded = new Map<string, string>();
+  /** The same, by callee and present digest. */
+  readonly #present = new Map<string, string>();
+
+  constructor(session: Session, hold: Hold) {
+    this.#session = session;
+    this.#hold = hold;
+    this.#isOn = session.options.rules.has("compareCalls");
+  }
+
+  /** Call it as the handler makes the call, because a loop may reuse its object. */
+  digest(input: unknown): string | undefined {
+    return this.#isOn && input !== undefined ? digestOf(input) : undefined;
+  }
+
+  /** `tasks` has the task's name, and then its former names. Returns the facts to record. */
+  compareChild(saved: Step | undefined, tasks: readonly string[], args: string | undefined): Facts {
+    if (!this.#isOn) return {};
+    const fn = tasks[0]!;
+    const old = saved?.facts?.fn;
+    if (saved && old !== undefined && !tasks.includes(old)) {
+      const problem = `the child "${saved.name}" has the task ${fn}, and was started as ${old}`;
+      this.#hold(saved.name, problem, taskCure);
+    }
+    this.compare(saved, fn, args);
+    return { fn, args };
+  }
+
+  compare(saved: Step | undefined, callee: Callee, args: string | undefined): void {
+    const old = saved?.facts?.args;
+    if (!saved || !old || !args || old === args) return;
+    const { name } = saved;
+    this.checkNew(name, callee, args);
+    const taker = this.#present.get(identify(callee, old));
+    if (taker !== undefined) this.#onMoved(taker, name);
+    this.#recorded.set(identify(callee, old), name);
+    this.#present.set(identify(callee, args), name);
+    this.changed ??= name;
+    this.#session.strictness.warn({
+      place: "changed arguments",
+      problem: `"${name}" was recorded with others, and a saved result is not computed again`,
+      cure: "if that matters, name the call after its item's id, or compute its input in a step",
+    });
+  }
+
+  /** Call it before a call has its effect. */
+  checkNew(name: string, callee: Callee, args: string | undefined): void {
+    if (!args || this.#recorded.size === 0) return;
+    const owner = this.#recorded.get(identify(callee, args));
+    if (owner !== undefined) this.#onMoved(name, owner);
+  }
+
+  /** Returns a function that also warns if the step changes its input. */
+  watch(name: string, run: StepFunction<unknown>, input: unknown): StepFunction<unknown> {
+    if (typeof input !== "object") return run;
+    return async (step) => {
+      const before = digestOf(input);
+      const value = await run(step);
+      if (digestOf(input) === before) return value;
+      this.#session.strictness.warn({
+        place: "modified input",
+        problem: `the step "${name}" has changed its input, and a replay skips that change`,
+        cure: "return the new value from the step",
+      });
+      return value;
+    };
+  }
+
+  #onMoved(name: string, owner: string): void {
+    const problem = `"${name}" has the arguments that "${owner}" had, so the items of a loop have moved`;
+    this.#hold(name, problem, movedCure);
+  }
+}
+
+/** A closure has no name, but those of one loop have the same source. It is never recorded. */
+function identify(callee: Callee, args: string): string {
+  return typeof callee === "string" ? args + callee : args + callee.name + String(callee);
+}

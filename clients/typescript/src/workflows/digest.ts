@@ -1,0 +1,44 @@
+import { createHash } from "node:crypto";
+import { isDate, isMap, isSet, isUint8Array } from "node:util/types";
+import { isPlain } from "../common/path.js";
+
+const charsMax = 64 << 10;
+const nodesMax = 10_000;
+const depthMax = 100;
+
+/**
+ * Returns a digest of plain data, whatever the order of its keys and sets. Anything else, such as a
+ * database client, counts as a placeholder. A value that is too large or cyclic has no digest.
+ */
+export function digestOf(input: unknown): string | undefined {
+  let chars = 0;
+  let nodes = 0;
+  const leaf = (kind: string, text: string): string => {
+    chars += text.length;
+    if (chars > charsMax) throw new RangeError("too long");
+    return `${kind}${text.length}:${text}`;
+  };
+  const write = (value: unknown, depth: number): string => {
+    if (++nodes > nodesMax || depth > depthMax) throw new RangeError("too many parts");
+    if (typeof value === "function") return "?";
+    if (typeof value === "string") return leaf("s", value);
+    if (typeof value !== "object" || value === null) return leaf("p", String(value));
+    const parts = (items: Iterable<unknown>) => Array.from(items, (item) => write(item, depth + 1));
+    if (Array.isArray(value)) return `[${parts(value).join()}]`;
+    if (isPlain(value)) {
+      const entries = Object.entries(value).filter(([, part]) => part !== undefined);
+      const fields = entries.map(([key, part]) => leaf("s", key) + write(part, depth + 1));
+      return `{${fields.toSorted().join()}}`;
+    }
+    if (isSet(value) || isMap(value)) return `(${parts(value).toSorted().join()})`;
+    if (isDate(value)) return leaf("d", String(value.getTime()));
+    if (!isUint8Array(value)) return "?";
+    return leaf("b", Buffer.from(value.subarray(0, charsMax + 1)).toString("latin1"));
+  };
+  try {
+    return createHash("sha256").update(write(input, 0)).digest("hex").slice(0, 16);
+  } catch {
+    // A getter may throw too, and a comparison must not fail the call.
+    return undefined;
+  }
+}

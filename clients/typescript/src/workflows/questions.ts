@@ -1,0 +1,81 @@
+import { isDeepStrictEqual } from "node:util";
+import { checkUse } from "../common/mistakes.js";
+import type { Schema } from "../common/schema.js";
+import { Interrupted, type Session } from "./session.js";
+import { encodeValue, type PendingSignal, type Saved, type Step } from "./store.js";
+
+const statusKey = "questions";
+
+export const subjectCure =
+  "An answer counts only for the subject that was shown. Compute the subject in a step, or roll " +
+  "back the deploy that has changed it.";
+
+/** The schema of an answer, unless the question has its own. */
+export const yesOrNo: Schema<unknown, boolean> = {
+  "~standard": {
+    validate: (value) =>
+      typeof value === "boolean" ? { value } : { issues: [{ message: "expected true or false" }] },
+  },
+};
+
+/** Keeps the status `questions` equal to the subjects of a job's open questions. */
+export class Questions {
+  readonly #session: Session;
+  readonly #open = new Map<string, unknown>();
+  readonly #version: number;
+  readonly #signals: PendingSignal[];
+  /** A page lacks a long value, which then counts as different. */
+  #stored: unknown;
+  #storing: Promise<unknown> = Promise.resolve();
+
+  constructor(session: Session, { steps, statuses, signals }: Saved) {
+    this.#signals = signals;
+    this.#session = session;
+    for (const { name, question, state, facts } of steps.values()) {
+      if (question && state === "waiting") this.#open.set(name, facts?.subject ?? null);
+    }
+    this.#stored = statuses.get(statusKey)?.value;
+    this.#version = statuses.get(statusKey)?.version || 1;
+  }
+
+  /** Call it once the wait is recorded, because the broker counts no earlier answer. */
+  show(name: string, subject: unknown): Promise<unknown> {
+    this.#open.set(name, subject);
+    return this.#store();
+  }
+
+  async close({ name, state }: Step): Promise<void> {
+    if (!this.#open.delete(name)) return;
+    const answers = this.#signals.filter((signal) => signal.name === name);
+    const isOneTaken = state === "done" && answers.some(({ unasked }) => !unasked);
+    const others = answers.length - Number(isOneTaken);
+    if (others > 0) {
+      this.#session.host?.warn(
+        `${others} other answers to the question "${name}" are ignored: ` +
+          "only the first valid one that arrives while it is open counts",
+      );
+    }
+    await this.#store();
+  }
+
+  /** The last run may have crashed between a wait and the status. */
+  repair(): void {
+    if (this.#session.end) return;
+    this.#store().catch((error) => this.#session.stop(new Interrupted(statusKey, error)));
+  }
+
+  async #store(): Promise<void> {
+    const session = this.#session;
+    const send = async () => {
+      const value = Object.fromEntries(this.#open);
+      if (isDeepStrictEqual(value, this.#stored)) return;
+      checkUse("the subjects of the open questions", () => encodeValue(value));
+      await session.change({ action: "status", name: statusKey, version: this.#version, value });
+      this.#stored = value;
+    };
+    await session.work(() => {
+      this.#storing = this.#storing.then(send);
+      return session.turns.next(this.#storing);
+    });
+  }
+}

@@ -1,0 +1,235 @@
+import { performance } from "node:perf_hooks";
+import type { Failures } from "./failures.js";
+import type { Patches } from "./patches.js";
+import { Patience } from "./patience.js";
+import { describeCall, isRepeatable, keyOf } from "./place.js";
+import { Replay, type Gate, type Stamp } from "./replay.js";
+import { PlaceReached, Probed, type Session } from "./session.js";
+import { stepsMax, type Call, type Saved } from "./store.js";
+import { isRequired, Timeline, type Span } from "./timeline.js";
+
+/** A shorter time is not recorded, because every wait for a call covers it. */
+const elapsedMillisMin = 50;
+
+/**
+ * Replays a workflow whose calls have recorded when they began: see docs/design/deploys.md.
+ *
+ * 1. An ended call returns once all calls that began before its end are requested.
+ * 2. Any other call proceeds once all calls and patches are requested, and the ended have returned.
+ * 3. At a stall, the run skips the missing calls that are not required. If that does not help, it
+ *    relaxes rule 1 for one group, or else probes, or else diverges.
+ */
+export class Sequencer extends Replay {
+  override isOrdered = true;
+  readonly ordersWaits = true;
+  protected patience: Patience | undefined;
+  readonly #failures: Failures;
+  #timeline!: Timeline;
+  /** The calls that are neither requested nor skipped, by key, in the order in which they began. */
+  readonly #missing = new Map<string, Span>();
+  /** The clock at the first call without a record, which may be a later call under a new name. */
+  #firstNewAt = Infinity;
+  /** Ended calls up to this order return as soon as they are requested. */
+  #relaxedUntil = 0;
+  #hasStalled = false;
+  /** The calls that a probe has failed. If it succeeds, they replace no saved call. */
+  readonly #probed: Set<string>;
+  #mayProbe: boolean;
+  /** What the stall before the probe has found. */
+  #problem = "";
+
+  constructor(session: Session, patches: Patches, failures: Failures) {
+    super(session, patches);
+    this.#failures = failures;
+    const hint = session.host?.hint;
+    this.#probed = hint instanceof Set ? hint : new Set();
+    this.#mayProbe = !hint;
+  }
+
+  override begin(saved: Saved): void {
+    super.begin(saved);
+    this.isGated ||= this.isReplaying;
+    if (!this.isGated) return;
+    if (!saved.proceeds) this.patience = new Patience(this.session.options, saved.holds);
+    this.#timeline = new Timeline(this.calls.values(), this.session.notebook, saved.hasForgotten);
+    for (const span of this.#timeline.spans) this.#missing.set(keyOf(span.call), span);
+    for (const call of this.place) this.unasked.add(call);
+  }
+
+  override stamp(): Stamp {
+    const { turns, host } = this.session;
+    const { clock, isAlone, isLate } = turns;
+    const { told } = this.#failures;
+    const elapsed = host ? Math.ceil(performance.now() - host.began) : 0;
+    const isSlow = elapsed >= elapsedMillisMin;
+    return () => ({
+      // A failure gets its order only when it is saved as caught, just before the next request.
+      after: Math.max(clock, this.#failures.lastOrderOf(told)),
+      elapsed_ms: isSlow ? elapsed : undefined,
+      late: (isLate && (isSlow || clock > 0 || !isAlone)) || undefined,
+      parallel: !isAlone || undefined,
+    });
+  }
+
+  request(call: Call): Promise<void> | undefined {
+    if (!this.isGated) return undefined;
+    const key = keyOf(call);
+    const recorded = this.calls.get(key);
+    this.#missing.delete(key);
+    if (recorded) this.unasked.delete(recorded);
+    else this.#firstNewAt = Math.min(this.#firstNewAt, this.session.turns.clock);
+    return this.gate(describeCall(call), recorded, false);
+  }
+
+  /** The error may be the probe's own, while other branches have yet to make their calls. */
+  requestFailure(): Promise<void> | undefined {
+    return this.isProbing && !this.session.end ? this.requestEnd("to fail") : undefined;
+  }
+
+  protected async move(): Promise<void> {
+    const ended = [...this.gates].filter((gate) => orderOf(gate) < Infinity);
+    const [next] = ended.toSorted((a, b) => orderOf(a) - orderOf(b));
+    if (this.isProbing) return next ? this.#return(next) : this.#probe();
+    // The code after the last ended call is new, so the replay ends before that call returns.
+    if (this.#missing.size === 0 && ended.length <= 1) {
+      this.isReplaying = false;
+      this.withheld = [];
+    }
+    if (this.#mayProceed()) {
+      this.session.turns.advance(next?.recorded?.order);
+      return this.open();
+    }
+    return next && this.#mayReturn(next) ? this.#return(next) : this.#onStall(next);
+  }
+
+  #mayReturn(gate: Gate): boolean {
+    const [first] = this.#missing.values();
+    return !first || orderOf(gate) <= Math.max(first.after, this.#relaxedUntil);
+  }
+
+  #mayProceed(): boolean {
+    return !this.isReplaying && this.patches.unasked.size === 0;
+  }
+
+  #return(gate: Gate): void {
+    this.returned = gate.recorded;
+    this.session.turns.advance(orderOf(gate));
+    this.gates.delete(gate);
+    gate.resolve();
+  }
+
+  /** `next` is the first ended call that waits. */
+  async #onStall(next: Gate | undefined): Promise<void> {
+    const missing = [...this.#missing.values()].filter(
+      ({ after }) => !next || after < orderOf(next),
+    );
+    // An operator lets the job proceed.
+    if (!this.patience) return this.#skip(missing);
+    const required = missing.filter((span) => this.#isRequired(span));
+    const maySkip = required.length === 0 && missing.length > 0;
+    if (!next && !maySkip) return this.#onBlocked(this.patience, required);
+
+    // A late call may follow a timer, which began at some time since the start of its run. Waiting
+    // that long at each stall would take too long, so later ones count from the waiting call.
+    const isBrief = this.#hasStalled || this.patience.isAtLimit;
+    const since = isBrief ? (next?.recorded!.step.facts?.elapsed_ms ?? 0) : 0;
+    const late = missing.filter(({ facts }) => facts.late);
+    const timerMillis = Math.max(latestOf(late) - since, 0);
+    const mayBeRace = late.some(({ overlaps }) => overlaps);
+    const millis = this.patience.allow(timerMillis, !mayBeRace, this.#hasStalled);
+    if (await this.#wait(millis, mayBeRace)) return;
+    // Both outcomes of a race may make the same calls, so nothing would show another winner.
+    if (mayBeRace && millis < timerMillis)
+      throw this.diverge(this.#explain(required), undefined, true);
+    this.#hasStalled = true;
+    if (maySkip) this.#skip(missing);
+    else this.#relax(next!);
+  }
+
+  /** Its branches may take a semaphore in another order, or their pool may have shrunk. */
+  #relax(gate: Gate): void {
+    this.#relaxedUntil = this.#timeline.endOfGroup(orderOf(gate));
+  }
+
+  /** Only calls that would record something wait. They may hold a semaphore that others need. */
+  async #onBlocked(patience: Patience, required: Span[]): Promise<void> {
+    const missing = [...this.#missing.values()];
+    const cleared = [...this.gates].filter(({ wanted }) => this.#probed.has(wanted));
+    if (await this.#wait(patience.allow(latestOf(missing), cleared.length > 0))) return;
+    if (cleared.length > 0) {
+      this.#mayProbe = this.#probed.size < stepsMax;
+      return this.release(cleared);
+    }
+    this.#problem = this.#explain(required);
+    const hasBranches =
+      this.session.turns.hasBranches ||
+      missing.some(({ overlaps, facts }) => overlaps ?? facts.parallel ?? facts.late);
+    this.isProbing = hasBranches && this.#mayProbe && [...this.gates].some(({ isEnd }) => !isEnd);
+    if (!this.isProbing) throw this.#giveUp();
+  }
+
+  /** Fails the waiting calls. If the code then requests all required ones, the job runs again. */
+  async #probe(): Promise<void> {
+    const waiting = [...this.gates].filter(({ isEnd }) => !isEnd);
+    for (const gate of waiting) {
+      this.#probed.add(gate.wanted);
+      this.gates.delete(gate);
+      gate.reject(new Probed());
+    }
+    const required = [...this.#missing.values()].filter((span) => this.#isRequired(span));
+    if (required.length === 0 && this.patches.unasked.size === 0) {
+      if (this.session.isDry) throw this.stop(new PlaceReached());
+      this.withheld = [];
+      throw this.diverge(this.#problem, undefined, true, this.#probed);
+    }
+    // A loop that catches every error would never rest.
+    if (this.#probed.size > stepsMax) throw this.#giveUp();
+    if (waiting.length > 0) return;
+    if (!(await this.#wait(this.patience!.allow(latestOf(required), false)))) throw this.#giveUp();
+  }
+
+  /** Reports whether a branch has moved in time. */
+  #wait(millis: number, decidesRace = false): Promise<boolean> {
+    const signal = this.session.host?.controller.signal;
+    if (decidesRace && !this.session.isDry) return this.patience!.sleep(millis, signal);
+    const [missing] = this.#missing.keys();
+    const [gate] = this.gates;
+    return this.patience!.waitAt(`${missing} ${gate?.wanted} ${this.isProbing}`, millis, signal);
+  }
+
+  #isRequired(span: Span): boolean {
+    return isRequired(span) || (span.order > this.#firstNewAt && isRepeatable(span.call));
+  }
+
+  /** The note keeps later runs from waiting for them, and new calls from overlapping them. */
+  #skip(spans: Span[]): void {
+    for (const { call } of spans) {
+      this.#missing.delete(keyOf(call));
+      this.session.notebook.add(`skipped:${keyOf(call)}`, true);
+    }
+  }
+
+  /** A patch does not record its time, so only a longer wait can tell that its branch is slow. */
+  #giveUp(): Error {
+    const mayBeSlow = this.#missing.size === 0 && this.session.turns.hasBranches;
+    return this.diverge(this.#problem, undefined, mayBeSlow);
+  }
+
+  #explain([span]: Span[]): string {
+    const gates = [...this.gates];
+    const { wanted } = gates.find(({ recorded }) => !recorded) ?? gates[0]!;
+    if (!span) return this.describeMissingPatch(wanted);
+    if (span.call.isPlace && !span.overlaps) return `the run wants ${wanted}`;
+    const problem = `the run wants ${wanted} and has left out ${describeCall(span.call)}`;
+    if (!span.overlaps) return problem;
+    return (
+      `${problem} (it overlapped ${describeCall(span.overlaps)}, so removing it needs job.patched; ` +
+      "if the code is unchanged, it races a step against a timer: use the step's timeout)"
+    );
+  }
+}
+
+const orderOf = ({ recorded }: Gate): number => recorded?.order ?? Infinity;
+
+const latestOf = (spans: Span[]): number =>
+  Math.max(0, ...spans.map(({ facts }) => facts.elapsed_ms ?? 0));

@@ -1,0 +1,63 @@
+import type { Notebook } from "./notebook.js";
+import { keyOf, type Recorded } from "./place.js";
+import type { Facts } from "./store.js";
+
+/** A recorded call, from the clock at which the handler made it to the order of its end. */
+export interface Span {
+  readonly call: Recorded;
+  readonly facts: Facts;
+  readonly after: number;
+  /** Infinity while the call is open. */
+  readonly order: number;
+  /** A call that was in flight at the same time. */
+  overlaps?: Recorded;
+}
+
+/** The calls that a replay expects. It does not change during a run. */
+export class Timeline {
+  /** In the order in which they began. */
+  readonly spans: Span[] = [];
+
+  constructor(calls: Iterable<Recorded>, notebook: Notebook, hasForgotten: boolean) {
+    for (const call of calls) {
+      const order = call.order ?? Infinity;
+      const facts = factsOf(call, notebook);
+      // A set does not say whether a run has asked for its result. And a result or a cancel may lie
+      // behind a step that an operator's retry has forgotten.
+      const isFollowUp = call.call === "cancel" || (call.call === "result" && !facts.joins);
+      const isUncertain = isFollowUp && (order === Infinity || hasForgotten);
+      if (!call.isPlace && (isUncertain || notebook.get(`skipped:${keyOf(call)}`))) continue;
+      this.spans.push({ call, facts, order, after: facts.after ?? order - 1 });
+    }
+    this.spans.sort((a, b) => a.after - b.after);
+    let longest: Span | undefined;
+    for (const span of this.spans) {
+      if (longest && span.after < longest.order) {
+        span.overlaps = longest.call;
+        longest.overlaps ??= span.call;
+      }
+      if (!longest || span.order > longest.order) longest = span;
+    }
+  }
+
+  /** Returns the last order among the ended calls that a chain of overlaps connects with `order`. */
+  endOfGroup(order: number): number {
+    let end = order;
+    for (const span of this.spans) {
+      if (span.after < end && span.order < Infinity) end = Math.max(end, span.order);
+    }
+    return end;
+  }
+}
+
+/** A deploy may remove or reorder any other call. */
+export function isRequired({ call, facts, order, overlaps }: Span): boolean {
+  const isPending = order === Infinity && (call.call === "wait" || facts.once === true);
+  return call.isPlace || isPending || overlaps !== undefined;
+}
+
+function factsOf({ name, call, step }: Recorded, notebook: Notebook): Facts {
+  const { facts = {}, start_order: started } = step;
+  if (call === "result" && facts.joins && started) return { after: started, joins: true };
+  return call === "result" || call === "cancel" ? notebook.factsOf(`${call}:${name}`) : facts;
+}

@@ -1,0 +1,182 @@
+// The rule `stableValues`: what a schema has made of a stored value stays the same in every run.
+import { isDate } from "node:util/types";
+import { findLosses } from "../common/losses.js";
+import { isContainer, isPlain, keysOf, valueAt, type Path } from "../common/path.js";
+import { parseJSON, toJSON } from "../common/payload.js";
+import { ask, tryOut, type Schema } from "../common/schema.js";
+import type { Hold } from "./comparison.js";
+import type { Notebook } from "./notebook.js";
+import type { Session } from "./session.js";
+import { valueBytesMax, type Default, type ValueFacts } from "./store.js";
+
+const namesMax = 1000;
+const depthMax = 32;
+const renameCure =
+  "Keep the old field in the schema until these workflows have ended, and read both in the handler.";
+
+/** A stored value that has just passed its schema. */
+export class TypedValue {
+  readonly #schema: Schema;
+  readonly #json: string;
+  readonly #output: unknown;
+  readonly #defaults: Default[] = [];
+
+  /** Make it before the handler can change the output. */
+  constructor(schema: Schema, json: string, output: unknown) {
+    this.#schema = schema;
+    this.#json = json;
+    this.#output = output;
+    this.#findDefaults(parseJSON(json), output, []);
+  }
+
+  /** Returns the output with the defaults that the note `key` has recorded, or makes that note. */
+  async stabilize(session: Session, key: string, hold: Hold): Promise<unknown> {
+    const recorded = session.notebook.factsOf(key).value;
+    const isOn = session.options.rules.has("stableValues");
+    const fields = await this.#listFields();
+    const rename = recorded
+      ? findRename(recorded.fields, fields)
+      : this.#findEarlierRename(session.notebook, key, fields);
+    if (isOn && rename)
+      hold(key, `the schema of the ${key.replace(":", " of ")} ${rename}`, renameCure);
+
+    // A deploy may add a field with a default. Its value goes into a further note.
+    const notes = readNotes(session.notebook, key);
+    const known = new Set(
+      notes.flatMap(({ defaults }) => defaults.map(({ path }) => toJSON(path))),
+    );
+    const defaults = this.#defaults.filter(({ path }) => !known.has(toJSON(path)));
+    if (isOn && (!recorded || defaults.length > 0)) {
+      record(session, noteKey(key, notes.length), { fields: recorded ? {} : fields, defaults });
+    }
+    return this.#withDefaults(notes, fields);
+  }
+
+  /** Records the fields of a new wait's schema, because a deploy may come between signal and run. */
+  async noteExpected({ notebook }: Session, key: string): Promise<void> {
+    notebook.add(`expected:${key}`, { value: { fields: await this.#listFields(), defaults: [] } });
+  }
+
+  /** A signal may also come from the new code, so only one that has the lost field is affected. */
+  #findEarlierRename(
+    notebook: Notebook,
+    key: string,
+    fields: ValueFacts["fields"],
+  ): string | undefined {
+    const old = notebook.factsOf(`expected:${key}`).value?.fields[""];
+    if (!old) return undefined;
+    const input = parseJSON(this.#json);
+    const relevant = old.filter(
+      (name) => fields[""]?.includes(name) || valueAt(input, [name]) !== undefined,
+    );
+    return findRename({ "": relevant }, fields);
+  }
+
+  /** Like `stabilize`, for a hook, which only reads the notes of the job that has ended. */
+  async restore(notebook: Notebook, key: string): Promise<unknown> {
+    return this.#withDefaults(readNotes(notebook, key), await this.#listFields());
+  }
+
+  #withDefaults(notes: ValueFacts[], fields: ValueFacts["fields"]): unknown {
+    let output = this.#output;
+    for (const { path, json, date } of notes.flatMap(({ defaults }) => defaults)) {
+      const parent = path.slice(0, -1);
+      const isField = fields[typeAt(parent)]?.includes(String(path.at(-1)));
+      // The schema may have lost the field.
+      if (!isField && valueAt(output, path) === undefined) continue;
+      const value = parseJSON(json);
+      output = withPart(output, path, date ? new Date(value as string) : value);
+    }
+    return output;
+  }
+
+  #findDefaults(input: unknown, output: unknown, path: Path): void {
+    if (input === undefined && output !== undefined) {
+      const date = isDate(output) || undefined;
+      // An object is recorded field by field, so that its type can still gain one.
+      if (isPlain(output) && !Array.isArray(output)) return this.#findDefaults({}, output, path);
+      if (date ?? findLosses(output).length === 0)
+        this.#defaults.push({ path, json: toJSON(output), date });
+    } else if (isPlain(input) && isPlain(output) && path.length < depthMax) {
+      for (const key of keysOf(output)) {
+        const part = Object.hasOwn(input, key) ? input[key] : undefined;
+        if (part !== output[key]) this.#findDefaults(part, output[key], [...path, key]);
+      }
+    }
+  }
+
+  /** Standard Schema cannot list the fields of a type, so this notes the names that it looks up. */
+  async #listFields(): Promise<ValueFacts["fields"]> {
+    const fields: ValueFacts["fields"] = {};
+    let count = 0;
+    const observe = (value: unknown, path: Path): unknown => {
+      if (Array.isArray(value)) return value.map((item) => observe(item, [...path, 0]));
+      if (!isContainer(value)) return value;
+      const note = (name: string | symbol) => {
+        if (typeof name !== "string" || name === "then" || name in Object.prototype) return;
+        if (count === namesMax || fields[typeAt(path)]?.includes(name)) return;
+        (fields[typeAt(path)] ??= []).push(name);
+        count++;
+      };
+      return new Proxy(value, {
+        has(target, name) {
+          note(name);
+          return name in target;
+        },
+        get(target, name) {
+          note(name);
+          const part: unknown = Reflect.get(target, name);
+          return Object.hasOwn(target, name) ? observe(part, [...path, String(name)]) : part;
+        },
+      });
+    };
+    await ask(this.#schema, tryOut(observe(parseJSON(this.#json), [])));
+    // A list that is cut off would show losses that are none.
+    return count < namesMax ? fields : {};
+  }
+}
+
+/** Names the type at a path. The items of an array share one. */
+const typeAt = (path: Path): string =>
+  path.map((key) => (typeof key === "number" ? "[]" : `.${key}`)).join("");
+
+const noteKey = (key: string, nth: number): string => (nth === 0 ? key : `${nth}:${key}`);
+
+function readNotes(notebook: Notebook, key: string): ValueFacts[] {
+  const notes: ValueFacts[] = [];
+  for (;;) {
+    const { value } = notebook.factsOf(noteKey(key, notes.length));
+    if (!value?.defaults) return notes;
+    notes.push(value);
+  }
+}
+
+function record({ notebook, strictness }: Session, key: string, value: ValueFacts): void {
+  if (Buffer.byteLength(toJSON(value)) <= valueBytesMax) return notebook.add(key, { value });
+  strictness.warn({
+    place: `the defaults of "${key}"`,
+    problem: `they exceed ${valueBytesMax} bytes and are not recorded, so a deploy can change them`,
+    cure: "send these values explicitly",
+  });
+}
+
+function findRename(before: ValueFacts["fields"], now: ValueFacts["fields"]): string | undefined {
+  for (const [type, names] of Object.entries(now)) {
+    const old = before[type] ?? [];
+    const lost = old.find((name) => !names.includes(name));
+    const gained = names.find((name) => !old.includes(name));
+    if (lost && gained) return `has lost the field ${type}.${lost} and gained ${type}.${gained}`;
+  }
+  return undefined;
+}
+
+/** It copies, because the output may be frozen, or share a default with other jobs. */
+function withPart(value: unknown, [key, ...rest]: Path, part: unknown): unknown {
+  if (key === undefined) return part;
+  if (!isPlain(value)) return value;
+  const inner = withPart(value[key], rest, part);
+  if (inner === value[key]) return value;
+  return Array.isArray(value)
+    ? Object.assign([...value], { [key]: inner })
+    : { ...value, [key]: inner };
+}

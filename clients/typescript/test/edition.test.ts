@@ -1,0 +1,353 @@
+// The rules of the edition that depend on JavaScript. The others are in the conformance suite.
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { test, type TestContext } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+import { pathToFileURL } from "node:url";
+import { App, StepFailed, type AppOptions, type EndedWithStarts, type Job } from "mortarmq";
+import { startBroker } from "mortarmq/testing";
+import * as v from "valibot";
+import { z } from "zod";
+import { commandWith, pathOf } from "./command.js";
+import { broker, lookUp, newQueue, until } from "./helpers.js";
+import { inVirtualTime } from "./replay/time.js";
+
+function setUp(t: TestContext, options: AppOptions = {}, queue = newQueue()) {
+  const warnings: string[] = [];
+  const app = new App({
+    url: broker.url,
+    edition: "0.8",
+    logger: { warn: (line) => warnings.push(line) },
+    defaults: { queue: queue.name, backoff: 0 },
+    ...options,
+  });
+  const work = () => {
+    const worker = app.work(undefined, { signals: false });
+    t.after(() => worker.close({ grace: 0 }).catch(() => {}));
+    return worker;
+  };
+  const count = (pattern: RegExp) => warnings.filter((line) => pattern.test(line)).length;
+  return { app, queue, work, count };
+}
+
+for (const [timerMillis, stepMillis] of [
+  [300, 1000],
+  [30_000, 40_000],
+] as const) {
+  test(`a timer of ${timerMillis} ms keeps its win, though both outcomes make the same calls`, (t) =>
+    inVirtualTime(async () => {
+      const { app } = setUp(t);
+      const task = app.task("order", {}, async (_, job) => {
+        const quote = job.step("quote", () => sleep(stepMillis, "quote"));
+        const winner = await Promise.race([quote, sleep(timerMillis, "timeout")]);
+        await job.step("report", () => sleep(1.5 * stepMillis));
+        await job.wait("pause", "1h");
+        return job.step("bill", () => winner);
+      });
+      app.testing();
+      assert.equal(await (await task.publish()).result(), "timeout");
+    }));
+}
+
+test("a workflow without the edition records no facts", async (t) => {
+  const { app, queue, work } = setUp(t, { edition: undefined, strict: true, checkReplay: true });
+  const schema = z.object({ n: z.number().default(1) });
+  const child = app.task("child", {}, () => 1);
+  const onDead = app.task<EndedWithStarts>("undo");
+  const task = app.task("order", { schema, onDead }, async (_, job) => {
+    await job.step("load", () => 1);
+    await job.call("child", child, {});
+    await job.waitForSignal("go", { schema });
+  });
+  work();
+  const job = await task.publish({});
+  await until(async () => (await job.info()).waitsFor?.name === "go");
+  assert.doesNotMatch(JSON.stringify(await lookUp(queue, job.id, "/steps")), /facts/);
+});
+
+test("an unknown edition or rule is refused", () => {
+  // @ts-expect-error a later release
+  assert.throws(() => new App({ edition: "9.9" }), /mortarmq \d+\.\d+\.\d+ has no edition '9.9'/);
+  // @ts-expect-error Python's spelling
+  assert.throws(() => new App().task("a", { without: ["keep_races"] }), /keepRaces/);
+});
+
+test("the edition sets up new queues, follows retries, and yields to an option", async (t) => {
+  const { app, queue, work } = setUp(t, { history: "1h" });
+  const loose = app.task("loose", { strict: false }, (_: { at: Date }) => {});
+  let runs = 0;
+  const task = app.task("order", { attempts: 1 }, (_: { at?: Date }) => runs++ || assert.fail());
+  await loose.publish({ at: new Date() });
+  await assert.rejects(task.publish({ at: new Date() }), /Date/);
+  const { settings } = await queue.info();
+  assert.deepEqual([settings.replace_keeps_due, settings.history_steps], [1, 1]);
+  work();
+  const job = await task.publish({});
+  await job.wait();
+  await job.retry();
+  assert.equal(await job.result(), 1);
+  assert.equal((await job.wait({ followRetries: false })).state, "dead");
+});
+
+test("a broker with an older format is named as the cause", async (t) => {
+  const old = await startBroker({ args: ["--format-version", "8"] });
+  const adopted = setUp(t, { url: old.url });
+  adopted.app.task("order", {}, () => {});
+  await assert.rejects(adopted.work().closed, /format version 9.*without/);
+  const { app, work } = setUp(t, {
+    url: old.url,
+    without: ["stableValues", "compareCalls", "keepRaces", "recordStarts"],
+  });
+  const tasks = [
+    app.task("asks", { attempts: 1 }, (_, job) => job.ask("approve", 1)),
+    app.task("runs", { attempts: 1 }, (_, job) =>
+      job.options({ atMostOnce: true }).step("run", () => assert.fail()),
+    ),
+  ];
+  work();
+  t.after(old.stop);
+  for (const task of tasks)
+    assert.match((await (await task.publish()).wait()).error!, /format version 9: upgrade/);
+});
+
+type Model = (signal?: AbortSignal) => Promise<string>;
+
+const interrupted: [string, string, (job: Job, model: Model) => Promise<string>][] = [
+  ["a task", "whole", (job, model) => model(job.signal)],
+  ["a step", "whole", (job, model) => job.step("answer", () => model(job.signal))],
+  [
+    "a step with its handler's signal",
+    "whole",
+    (job, model) => {
+      const { signal } = job;
+      return job.step("answer", () => model(signal));
+    },
+  ],
+  [
+    "a step that is merely late",
+    "late",
+    (job, model) => {
+      job.signal.throwIfAborted();
+      return job.step("answer", () => model());
+    },
+  ],
+];
+
+for (const [name, wanted, handler] of interrupted) {
+  test(`after a timeout, ${name} has the ${wanted} result`, (t) =>
+    inVirtualTime(async () => {
+      for (const edition of ["0.8", undefined] as const) {
+        const { app, count } = setUp(t, { edition, strict: true });
+        let calls = 0;
+        const model: Model = async (signal) => {
+          if (calls++ > 0) return "whole";
+          return signal ? once(signal, "abort").then(() => "half") : sleep(2000, "late");
+        };
+        const task = app.task("chat", { timeout: "1s" }, (_, job) => handler(job, model));
+        app.testing();
+        const result = await (await task.publish()).result();
+        assert.equal(result, edition ? wanted : wanted.replace("whole", "half"));
+        assert.equal(count(/discardInterrupted/), edition ? 0 : 1);
+      }
+    }));
+}
+
+test("a stop makes the outcome of a step unknown, and does not repeat it", async (t) => {
+  const { app, work } = setUp(t);
+  let commands = 0;
+  const task = app.task("agent", { attempts: 1 }, (_, job) =>
+    job
+      .options({ atMostOnce: true })
+      .step("run", async () => {
+        commands++;
+        await once(job.signal, "abort");
+      })
+      .catch((error: unknown) => error instanceof StepFailed && [error.type, error.outcomeUnknown]),
+  );
+  const job = await task.publish();
+  const first = work();
+  await until(() => commands > 0);
+  await first.close({ grace: 0 });
+  work();
+  assert.deepEqual([await job.result(), commands], [["Interrupted", true], 1]);
+});
+
+type Order = { lines: Record<string, unknown>[] };
+type OrderSchema = z.ZodType<Order, Order> | v.GenericSchema<Order>;
+
+const zodOrder = (line: z.ZodRawShape) => z.object({ lines: z.array(z.object(line)) });
+const valibotOrder = (line: v.ObjectEntries) => v.object({ lines: v.array(v.object(line)) });
+const amount = z.number().default(0);
+const euros = zodOrder({ amount, currency: z.string().default("EUR") });
+const inEuros = { amount: 120, currency: "EUR" };
+const deploys: [string, OrderSchema, OrderSchema, object | undefined][] = [
+  ["a changed default", euros, zodOrder({ amount, currency: z.string().default("USD") }), inEuros],
+  ["a removed default", euros, zodOrder({ amount, currency: z.string().optional() }), inEuros],
+  ["an added field", zodOrder({ amount }), euros, inEuros],
+  ["a removed field", euros, zodOrder({ amount }), { amount: 120 }],
+  ["a renamed field", zodOrder({ amount }), zodOrder({ total: amount }), undefined],
+  [
+    "a renamed field of valibot",
+    valibotOrder({ amount: v.number() }),
+    valibotOrder({ total: v.optional(v.number(), 0) }),
+    undefined,
+  ],
+];
+
+for (const [name, before, after, line] of deploys) {
+  test(`${name} ${line ? "changes no saved value" : "holds the job"}`, async (t) => {
+    for (const source of ["arguments", "signal"]) {
+      const { app } = setUp(t);
+      const schema = { "~standard": before["~standard"] };
+      const options = { schema: source === "arguments" ? schema : before };
+      const task = app.task<Order, Order>("refund", options, async (args, job) => {
+        const order = source === "signal" ? await job.waitForSignal("order", { schema }) : args;
+        await job.waitForSignal("go");
+        return order;
+      });
+      const recorder = app.testing();
+      const job = await task.publish({ lines: [{ amount: 120 }] });
+      await job.signal("order", { lines: [{ amount: 120 }] });
+      await recorder.drain();
+      schema["~standard"] = after["~standard"];
+      await job.signal("go");
+      if (line) assert.deepEqual(await job.result(), { lines: [line] });
+      else await assert.rejects(job.result(), /lost the field .lines\[\].amount and gained/);
+    }
+  });
+}
+
+test("a renamed field holds only a signal that was sent with the old one", async (t) => {
+  const { app } = setUp(t);
+  let schema: z.ZodType = z.object({ amount });
+  const task = app.task("refund", {}, (_, job) => job.waitForSignal("sum", { schema }));
+  const recorder = app.testing();
+  const [early, late] = [await task.publish(), await task.publish()];
+  await recorder.drain();
+  await early.signal("sum", { amount: 120 });
+  schema = z.object({ total: amount });
+  await late.signal("sum", { total: 120 });
+  assert.deepEqual(await late.result(), { total: 120 });
+  await assert.rejects(early.result(), /lost the field .amount/);
+});
+
+test("a hook gets the defaults, starts and idempotency keys of the ended job", async (t) => {
+  const { app, work } = setUp(t);
+  let days = 0;
+  const schema = z.object({ day: z.coerce.date().default(() => new Date(2030, 0, ++days)) });
+  const seen: unknown[] = [];
+  const onCancel = app.task("undo", {}, (ended: EndedWithStarts) => {
+    seen.push([ended.arguments, ended.begun, ended.stepKey("charge")]);
+  });
+  const task = app.task("order", { schema, onCancel }, (args, job) =>
+    job.step("charge", ({ key }) => {
+      seen.push([args, ["charge"], key]);
+      return sleep(60_000, null, { signal: job.signal });
+    }),
+  );
+  work();
+  const job = await task.publish({});
+  await until(() => seen.length === 1);
+  await job.cancel();
+  await until(() => seen.length === 2);
+  assert.deepEqual(seen[1], seen[0]);
+});
+
+test("a digest ignores order, objects of classes and cycles, but sees a change by its step", async (t) => {
+  const { app, count } = setUp(t);
+  let runs = 0;
+  const task = app.task("report", {}, async (_, job) => {
+    const pool = new URL(`postgres://db/${runs}`);
+    const input = runs++ ? { pool, ids: new Set([1, 2]) } : { ids: new Set([2, 1]), pool };
+    await job.options({ input }).step("load", () => {});
+    const cycle: unknown[] = [runs];
+    cycle.push(cycle);
+    await job.options({ input: cycle }).step("walk", () => {});
+    const lines: string[] = [];
+    await job.options({ input: lines }).step("collect", () => lines.push("a"));
+  });
+  app.testing();
+  await (await task.publish()).result();
+  assert.deepEqual([runs, count(/changed arguments/), count(/"collect" has changed/)], [2, 0, 1]);
+});
+
+test("check fails for changed arguments until a flag accepts them", async (t) => {
+  const { app, queue, work } = setUp(t);
+  const task = app.task("mailing", {}, async (_, job) => {
+    await job.options({ input: [1, 2] }).step("batch-0", () => {});
+    await job.waitForSignal("go");
+  });
+  work();
+  const job = await task.publish();
+  await until(async () => (await job.info()).suspended);
+  const code = `import { App } from "${pathToFileURL(pathOf("../dist/index.js"))}";
+    export const app = new App({ edition: "0.8" });
+    app.task("mailing", { queue: process.env.QUEUE }, async (_, job) => {
+      await job.options({ input: [1, 2, 3] }).step("batch-0", () => {});
+      await job.waitForSignal("go");
+    });`;
+  for (const flags of [[], ["--accept-changed-arguments"]]) {
+    const run = commandWith({ files: { "app.mjs": code } }, t, queue, [
+      "check",
+      "app.mjs",
+      ...flags,
+    ]);
+    assert.equal(await run.exit, flags.length > 0 ? 0 : 1, run.output);
+    assert.match(run.output, /1 have changed arguments in "batch-0"/);
+  }
+});
+
+test("a handler that waits for a failed consumer is abandoned, also at the last attempt", (t) =>
+  inVirtualTime(async () => {
+    const { app, count } = setUp(t);
+    const tried: string[] = [];
+    const send = async (item: string) => {
+      tried.push(item);
+      if (item === "b") throw new Error("no such address");
+      await sleep(60_000);
+    };
+    const task = app.task(
+      "mailing",
+      { attempts: 2 },
+      (_, job) =>
+        new Promise<void>((resolve) => {
+          let left = 3;
+          for (const item of "abc")
+            void job.step(item, () => send(item)).then(() => --left || resolve());
+        }),
+    );
+    app.testing();
+    await assert.rejects((await task.publish()).result(), /no such address/);
+    assert.deepEqual([tried, count(/abandoned/)], [["a", "b", "c", "b"], 1]);
+  }));
+
+test("a step that ignores its timeout leaves no chunk, and a slow catch is not abandoned", (t) =>
+  inVirtualTime(async () => {
+    const { app } = setUp(t);
+    const task = app.task("chat", {}, async (_, job) => {
+      const answer = () => sleep(2000).then(() => job.write("late"));
+      const limited = job.options({ timeout: "1s", attempts: 1 });
+      return limited.step("answer", answer).catch((error: StepFailed) => sleep(60_000, error.type));
+    });
+    const recorder = app.testing();
+    assert.equal(await (await task.publish()).result(), "Timeout");
+    assert.deepEqual(recorder.jobs[0]!.chunks, []);
+  }));
+
+test("parallel questions show their subjects, and a double click is reported", async (t) => {
+  const { app, work, count } = setUp(t);
+  const task = app.task("refund", {}, (_, job) =>
+    Promise.all([job.ask("legal", { id: 2n ** 60n }), job.ask("sum", null, { schema: amount })]),
+  );
+  const first = work();
+  const job = await task.publish();
+  await until(async () => (await job.info()).suspended);
+  await first.close();
+  assert.deepEqual(await job.status("questions"), { legal: { id: 2n ** 60n }, sum: null });
+  for (const answer of [false, true]) await job.signal("legal", answer);
+  work();
+  await until(async () => !("legal" in (await job.status<object>("questions"))!));
+  await job.signal("sum", 120);
+  assert.deepEqual(await job.result(), [false, 120]);
+  assert.equal(count(/1 other answers to the question "legal"/), 1);
+});
