@@ -35,7 +35,7 @@ var rooms = []room{
 	{path: "internal/shellword", det: true},
 	{path: "internal/rarelog"},
 	{path: "internal/roomwait"},
-	{path: "internal/boundedjson"},
+	{path: "internal/boundedjson", may: []string{"internal/units"}},
 	{path: "internal/rebinding"},
 	{path: "internal/connlimit"},
 	{path: "internal/testtime"},

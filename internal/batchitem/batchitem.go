@@ -3,6 +3,7 @@
 package batchitem
 
 import (
+	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -77,7 +78,7 @@ func (it *Item) readPlain(data []byte) bool {
 			return boundedjson.Fields(text, it.addPlainHeader) || boundedjson.Items(text, it.addListedHeader)
 		case `"attempts"`:
 			it.Attempts = json.Number(text)
-			return json.Valid(text) && '0' <= text[0] && text[0] <= '9'
+			return json.Valid(text) && len(bytes.Trim(text, "0123456789")) == 0
 		}
 		content, ok := boundedjson.PlainString(text)
 		return ok && it.setString(quoted, content)

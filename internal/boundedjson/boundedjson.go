@@ -14,6 +14,9 @@
 // json.RawMessage, and a struct that is a json.Unmarshaler, get their text
 // unchecked. The target must not contain an interface or a recursive type,
 // because those have no bound.
+//
+// An integer or a json.Number may be written as a float, such as 5.0, because
+// JSON has only one type of number.
 package boundedjson
 
 import (
@@ -58,7 +61,7 @@ func decode(w walker, into any) error {
 	if err := w.value(reflect.TypeOf(into), "", DefaultMax); err != nil && err != errSyntax {
 		return err
 	}
-	return explain(json.Unmarshal(data, into))
+	return explain(json.Unmarshal(w.withIntegers(data), into))
 }
 
 // Cut splits data behind its first value, without copying. It is for a caller
@@ -102,7 +105,7 @@ func describe(field string) string {
 func kindOf(t reflect.Type) string {
 	switch t.Kind() {
 	case reflect.String:
-		if t == reflect.TypeFor[json.Number]() {
+		if t == numberType {
 			return "a number"
 		}
 		return "a string"

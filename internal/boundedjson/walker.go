@@ -7,12 +7,15 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
+
+	"github.com/mortarmq/mortarmq/internal/units"
 )
 
 // errSyntax ends a walk through a text that is not JSON.
 var errSyntax = errors.New("malformed JSON")
 
 var (
+	numberType      = reflect.TypeFor[json.Number]()
 	rawMessageType  = reflect.TypeFor[json.RawMessage]()
 	unmarshalerType = reflect.TypeFor[json.Unmarshaler]()
 )
@@ -23,6 +26,13 @@ var (
 type walker struct {
 	rest    []byte
 	lenient bool // unknown fields are skipped
+	floats  []wholeFloat
+}
+
+// wholeFloat is a number such as 5.0 in a place that takes an integer.
+type wholeFloat struct {
+	fromEnd, length int // of its text
+	digits          string
 }
 
 // value walks the next value, which is decoded into a t. If that is a list or
@@ -39,10 +49,40 @@ func (w *walker) value(t reflect.Type, name string, limit int) error {
 		return w.items(name, limit, func([]byte) error { return w.value(t.Elem(), name, DefaultMax) })
 	case first == '{' && kind == reflect.Struct && !reflect.PointerTo(t).Implements(unmarshalerType):
 		return w.object(fieldsOf(t), name)
+	case (first == '-' || '0' <= first && first <= '9') && (reflect.Int <= kind && kind <= reflect.Uint64 || t == numberType):
+		w.integer()
+		return nil
 	}
 	// This is a scalar, or raw text, or of a kind that package json refuses.
 	w.skip()
 	return nil
+}
+
+// integer walks a number that is decoded into an integer.
+func (w *walker) integer() {
+	fromEnd := len(w.rest)
+	text := w.skip()
+	if !bytes.ContainsAny(text, ".eE") {
+		return
+	}
+	if digits := units.WholeInJSON(string(text)); digits != string(text) {
+		w.floats = append(w.floats, wholeFloat{fromEnd, len(text), digits})
+	}
+}
+
+// withIntegers returns the text that was walked, with the digits of its whole
+// floats. A malformed text stays, so that its error names the right byte.
+func (w *walker) withIntegers(data []byte) []byte {
+	if len(w.floats) == 0 || !json.Valid(data) {
+		return data
+	}
+	out, copied := make([]byte, 0, len(data)), 0
+	for _, f := range w.floats {
+		start := len(data) - f.fromEnd
+		out = append(append(out, data[copied:start]...), f.digits...)
+		copied = start + f.length
+	}
+	return append(out, data[copied:]...)
 }
 
 // object walks an object that is decoded into a struct.

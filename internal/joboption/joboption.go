@@ -142,6 +142,9 @@ func (o *Option) Parse(text string) (value string, err error) {
 		return "", nil
 	}
 	value = text
+	if o.Type == Number {
+		value = units.Whole(text)
+	}
 	if o.Type == Duration {
 		if len(text) > units.DurationBytesMax {
 			return "", errors.New(o.Rule())

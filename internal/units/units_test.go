@@ -74,3 +74,17 @@ func TestTime(t *testing.T) {
 		"20261226": "not a time", "01/02/2026": "not a time", "2026-02-30": "not a time", "1h": "not a time", "-1": "with a unit", "@1798272000000": "seconds",
 	})
 }
+
+// Goal: only a float that is exactly and unambiguously whole becomes digits.
+func TestWhole(t *testing.T) {
+	for text, want := range map[string]string{"5.0": "5", "-2.00": "-2", "1e+06": "1000000", "1.5E3": "1500", "0.000": "0", "3600.000": "3600"} {
+		if got := Whole(text); got != want {
+			t.Errorf("%s: got %s, want %s", text, got, want)
+		}
+	}
+	for _, text := range []string{"", "5", "5.", "5.5", "5.000", "05.0", "5.0s", "1e-1", "1e16", "1e999999999", "5.00000000000000000001"} {
+		if got := Whole(text); got != text {
+			t.Errorf("%s has become %s", text, got)
+		}
+	}
+}

@@ -185,7 +185,7 @@ func (k key) check(value string) (int64, error) {
 	if k.canBeNever && value == "never" {
 		return neverMillis, nil
 	}
-	n, err := strconv.ParseInt(value, 10, 64)
+	n, err := strconv.ParseInt(units.Whole(value), 10, 64)
 	if err != nil && k.kind == kindBytes {
 		n, err = ParseSize(value)
 	}

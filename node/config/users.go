@@ -24,8 +24,8 @@ type fileUser struct {
 	Signal             oneOrMore  `json:"signal"`
 	Read               oneOrMore  `json:"read"`
 	Monitor            bool       `json:"monitor"`
-	MaxConnections     int64      `json:"max_connections"`
-	PublishesPerSecond int64      `json:"publishes_per_second"`
+	MaxConnections     count      `json:"max_connections"`
+	PublishesPerSecond count      `json:"publishes_per_second"`
 	BytesPerSecond     size       `json:"bytes_per_second"`
 	AccessKeys         accessKeys `json:"access_keys"`
 }
@@ -46,11 +46,18 @@ func (l *oneOrMore) UnmarshalJSON(data []byte) error {
 	return nil
 }
 
+// count is a whole number, which may be written as a float.
+type count int64
+
+func (n *count) UnmarshalJSON(data []byte) error {
+	return json.Unmarshal([]byte(units.WholeInJSON(string(data))), (*int64)(n))
+}
+
 // size is a number of bytes, or a string such as "10MB".
 type size int64
 
 func (s *size) UnmarshalJSON(data []byte) error {
-	if json.Unmarshal(data, (*int64)(s)) == nil {
+	if json.Unmarshal(data, (*count)(s)) == nil {
 		return nil
 	}
 	n, err := units.Size(strings.Trim(string(data), `"`))
@@ -109,7 +116,7 @@ func usersOf(file []fileUser) (*access.Users, error) {
 	for i, f := range file {
 		u := &list[i]
 		u.Name, u.Monitor, u.Keys = f.Name, f.Monitor, f.AccessKeys
-		u.Quota = access.Quota{Connections: f.MaxConnections, PublishesPerSecond: f.PublishesPerSecond, BytesPerSecond: int64(f.BytesPerSecond)}
+		u.Quota = access.Quota{Connections: int64(f.MaxConnections), PublishesPerSecond: int64(f.PublishesPerSecond), BytesPerSecond: int64(f.BytesPerSecond)}
 		for k, digest := range f.Digests {
 			d, ok := parseDigest(digest)
 			if !ok { // not quoted: it may be the token

@@ -224,7 +224,7 @@ func parseDelay(m *client.Message, text string, from Source) (err error) {
 
 // DelayField parses a field of JSON that holds a delay.
 func DelayField(name, text string) (time.Duration, error) {
-	ms, err := strconv.ParseInt(text, 10, 64)
+	ms, err := strconv.ParseInt(units.Whole(text), 10, 64)
 	if err != nil && len(text) <= units.DurationBytesMax {
 		ms, err = units.Millis(text)
 	}

@@ -1,7 +1,6 @@
 package outbox
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"math"
@@ -45,7 +44,6 @@ func (r *row) message(now time.Time) (m client.Message, err error) {
 		return m, errors.New("options: key and value have columns of their own")
 	}
 	item.Delay.Content = roundUp(item.Delay.Content)
-	item.Attempts = json.Number(zeroFraction.ReplaceAllString(string(item.Attempts), ""))
 	item.Key.Content = r.Key
 	item.Value = batchitem.Text{Content: r.Value, Given: true}
 	if m, err = item.Message(); err != nil {
@@ -77,10 +75,7 @@ func (r *row) message(now time.Time) (m client.Message, err error) {
 
 // Arithmetic in SQL gives numbers such as 3600000.000000, and jsonb keeps their
 // digits.
-var (
-	zeroFraction = regexp.MustCompile(`\.0+$`)
-	decimal      = regexp.MustCompile(`^\d+\.\d+$`)
-)
+var decimal = regexp.MustCompile(`^\d+\.\d+$`)
 
 // roundUp makes a decimal number whole, and leaves any other text as it is.
 func roundUp(text string) string {
