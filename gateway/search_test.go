@@ -235,6 +235,23 @@ func TestSearchSteps(t *testing.T) {
 	c.finds("error=approval")
 }
 
+// Goal: a search finds a workflow once by the arguments of its last restart,
+// with or without a history, and after its end.
+func TestSearchRestarted(t *testing.T) {
+	c := start(t)
+	c.makeQueue("q")
+	for _, history := range []string{"0", "1d"} {
+		c.setHistory(history)
+		id := c.post("q/messages", "first-"+history).get("job")
+		c.post("q/restart", withReceipt(c.next("q"), `"value": "second-`+history+`"`))
+		c.finds("text=second-"+history, id)
+		c.finds("text=second-"+history+"&state=ready", id)
+		c.finds("text=-"+history, id)
+		c.post("q/ack", fmt.Sprintf(`{"receipts": [%q]}`, c.next("q").get("items.0.receipt")))
+		c.finds("text=second-"+history, id)
+	}
+}
+
 // Goal: a cancel takes the spaces of its text literally, unlike a search.
 func TestCancelByExactText(t *testing.T) {
 	c := start(t)

@@ -3,6 +3,7 @@ package admin
 import (
 	"context"
 	"encoding/json"
+	"slices"
 
 	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/node/format"
@@ -16,11 +17,13 @@ import (
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
-// inSteps are the conditions that a status or a failed step can meet.
+// inSteps are the conditions that a status, a failed step or a restart can
+// meet.
 const inSteps = jobfilter.ByText | jobfilter.ByError
 
 // searchSteps is the last part of a search. It finds the workflows that match
-// only by their status or by a failure, which no event has if it was caught.
+// only by what no event has: their status, a caught failure, or the arguments
+// of their last restart.
 func (s *jobSearch) searchSteps(ctx context.Context) *failure {
 	if s.filter.Conditions()&inSteps == 0 {
 		return nil
@@ -62,7 +65,7 @@ func (s *jobSearch) searchStepsPage(ctx context.Context, q *searchedQueue) *fail
 		if f != nil {
 			return f
 		}
-		if s.selectsBySteps(j, hit.Met) {
+		if s.selectsBySteps(q, j, hit.Met) {
 			s.add(j)
 		}
 	}
@@ -70,7 +73,7 @@ func (s *jobSearch) searchStepsPage(ctx context.Context, q *searchedQueue) *fail
 	return nil
 }
 
-// metByStep returns the conditions that a status or a failure meets.
+// metByStep returns the conditions that a value or a failure meets.
 func (s *jobSearch) metByStep(rec *format.Record, isFailure bool) jobfilter.Conditions {
 	var e api.StepError
 	switch {
@@ -86,7 +89,7 @@ func (s *jobSearch) metByStep(rec *format.Record, isFailure bool) jobfilter.Cond
 
 // selectsBySteps reports whether a job is selected with the conditions that its
 // steps meet, and was not found without them.
-func (s *jobSearch) selectsBySteps(j *pastJob, bySteps jobfilter.Conditions) bool {
+func (s *jobSearch) selectsBySteps(q *searchedQueue, j *pastJob, bySteps jobfilter.Conditions) bool {
 	if !j.IsIn(s.state) {
 		return false
 	}
@@ -96,6 +99,9 @@ func (s *jobSearch) selectsBySteps(j *pastJob, bySteps jobfilter.Conditions) boo
 	present := history.Event{Parts: history.HasJob | history.HasRun, Task: joboption.Task.In(j.Record.Headers)}
 	present.Job = history.Job{Key: j.Record.Key, Name: []byte(j.Name), Value: j.Record.Value}
 	present.Run = history.Run{Worker: []byte(j.Worker), Error: j.Error}
+	if j.Restarts > 0 && !s.wasInLists(q, j) {
+		present.Job.Value = nil // its events have the arguments of its publish
+	}
 
 	open := s.filter.Conditions() &^ jobfilter.ByParent
 	open &^= s.met(&present, open)
@@ -107,4 +113,15 @@ func (s *jobSearch) selectsBySteps(j *pastJob, bySteps jobfilter.Conditions) boo
 	// Only a history shows done jobs.
 	wasListed := open == 0 && isInTime && (j.State != wire.JobDone || len(j.events()) > 0)
 	return open&^bySteps == 0 && !wasListed
+}
+
+// wasInLists reports whether searchLists has certainly tested a job as it is
+// now. It skips most of the jobs that a history has.
+func (s *jobSearch) wasInLists(q *searchedQueue, j *pastJob) bool {
+	if j.State == wire.JobDone {
+		return false
+	}
+	id := j.ID.String()
+	isListed := slices.ContainsFunc(s.body.Items, func(item api.Job) bool { return item.ID == id })
+	return isListed || !q.IsOn || s.leadIn == 0 || j.Record.Timestamp < q.Since
 }

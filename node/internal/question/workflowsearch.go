@@ -14,11 +14,12 @@ const (
 	stepHitsMax      = 100
 )
 
-// SearchSteps asks for the workflows whose status, or the failure of one of
-// whose steps, meets some conditions. A C is a set of those. It looks at living
-// and ended ones, by their first jobs and from From on.
+// SearchSteps asks for the workflows that meet some conditions by their status,
+// by the failure of a step, or by the arguments of their last restart. A C is a
+// set of conditions. It looks at living and ended workflows, by their first
+// jobs and from From on.
 type SearchSteps[C ~uint8] struct {
-	// Meets judges the record of a status or a failure, in the node's turn.
+	// Meets judges one such record, in the node's turn.
 	Meets func(rec *format.Record, isFailure bool) C
 	From  machine.JobPlace
 
@@ -43,7 +44,7 @@ type StepHit[C ~uint8] struct {
 	Met     C
 }
 
-// Answer reads only the records of statuses and failures.
+// Answer reads only the records of statuses, failures and restarts.
 func (q *SearchSteps[C]) Answer(s *State) StepHits[C] {
 	if !s.Resumed {
 		*q = SearchSteps[C]{Meets: q.Meets, From: q.From, answer: StepHits[C]{Next: q.From}}
@@ -85,7 +86,8 @@ func (q *SearchSteps[C]) search(s *State, first op.Origin) bool {
 	for ; ; q.step++ {
 		step, ok := s.View.Step(first, q.step)
 		if !ok {
-			return true
+			_, arguments := s.View.Restarts(first)
+			return arguments == 0 || q.judge(s, arguments, false)
 		}
 		if s.Yield() {
 			return false
@@ -96,12 +98,19 @@ func (q *SearchSteps[C]) search(s *State, first op.Origin) bool {
 		if step.Forgotten || step.Kind != machine.StepStatus && !hasFailed {
 			continue
 		}
-		rec, ok := s.ReadStep(step.Record)
-		if !ok {
+		if !q.judge(s, step.Record, hasFailed) {
 			return false
 		}
+	}
+}
+
+// judge notes what a record meets, and reports whether it could be read yet.
+func (q *SearchSteps[C]) judge(s *State, record op.Sequence, isFailure bool) bool {
+	rec, ok := s.ReadStep(record)
+	if ok {
 		s.View.Work().Copy(len(rec.Value))
 		rec.Value, _ = steps.Split(&rec)
-		q.met |= q.Meets(&rec, hasFailed)
+		q.met |= q.Meets(&rec, isFailure)
 	}
+	return ok
 }
