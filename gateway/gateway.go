@@ -158,6 +158,16 @@ func (s *Server) exemptReaders() int {
 	return min(int(s.own.Readers.Load()), s.options.ReaderConnections)
 }
 
+// StreamReaders returns how many requests follow a job, and how many may.
+func (s *Server) StreamReaders() (open, most int) {
+	return int(s.own.Readers.Load()), int(s.own.MaxReaders)
+}
+
+// EventStreams returns how many requests follow a topic, and how many may.
+func (s *Server) EventStreams() (open, most int) {
+	return int(s.own.EventStreams.Load()), int(s.own.MaxEventStreams)
+}
+
 // Addr returns the address that the port listens on.
 func (s *Server) Addr() string { return s.listener.Addr().String() }
 

@@ -502,3 +502,16 @@ func TestPreferredWait(t *testing.T) {
 		})
 	}
 }
+
+// Goal: the list of queues has pages, and only the queues of its user.
+func TestListQueues(t *testing.T) {
+	narrow := user("narrow")
+	narrow["consume"] = "b"
+	c := start(t, "users_file="+usersFile(t, user("all", allRights...), narrow)).as("all")
+	c.makeQueue("a")
+	c.makeQueue("b")
+	c.do("GET", "/v1/topics?max=1", "").has("items.#", "1", "items.0.name", "a")
+	c.do("GET", "/v1/topics?after=a", "").has("items.#", "1", "items.0.name", "b")
+	c.as("narrow").do("GET", "/v1/topics", "").has("items.#", "1", "items.0.name", "b")
+	c.do("DELETE", "/v1/topics", "").refused(405, "MALFORMED_PAYLOAD", "GET")
+}

@@ -170,6 +170,48 @@ func TestStreamLimits(t *testing.T) {
 	eventually(t, "room for a reader", func() bool { return c.do("GET", w.path, "").status == http.StatusOK })
 }
 
+// Goal: events forbid a proxy to compress them, which would hold them back.
+func TestEventsAreNotTransformed(t *testing.T) {
+	w := start(t).newWriter()
+	for _, path := range []string{w.path, w.sign("", "{}"), "/v1/topics/q/events"} {
+		if got := w.do("GET", path, "").header.Get("Cache-Control"); got != "no-store, no-transform" {
+			t.Errorf("%s has the Cache-Control %q", path, got)
+		}
+	}
+}
+
+// Goal: the metrics and the log report a node that is full of readers, and a
+// user whose chunks are dropped while most memory of workflows is free.
+func TestStreamLimitsAreWatched(t *testing.T) {
+	t.Parallel()
+	all := user("all", allRights...)
+	all["monitor"] = true
+	n := startNode(t, server.Options{}, map[string]string{
+		"users_file": usersFile(t, all), "workflows_max_bytes": "1MiB", "http_max_stream_readers": "1",
+	})
+	n.caller = n.as("all")
+	w := n.newWriter()
+	w.follow(w.path, "")
+	for strings.Contains(n.metrics(), "mortarmq_stream_chunks_dropped_total 0\n") {
+		w.post("q/batch", strings.Repeat(`{"value": "x"}`+"\n", 100))
+		jobs := w.post("q/receive?max=100&lease=1h", "").has("items.#", "100")
+		var items []object
+		for i := range 100 {
+			items = append(items, object{"receipt": jobs.get(fmt.Sprint("items.", i, ".receipt")), "chunks": []object{{"value": 1}}})
+		}
+		w.post("q/write", toJSON(object{"items": items})).has("failed", "0")
+	}
+	for _, want := range []string{"chunks of a stream in q are dropped", "of the limit streams_bytes", "100% of the limit http_max_stream_readers"} {
+		eventually(t, want, func() bool {
+			w.write(1) // the log is written in a turn
+			return strings.Contains(n.log.String(), want)
+		})
+	}
+	if want := `mortarmq_limit_used{limit="http_max_stream_readers"} 1`; !strings.Contains(n.metrics(), want) {
+		t.Errorf("the metrics lack %s", want)
+	}
+}
+
 // Goal: a reader that reads nothing holds up neither the writer nor another
 // reader, and later gets all that it has missed.
 func TestStalledReader(t *testing.T) {

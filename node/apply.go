@@ -148,6 +148,9 @@ func (n *Node) reportResult(h *op.Header) {
 	if n.op.Kind == op.KindDeal {
 		n.meters.observeEarlyLeases(n, &n.op)
 	}
+	if n.op.Kind == op.KindWorkflow && n.Serving() {
+		n.limitLog.reportDroppedChunks(n)
+	}
 	if n.result.Code == wire.CodeDLQPathOverflow {
 		n.logQuarantine()
 	}

@@ -6,6 +6,7 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/internal/limits"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/replica"
@@ -76,6 +77,9 @@ type Config struct {
 	Join []string
 	// Advertise has this node's own addresses. Default: its entry in Peers.
 	Advertise Peer
+	// PortLimits, if set, appends the use of the limits that a port enforces
+	// outside the node. They are only reported. It must not block.
+	PortLimits func([]limits.Use) []limits.Use
 }
 
 func (c *Config) setDefaults() {

@@ -4,28 +4,66 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/internal/host"
 	"github.com/mortarmq/mortarmq/node/internal/limits"
+	"github.com/mortarmq/mortarmq/node/op"
 )
 
-// limitLog warns of limits that are nearly used up.
+// limitLog warns of limits that are nearly used up, and of dropped chunks.
 type limitLog struct {
 	next      clock.Instant
 	uses      []limits.Use
 	throttles []host.Throttle // for each of uses
+	chunks    host.Throttle
+}
+
+// portLimits appends the limits of this node's own ports.
+func (n *Node) portLimits(to []limits.Use) []limits.Use {
+	if n.config.PortLimits == nil {
+		return to
+	}
+	return n.config.PortLimits(to)
 }
 
 // report looks at the limits at most once a second. It asks for no turn.
 func (l *limitLog) report(n *Node) {
-	if n.now.Mono < l.next || !n.Serving() {
+	if n.now.Mono < l.next || !n.Ready() {
 		return
 	}
 	l.next = n.now.Mono.Add(clock.Second)
-	l.uses = n.sessions.Limits(l.uses[:0])
-	if l.throttles == nil {
-		l.throttles = make([]host.Throttle, len(l.uses))
+	l.uses = n.portLimits(l.uses[:0])
+	if n.Serving() { // followers would only repeat the leader's warnings
+		l.uses = n.sessions.Limits(l.uses)
+	}
+	for len(l.throttles) < len(l.uses) {
+		l.throttles = append(l.throttles, host.Throttle{})
 	}
 	for i, use := range l.uses {
 		if use.IsHigh() && l.throttles[i].Due(n.now.Mono) {
 			n.logf(LevelWarn, "%s", use.Warning())
 		}
 	}
+}
+
+// reportDroppedChunks counts and logs the chunks that the last op has dropped.
+func (l *limitLog) reportDroppedChunks(n *Node) {
+	dropped := n.view.Streams().Dropped
+	if dropped == 0 {
+		return
+	}
+	n.meters.chunksDropped += uint64(dropped)
+	if !l.chunks.Due(n.now.Mono) {
+		return
+	}
+	write := n.op.WorkflowChange()
+	group, _ := n.view.Group(n.view.Streams().StreamOwner(write.Job).Group)
+	queue, _ := n.view.Topic(group.Topic)
+	why := "the limit streams_bytes is reached: raise workflows_max_bytes, or cancel workflows that nobody needs"
+	switch {
+	case write.Flags&op.WorkflowNoRoom == 0:
+		why = "too many steps or children of one job have written to its stream"
+	case n.space.low:
+		why = "the disk is nearly full"
+	case broker{n}.Damaged(queue.ID, op.StreamsPartition):
+		why = "the partition that stores its chunks is damaged"
+	}
+	n.logf(LevelWarn, "chunks of a stream in %s are dropped, and its readers get a gap: %s", queue.Name, why)
 }

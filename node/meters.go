@@ -14,6 +14,7 @@ import (
 // The machine counts what must survive a restart.
 type meters struct {
 	resultsDropped uint64 // for want of disk space
+	chunksDropped  uint64
 
 	flush        inspect.Histogram // microseconds from a batch's submission to the end of its sync
 	batchBytes   inspect.Histogram

@@ -68,7 +68,7 @@ func (s source) Broker() inspect.BrokerInfo {
 		info.LeaderID, info.Quorum = info.NodeID, inspect.QuorumHealthy
 	}
 	if n.Ready() {
-		info.Limits = n.sessions.Limits(nil)
+		info.Limits = n.portLimits(n.sessions.Limits(nil))
 	}
 	n.cluster.Describe(&info)
 	return info
@@ -79,6 +79,7 @@ func (s source) Measure(out *inspect.Stats) {
 	n, m := s.n, &s.n.meters
 	out.FlushMicros, out.BatchBytes, out.EntryOps, out.E2EMillis = m.flush, m.batchBytes, m.entryOps, m.e2e
 	out.JobWaits, out.ResultsDropped = n.queries.Waits(), m.resultsDropped
+	out.ChunksDropped = m.chunksDropped
 	out.HistoryTrims = n.keeper.EarlyTrims()
 	out.TurnEntriesMax = m.turnEntriesMax
 	out.Latency, out.LatencyCount = m.latency.quantiles(n.now.Mono, [3]uint64{500, 900, 990})

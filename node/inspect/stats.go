@@ -44,6 +44,7 @@ type Stats struct {
 	ResultChains, JobWaits              int
 
 	ResultsDropped uint64 // by this node, for want of disk space
+	ChunksDropped  uint64 // of streams, while this node led
 	HistoryTrims   uint64 // by this node, likewise or for history_max_bytes
 
 	TurnEntriesMax int // the most that one turn has visited, recovery aside

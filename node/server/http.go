@@ -17,6 +17,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/admin"
 	"github.com/mortarmq/mortarmq/node/config"
 	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/internal/limits"
 )
 
 // bindHTTP takes the address of the HTTP port. It returns nil if the broker
@@ -60,6 +61,19 @@ func (s *Server) serveHTTP(l *stdnet.TCPListener, c *config.Config, o *Options, 
 		Hold: o.HTTPHold, Timeout: o.HTTPTimeout, SQSStoreUnenforced: c.HTTP.SQSStoreUnenforced, MaxWaits: ao.MaxWaits,
 		MaxEventStreams: c.HTTP.MaxEventStreams, MaxStreamReaders: readers, ReaderConnections: readerConnections, SigningKey: s.signingKey,
 	})
+}
+
+// httpLimits appends the use of the HTTP port's limits.
+func (s *Server) httpLimits(to []limits.Use) []limits.Use {
+	if s.gateway == nil {
+		return to
+	}
+	readers, readersMax := s.gateway.StreamReaders()
+	events, eventsMax := s.gateway.EventStreams()
+	return append(to,
+		limits.Of("http_max_stream_readers", readers, readersMax, "this node refuses further readers of streams"),
+		limits.Of("http_max_event_streams", events, eventsMax, "this node refuses further requests that follow a topic"),
+	)
 }
 
 // signingKey returns the key as far as this node has applied the log.

@@ -87,7 +87,9 @@ func Open(c *config.Config, o Options) (*Server, error) {
 	s := &Server{stopping: new(atomic.Bool), reloading: new(sync.WaitGroup)}
 	if err == nil {
 		o.Pipes = o.Pipes || httpPort != nil
-		s.Driver, err = driver.Open(driverOptions(c, &o))
+		options := driverOptions(c, &o)
+		options.Node.PortLimits = s.httpLimits // no turn runs before Run
+		s.Driver, err = driver.Open(options)
 	}
 	if err != nil {
 		if port != nil {

@@ -258,7 +258,7 @@ func (ws *workflows) checkRoom(c *op.WorkflowChange) {
 	w, _ := ws.view.Workflow(c.Job)
 	_, isChild := ws.view.Parent(c.Job)
 	if c.Action == op.WorkflowWrite {
-		limit /= 2 // a job can go on without its chunks, but not without its steps
+		limit = chunksMax(limit)
 	} else if w.Steps == 0 && !isChild {
 		limit = newWorkflowsMax(limit)
 	}
@@ -276,6 +276,21 @@ func (ws *workflows) checkRoom(c *op.WorkflowChange) {
 // newWorkflowsMax returns the part of WorkflowsMaxBytes from which on no
 // workflow begins.
 func newWorkflowsMax(limit uint64) uint64 { return limit - limit/4 }
+
+// chunksMax returns the part of WorkflowsMaxBytes from which on chunks are
+// dropped. A job can go on without its chunks, but not without its steps.
+func chunksMax(limit uint64) uint64 { return limit / 2 }
+
+// usedForChunks returns what checkRoom compares with chunksMax, for the user
+// who is nearest to it. It is 0 while no job has a stream, so that a broker
+// without streams is not warned of them.
+func (ws *workflows) usedForChunks() uint64 {
+	share, hasStreams := ws.view.Streams().LargestWriterShare()
+	if !hasStreams {
+		return 0
+	}
+	return ws.view.Workflows().Bytes + share
+}
 
 // proposeCall proposes the ops of a call, and answers its request. After a
 // refusal some children may be spawned: a repeat goes on behind them.

@@ -45,8 +45,8 @@ type stream struct {
 func tagOf(t *api.Topic) string { return fmt.Sprintf("0%d%05d", t.CreatedEpoch, t.TopicID) }
 
 func (r request) events() error {
-	defer r.api.streams.Add(-1)
-	if r.api.streams.Add(1) > r.api.MaxEventStreams {
+	defer r.api.EventStreams.Add(-1)
+	if r.api.EventStreams.Add(1) > r.api.MaxEventStreams {
 		return service.Busy("this node serves %d streams of events, which is its limit: raise http_max_event_streams", r.api.MaxEventStreams)
 	}
 	ctx, cancel := context.WithCancel(r.Context())

@@ -115,6 +115,7 @@ func (d *describer) describe() object {
 		}
 		paths[path] = d.merge(paths[path], object{"parameters": wildcards, strings.ToLower(rt.HTTP.Method): d.operation(rt)})
 	}
+	paths[queuesPath] = object{"get": d.operation(queueList)}
 	paths[streamurl.Prefix+"{address}"] = d.signedStream()
 	for t, name := range schemaNames {
 		schemas[name] = d.structSchema(t)
@@ -122,7 +123,7 @@ func (d *describer) describe() object {
 	return d.merge(d.Document, object{"paths": paths, "components": object{"schemas": d.merge(schemas, d.Schemas)}})
 }
 
-// signedStream describes the one path that is not below a topic.
+// signedStream describes the path of signed addresses.
 func (d *describer) signedStream() object {
 	address := object{"name": "address", "in": "path", "required": true, "schema": object{"type": "string"}}
 	return object{"parameters": []any{address}, "get": d.merge(d.operation(route{Endpoint: endpoint.JobStream}), object{

@@ -23,7 +23,10 @@ import (
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
-const topicsPath = "/v1/topics/"
+const (
+	queuesPath = "/v1/topics"
+	topicsPath = queuesPath + "/"
+)
 
 var (
 	jsonType = httpio.ContentType{"application/json"}
@@ -35,8 +38,8 @@ type API struct {
 	MaxEventStreams int64 // of topics
 	MaxReaders      int64 // of the streams of jobs
 
-	Readers atomic.Int64
-	streams atomic.Int64 // of events
+	Readers      atomic.Int64
+	EventStreams atomic.Int64
 }
 
 // request is a request about a topic.
@@ -104,6 +107,9 @@ func errorOf(f *service.Failure) *api.Error {
 // route does not use http.ServeMux, which would redirect a name such as "/".
 func (a *API) route(r *httpio.Request) error {
 	path := r.URL.EscapedPath()
+	if path == queuesPath {
+		return a.listQueues(r)
+	}
 	name, ok := strings.CutPrefix(path, topicsPath)
 	if !ok {
 		return serveFile(r, path)
@@ -128,6 +134,18 @@ func (a *API) route(r *httpio.Request) error {
 		return unknownPath(path)
 	}
 	return wrongMethod(r, allowed...)
+}
+
+func (a *API) listQueues(r *httpio.Request) error {
+	if r.Method != queueList.HTTP.Method {
+		return wrongMethod(r, queueList.HTTP.Method)
+	}
+	r.Action = queueList.Action
+	query, err := parseQuery(r.URL.RawQuery, queueList.HTTP.Params)
+	if err != nil {
+		return err
+	}
+	return request{Request: r, api: a, endpoint: endpoint.Queues, query: query}.forwardRaw()
 }
 
 func (a *API) serve(r *httpio.Request, rt *route, escapedName, escapedItem string) (err error) {

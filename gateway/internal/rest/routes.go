@@ -79,6 +79,13 @@ var handlers = map[*endpoint.Endpoint]handler{
 
 var routes = listRoutes()
 
+// queueList is endpoint.Queues as this port serves it. The table has only the
+// routes below a topic.
+var queueList = route{Endpoint: &endpoint.Endpoint{
+	Action: "list_queues", Answer: endpoint.Queues.Answer,
+	HTTP: endpoint.Route{Method: http.MethodGet, Params: endpoint.Queues.Admin.Params},
+}}
+
 // listRoutes returns the routes in the order in which Allow names methods.
 func listRoutes() (list []route) {
 	for _, method := range []string{http.MethodPut, http.MethodPatch, http.MethodPost, http.MethodGet, http.MethodDelete} {

@@ -18,7 +18,9 @@ var eventsType = httpio.ContentType{"text/event-stream"}
 
 // beginEvents sends the head of a stream, and a few first bytes.
 func beginEvents(r *httpio.Request, first []byte) error {
-	r.W.Header().Set("Cache-Control", "no-store")
+	// Without no-transform, a proxy that compresses holds events back until its
+	// buffer is full.
+	r.W.Header().Set("Cache-Control", "no-store, no-transform")
 	r.W.Header().Set("X-Accel-Buffering", "no") // for nginx
 	return r.Reply(http.StatusOK, eventsType, first)
 }

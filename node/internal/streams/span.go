@@ -68,6 +68,8 @@ type Write struct {
 
 	LacksRoom bool // readers get a gap instead
 	IsTooLate bool // the chunks are only counted
+
+	Dropped int // Table.Write sets it to the number of chunks that became a gap
 }
 
 // Written returns how many chunks a run of a job's last delivery has written,
@@ -133,6 +135,7 @@ func (t *Table) store(w *Write, target Job) {
 	s, _ := t.find(target)
 	if lines := w.Record.Lines; w.Record.Span == 0 {
 		t.addGap(&s)
+		w.Dropped = bytes.Count(lines, newline)
 	} else {
 		t.addRecord(&s, t.host.AppendChunks(target, w.Record, w.Timestamp), len(lines)-bytes.Count(lines, newline))
 	}

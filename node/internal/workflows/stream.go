@@ -21,6 +21,7 @@ type Streams struct {
 	// These are of the op that was applied last, and borrowed until the next.
 	Changed []JobRange // whose readers may have news
 	Record  []byte     // the value of its record in op.StreamsPartition, if it has one
+	Dropped int        // its chunks that became a gap
 }
 
 type streamQueries interface {
@@ -28,6 +29,7 @@ type streamQueries interface {
 	StatusAfter(job op.Origin, after op.Sequence) []op.Sequence
 	StreamOwner(writer op.Origin) op.Origin
 	NextLiveChunks(id op.TopicID, from op.Sequence) (op.Gap, bool)
+	LargestWriterShare() (bytes uint64, hasStreams bool)
 }
 
 // JobRange is the jobs of a group from First to Last.
@@ -92,6 +94,7 @@ func (x *workflowOp) write() {
 		write.IsTooLate = write.IsTooLate || s.state >= StepDone
 	}
 	t.streams.Write(&write)
+	t.front.Streams.Dropped = write.Dropped
 }
 
 // pathToStream appends a writer and the ancestors that share their stream with
@@ -207,6 +210,17 @@ func (t *tables) NextLiveChunks(id op.TopicID, from op.Sequence) (op.Gap, bool) 
 	topic := t.host.TopicInfo(id)
 	seq := t.streams.NextPinned(valuesKey(id, topic.Serial), from)
 	return op.Gap{First: seq, Last: seq}, topic.Exists && seq != 0
+}
+
+// LargestWriterShare returns the most memory that a user holds who has a living
+// stream. It is 0 without users.
+func (t *tables) LargestWriterShare() (bytes uint64, hasStreams bool) {
+	for user := range t.streams.Memory().ByUser { // order-free: a maximum
+		if user != 0 {
+			bytes = max(bytes, t.BytesOf(user))
+		}
+	}
+	return bytes, !t.streams.IsEmpty()
 }
 
 func refOfMember(j streams.Job) jobRef { return jobRef{laneID(j.Lane), j.First} }

@@ -40,7 +40,7 @@ func (t *Table) Init(host Host, meter *work.Meter, most *limits.State) {
 // BeginOp comes before each op.
 func (t *Table) BeginOp() {
 	t.Affected, t.DueHooks = t.Affected[:0], t.DueHooks[:0]
-	t.Streams.Changed = t.Streams.Changed[:0]
+	t.Streams.Changed, t.Streams.Dropped = t.Streams.Changed[:0], 0
 }
 
 // HasLanes reports whether HasLane holds for any partition.

@@ -100,6 +100,7 @@ var (
 	stepBytes       = gauge("topic_workflow_bytes", "Bytes of steps, signals and children's results on disk.", "topic")
 	historyBytes    = gauge("topic_history_bytes", "Bytes of the history of jobs on disk.", "topic")
 	historyTrims    = counter("history_early_trims_total", "Times that a history lost jobs before history_ms, for history_max_bytes or a short disk.")
+	chunksDropped   = counter("stream_chunks_dropped_total", "Chunks of streams that were not stored for lack of room. Their readers got a gap.")
 	resultsDropped  = counter("results_dropped_total", "Results that were not stored with their acks, because the disk was nearly full.")
 	resultChains    = gauge("result_chains_used", "Blocks of 64 jobs that have results. From 2,097,152 on the oldest results are forgotten early.")
 	jobWaits        = gauge("job_waits", "Requests that wait for the end of a job. The limit is 10,000, or lower under a memory limit.")

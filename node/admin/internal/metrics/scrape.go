@@ -147,6 +147,7 @@ func (c Scrape) journal(e emitter) {
 	e.put(jobEnds, float64(c.Stats.JobEnds))
 	e.put(resultChains, float64(c.Stats.ResultChains))
 	e.put(historyTrims, float64(c.Stats.HistoryTrims))
+	e.put(chunksDropped, float64(c.Stats.ChunksDropped))
 	e.put(resultsDropped, float64(c.Stats.ResultsDropped))
 	e.put(jobWaits, float64(c.Stats.JobWaits))
 	e.put(cancelledAhead, float64(c.Stats.CancelledAhead))
