@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"log/slog"
 	"math/rand/v2"
 	"net/http"
 	"strconv"
@@ -162,3 +163,14 @@ func isPassing(e *Error) bool {
 
 // groupOf returns group, or for "" the name of the queue's default group.
 func groupOf(queue, group string) string { return cmp.Or(group, wire.DefaultGroupName(queue)) }
+
+// warnOnce logs a warning about a queue, unless it is empty or this client has
+// logged it before.
+func (c *Client) warnOnce(queue, warning string) {
+	if warning == "" {
+		return
+	}
+	if _, isTold := c.warned.LoadOrStore([2]string{queue, warning}, true); !isTold {
+		slog.Warn(warning, "queue", queue)
+	}
+}

@@ -48,7 +48,7 @@ type Client struct {
 	connectionWatchers  sync.Map      // its keys are the *func(error) of WatchConnection
 	closeOnce           sync.Once
 	handshakes          handshakes
-	withoutHistory      sync.Map // the queues of which Search has warned
+	warned              sync.Map // see warnOnce
 
 	mu          sync.Mutex
 	connected   chan struct{} // closed by the first connection

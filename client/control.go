@@ -26,7 +26,10 @@ type Settings map[string]string
 // SetTopic changes settings of a topic or queue: all of them, or none. They
 // take effect while workers run. It needs the right operate.
 func (c *Client) SetTopic(ctx context.Context, topic string, settings Settings) error {
-	_, err := call(ctx, c, endpoint.SetTopic, endpoint.At(topic).WithSettings(settings))
+	inForce, err := call(ctx, c, endpoint.SetTopic, endpoint.At(topic).WithSettings(settings))
+	for _, s := range inForce.Items {
+		c.warnOnce(topic, s.Warning)
+	}
 	return err
 }
 

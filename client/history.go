@@ -3,7 +3,6 @@ package client
 import (
 	"context"
 	"iter"
-	"log/slog"
 
 	"github.com/mortarmq/mortarmq/internal/endpoint"
 	"github.com/mortarmq/mortarmq/wire/api"
@@ -53,9 +52,7 @@ func (c *Client) warnOfNoHistory(queue string, page api.JobSearch) {
 	if queue == "" || len(page.Covered) == 0 || page.Covered[0].Since != "" {
 		return
 	}
-	if _, isTold := c.withoutHistory.LoadOrStore(queue, true); !isTold {
-		slog.Warn("the queue keeps no history, so a search misses done jobs: set history_ms, or AppOptions.History of package task", "queue", queue)
-	}
+	c.warnOnce(queue, "the queue keeps no history, so a search misses done jobs: set history_ms, or AppOptions.History of package task")
 }
 
 // JobHistory is Job with what the queue's history adds: arguments, runs and

@@ -12,10 +12,25 @@ import (
 
 // SetLimit gives a key of a queue its own "max_rate", "max_burst" and
 // "max_running", in place of all that it had. For one that is left out, the
-// queue's limit per key applies, and "0" is no limit. Like RemoveLimit and
-// ClearDebt, it needs the right operate and a broker with format version 8.
+// queue's limit per key applies, and "unlimited" lifts it. So does "0", with a
+// warning: PauseKey stops a key. Like RemoveLimit and ClearDebt, it needs the
+// right operate and a broker with format version 8.
 func (c *Client) SetLimit(ctx context.Context, queue, key string, limits Settings) (api.Limit, error) {
-	return call(ctx, c, endpoint.SetLimit, endpoint.At(queue).WithSettings(limits).With("key", key))
+	limit, err := call(ctx, c, endpoint.SetLimit, endpoint.At(queue).WithSettings(limits).With("key", key))
+	c.warnOnce(queue, limit.Warning)
+	return limit, err
+}
+
+// PauseKey starts no further job of a key until ResumeKey. Its running jobs
+// finish, and publishing continues. SetLimit and RemoveLimit do not end the
+// pause. It needs the right operate and a broker with format version 9.
+func (c *Client) PauseKey(ctx context.Context, queue, key string) (api.Limit, error) {
+	return call(ctx, c, endpoint.PauseKey, endpoint.At(queue).With("key", key))
+}
+
+// ResumeKey ends the pause of a key.
+func (c *Client) ResumeKey(ctx context.Context, queue, key string) (api.Limit, error) {
+	return call(ctx, c, endpoint.ResumeKey, endpoint.At(queue).With("key", key))
 }
 
 // RemoveLimit puts a key back under its queue's limits per key.
@@ -35,8 +50,8 @@ func (c *Client) Limit(ctx context.Context, queue, key string) (api.Limit, error
 	return call(ctx, c, endpoint.Limit, endpoint.At(queue).With("key", key))
 }
 
-// Limits returns all keys of a queue that have limits of their own, in no
-// order.
+// Limits returns all keys of a queue that have limits of their own or are
+// paused, in no order.
 func (c *Client) Limits(ctx context.Context, queue string) (all []api.Limit, err error) {
 	for after := ""; ; {
 		page, err := call(ctx, c, endpoint.Limits, endpoint.At(queue).With("after", after))

@@ -4,7 +4,10 @@ package gateway_test
 
 import (
 	"fmt"
+	"strings"
 	"testing"
+
+	"github.com/mortarmq/mortarmq/node/op"
 )
 
 func (c caller) reportCost(receipt, cost string) answer {
@@ -69,6 +72,8 @@ func TestCostRights(t *testing.T) {
 		want(u.do("PUT", "/v1/topics/q/limit?key=a&max_burst=2", ""), right == "operate")
 		want(u.do("DELETE", "/v1/topics/q/limit?key=a", ""), right == "operate")
 		want(u.do("DELETE", "/v1/topics/q/debt", ""), right == "operate")
+		want(u.do("POST", "/v1/topics/q/limit/pause?key=a", ""), right == "operate")
+		want(u.do("POST", "/v1/topics/q/limit/resume?key=a", ""), right == "operate")
 		want(u.reportCost(receipt, "5"), right == "consume")
 	}
 }
@@ -105,4 +110,86 @@ func TestCostNeedsFormat8(t *testing.T) {
 	} {
 		a.has("reason", "format_version").refused(503, "METADATA_READ_ONLY", "format version 8")
 	}
+}
+
+// Goal: a paused key starts nothing, not even a retry, while its running job
+// and the other keys continue. Its limits outlast the pause.
+func TestPauseKey(t *testing.T) {
+	c := start(t)
+	c.makeQueue("q")
+	for _, key := range []string{"a", "a", "b"} {
+		c.post("q/messages?key="+key, "x")
+	}
+	running := c.post("q/receive", "").get("items.0.receipt")
+	c.do("POST", "/v1/topics/q/limit/pause", "").refused(400, "MALFORMED_PAYLOAD", "key must")
+	c.post("q/limit/pause?key=a", "").has("paused", "true", "own", "false")
+	c.do("PUT", "/v1/topics/q/limit?key=a&max_running=2", "").has("paused", "true", "own", "true")
+	c.post("q/nack", fmt.Sprintf(`{"receipts": [%q], "release": true}`, running)).has("failed", "0")
+	c.post("q/receive?max=9&wait=30s", "").has("items.#", "1", "items.0.key", "b")
+	c.do("GET", "/v1/topics/q", "").has("held", "key_limit")
+	c.post("q/limit/resume?key=a", "").has("paused", "false", "max_running", "2")
+	c.post("q/receive?max=9&wait=30s", "").has("items.#", "2")
+}
+
+// Goal: a limit of 0 is no limit, with a warning that "unlimited" avoids.
+func TestZeroLimitWarns(t *testing.T) {
+	c := start(t)
+	c.do("PUT", "/v1/topics/q", `{"queue": true, "settings": {"max_rate_per_key": "1/s", "max_running_per_key": 1}}`).ok()
+	for _, name := range []string{"max_rate", "max_running"} {
+		for value, warns := range map[string]bool{"0": true, "0.0": true, "unlimited": false} {
+			warning := c.do("PUT", "/v1/topics/q/limit?key=a&"+name+"="+value, "").has(name, "0").get("warning")
+			if strings.Contains(warning, "pause the key") != warns {
+				t.Errorf("%s=%s has the warning %q", name, value, warning)
+			}
+		}
+	}
+}
+
+// Goal: only a burst that two rates share, and that defeats one, has a warning.
+func TestSharedBurstWarns(t *testing.T) {
+	c := start(t)
+	c.makeQueue("q")
+	for _, x := range []struct{ rate, perKey, burst, burstPerKey, defeated string }{
+		{"30000/m", "1000000/d", "1000000", "0", "max_rate"},
+		{"30000/m", "1000/d", "30000", "0", "max_rate_per_key"},
+		{"30000/m", "1000000/d", "1000000", "1000000", ""},
+		{"unlimited", "1000/d", "30000", "0", ""},
+		{"10/s", "1/s", "50", "0", ""},
+		{"1000000/d", "10000/d", "10000", "0", ""},
+	} {
+		settings := object{"max_rate": x.rate, "max_rate_per_key": x.perKey, "max_burst": x.burst, "max_burst_per_key": x.burstPerKey}
+		warning := c.do("PATCH", "/v1/topics/q", toJSON(object{"settings": settings})).ok().get(fmt.Sprintf("settings.%d.warning", int(op.SettingMaxBurst)-1))
+		_, rest, _ := strings.Cut(warning, "despite ")
+		if defeated, _, _ := strings.Cut(rest, "="); defeated != x.defeated {
+			t.Errorf("%v has the warning %q", settings, warning)
+		}
+	}
+}
+
+// Goal: a node that is pinned to format 8 stores no pause and no burst of keys.
+func TestKeyPauseNeedsFormat9(t *testing.T) {
+	c := start(t, "format_version=8")
+	c.makeQueue("q")
+	c.do("PUT", "/v1/topics/q/limit?key=a&max_rate=unlimited", "").ok()
+	for _, a := range []answer{
+		c.do("POST", "/v1/topics/q/limit/pause?key=a", ""),
+		c.do("POST", "/v1/topics/q/limit/resume?key=a", ""),
+		c.do("PATCH", "/v1/topics/q", `{"settings": {"max_burst_per_key": 5}}`),
+	} {
+		a.has("reason", "format_version").refused(503, "METADATA_READ_ONLY", "format version 9")
+	}
+}
+
+// Goal: a whole number may be written as a float, and a job's value is stored
+// as it was written.
+func TestWholeFloats(t *testing.T) {
+	c := start(t)
+	c.do("PUT", "/v1/topics/q", `{"queue": true, "partitions": 1.0, "settings": {"max_burst": 1e3, "max_rate": "1.0/d"}}`).ok()
+	c.post("q/batch", `{"value": {"n":5.0}, "cost": 5.0, "attempts": 3.000, "delay_ms": 0.0}
+		{"value": "x", "attempts": 2.000}`).has("failed", "0")
+	job := c.post("q/receive", "").has("items.0.value", `{"n":5.0}`, "items.0.cost", "5", "items.0.max_attempts", "3")
+	c.reportCost(job.get("items.0.receipt"), "650.5").refused(400, "MALFORMED_PAYLOAD", "whole number")
+	c.reportCost(job.get("items.0.receipt"), "650.0").ok()
+	c.do("GET", "/v1/topics/q/limit", "").has("balance", "350")
+	c.do("POST", "/v1/topics/q/messages?cost=5.000", "x").refused(400, "MALFORMED_PAYLOAD", "whole number")
 }

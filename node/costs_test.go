@@ -67,6 +67,25 @@ func TestCostIsAwaited(t *testing.T) {
 	}
 }
 
+// Goal: explain names a paused key without hiding what the other keys lack, and
+// a resume wakes a waiting receive.
+func TestPausedKeyIsExplained(t *testing.T) {
+	f := newFlows(t, nil)
+	f.mustAsk(limitQuery(op.LimitChange{Key: "a", Pause: true}))
+	f.publishWithCost("a", "1")
+	f.publishWithCost("b", "1")
+	f.explains(inspect.HoldNoWorker, "also, its key is paused")
+	f.receive("q")
+	f.await("q")
+	f.pass(clock.Second)
+	f.explains(inspect.HoldKeyLimit, "message 1 is ready, and its key is paused")
+	f.equal(f.hasDelivery(), false)
+	f.mustAsk(limitQuery(op.LimitChange{Key: "a", Resume: true}))
+	f.pass(clock.Second)
+	f.equal(f.hasDelivery(), true)
+	f.p.check(f.node.Check())
+}
+
 func limitQuery(change op.LimitChange) inspect.Query {
 	return inspect.Query{Kind: inspect.QueryLimit, Topic: "q", Jobs: &inspect.JobQuery{}, Limit: &change}
 }

@@ -81,6 +81,9 @@ var opFeatures = [...]struct {
 		return len(c.Facts) > 0 || c.Question
 	}},
 	{feature.KeyPauses, func(o *op.Op) bool {
+		if o.Kind == op.KindLimit && (o.LimitChange().Pause || o.LimitChange().Resume) {
+			return true
+		}
 		return o.Kind > op.KindLimit || o.Cause > op.CauseHoles || o.Kind == op.KindNack && o.Reason > op.NackDecline ||
 			hasFieldOf(o, feature.KeyPauses) || hasStep(o, func(s op.Step) bool { return s.Action > op.ActionPostpone }) ||
 			o.WorkflowChange().Action > op.WorkflowWrite

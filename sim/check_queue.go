@@ -67,6 +67,7 @@ type queueGroup struct {
 	keyed             bool         // what needsKeys said after the last change
 	starts, keyStarts rateModel
 	keyLimits         map[string]op.Overrides
+	pausedKeys        map[string]bool
 	deal              op.DeliveryID // the first id of its last dispatch batch, from format 6 on
 	choices           dispatchWatch
 	acks              []proposedAck // the last ones
@@ -303,7 +304,10 @@ func (q *queueWatch) addGroup(v machine.View, o *op.Op, id op.GroupID) {
 	if t == nil || q.groups[id] != nil {
 		return
 	}
-	g := &queueGroup{topic: t, id: id, name: nameInHistory(view.Name), choices: newDispatchWatch(), keyLimits: map[string]op.Overrides{}}
+	g := &queueGroup{
+		topic: t, id: id, name: nameInHistory(view.Name), choices: newDispatchWatch(),
+		keyLimits: map[string]op.Overrides{}, pausedKeys: map[string]bool{},
+	}
 	g.keyed = g.needsKeys()
 	q.groups[id] = g
 	for p := range op.PartitionID(view.Partitions) {

@@ -44,6 +44,11 @@ func (g *queueGroup) changeLimit(v machine.View, c op.LimitChange) {
 		if g.keyStarts.clearDebt(g.keyRate(c.Key), c.Key, now) || ofGroup {
 			coverage.Reach("sim.debt_cleared")
 		}
+	case c.Pause:
+		coverage.Reach("sim.key_paused")
+		g.pausedKeys[c.Key] = true
+	case c.Resume:
+		delete(g.pausedKeys, c.Key)
 	case c.Limits == "":
 		delete(g.keyLimits, c.Key)
 	default:

@@ -63,8 +63,11 @@ func (g *queueGroup) keySetting(key string, s op.Setting) int64 {
 }
 
 func (g *queueGroup) keyRate(key string) rate {
-	return rate{op.RateOf(uint64(g.keySetting(key, op.SettingMaxRatePerKey))), g.keySetting(key, op.SettingMaxBurst)}
+	burst := cmp.Or(int64(g.keyLimits[key].Get(op.SettingMaxBurst, 0)), g.setting(op.SettingMaxBurstPerKey), g.setting(op.SettingMaxBurst))
+	return rate{op.RateOf(uint64(g.keySetting(key, op.SettingMaxRatePerKey))), burst}
 }
+
+func (g *queueGroup) hasLimitedKeys() bool { return len(g.keyLimits)+len(g.pausedKeys) > 0 }
 
 // groupRate is the same for all keys.
 func (g *queueGroup) groupRate(string) rate {
@@ -73,7 +76,7 @@ func (g *queueGroup) groupRate(string) rate {
 
 // needsKeys reports whether the dispatcher must know the key of each job.
 func (g *queueGroup) needsKeys() bool {
-	return g.topic.ByKey || len(g.keyLimits) > 0 || g.setting(op.SettingFair)+g.setting(op.SettingMaxRunningPerKey)+g.setting(op.SettingMaxRatePerKey) > 0
+	return g.topic.ByKey || g.hasLimitedKeys() || g.setting(op.SettingFair)+g.setting(op.SettingMaxRunningPerKey)+g.setting(op.SettingMaxRatePerKey) > 0
 }
 
 // runningJobs counts the jobs of a group that are in flight.
@@ -136,7 +139,7 @@ func (m *jobModel) startable(now, downtime op.LogMillis) []jobStart {
 		if _, known := limited[s.key()]; !known {
 			limited[s.key()] = g.runningLimit(running, s.key()) != 0 || !g.keyStarts.mustAllow(g.keyRate(s.key()), s.key(), max(ofKey[s.key()], 1), early)
 		}
-		return limited[s.key()]
+		return limited[s.key()] || g.pausedKeys[s.key()]
 	})
 }
 
@@ -202,6 +205,9 @@ func (g *queueGroup) checkLimits(s jobStart, now op.LogMillis) {
 	if g.isPaused() {
 		s.model.fail(PropertyPaused, s.i, "it starts while its group is paused")
 	}
+	if g.pausedKeys[s.key()] {
+		s.model.fail(PropertyPaused, s.i, "it starts while its key %q is paused", s.key())
+	}
 	if limit := cmp.Or(g.runningLimit(g.running(), s.key()), g.rateLimit(s, now)); limit != 0 {
 		s.model.fail(PropertyLimits, s.i, "it starts at %d with the key %q, beyond %v=%s", now, s.key(), limit, limit.Format(uint64(g.keySetting(s.key(), limit))))
 	}
@@ -217,7 +223,7 @@ func (g *queueGroup) beginDeal(o *op.Op) {
 func (g *queueGroup) noteStart(job *queueMessage, now op.LogMillis) runCharge {
 	g.starts.add(g.groupRate, "", job.cost(), now, g.deal)
 	g.keyStarts.add(g.keyRate, job.key, job.cost(), now, g.deal)
-	if len(g.keyLimits) == 0 && g.keyRate(job.key).Starts == 0 {
+	if !g.hasLimitedKeys() && g.keyRate(job.key).Starts == 0 {
 		g.keyStarts.keys = nil
 	}
 	taken := func(r rate) int64 {

@@ -31,6 +31,16 @@ func (c *Client) RemoveLimit(ctx context.Context, of LimitRef) (api.Limit, error
 	return call(ctx, c, endpoint.RemoveLimit, of.args(nil))
 }
 
+// PauseKey starts no further job of a key until ResumeKey.
+func (c *Client) PauseKey(ctx context.Context, of LimitRef) (api.Limit, error) {
+	return call(ctx, c, endpoint.PauseKey, of.args(nil))
+}
+
+// ResumeKey ends the pause of a key.
+func (c *Client) ResumeKey(ctx context.Context, of LimitRef) (api.Limit, error) {
+	return call(ctx, c, endpoint.ResumeKey, of.args(nil))
+}
+
 // ClearDebt forgives a debt, which leaves the bucket empty. Without a key it
 // also forgives that of the jobs without one.
 func (c *Client) ClearDebt(ctx context.Context, of LimitRef) (api.Limit, error) {

@@ -44,7 +44,7 @@ var (
 		"expect": "job waits_for result error", "effects": "", "counts": "", "stored": "job", "settings": "", "logged": "times",
 		"effect": "", "reach_queue": "", "reach": "", "status": "job value timeout", "children": "job", "runs": "job", "search": "finds",
 		"pause": "", "resume": "", "queue_info": "", "purge_dead": "", "health": "", "stream": "job state", "follow": "job",
-		"limit": "value", "limits": "", "set_limit": "value", "remove_limit": "", "clear_debt": "",
+		"limit": "value", "limits": "", "set_limit": "value", "remove_limit": "", "clear_debt": "", "pause_key": "", "resume_key": "",
 	}
 )
 

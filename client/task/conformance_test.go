@@ -387,7 +387,7 @@ func (w *world) happenAtBroker(e *caseEvent) (err error) {
 		w.reachQueue(main, recode[map[string]any](e.subject))
 	case "queue_info":
 		w.wantFields(recode[map[string]any](must(w.app.Queue(ctx, main))), e.subject)
-	case "limit", "limits", "set_limit", "remove_limit", "clear_debt":
+	case "limit", "limits", "set_limit", "remove_limit", "clear_debt", "pause_key", "resume_key":
 		err = w.limit(ctx, main, e)
 	case "purge_dead":
 		must(w.app.Queue(ctx, main))
@@ -457,6 +457,10 @@ func (w *world) limit(ctx context.Context, queue string, e *caseEvent) (err erro
 		_, err = w.c.SetLimit(ctx, queue, e.text, limits)
 	case "remove_limit":
 		_, err = w.c.RemoveLimit(ctx, queue, e.text)
+	case "pause_key":
+		_, err = w.c.PauseKey(ctx, queue, e.text)
+	case "resume_key":
+		_, err = w.c.ResumeKey(ctx, queue, e.text)
 	case "clear_debt":
 		_, err = w.c.ClearDebt(ctx, queue, e.text)
 	case "limit":

@@ -152,9 +152,23 @@ func (a *App) declareSettings(ctx context.Context, queue string, overwrite bool)
 		}
 	}
 	if len(changes) == 0 || found.Created {
+		a.warnOfSettings(queue, found.Settings)
 		return nil
 	}
-	return a.sendSettings(queue, changes, func() error { return a.c.SetTopic(ctx, queue, changes) })
+	return a.sendSettings(queue, changes, func() error {
+		inForce, err := endpoint.Call(ctx, unexported.Of(a.c), endpoint.SetTopic, endpoint.At(queue).WithSettings(changes))
+		a.warnOfSettings(queue, inForce.Items)
+		return err
+	})
+}
+
+// warnOfSettings logs each of the broker's warnings once.
+func (a *App) warnOfSettings(queue string, inForce []api.Setting) {
+	for _, s := range inForce {
+		if s.Warning != "" && a.warned.add(queue, s.Warning) {
+			a.log().Warn(s.Warning, "queue", queue)
+		}
+	}
 }
 
 func (a *App) declareSchedule(ctx context.Context, name string, o Options, overwrite bool) error {

@@ -54,6 +54,25 @@ func TestQueue(t *testing.T) {
 	p.see("<b>a", "set on the topic")
 }
 
+// Goal: a queue's page pauses and resumes a key, and warns of a shared burst.
+func TestKeyLimits(t *testing.T) {
+	t.Parallel()
+	p, n := newTab(t), openNode(t, "", nil).dial("")
+	n.queue("jobs", api.TopicSpec{Settings: api.SettingValues{"max_rate": "10/m", "max_rate_per_key": "500/d", "max_burst": "500"}})
+	must(n.client.SetLimit(t.Context(), "jobs", "zenith", client.Settings{"max_running": "8"}))
+	p.visit(n.url)
+	p.open("queue?topic=jobs")
+	p.see("max_burst=500 applies to both rates", "500/d, balance 500 of 500, 8 at once")
+	p.fill("paused_key", "<b>a&b")
+	p.click("button", "Pause this key")
+	p.see("<b>a&b paused")
+	if !must(n.client.Limit(t.Context(), "jobs", "<b>a&b")).Paused {
+		t.Error("the key is not paused")
+	}
+	p.click("button", "Resume key")
+	p.wait(`document.querySelectorAll(".key-limits li").length === 1`)
+}
+
 // Goal: some jobs, those of a key, and all of a state are changed after a
 // question with their number, also by keyboard.
 func TestManyJobs(t *testing.T) {

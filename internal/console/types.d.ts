@@ -45,7 +45,10 @@ interface TopicOverview extends Counts, Workforce {
 interface Overview extends Counts, Workforce { topics: number; queues: number; groups: number; still: number; matched: number; items: TopicOverview[] }
 interface Sample extends Counts { unix_ms: number }
 interface NodeHistory { free_bytes: number; total_bytes: number; sync_us: number; step_ms: number; items: Sample[] }
-interface Setting { name: string; value: number; source: string; text?: string }
+interface Setting { name: string; value: number; source: string; text?: string; warning?: string }
+interface Limit {
+  key: string; key_encoding?: string; own: boolean; paused: boolean; max_rate: string; max_burst: number; max_running: number; balance?: number
+}
 interface Topic {
   partitions: number; kind: string; order?: string; dead_letter_topic?: string; attributes?: Record<string, string>;
   settings?: Setting[]; items: { partition: number; first_seq: string; last_seq: string; messages: string; bytes: number }[]

@@ -261,6 +261,12 @@ var (
 	RemoveLimit = row[api.Limit]("DELETE /v1/queues/{name}/limit", forOperators, "group key",
 		"?key=K: remove them",
 		repeatable, onHTTP("remove_limit", "DELETE /limit"))
+	PauseKey = row[api.Limit]("POST /v1/queues/{name}/limit/pause", forOperators, "group key",
+		"?key=K: start no job of a key",
+		repeatable, onHTTP("pause_key", "POST /limit/pause"))
+	ResumeKey = row[api.Limit]("POST /v1/queues/{name}/limit/resume", forOperators, "group key",
+		"?key=K: end the pause of a key",
+		repeatable, onHTTP("resume_key", "POST /limit/resume"))
 	// A repeat could forgive a later debt.
 	ClearDebt = row[api.Limit]("DELETE /v1/queues/{name}/debt", forOperators, "group key",
 		"?key=K: forgive the debt of a key, or of the queue",

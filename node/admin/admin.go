@@ -107,6 +107,8 @@ type handler struct {
 
 	listenAddr string // as configured
 	lastBackup *lastBackup
+
+	zeroLimitLogged sync.Once
 }
 
 // Addr returns the address that the port listens on.

@@ -3,6 +3,7 @@ package admin
 import (
 	"encoding/hex"
 	"net/http"
+	"strconv"
 	"strings"
 
 	"github.com/mortarmq/mortarmq/node/config"
@@ -15,7 +16,7 @@ import (
 )
 
 func limitBody(l machine.LimitView) api.Limit {
-	body := api.Limit{Own: l.Own, MaxRate: op.SettingMaxRate.Format(l.Rate), MaxBurst: l.Burst, MaxRunning: l.Running}
+	body := api.Limit{Own: l.Own, MaxRate: op.SettingMaxRate.Format(l.Rate), MaxBurst: l.Burst, MaxRunning: l.Running, Paused: l.Paused}
 	body.Key, body.KeyEncoding = api.EncodeText([]byte(l.Key))
 	if l.Rate != 0 {
 		body.Balance = &l.Balance
@@ -46,13 +47,18 @@ func (h *handler) limitList(w http.ResponseWriter, r *http.Request) {
 }
 
 func (h *handler) limitShow(w http.ResponseWriter, r *http.Request) {
-	p := readParams(r)
+	h.replyLimit(w, r, readParams(r), "")
+}
+
+func (h *handler) replyLimit(w http.ResponseWriter, r *http.Request, p *params, warning string) {
 	l, f := askQueue(h, r, p, question.Limit(p.Get("key")))
 	if f != nil {
 		f.reply(w)
 		return
 	}
-	reply(w, http.StatusOK, limitBody(l))
+	body := limitBody(l)
+	body.Warning = warning
+	reply(w, http.StatusOK, body)
 }
 
 func (h *handler) limitSet(w http.ResponseWriter, r *http.Request) {
@@ -83,6 +89,14 @@ func (h *handler) debtClear(w http.ResponseWriter, r *http.Request) {
 	h.changeLimit(w, r, readParams(r), op.LimitChange{ClearDebt: true})
 }
 
+func (h *handler) keyPause(w http.ResponseWriter, r *http.Request) {
+	h.changeLimit(w, r, readParams(r), op.LimitChange{Pause: true})
+}
+
+func (h *handler) keyResume(w http.ResponseWriter, r *http.Request) {
+	h.changeLimit(w, r, readParams(r), op.LimitChange{Resume: true})
+}
+
 // changeLimit makes a change for the key in the parameters, and answers with
 // the limits that are then in force.
 func (h *handler) changeLimit(w http.ResponseWriter, r *http.Request, p *params, change op.LimitChange) {
@@ -100,5 +114,20 @@ func (h *handler) changeLimit(w http.ResponseWriter, r *http.Request, p *params,
 		f.reply(w)
 		return
 	}
-	h.limitShow(w, r)
+	warning := zeroLimitWarning(p)
+	if warning != "" && h.options.Log != nil { // older libraries do not show it
+		h.zeroLimitLogged.Do(func() { h.options.Log.Warn(warning, "queue", q.Topic) })
+	}
+	h.replyLimit(w, r, p, warning)
+}
+
+// zeroLimitWarning returns a warning if a key's limit is given as 0, which is
+// easily taken to mean that nothing may start.
+func zeroLimitWarning(p *params) string {
+	for _, name := range [...]string{"max_rate", "max_running"} {
+		if n, err := strconv.ParseFloat(strings.TrimSpace(p.Get(name)), 64); err == nil && n == 0 {
+			return name + `=0 gives the key no limit at all: write "unlimited" if you mean that, or pause the key to start none of its jobs`
+		}
+	}
+	return ""
 }

@@ -123,6 +123,8 @@ func (h *handler) handlers() map[*endpoint.Endpoint]http.HandlerFunc {
 		endpoint.SetLimit:    h.limitSet,
 		endpoint.RemoveLimit: h.limitRemove,
 		endpoint.ClearDebt:   h.debtClear,
+		endpoint.PauseKey:    h.keyPause,
+		endpoint.ResumeKey:   h.keyResume,
 
 		endpoint.Schedules:      h.schedules,
 		endpoint.Schedule:       h.schedule,

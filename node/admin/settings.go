@@ -16,7 +16,7 @@ import (
 
 func settingBodies(list []inspect.SettingValue) (bodies []api.Setting) {
 	for _, s := range list {
-		b := api.Setting{Name: s.Setting.String(), Value: s.Value, Source: s.Source, Advice: s.Advice}
+		b := api.Setting{Name: s.Setting.String(), Value: s.Value, Source: s.Source, Advice: s.Advice, Warning: s.Warning}
 		if s.Setting.Info().Unit == op.UnitRate {
 			b.Value = op.RateOf(s.Value).PerHour()
 			b.Text = s.Setting.Format(s.Value)

@@ -2,6 +2,7 @@ package config
 
 import (
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -17,6 +18,9 @@ func ParseSetting(name, text string, ofGroup bool) (op.Setting, uint64, error) {
 		info := s.Info()
 		switch fits := info.OfGroups || !ofGroup; {
 		case info.Name == name && fits:
+			if slices.Contains(liftable, s) && strings.EqualFold(strings.TrimSpace(text), "unlimited") {
+				return s, 0, nil
+			}
 			value, err := parseValue(info, text)
 			return s, value, err
 		case info.Name == name:
@@ -28,10 +32,14 @@ func ParseSetting(name, text string, ofGroup bool) (op.Setting, uint64, error) {
 	return 0, 0, fmt.Errorf("%q is no setting: use one of %s", name, strings.Join(names, ", "))
 }
 
+// liftable are the limits that take "unlimited" as another spelling of 0.
+var liftable = []op.Setting{op.SettingMaxRate, op.SettingMaxRatePerKey, op.SettingMaxRunning, op.SettingMaxRunningPerKey}
+
 func parseValue(info op.SettingInfo, text string) (uint64, error) {
 	if text = strings.TrimSpace(text); strings.EqualFold(text, "default") {
 		return op.Unset, nil
 	}
+	text = units.Whole(text)
 	if info.Unit == op.UnitRate {
 		return parseRate(info, text)
 	}
@@ -69,7 +77,7 @@ func parseRate(info op.SettingInfo, text string) (uint64, error) {
 		return 0, fmt.Errorf("%s: %w, or 0 for no limit", info.Name, err)
 	case n == 0:
 		// It reads as "nothing starts", but would be stored as "no limit".
-		return 0, fmt.Errorf("%s: %s is out of range: write 0 for no limit, or pause the queue to start nothing", info.Name, text)
+		return 0, fmt.Errorf("%s: %s is out of range: write unlimited for no limit, or pause the queue or the key to start nothing", info.Name, text)
 	case !fits || !info.Allows(value):
 		return 0, fmt.Errorf("%s: %s is out of range (up to %d/s, and a billion in a period of up to 31d; or 0 for no limit)", info.Name, text, info.Max/3600)
 	}

@@ -66,12 +66,19 @@ func (s *sharedStall) reason(t machine.TopicView) (Hold, string) {
 	case n.Dead > 0 && s.lacksDeadLetterTopic(t):
 		// The others go on, but this one needs an operator.
 		return s.dead(t)
+	case held.isOfKeys() && s.hasPausedKey(n.OldestReady):
+		return HoldKeyLimit, s.message(n.OldestReady) + " is ready, and " + textKeyPaused
 	case held != "":
 		return held, s.whyHeld(held)
 	case s.x.Cursor.Unsettled == 0:
 		return s.reasonIdle(HoldNothing, "everything is settled")
 	case n.Ready > 0:
-		return s.ready()
+		// The jobs of other keys may lack a worker, which matters more.
+		hold, why := s.ready()
+		if s.x.Key == "" && s.x.Sequence == uint64(n.OldestReady) && s.hasPausedKey(n.OldestReady) {
+			why += "; also, " + textKeyPaused
+		}
+		return hold, why
 	case s.queue.IsOnHold(n.OldestBlocked):
 		return s.behindName(n.OldestBlocked)
 	case n.OldestBlocked != 0:

@@ -20,8 +20,14 @@ const (
 	HoldRateLimit       Hold = "rate_limit"        // max_rate allows no start now
 	HoldKeyRunningLimit Hold = "key_running_limit" // the keys of the ready jobs have reached max_running_per_key, or some of them max_rate_per_key
 	HoldKeyRateLimit    Hold = "key_rate_limit"    // the keys of the ready jobs have reached max_rate_per_key
-	HoldKeyLimit        Hold = "key_limit"         // the keys of the ready jobs have reached limits of their own
+	HoldKeyLimit        Hold = "key_limit"         // the keys of the ready jobs have reached limits of their own, or are paused
 )
+
+const textKeyPaused = "its key is paused: mortarmq limits resume"
+
+func (h Hold) isOfKeys() bool {
+	return h == HoldKeyRunningLimit || h == HoldKeyRateLimit || h == HoldKeyLimit
+}
 
 // heldBy returns what keeps all jobs of a group from starting, or "". ready
 // counts its ready jobs: without any, only a pause is worth a mention.
@@ -101,6 +107,20 @@ func (s *sharedStall) whyHeld(hold Hold) string {
 	}
 }
 
+// hasPausedKey reports whether the key of a job is paused. If so, it becomes
+// the key of the explanation.
+func (s *sharedStall) hasPausedKey(seq op.Sequence) bool {
+	if s.view.NextLimitedKey(s.group.ID, "") == "" {
+		return false
+	}
+	s.findKey(seq)
+	if s.view.KeyLimit(s.group.ID, s.x.Key, s.source.LogTime()).Paused {
+		return true
+	}
+	s.x.Key = ""
+	return false
+}
+
 // keyLimits names the limits per key, given those of the oldest ready job.
 func (s *sharedStall) keyLimits(l machine.LimitView) string {
 	text := s.limits(op.SettingMaxRunningPerKey, op.SettingMaxRatePerKey)
@@ -139,6 +159,9 @@ func (s *sharedStall) burstNote() (note string) {
 		if advice := s.burstAdvice(rate, s.group.Topic, s.group.ID); advice != "" && s.counts.Ready > 0 {
 			note += "; " + advice
 		}
+	}
+	if warning := s.sharedBurstWarning(s.group.Topic, s.group.ID); warning != "" {
+		note += "; " + warning
 	}
 	return note
 }

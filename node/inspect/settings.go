@@ -1,6 +1,8 @@
 package inspect
 
 import (
+	"fmt"
+
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 )
@@ -10,7 +12,8 @@ type SettingValue struct {
 	Setting op.Setting
 	Value   uint64
 	Source  string // "group", "topic" or "default"
-	Advice  string // for a rate that needs a larger max_burst
+	Advice  string // for a rate that needs a larger burst
+	Warning string // for a value that probably lets more start than was meant
 }
 
 // Default returns the value of a setting for topics and groups that do not
@@ -54,10 +57,13 @@ func (i *Inspector) setting(s op.Setting, topic op.TopicID, group op.GroupID) Se
 	return SettingValue{Setting: s, Value: i.Default(s), Source: "default"}
 }
 
-// advised is setting with its Advice.
+// advised is setting with its Advice and its Warning.
 func (i *Inspector) advised(s op.Setting, topic op.TopicID, group op.GroupID) SettingValue {
 	v := i.setting(s, topic, group)
 	v.Advice = i.burstAdvice(s, topic, group)
+	if s == op.SettingMaxBurst {
+		v.Warning = i.sharedBurstWarning(topic, group)
+	}
 	return v
 }
 
@@ -71,7 +77,7 @@ func burstNeeded(r op.Rate) uint64 {
 	return max(2, (r.Starts*50+r.PeriodMillis-1)/r.PeriodMillis)
 }
 
-// burstAdvice names the max_burst that a setting needs, if that is a rate and
+// burstAdvice names the burst that a setting needs, if that is a rate and
 // the burst is too small. Otherwise it returns "".
 func (i *Inspector) burstAdvice(s op.Setting, topic op.TopicID, group op.GroupID) string {
 	if s.Info().Unit != op.UnitRate {
@@ -79,14 +85,57 @@ func (i *Inspector) burstAdvice(s op.Setting, topic op.TopicID, group op.GroupID
 	}
 	value := func(s op.Setting) uint64 { return i.setting(s, topic, group).Value }
 	rate, burst := op.RateOf(value(s)), value(op.SettingMaxBurst)
+	inForce := op.SettingMaxBurst
+	if s == op.SettingMaxRatePerKey && value(op.SettingMaxBurstPerKey) != 0 {
+		inForce, burst = op.SettingMaxBurstPerKey, value(op.SettingMaxBurstPerKey)
+	}
 	if burst >= burstNeeded(rate) {
 		return ""
 	}
-	advice := s.String() + "=" + rate.String() + " may not be reached with max_burst=" + utoa(burst) + ": set max_burst=" + utoa(burstNeeded(rate))
-	if value(op.SettingMaxRate) != 0 && value(op.SettingMaxRatePerKey) != 0 {
-		advice += ", which applies to both rates"
+	advice := fmt.Sprintf("%v=%v may not be reached with %v=%d: set %[3]v=%[5]d", s, rate, inForce, burst, burstNeeded(rate))
+	if i.ratesShareBurst(topic, group) {
+		advice += ", which applies to both rates unless you set max_burst_per_key"
 	}
 	return advice
+}
+
+func (i *Inspector) ratesShareBurst(topic op.TopicID, group op.GroupID) bool {
+	isSet := func(s op.Setting) bool { return i.setting(s, topic, group).Value != 0 }
+	return isSet(op.SettingMaxRate) && isSet(op.SettingMaxRatePerKey) && !isSet(op.SettingMaxBurstPerKey)
+}
+
+// sharedBurstWarning says that a max_burst that was chosen for one rate defeats
+// the other, or returns "". Providers mostly limit a minute, and a customer's
+// budget is mostly for a day, so a burst within those is no cause for a
+// warning.
+func (i *Inspector) sharedBurstWarning(topic op.TopicID, group op.GroupID) string {
+	if !i.ratesShareBurst(topic, group) {
+		return ""
+	}
+	const minuteMillis, dayMillis = 60_000, 86_400_000
+	value := func(s op.Setting) uint64 { return i.setting(s, topic, group).Value }
+	burst := value(op.SettingMaxBurst)
+	var defeated op.Setting
+	switch {
+	case burst > startsPer(minuteMillis, op.RateOf(value(op.SettingMaxRate))):
+		defeated = op.SettingMaxRate
+	case burst > startsPer(dayMillis, op.RateOf(value(op.SettingMaxRatePerKey))):
+		defeated = op.SettingMaxRatePerKey
+	default:
+		return ""
+	}
+	return fmt.Sprintf("max_burst=%d applies to both rates, so that much can start at once despite %v=%s: "+
+		"set max_burst_per_key for each key, and max_burst for the whole queue", burst, defeated, defeated.Format(value(defeated)))
+}
+
+// startsPer returns what a rate allows in a period. If that is no whole number,
+// the rate was written for another period, and the longer of the two counts.
+func startsPer(millis uint64, r op.Rate) uint64 {
+	starts := r.Starts * millis / r.PeriodMillis
+	if r.Starts*millis%r.PeriodMillis != 0 {
+		return max(starts, r.Starts)
+	}
+	return starts
 }
 
 // isPaused reports whether a group starts no job because of a pause.

@@ -326,7 +326,7 @@ func (q queue) mayResume(e *ledgerEntry) bool {
 	}
 	tag, _ := q.tagOf(e.seq)
 	keyIsFull := q.policy.mayLimitRunningKeys &&
-		(tag.key < keyNone || q.lacksRunningKeys() || q.keyRoom(q.subqueues.find(tag.key)) == 0)
+		(tag.key < keyNone || q.lacksRunningKeys() || roomUnder(q.m.maxRunningOf(q.g, tag.key), q.runningOf(q.subqueues.find(tag.key))) == 0)
 	return !keyIsFull && roomUnder(q.policy.maxRunning, q.g.shared.tally.leases) > 0 && q.followsOwn(tag.key, e.seq, e.receive())
 }
 

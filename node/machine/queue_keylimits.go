@@ -9,8 +9,9 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// keyLimits has the keys of a shared group that have limits of their own. Each
-// has a few slots, which are pairs: its id and a slot's number, and a value.
+// keyLimits has the keys of a shared group that have limits of their own, or
+// are paused. Each has a few slots, which are pairs: its id and a slot's
+// number, and a value.
 type keyLimits struct {
 	slots pairSet
 	keys  int
@@ -37,6 +38,35 @@ func (t *keyLimits) get(key keyID, slot int, otherwise uint64) uint64 {
 }
 
 func (t *keyLimits) has(key keyID) bool { return t.keys > 0 && t.get(key, slotLength, 0) != 0 }
+
+func (t *keyLimits) isPaused(key keyID) bool {
+	return t.keys > 0 && t.get(key, int(op.SettingPaused), 0) != 0
+}
+
+// own returns the limits that a key has of its own, without its pause.
+func (t *keyLimits) own(key keyID) (limits op.Overrides) {
+	for _, s := range [...]op.Setting{op.SettingMaxRunningPerKey, op.SettingMaxRatePerKey, op.SettingMaxBurst} {
+		if value := t.get(key, int(s), op.Unset); value != op.Unset {
+			limits = limits.With(s, value)
+		}
+	}
+	return limits
+}
+
+// after returns the settings that a key has after a change.
+func (t *keyLimits) after(key keyID, c op.LimitChange) op.Overrides {
+	limits, paused := c.Limits, t.get(key, int(op.SettingPaused), 0)
+	switch {
+	case c.Pause:
+		limits, paused = t.own(key), 1
+	case c.Resume:
+		limits, paused = t.own(key), 0
+	}
+	if paused == 0 {
+		return limits
+	}
+	return limits.With(op.SettingPaused, paused)
+}
 
 // text returns the key that has an id.
 func (t *keyLimits) text(key keyID) string {
@@ -79,13 +109,18 @@ func (m *Machine) keySetting(g *group, key keyID, s op.Setting) uint64 {
 	return g.shared.keyLimits.get(key, int(s), m.setting(g, s, s.Info().Default))
 }
 
+// burstOf returns the size of a key's bucket.
+func (m *Machine) burstOf(g *group, key keyID) uint64 {
+	return g.shared.keyLimits.get(key, int(op.SettingMaxBurst), m.policyOf(g).burstPerKey)
+}
+
 // rateOf returns the rate in force for a key of one of a group's limiters.
 func (m *Machine) rateOf(g *group, which int, key keyID) rate {
 	switch {
 	case which == limiterOfGroup:
 		return m.policyOf(g).rate
 	case g.shared.keyLimits.has(key):
-		return newRate(m.keySetting(g, key, op.SettingMaxRatePerKey), m.keySetting(g, key, op.SettingMaxBurst))
+		return newRate(m.keySetting(g, key, op.SettingMaxRatePerKey), m.burstOf(g, key))
 	}
 	return m.policyOf(g).ratePerKey
 }
@@ -99,7 +134,17 @@ func (m *Machine) maxRunningOf(g *group, key keyID) int {
 	return m.policyOf(g).maxRunningPerKey
 }
 
-var textLimitedKeysMax = fmt.Sprintf("at most %d keys of a queue, and %d of all queues, can have limits of their own: remove some (mortarmq limits list)",
+// roomOfKey returns how many jobs a key's pause and concurrency let start while
+// so many of its jobs run.
+func (m *Machine) roomOfKey(g *group, key keyID, running int) int {
+	if g.shared.keyLimits.isPaused(key) {
+		return 0
+	}
+	return roomUnder(m.maxRunningOf(g, key), running)
+}
+
+var textLimitedKeysMax = fmt.Sprintf(
+	"at most %d keys of a queue, and %d of all queues, can have limits of their own or be paused: remove some (mortarmq limits list)",
 	wire.MaxLimitedKeys, wire.MaxLimitedKeysInAll)
 
 // changeLimit applies a Limit.
@@ -123,8 +168,9 @@ func (m *Machine) changeLimit(o *op.Op, res *Result) {
 
 func (m *Machine) setKeyLimits(g *group, c op.LimitChange, res *Result) {
 	t, key := &g.shared.keyLimits, idOfKey(c.Key)
+	settings := t.after(key, c)
 	isFull := t.keys >= wire.MaxLimitedKeys || m.shared.tally.limitedKeys >= wire.MaxLimitedKeysInAll
-	if isFull && c.Limits != "" && !t.has(key) {
+	if isFull && settings != "" && !t.has(key) {
 		res.refuse(wire.CodeQuotaExceeded, textLimitedKeysMax)
 		return
 	}
@@ -133,8 +179,8 @@ func (m *Machine) setKeyLimits(g *group, c op.LimitChange, res *Result) {
 	if t.has(key) {
 		t.remove(key)
 	}
-	if c.Limits != "" {
-		t.add(c.Key, c.Limits)
+	if settings != "" {
+		t.add(c.Key, settings)
 	}
 	m.countLimitedKeys(g, t.keys-before)
 }
@@ -165,13 +211,17 @@ type LimitView struct {
 	// Balance is the cost that the bucket of a rate holds. It is negative for a
 	// debt.
 	Balance int64
+	// Paused says that this key is paused, or without a key the group.
+	Paused bool
 }
 
 // GroupLimit returns the limits of a shared group that exists.
 func (v View) GroupLimit(id op.GroupID, now op.LogMillis) LimitView {
 	value := func(s op.Setting) uint64 { return v.GroupSetting(id, s, s.Info().Default) }
 	l := LimitView{Rate: value(op.SettingMaxRate), Burst: value(op.SettingMaxBurst), Running: value(op.SettingMaxRunning)}
-	if b := v.m.bucketOf(v.m.groups.find(id), limiterOfGroup, 0, now); b.limits() {
+	g := v.m.groups.find(id)
+	l.Paused = v.m.policyOf(g).paused
+	if b := v.m.bucketOf(g, limiterOfGroup, 0, now); b.limits() {
 		l.Balance = b.balance()
 	}
 	return l
@@ -183,8 +233,8 @@ func (v View) KeyLimit(id op.GroupID, text string, now op.LogMillis) LimitView {
 	g, key := v.m.groups.find(id), idOfKey(text)
 	value := func(s op.Setting) uint64 { return v.m.keySetting(g, key, s) }
 	l := LimitView{
-		Key: text, Own: g.shared.keyLimits.has(key),
-		Rate: value(op.SettingMaxRatePerKey), Burst: value(op.SettingMaxBurst), Running: value(op.SettingMaxRunningPerKey),
+		Key: text, Own: g.shared.keyLimits.own(key) != "", Paused: g.shared.keyLimits.isPaused(key),
+		Rate: value(op.SettingMaxRatePerKey), Burst: v.m.burstOf(g, key), Running: value(op.SettingMaxRunningPerKey),
 	}
 	if b := v.m.bucketOf(g, limiterOfKeys, key, now); b.limits() {
 		l.Balance = b.balance()
@@ -208,7 +258,8 @@ func (v View) IsLimited(id op.GroupID, key []byte) bool {
 }
 
 // NextLimitedKey returns the next key of a shared group that has limits of its
-// own, or "". The order is that of their hashes, and begins after "".
+// own or is paused, or "". The order is that of their hashes, and begins after
+// "".
 func (v View) NextLimitedKey(id op.GroupID, after string) string {
 	t := &v.m.groups.find(id).shared.keyLimits
 	p, _ := t.slots.Ceiling(keyValue{Key: slotOfKey(idOfKey(after), 1<<slotBits-1)})

@@ -540,7 +540,7 @@ func (in *partitionPlan) countAck(seq op.Sequence) {
 		v = in.visit(s)
 	}
 	v.share.running--
-	v.share.room = roomUnder(in.queue.m.maxRunningOf(in.queue.g, s.key), v.share.running)
+	v.share.room = in.queue.m.roomOfKey(in.queue.g, s.key, v.share.running)
 	if first, _ := s.next(sectionDelivered, v.at[sectionDelivered]); s.ordered && op.Sequence(first.Value) == seq {
 		v.at[sectionDelivered] = keyValue{first.Key, first.Value + 1}
 		in.evaluate(v)

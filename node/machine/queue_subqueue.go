@@ -267,9 +267,9 @@ func (q queue) subqueue(key keyID) *subqueue {
 	return s
 }
 
-// keyRoom returns how many more jobs of a subqueue's key may be in flight.
+// keyRoom returns how many more jobs of a subqueue's key may start.
 func (q queue) keyRoom(s *subqueue) int {
-	return roomUnder(q.m.maxRunningOf(q.g, s.key), q.runningOf(s))
+	return q.m.roomOfKey(q.g, s.key, q.runningOf(s))
 }
 
 // runningOf returns how many jobs of a subqueue's key are in flight. Jobs

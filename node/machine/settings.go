@@ -1,6 +1,8 @@
 package machine
 
 import (
+	"cmp"
+
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -127,7 +129,7 @@ type ranking struct {
 	delayHoldsKey    bool
 	maxRunningPerKey int
 	ratePerKey       rate
-	burst            uint64 // a key with a rate of its own may use it
+	burstPerKey      uint64 // a key with a rate of its own may use it
 }
 
 // policyOf returns the policy of a shared group. It is read again after each
@@ -146,15 +148,15 @@ func (m *Machine) readPolicy(g *group) (p policy) {
 	p.fair = value(op.SettingFair) != 0
 	p.delayHoldsKey = value(op.SettingDelayHoldsKey) != 0
 	p.maxRunningPerKey = int(value(op.SettingMaxRunningPerKey))
-	p.burst = value(op.SettingMaxBurst)
-	p.ratePerKey = newRate(value(op.SettingMaxRatePerKey), p.burst)
+	p.burstPerKey = cmp.Or(value(op.SettingMaxBurstPerKey), value(op.SettingMaxBurst))
+	p.ratePerKey = newRate(value(op.SettingMaxRatePerKey), p.burstPerKey)
 	p.mayLimitRunningKeys = p.maxRunningPerKey > 0 || g.shared.keyLimits.keys > 0
 	p.keyed = g.shared.byKey || p.fair || p.mayLimitRunningKeys || p.ratePerKey.limits()
 
 	// A group cannot undo the pause of its topic.
 	p.paused = g.overrides.Value(op.SettingPaused)+m.topics.overrides(g.topic).Value(op.SettingPaused) != 0
 	p.maxRunning = int(value(op.SettingMaxRunning))
-	p.rate = newRate(value(op.SettingMaxRate), p.burst)
+	p.rate = newRate(value(op.SettingMaxRate), value(op.SettingMaxBurst))
 	p.maxUnsettled = int(m.ownSetting(g, op.SettingMaxUnsettled))
 	p.maxBlocked = int(value(op.SettingMaxBlocked))
 	p.runFailsTogether = value(op.SettingKeyRunFailsTogether) != 0

@@ -238,7 +238,7 @@ func (d *demand) rateRoom(which int, key keyID) int {
 }
 
 func (d *demand) keyRoom(key keyID, running int) int {
-	return min(roomUnder(d.m.maxRunningOf(d.g, key), running), d.rateRoom(limiterOfKeys, key))
+	return min(d.m.roomOfKey(d.g, key, running), d.rateRoom(limiterOfKeys, key))
 }
 
 func (d *demand) ofPartition(view *QueueView) int {

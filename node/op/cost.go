@@ -1,7 +1,7 @@
 package op
 
-// This file has what ops say about costs and limits (cost.md). All of it is of
-// version 8.
+// This file has what ops say about costs and limits (cost.md). It needs version
+// 8.
 
 import "encoding/binary"
 
@@ -40,7 +40,7 @@ func (o *Op) Cost() uint32 { return o.DelayMillis }
 // LimitChange is what a Limit does. It is in the op's Name:
 //
 //	offset size field
-//	     0    1 1 with ClearDebt, otherwise 0
+//	     0    1 0: Limits, 1: ClearDebt; since version 9, 2: Pause, 3: Resume
 //	     1    1 length of the key
 //	     2      key, limits
 type LimitChange struct {
@@ -53,15 +53,31 @@ type LimitChange struct {
 	Limits Overrides
 	// ClearDebt forgives a debt, and leaves the limits as they are.
 	ClearDebt bool
+	// Pause keeps the key's jobs from starting until a Resume. Both leave the
+	// limits as they are, and new Limits leave a pause as it is.
+	Pause, Resume bool
 }
 
 const limitFixed = 2
 
+// The actions of a Limit. Their numbers are on disk.
+const (
+	limitReplace byte = iota
+	limitClearDebt
+	limitPause
+	limitResume
+)
+
 // NewLimit returns a Limit for a shared group, which reads topic.
 func NewLimit(topic TopicID, group GroupID, c LimitChange) Op {
-	b := append([]byte{0, byte(len(c.Key))}, c.Key...)
-	if c.ClearDebt {
-		b[0] = 1
+	b := append([]byte{limitReplace, byte(len(c.Key))}, c.Key...)
+	switch {
+	case c.ClearDebt:
+		b[0] = limitClearDebt
+	case c.Pause:
+		b[0] = limitPause
+	case c.Resume:
+		b[0] = limitResume
 	}
 	return Op{Kind: KindLimit, Topic: topic, Group: group, Name: append(b, c.Limits...)}
 }
@@ -69,14 +85,17 @@ func NewLimit(topic TopicID, group GroupID, c LimitChange) Op {
 // LimitChange returns a copy of what a Limit says.
 func (o *Op) LimitChange() LimitChange {
 	keyEnd := limitFixed + int(o.Name[1])
-	return LimitChange{Key: string(o.Name[limitFixed:keyEnd]), Limits: Overrides(o.Name[keyEnd:]), ClearDebt: o.Name[0] == 1}
+	return LimitChange{
+		Key: string(o.Name[limitFixed:keyEnd]), Limits: Overrides(o.Name[keyEnd:]),
+		ClearDebt: o.Name[0] == limitClearDebt, Pause: o.Name[0] == limitPause, Resume: o.Name[0] == limitResume,
+	}
 }
 
 func (o *Op) hasValidLimit() bool {
-	if len(o.Name) < limitFixed || o.Name[0] > 1 {
+	if len(o.Name) < limitFixed || o.Name[0] > limitResume {
 		return false
 	}
 	keyEnd := limitFixed + int(o.Name[1])
-	lacksKey := keyEnd == limitFixed && o.Name[0] == 0
+	lacksKey := keyEnd == limitFixed && o.Name[0] != limitClearDebt
 	return !lacksKey && keyEnd <= len(o.Name) && ValidOverrides(o.Name[keyEnd:])
 }

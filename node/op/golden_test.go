@@ -80,7 +80,7 @@ func TestCostLayouts(t *testing.T) {
 	for _, bad := range []Op{
 		{Kind: KindDeal, Envelope: deal.Envelope}, {Kind: KindDeal, Name: deal.Name, Envelope: []byte{1}},
 		{Kind: KindLimit}, {Kind: KindLimit, Name: []byte{2, 0}}, {Kind: KindLimit, Name: []byte{0, 2, 'k'}},
-		NewLimit(1, 3, LimitChange{}), NewLimit(1, 3, LimitChange{Key: "k", Limits: "x"}),
+		NewLimit(1, 3, LimitChange{}), NewLimit(1, 3, LimitChange{Pause: true}), NewLimit(1, 3, LimitChange{Key: "k", Limits: "x"}),
 	} {
 		if _, err := o.Decode(bad.Append(nil)); err == nil {
 			t.Errorf("%+v decodes", bad)

@@ -51,6 +51,7 @@ const (
 	SettingHistory
 	SettingHistorySteps
 	SettingMaxCost
+	SettingMaxBurstPerKey
 
 	// SettingEnd is one above the last setting.
 	SettingEnd
@@ -220,7 +221,7 @@ var settingInfos = [SettingEnd]SettingInfo{
 	SettingMaxBurst: {
 		Name: "max_burst", Since: VersionFifth, OfGroups: true, SharedOnly: true,
 		Default: 1, Min: 1, Max: wire.MaxCost,
-		Usage: "jobs, or their cost, that may start at once under max_rate and max_rate_per_key, after a quiet time",
+		Usage: "jobs, or their cost, that may start at once under max_rate, after a quiet time; also the default of max_burst_per_key",
 	},
 	SettingRetryJitter: {
 		Name: "retry_jitter_percent", Since: VersionFifth, OfGroups: true,
@@ -296,6 +297,11 @@ var settingInfos = [SettingEnd]SettingInfo{
 		Name: "max_cost", Since: VersionEighth,
 		Default: 1_000_000, Min: 1, Max: wire.MaxCost,
 		Usage: "highest cost that a job may be published with; max_rate and max_rate_per_key count each job by its cost",
+	},
+	SettingMaxBurstPerKey: {
+		Name: "max_burst_per_key", Since: VersionNinth, OfGroups: true, SharedOnly: true,
+		Default: 0, Min: 0, Max: wire.MaxCost,
+		Usage: "jobs of one key, or their cost, that may start at once under max_rate_per_key; 0 means the value of max_burst",
 	},
 }
 

@@ -39,6 +39,12 @@ func addCosts(p *Plan) *Plan {
 	for range r.Intn(6) {
 		g.add(r, g.anytime(r), "clear_debt", queue, num("key", pick(r, -1, -1, 0, 1)))
 	}
+	for range r.Intn(3) {
+		g.add(r, g.anytime(r), "set_jobs", queue, num("burst_per_key", pick(r, 0, 1, 5, 60)))
+	}
+	for range r.Intn(8) {
+		g.add(r, g.anytime(r), "pause_key", queue, num("key", r.Intn(3)), num("paused", r.Intn(2)))
+	}
 	p.sort()
 	return p
 }

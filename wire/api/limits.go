@@ -13,9 +13,14 @@ type Limit struct {
 	// Balance is the cost that may start now, or a debt if it is negative. It
 	// is nil without a rate.
 	Balance *int64 `json:"balance,omitempty"`
+	// Paused says that this key is paused, or without a key the queue.
+	Paused bool `json:"paused"`
+	// Warning is set after a change that probably does not do what was meant.
+	Warning string `json:"warning,omitempty"`
 }
 
-// Limits is a page of the keys that have limits of their own, in no order.
+// Limits is a page of the keys that have limits of their own or are paused, in
+// no order.
 type Limits struct {
 	Items []Limit `json:"items"`
 	Next  string  `json:"next,omitempty"` // the parameter after of the next page

@@ -10,6 +10,8 @@ type Setting struct {
 	// Text is set for a rate: its value as it is written, such as "10/s".
 	// It is exact, while Value is rounded down to a whole number of at least 1.
 	Text string `json:"text,omitempty"`
-	// Advice is set for a rate that is not reached without a larger max_burst.
+	// Advice is set for a rate that is not reached without a larger burst.
 	Advice string `json:"advice,omitempty"`
+	// Warning is set for a value that probably does not do what was meant.
+	Warning string `json:"warning,omitempty"`
 }

@@ -87,6 +87,44 @@ a key has its own limits until they are removed:
     - expect: done
     - limits: [other]
 
+a paused key starts no job, whatever its limits become:
+  needs: [scheduling]
+  tasks: {ask: {cost: 60}}
+  events:
+    - pause_key: a
+    - {limit: a, value: {paused: true, own: false}}
+    - {set_limit: a, value: {max_rate: unlimited, max_running: unlimited}}
+    - {limit: a, value: {paused: true, own: true, max_running: 0}}
+    - remove_limit: a
+    - limits: [a]
+    - {publish: ask, options: {key: a}}
+    - {publish: ask, options: {key: b}}
+    - expect: done
+    - reach_queue: {ready: 1, in_flight: 0}
+    - resume_key: a
+    - reach_queue: {ready: 0, in_flight: 0}
+    - limits: []
+
+a worker warns of a burst that defeats one of two rates:
+  needs: [scheduling]
+  queues: {main: {max_rate: 30000/m, max_rate_per_key: 1000000/d, max_burst: 1000000}}
+  tasks: {ask: {cost: 60}}
+  events:
+    - {publish: ask, options: {key: a}}
+    - expect: done
+    - {logged: max_burst_per_key, times: 1}
+
+keys have a burst of their own:
+  needs: [scheduling]
+  queues: {main: {max_rate: 1/d, max_burst: 100, max_rate_per_key: 1/d, max_burst_per_key: 1000}}
+  tasks: {ask: {cost: 60}}
+  events:
+    - {publish: ask, options: {key: a}}
+    - expect: done
+    - {limit: a, value: {max_burst: 1000, balance: 940}}
+    - {limit: "", value: {max_burst: 100, balance: 40}}
+    - {logged: max_burst_per_key, times: 0}
+
 a child without a key inherits one if it or its parent asks for that:
   needs: [handles]
   tasks:

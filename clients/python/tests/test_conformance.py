@@ -558,6 +558,12 @@ class World(contextlib.ExitStack):
     def do_set_limit(self, key: str, value: Words) -> None:
         self.app.get_queue(self.main.name).set_limit(key, **value)
 
+    def do_pause_key(self, key: str) -> None:
+        self.app.get_queue(self.main.name).pause_key(key)
+
+    def do_resume_key(self, key: str) -> None:
+        self.main.resume_key(key)
+
     def do_remove_limit(self, key: str) -> None:
         self.main.remove_limit(key)
 

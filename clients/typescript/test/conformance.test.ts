@@ -140,6 +140,10 @@ class World implements Surroundings {
         );
       case "set_limit":
         return this.#app.getQueue(this.#main.name).setLimit(e.subject, e.value);
+      case "pause_key":
+        return this.#app.getQueue(this.#main.name).pauseKey(e.subject);
+      case "resume_key":
+        return this.#main.resumeKey(e.subject);
       case "remove_limit":
         return this.#main.removeLimit(e.subject);
       case "clear_debt":

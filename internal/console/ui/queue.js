@@ -12,13 +12,14 @@ import { purge } from "./group.js";
 import { keepsHistory } from "./history.js";
 import { jobList } from "./joblist.js";
 import { doneHistory } from "./jobsearch.js";
+import { keyLimitsCard } from "./keylimits.js";
 import { inline } from "./payload.js";
 import { settingsCard } from "./settings.js";
 import { deadCount } from "./topics.js";
 import { blocker, status, troubles } from "./trouble.js";
 import { action, ask, card, groupName, link, note, stateOf, toast } from "./widgets.js";
 
-const limitNames = ["max_running", "max_rate", "max_burst", "fair", "max_running_per_key", "max_rate_per_key"];
+const limitNames = ["max_running", "max_rate", "max_burst", "fair", "max_running_per_key", "max_rate_per_key", "max_burst_per_key"];
 const keysShown = 8;
 // So many jobs are read for their keys, if the queue does not count by key.
 const keySample = 1000;
@@ -46,6 +47,7 @@ export function queuePage(view) {
   /** @type {{limits: ReturnType<typeof settingsCard>, refreshList: () => Promise<void>} | undefined} */
   let parts;
   let hadOthers = false;
+  const keyLimits = keyLimitsCard(topic, group, me.may.includes("operate"));
   const keyCounts = keyCounter(topic, group);
 
   /** @param {TopicOverview} t */
@@ -60,7 +62,7 @@ export function queuePage(view) {
       side.remove();
       return { limits, refreshList: deadLetters({ ...view, summary: t }, list, hadOthers || group ? group : undefined) };
     }
-    side.replaceChildren(keys, limits.element);
+    side.replaceChildren(keys, limits.element, ...(mayRead ? [keyLimits.element] : []));
     /** @param {string | undefined} key */
     const most = (key) => {
       const k = largest.items.find((x) => x.key === key && !x.sampled && !largest.partial);
@@ -95,7 +97,7 @@ export function queuePage(view) {
     if (!parts || (t.groups > 1 && !hadOthers)) parts = await build(t);
     parts.limits.show(g.settings);
     const drawKeys = async () => {
-      largest = await keyCounts(g);
+      [largest] = await Promise.all([keyCounts(g), keyLimits.refresh()]);
       update(keys, keysCard(topic, group, largest, g.blocked > g.ready ? "blocked" : "ready"));
     };
     const drawReasons = async () => {

@@ -29,7 +29,8 @@ const meanings = {
   max_running_per_key: "Jobs of one key that may be in flight at once. 0 is no limit.",
   max_rate: "How often a job may start, such as 10/s, 300/15m or 1000/d. 0 is no limit.",
   max_rate_per_key: "How often a job of one key may start. 0 is no limit.",
-  max_burst: "Jobs that may start at once under a rate, after a quiet time.",
+  max_burst: "Jobs that may start at once under max_rate, after a quiet time.",
+  max_burst_per_key: "Jobs of one key that may start at once under max_rate_per_key. 0 is the value of max_burst.",
   max_cost: "Highest cost that a job may be published with. Rates count each job by its cost.",
   retry_jitter_percent: "Each backoff is shortened at random by up to this much.",
   probation: "Give few jobs to a worker that fails all of them while others succeed.",
@@ -83,6 +84,7 @@ const entered = (input) => (input.type === "checkbox" ? String(input.checked) : 
  */
 export function settingsCard(path, owner, mayChange, limits) {
   const rows = h("div", { class: limits ? "settings limits" : "settings" });
+  const warnings = h("div");
   let drawn = "";
   const edited = () => [...rows.querySelectorAll("input")].filter((input) => entered(input) !== input.defaultValue);
 
@@ -95,6 +97,7 @@ export function settingsCard(path, owner, mayChange, limits) {
   const draw = (settings) => {
     drawn = JSON.stringify(settings);
     const shown = limits?.flatMap((name) => settings.filter((s) => s.name === name)) ?? settings;
+    warnings.replaceChildren(...shown.flatMap((s) => (s.warning ? [h("p", { class: "why" }, `${s.warning}.`)] : [])));
     rows.replaceChildren(...shown.map((s) => h("label", { title: limits && meanings[s.name] },
       h("span", {}, h("code", {}, s.name), !limits && [
         s.source !== "default" && badge(s.source === owner ? "info" : "plain", `set on the ${s.source}`), h("small", {}, meanings[s.name]),
@@ -115,7 +118,7 @@ export function settingsCard(path, owner, mayChange, limits) {
   };
 
   return {
-    element: card(limits ? "Limits" : "Settings", form("", save, rows, mayChange && h("div", { class: "foot" },
+    element: card(limits ? "Limits" : "Settings", form("", save, rows, warnings, mayChange && h("div", { class: "foot" },
       h("span", {}, limits ? "0 is no limit. A rate: 10/s." : "Times and sizes take units: 30s, 7d, 64KiB. An empty field returns to the default."),
       h("button", { class: "primary" }, "Save")))),
     /** @param {Setting[]} settings */

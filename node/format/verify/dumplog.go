@@ -144,6 +144,9 @@ func (d *dumper) op(o *op.Op) string {
 		return s + jobsText(o)
 	case op.KindLimit:
 		c := o.LimitChange()
+		if c.Pause || c.Resume {
+			return s + fmt.Sprintf(" key=%s paused=%t", d.text([]byte(c.Key)), c.Pause)
+		}
 		return s + fmt.Sprintf(" key=%s clear_debt=%t", d.text([]byte(c.Key)), c.ClearDebt) + changesText(c.Limits)
 	case op.KindSet:
 		return s + changesText(o.Changes())

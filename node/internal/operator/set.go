@@ -42,8 +42,12 @@ func (c *change) proposeSet(q *inspect.Query) {
 
 // proposeLimit proposes the op of a QueryLimit.
 func (c *change) proposeLimit(q *inspect.Query) {
-	if c.view.Settings().Version < feature.Costs {
-		c.end(wire.CodeMetadataReadOnly, format.NeedsVersion("a key's own limit or a debt", feature.Costs))
+	what, since := "a key's own limit or a debt", feature.Costs
+	if q.Limit.Pause || q.Limit.Resume {
+		what, since = "the pause of a key", feature.KeyPauses
+	}
+	if c.view.Settings().Version < since {
+		c.end(wire.CodeMetadataReadOnly, format.NeedsVersion(what, since))
 	} else if g, ok := c.node.Inspector().FindJobs(q, c.end); ok {
 		c.proposeOrEnd(new(op.NewLimit(g.Topic, g.ID, *q.Limit)))
 	}

@@ -26,6 +26,7 @@ var Injectors = map[string]func(*Actors, *plan.Event){
 	"purge_jobs":    func(w *Actors, e *plan.Event) { w.keeper.begin(e) },
 	"redrive_jobs":  func(w *Actors, e *plan.Event) { w.keeper.begin(e) },
 	"limit_key":     func(w *Actors, e *plan.Event) { w.keeper.begin(e) },
+	"pause_key":     func(w *Actors, e *plan.Event) { w.keeper.begin(e) },
 	"clear_debt":    func(w *Actors, e *plan.Event) { w.keeper.begin(e) },
 	"set_jobs":      func(w *Actors, e *plan.Event) { w.keeper.begin(e) },
 	"cancel_jobs":   func(w *Actors, e *plan.Event) { w.keeper.begin(e) },

@@ -57,7 +57,7 @@ func (k *keeper) begin(e *plan.Event) {
 		k.add(&queueChange{queue: q, Query: inspect.Query{Kind: inspect.QueryGroupPurge, Group: groupInBroker(q, e)}})
 	case e.Kind.Name == "set_jobs":
 		k.set(q, e)
-	case e.Kind.Name == "limit_key", e.Kind.Name == "clear_debt":
+	case e.Kind.Name == "limit_key", e.Kind.Name == "pause_key", e.Kind.Name == "clear_debt":
 		k.limit(q, e)
 	case e.Kind.Name == "reset_jobs":
 		k.reset(q, e)
@@ -268,7 +268,7 @@ var jobSettingArgs = map[string]op.Setting{
 	"delay_holds_key": op.SettingDelayHoldsKey, "max_blocked": op.SettingMaxBlocked, "unsettled": op.SettingMaxUnsettled,
 	"retry_keeps_name": op.SettingRetryKeepsName, "replace_keeps_due": op.SettingReplaceKeepsDue,
 	"dead_on_receive": op.SettingDeadLetterOnReceive, "keep_finished": op.SettingKeepFinished,
-	"fails_together": op.SettingKeyRunFailsTogether, "history": op.SettingHistory,
+	"fails_together": op.SettingKeyRunFailsTogether, "history": op.SettingHistory, "burst_per_key": op.SettingMaxBurstPerKey,
 }
 
 // groupInBroker returns the name that an event's shared group has inside the
@@ -314,12 +314,15 @@ func (k *keeper) set(q *stage.Queue, e *plan.Event) {
 	k.add(c)
 }
 
-// limit begins what an event limit_key or clear_debt asks for.
+// limit begins what an event limit_key, pause_key or clear_debt asks for.
 func (k *keeper) limit(q *stage.Queue, e *plan.Event) {
 	changeOf := func(c op.LimitChange) *queueChange {
 		return &queueChange{queue: q, Query: inspect.Query{Kind: inspect.QueryLimit, Topic: q.Name, Jobs: &inspect.JobQuery{}, Limit: &c}}
 	}
 	c := op.LimitChange{ClearDebt: e.Kind.Name == "clear_debt"}
+	if e.Kind.Name == "pause_key" {
+		c.Pause, c.Resume = e.On("paused"), !e.On("paused")
+	}
 	if e.Int("key") >= 0 {
 		c.Key = fmt.Sprint("k", e.Int("key"))
 	}
@@ -336,6 +339,9 @@ func (k *keeper) limit(q *stage.Queue, e *plan.Event) {
 	}
 	if c.Limits != "" {
 		k.lifts = append(k.lifts, changeOf(op.LimitChange{Key: c.Key}))
+	}
+	if c.Pause {
+		k.lifts = append(k.lifts, changeOf(op.LimitChange{Key: c.Key, Resume: true}))
 	}
 	k.add(changeOf(c))
 }
@@ -374,9 +380,16 @@ func (k *keeper) mustWait(c *queueChange) bool {
 // givesUp reports whether a change that is refused ends with the fault phase: a
 // reset beside workers, or settings that the nodes will never have.
 func (k *keeper) givesUp(c *queueChange) bool {
+	since := feature.JobIndex
+	if c.Limit != nil {
+		since = feature.Costs
+		if c.Limit.Pause || c.Limit.Resume {
+			since = feature.KeyPauses
+		}
+	}
 	pinned := slices.ContainsFunc(k.w.nodes, func(n Node) bool {
 		_, newer := c.Changes.NewerThan(n.BinaryVersion())
-		return newer || n.BinaryVersion() < feature.JobIndex || c.Limit != nil && n.BinaryVersion() < feature.Costs
+		return newer || n.BinaryVersion() < since
 	})
 	return k.w.Quiesced && (c.Kind == inspect.QueryGroupReset || c.isSetting() && pinned)
 }

@@ -37,7 +37,11 @@ func (l *Leader) drawLimit(s op.Setting) uint64 {
 
 func (l *Leader) setRate(g machine.GroupView) {
 	s := oneOf(l.rand, op.SettingMaxRate, op.SettingMaxRatePerKey, op.SettingMaxBurst)
-	l.apply(op.NewSet(g.Topic, 0, op.Overrides("").With(s, l.drawLimit(s))))
+	value := l.drawLimit(s)
+	if s == op.SettingMaxBurst && l.has(op.SettingMaxBurstPerKey.Info().Since) && l.rand.Bool(300) {
+		s = op.SettingMaxBurstPerKey
+	}
+	l.apply(op.NewSet(g.Topic, 0, op.Overrides("").With(s, value)))
 }
 
 func (l *Leader) limitKey(g machine.GroupView) {
@@ -46,6 +50,10 @@ func (l *Leader) limitKey(g machine.GroupView) {
 		if l.rand.Bool(400) {
 			c.Limits = c.Limits.With(s, l.drawLimit(s))
 		}
+	}
+	if l.has(feature.KeyPauses) && l.rand.Bool(300) {
+		pause := l.rand.Bool(400)
+		c = op.LimitChange{Key: c.Key, Pause: pause, Resume: !pause}
 	}
 	l.changeLimit(g, c)
 }
@@ -59,6 +67,9 @@ func (l *Leader) changeLimit(g machine.GroupView, c op.LimitChange) {
 func (l *Leader) removeKeyLimits(g machine.GroupView) {
 	for key := l.view.NextLimitedKey(g.ID, ""); key != ""; key = l.view.NextLimitedKey(g.ID, key) {
 		l.changeLimit(g, op.LimitChange{Key: key})
+		if l.view.KeyLimit(g.ID, key, l.now()).Paused {
+			l.changeLimit(g, op.LimitChange{Key: key, Resume: true})
+		}
 	}
 }
 
@@ -119,6 +130,9 @@ func (l *Leader) checkCharges(o *op.Op, want []machine.LimitView) {
 		if o.Step(i).Action != op.ActionLease || l.entry(j).Delivery != o.Delivery+op.DeliveryID(i) {
 			continue
 		}
+		if want != nil && want[i+1].Paused {
+			l.Fail(actor.PropertyLimits, "%+v starts while its key is paused", j.Origin)
+		}
 		cost := l.nextCost(j)
 		j.wakes = wakes{last: j.wakes.next, isOpen: true}
 		for k := range want {
@@ -144,7 +158,7 @@ func (l *Leader) checkFreeWakes(g machine.GroupView) {
 		if j.Group != g.ID || !j.wakes.next || l.nextCost(j) != 0 || l.lookUp(j).State != wire.JobReady {
 			continue
 		}
-		if l.view.KeyLimit(g.ID, string(j.record.Key), l.now()).Running == 0 {
+		if limit := l.view.KeyLimit(g.ID, string(j.record.Key), l.now()); limit.Running == 0 && !limit.Paused {
 			l.Fail(actor.PropertyWakeUp, "%+v is ready for a free wake, and is not offered", j.Origin)
 		}
 	}

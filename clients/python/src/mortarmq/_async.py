@@ -288,7 +288,9 @@ class AsyncQueue:
         if "dead_letter_topic" in settings:
             body["dead_letter_topic"] = settings.pop("dead_letter_topic") or ""
         body["settings"] = settings_body(settings)
-        return read_queue(await self._call("PATCH", body=body, create=True))
+        raw = await self._call("PATCH", body=body, create=True)
+        self._connection.warn_of(self.name, *raw.get("settings", ()))
+        return read_queue(raw)
 
     async def info(self) -> QueueInfo:
         """Return the counts and the settings."""
@@ -308,11 +310,12 @@ class AsyncQueue:
         *,
         max_rate: str | Literal[0] | None = None,
         max_burst: int | None = None,
-        max_running: int | None = None,
+        max_running: int | Literal["unlimited"] | None = None,
     ) -> LimitInfo:
         """Give a key its own limits, in place of all that it had. It creates a missing queue.
 
-        For a limit that is left out, the queue's limit per key applies. 0 is no limit.
+        For a limit that is left out, the queue's limit per key applies. "unlimited" lifts a rate
+        or a concurrency. So does 0, with a warning: to stop a key, use `pause_key`.
 
         Args:
             key: The key, such as a customer's id.
@@ -321,7 +324,27 @@ class AsyncQueue:
             max_running: The jobs that may run at once.
         """
         own = {"max_rate": max_rate, "max_burst": max_burst, "max_running": max_running}
-        return read_limit(await self._call("PUT", "/limit", {"key": key, **own}, create=True))
+        raw = await self._call("PUT", "/limit", {"key": key, **own}, create=True)
+        self._connection.warn_of(self.name, raw)
+        return read_limit(raw)
+
+    async def pause_key(self, key: str | bytes) -> LimitInfo:
+        """Start no further job of a key until `resume_key`. It creates a missing queue.
+
+        Its running jobs finish, and publishing continues. A change of its limits leaves it paused.
+
+        Args:
+            key: The key, such as a customer's id.
+        """
+        return read_limit(await self._call("POST", "/limit/pause", {"key": key}, create=True))
+
+    async def resume_key(self, key: str | bytes) -> LimitInfo:
+        """Undo `pause_key`.
+
+        Args:
+            key: The key of an earlier `pause_key`.
+        """
+        return read_limit(await self._call("POST", "/limit/resume", {"key": key}))
 
     async def remove_limit(self, key: str | bytes) -> LimitInfo:
         """Put a key back under the queue's limits per key.
@@ -340,7 +363,7 @@ class AsyncQueue:
         return read_limit(await self._call("GET", "/limit", {"key": key or None}))
 
     async def limits(self) -> list[LimitInfo]:
-        """List the keys that have limits of their own, in no order."""
+        """List the keys that have limits of their own or are paused, in no order."""
         return [read_limit(item) async for item in self._pages("/limits", {})]
 
     async def clear_debt(self, key: str | bytes | None = None) -> LimitInfo:

@@ -139,7 +139,9 @@ class DeclaredQueue:
 
     async def _stored_settings(self) -> JSON:
         """Return those that somebody has set. It creates the queue if need be."""
-        raw = await self._call("GET", create=True)
+        return self._own_settings(await self._call("GET", create=True))
+
+    def _own_settings(self, raw: JSON) -> JSON:
         own = (setting for setting in raw["settings"] if setting["source"] != "default")
         stored = {setting["name"]: setting.get("text", setting["value"]) for setting in own}
         if topic := raw.get("dead_letter_topic"):
@@ -153,9 +155,12 @@ class DeclaredQueue:
         return {name: value for name, value in self.settings.items() if name != "order"}
 
     async def _add_settings(self) -> None:
-        stored, wanted = await self._stored_settings(), self._changeable()
+        raw = await self._call("GET", create=True)
+        stored, wanted = self._own_settings(raw), self._changeable()
         if missing := {n: v for n, v in wanted.items() if n not in stored and v is not None}:
             await self._queue.configure(**missing)
+        else:
+            self._connection.warn_of(self._queue.name, *raw["settings"])
         if unsure := [n for n, v in wanted.items() if stored.get(n, v) != v]:
             # Only the broker knows that "600/m" is "10/s". A second create changes nothing.
             ignored = (await self._call("PUT", body=self.spec())).get("ignored", ())

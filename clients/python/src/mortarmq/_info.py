@@ -156,6 +156,11 @@ class LimitInfo:
     """The cost that may start now, or a debt if it is negative. It is None without a rate."""
     raw: JSON = field(repr=False)
 
+    @property
+    def paused(self) -> bool:
+        """Whether this key is paused, or without a key the queue."""
+        return bool(self.raw.get("paused"))
+
 
 @dataclass(frozen=True)
 class ScheduleInfo:

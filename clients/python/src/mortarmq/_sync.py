@@ -222,6 +222,8 @@ class Queue:
     pause = blocking(AsyncQueue.pause)
     resume = blocking(AsyncQueue.resume)
     set_limit = blocking(AsyncQueue.set_limit)
+    pause_key = blocking(AsyncQueue.pause_key)
+    resume_key = blocking(AsyncQueue.resume_key)
     remove_limit = blocking(AsyncQueue.remove_limit)
     limit = blocking(AsyncQueue.limit)
     limits = blocking(AsyncQueue.limits)

@@ -1,6 +1,9 @@
 import { decodeKey } from "../common/payload.js";
 
-/** For one that is left out, the queue's limit per key applies. 0 is no limit. */
+/**
+ * For one that is left out, the queue's limit per key applies. `"unlimited"` lifts a rate or a
+ * concurrency. So does 0, with a warning: to stop a key, use `pauseKey`.
+ */
 export interface KeyLimits {
   /** The cost that may start in a period, such as `"100000/m"`. */
   max_rate?: string | 0;
@@ -21,17 +24,21 @@ export interface LimitInfo {
   maxRunning: number;
   /** The cost that may start now, or a debt if it is negative. Without a rate there is none. */
   balance?: number;
+  /** This key is paused, or without a key the queue. A broker before 0.8.0 does not say. */
+  paused?: boolean;
 }
 
-export interface WireLimit extends Pick<LimitInfo, "own" | "balance"> {
+export interface WireLimit extends Pick<LimitInfo, "own" | "balance" | "paused"> {
   key: string;
   key_encoding?: "base64";
   max_rate: string;
   max_burst: number;
   max_running: number;
+  warning?: string;
 }
 
 export function decodeLimit(limit: WireLimit): LimitInfo {
-  const { own, max_rate: maxRate, max_burst: maxBurst, max_running: maxRunning, balance } = limit;
-  return { key: decodeKey(limit), own, maxRate, maxBurst, maxRunning, balance };
+  const { own, balance, paused } = limit;
+  const { max_rate: maxRate, max_burst: maxBurst, max_running: maxRunning } = limit;
+  return { key: decodeKey(limit), own, maxRate, maxBurst, maxRunning, balance, paused };
 }

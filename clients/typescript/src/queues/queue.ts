@@ -1,6 +1,6 @@
 import { ConflictError, invalid, NotFoundError, withCallersStack } from "../common/errors.js";
 import { decodeJob, type JobInfo, type JobState, type WireJob } from "../common/info.js";
-import { checkOptions, refuseUnknown, withoutLookalikes } from "../common/options.js";
+import { checkOptions, refuseUnknown, warnOnce, withoutLookalikes } from "../common/options.js";
 import { Strictness, warnOfGenerator } from "../common/strictness.js";
 import { queuePath, type Call, type Transport } from "../transport/transport.js";
 import type { Handler } from "../worker/run.js";
@@ -66,7 +66,7 @@ interface WireQueue extends Pick<
   in_flight: number;
   dead_letters?: number;
   dead_letter_topic?: string;
-  settings: { name: string; value: number }[];
+  settings: { name: string; value: number; warning?: string }[];
   ignored?: string[];
 }
 
@@ -302,11 +302,11 @@ export class Queue<T = unknown, R = unknown> {
    * @param settings - Those to change. The others keep their values.
    */
   async configure(settings: Settings): Promise<QueueInfo> {
-    return decode(
-      await this.#transport.withQueue(this.#path, () =>
-        this.#transport.call("PATCH", this.#path, { expect: "settings", body: { settings } }),
-      ),
-    );
+    const call = { expect: "settings", body: { settings } };
+    const change = () => this.#transport.call<WireQueue>("PATCH", this.#path, call);
+    const queue = await this.#transport.withQueue(this.#path, change);
+    this.#warnOf(queue.settings);
+    return decode(queue);
   }
 
   /** Returns the exact counts and the settings. */
@@ -344,11 +344,45 @@ export class Queue<T = unknown, R = unknown> {
    * @param key - Such as a customer's id.
    * @param limits - Its rate, burst and concurrency.
    */
-  async setLimit(key: string, limits: KeyLimits): Promise<LimitInfo> {
+  async setLimit(
+    key: string,
+    limits: Omit<KeyLimits, "max_running"> & { max_running?: number | "unlimited" },
+  ): Promise<LimitInfo> {
     refuseUnknown("setLimit", limits, { max_rate: 1, max_burst: 1, max_running: 1 });
     const call = { expect: "max_burst", query: { key, ...limits } };
     const set = () => this.#transport.call<WireLimit>("PUT", `${this.#path}/limit`, call);
-    return decodeLimit(await this.#transport.withQueue(this.#path, set));
+    const limit = await this.#transport.withQueue(this.#path, set);
+    this.#warnOf([limit]);
+    return decodeLimit(limit);
+  }
+
+  #warnOf(answers: { warning?: string }[]): void {
+    for (const { warning } of answers) {
+      if (warning) warnOnce(`queue ${this.name}: ${warning}`);
+    }
+  }
+
+  /**
+   * No further job of a key starts until `resumeKey`, even if its limits change. Its running jobs
+   * finish, and publishing continues. It creates a missing queue.
+   *
+   * @param key - Such as a customer's id.
+   */
+  async pauseKey(key: string): Promise<LimitInfo> {
+    const call = { expect: "max_burst", query: { key } };
+    const pause = () => this.#transport.call<WireLimit>("POST", `${this.#path}/limit/pause`, call);
+    return decodeLimit(await this.#transport.withQueue(this.#path, pause));
+  }
+
+  /**
+   * Lets the jobs of a paused key start again.
+   *
+   * @param key - That of an earlier `pauseKey`.
+   */
+  async resumeKey(key: string): Promise<LimitInfo> {
+    return decodeLimit(
+      await this.#call("POST", "/limit/resume", { expect: "max_burst", query: { key } }),
+    );
   }
 
   /**
@@ -372,7 +406,7 @@ export class Queue<T = unknown, R = unknown> {
     return decodeLimit(await this.#call("GET", "/limit", { expect: "max_burst", query }));
   }
 
-  /** Lists the keys that have limits of their own, in no order. */
+  /** Lists the keys that have limits of their own or are paused, in no order. */
   async limits(): Promise<LimitInfo[]> {
     const all: LimitInfo[] = [];
     let after: string | undefined;

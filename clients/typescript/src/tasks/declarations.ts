@@ -25,7 +25,7 @@ export interface Declarations {
 }
 
 export interface WireSettings {
-  settings: { name: string; value: number; source: string; text?: string }[];
+  settings: { name: string; value: number; source: string; text?: string; warning?: string }[];
   ignored?: string[];
   format_version?: number;
 }
@@ -140,8 +140,8 @@ export class Sync {
       if (reads++ > 0 && this.#overwrite) this.#say("created the queue");
       return this.#call<WireSettings>("GET", "", "settings");
     };
-    const queue = await this.#transport.withQueue(this.#path, read, this.#signal);
-    if (Object.keys(settings).length === 0 && !order) return;
+    let queue = await this.#transport.withQueue(this.#path, read, this.#signal);
+    if (Object.keys(settings).length === 0 && !order) return this.#warnOf(queue);
     // Only the broker knows that "2m" is 120000. For a queue that exists, a PUT changes nothing and
     // names what differs.
     const compared = await this.#call<WireSettings>("PUT", "", "settings", {
@@ -163,10 +163,17 @@ export class Sync {
       else this.#say(`${name} is ${present}, and the app declares ${value}: ${advice}`);
     }
     if (Object.keys(changes).length > 0) {
-      await this.#call("PATCH", "", "settings", { settings: changes });
+      queue = await this.#call<WireSettings>("PATCH", "", "settings", { settings: changes });
     }
     if (this.#overwrite) {
       for (const [name, value] of Object.entries(changes)) this.#say(`set ${name}=${value}`);
+    }
+    this.#warnOf(queue);
+  }
+
+  #warnOf(queue: WireSettings): void {
+    for (const { warning } of queue.settings) {
+      if (warning) this.#say(warning);
     }
   }
 

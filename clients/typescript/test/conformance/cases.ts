@@ -133,6 +133,8 @@ const event = z.discriminatedUnion("verb", [
   line("limits", names, common),
   line("set_limit", text, { ...common, value: words }),
   line("remove_limit", text, common),
+  line("pause_key", text, common),
+  line("resume_key", text, common),
   line("clear_debt", text, common),
   line("purge_dead", z.number(), common),
   line("health", z.enum(["ready", "stopped"]), common),

@@ -9,7 +9,7 @@ import (
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
-var limitColumns = columnList("key max_rate max_burst max_running balance own")
+var limitColumns = columnList("key max_rate max_burst max_running balance own paused")
 
 const limitsHelp = "A limit of 0 is no limit. balance is the cost that may start now, or a debt if it is negative.\n" +
 	"own says whether the key has limits of its own."
@@ -42,6 +42,14 @@ func limitsRemove(ctx context.Context, c *call, a *admin.Client) error {
 	return c.printLimit(a.RemoveLimit(ctx, c.limitRef()))
 }
 
+func limitsPause(ctx context.Context, c *call, a *admin.Client) error {
+	return c.printLimit(a.PauseKey(ctx, c.limitRef()))
+}
+
+func limitsResume(ctx context.Context, c *call, a *admin.Client) error {
+	return c.printLimit(a.ResumeKey(ctx, c.limitRef()))
+}
+
 func limitsClearDebt(ctx context.Context, c *call, a *admin.Client) error {
 	return c.printLimit(a.ClearDebt(ctx, c.limitRef()))
 }
@@ -70,6 +78,9 @@ func (c *call) printLimit(l api.Limit, err error) error {
 	if err != nil {
 		return err
 	}
+	if l.Warning != "" {
+		c.notef("warning: %s", l.Warning)
+	}
 	t := c.table()
 	if err := addLimitRows(t, l); err != nil {
 		return err
@@ -87,7 +98,7 @@ func addLimitRows(t *table, limits ...api.Limit) error {
 		if l.Balance != nil {
 			balance = *l.Balance
 		}
-		t.row(bytesCell(key), l.MaxRate, l.MaxBurst, l.MaxRunning, balance, l.Own)
+		t.row(bytesCell(key), l.MaxRate, l.MaxBurst, l.MaxRunning, balance, l.Own, l.Paused)
 	}
 	return nil
 }

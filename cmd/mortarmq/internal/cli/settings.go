@@ -57,10 +57,14 @@ func groupsSet(ctx context.Context, c *call, a *admin.Client) error {
 	return c.settingsTable(list).print()
 }
 
-// advise prints the broker's advice on the rates that a change concerns.
+// advise prints the broker's warnings, and its advice on the rates that a
+// change concerns.
 func (c *call) advise(changes map[string]string, list []api.Setting) {
 	for _, s := range list {
-		if s.Advice != "" && cmp.Or(changes[s.Name], changes[op.SettingMaxBurst.String()]) != "" {
+		if s.Warning != "" {
+			c.notef("warning: %s", s.Warning)
+		}
+		if s.Advice != "" && cmp.Or(changes[s.Name], changes[op.SettingMaxBurst.String()], changes[op.SettingMaxBurstPerKey.String()]) != "" {
 			c.notef("%s", s.Advice)
 		}
 	}

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import threading
 from collections.abc import Callable, Sequence
 from typing import Any, TypeVar
@@ -11,7 +12,7 @@ from typing_extensions import Unpack
 
 from .._errors import NotFoundError
 from .._host import PerProcess
-from .._loop import Reply
+from .._loop import Reply, note
 from .._strict import Strictness
 from .._transport.http import ClientOptions
 from .._values import JSON
@@ -40,10 +41,19 @@ class Connection:
         self.submits = PerProcess(lambda: threading.Semaphore(_SUBMITS_MAX))
         #: For what belongs to no task, such as a signal that is sent by name.
         self.strictness = Strictness()
+        self._warned: set[tuple[str, str]] = set()
         #: The application's, which its workers report.
         self.version: str | None = None
         #: Returns those of the App that has this client.
         self.declared_queues: Callable[[], list[str]] = list
+
+    def warn_of(self, queue: str, *answers: JSON) -> None:
+        """Log once each warning that the broker has added to a limit or a setting."""
+        for answer in answers:
+            warning = answer.get("warning")
+            if warning and (queue, warning) not in self._warned:
+                self._warned.add((queue, warning))
+                note(logging.WARNING, "queue %s: %s", queue, warning)
 
     def backend(self) -> Backend:
         if self.fake:
