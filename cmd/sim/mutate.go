@@ -18,6 +18,7 @@ const mutateUsage = `Put mechanical bugs into the broker, and list which of them
 
   sim mutate --packages ./node/store/...,./node/retention
   sim mutate --since HEAD~10
+  sim mutate --packages node/replica/commit.go --tests --scenarios 'scenarios/cluster_*.txt'
 
 It needs Unix, a checkout and the go command. Survivors do not change the exit code.
 
@@ -25,74 +26,133 @@ It needs Unix, a checkout and the go command. Survivors do not change the exit c
 
 const machineSeedsPerRun = 25
 
+// mutateCommand is the command line of "sim mutate".
+type mutateCommand struct {
+	*config
+	sample        mutation.Sample
+	packages      []string // a list with commas for each sample
+	with          string
+	scenarios     string
+	tries         int
+	tests, resume bool
+}
+
 // runMutate runs the command "sim mutate".
 func (c *config) runMutate(args []string) error {
-	var sample mutation.Sample
+	m := &mutateCommand{config: c}
 	f := pflag.NewFlagSet("sim mutate", pflag.ContinueOnError)
-	packages := f.StringArray("packages", []string{"./node/...,./client/core"}, "the packages of one sample, with commas; repeat it for more samples")
-	f.StringVar(&sample.Since, "since", "", "mutate only the lines that git diff shows since this commit")
-	f.IntVar(&sample.Size, "sample", 100, "the number of mutants in each sample")
-	f.Uint64Var(&sample.Seed, "sample-seed", 1, "the seed that draws the mutants")
+	f.StringArrayVar(&m.packages, "packages", []string{"./node/...,./client/core"}, "the packages or files of one sample, with commas; repeat it for more samples")
+	f.StringVar(&m.sample.Since, "since", "", "mutate only the lines that git diff shows since this commit")
+	f.IntVar(&m.sample.Size, "sample", 100, "the number of mutants in each sample")
+	f.Uint64Var(&m.sample.Seed, "sample-seed", 1, "the seed that draws the mutants")
+	f.BoolVar(&m.tests, "tests", false, "before the seeds, run the Go tests of --packages")
 	f.StringVar(&c.seeds, "seeds", "1..300", "run seeds A..B: odd ones on one node, even ones on three")
-	with := f.String("with", "", usageWith)
-	tries := f.Int("tries", 30, "the most runs that one mutant is tried on")
+	f.StringVar(&m.with, "with", "", usageWith)
+	f.StringVar(&m.scenarios, "scenarios", "", "after the seeds, run the plans in the files that match this pattern")
+	f.IntVar(&m.tries, "tries", 30, "the most seeds, and the most scenarios, that one mutant is tried on")
 	f.IntVar(&c.workers, "workers", runtime.GOMAXPROCS(0), "number of runs in parallel")
-	f.StringVar(&c.out, "dir", "sim-failures/mutants", "the directory for the mutated program")
+	f.StringVar(&c.out, "dir", "sim-failures/mutants", "the directory for the mutated program and the results")
+	f.BoolVar(&m.resume, "resume", false, "reuse the results in --dir of programs that have not changed")
 	if err := c.parseFlags(f, mutateUsage, args); err != nil {
 		return err
 	}
-	if min(sample.Size, *tries, c.workers) < 1 {
+	if min(m.sample.Size, m.tries, c.workers) < 1 {
 		return errors.New("--sample, --tries and --workers must be at least 1")
 	}
-	first, last, seedsErr := parseSeeds(c.seeds)
+	return m.run()
+}
+
+func (c *mutateCommand) run() error {
+	seeds, seedsErr := c.seedCommands()
+	scenarios, scenariosErr := c.scenarioCommands()
 	root, rootErr := overlay.Find()
 	dir, dirErr := filepath.Abs(c.out)
-	if err := errors.Join(seedsErr, rootErr, dirErr); err != nil {
+	if err := errors.Join(seedsErr, scenariosErr, rootErr, dirErr); err != nil {
 		return err
 	}
-	var runs []string
-	for seed := first; seed <= last; seed++ {
-		c.cluster = seed%2 == 0
-		if *with == "" || slices.Contains(c.draw(seed).Shape(), *with) {
-			runs = append(runs, c.seedArgs(seed))
-		}
-	}
-	if len(runs) == 0 {
-		return fmt.Errorf("no plan of these seeds has the event %q", *with)
-	}
-	// The small simulator is cheap and so goes first. It gets a third of the
-	// tries, because it cannot see all that the large one sees.
-	for i := range uint64(*tries / 3) {
-		from := first + i*machineSeedsPerRun
-		runs = append(runs, fmt.Sprintf("--machine --seeds %d..%d", from, from+machineSeedsPerRun-1))
-	}
-
 	var samples [][]*mutation.Mutant
-	for _, list := range *packages {
-		sample.Packages = strings.Split(list, ",")
-		mutants, total, err := sample.Draw(string(root), "./cmd/sim")
+	var packages []string
+	for _, list := range c.packages {
+		c.sample.Packages = strings.Split(list, ",")
+		mutants, total, err := c.sample.Draw(string(root), "./cmd/sim")
 		if err != nil {
 			return err
 		}
 		fmt.Fprintf(c.stderr, "%s: %d of %d mutants\n", list, len(mutants), total)
 		samples = append(samples, mutants)
+		packages = append(packages, c.sample.Patterns()...)
 	}
 	program, err := mutation.Build(string(root), "./cmd/sim", dir, slices.Concat(samples...))
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(c.stderr, "making %d runs to see which mutants they reach\n", len(runs))
-	if err := program.Test(runs, *tries, c.workers, c.stderr); err != nil {
+	trial := mutation.Trial{Program: program, Workers: c.workers, Resume: c.resume, Log: c.stderr}
+	if c.tests {
+		tests, err := program.Tests(packages)
+		if err != nil {
+			return err
+		}
+		trial.Judges = append(trial.Judges, tests)
+	}
+	trial.Judges = append(trial.Judges, program.Commands("seeds", seeds, c.tries))
+	if len(scenarios) > 0 {
+		trial.Judges = append(trial.Judges, program.Commands("scenarios", scenarios, c.tries))
+	}
+	if err := trial.Run(); err != nil {
 		return err
 	}
 	for i, mutants := range samples {
-		c.printMutants((*packages)[i], mutants)
+		c.printMutants(c.packages[i], mutants)
+		if len(trial.Judges) > 1 && len(mutants) > 0 {
+			c.printShares(trial.Judges, mutants)
+		}
 	}
 	fmt.Fprintf(c.stdout, "run one mutant: MUTANTS=ID %s -seed N\n", program.Path)
 	return nil
 }
 
-func (c *config) printMutants(title string, mutants []*mutation.Mutant) {
+func (c *mutateCommand) seedCommands() (commands [][]string, err error) {
+	first, last, err := parseSeeds(c.seeds)
+	if err != nil {
+		return nil, err
+	}
+	for seed := first; seed <= last; seed++ {
+		c.cluster = seed%2 == 0
+		if c.with == "" || slices.Contains(c.draw(seed).Shape(), c.with) {
+			commands = append(commands, strings.Fields(c.seedArgs(seed)))
+		}
+	}
+	if len(commands) == 0 {
+		return nil, fmt.Errorf("no plan of these seeds has the event %q", c.with)
+	}
+	// The small simulator is cheap and so goes first. It gets a third of the
+	// tries, because it cannot see all that the large one sees.
+	for i := range uint64(c.tries / 3) {
+		from := first + i*machineSeedsPerRun
+		commands = append(commands, []string{"--machine", "--seeds", fmt.Sprintf("%d..%d", from, from+machineSeedsPerRun-1)})
+	}
+	return commands, nil
+}
+
+func (c *mutateCommand) scenarioCommands() (commands [][]string, err error) {
+	if c.scenarios == "" {
+		return nil, nil
+	}
+	files, err := filepath.Glob(c.scenarios)
+	if err != nil || len(files) == 0 {
+		return nil, fmt.Errorf("--scenarios: no file matches %q", c.scenarios)
+	}
+	for _, file := range files {
+		path, err := filepath.Abs(file) // the program runs in --dir
+		if err != nil {
+			return nil, err
+		}
+		commands = append(commands, []string{"--replay", path})
+	}
+	return commands, nil
+}
+
+func (c *mutateCommand) printMutants(title string, mutants []*mutation.Mutant) {
 	var killed, survived, unreached []string
 	for _, m := range mutants {
 		what := fmt.Sprintf("%d %s:%d: %s", m.ID, m.File, m.Line, m.Change)
@@ -107,4 +167,16 @@ func (c *config) printMutants(title string, mutants []*mutation.Mutant) {
 	}
 	fmt.Fprint(c.stdout, strings.Join(slices.Concat(killed, survived, unreached), ""))
 	fmt.Fprintf(c.stdout, "%s: %d killed, %d survived, %d unreached\n", title, len(killed), len(survived), len(unreached))
+}
+
+// printShares prints how many of the mutants each judge has killed.
+func (c *mutateCommand) printShares(judges []*mutation.Judge, mutants []*mutation.Mutant) {
+	kills := map[*mutation.Judge]int{}
+	for _, m := range mutants {
+		kills[m.Judge]++
+	}
+	for _, j := range judges {
+		share := 100 * float64(kills[j]) / float64(len(mutants))
+		fmt.Fprintf(c.stdout, "  %s killed %d (%.0f %%), with %d runs that take %.1f CPU seconds\n", j.Name, kills[j], share, j.Runs, j.Cost.Seconds())
+	}
 }

@@ -3,6 +3,9 @@
 package mutation
 
 import (
+	"cmp"
+	"io"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -49,6 +52,7 @@ func newModule(t *testing.T) string {
 }
 
 func changes(t *testing.T, root string, s Sample) (list []string) {
+	s.Packages = []string{"."}
 	mutants, _, err := s.Draw(root, ".")
 	must(t, err)
 	for _, m := range mutants {
@@ -61,12 +65,13 @@ func changes(t *testing.T, root string, s Sample) (list []string) {
 // is not blamed for another one in its group.
 func TestVerdicts(t *testing.T) {
 	root := newModule(t)
-	mutants, _, err := Sample{Size: 100}.Draw(root, ".")
+	mutants, _, err := Sample{Packages: []string{"."}, Size: 100}.Draw(root, ".")
 	must(t, err)
 	p, err := Build(root, ".", t.TempDir(), mutants)
 	must(t, err)
 	var log strings.Builder
-	must(t, p.Test([]string{"broken", "a", "ab", "abc"}, 2, 2, &log))
+	judge := p.Commands("words", [][]string{{"broken"}, {"a"}, {"ab"}, {"abc"}}, 2)
+	must(t, (&Trial{Program: p, Judges: []*Judge{judge}, Workers: 2, Log: &log}).Run())
 	if !strings.Contains(log.String(), "skipping broken") {
 		t.Errorf("the log is %q", log.String())
 	}
@@ -93,10 +98,94 @@ func TestVerdicts(t *testing.T) {
 		}
 	}
 
-	guilty, innocent := &Mutant{ID: 0}, &Mutant{ID: 2}
-	must(t, p.try(&run{args: "a"}, []*Mutant{innocent, guilty}))
-	if guilty.KilledBy == "" || innocent.KilledBy != "" || innocent.Tries != 1 {
+	// Mutants that have survived a run share the next one.
+	guilty, innocent := &Mutant{ID: 0, Line: 1, Tries: 1}, &Mutant{ID: 2, Line: 2, Tries: 1}
+	p.mutants = []*Mutant{innocent, guilty, {KilledBy: "an earlier judge"}}
+	must(t, (&Trial{Program: p, Judges: []*Judge{p.Commands("word", [][]string{{"a"}}, 1)}, Workers: 1, Log: &log}).Run())
+	if guilty.KilledBy == "" || innocent.KilledBy != "" || innocent.Tries != 2 {
 		t.Errorf("guilty %+v, innocent %+v", guilty, innocent)
+	}
+}
+
+// operands has a test for some operands, and checks another when it runs.
+var operands = map[string]string{
+	"rules.go": `package main
+
+type flag bool
+
+func allows(a, b, c, d flag) flag { return a && b && c || d }
+
+func clamp(n uint8) uint8 { return max(min(n, 9, 200), 2) * min(1, 3) }
+`,
+	"main.go": `package main
+
+func main() {
+	if clamp(0) != 2 {
+		panic("too small")
+	}
+}
+`,
+	"rules_test.go": `package main
+
+import (
+	"os"
+	"testing"
+)
+
+func TestRules(t *testing.T) {
+	os.WriteFile("ran", nil, 0o644)
+	if allows(false, true, true, false) || !allows(true, true, true, false) || clamp(5) != 5 || clamp(10) != 9 {
+		t.Fail()
+	}
+}
+
+func TestFailsOnce(t *testing.T) {
+	if allows(true, false, true, false) && os.Mkdir("failed", 0o755) == nil {
+		t.Fail()
+	}
+}
+`,
+}
+
+// Goal: each operand has a mutant, the first judge that kills it gets the
+// credit, a test that fails only once kills nothing, and a resumed trial has
+// the same verdicts without running a test again.
+func TestOperandsAndJudges(t *testing.T) {
+	root, dir := newModule(t), t.TempDir()
+	for name, text := range operands {
+		must(t, os.WriteFile(filepath.Join(root, name), []byte(text), 0o644))
+	}
+	want := map[string]string{
+		"drop from && `a`": "tests", "drop from && `b`": "", "drop from && `c`": "",
+		"drop from || `a && b && c`": "tests", "drop from || `d`": "",
+		"drop from min `n`": "tests", "drop from min `9`": "tests", "drop from min `200`": "",
+		"drop from max `min(n, 9, 200)`": "tests", "drop from max `2`": "program",
+	}
+	for _, resume := range []bool{false, true} {
+		sample := Sample{Packages: []string{"rules.go"}, Size: 100}
+		mutants, _, err := sample.Draw(root, ".")
+		must(t, err)
+		p, err := Build(root, ".", dir, mutants)
+		must(t, err)
+		tests, err := p.Tests(sample.Patterns())
+		must(t, err)
+		judges := []*Judge{tests, p.Commands("program", [][]string{nil}, 1)}
+		must(t, (&Trial{Program: p, Judges: judges, Workers: 2, Resume: resume, Log: io.Discard}).Run())
+		got := map[string]string{}
+		for _, m := range mutants {
+			got[m.Change] = cmp.Or(m.Judge, &Judge{}).Name
+		}
+		if ran := os.Remove(filepath.Join(root, "ran")) == nil; ran == resume || !maps.Equal(got, want) {
+			t.Errorf("resume %v: tests ran %v, verdicts %q", resume, ran, got)
+		}
+	}
+}
+
+// Goal: a misspelled file is an error, and not an empty sample.
+func TestUnknownFile(t *testing.T) {
+	_, _, err := Sample{Packages: []string{"mian.go"}, Size: 1}.Draw(newModule(t), ".")
+	if err == nil || !strings.Contains(err.Error(), "mian.go is not a source file") {
+		t.Fatal(err)
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"os/exec"
+	"path"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -13,9 +14,12 @@ import (
 	"strings"
 )
 
+// listFiles makes "go list" print source files, such as /node/apply.go.
+const listFiles = `-f={{if and .Module .Module.Main}}{{range .GoFiles}}{{slice $.Dir (len $.Module.Dir)}}/{{.}} {{end}}{{end}}`
+
 // Sample says which mutants to draw.
 type Sample struct {
-	Packages []string // patterns of the go command
+	Packages []string // patterns of the go command, or single files
 	Since    string   // if set, only the lines changed since this commit
 	Size     int
 	Seed     uint64
@@ -24,16 +28,15 @@ type Sample struct {
 // Draw returns the sample in source order, and how many mutants there are to
 // draw from. It skips the packages that the program main does not link.
 func (s Sample) Draw(root, main string) (mutants []*Mutant, total int, err error) {
-	const format = `-f={{if and .Module .Module.Main}}{{range .GoFiles}}{{slice $.Dir (len $.Module.Dir)}}/{{.}} {{end}}{{end}}`
-	linked, err := output(root, "go", "list", "-deps", format, main)
+	linked, err := output(root, "go", "list", "-deps", listFiles, main)
 	if err != nil {
 		return nil, 0, err
 	}
-	chosen, err := output(root, "go", append([]string{"list", format}, s.Packages...)...)
+	chosen, err := s.files(root)
 	if err != nil {
 		return nil, 0, err
 	}
-	for _, file := range strings.Fields(chosen) {
+	for _, file := range chosen {
 		if !slices.Contains(strings.Fields(linked), file) {
 			continue
 		}
@@ -48,6 +51,37 @@ func (s Sample) Draw(root, main string) (mutants []*Mutant, total int, err error
 	mutants = mutants[:min(total, s.Size)]
 	slices.SortStableFunc(mutants, func(a, b *Mutant) int { return cmp.Or(cmp.Compare(a.File, b.File), a.Line-b.Line) })
 	return mutants, total, nil
+}
+
+// Patterns returns Packages, with each file replaced by its package.
+func (s Sample) Patterns() []string {
+	patterns := slices.Clone(s.Packages)
+	for i, name := range patterns {
+		if path.Ext(name) == ".go" {
+			patterns[i] = "./" + path.Dir(name)
+		}
+	}
+	return patterns
+}
+
+// files returns each source file of Packages once.
+func (s Sample) files(root string) (files []string, err error) {
+	for i, pattern := range s.Patterns() {
+		list, err := output(root, "go", "list", listFiles, pattern)
+		if err != nil {
+			return nil, err
+		}
+		found := strings.Fields(list)
+		if name := s.Packages[i]; name != pattern {
+			file := path.Join("/", name)
+			if !slices.Contains(found, file) {
+				return nil, fmt.Errorf("%s is not a source file of the package %s", name, pattern)
+			}
+			found = []string{file}
+		}
+		files = append(files, slices.DeleteFunc(found, func(file string) bool { return slices.Contains(files, file) })...)
+	}
+	return files, nil
 }
 
 var hunkHeader = regexp.MustCompile(`(?m)^@@ \S+ \+(\d+),?(\d*)`)

@@ -61,7 +61,7 @@ func watch(limit time.Duration) {
 }
 
 // Choose returns the mutated value if the mutant is on, or else the original.
-func Choose(mutant int, original, mutated bool) bool {
+func Choose[T comparable](mutant int, original, mutated T) T {
 	if original != mutated && counts[mutant] < 255 {
 		counts[mutant]++
 	}
@@ -76,3 +76,34 @@ func Less[T cmp.Ordered](mutant int, a, b T) bool { return Choose(mutant, a < b,
 
 // Greater is a > b, which the mutant turns into a >= b.
 func Greater[T cmp.Ordered](mutant int, a, b T) bool { return Choose(mutant, a > b, a >= b) }
+
+// Argument is a mutant that drops one argument of min or max.
+type Argument struct{ Mutant, Index int }
+
+// Min is the builtin min, without an argument whose mutant is on.
+func Min[T cmp.Ordered](mutants []Argument, values ...T) T {
+	return reduce(mutants, values, func(a, b T) T { return min(a, b) })
+}
+
+// Max is the builtin max, without an argument whose mutant is on.
+func Max[T cmp.Ordered](mutants []Argument, values ...T) T {
+	return reduce(mutants, values, func(a, b T) T { return max(a, b) })
+}
+
+// reduce does not allocate, because some tests count allocations.
+func reduce[T cmp.Ordered](mutants []Argument, values []T, pick func(a, b T) T) T {
+	without := func(index int) T {
+		result := values[(index+1)%len(values)]
+		for i, value := range values {
+			if i != index {
+				result = pick(result, value)
+			}
+		}
+		return result
+	}
+	result := pick(values[0], without(0))
+	for _, m := range mutants {
+		result = Choose(m.Mutant, result, without(m.Index))
+	}
+	return result
+}

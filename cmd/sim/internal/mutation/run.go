@@ -1,0 +1,98 @@
+package mutation
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"time"
+)
+
+const exitInconclusive = 3
+
+var (
+	failureLine = regexp.MustCompile(`(?m)^(  \S+ at |hang:|panic:|fatal error:|--- FAIL).{0,100}`)
+
+	// runEnv makes property tests repeatable. It also keeps them from shrinking
+	// a failure, and from writing it into the source tree.
+	runEnv = []string{"GOMAXPROCS=1", "RAPID_SEED=1", "RAPID_SHRINKTIME=1ns", "RAPID_NOFAILFILE=true"}
+)
+
+// run is one command line of a program that has the mutants.
+type run struct {
+	name   string
+	path   string
+	build  string // the hash of the file at path
+	dir    string
+	args   []string
+	isTest bool
+
+	baseline outcome // with all mutants off
+}
+
+// outcome is what one execution of a run has shown.
+type outcome struct {
+	Failure string        `json:",omitempty"`
+	Cost    time.Duration `json:",omitempty"` // of CPU
+	Counts  []byte        `json:",omitempty"` // by ID, how often the mutant would make a difference
+}
+
+// survey executes the run with all of its mutants off.
+func (r *run) survey(mutants int) (outcome, error) {
+	f, err := os.CreateTemp(filepath.Dir(r.path), "counts")
+	if err != nil {
+		return outcome{}, err
+	}
+	defer os.Remove(f.Name())
+	defer f.Close()
+	if err := f.Truncate(mutantsMax); err != nil {
+		return outcome{}, err
+	}
+	o, err := r.execute("MUTANTS=", "MUTANTS_CPU=5m", "MUTANTS_COUNTS="+f.Name())
+	if err != nil {
+		return outcome{}, err
+	}
+	o.Counts = make([]byte, mutants)
+	_, err = io.ReadFull(f, o.Counts)
+	return o, err
+}
+
+// try executes the run with a group of mutants on.
+func (r *run) try(group []*Mutant) (failure string, err error) {
+	on := "MUTANTS="
+	for _, m := range group {
+		on += fmt.Sprint(m.ID, " ")
+	}
+	limit := fmt.Sprint("MUTANTS_CPU=", 10*r.baseline.Cost+time.Second)
+	o, err := r.execute(on, limit)
+	if r.isTest && len(group) == 1 && strings.HasPrefix(o.Failure, "--- FAIL") {
+		// Unlike a seed, a test can fail by chance, so it must fail twice.
+		o, err = r.execute(on, limit)
+	}
+	return o.Failure, err
+}
+
+func (r *run) execute(env ...string) (outcome, error) {
+	cmd := exec.Command(r.path, r.args...)
+	cmd.Dir = r.dir
+	cmd.Env = append(append(cmd.Environ(), runEnv...), env...)
+	out, err := cmd.CombinedOutput()
+	state := cmd.ProcessState
+	if state == nil || !state.Exited() {
+		// A signal comes from the user or the kernel, so it is no verdict.
+		return outcome{}, fmt.Errorf("%s: %w", r.name, err)
+	}
+	o := outcome{Cost: state.UserTime() + state.SystemTime()}
+	// A check that gives up has found nothing. Neither has a test that runs out
+	// of wall time, because the machine may be busy.
+	gaveUp := state.ExitCode() == exitInconclusive || bytes.Contains(out, []byte("panic: test timed out"))
+	if !state.Success() && !gaveUp {
+		o.Failure = cmp.Or(strings.TrimSpace(string(failureLine.Find(out))), state.String())
+	}
+	return o, nil
+}
