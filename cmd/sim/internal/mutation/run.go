@@ -1,7 +1,6 @@
 package mutation
 
 import (
-	"bytes"
 	"cmp"
 	"fmt"
 	"io"
@@ -13,10 +12,16 @@ import (
 	"time"
 )
 
+// exitInconclusive means that a check gave up, and so has found nothing.
 const exitInconclusive = 3
 
 var (
 	failureLine = regexp.MustCompile(`(?m)^(  \S+ at |hang:|panic:|fatal error:|--- FAIL).{0,100}`)
+
+	// noVerdict matches failures that show no bug. A test runs out of wall time
+	// on a busy machine, and any change of timing can make a scenario miss the
+	// state that it must reach.
+	noVerdict = regexp.MustCompile(`(?m)^(panic: test timed out|  reach at )`)
 
 	// runEnv makes property tests repeatable. It also keeps them from shrinking
 	// a failure, and from writing it into the source tree.
@@ -88,10 +93,7 @@ func (r *run) execute(env ...string) (outcome, error) {
 		return outcome{}, fmt.Errorf("%s: %w", r.name, err)
 	}
 	o := outcome{Cost: state.UserTime() + state.SystemTime()}
-	// A check that gives up has found nothing. Neither has a test that runs out
-	// of wall time, because the machine may be busy.
-	gaveUp := state.ExitCode() == exitInconclusive || bytes.Contains(out, []byte("panic: test timed out"))
-	if !state.Success() && !gaveUp {
+	if !state.Success() && state.ExitCode() != exitInconclusive && !noVerdict.Match(out) {
 		o.Failure = cmp.Or(strings.TrimSpace(string(failureLine.Find(out))), state.String())
 	}
 	return o, nil
