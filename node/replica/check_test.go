@@ -1,11 +1,13 @@
 package replica
 
 import (
+	"slices"
+
 	"github.com/mortarmq/mortarmq/internal/membership"
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
-// This file has what must hold after each turn of each node.
+// This file has what must hold after each turn of each node, and at the end.
 
 // apply takes an entry that node i applies, also one that recovery found
 // committed: every node applies the same entries in the same order.
@@ -45,8 +47,7 @@ func (c *cluster) majorityHas(p Position, m *membership.Membership) bool {
 		if roleOf(m, i) != membership.Voter {
 			continue
 		}
-		lost := testLog{entries: n.lost}
-		if n.log.has(p) && !n.log.learner || lost.has(p) {
+		if n.log.has(p) && !n.log.learner || slices.Contains(n.lost, p.Hash) {
 			have++
 		}
 	}
@@ -60,6 +61,7 @@ func (c *cluster) checkTurn(i int) {
 		c.t.Fatalf("node %d keeps %d bytes of entries that are applied", i, bytes)
 	}
 	c.checkMembers(i)
+	c.checkCommit(i)
 	if !r.Leads() {
 		return
 	}
@@ -72,6 +74,7 @@ func (c *cluster) checkTurn(i int) {
 		return
 	}
 	c.led[r.Epoch()] = i
+	c.checkElected(i)
 	for k := r.applied.Number + 1; int(k) <= len(c.committed); k++ {
 		if c.epochs[k-1] < r.Epoch() && (k > r.last.Number || r.hashAt(k) != c.committed[k-1]) {
 			c.t.Fatalf("node %d leads epoch %d without the committed entry %d", i, r.Epoch(), k)
@@ -79,9 +82,38 @@ func (c *cluster) checkTurn(i int) {
 	}
 }
 
+// checkCommit checks invariants 3 and 4. A breach seldom loses an entry, so
+// waiting for a loss would take many more runs.
+func (c *cluster) checkCommit(i int) {
+	n, r := c.nodes[i], c.nodes[i].r
+	if r.commit < n.commit || r.commit > min(r.flushed, r.last.Number) {
+		c.t.Fatalf("node %d moves its commit from %d to %d, and has flushed %d of %d", i, n.commit, r.commit, r.flushed, r.last.Number)
+	}
+	if r.Leads() && r.commit > n.commit && r.appliedHeader.Epoch != r.Epoch() {
+		c.t.Fatalf("node %d commits entry %d, which is not of its epoch", i, r.commit)
+	}
+	n.commit = r.commit
+}
+
+// checkElected checks that a majority has voted for the new leader i.
+func (c *cluster) checkElected(i int) {
+	r, votes := c.nodes[i].r, 0
+	for j := range c.nodes {
+		if roleOf(r.inForce(), j) == membership.Voter && (j == i || c.votes[ballot{j, i, r.Epoch()}]) {
+			votes++
+		}
+	}
+	if votes <= r.inForce().Count(membership.Voter)/2 || r.learner {
+		c.t.Fatalf("node %d leads epoch %d with %d votes; learner: %v", i, r.Epoch(), votes, r.learner)
+	}
+}
+
 // checkMessage checks what node i says: that is on its disk.
 func (c *cluster) checkMessage(i int, m *Message) {
 	l := c.nodes[i].log
+	if m.Kind == KindVoted && m.Yes && !l.learner {
+		c.votes[ballot{i, m.To, m.Epoch}] = true
+	}
 	counts := m.Kind == KindVoted && m.Yes || m.Kind == KindAppended && m.Prev.Number > 0
 	switch self := c.nodes[i].r.self(); {
 	case m.Kind == KindVote && (self.Role != membership.Voter || m.Epoch%6 != op.Epoch(self.Offset)):
@@ -92,5 +124,35 @@ func (c *cluster) checkMessage(i int, m *Message) {
 		c.t.Fatalf("node %d says learner: %v, but not its disk", i, m.Learner)
 	case m.Kind == KindAppended && !l.has(m.Prev):
 		c.t.Fatalf("node %d says that it has flushed entry %d", i, m.Prev.Number)
+	}
+}
+
+// isAtRest reports whether all members follow one leader and have applied its
+// whole log, and nothing is in flight.
+func (c *cluster) isAtRest() bool {
+	l := c.leader()
+	if l == nobody || len(c.sent) > 0 {
+		return false
+	}
+	for i, n := range c.nodes {
+		r := n.r
+		_, settled := r.Membership()
+		hasAll := r.last == c.nodes[l].r.last && r.applied == r.last && len(n.applied) == len(c.committed)
+		isReady := settled && r.leader == l && r.Votes() && r.VoteSaved() && !r.restarted && r.Pending() == 0
+		if roleOf(c.members, i).IsMember() && !(hasAll && isReady) {
+			return false
+		}
+	}
+	return true
+}
+
+// checkEnd checks that a cluster without faults comes to rest, and commits.
+func (c *cluster) checkEnd() {
+	if !c.until(10*lease, c.isAtRest) {
+		c.t.Fatalf("the cluster is not at rest after ten leases without a fault; node %d leads", c.leader())
+	}
+	before := len(c.committed)
+	if !c.propose(c.leader(), 10) || !c.until(lease, c.isAtRest) || len(c.committed) == before {
+		c.t.Fatalf("a new op does not reach all members")
 	}
 }

@@ -10,7 +10,9 @@ import (
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
-// testing is what both testing.T and rapid.T have.
+const lease = 3 * clock.Second // Config's default
+
+// failer is what both testing.T and rapid.T have.
 type failer interface {
 	Helper()
 	Fatalf(format string, args ...any)
@@ -23,11 +25,29 @@ type testNode struct {
 	up      bool
 	applied []op.Hash
 	logTime op.LogMillis // of the last of them
-	lost    []logEntry   // what this node had as a voter when its disk lost it
+	lost    []op.Hash    // the entries that this node had when its disk lost any
+	commit  op.Number    // at the end of its last turn
 	slow    string       // what the disk does not complete: all, votes, entries, reads
 	paused  bool         // the process stands still
 	held    bool         // what it sends is on its way for long
 	checked Position     // see checkMembers
+}
+
+// serves reports whether the node would take an op now.
+func (n *testNode) serves() bool { return n.up && !n.paused && n.r.Serving() }
+
+// replaceDisk gives another disk to a node that is down.
+func (n *testNode) replaceDisk(l *testLog) {
+	for _, e := range n.log.entries {
+		n.lost = append(n.lost, e.hash)
+	}
+	n.log = l
+}
+
+// ballot is a vote for a candidate in an epoch.
+type ballot struct {
+	voter, candidate int
+	epoch            op.Epoch
 }
 
 // packet is a message on its way, encoded.
@@ -52,11 +72,13 @@ type cluster struct {
 	founders *membership.Membership
 	members  *membership.Membership // the last one that was committed
 
+	config    Config // only its timeouts
 	limits    limits
 	coverage  *fault.Coverage
 	committed []op.Hash        // of every entry that was ever applied
 	epochs    []op.Epoch       // in which, or before, they were committed
 	led       map[op.Epoch]int // who led an epoch
+	votes     map[ballot]bool  // that were sent
 	next      uint64
 }
 
@@ -67,7 +89,11 @@ func newCluster(t failer, size int, seed uint64, l limits) *cluster {
 // newClusterWithSpares starts size nodes, of which the first ones are founders.
 // Node i has the id i+1.
 func newClusterWithSpares(t failer, founders, size int, seed uint64, l limits) *cluster {
-	c := &cluster{t: t, now: 1, seed: seed, limits: l, coverage: fault.NewCoverage(), led: map[op.Epoch]int{}}
+	return newClusterWithConfig(t, founders, size, seed, l, Config{})
+}
+
+func newClusterWithConfig(t failer, founders, size int, seed uint64, l limits, config Config) *cluster {
+	c := &cluster{t: t, now: 1, seed: seed, config: config, limits: l, votes: map[ballot]bool{}, coverage: fault.NewCoverage(), led: map[op.Epoch]int{}}
 	c.founders = membership.Founders([]uint16{1, 2, 3}[:founders]...)
 	c.members = c.founders
 	for i := range size {
@@ -87,11 +113,12 @@ func (c *cluster) start(i int) {
 	n := c.nodes[i]
 	l := n.log
 	n.up, n.paused = true, false
-	n.applied, n.logTime = nil, 0
+	n.applied, n.logTime, n.commit = nil, 0, 0
 	c.seed++
 	n.r = New(Config{
 		Self: i, Nodes: len(c.nodes), Roster: c.newRoster(), Seed: c.seed * 7919,
 		EpochStart: op.Op{Kind: op.KindEpochStart}, Coverage: c.coverage,
+		ElectionTimeout: c.config.ElectionTimeout, RestartWait: c.config.RestartWait,
 	}, l)
 	n.r.limits = c.limits
 	commit := op.Number(0)
@@ -157,8 +184,7 @@ func (c *cluster) wipe(i int) bool {
 	if n.up || !c.whole() {
 		return false
 	}
-	n.lost = n.log.entries
-	n.log = &testLog{first: 1, learner: true}
+	n.replaceDisk(&testLog{first: 1, learner: true})
 	return true
 }
 
@@ -197,6 +223,27 @@ func (c *cluster) cutOff(i int) {
 		if i != j {
 			c.connect(i, j, false, false)
 		}
+	}
+}
+
+// heal ends all faults.
+func (c *cluster) heal() {
+	for i := range c.nodes {
+		c.comeBack(i)
+	}
+}
+
+// comeBack ends the faults of node i.
+func (c *cluster) comeBack(i int) {
+	n := c.nodes[i]
+	n.slow, n.paused, n.held = "", false, false
+	for j := range c.nodes {
+		if i != j {
+			c.connect(i, j, true, true)
+		}
+	}
+	if !n.up {
+		c.start(i)
 	}
 }
 

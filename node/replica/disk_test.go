@@ -2,6 +2,7 @@ package replica
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/mortarmq/mortarmq/node/op"
 )
@@ -65,6 +66,11 @@ func (l *testLog) ReadJournal(n op.Number, max int) {
 	for ; int(n) <= len(l.entries) && len(l.read) < max; n++ {
 		l.read = append(l.read, l.entries[n-1].raw...)
 	}
+}
+
+// prefix returns a copy of the disk with only its first entries.
+func (l *testLog) prefix(entries int) *testLog {
+	return &testLog{first: l.first, entries: slices.Clone(l.entries[:entries]), promised: l.promised, learner: l.learner}
 }
 
 // has reports whether entry p is on the disk.

@@ -14,6 +14,9 @@ func TestHostilePeers(t *testing.T) {
 	rapid.Check(t, hostileCase)
 }
 
+// chance draws true once in n times.
+func chance(t *rapid.T, n int, label string) bool { return rapid.IntRange(1, n).Draw(t, label) == n }
+
 func hostileCase(t *rapid.T) {
 	l := &testLog{first: 1, learner: rapid.Bool().Draw(t, "learner")}
 	n := &testNode{r: New(Config{Nodes: 3, EpochStart: op.Op{Kind: op.KindEpochStart}}, l), log: l, up: true}

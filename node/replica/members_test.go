@@ -4,8 +4,6 @@ import (
 	"slices"
 	"testing"
 
-	"pgregory.net/rapid"
-
 	"github.com/mortarmq/mortarmq/internal/membership"
 	"github.com/mortarmq/mortarmq/node/internal/quorum"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -111,33 +109,21 @@ func (c *cluster) change(role membership.Role, nodes ...int) bool {
 	return ok
 }
 
-// drawChanges moves a few nodes one role up or down. The last change is still
-// under way when the next fault comes.
-func (c *cluster) drawChanges(t *rapid.T) {
-	for range rapid.IntRange(0, 4).Draw(t, "changes") {
-		c.settle(lease / 5)
-		l := c.leader()
-		if l == nobody {
-			return
+// grow waits for a leader, and lets all spare nodes join. It promotes them
+// until there are so many voters.
+func (c *cluster) grow(voters int) {
+	rest := func() {
+		if !c.until(2*lease, c.isAtRest) {
+			c.t.Fatalf("a cluster without faults does not come to rest")
 		}
-		if rapid.Bool().Draw(t, "behind an op") {
-			c.propose(l, 1)
-		}
-		m, i := c.nodes[l].r.inForce(), rapid.IntRange(0, len(c.nodes)-1).Draw(t, "node")
-		other := (i + 1) % len(c.nodes)
-		switch role := roleOf(m, i); {
-		case role == membership.None && roleOf(m, other) == role && chance(t, 4, "two at once"):
-			c.change(membership.Standby, i, other)
-		case role == membership.None:
-			c.change(membership.Standby, i)
-		case role == membership.Standby && chance(t, 4, "removed"):
-			c.change(membership.None, i)
-		case c.hasLearner():
-			// The voters that have their data must stay a majority.
-		case role == membership.Standby:
+	}
+	rest()
+	for i := len(c.founders.Nodes); i < len(c.nodes); i++ {
+		c.change(membership.Standby, i)
+		rest()
+		if i < voters {
 			c.change(membership.Voter, i)
-		default:
-			c.change(membership.Standby, i)
+			rest()
 		}
 	}
 }
@@ -145,15 +131,7 @@ func (c *cluster) drawChanges(t *rapid.T) {
 // grownCluster returns a cluster that node 0 has founded and leads.
 func grownCluster(t failer, seed uint64, voters, standbys int) *cluster {
 	c := newClusterWithSpares(t, 1, voters+standbys, seed, usual)
-	c.settle(lease)
-	for i := 1; i < len(c.nodes); i++ {
-		c.change(membership.Standby, i)
-		c.settle(lease)
-		if i < voters {
-			c.change(membership.Voter, i)
-			c.settle(lease)
-		}
-	}
+	c.grow(voters)
 	return c
 }
 
@@ -218,6 +196,20 @@ var lossCases = []struct {
 		c.settle(lease)
 		c.heal()
 		c.settle(10 * lease)
+		c.checkEnd()
+	}},
+	{"a follower that returns with less becomes a learner", func(t failer, seed uint64) {
+		c := grownCluster(t, seed, 3, 0)
+		c.checkEnd()
+		c.restartWith(1, len(c.committed)-1)
+		n := c.nodes[1]
+		if c.until(lease, func() bool { return n.log.vote != nil }) && seed%2 == 0 {
+			c.crash(1, false, 0) // before the flag is on its disk
+			c.start(1)
+		}
+		if !c.until(lease, func() bool { return n.log.learner }) {
+			t.Fatalf("nobody notices the loss")
+		}
 		c.checkEnd()
 	}},
 	{"beside a dead member, a learner recovers by a later commit", func(t failer, seed uint64) {
