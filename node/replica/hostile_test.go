@@ -17,70 +17,28 @@ func TestHostilePeers(t *testing.T) {
 // chance draws true once in n times.
 func chance(t *rapid.T, n int, label string) bool { return rapid.IntRange(1, n).Draw(t, label) == n }
 
+// hostileCase checks no agreement: liars can make a node commit what they like.
 func hostileCase(t *rapid.T) {
-	l := &testLog{first: 1, learner: rapid.Bool().Draw(t, "learner")}
-	n := &testNode{r: New(Config{Nodes: 3, EpochStart: op.Op{Kind: op.KindEpochStart}}, l), log: l, up: true}
-	c := &cluster{t: t, now: 1, nodes: []*testNode{n}}
-	n.r.Start(1, 0, l.learner)
-	for from := 1; from < 3; from++ {
-		n.r.OnPeer(1, from, true)
-	}
+	s := startSolo(t, 3, testLog{learner: rapid.Bool().Draw(t, "learner")})
 	for range rapid.SampledFrom([]int{5, 50, 200}).Draw(t, "steps") {
 		switch rapid.IntRange(0, 8).Draw(t, "what") {
 		case 0:
-			c.now = c.now.Add(lease / 5)
-			n.r.Tick(c.now)
+			s.tick(lease / 5)
 		case 1:
-			n.r.Propose(&op.Op{Kind: op.KindPublish, Value: make([]byte, 10)})
+			s.Propose(&op.Op{Kind: op.KindPublish, Value: make([]byte, 10)})
 		case 2, 3:
-			for c.hostileDisk() {
-			}
+			s.sync()
 		default:
-			m := drawMessage(t, n.r, l)
-			if n.r.Receive(c.now, &m) != nil {
-				n.r.OnPeer(c.now, m.From, false)
-				n.r.OnPeer(c.now, m.From, true)
+			m := drawMessage(t, s.Replica, s.disk)
+			if s.Receive(s.now, &m) != nil {
+				s.reconnect(m.From)
 			}
 		}
-		c.endHostileTurn()
+		s.endTurn()
 	}
-}
-
-// endHostileTurn does what the node does at the end of a turn, and checks
-// nothing: liars can make a node commit what they like.
-func (c *cluster) endHostileTurn() {
-	r := c.nodes[0].r
-	for _, ok := r.NextCommitted(); ok; _, ok = r.NextCommitted() {
-	}
-	r.Flush(c.now)
-	for _, m := range r.TakeMessages() {
+	for _, m := range s.sent {
 		m.Put(make([]byte, HeaderSize))
 	}
-}
-
-func (c *cluster) hostileDisk() bool {
-	n := c.nodes[0]
-	l := n.log
-	switch {
-	case l.vote != nil:
-		v := *l.vote
-		l.promised, l.learner, l.vote = v.promised, v.learner, nil
-		n.r.OnVoteDurable(c.now, v.promised, v.learner)
-	case l.batch != nil:
-		l.write(l.batch.Entries())
-		l.batch = nil
-		n.r.OnFlushed(c.now, op.Number(len(l.entries)))
-	case l.cutting:
-		l.entries, l.cutting = l.entries[:l.cutTo], false
-		n.r.OnTruncated()
-	case l.reading:
-		l.reading = false
-		n.r.OnJournalRead(c.now, l.readFrom, l.read, true)
-	default:
-		return false
-	}
-	c.endHostileTurn()
-	return true
 }
 
 var kinds = []Kind{
@@ -134,29 +92,19 @@ func drawMessage(t *rapid.T, r *Replica, l *testLog) Message {
 // Goal: a leader that sends and never commits does not fill a follower's
 // memory.
 func TestReceivedIsBounded(t *testing.T) {
-	l := &testLog{first: 1, promised: 1}
-	n := &testNode{r: New(Config{Nodes: 3}, l), log: l, up: true}
-	c := &cluster{t: t, now: 1, nodes: []*testNode{n}}
-	n.r.limits.received = 10000
-	n.r.Start(1, 1, false)
-	n.r.restarted = false
-	n.r.OnPeer(1, 1, true)
-	var prev Position
-	for range 100 {
-		var b op.Builder
-		b.Add(&op.Op{Kind: op.KindPublish, Value: make([]byte, 1000)})
-		m := Message{Kind: KindAppend, From: 1, Epoch: 1, Prev: prev}
-		prev.Number, prev.Hash = b.Seal(op.Header{Number: prev.Number + 1, Epoch: 1, PrevHash: prev.Hash, LogTime: 1})
-		m.Entries = [][]byte{b.EntryBytes(0)}
-		if err := n.r.Receive(1, &m); err != nil {
-			if bytes := n.r.Pending(); bytes < 10000 || bytes > 12000 {
+	s := soloFollower(t, nil, 0)
+	s.limits.received = 10000
+	var log history
+	for prev := range op.Number(100) {
+		log = log.with(7, 1, op.Op{Kind: op.KindPublish, Value: make([]byte, 1000)})
+		if err := s.Receive(s.now, new(log.append(1, 7, prev, 0))); err != nil {
+			if bytes := s.Pending(); bytes < 10000 || bytes > 12000 {
 				t.Fatalf("refused at %d bytes", bytes)
 			}
 			return
 		}
-		c.endHostileTurn()
-		for c.hostileDisk() {
-		}
+		s.endTurn()
+		s.sync()
 	}
 	t.Fatal("never refused")
 }

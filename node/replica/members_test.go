@@ -90,6 +90,15 @@ func (c *cluster) hasLearner() bool {
 	return false
 }
 
+// twoNodes returns a membership that an entry may hold.
+func twoNodes() *membership.Membership {
+	return membership.Founders(1).With(membership.Node{ID: 2, Role: membership.Voter, Offset: 1}, 1)
+}
+
+func changeTo(m *membership.Membership) op.Op {
+	return op.Op{Kind: op.KindMembership, Name: m.Append(nil)}
+}
+
 // change has the leader propose one membership in which nodes have a role.
 func (c *cluster) change(role membership.Role, nodes ...int) bool {
 	l := c.leader()
@@ -104,7 +113,7 @@ func (c *cluster) change(role membership.Role, nodes ...int) bool {
 		m = m.With(n, uint32(r.Epoch()))
 	}
 	m.Revision = r.inForce().Revision + 1
-	ok := r.Propose(&op.Op{Kind: op.KindMembership, Name: m.Append(nil)})
+	ok := r.Propose(new(changeTo(m)))
 	c.finish(l)
 	return ok
 }
@@ -240,4 +249,45 @@ func TestLosses(t *testing.T) {
 			}
 		})
 	}
+}
+
+// Goal: a log that was restored or shrunk does not bring its members back.
+func TestFormerMemberships(t *testing.T) {
+	former := twoNodes()
+	s := startSolo(t, 1, testLog{promised: 1, entries: logOf().with(1, 1, changeTo(former))})
+	s.require(s.isOnlyVoter(), "a node without a peer port stays alone")
+
+	former.Identity.ClusterID[0]++
+	s = startSolo(t, 3, testLog{promised: 1, entries: logOf().with(1, 1, changeTo(former))})
+	s.require(s.voters.Len() == 3, "the membership of another cluster is ignored")
+}
+
+// Goal: a leader keeps no progress of a removed node, which may return with
+// another disk.
+func TestRemovedNode(t *testing.T) {
+	c := grownCluster(t, 1, 3, 1)
+	r := c.nodes[0].r
+	if r.Followers() != 2 {
+		t.Errorf("%d followers count, but one of three is a standby", r.Followers())
+	}
+	late := Message{Kind: KindAppended, From: 3, Epoch: r.Epoch(), Last: r.last, Prev: r.last}
+	c.change(membership.None, 3)
+	if err := r.Receive(c.now, &late); err != nil || r.Progress(3) != (Progress{}) {
+		t.Errorf("error %v, progress %+v", err, r.Progress(3))
+	}
+}
+
+// Goal: the next node with an index inherits nothing from the one before.
+func TestForget(t *testing.T) {
+	s := soloCandidate(t, 5)
+	s.receive(Message{Kind: KindVoted, From: 1, Epoch: 6, Yes: true})
+	s.Forget(1)
+	s.receive(Message{Kind: KindVoted, From: 2, Epoch: 6, Yes: true})
+	s.require(!s.Leads() && !s.peers[1].met, "its vote and its report are gone")
+
+	s = soloFollower(t, logOf(7), 0)
+	s.Forget(2)
+	s.require(s.leader == 1, "the leader stays when another node is forgotten")
+	s.Forget(1)
+	s.require(s.leader == nobody, "a forgotten node does not lead")
 }
