@@ -18,7 +18,7 @@ const mutateUsage = `Put mechanical bugs into the broker, and list which of them
 
   sim mutate --packages ./node/store/...,./node/retention
   sim mutate --since HEAD~10
-  sim mutate --packages node/replica/commit.go --tests --scenarios 'scenarios/cluster_*.txt'
+  sim mutate --packages node/replica/commit.go --tests --dense --scenarios 'scenarios/cluster_*.txt'
 
 It needs Unix, a checkout and the go command. Survivors do not change the exit code.
 
@@ -47,6 +47,7 @@ func (c *config) runMutate(args []string) error {
 	f.Uint64Var(&m.sample.Seed, "sample-seed", 1, "the seed that draws the mutants")
 	f.BoolVar(&m.tests, "tests", false, "before the seeds, run the Go tests of --packages")
 	f.StringVar(&c.seeds, "seeds", "1..300", "run seeds A..B: odd ones on one node, even ones on three")
+	f.BoolVar(&c.dense, "dense", false, "all seeds make dense plans, which test replication")
 	f.StringVar(&m.with, "with", "", usageWith)
 	f.StringVar(&m.scenarios, "scenarios", "", "after the seeds, run the plans in the files that match this pattern")
 	f.IntVar(&m.tries, "tries", 30, "the most seeds, and the most scenarios, that one mutant is tried on")
@@ -124,6 +125,9 @@ func (c *mutateCommand) seedCommands() (commands [][]string, err error) {
 	}
 	if len(commands) == 0 {
 		return nil, fmt.Errorf("no plan of these seeds has the event %q", c.with)
+	}
+	if c.dense {
+		return commands, nil
 	}
 	// The small simulator is cheap and so goes first. It gets a third of the
 	// tries, because it cannot see all that the large one sees.
