@@ -329,6 +329,8 @@ func TestAttributes(t *testing.T) {
 	l.must(c.Op())
 	c = op.Configuration{Topic: "jobs", Attributes: none.Without("b").Without("x").With("c", "4"), DeadLetterTopic: "dead", SetDeadLetterTopic: true}
 	l.must(c.Op())
+	c = op.Configuration{Topic: "jobs", Attributes: none.With("c", "4")} // keeps the dead-letter topic
+	l.must(c.Op())
 	c.Attributes = none.With("large", string(make([]byte, op.AttributesBytesMax-10)))
 	l.refused(wire.CodeMutationNotPackable, c.Op())
 

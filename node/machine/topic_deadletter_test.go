@@ -260,3 +260,14 @@ func TestSelectedRangesMax(t *testing.T) {
 		l.must(o)
 	}
 }
+
+// Goal: a redrive skips a dead letter that retention has removed meanwhile.
+func TestRedriveAfterTrim(t *testing.T) {
+	l, reject, _ := delivered(t, op.Settings{}, 1)
+	reject.Kind, reject.Topic, reject.Cause = op.KindDeadLetter, 1, op.CauseReject
+	dead := l.must(reject).Append
+	l.must(op.Op{Kind: op.KindTrim, Topic: dead.Topic, Sequence: dead.Sequence})
+	if r := l.must(op.Op{Kind: op.KindRedrive, Topic: dead.Topic, Sequence: dead.Sequence}); !r.Deduplicated || r.Append.Present {
+		t.Fatalf("%+v", r)
+	}
+}

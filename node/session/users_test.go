@@ -4,8 +4,11 @@ import (
 	"crypto/sha256"
 	"slices"
 	"strings"
+	"testing"
 
 	"github.com/mortarmq/mortarmq/node/access"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
 )
 
 // user changes a user. Its token is its name, unless it has "tokens".
@@ -42,4 +45,29 @@ func (s *script) audits(command) {
 		s.say("%s: %s: %v", a.User, a.Action, a.Result)
 	}
 	s.say("%d under way", len(s.w.s.conns.audits.proposed))
+}
+
+// Goal: only a user who may consume a queue can receive its jobs.
+func TestReceiveNeedsPermission(t *testing.T) {
+	for rule, want := range map[access.Rule]string{
+		{Rights: access.Publish, Pattern: "jobs"}:  "NOT_PERMITTED",
+		{Rights: access.Consume, Pattern: "other"}: "NOT_PERMITTED",
+		{Rights: access.Consume, Pattern: "jobs"}:  "a end",
+	} {
+		token := []byte("token")
+		ann := access.User{Name: "ann", Rules: []access.Rule{rule}}
+		ann.Digests = append(ann.Digests, sha256.Sum256(token))
+		users, err := access.New([]access.User{ann})
+		must(err)
+		w := &queueWorld{world: newWorld(Config{Users: users}), t: t, topic: 1}
+		w.settings.Version = op.VersionFourth
+		w.lead()
+		w.Propose(new((&op.Configuration{Topic: "jobs", Create: true, Queue: true}).Op()), Ref{})
+		w.publish("a")
+
+		p := w.open(1)
+		w.send(p, (&wire.Connect{ProtocolVersion: 1, Token: token}).Append(nil))
+		w.receive(p, 1, 1, 0)
+		w.expect(p, want)
+	}
 }
