@@ -211,3 +211,23 @@ func TestSince(t *testing.T) {
 		t.Errorf("got %q", got)
 	}
 }
+
+// Goal: neither a busy machine nor a mere change of timing kills a mutant.
+func TestFailuresThatDoNotKill(t *testing.T) {
+	shell := func(script string) (outcome, error) {
+		return (&run{path: "sh", args: []string{"-c", script}}).execute()
+	}
+	for script, want := range map[string]string{
+		"echo '  durable at 1 s'; exit 1":      "durable at 1 s",
+		"echo '  reach at 0 s'; exit 1":        "",
+		"echo 'panic: test timed out'; exit 2": "",
+		"exit 3":                               "",
+	} {
+		if o, err := shell(script); err != nil || o.Failure != want {
+			t.Errorf("%s: failure %q, error %v", script, o.Failure, err)
+		}
+	}
+	if _, err := shell("kill -9 $$"); err == nil {
+		t.Error("a process that a signal has ended gets a verdict")
+	}
+}
