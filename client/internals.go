@@ -79,6 +79,9 @@ func (jobInternals) IsDecline(err error) bool {
 	return ok && e.decline
 }
 
+// IsStop reports whether a context has ended because its worker is stopping.
+func (jobInternals) IsStop(cause error) bool { return errors.Is(cause, errWorkerStopped) }
+
 // StepBegan makes the job's nack say that a step has begun.
 func (x jobInternals) StepBegan() {
 	if x.j != nil {

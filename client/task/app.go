@@ -31,13 +31,13 @@ type AppOptions struct {
 	Logger *slog.Logger
 	// Strict refuses an argument, a result, a step's value or a signal that
 	// would not arrive equal. Without it, the app sends such a value and warns
-	// once. It also makes a step's failure safe to handle: see StepWith. New
-	// programs should set it. See docs/guide/values.md.
+	// once. It also makes a step's failure safe to handle: see StepWith. An
+	// Edition turns it on. See docs/guide/values.md.
 	Strict bool
 	// CheckReplay holds a workflow whose code no longer leads to where its last
 	// run stopped, until a rollback or a deploy with Patched heals it. Without
 	// it such a run takes the new path, and only warns. It needs Strict, and a
-	// broker with format version 8. New programs should set it.
+	// broker with format version 8. An Edition turns it on.
 	CheckReplay bool
 	// History declares history_ms for the app's queues: how long the broker
 	// keeps each job's arguments, attempts and Log. Default 0: not declared.
@@ -53,6 +53,15 @@ type AppOptions struct {
 	// which a worker applies, and Attempts, Backoff, BackoffMax and Expires,
 	// which a publisher applies. So give both the same.
 	Defaults Options
+
+	// Edition, such as "0.8", turns on all that is recommended as of that
+	// release: see Rule. New programs should set it, in publishers and workers.
+	// An edition never changes, and an option that is set wins over it. Adopting
+	// one is an ordinary deploy, after which sleeping workflows continue. "0.8"
+	// needs a broker with format version 9. Default "": none.
+	Edition string
+	// Without turns rules of the edition off, such as RuleInheritKey.
+	Without Rule
 }
 
 // App publishes jobs, and routes them to the functions of their tasks. Its
@@ -60,8 +69,11 @@ type AppOptions struct {
 type App struct {
 	c         *client.Client
 	opt       AppOptions
-	routes    map[string]route // by task
-	producers sync.Map         // *client.Producer by queue
+	routes    map[string]route  // by task
+	renamed   map[string]string // the name of a task by its former names
+	rules     Rule              // of a task without options
+	format    atomic.Int64      // the highest format version that the broker has shown
+	producers sync.Map          // *client.Producer by queue
 	warned    *warnedPlaces
 	reported  reportedKinds
 	working   workCalls
@@ -72,6 +84,7 @@ type App struct {
 // route is a task that an App handles.
 type route struct {
 	Options
+	rules Rule
 	// bind returns the call of the task's function with these arguments. It
 	// fails only if one of them, or a field in one, is unknown.
 	bind func(args []byte, hasBegun bool) (function, error)
@@ -85,21 +98,28 @@ type function func(context.Context) ([]byte, error)
 
 // NewApp returns an App that uses c. That may be nil if the app only publishes
 // through an Outbox, or is for Task.Test. It panics if opt.Defaults is invalid,
-// or opt has CheckReplay without Strict.
+// opt.Edition is unknown, or opt has CheckReplay without Strict.
 func NewApp(c *client.Client, opt AppOptions) *App {
 	if err := opt.Defaults.validateAsDefaults(); err != nil {
 		panic(fmt.Sprintf("mortarmq: AppOptions.Defaults: %v", err))
 	}
-	if opt.CheckReplay && !opt.Strict {
+	if err := checkEdition(opt.Edition, opt.Without); err != nil {
+		panic(fmt.Sprintf("mortarmq: AppOptions: %v", err))
+	}
+	rules := resolveRules(&opt, &Options{})
+	if opt.CheckReplay && !rules.has(RuleStrict) {
 		panic("mortarmq: AppOptions.CheckReplay needs Strict")
 	}
-	return &App{c: c, opt: opt, routes: map[string]route{}, warned: newWarnedPlaces(warnedPlacesMax)}
+	return &App{c: c, opt: opt, rules: rules, routes: map[string]route{}, renamed: map[string]string{}, warned: newWarnedPlaces(warnedPlacesMax)}
 }
 
 func (a *App) log() *slog.Logger { return cmp.Or(a.opt.Logger, slog.Default()) }
 
 // strictness returns that of a task that the app handles.
-func (a *App) strictness(task string) strictness { return strictness{a, task, a.routes[task].Strict} }
+func (a *App) strictness(task string) strictness { return strictness{a, task, a.routes[task].rules} }
+
+// currentName returns the task that runs the jobs of a name.
+func (a *App) currentName(task string) string { return cmp.Or(a.renamed[task], task) }
 
 func (a *App) wrapPublish(queue string, p Publisher) Publisher {
 	for _, m := range slices.Backward(a.opt.Middleware) {
@@ -218,7 +238,7 @@ func (a *App) Work(ctx context.Context, opt client.WorkerOptions, queues ...stri
 		if err := a.declare(ctx, queue, false); err != nil {
 			return err
 		}
-		if err := a.requirePlaces(ctx, queue); err != nil {
+		if err := a.requireFormats(ctx, queue); err != nil {
 			return err
 		}
 	}
@@ -284,30 +304,30 @@ func (a *App) Handler(queue string) client.Handler {
 			defer log.flush()
 		}
 		chunks := &chunkWriter{ctx: ctx}
-		for proof := (*replay.Proof)(nil); ; {
+		for rerun := replay.Rerun(nil); ; {
 			r := a.newRun(queue, d.Task(), cmp.Or(d.Workflow(), d.JobID()), brokerStore{brokerReader{a, queue, d.JobID()}, d})
 			r.delivery, r.log, r.keepsPlace = d, log, d.KeepsPlace()
 			r.chunks = chunks
-			if err := r.work(ctx, proof); !r.runsAgain {
+			if err := r.work(ctx, rerun); !r.runsAgain {
 				return err
 			}
-			proof = r.proof
+			rerun = r.rerun
 		}
 	}
 }
 
 // work runs a delivered job, and returns how to settle it.
-func (r *run) work(ctx context.Context, proof *replay.Proof) error {
+func (r *run) work(ctx context.Context, rerun replay.Rerun) error {
 	f, err := r.prepare(ctx)
 	if err != nil {
 		r.app.log().WarnContext(ctx, "a job waits for a newer worker", "queue", r.queue, "task", r.task, "job", r.delivery.JobID(), "error", err)
 		return client.Decline(err)
 	}
-	r.beginReplay(proof)
-	if r.isChecked && !r.keepsPlace {
+	r.beginReplay(rerun)
+	if err := r.requireFormat(ctx); err != nil {
 		// A decline would count as a failure after an hour.
-		r.reportOnce(ctx, "a job waits for a newer broker", errNoPlace)
-		return client.ReleaseAfter(placePause, errNoPlace)
+		r.reportOnce(ctx, "a job waits for a newer broker", err)
+		return client.ReleaseAfter(formatPause, err)
 	}
 	r.warnOfMissingHooks()
 

@@ -50,6 +50,10 @@ type CheckOptions struct {
 	// the app does not serve, as after a change of Options.Queue. By default
 	// they are only listed, because old workers may be draining that queue.
 	FailOnUnserved bool
+	// AcceptChangedArguments only lists the workflows in which a saved call now
+	// has other arguments, such as a new prompt. By default they fail the check:
+	// see RuleCompareCalls.
+	AcceptChangedArguments bool
 
 	_ struct{}
 }
@@ -98,6 +102,7 @@ func (a *App) Check(ctx context.Context, opt CheckOptions) error {
 		return fmt.Errorf("looking for workflows in other queues: %w", err)
 	}
 	c.report.IsSample, c.report.FailsOnUnserved = opt.Sample > 0, opt.FailOnUnserved
+	c.report.AcceptsChanges = opt.AcceptChangedArguments
 	if _, err := io.WriteString(cmp.Or[io.Writer](opt.Output, os.Stdout), c.report.String()); err != nil {
 		return fmt.Errorf("writing the report: %w", err)
 	}
@@ -126,6 +131,9 @@ func (c *check) checkQueue(ctx context.Context, queue string) error {
 	}
 	if found.FormatVersion < placeFormat {
 		return errNoPlace
+	}
+	if err := c.app.requireFormats(ctx, queue); err != nil {
+		return err
 	}
 	unstarted, err := c.listUnstarted(ctx, queue)
 	if err != nil {
@@ -186,7 +194,7 @@ func (c *check) countUnserved(ctx context.Context, queue string) error {
 			return err
 		}
 		for _, w := range page.Items {
-			if _, isKnown := c.app.routes[w.Job.Task]; isKnown {
+			if _, isKnown := c.app.routes[c.app.currentName(w.Job.Task)]; isKnown {
 				byTask[w.Job.Task] = append(byTask[w.Job.Task], w.Job.ID)
 			}
 		}
@@ -229,7 +237,7 @@ func (c *check) checkStart(ctx context.Context, queue, id string) error {
 	if err != nil || job.HasEnded() || job.Task == "" {
 		return err
 	}
-	route, isKnown := c.app.routes[job.Task]
+	route, isKnown := c.app.routes[c.app.currentName(job.Task)]
 	if !isKnown {
 		c.report.Add(job.Task, id, notHandled)
 		return nil
@@ -290,12 +298,12 @@ func (c *check) checkJob(ctx context.Context, queue string, w *api.Workflow) err
 		}
 		result = c.replay(ctx, queue, w)
 	}
-	c.report.Add(w.Job.Task, w.Job.ID, result)
+	c.report.Add(c.app.currentName(w.Job.Task), w.Job.ID, result)
 	return nil
 }
 
 func (c *check) replay(ctx context.Context, queue string, w *api.Workflow) checkreport.Result {
-	a, task := c.app, w.Job.Task
+	a, task := c.app, c.app.currentName(w.Job.Task)
 	if _, isKnown := a.routes[task]; !isKnown {
 		return notHandled
 	}
@@ -326,12 +334,14 @@ func (c *check) replay(ctx context.Context, queue string, w *api.Workflow) check
 func (r *run) outcome(err error) checkreport.Result {
 	result := checkreport.Result{Patches: append(r.replay.TakeUnsaved(), r.page.Patches...), Retired: r.app.routes[r.task].RetiredPatches.list()}
 	switch d := divergenceIn(err); {
-	case d != nil && r.app.checksReplay(r.task):
+	case d != nil && r.rules.has(RuleCheckReplay):
 		result.Outcome, result.Cause = checkreport.Held, d.Error()
 	case d != nil:
 		result.Outcome, result.Cause = checkreport.Strays, d.Error()
 	case err != nil && r.replay.IsReplaying() && !errors.Is(err, replay.ErrNotRun):
 		result.Outcome, result.Cause = checkreport.Fails, errorline.Find(errorLine(err.Error()))
+	case r.changed.describe() != "":
+		result.Outcome, result.Cause = checkreport.Changed, r.changed.describe()
 	}
 	return result
 }

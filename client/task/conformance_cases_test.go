@@ -35,12 +35,12 @@ var (
 		"step": "do options", "call": "task args options", "map": "task items args options allow_failures cursor do",
 		"wait": "duration unawaited", "wait_for_signal": "timeout name typed", "set_status": "value", "restart": "", "report_cost": "",
 		"start": "task args options", "result": "", "cancel": "", "first": "children signals timeout", "await_published": "", "patched": "do else",
-		"write": "",
+		"write": "", "ask": "subject timeout", "race": "",
 	}
 	eventWords = map[string]string{
 		"publish": "args options label deduplicated same_as times", "publish_json": "json options", "signal": "value id job unique times",
 		"cancel": "", "retry": "skip_failed from_step", "result": "follow_retries value",
-		"call_in_place": "", "create": "", "schedule": "task", "sync": "", "deploy": "version", "proceed": "", "wake": "",
+		"call_in_place": "", "create": "", "schedule": "task", "sync": "", "deploy": "version edition", "proceed": "", "wake": "",
 		"expect": "job waits_for result error", "effects": "", "counts": "", "stored": "job", "settings": "", "logged": "times",
 		"effect": "", "reach_queue": "", "reach": "", "status": "job value timeout", "children": "job", "runs": "job", "search": "finds",
 		"pause": "", "resume": "", "queue_info": "", "purge_dead": "", "health": "", "stream": "job state", "follow": "job",
@@ -49,16 +49,19 @@ var (
 )
 
 type conformanceCase struct {
-	Needs       []string
-	Queues      map[string]client.Settings
-	Large       bool
-	Middleware  bool
-	Strict      bool
-	Tasks       map[string]caseTask
-	Events      []caseEvent
-	CheckReplay bool `yaml:"check_replay"`
-	WorkAhead   bool `yaml:"work_ahead"`
-	App         struct {
+	Needs          []string
+	Queues         map[string]client.Settings
+	Large          bool
+	Middleware     bool
+	Strict         bool
+	Tasks          map[string]caseTask
+	Events         []caseEvent
+	CheckReplay    bool `yaml:"check_replay"`
+	WorkAhead      bool `yaml:"work_ahead"`
+	Edition        string
+	Without        caseRules
+	ReleasedEngine bool `yaml:"released_engine"`
+	App            struct {
 		History, Version string
 		CaptureLogs      *slog.Level `yaml:"capture_logs"`
 		Defaults         caseTask
@@ -68,10 +71,10 @@ type conformanceCase struct {
 }
 
 type caseTask struct {
-	Options        caseOptions `yaml:",inline"`
-	Timeout, Every string
-	Strict         *bool
-	Do             []statement
+	Options caseOptions `yaml:",inline"`
+	Every   string
+	Strict  *bool
+	Do      []statement
 
 	Hook              bool
 	OnDead            string `yaml:"on_dead"`
@@ -82,6 +85,30 @@ type caseTask struct {
 
 	CheckReplay    *bool    `yaml:"check_replay"`
 	RetiredPatches []string `yaml:"retired_patches"`
+
+	Edition     string
+	Without     caseRules
+	FormerNames []string `yaml:"former_names"`
+}
+
+type caseRules []string
+
+var rulesByName = map[string]task.Rule{
+	"strict": task.RuleStrict, "check_replay": task.RuleCheckReplay, "timeout_per_step": task.RuleTimeoutPerStep,
+	"follow_retries": task.RuleFollowRetries, "inherit_key": task.RuleInheritKey, "history_steps": task.RuleHistorySteps,
+	"replace_keeps_due": task.RuleReplaceKeepsDue, "discard_interrupted": task.RuleDiscardInterrupted, "stable_values": task.RuleStableValues,
+	"compare_calls": task.RuleCompareCalls, "keep_races": task.RuleKeepRaces, "end_handler": task.RuleEndHandler,
+	"reject_mistakes": task.RuleRejectMistakes, "record_starts": task.RuleRecordStarts,
+}
+
+func (names caseRules) joined() (rules task.Rule) {
+	for _, name := range names {
+		if rulesByName[name] == 0 {
+			panic("a case has the unknown rule " + name)
+		}
+		rules |= rulesByName[name]
+	}
+	return rules
 }
 
 // Permanent is the error that reject_on names.
@@ -104,6 +131,11 @@ type caseOptions struct {
 	Signal     []any
 
 	ParentStream bool `yaml:"parent_stream"`
+
+	Timeout    string
+	Input      any
+	Compare    *bool
+	AtMostOnce bool `yaml:"at_most_once"`
 }
 
 // ofPublish puts the prefix before the name of a queue.
@@ -182,17 +214,17 @@ func (l *caseLine) read(n *yaml.Node, verbs map[string]string, common string, re
 type statement struct {
 	caseLine `yaml:"-"`
 
-	Limit                           int
-	Do, Else, List, Together, Catch []statement
-	Task, Duration, Timeout, Name   string
-	Of                              string
-	Children, Signals               []string
-	Level                           slog.Level
-	If, Args, Restart               map[string]any
-	Options                         caseOptions
-	Items, Value                    any
-	Cursor, Typed                   bool
-	AllowFailures                   bool `yaml:"allow_failures"`
+	Limit                                 int
+	Do, Else, List, Together, Catch, Race []statement
+	Task, Duration, Timeout, Name         string
+	Of                                    string
+	Children, Signals                     []string
+	Level                                 slog.Level
+	If, Args, Restart                     map[string]any
+	Options                               caseOptions
+	Items, Value, Subject                 any
+	Cursor, Typed                         bool
+	AllowFailures                         bool `yaml:"allow_failures"`
 }
 
 func (s *statement) UnmarshalYAML(n *yaml.Node) error {
@@ -203,7 +235,7 @@ func (s *statement) UnmarshalYAML(n *yaml.Node) error {
 type caseEvent struct {
 	caseLine `yaml:"-"`
 
-	Refused, Label, JSON, Job, ID, Unique, Task, Error, Timeout, Version, State string
+	Refused, Label, JSON, Job, ID, Unique, Task, Error, Timeout, Version, State, Edition string
 
 	Deploy       map[string]caseTask
 	Create       client.Settings

@@ -75,7 +75,10 @@ func (r scriptRun) variable(name string) any {
 	}
 	if failed, ok := errors.AsType[*task.StepFailed](r.caught); ok {
 		variables["error_type"], variables["error_message"] = failed.Type, failed.Message
+		variables["outcome_unknown"] = failed.OutcomeUnknown
 	}
+	begun, _ := r.ended.Begun()
+	variables["ended_begun"] = recode[any](begun)
 	if r.args.Order != nil {
 		variables["order"] = map[string]any{"id": r.args.Order.ID}
 	}
@@ -128,6 +131,8 @@ func (r scriptRun) perform(s *statement) (value any, err error) {
 		return r.list(s.List)
 	case "together":
 		return r.together(s.Together, cmp.Or(s.Limit, -1))
+	case "race":
+		return r.race(s.Race)
 	case "repeat":
 		for r.i = 0; r.i < s.subject.(int) && err == nil; r.i++ {
 			_, err = r.script(s.Do)
@@ -208,6 +213,9 @@ func (r scriptRun) callWorkflow(s *statement, text string) (value any, err error
 		return r.mapItems(s)
 	case "wait":
 		err = task.Wait(r.ctx, text, caseDuration(s.Duration))
+	case "ask":
+		answer, ok, err := task.Ask[bool](r.ctx, text, expand(s.Subject, r.variable), task.AskOptions{Timeout: caseDuration(s.Timeout)})
+		return map[bool]any{true: answer, false: "timed out"}[ok], err
 	case "wait_for_signal":
 		return r.waitForSignal(s, text)
 	default:
@@ -236,6 +244,10 @@ func (r scriptRun) step(s *statement, name string) (any, error) {
 	}
 	given := s.Options.ofPublish("")
 	opt := task.StepOptions{Attempts: given.Attempts, Backoff: given.Backoff, BackoffMax: given.BackoffMax}
+	opt.Timeout, opt.AtMostOnce = caseDuration(s.Options.Timeout), s.Options.AtMostOnce
+	if *cmp.Or(s.Options.Compare, new(true)) {
+		opt.Input = expand(s.Options.Input, r.variable)
+	}
 	if opt == (task.StepOptions{}) {
 		return task.Step(r.ctx, name, f)
 	}
@@ -284,6 +296,19 @@ func (r scriptRun) together(script []statement, limit int) ([]any, error) {
 	}
 	_ = all.Wait()
 	return values, errors.Join(errs...)
+}
+
+// race returns the first outcome, and lets the other statements continue.
+func (r scriptRun) race(script []statement) (any, error) {
+	values, errs, ended := make([]any, len(script)), make([]error, len(script)), make(chan int, len(script))
+	for i := range script {
+		go func() {
+			values[i], errs[i] = r.script(script[i : i+1])
+			ended <- i
+		}()
+	}
+	winner := <-ended
+	return values[winner], errs[winner]
 }
 
 func (r scriptRun) childOptions(s *statement) task.ChildOptions {

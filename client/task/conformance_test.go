@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"os"
 	"reflect"
 	"regexp"
@@ -35,7 +36,7 @@ func TestConformance(t *testing.T) {
 	clients := map[string]*client.Client{"broker": brokertest.Start(t).Client(), "fake": nil}
 	number := 0
 	for _, file := range must(os.ReadDir(suiteDir + "/cases")) {
-		for name, given := range readSuite[conformanceCase](t, "cases/"+file.Name()) {
+		for name, given := range withEditions(readSuite[conformanceCase](t, "cases/"+file.Name())) {
 			number++
 			prefix := fmt.Sprintf("case%d-", number)
 			for backend, c := range clients {
@@ -55,12 +56,25 @@ func TestConformance(t *testing.T) {
 	}
 }
 
+// withEditions holds both engines to the cases that check replays.
+func withEditions(cases map[string]conformanceCase) map[string]conformanceCase {
+	all := maps.Clone(cases)
+	for name, given := range cases {
+		if given.CheckReplay && given.Edition == "" && !given.ReleasedEngine {
+			given.Edition = "0.8"
+			all[name+", with the edition"] = given
+		}
+	}
+	return all
+}
+
 // world is the app of one case, and what has happened in it.
 type world struct {
 	t        *testing.T
 	given    *conformanceCase
 	c        *client.Client // nil for the fake
 	prefix   string         // of its queues
+	edition  string
 	app      *task.App
 	declared map[string]caseTask
 	tasks    map[string]*task.Task[caseArgs, any]
@@ -92,7 +106,7 @@ type caseJob struct {
 
 func newWorld(t *testing.T, given *conformanceCase, c *client.Client, prefix string) *world {
 	w := &world{
-		t: t, given: given, c: c, prefix: prefix, tasks: map[string]*task.Task[caseArgs, any]{},
+		t: t, given: given, c: c, prefix: prefix, edition: given.Edition, tasks: map[string]*task.Task[caseArgs, any]{},
 		effects: []string{}, runs: map[string]int{}, jobs: map[string]*caseJob{}, labels: map[string]string{}, readers: map[string]caseReader{},
 	}
 	w.deploy(given.Tasks, "")
@@ -112,8 +126,8 @@ func (w *world) deploy(tasks map[string]caseTask, version string) {
 	}
 	opt := task.AppOptions{
 		Strict: given.Strict, History: caseDuration(given.App.History), Version: cmp.Or(version, given.App.Version), Logger: w.logger,
-		CheckReplay: given.CheckReplay,
-		Queues:      map[string]client.Settings{prefix + "main": {"delivery_max_attempts": "1", "retry_backoff_base_ms": "0"}},
+		CheckReplay: given.CheckReplay, Edition: w.edition, Without: given.Without.joined(),
+		Queues: map[string]client.Settings{prefix + "main": {"delivery_max_attempts": "1", "retry_backoff_base_ms": "0"}},
 	}
 	for name, settings := range given.Queues {
 		opt.Queues[prefix+name] = settings
@@ -153,9 +167,10 @@ func (w *world) defineHook(name string) *task.Task[task.Ended, any] {
 
 func (w *world) options(declared caseTask, options caseOptions) task.Options {
 	opt := options.ofTask(w.prefix)
-	opt.Timeout, opt.Every, opt.Strict = caseDuration(declared.Timeout), caseDuration(declared.Every), declared.Strict
+	opt.Timeout, opt.Every, opt.Strict = caseDuration(declared.Options.Timeout), caseDuration(declared.Every), declared.Strict
 	opt.RestartForSignals, opt.TimeoutPerStep = declared.RestartForSignals, declared.TimeoutPerStep
 	opt.CheckReplay, opt.RetiredPatches = declared.CheckReplay, task.Patches(declared.RetiredPatches...)
+	opt.Edition, opt.Without, opt.FormerNames = declared.Edition, declared.Without.joined(), task.Names(declared.FormerNames...)
 	if declared.RejectOn {
 		opt.RejectOn = errors.Join(os.ErrNotExist, Permanent{})
 	}
@@ -350,6 +365,7 @@ func (w *world) happenAtBroker(e *caseEvent) (err error) {
 	case "schedule":
 		_, err = w.c.SetSchedule(ctx, main, e.text, client.Schedule{Every: caseDuration("300d"), Task: e.Task, Value: []byte("{}")})
 	case "deploy":
+		w.edition = cmp.Or(e.Edition, w.edition)
 		w.deploy(e.Deploy, e.Version)
 	case "proceed":
 		_, err = w.c.ProceedJob(ctx, main, w.job(e.text).ID, client.JobOptions{})

@@ -24,7 +24,7 @@ var errNoCosts = errors.New("mortarmq: costs need a broker with format version 8
 // checks the number.
 func ReportCost(ctx context.Context, cost int) error {
 	if cost < 0 || cost > wire.MaxCost {
-		return fmt.Errorf("mortarmq: a cost must be a whole number from 0 to %d, not %d", wire.MaxCost, cost)
+		return runOf(ctx).judge(mistakef("mortarmq: a cost must be a whole number from 0 to %d, not %d", wire.MaxCost, cost))
 	}
 	r := runOf(ctx)
 	if r == nil || r.delivery == nil || r.isDry || ctx.Value(stepKey{}) == nil && r.replay.IsReplaying() {
@@ -49,8 +49,9 @@ func refundCost(ctx context.Context) {
 }
 
 // passKeyOn gives a child without a key that of the run's job, if either has
-// InheritKey.
+// InheritKey. With the rule, the child passes it on in turn.
 func (r *run) passKeyOn(child *client.Message) {
+	child.InheritKey = child.InheritKey || r.rules.has(RuleInheritKey)
 	if d := r.delivery; d != nil && len(d.Key) > 0 && len(child.Key) == 0 && (child.InheritKey || d.Options().InheritKey.IsOn()) {
 		child.Key = d.Key
 	}

@@ -18,15 +18,15 @@ import (
 // method of Task, Job and Child again for each of its tasks. So those methods
 // only convert types, and leave all work to types that are not generic.
 type definition struct {
-	name string
-	opt  Options
-	args reflect.Type
+	name         string
+	opt          Options
+	args, result reflect.Type
 
 	handler *lastHandler
 }
 
-func (t *definition) init(name string, opt *Options, args pointer) {
-	*t = definition{name: name, opt: *opt, args: reflect.TypeOf(args).Elem(), handler: new(lastHandler)}
+func (t *definition) init(name string, opt *Options, args, result pointer) {
+	*t = definition{name: name, opt: *opt, args: typeAt(args), result: typeAt(result), handler: new(lastHandler)}
 	t.opt.Queue = cmp.Or(opt.Queue, defaultQueue)
 	_, err := joboption.Task.Parse(name)
 	if t.args.Kind() != reflect.Struct && t.args.Kind() != reflect.Map {
@@ -49,7 +49,7 @@ func (t *definition) publish(ctx context.Context, app *App, args pointer, opt *P
 	if opt.Outbox != nil {
 		// An older broker would refuse the row for AppOptions.History, so that
 		// is left to the queue's first worker.
-		publish = opt.Outbox.publisher(t.strictness(app), queue, queueSpec(app.opt.Queues[queue]))
+		publish = opt.Outbox.publisher(t.strictness(app), queue, app.queueSpec(app.opt.Queues[queue]))
 	}
 	stored, err := app.wrapPublish(queue, publish)(ctx, m)
 	if err != nil {
@@ -59,15 +59,16 @@ func (t *definition) publish(ctx context.Context, app *App, args pointer, opt *P
 }
 
 func (t *definition) strictness(app *App) strictness {
-	return strictness{app, t.name, t.opt.Strict}
+	return strictness{app, t.name, resolveRules(&app.opt, &t.opt)}
 }
 
 func (t *definition) message(app *App, args pointer, opt *PublishOptions) (client.Message, error) {
-	value, err := encodeArgs(t.strictness(app), args)
+	s := t.strictness(app)
+	value, err := encodeArgs(s, args)
 	if err != nil {
 		return client.Message{}, err
 	}
-	own := t.opt.withDefaults(app)
+	own, inheritsKey := t.opt.withDefaults(app), s.rules.has(RuleInheritKey)
 	m := client.Message{
 		Task: t.name, Value: value, Key: []byte(opt.Key), Headers: slices.Clone(opt.Headers),
 		ID: opt.ID, Name: opt.Unique, Replace: opt.Replace, Delay: opt.Delay, At: opt.At,
@@ -76,13 +77,13 @@ func (t *definition) message(app *App, args pointer, opt *PublishOptions) (clien
 		Backoff:    cmp.Or(opt.Backoff, own.Backoff),
 		BackoffMax: cmp.Or(opt.BackoffMax, own.BackoffMax),
 		Expires:    cmp.Or(opt.Expires, own.Expires),
-		OnDead:     app.hookText(own.OnDead), OnCancel: app.hookText(own.OnCancel),
-		Cost: cmp.Or(opt.Cost, own.Cost), FreeWakes: opt.FreeWakes || own.FreeWakes, InheritKey: opt.InheritKey || own.InheritKey,
+		OnDead:     app.hookText(own.OnDead, inheritsKey), OnCancel: app.hookText(own.OnCancel, inheritsKey),
+		Cost: cmp.Or(opt.Cost, own.Cost), FreeWakes: opt.FreeWakes || own.FreeWakes, InheritKey: inheritsKey || opt.InheritKey || own.InheritKey,
 		IfRunning: opt.IfRunning, Signal: opt.Signal,
 	}
 	m.Headers.Set(contentType.Name, contentType.Value)
 	if opt.SignalValue != nil {
-		m.SignalValue, err = encodeSignal(t.strictness(app), opt.Signal, opt.SignalValue)
+		m.SignalValue, err = encodeSignal(s, opt.Signal, opt.SignalValue)
 	}
 	return m, err
 }
@@ -92,15 +93,20 @@ var errWrongArguments = errors.New("wrong arguments")
 var contentType = client.Header{Name: "content-type", Value: "application/json"}
 
 func (t *definition) handle(app *App, f func(ctx context.Context, args pointer) (result pointer, _ error)) {
-	if _, ok := app.routes[t.name]; ok {
-		panic(fmt.Sprintf("mortarmq: two tasks are named %q", t.name))
+	s := t.strictness(app)
+	for _, name := range append(t.opt.FormerNames.list(), t.name) {
+		if _, ok := app.routes[app.currentName(name)]; ok {
+			panic(fmt.Sprintf("mortarmq: two tasks are named %q", name))
+		}
 	}
-	if t.opt.CheckReplay != nil && *t.opt.CheckReplay && !t.strictness(app).isStrict() {
+	if t.opt.CheckReplay != nil && *t.opt.CheckReplay && !s.isStrict() {
 		panic(fmt.Sprintf("mortarmq: task %q has CheckReplay, so it or its app must be Strict", t.name))
 	}
-	isChecked := *cmp.Or(t.opt.CheckReplay, &app.opt.CheckReplay) && t.strictness(app).isStrict()
-	if len(t.opt.RetiredPatches.list()) > 0 && !isChecked {
+	if len(t.opt.RetiredPatches.list()) > 0 && !s.rules.has(RuleCheckReplay) {
 		panic(fmt.Sprintf("mortarmq: task %q has RetiredPatches, so it needs CheckReplay", t.name))
+	}
+	for _, name := range t.opt.FormerNames.list() {
+		app.renamed[name] = t.name
 	}
 	t.handler.set(app)
 	finish := func(ctx context.Context, args pointer) ([]byte, error) {
@@ -111,19 +117,19 @@ func (t *definition) handle(app *App, f func(ctx context.Context, args pointer) 
 		if r := runOf(ctx); r != nil { // middleware may have replaced ctx
 			r.setResult(valueAt(result))
 		}
-		return encodeResult(t.strictness(app), result)
+		return encodeResult(s, result)
 	}
 	if t.isHook() {
 		hook := func(ctx context.Context, ended Ended) ([]byte, error) { return finish(ctx, &ended) }
-		app.routes[t.name] = app.hookRoute(t.opt.withDefaults(app), hook)
+		app.routes[t.name] = app.hookRoute(t.opt.withDefaults(app), s.rules, hook)
 		return
 	}
 	checkArgs := func(value []byte) error {
-		_, err := decodeArgs(t.strictness(app), t.args, value, false)
+		_, err := decodeArgs(s, t.args, value, false)
 		return err
 	}
-	app.routes[t.name] = route{Options: t.opt.withDefaults(app), checkArgs: checkArgs, bind: func(value []byte, hasBegun bool) (function, error) {
-		args, err := decodeArgs(t.strictness(app), t.args, value, hasBegun)
+	app.routes[t.name] = route{Options: t.opt.withDefaults(app), rules: s.rules, checkArgs: checkArgs, bind: func(value []byte, hasBegun bool) (function, error) {
+		args, err := decodeArgs(s, t.args, value, hasBegun)
 		if _, isUnknown := err.(unknownError); isUnknown {
 			return nil, err
 		}
@@ -131,6 +137,9 @@ func (t *definition) handle(app *App, f func(ctx context.Context, args pointer) 
 			if err != nil { // only now, so that middleware sees the failure
 				refundCost(ctx)
 				return nil, fmt.Errorf("%w: %w", errWrongArguments, err)
+			}
+			if err := runOf(ctx).verifyArguments(t.args); err != nil {
+				return nil, err
 			}
 			return finish(ctx, args)
 		}, nil

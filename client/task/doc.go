@@ -9,7 +9,7 @@
 //
 // A program that only publishes needs no more than that definition:
 //
-//	app := task.NewApp(c, task.AppOptions{Strict: true})
+//	app := task.NewApp(c, task.AppOptions{Edition: "0.8"})
 //	job, err := Welcome.Publish(ctx, app, Mail{"anna"}, task.PublishOptions{})
 //	answer, err := job.Result(ctx)
 //
@@ -20,12 +20,15 @@
 //	})
 //	err := app.Work(ctx, client.WorkerOptions{Slots: 8})
 //
+// The edition turns on all recommended behaviour: see Rule. Without one, an app
+// keeps the defaults of earlier releases.
+//
 // Arguments are a JSON object, and a result is any JSON. So the libraries for
 // Python and TypeScript can publish and run the same tasks. A job with an
 // unknown task or argument waits for a newer worker: see client.Decline.
 // A strict app refuses a value that JSON would change: see AppOptions.Strict.
 //
-// A function that uses Step, Wait, WaitForSignal, First or children is a
+// A function that uses Step, Wait, WaitForSignal, Ask, First or children is a
 // workflow. After a crash or a wait it runs again from the top, and what it has
 // saved returns at once. Each of these calls has a name of its own. Steps may
 // run in parallel, and the others run alone. See docs/reference/workflows.md.

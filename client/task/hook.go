@@ -1,14 +1,17 @@
 package task
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"iter"
+	"slices"
 	"sync/atomic"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/client/task/internal/replay"
 	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
@@ -22,20 +25,32 @@ type Hook interface {
 
 func (t *Task[Args, Result]) hookWith(Args) *definition { return &t.def }
 
-func (t *definition) asHook(app *App) joboption.Hook {
+func (t *definition) asHook(app *App, inheritsKey bool) joboption.Hook {
 	own := t.opt.withDefaults(app)
 	options := optionsOf(&client.Message{
 		Task: t.name, Attempts: own.Attempts, Backoff: own.Backoff, BackoffMax: own.BackoffMax,
-		Cost: own.Cost, FreeWakes: own.FreeWakes, InheritKey: own.InheritKey,
+		Cost: own.Cost, FreeWakes: own.FreeWakes, InheritKey: own.InheritKey || inheritsKey,
 	})
 	return joboption.Hook{Queue: own.Queue, Priority: own.Priority, Options: options}
 }
 
-func (a *App) hookText(h Hook) string {
+func (a *App) hookText(h Hook, inheritsKey bool) string {
 	if h == nil {
 		return ""
 	}
-	return h.hookWith(Ended{}).asHook(a).String()
+	return h.hookWith(Ended{}).asHook(a, inheritsKey).String()
+}
+
+// hasHook reports whether the run's task declares one, or its job carries one.
+func (r *run) hasHook() bool {
+	if declared := r.app.routes[r.task]; declared.OnDead != nil || declared.OnCancel != nil {
+		return true
+	}
+	if r.delivery == nil {
+		return false
+	}
+	carried := r.delivery.Options()
+	return carried.OnDead != "" || carried.OnCancel != ""
 }
 
 // warnOfMissingHooks tells a worker that the publisher has another declaration
@@ -71,6 +86,47 @@ type Ended struct {
 	// Steps has the steps that have succeeded, with their values, by name. That
 	// of a Call is its child's result. For other children see Children.
 	Steps map[string]json.RawMessage
+
+	// The tags let a strict hook save an Ended in a step.
+	begun     []string `json:"-"` // nil if they are not known
+	keyPrefix string   `json:"-"`
+}
+
+// Begun returns the sorted names of the steps and children that may have had an
+// effect since the last restart. Unlike Steps, it includes those that failed or
+// were interrupted, such as a payment during which the job was cancelled.
+//
+// The list is never incomplete. ok is false unless the job has had
+// RuleRecordStarts from its first run on and has recorded something, and also
+// after a retry with FromStep. Then undo everything.
+func (e Ended) Begun() (names []string, ok bool) { return slices.Clone(e.begun), e.begun != nil }
+
+// MayHaveBegun reports whether Begun has the name, or is not known. A hook that
+// undoes each such step misses none.
+func (e Ended) MayHaveBegun(name string) bool {
+	return e.begun == nil || slices.Contains(e.begun, name)
+}
+
+// StepKey returns what the function StepKey has given a step of the ended job,
+// so that the hook can find that step's effect in another system. If Err is not
+// nil, it assumes that the job has not restarted.
+func (e Ended) StepKey(name string) string { return cmp.Or(e.keyPrefix, e.Job) + ":" + name }
+
+// loadStarts fills in Begun and StepKey.
+func (e *Ended) loadStarts(saved *api.Steps) {
+	e.keyPrefix = keyPrefix(cmp.Or(e.keyPrefix, e.Job), saved.Restarts)
+	var book factBook
+	book.load(saved)
+	if book.stored[startsNote] == nil || saved.HasForgotten {
+		return
+	}
+	e.begun = []string{}
+	for _, s := range replay.Steps(saved) {
+		if s.Kind == api.StepValue || s.Kind == api.StepSet {
+			e.begun = append(e.begun, s.Name)
+		}
+	}
+	slices.Sort(e.begun)
 }
 
 // Err says why Error and Steps are empty, if the ended job could not be read,
@@ -166,8 +222,8 @@ func resultText(child *api.Child) (json.RawMessage, error) {
 	return text, nil
 }
 
-func (a *App) hookRoute(opt Options, hook func(context.Context, Ended) ([]byte, error)) route {
-	return route{Options: opt, bind: func(value []byte, _ bool) (function, error) {
+func (a *App) hookRoute(opt Options, rules Rule, hook func(context.Context, Ended) ([]byte, error)) route {
+	return route{Options: opt, rules: rules, bind: func(value []byte, _ bool) (function, error) {
 		return func(ctx context.Context) ([]byte, error) {
 			if Current(ctx) != nil {
 				return runOf(ctx).callHook(ctx, hook)
@@ -175,6 +231,10 @@ func (a *App) hookRoute(opt Options, hook func(context.Context, Ended) ([]byte, 
 			var ended Ended // Task.Test passes it as ordinary arguments
 			if err := json.Unmarshal(value, &ended); err != nil {
 				return nil, err
+			}
+			if r := runOf(ctx); r != nil {
+				saved, _ := r.store.other(ended.Queue, ended.Job).steps(ctx) // memory does not fail
+				ended.loadStarts(&saved)
 			}
 			return hook(ctx, ended)
 		}, nil
@@ -188,6 +248,7 @@ func (r *run) callHook(ctx context.Context, hook func(context.Context, Ended) ([
 	e := Ended{
 		Job: d.Header(joboption.HeaderEndedJob), Queue: d.Header(joboption.HeaderEndedQueue), Task: d.Header(joboption.HeaderEndedTask),
 		State: d.Header(joboption.HeaderEndedState), Reason: d.Header(joboption.HeaderEndedReason), Arguments: d.Value,
+		keyPrefix: d.Header(joboption.HeaderEndedWorkflow),
 	}
 	if e.Job == "" {
 		return nil, client.Reject(errors.New("a hook cannot be published: name it in OnDead or OnCancel of another task"))
@@ -237,6 +298,7 @@ func (r *run) readEnded(ctx context.Context, e *Ended, isWorkflow bool) error {
 	if err != nil {
 		return err
 	}
+	e.loadStarts(&saved)
 	e.Error, e.Arguments = info.Error, arguments
 	e.Steps, err = succeededSteps(ctx, job, saved.Items)
 	return err

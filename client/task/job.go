@@ -33,7 +33,7 @@ func (j Job[Result]) Result(ctx context.Context) (Result, error) {
 // ResultOptions configure Job.ResultWith. The zero value works.
 type ResultOptions struct {
 	// FollowRetries goes on to the new job if the job is dead and has been
-	// retried. It does not wait for a retry.
+	// retried. It does not wait for a retry. An edition turns it on.
 	FollowRetries bool
 
 	_ struct{}

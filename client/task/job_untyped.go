@@ -25,12 +25,13 @@ func (j *untypedJob) result(ctx context.Context, opt ResultOptions, into pointer
 		return errNoID
 	}
 	j.warnOfHeldSlot(ctx)
+	followsRetries := opt.FollowRetries || j.strictness.rules.has(RuleFollowRetries)
 	for id := j.ID; ; {
 		info, err := j.strictness.app.c.WaitJob(ctx, j.Queue, id, client.JobOptions{})
 		if err != nil {
 			return err
 		}
-		if id = retryOf(&info); id == "" || !opt.FollowRetries {
+		if id = retryOf(&info); id == "" || !followsRetries {
 			return decodeResult(j.strictness, &info, into)
 		}
 	}

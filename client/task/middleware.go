@@ -117,7 +117,7 @@ func (r *run) traceLastWait(ctx context.Context) {
 
 // lastWait returns the newest step if it is a wait that is over, or else nil.
 func lastWait(saved *api.Steps) *api.Step {
-	if len(saved.Items) == 0 || len(saved.Failures) > 0 {
+	if len(saved.Items) == 0 || len(saved.Failures)+len(saved.Begun) > 0 {
 		return nil
 	}
 	last := &saved.Items[len(saved.Items)-1]

@@ -7,9 +7,11 @@ import (
 	"math"
 	"reflect"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/joboption"
 )
 
 // NoTimeout is the Options.Timeout of a task that may run for any time,
@@ -78,7 +80,25 @@ type Options struct {
 	// InheritKey gives a child or a hook without a Key that of its parent. It
 	// may be set on either of them.
 	InheritKey bool
+
+	// Edition replaces AppOptions.Edition, so that an app can adopt one task by
+	// task. Without turns rules off, in addition to AppOptions.Without.
+	Edition string
+	Without Rule
+	// FormerNames, such as Names("charge"), are what the task was called before.
+	// A worker also runs the jobs with those names, and a workflow accepts the
+	// children that it has started under them.
+	FormerNames NameList
 }
+
+// NameList is a list of task names that leaves Options comparable. Get it from
+// Names.
+type NameList struct{ lines string }
+
+// Names returns the list for Options.FormerNames.
+func Names(names ...string) NameList { return NameList{strings.Join(names, "\n")} }
+
+func (n NameList) list() []string { return PatchNames(n).list() }
 
 // Validate returns an error if Define would refuse the options.
 func (o Options) Validate() error {
@@ -90,7 +110,12 @@ func (o Options) Validate() error {
 	case o.Cron == "" && o.TZ != "":
 		return errors.New("it has TZ without Cron")
 	}
-	return nil
+	for _, name := range o.FormerNames.list() {
+		if _, err := joboption.Task.Parse(name); err != nil {
+			return fmt.Errorf("its former name %q: %w", name, err)
+		}
+	}
+	return checkEdition(o.Edition, o.Without)
 }
 
 // defaultable lists the fields that withDefaults fills in. Queue is not among

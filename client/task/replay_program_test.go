@@ -82,7 +82,8 @@ func (p *part) lastStatuses() (values []string) {
 // author draws programs.
 type author struct {
 	*rapid.T
-	parts int
+	parts      int
+	hasEdition bool
 }
 
 // scope says what may be drawn at a point of a program.
@@ -132,10 +133,18 @@ func (a *author) statement(s scope) *part {
 	if s.depth < 2 && !s.inBranch && !s.inCatch {
 		verbs += " catch catch"
 	}
+	if a.hasEdition && !s.inCatch {
+		verbs = "once " + verbs
+	}
+	if a.hasEdition && !s.inBranch {
+		verbs = "pool timer loop " + verbs
+	}
 	s.depth++
 	switch verb := a.oneOf(verbs); verb {
 	case "step", "slow":
 		return a.timed(verb)
+	case "once", "pool", "timer", "loop":
+		return a.editionStatement(verb)
 	case "flaky":
 		p := a.timed("step")
 		p.fails = rapid.IntRange(1, 2).Draw(a.T, "fails")
@@ -198,7 +207,8 @@ func (a *author) edit(program *part) *part {
 type programRun struct {
 	*trial
 	round    int
-	isKilled bool // guarded by mu
+	isKilled bool   // guarded by mu
+	strayed  string // guarded by mu: a race that had another winner
 }
 
 // errKilled ends a run so that it records nothing more, as after a crash.
@@ -209,6 +219,9 @@ func (r *programRun) tick() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.ticks++
+	if r.ticks == r.cancelAt {
+		go r.cancel()
+	}
 	if r.isKilled = r.isKilled || slices.Contains(r.kills, r.ticks); r.isKilled {
 		return errKilled
 	}
@@ -249,6 +262,14 @@ func (r *programRun) perform(ctx context.Context, p *part) error {
 			return err
 		}
 		return r.perform(ctx, p.parts[1])
+	case "once":
+		return r.once(ctx, p.parts[0])
+	case "pool":
+		return r.pool(ctx, p)
+	case "timer":
+		return r.raceTimer(ctx, p)
+	case "loop":
+		return r.loop(ctx, p)
 	case "wait", "signal", "call", "first":
 		return r.wait(ctx, p)
 	}
@@ -256,10 +277,15 @@ func (r *programRun) perform(ctx context.Context, p *part) error {
 }
 
 func (r *programRun) step(ctx context.Context, p *part, name string) error {
-	_, err := task.Step(ctx, name, func(context.Context) (int, error) {
+	return r.stepWith(ctx, p, name, task.StepOptions{})
+}
+
+func (r *programRun) stepWith(ctx context.Context, p *part, name string, opt task.StepOptions) error {
+	_, err := task.StepWith(ctx, name, opt, func(context.Context) (int, error) {
 		if err := r.tick(); err != nil {
 			return 0, err
 		}
+		r.begins(name, opt.AtMostOnce)
 		r.goesOn(name)
 		time.Sleep(p.took)
 		if err := r.tick(); err != nil {
@@ -280,10 +306,10 @@ func (r *programRun) wait(ctx context.Context, p *part) (err error) {
 			r.signal(p.name)
 		}
 	case "call":
-		_, err = add.Call(ctx, p.name, sum{}, task.ChildOptions{})
+		_, err = r.child.Call(ctx, p.name, sum{}, task.ChildOptions{})
 	default:
 		// After an error the further calls fail too.
-		child, _ := add.Start(ctx, p.name+"-child", sum{}, task.ChildOptions{})
+		child, _ := r.child.Start(ctx, p.name+"-child", sum{}, task.ChildOptions{})
 		if err := r.tick(); err != nil {
 			return err
 		}

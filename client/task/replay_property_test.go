@@ -30,6 +30,8 @@ const (
 	// holdsOfEdit lets an edited program meet each schedule, before its
 	// rollback.
 	holdsOfEdit = 4
+	// holdsOfRace ends the trial of a program that may stay held.
+	holdsOfRace = 6
 )
 
 // Goal: drawn programs are killed at drawn points, with a real broker on a fake
@@ -41,10 +43,10 @@ func TestReplayOfDrawnPrograms(t *testing.T) {
 		t.Run(fmt.Sprint("edited=", isEdited), func(t *testing.T) {
 			outcomes := map[string]int{}
 			rapid.Check(t, func(rt *rapid.T) {
-				tr := drawTrial(rt, isEdited)
-				synctest.Test(t, tr.play)
+				tr := drawTrial(rt, isEdited, "")
+				synctest.Test(t, func(t *testing.T) { tr.play(t.Context(), brokertest.Start(t).Client(), "default") })
 				if len(tr.faults) > 0 {
-					rt.Fatalf("%s\nprogram: %v\nedited: %v\n%s", strings.Join(tr.faults, "\n"), tr.program, tr.edited, strings.Join(tr.trace, "\n"))
+					rt.Fatal(tr.report())
 				}
 				outcomes[fmt.Sprint("held ", min(tr.holdsMax, holdsOfEdit), " times")]++
 			})
@@ -60,6 +62,10 @@ type trial struct {
 	kills           []int // ticks
 	deployAt        int   // the first run of the edited program
 	signal          func(name string)
+	edition         string
+	child           *task.Task[sum, int]
+	cancelAt        int // a tick, or 0
+	cancel          func()
 
 	mu              sync.Mutex
 	random          *rand.Rand
@@ -71,16 +77,24 @@ type trial struct {
 	hasEditGoneOn   bool
 	attempts        map[[2]int]int    // by round and step
 	effects         map[[2]int]string // the name under which it has succeeded
+	begun           map[string]bool   // steps whose function was called, with their round
+	isHeld          bool              // in the end
 	openWait        string
 	faults, trace   []string
 }
 
-func drawTrial(t *rapid.T, isEdited bool) *trial {
-	a := &author{T: t}
-	tr := &trial{program: a.list(scope{}), attempts: map[[2]int]int{}, effects: map[[2]int]string{}}
+func drawTrial(t *rapid.T, isEdited bool, edition string) *trial {
+	a := &author{T: t, hasEdition: edition != ""}
+	tr := &trial{program: a.list(scope{}), attempts: map[[2]int]int{}, effects: map[[2]int]string{}, begun: map[string]bool{}, edition: edition}
 	tr.current, tr.rounds = tr.program, rapid.SampledFrom([]int{1, 1, 1, 2}).Draw(t, "rounds")
 	tr.kills = rapid.SliceOfN(rapid.IntRange(1, 4*a.parts), 0, 4).Draw(t, "kills")
 	tr.random = rand.New(rand.NewPCG(rapid.Uint64().Draw(t, "seed"), 0))
+	if a.hasEdition { // so that all is replayed, and something runs afterwards
+		tr.program.parts = append(tr.program.parts, a.part("wait"), a.timed("step"))
+	}
+	if a.hasEdition && rapid.IntRange(0, 3).Draw(t, "hook") == 3 {
+		tr.cancelAt = rapid.IntRange(1, 6*a.parts).Draw(t, "cancel")
+	}
 	if isEdited {
 		tr.program.parts = append(tr.program.parts, a.part("signal"))
 		tr.edited, tr.deployAt = a.edit(tr.program), rapid.IntRange(2, 4).Draw(t, "deploy")
@@ -92,10 +106,9 @@ type round struct{ N int }
 
 var drawn = task.Define[round, task.None]("drawn", task.Options{})
 
-func (tr *trial) play(t *testing.T) {
-	ctx, stop := context.WithCancel(t.Context())
+func (tr *trial) play(ctx context.Context, c *client.Client, queue string) {
+	ctx, stop := context.WithCancel(ctx)
 	defer stop()
-	c := brokertest.Start(t).Client()
 	var isHeld atomic.Bool
 	watch := func(_ string, next client.Handler) client.Handler {
 		return func(ctx context.Context, d *client.Delivery) error {
@@ -111,10 +124,24 @@ func (tr *trial) play(t *testing.T) {
 			return err
 		}
 	}
-	app := task.NewApp(c, task.AppOptions{Strict: true, CheckReplay: true, Logger: slog.New(slog.DiscardHandler), Middleware: []task.Middleware{{Run: watch}}})
-	add.Handle(app, addUp)
-	drawn.Handle(app, tr.run)
-	job := drawn.Job(app, publishInBubble(ctx, app, c))
+	app := task.NewApp(c, task.AppOptions{
+		Strict: true, CheckReplay: true, Edition: tr.edition, Logger: slog.New(slog.DiscardHandler), Middleware: []task.Middleware{{Run: watch}},
+	})
+	tr.child = task.Define[sum, int]("add", task.Options{Queue: queue})
+	tr.child.Handle(app, addUp)
+	opt, undone := task.Options{Queue: queue, Attempts: 1000, Backoff: client.NoBackoff}, make(chan task.Ended, 1)
+	if tr.cancelAt > 0 {
+		undo := task.Define[task.Ended, task.None]("undo", task.Options{Queue: queue})
+		undo.Handle(app, func(_ context.Context, ended task.Ended) (task.None, error) {
+			undone <- ended
+			return task.None{}, nil
+		})
+		opt.OnCancel = undo
+	}
+	flow := task.Define[round, task.None](drawn.Name(), opt)
+	flow.Handle(app, tr.run)
+	job := must(flow.Publish(ctx, app, round{}, task.PublishOptions{}))
+	tr.cancel = func() { _, _ = job.Cancel(ctx) }                    // as with the signal
 	tr.signal = func(name string) { _ = job.Signal(ctx, name, nil) } // it fails only after stop
 	var worker sync.WaitGroup
 	worker.Go(func() { _ = app.Work(ctx, client.WorkerOptions{}) })
@@ -124,7 +151,11 @@ func (tr *trial) play(t *testing.T) {
 	limited, cancel := context.WithTimeout(ctx, 100*time.Hour)
 	defer cancel()
 	end, err := c.WaitJob(limited, job.Queue, job.ID, client.JobOptions{})
-	if isHeld.Load() {
+	if tr.isHeld = isHeld.Load(); tr.isHeld {
+		return
+	}
+	if end.State == api.JobCancelled {
+		tr.checkBegun(<-undone)
 		return
 	}
 	if end.State != api.JobDone {
@@ -193,6 +224,9 @@ func (tr *trial) endRun(err error) bool {
 	if tr.current == tr.edited {
 		return tr.holds == holdsOfEdit && tr.hasEditGoneOn
 	}
+	if tr.edition != "" && tr.holds == holdsOfRace && tr.program.isNondeterministic() {
+		return true
+	}
 	if tr.holds == holdsForGood {
 		tr.fault("unchanged code is held for good")
 	}
@@ -253,6 +287,10 @@ func (tr *trial) jitter() time.Duration {
 	tr.mu.Lock()
 	defer tr.mu.Unlock()
 	return time.Duration(tr.random.IntN(100)) * time.Microsecond
+}
+
+func (tr *trial) report() string {
+	return fmt.Sprintf("%s\nprogram: %v\nedited: %v\n%s", strings.Join(tr.faults, "\n"), tr.program, tr.edited, strings.Join(tr.trace, "\n"))
 }
 
 func (tr *trial) note(format string, args ...any) {

@@ -55,12 +55,11 @@ func (s *statuses) noteRepeat(c statusCall) bool {
 	if e == nil || c.version > e.Version {
 		return false
 	}
-	inBranch := replay.InBranch()
 	if e.hasValue(c.text) {
 		e.isRepeated = true
-		e.isRepeatedInBranch = e.isRepeatedInBranch || inBranch
+		e.isRepeatedInBranch = e.isRepeatedInBranch || c.inBranch
 	}
-	if inBranch {
+	if c.inBranch {
 		return c.version < e.Version || e.isRepeated
 	}
 	return e.isRepeatedInBranch
@@ -93,8 +92,9 @@ type statusCall struct {
 	text []byte
 	// version is what a worker of 0.6.0 would send, which counts the calls. One
 	// inside a step takes the place between two of the others.
-	version uint32
-	asked   int // so many saved calls came before it
+	version  uint32
+	asked    int // so many saved calls came before it
+	inBranch bool
 }
 
 // SetStatus stores value as up to 64 KiB of JSON, which Job.Status reads or
@@ -126,7 +126,7 @@ func SetStatus(ctx context.Context, key string, value any) error {
 		return r.storeStatus(ctx, statusCall{key: key, text: text, version: 2*s.calls[key] + 1})
 	}
 	s.calls[key]++
-	c := statusCall{key, text, 2 * s.calls[key], r.replay.Asked()}
+	c := statusCall{key, text, 2 * s.calls[key], r.replay.Asked(), replay.InBranch()}
 	if !r.isChecked && s.noteRepeat(c) {
 		return nil
 	}
@@ -142,6 +142,19 @@ func SetStatus(ctx context.Context, key string, value any) error {
 		return r.storeDeferred(ctx)
 	}
 	return r.endWith(nil)
+}
+
+// warnOfChangedStatus is called at the wait for a signal at which the last run
+// stopped. Its sender may have approved the stored status.
+func (r *run) warnOfChangedStatus(wait string) {
+	r.status.mu.Lock()
+	defer r.status.mu.Unlock()
+	for _, c := range r.status.deferred {
+		if e := r.status.earlier[c.key]; e != nil && e.Version == c.version && !e.hasValue(c.text) && !c.inBranch {
+			r.warn(fmt.Sprintf("the replay of status %q", c.key), fmt.Errorf("its value differs from the one that was shown during the wait %q, "+
+				"so the signal may approve something else: compute the value in a step, and use Ask", wait))
+		}
+	}
 }
 
 // storeDeferredStatus stores what the replay has set and no earlier run has. It
@@ -168,7 +181,7 @@ func (r *run) storeDeferred(ctx context.Context) error {
 		// tells. An equal one is stored again, because a run that has repeated
 		// an earlier call after its replay has kept the stored number.
 		isLast := isOver && c.asked == r.replay.Asked()
-		isNew := isLast && (!r.replay.HasMissed() || c.version >= stored) || r.replay.HasBranches() && c.version >= stored
+		isNew := isLast && (!r.hasMissedPlace() || c.version >= stored) || r.replay.HasBranches() && c.version >= stored
 		isNew = isNew || !r.isChecked && r.status.isNews(c)
 		if hasValue && !isNew {
 			continue

@@ -71,7 +71,7 @@ func Write(ctx context.Context, value any) error {
 	r.saving.Lock()
 	defer r.saving.Unlock()
 	if r.deferredBytes+len(text) > wire.MaxStreamBytes || len(r.deferredChunks) == deferredChunksMax {
-		return r.endWith(errTooMuchDeferred)
+		return r.endWith(r.judge(mistake{errTooMuchDeferred}))
 	}
 	r.deferredBytes += len(text)
 	r.deferredChunks = append(r.deferredChunks, api.Chunk{Value: text})
@@ -99,10 +99,10 @@ func (r *run) admitWrite() bool {
 }
 
 // admitCall notes a call, and reports whether the writes so far allow it.
-func (r *run) admitCall() bool {
+func (r *run) admitCall(inBranch bool) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if !replay.InBranch() {
+	if !inBranch {
 		r.fanOut = fanOut{}
 		return true
 	}

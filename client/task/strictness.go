@@ -1,7 +1,6 @@
 package task
 
 import (
-	"cmp"
 	"fmt"
 	"strings"
 	"sync"
@@ -13,12 +12,18 @@ const warnedPlacesMax = 1024
 
 // strictness tells a task's user of what would go wrong silently.
 type strictness struct {
-	app      *App
-	task     string
-	override *bool // Options.Strict
+	app   *App
+	task  string
+	rules Rule
 }
 
-func (s strictness) isStrict() bool { return *cmp.Or(s.override, &s.app.opt.Strict) }
+func (s strictness) isStrict() bool { return s.rules.has(RuleStrict) }
+
+// advises reports whether a task that the app handles is to be warned where a
+// rule would act. One that has turned the rule off is not.
+func (s strictness) advises(rule Rule) bool {
+	return s.rules.has(RuleStrict|rule) && !(s.app.opt.Without | s.app.routes[s.task].Without).has(rule)
+}
 
 func (s strictness) describe(place string, problem error) error {
 	return fmt.Errorf("task %s: %s: %w", s.task, place, problem)

@@ -84,7 +84,8 @@ func (a *App) settings(queue string) client.Settings {
 	if a.opt.History != 0 {
 		settings[historySetting] = fmt.Sprint(a.opt.History.Milliseconds())
 	}
-	if a.opt.HistorySteps {
+	hasHistory := cmp.Or(a.opt.Queues[queue][historySetting], settings[historySetting], "0") != "0"
+	if a.opt.HistorySteps || a.rules.has(RuleHistorySteps) && hasHistory {
 		settings["history_steps"] = "true"
 	}
 	maps.Copy(settings, a.opt.Queues[queue])
@@ -112,17 +113,20 @@ func (a *App) sendSettings(queue string, settings map[string]string, send func()
 
 // queueSpec returns what a new queue gets. By default it retries for about a
 // day.
-func queueSpec(declared client.Settings) api.TopicSpec {
+func (a *App) queueSpec(declared client.Settings) api.TopicSpec {
 	settings := api.SettingValues{
 		"delivery_max_attempts": "32", "retry_backoff_base_ms": "2s", "retry_backoff_max_ms": "75m",
 		"retry_jitter_percent": "20", "retry_keeps_name": "1",
+	}
+	if a.rules.has(RuleReplaceKeepsDue) {
+		settings["replace_keeps_due"] = "true"
 	}
 	maps.Copy(settings, declared)
 	return api.TopicSpec{Queue: true, Settings: settings}
 }
 
 func (a *App) create(ctx context.Context, queue string) (made api.Declared, err error) {
-	spec := queueSpec(a.settings(queue))
+	spec := a.queueSpec(a.settings(queue))
 	err = a.sendSettings(queue, spec.Settings, func() error {
 		made, err = endpoint.Call(ctx, unexported.Of(a.c), endpoint.CreateTopic, endpoint.At(queue).WithBody(spec))
 		return err
@@ -185,7 +189,7 @@ func (a *App) declareSchedule(ctx context.Context, name string, o Options, overw
 		Cron: o.Cron, TZ: o.TZ, Every: o.Every,
 		Task: name, Value: []byte("{}"), Headers: client.Headers{contentType, {Name: appHeader, Value: a.opt.Name}},
 		Priority: o.Priority, Attempts: o.Attempts, Backoff: o.Backoff, BackoffMax: o.BackoffMax, Expires: o.Expires,
-		OnDead: a.hookText(o.OnDead), OnCancel: a.hookText(o.OnCancel), Cost: o.Cost, FreeWakes: o.FreeWakes, InheritKey: o.InheritKey,
+		OnDead: a.hookText(o.OnDead, false), OnCancel: a.hookText(o.OnCancel, false), Cost: o.Cost, FreeWakes: o.FreeWakes, InheritKey: o.InheritKey,
 	})
 	for _, warning := range set.Warnings {
 		a.log().WarnContext(ctx, warning, "queue", o.Queue, "task", name)
@@ -202,7 +206,7 @@ func (a *App) matches(o Options, s api.Schedule) bool {
 	attempts, _ := s.Attempts.Int64()
 	times := slices.Equal(strings.Fields(o.Cron), strings.Fields(s.Cron)) && cmp.Or(o.TZ, "UTC") == cmp.Or(s.TZ, "UTC") && same(o.Every, s.Every)
 	retries := int64(max(o.Attempts, 0)) == attempts && same(o.Backoff, s.Backoff) && same(o.BackoffMax, s.BackoffMax)
-	ends := a.hookText(o.OnDead) == s.OnDead && a.hookText(o.OnCancel) == s.OnCancel
+	ends := a.hookText(o.OnDead, false) == s.OnDead && a.hookText(o.OnCancel, false) == s.OnCancel
 	cost, _ := s.Cost.Int64()
 	costs := int64(o.Cost) == cost && o.FreeWakes == s.FreeWakes.IsOn() && o.InheritKey == s.InheritKey.IsOn()
 	return times && retries && ends && costs && same(o.Expires, s.Expires) && o.Priority.String() == cmp.Or(s.Priority, "normal")

@@ -18,7 +18,7 @@ type Task[Args, Result any] struct{ def definition }
 // If Args has a method Validate() error, publisher and worker both call it.
 func Define[Args, Result any](name string, opt Options) *Task[Args, Result] {
 	t := new(Task[Args, Result])
-	t.def.init(name, &opt, (*Args)(nil))
+	t.def.init(name, &opt, (*Args)(nil), (*Result)(nil))
 	return t
 }
 

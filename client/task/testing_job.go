@@ -73,8 +73,8 @@ type testJob struct {
 	sets               map[string][]*testJob
 	wait               *testWait // that has suspended it
 	restartsForSignals bool
-	order              uint32        // of the call that ended last
-	proof              *replay.Proof // for the next run
+	order              uint32       // of the call that ended last
+	rerun              replay.Rerun // for the next run
 }
 
 // testWait is a wait that has suspended its job.
@@ -164,15 +164,15 @@ func (j *testJob) runOnce(ctx context.Context) {
 	j.run.args, j.run.keepsPlace = j.message.Value, true
 	j.saved.Place = cmp.Or(j.saved.Place, new(api.ReplayPlace))
 	j.run.load(j.page())
-	j.run.beginReplay(j.proof)
+	j.run.beginReplay(j.rerun)
 	j.run.expectsSignals.Store(len(j.signals) > 0)
-	f, err := app.route(j.message.Task, j.message.Value, len(j.saved.Items) > 0)
+	f, err := app.route(j.run.task, j.message.Value, len(j.saved.Items) > 0)
 	if err == nil {
 		j.result, err = j.run.call(context.WithValue(ctx, runKey{}, j.run), f)
 	}
 
 	end := j.run.endWith(nil)
-	j.proof = j.run.proof
+	j.rerun = j.run.rerun
 	if err == nil && end == nil && j.run.isChecked {
 		err = j.replayOnceMore(ctx)
 	}
@@ -181,7 +181,7 @@ func (j *testJob) runOnce(ctx context.Context) {
 	case j.saved.Restarts > testRepeatsMax:
 		j.err = fmt.Errorf("%w: it has restarted %d times", ErrSuspended, testRepeatsMax)
 	case errors.Is(end, ErrSuspended), j.run.runsAgain:
-	case divergenceIn(end) != nil && j.run.replay.HasBranches() && j.saved.Holds+1 < replay.Schedules:
+	case divergenceIn(end) != nil && j.saved.Holds+1 < j.run.replay.Offers():
 		j.saved.Holds++
 	case divergenceIn(err) != nil:
 		j.err = err // a held job has not ended, and starts no hook
@@ -266,7 +266,14 @@ func (j *testJob) change(ctx context.Context, req request) workflow.Outcome {
 	if err := j.check(&req); err != nil {
 		return workflow.Outcome{Err: j.run.endWith(client.Reject(err))}
 	}
+	if req.Facts != nil {
+		defer func() { j.step(req.Name).Facts = req.Facts }()
+	}
 	switch req.Action {
+	case wire.WorkflowBeginStep:
+		j.record(req.Name, api.StepValue).State = api.StepBegun
+		j.setPlace(req.Name, api.CallStep)
+		return workflow.Outcome{}
 	case wire.WorkflowSave:
 		step := j.record(req.Name, api.StepValue)
 		step.State, step.Value, step.Order = api.StepDone, req.Value, j.moveTo(req.Name, api.CallStep)
@@ -289,10 +296,11 @@ func (j *testJob) change(ctx context.Context, req request) workflow.Outcome {
 	case wire.WorkflowWaitTime, wire.WorkflowWaitSignal, wire.WorkflowWaitSet, wire.WorkflowWaitFirst:
 		step := j.await(&req)
 		recorded := j.step(req.Name)
-		if order := j.moveTo(req.Name, callOf(recorded)); recorded.State != api.StepWaiting {
-			recorded.Order = order
+		j.setPlace(req.Name, callOf(recorded))
+		if recorded.State != api.StepWaiting {
+			recorded.Order = j.moveTo(req.Name, callOf(recorded))
 		}
-		return workflow.Outcome{Step: step, Suspended: step == nil}
+		return workflow.Outcome{Step: step, Suspended: step == nil, Order: recorded.Order}
 	case wire.WorkflowRestart:
 		j.restart(req.Value)
 		return workflow.Outcome{Suspended: true}
@@ -311,9 +319,9 @@ func (j *testJob) check(req *request) error {
 	if isNew && len(j.saved.Items) >= wire.MaxWorkflowSteps || j.depth >= wire.MaxWorkflowDepth && req.Action == wire.WorkflowSpawn {
 		return withRestartAdvice(fmt.Errorf("mortarmq: a workflow may have %d steps and a depth of %d", wire.MaxWorkflowSteps, wire.MaxWorkflowDepth))
 	}
-	size := len(req.Value)
+	size := len(req.Value) + len(req.Facts)
 	for i := range j.saved.Items {
-		size += len(j.saved.Items[i].Value)
+		size += len(j.saved.Items[i].Value) + len(j.saved.Items[i].Facts)
 	}
 	problem := checkRequest(req)
 	if req.Action == wire.WorkflowSave && size > wire.MaxLargeWorkflowBytes {
@@ -357,7 +365,7 @@ func (j *testJob) spawn(req *request) {
 	set := j.sets[req.Name][:req.First]
 	for _, m := range req.Children {
 		set = append(set, &testJob{
-			world: j.world, id: fmt.Sprintf("%s/%s/%d", j.run.keyPrefix(), req.Name, len(set)), queue: req.Queue, message: m,
+			world: j.world, id: fmt.Sprintf("%s/%s/%d", keyPrefix(j.id, j.saved.Restarts), req.Name, len(set)), queue: req.Queue, message: m,
 			depth: j.depth + 1, isInHook: j.isInHook, now: later(j.now, max(m.Delay, time.Until(m.At))),
 		})
 	}
@@ -387,7 +395,7 @@ func (j *testJob) await(req *request) *api.Step {
 		wire.WorkflowWaitTime: api.StepWait, wire.WorkflowWaitSignal: api.StepSignal, wire.WorkflowWaitFirst: api.StepFirst,
 	}
 	step := j.record(req.Name, kinds[req.Action])
-	if step.State != api.StepWaiting {
+	if step.State != api.StepWaiting || req.Hold {
 		return new(*step)
 	}
 	if j.wait == nil || j.wait.Name != req.Name {

@@ -42,9 +42,13 @@ func (j *testJob) replayOnceMore(ctx context.Context) error {
 // moveTo makes a call the job's place, and returns the order that it gets if it
 // has ended.
 func (j *testJob) moveTo(name, call string) uint32 {
-	j.saved.Place, j.saved.Holds = &api.ReplayPlace{Calls: []api.ReplayCall{{Name: name, Call: call}}}, 0
+	j.setPlace(name, call)
 	j.order++
 	return j.order
+}
+
+func (j *testJob) setPlace(name, call string) {
+	j.saved.Place, j.saved.Holds = &api.ReplayPlace{Calls: []api.ReplayCall{{Name: name, Call: call}}}, 0
 }
 
 // callOf returns the call that ends with the step.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -15,21 +16,26 @@ type runTimeout struct {
 	ctx   context.Context // it ends at the timeout
 	stop  func()          // frees ctx after the run
 	timer *time.Timer     // nil unless each step gets the whole limit
+	// deadline is what ctx reports although it has the timer, or nil.
+	deadline atomic.Pointer[time.Time]
 
 	mu      sync.Mutex
 	longest time.Duration // of the steps that have ended
 }
 
-func newRunTimeout(parent context.Context, s strictness, opt Options) *runTimeout {
+func newRunTimeout(parent context.Context, s strictness, opt Options, hasSteps bool) *runTimeout {
 	t := &runTimeout{strictness: s, limit: opt.Timeout}
-	if !opt.TimeoutPerStep {
+	if !opt.TimeoutPerStep && !s.rules.has(RuleTimeoutPerStep) {
 		t.ctx, t.stop = context.WithTimeout(parent, t.limit)
 		return t
 	}
 	ctx, cancel := context.WithCancelCause(parent)
 	done := make(chan struct{})
 	context.AfterFunc(ctx, func() { close(done) })
-	t.ctx = movingDeadline{ctx, done}
+	t.ctx = movingDeadline{ctx, done, &t.deadline}
+	if !opt.TimeoutPerStep && !hasSteps { // it may be a plain task
+		t.deadline.Store(new(time.Now().Add(t.limit)))
+	}
 	t.timer = time.AfterFunc(t.limit, func() { cancel(context.DeadlineExceeded) })
 	t.stop = func() {
 		t.timer.Stop()
@@ -69,6 +75,7 @@ func (t *runTimeout) beginStep(name string) (end func()) {
 
 func (t *runTimeout) renew() {
 	if t.ctx.Err() == nil {
+		t.deadline.Store(nil)
 		t.timer.Reset(t.limit)
 	}
 }
@@ -83,7 +90,17 @@ func (t *runTimeout) warnOfShare(step string, left time.Duration) {
 // contexts would otherwise take their error from the inner one.
 type movingDeadline struct {
 	context.Context
-	done chan struct{}
+	done     chan struct{}
+	deadline *atomic.Pointer[time.Time]
+}
+
+// Deadline implements context.Context.
+func (c movingDeadline) Deadline() (time.Time, bool) {
+	outer, hasOuter := c.Context.Deadline()
+	if own := c.deadline.Load(); own != nil && (!hasOuter || own.Before(outer)) {
+		return *own, true
+	}
+	return outer, hasOuter
 }
 
 // Done implements context.Context.

@@ -23,6 +23,8 @@ type pointer = any
 
 func valueAt(p pointer) any { return reflect.ValueOf(p).Elem().Interface() }
 
+func typeAt(p pointer) reflect.Type { return reflect.TypeOf(p).Elem() }
+
 func setZero(p pointer) { reflect.ValueOf(p).Elem().SetZero() }
 
 func stepPlace(name string) string   { return fmt.Sprintf("step %q", name) }

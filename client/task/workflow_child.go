@@ -26,10 +26,11 @@ func (t *Task[Args, Result]) Start(ctx context.Context, name string, args Args, 
 }
 
 func (t *definition) start(ctx context.Context, name string, args pointer, opt *ChildOptions, started *childSet) error {
-	r := runOf(ctx)
-	c := call{name: name, kind: api.StepSet, role: api.CallStart, neverWaits: true, isReplay: isSealed}
+	r, list := runOf(ctx), itemList{only: args}
+	c := t.newSetCall(r, name, list, opt)
+	c.role, c.neverWaits, c.isReplay = api.CallStart, true, isSealed
 	set, err := r.step(ctx, c, func(saved *api.Step) (*api.Step, error) {
-		return &api.Step{Name: name, Kind: api.StepSet, State: api.StepWaiting}, t.spawn(ctx, name, saved, itemList{only: args}, opt)
+		return &api.Step{Name: name, Kind: api.StepSet, State: api.StepWaiting}, t.spawn(ctx, c, saved, list, opt)
 	})
 	if err != nil {
 		return err
@@ -48,7 +49,7 @@ func (c Child[Result]) Result(ctx context.Context) (result Result, err error) {
 
 func (c *childSet) await(ctx context.Context, result pointer) error {
 	r := runOf(ctx)
-	set, err := r.step(ctx, call{name: c.name, kind: api.StepSet, role: api.CallResult, isRepeat: true}, func(*api.Step) (*api.Step, error) {
+	set, err := r.step(ctx, &call{name: c.name, kind: api.StepSet, role: api.CallResult, isRepeat: true}, func(*api.Step) (*api.Step, error) {
 		return r.send(ctx, request{Action: wire.WorkflowWaitSet, Name: c.name, AllowFailures: c.allowFailures})
 	})
 	if err != nil {
@@ -67,7 +68,7 @@ func (c Child[Result]) Cancel(ctx context.Context) error { return c.set.cancel(c
 
 func (c *childSet) cancel(ctx context.Context) error {
 	r := runOf(ctx)
-	cancel := call{name: c.name, kind: api.StepSet, role: api.CallCancel, isRepeat: true, neverWaits: true}
+	cancel := &call{name: c.name, kind: api.StepSet, role: api.CallCancel, isRepeat: true, neverWaits: true}
 	cancel.isReplay = func(set *api.Step) bool { return set.Cancelled }
 	_, err := r.step(ctx, cancel, func(*api.Step) (*api.Step, error) {
 		return r.send(ctx, request{Action: wire.WorkflowCancel, Name: c.name})
@@ -81,6 +82,10 @@ func (c *childSet) eachResult(ctx context.Context, result pointer, yield func(er
 	r := runOf(ctx)
 	for child, err := range children(ctx, c.name, "") {
 		setZero(result)
+		if err == nil && child.State == api.JobDone && r.rules.has(RuleStableValues) {
+			text, _ := jobOfChild(&child).ResultBytes() // decodeResult has that error
+			err = r.verifyReceived(resultNote, c.name, text, typeAt(result))
+		}
 		if err == nil && (child.State == api.JobDone || c.allowFailures) {
 			err = decodeResult(c.strictness, jobOfChild(&child), result)
 			if child.State == api.JobDone && !child.ResultWithheld {

@@ -9,8 +9,8 @@ import (
 )
 
 // probe follows a run that has ended with err. If its replay was only blocked,
-// or has lost a race, it returns errRunAgain, and may keep a proof for the
-// next run.
+// or has lost a race, it returns errRunAgain, and may choose the engine of
+// the next run.
 func (r *run) probe(ctx context.Context, err error) error {
 	if d := divergenceIn(err); d == nil || !d.MayBeBlocked && !d.MayBeRace {
 		return err
@@ -19,12 +19,12 @@ func (r *run) probe(ctx context.Context, err error) error {
 		r.runsAgain = true
 		return errRunAgain
 	}
-	r.proof = r.replay.Probe(func(probe *replay.Replay) bool {
+	r.rerun = r.replay.Probe(func(probe replay.Engine) bool {
 		dry := r.dryCopy(r.page)
 		dry.replay, dry.isChecked, dry.isProbe = probe, true, true
 		return divergenceIn(dry.callAgain(ctx)) == nil && ctx.Err() == nil
 	})
-	if r.runsAgain = r.proof != nil; r.runsAgain {
+	if r.runsAgain = r.rerun != nil; r.runsAgain {
 		return errRunAgain
 	}
 	return err
@@ -52,17 +52,17 @@ func (r *run) callAgain(ctx context.Context) error {
 func (r *run) rehearse(ctx context.Context) (dry *run, err error) {
 	page := *r.page
 	page.Holds = 0
-	var proof *replay.Proof
+	var rerun replay.Rerun
 	for {
 		dry = r.dryCopy(&page)
 		dry.stopsAtPlace = r.stopsAtPlace
-		dry.beginReplay(proof)
+		dry.beginReplay(rerun)
 		err = dry.callAgain(ctx)
 		switch {
-		case dry.proof != nil:
-			proof = dry.proof
-		case divergenceIn(err) != nil && dry.replay.HasBranches() && page.Holds+1 < replay.Schedules:
-			page.Holds, proof = page.Holds+1, nil // as the next offer would
+		case dry.rerun != nil:
+			rerun = dry.rerun
+		case divergenceIn(err) != nil && page.Holds+1 < dry.replay.Offers():
+			page.Holds, rerun = page.Holds+1, nil // as the next offer would
 		default:
 			return dry, err
 		}
@@ -72,7 +72,7 @@ func (r *run) rehearse(ctx context.Context) (dry *run, err error) {
 // notRunError ends a dry run at a call that no earlier run has answered.
 type notRunError struct{ replay.Call }
 
-func notRun(c call) error { return notRunError{replay.Call{Name: c.name, Kind: c.role}} }
+func notRun(c *call) error { return notRunError{replay.Call{Name: c.name, Kind: c.role}} }
 
 func (notRunError) Error() string { return replay.ErrNotRun.Error() }
 func (notRunError) Unwrap() error { return replay.ErrNotRun }

@@ -7,7 +7,6 @@ import (
 	"reflect"
 	"slices"
 	"strings"
-	"time"
 	"unicode"
 
 	"github.com/mortarmq/mortarmq/client"
@@ -29,12 +28,22 @@ import (
 type StepFailed struct {
 	Step string
 	// Type is the first exported type in the error's chain, such as
-	// "bank.Declined", or else "Reject" or "Error". After Options.Timeout it is
-	// "Timeout", and for children "ChildFailed".
+	// "bank.Declined", or else "Reject" or "Error". After a timeout it is
+	// "Timeout", and for children "ChildFailed". It is "Interrupted" if a step
+	// with AtMostOnce has begun, and no outcome was recorded.
 	Type string
 	// Message is up to 4 KiB of the error's text.
 	Message string
+	// OutcomeUnknown says that the step may have had its effect, because it has
+	// timed out or was interrupted. With AtMostOnce, that includes an error of
+	// the step's own that is a timeout or context.Canceled.
+	OutcomeUnknown bool `json:",omitempty"`
 }
+
+const (
+	timeoutType     = "Timeout"
+	interruptedType = "Interrupted"
+)
 
 // Error returns the step's name and the message.
 func (e *StepFailed) Error() string { return fmt.Sprintf("step %q failed: %s", e.Step, e.Message) }
@@ -63,43 +72,6 @@ type toldFailure struct {
 	step    *api.Step
 	cause   error // the step's own error, if it has failed in this run
 	isSaved bool
-}
-
-// fail counts a failure of a guarded step. It returns the step if that has no
-// attempt left, and otherwise the error that ends the run.
-func (r *run) fail(ctx context.Context, name string, opt *StepOptions, cause error, took time.Duration) (*api.Step, error) {
-	how := settlementOf(cause)
-	isStopped := r.ctx.Err() == context.Canceled || r.isCancelledByFailure(ctx)
-	if isStopped || how == core.SettleRelease {
-		return nil, cause
-	}
-
-	req := request{Action: wire.WorkflowFail, Name: name, Duration: took, Last: how == core.SettleReject || r.rejects(r.ctx, cause)}
-	req.Error = api.StepError{Type: typeOf(cause), Message: cause.Error()}
-	if opt != nil {
-		req.Retries = opt.text()
-	}
-	hasTimedOut := r.ctx.Err() != nil
-	if hasTimedOut {
-		req.Error = api.StepError{Type: "Timeout", Message: fmt.Sprintf("timed out after %v in step %q: %v", r.app.routes[r.task].Timeout, name, cause)}
-	}
-	step, err := r.send(ctx, req)
-	switch {
-	case errors.Is(err, errOldBroker) && opt == nil:
-		r.warn("failures", fmt.Errorf("a step's last failure ends the job, and cannot be handled: %w", err))
-		return nil, cause
-	case err != nil:
-		return nil, errors.Join(cause, err)
-	}
-	r.hasFailedStep.Store(true)
-	switch {
-	case hasTimedOut:
-		// No time is left to handle the failure, so the next run is told.
-		return nil, causedError{errors.New(req.Error.Message), context.DeadlineExceeded}
-	case step.State == api.StepRetrying:
-		return nil, cause
-	}
-	return step, nil
 }
 
 // isCancelledByFailure reports whether the function has cancelled ctx after
@@ -178,6 +150,39 @@ func (r *run) giveUp(ctx context.Context, err error) error {
 		err = causedError{err, left.cause}
 	}
 	return client.Reject(err)
+}
+
+// mistake is a wrong use of this package, which every attempt would repeat.
+type mistake struct{ error }
+
+func (m mistake) Unwrap() error { return m.error }
+
+func mistakef(format string, args ...any) error { return mistake{fmt.Errorf(format, args...)} }
+
+// asMistake returns nil for nil.
+func asMistake(err error) error {
+	if err == nil {
+		return nil
+	}
+	return mistake{err}
+}
+
+// judge applies RuleRejectMistakes, and returns any other error as it is. r may
+// be nil.
+func (r *run) judge(err error) error {
+	m, isMistake := err.(mistake)
+	switch {
+	case !isMistake:
+		return err
+	case r == nil:
+	case r.rules.has(RuleRejectMistakes) && r.replay.IsReplaying():
+		return r.misfit(client.Reject(err)) // earlier code got further, so a rollback heals it
+	case r.rules.has(RuleRejectMistakes):
+		return client.Reject(err)
+	case r.advises(RuleRejectMistakes) && r.delivery != nil && !r.isDry:
+		r.warn("a mistake", fmt.Errorf("no retry can fix this, so with an edition the job would not be retried: %w", err))
+	}
+	return m.error
 }
 
 // causedError has the text of one error, and lets middleware find its cause.

@@ -64,11 +64,12 @@ func First(ctx context.Context, name string, timeout time.Duration, cases ...Cas
 		byName[c.name] = c
 	}
 	r := runOf(ctx)
-	step, err := r.step(ctx, call{name: name, kind: api.StepFirst, role: api.CallWait}, func(*api.Step) (*api.Step, error) {
+	first := &call{name: name, kind: api.StepFirst, role: api.CallWait}
+	step, err := r.step(ctx, first, func(saved *api.Step) (*api.Step, error) {
 		if len(cases) == 0 || len(cases) > wire.MaxWaitFirst || len(byName) < len(cases) {
-			return nil, fmt.Errorf("mortarmq: %q needs 1 to %d children and signals, with different names", name, wire.MaxWaitFirst)
+			return nil, mistakef("mortarmq: %q needs 1 to %d children and signals, with different names", name, wire.MaxWaitFirst)
 		}
-		wait, checks := request{Action: wire.WorkflowWaitFirst, Name: name}, signalChecks{}
+		wait, checks := request{Action: wire.WorkflowWaitFirst, Name: name, Facts: r.creationFacts(first, saved)}, signalChecks{}
 		for _, c := range cases {
 			if c.child != nil {
 				wait.Steps = append(wait.Steps, c.name)

@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/client/core"
@@ -18,20 +17,9 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-const (
-	// placeFormat is the first format version in which a broker keeps places.
-	placeFormat = 8
-	// placePause is how long a checked job waits for such a broker.
-	placePause = 30 * time.Second
-)
-
-var (
-	errNoPlace = errors.New("CheckReplay needs a broker with format version 8, which keeps where a run has stopped: " +
-		"upgrade the broker and remove its pin of format_version, or leave the option out until then")
-	// errRunAgain ends a run whose replay was only blocked. Another follows at
-	// once, in the same delivery.
-	errRunAgain = errors.New("mortarmq: the replay begins again")
-)
+// errRunAgain ends a run whose replay was only blocked. Another follows
+// immediately, in the same delivery.
+var errRunAgain = errors.New("mortarmq: the replay begins again")
 
 // Patched tells old runs of a workflow from new ones, so that a change of its
 // code holds none of them:
@@ -60,7 +48,7 @@ func Patched(ctx context.Context, name string) bool {
 		err = errors.New("it needs CheckReplay, in the options of a strict app or task")
 	}
 	if err != nil {
-		_ = r.endWith(fmt.Errorf("mortarmq: the patch %q: %w", name, err))
+		_ = r.endWith(r.judge(mistakef("mortarmq: the patch %q: %w", name, err)))
 		return false
 	}
 	return r.replay.Patched(name)
@@ -80,41 +68,33 @@ func (p PatchNames) list() []string {
 	return strings.Split(p.lines, "\n")
 }
 
-// checksReplay reports whether the app declares the check for a task.
-func (a *App) checksReplay(task string) bool {
-	return *cmp.Or(a.routes[task].CheckReplay, &a.opt.CheckReplay) && a.strictness(task).isStrict()
-}
-
-// requirePlaces fails if the queue has a checked task, and its broker is known
-// to keep no places.
-func (a *App) requirePlaces(ctx context.Context, queue string) error {
-	for task, route := range a.routes {
-		if route.Queue != queue || !a.checksReplay(task) {
-			continue
-		}
-		if found, err := a.c.Queue(ctx, queue); err == nil && found.FormatVersion < placeFormat {
-			return fmt.Errorf("mortarmq: task %s: %w", task, errNoPlace)
-		}
-		break
-	}
-	return nil
-}
-
-// beginReplay follows load. proof may be nil.
-func (r *run) beginReplay(proof *replay.Proof) {
+// beginReplay follows load. rerun may be nil.
+func (r *run) beginReplay(rerun replay.Rerun) {
 	route := r.app.routes[r.task]
 	retired := route.RetiredPatches.list()
 	// Without the second part, the deploy that adds both a patch and the check
 	// would let its old workers mix the two paths.
-	r.isChecked = r.app.checksReplay(r.task) || len(replay.Binding(r.page.Patches, retired)) > 0
+	r.isChecked = r.rules.has(RuleCheckReplay) || len(replay.Binding(r.page.Patches, retired)) > 0
 	r.isChecked = r.isChecked || r.isDry // App.Check also looks at the tasks without the option
-	opt := replay.Options{Checks: r.isChecked && !r.page.Proceed, Retired: retired, Timeout: route.Timeout, Proof: proof}
-	r.replay = replay.New(r.page, opt)
+	opt := replay.Options{Checks: r.isChecked && !r.page.Proceed, Retired: retired, Timeout: route.Timeout}
+	if stamps, isStamped := r.facts.stamps(); isStamped && r.rules.has(RuleKeepRaces) {
+		r.clock = replay.NewClock()
+		opt.Clock, opt.Stamps, opt.WasSkipped = r.clock, stamps, r.facts.wasSkipped
+	}
+	switch {
+	case rerun != nil && opt.Checks:
+		r.replay = rerun(r.page, opt)
+	case r.clock != nil:
+		r.replay = replay.NewSequencer(r.page, opt)
+	default:
+		r.replay = newLegacyEngine(r.page, opt)
+	}
+	r.decideOnStarts()
 }
 
-// ask waits until the replay lets a call go on. A divergence ends the run.
-func (r *run) ask(ctx context.Context, c replay.Call) error {
-	err := r.replay.Ask(ctx, c)
+// request waits until the replay lets a call go on. A divergence ends the run.
+func (r *run) request(ctx context.Context, c replay.Call) error {
+	err := r.replay.Request(ctx, c)
 	if d, ok := err.(*replay.Divergence); ok {
 		return r.diverge(d)
 	}
@@ -127,8 +107,8 @@ func (r *run) misfit(err error) error {
 	if err == nil || !r.replay.Checks() || r.hasGoneOn.Load() {
 		return err
 	}
-	d := r.replay.Misfit(err)
-	d.IsOfType = !errors.Is(err, errOtherKind)
+	d := r.replay.Divergence(replay.Call{})
+	d.Problem, d.IsOfType = err.Error(), !errors.Is(err, errOtherKind) && !errors.As(err, new(mistake))
 	return r.diverge(d)
 }
 
@@ -149,6 +129,9 @@ func (r *run) diverge(d *replay.Divergence) error {
 		cure = "Roll back to the code with task.Patched, until no job is on the old path."
 	}
 	cure = cmp.Or(d.Cure, cure)
+	if r.clock != nil && d.Mismatch == "" && r.replay.HasBranches() {
+		cure += " If it races a step against a timer, give the step a timeout with StepOptions.Timeout instead."
+	}
 	if d.MayBeBlocked {
 		cure += " Take a semaphore before its goroutine starts, as errgroup's SetLimit does."
 	}
@@ -172,7 +155,7 @@ func (r *run) endReplay(ctx context.Context, err error) {
 	}
 	isFinal := err != nil && r.replay.IsReplaying() && r.isFinalError(ctx, err)
 	if err == nil || isFinal {
-		refusal := r.replay.Ask(context.WithoutCancel(ctx), replay.Return)
+		refusal := r.replay.Request(context.WithoutCancel(ctx), replay.Return)
 		if d := divergenceIn(refusal); d != nil {
 			if isFinal && d.Wanted == replay.Return {
 				d.Problem, d.IsOfType = err.Error(), errors.Is(err, errWrongArguments)
@@ -188,17 +171,6 @@ func (r *run) endReplay(ctx context.Context, err error) {
 func (r *run) isFinalError(ctx context.Context, err error) bool {
 	isTold := slices.ContainsFunc(r.toldFailures(), func(f *toldFailure) bool { return errors.Is(err, f.err) })
 	return isTold || settlementOf(err) == core.SettleReject || r.rejects(ctx, err) || errors.Is(err, errWrongArguments)
-}
-
-// warnOfUnchecked tells a strict task of a run that the check would have held.
-func (r *run) warnOfUnchecked() {
-	if r.isChecked || r.page.Place == nil || r.page.Proceed || !r.isStrict() {
-		return
-	}
-	if d := r.replay.Unchecked(); d != nil {
-		r.warn("a new call, "+d.Wanted.String(), fmt.Errorf("a run has left the path of its earlier runs, and goes on: %w. "+
-			"Set CheckReplay to hold such a run", d))
-	}
 }
 
 // saveDecisions saves the failures that the function has caught, and the

@@ -44,24 +44,30 @@ type run struct {
 	status   statuses
 	unread   *unreadJob // nil unless it is a hook that lacks its ended job
 
-	args       []byte     // as the last restart has left them
-	page       *api.Steps // what earlier runs have saved
-	replay     *replay.Replay
-	line       replay.Line
-	runsAgain  bool          // see errRunAgain
-	proof      *replay.Proof // for that next run, or nil
-	withheld   withheldLines
-	keepsPlace bool // the broker does
-	isChecked  bool
+	args          []byte     // as the last restart has left them
+	page          *api.Steps // what earlier runs have saved
+	replay        replay.Engine
+	clock         *replay.Clock // nil unless the calls get stamps
+	facts         factBook
+	changed       changedCalls
+	line          replay.Line
+	runsAgain     bool         // see errRunAgain
+	rerun         replay.Rerun // for that next run, or nil
+	withheld      withheldLines
+	keepsPlace    bool // the broker does
+	isChecked     bool
+	recordsStarts bool
 	// A dry run only replays, and changes nothing. That of a probe goes on
 	// after a new call has failed.
 	isDry, isProbe, stopsAtPlace bool
 
-	cost atomic.Uint64 // that it has reported
+	ending chan struct{} // see announceEnd
+	cost   atomic.Uint64 // that it has reported
 
 	hasGoneOn      atomic.Bool // with a call that is not only replayed
 	hasFailedStep  atomic.Bool // so a nack costs the job no attempt
 	hasReturned    atomic.Bool // the function has
+	isAbandoned    atomic.Bool // see RuleEndHandler
 	wasStopped     atomic.Bool // ctx had ended when the function returned
 	hasTakenSignal atomic.Bool
 	expectsSignals atomic.Bool
@@ -104,6 +110,10 @@ type call struct {
 	verify func(*api.Step) error
 	// read decodes the step that answers the call. It may be nil.
 	read func(*api.Step) error
+
+	facts       facts
+	callee      string   // see input
+	formerNames []string // of facts.Task
 }
 
 type (
@@ -121,7 +131,7 @@ func errNoJob(name string) error {
 }
 
 func (a *App) newRun(queue, task, id string, s store) *run {
-	r := &run{strictness: a.strictness(task), queue: queue, id: id, store: s, page: new(api.Steps)}
+	r := &run{strictness: a.strictness(a.currentName(task)), queue: queue, id: id, store: s, page: new(api.Steps), ending: make(chan struct{}, 1)}
 	r.idle.L = &r.mu
 	return r
 }
@@ -131,18 +141,19 @@ func (r *run) load(saved *api.Steps) {
 	r.page, r.restarts = saved, saved.Restarts
 	r.expectsSignals.Store(len(saved.Signals) > 0)
 	r.saved = map[string]*api.Step{}
-	for _, s := range slices.Concat(saved.Failures, saved.Items) {
+	for _, s := range slices.Concat(saved.Begun, saved.Failures, saved.Items) {
 		r.saved[s.Name] = &s
 	}
+	r.facts.load(saved)
 	r.status.load(saved.Status)
 }
 
 // keyPrefix differs after each restart.
-func (r *run) keyPrefix() string {
-	if r.restarts == 0 {
-		return r.id
+func keyPrefix(workflow string, restarts uint32) string {
+	if restarts == 0 {
+		return workflow
 	}
-	return fmt.Sprint(r.id, ".", r.restarts)
+	return fmt.Sprint(workflow, ".", restarts)
 }
 
 // handler returns the call as middleware sees it. A suspension is no failure.
@@ -163,24 +174,18 @@ func (r *run) handler(f function) client.Handler {
 func (r *run) call(ctx context.Context, f function) ([]byte, error) {
 	r.ctx = ctx
 	if route := r.app.routes[r.task]; route.Timeout != 0 {
-		r.timeout = newRunTimeout(ctx, r.strictness, route.Options)
+		r.timeout = newRunTimeout(ctx, r.strictness, route.Options, len(r.saved) > 0)
 		defer r.timeout.stop()
 		r.ctx = r.timeout.ctx
 	}
 	if r.replay.Checks() {
 		defer context.AfterFunc(ctx, func() { r.replay.Stop(context.Cause(ctx)) })()
 	}
-	var result []byte
-	var err error
-	replay.Main(func() {
-		defer r.watchForStuck()()
-		result, err = recovering(r.ctx, f)
-		r.hasReturned.Store(true)
-		r.wasStopped.Store(r.ctx.Err() != nil)
-		if !r.isProbe {
-			r.endReplay(ctx, err)
-		}
-	})
+	invoke := r.invoke
+	if r.rules.has(RuleEndHandler) {
+		invoke = r.invokeUntilEnd
+	}
+	result, err := invoke(ctx, f)
 	end := r.endWith(nil)
 	r.replay.Stop(errRunOver) // for goroutines that the function has left behind
 	if r.isDry {
@@ -236,11 +241,13 @@ func recovering[T any](ctx context.Context, f func(context.Context) (T, error)) 
 
 // step returns the step that answers a call. Unless an earlier run has left
 // one, it calls take, with the unfinished step or nil.
-func (r *run) step(ctx context.Context, c call, take func(*api.Step) (*api.Step, error)) (step *api.Step, err error) {
+func (r *run) step(ctx context.Context, c *call, take func(*api.Step) (*api.Step, error)) (step *api.Step, err error) {
 	if r == nil {
 		return nil, errNoJob(c.name)
 	}
-	if !r.admitCall() {
+	inBranch := replay.InBranch()
+	c.facts.Stamp = r.clock.Stamp(inBranch)
+	if !r.admitCall(inBranch) {
 		return nil, r.endWith(errParallelWrite)
 	}
 	c.isGuarded = c.isGuarded || r.isStrict()
@@ -258,6 +265,9 @@ func (r *run) step(ctx context.Context, c call, take func(*api.Step) (*api.Step,
 	}
 	isAnswered := saved != nil && (isFinal(saved) || c.isReplay != nil && c.isReplay(saved))
 	defer func() { r.leave(c, isAnswered) }()
+	if err := r.compareCall(c); err != nil {
+		return nil, err
+	}
 	if saved != nil && c.verify != nil {
 		if err := c.verify(saved); err != nil {
 			return nil, err
@@ -283,22 +293,22 @@ func (r *run) step(ctx context.Context, c call, take func(*api.Step) (*api.Step,
 }
 
 // awaitTurn waits for the replay, unless begin is going to refuse the call.
-func (r *run) awaitTurn(ctx context.Context, c call, turn replay.Call) error {
+func (r *run) awaitTurn(ctx context.Context, c *call, turn replay.Call) error {
 	if ctx.Value(stepKey{}) != nil || r.endWith(nil) != nil {
 		return nil
 	}
 	if c.startsSet {
 		start := replay.Call{Name: c.name, Kind: api.CallStart}
-		if err := r.ask(ctx, start); err != nil {
+		if err := r.request(ctx, start); err != nil {
 			return err
 		}
 		r.replay.Pass(start)
 	}
-	return r.ask(ctx, turn)
+	return r.request(ctx, turn)
 }
 
 // goOn makes a call that no earlier run has answered.
-func (r *run) goOn(ctx context.Context, c call, saved *api.Step, take func(*api.Step) (*api.Step, error)) (*api.Step, error) {
+func (r *run) goOn(ctx context.Context, c *call, saved *api.Step, take func(*api.Step) (*api.Step, error)) (*api.Step, error) {
 	if err := context.Cause(ctx); err != nil {
 		return nil, r.guard(ctx, c, r.withTimeout(err))
 	}
@@ -336,10 +346,10 @@ func isFinal(s *api.Step) bool {
 	return s.State == api.StepDone || s.State == api.StepTimedOut || s.State == api.StepCaught
 }
 
-func (r *run) begin(ctx context.Context, c call) (*api.Step, error) {
+func (r *run) begin(ctx context.Context, c *call) (*api.Step, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if err := cmp.Or(r.end, wire.CheckStepName([]byte(c.name)), r.checkPlace(ctx, c)); err != nil {
+	if err := cmp.Or(r.end, asMistake(wire.CheckStepName([]byte(c.name))), r.checkPlace(ctx, c)); err != nil {
 		return nil, err
 	}
 	if r.used == nil {
@@ -352,7 +362,7 @@ func (r *run) begin(ctx context.Context, c call) (*api.Step, error) {
 		// ctx, the function must still learn what it has to undo.
 		return nil, context.Cause(ctx)
 	case r.used[c.name] && !c.isRepeat:
-		return nil, fmt.Errorf("mortarmq: the name %q is used twice in one run: in a loop, add a number to it", c.name)
+		return nil, mistakef("mortarmq: the name %q is used twice in one run: in a loop, add a number to it", c.name)
 	case saved != nil && saved.Kind != c.kind:
 		return nil, fmt.Errorf("mortarmq: %q was saved as a %s, and is now a %s: %w", c.name, saved.Kind, c.kind, errOtherKind)
 	}
@@ -379,17 +389,17 @@ var errCaught = errors.New("it was caught but is not saved, so a later run repea
 	"make the task strict, or use StepWith")
 
 // checkPlace returns why a call cannot be made here. The caller holds mu.
-func (r *run) checkPlace(ctx context.Context, c call) error {
+func (r *run) checkPlace(ctx context.Context, c *call) error {
 	switch {
 	case ctx.Value(stepKey{}) != nil:
-		return fmt.Errorf("mortarmq: %q is inside step %q, which a later run skips: move it out", c.name, ctx.Value(stepKey{}))
+		return mistakef("mortarmq: %q is inside step %q, which a later run skips: move it out", c.name, ctx.Value(stepKey{}))
 	case r.waiting || !c.neverWaits && r.busy > 0: // a suspension would void the receipt under the other one
 		return fmt.Errorf("mortarmq: %q overlaps another call of this workflow, which only steps may do: use Start and First", c.name)
 	}
 	return nil
 }
 
-func (r *run) leave(c call, isAnswered bool) {
+func (r *run) leave(c *call, isAnswered bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.busy--
@@ -420,10 +430,12 @@ func (r *run) resetFailures() {
 }
 
 // guard returns the error of a call, and ends the run if the call is guarded.
-func (r *run) guard(ctx context.Context, c call, err error) error {
+func (r *run) guard(ctx context.Context, c *call, err error) error {
 	if r.isProbe && errors.Is(err, replay.ErrNotRun) {
+		r.announceEnd()
 		return err
 	}
+	err = r.judge(err)
 	if errors.Is(err, errOldBroker) || c.isGuarded && !r.isCancelledByFailure(ctx) {
 		return r.endWith(err)
 	}
@@ -445,6 +457,7 @@ func (r *run) endWith(err error) error {
 	end := r.end
 	r.mu.Unlock()
 	if err != nil {
+		r.announceEnd()
 		r.replay.Stop(end)
 	}
 	return end
@@ -461,6 +474,13 @@ func withRestartAdvice(limit error) error {
 // send is change for a request that is answered with a step.
 func (r *run) send(ctx context.Context, req request) (*api.Step, error) {
 	o, err := r.change(ctx, req)
+	switch {
+	case o.Order == 0, req.Action == wire.WorkflowFail: // a failure counts from its catch
+	case req.Action == wire.WorkflowCatch:
+		r.clock.Catch(o.Order)
+	default:
+		r.clock.Advance(o.Order)
+	}
 	return o.Step, err
 }
 

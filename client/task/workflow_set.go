@@ -28,6 +28,9 @@ type ChildOptions struct {
 	// ParentStream sends what the children Write to the stream of the current
 	// job, in place of their own. Each such chunk names its child.
 	ParentStream bool
+	// SkipCompare keeps RuleCompareCalls from comparing the arguments, for those
+	// that differ in each run, such as the time. Those of MapFrom never count.
+	SkipCompare bool
 }
 
 // Call runs the task as a child of the current job, and returns its result. It
@@ -47,26 +50,26 @@ func (t *definition) call(ctx context.Context, name string, args pointer, opt *C
 
 // itemList has the arguments of a set's children, in one of its fields.
 type itemList struct {
-only, slice pointer
-lazy func(after string, spawn func(args pointer, cursor string) error) error
+	only, slice pointer
+	lazy        func(after string, spawn func(args pointer, cursor string) error) error
 }
 
 // each works as the list of Task.MapFrom.
 func (l itemList) each(after string, spawn func(args pointer, cursor string) error) error {
-if l.lazy != nil {
-return l.lazy(after, spawn)
-}
-if l.only != nil {
-return spawn(l.only, "")
-}
-for _, item := range reflect.ValueOf(l.slice).Elem().Seq2() {
-args := reflect.New(item.Type()) // a copy, which its Validate may change
-args.Elem().Set(item)
-if err := spawn(args.Interface(), ""); err != nil {
-return err
-}
-}
-return nil
+	if l.lazy != nil {
+		return l.lazy(after, spawn)
+	}
+	if l.only != nil {
+		return spawn(l.only, "")
+	}
+	for _, item := range reflect.ValueOf(l.slice).Elem().Seq2() {
+		args := reflect.New(item.Type()) // a copy, which its Validate may change
+		args.Elem().Set(item)
+		if err := spawn(args.Interface(), ""); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // Map runs the task for each item, as children of the current job, and suspends
@@ -108,9 +111,11 @@ func mapItems[Result any](ctx context.Context, t *definition, name string, list 
 // runChildren starts a set, and waits for its end.
 func (t *definition) runChildren(ctx context.Context, name string, list itemList, opt *ChildOptions) (*childSet, error) {
 	r := runOf(ctx)
-	set, err := r.step(ctx, call{name: name, kind: api.StepSet, role: api.CallResult, startsSet: true}, func(saved *api.Step) (*api.Step, error) {
+	c := t.newSetCall(r, name, list, opt)
+	c.role, c.startsSet = api.CallResult, true
+	set, err := r.step(ctx, c, func(saved *api.Step) (*api.Step, error) {
 		if !isSealed(saved) {
-			if err := t.spawn(ctx, name, saved, list, opt); err != nil {
+			if err := t.spawn(ctx, c, saved, list, opt); err != nil {
 				return nil, err
 			}
 		}
@@ -125,20 +130,34 @@ func (t *definition) runChildren(ctx context.Context, name string, list itemList
 	return &childSet{t.strictness(r.app), name, opt.AllowFailures}, nil
 }
 
+// newSetCall returns a call that starts children. r may be nil.
+func (t *definition) newSetCall(r *run, name string, list itemList, opt *ChildOptions) *call {
+	c := &call{name: name, kind: api.StepSet}
+	if r == nil || !r.rules.has(RuleCompareCalls) {
+		return c
+	}
+	c.facts.Task, c.callee, c.formerNames = t.name, t.name, t.opt.FormerNames.list()
+	if !opt.SkipCompare {
+		c.facts.Args = r.digest(cmp.Or(list.only, list.slice))
+	}
+	return c
+}
+
 func isSealed(set *api.Step) bool { return set != nil && set.State != api.StepSpawning }
 
 // spawn stores the children that a set lacks, and seals it.
-func (t *definition) spawn(ctx context.Context, name string, saved *api.Step, list itemList, opt *ChildOptions) error {
+func (t *definition) spawn(ctx context.Context, c *call, saved *api.Step, list itemList, opt *ChildOptions) error {
 	if opt.Unique != "" || opt.Replace || opt.IfRunning != "" || opt.Signal != "" || opt.ID != "" || opt.Outbox != nil {
-		return fmt.Errorf("mortarmq: the children of %q cannot have Unique, Replace, IfRunning, Signal, ID or Outbox: publish such a job in a step", name)
+		return mistakef("mortarmq: the children of %q cannot have Unique, Replace, IfRunning, Signal, ID or Outbox: publish such a job in a step", c.name)
 	}
 	r := runOf(ctx)
 	if opt.ParentStream && !r.keepsPlace {
 		return errNoStreams
 	}
 	t.warnOfOtherCluster(ctx, r)
-	s := newSpawner(r, name, cmp.Or(opt.Queue, t.opt.Queue), saved)
-	s.sharesStream = opt.ParentStream
+	s := newSpawner(r, c.name, cmp.Or(opt.Queue, t.opt.Queue), saved)
+	c.facts.Type = r.recordType(t.result)
+	s.sharesStream, s.facts = opt.ParentStream, r.creationFacts(c, saved)
 	var failed error // list may ignore it, and the set must not be sealed then
 	err := list.each(string(s.resumed.Cursor), func(args pointer, cursor string) error {
 		m, err := t.message(r.app, args, &opt.PublishOptions)

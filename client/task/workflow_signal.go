@@ -36,20 +36,33 @@ func WaitForSignal[T any](ctx context.Context, signal string, opt SignalOptions)
 }
 
 func waitForSignal(ctx context.Context, signal string, opt SignalOptions, into pointer) (ok bool, err error) {
-	r := runOf(ctx)
-	wait := request{Action: wire.WorkflowWaitSignal, Name: cmp.Or(opt.Step, signal), Signal: signal}
-	c := call{name: wait.Name, kind: api.StepSignal, role: api.CallWait}
-	c.verify = func(saved *api.Step) error { return r.verifySignal(saved, signal) }
-	c.read = func(step *api.Step) (err error) {
-		if ok = step.State != api.StepTimedOut; ok {
-			err = decodeSignal(ctx, signal, step, into)
+	r, c := runOf(ctx), newSignalCall(ctx, cmp.Or(opt.Step, signal), signal, into)
+	c.verify = func(saved *api.Step) error {
+		if r.replay.Checks() && r.isPlace(c.name) {
+			r.warnOfChangedStatus(c.name)
 		}
-		return err
+		return r.verifySignal(saved, signal)
 	}
-	_, err = r.step(ctx, c, func(*api.Step) (*api.Step, error) {
+	step, err := r.step(ctx, c, func(saved *api.Step) (*api.Step, error) {
+		c.facts.Type = r.recordType(typeAt(into))
+		wait := request{Action: wire.WorkflowWaitSignal, Name: c.name, Signal: signal, Facts: r.creationFacts(c, saved)}
 		return r.awaitSignals(ctx, wait, opt.Timeout, signalChecks{signal: signalCheck(into)})
 	})
-	return ok && err == nil, err
+	return err == nil && step.State != api.StepTimedOut, err
+}
+
+func newSignalCall(ctx context.Context, name, signal string, into pointer) *call {
+	return &call{name: name, kind: api.StepSignal, role: api.CallWait, read: func(step *api.Step) error {
+		if step.State == api.StepTimedOut {
+			return nil
+		}
+		return decodeSignal(ctx, signal, step, into)
+	}}
+}
+
+// isPlace reports whether the last run stopped at a call with this name.
+func (r *run) isPlace(name string) bool {
+	return r.page.Place != nil && slices.ContainsFunc(r.page.Place.Calls, func(c api.ReplayCall) bool { return c.Name == name })
 }
 
 // verifySignal finds an open wait whose signal a deploy has renamed. The broker
@@ -78,6 +91,9 @@ func (r *run) verifySignal(wait *api.Step, signal string) error {
 func decodeSignal(ctx context.Context, signal string, wait *api.Step, into pointer) error {
 	r := runOf(ctx)
 	r.hasTakenSignal.Store(true)
+	if err := r.verifyReceived(signalNote, wait.Name, wait.Value, typeAt(into)); err != nil {
+		return err
+	}
 	err := decodeValue(r.strictness, signalPlace(signal), "the value of signal "+signal, wait.Value, into)
 	if err = r.misfit(err); err != nil {
 		err = r.endIfStrict(fmt.Errorf("%w; to wait again, retry the dead job with --from-step %s", err, shellword.Quote(wait.Name)))
@@ -96,7 +112,7 @@ func signalCheck(into pointer) func([]byte) error {
 		return nil
 	}
 	return func(text []byte) (err error) {
-		value := reflect.New(reflect.TypeOf(into).Elem()).Interface()
+		value := reflect.New(typeAt(into)).Interface()
 		if len(text) > 0 {
 			_, err = roundtrip.Unmarshal(text, value)
 		}
@@ -122,7 +138,7 @@ func (r *run) awaitSignals(ctx context.Context, wait request, timeout time.Durat
 			wait.Check = false
 			continue
 		}
-		if err != nil || step.State != api.StepWaiting {
+		if err != nil || step.State != api.StepWaiting || wait.Hold {
 			return step, err
 		}
 

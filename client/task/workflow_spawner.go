@@ -40,6 +40,7 @@ type spawner struct {
 	collect    Publisher // adds a child to filling, behind the middleware
 
 	sharesStream bool
+	facts        []byte // for the first request
 
 	resumed position // up to here, earlier runs have stored all children
 	check   position // the items must lead to this one
@@ -75,7 +76,7 @@ func newSpawner(r *run, set, queue string, saved *api.Step) *spawner {
 
 func (s *spawner) add(ctx context.Context, m client.Message, cursor string) error {
 	if len(cursor) > cursorMax {
-		return fmt.Errorf("mortarmq: a cursor of %q has %d bytes, and may have %d", s.set, len(cursor), cursorMax)
+		return mistakef("mortarmq: a cursor of %q has %d bytes, and may have %d", s.set, len(cursor), cursorMax)
 	}
 	s.run.passKeyOn(&m)
 	size := len(m.Key) + len(m.Value)
@@ -127,7 +128,8 @@ func (s *spawner) send(ctx context.Context, seal bool) error {
 		return err
 	}
 	req := request{Action: wire.WorkflowSpawn, Name: s.set, Queue: s.queue, First: s.fullEnd.Count - uint32(len(s.full)), Children: s.full, Seal: seal}
-	req.SharesStream = s.sharesStream
+	req.SharesStream, req.Facts = s.sharesStream, s.facts
+	s.facts = nil
 	if !seal {
 		req.Value, _ = json.Marshal(mark{s.fullEnd, s.at}) // it has only plain values
 	}

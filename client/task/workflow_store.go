@@ -5,6 +5,7 @@ import (
 	"encoding/base64"
 	"errors"
 	"iter"
+	"slices"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
@@ -86,7 +87,7 @@ func (b brokerStore) change(running context.Context, req request) workflow.Outco
 
 func (b brokerStore) untakenSignals(ctx context.Context) int {
 	steps, _ := b.readSteps(ctx, "cut", "1")
-	return len(steps.Signals)
+	return len(slices.DeleteFunc(steps.Signals, func(s api.PendingSignal) bool { return s.Unasked })) // Ask reports those
 }
 
 func (b brokerStore) setProgress(text []byte) error { return b.job.SetProgress(text) }
@@ -123,6 +124,8 @@ func (b brokerReader) readSteps(ctx context.Context, params ...string) (all api.
 		page, err = read(all.Next)
 		all.Items = append(all.Items, page.Items...)
 		all.Failures = append(all.Failures, page.Failures...)
+		all.Begun = append(all.Begun, page.Begun...)
+		all.HasForgotten = all.HasForgotten || page.HasForgotten
 		all.Signals = append(all.Signals, page.Signals...)
 		all.Status = append(all.Status, page.Status...)
 		all.Next = page.Next

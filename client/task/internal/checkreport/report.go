@@ -27,6 +27,7 @@ type Outcome int
 const (
 	GoesOn Outcome = iota
 	Skipped
+	Changed // it continues, but fails the check unless Report.AcceptsChanges
 	Held
 	Strays // it diverges, and its task has no check
 	Fails
@@ -36,6 +37,7 @@ const (
 var verbs = [...]string{
 	Skipped: "not replayed", Held: "would be held", Fails: "would fail in the replay",
 	Strays: "would take another path, since the task lacks CheckReplay", CannotStart: "could not start",
+	Changed: "would continue with changed arguments",
 }
 
 // Result is that of one replay.
@@ -50,6 +52,7 @@ type Result struct {
 type Report struct {
 	IsSample        bool
 	FailsOnUnserved bool
+	AcceptsChanges  bool
 
 	mu       sync.Mutex
 	tasks    map[string]*taskReport
@@ -143,10 +146,14 @@ func (t *taskReport) failed() int { return t.counts[Held] + t.counts[Strays] + t
 // HasFailed reports whether a run would diverge, fail before its place, or not
 // start.
 func (r *Report) HasFailed() bool {
-	if r.FailsOnUnserved && len(r.unserved) > 0 {
+	if r.FailsOnUnserved && len(r.unserved) > 0 || r.hasUnacceptedChanges() {
 		return true
 	}
 	return slices.ContainsFunc(slices.Collect(maps.Values(r.tasks)), func(t *taskReport) bool { return t.failed()+t.counts[CannotStart] > 0 })
+}
+
+func (r *Report) hasUnacceptedChanges() bool {
+	return !r.AcceptsChanges && slices.ContainsFunc(slices.Collect(maps.Values(r.tasks)), func(t *taskReport) bool { return t.counts[Changed] > 0 })
 }
 
 // String returns the report, once all results are added.
@@ -155,12 +162,15 @@ func (r *Report) String() string {
 	replayed, failed := 0, 0
 	for _, name := range slices.Sorted(maps.Keys(r.tasks)) {
 		t := r.tasks[name]
-		replayed += t.counts[GoesOn] + t.failed()
+		replayed += t.counts[GoesOn] + t.counts[Changed] + t.failed()
 		failed += t.failed()
 		fmt.Fprintf(&b, "task %s: %d would go on\n", printable(name), t.counts[GoesOn])
 		t.writeGroups(&b)
 		isPartial := r.IsSample || slices.ContainsFunc(r.unserved, func(u Unserved) bool { return u.Task == name })
 		t.writePatches(&b, isPartial)
+	}
+	if r.hasUnacceptedChanges() {
+		b.WriteString("A call with changed arguments keeps its saved result. If that is harmless, set CheckOptions.AcceptChangedArguments.\n")
 	}
 	r.writeUnserved(&b)
 	fmt.Fprintf(&b, "Workflows replayed: %d. Not back at their place: %d.\n", replayed, failed)

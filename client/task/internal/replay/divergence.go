@@ -12,6 +12,9 @@ type Divergence struct {
 	// Missing is a saved call that Wanted may replace, in a run that has come
 	// to its place in another branch.
 	Missing *Call
+	// Overlapped ran at the same time as Missing, which may therefore have been
+	// in a race.
+	Overlapped *Call
 	// Patch has a saved true answer that the run has not asked for.
 	Patch string
 	// RetiredEarly is a retired patch that has a saved false answer.
@@ -30,7 +33,7 @@ type Divergence struct {
 	// MayBeBlocked says that a branch was waiting with a new call, and may have
 	// kept the others from a semaphore. A Probe can tell.
 	MayBeBlocked bool
-	// MayBeRace says that a Probe can search for a timing with other winners.
+	// MayBeRace says that another timing may have the right winners.
 	MayBeRace bool
 }
 
@@ -50,6 +53,9 @@ func (d *Divergence) Error() string {
 		return fmt.Sprintf("it failed in its replay with %.500q, but %s", d.Problem, place)
 	case d.Patch != "":
 		return fmt.Sprintf("it wanted %v, but has not asked for the patch %q, whose new path an earlier run has taken", d.Wanted, d.Patch)
+	case d.Overlapped != nil:
+		return fmt.Sprintf("it wanted %v, but has not asked for the saved %s, which overlapped %v, so removing it needs task.Patched; %s",
+			d.Wanted, strings.TrimPrefix(d.Missing.String(), "the "), *d.Overlapped, place)
 	case d.Missing != nil:
 		return fmt.Sprintf("it wanted %v, but has not asked for the saved %s, and %s", d.Wanted, strings.TrimPrefix(d.Missing.String(), "the "), place)
 	}

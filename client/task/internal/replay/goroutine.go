@@ -3,7 +3,6 @@ package replay
 import (
 	"runtime"
 	"slices"
-	"strings"
 )
 
 // Main calls the function of a workflow. Calls from any other goroutine are
@@ -32,12 +31,4 @@ func InBranch() bool {
 			return true
 		}
 	}
-}
-
-// goroutineID returns the start of the caller's stack trace, such as
-// "goroutine 7". It is too slow for every run.
-func goroutineID() string {
-	var trace [40]byte
-	id, _, _ := strings.Cut(string(trace[:runtime.Stack(trace[:], false)]), " [")
-	return id
 }

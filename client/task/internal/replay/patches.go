@@ -6,15 +6,16 @@ import (
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
-// patches has the answers of a workflow.
-type patches struct {
+// Patches has the answers of a workflow. The mutex of its Engine guards it.
+type Patches struct {
 	answers map[string]bool
-	unasked []string    // saved true answers that the run must ask for
+	Unasked []string    // saved true answers that the run must ask for
 	unsaved []api.Patch // answers of this run
 }
 
-func newPatches(saved []api.Patch, retired []string) patches {
-	p := patches{unasked: Binding(saved, retired)}
+// NewPatches begins with the saved answers.
+func NewPatches(saved []api.Patch, retired []string) Patches {
+	p := Patches{Unasked: Binding(saved, retired)}
 	for _, patch := range saved {
 		p.set(patch.Name, patch.Value)
 	}
@@ -29,8 +30,8 @@ func newPatches(saved []api.Patch, retired []string) patches {
 	return p
 }
 
-// retiredEarly returns a retired patch whose old path the job needs, or "".
-func retiredEarly(saved []api.Patch, retired []string) string {
+// RetiredEarly returns a retired patch whose old path the job needs, or "".
+func RetiredEarly(saved []api.Patch, retired []string) string {
 	for _, p := range saved {
 		if !p.Value && !p.Waived && slices.Contains(retired, p.Name) {
 			return p.Name
@@ -50,36 +51,32 @@ func Binding(saved []api.Patch, retired []string) (names []string) {
 	return names
 }
 
-func (p *patches) set(name string, value bool) {
+func (p *Patches) set(name string, value bool) {
 	if p.answers == nil {
 		p.answers = map[string]bool{}
 	}
 	p.answers[name] = value
 }
 
-// Patched returns the saved answer of a patch. A new one is false while the run
-// replays.
-func (r *Replay) Patched(name string) bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	p := &r.patches
-	if i := slices.Index(p.unasked, name); i >= 0 {
-		p.unasked = slices.Delete(p.unasked, i, i+1)
-		r.advance(false)
-	}
+// Ask reports whether the run has thereby asked for one of Unasked.
+func (p *Patches) Ask(name string) bool {
+	before := len(p.Unasked)
+	p.Unasked = slices.DeleteFunc(p.Unasked, func(other string) bool { return other == name })
+	return len(p.Unasked) < before
+}
+
+// Answer returns the saved answer. A new one is false while the run replays.
+func (p *Patches) Answer(name string, isReplaying bool) bool {
 	if _, isKnown := p.answers[name]; !isKnown {
-		value := !r.isReplaying.Load()
-		p.set(name, value)
-		p.unsaved = append(p.unsaved, api.Patch{Name: name, Value: value})
+		p.set(name, !isReplaying)
+		p.unsaved = append(p.unsaved, api.Patch{Name: name, Value: !isReplaying})
 	}
 	return p.answers[name]
 }
 
 // TakeUnsaved returns the new answers, once each.
-func (r *Replay) TakeUnsaved() []api.Patch {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	unsaved := r.patches.unsaved
-	r.patches.unsaved = nil
+func (p *Patches) TakeUnsaved() []api.Patch {
+	unsaved := p.unsaved
+	p.unsaved = nil
 	return unsaved
 }

@@ -1,11 +1,15 @@
-package replay
+package legacy
 
 import (
 	"cmp"
-	"errors"
 	"math/big"
+	"runtime"
 	"slices"
+	"strings"
 	"time"
+
+	"github.com/mortarmq/mortarmq/client/task/internal/replay"
+	"github.com/mortarmq/mortarmq/wire/api"
 )
 
 const (
@@ -21,16 +25,12 @@ const (
 	missesMax = 8
 )
 
-// ErrNotRun is the error of a call that would have done something, in a run
-// that only replays.
-var ErrNotRun = errors.New("mortarmq: this run only replays the workflow, and stops here")
-
 // Proof knows which saved calls one run can ask for together with a new or open
 // call. That call replaces none of them: it is neither a new name for one, nor
 // the other outcome of a race.
 type Proof struct {
-	index map[Call]int      // of each saved call in the sets below
-	with  map[Call]*big.Int // by new or open call
+	index map[replay.Call]int      // of each saved call in the sets below
+	with  map[replay.Call]*big.Int // by new or open call
 
 	search *search // that has led to it, or nil
 	misses int
@@ -48,13 +48,13 @@ func (p *Proof) add(run *probeRun) (hasGrown bool) {
 	return hasGrown
 }
 
-func (p *Proof) shows(c, saved Call) bool {
+func (p *Proof) shows(c, saved replay.Call) bool {
 	i, isKnown := p.index[saved]
 	return isKnown && p.with[c].Bit(i) == 1
 }
 
 // showsAll reports whether c is the other outcome of no race.
-func (p *Proof) showsAll(c Call) bool {
+func (p *Proof) showsAll(c replay.Call) bool {
 	all := new(big.Int).Lsh(big.NewInt(1), uint(len(p.index)))
 	return p.with[c] != nil && p.with[c].Cmp(all.Sub(all, big.NewInt(1))) == 0
 }
@@ -64,7 +64,7 @@ type probeRun struct {
 	*Proof
 	mayBeBlocked bool
 	hasPaused    bool // before it failed a call
-	failed       []Call
+	failed       []replay.Call
 	seen         big.Int // the saved calls
 	count        int     // of those
 }
@@ -78,9 +78,17 @@ type probeRun struct {
 //
 // One run is enough, unless an error cancels the branches behind it. Goroutines
 // start in another order each time, so further runs add up.
-func (r *Replay) Probe(run func(*Replay) bool) *Proof {
+func (r *Replay) Probe(run func(replay.Engine) bool) replay.Rerun {
+	proof := r.findProof(run)
+	if proof == nil {
+		return nil
+	}
+	return func(page *api.Steps, opt replay.Options) replay.Engine { return newReplay(page, opt, proof) }
+}
+
+func (r *Replay) findProof(run func(replay.Engine) bool) *Proof {
 	r.learn()
-	if proof := r.opt.Proof; proof != nil {
+	if proof := r.proof; proof != nil {
 		// A race that went well in the probe may have done so by luck.
 		if proof.misses++; r.search == nil || r.search.isOver() || proof.misses == missesMax {
 			return nil
@@ -100,8 +108,8 @@ func (r *Replay) learn() bool {
 	return r.search != nil && r.search.learn(&r.timing)
 }
 
-func (r *Replay) prove(run func(*Replay) bool) *Proof {
-	proof := &Proof{index: map[Call]int{}, with: map[Call]*big.Int{}, search: r.search}
+func (r *Replay) prove(run func(replay.Engine) bool) *Proof {
+	proof := &Proof{index: map[replay.Call]int{}, with: map[replay.Call]*big.Int{}, search: r.search}
 	began, found := time.Now(), time.Now()
 	for vainRuns := 0; r.triesAgain(vainRuns, time.Since(found), time.Since(began)); vainRuns++ {
 		this := r.beginProbeRun(proof)
@@ -132,16 +140,16 @@ func (r *Replay) triesAgain(vainRuns int, vainTime, total time.Duration) bool {
 	}
 	var extra time.Duration
 	if r.page.Holds > 0 {
-		extra = min(r.patience.length, probeTimeMax)
+		extra = min(r.patience.Length, probeTimeMax)
 	}
-	hasRuns := vainRuns == 0 || vainRuns < vainRunsMax && vainTime < firstPatience
-	return (hasRuns || vainTime < extra) && total <= 4*max(extra, firstPatience)
+	hasRuns := vainRuns == 0 || vainRuns < vainRunsMax && vainTime < replay.FirstPatience
+	return (hasRuns || vainTime < extra) && total <= 4*max(extra, replay.FirstPatience)
 }
 
 func (r *Replay) beginProbeRun(proof *Proof) *probeRun {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.probe, r.delaysEnd, r.patience.began = &probeRun{Proof: proof}, time.Time{}, time.Now()
+	r.probe, r.delaysEnd, r.patience = &probeRun{Proof: proof}, time.Time{}, replay.NewPatience(r.page.Holds, r.opt.Timeout)
 	if r.search != nil {
 		r.timing = r.search.plan(nil)
 	}
@@ -151,7 +159,7 @@ func (r *Replay) beginProbeRun(proof *Proof) *probeRun {
 func (r *Replay) isProven() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.hasArrived() && r.firstMissing() == nil && len(r.patches.unasked) == 0
+	return r.hasArrived() && r.firstMissing() == nil && len(r.patches.Unasked) == 0
 }
 
 // askInProbe is called with mu, and unlocks it.
@@ -188,7 +196,7 @@ func (r *Replay) advanceProbe(hasRested bool) {
 	}
 	r.timing.rests--
 	r.probe.hasPaused = true
-	r.release(ErrNotRun, everyone)
+	r.release(replay.ErrNotRun, everyone)
 }
 
 // pause returns how long the other branches get, before a new call fails or is
@@ -203,7 +211,7 @@ func (r *Replay) pause() time.Duration {
 // isCleared reports whether a call may go on although the run is replaying. The
 // caller holds mu.
 func (r *Replay) isCleared(w *waiter) bool {
-	proof := r.opt.Proof
+	proof := r.proof
 	if proof == nil || w.hasEnded() {
 		return false
 	}
@@ -212,4 +220,12 @@ func (r *Replay) isCleared(w *waiter) bool {
 		return r.clearedGoroutines[w.goroutine]
 	}
 	return !slices.ContainsFunc(r.calls, func(c savedCall) bool { return r.isMissing(&c) && !proof.shows(w.Call, c.Call) })
+}
+
+// goroutineID returns the start of the caller's stack trace, such as
+// "goroutine 7". It is too slow for every run.
+func goroutineID() string {
+	var trace [40]byte
+	id, _, _ := strings.Cut(string(trace[:runtime.Stack(trace[:], false)]), " [")
+	return id
 }

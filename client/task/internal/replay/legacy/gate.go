@@ -1,4 +1,4 @@
-package replay
+package legacy
 
 import (
 	"cmp"
@@ -6,6 +6,8 @@ import (
 	"math/rand/v2"
 	"slices"
 	"time"
+
+	"github.com/mortarmq/mortarmq/client/task/internal/replay"
 )
 
 // halvingsMax bounds how short the wait for an absent call gets. Each one that
@@ -21,7 +23,7 @@ type gate struct {
 	armedFor time.Duration
 	arms     int // tells the timer from those that were stopped too late
 
-	patience  patience
+	patience  replay.Patience
 	delaysEnd time.Time // zero before the first delay
 	pauses    map[*savedCall]time.Duration
 
@@ -41,13 +43,13 @@ type gate struct {
 	isPlaceEarly bool
 	spared       time.Duration // what the steps of branches took, since the last wait
 
-	cleared           []Call          // that have gone on during the replay, and not returned
+	cleared           []replay.Call   // that have gone on during the replay, and not returned
 	clearedGoroutines map[string]bool // whose last call was one of those
 }
 
 // waiter is a call of this run.
 type waiter struct {
-	Call
+	replay.Call
 	saved     *savedCall // nil for a new call
 	inBranch  bool
 	goroutine string // only with a Proof
@@ -66,7 +68,7 @@ func (r *Replay) delay(w *waiter) time.Duration {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.delaysEnd.IsZero() {
-		r.delaysEnd = time.Now().Add(r.patience.limit(r.patience.length, false))
+		r.delaysEnd = time.Now().Add(r.patience.Limit(r.patience.Length, false))
 	}
 	tieBreak := time.Duration(w.saved.order%100) * 10 * time.Microsecond
 	return min(w.saved.took+tieBreak, time.Until(r.delaysEnd)/2)
@@ -98,7 +100,7 @@ func (r *Replay) await(ctx context.Context, w *waiter) error {
 
 // Pass lets the next call return. The caller is about to return to the
 // workflow, and so has a head start on the goroutine that it wakes.
-func (r *Replay) Pass(c Call) {
+func (r *Replay) Pass(c replay.Call) {
 	if r.isOpen.Load() || !r.opt.Checks {
 		return
 	}
@@ -165,7 +167,7 @@ func (r *Replay) offer(w *waiter, hasRested bool) {
 	mayHaveRival := r.schedule == withGaps || r.schedule == inOrder && w.inBranch
 	if isEarly && mayHaveRival {
 		if !hasRested {
-			r.arm(r.patience.length>>min(r.skips, halvingsMax), false)
+			r.arm(r.patience.Length>>min(r.skips, halvingsMax), false)
 			return
 		}
 		r.skippedOrder = w.saved.order
@@ -219,7 +221,7 @@ func (r *Replay) arrive(hasRested bool) bool {
 	case r.isPastPlace && !isBranchNew && !r.isPlaceEarly:
 		return true
 	case !hasRested && !r.isAlone():
-		r.arm(r.patience.length, wanted != nil)
+		r.arm(r.patience.Length, wanted != nil)
 		return false
 	case !r.hasArrived():
 		r.diverge(r.Divergence(cmp.Or(wanted, r.waiting[0]).Call))
@@ -248,7 +250,7 @@ func (w *waiter) mayBlockOthers() bool { return w.inBranch && !w.hasEnded() }
 // isAlone reports whether no branch can be on its way to the place. That spares
 // a worker a second for each sleeping job that it holds.
 func (r *Replay) isAlone() bool {
-	if len(r.place) == 0 || !r.place[0].suspends() {
+	if len(r.place) == 0 || !r.place[0].Suspends() {
 		return false
 	}
 	// The last run was suspended, so no call of the main goroutine was under
@@ -280,7 +282,7 @@ func (r *Replay) releaseCleared(hasRested bool) {
 // saved before the next step begins. So only what comes after that waits for
 // it.
 func (r *Replay) open(hasRested bool) {
-	if len(r.patches.unasked) == 0 {
+	if len(r.patches.Unasked) == 0 {
 		r.isOpen.Store(true)
 		r.release(nil, everyone)
 		return
@@ -290,21 +292,21 @@ func (r *Replay) open(hasRested bool) {
 	case len(r.waiting) == 0:
 	case !hasReleased && (hasRested || r.isAlone() && r.place[0].order == 0): // then no run was past the place
 		d := r.Divergence(r.waiting[0].Call)
-		d.Patch = r.patches.unasked[0]
+		d.Patch = r.patches.Unasked[0]
 		r.diverge(d)
 	default:
-		r.arm(r.patience.length, true)
+		r.arm(r.patience.Length, true)
 	}
 }
 
-func (r *Replay) diverge(d *Divergence) {
+func (r *Replay) diverge(d *replay.Divergence) {
 	d.MayBeBlocked = r.mayBeBlocked()
 	d.MayBeRace = r.search != nil && r.hasBranches && d.Patch == ""
 	r.stop(d)
 }
 
 func (r *Replay) mayBeBlocked() bool {
-	isAsleep := len(r.place) > 0 && r.place[0].suspends() && r.place[0].order == 0
+	isAsleep := len(r.place) > 0 && r.place[0].Suspends() && r.place[0].order == 0
 	return !isAsleep && slices.ContainsFunc(r.waiting, (*waiter).mayBlockOthers)
 }
 
@@ -339,7 +341,7 @@ func (r *Replay) gapBefore(c *savedCall) time.Duration {
 		return 0
 	}
 	if r.pauses == nil {
-		r.pauses = r.gaps(r.patience.limit(r.patience.length, false))
+		r.pauses = r.gaps(r.patience.Limit(r.patience.Length, false))
 	}
 	return r.pauses[c]
 }
@@ -347,7 +349,7 @@ func (r *Replay) gapBefore(c *savedCall) time.Duration {
 // arm takes the other branches for resting if no call comes for so long.
 func (r *Replay) arm(wait time.Duration, endsRun bool) {
 	arms := r.arms
-	r.armedFor = r.patience.limit(wait, endsRun)
+	r.armedFor = r.patience.Limit(wait, endsRun)
 	r.timer = time.AfterFunc(r.armedFor, func() {
 		r.mu.Lock()
 		defer r.mu.Unlock()

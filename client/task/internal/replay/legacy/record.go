@@ -1,43 +1,17 @@
-package replay
+package legacy
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
 	"time"
 
+	"github.com/mortarmq/mortarmq/client/task/internal/replay"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
-// Call is one call of a workflow.
-type Call struct {
-	Name string
-	Kind string // api.CallStep or one of its kin
-}
-
-// The ends of a run, which are new as a new step is.
-var (
-	Return  = Call{Kind: "return"}
-	Restart = Call{Kind: "restart"}
-)
-
-// String names the call in a message.
-func (c Call) String() string {
-	switch c.Kind {
-	case api.CallStep, api.CallWait:
-		return fmt.Sprintf("%s %q", c.Kind, c.Name)
-	case api.CallStart, api.CallResult, api.CallCancel:
-		return fmt.Sprintf("the %s of %q", c.Kind, c.Name)
-	}
-	return "to " + c.Kind
-}
-
-// suspends reports whether the call runs alone, because it may suspend the job.
-func (c Call) suspends() bool { return c.Kind == api.CallWait || c.Kind == api.CallResult }
-
 // savedCall is a call that an earlier run has recorded.
 type savedCall struct {
-	Call
+	replay.Call
 	row   int           // of its step among all steps
 	order uint32        // 0 if it has not ended, or has ended in format 7
 	time  string        // when it was recorded
@@ -57,20 +31,17 @@ func (c *savedCall) returnsInOrder() bool { return c.hasEnded && !c.isPlace && !
 // record has the calls that earlier runs have recorded.
 type record struct {
 	calls   []savedCall // by row
-	byCall  map[Call]*savedCall
+	byCall  map[replay.Call]*savedCall
 	inOrder []*savedCall // those that return in order, and have one
 	place   []*savedCall
 }
 
 func newRecord(page *api.Steps) record {
 	var r record
-	for row := range page.Items {
-		r.add(row, &page.Items[row])
+	for row, step := range replay.Steps(page) {
+		r.add(row, step)
 	}
-	for i := range page.Failures {
-		r.add(len(page.Items)+i, &page.Failures[i])
-	}
-	r.byCall = make(map[Call]*savedCall, len(r.calls))
+	r.byCall = make(map[replay.Call]*savedCall, len(r.calls))
 	for i := range r.calls {
 		r.byCall[r.calls[i].Call] = &r.calls[i]
 	}
@@ -92,7 +63,7 @@ func newRecord(page *api.Steps) record {
 
 // add adds the calls of a step.
 func (r *record) add(row int, s *api.Step) {
-	c := savedCall{Call: Call{s.Name, api.CallWait}, row: row, order: s.Order, time: cmp.Or(s.Ended, s.Time)}
+	c := savedCall{Call: replay.Call{Name: s.Name, Kind: api.CallWait}, row: row, order: s.Order, time: cmp.Or(s.Ended, s.Time)}
 	c.isUncaught = s.State == api.StepFailed
 	c.hasFailed = c.isUncaught || s.State == api.StepCaught
 	c.hasEnded = c.hasFailed || s.State == api.StepDone || s.State == api.StepTimedOut
@@ -101,10 +72,10 @@ func (r *record) add(row int, s *api.Step) {
 		c.Kind, c.took = api.CallStep, time.Duration(s.DurationMs)*time.Millisecond
 	case api.StepSet:
 		c.Kind = api.CallResult
-		start := savedCall{Call: Call{s.Name, api.CallStart}, row: row, order: s.StartOrder, time: s.Time, hasEnded: s.State != api.StepSpawning}
+		start := savedCall{Call: replay.Call{Name: s.Name, Kind: api.CallStart}, row: row, order: s.StartOrder, time: s.Time, hasEnded: s.State != api.StepSpawning}
 		r.calls = append(r.calls, start)
 		if s.Cancelled {
-			r.calls = append(r.calls, savedCall{Call: Call{s.Name, api.CallCancel}, row: row, order: s.CancelOrder, hasEnded: true})
+			r.calls = append(r.calls, savedCall{Call: replay.Call{Name: s.Name, Kind: api.CallCancel}, row: row, order: s.CancelOrder, hasEnded: true})
 		}
 		if !c.hasEnded {
 			return
@@ -114,16 +85,16 @@ func (r *record) add(row int, s *api.Step) {
 }
 
 func (r *record) isFinalSet(name string) bool {
-	result := r.byCall[Call{name, api.CallResult}]
+	result := r.byCall[replay.Call{Name: name, Kind: api.CallResult}]
 	return result != nil && result.hasEnded && !result.isUncaught
 }
 
 // placeOf guesses the place if the broker keeps none, which is good enough for
 // the status. A child's result may have come at any time after its row.
-func (r *record) placeOf(page *api.Steps) (place []Call) {
+func (r *record) placeOf(page *api.Steps) (place []replay.Call) {
 	if page.Place != nil {
 		for _, c := range page.Place.Calls {
-			place = append(place, Call{c.Name, c.Call})
+			place = append(place, replay.Call{Name: c.Name, Kind: c.Call})
 		}
 		return place
 	}
@@ -146,7 +117,7 @@ func (r *record) gaps(total time.Duration) map[*savedCall]time.Duration {
 		if err != nil {
 			continue
 		}
-		if !before.IsZero() && !c.suspends() { // a wait has no rival
+		if !before.IsZero() && !c.Suspends() { // a wait has no rival
 			gaps[c] = min(max(ended.Sub(before), 0)+time.Millisecond, total) // the times are rounded
 			sum += gaps[c]
 		}

@@ -1,4 +1,4 @@
-package replay
+package legacy
 
 import (
 	"context"
@@ -7,16 +7,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/mortarmq/mortarmq/client/task/internal/replay"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
-
-// Options configure a Replay.
-type Options struct {
-	Checks  bool
-	Retired []string      // patches
-	Timeout time.Duration // of the run, or 0
-	Proof   *Proof        // lets its calls go on when the replay is blocked
-}
 
 // Replay is the way of one run back to its place. Its methods may be called
 // from any goroutine.
@@ -25,16 +18,17 @@ type Options struct {
 // Invariant 2: while a call waits, the timer runs, or another call is under
 // way.
 type Replay struct {
-	opt      Options
+	opt      replay.Options
 	page     *api.Steps
 	schedule schedule
+	proof    *Proof // lets its calls go on when the replay is blocked
 
 	isReplaying atomic.Bool
 	isOpen      atomic.Bool // new calls go on
 
 	mu sync.Mutex
 	record
-	patches     patches
+	patches     replay.Patches
 	asked       int  // saved calls
 	hasBranches bool // a goroutine other than that of Main has asked
 	// Saved calls before these that were not asked for have left the code.
@@ -49,27 +43,29 @@ type Replay struct {
 }
 
 // New returns the replay of a run that has read page.
-func New(page *api.Steps, opt Options) *Replay {
-	r := &Replay{opt: opt, page: page, schedule: scheduleOf(page.Holds), patches: newPatches(page.Patches, opt.Retired)}
-	if len(page.Items)+len(page.Failures) > 0 {
+func New(page *api.Steps, opt replay.Options) *Replay { return newReplay(page, opt, nil) }
+
+func newReplay(page *api.Steps, opt replay.Options, proof *Proof) *Replay {
+	r := &Replay{opt: opt, page: page, proof: proof, schedule: scheduleOf(page.Holds), patches: replay.NewPatches(page.Patches, opt.Retired)}
+	if len(page.Items)+len(page.Failures)+len(page.Begun) > 0 {
 		r.record = newRecord(page)
 	}
 	if !opt.Checks {
-		r.patches.unasked = nil
-	} else if name := retiredEarly(page.Patches, opt.Retired); name != "" {
+		r.patches.Unasked = nil
+	} else if name := replay.RetiredEarly(page.Patches, opt.Retired); name != "" {
 		// The steps need not show that the job is on an old path.
-		r.stopped = &Divergence{RetiredEarly: name}
+		r.stopped = &replay.Divergence{RetiredEarly: name}
 	}
 	r.isReplaying.Store(len(r.place) > 0)
-	r.isOpen.Store(len(r.place) == 0 && len(r.patches.unasked) == 0 && r.stopped == nil)
-	r.patience = newPatience(page.Holds, opt.Timeout)
-	if opt.Proof != nil {
-		r.clearedGoroutines, r.search = map[string]bool{}, opt.Proof.search
+	r.isOpen.Store(len(r.place) == 0 && len(r.patches.Unasked) == 0 && r.stopped == nil)
+	r.patience = replay.NewPatience(page.Holds, opt.Timeout)
+	if proof != nil {
+		r.clearedGoroutines, r.search = map[string]bool{}, proof.search
 	} else if !r.schedule.keepsOrder() {
 		r.search = newSearch(r.patience)
 	}
 	if r.search != nil {
-		r.timing = r.search.plan(opt.Proof)
+		r.timing = r.search.plan(proof)
 	}
 	return r
 }
@@ -102,14 +98,14 @@ func (r *Replay) HasBranches() bool {
 	return r.hasBranches
 }
 
-// Ask waits until the call may return what is saved, or may go on. Pass must
+// Request waits until the call may return what is saved, or may go on. Pass must
 // follow, unless it fails: with a *Divergence, with the error of Stop, or
 // because ctx of a new call is cancelled.
-func (r *Replay) Ask(ctx context.Context, c Call) error {
+func (r *Replay) Request(ctx context.Context, c replay.Call) error {
 	if r.isOpen.Load() && !r.HasMissed() {
 		return nil
 	}
-	w := &waiter{Call: c, saved: r.byCall[c], inBranch: InBranch()}
+	w := &waiter{Call: c, saved: r.byCall[c], inBranch: replay.InBranch()}
 	if w.isNew() && r.search != nil {
 		r.mu.Lock()
 		r.timing.noteNew(c)
@@ -137,7 +133,7 @@ func (r *Replay) Ask(ctx context.Context, c Call) error {
 		defer r.mu.Unlock()
 		return r.stopped
 	}
-	if r.opt.Proof != nil {
+	if r.proof != nil {
 		w.goroutine = goroutineID()
 	}
 	if w.hasEnded() {
@@ -167,7 +163,7 @@ func (r *Replay) note(w *waiter) {
 	}
 	// A wait runs alone, so all branches before it have ended. One with a
 	// renamed call would be waiting now, or in a probe would have failed.
-	if !c.suspends() || r.firstNew() != nil || r.probe != nil && len(r.probe.failed) > 0 {
+	if !c.Suspends() || r.firstNew() != nil || r.probe != nil && len(r.probe.failed) > 0 {
 		return
 	}
 	r.forgottenOrder, r.forgottenRow = max(r.forgottenOrder, c.order), max(r.forgottenRow, c.row)
@@ -224,7 +220,7 @@ func (r *Replay) follow(w *waiter) {
 
 // Unchecked returns how a run without the check has left its path, or nil if
 // unchanged code could have done the same. Call it when the run is over.
-func (r *Replay) Unchecked() *Divergence {
+func (r *Replay) Unchecked() *replay.Divergence {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	early := r.early.Load()
@@ -235,7 +231,7 @@ func (r *Replay) Unchecked() *Divergence {
 	// and a race that had another winner would have left a saved step aside.
 	if r.hasBranches {
 		isLeftAside := func(c savedCall) bool { return !c.isAsked && !c.isPlace }
-		if !r.place[0].suspends() || r.isPlaceAsked() || slices.ContainsFunc(r.calls, isLeftAside) {
+		if !r.place[0].Suspends() || r.isPlaceAsked() || slices.ContainsFunc(r.calls, isLeftAside) {
 			return nil
 		}
 	}
@@ -243,19 +239,37 @@ func (r *Replay) Unchecked() *Divergence {
 }
 
 // Divergence returns that of a run that wants a call which is not its place.
-func (r *Replay) Divergence(wanted Call) *Divergence {
-	d := &Divergence{Wanted: wanted}
+func (r *Replay) Divergence(wanted replay.Call) *replay.Divergence {
+	d := &replay.Divergence{Wanted: wanted}
 	for _, c := range r.place {
 		d.Place = append(d.Place, c.Call)
 	}
 	return d
 }
 
-// Misfit returns the Divergence of a run that has met a problem in its replay.
-func (r *Replay) Misfit(problem error) *Divergence {
-	d := r.Divergence(Call{})
-	d.Problem = problem.Error()
-	return d
+// Offers implements replay.Engine.
+func (r *Replay) Offers() uint32 {
+	if r.HasBranches() {
+		return offersTried
+	}
+	return 1
+}
+
+// Patched implements replay.Engine.
+func (r *Replay) Patched(name string) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.patches.Ask(name) {
+		r.advance(false)
+	}
+	return r.patches.Answer(name, r.isReplaying.Load())
+}
+
+// TakeUnsaved implements replay.Engine.
+func (r *Replay) TakeUnsaved() []api.Patch {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.patches.TakeUnsaved()
 }
 
 // Stop fails the calls that wait, and all later ones. The first error stays.

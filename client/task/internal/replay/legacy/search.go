@@ -1,8 +1,10 @@
-package replay
+package legacy
 
 import (
 	"slices"
 	"time"
+
+	"github.com/mortarmq/mortarmq/client/task/internal/replay"
 )
 
 const (
@@ -23,19 +25,19 @@ const (
 type search struct {
 	rest     time.Duration // so long without a call counts as one
 	ends     time.Time
-	suspects map[Call]*suspects // by new call
+	suspects map[replay.Call]*suspects // by new call
 }
 
 // suspects are the saved calls that have returned before a new call in every
 // run. The last is its most likely cause.
 type suspects struct {
-	calls []Call
+	calls []replay.Call
 	kept  int // so many of the last ones
 }
 
-func newSearch(p patience) *search {
-	rest := min(p.length/4, restMax)
-	return &search{rest: rest, ends: time.Now().Add(searchRestsMax * rest), suspects: map[Call]*suspects{}}
+func newSearch(p replay.Patience) *search {
+	rest := min(p.Length/4, restMax)
+	return &search{rest: rest, ends: time.Now().Add(searchRestsMax * rest), suspects: map[replay.Call]*suspects{}}
 }
 
 func (s *search) isOver() bool { return time.Now().After(s.ends) }
@@ -43,16 +45,16 @@ func (s *search) isOver() bool { return time.Now().After(s.ends) }
 // timing is what one run does for a search, and what it sees. The zero value
 // keeps nothing back.
 type timing struct {
-	kept     map[Call]bool
-	rests    int          // that it may still wait for
-	returned []Call       // the saved calls of branches
-	position map[Call]int // in returned
-	newCalls map[Call]int // each with the length of returned when it came
+	kept     map[replay.Call]bool
+	rests    int                 // that it may still wait for
+	returned []replay.Call       // the saved calls of branches
+	position map[replay.Call]int // in returned
+	newCalls map[replay.Call]int // each with the length of returned when it came
 }
 
 // plan returns the timing of the next run. proof may be nil.
 func (s *search) plan(proof *Proof) timing {
-	t := timing{kept: map[Call]bool{}, rests: runRestsMax, position: map[Call]int{}, newCalls: map[Call]int{}}
+	t := timing{kept: map[replay.Call]bool{}, rests: runRestsMax, position: map[replay.Call]int{}, newCalls: map[replay.Call]int{}}
 	for c, of := range s.suspects {
 		if proof != nil && proof.showsAll(c) {
 			continue
@@ -73,7 +75,7 @@ func (s *search) learn(t *timing) (hasLearned bool) {
 			hasLearned = hasLearned || returned > 0
 			continue
 		}
-		cameLater := func(suspect Call) bool {
+		cameLater := func(suspect replay.Call) bool {
 			i, hasReturned := t.position[suspect]
 			return !hasReturned || i >= returned
 		}
@@ -98,7 +100,7 @@ func (t *timing) noteReturn(w *waiter) {
 	}
 }
 
-func (t *timing) noteNew(c Call) {
+func (t *timing) noteNew(c replay.Call) {
 	if _, isRepeat := t.newCalls[c]; t.newCalls != nil && !isRepeat {
 		t.newCalls[c] = len(t.returned)
 	}

@@ -1,0 +1,126 @@
+package task
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"reflect"
+	"runtime/debug"
+	"slices"
+	"strings"
+)
+
+// Rule is a behaviour that an edition turns on. Join several with |, and list
+// them in AppOptions.Without or Options.Without to turn them off.
+type Rule uint64
+
+// The rules of the edition "0.8".
+const (
+	// RuleStrict is AppOptions.Strict.
+	RuleStrict Rule = 1 << iota
+	// RuleCheckReplay is AppOptions.CheckReplay. It needs RuleStrict.
+	RuleCheckReplay
+	// RuleTimeoutPerStep is Options.TimeoutPerStep, except that the context has
+	// a Deadline until the job's first step. So a plain task keeps its deadline.
+	RuleTimeoutPerStep
+	// RuleFollowRetries is ResultOptions.FollowRetries, for Job.Result too.
+	RuleFollowRetries
+	// RuleInheritKey is Options.InheritKey, for all jobs below the task's own.
+	RuleInheritKey
+	// RuleHistorySteps is AppOptions.HistorySteps, for the queues for which the
+	// app declares a history. Only the app's edition decides it.
+	RuleHistorySteps
+	// RuleReplaceKeepsDue sets replace_keeps_due on the queues that the app
+	// creates. Only the app's edition decides it.
+	RuleReplaceKeepsDue
+
+	// RuleDiscardInterrupted warns if a step or a task succeeds after a timeout
+	// or a worker's stop has ended its context. The other libraries discard such
+	// a result. Go keeps it, because it cannot tell a function that was cut short
+	// from one that is merely late.
+	RuleDiscardInterrupted
+	// RuleStableValues holds a workflow if the type of a saved value has both
+	// lost a field and gained one, as after a rename. It needs RuleCheckReplay.
+	RuleStableValues
+	// RuleCompareCalls holds a workflow if a child now has another task, or if
+	// the items of a loop have moved to other names. Any other change of a
+	// child's arguments or of StepOptions.Input warns, and fails App.Check. It
+	// needs RuleCheckReplay.
+	RuleCompareCalls
+	// RuleKeepRaces records when each call began, so that a select between a
+	// step and a timer has the same winner in a replay. That works only if some
+	// call began between the ends of winner and loser, so prefer
+	// StepOptions.Timeout. Removing a step that overlapped another one then needs
+	// Patched. It needs RuleCheckReplay.
+	RuleKeepRaces
+	// RuleEndHandler frees the slot of a function that does not return although
+	// its run has ended, as after the failure of a step. A second after the
+	// running steps have ended, its context is cancelled. After another second it
+	// is abandoned with a warning. The outcome of the run stands.
+	RuleEndHandler
+	// RuleRejectMistakes makes a job dead without retries after a mistake that
+	// every attempt would repeat, such as a wait inside a step.
+	RuleRejectMistakes
+	// RuleRecordStarts records the start of each step of a job with a hook, for
+	// Ended.Begun. That costs a request for each step. It needs RuleCheckReplay.
+	RuleRecordStarts
+
+	rulesEnd
+)
+
+// editions has the rules of each edition. A released row never changes.
+var editions = map[string]Rule{
+	"": 0,
+	"0.8": RuleStrict | RuleCheckReplay | RuleTimeoutPerStep | RuleFollowRetries | RuleInheritKey | RuleHistorySteps | RuleReplaceKeepsDue |
+		RuleDiscardInterrupted | RuleStableValues | RuleCompareCalls | RuleKeepRaces | RuleEndHandler | RuleRejectMistakes | RuleRecordStarts,
+}
+
+// recordingRules store facts at the broker.
+const recordingRules = RuleStableValues | RuleCompareCalls | RuleKeepRaces | RuleRecordStarts
+
+// has reports whether any of the rules is on.
+func (r Rule) has(rules Rule) bool { return r&rules != 0 }
+
+func (r *Rule) set(rules Rule, isOn bool) {
+	*r &^= rules
+	if isOn {
+		*r |= rules
+	}
+}
+
+func checkEdition(edition string, without Rule) error {
+	if _, isKnown := editions[edition]; !isKnown {
+		known := slices.Sorted(maps.Keys(editions))[1:]
+		return fmt.Errorf("version %s of this library has no edition %q: upgrade it, or use one of %q", libraryVersion(), edition, known)
+	}
+	if without >= rulesEnd {
+		return errors.New("the option Without has an unknown rule: use the constants of task.Rule")
+	}
+	return nil
+}
+
+// libraryVersion returns the one that the program's go.mod has selected.
+func libraryVersion() string {
+	info, _ := debug.ReadBuildInfo()
+	for _, module := range cmp.Or(info, new(debug.BuildInfo)).Deps {
+		if strings.HasPrefix(reflect.TypeFor[Rule]().PkgPath(), module.Path+"/") {
+			return module.Version
+		}
+	}
+	return "(devel)"
+}
+
+// resolveRules returns those of a task. An explicit option wins over the
+// edition.
+func resolveRules(app *AppOptions, task *Options) Rule {
+	rules := editions[cmp.Or(task.Edition, app.Edition)] &^ (app.Without | task.Without)
+	isStrict := *cmp.Or(task.Strict, new(app.Strict || rules.has(RuleStrict)))
+	isChecked := *cmp.Or(task.CheckReplay, new(app.CheckReplay || rules.has(RuleCheckReplay))) && isStrict
+	rules.set(RuleStrict, isStrict)
+	rules.set(RuleCheckReplay, isChecked)
+	if !isChecked {
+		rules.set(recordingRules, false)
+	}
+	return rules
+}

@@ -1,0 +1,226 @@
+//go:build linux || darwin
+
+package task_test
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+	"pgregory.net/rapid"
+
+	"github.com/mortarmq/mortarmq/broker/brokertest"
+	"github.com/mortarmq/mortarmq/client/task"
+)
+
+var (
+	programs     = flag.Int("programs", 50, "how many programs TestEditionOfDrawnPrograms draws")
+	firstProgram = flag.Int("first-program", 0, "the seed of the first of those")
+	showHeld     = flag.Bool("show-held", false, "log those that stay held, as they may")
+)
+
+// trialsPerBroker run together, because a broker's idle time costs the most.
+const trialsPerBroker = 100
+
+// Goal: as in TestReplayOfDrawnPrograms, but with the edition. Odd seeds have
+// an edit. No race changes its winner, no item of a loop is handled twice, no
+// step with AtMostOnce begins twice, and a hook knows each step that has begun.
+// Only a nondeterministic program may stay held without an edit.
+func TestEditionOfDrawnPrograms(t *testing.T) {
+	outcomes := map[string]int{}
+	for first, end := *firstProgram, *firstProgram+*programs; first < end; first += trialsPerBroker {
+		var trials []*trial
+		for seed := first; seed < min(first+trialsPerBroker, end); seed++ {
+			trials = append(trials, rapid.Custom(func(t *rapid.T) *trial { return drawTrial(t, seed%2 == 1, "0.8") }).Example(seed))
+		}
+		synctest.Test(t, func(t *testing.T) {
+			broker := brokertest.Start(t)
+			var all sync.WaitGroup
+			for i, tr := range trials {
+				c := broker.Client()
+				all.Go(func() {
+					defer c.Close()
+					tr.play(t.Context(), c, fmt.Sprint("q", i))
+				})
+			}
+			all.Wait()
+			time.Sleep(time.Minute) // for abandoned functions
+		})
+		for i, tr := range trials {
+			if len(tr.faults) > 0 {
+				t.Errorf("-first-program %d -programs 1: %s", first+i, tr.report())
+			}
+			if tr.isHeld && *showHeld {
+				t.Logf("program %d, %s%s", first+i, tr.outcome(), tr.report())
+			}
+			outcomes[tr.outcome()]++
+		}
+	}
+	for _, outcome := range slices.Sorted(maps.Keys(outcomes)) {
+		t.Log(outcomes[outcome], outcome)
+	}
+}
+
+func (tr *trial) outcome() string {
+	kind := "unchanged"
+	if tr.edited != nil {
+		kind = "edited"
+	} else if tr.program.isNondeterministic() {
+		kind = "unchanged with a native race or a loop by index"
+	}
+	switch {
+	case tr.isHeld:
+		return kind + ": stayed held"
+	case tr.holdsMax > 0:
+		return kind + ": finished after a hold"
+	}
+	return kind + ": never held"
+}
+
+func (p *part) isNondeterministic() bool {
+	return p.verb == "race" || p.style == "by-index" || slices.ContainsFunc(p.parts, (*part).isNondeterministic)
+}
+
+func (a *author) editionStatement(verb string) *part {
+	if verb == "timer" {
+		p := a.part(verb, a.timed("step"), a.timed("step"))
+		p.took = rapid.SampledFrom([]time.Duration{7, 47, 251, 1103}).Draw(a.T, "ms") * time.Millisecond
+		return p
+	}
+	p, items := a.part(verb), 1
+	switch verb {
+	case "pool":
+		p.style, p.limit, items = a.oneOf("shrinking quitting"), rapid.IntRange(2, 3).Draw(a.T, "limit"), rapid.IntRange(3, 6).Draw(a.T, "items")
+	case "loop":
+		p.style, items = a.oneOf("by-id by-index"), rapid.IntRange(2, 3).Draw(a.T, "items")
+	}
+	for range items {
+		item := a.timed("step")
+		item.fails = rapid.SampledFrom([]int{0, 0, 1}).Draw(a.T, "fails")
+		p.parts = append(p.parts, item)
+	}
+	return p
+}
+
+func (r *programRun) once(ctx context.Context, p *part) error {
+	err := r.stepWith(ctx, p, p.name, task.StepOptions{AtMostOnce: true})
+	if errors.As(err, new(*task.StepFailed)) {
+		return nil
+	}
+	return err
+}
+
+// pool has consumers of a channel. Those that quit at an error leave the
+// producer blocked. A shrinking pool has fewer in each run.
+func (r *programRun) pool(ctx context.Context, p *part) error {
+	size := p.limit
+	if p.style == "shrinking" {
+		r.mu.Lock()
+		size = max(p.limit+1-r.runs, 1)
+		r.mu.Unlock()
+	}
+	items := make(chan *part)
+	var consumers errgroup.Group
+	for range size {
+		consumers.Go(func() (err error) {
+			for item := range items {
+				err = cmp.Or(err, r.step(ctx, item, item.name))
+				if err != nil && p.style == "quitting" {
+					break
+				}
+			}
+			return err
+		})
+	}
+	for _, item := range p.parts {
+		select {
+		case items <- item:
+		case <-ctx.Done():
+		}
+	}
+	close(items)
+	return cmp.Or(consumers.Wait(), ctx.Err())
+}
+
+// raceTimer takes the same step after either winner, so no name shows a change.
+func (r *programRun) raceTimer(ctx context.Context, p *part) error {
+	quote, report := p.parts[0], p.parts[1]
+	var quoteErr error
+	quoted, winner := make(chan struct{}), "timer"
+	go func() {
+		defer close(quoted)
+		quoteErr = r.step(ctx, quote, quote.name)
+	}()
+	select {
+	case <-quoted:
+		winner = "quote"
+	case <-time.After(p.took):
+	}
+	if winner == "quote" && quoteErr != nil {
+		return quoteErr
+	}
+	reported, err := task.Step(ctx, report.name, func(context.Context) (string, error) {
+		r.goesOn(report.name)
+		time.Sleep(report.took)
+		return winner, r.tick()
+	})
+	if err == nil && reported != winner {
+		r.mu.Lock()
+		r.strayed = p.name
+		r.mu.Unlock()
+	}
+	<-quoted
+	return errors.Join(err, quoteErr)
+}
+
+// loop has another order in each run, as that over a map has.
+func (r *programRun) loop(ctx context.Context, p *part) error {
+	r.mu.Lock()
+	order := r.random.Perm(len(p.parts))
+	r.mu.Unlock()
+	for i, drawn := range order {
+		item, name := p.parts[drawn], p.parts[drawn].name
+		if p.style == "by-index" {
+			name = p.parts[i].name
+		}
+		if err := r.stepWith(ctx, item, name, task.StepOptions{Input: item.id}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// begins is called before a step's effect.
+func (r *programRun) begins(name string, atMostOnce bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.strayed != "" {
+		r.fault("%s runs though %s had another winner", name, r.strayed)
+	}
+	key := fmt.Sprint(r.round, " ", name)
+	if atMostOnce && r.begun[key] {
+		r.fault("%s begins twice", name)
+	}
+	r.begun[key] = true
+}
+
+func (tr *trial) checkBegun(ended task.Ended) {
+	tr.mu.Lock()
+	defer tr.mu.Unlock()
+	for key := range tr.begun {
+		name, isOfLastRound := strings.CutPrefix(key, fmt.Sprint(recode[round](ended.Arguments).N, " "))
+		if isOfLastRound && !ended.MayHaveBegun(name) {
+			tr.fault("the hook does not know that %s has begun", name)
+		}
+	}
+}

@@ -1,0 +1,297 @@
+//go:build linux || darwin
+
+package task_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/mortarmq/mortarmq/broker/brokertest"
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/client/task"
+)
+
+var edition = task.AppOptions{Edition: "0.8"}
+
+// release is the code of a workflow, as one deploy has it.
+type release func(context.Context) (string, error)
+
+// deployment runs one job through several releases, on a fake clock.
+type deployment struct {
+	t   *testing.T
+	c   *client.Client
+	opt task.AppOptions
+	app *task.App
+	log *lines
+	job task.Job[string]
+}
+
+func deploying(t *testing.T, opt task.AppOptions, test func(*deployment)) {
+	synctest.Test(t, func(t *testing.T) { test(&deployment{t: t, c: brokertest.Start(t).Client(), opt: opt}) })
+}
+
+var deployed = task.Define[task.None, string]("deployed", task.Options{Attempts: 3, Backoff: client.NoBackoff})
+
+func (d *deployment) install(code release) {
+	d.app, d.log = newApp(d.c, d.opt)
+	deployed.Handle(d.app, func(ctx context.Context, _ task.None) (string, error) { return code(ctx) })
+}
+
+// run publishes the job or signals it, works for a while, and describes it.
+func (d *deployment) run(code release) string {
+	d.install(code)
+	if d.job.ID == "" {
+		d.job = must(deployed.Publish(d.t.Context(), d.app, task.None{}, task.PublishOptions{}))
+	} else {
+		wantText(d.t, d.job.Signal(d.t.Context(), "go", nil), "<nil>")
+	}
+	ctx, cancel := context.WithTimeout(d.t.Context(), 2*time.Minute)
+	defer cancel()
+	wantText(d.t, d.app.Work(ctx, client.WorkerOptions{}), "deadline")
+	info := must(d.job.Info(d.t.Context()))
+	if info.Held != nil {
+		return "held: " + info.Held.Error
+	}
+	return fmt.Sprintf("%s: %s%s", info.State, must(info.ResultBytes()), info.Error)
+}
+
+func (d *deployment) check(code release, opt task.CheckOptions) string {
+	d.install(code)
+	report := new(lines)
+	opt.Output, opt.Progress = report, io.Discard
+	return fmt.Sprint(d.app.Check(d.t.Context(), opt), report)
+}
+
+func awaitDeploy(ctx context.Context) error {
+	_, _, err := task.WaitForSignal[any](ctx, "go", task.SignalOptions{})
+	return err
+}
+
+func loading[T any](value T) release {
+	return func(ctx context.Context) (string, error) {
+		loaded, _ := task.Step(ctx, "load", func(context.Context) (T, error) { return value, nil })
+		return fmt.Sprint(loaded), awaitDeploy(ctx)
+	}
+}
+
+// Goal: a renamed field holds the job and fails the check. An added one does
+// neither, and without the rule the value is lost.
+func TestRenamedField(t *testing.T) {
+	type renamed struct{ Total int }
+	type extended struct{ Amount, Fee int }
+	deploying(t, edition, func(d *deployment) {
+		d.run(loading(claim{120}))
+		wantText(t, d.check(loading(renamed{}), task.CheckOptions{}), "1 would be held")
+		wantText(t, d.run(loading(renamed{})), `has lost the field "amount" and gained "total"`)
+		wantText(t, d.run(loading(extended{})), `done: "{120 0}"`)
+	})
+	deploying(t, task.AppOptions{Edition: "0.8", Without: task.RuleStableValues}, func(d *deployment) {
+		d.run(loading(claim{120}))
+		wantText(t, d.run(loading(renamed{})), `done: "{0}"`)
+	})
+}
+
+func receiving[T any](ctx context.Context) (string, error) {
+	value, _, _ := task.WaitForSignal[T](ctx, "claim", task.SignalOptions{})
+	return fmt.Sprint(value), task.Wait(ctx, "pause", time.Second)
+}
+
+// Goal: a signal that is first read after a rename counts only if its sender
+// had the new field.
+func TestRenamedFieldOfSignal(t *testing.T) {
+	type renamed struct{ Total int }
+	for want, sent := range map[string]any{"has lost the field": claim{120}, `done: "{120}"`: renamed{120}} {
+		deploying(t, edition, func(d *deployment) {
+			d.run(receiving[claim])
+			wantText(t, d.job.Signal(d.t.Context(), "claim", sent), "<nil>")
+			wantText(t, d.run(receiving[renamed]), want)
+		})
+	}
+}
+
+// Goal: changed arguments of a child fail the check until they are accepted.
+func TestCheckOfChangedArguments(t *testing.T) {
+	adding := func(n int, opt task.ChildOptions) release {
+		return func(ctx context.Context) (string, error) {
+			_, _ = add.Map(ctx, "sums", []sum{{A: n}}, opt)
+			return "", awaitDeploy(ctx)
+		}
+	}
+	deploying(t, edition, func(d *deployment) {
+		d.run(adding(1, task.ChildOptions{}))
+		changed := adding(2, task.ChildOptions{})
+		wantText(t, d.check(changed, task.CheckOptions{}), task.ErrCheckFailed.Error())
+		wantText(t, d.check(changed, task.CheckOptions{AcceptChangedArguments: true}), "<nil> task deployed: 0 would go on\n  1 would continue with changed")
+		wantText(t, d.check(adding(2, task.ChildOptions{SkipCompare: true}), task.CheckOptions{}), "<nil> task deployed: 1 would go on")
+	})
+}
+
+// Goal: a timer keeps its win although both outcomes take the same step, and
+// even if it is longer than a first replay waits.
+func TestTimerKeepsItsWin(t *testing.T) {
+	for _, timer := range []time.Duration{300 * time.Millisecond, 15 * time.Second} {
+		race := func(ctx context.Context) (string, error) {
+			quote, winner := make(chan error, 1), "quote"
+			go func() { quote <- stepOf(ctx, "quote", timer+700*time.Millisecond) }()
+			select {
+			case <-quote:
+			case <-time.After(timer):
+				winner = "timeout"
+			}
+			return winner, errors.Join(stepOf(ctx, "report", 1500*time.Millisecond), task.Wait(ctx, "pause", time.Second))
+		}
+		deploying(t, edition, func(d *deployment) { wantText(t, d.run(race), `done: "timeout"`) })
+	}
+}
+
+// Goal: a step keeps its win against a timer, although the replay waits for an
+// earlier step that a deploy has removed.
+func TestStepKeepsItsWin(t *testing.T) {
+	race := func(ctx context.Context) (string, error) {
+		quote, winner := make(chan error, 1), "quote"
+		go func() { quote <- stepOf(ctx, "quote", 0) }()
+		select {
+		case <-quote:
+		case <-time.After(300 * time.Millisecond):
+			winner = "timeout"
+		}
+		return winner, errors.Join(stepOf(ctx, "report", 0), awaitDeploy(ctx))
+	}
+	deploying(t, edition, func(d *deployment) {
+		d.run(func(ctx context.Context) (string, error) {
+			_ = stepOf(ctx, "audit", 0) // a failure would end the run
+			return race(ctx)
+		})
+		wantText(t, d.run(race), `done: "quote"`)
+	})
+}
+
+// Goal: a step with AtMostOnce that a worker's stop has cut off does not run
+// again, even under code without the option.
+func TestInterruptedAtMostOnce(t *testing.T) {
+	commands := 0
+	agent := func(opt task.StepOptions) release {
+		return func(ctx context.Context) (string, error) {
+			_, err := task.StepWith(ctx, "run", opt, func(ctx context.Context) (int, error) {
+				commands++
+				<-ctx.Done()
+				return 0, ctx.Err()
+			})
+			if failed, ok := errors.AsType[*task.StepFailed](err); ok {
+				return fmt.Sprint(failed.Type, " ", failed.OutcomeUnknown, commands), task.Wait(ctx, "pause", time.Second)
+			}
+			return "", err
+		}
+	}
+	for _, opt := range []task.AppOptions{edition, checked} {
+		commands = 0
+		deploying(t, opt, func(d *deployment) {
+			d.run(agent(task.StepOptions{AtMostOnce: true}))
+			wantText(t, d.run(agent(task.StepOptions{})), `done: "Interrupted true 1"`)
+		})
+	}
+}
+
+// Goal: a step warns if it succeeds after a stop, or modifies its input.
+func TestWarningsOfSteps(t *testing.T) {
+	deploying(t, edition, func(d *deployment) {
+		wantText(t, d.run(func(ctx context.Context) (string, error) {
+			messages := []string{"question"}
+			return task.StepWith(ctx, "answer", task.StepOptions{Input: &messages}, func(ctx context.Context) (string, error) {
+				messages = append(messages, "half")
+				<-ctx.Done()
+				return "half", nil
+			})
+		}), `done: "half"`)
+		wantText(t, d.log, "has succeeded after its context had ended")
+		wantText(t, d.log, "has changed its Input")
+	})
+}
+
+// Goal: a function that is blocked after its run's end is cancelled, or else
+// abandoned. Either way its only slot serves the retry.
+func TestBlockedFunctionIsEnded(t *testing.T) {
+	for _, ignoresContext := range []bool{false, true} {
+		deploying(t, edition, func(d *deployment) {
+			wantText(t, d.run(func(ctx context.Context) (string, error) {
+				value, err := task.Step(ctx, "flaky", func(ctx context.Context) (string, error) {
+					return "ok", map[int]error{1: io.EOF}[task.Current(ctx).Attempt]
+				})
+				if err != nil {
+					<-map[bool]context.Context{true: d.t.Context(), false: ctx}[ignoresContext].Done()
+				}
+				return value, err
+			}), `done: "ok"`)
+			wantText(t, strings.Contains(d.log.String(), "abandoned"), fmt.Sprint(ignoresContext))
+		})
+	}
+}
+
+// Goal: with the edition a task has a deadline until its first step, and each
+// step then gets the whole timeout.
+func TestDeadlineWithEdition(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		app, timed := task.NewApp(nil, edition), task.Define[task.None, string]("timed", task.Options{Timeout: time.Minute})
+		timed.Handle(app, func(ctx context.Context, _ task.None) (string, error) {
+			_, before := ctx.Deadline()
+			err := errors.Join(stepOf(ctx, "a", 50*time.Second), stepOf(ctx, "b", 50*time.Second), ctx.Err())
+			_, after := ctx.Deadline()
+			return fmt.Sprint(before, after), err
+		})
+		wantText(t, must(timed.Test(t.Context(), app, task.None{})), "true false")
+	})
+}
+
+// Goal: a hook gets the names and keys of the steps since the last restart, at
+// a broker and in a test.
+func TestBegunAfterRestart(t *testing.T) {
+	app, _ := newApp(brokertest.Start(t).Client(), edition)
+	keys, seen := make(chan string, 1), make(chan string, 1)
+	undo := task.Define[task.Ended, task.None]("undo", task.Options{})
+	undo.Handle(app, func(_ context.Context, ended task.Ended) (task.None, error) {
+		begun, ok := ended.Begun()
+		seen <- fmt.Sprint(begun, ok, ended.StepKey("charge") == <-keys, ended.MayHaveBegun("ship"))
+		return task.None{}, nil
+	})
+	order := task.Define[round, int]("order", task.Options{OnDead: undo})
+	order.Handle(app, func(ctx context.Context, args round) (int, error) {
+		if args.N == 0 {
+			return 0, errors.Join(stepOf(ctx, "ship", 0), order.Restart(ctx, round{1}))
+		}
+		return task.Step(ctx, "charge", func(ctx context.Context) (int, error) {
+			keys <- task.StepKey(ctx)
+			return 0, client.Reject(io.EOF)
+		})
+	})
+	_, err := order.Test(t.Context(), app, round{})
+	wantText(t, err, "EOF")
+	wantText(t, <-seen, "[charge] true true false")
+	defer work(t, app)()
+	must(order.Publish(t.Context(), app, round{}, task.PublishOptions{}))
+	wantText(t, <-seen, "[charge] true true false")
+}
+
+// Goal: the edition declares its settings, and names the remedy for an unknown
+// edition and an old format. Without it, no fact is recorded.
+func TestEditionSwitch(t *testing.T) {
+	wantText(t, task.Options{Edition: "9.9"}.Validate(), `of this library has no edition "9.9"`)
+	old, _ := newApp(brokertest.Start(t, "format_version=8").Client(), task.AppOptions{Edition: "0.8", History: time.Hour})
+	wantText(t, old.Work(t.Context(), client.WorkerOptions{}), "format version 9")
+	settings := map[string]int64{}
+	for _, s := range must(old.Queue(t.Context(), "default")).Settings {
+		settings[s.Name] = int64(s.Value)
+	}
+	wantText(t, fmt.Sprint(settings["history_steps"], settings["replace_keeps_due"]), "1 1")
+
+	deploying(t, checked, func(d *deployment) {
+		d.run(loading(claim{120}))
+		steps := stepsOf(d.t, d.c, d.job.ID).Items
+		wantText(t, fmt.Sprintf("%q %q", steps[0].Facts, steps[1].Facts), `"" ""`)
+	})
+}

@@ -1,0 +1,152 @@
+// Package fingerprint describes types and values briefly, so that a replay can
+// tell whether they have changed since a workflow recorded them. It sees what
+// encoding/json sees, and ignores the names of Go types.
+package fingerprint
+
+import (
+	"cmp"
+	"encoding"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+	"sync"
+)
+
+// fieldBytesMax bounds Fields.JSON. A larger type is not described.
+const fieldBytesMax = 64 << 10
+
+// noStruct is the index of a type that contains no struct.
+const noStruct = -1
+
+// Fields has the field names of a type and of all types inside it.
+type Fields struct {
+	// These are empty for a type without fields.
+	JSON   json.RawMessage
+	Digest string
+
+	structs []structFields // the first is the outermost
+}
+
+// structFields has, by the name of each field, the index of the struct in it.
+// Indexes keep a type finite that contains itself.
+type structFields map[string]int
+
+var fieldsByType sync.Map // *Fields by reflect.Type
+
+// FieldsOf describes t.
+func FieldsOf(t reflect.Type) *Fields {
+	if known, ok := fieldsByType.Load(t); ok {
+		return known.(*Fields)
+	}
+	f := new(Fields)
+	if f.add(t, map[reflect.Type]int{}) != noStruct {
+		if text, _ := json.Marshal(f.structs); len(text) <= fieldBytesMax { // it has only plain values
+			f.JSON, f.Digest = text, sum(text)
+		}
+	}
+	fieldsByType.Store(t, f)
+	return f
+}
+
+// add returns the index of the struct that t is or contains.
+func (f *Fields) add(t reflect.Type, indexes map[reflect.Type]int) int {
+	if index, isKnown := indexes[t]; isKnown {
+		return index
+	}
+	indexes[t] = noStruct
+	switch t.Kind() {
+	case reflect.Pointer, reflect.Slice, reflect.Array, reflect.Map:
+		indexes[t] = f.add(t.Elem(), indexes)
+	case reflect.Struct:
+		// A type that decodes itself may accept its old names.
+		if implements[json.Unmarshaler](t) || implements[encoding.TextUnmarshaler](t) || len(jsonFields(t)) == 0 {
+			break
+		}
+		own := structFields{}
+		indexes[t] = len(f.structs)
+		f.structs = append(f.structs, own)
+		for _, field := range jsonFields(t) {
+			own[field.name] = f.add(field.Type, indexes)
+		}
+	}
+	return indexes[t]
+}
+
+// FindRename compares the fields with an earlier Fields.JSON. It describes the
+// first struct that has both lost a field and gained one, or returns "".
+func (f *Fields) FindRename(earlier json.RawMessage) string {
+	var old []structFields
+	if json.Unmarshal(earlier, &old) != nil {
+		return ""
+	}
+	type pair struct{ was, is int }
+	paths := map[pair]string{{}: ""}
+	for queue := []pair{{}}; len(queue) > 0; queue = queue[1:] {
+		p := queue[0]
+		if min(p.was, p.is) < 0 || p.was >= len(old) || p.is >= len(f.structs) {
+			continue
+		}
+		was, is := old[p.was], f.structs[p.is]
+		if lost, gained := was.without(is), is.without(was); len(lost) > 0 && len(gained) > 0 {
+			return fmt.Sprintf("has lost the field %q and gained %q", paths[p]+lost[0], paths[p]+gained[0])
+		}
+		for _, name := range slices.Sorted(maps.Keys(was)) {
+			index, isKept := is[name]
+			inner := pair{was[name], index}
+			if _, isSeen := paths[inner]; isKept && !isSeen {
+				paths[inner] = paths[p] + name + "."
+				queue = append(queue, inner)
+			}
+		}
+	}
+	return ""
+}
+
+// without returns the sorted names that other lacks.
+func (s structFields) without(other structFields) []string {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(s)), func(name string) bool {
+		_, isShared := other[name]
+		return isShared
+	})
+}
+
+// jsonField is a field that encoding/json reads and writes.
+type jsonField struct {
+	reflect.StructField
+	name string // in lower case, because the decoder ignores case
+}
+
+var jsonFieldsByType sync.Map // []jsonField by reflect.Type
+
+// jsonFields returns those of a struct and of its embedded ones, by name.
+func jsonFields(t reflect.Type) (fields []jsonField) {
+	if known, ok := jsonFieldsByType.Load(t); ok {
+		return known.([]jsonField)
+	}
+	var closed []int // the index of the last field whose own fields are not promoted
+	for _, field := range reflect.VisibleFields(t) {
+		if closed != nil && len(field.Index) > len(closed) && slices.Equal(field.Index[:len(closed)], closed) {
+			continue
+		}
+		tag := field.Tag.Get("json")
+		name, _, _ := strings.Cut(tag, ",")
+		isStruct := field.Type.Kind() == reflect.Struct || field.Type.Kind() == reflect.Pointer && field.Type.Elem().Kind() == reflect.Struct
+		if field.Anonymous && name == "" && isStruct {
+			continue
+		}
+		closed = field.Index
+		if field.IsExported() && tag != "-" {
+			fields = append(fields, jsonField{field, strings.ToLower(cmp.Or(name, field.Name))})
+		}
+	}
+	slices.SortStableFunc(fields, func(a, b jsonField) int { return cmp.Compare(a.name, b.name) })
+	jsonFieldsByType.Store(t, fields)
+	return fields
+}
+
+func implements[Interface any](t reflect.Type) bool {
+	return reflect.PointerTo(t).Implements(reflect.TypeFor[Interface]())
+}

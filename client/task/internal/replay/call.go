@@ -1,0 +1,44 @@
+package replay
+
+import (
+	"fmt"
+
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// Call is one call of a workflow.
+type Call struct {
+	Name string
+	Kind string // api.CallStep or one of its kin
+}
+
+// The ends of a run, which are new as a new step is.
+var (
+	Return  = Call{Kind: "return"}
+	Restart = Call{Kind: "restart"}
+)
+
+// String names the call in a message.
+func (c Call) String() string {
+	switch c.Kind {
+	case api.CallStep, api.CallWait:
+		return fmt.Sprintf("%s %q", c.Kind, c.Name)
+	case api.CallStart, api.CallResult, api.CallCancel:
+		return fmt.Sprintf("the %s of %q", c.Kind, c.Name)
+	}
+	return "to " + c.Kind
+}
+
+// Suspends reports whether the call runs alone, because it may suspend the job.
+func (c Call) Suspends() bool { return c.Kind == api.CallWait || c.Kind == api.CallResult }
+
+// Steps returns all that a page has: the saved ones, and then those whose
+// function has failed or only begun.
+func Steps(page *api.Steps) (steps []*api.Step) {
+	for _, list := range [...][]api.Step{page.Items, page.Failures, page.Begun} {
+		for i := range list {
+			steps = append(steps, &list[i])
+		}
+	}
+	return steps
+}

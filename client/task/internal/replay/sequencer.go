@@ -1,0 +1,332 @@
+package replay
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// Sequencer is the Engine of a workflow whose calls all have a Stamp.
+//
+//  1. An ended call returns once all calls that began before its end are
+//     requested. So a race keeps its winner.
+//  2. Any other call proceeds once all calls and patches are requested, and the
+//     ended ones have returned.
+//  3. At a stall, the run skips the missing calls that are not required. If that
+//     does not help, it relaxes rule 1 for one group, or else probes, or else
+//     diverges.
+//
+// Invariant 1: at most one saved call is between Request and Pass.
+// Invariant 2: while a call waits, the timer runs or another call is under way.
+type Sequencer struct {
+	*Timeline
+	opt      Options
+	page     *api.Steps
+	patience Patience
+	proof    proof // nil before a probe
+	isProbe  bool
+
+	isReplaying, isOpen atomic.Bool
+
+	mu          sync.Mutex
+	patches     Patches
+	missing     []*Span // neither requested nor skipped, sorted by after
+	waiting     []*waiter
+	turn        *waiter       // the saved call that is returning
+	proven      map[Call]bool // calls that run during the replay
+	skipped     []*Span       // no longer awaited, and still not requested
+	everSkipped []*Span
+	relaxed     []orders // ended calls with these return as soon as requested
+	overtaker   *Span    // see noteOvertaking
+	hasStalled  bool
+	// These are the highest orders that have returned: to any goroutine, and to
+	// the handler's own.
+	returned, returnedToMain uint32
+	asked                    int
+	hasBranches              bool
+	refused                  []*waiter // by a probe
+	blamed                   []*Span   // missing at the divergence
+	stopped                  error
+	timer                    *time.Timer
+}
+
+// orders is a range, with both ends.
+type orders struct{ first, last uint32 }
+
+// waiter is a call of this run.
+type waiter struct {
+	Call
+	ctx      context.Context
+	saved    *Span // nil for a new call
+	inBranch bool
+	// A new call may be a missing one under another name, if that ended after
+	// these orders. The second is for the calls of branches.
+	suspectsAfter, suspectsBranchAfter uint32
+	since                              time.Time
+	verdict                            chan error
+}
+
+func (w *waiter) hasEnded() bool { return w.saved != nil && w.saved.hasEnded }
+
+// NewSequencer returns the engine of a run that has read page.
+func NewSequencer(page *api.Steps, opt Options) *Sequencer {
+	s := &Sequencer{
+		Timeline: newTimeline(page, &opt), page: page, opt: opt, patience: NewPatience(page.Holds, opt.Timeout),
+		patches: NewPatches(page.Patches, opt.Retired), proven: map[Call]bool{},
+	}
+	s.missing = slices.Clone(s.spans)
+	if !opt.Checks { // an operator lets the job proceed
+		s.patches.Unasked = nil
+	} else if name := RetiredEarly(page.Patches, opt.Retired); name != "" {
+		s.stopped = &Divergence{RetiredEarly: name}
+	}
+	s.isReplaying.Store(true)
+	s.advance()
+	return s
+}
+
+// Request implements Engine.
+func (s *Sequencer) Request(ctx context.Context, c Call) error {
+	s.mu.Lock()
+	if s.stopped != nil || s.isOpen.Load() && len(s.skipped) == 0 && !s.isProbe {
+		defer s.mu.Unlock()
+		return s.stopped
+	}
+	w := s.markRequested(ctx, c)
+	// A cancelled call is about to fail, as it may have in the last run. The
+	// cancel of a finished child does nothing, so no run has recorded it.
+	result := s.byCall[Call{c.Name, api.CallResult}]
+	isVoid := ctx.Err() == context.Canceled || c.Kind == api.CallCancel && result != nil && result.order != open
+	if isVoid && !w.hasEnded() {
+		w.verdict <- nil
+	} else {
+		s.waiting = append(s.waiting, w)
+	}
+	s.advance()
+	s.mu.Unlock()
+
+	// After an errgroup's cancel, the code still needs to know the saved calls.
+	// A deadline may be due to this wait, and must not cost an attempt.
+	if !w.hasEnded() && len(w.verdict) == 0 {
+		defer context.AfterFunc(ctx, func() {
+			s.mu.Lock()
+			defer s.mu.Unlock()
+			if ctx.Err() == context.Canceled {
+				s.release(context.Cause(ctx), func(other *waiter) bool { return other == w })
+				s.advance()
+			}
+		})()
+	}
+	return <-w.verdict
+}
+
+// markRequested returns the waiter of a call. The caller holds mu, as for all unexported
+// methods.
+func (s *Sequencer) markRequested(ctx context.Context, c Call) *waiter {
+	w := &waiter{Call: c, ctx: ctx, saved: s.byCall[c], inBranch: InBranch(), suspectsAfter: open, suspectsBranchAfter: open, verdict: make(chan error, 1)}
+	w.since = time.Now()
+	s.noteOvertaking(w)
+	s.hasBranches = s.hasBranches || w.inBranch
+	isRequested := func(other *Span) bool { return other == w.saved }
+	s.missing, s.skipped = slices.DeleteFunc(s.missing, isRequested), slices.DeleteFunc(s.skipped, isRequested)
+	if w.saved != nil && !s.isOpen.Load() {
+		s.asked++
+	}
+	if w.saved == nil && s.lacksPlace() {
+		w.suspectsAfter, w.suspectsBranchAfter = s.returned, s.returnedToMain
+	} else if w.saved == nil && w.inBranch {
+		w.suspectsBranchAfter = s.returnedToMain
+	}
+	return w
+}
+
+// noteOvertaking finds a call that once followed another one directly, and now
+// comes while that is kept waiting. A timer may have won a race that it had lost.
+func (s *Sequencer) noteOvertaking(w *waiter) {
+	if w.saved == nil || w.saved.isLate {
+		return
+	}
+	for _, kept := range s.waiting {
+		if kept.hasEnded() && kept.saved.order == w.saved.after && w.since.Sub(kept.since) >= lateMin {
+			s.overtaker = w.saved
+		}
+	}
+}
+
+func (s *Sequencer) lacksPlace() bool {
+	return slices.ContainsFunc(s.missing, func(c *Span) bool { return slices.Contains(s.place, c.Call) })
+}
+
+// Pass implements Engine. The caller is about to return to the handler, and so
+// has a head start on the goroutine that it wakes.
+func (s *Sequencer) Pass(c Call) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.turn != nil && s.turn.Call == c {
+		s.turn = nil
+	} else if !s.proven[c] {
+		return
+	}
+	delete(s.proven, c)
+	s.advance()
+}
+
+// advance releases the calls that may return or proceed.
+func (s *Sequencer) advance() {
+	if s.timer != nil {
+		s.timer.Stop()
+		s.timer = nil
+	}
+	if s.stopped != nil || s.turn != nil {
+		return
+	}
+	switch next := s.nextEnded(); {
+	case next != nil && s.mayReturn(next):
+		s.handOver(next)
+	case next != nil:
+		s.awaitStall(next)
+	case s.isProbe && (s.mayProceed() || len(s.refused) > 0):
+		s.refuse()
+	case s.mayProceed():
+		s.release(nil, everyone)
+	case len(s.waiting) > 0 && !s.releaseProven():
+		s.awaitStall(nil)
+	}
+}
+
+func everyone(*waiter) bool { return true }
+
+// nextEnded returns the waiting call with the lowest order, or nil.
+func (s *Sequencer) nextEnded() (next *waiter) {
+	for _, w := range s.waiting {
+		if w.hasEnded() && (next == nil || w.saved.order < next.saved.order) {
+			next = w
+		}
+	}
+	return next
+}
+
+func (s *Sequencer) mayReturn(w *waiter) bool {
+	order := w.saved.order
+	isRelaxed := slices.ContainsFunc(s.relaxed, func(o orders) bool { return o.first <= order && order <= o.last })
+	return isRelaxed || len(s.missing) == 0 || order <= s.missing[0].after
+}
+
+func (s *Sequencer) handOver(w *waiter) {
+	if order := w.saved.order; order != open {
+		s.opt.Clock.Advance(order)
+		s.returned = max(s.returned, order)
+		if !w.inBranch {
+			s.returnedToMain = max(s.returnedToMain, order)
+		}
+	}
+	s.turn = w
+	s.waiting = slices.DeleteFunc(s.waiting, func(other *waiter) bool { return other == w })
+	s.mayProceed() // the code after the last saved call is no longer replaying
+	w.verdict <- nil
+}
+
+// mayProceed reports whether new and unfinished calls may run. It ends the
+// replay when only patches are missing, since those may lie behind the place.
+func (s *Sequencer) mayProceed() bool {
+	if len(s.missing) > 0 || s.nextEnded() != nil || len(s.required()) > 0 {
+		return false
+	}
+	s.isReplaying.Store(false)
+	s.isOpen.Store(len(s.patches.Unasked) == 0)
+	return s.isOpen.Load()
+}
+
+// required returns the calls without which nothing may proceed. A skipped one
+// counts too, because its new name may only have waited for a semaphore.
+func (s *Sequencer) required() []*Span {
+	var after, branchAfter uint32 = open, open
+	for _, w := range s.waiting {
+		after, branchAfter = min(after, w.suspectsAfter), min(branchAfter, w.suspectsBranchAfter)
+	}
+	return slices.DeleteFunc(slices.Concat(s.skipped, s.missing), func(c *Span) bool {
+		hasOwnName := c.Kind == api.CallStep || c.Kind == api.CallStart
+		mayBeRenamed := hasOwnName && (c.order > after || c.isParallel && c.order > branchAfter)
+		return !s.opt.Checks || !c.isRequired && !mayBeRenamed
+	})
+}
+
+func (s *Sequencer) stop(err error) {
+	s.stopped = cmp.Or(s.stopped, err)
+	s.release(s.stopped, everyone)
+}
+
+// release ends the wait of the selected calls.
+func (s *Sequencer) release(verdict error, selects func(*waiter) bool) {
+	s.waiting = slices.DeleteFunc(s.waiting, func(w *waiter) bool {
+		if !selects(w) {
+			return false
+		}
+		w.verdict <- verdict
+		return true
+	})
+}
+
+// Stop implements Engine. The first error stays.
+func (s *Sequencer) Stop(err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.isOpen.Load() && len(s.waiting) == 0 {
+		return // the replay is over, and the run knows its own end
+	}
+	s.stop(err)
+	s.advance()
+}
+
+// Patched implements Engine.
+func (s *Sequencer) Patched(name string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.patches.Ask(name) {
+		s.advance()
+	}
+	return s.patches.Answer(name, s.isReplaying.Load())
+}
+
+// TakeUnsaved implements Engine.
+func (s *Sequencer) TakeUnsaved() []api.Patch {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.patches.TakeUnsaved()
+}
+
+// Checks implements Engine.
+func (s *Sequencer) Checks() bool { return s.opt.Checks && len(s.place) > 0 }
+
+// IsReplaying implements Engine.
+func (s *Sequencer) IsReplaying() bool { return s.isReplaying.Load() }
+
+// IsOpen implements Engine.
+func (s *Sequencer) IsOpen() bool { return s.isOpen.Load() }
+
+// Asked implements Engine.
+func (s *Sequencer) Asked() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.asked
+}
+
+// HasBranches implements Engine.
+func (s *Sequencer) HasBranches() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.hasBranches
+}
+
+// Offers implements Engine. Each offer follows the same rules.
+func (s *Sequencer) Offers() uint32 { return 1 }
+
+// Divergence implements Engine.
+func (s *Sequencer) Divergence(wanted Call) *Divergence {
+	return &Divergence{Wanted: wanted, Place: s.place}
+}

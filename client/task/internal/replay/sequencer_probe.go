@@ -1,0 +1,110 @@
+package replay
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// probeRunsMax bounds the calls of the handler in one probe.
+const probeRunsMax = 8
+
+// proof has, for each call that a probe has refused, the saved calls that no
+// run with that refusal has requested. It replaces none of the others: it is
+// neither a new name for one, nor the other outcome of a race.
+type proof map[Call][]*Span
+
+// Probe implements Engine. It refuses each call that has not ended, which frees
+// the semaphore that the saved calls may need. One run is enough, unless the
+// refusal cancels the other branches, as in an errgroup. The goroutines of a
+// further run may then start in another order.
+func (s *Sequencer) Probe(run func(Engine) bool) Rerun {
+	if d, _ := s.stopped.(*Divergence); d != nil && d.MayBeRace {
+		return s.rerunWith(s.proof)
+	}
+	if s.proof != nil {
+		return nil
+	}
+	found, unseen, unasked := proof{}, s.blamed, Binding(s.page.Patches, s.opt.Retired)
+	for range probeRunsMax {
+		probe := s.successor(s.page, s.opt)
+		probe.isProbe = true
+		if !run(probe) {
+			return nil
+		}
+		probe.mu.Lock()
+		absent, wasCancelled := slices.Concat(probe.skipped, probe.missing), false
+		for _, w := range probe.refused {
+			wasCancelled = wasCancelled || errors.Is(context.Cause(w.ctx), ErrNotRun)
+			if _, isKnown := found[w.Call]; !isKnown {
+				found[w.Call] = s.spans
+			}
+			found[w.Call] = common(found[w.Call], absent)
+		}
+		unseen = common(unseen, absent)
+		unasked = slices.DeleteFunc(unasked, func(name string) bool { return !slices.Contains(probe.patches.Unasked, name) })
+		isWhole := !wasCancelled || len(absent) == 0
+		probe.mu.Unlock()
+		if isWhole {
+			break
+		}
+	}
+	if len(unseen)+len(unasked) > 0 {
+		return nil
+	}
+	return s.rerunWith(found)
+}
+
+func (s *Sequencer) rerunWith(found proof) Rerun {
+	return func(page *api.Steps, opt Options) Engine {
+		next := s.successor(page, opt)
+		next.proof = found
+		return next
+	}
+}
+
+// successor returns an engine that need not repeat the stalls of s.
+func (s *Sequencer) successor(page *api.Steps, opt Options) *Sequencer {
+	next := NewSequencer(page, opt)
+	next.relaxed, next.hasStalled = slices.Clone(s.relaxed), true
+	next.skipped = common(next.missing, s.everSkipped)
+	next.everSkipped = slices.Clone(next.skipped)
+	next.missing = slices.DeleteFunc(next.missing, func(c *Span) bool { return slices.Contains(next.skipped, c) })
+	next.advance()
+	return next
+}
+
+// common returns the calls of a that are also in b.
+func common(a, b []*Span) []*Span {
+	inB := map[Call]bool{}
+	for _, c := range b {
+		inB[c.Call] = true
+	}
+	return slices.DeleteFunc(slices.Clone(a), func(c *Span) bool { return !inB[c.Call] })
+}
+
+// refuse fails the calls that wait in a probe.
+func (s *Sequencer) refuse() {
+	s.refused = append(s.refused, s.waiting...)
+	s.release(ErrNotRun, everyone)
+}
+
+// releaseProven lets the calls proceed that replace none of the required ones,
+// and reports whether any of them is running.
+func (s *Sequencer) releaseProven() bool {
+	if s.proof == nil {
+		return false
+	}
+	required := s.required()
+	s.release(nil, func(w *waiter) bool {
+		unseen, wasRefused := s.proof[w.Call]
+		isProven := w.saved != nil || wasRefused && len(common(unseen, required)) == 0
+		if isProven && w.inBranch {
+			s.proven[w.Call] = true
+		}
+		return s.proven[w.Call]
+	})
+	return len(s.proven) > 0
+}

@@ -1,0 +1,165 @@
+package replay
+
+import (
+	"slices"
+	"time"
+)
+
+const (
+	// elapsedMax bounds, in patiences, how much of a missing call's elapsed time
+	// a stall waits for.
+	elapsedMax = 10
+	// After its first stall, a run divides its patience by haste.
+	haste = 20
+)
+
+// stall is what a run has waited for in vain.
+type stall struct {
+	next      *waiter // the first ended call that waits, or nil
+	awaited   []*Span // the start of Sequencer.missing
+	isBlocked bool    // no ended call waits, and skipping would not help
+	isEarly   bool    // an awaited call may still be behind its timer
+}
+
+// awaitStall calls onStall unless something happens before the missing calls are
+// overdue.
+func (s *Sequencer) awaitStall(next *waiter) {
+	st := stall{next: next, awaited: s.missing}
+	if next == nil {
+		st.isBlocked = len(s.missing) == 0 || len(s.required()) > 0
+	} else if end := slices.IndexFunc(s.missing, func(c *Span) bool { return c.after >= next.saved.order }); end >= 0 {
+		st.awaited = s.missing[:end]
+	}
+	if s.isAlone(&st) {
+		s.onStall(&st)
+		return
+	}
+	var timer *time.Timer
+	timer = time.AfterFunc(s.allow(&st), func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		if s.timer == timer {
+			s.hasStalled = true
+			s.onStall(&st)
+		}
+	})
+	s.timer = timer
+}
+
+// isAlone reports whether the handler's own goroutine waits, and no branch can
+// be on its way. That spares a wait for each job after a deploy.
+func (s *Sequencer) isAlone(st *stall) bool {
+	own := slices.IndexFunc(s.waiting, func(w *waiter) bool { return !w.inBranch })
+	switch {
+	case own < 0 || len(st.awaited) == 0:
+		return false
+	case !st.isBlocked:
+		isPastBranches := s.hasStalled && s.waiting[own] == st.next && st.next.saved.overlaps == nil
+		return isPastBranches || !slices.ContainsFunc(st.awaited, func(c *Span) bool { return c.isParallel })
+	}
+	// Waits run alone. But a failure in a branch may be about to cancel the call.
+	mayBeCancelled := slices.ContainsFunc(s.missing, func(c *Span) bool { return c.isParallel && slices.Contains(s.catches, c.order) })
+	return slices.ContainsFunc(s.place, Call.Suspends) && !mayBeCancelled && (s.page.Holds == 0 || s.lacksPlace())
+}
+
+// allow returns how long to wait, and sets isEarly if that may be too short.
+func (s *Sequencer) allow(st *stall) time.Duration {
+	// A late call may follow a timer, which began at some time since the start of
+	// its run. Any other call has followed its predecessor, as for a semaphore.
+	// Only a held job allows for a coincidence.
+	var timer time.Duration
+	mayBeRace := false
+	for _, c := range st.awaited {
+		if c.isLate || s.page.Holds > 0 {
+			timer = max(timer, c.elapsed)
+			mayBeRace = mayBeRace || c.isLate && c.overlaps != nil && st.next != nil
+		}
+	}
+	// Waiting that long at each stall would take too long.
+	if st.next != nil && (s.hasStalled || s.patience.isAtLimit()) {
+		timer = max(timer-st.next.saved.elapsed, 0)
+	}
+	if st.next != nil && s.patience.isAtLimit() { // the two times may be from different runs
+		timer = min(timer, st.next.saved.took)
+	}
+	base, endsRun := s.patience.Length, st.isBlocked && !s.isProbe
+	if s.hasStalled && !endsRun {
+		base /= haste
+	}
+	wait := s.patience.Limit(base+min(timer, elapsedMax*s.patience.Length), endsRun || mayBeRace)
+	st.isEarly = mayBeRace && wait < timer && s.opt.Checks && !s.isProbe
+	return wait
+}
+
+func (s *Sequencer) onStall(st *stall) {
+	required := common(st.awaited, s.required())
+	switch {
+	case st.isBlocked:
+		s.onBlocked()
+	case st.isEarly: // both outcomes may make the same calls, so nothing would show another winner
+		s.stop(s.explain(required))
+	case len(required) == 0:
+		s.skip(st.awaited)
+	default:
+		s.relax(st.next)
+	}
+	// The run begins again, and is then spared this stall. But branches also
+	// overtake each other at a semaphore, where that is harmless.
+	if s.overtaker != nil && st.next != nil && !s.isProbe && (len(required) == 0 || !s.overtaker.isParallel) {
+		d := s.Divergence(s.overtaker.Call)
+		d.MayBeRace = true
+		s.stop(d)
+	}
+	s.overtaker = nil
+	s.advance()
+}
+
+func (s *Sequencer) skip(awaited []*Span) {
+	s.everSkipped = append(s.everSkipped, awaited...)
+	s.skipped, s.missing = append(s.skipped, awaited...), s.missing[len(awaited):]
+}
+
+// Skipped returns the calls that seem to have left the code. A note of them
+// keeps later runs from waiting for them, and new calls from overlapping them.
+func (s *Sequencer) Skipped() (calls []Call) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, c := range s.skipped {
+		calls = append(calls, c.Call)
+	}
+	return calls
+}
+
+// relax is for a call that may hold a semaphore which the missing ones need.
+func (s *Sequencer) relax(w *waiter) {
+	s.relaxed = append(s.relaxed, orders{min(w.saved.after+1, w.saved.order), s.endOfGroup(w.saved.order)})
+}
+
+// onBlocked is for a stall at which only new and unfinished calls wait.
+func (s *Sequencer) onBlocked() {
+	if s.isProbe {
+		s.refuse()
+		return
+	}
+	s.blamed = s.required()
+	d := s.explain(s.blamed)
+	// Before a suspension, every branch had come to its end.
+	wasAsleep := s.lacksPlace() && s.place[0].Suspends()
+	d.MayBeBlocked = !wasAsleep && slices.ContainsFunc(s.waiting, func(w *waiter) bool { return w.inBranch })
+	s.stop(d)
+}
+
+func (s *Sequencer) explain(required []*Span) *Divergence {
+	firstNew := slices.IndexFunc(s.waiting, func(w *waiter) bool { return w.saved == nil })
+	d := s.Divergence(s.waiting[max(firstNew, 0)].Call)
+	overlapping := slices.IndexFunc(required, func(c *Span) bool { return c.overlaps != nil })
+	switch {
+	case len(required) == 0:
+		d.Patch = s.patches.Unasked[0]
+	case overlapping >= 0:
+		d.Missing, d.Overlapped = &required[overlapping].Call, &required[overlapping].overlaps.Call
+	case !s.lacksPlace():
+		d.Missing = &required[0].Call
+	}
+	return d
+}

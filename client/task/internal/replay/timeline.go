@@ -1,0 +1,145 @@
+package replay
+
+import (
+	"cmp"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// open is the order of a call whose end is not final.
+const open = math.MaxUint32
+
+// Span is a recorded call. It began when the call with the order after had
+// returned.
+type Span struct {
+	Call
+	after, order       uint32
+	elapsed, took      time.Duration
+	isLate, isParallel bool // as in Stamp
+
+	hasEnded   bool  // so it needs no function and no wait
+	isRequired bool  // a replay that lacks it diverges
+	overlaps   *Span // one of the calls that it overlaps, or nil
+}
+
+// Timeline has the calls that earlier runs have recorded. It is immutable.
+type Timeline struct {
+	spans   []*Span // those that a replay expects, sorted by after
+	byCall  map[Call]*Span
+	place   []Call
+	catches []uint32 // their orders, sorted
+}
+
+func newTimeline(page *api.Steps, opt *Options) *Timeline {
+	t := new(Timeline)
+	steps := Steps(page)
+	if len(steps) == 0 {
+		return t
+	}
+	t.byCall = make(map[Call]*Span, len(steps))
+	for _, c := range cmp.Or(page.Place, new(api.ReplayPlace)).Calls {
+		t.place = append(t.place, Call{c.Name, c.Call})
+	}
+	for _, step := range steps {
+		t.addStep(step, opt.Stamps[step.Name])
+	}
+	t.spans = slices.DeleteFunc(t.spans, func(s *Span) bool {
+		// These may lie behind a step that an operator's retry has forgotten.
+		isUncertain := page.HasForgotten && (s.Kind == api.CallResult || s.Kind == api.CallCancel)
+		return (isUncertain || opt.WasSkipped(s.Call)) && !slices.Contains(t.place, s.Call)
+	})
+	slices.Sort(t.catches)
+	slices.SortStableFunc(t.spans, func(a, b *Span) int { return cmp.Compare(a.after, b.after) })
+	t.findOverlaps()
+	return t
+}
+
+func (t *Timeline) addStep(step *api.Step, stamp Stamp) {
+	s := Span{
+		Call: Call{step.Name, api.CallWait}, after: *stamp.After, order: open, isLate: stamp.Late, isParallel: stamp.Parallel,
+		elapsed: time.Duration(stamp.ElapsedMs) * time.Millisecond, took: time.Duration(step.DurationMs) * time.Millisecond,
+	}
+	switch step.State {
+	case api.StepCaught:
+		t.catches = append(t.catches, step.Order)
+		fallthrough
+	case api.StepDone, api.StepTimedOut:
+		// A wait that ended during its suspension has no order. It needs none,
+		// because waits run alone in Go.
+		s.hasEnded, s.order = true, cmp.Or(step.Order, s.after)
+	case api.StepFailed: // its catch is going to give it another order
+		s.hasEnded = true
+	}
+	switch step.Kind {
+	case api.StepValue:
+		s.Kind = api.CallStep
+	case api.StepSet:
+		t.addSet(step, s)
+		return
+	default:
+		s.isRequired = !s.hasEnded
+	}
+	t.add(s)
+}
+
+// addSet adds the start, the cancel and the result of a set.
+func (t *Timeline) addSet(set *api.Step, s Span) {
+	start := s
+	start.Kind, start.order, start.hasEnded = api.CallStart, set.StartOrder, true
+	if set.State == api.StepSpawning {
+		start.order, start.hasEnded = open, false
+	}
+	t.add(start)
+	if set.Cancelled {
+		t.add(Span{Call: Call{set.Name, api.CallCancel}, after: max(set.CancelOrder, 1) - 1, order: set.CancelOrder, hasEnded: true})
+	}
+	result := Span{Call: Call{set.Name, api.CallResult}, after: max(s.order, 1) - 1, order: s.order, hasEnded: s.hasEnded}
+	if result.hasEnded || slices.Contains(t.place, result.Call) {
+		t.add(result)
+	}
+}
+
+func (t *Timeline) add(s Span) {
+	s.isRequired = s.isRequired || slices.Contains(t.place, s.Call)
+	t.spans = append(t.spans, &s)
+	t.byCall[s.Call] = &s
+}
+
+func (t *Timeline) findOverlaps() {
+	var last *Span // of the calls so far, the one that ended last
+	for _, s := range t.spans {
+		if s.Suspends() {
+			continue
+		}
+		if last != nil && s.after < t.endOf(last) {
+			s.overlaps, s.isRequired = last, true
+			last.overlaps, last.isRequired = cmp.Or(last.overlaps, s), true
+		}
+		if last == nil || t.endOf(s) > t.endOf(last) {
+			last = s
+		}
+	}
+}
+
+// endOf ends an unfinished call at the next catch. That failure may have
+// cancelled it permanently, and then it would overlap the rest of the workflow.
+func (t *Timeline) endOf(s *Span) uint32 {
+	if i, _ := slices.BinarySearch(t.catches, s.after+1); !s.hasEnded && i < len(t.catches) {
+		return t.catches[i]
+	}
+	return s.order
+}
+
+// endOfGroup returns the last order among the ended calls that a chain of
+// overlaps connects with order.
+func (t *Timeline) endOfGroup(order uint32) uint32 {
+	for _, s := range t.spans {
+		if s.after < order && s.order != open {
+			order = max(order, s.order)
+		}
+	}
+	return order
+}

@@ -1,0 +1,152 @@
+package task
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"reflect"
+	"time"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// questionsKey is the status that has the subjects of the open questions.
+const questionsKey = "questions"
+
+// AskOptions configure Ask. The zero value works.
+type AskOptions struct {
+	// Timeout counts from the first call. Default 0: none.
+	Timeout time.Duration
+
+	_ struct{}
+}
+
+// Ask suspends the job until somebody answers a question, such as whether to
+// refund an order. ok is false after the timeout. See ErrSuspended.
+//
+//	approved, ok, err := task.Ask[bool](ctx, "approve", order, task.AskOptions{})
+//
+// Meanwhile the status "questions" and the console show subject under name, as
+// up to 64 KiB of JSON. The answer is the signal name. It counts only if it
+// arrives while the question is open, and it is set aside if it is no T. name
+// also identifies the call, as in Step.
+//
+// The subject is saved, and a replay with another one is held. So the workflow
+// acts on what was approved. Compute a subject that may vary in a step.
+//
+// It needs an edition or CheckReplay, and a broker with format version 9. In
+// Task.Test, the given signals are the answers.
+func Ask[T any](ctx context.Context, name string, subject any, opt AskOptions) (answer T, ok bool, err error) {
+	ok, err = ask(ctx, name, subject, opt.Timeout, &answer)
+	return answer, ok, err
+}
+
+// question is one call of Ask.
+type question struct {
+	*call
+	run     *run
+	timeout time.Duration
+	into    pointer
+	isShown bool // the status may have it
+}
+
+func ask(ctx context.Context, name string, subject any, timeout time.Duration, into pointer) (ok bool, err error) {
+	r := runOf(ctx)
+	if r == nil {
+		return false, errNoJob(name)
+	}
+	q := &question{call: newSignalCall(ctx, name, name, into), run: r, timeout: timeout, into: into, isShown: r.isPlace(name)}
+	q.isGuarded, q.verify = true, q.verifySubject
+	q.facts.Subject, err = encodeAny(r.strictness, fmt.Sprintf("question %q", name), subject)
+	if err := cmp.Or(err, checkSize(q.status(), wire.MaxStepValue)); err != nil {
+		return false, r.endWith(r.misfit(client.Reject(fmt.Errorf("the subject of %q cannot be saved: %w", name, err))))
+	}
+	step, err := r.step(ctx, q.call, func(saved *api.Step) (*api.Step, error) { return q.await(ctx, saved) })
+	if err == nil && q.isShown && !r.isDry {
+		q.reportIgnoredAnswers(ctx)
+		err = q.show(ctx, []byte("{}")) // waits run alone, so no other one is open
+	}
+	return err == nil && step.State != api.StepTimedOut, err
+}
+
+func (q *question) status() []byte {
+	text, _ := json.Marshal(map[string]json.RawMessage{q.name: q.facts.Subject}) // the subject comes from encoding/json
+	return text
+}
+
+func (q *question) verifySubject(saved *api.Step) error {
+	asked := q.run.facts.byStep[q.name].Subject
+	if asked == nil || isSameJSON(asked, q.facts.Subject) {
+		return q.run.verifySignal(saved, q.name)
+	}
+	return q.run.mismatch(q.name, fmt.Sprintf("the question %q has the subject %.200s, but was asked about %.200s", q.name, q.facts.Subject, asked),
+		"Compute the subject in a step. If a deploy has changed it, keep the old one for old runs with task.Patched.")
+}
+
+// isSameJSON ignores the order of fields.
+func isSameJSON(a, b []byte) bool {
+	decode := func(text []byte) (value any) {
+		decoder := json.NewDecoder(bytes.NewReader(text))
+		decoder.UseNumber()
+		_ = decoder.Decode(&value) // both come from encoding/json
+		return value
+	}
+	return bytes.Equal(a, b) || reflect.DeepEqual(decode(a), decode(b))
+}
+
+func (q *question) await(ctx context.Context, saved *api.Step) (*api.Step, error) {
+	r := q.run
+	if err := r.requireFacts(ctx, "Ask"); err != nil {
+		return nil, err
+	}
+	wait := request{Action: wire.WorkflowWaitSignal, Name: q.name, Signal: q.name, Question: true}
+	checks := signalChecks{q.name: signalCheck(q.into)}
+	// The question opens before it is shown, or a quick answer would be early.
+	if saved == nil {
+		q.facts.Type = r.recordType(typeAt(q.into))
+		if typeAt(q.into).Kind() == reflect.Bool {
+			q.facts.Answer = "bool"
+		}
+		opening := wait
+		opening.Hold, opening.Facts = true, r.encodeFacts(q.call)
+		if _, err := r.awaitSignals(ctx, opening, q.timeout, checks); err != nil {
+			return nil, err
+		}
+	}
+	q.isShown = true
+	if err := q.show(ctx, q.status()); err != nil {
+		return nil, err
+	}
+	return r.awaitSignals(ctx, wait, q.timeout, checks)
+}
+
+// show stores the status of the questions, unless it has that value.
+func (q *question) show(ctx context.Context, text []byte) error {
+	r := q.run
+	r.status.mu.Lock()
+	defer r.status.mu.Unlock()
+	if e := r.status.earlier[questionsKey]; e != nil && e.hasValue(text) {
+		return nil
+	}
+	return r.storeStatus(ctx, statusCall{key: questionsKey, text: text, version: 1})
+}
+
+func (q *question) reportIgnoredAnswers(ctx context.Context) {
+	ignored, timely := 0, 0
+	for _, s := range q.run.page.Signals {
+		switch {
+		case s.Name != q.name || s.SetAside:
+		case s.Unasked:
+			ignored++
+		default:
+			timely++
+		}
+	}
+	if ignored += max(timely-1, 0); ignored > 0 {
+		Log(ctx).WarnContext(ctx, "answers are ignored, because they came before their question or beside another answer", "question", q.name, "answers", ignored)
+	}
+}

@@ -1,0 +1,89 @@
+package task
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+
+	"github.com/mortarmq/mortarmq/client/task/internal/fingerprint"
+)
+
+// input is what RuleCompareCalls compares of a call.
+type input struct {
+	// callee is the task of a child, or the address of a step's function. The
+	// latter is not recorded, since a deploy may change even a closure's name.
+	callee string
+	digest string
+}
+
+// changedCalls has the calls of a run whose arguments differ from the recorded
+// ones.
+type changedCalls struct {
+	mu    sync.Mutex
+	first string
+	// These have the name of each such call, by its recorded and its present
+	// input.
+	byRecorded, byPresent map[input]string
+}
+
+// add notes a new or changed call. If that has exchanged arguments with a
+// changed one, it returns who has got them from whom.
+func (c *changedCalls) add(name string, present input, recordedDigest string) (to, from string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	recorded := input{present.callee, recordedDigest}
+	if other := c.byRecorded[present]; other != "" {
+		return name, other
+	}
+	if other := c.byPresent[recorded]; other != "" {
+		return other, name
+	}
+	if recordedDigest == "" {
+		return "", ""
+	}
+	if c.first == "" {
+		c.first, c.byRecorded, c.byPresent = name, map[input]string{}, map[input]string{}
+	}
+	c.byRecorded[recorded], c.byPresent[present] = name, name
+	return "", ""
+}
+
+// describe returns "" if no arguments have changed.
+func (c *changedCalls) describe() string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.first == "" {
+		return ""
+	}
+	return fmt.Sprintf("the arguments of %q differ from those of an earlier run", c.first)
+}
+
+// digest returns facts.Args. value may be nil.
+func (r *run) digest(value any) string {
+	if value == nil || !r.rules.has(RuleCompareCalls) {
+		return ""
+	}
+	return fingerprint.Digest(value)
+}
+
+// compareCall checks that a name still means the same call.
+func (r *run) compareCall(c *call) error {
+	recorded, isSaved := r.facts.byStep[c.name]
+	if was, is := recorded.Task, c.facts.Task; was != "" && is != "" && was != is && !slices.Contains(c.formerNames, was) {
+		return r.mismatch(c.name, fmt.Sprintf("it runs the task %s as %q, which was saved for the task %s", is, c.name, was),
+			"If the task was renamed, list its old name in Options.FormerNames. Otherwise keep the old call for old runs with task.Patched.")
+	}
+	if c.facts.Args == "" || c.facts.Args == recorded.Args || isSaved && recorded.Args == "" {
+		return nil
+	}
+	if to, from := r.changed.add(c.name, input{c.callee, c.facts.Args}, recorded.Args); to != "" {
+		return r.mismatch(from, fmt.Sprintf("%q has the arguments that were saved for %q, so the items of a loop have moved", to, from),
+			"Restore their order. In new code, name each call by the id of its item, or list the items in a step.")
+	}
+	if isSaved && !r.isDry {
+		r.warn("a changed call", errors.New(r.changed.describe()+", but a saved result stays: if that matters, "+
+			"compute them in a step, or name the call by the id of its item"))
+	}
+	return nil
+}

@@ -1,0 +1,32 @@
+package task
+
+import (
+	"fmt"
+
+	"github.com/mortarmq/mortarmq/client/task/internal/replay"
+	"github.com/mortarmq/mortarmq/client/task/internal/replay/legacy"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// newLegacyEngine returns the engine of a run whose calls have no stamps. No
+// other file knows package legacy.
+func newLegacyEngine(page *api.Steps, opt replay.Options) replay.Engine { return legacy.New(page, opt) }
+
+// hasMissedPlace reports whether a run without the check has made a new call
+// before its place.
+func (r *run) hasMissedPlace() bool {
+	engine, isLegacy := r.replay.(*legacy.Replay)
+	return isLegacy && engine.HasMissed()
+}
+
+// warnOfUnchecked tells a strict task of a run that the check would have held.
+func (r *run) warnOfUnchecked() {
+	engine, isLegacy := r.replay.(*legacy.Replay)
+	if !isLegacy || r.isChecked || r.page.Place == nil || r.page.Proceed || !r.isStrict() {
+		return
+	}
+	if d := engine.Unchecked(); d != nil {
+		r.warn("a new call, "+d.Wanted.String(), fmt.Errorf("a run has left the path of its earlier runs, and goes on: %w. "+
+			"Set CheckReplay to hold such a run", d))
+	}
+}

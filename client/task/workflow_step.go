@@ -1,0 +1,315 @@
+package task
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/client/core"
+	"github.com/mortarmq/mortarmq/client/task/internal/replay"
+	"github.com/mortarmq/mortarmq/client/task/internal/roundtrip"
+	"github.com/mortarmq/mortarmq/internal/joboption"
+	"github.com/mortarmq/mortarmq/internal/joboption/optiontext"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// Step calls f until it has succeeded once, and saves its value as up to
+// 512 KiB of JSON. Later runs of the job get that value without a call. f runs
+// again if the worker dies before the value is saved, so give other systems
+// StepKey.
+//
+// ctx comes from the task's function. name is what the value is saved under: it
+// must be the same in each run, and no other call of the job may have it.
+//
+// In a strict task it is StepWith without options. In any other it returns the
+// error of f, and the next run calls f again.
+func Step[T any](ctx context.Context, name string, f func(context.Context) (T, error)) (value T, err error) {
+	return typedStep(ctx, name, nil, f)
+}
+
+// StepOptions configure one step. The zero value works.
+type StepOptions struct {
+	// These replace the job's retries, unless they are zero. They are as in
+	// Options.
+	Attempts            int
+	Backoff, BackoffMax time.Duration
+	// Timeout ends the context of one attempt. The step's error then counts as a
+	// failure of the type "Timeout". Unlike a select with a timer, it has the
+	// same outcome in every replay. Default 0: only the task's timeout applies.
+	Timeout time.Duration
+	// Input names what the function works on, such as the item of a loop, since
+	// the library cannot look into a closure. With RuleCompareCalls, a digest of
+	// it is recorded and compared in each replay. Only exported data counts, and
+	// an input of over 64 KiB is not compared. Default nil: no comparison.
+	Input any
+	// AtMostOnce records the step's start before it runs, and never runs it
+	// again. After a failure, a crash or a stop the step gives a *StepFailed: see
+	// its OutcomeUnknown. A retry of the job with FromStep does repeat it, and so
+	// can a restore, a promotion or a reset that loses the record. It needs an
+	// edition or CheckReplay, and a broker with format version 9.
+	AtMostOnce bool
+}
+
+func (o *StepOptions) validate() error {
+	switch {
+	case o.Timeout < 0:
+		return errors.New("its Timeout is negative")
+	case o.AtMostOnce && o.Attempts != 0 && o.Attempts != 1:
+		return errors.New("it has both AtMostOnce and several Attempts")
+	}
+	_, err := joboption.Encode(o.text())
+	return err
+}
+
+func (o *StepOptions) text() api.Options {
+	return optionsOf(&client.Message{Attempts: o.Attempts, Backoff: o.Backoff, BackoffMax: o.BackoffMax})
+}
+
+func optionsOf(m *client.Message) (text api.Options) {
+	fields := optiontext.Fields(m)
+	for _, option := range joboption.All {
+		if value, ok := fields[option.Name]; ok {
+			*option.Field(&text) = fmt.Sprint(value)
+		}
+	}
+	return text
+}
+
+// StepWith is Step with options of its own. The last failure of f, which may be
+// a panic, gives a *StepFailed. Any other error ends the run as ErrSuspended
+// does. So the steps below an "if err != nil" run only after the last failure.
+func StepWith[T any](ctx context.Context, name string, opt StepOptions, f func(context.Context) (T, error)) (T, error) {
+	return typedStep(ctx, name, &opt, f)
+}
+
+func typedStep[T any](ctx context.Context, name string, opt *StepOptions, f func(context.Context) (T, error)) (value T, err error) {
+	err = runStep(ctx, name, opt, &value, f, func(ctx context.Context) (pointer, error) {
+		made, err := f(ctx)
+		return &made, err
+	})
+	return value, err
+}
+
+// stepCall is one call of Step or StepWith.
+type stepCall struct {
+	call
+	run        *run
+	opt        StepOptions
+	hasOptions bool
+	f          func(context.Context) (pointer, error)
+	into       pointer
+
+	cause       error // of f, if it has failed in this run
+	took        time.Duration
+	hasTimedOut bool           // by opt.Timeout
+	ticket      *replay.Ticket // of its save, in a checked run
+}
+
+// runStep calls f, which wraps the application's function typed.
+func runStep(ctx context.Context, name string, opt *StepOptions, into pointer, typed any, f func(context.Context) (pointer, error)) error {
+	r := runOf(ctx)
+	if r == nil {
+		return errNoJob(name)
+	}
+	s := &stepCall{run: r, hasOptions: opt != nil, f: f, into: into}
+	s.call = call{name: name, kind: api.StepValue, role: api.CallStep, neverWaits: true, isGuarded: s.hasOptions || r.isStrict(), read: s.decode}
+	s.isReplay = func(saved *api.Step) bool { return s.isGuarded && saved.State == api.StepFailed }
+	if s.hasOptions {
+		s.opt = *opt
+		s.facts.Args, s.callee = r.digest(opt.Input), fmt.Sprintf("%p", typed)
+	}
+	recorded := r.facts.byStep[name]
+	s.facts.Once = s.opt.AtMostOnce || recorded.Once
+	s.facts.OutcomeUnknown = recorded.OutcomeUnknown
+	s.isGuarded = s.isGuarded || s.facts.Once
+
+	defer func() { s.ticket.Leave() }()
+	step, err := r.step(ctx, &s.call, func(saved *api.Step) (*api.Step, error) { return s.attempt(ctx, saved) })
+	if err != nil {
+		setZero(into)
+		return err
+	}
+	if step.State == api.StepDone {
+		return nil
+	}
+	failure := &StepFailed{Step: name, Type: step.Error.Type, Message: step.Error.Message}
+	failure.OutcomeUnknown = s.facts.OutcomeUnknown || failure.Type == timeoutType
+	if s.cause != nil {
+		Log(ctx).WarnContext(ctx, "a step has failed for the last time", "step", name, "error", s.cause)
+	}
+	return cmp.Or[error](r.tellFailure(failure, step, s.cause), failure)
+}
+
+func (s *stepCall) decode(step *api.Step) error {
+	r := s.run
+	if step.State != api.StepDone {
+		return nil
+	}
+	if err := r.verifyType(s.name, r.facts.byStep[s.name].Type, typeAt(s.into)); err != nil {
+		return err
+	}
+	err := r.misfit(decodeValue(r.strictness, stepPlace(s.name), "the value of step "+s.name, step.Value, s.into))
+	if err != nil && s.isGuarded {
+		return r.endWith(err)
+	}
+	return err
+}
+
+// attempt runs the step and records its outcome. saved may be nil.
+func (s *stepCall) attempt(ctx context.Context, saved *api.Step) (*api.Step, error) {
+	r := s.run
+	if err := s.checkOptions(ctx); err != nil {
+		return nil, err
+	}
+	if saved != nil && s.facts.Once {
+		return s.refuseRepeat(ctx, saved)
+	}
+	if saved == nil && (s.facts.Once || r.recordsStarts) {
+		if _, err := r.send(ctx, request{Action: wire.WorkflowBeginStep, Name: s.name, Facts: r.encodeFacts(&s.call)}); err != nil {
+			return nil, err
+		}
+	}
+
+	inner, span := traceStep(context.WithValue(ctx, stepKey{}, s.name), s.name)
+	defer func() { endSpan(span, "", s.cause) }()
+	value := s.invoke(inner)
+	switch {
+	case s.cause == nil:
+		return s.save(ctx, value)
+	case s.isGuarded:
+		return s.fail(ctx)
+	}
+	return nil, s.cause
+}
+
+func (s *stepCall) checkOptions(ctx context.Context) error {
+	if !s.hasOptions {
+		return nil
+	}
+	if err := s.opt.validate(); err != nil {
+		return mistakef("mortarmq: the options of step %q: %w", s.name, err)
+	}
+	if s.opt.AtMostOnce {
+		return s.run.requireFacts(ctx, "AtMostOnce")
+	}
+	return nil
+}
+
+// invoke calls the step's function.
+func (s *stepCall) invoke(ctx context.Context) (value pointer) {
+	r := s.run
+	if r.chunks != nil {
+		r.chunks.beginStep(r, s.name)
+	}
+	began := time.Now()
+	endStep := r.timeout.beginStep(s.name)
+	if s.opt.Timeout > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, s.opt.Timeout)
+		defer cancel()
+	}
+	if s.isGuarded {
+		value, s.cause = recovering(ctx, s.f)
+	} else {
+		value, s.cause = s.f(ctx)
+	}
+	endStep()
+	s.took = time.Since(began)
+	s.hasTimedOut = s.opt.Timeout > 0 && s.took >= s.opt.Timeout
+	if s.cause == nil && ctx.Err() != nil {
+		r.warnOfInterruption(ctx, stepPlace(s.name))
+	}
+	if s.facts.Args != "" && r.digest(s.opt.Input) != s.facts.Args {
+		r.warn("a modified input", fmt.Errorf("step %q has changed its Input, and a replay skips that change: return the new value instead", s.name))
+	}
+	return value
+}
+
+func (s *stepCall) save(ctx context.Context, value pointer) (*api.Step, error) {
+	r := s.run
+	text, err := encode(r.strictness, stepPlace(s.name), roundtrip.Marshal, value)
+	err = cmp.Or(err, checkSize(text, wire.MaxLargeValue))
+	if err != nil { // a retry would only repeat the step's effect
+		return nil, r.endWith(client.Reject(fmt.Errorf("step %q has run, but its value cannot be saved: %w", s.name, err)))
+	}
+	s.facts.Type = r.recordType(typeAt(value))
+	if r.isChecked {
+		s.ticket = r.line.Enter()
+	}
+	o, err := r.change(ctx, request{Action: wire.WorkflowSave, Name: s.name, Value: text, Duration: s.took, Facts: r.encodeFacts(&s.call)})
+	if r.isChecked {
+		s.ticket.Await(o.Order)
+	}
+	if err != nil {
+		return nil, r.endIfStrict(err)
+	}
+	r.clock.Advance(o.Order)
+	r.resetFailures()
+	return cmp.Or(o.Step, &api.Step{State: api.StepDone, Value: text}), nil
+}
+
+// fail counts a failure of a guarded step. It returns the step if that has no
+// attempt left, and otherwise the error that ends the run.
+func (s *stepCall) fail(ctx context.Context) (*api.Step, error) {
+	r, cause, how := s.run, s.cause, settlementOf(s.cause)
+	isStopped := r.ctx.Err() == context.Canceled || r.isCancelledByFailure(ctx)
+	if isStopped || how == core.SettleRelease {
+		return nil, cause
+	}
+
+	req := request{Action: wire.WorkflowFail, Name: s.name, Duration: s.took, Retries: s.opt.text()}
+	req.Last = how == core.SettleReject || s.facts.Once || !s.hasTimedOut && r.rejects(r.ctx, cause)
+	req.Error = api.StepError{Type: typeOf(cause), Message: cause.Error()}
+	hasRunTimedOut := r.ctx.Err() != nil
+	if hasRunTimedOut {
+		req.Error = api.StepError{Type: timeoutType, Message: fmt.Sprintf("timed out after %v in step %q: %v", r.app.routes[r.task].Timeout, s.name, cause)}
+	} else if s.hasTimedOut {
+		cause = fmt.Errorf("timed out after %v in step %q: %w", s.opt.Timeout, s.name, cause)
+		req.Error = api.StepError{Type: timeoutType, Message: cause.Error()}
+	}
+	s.facts.OutcomeUnknown = s.facts.Once && (req.Error.Type == timeoutType || isInterruption(cause))
+	req.Facts = r.encodeFacts(&s.call)
+	step, err := r.send(ctx, req)
+	switch {
+	case errors.Is(err, errOldBroker) && !s.hasOptions:
+		r.warn("failures", fmt.Errorf("a step's last failure ends the job, and cannot be handled: %w", err))
+		return nil, cause
+	case err != nil:
+		return nil, errors.Join(cause, err)
+	}
+	r.hasFailedStep.Store(true)
+	switch {
+	case hasRunTimedOut:
+		// No time is left to handle the failure, so the next run is told.
+		return nil, causedError{errors.New(req.Error.Message), context.DeadlineExceeded}
+	case step.State == api.StepRetrying:
+		return nil, cause
+	}
+	return step, nil
+}
+
+// isInterruption reports whether a function has stopped waiting for something
+// that may have happened all the same.
+func isInterruption(err error) bool {
+	var timeout interface{ Timeout() bool }
+	return errors.Is(err, context.Canceled) || errors.As(err, &timeout) && timeout.Timeout()
+}
+
+// refuseRepeat fails a step that may run at most once, and has begun before.
+func (s *stepCall) refuseRepeat(ctx context.Context, saved *api.Step) (*api.Step, error) {
+	r, failure := s.run, saved.Error
+	if failure == nil {
+		failure = &api.StepError{Type: interruptedType, Message: "it was interrupted, so its outcome is unknown, and it may run at most once"}
+		s.facts.OutcomeUnknown = true
+	}
+	s.cause = errors.New(failure.Message)
+	step, err := r.send(ctx, request{Action: wire.WorkflowFail, Name: s.name, Error: *failure, Last: true, Facts: r.encodeFacts(&s.call)})
+	if err == nil {
+		r.hasFailedStep.Store(true)
+	}
+	return step, err
+}

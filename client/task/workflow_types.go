@@ -1,0 +1,77 @@
+package task
+
+import (
+	"encoding/json"
+	"fmt"
+	"reflect"
+
+	"github.com/mortarmq/mortarmq/client/task/internal/fingerprint"
+	"github.com/mortarmq/mortarmq/client/task/internal/roundtrip"
+)
+
+// recordType returns facts.Type for RuleStableValues, and notes the fields.
+func (r *run) recordType(t reflect.Type) string {
+	if !r.rules.has(RuleStableValues) {
+		return ""
+	}
+	fields := fingerprint.FieldsOf(t)
+	if fields.Digest != "" {
+		r.facts.note(fieldsNote+fields.Digest, fields.JSON)
+	}
+	return fields.Digest
+}
+
+// findRename describes how t has changed since its facts.Type was recorded. It
+// returns "" unless t has both lost a field and gained one.
+func (r *run) findRename(recorded string, t reflect.Type) string {
+	if recorded == "" || !r.rules.has(RuleStableValues) || fingerprint.FieldsOf(t).Digest == recorded {
+		return ""
+	}
+	return fingerprint.FieldsOf(t).FindRename(r.facts.stored[fieldsNote+recorded])
+}
+
+// verifyType holds the job if a renamed field would come back empty.
+func (r *run) verifyType(step, recorded string, t reflect.Type) error {
+	rename := r.findRename(recorded, t)
+	if rename == "" {
+		return nil
+	}
+	what := "its arguments"
+	if step != argumentsStep {
+		what = fmt.Sprintf("the value of %q", step)
+	}
+	return r.mismatch(step, fmt.Sprintf("the type of %s %s", what, rename),
+		"Keep the old name in the field's json tag, or keep the old field until these workflows have ended.")
+}
+
+// verifyReceived is verifyType for a value that another program has written: a
+// signal, a child's result or the arguments. The type that first read it counts.
+func (r *run) verifyReceived(kind, step string, text []byte, t reflect.Type) error {
+	if !r.rules.has(RuleStableValues) {
+		return nil
+	}
+	var first facts
+	if note := r.facts.stored[kind+step]; note != nil {
+		_ = json.Unmarshal(note, &first) // as in factBook.load
+		return r.verifyType(step, first.Type, t)
+	}
+	// The writer may have had either type, so only here the value has a say.
+	if expected := r.facts.byStep[step].Type; r.findRename(expected, t) != "" {
+		losses, _ := roundtrip.Unmarshal(text, reflect.New(t).Interface()) // the caller gets that error itself
+		if len(losses) > 0 && losses[0].IsUnknownField {
+			return r.verifyType(step, expected, t)
+		}
+	}
+	if digest := r.recordType(t); digest != "" {
+		r.facts.note(kind+step, json.RawMessage(`{"type":"`+digest+`"}`))
+	}
+	return nil
+}
+
+// verifyArguments precedes the task's function. r may be nil.
+func (r *run) verifyArguments(t reflect.Type) error {
+	if r == nil {
+		return nil
+	}
+	return r.verifyReceived(argumentsNote, argumentsStep, r.args, t)
+}
