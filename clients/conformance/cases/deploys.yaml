@@ -339,3 +339,30 @@ a checked run that catches its suspension logs no failure:
     - expect: done
     - {logged: no answer, times: 0}
     - {logged: late delivery, times: 1}
+
+a wait whose signal is renamed is held at a wake, and can proceed:
+  needs: [deploys]
+  strict: true
+  check_replay: true
+  tasks: &old_signal {order: {do: [{wait_for_signal: approval, name: ask}]}}
+  events:
+    - publish: order
+    - {expect: suspended, waits_for: ask}
+    - deploy: &new_signal {order: {do: [{wait_for_signal: decision, name: ask}]}}
+    - {signal: decision, value: agreed}
+    - wake: order
+    - {expect: held, error: signal .decision.*saved for the signal .approval}
+    - proceed: order
+    - {expect: done, result: agreed}
+
+a wait whose signal is renamed still takes the old one:
+  needs: [deploys]
+  strict: true
+  check_replay: true
+  tasks: *old_signal
+  events:
+    - publish: order
+    - {expect: suspended, waits_for: ask}
+    - deploy: *new_signal
+    - {signal: approval, value: agreed}
+    - {expect: done, result: agreed}

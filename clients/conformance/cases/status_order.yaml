@@ -326,3 +326,38 @@ a run that misses its place writes its log after all:
     - signal: go
     - expect: done
     - runs: [log: asking 1, {log: asking 2, error: '"pay"'}, not_log: asking]
+
+without the check, a retry replaces a status before a saved step:
+  needs: [handles, retries]
+  tasks:
+    order:
+      attempts: 3
+      do:
+        - {set_status: try, value: $run}
+        - step: load
+        - {fail: busy, if: {run: 1}}
+        - {fail: busy, if: {run: 2}}
+        - {fail: busy, if: {n: 1}}
+  events:
+    - publish: order
+    - expect: done
+    - {status: try, value: 3}
+    - {publish: order, args: {n: 1}}
+    - expect: dead
+    - {status: try, value: 3}
+
+without the check, a retry does not move a status back to before a saved step:
+  needs: [handles, retries]
+  tasks:
+    order:
+      attempts: 2
+      do:
+        - {set_status: stage, value: try $run}
+        - step: load
+        - {fail: busy, if: {run: 2}}
+        - {set_status: stage, value: loaded}
+        - fail: busy
+  events:
+    - publish: order
+    - expect: dead
+    - {status: stage, value: loaded}
