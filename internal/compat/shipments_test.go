@@ -218,7 +218,7 @@ func TestUpgradeUnderReleasedWorkers(t *testing.T) {
 	s := shop{operator: old.against(c.nodes[:]...), commands: releasedCommands("orders")}
 	s.env = append(append(os.Environ(), s.env...), "MORTARMQ_URL="+strings.Join(urls, ","))
 	s.run(s.do("", "outbox schema"), psql)
-	// The orders stay dead, half spawned, suspended or held through all restarts.
+	// These stay dead, half spawned, suspended or held through all restarts.
 	for queue := range s.commands {
 		s.beginOrders(queue)
 	}

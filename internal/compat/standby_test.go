@@ -84,7 +84,7 @@ func TestStoredStandby(t *testing.T) {
 		s := pair{t, t.TempDir()}
 		unpack(t, r.stored("standby.tar.gz"), s.dir)
 		now.must(t, "mortarmq verify "+s.dataDir(standbyID))
-		// The nodes dial the addresses in their log, which another test may hold.
+		// The nodes dial their recorded addresses, which another test may hold.
 		for _, address := range s.addresses() {
 			eventually(t, address+" to be free", func() bool { return testkit.ReserveAddr(t, address) })
 		}
