@@ -1,4 +1,4 @@
-// The page in Chromium, with three brokers. It needs chromium, nginx and mortarmqd.
+// The page in Chromium, with three brokers. It needs chromium, nginx, openssl and mortarmqd.
 import assert from "node:assert/strict";
 import { execSync, spawn, type ChildProcess } from "node:child_process";
 import { randomInt, randomUUID } from "node:crypto";
@@ -102,25 +102,29 @@ async function startServer(BROKER_PUBLIC_URL: string): Promise<string> {
   const address = await freeAddress();
   start("node dist/server.js", { MORTARMQ_URL, BROKER_PUBLIC_URL, PORT: address.split(":")[1] });
   await until(() => fetch(`http://${address}`));
-  return address;
+  return `http://${address}`;
 }
 
 /** The first node serves for as long as it lives. */
 async function startNginx(first: number): Promise<string> {
   const address = await freeAddress();
+  const home = mkdtempSync(`${dir}/nginx-`);
+  const makeCertificate = /openssl req .*/.exec(readFileSync("README.md", "utf8"))![0];
+  execSync(makeCertificate, { cwd: home, stdio: "pipe" });
   const servers = nodes.map(({ http }, i) => `server ${http} ${i === first ? "" : "backup"};`);
   const site = readFileSync("nginx.conf", "utf8")
-    .replace("127.0.0.1:3000", await startServer("/mq"))
-    .replace("127.0.0.1:8080", address)
+    .replace("http://127.0.0.1:3000", await startServer("/mq"))
+    .replace("127.0.0.1:8443", address)
     .replace("server 127.0.0.1:7180;", servers.join(""));
   const paths = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"].map(
     (p) => `${p}_temp_path t;`,
   );
   const main = "daemon off; master_process off; pid pid; events {}";
-  writeFileSync(`${dir}/nginx.conf`, `${main} http { access_log log; ${paths.join("")} ${site} }`);
-  start(`nginx -p ${dir} -c nginx.conf -e stderr`);
-  await until(() => fetch(`http://${address}`));
-  return address;
+  const http = `access_log ${dir}/log; ${paths.join("")} ${site}`;
+  writeFileSync(`${home}/nginx.conf`, `${main} http { ${http} }`);
+  start(`nginx -p ${home} -c nginx.conf -e stderr`);
+  await until(() => tabs.request.get(`https://${address}`));
+  return `https://${address}`;
 }
 
 await findLeader();
@@ -130,11 +134,16 @@ const browser = await chromium.launch({
   args: ["--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"],
 });
 after(() => browser.close());
+// The tabs of one context share their connections, as those of one visitor do.
+const tabs = await browser.newContext({
+  viewport: { width: 860, height: 560 },
+  ignoreHTTPSErrors: true, // the certificate is self-signed
+});
 
 async function ask(site: string, tenant: string, question: string): Promise<Page> {
-  const page = await browser.newPage({ viewport: { width: 860, height: 560 } });
+  const page = await tabs.newPage();
   page.setDefaultTimeout(patienceMillis);
-  await page.goto(`http://${site}`);
+  await page.goto(site);
   await page.getByLabel("Tenant").selectOption(tenant);
   await page.getByLabel("Question").fill(question);
   await page.getByRole("button", { name: "Ask" }).click();
@@ -206,8 +215,23 @@ test("the text is whole after a reload, a killed worker, a failover and a failed
 test("the same holds behind nginx, where the page's own node dies", async () => {
   const site = await startNginx(await findLeader());
   await surviveFaults(site);
-  assert.equal((await fetch(`http://${site}/mq/v1/topics/agents`)).status, 404);
+  assert.equal((await tabs.request.get(`${site}/mq/v1/topics/agents`)).status(), 404);
   assert.doesNotMatch(readFileSync(`${dir}/log`, "utf8"), /streams/);
+});
+
+test("behind nginx, a visitor with seven open streams can still send requests", async () => {
+  const site = await startNginx(await findLeader());
+  const pages: Page[] = [];
+  while (pages.length < 7) {
+    const page = await ask(site, "acme", `Question ${pages.length + 1}`);
+    await page.getByText("Refund order 17?").waitFor();
+    pages.push(page);
+  }
+  for (const page of pages) {
+    await page.getByRole("button", { name: "Deny" }).click();
+    await assertWhole(page);
+    await page.close();
+  }
 });
 
 test("a tenant who is over budget waits, and holds up no other", async () => {
