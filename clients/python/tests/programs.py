@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import contextvars
 import copy
 import itertools
@@ -12,7 +13,7 @@ import threading
 import time
 from collections.abc import Iterator
 from concurrent.futures import FIRST_COMPLETED, ThreadPoolExecutor, wait
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any, Protocol
 
 import mortarmq
@@ -51,7 +52,10 @@ ALWAYS = 100
 
 
 class Drawing:
-    def __init__(self, draw: random.Random, is_async: bool, has_contests: bool) -> None:
+    def __init__(
+        self, draw: random.Random, is_async: bool, has_contests: bool, has_edition: bool
+    ) -> None:
+        self.has_edition = has_edition
         self.has_contests = has_contests
         self.draw = draw
         self.is_async = is_async
@@ -85,12 +89,19 @@ class Drawing:
         if depth < 2:
             weights |= {"group": 1, "catch": 2, "semaphore": 0 if "semaphore" in within else 4}
             weights["contest"] = 2 if self.has_contests else 0
+        if self.has_edition:
+            weights |= {"once": 2, "loop": 1, "consumers": 1, "quiet contest": self.has_contests}
         [kind] = draw.choices(list(weights), list(weights.values()))
         match kind:
             case "group":
                 return self.group(depth, within)
             case "contest":
                 return self.contest()
+            case "quiet contest":
+                return replace(self.contest(), kind=kind)
+            case "consumers":
+                steps = [self.node("step", is_slow=draw.random() < 0.5) for _ in range(4)]
+                return self.node(kind if self.is_async else "pool", steps, count=draw.randint(1, 3))
             case "semaphore":
                 return self.node(kind, self.sequence(depth + 1, within | {kind}).body)
             case "catch":
@@ -135,7 +146,11 @@ class Drawing:
         )
         # A contest that has moved behind the place may get another winner.
         swapped = f"{script[index - 1]} {script[index]}"
-        if kind == "rename" and named:
+        pools = [n for n in nodes if n.kind in ("pool", "consumers") and n.count > 1]
+        if self.has_edition and pools and draw.random() < 0.3:
+            draw.choice(pools).count = 1
+            kind = "shrink"
+        elif kind == "rename" and named:
             draw.choice(named).name += "x"
         elif kind == "remove":
             del script[index]
@@ -152,6 +167,9 @@ class Observer(Protocol):
     def may_die(self) -> None: ...
     def has_effect(self, node: Node) -> None: ...
     def has_winner(self, other_step: str) -> None: ...
+    def has_flipped(self, node: Node, loser: Node) -> None: ...
+    def order_items(self, node: Node) -> list[str]: ...
+    def pays(self, node: Node, item: str) -> str: ...
     def waits_for(self, name: str, signal: str) -> None: ...
     def has_set_status(self, node: Node) -> None: ...
 
@@ -210,9 +228,45 @@ class Interpreter:
             for future in futures:
                 future.result()
 
+    do_quiet_contest = do_contest
+
+    async def do_consumers(self, node: Node) -> None:
+        steps = iter(node.body)
+
+        async def consume() -> None:
+            for step in steps:
+                await self.run(step)
+
+        await asyncio.gather(*(consume() for _ in range(node.count)))
+
+    async def do_loop(self, node: Node) -> None:
+        """Loop over an unordered collection, and name the steps by index or by item."""
+
+        def pay(_loop: int, item: str) -> str:
+            return self.observer.pays(node, item)
+
+        for index, item in enumerate(self.observer.order_items(node)):
+            name = f"{node.name}-{index if node.count else item}"
+            await self.outcome(self.job.step(name, pay, node.number, item))
+
+    async def do_once(self, node: Node) -> None:
+        def work() -> None:
+            self.observer.has_effect(node)
+            if node.count:
+                raise ConnectionError("no")
+
+        with contextlib.suppress(mortarmq.StepFailed):
+            await self.outcome(self.job.options(at_most_once=True).step(node.name, work))
+
     async def reward(self, node: Node, rivals: list[Any], done: set[Any]) -> None:
         for rival in done:
             rival.result()
+        if node.kind == "quiet contest":  # no name gives another winner away
+            has_won = rivals[0] in done
+            had_won = await self.outcome(self.job.step(node.name, lambda: has_won))
+            if had_won != has_won and had_won < len(node.body):
+                self.observer.has_flipped(node, node.body[had_won])
+            return
         won, lost = f"{node.name}-won", f"{node.name}-lost"
         name, other = (won, lost) if rivals[0] in done else (lost, won)
         await self.outcome(self.job.step(name, self.observer.has_winner, other))

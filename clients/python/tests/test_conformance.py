@@ -16,8 +16,8 @@ import time
 import urllib.request
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Coroutine, Generator, Iterator, Sequence
-from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass, field
+from concurrent.futures import ThreadPoolExecutor, as_completed
+from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -55,6 +55,9 @@ class Case:
     middleware: bool = False
     strict: bool = False
     check_replay: bool = False
+    edition: str | None = None
+    without: Sequence[str] = ()
+    released_engine: bool = False
     app: Words = field(default_factory=dict)
 
 
@@ -96,7 +99,7 @@ def bind(interpreter: Any, line: Words, *common: str) -> Callable[[], Any]:
 def check_script(script: Script) -> None:
     for statement in script:
         bind(Run, statement, "if")
-        for word in "do", "list", "together", "catch", "else":
+        for word in "do", "list", "together", "race", "catch", "else":
             check_script(statement.get(word, ()))
 
 
@@ -161,6 +164,11 @@ class Run:
                 return labels[self.variables["ended"].job]
             case "ended_task" | "ended_reason" | "ended_error" | "ended_steps":
                 return getattr(self.variables["ended"], name.removeprefix("ended_"))
+            case "ended_begun":
+                begun = self.variables["ended"].begun
+                return None if begun is None else sorted(begun)
+            case "outcome_unknown":
+                return self.caught.outcome_unknown
             case "ended_children":
                 return [[c.name, c.index, c.result] for c in self.variables["ended"].children()]
         if name not in self.variables:
@@ -193,11 +201,24 @@ class Run:
                     return await self.script([statement])
 
             return await asyncio.gather(*map(branch, script))
-        if not self.world.case.check_replay:
+        if not (self.world.case.check_replay or self.world.case.edition):
             return await self.do_list(script)
         with ThreadPoolExecutor(limit or len(script)) as pool:
             runs = [(contextvars.copy_context().run, finish, self.script([s])) for s in script]
             return [future.result() for future in [pool.submit(*run) for run in runs]]
+
+    async def do_race(self, script: Script) -> Any:
+        rivals = [self.script([statement]) for statement in script]
+        if self.world.is_async:
+            return await next(iter(asyncio.as_completed(map(asyncio.create_task, rivals))))
+        pool = ThreadPoolExecutor(len(rivals))
+        futures = [pool.submit(contextvars.copy_context().run, finish, rival) for rival in rivals]
+        pool.shutdown(wait=False)
+        return next(as_completed(futures)).result()
+
+    async def do_ask(self, name: str, subject: Any = None, timeout: str | None = None) -> Any:
+        answer = await self.outcome(self.job.ask(name, self.expand(subject), timeout=timeout))
+        return "timed out" if answer is None else answer
 
     async def do_patched(self, name: str, do: Script = (), otherwise: Script = ()) -> Any:
         answer = self.job.patched(name)
@@ -280,7 +301,7 @@ class Run:
             return await self.script(do)
 
         function = coroutine if self.world.is_async else plain
-        steps = self.job if options is None else self.job.options(**options)
+        steps = self.job if options is None else self.job.options(**self.expand(options))
         return await self.outcome(steps.step(self.expand(name), function))
 
     async def do_call(
@@ -393,7 +414,9 @@ class World(contextlib.ExitStack):
         self.do_deploy(case.tasks)
         self.fake = self.enter_context(self.app.testing()) if backend == "fake" else None
 
-    def do_deploy(self, tasks: dict[str, Words], version: str = "") -> None:
+    def do_deploy(self, tasks: dict[str, Words], version: str = "", edition: Any = ABSENT) -> None:
+        if edition is not ABSENT:
+            self.case = replace(self.case, edition=edition or None)
         self.working.close()
         self.worker: mortarmq.Worker | None = None
         self.app = self.make_app(**self.case.app | ({"version": version} if version else {}))
@@ -417,9 +440,10 @@ class World(contextlib.ExitStack):
             self.effects.append(effect)
 
         options["defaults"] = with_reject_on(options.get("defaults", {}))
-        app = mortarmq.App(
-            self.url, strict=self.case.strict, check_replay=self.case.check_replay, **options
-        )
+        for name in "strict", "check_replay", "edition", "without":
+            if value := getattr(self.case, name):
+                options[name] = value
+        app = mortarmq.App(self.url, **options)
         hook = coroutine if self.is_async else self.effects.append
         for number in (1, 2) if process_hooks else ():
             app.on_start(partial(hook, f"start {number}"))
@@ -747,6 +771,11 @@ CASES = {
     f"{path.stem}: {name}": Case(**words)
     for path in sorted(SUITE.glob("cases/*.yaml"))
     for name, words in read(path).items()
+}
+CASES |= {
+    f"{name}, with the edition": replace(case, edition="0.8")
+    for name, case in CASES.items()
+    if case.check_replay and not (case.edition or case.released_engine)
 }
 
 

@@ -20,7 +20,7 @@ from virtual_time import Clock
 import mortarmq
 from mortarmq._loop import run_now
 from mortarmq._queues.held import HeldJob
-from mortarmq._workflows import replay, run
+from mortarmq._workflows import engine, run
 from mortarmq._workflows.job import held_of, workflow_of
 from mortarmq._workflows.workflow import Workflow
 
@@ -38,11 +38,11 @@ stories: dict[str, Story] = {}  # by the key of their jobs
 class Story:
     """The life of one job: its kills, its deploy, and what has come of them."""
 
-    def __init__(self, seed: int, has_contests: bool = True) -> None:
+    def __init__(self, seed: int, has_contests: bool = True, has_edition: bool = False) -> None:
         self.seed = seed
         self.draw = draw = random.Random(seed)
         self.is_async = draw.random() < 0.85
-        drawing = Drawing(draw, self.is_async, has_contests)
+        drawing = Drawing(draw, self.is_async, has_contests, has_edition)
         self.program = self.old_program = drawing.program()
         self.edit, self.new_program = drawing.edit(self.program)
         self.deploy_at = draw.randint(2, 5) if seed % 2 else 0  # the number of a run
@@ -52,6 +52,12 @@ class Story:
         self.statuses: set[tuple[int, int]] = set()
         self.faults: list[str] = []
         self.was_held = False
+        self.may_stay_held = has_edition and "contest" in str(self.program)
+        self.shuffles = has_edition  # until the job is held
+        self.has_hook = has_edition and draw.random() < 0.4
+        self.cancel_at = draw.randint(1, 8) if self.has_hook else 0  # the number of a run
+        self.effects: set[str] = set()  # by the names of steps, since the last restart
+        self.ended: mortarmq.Ended | None = None
         self.has_status_order = not (self.edit == "swap" and self.deploy_at)
         # As of the deploy, and until a restart.
         self.finished: set[int] = set()
@@ -63,7 +69,7 @@ class Story:
             return Life(self, job, 0)
         self.runs += 1
         if round != self.round:
-            self.round, self.finished = round, set()
+            self.round, self.finished, self.effects = round, set(), set()
         if self.runs == self.deploy_at and saved.holds >= 3:  # it would come after the probes
             self.deploy_at += 1
         if self.runs == self.deploy_at:
@@ -83,7 +89,10 @@ class Story:
     def advance(self, handle: Any) -> bool:
         """Do what the job waits for. Report whether it has ended."""
         info = handle.info()
-        if info.held and self.program is not self.old_program:
+        self.shuffles &= not info.held
+        if info.suspended and 0 < self.cancel_at <= self.runs:
+            handle.cancel()
+        elif info.held and self.program is not self.old_program:
             self.program, self.was_held = self.old_program, True  # a rollback must heal it
         elif info.held and self.skips_new_step(info.raw["held"]["error"]):
             # Slow threads had held the job for a moment, after the new code had saved a step.
@@ -91,6 +100,8 @@ class Story:
             self.program = self.old_program = self.new_program
         elif info.held:
             self.holds = info.raw["held"].get("count", self.holds + 1)
+            if self.may_stay_held and self.holds == HOLDS_MAX:
+                return True
             assert self.holds < HOLDS_MAX, f"{self}: {info.raw['held']['error']}"
         elif info.suspended:
             self.holds = 0
@@ -107,6 +118,11 @@ class Story:
         return any(f"skips the step {name!r}" in error for name in added)
 
     def judge(self, handle: Any) -> None:
+        if self.ended and self.ended.begun is not None:
+            assert self.effects <= self.ended.begun, f"{self} has hidden a step from its hook"
+        if self.ended or self.holds == HOLDS_MAX:
+            assert not self.faults, f"{self}: {self.faults}"
+            return
         assert (handle.info().state, self.faults) == ("done", []), f"{self}: {handle.info().error}"
         assert not self.open_waits, f"{self} has skipped an open wait"
         if not self.has_status_order:
@@ -134,6 +150,7 @@ class Life:
     def __init__(self, story: Story, job: mortarmq.Job, points: int) -> None:
         self.story, self.job, self.points = story, job, points
         self.is_dead = False
+        self.flipped = ""
         held_of(job).life = self
 
     def may_die(self) -> None:
@@ -144,7 +161,11 @@ class Life:
             raise workflow.stop(mortarmq.RetryLater(0, "killed", count_attempt=False))
 
     def has_effect(self, node: Node) -> None:
-        if node.number in self.story.finished:
+        if self.flipped:
+            self.story.faults.append(f"{node.name} has run after {self.flipped} got another winner")
+        is_repeat = node.kind == "once" and node.name in self.story.effects
+        self.story.effects.add(node.name)
+        if is_repeat or node.number in self.story.finished:
             self.story.faults.append(f"{node.name} has run again")
         if skipped := self.story.open_waits:
             self.story.faults.append(f"{node.name} has run before {skipped}")
@@ -152,6 +173,29 @@ class Life:
     def has_winner(self, other_step: str) -> None:
         if other_step in held_of(self.job).saved.steps:
             self.story.faults.append(f"a race has another winner, though {other_step} is saved")
+
+    def has_flipped(self, node: Node, loser: Node) -> None:
+        """A race is protected if a call began between the ends of the winner and of the loser."""
+        steps = held_of(self.job).saved.steps
+        ends = (steps.get(each.name, {}).get("order", 0) for each in loser.body)
+        if max(ends) > steps[node.name]["facts"]["after"]:
+            self.flipped = node.name
+
+    def paid(self, node: Node) -> list[str]:
+        steps = held_of(self.job).saved.steps.items()
+        return [s["value"] for n, s in steps if n.startswith(f"{node.name}-") and "value" in s]
+
+    def order_items(self, node: Node) -> list[str]:
+        items = ["anna", "bob", "carl"]
+        if self.story.shuffles and self.story.draw.random() < 0.3:
+            return self.story.draw.sample(items, len(items))
+        begun = [item for item in items if f"{node.name}-{item}" in held_of(self.job).saved.steps]
+        return list(dict.fromkeys([*self.paid(node), *begun, *items]))
+
+    def pays(self, node: Node, item: str) -> str:
+        if item in self.paid(node):
+            self.story.faults.append(f"{node.name} has paid {item} twice")
+        return item
 
     def waits_for(self, name: str, signal: str) -> None:
         self.story.open_waits.discard(name)
@@ -177,7 +221,7 @@ def kills_and_haste(monkeypatch: pytest.MonkeyPatch) -> None:
         return answer
 
     monkeypatch.setattr(run.Run, "persist", persist_or_die)
-    monkeypatch.setattr(replay, "_LOOK_SECONDS", 0.001)
+    monkeypatch.setattr(engine, "_LOOK_SECONDS", 0.001)
     monkeypatch.setattr(HeldJob, "patience", 0.03)
 
 
@@ -201,6 +245,10 @@ def define_tasks(app: mortarmq.App, **options: Any) -> Any:
     """Return a function that publishes the job of a story."""
     child = app.task("child")(lambda: None)
 
+    @app.task
+    def undo(ended: mortarmq.Ended) -> None:
+        stories[mortarmq.current_job().key].ended = ended
+
     async def coroutine(round: int = 0) -> None:
         job = mortarmq.current_job()
         story = stories[job.key]
@@ -214,7 +262,8 @@ def define_tasks(app: mortarmq.App, **options: Any) -> Any:
 
     def publish(story: Story) -> Any:
         stories[str(story.seed)] = story
-        return tasks[story.is_async].options(key=str(story.seed)).publish()
+        hook = undo if story.has_hook else None
+        return tasks[story.is_async].options(key=str(story.seed), on_cancel=hook).publish()
 
     return publish
 
@@ -229,10 +278,11 @@ def live_through(story: Story, app: mortarmq.App, publish: Any) -> None:
         story.judge(handle)
 
 
-def test_with_the_fake(app: mortarmq.App, clock: Clock) -> None:
-    publish, counts, faults = define_tasks(app), Counter(), []
+@pytest.mark.parametrize("edition", [None, "0.8"])
+def test_with_the_fake(app: mortarmq.App, clock: Clock, edition: str | None) -> None:
+    publish, counts, faults = define_tasks(app, edition=edition), Counter(), []
     for seed in range(FIRST, FIRST + PROGRAMS):
-        story = Story(seed)
+        story = Story(seed, has_edition=bool(edition))
         clock.is_virtual, clock.draw = story.is_async, random.Random(seed)
         try:
             live_through(story, app, publish)
@@ -242,6 +292,7 @@ def test_with_the_fake(app: mortarmq.App, clock: Clock) -> None:
         stories.clear()
         has_deploy = 0 < story.deploy_at <= story.runs
         counts.update(runs=story.runs, deploys=has_deploy, held=story.was_held)
+        counts.update(cancelled=bool(story.ended), held_by_a_race=story.holds == HOLDS_MAX)
     print(PROGRAMS, "programs:", dict(counts))
     assert not faults
     assert PROGRAMS < 100 or 0 < counts["held"] < counts["deploys"]
@@ -259,9 +310,10 @@ def test_without_the_check(app: mortarmq.App, clock: Clock, caplog) -> None:
         assert "check_replay" not in caplog.text, story
 
 
-def test_with_a_broker(mortarmq_broker: object, app: mortarmq.App) -> None:
+@pytest.mark.parametrize("edition", [None, "0.8"])
+def test_with_a_broker(mortarmq_broker: object, app: mortarmq.App, edition: str | None) -> None:
     """Goal: the fake agrees with the broker."""
-    publish = define_tasks(app)
+    publish = define_tasks(app, edition=edition)
     # On the real clock, the short timers of contests would tie with anything.
     drawn = [Story(seed, has_contests=False) for seed in range(FIRST, FIRST + REAL_PROGRAMS)]
     living = {story: publish(story) for story in drawn}

@@ -21,7 +21,9 @@ import pytest
 from mortarmq._loop import run_now
 from mortarmq._registry import Registry
 from mortarmq._testing import steps
-from mortarmq._workflows import replay, run, search, waits, workflow
+from mortarmq._worker import legacy_search
+from mortarmq._workflows import run, sequencer, waits
+from mortarmq._workflows.legacy import replay
 
 REQUEST_SECONDS_MAX = 0.002
 
@@ -105,10 +107,20 @@ class Clock(selectors.SelectSelector):
             is_moving = _any_thread_awaits_a_core() or self._run.branches.any_is_busy()
             return not is_moving and have_stopped(self, is_last_chance=True)
 
+        has_stalled = sequencer.Sequencer._has_stalled  # noqa: SLF001
+
+        def has_really_stalled(*args: Any, **options: Any) -> bool:
+            if not has_stalled(*args, **options):
+                return False
+            return clock.is_virtual or (
+                not _any_thread_awaits_a_core() and has_stalled(*args, **options)
+            )
+
+        patch.setattr(sequencer.Sequencer, "_has_stalled", has_really_stalled)
         patch.setattr(replay.Replay, "_have_stopped", have_really_stopped)
         for name, method in ("io", io), ("save", save), ("pause", pause):
             patch.setattr(run.Run, name, method)
-        for module in replay, run, search, waits, workflow:
+        for module in legacy_search, replay, run, sequencer, waits:
             patch.setattr(module, "time", SimpleNamespace(monotonic=self.monotonic, time=time.time))
         patch.setattr(steps, "_now", now)
         patch.setattr(Registry, "finish", lambda _, call: clock.finish(call))

@@ -6,6 +6,7 @@ have the queues below them, whose jobs are bytes.
 
 from ._app import App
 from ._async import AsyncClient, AsyncQueue
+from ._edition import Rule
 from ._errors import (
     AuthError,
     ConflictError,
@@ -75,6 +76,7 @@ __all__ = [
     "Reject",
     "Results",
     "RetryLater",
+    "Rule",
     "ScheduleInfo",
     "SearchOptions",
     "State",

@@ -13,6 +13,7 @@ from typing_extensions import Unpack
 
 from ._async import AsyncAppQueue, AsyncQueue
 from ._durations import Duration, duration, seconds
+from ._edition import UNSET, Rule, check_switch, resolve
 from ._loop import block_on, wait_for_courier
 from ._registry import Registry
 from ._strict import Strictness
@@ -78,6 +79,9 @@ class App:
         url: The HTTP address of a node, or several in a list or with commas between them. The
             default is MORTARMQ_URL, or else http://127.0.0.1:7180.
         name: Marks its schedules, so that `sync` can tell them from those of other applications.
+        edition: "0.8" turns on all the rules that a new application should have, among them
+            `strict` and `check_replay`. An explicit option wins over it.
+        without: The names of the edition's rules to leave off: see `Rule`.
         strict: Makes its tasks refuse what they would otherwise only warn of, such as a value that
             would not arrive equal.
         check_replay: Holds a workflow that changed code would send down another path. It needs
@@ -98,35 +102,39 @@ class App:
         url: str | Sequence[str] | None = None,
         *,
         name: str | None = None,
-        strict: bool = False,
-        check_replay: bool = False,
+        edition: str | None = None,
+        without: Sequence[Rule] = (),
+        strict: bool = UNSET,
+        check_replay: bool = UNSET,
         history: Duration | None = None,
-        history_steps: bool = False,
+        history_steps: bool = UNSET,
         version: str | None = None,
         capture_logs: str | None = None,
         defaults: TaskDefaults | None = None,
         **options: Unpack[ClientOptions],
     ) -> None:
         hide_token(options)
+        check_switch("strict", strict)
+        check_switch("check_replay", check_replay)
+        self._edition = edition
+        self._switches = {"without": without, "strict": strict, "check_replay": check_replay}
+        rules = resolve(edition, self._switches, {"history_steps": history_steps})
+        if check_replay and "strict" not in rules:
+            raise ValueError("check_replay needs strict=True")
         self.name = name
         self.client = Client(url, **options)
         self._registry = self._registry_class(self)
-        self._registry.connection.strictness = Strictness(is_strict=strict)
+        self._registry.connection.strictness = Strictness(rules=rules)
         self._registry.connection.version = _check_version(version)
         if history is not None:
             self._registry.history = _history_setting(history)
-        if history_steps:
+        if history_steps or (history is not None and "history_steps" in rules):
             self._registry.history_steps = IfSupported("true")
         if capture_logs is not None:
             self._registry.capture = Capture(capture_logs)
         if defaults is not None:
             check_values(defaults, TaskDefaults.__optional_keys__)
             self._registry.defaults = {**defaults}
-        if not isinstance(check_replay, bool):
-            raise TypeError(f"check_replay is True or False, not {check_replay!r}")
-        if check_replay and not strict:
-            raise ValueError("check_replay needs strict=True")
-        self._is_strict, self._is_checked = strict, check_replay
 
     @overload
     def task(self, function: Callable[P, Coroutine[Any, Any, R]], /) -> AsyncTask[P, R]: ...
@@ -172,20 +180,16 @@ class App:
     ) -> Task[..., Any]:
         name = _default_name(function) if name is None else name
         options = cast(TaskOptions, {**self._registry.defaults, **options})
-        task = Definition(
-            name,
-            function,
-            options,
-            has_body=has_body,
-            is_app_strict=self._is_strict,
-            is_app_checked=self._is_checked,
-        )
+        edition = self._edition if options.get("edition") is None else options["edition"]
+        rules = resolve(edition, self._switches, options)
+        task = Definition(name, function, options, rules, has_body=has_body)
         # An annotation may name a class further down. A worker checks again when it starts.
         with contextlib.suppress(NameError):
             task.check()
-        if other := self._registry.tasks.get(name):
-            both = f"{_default_name(other.function)} and {_default_name(function)}"
-            raise ValueError(f"two tasks have the name {name}: {both}")
+        for each in task.names:
+            if other := self._registry.tasks.get(each):
+                both = f"{_default_name(other.function)} and {_default_name(function)}"
+                raise ValueError(f"two tasks have the name {each}: {both}")
         sender = self._registry.add(task)
         return AsyncTask(sender) if task.is_async else Task(sender)
 

@@ -10,7 +10,15 @@ from urllib.parse import parse_qsl, unquote
 
 from ._async import AsyncQueue
 from ._durations import seconds
-from ._errors import AuthError, ConflictError, MortarMQError, NotFoundError, UnavailableError
+from ._edition import RECORDING
+from ._errors import (
+    NEEDS_FORMAT_9,
+    AuthError,
+    ConflictError,
+    MortarMQError,
+    NotFoundError,
+    UnavailableError,
+)
 from ._hooks import HOOKS, hook_text
 from ._loop import note
 from ._queues.connection import BaseClient, connection_of
@@ -19,6 +27,7 @@ from ._transport.http import back_off
 from ._values import JSON, cost_fields, read_headers, settings_body
 
 _APP_HEADER = "mortarmq-app"
+_FORMAT_OF_FACTS = 9
 
 # The pauses between these attempts add up to about a day.
 _NEW_QUEUE_SETTINGS = {
@@ -68,7 +77,7 @@ class DeclaredQueue:
 
     def add_schedule(self, task: str, options: TaskOptions) -> None:
         of_runs = ("timeout", "timeout_per_step", "strict", "reject_on", "restart_for_signals")
-        of_replays = ("check_replay", "retired_patches")
+        of_replays = ("check_replay", "retired_patches", "edition", "without", "former_names")
         schedule = {n: v for n, v in options.items() if n not in ("queue", *of_runs, *of_replays)}
         headers = {_APP_HEADER: self._app} if self._app else {}
         self._schedules[task] = schedule | {"task": task, "headers": headers}
@@ -76,6 +85,8 @@ class DeclaredQueue:
     def spec(self) -> JSON:
         """Return the body of the request that creates the queue."""
         settings = _NEW_QUEUE_SETTINGS | self.settings
+        if "replace_keeps_due" in self._connection.strictness.rules:
+            settings.setdefault("replace_keeps_due", 1)
         apart = {name: settings.pop(name, None) for name in ("order", "dead_letter_topic")}
         return {"queue": True, "settings": settings_body(settings), **apart}
 
@@ -85,6 +96,17 @@ class DeclaredQueue:
             await self._if_allowed("settings", self._add_settings)
         if self._schedules:
             await self._if_allowed("schedules", self._add_schedules)
+
+    async def check_format(self) -> None:
+        """Refuse to start a worker whose broker could not store the facts of the edition."""
+        queue: JSON = {}
+
+        async def read() -> None:
+            queue.update(await self._call("GET", create=True))
+
+        await self._if_allowed("edition", read)
+        if queue and queue.get("format_version", 0) < _FORMAT_OF_FACTS:
+            raise ConflictError(f"the edition {NEEDS_FORMAT_9}, or set without={sorted(RECORDING)}")
 
     async def warn_of_few_attempts(self) -> None:
         """Warn if the queue has the broker's default, which nobody has chosen for it."""

@@ -70,6 +70,7 @@ _BY_CODE = {
 NEEDS_RELEASE = "this client needs MortarMQ 0.4.0 or later"
 NEEDS_FORMAT_7 = "needs a broker with format version 7"
 NEEDS_FORMAT_8 = "needs a broker with format version 8"
+NEEDS_FORMAT_9 = "needs a broker with format version 9: upgrade it and lift its pin on the format"
 NEEDS_STREAMS = f"a job's stream {NEEDS_FORMAT_8}: upgrade it, and lift its pin on the format"
 NEEDS_COSTS = f"counting costs {NEEDS_FORMAT_8}: upgrade it, and lift its pin on the format"
 
@@ -79,6 +80,7 @@ _NEWER_OPTION = re.compile(r'"(task|attempts|backoff|backoff_max|expires)"')
 _OF_WORKFLOWS = re.compile(r'/(save|spawn|wait|signal)"|"skip_failed"')
 _OF_STREAMS = re.compile(r'/stream/(page|url)"|field "stream"')
 _OF_COSTS = re.compile(r'/(limits?|debt)"|"(cost|free_wakes|inherit_key)"')
+_OF_FACTS = re.compile(r'field "(facts|begin|question)"')
 _OF_FORMAT_7 = re.compile(
     r'/(step|restart|status|history)"|"(on_dead|on_cancel|if_running|signal(_value)?|from_step)"'
     r'|parameter "(text|error|with_name|version|parent|since|until|count)"'
@@ -116,6 +118,8 @@ def _classify(body: dict[str, Any], status: int) -> MortarMQError:
             message = f"{message}; {NEEDS_STREAMS}"
         elif _OF_COSTS.search(message):
             message = f"{message}; {NEEDS_COSTS}"
+        elif _OF_FACTS.search(message):
+            message = f"{message}; the edition, ask or at_most_once {NEEDS_FORMAT_9}"
         elif _OF_FORMAT_7.search(message):
             message = f"{message}; this {NEEDS_FORMAT_7}"
         elif _OF_WORKFLOWS.search(message):

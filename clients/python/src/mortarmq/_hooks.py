@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any, Protocol, TypeAlias
 from urllib.parse import quote
@@ -10,6 +10,10 @@ from urllib.parse import quote
 from ._loop import block_on, on_io_loop
 
 HOOKS = ("on_dead", "on_cancel")
+
+
+def step_key(workflow: str, restarts: int, name: str) -> str:
+    return f"{workflow}.{restarts}:{name}" if restarts else f"{workflow}:{name}"
 
 
 @dataclass(frozen=True)
@@ -64,6 +68,9 @@ class Ended:
         error: str | Exception | None = None,
         steps: dict[str, Any] | Exception | None = None,
         children: Sequence[EndedChild] | EndedChildren | Exception = (),
+        begun: Iterable[str] | None = None,
+        workflow_id: str = "",
+        restarts: int | Exception = 0,
     ) -> None:
         self.job = job
         """Its id."""
@@ -81,6 +88,24 @@ class Ended:
         self._error = error
         self._steps = steps or {}
         self._children = children
+        self.begun: frozenset[str] | None = None if begun is None else frozenset(begun)
+        """The names of all steps and children that may have had an effect, even without a result.
+
+        It is None if the starts are not known, as in a workflow from before the edition. Then
+        assume that any step may have run.
+        """
+        self._workflow_id = workflow_id or job
+        self._restarts = restarts
+
+    def step_key(self, name: str) -> str:
+        """Return the idempotency key that a step of the ended job had as `Job.step_key`.
+
+        Args:
+            name: The name of the step, which need not have begun.
+        """
+        if isinstance(self._restarts, Exception):
+            raise self._restarts
+        return step_key(self._workflow_id, self._restarts, name)
 
     @property
     def error(self) -> str | None:

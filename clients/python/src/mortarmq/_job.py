@@ -6,9 +6,13 @@ The name of this module is stored with failed jobs, and in pickles.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Literal, cast
+from typing import Literal, TypeVar, cast
 
 from ._durations import Duration, any_seconds, duration
+
+E = TypeVar("E", bound=Exception)
+
+_MISTAKE = "_mortarmq_mistake"
 
 
 class Reject(Exception):
@@ -58,6 +62,10 @@ class Suspended(BaseException):
     """Ends the run of a workflow that has to wait. To catch it changes nothing."""
 
 
+class RunAgain(JobCancelled):
+    """Ends a probe that has found the code sound, so that the handler is called once more."""
+
+
 class Diverged(Exception):
     """Holds a job whose run cannot come back to its place. No handler sees it."""
 
@@ -71,11 +79,18 @@ class Diverged(Exception):
         return str(self.args[0])
 
 
+class Renamed(TypeError):
+    """The type of a saved value has both lost a field and gained one."""
+
+
 class StepFailed(Exception):
     """The last failure of a step. If it leaves the handler, the job is dead.
 
     Later runs get it without the original exception, so decide by `type` and `message`.
     """
+
+    outcome_unknown: bool = False
+    """A step with `at_most_once` was interrupted or timed out, so it may have had its effect."""
 
     def __init__(self, step: str, type: str, message: str) -> None:
         super().__init__(step, type, message)
@@ -169,6 +184,18 @@ def is_among(error: BaseException, kinds: tuple[type[Exception], ...]) -> bool:
     """Report whether an error, or one in its group, is a plain failure of one of these classes."""
     decisions = (Reject, RetryLater, Decline)
     return any(isinstance(e, kinds) and not isinstance(e, decisions) for e in _leaves(error))
+
+
+def mistake(error: E) -> E:
+    """Mark an error as a misuse of the library, which each retry would repeat."""
+    vars(error)[_MISTAKE] = True
+    return error
+
+
+def is_mistake(error: BaseException) -> bool:
+    """Report whether an error, one in its group, or the cause of either is marked by `mistake`."""
+    failures = (leaf for leaf in _leaves(error) if is_among(leaf, (Exception,)))
+    return any(_MISTAKE in vars(e) for leaf in failures for e in (leaf, leaf.__cause__ or leaf))
 
 
 def _leaves(error: BaseException) -> Iterator[BaseException]:

@@ -9,6 +9,7 @@ from typing import Any, NamedTuple, Protocol, TypeVar, cast
 
 from ._declared import DeclaredQueue
 from ._durations import seconds
+from ._edition import RECORDING
 from ._job import Decline
 from ._queues.connection import Connection, connection_of
 from ._queues.held import HeldJob
@@ -80,7 +81,7 @@ class Registry:
         return connection_of(self._app.client)
 
     def add(self, task: Definition) -> Sender:
-        self.tasks[task.name] = task
+        self.tasks.update(dict.fromkeys(task.names, task))
         if task.has_body:
             note_task(task.function)
             timeout = task.declared.get("timeout")
@@ -93,9 +94,8 @@ class Registry:
                 lambda: self.connection.version,
             )
             run = handler.run_async if task.is_async else handler.run
-            self.routes[task.name] = Route(
-                run, task.is_async, seconds(timeout) if timeout else None
-            )
+            route = Route(run, task.is_async, seconds(timeout) if timeout else None)
+            self.routes.update(dict.fromkeys(task.names, route))
         inherited = {n: v for n, v in task.declared.items() if n in CallOptions.__optional_keys__}
         return Sender(
             task, cast(CallOptions, inherited), lambda: self.connection, self.around_publish
@@ -135,7 +135,10 @@ class Registry:
 
     async def prepare(self, queues: Sequence[str]) -> None:
         """Add the missing settings and schedules for a worker that starts, on the I/O loop."""
+        recording = [task for task in self.tasks.values() if task.rules & RECORDING]
         for name in queues:
+            if any(task.has_body and task.queue == name for task in recording):
+                await self.declared(name).check_format()
             await self.declared(name).prepare()
         with contextlib.suppress(asyncio.TimeoutError):
             await asyncio.wait_for(self._warn_of_leftovers(queues), _ADVICE_SECONDS)

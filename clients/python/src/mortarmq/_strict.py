@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 
+from ._edition import Rules
 from ._loop import log
 
 _PLACES_MAX = 1024
@@ -13,10 +14,9 @@ _NUMBER = re.compile(r"\d+")
 class Strictness:
     """How one task is told. Without the name of a task, it is that of a client or a plain job."""
 
-    def __init__(self, task: str = "", is_strict: bool = False) -> None:
-        if not isinstance(is_strict, bool):
-            raise TypeError(f"strict is True or False, not {is_strict!r}")
-        self.is_strict = is_strict
+    def __init__(self, task: str = "", rules: Rules = frozenset()) -> None:
+        self.rules = rules
+        self.is_strict = "strict" in rules
         self._prefix = f"task {task}: " if task else ""
         self._warned: dict[str, object] = {}
         self._looked_at: set[str] = set()

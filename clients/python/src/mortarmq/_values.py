@@ -12,6 +12,7 @@ from typing import Any, Literal, SupportsInt, TypeAlias, TypedDict, cast
 
 from ._durations import Duration, duration
 from ._hooks import HOOKS, Hook, hook_text
+from ._job import mistake
 
 Priority: TypeAlias = Literal["lowest", "low", "normal", "high", "highest"]
 JSON: TypeAlias = dict[str, Any]
@@ -181,7 +182,8 @@ def whole_number(value: object, least: int, most: int) -> int | None:
 
 def check_cost(cost: object, least: int) -> int:
     if (number := whole_number(cost, least, COST_MAX)) is None:
-        raise ValueError(f"cost must be a whole number from {least} to {COST_MAX}, not {cost!r}")
+        problem = f"cost must be a whole number from {least} to {COST_MAX}, not {cost!r}"
+        raise mistake(ValueError(problem))
     return number
 
 

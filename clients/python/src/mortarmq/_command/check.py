@@ -16,6 +16,7 @@ from .._errors import NEEDS_FORMAT_8, MortarMQError, is_too_old
 from .._job import Diverged
 from .._loop import directly
 from .._queues.connection import Connection
+from .._queues.held import HeldJob
 from .._registry import Registry
 from .._values import JSON
 from .._worker.lifespan import in_new_thread
@@ -35,6 +36,12 @@ _CURES = (
     "To let these jobs go on, put the change behind job.patched(...). "
     "If the code is unchanged, put each query, clock and loop over a set into a step."
 )
+_ARGUMENTS_CURE = (
+    "Saved calls keep their results. If that is right for the changed arguments, "
+    "pass --accept-changed-arguments."
+)
+# A replay that will probably diverge first waits only this share of the usual time for a branch.
+_HASTE = 0.05
 _UNSERVED_CURE = (
     "Keep a worker on each such queue until its workflows have ended. "
     "With --fail-on-unserved, they fail this check."
@@ -115,6 +122,10 @@ class _Check:
         self._unstartable: defaultdict[str, _TaskReport] = defaultdict(_TaskReport)
         self._unserved: list[Unserved] = []
         self._fails_on_unserved: bool = args.fail_on_unserved
+        self._changed: defaultdict[str, _TaskReport] = defaultdict(_TaskReport)
+        self._accepts_changes: bool = args.accept_changed_arguments
+        #: By task, the causes of the divergences so far, without their numbers.
+        self._divergences: defaultdict[str, set[str]] = defaultdict(set)
         self._cures: set[str] = set()
         self._are_queues_named = bool(args.queues)
         self._is_complete = True
@@ -147,10 +158,27 @@ class _Check:
                 self._unstartable[task].add_cause(id, f"could not start: {error}")
 
     async def _try(self, queue: str, listed: JSON) -> None:
-        verdict = await Trial(self._app, queue, listed).run()
-        self._reports[listed["job"]["task"]].add(listed["job"]["job"], verdict)
+        task, id = listed["job"]["task"], listed["job"]["job"]
+        verdict = await self._judge(queue, listed)
+        self._reports[task].add(id, verdict)
         if isinstance(verdict.error, Diverged):
             self._cures.add(verdict.error.cure or _CURES)
+            self._divergences[task].add(_NUMBER.sub("", verdict.error.cause))
+        elif verdict.changed_arguments:
+            self._changed[task].add_cause(id, f"would go on, but it {verdict.changed_arguments}")
+
+    async def _judge(self, queue: str, listed: JSON) -> Verdict:
+        """Thousands of jobs may miss the same call, and only the first need to wait for it."""
+        task = self._app.tasks.get(listed["job"]["task"])
+        known = self._divergences[listed["job"]["task"]]
+        if known and task and "keep_races" in task.rules:
+            verdict = await Trial(self._app, queue, listed, _HASTE * HeldJob.patience).run()
+            if (
+                isinstance(verdict.error, Diverged)
+                and _NUMBER.sub("", verdict.error.cause) in known
+            ):
+                return verdict
+        return await Trial(self._app, queue, listed, HeldJob.patience).run()
 
     async def _workflows(self, queue: str, unstarted: dict[str, str]) -> AsyncIterator[JSON]:
         """Yield those that are to be replayed, and remove all from `unstarted`."""
@@ -214,7 +242,15 @@ class _Check:
             failed += report.failed
         if self._unstartable:
             print(_START_CURES)
-        return failed + self._print_unserved()
+        return failed + self._print_changed() + self._print_unserved()
+
+    def _print_changed(self) -> int:
+        for name, report in sorted(self._changed.items()):
+            print(f"task {name}:", *report.lines(self._is_complete), sep="\n")
+        if self._accepts_changes or not self._changed:
+            return 0
+        print(_ARGUMENTS_CURE)
+        return sum(report.failed for report in self._changed.values())
 
     def _print_unserved(self) -> int:
         """Return how many of them fail the check. Old workers may still be draining their queue."""

@@ -166,6 +166,8 @@ class _Child:
             if comes_again and reported.offspring.find_running():
                 reported.withheld = outcome
                 return
+        if job.is_abandoned:
+            self._link.send("retire", f"the handler of job {job.label} does not end")
         if self._max_memory and not self._measuring:
             # Once for a batch, and in its frame, so that no further job is sent here.
             self._measuring = True

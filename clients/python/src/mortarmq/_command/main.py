@@ -131,6 +131,11 @@ def add_check_arguments(parser: argparse.ArgumentParser) -> None:
     add("--sample", type=_count, metavar="N", help="replay about so many of each queue, not all")
     add("--concurrency", type=_count, default=8, metavar="N", help="replays at once (default: 8)")
     add(
+        "--accept-changed-arguments",
+        action="store_true",
+        help="pass although saved steps or children would be called with other arguments",
+    )
+    add(
         "--fail-on-unserved",
         action="store_true",
         help="also fail for workflows of the app's tasks in queues that it does not serve",

@@ -19,7 +19,7 @@ from .._host import IMPLICIT_DAEMON, unpatched
 from .._job import JobCancelled
 from .._queues.held import HeldJob
 from .._worker.runner import Abandoned, Handler, Router
-from .._workflows.job import Job
+from .._workflows.job import Job, held_of
 
 #: Raises in the running function. Applications use SIGUSR1, but macOS has no real-time signals.
 #: Windows has neither, and imports this module for `sync`.
@@ -60,6 +60,7 @@ class MainThread:
         self._is_in_loop = True
         self._has_coroutines = False
         self._is_interrupted = False
+        self._ended_job: Job | None = None  # its run has ended, and its function has not
         #: The job whose function is running. Meanwhile the loop may stand still.
         self.job: Job | None = None
         signal.signal(INTERRUPT, self._interrupt)
@@ -134,6 +135,7 @@ class MainThread:
     def _call_interruptibly(self, handler: Handler, job: Job) -> object:
         try:
             self.job = job
+            held_of(job).interrupt = self._end_function
             return handler(job)
         finally:
             self.job = None
@@ -148,7 +150,17 @@ class MainThread:
             if handler is not None and _get_handler(number) is not handler:
                 signal.signal(number, handler)
 
+    def _end_function(self) -> None:
+        self._ended_job = self.job
+        if self._ended_job:
+            signal.pthread_kill(threading.main_thread().ident or 0, INTERRUPT)
+
     def _interrupt(self, *_: object) -> None:
+        ended, self._ended_job = self._ended_job, None
+        if ended:  # unlike after the supervisor's signal, the process lives on
+            if ended is self.job:
+                raise JobCancelled("the run has ended")
+            return
         # Only once, or the function's cleanup would be cut short.
         if self.job and not self._is_interrupted:
             self._is_interrupted = True

@@ -19,6 +19,7 @@ from .._transport.http import segment
 from .._values import JSON
 from .._workflows.job import Job, held_of, running_job, workflow_of
 from .._workflows.saved import read_saved
+from .._workflows.sequencer import Sequencer
 
 # A replay with branches may need another schedule, as it gets at each offer of a held job.
 _SCHEDULES = 4
@@ -32,12 +33,15 @@ class Verdict(NamedTuple):
     patches: dict[str, bool]
     #: For each retired patch, whether the job depends on its name being listed.
     retired: dict[str, bool]
+    #: Describes the first call whose arguments differ from the recorded ones.
+    changed_arguments: str = ""
 
 
 class Trial:
     """One item of the broker's list of workflows, and the code at hand."""
 
-    def __init__(self, app: Registry, queue: str, listed: JSON) -> None:
+    def __init__(self, app: Registry, queue: str, listed: JSON, patience: float) -> None:
+        self._patience = patience
         self._app = app
         self._backend = app.connection.backend()
         self._queue = queue
@@ -67,6 +71,8 @@ class Trial:
             workflow = workflow_of(job)
             if not (isinstance(error, Diverged) and workflow and workflow.branches.are_many):
                 break
+            if isinstance(workflow.replay, Sequencer):  # it has only one schedule
+                break
         answers = workflow.patches.answers if workflow else {}
         retired = held_of(job).retired_patches
         binding = {patch["name"] for patch in saved.patches if not patch.get("waived")}
@@ -74,6 +80,7 @@ class Trial:
             error,
             {name: answer for name, answer in answers.items() if name not in retired},
             {name: name in binding for name in retired},
+            held_of(job).changed_arguments,
         )
 
     def _make_job(self, saved: Saved) -> Job:
@@ -83,7 +90,7 @@ class Trial:
         held = HeldJob(item)
         held.backend, held.saved = self._backend, saved
         held.is_trial = held.checks_replay = True  # also for a task that would not be held
-        held.set_offer_patience(HeldJob.patience)
+        held.set_offer_patience(self._patience)
         job = Job(item, held)
         job.bytes = saved.arguments or job.bytes
         return job

@@ -19,6 +19,7 @@ from .compare import Loss, find_loss, is_equal
 from .hints import return_type
 from .parts import SCALARS, path_text, rebuild
 from .schema import Schema, schema_of
+from .stable import Load, Site, find_sites, first_keys
 from .unknown import find_unknown
 from .unset import mark_needed_fields
 
@@ -112,6 +113,29 @@ class Converter:
             return parsed
         # By way of JSON, because a strict model takes text for a date only from there.
         return self.load(write_json(parsed), may_decline)
+
+    @property
+    def has_fields(self) -> bool:
+        return bool(self._schema.classes or self._schema.typed_dicts)
+
+    def keys_by_class(self) -> dict[str, list[str]]:
+        classes = self._schema.classes.items()
+        return {cls.__name__: sorted(first_keys(record.fields).values()) for cls, record in classes}
+
+    def sites(self, parsed: object, value: object, path: str) -> Iterator[Site]:
+        return find_sites(self._schema, parsed, value, path)
+
+    def loader(self, data: bytes, with_factories: bool = True) -> Load:
+        try:
+            parsed = parse_json(data)
+        except ValueError as error:
+            raise self._refusal(error) from None
+
+        def load() -> tuple[object, list[Site]]:
+            value = self.load(write_json(parsed))
+            return value, list(find_sites(self._schema, parsed, value, "", with_factories))
+
+        return load
 
     def _read_parsed(self, parsed: object) -> object:
         return self._schema.read(write_json(parsed))

@@ -13,6 +13,7 @@ from collections.abc import AsyncGenerator, Callable, Coroutine, Generator, Sequ
 from typing import Any, Concatenate, NamedTuple, ParamSpec, TypeVar, cast, overload
 
 from .._durations import Duration, any_seconds, duration
+from .._edition import UNSET
 from .._errors import AuthError, JobFailedError
 from .._info import JobInfo
 from .._loop import block_on, note, on_io_loop, post_log
@@ -162,7 +163,7 @@ class AsyncJobHandle:
             post_log(lambda: running.strictness.warn("waiting for another job", problem, cure))
 
     async def result(
-        self, timeout: Duration | None = None, *, follow_retries: bool = False
+        self, timeout: Duration | None = None, *, follow_retries: bool = UNSET
     ) -> Value:
         """Wait for what the handler returns; None is empty. Raise JobFailedError unless done.
 
@@ -170,7 +171,10 @@ class AsyncJobHandle:
             timeout: How long to wait before TimeoutError is raised. The job goes on. By default
                 there is no limit.
             follow_retries: If the job is dead and has been retried, waits for the newest retry.
+                With an edition, that is the default.
         """
+        if follow_retries is UNSET:
+            follow_retries = "follow_retries" in self._strictness.rules
         deadline = None if timeout is None else time.monotonic() + any_seconds(timeout)
         info, id = await self.wait(timeout), self.id
         while follow_retries and info.state != "done" and (newest := _newest_retry(info)):

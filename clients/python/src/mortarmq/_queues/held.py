@@ -5,17 +5,19 @@ from __future__ import annotations
 import asyncio
 import threading
 from collections import deque
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Container, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Any, Literal, TypeAlias
 
-from .._job import JobCancelled, is_among
+from .._edition import Rule, Rules
+from .._job import JobCancelled, is_among, is_mistake
 from .._strict import Strictness
 from .._values import JSON
 from .backend import Backend
+from .facts import Notes
 from .log import RunLog
 from .timeout import Timeout
 from .writer import StreamWriter
@@ -37,9 +39,8 @@ class Saved:
     restarts: int = 0
     #: Those of the last restart.
     arguments: bytes | None = None
-    has_signals: bool = False
-    #: The names of the untaken signals that are not set aside.
-    usable_signals: set[str] = field(default_factory=set)
+    #: The untaken ones.
+    signals: list[JSON] = field(default_factory=list)
     #: The calls at which the last run stopped. It is None if the broker keeps no place.
     place: list[JSON] | None = None
     patches: list[JSON] = field(default_factory=list)
@@ -47,6 +48,8 @@ class Saved:
     proceed: bool = False
     #: How often in a row it has been held.
     holds: int = 0
+    #: A retry from a step has forgotten some.
+    has_forgotten: bool = False
 
     @property
     def patience_factor(self) -> int:
@@ -105,12 +108,24 @@ class HeldJob:
     outer_task: object = None
     #: The version of the code that its receive has named, and that the history will show.
     version: str | None = None
+    #: Describes the first call whose arguments differ from the recorded ones.
+    changed_arguments = ""
+    #: The steps that have seen the reason to stop. "" stands for the code outside steps.
+    interrupted: Container[str] = frozenset()
+    #: The worker has cancelled the asyncio task of its handler.
+    is_task_cancelled = False
+    #: Raises JobCancelled in a plain function. That is possible only on the main thread.
+    interrupt: Callable[[], None] | None = None
+    #: Settles the job although its handler still runs. It is for the I/O loop.
+    abandon: Callable[[HeldJob], None] | None = None
+    is_abandoned = False
     #: Its function has ended, and only the outcome is left to work out.
     has_run = False
     #: As JSON. The worker polls it.
     progress: str | None = None
     cancel_reason: CancelReason | None = None
     _woken: threading.Event | None = None
+    _notes: Notes | None = None
 
     def __init__(self, item: JSON) -> None:
         self.item = item
@@ -143,6 +158,17 @@ class HeldJob:
         return {}
 
     @property
+    def notes(self) -> Notes:
+        if self._notes is None:
+            vars(self).setdefault("_notes", Notes(self.saved.steps, self.saved.proceed))
+        assert self._notes is not None
+        return self._notes
+
+    @property
+    def rules(self) -> Rules:
+        return self.strictness.rules
+
+    @property
     def keeps_place(self) -> bool:
         """Whether its broker has format version 8."""
         return "keeps_place" in self.item
@@ -173,8 +199,34 @@ class HeldJob:
         return self.cancel_reason is not None
 
     def rejects(self, error: BaseException) -> bool:
-        """Report whether `reject_on` applies. A timeout or a stop may cause any error."""
-        return not self.cancelled and is_among(error, self.reject_on)
+        """Report whether an error is not retried. A timeout or a stop may cause any error."""
+        if self.cancelled:
+            return False
+        if is_among(error, self.reject_on):
+            return True
+        if self.max_attempts == 1 and "reject_mistakes" not in self.rules:
+            return False
+        return is_mistake(error) and self._applies(
+            "reject_mistakes", f"job {self.id} is retried, though no retry can fix this: {error}"
+        )
+
+    def note_interruption(self, step: str) -> None:
+        if self.cancelled:
+            vars(self).setdefault("interrupted", set()).add(step)  # threads may race
+
+    def raise_if_interrupted(self, step: str) -> None:
+        """Discard the result of a function that has seen a stop, since it may be only a part."""
+        if step in self.interrupted and self.cancel_reason in ("shutdown", "timeout"):
+            what = f"step {step!r} of job {self.id}" if step else f"job {self.id}"
+            problem = f"{what} has returned after a {self.cancel_reason}, perhaps half a result"
+            if self._applies("discard_interrupted", problem):
+                raise JobCancelled(self.cancel_reason)
+
+    def _applies(self, rule: Rule, problem: str) -> bool:
+        """Report whether a rule is on. If not, a strict task is told what it has missed."""
+        if rule not in self.rules and self.strictness.is_strict:
+            self.strictness.warn(f"rule {rule} is off", problem, 'edition="0.8" turns it on')
+        return rule in self.rules
 
     def raise_if_cancelled(self) -> None:
         if self.cancel_reason:

@@ -7,6 +7,7 @@ import inspect
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, cast
 
+from .._edition import Rules
 from .._errors import NotFoundError
 from .._hooks import HOOKS, Hook, hook_text
 from .._strict import Strictness
@@ -27,10 +28,9 @@ class Definition:
         name: str,
         function: Callable[..., Any],
         options: TaskOptions,
+        rules: Rules,
         *,
         has_body: bool,
-        is_app_strict: bool,
-        is_app_checked: bool = False,
     ) -> None:
         check_values(options, TaskOptions.__optional_keys__)
         if not (name.isprintable() and 0 < len(name.encode()) <= _NAME_BYTES_MAX):
@@ -38,6 +38,8 @@ class Definition:
         if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
             raise TypeError(f"task {name}: a generator cannot be a task")
         self.name = name
+        #: Its name, and its former ones.
+        self.names = (name, *(options.get("former_names") or ()))
         self.function = function
         self.declared = options
         self.queue = options.get("queue", "default")
@@ -45,23 +47,15 @@ class Definition:
         #: It is false if another program runs the task.
         self.has_body = has_body
         self.is_async = inspect.iscoroutinefunction(function)
-        strict = options.get("strict")
-        self.strictness = Strictness(name, is_app_strict if strict is None else strict)
-        self.checks_replay = self._wants_check(is_app_checked)
+        self.rules = rules
+        self.strictness = Strictness(name, rules)
+        self.checks_replay = "check_replay" in rules
+        if options.get("check_replay") and not self.checks_replay:
+            raise ValueError(f"task {name}: check_replay needs strict=True")
         self.retired_patches = frozenset(options.get("retired_patches") or ())
         if self.retired_patches and not self.checks_replay:
             raise ValueError(f"task {name}: retired_patches needs check_replay=True")
         self.signature = functools.cache(self._read_signature)
-
-    def _wants_check(self, is_app_checked: bool) -> bool:
-        wanted = self.declared.get("check_replay")
-        if wanted is None:  # a task that opts out of strict opts out of the check too
-            return is_app_checked and self.strictness.is_strict
-        if not isinstance(wanted, bool):
-            raise TypeError(f"check_replay is True or False, not {wanted!r}")
-        if wanted and not self.strictness.is_strict:
-            raise ValueError(f"task {self.name}: check_replay needs strict=True")
-        return wanted
 
     def _read_signature(self) -> Signature:
         from .signature import Signature

@@ -7,6 +7,7 @@ from datetime import datetime
 from typing import Any, Literal, TypeAlias, TypedDict, cast, get_args
 
 from .._durations import Duration, seconds
+from .._edition import Rule, check_switch
 from .._transport.http import segment
 from .._values import ATTEMPTS_MAX, JobOptions, Priority, check_options, cost_fields, whole_number
 
@@ -47,6 +48,12 @@ class TaskOptions(JobOptions, total=False):
     """The time zone of `cron`, such as "Europe/Berlin". The default is UTC."""
     every: Duration | None
     """A schedule with a fixed interval, in place of `cron`."""
+    edition: str | None
+    """Replaces the edition of the App, so that tasks can adopt one separately."""
+    without: Sequence[Rule]
+    """The names of the edition's rules to leave off, in addition to those of the App."""
+    former_names: Sequence[str]
+    """Its names before a rename. Their jobs run as this task, and their parents do not diverge."""
     strict: bool | None
     """Whether it refuses what other tasks only warn of. The default is that of the App."""
     check_replay: bool | None
@@ -66,6 +73,21 @@ class StepOptions(TypedDict, total=False):
     """The pause before the first retry. It doubles up to `backoff_max`."""
     backoff_max: Duration | None
     """The longest pause between two attempts."""
+    timeout: Duration | None
+    """How long one attempt of the step may take. It then fails with the type "Timeout".
+
+    A coroutine is cancelled. A plain function runs in a thread of its own, which cannot be killed:
+    it sees `job.cancelled`, and its result is ignored.
+    """
+    at_most_once: bool
+    """Records the start first, and never runs the function again. It needs `check_replay`.
+
+    After a failure or an interruption the step raises StepFailed: see its `outcome_unknown`.
+    """
+    input: object
+    """What a replay compares in place of the arguments, such as the item that a closure uses."""
+    compare: bool
+    """False keeps a replay from comparing the arguments, for example if they include the time."""
 
 
 class CallOptions(JobOptions, total=False):
@@ -136,6 +158,10 @@ def check_values(options: Mapping[str, Any], known: frozenset[str]) -> None:
             )
         elif name == "retired_patches" and not _is_list_of_text(value):
             raise TypeError(f'retired_patches is a list of names, as ["new-tax"], not {value!r}')
+        elif name == "former_names" and not _is_list_of_text(value):
+            raise TypeError(f'former_names is a list of names, as ["mail.send"], not {value!r}')
+        elif name in ("strict", "check_replay", "at_most_once", "compare"):
+            check_switch(name, value)
         elif name == "reject_on":
             error_classes(value)
         elif name in ("delay", "backoff"):

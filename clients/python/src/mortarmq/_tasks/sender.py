@@ -113,7 +113,11 @@ class Sender:
         )
 
     def line(self, call: Call) -> JSON:
-        return line_of(call, self.task.strictness)
+        line = line_of(call, self.task.strictness)
+        is_left_open = call.options.get("inherit_key") is None
+        if "key" in line and is_left_open and "inherit_key" in self.task.rules:
+            line["inherit_key"] = True  # the broker needs it for the job's hooks
+        return line
 
     def hook_text(self) -> str:
         """Describe the task as another job's `on_dead` or `on_cancel`."""

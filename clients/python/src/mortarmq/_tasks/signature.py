@@ -12,6 +12,7 @@ import pydantic
 
 from .._convert.converter import Converter, parse_json
 from .._convert.hints import signature_of
+from .._convert.stable import Load, Site
 from .._hooks import Ended
 from .._job import Decline
 from .._strict import Strictness
@@ -105,3 +106,18 @@ class Signature:
         if missing := self._required.difference(given):
             raise TypeError(f"task {self._task}: missing a required argument: {min(missing)!r}")
         return {n: self._converter(n).load_parsed(v, may_decline) for n, v in given.items()}
+
+    def loader(self, given: JSON, may_decline: bool = False) -> Load:
+        """Like `load`, for `load_stably`, which adds the recorded defaults to `given`."""
+
+        def load() -> tuple[JSON, list[Site]]:
+            arguments, sites = self.load(given, may_decline), []
+            if defaults := {n: v for n, v in self.defaults().items() if n not in given}:
+                sites.append(
+                    Site("", "the task", given, None, {n: n for n in self._named}, defaults)
+                )
+            for name, value in arguments.items():
+                sites += self._converter(name).sites(given[name], value, name)
+            return arguments, sites
+
+        return load

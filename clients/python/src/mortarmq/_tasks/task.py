@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar, cast
 from typing_extensions import Self, Unpack
 
 from .._durations import Duration
+from .._edition import UNSET
 from .._loop import block_on
 from .._queues.handles import AsyncJobHandle, JobHandle, JobRef
 from .definition import Definition
@@ -155,13 +156,14 @@ class TaskHandle(JobHandle, Generic[R]):
         super().__init__(job, task.strictness)
         self._task = task
 
-    def result(self, timeout: Duration | None = None, *, follow_retries: bool = False) -> R:  # type: ignore[override]
+    def result(self, timeout: Duration | None = None, *, follow_retries: bool = UNSET) -> R:  # type: ignore[override]
         """Wait for what the function returns. Raise JobFailedError unless the job is done.
 
         Args:
             timeout: How long to wait before TimeoutError is raised. The job goes on. By default
                 there is no limit.
             follow_retries: If the job is dead and has been retried, waits for the newest retry.
+                With an edition, that is the default.
         """
         value = block_on(self._async.result(timeout, follow_retries=follow_retries))
         return cast(R, self._task.load_result(self.id, value))
@@ -174,13 +176,14 @@ class AsyncTaskHandle(AsyncJobHandle, Generic[R]):
         super().__init__(job, task.strictness)
         self._task = task
 
-    async def result(self, timeout: Duration | None = None, *, follow_retries: bool = False) -> R:  # type: ignore[override]
+    async def result(self, timeout: Duration | None = None, *, follow_retries: bool = UNSET) -> R:  # type: ignore[override]
         """Wait for what the function returns. Raise JobFailedError unless the job is done.
 
         Args:
             timeout: How long to wait before TimeoutError is raised. The job goes on. By default
                 there is no limit.
             follow_retries: If the job is dead and has been retried, waits for the newest retry.
+                With an edition, that is the default.
         """
         value = await super().result(timeout, follow_retries=follow_retries)
         return cast(R, self._task.load_result(self.id, value))

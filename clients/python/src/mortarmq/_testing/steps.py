@@ -80,6 +80,7 @@ class RecordedSteps(Generic[C]):
         self._patches: dict[str, JSON] = {}
         #: How often in a row a run has diverged.
         self.holds = 0
+        self._has_forgotten = False
 
     def _move_place(self, steps: list[JSON], call: str = "") -> None:
         calls = {"step": "step", "set": "result"}
@@ -100,20 +101,27 @@ class RecordedSteps(Generic[C]):
             step["ended"] = _now()
         return {"step": step, "order": order}
 
-    def _record(self, name: str, kind: str, state: str, **fields: object) -> JSON:
+    def _record(self, body: JSON, kind: str, state: str, **fields: object) -> JSON:
+        name = body["name"]
+        stores_facts = kind == "step" or name not in self.steps
         if name not in self.steps:
             if len(self.steps) >= _STEPS_MAX:
                 raise _over_limit(f"{_STEPS_MAX} steps")
             self.steps[name] = {"name": name, "kind": kind, "state": state, **fields}
             self.steps[name]["time"] = _now()
             self._move_place([self.steps[name]], "start" if kind == "set" else "")
+        if stores_facts:
+            self.steps[name]["facts"] = body.get("facts")
         return self.steps[name]
 
     def save(self, item: JSON) -> JSON:
+        if item.get("begin"):
+            self._record(item, "step", "begun")
+            return {}
         size = len(to_json(item["value"]).encode())
         if self._bytes + size > _BYTES_MAX:
             raise _over_limit(f"{_BYTES_MAX >> 20} MiB of values")
-        step = self._record(item["name"], "step", "done")
+        step = self._record(item, "step", "done")
         step |= {"state": "done", "value": item["value"], "size": size}
         step["duration_ms"] = item.get("duration_ms", 0)
         self._bytes += size
@@ -123,6 +131,8 @@ class RecordedSteps(Generic[C]):
     def page(self) -> JSON:
         steps = [step.copy() for step in self.steps.values()]
         page = {"items": steps, "status": list(self.status.values()), "restarts": self.restarts}
+        page["signals"] = [{"name": signal["signal"]} for signal in self.signals]
+        page["has_forgotten"] = self._has_forgotten
         patches = list(self._patches.values())
         return page | {"place": {"calls": self._place}, "patches": patches, "holds": self.holds}
 
@@ -160,8 +170,8 @@ class RecordedSteps(Generic[C]):
         return {"step": self.steps[body["name"]]}
 
     def _fail(self, body: JSON, attempts: int) -> None:
-        step = self._record(body["name"], "step", "retrying", failures=0)
-        step["failures"] += 1
+        step = self._record(body, "step", "retrying")
+        step |= {"state": "retrying", "failures": step.get("failures", 0) + 1}
         step["error"] = body["error"]
         if body["last"] or 0 < attempts <= step["failures"]:
             step["state"] = "failed"
@@ -182,9 +192,15 @@ class RecordedSteps(Generic[C]):
         took_one = any(
             step.get("winner", {}).get("kind") == "signal" for step in self.steps.values()
         )
-        return took_one and bool(self.signals)
+        return took_one and not all(self._question(signal) for signal in self.signals)
+
+    def _question(self, signal: JSON) -> JSON | None:
+        step = self.steps.get(signal["signal"], {})
+        return step if "question" in step else None
 
     def restart(self) -> None:
+        self.signals = [signal for signal in self.signals if not self._question(signal)]
+        self._has_forgotten = False
         self.restarts += 1
         self.stream.on_restart()
         self._forget(list(self.steps))
@@ -217,6 +233,7 @@ class RecordedSteps(Generic[C]):
             self.signals += self.steps[name].get("taken", ())
         kept = list(self.steps)[: -len(names)]
         self.stream.void_from(kept[-1] if kept else "", names)
+        self._has_forgotten |= any(self.steps[name]["kind"] in ("step", "set") for name in names)
         self._forget(names)
 
     def _forget(self, names: list[str]) -> None:
@@ -233,7 +250,7 @@ class RecordedSteps(Generic[C]):
     def spawn(self, body: JSON, store: Callable[[JSON], C]) -> JSON:
         if self.depth >= _DEPTH_MAX:
             raise _over_limit(f"a depth of {_DEPTH_MAX}")
-        step = self._record(body["name"], "set", "spawning")
+        step = self._record(body, "set", "spawning")
         children = self.children.setdefault(body["name"], [])
         for line in body["items"]:
             children.append(store(line))
@@ -255,7 +272,9 @@ class RecordedSteps(Generic[C]):
             fields["due"] = now + seconds(body["timeout"])
         elif "until" in body:
             fields["due"] = (read_time(body["until"]) - datetime.now(timezone.utc)).total_seconds()
-        step = self._record(body["name"], body["kind"], "waiting", **fields)
+        if body.get("question"):
+            fields |= {"question": True, "asked_at": next(moments)}
+        step = self._record(body, body["kind"], "waiting", **fields)
         # The signals up to this one are set aside.
         step["after"] = body.get("offer", 1) - (not body.get("set_aside"))
         if not self._is_due(step, now):
@@ -301,7 +320,8 @@ class RecordedSteps(Generic[C]):
         """Return the fields that the earliest signal or ended child gives a wait."""
         rivals: list[JSON] = []
         for signal in self.signals:
-            if signal["signal"] in step["signals"] and signal["at"] > step["after"]:
+            is_in_time = signal["at"] > max(step["after"], step.get("asked_at", 0))
+            if signal["signal"] in step["signals"] and is_in_time:
                 winner = {"kind": "signal", "name": signal["signal"]}
                 rivals.append({"winner": winner, "offer": signal["at"], "value": signal["value"]})
         for name in step["sets"]:
@@ -314,6 +334,8 @@ class RecordedSteps(Generic[C]):
         """Keep a signal, and report whether it is new."""
         if body["id"] in self._signal_ids:
             return False
+        if (question := self._question(body)) and question["state"] != "waiting":
+            raise ConflictError("the question is closed", "GROUP_EXISTS_MISMATCH", 409)
         size = len(to_json(body["value"]).encode())
         waiting = sum(signal["size"] for signal in self.signals)
         if len(self.signals) >= _SIGNALS_MAX or waiting + size > _SIGNALS_BYTES_MAX:

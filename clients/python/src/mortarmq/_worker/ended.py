@@ -11,6 +11,7 @@ from typing import NamedTuple, TypeAlias
 from .._errors import AuthError, MortarMQError, NotFoundError
 from .._hooks import HOOKS, Ended, EndedChild, EndedChildren
 from .._job import Reject
+from .._queues.facts import Notes
 from .._queues.held import HeldJob, Saved
 from .._tasks.definition import Definition
 from .._transport.http import segment
@@ -26,6 +27,7 @@ class _End(NamedTuple):
     error: str | None
     saved: Saved
     read: _Read
+    workflow_id: str = ""
 
 
 class _Pages:
@@ -77,7 +79,7 @@ async def read_end(hook: Job) -> _End | MortarMQError:
             raise NotFoundError("its steps are no longer stored")
         saved = await read_saved(read)
         await _add_results_of_calls(saved, read)
-        return _End(lookup.get("error"), saved, read)
+        return _End(lookup.get("error"), saved, read, lookup["workflow"])
     except (AuthError, NotFoundError) as error:
         error.message = f"cannot read the ended job {id} of queue {queue}: {error.message}"
         return error
@@ -96,14 +98,30 @@ async def _add_results_of_calls(saved: Saved, read: _Read) -> None:
 def make_ended(hook: Job, end: _End | MortarMQError, tasks: Mapping[str, Definition]) -> Ended:
     names = ("job", "queue", "task", "state", "reason")
     fields: JSON = {name: hook.headers.get(f"ended-{name}", "") for name in names}
-    value = hook.bytes
+    value, shape = hook.bytes, {}
     if isinstance(end, MortarMQError):
-        fields["error"] = fields["steps"] = fields["children"] = end
+        fields["error"] = fields["restarts"] = fields["steps"] = fields["children"] = end
     else:
         fields["error"], fields["steps"] = end.error, _values(end.saved)
         fields["children"] = EndedChildren(lambda: _Pages(end).next_page)
         value = end.saved.arguments or value
-    return Ended(**fields, arguments=_arguments(value, tasks.get(fields["task"])))
+        fields["workflow_id"], fields["restarts"] = end.workflow_id, end.saved.restarts
+        notes = Notes(end.saved.steps, has_proceeded=False)
+        shape = notes.get("arguments").get("value", {})
+        if "starts" in notes and not end.saved.has_forgotten:
+            steps = end.saved.steps.values()
+            fields["begun"] = [step["name"] for step in steps if step["kind"] in ("step", "set")]
+    return Ended(**fields, arguments=_arguments(value, shape, tasks.get(fields["task"])))
+
+
+def record_starts(job: HeldJob) -> None:
+    """Have a job with a hook record the start of each step, if none can have run unrecorded."""
+    if job.item.keys().isdisjoint(HOOKS) or job.saved.steps:
+        return
+    headers = {header["name"] for header in job.item.get("headers", ())}
+    is_retry = job.workflow_id != job.id or "dlq-sequence" in headers or "rerun" in job.item
+    if job.item["attempt"] == 1 and not is_retry:
+        job.notes.add("starts", True)
 
 
 def warn_of_missing_hooks(job: HeldJob, task: Definition) -> None:
@@ -124,12 +142,15 @@ def _values(saved: Saved) -> JSON:
     return {step["name"]: restore_tuples(step.get("value")) for step in done}
 
 
-def _arguments(value: bytes, task: Definition | None) -> JSON:
+def _arguments(value: bytes, shape: JSON, task: Definition | None) -> JSON:
+    from .._convert.stable import load_stably  # it imports pydantic
+
     # The job may have died of these very arguments, and its hook must run all the same.
     if task:
         with contextlib.suppress(Exception):
             signature = task.signature()
-            return signature.defaults() | signature.load(signature.parse(value))
+            arguments: JSON = load_stably(signature.loader(signature.parse(value)), shape, None)[0]
+            return signature.defaults() | arguments
     with contextlib.suppress(ValueError):
         if isinstance(given := json.loads(value), dict):
             return given

@@ -4,20 +4,22 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable, Coroutine, Mapping
+from copy import deepcopy
 from typing import Any
 
-from .._job import RetryLater
+from .._job import RetryLater, RunAgain
 from .._loop import block_on, on_io_loop
 from .._queues.held import HeldJob, running_task
 from .._tasks.definition import Definition
 from .._tasks.middleware import Chain
 from .._values import JSON
 from .._workflows.costs import refund_cost
-from .._workflows.job import Ending, Job, begin_replay, held_of, workflow_of
-from .._workflows.replay import MISFIT_CURE
-from .._workflows.search import probes
+from .._workflows.engine import misfit_cure
+from .._workflows.job import Ending, Job, after_probe, begin_replay, held_of, workflow_of
+from .._workflows.values import is_stable, load_noted
 from .capture import Capture
-from .ended import make_ended, read_end, warn_of_missing_hooks
+from .ended import make_ended, read_end, record_starts, warn_of_missing_hooks
+from .legacy_search import probes
 from .outcomes import drop_result
 
 # A job that cannot be checked is offered again after this time.
@@ -46,13 +48,11 @@ class TaskHandler:
     def run(self, job: Job) -> bytes | None:
         given = self._begin(job)
         result = None  # if middleware swallows an error
-        with self._middleware.enter(job), Ending(job):
-            begin_replay(job)
-            for probe in probes(job):
-                with probe as copy, Ending(copy):
-                    self._call(copy, given)
-            result = self._call(job, given)
-            held_of(job).returned = result
+        with self._middleware.enter(job):
+            try:
+                result = self._run(job, given)
+            except RunAgain:
+                result = self._run(after_probe(job), given)
         if request := self._restart_for_signals(job):
             block_on(request)
         return self._dump_result(job, result)
@@ -61,17 +61,38 @@ class TaskHandler:
         given = self._begin(job)
         result = None
         with self._middleware.enter(job):
-            async with Ending(job):
-                begin_replay(job)
-                for probe in probes(job):
-                    with probe as copy:
-                        async with Ending(copy):
-                            await self._call_async(copy, given)
-                result = await self._call_async(job, given)
-                held_of(job).returned = result
+            try:
+                result = await self._run_async(job, given)
+            except RunAgain:
+                result = await self._run_async(after_probe(job), given)
         if request := self._restart_for_signals(job):
             await request
         return self._dump_result(job, result)
+
+    def _run(self, job: Job, given: JSON) -> object:
+        held = held_of(job)
+        with Ending(job):
+            begin_replay(job)
+            for probe in probes(job):
+                with probe as copy, Ending(copy):
+                    self._call(copy, given)
+            held.returned = self._call(job, given)
+            held.raise_if_interrupted("")
+        return held.returned
+
+    async def _run_async(self, job: Job, given: JSON) -> object:
+        held = held_of(job)
+        async with Ending(job):
+            begin_replay(job)
+            for probe in probes(job):
+                with probe as copy:
+                    async with Ending(copy):
+                        await self._call_async(copy, given)
+            held.returned = await self._call_async(job, given)
+            if held.is_task_cancelled:
+                held.note_interruption("")
+            held.raise_if_interrupted("")
+        return held.returned
 
     def _call(self, job: Job, given: JSON) -> object:
         if name := self._task.signature().ended_parameter:
@@ -105,13 +126,15 @@ class TaskHandler:
         held.needs_result = held.strictness.is_strict
         held.dump_arguments = signature.dump
         if held.timeout:
-            held.timeout.is_per_step = self._task.declared.get("timeout_per_step", False)
+            held.timeout.is_per_step = "timeout_per_step" in held.rules
         if "workflow" in held.item:
             held.version = self._version()
         if self._task.checks_replay:
             self._ask_for_check(held)
         running_task.set(held)
         warn_of_missing_hooks(held, self._task)
+        if "record_starts" in held.rules:
+            record_starts(held)
         if self._capture:
             self._capture.begin(held)
         return {} if signature.ended_parameter else signature.parse(job.bytes)
@@ -129,12 +152,18 @@ class TaskHandler:
         # A job that has had effects must go on, also after a rollback of its code.
         held = held_of(job)
         has_begun = "workflow" in held.item and held.saved.steps
+        signature = self._task.signature()
         try:
-            return self._task.signature().load(given, may_decline=not has_begun)
+            if not is_stable(held, "arguments", {}):
+                return signature.load(given, may_decline=not has_begun)
+            # Recorded defaults are added to the JSON, which the run after a probe needs as it was.
+            load = signature.loader(deepcopy(given) if has_begun else given, not has_begun)
+            arguments: JSON = load_noted(held, "arguments", {}, load)
+            return arguments
         except TypeError as error:
             if (workflow := workflow_of(job)) and workflow.replay.is_held_back:
                 problem = f"cannot take its arguments: {error}"
-                raise workflow.replay.diverge(problem, MISFIT_CURE) from None
+                raise workflow.replay.diverge(problem, misfit_cure(error)) from None
             raise
 
     def _restart_for_signals(self, job: Job) -> Coroutine[Any, Any, None] | None:

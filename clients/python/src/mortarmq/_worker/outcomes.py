@@ -14,7 +14,7 @@ from types import FrameType
 from typing import TYPE_CHECKING, TypeAlias
 
 from .._errors import MortarMQError, UnavailableError
-from .._job import Decline, Diverged, JobCancelled, Reject, RetryLater, deciding_error
+from .._job import Decline, Diverged, JobCancelled, Reject, RetryLater, deciding_error, is_mistake
 from .._limits import VALUE_BYTES_MAX
 from .._loop import block_on, log, note
 from .._queues.held import HeldJob
@@ -252,7 +252,8 @@ def _explain_debugger(error: BaseException) -> None:
 def _failed(job: HeldJob, error: BaseException, timeout: float | None = None) -> Outcome:
     _explain_debugger(error)
     if job.rejects(error):
-        _log(logging.ERROR, job, error, "is rejected, because its error is in reject_on")
+        why = "no retry can fix its error" if is_mistake(error) else "its error is in reject_on"
+        _log(logging.ERROR, job, error, f"is rejected, because {why}")
         return Nack(_describe(error), reject=True)
     error = deciding_error(error)
     if isinstance(error, Reject):

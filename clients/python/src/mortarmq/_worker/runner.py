@@ -12,11 +12,12 @@ import sys
 import threading
 import traceback
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import cached_property, partial
 from typing import Protocol, TypeAlias
 
-from .._host import IMPLICIT_DAEMON
+from .._host import IMPLICIT_DAEMON, start_thread
+from .._job import JobCancelled
 from .._loop import Mailbox, Post, io_loop, note, post_log, spawn
 from .._queues.backend import Backend
 from .._queues.held import CancelReason, HeldJob
@@ -86,6 +87,19 @@ class _Run:
     loading: asyncio.Task[None] | None = None
     thread: int = 0
     task: asyncio.Task[None] | None = None
+    #: Whoever takes its only item reports the outcome: the handler, or else `_abandon`.
+    ticket: list[None] = field(default_factory=lambda: [None])
+
+    def claim(self) -> bool:
+        try:
+            self.ticket.pop()
+        except IndexError:
+            return False
+        return True
+
+    def cancel_task(self) -> None:
+        if self.task:
+            self.job.is_task_cancelled = self.task.cancel()
 
 
 class LocalRunner:
@@ -136,7 +150,7 @@ class LocalRunner:
         return self._version
 
     def start(self, job: HeldJob) -> None:
-        job.backend = self._backend
+        job.backend, job.abandon = self._backend, self._abandon
         try:
             handler, is_async, timeout = self._route(job)
         except Exception as error:
@@ -195,7 +209,28 @@ class LocalRunner:
         if run := self._runs.get(job):
             if run.loading:
                 run.loading.cancel()
-            self._loop.call_soon_threadsafe(lambda: run.task and run.task.cancel())
+            self._loop.call_soon_threadsafe(run.cancel_task)
+
+    def _abandon(self, job: HeldJob) -> None:
+        run = self._runs.get(job)
+        if not (run and run.claim()):
+            return
+        job.is_abandoned = True
+        if not (run.task or self._in_thread):
+            self._home(self._forget_thread)
+        # The outcome is logged, and the application's handlers must not block the I/O loop.
+        settle = partial(self._settle, run, None, JobCancelled("the run has ended"))
+        start_thread("mortarmq-abandon", settle)
+
+    def _forget_thread(self) -> None:
+        self._threads -= 1
+
+    def _on_handler_end(self, run: _Run, value: object, error: BaseException | None) -> None:
+        if run.claim():
+            self._settle(run, value, error)
+
+    def _settle(self, run: _Run, value: object, error: BaseException | None) -> None:
+        self._ended.put((run.job, outcome_of(run.view, run.timeout, value, error)))
 
     def describe_stuck(self, job: HeldJob) -> str:
         """Return the error of a job that ignores its timeout, with the place where it hangs."""
@@ -219,6 +254,8 @@ class LocalRunner:
     def _serve(self) -> None:
         while run := self._jobs.get():
             self._call_here(run)
+            if run.job.is_abandoned:  # another thread has taken its place
+                return
 
     def _call_here(self, run: _Run) -> None:
         run.thread = threading.get_ident()
@@ -236,9 +273,9 @@ class LocalRunner:
             except Abandoned:
                 raise
             except BaseException as error:  # sys.exit in a handler fails its job, too
-                self._ended.put((job, outcome_of(run.view, run.timeout, None, error)))
+                self._on_handler_end(run, None, error)
             else:
-                self._ended.put((job, outcome_of(run.view, run.timeout, value, None)))
+                self._on_handler_end(run, value, None)
 
     def _start_task(self, start: tuple[_Run, Awaitable[object] | None]) -> None:
         self._context.run(self._loop.create_task, self._await(*start))
@@ -253,11 +290,11 @@ class LocalRunner:
                 assert inspect.isawaitable(call)
                 value = await call
             except BaseException as error:
-                self._ended.put((job, outcome_of(run.view, run.timeout, None, error)))
+                self._on_handler_end(run, None, error)
                 if isinstance(error, KeyboardInterrupt):
                     raise
             else:
-                self._ended.put((job, outcome_of(run.view, run.timeout, value, None)))
+                self._on_handler_end(run, value, None)
 
     def _end(self, ended: tuple[HeldJob, Outcome]) -> None:
         job, outcome = ended

@@ -210,8 +210,8 @@ class Worker:
         query = self._query | {"worker": name}
         self._io_loop = io_loop()
         backend = self._connection.backend()
-        # Only a worker with this header gets jobs with a saved failure, a restart or a check.
-        headers = {"Mortarmq-Workflows": "3"}
+        # Only workers with this header get jobs with a saved failure, a restart, a check or facts.
+        headers = {"Mortarmq-Workflows": "4"}
         if self._work_ahead:
             headers["Mortarmq-Work-Ahead"] = "1"
 

@@ -16,7 +16,7 @@ from typing import Any
 
 from .._convert.converter import StepConverter
 from .._errors import NotFoundError
-from .._job import Reject
+from .._job import Reject, mistake
 from .._queues.saves import BATCH_BYTES_MAX, BATCH_ITEMS_MAX
 from .._tasks.task import Arguments, Task, sender_of, value_of
 from .._values import JSON, to_json
@@ -42,12 +42,14 @@ class ChildSet:
 
     def __init__(self, run: Run, name: str, task: Task[..., Any]) -> None:
         if not isinstance(task, Task):
-            raise TypeError(f"{name!r} needs a task, not {task!r}: a function goes into a step")
+            raise mistake(
+                TypeError(f"{name!r} needs a task, not {task!r}: a function goes into a step")
+            )
         self._sender = with_inherited_key(run.job, sender_of(task))
         for option in ("unique", "id", "outbox"):
             if self._sender.options.get(option) is not None:
                 advice = "publish such a job in a step"
-                raise ValueError(f"a child of {name!r} cannot have {option}: {advice}")
+                raise mistake(ValueError(f"a child of {name!r} cannot have {option}: {advice}"))
         own, its = run.job.backend, self._sender.connection.backend()
         if own and own.urls and its.urls and set(own.urls).isdisjoint(its.urls):
             problem = "its app has another address, but a child is stored in its parent's cluster"
@@ -55,6 +57,8 @@ class ChildSet:
             run.job.strictness.warn(f"child {task.name}", problem, cure)
         self.name = name
         self.task = self._sender.task
+        #: Those of a new set, until its first request has them.
+        self.facts: JSON | None = None
         self._run = run
         self._queue = task.queue
         self._items: Any = None
@@ -151,6 +155,9 @@ class ChildSet:
         fields = {"name": self.name, "queue": queue, "first": first, **fields}
         if self._sender.options.get("parent_stream"):
             fields["stream"] = True
+        if self.facts is not None:
+            fields |= run.job.notes.attach(self.facts)
+            self.facts = None
         await run.flush_chunks()
         body = run.body(fields, items=b"[%b]" % b",".join(lines))
 

@@ -10,15 +10,15 @@ from collections.abc import Callable, Coroutine, Generator
 from typing import Any
 
 from .._errors import NEEDS_STREAMS
-from .._job import JobCancelled, Reject
+from .._job import JobCancelled, Reject, mistake
 from .._limits import SMALL_VALUE_BYTES_MAX
 from .._loop import block_on, on_io_loop
 from .._queues.held import HeldJob
 from .._queues.writer import AHEAD_BYTES_MAX
 from .._values import to_json
+from .engine import Engine
 from .failures import Failures
 from .place import Call
-from .replay import Replay
 from .run import Run
 
 # A stream keeps no more than this.
@@ -47,10 +47,18 @@ class Written:
 WRITTEN = Written()
 
 
+def encode_small(what: str, value: object, bytes_max: int) -> bytes:
+    try:
+        data = to_json(value).encode()
+    except (TypeError, ValueError) as error:
+        raise mistake(error) from None
+    if len(data) > bytes_max:
+        raise mistake(ValueError(f"{what} may have {bytes_max} bytes of JSON, not {len(data)}"))
+    return data
+
+
 def encode_chunk(value: object, step: str) -> bytes:
-    data = to_json(value).encode()
-    if len(data) > SMALL_VALUE_BYTES_MAX:
-        raise ValueError(f"a chunk may have {SMALL_VALUE_BYTES_MAX} bytes of JSON, not {len(data)}")
+    data = encode_small("a chunk", value, SMALL_VALUE_BYTES_MAX)
     if step:
         return b'{"step":%b,"value":%b}' % (to_json(step).encode(), data)
     return b'{"value":%b}' % data
@@ -98,7 +106,7 @@ class Chunks:
        replay could not tell whether the chunk is final.
     """
 
-    def __init__(self, run: Run, replay: Replay, failures: Failures) -> None:
+    def __init__(self, run: Run, replay: Engine, failures: Failures) -> None:
         self._run = run
         self._replay = replay
         self._failures = failures

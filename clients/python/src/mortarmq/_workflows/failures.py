@@ -34,7 +34,11 @@ class Failures:
 
     def __init__(self, run: Run) -> None:
         self._run = run
-        self._unsaved: dict[str, JSON] = {}
+        #: The failures that are told, and not saved as caught yet.
+        self.unsaved: dict[str, JSON] = {}
+        #: The orders that this run's catches have got, and the highest of them.
+        self.catch_orders: dict[str, int] = {}
+        self.last_catch = 0
         #: The failures that wait to be told, by the number of their call.
         self.untold: list[int] = []
         self.told: dict[str, StepFailed] = {}
@@ -47,15 +51,15 @@ class Failures:
     def may_move_place(self) -> bool:
         """Whether `save` may do so. A step that has failed alone is the place already."""
         if self._run.branches.are_many:
-            return bool(self._unsaved)
-        return any(step["kind"] == "set" for step in list(self._unsaved.values()))
+            return bool(self.unsaved)
+        return any(step["kind"] == "set" for step in list(self.unsaved.values()))
 
     async def count(
-        self, name: str, error: BaseException, options: JSON | None, began: float
+        self, name: str, error: BaseException, options: JSON | None, fields: JSON
     ) -> JSON:
         """Return the step after its function has raised. Unless that is final, the run ends."""
         run, decision = self._run, deciding_error(error)
-        is_last = isinstance(decision, Reject) or run.job.rejects(error)
+        is_last = fields.get("last") or isinstance(decision, Reject) or run.job.rejects(error)
         is_free = isinstance(decision, RetryLater) and not decision.count_attempt
         request = fail_request(name, type(decision).__name__, _message(decision), options or {})
         step: JSON = {"name": name, "state": "retrying", "error": request["error"]}
@@ -65,7 +69,7 @@ class Failures:
         is_stopped = run.job.cancelled or isinstance(decision, Decline | JobCancelled)
         if is_last or not (is_free or is_stopped):
             try:
-                request |= {"last": is_last, **run.duration_since(began)}
+                request |= fields | {"last": is_last}
                 step = (await run.post("/step", request))["step"]
             except BrokerTooOld:
                 run.job.set_open_step(name, None)
@@ -107,7 +111,7 @@ class Failures:
         run.raise_if_ended()
         run.job.raise_if_cancelled()
         if step["state"] != "caught":
-            self._unsaved[failure.step] = step
+            self.unsaved[failure.step] = step
         self.told[failure.step] = failure
         raise failure
 
@@ -116,7 +120,7 @@ class Failures:
         run = self._run
         if self.abandoned:
             problem = "was cancelled from outside, as by asyncio.timeout, so a replay would run it"
-            cure = "put the timeout inside the step's function"
+            cure = "put the timeout inside the step's function, or use job.options(timeout=...)"
             raise run.stop(RuntimeError(f"step {min(self.abandoned)!r} {problem}: {cure}"))
         for name in list(self.unrecorded):
             problem = "its error was caught, but a replay runs it again and may take another branch"
@@ -124,7 +128,7 @@ class Failures:
             run.job.strictness.warn(f"step {name!r}", problem, cure)
         self.unrecorded.clear()
 
-        for name, step in list(self._unsaved.items()):
+        for name, step in list(self.unsaved.items()):
             request = {"action": "catch", "name": name, "revision": step.get("revision", 0)}
             try:
                 answer = await run.post("/step", request)
@@ -134,10 +138,12 @@ class Failures:
             if answer["step"]["state"] != "caught":
                 reason = f"a child of {name!r} was retried meanwhile"
                 raise run.stop(RetryLater(0, reason, count_attempt=False))
-            self._unsaved.pop(name, None)
+            self.catch_orders[name] = answer["step"].get("order", 0)
+            self.last_catch = max(self.last_catch, self.catch_orders[name])
+            self.unsaved.pop(name, None)
             run.reset_failures()
 
     def give_up_requests(self, steps: list[str]) -> list[JSON]:
         """Tell the broker if a retry would only meet these failures again."""
-        are_saved = all(name in self.told and name not in self._unsaved for name in steps)
+        are_saved = all(name in self.told and name not in self.unsaved for name in steps)
         return [{"action": "give_up", "name": steps[0]}] if steps and are_saved else []

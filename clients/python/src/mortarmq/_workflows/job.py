@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import copy
 import logging
 import threading
 from collections.abc import AsyncIterable, Awaitable, Callable, Coroutine, Iterable, Mapping
@@ -26,6 +28,8 @@ from typing import (
 from typing_extensions import Unpack
 
 from .._durations import Duration, any_seconds
+from .._hooks import step_key
+from .._job import JobCancelled
 from .._limits import find_refusal
 from .._loop import run_now
 from .._queues.held import CancelReason, HeldJob
@@ -42,14 +46,14 @@ from .._values import (
     read_text,
     read_time,
     retry_fields,
-    to_json,
 )
 from . import strays
-from .chunks import WRITTEN, check_writable, encode_chunk, note_write, send_chunk
+from .chunks import WRITTEN, check_writable, encode_chunk, encode_small, note_write, send_chunk
 from .logger import JobLogger
 from .races import AsyncChild, Child, Winner
 from .results import Outcome, Results
-from .run import running_step, step_name
+from .run import running_step, step_name, step_time_left
+from .sequencer import Sequencer
 
 if TYPE_CHECKING:
     from .workflow import Workflow
@@ -73,6 +77,12 @@ _PROGRESS_BYTES_MAX = 1024
 running_job: ContextVar[Job | None] = ContextVar("mortarmq_job", default=None)
 
 
+def _raise_if_step_has_expired() -> None:
+    """The workflow has gone on without such a step, so it must leave no more traces."""
+    if step_time_left() <= 0:
+        raise JobCancelled("timeout")
+
+
 class Job(Value):
     """A job that a worker runs. Its value is in `bytes`, `text` and `json()`.
 
@@ -83,6 +93,7 @@ class Job(Value):
     """
 
     _workflow: Workflow | None = None  # it is made when needed, so that other jobs pay nothing
+    _successor: Job | None = None  # it has taken over after a probe
     _stray_of: Strictness | None = None  # of a stand-in on a thread that works for a real job
 
     def __init__(self, item: JSON, held: HeldJob | None = None) -> None:
@@ -104,7 +115,10 @@ class Job(Value):
     @property
     def cancel_reason(self) -> CancelReason | None:
         """Why the handler should stop, or None."""
-        return self._held.cancel_reason
+        if reason := self._held.cancel_reason:
+            self._held.note_interruption(step_name(self))
+            return reason
+        return "timeout" if step_time_left() <= 0 else None
 
     @cancel_reason.setter
     def cancel_reason(self, reason: CancelReason | None) -> None:
@@ -138,12 +152,17 @@ class Job(Value):
 
     @property
     def cancelled(self) -> bool:
-        """Whether the handler should stop. It stops by raising: a return means done."""
+        """Whether the handler should stop. It stops by raising: a return means done.
+
+        With an edition, a step or task that has read True at a shutdown or a timeout has no result,
+        even if it returns one.
+        """
         return self.cancel_reason is not None
 
     def raise_if_cancelled(self) -> None:
         """Raise JobCancelled if the handler should stop."""
-        self._held.raise_if_cancelled()
+        if reason := self.cancel_reason:
+            raise JobCancelled(reason)
 
     def sleep(self, seconds: Duration) -> None:
         """Like time.sleep, but raise JobCancelled as soon as the handler should stop.
@@ -151,7 +170,9 @@ class Job(Value):
         Args:
             seconds: A number, a timedelta, or text such as "90s".
         """
-        self._held.sleep(any_seconds(seconds))
+        with contextlib.suppress(JobCancelled):  # the next line also notes who has seen it
+            self._held.sleep(min(any_seconds(seconds), step_time_left()))
+        self.raise_if_cancelled()
 
     def progress(self, value: object) -> None:
         """Show a value in the job's lookup. It never blocks, so call it at will.
@@ -159,9 +180,7 @@ class Job(Value):
         Args:
             value: Anything whose JSON has up to 1 KiB.
         """
-        text = to_json(value)
-        if (size := len(text.encode())) > _PROGRESS_BYTES_MAX:
-            raise ValueError(f"progress may have {_PROGRESS_BYTES_MAX} bytes of JSON, not {size}")
+        text = encode_small("progress", value, _PROGRESS_BYTES_MAX).decode()
         self._tell_if_stray("progress")
         self._held.progress = text
 
@@ -184,6 +203,7 @@ class Job(Value):
         self._tell_if_stray("chunk")
         if not held.backend or held.is_trial:
             return WRITTEN
+        _raise_if_step_has_expired()
         check_writable(held)
         if not step:
             note_write(held)
@@ -208,14 +228,13 @@ class Job(Value):
         """An idempotency key, which is the same in each run of a step until a `restart`."""
         if not (name := step_name(self)):
             raise RuntimeError("step_key exists only inside the function of a step")
-        workflow = self.workflow_id or self._item["time"]
-        restarts = self._held.saved.restarts
-        return f"{workflow}.{restarts}:{name}" if restarts else f"{workflow}:{name}"
+        return step_key(self.workflow_id or self._item["time"], self._held.saved.restarts, name)
 
     @property
     def suspended(self) -> bool:
         """Whether this run has ended in a wait. Middleware sees that as a normal return."""
-        return self._workflow is not None and self._workflow.is_suspended
+        workflow = workflow_of(self)
+        return workflow is not None and workflow.is_suspended
 
     def step(self, name: str, function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
         """Call a function unless it has succeeded before, and keep its value.
@@ -233,7 +252,7 @@ class Job(Value):
         """
         return cast(R, self._step(None, name, partial(function, *args, **kwargs)))
 
-    def _step(self, options: JSON | None, name: str, function: Callable[[], object]) -> Any:
+    def _step(self, options: StepOptions | None, name: str, function: Callable[[], object]) -> Any:
         self._tell_if_stray(f"step {name!r}")
         flow = self._open_workflow()
         return flow.perform(flow.step, name, function, options)
@@ -242,13 +261,14 @@ class Job(Value):
         """Return a `step` with these options, which fails as in a strict task.
 
         Args:
-            **options: The step's own retries: see `StepOptions`.
+            **options: Retries, `timeout`, `at_most_once` and more: see `StepOptions`.
         """
         check_values(options, StepOptions.__optional_keys__)
-        fields = retry_fields(options)
-        if refusal := find_refusal(fields):
+        if refusal := find_refusal(retry_fields(options)):
             raise ValueError(refusal)
-        return Steps(partial(self._step, fields))
+        if options.get("at_most_once") and options.get("attempts") not in (None, 1):
+            raise ValueError("a step with at_most_once has one attempt: remove attempts")
+        return Steps(partial(self._step, options))
 
     def call(self, name: str, task: Task[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
         """Run a task as a child, and return its result.
@@ -379,6 +399,33 @@ class Job(Value):
         flow = self._open_workflow()
         return flow.perform(flow.wait_for_signal, step or signal, signal, timeout, type)
 
+    @overload
+    def ask(self, name: str, subject: object, *, timeout: None = None) -> bool: ...
+    @overload
+    def ask(self, name: str, subject: object, *, timeout: _Limit) -> bool | None: ...
+    @overload
+    def ask(self, name: str, subject: object, type: type[T], timeout: None = None) -> T: ...
+    @overload
+    def ask(self, name: str, subject: object, type: type[T], timeout: _Limit) -> T | None: ...
+    @overload
+    def ask(self, name: str, subject: object, type: Any, timeout: _Limit | None = None) -> Any: ...
+    def ask(self, name: str, subject: object, type: Any = bool, timeout: Any = None) -> Any:
+        """Ask a person, and wait for the answer without holding a worker. It needs `check_replay`.
+
+        The status "questions" shows the subject under the name while the question is open. The
+        answer is a signal of that name. One that comes earlier does not count, and one that comes
+        after the workflow has taken an answer is refused.
+
+        Args:
+            name: Names the question and its signal. It must be unique within the workflow.
+            subject: What is to be decided, as plain JSON or a model. If a replay has another
+                subject, the job is held, so compute it in a step.
+            type: Converts the answer. One that does not fit is set aside.
+            timeout: A duration or a time, after which it returns None.
+        """
+        flow = self._open_workflow()
+        return flow.perform(flow.ask, name, subject, timeout, type)
+
     def set_status(self, key: str, value: object, *, type: Any = None) -> None:
         """Store a value for the `status` of this job's handles.
 
@@ -388,6 +435,7 @@ class Job(Value):
             type: Converts the value, as an annotation converts an argument.
         """
         self._tell_if_stray("status")
+        _raise_if_step_has_expired()
         return cast(None, self._open_workflow().set_status(key, value, type))
 
     def report_cost(self, cost: int) -> None:
@@ -478,6 +526,24 @@ class AsyncJob(Job):
             self, name: str, /, *rivals: _Rival, timeout: _Limit, types: _Types = None
         ) -> _Awaited[Winner | None]: ...
         def first(self, /, *args: Any, **kwargs: Any) -> Any: ...
+
+        @overload  # type: ignore[override]
+        def ask(self, name: str, subject: object, *, timeout: None = None) -> _Awaited[bool]: ...
+        @overload
+        def ask(self, name: str, subject: object, *, timeout: _Limit) -> _Awaited[bool | None]: ...
+        @overload
+        def ask(
+            self, name: str, subject: object, type: type[T], timeout: None = None
+        ) -> _Awaited[T]: ...
+        @overload
+        def ask(
+            self, name: str, subject: object, type: type[T], timeout: _Limit
+        ) -> _Awaited[T | None]: ...
+        @overload
+        def ask(
+            self, name: str, subject: object, type: Any, timeout: _Limit | None = None
+        ) -> _Awaited[Any]: ...
+        def ask(self, *args: Any, **kwargs: Any) -> Any: ...
 
         async def report_cost(self, cost: int) -> None: ...  # type: ignore[override]
 
@@ -570,7 +636,20 @@ def held_of(job: Job) -> HeldJob:
 
 def workflow_of(job: Job) -> Workflow | None:
     """Return None unless the handler has used a step, a child or a wait."""
-    return job._workflow  # noqa: SLF001
+    return (job._successor or job)._workflow  # noqa: SLF001
+
+
+def after_probe(job: Job) -> Job:
+    """Return a new view for the handler. Branches that the probe has left keep the ended one."""
+    probe, again = workflow_of(job), copy.copy(job)
+    del vars(again)["_workflow"]
+    replay = again._open_workflow().replay  # noqa: SLF001
+    assert probe and isinstance(probe.replay, Sequencer) and isinstance(replay, Sequencer)
+    replay.probed = probe.replay.probed
+    job._successor = again  # noqa: SLF001
+    running_job.set(again)
+    held_of(job).renew_timeout()
+    return again
 
 
 def begin_replay(job: Job) -> None:

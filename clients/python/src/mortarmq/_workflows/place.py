@@ -6,12 +6,10 @@ import math
 from typing import NamedTuple
 
 from .._queues.held import Saved
-from .._values import JSON, read_time
+from .._values import JSON
 
 _FINAL = ("done", "timed_out", "caught")
 _ERROR_CHARS_MAX = 200
-# The worker's clock gives a duration, and the broker's an end. Both round, and they drift.
-_ROUNDING_SECONDS, _DRIFT = 0.002, 0.01
 _ORDER_FIELDS = {"start": "start_order", "cancel": "cancel_order"}
 _NOUNS = {
     "start": "the start of",
@@ -27,6 +25,11 @@ class Call(NamedTuple):
 
     name: str
     kind: str
+
+    @property
+    def key(self) -> str:
+        """Its name among the notes."""
+        return f"{self.kind}:{self.name}"
 
     def __str__(self) -> str:
         return f"{_NOUNS[self.kind]} {self.name!r}" if self.name else f"to {self.kind}"
@@ -45,7 +48,7 @@ def _own_call(step: JSON) -> Call:
     return Call(step["name"], {"step": "step", "set": "result"}.get(step["kind"], "wait"))
 
 
-def _last_change(step: JSON) -> str:
+def last_change(step: JSON) -> str:
     return str(step.get("ended", step.get("time", "")))
 
 
@@ -53,7 +56,7 @@ def _derive_place(steps: list[JSON]) -> list[Call]:
     """Guess it for a broker that keeps none. That is good enough for the status."""
     if not steps:
         return []
-    last = max(reversed(steps), key=_last_change)
+    last = max(reversed(steps), key=last_change)
     if last["kind"] == "set" and last["state"] in ("spawning", "waiting"):
         return [Call(last["name"], "start")]
     return [_own_call(last)]
@@ -82,9 +85,6 @@ class Place:
         #: The calls that return only after the replay, although they have ended.
         self.late = {call for call, order in self.ended.items() if order > last}
         self.late.update(self.calls, self.open_waits)
-        early = (call for call, order in self.ended.items() if order and call not in self.late)
-        #: The other calls that have an order, sorted by it.
-        self.ordered = sorted(early, key=self.ended.__getitem__)
 
     def _add(self, step: JSON) -> None:
         own = _own_call(step)
@@ -113,41 +113,6 @@ class Place:
 
     def step_of(self, call: Call) -> JSON:
         return self._steps.get(call.name, {})
-
-    def time_of(self, call: Call) -> str:
-        """Return about when a call has ended, or "" if the broker does not say."""
-        step = self.step_of(call)
-        return str(step.get("time", "")) if call.kind == "start" else _last_change(step)
-
-    def is_before(self, call: Call, other: Call) -> bool:
-        if self._order(call) and self._order(other):
-            return self._order(call) < self._order(other)
-        return self.time_of(call) <= self.time_of(other)
-
-    def find_rivals(self, asked: set[Call]) -> tuple[set[Call], float]:
-        """Return the skipped calls since the last wait that ended while a step was running.
-
-        A timer may have won against that step. The second value is the seconds that the steps
-        took until then, which a replay does not take.
-        """
-        rivals: set[Call] = set()
-        if not all(call.kind == "step" and call in self.ended for call in self.calls):
-            return rivals, 0
-        steps: list[tuple[float, float]] = []
-        first_begin, last_end = math.inf, -math.inf
-        for call in sorted(filter(self._order, self.ended), key=self._order, reverse=True):
-            end = read_time(self.time_of(call)).timestamp()
-            if call not in asked:
-                if call in self.effects and first_begin < end:
-                    rivals.add(call)
-                    last_end = max(last_end, end)
-            elif call.kind in ("wait", "result"):
-                break
-            elif took := self.step_of(call).get("duration_ms", 0) / 1000:
-                begin = end - took * (1 - _DRIFT) + _ROUNDING_SECONDS
-                steps.append((begin, took))
-                first_begin = min(first_begin, begin)
-        return rivals, sum(took for begin, took in steps if begin < last_end)
 
     def has_recorded(self, call: Call) -> bool:
         """Report whether an earlier run has surely made this call."""

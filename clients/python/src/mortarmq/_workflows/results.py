@@ -12,6 +12,7 @@ from .._loop import block_on
 from .._tasks.definition import Definition
 from .._values import JSON, Paged, Value, read_bytes
 from .run import Run, counted
+from .values import load_value
 
 R = TypeVar("R")
 
@@ -107,12 +108,18 @@ class Results(Sequence[R], Paged):
             raise AuthError(f"child {child['index']} {text}", "NOT_PERMITTED")
         if child["state"] == "done":
             try:
-                result = self._task.load_result(id, Value(read_bytes(child, "result")))
+                result = self._convert(id, read_bytes(child, "result"))
             except (TypeError, NotFoundError) as error:
                 raise self._misfit(self._name, error) from None
         if self._as_outcomes:
             result = Outcome(child["index"], id, child["state"], result, child.get("error"))
         return cast(R, result)
+
+    def _convert(self, id: str, data: bytes) -> object:
+        if not data:
+            return self._task.load_result(id, Value(data))
+        converter = self._task.signature().result
+        return load_value(self._run.job, "result", self._name, converter, data, len(self) == 1)
 
     def __repr__(self) -> str:
         return f"<Results of {self._name!r}: {len(self)} children, {self.failed} failed>"

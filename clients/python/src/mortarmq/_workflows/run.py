@@ -20,6 +20,7 @@ from .._queues.saves import TRY_SECONDS
 from .._transport.http import back_off, segment
 from .._values import JSON, to_json
 from .branches import Branches
+from .grace import Grace
 from .turns import Tier, Turns
 
 T = TypeVar("T")
@@ -38,6 +39,14 @@ _QUIET_TURNS = 4
 
 #: The handler's `Job` and the name of the step whose function is running.
 running_step: ContextVar[tuple[object, str] | None] = ContextVar("mortarmq_step", default=None)
+
+
+#: When the running step's own timeout ends, on the monotonic clock.
+step_deadline: ContextVar[float] = ContextVar("mortarmq_deadline", default=math.inf)
+
+
+def step_time_left() -> float:
+    return step_deadline.get() - time.monotonic()
 
 
 def step_name(owner: object) -> str:
@@ -95,6 +104,10 @@ class Run:
         self.branches = Branches(job, owner)
         self.turns = Turns()
         self._last_order = 0
+        #: By branch, the order of an answer that has not returned to the handler yet.
+        self.orders: dict[object, int] = {}
+        #: The handler is still running.
+        self.has_handler = owner is not None
         self.end: BaseException | None = None
         #: The handler has ended, and only running steps go on.
         self.is_closing = False
@@ -104,6 +117,8 @@ class Run:
         self.calls: set[object] = set()
         self.working: set[object] = set()
         self.resting: set[object] = set()
+        #: The steps whose values are on their way to the broker.
+        self.saving: set[object] = set()
 
     @property
     def is_suspended(self) -> bool:
@@ -128,6 +143,7 @@ class Run:
             order = answer.get("order", 0)
         finally:
             self._last_order = max(self._last_order, order)
+            self.orders[branch] = order
             if order and self.branches.are_many:
                 self.turns.enter(branch, Tier.LIVE, order)
             else:
@@ -195,7 +211,7 @@ class Run:
             answer = await self._try_with_log(path, fields)
             answer = answer or await self.io(request(body=self.body(fields, **encoded)))
         except MortarMQError as error:
-            if path == "/wait" or not is_too_old(error):
+            if path == "/wait" or "facts" in fields or not is_too_old(error):
                 raise
             self.has_old_broker = True
             raise BrokerTooOld from None
@@ -221,6 +237,9 @@ class Run:
                         break
                 await self.io(self.read("/steps", {"max": 1}))  # returns when the outage is over
         return None
+
+    def now(self) -> float:
+        return time.monotonic()
 
     def duration_since(self, began: float) -> JSON:
         """Return the field for the time that a step's function has taken, if the broker has it."""
@@ -296,5 +315,11 @@ class Run:
         if not self.end:
             self.end = end
             self.job.is_unwinding = self.is_checked and self.is_suspended
+            self.limit_handler()
         self.turns.wake_all()
         return (Suspended if self.is_suspended else JobCancelled)(str(self.end))
+
+    def limit_handler(self, extra_seconds: float = 0) -> None:
+        """Give the handler a short time to end by itself."""
+        if self.has_handler and "end_handler" in self.job.rules:
+            Grace(self.job, self.working, lambda: self.has_handler, extra_seconds).start()

@@ -18,12 +18,12 @@ async def read_saved(
     """`read` takes a path below the job's, and a query."""
     saved, page = Saved(), first_page or await read("/steps", {"after": None})
     while True:
-        saved.steps |= {step["name"]: step for step in [*page["items"], *page.get("failures", ())]}
+        steps = [*page["items"], *page.get("failures", ()), *page.get("begun", ())]
+        saved.steps |= {step["name"]: step for step in steps}
+        saved.has_forgotten |= page.get("has_forgotten", False)
         saved.status |= {status["key"]: status for status in page.get("status", ())}
         saved.restarts = page.get("restarts", saved.restarts)
-        saved.has_signals |= bool(page.get("signals"))
-        usable = (signal for signal in page.get("signals", ()) if not signal.get("set_aside"))
-        saved.usable_signals.update(signal["name"] for signal in usable)
+        saved.signals += page.get("signals", ())
         if "place" in page:
             saved.place, saved.patches = page["place"].get("calls") or [], page.get("patches", [])
             saved.proceed, saved.holds = page.get("proceed", False), page.get("holds", 0)
@@ -46,7 +46,7 @@ async def load_saved(job: HeldJob) -> None:
     except MortarMQError as error:
         if not is_too_old(error):  # such a broker has no steps
             raise
-    job.has_signals = job.saved.has_signals
+    job.has_signals = bool(job.saved.signals)
 
 
 def saved_value(step: JSON) -> bytes:

@@ -1,26 +1,18 @@
-"""Stores the values of a job's status, except for those that a replay only repeats.
-
-The place tells which those are, unless asyncio tasks replay in the order of the code. Then the
-calls of a key are counted, and what is newer than a stored value waits until they are repeated.
-"""
+"""Stores the values of a job's status, except for those that a replay only repeats."""
 
 from __future__ import annotations
 
 import json
-import time
 from collections import Counter
 from collections.abc import Awaitable, Callable
 from typing import NamedTuple
 
 from .._values import JSON
-from .branches import BRANCH_SECONDS
-from .replay import Replay
+from .engine import Engine
 from .run import Run, counted
 
-_THIS_RUN = "~"  # sorts after every time
 
-
-class _Status(NamedTuple):
+class Status(NamedTuple):
     data: bytes
     #: What a worker of 0.6.0 would send. Beside those, a lower one would lose later values.
     version: int
@@ -30,7 +22,7 @@ class _Status(NamedTuple):
 class Statuses:
     """Sends the values of each key in the order of their calls."""
 
-    def __init__(self, run: Run, replay: Replay, prepare: Callable[[], Awaitable[None]]) -> None:
+    def __init__(self, run: Run, replay: Engine, prepare: Callable[[], Awaitable[None]]) -> None:
         self._run = run
         self._replay = replay
         self._prepare = prepare
@@ -38,117 +30,64 @@ class Statuses:
             key: status["version"] for key, status in run.job.saved.status.items()
         }
         self._calls: Counter[str] = Counter()  # outside steps
-        self._unsent: dict[str, _Status] = {}
+        self._unsent: dict[str, Status] = {}
         self._sending: dict[str, object] = {}
         # The last value of each key in the replay. Its branch may have been killed before it.
-        self._doubtful: dict[str, _Status] = {}
-        # The last value of each key that is a repeat by its count, but has come after the place.
-        self._skipped: dict[str, _Status] = {}
-        # The values that an unchecked replay has changed, such as the number of the attempt.
-        self._changed: dict[str, _Status] = {}
-        self._repeated: set[str] = set()  # the keys whose stored value this run has set again
-        self._repeated_in_pool: set[str] = set()  # by another thread than the handler's
-        self._replaced: set[str] = set()  # those that it has sent
-        self._held: list[str] = []  # when each step or wait has ended that is held back
-        self._latest_end = ""  # among those that have gone on
-        self._deadline = time.monotonic() + BRANCH_SECONDS
+        self._doubtful: dict[str, Status] = {}
+        self._replaced: set[str] = set()  # the keys that this run has sent
+        self._differing: set[str] = set()  # those whose stored call had another value in the replay
 
     def set(self, key: str, data: bytes, is_in_step: bool) -> None:
         self._calls[key] += not is_in_step
-        status = _Status(data, 2 * self._calls[key] + is_in_step, self._run.branch())
+        status = Status(data, 2 * self._calls[key] + is_in_step, self._run.branch())
         self._doubtful.pop(key, None)
-        self._skipped.pop(key, None)
-        self._changed.pop(key, None)
+        self._differing.discard(key)
         if is_in_step or key not in self._stored or key in self._replaced:
             self._unsent[key] = status
-            return
-        run = self._run
-        is_stored = _has_value(run.job.saved.status[key], data)
-        if is_stored:
-            self._repeated.add(key)
-        has_branches = run.branches.are_many or status.branch != run.branches.root
-        if has_branches and not run.is_checked and run.is_awaited():
-            self._set_by_count(key, status, is_stored)
-        elif not run.is_checked and self._note_repeat(key, status, is_stored):
-            return
-        elif not self._replay.is_replaying:
+        else:
+            self._set_again(key, status, _has_value(self._run.job.saved.status[key], data))
+
+    def _set_again(self, key: str, status: Status, is_stored: bool) -> None:
+        """Take a value for a key that an earlier run has stored."""
+        if not self._replay.is_replaying:
             self._unsent[key] = status
-        elif not (run.is_checked or is_stored) and self._replaces_stored(key, status):
-            self._changed[key] = status
         elif status.version >= self._stored[key]:
             self._doubtful[key] = status
+            if status.version == self._stored[key] and not is_stored:
+                self._differing.add(key)
 
-    def _replaces_stored(self, key: str, status: _Status) -> bool:
-        """Report whether this is the call that stored the value, or a later one."""
-        stored = self._stored[key]
-        # No call of a replay stands for a value from a step (odd), or from forgotten steps (0).
-        if stored % 2 or not stored:
-            return False
-        return status.version > stored or (status.version == stored and key not in self._repeated)
-
-    def _note_repeat(self, key: str, status: _Status, is_stored: bool) -> bool:
-        """Report whether a thread only repeats a call, though another may have passed the place."""
-        stored = self._stored[key]
-        if status.version > stored or key in self._unsent:
-            return False
-        if status.branch == self._run.branches.root:
-            return is_stored or key in self._repeated_in_pool
-        if is_stored:
-            self._repeated_in_pool.add(key)
-        return status.version < stored or key in self._repeated
-
-    def _set_by_count(self, key: str, status: _Status, is_stored: bool) -> None:
-        stored = self._stored[key]
-        # A retry that never sets the stored value has taken another path, and replaces it.
-        if status.version > stored or (status.version == stored and key not in self._repeated):
-            self._unsent[key] = status
-            return
-        # After a retry or a deploy with fewer calls, the count stays too low for a new value.
-        # Beside another branch, the latest end may be that branch's, and prove nothing.
-        is_later = not self._run.calls and self._time_of(key) < self._latest_end
-        may_be_new = self._lacks_calls(key) or is_later
-        if may_be_new and not is_stored and not self._replay.is_replaying:
-            self._skipped[key] = status
+    def warn_of_differences(self, signal: str) -> None:
+        """Whoever sends the signal may have decided by the stored values."""
+        for key in sorted(self._differing)[:1]:
+            problem = (
+                f"{key!r} has another value in a replay, so the signal {signal!r} may approve "
+                "something else than was shown"
+            )
+            cure = "compute the value in a step, and use job.ask(...)"
+            self._run.job.strictness.warn("status", problem, cure)
 
     async def catch_up(self, saved: JSON) -> None:
-        """Let the other branches repeat the calls that came before the end of a step or wait."""
-        if self._run.is_checked or not self._run.is_awaited():
-            return
-        is_final = saved.get("state") in ("done", "timed_out", "caught")
-        ended = str(saved.get("ended", saved.get("time", ""))) if is_final else _THIS_RUN
-        await self._hold(ended)
-        self._latest_end = max(self._latest_end, ended)
+        """Wait for other branches to repeat their calls. A checked replay has done that."""
 
-    async def _hold(self, ended: str) -> None:
-        run = self._run
+    async def send_changed(self) -> None:
+        """Send the values that a replay has changed. A checked replay changes none."""
 
-        def is_early() -> bool:
-            if self._latest_end == _THIS_RUN:  # even if a deploy has removed some calls
-                return False
-            return any(self._lacks_calls(k) and self._time_of(k) <= ended for k in self._stored)
+    async def send_all(self) -> None:
+        await self.send()
 
-        def is_stuck() -> bool:
-            if len(run.calls) > len(run.resting) + len(self._held) or ended > min(self._held):
-                return False
-            return time.monotonic() > self._deadline or not run.branches.any_task_is_busy()
-
-        if not is_early():
-            return
-        self._held.append(ended)
-        try:
-            with counted(run.working):
-                while is_early() and not await run.stays(is_stuck):
-                    await run.until(lambda: not is_early() or is_stuck())
-        finally:
-            self._held.remove(ended)
+    @property
+    def has_unsent(self) -> bool:
+        return bool(self._unsent or self._doubtful)
 
     def confirm(self) -> None:
         """This branch has got further in an earlier run, so it has only repeated its values."""
-        for statuses in self._doubtful, self._skipped:
-            for key, status in list(statuses.items()):
-                branch = self._run.branch()
-                if status.branch == branch and self._run.branches.is_one_branch(branch):
-                    statuses.pop(key, None)
+        self._drop_own(self._doubtful)
+
+    def _drop_own(self, statuses: dict[str, Status]) -> None:
+        for key, status in list(statuses.items()):
+            branch = self._run.branch()
+            if status.branch == branch and self._run.branches.is_one_branch(branch):
+                statuses.pop(key, None)
 
     def is_behind(self) -> bool:
         return any(map(self._lacks_calls, self._stored))
@@ -156,31 +95,8 @@ class Statuses:
     def _lacks_calls(self, key: str) -> bool:
         return 2 * self._calls[key] + 1 < self._stored[key]
 
-    def _time_of(self, key: str) -> str:
-        return str(self._run.job.saved.status[key].get("time", _THIS_RUN))
-
-    @property
-    def has_unsent(self) -> bool:
-        return bool(self._unsent or self._doubtful or self._skipped or self._changed)
-
-    async def send_changed(self) -> None:
-        """Send the changed values, once no later call of the replay can supersede them."""
-        changed, self._changed = self._changed, {}
-        if changed:
-            self._unsent.update(changed)
-            await self.send()
-
     def is_unsent(self, key: str) -> bool:
         return key in self._unsent
-
-    async def send_all(self) -> None:
-        """Also send the skipped values, once the other branches have had time to replace them."""
-        if self._skipped and self._run.is_awaited():
-            await self._hold(_THIS_RUN)
-        skipped, self._skipped = self._skipped, {}
-        self._unsent.update(skipped)
-        await self.send_changed()
-        await self.send()
 
     async def send(self, is_in_step: bool = False) -> None:
         run = self._run

@@ -20,7 +20,7 @@ from .._strict import Strictness
 running: set[HeldJob] = set()
 
 _task_code: WeakSet[CodeType] = WeakSet()
-_of_unknown_task = {is_strict: Strictness("", is_strict) for is_strict in (False, True)}
+_of_unknown_task = {False: Strictness(), True: Strictness(rules=frozenset(["strict"]))}
 
 
 def note_task(function: Callable[..., object]) -> None:

@@ -15,6 +15,7 @@ from typing import TypeAlias
 
 from .._durations import Duration, duration, seconds
 from .._errors import NEEDS_FORMAT_7
+from .._job import mistake
 from .._tasks.spans import records_spans, step_span
 from .._values import JSON, read_time
 from .branches import BRANCH_SECONDS
@@ -35,14 +36,17 @@ def deadline_fields(limit: Duration | datetime | None) -> JSON:
     if limit is None:
         return {}
     if isinstance(limit, datetime) and limit.utcoffset() is None:
-        raise ValueError("the end of a wait needs a time zone, as in datetime.now(timezone.utc)")
+        problem = "the end of a wait needs a time zone, as in datetime.now(timezone.utc)"
+        raise mistake(ValueError(problem))
     if isinstance(limit, timedelta):
         limit = limit.total_seconds()
     if isinstance(limit, (int, float)):
         limit = max(limit, 0)  # one that is computed from the clock is negative in a replay
     length = limit.timestamp() - time.time() if isinstance(limit, datetime) else seconds(limit)
     if length > _WAIT_DAYS_MAX * 86400:
-        raise ValueError(f"a wait may end {_WAIT_DAYS_MAX} days ahead at most, not {limit}")
+        raise mistake(
+            ValueError(f"a wait may end {_WAIT_DAYS_MAX} days ahead at most, not {limit}")
+        )
     if isinstance(limit, datetime):
         return {"until": limit.isoformat()}
     return {"timeout": duration(length)}
@@ -67,6 +71,8 @@ class OpenWaits:
         self._failures = failures
         self._parked: dict[object, str] = {}  # the oldest one suspends for all
         self._prepare = prepare
+        #: By the name of a new wait, returns the facts for the request that creates it.
+        self.new_facts: dict[str, Callable[[], JSON]] = {}
 
     async def wait(self, fields: JSON, saved: JSON, load: LoadSignal | None = None) -> JSON:
         """Return the step once it has ended. With `load`, signals that do not fit are set aside."""
@@ -91,10 +97,10 @@ class OpenWaits:
         _emit_span(step)
         return step
 
-    async def get_order(self, fields: JSON) -> None:
-        """Ask for a wait that has ended already, so that the broker gives it an order."""
+    async def hold(self, fields: JSON, load: LoadSignal | None = None) -> JSON:
+        """Send a wait without suspending the job. One that has ended gets its order by that."""
         with await self._run.work():
-            await self._send(fields | {"hold": True}, None)
+            return await self._send(fields | {"hold": True}, load)
 
     def _has_woken_job(self, step: JSON) -> bool:
         """Report whether a signal has ended this wait since the last run."""
@@ -127,8 +133,7 @@ class OpenWaits:
         if fields["kind"] == "set" or (fields["kind"] == "wait" and is_recorded):
             await self._park(fields["name"])
         while True:
-            with await run.work():
-                step = await self._send(fields | {"hold": True}, load)
+            step = await self.hold(fields, load)
             if step["state"] != "waiting":
                 return step
             await self._park(fields["name"])
@@ -181,7 +186,8 @@ class OpenWaits:
         path = "/wait"
         if load or "hold" in fields or fields["kind"] == "first":
             path, fields = "/step", fields | {"action": "wait", "check": bool(load)}
-        verdict: JSON = {}
+        new_facts = self.new_facts.pop(fields["name"], None)
+        verdict = self._run.job.notes.attach(new_facts()) if new_facts else {}
         while True:
             step: JSON = (await self._run.in_order(self._run.post(path, fields | verdict)))["step"]
             if not (load and step["state"] == "waiting" and step.get("offer")):

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import inspect
 import re
 import time
 import weakref
@@ -17,37 +16,48 @@ from datetime import datetime
 from functools import partial
 from typing import Any, cast
 
-from .._convert.converter import Converter, StepConverter
+from .._convert.converter import Converter
 from .._convert.signals import dump_value
 from .._durations import Duration
-from .._errors import NEEDS_FORMAT_7, ConflictError, InvalidError, MortarMQError
+from .._errors import NEEDS_FORMAT_7, MortarMQError
 from .._job import (
     ChildFailed,
     JobCancelled,
     Reject,
+    Renamed,
     StepFailed,
     Suspended,
     deciding_error,
     failed_steps,
+    mistake,
 )
 from .._limits import SMALL_VALUE_BYTES_MAX, VALUE_BYTES_MAX
 from .._loop import run_now
 from .._queues.held import HeldJob
-from .._tasks.spans import records_spans, step_span
+from .._tasks.options import StepOptions
+from .._tasks.spans import records_spans
 from .._values import JSON, read_time
 from .children import ChildSet
 from .chunks import WRITTEN, Chunks
+from .comparison import NO_INPUT, Comparison
 from .costs import add_cost, send_cost
+from .engine import Engine
 from .failures import Failures
+from .legacy.replay import Replay
+from .legacy.statuses import CountedStatuses
 from .logger import release_log
 from .patches import Patches
 from .place import RESTART, RETURN, Call, fatal_error
+from .questions import Questions
 from .races import Child, Winner
-from .replay import Replay
 from .results import Results, describe_failures, first_of
 from .run import BrokerTooOld, Run, counted, inside_step, step_name
 from .saved import saved_value
+from .sequencer import Sequencer
 from .statuses import Statuses
+from .step import Step
+from .timeline import has_timeline
+from .values import expectation, load_value
 from .waits import LoadSignal, OpenWaits, deadline_fields
 
 _NOT_IN_A_NAME = re.compile(r"[\x00-\x1f\x7f-\x9f\ud800-\udfff]")
@@ -62,7 +72,7 @@ _SIGNAL_CURE = (
 def _check_name(name: str, what: str = "a step's name") -> None:
     is_text = isinstance(name, str) and not _NOT_IN_A_NAME.search(name)
     if not (is_text and 0 < len(name.encode()) <= _NAME_BYTES_MAX):
-        raise ValueError(f"{what} is 1 to {_NAME_BYTES_MAX} bytes of text: {name!r}")
+        raise mistake(ValueError(f"{what} is 1 to {_NAME_BYTES_MAX} bytes of text: {name!r}"))
 
 
 class Workflow(Run):
@@ -77,14 +87,19 @@ class Workflow(Run):
         self._owner = owner  # the handler's Job
         self._names: dict[str, int] = {}  # used in this run, with their order
         self._unfinished: list[str] = []
-        self._saving: set[object] = set()
         self._started: dict[str, ChildSet] = {}
         self._ended_sets: dict[str, JSON] = {}
         # Without cycles a run is freed at once. Collecting them would cost a tenth of its time.
         run = weakref.proxy(self)
         self.failures = Failures(run)
         self.patches = Patches(run)
-        self.replay = Replay(run, self.patches)
+        self.replay: Engine
+        if "keep_races" in job.rules and has_timeline(job.saved):
+            self.replay = Sequencer(run, self.patches, self.failures)
+        else:
+            self.replay = Replay(run, self.patches)
+        self._comparison = Comparison(job, self.replay)
+        self._questions = Questions(run, self.replay)
         self.chunks = Chunks(run, self.replay, self.failures)
         #: The steps whose last failure has left the handler. `close` sets it.
         self.fatal_steps: list[str] = []
@@ -97,7 +112,8 @@ class Workflow(Run):
         return cast(OpenWaits, vars(self).setdefault("_waits", waits))  # threads may race
 
     def _open_statuses(self) -> Statuses:
-        statuses = self._statuses or Statuses(self, self.replay, self._save_decisions)
+        kind = Statuses if self.is_checked else CountedStatuses
+        statuses = self._statuses or kind(self, self.replay, self._save_decisions)
         statuses = cast(Statuses, vars(self).setdefault("_statuses", statuses))  # threads may race
         self.replay.owes_status = statuses.is_behind
         return statuses
@@ -108,7 +124,7 @@ class Workflow(Run):
         self._check_outside_steps(name)
         if name in self._names:
             advice = "in a loop, add a number to it, or give wait_for_signal a step"
-            raise ValueError(f"the name {name!r} is used twice in this workflow: {advice}")
+            raise mistake(ValueError(f"the name {name!r} is used twice in this workflow: {advice}"))
         self._names[name] = len(self._names)
         return self._begin(name, partial(operation, name, *args))
 
@@ -121,7 +137,9 @@ class Workflow(Run):
     def _check_outside_steps(self, name: str) -> None:
         self.raise_if_ended()
         if outer := step_name(self._owner):
-            raise RuntimeError(f"{name!r} is inside step {outer!r}, which a replay would skip")
+            raise mistake(
+                RuntimeError(f"{name!r} is inside step {outer!r}, which a replay would skip")
+            )
 
     def _begin(
         self, label: str, operation: Callable[[], Awaitable[object]], moves_place: bool = True
@@ -144,6 +162,9 @@ class Workflow(Run):
                 return value
         except BrokerTooOld:
             raise self.stop(RuntimeError(f"{label!r} {NEEDS_FORMAT_7}")) from None
+        except JobCancelled:
+            self.job.note_interruption(step_name(self._owner))
+            raise
         except StepFailed:
             self.chunks.on_failure()
             raise
@@ -164,7 +185,11 @@ class Workflow(Run):
         step = self._find(call.name, kind) if kind else {}
         if self._statuses and self.replay.place.has_recorded(call):
             self._statuses.confirm()
-        await self.replay.arrive(call)
+        await self.replay.request(call)
+        if self.job.is_trial and call not in self.replay.place.ended:
+            raise self.stop(Suspended("the trial has reached its place"))
+        if self._questions.is_stale and self.replay.is_free and not self.job.is_trial:
+            await self._questions.show()  # the last run has ended before it could
         self.chunks.on_call(call)
         # Without the check, a request would change the order in which saved calls return.
         may_send = self.is_checked or call not in self.replay.place.ended
@@ -184,57 +209,55 @@ class Workflow(Run):
     def patched(self, name: str) -> bool:
         _check_name(name, "the name of a patch")
         self._check_outside_steps(name)
-        if self.job.backend and not self.job.checks_replay:
-            cure = "give the task or its app check_replay=True"
-            raise self.stop(RuntimeError(f"patch {name!r} needs the check of replays: {cure}"))
+        self._need_check(f"patch {name!r}")
         return self.patches.ask(name, self.replay.is_replaying) or not self.job.backend
 
-    async def step(self, name: str, function: Callable[[], object], options: JSON | None) -> object:
-        converter = StepConverter(self.job.strictness, f"step {name!r}", function)
-        counts_failures = self.job.strictness.is_strict or options is not None
-        step, cause = await self._arrive(Call(name, "step"), "step"), None
+    def _need_check(self, what: str) -> None:
+        if self.job.backend and not self.job.checks_replay:
+            cure = 'give the task or its app check_replay=True, or edition="0.8"'
+            raise self.stop(RuntimeError(f"{what} needs the check of replays: {cure}"))
+
+    async def step(
+        self, name: str, function: partial[object], options: StepOptions | None
+    ) -> object:
+        if options and options.get("at_most_once"):
+            if name in self.failures.abandoned:  # it has begun in this very run
+                await self.failures.save()
+            self._need_check(f"step {name!r} with at_most_once")
+        step = Step(self, name, function, options, self._find(name, "step"))
+        compared = self._comparison.of_step(name, function.func, step.input)
+        call = Call(name, "step")
+        await self._arrive(call)
         if self._statuses:
-            await self._statuses.catch_up(step)
+            await self._statuses.catch_up(step.record)
         with await self.work():
-            state = step.get("state")
-            if state not in ("done", "caught") and not (state == "failed" and counts_failures):
+            if not step.has_ended:
                 self.failures.unrecorded.discard(name)
                 self.failures.abandoned.discard(name)
                 await self._save_decisions()
+                # A step that runs again began when it was first called.
+                step.facts |= compared if step.record else compared | self.replay.facts_of(call)
+                await step.begin()
+            if not step.has_ended:
                 self.chunks.on_step(name)
-                began = time.monotonic()
-                if counts_failures:
-                    self.job.set_open_step(name, (step.get("failures", 0), options or {}))
                 try:
-                    value = await self._execute(name, function)
+                    value = await step.execute()
                 except BaseException as error:
                     is_failure = isinstance(error, Exception | JobCancelled) or self.job.cancelled
-                    if not (counts_failures and is_failure):
+                    if not (step.counts_failures and is_failure):
                         self._forget(name, error)
                         raise
-                    step, cause = await self.failures.count(name, error, options, began), error
+                    await step.fail(self.failures, error)
                 else:
-                    # The first run gets the value as a replay will.
-                    return converter.load(await self._save(name, converter, value, began))
-        if step["state"] == "done":
-            try:
-                return converter.load(saved_value(step))
-            except TypeError as error:
-                raise self.replay.misfit(name, error) from None
-        failure = StepFailed(name, step["error"].get("type", ""), step["error"].get("message", ""))
-        failure.__cause__ = cause
-        await self.failures.tell(failure, step, self._names[name])
-
-    async def _execute(self, name: str, function: Callable[[], object]) -> object:
-        with inside_step(self._owner, name), self.job.timing_step(name), step_span("step", name):
-            value = function()
-            if not inspect.isawaitable(value):
-                return value
-            if self.is_awaited():
-                return await value
-            if inspect.iscoroutine(value):
-                value.close()
-            raise TypeError(f"step {name!r} is asynchronous, so its task must be an async def")
+                    if compared:
+                        self._comparison.warn_if_modified(name, step.input, compared["args"])
+                    return await step.save(value)
+        if step.record["state"] != "done":
+            await self.failures.tell(step.failure(), step.record, self._names[name])
+        try:
+            return step.load()
+        except TypeError as error:
+            raise self.replay.misfit(name, error) from None
 
     def _forget(self, name: str, error: BaseException) -> None:
         """Let the handler try a step again."""
@@ -245,59 +268,30 @@ class Workflow(Run):
         if isinstance(error, Exception) and self.job.backend:
             self.failures.unrecorded.add(name)
 
-    async def _save(self, name: str, converter: Converter, value: object, began: float) -> bytes:
-        fields = {"name": name, **self.duration_since(began)}
-        self.job.set_open_step(name, None)
-        # A retry would only repeat the step's effect, with the same end.
-        try:
-            data = converter.dump(value)
-        except TypeError as error:
-            raise self.stop(Reject(str(error))) from None
-        except Exception as error:  # of a validator
-            raise self.stop(Reject(f"step {name!r}: its value is refused: {error!r}")) from None
-        size = f"step {name!r}: its value has {len(data)} bytes"
-        if len(data) > VALUE_BYTES_MAX:
-            raise self.stop(Reject(f"{size}, and may have {VALUE_BYTES_MAX}"))
-        if not self.job.backend:  # its task is called in place
-            return data
-        save = partial(self.save, self.body(fields, value=data))
-        try:
-            answer = await self.in_order(self._despite_cancel(save))
-        except MortarMQError as error:
-            is_large = len(data) > SMALL_VALUE_BYTES_MAX
-            if error.status == 413 or (
-                is_large and isinstance(error, InvalidError | ConflictError)
-            ):
-                raise self.stop(Reject(f"{size}, and is refused: {error}")) from None
-            raise
-        self.reset_failures()
-        return saved_value(answer["step"]) if "step" in answer else data
-
-    async def _despite_cancel(self, save: Callable[[], Awaitable[JSON]]) -> JSON:
-        """The step has had its effect, and the job's `on_cancel` must learn of that."""
-        with counted(self._saving):
-            try:
-                return await self.persist(save)
-            except asyncio.CancelledError:
-                with contextlib.suppress(MortarMQError):
-                    await self.persist(save)
-                raise
-
     async def map(self, name: str, task: Any, items: Any, cursor: Any, allow: bool) -> Results[Any]:
         children = ChildSet(self, name, task)
-        await self._spawn(name, partial(children.spawn, items, cursor))
+        is_new = name not in self.job.saved.steps
+        if is_new and isinstance(items, set | frozenset) and "compare_calls" in self.job.rules:
+            problem = "a set has no order that its results could match: pass sorted(items)"
+            raise mistake(TypeError(f"the items of {name!r}: {problem}"))
+        input = items if isinstance(items, list | tuple | range) else NO_INPUT
+        await self._spawn(children, partial(children.spawn, items, cursor), input, joins=True)
         results = await self._join(children, allow)
         if results and self.is_awaited():
             await first_of(results)  # so that a short set can be read without `async for`
         return results
 
     async def call(self, name: str, task: Any, args: Any, kwargs: Any) -> object:
-        await self.start(name, task, args, kwargs)
+        await self.start(name, task, args, kwargs, joins=True)
         return await self.result(name)
 
-    async def start(self, name: str, task: Any, args: Any, kwargs: Any) -> Child[Any]:
+    async def start(
+        self, name: str, task: Any, args: Any, kwargs: Any, joins: bool = False
+    ) -> Child[Any]:
         children = ChildSet(self, name, task)
-        await self._spawn(name, partial(children.spawn_one, args, kwargs))
+        await self._spawn(
+            children, partial(children.spawn_one, args, kwargs), (args, kwargs), joins
+        )
         self._started[name] = children
         return Child(self, name)
 
@@ -311,14 +305,33 @@ class Workflow(Run):
             with await self.work():
                 await self._save_decisions()
                 await self.in_order(self.post("/step", {"action": "cancel", "name": name}))
+                self._note_moment(call)
 
-    async def _spawn(self, name: str, spawn: Callable[[JSON], Awaitable[None]]) -> None:
-        saved = await self._arrive(Call(name, "start"), "set")
+    def _note_moment(self, call: Call) -> None:
+        """Record when a result or a cancel began. Without branches, its order says that."""
+        is_new = not self.replay.place.ended.get(call)
+        if is_new and self.branches.are_many and (facts := self.replay.facts_of(call)):
+            self.job.notes.add(call.key, facts)
+
+    async def _spawn(
+        self,
+        children: ChildSet,
+        spawn: Callable[[JSON], Awaitable[None]],
+        input: object,
+        joins: bool,
+    ) -> None:
+        name, call = children.name, Call(children.name, "start")
+        facts = self._comparison.of_children(name, children.task, input)
+        saved = await self._arrive(call, "set")
         if self._statuses and not saved:
             await self._statuses.catch_up(saved)
         with await self.work():
             if not saved or saved["state"] == "spawning":
                 await self._save_decisions()
+                if not saved:
+                    if moment := self.replay.facts_of(call):
+                        facts |= moment | ({"joins": True} if joins else {})
+                    children.facts = facts | expectation(self.job, children.task.signature().result)
                 with inside_step(self._owner, name):  # a replay skips the items too
                     await spawn(saved)
             if not saved:
@@ -338,19 +351,30 @@ class Workflow(Run):
             raise self.stop(Reject(text))
         await self.failures.tell(ChildFailed(name, "ChildFailed", text), step, self._names[name])
 
-    async def _wait(self, fields: JSON, load: LoadSignal | None = None) -> JSON:
+    async def _wait(
+        self, fields: JSON, load: LoadSignal | None = None, facts: JSON | None = None
+    ) -> JSON:
         call = Call(fields["name"], "result" if fields["kind"] == "set" else "wait")
         if "signal" in fields:
             self._check_signal(call.name, fields["signal"])
+            is_plain_place = call in self.replay.place.calls and "question" not in fields
+            if self._statuses and is_plain_place and self.is_checked and not self.branches.are_many:
+                self._statuses.warn_of_differences(fields["signal"])
         self.chunks.on_wait(call)
-        saved = await self._arrive(call, fields["kind"])
-        # No run has seen this end yet. Without branches its order is of no use.
-        is_unordered = self.replay.place.ended.get(call) == 0 and call in self.replay.place.late
-        if is_unordered and self.is_checked and self.branches.are_many and not self.job.is_trial:
-            await self._open_waits().get_order(fields)
+        saved, waits = await self._arrive(call, fields["kind"]), self._open_waits()
+        if not saved and call.kind == "wait":
+            waits.new_facts[call.name] = lambda: (facts or {}) | self.replay.facts_of(call)
+        if self.replay.needs_order(call) and not self.job.is_trial:
+            await waits.hold(fields)
         if not saved or saved["state"] == "waiting":
             await self.chunks.wait_for_writer()
-        step = await self._open_waits().wait(fields, saved, load)
+        if facts and "subject" in facts and not saved:
+            saved = await waits.hold(fields, load)
+            self.reset_failures()
+            await self._questions.open(call.name, facts["subject"])
+        step = await waits.wait(fields, saved, load)
+        if call.kind == "result":
+            self._note_moment(call)
         if self._statuses:
             await self._statuses.catch_up(saved)
         return step
@@ -360,7 +384,9 @@ class Workflow(Run):
         saved = self.job.saved
         step = saved.steps.get(name, {})
         old = step.get("signal") or signal
-        if old == signal or step["state"] != "waiting" or old in saved.usable_signals:
+        if old == signal or step["state"] != "waiting":
+            return
+        if any(each["name"] == old and not each.get("set_aside") for each in saved.signals):
             return
         if "until" in step and read_time(step["until"]).timestamp() <= time.time():
             return
@@ -384,6 +410,18 @@ class Workflow(Run):
         winner = await self._race(fields, {signal: hint})
         return winner.value if winner else None
 
+    async def ask(
+        self, name: str, subject: object, limit: Duration | datetime | None, hint: Any
+    ) -> object:
+        self._need_check(f"question {name!r}")
+        facts = self._questions.check_subject(name, subject)
+        if hint is bool:
+            facts["answer"] = "bool"  # so that the console offers Yes and No
+        fields = {"name": name, "kind": "signal", "signal": name, "question": True}
+        winner = await self._race(fields | deadline_fields(limit), {name: hint or Any}, facts)
+        await self._questions.close(name, is_answered=winner is not None)
+        return winner.value if winner else None
+
     async def first(
         self, name: str, rivals: Sequence[object], limit: Duration | datetime | None, hints: JSON
     ) -> Winner | None:
@@ -394,30 +432,37 @@ class Workflow(Run):
                 f"{name!r} takes children of job.start and names of signals, one by one"
             )
         if not 0 < len(rivals) <= _RIVALS_MAX:
-            raise ValueError(f"{name!r} takes 1 to {_RIVALS_MAX} children and signals")
+            raise mistake(ValueError(f"{name!r} takes 1 to {_RIVALS_MAX} children and signals"))
         if len({*sets, *signals}) < len(rivals):
-            raise ValueError(f"the children and signals of {name!r} need different names")
+            raise mistake(ValueError(f"the children and signals of {name!r} need different names"))
         if unknown := hints.keys() - signals:
-            raise ValueError(f"{name!r} has a type for {min(unknown)!r}, but not that signal")
+            raise mistake(
+                ValueError(f"{name!r} has a type for {min(unknown)!r}, but not that signal")
+            )
         fields = {"name": name, "kind": "first", "sets": sets, "signals": signals}
         return await self._race(fields | deadline_fields(limit), dict.fromkeys(signals) | hints)
 
-    async def _race(self, fields: JSON, hints: JSON) -> Winner | None:
+    async def _race(self, fields: JSON, hints: JSON, facts: JSON | None = None) -> Winner | None:
         """Wait for a signal or a `first`. `hints` has the type of each signal, or None."""
         name, strictness = fields["name"], self.job.strictness
         converters = {s: Converter(strictness, f"signal {s!r}", hints[s] or Any) for s in hints}
 
         def load(step: JSON) -> Winner:
             signal = fields.get("signal") or step["winner"]["name"]
+            value = step.get("value")
             # A deploy may have taken the winner out of the race.
-            converter = converters.get(signal)
-            value = converter.load(saved_value(step)) if converter else step.get("value")
+            if converter := converters.get(signal):
+                try:
+                    value = load_value(self.job, "signal", name, converter, saved_value(step))
+                except Renamed as error:  # the signal is right, and must not be set aside
+                    raise self.replay.misfit(name, error) from None
             return Winner(signal, True if value is None else value)  # None is the timeout
 
         self.job.has_signals |= bool(hints)
         # A signal that is offered ends its wait within exactly one run, which then has the span.
         checks = any(hints.values()) or (hints and records_spans())
-        step = await self._wait(fields, load if checks else None)
+        facts = (facts or {}) | expectation(self.job, *converters.values())
+        step = await self._wait(fields, load if checks else None, facts)
         if step["state"] == "timed_out":
             return None
         if step.get("winner", {}).get("kind") == "set":
@@ -437,7 +482,9 @@ class Workflow(Run):
         _check_name(key, "the key of a status")
         data = dump_value(self.job.strictness, f"status {key!r}", value, hint)
         if len(data) > SMALL_VALUE_BYTES_MAX:
-            raise ValueError(f"a status may have {SMALL_VALUE_BYTES_MAX} bytes, not {len(data)}")
+            raise mistake(
+                ValueError(f"a status may have {SMALL_VALUE_BYTES_MAX} bytes, not {len(data)}")
+            )
         is_in_step = bool(step_name(self._owner))
         if self.job.backend:
             self._open_statuses().set(key, data, is_in_step)
@@ -469,7 +516,9 @@ class Workflow(Run):
             raise RuntimeError("only the job of a task can restart")
         value = self.job.dump_arguments(args, kwargs)
         if (size := len(value.encode())) > VALUE_BYTES_MAX:
-            raise ValueError(f"a restart's arguments may have {VALUE_BYTES_MAX} bytes, not {size}")
+            raise mistake(
+                ValueError(f"a restart's arguments may have {VALUE_BYTES_MAX} bytes, not {size}")
+            )
         await self._arrive(RESTART)
         self.chunks.close()
         with await self._open_waits().take_turn():
@@ -502,8 +551,9 @@ class Workflow(Run):
 
     async def end_replay(self, raised: BaseException | None) -> None:
         """To end the job is new, so it too waits for the replay. A retry would replay again."""
-        self.replay.finish()
-        has_status = self._statuses and self._statuses.has_unsent
+        self.has_handler = False
+        await self.replay.on_handler_end()
+        has_status = self._questions.is_stale or (self._statuses and self._statuses.has_unsent)
         is_needed = not self.replay.is_free or has_status or self.job.is_trial
         if self.end or not is_needed:
             return
@@ -526,6 +576,7 @@ class Workflow(Run):
             with counted(self.calls):
                 await self._arrive(call)
         except (JobCancelled, Suspended):
+            await self.replay.on_handler_end()  # this very call may have begun the probe
             if not self.end:  # or else `finish` has the outcome
                 raise
         finally:
@@ -535,13 +586,13 @@ class Workflow(Run):
     async def let_steps_end(self, raised: BaseException | None) -> None:
         """After a failure, wait for the other steps of a `gather`, or a retry would repeat them."""
         has_failed = isinstance(raised, Exception) or self.failures.told or self.end
-        while self._saving if self.job.cancelled else has_failed and self.working:
+        while self.saving if self.job.cancelled else has_failed and self.working:
             self.is_closing = True
             await self.pause()
 
     def finish(self, error: BaseException | None) -> BaseException | None:
         """Return the error of a run whose handler has raised `error`. A suspension is none."""
-        self.job.is_unwinding = False
+        self.job.is_unwinding = self.has_handler = False
         self.replay.finish()
         if self.is_suspended:
             return None

@@ -30,7 +30,7 @@ from .._convert.hints import signature_of
 from .._errors import AuthError, InvalidError, NotFoundError
 from .._hooks import HOOKS
 from .._info import JobInfo
-from .._job import Decline, Reject, RetryLater, deciding_error
+from .._job import Decline, Reject, RetryLater, RunAgain, deciding_error
 from .._limits import SMALL_VALUE_BYTES_MAX, VALUE_BYTES_MAX
 from .._tasks.options import check_values
 from .._tasks.task import sender_of
@@ -176,6 +176,8 @@ class _Attempt:
         return kept
 
     def fail(self, error: BaseException) -> None:
+        if isinstance(error, RunAgain):
+            return
         path = f"{type(error).__module__}.{type(error).__qualname__}"
         text = "".join(traceback.format_exception(error))
         if sys.version_info >= (3, 11):

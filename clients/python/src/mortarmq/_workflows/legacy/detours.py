@@ -5,14 +5,16 @@ from __future__ import annotations
 import inspect
 import traceback
 
-from .place import Call, Place
-from .run import Run
+from ..place import Call, Place
+from ..run import Run
+from .branches import InspectedBranches
 
 
 class Detours:
     """It never waits for other branches, so it warns only where they cannot be the reason."""
 
-    def __init__(self, run: Run, place: Place) -> None:
+    def __init__(self, run: Run, branches: InspectedBranches, place: Place) -> None:
+        self._branches = branches
         self._run = run
         self._place = place
         self._may_warn = True
@@ -28,7 +30,7 @@ class Detours:
             if run.branches.is_one_branch(branch) and branch in self._new_calls:
                 self._warn(*self._new_calls[branch])
         elif is_before_place and not place.has_recorded(call):
-            if len(run.calls) == 1 and not run.branches.any_may_move():
+            if len(run.calls) == 1 and not self._branches.any_may_move():
                 self._warn(call, _find_caller(call))
             elif call.name and call.kind != "result" and branch not in self._new_calls:
                 self._new_calls[branch] = call, _find_caller(call)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from .place import Call
+from ..place import Call
 
 
 @dataclass(frozen=True)

@@ -11,17 +11,14 @@ import contextlib
 import time
 from collections.abc import Generator, Iterator
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
 from .._job import JobCancelled, Suspended
 from .._queues.held import CancelReason, HeldJob, running_task
 from .._queues.log import RunLog
-from .job import Job, begin_replay, held_of, running_job, workflow_of
-from .place import Call
-from .timing import Timing, Trace
-
-if TYPE_CHECKING:
-    from .replay import Replay
+from .._workflows.job import Job, begin_replay, held_of, running_job, workflow_of
+from .._workflows.legacy.replay import Replay
+from .._workflows.legacy.timing import Timing, Trace
+from .._workflows.place import Call
 
 # The earlier offers each try a fixed timing, which runs the handler only once.
 _HOLDS_MIN = 3
@@ -38,6 +35,7 @@ class _ProbeJob(HeldJob):
         self._job = job
         self.is_trial = True
         self.log = RunLog()
+        self.abandon = None
         self.timeout = self.tell_supervisor = None
         self.set_offer_patience(patience)
 
@@ -59,7 +57,9 @@ Probe = contextlib.AbstractContextManager[Job]
 def probes(job: Job) -> Iterator[Probe]:
     """Yield blocks in which to call the handler. After the last one, the job has its timing."""
     workflow = workflow_of(job)
-    if workflow and workflow.replay.is_held_back and workflow.job.saved.holds >= _HOLDS_MIN:
+    if not (workflow and isinstance(workflow.replay, Replay)):
+        return
+    if workflow.replay.is_held_back and workflow.job.saved.holds >= _HOLDS_MIN:
         yield from _Search(job, workflow.replay).run()
 
 
@@ -116,7 +116,7 @@ class _Search:
         job.bytes, job.headers = self._job.bytes, self._job.headers
         begin_replay(job)
         workflow = workflow_of(job)
-        assert workflow
+        assert workflow and isinstance(workflow.replay, Replay)
         workflow.replay.timing, workflow.replay.trace = timing, trace
         job_token, task_token = running_job.set(job), running_task.set(held)
         try:

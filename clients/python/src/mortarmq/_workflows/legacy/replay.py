@@ -10,69 +10,48 @@ import asyncio
 import random
 import sys
 import time
-from collections import deque
-from collections.abc import Callable
 
-from .._job import Diverged, JobCancelled, Suspended
-from .._queues.held import HeldJob, Saved
-from .._values import read_time
-from .branches import BRANCH_SECONDS
+from ..._job import JobCancelled
+from ..._queues.held import HeldJob, Saved
+from ..._values import read_time
+from ..branches import BRANCH_SECONDS
+from ..engine import Engine
+from ..patches import Patches
+from ..place import Call
+from ..run import Run
+from ..turns import Tier
+from .branches import InspectedBranches
 from .detours import Detours
-from .patches import Patches
-from .place import Call, Place
-from .run import Run
+from .place import TimedPlace
 from .timing import Timing, Trace
-from .turns import Tier
 
 # A task that is seen to be busy is worth this much more patience than one that may be absent.
 _BUSY_PATIENCE = 5
 # After one wait in vain, the rest of a replay assumes that the missing calls were removed.
 _IMPATIENCE = 20
-_WITHHELD_LINES_MAX = 1000
-_LOOK_SECONDS = 0.005
-# The first in line wakes the next one, so the others rarely need to look.
-_SLEEP_SECONDS = 2
-# So many turns of the event loop take a value through nested task groups to the next call.
-_SETTLING_TURNS = 8
-_CURES = (
-    "Roll the deploy back, put the change behind job.patched(...), or let the job go on under "
-    "this code with `mortarmq jobs proceed`. If the code is unchanged, it is not deterministic: "
-    "put each query, clock, random number and loop over a set into a step."
-)
-_RETIRED_CURE = "Use the code with job.patched(...) until no job is on the old path."
-MISFIT_CURE = "Use code that accepts what is saved: for example, give a new field a default."
-_START = Place(Saved())
+_START = TimedPlace(Saved())
 
 
-class Replay:
-    """Knows whether a run is replaying, for the check, the status, the log and patches.
+class Replay(Engine):
+    """The engine for calls that have not recorded when they began.
 
-    1. A run is replaying until it has made all calls of its place.
-    2. It is free to do new things once it has also asked for each patch that is saved as true.
-       Such a patch may lie behind the place, because it is saved before the next step begins.
-    3. If it has got there sooner than its steps did at first, it may have won a race that it had
-       lost. Then it must also ask for the rivals of those steps.
+    If a run has got to its place sooner than its steps did at first, it may have won a race that it
+    had lost. Then it must also ask for the rivals of those steps.
     """
+
+    place: TimedPlace
 
     #: A search sets these two. Only its probes have a trace.
     timing = Timing()
     trace: Trace | None = None
 
     def __init__(self, run: Run, patches: Patches) -> None:
-        self._run = run
-        self._patches = patches
         job, saved = run.job, run.job.saved
-        self.place = Place(saved) if saved.steps or saved.place else _START
-        self._is_enforced = run.is_checked and not saved.proceed
+        super().__init__(run, patches, TimedPlace(saved) if saved.steps or saved.place else _START)
+        self._branches = run.branches = InspectedBranches(job, run.branches.owner)
         may_warn = job.strictness.is_strict and saved.place and not run.is_checked
-        self._detours = Detours(run, self.place) if may_warn else None
-        self.is_replaying = bool(self.place.calls)
-        self.is_free = not (self.is_replaying or (self._is_enforced and patches.owed))
-        #: Reports whether the run has yet to repeat a call of `set_status`.
-        self.owes_status: Callable[[], bool] = bool
-        self._verdict = ""  # see `_give_up`
+        self._detours = Detours(run, self._branches, self.place) if may_warn else None
         self._asked: set[Call] = set()
-        self._missing = set(self.place.calls)
         self._rivals: set[Call] = set()
         self._waiting: dict[object, Call] = {}
         #: For each call that has waited, the one that had returned last when it came.
@@ -83,46 +62,29 @@ class Replay:
         self._moved_at = time.monotonic()
         self._patience: float = job.offer_patience
         self._gap_patience: float = self._patience
-        if self._is_enforced and self.is_replaying:
-            job.withheld = deque(maxlen=_WITHHELD_LINES_MAX)
 
-    @property
-    def is_held_back(self) -> bool:
-        """Whether the run may still diverge, and so must save nothing."""
-        return self._is_enforced and not self.is_free
+    def needs_order(self, call: Call) -> bool:
+        # No run has seen this end yet. Without branches its order is of no use.
+        is_unordered = self.place.ended.get(call) == 0 and call in self.place.late
+        return is_unordered and self._run.is_checked and self._branches.are_many
 
-    @property
-    def has_missed_place(self) -> bool:
-        return bool(self._missing)
-
-    def check_retired_patches(self) -> None:
-        """The steps need not show that the job is on an old path, so this comes before them."""
-        if self._is_enforced and (names := self._patches.retired_early):
-            raise self.diverge(
-                f"needs the old path of the patch {min(names)!r}, which was retired too early",
-                _RETIRED_CURE,
-            )
-
-    async def arrive(self, call: Call) -> None:
-        """Return when the call may go on. One that has ended then has the turn."""
+    async def request(self, call: Call) -> None:
         run = self._run
         branch = run.branch()
         run.turns.leave(branch)
-        self._missing.discard(call)
+        self._unreached.discard(call)
         if self._detours:
-            self._detours.note(call, branch, is_before_place=bool(self._missing))
+            self._detours.note(call, branch, is_before_place=bool(self._unreached))
         if not self.is_free:
             self._asked.add(call)
             self._rivals.discard(call)
             # Branches that share a status must repeat its values in their old order. Without the
             # check, the names of steps may depend on the order of the code, so that stays.
-            keeps_order = run.job.saved.status and run.branches.are_many and run.is_awaited()
+            keeps_order = run.job.saved.status and self._branches.are_many and run.is_awaited()
             if self._is_enforced or (run.is_checked and keeps_order):
                 await self._wait_for_turn(call, branch)
-            elif not (self._missing and self.place.has_recorded(call)):
+            elif not (self._unreached and self.place.has_recorded(call)):
                 self._set_free()
-        if run.job.is_trial and call not in self.place.ended:
-            raise run.stop(Suspended("the trial has reached its place"))
 
     async def _wait_for_turn(self, call: Call, branch: object) -> None:
         run, place = self._run, self.place
@@ -184,36 +146,8 @@ class Replay:
         # After a hurried call, the ones that it has overtaken would seem to be long past.
         if call not in self.timing.hurried:
             self._last_returned = call
-        if self.trace and (self._waiting or self._run.branches.any_may_move()):
+        if self.trace and (self._waiting or self._branches.any_may_move()):
             self.trace.racers.append(call)
-
-    def hold_others(self) -> None:
-        """Keep the answers of other branches back during a request that a replay leaves out."""
-        if self._run.is_checked and self._run.branches.are_many:
-            self._run.turns.enter(self._run.branch(), Tier.UNRECORDED)
-
-    async def hand_over(self, branch: object) -> None:
-        """Wait until the answers with a lower order have returned, as they will in a replay."""
-        run = self._run
-        if run.job.is_trial and self.is_free:
-            raise run.stop(Suspended("the trial has reached its place"))
-        if run.branches.are_many and run.turns.tier_of(branch) in (Tier.LIVE, Tier.UNRECORDED):
-            await self._until_first(branch, lambda _: True)
-
-    async def _until_first(self, branch: object, may_go: Callable[[object], bool]) -> None:
-        """Return when the branch is first in line and may go, or when the run is over."""
-        run, turns, is_awaited = self._run, self._run.turns, self._run.is_awaited()
-        while not (run.end or run.job.cancelled or self._verdict):
-            if is_awaited and turns.first() == branch:
-                for _ in range(_SETTLING_TURNS if run.branches.are_many else 1):
-                    await asyncio.sleep(0)
-            elif not is_awaited and run.branches.are_many and self._lets_threads_pass():
-                await run.pause()
-            is_first = turns.first() == branch
-            if is_first and not (run.end or self._verdict) and may_go(branch):
-                return
-            if not (run.end or self._verdict):
-                await turns.sleep(branch, is_awaited, _LOOK_SECONDS if is_first else _SLEEP_SECONDS)
 
     def _lets_threads_pass(self) -> bool:
         """At every other offer a call takes time, as its request did, in which a lock may pass."""
@@ -276,7 +210,7 @@ class Replay:
         place = self.place
         skipped_waits = place.open_waits - self._asked
         skipped_effects = place.effects - self._asked
-        if self._missing or skipped_waits:
+        if self._unreached or skipped_waits:
             is_at_rest = self._have_stopped(is_last_chance=True)
         else:
             is_at_rest = (
@@ -291,7 +225,7 @@ class Replay:
         has_failure = self._run.turns.first_of(Tier.FAILED) is not None
         if not self._is_enforced:
             problem = ""
-        elif self._missing and not has_failure:
+        elif self._unreached and not has_failure:
             problem = self.place.describe_miss(new[0] if new else call)
         elif skipped_waits:
             problem = f"has come back to its place, {place}, but skips {min(skipped_waits)}"
@@ -301,7 +235,7 @@ class Replay:
             self._give_up(problem)
             return False
         self._rivals = set()
-        if skipped_effects and not (problem or self._missing or self._has_waited_for_rivals()):
+        if skipped_effects and not (problem or self._unreached or self._has_waited_for_rivals()):
             return False
         self.is_replaying, self._run.job.withheld = False, None
         if not self.is_held_back or not (self._patches.owed or self._rivals):
@@ -328,7 +262,7 @@ class Replay:
         code is right, and the run after the probe need not wait for them.
         """
         run = self._run
-        if run.is_awaited() or not run.branches.are_many or not self.trace:
+        if run.is_awaited() or not self._branches.are_many or not self.trace:
             self.diverge(problem)
         else:
             self._verdict = problem
@@ -341,8 +275,7 @@ class Replay:
             recorded = frozenset([*place.calls, *place.open_waits, *place.effects])
             self.trace.missed = recorded - self._asked
             self.trace.has_reached_place = self.is_free and not self._verdict
-        if self._verdict:
-            self.diverge(self._verdict)
+        super().finish()
 
     def _describe_renaming(self, new: list[Call], skipped: set[Call]) -> str:
         """A branch beside the place may want a finished step under a new name."""
@@ -366,11 +299,7 @@ class Replay:
         elif not self._patches.owed:
             self._set_free()
         elif self._have_stopped(is_last_chance=True):
-            place = f"; its place is {self.place}" if self.place.calls else ""
-            self.diverge(
-                f"wants {call} without asking for the patch {min(self._patches.owed)!r}, which "
-                f"it has taken{place}. If that patch was removed, list it in retired_patches"
-            )
+            self.diverge(self._describe_owed_patch(call))
         return self.is_free
 
     def _set_free(self) -> None:
@@ -383,17 +312,17 @@ class Replay:
     def _have_paused(self, seconds: float) -> bool:
         """Report whether no other branch is busy, or they have had so many seconds."""
         run = self._run
-        if not seconds or not (run.branches.are_many or run.job.saved.holds):
+        if not seconds or not (self._branches.are_many or run.job.saved.holds):
             return True
         if self._has_call_under_way():
             return False
         waited = time.monotonic() - self._moved_at
         if not self._is_enforced:
             is_needed = waited < BRANCH_SECONDS and self.owes_status()
-            return not (is_needed and run.branches.any_task_is_busy())
+            return not (is_needed and self._branches.any_task_is_busy())
         if waited >= seconds >= self._patience:
             self._gap_patience = self._patience / _IMPATIENCE
-        return waited >= seconds or not run.branches.any_is_busy()
+        return waited >= seconds or not self._branches.any_is_busy()
 
     def _have_stopped(self, is_last_chance: bool = False) -> bool:
         """Report whether no other branch can come, or none has come for long."""
@@ -402,29 +331,12 @@ class Replay:
             return self._have_paused(BRANCH_SECONDS)
         if self._has_call_under_way():
             return False
-        if not run.branches.any_may_move():
+        if not self._branches.any_may_move():
             return True
         seconds = self._patience if is_last_chance else self._gap_patience
-        if is_last_chance and run.branches.any_task_is_busy():
+        if is_last_chance and self._branches.any_task_is_busy():
             seconds = max(seconds, _BUSY_PATIENCE * run.job.patience)
         if time.monotonic() - self._moved_at < seconds:
             return False
         self._gap_patience = self._patience / _IMPATIENCE
         return True
-
-    def diverge(self, problem: str, cure: str = "") -> BaseException:
-        """End the run, so that its job is held. Return what to raise."""
-        version = self._run.job.version
-        worker = f"version {version}" if version else "no version"
-        text = f"the run has diverged: it {problem}. This worker has {worker}. {cure or _CURES}"
-        return self._run.stop(Diverged(text, problem, cure))
-
-    def misfit(self, name: str, error: Exception) -> BaseException:
-        """Return what to raise for a saved value or step that the code cannot take."""
-        step = self._run.job.saved.steps.get(name, {})
-        # Unchanged code can fail on the result of a child, which is then its place.
-        is_blameless = step.get("kind") != "set" or self.is_replaying
-        if self._is_enforced and step and is_blameless:
-            problem = f"cannot take what is saved: {error}; its place is {self.place}"
-            return self.diverge(problem, MISFIT_CURE)
-        return error

@@ -1,0 +1,96 @@
+"""The editions, each of which turns on a fixed set of rules. Other code asks only for a rule."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Literal, TypeAlias, cast, get_args
+
+Rule: TypeAlias = Literal[
+    "strict",
+    "check_replay",
+    "timeout_per_step",
+    "follow_retries",
+    "inherit_key",
+    "history_steps",
+    "replace_keeps_due",
+    "discard_interrupted",
+    "stable_values",
+    "compare_calls",
+    "keep_races",
+    "end_handler",
+    "reject_mistakes",
+    "record_starts",
+]
+Rules: TypeAlias = frozenset[Rule]
+
+# A released row never changes, so it lists its rules and does not refer to `Rule`.
+_EDITIONS: dict[str, tuple[Rule, ...]] = {
+    "0.8": (
+        *("strict", "check_replay", "timeout_per_step", "follow_retries", "inherit_key"),
+        *("history_steps", "replace_keeps_due", "discard_interrupted", "stable_values"),
+        *("compare_calls", "keep_races", "end_handler", "reject_mistakes", "record_starts"),
+    ),
+}
+_NAMES: tuple[Rule, ...] = get_args(Rule)
+
+#: The rules that record facts. They need the check of replays, and format version 9.
+RECORDING: Rules = frozenset(("stable_values", "compare_calls", "keep_races", "record_starts"))
+
+
+class _Unset(int):
+    def __repr__(self) -> str:
+        return "False"
+
+
+#: The default of a released option. It is false, but an edition can tell it from an explicit False.
+UNSET = cast(bool, _Unset())
+
+
+def resolve(edition: str | None, *levels: Mapping[str, object]) -> Rules:
+    """Return the rules in force. `levels` are the options of the app, and then those of a task."""
+    rules = set(_rules_of(edition))
+    for options in levels:
+        rules.difference_update(_check_names(options.get("without") or ()))
+        for name in _NAMES:
+            given = options.get(name)
+            if given is None or given is UNSET:
+                continue
+            if not given:
+                rules.discard(name)
+            elif name != "inherit_key":  # that option reaches only one level of children
+                rules.add(name)
+    if "strict" not in rules:
+        rules.discard("check_replay")
+    return frozenset(rules if "check_replay" in rules else rules - RECORDING)
+
+
+def check_switch(name: str, value: object) -> None:
+    if value is not UNSET and not isinstance(value, bool):
+        raise TypeError(f"{name} is True or False, not {value!r}")
+
+
+def _rules_of(edition: str | None) -> Sequence[Rule]:
+    if edition is None:
+        return ()
+    if not (isinstance(edition, str) and edition in _EDITIONS):
+        known = ", ".join(map(repr, _EDITIONS))
+        raise ValueError(f"unknown edition {edition!r}: mortarmq {_version()} has only {known}")
+    return _EDITIONS[edition]
+
+
+def _version() -> str:
+    from importlib import metadata  # it is slow to import
+
+    try:
+        return metadata.version("mortarmq")
+    except metadata.PackageNotFoundError:
+        return "(not installed as a package)"
+
+
+def _check_names(names: object) -> list[Rule]:
+    if not isinstance(names, list | tuple | set | frozenset):
+        raise TypeError(f'without is a list of rules, as ["keep_races"], not {names!r}')
+    for name in names:
+        if name not in _NAMES:
+            raise ValueError(f"unknown rule {name!r}: there are {', '.join(_NAMES)}")
+    return list(names)

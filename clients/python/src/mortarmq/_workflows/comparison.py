@@ -1,0 +1,92 @@
+"""Checks that the same name means the same call (the rule compare_calls)."""
+
+from __future__ import annotations
+
+from .._convert.digest import digest
+from .._queues.facts import facts_of
+from .._queues.held import HeldJob
+from .._tasks.definition import Definition
+from .._values import JSON
+from .engine import Engine
+
+#: Stands for the input of a call that has none, or that has opted out.
+NO_INPUT = object()
+
+_MOVED_CURE = (
+    "Name each call of a loop after its item's id and not its index, and sort a set before you "
+    "loop over it. This job goes on once its items come in their old order."
+)
+_TASK_CURE = (
+    "If the task was renamed, list its old name in former_names. "
+    "Otherwise put the change behind job.patched(...)."
+)
+
+
+class Comparison:
+    """Compares the calls of one run with their records, and returns the facts for new ones."""
+
+    def __init__(self, job: HeldJob, replay: Engine) -> None:
+        self._job = job
+        self._replay = replay
+        self._is_on = "compare_calls" in job.rules
+        # Both have names by function and digest: as recorded for the calls that have mismatched,
+        # and as made now for those that are new or have mismatched.
+        self._vacated: dict[tuple[str, str], str] = {}
+        self._claimed: dict[tuple[str, str], str] = {}
+
+    def of_step(self, name: str, function: object, input: object) -> JSON:
+        if not self._is_on or input is NO_INPUT:
+            return {}
+        label = getattr(function, "__qualname__", type(function).__qualname__)
+        return self._compare(name, label, input)
+
+    def of_children(self, name: str, task: Definition, input: object) -> JSON:
+        if not self._is_on:
+            return {}
+        old = self._recorded(name, "set").get("fn", task.name)
+        if old not in task.names and not self._job.notes.accepts(name):
+            problem = f"starts the task {task.name!r} as {name!r}, which was the task {old!r}"
+            raise self._replay.diverge(problem, _TASK_CURE)
+        return {"fn": task.name} | self._compare(name, task.name, input, "set")
+
+    def _recorded(self, name: str, kind: str) -> JSON:
+        step = self._job.saved.steps.get(name)
+        return facts_of(step) if step and step["kind"] == kind else {}
+
+    def _compare(self, name: str, function: str, input: object, kind: str = "step") -> JSON:
+        if input is NO_INPUT or not (args := digest(input)):
+            return {}
+        old = self._recorded(name, kind)
+        has_mismatched = old.get("args", args) != args
+        if has_mismatched and not self._job.notes.accepts(name):
+            # A task's former name stands for the same function.
+            was = (function if kind == "set" else old["fn"], old["args"])
+            self._vacated[was] = name
+            self._check_move(was)
+        if has_mismatched or name not in self._job.saved.steps:
+            self._claimed[function, args] = name
+            self._check_move((function, args))
+        if has_mismatched:
+            self._warn_of_change(name)
+        return {"fn": function, "args": args}
+
+    def _check_move(self, key: tuple[str, str]) -> None:
+        if key in self._vacated and key in self._claimed:
+            problem = (
+                f"calls {self._claimed[key]!r} with the arguments that {self._vacated[key]!r} had, "
+                "so the items of a loop have moved"
+            )
+            raise self._replay.diverge(problem, _MOVED_CURE)
+
+    def _warn_of_change(self, name: str) -> None:
+        job = self._job
+        problem = f"calls {name!r} with other arguments than were recorded"
+        job.changed_arguments = job.changed_arguments or problem
+        cure = "a saved result stays; if that is harmless, use job.options(compare=False)"
+        job.strictness.warn("a replay", f"job {job.id} {problem}", cure)
+
+    def warn_if_modified(self, name: str, input: object, before: str) -> None:
+        if digest(input) != before:
+            problem = f"step {name!r} has changed one, and a replay skips that change"
+            cure = "return the new value from the step"
+            self._job.strictness.warn("a modified argument", problem, cure)

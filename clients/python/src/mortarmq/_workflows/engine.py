@@ -1,0 +1,150 @@
+"""What the two engines of a replay share: the line of branches, and how a job is held."""
+
+from __future__ import annotations
+
+import abc
+import asyncio
+from collections import deque
+from collections.abc import Callable
+
+from .._job import Diverged, Renamed, Suspended
+from .._values import JSON
+from .patches import Patches
+from .place import Call, Place
+from .run import Run
+from .turns import Tier
+
+_WITHHELD_LINES_MAX = 1000
+_LOOK_SECONDS = 0.005
+# The first in line wakes the next one, so the others rarely need to look.
+_SLEEP_SECONDS = 2
+# So many turns of the event loop take a value through nested task groups to the next call.
+_SETTLING_TURNS = 8
+_CURES = (
+    "Roll the deploy back, put the change behind job.patched(...), or let the job go on under "
+    "this code with `mortarmq jobs proceed`. If the code is unchanged, it is not deterministic: "
+    "put each query, clock, random number and loop over a set into a step."
+)
+_RETIRED_CURE = "Use the code with job.patched(...) until no job is on the old path."
+
+
+def misfit_cure(error: Exception) -> str:
+    if isinstance(error, Renamed):
+        return "Keep the old field until these jobs have ended, or accept its name as an alias."
+    return "Use code that accepts what is saved: for example, give a new field a default."
+
+
+class Engine(abc.ABC):
+    """Each call of a workflow arrives here first. docs/design/deploys.md has the rules.
+
+    1. A run is replaying until it has made all calls of its place.
+    2. It is free to do new things once it has also asked for each patch that is saved as true.
+       Such a patch may lie behind the place, because it is saved before the next step begins.
+    """
+
+    def __init__(self, run: Run, patches: Patches, place: Place) -> None:
+        self._run = run
+        self._patches = patches
+        self.place = place
+        self._is_enforced = run.is_checked and not run.job.saved.proceed
+        self.is_replaying = bool(place.calls)
+        self.is_free = not (self.is_replaying or (self._is_enforced and patches.owed))
+        #: Reports whether the run has yet to repeat a call of `set_status`.
+        self.owes_status: Callable[[], bool] = bool
+        #: While a probe runs, the problem for which the job is held unless the probe clears it.
+        self._verdict = ""
+        #: The calls of the place that the run has not made yet.
+        self._unreached = set(place.calls)
+        if self._is_enforced and self.is_replaying:
+            run.job.withheld = deque(maxlen=_WITHHELD_LINES_MAX)
+
+    @abc.abstractmethod
+    async def request(self, call: Call) -> None:
+        """Return when the call may go on. One that has ended then has the turn."""
+
+    @abc.abstractmethod
+    def needs_order(self, call: Call) -> bool:
+        """Report whether a wait that has ended must get its order from the broker first."""
+
+    def facts_of(self, call: Call) -> JSON:
+        """Return what the engine records with a call that this run has made."""
+        return {}
+
+    async def on_handler_end(self) -> None:
+        self.finish()
+
+    def finish(self) -> None:
+        if self._verdict:
+            self.diverge(self._verdict)
+
+    @property
+    def is_held_back(self) -> bool:
+        """Whether the run may still diverge, and so must save nothing."""
+        return self._is_enforced and not self.is_free
+
+    @property
+    def has_missed_place(self) -> bool:
+        return bool(self._unreached)
+
+    def check_retired_patches(self) -> None:
+        """The steps need not show that the job is on an old path, so this comes before them."""
+        if self._is_enforced and (names := self._patches.retired_early):
+            raise self.diverge(
+                f"needs the old path of the patch {min(names)!r}, which was retired too early",
+                _RETIRED_CURE,
+            )
+
+    def hold_others(self) -> None:
+        """Keep the answers of other branches back during a request that a replay leaves out."""
+        if self._run.is_checked and self._run.branches.are_many:
+            self._run.turns.enter(self._run.branch(), Tier.UNRECORDED)
+
+    async def hand_over(self, branch: object) -> None:
+        """Wait until the answers with a lower order have returned, as they will in a replay."""
+        run = self._run
+        if run.job.is_trial and self.is_free:
+            raise run.stop(Suspended("the trial has reached its place"))
+        if run.branches.are_many and run.turns.tier_of(branch) in (Tier.LIVE, Tier.UNRECORDED):
+            await self._until_first(branch, lambda _: True)
+
+    async def _until_first(self, branch: object, may_go: Callable[[object], bool]) -> None:
+        """Return when the branch is first in line and may go, or when the run is over."""
+        run, turns, is_awaited = self._run, self._run.turns, self._run.is_awaited()
+        while not (run.end or run.job.cancelled or self._verdict):
+            if is_awaited and turns.first() == branch:
+                for _ in range(_SETTLING_TURNS if run.branches.are_many else 1):
+                    await asyncio.sleep(0)
+            elif not is_awaited and run.branches.are_many and self._lets_threads_pass():
+                await run.pause()
+            is_first = turns.first() == branch
+            if is_first and not (run.end or self._verdict) and may_go(branch):
+                return
+            if not (run.end or self._verdict):
+                await turns.sleep(branch, is_awaited, _LOOK_SECONDS if is_first else _SLEEP_SECONDS)
+
+    def _lets_threads_pass(self) -> bool:
+        return False
+
+    def _describe_owed_patch(self, call: Call) -> str:
+        place = f"; its place is {self.place}" if self.place.calls else ""
+        return (
+            f"wants {call} without asking for the patch {min(self._patches.owed)!r}, which "
+            f"it has taken{place}. If that patch was removed, list it in retired_patches"
+        )
+
+    def diverge(self, problem: str, cure: str = "") -> BaseException:
+        """End the run, so that its job is held. Return what to raise."""
+        version = self._run.job.version
+        worker = f"version {version}" if version else "no version"
+        text = f"the run has diverged: it {problem}. This worker has {worker}. {cure or _CURES}"
+        return self._run.stop(Diverged(text, problem, cure))
+
+    def misfit(self, name: str, error: Exception) -> BaseException:
+        """Return what to raise for a saved value or step that the code cannot take."""
+        step = self._run.job.saved.steps.get(name, {})
+        # Unchanged code can fail on the result of a child, which is then its place.
+        is_blameless = step.get("kind") != "set" or self.is_replaying or isinstance(error, Renamed)
+        if self._is_enforced and step and is_blameless:
+            problem = f"cannot take what is saved: {error}; its place is {self.place}"
+            return self.diverge(problem, misfit_cure(error))
+        return error

@@ -1,0 +1,61 @@
+"""Ends a handler that outlives its run, such as one that waits for a consumer which has failed."""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+from collections.abc import Callable, Sized
+
+from .._loop import io_loop, note
+from .._queues.held import HeldJob
+
+#: The time for `finally` blocks, before the cancel and again after it.
+GRACE_SECONDS = 2.0
+_TICK_SECONDS = 0.25
+
+
+class Grace:
+    """Counts down on the I/O loop, once the running steps have ended and been saved."""
+
+    def __init__(
+        self, job: HeldJob, working: Sized, is_running: Callable[[], bool], extra_seconds: float
+    ) -> None:
+        self._job = job
+        self._working = working
+        self._seconds_left = GRACE_SECONDS + extra_seconds
+        self._is_running = is_running
+        self._has_cancelled = False
+
+    def start(self) -> None:
+        io_loop().call_soon_threadsafe(self._tick)
+
+    def _tick(self) -> None:
+        if not self._is_running():
+            return
+        if self._seconds_left <= 0:
+            if self._has_cancelled or not self._cancel():
+                self._abandon()
+                return
+            self._has_cancelled, self._seconds_left = True, GRACE_SECONDS
+        if not self._working:
+            self._seconds_left -= _TICK_SECONDS
+        io_loop().call_later(_TICK_SECONDS, self._tick)
+
+    def _cancel(self) -> bool:
+        """Report whether the handler is of a kind that can be cancelled."""
+        task, interrupt = self._job.root_task, self._job.interrupt
+        if task:
+            with contextlib.suppress(RuntimeError):  # its loop has ended
+                task.get_loop().call_soon_threadsafe(lambda: self._is_running() and task.cancel())
+        elif interrupt:
+            interrupt()
+        return bool(task or interrupt)
+
+    def _abandon(self) -> None:
+        text = (
+            "the run of job %s has ended, but its handler has not, and is abandoned: "
+            "make it stop when one of its branches raises"
+        )
+        note(logging.WARNING, text, self._job.label)
+        if self._job.abandon:
+            self._job.abandon(self._job)

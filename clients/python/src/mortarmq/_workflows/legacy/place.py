@@ -1,0 +1,57 @@
+"""Estimates from the times of saved calls which of them ran side by side."""
+
+from __future__ import annotations
+
+import math
+
+from ..._queues.held import Saved
+from ..._values import read_time
+from ..place import Call, Place, last_change
+
+# The worker's clock gives a duration, and the broker's an end. Both round, and they drift.
+_ROUNDING_SECONDS, _DRIFT = 0.002, 0.01
+
+
+class TimedPlace(Place):
+    """A place, with the times of the calls before it."""
+
+    def __init__(self, saved: Saved) -> None:
+        super().__init__(saved)
+        early = (call for call, order in self.ended.items() if order and call not in self.late)
+        #: The calls that have an order and are not late, sorted by it.
+        self.ordered = sorted(early, key=self.ended.__getitem__)
+
+    def time_of(self, call: Call) -> str:
+        """Return about when a call has ended, or "" if the broker does not say."""
+        step = self.step_of(call)
+        return str(step.get("time", "")) if call.kind == "start" else last_change(step)
+
+    def is_before(self, call: Call, other: Call) -> bool:
+        if self._order(call) and self._order(other):
+            return self._order(call) < self._order(other)
+        return self.time_of(call) <= self.time_of(other)
+
+    def find_rivals(self, asked: set[Call]) -> tuple[set[Call], float]:
+        """Return the skipped calls since the last wait that ended while a step was running.
+
+        A timer may have won against that step. The second value is the seconds that the steps
+        took until then, which a replay does not take.
+        """
+        rivals: set[Call] = set()
+        if not all(call.kind == "step" and call in self.ended for call in self.calls):
+            return rivals, 0
+        steps: list[tuple[float, float]] = []
+        first_begin, last_end = math.inf, -math.inf
+        for call in sorted(filter(self._order, self.ended), key=self._order, reverse=True):
+            end = read_time(self.time_of(call)).timestamp()
+            if call not in asked:
+                if call in self.effects and first_begin < end:
+                    rivals.add(call)
+                    last_end = max(last_end, end)
+            elif call.kind in ("wait", "result"):
+                break
+            elif took := self.step_of(call).get("duration_ms", 0) / 1000:
+                begin = end - took * (1 - _DRIFT) + _ROUNDING_SECONDS
+                steps.append((begin, took))
+                first_begin = min(first_begin, begin)
+        return rivals, sum(took for begin, took in steps if begin < last_end)

@@ -1,0 +1,99 @@
+"""The questions of `Job.ask`, and the status that shows the open ones."""
+
+from __future__ import annotations
+
+import json
+
+from .._convert.parts import rebuild
+from .._convert.signals import dump_value
+from .._job import mistake
+from .._limits import SMALL_VALUE_BYTES_MAX
+from .._queues.facts import facts_of
+from .._values import JSON, to_json
+from .engine import Engine
+from .logger import JobLogger
+from .run import Run
+
+_KEY = "questions"
+_SUBJECT_CURE = (
+    "Compute the subject in a step, so that each replay gets the same one. "
+    "If the code has changed it, put the change behind job.patched(...)."
+)
+
+
+class Questions:
+    """A question is shown only after its wait is recorded, so no answer to it comes too early."""
+
+    def __init__(self, run: Run, replay: Engine) -> None:
+        self._run = run
+        self._replay = replay
+        saved = run.job.saved
+        self._stored = saved.status.get(_KEY, {})
+        asked = [step for step in saved.steps.values() if step.get("question")]
+        waiting = (step for step in asked if step["state"] == "waiting")
+        self._open = {step["name"]: facts_of(step).get("subject") for step in waiting}
+        self._sender: JSON = {}
+        # A workflow that never asks may use the key itself. To proceed gives up its questions.
+        may_have_asked = asked or (saved.proceed and self._stored.get("version", 1) == 0)
+        self._shown = self._stored.get("value") if may_have_asked else {}
+
+    def check_subject(self, name: str, subject: object) -> JSON:
+        """Return the facts of a question, unless it was asked about something else before."""
+        job = self._run.job
+        try:
+            plain = json.loads(dump_value(job.strictness, f"question {name!r}", subject, None))
+        except TypeError as error:
+            raise mistake(error) from None
+        if (size := len(to_json(self._open | {name: plain}).encode())) > SMALL_VALUE_BYTES_MAX:
+            limit = f"the open questions may have {SMALL_VALUE_BYTES_MAX} bytes, not {size}"
+            raise mistake(ValueError(limit))
+        step = job.saved.steps.get(name, {})
+        old = facts_of(step).get("subject", plain)
+        # A set in a model is written in any order.
+        is_same = old == plain or (_has_set(subject) and _unordered(old) == _unordered(plain))
+        if not (is_same or job.notes.accepts(name)):
+            problem = f"asks {name!r} about another subject than was shown"
+            raise self._replay.diverge(problem, _SUBJECT_CURE)
+        return {"subject": plain}
+
+    async def open(self, name: str, subject: object) -> None:
+        self._open[name] = subject
+        await self.show()
+
+    async def close(self, name: str, is_answered: bool) -> None:
+        job = self._run.job
+        if name not in self._open:  # an earlier run has closed it
+            return
+        others = sum(each["name"] == name for each in job.saved.signals)
+        if others > is_answered:
+            text = "job %s ignores answers to %r that came too early, too late or with a wrong type"
+            JobLogger(job).warning(text, job.id, name)
+        self._open.pop(name, None)
+        await self.show()
+
+    @property
+    def is_stale(self) -> bool:
+        return bool(self._shown != self._open)
+
+    async def show(self) -> None:
+        run, mine = self._run, object()
+        with await run.work():
+            # The requests of branches must not overtake each other.
+            await run.until(lambda: self._sender.setdefault(_KEY, mine) is mine)
+            try:
+                if self.is_stale:
+                    shown, version = self._open.copy(), self._stored.get("version", 0)
+                    fields = {"action": "status", "name": _KEY, "version": version, "value": shown}
+                    await run.post("/step", fields)
+                    self._shown = shown
+            finally:
+                self._sender.clear()
+
+
+def _has_set(subject: object) -> bool:
+    marked = rebuild(subject, lambda part: None if isinstance(part, set | frozenset) else part)
+    return marked is not subject
+
+
+def _unordered(plain: object) -> object:
+    return rebuild(plain, lambda part: sorted(part, key=repr) if isinstance(part, list) else part)

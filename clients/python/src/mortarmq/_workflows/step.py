@@ -1,0 +1,199 @@
+"""One attempt of a step: its recorded start, its function, and its saved value or failure."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import inspect
+from collections.abc import Awaitable, Callable
+from functools import partial
+
+from .._convert.converter import StepConverter
+from .._convert.stable import load_stably
+from .._durations import seconds
+from .._errors import ConflictError, InvalidError, MortarMQError
+from .._job import JobCancelled, Reject, StepFailed, mistake
+from .._limits import SMALL_VALUE_BYTES_MAX, VALUE_BYTES_MAX
+from .._queues.facts import facts_of
+from .._tasks.options import StepOptions
+from .._tasks.spans import step_span
+from .._values import JSON, retry_fields
+from .comparison import NO_INPUT
+from .failures import Failures, fail_request
+from .run import Run, counted, inside_step
+from .saved import saved_value
+from .step_timeout import Timeout, call_with_timeout
+from .values import fits, load_value
+
+_INTERRUPTED = {"type": "Interrupted", "message": "it has begun, and its outcome is unknown"}
+
+
+class Step:
+    """A call of `Job.step`. Without options, only a strict task counts its failures."""
+
+    def __init__(
+        self,
+        run: Run,
+        name: str,
+        function: partial[object],
+        options: StepOptions | None,
+        record: JSON,
+    ) -> None:
+        self._run = run
+        self._name = name
+        self._function = function
+        self._options: StepOptions = options or {}
+        self._retries = None if options is None else retry_fields(options)
+        self._converter = StepConverter(run.job.strictness, f"step {name!r}", function)
+        self._began = 0.0
+        self._cause: BaseException | None = None
+        self.counts_failures = run.job.strictness.is_strict or options is not None
+        #: What the broker has of it. It is empty for a new step.
+        self.record = record
+        #: Each request replaces the stored facts, so these begin as a copy of them.
+        self.facts = dict(facts_of(self.record))
+        if self._options.get("at_most_once") and run.job.backend:
+            self.facts["once"] = True
+
+    @property
+    def input(self) -> object:
+        """What a replay compares."""
+        if self._options.get("compare") is False:
+            return NO_INPUT
+        args, keywords = self._function.args, self._function.keywords
+        return self._options.get("input", (args, keywords) if args or keywords else NO_INPUT)
+
+    @property
+    def has_ended(self) -> bool:
+        state = self.record.get("state")
+        return state in ("done", "caught") or (state == "failed" and self.counts_failures)
+
+    async def begin(self) -> None:
+        """Record the start where that is needed. It ends a step that must not run again."""
+        run, job, is_once = self._run, self._run.job, "once" in self.facts
+        if is_once and self.record:
+            if self.record["state"] == "begun":
+                self.facts["unknown"] = True
+            error = self.record.get("error") or _INTERRUPTED
+            fields = {"last": True, **job.notes.attach(self.facts)}
+            request = fail_request(self._name, error["type"], error["message"], fields)
+            self.record = (await run.post("/step", request))["step"]
+        elif not self.record and (is_once or "starts" in job.notes):
+            body = run.body({"name": self._name, "begin": True, **job.notes.attach(self.facts)})
+            await run.persist(partial(run.save, body))
+
+    async def execute(self) -> object:
+        run, job, name = self._run, self._run.job, self._name
+        self._began = run.now()
+        if self.counts_failures:
+            job.set_open_step(name, (self.record.get("failures", 0), self._timeout_fields()))
+        with inside_step(run.branches.owner, name), job.timing_step(name), step_span("step", name):
+            if timeout := self._options.get("timeout"):
+                value = await call_with_timeout(run, self._function, seconds(timeout))
+            else:
+                value = self._function()
+            if inspect.isawaitable(value):
+                value = await self._await(value)
+            if job.cancelled:
+                # A thread or callback without the step's context can only be working for it.
+                if "" in job.interrupted and not run.branches.are_many:
+                    job.note_interruption(name)
+                job.raise_if_interrupted(name)
+            return value
+
+    def _timeout_fields(self) -> JSON:
+        """Return what the worker sends with the failure if the task's timeout stops the step."""
+        if "once" in self.facts:
+            return {"attempts": 1, "last": True, "facts": self.facts | {"unknown": True}}
+        return (self._retries or {}) | ({"facts": self.facts} if self.facts else {})
+
+    async def _await(self, call: Awaitable[object]) -> object:
+        job = self._run.job
+        if not self._run.is_awaited():
+            if inspect.iscoroutine(call):
+                call.close()
+            problem = f"step {self._name!r} is asynchronous, so its task must be an async def"
+            raise mistake(TypeError(problem))
+        value = await call
+        # The cancel does not reach a shielded task. Python 3.10 cannot say whether it has.
+        if job.is_task_cancelled and getattr(asyncio.current_task(), "cancelling", lambda: 1)():
+            job.note_interruption(self._name)
+        return value
+
+    async def fail(self, failures: Failures, error: BaseException) -> None:
+        run = self._run
+        fields = run.duration_since(self._began)
+        if "once" in self.facts:
+            # After a stop the step stays as begun, and the next run finds it interrupted.
+            fields["last"] = not run.job.cancelled
+            if isinstance(error, Timeout | JobCancelled):
+                self.facts["unknown"] = True
+        fields |= run.job.notes.attach(self.facts)
+        self.record = await failures.count(self._name, error, self._retries, fields)
+        self._cause = error
+
+    def failure(self) -> StepFailed:
+        error = self.record["error"]
+        failure = StepFailed(self._name, error.get("type", ""), error.get("message", ""))
+        failure.__cause__ = self._cause
+        if "unknown" in self.facts:
+            failure.outcome_unknown = True
+        return failure
+
+    def load(self) -> object:
+        data = saved_value(self.record)
+        return load_value(self._run.job, "step", self._name, self._converter, data)
+
+    async def save(self, value: object) -> object:
+        """Return the value as a replay will get it."""
+        job, converter = self._run.job, self._converter
+        fields = {"name": self._name, **self._run.duration_since(self._began)}
+        job.set_open_step(self._name, None)
+        data = self._dump(value)
+        if not job.backend:  # its task is called in place
+            return converter.load(data)
+        has_shape = "stable_values" in job.rules and converter.has_fields
+        if has_shape:
+            value, shape = load_stably(converter.loader(data), {}, None)
+            if shape and fits(job, shape):
+                self.facts["value"] = shape
+        stored = await self._store(fields | job.notes.attach(self.facts), data)
+        return value if has_shape and stored is data else converter.load(stored)
+
+    def _dump(self, value: object) -> bytes:
+        # A retry would only repeat the step's effect, with the same end.
+        try:
+            data = self._converter.dump(value)
+        except TypeError as error:
+            raise self._run.stop(Reject(str(error))) from None
+        except Exception as error:  # of a validator
+            raise self._reject(f"is refused: {error!r}") from None
+        if len(data) > VALUE_BYTES_MAX:
+            raise self._reject(f"has {len(data)} bytes, and may have {VALUE_BYTES_MAX}")
+        return data
+
+    def _reject(self, problem: str) -> BaseException:
+        return self._run.stop(Reject(f"step {self._name!r}: its value {problem}"))
+
+    async def _store(self, fields: JSON, data: bytes) -> bytes:
+        run = self._run
+        save = partial(run.save, run.body(fields, value=data))
+        try:
+            answer = await run.in_order(self._despite_cancel(save))
+        except MortarMQError as error:
+            is_refused = isinstance(error, InvalidError | ConflictError)
+            if error.status == 413 or (is_refused and len(data) > SMALL_VALUE_BYTES_MAX):
+                raise self._reject(f"has {len(data)} bytes, and is refused: {error}") from None
+            raise
+        run.reset_failures()
+        return saved_value(answer["step"]) if "step" in answer else data
+
+    async def _despite_cancel(self, save: Callable[[], Awaitable[JSON]]) -> JSON:
+        """The step has had its effect, and the job's `on_cancel` must learn of that."""
+        with counted(self._run.saving):
+            try:
+                return await self._run.persist(save)
+            except asyncio.CancelledError:
+                with contextlib.suppress(MortarMQError):
+                    await self._run.persist(save)
+                raise

@@ -1,0 +1,66 @@
+"""Keeps the shapes of a workflow's values among its facts (the rule stable_values)."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+from .._job import Renamed
+from .._queues.facts import facts_of, merged
+from .._queues.held import HeldJob
+from .._values import JSON, to_json
+
+if TYPE_CHECKING:
+    from .._convert.converter import Converter
+    from .._convert.stable import Load
+
+_SHAPE_BYTES_MAX = 48 << 10
+
+
+def expectation(job: HeldJob, *converters: Converter) -> JSON:
+    """Return the facts for a wait, whose value may be written before a deploy and read after it."""
+    if "stable_values" not in job.rules:
+        return {}
+    keys = {name: keys for each in converters for name, keys in each.keys_by_class().items()}
+    return {"expects": keys} if keys else {}
+
+
+def is_stable(job: HeldJob, note: str, step: JSON) -> bool:
+    """Recorded defaults count even after a rollback of the edition."""
+    if "stable_values" in job.rules:
+        return True
+    return "workflow" in job.item and (note in job.notes or "value" in facts_of(step))
+
+
+def load_value(
+    job: HeldJob, kind: str, name: str, converter: Converter, data: bytes, is_alone: bool = True
+) -> Any:
+    """Convert a step's value, a signal or a result. The results of a `map` share one note."""
+    note, step = f"{kind}:{name}", job.saved.steps.get(name, {})
+    if not (converter.has_fields and is_stable(job, note, step)):
+        return converter.load(data)
+    return load_noted(job, note, step, converter.loader(data, with_factories=is_alone))
+
+
+def load_noted(job: HeldJob, note: str, step: JSON, load: Load) -> Any:
+    """Convert a value, and note the defaults that no run has resolved before."""
+    from .._convert.stable import load_stably  # it imports pydantic
+
+    facts, is_on = facts_of(step), "stable_values" in job.rules
+    shape = merged(facts.get("value", {}), job.notes.get(note).get("value", {}))
+    try:
+        value, found = load_stably(load, shape, facts.get("expects", {}) if is_on else None)
+    except Renamed:
+        if not job.notes.accepts(note):
+            raise
+        value, found = load_stably(load, shape, None)
+    if is_on and (grown := merged(shape, found)) != shape and fits(job, grown):
+        job.notes.add(note, {"value": grown})
+    return value
+
+
+def fits(job: HeldJob, shape: JSON) -> bool:
+    if len(to_json(shape).encode()) <= _SHAPE_BYTES_MAX:
+        return True
+    problem = f"those of one value exceed {_SHAPE_BYTES_MAX >> 10} KiB, and are not recorded"
+    job.strictness.warn("defaults", problem, "give large fields their values explicitly")
+    return False

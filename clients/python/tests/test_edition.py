@@ -1,0 +1,320 @@
+"""What the conformance cases cannot say of the edition: models, processes, and `check`."""
+
+import asyncio
+import contextlib
+import dataclasses
+import threading
+import uuid
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import pydantic
+import pytest
+from conftest import Command, output, until
+from typing_extensions import TypedDict
+
+import mortarmq
+from mortarmq._convert.digest import digest
+from mortarmq.testing import Broker
+
+
+def test_bad_options() -> None:
+    with pytest.raises(ValueError, match=r"unknown edition '0.9': mortarmq \d.* only '0.8'"):
+        mortarmq.App(edition="0.9")
+    with pytest.raises(ValueError, match=r"unknown rule 'races'.*keep_races"):
+        mortarmq.App(edition="0.8").task(without=["races"])(lambda: None)
+    with pytest.raises(TypeError, match="a list of rules"):
+        mortarmq.App(edition="0.8", without="strict")
+    with pytest.raises(ValueError, match="one attempt"):
+        mortarmq.current_job().options(at_most_once=True, attempts=2)
+
+
+def test_released_options(mortarmq_broker: Broker) -> None:
+    """Goal: the edition sets them, and an explicit one wins."""
+    app = mortarmq.App(edition="0.8", history="1d")
+    answers = iter(["no number", "7"])
+    count = app.task("count", attempts=1)(lambda: int(next(answers)))
+    with app.client, app.worker():
+        job = count.publish()
+        job.wait()
+        job.retry()
+        assert job.result() == 7
+        with pytest.raises(mortarmq.JobFailedError):
+            job.result(follow_retries=False)
+        settings = app.get_queue("default").info().settings
+    assert settings["history_steps"] and settings["replace_keeps_due"]
+    with pytest.raises(ValueError, match="needs strict"):
+        mortarmq.App(edition="0.8", strict=False).task(check_replay=True)(lambda: None)
+
+
+def test_an_old_format() -> None:
+    with Broker("--format-version", "8") as broker:
+        app = mortarmq.App(broker.url, edition="0.8")
+        app.task("job")(lambda: None)
+        with app.client, pytest.raises(mortarmq.ConflictError, match="version 9: upgrade"):
+            app.work()
+
+
+@pytest.mark.parametrize("edition", [None, "0.8"])
+@pytest.mark.parametrize("in_step", [False, True])
+@pytest.mark.parametrize("how", ["reads", "swallows", "is late"])
+def test_an_interrupted_call(mortarmq_broker: Broker, caplog, how, in_step, edition) -> None:
+    """Goal: only a call that has seen its timeout loses its result."""
+    app = mortarmq.App(strict=True, edition=edition, defaults={"timeout": 1, "backoff": 0})
+
+    def answer() -> str:
+        job = mortarmq.current_job()
+        if job.attempt > 1:
+            return "whole"
+        until(lambda: job.cancelled if how == "reads" else "is to stop" in caplog.text)
+        return "half"
+
+    async def answer_async() -> str:
+        if mortarmq.current_job().attempt > 1:
+            return "whole"
+        with contextlib.suppress(asyncio.CancelledError):
+            await asyncio.Future()
+        return "half"
+
+    def plain() -> str:
+        return mortarmq.current_job().step("answer", answer) if in_step else answer()
+
+    async def coroutine() -> str:
+        job = mortarmq.current_async_job()
+        return await (job.step("answer", answer_async) if in_step else answer_async())
+
+    task = app.task(coroutine if how == "swallows" else plain)
+    with app.client, app.worker():
+        assert task.publish().result() == ("whole" if edition and how != "is late" else "half")
+    assert caplog.text.count("discard_interrupted") == (not edition and how != "is late")
+
+
+def money(**fields: Any) -> Any:
+    return pydantic.create_model("Money", **{n: (type(v), v) for n, v in fields.items()})
+
+
+def through_deploy(define: Callable[[mortarmq.App, Any], Any], old: Any, new: Any) -> Any:
+    """Put a job to sleep under one type, and return its lookup after a wake under another."""
+    app = mortarmq.App(edition="0.8")
+    job = define(app, old)()
+    with app.client, app.worker():
+        until(lambda: job.info().waits_for == "go")
+    define(later := mortarmq.App(edition="0.8"), new)
+    job.signal("go")
+    with app.client, later.client, later.worker():
+        until(lambda: (info := job.info()).has_ended or info.held)
+        return job.info()
+
+
+def refund_from(source: str) -> Callable[[mortarmq.App, Any], Any]:
+    def define(app: mortarmq.App, model: Any) -> Callable[[], Any]:
+        @app.task("load")
+        def load() -> list[model]:
+            return [model(amount=120)]
+
+        @app.task("refund")
+        def refund(given: list[model]) -> list[object]:
+            job = mortarmq.current_job()
+            [value] = {
+                "argument": lambda: given,
+                "step": lambda: job.step("load", load),
+                "child": lambda: job.call("load", load),
+                "map": lambda: job.map("load", load, [load.arguments()] * 2)[1],
+                "signal": lambda: job.wait_for_signal("load", type=list[model]),
+            }[source]()
+            job.wait_for_signal("go")
+            return [value.model_dump(), sorted(value.model_fields_set)]
+
+        def publish() -> Any:
+            job = refund.publish(load() if source == "argument" else [])
+            job.signal("load", [{"amount": 120}])
+            return job
+
+        return publish
+
+    return define
+
+
+@pytest.mark.parametrize("source", ["argument", "step", "child", "map", "signal"])
+def test_a_saved_value_comes_back_as_it_was(mortarmq_broker: Broker, source: str) -> None:
+    old, define = money(amount=0, currency="EUR"), refund_from(source)
+    info = through_deploy(define, old, money(amount=0, currency="USD", fee=1))
+    assert info.result.json() == [{"amount": 120, "currency": "EUR", "fee": 1}, ["amount"]]
+    assert through_deploy(define, old, money(amount=0)).state == "done"
+    info = through_deploy(define, old, money(total=0, currency="EUR"))
+    assert "lost the field 'amount' and gained 'total'" in info.raw["held"]["error"]
+
+
+@pytest.mark.parametrize(
+    "make",
+    [
+        lambda name: dataclasses.make_dataclass("Money", [(name, int, 0)]),
+        lambda name: TypedDict("Money", {name: int}, total=False),
+    ],
+)
+def test_other_types_with_a_renamed_field(mortarmq_broker: Broker, make) -> None:
+    assert through_deploy(refund_from("step"), make("amount"), make("total")).held
+
+
+def test_the_default_of_a_parameter(mortarmq_broker: Broker) -> None:
+    def define(app: mortarmq.App, default: str) -> Callable[[], Any]:
+        @app.task("refund")
+        def refund(currency: str = default) -> str:
+            mortarmq.current_job().wait_for_signal("go")
+            return currency
+
+        return refund.publish
+
+    assert through_deploy(define, "EUR", "USD").result.json() == "EUR"
+
+
+def test_defaults_from_a_factory() -> None:
+    """Goal: each item keeps its own, though another program has published none."""
+    app, seen = mortarmq.App(edition="0.8"), set()
+
+    class Item(pydantic.BaseModel):
+        id: uuid.UUID = pydantic.Field(default_factory=uuid.uuid4)
+
+    @app.task("order")
+    def order(items: list[Item]) -> None:
+        seen.add(tuple(item.id for item in items))
+        mortarmq.current_job().wait("pause", 60)
+
+    with app.testing() as test:
+        app.get_queue("default").publish({"items": [{}, {}]}, task="order")
+        test.drain()
+    [(first, second)] = seen
+    assert first != second
+
+
+def test_digests() -> None:
+    assert digest([{0, 8}, {"a": 1, "b": 2}]) == digest([{8, 0}, {"b": 2, "a": 1}])
+    assert digest([threading.Lock(), 1]) == digest([object(), 1]) != digest([object(), 2])
+    assert digest(money(amount=0)(amount=1)) == digest(money(amount=0, fee=0)(amount=1))
+    cycle: list[object] = []
+    cycle.append(cycle)
+    assert digest(cycle) == digest("x" * 70_000) == digest([0] * 20_000) == ""
+
+
+def test_a_modified_argument_and_a_map_over_a_set(caplog) -> None:
+    app = mortarmq.App(edition="0.8")
+    pay = app.task("pay")(lambda name: None)
+
+    @app.task
+    def payroll() -> None:
+        job = mortarmq.current_job()
+        job.step("collect", lambda names: names.add("anna"), names := set())
+        job.map("pay", pay, names)
+
+    with app.testing() as test:
+        payroll.publish()
+        with pytest.raises(TypeError, match="sorted"):
+            test.drain()
+    assert (test.jobs[0].state, test.jobs[0].attempts) == ("dead", 1)
+    assert "step 'collect' has changed one" in caplog.text
+
+
+def test_a_double_click(caplog) -> None:
+    app = mortarmq.App(edition="0.8")
+
+    @app.task
+    async def review() -> list[bool]:
+        job = mortarmq.current_async_job()
+        return await asyncio.gather(job.ask("legal", 1), job.ask("finance", 2))
+
+    with app.testing() as test:
+        job = review.publish()
+        test.drain()
+        assert job.status("questions") == {"legal": 1, "finance": 2}
+        job.signal("legal", True)
+        job.signal("legal", True)
+        test.drain()
+        assert job.status("questions") == {"finance": 2}
+        job.signal("finance", False)
+        test.drain()
+        assert job.result() == [True, False]
+    assert caplog.text.count("ignores answers") == 1
+
+
+def publish_to(body: str) -> mortarmq.JobHandle:
+    head = 'import asyncio, os, queue, threading, mortarmq\napp = mortarmq.App(edition="0.8")\n'
+    Path("shop.py").write_text(head + body)
+    return mortarmq.Client().queue("default").publish({}, task="job", attempts=2, backoff=0)
+
+
+def test_check_and_changed_arguments(command: Command, monkeypatch) -> None:
+    job = publish_to("""
+@app.task("job")
+def job():
+    mortarmq.current_job().step("draft", str, os.environ.get("PROMPT"))
+    mortarmq.current_job().wait_for_signal("go")
+""")
+    command("worker shop")
+    until(lambda: job.info().suspended)
+    assert command("check shop").wait() == 0
+    monkeypatch.setenv("PROMPT", "be brief")
+    assert command("check shop").wait() == 1
+    assert f"'draft' with other arguments than were recorded\n    such as {job.id}" in output()
+    assert command("check shop --accept-changed-arguments").wait() == 0
+
+
+THREADS = """
+def job():
+    job, done = mortarmq.current_job(), queue.Queue()
+    threading.Thread(target=lambda: done.put(job.step("a", lambda: 1 // job.failures))).start()
+    return done.get()
+"""
+TASKS = """
+async def job():
+    job, done = mortarmq.current_job(), asyncio.Queue()
+    async def consume():
+        await done.put(await job.step("a", lambda: 1 // job.failures))
+    consumer = asyncio.create_task(consume())
+    return await done.get()
+"""
+
+
+@pytest.mark.parametrize(("kind", "slots"), [("threads", 1), ("threads", 2), ("tasks", 1)])
+def test_a_failed_consumer(command: Command, kind: str, slots: int) -> None:
+    """Goal: the handler is cancelled where that is possible, and is otherwise abandoned."""
+    job = publish_to('@app.task("job")' + (THREADS if kind == "threads" else TASKS))
+    command(f"worker shop --concurrency {slots}")
+    assert job.result().json() == 1
+    assert ("is abandoned" in output()) == (slots > 1)
+
+
+def test_at_most_once_and_a_crash(command: Command) -> None:
+    job = publish_to("""
+@app.task("job")
+def job():
+    try:
+        mortarmq.current_job().options(at_most_once=True).step("run", os._exit, 1)
+    except mortarmq.StepFailed as failure:
+        return [failure.type, failure.outcome_unknown]
+""")
+    command("worker shop")
+    assert job.result().json() == ["Interrupted", True]
+
+
+@pytest.mark.parametrize("round", [0, 1])
+def test_a_hook_gets_the_key_of_a_step(mortarmq_broker: Broker, round: int) -> None:
+    app, charged, refunded = mortarmq.App(edition="0.8"), [], []
+
+    @app.task
+    def undo(ended: mortarmq.Ended) -> None:
+        refunded.append(ended.begun and [ended.step_key(name) for name in ended.begun])
+
+    @app.task(on_cancel=undo)
+    def order(restarts: int) -> None:
+        job = mortarmq.current_job()
+        if restarts:
+            job.restart(0)
+        job.step("charge", lambda: charged.append(job.step_key) or job.sleep(60))
+
+    with app.client, app.worker():
+        job = order.publish(round)
+        until(lambda: charged)
+        job.cancel()
+        until(lambda: refunded)
+    assert refunded == [charged]
