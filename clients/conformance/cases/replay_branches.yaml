@@ -119,6 +119,7 @@ a caught failure is replayed with its branches:
     - effects: [hotel, undo]
 
 a run that is handed a saved failure need not reach the other branches:
+  released_engine: true # with the edition, a missing step that overlapped another diverges
   needs: [retries]
   strict: true
   check_replay: true

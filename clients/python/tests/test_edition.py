@@ -237,6 +237,55 @@ def test_a_double_click(caplog) -> None:
     assert caplog.text.count("ignores answers") == 1
 
 
+def test_a_race_in_a_pool_that_shrinks() -> None:
+    """Goal: the timer wins again, though the replay cannot keep the order of the branches."""
+    app, slots, winners = mortarmq.App(edition="0.8"), iter([2, 1, 1]), []
+
+    @app.task
+    async def order() -> None:
+        job, pool = mortarmq.current_async_job(), asyncio.Semaphore(next(slots))
+        reporting = asyncio.Event()
+
+        async def pack() -> None:
+            async with pool:
+                await job.step("pack", reporting.wait)
+
+        async def race() -> None:
+            async with pool:
+                quote = asyncio.create_task(job.step("quote", reporting.wait))
+                done, _ = await asyncio.wait([quote], timeout=0.3)
+                winners.append("quote" if done else "timer")
+                await asyncio.gather(job.step("report", reporting.set), quote)
+
+        await asyncio.gather(pack(), race())
+        await job.wait("pause", 60)
+
+    with app.testing() as test:
+        order.publish()
+        test.drain()
+    assert winners == ["timer"] * 3
+
+
+def test_a_race_after_a_removed_step() -> None:
+    """Goal: the wait for that step does not let the timer win."""
+    app, audits = mortarmq.App(edition="0.8"), ["audit"]
+
+    @app.task
+    async def order() -> bool:
+        job = mortarmq.current_async_job()
+        if audits:
+            await job.step(audits.pop(), int)
+        done, _ = await asyncio.wait([asyncio.create_task(job.step("quote", int))], timeout=0.8)
+        was_done = await job.step("report", lambda: bool(done))
+        await job.wait("pause", 60)
+        return bool(done) == was_done
+
+    with app.testing() as test:
+        job = order.publish()
+        test.drain()
+        assert job.result()
+
+
 def publish_to(body: str) -> mortarmq.JobHandle:
     head = 'import asyncio, os, queue, threading, mortarmq\napp = mortarmq.App(edition="0.8")\n'
     Path("shop.py").write_text(head + body)
@@ -303,7 +352,7 @@ def test_a_hook_gets_the_key_of_a_step(mortarmq_broker: Broker, round: int) -> N
 
     @app.task
     def undo(ended: mortarmq.Ended) -> None:
-        refunded.append(ended.begun and [ended.step_key(name) for name in ended.begun])
+        refunded.append([ended.step_key(n) for n in ("charge", "ship") if ended.may_have_begun(n)])
 
     @app.task(on_cancel=undo)
     def order(restarts: int) -> None:

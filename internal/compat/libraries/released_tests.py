@@ -4,14 +4,24 @@ from collections.abc import Iterator
 
 import pytest
 
+from mortarmq import _workflows
+from mortarmq._worker import legacy_search
+from mortarmq._workflows.legacy import replay
+
+# The property test replaces the clock of these private modules, which have moved. It also shortens
+# a polling interval, which is elsewhere now and may stay as it is.
+vars(_workflows).update(replay=replay, search=legacy_search)
+vars(replay).update(_LOOK_SECONDS=None)
+
 # A part of each warning that the release did not have.
 NEW_WARNINGS = [
-    "would arrive without its zone",
-    "it keeps its slot meanwhile",
-    "all steps of a run share it",
-    "so its hook will not run",
-    "its app has another address",
-    "so it takes another path",
+    "is a generator function",
+    "which was saved for the signal",
+    "has another value in a replay",
+    "rule discard_interrupted is off",
+    "rule reject_mistakes is off",
+    "with other arguments than were recorded",
+    "is abandoned",
 ]
 
 

@@ -51,6 +51,7 @@ def resolve(edition: str | None, *levels: Mapping[str, object]) -> Rules:
     rules = set(_rules_of(edition))
     for options in levels:
         rules.difference_update(_check_names(options.get("without") or ()))
+    for options in levels:
         for name in _NAMES:
             given = options.get(name)
             if given is None or given is UNSET:

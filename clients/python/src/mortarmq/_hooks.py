@@ -91,11 +91,19 @@ class Ended:
         self.begun: frozenset[str] | None = None if begun is None else frozenset(begun)
         """The names of all steps and children that may have had an effect, even without a result.
 
-        It is None if the starts are not known, as in a workflow from before the edition. Then
-        assume that any step may have run.
+        It is None if the starts are not known, as in a workflow from before the edition. Use
+        `may_have_begun`, which allows for that.
         """
         self._workflow_id = workflow_id or job
         self._restarts = restarts
+
+    def may_have_begun(self, name: str) -> bool:
+        """Report whether a step or child is in `begun`, or the starts are not known.
+
+        Args:
+            name: The name of the step or child.
+        """
+        return self.begun is None or name in self.begun
 
     def step_key(self, name: str) -> str:
         """Return the idempotency key that a step of the ended job had as `Job.step_key`.

@@ -63,7 +63,7 @@ class Suspended(BaseException):
 
 
 class RunAgain(JobCancelled):
-    """Ends a probe that has found the code sound, so that the handler is called once more."""
+    """Ends a replay that has done nothing, so that it begins anew with what it has found out."""
 
 
 class Diverged(Exception):
@@ -90,7 +90,10 @@ class StepFailed(Exception):
     """
 
     outcome_unknown: bool = False
-    """A step with `at_most_once` was interrupted or timed out, so it may have had its effect."""
+    """The step has timed out, or has `at_most_once` and was interrupted.
+
+    False only says that the function itself has failed, perhaps after its effect.
+    """
 
     def __init__(self, step: str, type: str, message: str) -> None:
         super().__init__(step, type, message)

@@ -15,7 +15,7 @@ from .._tasks.middleware import Chain
 from .._values import JSON
 from .._workflows.costs import refund_cost
 from .._workflows.engine import misfit_cure
-from .._workflows.job import Ending, Job, after_probe, begin_replay, held_of, workflow_of
+from .._workflows.job import Ending, Job, begin_replay, held_of, run_again, workflow_of
 from .._workflows.values import is_stable, load_noted
 from .capture import Capture
 from .ended import make_ended, read_end, record_starts, warn_of_missing_hooks
@@ -49,10 +49,7 @@ class TaskHandler:
         given = self._begin(job)
         result = None  # if middleware swallows an error
         with self._middleware.enter(job):
-            try:
-                result = self._run(job, given)
-            except RunAgain:
-                result = self._run(after_probe(job), given)
+            result = self._run(job, given)
         if request := self._restart_for_signals(job):
             block_on(request)
         return self._dump_result(job, result)
@@ -61,38 +58,43 @@ class TaskHandler:
         given = self._begin(job)
         result = None
         with self._middleware.enter(job):
-            try:
-                result = await self._run_async(job, given)
-            except RunAgain:
-                result = await self._run_async(after_probe(job), given)
+            result = await self._run_async(job, given)
         if request := self._restart_for_signals(job):
             await request
         return self._dump_result(job, result)
 
     def _run(self, job: Job, given: JSON) -> object:
         held = held_of(job)
-        with Ending(job):
-            begin_replay(job)
-            for probe in probes(job):
-                with probe as copy, Ending(copy):
-                    self._call(copy, given)
-            held.returned = self._call(job, given)
-            held.raise_if_interrupted("")
-        return held.returned
+        try:
+            with Ending(job):
+                begin_replay(job)
+                for probe in probes(job):
+                    with probe as copy, Ending(copy):
+                        self._call(copy, given)
+                held.returned = self._call(job, given)
+                held.raise_if_interrupted("")
+            return held.returned
+        except RunAgain:
+            job = run_again(job)
+        return self._run(job, given)
 
     async def _run_async(self, job: Job, given: JSON) -> object:
         held = held_of(job)
-        async with Ending(job):
-            begin_replay(job)
-            for probe in probes(job):
-                with probe as copy:
-                    async with Ending(copy):
-                        await self._call_async(copy, given)
-            held.returned = await self._call_async(job, given)
-            if held.is_task_cancelled:
-                held.note_interruption("")
-            held.raise_if_interrupted("")
-        return held.returned
+        try:
+            async with Ending(job):
+                begin_replay(job)
+                for probe in probes(job):
+                    with probe as copy:
+                        async with Ending(copy):
+                            await self._call_async(copy, given)
+                held.returned = await self._call_async(job, given)
+                if held.is_task_cancelled:
+                    held.note_interruption("")
+                held.raise_if_interrupted("")
+            return held.returned
+        except RunAgain:
+            job = run_again(job)
+        return await self._run_async(job, given)
 
     def _call(self, job: Job, given: JSON) -> object:
         if name := self._task.signature().ended_parameter:

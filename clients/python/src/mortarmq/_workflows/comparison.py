@@ -82,7 +82,7 @@ class Comparison:
         job = self._job
         problem = f"calls {name!r} with other arguments than were recorded"
         job.changed_arguments = job.changed_arguments or problem
-        cure = "a saved result stays; if that is harmless, use job.options(compare=False)"
+        cure = "its result stays; compute them in a step, or give a step the option compare=False"
         job.strictness.warn("a replay", f"job {job.id} {problem}", cure)
 
     def warn_if_modified(self, name: str, input: object, before: str) -> None:

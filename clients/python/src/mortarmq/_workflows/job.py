@@ -93,7 +93,7 @@ class Job(Value):
     """
 
     _workflow: Workflow | None = None  # it is made when needed, so that other jobs pay nothing
-    _successor: Job | None = None  # it has taken over after a probe
+    _successor: Job | None = None  # it has taken over after `RunAgain`
     _stray_of: Strictness | None = None  # of a stand-in on a thread that works for a real job
 
     def __init__(self, item: JSON, held: HeldJob | None = None) -> None:
@@ -636,16 +636,16 @@ def held_of(job: Job) -> HeldJob:
 
 def workflow_of(job: Job) -> Workflow | None:
     """Return None unless the handler has used a step, a child or a wait."""
-    return (job._successor or job)._workflow  # noqa: SLF001
+    return workflow_of(job._successor) if job._successor else job._workflow  # noqa: SLF001
 
 
-def after_probe(job: Job) -> Job:
-    """Return a new view for the handler. Branches that the probe has left keep the ended one."""
+def run_again(job: Job) -> Job:
+    """Return a new view for the handler. Branches of its last call keep the ended one."""
     probe, again = workflow_of(job), copy.copy(job)
     del vars(again)["_workflow"]
     replay = again._open_workflow().replay  # noqa: SLF001
     assert probe and isinstance(probe.replay, Sequencer) and isinstance(replay, Sequencer)
-    replay.probed = probe.replay.probed
+    replay.follow(probe.replay)
     job._successor = again  # noqa: SLF001
     running_job.set(again)
     held_of(job).renew_timeout()

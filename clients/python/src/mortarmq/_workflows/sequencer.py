@@ -15,6 +15,7 @@ import time
 from collections.abc import Callable
 
 from .._job import JobCancelled, RunAgain
+from .._queues.facts import facts_of
 from .._values import JSON
 from .engine import Engine
 from .failures import Failures
@@ -29,6 +30,12 @@ _IMPATIENCE = 20
 # A missing call gets the time that it took at first, up to so many times the patience.
 _ELAPSED_PATIENCE_MAX = 10
 _ELAPSED_SECONDS_MIN = 0.05
+# The patience doubles with each hold, and a job that waits keeps its slot.
+_PATIENCE_SECONDS_MAX = 64
+_TIMEOUT_SHARE_KEPT = 0.9
+# A pool that has shrunk may have a thousand saved calls, and only so many of them pause.
+_PAUSES_MAX = 40
+_RERUNS_MAX = 8
 _OVERLAP_CURE = (
     "To remove a call that overlapped another, use job.patched(...), or let the job go on with "
     "`mortarmq jobs proceed`. If the code is unchanged, it races a step against code outside "
@@ -52,11 +59,24 @@ class Sequencer(Engine):
         self._clock = 0  # the highest order that has returned
         # The clock at the first call without a record, which may be a later call under a new name.
         self._first_new_at = math.inf
-        self._relaxed_until = 0.0  # ended calls up to this order return when they are requested
+        self._relaxed_until = 0.0  # ended calls up to this order do not wait for missing ones
+        self._pauses = 0
         self._began = self._moved_at = self._returned_at = time.monotonic()
         self._cure = ""
-        #: The calls that a probe has failed. In the run after it, they need not wait for others.
-        self.probed: set[Call] = set()
+        # The calls that a probe has failed. When the handler runs again, they need not wait.
+        self._probed: set[Call] = set()
+        # Skipped steps of the current branches. Behind a semaphore, their new name may come late.
+        self._suspects: dict[Call, Span] = {}
+        # A call has overtaken the one that caused it, so a stall may have let a timer win a race.
+        self._is_overtaken = False
+        self._requested_orders: set[float] = set()
+        self._absent: set[Call] = set()  # an earlier call of the handler has waited for these
+        self._reruns = 0
+
+    def follow(self, earlier: Sequencer) -> None:
+        """Take over what the last call of the handler has found out."""
+        self._probed, self._absent = earlier._probed, earlier._absent
+        self._reruns = earlier._reruns + 1
 
     async def request(self, call: Call) -> None:
         run, branch = self._run, self._run.branch()
@@ -103,28 +123,39 @@ class Sequencer(Engine):
         if self._verdict and branch == run.branches.root:
             # It has swallowed the probe's failure, so its calls prove nothing.
             raise JobCancelled("the run has diverged")
-        self._moved_at = time.monotonic()
-        self._missing.pop(call, None)
-        self._unreached.discard(call)
-        # The wait for a child leaves no trace until it ends, and does nothing.
-        if not place.has_recorded(call) and call.kind != "result":
-            self._first_new_at = min(self._first_new_at, self._clock)
+        self._note_request(call, is_root=branch == run.branches.root)
         await self._wait_for_turn(call, branch)
         if place.ended.get(call):
             run.turns.enter(branch, Tier.RETURNING)
+            if place.has_failed(call):  # it may cancel their branches
+                self._suspects.clear()
             # The code after the last ended call is new, so the replay ends before that returns.
             if not (self._missing or self._verdict or run.turns.first_of(Tier.ORDERED)):
                 self.is_replaying, run.job.withheld = False, None
-                if not self._patches.owed:
+                if not (self._patches.owed or self._suspects):
                     self._set_free()
         elif self._verdict:
-            self.probed.add(call)
+            self._probed.add(call)
             # Any other error would make a task group cancel the branches that are to go on.
             is_side_task = run.is_awaited() and branch != run.branches.root
             raise (asyncio.CancelledError if is_side_task else JobCancelled)("it is a probe")
         else:
             self._set_free()
             run.turns.leave(branch)
+
+    def _note_request(self, call: Call, is_root: bool) -> None:
+        self._moved_at = time.monotonic()
+        self._unreached.discard(call)
+        self._suspects.pop(call, None)
+        if is_root:  # the branches have joined
+            self._suspects.clear()
+        if span := self._missing.pop(call, None):
+            is_early = span.after > self._clock and span.after in self._requested_orders
+            self._is_overtaken |= is_early and "late" not in span.facts
+            self._requested_orders.add(span.order)
+        # The wait for a child leaves no trace until it ends, and does nothing.
+        elif not self.place.has_recorded(call) and call.kind != "result":
+            self._first_new_at = min(self._first_new_at, self._clock)
 
     async def _wait_for_turn(self, call: Call, branch: object) -> None:
         run = self._run
@@ -151,19 +182,41 @@ class Sequencer(Engine):
         call = self._waiting[branch]
         order, spans = self.place.ended[call], list(self._missing.values())
         missing = list(itertools.takewhile(lambda span: span.after < order, spans))
+        if not missing or self.is_free:
+            return True
+        if all(span.call in self._absent for span in missing):
+            return self._on_stall(call, missing)
         # A failure waits even in a relaxed group, because a task group cancels the other branches.
         is_failure = self.place.has_failed(call)
-        if not missing or self.is_free or (order <= self._relaxed_until and not is_failure):
+        if order <= self._relaxed_until and not is_failure:
+            return self._has_paused(call, missing)
+        if not self._has_stalled(missing, is_last_chance=is_failure):
+            return False
+        if self._is_overtaken and self._reruns < _RERUNS_MAX and self._is_enforced:
+            self._absent.update(span.call for span in missing)
+            self._run.stop(RunAgain())
+            return False
+        return self._on_stall(call, missing)
+
+    def _has_paused(self, call: Call, missing: list[Span]) -> bool:
+        """A race within a relaxed group keeps its winner only if the loser still waits a little."""
+        if self._pauses >= _PAUSES_MAX:
             return True
-        return self._has_stalled(missing, is_failure) and self._on_stall(call, missing)
+        began = facts_of(self.place.step_of(call)).get("elapsed_ms", 0) / 1000
+        timer = min(max(_latest_of(_timers_among(missing)) - began, 0), self._longest_elapsed())
+        if not self._has_stalled(missing, is_last_chance=False, due=self._moved_at + timer):
+            return False
+        self._pauses += 1
+        return True
 
     def _on_stall(self, call: Call, missing: list[Span]) -> bool:
         """Report whether an ended call returns although earlier calls are missing."""
         if not any(map(self._is_required, missing)):
+            parallel = (span for span in missing if "parallel" in span.facts)
+            self._suspects |= {s.call: s for s in parallel if s.call in self.place.effects}
             self._skip(missing)
             return True
-        timers = [span for span in missing if "late" in span.facts and span.overlaps]
-        if _latest_of(timers) > self._longest_elapsed():
+        if _latest_of(_timers_among(missing)) > self._longest_elapsed():
             # Both outcomes of a race may make the same calls, so nothing would show another winner.
             self.diverge(*self._explain(call))  # the next offer waits twice as long
             return False
@@ -186,15 +239,18 @@ class Sequencer(Engine):
         may_be_renamed = span.order > self._first_new_at and span.call in self.place.effects
         return self._is_enforced and (may_be_renamed or self._timeline.is_required(span))
 
+    def _required(self) -> list[Span]:
+        suspects = list(self._suspects.values()) if self._first_new_at < math.inf else []
+        return [*filter(self._is_required, list(self._missing.values())), *suspects]
+
     def _is_blocked(self) -> bool:
-        owes_patch = self._is_enforced and bool(self._patches.owed)
-        return owes_patch or any(map(self._is_required, list(self._missing.values())))
+        return self._is_enforced and bool(self._patches.owed or self._required())
 
     def _may_proceed(self, branch: object) -> bool:
         missing = list(self._missing.values())
-        if self.is_free or not (missing or self._patches.owed):
+        if self.is_free or not (missing or self._is_blocked()):
             return True
-        is_cleared = self.probed.issuperset(list(self._waiting.values()))
+        is_cleared = self._probed.issuperset(list(self._waiting.values()))
         if not self._has_stalled(missing, is_last_chance=not is_cleared):
             return False
         if not self._is_blocked():
@@ -204,17 +260,20 @@ class Sequencer(Engine):
             return False
         return True
 
-    def _has_stalled(self, missing: list[Span], is_last_chance: bool) -> bool:
+    def _has_stalled(self, missing: list[Span], is_last_chance: bool, due: float = 0) -> bool:
         run = self._run
         if len(run.calls) > len(self._waiting) + len(run.resting):
             return False  # a branch is reading the results of children
         has_branches = run.branches.are_many or any("parallel" in span.facts for span in missing)
         if not (has_branches or run.job.saved.holds):
             return True  # only the branch that waits here has ever made those calls
-        patience = run.job.offer_patience
-        if (self._relaxed_until or self._skipped or self.probed) and not is_last_chance:
+        patience = min(run.job.offer_patience, _PATIENCE_SECONDS_MAX)
+        if (self._relaxed_until or self._skipped or self._probed) and not is_last_chance:
             patience /= _IMPATIENCE
-        due = self._began + min(_latest_of(missing), self._longest_elapsed())
+        due = due or self._began + min(_latest_of(missing), self._longest_elapsed())
+        # This wait has a limit of its own, so it must not use up the task's timeout.
+        if (timeout := run.job.timeout) and timeout.left() < _TIMEOUT_SHARE_KEPT * timeout.seconds:
+            run.job.renew_timeout()
         return time.monotonic() >= max(self._moved_at, due) + patience
 
     def _longest_elapsed(self) -> float:
@@ -222,7 +281,7 @@ class Sequencer(Engine):
 
     def _on_blocked(self, call: Call) -> None:
         """Only calls that would record something wait. They may hold a semaphore."""
-        if self.probed or list(self._waiting) == [self._run.branches.root]:
+        if self._probed or list(self._waiting) == [self._run.branches.root]:
             self.diverge(*self._explain(call))
         else:
             self._probe(call)
@@ -262,7 +321,7 @@ class Sequencer(Engine):
         """Return why a call cannot go on, and the cure if that is not the usual one."""
         place = self.place
         call = next((c for c in list(self._waiting.values()) if not place.has_recorded(c)), call)
-        span = next(filter(self._is_required, list(self._missing.values())), None)
+        span = next(iter(self._required()), None)
         if not span and self._patches.owed:
             return self._describe_owed_patch(call), ""
         problem = place.describe_miss(call)
@@ -271,6 +330,11 @@ class Sequencer(Engine):
         if span and span.overlaps:
             return f"{problem}; {span.call} overlapped {span.overlaps}", _OVERLAP_CURE
         return problem, ""
+
+
+def _timers_among(spans: list[Span]) -> list[Span]:
+    """Return the calls that may follow a timer which has won a race."""
+    return [span for span in spans if "late" in span.facts and span.overlaps]
 
 
 def _latest_of(spans: list[Span]) -> float:

@@ -126,7 +126,7 @@ class Step:
         if "once" in self.facts:
             # After a stop the step stays as begun, and the next run finds it interrupted.
             fields["last"] = not run.job.cancelled
-            if isinstance(error, Timeout | JobCancelled):
+            if isinstance(error, TimeoutError | JobCancelled):
                 self.facts["unknown"] = True
         fields |= run.job.notes.attach(self.facts)
         self.record = await failures.count(self._name, error, self._retries, fields)
@@ -136,7 +136,7 @@ class Step:
         error = self.record["error"]
         failure = StepFailed(self._name, error.get("type", ""), error.get("message", ""))
         failure.__cause__ = self._cause
-        if "unknown" in self.facts:
+        if "unknown" in self.facts or failure.type == Timeout.__name__:
             failure.outcome_unknown = True
         return failure
 
