@@ -47,7 +47,7 @@ var clusterStatesWanted = []string{
 	"node.deposed", "node.quorum_lost", "node.joined_as_learner", "node.followers_full",
 	"replica.truncated", "replica.fed_from_journal", "replica.follower_too_far_behind", "replica.learner_votes", "replica.third_not_heard",
 	"sim.foreign_dir_refused", "sim.twin_refused", "sim.old_request", "sim.leads_before_replay", "sim.lookup_at_deposed_leader",
-	"fault.slow_sync", "fault.narrow_peers", "replica.sealed_ahead", "replica.slow_disk", "store.pinned", "store.unpinned", "sim.healed",
+	"fault.old_copy", "fault.slow_sync", "fault.narrow_peers", "replica.sealed_ahead", "replica.slow_disk", "store.pinned", "store.unpinned", "sim.healed",
 	"code.QUORUM_LOST", "code.STALE_LEADER_EPOCH", "code.LEASE_EXPIRED",
 }
 

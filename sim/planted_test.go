@@ -31,8 +31,8 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-// Goal: each planted bug is caught by the scenarios that its file names, and
-// without -short by random plans.
+// Goal: each planted bug is caught by the scenarios that its file names.
+// Without -short, random plans must catch the bugs that have no scenario.
 func TestPlanted(t *testing.T) {
 	bugs, err := overlay.Checkout("..").Bugs()
 	if err != nil {
@@ -90,7 +90,7 @@ func (b trial) run() {
 		b.noteScenarios(catching...)
 	case *rewrite:
 		b.noteScenarios(b.writeScenario(b.search()))
-	case !testing.Short() && !b.NoSeeds:
+	case len(b.Scenarios) == 0:
 		b.search()
 	}
 }
