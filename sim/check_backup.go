@@ -140,7 +140,7 @@ func (b *backupRun) ask(kind inspect.QueryKind, q *inspect.BackupQuery) error {
 		}
 	}
 	a := &b.answer
-	b.w.Record("backup answer", uint64(kind), uint64(a.Code), uint64(a.Backup.Read))
+	b.w.Record("backup answer", stage.Int("kind", kind), stage.Named("code", a.Code, a.Code.String()), stage.Int("read", a.Backup.Read))
 	switch {
 	case a.Code == wire.CodeOK:
 		return nil

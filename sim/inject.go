@@ -151,7 +151,7 @@ func (w *world) inject(e *plan.Event) {
 		return
 	}
 	w.history.beforeEvent(e)
-	w.Record("event "+e.Kind.Name, e.Seed)
+	w.Record("event "+e.Kind.Name, stage.Int("seed", e.Seed))
 	if e.Kind.Fault() {
 		w.faultCount++
 	}

@@ -78,7 +78,8 @@ func (r *machineRun) Applied(h *op.Header, o *op.Op, res *machine.Result) {
 	if r.options.Trace != nil {
 		r.Trace("applies %d: %s: %v %s", h.Number, describeOp(o), res.Code, res.Message)
 	}
-	r.RecordOf("op ", o.Kind.String(), uint64(res.Code), uint64(res.Sequence), uint64(res.Due), res.Count)
+	r.RecordOf("op ", o.Kind.String(), stage.Named("code", res.Code, res.Code.String()),
+		stage.Int("sequence", res.Sequence), stage.Int("due", res.Due), stage.Int("count", res.Count))
 	if res.Code == wire.CodeOK {
 		r.jobHistory.follow(r.world, v, h, o, res)
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/internal/actor"
+	"github.com/mortarmq/mortarmq/sim/internal/stage"
 	"github.com/mortarmq/mortarmq/sim/plan"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -117,7 +118,7 @@ func (m *settingsModel) answered(_ *simNode, a *inspect.Answer) {
 		return
 	}
 	m.query = 0
-	m.w.Record("set answer", uint64(a.Code))
+	m.w.Record("set answer", stage.Named("code", a.Code, a.Code.String()))
 	switch last := len(m.changes) - 1; a.Code {
 	case wire.CodeOK:
 		if c := m.changes[last]; m.w.leader.process != nil && m.scopeOf(m.waiting[0]) != c.scope {

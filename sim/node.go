@@ -118,7 +118,8 @@ func (n *simNode) newDisk(seed uint64) {
 }
 
 func (n *simNode) onDiskEffect(e simdisk.Effect) {
-	n.w.RecordOf("disk ", e.What, stage.SumText(e.Path), uint64(e.Offset), uint64(e.Length), uint64(e.Err))
+	n.w.RecordOf("disk ", e.What, n.label(), stage.Named("file", stage.SumText(e.Path), e.Path),
+		stage.Int("offset", e.Offset), stage.Int("length", e.Length), stage.Named("result", e.Err, e.Err.String()))
 	n.journal.synced = n.journal.synced || strings.HasPrefix(e.What, "sync")
 	if n.process != nil {
 		n.crashes.observe(&e)
@@ -160,7 +161,7 @@ func (n *simNode) start() {
 	if !n.w.clustered() {
 		n.beginTerm(n.term + 1)
 	}
-	n.w.Record("node start", uint64(n.incarnation))
+	n.w.Record("node start", n.label(), stage.Int("incarnation", n.incarnation))
 	n.deadline = n.w.Now
 	if n.crashes.inRecovery > 0 {
 		n.crashInRecovery()
@@ -421,28 +422,32 @@ func (n *simNode) ownSegments() (paths []string) {
 	return paths
 }
 
+// label names the machine in a line of the trace.
+func (n *simNode) label() stage.Field { return stage.Label("on", n.net.Name()) }
+
 // recordEffects adds a turn's effects to the hash.
 func (n *simNode) recordEffects() {
 	for i := range n.out.Net {
 		r := &n.out.Net[i]
-		n.w.RecordOf("node ", stage.NetKind(r.Kind), uint64(r.Conn), stage.Sum(r.Data))
+		n.w.RecordOf("node ", stage.NetKind(r.Kind), n.label(), stage.Hex("conn", r.Conn), stage.Data(r.Data))
 	}
 	for i := range n.out.Disk {
 		r := &n.out.Disk[i]
-		content := uint64(0)
+		var written []byte
 		if r.Kind == disk.KindWrite {
-			content = stage.Sum(r.Buf)
+			written = r.Buf
 		}
-		n.w.RecordOf("node disk ", r.Kind.String(), uint64(r.Lane), uint64(r.Handle), uint64(r.Offset), uint64(r.Length), content)
+		n.w.RecordOf("node disk ", r.Kind.String(), n.label(), stage.Label("file", r.Path), stage.Int("lane", r.Lane),
+			stage.Hex("handle", r.Handle), stage.Int("offset", r.Offset), stage.Int("length", r.Length), stage.Data(written))
 	}
 	for _, l := range n.out.Logs {
-		n.w.Record("node log", uint64(l.Level), stage.SumText(l.Text))
+		n.w.Record("node log", n.label(), stage.Int("level", l.Level), stage.Hidden(stage.SumText(l.Text)))
 	}
 	for i := range n.out.Answers {
-		n.w.Record("node answer", stage.SumValue(&n.out.Answers[i]))
+		n.w.Record("node answer", n.label(), stage.Hex("hash", stage.SumValue(&n.out.Answers[i])))
 	}
 	for i := range n.out.Audits {
-		n.w.Record("node audit", stage.SumValue(&n.out.Audits[i]))
+		n.w.Record("node audit", n.label(), stage.Hex("hash", stage.SumValue(&n.out.Audits[i])))
 	}
 }
 

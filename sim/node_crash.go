@@ -8,6 +8,7 @@ import (
 	"github.com/mortarmq/mortarmq/disk"
 	"github.com/mortarmq/mortarmq/node"
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/sim/internal/stage"
 	"github.com/mortarmq/mortarmq/sim/plan"
 	"github.com/mortarmq/mortarmq/sim/simclock"
 	"github.com/mortarmq/mortarmq/sim/simdisk"
@@ -145,7 +146,7 @@ func (n *simNode) crash(c crash) {
 	if n.process == nil {
 		return
 	}
-	n.w.Record("crash "+c.why, uint64(c.kind))
+	n.w.Record("crash "+c.why, n.label(), stage.Hidden(uint64(c.kind)))
 	n.beforeEnd(nil)
 	n.endIncarnation(c)
 }
@@ -198,7 +199,7 @@ func (n *simNode) onExit(e *node.Exit) {
 	if e.Failed {
 		failed = 1
 	}
-	n.w.Record("exit "+e.Reason, failed)
+	n.w.Record("exit "+e.Reason, n.label(), stage.Int("failed", failed))
 	n.beforeEnd(e)
 	if !e.Failed {
 		n.endIncarnation(crash{kind: simdisk.Kill, down: n.crashes.last.down, why: "stop"})

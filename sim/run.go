@@ -8,6 +8,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/checker"
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/sim/internal/stage"
 	"github.com/mortarmq/mortarmq/sim/plan"
 )
 
@@ -215,7 +216,7 @@ func (w *world) recordReached() {
 	}
 	slices.Sort(states)
 	for _, state := range states {
-		w.RecordOf("reached ", state, reached[state])
+		w.RecordOf("reached ", state, stage.Int("times", reached[state]))
 	}
 }
 

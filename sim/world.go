@@ -18,6 +18,9 @@ import (
 type Options struct {
 	// Trace receives a line for every effect, when set.
 	Trace func(line string)
+	// ReadableTrace makes those lines name their files, hosts and numbers.
+	// Without it they end with the raw numbers that go into the hash.
+	ReadableTrace bool
 	// Observer watches the run, when set.
 	Observer Observer
 	// KeepHashes keeps the rolling hash after every effect, for Result.Hashes.
@@ -94,7 +97,7 @@ type world struct {
 }
 
 func newWorld(p *plan.Plan, o Options) *world {
-	watchers := stage.Options{Trace: o.Trace, KeepHashes: o.KeepHashes, Panics: o.Panics}
+	watchers := stage.Options{Trace: o.Trace, Readable: o.ReadableTrace, KeepHashes: o.KeepHashes, Panics: o.Panics}
 	if o.Observer != nil {
 		watchers.Note = o.Observer.Note
 	}
@@ -139,7 +142,12 @@ func newWorld(p *plan.Plan, o Options) *world {
 }
 
 func (w *world) onNetEffect(e simnet.Effect) {
-	w.RecordOf("net ", e.What, uint64(e.Conn), uint64(e.Bytes), stage.SumText(e.From)<<1^stage.SumText(e.To))
+	detail := stage.Int("bytes", e.Bytes)
+	if e.What == "closed" {
+		detail = stage.Int("cause", e.Bytes) // simnet reports it in place of a size
+	}
+	w.RecordOf("net ", e.What, stage.Label("from", e.From), stage.Label("to", e.To),
+		stage.Hex("conn", e.Conn), detail, stage.Hidden(stage.SumText(e.From)<<1^stage.SumText(e.To)))
 }
 
 // nextDue is the next instant at which anything is due.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/mortarmq/mortarmq/cmd/internal/terminal"
 	"github.com/mortarmq/mortarmq/internal/units"
 	"github.com/mortarmq/mortarmq/sim"
 )
@@ -32,6 +33,7 @@ type config struct {
 	from         uint64
 	workers      int
 	trace        bool
+	readable     bool
 	shrink       bool
 	determinism  bool
 	otherProgram string
@@ -87,6 +89,7 @@ func (c *config) parse(args []string) error {
 	f.StringVar(&c.replay, "replay", "", "run the plan in this file")
 	f.StringVar(&c.convert, "convert", "", "rewrite the plan of version 1 in this file as version 2")
 	f.BoolVar(&c.trace, "trace", false, "print every effect")
+	f.BoolVar(&c.readable, "readable", terminal.Is(c.stdout), "summarize the reached states, and name the trace's files and numbers, as on a terminal")
 	f.BoolVar(&c.shrink, "shrink", false, "also write the smallest plan that still fails, as NAME.min.txt")
 	f.BoolVar(&c.enumerate, "enumerate", false, "lose power before each effect on the disk, in every way; a failure is written as NAME.crash.txt")
 	f.IntVar(&c.bounds.Effects, "effects", 1000, "with --enumerate: the most effects of each node")
@@ -101,7 +104,7 @@ func (c *config) parse(args []string) error {
 	f.BoolVar(&c.plan, "plan", false, "print the plan without running it")
 	f.BoolVar(&c.panics, "panics", false, "do not recover from panics; they end the program with a stack trace")
 	f.StringVar(&c.out, "out", "", "directory for plans that failed (default sim-failures, or the directory of FILE with --replay)")
-	f.BoolVar(&c.showReached, "reached", false, "print the states that a run reached")
+	f.BoolVar(&c.showReached, "reached", false, "print all states that a run reached")
 	f.BoolVar(&c.showReached, "marks", false, "an earlier name of --reached")
 	f.BoolVar(&c.showWaivers, "excuses", false, "with --seeds or --minutes: print how often each excuse silences its check")
 	f.BoolVar(&c.hashes, "hashes", false, "write the hash after every effect to standard output, binary (--check-determinism reads it)")

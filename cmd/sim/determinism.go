@@ -43,7 +43,7 @@ func (c *config) checkDeterminism(p *plan.Plan, how string) int {
 	}
 	for i := range min(len(mine.Hashes), len(theirs)) {
 		if mine.Hashes[i] != theirs[i] {
-			fmt.Fprintf(c.stdout, "seed %d: event %d differs:\n%s\n", p.Seed, i+1, traceLine(p, i+1))
+			fmt.Fprintf(c.stdout, "seed %d: event %d differs:\n%s\n", p.Seed, i+1, c.traceLine(p, i+1))
 			return int(sim.Broke)
 		}
 	}
@@ -90,10 +90,10 @@ func (c *config) hashesElsewhere(p *plan.Plan) ([]uint64, error) {
 }
 
 // traceLine runs the plan once more and returns the trace line of an effect.
-func traceLine(p *plan.Plan, effect int) string {
+func (c *config) traceLine(p *plan.Plan, effect int) string {
 	var line string
 	prefix := fmt.Sprintf("%d ", effect)
-	sim.Run(p, sim.Options{Trace: func(s string) {
+	sim.Run(p, sim.Options{ReadableTrace: c.readable, Trace: func(s string) {
 		if strings.HasPrefix(s, prefix) {
 			line = s
 		}

@@ -173,7 +173,7 @@ func (c *config) runPlan(p *plan.Plan, how string) int {
 	if c.determinism {
 		return c.checkDeterminism(p, how)
 	}
-	o := sim.Options{Panics: c.panics, KeepHashes: c.hashes}
+	o := sim.Options{Panics: c.panics, KeepHashes: c.hashes, ReadableTrace: c.readable}
 	if c.trace {
 		o.Trace = func(line string) { fmt.Fprintln(c.stdout, line) }
 	}

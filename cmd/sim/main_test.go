@@ -5,6 +5,7 @@ import (
 	"flag"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -42,6 +43,7 @@ func TestUsage(t *testing.T) {
 		{nil, "exactly one of these is required"},
 		{[]string{"--seeds", "9..3"}, "A <= B"},
 		{[]string{"-seed", "1", "--seeds", "1..2"}, "exactly one of these is required"},
+		{[]string{"-seed", "1", "--dense", "--machine"}, "leave out --dense"},
 		{[]string{"--sead", "1"}, "unknown flag"},
 		{[]string{"-seed", "1", "more"}, "unexpected argument"},
 		{[]string{"--replay", "no such file"}, "no such file"},
@@ -67,6 +69,35 @@ func TestSeed(t *testing.T) {
 	figures := func(s string) string { s, _, _ = strings.Cut(s, " simulated seconds"); return s }
 	if code != 0 || figures(one) != figures(again) {
 		t.Fatalf("exit code %d:\n%s\n%s", code, one, again)
+	}
+}
+
+// Goal: --dense draws dense plans, with or without --cluster.
+func TestDenseFlag(t *testing.T) {
+	for _, args := range []string{"--dense", "--dense --cluster"} {
+		if code, out := command(t, strings.Fields(args+" -seed 1 --plan")...); code != 0 || out != plan.DrawDense(1).String() {
+			t.Errorf("%s: exit code %d: %s", args, code, out)
+		}
+	}
+}
+
+// Goal: readable output summarizes the states and names the trace's numbers.
+// Output to a pipe keeps the form that scripts parse.
+func TestReadable(t *testing.T) {
+	file := write(t, "mortarmq-plan 2\nend 1s\nknob checkpoint_every 1s\ntopic t 1\nat 500ms kill seed=26\n")
+	for _, c := range []struct{ args, want string }{
+		{"", `\nreached: .*node.checkpoint \d`},
+		{"--readable", `^held: .*\nstates reached: \d+ .*\n  checkpoints: \d+\n$`},
+		{"--readable --reached", `\nreached: .*node.checkpoint \d`},
+		{"--trace", `s event kill \[1a\]\n`},
+		{"--trace", `s disk write \[\w+ \w+ \w+ 0\]\n`},
+		{"--trace --readable", `s event kill seed=26\n`},
+		{"--trace --readable", `s disk write on=node file=journal/\S+ offset=\d+ length=\d+ result=\w+\n`},
+	} {
+		code, out := command(t, append(strings.Fields(c.args), "--replay", file)...)
+		if code != 0 || !regexp.MustCompile(c.want).MatchString(out) {
+			t.Errorf("%q: exit code %d, and the output must match %s:\n%.2000s", c.args, code, c.want, out)
+		}
 	}
 }
 

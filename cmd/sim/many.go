@@ -115,8 +115,10 @@ func (c *config) printSummary(t *total, took time.Duration) {
 	fmt.Fprintf(c.stdout, "%d events, %d client operations (median %d a seed), %d committed messages, "+
 		"median %d faults a seed, %.0f simulated seconds per second\n",
 		t.events, t.operations, median(t.operationsEach), t.committed, median(t.faultsEach), t.virtual/took.Seconds())
-	fmt.Fprintf(c.stdout, "reached: %s\n", reached(t.reached))
-	fmt.Fprintf(c.stdout, "in how many seeds: %s\n", reached(t.seeds))
+	c.printReached(t.reached)
+	if c.listsStates() {
+		fmt.Fprintf(c.stdout, "in how many seeds: %s\n", reached(t.seeds))
+	}
 	if c.showWaivers {
 		t.waivers.print(c.stdout)
 	}

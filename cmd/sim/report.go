@@ -31,8 +31,10 @@ func (c *config) print(p *plan.Plan, r *sim.Result, took time.Duration) {
 	} else if r.Beyond != "" {
 		fmt.Fprintf(c.stdout, "held despite a fault outside the fault model: %s\n", r.Beyond)
 	}
-	if c.showReached || c.first == c.last && len(r.Reached) > 0 {
-		fmt.Fprintf(c.stdout, "reached: %s\n", reached(r.Reached))
+	// A summary would only stand between a failure and its reason.
+	isWanted := c.listsStates() || r.Status == sim.Held
+	if c.showReached || isWanted && c.first == c.last && len(r.Reached) > 0 {
+		c.printReached(r.Reached)
 	}
 	for _, f := range r.All {
 		fmt.Fprintf(c.stdout, "  %s at %.6f s: %s\n", f.Property, float64(f.At)/1e9, f.What)
@@ -50,6 +52,34 @@ func verdict(p *plan.Plan, r *sim.Result) string {
 		return "broke, as expected"
 	}
 	return r.Status.String()
+}
+
+// headlineStates are the states that a summary names, in plain words.
+var headlineStates = []struct{ state, words string }{
+	{"sim.failover", "failovers"},
+	{"replica.truncated", "log truncations"},
+	{"node.checkpoint", "checkpoints"},
+	{"node.torn_tail", "torn writes"},
+	{"sim.crash_in_recovery", "crashes during recovery"},
+	{"sim.redelivered", "redeliveries"},
+	{"sim.dead_letter", "dead letters"},
+}
+
+// listsStates reports whether the output names every state that was reached.
+func (c *config) listsStates() bool { return c.showReached || !c.readable }
+
+// printReached prints the states that were reached, or a summary of them.
+func (c *config) printReached(states map[string]uint64) {
+	if c.listsStates() {
+		fmt.Fprintf(c.stdout, "reached: %s\n", reached(states))
+		return
+	}
+	fmt.Fprintf(c.stdout, "states reached: %d (--reached lists them all)\n", len(states))
+	for _, h := range headlineStates {
+		if count := states[h.state]; count > 0 {
+			fmt.Fprintf(c.stdout, "  %s: %d\n", h.words, count)
+		}
+	}
 }
 
 func reached(states map[string]uint64) string {

@@ -282,7 +282,7 @@ func (a *application) crash(after clock.Duration) {
 	if a.core == nil {
 		return
 	}
-	a.w.Record("client crash", uint64(a.id))
+	a.w.Record("client crash", stage.Int("client", a.id))
 	a.core, a.in, a.stalledUntil, a.life.diedAt = nil, nil, 0, a.w.Now
 	a.net.Crash(simnet.Kill)
 	for _, p := range a.producers {

@@ -103,7 +103,8 @@ func (r *reader) onEvent(e *core.Event) {
 // run runs the handler of a delivery. Only that of a worker has a receipt.
 func (r *reader) run(d core.Delivery, receipt wire.Receipt) {
 	a, w, e := r.app, r.app.w, r.spec
-	w.Record("handler", uint64(a.id), uint64(d.Partition), d.Sequence, d.DeliveryID)
+	w.Record("handler", stage.Int("client", a.id),
+		stage.Int("partition", d.Partition), stage.Int("sequence", d.Sequence), stage.Hex("delivery", d.DeliveryID))
 	x := w.handlers.onStart(r, &d)
 	x.receipt = receipt
 	r.running, r.idleTold = append(r.running, x), false

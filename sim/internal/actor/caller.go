@@ -111,7 +111,7 @@ func (c *caller) turn() {
 		c.send(frame, callerRequest{frame: frame})
 	}
 	if len(c.sendBuf) > 0 {
-		c.w.Record("caller send", uint64(c.id), stage.Sum(c.sendBuf))
+		c.w.Record("caller send", stage.Int("client", c.id), stage.Data(c.sendBuf))
 		c.net.Submit([]net.Request{{Kind: net.RequestSend, Conn: c.conn, Data: c.sendBuf}})
 		c.sendBuf = c.sendBuf[:0]
 	}

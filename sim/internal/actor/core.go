@@ -77,7 +77,7 @@ func (c *coreClient) start() {
 	c.core = core.New(core.Options{Addrs: c.w.addrs(), LookoutAfter: core.UsualLookoutAfter,
 		Seed: prng.Mix(c.spec.Seed, c.life), FirstConn: net.ConnID(c.life << 32), Token: c.w.clientToken()})
 	c.net.Restart()
-	c.w.Record("client start", uint64(c.id), c.life)
+	c.w.Record("client start", stage.Int("client", c.id), stage.Int("incarnation", c.life))
 	c.deadline = c.w.Now
 	c.openHandle()
 }
@@ -164,7 +164,7 @@ func (c *coreClient) turn() {
 	c.deadline = c.out.Deadline
 	for i := range c.out.Requests {
 		r := &c.out.Requests[i]
-		c.w.RecordOf("client ", stage.NetKind(r.Kind), uint64(c.id), uint64(r.Conn), stage.Sum(r.Data))
+		c.w.RecordOf("client ", stage.NetKind(r.Kind), stage.Int("client", c.id), stage.Hex("conn", r.Conn), stage.Data(r.Data))
 		if r.Kind == net.RequestSend && r.Conn == c.tap.conn {
 			c.tap.credit.observeRequests(c, r)
 		}
@@ -231,7 +231,7 @@ func (c *coreClient) crash(after clock.Duration) {
 	if c.core == nil {
 		return
 	}
-	c.w.Record("client crash", uint64(c.id))
+	c.w.Record("client crash", stage.Int("client", c.id))
 	c.core = nil
 	clear(c.in)
 	c.in = c.in[:0]

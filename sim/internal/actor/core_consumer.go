@@ -36,7 +36,8 @@ func (u unansweredSettle) isAnsweredBy(o *core.Settled) bool {
 // onDelivery decides what becomes of a delivery that the core hands out. The
 // decision follows from the message and the attempt alone.
 func (s *coreConsumer) onDelivery(c *coreClient, d *core.Delivery) {
-	c.w.Record("delivery", uint64(c.id), uint64(d.Partition), d.Sequence, d.DeliveryID)
+	c.w.Record("delivery", stage.Int("client", c.id),
+		stage.Int("partition", d.Partition), stage.Int("sequence", d.Sequence), stage.Hex("delivery", d.DeliveryID))
 	s.deliveries.add(c, d)
 	c.maybePause()
 	c.w.headers.onDelivered(s.deliveries.key(c, d), d.Headers, d.FromDLQ, true)

@@ -55,7 +55,7 @@ func (s *steadyClient) runCore() {
 	s.in = s.in[:0]
 	s.deadline = s.out.Deadline
 	for i := range s.out.Requests {
-		s.w.Record(s.name+" "+stage.NetKind(s.out.Requests[i].Kind), stage.Sum(s.out.Requests[i].Data))
+		s.w.Record(s.name+" "+stage.NetKind(s.out.Requests[i].Kind), stage.Data(s.out.Requests[i].Data))
 	}
 	s.net.Submit(s.out.Requests)
 }

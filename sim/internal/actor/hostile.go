@@ -124,7 +124,7 @@ func (h *hostile) onEvent(e *net.Event) {
 }
 
 func (h *hostile) send(b []byte) {
-	h.w.Record("hostile send", uint64(h.id), stage.Sum(b))
+	h.w.Record("hostile send", stage.Int("client", h.id), stage.Data(b))
 	h.net.Submit([]net.Request{{Kind: net.RequestSend, Conn: 1, Data: b}})
 }
 

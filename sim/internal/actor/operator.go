@@ -8,6 +8,7 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/sim/internal/stage"
 	"github.com/mortarmq/mortarmq/sim/plan"
 	"github.com/mortarmq/mortarmq/sim/prng"
 	"github.com/mortarmq/mortarmq/wire"
@@ -113,7 +114,7 @@ func (o *operator) ask(j *job) {
 	}
 	j.asked = checker.Time(o.w.Now)
 	q := o.nextQuery(j)
-	o.w.Record("operator "+j.kind, uint64(j.redrive.index))
+	o.w.Record("operator "+j.kind, stage.Int("index", j.redrive.index))
 	j.query, j.term = n.Query(q), n.Term()
 	o.askLater(j) // the node may die before it answers
 }
@@ -257,7 +258,8 @@ func (o *operator) takeAnswer(a *inspect.Answer) {
 }
 
 func (o *operator) onAnswer(j *job, a *inspect.Answer) {
-	o.w.Record("operator answer", uint64(a.Code), a.Redriven, a.Skipped, a.Purged)
+	o.w.Record("operator answer", stage.Named("code", a.Code, a.Code.String()),
+		stage.Int("redriven", a.Redriven), stage.Int("skipped", a.Skipped), stage.Int("purged", a.Purged))
 	o.w.Trace("operator: %s: %v %s", j.kind, a.Code, a.Message)
 	want := ""
 	if j.changesGroup() {

@@ -7,6 +7,7 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/sim/internal/stage"
 	"github.com/mortarmq/mortarmq/sim/plan"
 	"github.com/mortarmq/mortarmq/sim/prng"
 )
@@ -55,7 +56,7 @@ func (q *adminQueries) ask(r *prng.Rand) {
 	if query.Kind == inspect.QueryGroup {
 		query.Group = groupName(int64(topic), int64(r.Intn(3)))
 	}
-	q.w.Record("admin query", uint64(query.Kind), uint64(query.Bytes))
+	q.w.Record("admin query", stage.Int("kind", query.Kind), stage.Int("bytes", query.Bytes))
 	q.send(query, func(*inspect.Answer) {})
 }
 

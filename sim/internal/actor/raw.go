@@ -244,7 +244,7 @@ func (r *rawClient) flush() {
 		return
 	}
 	if r.conn != 0 {
-		r.w.Record("raw send", uint64(r.id), uint64(r.conn), stage.Sum(r.sendBuf))
+		r.w.Record("raw send", stage.Int("client", r.id), stage.Hex("conn", r.conn), stage.Data(r.sendBuf))
 		r.net.Submit([]net.Request{{Kind: net.RequestSend, Conn: r.conn, Data: r.sendBuf}})
 	}
 	r.sendBuf = r.sendBuf[:0]
@@ -256,7 +256,7 @@ func (r *rawClient) crash(after clock.Duration) {
 	if !r.alive {
 		return
 	}
-	r.w.Record("raw crash", uint64(r.id))
+	r.w.Record("raw crash", stage.Int("client", r.id))
 	r.alive, r.stalledUntil = false, 0
 	r.role.onCrash()
 	r.onClosed()

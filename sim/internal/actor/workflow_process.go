@@ -114,7 +114,7 @@ func (k *coreProcess) turn() {
 	}
 	k.in, k.turnAt = k.in[:0], k.out.Deadline
 	for _, r := range k.out.Requests {
-		k.w.RecordOf("workflow ", stage.NetKind(r.Kind), uint64(r.Conn), stage.Sum(r.Data))
+		k.w.RecordOf("workflow ", stage.NetKind(r.Kind), stage.Hex("conn", r.Conn), stage.Data(r.Data))
 	}
 	k.net.Submit(k.out.Requests)
 	k.onEffects()

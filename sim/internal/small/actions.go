@@ -55,7 +55,7 @@ func (l *Leader) Play() {
 			continue
 		}
 		l.Now, last = l.Now.Add(e.At-last), e.At // an await may have skipped time
-		l.RecordOf("event ", e.Word("do"), e.Seed)
+		l.RecordOf("event ", e.Word("do"), stage.Int("seed", e.Seed))
 		l.rand = prng.New(e.Seed).Fork("streams")
 		l.actOnStreams()
 		l.rand = prng.New(e.Seed)

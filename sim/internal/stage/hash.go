@@ -16,11 +16,13 @@ type rollingHash struct {
 }
 
 // add adds an effect.
-func (h *rollingHash) add(kind, at uint64, words []uint64) {
+func (h *rollingHash) add(kind, at uint64, fields []Field) {
 	h.mix(kind)
 	h.mix(at)
-	for _, w := range words {
-		h.mix(w)
+	for i := range fields {
+		if fields[i].style != styleLabel {
+			h.mix(fields[i].number)
+		}
 	}
 	h.effects++
 	if h.keep {

@@ -21,6 +21,7 @@ import (
 type Options struct {
 	Trace      func(line string)                   // gets effects and notes
 	Note       func(at clock.Instant, text string) // gets notes alone
+	Readable   bool                                // the trace names the fields of effects
 	KeepHashes bool
 	Panics     bool // Guard lets them through
 }
@@ -104,13 +105,19 @@ func (s *Stage) FireTimers() {
 }
 
 // Record adds an effect to the hash, and to the trace.
-func (s *Stage) Record(kind string, words ...uint64) { s.RecordOf("", kind, words...) }
+func (s *Stage) Record(kind string, fields ...Field) { s.RecordOf("", kind, fields...) }
 
 // RecordOf is Record for a kind whose name has two parts. It does not allocate.
-func (s *Stage) RecordOf(source, kind string, words ...uint64) {
-	s.hash.add(SumText(source)<<1^SumText(kind), uint64(s.Now), words)
-	if s.options.Trace != nil {
-		s.options.Trace(fmt.Sprintf("%d %s %s%s %x", s.hash.effects, FormatInstant(s.Now), source, kind, slices.Clone(words)))
+func (s *Stage) RecordOf(source, kind string, fields ...Field) {
+	s.hash.add(SumText(source)<<1^SumText(kind), uint64(s.Now), fields)
+	if s.options.Trace == nil {
+		return
+	}
+	line := fmt.Sprintf("%d %s %s%s", s.hash.effects, FormatInstant(s.Now), source, kind)
+	if s.options.Readable {
+		s.options.Trace(line + formatReadable(fields))
+	} else {
+		s.options.Trace(line + formatRaw(fields))
 	}
 }
 
