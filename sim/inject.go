@@ -104,7 +104,7 @@ type waitingEvent struct {
 	awaits awaitedMark
 }
 
-// awaitedMark is a mark, and how often the run had reached it when a wait began.
+// awaitedMark is a mark, with its count at the start of a wait.
 type awaitedMark struct {
 	name   string
 	before uint64

@@ -162,7 +162,7 @@ func (g *denseGenerator) lag(r *prng.Rand, at clock.Duration) {
 	g.add(r, at, "disk_stall", hits([]string{"leader", "follower"}[r.Intn(2)]), word("lane", laneWords, "journal"), lasts)
 }
 
-// denseArgs draws the arguments of a brief fault, except the nodes that it hits.
+// denseArgs draws the arguments of a brief fault, except for node.
 func denseArgs(r *prng.Rand, kind string) []Arg {
 	down := num("down", between(r, 1, pick(r, 1, 300)))
 	lasts := forMillis(r, 1, pick(r, 300, denseFaultMillisMax))

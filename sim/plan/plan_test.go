@@ -107,7 +107,7 @@ func TestPlansDiffer(t *testing.T) {
 	}
 }
 
-// neverDrawn has the kinds of event that no random plan draws, with the reasons.
+// neverDrawn says why no random plan draws these kinds of event.
 var neverDrawn = map[string]string{
 	"member":          "it does only what its steps say; raw_client is its random counterpart",
 	"step":            "it states the response that it expects, which only a scenario's author knows",
