@@ -49,6 +49,54 @@ for (const [timerMillis, stepMillis] of [
     }));
 }
 
+/** Lets a step of 100 ms beat a timer, and returns the winner that a later run sees. */
+async function raceQuickStep(job: Job): Promise<string> {
+  const winner = await Promise.race([
+    job.step("quote", () => sleep(100, "quote")),
+    sleep(300, "timeout"),
+  ]);
+  await job.step("report", () => {});
+  await job.wait("pause", "1h");
+  return winner;
+}
+
+test("a step keeps its win while the replay waits for a removed step or a slow branch", (t) =>
+  inVirtualTime(async () => {
+    const { app } = setUp(t);
+    let runs = 0;
+    const edited = app.task("edited", {}, async (_, job) => {
+      if (runs++ === 0) await job.step("audit", () => {});
+      return raceQuickStep(job);
+    });
+    const slow = app.task("slow", {}, async (_, job) => {
+      const [winner] = await Promise.all([
+        job.step("load", () => sleep(5000)).then(() => raceQuickStep(job)),
+        sleep(5050).then(() => job.step("audit", () => {})),
+      ]);
+      return winner;
+    });
+    app.testing();
+    for (const task of [edited, slow]) assert.equal(await (await task.publish()).result(), "quote");
+  }));
+
+test("a step may have begun if the starts are not known", async (t) => {
+  const { app } = setUp(t);
+  const undo = app.task("undo", {}, (ended: EndedWithStarts) => ended.mayHaveBegun("charge"));
+  app.task("order", { onDead: undo });
+  const ended = {
+    job: "1",
+    queue: "shop",
+    task: "order",
+    state: "dead",
+    reason: "",
+    error: "",
+    arguments: {},
+    steps: {},
+  } as const;
+  const answers = [undefined, ["charge"], []].map((begun) => undo.run({ ...ended, begun }));
+  assert.deepEqual(await Promise.all(answers), [true, true, false]);
+});
+
 test("a workflow without the edition records no facts", async (t) => {
   const { app, queue, work } = setUp(t, { edition: undefined, strict: true, checkReplay: true });
   const schema = z.object({ n: z.number().default(1) });

@@ -53,6 +53,12 @@ export interface EndedWithStarts<Args = Record<string, unknown>> extends EndedWi
    */
   readonly begun: readonly string[] | undefined;
   /**
+   * Reports whether a step or a child is in `begun`, or the starts are not known.
+   *
+   * @param name - The name of the step or the child.
+   */
+  mayHaveBegun(name: string): boolean;
+  /**
    * Returns the idempotency key that a step of the ended job has been given.
    *
    * @param name - The name of the step.
@@ -141,7 +147,7 @@ export async function readEnded(
   });
   const workflow = take("workflow");
   const unread = new Set(workflow ? ["error", "steps"] : ["error"]);
-  addHidden(ended, "stepKey", (name: string) => stepKeyOf(ended.job, 0, name));
+  addStarts(ended);
   const { job, store } = find(ended.queue, ended.job);
   try {
     const info = await job.info();
@@ -185,6 +191,19 @@ export async function readEnded(
       for (const method of ["children", "stepKey"]) addHidden(ended, method, get);
   }
   return ended;
+}
+
+/** Adds the methods of EndedWithStarts. A test may have given its own. */
+export function addStarts(
+  ended: Partial<EndedWithStarts<unknown>>,
+  given: Partial<EndedWithStarts> = {},
+): void {
+  const {
+    mayHaveBegun = (name: string) => ended.begun?.includes(name) ?? true,
+    stepKey = (name: string) => stepKeyOf(ended.job ?? "", 0, name),
+  } = given;
+  addHidden(ended, "mayHaveBegun", mayHaveBegun);
+  addHidden(ended, "stepKey", stepKey);
 }
 
 /** The property is not enumerable, so that an Ended stays the same plain JSON. */

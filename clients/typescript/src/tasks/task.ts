@@ -35,6 +35,7 @@ import { preparers, Workflow } from "../workflows/workflow.js";
 import { checkSent } from "./arguments.js";
 import { warnOfNullSignal } from "./cautions.js";
 import {
+  addStarts,
   hookTargets,
   withChildren,
   type EndedWithChildren,
@@ -162,9 +163,12 @@ interface Backend {
 /** Arguments can be left out if none is required. */
 type Given<Input> = {} extends Input ? Input | void : Input;
 
-/** A test need not give a hook its children. */
+/** A test need not give a hook the methods of its Ended. */
 type GivenInPlace<Input> =
-  Given<Input> | (Input extends EndedWithChildren<unknown> ? Omit<Input, "children"> : never);
+  | Given<Input>
+  | (Input extends EndedWithChildren<unknown>
+      ? Omit<Input, "children" | "stepKey" | "mayHaveBegun">
+      : never);
 
 const publishOptions = {
   queue: 1,
@@ -266,7 +270,7 @@ export class Task<Input, Result, Args = Input> {
   async run(args: GivenInPlace<Input>): Promise<Result> {
     const { schema, strictness, handler, isHook } = this.#definition;
     if (!handler) throw invalid(`the task ${this.name} has no handler`);
-    const { children, stepKey, ...fields } = (args ?? {}) as Partial<EndedWithStarts>;
+    const { children, stepKey, mayHaveBegun, ...fields } = (args ?? {}) as Partial<EndedWithStarts>;
     if (isHook) args = fields as GivenInPlace<Input>;
     const value = toJSON(args ?? {});
     const checked = await checkSent(schema, args ?? {}, value);
@@ -274,7 +278,7 @@ export class Task<Input, Result, Args = Input> {
     for (const finding of checked.findings ?? []) strictness.tell(finding);
     const arrived = schema ? checked.args : parseJSON(value);
     if (isHook) withChildren(arrived as object, children);
-    if (isHook && stepKey) Object.defineProperty(arrived, "stepKey", { value: stepKey });
+    if (isHook) addStarts(arrived as object, { stepKey, mayHaveBegun });
     const delivery = {
       receipt: "",
       job: "",

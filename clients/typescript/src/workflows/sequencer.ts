@@ -4,12 +4,22 @@ import type { Patches } from "./patches.js";
 import { Patience } from "./patience.js";
 import { describeCall, isRepeatable, keyOf } from "./place.js";
 import { Replay, type Gate, type Stamp } from "./replay.js";
-import { PlaceReached, Probed, type Session } from "./session.js";
+import { GivenBack, PlaceReached, Probed, type Session } from "./session.js";
 import { stepsMax, type Call, type Saved } from "./store.js";
 import { isRequired, Timeline, type Span } from "./timeline.js";
 
 /** A shorter time is not recorded, because every wait for a call covers it. */
 const elapsedMillisMin = 50;
+
+/** What the runs of one delivery pass on. The sets only grow, so the runs come to an end. */
+class Hints {
+  /** The orders of the ended calls that have waited in vain. */
+  readonly stalled = new Set<number>();
+  /** The orders of the ended calls that a timer has overtaken while they waited. */
+  readonly overtaken = new Set<number>();
+  /** The calls that a probe has failed. If it succeeds, they replace no saved call. */
+  readonly probed = new Set<string>();
+}
 
 /**
  * Replays a workflow whose calls have recorded when they began: see docs/design/deploys.md.
@@ -18,6 +28,8 @@ const elapsedMillisMin = 50;
  * 2. Any other call proceeds once all calls and patches are requested, and the ended have returned.
  * 3. At a stall, the run skips the missing calls that are not required. If that does not help, it
  *    relaxes rule 1 for one group, or else probes, or else diverges.
+ * 4. A wait may let a timer beat a step that had won. So if an ended call has waited in vain, or was
+ *    overtaken, the handler runs again without that wait before any call proceeds.
  */
 export class Sequencer extends Replay {
   override isOrdered = true;
@@ -32,8 +44,8 @@ export class Sequencer extends Replay {
   /** Ended calls up to this order return as soon as they are requested. */
   #relaxedUntil = 0;
   #hasStalled = false;
-  /** The calls that a probe has failed. If it succeeds, they replace no saved call. */
-  readonly #probed: Set<string>;
+  readonly #hints: Hints;
+  #mustRerun = false;
   #mayProbe: boolean;
   /** What the stall before the probe has found. */
   #problem = "";
@@ -42,8 +54,8 @@ export class Sequencer extends Replay {
     super(session, patches);
     this.#failures = failures;
     const hint = session.host?.hint;
-    this.#probed = hint instanceof Set ? hint : new Set();
-    this.#mayProbe = !hint;
+    this.#hints = hint instanceof Hints ? hint : new Hints();
+    this.#mayProbe = this.#hints.probed.size === 0;
   }
 
   override begin(saved: Saved): void {
@@ -75,6 +87,7 @@ export class Sequencer extends Replay {
     if (!this.isGated) return undefined;
     const key = keyOf(call);
     const recorded = this.calls.get(key);
+    this.#noteOvertaken(this.#missing.get(key));
     this.#missing.delete(key);
     if (recorded) this.unasked.delete(recorded);
     else this.#firstNewAt = Math.min(this.#firstNewAt, this.session.turns.clock);
@@ -88,10 +101,12 @@ export class Sequencer extends Replay {
 
   protected async move(): Promise<void> {
     const ended = [...this.gates].filter((gate) => orderOf(gate) < Infinity);
-    const [next] = ended.toSorted((a, b) => orderOf(a) - orderOf(b));
+    ended.sort((a, b) => orderOf(a) - orderOf(b));
+    const [next] = ended;
     if (this.isProbing) return next ? this.#return(next) : this.#probe();
     // The code after the last ended call is new, so the replay ends before that call returns.
     if (this.#missing.size === 0 && ended.length <= 1) {
+      if (this.#mustRerun) throw this.#rerun();
       this.isReplaying = false;
       this.withheld = [];
     }
@@ -99,12 +114,23 @@ export class Sequencer extends Replay {
       this.session.turns.advance(next?.recorded?.order);
       return this.open();
     }
-    return next && this.#mayReturn(next) ? this.#return(next) : this.#onStall(next);
+    const due = ended.find((gate) => this.#mayReturn(gate));
+    return due ? this.#return(due) : this.#onStall(next);
+  }
+
+  /** This call once followed straight on a return. Now it follows a timer, while that return waits. */
+  #noteOvertaken(span: Span | undefined): void {
+    if (!span || span.facts.late || !this.session.turns.isLate) return;
+    const isWaiting = [...this.gates].some((gate) => orderOf(gate) === span.after);
+    if (!isWaiting || this.#hints.overtaken.has(span.after)) return;
+    this.#hints.overtaken.add(span.after);
+    this.#mustRerun = true;
   }
 
   #mayReturn(gate: Gate): boolean {
     const [first] = this.#missing.values();
-    return !first || orderOf(gate) <= Math.max(first.after, this.#relaxedUntil);
+    if (!first || this.#hints.overtaken.has(orderOf(gate))) return true;
+    return orderOf(gate) <= Math.max(first.after, this.#relaxedUntil);
   }
 
   #mayProceed(): boolean {
@@ -129,21 +155,32 @@ export class Sequencer extends Replay {
     const maySkip = required.length === 0 && missing.length > 0;
     if (!next && !maySkip) return this.#onBlocked(this.patience, required);
 
+    if (!next || !this.#hints.stalled.has(orderOf(next))) {
+      if (await this.#waitFor(missing, next, this.patience)) return;
+      if (next) this.#hints.stalled.add(orderOf(next));
+      this.#mustRerun ||= next !== undefined;
+    }
+    if (maySkip) this.#skip(missing);
+    else this.#relax(next!);
+  }
+
+  /** Reports whether a branch has moved. It diverges if it could not wait out a race's timer. */
+  async #waitFor(missing: Span[], next: Gate | undefined, patience: Patience): Promise<boolean> {
     // A late call may follow a timer, which began at some time since the start of its run. Waiting
     // that long at each stall would take too long, so later ones count from the waiting call.
-    const isBrief = this.#hasStalled || this.patience.isAtLimit;
+    const isBrief = this.#hasStalled || patience.isAtLimit;
     const since = isBrief ? (next?.recorded!.step.facts?.elapsed_ms ?? 0) : 0;
     const late = missing.filter(({ facts }) => facts.late);
     const timerMillis = Math.max(latestOf(late) - since, 0);
-    const mayBeRace = late.some(({ overlaps }) => overlaps);
-    const millis = this.patience.allow(timerMillis, !mayBeRace, this.#hasStalled);
-    if (await this.#wait(millis, mayBeRace)) return;
+    const racing = late.filter(({ overlaps }) => overlaps);
+    const mayBeRace = racing.length > 0;
+    const millis = patience.allow(timerMillis, !mayBeRace, this.#hasStalled);
+    if (await this.#wait(millis, mayBeRace)) return true;
     // Both outcomes of a race may make the same calls, so nothing would show another winner.
     if (mayBeRace && millis < timerMillis)
-      throw this.diverge(this.#explain(required), undefined, true);
+      throw this.diverge(this.#explain(racing), undefined, true);
     this.#hasStalled = true;
-    if (maySkip) this.#skip(missing);
-    else this.#relax(next!);
+    return false;
   }
 
   /** Its branches may take a semaphore in another order, or their pool may have shrunk. */
@@ -153,11 +190,12 @@ export class Sequencer extends Replay {
 
   /** Only calls that would record something wait. They may hold a semaphore that others need. */
   async #onBlocked(patience: Patience, required: Span[]): Promise<void> {
+    if (this.#mustRerun) throw this.#rerun();
     const missing = [...this.#missing.values()];
-    const cleared = [...this.gates].filter(({ wanted }) => this.#probed.has(wanted));
+    const cleared = [...this.gates].filter(({ wanted }) => this.#hints.probed.has(wanted));
     if (await this.#wait(patience.allow(latestOf(missing), cleared.length > 0))) return;
     if (cleared.length > 0) {
-      this.#mayProbe = this.#probed.size < stepsMax;
+      this.#mayProbe = this.#hints.probed.size < stepsMax;
       return this.release(cleared);
     }
     this.#problem = this.#explain(required);
@@ -172,18 +210,16 @@ export class Sequencer extends Replay {
   async #probe(): Promise<void> {
     const waiting = [...this.gates].filter(({ isEnd }) => !isEnd);
     for (const gate of waiting) {
-      this.#probed.add(gate.wanted);
+      this.#hints.probed.add(gate.wanted);
       this.gates.delete(gate);
       gate.reject(new Probed());
     }
     const required = [...this.#missing.values()].filter((span) => this.#isRequired(span));
     if (required.length === 0 && this.patches.unasked.size === 0) {
-      if (this.session.isDry) throw this.stop(new PlaceReached());
-      this.withheld = [];
-      throw this.diverge(this.#problem, undefined, true, this.#probed);
+      throw this.session.isDry ? this.stop(new PlaceReached()) : this.#rerun();
     }
     // A loop that catches every error would never rest.
-    if (this.#probed.size > stepsMax) throw this.#giveUp();
+    if (this.#hints.probed.size > stepsMax) throw this.#giveUp();
     if (waiting.length > 0) return;
     if (!(await this.#wait(this.patience!.allow(latestOf(required), false)))) throw this.#giveUp();
   }
@@ -207,6 +243,14 @@ export class Sequencer extends Replay {
       this.#missing.delete(keyOf(call));
       this.session.notebook.add(`skipped:${keyOf(call)}`, true);
     }
+  }
+
+  #rerun(): Error {
+    const why = "the replay begins again";
+    this.withheld = [];
+    // Under the same receipt, the broker would take the next run's chunks for repeats.
+    if (this.session.hasWritten) return this.stop(new GivenBack(why));
+    return this.diverge(why, undefined, true, this.#hints);
   }
 
   /** A patch does not record its time, so only a longer wait can tell that its branch is slow. */

@@ -326,6 +326,10 @@ export class Session {
     return this.track(this.turns.next(work));
   }
 
+  get hasWritten(): boolean {
+    return this.#writer !== undefined;
+  }
+
   get writer(): StreamWriter {
     this.#writer ??= new StreamWriter((first, chunks) => this.write(first, chunks));
     return this.#writer;

@@ -223,9 +223,15 @@ export class Run {
       });
     }
     const limited = limiter(node.limit);
-    const branches = node.branches.map((nodes, i) =>
-      limited(() => this.#list(nodes)).then(() => i),
-    );
+    // Nothing records the end of code outside steps, so the edition protects only a branch that ends
+    // with its call. With distinct names, another winner must still hold the job.
+    const trim = (nodes: Node[]) =>
+      this.hidesWinners && nodes.length > 1 && nodes.at(-1)!.kind === "timer"
+        ? nodes.slice(0, -1)
+        : nodes;
+    const branches = node.branches
+      .map(trim)
+      .map((nodes, i) => limited(() => this.#list(nodes)).then(() => i));
     if (node.kind === "all") return Promise.all(branches);
     const settled = Promise.allSettled(branches);
     if (node.kind === "race") {
