@@ -130,6 +130,17 @@ func (r *run) findDrivers(ctx context.Context, clients string) (d drivers, err e
 	return d, os.WriteFile(filepath.Join(d.build, "mortarmq/package.json"), []byte(`{"type": "module"}`), 0o644)
 }
 
+// findBothDrivers returns the drivers of the checkout, with those of
+// --before-clients.
+func (r *run) findBothDrivers(ctx context.Context) (drivers, error) {
+	d, err := r.findDrivers(ctx, ownClients)
+	if err == nil && r.beforeClients != "" {
+		d.before = new(drivers)
+		*d.before, err = r.findDrivers(ctx, r.beforeClients)
+	}
+	return d, err
+}
+
 // has reports whether install-peers has made a file that matches a pattern.
 func (d drivers) has(pattern string) bool {
 	found, _ := filepath.Glob(filepath.Join(d.peers, pattern))
@@ -288,11 +299,7 @@ func (r *run) layers(ctx context.Context) error {
 // measureLibraries gives each library its turns. It reports their CPU time,
 // their rates, and the ratios within each round.
 func (r *run) measureLibraries(ctx context.Context, list func(drivers) [][]library, loads []clientLoad, ratesTitle, ratiosTitle string) error {
-	d, err := r.findDrivers(ctx, ownClients)
-	if err == nil && r.beforeClients != "" {
-		d.before = new(drivers)
-		*d.before, err = r.findDrivers(ctx, r.beforeClients)
-	}
+	d, err := r.findBothDrivers(ctx)
 	if err != nil {
 		return err
 	}

@@ -112,7 +112,7 @@ func measure() error {
 	pflag.BoolVar(&r.publishOnly, "publish-only", false, "for compare: leave out consuming, and renew only the share of the bare log")
 	pflag.StringVar(&r.peers, "peers", "peers", "directory that install-peers has filled")
 	pflag.StringVar(&r.before, "before", "", "mortarmqd of another version, to compare with")
-	pflag.StringVar(&r.beforeClients, "before-clients", "", "for tasks: the directory clients of the version of --before")
+	pflag.StringVar(&r.beforeClients, "before-clients", "", "for tasks and workflows: the directory clients of the version of --before")
 	pflag.StringSliceVar(&r.only, "only", nil, "contestants whose names begin so")
 	pflag.IntSliceVar(&r.nodes, "nodes", []int{1, 3}, "sizes of clusters")
 	pflag.IntVar(&r.rounds, "rounds", 3, "turns of each contestant")

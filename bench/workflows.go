@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"syscall"
 	"time"
 )
@@ -53,19 +54,37 @@ func (r *run) engines(d drivers) []engine {
 		{"fan-in, children a second", "fan-in", max(r.fanIn, 1)},
 	}
 	steps, fanIn := all[:2], all[2:]
-	return []engine{
+	typeScript := engine{name: "TypeScript", needs: bullMQ, loads: all, driver: node("mortarmq"), rivals: []string{"Restate", "Restate, service", "BullMQ"}}
+	inPython := engine{name: "Python", needs: python, loads: steps, driver: module("with_workflows"), rivals: []string{"DBOS"}}
+	peers := []engine{
 		{name: "Restate", needs: restateServer, loads: steps, driver: node("restate"), serve: onRestate},
 		{name: "Restate, service", needs: restateServer, loads: steps, driver: node("restate-service"), serve: onRestate},
-		{name: "TypeScript", needs: bullMQ, loads: all, driver: node("mortarmq"), serve: r.onMortar, rivals: []string{"Restate", "Restate, service", "BullMQ"}},
 		{name: "BullMQ", needs: bullMQ, loads: fanIn, driver: node("bullmq"), serve: r.onRedis},
-		{name: "Python", needs: python, loads: steps, driver: module("with_workflows"), serve: r.onMortar, rivals: []string{"DBOS"}},
 		{name: "DBOS", needs: "venv/bin/dbos", loads: steps, driver: module("with_dbos"), serve: r.onPostgres, polls: true},
 	}
+	return slices.Concat(r.variantsOf(typeScript, steps, d), r.variantsOf(inPython, steps, d), peers)
+}
+
+// variantsOf returns one of our engines with the edition, the same with a hook,
+// which makes it record the start of each step, and that of --before-clients.
+func (r *run) variantsOf(e engine, steps []workflowLoad, d drivers) []engine {
+	e.serve = r.onMortar(asQueue)
+	hooked := e
+	hooked.name += ", recorded starts"
+	hooked.loads, hooked.rivals, hooked.serve = steps, []string{e.name}, r.onMortar(asQueue, "BENCH_VARIANT=hook")
+	if d.before == nil {
+		return []engine{e, hooked}
+	}
+	old := e
+	old.name += " before"
+	old.rivals, old.serve = nil, r.onMortar(asBefore, append([]string{"BENCH_VARIANT=before"}, d.before.env...)...)
+	e.rivals = append(e.rivals, old.name)
+	return []engine{old, e, hooked}
 }
 
 // workflows measures our workflows beside those of peers in the same language.
 func (r *run) workflows(ctx context.Context) error {
-	d, err := r.findDrivers(ctx, ownClients)
+	d, err := r.findBothDrivers(ctx)
 	if err != nil {
 		return err
 	}
@@ -184,13 +203,16 @@ func (s *startedEngine) close() {
 	}
 }
 
-func (r *run) onMortar(ctx context.Context, p *processes, driver *exec.Cmd) (func(), error) {
-	m, err := r.startMortar(ctx, p, 1, asQueue)
-	if err != nil {
-		return nil, err
+// onMortar also adds env to the driver's environment.
+func (r *run) onMortar(u use, env ...string) serveFunc {
+	return func(ctx context.Context, p *processes, driver *exec.Cmd) (func(), error) {
+		m, err := r.startMortar(ctx, p, 1, u)
+		if err != nil {
+			return nil, err
+		}
+		driver.Env = slices.Concat(driver.Env, env, []string{"BENCH_ADDR=" + m.http[0]})
+		return func() { m.Close() }, nil
 	}
-	driver.Env = append(driver.Env, "BENCH_ADDR="+m.http[0])
-	return func() { m.Close() }, nil
 }
 
 func (r *run) onRedis(ctx context.Context, p *processes, driver *exec.Cmd) (func(), error) {

@@ -9,7 +9,7 @@ import { createRequire } from "node:module";
 import { createInterface } from "node:readline";
 import { text } from "node:stream/consumers";
 
-const { BENCH_ADDR, BENCH_ADMIN, BENCH_BUILD, BENCH_PEERS } = process.env;
+const { BENCH_ADDR, BENCH_ADMIN, BENCH_BUILD, BENCH_PEERS, BENCH_VARIANT } = process.env;
 const library = process.argv[2];
 const peer = createRequire(`${BENCH_PEERS}/node/`);
 const concurrency = 64;
@@ -24,8 +24,10 @@ async function addThree(n, step) {
 
 async function mortarmq() {
   const { App } = await import(`${BENCH_BUILD}/mortarmq/index.js`);
-  const app = new App({ url: `http://${BENCH_ADDR}`, strict: true, checkReplay: true });
-  const steps = app.task("steps", {}, ({ n }, job) => addThree(n, job.step.bind(job)));
+  const rules = BENCH_VARIANT === "before" ? { strict: true, checkReplay: true } : { edition: "0.8" };
+  const app = new App({ url: `http://${BENCH_ADDR}`, ...rules });
+  const undo = app.task("undo", {}, () => assert.fail("no workflow should die"));
+  const steps = app.task("steps", BENCH_VARIANT === "hook" ? { onDead: undo } : {}, ({ n }, job) => addThree(n, job.step.bind(job)));
   const child = app.task("child", {}, ({ n }) => n + 1);
   const parent = app.task("parent", {}, async ({ n }, job) => sum(await (await job.map("all", child, numbers(n))).toArray()));
   app.work(undefined, { concurrency });
