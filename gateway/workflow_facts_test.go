@@ -89,9 +89,13 @@ func TestStartOfStep(t *testing.T) {
 // Each other answer is shown or rejected, and none reaches the next question.
 func TestQuestion(t *testing.T) {
 	f := startWithFacts(t)
-	f.signal("ok", `"early"`)
+	answerEarly := func() answer {
+		return f.do("POST", "/v1/topics/q/jobs/"+f.id+"/signal", `{"signal": "ok", "value": "early", "id": "e"}`)
+	}
+	answerEarly().has("deduplicated", "false")
 	f.ask("ok").has("suspended", "true")
 	f.job(f.id).has("waits_for.question", "true")
+	answerEarly().has("reason", "question_closed")
 	f.signal("ok", `"first"`)
 	f.signal("ok", `"second"`)
 	f.run()

@@ -456,6 +456,10 @@ func (x *workflowOp) signal() {
 	x.index, x.step, x.exists = x.t.firstStep(&x.w, func(s step) bool {
 		return s.kind == StepSignal && s.name == name && s.senderID() == x.ID && x.ID != 0
 	})
+	if x.step.has(stepUnasked) { // "deduplicated" would let its sender think that it has answered
+		x.res.refuse(wire.CodeGroupExistsMismatch, textAnswerUnasked)
+		return
+	}
 	if x.exists || x.cameBeforeRestart(name) {
 		x.res.Deduplicated = true
 		return

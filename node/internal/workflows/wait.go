@@ -13,6 +13,7 @@ import (
 // Refusals of the ops about waits.
 const (
 	textQuestionClosed = "this question is closed: it was answered already, or has timed out"
+	textAnswerUnasked  = "this question is closed to the signal with this id, which first arrived too early or too late: answer with a new id"
 	textNoSuchWait     = "the workflow has no wait and no sealed set with one of these names: record each of them first"
 )
 

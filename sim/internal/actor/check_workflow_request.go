@@ -130,7 +130,7 @@ func (m *workflowWatch) checkRefusal(v machine.View, j *workflowJob, c *op.Workf
 		m.wasAtLimit = true
 		m.checkLimits(v, j, c, res)
 	case c.Action == op.WorkflowSignal:
-		isWrong = res.Code != wire.CodeQuotaExceeded && !j.hasClosedQuestion(c.Name) && j.canGoOn() && (c.Job == j.first || c.Job == j.at)
+		isWrong = res.Code != wire.CodeQuotaExceeded && !j.hasClosedQuestion(c.Name) && !j.repeatsUnasked(c) && j.canGoOn() && (c.Job == j.first || c.Job == j.at)
 	case c.Action == op.WorkflowSpawn: // the child's queue may refuse it
 	case res.Workflow.Refusal == machine.WorkflowLacksRoom: // a replay needs none
 		isWrong = c.Flags&op.WorkflowNoRoom == 0 || s != nil && !s.hasFailed() && s.state != api.StepBegun && c.Action != op.WorkflowStatus

@@ -122,6 +122,10 @@ func (m *workflowWatch) markUnasked(j *workflowJob, s *workflowStep) {
 	}
 }
 
+func (j *workflowJob) repeatsUnasked(c *op.WorkflowChange) bool {
+	return c.ID != 0 && slices.ContainsFunc(j.signals, func(s *workflowSignal) bool { return s.isUnasked && s.id == c.ID && s.name == string(c.Name) })
+}
+
 func (j *workflowJob) hasClosedQuestion(signal []byte) bool {
 	for _, s := range slices.Backward(j.steps) {
 		if s.kind == machine.StepWait && s.signals[0] == string(signal) {
