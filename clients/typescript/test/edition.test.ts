@@ -10,6 +10,7 @@ import * as v from "valibot";
 import { z } from "zod";
 import { commandWith, pathOf } from "./command.js";
 import { broker, lookUp, newQueue, until } from "./helpers.js";
+import { limiter } from "./limiter.js";
 import { inVirtualTime } from "./replay/time.js";
 
 function setUp(t: TestContext, options: AppOptions = {}, queue = newQueue()) {
@@ -49,10 +50,10 @@ for (const [timerMillis, stepMillis] of [
     }));
 }
 
-/** Lets a step of 100 ms beat a timer, and returns the winner that a later run sees. */
-async function raceQuickStep(job: Job): Promise<string> {
+/** Lets a step race a timer of 300 ms, and returns the winner that a later run sees. */
+async function raceTimer(job: Job, millis = 100): Promise<string> {
   const winner = await Promise.race([
-    job.step("quote", () => sleep(100, "quote")),
+    job.step("quote", () => sleep(millis, "quote")),
     sleep(300, "timeout"),
   ]);
   await job.step("report", () => {});
@@ -60,23 +61,41 @@ async function raceQuickStep(job: Job): Promise<string> {
   return winner;
 }
 
-test("a step keeps its win while the replay waits for a removed step or a slow branch", (t) =>
+test("a race keeps either winner after a step is removed, or a pool has shrunk", (t) =>
+  inVirtualTime(async () => {
+    for (const [millis, winner] of [
+      [100, "quote"],
+      [1000, "timeout"],
+    ] as const) {
+      const { app } = setUp(t);
+      const runs = { edited: 0, pool: 0 };
+      const edited = app.task("edited", {}, async (_, job) => {
+        if (runs.edited++ === 0) await job.step("audit", () => {});
+        return raceTimer(job, millis);
+      });
+      const pool = app.task("pool", {}, async (_, job) => {
+        const limited = limiter(runs.pool++ === 0 ? 2 : 1);
+        const pack = limited(() => job.step("pack", () => sleep(500)));
+        return (await Promise.all([pack, limited(() => raceTimer(job, millis))]))[1];
+      });
+      app.testing();
+      for (const task of [edited, pool])
+        assert.equal(await (await task.publish()).result(), winner);
+    }
+  }));
+
+test("a step keeps its win while the replay waits for a slow branch", (t) =>
   inVirtualTime(async () => {
     const { app } = setUp(t);
-    let runs = 0;
-    const edited = app.task("edited", {}, async (_, job) => {
-      if (runs++ === 0) await job.step("audit", () => {});
-      return raceQuickStep(job);
-    });
     const slow = app.task("slow", {}, async (_, job) => {
       const [winner] = await Promise.all([
-        job.step("load", () => sleep(5000)).then(() => raceQuickStep(job)),
+        job.step("load", () => sleep(5000)).then(() => raceTimer(job)),
         sleep(5050).then(() => job.step("audit", () => {})),
       ]);
       return winner;
     });
     app.testing();
-    for (const task of [edited, slow]) assert.equal(await (await task.publish()).result(), "quote");
+    assert.equal(await (await slow.publish()).result(), "quote");
   }));
 
 test("a step may have begun if the starts are not known", async (t) => {

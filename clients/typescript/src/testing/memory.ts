@@ -41,6 +41,7 @@ export interface Surroundings {
 interface Signal {
   name: string;
   json: string;
+  id: string | undefined;
   sentAt: number;
   isSetAside?: boolean;
 }
@@ -191,6 +192,10 @@ export class MemoryStore implements Store {
 
   /** Reports whether the signal is new. */
   signal(name: string, json: string, id: string | undefined): boolean {
+    if (id && this.#signals.some((signal) => signal.id === id && this.#isUnasked(signal))) {
+      const message = "the signal with this id came while its question was not open";
+      throw refusal(`${message}: answer with a new id`, "question_closed");
+    }
     if (id && this.#signalIds.has(id)) return false;
     const asked = this.#steps.get(name);
     if (asked?.question && isFinal(asked)) {
@@ -199,7 +204,7 @@ export class MemoryStore implements Store {
         "question_closed",
       );
     }
-    const signals = [...this.#signals, { name, json, sentAt: this.#test.tick() }];
+    const signals = [...this.#signals, { name, json, id, sentAt: this.#test.tick() }];
     if (signals.length > signalsMax || bytesOf(signals) > signalBytesMax) {
       throw beyondLimit(`${signalsMax} waiting signals, of ${signalBytesMax} bytes in all`);
     }

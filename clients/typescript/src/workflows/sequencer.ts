@@ -10,11 +10,13 @@ import { isRequired, Timeline, type Span } from "./timeline.js";
 
 /** A shorter time is not recorded, because every wait for a call covers it. */
 const elapsedMillisMin = 50;
+/** After so many waits in vain, a relaxed group no longer waits for the timers of its races. */
+const stallsMax = 40;
 
 /** What the runs of one delivery pass on. The sets only grow, so the runs come to an end. */
 class Hints {
-  /** The orders of the ended calls that have waited in vain. */
-  readonly stalled = new Set<number>();
+  /** By the order of an ended call: the keys of the calls for which it has waited in vain. */
+  readonly stalled = new Map<number, Set<string>>();
   /** The orders of the ended calls that a timer has overtaken while they waited. */
   readonly overtaken = new Set<number>();
   /** The calls that a probe has failed. If it succeeds, they replace no saved call. */
@@ -41,7 +43,7 @@ export class Sequencer extends Replay {
   readonly #missing = new Map<string, Span>();
   /** The clock at the first call without a record, which may be a later call under a new name. */
   #firstNewAt = Infinity;
-  /** Ended calls up to this order return as soon as they are requested. */
+  /** Ended calls up to this order return without waiting, except for a race's timer. */
   #relaxedUntil = 0;
   #hasStalled = false;
   readonly #hints: Hints;
@@ -114,7 +116,8 @@ export class Sequencer extends Replay {
       this.session.turns.advance(next?.recorded?.order);
       return this.open();
     }
-    const due = ended.find((gate) => this.#mayReturn(gate));
+    const overtaken = ended.find((gate) => this.#hints.overtaken.has(orderOf(gate)));
+    const due = next && this.#mayReturn(next) ? next : overtaken;
     return due ? this.#return(due) : this.#onStall(next);
   }
 
@@ -129,8 +132,19 @@ export class Sequencer extends Replay {
 
   #mayReturn(gate: Gate): boolean {
     const [first] = this.#missing.values();
-    if (!first || this.#hints.overtaken.has(orderOf(gate))) return true;
-    return orderOf(gate) <= Math.max(first.after, this.#relaxedUntil);
+    if (!first || orderOf(gate) <= first.after) return true;
+    if (orderOf(gate) > this.#relaxedUntil) return false;
+    if (this.#hints.stalled.size >= stallsMax) return true;
+    return this.#hasWaited(gate, this.#missingBefore(gate).filter(mayRace));
+  }
+
+  #missingBefore(gate: Gate | undefined): Span[] {
+    return [...this.#missing.values()].filter(({ after }) => !gate || after < orderOf(gate));
+  }
+
+  #hasWaited(gate: Gate, missing: Span[]): boolean {
+    const absent = this.#hints.stalled.get(orderOf(gate));
+    return missing.every(({ call }) => absent?.has(keyOf(call)));
   }
 
   #mayProceed(): boolean {
@@ -146,19 +160,20 @@ export class Sequencer extends Replay {
 
   /** `next` is the first ended call that waits. */
   async #onStall(next: Gate | undefined): Promise<void> {
-    const missing = [...this.#missing.values()].filter(
-      ({ after }) => !next || after < orderOf(next),
-    );
+    const missing = this.#missingBefore(next);
     // An operator lets the job proceed.
     if (!this.patience) return this.#skip(missing);
     const required = missing.filter((span) => this.#isRequired(span));
     const maySkip = required.length === 0 && missing.length > 0;
     if (!next && !maySkip) return this.#onBlocked(this.patience, required);
 
-    if (!next || !this.#hints.stalled.has(orderOf(next))) {
-      if (await this.#waitFor(missing, next, this.patience)) return;
-      if (next) this.#hints.stalled.add(orderOf(next));
-      this.#mustRerun ||= next !== undefined;
+    const isNew = !next || !this.#hasWaited(next, missing);
+    if (isNew && (await this.#waitFor(missing, next, this.patience))) return;
+    if (isNew && next) {
+      const absent = this.#hints.stalled.get(orderOf(next)) ?? new Set();
+      for (const { call } of missing) absent.add(keyOf(call));
+      this.#hints.stalled.set(orderOf(next), absent);
+      this.#mustRerun = true;
     }
     if (maySkip) this.#skip(missing);
     else this.#relax(next!);
@@ -172,7 +187,7 @@ export class Sequencer extends Replay {
     const since = isBrief ? (next?.recorded!.step.facts?.elapsed_ms ?? 0) : 0;
     const late = missing.filter(({ facts }) => facts.late);
     const timerMillis = Math.max(latestOf(late) - since, 0);
-    const racing = late.filter(({ overlaps }) => overlaps);
+    const racing = missing.filter(mayRace);
     const mayBeRace = racing.length > 0;
     const millis = patience.allow(timerMillis, !mayBeRace, this.#hasStalled);
     if (await this.#wait(millis, mayBeRace)) return true;
@@ -274,6 +289,9 @@ export class Sequencer extends Replay {
 }
 
 const orderOf = ({ recorded }: Gate): number => recorded?.order ?? Infinity;
+
+/** It may follow a timer that has beaten another call. */
+const mayRace = ({ facts, overlaps }: Span): boolean => Boolean(facts.late && overlaps);
 
 const latestOf = (spans: Span[]): number =>
   Math.max(0, ...spans.map(({ facts }) => facts.elapsed_ms ?? 0));

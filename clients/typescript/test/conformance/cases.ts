@@ -203,6 +203,9 @@ for (const file of readdirSync(new URL("cases", suite))) {
   for (const [name, each] of Object.entries(read(`cases/${file}`, oneCase))) {
     const title = `${basename(file, ".yaml")}: ${name}`;
     cases.set(title, each);
+    if (each.check_replay && !each.edition && !each.released_engine) {
+      cases.set(`${title}, with the edition`, { ...each, edition: "0.8" });
+    }
   }
 }
 
