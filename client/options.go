@@ -51,6 +51,8 @@ type Options struct {
 	// ResponseTimeout is how long no byte may move in either direction while
 	// the broker owes an answer. After that the client connects again. Default
 	// 20 s. A large message gets 1 s more for each 64 KiB, up to 45 s in all.
+	// With the default, a client that only publishes also tests its connection
+	// after 10 s of silence, and replaces a dead one within 2 s.
 	ResponseTimeout time.Duration
 	// Keepalive is how long the client may be silent before it sends a PING. It
 	// must be below 45 s, after which a broker closes the connection. Default
@@ -135,7 +137,7 @@ func (o Options) withDefaults() Options {
 func (o Options) core() core.Options {
 	o = o.withDefaults()
 	return core.Options{
-		Addrs: o.Addrs, Token: []byte(o.Token), Seed: o.Seed, LookoutAfter: core.UsualLookoutAfter,
+		Addrs: o.Addrs, Token: []byte(o.Token), Seed: o.Seed, LookoutAfter: core.UsualLookoutAfter, VerifiesIdle: o.ResponseTimeout == 0,
 		ConnectTimeout: clock.Duration(o.ConnectTimeout), ResponseTimeout: clock.Duration(o.ResponseTimeout),
 		Keepalive: clock.Duration(o.Keepalive), BackoffBase: clock.Duration(o.BackoffBase),
 		BackoffMax: clock.Duration(o.BackoffMax), MaxInFlight: o.MaxInFlight,

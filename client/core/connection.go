@@ -60,6 +60,7 @@ type connection struct {
 	renewals    int    // how many of them are renewals
 	requests    uint64 // counts those that were sent, over all connections
 	lastNonPull uint64 // the last of them that was not a PULL
+	verifying   uint64 // the PING of verifyIfIdle
 	lastSent    clock.Instant
 	quietSince  clock.Instant // when the peer last sent or took bytes, while a request is unanswered
 
@@ -341,6 +342,8 @@ func (cn *connection) silentAt() clock.Instant {
 	if oldest := cn.unanswered.at(0); oldest.op == wire.OpPub {
 		more := clock.Duration(oldest.bytes/slowestLink) * clock.Second
 		wait = max(wait, min(wait+more, largeResponseTimeout))
+	} else if oldest.number == cn.verifying {
+		wait = min(wait, verifyTimeout)
 	}
 	return cn.quietSince.Add(wait)
 }
@@ -370,8 +373,35 @@ func (cn *connection) sendUncopied(value []byte) {
 
 func (cn *connection) sendPing() {
 	if cn.now >= cn.lastSent.Add(cn.options.Keepalive) && cn.hasRoom() {
-		cn.buf = (&wire.Ping{}).Append(cn.buf)
-		cn.request(request{op: wire.OpPing})
+		cn.ping()
+	}
+}
+
+func (cn *connection) ping() {
+	cn.buf = (&wire.Ping{}).Append(cn.buf)
+	cn.request(request{op: wire.OpPing})
+}
+
+// These are the times of Options.VerifiesIdle.
+const (
+	verifyAfter   = 10 * clock.Second
+	verifyTimeout = 2 * clock.Second
+)
+
+// verifyIfIdle precedes a publish. The network may have forgotten the
+// connection of a process that was frozen, such as a serverless function. A
+// PING shows that sooner than the publish, which may have to wait for a disk.
+func (cn *connection) verifyIfIdle() {
+	// A reconnect would cost the others more than the wait.
+	onlyPublishes := len(cn.core.subscriber.consumers) == 0 && !cn.core.shared.mayHaveLeases()
+	if !cn.options.VerifiesIdle || !onlyPublishes {
+		return
+	}
+	if cn.unanswered.len() == 0 && cn.now >= cn.lastSent.Add(verifyAfter) && cn.options.MaxRequests > 1 {
+		cn.ping()
+	}
+	if cn.unanswered.len() == 1 && cn.unanswered.at(0).op == wire.OpPing { // perhaps an overdue keepalive
+		cn.verifying = cn.requests
 	}
 }
 

@@ -89,6 +89,25 @@ func TestSilence(t *testing.T) {
 	}
 }
 
+// Goal: a publisher that was frozen soon replaces a connection that the network
+// has forgotten, and keeps one that works.
+func TestVerifiesIdle(t *testing.T) {
+	for _, frozen := range []clock.Duration{20 * clock.Second, 40 * clock.Second} {
+		for _, isForgotten := range []bool{true, false} {
+			w := newWorld(t, Options{VerifiesIdle: true})
+			w.producer(1, "orders", nil)
+			w.current().dead = isForgotten
+			w.now = w.now.Add(frozen)
+			w.turn()
+			w.publish(1, 1, 0, "", "a")
+			w.runFor(3 * clock.Second)
+			if len(w.outcomes[1]) != 1 || w.outcomes[1][0].Err.Failed() || w.sawEvent(EventDisconnected) != isForgotten {
+				t.Errorf("frozen for %v, forgotten %v: %+v after %v", frozen, isForgotten, w.outcomes[1], w.events)
+			}
+		}
+	}
+}
+
 // Goal: after a close everything has an outcome, and nothing follows.
 func TestClosed(t *testing.T) {
 	w := newWorld(t, Options{})

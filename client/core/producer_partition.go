@@ -146,6 +146,7 @@ func (pp *producerPartition) send() {
 		}
 		f.ProducerID, f.ProducerSeq = m.producerID, m.producerSeq
 	}
+	pub.conn.verifyIfIdle()
 	pub.conn.buf = f.AppendHeader(pub.conn.buf, len(m.value))
 	if len(m.value) <= copyMax {
 		pub.conn.buf = append(pub.conn.buf, m.value...)
