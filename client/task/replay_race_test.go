@@ -128,3 +128,21 @@ func TestStatusRepeatedBySlowBranch(t *testing.T) {
 	})
 	wantText(t, stage, "last")
 }
+
+// Goal: a wait beside a goroutine that writes tokens is refused, and does not
+// cut the text off silently.
+func TestWaitBesideTokens(t *testing.T) {
+	deploying(t, checked, func(d *deployment) {
+		wantText(t, d.run(func(ctx context.Context) (string, error) {
+			var writer sync.WaitGroup
+			defer writer.Wait()
+			writer.Go(func() {
+				for token := 0; token < 20 && task.Write(ctx, token) == nil; token++ {
+					time.Sleep(10 * time.Millisecond)
+				}
+			})
+			time.Sleep(55 * time.Millisecond)
+			return "", task.Wait(ctx, "pause", time.Second)
+		}), "dead: mortarmq: a replay could repeat or omit a chunk")
+	})
+}

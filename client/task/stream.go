@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/client/task/internal/replay"
@@ -60,6 +61,9 @@ func Write(ctx context.Context, value any) error {
 		return nil
 	case !isInStep && !r.admitWrite():
 		return r.endWith(errParallelWrite)
+	case !isInStep && r.cutsOffSeries():
+		r.warn("a chunk of a suspended job", errors.New("it is dropped, and a replay may omit it: write it inside a step, or wait for its goroutine"))
+		return ErrSuspended
 	case r.chunks == nil:
 		return nil
 	case !r.keepsPlace:
@@ -91,11 +95,56 @@ type fanOut struct{ hasCall, hasWrite bool }
 func (r *run) admitWrite() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if !replay.InBranch() {
+	inBranch := replay.InBranch()
+	r.series.add(inBranch)
+	if !inBranch {
 		return r.busy == 0
 	}
 	r.fanOut.hasWrite = true
 	return r.busy == 0 && !r.fanOut.hasCall
+}
+
+// A suspension waits so long for the next chunk of a series.
+const (
+	seriesQuietMin = 50 * time.Millisecond
+	seriesQuietMax = 500 * time.Millisecond
+)
+
+// chunkSeries describes the chunks that a run has written outside steps.
+type chunkSeries struct {
+	count        int
+	last         time.Time
+	longestPause time.Duration
+	inBranch     bool // the last one
+}
+
+func (s *chunkSeries) add(inBranch bool) {
+	now := time.Now()
+	if s.count > 0 {
+		s.longestPause = max(s.longestPause, now.Sub(s.last))
+	}
+	s.count++
+	s.last, s.inBranch = now, inBranch
+}
+
+// awaitSeries precedes a wait. If another goroutine is still writing, its next
+// chunk is refused and ends the run. After the suspension that would be too
+// late, and the job would succeed with a part of its text.
+func (r *run) awaitSeries() error {
+	r.mu.Lock()
+	s := r.series
+	r.mu.Unlock()
+	if s.count > 0 && (s.inBranch || replay.InBranch()) {
+		time.Sleep(min(seriesQuietMin+2*s.longestPause, seriesQuietMax) - time.Since(s.last))
+	}
+	return r.endWith(nil)
+}
+
+// cutsOffSeries reports whether a branch was too slow for awaitSeries.
+func (r *run) cutsOffSeries() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.series.count > 1 && r.series.inBranch && errors.Is(r.end, ErrSuspended)
 }
 
 // admitCall notes a call, and reports whether the writes so far allow it.

@@ -88,6 +88,7 @@ type run struct {
 
 	hasOverlap bool // two calls were under way at once
 	fanOut     fanOut
+	series     chunkSeries
 }
 
 // call describes one call of the workflow.
@@ -314,6 +315,11 @@ func (r *run) goOn(ctx context.Context, c *call, saved *api.Step, take func(*api
 	}
 	if r.isDry {
 		return nil, r.guard(ctx, c, notRun(c))
+	}
+	if !c.neverWaits {
+		if err := r.awaitSeries(); err != nil {
+			return nil, err
+		}
 	}
 	r.hasGoneOn.Store(true)
 	if err := cmp.Or(r.storeDeferredStatus(ctx, false), r.saveDecisions(ctx)); err != nil {
