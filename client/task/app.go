@@ -56,9 +56,9 @@ type AppOptions struct {
 
 	// Edition, such as "0.8", turns on all that is recommended as of that
 	// release: see Rule. New programs should set it, in publishers and workers.
-	// An edition never changes, and an option that is set wins over it. Adopting
-	// one is an ordinary deploy, after which sleeping workflows continue. "0.8"
-	// needs a broker with format version 9. Default "": none.
+	// An edition never changes, and an option that is set wins over it.
+	// Adopting one is an ordinary deploy, after which sleeping workflows
+	// continue. "0.8" needs a broker with format version 9. Default "": none.
 	Edition string
 	// Without turns rules of the edition off, such as RuleInheritKey.
 	Without Rule

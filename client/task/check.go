@@ -51,8 +51,8 @@ type CheckOptions struct {
 	// they are only listed, because old workers may be draining that queue.
 	FailOnUnserved bool
 	// AcceptChangedArguments only lists the workflows in which a saved call now
-	// has other arguments, such as a new prompt. By default they fail the check:
-	// see RuleCompareCalls.
+	// has other arguments, such as a new prompt. By default they fail the
+	// check: see RuleCompareCalls.
 	AcceptChangedArguments bool
 
 	_ struct{}

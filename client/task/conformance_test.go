@@ -482,7 +482,7 @@ func (w *world) limit(ctx context.Context, queue string, e *caseEvent) (err erro
 	case "limit":
 		w.wantFields(recode[map[string]any](must(w.c.Limit(ctx, queue, e.text))), e.Value)
 	default:
-		var keys []string
+		keys := []string{}
 		for _, l := range must(w.c.Limits(ctx, queue)) {
 			keys = append(keys, l.Key)
 		}

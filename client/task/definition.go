@@ -128,7 +128,7 @@ func (t *definition) handle(app *App, f func(ctx context.Context, args pointer) 
 		_, err := decodeArgs(s, t.args, value, false)
 		return err
 	}
-	app.routes[t.name] = route{Options: t.opt.withDefaults(app), rules: s.rules, checkArgs: checkArgs, bind: func(value []byte, hasBegun bool) (function, error) {
+	bind := func(value []byte, hasBegun bool) (function, error) {
 		args, err := decodeArgs(s, t.args, value, hasBegun)
 		if _, isUnknown := err.(unknownError); isUnknown {
 			return nil, err
@@ -143,7 +143,8 @@ func (t *definition) handle(app *App, f func(ctx context.Context, args pointer) 
 			}
 			return finish(ctx, args)
 		}, nil
-	}}
+	}
+	app.routes[t.name] = route{Options: t.opt.withDefaults(app), rules: s.rules, checkArgs: checkArgs, bind: bind}
 }
 
 // lastHandler has the app that was last given a task's function, for a warning.

@@ -22,7 +22,8 @@ const (
 	// RuleCheckReplay is AppOptions.CheckReplay. It needs RuleStrict.
 	RuleCheckReplay
 	// RuleTimeoutPerStep is Options.TimeoutPerStep, except that the context has
-	// a Deadline until the job's first step. So a plain task keeps its deadline.
+	// a Deadline until the job's first step. So a plain task keeps its
+	// deadline.
 	RuleTimeoutPerStep
 	// RuleFollowRetries is ResultOptions.FollowRetries, for Job.Result too.
 	RuleFollowRetries
@@ -36,9 +37,9 @@ const (
 	RuleReplaceKeepsDue
 
 	// RuleDiscardInterrupted warns if a step or a task succeeds after a timeout
-	// or a worker's stop has ended its context. The other libraries discard such
-	// a result. Go keeps it, because it cannot tell a function that was cut short
-	// from one that is merely late.
+	// or a worker's stop has ended its context. The other libraries discard
+	// such a result. Go keeps it, because it cannot tell a function that was
+	// cut short from one that is merely late.
 	RuleDiscardInterrupted
 	// RuleStableValues holds a workflow if the type of a saved value has both
 	// lost a field and gained one, as after a rename. It needs RuleCheckReplay.
@@ -51,19 +52,20 @@ const (
 	// RuleKeepRaces records when each call began, so that a select between a
 	// step and a timer has the same winner in a replay. That works only if some
 	// call began between the ends of winner and loser, so prefer
-	// StepOptions.Timeout. Removing a step that overlapped another one then needs
-	// Patched. It needs RuleCheckReplay.
+	// StepOptions.Timeout. Removing a step that overlapped another one then
+	// needs Patched. It needs RuleCheckReplay.
 	RuleKeepRaces
 	// RuleEndHandler frees the slot of a function that does not return although
 	// its run has ended, as after the failure of a step. A second after the
-	// running steps have ended, its context is cancelled. After another second it
-	// is abandoned with a warning. The outcome of the run stands.
+	// running steps have ended, its context is cancelled. After another second
+	// it is abandoned with a warning. The outcome of the run stands.
 	RuleEndHandler
 	// RuleRejectMistakes makes a job dead without retries after a mistake that
 	// every attempt would repeat, such as a wait inside a step.
 	RuleRejectMistakes
 	// RuleRecordStarts records the start of each step of a job with a hook, for
-	// Ended.Begun. That costs a request for each step. It needs RuleCheckReplay.
+	// Ended.Begun. That costs a request for each step. It needs
+	// RuleCheckReplay.
 	RuleRecordStarts
 
 	rulesEnd

@@ -150,26 +150,28 @@ func TestTimerKeepsItsWin(t *testing.T) {
 	}
 }
 
-// Goal: a step keeps its win against a timer, although the replay waits for an
+// Goal: a step or a timer keeps its win, although the replay waits for an
 // earlier step that a deploy has removed.
-func TestStepKeepsItsWin(t *testing.T) {
-	race := func(ctx context.Context) (string, error) {
-		quote, winner := make(chan error, 1), "quote"
-		go func() { quote <- stepOf(ctx, "quote", 0) }()
-		select {
-		case <-quote:
-		case <-time.After(300 * time.Millisecond):
-			winner = "timeout"
+func TestRaceAfterRemovedStep(t *testing.T) {
+	for want, took := range map[string]time.Duration{"quote": 0, "timeout": time.Second} {
+		race := func(ctx context.Context) (string, error) {
+			quote, winner := make(chan error, 1), "quote"
+			go func() { quote <- stepOf(ctx, "quote", took) }()
+			select {
+			case <-quote:
+			case <-time.After(300 * time.Millisecond):
+				winner = "timeout"
+			}
+			return winner, errors.Join(stepOf(ctx, "report", took), awaitDeploy(ctx))
 		}
-		return winner, errors.Join(stepOf(ctx, "report", 0), awaitDeploy(ctx))
-	}
-	deploying(t, edition, func(d *deployment) {
-		d.run(func(ctx context.Context) (string, error) {
-			_ = stepOf(ctx, "audit", 0) // a failure would end the run
-			return race(ctx)
+		deploying(t, edition, func(d *deployment) {
+			d.run(func(ctx context.Context) (string, error) {
+				_ = stepOf(ctx, "audit", 0) // a failure would end the run
+				return race(ctx)
+			})
+			wantText(t, d.run(race), fmt.Sprintf("done: %q", want))
 		})
-		wantText(t, d.run(race), `done: "quote"`)
-	})
+	}
 }
 
 // Goal: a step with AtMostOnce that a worker's stop has cut off does not run

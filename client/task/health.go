@@ -59,7 +59,8 @@ func (r *run) watchForStuck() (onReturn func()) {
 		case <-time.After(stuckAfter):
 		}
 		if !r.isAbandoned.Load() { // which has its own warning
-			r.report(r.ctx, slog.LevelWarn, "a job is stuck: its context has ended, but its function has not returned. Pass the context to whatever it waits for. "+
+			r.report(r.ctx, slog.LevelWarn, "a job is stuck: its context has ended, but its function has not returned. "+
+				"Pass the context to whatever it waits for. "+
 				"WorkerOptions.HandlerMax gives such a job to another worker, and Health.Stuck shows it to a probe",
 				slog.Any("cause", r.withTimeout(context.Cause(r.ctx))))
 		}

@@ -85,9 +85,9 @@ type Options struct {
 	// task. Without turns rules off, in addition to AppOptions.Without.
 	Edition string
 	Without Rule
-	// FormerNames, such as Names("charge"), are what the task was called before.
-	// A worker also runs the jobs with those names, and a workflow accepts the
-	// children that it has started under them.
+	// FormerNames, such as Names("charge"), are what the task was called
+	// before. A worker also runs the jobs with those names, and a workflow
+	// accepts the children that it has started under them.
 	FormerNames NameList
 }
 

@@ -142,8 +142,8 @@ var trueNote = json.RawMessage("true")
 
 // decideOnStarts applies RuleRecordStarts.
 func (r *run) decideOnStarts() {
-	// Even code without the edition keeps the list complete. And once a step may
-	// have run without a record, further records would be of no use.
+	// Even code without the edition keeps the list complete. And once a step
+	// may have run without a record, further records would be of no use.
 	r.recordsStarts = r.facts.stored[startsNote] != nil
 	if r.rules.has(RuleRecordStarts) && r.isSurelyFirst() && r.hasHook() {
 		r.recordsStarts = true

@@ -82,7 +82,7 @@ func (r *run) beginReplay(rerun replay.Rerun) {
 		opt.Clock, opt.Stamps, opt.WasSkipped = r.clock, stamps, r.facts.wasSkipped
 	}
 	switch {
-	case rerun != nil && opt.Checks:
+	case rerun != nil:
 		r.replay = rerun(r.page, opt)
 	case r.clock != nil:
 		r.replay = replay.NewSequencer(r.page, opt)

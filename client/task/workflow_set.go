@@ -28,8 +28,9 @@ type ChildOptions struct {
 	// ParentStream sends what the children Write to the stream of the current
 	// job, in place of their own. Each such chunk names its child.
 	ParentStream bool
-	// SkipCompare keeps RuleCompareCalls from comparing the arguments, for those
-	// that differ in each run, such as the time. Those of MapFrom never count.
+	// SkipCompare keeps RuleCompareCalls from comparing the arguments, for
+	// those that differ in each run, such as the time. Those of MapFrom never
+	// count.
 	SkipCompare bool
 }
 

@@ -37,20 +37,20 @@ type StepOptions struct {
 	// Options.
 	Attempts            int
 	Backoff, BackoffMax time.Duration
-	// Timeout ends the context of one attempt. The step's error then counts as a
-	// failure of the type "Timeout". Unlike a select with a timer, it has the
+	// Timeout ends the context of one attempt. The step's error then counts as
+	// a failure of the type "Timeout". Unlike a select with a timer, it has the
 	// same outcome in every replay. Default 0: only the task's timeout applies.
 	Timeout time.Duration
 	// Input names what the function works on, such as the item of a loop, since
-	// the library cannot look into a closure. With RuleCompareCalls, a digest of
-	// it is recorded and compared in each replay. Only exported data counts, and
-	// an input of over 64 KiB is not compared. Default nil: no comparison.
+	// the library cannot look into a closure. With RuleCompareCalls, a digest
+	// of it is recorded and compared in each replay. Only exported data counts,
+	// and an input of over 64 KiB is not compared. Default nil: no comparison.
 	Input any
 	// AtMostOnce records the step's start before it runs, and never runs it
-	// again. After a failure, a crash or a stop the step gives a *StepFailed: see
-	// its OutcomeUnknown. A retry of the job with FromStep does repeat it, and so
-	// can a restore, a promotion or a reset that loses the record. It needs an
-	// edition or CheckReplay, and a broker with format version 9.
+	// again. After a failure, a crash or a stop the step gives a *StepFailed:
+	// see its OutcomeUnknown. A retry of the job with FromStep does repeat it,
+	// and so can a restore, a promotion or a reset that loses the record. It
+	// needs an edition or CheckReplay, and a broker with format version 9.
 	AtMostOnce bool
 }
 

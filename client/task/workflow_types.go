@@ -45,7 +45,8 @@ func (r *run) verifyType(step, recorded string, t reflect.Type) error {
 }
 
 // verifyReceived is verifyType for a value that another program has written: a
-// signal, a child's result or the arguments. The type that first read it counts.
+// signal, a child's result or the arguments. The type that first read it
+// counts.
 func (r *run) verifyReceived(kind, step string, text []byte, t reflect.Type) error {
 	if !r.rules.has(RuleStableValues) {
 		return nil

@@ -17,8 +17,8 @@ type Stamp struct {
 	After *uint32 `json:"after,omitempty"`
 	// ElapsedMs is the time since the run began.
 	ElapsedMs int64 `json:"elapsed_ms,omitempty"`
-	// Late says that the call did not directly follow the start or the return of
-	// another one. So it may have followed a timer.
+	// Late says that the call did not directly follow the start or the return
+	// of another one. So it may have followed a timer.
 	Late bool `json:"late,omitempty"`
 	// Parallel says that it came from another goroutine than the handler's own.
 	Parallel bool `json:"parallel,omitempty"`
@@ -64,8 +64,8 @@ func (c *Clock) Advance(order uint32) {
 	c.order, c.lastEvent = max(c.order, order), time.Now()
 }
 
-// Catch is called with the order that a failure gets when it is saved as caught.
-// The call that follows the failure has its stamp by then.
+// Catch is called with the order that a failure gets when it is saved as
+// caught. The call that follows the failure has its stamp by then.
 func (c *Clock) Catch(order uint32) {
 	if c == nil {
 		return

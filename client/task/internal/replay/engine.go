@@ -17,7 +17,8 @@ type Options struct {
 	Checks  bool
 	Retired []string      // patches
 	Timeout time.Duration // of the run, or 0
-	// Only a Sequencer needs these. Stamps has one for each saved step, by name.
+	// Only a Sequencer needs these. Stamps has one for each saved step, by
+	// name.
 	Clock      *Clock
 	Stamps     map[string]Stamp
 	WasSkipped func(Call) bool // by an earlier run: see Sequencer.Skipped
@@ -44,7 +45,8 @@ type Engine interface {
 	TakeUnsaved() []api.Patch
 
 	// Checks reports whether the run has a place that it must come back to,
-	// IsReplaying whether it has yet to, and IsOpen whether it may do new things.
+	// IsReplaying whether it has yet to, and IsOpen whether it may do new
+	// things.
 	Checks() bool
 	IsReplaying() bool
 	IsOpen() bool

@@ -17,9 +17,12 @@ import (
 //     requested. So a race keeps its winner.
 //  2. Any other call proceeds once all calls and patches are requested, and the
 //     ended ones have returned.
-//  3. At a stall, the run skips the missing calls that are not required. If that
-//     does not help, it relaxes rule 1 for one group, or else probes, or else
-//     diverges.
+//  3. At a stall, the run skips the missing calls that are not required. If
+//     that does not help, it relaxes rule 1 for one group, or else probes, or
+//     else diverges.
+//  4. A wait may let a timer beat a step that had won. So if an ended call has
+//     waited in vain, or was overtaken, the handler runs again without that
+//     wait before any call proceeds.
 //
 // Invariant 1: at most one saved call is between Request and Pass.
 // Invariant 2: while a call waits, the timer runs or another call is under way.
@@ -33,17 +36,17 @@ type Sequencer struct {
 
 	isReplaying, isOpen atomic.Bool
 
-	mu          sync.Mutex
-	patches     Patches
-	missing     []*Span // neither requested nor skipped, sorted by after
-	waiting     []*waiter
-	turn        *waiter       // the saved call that is returning
-	proven      map[Call]bool // calls that run during the replay
-	skipped     []*Span       // no longer awaited, and still not requested
-	everSkipped []*Span
-	relaxed     []orders // ended calls with these return as soon as requested
-	overtaker   *Span    // see noteOvertaking
-	hasStalled  bool
+	mu         sync.Mutex
+	patches    Patches
+	missing    []*Span // neither requested nor skipped, sorted by after
+	waiting    []*waiter
+	turn       *waiter       // the saved call that is returning
+	proven     map[Call]bool // calls that run during the replay
+	skipped    []*Span       // no longer awaited, and still not requested
+	hints      hints
+	mustRerun  bool      // see rule 4
+	lastEvent  time.Time // a request or a return
+	hasStalled bool
 	// These are the highest orders that have returned: to any goroutine, and to
 	// the handler's own.
 	returned, returnedToMain uint32
@@ -55,8 +58,17 @@ type Sequencer struct {
 	timer                    *time.Timer
 }
 
-// orders is a range, with both ends.
-type orders struct{ first, last uint32 }
+// hints is what the runs of one delivery pass on about each saved call. They
+// only grow, so the runs come to an end.
+type hints map[Call]hint
+
+type hint uint8
+
+const (
+	skipped   hint = 1 << iota // nothing waits for it
+	relaxed                    // no ended call waits for it
+	overtaken                  // it waits for nothing
+)
 
 // waiter is a call of this run.
 type waiter struct {
@@ -77,7 +89,7 @@ func (w *waiter) hasEnded() bool { return w.saved != nil && w.saved.hasEnded }
 func NewSequencer(page *api.Steps, opt Options) *Sequencer {
 	s := &Sequencer{
 		Timeline: newTimeline(page, &opt), page: page, opt: opt, patience: NewPatience(page.Holds, opt.Timeout),
-		patches: NewPatches(page.Patches, opt.Retired), proven: map[Call]bool{},
+		patches: NewPatches(page.Patches, opt.Retired), hints: hints{}, proven: map[Call]bool{},
 	}
 	s.missing = slices.Clone(s.spans)
 	if !opt.Checks { // an operator lets the job proceed
@@ -125,12 +137,13 @@ func (s *Sequencer) Request(ctx context.Context, c Call) error {
 	return <-w.verdict
 }
 
-// markRequested returns the waiter of a call. The caller holds mu, as for all unexported
-// methods.
+// markRequested returns the waiter of a call. The caller holds mu, as for all
+// unexported methods.
 func (s *Sequencer) markRequested(ctx context.Context, c Call) *waiter {
 	w := &waiter{Call: c, ctx: ctx, saved: s.byCall[c], inBranch: InBranch(), suspectsAfter: open, suspectsBranchAfter: open, verdict: make(chan error, 1)}
 	w.since = time.Now()
-	s.noteOvertaking(w)
+	s.noteOvertaken(w)
+	s.lastEvent = w.since
 	s.hasBranches = s.hasBranches || w.inBranch
 	isRequested := func(other *Span) bool { return other == w.saved }
 	s.missing, s.skipped = slices.DeleteFunc(s.missing, isRequested), slices.DeleteFunc(s.skipped, isRequested)
@@ -145,15 +158,16 @@ func (s *Sequencer) markRequested(ctx context.Context, c Call) *waiter {
 	return w
 }
 
-// noteOvertaking finds a call that once followed another one directly, and now
-// comes while that is kept waiting. A timer may have won a race that it had lost.
-func (s *Sequencer) noteOvertaking(w *waiter) {
-	if w.saved == nil || w.saved.isLate {
+// noteOvertaken finds a call that once followed directly on a return. Now it
+// follows a timer, while that return is kept waiting.
+func (s *Sequencer) noteOvertaken(w *waiter) {
+	if w.saved == nil || w.saved.isLate || w.since.Sub(s.lastEvent) < lateMin {
 		return
 	}
 	for _, kept := range s.waiting {
-		if kept.hasEnded() && kept.saved.order == w.saved.after && w.since.Sub(kept.since) >= lateMin {
-			s.overtaker = w.saved
+		if kept.hasEnded() && kept.saved.order == w.saved.after && !s.mayReturn(kept) {
+			s.hints[kept.Call] |= overtaken
+			s.mustRerun = true
 		}
 	}
 }
@@ -192,6 +206,8 @@ func (s *Sequencer) advance() {
 		s.awaitStall(next)
 	case s.isProbe && (s.mayProceed() || len(s.refused) > 0):
 		s.refuse()
+	case s.mustRerun && !s.isProbe && len(s.waiting) > 0:
+		s.rerun()
 	case s.mayProceed():
 		s.release(nil, everyone)
 	case len(s.waiting) > 0 && !s.releaseProven():
@@ -201,9 +217,12 @@ func (s *Sequencer) advance() {
 
 func everyone(*waiter) bool { return true }
 
-// nextEnded returns the waiting call with the lowest order, or nil.
+// nextEnded returns the waiting call whose turn it is, or nil.
 func (s *Sequencer) nextEnded() (next *waiter) {
 	for _, w := range s.waiting {
+		if s.hints[w.Call]&overtaken != 0 {
+			return w
+		}
 		if w.hasEnded() && (next == nil || w.saved.order < next.saved.order) {
 			next = w
 		}
@@ -212,9 +231,20 @@ func (s *Sequencer) nextEnded() (next *waiter) {
 }
 
 func (s *Sequencer) mayReturn(w *waiter) bool {
-	order := w.saved.order
-	isRelaxed := slices.ContainsFunc(s.relaxed, func(o orders) bool { return o.first <= order && order <= o.last })
-	return isRelaxed || len(s.missing) == 0 || order <= s.missing[0].after
+	return s.hints[w.Call]&overtaken != 0 || len(s.awaitedBy(w)) == 0
+}
+
+// awaitedBy returns the missing calls that began before the end of w.
+func (s *Sequencer) awaitedBy(w *waiter) (calls []*Span) {
+	for _, c := range s.missing {
+		if c.after >= w.saved.order {
+			break
+		}
+		if s.hints[c.Call]&relaxed == 0 {
+			calls = append(calls, c)
+		}
+	}
+	return calls
 }
 
 func (s *Sequencer) handOver(w *waiter) {
@@ -225,16 +255,20 @@ func (s *Sequencer) handOver(w *waiter) {
 			s.returnedToMain = max(s.returnedToMain, order)
 		}
 	}
-	s.turn = w
+	s.turn, s.lastEvent = w, time.Now()
 	s.waiting = slices.DeleteFunc(s.waiting, func(other *waiter) bool { return other == w })
 	s.mayProceed() // the code after the last saved call is no longer replaying
-	w.verdict <- nil
+	w.verdict <- s.stopped
 }
 
 // mayProceed reports whether new and unfinished calls may run. It ends the
 // replay when only patches are missing, since those may lie behind the place.
 func (s *Sequencer) mayProceed() bool {
 	if len(s.missing) > 0 || s.nextEnded() != nil || len(s.required()) > 0 {
+		return false
+	}
+	if s.mustRerun && !s.isProbe {
+		s.rerun()
 		return false
 	}
 	s.isReplaying.Store(false)
@@ -254,6 +288,11 @@ func (s *Sequencer) required() []*Span {
 		mayBeRenamed := hasOwnName && (c.order > after || c.isParallel && c.order > branchAfter)
 		return !s.opt.Checks || !c.isRequired && !mayBeRenamed
 	})
+}
+
+// rerun ends the run. Probe then returns the engine of the next.
+func (s *Sequencer) rerun() {
+	s.stop(&Divergence{Mismatch: "its replay has to begin again", MayBeRace: true})
 }
 
 func (s *Sequencer) stop(err error) {

@@ -3,6 +3,7 @@ package replay
 import (
 	"context"
 	"errors"
+	"maps"
 	"slices"
 
 	"github.com/mortarmq/mortarmq/wire/api"
@@ -68,10 +69,8 @@ func (s *Sequencer) rerunWith(found proof) Rerun {
 // successor returns an engine that need not repeat the stalls of s.
 func (s *Sequencer) successor(page *api.Steps, opt Options) *Sequencer {
 	next := NewSequencer(page, opt)
-	next.relaxed, next.hasStalled = slices.Clone(s.relaxed), true
-	next.skipped = common(next.missing, s.everSkipped)
-	next.everSkipped = slices.Clone(next.skipped)
-	next.missing = slices.DeleteFunc(next.missing, func(c *Span) bool { return slices.Contains(next.skipped, c) })
+	next.hints, next.hasStalled = maps.Clone(s.hints), true
+	next.skip(slices.DeleteFunc(slices.Clone(next.missing), func(c *Span) bool { return s.hints[c.Call]&skipped == 0 }))
 	next.advance()
 	return next
 }

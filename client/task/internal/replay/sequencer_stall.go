@@ -6,8 +6,8 @@ import (
 )
 
 const (
-	// elapsedMax bounds, in patiences, how much of a missing call's elapsed time
-	// a stall waits for.
+	// elapsedMax bounds, in patiences, how much of a missing call's elapsed
+	// time a stall waits for.
 	elapsedMax = 10
 	// After its first stall, a run divides its patience by haste.
 	haste = 20
@@ -16,19 +16,19 @@ const (
 // stall is what a run has waited for in vain.
 type stall struct {
 	next      *waiter // the first ended call that waits, or nil
-	awaited   []*Span // the start of Sequencer.missing
-	isBlocked bool    // no ended call waits, and skipping would not help
-	isEarly   bool    // an awaited call may still be behind its timer
+	awaited   []*Span
+	isBlocked bool // no ended call waits, and skipping would not help
+	isEarly   bool // an awaited call may still be behind its timer
 }
 
-// awaitStall calls onStall unless something happens before the missing calls are
-// overdue.
+// awaitStall calls onStall unless something happens before the missing calls
+// are overdue.
 func (s *Sequencer) awaitStall(next *waiter) {
 	st := stall{next: next, awaited: s.missing}
 	if next == nil {
 		st.isBlocked = len(s.missing) == 0 || len(s.required()) > 0
-	} else if end := slices.IndexFunc(s.missing, func(c *Span) bool { return c.after >= next.saved.order }); end >= 0 {
-		st.awaited = s.missing[:end]
+	} else {
+		st.awaited = s.awaitedBy(next)
 	}
 	if s.isAlone(&st) {
 		s.onStall(&st)
@@ -54,19 +54,19 @@ func (s *Sequencer) isAlone(st *stall) bool {
 	case own < 0 || len(st.awaited) == 0:
 		return false
 	case !st.isBlocked:
-		isPastBranches := s.hasStalled && s.waiting[own] == st.next && st.next.saved.overlaps == nil
-		return isPastBranches || !slices.ContainsFunc(st.awaited, func(c *Span) bool { return c.isParallel })
+		return !slices.ContainsFunc(st.awaited, func(c *Span) bool { return c.isParallel })
 	}
-	// Waits run alone. But a failure in a branch may be about to cancel the call.
+	// Waits run alone. But a failure in a branch may be about to cancel the
+	// call.
 	mayBeCancelled := slices.ContainsFunc(s.missing, func(c *Span) bool { return c.isParallel && slices.Contains(s.catches, c.order) })
 	return slices.ContainsFunc(s.place, Call.Suspends) && !mayBeCancelled && (s.page.Holds == 0 || s.lacksPlace())
 }
 
 // allow returns how long to wait, and sets isEarly if that may be too short.
 func (s *Sequencer) allow(st *stall) time.Duration {
-	// A late call may follow a timer, which began at some time since the start of
-	// its run. Any other call has followed its predecessor, as for a semaphore.
-	// Only a held job allows for a coincidence.
+	// A late call may follow a timer, which began at some time since the start
+	// of its run. Any other call has followed its predecessor, as for a
+	// semaphore. Only a held job allows for a coincidence.
 	var timer time.Duration
 	mayBeRace := false
 	for _, c := range st.awaited {
@@ -103,20 +103,18 @@ func (s *Sequencer) onStall(st *stall) {
 	default:
 		s.relax(st.next)
 	}
-	// The run begins again, and is then spared this stall. But branches also
-	// overtake each other at a semaphore, where that is harmless.
-	if s.overtaker != nil && st.next != nil && !s.isProbe && (len(required) == 0 || !s.overtaker.isParallel) {
-		d := s.Divergence(s.overtaker.Call)
-		d.MayBeRace = true
-		s.stop(d)
+	if w := st.next; w != nil && s.hasBranches && time.Since(w.since) >= lateMin {
+		s.mustRerun = true
 	}
-	s.overtaker = nil
 	s.advance()
 }
 
-func (s *Sequencer) skip(awaited []*Span) {
-	s.everSkipped = append(s.everSkipped, awaited...)
-	s.skipped, s.missing = append(s.skipped, awaited...), s.missing[len(awaited):]
+func (s *Sequencer) skip(calls []*Span) {
+	for _, c := range calls {
+		s.hints[c.Call] |= skipped
+	}
+	s.skipped = append(s.skipped, calls...)
+	s.missing = slices.DeleteFunc(s.missing, func(c *Span) bool { return s.hints[c.Call]&skipped != 0 })
 }
 
 // Skipped returns the calls that seem to have left the code. A note of them
@@ -132,7 +130,15 @@ func (s *Sequencer) Skipped() (calls []Call) {
 
 // relax is for a call that may hold a semaphore which the missing ones need.
 func (s *Sequencer) relax(w *waiter) {
-	s.relaxed = append(s.relaxed, orders{min(w.saved.after+1, w.saved.order), s.endOfGroup(w.saved.order)})
+	end := s.endOfGroup(w.saved.order)
+	for _, c := range s.spans {
+		// A late call that has come may follow a timer, which must win in a
+		// rerun too. Any other may be the blocked one then.
+		mayBeBlocked := slices.Contains(s.missing, c) || !c.isLate && c.order > w.saved.after
+		if c.after < end && mayBeBlocked {
+			s.hints[c.Call] |= relaxed
+		}
+	}
 }
 
 // onBlocked is for a stall at which only new and unfinished calls wait.

@@ -75,7 +75,8 @@ func (r *record) add(row int, s *api.Step) {
 		start := savedCall{Call: replay.Call{Name: s.Name, Kind: api.CallStart}, row: row, order: s.StartOrder, time: s.Time, hasEnded: s.State != api.StepSpawning}
 		r.calls = append(r.calls, start)
 		if s.Cancelled {
-			r.calls = append(r.calls, savedCall{Call: replay.Call{Name: s.Name, Kind: api.CallCancel}, row: row, order: s.CancelOrder, hasEnded: true})
+			cancel := replay.Call{Name: s.Name, Kind: api.CallCancel}
+			r.calls = append(r.calls, savedCall{Call: cancel, row: row, order: s.CancelOrder, hasEnded: true})
 		}
 		if !c.hasEnded {
 			return

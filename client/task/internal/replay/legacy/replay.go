@@ -98,8 +98,8 @@ func (r *Replay) HasBranches() bool {
 	return r.hasBranches
 }
 
-// Request waits until the call may return what is saved, or may go on. Pass must
-// follow, unless it fails: with a *Divergence, with the error of Stop, or
+// Request waits until the call may return what is saved, or may go on. Pass
+// must follow, unless it fails: with a *Divergence, with the error of Stop, or
 // because ctx of a new call is cancelled.
 func (r *Replay) Request(ctx context.Context, c replay.Call) error {
 	if r.isOpen.Load() && !r.HasMissed() {
