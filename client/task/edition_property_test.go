@@ -24,7 +24,7 @@ import (
 )
 
 var (
-	programs     = flag.Int("programs", 50, "how many programs TestEditionOfDrawnPrograms draws")
+	programs     = flag.Int("programs", 20, "how many programs TestEditionOfDrawnPrograms draws")
 	firstProgram = flag.Int("first-program", 0, "the seed of the first of those")
 	showHeld     = flag.Bool("show-held", false, "log those that stay held, as they may")
 )

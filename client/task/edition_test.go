@@ -12,6 +12,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/mortarmq/mortarmq/broker/brokertest"
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/client/task"
@@ -132,46 +134,55 @@ func TestCheckOfChangedArguments(t *testing.T) {
 	})
 }
 
-// Goal: a timer keeps its win although both outcomes take the same step, and
-// even if it is longer than a first replay waits.
-func TestTimerKeepsItsWin(t *testing.T) {
-	for _, timer := range []time.Duration{300 * time.Millisecond, 15 * time.Second} {
-		race := func(ctx context.Context) (string, error) {
-			quote, winner := make(chan error, 1), "quote"
-			go func() { quote <- stepOf(ctx, "quote", timer+700*time.Millisecond) }()
-			select {
-			case <-quote:
-			case <-time.After(timer):
-				winner = "timeout"
-			}
-			return winner, errors.Join(stepOf(ctx, "report", 1500*time.Millisecond), task.Wait(ctx, "pause", time.Second))
-		}
-		deploying(t, edition, func(d *deployment) { wantText(t, d.run(race), `done: "timeout"`) })
+// raceQuote takes the same step after either winner, so no name shows a change.
+func raceQuote(ctx context.Context, took, timer time.Duration) (winner string) {
+	quote, winner := make(chan error, 1), "quote"
+	go func() { quote <- stepOf(ctx, "quote", took) }()
+	select {
+	case <-quote:
+	case <-time.After(timer):
+		winner = "timeout"
 	}
+	_ = stepOf(ctx, "report", 1500*time.Millisecond) // a failure ends the run
+	return winner
 }
 
-// Goal: a step or a timer keeps its win, although the replay waits for an
-// earlier step that a deploy has removed.
-func TestRaceAfterRemovedStep(t *testing.T) {
-	for want, took := range map[string]time.Duration{"quote": 0, "timeout": time.Second} {
-		race := func(ctx context.Context) (string, error) {
-			quote, winner := make(chan error, 1), "quote"
-			go func() { quote <- stepOf(ctx, "quote", took) }()
-			select {
-			case <-quote:
-			case <-time.After(300 * time.Millisecond):
-				winner = "timeout"
-			}
-			return winner, errors.Join(stepOf(ctx, "report", took), awaitDeploy(ctx))
+// Goal: a step or a timer keeps its win in unchanged code, after a removed step
+// and in a pool that has shrunk. So does a timer that outlasts a first replay.
+func TestWinnerOfTimerRace(t *testing.T) {
+	for took, want := range map[time.Duration]string{0: `done: "quote"`, time.Second: `done: "timeout"`} {
+		alone := func(ctx context.Context) (string, error) {
+			return raceQuote(ctx, took, 300*time.Millisecond), awaitDeploy(ctx)
 		}
-		deploying(t, edition, func(d *deployment) {
-			d.run(func(ctx context.Context) (string, error) {
-				_ = stepOf(ctx, "audit", 0) // a failure would end the run
-				return race(ctx)
+		audited := func(ctx context.Context) (string, error) {
+			_ = stepOf(ctx, "audit", 0) // a failure ends the run
+			return alone(ctx)
+		}
+		pooled := func(size int) release {
+			return func(ctx context.Context) (winner string, _ error) {
+				var pool errgroup.Group
+				pool.SetLimit(size)
+				pool.Go(func() error { return stepOf(ctx, "pack", 500*time.Millisecond) })
+				pool.Go(func() error {
+					winner = raceQuote(ctx, took, 300*time.Millisecond)
+					return nil
+				})
+				err := errors.Join(pool.Wait(), awaitDeploy(ctx))
+				return winner, err
+			}
+		}
+		for _, releases := range [][2]release{{alone, alone}, {audited, alone}, {pooled(2), pooled(1)}} {
+			deploying(t, edition, func(d *deployment) {
+				d.run(releases[0])
+				wantText(t, d.run(releases[1]), want)
 			})
-			wantText(t, d.run(race), fmt.Sprintf("done: %q", want))
-		})
+		}
 	}
+	deploying(t, edition, func(d *deployment) {
+		wantText(t, d.run(func(ctx context.Context) (string, error) {
+			return raceQuote(ctx, 16*time.Second, 15*time.Second), task.Wait(ctx, "pause", time.Second)
+		}), `done: "timeout"`)
+	})
 }
 
 // Goal: a step with AtMostOnce that a worker's stop has cut off does not run

@@ -47,6 +47,9 @@ type Sequencer struct {
 	mustRerun  bool      // see rule 4
 	lastEvent  time.Time // a request or a return
 	hasStalled bool
+	// These pass to the next run as the hints do: see mayBeRival.
+	waitedInVain map[[2]Call]bool // by the waiting call and the missing one
+	stalledFor   time.Duration
 	// These are the highest orders that have returned: to any goroutine, and to
 	// the handler's own.
 	returned, returnedToMain uint32
@@ -66,7 +69,7 @@ type hint uint8
 
 const (
 	skipped   hint = 1 << iota // nothing waits for it
-	relaxed                    // no ended call waits for it
+	relaxed                    // only a rival waits for it
 	overtaken                  // it waits for nothing
 )
 
@@ -89,7 +92,7 @@ func (w *waiter) hasEnded() bool { return w.saved != nil && w.saved.hasEnded }
 func NewSequencer(page *api.Steps, opt Options) *Sequencer {
 	s := &Sequencer{
 		Timeline: newTimeline(page, &opt), page: page, opt: opt, patience: NewPatience(page.Holds, opt.Timeout),
-		patches: NewPatches(page.Patches, opt.Retired), hints: hints{}, proven: map[Call]bool{},
+		patches: NewPatches(page.Patches, opt.Retired), hints: hints{}, waitedInVain: map[[2]Call]bool{}, proven: map[Call]bool{},
 	}
 	s.missing = slices.Clone(s.spans)
 	if !opt.Checks { // an operator lets the job proceed
@@ -240,11 +243,19 @@ func (s *Sequencer) awaitedBy(w *waiter) (calls []*Span) {
 		if c.after >= w.saved.order {
 			break
 		}
-		if s.hints[c.Call]&relaxed == 0 {
+		if s.hints[c.Call]&relaxed == 0 || s.mayBeRival(w, c) {
 			calls = append(calls, c)
 		}
 	}
 	return calls
+}
+
+// mayBeRival reports whether c may follow a timer that has beaten w. That keeps
+// the winner of a race inside a relaxed group. A pool with slow code has many
+// such calls, so the time for them is bounded.
+func (s *Sequencer) mayBeRival(w *waiter, c *Span) bool {
+	hasTime := s.stalledFor < elapsedMax*s.patience.Length
+	return c.isLate && c.after >= w.saved.after && hasTime && !s.waitedInVain[[2]Call{w.Call, c.Call}]
 }
 
 func (s *Sequencer) handOver(w *waiter) {

@@ -70,6 +70,7 @@ func (s *Sequencer) rerunWith(found proof) Rerun {
 func (s *Sequencer) successor(page *api.Steps, opt Options) *Sequencer {
 	next := NewSequencer(page, opt)
 	next.hints, next.hasStalled = maps.Clone(s.hints), true
+	next.waitedInVain, next.stalledFor = maps.Clone(s.waitedInVain), s.stalledFor
 	next.skip(slices.DeleteFunc(slices.Clone(next.missing), func(c *Span) bool { return s.hints[c.Call]&skipped == 0 }))
 	next.advance()
 	return next

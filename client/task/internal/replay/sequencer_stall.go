@@ -72,7 +72,7 @@ func (s *Sequencer) allow(st *stall) time.Duration {
 	for _, c := range st.awaited {
 		if c.isLate || s.page.Holds > 0 {
 			timer = max(timer, c.elapsed)
-			mayBeRace = mayBeRace || c.isLate && c.overlaps != nil && st.next != nil
+			mayBeRace = mayBeRace || c.isLate && c.overlaps != nil && st.next != nil && s.hints[c.Call]&relaxed == 0
 		}
 	}
 	// Waiting that long at each stall would take too long.
@@ -130,6 +130,10 @@ func (s *Sequencer) Skipped() (calls []Call) {
 
 // relax is for a call that may hold a semaphore which the missing ones need.
 func (s *Sequencer) relax(w *waiter) {
+	for _, c := range s.awaitedBy(w) {
+		s.waitedInVain[[2]Call{w.Call, c.Call}] = true
+	}
+	s.stalledFor += time.Since(s.lastEvent)
 	end := s.endOfGroup(w.saved.order)
 	for _, c := range s.spans {
 		// A late call that has come may follow a timer, which must win in a
