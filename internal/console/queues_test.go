@@ -69,6 +69,7 @@ func TestKeyLimits(t *testing.T) {
 	if !must(n.client.Limit(t.Context(), "jobs", "<b>a&b")).Paused {
 		t.Error("the key is not paused")
 	}
+	p.pictureIfAsked("key-limits", 1100)
 	p.click("button", "Resume key")
 	p.wait(`document.querySelectorAll(".key-limits li").length === 1`)
 }

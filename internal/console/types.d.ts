@@ -97,13 +97,16 @@ interface WorkflowStep {
   name: string; kind: string; state: string; time: string; ended?: string; until?: string; signal?: string; value?: unknown; preview?: string;
   queue?: string; children?: { spawned: number; done: number; failed: number };
   error?: { type: string; message: string }; winner?: { kind: string; name: string }; revision?: number; duration_ms?: number;
+  question?: boolean; facts?: { subject?: unknown; answer?: string };
   shown?: ChildJob[] // the console adds them
 }
 interface ChildJob extends Partial<Job> { state: string; index?: number }
-interface Signal { name: string; set_aside?: boolean }
+interface Signal { name: string; set_aside?: boolean; unasked?: boolean }
 interface StatusEntry { key: string; value?: unknown; preview?: string }
 interface Patch { name: string; value: boolean }
-interface StepsPage { items: WorkflowStep[]; failures?: WorkflowStep[]; signals?: Signal[]; status?: StatusEntry[]; patches?: Patch[]; next?: string }
+interface StepsPage {
+  items: WorkflowStep[]; failures?: WorkflowStep[]; begun?: WorkflowStep[]; signals?: Signal[]; status?: StatusEntry[]; patches?: Patch[]; next?: string
+}
 interface Workflow { steps: WorkflowStep[]; signals: Signal[]; status: StatusEntry[]; patches: Patch[]; formerChildren: Job[] }
 interface FinishedJob extends Job { wait_ms: number; run_ms: number }
 interface Task { task: string; successes: number; failures: number; per_minute: number; run_mean_ms: number; run_p95_ms: number; run_max_ms: number }

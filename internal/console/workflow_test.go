@@ -20,7 +20,7 @@ func (n *node) call(method, path string, body object) []byte {
 	}
 	url := "http://" + n.HTTPAddr() + "/v1/topics/" + path
 	request := must(http.NewRequestWithContext(n.t.Context(), method, url, bytes.NewReader(content)))
-	request.Header.Set("Mortarmq-Workflows", "3")
+	request.Header.Set("Mortarmq-Workflows", "4")
 	request.Header.Set("Mortarmq-Worker-Version", "v2")
 	response := must(http.DefaultClient.Do(request))
 	defer response.Body.Close()
@@ -189,4 +189,60 @@ func (p *tab) pictureIfAsked(name string, height int) {
 	if *screenshots != "" && *everyPage {
 		p.picture(name, height)
 	}
+}
+
+// Goal: a person sees the subject of a question as text and answers it, but not
+// a question that has replaced it meanwhile.
+func TestQuestions(t *testing.T) {
+	t.Parallel()
+	p, n := newTab(t), openNode(t, "", map[string]string{"listen_http": "127.0.0.1:0"})
+	n.call("PUT", "orders", object{"queue": true})
+	var published struct{ Job string }
+	must(0, json.Unmarshal(n.call("POST", "orders/messages?task=refund", object{}), &published))
+	n.call("POST", "orders/jobs/"+published.Job+"/signal", object{"signal": "approve", "value": true})
+	receipt := n.receiveOverHTTP("orders")
+	ask := func(name string, facts object) []byte {
+		return n.call("POST", "orders/step", object{
+			"action": "wait", "kind": "signal", "receipt": receipt, "name": name, "question": true, "hold": true, "facts": facts,
+		})
+	}
+	answers := func(name, want string) {
+		t.Helper()
+		p.see("The answer is sent.")
+		p.click("#toast button", "×")
+		var outcome struct {
+			Step struct{ Value json.RawMessage }
+		}
+		must(0, json.Unmarshal(ask(name, object{}), &outcome))
+		if got := string(outcome.Step.Value); got != want {
+			t.Errorf("the answer to %s is %s, want %s", name, got, want)
+		}
+	}
+	n.call("POST", "orders/step", object{"action": "begin", "receipt": receipt, "name": "charge"})
+	ask("approve", object{"answer": "bool", "subject": object{"order": int64(1<<60 + 1), "note": "<b>now</b>"}})
+
+	p.visit(n.url)
+	p.open("job?topic=orders&job=" + published.Job)
+	p.see("Question: approve", "1152921504606846977", "<b>now</b>", "charge step begun", "approve (ignored")
+	p.pictureIfAsked("question", 780)
+	p.click(".question button", "No")
+	p.click("dialog button", "Answer no")
+	answers("approve", "false")
+
+	ask("amount", object{"subject": "How much for order 138?"})
+	p.click(".question button", "Answer…")
+	p.fill("answer", "120")
+	n.call("POST", "orders/restart", object{"receipt": receipt, "value": "{}"})
+	receipt = n.receiveOverHTTP("orders")
+	ask("amount", object{"subject": "How much for order 517?"})
+	p.click("dialog button", "Send an answer")
+	p.see("Your answer was not sent.", "How much for order 517?")
+
+	p.click(".question button", "Answer…")
+	p.fill("answer", "thirty")
+	p.click("dialog button", "Send an answer")
+	p.see("The value is not JSON.")
+	p.fill("answer", "30")
+	p.click("dialog button", "Send an answer")
+	answers("amount", "30")
 }

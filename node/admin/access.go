@@ -256,6 +256,8 @@ func mayDo(u *access.User, topic string) []string {
 	}
 	if has(access.Operate) {
 		may = append(may, "operate")
+	} else if has(access.Signal) { // which operate includes
+		may = append(may, "signal")
 	}
 	if has(access.Operate) && has(access.Publish) {
 		may = append(may, "publish")

@@ -8,10 +8,11 @@ import { coverage, readJob } from "./history.js";
 import { progressBar } from "./jobcells.js";
 import { cancel, changeJobs, changeMatching, proceed, retry } from "./jobchanges.js";
 import { facts, savedValue, shortened, shownBytes, value, wholeValue } from "./payload.js";
+import { questionCards, questionsKey } from "./questions.js";
 import { StreamView } from "./stream.js";
 import { timelineCard } from "./timeline.js";
 import { action, ask, badge, card, groupName, jobLink, link, moment, note, stateBadge, stateOf } from "./widgets.js";
-import { cancelTree, readStatusValue, readStepValue, resume, retryFromStep, sendSignal, skipFailed, waitsFor, wake, WorkflowReader } from "./workflow.js";
+import { cancelTree, readStatusValue, readStep, resume, retryFromStep, sendSignal, skipFailed, waitsFor, wake, WorkflowReader } from "./workflow.js";
 
 // A job with a large value is read again only after so long.
 const largeRefreshMs = 30_000;
@@ -66,6 +67,9 @@ export function jobPage(view) {
     const workflow = await reader.read(j);
     const offered = me.may.includes("operate") ? changes(topic, group, j, workflow.steps) : [];
     const buttons = offered.map(([verb, kind, change]) => h("button", { class: kind, onclick: action(() => change().then(load)) }, verb));
+    const hasQuestions = workflow.steps.some((s) => s.question);
+    const status = workflow.status.filter((s) => !hasQuestions || s.key !== questionsKey);
+    const mayAnswer = me.may.includes("signal") || me.may.includes("operate");
     const body = j.value === undefined ? undefined : shortened(j.value, j.value_encoding);
     update(head,
       h("div", { class: "bar" },
@@ -75,20 +79,21 @@ export function jobPage(view) {
     update(content,
       h("div", { class: "beside facts-right" },
         h("div", { class: "stack" },
+          questionCards(topic, j, workflow, mayAnswer, load),
           j.progress !== undefined && card("Progress", progressBar(j.progress), value(shortened(JSON.stringify(j.progress)))),
           j.held && heldCard(j),
           j.steps_gone && card("Steps", note(`The steps${j.result === undefined ? ", signals and result" : " and signals"} of this workflow are gone. `,
             "They stay for keep_finished_ms, or within the history's time and budget if the queue has history_steps. ",
             link("settings", { topic }, "See its settings."))),
           j.error && !j.held && !["cancelled", "done"].includes(j.state) && card("Last error", h("pre", { class: "error", tabindex: 0 }, j.error)),
-          workflow.status.length > 0 && card("Status",
-            facts({}, workflow.status.map((s) => [s.key, savedValue(s.key, s, () => readStatusValue(topic, j, s.key))]))),
+          status.length > 0 && card("Status",
+            facts({}, status.map((s) => [s.key, savedValue(s.key, s, () => readStatusValue(topic, j, s.key))]))),
           j.result_withheld && card("Result", "You may not see the result of this job."),
           j.result !== undefined && card("Result", wholeValue("Result", j.result, j.result_encoding)),
           card(j.task ? "Arguments" : "Value",
             j.value !== undefined ? wholeValue(j.task ? "Arguments" : "Value", j.value, j.value_encoding) : note("It is no longer stored."),
             j.value_cut && note("The history has kept only this start.")),
-          timelineCard(j, workflow, (name) => readStepValue(topic, j, name)),
+          timelineCard(j, workflow, async (name) => (await readStep(topic, j, name))?.value),
           j.covered && !group && !j.runs && coverage(view, [j.covered], load)),
         card("", facts({ ...j, bytes: j.value_cut ? undefined : body?.bytes }, factsOf(topic, group, j, workflow.patches)))));
   };

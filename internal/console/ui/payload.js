@@ -113,6 +113,16 @@ export function wholeValue(title, text, encoding) {
 }
 
 /**
+ * Returns a whole value of JSON for a person to read: a text without its quotes, and anything else indented.
+ * @param {unknown} content
+ */
+export function readableValue(content) {
+  if (content === undefined) return undefined;
+  const json = JSON.stringify(content);
+  return h("pre", { tabindex: 0 }, typeof content === "string" ? content : (json.length <= shownBytes && indent(json)) || json);
+}
+
+/**
  * Returns the value of a step or a status in one line. One that the broker has cut is read on a click.
  * @param {string} title
  * @param {{value?: unknown, preview?: string}} saved

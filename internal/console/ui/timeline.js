@@ -3,7 +3,7 @@
 import { h, svg } from "./dom.js";
 import { counted, number, runTime, time } from "./format.js";
 import { progressBar } from "./jobcells.js";
-import { savedValue } from "./payload.js";
+import { readableValue, savedValue } from "./payload.js";
 import { badge, card, link, moment, note } from "./widgets.js";
 
 const width = 1000;
@@ -12,7 +12,7 @@ const barWidthMin = 8;
 
 /** @type {Record<string, string>} */
 const tones = {
-  done: "good", running: "in_flight", failed: "bad", rejected: "bad", dead: "bad", lease_expired: "bad", held: "bad",
+  done: "good", running: "in_flight", begun: "in_flight", failed: "bad", rejected: "bad", dead: "bad", lease_expired: "bad", held: "bad",
   caught: "warn", retrying: "warn", timed_out: "warn", cancelled: "plain", released: "plain",
 };
 
@@ -36,8 +36,13 @@ export function timelineCard(j, { steps, signals, formerChildren }, readValue) {
   return card("Timeline",
     h("div", { class: "axis" }, h("small", {}, time(axis.from)), h("small", {}, time(axis.to))),
     h("ol", { class: "timeline" }, entries.toSorted((a, b) => (a.start ?? "").localeCompare(b.start ?? "")).map((e) => line(e, axis))),
-    signals.length > 0 && note("Signals that it has not taken: ",
-      signals.map((s) => (s.set_aside ? `${s.name} (set aside, because its value does not fit)` : s.name)).join(", ")));
+    signals.length > 0 && note("Signals that it has not taken: ", signals.map(untaken).join(", ")));
+}
+
+/** @param {Signal} s */
+function untaken(s) {
+  if (s.set_aside) return `${s.name} (set aside, because its value does not fit)`;
+  return s.unasked ? `${s.name} (ignored, because it came before its question or after another answer)` : s.name;
 }
 
 /**
@@ -89,13 +94,17 @@ const folded = (summary, text) => h("details", {}, h("summary", {}, summary), h(
  * @returns {Entry}
  */
 function stepEntry(s, readValue) {
-  // The broker learns of a step's function only when that has ended.
+  // A step has the time of its function's end, or until then that of its start.
   const start = s.duration_ms ? new Date(Date.parse(s.time) - s.duration_ms).toISOString() : s.time;
+  const kind = s.question ? "question" : s.kind;
+  const hasBegun = s.state === "begun";
   return {
-    title: [h("b", {}, s.name), " ", h("small", {}, s.kind === "set" ? "children" : s.kind)], state: s.state,
-    start, end: s.ended ?? (s.kind === "step" ? s.time : undefined),
+    title: [h("b", {}, s.name), " ", h("small", {}, kind === "set" ? "children" : kind)], state: s.state,
+    start, end: s.ended ?? (s.kind === "step" && !hasBegun ? s.time : undefined),
     details: [
       s.state === "waiting" && s.until && h("small", {}, s.kind === "wait" ? "Ends " : "Times out ", moment(s.until)),
+      hasBegun && h("small", {}, "It has started, and no outcome is recorded. It may have had its effect."),
+      s.facts?.subject !== undefined && h("details", {}, h("summary", {}, h("small", {}, "Subject")), readableValue(s.facts.subject)),
       s.winner && h("small", {}, `The ${s.winner.kind === "set" ? "child" : "signal"} “${s.winner.name}” came first.`),
       s.error && h("code", { class: "alarm" }, `${s.error.type}: ${s.error.message}`),
       s.value !== null && savedValue(s.name, s, () => readValue(s.name)),

@@ -19,10 +19,33 @@ const jobPath = (topic, j) => `${queuePath(topic)}/jobs/${segment(j.job)}`;
 
 /** @param {WorkflowStep} s the step at which a job is suspended */
 export function waitsFor(s) {
+  if (s.question) return `an answer to “${s.name}”`;
   if (s.kind === "signal") return `the signal “${s.signal ?? s.name}”`;
   if (s.kind === "first") return `the winner of “${s.name}”`;
   return `the ${s.kind === "set" ? "children" : "end"} of “${s.name}”`;
 }
+
+/**
+ * @param {string} topic
+ * @param {Job} j
+ * @param {number} [cut] without it, the pages have whole values, and the facts of each step
+ * @returns {AsyncGenerator<StepsPage>}
+ */
+async function* stepPages(topic, j, cut) {
+  let after;
+  do {
+    /** @type {StepsPage} */
+    const page = await getValues(`${jobPath(topic, j)}/steps`, { after, cut });
+    yield page;
+    after = page.next;
+  } while (after);
+}
+
+/**
+ * Tells a step from one that gets its name after a restart.
+ * @param {WorkflowStep} s
+ */
+export const identity = (s) => `${s.time} ${s.name}`;
 
 /** Reads one workflow again and again, and remembers what no longer changes. */
 export class WorkflowReader {
@@ -32,6 +55,8 @@ export class WorkflowReader {
   lookups = new Map();
   /** @type {{items: Job[], next?: string} | undefined} */
   former;
+  /** @type {Map<string, WorkflowStep["facts"]>} by identity */
+  questionFacts = new Map();
   requestsLeft = 0;
 
   /** @param {string} topic */
@@ -48,16 +73,13 @@ export class WorkflowReader {
     /** @type {Workflow} */
     const workflow = { steps: [], signals: [], status: [], patches: [], formerChildren: [] };
     if (!j.workflow) return { ...workflow, formerChildren: await this.formerChildren(j) };
-    let after;
-    do {
-      /** @type {StepsPage} */
-      const page = await getValues(`${jobPath(this.topic, j)}/steps`, { after, cut: valueBytesShown });
-      workflow.steps.push(...page.items, ...page.failures ?? []);
+    for await (const page of stepPages(this.topic, j, valueBytesShown)) {
+      workflow.steps.push(...page.items, ...page.failures ?? [], ...page.begun ?? []);
       workflow.signals.push(...page.signals ?? []);
       workflow.status.push(...page.status ?? []);
       workflow.patches.push(...page.patches ?? []);
-      after = page.next;
-    } while (after);
+    }
+    await this.addFacts(j, workflow.steps.filter((s) => s.question));
 
     // The last sets come first, because they hold the workflow up.
     for (const s of workflow.steps.filter((step) => step.children).toReversed()) {
@@ -65,6 +87,22 @@ export class WorkflowReader {
       s.shown = await Promise.all(children.map(async (c) => ({ ...await this.lookUp(s.queue, c), ...c })));
     }
     return workflow;
+  }
+
+  /**
+   * Gives questions their subjects. Only whole pages have those, so they are read once for each new question.
+   * @param {Job} j
+   * @param {WorkflowStep[]} questions
+   */
+  async addFacts(j, questions) {
+    if (questions.some((s) => !this.questionFacts.has(identity(s)))) {
+      const found = new Map();
+      for await (const page of stepPages(this.topic, j)) {
+        for (const s of page.items.filter((step) => step.question)) found.set(identity(s), s.facts);
+      }
+      this.questionFacts = found;
+    }
+    for (const s of questions) s.facts = this.questionFacts.get(identity(s));
   }
 
   /**
@@ -129,20 +167,16 @@ export class WorkflowReader {
 }
 
 /**
- * Returns the whole value of a step.
+ * Returns a step with its whole value.
  * @param {string} topic
  * @param {Job} j
  * @param {string} name
  */
-export async function readStepValue(topic, j, name) {
-  let after;
-  do {
-    /** @type {StepsPage} */
-    const page = await getValues(`${jobPath(topic, j)}/steps`, { after });
+export async function readStep(topic, j, name) {
+  for await (const page of stepPages(topic, j)) {
     const step = page.items.find((s) => s.name === name);
-    if (step) return step.value;
-    after = page.next;
-  } while (after);
+    if (step) return step;
+  }
   return undefined;
 }
 
@@ -174,13 +208,19 @@ export async function sendSignal(topic, j) {
     json = value.value.trim() || "null";
     problem = name.value ? problemOf(json) : "The signal needs a name.";
   } while (problem);
-  // The value goes as it was typed, because JavaScript would round a long number.
-  await post(`${jobPath(topic, j)}/signal`, {}, new Blob([`{"signal":${JSON.stringify(name.value)},"value":${json}}`]));
+  await postSignal(topic, j, name.value, json);
   toast("The signal is sent.");
 }
 
+/**
+ * The value goes as it was typed, because JavaScript would round a long number.
+ * @type {(topic: string, j: Job, name: string, json: string) => Promise<unknown>}
+ */
+export const postSignal = (topic, j, name, json) =>
+  post(`${jobPath(topic, j)}/signal`, {}, new Blob([`{"signal":${JSON.stringify(name)},"value":${json}}`]));
+
 /** @param {string} json */
-function problemOf(json) {
+export function problemOf(json) {
   try {
     JSON.parse(json);
     return "";

@@ -8,6 +8,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/internal/testbroker"
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
 )
 
 // Goal: the ids of pub name the jobs in the order of the input, and each
@@ -105,4 +106,23 @@ func TestJobNames(t *testing.T) {
 		t.Errorf("%+v", o)
 	}
 	b.stopAndVerify()
+}
+
+// Goal: jobs show has the whole subject of a question, an answer that came too
+// early, and a step that has only begun.
+func TestShowQuestion(t *testing.T) {
+	t.Parallel()
+	b := newBroker(t, nil)
+	b.prints("topics create q --queue", exitOK)
+	id := strings.TrimSpace(b.exec("1\n", "pub q --print-ids").out)
+	b.prints("jobs signal q "+id+" approve true", exitOK)
+	w, subject := b.newWorker(), `"`+strings.Repeat("long ", 100)+`"`
+	job := w.take("q", 1)[0]
+	changeWorkflow(t, w, job, workflowRequest{Action: wire.WorkflowBeginStep, Name: "charge", Facts: []byte(`{"once":true}`)})
+	changeWorkflow(t, w, job, workflowRequest{
+		Action: wire.WorkflowWaitSignal, Name: "approve", Signal: "approve", Question: true, Facts: []byte(`{"subject":` + subject + `}`),
+	})
+	b.prints("jobs show q "+id, exitOK,
+		"question\tapprove", "subject="+subject, "unasked=true", "step\tcharge state=begun", "at_most_once=true", "newer than 0.7.0")
+	b.prints("jobs show q "+id+" --json", exitOK, `"begun":`, subject)
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"slices"
 
 	"github.com/spf13/pflag"
 
@@ -29,6 +30,19 @@ type shownJob struct {
 	Status   []api.StatusEntry   `json:"status,omitempty"`
 	Place    *api.ReplayPlace    `json:"place,omitempty"`
 	Patches  []api.Patch         `json:"patches,omitempty"`
+	Begun    []api.Step          `json:"begun,omitempty"`
+
+	recorded map[stepID]stepFacts // of the steps that need format version 9
+}
+
+// stepID tells a step from one that gets its name after a restart.
+type stepID struct{ name, time string }
+
+// stepFacts is the part of api.Step.Facts that concerns an operator.
+type stepFacts struct {
+	Subject        json.RawMessage `json:"subject"`
+	AtMostOnce     bool            `json:"once"`
+	OutcomeUnknown bool            `json:"unknown"`
 }
 
 type shownStep struct {
@@ -66,10 +80,33 @@ func (j *shownJob) readSteps(ctx context.Context, c *call, a *admin.Client) erro
 		}
 		j.Signals = append(j.Signals, page.Signals...)
 		j.Failures = append(j.Failures, page.Failures...)
+		j.Begun = append(j.Begun, page.Begun...)
 		j.Status = append(j.Status, page.Status...)
 		j.Patches = append(j.Patches, page.Patches...)
 		if j.Held != nil { // nobody else needs to know it
 			j.Place = cmp.Or(j.Place, page.Place)
+		}
+		after = page.Next
+	}
+	if j.Checked && !c.json {
+		return j.readFacts(ctx, a, endpoint.At(c.args[0], j.ID))
+	}
+	return nil
+}
+
+// readFacts reads the steps again, because a page with cut has no facts.
+func (j *shownJob) readFacts(ctx context.Context, a *admin.Client, job endpoint.Args) error {
+	j.recorded = map[stepID]stepFacts{}
+	for after := "0"; after != ""; {
+		page, err := endpoint.Call(ctx, unexported.Of(a), endpoint.Steps, job.With("after", after))
+		if err != nil {
+			return err
+		}
+		for _, s := range slices.Concat(page.Items, page.Failures, page.Begun) {
+			var f stepFacts
+			if json.Unmarshal(s.Facts, &f) == nil || s.Question || s.State == api.StepBegun {
+				j.recorded[stepID{s.Name, s.Time}] = f
+			}
 		}
 		after = page.Next
 	}
@@ -111,9 +148,12 @@ func (j *shownJob) addWorkflowRows(add func(name, text string)) {
 	if j.WaitsFor != nil {
 		add("waits_for", j.WaitsFor.Name)
 	}
-	if j.Checked {
+	switch {
+	case len(j.recorded) > 0:
+		add("needs_worker", "newer than 0.7.0")
+	case j.Checked:
 		add("needs_worker", "newer than 0.6.0")
-	} else if j.NeedsNewerWorker {
+	case j.NeedsNewerWorker:
 		add("needs_worker", "newer than 0.5.0")
 	}
 	if h := j.Held; h != nil {
@@ -131,20 +171,29 @@ func (j *shownJob) addWorkflowRows(add func(name, text string)) {
 		add("steps_gone", "true")
 	}
 	for _, s := range j.Steps {
-		add(s.Kind, describeStep(&s.Step))
+		add(j.stepRow(&s.Step))
 		for _, child := range s.Failed {
 			add("failed_child", fmt.Sprintf("%s[%d]", s.Name, child.Index)+facts("job", child.Job, "state", child.State, "error", shortError(child.Error)))
 		}
 	}
-	for _, s := range j.Failures {
-		add(s.Kind, describeStep(&s))
+	for _, s := range slices.Concat(j.Failures, j.Begun) {
+		add(j.stepRow(&s))
 	}
 	for _, s := range j.Status {
 		add("status", s.Key+facts("time", s.Time, "value", cmp.Or(s.Preview, string(s.Value))))
 	}
 	for _, s := range j.Signals {
-		add("pending_signal", s.Name+facts("time", s.Time, "set_aside", endpoint.UnlessZero(s.SetAside)))
+		add("pending_signal", s.Name+facts("time", s.Time, "set_aside", endpoint.UnlessZero(s.SetAside), "unasked", endpoint.UnlessZero(s.Unasked)))
 	}
+}
+
+func (j *shownJob) stepRow(s *api.Step) (name, text string) {
+	f := j.recorded[stepID{s.Name, s.Time}]
+	if s.Question {
+		// The subject is not cut, because whoever answers must see all of it.
+		return "question", describeStep(s) + facts("subject", string(f.Subject))
+	}
+	return s.Kind, describeStep(s) + facts("at_most_once", endpoint.UnlessZero(f.AtMostOnce), "outcome_unknown", endpoint.UnlessZero(f.OutcomeUnknown))
 }
 
 func describeStep(s *api.Step) string {

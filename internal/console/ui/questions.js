@@ -1,0 +1,61 @@
+// The open questions of a workflow, and a person's answers to them.
+
+import { h } from "./dom.js";
+import { readableValue } from "./payload.js";
+import { action, ask, card, field, moment, note, toast } from "./widgets.js";
+import { identity, postSignal, problemOf, readStep } from "./workflow.js";
+
+/** The key of the status in which the libraries repeat the open questions. */
+export const questionsKey = "questions";
+
+/**
+ * @param {string} topic
+ * @param {Job} j
+ * @param {Workflow} workflow
+ * @param {boolean} mayAnswer
+ * @param {() => Promise<void>} reload
+ */
+export function questionCards(topic, j, { steps, signals }, mayAnswer, reload) {
+  if (j.cancelling || ["done", "dead", "cancelled", "forgotten"].includes(j.state)) return [];
+  return steps.filter((s) => s.question && s.state === "waiting").map((s) => {
+    /** @type {(verb: string, kind: string, json?: string) => Child} */
+    const button = (verb, kind, json) => h("button", { class: kind, onclick: action(() => answer(topic, j, s, json).finally(reload)) }, verb);
+    const buttons = s.facts?.answer === "bool" ? [button("Yes", "primary", "true"), button("No", "", "false")] : button("Answer…", "primary");
+    const answers = signals.filter((x) => x.name === s.signal);
+    const isAnswered = answers.some((x) => !x.set_aside && !x.unasked);
+    return card(`Question: ${s.name}`, h("div", { class: "stack question" },
+      readableValue(s.facts?.subject),
+      h("small", {}, "Asked ", moment(s.time), s.until && [". It times out ", moment(s.until)], "."),
+      answers.some((x) => x.set_aside) && h("p", { class: "alarm" }, "An earlier answer was ignored, because it had the wrong type."),
+      isAnswered ? note("It has been answered, and waits for a worker.") : mayAnswer && h("div", { class: "buttons" }, buttons)));
+  });
+}
+
+/**
+ * Confirms an answer and sends it. The dialog repeats the subject, because a
+ * refresh can put the next question under the pointer.
+ * @param {string} topic
+ * @param {Job} j
+ * @param {WorkflowStep} question
+ * @param {string} [chosen] "true" or "false"; otherwise the person types the answer
+ */
+async function answer(topic, j, question, chosen) {
+  const typed = h("textarea", { name: "answer", rows: 4, spellcheck: "false" });
+  const verb = chosen ? `Answer ${chosen === "true" ? "yes" : "no"}` : "Send an answer";
+  let problem = "";
+  do {
+    const content = h("div", { class: "stack" }, readableValue(question.facts?.subject),
+      !chosen && field("Answer, as JSON", typed), problem && h("p", { class: "alarm", role: "alert" }, problem));
+    if (!await ask(`${verb} to “${question.name}”?`, content, verb, "primary")) return;
+    problem = problemOf(chosen ?? typed.value);
+  } while (problem);
+
+  // While the dialog was open, a restart may have given the name to another question.
+  const current = await readStep(topic, j, question.name);
+  if (current?.state !== "waiting" || identity(current) !== identity(question)) {
+    toast("This question is no longer open. Your answer was not sent.", "bad");
+    return;
+  }
+  await postSignal(topic, j, question.signal ?? question.name, chosen ?? typed.value);
+  toast("The answer is sent.");
+}
