@@ -65,12 +65,14 @@ func TestKeyLimits(t *testing.T) {
 	p.see("max_burst=500 applies to both rates", "500/d, balance 500 of 500, 8 at once")
 	p.fill("paused_key", "<b>a&b")
 	p.click("button", "Pause this key")
+	p.click("dialog button", "Pause")
 	p.see("<b>a&b paused")
 	if !must(n.client.Limit(t.Context(), "jobs", "<b>a&b")).Paused {
 		t.Error("the key is not paused")
 	}
 	p.pictureIfAsked("key-limits", 1100)
 	p.click("button", "Resume key")
+	p.click("dialog button", "Resume")
 	p.wait(`document.querySelectorAll(".key-limits li").length === 1`)
 }
 

@@ -4,7 +4,7 @@ import { ApiError, get, post, queuePath } from "./api.js";
 import { h, update } from "./dom.js";
 import { number } from "./format.js";
 import { inline } from "./payload.js";
-import { action, badge, card, form, toast } from "./widgets.js";
+import { action, ask, badge, card, form, toast } from "./widgets.js";
 
 const keysShown = 10;
 
@@ -19,8 +19,12 @@ export function keyLimitsCard(topic, group, mayChange) {
 
   /** @type {(key: string, pause: boolean) => Promise<void>} */
   const change = async (key, pause) => {
+    // It asks, because the rows move: a double click would reach another key.
+    const verb = pause ? "Pause" : "Resume";
+    const consequence = pause ? "None of its jobs starts. Its running jobs finish." : "Its jobs start again.";
+    if (!await ask(`${verb} the key “${key}”?`, consequence, verb, "primary")) return;
     await post(`${queuePath(topic)}/limit/${pause ? "pause" : "resume"}`, { group: group || undefined, key });
-    toast(pause ? "Paused: no job of this key starts. Its running jobs finish." : "Resumed.");
+    toast(pause ? "Paused." : "Resumed.");
     await refresh();
   };
 
@@ -44,11 +48,9 @@ export function keyLimitsCard(topic, group, mayChange) {
       if (error instanceof ApiError && error.status !== 0) return { items: [] }; // such as in an older format version
       throw error;
     });
-    const sorted = items.toSorted((a, b) => Number(b.paused) - Number(a.paused));
-    // By name, so that a click does not move its row from under the pointer.
-    const shown = sorted.slice(0, keysShown).toSorted((a, b) => a.key.localeCompare(b.key));
+    const sorted = items.toSorted((a, b) => Number(b.paused) - Number(a.paused) || a.key.localeCompare(b.key));
     element.hidden = items.length === 0 && !mayChange;
-    update(list, h("ul", { class: "key-limits" }, shown.map(row)),
+    update(list, h("ul", { class: "key-limits" }, sorted.slice(0, keysShown).map(row)),
       items.length > keysShown && h("small", { class: "line" }, "There are more: ", h("code", {}, "mortarmq limits list"), " shows all."));
   };
   return { element, refresh };

@@ -30,7 +30,7 @@ const meanings = {
   max_rate: "How often a job may start, such as 10/s, 300/15m or 1000/d. 0 is no limit.",
   max_rate_per_key: "How often a job of one key may start. 0 is no limit.",
   max_burst: "Jobs that may start at once under max_rate, after a quiet time.",
-  max_burst_per_key: "Jobs of one key that may start at once under max_rate_per_key. 0 is the value of max_burst.",
+  max_burst_per_key: "Jobs of one key that may start at once under max_rate_per_key. The default is max_burst.",
   max_cost: "Highest cost that a job may be published with. Rates count each job by its cost.",
   retry_jitter_percent: "Each backoff is shortened at random by up to this much.",
   probation: "Give few jobs to a worker that fails all of them while others succeed.",
@@ -65,6 +65,7 @@ const units = {
  */
 function spell({ name, value, text }) {
   if (text) return text;
+  if (name === "max_burst_per_key" && value === 0) return "default"; // beside it, 0 is no limit
   if (switches.includes(name)) return String(value === 1);
   const unit = units[name.split("_").at(-1) ?? ""]?.find(([size]) => value > 0 && value % size === 0);
   return unit ? `${value / unit[0]}${unit[1]}` : String(value);
