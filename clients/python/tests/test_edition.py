@@ -13,6 +13,7 @@ import pydantic
 import pytest
 from conftest import Command, output, until
 from typing_extensions import TypedDict
+from virtual_time import Clock
 
 import mortarmq
 from mortarmq._convert.digest import digest
@@ -239,11 +240,11 @@ def test_a_double_click(caplog) -> None:
 
 def test_a_race_in_a_pool_that_shrinks() -> None:
     """Goal: the timer wins again, though the replay cannot keep the order of the branches."""
-    app, slots, winners = mortarmq.App(edition="0.8"), iter([2, 1, 1]), []
+    app, slots, winners = mortarmq.App(edition="0.8"), iter([2]), []
 
     @app.task
     async def order() -> None:
-        job, pool = mortarmq.current_async_job(), asyncio.Semaphore(next(slots))
+        job, pool = mortarmq.current_async_job(), asyncio.Semaphore(next(slots, 1))
         reporting = asyncio.Event()
 
         async def pack() -> None:
@@ -263,27 +264,41 @@ def test_a_race_in_a_pool_that_shrinks() -> None:
     with app.testing() as test:
         order.publish()
         test.drain()
-    assert winners == ["timer"] * 3
+    assert set(winners) == {"timer"}
 
 
-def test_a_race_after_a_removed_step() -> None:
-    """Goal: the wait for that step does not let the timer win."""
-    app, audits = mortarmq.App(edition="0.8"), ["audit"]
+@pytest.mark.parametrize("delay", ["removed step", "slow branch"])
+@pytest.mark.parametrize("quote_seconds", [0, 1])
+def test_a_replay_that_waits_keeps_the_winner(monkeypatch, delay: str, quote_seconds: int) -> None:
+    app, audits, clock = mortarmq.App(edition="0.8"), ["audit"], Clock()
+    clock.install(monkeypatch)
 
     @app.task
     async def order() -> bool:
         job = mortarmq.current_async_job()
-        if audits:
-            await job.step(audits.pop(), int)
-        done, _ = await asyncio.wait([asyncio.create_task(job.step("quote", int))], timeout=0.8)
-        was_done = await job.step("report", lambda: bool(done))
-        await job.wait("pause", 60)
-        return bool(done) == was_done
 
-    with app.testing() as test:
+        async def race() -> bool:
+            if audits or delay == "slow branch":
+                await job.step("audit", asyncio.sleep, 5)
+                audits.clear()
+            quote = asyncio.create_task(job.step("quote", asyncio.sleep, 0.1 + quote_seconds))
+            done, _ = await asyncio.wait([quote], timeout=0.3)
+            await asyncio.gather(job.step("report", asyncio.sleep, 2), quote)
+            return bool(done)
+
+        async def mail() -> None:
+            if delay == "slow branch":
+                await asyncio.sleep(5.05)
+                await job.step("mail", int)
+
+        has_quote, _ = await asyncio.gather(race(), mail())
+        await job.wait("pause", 60)
+        return has_quote
+
+    with app.testing() as test, contextlib.closing(clock.loop):
         job = order.publish()
         test.drain()
-        assert job.result()
+        assert job.result() == (not quote_seconds)
 
 
 def publish_to(body: str) -> mortarmq.JobHandle:

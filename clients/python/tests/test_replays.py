@@ -99,11 +99,13 @@ def test_check_finds_a_renamed_signal(deploy) -> None:
 
 
 def test_check_finds_workflows_in_a_former_queue(deploy) -> None:
-    put_to_sleep(job := refunds.review.publish())
-    assert deploy("moved", "check refunds").wait() == 0
-    assert "task review: 1 workflows are in the queue default" in output() and job.id in output()
-    assert deploy("moved", "check refunds --fail-on-unserved").wait() == 1
-    assert deploy("moved", "check refunds --fail-on-unserved --queues default").wait() == 0
+    job = refunds.review.options(queue="moved").publish()
+    deploy("moved", "worker refunds")
+    until(lambda: job.info().suspended)
+    assert deploy("old", "check refunds").wait() == 0
+    assert "task review: 1 workflows are in the queue moved" in output() and job.id in output()
+    assert deploy("old", "check refunds --fail-on-unserved").wait() == 1
+    assert deploy("old", "check refunds --fail-on-unserved --queues moved").wait() == 0
 
 
 def test_check_finds_jobs_that_could_not_start(deploy) -> None:

@@ -99,6 +99,8 @@ class DeclaredQueue:
 
     async def check_format(self) -> None:
         """Refuse to start a worker whose broker could not store the facts of the edition."""
+        if self._connection.backend().is_fake:
+            return
         queue: JSON = {}
 
         async def read() -> None:

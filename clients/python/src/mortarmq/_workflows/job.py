@@ -641,11 +641,11 @@ def workflow_of(job: Job) -> Workflow | None:
 
 def run_again(job: Job) -> Job:
     """Return a new view for the handler. Branches of its last call keep the ended one."""
-    probe, again = workflow_of(job), copy.copy(job)
+    ended, again = workflow_of(job), copy.copy(job)
     del vars(again)["_workflow"]
     replay = again._open_workflow().replay  # noqa: SLF001
-    assert probe and isinstance(probe.replay, Sequencer) and isinstance(replay, Sequencer)
-    replay.follow(probe.replay)
+    assert ended and isinstance(ended.replay, Sequencer) and isinstance(replay, Sequencer)
+    replay.hints = ended.replay.hints
     job._successor = again  # noqa: SLF001
     running_job.set(again)
     held_of(job).renew_timeout()

@@ -4,6 +4,8 @@
 2. Any other call proceeds once all calls and patches are requested, and the ended have returned.
 3. At a stall, the run skips the missing calls that are not required. If that does not help, it
    relaxes rule 1 for one group, or else probes, or else diverges.
+4. A wait may let a timer beat a step that had won. So if an ended call has waited in vain, or was
+   overtaken, the handler runs again without that wait before any call proceeds.
 """
 
 from __future__ import annotations
@@ -13,6 +15,7 @@ import itertools
 import math
 import time
 from collections.abc import Callable
+from dataclasses import dataclass, field
 
 from .._job import JobCancelled, RunAgain
 from .._queues.facts import facts_of
@@ -35,12 +38,26 @@ _PATIENCE_SECONDS_MAX = 64
 _TIMEOUT_SHARE_KEPT = 0.9
 # A pool that has shrunk may have a thousand saved calls, and only so many of them pause.
 _PAUSES_MAX = 40
-_RERUNS_MAX = 8
+# Threads may stall at other calls each time.
+_RERUNS_MAX = 4
 _OVERLAP_CURE = (
     "To remove a call that overlapped another, use job.patched(...), or let the job go on with "
     "`mortarmq jobs proceed`. If the code is unchanged, it races a step against code outside "
     "steps: use job.options(timeout=...).step(...) or job.first(...) instead."
 )
+
+
+@dataclass
+class Hints:
+    """What the runs of one delivery pass on."""
+
+    #: For each ended call that has waited in vain, the calls that did not come.
+    stalled: dict[Call, set[Call]] = field(default_factory=dict)
+    #: The orders of the ended calls that a timer has overtaken while they waited.
+    overtaken: set[float] = field(default_factory=set)
+    #: The calls that a probe has failed. If it succeeds, they replace no saved call.
+    probed: set[Call] = field(default_factory=set)
+    reruns: int = 0
 
 
 class Sequencer(Engine):
@@ -63,20 +80,11 @@ class Sequencer(Engine):
         self._pauses = 0
         self._began = self._moved_at = self._returned_at = time.monotonic()
         self._cure = ""
-        # The calls that a probe has failed. When the handler runs again, they need not wait.
-        self._probed: set[Call] = set()
         # Skipped steps of the current branches. Behind a semaphore, their new name may come late.
         self._suspects: dict[Call, Span] = {}
-        # A call has overtaken the one that caused it, so a stall may have let a timer win a race.
-        self._is_overtaken = False
         self._requested_orders: set[float] = set()
-        self._absent: set[Call] = set()  # an earlier call of the handler has waited for these
-        self._reruns = 0
-
-    def follow(self, earlier: Sequencer) -> None:
-        """Take over what the last call of the handler has found out."""
-        self._probed, self._absent = earlier._probed, earlier._absent
-        self._reruns = earlier._reruns + 1
+        self._must_rerun = False
+        self.hints = Hints()
 
     async def request(self, call: Call) -> None:
         run, branch = self._run, self._run.branch()
@@ -131,15 +139,17 @@ class Sequencer(Engine):
                 self._suspects.clear()
             # The code after the last ended call is new, so the replay ends before that returns.
             if not (self._missing or self._verdict or run.turns.first_of(Tier.ORDERED)):
+                self._rerun_if_due()
                 self.is_replaying, run.job.withheld = False, None
                 if not (self._patches.owed or self._suspects):
                     self._set_free()
         elif self._verdict:
-            self._probed.add(call)
+            self.hints.probed.add(call)
             # Any other error would make a task group cancel the branches that are to go on.
             is_side_task = run.is_awaited() and branch != run.branches.root
             raise (asyncio.CancelledError if is_side_task else JobCancelled)("it is a probe")
         else:
+            self._rerun_if_due()
             self._set_free()
             run.turns.leave(branch)
 
@@ -150,18 +160,30 @@ class Sequencer(Engine):
         if is_root:  # the branches have joined
             self._suspects.clear()
         if span := self._missing.pop(call, None):
-            is_early = span.after > self._clock and span.after in self._requested_orders
-            self._is_overtaken |= is_early and "late" not in span.facts
+            self._note_overtaken(span)
             self._requested_orders.add(span.order)
         # The wait for a child leaves no trace until it ends, and does nothing.
         elif not self.place.has_recorded(call) and call.kind != "result":
             self._first_new_at = min(self._first_new_at, self._clock)
 
+    def _note_overtaken(self, span: Span) -> None:
+        """A call that once followed a return may now follow a timer, while that return waits."""
+        has_become_late = "late" in self._made[span.call][0] and "late" not in span.facts
+        is_cause_waiting = span.after > self._clock and span.after in self._requested_orders
+        if has_become_late and is_cause_waiting and span.after not in self.hints.overtaken:
+            self.hints.overtaken.add(span.after)
+            self._must_rerun = True
+
+    def _rerun_if_due(self) -> None:
+        if self._must_rerun and self.is_held_back and self.hints.reruns < _RERUNS_MAX:
+            self.hints.reruns += 1
+            raise self._run.stop(RunAgain("the replay begins again"))
+
     async def _wait_for_turn(self, call: Call, branch: object) -> None:
         run = self._run
         may_go: Callable[[object], bool] = self._may_proceed
         if order := self.place.ended.get(call):
-            run.turns.enter(branch, Tier.ORDERED, order)
+            run.turns.enter(branch, Tier.ORDERED, 0 if order in self.hints.overtaken else order)
             may_go = self._may_return
         else:
             run.turns.enter(branch, Tier.FAILED if self.place.has_failed(call) else Tier.NEW)
@@ -182,31 +204,30 @@ class Sequencer(Engine):
         call = self._waiting[branch]
         order, spans = self.place.ended[call], list(self._missing.values())
         missing = list(itertools.takewhile(lambda span: span.after < order, spans))
-        if not missing or self.is_free:
-            return True
-        if all(span.call in self._absent for span in missing):
-            return self._on_stall(call, missing)
         # A failure waits even in a relaxed group, because a task group cancels the other branches.
-        is_failure = self.place.has_failed(call)
-        if order <= self._relaxed_until and not is_failure:
-            return self._has_paused(call, missing)
-        if not self._has_stalled(missing, is_last_chance=is_failure):
-            return False
-        if self._is_overtaken and self._reruns < _RERUNS_MAX and self._is_enforced:
-            self._absent.update(span.call for span in missing)
-            self._run.stop(RunAgain())
-            return False
-        return self._on_stall(call, missing)
-
-    def _has_paused(self, call: Call, missing: list[Span]) -> bool:
-        """A race within a relaxed group keeps its winner only if the loser still waits a little."""
-        if self._pauses >= _PAUSES_MAX:
+        is_relaxed = order <= self._relaxed_until and not self.place.has_failed(call)
+        is_exempt = order in self.hints.overtaken or (is_relaxed and self._pauses >= _PAUSES_MAX)
+        if not missing or self.is_free or is_exempt:
             return True
-        began = facts_of(self.place.step_of(call)).get("elapsed_ms", 0) / 1000
-        timer = min(max(_latest_of(_timers_among(missing)) - began, 0), self._longest_elapsed())
-        if not self._has_stalled(missing, is_last_chance=False, due=self._moved_at + timer):
+        if not self._has_waited(call, missing, is_relaxed):
             return False
-        self._pauses += 1
+        self._pauses += is_relaxed
+        return is_relaxed or self._on_stall(call, missing)
+
+    def _has_waited(self, call: Call, missing: list[Span], is_relaxed: bool) -> bool:
+        """Report whether an ended call has waited long enough, in this run or an earlier one."""
+        absent = self.hints.stalled.setdefault(call, set())
+        if all(span.call in absent for span in missing):
+            return True
+        due = 0.0
+        if is_relaxed:  # the loser of a race within the group must still wait for its timer
+            began = facts_of(self.place.step_of(call)).get("elapsed_ms", 0) / 1000
+            timer = _latest_of(_timers_among(missing)) - began
+            due = self._moved_at + min(timer, self._longest_elapsed())
+        if not self._has_stalled(missing, self.place.has_failed(call), due):
+            return False
+        absent.update(span.call for span in missing)
+        self._must_rerun |= self._run.branches.are_many
         return True
 
     def _on_stall(self, call: Call, missing: list[Span]) -> bool:
@@ -250,7 +271,7 @@ class Sequencer(Engine):
         missing = list(self._missing.values())
         if self.is_free or not (missing or self._is_blocked()):
             return True
-        is_cleared = self._probed.issuperset(list(self._waiting.values()))
+        is_cleared = self.hints.probed.issuperset(list(self._waiting.values()))
         if not self._has_stalled(missing, is_last_chance=not is_cleared):
             return False
         if not self._is_blocked():
@@ -268,7 +289,7 @@ class Sequencer(Engine):
         if not (has_branches or run.job.saved.holds):
             return True  # only the branch that waits here has ever made those calls
         patience = min(run.job.offer_patience, _PATIENCE_SECONDS_MAX)
-        if (self._relaxed_until or self._skipped or self._probed) and not is_last_chance:
+        if (self._relaxed_until or self._skipped or self.hints.probed) and not is_last_chance:
             patience /= _IMPATIENCE
         due = due or self._began + min(_latest_of(missing), self._longest_elapsed())
         # This wait has a limit of its own, so it must not use up the task's timeout.
@@ -281,7 +302,8 @@ class Sequencer(Engine):
 
     def _on_blocked(self, call: Call) -> None:
         """Only calls that would record something wait. They may hold a semaphore."""
-        if self._probed or list(self._waiting) == [self._run.branches.root]:
+        self._rerun_if_due()
+        if self.hints.probed or list(self._waiting) == [self._run.branches.root]:
             self.diverge(*self._explain(call))
         else:
             self._probe(call)
@@ -299,7 +321,7 @@ class Sequencer(Engine):
         run = self._run
         while self._verdict and not (run.end or run.job.cancelled):
             if not self._is_blocked():
-                run.stop(RunAgain())
+                run.stop(RunAgain("the replay begins again"))
             elif not run.is_awaited() or self._has_stalled([], is_last_chance=True):
                 break
             else:
