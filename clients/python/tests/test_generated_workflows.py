@@ -20,7 +20,7 @@ from virtual_time import Clock
 import mortarmq
 from mortarmq._loop import run_now
 from mortarmq._queues.held import HeldJob
-from mortarmq._workflows import engine, run
+from mortarmq._workflows import engine, run, sequencer
 from mortarmq._workflows.job import held_of, workflow_of
 from mortarmq._workflows.workflow import Workflow
 
@@ -223,6 +223,7 @@ def kills_and_haste(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(run.Run, "persist", persist_or_die)
     monkeypatch.setattr(engine, "_LOOK_SECONDS", 0.001)
     monkeypatch.setattr(HeldJob, "patience", 0.03)
+    monkeypatch.setattr(sequencer, "_ELAPSED_SECONDS_MIN", 0.001)  # in proportion
 
 
 @pytest.fixture

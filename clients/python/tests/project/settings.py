@@ -12,4 +12,4 @@ TASKS = {
         "OPTIONS": {"attempts": 2, "reject_on": KeyError, "on_dead": "jobs.tasks.report"},
     },
 }
-MORTARMQ = {"strict": True}
+MORTARMQ = {"edition": "0.8"}

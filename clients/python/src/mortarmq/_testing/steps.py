@@ -333,6 +333,10 @@ class RecordedSteps(Generic[C]):
     def signal(self, body: JSON) -> bool:
         """Keep a signal, and report whether it is new."""
         if body["id"] in self._signal_ids:
+            asked_at = (self._question(body) or {}).get("asked_at", 0)
+            if any(each["id"] == body["id"] and each["at"] < asked_at for each in self.signals):
+                problem = "a signal with this id came before the question: answer with a new id"
+                raise ConflictError(problem, "GROUP_EXISTS_MISMATCH", 409)
             return False
         if (question := self._question(body)) and question["state"] != "waiting":
             raise ConflictError("the question is closed", "GROUP_EXISTS_MISMATCH", 409)

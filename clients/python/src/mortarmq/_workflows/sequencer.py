@@ -32,7 +32,8 @@ from .turns import Tier
 _IMPATIENCE = 20
 # A missing call gets the time that it took at first, up to so many times the patience.
 _ELAPSED_PATIENCE_MAX = 10
-_ELAPSED_SECONDS_MIN = 0.05
+# A shorter time is not recorded, because even the shortest wait covers it.
+_ELAPSED_SECONDS_MIN = 1 / _IMPATIENCE
 # The patience doubles with each hold, and a job that waits keeps its slot.
 _PATIENCE_SECONDS_MAX = 64
 _TIMEOUT_SHARE_KEPT = 0.9
@@ -209,22 +210,20 @@ class Sequencer(Engine):
         is_exempt = order in self.hints.overtaken or (is_relaxed and self._pauses >= _PAUSES_MAX)
         if not missing or self.is_free or is_exempt:
             return True
-        if not self._has_waited(call, missing, is_relaxed):
+        if not self._has_waited(call, missing):
             return False
         self._pauses += is_relaxed
         return is_relaxed or self._on_stall(call, missing)
 
-    def _has_waited(self, call: Call, missing: list[Span], is_relaxed: bool) -> bool:
+    def _has_waited(self, call: Call, missing: list[Span]) -> bool:
         """Report whether an ended call has waited long enough, in this run or an earlier one."""
         absent = self.hints.stalled.setdefault(call, set())
         if all(span.call in absent for span in missing):
             return True
-        due = 0.0
-        if is_relaxed:  # the loser of a race within the group must still wait for its timer
-            began = facts_of(self.place.step_of(call)).get("elapsed_ms", 0) / 1000
-            timer = _latest_of(_timers_among(missing)) - began
-            due = self._moved_at + min(timer, self._longest_elapsed())
-        if not self._has_stalled(missing, self.place.has_failed(call), due):
+        # The timer of a race may have begun with this call, however late that is in the replay.
+        began = facts_of(self.place.step_of(call)).get("elapsed_ms", 0) / 1000
+        timer = _latest_of(_timers_among(missing)) - began
+        if not self._has_stalled(missing, self.place.has_failed(call), timer):
             return False
         absent.update(span.call for span in missing)
         self._must_rerun |= self._run.branches.are_many
@@ -281,7 +280,7 @@ class Sequencer(Engine):
             return False
         return True
 
-    def _has_stalled(self, missing: list[Span], is_last_chance: bool, due: float = 0) -> bool:
+    def _has_stalled(self, missing: list[Span], is_last_chance: bool, timer: float = 0) -> bool:
         run = self._run
         if len(run.calls) > len(self._waiting) + len(run.resting):
             return False  # a branch is reading the results of children
@@ -291,7 +290,9 @@ class Sequencer(Engine):
         patience = min(run.job.offer_patience, _PATIENCE_SECONDS_MAX)
         if (self._relaxed_until or self._skipped or self.hints.probed) and not is_last_chance:
             patience /= _IMPATIENCE
-        due = due or self._began + min(_latest_of(missing), self._longest_elapsed())
+        longest = self._longest_elapsed()
+        due = self._began + min(_latest_of(missing), longest)
+        due = max(due, self._moved_at + min(timer, longest))
         # This wait has a limit of its own, so it must not use up the task's timeout.
         if (timeout := run.job.timeout) and timeout.left() < _TIMEOUT_SHARE_KEPT * timeout.seconds:
             run.job.renew_timeout()
