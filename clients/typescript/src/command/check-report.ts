@@ -90,8 +90,7 @@ export class CheckReport {
     const names = [...this.#tasks.keys()].toSorted();
     const lines = names.flatMap((task) => {
       const found = this.#tasks.get(task)!;
-      const hasUnserved = this.unserved.some((each) => each.task === task);
-      return [...describeTask(task, found), ...describePatches(found, hasUnserved)];
+      return [...describeTask(task, found), ...describePatches(found)];
     });
     if (lines.length === 0) lines.push("there are no workflows to replay");
     for (const [task, groups] of this.#unstartable) {
@@ -103,9 +102,10 @@ export class CheckReport {
           "If that is harmless, --accept-changed-arguments lets this check pass.",
       );
     }
-    lines.push(...this.unserved.flatMap(describeUnserved));
+    // They come first, because scripts may read the verdict from the last lines.
     if (this.unserved.length > 0) {
-      lines.push(
+      lines.unshift(
+        ...this.unserved.flatMap(describeUnserved),
         "Keep a worker on each such queue until its workflows have ended. " +
           "With --fail-on-unserved, they fail this check.",
       );
@@ -144,9 +144,9 @@ function describeTask(task: string, found: OfTask): string[] {
   ];
 }
 
-function describePatches(found: OfTask, hasUnserved: boolean): string[] {
+function describePatches(found: OfTask): string[] {
   const { isPartial, groups, patches, retired } = found;
-  const hasSeenAll = !isPartial && !hasUnserved && groups.size === 0;
+  const hasSeenAll = !isPartial && groups.size === 0;
   const lines: string[] = [];
   for (const [name, old] of patches) {
     let advice = "can be retired, once no worker has older code";
