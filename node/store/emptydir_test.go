@@ -24,7 +24,7 @@ func TestNewerJournalIsNotEmpty(t *testing.T) {
 	w.crash(simdisk.Kill)
 	path := format.JournalName(1)
 	newer := bytes.Clone(w.disk.ReadFile(path)[:format.JournalBlock])
-	newer[4] = 9
+	newer[4] = format.Newest + 1
 	binary.BigEndian.PutUint32(newer[len(newer)-4:], crc32.Checksum(newer[:len(newer)-4], op.Castagnoli))
 	for i, b := range w.disk.ReadFile(path)[:format.JournalBlock] {
 		newer[i] ^= b
@@ -40,7 +40,7 @@ func TestNewerJournalIsNotEmpty(t *testing.T) {
 	w.start()
 	for w.recovered == nil && w.events[EventRefused]+w.events[EventDamage] == 0 && w.step() {
 	}
-	if w.events[EventRefused] != 1 || w.last.Path != path || w.last.Version != 9 || !strings.HasPrefix(w.last.What, "SEGMENT_VERSION_TOO_NEW: "+path) {
+	if w.events[EventRefused] != 1 || w.last.Path != path || w.last.Version != format.Newest+1 || !strings.HasPrefix(w.last.What, "SEGMENT_VERSION_TOO_NEW: "+path) {
 		t.Fatalf("%v, %+v", w.events, w.last)
 	}
 	if !bytes.Equal(before, w.disk.ReadFile(path)) {

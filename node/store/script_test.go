@@ -261,7 +261,7 @@ func (s *script) version(path string) {
 	}
 	for i := range headers {
 		h := slices.Clone(b[i*size : (i+1)*size])
-		h[4] = 9
+		h[4] = 99 // so that the scripts need not change with each new version
 		binary.BigEndian.PutUint32(h[size-4:], crc32.Checksum(h[:size-4], op.Castagnoli))
 		s.overwrite(path, i*size, h)
 	}
