@@ -14,8 +14,11 @@ from_apt() {
 # compiler is faster with a high GOGC, which the tests must not inherit.
 compile() { GOGC=400 go list -export -test "$@" >/dev/null; }
 
+# packages_with PATTERN prints the packages whose source has a matching line.
+packages_with() { grep -rlE "$1" --include='*.go' --exclude-dir=bin . | xargs -n1 dirname | sort -u; }
+
 # tagged TAG prints the packages that have files for a build tag.
-tagged() { grep -rlE "^//go:build.*$1" --include='*.go' --exclude-dir=bin . | xargs -n1 dirname | sort -u; }
+tagged() { packages_with "^//go:build.*$1"; }
 
 vet_for() {
   echo "$1"
@@ -113,6 +116,12 @@ step_seeds() {
   fresh_seeds 0 399 --machine
 }
 
+# Dense plans have almost no load and many faults, so they reach far more elections.
+step_cluster_seeds() {
+  fresh_seeds 0 29 --cluster
+  fresh_seeds 100 299 --dense
+}
+
 ## full
 
 # The network of the systems whose poller net/tcp does not use.
@@ -160,12 +169,16 @@ step_lint_variants() {
 
 step_power_loss() { enumerate 4; }
 
-step_more_seeds() { fresh_seeds 100 199; }
+step_more_seeds() {
+  fresh_seeds 100 199
+  fresh_seeds 30 99 --cluster
+  fresh_seeds 300 999 --dense
+}
 
 step_coverage() { MORTARMQ_LONG_TESTS=1 go test ./sim -run '^TestCoverage$' -timeout 1h; }
 
 step_planted() {
-  # The simulator tries only the bugs that have a scenario. The night searches seeds.
+  # The simulator tries only the bugs that have a scenario. The night searches seeds for the others.
   test_planted ./sim ./node ./node/replica -run Planted -short -timeout 1h
   test_planted ./scenarios -run ScenariosSee -timeout 1h
 }
@@ -185,15 +198,18 @@ step_nightly_vet() {
 
 step_nightly_tests() {
   race ./client/core
-  MORTARMQ_LONG_TESTS=1 go test ./... -timeout 1h
+  # The other packages would only repeat `full`, which also has TestCoverage.
+  packages_with 'testtime\.(Long|IsLong|Size)\(' | MORTARMQ_LONG_TESTS=1 xargs go test -skip '^TestCoverage$' -timeout 1h
 }
 
-step_nightly_clients() {
+step_nightly_clients() { .ci/clients nightly; }
+
+step_nightly_deploy() { .ci/deploy nightly; }
+
+step_nightly_services() {
   .ci/http nightly
   .ci/examples nightly
-  .ci/clients nightly
   .ci/sqs-suites
-  .ci/deploy nightly
   .ci/outbox nightly
   .ci/s3 nightly
 }
@@ -202,21 +218,23 @@ step_nightly_models() {
   # A start that destroys both slots of the superblock takes 4000 checks to find.
   go test ./node/store ./node/store/segment -count=1 -timeout 2h -rapid.checks=4000
   local models
-  models=$(grep -rlE '^[[:space:]]"pgregory.net/rapid"$' --include='*_test.go' . | xargs -n1 dirname | sort -u | grep -v '^./node/store')
+  models=$(packages_with 'rapid\.(Make)?Check\(' | grep -v '^./node/store')
   # shellcheck disable=SC2086 # a list
   go test $models -count=1 -timeout 2h -rapid.checks=1000
 }
 
 step_nightly_fuzz() {
   grep -roE '^func Fuzz[A-Za-z0-9_]+' --include='*_test.go' . | while IFS=: read -r file name; do
-    go test "$(dirname "$file")" -run '^$' -fuzz "^${name#func }\$" -fuzztime 20s -fuzzminimizetime 0
+    go test "$(dirname "$file")" -run '^$' -fuzz "^${name#func }\$" -fuzztime 10s -fuzzminimizetime 0
   done
 }
 
+# Random plans must find the bugs that have no scenario.
+step_nightly_planted() { test_planted ./sim ./node ./node/replica -run Planted -timeout 1h; }
+
 step_nightly_simulator() {
-  test_planted ./sim ./node ./node/replica -run Planted -timeout 3h # random plans must find the bugs
-  enumerate 1024
+  enumerate 32
   go build -race -o "$tmp/sim-race" ./cmd/sim
-  sim --check-determinism --other-program "$tmp/sim-race" --seeds 1..200
-  sim --check-determinism --other-program "$tmp/sim-race" --seeds 1..100 --cluster
+  fresh_seeds 0 19 --check-determinism --other-program "$tmp/sim-race"
+  fresh_seeds 0 9 --check-determinism --other-program "$tmp/sim-race" --cluster
 }

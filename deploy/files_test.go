@@ -23,6 +23,17 @@ func TestWorkflowsPrepareTheRunner(t *testing.T) {
 	}
 }
 
+// Goal: the nightly workflow runs every part that .ci/run has.
+func TestWorkflowHasNightParts(t *testing.T) {
+	parts := regexp.MustCompile(`night_parts=\((.*)\)`).FindStringSubmatch(read(t, "../.ci/run"))
+	if parts == nil {
+		t.Fatal(".ci/run lists no parts")
+	}
+	if want := "part: [" + strings.ReplaceAll(parts[1], " ", ", ") + "]"; !strings.Contains(read(t, "../.github/workflows/nightly.yml"), want) {
+		t.Errorf("nightly.yml lacks %q", want)
+	}
+}
+
 // Goal: every package has the version of the changelog's newest release. In the
 // release workflow, so has the tag.
 func TestOneVersion(t *testing.T) {

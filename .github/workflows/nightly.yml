@@ -7,20 +7,25 @@ on:
 permissions:
   contents: read
 jobs:
+  # check.yml has already run the level "full" on this commit.
   nightly:
+    strategy:
+      fail-fast: false
+      matrix:
+        part: [go, libraries, packages, services]
     runs-on: ubuntu-24.04
-    timeout-minutes: 350
+    timeout-minutes: 90 # twice a part's budget, because the caches may be cold
     steps:
       - uses: actions/checkout@v4
         with:
           fetch-depth: 0 # internal/compat builds the last release
       - uses: ./.github/actions/prepare
       - uses: mamba-org/setup-micromamba@v2 # for OpenTofu and its AWS provider
-      - run: bash .ci/run nightly
+      - run: bash .ci/run nightly ${{ matrix.part }}
       - uses: actions/upload-artifact@v4
         if: failure() || cancelled()
         with:
-          name: failures-${{ github.sha }}-tests-${{ github.run_attempt }}
+          name: failures-${{ github.sha }}-${{ matrix.part }}-${{ github.run_attempt }}
           path: |
             sim-failures/
             **/testdata/rapid/
