@@ -10,7 +10,7 @@ build: ## all programs into bin/
 run: ## a broker on ./data
 	go run ./cmd/mortarmqd
 
-test: ## all tests
+test: ## the quick tests, and a sample of the long ones
 	go test ./...
 
 short: ## the tests that take seconds, and style

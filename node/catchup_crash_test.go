@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/node/store"
 	"github.com/mortarmq/mortarmq/sim/simdisk"
 )
@@ -19,7 +20,7 @@ func stride(usual int) int {
 	if *everyEffect {
 		return 1
 	}
-	return usual
+	return testtime.Sample(2*usual+3, usual)
 }
 
 // nextEffect runs until the disk of the late node or of the leader has executed

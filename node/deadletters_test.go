@@ -92,6 +92,7 @@ func TestDeadLetters(t *testing.T) {
 // Goal: a redrive that is interrupted at any point, by a kill or a power loss,
 // and begun again redrives each dead letter exactly once.
 func TestRedriveKilled(t *testing.T) {
+	testtime.Heavy(t)
 	testtime.CollectLess(t)
 	const deadLetters = 60
 	halves := 0

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/work"
 	"github.com/mortarmq/mortarmq/wire"
@@ -22,6 +23,7 @@ func delayedPub(b []byte, topic uint16, millis uint32) []byte {
 // Goal: a group goes past more delayed messages than it may have unsettled.
 // Neither that nor their becoming due at once makes a long turn.
 func TestDueAtOnce(t *testing.T) {
+	testtime.Heavy(t)
 	runtime.LockOSThread() // for cpuTime
 	defer runtime.UnlockOSThread()
 	s := newLoadHarness(t)

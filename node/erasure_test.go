@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/node/backup"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/inspect"
@@ -192,6 +193,7 @@ func TestErasureWithoutFollower(t *testing.T) {
 
 // Goal: a partition that ends with a hole or a gap is repaired like any other.
 func TestRepairAfterErasure(t *testing.T) {
+	testtime.Heavy(t)
 	for _, endsInGap := range []bool{false, true} {
 		for _, lost := range []string{"nothing", "1.", "3.", ""} {
 			c := newLagging(t, erasing(takesOld))

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -90,6 +91,7 @@ func (f *flood) run(jobs int) (published []int, sum int) {
 // Goal: beside publishers that never wait, a worker gets a like share of the
 // log, and no publisher starves. Without a worker nothing holds them back.
 func TestWorkersKeepTheirShare(t *testing.T) {
+	testtime.Heavy(t)
 	f := newFlood(t)
 	f.run(20_000)
 	if f.queuedMax < 4000 {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/fault"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/node/backup"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/inspect"
@@ -217,6 +218,7 @@ func TestHolesAreGuarded(t *testing.T) {
 // Goal: a partition has more gaps than version 4 allows, and keeps them over a
 // restart.
 func TestManyHoles(t *testing.T) {
+	testtime.Heavy(t)
 	r := newRetained(t, "")
 	r.config.Store.SegmentMaxBytes = 1 << 20
 	r.kill()

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/node/backup"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/inspect"
@@ -135,7 +136,7 @@ func TestGrowTwice(t *testing.T) {
 func TestGrowInterrupted(t *testing.T) {
 	c := newShrunk(t)
 	single := c.nodes[0].disk
-	for steps, served := 0, false; !served; steps += 11 {
+	for steps, served := 0, false; !served; steps += testtime.Sample(47, 11) {
 		c.startWith(single, 0, 1, 2)
 		for range steps {
 			c.step()

@@ -4,12 +4,14 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/node/internal/repair"
 )
 
 // Goal: neither journal nor checkpoint is sent while a busy leader has no
 // credit. Both are when the load ends, or when the quorum needs the follower.
 func TestPaceHoldsCatchUp(t *testing.T) {
+	testtime.Heavy(t)
 	for i := range 4 {
 		c := newLagging(t, func(c *Config) { c.Store.JournalCapBytes <<= i % 2 * 8 })
 		c.create("c", 1)

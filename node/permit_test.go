@@ -73,6 +73,7 @@ func TestFullFollowerMakesMajority(t *testing.T) {
 // Goal: deleting a topic frees a follower whose disk is full: whether its next
 // entry is in the leader's journal or not, and also if it was restarted.
 func TestFullFollowerDrops(t *testing.T) {
+	testtime.Heavy(t)
 	for i, missed := range []int{2, 2, 80, 80} {
 		c := newStuck(t, missed, nil)
 		if i%2 == 1 {
@@ -137,7 +138,7 @@ func TestDropDuringStart(t *testing.T) {
 // lower promise. The node comes back.
 func TestDropInterrupted(t *testing.T) {
 	testtime.CollectLess(t)
-	for steps := 0; steps < 1500; steps += 2 + steps/2 {
+	for steps := 0; steps < 1500; steps += 2 + testtime.Sample(8*steps, steps/2) {
 		c := newStuck(t, 2, nil)
 		promised := c.nodes[c.late].node.replica.Epoch()
 		c.free("big")

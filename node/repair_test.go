@@ -187,7 +187,7 @@ func TestRepairLostFiles(t *testing.T) {
 func TestRepairCrashes(t *testing.T) {
 	testtime.CollectLess(t)
 	for _, kind := range []simdisk.CrashKind{simdisk.Kill, simdisk.PowerLoss} {
-		for steps, done := int(kind), false; !done; steps += 17 {
+		for steps, done := int(kind), false; !done; steps += testtime.Sample(101, 17) {
 			c := newStored(t)
 			m := &c.nodes[c.late]
 			m.disk.Rot(segmentOfA(13), 500, []byte{1})

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/internal/operator"
@@ -16,6 +17,7 @@ import (
 // any point and begun again, moves each once, in order, to its key's partition.
 // It leaves those of another group, and one that was purged.
 func TestRedriveElsewhereKilled(t *testing.T) {
+	testtime.Heavy(t)
 	const deadLetters = 30
 	halves := 0
 	q := inspect.Query{Kind: inspect.QueryRedrive, Topic: "orders", Max: 1000, Letters: inspect.Letters{Some: true, Group: "h", To: "repair"}}

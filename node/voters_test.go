@@ -7,6 +7,7 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/disk"
 	"github.com/mortarmq/mortarmq/internal/membership"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/node/access"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/internal/repair"
@@ -58,6 +59,7 @@ func (c *lagging) restartLateWith(change func(*Config)) {
 // Goal: a step that could stop or harm the cluster is refused with its reason.
 // The log is idle, so a hung disk shows only in the step's own entry.
 func TestVotersRefused(t *testing.T) {
+	testtime.Heavy(t)
 	hang := func(c *lagging, i int) { c.nodes[i].disk.StallUntil(disk.LaneJournal, c.now.Mono.Add(clock.Hour)) }
 	replace := membership.Change{Voters: membership.IDs{1, 2, 4}}
 	for _, test := range []struct {

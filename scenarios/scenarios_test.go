@@ -41,9 +41,7 @@ func TestScenarios(t *testing.T) {
 			if again, err := plan.Parse(p.String()); err != nil || again.String() != p.String() {
 				t.Errorf("it changes when it is written and read: %v\n%s", err, p)
 			}
-			if p.Knob("nodes") > 1 {
-				testtime.Slow(t, "the scenarios of clusters take half a minute")
-			}
+			testtime.OneIn(t, 16)
 			for _, e := range p.Events {
 				if e.When != "" { // it must not wait in vain
 					p.Reach = append(p.Reach, "when."+e.When)

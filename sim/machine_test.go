@@ -3,6 +3,7 @@ package sim
 import (
 	"testing"
 
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/sim/plan"
 )
 
@@ -10,7 +11,7 @@ import (
 // each model something to judge.
 func TestMachineSeeds(t *testing.T) {
 	reached := map[string]uint64{}
-	for seed := uint64(1); seed <= 30; seed++ {
+	for seed := uint64(1); seed <= testtime.Sample[uint64](5, 30); seed++ {
 		drawn := plan.DrawMachine(seed)
 		r := Run(drawn, Options{})
 		if r.Status != Held {
@@ -24,7 +25,7 @@ func TestMachineSeeds(t *testing.T) {
 		}
 	}
 	for _, state := range []string{"sim.kinds_took_turns", "sim.workflow_woken", "sim.history_compared", "sim.checkpoint_loaded"} {
-		if reached[state] == 0 {
+		if reached[state] == 0 && !testtime.IsSampled() {
 			t.Errorf("no seed reaches %s", state)
 		}
 	}

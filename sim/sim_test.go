@@ -13,7 +13,7 @@ import (
 // was written and read back.
 func TestSeeds(t *testing.T) {
 	testtime.CollectLess(t)
-	last := uint64(2)
+	last := testtime.Sample[uint64](1, 2)
 	if testtime.IsSlow() {
 		last = 5
 	}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client/internal/testnode"
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -48,6 +49,7 @@ func TestLease(t *testing.T) {
 	} {
 		for _, spread := range []int{1, 4} {
 			t.Run(fmt.Sprintf("%dms/%dms/%d", c.lease.Millis(), c.takes.Millis(), spread), func(t *testing.T) {
+				testtime.OneIn(t, 5)
 				w := newWorld(t, Options{})
 				w.broker.Config.Session.DeliveryLease = c.lease
 				l := newTimedApplication(w, 1, always(c.takes))

@@ -6,6 +6,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client/internal/testnode"
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 )
 
 // checkDeliveredOnce fails if a message was delivered more than once.
@@ -32,6 +33,7 @@ func TestSlowPartitionLeavesCredit(t *testing.T) {
 	for _, lease := range []clock.Duration{500 * clock.Millisecond, clock.Second, 30 * clock.Second} {
 		for busy := 1; busy <= 3; busy++ {
 			t.Run(fmt.Sprintf("%dms/%d", lease.Millis(), busy), func(t *testing.T) {
+				testtime.OneIn(t, 5)
 				w := newWorld(t, Options{})
 				w.broker.Config.Session.DeliveryLease = lease
 				l := newTimedApplication(w, 1, func(d *Delivery) clock.Duration {
@@ -78,6 +80,7 @@ func TestSlowHandlersDeliverOnce(t *testing.T) {
 			{1000, 1, 1, 1}, {1000, 1000, 1000, 1}, {1, 50, 200, 1000},
 		} {
 			t.Run(fmt.Sprintf("%dms/%v", lease.Millis(), millis), func(t *testing.T) {
+				testtime.OneIn(t, 5)
 				w := newWorld(t, Options{})
 				w.broker.Config.Session.DeliveryLease = lease
 				l := newTimedApplication(w, 1, func(d *Delivery) clock.Duration { return millis[d.Partition] * clock.Millisecond })

@@ -7,6 +7,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client/internal/testnode"
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	nodeop "github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -243,6 +244,7 @@ func TestEmptyPulls(t *testing.T) {
 // Goal: a consumer ends with the code of a refusal that is final, and continues
 // after any other.
 func TestConsumerCodes(t *testing.T) {
+	testtime.Heavy(t)
 	for _, info := range wire.Codes() {
 		for _, op := range []wire.Op{wire.OpSub, wire.OpPull, wire.OpAck, wire.OpCredit, wire.OpHeartbeat, wire.OpControlAck} {
 			w := newWorld(t, Options{Addrs: []string{"a:1", "b:1"}})

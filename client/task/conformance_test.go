@@ -24,6 +24,7 @@ import (
 	"github.com/mortarmq/mortarmq/broker/brokertest"
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/client/task"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
@@ -48,6 +49,7 @@ func TestConformance(t *testing.T) {
 							t.Skip("it lacks", need)
 						}
 					}
+					testtime.OneIn(t, 5)
 					t.Parallel()
 					newWorld(t, &given, c, prefix).play(backend)
 				})

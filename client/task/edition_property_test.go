@@ -21,6 +21,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/broker/brokertest"
 	"github.com/mortarmq/mortarmq/client/task"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 )
 
 var (
@@ -38,7 +39,7 @@ const trialsPerBroker = 100
 // Only a nondeterministic program may stay held without an edit.
 func TestEditionOfDrawnPrograms(t *testing.T) {
 	outcomes := map[string]int{}
-	for first, end := *firstProgram, *firstProgram+*programs; first < end; first += trialsPerBroker {
+	for first, end := *firstProgram, *firstProgram+testtime.Sample(10, *programs); first < end; first += trialsPerBroker {
 		var trials []*trial
 		for seed := first; seed < min(first+trialsPerBroker, end); seed++ {
 			trials = append(trials, rapid.Custom(func(t *rapid.T) *trial { return drawTrial(t, seed%2 == 1, "0.8") }).Example(seed))

@@ -21,6 +21,7 @@ import (
 	"github.com/mortarmq/mortarmq/broker/brokertest"
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/client/task"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
@@ -39,6 +40,7 @@ const (
 // effect and skips no open wait, and a rollback heals it. The status ends at
 // the last value set.
 func TestReplayOfDrawnPrograms(t *testing.T) {
+	testtime.SampleChecks(t)
 	for _, isEdited := range []bool{false, true} {
 		t.Run(fmt.Sprint("edited=", isEdited), func(t *testing.T) {
 			outcomes := map[string]int{}

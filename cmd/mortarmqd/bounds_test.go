@@ -92,6 +92,7 @@ func TestUnreadAnswers(t *testing.T) {
 // Goal: parts of frames on thousands of connections before CONNECT cost 64 MiB,
 // and what any connection costs. A client that sends a whole CONNECT is served.
 func TestHalfFramesBeforeConnect(t *testing.T) {
+	testtime.Heavy(t)
 	p := start(t, "--data-dir", t.TempDir(), "--listen-client", "127.0.0.1:0", "--listen-admin", "127.0.0.1:0")
 	p.serves()
 	before := p.mib()
@@ -182,6 +183,7 @@ func TestShortLivedUnauthenticated(t *testing.T) {
 // Goal: many authenticated connections that hardly read hold no more
 // together than their bound: the broker resets some, and keeps one that reads.
 func TestUnreadAnswersTogether(t *testing.T) {
+	testtime.Heavy(t)
 	p := start(t, "--data-dir", t.TempDir(), "--listen-client", "127.0.0.1:0", "--listen-admin", "127.0.0.1:0")
 	reader := connected(t, p, 1)[0]
 	asks := bytes.Repeat((&wire.Heartbeat{SubscriptionID: 9, MemberID: 1}).Append(nil), 1000)

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/node/admin"
 )
 
@@ -17,6 +18,7 @@ var delayedMessages = flag.Int("delayed.messages", 16_000, "how many messages Te
 // TestUnsettled allows. They survive a SIGKILL, none is delivered early, and
 // new messages are delivered meanwhile.
 func TestDelayed(t *testing.T) {
+	testtime.Heavy(t)
 	t.Parallel()
 	const partitions = 16
 	args := []string{"--data-dir", t.TempDir(), "--listen-client", "127.0.0.1:0", "--listen-admin", "127.0.0.1:0"}

@@ -161,6 +161,7 @@ func TestTopicMadeAnew(t *testing.T) {
 // Goal: a message of 16 MiB, and those before and after it, reach a consumer
 // that has default options.
 func TestLargestMessage(t *testing.T) {
+	testtime.Heavy(t)
 	t.Parallel()
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()

@@ -17,6 +17,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/testkit"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 )
 
 var (
@@ -103,6 +104,7 @@ func (r *retentionRun) size(dir string) (sum int64) {
 // every message to two groups, of which one stands still for a third of each
 // minute. The bytes on its disk stay flat, and in the end the topic is empty.
 func TestRetention(t *testing.T) {
+	testtime.Heavy(t)
 	t.Parallel()
 	r, ctx := &retentionRun{T: t, dir: t.TempDir()}, t.Context()
 	r.start(testkit.FreeAddr(t), testkit.FreeAddr(t))

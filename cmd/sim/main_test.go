@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/fault"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/sim/plan"
 )
 
@@ -60,6 +61,7 @@ func TestUsage(t *testing.T) {
 // Goal: -seed and --seed are one flag, a run prints its verdict and figures,
 // and the plan that is printed replays to the same run.
 func TestSeed(t *testing.T) {
+	testtime.Heavy(t)
 	code, one := command(t, "-seed", "8")
 	if code != 0 || !strings.HasPrefix(one, "held: seed 8: ") {
 		t.Fatalf("exit code %d: %s", code, one)
@@ -144,6 +146,7 @@ func TestConvert(t *testing.T) {
 // Goal: a run of many seeds may last a fraction of a minute. Where its output
 // is kept it does not overwrite lines.
 func TestMinutes(t *testing.T) {
+	testtime.Heavy(t)
 	if code, out := command(t, "--minutes", "0.001", "--from", "8"); code != 0 || !strings.Contains(out, " seeds in ") || strings.Contains(out, "\r") {
 		t.Fatalf("exit code %d: %s", code, out)
 	}
@@ -242,6 +245,7 @@ func TestPlainRefusesPlanted(t *testing.T) {
 
 // Goal: the command farm runs seeds, resumes, and refuses bad flags.
 func TestFarm(t *testing.T) {
+	testtime.Heavy(t)
 	dir := t.TempDir()
 	for _, c := range []struct {
 		args string

@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/sim"
 )
 
@@ -29,6 +30,7 @@ func TestWaiverTable(t *testing.T) {
 // Goal: --excuses prints the table for a range of seeds, and is refused where
 // it would do nothing.
 func TestExcusesFlag(t *testing.T) {
+	testtime.Heavy(t)
 	if code, said := command(t, "--seeds", "1..2", "--excuses"); code != 0 || !strings.Contains(said, "durable: an applied op is durable") {
 		t.Errorf("exit code %d: %s", code, said)
 	}

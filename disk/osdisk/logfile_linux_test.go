@@ -9,6 +9,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/mortarmq/mortarmq/disk"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 )
 
 // openLog opens the file "log" with FlagLog. run executes a request on it, and
@@ -66,6 +67,7 @@ func TestLogZeros(t *testing.T) {
 // Goal: late zeros overwrite nothing and change no size, in whatever order the
 // requests come.
 func TestLogContent(t *testing.T) {
+	testtime.SampleChecks(t)
 	d, run := openLog(t)
 	rapid.Check(t, func(t *rapid.T) {
 		run(disk.Request{Kind: disk.KindTruncate})

@@ -9,10 +9,12 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 )
 
 // Goal: a FIFO does what a slice does, and forgets what has left.
 func TestFIFOAgainstModel(t *testing.T) {
+	testtime.SampleChecks(t)
 	rapid.Check(t, func(t *rapid.T) {
 		var q FIFO[int]
 		var model []int
@@ -51,6 +53,7 @@ type item struct {
 
 // Goal: a List does what a slice does, in both directions.
 func TestListAgainstModel(t *testing.T) {
+	testtime.SampleChecks(t)
 	rapid.Check(t, func(t *rapid.T) {
 		var l List[item]
 		var items [8]item
@@ -115,6 +118,7 @@ func (byKey) Moved(it **item, index int) { (*it).heapIndex = index }
 // Goal: a Heap has the items of a set, a smallest one first, and each knows its
 // index.
 func TestHeapAgainstModel(t *testing.T) {
+	testtime.SampleChecks(t)
 	rapid.Check(t, func(t *rapid.T) {
 		var h Heap[*item]
 		var model []*item
@@ -149,6 +153,7 @@ func TestHeapAgainstModel(t *testing.T) {
 // Goal: a TokenBucket does what a counter does that gains a token with each
 // tick.
 func TestTokenBucketAgainstModel(t *testing.T) {
+	testtime.SampleChecks(t)
 	rapid.Check(t, func(t *rapid.T) {
 		var b TokenBucket
 		var now clock.Instant
@@ -203,6 +208,7 @@ func TestSteadyStateDoesNotAllocate(t *testing.T) {
 
 // Goal: Deadlines does what a map from slots to their lowest instants does.
 func TestDeadlinesAgainstModel(t *testing.T) {
+	testtime.SampleChecks(t)
 	rapid.Check(t, func(t *rapid.T) {
 		var d Deadlines
 		model := map[uint32]clock.Instant{}
@@ -287,6 +293,7 @@ func TestPairSet(t *testing.T) {
 // Goal: a slab is a map from numbers to items, Next finds exactly the allocated
 // ones, and pages without items have no memory, but for one.
 func TestSlab(t *testing.T) {
+	testtime.SampleChecks(t)
 	rapid.Check(t, func(t *rapid.T) {
 		var s Slab[uint64]
 		var live []uint32

@@ -6,10 +6,13 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"github.com/mortarmq/mortarmq/internal/testtime"
 )
 
 // Goal: a Table is an ordered map, and what it has frozen never changes.
 func TestTableAgainstMap(t *testing.T) {
+	testtime.SampleChecks(t)
 	type wide [100]int // so that a block has few rows
 	rapid.Check(t, func(t *rapid.T) {
 		var table Table[wide]

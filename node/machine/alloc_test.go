@@ -4,6 +4,7 @@ import (
 	"runtime"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
@@ -134,6 +135,7 @@ func BenchmarkSettle(b *testing.B) {
 // Goal: a million unsettled messages take little memory. A checkpoint of them
 // has pieces of about the limit and loads to the same state.
 func TestMillionUnsettled(t *testing.T) {
+	testtime.Heavy(t)
 	if testing.Short() {
 		t.Skip("large")
 	}

@@ -7,6 +7,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
@@ -94,6 +95,7 @@ func checkAssignment(members, before, after []op.MemberID, fail func(string, ...
 // differ by at most one, as few partitions as possible move, and equal
 // arguments give equal results.
 func TestAssign(t *testing.T) {
+	testtime.SampleChecks(t)
 	rapid.Check(t, func(t *rapid.T) {
 		n := rapid.IntRange(1, 6).Draw(t, "partitions")
 		if rapid.Bool().Draw(t, "large") {
@@ -191,6 +193,7 @@ func fewestByFlow(members, before []op.MemberID) int {
 
 // Goal: both ways to compute the fewest moves agree, where both can run.
 func TestFewestMovesAgree(t *testing.T) {
+	testtime.SampleChecks(t)
 	rapid.Check(t, func(t *rapid.T) {
 		k := rapid.IntRange(1, 4).Draw(t, "members")
 		var members []op.MemberID
@@ -206,6 +209,7 @@ func TestFewestMovesAgree(t *testing.T) {
 
 // Goal: owners are what a list of them is, and have no two equal neighbours.
 func TestOwners(t *testing.T) {
+	testtime.SampleChecks(t)
 	rapid.Check(t, func(t *rapid.T) {
 		var w owners
 		for range 3 {

@@ -7,6 +7,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
@@ -267,6 +268,7 @@ func (q *naiveQueue) compare(t *rapid.T) {
 // receipts come, and goes on the same from a checkpoint that was written
 // meanwhile.
 func TestSharedAgainstModel(t *testing.T) {
+	testtime.SampleChecks(t)
 	rapid.Check(t, func(rt *rapid.T) {
 		q := newNaiveQueue(t, drawVersion(rt, feature.Queues))
 		actions := q.changes()

@@ -8,6 +8,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -282,6 +283,7 @@ func (q *namedQueue) compare(t *rapid.T) {
 // Goal: a name has one started job at most, whatever ends or retries its
 // jobs, and no job is left blocked.
 func TestNamesAgainstModel(t *testing.T) {
+	testtime.SampleChecks(t)
 	rapid.Check(t, func(rt *rapid.T) {
 		version := drawVersion(rt, op.VersionSixth, op.VersionFifth)
 		q := newNamedQueueOf(t, rapid.Bool().Draw(rt, "by key"), version)

@@ -7,6 +7,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -219,6 +220,7 @@ func (q *trackedQueue) compare(t *rapid.T) {
 // Goal: lookups and lists tell what has happened to each job, a cancelled job
 // never starts, and an end is forgotten only after its time.
 func TestJobsAgainstModel(t *testing.T) {
+	testtime.SampleChecks(t)
 	rapid.Check(t, func(rt *rapid.T) {
 		rt.Repeat(newTrackedQueueOf(t, rapid.Bool().Draw(rt, "by key"), drawVersion(rt, op.VersionFifth)).actions())
 	})
@@ -364,6 +366,7 @@ func (q *trackedQueue) free(t *rapid.T) {
 // Goal: retention takes cancelled jobs ahead of the cursor and no others, and
 // that changes no state, list or count.
 func TestFreedJobsAgainstModel(t *testing.T) {
+	testtime.SampleChecks(t)
 	rapid.Check(t, func(rt *rapid.T) {
 		q := newTrackedQueue(t, false)
 		q.must(op.Op{Kind: op.KindEpochStart, Settings: op.Settings{Version: drawVersion(rt, op.VersionFifth, op.VersionSixth)}})

@@ -6,6 +6,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -289,6 +290,7 @@ func (d *dispatcher) compareCounts(t *rapid.T) {
 // chosen, it yields one whenever one may start, and Apply agrees. That holds
 // while settings change, and after a checkpoint that was written meanwhile.
 func TestPlanAgainstModel(t *testing.T) {
+	testtime.SampleChecks(t)
 	rapid.Check(t, func(rt *rapid.T) {
 		d := newDispatcherOf(t, rapid.IntRange(0, 2).Draw(rt, "order") == 0, drawVersion(rt, op.VersionFifth))
 		d.t = rapidTB{t, rt}

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 	"pgregory.net/rapid"
@@ -257,6 +258,7 @@ func (w *world) checkPart(g *mGroup, p op.PartitionID, gp *mGroupPartition) {
 // Goal: whatever the ops and whenever checkpoints are taken and loaded, the
 // machine does what the model does.
 func TestMachineAgainstModel(t *testing.T) {
+	testtime.SampleChecks(t)
 	// Longer histories and more of them than by default, unless asked
 	// otherwise.
 	for name, v := range map[string][2]string{"rapid.checks": {"100", "500"}, "rapid.steps": {"30", "150"}} {

@@ -6,6 +6,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -139,6 +140,7 @@ func TestRedrivePurge(t *testing.T) {
 
 // Goal: deadLetterRanges are a set, held as ranges with gaps between them.
 func TestRedrivenRanges(t *testing.T) {
+	testtime.SampleChecks(t)
 	rapid.Check(t, func(t *rapid.T) {
 		k := &deadLetterRanges{}
 		set := map[op.Sequence]bool{}
@@ -187,6 +189,7 @@ func withLetters(t *testing.T, n op.Sequence) *log {
 // Goal: under redrives and purges in any order, each dead letter has the state
 // and is counted as in a naive model, also after a checkpoint is loaded.
 func TestSelectedModel(t *testing.T) {
+	testtime.SampleChecks(t)
 	rapid.Check(t, func(r *rapid.T) {
 		l, model := withLetters(t, 24), slices.Repeat([]DeadLetterState{DeadLetterLive}, 24)
 		counts, trimmed := map[DeadLetterState]uint64{}, 0

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
@@ -60,6 +61,7 @@ func TestRepeatOfAnExpiredID(t *testing.T) {
 
 // Goal: retry ids make room for newer ones, and take nothing of the budget.
 func TestRetryIDsAreBounded(t *testing.T) {
+	testtime.Heavy(t)
 	l := newLog(t, op.Settings{Version: op.VersionFourth})
 	o := pub(l.topic("jobs", 1), 0, 0, 0)
 	for n := range uint64(RetryIDsMax + 1) {

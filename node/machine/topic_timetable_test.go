@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -42,6 +43,7 @@ func TestStaleOccurrence(t *testing.T) {
 // Goal: the limits refuse one more schedule and one more byte, but no change
 // within them. Deleting a topic frees its share.
 func TestScheduleLimits(t *testing.T) {
+	testtime.Heavy(t)
 	for value, fit := range map[string]int{"": wire.MaxSchedules, strings.Repeat("v", 32<<10-6): wire.MaxSchedulesBytes / (32 << 10)} {
 		l := newLog(t, op.Settings{Version: op.VersionFifth})
 		id, other := l.topic("q", 1), l.topic("other", 1)
@@ -58,6 +60,7 @@ func TestScheduleLimits(t *testing.T) {
 // Goal: one user leaves room to others. It may repeat a set, and gets its share
 // back with a deleted topic.
 func TestScheduleShares(t *testing.T) {
+	testtime.Heavy(t)
 	for value, fit := range map[string]int{"": 93_750, strings.Repeat("v", 32<<10-6): 1920} {
 		l := newLog(t, op.Settings{Version: op.VersionSixth})
 		id, other := l.topic("q", 1), l.topic("other", 1)

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -378,6 +379,7 @@ func TestWorkflowLimits(t *testing.T) {
 // Goal: waiting signals and the status have limits of their own, which leave a
 // workflow all its steps.
 func TestWorkflowLimitsApart(t *testing.T) {
+	testtime.Heavy(t)
 	l := newWorkflowLog(t)
 	job := l.start(l.add(l.parents))
 	fill := func(action op.WorkflowAction, n int) {
@@ -442,6 +444,7 @@ func liveHeap() int {
 
 // Goal: suspended jobs and children take no more memory than is counted.
 func TestWorkflowMemory(t *testing.T) {
+	testtime.Heavy(t)
 	const n = 50_000
 	for name, fill := range map[string]func(*workflowLog, int){"suspended job": (*workflowLog).suspendMany, "child": (*workflowLog).finishMany} {
 		l := newWorkflowLog(t)

@@ -13,6 +13,7 @@ import (
 // Goal: what is collected comes back op by op, in entries within the bound,
 // chained, in page-aligned memory.
 func TestBuilder(t *testing.T) {
+	testtime.SampleChecks(t)
 	sizes := []int{0, 10, BatchBytesMax / 2, testtime.Size(BatchBytesMax+1, 3<<20)}
 	rapid.Check(t, func(t *rapid.T) {
 		var b Builder

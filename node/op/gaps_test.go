@@ -4,10 +4,13 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"github.com/mortarmq/mortarmq/internal/testtime"
 )
 
 // Goal: Gaps answers as a plain set of sequences does.
 func TestGaps(t *testing.T) {
+	testtime.SampleChecks(t)
 	rapid.Check(t, func(t *rapid.T) {
 		var gaps Gaps
 		var in [50]bool

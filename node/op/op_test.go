@@ -7,6 +7,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -184,6 +185,7 @@ func (o *Op) clean() {
 // Goal: every op decodes to what was encoded, Size is right, and every
 // proper prefix is refused.
 func TestOpRoundTrip(t *testing.T) {
+	testtime.SampleChecks(t)
 	rapid.Check(t, func(t *rapid.T) {
 		o := drawOp(t)
 		b := o.Append(nil)

@@ -4,6 +4,8 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"github.com/mortarmq/mortarmq/internal/testtime"
 )
 
 func drawSetting(t *rapid.T) Setting {
@@ -12,6 +14,7 @@ func drawSetting(t *rapid.T) Setting {
 
 // Goal: Overrides behave like a map, and stay a valid encoding.
 func TestOverrides(t *testing.T) {
+	testtime.SampleChecks(t)
 	rapid.Check(t, func(t *rapid.T) {
 		var o Overrides
 		model := map[Setting]uint64{}

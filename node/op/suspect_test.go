@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"github.com/mortarmq/mortarmq/internal/testtime"
 )
 
 // golden returns the bytes of hex text with blanks.
@@ -79,6 +81,7 @@ func TestLeaveInDocs(t *testing.T) {
 // Goal: suspects come back as they were named, up to the limit, and nothing
 // else decodes.
 func TestSuspects(t *testing.T) {
+	testtime.SampleChecks(t)
 	rapid.Check(t, func(t *rapid.T) {
 		n := rapid.SampledFrom([]int{0, 1, 2, 50, SuspectsMax}).Draw(t, "n")
 		var want []Suspect

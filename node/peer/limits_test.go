@@ -7,6 +7,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/fault"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/net"
 	"pgregory.net/rapid"
 
@@ -162,6 +163,7 @@ func TestIDsWrap(t *testing.T) {
 // Goal: the reader returns the same packets wherever the stream is cut, and
 // holds at most twice what has arrived.
 func TestReader(t *testing.T) {
+	testtime.SampleChecks(t)
 	rapid.Check(t, func(t *rapid.T) {
 		var stream []byte
 		sizes := rapid.SliceOfN(rapid.SampledFrom([]int{0, 1, 100, 5000, keptBytes}), 1, 5).Draw(t, "sizes")

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/net"
 	"pgregory.net/rapid"
 )
@@ -204,6 +205,7 @@ func (w *world) restart(m *modelNode) {
 // newer one is up. Once the network works again, all are connected, even if one
 // has moved.
 func TestRandomNetwork(t *testing.T) {
+	testtime.SampleChecks(t)
 	rapid.Check(t, func(t *rapid.T) {
 		w := newWorld(t, rapid.IntRange(2, 3).Draw(t, "nodes"))
 		mover := rapid.SampledFrom(w.nodes).Draw(t, "mover")

@@ -42,10 +42,7 @@ func FuzzFaults(f *testing.F) {
 // second fault at each step of the election or recovery that follows.
 func TestTwoFaults(t *testing.T) {
 	testtime.CollectLess(t)
-	stride := 11
-	if testtime.IsSlow() {
-		stride = 1
-	}
+	stride := testtime.Sample(11, 1)
 	s := setup{founders: 3, voters: 3, nodes: 3, limits: usual, badDisk: nobody}
 	s.limits.batch, s.limits.entries = 1, 1
 	firsts, seconds := placements(10), placements(32)

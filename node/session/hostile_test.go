@@ -7,12 +7,14 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
 // Goal: whatever bytes arrive, in whatever pieces, nothing panics, nothing
 // grows beyond its bound, and other connections are not disturbed.
 func TestHostileBytes(t *testing.T) {
+	testtime.SampleChecks(t)
 	rapid.Check(t, func(t *rapid.T) {
 		w := newWorld(Config{})
 		w.check = func(w *world) {

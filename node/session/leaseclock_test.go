@@ -6,6 +6,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -54,6 +55,7 @@ func TestWallClock(t *testing.T) {
 // accepted and gaps between turns are at most a second, and stands still
 // otherwise.
 func TestLeaseClock(t *testing.T) {
+	testtime.SampleChecks(t)
 	rapid.Check(t, func(t *rapid.T) {
 		var l leaseClock
 		now := clock.Reading{Mono: 5_000_000_000, Wall: 9}
@@ -109,6 +111,7 @@ func TestLeaseClockInAStall(t *testing.T) {
 // all the time since the member's last sign of life, and for more than a second
 // up to now.
 func TestBlames(t *testing.T) {
+	testtime.SampleChecks(t)
 	rapid.Check(t, func(t *rapid.T) {
 		var l leaseClock
 		now := clock.Reading{Mono: 5_000_000_000}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/fault"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
@@ -294,6 +295,7 @@ func (r *poisonRun) unsettled() (n uint64) {
 // time to backoff, all poisons die and nothing else does, and no healthy
 // message counts more than two failed attempts.
 func TestOnlyPoisonsDie(t *testing.T) {
+	testtime.SampleChecks(t)
 	rapid.Check(t, func(rt *rapid.T) {
 		millis := func(name string, values ...int64) clock.Duration {
 			return clock.Duration(rapid.SampledFrom(values).Draw(rt, name)) * clock.Millisecond

@@ -7,6 +7,7 @@ import (
 	"unsafe"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/session/internal/conn"
@@ -92,6 +93,7 @@ func TestDeclaredFrames(t *testing.T) {
 // Goal: at most 65 536 sequences of a partition are delivered and unsettled.
 // Then first deliveries wait until one of them is settled.
 func TestUnsettledBound(t *testing.T) {
+	testtime.Heavy(t)
 	k := newConsumer(t, 1, wire.MaxUnsettled+10)
 	b := &reusingBroker{world: k.world}
 	k.s.broker = b

@@ -7,6 +7,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/node/session/internal/conn"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -90,6 +91,7 @@ func (c *sharingClient) round() {
 // partitions is settled after its first delivery. No partition holds more than
 // half.
 func TestShareCredit(t *testing.T) {
+	testtime.SampleChecks(t)
 	rapid.Check(t, func(t *rapid.T) {
 		partitions := rapid.IntRange(1, 20).Draw(t, "partitions")
 		c := &sharingClient{t: t, w: newWorld(Config{DeliveryLease: clock.Hour}), window: uint64(rapid.IntRange(1, 40).Draw(t, "credit"))}

@@ -9,6 +9,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
@@ -96,6 +97,7 @@ func (r *randomRun) checkFirsts() {
 // sent what it does not own; first deliveries are in log order; the volatile
 // state agrees with the ledger; and in the end every message is settled.
 func TestRandomRuns(t *testing.T) {
+	testtime.SampleChecks(t)
 	rapid.Check(t, func(t *rapid.T) {
 		r := newRun(t)
 		for range rapid.IntRange(1, 120).Draw(t, "steps") {
@@ -108,6 +110,7 @@ func TestRandomRuns(t *testing.T) {
 
 // Goal: whatever is under way, a stop answers what is committed and ends.
 func TestRandomStops(t *testing.T) {
+	testtime.SampleChecks(t)
 	rapid.Check(t, func(t *rapid.T) {
 		r := newRun(t)
 		for range rapid.IntRange(1, 60).Draw(t, "steps") {

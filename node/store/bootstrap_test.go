@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/disk"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/sim/simdisk"
 	"pgregory.net/rapid"
 )
@@ -12,6 +13,7 @@ import (
 // space and continues, at whatever request it was met, and over crashes too. If
 // there is too little space from the start, it refuses the directory instead.
 func TestBootstrapOnFullDisk(t *testing.T) {
+	testtime.SampleChecks(t)
 	rapid.Check(t, func(t *rapid.T) {
 		w := newWorld(t, rapid.Uint64().Draw(t, "seed"))
 		for range rapid.IntRange(1, 3).Draw(t, "lives") {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/simdisk"
 	"pgregory.net/rapid"
@@ -74,6 +75,7 @@ func (m *model) check(t *rapid.T, w *world) {
 // of the rest a prefix is, over crashes at any point of anything, recovery
 // included.
 func TestCrashes(t *testing.T) {
+	testtime.SampleChecks(t)
 	rapid.Check(t, func(t *rapid.T) {
 		w := newWorld(t, rapid.Uint64().Draw(t, "seed"))
 		w.opts.JournalFileBytesMin = rapid.SampledFrom([]int64{0, 16 << 10}).Draw(t, "smallest file")
@@ -153,6 +155,7 @@ func (m *model) append(t *rapid.T, w *world, epoch op.Epoch) {
 // does. What was truncated durably never comes back, and ReadJournal returns
 // what is there.
 func TestTruncations(t *testing.T) {
+	testtime.SampleChecks(t)
 	rapid.Check(t, func(t *rapid.T) {
 		w := newWorld(t, rapid.Uint64().Draw(t, "seed"))
 		m := &model{}

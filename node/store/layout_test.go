@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/simdisk"
 	"pgregory.net/rapid"
@@ -149,6 +150,7 @@ func (r *replicaRun) interrupt(t *rapid.T) {
 // The size of segments changes with the epoch, also while records wait in a
 // checkpoint. Each run has other options.
 func TestFilesFollowLog(t *testing.T) {
+	testtime.SampleChecks(t)
 	rapid.Check(t, func(t *rapid.T) {
 		seed := rapid.Uint64().Draw(t, "seed")
 		leader := newWorld(t, seed)

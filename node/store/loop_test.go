@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/sim/simdisk"
 	"pgregory.net/rapid"
 )
@@ -55,6 +56,7 @@ func TestCrashLoop(t *testing.T) {
 // the store, and no lost file, makes recovery return less, or something else,
 // without a report.
 func TestRotAnywhere(t *testing.T) {
+	testtime.SampleChecks(t)
 	rapid.Check(t, func(t *rapid.T) {
 		w := newWorld(t, rapid.Uint64().Draw(t, "seed"))
 		m := &model{}

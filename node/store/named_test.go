@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/disk"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/simdisk"
@@ -17,6 +18,7 @@ import (
 // something is unreported. A full disk, and epochs and checkpoints that need
 // the superblock at the same time, only delay the report.
 func TestFlushedFilesAreNamed(t *testing.T) {
+	testtime.SampleChecks(t)
 	rapid.Check(t, func(t *rapid.T) {
 		w := newWorld(t, rapid.Uint64().Draw(t, "seed"))
 		m := &model{}
@@ -100,6 +102,7 @@ func (w *world) act(t *rapid.T, m *model, epoch *op.Epoch, cuts bool) {
 // synced, whatever a power loss leaves. So a file that is named and has no
 // header is damaged.
 func TestNamedFilesHaveHeaders(t *testing.T) {
+	testtime.SampleChecks(t)
 	rapid.Check(t, func(t *rapid.T) {
 		w := newWorld(t, rapid.Uint64().Draw(t, "seed"))
 		m := &model{}

@@ -52,6 +52,7 @@ func (m *model) startWithoutApp(w *world) {
 // that was not appended. They can append on a full disk too, because a start
 // takes no more space than it frees.
 func TestQuickRestarts(t *testing.T) {
+	testtime.SampleChecks(t)
 	testtime.CollectLess(t)
 	rapid.Check(t, func(t *rapid.T) {
 		w := newWorld(t, rapid.Uint64().Draw(t, "seed"))
@@ -129,6 +130,7 @@ func TestFilesFollowBytes(t *testing.T) {
 // or by what is above durableTo if that is more, whatever the journal holds. It
 // reads that one more time, not more often.
 func TestStartCopiesHalfAFile(t *testing.T) {
+	testtime.SampleChecks(t)
 	rapid.Check(t, func(t *rapid.T) {
 		w := newWorld(t, rapid.Uint64().Draw(t, "seed"))
 		w.opts.JournalFileBytes = 256 << 10
@@ -194,7 +196,7 @@ func TestStartCutOff(t *testing.T) {
 func TestStartAfterFailedSync(t *testing.T) {
 	testtime.CollectLess(t)
 	failures := 0
-	for _, entries := range []int{1, 3, 21} {
+	for _, entries := range testtime.Sample([]int{3}, []int{1, 3, 21}) {
 		for fail := 1; fail <= 4; fail++ {
 			for steps, ended := 1, false; !ended; steps++ {
 				w, last := secondLife(t, uint64(steps), entries, false)

@@ -111,7 +111,7 @@ func TestNothingGoesBeforeBothSlots(t *testing.T) {
 // of the start that chooses it leaves a slot to start from.
 func TestFailedSlotIsTaken(t *testing.T) {
 	testtime.CollectLess(t)
-	const rounds = 2000
+	rounds := testtime.Sample(300, 2000)
 	taken := 0
 	for seed := range uint64(rounds) {
 		w := newWorld(t, seed)

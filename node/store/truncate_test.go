@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/simdisk"
 	"pgregory.net/rapid"
@@ -153,6 +154,7 @@ func TestManyTruncations(t *testing.T) {
 // again, with appends, checkpoints and crashes between, is what its model is.
 // What can be read of it is right.
 func TestTruncatedLog(t *testing.T) {
+	testtime.SampleChecks(t)
 	rapid.Check(t, func(t *rapid.T) {
 		l := &log{w: newWorld(t, rapid.Uint64().Draw(t, "seed"))}
 		w := l.w

@@ -1,12 +1,16 @@
 package plan
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/mortarmq/mortarmq/internal/testtime"
+)
 
 // Goal: a mutant is another valid plan, follows from its seed, leaves its
 // parent alone, and stays bounded over many generations.
 func TestMutate(t *testing.T) {
 	p, same := DrawCluster(1), 0
-	for seed := range uint64(500) {
+	for seed := range uint64(testtime.Sample(50, 500)) {
 		before := p.String()
 		mutant := Mutate(p, seed)
 		text := mutant.String()

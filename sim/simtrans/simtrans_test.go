@@ -36,7 +36,7 @@ func TestSeeds(t *testing.T) {
 	}
 	seeds := uint64(120)
 	if testing.Short() || !testtime.IsSlow() {
-		seeds = 30
+		seeds = testtime.Sample[uint64](5, 30)
 	}
 	marks := map[string]int{}
 	requests, answered, effects := 0, 0, uint64(0)
@@ -54,7 +54,7 @@ func TestSeeds(t *testing.T) {
 	}
 	t.Logf("%d seeds, %d effects, %d of %d requests answered", seeds, effects, answered, requests)
 	for _, name := range wanted {
-		if marks[name] == 0 && !testing.Short() {
+		if marks[name] == 0 && !testing.Short() && !testtime.IsSampled() {
 			t.Errorf("no seed came to: %s", name)
 		}
 	}
@@ -64,7 +64,7 @@ func TestSeeds(t *testing.T) {
 // over all effects, and different seeds in different hashes.
 func TestSameSeedSameRun(t *testing.T) {
 	seen := map[[2]uint64]bool{}
-	for seed := uint64(1); seed <= 10; seed++ {
+	for seed := uint64(1); seed <= testtime.Sample[uint64](2, 10); seed++ {
 		a, b := Run(Options{Seed: seed}), Run(Options{Seed: seed})
 		if a.Hash != b.Hash || a.Effects != b.Effects {
 			t.Errorf("seed %d: %v and %v", seed, &a, &b)

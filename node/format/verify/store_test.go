@@ -10,6 +10,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/disk"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/store"
@@ -201,6 +202,7 @@ func (b *broker) work(begin bool) {
 // Goal: a first start that is cut off anywhere leaves no damage, and the next
 // one begins again.
 func TestFirstStartCrashes(t *testing.T) {
+	testtime.SampleChecks(t)
 	rapid.Check(t, func(t *rapid.T) {
 		b := &broker{t: t, d: simdisk.New(simdisk.Options{Seed: rapid.Uint64().Draw(t, "seed"), Capacity: 1 << 30})}
 		for range rapid.IntRange(1, 3).Draw(t, "lives") {
@@ -221,6 +223,7 @@ func TestFirstStartCrashes(t *testing.T) {
 // Goal: in what a store leaves behind at any crash, also in recovery, verify
 // finds no damage, and recovery accepts it.
 func TestStoreCrashes(t *testing.T) {
+	testtime.SampleChecks(t)
 	rapid.Check(t, func(t *rapid.T) {
 		b := &broker{t: t, d: simdisk.New(simdisk.Options{Seed: rapid.Uint64().Draw(t, "seed"), Capacity: 1 << 30})}
 		for range rapid.IntRange(1, 4).Draw(t, "lives") {
@@ -251,6 +254,7 @@ func TestStoreCrashes(t *testing.T) {
 // When a copy of it is put back, with what lies behind the checkpoint, neither
 // verify nor the broker finds any.
 func TestPutBack(t *testing.T) {
+	testtime.SampleChecks(t)
 	rapid.Check(t, func(t *rapid.T) {
 		const dir = "topics/1/1"
 		b := &broker{t: t, d: simdisk.New(simdisk.Options{Seed: rapid.Uint64().Draw(t, "seed"), Capacity: 1 << 30})}

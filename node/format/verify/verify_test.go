@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/store/segment"
@@ -196,6 +197,7 @@ func TestEveryBadRecord(t *testing.T) {
 
 // Goal: no bytes anywhere make a check or a dump panic, hang, or change a file.
 func TestAnyRot(t *testing.T) {
+	testtime.SampleChecks(t)
 	pristine, _, _, _ := directory(t)
 	var paths []string
 	for path := range pristine {

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/format/verify"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -57,7 +58,7 @@ func (w *world) addHole(r *rand.Rand, part op.PartitionID, m *gapModel, segment 
 // checkpoints and recoveries. What the last checkpoint names stays whole, all
 // that is kept can be read, and in the end no other file is left.
 func TestGaps(t *testing.T) {
-	for seed := range *gapSeeds {
+	for seed := range testtime.Sample(7, *gapSeeds) {
 		r, o := rand.New(rand.NewPCG(seed, 2)), smallOptions()
 		o.RecoverWait = clock.Duration(seed % 2)
 		w, logs := newWorld(t, seed, o), make([]gapModel, 1+seed%7)

@@ -3,6 +3,7 @@ package segment
 import (
 	"testing"
 
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/prng"
@@ -13,6 +14,7 @@ import (
 // index of many pieces leads to each record, whether the segment is active or
 // sealed. Recovery reads little of it.
 func TestLargeSegment(t *testing.T) {
+	testtime.Heavy(t)
 	o := Options{SegmentMaxBytes: 64 << 20, TailBytesMax: 1, ReadCacheBytes: 1, Owner: 1}
 	w := newWorld(t, 11, o)
 	w.recover(nil)

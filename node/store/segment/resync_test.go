@@ -5,6 +5,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/disk"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/simdisk"
@@ -18,7 +19,7 @@ func TestDamageAndRottenIndex(t *testing.T) {
 	pristine, base := world.d, from[0].Base
 	for _, seq := range []op.Sequence{base, base + 1, base + 12, base + 27, base + 40, 300} {
 		for entry := range 9 {
-			for _, at := range []int{0, 7, 17, 19, 23, 30} {
+			for _, at := range testtime.Sample([]int{17}, []int{0, 7, 17, 19, 23, 30}) {
 				w := *world
 				w.d = pristine.Clone()
 				path, off, _ := offsetOf(&w, base, seq)

@@ -6,6 +6,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/disk"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/simdisk"
@@ -16,6 +17,7 @@ import (
 // returns the right record or reports it as damaged. The other partition is not
 // affected. Damage of indexes alone is no damage.
 func TestRotAnywhere(t *testing.T) {
+	testtime.SampleChecks(t)
 	world, at := filled(t, smallOptions())
 	pristine := world.d
 	rapid.Check(t, func(t *rapid.T) {

@@ -6,11 +6,13 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/node/format"
 )
 
 // Goal: tails come back in their order, and no buffer grows with their number.
 func TestSavedTails(t *testing.T) {
+	testtime.SampleChecks(t)
 	rapid.Check(t, func(t *rapid.T) {
 		var saved savedTails
 		var want [][]byte

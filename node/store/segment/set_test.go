@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/simdisk"
@@ -290,6 +291,7 @@ func (m *machine) expect(t *rapid.T) {
 // disks, the set holds what the model holds, and after a crash exactly what was
 // flushed.
 func TestSetAgainstModel(t *testing.T) {
+	testtime.SampleChecks(t)
 	rapid.Check(t, func(t *rapid.T) {
 		m := &machine{t: t}
 		o := smallOptions()

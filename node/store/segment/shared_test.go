@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/work"
@@ -65,6 +66,7 @@ func (w *world) files() (own int, shared int64) {
 // segment when it has a tail's worth of records, and the shared segments never
 // have much more than what is in use.
 func TestSharedTails(t *testing.T) {
+	testtime.Heavy(t)
 	w := newWorld(t, 5, sharingOptions())
 	w.recover(nil)
 	const size, last = 100, 60
@@ -114,6 +116,7 @@ func TestSharedTails(t *testing.T) {
 // Goal: damage in a shared segment hits the records that lie there, and no
 // others. What the partition is sent after that is not lost.
 func TestSharedSegmentDamaged(t *testing.T) {
+	testtime.Heavy(t)
 	w := newWorld(t, 5, sharingOptions())
 	w.recover(nil)
 	w.share(1, 100)

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/simdisk"
@@ -38,7 +39,7 @@ func (m *cutModel) add(part op.PartitionID, size int, seal bool) *format.Record 
 // recoveries. What the last checkpoint names stays whole, all after a cut can
 // be read, and in the end no other file is left.
 func TestCuts(t *testing.T) {
-	for seed := range *cutSeeds {
+	for seed := range testtime.Sample(7, *cutSeeds) {
 		r, o := rand.New(rand.NewPCG(seed, 1)), smallOptions()
 		o.RecoverWait = clock.Duration(seed % 2)
 		w, logs := newWorld(t, seed, o), make([]cutModel, 1+seed%7)

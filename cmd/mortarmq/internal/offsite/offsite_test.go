@@ -20,6 +20,7 @@ import (
 	"github.com/mortarmq/mortarmq/broker"
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/client/admin"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/node/backup"
 )
 
@@ -190,7 +191,7 @@ func TestSmallChunks(t *testing.T) {
 func TestInterruptions(t *testing.T) {
 	s := newSite(t, "")
 	s.publish(300)
-	for _, overtakes := range []int{0, 1, 4} {
+	for _, overtakes := range testtime.Sample([]int{0}, []int{0, 1, 4}) {
 		for at, wasReached := int32(1), true; wasReached; at++ {
 			must(s.take(s.writer(time.Minute, nil)))
 			s.publish(5)

@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/broker"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/node/backup"
 	"github.com/mortarmq/mortarmq/node/format"
 )
@@ -33,6 +34,7 @@ func (w watchedReads) Read(ctx context.Context, path string, offset int64, into 
 // Goal: a restore that is killed at any read, or fails with KeepPartial, goes
 // on with what it has. No broker starts on the directory meanwhile.
 func TestRestoreGoesOn(t *testing.T) {
+	testtime.Heavy(t)
 	s := newSite(t, "")
 	s.publish(2500)
 	must(s.take(s.writer(0, nil)))

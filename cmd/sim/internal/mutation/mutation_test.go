@@ -12,6 +12,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/mortarmq/mortarmq/internal/testtime"
 )
 
 // subject fails if it gets "broken", or if it miscounts its argument's letters.
@@ -151,6 +153,7 @@ func TestFailsOnce(t *testing.T) {
 // credit, a test that fails only once kills nothing, and a resumed trial has
 // the same verdicts without running a test again.
 func TestOperandsAndJudges(t *testing.T) {
+	testtime.Heavy(t)
 	root, dir := newModule(t), t.TempDir()
 	for name, text := range operands {
 		must(t, os.WriteFile(filepath.Join(root, name), []byte(text), 0o644))
