@@ -68,7 +68,7 @@ func (r *Replica) onAppended(now clock.Instant, m *Message) {
 	r.advanceCommit()
 }
 
-// checkForLoss notices a follower that has reconnected with fewer entries than
+// checkForLoss notices a follower that has reconnected without entries that
 // it had reported as flushed. Its flushes no longer count, and each Append
 // tells it to become a learner until it answers as one.
 func (r *Replica) checkForLoss(p *peer, m *Message) {
@@ -79,7 +79,10 @@ func (r *Replica) checkForLoss(p *peer, m *Message) {
 		p.flushed = 0
 	}
 	firstAnswer := !p.nextKnown // on this connection
-	if firstAnswer && m.Last.Number < p.flushed {
+	// An old copy of a directory may have a deposed leader's entries in place
+	// of the lost ones, so its log need not be shorter.
+	lostThisEpoch := p.flushed >= r.epochStart && m.LastEpoch < r.promised
+	if firstAnswer && (m.Last.Number < p.flushed || lostThisEpoch) {
 		r.config.Coverage.Reach("replica.follower_lied")
 		p.lostEntries = true
 	}

@@ -73,9 +73,13 @@ func (w *peerWatch) onMessage(c *replicated, m *replica.Message) {
 	p := c.node.Replica().Progress(m.From)
 	if p.Lied && !w.lied {
 		w.lies++
-		c.node.Logf(host.Error, "node %d had synced op %d, and came back with op %d: "+
+		origin := ""
+		if m.Last.Number >= p.Flushed { // the numbers alone would show no loss
+			origin = " of an earlier epoch"
+		}
+		c.node.Logf(host.Error, "node %d had synced op %d, and came back with op %d%s: "+
 			"its disk loses synced data, or its directory is an older copy; it does not count until it has caught up",
-			c.id(m.From), p.Flushed, m.Last.Number)
+			c.id(m.From), p.Flushed, m.Last.Number, origin)
 	}
 	w.lied = p.Lied
 }
