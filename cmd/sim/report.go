@@ -28,6 +28,8 @@ func (c *config) print(p *plan.Plan, r *sim.Result, took time.Duration) {
 		verdict(p, r), p.Seed, r.Events, work, seconds(r), took.Seconds(), seconds(r)/max(took.Seconds(), 1e-9))
 	if r.Refused != "" {
 		fmt.Fprintf(c.stdout, "the broker refused to run, as required after %s: %s\n", r.Beyond, r.Refused)
+	} else if r.Beyond != "" && c.readable && r.Status != sim.Held {
+		fmt.Fprintf(c.stdout, "the run had a fault outside the fault model: %s\n", r.Beyond)
 	} else if r.Beyond != "" {
 		fmt.Fprintf(c.stdout, "held despite a fault outside the fault model: %s\n", r.Beyond)
 	}
