@@ -234,3 +234,12 @@ func TestFailuresThatDoNotKill(t *testing.T) {
 		t.Error("a process that a signal has ended gets a verdict")
 	}
 }
+
+// Goal: mutants share no run in which one is likely to hide the other.
+func TestGroups(t *testing.T) {
+	short, long := &run{isTest: true}, &run{isTest: true, baseline: outcome{Cost: shortTest}}
+	group, other := []*Mutant{{Line: 1}}, &Mutant{Line: 2, Tries: 5}
+	if !mayJoin(long, group, other) || mayJoin(short, group, other) || mayJoin(long, group, &Mutant{Line: 1, Tries: 5}) {
+		t.Error("only mutants of different lines may share a test, and only a long one")
+	}
+}

@@ -7,12 +7,15 @@ import (
 	"math"
 	"path/filepath"
 	"slices"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 )
 
-// groupMax is the most mutants that are on in one run.
-const groupMax = 16
+const (
+	groupMax  = 16                     // mutants that are on in one run
+	shortTest = 100 * time.Millisecond // of CPU
+)
 
 // Trial gives the mutants of a program to its judges.
 type Trial struct {
@@ -148,7 +151,7 @@ func (t *Trial) tryPromising(j *Judge) error {
 func (t *Trial) startGroup(j *Judge, r *run, mutants []*Mutant) (rest []*Mutant) {
 	var group []*Mutant
 	for _, m := range mutants {
-		if i := slices.Index(m.untried, r); i >= 0 && mayJoin(group, m) {
+		if i := slices.Index(m.untried, r); i >= 0 && mayJoin(r, group, m) {
 			m.untried = slices.Delete(m.untried, i, i+1)
 			group = append(group, m)
 		} else {
@@ -159,7 +162,12 @@ func (t *Trial) startGroup(j *Judge, r *run, mutants []*Mutant) (rest []*Mutant)
 	return rest
 }
 
-func mayJoin(group []*Mutant, m *Mutant) bool {
+func mayJoin(r *run, group []*Mutant, m *Mutant) bool {
+	// A short test is often the only one of its rule, so a mutant that another
+	// hides there would survive. Sharing the run would also save little.
+	if r.isTest && r.baseline.Cost < shortTest {
+		return len(group) == 0
+	}
 	// Most mutants die in their first runs, so groups begin small.
 	if len(group) > m.Tries || len(group) == groupMax {
 		return false
