@@ -53,6 +53,17 @@ func TestLostFlush(t *testing.T) {
 	s.require(s.Commit() == 1, "three of five commit")
 }
 
+// Goal: a flush counts as lost also if the follower returns with as many
+// entries of an earlier leader.
+func TestFlushReplacedByOldCopy(t *testing.T) {
+	s := soloLeader(t, 5)
+	s.receive(s.flushReport(1, 1))
+	s.reconnect(1)
+	s.receive(logOf(1).message(KindAppended, 1, s.Epoch()))
+	s.receive(s.flushReport(2, 1))
+	s.require(s.Progress(1).Lied && s.Commit() == 0, "two of five do not commit")
+}
+
 // Goal: a node that is elected while it truncates its log does not take the
 // dropped entries for flushed ones of its own epoch.
 func TestElectedWhileTruncating(t *testing.T) {
