@@ -1,7 +1,7 @@
 """Brings a run back to its place, and holds the job if it cannot get there.
 
 Each call of the workflow arrives here first. In a checked run, saved calls return in the order in
-which they ended. All others wait until the place is reached. docs/design/deploys.md has the rules.
+which they ended. All others wait until the place is reached. See docs/design/legacy-replay.md.
 """
 
 from __future__ import annotations
