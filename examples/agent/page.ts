@@ -5,7 +5,7 @@ const query = new URLSearchParams(location.search);
 const run = query.get("run");
 const path = `/runs/${encodeURIComponent(run ?? "")}`;
 const element = (id: string) => document.getElementById(id)!;
-let approval: { turn: number; text: string } | undefined;
+let question: string | undefined;
 
 async function post(route: string, fields: object = {}): Promise<string> {
   const headers = { "content-type": "application/json" };
@@ -15,10 +15,11 @@ async function post(route: string, fields: object = {}): Promise<string> {
 }
 
 function showStatus(status: Record<string, unknown>, state: string | undefined): void {
-  approval = state ? undefined : (status.approval as typeof approval);
-  element("proposal").textContent = approval?.text ?? "";
-  element("approval").hidden = !approval;
-  element("state").textContent = state ?? (approval ? "waiting for approval" : "working");
+  const subjects = (status.questions ?? {}) as Record<string, string>;
+  question = state ? undefined : Object.keys(subjects)[0];
+  element("proposal").textContent = question ? subjects[question]! : "";
+  element("approval").hidden = !question;
+  element("state").textContent = state ?? (question ? "waiting for approval" : "working");
 }
 
 element("ask").addEventListener("submit", async (event) => {
@@ -26,8 +27,7 @@ element("ask").addEventListener("submit", async (event) => {
   const fields = Object.fromEntries(new FormData(event.target as HTMLFormElement));
   location.search = String(new URLSearchParams({ ...fields, run: await post("/runs", fields) }));
 });
-const decide = (isAllowed: boolean) =>
-  post(`${path}/approval`, { turn: approval?.turn, isAllowed });
+const decide = (isAllowed: boolean) => post(`${path}/approval`, { question, isAllowed });
 element("approve").addEventListener("click", () => decide(true));
 element("deny").addEventListener("click", () => decide(false));
 addEventListener("unhandledrejection", ({ reason }) => (element("state").textContent = reason));

@@ -3,6 +3,7 @@
 import type { AddressInfo } from "node:net";
 import { fileURLToPath } from "node:url";
 import express from "express";
+import { ConflictError, NotFoundError } from "mortarmq";
 import { agent, app } from "./tasks.js";
 
 // A tenant who pays gets a larger budget.
@@ -24,13 +25,18 @@ web.post("/runs", async ({ body }, response) => {
 });
 
 web.post("/runs/:id/address", async ({ params }, response) => {
-  const options = { expires: "2h", status: ["approval"], baseUrl: process.env.BROKER_PUBLIC_URL };
+  const options = { expires: "2h", status: ["questions"], baseUrl: process.env.BROKER_PUBLIC_URL };
   response.json(await agent.job(params.id).streamUrl(options));
 });
 
 web.post("/runs/:id/approval", async ({ params, body }, response) => {
-  const signal = `approval-${Number(body.turn)}`;
-  response.json(await agent.job(params.id).signal(signal, body.isAllowed === true, { id: signal }));
+  try {
+    await agent.job(params.id).signal(String(body.question), body.isAllowed === true);
+    response.json("sent");
+  } catch (error) {
+    if (!(error instanceof ConflictError || error instanceof NotFoundError)) throw error;
+    response.json("closed"); // The question is already answered, or the run has ended.
+  }
 });
 
 const server = web.listen(Number(process.env.PORT ?? 3000), "127.0.0.1", (error) => {

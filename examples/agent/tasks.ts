@@ -2,7 +2,7 @@
 import { App, Reject } from "mortarmq";
 import { complete, tools } from "./mocks.js";
 
-export const app = new App({ strict: true, checkReplay: true });
+export const app = new App({ edition: "0.8" });
 
 // A job's key is its tenant. Each gets 600 tokens a minute, and none waits for another.
 app.queue("model", { fair: true, max_rate_per_key: "600/m", max_burst: 600 });
@@ -10,7 +10,7 @@ app.queue("model", { fair: true, max_rate_per_key: "600/m", max_burst: 600 });
 // A call of the model is a child, so that it waits for its budget without holding a worker.
 const think = app.task(
   "think",
-  { queue: "model", cost: 100, inheritKey: true, attempts: 5, backoff: "1s" },
+  { queue: "model", cost: 100, attempts: 5, backoff: "1s" },
   async ({ transcript }: { transcript: string[] }, job) => {
     const reply = await complete(transcript, (token) => job.write(token), job.signal);
     await job.reportCost(reply.tokens); // replaces the estimate of 100
@@ -35,11 +35,11 @@ export const agent = app.task(
 
       let isAllowed = true;
       if (call.tool === "refund") {
-        // Each turn has its own signal, so a second click cannot approve the next refund.
-        await job.setStatus("approval", { turn, text: `Refund order ${call.order}?` });
-        isAllowed = (await job.waitForSignal(`approval-${turn}`, { timeout: "1h" })) === true;
-        await job.setStatus("approval", null);
+        // The answer applies only to this subject, so a second click cannot approve the next refund.
+        const subject = `Refund order ${call.order}?`;
+        isAllowed = (await job.ask(`approval-${turn}`, subject, { timeout: "1h" })) === true;
       }
+      // These tools deduplicate by `key`, so retries are safe. Any other tool needs `atMostOnce`.
       const output = await job.step(`tool-${turn}`, async ({ key }) => {
         const head = `\n\n→ ${call.tool}(${call.order}): `;
         await job.write(head);

@@ -5,7 +5,7 @@ from decimal import Decimal
 
 import mortarmq
 
-app = mortarmq.App(strict=True, check_replay=True)
+app = mortarmq.App(edition="0.8")
 
 
 @dataclass

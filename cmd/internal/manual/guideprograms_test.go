@@ -72,7 +72,7 @@ func compileTypeScript(t *testing.T, dir string, guides []guide) error {
 }
 
 // goPackages are those that a guide's statements may use.
-var goPackages = strings.Fields(`cmp context encoding/json errors fmt log log/slog maps os slices strconv strings testing time github.com/jackc/pgx/v5
+var goPackages = strings.Fields(`cmp context encoding/json errors fmt log log/slog maps os slices strconv strings sync testing time github.com/jackc/pgx/v5
 	mortarmq/broker mortarmq/broker/brokertest mortarmq/client mortarmq/client/task mortarmq/wire/api`)
 
 // goGuide surrounds the setup and the statements of a guide. Each has a scope
@@ -81,7 +81,7 @@ const goGuide = `
 t.Run(%q, func(t *testing.T) {
 	ctx := t.Context()
 	c, err := client.Dial(ctx, client.Options{Addrs: []string{os.Getenv("MORTARMQ_ADDR")}})
-	app := task.NewApp(c, task.AppOptions{Strict: true})
+	app := task.NewApp(c, task.AppOptions{Edition: "0.8"})
 	_ = app
 	{
 %s

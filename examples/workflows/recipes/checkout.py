@@ -1,8 +1,9 @@
 import mortarmq
+from saga import tell_support, undo_order
 from services import app, charge, ship
 
 
-@app.task
+@app.task(on_dead=tell_support, on_cancel=undo_order)
 def checkout(order: int) -> None:
     job = mortarmq.current_job()
     job.set_status("paid", job.step("charge", charge, order))

@@ -1,10 +1,24 @@
+from collections.abc import Callable
+from contextlib import suppress
+
 import mortarmq
-from services import app, charge, notify, refund, release, reserve, ship
+from services import app, charge, notify, refund, release, reserve, ship, stop_shipment
 
 
-@app.task(attempts=5)
-def take_payment(order: int) -> str:
-    return charge(order)
+def undo(order: int, may_have_begun: Callable[[str], bool]) -> str:
+    job = mortarmq.current_job()
+    if may_have_begun("ship") and not job.step("stop", stop_shipment, order):
+        return "shipped"
+    if may_have_begun("charge"):
+        job.step("refund", refund, order)
+    if may_have_begun("reserve"):
+        job.step("release", release, order)
+    return "undone"
+
+
+@app.task
+def undo_order(ended: mortarmq.Ended) -> str:
+    return undo(ended.arguments["order"], ended.may_have_begun)
 
 
 @app.task
@@ -12,28 +26,14 @@ def tell_support(ended: mortarmq.Ended) -> None:
     notify(f"order {ended.arguments['order']} is stuck: {ended.error}")
 
 
-@app.task
-def undo_order(ended: mortarmq.Ended) -> None:
-    job = mortarmq.current_job()
-    if "ship" in ended.steps:
-        return
-    for child in ended.children():
-        if child.name == "charge" and "refund" not in ended.steps:
-            job.step("refund", refund, child.result)
-    if "reserve" in ended.steps and "release" not in ended.steps:
-        job.step("release", release, ended.arguments["order"])
-
-
 @app.task(on_dead=tell_support, on_cancel=undo_order)
 def fulfil(order: int) -> str:
     job = mortarmq.current_job()
-    job.step("reserve", reserve, order)
-    payment = job.call("charge", take_payment, order)
-    job.wait_for_signal("packed")
-    try:
-        job.options(attempts=3, backoff="200ms").step("ship", ship, order)
-    except mortarmq.StepFailed:
-        job.step("refund", refund, payment)
-        job.step("release", release, order)
-        return "refunded"
-    return "shipped"
+    steps = job.options(attempts=3, backoff="200ms", timeout="30s")
+    with suppress(mortarmq.StepFailed):
+        steps.step("reserve", reserve, order)
+        steps.step("charge", charge, order)
+        if job.wait_for_signal("packed", timeout="14d") is not None:
+            steps.step("ship", ship, order)
+            return "shipped"
+    return undo(order, lambda step: True)

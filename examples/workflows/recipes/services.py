@@ -1,31 +1,75 @@
 """The app of the recipes, and stand-ins for the services that they call."""
 
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+
 import mortarmq
 
+#: What has happened in the outside world, such as "charge 17".
 effects: list[str] = []
+#: The effects that can no longer happen, because their undo has been requested.
+closed: set[str] = set()
+#: Tests inject failures here, under keys such as "before charge" and "after charge".
+faults: dict[str, Callable[[], None]] = {}
+_lock = threading.Lock()
+
+
+@contextmanager
+def _request(action: str) -> Iterator[None]:
+    if fault := faults.get(f"before {action}"):
+        fault()
+    with _lock:
+        yield
+    if fault := faults.get(f"after {action}"):
+        fault()
+
+
+def _do(action: str, order: int) -> None:
+    """Ignore a repeat, and reject a request that arrives after its undo."""
+    effect = f"{action} {order}"
+    with _request(action):
+        if effect in closed:
+            raise mortarmq.Reject(f"order {order} is closed")
+        if effect not in effects:
+            effects.append(effect)
+
+
+def _undo(action: str, original: str, order: int) -> None:
+    """Reverse the original action once, and only if it has happened."""
+    effect = f"{original} {order}"
+    with _request(action):
+        if effect in effects and effect not in closed:
+            effects.append(f"{action} {order}")
+        closed.add(effect)
 
 
 def reserve(order: int) -> None:
-    effects.append(f"reserve {order}")
+    _do("reserve", order)
 
 
 def release(order: int) -> None:
-    effects.append(f"release {order}")
+    _undo("release", "reserve", order)
 
 
 def charge(order: int) -> str:
-    effects.append(f"charge {order}")
+    _do("charge", order)
     return f"payment-{order}"
 
 
-def refund(payment: str) -> None:
-    effects.append(f"refund {payment}")
+def refund(order: int) -> None:
+    _undo("refund", "charge", order)
 
 
 def ship(order: int) -> None:
-    if order == 13:
-        raise ConnectionError("the carrier does not answer")
-    effects.append(f"ship {order}")
+    _do("ship", order)
+
+
+def stop_shipment(order: int) -> bool:
+    """Make sure that the parcel never leaves. Return False if it already has."""
+    with _request("stop"):
+        closed.add(f"ship {order}")
+        return f"ship {order}" not in effects
 
 
 def notify(text: str) -> None:
@@ -40,8 +84,10 @@ def ask_model(transcript: list[str]) -> str:
 
 
 def run_tool(command: str) -> str:
-    effects.append(command)
+    """Unlike the shop's services, a tool cannot recognize a repeat."""
+    with _request("run"):
+        effects.append(command)
     return "it worked"
 
 
-app = mortarmq.App(strict=True, check_replay=True, history="7d", history_steps=True)
+app = mortarmq.App(edition="0.8", history="7d")

@@ -1,10 +1,12 @@
 """Runs each recipe with a real broker, and checks that the manual prints it as it is."""
 
+import threading
 import time
 from collections.abc import Iterator
 from datetime import timedelta
 from pathlib import Path
 
+import mortarmq
 import pytest
 from agent import agent
 from approval import claim
@@ -12,42 +14,103 @@ from chat import Question, ask
 from checkout import buy
 from graph import build_all
 from saga import fulfil
-from services import app, effects
+from services import app, charge, closed, effects, faults
 
 PATIENCE = 120
 
+SHIPPED = ["reserve 1", "charge 1", "ship 1"]
+REFUNDED = ["reserve 1", "charge 1", "refund 1", "release 1"]
+RELEASED = ["reserve 1", "release 1"]
+# The effects with which an order must end if it gets no further than each point.
+OUTCOMES = {
+    "before reserve": [],
+    "after reserve": RELEASED,
+    "before charge": RELEASED,
+    "after charge": REFUNDED,
+    "before ship": REFUNDED,
+    "after ship": SHIPPED,
+}
+
 
 @pytest.fixture(autouse=True)
-def worker(mortarmq_broker: object) -> Iterator[None]:
+def worker(mortarmq_broker: object) -> Iterator[mortarmq.Worker]:
     effects.clear()
-    with app.worker(concurrency=4):
-        yield
+    closed.clear()
+    faults.clear()
+    with app.worker(concurrency=4, grace=0) as running:
+        yield running
 
 
-def await_effects(*wanted: str) -> None:
-    end = time.monotonic() + PATIENCE
-    while len(effects) < len(wanted) and time.monotonic() < end:
-        time.sleep(0.02)
-    assert effects == list(wanted)
+def disconnect() -> None:
+    raise ConnectionError("the service does not respond")
 
 
-def test_a_saga_ships_or_refunds() -> None:
-    for order, end, last in [
-        (1, "shipped", ["ship 1"]),
-        (13, "refunded", ["refund payment-13", "release 13"]),
-    ]:
-        effects.clear()
-        handle = fulfil.publish(order)
-        handle.signal("packed")
-        assert handle.result(timeout=PATIENCE) == end
-        assert effects == [f"reserve {order}", f"charge {order}", *last]
+def hang_once(point: str) -> threading.Event:
+    """Block a request until its job is told to stop. The event says that it hangs."""
+    reached = threading.Event()
+
+    def hang() -> None:
+        del faults[point]
+        reached.set()
+        mortarmq.current_job().sleep(PATIENCE)
+
+    faults[point] = hang
+    return reached
 
 
-def test_a_cancel_undoes_a_saga() -> None:
-    handle = fulfil.publish(2)
-    await_effects("reserve 2", "charge 2")
+def cancel_and_await_hook(handle: mortarmq.JobHandle) -> None:
     handle.cancel()
-    await_effects("reserve 2", "charge 2", "refund payment-2", "release 2")
+    end = time.monotonic() + PATIENCE
+    while not list(
+        app.get_queue("default").search(task="saga.undo_order", state="done")
+    ):
+        assert time.monotonic() < end
+        time.sleep(0.1)
+
+
+def test_a_saga_ships() -> None:
+    handle = fulfil.publish(1)
+    handle.signal("packed")
+    assert handle.result(timeout=PATIENCE) == "shipped"
+    assert effects == SHIPPED
+
+
+@pytest.mark.parametrize("point", OUTCOMES)
+def test_a_saga_survives_a_lost_request_or_response(point: str) -> None:
+    faults[point] = disconnect
+    # The order may end before a separate signal would arrive.
+    packed = fulfil.options(unique="1", if_running="join", signal=("packed", True))
+    result = packed.publish(1).result(timeout=PATIENCE)
+    assert effects == OUTCOMES[point]
+    assert result == ("shipped" if effects == SHIPPED else "undone")
+
+
+@pytest.mark.parametrize("point", OUTCOMES)
+def test_a_saga_survives_a_cancel(point: str) -> None:
+    reached = hang_once(point)
+    handle = fulfil.publish(1)
+    handle.signal("packed")
+    assert reached.wait(PATIENCE)
+    cancel_and_await_hook(handle)
+    assert effects == OUTCOMES[point]
+
+
+@pytest.mark.parametrize("point", ["after stop", "before refund", "after refund"])
+def test_the_hook_finishes_a_cancelled_compensation(point: str) -> None:
+    faults["before ship"] = disconnect
+    reached = hang_once(point)
+    handle = fulfil.publish(1)
+    handle.signal("packed")
+    assert reached.wait(PATIENCE)
+    cancel_and_await_hook(handle)
+    assert effects == REFUNDED
+
+
+def test_unknown_starts_undo_everything() -> None:
+    charge(1)  # as if by a worker that has recorded nothing
+    cancel_and_await_hook(fulfil.options(delay="1h").publish(1))
+    assert effects == ["charge 1", "refund 1"]
+    assert closed == set(SHIPPED)
 
 
 def test_the_first_decision_counts() -> None:
@@ -80,12 +143,24 @@ def test_a_graph_is_built_in_order() -> None:
 @pytest.mark.parametrize("allowed", [True, False])
 def test_an_agent_asks_first(allowed: bool) -> None:
     handle = agent.publish("please tidy up")
-    proposal = handle.status("proposal", timeout=PATIENCE)
-    assert (proposal["command"], effects) == ("tidy up", [])
-    handle.signal(proposal["signal"], "maybe")  # no bool, so it is set aside
-    handle.signal(proposal["signal"], allowed)
+    assert handle.status("questions", timeout=PATIENCE) == {"allow-0": "tidy up"}
+    assert effects == []
+    handle.signal("allow-0", "maybe")  # no bool, so it is set aside
+    handle.signal("allow-0", allowed)
     assert handle.result(timeout=PATIENCE).endswith("worked" if allowed else "allowed")
     assert effects == ["tidy up"] * allowed
+
+
+def test_a_deploy_does_not_repeat_a_command(worker: mortarmq.Worker) -> None:
+    reached = hang_once("after run")
+    handle = agent.publish("please tidy up")
+    handle.status("questions", timeout=PATIENCE)
+    handle.signal("allow-0", True)
+    assert reached.wait(PATIENCE)
+    worker.stop()
+    with app.worker():
+        assert handle.result(timeout=PATIENCE).startswith("check whether 'tidy up'")
+    assert effects == ["tidy up"]
 
 
 def test_the_manual_has_this_code() -> None:
