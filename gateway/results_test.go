@@ -290,20 +290,23 @@ func TestWaitsFitMemory(t *testing.T) {
 	n.makeQueue("q")
 	id, receipt := n.started()
 	var waits sync.WaitGroup
-	for range 3 {
+	// On a busy machine, part of one large burst would time out at the broker.
+	// Those waits would poll from then on, and never fill the limit.
+	const limit, burst = 1638, 100
+	for begun := burst; begun <= 1800; begun += burst {
 		cl := testbroker.Dial(t, n.ClientAddr(), "")
-		for range 600 {
+		for range burst {
 			waits.Go(func() {
 				if j, err := cl.WaitJob(t.Context(), "q", id, client.JobOptions{}); err != nil || j.State != "done" {
 					t.Error(j.State, err)
 				}
 			})
 		}
+		n.awaitJobWaits(min(begun, limit))
 	}
-	n.awaitJobWaits(1638)
 	take := n.waitFor(t, id)
 	n.job(id+"?wait=300ms").has("state", "running")
-	n.awaitJobWaits(1638)
+	n.awaitJobWaits(limit)
 	n.post("q/ack", resultAck(receipt, "1", ""))
 	take().has("result", "1")
 	waits.Wait()
