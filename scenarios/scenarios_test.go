@@ -41,7 +41,7 @@ func TestScenarios(t *testing.T) {
 			if again, err := plan.Parse(p.String()); err != nil || again.String() != p.String() {
 				t.Errorf("it changes when it is written and read: %v\n%s", err, p)
 			}
-			testtime.OneIn(t, 16)
+			testtime.OneIn(t, 32)
 			for _, e := range p.Events {
 				if e.When != "" { // it must not wait in vain
 					p.Reach = append(p.Reach, "when."+e.When)

@@ -117,6 +117,7 @@ func TestShutdownReportsAPeerThatDoesNotEnd(t *testing.T) {
 // Goal: two ends that shut down at the same time lose nothing of what each
 // still sends, and both report success.
 func TestSimultaneousShutdown(t *testing.T) {
+	testtime.Heavy(t)
 	for _, tr := range allTransports {
 		t.Run(string(tr), func(t *testing.T) {
 			noLeaks(t)

@@ -15,7 +15,7 @@ import (
 // Goal: of many requests, 256 at a time, each gets its own Response, on
 // every transport.
 func TestEveryResponseIsMatched(t *testing.T) {
-	total := uint64(testtime.Size(20_000, 100_000))
+	total := uint64(testtime.Size(testtime.Sample(4000, 20_000), 100_000))
 	if poison {
 		total = 10_000 // the race detector is slow
 	}
