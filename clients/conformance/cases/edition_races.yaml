@@ -1,0 +1,139 @@
+# The edition's rules keep_races and end_handler, and the timeout of a step.
+
+a timer keeps its win against a step:
+  edition: "0.8"
+  tasks:
+    order:
+      do:
+        - race:
+            - {step: quote, do: [reach: reporting, effect: quoted, value: quote]}
+            - list: [sleep: 100]
+        - {step: report, do: [effect: reporting, reach: quoted, sleep: 300]}
+        - {wait: pause, duration: 200ms}
+        - {step: bill, do: [effect: bill]}
+  events:
+    - publish: order
+    - expect: done
+    - effects: [reporting, quoted, bill]
+
+a saved step returns only after the calls that began before its end:
+  edition: "0.8"
+  tasks:
+    order:
+      do:
+        - together:
+            - list: [{step: quote, do: [reach: reporting, effect: quoted]}, {effect: quote, if: {run: 2}}]
+            - list:
+                - sleep: 100
+                - {effect: timer, if: {run: 2}}
+                - {step: report, do: [effect: reporting, reach: quoted, sleep: 300]}
+        - {wait: pause, duration: 200ms}
+  events:
+    - publish: order
+    - expect: done
+    - effects: [reporting, quoted, timer, quote]
+
+a removed step that overlapped another is held, and one proceed is enough:
+  needs: [deploys]
+  edition: "0.8"
+  tasks: &parallel
+    order:
+      do:
+        - together: &three
+            - &pack {step: pack, do: [effect: pack, reach: bill, reach: mail, sleep: 50]}
+            - &bill {step: bill, do: [effect: bill, reach: pack, reach: mail]}
+            - {step: mail, do: [effect: mail, reach: pack, reach: bill]}
+        - wait_for_signal: go
+  events:
+    - publish: order
+    - {expect: suspended, waits_for: go}
+    - deploy: {order: {do: [together: [*pack, *bill], wait_for_signal: go, step: ship, wait_for_signal: end]}}
+    - signal: go
+    - {expect: held, error: 'mail[\s\S]*overlapped'}
+    - proceed: order
+    - {expect: suspended, waits_for: end}
+    - signal: end
+    - expect: done
+    - counts: {pack: 1, bill: 1, mail: 1}
+
+a pool that shrinks continues:
+  needs: [deploys]
+  edition: "0.8"
+  tasks: *parallel
+  events:
+    - publish: order
+    - {expect: suspended, waits_for: go}
+    - deploy: {order: {do: [{together: *three, limit: 1}, wait_for_signal: go]}}
+    - signal: go
+    - expect: done
+    - counts: {pack: 1, bill: 1, mail: 1}
+
+a pool that shrinks continues when a failed step takes its only slot:
+  needs: [deploys, retry of a dead job]
+  edition: "0.8"
+  tasks:
+    order:
+      do:
+        - together: &two
+            - {step: pack, do: [effect: pack, reach: bill, sleep: 200, {fail: no box, if: {run: 1}}]}
+            - {step: bill, do: [effect: bill, reach: pack]}
+  events:
+    - publish: order
+    - expect: dead
+    - deploy: {order: {do: [{together: *two, limit: 1}]}}
+    - retry: order
+    - expect: done
+    - counts: {pack: 2, bill: 1}
+
+a removed step does not overlap the retry of the next:
+  needs: [deploys, retry of a dead job]
+  edition: "0.8"
+  tasks: {order: {do: [step: load, step: audit, {step: ship, do: [fail: no van]}]}}
+  events:
+    - publish: order
+    - expect: dead
+    - deploy: {order: {do: [step: load, step: ship, wait_for_signal: go]}}
+    - retry: order
+    - {expect: suspended, waits_for: go}
+    - signal: go
+    - expect: done
+
+a handler that outlasts its run does not keep the job from its retry:
+  needs: [events during a run]
+  edition: "0.8"
+  tasks:
+    order:
+      attempts: 2
+      do:
+        - catch: [{step: pack, do: [effect: pack, {fail: no box, if: {run: 1}}]}]
+          do: [reach: released]
+  events:
+    - publish: order
+    - expect: done
+    - effects: [pack, pack]
+    - effect: released
+
+the timeout of a step is a failure of that step:
+  needs: [timeouts, retries]
+  edition: "0.8"
+  tasks:
+    order:
+      do:
+        - catch: [{step: quote, options: {timeout: 100ms, attempts: 2}, do: [effect: quote, sleep: 60000]}]
+          of: step
+          do: [{wait: pause, duration: 10ms}, value: $error_type]
+  events:
+    - publish: order
+    - {expect: done, result: Timeout}
+    - effects: [quote, quote]
+
+the timeout of a step needs no edition, and ends with its step:
+  needs: [timeouts]
+  tasks:
+    order:
+      do:
+        - {catch: [{step: quote, options: {timeout: 100ms}, do: [sleep: 60000]}], of: step}
+        - {step: report, do: [sleep: 200, value: no quote]}
+  events:
+    - publish: order
+    - {expect: done, result: no quote}
