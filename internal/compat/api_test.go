@@ -217,22 +217,18 @@ func (r *recordedAPI) newMachinery(now []*types.Package) (names []string) {
 	return names
 }
 
-// writtenWithKeys matches the structs whose fields are optional, so that
-// programs name those which they set.
-var writtenWithKeys = regexp.MustCompile(`(Options|Selection|^Message|^Schedule)$`)
-
-// grownStructs returns the other structs of the client that have gained a
-// field. That breaks a literal without keys, which apidiff does not report. It
-// must be called after breaks.
-func (r *recordedAPI) grownStructs(now []*types.Package) (names []string) {
+// newUnkeyedStructs returns the new structs for applications that a program can
+// write without keys. Any struct may gain fields, which would break such a
+// literal. It must be called after breaks.
+func (r *recordedAPI) newUnkeyedStructs(now []*types.Package) (names []string) {
 	for _, p := range now {
-		old := r.checked[p.Path()]
-		if old == nil || !slices.Contains([]string{"client", "client/admin", "client/task"}, strings.TrimPrefix(p.Path(), module+"/")) {
+		if !slices.Contains(forApplications, strings.TrimPrefix(p.Path(), module+"/")) {
 			continue
 		}
-		for _, name := range old.Scope().Names() {
-			before := unkeyedFields(old.Scope().Lookup(name))
-			if before != nil && !writtenWithKeys.MatchString(name) && !slices.Equal(before, unkeyedFields(p.Scope().Lookup(name))) {
+		old := r.checked[p.Path()]
+		for _, name := range p.Scope().Names() {
+			isNew := old == nil || old.Scope().Lookup(name) == nil
+			if typ, isType := p.Scope().Lookup(name).(*types.TypeName); isType && isNew && unkeyedFields(typ) != nil {
 				names = append(names, p.Name()+"."+name)
 			}
 		}
@@ -298,8 +294,8 @@ func TestGoAPI(t *testing.T) {
 	}
 	all := releases(t)
 	last := records[all[len(all)-1]]
-	if grown := last.grownStructs(now); grown != nil {
-		t.Errorf("programs may write these structs without keys, so their fields must stay as they are: %v", grown)
+	if unkeyed := last.newUnkeyedStructs(now); unkeyed != nil {
+		t.Errorf("programs may write these new structs without keys, so give each a field `_ struct{}`: %v", unkeyed)
 	}
 	checkExports(t, last.newMachinery(now))
 }
@@ -364,19 +360,19 @@ func TestGoAPIFollowsAliases(t *testing.T) {
 	}
 }
 
-// Goal: a new field is found where a literal may lack keys, and only there.
-func TestGoAPIFindsGrownStructs(t *testing.T) {
+// Goal: a new struct is found if a literal may lack keys, and only then.
+func TestGoAPIFindsUnkeyedStructs(t *testing.T) {
 	const path = module + "/client"
-	const before = "package client; type (Entry struct{ A int }; Options struct{ A int }; Handle struct{ A, n int })"
+	const before = "package client; type Options struct{ A int }"
 	var records []*recordedAPI
-	for _, source := range []string{before, strings.ReplaceAll(before, "A", "A, B")} {
+	for _, source := range []string{before, before + "; type (Entry struct{ A int }; Handle struct{ A int; _ struct{} })"} {
 		r := parseAPI(t, &txtar.Archive{Files: []txtar.File{{Name: path, Data: []byte(source)}}})
 		if _, err := r.Import(path); err != nil {
 			t.Fatal(err)
 		}
 		records = append(records, r)
 	}
-	if got := records[0].grownStructs([]*types.Package{records[1].checked[path]}); fmt.Sprint(got) != "[client.Entry]" {
+	if got := records[0].newUnkeyedStructs([]*types.Package{records[1].checked[path]}); fmt.Sprint(got) != "[client.Entry]" {
 		t.Error(got)
 	}
 }
