@@ -146,9 +146,10 @@ func (r scriptRun) perform(s *statement) (value any, err error) {
 			err = errors.New("waited in vain for " + text)
 		}
 	case "await_published":
-		ctx, cancel := context.WithTimeout(r.ctx, 50*time.Millisecond)
+		job := must(r.world.tasks[text].Publish(r.ctx, r.world.app, caseArgs{}, task.PublishOptions{}))
+		ctx, cancel := context.WithTimeout(r.ctx, time.Second) // it also bounds the lookup that precedes the warning
 		defer cancel()
-		_, _ = must(r.world.tasks[text].Publish(r.ctx, r.world.app, caseArgs{}, task.PublishOptions{})).Result(ctx)
+		_, _ = job.Result(ctx)
 	case "log":
 		task.Log(r.ctx).InfoContext(r.ctx, text)
 	case "warn":

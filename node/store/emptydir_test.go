@@ -40,7 +40,8 @@ func TestNewerJournalIsNotEmpty(t *testing.T) {
 	w.start()
 	for w.recovered == nil && w.events[EventRefused]+w.events[EventDamage] == 0 && w.step() {
 	}
-	if w.events[EventRefused] != 1 || w.last.Path != path || w.last.Version != format.Newest+1 || !strings.HasPrefix(w.last.What, "SEGMENT_VERSION_TOO_NEW: "+path) {
+	if w.events[EventRefused] != 1 || w.last.Path != path || w.last.Version != format.Newest+1 ||
+		!strings.HasPrefix(w.last.What, "SEGMENT_VERSION_TOO_NEW: "+path) {
 		t.Fatalf("%v, %+v", w.events, w.last)
 	}
 	if !bytes.Equal(before, w.disk.ReadFile(path)) {
