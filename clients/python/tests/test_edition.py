@@ -6,6 +6,7 @@ import dataclasses
 import threading
 import uuid
 from collections.abc import Callable
+from datetime import timedelta
 from pathlib import Path
 from typing import Any
 
@@ -168,6 +169,50 @@ def test_the_default_of_a_parameter(mortarmq_broker: Broker) -> None:
         return refund.publish
 
     assert through_deploy(define, "EUR", "USD").result.json() == "EUR"
+
+
+def test_defaults_that_json_would_change(mortarmq_broker: Broker) -> None:
+    """Goal: a secret does not come back as asterisks, nor an unannotated default as text."""
+
+    class Mailer(pydantic.BaseModel):
+        port: int
+        password: pydantic.SecretStr
+
+    def define(app: mortarmq.App, number: int) -> Callable[[], Any]:
+        usual, days, guard = Mailer(port=number, password="sesame"), timedelta(number), object()
+
+        @app.task("remind")
+        def remind(mailer: Mailer = usual, pause=days, tries=number, lock: Any = guard) -> list:
+            mortarmq.current_job().wait_for_signal("go")
+            return [mailer.password.get_secret_value(), type(pause).__name__, tries]
+
+        return remind.publish
+
+    assert through_deploy(define, 1, 2).result.json() == ["sesame", "timedelta", 1]
+
+
+def test_a_map_with_results_of_several_types() -> None:
+    """Goal: another member of a union is not taken for a type with a renamed field."""
+    app = mortarmq.App(edition="0.8")
+
+    class Paid(TypedDict):
+        receipt: str
+
+    class Refused(TypedDict):
+        reason: str
+
+    @app.task
+    def pay(amount: int) -> Paid | Refused:
+        return Paid(receipt="r1") if amount else Refused(reason="empty")
+
+    @app.task
+    def payroll() -> list[Paid | Refused]:
+        return list(mortarmq.current_job().map("pay", pay, [1, 0]))
+
+    with app.testing() as test:
+        job = payroll.publish()
+        test.drain()
+        assert job.result() == [{"receipt": "r1"}, {"reason": "empty"}]
 
 
 def test_defaults_from_a_factory() -> None:

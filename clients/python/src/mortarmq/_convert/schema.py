@@ -37,6 +37,11 @@ class Record(NamedTuple):
     expects_extras: bool
 
 
+def typed_dict_name(record: Record) -> str:
+    """Name a TypedDict after its keys, so that the members of a union differ."""
+    return f"TypedDict({', '.join(sorted(record.fields))})"
+
+
 class Schema:
     """Reads and writes the values of one annotation."""
 
@@ -58,8 +63,9 @@ class Schema:
         #: The fields by which unions tell their members apart.
         self.tags = {tag for node in nodes for tag in _first_keys(node.get("discriminator"))}
         self.classes = {n["cls"]: _record(n) for n in nodes if n["type"] in ("model", "dataclass")}
-        self.class_names = {cls.__name__ for cls in self.classes}
         self.typed_dicts = [_record(node) for node in nodes if node["type"] == "typed-dict"]
+        self.class_names = {cls.__name__ for cls in self.classes}
+        self.class_names.update(map(typed_dict_name, self.typed_dicts))
         #: No class has an `==` of its own, which might look only at an id.
         self.compares_all_fields = all(map(_has_standard_eq, self.classes))
 

@@ -18,7 +18,7 @@ import pydantic_core
 from .._job import Renamed
 from .._values import JSON, to_json
 from .parts import SCALARS, SEQUENCES, rebuild
-from .schema import Record, Schema
+from .schema import Record, Schema, typed_dict_name
 
 
 class Site(NamedTuple):
@@ -64,7 +64,9 @@ def find_sites(
         )
         parts = ((k, v, getattr(made, record.fields.get(k, ""), None)) for k, v in given.items())
     elif isinstance(made, Mapping) and (record := _only_typed_dict(schema, made)):
-        yield Site(path, "TypedDict", given, made, record.fields, {})
+        yield Site(
+            path, typed_dict_name(record), given, made, record.fields, {}, schema.class_names
+        )
         parts = ((k, v, made.get(record.fields.get(k))) for k, v in given.items())
     elif isinstance(made, Mapping) and given.keys() == made.keys():
         parts = (("*", part, made[key]) for key, part in given.items())
@@ -100,6 +102,8 @@ def _plain_defaults(site: Site) -> JSON:
 
     def settle(part: object) -> object:
         if isinstance(part, Iterator | bytes):  # the spelling of bytes depends on the model
+            raise TypeError
+        if hasattr(type(part), "get_secret_value"):  # it would come back as asterisks
             raise TypeError
         return sorted(part, key=repr) if isinstance(part, set | frozenset) else part
 

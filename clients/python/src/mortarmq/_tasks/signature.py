@@ -12,6 +12,7 @@ import pydantic
 
 from .._convert.converter import Converter, parse_json
 from .._convert.hints import signature_of
+from .._convert.parts import SCALARS
 from .._convert.stable import Load, Site
 from .._hooks import Ended
 from .._job import Decline
@@ -29,6 +30,7 @@ class Signature:
         self._named: dict[str, Converter] = {}
         self._others: Converter | None = None  # of **kwargs
         self._required: set[str] = set()
+        self._stable_defaults: JSON = {}  # those that a workflow records
         self._last_shape: tuple[object, ...] = ()  # of a call that fits, because `bind` is slow
         #: The name of a hook's parameter. It is empty for any other task.
         self.ended_parameter = ""
@@ -55,6 +57,9 @@ class Signature:
             self._named[name] = converter
             if p.default is p.empty:
                 self._required.add(name)
+            elif name in hints or type(p.default) in (*SCALARS, list, tuple, dict):
+                # Any other default, such as a timedelta, would come back as text.
+                self._stable_defaults[name] = p.default
         self.result = Converter(strictness, "result", hints.get("return", Any))
 
     def _converter(self, name: str) -> Converter:
@@ -112,7 +117,7 @@ class Signature:
 
         def load() -> tuple[JSON, list[Site]]:
             arguments, sites = self.load(given, may_decline), []
-            if defaults := {n: v for n, v in self.defaults().items() if n not in given}:
+            if defaults := {n: v for n, v in self._stable_defaults.items() if n not in given}:
                 sites.append(
                     Site("", "the task", given, None, {n: n for n in self._named}, defaults)
                 )
