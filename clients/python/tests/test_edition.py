@@ -427,3 +427,14 @@ def test_a_hook_gets_the_key_of_a_step(mortarmq_broker: Broker, round: int) -> N
         job.cancel()
         until(lambda: refunded)
     assert refunded == [charged]
+
+
+@pytest.mark.parametrize("options", [{}, {"inherit_key": False}, {"without": ["inherit_key"]}])
+def test_a_parent_can_keep_its_key(options: dict[str, Any]) -> None:
+    app = mortarmq.App(edition="0.8")
+    child = app.task("child")(lambda: bool(mortarmq.current_job().key))
+    parent = app.task("parent", **options)(lambda: mortarmq.current_job().call("child", child))
+    with app.testing() as test:
+        job = parent.options(key="acme").publish()
+        test.drain()
+        assert job.result() == (not options)

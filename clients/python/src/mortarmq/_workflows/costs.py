@@ -40,7 +40,7 @@ async def refund_cost(job: HeldJob) -> None:
 
 def with_inherited_key(parent: HeldJob, child: Sender) -> Sender:
     # Unlike the option, the edition's rule passes itself on, and a child can decline it.
-    if "inherit_key" in parent.rules | child.task.rules and parent.item.get("key"):
+    if "inherit_key" in parent.rules and parent.item.get("key"):
         if child.options.get("inherit_key") is False:
             return child
         child = child.with_options({"inherit_key": True})
