@@ -3,7 +3,6 @@
 from collections.abc import Iterator
 
 import pytest
-
 from mortarmq import _workflows
 from mortarmq._worker import legacy_search
 from mortarmq._workflows.legacy import replay
