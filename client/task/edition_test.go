@@ -308,3 +308,18 @@ func TestEditionSwitch(t *testing.T) {
 		wantText(t, fmt.Sprintf("%q %q", steps[0].Facts, steps[1].Facts), `"" ""`)
 	})
 }
+
+// Goal: a signal without a value answers no question. It would decode as "no".
+func TestAnswerWithoutValue(t *testing.T) {
+	asking := func(ctx context.Context) (string, error) {
+		answer, _, err := task.Ask[bool](ctx, "approve", "order 138", task.AskOptions{})
+		return fmt.Sprint(answer), err
+	}
+	deploying(t, edition, func(d *deployment) {
+		d.run(asking)
+		for _, value := range []any{nil, (*bool)(nil), true} {
+			wantText(t, d.job.Signal(d.t.Context(), "approve", value), "<nil>")
+		}
+		wantText(t, d.run(asking), `done: "true"`)
+	})
+}

@@ -104,7 +104,7 @@ func (q *question) await(ctx context.Context, saved *api.Step) (*api.Step, error
 		return nil, err
 	}
 	wait := request{Action: wire.WorkflowWaitSignal, Name: q.name, Signal: q.name, Question: true}
-	checks := signalChecks{q.name: signalCheck(q.into)}
+	checks := signalChecks{q.name: answerCheck(q.into)}
 	// The question opens before it is shown, or a quick answer would be early.
 	if saved == nil {
 		q.facts.Type = r.recordType(typeAt(q.into))
@@ -122,6 +122,21 @@ func (q *question) await(ctx context.Context, saved *api.Step) (*api.Step, error
 		return nil, err
 	}
 	return r.awaitSignals(ctx, wait, q.timeout, checks)
+}
+
+// answerCheck is signalCheck, but refuses a signal without a value unless the
+// type can be nil. encoding/json would make it the answer false or 0.
+func answerCheck(into pointer) func([]byte) error {
+	check, t := signalCheck(into), typeAt(into)
+	if check == nil || t.Kind() == reflect.Pointer || t.Kind() == reflect.Slice || t.Kind() == reflect.Map {
+		return check
+	}
+	return func(text []byte) error {
+		if len(text) == 0 || string(bytes.TrimSpace(text)) == "null" {
+			return fmt.Errorf("it has no value, but the answer must have the type %v", t)
+		}
+		return check(text)
+	}
 }
 
 // show stores the status of the questions, unless it has that value.
