@@ -1,7 +1,6 @@
 package replay
 
 import (
-	"cmp"
 	"context"
 	"slices"
 	"sync"
@@ -307,7 +306,9 @@ func (s *Sequencer) rerun() {
 }
 
 func (s *Sequencer) stop(err error) {
-	s.stopped = cmp.Or(s.stopped, err)
+	if s.stopped == nil { // it is written once, because Probe then reads it without mu
+		s.stopped = err
+	}
 	s.release(s.stopped, everyone)
 }
 
