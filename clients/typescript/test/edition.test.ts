@@ -418,3 +418,22 @@ test("parallel questions show their subjects, and a double click is reported", a
   assert.deepEqual(await job.result(), [false, 120]);
   assert.equal(count(/1 other answers to the question "legal"/), 1);
 });
+
+test("a name that is used twice is not retried, and holds a job that had got further", async (t) => {
+  for (const [badRun, error] of [
+    [1, /used twice/],
+    [2, /diverged.*used twice/],
+  ] as const) {
+    const { app } = setUp(t);
+    let runs = 0;
+    const task = app.task("order", { attempts: 3 }, async (_, job) => {
+      await job.step("pay", () => {});
+      if (++runs >= badRun) await job.step("pay", () => {});
+      await job.wait("pause", "1h");
+    });
+    const recorder = app.testing();
+    await task.publish();
+    await assert.rejects(recorder.drain(), error);
+    assert.equal(runs, badRun);
+  }
+});

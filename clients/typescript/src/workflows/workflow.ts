@@ -613,10 +613,10 @@ export class Workflow implements Calls {
     const perform = () => {
       checkName("a step", name);
       if (this.#names.has(name)) {
-        throw invalid(
-          `the name "${name}" is used twice in this workflow: in a loop, add a number to it, ` +
-            `or give waitForSignal a step`,
-        );
+        const problem = `the name "${name}" is used twice in this workflow`;
+        // Earlier code got further, so a rollback heals the job.
+        if (this.#session.options.rules.has("rejectMistakes")) this.holdIfReplaying(problem);
+        throw mistake(`${problem}: in a loop, add a number to it, or give waitForSignal a step`);
       }
       if (!this.stepBegan) this.#session.host?.onSteps([]);
       this.stepBegan = true;
