@@ -23,7 +23,8 @@ const (
 	RuleCheckReplay
 	// RuleTimeoutPerStep is Options.TimeoutPerStep, except that the context has
 	// a Deadline until the job's first step. So a plain task keeps its
-	// deadline.
+	// deadline. Until then context.WithTimeout ignores a later deadline, so a
+	// workflow that limits its whole run in that way must set the option.
 	RuleTimeoutPerStep
 	// RuleFollowRetries is ResultOptions.FollowRetries, for Job.Result too.
 	RuleFollowRetries
