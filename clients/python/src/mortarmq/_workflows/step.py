@@ -9,6 +9,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 
 from .._convert.converter import StepConverter
+from .._convert.parts import SCALARS
 from .._convert.stable import load_stably
 from .._durations import seconds
 from .._errors import ConflictError, InvalidError, MortarMQError
@@ -62,6 +63,15 @@ class Step:
             return NO_INPUT
         args, keywords = self._function.args, self._function.keywords
         return self._options.get("input", (args, keywords) if args or keywords else NO_INPUT)
+
+    @property
+    def may_modify_input(self) -> bool:
+        parts = (
+            *self._function.args,
+            *self._function.keywords.values(),
+            self._options.get("input"),
+        )
+        return not SCALARS.issuperset(map(type, parts))
 
     @property
     def has_ended(self) -> bool:

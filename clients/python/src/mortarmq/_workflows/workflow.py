@@ -249,7 +249,7 @@ class Workflow(Run):
                         raise
                     await step.fail(self.failures, error)
                 else:
-                    if compared:
+                    if compared and step.may_modify_input:
                         self._comparison.warn_if_modified(name, step.input, compared["args"])
                     return await step.save(value)
         if step.record["state"] != "done":
