@@ -108,7 +108,7 @@ type handler struct {
 	listenAddr string // as configured
 	lastBackup *lastBackup
 
-	zeroLimitLogged sync.Once
+	zeroLimitLogged *sync.Once
 }
 
 // Addr returns the address that the port listens on.
@@ -254,7 +254,8 @@ func Handler(q Querier, o Options) http.Handler {
 
 func newHandler(q Querier, o Options) handler {
 	return handler{
-		node: q, options: o, process: metrics.Process(), limits: newLimits(),
+		zeroLimitLogged: new(sync.Once),
+		node:            q, options: o, process: metrics.Process(), limits: newLimits(),
 		snapshots: &snapshotCache{node: q, lock: budget{free: 1}, latest: &snapshot{}},
 		past:      &sampleHistory{topics: map[string]*topicHistory{}}, reasons: &reasons{},
 		histories:  &historyReader{lock: budget{free: 1}},
