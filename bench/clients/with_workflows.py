@@ -6,7 +6,11 @@ import mortarmq
 from workflows import UNDER_WAY, measure
 
 VARIANT = os.environ.get("BENCH_VARIANT")
-rules = {"strict": True, "check_replay": True} if VARIANT == "before" else {"edition": "0.8"}
+rules = (
+    {"strict": True, "check_replay": True}
+    if VARIANT == "before"
+    else {"edition": "0.8"}
+)
 app = mortarmq.App(os.environ["BENCH_ADDR"], **rules)
 
 
