@@ -346,7 +346,7 @@ export class Queue<T = unknown, R = unknown> {
    */
   async setLimit(
     key: string,
-    limits: Omit<KeyLimits, "max_running"> & { max_running?: number | "unlimited" },
+    limits: KeyLimits | (Omit<KeyLimits, "max_running"> & { max_running?: number | "unlimited" }),
   ): Promise<LimitInfo> {
     refuseUnknown("setLimit", limits, { max_rate: 1, max_burst: 1, max_running: 1 });
     const call = { expect: "max_burst", query: { key, ...limits } };

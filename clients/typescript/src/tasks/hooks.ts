@@ -77,7 +77,7 @@ export interface EndedChild {
 
 /** A Task whose handler takes an Ended. */
 interface HookTask {
-  run: (ended: EndedWithStarts<never>) => Promise<unknown>;
+  run: (ended: Ended<never>) => Promise<unknown>;
 }
 
 export interface HookOptions {

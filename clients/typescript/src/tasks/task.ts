@@ -163,11 +163,12 @@ interface Backend {
 /** Arguments can be left out if none is required. */
 type Given<Input> = {} extends Input ? Input | void : Input;
 
-/** A test need not give a hook the methods of its Ended. */
+/** A test need not give a hook its children or its starts. */
 type GivenInPlace<Input> =
   | Given<Input>
-  | (Input extends EndedWithChildren<unknown>
-      ? Omit<Input, "children" | "stepKey" | "mayHaveBegun">
+  | (Input extends EndedWithChildren<unknown> ? Omit<Input, "children"> : never)
+  | (Input extends EndedWithStarts<unknown>
+      ? Omit<Input, "children" | "begun" | "stepKey" | "mayHaveBegun">
       : never);
 
 const publishOptions = {
