@@ -127,7 +127,8 @@ func TestFailures(t *testing.T) {
 			work(t, app)
 			_, err := must(printPage.Publish(t.Context(), app, task.None{}, task.PublishOptions{})).Result(t.Context())
 			wantText(t, err, cause)
-			if strings.Count(log.String(), "task=print") != c.attempts || strings.Count(log.String(), "level=ERROR") != 1 {
+			if strings.Count(log.String(), "a job has failed") != c.attempts || !strings.Contains(log.String(), "task=print") ||
+				strings.Count(log.String(), "level=ERROR") != 1 {
 				t.Errorf("want %d failures, the last one an error:\n%v", c.attempts, log)
 			}
 		})
