@@ -29,3 +29,6 @@ durations as text: [go]
 await: [go]
 # A fake has no worker, and in Go the code around Work needs no hooks.
 process hooks: [go, fake]
+# In Go, a type has its own MarshalJSON, and a step's context is its writer.
+codecs: [go]
+writers: [go]

@@ -40,6 +40,12 @@ PLACE = re.compile(r"(go|python|typescript)( broker| fake)?|broker|fake")
 PATIENCE_SECONDS = 60
 KEYWORDS = {"else": "otherwise"}
 ABSENT: Any = object()
+ENCODED = {"encode": lambda value: f"<{value}>", "decode": lambda text: f"decoded {text}"}
+CODECS = {
+    "text": ENCODED,
+    "bad encode": ENCODED | {"encode": lambda _: 1 / 0},
+    "bad decode": ENCODED | {"decode": lambda _: 1 / 0},
+}
 
 case_numbers = itertools.count()
 
@@ -147,6 +153,7 @@ class Run:
         if job.id:  # or it is called in place
             world.jobs[label] = world.tasks[task].options(queue=job.queue).job(job.id)
         self.variables = arguments | {"run": world.runs[label]}
+        self.writers: dict[str, Callable[[object], Any]] = {}
         self.children: dict[str, mortarmq.Child[Any]] = {}
 
     def variable(self, name: str) -> Any:
@@ -293,7 +300,9 @@ class Run:
     async def do_retry_later(self, delay: str) -> None:
         raise mortarmq.RetryLater(delay)
 
-    async def do_step(self, name: str, do: Script = (), options: Words | None = None) -> Any:
+    async def do_step(
+        self, name: str, do: Script = (), options: Words | None = None, codec: str = ""
+    ) -> Any:
         def plain() -> Any:
             return finish(self.script(do))
 
@@ -301,6 +310,8 @@ class Run:
             return await self.script(do)
 
         function = coroutine if self.world.is_async else plain
+        if codec:
+            options = (options or {}) | CODECS[codec]
         steps = self.job if options is None else self.job.options(**self.expand(options))
         return await self.outcome(steps.step(self.expand(name), function))
 
@@ -338,6 +349,12 @@ class Run:
 
     async def do_write(self, value: Any) -> None:
         await self.outcome(self.job.write(self.expand(value)))
+
+    async def do_writer(self, name: str) -> None:
+        self.writers[name] = self.job.writer()
+
+    async def do_write_to(self, name: str, value: Any) -> None:
+        await self.outcome(contextvars.Context().run(self.writers[name], self.expand(value)))
 
     async def do_report_cost(self, cost: int) -> None:
         await self.outcome(self.job.report_cost(cost))

@@ -5,7 +5,7 @@ from __future__ import annotations
 import functools
 import marshal
 import sys
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from datetime import time
 from typing import Any, cast
 
@@ -34,6 +34,9 @@ _TUPLE = "mortarmq.tuple"
 class Converter:
     """Converts the values of one place, such as "argument x". Each refusal is a TypeError."""
 
+    #: Follows each cure for a value that JSON cannot carry.
+    _other_cure = ""
+
     def __init__(self, strictness: Strictness, place: str, hint: Any) -> None:
         self._strictness = strictness
         self._place = place
@@ -44,7 +47,7 @@ class Converter:
             pass  # a field may name a class that is defined later, so the first use tries again
         except pydantic.PydanticSchemaGenerationError as error:
             problem = f"{hint!r} cannot travel as JSON: use an id, a dataclass or a pydantic model"
-            raise TypeError(strictness.text(place, problem)) from error
+            raise TypeError(strictness.text(place, problem + self._other_cure)) from error
 
     @functools.cached_property
     def _schema(self) -> Schema:
@@ -80,12 +83,13 @@ class Converter:
                 return data
             arrived = schema.read(data)
         except (ValueError, RecursionError) as error:
-            raise self._refusal(error) from None
+            raise TypeError(f"{self._refusal(error)}{self._other_cure}") from None
 
         if schema.compares_all_fields and is_equal(value, arrived):
             return data
         if loss := self._dropped_key(value, checked) or self._find_loss(checked, data, arrived):
-            self._strictness.tell(self._place, loss.problem, loss.cure, path=path_text(loss.path))
+            cure = loss.cure + self._other_cure
+            self._strictness.tell(self._place, loss.problem, cure, path=path_text(loss.path))
         return data
 
     def load(self, data: bytes, may_decline: bool = False) -> Any:
@@ -193,6 +197,41 @@ class StepConverter(Converter):
         value = super().load(data, may_decline)
         has_marks = self._hint is pydantic.JsonValue and _TUPLE.encode() in data
         return restore_tuples(value) if has_marks else value
+
+
+class AnnotatedStep(StepConverter):
+    """Converts the value of a step by its function's annotation."""
+
+    _other_cure = ", or give the step the options encode and decode"
+
+
+class EncodedStep(StepConverter):
+    """Converts the value of a step by its options `encode` and `decode`."""
+
+    _other_cure = ", or make encode return plain JSON"
+
+    def __init__(
+        self,
+        strictness: Strictness,
+        place: str,
+        encode: Callable[[Any], object],
+        decode: Callable[[Any], object],
+    ) -> None:
+        super().__init__(strictness, place, None)
+        self._encode, self._decode = encode, decode
+
+    def dump(self, value: object) -> bytes:
+        return super().dump(self._apply("encode", self._encode, value))
+
+    def load(self, data: bytes, may_decline: bool = False) -> Any:
+        return self._apply("decode", self._decode, super().load(data))
+
+    def _apply(self, option: str, function: Callable[[Any], object], value: object) -> object:
+        try:
+            return function(value)
+        except Exception as error:
+            problem = f"{option} has raised {type(error).__name__}: {error}"
+            raise TypeError(self._strictness.text(self._place, problem)) from error
 
 
 def _list_paged_parts(value: object) -> object:

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime
+from inspect import iscoroutinefunction
 from typing import Any, Literal, TypeAlias, TypedDict, cast, get_args
 
 from .._durations import Duration, seconds
@@ -88,6 +89,12 @@ class StepOptions(TypedDict, total=False):
     """What a replay compares in place of the arguments, such as the item that a closure uses."""
     compare: bool
     """False keeps a replay from comparing the arguments, for example if they include the time."""
+    numbered: bool
+    """Adds "#1", "#2" and so on to the name. Calls of one name must not run at the same time."""
+    encode: Callable[[Any], object]
+    """Turns the function's value into plain JSON, for a type that you cannot annotate."""
+    decode: Callable[[Any], object]
+    """Reverses `encode`. The step always returns what this returns, also in its first run."""
 
 
 class CallOptions(JobOptions, total=False):
@@ -160,8 +167,10 @@ def check_values(options: Mapping[str, Any], known: frozenset[str]) -> None:
             raise TypeError(f'retired_patches is a list of names, as ["new-tax"], not {value!r}')
         elif name == "former_names" and not _is_list_of_text(value):
             raise TypeError(f'former_names is a list of names, as ["mail.send"], not {value!r}')
-        elif name in ("strict", "check_replay", "at_most_once", "compare"):
+        elif name in ("strict", "check_replay", "at_most_once", "compare", "numbered"):
             check_switch(name, value)
+        elif name in ("encode", "decode") and (iscoroutinefunction(value) or not callable(value)):
+            raise TypeError(f"{name} is a plain function of one value, not {value!r}")
         elif name == "reject_on":
             error_classes(value)
         elif name in ("delay", "backoff"):

@@ -15,7 +15,8 @@ _NO_NAMES = dict.fromkeys(("mortarmq_job", "mortarmq_queue", "mortarmq_task"), "
 
 
 def _current() -> HeldJob | None:
-    job = running_job.get() or (running_step.get() or [None])[0]
+    step = running_step.get()
+    job = running_job.get() or (step.owner if step else None)
     return held_of(job) if isinstance(job, Job) else None
 
 

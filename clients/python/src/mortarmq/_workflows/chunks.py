@@ -29,7 +29,8 @@ _PAUSE_SECONDS = 1
 _IN_PARALLEL = (
     "a replay could repeat or omit a chunk that is written in parallel with a step or a wait: "
     "write it inside a step, or after all branches have ended. A thread is inside a step only if "
-    "it has the step's context, as with asyncio.to_thread or contextvars.copy_context().run"
+    "it has the step's context, as with asyncio.to_thread or contextvars.copy_context().run. "
+    "For a callback or another thread, call job.writer() inside the step and pass that on"
 )
 
 

@@ -8,7 +8,7 @@ import copy
 import logging
 import threading
 from collections.abc import AsyncIterable, Awaitable, Callable, Coroutine, Iterable, Mapping
-from contextvars import ContextVar
+from contextvars import ContextVar, copy_context
 from datetime import datetime, timezone
 from functools import cached_property, partial
 from typing import (
@@ -28,8 +28,9 @@ from typing import (
 from typing_extensions import Unpack
 
 from .._durations import Duration, any_seconds
+from .._errors import MortarMQError
 from .._hooks import step_key
-from .._job import JobCancelled
+from .._job import JobCancelled, mistake
 from .._limits import find_refusal
 from .._loop import run_now
 from .._queues.held import CancelReason, HeldJob
@@ -81,6 +82,11 @@ def _raise_if_step_has_expired() -> None:
     """The workflow has gone on without such a step, so it must leave no more traces."""
     if step_time_left() <= 0:
         raise JobCancelled("timeout")
+
+
+def _awaitable_on_a_loop(written: Awaitable[None]) -> None:
+    # Elsewhere it must be None, or a lambda that writes would pass for a coroutine function.
+    return cast(None, written if asyncio._get_running_loop() else None)
 
 
 class Job(Value):
@@ -193,9 +199,31 @@ class Job(Value):
         Args:
             chunk: Plain JSON of up to 64 KiB, such as a token of a model.
         """
-        written = self._write(chunk)
-        # Elsewhere it must be None, or a lambda that writes would pass for a coroutine function.
-        return cast(None, written if asyncio._get_running_loop() else None)
+        return _awaitable_on_a_loop(self._write(chunk))
+
+    def writer(self) -> Callable[[object], None]:
+        """Return a `write` that belongs to the running step, whatever thread or task calls it.
+
+        Give it to a callback, such as that of a shared socket. It raises only for a bad chunk.
+        Once the step's function has ended, it drops chunks with a warning.
+        """
+        step, context = running_step.get(), copy_context()
+        if not (step and step.owner is self):
+            raise mistake(RuntimeError("writer() exists only inside the function of a step"))
+
+        def write(chunk: object) -> None:
+            written: Awaitable[None] = WRITTEN
+            if step.has_ended:
+                problem = f"its step has ended, so job {self.id} drops it"
+                cure = f"let the function of step {step.name!r} wait for its last chunk"
+                self._held.strictness.warn("a chunk of job.writer()", problem, cure)
+            else:
+                # The caller may serve other jobs too. The step meets this error when it ends.
+                with contextlib.suppress(JobCancelled, MortarMQError):
+                    written = context.copy().run(self._write, chunk)
+            return _awaitable_on_a_loop(written)
+
+        return write
 
     def _write(self, value: object) -> Awaitable[None]:
         held, step = self._held, step_name(self)
@@ -255,6 +283,8 @@ class Job(Value):
     def _step(self, options: StepOptions | None, name: str, function: Callable[[], object]) -> Any:
         self._tell_if_stray(f"step {name!r}")
         flow = self._open_workflow()
+        if options and options.get("numbered"):
+            name = flow.number(name)
         return flow.perform(flow.step, name, function, options)
 
     def options(self, **options: Unpack[StepOptions]) -> Steps:
@@ -268,6 +298,8 @@ class Job(Value):
             raise ValueError(refusal)
         if options.get("at_most_once") and options.get("attempts") not in (None, 1):
             raise ValueError("a step with at_most_once has one attempt: remove attempts")
+        if (options.get("encode") is None) != (options.get("decode") is None):
+            raise TypeError("encode and decode must be given together")
         return Steps(partial(self._step, options))
 
     def call(self, name: str, task: Task[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
@@ -551,6 +583,8 @@ class AsyncJob(Job):
 
         def write(self, chunk: object) -> Awaitable[None]: ...  # type: ignore[override]
 
+        def writer(self) -> Callable[[object], Awaitable[None]]: ...  # type: ignore[override]
+
         async def restart(self, /, *args: object, **kwargs: object) -> NoReturn: ...  # type: ignore[override]
 
         def call(  # type: ignore[override]
@@ -709,7 +743,7 @@ def current_job() -> Job:
     if job := running_job.get():
         return job
     if step := running_step.get():
-        return cast(Job, step[0])
+        return cast(Job, step.owner)
     now = datetime.now(timezone.utc).isoformat()
     stand_in = Job({"job": "", "attempt": 1, "max_attempts": 1, "time": now})
     stand_in._stray_of = strays.find_owner()  # noqa: SLF001

@@ -37,8 +37,8 @@ _POLLS_PER_SECOND_MAX = 2000
 # In so many turns of the event loop, the end of a task reaches the one that has gathered it.
 _QUIET_TURNS = 4
 
-#: The handler's `Job` and the name of the step whose function is running.
-running_step: ContextVar[tuple[object, str] | None] = ContextVar("mortarmq_step", default=None)
+#: The step whose function is running.
+running_step: ContextVar[inside_step | None] = ContextVar("mortarmq_step", default=None)
 
 
 #: When the running step's own timeout ends, on the monotonic clock.
@@ -51,22 +51,25 @@ def step_time_left() -> float:
 
 def step_name(owner: object) -> str:
     """Return the name of the running step, if it belongs to this `Job`."""
-    job, name = running_step.get() or (None, "")
-    return name if job is owner else ""
+    step = running_step.get()
+    return step.name if step and step.owner is owner else ""
 
 
 class inside_step:
     """Sets `running_step` for the length of a block."""
 
-    __slots__ = ("_step", "_token")
+    __slots__ = ("_token", "has_ended", "name", "owner")
 
     def __init__(self, owner: object, name: str) -> None:
-        self._step = (owner, name)
+        self.owner = owner  # the handler's Job
+        self.name = name
+        self.has_ended = False
 
     def __enter__(self) -> None:
-        self._token = running_step.set(self._step)
+        self._token = running_step.set(self)
 
     def __exit__(self, *_: object) -> None:
+        self.has_ended = True
         running_step.reset(self._token)
 
 

@@ -8,7 +8,7 @@ import inspect
 from collections.abc import Awaitable, Callable
 from functools import partial
 
-from .._convert.converter import StepConverter
+from .._convert.converter import AnnotatedStep, EncodedStep, StepConverter
 from .._convert.parts import SCALARS
 from .._convert.stable import load_stably
 from .._durations import seconds
@@ -45,7 +45,7 @@ class Step:
         self._function = function
         self._options: StepOptions = options or {}
         self._retries = None if options is None else retry_fields(options)
-        self._converter = StepConverter(run.job.strictness, f"step {name!r}", function)
+        self._converter = self._make_converter()
         self._began = 0.0
         self._cause: BaseException | None = None
         self.counts_failures = run.job.strictness.is_strict or options is not None
@@ -55,6 +55,12 @@ class Step:
         self.facts = dict(facts_of(self.record))
         if self._options.get("at_most_once") and run.job.backend:
             self.facts["once"] = True
+
+    def _make_converter(self) -> StepConverter:
+        strictness, place = self._run.job.strictness, f"step {self._name!r}"
+        if encode := self._options.get("encode"):
+            return EncodedStep(strictness, place, encode, self._options["decode"])
+        return AnnotatedStep(strictness, place, self._function)
 
     @property
     def input(self) -> object:

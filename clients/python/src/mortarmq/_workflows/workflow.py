@@ -86,6 +86,7 @@ class Workflow(Run):
         super().__init__(job, owner)
         self._owner = owner  # the handler's Job
         self._names: dict[str, int] = {}  # used in this run, with their order
+        self._numbers: dict[str, int] = {}  # the last of each numbered step
         self._unfinished: list[str] = []
         self._started: dict[str, ChildSet] = {}
         self._ended_sets: dict[str, JSON] = {}
@@ -123,10 +124,31 @@ class Workflow(Run):
         _check_name(name)
         self._check_outside_steps(name)
         if name in self._names:
-            advice = "in a loop, add a number to it, or give wait_for_signal a step"
+            advice = (
+                "in a loop, add the item's id to it, give a step the option numbered, "
+                "or give wait_for_signal a step"
+            )
             raise mistake(ValueError(f"the name {name!r} is used twice in this workflow: {advice}"))
         self._names[name] = len(self._names)
         return self._begin(name, partial(operation, name, *args))
+
+    def number(self, name: str) -> str:
+        """Return the full name for the next call of a numbered step."""
+        _check_name(name)
+        self._check_outside_steps(name)
+        last = self._numbers.get(name, 0)
+        if f"{name}#{last}" in self._unfinished:
+            problem = (
+                f"two numbered steps {name!r} run at the same time, "
+                "so a replay could swap their results"
+            )
+            cure = "give each branch a name of its own, such as one with its item's id"
+            if self.replay.is_held_back:  # earlier code got further, so a rollback heals the job
+                raise self.replay.diverge(f"lets {problem}", f"{cure.capitalize()}.")
+            # The run ends even if a framework swallows the error.
+            raise self.stop(Reject(f"{problem}: {cure}"))
+        self._numbers[name] = last + 1
+        return f"{name}#{last + 1}"
 
     def perform_unnamed(self, label: str, operation: Callable[[], Awaitable[object]]) -> Any:
         """Like `perform`, for an operation that records no step of its own."""
