@@ -31,7 +31,8 @@ export type {
   TaskOptions,
   TaskPublishOptions,
 } from "./tasks/task.js";
-export type { RecordedJob, Recorder } from "./testing/recorder.js";
+export type { RecordedJob } from "./testing/broker.js";
+export type { Recorder } from "./testing/recorder.js";
 export type { ClientOptions } from "./transport/nodes.js";
 export type { Health } from "./worker/health.js";
 export type { Job } from "./worker/job.js";

@@ -126,6 +126,12 @@ export class MemoryStore implements Store {
     return this.#signals.length;
   }
 
+  /** The name of an awaited question that was answered before it was asked. */
+  get earlyAnswer(): string | undefined {
+    const unasked = this.#signals.filter((signal) => this.#isUnasked(signal));
+    return this.awaited.find(({ name }) => unasked.some((signal) => signal.name === name))?.name;
+  }
+
   /** Counts the children for which the job has suspended. */
   get awaitedChildren(): Step["children"] {
     const sets = this.awaited.filter(({ kind }) => kind === "set");

@@ -100,6 +100,11 @@ export function isDryRun(job: Job): boolean {
   return linkOf(job).isDry ?? false;
 }
 
+/** Returns the signal of the step that the caller is inside, if that step has its own timeout. */
+export function stepSignalOf(job: Job): AbortSignal | undefined {
+  return linkOf(job).workflow?.runningStep?.signal;
+}
+
 /** Reports whether the `rejectOn` of the job's task matches an error. */
 export function isRejected(job: Job, error: unknown): boolean {
   return linkOf(job).rejects?.(error) ?? false;

@@ -1,0 +1,671 @@
+import type { Delivery } from "../common/delivery.js";
+import { fromWire, invalid, NotFoundError } from "../common/errors.js";
+import type { JobRun } from "../common/history.js";
+import { decodeJob, hasEnded, type JobInfo, type JobState } from "../common/info.js";
+import { Log, type Logger } from "../common/log.js";
+import { encode, parseJSON, type WireContent } from "../common/payload.js";
+import type { StreamEvent } from "../common/stream-events.js";
+import { statusMillis, type JobRef, type RetryOptions } from "../queues/handle.js";
+import { encodeStreamUrl, streamMillis, type StreamOptions } from "../queues/stream.js";
+import { queueDefaults } from "../tasks/declarations.js";
+import { encodeHooks, hookTargets } from "../tasks/hooks.js";
+import type { Registry, StandIn } from "../tasks/registry.js";
+import type { TaskCall } from "../tasks/task.js";
+import { concluding, type Job } from "../worker/job.js";
+import type { Outcome } from "../worker/leases.js";
+import type { Attempt, Owner, Program } from "../worker/run.js";
+import { Runner } from "../worker/runner.js";
+import { describeUntaken } from "../worker/untaken.js";
+import { offersTried } from "../workflows/patience.js";
+import { Diverged } from "../workflows/session.js";
+import { encodeSignal, encodeValue } from "../workflows/store.js";
+import { MemoryStore, refusal } from "./memory.js";
+
+export interface RecordedJob {
+  id: string;
+  task: string;
+  queue: string;
+  /** As JSON has them, so a Date is a string. */
+  args: Record<string, unknown>;
+  options: TaskCall["options"];
+  /** A `held` job has diverged. The next `drain` offers it again. */
+  state: JobState | "suspended" | "held";
+  attempts: number;
+  /** The last one. */
+  progress?: unknown;
+  result?: unknown;
+  /** What the last failed attempt has thrown. */
+  error?: unknown;
+  /** The values of a workflow's steps and of the signals that it has taken, by name. */
+  steps?: Record<string, unknown>;
+  /** What it has given to `setStatus`, by key. */
+  status?: Record<string, unknown>;
+  /** The values in its stream, without those that a retry has taken back. */
+  readonly chunks?: unknown[];
+  /** The lines of all its runs, as a history has them. */
+  log?: string;
+  waitsFor?: JobInfo["waitsFor"];
+  parent?: JobInfo["parent"];
+}
+
+export interface Entry {
+  job: RecordedJob;
+  content: WireContent;
+  published: string;
+  outcome?: Outcome;
+  runs: JobRun[];
+  failures: number;
+  stepBegan?: boolean;
+  /** The levels of parents above it. */
+  depth: number;
+  workflow?: MemoryStore;
+  heldSince?: string;
+  /** Its last run has ended well, but the replay after it has diverged. */
+  failsAtEnd?: boolean;
+  /** Why it is dead or cancelled. */
+  reason?: string;
+  /** The tick of its last end. */
+  endedAt?: number;
+  /** It is a hook, or below one. So it has no hooks. */
+  isInHook?: boolean;
+  /** The job of its last hook. */
+  hook?: Entry;
+  /** The jobs that its publish has cancelled. It starts after their hooks. */
+  cancelled?: Entry[];
+  /** The job that a retry has made of this dead one. */
+  successor?: Entry;
+  /** The id of the workflow that it continues for a dead job. */
+  continues?: string;
+}
+
+const runsMax = 10_000;
+
+export const isWaiting = ({ state }: RecordedJob): boolean =>
+  state === "ready" || state === "delayed" || state === "retrying";
+
+const reportedState = ({ state }: RecordedJob): JobState =>
+  state === "suspended" || state === "held" ? "delayed" : state;
+
+export const isLiving = (job: RecordedJob): boolean => !hasEnded({ state: reportedState(job) });
+
+const workflowId = ({ job, workflow, continues }: Entry): string | undefined =>
+  continues ?? (workflow?.hasBegun ? job.id : undefined);
+
+export const describeEarlyAnswer = (question: string): string =>
+  `the answer to "${question}" was sent before the question was asked, so it does not count`;
+
+function runOutcome({ nack, suspended }: Outcome): JobRun["outcome"] {
+  if (!nack) return suspended ? "suspended" : "done";
+  if (nack.diverged) return "held";
+  if (nack.release || nack.decline) return "released";
+  return nack.reject ? "rejected" : "failed";
+}
+
+/** Writes a job's own lines, but none of its failures. */
+export class TestLog extends Log {
+  /** What will not be retried. A worker would only log a dropped result, but a test is to fail. */
+  fatal: { error: unknown } | undefined;
+
+  override warn(): void {}
+
+  override error(_message: string, error: unknown): void {
+    this.fatal = { error };
+  }
+}
+
+/** Takes the broker's place for the tasks of an app. */
+export class MemoryBroker {
+  /** All that were published, in order. */
+  readonly jobs: RecordedJob[] = [];
+  protected registry: Registry;
+  protected readonly entries = new Map<string, Entry>();
+  protected readonly standIn: StandIn = {
+    publish: (call, json) => this.#publish(call, json),
+    job: (id) => this.refer(id, false),
+    store: (id) => this.workflowOf(this.#find(id)),
+  };
+  /** The time of waits. It moves only when one is skipped. */
+  #now = Date.now();
+  #ticks = 0;
+  /** The job of each publish with an `id`, by its queue and that id. */
+  readonly #published = new Map<string, string>();
+
+  constructor(registry: Registry) {
+    this.registry = registry;
+    registry.standIn = this.standIn;
+  }
+
+  async drain(options: { throws?: boolean; skipWaits?: boolean }): Promise<void> {
+    const mayRun = ({ job }: Entry) =>
+      isWaiting(job) && this.registry.tasks.get(job.task)?.handler && !this.isBlocked(job);
+    const hasWork = () => this.wake() || [...this.entries.values()].some(mayRun);
+    for (const job of this.jobs) if (job.state === "held") job.state = "ready";
+    let runs = -this.entries.size;
+    do {
+      for (const entry of this.entries.values()) {
+        const { job } = entry;
+        while (mayRun(entry)) {
+          // A large map is no endless loop, and the depth of children has its own limit.
+          if (!job.parent || entry.outcome) runs++;
+          if (runs > runsMax) {
+            throw invalid(
+              `drain stops after ${runsMax} further runs: ` +
+                `${job.task} is published or retried without end`,
+            );
+          }
+          await this.run(entry);
+          // The death of a child is for its parent to judge.
+          const hasFailed = job.state === "held" || (job.state === "dead" && !job.parent);
+          if (hasFailed && options.throws !== false) throw job.error;
+        }
+      }
+    } while (hasWork() || (options.skipWaits !== false && this.skipWait()));
+  }
+
+  /** Lets the app use its broker again. */
+  close(): void {
+    if (this.registry.standIn === this.standIn) this.registry.standIn = undefined;
+  }
+
+  protected now(): number {
+    return this.#now;
+  }
+
+  /** A job that has started keeps its `unique`, and the next one waits for its end. */
+  protected isBlocked({ id, attempts, options }: RecordedJob): boolean {
+    if (!options.unique || attempts > 0) return false;
+    return (
+      this.#find(id).cancelled?.some(({ hook }) => hook && isLiving(hook.job)) ||
+      this.#named(options).some(({ job }) => job.attempts > 0 && job.state !== "running")
+    );
+  }
+
+  /** Returns the living jobs with this `unique`. */
+  #named({ queue, unique }: TaskCall["options"]): Entry[] {
+    if (!unique) return [];
+    return [...this.entries.values()].filter(
+      ({ job }) => job.queue === queue && job.options.unique === unique && isLiving(job),
+    );
+  }
+
+  #publish({ task, options }: TaskCall, value: string): JobRef {
+    const { queue, id, signal } = options;
+    const repeated = id && this.#published.get(`${queue} ${id}`);
+    if (repeated) return this.refer(repeated, true);
+    const { joined, cancelled } = this.#claimName(options);
+    const entry = joined ?? Object.assign(this.add(task, options, value), { cancelled });
+    if (signal) this.workflowOf(entry).signal(signal[0], encodeValue(signal[1]), undefined);
+    if (id) this.#published.set(`${queue} ${id}`, entry.job.id);
+    return this.refer(entry.job.id, joined !== undefined);
+  }
+
+  /** Returns the job that stands for a new one, or ends those that give way to it. */
+  #claimName(options: TaskCall["options"]): { joined?: Entry; cancelled?: Entry[] } {
+    const named = this.#named(options);
+    if (options.ifRunning === "join") return { joined: named[0] };
+    if (options.ifRunning === "cancel") {
+      for (const entry of named) this.cancel(entry);
+      return { cancelled: named.flatMap((entry) => [entry, ...(entry.cancelled ?? [])]) };
+    }
+    const unstarted = named.find(({ job }) => job.attempts === 0);
+    if (!unstarted || !options.replace) return { joined: unstarted };
+    this.end(unstarted, "cancelled", "replaced");
+    return {};
+  }
+
+  protected add(task: string, options: TaskCall["options"], value: string): Entry {
+    const { queue, delay, at, priority } = options;
+    const args = parseJSON(value) as RecordedJob["args"];
+    const job: RecordedJob = {
+      id: `test-${this.entries.size + 1}`,
+      task,
+      queue,
+      args,
+      options,
+      state: delay || at ? "delayed" : "ready",
+      attempts: 0,
+    };
+    // Children write to it too. It is not enumerable, because tests compare whole jobs.
+    Object.defineProperty(job, "chunks", { get: () => this.#chunks(job.id) });
+    const key = encode(options.key ?? "");
+    const headers = Object.entries(options.headers).map(([name, text]) => ({ name, value: text }));
+    const content = {
+      task,
+      value,
+      priority,
+      headers,
+      key: key.value,
+      key_encoding: key.value_encoding,
+      inherit_key: options.inheritKey,
+    };
+    this.entries.set(job.id, {
+      job,
+      content,
+      published: new Date().toISOString(),
+      runs: [],
+      failures: 0,
+      depth: 0,
+    });
+    this.jobs.push(job);
+    return this.#find(job.id);
+  }
+
+  protected maxAttempts({ options, queue }: RecordedJob): number {
+    const settings = { ...queueDefaults, ...this.registry.queues.get(queue)?.settings };
+    return Number(options.attempts ?? settings.delivery_max_attempts);
+  }
+
+  protected async run(entry: Entry): Promise<void> {
+    const { job, content, published, failures } = entry;
+    job.state = "running";
+    if (!entry.outcome?.suspended && !entry.outcome?.nack?.diverged) job.attempts++;
+    entry.workflow?.counted.clear();
+    entry.workflow?.stream.voidOpen();
+    const delivery = {
+      ...content,
+      receipt: job.id,
+      job: job.id,
+      attempt: job.attempts,
+      max_attempts: this.maxAttempts(job),
+      time: published,
+      lease_ms: 0,
+      failures,
+      workflow: workflowId(entry),
+      history: true,
+      keeps_place: true,
+      ...encodeHooks(job.options),
+    };
+    const { registry } = this;
+    const handler = async (running: Job) => {
+      try {
+        return await concluding(running, () => registry.run(running));
+      } catch (error) {
+        job.error = error;
+        throw error;
+      }
+    };
+    const log = new TestLog(this.logger(), job.queue);
+    const store = () => this.workflowOf(entry);
+    const run: JobRun = { attempt: job.attempts, outcome: "running", started: new Date() };
+    entry.runs.push(run);
+    entry.outcome = await new Promise<Outcome>((finish) => {
+      const owner: Owner = {
+        queue: job.queue,
+        mayStart: () => true,
+        report: (_receipt, json) => (job.progress = parseJSON(json)),
+        log: (_receipt, { text }) => {
+          job.log = (job.log ?? "") + text;
+          run.log = (run.log ?? "") + text;
+        },
+        finish,
+      };
+      this.start({ delivery, aborted: false, owner }, { ...registry.program, handler, store }, log);
+    });
+    await this.replayAtEnd(entry, delivery);
+    run.outcome = runOutcome(entry.outcome);
+    run.error = entry.outcome.nack?.text;
+    run.ended = new Date();
+    // A new step has reset the failures of the delivery.
+    entry.failures = delivery.failures;
+    this.settle(entry, entry.outcome, log);
+  }
+
+  protected logger(): Logger {
+    return this.registry.logger ?? console;
+  }
+
+  protected start(attempt: Attempt, program: Program, log: Log): void {
+    new Runner(program, log).start([attempt]);
+  }
+
+  /** Holds a job that would be done, if a crash just before its end would have held it. */
+  protected async replayAtEnd(entry: Entry, delivery: Delivery): Promise<void> {
+    const { job, outcome, workflow } = entry;
+    const isChecked = this.registry.tasks.get(job.task)!.replay.rules.has("checkReplay");
+    if (!isChecked || !workflow || outcome!.nack || outcome!.suspended) return;
+    const again = { ...delivery, workflow: workflowId(entry) };
+    const { hasDiverged, error } = await this.registry.dryRun(
+      job.queue,
+      again,
+      await workflow.steps(),
+    );
+    if (!hasDiverged) return;
+    job.error = error;
+    entry.outcome = { receipt: job.id, nack: { diverged: true, text: (error as Error).message } };
+    entry.failsAtEnd = true;
+  }
+
+  #hold(entry: Entry): void {
+    const { job, workflow, failsAtEnd } = entry;
+    entry.failsAtEnd = false;
+    entry.heldSince = workflow!.holds++ === 0 ? new Date().toISOString() : entry.heldSince;
+    // Unchanged code may need the schedule of a later offer.
+    const mayPass = job.error instanceof Diverged && job.error.dependsOnTiming && !failsAtEnd;
+    job.state = mayPass && workflow!.holds < offersTried ? "ready" : "held";
+  }
+
+  protected settle(entry: Entry, { nack, result, suspended }: Outcome, log: TestLog): void {
+    const { job, workflow } = entry;
+    entry.stepBegan ||= nack?.step_began;
+    if (nack?.diverged) return this.#hold(entry);
+    if (workflow) workflow.holds = 0;
+    if (log.fatal) job.error = log.fatal.error;
+    if (log.fatal || nack?.decline) {
+      this.end(entry, "dead", nack?.reject ? "rejected" : "failed");
+      this.startHook(entry, "onDead");
+    } else if (nack) {
+      job.state = "retrying";
+      if (!nack.release && !workflow?.counted.size) entry.failures++;
+    } else if (suspended && workflow?.awaited[0]) {
+      const { name, kind, signal } = workflow.awaited[0];
+      job.state = "suspended";
+      job.waitsFor = { name, kind, ...(signal && { signal }) };
+    } else if (suspended || workflow?.restartsAtAck()) {
+      this.#onRestart(entry);
+    } else {
+      this.end(entry, "done", undefined);
+      job.result = parseJSON(result?.value ?? "null");
+      if (workflow?.untakenSignals)
+        log.write("warn", describeUntaken(job.id, workflow.untakenSignals));
+    }
+    if (workflow) job.steps = workflow.values();
+    const statuses = workflow?.statuses();
+    if (statuses?.size) job.status = Object.fromEntries(statuses);
+  }
+
+  #onRestart(entry: Entry): void {
+    const { job, content, workflow } = entry;
+    content.value = workflow!.value ?? content.value;
+    Object.assign(job, { state: "ready", attempts: 1, args: parseJSON(content.value) });
+    entry.outcome = { receipt: job.id, suspended: true };
+    entry.failures = 0;
+  }
+
+  protected end(entry: Entry, state: JobState, reason: string | undefined): void {
+    entry.job.state = state;
+    delete entry.job.waitsFor;
+    entry.reason = reason;
+    entry.endedAt = ++this.#ticks;
+    entry.workflow?.stream.onEnd(state);
+  }
+
+  protected startHook(entry: Entry, option: "onDead" | "onCancel"): void {
+    const { job, content, workflow, reason = "" } = entry;
+    const task = job.options[option];
+    if (!task || entry.isInHook) return;
+    const { name, defaults } = hookTargets.get(task)!;
+    const headers = {
+      ...job.options.headers,
+      "ended-job": job.id,
+      "ended-queue": job.queue,
+      "ended-task": job.task,
+      "ended-state": job.state,
+      "ended-reason": reason,
+      ...(workflow?.hasBegun && { "ended-workflow": workflowId(entry)! }),
+    };
+    const inherits =
+      (job.options.inheritKey || defaults.inheritKey) &&
+      !this.registry.queues.get(defaults.queue)?.order;
+    entry.hook = this.add(
+      name,
+      { ...defaults, headers, ...(inherits && { key: job.options.key }) },
+      content.value,
+    );
+    entry.hook.isInHook = true;
+  }
+
+  protected workflowOf(entry: Entry): MemoryStore {
+    entry.workflow ??= new MemoryStore({
+      depth: () => entry.depth,
+      now: () => this.now(),
+      tick: () => ++this.#ticks,
+      maxAttempts: () => this.maxAttempts(entry.job),
+      cancel: (id) => this.cancelTree(this.current(id), true),
+      adopt: (id, set, index, sharesStream) => {
+        const child = this.#find(id);
+        child.depth = entry.depth + 1;
+        child.isInHook = entry.isInHook;
+        if (sharesStream) this.workflowOf(child).stream.share(entry.workflow!.stream, set, index);
+        const { job } = this.current(entry.job.id);
+        child.job.parent = { queue: job.queue, job: job.id, set, index };
+      },
+      outcomeOf: (id) => {
+        const { job, outcome, endedAt = 0 } = this.current(id);
+        const state = reportedState(job);
+        return {
+          state,
+          endedAt,
+          job: job.id,
+          result: outcome?.result?.value,
+          error: state === "cancelled" ? "the job is cancelled" : outcome?.nack?.text,
+        };
+      },
+    });
+    return entry.workflow;
+  }
+
+  protected suspended(): Entry[] {
+    return [...this.entries.values()].filter(({ job }) => job.state === "suspended");
+  }
+
+  /** Makes the jobs ready whose wait is over, and reports whether there are any. */
+  protected wake(): boolean {
+    const woken = this.suspended().filter(({ workflow }) => workflow!.wakes());
+    for (const { job } of woken) {
+      job.state = "ready";
+      delete job.waitsFor;
+    }
+    return woken.length > 0;
+  }
+
+  /** Moves the time to the next deadline, unless that is after `limit`. */
+  protected skipWait(limit = Number.MAX_VALUE): boolean {
+    const earliest = this.suspended()
+      .flatMap(({ workflow }) => workflow!.awaited)
+      .reduce((time, { until = Infinity }) => Math.min(time, until), Infinity);
+    if (earliest > limit) return false;
+    this.#now = earliest;
+    return this.wake();
+  }
+
+  protected cancel(entry: Entry): void {
+    const { job, workflow, stepBegan } = entry;
+    const isDeadWorkflow = job.state === "dead" && (stepBegan || workflow?.hasBegun);
+    if (isWaiting(job) || job.state === "suspended" || job.state === "held" || isDeadWorkflow)
+      this.cancelTree(entry, true);
+  }
+
+  protected cancelTree(entry: Entry, isRoot: boolean): void {
+    const { job, workflow } = entry;
+    for (const id of workflow?.allChildren() ?? []) this.cancelTree(this.current(id), false);
+    if (job.state === "running" || job.state === "done" || job.state === "cancelled") return;
+    this.end(entry, "cancelled", "cancelled");
+    // A child that has not started has nothing to undo.
+    if (isRoot || entry.outcome) this.startHook(entry, "onCancel");
+  }
+
+  protected retry(entry: Entry, { skipFailed = false, fromStep }: RetryOptions): void {
+    const { job } = entry;
+    if (job.state === "dead") {
+      if (job.options.ifRunning && this.#named(job.options).length > 0) {
+        throw refusal(`another job has taken the name "${job.options.unique}"`, "name_taken");
+      }
+      const workflow = fromStep === undefined ? entry.workflow : this.workflowOf(entry);
+      workflow?.retry(skipFailed, fromStep);
+      for (const id of workflow?.openChildren() ?? []) this.retry(this.current(id), {});
+      const strictness = this.registry.strictnessOf(job.task);
+      if (strictness.isStrict) return this.#addSuccessor(entry);
+      // Tests that were written for earlier releases go on with the same handle.
+      strictness.warn({
+        place: "retry of a dead job",
+        problem: "it keeps its id in this test, but a broker leaves it dead and makes a new job",
+        cure: "make the task strict, and wait for the `successor` that retry() returns",
+      });
+      job.attempts = 0;
+      entry.failures = 0;
+      entry.reason = undefined;
+    } else if (fromStep !== undefined) {
+      throw refusal(`job ${job.id} is ${job.state}: only a dead one is retried from a step`);
+    }
+    if (job.state === "dead" || isWaiting(job)) job.state = "ready";
+  }
+
+  #addSuccessor(dead: Entry): void {
+    const { job, content, workflow, depth, isInHook, stepBegan } = dead;
+    const next = this.add(job.task, job.options, content.value);
+    const continues = workflowId(dead) ?? (stepBegan ? job.id : undefined);
+    next.job.state = "ready";
+    if (job.parent) next.job.parent = job.parent;
+    dead.successor = Object.assign(next, { workflow, depth, isInHook, stepBegan, continues });
+  }
+
+  /** Runs jobs, and skips the waits that end within the timeout, until there is a value. */
+  async #status({ job }: Entry, key: string, timeoutMillis: number): Promise<unknown> {
+    const read = () => this.#find(job.id).workflow?.statuses().get(key);
+    const mustWait = () => read() === undefined && (isWaiting(job) || job.state === "suspended");
+    const limit = this.#now + timeoutMillis;
+    if (timeoutMillis === 0 || !mustWait()) return read();
+    do {
+      await this.drain({ throws: false, skipWaits: false });
+    } while (mustWait() && this.skipWait(limit));
+    return read();
+  }
+
+  #refuseEarlyAnswer({ job, workflow }: Entry): void {
+    if (job.state !== "suspended" || !workflow?.earlyAnswer) return;
+    throw invalid(
+      `job ${job.id} still waits: ${describeEarlyAnswer(workflow.earlyAnswer)}. ` +
+        "Call drain({ skipWaits: false }) before you answer",
+    );
+  }
+
+  #chunks(id: string): unknown[] {
+    const events = this.current(id).workflow?.stream.events() ?? [];
+    return events.filter((event) => event.type === "chunk").map(({ value }) => value);
+  }
+
+  /** Runs the jobs, as nobody else would. The reader may send a signal before a wait is skipped. */
+  async *#stream(id: string, options: StreamOptions): AsyncGenerator<StreamEvent, void> {
+    const limit = this.#now + (streamMillis(options) ?? Number.MAX_VALUE);
+    let after = options.after || undefined;
+    for (;;) {
+      options.signal?.throwIfAborted();
+      const entry = this.current(id);
+      const { job } = entry;
+      if (isLiving(job)) await this.drain({ throws: false, skipWaits: false });
+      const events = entry.workflow?.stream.events(after) ?? [];
+      after = entry.workflow?.stream.cursor ?? "0";
+      const { state } = job;
+      yield* events;
+      if (state === "done" || state === "dead" || state === "cancelled") {
+        const cursor = `${after}.${entry.endedAt}`;
+        if (cursor !== options.after) yield { type: "end", cursor, state };
+        return;
+      }
+      if (state === "held") throw job.error;
+      if (events.length === 0 && !this.skipWait(limit)) {
+        throw new DOMException(`job ${id} is still ${state}`, "TimeoutError");
+      }
+    }
+  }
+
+  #find(id: string): Entry {
+    const entry = this.entries.get(id);
+    if (!entry) throw new NotFoundError("UNKNOWN_JOB", `the test has no job ${id}`);
+    return entry;
+  }
+
+  /** Returns the newest job that retries have made of one. */
+  protected current(id: string): Entry {
+    let entry = this.#find(id);
+    while (entry.successor) entry = entry.successor;
+    return entry;
+  }
+
+  protected refer(id: string, deduplicated: boolean): JobRef {
+    const after = async (
+      change: (entry: Entry) => unknown,
+      followsRetries = false,
+    ): Promise<JobInfo> => {
+      const entry = followsRetries ? this.current(id) : this.#find(id);
+      await change(entry);
+      const {
+        job: { attempts, progress, options, waitsFor, parent },
+        content,
+        published,
+        outcome,
+      } = entry;
+      const state = reportedState(entry.job);
+      const isHeld = entry.job.state === "held";
+      const ofWorkflow = {
+        workflow: workflowId(entry),
+        suspended: (waitsFor && true) ?? (isHeld || undefined),
+        held: isHeld
+          ? { error: outcome!.nack!.text, since: entry.heldSince!, count: entry.workflow!.holds }
+          : undefined,
+        waits_for: waitsFor,
+        children: waitsFor && entry.workflow!.awaitedChildren,
+        restarts: entry.workflow?.restarts || undefined,
+        untaken_signals: (hasEnded({ state }) && entry.workflow?.untakenSignals) || undefined,
+        parent,
+      };
+      return decodeJob({
+        ...content,
+        ...ofWorkflow,
+        job: entry.job.id,
+        successor: entry.successor?.job.id,
+        current: entry.successor && this.current(id).job.id,
+        state,
+        attempts,
+        progress,
+        published,
+        name: options.unique,
+        reason: entry.reason,
+        result: outcome?.result?.value,
+        error: outcome?.nack?.text,
+      });
+    };
+    return {
+      id,
+      deduplicated,
+      info: () => after(() => {}),
+      history: async () => ({
+        ...(await after(() => {})),
+        runs: this.#find(id).runs.map((run) => ({ ...run })),
+      }),
+      // Nobody else would run the job.
+      wait: ({ followRetries } = {}) =>
+        after(async ({ job }) => {
+          if (isLiving(job) && job.state !== "running") await this.drain({ throws: false });
+          // A broker would let the caller wait until somebody has mended the code.
+          if (job.state === "held") throw job.error;
+          this.#refuseEarlyAnswer(this.#find(job.id));
+        }, followRetries),
+      cancel: () => after((entry) => this.cancel(entry), true),
+      retry: (options = {}) => after((entry) => this.retry(entry, options), true),
+      status: async <V>(key: string, options = {}) =>
+        (await this.#status(this.current(id), key, statusMillis(key, options))) as V | undefined,
+      stream: <V>(options = {}) =>
+        this.#stream(id, options) as AsyncGenerator<StreamEvent<V>, void>,
+      streamUrl: async (options = {}) => {
+        encodeStreamUrl(options); // checks them
+        const base = options.baseUrl?.replace(/\/$/, "") ?? "http://mortarmq.invalid";
+        return `${base}/v1/streams/${this.#find(id).job.id}`;
+      },
+      signal: async (signal, value, options = {}) => {
+        const entry = this.current(id);
+        const strictness = this.registry.strictnessOf(entry.job.task);
+        encodeSignal(signal, value, options, strictness); // checks them
+        const { state } = entry.job;
+        if (state === "done" || state === "cancelled") {
+          throw fromWire({
+            name: "UNKNOWN_JOB",
+            reason: "job_ended",
+            message: `job ${id} is ${state}, and takes no signal`,
+          });
+        }
+        return this.workflowOf(entry).signal(signal, encodeValue(value), options.id);
+      },
+    };
+  }
+}
