@@ -30,17 +30,22 @@ http {
 
 
 @pytest.fixture
-def queue(start: Start, mortarmq_broker: Broker, limit: str) -> Iterator[Queue]:
-    """A queue behind nginx, which answers 404 while the file `outage` exists."""
+def url(start: Start, mortarmq_broker: Broker, limit: str) -> Iterator[str]:
+    """The address of nginx, which answers 404 while the file `outage` exists."""
     with socket.socket() as held:
         held.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
         held.bind(("127.0.0.1", 0))
         port = held.getsockname()[1]
         Path("nginx.conf").write_text(CONFIG % (port, limit, mortarmq_broker.url))
         start(f"/usr/sbin/nginx -p {Path.cwd()} -c nginx.conf -e stderr")
-        with Client(f"127.0.0.1:{port}") as client:
-            client.queue("jobs").create(delivery_max_attempts=1, delivery_lease_ms=10_000)
-            yield client.queue("jobs")
+        yield f"127.0.0.1:{port}"
+
+
+@pytest.fixture
+def queue(url: str) -> Iterator[Queue]:
+    with Client(url) as client:
+        client.queue("jobs").create(delivery_max_attempts=1, delivery_lease_ms=10_000)
+        yield client.queue("jobs")
 
 
 @pytest.mark.parametrize("limit", ["1m"])
@@ -96,3 +101,22 @@ def test_tiny_limit(queue: Queue, caplog: pytest.LogCaptureFixture) -> None:
         assert all("the end" in job.wait().error for job in failed)
     assert "its result is dropped" in caplog.text
     assert '/extend HTTP/1.1" 413' in Path("access").read_text()
+
+
+@pytest.mark.parametrize("limit", ["1m"])
+@pytest.mark.parametrize("what", ["result", "step", "chunk"])
+def test_a_large_value_with_the_edition(queue: Queue, url: str, what: str) -> None:
+    """Goal: its job is dead after one run, and the error names the proxy."""
+    app = mortarmq.App(url, edition="0.8")
+
+    @app.task(queue=queue.name, attempts=3)
+    def report() -> str | None:
+        job, text = mortarmq.current_job(), "x" * 4_000_000
+        if what == "chunk":
+            return job.write(text[: (1 << 20) - 2])
+        return text if what == "result" else job.step("text", lambda: text)[:1]
+
+    with app.client, app.worker():
+        info = report.publish().wait()
+    assert (info.state, info.attempts) == ("dead", 1)
+    assert url in info.error and "the proxy's limit" in info.error

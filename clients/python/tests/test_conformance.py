@@ -738,6 +738,8 @@ class World(contextlib.ExitStack):
                 # Python's messages have single quotes. An earlier hold may have another error.
                 text = info.raw["held"].get("error", "").replace("'", '"')
                 return "held" if re.search(error, text) else f"held: {text}", None
+            if state == "over_budget" and info.budget:
+                return state, None
             return "suspended" if info.suspended else info.state, info.waits_for
 
         def is_decided() -> bool:

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import dataclasses
+import itertools
 import threading
 import uuid
 from collections.abc import Callable
@@ -17,7 +18,7 @@ from typing_extensions import TypedDict
 from virtual_time import Clock
 
 import mortarmq
-from mortarmq._convert.digest import digest
+from mortarmq._convert.digest import digest, is_same
 from mortarmq.testing import Broker
 
 
@@ -241,6 +242,65 @@ def test_digests() -> None:
     cycle: list[object] = []
     cycle.append(cycle)
     assert digest(cycle) == digest("x" * 70_000) == digest([0] * 20_000) == ""
+
+
+def test_the_digest_of_a_dataclass() -> None:
+    def price(**defaults: object) -> Any:
+        fields = [(name, object, value) for name, value in defaults.items()]
+        return dataclasses.make_dataclass("Price", ["amount", *fields])
+
+    old = digest(price(currency="EUR")(120))
+    assert is_same(old, digest(price(currency="USD")(120, "EUR")))
+    assert is_same(old, digest(price(currency="EUR", fee=0)(120)))
+    assert not is_same(old, digest(price(currency="EUR")(120, "USD")))
+
+
+@pytest.mark.parametrize(
+    ("call", "warns"),
+    [("retried step", False), ("child", True), ("child that opts out", False), ("map", True)],
+)
+def test_which_changed_arguments_warn(caplog, call: str, warns: bool) -> None:
+    app, runs = mortarmq.App(edition="0.8"), itertools.count()
+    pay = app.task("pay")(lambda amount: None)
+
+    @app.task
+    def payroll() -> None:
+        job, amount = mortarmq.current_job(), min(next(runs), 1)
+        {
+            "retried step": lambda: job.step("pay", divmod, 1, amount),
+            "child": lambda: job.call("pay", pay, amount),
+            "child that opts out": lambda: job.call("pay", pay.options(compare=False), amount),
+            "map": lambda: job.map("pay", pay, [pay.arguments(amount=amount)]),
+        }[call]()
+
+    with app.testing() as test:
+        job = payroll.publish()
+        test.drain(raise_errors=False)
+        assert job.info().state == "done"
+    assert ("its result stays" in caplog.text) == warns
+
+
+def test_waiting_for_the_second_question(mortarmq_broker: Broker, monkeypatch) -> None:
+    app = mortarmq.App(edition="0.8")
+
+    @app.task
+    def review() -> None:
+        job = mortarmq.current_job()
+        job.ask("legal", 1)
+        job.wait_for_signal("go")
+        job.ask("finance", 2)
+
+    async def resume(*_: object) -> None:
+        await review.ajob(job.id).signal("go", id="once")
+
+    # The second question comes only once the caller has found none.
+    monkeypatch.setattr("mortarmq._queues.handles.back_off", resume)
+    with app.client, app.worker():
+        job = review.publish()
+        assert job.status("questions", timeout="1h") == {"legal": 1}
+        job.signal("legal", True)
+        until(lambda: job.info().waits_for == "go")
+        assert job.status("questions", timeout="1h") == {"finance": 2}
 
 
 def test_a_modified_argument_and_a_map_over_a_set(caplog) -> None:

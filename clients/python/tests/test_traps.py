@@ -165,11 +165,11 @@ def test_large_result(app: mortarmq.App, finish: Finish, strict: bool, caplog: L
     @app.task
     def report() -> str:
         runs.append(None)
-        return "x" * 524287
+        return "x" * 4194303
 
     info = finish(report)
     assert (info.state, len(runs)) == ("dead" if strict else "done", 1)
-    assert "may have 524288" in (info.error if strict else caplog.text)
+    assert "may have 4194304" in (info.error if strict else caplog.text)
 
 
 def test_result_without_json(app: mortarmq.App, finish: Finish) -> None:

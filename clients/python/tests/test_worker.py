@@ -33,7 +33,7 @@ def test_failures(queue: Queue) -> None:
             case "snooze" if job.attempt < 4:
                 raise mortarmq.RetryLater(0, count_attempt=False)
             case "large":
-                return "x" * 600_000
+                return "x" * 5_000_000
         return object()
 
     names = ["raise", "exit", "reject", "later", "snooze", "large"]

@@ -17,7 +17,7 @@ from ._errors import (
     UnavailableError,
 )
 from ._hooks import Ended, EndedChild, EndedChildren
-from ._info import JobInfo, LimitInfo, QueueInfo, ScheduleInfo, State
+from ._info import BudgetWait, JobInfo, LimitInfo, QueueInfo, ScheduleInfo, State
 from ._job import ChildFailed, Decline, JobCancelled, Reject, RetryLater, StepFailed, Suspended
 from ._queues.handles import AsyncJobHandle, JobHandle
 from ._queues.search import SearchOptions
@@ -46,6 +46,7 @@ __all__ = [
     "AsyncTask",
     "AsyncTaskHandle",
     "AuthError",
+    "BudgetWait",
     "Call",
     "CallOptions",
     "Child",

@@ -20,6 +20,7 @@ Rule: TypeAlias = Literal[
     "end_handler",
     "reject_mistakes",
     "record_starts",
+    "refund_estimate",
 ]
 Rules: TypeAlias = frozenset[Rule]
 
@@ -29,6 +30,7 @@ _EDITIONS: dict[str, tuple[Rule, ...]] = {
         *("strict", "check_replay", "timeout_per_step", "follow_retries", "inherit_key"),
         *("history_steps", "replace_keeps_due", "discard_interrupted", "stable_values"),
         *("compare_calls", "keep_races", "end_handler", "reject_mistakes", "record_starts"),
+        "refund_estimate",
     ),
 }
 _NAMES: tuple[Rule, ...] = get_args(Rule)

@@ -6,13 +6,25 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, Literal, TypeAlias
 
-from ._values import JSON, Priority, Value
+from ._values import JSON, Priority, Value, read_time
 
 State: TypeAlias = Literal[
     "delayed", "ready", "blocked", "running", "retrying", "done", "dead", "cancelled", "forgotten"
 ]
 #: `State` must not grow, because programs match on all of its members.
 StateOrSuspended: TypeAlias = State | Literal["suspended"]
+
+
+@dataclass(frozen=True, kw_only=True)
+class BudgetWait:
+    """Why a job that is due may not run yet."""
+
+    scope: Literal["key", "queue"]
+    """Whose limit it waits for."""
+    until: datetime | None
+    """The earliest time at which it can run, unless it is paused. Other jobs may go first."""
+    paused: bool
+    """Whether its key is paused."""
 
 
 @dataclass(frozen=True)
@@ -81,6 +93,19 @@ class JobInfo:
     def held(self) -> bool:
         """Whether its run has diverged, so that it waits for other code. `error` says why."""
         return "held" in self.raw
+
+    @property
+    def budget(self) -> BudgetWait | None:
+        """The rate limit or the paused key for which it waits."""
+        if not (wait := self.raw.get("budget")):
+            return None
+        until = read_time(wait["until"]) if "until" in wait else None
+        return BudgetWait(scope=wait["scope"], until=until, paused=bool(wait.get("paused")))
+
+    @property
+    def reported_cost(self) -> int | None:
+        """The sum of what its runs have given to `report_cost`."""
+        return self.raw.get("reported_cost")
 
     @property
     def waits_for(self) -> str | None:

@@ -9,9 +9,12 @@ from collections.abc import Iterator
 from ._durations import seconds
 from ._values import JSON, read_bytes, read_time, to_json
 
-#: Of a result or the value of a step.
-VALUE_BYTES_MAX = 512 << 10
-#: Of a signal, a status or a chunk, and before format 7 of all values.
+#: Of a step's value, a result, a signal or a restart's arguments.
+VALUE_BYTES_MAX = 4 << 20
+CHUNK_BYTES_MAX = 1 << 20
+#: Before format 9, of a step's value, a result or a restart's arguments.
+OLD_VALUE_BYTES_MAX = 512 << 10
+#: Of a status. Before format 9 also of a signal or a chunk, and before format 7 of all values.
 SMALL_VALUE_BYTES_MAX = 64 << 10
 
 _DELAY_MAX = "400d"
@@ -56,8 +59,8 @@ def _wrong_sizes(line: JSON) -> Iterator[str]:
     if _CONTROL.search(str(line.get("name"))):
         yield "unique may have no control characters"
 
-    if len(to_json(line.get("signal_value")).encode()) > SMALL_VALUE_BYTES_MAX:
-        yield f"a signal may have {SMALL_VALUE_BYTES_MAX} bytes"
+    if len(to_json(line.get("signal_value")).encode()) > VALUE_BYTES_MAX:
+        yield f"a signal may have {VALUE_BYTES_MAX} bytes"
 
     headers, size = line.get("headers", ()), 0
     for header in headers:

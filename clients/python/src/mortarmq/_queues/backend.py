@@ -44,6 +44,10 @@ class Backend(Protocol):
         """Return the names of the queues that the caller may see. A fake has none."""
         return []
 
+    def has_large_values(self, queue: str) -> bool:
+        """Report whether the limits of format version 9 apply. It may block."""
+        return True
+
     def save(self, queue: str, item: bytes, reply: Reply[JSON]) -> None:
         """Save the value of a step. Return at once, and send the outcome to `reply`."""
 

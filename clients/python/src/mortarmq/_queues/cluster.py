@@ -18,7 +18,7 @@ from .._errors import (
 )
 from .._host import PerProcess
 from .._info import JobInfo
-from .._loop import Reply, note, on_io_loop
+from .._loop import Reply, block_on, note, on_io_loop
 from .._transport.events import EventSource
 from .._transport.http import ClientOptions, Http, segment
 from .._values import JSON, IfSupported
@@ -28,6 +28,9 @@ from .saves import Saves
 from .waits import Waits
 
 T = TypeVar("T")
+
+_FORMAT_OF_LARGE_VALUES = 9
+_ADVICE_SECONDS = 2
 
 
 class Cluster(Backend):
@@ -49,6 +52,7 @@ class Cluster(Backend):
         self._saves: PerProcess[dict[tuple[str, str], Saves]] = PerProcess(dict)
         self._waits = PerProcess(partial(Waits, self._http))
         self._unsupported: set[str] = set()
+        self._has_large_values = False
         self.new_queue = new_queue
 
     async def call(
@@ -87,6 +91,15 @@ class Cluster(Backend):
             names += [queue["name"] for queue in page["items"]]
             if not (after := page.get("next")):
                 return names
+
+    def has_large_values(self, queue: str) -> bool:
+        if not self._has_large_values:  # a format only grows
+            try:
+                answer = block_on(self.call(queue, "GET", timeout=_ADVICE_SECONDS))
+            except MortarMQError:
+                return True  # the broker still judges the value itself
+            self._has_large_values = answer.get("format_version", 0) >= _FORMAT_OF_LARGE_VALUES
+        return self._has_large_values
 
     def _without_refused(self, body: JSON, error: MortarMQError) -> JSON | None:
         """Return the body without the optional setting that the broker has refused, if any."""

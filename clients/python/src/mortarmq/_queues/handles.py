@@ -18,7 +18,7 @@ from .._errors import AuthError, JobFailedError
 from .._info import JobInfo
 from .._loop import block_on, note, on_io_loop, post_log
 from .._strict import Strictness
-from .._transport.http import segment
+from .._transport.http import back_off, segment
 from .._values import JSON, Value
 from .answers import read_job
 from .connection import Connection
@@ -226,17 +226,23 @@ class AsyncJobHandle:
         Args:
             key: The key that the job has used.
             timeout: How long to wait for a value, though not beyond the job's end. By default it
-                does not wait.
+                does not wait. For "questions" it waits until one is open.
             type: Converts the value, as an annotation converts an argument.
         """
         deadline = time.monotonic() + any_seconds(timeout or 0)
         is_fake = self._job.connection.backend().is_fake  # there no job runs meanwhile
+        polls = 0
         while True:
             wait = min(max(deadline - time.monotonic(), 0), _STATUS_WAIT_SECONDS)
             query = {"key": key, "wait": duration(wait)}
             answer = await self._request("GET", "/status", query, wait=wait)
-            if answer["found"] or answer["ended"] or is_fake or time.monotonic() >= deadline:
+            is_between_questions = key == "questions" and answer.get("value") == {}
+            is_over = answer["ended"] or is_fake or time.monotonic() >= deadline
+            if is_over or (answer["found"] and not is_between_questions):
                 return _load_status(self._strictness, key, answer.get("value"), type)
+            if is_between_questions:  # the broker waits only for a key without a value
+                polls += 1
+                await back_off(polls, deadline)
 
     @marks_missing_value
     async def signal(
@@ -346,7 +352,7 @@ class JobHandle:
         Args:
             key: The key that the job has used.
             timeout: How long to wait for a value, though not beyond the job's end. By default it
-                does not wait.
+                does not wait. For "questions" it waits until one is open.
             type: Converts the value, as an annotation converts an argument.
         """
         value = block_on(self._async.status(key, timeout=timeout))

@@ -102,6 +102,8 @@ class HeldJob:
     last_write: tuple[object, float] | None = None
     #: Those that its handler has reported in this run.
     costs: list[int] | None = None
+    #: It has written a chunk, finished a metered step, or had a step time out.
+    may_have_spent = False
     #: The level from which the application's own lines enter `log`.
     capture_level: int | None = None
     #: The asyncio task of a test that calls a plain handler.
@@ -172,6 +174,11 @@ class HeldJob:
     def keeps_place(self) -> bool:
         """Whether its broker has format version 8."""
         return "keeps_place" in self.item
+
+    def limit_for(self, size: int, old: int, new: int) -> int:
+        """Return its broker's limit in bytes. Only a value above the old one costs a request."""
+        is_old = size > old and self.backend and not self.backend.has_large_values(self.queue)
+        return old if is_old else new
 
     @property
     def offer_patience(self) -> float:

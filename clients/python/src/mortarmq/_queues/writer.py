@@ -8,12 +8,13 @@ from collections import deque
 from collections.abc import Callable
 
 from .._errors import MortarMQError, UnavailableError
+from .._job import mistake
 from .._loop import Reply, io_loop, spawn
 from .._transport.http import back_off
 from .._values import JSON, to_json
 from .backend import Backend
 
-# The broker's limits for one write.
+# The broker's limits for one write. A larger chunk goes alone.
 _BATCH_CHUNKS_MAX = 1000
 _BATCH_BYTES_MAX = 256 << 10
 #: With so many bytes unstored, a handler waits for the broker.
@@ -72,7 +73,8 @@ class StreamWriter:
         try:
             await self.send(batch)
         except Exception as error:
-            self.error = error
+            is_too_large = isinstance(error, MortarMQError) and error.status == 413
+            self.error = mistake(error) if is_too_large else error
         else:
             self._stored += len(batch)
             size = sum(len(self._unstored.popleft()) for _ in batch)
@@ -87,7 +89,7 @@ class StreamWriter:
         # By index, because an iterator fails if another thread appends.
         chunks = [self._unstored[i] for i in range(min(len(self._unstored), _BATCH_CHUNKS_MAX))]
         sizes = itertools.accumulate(map(len, chunks))
-        return chunks[: sum(size <= _BATCH_BYTES_MAX for size in sizes)]
+        return chunks[: sum(size <= _BATCH_BYTES_MAX for size in sizes) or 1]
 
     async def send(self, chunks: list[bytes]) -> None:
         """Repeat a write through an outage, in which leases stand still."""

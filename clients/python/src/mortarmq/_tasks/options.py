@@ -78,7 +78,8 @@ class StepOptions(TypedDict, total=False):
     """How long one attempt of the step may take. It then fails with the type "Timeout".
 
     A coroutine is cancelled. A plain function runs in a thread of its own, which cannot be killed:
-    it sees `job.cancelled`, and its result is ignored.
+    it sees `job.cancelled`, and its result is ignored. Inside a transaction of Django it stays on
+    the caller's thread, so the step fails only when the function returns.
     """
     at_most_once: bool
     """Records the start first, and never runs the function again. It needs `check_replay`.
@@ -89,6 +90,8 @@ class StepOptions(TypedDict, total=False):
     """What a replay compares in place of the arguments, such as the item that a closure uses."""
     compare: bool
     """False keeps a replay from comparing the arguments, for example if they include the time."""
+    metered: bool
+    """Before the function runs, waits without a worker while the job's key or queue is in debt."""
     numbered: bool
     """Adds "#1", "#2" and so on to the name. Calls of one name must not run at the same time."""
     encode: Callable[[Any], object]
@@ -122,6 +125,8 @@ class CallOptions(JobOptions, total=False):
     """Text that travels beside the value."""
     parent_stream: bool
     """A child's `write` goes to the stream of its parent, and not to its own."""
+    compare: bool
+    """False keeps a replay from comparing a child's arguments, for example the time."""
     using: str | None
     """The alias of the Django database whose commit `publish_on_commit` waits for."""
     outbox: object
@@ -167,7 +172,7 @@ def check_values(options: Mapping[str, Any], known: frozenset[str]) -> None:
             raise TypeError(f'retired_patches is a list of names, as ["new-tax"], not {value!r}')
         elif name == "former_names" and not _is_list_of_text(value):
             raise TypeError(f'former_names is a list of names, as ["mail.send"], not {value!r}')
-        elif name in ("strict", "check_replay", "at_most_once", "compare", "numbered"):
+        elif name in ("strict", "check_replay", "at_most_once", "compare", "numbered", "metered"):
             check_switch(name, value)
         elif name in ("encode", "decode") and (iscoroutinefunction(value) or not callable(value)):
             raise TypeError(f"{name} is a plain function of one value, not {value!r}")

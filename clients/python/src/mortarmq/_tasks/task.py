@@ -30,12 +30,21 @@ _REPLACEMENTS = {
 class Arguments:
     """The arguments of one child of `Job.map`. Get them from `Task.arguments`."""
 
+    _given: object = None  # unlike in their JSON, a digest can sort the sets in these
+
     def __init__(self, value: str) -> None:
         self._value = value
+
+    def __getstate__(self) -> dict[str, str]:
+        return {"_value": self._value}  # the given objects may not be fit for a pickle
 
 
 def value_of(arguments: Arguments) -> str:
     return arguments._value  # noqa: SLF001
+
+
+def given_of(arguments: Arguments) -> object:
+    return arguments._given  # noqa: SLF001
 
 
 class Task(Generic[P, R]):
@@ -74,7 +83,9 @@ class Task(Generic[P, R]):
             *args: The task's positional arguments.
             **kwargs: The task's keyword arguments.
         """
-        return Arguments(self._dump(args, kwargs))
+        item = Arguments(self._dump(args, kwargs))
+        item._given = args, kwargs  # noqa: SLF001
+        return item
 
     def publish(self, /, *args: P.args, **kwargs: P.kwargs) -> TaskHandle[R]:
         """Publish a call, and return once it is durable. A wrong argument is a TypeError.

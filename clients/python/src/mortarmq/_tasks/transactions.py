@@ -67,10 +67,10 @@ def _check_django(connection: Any) -> Mistake | None:
     """Outside all atomic blocks nothing can roll back, so that is no mistake."""
     from django.db import connections
 
-    if _is_atomic(connection):
+    if is_atomic(connection):
         return None
     for other in connections.all():
-        if _is_atomic(other):
+        if is_atomic(other):
             return Mistake(
                 f"the transaction is on {other.alias!r} and this connection is"
                 f" {connection.alias!r}, so a rollback would not remove the job",
@@ -79,7 +79,7 @@ def _check_django(connection: Any) -> Mistake | None:
     return None
 
 
-def _is_atomic(connection: Any) -> bool:
+def is_atomic(connection: Any) -> bool:
     # The blocks of a TestCase would hide the mistake from the application's tests.
     blocks = getattr(connection, "atomic_blocks", ())
     return any(not getattr(block, "_from_testcase", False) for block in blocks)

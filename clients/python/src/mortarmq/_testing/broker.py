@@ -9,7 +9,7 @@ from typing import Any, TypeVar
 
 from .._errors import InvalidError, NotFoundError
 from .._info import JobInfo
-from .._limits import find_refusal
+from .._limits import VALUE_BYTES_MAX, find_refusal
 from .._loop import Reply, start
 from .._queues.answers import read_job
 from .._queues.backend import Backend
@@ -21,8 +21,6 @@ from .job import FakeJob
 from .steps import refused_retry
 
 T = TypeVar("T")
-
-_SIGNAL_BYTES_MAX = 64 << 10  # of its whole body
 
 
 class FakeBroker(Backend):
@@ -187,9 +185,9 @@ class FakeBroker(Backend):
     def _signal(self, job: FakeJob, body: JSON) -> JSON:
         if job.state in ("done", "cancelled"):
             raise NotFoundError("the job has ended, and takes no signal", "UNKNOWN_JOB", 404)
-        if (size := len(to_json(body).encode())) > _SIGNAL_BYTES_MAX:
+        if (size := len(to_json(body["value"]).encode())) > VALUE_BYTES_MAX:
             place = f"signal {body['signal']!r}"
-            problem = f"it has {size} bytes, and may have {_SIGNAL_BYTES_MAX}"
+            problem = f"it has {size} bytes, and may have {VALUE_BYTES_MAX}"
             cure = "a broker refuses it, so keep its value elsewhere and send the address"
             self._strictness(job.task).tell(place, problem, cure, error=InvalidError)
         return {"job": job.id, "deduplicated": not job.workflow.signal(body)}

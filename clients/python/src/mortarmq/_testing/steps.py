@@ -10,14 +10,16 @@ from typing import Generic, Protocol, TypeVar
 from .._durations import seconds
 from .._errors import ConflictError, error_of
 from .._info import StateOrSuspended
+from .._limits import SMALL_VALUE_BYTES_MAX
 from .._values import JSON, read_time, to_json
 from .stream import RecordedStream
 
 # The broker's limits, so that a test finds a workflow that outgrows them.
 _STEPS_MAX = 1024
-_BYTES_MAX = 8 << 20
+_BYTES_MAX = 32 << 20
 _SIGNALS_MAX = 1024
 _SIGNALS_BYTES_MAX = 4 << 20
+_LARGE_SIGNALS_BYTES_MAX = 16 << 20
 _STATUS_KEYS_MAX = 256
 _DEPTH_MAX = 16
 
@@ -147,7 +149,7 @@ class RecordedSteps(Generic[C]):
                 if not ready:
                     self._move_place(self.waiting)
                 return {"ready": ready} if ready else {"suspended": True}
-            case "cost":
+            case "cost" | "meter" | "refund":
                 return {}
             case "status":
                 return self._set_status(body["name"], body["version"], body["value"])
@@ -341,9 +343,12 @@ class RecordedSteps(Generic[C]):
         if (question := self._question(body)) and question["state"] != "waiting":
             raise ConflictError("the question is closed", "GROUP_EXISTS_MISMATCH", 409)
         size = len(to_json(body["value"]).encode())
-        waiting = sum(signal["size"] for signal in self.signals)
-        if len(self.signals) >= _SIGNALS_MAX or waiting + size > _SIGNALS_BYTES_MAX:
-            raise _over_limit(f"{_SIGNALS_MAX} waiting signals, of {_SIGNALS_BYTES_MAX >> 20} MiB")
+        is_large = size > SMALL_VALUE_BYTES_MAX  # those share a room of their own
+        sizes = (signal["size"] for signal in self.signals)
+        waiting = sum(each for each in sizes if (each > SMALL_VALUE_BYTES_MAX) == is_large)
+        room = _LARGE_SIGNALS_BYTES_MAX if is_large else _SIGNALS_BYTES_MAX
+        if len(self.signals) >= _SIGNALS_MAX or waiting + size > room:
+            raise _over_limit(f"{_SIGNALS_MAX} waiting signals, of {room >> 20} MiB")
         self._signal_ids.add(body["id"])
         self.signals.append(body | {"size": size, "at": next(moments)})
         return True

@@ -19,13 +19,16 @@ class EventSource:
 
     def __init__(self, response: aiohttp.ClientResponse) -> None:
         self._response = response
-        self._rest = b""
+        self._rest = bytearray()
 
     async def read(self) -> list[JSON]:
         """Wait for events. None come once the response has ended, in whichever way."""
         try:
             while data := await self._response.content.readany():
-                *lines, self._rest = (self._rest + data).split(b"\n")
+                self._rest += data
+                if b"\n" not in data:  # a large event comes in many pieces
+                    continue
+                *lines, self._rest = self._rest.split(b"\n")
                 found = (json.loads(line[5:]) for line in lines if line.startswith(b"data:"))
                 # A failure has no cursor. If it lasts, the next request is refused with it.
                 if events := [event for event in found if "cursor" in event]:

@@ -58,6 +58,7 @@ _SUCCESS_FIELDS = frozenset(
         "max_burst",
         "events",
         "expires",
+        "budget",
     )
 )
 _ERROR_FIELDS = ("code", "name", "message")

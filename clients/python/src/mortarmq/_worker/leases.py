@@ -20,12 +20,20 @@ from typing import Any, Protocol
 from .._durations import duration
 from .._errors import InvalidError, MortarMQError, UnavailableError, error_of, is_too_old
 from .._limits import SMALL_VALUE_BYTES_MAX
-from .._loop import log, note, spawn
+from .._loop import log, note, post_log, spawn
 from .._queues.held import CancelReason, HeldJob
 from .._transport.http import back_off, in_halves
 from .._values import JSON
 from .ahead import Ahead, Source, may_wait
-from .outcomes import RELEASE, SUSPENDED, Nack, Outcome, describe_outcome, why_result_is_needed
+from .outcomes import (
+    REFUND,
+    RELEASE,
+    SUSPENDED,
+    Nack,
+    Outcome,
+    describe_outcome,
+    why_result_is_needed,
+)
 from .runner import Runner
 from .suspects import turns
 
@@ -702,6 +710,13 @@ class Leases:
                     # After a refusal the nack counts against the job, as a crash would.
                     if isinstance(error, UnavailableError) and not _is_blocked(lease, error):
                         continue
+                    if request == REFUND:
+                        text = (
+                            "the refund of an estimate",
+                            error.message,
+                            "the run keeps its charge",
+                        )
+                        post_log(partial(lease.job.strictness.warn, *text))
                 break
 
     def _settled(self, lease: _Lease) -> None:
@@ -734,6 +749,10 @@ class Leases:
         if isinstance(lease.outcome, bytes):
             is_large = len(lease.outcome) > SMALL_VALUE_BYTES_MAX
             too_large |= is_large and (isinstance(error, InvalidError) or is_too_old(error))
+            if lease.job.needs_result and _is_blocked(lease, error):
+                # Otherwise its lease would expire, and each attempt would end in the same way.
+                await self._give_up_result(lease, InvalidError(f"a proxy rejects it: {error}"))
+                return True
             if too_large or error.code == "METADATA_READ_ONLY":
                 await self._give_up_result(lease, error)
                 return True

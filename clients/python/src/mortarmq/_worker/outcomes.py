@@ -20,6 +20,7 @@ from .._loop import block_on, log, note
 from .._queues.held import HeldJob
 from .._sentry import is_new_kind, tell_sentry
 from .._values import JSON, to_bytes, to_json
+from .._workflows.costs import deserves_refund
 from .._workflows.failures import fail_request
 from .._workflows.job import Job, held_of, workflow_of
 
@@ -57,6 +58,7 @@ class Nack:
 #: A nack, or an ack with or without a result.
 Outcome: TypeAlias = Nack | bytes | None
 
+REFUND = to_json({"action": "refund"})
 RELEASE = Nack(release=True)
 SUSPENDED = Nack(suspended=True)
 
@@ -142,6 +144,17 @@ def drop_result(job: HeldJob, error: Exception) -> None:
 def outcome_of(
     view: Job, timeout: float | None, value: object, error: BaseException | None
 ) -> Outcome:
+    outcome = _outcome_of(view, timeout, value, error)
+    if not isinstance(outcome, Nack) or outcome.suspended or outcome.diverged or outcome.decline:
+        return outcome
+    if not deserves_refund(held_of(view)):
+        return outcome
+    return replace(outcome, step_requests=(REFUND, *outcome.step_requests))
+
+
+def _outcome_of(
+    view: Job, timeout: float | None, value: object, error: BaseException | None
+) -> Outcome:
     job = held_of(view)
     job.has_run = True
     if workflow := workflow_of(view):
@@ -173,7 +186,8 @@ def after_chunks(job: HeldJob, outcome: Outcome) -> Outcome:
     note(logging.WARNING, "job %s is not done, because %s", job.label, text)
     if job.cancelled or job.writer.has_lost_lease:
         return RELEASE
-    return Nack(error_text(text), step_began=job.step_began, is_last=is_last_failure(job))
+    nack = Nack(error_text(text), step_began=job.step_began, is_last=is_last_failure(job))
+    return replace(nack, reject="reject_mistakes" in job.rules and is_mistake(job.writer.error))
 
 
 def _held(job: HeldJob, error: Diverged) -> Nack:

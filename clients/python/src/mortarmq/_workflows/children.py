@@ -57,6 +57,7 @@ class ChildSet:
             run.job.strictness.warn(f"child {task.name}", problem, cure)
         self.name = name
         self.task = self._sender.task
+        self.is_compared = self._sender.options.get("compare") is not False
         #: Those of a new set, until its first request has them.
         self.facts: JSON | None = None
         self._run = run

@@ -11,7 +11,7 @@ from typing import Any
 
 from .._errors import NEEDS_STREAMS
 from .._job import JobCancelled, Reject, mistake
-from .._limits import SMALL_VALUE_BYTES_MAX
+from .._limits import CHUNK_BYTES_MAX, SMALL_VALUE_BYTES_MAX
 from .._loop import block_on, on_io_loop
 from .._queues.held import HeldJob
 from .._queues.writer import AHEAD_BYTES_MAX
@@ -53,13 +53,18 @@ def encode_small(what: str, value: object, bytes_max: int) -> bytes:
         data = to_json(value).encode()
     except (TypeError, ValueError) as error:
         raise mistake(error) from None
-    if len(data) > bytes_max:
-        raise mistake(ValueError(f"{what} may have {bytes_max} bytes of JSON, not {len(data)}"))
+    _check_size(what, data, bytes_max)
     return data
 
 
-def encode_chunk(value: object, step: str) -> bytes:
-    data = encode_small("a chunk", value, SMALL_VALUE_BYTES_MAX)
+def _check_size(what: str, data: bytes, bytes_max: int) -> None:
+    if len(data) > bytes_max:
+        raise mistake(ValueError(f"{what} may have {bytes_max} bytes of JSON, not {len(data)}"))
+
+
+def encode_chunk(job: HeldJob, value: object, step: str) -> bytes:
+    data = encode_small("a chunk", value, CHUNK_BYTES_MAX)
+    _check_size("a chunk", data, job.limit_for(len(data), SMALL_VALUE_BYTES_MAX, CHUNK_BYTES_MAX))
     if step:
         return b'{"step":%b,"value":%b}' % (to_json(step).encode(), data)
     return b'{"value":%b}' % data
@@ -84,6 +89,7 @@ def note_write(job: HeldJob) -> None:
 
 def send_chunk(job: HeldJob, chunk: bytes) -> Written:
     """Pass a chunk to the writer, and hold back a handler that is far ahead."""
+    job.may_have_spent = True
     writer = job.open_writer()
     writer.add(chunk)
     if writer.ahead_bytes < AHEAD_BYTES_MAX:
@@ -189,6 +195,7 @@ class Chunks:
             # The run ends even if the handler catches this, or it would succeed without the chunk.
             problem = f"{_WAITING_BYTES_MAX >> 20} MiB of chunks are not stored yet"
             raise self._run.stop(ValueError(f"{problem}: write them inside a step"))
+        self._run.job.may_have_spent = True
         self._waiting.append(chunk)
         self._waiting_bytes += len(chunk)
 

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from .._convert.digest import digest
+from .._convert.digest import digest, is_same
 from .._queues.facts import facts_of
 from .._queues.held import HeldJob
 from .._tasks.definition import Definition
+from .._tasks.task import Arguments, given_of
 from .._values import JSON
 from .engine import Engine
 
@@ -40,6 +41,12 @@ class Comparison:
         label = getattr(function, "__qualname__", type(function).__qualname__)
         return self._compare(name, label, input)
 
+    def input_of_map(self, items: object) -> object:
+        """Only the items that exist already can be compared."""
+        if self._is_on and isinstance(items, list | tuple):
+            return [given_of(item) if type(item) is Arguments else item for item in items]
+        return items if isinstance(items, range) else NO_INPUT
+
     def of_children(self, name: str, task: Definition, input: object) -> JSON:
         if not self._is_on:
             return {}
@@ -57,18 +64,21 @@ class Comparison:
         if input is NO_INPUT or not (args := digest(input)):
             return {}
         old = self._recorded(name, kind)
-        has_mismatched = old.get("args", args) != args
+        has_mismatched = not is_same(old.get("args", args), args)
         if has_mismatched and not self._job.notes.accepts(name):
             # A task's former name stands for the same function.
-            was = (function if kind == "set" else old["fn"], old["args"])
-            self._vacated[was] = name
-            self._check_move(was)
+            self._note(self._vacated, name, function if kind == "set" else old["fn"], old["args"])
         if has_mismatched or name not in self._job.saved.steps:
-            self._claimed[function, args] = name
-            self._check_move((function, args))
-        if has_mismatched:
+            self._note(self._claimed, name, function, args)
+        # A step without a result runs again, with its new arguments.
+        if has_mismatched and self._job.saved.steps[name]["state"] not in ("retrying", "begun"):
             self._warn_of_change(name)
         return {"fn": function, "args": args}
+
+    def _note(self, names: dict[tuple[str, str], str], name: str, function: str, args: str) -> None:
+        for form in args.split():
+            names[function, form] = name
+            self._check_move((function, form))
 
     def _check_move(self, key: tuple[str, str]) -> None:
         if key in self._vacated and key in self._claimed:
@@ -82,7 +92,7 @@ class Comparison:
         job = self._job
         problem = f"calls {name!r} with other arguments than were recorded"
         job.changed_arguments = job.changed_arguments or problem
-        cure = "its result stays; compute them in a step, or give a step the option compare=False"
+        cure = "its result stays; compute them in a step, or give the call the option compare=False"
         job.strictness.warn("a replay", f"job {job.id} {problem}", cure)
 
     def warn_if_modified(self, name: str, input: object, before: str) -> None:

@@ -22,14 +22,27 @@ def add_cost(job: HeldJob, cost: int) -> int:
     return min(sum(costs), COST_MAX)
 
 
-async def send_cost(job: HeldJob, total: int) -> None:
-    """A failure only warns, because the step would lose a result that is already paid for."""
+async def send_cost(job: HeldJob, total: int) -> bool:
+    """Report whether the job's key is in debt now.
+
+    A failure only warns, because the step would lose a result that is already paid for.
+    """
     assert job.backend
     body = to_json({"action": "cost", "receipt": job.item["receipt"], "cost": total}).encode()
     try:
-        await job.backend.call(job.queue, "POST", "/step", body=body, may_be_empty=True)
+        answer = await job.backend.call(job.queue, "POST", "/step", body=body, may_be_empty=True)
     except MortarMQError as error:
         job.strictness.warn("the report of a cost", error.message, "the run keeps its last charge")
+        return False
+    budget = answer.get("budget", {})
+    return budget.get("scope") == "key" and not budget.get("paused")
+
+
+def deserves_refund(job: HeldJob) -> bool:
+    """Report whether a run that has raised gets its estimate back (the rule refund_estimate)."""
+    has_estimate = "refund_estimate" in job.rules and job.item.get("cost", 1) > 1
+    may_have_spent = job.may_have_spent or job.costs or job.returned is not None
+    return has_estimate and not (may_have_spent or job.cancelled)
 
 
 async def refund_cost(job: HeldJob) -> None:

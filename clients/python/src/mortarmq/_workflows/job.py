@@ -197,7 +197,7 @@ class Job(Value):
         In parallel branches, a write outside steps makes the job dead.
 
         Args:
-            chunk: Plain JSON of up to 64 KiB, such as a token of a model.
+            chunk: Plain JSON of up to 1 MiB, such as a token of a model.
         """
         return _awaitable_on_a_loop(self._write(chunk))
 
@@ -227,7 +227,7 @@ class Job(Value):
 
     def _write(self, value: object) -> Awaitable[None]:
         held, step = self._held, step_name(self)
-        chunk = encode_chunk(value, step)
+        chunk = encode_chunk(held, value, step)
         self._tell_if_stray("chunk")
         if not held.backend or held.is_trial:
             return WRITTEN

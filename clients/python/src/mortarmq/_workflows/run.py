@@ -208,11 +208,12 @@ class Run:
     async def post(self, path: str, fields: JSON, **encoded: bytes) -> JSON:
         """Send a change of the workflow. If it suspends the job, the run ends."""
         await self.flush_chunks()
-        may_be_empty = fields.get("action") == "status" or "for_signals" in fields
+        may_be_empty = fields.get("action") in ("status", "meter") or "for_signals" in fields
         request = partial(self.request, "POST", path, may_be_empty=may_be_empty)
         try:
-            answer = await self._try_with_log(path, fields)
-            answer = answer or await self.io(request(body=self.body(fields, **encoded)))
+            answer = await self._try_with_log(path, fields, may_be_empty)
+            if answer is None:
+                answer = await self.io(request(body=self.body(fields, **encoded)))
         except MortarMQError as error:
             if path == "/wait" or "facts" in fields or not is_too_old(error):
                 raise
@@ -223,7 +224,7 @@ class Run:
             raise self.stop(Suspended(f"the job {what}"))
         return answer
 
-    async def _try_with_log(self, path: str, fields: JSON) -> JSON | None:
+    async def _try_with_log(self, path: str, fields: JSON, may_be_empty: bool) -> JSON | None:
         """A suspension has no ack to carry the log. Its refusal must not stop the job."""
         job = self.job
         may_suspend = job.may_suspend and fields.get("action") not in ("catch", "patch")
@@ -234,7 +235,7 @@ class Run:
         with contextlib.suppress(MortarMQError):
             for _ in range(_OUTAGES_MAX):
                 try:
-                    return await self.io(send())
+                    return await self.io(send(may_be_empty=may_be_empty))
                 except UnavailableError as error:
                     if error.status in _FIREWALL_STATUSES:
                         break

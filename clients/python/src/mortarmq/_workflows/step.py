@@ -84,6 +84,12 @@ class Step:
         state = self.record.get("state")
         return state in ("done", "caught") or (state == "failed" and self.counts_failures)
 
+    @property
+    def needs_budget(self) -> bool:
+        """Whether it is metered, and its function is about to run in a job."""
+        is_used_up = self.has_ended or ("once" in self.facts and self.record)
+        return bool(self._options.get("metered") and self._run.job.backend and not is_used_up)
+
     async def begin(self) -> None:
         """Record the start where that is needed. It ends a step that must not run again."""
         run, job, is_once = self._run, self._run.job, "once" in self.facts
@@ -110,6 +116,8 @@ class Step:
                 value = self._function()
             if inspect.isawaitable(value):
                 value = await self._await(value)
+            if self._options.get("metered"):
+                job.may_have_spent = True
             if job.cancelled:
                 # A thread or callback without the step's context can only be working for it.
                 if "" in job.interrupted and not run.branches.are_many:

@@ -5,12 +5,15 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import inspect
+import sys
 import threading
 from collections.abc import Callable
 from concurrent import futures
 from functools import partial
+from typing import Any
 
 from .._loop import Reply
+from .._tasks.transactions import is_atomic
 from .run import Run, step_deadline
 
 # How long a cancelled coroutine may clean up before the workflow goes on without it.
@@ -36,12 +39,34 @@ async def call_with_timeout(run: Run, function: Callable[[], object], seconds: f
                 await asyncio.wait([task], timeout=_CLEANUP_SECONDS)
     else:
         call = futures.Future()
-        _start_thread(Reply(call), context, function)
+        if _must_stay_on_thread(run):
+            Reply(call).send_outcome(partial(context.run, function))
+        else:
+            _start_thread(Reply(call), context, function)
         is_late = not futures.wait([call], seconds).done
     # A function that has seen `job.cancelled` may have returned a part of its result just now.
     if is_late or run.now() >= deadline:
+        run.job.may_have_spent = True
         raise Timeout(f"timed out after {seconds:g}s")
     return call.result()
+
+
+def _must_stay_on_thread(run: Run) -> bool:
+    """Another thread would have another connection, outside the caller's transaction."""
+    atomic = [each for each in _django_connections() if each.in_atomic_block]
+    if any(map(is_atomic, atomic)):
+        problem = "inside transaction.atomic() the workflow must wait until the function returns"
+        cure = "begin the transaction inside the step"
+        run.job.strictness.warn("the timeout of a step", problem, cure)
+    return bool(atomic)
+
+
+def _django_connections() -> list[Any]:
+    """Return those that this thread has used."""
+    connections = getattr(sys.modules.get("django.db"), "connections", None)
+    if connections is None or not sys.modules["django.conf"].settings.configured:
+        return []
+    return list(connections.all(initialized_only=True))
 
 
 async def _call_async(function: Callable[[], object]) -> object:
@@ -57,6 +82,10 @@ async def _call_async(function: Callable[[], object]) -> object:
 def _start_thread(
     reply: Reply[object], context: contextvars.Context, function: Callable[[], object]
 ) -> None:
+    def call() -> None:
+        reply.send_outcome(partial(context.run, function))
+        for connection in _django_connections():
+            connection.close()
+
     # Unlike an executor's, this thread lets the process exit if the function hangs.
-    call = partial(reply.send_outcome, partial(context.run, function))
     threading.Thread(target=call, name="mortarmq-step", daemon=True).start()

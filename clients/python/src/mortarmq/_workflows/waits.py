@@ -1,4 +1,4 @@
-"""The waits of one run, for times, signals and children.
+"""The waits of one run, for times, signals, children and budgets.
 
 A lone wait suspends the job with its own request. In a strict task, waits beside other calls are
 recorded and then parked. Once all calls are parked, the job is suspended until any of them ends.
@@ -14,7 +14,7 @@ from datetime import datetime, timedelta, timezone
 from typing import TypeAlias
 
 from .._durations import Duration, duration, seconds
-from .._errors import NEEDS_FORMAT_7
+from .._errors import NEEDS_FORMAT_7, InvalidError
 from .._job import mistake
 from .._tasks.spans import records_spans, step_span
 from .._values import JSON, read_time
@@ -27,6 +27,8 @@ _WAIT_DAYS_MAX = 400
 _FINAL = ("done", "timed_out", "caught")
 # While a slow step keeps the job running, the broker is asked about one wait in this time.
 _ASK_SECONDS = 0.5
+# A metered step is parked under this name, which no call can have.
+_BUDGET = ""
 
 #: Converts the value of a signal, given its step. It raises TypeError if that does not fit.
 LoadSignal: TypeAlias = Callable[[JSON], object]
@@ -102,6 +104,22 @@ class OpenWaits:
         with await self._run.work():
             return await self._send(fields | {"hold": True}, load)
 
+    async def wait_for_budget(self, step: str) -> None:
+        """Return once the job's key and queue are out of debt."""
+        run = self._run
+        while True:
+            with await run.work():
+                await self._prepare()
+                try:
+                    answer = await run.post("/step", {"action": "meter", "hold": True})
+                except (BrokerTooOld, InvalidError):
+                    problem = f"step {step!r} is metered, which needs format version 9"
+                    cure = "upgrade or unpin the broker, or turn metered off"
+                    raise run.stop(RuntimeError(f"{problem}: {cure}")) from None
+            if "budget" not in answer:
+                return
+            await self._park(_BUDGET)
+
     def _has_woken_job(self, step: JSON) -> bool:
         """Report whether a signal has ended this wait since the last run."""
         if step["kind"] != "signal" or step["state"] != "done" or self._run.job.failures:
@@ -176,9 +194,14 @@ class OpenWaits:
         names = list(dict.fromkeys(self._parked.values()))
         with self._run.suspending():
             await self._prepare()
-            answer = await self._run.post("/step", {"action": "suspend", "steps": names})
+            if _BUDGET in names:  # the other waits stand still with the job
+                await self._run.post("/step", {"action": "meter"})
+                ready = [_BUDGET]
+            else:
+                answer = await self._run.post("/step", {"action": "suspend", "steps": names})
+                ready = answer["ready"]
             for call, name in list(self._parked.items()):
-                if name in answer["ready"]:
+                if name in ready:
                     self._unpark(call)
 
     async def _send(self, fields: JSON, load: LoadSignal | None) -> JSON:

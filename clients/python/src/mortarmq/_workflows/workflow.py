@@ -31,7 +31,7 @@ from .._job import (
     failed_steps,
     mistake,
 )
-from .._limits import SMALL_VALUE_BYTES_MAX, VALUE_BYTES_MAX
+from .._limits import OLD_VALUE_BYTES_MAX, SMALL_VALUE_BYTES_MAX, VALUE_BYTES_MAX
 from .._loop import run_now
 from .._queues.held import HeldJob
 from .._tasks.options import StepOptions
@@ -87,6 +87,7 @@ class Workflow(Run):
         self._owner = owner  # the handler's Job
         self._names: dict[str, int] = {}  # used in this run, with their order
         self._numbers: dict[str, int] = {}  # the last of each numbered step
+        self._metered: set[str] = set()
         self._unfinished: list[str] = []
         self._started: dict[str, ChildSet] = {}
         self._ended_sets: dict[str, JSON] = {}
@@ -252,6 +253,10 @@ class Workflow(Run):
         await self._arrive(call)
         if self._statuses:
             await self._statuses.catch_up(step.record)
+        if step.needs_budget:
+            self._metered.add(name)
+            self.failures.abandoned.discard(name)
+            await self._open_waits().wait_for_budget(name)
         with await self.work():
             if not step.has_ended:
                 self.failures.unrecorded.discard(name)
@@ -296,7 +301,7 @@ class Workflow(Run):
         if is_new and isinstance(items, set | frozenset) and "compare_calls" in self.job.rules:
             problem = "a set has no order that its results could match: pass sorted(items)"
             raise mistake(TypeError(f"the items of {name!r}: {problem}"))
-        input = items if isinstance(items, list | tuple | range) else NO_INPUT
+        input = self._comparison.input_of_map(items)
         await self._spawn(children, partial(children.spawn, items, cursor), input, joins=True)
         results = await self._join(children, allow)
         if results and self.is_awaited():
@@ -343,7 +348,9 @@ class Workflow(Run):
         joins: bool,
     ) -> None:
         name, call = children.name, Call(children.name, "start")
-        facts = self._comparison.of_children(name, children.task, input)
+        facts = self._comparison.of_children(
+            name, children.task, input if children.is_compared else NO_INPUT
+        )
         saved = await self._arrive(call, "set")
         if self._statuses and not saved:
             await self._statuses.catch_up(saved)
@@ -531,16 +538,21 @@ class Workflow(Run):
 
     async def _send_cost(self, total: int) -> None:
         with counted(self.working):  # a suspension would void the receipt
-            await self.io(send_cost(self.job, total))
+            is_in_debt = await self.io(send_cost(self.job, total))
+        if is_in_debt and (step := step_name(self._owner)) and step not in self._metered:
+            problem = (
+                f"step {step!r} reports a cost while its key is in debt, but is not metered, "
+                "so the budget cannot stop this job"
+            )
+            self.job.strictness.warn("a budget", problem, "set metered=True on the step")
 
     async def restart(self, args: Sequence[object], kwargs: Mapping[str, object]) -> None:
         if not self.job.dump_arguments:
             raise RuntimeError("only the job of a task can restart")
         value = self.job.dump_arguments(args, kwargs)
-        if (size := len(value.encode())) > VALUE_BYTES_MAX:
-            raise mistake(
-                ValueError(f"a restart's arguments may have {VALUE_BYTES_MAX} bytes, not {size}")
-            )
+        size = len(value.encode())
+        if size > (limit := self.job.limit_for(size, OLD_VALUE_BYTES_MAX, VALUE_BYTES_MAX)):
+            raise mistake(ValueError(f"a restart's arguments may have {limit} bytes, not {size}"))
         await self._arrive(RESTART)
         self.chunks.close()
         with await self._open_waits().take_turn():

@@ -6,16 +6,30 @@ from collections.abc import Generator
 from datetime import timedelta
 
 import pytest
-from django.db import transaction
+from django.db import models, transaction
 from django.utils import timezone
 
+from mortarmq._convert.digest import digest
 from mortarmq.django import app
 from mortarmq.django._backend import exceptions, signals
 
-from .tasks import async_workflow, fail_once, look_up, lose_connection, repeat, workflow
+from .tasks import (
+    async_workflow,
+    fail_once,
+    look_up,
+    lose_connection,
+    repeat,
+    timed_steps,
+    workflow,
+)
+
+
+class Customer(models.Model):
+    name = models.TextField()
 
 
 def check() -> None:
+    assert digest(Customer(1, "Anna")) == digest(Customer(1, "Anne")) != digest(Customer(2, "Anna"))
     results = []
 
     @app.around_run
@@ -45,8 +59,9 @@ def check() -> None:
 
     flows = [workflow.enqueue(), async_workflow.enqueue()]
     lost = [lose_connection.publish() for _ in range(2)]
+    timed = timed_steps.publish()
     done = repeat.using(priority=80, queue_name="other").enqueue("é", times=2)
-    large, too_large = repeat.enqueue("x" * 70_000, 0), repeat.enqueue("x", 600_000)
+    large, too_large = repeat.enqueue("x" * 70_000, 0), repeat.enqueue("x", 5_000_000)
     failed, retried = fail_once.enqueue(), fail_once.using(backend="retried").enqueue()
     assert repeat.get_result(done.id) == done
     assert [job.priority for job in app.client.queue("other").jobs()] == ["highest"]
@@ -59,6 +74,7 @@ def check() -> None:
 
     assert [job.info().state for job in lost] == ["done", "done"]
     assert [flow.task.get_result(flow.id).return_value for flow in flows] == [2, 6]
+    assert timed.result() == [True, False]
     found = repeat.get_result(done.id)
     assert (found.task, found.args, found.kwargs) == (done.task, ["é"], {"times": 2})
     for result in large, too_large, failed, retried:

@@ -1,7 +1,7 @@
 from typing import Any
 
 import django
-from django.db import connection
+from django.db import connection, transaction
 
 from mortarmq import Ended, current_job
 from mortarmq.django import app
@@ -16,6 +16,14 @@ else:
 def lose_connection() -> None:
     connection.cursor().execute("select 1")
     connection.connection.close()
+
+
+@app.task(attempts=1)
+def timed_steps() -> list[bool]:
+    steps = current_job().options(timeout="1h")
+    with transaction.atomic():
+        inside = steps.step("inside", lambda: connection.in_atomic_block)
+    return [inside, steps.step("outside", lambda: connection.in_atomic_block)]
 
 
 @task
