@@ -47,6 +47,8 @@ export type {
   MapOptions,
   Results,
   SignalWaitOptions,
+  StepCodec,
   StepOptions,
+  TypedStep,
   Winner,
 } from "./workflows/types.js";

@@ -385,7 +385,9 @@ class World implements Surroundings {
 
   async #expect(e: Event & { verb: "expect" }): Promise<void> {
     const isExpected = (info: JobInfo) =>
-      stateOf(info) === e.subject &&
+      (e.subject === "over_budget"
+        ? info.budget && info.attempts > 0
+        : stateOf(info) === e.subject) &&
       (info.held ? new RegExp(e.error).test(info.held.error) : info.waitsFor?.name === e.waits_for);
     const isDecided = (info?: JobInfo) =>
       info && (isExpected(info) || ["done", "dead", "cancelled"].includes(info.state));

@@ -246,12 +246,15 @@ const zodOrder = (line: z.ZodRawShape) => z.object({ lines: z.array(z.object(lin
 const valibotOrder = (line: v.ObjectEntries) => v.object({ lines: v.array(v.object(line)) });
 const amount = z.number().default(0);
 const euros = zodOrder({ amount, currency: z.string().default("EUR") });
+const withTax = (tax: number) =>
+  z.object({ lines: z.array(z.object({ amount }).transform((line) => ({ ...line, tax }))) });
 const inEuros = { amount: 120, currency: "EUR" };
 const deploys: [string, OrderSchema, OrderSchema, object | undefined][] = [
   ["a changed default", euros, zodOrder({ amount, currency: z.string().default("USD") }), inEuros],
   ["a removed default", euros, zodOrder({ amount, currency: z.string().optional() }), inEuros],
   ["an added field", zodOrder({ amount }), euros, inEuros],
   ["a removed field", euros, zodOrder({ amount }), { amount: 120 }],
+  ["a corrected transform", withTax(7), withTax(19), { amount: 120, tax: 19 }],
   ["a renamed field", zodOrder({ amount }), zodOrder({ total: amount }), undefined],
   [
     "a renamed field of valibot",
@@ -263,12 +266,15 @@ const deploys: [string, OrderSchema, OrderSchema, object | undefined][] = [
 
 for (const [name, before, after, line] of deploys) {
   test(`${name} ${line ? "changes no saved value" : "holds the job"}`, async (t) => {
-    for (const source of ["arguments", "signal"]) {
+    for (const source of ["arguments", "signal", "step"]) {
       const { app } = setUp(t);
       const schema = { "~standard": before["~standard"] };
       const options = { schema: source === "arguments" ? schema : before };
       const task = app.task<Order, Order>("refund", options, async (args, job) => {
-        const order = source === "signal" ? await job.waitForSignal("order", { schema }) : args;
+        let order = source === "signal" ? await job.waitForSignal("order", { schema }) : args;
+        if (source === "step") {
+          order = await job.options({ schema }).step("load", () => ({ lines: [{ amount: 120 }] }));
+        }
         await job.waitForSignal("go");
         return order;
       });
@@ -435,5 +441,44 @@ test("a name that is used twice is not retried, and holds a job that had got fur
     await task.publish();
     await assert.rejects(recorder.drain(), error);
     assert.equal(runs, badRun);
+  }
+});
+
+test("an invalid name or option is not retried", async (t) => {
+  const { app } = setUp(t);
+  const child = app.task("child", {}, () => {});
+  const mistakes: ((job: Job) => Promise<unknown>)[] = [
+    (job) => job.step("", () => {}),
+    (job) => job.options({ attempts: -1 }).step("pay", () => {}),
+    // @ts-expect-error decode is missing
+    (job) => job.options({ encode: String }).step("pay", () => {}),
+    (job) => job.wait("pause", "500d"),
+    (job) => job.call("pay", child, {}, { cost: 0 }),
+    (job) => job.map("pay", child, [{}], { cost: 0 }),
+    (job) => job.first("any", []),
+    (job) => job.setStatus("", 1),
+  ];
+  app.testing();
+  for (const [i, call] of mistakes.entries()) {
+    const job = await app
+      .task(`task ${i}`, { attempts: 3 }, (_, running) => call(running))
+      .publish();
+    const { state, attempts } = await job.wait();
+    assert.deepEqual([state, attempts], ["dead", 1], String(call));
+  }
+});
+
+test("a child can opt out of the comparison of its arguments", async (t) => {
+  for (const compare of [true, false]) {
+    const { app, count } = setUp(t);
+    const child = app.task("child", {}, (_: { run: number }) => {});
+    let run = 0;
+    const task = app.task("parent", {}, async (_, job) => {
+      await job.call("one", child, { run: ++run }, { compare });
+      await job.map("all", child, [{ run }], { compare });
+    });
+    app.testing();
+    await (await task.publish()).result();
+    assert.equal(count(/changed arguments/), Number(compare));
   }
 });

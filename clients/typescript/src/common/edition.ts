@@ -22,6 +22,7 @@ const editions = {
     "endHandler",
     "rejectMistakes",
     "recordStarts",
+    "refundEstimate",
   ],
 } as const;
 

@@ -56,6 +56,10 @@ export interface JobInfo<T = unknown, R = unknown> {
   suspended?: boolean;
   /** Its replay has diverged. Between its offers to workers, it is `suspended`. */
   held?: { error: string; version?: string; since: Date; count: number };
+  /** It is due, and waits for the budget of its key or queue. `until` is the earliest end of that. */
+  budget?: { scope: "key" | "queue"; until?: Date; paused: boolean };
+  /** The sum of what its runs have given to `job.reportCost`. */
+  reportedCost?: number;
   /** The step at which it is suspended. */
   waitsFor?: {
     name: string;
@@ -127,6 +131,8 @@ export interface WireJob
   workflow?: string;
   suspended?: boolean;
   held?: { error?: string; version?: string; since: string; count: number };
+  budget?: { scope: "key" | "queue"; until?: string; paused?: boolean };
+  reported_cost?: number;
   waits_for?: JobInfo["waitsFor"];
   parent?: JobInfo["parent"];
   cancelling?: boolean;
@@ -198,6 +204,11 @@ export function decodeJob<T, R>(job: WireJob): JobInfo<T, R> {
     due: date(job.due),
     ended: date(job.ended),
   };
+  if (job.budget) {
+    const { scope, until, paused = false } = job.budget;
+    info.budget = { scope, until: date(until), paused };
+  }
+  if (job.reported_cost !== undefined) info.reportedCost = job.reported_cost;
   counts.set(info.published ?? info.headers, info.attempts);
   return info;
 }

@@ -121,10 +121,17 @@ export function explainLoss({ value, arrival }: Loss): Pick<Finding, "problem" |
 }
 
 /** Tells of the first loss in a value that no schema restores, such as a result. */
-export function tellOfLoss(strictness: Strictness, place: string, value: unknown): void {
+export function tellOfLoss(
+  strictness: Strictness,
+  place: string,
+  value: unknown,
+  otherCure = "",
+): void {
   if (isNothing(value)) return;
   const [loss] = findLosses(value);
-  if (loss) strictness.tell({ place, path: formatPath(loss.path), ...explainLoss(loss) });
+  if (!loss) return;
+  const { problem, cure } = explainLoss(loss);
+  strictness.tell({ place, path: formatPath(loss.path), problem, cure: cure + otherCure });
 }
 
 /**

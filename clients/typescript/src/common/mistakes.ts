@@ -10,6 +10,21 @@ export function mistake(message: string): InvalidError {
   return error;
 }
 
+/** Marks the error of one of the library's own checks as a mistake, and throws it. */
+export function throwAsMistake(error: unknown): never {
+  if (error instanceof InvalidError && !error.status) mistakes.add(error);
+  throw error;
+}
+
+/** Runs a check of a call's name or options. Its refusal is a mistake. */
+export function checkCall<T>(check: () => T): T {
+  try {
+    return check();
+  } catch (error) {
+    return throwAsMistake(error);
+  }
+}
+
 /** Runs a check of a value. If that refuses the value, the error is a mistake that names `what`. */
 export function checkUse<T>(what: string, check: () => T): T {
   try {

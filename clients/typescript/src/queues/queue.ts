@@ -57,7 +57,7 @@ export interface JobFilter extends Selection {
 }
 
 /** Selects the workflows that wait or are held, which the state `delayed` leaves out. */
-type SuspendedFilter = Omit<JobFilter, "state"> & { state: "suspended" | "held" };
+type SuspendedFilter = Omit<JobFilter, "state"> & { state: "suspended" | "held" | "diverged" };
 
 interface WireQueue extends Pick<
   QueueInfo,

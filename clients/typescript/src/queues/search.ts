@@ -20,7 +20,7 @@ export interface Selection {
 }
 
 export interface SearchFilter extends Selection {
-  state?: Exclude<JobState, "forgotten"> | "suspended" | "held";
+  state?: Exclude<JobState, "forgotten"> | "suspended" | "held" | "diverged";
   task?: string;
   key?: string;
   name?: string;
@@ -43,9 +43,11 @@ const filters = {
   version: 1,
 } as const;
 
-export function toQuery(filter: Selection): Call["query"] {
+export function toQuery(filter: Selection & { state?: string }): Call["query"] {
   const { since, until } = { ...filter };
-  return { ...filter, since: encodeTime("since", since), until: encodeTime("until", until) };
+  // Older brokers know this state only as "held".
+  const state = filter?.state === "diverged" ? "held" : filter?.state;
+  return { ...filter, state, since: encodeTime("since", since), until: encodeTime("until", until) };
 }
 
 function encodeTime(option: string, time: Selection["since"]): string | undefined {

@@ -334,6 +334,8 @@ export class MemoryStore implements Store {
         return { step: this.#fail(change) };
       case "catch":
         return { step: this.#catch(this.#steps.get(change.name)!) };
+      case "meter":
+      case "refund":
       case "cost":
         return {};
       case "give_up":

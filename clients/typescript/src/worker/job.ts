@@ -12,13 +12,16 @@ import {
 } from "../common/payload.js";
 import type { Schema } from "../common/schema.js";
 import type {
+  AllStepOptions,
   ArgsOf,
   AskOptions,
   Calls,
   Child,
   Contender,
   FirstOptions,
+  StepCodec,
   StepOptions,
+  TypedStep,
   Winner,
   ChildOptions,
   ChildOutcome,
@@ -206,6 +209,15 @@ export class Job<T = unknown, Args = T> extends Payload<T> {
   }
 
   /**
+   * Returns a `write` that belongs to the running step, wherever it is called. Pass it to a callback
+   * that runs outside the step, such as that of a shared socket. It drops chunks once the step has
+   * ended, and throws only for a chunk that is too large or not JSON.
+   */
+  writer(): (chunk: unknown) => Promise<void> {
+    return this.#link.useWorkflow().writer();
+  }
+
+  /**
    * Says what this run has really cost. Call it inside the step that has had the cost. The calls of
    * one run add up, and their sum replaces what the run was charged. A replay reports nothing again.
    * If the broker does not take the report, it only warns.
@@ -239,11 +251,29 @@ export class Job<T = unknown, Args = T> extends Payload<T> {
   }
 
   /**
+   * Gives a step its own conversion to and from JSON.
+   *
+   * @param options - `encode` and `decode`, and any other options of a step.
+   */
+  options<Value, Stored, Decoded>(
+    options: StepOptions & StepCodec<Value, Stored, Decoded>,
+  ): TypedStep<Value, Decoded>;
+  /**
+   * Validates the saved value of a step in each run. A checked job is held if it fails validation.
+   * With an edition it keeps its defaults, and is also held if a deploy renames a field.
+   *
+   * @param options - A Standard Schema as `schema`, and any other options of a step.
+   */
+  options<Input, Output>(
+    options: StepOptions & { schema: Schema<Input, Output> },
+  ): TypedStep<Input, Output>;
+  /**
    * Gives a step options of its own. In any task, its last failure is then a StepFailed.
    *
-   * @param options - The step's retries, its `timeout`, its `input`, and `atMostOnce`.
+   * @param options - Such as the step's retries, `timeout`, `atMostOnce`, `numbered` and `metered`.
    */
-  options(options: StepOptions = {}): Pick<Job, "step"> {
+  options(options?: StepOptions): Pick<Job, "step">;
+  options(options: AllStepOptions = {}): Pick<Job, "step"> {
     return {
       step: <R>(name: string, run: StepFunction<R>) =>
         this.#link.useWorkflow().step(name, run, options) as Promise<Returned<R>>,

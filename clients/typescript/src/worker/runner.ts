@@ -6,6 +6,7 @@ import { invalid } from "../common/errors.js";
 import { describe, isError, shorten, type Log } from "../common/log.js";
 import { tellOfLoss } from "../common/losses.js";
 import { encode, toJSON, type Encoded } from "../common/payload.js";
+import { refundEstimate } from "../workflows/costs.js";
 import { timeoutError } from "../workflows/failures.js";
 import { withoutNumbers } from "../workflows/patience.js";
 import { Diverged, GivenBack, NoPlace, NoRoom } from "../workflows/session.js";
@@ -155,6 +156,11 @@ export class Runner implements Executor {
         return this.#runAgain(attempt, run, error.hint);
       }
       outcome = { receipt, nack: this.#onFailure(delivery, run, error) };
+      const { release, decline, diverged } = outcome.nack!;
+      const hasFailed = !(release || decline || diverged || run.reason);
+      if (hasFailed && run.replayOptions.rules.has("refundEstimate")) {
+        await refundEstimate(this.#program.store(run.queue), delivery, run.strictness);
+      }
     }
     if (
       run.workflow?.stepBegan &&

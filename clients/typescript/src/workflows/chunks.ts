@@ -114,7 +114,8 @@ export class Chunks {
   #refuse(beside: string): Promise<never> {
     const refusal = new Reject(
       `a replay could repeat or omit a chunk that is written in parallel with "${beside}": ` +
-        "write it inside a step, or after all branches have ended",
+        "write it inside a step, or after all branches have ended. " +
+        "For a callback, call job.writer() inside the step and pass that on",
     );
     return Promise.reject(this.#session.stop(refusal));
   }

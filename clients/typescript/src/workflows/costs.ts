@@ -1,23 +1,72 @@
 // What a run does about the limits of queues: it reports its cost, and passes its key on.
+import type { Delivery } from "../common/delivery.js";
 import { ConflictError, MortarMQError, needsCosts } from "../common/errors.js";
 import { costMax, decodeKey } from "../common/payload.js";
+import type { Strictness } from "../common/strictness.js";
 import type { Session } from "./session.js";
-import type { NewChild } from "./store.js";
+import type { NewChild, Store } from "./store.js";
 import type { ChildOptions } from "./types.js";
 
+/** The costs of one delivery. They outlast a run, because a replay may call the handler again. */
+interface Spending {
+  reported: number;
+  /** It has reported a cost, written a chunk, completed a metered step, or timed out in a step. */
+  mayHaveSpent: boolean;
+  /** Resolves when the broker has answered all reports. */
+  reports?: Promise<unknown>;
+}
+
+const spendings = new WeakMap<Delivery, Spending>();
+
+export function spendingOf(delivery: Delivery): Spending {
+  if (!spendings.has(delivery)) spendings.set(delivery, { reported: 0, mayHaveSpent: false });
+  return spendings.get(delivery)!;
+}
+
 /** A failure only warns, because the step would lose a result that is already paid for. */
-export async function sendCost(session: Session, total: number): Promise<void> {
+export async function sendCost(
+  session: Session,
+  cost: number,
+  unmeteredStep?: string,
+): Promise<void> {
   const { store, delivery, strictness } = session;
   if (!store || session.isDry || session.isSuspended) return;
   if (!delivery.keeps_place) throw new ConflictError("UNSUPPORTED_VERSION", needsCosts);
+  const spending = spendingOf(delivery);
+  spending.reported = Math.min(spending.reported + cost, costMax);
+  spending.mayHaveSpent = true;
   try {
-    const cost = Math.min(total, costMax);
-    await session.track(store.change(delivery.receipt, { action: "cost", cost }));
+    const report = store.change(delivery.receipt, { action: "cost", cost: spending.reported });
+    spending.reports = Promise.allSettled([spending.reports, report]).then(() => {});
+    const { budget } = await session.track(report);
+    if (unmeteredStep === undefined || budget?.scope !== "key" || budget.paused) return;
+    strictness.warn({
+      place: "budget",
+      problem:
+        `step "${unmeteredStep}" reports a cost while its key is in debt, but is not metered, ` +
+        "so the budget cannot stop this job",
+      cure: "set metered: true on the step",
+    });
   } catch (error) {
     if (!(error instanceof MortarMQError)) throw error;
     const cure = "the run keeps its last charge";
     strictness.warn({ place: "the report of a cost", problem: error.message, cure });
   }
+}
+
+/** The rule `refundEstimate`, for an attempt whose handler has thrown. */
+export async function refundEstimate(
+  store: Store,
+  delivery: Delivery,
+  strictness: Strictness,
+): Promise<void> {
+  const { cost = 1, rerun, receipt } = delivery;
+  // Nobody knows what a crashed process has spent.
+  if (cost <= 1 || rerun || spendingOf(delivery).mayHaveSpent) return;
+  await store.change(receipt, { action: "refund" }).catch(({ message }: Error) => {
+    const cure = "the run keeps its charge";
+    strictness.warn({ place: "the refund of an estimate", problem: message, cure });
+  });
 }
 
 /** `ofTask` is the `inheritKey` of the child's task. */

@@ -7,6 +7,7 @@ import { invalid, MortarMQError, needsNewerBroker, UnavailableError } from "../c
 import type { Encoded } from "../common/payload.js";
 import type { Strictness } from "../common/strictness.js";
 import { isForeign } from "../transport/transport.js";
+import { spendingOf } from "./costs.js";
 import { Grace } from "./grace.js";
 import { Notebook } from "./notebook.js";
 import {
@@ -338,6 +339,7 @@ export class Session {
   /** A refusal ends the run, because its job must not be done with chunks missing. */
   async write(first: number, chunks: string[]): Promise<void> {
     const { receipt, rerun } = this.delivery;
+    spendingOf(this.delivery).mayHaveSpent = true;
     try {
       await this.request((store) => store.write({ receipt, rerun, first }, chunks));
     } catch (error) {

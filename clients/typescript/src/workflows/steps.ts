@@ -6,11 +6,11 @@ import { clearTimeout, setTimeout } from "node:timers";
 import { Reject } from "../common/control.js";
 import { attemptsOf, type Attempts } from "../common/delivery.js";
 import { millis } from "../common/duration.js";
-import { invalid, MortarMQError } from "../common/errors.js";
+import { MortarMQError } from "../common/errors.js";
 import { tellOfLoss } from "../common/losses.js";
-import { checkFlag, refuseUnknown } from "../common/options.js";
 import { encodeRetries, parseJSON } from "../common/payload.js";
 import { findTracer } from "../common/tracing.js";
+import { spendingOf } from "./costs.js";
 import { StepTimeout, type Failures } from "./failures.js";
 import type { Session } from "./session.js";
 import {
@@ -23,9 +23,9 @@ import {
   type Step,
   type Store,
 } from "./store.js";
-import type { StepFunction, StepOptions } from "./types.js";
+import type { AllStepOptions, StepFunction } from "./types.js";
 
-interface Running {
+export interface Running {
   steps: Steps;
   name: string;
   attempts?: Attempts;
@@ -34,25 +34,20 @@ interface Running {
   signal?: AbortSignal;
   /** Its timeout has failed it, so what its function still writes is dropped. */
   isAbandoned?: boolean;
+  /** Its function has returned or thrown. */
+  hasEnded?: boolean;
+  isMetered?: boolean;
 }
 
 /** A step whose function has to run. */
 export interface StepCall {
   name: string;
   run: StepFunction<unknown>;
-  options: StepOptions | undefined;
+  options: AllStepOptions | undefined;
   facts: Facts;
 }
 
-const stepOptions = {
-  attempts: 1,
-  backoff: 1,
-  backoffMax: 1,
-  timeout: 1,
-  atMostOnce: 1,
-  input: 1,
-  compare: 1,
-} as const;
+const codecCure = ", or give the step the options encode and decode";
 
 /** Returns the idempotency key of a step. */
 export const stepKeyOf = (workflow: string, restarts: number, name: string): string =>
@@ -112,7 +107,6 @@ export class Steps {
   async runGuarded(call: StepCall, saved: Saved): Promise<Step> {
     const { delivery, host, notebook } = this.#session;
     const { name, options, facts } = call;
-    if (options) this.#checkOptions(options);
     const retried: RetriedStep = options ? { name, ...encodeRetries(options) } : { name };
     const before = saved.steps.get(name);
     if (facts.once && before) return this.#refuseRepeat(before, facts);
@@ -138,19 +132,6 @@ export class Steps {
       host?.onSteps([...this.#running]);
     }
     return await this.#save(call, value, began);
-  }
-
-  #checkOptions(options: StepOptions): void {
-    refuseUnknown("options", options, stepOptions);
-    const { timeout = 1, atMostOnce = false, compare = true, attempts = 1 } = options;
-    millis("timeout", timeout, 1);
-    checkFlag("atMostOnce", atMostOnce);
-    checkFlag("compare", compare);
-    if (!atMostOnce) return;
-    if (attempts !== 1) throw invalid(`a step with atMostOnce cannot have ${attempts} attempts`);
-    if (!this.#session.options.rules.has("checkReplay")) {
-      throw invalid("atMostOnce needs an edition, or a strict task with checkReplay: true");
-    }
   }
 
   /** A hook relies on the note, so it binds a worker without the rule too. */
@@ -190,11 +171,16 @@ export class Steps {
   ): Promise<unknown> {
     const { job, workflow = job, task } = this.#session.delivery;
     const key = stepKeyOf(workflow || (this.#idInPlace ??= randomUUID()), restarts, name);
-    const running: Running = { steps: this, name, attempts };
+    const running: Running = { steps: this, name, attempts, isMetered: options?.metered };
     const unlimited = async () => {
-      const value = await runningStep.run(running, run, { key });
-      if (running.hasReadSignal) this.#session.host?.checkInterrupted();
-      return value;
+      try {
+        const value = await runningStep.run(running, run, { key });
+        if (running.isMetered) spendingOf(this.#session.delivery).mayHaveSpent = true;
+        if (running.hasReadSignal) this.#session.host?.checkInterrupted();
+        return value;
+      } finally {
+        running.hasEnded = true;
+      }
     };
     const limit = options?.timeout;
     const untimed = limit
@@ -223,6 +209,7 @@ export class Steps {
       timer = setTimeout(() => {
         const error = new StepTimeout("TIMEOUT", `timed out after ${limitMillis / 1000} s`);
         running.isAbandoned = true;
+        spendingOf(this.#session.delivery).mayHaveSpent = true;
         reject(error);
         controller.abort(error);
       }, limitMillis);
@@ -242,12 +229,13 @@ export class Steps {
 
   async #save(call: StepCall, value: unknown, began: number): Promise<Step> {
     const session = this.#session;
-    const { name } = call;
+    const { name, options } = call;
     const notes = this.#notesOf(call, began);
     let json = "";
     try {
-      json = encodeValue(value, largeValueBytesMax);
-      tellOfLoss(session.strictness, `step "${name}"`, value);
+      const stored = options?.encode ? encodeWith(options, value) : value;
+      json = encodeValue(stored, largeValueBytesMax);
+      tellOfLoss(session.strictness, `step "${name}"`, stored, options?.encode ? "" : codecCure);
     } catch (error) {
       const { message } = error as Error;
       // A retry would only repeat the step's effect, with the same end.
@@ -266,5 +254,13 @@ export class Steps {
       const isTooLarge = error instanceof MortarMQError && error.status === 413;
       throw isTooLarge ? session.stop(new Reject(`step "${name}": ${error.message}`)) : error;
     }
+  }
+}
+
+function encodeWith(options: AllStepOptions, value: unknown): unknown {
+  try {
+    return options.encode!(value);
+  } catch (cause) {
+    throw new Error(`its encode has failed: ${String(cause)}`, { cause });
   }
 }

@@ -214,6 +214,8 @@ export type Change =
   | { action: "catch" | "give_up" | "cancel"; name: string; revision?: number }
   | { action: "patch"; name: string; value: boolean; waived?: boolean }
   | { action: "cost"; cost: number }
+  | { action: "meter"; hold?: true }
+  | { action: "refund" }
   | { action: "suspend"; steps: string[] };
 
 export interface Answer {
@@ -225,6 +227,8 @@ export interface Answer {
   suspended?: true;
   /** The steps that keep a job from suspending, because their wait is over. */
   ready?: string[];
+  /** The job's key or queue is in debt. */
+  budget?: WireJob["budget"];
 }
 
 export interface Page<T> {
@@ -530,9 +534,11 @@ export class BrokerStore implements Store {
     const isPlainWait = action === "wait" && !change.hold && !change.check && !change.sets;
     const hasOwnRoute = isPlainWait || action === "restart";
     const hasEmptyAnswer =
-      ["status", "give_up", "cost"].includes(action) || "for_signals" in change;
+      ["status", "give_up", "cost", "meter", "refund"].includes(action) || "for_signals" in change;
     const answer = this.#call<Answer>("POST", hasOwnRoute ? `/${action}` : "/step", {
       expect: hasEmptyAnswer ? [] : ["step", "suspended", "ready", "patch"],
+      // Only with it does the broker mention a debt, which older libraries would not understand.
+      headers: action === "cost" ? { "mortarmq-workflows": "4" } : undefined,
       body: toJSON({ receipt, ...(hasOwnRoute ? fields : change), log }),
     });
     return action === "wait" && change.question ? answer.catch(explainFormat) : answer;

@@ -39,7 +39,39 @@ export type StepOptions = Pick<JobOptions, "attempts" | "backoff" | "backoffMax"
   input?: unknown;
   /** False turns off the comparison of `input`. */
   compare?: boolean;
+  /**
+   * Lets a name repeat: the steps are saved as `model#1`, `model#2` and so on. They must run one
+   * after another, so each branch needs a name of its own.
+   */
+  numbered?: boolean;
+  /**
+   * The step waits while the job's key or queue is in debt, without a worker or a lost attempt. Set
+   * it on steps that call `job.reportCost`. It needs a broker with format version 9.
+   */
+  metered?: boolean;
 };
+
+/** Saves a value that is not plain JSON, such as the response class of an SDK. */
+export interface StepCodec<Value, Stored, Decoded = Value> {
+  /** Returns the plain JSON to save. It must not be async. If it throws, the job is dead. */
+  encode(value: Value): Stored;
+  /** Returns the step's result, in the first run too. If it throws, a checked job is held. */
+  decode(stored: Stored): Decoded;
+}
+
+/** What `job.options` returns for a step with a codec or a schema. */
+export interface TypedStep<Value, Result> {
+  /**
+   * Like `job.step`.
+   *
+   * @param name - Identifies this call in every run.
+   * @param run - Does the work. It gets a `key` that can serve as an idempotency key.
+   */
+  step(name: string, run: StepFunction<Value>): Promise<Result>;
+}
+
+export type AllStepOptions = StepOptions &
+  Partial<StepCodec<unknown, unknown>> & { schema?: Schema };
 
 export interface AskOptions<Answer = boolean> {
   /** Up to 400 days. Default: none. */
@@ -55,6 +87,8 @@ export interface ChildOptions extends Omit<MessageOptions, "task"> {
   delay?: Duration;
   /** The child's `write` goes to this job's stream, and not to its own. */
   parentStream?: boolean;
+  /** False keeps an edition from comparing the child's arguments in a replay. */
+  compare?: boolean;
 }
 
 export interface MapOptions<Args = unknown, Cursor = unknown> extends ChildOptions {
@@ -125,7 +159,7 @@ export type FirstOptions = Pick<SignalWaitOptions, "timeout">;
 /** What a Job needs of its Workflow. */
 export interface Calls {
   readonly isSuspended: boolean;
-  step(name: string, run: StepFunction<unknown>, options?: StepOptions): Promise<unknown>;
+  step(name: string, run: StepFunction<unknown>, options?: AllStepOptions): Promise<unknown>;
   call(name: string, task: ChildTask, args: unknown, options: ChildOptions): Promise<unknown>;
   map(name: string, task: ChildTask, items: Items, options: MapOptions): Promise<Results<unknown>>;
   wait(name: string, limit: Duration | Date): Promise<void>;
@@ -137,6 +171,7 @@ export interface Calls {
   readonly runningStep: { hasReadSignal?: boolean; signal?: AbortSignal } | undefined;
   setStatus(key: string, value: unknown): Promise<void>;
   write(chunk: unknown): Promise<void>;
+  writer(): (chunk: unknown) => Promise<void>;
   reportCost(cost: number): Promise<void>;
   patched(name: string): boolean;
   /** Throws if the problem keeps a checked run from its place. */

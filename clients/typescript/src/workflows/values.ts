@@ -19,7 +19,10 @@ export class TypedValue {
   readonly #schema: Schema;
   readonly #json: string;
   readonly #output: unknown;
-  readonly #defaults: Default[] = [];
+  /** The parts of the output that the input lacks, each with the path of the missing field. */
+  readonly #additions = new Map<Default, Path>();
+  /** The types whose input the schema has copied as a whole, which hides its lookups. */
+  readonly #copied = new Set<string>();
 
   /** Make it before the handler can change the output. */
   constructor(schema: Schema, json: string, output: unknown) {
@@ -45,7 +48,9 @@ export class TypedValue {
     const known = new Set(
       notes.flatMap(({ defaults }) => defaults.map(({ path }) => toJSON(path))),
     );
-    const defaults = this.#defaults.filter(({ path }) => !known.has(toJSON(path)));
+    const defaults = [...this.#additions]
+      .filter(([{ path }, missing]) => !known.has(toJSON(path)) && this.#isInput(missing, fields))
+      .map(([part]) => part);
     if (isOn && (!recorded || defaults.length > 0)) {
       record(session, noteKey(key, notes.length), { fields: recorded ? {} : fields, defaults });
     }
@@ -90,17 +95,25 @@ export class TypedValue {
     return output;
   }
 
-  #findDefaults(input: unknown, output: unknown, path: Path): void {
+  /** A field that the schema never looks up has no default: a transform computes it in each run. */
+  #isInput(path: Path, fields: ValueFacts["fields"]): boolean {
+    const type = typeAt(path.slice(0, -1));
+    return this.#copied.has(type) || (fields[type]?.includes(String(path.at(-1))) ?? true);
+  }
+
+  #findDefaults(input: unknown, output: unknown, path: Path, missing?: Path): void {
     if (input === undefined && output !== undefined) {
+      missing ??= path;
       const date = isDate(output) || undefined;
       // An object is recorded field by field, so that its type can still gain one.
-      if (isPlain(output) && !Array.isArray(output)) return this.#findDefaults({}, output, path);
+      if (isPlain(output) && !Array.isArray(output))
+        return this.#findDefaults({}, output, path, missing);
       if (date ?? findLosses(output).length === 0)
-        this.#defaults.push({ path, json: toJSON(output), date });
+        this.#additions.set({ path, json: toJSON(output), date }, missing);
     } else if (isPlain(input) && isPlain(output) && path.length < depthMax) {
       for (const key of keysOf(output)) {
         const part = Object.hasOwn(input, key) ? input[key] : undefined;
-        if (part !== output[key]) this.#findDefaults(part, output[key], [...path, key]);
+        if (part !== output[key]) this.#findDefaults(part, output[key], [...path, key], missing);
       }
     }
   }
@@ -119,6 +132,10 @@ export class TypedValue {
         count++;
       };
       return new Proxy(value, {
+        ownKeys: (target) => {
+          if (!fields[typeAt(path)]) this.#copied.add(typeAt(path));
+          return Reflect.ownKeys(target);
+        },
         has(target, name) {
           note(name);
           return name in target;

@@ -2,11 +2,21 @@ import { performance } from "node:perf_hooks";
 import { clearInterval, setInterval } from "node:timers";
 import { setTimeout as sleep } from "node:timers/promises";
 import { failuresOf } from "../common/delivery.js";
+import { ConflictError, InvalidError, needsNewerBroker } from "../common/errors.js";
 import { findTracer } from "../common/tracing.js";
+import { spendingOf } from "./costs.js";
 import type { Failures } from "./failures.js";
 import type { Replay } from "./replay.js";
 import { Interrupted, type Session } from "./session.js";
-import { isFinal, type Answer, type Facts, type Saved, type Step, type Wait } from "./store.js";
+import {
+  isFinal,
+  type Answer,
+  type Change,
+  type Facts,
+  type Saved,
+  type Step,
+  type Wait,
+} from "./store.js";
 
 /** Returns what is wrong with the signal that a step offers, if anything is. */
 export type Check = (offered: Step) => Promise<string | undefined>;
@@ -42,6 +52,8 @@ export class Waiter {
   readonly #open = new Map<string, number>();
   /** The waits that are over, and wait for their turn. */
   readonly #returning = new Set<string>();
+  /** The steps that wait for a budget. */
+  readonly #metered = new Set<string>();
   #isSuspending = false;
   /** The latest request for the order of a wait. */
   #ordering: Promise<Answer> | undefined;
@@ -80,6 +92,34 @@ export class Waiter {
       return step;
     } finally {
       this.#open.delete(wait.name);
+    }
+  }
+
+  /** Resolves when the job's key and queue are out of debt, or ends the run. */
+  async meter(name: string): Promise<void> {
+    const session = this.#session;
+    const isInDebt = async () => {
+      await this.#failures.save(name);
+      await spendingOf(session.delivery).reports;
+      return (await session.change({ action: "meter", hold: true })).budget;
+    };
+    this.#metered.add(name);
+    this.#open.set(name, this.#failures.told);
+    try {
+      while (await session.work(isInDebt)) await this.#park(name);
+    } catch (error) {
+      // An older broker does not know the action.
+      const isOld =
+        needsNewerBroker(error) || (error instanceof InvalidError && error.status === 400);
+      if (!isOld) throw error;
+      throw new ConflictError(
+        "UNSUPPORTED_VERSION",
+        `step "${name}" is metered, which needs format version 9: ` +
+          "upgrade or unpin the broker, or turn metered off",
+      );
+    } finally {
+      this.#metered.delete(name);
+      this.#open.delete(name);
     }
   }
 
@@ -133,6 +173,8 @@ export class Waiter {
       reply = step.offer ? await session.track(this.#judge(step, check)) : {};
     }
     await session.untilIdle();
+    // A metered step suspends the job first, because this wait may depend on its effect.
+    while (this.#metered.size > 0) await session.untilIdle();
     return this.#send(wait, isNew, factsOnce);
   }
 
@@ -185,8 +227,10 @@ export class Waiter {
       while (this.#parked.size > 0) {
         const steps = parked();
         const why = `the job waits for "${steps.join('", "')}"`;
+        const change: Change =
+          this.#metered.size > 0 ? { action: "meter" } : { action: "suspend", steps };
         const answer = await session
-          .suspend({ action: "suspend", steps }, why, () => this.#failures.save())
+          .suspend(change, why, () => this.#failures.save())
           .catch((error) => session.fallBack(error));
         this.#resume(answer?.ready ?? steps);
         await this.#untilStalled();

@@ -7,7 +7,7 @@ import { millis, type Duration } from "../common/duration.js";
 import { invalid, needsNewerBroker } from "../common/errors.js";
 import { shorten } from "../common/log.js";
 import { tellOfLoss } from "../common/losses.js";
-import { checkUse, mistake } from "../common/mistakes.js";
+import { checkCall, checkUse, isMistake, mistake, throwAsMistake } from "../common/mistakes.js";
 import { refuseUnknown } from "../common/options.js";
 import { isContainer } from "../common/path.js";
 import { checkCost, jobOptions, parseJSON, toJSON, type Encoded } from "../common/payload.js";
@@ -35,6 +35,7 @@ import {
 import { convertSignal, findMisfit, findRename, renameCure } from "./signals.js";
 import { Spawner } from "./spawner.js";
 import { Statuses } from "./statuses.js";
+import { checkStepOptions, numberedInParallel, Numbering, validate } from "./step-options.js";
 import { Steps } from "./steps.js";
 import {
   checkName,
@@ -51,6 +52,7 @@ import {
   type Wait,
 } from "./store.js";
 import type {
+  AllStepOptions,
   AskOptions,
   Calls,
   Child,
@@ -63,7 +65,6 @@ import type {
   Results,
   SignalWaitOptions,
   StepFunction,
-  StepOptions,
 } from "./types.js";
 import { allowUnhandled } from "./unawaited.js";
 import { TypedValue } from "./values.js";
@@ -95,6 +96,7 @@ const childOptions = {
   priority: 1,
   headers: 1,
   parentStream: 1,
+  compare: 1,
   ...jobOptions,
 } as const;
 const contendersMax = 64;
@@ -117,6 +119,7 @@ export class Workflow implements Calls {
   #statuses!: Statuses;
   #questions: Questions | undefined;
   #chunks: Chunks | undefined;
+  readonly #numbering = new Numbering();
   readonly #names = new Set<string>();
   /** The kind of each call that has not ended, by name. */
   readonly #unfinished = new Map<string, string>();
@@ -127,7 +130,6 @@ export class Workflow implements Calls {
   #loaded: Saved | undefined;
   readonly #hasCheck: boolean;
   #callsAfterEnd = 0;
-  #reportedCost = 0;
   /** A suspension has passed the `catch` blocks of all branches. */
   #hasUnwound = false;
 
@@ -200,25 +202,36 @@ export class Workflow implements Calls {
     return { ...ofJob, isLastAttempt: isFatal || (ofJob.isLastAttempt && !isCounted) };
   }
 
-  step(name: string, run: StepFunction<unknown>, options?: StepOptions): Promise<unknown> {
+  step(given: string, run: StepFunction<unknown>, options?: AllStepOptions): Promise<unknown> {
     const session = this.#session;
+    const isNumberInUse = options?.numbered && this.#unfinished.has(this.#numbering.latest(given));
+    const name = options?.numbered ? this.#numbering.next(given) : given;
     const isGuarded = options !== undefined || session.strictness.isStrict;
-    const args = options?.compare === false ? undefined : this.#comparison.digest(options?.input);
+    const args = this.#digest(options?.input, options);
     const operation = async (saved: Saved, stamp: Stamp | undefined) => {
       if (typeof run !== "function") {
-        throw invalid(`step "${name}" takes a function, so that a replay can skip it`);
+        throw mistake(`step "${name}" takes a function, so that a replay can skip it`);
+      }
+      if (isNumberInUse) {
+        this.holdIfReplaying(numberedInParallel(given).message);
+        throw session.stop(numberedInParallel(given));
       }
       let step = saved.steps.get(name);
       this.#comparison.compare(step, run, args);
+      // The replay waits for this, so `check` also judges the value of the last step.
+      const converted = step?.state === "done" ? this.#convert(step, options) : undefined;
       // Each await costs two promises, and AsyncLocalStorage makes those slow.
       const turn =
         this.#replay.request({ name, call: "step" }) ?? this.#statuses.catchUp?.(saved, step);
+      if (converted) return (await Promise.all([converted, turn]))[0];
       if (turn) await turn;
       const once = options?.atMostOnce || step?.facts?.once;
       const isCounted = isGuarded || once;
       const isDecided = step?.state === "failed" ? isCounted : step && isFinal(step);
       if (!step || !isDecided) {
+        if (options) checkCall(() => checkStepOptions(options, this.#hasCheck));
         this.#comparison.checkNew(name, run, args);
+        if (options?.metered && session.store && !(once && step)) await this.#waiter.meter(name);
         // The handler gets the error of a plain step, and may try it again.
         const allowRetry = () => this.#names.delete(name);
         step = await this.#work(name, () => {
@@ -226,30 +239,68 @@ export class Workflow implements Calls {
           // A retried step keeps the moment of its first attempt.
           const facts = { ...(step?.facts ?? stamp?.()), args, once };
           const watched = args ? this.#comparison.watch(name, run, options?.input) : run;
-          const call = { name, run: watched, options, facts };
+          const noted = options?.schema ? this.#notingType(name, options.schema, watched) : watched;
+          const call = { name, run: noted, options, facts };
           return isCounted
             ? this.#steps.runGuarded(call, saved)
             : this.#steps.runPlain(call, saved, allowRetry);
         });
       }
-      return step.state === "done" ? (step.value ?? null) : this.#failures.tell(step);
+      if (step.state !== "done") return this.#failures.tell(step);
+      return this.#convert(step, options) ?? step.value ?? null;
     };
     return this.#perform(name, "step", operation, isGuarded);
   }
 
+  /** Returns a promise of the result of a step that has a decoder or a schema. */
+  #convert({ name, value = null }: Step, options?: AllStepOptions): Promise<unknown> | undefined {
+    if (!options?.decode && !options?.schema) return undefined;
+    const { schema } = options;
+    const convert = async () => {
+      try {
+        return await (schema ? this.#validate(name, schema, value) : options.decode!(value));
+      } catch (error) {
+        const problem = `the saved value of "${name}" does not fit its ${schema ? "schema" : "decode"} (${shorten(String(error), 500)})`;
+        const mayHold = this.#session.isChecked && this.#session.store;
+        throw mayHold ? this.#replay.diverge(problem, misfitCure) : invalid(problem);
+      }
+    };
+    return this.#session.next(convert());
+  }
+
+  async #validate(name: string, schema: Schema, value: unknown): Promise<unknown> {
+    const json = toJSON(value);
+    const output = await validate(schema, parseJSON(json));
+    return (isContainer(output) && this.stabilize(`step:${name}`, schema, json, output)) || output;
+  }
+
+  /** The facts of the value must be saved with it, because a deploy may end the run right after. */
+  #notingType(name: string, schema: Schema, run: StepFunction<unknown>): StepFunction<unknown> {
+    return async (step) => {
+      const value = await run(step);
+      // An invalid value is saved too, so that a corrected schema needs no second call.
+      await this.#validate(name, schema, value).catch(() => {});
+      return value;
+    };
+  }
+
+  #digest(input: unknown, options: { compare?: boolean } | undefined): string | undefined {
+    return options?.compare === false ? undefined : this.#comparison.digest(input);
+  }
+
   call(name: string, task: ChildTask, args: unknown, options: ChildOptions): Promise<unknown> {
-    const digest = this.#comparison.digest(args);
+    const digest = this.#digest(args, options);
     return this.#perform(name, "set", async (saved, stamp) => {
-      refuseUnknown("call", options, childOptions);
+      checkOptions("call", options, childOptions);
       await this.#startChild({ name, task, digest, stamp, joins: true }, saved, args, options);
       return (await this.#join(name, saved, false)).at(0);
     });
   }
 
   start(name: string, task: ChildTask, args: unknown, options: ChildOptions): Promise<Child> {
-    const digest = this.#comparison.digest(args);
+    const digest = this.#digest(args, options);
     return this.#perform(name, "set", async (saved, stamp) => {
-      refuseUnknown("start", options, childOptions);
+      checkOptions("start", options, childOptions);
       await this.#startChild({ name, task, digest, stamp }, saved, args, options);
       let result: Promise<unknown> | undefined;
       let cancelled: Promise<void> | undefined;
@@ -279,12 +330,12 @@ export class Workflow implements Calls {
   map(name: string, task: ChildTask, items: Items, options: MapOptions): Promise<Results<unknown>> {
     // Other lists can be read only once. The order of a Set is that of its results.
     const list = items instanceof Set ? [...items] : items;
-    const digest = Array.isArray(list) ? this.#comparison.digest(list) : undefined;
+    const digest = Array.isArray(list) ? this.#digest(list, options) : undefined;
     return this.#perform(name, "set", async (saved, stamp) => {
-      refuseUnknown("map", options, { allowFailures: 1, cursor: 1, ...childOptions });
+      checkOptions("map", options, { allowFailures: 1, cursor: 1, ...childOptions });
       const { allowFailures = false, cursor, ...ofChildren } = options;
       if (cursor && typeof items !== "function") {
-        throw invalid(
+        throw mistake(
           `with a cursor, the items of "${name}" must be a function of the last cursor`,
         );
       }
@@ -304,7 +355,7 @@ export class Workflow implements Calls {
           },
           set,
         );
-        if (await this.#steps.runInside(name, () => spawner.run())) return;
+        if (await this.#steps.runInside(name, () => spawner.run().catch(throwAsMistake))) return;
         const advice = "give them a fixed order, save them in a step, or use a cursor";
         throw this.#session.stop(
           new Reject(
@@ -326,8 +377,8 @@ export class Workflow implements Calls {
   waitForSignal(signal: string, options: SignalWaitOptions): Promise<unknown> {
     const { step: name = signal, timeout, schema } = options;
     return this.#perform(name, "signal", async (saved, facts) => {
-      refuseUnknown("waitForSignal", options, { timeout: 1, step: 1, schema: 1 });
-      checkName("a signal", signal);
+      checkOptions("waitForSignal", options, { timeout: 1, step: 1, schema: 1 });
+      checkCallName("a signal", signal);
       this.mayHaveSignals = true;
       const problem = findRename(saved, name, signal);
       if (problem) {
@@ -351,7 +402,7 @@ export class Workflow implements Calls {
   ask(name: string, given: unknown, options: AskOptions<unknown>): Promise<unknown> {
     const session = this.#session;
     return this.#perform(name, "signal", async (saved, stamp) => {
-      refuseUnknown("ask", options, { timeout: 1, schema: 1 });
+      checkOptions("ask", options, { timeout: 1, schema: 1 });
       if (!this.#hasCheck) {
         throw invalid("job.ask needs an edition, or a strict task with checkReplay: true");
       }
@@ -378,7 +429,7 @@ export class Workflow implements Calls {
 
   first(name: string, among: readonly Contender[], options: FirstOptions): Promise<unknown> {
     return this.#perform(name, "first", async (saved, facts) => {
-      refuseUnknown("first", options, { timeout: 1 });
+      checkOptions("first", options, { timeout: 1 });
       const { timeout } = options;
       const { sets, schemas } = this.#sortContenders(name, among);
       const signals = [...schemas.keys()];
@@ -411,7 +462,7 @@ export class Workflow implements Calls {
   setStatus(key: string, value: unknown): Promise<void> {
     const session = this.#session;
     return this.#guard(key, "status", async () => {
-      checkName("a status", key);
+      checkCallName("a status", key);
       const json = this.#encode(`status "${key}"`, value);
       if (!session.store || this.#steps.outer?.isAbandoned) return;
       const isInStep = this.#steps.outer !== undefined;
@@ -427,11 +478,33 @@ export class Workflow implements Calls {
     });
   }
 
-  write(chunk: unknown): Promise<void> {
-    if (this.#steps.outer?.isAbandoned) return Promise.resolve();
+  write(chunk: unknown, step = this.#steps.outer): Promise<void> {
+    if (step?.isAbandoned) return Promise.resolve();
     this.#chunks ??= new Chunks(this.#session, this.#failures, this.#replay);
     this.#session.turns.hasChunks = true;
-    return this.#chunks.write(chunk, this.#steps.outer?.name, this.#underWay) ?? Promise.resolve();
+    return this.#chunks.write(chunk, step?.name, this.#underWay) ?? Promise.resolve();
+  }
+
+  writer(): (chunk: unknown) => Promise<void> {
+    const step = this.#steps.outer;
+    if (!step) throw mistake("writer() exists only inside the function of a step");
+    return (chunk) => {
+      if (step.hasEnded || step.isAbandoned) {
+        this.#session.strictness.warn({
+          place: `the writer of "${step.name}"`,
+          problem: "its step has ended, so its chunks are dropped",
+          cure: "let the step wait for its last chunk, and then remove the callback",
+        });
+        return Promise.resolve();
+      }
+      // The caller may serve other jobs too. The step's save meets the error of a failed stream.
+      try {
+        return this.write(chunk, step).catch(() => {});
+      } catch (error) {
+        if (error !== this.#session.end) throw error;
+        return Promise.resolve();
+      }
+    };
   }
 
   /** Voids what a process that has died has written under this delivery. */
@@ -440,14 +513,14 @@ export class Workflow implements Calls {
   }
 
   async reportCost(cost: number): Promise<void> {
-    checkCost(cost, 0);
-    if (!this.#steps.outer && this.#replay.isRepeating) return;
-    this.#reportedCost += cost;
-    await sendCost(this.#session, this.#reportedCost);
+    checkCall(() => checkCost(cost, 0));
+    const step = this.#steps.outer;
+    if (!step && this.#replay.isRepeating) return;
+    await sendCost(this.#session, cost, step?.isMetered ? undefined : step?.name);
   }
 
   patched(name: string): boolean {
-    checkName("a patch", name);
+    checkCallName("a patch", name);
     if (!this.#hasCheck) {
       throw invalid(`job.patched("${name}") needs a strict task with checkReplay: true`);
     }
@@ -611,12 +684,13 @@ export class Workflow implements Calls {
       throw invalid(`"${name}" was saved as a ${savedKind}: give this ${kind} a new name`);
     };
     const perform = () => {
-      checkName("a step", name);
+      checkCallName("a step", name);
       if (this.#names.has(name)) {
         const problem = `the name "${name}" is used twice in this workflow`;
-        // Earlier code got further, so a rollback heals the job.
-        if (this.#session.options.rules.has("rejectMistakes")) this.holdIfReplaying(problem);
-        throw mistake(`${problem}: in a loop, add a number to it, or give waitForSignal a step`);
+        throw mistake(
+          `${problem}: in a loop, add the item's id to it, give a step the option numbered, ` +
+            "or give waitForSignal a step",
+        );
       }
       if (!this.stepBegan) this.#session.host?.onSteps([]);
       this.stepBegan = true;
@@ -699,6 +773,9 @@ export class Workflow implements Calls {
     const isLate = session.pendingWait !== undefined || this.#hasUnwound;
     const call: Promise<T> = operation().catch((cause: unknown) => {
       if (cause instanceof Probed) throw cause;
+      // Earlier code got further, so a rollback heals the job.
+      const mayHold = this.#replay.isChecking && session.options.rules.has("rejectMistakes");
+      if (mayHold && isMistake(cause)) this.#replay.diverge((cause as Error).message);
       if (isLate && session.isSuspended && session.strictness.isStrict) {
         session.strictness.warn({
           place: `${kind} "${name}"`,
@@ -756,7 +833,12 @@ export class Workflow implements Calls {
   #startChild(start: Start, saved: Saved, args: unknown, options: ChildOptions): Promise<void> {
     const { name, task } = start;
     return this.#fill(start, saved, async (facts) => {
-      const child = await preparerOf(task).prepare(args, options, this.#session);
+      let child: NewChild;
+      try {
+        child = await preparerOf(task).prepare(args, options, this.#session);
+      } catch (error) {
+        throwAsMistake(error);
+      }
       await this.#spawn(
         { name, queue: child.queue, first: 0, children: [child], seal: true, facts },
         options,
@@ -868,32 +950,37 @@ export class Workflow implements Calls {
     among: readonly Contender[],
   ): { sets: string[]; schemas: Map<string, Schema | undefined> } {
     if (!Array.isArray(among) || among.length === 0 || among.length > contendersMax) {
-      throw invalid(`"${name}" takes an array of 1 to ${contendersMax} children and signals`);
+      throw mistake(`"${name}" takes an array of 1 to ${contendersMax} children and signals`);
     }
     const sets: string[] = [];
     const schemas = new Map<string, Schema | undefined>();
     for (const each of among) {
       if (typeof each === "string" || each?.signal !== undefined) {
         const { signal = each, schema } = each;
-        checkName("a signal", signal);
+        checkCallName("a signal", signal);
         schemas.set(signal, schema);
       } else if (each && this.#children.get(each.name) === each) {
         sets.push(each.name);
       } else {
         const given = inspect(each, { depth: -1 });
-        throw invalid(`"${name}" takes signals and what "await job.start()" gives, not ${given}`);
+        throw mistake(`"${name}" takes signals and what "await job.start()" gives, not ${given}`);
       }
     }
     if (new Set([...sets, ...schemas.keys()]).size < among.length) {
-      throw invalid(`the children and signals of "${name}" must have different names`);
+      throw mistake(`the children and signals of "${name}" must have different names`);
     }
     return { sets, schemas };
   }
 }
 
+const checkOptions: typeof refuseUnknown = (method, options, known) =>
+  checkCall(() => refuseUnknown(method, options, known));
+
+const checkCallName: typeof checkName = (what, name) => checkCall(() => checkName(what, name));
+
 function preparerOf(task: ChildTask): Preparer {
   const preparer = preparers.get(task);
-  if (!preparer) throw invalid("a child needs a task, as app.task returns it");
+  if (!preparer) throw mistake("a child needs a task, as app.task returns it");
   return preparer;
 }
 
@@ -901,10 +988,10 @@ function deadlineOf(limit: Duration | Date): Pick<Wait, "timeout" | "until"> {
   // A duration that is computed from the clock is negative when the job wakes.
   if (typeof limit !== "object") {
     const duration = typeof limit === "number" ? Math.max(limit, 0) : limit;
-    return { timeout: `${millis("a wait", duration, 0, "400d")}ms` };
+    return { timeout: `${checkCall(() => millis("a wait", duration, 0, "400d"))}ms` };
   }
   if (!Number.isFinite(limit?.getTime?.())) {
-    throw invalid("the end of a wait must be a duration or a valid Date");
+    throw mistake("the end of a wait must be a duration or a valid Date");
   }
   return { until: limit };
 }

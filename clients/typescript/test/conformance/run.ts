@@ -1,3 +1,5 @@
+import assert from "node:assert/strict";
+import { AsyncResource } from "node:async_hooks";
 import { setTimeout as sleep } from "node:timers/promises";
 import {
   ChildFailed,
@@ -19,6 +21,13 @@ export const orderSchema = z.object({ id: z.number() });
 export class Permanent extends Error {}
 class Gone extends Permanent {}
 
+const outsideSteps = new AsyncResource("socket");
+
+const codecOf = (name: string) => ({
+  encode: (value: unknown) => (name === "bad encode" ? assert.fail("no") : `<${value}>`),
+  decode: (stored: string) => (name === "bad decode" ? assert.fail("no") : `decoded ${stored}`),
+});
+
 /** What a script needs of its case. */
 export interface Surroundings {
   readonly tasks: Map<string, Task<Words, unknown>>;
@@ -36,6 +45,7 @@ export class Run {
   readonly #job: Job;
   readonly #variables: Words;
   readonly #children = new Map<string, Child>();
+  readonly #writers = new Map<string, Job["write"]>();
   #caught: unknown;
 
   constructor(world: Surroundings, job: Job, variables: Words) {
@@ -124,6 +134,14 @@ export class Run {
         return console[s.level](this.#expand(s.subject));
       case "write":
         return job.write(this.#expand(s.subject));
+      case "writer":
+        return void this.#writers.set(s.subject, job.writer());
+      case "write_to":
+        return outsideSteps.runInAsyncScope(
+          this.#writers.get(s.subject)!,
+          null,
+          this.#expand(s.value),
+        );
       case "value":
         return this.#expand(s.subject);
       case "effect":
@@ -142,7 +160,9 @@ export class Run {
       case "retry_later":
         throw new RetryLater(s.subject);
       case "step": {
-        const stepper = s.options ? job.options(world.options(this.#expand(s.options))) : job;
+        const options = s.options && world.options(this.#expand(s.options));
+        const all: object | undefined = s.codec ? { ...options, ...codecOf(s.codec) } : options;
+        const stepper = all ? job.options(all) : job;
         return stepper.step(this.#expand(s.subject), ({ key }) => {
           this.#variables.step_key = key.replace(job.workflowId, String(this.#variables.workflow));
           return this.script(s.do);

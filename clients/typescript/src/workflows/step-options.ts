@@ -1,0 +1,73 @@
+// The options of a step: their checks, its number, and the conversion of its value.
+import { Reject } from "../common/control.js";
+import { millis } from "../common/duration.js";
+import { invalid } from "../common/errors.js";
+import { checkFlag, refuseUnknown } from "../common/options.js";
+import { encodeRetries } from "../common/payload.js";
+import { describeIssues, type Schema } from "../common/schema.js";
+import type { AllStepOptions } from "./types.js";
+
+const known = {
+  attempts: 1,
+  backoff: 1,
+  backoffMax: 1,
+  timeout: 1,
+  atMostOnce: 1,
+  input: 1,
+  compare: 1,
+  numbered: 1,
+  metered: 1,
+  encode: 1,
+  decode: 1,
+  schema: 1,
+} as const;
+const flags = ["atMostOnce", "compare", "numbered", "metered"] as const;
+
+export function checkStepOptions(options: AllStepOptions, hasCheck: boolean): void {
+  refuseUnknown("options", options, known);
+  const { timeout = 1, atMostOnce, attempts = 1, encode, decode, schema } = options;
+  millis("timeout", timeout, 1);
+  encodeRetries(options);
+  for (const flag of flags) checkFlag(flag, options[flag] ?? false);
+  const hasCodec = typeof encode === "function" && typeof decode === "function";
+  if ((encode ?? decode) !== undefined && !hasCodec) {
+    throw invalid("encode and decode must be given together, and both must be functions");
+  }
+  if (schema !== undefined && typeof schema?.["~standard"]?.validate !== "function") {
+    throw invalid("schema must be a Standard Schema, such as z.object({...})");
+  }
+  if (schema && hasCodec) throw invalid("a step takes either a schema, or encode and decode");
+  if (!atMostOnce) return;
+  if (attempts !== 1) throw invalid(`a step with atMostOnce cannot have ${attempts} attempts`);
+  if (!hasCheck) {
+    throw invalid("atMostOnce needs an edition, or a strict task with checkReplay: true");
+  }
+}
+
+/** Numbers the steps of one run that share a name. */
+export class Numbering {
+  readonly #counts = new Map<string, number>();
+
+  /** Returns the name of the latest step, such as `model#2`. */
+  latest(name: string): string {
+    return `${name}#${this.#counts.get(name) ?? 0}`;
+  }
+
+  next(name: string): string {
+    this.#counts.set(name, (this.#counts.get(name) ?? 0) + 1);
+    return this.latest(name);
+  }
+}
+
+export const numberedInParallel = (name: string): Reject =>
+  new Reject(
+    `two numbered steps "${name}" run at the same time, so a replay could swap their results: ` +
+      "give each branch a name of its own, such as one with its item's id",
+  );
+
+/** Returns the output of a schema, or throws its issues. */
+export async function validate(schema: Schema, value: unknown): Promise<unknown> {
+  const checked = await schema["~standard"].validate(value);
+  if (checked.issues) throw invalid(describeIssues(checked));
+  return checked.value;
+}
