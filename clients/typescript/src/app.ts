@@ -4,6 +4,8 @@ import type { Schema } from "./common/schema.js";
 import { command, registries } from "./common/shared.js";
 import { clientOptions, type Client } from "./queues/client.js";
 import type { Queue, Settings } from "./queues/queue.js";
+import { simulate, type SimulateOptions, type SimulationResult } from "./simulation/search.js";
+import type { Simulation } from "./simulation/simulation.js";
 import { AppWorker } from "./tasks/app-worker.js";
 import { findQueue, syncApp } from "./tasks/declarations.js";
 import { Registry, type AppOptions } from "./tasks/registry.js";
@@ -211,5 +213,20 @@ export class App {
   /** Records publishes in place of a broker, until the recorder is closed. */
   testing(): Recorder {
     return new Recorder(this.#registry);
+  }
+
+  /**
+   * Runs a test once for each plan of crashes, lost responses and early events, in virtual time and
+   * without a broker. It rejects with a SimulationFailure for the shortest plan that fails.
+   *
+   * @param scenario - Creates its fakes, publishes jobs, awaits `sim.run()`, and asserts what must
+   *   hold however the jobs have ended.
+   * @param options - How many `faults` a plan may have, or the one `plan` to replay.
+   */
+  simulate(
+    scenario: (sim: Simulation) => unknown,
+    options: SimulateOptions = {},
+  ): Promise<SimulationResult> {
+    return simulate(this.#registry, scenario, options);
   }
 }

@@ -15,6 +15,7 @@ export const {
   Suspended,
   StepFailed,
   ChildFailed,
+  SimulationFailure,
   applyEvent,
   jobLogFields,
   MortarMQError,

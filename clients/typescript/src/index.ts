@@ -18,6 +18,11 @@ export type { JobFilter, Queue, QueueInfo, QueueOptions, Settings } from "./queu
 export type { Schedule, ScheduleOptions, Schedules } from "./queues/schedules.js";
 export type { Search, SearchFilter } from "./queues/search.js";
 export type { StreamOptions, StreamUrlOptions } from "./queues/stream.js";
+export type { FaultKind } from "./simulation/plan.js";
+export { SimulationFailure } from "./simulation/search.js";
+export type { SimulateOptions, SimulationResult } from "./simulation/search.js";
+export type { ServiceOptions } from "./simulation/service.js";
+export type { Simulation } from "./simulation/simulation.js";
 export type { AppWorker } from "./tasks/app-worker.js";
 export type { Ended, EndedChild, EndedWithChildren, EndedWithStarts } from "./tasks/hooks.js";
 export type { Outbox } from "./tasks/outbox.js";

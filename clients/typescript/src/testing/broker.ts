@@ -120,7 +120,7 @@ export class MemoryBroker {
   protected registry: Registry;
   protected readonly entries = new Map<string, Entry>();
   protected readonly standIn: StandIn = {
-    publish: (call, json) => this.#publish(call, json),
+    publish: (call, json) => this.publish(call, json),
     job: (id) => this.refer(id, false),
     store: (id) => this.workflowOf(this.#find(id)),
   };
@@ -188,7 +188,7 @@ export class MemoryBroker {
     );
   }
 
-  #publish({ task, options }: TaskCall, value: string): JobRef {
+  protected publish({ task, options }: TaskCall, value: string): JobRef {
     const { queue, id, signal } = options;
     const repeated = id && this.#published.get(`${queue} ${id}`);
     if (repeated) return this.refer(repeated, true);

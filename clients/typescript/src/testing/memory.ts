@@ -138,6 +138,10 @@ export class MemoryStore implements Store {
     return sets.length > 0 ? this.#count(sets) : undefined;
   }
 
+  failuresOf(step: string): number {
+    return this.#steps.get(step)?.failures ?? 0;
+  }
+
   statuses(): Map<string, unknown> {
     return new Map([...this.#statuses].map(([key, { json }]) => [key, parseJSON(json)]));
   }

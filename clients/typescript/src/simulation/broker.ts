@@ -1,0 +1,295 @@
+import { millis, type Duration } from "../common/duration.js";
+import type { JobState } from "../common/info.js";
+import type { Log, Logger } from "../common/log.js";
+import { statusMillis, type JobRef, type RetryOptions } from "../queues/handle.js";
+import { streamMillis, type StreamOptions } from "../queues/stream.js";
+import { queueDefaults } from "../tasks/declarations.js";
+import type { Registry } from "../tasks/registry.js";
+import type { TaskCall } from "../tasks/task.js";
+import {
+  describeEarlyAnswer,
+  isLiving,
+  MemoryBroker,
+  type Entry,
+  type TestLog,
+} from "../testing/broker.js";
+import type { Outcome } from "../worker/leases.js";
+import type { Attempt, Program } from "../worker/run.js";
+import { describeCall, firstLine } from "./plan.js";
+import { callingWorker, SimulatedWorker, type World } from "./worker.js";
+
+/** Resolves when a condition holds, or the time is up. */
+export type WaitUntil = (isOver: () => boolean, timeoutMillis: number) => Promise<void>;
+
+const settingDefaults = { ...queueDefaults, delivery_lease_ms: 30_000 };
+const silent: Logger = { warn() {}, error() {}, info() {}, debug() {} };
+
+/** A setting may be a number in a string. */
+const lengthOf = (duration: Duration): number =>
+  Number(duration) || millis("a duration", duration, 0, "400d");
+
+/** Adds what `app.testing()` leaves out: delays, backoffs, leases, keys and cancels of running jobs. */
+export class SimulatedBroker extends MemoryBroker {
+  readonly #world: World;
+  readonly #waitUntil: WaitUntil;
+  readonly #hasLogs: boolean;
+  /** What stood in for the broker of each app before. */
+  readonly #replaced = new Map<Registry, Registry["standIn"]>();
+  /** When each delayed or retrying job becomes ready. */
+  readonly #due = new Map<Entry, number>();
+  /** When each job expires, unless it has started. */
+  readonly #expiries = new Map<Entry, number>();
+  #worker: SimulatedWorker | undefined;
+  /** An ancestor of the running job has been cancelled. */
+  #isInCancelledTree = false;
+
+  constructor(registry: Registry, world: World, waitUntil: WaitUntil, hasLogs: boolean) {
+    const { standIn } = registry;
+    super(registry);
+    this.#replaced.set(registry, standIn);
+    this.#world = world;
+    this.#waitUntil = waitUntil;
+    this.#hasLogs = hasLogs;
+  }
+
+  /** Takes the publishes of another app too. */
+  serve(registry: Registry): void {
+    if (!this.#replaced.has(registry)) this.#replaced.set(registry, registry.standIn);
+    registry.standIn = this.standIn;
+  }
+
+  deploy(registry: Registry): void {
+    this.registry = registry;
+    for (const job of this.jobs) if (job.state === "held") job.state = "ready";
+  }
+
+  hasSchedule(task: string): boolean {
+    const schedules = [...this.registry.queues.values()].flatMap((queue) => queue.schedules);
+    return schedules.some((schedule) => schedule.task === task);
+  }
+
+  override close(): void {
+    for (const [registry, standIn] of this.#replaced) {
+      registry.standIn = standIn;
+      // What a worker remembers of one plan would change the next.
+      for (const { replay } of registry.tasks.values()) replay.stalls.clear();
+    }
+  }
+
+  /** Applies the time that has passed, and returns the jobs that can run, oldest first. */
+  ready(): Entry[] {
+    for (const [entry, due] of this.#due) {
+      if (due > this.now()) continue;
+      this.#due.delete(entry);
+      entry.job.state = "ready";
+    }
+    for (const [entry, expiry] of this.#expiries) {
+      if (expiry > this.now()) continue;
+      this.end(entry, "cancelled", "too_late");
+      this.startHook(entry, "onCancel");
+    }
+    this.wake();
+    return [...this.entries.values()].filter((entry) => this.#mayRun(entry));
+  }
+
+  /** Returns the time of the next timer, or Infinity. */
+  nextDeadline(): number {
+    const waits = this.suspended().flatMap(({ workflow }) => workflow!.awaited);
+    const deadlines = waits.map(({ until = Infinity }) => until);
+    return Math.min(...deadlines, ...this.#due.values(), ...this.#expiries.values());
+  }
+
+  /** Describes a job that is held, or that has not ended although it must. */
+  findStuck(mayWait: boolean): string | undefined {
+    const living = [...this.entries.values()].filter(
+      (entry) => isLiving(entry.job) && this.#isServed(entry),
+    );
+    const held = living.find(({ job }) => job.state === "held");
+    if (held) return `${labelOf(held)} stays held: ${held.outcome!.nack!.text}`;
+    const stuck = living.findLast(({ job }) => job.state === "suspended") ?? living[0];
+    if (mayWait || !stuck) return undefined;
+    const question = stuck.workflow?.earlyAnswer;
+    const advice = question
+      ? `${describeEarlyAnswer(question)}. Let the event await status("questions", { timeout }) first`
+      : "if it may, pass mayWait to run";
+    return `${labelOf(stuck)} never ends: it ${describeState(stuck)}: ${advice}`;
+  }
+
+  override async run(entry: Entry): Promise<void> {
+    const { registry } = this;
+    const label = () => labelOf(entry);
+    this.#world.plan.tell(() => `${label()} runs`);
+    this.#expiries.delete(entry);
+    await super.run(entry);
+    if (this.#worker!.isStuck)
+      throw new Error(`${label()} never ends: its handler does not return`);
+    if (isLiving(entry.job)) this.#tellState(entry);
+    // The old code has held it, and the new code has not had its offer.
+    if (registry !== this.registry) this.deploy(this.registry);
+  }
+
+  // A handle runs no jobs by itself here: see `refer`.
+  override async drain(): Promise<void> {}
+
+  protected override skipWait(): boolean {
+    return false;
+  }
+
+  // The plan with a crash before the job's end is that replay.
+  protected override async replayAtEnd(): Promise<void> {}
+
+  protected override now(): number {
+    return this.#world.clock.now;
+  }
+
+  protected override logger(): Logger {
+    return this.#hasLogs ? super.logger() : silent;
+  }
+
+  protected override start(attempt: Attempt, program: Program, log: Log): void {
+    this.#isInCancelledTree = false;
+    this.#worker = new SimulatedWorker(this.#world, attempt, program, log);
+    this.#worker.start();
+  }
+
+  protected override publish(call: TaskCall, value: string): JobRef {
+    callingWorker.getStore()?.throwIfCrashed();
+    return super.publish(call, value);
+  }
+
+  protected override add(task: string, options: TaskCall["options"], value: string): Entry {
+    const entry = super.add(task, options, value);
+    const { at, delay = 0, expires } = options;
+    const due = Math.max(at?.getTime() ?? 0, this.now() + lengthOf(delay));
+    if (entry.job.state === "delayed") this.#due.set(entry, due);
+    if (expires) this.#expiries.set(entry, due + lengthOf(expires));
+    return entry;
+  }
+
+  protected override settle(entry: Entry, outcome: Outcome, log: TestLog): void {
+    const { hasCrashed, isCancelled } = this.#worker!;
+    const { job } = entry;
+    // A worker only logs that it has dropped a result.
+    if (!outcome.nack) log.fatal = undefined;
+    if (hasCrashed) entry.outcome = { receipt: job.id, nack: { text: "its lease has expired" } };
+    if (isCancelled && entry.outcome!.nack) job.state = "ready";
+    else if (hasCrashed) this.#expireLease(entry);
+    else super.settle(entry, outcome, log);
+    if (entry.workflow) job.steps = entry.workflow.values();
+
+    if (isCancelled && (isLiving(job) || this.#isInCancelledTree)) this.cancelTree(entry, true);
+    if (job.state === "retrying") this.#due.set(entry, this.now() + this.#retryMillis(entry));
+  }
+
+  protected override end(entry: Entry, state: JobState, reason: string | undefined): void {
+    super.end(entry, state, reason);
+    this.#due.delete(entry);
+    this.#expiries.delete(entry);
+    this.#tellState(entry);
+  }
+
+  protected override cancel(entry: Entry): void {
+    if (entry.job.state === "running") this.cancelTree(entry, true);
+    else super.cancel(entry);
+  }
+
+  /** A running job is only told to stop, and its children are cancelled when it has. */
+  protected override cancelTree(entry: Entry, isRoot: boolean): void {
+    if (entry.job.state !== "running") return super.cancelTree(entry, isRoot);
+    this.#isInCancelledTree ||= !isRoot;
+    this.#worker!.cancel();
+  }
+
+  protected override retry(entry: Entry, options: RetryOptions): void {
+    super.retry(entry, options);
+    this.#due.delete(entry.successor ?? entry);
+  }
+
+  protected override refer(id: string, deduplicated: boolean): JobRef {
+    const ref = super.refer(id, deduplicated);
+    const hasEnded = () => !isLiving(this.current(id).job);
+    const untilEnd = (timeoutMillis = Infinity) => this.#waitUntil(hasEnded, timeoutMillis);
+    const alive = async <T>(send: () => Promise<T>) => {
+      callingWorker.getStore()?.throwIfCrashed();
+      return send();
+    };
+    return {
+      ...ref,
+      cancel: () => alive(() => ref.cancel()),
+      retry: (options) => alive(() => ref.retry(options)),
+      signal: (...args) => alive(() => ref.signal(...args)),
+      wait: async (options = {}) => {
+        await untilEnd(options.timeout === undefined ? undefined : lengthOf(options.timeout));
+        if (hasEnded()) return ref.wait(options);
+        throw new DOMException(`job ${id} ${describeState(this.current(id))}`, "TimeoutError");
+      },
+      status: async (key, options = {}) => {
+        const isSet = () => this.current(id).workflow?.statuses().has(key) ?? false;
+        await this.#waitUntil(() => isSet() || hasEnded(), statusMillis(key, options));
+        return ref.status(key);
+      },
+      async *stream<V>(options: StreamOptions = {}) {
+        await untilEnd(streamMillis(options));
+        yield* ref.stream<V>(options);
+      },
+    };
+  }
+
+  /** A task that is only declared belongs to another program. */
+  #isServed({ job }: Entry): boolean {
+    const task = this.registry.tasks.get(job.task);
+    return !task || task.handler !== undefined;
+  }
+
+  #mayRun(entry: Entry): boolean {
+    const { job, content } = entry;
+    if (job.state !== "ready" || !this.#isServed(entry) || this.isBlocked(job)) return false;
+    if (!content.key || !this.registry.queues.get(job.queue)?.order) return true;
+    const line = [...this.entries.values()]
+      .filter((other) => other.job.queue === job.queue && other.content.key === content.key)
+      .filter((other) => isLiving(other.job) && other.job.state !== "delayed");
+    return entry === (line.find((other) => other.job.attempts > 0) ?? line[0]);
+  }
+
+  #expireLease(entry: Entry): void {
+    const { job } = entry;
+    const maxAttempts = this.maxAttempts(job);
+    job.state = "retrying";
+    entry.failures++;
+    if (maxAttempts === 0 || entry.failures < maxAttempts) return;
+    this.end(entry, "dead", "lease_expired");
+    this.startHook(entry, "onDead");
+  }
+
+  #retryMillis({ job, outcome, failures, workflow }: Entry): number {
+    const { release, delay } = outcome!.nack!;
+    if (release || delay) return lengthOf(delay ?? 0);
+    const settings = { ...settingDefaults, ...this.registry.queues.get(job.queue)?.settings };
+    const { backoff = settings.retry_backoff_base_ms, backoffMax = settings.retry_backoff_max_ms } =
+      job.options;
+    const after = (count: number, base = backoff, max = backoffMax) =>
+      Math.min(lengthOf(base) * 2 ** (count - 1), lengthOf(max));
+    if (this.#worker!.hasCrashed) return lengthOf(settings.delivery_lease_ms) + after(failures);
+    const ofSteps = this.#worker!.failures.filter(({ name }) => workflow!.counted.has(name)).map(
+      (step) => after(workflow!.failuresOf(step.name), step.backoff, step.backoff_max),
+    );
+    return ofSteps.length > 0 ? Math.max(...ofSteps) : after(failures);
+  }
+
+  #tellState(entry: Entry): void {
+    this.#world.plan.tell(() => `${labelOf(entry)} ${describeState(entry)}`);
+  }
+}
+
+export const labelOf = ({ job }: Entry): string =>
+  describeCall(job.task, Object.values(job.args ?? {}));
+
+function describeState({ job, outcome, workflow }: Entry): string {
+  const error = firstLine(outcome?.nack?.text);
+  if (job.state === "suspended")
+    return `waits for ${workflow!.awaited.map(({ name }) => name).join(", ")}`;
+  if (job.state === "retrying") return outcome!.nack!.release ? "is released" : `fails: ${error}`;
+  return job.state === "dead" || job.state === "held"
+    ? `is ${job.state}: ${error}`
+    : `is ${job.state}`;
+}

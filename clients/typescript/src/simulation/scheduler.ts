@@ -1,0 +1,161 @@
+import { invalid } from "../common/errors.js";
+import type { Registry } from "../tasks/registry.js";
+import type { Entry } from "../testing/broker.js";
+import { labelOf, SimulatedBroker } from "./broker.js";
+import { callingWorker, type World } from "./worker.js";
+
+const runsOfJobMax = 1000;
+const runsMax = 10_000;
+const overtakersMax = 3;
+const units = Object.entries({ d: 86_400_000, h: 3_600_000, m: 60_000, s: 1000, ms: 1 });
+
+interface Waiter {
+  isOver(): boolean;
+  deadline: number;
+  resolve(): void;
+}
+
+/** Decides what happens between runs: by default the oldest job, else an event, else a timer. */
+export class Scheduler {
+  readonly broker: SimulatedBroker;
+  isRunning = false;
+  readonly #world: World;
+  /** The events that wait for a job's end or status. */
+  readonly #waiters = new Set<Waiter>();
+  #lastWait = Promise.resolve();
+  #runs = 0;
+  #misuse: Error | undefined;
+
+  constructor(registry: Registry, world: World, hasLogs: boolean) {
+    this.#world = world;
+    this.broker = new SimulatedBroker(registry, world, this.#waitUntil.bind(this), hasLogs);
+  }
+
+  /** Runs until nothing can happen within the time, or a condition holds. */
+  async run(timeoutMillis: number, isOver = () => false): Promise<void> {
+    if (this.isRunning) throw invalid("the simulation is running already: await each call of run");
+    const limit = this.#world.clock.now + timeoutMillis;
+    this.isRunning = true;
+    try {
+      while (!isOver()) {
+        if (await this.#step(limit)) continue;
+        if (limit < Infinity) this.#skipTo(limit);
+        return;
+      }
+    } finally {
+      this.isRunning = false;
+    }
+  }
+
+  /** Reports whether anything could happen. */
+  async #step(limit: number): Promise<boolean> {
+    const { plan, events } = this.#world;
+    let point: string | undefined;
+    let visit = "";
+    for (;;) {
+      const [oldest, ...others] = await this.#ready();
+      const deadline = Math.min(
+        this.broker.nextDeadline(),
+        ...[...this.#waiters].map((waiter) => waiter.deadline),
+      );
+      const timer = deadline < Infinity && deadline <= limit ? ["timer"] : [];
+      const usual = oldest ? undefined : (events.next ?? timer[0]);
+      // After a deviation that leaves the same job in front, the same visit offers its choices again.
+      const reached = oldest ? `before ${oldest.job.task} runs` : "while idle";
+      if (reached !== point) visit = plan.visit(reached);
+      point = reached;
+
+      const overtakers = nameOvertakers(oldest, others.slice(0, overtakersMax));
+      const choices = [...events.names(), ...timer, ...overtakers.keys()];
+      const deviation = plan.choose(
+        visit,
+        choices.filter((choice) => choice !== usual),
+      );
+      const entry = deviation ? overtakers.get(deviation) : oldest;
+      if (entry) {
+        await this.#runJob(entry);
+        return true;
+      }
+      const what = deviation ?? usual;
+      if (!what) return false;
+      if (what === "timer") {
+        this.#skipTo(deadline);
+      } else {
+        if (!deviation) plan.tell(() => `${what} happens`);
+        events.start(what);
+      }
+      if (!deviation) return true;
+    }
+  }
+
+  /** Lets the events get as far as they can, and returns the jobs that are ready then. */
+  async #ready(): Promise<Entry[]> {
+    const { clock, events } = this.#world;
+    for (;;) {
+      await events.untilRest();
+      events.throwIfFailed();
+      const ready = this.broker.ready();
+      const waiter = [...this.#waiters].find(
+        ({ isOver, deadline }) => isOver() || deadline <= clock.now,
+      );
+      if (!waiter) return ready;
+      this.#waiters.delete(waiter);
+      waiter.resolve();
+      await clock.untilQuiet();
+    }
+  }
+
+  async #runJob(entry: Entry): Promise<void> {
+    if (entry.runs.length === runsOfJobMax || ++this.#runs > runsMax) {
+      throw new Error(
+        `${labelOf(entry)} is still running after ${this.#runs} runs: if jobs may go on for ever, pass until to run`,
+      );
+    }
+    await this.broker.run(entry);
+    if (this.#misuse) throw this.#misuse;
+  }
+
+  #skipTo(time: number): void {
+    const { clock, plan } = this.#world;
+    const skipped = time - clock.now;
+    const unit = units.find(([, length]) => skipped >= length);
+    if (!unit) return;
+    plan.tell(() => `${Number((skipped / unit[1]).toFixed(1))}${unit[0]} passes`);
+    clock.now = time;
+  }
+
+  /** A scenario that waits for a job runs the simulation. An event that does so lets it go on. */
+  async #waitUntil(isOver: () => boolean, timeoutMillis: number): Promise<void> {
+    const { clock, events } = this.#world;
+    if (timeoutMillis === 0 || isOver()) return;
+    if (callingWorker.getStore()) {
+      this.#misuse = invalid(
+        "a simulation runs one job at a time, so a handler cannot wait for a handle: use job.call",
+      );
+      throw this.#misuse;
+    }
+    const deadline = clock.now + timeoutMillis;
+    if (!events.isCalling) {
+      // The scenario may wait for several jobs with Promise.all.
+      const turn = this.#lastWait.then(() => this.run(deadline - clock.now, isOver));
+      this.#lastWait = turn;
+      return turn;
+    }
+    await events.pause(
+      new Promise<void>((resolve) => this.#waiters.add({ isOver, deadline, resolve })),
+    );
+  }
+}
+
+/** Names the jobs that may run before the oldest, as in "ship first" and "ship(2) first". */
+function nameOvertakers(oldest: Entry | undefined, others: Entry[]): Map<string, Entry> {
+  const named = others.map((entry, index) => {
+    const { task } = entry.job;
+    const ahead = [oldest!, ...others.slice(0, index)].filter(({ job }) => job.task === task);
+    return [
+      ahead.length > 0 ? `${task}(${ahead.length + 1}) first` : `${task} first`,
+      entry,
+    ] as const;
+  });
+  return new Map(named);
+}

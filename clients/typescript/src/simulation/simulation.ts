@@ -1,0 +1,106 @@
+import { millis, type Duration } from "../common/duration.js";
+import { invalid } from "../common/errors.js";
+import { checkFlag, refuseUnknown } from "../common/options.js";
+import { registries } from "../common/shared.js";
+import type { Registry } from "../tasks/registry.js";
+import type { RecordedJob } from "../testing/broker.js";
+import type { Scheduler } from "./scheduler.js";
+import { Service, type ServiceOptions } from "./service.js";
+import type { World } from "./worker.js";
+
+/** What a scenario of `app.simulate` gets. Each plan has a new one. */
+export class Simulation {
+  /** All that were published, in order. */
+  readonly jobs: readonly RecordedJob[];
+  readonly #world: World;
+  readonly #scheduler: Scheduler;
+
+  constructor(world: World, scheduler: Scheduler) {
+    this.#world = world;
+    this.#scheduler = scheduler;
+    this.jobs = scheduler.broker.jobs;
+  }
+
+  /**
+   * Wraps a fake of another system. A job's call of it may lose its request or its response, and
+   * the worker may fail after it. Calls from the scenario itself always work.
+   *
+   * @param target - A function, or an object with methods. Declare them `async` if they return
+   *   promises: only then can a call hang or be overtaken, and a lost request rejects.
+   * @param options - Its name, its error, and whether it may fail permanently.
+   */
+  service<T extends object>(target: T, options: ServiceOptions = {}): T {
+    return new Service(this.#world, target, options).proxy;
+  }
+
+  /**
+   * Declares an event that happens once: at any point, and at the latest when no job can run.
+   *
+   * @param name - Names it in a plan.
+   * @param action - For example, it sends a signal. It is ignored if its job has ended.
+   */
+  eventually(name: string, action: () => unknown): void {
+    this.#world.events.add(name, action, true);
+  }
+
+  /**
+   * Declares an event that happens at any point, or not at all.
+   *
+   * @param name - Names it in a plan.
+   * @param action - For example, it cancels a job.
+   */
+  maybe(name: string, action: () => unknown): void {
+    this.#world.events.add(name, action, false);
+  }
+
+  /**
+   * Declares the event "deploy", which happens eventually. Later runs use the new code.
+   *
+   * @param app - The App with the new code.
+   */
+  deploy(app: { testing(): unknown }): void {
+    const registry = registries.get(app) as Registry | undefined;
+    if (!registry) throw invalid("deploy takes the App that has the new code");
+    const { broker } = this.#scheduler;
+    broker.serve(registry);
+    this.eventually("deploy", () => broker.deploy(registry));
+  }
+
+  /**
+   * Publishes the job of a schedule now. In a simulation, no schedule fires by itself.
+   *
+   * @param task - A task with `cron` or `every`.
+   */
+  async fire<Handle>(task: {
+    name: string;
+    publish(args: never): Promise<Handle>;
+  }): Promise<Handle> {
+    if (!this.#scheduler.broker.hasSchedule(task.name))
+      throw invalid(`the task ${task.name} has no schedule`);
+    return task.publish({} as never);
+  }
+
+  /**
+   * Runs jobs, events and timers until nothing more can happen. It rejects if a job is held or has
+   * not ended. A dead job is for the scenario to judge.
+   *
+   * @param options - With `mayWait`, jobs need not end. `until` also limits the virtual time.
+   */
+  async run(options: { mayWait?: boolean; until?: Duration } = {}): Promise<void> {
+    refuseUnknown("run", options, { mayWait: 1, until: 1 });
+    const { until, mayWait = until !== undefined } = options;
+    checkFlag("mayWait", mayWait);
+    await this.#scheduler.run(until === undefined ? Infinity : millis("until", until, 0, "36500d"));
+    const stuck = this.#scheduler.broker.findStuck(mayWait);
+    if (stuck) throw new Error(stuck);
+  }
+
+  /**
+   * Reports whether an event has happened, and was not ignored.
+   *
+   * @param name - The name of the event.
+   */
+  happened(name: string): boolean {
+    return this.#world.events.happened(name);
+  }
+}

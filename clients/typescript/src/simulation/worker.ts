@@ -1,0 +1,200 @@
+import { AsyncLocalStorage } from "node:async_hooks";
+import { MortarMQError } from "../common/errors.js";
+import type { Log } from "../common/log.js";
+import { stepSignalOf, type Job } from "../worker/job.js";
+import type { Outcome } from "../worker/leases.js";
+import type { Attempt, Program } from "../worker/run.js";
+import { Runner, timedOut } from "../worker/runner.js";
+import type { Answer, Change, Store } from "../workflows/store.js";
+import { allowUnhandled } from "../workflows/unawaited.js";
+import type { Clock, Timer } from "./clock.js";
+import type { Events } from "./events.js";
+import type { Plan } from "./plan.js";
+
+/** What all parts of one simulation share. */
+export interface World {
+  plan: Plan;
+  clock: Clock;
+  events: Events;
+}
+
+/** The worker whose handler is calling. Inside a service there is none. */
+export const callingWorker = new AsyncLocalStorage<SimulatedWorker | undefined>();
+
+/** A real worker takes this long to hear of a cancel, and to give up on an aborted handler. */
+const reactionMillis = 1000;
+const runMillisMax = 86_400_000;
+
+const verbs: Partial<Record<Change["action"], string>> = {
+  fail: "fails",
+  catch: "catches",
+  wait: "waits for",
+  cancel: "cancels",
+  status: "sets",
+  patch: "patches",
+  suspend: "suspends",
+  restart: "restarts",
+};
+
+/** Gives one delivery to the library's real Runner, and makes the plan's faults happen to it. */
+export class SimulatedWorker {
+  hasCrashed = false;
+  isCancelled = false;
+  /** Its handler has not returned in a day. */
+  isStuck = false;
+  /** Of the steps that have failed in this run. */
+  readonly failures: Extract<Change, { action: "fail" }>[] = [];
+  readonly #world: World;
+  readonly #attempt: Attempt;
+  readonly #runner: Runner;
+  readonly #task: string;
+  readonly #timeoutMillis: number | undefined;
+  readonly #timers: Timer[] = [];
+  #job: Job | undefined;
+  #isAborted = false;
+  #isOver = false;
+  #inFlight = 0;
+  #hasBranches = false;
+  /** The last point was the end of a call, so the next one would offer the same. */
+  #isAfterCall = false;
+
+  constructor(world: World, attempt: Attempt, program: Program, log: Log) {
+    const { owner, delivery } = attempt;
+    this.#world = world;
+    this.#task = delivery.task!;
+    this.#timeoutMillis = program.timeouts?.get(this.#task);
+    const finish = (outcome: Outcome) =>
+      void this.#finish(outcome).then(() => owner.finish(outcome));
+    this.#attempt = { ...attempt, owner: { ...owner, finish } };
+    const handler = (job: Job) => {
+      this.#job = job;
+      return program.handler(job);
+    };
+    const store = (queue: string) => this.#connect(program.store(queue));
+    this.#runner = new Runner({ ...program, handler, store }, log);
+  }
+
+  /** The signal of the calling step, if that has its own timeout. */
+  get stepSignal(): AbortSignal | undefined {
+    return this.#job && stepSignalOf(this.#job);
+  }
+
+  start(): void {
+    this.#after(runMillisMax + (this.#timeoutMillis ?? 0), () => {
+      this.isStuck = true;
+      this.#runner.abandon([this.#attempt]);
+    });
+    callingWorker.run(this, () => this.#runner.start([this.#attempt]));
+  }
+
+  cancel(): void {
+    this.isCancelled = true;
+    this.#after(reactionMillis, () =>
+      this.#runner.abort(this.#attempt, "JOB_CANCELLED", "the job is cancelled"),
+    );
+  }
+
+  /** The `finally` blocks of a crashed worker still run here, but must have no effect. */
+  throwIfCrashed(): void {
+    if (this.hasCrashed) throw staleDelivery("the worker has crashed");
+  }
+
+  /** Takes a request to its receiver, which lets other branches go on. Returns the point's visit. */
+  async travel(point: string): Promise<string> {
+    const { clock, plan } = this.#world;
+    if (++this.#inFlight > 1) this.#hasBranches = true;
+    await clock.nextTurn();
+    this.#inFlight--;
+    this.throwIfCrashed();
+    const visit = plan.visit(point);
+    if (this.#hasBranches && plan.choose(visit, ["delay"])) await clock.untilQuiet();
+    this.throwIfCrashed();
+    return visit;
+  }
+
+  afterCall(name: string): void {
+    this.throwIfCrashed();
+    this.#offerFaults(this.#world.plan.visit(`after ${name}`));
+    this.#isAfterCall = true;
+    this.throwIfCrashed();
+  }
+
+  #offerFaults(visit: string, mayAbort = !this.#isAborted): void {
+    if (this.#isOver) return;
+    const faults = ["crash"];
+    if (mayAbort) faults.push("stop");
+    if (mayAbort && this.#timeoutMillis) faults.push("timeout");
+    const fault = this.#world.events.offer(visit, faults);
+    if (!fault) return;
+    this.#isAborted = true;
+    this.hasCrashed = fault === "crash";
+    if (fault === "timeout") {
+      this.#runner.abort(this.#attempt, "TIMEOUT", timedOut(this.#timeoutMillis!));
+    } else {
+      this.#runner.abort(this.#attempt, "SHUTDOWN", "the worker is closing");
+      this.#after(reactionMillis, () => this.#runner.abandon([this.#attempt]));
+    }
+  }
+
+  #after(millis: number, action: () => void): void {
+    this.#timers.push(this.#world.clock.after(millis, action));
+  }
+
+  async #finish({ suspended }: Outcome): Promise<void> {
+    if (this.#isOver) return;
+    if (!suspended && !this.hasCrashed) {
+      this.#offerFaults(this.#world.plan.visit(`before ${this.#task} ends`), false);
+    }
+    this.#isOver = true;
+    await this.#world.events.untilRest();
+    for (const timer of this.#timers) timer.close();
+  }
+
+  #connect(store: Store): Store {
+    const unlessCancelled = async (send: () => Promise<Answer>) => (this.isCancelled ? {} : send());
+    return {
+      steps: (...args) => store.steps(...args),
+      children: (...args) => store.children(...args),
+      hasParent: (job) => store.hasParent(job),
+      write: (...args) => this.#send(() => store.write(...args)),
+      begin: (...args) =>
+        this.#record(`begins ${args[1]}`, () => unlessCancelled(() => store.begin(...args))),
+      save: (...args) => this.#record(`saves ${args[1]}`, () => store.save(...args)),
+      spawn: (...args) => this.#record(`starts ${args[1].name}`, () => store.spawn(...args)),
+      change: (receipt, change) => {
+        const send = () => {
+          if (change.action === "fail") this.failures.push(change);
+          return store.change(receipt, change);
+        };
+        const verb = verbs[change.action];
+        if (!verb) return this.#send(send);
+        // A cancelled job keeps its steps for its hook.
+        if (change.action === "restart") return this.#record(verb, () => unlessCancelled(send));
+        return this.#record("name" in change ? `${verb} ${change.name}` : verb, send);
+      },
+    };
+  }
+
+  /** As a broker does, it applies the request of a cancelled job, and then reports the cancel. */
+  async #record(what: string, send: () => Promise<Answer>): Promise<Answer> {
+    const visit = await this.travel(`before ${this.#task} ${what}`);
+    if (!this.#isAfterCall || this.#hasBranches) this.#offerFaults(visit);
+    this.#isAfterCall = false;
+    await this.#world.events.untilRest();
+    const answer = await this.#send(send);
+    if (this.isCancelled) throw new MortarMQError("JOB_CANCELLED", "the job is cancelled");
+    return answer;
+  }
+
+  async #send(send: () => Promise<Answer>): Promise<Answer> {
+    this.throwIfCrashed();
+    if (this.#isOver) throw staleDelivery("the run has ended");
+    return send();
+  }
+}
+
+function staleDelivery(message: string): Error {
+  const error = new MortarMQError("UNKNOWN_DELIVERY", message);
+  allowUnhandled(error);
+  return error;
+}
