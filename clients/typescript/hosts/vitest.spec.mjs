@@ -1,8 +1,30 @@
-import { Client } from "mortarmq";
+import { App, Client } from "mortarmq";
 import { startBroker } from "mortarmq/testing";
 import { expect, onTestFinished, test, vi } from "vitest";
 
 const queue = new Client().queue("vitest");
+
+test("a simulation finds a repeated call of a mock, with fake timers", async () => {
+  vi.useFakeTimers();
+  const app = new App({ edition: "0.8" });
+  let charge;
+  const order = app.task("order", {}, async (_, job) => {
+    await new Promise((resolve) => setTimeout(resolve, 100));
+    await job.options({ timeout: "1m" }).step("charge", () => charge());
+  });
+  const scenario = async (sim) => {
+    charge = sim.service(
+      vi.fn(async () => {}),
+      { name: "charge" },
+    );
+    await order.publish({});
+    await sim.run();
+    expect(charge).toHaveBeenCalledOnce();
+  };
+  await expect(app.simulate(scenario, { without: ["response lost"] })).rejects.toThrow(
+    "the scenario fails with: step timeout at charge",
+  );
+}, 60_000);
 
 test("a client of a module reaches the test's broker, with fake timers", async () => {
   vi.useFakeTimers();

@@ -8,7 +8,7 @@ const { clearTimeout, setImmediate, setTimeout } = timers;
 const inputMillisMax = 10_000;
 /** Node does not list all work of its thread pool, so each jump takes this share in real time. */
 const realShare = 1 / 2000;
-const inputResources = /^(FSReq|TCPSocket|Connect|GetAddr|Process)/;
+const inputResources = /Req|^(TCPSocket|Connect|Process)/;
 
 /** A virtual timer or immediate, with the methods of Node's own. */
 export class Timer {
