@@ -198,8 +198,12 @@ var rooms = []room{
 	{path: "node/server", may: []string{
 		"clock", "disk", "internal/restoremark", "internal/signing", "node/...", "gateway", "client", "net", "net/pipe", "net/tcp",
 	}},
-	{path: "broker", may: []string{"client", "clock", "disk", "net/pipe", "node/config", "node/server", "sim/simdisk"}},
+	{path: "broker", may: []string{"internal/memorydisk", "client", "net/pipe", "node/config", "node/server"}},
 	{path: "client/task", may: []string{"internal/...", "client", "client/core", "wire", "wire/api", "go.opentelemetry.io/otel/..."}},
+	{path: "client/task/tasktest", may: []string{
+		"internal/...", "client", "client/task", "disk", "net", "net/pipe", "node/config", "node/server", "wire", "wire/api",
+	}},
+	{path: "internal/memorydisk", may: []string{"clock", "disk", "sim/simdisk"}},
 	{path: "examples/tasks", may: []string{"client", "client/task"}},
 	{path: "client/core", det: true, may: []string{"internal/reason", "wire", "clock", "net", "fault"}},
 	{path: "client/internal/testnode", may: []string{"node/...", "sim/simdisk", "wire", "clock", "net"}},
@@ -479,7 +483,7 @@ func TestNoPlantedBugsInSource(t *testing.T) {
 // importable lists the packages that another module can import. What they
 // export is promised for ever, so a new one must be meant for applications.
 var importable = strings.Fields(`
-	broker broker/brokertest checker client client/admin client/core client/task clock clock/osclock deploy disk disk/disktest
+	broker broker/brokertest checker client client/admin client/core client/task client/task/tasktest clock clock/osclock deploy disk disk/disktest
 	disk/osdisk fault gateway net net/acked net/msgtrans net/nettest net/pipe net/quic net/tcp net/ws node node/access
 	node/admin node/backup node/catchup node/config node/driver node/format node/format/verify node/inspect node/machine
 	node/op node/peer node/replica node/retention node/server node/session node/store node/store/inflight node/store/journal

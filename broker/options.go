@@ -8,11 +8,9 @@ import (
 	"log/slog"
 	"runtime/debug"
 
-	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/disk"
+	"github.com/mortarmq/mortarmq/internal/memorydisk"
 	"github.com/mortarmq/mortarmq/node/config"
 	"github.com/mortarmq/mortarmq/node/server"
-	"github.com/mortarmq/mortarmq/sim/simdisk"
 )
 
 // Options configure a Broker. Either Dir or InMemory must be set.
@@ -78,7 +76,7 @@ func (o Options) server(c *config.Config) server.Options {
 		s.Log = slog.Default()
 	}
 	if o.InMemory {
-		s.Disk = memoryDisk{simdisk.New(simdisk.Options{})}
+		s.Disk = memorydisk.New()
 	}
 	return s
 }
@@ -93,14 +91,4 @@ func version() string {
 		}
 	}
 	return "devel"
-}
-
-// memoryDisk is the simulator's disk without faults. Its time passes at once.
-type memoryDisk struct{ *simdisk.Disk }
-
-func (d memoryDisk) Submit(reqs []disk.Request) {
-	d.Disk.Submit(reqs)
-	for due := d.NextDeadline(); due != clock.Never; due = d.NextDeadline() {
-		d.Advance(due)
-	}
 }

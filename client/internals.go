@@ -82,6 +82,20 @@ func (jobInternals) IsDecline(err error) bool {
 // IsStop reports whether a context has ended because its worker is stopping.
 func (jobInternals) IsStop(cause error) bool { return errors.Is(cause, errWorkerStopped) }
 
+// StopCause returns the cause that IsStop recognizes.
+func (jobInternals) StopCause() error { return errWorkerStopped }
+
+// Adopt prepares a job from Receive for a Handler that runs with ctx. The core
+// does not know its worker, and so drops its progress and its log.
+func (x jobInternals) Adopt(ctx context.Context) { x.j.worker, x.j.ctx = new(Worker), ctx }
+
+// Settle acks or nacks an adopted job as a Worker does after its handler.
+func (x jobInternals) Settle(ctx context.Context, handled error) error {
+	in := core.Input{Kind: core.InputReceipt}
+	_ = x.j.fillSettlement(&in, handled) // there is no OnError to call
+	return x.j.c.settleAll(ctx, 1, func(int) (Receipt, core.Input) { return x.j.Receipt, in })[0]
+}
+
 // StepBegan makes the job's nack say that a step has begun.
 func (x jobInternals) StepBegan() {
 	if x.j != nil {

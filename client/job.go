@@ -118,20 +118,29 @@ func (j *job) progress() {
 // finish settles the job by the result of its handler.
 func (j *job) finish(err error) {
 	w := j.worker
-	in := core.Input{Kind: core.InputSettle, Handle: w.handle, Delivery: j.id, Settle: core.SettleAck}
+	in := core.Input{Kind: core.InputSettle, Handle: w.handle, Delivery: j.id}
 	defer w.settle(j, &in) // even if OnError ends the goroutine
+	if err := j.fillSettlement(&in, err); err != nil && w.opt.OnError != nil {
+		w.opt.OnError(&j.Delivery, err)
+	}
+}
+
+// fillSettlement turns the result of a handler into an ack or a nack. It
+// returns the error of the attempt, if that has one.
+func (j *job) fillSettlement(in *core.Input, err error) error {
+	in.Settle = core.SettleAck
 	if err == nil && j.result != nil {
 		in.HasResult, in.Value, err = true, j.result.bytes, j.result.err
 		in.HasTask = j.result.isOfTask
 	}
 	if err == nil {
-		return
+		return nil
 	}
 	if errors.Is(err, workflow.ErrSuspended) {
 		// The job may have woken already. The core has then taken that delivery
 		// for this one, and must give it back.
 		in.Settle = core.SettleDrop
-		return
+		return nil
 	}
 	in.Settle, in.Value = core.SettleRetry, jobError(errorText(err))
 	in.StepBegan = j.hasStep.Load()
@@ -149,7 +158,5 @@ func (j *job) finish(err error) {
 	case errors.Is(context.Cause(j.ctx), errWorkerStopped):
 		in.Settle = core.SettleRelease // a deploy is not the job's fault
 	}
-	if w.opt.OnError != nil {
-		w.opt.OnError(&j.Delivery, err)
-	}
+	return err
 }

@@ -14,4 +14,7 @@
 // Time is real. To see a redelivery soon, shorten its wait:
 //
 //	brokertest.Start(t, "retry_backoff_base_ms=100")
+//
+// To test workflows in virtual time and with failures, use package
+// [github.com/mortarmq/mortarmq/client/task/tasktest].
 package brokertest

@@ -14,6 +14,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/client/task/internal/replay"
+	"github.com/mortarmq/mortarmq/internal/unexported"
 	"github.com/mortarmq/mortarmq/internal/workflow"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
@@ -67,6 +68,7 @@ type AppOptions struct {
 // App publishes jobs, and routes them to the functions of their tasks. Its
 // methods may be called from any goroutine. It ends with its client.
 type App struct {
+	appAccess
 	c         *client.Client
 	opt       AppOptions
 	routes    map[string]route  // by task
@@ -79,6 +81,8 @@ type App struct {
 	working   workCalls
 	checks    atomic.Int32 // calls of Check under way
 	stuck     atomic.Int32 // see Health.Stuck
+
+	beforeChange func(context.Context, request) error // nil outside a simulation
 }
 
 // route is a task that an App handles.
@@ -110,7 +114,9 @@ func NewApp(c *client.Client, opt AppOptions) *App {
 	if opt.CheckReplay && !rules.has(RuleStrict) {
 		panic("mortarmq: AppOptions.CheckReplay needs Strict")
 	}
-	return &App{c: c, opt: opt, rules: rules, routes: map[string]route{}, renamed: map[string]string{}, warned: newWarnedPlaces(warnedPlacesMax)}
+	a := &App{c: c, opt: opt, rules: rules, routes: map[string]route{}, renamed: map[string]string{}, warned: newWarnedPlaces(warnedPlacesMax)}
+	a.appAccess = unexported.Grant(appInternals{a})
+	return a
 }
 
 func (a *App) log() *slog.Logger { return cmp.Or(a.opt.Logger, slog.Default()) }

@@ -70,6 +70,11 @@ type brokerStore struct {
 func (b brokerStore) other(queue, job string) reader { return brokerReader{b.app, queue, job} }
 
 func (b brokerStore) change(running context.Context, req request) workflow.Outcome {
+	if b.app.beforeChange != nil {
+		if err := b.app.beforeChange(running, req); err != nil {
+			return workflow.Outcome{Err: err}
+		}
+	}
 	ctx, cancel := context.WithCancel(context.WithoutCancel(running))
 	defer cancel()
 	defer context.AfterFunc(running, func() { time.AfterFunc(sendGrace, cancel) })()

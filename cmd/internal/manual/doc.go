@@ -37,6 +37,9 @@
 //	<!-- prints: TEXT -->          is output that the page does not show
 //	<!-- run by: FILE -->          says that another test runs the next block
 //
+// The workflows in Go also run under package tasktest, with the scenarios in
+// testdata/scenarios.
+//
 // # Other pages
 //
 // These describe failures and repairs, so a session puts their blocks in order.

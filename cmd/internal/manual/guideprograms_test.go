@@ -73,7 +73,7 @@ func compileTypeScript(t *testing.T, dir string, guides []guide) error {
 
 // goPackages are those that a guide's statements may use.
 var goPackages = strings.Fields(`cmp context encoding/json errors fmt log log/slog maps os slices strconv strings sync testing time github.com/jackc/pgx/v5
-	mortarmq/broker mortarmq/broker/brokertest mortarmq/client mortarmq/client/task mortarmq/wire/api`)
+	mortarmq/broker mortarmq/broker/brokertest mortarmq/client mortarmq/client/task mortarmq/client/task/tasktest mortarmq/wire/api`)
 
 // goGuide surrounds the setup and the statements of a guide. Each has a scope
 // of its own, so that it may declare c or app again.
@@ -111,6 +111,11 @@ func compileGo(t *testing.T, dir string, guides []guide) error {
 		}
 		body += fmt.Sprintf(goGuide, g.name, code[goSetup], code[statements])
 	}
+	return linkGo(t, dir, body)
+}
+
+// linkGo makes dir/in-go from the body of a test.
+func linkGo(t *testing.T, dir, body string) error {
 	source := "package guides\n"
 	for _, pkg := range goPackages {
 		name := path.Base(strings.TrimSuffix(pkg, "/v5"))

@@ -1,0 +1,64 @@
+package task
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/unexported"
+)
+
+// appAccess lets package tasktest reach appInternals through unexported.Of.
+type appAccess = unexported.Access[appInternals]
+
+type appInternals struct{ a *App }
+
+// Simulate declares what Work would, with paused schedules, and returns the
+// queues of the app's tasks. beforeChange may then delay or reject each change
+// of a workflow. log is used unless the app has its own logger.
+func (x appInternals) Simulate(ctx context.Context, c *client.Client, log *slog.Logger, beforeChange func(context.Context, request) error) ([]string, error) {
+	a := x.a
+	if a.c != c || len(a.routes) == 0 {
+		return nil, errors.New("create the app with the simulation's Client, and call Handle of its tasks first")
+	}
+	a.beforeChange = beforeChange
+	if a.opt.Logger == nil {
+		a.opt.Logger = log
+	}
+	queues := a.taskQueues()
+	for _, queue := range queues {
+		if err := a.declare(ctx, queue, false); err != nil {
+			return nil, err
+		}
+	}
+	for name, r := range a.routes {
+		if !r.isScheduledIn(r.Queue) {
+			continue
+		}
+		if _, err := c.PauseSchedule(ctx, r.Queue, name); err != nil {
+			return nil, err
+		}
+	}
+	return queues, nil
+}
+
+// IsHook reports whether the app handles a task as a hook.
+func (x appInternals) IsHook(task string) bool {
+	r, ok := x.a.routes[x.a.currentName(task)]
+	return ok && r.checkArgs == nil
+}
+
+// Step returns the name of the step whose function has got ctx, or "".
+func (appInternals) Step(ctx context.Context) string {
+	name, _ := ctx.Value(stepKey{}).(string)
+	return name
+}
+
+// Timeout returns the context that the task's timeout ends, or nil.
+func (appInternals) Timeout(ctx context.Context) context.Context {
+	if r := runOf(ctx); r != nil && r.timeout != nil {
+		return r.timeout.ctx
+	}
+	return nil
+}

@@ -1,0 +1,35 @@
+// Package tasktest simulates failures in an application's tasks and workflows,
+// on Linux and macOS. [Simulate] runs a scenario once for each plan: a list of
+// faults, such as a crash after a call or a lost response. It fails the test
+// with a shortest plan that breaks the scenario.
+//
+//	tasktest.Simulate(t, tasktest.Options{Faults: 2}, func(t testing.TB, sim *tasktest.Simulation) {
+//		bank := new(fakeBank)
+//		app := shop.NewApp(sim.Client(), tasktest.Service(sim, "bank.charge", bank.Charge))
+//		sim.Work(app)
+//		order, err := shop.Fulfil.Publish(t.Context(), app, shop.Order{Number: 17}, task.PublishOptions{})
+//		...
+//		sim.Eventually("packed", func() error { return order.Signal(t.Context(), "packed", nil) })
+//		sim.Run()
+//		if bank.Balance != 120 {
+//			t.Errorf("the balance is %d", bank.Balance)
+//		}
+//	})
+//
+// Each plan has its own real broker in memory, and runs in a bubble of
+// testing/synctest. So time is virtual, and fakes must not use the network. The
+// app's real handler runs each job. Progress and a job's log are dropped.
+//
+// # Goroutines
+//
+// A goroutine of a job pauses before it calls a service and before it saves a
+// step. When all are blocked, the simulation resumes one, by the name of its
+// step. So concurrent steps replay exactly. Go's runtime still decides the
+// order of a map, a select with several ready cases, and a race between two
+// pauses, such as which goroutine starts its child first. A plan that depends
+// on one of these may not replay, and the result or the failure says so.
+//
+// synctest does not count the wait for a sync.Mutex as blocked. So the test
+// hangs if a job holds a contended mutex around a step or a call of a service.
+// Use a channel as that lock. A mutex inside a fake is harmless.
+package tasktest

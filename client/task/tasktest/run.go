@@ -1,0 +1,240 @@
+//go:build linux || darwin
+
+package tasktest
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"testing/synctest"
+	"time"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/client/task"
+	"github.com/mortarmq/mortarmq/internal/unexported"
+	"github.com/mortarmq/mortarmq/internal/workflow"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+var errCrashed = fmt.Errorf("the simulated worker has crashed: %w", client.ErrReceiptGone)
+
+// verbs name the changes of a workflow that are points of a plan.
+var verbs = map[wire.WorkflowAction]string{
+	wire.WorkflowBeginStep: "begins", wire.WorkflowSave: "saves", wire.WorkflowFail: "fails", wire.WorkflowCatch: "catches",
+	wire.WorkflowSpawn: "starts", wire.WorkflowCancel: "cancels", wire.WorkflowStatus: "sets", wire.WorkflowPatch: "patches",
+	wire.WorkflowWaitSet: "waits for", wire.WorkflowWaitTime: "waits for", wire.WorkflowWaitSignal: "waits for", wire.WorkflowWaitFirst: "waits for",
+	wire.WorkflowSuspend: "suspends", wire.WorkflowRestart: "restarts",
+}
+
+// run is one delivery of a job. The worker's turn guards it.
+type run struct {
+	worker *worker
+	queue  string
+	job    *client.Delivery
+
+	number     int
+	label      string
+	app        *task.App
+	began      time.Time
+	ctx        context.Context
+	cancel     context.CancelCauseFunc
+	isDead     bool
+	lastChange string
+	hasCalled  map[string]bool // the steps that have called a service
+}
+
+// runKey has the *run in a job's context, and a nil one within a service.
+type runKey struct{}
+
+func (r *run) id() string     { return r.queue + "/" + r.job.JobID() }
+func (r *run) String() string { return shorten(r.label) }
+
+func (r *run) start(number int) {
+	sim := r.worker.sim
+	r.number, r.began, r.hasCalled = number, time.Now(), map[string]bool{}
+	r.label = fmt.Sprintf("%s(%s)", r.job.Task(), r.job.Value)
+	r.app, _ = sim.deployed()
+	if unexported.Of(r.app).IsHook(r.job.Task()) { // its arguments are long, and have a random id
+		r.label = r.job.Task() + "(...)"
+	}
+	r.ctx, r.cancel = context.WithCancelCause(context.WithValue(context.Background(), runKey{}, r))
+	unexported.Of(r.job).Adopt(r.ctx)
+	sim.trace.note("%s runs", r)
+	go func() {
+		defer sim.broker.interrupt()
+		sim.t.call(func() { r.finish(r.app.Handler(r.queue)(r.ctx, r.job)) })
+	}()
+}
+
+func (r *run) finish(err error) {
+	w, sim := r.worker, r.worker.sim
+	w.lock()
+	defer w.unlock()
+	defer r.leave()
+	r.pause("", false)
+	if errors.Is(err, workflow.ErrSuspended) {
+		sim.trace.note("%s %s", r, r.lastChange)
+		return
+	}
+	r.point("before "+r.job.Task()+" ends", "", []string{crash})
+	if r.isDead {
+		return
+	}
+	w.checkSettled(unexported.Of(r.job).Settle(sim.t.ctx, err))
+	if err == nil {
+		sim.trace.note("%s is done", r)
+	} else {
+		r.noteFailure(r.lookUp(), err.Error())
+	}
+}
+
+func (r *run) lookUp() api.Job {
+	sim := r.worker.sim
+	job, err := sim.Client().Job(sim.t.ctx, r.queue, r.job.JobID(), client.JobOptions{})
+	sim.t.check(err)
+	return job
+}
+
+func (r *run) noteFailure(job api.Job, cause string) {
+	switch tr := r.worker.sim.trace; {
+	case job.State == api.JobCancelled:
+		tr.note("%s is cancelled", r)
+	case job.State == api.JobDead, job.Dying:
+		tr.note("%s is dead: %s", r, cause)
+	case job.Held != nil:
+		tr.note("%s is held: %s", r, cause)
+	default:
+		tr.note("%s fails: %s", r, cause)
+	}
+}
+
+func (r *run) leave() {
+	r.cancel(nil)
+	r.worker.running = slices.DeleteFunc(r.worker.running, func(other *run) bool { return other == r })
+}
+
+// kill makes services and the broker reject whatever the run does from now on.
+func (r *run) kill() {
+	r.isDead = true
+	r.cancel(errCrashed)
+	r.leave()
+}
+
+// expire ends the lease of a run that has crashed.
+func (r *run) expire() {
+	sim := r.worker.sim
+	r.worker.checkSettled(sim.Client().Extend(sim.t.ctx, r.job.Receipt, time.Millisecond))
+	for wait := pollMin; ; wait *= 2 {
+		r.worker.unlocked(func() {
+			time.Sleep(wait)
+			synctest.Wait()
+		})
+		if job := r.lookUp(); job.State != api.JobRunning {
+			r.noteFailure(job, "its lease has expired")
+			return
+		}
+	}
+}
+
+// pause blocks until the worker resumes this goroutine.
+func (r *run) pause(key string, isDelayed bool) {
+	if r.isDead {
+		return
+	}
+	w, p := r.worker, &pause{r, key, isDelayed, make(chan struct{})}
+	w.paused = append(w.paused, p)
+	w.sim.broker.interrupt()
+	w.unlocked(func() { <-p.resumed })
+}
+
+// point applies what the plan has for this place. It returns any fault that the
+// caller has to apply. Events can happen wherever a crash can.
+func (r *run) point(name, step string, faults []string) string {
+	w := r.worker
+	if r.isDead {
+		return ""
+	}
+	for visit := w.sim.trace.visit(name); !r.isDead; {
+		var events []string
+		if slices.Contains(faults, crash) {
+			events, _ = w.sim.pendingEvents()
+		}
+		switch choice := w.sim.trace.choose(visit, slices.Concat(faults, events)); {
+		case slices.Contains(events, choice):
+			w.fire(choice)
+		case choice == delay:
+			faults = slices.DeleteFunc(faults, func(fault string) bool { return fault == delay })
+			r.pause(step, true)
+		case choice == crash:
+			r.kill()
+			w.crashed = append(w.crashed, r)
+			w.sim.broker.interrupt()
+		default:
+			return choice
+		}
+	}
+	return ""
+}
+
+// delays returns the fault delay, if another branch or job could overtake.
+func (r *run) delays() []string {
+	if len(r.worker.paused)+len(r.worker.ready) > 0 {
+		return []string{delay}
+	}
+	return nil
+}
+
+// interruptAt is a point at which the run may crash, be stopped or time out. It
+// reports whether one of these has happened.
+func (r *run) interruptAt(ctx context.Context, name, step string, mayBlock bool, more ...string) bool {
+	faults := []string{crash}
+	if r.ctx.Err() == nil {
+		faults = append(faults, stop)
+	}
+	limited := unexported.Of(r.app).Timeout(ctx)
+	if mayBlock && limited != nil && limited.Err() == nil {
+		faults = append(faults, timeout)
+	}
+	switch r.point(name, step, append(faults, more...)) {
+	case stop:
+		r.cancel(unexported.Of(r.job).StopCause())
+	case timeout:
+		r.worker.unlocked(func() { <-limited.Done() })
+	default:
+		return r.isDead
+	}
+	if mayBlock { // until the cancel has reached all derived contexts
+		r.pause(step, false)
+	}
+	return true
+}
+
+// beforeChange is called before a run sends a change of its workflow.
+func beforeChange(ctx context.Context, req workflow.Request[client.Message]) error {
+	r, _ := ctx.Value(runKey{}).(*run)
+	if r == nil {
+		return nil
+	}
+	r.worker.lock()
+	defer r.worker.unlock()
+	verb, isPoint := verbs[req.Action]
+	name := fmt.Sprint("before ", r.job.Task(), " ", verb, " ", req.Name)
+	switch {
+	case req.Action == wire.WorkflowBeginStep, req.Action == wire.WorkflowSave, req.Action == wire.WorkflowFail:
+		r.pause(req.Name, false)
+		if r.hasCalled[req.Name] { // the point after that call has offered the rest
+			r.point(name, req.Name, r.delays())
+		} else {
+			r.interruptAt(ctx, name, req.Name, true, r.delays()...)
+		}
+	case isPoint: // the library may hold a mutex here, so this must not block
+		r.lastChange = verb + " " + req.Name
+		r.interruptAt(ctx, name, req.Name, false)
+	}
+	if r.isDead {
+		return errCrashed
+	}
+	return nil
+}

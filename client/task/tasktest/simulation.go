@@ -1,0 +1,231 @@
+//go:build linux || darwin
+
+package tasktest
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/client/task"
+	"github.com/mortarmq/mortarmq/internal/reason"
+	"github.com/mortarmq/mortarmq/internal/unexported"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// patience is how much virtual time a scenario or an event may spend blocked.
+const patience = 10 * time.Minute
+
+var errBlocked = errors.New("the scenario or an event waits, but jobs run only during Run: call that first, and let time pass with RunOptions.Until")
+
+// Simulation is one run of a scenario, which follows one plan.
+type Simulation struct {
+	t        *reporter
+	trace    *trace
+	broker   *broker
+	worker   *worker
+	log      *slog.Logger
+	watchdog *time.Timer // ends t.Context with errBlocked
+
+	mu        sync.Mutex
+	app       *task.App
+	queues    []string
+	events    []*event
+	isWorking bool // within Run, but outside an event
+}
+
+// event is something that the world outside the workers does.
+type event struct {
+	name                           string
+	do                             func() error
+	isCertain, isOver, hasHappened bool
+}
+
+func runPlan(t *testing.T, opt *Options, p plan, scenario func(testing.TB, *Simulation)) (tr *trace) {
+	tr = &trace{plan: p, ahead: p, without: opt.Without, isFull: len(p) >= max(opt.Faults, 1), visits: map[string]int{}, calls: map[stepID]string{}}
+	defer func() {
+		// Go cannot kill the goroutines of a crashed run, so some may be left.
+		if v := recover(); v != nil && !strings.Contains(fmt.Sprint(v), "main bubble goroutine has exited") {
+			panic(v)
+		}
+	}()
+	synctest.Test(t, func(t *testing.T) {
+		b, err := startBroker(t)
+		if err != nil {
+			t.Fatal(err)
+		}
+		ctx, cancel := context.WithCancelCause(t.Context())
+		s := &Simulation{t: &reporter{t, ctx, tr}, trace: tr, broker: b, log: slog.New(slog.DiscardHandler)}
+		if opt.Plan != "" {
+			s.log = slog.New(slog.NewTextHandler(t.Output(), nil))
+		}
+		s.watchdog = time.AfterFunc(patience, func() {
+			tr.fail(errBlocked.Error())
+			cancel(errBlocked)
+		})
+		s.worker = newWorker(s)
+		s.t.call(func() { scenario(s.t, s) })
+		if len(s.worker.runCounts) == 0 && len(p) == 0 && !tr.hasFailed() {
+			tr.fail("no job has run: call Work, publish a job, and call Run")
+		}
+		s.worker.close()
+	})
+	return tr
+}
+
+// Client returns the client for task.NewApp. It can also list jobs, and fire a
+// schedule with RunSchedule. The app's schedules never fire by themselves.
+func (s *Simulation) Client() *client.Client { return s.broker.client }
+
+// Work takes the place of task.App.Work, but returns immediately. Runs that
+// begin later use app, which must already handle its tasks.
+func (s *Simulation) Work(app *task.App) {
+	queues, err := unexported.Of(app).Simulate(s.t.ctx, s.Client(), s.log, beforeChange)
+	s.t.check(err)
+	s.mu.Lock()
+	former := s.queues
+	s.app, s.queues = app, slices.Compact(slices.Sorted(slices.Values(append(queues, former...))))
+	s.mu.Unlock()
+	for _, queue := range former {
+		_, err := s.Client().WakeJobs(s.t.ctx, queue, client.JobSelection{State: api.JobHeld})
+		s.t.check(err)
+	}
+}
+
+func (s *Simulation) deployed() (*task.App, []string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.app, s.queues
+}
+
+// Deploy is Eventually for an event named "deploy", which calls Work.
+func (s *Simulation) Deploy(app *task.App) {
+	s.Eventually("deploy", func() error {
+		s.Work(app)
+		return nil
+	})
+}
+
+// Eventually declares an event that happens once, such as a signal. It happens
+// early as a fault, or else when no job can run, before any timer fires and in
+// the order of declaration. Its error fails the scenario, unless the broker has
+// rejected it because its job has ended or its question is closed.
+func (s *Simulation) Eventually(name string, do func() error) {
+	s.declare(&event{name: name, do: do, isCertain: true})
+}
+
+// Maybe is like Eventually, but the event happens only as a fault.
+func (s *Simulation) Maybe(name string, do func() error) { s.declare(&event{name: name, do: do}) }
+
+func (s *Simulation) declare(e *event) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	isTaken := s.event(e.name) != nil || slices.Contains(faultKinds, kindOf(e.name))
+	if isTaken || e.name == "" || strings.ContainsAny(e.name, ";#") {
+		s.t.check(fmt.Errorf(`an event cannot be named %q: it needs a name that no fault or other event has, without ";" and "#"`, e.name))
+	}
+	s.events = append(s.events, e)
+}
+
+// event returns nil for an unknown name. The caller holds mu.
+func (s *Simulation) event(name string) *event {
+	if i := slices.IndexFunc(s.events, func(e *event) bool { return e.name == name }); i >= 0 {
+		return s.events[i]
+	}
+	return nil
+}
+
+// Happened reports whether an event has happened, and returned no error.
+func (s *Simulation) Happened(name string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.event(name) == nil {
+		s.t.check(fmt.Errorf("no event is named %q", name))
+	}
+	return s.event(name).hasHappened
+}
+
+// pendingEvents also returns the one that happens when no job can run, or "".
+func (s *Simulation) pendingEvents() (names []string, next string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, e := range s.events {
+		if e.isOver {
+			continue
+		}
+		names = append(names, e.name)
+		if e.isCertain && next == "" {
+			next = e.name
+		}
+	}
+	return names, next
+}
+
+func (s *Simulation) fire(name string) {
+	s.mu.Lock()
+	e := s.event(name)
+	e.isOver = true
+	s.mu.Unlock()
+
+	var err error
+	s.setWorking(false)
+	s.t.call(func() { err = e.do() })
+	s.setWorking(true)
+
+	s.mu.Lock()
+	e.hasHappened = err == nil
+	s.mu.Unlock()
+	refusal, _ := errors.AsType[*client.Error](err)
+	switch {
+	case err == nil:
+	case errors.Is(err, client.ErrNotFound), refusal != nil && (refusal.Reason == reason.JobEnded || refusal.Reason == reason.QuestionClosed):
+		s.trace.note("%s is ignored: %v", name, err)
+	default:
+		s.trace.fail(fmt.Sprintf("the event %q fails: %v", name, err))
+	}
+}
+
+func (s *Simulation) setWorking(isWorking bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.isWorking = isWorking
+	if isWorking {
+		s.watchdog.Stop()
+	} else {
+		s.watchdog.Reset(patience)
+	}
+}
+
+// RunOptions configure Simulation.RunWith. The zero value works.
+type RunOptions struct {
+	// MayWait accepts jobs that are still waiting in the end.
+	MayWait bool
+	// Until ends the call after so much virtual time, and implies MayWait.
+	// Default 0: it ends when nothing more can happen.
+	Until time.Duration
+
+	_ struct{}
+}
+
+// Run runs jobs, events and timers until nothing more can happen. It fails the
+// scenario if a job stays held or never ends. A dead job is no failure by
+// itself. The scenario may call Run repeatedly, but an event must not call it.
+func (s *Simulation) Run() { s.RunWith(RunOptions{}) }
+
+// RunWith is Run with options.
+func (s *Simulation) RunWith(opt RunOptions) {
+	if app, _ := s.deployed(); app == nil || opt.Until < 0 {
+		s.t.check(errors.New("call Work before Run, and give it no negative Until"))
+	}
+	s.setWorking(true)
+	defer s.setWorking(false)
+	s.worker.work(opt)
+}
