@@ -78,7 +78,7 @@ func (t *definition) message(app *App, args pointer, opt *PublishOptions) (clien
 		BackoffMax: cmp.Or(opt.BackoffMax, own.BackoffMax),
 		Expires:    cmp.Or(opt.Expires, own.Expires),
 		OnDead:     app.hookText(own.OnDead, inheritsKey), OnCancel: app.hookText(own.OnCancel, inheritsKey),
-		Cost: cmp.Or(opt.Cost, own.Cost), FreeWakes: opt.FreeWakes || own.FreeWakes, InheritKey: inheritsKey || opt.InheritKey || own.InheritKey,
+		Cost: cmp.Or(opt.Cost, own.Cost), FreeWakes: opt.FreeWakes || own.FreeWakes, InheritKey: opt.InheritKey || own.InheritKey,
 		IfRunning: opt.IfRunning, Signal: opt.Signal,
 	}
 	m.Headers.Set(contentType.Name, contentType.Value)

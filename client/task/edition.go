@@ -23,8 +23,7 @@ const (
 	RuleCheckReplay
 	// RuleTimeoutPerStep is Options.TimeoutPerStep, except that the context has
 	// a Deadline until the job's first step. So a plain task keeps its
-	// deadline. Until then context.WithTimeout ignores a later deadline, so a
-	// workflow that limits its whole run in that way must set the option.
+	// deadline.
 	RuleTimeoutPerStep
 	// RuleFollowRetries is ResultOptions.FollowRetries, for Job.Result too.
 	RuleFollowRetries
@@ -59,7 +58,9 @@ const (
 	// RuleEndHandler frees the slot of a function that does not return although
 	// its run has ended, as after the failure of a step. A second after the
 	// running steps have ended, its context is cancelled. After another second
-	// it is abandoned with a warning. The outcome of the run stands.
+	// it is abandoned with a warning. The outcome of the run stands. A run also
+	// ends if a goroutine gets a StepFailed, and the function then makes no
+	// call within its Timeout, or five minutes if it has none.
 	RuleEndHandler
 	// RuleRejectMistakes makes a job dead without retries after a mistake that
 	// every attempt would repeat, such as a wait inside a step.

@@ -77,7 +77,7 @@ func (tr *trial) outcome() string {
 	if tr.edited != nil {
 		kind = "edited"
 	} else if tr.program.isNondeterministic() {
-		kind = "unchanged with a native race or a loop by index"
+		kind = "unchanged with a native race or unstable names"
 	}
 	switch {
 	case tr.isHeld:
@@ -89,13 +89,13 @@ func (tr *trial) outcome() string {
 }
 
 func (p *part) isNondeterministic() bool {
-	return p.verb == "race" || p.style == "by-index" || slices.ContainsFunc(p.parts, (*part).isNondeterministic)
+	return p.verb == "race" || p.verb == "timer" || p.style == "by-index" || p.style == "by-run" || slices.ContainsFunc(p.parts, (*part).isNondeterministic)
 }
 
 func (a *author) editionStatement(verb string) *part {
 	if verb == "timer" {
-		p := a.part(verb, a.timed("step"), a.timed("step"))
-		p.took = rapid.SampledFrom([]time.Duration{7, 47, 251, 1103}).Draw(a.T, "ms") * time.Millisecond
+		p := a.part(verb, a.timed("step"), a.timed("slow"), a.timed("step"))
+		p.took = rapid.SampledFrom([]time.Duration{7, 67, 293, 1151, 1409}).Draw(a.T, "ms") * time.Millisecond
 		return p
 	}
 	p, items := a.part(verb), 1
@@ -103,11 +103,16 @@ func (a *author) editionStatement(verb string) *part {
 	case "pool":
 		p.style, p.limit, items = a.oneOf("shrinking quitting"), rapid.IntRange(2, 3).Draw(a.T, "limit"), rapid.IntRange(3, 6).Draw(a.T, "items")
 	case "loop":
-		p.style, items = a.oneOf("by-id by-index"), rapid.IntRange(2, 3).Draw(a.T, "items")
+		p.style, items = a.oneOf("by-id sleeping calling by-index by-run"), rapid.IntRange(2, 10).Draw(a.T, "items")
+	case "shared":
+		items = rapid.IntRange(2, 4).Draw(a.T, "items")
 	}
 	for range items {
 		item := a.timed("step")
 		item.fails = rapid.SampledFrom([]int{0, 0, 1}).Draw(a.T, "fails")
+		if p.style == "shrinking" && a.oneOf("step step timer") == "timer" {
+			item = a.editionStatement("timer")
+		}
 		p.parts = append(p.parts, item)
 	}
 	return p
@@ -135,6 +140,10 @@ func (r *programRun) pool(ctx context.Context, p *part) error {
 	for range size {
 		consumers.Go(func() (err error) {
 			for item := range items {
+				if item.verb == "timer" {
+					err = cmp.Or(err, r.raceTimer(ctx, item))
+					continue
+				}
 				err = cmp.Or(err, r.step(ctx, item, item.name))
 				if err != nil && p.style == "quitting" {
 					break
@@ -153,14 +162,18 @@ func (r *programRun) pool(ctx context.Context, p *part) error {
 	return cmp.Or(consumers.Wait(), ctx.Err())
 }
 
-// raceTimer takes the same step after either winner, so no name shows a change.
+// raceTimer races a step and slow code against a timer. It takes the same step
+// after either winner, so no name shows a change.
 func (r *programRun) raceTimer(ctx context.Context, p *part) error {
-	quote, report := p.parts[0], p.parts[1]
+	quote, slow, report := p.parts[0], p.parts[1], p.parts[2]
 	var quoteErr error
-	quoted, winner := make(chan struct{}), "timer"
+	var lead time.Duration
+	began, quoted, winner := time.Now(), make(chan struct{}), "timer"
 	go func() {
 		defer close(quoted)
 		quoteErr = r.step(ctx, quote, quote.name)
+		time.Sleep(slow.took)
+		lead = (time.Since(began) - p.took).Abs()
 	}()
 	select {
 	case <-quoted:
@@ -170,35 +183,80 @@ func (r *programRun) raceTimer(ctx context.Context, p *part) error {
 	if winner == "quote" && quoteErr != nil {
 		return quoteErr
 	}
+	hasRun := false
 	reported, err := task.Step(ctx, report.name, func(context.Context) (string, error) {
+		hasRun = true
 		r.goesOn(report.name)
+		r.mu.Lock()
+		r.note("%s reports %s", report.name, winner)
+		r.mu.Unlock()
 		time.Sleep(report.took)
 		return winner, r.tick()
 	})
-	if err == nil && reported != winner {
-		r.mu.Lock()
+	key := [2]int{r.round, p.id}
+	r.mu.Lock()
+	if err == nil && reported != winner && !r.ties[key] {
 		r.strayed = p.name
+		r.note("%s is now won by %s", p.name, winner)
+	}
+	r.mu.Unlock()
+	<-quoted
+	if hasRun {
+		r.mu.Lock()
+		r.ties[key] = lead <= tieMax
 		r.mu.Unlock()
 	}
-	<-quoted
 	return errors.Join(err, quoteErr)
 }
 
+// tieMax is the lead up to which a replay need not keep a race's winner.
+const tieMax = 26 * time.Millisecond
+
 // loop has another order in each run, as that over a map has.
 func (r *programRun) loop(ctx context.Context, p *part) error {
-	r.mu.Lock()
-	order := r.random.Perm(len(p.parts))
-	r.mu.Unlock()
-	for i, drawn := range order {
-		item, name := p.parts[drawn], p.parts[drawn].name
-		if p.style == "by-index" {
-			name = p.parts[i].name
+	ids, err := task.Step(ctx, fmt.Sprint("list", p.id), func(context.Context) (ids []string, _ error) {
+		r.goesOn(p.name)
+		for _, item := range p.parts {
+			ids = append(ids, item.name)
 		}
-		if err := r.stepWith(ctx, item, name, task.StepOptions{Input: item.id}); err != nil {
-			return err
+		return ids, nil
+	})
+	r.mu.Lock()
+	order, run := r.random.Perm(len(ids)), r.runs
+	r.mu.Unlock()
+	for i := 0; i < len(order) && err == nil; i++ {
+		item, name := p.parts[order[i]], p.name+"-"+ids[order[i]]
+		switch p.style {
+		case "by-index":
+			name = fmt.Sprint(p.name, "-", i)
+		case "by-run":
+			name = fmt.Sprint(name, "-", run)
+		}
+		err = r.stepWith(ctx, item, name, task.StepOptions{Input: item.id})
+		if err == nil && p.style == "sleeping" {
+			err = task.Wait(ctx, name+"-pause", 10*time.Millisecond)
+		} else if err == nil && p.style == "calling" {
+			_, err = r.child.Call(ctx, name+"-child", sum{}, task.ChildOptions{})
 		}
 	}
-	return nil
+	return err
+}
+
+// shared has a lock for which the function competes with its branches.
+func (r *programRun) shared(ctx context.Context, p *part) error {
+	lock := make(chan struct{}, 1)
+	take := func(item *part) error {
+		time.Sleep(r.jitter())
+		lock <- struct{}{}
+		defer func() { <-lock }()
+		return r.perform(ctx, item)
+	}
+	var branches errgroup.Group
+	for _, item := range p.parts[1:] {
+		branches.Go(func() error { return take(item) })
+	}
+	err := take(p.parts[0])
+	return cmp.Or(err, branches.Wait())
 }
 
 // begins is called before a step's effect.

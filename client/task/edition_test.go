@@ -32,10 +32,14 @@ type deployment struct {
 	app *task.App
 	log *lines
 	job task.Job[string]
+
+	workFor time.Duration // in each run
 }
 
 func deploying(t *testing.T, opt task.AppOptions, test func(*deployment)) {
-	synctest.Test(t, func(t *testing.T) { test(&deployment{t: t, c: brokertest.Start(t).Client(), opt: opt}) })
+	synctest.Test(t, func(t *testing.T) {
+		test(&deployment{t: t, c: brokertest.Start(t).Client(), opt: opt, workFor: 2 * time.Minute})
+	})
 }
 
 var deployed = task.Define[task.None, string]("deployed", task.Options{Attempts: 3, Backoff: client.NoBackoff})
@@ -53,7 +57,7 @@ func (d *deployment) run(code release) string {
 	} else {
 		wantText(d.t, d.job.Signal(d.t.Context(), "go", nil), "<nil>")
 	}
-	ctx, cancel := context.WithTimeout(d.t.Context(), 2*time.Minute)
+	ctx, cancel := context.WithTimeout(d.t.Context(), d.workFor)
 	defer cancel()
 	wantText(d.t, d.app.Work(ctx, client.WorkerOptions{}), "deadline")
 	info := must(d.job.Info(d.t.Context()))
@@ -115,6 +119,23 @@ func TestRenamedFieldOfSignal(t *testing.T) {
 			wantText(t, d.run(receiving[renamed]), want)
 		})
 	}
+}
+
+func choosing[T any](signal string) release {
+	return func(ctx context.Context) (string, error) {
+		return task.First(ctx, "first", 0, task.Signal(signal, new(T)))
+	}
+}
+
+// Goal: First notices that its signal, or a field of that, was renamed.
+func TestRenamesInFirst(t *testing.T) {
+	deploying(t, edition, func(d *deployment) {
+		d.run(choosing[claim]("claim"))
+		wantText(t, d.check(choosing[claim]("demand"), task.CheckOptions{}), "1 would be held")
+		wantText(t, d.job.Signal(d.t.Context(), "claim", claim{120}), "<nil>")
+		wantText(t, d.run(choosing[claim]("demand")), "was saved for the signal 'claim'")
+		wantText(t, d.run(choosing[struct{ Total int }]("claim")), "has lost the field")
+	})
 }
 
 // Goal: changed arguments of a child fail the check until they are accepted.
@@ -246,18 +267,41 @@ func TestBlockedFunctionIsEnded(t *testing.T) {
 	}
 }
 
+// Goal: a function that waits for a consumer which has quit at a step's last
+// failure ends with that failure. One that is only slow continues.
+func TestConsumerQuitsAtLastFailure(t *testing.T) {
+	for pause, want := range map[time.Duration]string{time.Minute: "done", time.Hour: `dead: step "item" failed`} {
+		deploying(t, edition, func(d *deployment) {
+			d.workFor = 6 * time.Minute
+			wantText(t, d.run(func(ctx context.Context) (string, error) {
+				go func() {
+					_, _ = task.Step(ctx, "item", func(context.Context) (int, error) { return 0, client.Reject(io.EOF) })
+				}()
+				select {
+				case <-time.After(pause):
+				case <-d.t.Context().Done():
+				}
+				return "", nil
+			}), want)
+			wantText(t, d.log, "has made no call for 10s")
+		})
+	}
+}
+
 // Goal: with the edition a task has a deadline until its first step, and each
-// step then gets the whole timeout.
+// step then gets the whole timeout. A longer limit of its own still applies.
 func TestDeadlineWithEdition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		app, timed := task.NewApp(nil, edition), task.Define[task.None, string]("timed", task.Options{Timeout: time.Minute})
 		timed.Handle(app, func(ctx context.Context, _ task.None) (string, error) {
 			_, before := ctx.Deadline()
+			whole, cancel := context.WithTimeout(ctx, 90*time.Second)
+			defer cancel()
 			err := errors.Join(stepOf(ctx, "a", 50*time.Second), stepOf(ctx, "b", 50*time.Second), ctx.Err())
 			_, after := ctx.Deadline()
-			return fmt.Sprint(before, after), err
+			return fmt.Sprint(before, after, whole.Err()), err
 		})
-		wantText(t, must(timed.Test(t.Context(), app, task.None{})), "true false")
+		wantText(t, must(timed.Test(t.Context(), app, task.None{})), "true false context deadline exceeded")
 	})
 }
 
@@ -322,4 +366,40 @@ func TestAnswerWithoutValue(t *testing.T) {
 		}
 		wantText(t, d.run(asking), `done: "true"`)
 	})
+}
+
+// Goal: a caller that waits for the status "questions" gets the second one too.
+func TestStatusAwaitsNextQuestion(t *testing.T) {
+	deploying(t, edition, func(d *deployment) {
+		d.run(func(ctx context.Context) (string, error) {
+			_, _, _ = task.Ask[bool](ctx, "legal", 1, task.AskOptions{Timeout: time.Second}) // a suspension fails the next calls too
+			_ = task.Wait(ctx, "pause", d.workFor)
+			_, _, err := task.Ask[bool](ctx, "finance", 2, task.AskOptions{})
+			return "", err
+		})
+		defer work(d.t, d.app)()
+		var open map[string]int
+		must(d.job.Status(d.t.Context(), "questions", &open, time.Minute))
+		wantText(t, open, "map[finance:2]")
+	})
+}
+
+// Goal: the parent's edition decides whether a child inherits its key.
+func TestParentDecidesOnKey(t *testing.T) {
+	for want, editions := range map[string][2]string{"key acme.": {"0.8", ""}, "key .": {"", "0.8"}} {
+		deploying(t, task.AppOptions{}, func(d *deployment) {
+			app, _ := newApp(d.c, d.opt)
+			parent := task.Define[task.None, string]("parent", task.Options{Edition: editions[0]})
+			child := task.Define[task.None, string]("child", task.Options{Edition: editions[1]})
+			parent.Handle(app, func(ctx context.Context, none task.None) (string, error) {
+				return child.Call(ctx, "child", none, task.ChildOptions{})
+			})
+			child.Handle(app, func(ctx context.Context, _ task.None) (string, error) {
+				return fmt.Sprintf("key %s.", task.Current(ctx).Key), nil
+			})
+			defer work(d.t, app)()
+			job := must(parent.Publish(d.t.Context(), app, task.None{}, task.PublishOptions{Key: "acme"}))
+			wantText(t, must(job.Result(d.t.Context())), want)
+		})
+	}
 }

@@ -1,6 +1,7 @@
 package task
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -15,6 +16,14 @@ import (
 // handlerGrace is how long a function may continue after the end of its run,
 // and again after its context was cancelled for that.
 const handlerGrace = time.Second
+
+// After a step's last failure in a branch, a function that makes no call gets a
+// warning after strandedPause. Without a Timeout, its run ends after
+// strandedMax.
+const (
+	strandedPause = 10 * time.Second
+	strandedMax   = 5 * time.Minute
+)
 
 var errRunEnded = errors.New("mortarmq: the run has ended, but the task's function has not returned")
 
@@ -32,6 +41,8 @@ func (r *run) invoke(ctx context.Context, f function) (result []byte, err error)
 		}
 		if !r.isProbe {
 			r.endReplay(ctx, err)
+		} else if _, isSequenced := r.replay.(*replay.Sequencer); isSequenced {
+			_ = r.replay.Request(ctx, replay.Return) // it only waits for the branches
 		}
 	})
 	return result, err
@@ -92,6 +103,34 @@ func (r *run) awaitFunction(gone <-chan struct{}, cancel context.CancelCauseFunc
 		}
 	}
 	return false
+}
+
+// watchStranded ends the run with a failure that a branch has got, if the
+// function then does nothing. It probably waits for that branch, which has
+// quit. Slow code looks the same, so it gets as much time as a step would.
+func (r *run) watchStranded(failure *StepFailed, idle time.Duration) {
+	requests := r.requests.Load()
+	time.AfterFunc(strandedPause, func() {
+		if r.hasReturned.Load() || r.branchFailure.Load() != failure || r.endWith(nil) != nil {
+			return
+		}
+		r.mu.Lock()
+		isActive := r.busy > 0 || r.requests.Load() != requests
+		r.mu.Unlock()
+		if isActive {
+			r.watchStranded(failure, 0)
+			return
+		}
+		idle += strandedPause
+		err := fmt.Errorf("%w; a goroutine got that error, and the function has made no call for %v: "+
+			"if it waits for that goroutine, use errgroup.WithContext, and otherwise move its slow code into a step", failure, idle)
+		if idle > cmp.Or(r.app.routes[r.task].Timeout, strandedMax) {
+			_ = r.endWith(r.giveUp(r.ctx, err))
+			return
+		}
+		r.warn("a function that may be blocked", err)
+		r.watchStranded(failure, idle)
+	})
 }
 
 // announceEnd tells awaitFunction that the function should now return.

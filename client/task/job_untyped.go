@@ -84,7 +84,7 @@ func (j *untypedJob) status(ctx context.Context, key string, value any, timeout 
 	if j.ID == "" {
 		return false, errNoID
 	}
-	status, err := unexported.Of(j.strictness.app.c).AwaitStatus(ctx, j.Queue, j.ID, key, timeout)
+	status, err := j.awaitStatus(ctx, key, timeout)
 	text, ok := status.Value, status.Found
 	if code, _ := client.CodeOf(err); code == wire.CodeUnknownOp {
 		err = errOldBroker
@@ -96,6 +96,23 @@ func (j *untypedJob) status(ctx context.Context, key string, value any, timeout 
 		return false, fmt.Errorf("the status %q of job %s: %w", key, j.ID, err)
 	}
 	return ok, nil
+}
+
+// awaitStatus polls between two questions, because the broker waits only for a
+// key without a value.
+func (j *untypedJob) awaitStatus(ctx context.Context, key string, timeout time.Duration) (api.JobStatus, error) {
+	deadline := time.Now().Add(timeout)
+	for pause := questionPollMin; ; pause = min(2*pause, questionPollMax) {
+		status, err := unexported.Of(j.strictness.app.c).AwaitStatus(ctx, j.Queue, j.ID, key, time.Until(deadline))
+		isBetweenQuestions := err == nil && key == questionsKey && string(status.Value) == noQuestions && !status.Ended
+		if !isBetweenQuestions || !time.Now().Before(deadline) {
+			return status, err
+		}
+		select {
+		case <-time.After(min(pause, time.Until(deadline))):
+		case <-ctx.Done(): // the next request says so
+		}
+	}
 }
 
 func (j *untypedJob) stream(ctx context.Context, opt StreamOptions) iter.Seq2[api.StreamEvent, error] {

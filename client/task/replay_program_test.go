@@ -134,16 +134,16 @@ func (a *author) statement(s scope) *part {
 		verbs += " catch catch"
 	}
 	if a.hasEdition && !s.inCatch {
-		verbs = "once " + verbs
+		verbs = "once timer " + verbs
 	}
 	if a.hasEdition && !s.inBranch {
-		verbs = "pool timer loop " + verbs
+		verbs = "pool loop shared " + verbs
 	}
 	s.depth++
 	switch verb := a.oneOf(verbs); verb {
 	case "step", "slow":
 		return a.timed(verb)
-	case "once", "pool", "timer", "loop":
+	case "once", "pool", "timer", "loop", "shared":
 		return a.editionStatement(verb)
 	case "flaky":
 		p := a.timed("step")
@@ -268,6 +268,8 @@ func (r *programRun) perform(ctx context.Context, p *part) error {
 		return r.pool(ctx, p)
 	case "timer":
 		return r.raceTimer(ctx, p)
+	case "shared":
+		return r.shared(ctx, p)
 	case "loop":
 		return r.loop(ctx, p)
 	case "wait", "signal", "call", "first":

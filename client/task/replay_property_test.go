@@ -80,6 +80,7 @@ type trial struct {
 	attempts        map[[2]int]int    // by round and step
 	effects         map[[2]int]string // the name under which it has succeeded
 	begun           map[string]bool   // steps whose function was called, with their round
+	ties            map[[2]int]bool   // races that were too close to call
 	isHeld          bool              // in the end
 	openWait        string
 	faults, trace   []string
@@ -88,6 +89,7 @@ type trial struct {
 func drawTrial(t *rapid.T, isEdited bool, edition string) *trial {
 	a := &author{T: t, hasEdition: edition != ""}
 	tr := &trial{program: a.list(scope{}), attempts: map[[2]int]int{}, effects: map[[2]int]string{}, begun: map[string]bool{}, edition: edition}
+	tr.ties = map[[2]int]bool{}
 	tr.current, tr.rounds = tr.program, rapid.SampledFrom([]int{1, 1, 1, 2}).Draw(t, "rounds")
 	tr.kills = rapid.SliceOfN(rapid.IntRange(1, 4*a.parts), 0, 4).Draw(t, "kills")
 	tr.random = rand.New(rand.NewPCG(rapid.Uint64().Draw(t, "seed"), 0))

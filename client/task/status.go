@@ -158,9 +158,9 @@ func (r *run) warnOfChangedStatus(wait string) {
 }
 
 // storeDeferredStatus stores what the replay has set and no earlier run has. It
-// does nothing before the end of the replay, or else of the run.
-func (r *run) storeDeferredStatus(ctx context.Context, hasRunEnded bool) error {
-	if !r.status.hasDeferred.Load() || !hasRunEnded && !r.replay.IsOpen() {
+// does nothing before the end of the replay, unless it is forced.
+func (r *run) storeDeferredStatus(ctx context.Context, isForced bool) error {
+	if !r.status.hasDeferred.Load() || !isForced && !r.replay.IsOpen() {
 		return nil
 	}
 	r.status.mu.Lock()

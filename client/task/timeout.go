@@ -3,6 +3,8 @@ package task
 import (
 	"context"
 	"fmt"
+	"runtime"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -97,10 +99,24 @@ type movingDeadline struct {
 // Deadline implements context.Context.
 func (c movingDeadline) Deadline() (time.Time, bool) {
 	outer, hasOuter := c.Context.Deadline()
-	if own := c.deadline.Load(); own != nil && (!hasOuter || own.Before(outer)) {
+	if own := c.deadline.Load(); own != nil && (!hasOuter || own.Before(outer)) && !isDerivingDeadline() {
 		return *own, true
 	}
 	return outer, hasOuter
+}
+
+// isDerivingDeadline reports whether context.WithTimeout or its kin is asking.
+// It starts no timer if its parent's deadline is earlier, so its own would be
+// lost when a step moves the parent's.
+func isDerivingDeadline() bool {
+	var callers [8]uintptr
+	frames := runtime.CallersFrames(callers[:runtime.Callers(3, callers[:])])
+	for {
+		frame, hasMore := frames.Next()
+		if !hasMore || !strings.HasSuffix(frame.Function, ".Deadline") {
+			return strings.HasPrefix(frame.Function, "context.WithDeadline")
+		}
+	}
 }
 
 // Done implements context.Context.

@@ -15,7 +15,16 @@ import (
 )
 
 // questionsKey is the status that has the subjects of the open questions.
-const questionsKey = "questions"
+const (
+	questionsKey = "questions"
+	noQuestions  = "{}"
+)
+
+// Job.Status looks for the next question at these intervals.
+const (
+	questionPollMin = 50 * time.Millisecond
+	questionPollMax = time.Second
+)
 
 // AskOptions configure Ask. The zero value works.
 type AskOptions struct {
@@ -68,7 +77,7 @@ func ask(ctx context.Context, name string, subject any, timeout time.Duration, i
 	step, err := r.step(ctx, q.call, func(saved *api.Step) (*api.Step, error) { return q.await(ctx, saved) })
 	if err == nil && q.isShown && !r.isDry {
 		q.reportIgnoredAnswers(ctx)
-		err = q.show(ctx, []byte("{}")) // waits run alone, so no other one is open
+		err = q.show(ctx, []byte(noQuestions)) // waits run alone, so no other one is open
 	}
 	return err == nil && step.State != api.StepTimedOut, err
 }

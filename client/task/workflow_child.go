@@ -84,7 +84,7 @@ func (c *childSet) eachResult(ctx context.Context, result pointer, yield func(er
 		setZero(result)
 		if err == nil && child.State == api.JobDone && r.rules.has(RuleStableValues) {
 			text, _ := jobOfChild(&child).ResultBytes() // decodeResult has that error
-			err = r.verifyReceived(resultNote, c.name, text, typeAt(result))
+			err = r.verifyReceived(resultNote, c.name, r.facts.byStep[c.name].Type, text, typeAt(result))
 		}
 		if err == nil && (child.State == api.JobDone || c.allowFailures) {
 			err = decodeResult(c.strictness, jobOfChild(&child), result)

@@ -19,6 +19,8 @@ type facts struct {
 	// Type is the digest of the value's Fields, which a note has. So a loop
 	// records the names once.
 	Type string `json:"type,omitempty"`
+	// Signals has the Type of each signal of a First.
+	Signals map[string]string `json:"signals,omitempty"`
 
 	Once           bool            `json:"once,omitempty"`
 	OutcomeUnknown bool            `json:"unknown,omitempty"`

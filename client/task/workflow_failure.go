@@ -11,6 +11,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/client/core"
+	"github.com/mortarmq/mortarmq/client/task/internal/replay"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
@@ -91,6 +92,10 @@ func (r *run) tellFailure(failure *StepFailed, step *api.Step, cause error) erro
 		r.idle.Wait()
 	}
 	r.told = append(r.told, &toldFailure{failure, step, cause, step.State == api.StepCaught})
+	if r.rules.has(RuleEndHandler) && replay.InBranch() {
+		r.branchFailure.Store(failure)
+		r.watchStranded(failure, 0)
+	}
 	return r.end
 }
 

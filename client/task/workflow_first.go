@@ -65,10 +65,12 @@ func First(ctx context.Context, name string, timeout time.Duration, cases ...Cas
 	}
 	r := runOf(ctx)
 	first := &call{name: name, kind: api.StepFirst, role: api.CallWait}
+	first.verify = func(saved *api.Step) error { return r.verifyCases(saved, byName) }
 	step, err := r.step(ctx, first, func(saved *api.Step) (*api.Step, error) {
 		if len(cases) == 0 || len(cases) > wire.MaxWaitFirst || len(byName) < len(cases) {
 			return nil, mistakef("mortarmq: %q needs 1 to %d children and signals, with different names", name, wire.MaxWaitFirst)
 		}
+		first.facts.Signals = r.recordSignals(cases)
 		wait, checks := request{Action: wire.WorkflowWaitFirst, Name: name, Facts: r.creationFacts(first, saved)}, signalChecks{}
 		for _, c := range cases {
 			if c.child != nil {
@@ -89,4 +91,42 @@ func First(ctx context.Context, name string, timeout time.Duration, cases ...Cas
 		return "", r.endWith(r.misfit(err))
 	}
 	return won.name, won.store(ctx, step)
+}
+
+// recordSignals returns facts.Signals.
+func (r *run) recordSignals(cases []Case) map[string]string {
+	if !r.rules.has(RuleCompareCalls | RuleStableValues) {
+		return nil
+	}
+	types := map[string]string{}
+	for _, c := range cases {
+		if c.child == nil && c.into != nil {
+			types[c.name] = r.recordType(typeAt(c.into))
+		}
+	}
+	return types
+}
+
+// verifyCases finds an open First that has both lost a signal and gained one.
+// The broker would not wake the job for the new name.
+func (r *run) verifyCases(first *api.Step, cases map[string]Case) error {
+	if first.State != api.StepWaiting || isOverdue(first) || !r.rules.has(RuleCompareCalls) {
+		return nil
+	}
+	recorded := r.facts.byStep[first.Name].Signals
+	var lost, gained string
+	for name := range recorded {
+		if _, isCase := cases[name]; !isCase {
+			lost = max(lost, name)
+		}
+	}
+	for name, c := range cases {
+		if _, wasCase := recorded[name]; !wasCase && c.child == nil {
+			gained = max(gained, name)
+		}
+	}
+	if lost == "" || gained == "" {
+		return nil
+	}
+	return r.mismatch(first.Name, describeRenamedSignal(first.Name, lost, gained), "Keep the old signal among the cases until these workflows have ended.")
 }

@@ -78,8 +78,9 @@ func (r *run) beginReplay(rerun replay.Rerun) {
 	r.isChecked = r.isChecked || r.isDry // App.Check also looks at the tasks without the option
 	opt := replay.Options{Checks: r.isChecked && !r.page.Proceed, Retired: retired, Timeout: route.Timeout}
 	if stamps, isStamped := r.facts.stamps(); isStamped && r.rules.has(RuleKeepRaces) {
-		r.clock = replay.NewClock()
+		r.clock = replay.NewClock(r.page)
 		opt.Clock, opt.Stamps, opt.WasSkipped = r.clock, stamps, r.facts.wasSkipped
+		opt.Arguments, opt.OnHaste = r.args, r.warnOfHaste
 	}
 	switch {
 	case rerun != nil:
@@ -90,6 +91,16 @@ func (r *run) beginReplay(rerun replay.Rerun) {
 		r.replay = newLegacyEngine(r.page, opt)
 	}
 	r.decideOnStarts()
+}
+
+func (r *run) isReordered() bool {
+	sequencer, ok := r.replay.(*replay.Sequencer)
+	return ok && sequencer.IsReordered()
+}
+
+func (r *run) warnOfHaste() {
+	r.warn("the timing of a replay", errors.New("repeating it takes too long, so a race between a step and a timer may get another winner: "+
+		"use StepOptions.Timeout, move slow code into steps, and limit goroutines with errgroup's SetLimit"))
 }
 
 // request waits until the replay lets a call go on. A divergence ends the run.

@@ -63,6 +63,10 @@ type run struct {
 
 	ending chan struct{} // see announceEnd
 	cost   atomic.Uint64 // that it has reported
+	// These are for watchStranded. A call of the function's own goroutine
+	// clears the failure.
+	branchFailure atomic.Pointer[StepFailed]
+	requests      atomic.Uint64
 
 	hasGoneOn      atomic.Bool // with a call that is not only replayed
 	hasFailedStep  atomic.Bool // so a nack costs the job no attempt
@@ -248,6 +252,9 @@ func (r *run) step(ctx context.Context, c *call, take func(*api.Step) (*api.Step
 	}
 	inBranch := replay.InBranch()
 	c.facts.Stamp = r.clock.Stamp(inBranch)
+	if !inBranch {
+		r.branchFailure.Store(nil)
+	}
 	if !r.admitCall(inBranch) {
 		return nil, r.endWith(errParallelWrite)
 	}
@@ -322,7 +329,7 @@ func (r *run) goOn(ctx context.Context, c *call, saved *api.Step, take func(*api
 		}
 	}
 	r.hasGoneOn.Store(true)
-	if err := cmp.Or(r.storeDeferredStatus(ctx, false), r.saveDecisions(ctx)); err != nil {
+	if err := cmp.Or(r.storeDeferredStatus(ctx, r.isReordered()), r.saveDecisions(ctx)); err != nil {
 		return nil, err
 	}
 	if r.delivery != nil {
@@ -499,6 +506,7 @@ func (r *run) change(ctx context.Context, req request) (none workflow.Outcome, _
 			return none, err
 		}
 	}
+	r.requests.Add(1)
 	req.Checked = r.isChecked
 	if !r.keepsPlace {
 		req.Duration = 0

@@ -72,11 +72,10 @@ func (r *run) verifySignal(wait *api.Step, signal string) error {
 		return nil
 	}
 	hasArrived := slices.ContainsFunc(r.page.Signals, func(s api.PendingSignal) bool { return s.Name == wait.Signal && !s.SetAside })
-	until, err := time.Parse(time.RFC3339, wait.Until)
-	if hasArrived || err == nil && time.Now().After(until) {
+	if hasArrived || isOverdue(wait) {
 		return nil
 	}
-	problem := fmt.Sprintf("it waits for the signal '%s' in the wait '%s', which was saved for the signal '%s'", signal, wait.Name, wait.Signal)
+	problem := describeRenamedSignal(wait.Name, wait.Signal, signal)
 	if !r.replay.Checks() {
 		r.warn(signalPlace(signal), errors.New(problem+": give the wait a new name, or set CheckReplay"))
 		return nil
@@ -87,11 +86,21 @@ func (r *run) verifySignal(wait *api.Step, signal string) error {
 	})
 }
 
+func isOverdue(wait *api.Step) bool {
+	until, err := time.Parse(time.RFC3339, wait.Until)
+	return err == nil && time.Now().After(until)
+}
+
+func describeRenamedSignal(wait, was, is string) string {
+	return fmt.Sprintf("it waits for the signal '%s' in the wait '%s', which was saved for the signal '%s'", is, wait, was)
+}
+
 // decodeSignal decodes the value that a wait has taken.
 func decodeSignal(ctx context.Context, signal string, wait *api.Step, into pointer) error {
 	r := runOf(ctx)
 	r.hasTakenSignal.Store(true)
-	if err := r.verifyReceived(signalNote, wait.Name, wait.Value, typeAt(into)); err != nil {
+	recorded := r.facts.byStep[wait.Name]
+	if err := r.verifyReceived(signalNote, wait.Name, cmp.Or(recorded.Signals[signal], recorded.Type), wait.Value, typeAt(into)); err != nil {
 		return err
 	}
 	err := decodeValue(r.strictness, signalPlace(signal), "the value of signal "+signal, wait.Value, into)

@@ -46,8 +46,8 @@ func (r *run) verifyType(step, recorded string, t reflect.Type) error {
 
 // verifyReceived is verifyType for a value that another program has written: a
 // signal, a child's result or the arguments. The type that first read it
-// counts.
-func (r *run) verifyReceived(kind, step string, text []byte, t reflect.Type) error {
+// counts. expected is the facts.Type with which the job began to wait for it.
+func (r *run) verifyReceived(kind, step, expected string, text []byte, t reflect.Type) error {
 	if !r.rules.has(RuleStableValues) {
 		return nil
 	}
@@ -57,7 +57,7 @@ func (r *run) verifyReceived(kind, step string, text []byte, t reflect.Type) err
 		return r.verifyType(step, first.Type, t)
 	}
 	// The writer may have had either type, so only here the value has a say.
-	if expected := r.facts.byStep[step].Type; r.findRename(expected, t) != "" {
+	if r.findRename(expected, t) != "" {
 		losses, _ := roundtrip.Unmarshal(text, reflect.New(t).Interface()) // the caller gets that error itself
 		if len(losses) > 0 && losses[0].IsUnknownField {
 			return r.verifyType(step, expected, t)
@@ -74,5 +74,5 @@ func (r *run) verifyArguments(t reflect.Type) error {
 	if r == nil {
 		return nil
 	}
-	return r.verifyReceived(argumentsNote, argumentsStep, r.args, t)
+	return r.verifyReceived(argumentsNote, argumentsStep, "", r.args, t)
 }

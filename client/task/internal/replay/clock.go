@@ -3,6 +3,8 @@ package replay
 import (
 	"sync"
 	"time"
+
+	"github.com/mortarmq/mortarmq/wire/api"
 )
 
 // Shorter times are noise, and are not recorded.
@@ -17,9 +19,11 @@ type Stamp struct {
 	After *uint32 `json:"after,omitempty"`
 	// ElapsedMs is the time since the run began.
 	ElapsedMs int64 `json:"elapsed_ms,omitempty"`
-	// Late says that the call did not directly follow the start or the return
-	// of another one. So it may have followed a timer.
-	Late bool `json:"late,omitempty"`
+	// DelayMs is the time since the latest return. A call that has one is late:
+	// it may have followed a timer.
+	DelayMs int64 `json:"delay_ms,omitempty"`
+	// Resumed is the highest order that was saved when the run began.
+	Resumed uint32 `json:"resumed,omitempty"`
 	// Parallel says that it came from another goroutine than the handler's own.
 	Parallel bool `json:"parallel,omitempty"`
 }
@@ -27,15 +31,19 @@ type Stamp struct {
 // Clock is the highest order that a run has returned to its handler. A nil one
 // records nothing.
 type Clock struct {
-	mu               sync.Mutex
-	order, caught    uint32
-	began, lastEvent time.Time
+	mu                     sync.Mutex
+	order, caught, resumed uint32
+	began, lastReturn      time.Time
 }
 
 // NewClock returns the clock of a run that begins now.
-func NewClock() *Clock {
+func NewClock(page *api.Steps) *Clock {
 	now := time.Now()
-	return &Clock{began: now, lastEvent: now}
+	c := &Clock{began: now, lastReturn: now}
+	for _, step := range Steps(page) {
+		c.resumed = max(c.resumed, step.Order)
+	}
+	return c
 }
 
 // Stamp is called when the handler makes a call.
@@ -45,12 +53,13 @@ func (c *Clock) Stamp(inBranch bool) Stamp {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	s, now := Stamp{After: new(c.order), Parallel: inBranch}, time.Now()
+	s, now := Stamp{After: new(c.order), Parallel: inBranch, Resumed: c.resumed}, time.Now()
 	if elapsed := now.Sub(c.began); elapsed >= elapsedMin {
 		s.ElapsedMs = elapsed.Milliseconds()
 	}
-	s.Late = now.Sub(c.lastEvent) >= lateMin
-	c.lastEvent = now
+	if delay := now.Sub(c.lastReturn); delay >= lateMin {
+		s.DelayMs = delay.Milliseconds()
+	}
 	return s
 }
 
@@ -61,7 +70,7 @@ func (c *Clock) Advance(order uint32) {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.order, c.lastEvent = max(c.order, order), time.Now()
+	c.order, c.lastReturn = max(c.order, order), time.Now()
 }
 
 // Catch is called with the order that a failure gets when it is saved as

@@ -22,6 +22,8 @@ type Options struct {
 	Clock      *Clock
 	Stamps     map[string]Stamp
 	WasSkipped func(Call) bool // by an earlier run: see Sequencer.Skipped
+	Arguments  []byte          // of the job
+	OnHaste    func()          // a step returns early, because pacing has taken too long
 }
 
 // Engine decides when the calls of one run return. Its methods may be called

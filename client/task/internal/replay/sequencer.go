@@ -17,11 +17,14 @@ import (
 //  2. Any other call proceeds once all calls and patches are requested, and the
 //     ended ones have returned.
 //  3. At a stall, the run skips the missing calls that are not required. If
-//     that does not help, it relaxes rule 1 for one group, or else probes, or
-//     else diverges.
+//     that does not help, it relaxes rule 1 for one group, or else admits
+//     other items of a loop, or else probes, or else diverges.
 //  4. A wait may let a timer beat a step that had won. So if an ended call has
 //     waited in vain, or was overtaken, the handler runs again without that
 //     wait before any call proceeds.
+//  5. A step that takes no time may beat a timer that had won. So before an
+//     overdue call, and before a late call of a relaxed group, steps take their
+//     recorded time.
 //
 // Invariant 1: at most one saved call is between Request and Pass.
 // Invariant 2: while a call waits, the timer runs or another call is under way.
@@ -33,22 +36,28 @@ type Sequencer struct {
 	proof    proof // nil before a probe
 	isProbe  bool
 
-	isReplaying, isOpen atomic.Bool
+	isReplaying, isOpen, isReordered atomic.Bool
 
-	mu         sync.Mutex
-	patches    Patches
-	missing    []*Span // neither requested nor skipped, sorted by after
-	waiting    []*waiter
-	turn       *waiter       // the saved call that is returning
-	proven     map[Call]bool // calls that run during the replay
-	skipped    []*Span       // no longer awaited, and still not requested
-	hints      hints
-	mustRerun  bool      // see rule 4
-	lastEvent  time.Time // a request or a return
-	hasStalled bool
-	// These pass to the next run as the hints do: see mayBeRival.
-	waitedInVain map[[2]Call]bool // by the waiting call and the missing one
-	stalledFor   time.Duration
+	mu                  sync.Mutex
+	patches             Patches
+	missing             []*Span // neither requested nor skipped, sorted by after
+	waiting             []*waiter
+	turn                *waiter       // the saved call that is returning
+	proven              map[Call]bool // calls that run during the replay
+	skipped             []*Span       // no longer awaited, and still not requested
+	hints               hints
+	paced               map[Call]time.Duration // see rule 5; it passes on as the hints do
+	mustRerun           bool                   // see rule 4
+	lastEvent           time.Time              // a request or a return
+	isShuffled          bool                   // a branch has come before a return that it once followed
+	hasStalled          bool
+	lastReturn, paceEnd time.Time
+
+	requested []Call
+	index     *loopIndex // nil until a call is blocked
+	redraws   int        // see mayRedraw
+	redrawEnd time.Time
+
 	// These are the highest orders that have returned: to any goroutine, and to
 	// the handler's own.
 	returned, returnedToMain uint32
@@ -68,7 +77,7 @@ type hint uint8
 
 const (
 	skipped   hint = 1 << iota // nothing waits for it
-	relaxed                    // only a rival waits for it
+	relaxed                    // no ended call waits for it
 	overtaken                  // it waits for nothing
 )
 
@@ -78,6 +87,7 @@ type waiter struct {
 	ctx      context.Context
 	saved    *Span // nil for a new call
 	inBranch bool
+	after    uint32 // the highest order that had returned
 	// A new call may be a missing one under another name, if that ended after
 	// these orders. The second is for the calls of branches.
 	suspectsAfter, suspectsBranchAfter uint32
@@ -91,7 +101,8 @@ func (w *waiter) hasEnded() bool { return w.saved != nil && w.saved.hasEnded }
 func NewSequencer(page *api.Steps, opt Options) *Sequencer {
 	s := &Sequencer{
 		Timeline: newTimeline(page, &opt), page: page, opt: opt, patience: NewPatience(page.Holds, opt.Timeout),
-		patches: NewPatches(page.Patches, opt.Retired), hints: hints{}, waitedInVain: map[[2]Call]bool{}, proven: map[Call]bool{},
+		patches: NewPatches(page.Patches, opt.Retired), hints: hints{}, paced: map[Call]time.Duration{},
+		lastReturn: time.Now(), proven: map[Call]bool{},
 	}
 	s.missing = slices.Clone(s.spans)
 	if !opt.Checks { // an operator lets the job proceed
@@ -143,8 +154,11 @@ func (s *Sequencer) Request(ctx context.Context, c Call) error {
 // unexported methods.
 func (s *Sequencer) markRequested(ctx context.Context, c Call) *waiter {
 	w := &waiter{Call: c, ctx: ctx, saved: s.byCall[c], inBranch: InBranch(), suspectsAfter: open, suspectsBranchAfter: open, verdict: make(chan error, 1)}
-	w.since = time.Now()
+	w.since, w.after = time.Now(), s.returned
+	s.isShuffled = s.isShuffled || w.inBranch && w.saved != nil && w.saved.after > w.after
 	s.noteOvertaken(w)
+	s.noteOverdue(w)
+	s.requested = append(s.requested, c)
 	s.lastEvent = w.since
 	s.hasBranches = s.hasBranches || w.inBranch
 	isRequested := func(other *Span) bool { return other == w.saved }
@@ -167,7 +181,7 @@ func (s *Sequencer) noteOvertaken(w *waiter) {
 		return
 	}
 	for _, kept := range s.waiting {
-		if kept.hasEnded() && kept.saved.order == w.saved.after && !s.mayReturn(kept) {
+		if kept.hasEnded() && kept.saved.order == w.saved.after && (!s.mayReturn(kept) || s.pause(kept) > 0) {
 			s.hints[kept.Call] |= overtaken
 			s.mustRerun = true
 		}
@@ -189,6 +203,7 @@ func (s *Sequencer) Pass(c Call) {
 		return
 	}
 	delete(s.proven, c)
+	s.lastReturn = time.Now()
 	s.advance()
 }
 
@@ -202,19 +217,41 @@ func (s *Sequencer) advance() {
 		return
 	}
 	switch next := s.nextEnded(); {
+	case next != nil && s.pause(next) > 0:
+		s.awaitPace(next)
 	case next != nil && s.mayReturn(next):
 		s.handOver(next)
 	case next != nil:
 		s.awaitStall(next)
-	case s.isProbe && (s.mayProceed() || len(s.refused) > 0):
-		s.refuse()
+	case s.isProbe && s.mayProceed():
+		s.refuse(everyone)
+	case s.isProbe && len(s.refused) > 0:
+		// The return waits for the branches that have now got the semaphore.
+		s.refuse(func(w *waiter) bool { return w.Call != Return })
+		if len(s.waiting) > 0 {
+			s.awaitStall(nil)
+		}
 	case s.mustRerun && !s.isProbe && len(s.waiting) > 0:
 		s.rerun()
 	case s.mayProceed():
 		s.release(nil, everyone)
+	case s.IsReordered() && s.releaseOtherItems():
 	case len(s.waiting) > 0 && !s.releaseProven():
 		s.awaitStall(nil)
 	}
+}
+
+// setTimer calls f with mu, unless the run advances first.
+func (s *Sequencer) setTimer(wait time.Duration, f func()) {
+	var timer *time.Timer
+	timer = time.AfterFunc(wait, func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		if s.timer == timer {
+			f()
+		}
+	})
+	s.timer = timer
 }
 
 func everyone(*waiter) bool { return true }
@@ -242,22 +279,15 @@ func (s *Sequencer) awaitedBy(w *waiter) (calls []*Span) {
 		if c.after >= w.saved.order {
 			break
 		}
-		if s.hints[c.Call]&relaxed == 0 || s.mayBeRival(w, c) {
+		if s.hints[c.Call]&relaxed == 0 {
 			calls = append(calls, c)
 		}
 	}
 	return calls
 }
 
-// mayBeRival reports whether c may follow a timer that has beaten w. That keeps
-// the winner of a race inside a relaxed group. A pool with slow code has many
-// such calls, so the time for them is bounded.
-func (s *Sequencer) mayBeRival(w *waiter, c *Span) bool {
-	hasTime := s.stalledFor < elapsedMax*s.patience.Length
-	return c.isLate && c.after >= w.saved.after && hasTime && !s.waitedInVain[[2]Call{w.Call, c.Call}]
-}
-
 func (s *Sequencer) handOver(w *waiter) {
+	s.noteStretch(w)
 	if order := w.saved.order; order != open {
 		s.opt.Clock.Advance(order)
 		s.returned = max(s.returned, order)
@@ -266,7 +296,11 @@ func (s *Sequencer) handOver(w *waiter) {
 		}
 	}
 	s.turn, s.lastEvent = w, time.Now()
+	s.lastReturn = s.lastEvent
 	s.waiting = slices.DeleteFunc(s.waiting, func(other *waiter) bool { return other == w })
+	if s.IsReordered() && !s.IsOpen() {
+		s.isReplaying.Store(true)
+	}
 	s.mayProceed() // the code after the last saved call is no longer replaying
 	w.verdict <- s.stopped
 }
@@ -323,6 +357,16 @@ func (s *Sequencer) release(verdict error, selects func(*waiter) bool) {
 	})
 }
 
+// admit lets the selected calls run although the replay is not over.
+func (s *Sequencer) admit(selects func(*waiter) bool) {
+	s.release(nil, func(w *waiter) bool {
+		if selects(w) {
+			s.proven[w.Call] = true
+		}
+		return s.proven[w.Call]
+	})
+}
+
 // Stop implements Engine. The first error stays.
 func (s *Sequencer) Stop(err error) {
 	s.mu.Lock()
@@ -341,7 +385,7 @@ func (s *Sequencer) Patched(name string) bool {
 	if s.patches.Ask(name) {
 		s.advance()
 	}
-	return s.patches.Answer(name, s.isReplaying.Load())
+	return s.patches.Answer(name, s.IsReplaying() || s.IsReordered() && !s.IsOpen())
 }
 
 // TakeUnsaved implements Engine.

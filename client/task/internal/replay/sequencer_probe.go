@@ -69,8 +69,8 @@ func (s *Sequencer) rerunWith(found proof) Rerun {
 // successor returns an engine that need not repeat the stalls of s.
 func (s *Sequencer) successor(page *api.Steps, opt Options) *Sequencer {
 	next := NewSequencer(page, opt)
-	next.hints, next.hasStalled = maps.Clone(s.hints), true
-	next.waitedInVain, next.stalledFor = maps.Clone(s.waitedInVain), s.stalledFor
+	next.hints, next.paced, next.hasStalled = maps.Clone(s.hints), maps.Clone(s.paced), true
+	next.index, next.redraws, next.redrawEnd = s.index, s.redraws, s.redrawEnd
 	next.skip(slices.DeleteFunc(slices.Clone(next.missing), func(c *Span) bool { return s.hints[c.Call]&skipped == 0 }))
 	next.advance()
 	return next
@@ -85,26 +85,26 @@ func common(a, b []*Span) []*Span {
 	return slices.DeleteFunc(slices.Clone(a), func(c *Span) bool { return !inB[c.Call] })
 }
 
-// refuse fails the calls that wait in a probe.
-func (s *Sequencer) refuse() {
-	s.refused = append(s.refused, s.waiting...)
-	s.release(ErrNotRun, everyone)
+// refuse fails the selected calls of a probe.
+func (s *Sequencer) refuse(selects func(*waiter) bool) {
+	for _, w := range s.waiting {
+		if selects(w) && w.Call != Return {
+			s.refused = append(s.refused, w)
+		}
+	}
+	s.release(ErrNotRun, selects)
 }
 
 // releaseProven lets the calls proceed that replace none of the required ones,
 // and reports whether any of them is running.
 func (s *Sequencer) releaseProven() bool {
-	if s.proof == nil {
-		return false
+	if s.proof != nil {
+		required := s.required()
+		s.admit(func(w *waiter) bool {
+			unseen, wasRefused := s.proof[w.Call]
+			isProven := w.saved != nil || wasRefused && len(common(unseen, required)) == 0
+			return isProven && (w.inBranch || wasRefused && w.Kind == api.CallStep)
+		})
 	}
-	required := s.required()
-	s.release(nil, func(w *waiter) bool {
-		unseen, wasRefused := s.proof[w.Call]
-		isProven := w.saved != nil || wasRefused && len(common(unseen, required)) == 0
-		if isProven && w.inBranch {
-			s.proven[w.Call] = true
-		}
-		return s.proven[w.Call]
-	})
 	return len(s.proven) > 0
 }

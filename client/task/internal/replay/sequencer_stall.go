@@ -3,6 +3,8 @@ package replay
 import (
 	"slices"
 	"time"
+
+	"github.com/mortarmq/mortarmq/wire/api"
 )
 
 const (
@@ -34,16 +36,10 @@ func (s *Sequencer) awaitStall(next *waiter) {
 		s.onStall(&st)
 		return
 	}
-	var timer *time.Timer
-	timer = time.AfterFunc(s.allow(&st), func() {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		if s.timer == timer {
-			s.hasStalled = true
-			s.onStall(&st)
-		}
+	s.setTimer(s.allow(&st), func() {
+		s.hasStalled = true
+		s.onStall(&st)
 	})
-	s.timer = timer
 }
 
 // isAlone reports whether the handler's own goroutine waits, and no branch can
@@ -53,7 +49,7 @@ func (s *Sequencer) isAlone(st *stall) bool {
 	switch {
 	case own < 0 || len(st.awaited) == 0:
 		return false
-	case !st.isBlocked:
+	case !st.isBlocked, s.redraws > 0:
 		return !slices.ContainsFunc(st.awaited, func(c *Span) bool { return c.isParallel })
 	}
 	// Waits run alone. But a failure in a branch may be about to cancel the
@@ -72,7 +68,7 @@ func (s *Sequencer) allow(st *stall) time.Duration {
 	for _, c := range st.awaited {
 		if c.isLate || s.page.Holds > 0 {
 			timer = max(timer, c.elapsed)
-			mayBeRace = mayBeRace || c.isLate && c.overlaps != nil && st.next != nil && s.hints[c.Call]&relaxed == 0
+			mayBeRace = mayBeRace || c.isLate && c.overlaps != nil && st.next != nil
 		}
 	}
 	// Waiting that long at each stall would take too long.
@@ -129,33 +125,47 @@ func (s *Sequencer) Skipped() (calls []Call) {
 }
 
 // relax is for a call that may hold a semaphore which the missing ones need.
-func (s *Sequencer) relax(w *waiter) {
-	for _, c := range s.awaitedBy(w) {
-		s.waitedInVain[[2]Call{w.Call, c.Call}] = true
-	}
-	s.stalledFor += time.Since(s.lastEvent)
-	end := s.endOfGroup(w.saved.order)
+// Its group then keeps the winners of races by pace, and no longer by order. It
+// reports whether that is news.
+func (s *Sequencer) relax(w *waiter) (isNews bool) {
+	start, end := min(w.saved.after, w.after), s.endOfGroup(w.saved.order)
 	for _, c := range s.spans {
-		// A late call that has come may follow a timer, which must win in a
-		// rerun too. Any other may be the blocked one then.
-		mayBeBlocked := slices.Contains(s.missing, c) || !c.isLate && c.order > w.saved.after
-		if c.after < end && mayBeBlocked {
-			s.hints[c.Call] |= relaxed
+		isInGroup := c.after < end && (c.order > start || slices.Contains(s.missing, c))
+		if !isInGroup || s.hints[c.Call]&relaxed != 0 {
+			continue
+		}
+		s.hints[c.Call] |= relaxed
+		isNews = true
+		if c.isLate {
+			s.paceBefore(c)
 		}
 	}
+	return isNews
 }
 
 // onBlocked is for a stall at which only new and unfinished calls wait.
 func (s *Sequencer) onBlocked() {
 	if s.isProbe {
-		s.refuse()
+		s.refuse(everyone)
+		return
+	}
+	if s.releaseOtherItems() {
 		return
 	}
 	s.blamed = s.required()
+	// Unchanged code has made all earlier calls of the handler's own goroutine.
+	lacksOwnCall := slices.ContainsFunc(s.blamed, func(c *Span) bool { return !c.isParallel })
+	if lacksOwnCall && s.mayRedraw() {
+		s.redraws++
+		s.rerun()
+		return
+	}
 	d := s.explain(s.blamed)
 	// Before a suspension, every branch had come to its end.
 	wasAsleep := s.lacksPlace() && s.place[0].Suspends()
-	d.MayBeBlocked = !wasAsleep && slices.ContainsFunc(s.waiting, func(w *waiter) bool { return w.inBranch })
+	d.MayBeBlocked = !wasAsleep && slices.ContainsFunc(s.waiting, func(w *waiter) bool {
+		return w.inBranch || w.Kind == api.CallStep && len(s.blamed) > 0 && !lacksOwnCall
+	})
 	s.stop(d)
 }
 

@@ -16,9 +16,9 @@ const open = math.MaxUint32
 // returned.
 type Span struct {
 	Call
-	after, order       uint32
-	elapsed, took      time.Duration
-	isLate, isParallel bool // as in Stamp
+	after, order, resumed uint32
+	elapsed, delay, took  time.Duration
+	isLate, isParallel    bool // as in Stamp
 
 	hasEnded   bool  // so it needs no function and no wait
 	isRequired bool  // a replay that lacks it diverges
@@ -27,10 +27,11 @@ type Span struct {
 
 // Timeline has the calls that earlier runs have recorded. It is immutable.
 type Timeline struct {
-	spans   []*Span // those that a replay expects, sorted by after
-	byCall  map[Call]*Span
-	place   []Call
-	catches []uint32 // their orders, sorted
+	recorded []*Span
+	spans    []*Span // those that a replay expects, sorted by after
+	byCall   map[Call]*Span
+	place    []Call
+	catches  []uint32 // their orders, sorted
 }
 
 func newTimeline(page *api.Steps, opt *Options) *Timeline {
@@ -46,7 +47,7 @@ func newTimeline(page *api.Steps, opt *Options) *Timeline {
 	for _, step := range steps {
 		t.addStep(step, opt.Stamps[step.Name])
 	}
-	t.spans = slices.DeleteFunc(t.spans, func(s *Span) bool {
+	t.spans = slices.DeleteFunc(slices.Clone(t.recorded), func(s *Span) bool {
 		// These may lie behind a step that an operator's retry has forgotten.
 		isUncertain := page.HasForgotten && (s.Kind == api.CallResult || s.Kind == api.CallCancel)
 		return (isUncertain || opt.WasSkipped(s.Call)) && !slices.Contains(t.place, s.Call)
@@ -59,7 +60,8 @@ func newTimeline(page *api.Steps, opt *Options) *Timeline {
 
 func (t *Timeline) addStep(step *api.Step, stamp Stamp) {
 	s := Span{
-		Call: Call{step.Name, api.CallWait}, after: *stamp.After, order: open, isLate: stamp.Late, isParallel: stamp.Parallel,
+		Call: Call{step.Name, api.CallWait}, after: *stamp.After, order: open, resumed: stamp.Resumed,
+		isLate: stamp.DelayMs > 0, delay: time.Duration(stamp.DelayMs) * time.Millisecond, isParallel: stamp.Parallel,
 		elapsed: time.Duration(stamp.ElapsedMs) * time.Millisecond, took: time.Duration(step.DurationMs) * time.Millisecond,
 	}
 	switch step.State {
@@ -104,7 +106,7 @@ func (t *Timeline) addSet(set *api.Step, s Span) {
 
 func (t *Timeline) add(s Span) {
 	s.isRequired = s.isRequired || slices.Contains(t.place, s.Call)
-	t.spans = append(t.spans, &s)
+	t.recorded = append(t.recorded, &s)
 	t.byCall[s.Call] = &s
 }
 

@@ -1,0 +1,164 @@
+//go:build linux || darwin
+
+package task_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/mortarmq/mortarmq/client/task"
+)
+
+// payroll pays people in a loop. Its worker is stopped in one payment.
+type payroll struct {
+	stopAt int // the number of earlier payments
+	paid   []string
+}
+
+var staff = []string{"anna", "bob", "carl", "dora", "emil", "fay"}
+
+// paying lists the staff in a step, and pays those at the positions.
+func (p *payroll) paying(pattern string, positions ...int) release {
+	return func(ctx context.Context) (string, error) {
+		people, err := task.Step(ctx, "list", func(context.Context) ([]string, error) { return staff, nil })
+		for i := 0; err == nil && i < len(positions); i++ {
+			err = p.pay(ctx, pattern, people[positions[i]])
+		}
+		if err != nil {
+			return "", err
+		}
+		return "paid", task.Wait(ctx, "pause", time.Second)
+	}
+}
+
+func (p *payroll) pay(ctx context.Context, pattern, person string) error {
+	_, err := task.Step(ctx, fmt.Sprintf(pattern, person), func(ctx context.Context) (int, error) {
+		if len(p.paid) == p.stopAt {
+			p.stopAt = -1
+			<-ctx.Done()
+			return 0, ctx.Err()
+		}
+		p.paid = append(p.paid, person)
+		return 0, nil
+	})
+	return err
+}
+
+// Goal: an interrupted loop continues in another order. Whatever only looks
+// like that is held, and pays nobody twice.
+func TestLoopInAnotherOrder(t *testing.T) {
+	forward, backward := []int{0, 1, 2, 3, 4, 5}, []int{5, 4, 3, 2, 1, 0}
+	for name, c := range map[string]struct {
+		stopAt        int
+		before, after []int
+		pattern, want string
+	}{
+		"unchanged":     {2, forward, backward, "pay-%s-monday", "[anna bob fay emil dora carl] done"},
+		"renamed":       {2, forward, backward, "charge-%s-monday", "[anna bob] held"},
+		"named by time": {2, forward, backward, "pay-%s-tuesday", "[anna bob] held"},
+		"one choice":    {1, forward, []int{3}, "pay-%s-monday", "[anna] held"},
+		"larger batch":  {2, []int{0, 2, 4}, []int{0, 3}, "pay-%s-monday", "[anna carl] held"},
+		"sample":        {2, forward, []int{5, 4}, "pay-%s-monday", "[anna bob fay emil] held"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			deploying(t, edition, func(d *deployment) {
+				p := &payroll{stopAt: c.stopAt}
+				d.run(p.paying("pay-%s-monday", c.before...))
+				end := d.run(p.paying(c.pattern, c.after...))
+				wantText(d.t, fmt.Sprint(p.paid, " ", end), c.want)
+			})
+		})
+	}
+}
+
+// Goal: a loop over a map that is a constant of the code is never held, though
+// it sleeps after each item.
+func TestLoopOverConstantMap(t *testing.T) {
+	deploying(t, edition, func(d *deployment) {
+		p, random := &payroll{stopAt: -1}, rand.New(rand.NewPCG(1, 1))
+		wantText(t, d.run(func(ctx context.Context) (string, error) {
+			for _, i := range random.Perm(len(staff)) {
+				if err := errors.Join(p.pay(ctx, "pay-%s", staff[i]), task.Wait(ctx, "pause-"+staff[i], time.Second)); err != nil {
+					return "", err
+				}
+			}
+			return "", nil
+		}), "done")
+		wantText(t, slices.Sorted(slices.Values(p.paid)), fmt.Sprint(staff))
+		wantText(t, fmt.Sprintf("log: %q", d.log), `log: ""`)
+	})
+}
+
+// Goal: the function gets a lock before its branch, which had it first in the
+// last run. That is no divergence, unless the branch's step was renamed.
+func TestLockSharedWithBranch(t *testing.T) {
+	sharing := func(p *payroll, pattern string, ownDelay time.Duration) release {
+		return func(ctx context.Context) (string, error) {
+			lock := make(chan struct{}, 1)
+			pay := func(delay time.Duration, pattern, person string) error {
+				time.Sleep(delay)
+				lock <- struct{}{}
+				defer func() { <-lock }()
+				return p.pay(ctx, pattern, person)
+			}
+			var branch errgroup.Group
+			branch.Go(func() error { return pay(time.Microsecond, pattern, "anna") })
+			if err := pay(ownDelay, "tip-%s", "bob"); err != nil {
+				return "", err
+			}
+			return "", branch.Wait()
+		}
+	}
+	for pattern, want := range map[string]string{"pay-%s": "[anna bob] done", "charge-%s": "[anna] held"} {
+		deploying(t, edition, func(d *deployment) {
+			p := &payroll{stopAt: 1}
+			d.run(sharing(p, "pay-%s", time.Millisecond))
+			end := d.run(sharing(p, pattern, 0))
+			wantText(t, fmt.Sprint(p.paid, " ", end), want)
+		})
+	}
+}
+
+// Goal: timers keep their wins against branches that end in slow code, also in
+// a pool that has shrunk.
+func TestRacesThatEndInSlowCode(t *testing.T) {
+	racing := func(races, size int) release {
+		return func(ctx context.Context) (string, error) {
+			var pool errgroup.Group
+			var timeouts atomic.Int32
+			pool.SetLimit(size)
+			for i := range races {
+				pool.Go(func() error {
+					quote := make(chan error, 1)
+					go func() {
+						err := stepOf(ctx, fmt.Sprint("quote-", i), 200*time.Millisecond)
+						time.Sleep(150 * time.Millisecond)
+						quote <- err
+					}()
+					select {
+					case <-quote:
+					case <-time.After(250 * time.Millisecond):
+						timeouts.Add(1)
+					}
+					return stepOf(ctx, fmt.Sprint("report-", i), 0)
+				})
+			}
+			err := errors.Join(pool.Wait(), awaitDeploy(ctx))
+			return fmt.Sprint(timeouts.Load()), err
+		}
+	}
+	for _, races := range []int{1, 60} {
+		deploying(t, edition, func(d *deployment) {
+			d.run(racing(races, 3))
+			wantText(t, d.run(racing(races, 2)), fmt.Sprintf(`done: "%d"`, races))
+		})
+	}
+}

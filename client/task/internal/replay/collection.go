@@ -1,0 +1,92 @@
+package replay
+
+import (
+	"bytes"
+	"encoding/json"
+	"iter"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// collection has the ids over which a workflow may loop: the keys of an object,
+// or the values at one path, such as "users[].id".
+type collection map[string]bool
+
+// findCollections returns those of a JSON value that have several ids.
+func findCollections(text []byte) (found []collection) {
+	decoder := json.NewDecoder(bytes.NewReader(text))
+	decoder.UseNumber()
+	var value any
+	_ = decoder.Decode(&value) // anything but JSON has none
+	collect([]any{value}, true, func(ids collection) {
+		if len(ids) > 1 {
+			found = append(found, ids)
+		}
+	})
+	return found
+}
+
+// collect yields the collections at and below the values of one path. JSON does
+// not tell a struct from a map, so it reads one object of a path as both.
+func collect(values []any, mayBeMap bool, yield func(collection)) {
+	ids, keys, fields := collection{}, collection{}, map[string][]any{}
+	var elements, members []any
+	for _, value := range values {
+		switch value := value.(type) {
+		case string:
+			ids[value] = true
+		case json.Number:
+			ids[value.String()] = true
+		case []any:
+			elements = append(elements, value...)
+		case map[string]any:
+			for key, member := range value {
+				keys[key], fields[key], members = true, append(fields[key], member), append(members, member)
+			}
+		}
+	}
+	yield(ids)
+	yield(keys)
+	if len(elements) > 0 {
+		collect(elements, mayBeMap, yield)
+	}
+	if mayBeMap && len(fields) > 1 {
+		collect(members, false, yield)
+	}
+	for _, field := range fields {
+		collect(field, mayBeMap, yield)
+	}
+}
+
+// split returns the longest id in the name of a call, and the call with a gap
+// in its place. item is "" if the name has none.
+func (ids collection) split(c Call) (item string, pattern Call) {
+	for start, end := range phrases(c.Name) {
+		if end-start > len(item) && ids[c.Name[start:end]] {
+			item, pattern = c.Name[start:end], Call{c.Name[:start] + "\x00" + c.Name[end:], c.Kind}
+		}
+	}
+	return item, pattern
+}
+
+// phrases yields the parts of a name that have no letter or digit next to them.
+func phrases(name string) iter.Seq2[int, int] {
+	return func(yield func(start, end int) bool) {
+		starts := []int{0}
+		for end, r := range name + " " {
+			if !isSeparator(r) || end > wire.MaxStepName {
+				continue
+			}
+			for _, start := range starts {
+				if !yield(start, end) {
+					return
+				}
+			}
+			starts = append(starts, end+utf8.RuneLen(r))
+		}
+	}
+}
+
+func isSeparator(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsDigit(r) }
