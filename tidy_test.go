@@ -118,7 +118,9 @@ var rooms = []room{
 	{path: "node/internal/streampage", det: true, may: []string{
 		"node/internal/steps", "node/internal/streams", "node/internal/workflows", "node/format", "node/machine", "node/op", "wire", "wire/api",
 	}},
-	{path: "node/internal/steps", det: true, may: []string{"node/internal/workflows", "node/format", "node/machine", "node/op", "wire", "wire/api", "clock"}},
+	{path: "node/internal/steps", det: true, may: []string{
+		"internal/feature", "node/internal/workflows", "node/format", "node/machine", "node/op", "wire", "wire/api", "clock",
+	}},
 	{path: "node/session", det: true, may: []string{
 		"internal/unexported", "node/internal/invariant",
 		"internal/feature", "internal/workflow/action", "node/internal/hidden",

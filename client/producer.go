@@ -105,7 +105,7 @@ type Message struct {
 	IfRunning string
 	// Signal is sent to the job that is stored or joined, in the same step. It
 	// needs IfRunning and the right to signal. SignalValue is JSON of at most
-	// 64 KiB, and may be empty.
+	// 4 MiB (64 KiB below format version 9), and may be empty.
 	Signal      string
 	SignalValue []byte
 }

@@ -55,8 +55,8 @@ func WithLogs(ctx context.Context, logs map[Receipt]string) context.Context {
 	return context.WithValue(ctx, logsKey{}, logs)
 }
 
-// logsKey carries the logs, because a new field in an entry such as Completion
-// would break the programs that write it without keys.
+// logsKey carries the logs, because calls such as Ack take only a receipt, and
+// cannot gain a parameter.
 type logsKey struct{}
 
 // Ack settles a message, and waits until that is stored.

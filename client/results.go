@@ -12,7 +12,8 @@ import (
 )
 
 // MaxJobResult bounds the result of a job, in bytes, at a broker below format
-// version 7. From that version on a result may have 512 KiB.
+// version 7. From that version on a result may have 512 KiB, and from version
+// 9 on 4 MiB.
 const MaxJobResult = wire.MaxJobResult
 
 // MaxWaits is how many calls of WaitJob a Client has open at the broker.
@@ -28,10 +29,10 @@ const MaxWaits = wire.MaxCallsPerConn * 3 / 4
 // set, the attempt then fails with that error, even if the handler returns nil.
 func (d *Delivery) SetResult(result []byte) error { return d.setResult(result, MaxJobResult) }
 
-// SetLargeResult is SetResult for up to 512 KiB. A broker below format version
-// 7 refuses the ack of more than MaxJobResult bytes, which fails the attempt.
+// SetLargeResult is SetResult for up to 4 MiB. A broker below format version 9
+// refuses the ack of a result above its own limit, which fails the attempt.
 func (d *Delivery) SetLargeResult(result []byte) error {
-	return d.setResult(result, wire.MaxLargeValue)
+	return d.setResult(result, wire.MaxWorkflowValue)
 }
 
 func (d *Delivery) setResult(result []byte, bytesMax int) error {
@@ -40,7 +41,7 @@ func (d *Delivery) setResult(result []byte, bytesMax int) error {
 	}
 	d.job.result = &jobResult{}
 	if len(result) > bytesMax {
-		d.job.result.err = &Error{Code: wire.CodeMutationNotPackable, Op: wire.OpAck, Message: wire.ResultTooLarge(len(result))}
+		d.job.result.err = &Error{Code: wire.CodeMutationNotPackable, Op: wire.OpAck, Message: wire.ResultAboveLimit(len(result), bytesMax)}
 		return d.job.result.err
 	}
 	d.job.result.bytes = append([]byte{}, result...)

@@ -67,7 +67,7 @@ func TestResultTooLarge(t *testing.T) {
 	id := q.submit(client.Message{})
 	ds, err := q.Receive(q.ctx, "jobs", client.ReceiveOptions{Wait: time.Minute})
 	q.check(err)
-	huge := make([]byte, 512<<10+1)
+	huge := make([]byte, wire.MaxWorkflowValue+1)
 	if code, _ := client.CodeOf(q.AckResult(q.ctx, ds[0].Receipt, huge)); code != wire.CodeMutationNotPackable || ds[0].SetResult(nil) == nil {
 		t.Error(code)
 	}

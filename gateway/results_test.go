@@ -33,7 +33,7 @@ func resultAck(receipt, result, more string) string {
 func TestResults(t *testing.T) {
 	c := start(t)
 	c.makeQueue("q")
-	largest := strings.Repeat("x", wire.MaxLargeValue)
+	largest := strings.Repeat("x", wire.MaxWorkflowValue)
 	for _, x := range []struct{ given, more, result, encoding string }{
 		{`"two\nlines"`, "", "two\nlines", ""},
 		{`{"pages": 3}`, "", `{"pages": 3}`, ""},
@@ -98,7 +98,7 @@ func TestRefusedResults(t *testing.T) {
 	c.do("POST", "/v1/topics/q/ack", resultAck(receipt, `"?"`, `, "results_encoding": "hex"`)).refused(400, "MALFORMED_PAYLOAD", "must be base64")
 	stray := fmt.Sprintf(`{"receipts": [%q], "results": {%q: 1}}`, receipt, otherReceipt)
 	c.do("POST", "/v1/topics/q/ack", stray).refused(400, "MALFORMED_PAYLOAD", "not in receipts")
-	both := fmt.Sprintf(`{"receipts": [%q, %q], "results": {%[1]q: %[3]q, %[2]q: 1}}`, receipt, otherReceipt, strings.Repeat("x", wire.MaxLargeValue+1))
+	both := fmt.Sprintf(`{"receipts": [%q, %q], "results": {%[1]q: %[3]q, %[2]q: 1}}`, receipt, otherReceipt, strings.Repeat("x", wire.MaxWorkflowValue+1))
 	c.post("q/ack", both).has("failed", "1", "items.0.error.name", "MUTATION_NOT_PACKABLE")
 	c.job(other).has("state", "done", "result", "1")
 	c.job(id).has("state", "running")

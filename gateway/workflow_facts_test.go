@@ -53,7 +53,7 @@ func TestLimitsOfFacts(t *testing.T) {
 	if !isAtLimit(f.step("begin", "a", facts(wire.MaxStepFacts+1))) {
 		t.Error("one byte too many is accepted")
 	}
-	for i := range wire.MaxLargeWorkflowBytes / wire.MaxStepFacts {
+	for i := range wire.MaxWorkflowTotal / wire.MaxStepFacts {
 		f.step("begin", fmt.Sprint(i), facts(wire.MaxStepFacts)).has("reason", "")
 	}
 	if !isAtLimit(f.step("begin", "a", facts(2))) {

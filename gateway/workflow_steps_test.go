@@ -224,10 +224,6 @@ func TestSignalSetAside(t *testing.T) {
 	f.signal("go", large).has("job", f.id)
 	f.run()
 	wait(`"offer": `+setAside().get("step.offer")).has("step.state", "done")
-	for i := range 15 {
-		f.save(fmt.Sprint(i), sized(512<<10)).has("failed", "0")
-	}
-	f.save("last", sized(512<<10)).has("items.0.error.reason", "workflow_limit")
 }
 
 // sized returns JSON of so many bytes.
@@ -247,7 +243,6 @@ func TestStatus(t *testing.T) {
 	f.about("GET", "/steps").has("items.#", "1", "status.0.version", "4", "status.0.value", "new")
 
 	go func() { awaited <- f.about("GET", "/status?key=other&wait=1m") }()
-	f.save("large", sized(512<<10+1)).has("items.0.error.reason", "workflow_limit")
 	f.post("q/ack", fmt.Sprintf(`{"receipts": [%q], "results": {%[1]q: %s}}`, f.receipt, sized(512<<10))).has("failed", "0")
 	(<-awaited).has("found", "false", "ended", "true")
 	if got := len(f.job(f.id).get("result")); got != 512<<10-2 {

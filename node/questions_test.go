@@ -99,6 +99,15 @@ func TestQuestionsResume(t *testing.T) {
 	}
 }
 
+// endsEarly reports whether an answer is a page that has made progress, and
+// names the next one.
+func endsEarly(a inspect.Answer) bool {
+	steps, _ := a.Typed.(api.Steps)
+	children, _ := a.Typed.(api.Children)
+	next := steps.Next + children.Next
+	return next != "" && next != "0"
+}
+
 // Goal: an answer that lacks room says so, and is never silently incomplete.
 func TestQuestionsLackRoom(t *testing.T) {
 	f := newFlows(t, nil)
@@ -108,7 +117,7 @@ func TestQuestionsLackRoom(t *testing.T) {
 		for room := 1; room < want.Bytes; room += 50 {
 			q := questionsAbout(j)[name]
 			q.Bytes = room
-			if a := f.ask(q); !a.TooLarge {
+			if a := f.ask(q); !a.TooLarge && !endsEarly(a) {
 				t.Fatalf("%s in %d of %d bytes: %s", name, room, want.Bytes, f.asJSON(a))
 			}
 		}

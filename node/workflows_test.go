@@ -15,6 +15,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/backup"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/internal/question"
+	"github.com/mortarmq/mortarmq/node/internal/steps"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
@@ -310,13 +311,16 @@ func TestWorkflowLimits(t *testing.T) {
 	f := newFlows(t, nil)
 	j, begun, late := f.newJob(), f.newJob(), f.newJob()
 	f.save(begun, "a", "1")
-	f.equal(f.save(j, "large", strings.Repeat("1", wire.MaxLargeValue+1)).Reason, reason.WorkflowLimit)
+	f.equal(f.save(j, "large", strings.Repeat("1", wire.MaxWorkflowValue+1)).Reason, reason.WorkflowLimit)
 	f.equal(f.save(j, "large", strings.Repeat("1", wire.MaxLargeValue)), flowResult{})
 	for i := range wire.MaxWorkflowSteps - 1 {
 		f.equal(f.save(j, strconv.Itoa(i), "no JSON"), flowResult{})
 	}
 	f.equal(f.save(j, "more", "1").Reason, reason.WorkflowLimit)
-	f.equal(string(f.steps(j).Items[1023].Value), `"no JSON"`)
+	var text strings.Builder
+	page := f.steps(j)
+	steps.Encode(&text, page, page.Items)
+	f.equal(strings.Count(text.String(), `"value":"no JSON"`), wire.MaxWorkflowSteps-1)
 
 	f.config.Session.WorkflowsMaxBytes = f.node.view.Workflows().Bytes * 6 / 5
 	f.kill()

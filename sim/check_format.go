@@ -76,6 +76,11 @@ var opFeatures = [...]struct {
 			hasFieldOf(o, feature.CheckedReplay) || hasStep(o, func(s op.Step) bool { return s.Action > op.ActionPostpone }) ||
 			c.Action > op.WorkflowHook || c.Checked || c.DurationMillis != 0 || selectsHeld
 	}},
+	{feature.LargerValues, func(o *op.Op) bool {
+		c := o.WorkflowChange()
+		return o.HasResult && len(o.Value) > wire.MaxLargeValue || len(c.Value) > wire.MaxLargeValue ||
+			c.Action == op.WorkflowSignal && len(c.Value) > wire.MaxStepValue
+	}},
 	{feature.StepFacts, func(o *op.Op) bool {
 		c := o.WorkflowChange()
 		return len(c.Facts) > 0 || c.Question

@@ -1,5 +1,7 @@
 package wire
 
+import "bytes"
+
 // Flags of a DECLARE that is a Call. They need FeatureCalls.
 const (
 	// FlagDeclareCall, with an empty topic, makes a DECLARE a Call.
@@ -25,13 +27,15 @@ const (
 	MaxCallTarget = 16 << 10
 	// MaxCallBody bounds the body of a call, in bytes.
 	MaxCallBody = 64 << 10
+	// MaxSignalBody replaces MaxCallBody for a call that sends a signal.
+	MaxSignalBody = MaxWorkflowValue + MaxCallBody
 	// MaxCallResult bounds the body of a result, in bytes.
 	MaxCallResult = MaxFrameLen - 1 - callResultFixed
 )
 
 var (
 	errCallShort  = malformed("DECLARE with CALL ends before its last field")
-	errCallLong   = malformed("DECLARE with CALL has a target of more than 16 KiB or a body of more than 64 KiB")
+	errCallLong   = malformed("DECLARE with CALL has a target of more than 16 KiB or a body of more than 64 KiB, or a signal of more than 4 MiB")
 	errCallResult = malformed("NOTICE with the result of a call ends before its last field")
 )
 
@@ -64,6 +68,8 @@ func (m *Call) Fits() bool {
 	bodyMax := MaxCallBody
 	if string(m.Method) == MethodWorkflow {
 		bodyMax = MaxFrameLen - 1 - callFixed - len(m.Method) - len(m.Target)
+	} else if path, _, _ := bytes.Cut(m.Target, []byte("?")); bytes.HasSuffix(path, []byte("/signal")) {
+		bodyMax = MaxSignalBody
 	}
 	return len(m.Method) <= 0xFF && len(m.Target) <= MaxCallTarget && len(m.Body) <= bodyMax
 }

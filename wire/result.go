@@ -7,20 +7,23 @@ import "strconv"
 const FlagAckResult uint16 = 1 << 5
 
 // MaxJobResult bounds the result of a job, in bytes, below format version 7.
-// From then on MaxLargeValue does.
+// From then on MaxLargeValue does, and from version 9 on MaxWorkflowValue.
 const MaxJobResult = 64 << 10
 
 const resultLenSize = 4
 
-// ResultTooLarge returns the text of the refusal of a result of n bytes.
+// ResultTooLarge is ResultAboveLimit for the highest limit that n exceeds.
 func ResultTooLarge(n int) string {
-	if n > MaxLargeValue {
-		return resultTooLarge(n, MaxLargeValue)
+	for _, limit := range [...]int{MaxWorkflowValue, MaxLargeValue} {
+		if n > limit {
+			return ResultAboveLimit(n, limit)
+		}
 	}
-	return resultTooLarge(n, MaxJobResult)
+	return ResultAboveLimit(n, MaxJobResult)
 }
 
-func resultTooLarge(n, limit int) string {
+// ResultAboveLimit returns the text of the refusal of a result of n bytes.
+func ResultAboveLimit(n, limit int) string {
 	return "the result has " + strconv.Itoa(n) + " bytes, and may have " + strconv.Itoa(limit) +
 		": store it elsewhere, and give its address as the result"
 }

@@ -19,6 +19,9 @@ const (
 	MaxWriteChunks = 1000
 	// MaxWriteBytes bounds the JSON of those chunks together.
 	MaxWriteBytes = 256 << 10
+	// MaxLargeChunk replaces both MaxChunk and MaxWriteBytes from format version
+	// 9 on.
+	MaxLargeChunk = 1 << 20
 	// MaxStreamBytes is how much of its newest chunks a stream keeps. Apply
 	// depends on it.
 	MaxStreamBytes = 16 << 20
@@ -118,10 +121,10 @@ func checkChunks(value []byte) error {
 			chunks++
 			size += len(chunk)
 			switch {
-			case len(chunk) > MaxChunk:
-				return malformed("a chunk has at most 64 KiB of JSON: split it")
-			case chunks > MaxWriteChunks || size > MaxWriteBytes:
-				return malformed("a write has at most 1000 chunks, with 256 KiB of JSON")
+			case len(chunk) > MaxLargeChunk:
+				return malformed("a chunk has at most 1 MiB of JSON: split it")
+			case chunks > MaxWriteChunks || size > MaxLargeChunk:
+				return malformed("a write has at most 1000 chunks, with 1 MiB of JSON")
 			case !isWhole || !isLineOfJSON(chunk):
 				return malformed("a chunk is one line of JSON in UTF-8")
 			}

@@ -9,7 +9,7 @@ import (
 // Goal: a write is accepted up to its limits, and only with chunks that cannot
 // break out of a page.
 func TestChunksOfAWrite(t *testing.T) {
-	largest := strings.Repeat("1", MaxChunk) + "\n"
+	largest := strings.Repeat("1", MaxLargeChunk) + "\n"
 	for value, isValid := range map[string]bool{
 		"":                      true,
 		"1\n\ta\n2\n\n\t\n{}\n": true,
@@ -22,8 +22,8 @@ func TestChunksOfAWrite(t *testing.T) {
 		"\"\xff\"\n":            false,
 		"1" + largest:           false,
 
-		strings.Repeat(largest, 4):                       true,
-		strings.Repeat(largest, 4) + "1\n":               false,
+		largest:                                          true,
+		largest + "1\n":                                  false,
 		strings.Repeat("1\n", MaxWriteChunks):            true,
 		strings.Repeat("1\n", MaxWriteChunks+1):          false,
 		"\ta\n" + strings.Repeat("\n", MaxWriteChunks+1): false,

@@ -37,5 +37,17 @@ const (
 const MaxPatches = 256
 
 // MaxStepFacts bounds the facts of one step, in bytes. They count towards
-// MaxLargeWorkflowBytes. Since format version 9.
+// MaxWorkflowTotal. Since format version 9.
 const MaxStepFacts = 256 << 10
+
+// The limits from format version 9 on, in bytes.
+const (
+	// MaxWorkflowValue bounds the value of a step or a signal, the arguments of
+	// a restart, and the result of any job.
+	MaxWorkflowValue = 4 << 20
+	// MaxWorkflowTotal replaces MaxLargeWorkflowBytes.
+	MaxWorkflowTotal = 32 << 20
+	// MaxLargeSignalsBytes bounds a workflow's waiting signals of more than
+	// MaxStepValue bytes. Smaller ones have MaxWorkflowBytes to themselves.
+	MaxLargeSignalsBytes = 16 << 20
+)

@@ -95,6 +95,10 @@ func (c *Client) exchange(ctx context.Context, addr string, r request, body any)
 		return unanswered{error: fmt.Errorf("the connection to the admin port %s was lost: %w", addr, err), unknown: changes}
 	}
 	if resp.StatusCode == http.StatusOK {
+		if raw, ok := body.(*endpoint.RawAnswer); ok {
+			*raw = data
+			return nil
+		}
 		if err := json.Unmarshal(data, body); err != nil {
 			err = fmt.Errorf("the server at %s is %w, or its version differs from this program's (%w)", addr, ErrNotAdminPort, err)
 			return unanswered{error: err, unknown: changes}

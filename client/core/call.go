@@ -38,6 +38,8 @@ func (k *caller) finish(ref uint64, err Err) {
 	k.out.Called = append(k.out.Called, Called{Ref: ref, Err: err})
 }
 
+const textCallTooLong = "a call has at most 16 KiB of path and 64 KiB of body, and a signal at most 4 MiB"
+
 // execute executes InputCall.
 func (k *caller) execute(in *Input) {
 	m := *in.Call
@@ -48,7 +50,7 @@ func (k *caller) execute(in *Input) {
 	case !m.Fits() && string(m.Method) == wire.MethodWorkflow:
 		k.finish(m.ID, Err{Reason: ReasonRefused, Code: wire.CodeMalformedPayload, Message: "a save or a spawn has at most 16 MiB"})
 	case !m.Fits():
-		k.finish(m.ID, Err{Reason: ReasonRefused, Code: wire.CodeMalformedPayload, Message: "a call has at most 16 KiB of path and 64 KiB of body"})
+		k.finish(m.ID, Err{Reason: ReasonRefused, Code: wire.CodeMalformedPayload, Message: textCallTooLong})
 	default:
 		k.waiting = append(k.waiting, &m)
 	}

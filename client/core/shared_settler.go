@@ -131,7 +131,7 @@ func (s *settlement) appendWithoutLog(b []byte, server *serverInfo) []byte {
 func (s *settlement) checkResult(server *serverInfo) Err {
 	err := Err{Reason: ReasonRefused, Op: wire.OpAck, Unknown: s.uncertain}
 	switch {
-	case len(s.text) > wire.MaxLargeValue:
+	case len(s.text) > wire.MaxWorkflowValue:
 		err.Code, err.Message = wire.CodeMutationNotPackable, wire.ResultTooLarge(len(s.text))
 	case server.features&wire.FeatureResults == 0:
 		err.Code, err.Message = wire.CodeUnsupportedVersion, "the broker does not know the results of jobs: upgrade it"

@@ -163,3 +163,7 @@ func UnlessZero[T comparable](v T) string {
 	}
 	return fmt.Sprint(v)
 }
+
+// RawAnswer takes the body of an answer without parsing it, for a caller that
+// only passes it on.
+type RawAnswer []byte

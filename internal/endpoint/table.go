@@ -193,8 +193,8 @@ var (
 
 // Workflows. A signal is repeatable if it has an id: see SignalArgs.
 var (
-	Steps = row[api.Steps]("GET /v1/queues/{name}/jobs/{job}/steps", forReaders, "after max cut",
-		"?after=NEXT&max=N&cut=BYTES: a page of a workflow's steps",
+	Steps = row[api.Steps]("GET /v1/queues/{name}/jobs/{job}/steps", forReaders, "after max cut cached",
+		"?after=NEXT&max=N&cut=BYTES&cached=TOKEN: a page of a workflow's steps",
 		onHTTP("steps", "GET /jobs/{job}/steps"))
 	Children = row[api.Children]("GET /v1/queues/{name}/jobs/{job}/children", forReaders, "set state after max cut",
 		"?set=S&state=failed&after=INDEX&max=N&cut=BYTES: a page of its children",

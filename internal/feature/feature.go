@@ -81,6 +81,9 @@ const (
 	SigningKey    uint8 = 8 // the log has a key for the signed addresses of streams
 	Membership    uint8 = 8 // the log records the nodes of the cluster, and nodes can join
 
+	LargerValues uint8 = 9 // values of up to wire.MaxWorkflowValue, and chunks of up to wire.MaxLargeChunk
+	CachedSteps  uint8 = 9 // a page of steps can leave out those that its reader has
+
 	StepFacts uint8 = 9 // a step can have facts, a recorded start, or be a question
 	KeyPauses uint8 = 9 // a single key can be paused
 )

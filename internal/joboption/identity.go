@@ -19,7 +19,7 @@ var (
 	// The leader removes these two. The signal's value is too large for a
 	// header, so it is the last signalSize bytes of the PUB's value.
 	signalName = &Option{Name: "signal", Tag: 29, Type: Text, Min: 1, Max: wire.MaxStepName, Since: 7}
-	signalSize = &Option{Name: "signal_size", Tag: 30, Type: Number, Min: 0, Max: wire.MaxStepValue, Since: 7}
+	signalSize = &Option{Name: "signal_size", Tag: 30, Type: Number, Min: 0, Max: wire.MaxWorkflowValue, Since: 7}
 )
 
 // The values of IfRunning.
@@ -50,8 +50,8 @@ func (i Identity) Check(hasName, replaces bool) error {
 		return errors.New("if_running needs a name")
 	case replaces:
 		return errors.New("a job has if_running or replace, not both")
-	case len(i.SignalValue) > wire.MaxStepValue:
-		return errors.New("the value of a signal has at most 64 KiB")
+	case len(i.SignalValue) > wire.MaxWorkflowValue:
+		return errors.New("the value of a signal has at most 4 MiB")
 	case i.Signal != "":
 		return signalName.check(i.Signal)
 	}

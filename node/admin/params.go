@@ -94,7 +94,7 @@ func (p *params) jobIDs(texts []string) []wire.JobID {
 // readBody decodes the JSON body of a request. It stops at the first list or
 // map that is over its limit.
 func readBody(w http.ResponseWriter, r *http.Request, into any, example string) *failure {
-	data, err := io.ReadAll(http.MaxBytesReader(w, r.Body, bodyBytesMax))
+	data, err := io.ReadAll(http.MaxBytesReader(w, r.Body, bodyLimit(r)))
 	if err == nil {
 		err = boundedjson.Decode(data, into)
 	}

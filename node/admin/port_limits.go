@@ -3,6 +3,7 @@ package admin
 import (
 	"context"
 	"net/http"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -42,6 +43,8 @@ const (
 
 	headerBytesMax = 16 << 10
 	bodyBytesMax   = 64 << 10
+	// bodiesBytesMax bounds the larger bodies together. Only signals have such.
+	bodiesBytesMax = 4 * wire.MaxSignalBody
 
 	// A reader has writeTimeout for an answer, and writeMore in addition for
 	// each MiB that it has taken.
@@ -55,6 +58,7 @@ const (
 // limits are what the requests of a port share.
 type limits struct {
 	answers  budget        // memory of answers that are not small
+	bodies   budget        // memory of bodies above bodyBytesMax
 	scrapes  budget        // memory of scrapes that are being sent
 	scraping budget        // one: who makes a scrape
 	wait     time.Duration // budgetWait, shorter in tests
@@ -71,7 +75,7 @@ type limits struct {
 func newLimits() *limits {
 	return &limits{
 		answers: budget{free: answersBytesMax}, scrapes: budget{free: answersBytesMax}, scraping: budget{free: 1},
-		wait: budgetWait, hold: holdMin, write: writeTimeout,
+		bodies: budget{free: bodiesBytesMax}, wait: budgetWait, hold: holdMin, write: writeTimeout,
 	}
 }
 
@@ -86,6 +90,31 @@ func (l *limits) acquire(ctx context.Context, b *budget, n int, wait time.Durati
 	}
 	k.WhileIdle(func() { ok = b.acquire(ctx, n) })
 	return ok
+}
+
+func isSignal(r *http.Request) bool {
+	return r.Method == http.MethodPost && strings.HasSuffix(r.URL.Path, "/signal") && strings.Contains(r.URL.Path, "/jobs/")
+}
+
+// bodyLimit returns how much of a request's body may be read. A large one must
+// state its length, so that admitBody can count it.
+func bodyLimit(r *http.Request) int64 {
+	if isSignal(r) && r.ContentLength > 0 {
+		return wire.MaxSignalBody
+	}
+	return bodyBytesMax
+}
+
+// admitBody reserves memory for a large body, until release is called.
+func (l *limits) admitBody(r *http.Request) (release func(), _ *failure) {
+	n := int(r.ContentLength)
+	if n <= bodyBytesMax {
+		return func() {}, nil
+	}
+	if !l.acquire(r.Context(), &l.bodies, n, l.wait) {
+		return nil, newFailure(wire.CodeBackpressure, "other large signals take up their limit of 16 MiB: try again")
+	}
+	return func() { l.bodies.release(n) }, nil
 }
 
 // reservation is one request's part of a budget for memory.
@@ -203,8 +232,11 @@ func (h *handler) withLimits(next http.Handler) http.Handler {
 		sending, sent := context.WithCancel(context.WithoutCancel(r.Context()))
 		defer sent()
 		a.onBegin = func() { res.makeWay(sending) }
-		if r.ContentLength > bodyBytesMax {
+		if r.ContentLength > bodyLimit(r) {
 			f := badRequest("the request's body is larger than %d bytes: publish large messages with a client", bodyBytesMax)
+			if isSignal(r) {
+				f = newFailure(wire.CodeQuotaExceeded, "a workflow has at most 4 MiB in a signal: store the value elsewhere, and send its address")
+			}
 			f.status = http.StatusRequestEntityTooLarge
 			f.reply(a)
 			return

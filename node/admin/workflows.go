@@ -9,6 +9,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/errorline"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/internal/question"
+	"github.com/mortarmq/mortarmq/node/internal/steps"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
@@ -25,6 +26,7 @@ func (h *handler) steps(w http.ResponseWriter, r *http.Request) {
 	p, q := readParams(r), &question.Steps{}
 	q.Job, q.After, q.Max, q.Cut = workflowPage(r, p, wire.MaxWorkflowSteps)
 	q.WithResults = q.Cut == 0 // a replay cuts nothing
+	q.Cached = p.Get("cached")
 	page, f := askQueue(h, r, p, q)
 	if f != nil {
 		f.reply(w)
@@ -32,7 +34,7 @@ func (h *handler) steps(w http.ResponseWriter, r *http.Request) {
 	}
 	// It is not indented, so that values stay as they were saved.
 	beginJSON(w, http.StatusOK)
-	writeJSON(w, page)
+	steps.Encode(w, page, page.Items)
 }
 
 // workflows answers with a page of workflows, each with what a replay needs.
@@ -58,7 +60,9 @@ func (h *handler) workflows(w http.ResponseWriter, r *http.Request) {
 		time.Sleep(min(pauseFactor*time.Since(began), pauseMax))
 	}
 	body := api.Workflows{Items: make([]api.Workflow, len(a.Jobs)), Total: page.Total}
+	var lists [][]api.Step
 	for i := range a.Jobs {
+		lists = append(lists, page.Steps[i].Items)
 		item, j := &body.Items[i], &a.Jobs[i]
 		item.Job, item.Steps = jobBody(j, true), page.Steps[i]
 		if j.HasRecord {
@@ -73,7 +77,7 @@ func (h *handler) workflows(w http.ResponseWriter, r *http.Request) {
 		body.Next = jobPageText(&inspect.JobPage{Partition: page.Next.Partition, JobPosition: machine.JobPosition{Sequence: page.Next.Sequence}})
 	}
 	beginJSON(w, http.StatusOK) // not indented, as steps
-	writeJSON(w, body)
+	steps.Encode(w, body, lists...)
 }
 
 func (h *handler) children(w http.ResponseWriter, r *http.Request) {
@@ -125,6 +129,12 @@ func (h *handler) jobStatus(w http.ResponseWriter, r *http.Request) {
 }
 
 func (h *handler) signal(w http.ResponseWriter, r *http.Request) {
+	release, f := h.limits.admitBody(r)
+	if f != nil {
+		f.reply(w)
+		return
+	}
+	defer release()
 	p := readParams(r)
 	q := jobQuery(r, p, inspect.QuerySignal)
 	q.Login, q.Jobs.Signal = h.login(r), &api.Signal{}

@@ -37,7 +37,7 @@ func TestWorkflowChangeWithFacts(t *testing.T) {
 	c := sampleChange
 	c.Facts, c.Question = []byte("{}"), true
 	o := Op{Workflow: c.Append(nil)}
-	want := "81" + hex.EncodeToString(sampleChange.Append(nil)[1:workflowFixed]) + "0c" + "00000000" + "000000027b7d" + "6e7376"
+	want := "81" + hex.EncodeToString(sampleChange.Append(nil)[1:workflowFixed]) + "0c" + "00000000" + "00000002" + "6e7376" + "7b7d"
 	if got := o.WorkflowChange(); hex.EncodeToString(o.Workflow) != want || !reflect.DeepEqual(got, c) {
 		t.Errorf("%x decodes to %+v", o.Workflow, got)
 	}

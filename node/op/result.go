@@ -34,7 +34,7 @@ func (o *Op) appendResult(b []byte) []byte {
 }
 
 func (o *Op) decodeResult(value []byte) bool {
-	if o.Kind != KindAck || len(value) < resultFixed || len(value) > resultFixed+wire.MaxLargeValue {
+	if o.Kind != KindAck || len(value) < resultFixed || len(value) > resultFixed+wire.MaxWorkflowValue {
 		return false
 	}
 	o.HasResult, o.Timestamp = true, binary.BigEndian.Uint64(value)

@@ -13,12 +13,12 @@ func TestAckWithResult(t *testing.T) {
 	if plain.Size() != settleFixed || plain.HasExtension() {
 		t.Errorf("an ack has %d bytes", plain.Size())
 	}
-	for _, result := range [][]byte{nil, []byte("x"), make([]byte, wire.MaxLargeValue), make([]byte, wire.MaxLargeValue+1)} {
+	for _, result := range [][]byte{nil, []byte("x"), make([]byte, wire.MaxWorkflowValue), make([]byte, wire.MaxWorkflowValue+1)} {
 		o, got := plain, Op{}
 		o.HasResult, o.Value, o.Timestamp = true, result, 4
 		b := o.Append(nil)
 		_, err := got.Decode(b)
-		if isValid := len(result) <= wire.MaxLargeValue; len(b) != o.Size() || isValid != (err == nil) || isValid && !reflect.DeepEqual(got, o) {
+		if isValid := len(result) <= wire.MaxWorkflowValue; len(b) != o.Size() || isValid != (err == nil) || isValid && !reflect.DeepEqual(got, o) {
 			t.Errorf("a result of %d bytes: %v", len(result), err)
 		}
 	}

@@ -158,7 +158,7 @@ const NoTimeout uint64 = math.MaxUint64
 //	    63    1 length of the signal
 //	    64  1+4 if it is long: bit 0 checked and bit 1 shares stream, duration
 //	            since version 9, bit 2 question and bit 3 has facts
-//	    69  4+F if it has facts: their length, facts
+//	    69    4 if it has facts: their length. They follow the value, as in a record
 //	            name, signal, value
 type WorkflowChange struct {
 	Action    WorkflowAction
@@ -204,9 +204,11 @@ const (
 func (c *WorkflowChange) Valid() bool {
 	valueMax := 0
 	switch c.Action {
-	case WorkflowSave, WorkflowSuspend, WorkflowRestart, WorkflowWrite:
+	case WorkflowSave, WorkflowSignal, WorkflowRestart, WorkflowWrite:
+		valueMax = wire.MaxWorkflowValue
+	case WorkflowSuspend:
 		valueMax = wire.MaxLargeValue
-	case WorkflowSignal, WorkflowFail, WorkflowStatus, WorkflowWaitFirst, WorkflowPatch, WorkflowDiverge:
+	case WorkflowFail, WorkflowStatus, WorkflowWaitFirst, WorkflowPatch, WorkflowDiverge:
 		valueMax = wire.MaxStepValue
 	case WorkflowMark:
 		valueMax = wire.MaxSetMark
@@ -229,9 +231,10 @@ func (c *WorkflowChange) Append(b []byte) []byte {
 		b = be.AppendUint32(append(b, flags), c.DurationMillis)
 	}
 	if len(c.Facts) > 0 {
-		b = append(be.AppendUint32(b, uint32(len(c.Facts))), c.Facts...)
+		b = be.AppendUint32(b, uint32(len(c.Facts)))
 	}
-	return append(append(append(b, c.Name...), c.Signal...), c.Value...)
+	b = append(append(b, c.Name...), c.Signal...)
+	return append(append(b, c.Value...), c.Facts...)
 }
 
 func (c *WorkflowChange) longFlags() (flags uint8) {
@@ -250,7 +253,8 @@ func (c *WorkflowChange) longFlags() (flags uint8) {
 	return flags
 }
 
-// decodeLong reads the fields of a long change, and returns what follows them.
+// decodeLong reads the fields of a long change, and returns the name, signal
+// and value.
 func (c *WorkflowChange) decodeLong(b []byte) (rest []byte, ok bool) {
 	if len(b) < workflowLongSize {
 		return nil, false
@@ -264,9 +268,9 @@ func (c *WorkflowChange) decodeLong(b []byte) (rest []byte, ok bool) {
 	if len(rest) < factsLenSize || uint64(be.Uint32(rest)) > uint64(len(rest)-factsLenSize) {
 		return nil, false
 	}
-	end := factsLenSize + int(be.Uint32(rest))
-	c.Facts = rest[factsLenSize:end:end]
-	return rest[end:], true
+	end := len(rest) - int(be.Uint32(rest))
+	c.Facts = rest[end:]
+	return rest[factsLenSize:end:end], true
 }
 
 // WorkflowChange decodes o.Workflow. It returns the zero value if there is

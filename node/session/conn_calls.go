@@ -18,6 +18,10 @@ import (
 // callBytesMax bounds the open calls of all connections together.
 const callBytesMax = 32 << 20
 
+// largeResultBytes is the size above which the result of a read needs room in
+// its connection's output.
+const largeResultBytes = 2 << 20
+
 // CallKind says what the driver is to do with a Call.
 type CallKind uint8
 
@@ -122,6 +126,12 @@ func (s *Sessions) OnCallResult(now clock.Reading, res *CallResult) {
 	s.conns.calls.bytes -= res.Call.size()
 	if c := s.conns.byID[res.Call.Conn]; c != nil {
 		c.calls--
+		// A worker may ask for many large steps at once. Queueing them all would
+		// delay its renewals, and get it disconnected as a slow consumer.
+		if len(res.Body) > largeResultBytes && res.Call.Method == "GET" && c.OutputFull() {
+			c.refuseCall(res.Call.ID, wire.CodeBackpressure, "this connection has not read its earlier answers yet: try again")
+			return
+		}
 		c.SendCallResult(&wire.CallResult{ID: res.Call.ID, Status: res.Status, Body: res.Body})
 	}
 }

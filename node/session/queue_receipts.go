@@ -3,6 +3,7 @@ package session
 import (
 	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/access"
+	"github.com/mortarmq/mortarmq/node/internal/steps"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/session/internal/shared"
 	"github.com/mortarmq/mortarmq/wire"
@@ -144,9 +145,9 @@ func (rs *receipts) ackWithResult(r request, payload []byte) {
 		return
 	}
 	topic := op.TopicID(x.TopicID)
-	switch {
-	case len(m.Result) > wire.MaxLargeValue, len(m.Result) > wire.MaxJobResult && rs.view.Settings().Version < feature.LargeValues:
-		r.refuse(wire.CodeMutationNotPackable, wire.ResultTooLarge(len(m.Result)))
+	switch limit := steps.ValueMax(rs.view.Settings().Version); {
+	case len(m.Result) > limit:
+		r.refuse(wire.CodeMutationNotPackable, wire.ResultAboveLimit(len(m.Result), limit))
 	case rs.broker.Damaged(topic, op.ResultsPartition):
 		r.refuse(wire.CodeInternal, rs.broker.Unreadable(topic, op.ResultsPartition, 0))
 	default:

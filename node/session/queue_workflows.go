@@ -1,7 +1,7 @@
 package session
 
 import (
-	"encoding/json"
+	"bytes"
 	"fmt"
 
 	"github.com/mortarmq/mortarmq/clock"
@@ -73,6 +73,17 @@ type workflowCall struct {
 	}
 }
 
+func (call *workflowCall) encodeResult() []byte {
+	var told []api.Step
+	if call.value != 0 {
+		told = []api.Step{*call.result.Step}
+		call.result.Step = &told[0]
+	}
+	var body bytes.Buffer
+	steps.Encode(&body, &call.result, told)
+	return bytes.TrimSpace(body.Bytes())
+}
+
 // workflowFlags has the flags that a request passes on to its op.
 var workflowFlags = [...]struct{ ofRequest, ofOp uint8 }{
 	{wire.FlagWorkflowSeal, op.WorkflowSeal},
@@ -109,12 +120,7 @@ func (ws *workflows) execute(r request, call *wire.Call) {
 	switch {
 	case action.UsesFacts(&change) && !r.hasVersion("a workflow with an edition, a question or the start of a step", feature.StepFacts):
 	case !ws.admitsCall(r):
-	case len(m.Facts) > wire.MaxStepFacts:
-		r.refuse(wire.CodeQuotaExceeded, "a workflow has at most 256 KiB of facts in one step")
-	case len(m.Value) > wire.MaxLargeValue && m.Action != wire.WorkflowStatus:
-		r.refuse(wire.CodeQuotaExceeded, textLargeValue)
-	case !change.Valid(), len(m.Value) > wire.MaxStepValue && ws.view.Settings().Version < feature.LargeValues:
-		r.refuse(wire.CodeQuotaExceeded, steps.TextValue)
+	case !ws.admitsSizes(r, &change):
 	case m.Flags&(wire.FlagWorkflowTimeout|wire.FlagWorkflowUntil) != 0 && change.Millis > wire.MaxLongDelayMillis:
 		r.refuse(wire.CodeQuotaExceeded, "a workflow has at most 400 days for one wait: wait several times")
 	case ws.broker.Damaged(topic, op.StepsPartition) && m.Action != wire.WorkflowWrite:
@@ -150,7 +156,28 @@ func (ws *workflows) reportCost(r request, callID uint64, m *wire.WorkflowReques
 	r.ok()
 }
 
-const textLargeValue = "a workflow has at most 512 KiB in one step: store the value elsewhere, and keep its address"
+// admitsSizes reports whether the value and the facts of a change are within
+// their limits, or else refuses it.
+func (ws *workflows) admitsSizes(r request, c *op.WorkflowChange) bool {
+	version := ws.view.Settings().Version
+	if c.Action == op.WorkflowWrite {
+		if why := steps.CheckChunks(version, c.Value); why != "" {
+			r.refuse(wire.CodeMalformedPayload, why)
+			return false
+		}
+	}
+	switch why := steps.CheckValue(version, c.Action, c.Value); {
+	case len(c.Facts) > wire.MaxStepFacts:
+		r.refuse(wire.CodeQuotaExceeded, "a workflow has at most 256 KiB of facts in one step")
+	case why != "":
+		r.refuse(wire.CodeQuotaExceeded, why)
+	case !c.Valid():
+		r.refuse(wire.CodeMalformedPayload, "the value is too long for this request of a workflow")
+	default:
+		return true
+	}
+	return false
+}
 
 func usesBranches(m *wire.WorkflowRequest) bool {
 	const flags = wire.FlagWorkflowHold | wire.FlagWorkflowCheck | wire.FlagWorkflowSetAside
@@ -533,7 +560,7 @@ func (ws *workflows) sendResult(c *clientConn, call *workflowCall) bool {
 		c.refuseCall(call.id, call.code, call.message)
 		return true
 	}
-	body, _ := json.Marshal(&call.result) // steps.Value has checked the only raw part
+	body := call.encodeResult()
 	ws.work.Copy(len(body))
 	c.SendCallResult(&wire.CallResult{ID: call.id, Status: statusOK, Body: body})
 	return true

@@ -6,6 +6,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/node/access"
 	"github.com/mortarmq/mortarmq/node/internal/limits"
+	"github.com/mortarmq/mortarmq/node/internal/steps"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
@@ -241,19 +242,23 @@ func (ts *topics) admitsOptions(r request, m *wire.Pub) bool {
 		r.refuse(code, why)
 		return false
 	}
-	return admitsIdentity(r, m)
+	return ts.admitsIdentity(r, m)
 }
 
 // admitsIdentity is admitsOptions for if_running and a signal.
-func admitsIdentity(r request, m *wire.Pub) bool {
+func (ts *topics) admitsIdentity(r request, m *wire.Pub) bool {
 	const (
 		textNoCancel = "if_running=cancel cancels a job, and this user lacks the right operate on this topic: ask the operator"
 		textNoSignal = "the publish has a signal, and this user lacks the right signal on this topic: ask the operator"
 	)
 	identity, err := joboption.IdentityOf(m)
+	tooLarge := steps.CheckValue(ts.view.Settings().Version, op.WorkflowSignal, identity.SignalValue)
 	switch topic := op.TopicID(m.TopicID); {
 	case err != nil:
 		r.refuse(wire.CodeMutationNotPackable, err.Error())
+		return false
+	case tooLarge != "":
+		r.refuse(wire.CodeMutationNotPackable, tooLarge)
 		return false
 	case identity.IfRunning == joboption.Cancel:
 		return r.permit(access.Operate, topic, textNoCancel)

@@ -132,7 +132,7 @@ type Identity struct {
 	Login string `json:"login"`
 	User  string `json:"user,omitempty"`
 	// May has what the caller may do with the topic of the request, or else
-	// with all topics: "watch" their numbers, "read" messages, "operate", and
-	// "publish" through the admin port.
+	// with all topics: "watch" their numbers, "read" messages, "operate",
+	// "signal" workflows, and "publish" through the admin port.
 	May []string `json:"may"`
 }

@@ -132,6 +132,13 @@ type Steps struct {
 	// HasForgotten says that this page leaves out a step or a set that may have
 	// had an effect, because the job was retried from an earlier step.
 	HasForgotten bool `json:"has_forgotten,omitempty"`
+
+	// CacheToken is on the first page, from format version 9 on. A reader that
+	// keeps all pages can send it later as the parameter cached.
+	CacheToken string `json:"cache_token,omitempty"`
+	// Incremental says that those pages are still valid. This page then leaves
+	// out Arguments, and the Items that were already final.
+	Incremental bool `json:"incremental,omitempty"`
 }
 
 // StatusEntry is one key of a workflow's status. Preview has the start of a

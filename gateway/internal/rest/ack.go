@@ -15,8 +15,9 @@ import (
 )
 
 // ackBytesMax bounds the body of an ack, a nack or an extend, which may have
-// results and logs.
-const ackBytesMax = 8 << 20
+// results and logs. Escaping all but ASCII makes a result up to three times as
+// long.
+const ackBytesMax = 16 << 20
 
 // ackBody is the body of an ack.
 type ackBody struct {

@@ -166,11 +166,11 @@ func (r request) forwardRaw() error {
 	if err := r.RoomForAnswer(); err != nil {
 		return err
 	}
-	var page json.RawMessage
+	var page endpoint.RawAnswer
 	if err := r.Caller.Send(r.Context(), endpoint.NewRequest(r.endpoint, r.adminArgs()), &page); err != nil {
 		return err
 	}
-	_ = r.Reply(http.StatusOK, jsonType, append(page, '\n')) // the caller has gone
+	_ = r.Reply(http.StatusOK, jsonType, append(bytes.TrimSpace(page), '\n')) // the caller has gone
 	return nil
 }
 

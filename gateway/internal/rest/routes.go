@@ -65,7 +65,7 @@ var handlers = map[*endpoint.Endpoint]handler{
 	endpoint.Step:        {serve: request.step, body: reflect.TypeFor[stepBody](), answer: reflect.TypeFor[workflow.Outcome]()},
 	endpoint.JobStatus:   {serve: request.jobStatus},
 	endpoint.Restart:     {serve: request.restart, body: reflect.TypeFor[restartBody](), answer: reflect.TypeFor[workflow.Outcome]()},
-	endpoint.Steps:       {serve: request.forwardPage},
+	endpoint.Steps:       {serve: request.forwardRaw},
 	endpoint.Children:    {serve: request.forwardPage},
 	endpoint.Workflows:   {serve: request.forwardRaw},
 	endpoint.Signal:      {serve: request.signal},

@@ -20,6 +20,7 @@ import (
 const (
 	// retryField tells an EventSource to reconnect after a second.
 	retryField = "retry: 1000\n\n"
+	keepAlive  = ":\n\n"
 	// A reader that took so long to accept its events may be far behind.
 	slowSend = 100 * time.Millisecond
 	// shortPageBytes is where a page is cut if memory is short.
@@ -184,9 +185,13 @@ func (s *streamReader) relayPage(ctx context.Context) error {
 	}
 
 	// Waiting for memory would let stalled readers delay this one.
-	if free := s.Limits.ReserveEvents(sizeOfEvents(page.Events)); free != nil {
+	size := sizeOfEvents(page.Events)
+	switch free := s.Limits.ReserveEvents(size); {
+	case free != nil:
 		defer free()
-	} else {
+	case len(page.Events[0].Value) > wire.MaxChunk: // too large for each reader to hold one
+		return s.awaitMemory(ctx, size)
+	default:
 		page = shortened(page)
 	}
 	s.at.Cursor = page.Cursor
@@ -199,6 +204,25 @@ func (s *streamReader) relayPage(ctx context.Context) error {
 		s.at.Wait = false
 	}
 	return err
+}
+
+// awaitMemory returns when a page of so many bytes would fit. The reader holds
+// no page meanwhile, and then reads it again.
+func (s *streamReader) awaitMemory(ctx context.Context, size int) error {
+	for service.Sleep(ctx, slowSend) {
+		if free := s.Limits.ReserveEvents(size); free != nil {
+			free()
+			return nil
+		}
+		select {
+		case <-s.quiet.C:
+			if err := s.send([]byte(keepAlive)); err != nil {
+				return err
+			}
+		default:
+		}
+	}
+	return context.Cause(ctx)
 }
 
 // awaitPage reads the next page, and meanwhile keeps the connection alive.
@@ -215,7 +239,7 @@ func (s *streamReader) awaitPage(ctx context.Context) (none api.StreamPage, _ er
 			if !s.hasBegun() {
 				continue
 			}
-			if err := s.send([]byte(":\n\n")); err != nil {
+			if err := s.send([]byte(keepAlive)); err != nil {
 				return none, err
 			}
 		}

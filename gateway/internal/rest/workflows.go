@@ -264,7 +264,7 @@ func (r request) changeWorkflow(step stepName, change workflowRequest) error {
 
 func (r request) signal() error {
 	var body api.Signal
-	if err := r.decode(&body); err != nil {
+	if err := r.decodeUpTo(ackBytesMax, &body); err != nil {
 		return err
 	}
 	args, err := endpoint.SignalArgs(r.topic, "", r.item, r.query.Get("name"), body)

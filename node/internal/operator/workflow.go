@@ -26,14 +26,15 @@ const (
 func (c *change) proposeSignal(q *inspect.Query) {
 	g, ok := c.node.Inspector().FindJobs(q, c.end)
 	s := q.Jobs.Signal
+	tooLarge := steps.CheckValue(c.view.Settings().Version, op.WorkflowSignal, s.Value)
 	switch err := wire.CheckStepName([]byte(s.Name)); {
 	case !ok:
 	case c.view.Settings().Version < feature.Workflows:
 		c.end(wire.CodeMetadataReadOnly, format.NeedsVersion("a signal", feature.Workflows))
 	case err != nil || len(s.ID) > signalIDMax:
 		c.end(wire.CodeMalformedPayload, "a signal has a name of 1 to 255 bytes without control characters, and an id of at most 128")
-	case len(s.Value) > wire.MaxStepValue:
-		c.end(wire.CodeQuotaExceeded, steps.TextValue)
+	case tooLarge != "":
+		c.end(wire.CodeQuotaExceeded, tooLarge)
 	}
 	if c.ended {
 		return

@@ -68,6 +68,9 @@ type State struct {
 	Wall        clock.WallMillis // Now, on the wall clock
 	TagOf       func(op.TopicID) wire.JobTag
 	SeesResults func(op.TopicID) bool // private_results does not hide them from the caller
+
+	// needsWholePage makes a page that lacks room TooLarge, instead of shorter.
+	needsWholePage bool
 }
 
 // isOwn reports whether an id is of a partition of the group.

@@ -30,17 +30,25 @@ const (
 )
 
 // page is the progress of a list that takes several turns.
-type page struct{ at, bytes int }
+type page struct {
+	at, bytes int
+	canEnd    bool // it has an item, so the next one may be left to another page
+}
 
-// reserve counts an item, and reports whether the answer has room for it.
+func (p *page) isFull() bool { return p.canEnd && p.bytes >= pageBytes }
+
+// reserve counts an item before it is copied, and reports whether the answer
+// has room for it.
 func (p *page) reserve(s *State, bytes int) bool {
+	if !s.Reserve(itemSize + bytes) {
+		if !p.canEnd || s.needsWholePage {
+			s.TooLarge()
+		}
+		return false
+	}
 	s.View.Work().Copy(bytes)
 	p.bytes += itemSize + bytes
-	if s.Reserve(itemSize + bytes) {
-		return true
-	}
-	s.TooLarge()
-	return false
+	return true
 }
 
 // findJob returns a job as the machine names it, or refuses.
@@ -57,62 +65,92 @@ func (s *State) findJob(id wire.JobID) (op.Origin, bool) {
 type Steps struct {
 	Job             wire.JobID
 	After, Max, Cut int
-	WithResults     bool // see api.Step.Child
+	WithResults     bool   // see api.Step.Child
+	Cached          string // the api.Steps.CacheToken of the pages that the caller has
 
-	page   page
-	named  api.Step               // the next one, once its own record was read
-	names  map[op.Sequence]string // of the place and the patches, by their records
-	answer api.Steps
+	known        workflows.CacheToken // Cached, if that is valid
+	page         page
+	hasArguments bool                   // or they are to be left out
+	named        api.Step               // the next one, once its own record was read
+	names        map[op.Sequence]string // of the place and the patches, by their records
+	answer       api.Steps
 }
 
 // Answer returns them in the order of recording.
 func (q *Steps) Answer(s *State) api.Steps {
-	if !s.Resumed {
-		q.page, q.named, q.answer = page{at: q.After}, api.Step{}, api.Steps{Items: []api.Step{}}
-		clear(q.names)
-	}
 	job, exists := s.findJob(q.Job)
-	if exists && q.After == 0 && !(q.addRestarts(s, job) && q.addReplay(s, job)) {
+	if !exists {
+		return api.Steps{}
+	}
+	// After a restart, the steps that an earlier turn has added are void.
+	restarts, arguments := s.View.Restarts(job)
+	if !s.Resumed || q.After == 0 && restarts != q.answer.Restarts {
+		q.begin(s, job, restarts)
+	}
+	if q.After == 0 && !(q.addArguments(s, arguments) && q.addReplay(s, job)) {
 		// Without these a worker would take the workflow for a new one.
 		if s.IsOverdue() {
 			s.Refuse(wire.CodeBackpressure, "the steps could not be read in time: try again")
 		}
 		return q.answer
 	}
-	for q.answer.Next = ""; exists; q.page.at++ {
+	for q.answer.Next = ""; ; q.page.at++ {
+		if q.known.Has(q.page.at) {
+			continue
+		}
 		step, ok := s.View.Step(job, q.page.at)
 		if !ok {
 			break
 		}
 		s.View.Work().Visit(1)
-		if len(q.answer.Items) >= q.Max || q.page.bytes >= pageBytes || s.Yield() || !q.add(s, job, &step) {
+		if len(q.answer.Items) >= q.Max || q.page.isFull() || s.Yield() || !q.add(s, job, &step) {
 			q.answer.Next = strconv.Itoa(q.page.at)
 			break
 		}
-		q.named = api.Step{}
+		q.named, q.page.canEnd = api.Step{}, q.page.bytes > 0
 	}
 	return q.answer
 }
 
-// addRestarts begins the first page of a restarted workflow, and reports
-// whether steps may follow.
-func (q *Steps) addRestarts(s *State, job op.Origin) bool {
-	count, seq := s.View.Restarts(job)
-	if count == q.answer.Restarts {
+// begin starts an empty page. Its token is made before any step is read, so a
+// step that changes while the caller reads the pages is sent again next time.
+func (q *Steps) begin(s *State, job op.Origin, restarts uint32) {
+	*q = Steps{Job: q.Job, After: q.After, Max: q.Max, Cut: q.Cut, WithResults: q.WithResults, Cached: q.Cached}
+	q.page.at, q.answer.Items = q.After, []api.Step{}
+	var current workflows.CacheToken
+	// Below that version, the next request may reach a node that rejects a token.
+	if q.Cut == 0 && s.View.Settings().Version >= feature.CachedSteps {
+		_, epoch, _ := s.View.Applied()
+		cached := workflows.ParseCacheToken(q.Cached)
+		current, q.answer.Incremental = s.View.Replays().CheckCache(job, workflows.CacheScope{Tag: s.Tag, Epoch: epoch}, cached)
+		if q.answer.Incremental {
+			q.known, q.hasArguments = cached, true
+		}
+	}
+	if q.After == 0 {
+		q.answer.Restarts, q.answer.CacheToken = restarts, current.String()
+	}
+}
+
+// addArguments adds those of a restart to the first page, and reports whether
+// steps may follow.
+func (q *Steps) addArguments(s *State, seq op.Sequence) bool {
+	if seq == 0 || q.hasArguments {
 		return true
 	}
 	rec, ok := s.ReadStep(seq)
 	if !ok {
 		return false
 	}
-	// Any steps that an earlier turn has added are from before the restart.
-	q.page, q.named, q.answer = page{}, api.Step{}, api.Steps{Items: []api.Step{}, Restarts: count}
-	if seq == 0 || q.Cut > 0 && len(rec.Value) > q.Cut {
-		return true
+	if q.Cut == 0 || len(rec.Value) <= q.Cut {
+		if !q.page.reserve(s, len(rec.Value)) {
+			return false
+		}
+		q.answer.Arguments = new(string)
+		*q.answer.Arguments, q.answer.ArgumentsEncoding = api.EncodeText(rec.Value)
 	}
-	q.answer.Arguments = new(string)
-	*q.answer.Arguments, q.answer.ArgumentsEncoding = api.EncodeText(rec.Value)
-	return q.page.reserve(s, len(*q.answer.Arguments))
+	q.hasArguments = true
+	return true
 }
 
 // addReplay adds the place and the patches to the first page, and reports
@@ -187,28 +225,36 @@ func (q *Steps) add(s *State, job op.Origin, view *machine.StepView) bool {
 	}
 	step.Name, step.Time, step.Signal, step.Facts = q.named.Name, q.named.Time, q.named.Signal, q.named.Facts
 	if view.Kind == machine.StepSignal {
+		if !q.page.reserve(s, len(step.Name)) {
+			return false
+		}
 		q.answer.Signals = append(q.answer.Signals, api.PendingSignal{Name: step.Name, Time: step.Time, SetAside: view.SetAside, Unasked: view.Unasked})
-		return q.page.reserve(s, len(step.Name))
+		return true
 	}
 
+	cut := q.Cut
+	if view.Kind == machine.StepStatus {
+		cut = statusCut
+	}
 	rec, ok := s.ReadStep(cmp.Or(view.ValueRecord, view.Set.MarkRecord))
+	value, _ := steps.Split(&rec)
+	size := len(step.Name) + len(rec.Key) + len(step.Signal) + len(step.Facts)
 	switch {
 	case !ok:
 		return false
 	case view.Kind == machine.StepSet:
-		mark, _ := steps.Split(&rec)
-		step.Mark = string(mark)
-		if q.WithResults && !q.addOnlyChild(s, job, &step) {
+		step.Mark = string(value)
+		if q.WithResults && !q.addOnlyChild(s, job, &step) || !q.page.reserve(s, size+len(step.Mark)) {
 			return false
 		}
-	case view.Kind == machine.StepStatus:
-		steps.SetValue(&step, &rec, statusCut)
+	case !q.page.reserve(s, size+steps.ValueSize(&step, value, cut)):
+		return false
 	default:
-		steps.SetValue(&step, &rec, q.Cut)
+		steps.SetValue(&step, &rec, cut)
 	}
 	switch {
 	case view.Kind == machine.StepStatus:
-		entry := api.StatusEntry{Key: step.Name, Version: view.Version, Time: step.Time, Value: step.Value, Preview: step.Preview}
+		entry := api.StatusEntry{Key: step.Name, Version: view.Version, Time: step.Time, Value: steps.Value(step.Value), Preview: step.Preview}
 		q.answer.Status = append(q.answer.Status, entry)
 	case view.Begun:
 		q.answer.Begun = append(q.answer.Begun, step)
@@ -217,7 +263,7 @@ func (q *Steps) add(s *State, job op.Origin, view *machine.StepView) bool {
 	default:
 		q.answer.Items = append(q.answer.Items, step)
 	}
-	return q.page.reserve(s, len(step.Name)+len(rec.Key)+len(step.Signal)+len(step.Facts)+cmp.Or(len(step.Preview), len(step.Value), len(rec.Value)))
+	return true
 }
 
 // addOnlyChild gives the page's next step its Child, if it should have one. It
@@ -228,12 +274,11 @@ func (q *Steps) addOnlyChild(s *State, job op.Origin, set *api.Step) bool {
 	}
 	for view := range s.View.Children(job, q.page.at, 0) {
 		s.View.Work().Visit(1)
-		child, bytes, ok := s.readChild(&view, resultBytesMax)
+		child, ok := q.page.readChild(s, &view, resultBytesMax)
 		if !ok || child.Preview != "" {
 			return ok
 		}
 		set.Child = &child
-		return q.page.reserve(s, bytes)
 	}
 	return true
 }
@@ -303,7 +348,7 @@ func (q *Children) Answer(s *State) api.Children {
 	for child := range s.View.Children(job, index, uint32(first)) {
 		s.View.Work().Visit(1)
 		q.page.at = int(child.Index)
-		isFull := len(q.answer.Items) >= q.Max || q.page.bytes >= pageBytes || q.page.at-q.After >= childrenVisitedMax
+		isFull := len(q.answer.Items) >= q.Max || q.page.isFull() || q.page.at-q.After >= childrenVisitedMax
 		if isFull || q.page.at > first && s.Yield() || !q.add(s, &child) {
 			q.answer.Next = strconv.Itoa(q.page.at)
 			break
@@ -318,19 +363,20 @@ func (q *Children) add(s *State, view *machine.ChildView) bool {
 	if q.Failed && !isFailure(view.State) {
 		return true
 	}
-	child, bytes, ok := s.readChild(view, q.Cut)
+	child, ok := q.page.readChild(s, view, q.Cut)
 	if !ok {
 		return false
 	}
 	q.answer.Items = append(q.answer.Items, child)
-	return q.page.reserve(s, bytes)
+	q.page.canEnd = true
+	return true
 }
 
 func isFailure(state wire.JobState) bool { return state == wire.JobDead || state == wire.JobCancelled }
 
-// readChild returns a child as the caller may see it, and the size of its
-// result or error. ok is that of ReadStep.
-func (s *State) readChild(view *machine.ChildView, cut int) (child api.Child, bytes int, ok bool) {
+// readChild returns a child as the caller may see it, if its record is at hand
+// and the page has room for it.
+func (p *page) readChild(s *State, view *machine.ChildView, cut int) (child api.Child, ok bool) {
 	hasFailed := isFailure(view.State)
 	child = api.Child{Index: view.Index, State: cmp.Or(view.State.String(), api.ChildLiving)}
 	if g, ok := s.View.Group(view.Job.Group); ok {
@@ -344,9 +390,12 @@ func (s *State) readChild(view *machine.ChildView, cut int) (child api.Child, by
 	}
 
 	rec, ok := s.ReadStep(view.Record)
+	if hasFailed {
+		cut = 0
+	}
 	switch start := steps.Preview(rec.Value, cut); {
-	case !ok:
-		return child, 0, false
+	case !ok, !p.reserve(s, cmp.Or(len(start), len(rec.Value))):
+		return child, false
 	case hasFailed:
 		child.Reason = view.Reason.String()
 		child.Error = cmp.Or(string(rec.Value), string(joberror.Of(view.State, view.Reason, wire.JobID{})))
@@ -356,5 +405,5 @@ func (s *State) readChild(view *machine.ChildView, cut int) (child api.Child, by
 		child.Result = new(string)
 		*child.Result, child.ResultEncoding = api.EncodeText(rec.Value)
 	}
-	return child, cmp.Or(len(child.Preview), len(rec.Value)), true
+	return child, true
 }

@@ -108,6 +108,7 @@ func (q *Workflows) add(s *State, first op.Origin) bool {
 
 	// One that does not fit ends the page. Only the first needs more room.
 	inner, isCut := *s, false
+	inner.needsWholePage = true
 	inner.TooLarge = func() {
 		isCut = true
 		if len(q.answer.Steps) == 0 {

@@ -19,7 +19,8 @@ package steps
 import (
 	"bytes"
 	"encoding/json"
-	"slices"
+	"errors"
+	"io"
 	"strconv"
 	"strings"
 	"unicode/utf8"
@@ -32,10 +33,6 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
-
-// TextValue refuses a value above wire.MaxStepValue.
-const TextValue = "a workflow has at most 64 KiB in a signal or a status, and below format version 7 in a step: " +
-	"store the value elsewhere, and keep its address"
 
 // factsHeader has the length of a record's facts, in decimal.
 const factsHeader = "facts"
@@ -55,7 +52,7 @@ func Content(o *op.Op) format.Record {
 	}
 	if len(c.Facts) > 0 {
 		rec.Headers = wire.AppendHeader(nil, factsHeader, strconv.AppendInt(nil, int64(len(c.Facts)), 10))
-		rec.Value = slices.Concat(rec.Value, c.Facts)
+		rec.Value = o.Workflow[len(o.Workflow)-len(rec.Value)-len(c.Facts):] // the change ends with both
 	}
 	return rec
 }
@@ -140,7 +137,7 @@ func SetName(step *api.Step, rec *format.Record) {
 }
 
 // SetValue adds to a step what its ValueRecord has. A value of more than cut
-// bytes becomes a preview.
+// bytes becomes a preview. Any other is Unparsed.
 func SetValue(step *api.Step, rec *format.Record, cut int) {
 	if step.Winner != nil {
 		step.Winner.Name = string(rec.Key)
@@ -148,7 +145,7 @@ func SetValue(step *api.Step, rec *format.Record, cut int) {
 	value, _ := Split(rec)
 	switch start := Preview(value, cut); {
 	case step.State == api.StepBegun, step.Winner != nil && step.Winner.Kind == api.StepSet:
-	case step.Kind == api.StepValue && step.State != api.StepDone:
+	case hasError(step):
 		step.Error = &api.StepError{}
 		if json.Unmarshal(value, step.Error) != nil { // from a faulty client
 			step.Error.Message = string(value)
@@ -156,9 +153,19 @@ func SetValue(step *api.Step, rec *format.Record, cut int) {
 	case start != "":
 		step.Preview = start
 	default:
-		step.Value = Value(value)
+		step.Value = Unparsed(value)
 	}
 }
+
+// ValueSize returns how many bytes SetValue adds to a step for a value.
+func ValueSize(step *api.Step, value []byte, cut int) int {
+	if cut == 0 || hasError(step) {
+		return len(value)
+	}
+	return min(len(value), cut+len("…"))
+}
+
+func hasError(step *api.Step) bool { return step.Kind == api.StepValue && step.State != api.StepDone }
 
 // Preview returns the start of a value that is longer than cut, or else "". A
 // cut of 0 is none.
@@ -175,6 +182,32 @@ func Value(value []byte) json.RawMessage {
 	if len(value) == 0 || json.Valid(value) && utf8.Valid(value) {
 		return bytes.Clone(value)
 	}
-	text, _ := json.Marshal(string(value)) // a string cannot fail
+	// Escapes can make it six times as long, and a page must fit into a frame.
+	text, _ := json.Marshal(string(value[:min(len(value), wire.MaxLargeValue)])) // a string cannot fail
 	return text
+}
+
+// Unparsed is Value for a step that goes through Encode. That parses the value
+// anyway, and for a page it does so outside the node's turn.
+func Unparsed(value []byte) json.RawMessage {
+	if !utf8.Valid(value) {
+		return Value(value)
+	}
+	return bytes.Clone(value)
+}
+
+// Encode writes the JSON of an answer that contains the steps in lists. If one
+// of their values is no JSON, it replaces that as Value does.
+func Encode(w io.Writer, answer any, lists ...[]api.Step) {
+	enc := json.NewEncoder(w)
+	enc.SetEscapeHTML(false)
+	if _, isMalformed := errors.AsType[*json.MarshalerError](enc.Encode(answer)); !isMalformed {
+		return
+	}
+	for _, list := range lists {
+		for i := range list {
+			list[i].Value = Value(list[i].Value)
+		}
+	}
+	_ = enc.Encode(answer) // the reader has gone
 }

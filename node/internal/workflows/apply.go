@@ -22,6 +22,8 @@ const (
 	TextWorkflowGroup    = "only the default group of a queue has workflows"
 
 	textLargeWorkflowBytes = "a workflow has at most 8 MiB of values in its steps and taken signals: store large ones elsewhere"
+	textWorkflowTotal      = "a workflow has at most 32 MiB of values in its steps and taken signals: store large ones elsewhere"
+	textLargeSignals       = "a workflow has at most 1024 waiting signals, with 16 MiB of values above 64 KiB: send this one when it has taken some"
 	textRestartableSteps   = "a workflow has at most 1024 steps, sets and waits: call restart before that, and the job begins anew without them"
 	textWaitingSignals     = "a workflow has at most 1024 waiting signals, with 4 MiB of values: send this one when it has taken some"
 	textStatusKeys         = "a workflow has at most 256 keys in its status: use fewer, and overwrite them"
@@ -227,15 +229,21 @@ func (x *workflowOp) mayRequireNewerWorker() bool {
 // hasRule reports whether the log has a rule of package feature.
 func (x *workflowOp) hasRule(rule uint8) bool { return x.t.host.Version() >= rule }
 
-// waitingSignals counts the signals that no wait has taken.
-func (x *workflowOp) waitingSignals() (signals, bytes int) {
+// waitingSignals counts the signals that no wait has taken. Those above
+// wire.MaxStepValue are large, and exist since version 9.
+func (x *workflowOp) waitingSignals() (signals, smallBytes, largeBytes int) {
 	for _, s := range x.t.stepsOf(&x.w) {
-		if s.isUntakenSignal() {
-			signals++
-			bytes += int(s.bytes())
+		if !s.isUntakenSignal() {
+			continue
+		}
+		signals++
+		if s.bytes() > wire.MaxStepValue {
+			largeBytes += int(s.bytes())
+		} else {
+			smallBytes += int(s.bytes())
 		}
 	}
-	return signals, bytes
+	return signals, smallBytes, largeBytes
 }
 
 // admits reports whether the workflow may grow by so many steps and bytes of
@@ -247,11 +255,14 @@ func (x *workflowOp) admits(steps, bytes int) bool {
 	if x.hasRule(feature.LargeValues) {
 		bytesMax, textBytes, textSteps = wire.MaxLargeWorkflowBytes, textLargeWorkflowBytes, textRestartableSteps
 	}
+	if x.hasRule(feature.LargerValues) {
+		bytesMax, textBytes = wire.MaxWorkflowTotal, textWorkflowTotal
+	}
 	// Waiting signals have their own limit, so that no sender can kill the job.
 	if x.hasRule(feature.SignalLimits) && (steps > x.t.limits.Steps || bytes > bytesMax) {
-		signals, signalBytes := x.waitingSignals()
+		signals, smallBytes, largeBytes := x.waitingSignals()
 		steps -= signals
-		bytes -= signalBytes
+		bytes -= smallBytes + largeBytes
 	}
 	switch {
 	case steps > x.t.limits.Steps:
@@ -332,7 +343,7 @@ func (x *workflowOp) countBytes() {
 		return
 	}
 	x.w.valueBytes -= x.step.bytes()
-	x.step.size = uint16((bytes + sizeUnit - 1) / sizeUnit)
+	x.step.setBytes(bytes)
 	x.w.valueBytes += x.step.bytes()
 }
 
@@ -383,7 +394,7 @@ func (x *workflowOp) beginStep() {
 		x.res.Deduplicated = true
 	case x.admits(1, 0):
 		x.movePlace(placeEnd, x.index)
-		x.storeStep(StepSpawning)
+		x.storeStep(stepBegun)
 	}
 }
 
@@ -508,13 +519,18 @@ func (x *workflowOp) admitsSignal(isTaken, isAwaited bool) bool {
 	if !x.hasRule(feature.SignalLimits) || isTaken {
 		return x.admits(1, len(x.Value))
 	}
-	signalsMax, bytesMax := x.t.limits.Signals, wire.MaxWorkflowBytes
+	signals, smallBytes, largeBytes := x.waitingSignals()
+	signalsMax := x.t.limits.Signals
+	room, reserve, text := wire.MaxWorkflowBytes-smallBytes, wire.MaxWorkflowBytes/16, textWaitingSignals
+	if len(x.Value) > wire.MaxStepValue { // a few uploads must not keep out a small "stop"
+		room, reserve, text = wire.MaxLargeSignalsBytes-largeBytes, wire.MaxWorkflowValue, textLargeSignals
+	}
 	if isAwaited { // signals that nobody wants must not keep this one out
 		signalsMax += (signalsMax + 15) / 16
-		bytesMax += bytesMax / 16
+		room += reserve
 	}
-	if signals, bytes := x.waitingSignals(); signals >= signalsMax || bytes+len(x.Value) > bytesMax {
-		x.refuse(WorkflowAtLimit, textWaitingSignals)
+	if signals >= signalsMax || len(x.Value) > room {
+		x.refuse(WorkflowAtLimit, text)
 		return false
 	}
 	return x.hasRoom()

@@ -4,8 +4,10 @@ package workflows
 
 import (
 	"iter"
+	"math"
 
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
 )
 
 // StepKind says what a step of a workflow is.
@@ -29,13 +31,17 @@ type StepState uint8
 // The states. Their numbers are in checkpoints. Those from StepDone on are
 // final.
 const (
-	StepSpawning StepState = iota // a set that is not sealed; since version 9, a step that has only begun
+	StepSpawning StepState = iota // a set that is not sealed
 	StepWaiting                   // also an untaken signal, a step with attempts left, and a set of which no handler was told
 	StepFailed                    // a step that is out of attempts; or such a set with failed children, for which it is not stored
 	StepDone
 	StepTimedOut
 	StepCaught // it has failed, and its handler has gone on; since version 7
 )
+
+// stepBegun is the first state of a StepValue whose start is recorded. It shares
+// its number with the first state of a set. Since version 9.
+const stepBegun = StepSpawning
 
 // step is a row of tables.steps. Its name and value are in its record.
 type step struct {
@@ -48,7 +54,7 @@ type step struct {
 	// backoff, the arrival of a signal, or forever.
 	at     Time
 	narrow uint16
-	size   uint16 // of its value and facts, in sizeUnit; 0 below version 7
+	size   uint16 // of its value and facts (see setBytes); 0 below version 7
 	kind   StepKind
 	state  StepState
 	marks  stepMarks
@@ -111,11 +117,32 @@ func (s *step) senderID() uint64    { return s.as(StepSignal).wide }
 func (s *step) version() uint32     { return uint32(s.as(StepStatus).wide) }
 func (s *step) setVersion(v uint32) { s.as(StepStatus).wide = uint64(v) }
 
-// sizeUnit lets the size of any value fit into the spare bytes of its row.
-const sizeUnit = 16
+// These units let the size of any value fit into two bytes of its row.
+const (
+	sizeUnit      = 16
+	largeSizeUnit = 128
+
+	_ uint16 = (wire.MaxWorkflowValue + wire.MaxStepFacts) / largeSizeUnit
+)
 
 // bytes returns what a row of version 7 adds to workflowRow.valueBytes.
-func (s *step) bytes() uint32 { return uint32(s.size) * sizeUnit }
+func (s *step) bytes() uint32 {
+	if s.has(stepLarge) {
+		return uint32(s.size) * largeSizeUnit
+	}
+	return uint32(s.size) * sizeUnit
+}
+
+// setBytes rounds n up to the smallest unit in which it fits.
+func (s *step) setBytes(n int) {
+	unit := sizeUnit
+	s.marks &^= stepLarge
+	if n > math.MaxUint16*sizeUnit {
+		unit = largeSizeUnit
+		s.marks |= stepLarge
+	}
+	s.size = uint16((n + unit - 1) / unit)
+}
 
 func (s *step) has(mark stepMarks) bool { return s.marks&mark != 0 }
 
@@ -126,7 +153,7 @@ func (s *step) isAvailableSignal() bool { return s.isUntakenSignal() && !s.has(s
 
 // hasOnlyBegun reports whether the start of a step's function is recorded, but
 // no outcome.
-func (s *step) hasOnlyBegun() bool { return s.kind == StepValue && s.state == StepSpawning }
+func (s *step) hasOnlyBegun() bool { return s.kind == StepValue && s.state == stepBegun }
 
 // isNamed reports whether a handler's call finds the row by its name.
 func (s *step) isNamed() bool {
@@ -145,8 +172,9 @@ const (
 	stepForgotten                       // by a WorkflowForget; the row stays, so that others keep their numbers
 	stepPatched                         // a patch whose answer is true; this mark and the next are of version 8
 	stepWaived                          // a patch for which a run need not ask
-	stepQuestion                        // a wait that takes only a signal that arrives while it is open; this mark and the next are of version 9
+	stepQuestion                        // a wait that takes only a signal that arrives while it is open; this mark and the later ones are of version 9
 	stepUnasked                         // a signal that has missed its question, and that no wait takes
+	stepLarge                           // its size is in largeSizeUnit
 )
 
 // stepsOf returns the steps of a workflow with their numbers. The caller does

@@ -178,6 +178,7 @@ func (r Replays) Hold(job op.Origin) (HoldView, bool) {
 
 type replays interface {
 	Replay(job op.Origin) ReplayView
+	CheckCache(job op.Origin, scope CacheScope, cached CacheToken) (current CacheToken, isValid bool)
 	IsChecked(job op.Origin) bool
 	HasFacts(job op.Origin) bool
 	Hold(job op.Origin) (HoldView, bool)

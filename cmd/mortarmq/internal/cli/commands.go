@@ -144,7 +144,7 @@ func commands() []command {
 			details: "With filters: changed.\nIts waits go on. If its code no longer fits its steps, it is held, and can then proceed."},
 		{name: "jobs signal", args: "QUEUE [JOB] SIGNAL [VALUE]", summary: "send a signal to a workflow", run: withAdmin(jobsSignal), flags: jobsSignalFlags,
 			columns: columnList("job deduplicated"),
-			details: "VALUE is JSON. The signal is kept until the job waits for it."},
+			details: "VALUE is JSON, or - to read it from standard input. The signal is kept until the job waits for it."},
 		{name: "explain", args: "TOPIC PARTITION [--group G]", summary: "explain what blocks a partition", run: withAdmin(explain), flags: explainFlags,
 			columns: columnList("key value")},
 		{name: "dlq list", args: "TOPIC", summary: "list dead letters with reason and origin", run: withAdmin(dlqList), flags: dlqListFlags,

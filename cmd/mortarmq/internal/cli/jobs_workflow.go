@@ -5,7 +5,9 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"io"
 	"slices"
+	"strings"
 
 	"github.com/spf13/pflag"
 
@@ -13,6 +15,7 @@ import (
 	"github.com/mortarmq/mortarmq/client/admin"
 	"github.com/mortarmq/mortarmq/internal/endpoint"
 	"github.com/mortarmq/mortarmq/internal/unexported"
+	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
@@ -228,6 +231,24 @@ func jobsSignalFlags(f *pflag.FlagSet, c *call) {
 	f.Func("id", "a second signal with this `id` is dropped, so the command is safe to repeat", setName(&o.signalID))
 }
 
+// signalValue reads stdin for "-", because a large value does not fit into an
+// argument.
+func signalValue(arg string, stdin io.Reader) (json.RawMessage, error) {
+	if arg != "-" {
+		stdin = strings.NewReader(arg)
+	}
+	value, err := io.ReadAll(io.LimitReader(stdin, wire.MaxSignalBody))
+	switch {
+	case err != nil:
+		return nil, err
+	case len(value) == wire.MaxSignalBody:
+		return nil, usagef("the value of a signal has at most 4 MiB")
+	case !json.Valid(value):
+		return nil, usagef(`the value must be JSON, such as 17, '"text"' or '{"by": "door"}'`)
+	}
+	return value, nil
+}
+
 func jobsSignal(ctx context.Context, c *call, a *admin.Client) error {
 	o := c.values.(*jobsOptions)
 	id, rest := "", c.args[1:]
@@ -239,9 +260,9 @@ func jobsSignal(ctx context.Context, c *call, a *admin.Client) error {
 	}
 	signal := api.Signal{Name: rest[0], ID: o.signalID}
 	if len(rest) == 2 {
-		signal.Value = json.RawMessage(rest[1])
-		if !json.Valid(signal.Value) {
-			return usagef(`the value must be JSON, such as 17, '"text"' or '{"by": "door"}'`)
+		var err error
+		if signal.Value, err = signalValue(rest[1], c.Stdin); err != nil {
+			return err
 		}
 	}
 	sent, err := a.SignalJob(ctx, c.args[0], id, signal, client.JobOptions{Name: o.name})

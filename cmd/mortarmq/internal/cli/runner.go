@@ -82,7 +82,7 @@ func (r *runner) run(ctx context.Context, d *client.Delivery, cmd *exec.Cmd) err
 	err := command.Run(ctx)
 	if err == nil && r.results {
 		result, size := output.take()
-		if size > wire.MaxLargeValue {
+		if size > wire.MaxWorkflowValue {
 			return r.failure(d, errors.New(wire.ResultTooLarge(size)), wire.ResultTooLarge(size))
 		}
 		return d.SetLargeResult(result)

@@ -47,7 +47,7 @@ func workFlags(f *pflag.FlagSet, c *call) {
 		"end a request, or a command and its process group, after this long, such as 10m, and retry its job; 0 means no limit")
 	f.Var((*units.DurationFlag)(&o.lease), "lease", "how long jobs stay with this worker if it dies; it does not limit a command; 0 means delivery_lease_ms")
 	f.BoolVar(&o.untilEnd, "until-end", false, "exit when the queue has no job left")
-	f.BoolVar(&o.result, "result", false, "store the standard output, or the body of the answer to --url, as the job's result; more than 512 KiB fails the job")
+	f.BoolVar(&o.result, "result", false, "store the standard output, or the body of the answer to --url, as the job's result; more than 4 MiB fails the job")
 	f.StringVar(&o.url, "url", "", "POST each job to this URL, in place of a command")
 	o.rejectExit = rejectExitFlag(f)
 	o.rejectStatus = &codeList{lowest: 300, highest: 599, example: "400,410-422"}
@@ -309,7 +309,7 @@ func (b *resultBuffer) Write(p []byte) (int, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.size += len(p)
-	b.kept = append(b.kept, p[:min(len(p), wire.MaxLargeValue-len(b.kept))]...)
+	b.kept = append(b.kept, p[:min(len(p), wire.MaxWorkflowValue-len(b.kept))]...)
 	return len(p), nil
 }
 

@@ -132,12 +132,12 @@ func (e *Endpoint) Post(ctx context.Context, queue string, d *client.Delivery) e
 
 // setResult fails unless the body is whole, and fits a result.
 func setResult(d *client.Delivery, body io.Reader) error {
-	result, err := io.ReadAll(io.LimitReader(body, wire.MaxLargeValue+1))
+	result, err := io.ReadAll(io.LimitReader(body, wire.MaxWorkflowValue+1))
 	switch {
 	case err != nil:
 		return fmt.Errorf("the body of the answer is cut off: %w", err)
-	case len(result) > wire.MaxLargeValue:
-		return fmt.Errorf("the body of the answer has more than the %d bytes that a result may have", wire.MaxLargeValue)
+	case len(result) > wire.MaxWorkflowValue:
+		return fmt.Errorf("the body of the answer has more than the %d bytes that a result may have", wire.MaxWorkflowValue)
 	}
 	return d.SetLargeResult(result)
 }

@@ -1,0 +1,114 @@
+package workflows
+
+// This file tells whether the steps that a worker has cached are still valid
+// (workflows.md, "Cached steps"). Nothing of it is stored.
+
+import (
+	"encoding/base64"
+	"math/bits"
+
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// CacheToken names the rows of a workflow that a reader need not get again. The
+// zero value names none, and is never valid.
+type CacheToken struct {
+	digest uint64 // of those rows, their workflow and a CacheScope
+	rows   []byte // a bit for each
+}
+
+const cacheDigestSize = 8
+
+// ParseCacheToken is the inverse of String. Any other text gives a token that
+// is not valid.
+func ParseCacheToken(text string) CacheToken {
+	b, err := base64.RawURLEncoding.DecodeString(text)
+	if err != nil || len(b) < cacheDigestSize {
+		return CacheToken{}
+	}
+	return CacheToken{be.Uint64(b), b[cacheDigestSize:]}
+}
+
+// String returns "" for the zero value.
+func (c CacheToken) String() string {
+	if c.digest == 0 {
+		return ""
+	}
+	return base64.RawURLEncoding.EncodeToString(append(be.AppendUint64(nil, c.digest), c.rows...))
+}
+
+// Has reports whether the token names a row.
+func (c CacheToken) Has(index int) bool {
+	return index/8 < len(c.rows) && c.rows[index/8]&(1<<(index%8)) != 0
+}
+
+// CacheScope is a queue under one leader. Only there does the sequence of a
+// record stand for its value: a restore or a promotion can lose records, and
+// give their sequences to others.
+type CacheScope struct {
+	Tag   wire.JobTag
+	Epoch op.Epoch
+}
+
+// CheckCache returns the token for a workflow's steps as they are now, and
+// reports whether the rows of an earlier token are unchanged.
+func (t *tables) CheckCache(job op.Origin, scope CacheScope, cached CacheToken) (current CacheToken, isValid bool) {
+	w, ok := t.workflow(job)
+	if !ok || t.isRestarting(&w) {
+		return CacheToken{}, false
+	}
+	t.work.Visit(int(w.steps) / entriesPerVisit)
+	rows := make([]byte, (w.steps+7)/8)
+	var ofStable, ofCached, forgotten uint64
+	for index, s := range t.stepsOf(&w) {
+		if s.has(stepForgotten) {
+			forgotten++
+			continue
+		}
+		digest := s.digest()
+		if cached.Has(int(index)) {
+			ofCached = mix(ofCached, digest)
+		}
+		if s.isStable(index == w.waitsFor) {
+			ofStable = mix(ofStable, digest)
+			rows[index/8] |= 1 << (index % 8)
+		}
+	}
+	r, _ := t.restarts.Get(w.id.key())
+	if ofStable == 0 && r.arguments == 0 {
+		return CacheToken{}, false
+	}
+
+	// A reader also keeps the open calls, and is never told to delete one. So
+	// whatever removes a call must change the digest.
+	var common uint64
+	for _, n := range [...]uint64{uint64(scope.Tag), uint64(scope.Epoch), uint64(w.id.lane), uint64(w.id.seq), uint64(r.count), uint64(r.arguments), forgotten} {
+		common = mix(common, n)
+	}
+	return CacheToken{mix(common, ofStable), rows}, cached.digest == mix(common, ofCached)
+}
+
+// isStable reports whether a row is a call, or the signal of one, that is not
+// expected to change. If it does change, its reader fetches all steps again.
+func (s *step) isStable(isAwaited bool) bool {
+	if s.state < StepDone || s.kind == StepStatus || s.kind == StepPatch {
+		return false
+	}
+	// A wait that has woken its job gets an order from the next run.
+	return s.order != 0 || !isAwaited && !s.has(stepAwaited)
+}
+
+// digest changes with whatever a page tells of a final row.
+func (s *step) digest() uint64 {
+	marks := s.marks &^ (stepAwaited | stepNotified)
+	return mix(mix(mix(s.name, uint64(s.record)), uint64(s.at)), uint64(s.order)<<32|uint64(marks)<<8|uint64(s.state))
+}
+
+// mix adds n to a digest. It need not be cryptographic, because a forged token
+// only hides steps from its own sender.
+func mix(digest, n uint64) uint64 {
+	const goldenRatio = 0x9E3779B97F4A7C15
+	high, low := bits.Mul64(digest^n, goldenRatio)
+	return high ^ low
+}
