@@ -18,11 +18,11 @@ from typing import Any
 
 import pytest
 
+from mortarmq import _clock
 from mortarmq._loop import run_now
 from mortarmq._registry import Registry
 from mortarmq._testing import steps
-from mortarmq._worker import legacy_search
-from mortarmq._workflows import run, sequencer, waits
+from mortarmq._workflows import run, sequencer
 from mortarmq._workflows.legacy import replay
 
 REQUEST_SECONDS_MAX = 0.002
@@ -120,7 +120,6 @@ class Clock(selectors.SelectSelector):
         patch.setattr(replay.Replay, "_have_stopped", have_really_stopped)
         for name, method in ("io", io), ("save", save), ("pause", pause):
             patch.setattr(run.Run, name, method)
-        for module in legacy_search, replay, run, sequencer, waits:
-            patch.setattr(module, "time", SimpleNamespace(monotonic=self.monotonic, time=time.time))
+        patch.setattr(_clock, "time", SimpleNamespace(monotonic=self.monotonic))
         patch.setattr(steps, "_now", now)
         patch.setattr(Registry, "finish", lambda _, call: clock.finish(call))

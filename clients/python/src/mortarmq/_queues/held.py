@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Any, Literal, TypeAlias
 
+from .._clock import virtual_time
 from .._edition import Rule, Rules
 from .._job import JobCancelled, is_among, is_mistake
 from .._strict import Strictness
@@ -85,6 +86,8 @@ class HeldJob:
     patience = 1.0
     #: The run only tries whether it gets back to its place, and ends there.
     is_trial = False
+    #: Its backend is that of `App.simulate`, which answers on the caller's thread.
+    is_simulated = False
     #: While a checked run replays, the calls that would write its lines of `job.log`.
     withheld: deque[Callable[[], None]] | None = None
     #: A checked run is suspended, and its handler has not ended yet.
@@ -243,7 +246,10 @@ class HeldJob:
         # The event is made late, because most handlers never need it.
         woken = self._woken = self._woken or threading.Event()
         self.raise_if_cancelled()
-        woken.wait(seconds)
+        if virtual := virtual_time.get():
+            virtual.sleep(seconds)
+        else:
+            woken.wait(seconds)
         self.raise_if_cancelled()
 
     def wake(self) -> None:

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import time
-
+from .._clock import timeout_clock
 from .._strict import Strictness
 
 # A step that began within this share of the timeout has had nearly all of it.
@@ -16,25 +15,25 @@ class Timeout:
     def __init__(self, seconds: float) -> None:
         self.seconds = seconds
         self.is_per_step = False
-        self._began = time.monotonic()
+        self._began = timeout_clock()
         self._running: dict[str, float] = {}  # when each step began
         self._longest = 0.0  # of the steps that have ended
 
     def left(self) -> float:
-        return self._began + self.seconds - time.monotonic()
+        return self._began + self.seconds - timeout_clock()
 
     def renew(self) -> None:
-        self._began = time.monotonic()
+        self._began = timeout_clock()
 
     def begin_step(self, name: str, strictness: Strictness) -> None:
-        self._running[name] = now = time.monotonic()
+        self._running[name] = now = timeout_clock()
         if self.is_per_step:
             self._began = now
         elif 0 < (left := self.left()) < self._longest:
             self.warn(strictness, name, left)
 
     def end_step(self, name: str) -> None:
-        now = time.monotonic()
+        now = timeout_clock()
         self._longest = max(self._longest, now - self._running.pop(name, now))
         if self.is_per_step:
             self._began = now

@@ -8,10 +8,10 @@ each delay or hurry one saved call near a new call. A change stays if fewer call
 from __future__ import annotations
 
 import contextlib
-import time
 from collections.abc import Generator, Iterator
 from dataclasses import replace
 
+from .._clock import monotonic
 from .._job import JobCancelled, Suspended
 from .._queues.held import CancelReason, HeldJob, running_task
 from .._queues.log import RunLog
@@ -87,9 +87,9 @@ class _Search:
         self, timing: Timing, best: Trace
     ) -> Generator[Probe, None, tuple[Timing, Trace] | None]:
         """Return the first change of one call that misses fewer calls."""
-        ends = time.monotonic() + _WAITS_MAX * self._patience
+        ends = monotonic() + _WAITS_MAX * self._patience
         for call, is_early in self._suspects(best):
-            if time.monotonic() > ends:
+            if monotonic() > ends:
                 break
             trace = Trace()
             yield self._probe(_change(timing, call, is_early, best.missed), trace)

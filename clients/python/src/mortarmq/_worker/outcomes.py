@@ -91,7 +91,7 @@ def _log(
     names = job.names
     # The job must be settled even if a handler or a filter of the log raises.
     try:
-        if job.task and error:
+        if job.task and error and not job.is_simulated:
             # The last attempt may be a day away.
             is_early = is_failure and job.strictness.is_strict and is_new_kind(job.task, error)
             if is_early or level >= logging.ERROR:

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import threading
-import time
 from collections import deque
 from collections.abc import Callable, Coroutine, Generator
 from typing import Any
 
+from .._clock import monotonic
 from .._errors import NEEDS_STREAMS
 from .._job import JobCancelled, Reject, mistake
 from .._limits import CHUNK_BYTES_MAX, SMALL_VALUE_BYTES_MAX
@@ -84,7 +84,7 @@ def check_writable(job: HeldJob) -> None:
 
 def note_write(job: HeldJob) -> None:
     task = asyncio._get_running_loop() and asyncio.current_task()
-    job.last_write = (task or threading.get_ident(), time.monotonic())
+    job.last_write = (task or threading.get_ident(), monotonic())
 
 
 def send_chunk(job: HeldJob, chunk: bytes) -> Written:
@@ -146,7 +146,7 @@ class Chunks:
         branch, wrote_at = run.job.last_write
 
         def has_finished() -> bool:
-            is_over = branch in self._calling or time.monotonic() > wrote_at + _PAUSE_SECONDS
+            is_over = branch in self._calling or monotonic() > wrote_at + _PAUSE_SECONDS
             return is_over or not run.branches.is_busy(branch)
 
         await run.until(has_finished)

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import logging
 from collections.abc import Callable, Sized
+from contextvars import Context
 
+from .._clock import virtual_time
 from .._loop import io_loop, note
 from .._queues.held import HeldJob
 
@@ -27,7 +30,9 @@ class Grace:
         self._has_cancelled = False
 
     def start(self) -> None:
-        io_loop().call_soon_threadsafe(self._tick)
+        virtual = virtual_time.get()
+        if loop := virtual.loop if virtual else io_loop():
+            loop.call_soon_threadsafe(self._tick, context=Context())
 
     def _tick(self) -> None:
         if not self._is_running():
@@ -39,7 +44,7 @@ class Grace:
             self._has_cancelled, self._seconds_left = True, GRACE_SECONDS
         if not self._working:
             self._seconds_left -= _TICK_SECONDS
-        io_loop().call_later(_TICK_SECONDS, self._tick)
+        asyncio.get_running_loop().call_later(_TICK_SECONDS, self._tick)
 
     def _cancel(self) -> bool:
         """Report whether the handler is of a kind that can be cancelled."""

@@ -6,12 +6,12 @@ import asyncio
 import contextlib
 import math
 import threading
-import time
 from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from contextvars import ContextVar
 from functools import partial
 from typing import Any, TypeVar
 
+from .._clock import monotonic, timeout_clock
 from .._errors import MortarMQError, UnavailableError, is_too_old, reason_of
 from .._job import JobCancelled, Reject, RetryLater, Suspended
 from .._loop import Reply, block_on, on_io_loop
@@ -41,12 +41,12 @@ _QUIET_TURNS = 4
 running_step: ContextVar[inside_step | None] = ContextVar("mortarmq_step", default=None)
 
 
-#: When the running step's own timeout ends, on the monotonic clock.
+#: When the running step's own timeout ends, on `timeout_clock`.
 step_deadline: ContextVar[float] = ContextVar("mortarmq_deadline", default=math.inf)
 
 
 def step_time_left() -> float:
-    return step_deadline.get() - time.monotonic()
+    return step_deadline.get() - timeout_clock()
 
 
 def step_name(owner: object) -> str:
@@ -154,11 +154,16 @@ class Run:
         return answer
 
     async def io(self, call: Coroutine[Any, Any, T]) -> T:
+        if self.job.is_simulated:
+            return await call
         return await on_io_loop(call) if self.is_awaited() else block_on(call)
 
     async def pause(self) -> None:
         sleep = asyncio.sleep(max(_POLL_SECONDS, len(self.calls) / _POLLS_PER_SECOND_MAX))
-        await (sleep if self.is_awaited() else self.io(sleep))
+        if self.is_awaited():
+            await sleep
+        else:
+            block_on(sleep)
 
     async def until(self, holds: Callable[[], bool]) -> None:
         while True:
@@ -243,11 +248,11 @@ class Run:
         return None
 
     def now(self) -> float:
-        return time.monotonic()
+        return monotonic()
 
     def duration_since(self, began: float) -> JSON:
         """Return the field for the time that a step's function has taken, if the broker has it."""
-        millis = math.ceil((time.monotonic() - began) * 1000)
+        millis = math.ceil((monotonic() - began) * 1000)
         return {"duration_ms": millis} if self.job.keeps_place else {}
 
     def reset_failures(self) -> None:
@@ -281,12 +286,12 @@ class Run:
 
     async def persist(self, send: Callable[[], Awaitable[JSON]]) -> JSON:
         """Repeat a request through an outage, in which leases stand still."""
-        began, failures = time.monotonic(), 0
+        began, failures = monotonic(), 0
         while True:
             try:
                 return await send()
             except MortarMQError as error:
-                if end := self._end_for(error, time.monotonic() - began):
+                if end := self._end_for(error, monotonic() - began):
                     raise self.stop(end) from None
                 if error.code not in _NO_ROOM and not isinstance(error, UnavailableError):
                     raise

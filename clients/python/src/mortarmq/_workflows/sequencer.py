@@ -13,10 +13,10 @@ from __future__ import annotations
 import asyncio
 import itertools
 import math
-import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
+from .._clock import monotonic
 from .._job import JobCancelled, RunAgain
 from .._queues.facts import facts_of
 from .._values import JSON
@@ -79,7 +79,7 @@ class Sequencer(Engine):
         self._first_new_at = math.inf
         self._relaxed_until = 0.0  # ended calls up to this order do not wait for missing ones
         self._pauses = 0
-        self._began = self._moved_at = self._returned_at = time.monotonic()
+        self._began = self._moved_at = self._returned_at = monotonic()
         self._cure = ""
         # Skipped steps of the current branches. Behind a semaphore, their new name may come late.
         self._suspects: dict[Call, Span] = {}
@@ -106,11 +106,11 @@ class Sequencer(Engine):
 
     def _advance(self, order: int) -> None:
         self._clock = max(self._clock, order)
-        self._moved_at = self._returned_at = time.monotonic()
+        self._moved_at = self._returned_at = monotonic()
 
     def _stamp(self, call: Call, branch: object) -> None:
         """Note the moment of a call. It may follow a part of its operation that has just ended."""
-        run, now, raised = self._run, time.monotonic(), list(self._failures.unsaved)
+        run, now, raised = self._run, monotonic(), list(self._failures.unsaved)
         after = max(self._clock, run.orders.pop(branch, 0), self._failures.last_catch)
         facts: JSON = {"after": after}
         if branch != run.branches.root or len(run.calls) > 1:
@@ -155,7 +155,7 @@ class Sequencer(Engine):
             run.turns.leave(branch)
 
     def _note_request(self, call: Call, is_root: bool) -> None:
-        self._moved_at = time.monotonic()
+        self._moved_at = monotonic()
         self._unreached.discard(call)
         self._suspects.pop(call, None)
         if is_root:  # the branches have joined
@@ -296,7 +296,7 @@ class Sequencer(Engine):
         # This wait has a limit of its own, so it must not use up the task's timeout.
         if (timeout := run.job.timeout) and timeout.left() < _TIMEOUT_SHARE_KEPT * timeout.seconds:
             run.job.renew_timeout()
-        return time.monotonic() >= max(self._moved_at, due) + patience
+        return monotonic() >= max(self._moved_at, due) + patience
 
     def _longest_elapsed(self) -> float:
         return _ELAPSED_PATIENCE_MAX * self._run.job.offer_patience
@@ -313,7 +313,7 @@ class Sequencer(Engine):
         """Fail the waiting calls. If the code then requests all required ones, it runs again."""
         run = self._run
         self._verdict, self._cure = self._explain(call)
-        self._moved_at = time.monotonic()
+        self._moved_at = monotonic()
         run.turns.wake_all()
         run.limit_handler(run.job.offer_patience)
 

@@ -12,6 +12,7 @@ from concurrent import futures
 from functools import partial
 from typing import Any
 
+from .._clock import timeout_clock, virtual_time
 from .._loop import Reply
 from .._tasks.transactions import is_atomic
 from .run import Run, step_deadline
@@ -25,7 +26,7 @@ class Timeout(Exception):
 
 
 async def call_with_timeout(run: Run, function: Callable[[], object], seconds: float) -> object:
-    context, deadline = contextvars.copy_context(), run.now() + seconds
+    context, deadline = contextvars.copy_context(), timeout_clock() + seconds
     context.run(step_deadline.set, deadline)
     call: asyncio.Future[object] | futures.Future[object]
     if run.is_awaited():
@@ -39,13 +40,13 @@ async def call_with_timeout(run: Run, function: Callable[[], object], seconds: f
                 await asyncio.wait([task], timeout=_CLEANUP_SECONDS)
     else:
         call = futures.Future()
-        if _must_stay_on_thread(run):
+        if virtual_time.get() or _must_stay_on_thread(run):
             Reply(call).send_outcome(partial(context.run, function))
         else:
             _start_thread(Reply(call), context, function)
         is_late = not futures.wait([call], seconds).done
     # A function that has seen `job.cancelled` may have returned a part of its result just now.
-    if is_late or run.now() >= deadline:
+    if is_late or timeout_clock() >= deadline:
         run.job.may_have_spent = True
         raise Timeout(f"timed out after {seconds:g}s")
     return call.result()
@@ -73,9 +74,12 @@ async def _call_async(function: Callable[[], object]) -> object:
     if inspect.iscoroutinefunction(function):
         return await function()
     # On the event loop, a function that blocks would block its own timer too.
-    reply: Reply[object] = Reply(asyncio.get_running_loop().create_future())
-    _start_thread(reply, contextvars.copy_context(), function)
-    value = await reply.wait_async()
+    if virtual_time.get():  # a simulation must know of the thread
+        value = await asyncio.to_thread(function)
+    else:
+        reply: Reply[object] = Reply(asyncio.get_running_loop().create_future())
+        _start_thread(reply, contextvars.copy_context(), function)
+        value = await reply.wait_async()
     return await value if inspect.isawaitable(value) else value
 
 

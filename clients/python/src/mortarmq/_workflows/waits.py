@@ -13,6 +13,7 @@ from collections.abc import Awaitable, Callable
 from datetime import datetime, timedelta, timezone
 from typing import TypeAlias
 
+from .._clock import monotonic
 from .._durations import Duration, duration, seconds
 from .._errors import NEEDS_FORMAT_7, InvalidError
 from .._job import mistake
@@ -162,18 +163,18 @@ class OpenWaits:
     async def _park(self, name: str) -> None:
         """Return when the wait may have ended."""
         run, parked, mine = self._run, self._parked, object()
-        began = last_call = time.monotonic()
+        began = last_call = monotonic()
 
         def may_suspend() -> bool:
             nonlocal last_call
             is_oldest = len(run.calls) == len(parked) and next(iter(parked.copy()), None) is mine
             if not is_oldest or run.job.may_suspend:
-                last_call = time.monotonic()
+                last_call = monotonic()
                 return False
-            return time.monotonic() > last_call + BRANCH_SECONDS or not self._has_busy_branch()
+            return monotonic() > last_call + BRANCH_SECONDS or not self._has_busy_branch()
 
         def is_due() -> bool:
-            is_held_up = bool(run.working) and time.monotonic() > began + _ASK_SECONDS * len(parked)
+            is_held_up = bool(run.working) and monotonic() > began + _ASK_SECONDS * len(parked)
             return mine not in parked or run.has_old_broker or is_held_up
 
         parked[mine] = name

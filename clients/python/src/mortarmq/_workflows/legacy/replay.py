@@ -9,8 +9,8 @@ from __future__ import annotations
 import asyncio
 import random
 import sys
-import time
 
+from ..._clock import monotonic
 from ..._job import JobCancelled
 from ..._queues.held import HeldJob, Saved
 from ..._values import read_time
@@ -59,7 +59,7 @@ class Replay(Engine):
         self._expected = self.place.ordered[::-1]  # the next one is the last
         self._passed: set[Call] = set()  # later calls do not wait for these
         self._last_returned: Call | None = None
-        self._moved_at = time.monotonic()
+        self._moved_at = monotonic()
         self._patience: float = job.offer_patience
         self._gap_patience: float = self._patience
 
@@ -94,7 +94,7 @@ class Replay(Engine):
             self._end_delays(call)
         if self.trace and not place.has_recorded(call):
             self.trace.new_calls.append(len(self.trace.racers))
-        self._waiting[branch], self._moved_at = call, time.monotonic()
+        self._waiting[branch], self._moved_at = call, monotonic()
         self._came_after[call] = self._last_returned
         try:
             await self._until_first(branch, self._may_go)
@@ -113,7 +113,7 @@ class Replay(Engine):
             raise
         finally:
             del self._waiting[branch]
-        self._moved_at = time.monotonic()
+        self._moved_at = monotonic()
         if order is None:
             run.turns.leave(branch)
         else:
@@ -248,7 +248,7 @@ class Replay(Engine):
         if not self._is_enforced or job.is_trial:  # a trial runs no winner's step
             return True
         rivals, spared = self.place.find_rivals(self._asked)
-        waited = time.monotonic() - self._moved_at
+        waited = monotonic() - self._moved_at
         self._rivals = rivals if waited < spared else set()
         # Nothing cuts this short: the timeout of `asyncio.wait` looks like rest, and a test with
         # its lower `job.patience` would never end.
@@ -316,7 +316,7 @@ class Replay(Engine):
             return True
         if self._has_call_under_way():
             return False
-        waited = time.monotonic() - self._moved_at
+        waited = monotonic() - self._moved_at
         if not self._is_enforced:
             is_needed = waited < BRANCH_SECONDS and self.owes_status()
             return not (is_needed and self._branches.any_task_is_busy())
@@ -336,7 +336,7 @@ class Replay(Engine):
         seconds = self._patience if is_last_chance else self._gap_patience
         if is_last_chance and self._branches.any_task_is_busy():
             seconds = max(seconds, _BUSY_PATIENCE * run.job.patience)
-        if time.monotonic() - self._moved_at < seconds:
+        if monotonic() - self._moved_at < seconds:
             return False
         self._gap_patience = self._patience / _IMPATIENCE
         return True

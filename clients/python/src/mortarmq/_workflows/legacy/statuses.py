@@ -6,9 +6,9 @@ calls of a key are counted, and what is newer than a stored value waits until th
 
 from __future__ import annotations
 
-import time
 from collections.abc import Awaitable, Callable
 
+from ..._clock import monotonic
 from ..._values import JSON
 from ..branches import BRANCH_SECONDS
 from ..engine import Engine
@@ -31,7 +31,7 @@ class CountedStatuses(Statuses):
         self._repeated_in_pool: set[str] = set()  # by another thread than the handler's
         self._held: list[str] = []  # when each step or wait has ended that is held back
         self._latest_end = ""  # among those that have gone on
-        self._deadline = time.monotonic() + BRANCH_SECONDS
+        self._deadline = monotonic() + BRANCH_SECONDS
 
     def set(self, key: str, data: bytes, is_in_step: bool) -> None:
         self._skipped.pop(key, None)
@@ -108,7 +108,7 @@ class CountedStatuses(Statuses):
         def is_stuck() -> bool:
             if len(run.calls) > len(run.resting) + len(self._held) or ended > min(self._held):
                 return False
-            return time.monotonic() > self._deadline or not run.branches.any_task_is_busy()
+            return monotonic() > self._deadline or not run.branches.any_task_is_busy()
 
         if not is_early():
             return
