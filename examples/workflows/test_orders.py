@@ -2,7 +2,10 @@
 
 from decimal import Decimal
 
-from orders import app, fulfil
+import orders
+import pytest
+from mortarmq.testing import Simulation
+from orders import Payment, app, charge, fulfil
 
 
 def test_delivery() -> None:
@@ -28,3 +31,23 @@ def test_a_failed_label_stops_the_order() -> None:
         t.drain(raise_errors=False)
         assert t.jobs[0].state == "dead"
         assert "the parcel is empty" in str(t.jobs[0].error)
+
+
+def test_any_fault_leaves_one_payment(monkeypatch: pytest.MonkeyPatch) -> None:
+    def scenario(sim: Simulation) -> None:
+        keys = set()
+
+        def bank(amount: Decimal) -> Payment:
+            payment = charge(amount)
+            keys.add(payment.reference)
+            return payment
+
+        monkeypatch.setattr(orders, "charge", sim.service(bank))
+        order = fulfil.publish(Decimal(20), ["lamp", "chair"])
+        sim.eventually("delivered", lambda: order.signal("delivered", "door"))
+        sim.run()
+        assert len(keys) == 1
+        was_refunded = "refund" in sim.jobs[0].steps
+        assert order.result()[-1] == ("lost" if was_refunded else "left at the door")
+
+    app.simulate(scenario)

@@ -4,6 +4,8 @@ from decimal import Decimal
 from django.core import mail
 from django.test import TestCase
 from mortarmq.django import app
+from mortarmq.django.testing import rolled_back
+from mortarmq.testing import Simulation
 
 from .models import Order
 from .tasks import forget_old_orders
@@ -26,3 +28,13 @@ class ShopTest(TestCase):
             forget_old_orders.publish()
             t.drain()
         self.assertFalse(Order.objects.exists())
+
+    def test_a_crash_loses_no_confirmation(self) -> None:
+        @rolled_back()
+        def scenario(sim: Simulation) -> None:
+            self.client.post("/orders", {"email": "a@example.com", "total": "9.90"})
+            sim.run()
+            self.assertEqual(Order.objects.count(), 1)
+            self.assertIn(len(mail.outbox), (1, 2))  # a crash may repeat the mail
+
+        app.simulate(scenario)

@@ -16,6 +16,9 @@ from ._durations import Duration, duration, seconds
 from ._edition import UNSET, Rule, check_switch, resolve
 from ._loop import block_on, wait_for_courier
 from ._registry import Registry
+from ._simulation.plan import Fault
+from ._simulation.search import Search, SimulationResult
+from ._simulation.simulation import Simulation
 from ._strict import Strictness
 from ._sync import AppQueue, Client, Queue
 from ._tasks.call import Call
@@ -327,6 +330,32 @@ class App:
             yield Recorder(self._registry, fake)
         finally:
             connection.fake = before
+
+    def simulate(
+        self,
+        scenario: Callable[[Simulation], object],
+        *,
+        faults: int = 1,
+        max_plans: int = 10_000,
+        seed: int = 1,
+        plan: str | None = None,
+        without: Sequence[Fault] = (),
+    ) -> SimulationResult:
+        """Run a test once for each way in which things can go wrong, without a broker.
+
+        It raises `SimulationFailure` for the first plan that fails, which is one of the shortest.
+
+        Args:
+            scenario: Creates its fakes, publishes jobs, calls `sim.run()` and checks the outcome.
+            faults: The most crashes, lost responses, early events and other faults in one plan.
+            max_plans: If there are more plans than this, it runs a sample of them.
+            seed: Chooses that sample.
+            plan: Runs only this plan, as a failure has printed it.
+            without: The kinds of faults to leave out, such as "timer".
+        """
+        __tracebackhide__ = True
+        search = Search(self._registry, scenario, without)
+        return search.explore(faults, max_plans, seed) if plan is None else search.replay(plan)
 
 
 def registry_of(app: App) -> Registry:

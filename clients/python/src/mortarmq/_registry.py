@@ -169,3 +169,7 @@ class Registry:
     async def in_thread(self, handler: Callable[[Job], R], job: Job) -> R:
         """Run a task's function from the event loop of a test."""
         return await asyncio.to_thread(handler, job)
+
+    def drive(self, run_loop: Callable[[], None]) -> None:
+        """Call a function that runs the event loop of a simulation."""
+        run_loop()

@@ -1,4 +1,7 @@
-"""A real broker for tests. With pytest, see the fixtures in `mortarmq.pytest_plugin`."""
+"""A real broker for tests, and the types of `App.testing` and `App.simulate`.
+
+With pytest, see the fixtures in `mortarmq.pytest_plugin`.
+"""
 
 from __future__ import annotations
 
@@ -12,10 +15,19 @@ from pathlib import Path
 from typing_extensions import Self
 
 from ._programs import find_program
+from ._simulation.search import SimulationFailure, SimulationResult
+from ._simulation.simulation import Simulation
 from ._testing.job import RecordedJob
 from ._testing.recorder import Recorder
 
-__all__ = ["Broker", "RecordedJob", "Recorder"]
+__all__ = [
+    "Broker",
+    "RecordedJob",
+    "Recorder",
+    "Simulation",
+    "SimulationFailure",
+    "SimulationResult",
+]
 
 _START_SECONDS = 60
 

@@ -144,6 +144,9 @@ class FakeJob(RecordedJob):
         #: It has returned, and is replayed once more before it is done.
         self.is_on_trial = False
 
+    def _new_job(self, queue: str, line: JSON) -> FakeJob:
+        return FakeJob(self._app, queue, line, self._store)
+
     @property
     def max_attempts(self) -> int:
         settings = self._app.declared(self.queue).spec()["settings"]
@@ -167,7 +170,7 @@ class FakeJob(RecordedJob):
                 for child in children:
                     child.retry()
         line = {name: v for name, v in self._line.items() if name not in ("delay_ms", "at")}
-        self.successor = FakeJob(self._app, self.queue, line, self._store)
+        self.successor = self._new_job(self.queue, line)
         self.successor.continue_from(self, self._workflow_id, self._step_began)
         self._store(self.successor)
 
@@ -209,7 +212,7 @@ class FakeJob(RecordedJob):
         inherits = "inherit_key" in options or "inherit_key" in self._line
         if inherits and not self._app.settings.get(queue, {}).get("order"):
             line |= {name: v for name, v in self._line.items() if name in ("key", "key_encoding")}
-        hook = FakeJob(self._app, queue, line | options, self._store)
+        hook = self._new_job(queue, line | options)
         hook.may_have_hooks = False
         self.hooks.append(hook)
         self._store(hook)
@@ -248,12 +251,14 @@ class FakeJob(RecordedJob):
             raw["parent"] = {"job": self.parent.id}
         if self._result:
             raw["result"] = self._result.decode()
-        if self.error:
-            raw["error"] = "".join(traceback.format_exception(self.error))
+        if error := self._describe_error():
+            raw["error"] = error
         return raw
 
-    @contextlib.contextmanager
-    def attempt(self, raise_errors: bool) -> Iterator[Job]:
+    def _describe_error(self) -> str:
+        return "".join(traceback.format_exception(self.error)) if self.error else ""
+
+    def _start(self) -> HeldJob:
         self.attempts += not self.is_woken
         self.is_woken = self.held = False
         self.state, self.error = "running", None
@@ -262,6 +267,11 @@ class FakeJob(RecordedJob):
         if not held.is_trial:
             self._run = held
             self._steps.stream.void_open()
+        return held
+
+    @contextlib.contextmanager
+    def attempt(self, raise_errors: bool) -> Iterator[Job]:
+        held = self._start()
         job = Job(held.item, held)
         token = running_job.set(job)
         strays.running.add(held)

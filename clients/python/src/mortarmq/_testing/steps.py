@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import math
 from collections.abc import Callable
 from datetime import datetime, timezone
 from typing import Generic, Protocol, TypeVar
@@ -175,7 +176,7 @@ class RecordedSteps(Generic[C]):
         step = self._record(body, "step", "retrying")
         step |= {"state": "retrying", "failures": step.get("failures", 0) + 1}
         step["error"] = body["error"]
-        if body["last"] or 0 < attempts <= step["failures"]:
+        if body.get("last") or 0 < attempts <= step["failures"]:
             step["state"] = "failed"
         self.has_failed_step = True
 
@@ -276,6 +277,7 @@ class RecordedSteps(Generic[C]):
             fields["due"] = (read_time(body["until"]) - datetime.now(timezone.utc)).total_seconds()
         if body.get("question"):
             fields |= {"question": True, "asked_at": next(moments)}
+        fields["chooses"] = body["kind"] == "first" or body.get("check") or body.get("question")
         step = self._record(body, body["kind"], "waiting", **fields)
         # The signals up to this one are set aside.
         step["after"] = body.get("offer", 1) - (not body.get("set_aside"))
@@ -310,6 +312,12 @@ class RecordedSteps(Generic[C]):
         ended = sum(child.has_ended() for child in children)
         return {"spawned": len(children), "done": done, "failed": ended - done}
 
+    def close_overdue_waits(self, now: float) -> None:
+        """Only a plain wait takes a signal that comes between its deadline and the next run."""
+        for step in self.steps.values():
+            if step.get("chooses") and step.get("due", math.inf) <= now:
+                step.setdefault("closed_at", next(moments))
+
     def is_due(self, now: float) -> bool:
         return any(self._is_due(step, now) for step in self.waiting)
 
@@ -330,6 +338,7 @@ class RecordedSteps(Generic[C]):
             [child] = self.children[name]
             if child.has_ended():
                 rivals.append({"winner": {"kind": "set", "name": name}, "offer": child.ended_at})
+        rivals = [rival for rival in rivals if rival["offer"] < step.get("closed_at", math.inf)]
         return min(rivals, key=lambda rival: rival["offer"], default=None)
 
     def signal(self, body: JSON) -> bool:

@@ -68,10 +68,10 @@ class Branches:
         awaited = future._fut_waiter  # noqa: SLF001
         if awaited is None or awaited.done():
             return True
-        return not _waits_in(future, idle) and self._is_busy(awaited, idle)
+        return not waits_in(future, idle) and self._is_busy(awaited, idle)
 
 
-def _waits_in(task: asyncio.Task[Any], functions: re.Pattern[str]) -> bool:
+def waits_in(task: asyncio.Task[Any], functions: re.Pattern[str]) -> bool:
     coroutine: Any = task.get_coro()
     while frame := getattr(coroutine, "cr_frame", None):
         module = frame.f_globals.get("__name__", "")

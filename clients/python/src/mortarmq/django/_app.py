@@ -64,6 +64,9 @@ class _DjangoRegistry(Registry):
     async def in_thread(self, handler: Callable[[Job], R], job: Job) -> R:
         return await sync_to_async(handler)(job)
 
+    def drive(self, run_loop: Callable[[], None]) -> None:
+        self.finish(sync_to_async(run_loop, thread_sensitive=False)())
+
 
 class DjangoApp(App):
     _registry_class = _DjangoRegistry

@@ -6,12 +6,14 @@ from collections.abc import Generator
 from datetime import timedelta
 
 import pytest
-from django.db import models, transaction
+from django.db import connection, models, transaction
 from django.utils import timezone
 
 from mortarmq._convert.digest import digest
 from mortarmq.django import app
 from mortarmq.django._backend import exceptions, signals
+from mortarmq.django.testing import rolled_back
+from mortarmq.testing import Simulation, SimulationFailure
 
 from .tasks import (
     async_workflow,
@@ -28,7 +30,34 @@ class Customer(models.Model):
     name = models.TextField()
 
 
+def check_simulation() -> None:
+    with connection.schema_editor() as editor:
+        editor.create_model(Customer)
+
+    @app.task
+    async def greet() -> None:
+        await Customer.objects.aupdate(name="dear Anna")
+
+    @app.task
+    def sign_up() -> None:
+        with transaction.atomic(durable=True):
+            Customer.objects.create(name="Anna")
+            greet.publish_on_commit()
+
+    @rolled_back()
+    def scenario(sim: Simulation) -> None:
+        sign_up.publish_on_commit()
+        sim.run()
+        assert [customer.name for customer in Customer.objects.all()] == ["dear Anna"]
+
+    with pytest.raises(SimulationFailure, match="fails with: crash before sign_up ends"):
+        app.simulate(scenario)
+    app.simulate(scenario, plan="crash before greet ends")
+    assert not Customer.objects.exists()
+
+
 def check() -> None:
+    check_simulation()
     assert digest(Customer(1, "Anna")) == digest(Customer(1, "Anne")) != digest(Customer(2, "Anna"))
     results = []
 

@@ -1,0 +1,1 @@
+"""`App.simulate`. docs/design/simulating-workflows.md says how it works."""

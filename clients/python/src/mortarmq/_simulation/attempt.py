@@ -1,0 +1,234 @@
+"""One run of a job in the simulated worker, and the faults that can end it."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import contextvars
+import json
+import threading
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Any, cast
+
+from .._clock import virtual_time
+from .._job import JobCancelled
+from .._loop import run_now
+from .._queues.backend import Backend
+from .._queues.held import CancelReason
+from .._queues.timeout import Timeout
+from .._worker.outcomes import Nack, Outcome, outcome_of
+from .._workflows import strays
+from .._workflows.job import Job, running_job, workflow_of
+from .broker import SimulatedBroker
+from .events import Events
+from .job import EXPIRY, SimulatedJob
+from .link import DirectWriter, Link
+from .loop import VirtualLoop
+from .plan import Plan
+
+# A request takes some time, so that the branches of a coroutine overlap as they would in a worker.
+_REQUEST_SECONDS = 0.001
+_DELAY_SECONDS = 0.25
+# A worker that sends no request learns of a cancel when it renews the lease.
+_RENEWAL_SECONDS = 1
+_CLEANUP_SECONDS = 5
+_MOVES_MAX = 100_000
+
+
+class Attempt:
+    """Calls the task's real handler, and settles the job with the real worker's outcome."""
+
+    def __init__(
+        self, broker: SimulatedBroker, plan: Plan, events: Events, job: SimulatedJob
+    ) -> None:
+        self._broker = broker
+        self._plan = plan
+        self._events = events
+        self._job = job
+        self._route = broker.app.routes[job.task]
+        self._held = held = job.lease()
+        self._link = Link(broker, job, self)
+        held.backend = cast(Backend, self._link)
+        held.writer = DirectWriter(self._link, held.item)
+        held.is_simulated = True
+        self._view = Job(held.item, held)
+        self._elapsed = 0.0
+        self._moves = 0
+        self._lock = threading.RLock()
+        self._thread = threading.get_ident()
+        self._task: asyncio.Task[None] | None = None
+        self._end: tuple[Outcome, BaseException | None] | None = None
+        self._test_failure: BaseException | None = None
+        self.loop = VirtualLoop(self.now, self._pass_time) if self._route.is_async else None
+        #: Its worker has crashed, so nothing that it still does may have an effect.
+        self.is_gone = False
+
+    def run(self) -> None:
+        __tracebackhide__ = True
+        strays.running.add(self._held)
+        try:
+            contextvars.copy_context().run(self._run_handler)
+        finally:
+            strays.running.discard(self._held)
+        if self._job.state == "running" and not self.is_gone:
+            self._thread = threading.get_ident()
+            self.point(f"before {self._job.name} ends", ["crash"])
+        if self._test_failure:
+            raise self._test_failure
+        assert self._end
+        outcome, error = (EXPIRY, None) if self.is_gone else self._end
+        for request in outcome.step_requests if isinstance(outcome, Nack) else ():
+            run_now(self._link.apply("/step", {"receipt": self._job.id, **json.loads(request)}))
+        self.is_gone = True
+        self._job.settle(self._view, outcome, error)
+
+    def _run_handler(self) -> None:
+        virtual_time.set(self)
+        running_job.set(self._view)
+        if self._route.timeout:
+            self._held.timeout = Timeout(self._route.timeout)
+        if self.loop:
+            with contextlib.closing(self.loop):
+                self._broker.app.drive(partial(self._run_loop, self.loop))
+            return
+        try:
+            value = self._route.handler(self._view)
+        except BaseException as error:
+            self._on_handler_end(None, error)
+        else:
+            self._on_handler_end(value, None)
+
+    def _run_loop(self, loop: VirtualLoop) -> None:
+        self._thread = threading.get_ident()
+        self._held.abandon = lambda _: self._on_handler_end(None, JobCancelled("it is abandoned"))
+        self._task = loop.create_task(self._await_handler())
+        loop.run_forever()
+        # In a worker, the branches that a handler leaves behind finish their current calls.
+        for must_stop in False, True:
+            if tasks := asyncio.all_tasks(loop):
+                for task in tasks if must_stop else ():
+                    task.cancel()
+                loop.run_until_complete(asyncio.wait(tasks, timeout=_CLEANUP_SECONDS))
+        loop.run_until_complete(loop.shutdown_asyncgens())
+
+    async def _await_handler(self) -> None:
+        try:
+            value = await self._route.handler(self._view)
+        except BaseException as error:
+            self._on_handler_end(None, error)
+        else:
+            self._on_handler_end(value, None)
+
+    def _on_handler_end(self, value: object, error: BaseException | None) -> None:
+        if self._end:
+            return
+        # A test that is interrupted or has timed out must not go on as if only a job had failed.
+        if isinstance(error, KeyboardInterrupt) or type(error).__name__ in ("BdbQuit", "Failed"):
+            self._test_failure = error
+        self._end = outcome_of(self._view, self._route.timeout, value, error), error
+        if self.loop:
+            self.loop.stop()
+
+    def now(self) -> float:
+        return self._elapsed
+
+    def sleep(self, seconds: float) -> None:
+        end = self._elapsed + seconds
+        while self._elapsed < end and not self._held.cancelled:
+            self._pass_time(end - self._elapsed)
+
+    def _pass_time(self, seconds: float | None) -> None:
+        """Advance the clock by up to `seconds`, as far as the next reason to stop the handler."""
+        self._count_move()
+        stops: dict[CancelReason, float] = {}
+        if not (self._held.cancelled or self._end):
+            if self._held.timeout:
+                stops["timeout"] = max(self._held.timeout.left(), 0)
+            if self._job.is_cancelling:
+                stops["cancelled"] = _RENEWAL_SECONDS - self._elapsed % _RENEWAL_SECONDS
+        reason = min(stops, key=stops.__getitem__, default=None)
+        if reason and (seconds is None or stops[reason] <= seconds):
+            seconds = stops[reason]
+            self._stop(reason)
+        if seconds is None:
+            self._give_up("it awaits something that never comes")
+        else:
+            self._elapsed += seconds
+            self._broker.advance(self._broker.skipped + seconds)
+
+    def _count_move(self) -> None:
+        self._moves += 1
+        if self._moves == _MOVES_MAX:
+            self._give_up("its handler is in an endless loop")
+
+    def _give_up(self, why: str) -> None:
+        self.fail_test(AssertionError(f"{self._job} never ends, because {why}"))
+        self._on_handler_end(None, JobCancelled(why))
+
+    def is_awaited(self) -> bool:
+        return self.loop is not None and asyncio._get_running_loop() is self.loop
+
+    async def travel(self, fault: str | None = None) -> None:
+        """Take the time of a request or a response, if the caller can await that."""
+        if self.is_awaited():
+            await asyncio.sleep(_DELAY_SECONDS if fault == "delay" else _REQUEST_SECONDS)
+
+    def delays(self) -> list[str]:
+        """Return the fault "delay" if another branch could use the time."""
+        workflow = workflow_of(self._view)
+        is_side_branch = self.is_awaited() and asyncio.current_task() is not self._task
+        has_rival = len(workflow.calls) > 1 if workflow else is_side_branch
+        return ["delay"] * (has_rival and self.is_awaited())
+
+    def worker_faults(self) -> list[str]:
+        if self._held.cancelled or self._end:
+            return ["crash"]
+        return ["crash", "stop", *["timeout"] * bool(self._route.timeout)]
+
+    def point(self, place: str, faults: Sequence[str], has_events: bool = True) -> str | None:
+        """Apply the plan's events and worker faults for a point, and return its fault."""
+        self._count_move()
+        self.raise_if_gone()
+        is_in_turn = threading.get_ident() == self._thread or (self.loop and self.loop.is_blocked)
+        self._plan.has_threads |= not is_in_turn
+        choose: Callable[[str, Any], str | None]
+        choose = self._events.offer if has_events else self._plan.choose
+        try:
+            with self._lock:
+                fault = choose(self._plan.visit(place), faults)
+        except Exception as error:  # of an event
+            self.fail_test(error)
+            return "crash"
+        if fault == "crash":
+            self._crash()
+        elif fault in ("stop", "timeout"):
+            self._stop("shutdown" if fault == "stop" else "timeout")
+        return fault
+
+    def fail_test(self, error: BaseException) -> None:
+        """Have `sim.run` raise an error that the job would take for a reason to retry."""
+        self._test_failure = self._test_failure or error
+        self._crash()
+
+    def _crash(self) -> None:
+        self.is_gone = True
+        self._stop("lease lost")
+
+    def _stop(self, reason: CancelReason) -> None:
+        self._held.cancel_reason = reason
+        if self.loop and not self._end:
+            self.loop.call_soon(self._cancel_task)
+
+    def _cancel_task(self) -> None:
+        assert self._task
+        self._held.is_task_cancelled = self._task.cancel()
+
+    def raise_if_gone(self) -> None:
+        if self.is_gone:
+            raise JobCancelled("lease lost")
+
+    def interrupt(self) -> None:
+        """Stop a plain function as the worker command does. A coroutine stops at an `await`."""
+        if not self.loop:
+            self._held.raise_if_cancelled()

@@ -1,0 +1,86 @@
+"""The broker during a simulation: that of `App.testing`, with a clock and an order of delivery."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Callable
+from typing import Any, cast, get_args
+
+from .._registry import Registry
+from .._testing.broker import FakeBroker
+from .._testing.job import FakeJob
+from .._values import JSON, Priority
+from .job import SimulatedJob
+from .plan import Plan
+
+
+class SimulatedBroker(FakeBroker):
+    """Its `skipped` is the virtual time."""
+
+    def __init__(self, app: Registry, plan: Plan, check_sender: Callable[[], None]) -> None:
+        super().__init__(app)
+        self.plan = plan
+        self.numbers = itertools.count(1)
+        self._check_sender = check_sender
+
+    @property
+    def app(self) -> Registry:
+        """The code that is deployed."""
+        return self._app
+
+    def deploy(self, app: Registry) -> None:
+        self._app = app
+        for job in self.jobs:
+            if job.held:
+                job.state, job.held = "ready", False
+
+    def simulated_jobs(self) -> list[SimulatedJob]:
+        return cast(list[SimulatedJob], self.jobs)
+
+    def _new_job(self, queue: str, line: JSON) -> FakeJob:
+        self._check_sender()
+        self._check_limits(line)
+        return SimulatedJob(self, queue, line)
+
+    def _take_name(self, new: FakeJob, namesakes: list[FakeJob]) -> FakeJob:
+        # A new job neither joins one that is being cancelled, nor replaces one that has started.
+        if_running = new.line.get("if_running")
+        rivals: list[FakeJob] = []
+        for old in cast(list[SimulatedJob], namesakes):
+            if if_running == "cancel" or (if_running and old.is_cancelling):
+                new.behind.append(old)
+            if not old.is_cancelling and (if_running or not old.attempts):
+                rivals.append(old)
+        if "replace" in new.line and "replace_keeps_due" in self.app.connection.strictness.rules:
+            living = [old for old in namesakes if not old.has_ended()]
+            rivals = [old for old in rivals if old.state != "ready" or old is not living[0]]
+        return super()._take_name(new, rivals)
+
+    async def call(self, queue: str, *args: Any, **options: Any) -> JSON:
+        self._check_sender()
+        return await super().call(queue, *args, **options)
+
+    def advance(self, now: float) -> None:
+        self.skipped = now
+        for job in self.simulated_jobs():
+            job.workflow.close_overdue_waits(now)
+
+    def next_deadline(self, limit: float) -> float | None:
+        deadlines = (due for job in self.simulated_jobs() for due in job.deadlines())
+        return min((due for due in deadlines if self.skipped < due <= limit), default=None)
+
+    def ready_jobs(self) -> list[SimulatedJob]:
+        """Return the jobs that a worker could get now, in the order in which it would."""
+        for job in reversed(self.simulated_jobs()):  # a child that expires wakes its parent
+            job.catch_up()
+        ready = []
+        taken: set[tuple[str, str, str]] = set()
+        for job in self.simulated_jobs():
+            if job.has_ended():
+                continue
+            claims = job.claims()
+            is_free = taken.isdisjoint(claims) and not job.is_behind()
+            if job.state == "ready" and is_free and job.task in self.app.routes:
+                ready.append(job)
+            taken.update(claims)
+        return sorted(ready, key=lambda job: -get_args(Priority).index(job.priority))

@@ -1,0 +1,64 @@
+"""What the outside world does during a simulation."""
+
+from __future__ import annotations
+
+import contextvars
+import inspect
+from collections.abc import Callable, Sequence
+
+from .._errors import ConflictError, NotFoundError
+from .plan import FAULTS, KINDS, Plan
+
+#: The code that runs is an event or a fake, and not the worker. So it meets no faults.
+is_outside = contextvars.ContextVar("mortarmq_outside", default=False)
+
+
+class Events:
+    """The events of one scenario."""
+
+    def __init__(self, plan: Plan) -> None:
+        self._plan = plan
+        self.pending: dict[str, Callable[[], object]] = {}
+        self._certain: set[str] = set()
+        self._happened: dict[str, bool] = {}
+
+    def add(self, name: str, action: Callable[[], object], is_certain: bool) -> None:
+        is_text = isinstance(name, str) and name.isprintable() and name == name.strip()
+        if not (is_text and name) or ";" in name or "#" in name:
+            raise ValueError(f'the name of an event is text without ";" and "#", not {name!r}')
+        if name in (*self._happened, *FAULTS, *KINDS):
+            raise ValueError(f"{name!r} is already the name of an event or a fault")
+        if not callable(action):
+            raise TypeError(f"event {name!r} takes a function, such as a lambda, not {action!r}")
+        # An event may happen in the middle of a job, and must not see that job's context.
+        context = contextvars.copy_context()
+        context.run(is_outside.set, True)
+        self.pending[name] = lambda: context.run(action)
+        self._happened[name] = False
+        if is_certain:
+            self._certain.add(name)
+
+    def has_happened(self, name: str) -> bool:
+        if name not in self._happened:
+            raise ValueError(f"the scenario has no event {name!r}, only {list(self._happened)}")
+        return self._happened[name]
+
+    def next_certain(self) -> str | None:
+        return next((name for name in self.pending if name in self._certain), None)
+
+    def offer(self, point: str, faults: Sequence[str]) -> str | None:
+        """Fire the events that the plan has for a point, and return its fault, if any."""
+        while (choice := self._plan.choose(point, [*faults, *self.pending])) in self.pending:
+            self.fire(choice)
+        return choice
+
+    def fire(self, name: str) -> None:
+        try:
+            result = self.pending.pop(name)()
+        except (NotFoundError, ConflictError) as refusal:
+            self._plan.tell(f"{name} is ignored: {refusal.message}")
+            return
+        if inspect.iscoroutine(result):
+            result.close()
+            raise TypeError(f"event {name!r} is not awaited, so it must use the blocking calls")
+        self._happened[name] = True

@@ -1,0 +1,223 @@
+"""A job as the simulated broker keeps it."""
+
+from __future__ import annotations
+
+import itertools
+import json
+import reprlib
+from collections.abc import Iterable, Iterator, Mapping
+from functools import cached_property
+from typing import Protocol
+
+from .._durations import seconds
+from .._info import StateOrSuspended
+from .._job import Diverged
+from .._queues.held import HeldJob
+from .._registry import Registry
+from .._testing.job import FakeJob
+from .._values import JSON, read_bytes
+from .._worker.outcomes import Nack, Outcome
+from .._workflows.job import Job, held_of
+from .plan import Plan
+
+#: What the end of a lease does to a job.
+EXPIRY = Nack("its lease has expired")
+
+_LEASE_SECONDS = 30
+_DECLINE_SECONDS = 60
+_DECLINES_MAX = 60
+_DOUBLINGS_MAX = 30
+
+
+class _Broker(Protocol):
+    jobs: list[FakeJob]
+    skipped: float
+    plan: Plan
+    numbers: itertools.count[int]
+
+    @property
+    def app(self) -> Registry: ...
+
+
+def describe_call(name: str, args: Iterable[object], kwargs: Mapping[str, object]) -> str:
+    named = (f"{key}={reprlib.repr(value)}" for key, value in kwargs.items())
+    return f"{name}({', '.join([*map(reprlib.repr, args), *named])})"
+
+
+def _setting_seconds(value: int | str) -> float:
+    return int(value) / 1000 if str(value).isdigit() else seconds(value)
+
+
+class SimulatedJob(FakeJob):
+    """Unlike its base, it has delays and backoffs, and can be cancelled while it runs."""
+
+    def __init__(self, broker: _Broker, queue: str, line: JSON) -> None:
+        super().__init__(broker.app, queue, line, broker.jobs.append)
+        self._broker = broker
+        # Idempotency keys contain the id, and must be the same in each run of a plan.
+        self.id = self._workflow_id = self.line["job"] = f"job{next(broker.numbers)}"
+        self.name = self.task.rpartition(".")[2]
+        self._due = broker.skipped + self.delay.total_seconds()
+        #: It was cancelled while it ran, which takes effect unless that run succeeds.
+        self.is_cancelling = False
+        self._error_text = ""
+        self._declines = 0
+        self._step_backoffs: list[float] = []
+
+    def _new_job(self, queue: str, line: JSON) -> FakeJob:
+        return SimulatedJob(self._broker, queue, line)
+
+    def __str__(self) -> str:
+        return self._label
+
+    @cached_property
+    def _label(self) -> str:
+        try:
+            return describe_call(self.name, json.loads(read_bytes(self.line, "value")).values(), {})
+        except (ValueError, AttributeError):  # it was not published through a task
+            return self.name or self.id
+
+    @cached_property
+    def _queue_spec(self) -> JSON:
+        return self._app.declared(self.queue).spec()
+
+    def tell(self, what: str) -> None:
+        self._broker.plan.tell(f"{self} {what}")
+
+    def deadlines(self) -> Iterator[float]:
+        if self.waits():
+            yield self._due
+            if "expires" in self.line and not self.attempts:
+                yield self._due + seconds(self.line["expires"])
+        elif self.waits_for:
+            yield from (step["due"] for step in self.workflow.waiting if "due" in step)
+
+    def catch_up(self) -> None:
+        """Make it ready if its time, its signal or the end of its children has come."""
+        now = self._broker.skipped
+        if self.waits() and self._due <= now:
+            self.state = "ready"
+            if "expires" in self.line and not self.attempts and max(self.deadlines()) <= now:
+                self._end("cancelled", "too_late")
+        elif self.waits_for and self.workflow.is_due(now):
+            self.state, self.is_woken = "ready", True
+
+    def claims(self) -> list[tuple[str, str, str]]:
+        """Return the name and the key for which later jobs must wait."""
+        claims = [(self.queue, "name", self.unique)] if self.unique else []
+        if self.key and self.state != "delayed" and self._queue_spec["order"] == "key":
+            claims.append((self.queue, "key", self.key))
+        return claims
+
+    def is_behind(self) -> bool:
+        hooks = [hook for job in self.behind if job.state == "cancelled" for hook in job.hooks]
+        return not all(job.has_ended() for job in self.behind + hooks)
+
+    def cancel(self) -> None:
+        if self.state in ("running", "suspended"):
+            self.cancel_tree()
+        else:
+            super().cancel()
+
+    def cancel_tree(self) -> None:
+        if self.state == "running":
+            self.is_cancelling = True
+        else:
+            super().cancel_tree()
+
+    def retry(self, skip_failed: bool = False, from_step: str | None = None) -> None:
+        self._due = min(self._due, self._broker.skipped)
+        super().retry(skip_failed, from_step)
+
+    def _end(self, state: StateOrSuspended, reason: str = "") -> None:
+        self.tell(f"is dead: {self._summary()}" if state == "dead" else f"is {state}")
+        super()._end(state, reason)
+
+    def _describe_error(self) -> str:
+        return self._error_text
+
+    def _summary(self) -> str:
+        return f"{type(self.error).__name__}: {self.error}" if self.error else self._error_text
+
+    def lease(self) -> HeldJob:
+        self.tell("runs")
+        self._app = self._broker.app
+        self._step_backoffs.clear()
+        return self._start()
+
+    def on_step_failure(self, request: JSON) -> None:
+        failures = self.workflow.steps[request["name"]]["failures"]
+        is_retried = self.workflow.steps[request["name"]]["state"] == "retrying"
+        self._step_backoffs.append(self._backoff(failures, request) if is_retried else 0)
+
+    def _backoff(self, failures: int, step: JSON) -> float:
+        options, settings = self.line | step, self._queue_spec["settings"]
+        base = _setting_seconds(options.get("backoff", settings["retry_backoff_base_ms"]))
+        longest = max(_setting_seconds(settings["retry_backoff_max_ms"]), base)
+        longest = seconds(options.get("backoff_max", longest))
+        return min(base * (1 << min(failures - 1, _DOUBLINGS_MAX)), longest)
+
+    def suspend(self) -> None:
+        """End a run that has begun to wait, or has restarted."""
+        if self.state == "running":
+            self.state = "suspended"
+            self.tell("waits for " + ", ".join(step["name"] for step in self.workflow.waiting))
+        else:
+            vars(self).pop("_label")
+            self.tell("restarts")
+        if self.is_cancelling:
+            self.cancel_tree()
+
+    def settle(self, run: Job, outcome: Outcome, error: BaseException | None) -> None:
+        """Apply the ack or nack that ends a run."""
+        self._step_began |= bool(self.workflow.steps or self.workflow.status)
+        self._step_began |= held_of(run).step_began and outcome is not EXPIRY
+        self.log += log.text() if (log := held_of(run).log) else ""
+        if self.workflow.restarts == held_of(run).saved.restarts:
+            self._failures = run.failures
+        if self.state != "running":
+            return
+        if not isinstance(outcome, Nack):
+            self._acknowledge(outcome)
+        elif self.is_cancelling:
+            self.state = "ready"
+            self.cancel_tree()
+        elif outcome.diverged and isinstance(error, Diverged):
+            self._hold(run, error)
+            self.tell(f"is held: it {error.cause}")
+        else:
+            self.error = error if isinstance(error, Exception) else None
+            self._take_back(outcome)
+
+    def _acknowledge(self, result: bytes | None) -> None:
+        has_signal = self.restarts_for_signals and self.workflow.has_signal_for_restart()
+        if has_signal and not self.is_cancelling:
+            self.restart(None)
+            self.suspend()
+            return
+        self._result, self._error_text = result, ""
+        self._end("done")
+        if self.is_cancelling and self.parent and self.parent.state == "cancelled":
+            self.cancel_tree()
+
+    def _take_back(self, nack: Nack) -> None:
+        self._error_text = nack.text or self._error_text
+        self._declines = self._declines + 1 if nack.decline else 0
+        if nack.reject:
+            self._end("dead", "rejected")
+            return
+        if nack.release or 0 < self._declines <= _DECLINES_MAX:
+            self.tell("is given back")
+            backoff: float = _DECLINE_SECONDS * nack.decline
+        elif self.workflow.has_failed_step and nack is not EXPIRY:
+            self.tell(f"fails: {self._summary()}")
+            backoff = max(self._step_backoffs)
+        else:
+            self._failures += 1
+            if 0 < self.max_attempts <= self._failures:
+                self._end("dead", "lease_expired" if nack is EXPIRY else "failed")
+                return
+            self.tell(f"fails: {self._summary()}")
+            backoff = _LEASE_SECONDS if nack is EXPIRY else self._backoff(self._failures, {})
+        self.state = "retrying"
+        self._due = self._broker.skipped + (seconds(nack.delay) if nack.delay else backoff)

@@ -1,0 +1,111 @@
+"""An event loop whose clock jumps to the next timer, and which runs the same way each time."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import re
+import selectors
+import threading
+from collections.abc import Callable
+from concurrent import futures
+from typing import Any
+
+from typing_extensions import TypeVarTuple, Unpack
+
+from .._workflows.branches import waits_in
+
+Ts = TypeVarTuple("Ts")
+
+# A task that waits in these is woken by a thread that the loop has not started.
+_AWAITS_THREAD = re.compile(r"anyio\..*run_sync_in_worker_thread|mortarmq\._loop\.on_io_loop")
+# These two are real times.
+_THREAD_SECONDS = 10
+_HANG_SECONDS = 2
+
+
+class _Selector(selectors.SelectSelector):
+    """It is told how long its loop would sleep."""
+
+    def __init__(self, sleep: Callable[[float | None], list[Any]]) -> None:
+        super().__init__()
+        self._sleep = sleep
+        self.really_select = super().select
+
+    def select(self, timeout: float | None = None) -> list[Any]:
+        return self._sleep(timeout)
+
+    def has_sockets(self) -> bool:
+        return len(self.get_map()) > 1  # the first is the loop's own
+
+
+class _Task(asyncio.Task[Any]):
+    """asyncio keeps tasks in sets, whose order would otherwise depend on their addresses."""
+
+    def __init__(self, loop: Any, coroutine: Any, **options: Any) -> None:
+        self._number: int = next(loop.task_numbers)
+        super().__init__(coroutine, loop=loop, **options)
+
+    def __hash__(self) -> int:
+        return self._number
+
+
+class VirtualLoop(asyncio.SelectorEventLoop):
+    """The loop of one run. `pass_time` gets None if nothing can ever happen again."""
+
+    def __init__(self, now: Callable[[], float], pass_time: Callable[[float | None], None]) -> None:
+        self._now = now
+        self._pass_time = pass_time
+        self._poller = _Selector(self._sleep)
+        self._calls: list[futures.Future[Any]] = []
+        self._is_called = threading.Event()
+        #: It stands still until a thread has returned, so that thread races nothing.
+        self.is_blocked = False
+        self.task_numbers = itertools.count()
+        super().__init__(self._poller)
+        self.set_task_factory(_Task)
+
+    def time(self) -> float:
+        return self._now()
+
+    def _sleep(self, timeout: float | None) -> list[Any]:
+        select = self._poller.really_select
+        if timeout == 0:
+            return select(0) if self._poller.has_sockets() else []
+        # Threads take no virtual time. Sockets take the real one.
+        patience = 0.0 if timeout else _HANG_SECONDS
+        if self._awaits_thread():
+            patience = _THREAD_SECONDS
+        elif self._poller.has_sockets():
+            patience = min(timeout or _THREAD_SECONDS, _THREAD_SECONDS)
+        events = select(patience)
+        if not events:
+            self._pass_time(timeout)
+        return events
+
+    def _awaits_thread(self) -> bool:
+        tasks = asyncio.all_tasks(self)
+        return bool(self._calls) or any(waits_in(task, _AWAITS_THREAD) for task in tasks)
+
+    def call_soon_threadsafe(self, *args: Any, **options: Any) -> asyncio.Handle:  # type: ignore[override]
+        handle = super().call_soon_threadsafe(*args, **options)
+        self._is_called.set()
+        return handle
+
+    def run_in_executor(
+        self, executor: Any, func: Callable[[Unpack[Ts]], Any], *args: Unpack[Ts]
+    ) -> Any:
+        """Wait for the function, unless it needs the loop or another thread in turn."""
+        pool = executor or futures.ThreadPoolExecutor(1, "mortarmq-simulated")
+        self._is_called.clear()
+        self.is_blocked = True
+        call = pool.submit(func, *args)
+        call.add_done_callback(lambda _: self._is_called.set())
+        self._is_called.wait(_THREAD_SECONDS)
+        self.is_blocked = False
+        if not executor:
+            pool.shutdown(wait=False)
+        result = asyncio.wrap_future(call, loop=self)
+        self._calls.append(call)
+        result.add_done_callback(lambda _: self._calls.remove(call))
+        return result

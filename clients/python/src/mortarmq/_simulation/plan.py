@@ -1,0 +1,80 @@
+"""A plan while it runs: its deviations from the happy path, and the story that they cause."""
+
+from __future__ import annotations
+
+from collections import Counter, deque
+from collections.abc import Container, Iterable, Sequence
+from typing import Literal, TypeAlias, get_args
+
+Fault: TypeAlias = Literal[
+    "crash", "stop", "timeout", "step timeout", "request lost", "response lost", "timer", "order"
+]
+FAULTS: tuple[Fault, ...] = get_args(Fault)
+
+#: The deviations whose text is not the name of their kind.
+KINDS = {
+    "all requests lost": "request lost",
+    "all responses lost": "response lost",
+    "delay": "order",
+}
+
+_STORY_LINES_MAX = 120
+_LINE_CHARS_MAX = 400
+
+
+def printable(text: str) -> str:
+    """Return the first line of a user's text, safe for a terminal."""
+    line = text.partition("\n")[0]
+    if len(line) > _LINE_CHARS_MAX:
+        line = line[:_LINE_CHARS_MAX] + "..."
+    return line if line.isprintable() else repr(line)[1:-1]
+
+
+class Plan:
+    """Decides what happens at each point. A deviation is a text, such as "crash after charge"."""
+
+    def __init__(self, deviations: Sequence[str], without: Container[str]) -> None:
+        self.deviations = tuple(deviations)
+        self.without = without
+        self.unreached = deque(deviations)
+        #: The points that the run has visited.
+        self.points: list[str] = []
+        #: The deviations that could follow the last one, each with the number of its point.
+        self.extensions: list[tuple[str, int]] = []
+        #: The application's own threads have visited points, so their order is not ours to choose.
+        self.has_threads = False
+        self._visits: Counter[str] = Counter()
+        self._story: list[tuple[str, str]] = []
+
+    def __str__(self) -> str:
+        return "; ".join(self.deviations)
+
+    def visit(self, place: str) -> str:
+        """Return the name of the point that this visit of a place is."""
+        place = place.replace(";", ",").rstrip()
+        self._visits[place] += 1
+        count = self._visits[place]
+        self.points.append(place if count == 1 else f"{place} #{count}")
+        return self.points[-1]
+
+    def choose(self, point: str, choices: Iterable[str]) -> str | None:
+        """Return the choice that the plan has for a point, or None for the happy path."""
+        for choice in choices:
+            deviation = f"{choice} {point}"
+            if not self.unreached:
+                if KINDS.get(choice, choice) not in self.without:
+                    self.extensions.append((deviation, len(self.points)))
+            elif self.unreached[0] == deviation:
+                self._story.append(("  ! ", self.unreached.popleft()))
+                return choice
+        return None
+
+    def tell(self, line: str) -> None:
+        self._story.append(("    ", line))
+
+    def story(self) -> str:
+        lines = [margin + printable(line) for margin, line in self._story]
+        if (excess := len(lines) - _STORY_LINES_MAX) > 0:
+            half = _STORY_LINES_MAX // 2
+            lines[half:-half] = [f"    ... {excess} more lines ..."]
+        return "\n".join(lines)

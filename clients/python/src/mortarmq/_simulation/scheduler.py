@@ -1,0 +1,132 @@
+"""Chooses what happens next in a simulation: a job, an event or a timer."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import math
+from collections import Counter
+
+from .._registry import Registry
+from .attempt import Attempt
+from .broker import SimulatedBroker
+from .events import Events, is_outside
+from .job import SimulatedJob
+from .plan import Plan
+
+_RUNS_OF_JOB_MAX = 1000
+_RUNS_MAX = 10_000
+_OVERTAKERS_MAX = 3
+
+
+def _describe_time(seconds: float) -> str:
+    units = (("d", 86400), ("h", 3600), ("m", 60), ("s", 1))
+    unit, length = next((each for each in units if seconds >= each[1]), ("ms", 0.001))
+    return f"{round(seconds / length, 1):g}{unit}"
+
+
+class Scheduler:
+    """Runs one job at a time, under one plan."""
+
+    def __init__(self, app: Registry, plan: Plan) -> None:
+        if asyncio._get_running_loop():
+            raise RuntimeError("simulate has its own event loop, so call it from a plain test")
+        self.plan = plan
+        self.events = Events(plan)
+        self.broker = SimulatedBroker(app, plan, self._check_sender)
+        self._attempt: Attempt | None = None
+        self._runs: Counter[SimulatedJob] = Counter()
+        self._connections = contextlib.ExitStack()
+        self.connect(app)
+
+    def connect(self, app: Registry) -> None:
+        self._connections.callback(setattr, app.connection, "fake", app.connection.fake)
+        app.connection.fake = self.broker
+
+    def close(self) -> None:
+        self._connections.close()
+
+    def caller(self) -> Attempt | None:
+        """Return the run for which the calling code works."""
+        return None if is_outside.get() else self._attempt
+
+    def _check_sender(self) -> None:
+        if attempt := self.caller():
+            attempt.raise_if_gone()
+
+    def run(self, seconds: float | None) -> None:
+        __tracebackhide__ = True
+        if self._attempt or is_outside.get():
+            raise RuntimeError("only the scenario itself can call sim.run(), not a job or an event")
+        end = math.inf if seconds is None else self.broker.skipped + seconds
+        while self.broker.skipped <= end and self._move(end):
+            pass
+        if self.broker.skipped < end < math.inf:
+            self._pass_time(end)
+
+    def _move(self, end: float) -> bool:
+        """Let one thing happen, and report whether there was any."""
+        __tracebackhide__ = True
+        ready, deadline = self.broker.ready_jobs(), self.broker.next_deadline(end)
+        rivals = self._overtakers(ready)
+        # On the happy path, jobs come before events, and events before timers.
+        usual = None if ready else self.events.next_certain() or (deadline and "timer")
+        choices = [*self.events.pending, *rivals, *["timer"] * bool(deadline)]
+        if not (ready or choices):
+            return False
+        point = self.plan.visit(f"before {ready[0].name} runs" if ready else "while idle")
+        chosen = self.plan.choose(point, [each for each in choices if each != usual])
+        choice = chosen or usual or ""
+        if choice in self.events.pending:
+            if not chosen:
+                self.plan.tell(f"{choice} happens")
+            self.events.fire(choice)
+        elif choice == "timer":
+            assert deadline
+            self._pass_time(deadline)
+        elif ready:
+            self._run_job(rivals.get(choice, ready[0]))
+        return bool(choice or ready)
+
+    def _overtakers(self, ready: list[SimulatedJob]) -> dict[str, SimulatedJob]:
+        """Return the jobs that could run before the first one, by the name of that choice."""
+        if "order" in self.plan.without:
+            return {}
+        rivals, counts = {}, Counter(job.name for job in ready[:1])
+        for job in ready[1 : _OVERTAKERS_MAX + 1]:
+            counts[job.name] += 1
+            number = f"({counts[job.name]})" if counts[job.name] > 1 else ""
+            rivals[f"{job.name}{number} first"] = job
+        return rivals
+
+    def _pass_time(self, until: float) -> None:
+        self.plan.tell(f"{_describe_time(until - self.broker.skipped)} passes")
+        self.broker.advance(until)
+
+    def _run_job(self, job: SimulatedJob) -> None:
+        __tracebackhide__ = True
+        self._runs[job] += 1
+        if self._runs[job] > _RUNS_OF_JOB_MAX or self._runs.total() > _RUNS_MAX:
+            cure = 'if that is intended, limit the time, as in sim.run(until="1d")'
+            raise AssertionError(f"{job} is retried, restarted or published without end: {cure}")
+        self._attempt = Attempt(self.broker, self.plan, self.events, job)
+        try:
+            self._attempt.run()
+        finally:
+            self._attempt = None
+
+    def check_ends(self, may_wait: bool) -> None:
+        __tracebackhide__ = True
+        unended = [job for job in self.broker.simulated_jobs() if not job.has_ended()]
+        for job in unended:
+            if job.held:
+                raise AssertionError(f"{job} is held: {job.error}")
+            if job.task and job.task not in self.broker.app.tasks:
+                raise AssertionError(f"{job} never ends, because the app has no task {job.task}")
+        # The jobs of other programs stay as they are.
+        own = [job for job in unended if job.task in self.broker.app.routes]
+        if own and not may_wait:
+            job = next((each for each in reversed(own) if each.waits_for), own[0])
+            why = f"it waits for {job.waits_for or 'another job'}"
+            cure = "add an event with sim.eventually, or allow this with sim.run(may_wait=True)"
+            raise AssertionError(f"{job} never ends, because {why}: {cure}")

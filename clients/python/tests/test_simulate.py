@@ -1,0 +1,268 @@
+"""`App.simulate`: what it finds, what it says, and what it refuses."""
+
+import asyncio
+import itertools
+from concurrent.futures import ThreadPoolExecutor
+from types import SimpleNamespace
+
+import pytest
+
+import mortarmq
+from mortarmq import current_job
+from mortarmq.testing import SimulationFailure
+
+
+class FakeBank:
+    def __init__(self):
+        self.charges = []
+
+    def charge(self, amount: int) -> int:
+        self.charges.append(amount)
+        return amount
+
+    async def acharge(self, amount: int) -> int:
+        return self.charge(amount)
+
+
+@pytest.fixture
+def app():
+    return mortarmq.App(edition="0.8")
+
+
+world = SimpleNamespace(bank=None)
+
+
+def scenario_of(task, holds=lambda job, charges: True, prepare=lambda sim, job: None, **run):
+    def scenario(sim):
+        world.bank = sim.service(FakeBank())
+        prepare(sim, task.publish())
+        sim.run(**run)
+        if not holds(sim.jobs[0], world.bank.charges):
+            pytest.fail(f"charged {world.bank.charges}")
+
+    return scenario
+
+
+def failure_of(app, scenario, **options):
+    with pytest.raises(SimulationFailure) as failure:
+        app.simulate(scenario, **options)
+    return failure.value
+
+
+@pytest.fixture
+def pay(app):
+    @app.task(timeout="1m")
+    def pay() -> None:
+        current_job().options(timeout="5s").step("charge", world.bank.charge, 120)
+
+    return pay
+
+
+def test_a_failure_tells_its_story_and_replays(app, pay):
+    scenario = scenario_of(pay, lambda _, charges: charges == [120])
+    failure = failure_of(app, scenario, faults=2)
+    assert str(failure).splitlines() == [
+        "the scenario fails with: response lost at bank.charge",
+        "Failed: charged [120, 120]",
+        "",
+        "    pay() runs",
+        "  ! response lost at bank.charge",
+        "      bank.charge(120)",
+        "    pay() fails: ConnectionError: bank.charge: the connection was lost",
+        "    2s passes",
+        "    pay() runs",
+        "      bank.charge(120)",
+        "    pay() is done",
+        "",
+        'Found in plan 3. Replay it with plan="response lost at bank.charge"',
+    ]
+    assert failure_of(app, scenario, plan=failure.plan).story == failure.story
+
+
+def test_each_kind_of_fault_repeats_a_step_unless_it_is_left_out(app, pay):
+    scenario, without = scenario_of(pay, lambda _, charges: charges == [120]), []
+    for kind in "response lost", "step timeout", "crash", "stop", "timeout":
+        failure = failure_of(app, scenario, without=without)
+        assert failure.plan.startswith(kind)
+        assert str(failure.__cause__) == "charged [120, 120]"
+        without.append(kind)
+    assert str(app.simulate(scenario, without=without)) == "all 2 plans with up to 1 fault passed"
+
+
+def test_a_budget_samples_by_its_seed(app, pay):
+    def outcomes(seed):
+        seen = []
+        scenario = scenario_of(pay, lambda _, charges: not seen.append(len(charges)))
+        result = app.simulate(scenario, faults=3, max_plans=25, seed=seed)
+        assert (result.plans, result.exhaustive) == (25, False)
+        return seen
+
+    assert outcomes(1) == outcomes(1) != outcomes(2)
+
+
+def test_a_crashed_worker_cleans_nothing_up(app, pay):
+    @app.task(attempts=1)
+    def careful() -> None:
+        try:
+            world.bank.charge(1)
+        finally:
+            try:
+                world.bank.charge(-1)
+            finally:
+                pay.publish()
+
+    scenario = scenario_of(careful, lambda job, charges: (job.state, charges) == ("dead", [1]))
+    app.simulate(scenario, plan="crash after bank.charge")
+
+
+def test_branches_change_their_order_and_survive_faults(app):
+    @app.task
+    async def both() -> list[int]:
+        job = mortarmq.current_async_job()
+
+        async def branch(amount: int) -> int:
+            await asyncio.sleep(3600)
+            await asyncio.to_thread(int)
+            await job.write(amount)
+            return await world.bank.acharge(amount)
+
+        return await asyncio.gather(job.step("a", branch, 1), job.step("b", branch, 2))
+
+    in_order = scenario_of(both, lambda _, charges: charges[0] == 1)
+    assert failure_of(app, in_order, without=["request lost"]).plan == "delay at bank.acharge"
+    whole = scenario_of(both, lambda job, _: job.result == sorted(job.chunks) == [1, 2])
+    assert app.simulate(whole).exhaustive
+
+
+def test_threads_run_but_are_not_exhausted(app):
+    @app.task
+    def pooled() -> None:
+        with ThreadPoolExecutor(2) as pool:
+            list(pool.map(world.bank.charge, [1, 2]))
+
+    assert not app.simulate(scenario_of(pooled, lambda _, c: set(c) == {1, 2})).exhaustive
+
+
+def test_a_deploy_that_renames_a_step_holds_the_job(app):
+    def define(app, step):
+        @app.task("order")
+        def order() -> None:
+            current_job().step(step, world.bank.charge, 1)
+            current_job().wait("rest", "1d")
+
+        return order
+
+    same, renamed = mortarmq.App(edition="0.8"), mortarmq.App(edition="0.8")
+    order = define(app, "charge")
+    define(same, "charge")
+    define(renamed, "pay")
+    app.simulate(scenario_of(order, prepare=lambda sim, _: sim.deploy(same)))
+    failure = failure_of(app, scenario_of(order, prepare=lambda sim, _: sim.deploy(renamed)))
+    assert "order() is held" in str(failure.__cause__)
+
+
+def test_a_timer_may_beat_an_event(app):
+    @app.task
+    def claim() -> bool | None:
+        return current_job().ask("ok", "a taxi", timeout="3d")
+
+    def answer(sim, job):
+        sim.run(until="1h")
+        sim.eventually("answer", lambda: job.signal("ok", True))
+
+    scenario = scenario_of(claim, lambda job, _: job.result, answer)
+    failure = failure_of(app, scenario)
+    assert failure.plan == "timer while idle"
+    assert "answer is ignored" in failure.story
+    failure_of(app, scenario, plan="timer while idle; answer before claim runs #2")
+
+
+def test_jobs_that_never_end(app):
+    @app.task
+    def waits() -> None:
+        current_job().wait_for_signal("go")
+
+    @app.task
+    def loops() -> None:
+        current_job().wait("rest", "1h")
+        current_job().step("charge", world.bank.charge, 1)
+        current_job().restart()
+
+    assert "never ends, because it waits for go" in str(failure_of(app, scenario_of(waits)))
+    app.simulate(scenario_of(waits, may_wait=True))
+    assert "without end" in str(failure_of(app, scenario_of(loops), plan=""))
+    app.simulate(scenario_of(loops, lambda _, charges: len(charges) == 3, until="3h"), faults=0)
+
+
+def test_a_timeout_and_a_cancel_end_a_sleep(app):
+    @app.task(timeout="1h", attempts=1)
+    def slow() -> None:
+        world.bank.charge(1)
+        current_job().sleep("2h")
+
+    def scenario(sim):
+        world.bank = sim.service(FakeBank())
+        sim.maybe("cancel", slow.publish().cancel)
+        sim.run()
+        assert sim.jobs[0].state == ("cancelled" if sim.happened("cancel") else "dead")
+
+    app.simulate(scenario, plan="")
+    app.simulate(scenario, plan="cancel after bank.charge")
+
+
+@pytest.mark.parametrize("order", ["key", None])
+def test_only_a_key_keeps_jobs_in_order(app, order):
+    app.queue("default", order=order)
+
+    @app.task
+    def book(amount: int) -> None:
+        world.bank.charge(amount)
+
+    def scenario(sim):
+        world.bank = sim.service(FakeBank())
+        for amount in 1, 2:
+            book.options(key="anna").publish(amount)
+        sim.run()
+        assert world.bank.charges == sorted(world.bank.charges)
+
+    if order:
+        app.simulate(scenario)
+    else:
+        assert failure_of(app, scenario).plan == "book(2) first before book runs"
+
+
+def test_a_schedule_fires_on_request(app, pay):
+    @app.task(every="1m")
+    def fee() -> None:
+        world.bank.charge(1)
+
+    app.simulate(scenario_of(pay, lambda _, c: c == [120], until="1h"), faults=0)
+    app.simulate(scenario_of(pay, lambda _, c: 1 in c, lambda sim, _: sim.fire(fee)))
+
+
+def test_the_assertion_of_a_fake_is_not_retried(app, pay):
+    class Picky(FakeBank):
+        def charge(self, amount: int) -> int:
+            assert not self.charges, "twice"
+            return super().charge(amount)
+
+    def prepare(sim, _):
+        world.bank = sim.service(Picky())
+
+    assert "twice" in str(failure_of(app, scenario_of(pay, prepare=prepare)).__cause__)
+
+
+def test_mistakes_are_refused(app, pay):
+    runs = itertools.count()
+    drifts = scenario_of(pay, prepare=lambda *_: next(runs) and pay.publish())
+    with pytest.raises(RuntimeError, match='point 6: "the end", then "before pay runs #2"'):
+        app.simulate(drifts)
+    with pytest.raises(RuntimeError, match="has run no job"):
+        app.simulate(lambda _: pay.publish())
+    for options, text in [
+        ({"plan": "crash after lunch"}, '"crash after lunch" was not reached'),
+        ({"without": "crash"}, "without is a list"),
+        ({"faults": -1}, "faults is a whole number"),
+    ]:
+        with pytest.raises(ValueError, match=text):
+            app.simulate(scenario_of(pay), **options)
