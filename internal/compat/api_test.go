@@ -378,7 +378,8 @@ func TestGoAPIFindsUnkeyedStructs(t *testing.T) {
 }
 
 // forApplications are the packages that applications are meant to import.
-var forApplications = strings.Fields("broker broker/brokertest client client/admin client/task net/msgtrans net/quic net/ws wire wire/api wire/msgtrans")
+var forApplications = strings.Fields(`broker broker/brokertest client client/admin client/task client/task/tasktest
+	net/msgtrans net/quic net/ws wire wire/api wire/msgtrans`)
 
 // Goal: the comment of every other package warns applications off.
 func TestMachinerySaysSo(t *testing.T) {

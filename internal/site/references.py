@@ -19,7 +19,15 @@ _TYPESCRIPT_MODULES = {
     "src/browser.ts": ("mortarmq/browser", "A job's stream in a web page."),
     "src/testing.ts": ("mortarmq/testing", "A real broker for tests."),
 }
-_GO_PACKAGES = ["client/task", "client", "client/admin", "wire/api", "broker", "broker/brokertest"]
+_GO_PACKAGES = [
+    "client/task",
+    "client/task/tasktest",
+    "client",
+    "client/admin",
+    "wire/api",
+    "broker",
+    "broker/brokertest",
+]
 # A comment names a page of the manual by its path.
 _CITATION = re.compile(r"(?s)```.*?```|(?<![/\[])`?\b(docs/[a-z/-]+\.md)(#[\w-]+)?`?")
 
