@@ -29,10 +29,10 @@ func newMetrics(s *Server) *metrics {
 	}
 	m.registry.MustRegister(
 		m.requests,
-		gauge("mortarmq_http_requests_in_progress", "Requests to the HTTP port that are under way, with long polls and streams.", s.requests.Load),
+		gauge("mortarmq_http_requests_in_progress", "Requests to the HTTP port that are in progress, including long polls and streams.", s.requests.Load),
 		gauge("mortarmq_http_stream_readers", "Requests to the HTTP port that follow the stream of a job.", s.own.Readers.Load),
 		gauge("mortarmq_http_connections", "Open connections of the HTTP port.", func() int64 { return int64(s.listener.count()) }),
-		gauge("mortarmq_http_buffered_bytes", "Memory of large bodies and answers of the HTTP port.", s.limits.Used),
+		gauge("mortarmq_http_buffered_bytes", "Memory of large request and response bodies on the HTTP port.", s.limits.Used),
 		prometheus.NewCounterFunc(prometheus.CounterOpts{
 			Name: "mortarmq_http_connections_refused_total", Help: "Connections refused because of http_max_connections.",
 		}, func() float64 { return float64(s.listener.refused.Load()) }),

@@ -52,7 +52,7 @@ type Option struct {
 // Task says what a worker is to run.
 var Task = &Option{
 	Name: "task", Tag: 1, Type: Text, Min: 1, Max: 255, Since: 6,
-	Help:  "the `task` of every job: what its worker is to run",
+	Help:  "name of the `task` that a worker runs for each job",
 	Field: func(o *api.Options) *string { return &o.Task },
 }
 
@@ -62,17 +62,17 @@ const dayMillis = 24 * 60 * 60 * 1000
 var (
 	Attempts = &Option{
 		Name: "attempts", Tag: 2, Type: Number, Min: 0, Max: 1000, Since: 6,
-		Help:  "the `number` of failed attempts that make a job a dead letter, in place of the queue's; 0: without end",
+		Help:  "maximum `number` of attempts before a job becomes a dead letter; overrides the queue's; 0 means unlimited",
 		Field: func(o *api.Options) *string { return (*string)(&o.Attempts) },
 	}
 	Backoff = &Option{
 		Name: "backoff", Tag: 3, Type: Duration, Min: 0, Max: dayMillis, Since: 6,
-		Help:  "the `time` before a job's first retry, in place of the queue's; it doubles with each further one",
+		Help:  "`time` before a job's first retry, which doubles with each retry; overrides the queue's",
 		Field: func(o *api.Options) *string { return &o.Backoff },
 	}
 	BackoffMax = &Option{
 		Name: "backoff_max", Tag: 4, Type: Duration, Min: 1, Max: dayMillis, Since: 6,
-		Help:  "the longest `time` before a job's retry, in place of the queue's",
+		Help:  "maximum `time` before a job's retry; overrides the queue's",
 		Field: func(o *api.Options) *string { return &o.BackoffMax },
 	}
 )
@@ -88,7 +88,7 @@ var Expires = &Option{
 var (
 	OnDead = &Option{
 		Name: "on_dead", Tag: 6, Type: Text, Min: 1, Max: 2048, Since: 7, checkText: checkHook,
-		Help:  "the `task` that the broker starts when a job dies; write TASK?queue=NAME for one of another queue",
+		Help:  "the `task` that the broker starts when a job dies; write TASK?queue=NAME for a task in another queue",
 		Field: func(o *api.Options) *string { return &o.OnDead },
 	}
 	OnCancel = &Option{
@@ -102,12 +102,12 @@ var (
 var (
 	Cost = &Option{
 		Name: "cost", Tag: 8, Type: Number, Min: 1, Max: wire.MaxCost, Since: 8,
-		Help:  "the `number` that a job's first start and each retry take from the queue's rates; default 1",
+		Help:  "`number` of tokens that a job's first start and each retry take from the queue's rate limits; default 1",
 		Field: func(o *api.Options) *string { return (*string)(&o.Cost) },
 	}
 	FreeWakes = &Option{
 		Name: "free_wakes", Tag: 9, Type: Switch, Since: 8,
-		Help:  "let a workflow go on after a wait without taking anything from the queue's rates",
+		Help:  "let a workflow resume after a wait without counting against the queue's rate limits",
 		Field: func(o *api.Options) *string { return (*string)(&o.FreeWakes) },
 	}
 	InheritKey = &Option{

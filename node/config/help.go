@@ -15,11 +15,12 @@ A SIZE is a number of bytes, or has a unit, as in 64MiB. A TIME is a number of
 milliseconds, or has a unit, as in 30s or 7d. A LIST has commas between items.
 A value in brackets is optional, and follows its flag without a space.
 
-Each setting is also a variable: --data-dir is MORTARMQD_DATA_DIR, and --config
-is MORTARMQD_CONFIG. Variables override the file, and flags override both.
+Each setting is also an environment variable: --data-dir is MORTARMQD_DATA_DIR,
+and --config is MORTARMQD_CONFIG. Variables override the file, and flags
+override both.
 
-Exit codes: 0 after a normal stop, 1 if the broker could not start or had to
-give up.
+Exit codes: 0 after a normal stop, 1 if the broker could not start or stopped
+because of a fatal error.
 `
 
 // writeHelp lists each flag with the kind of its value, and below that its

@@ -71,17 +71,19 @@ func (c *Config) flagSet() *pflag.FlagSet {
 	flags := pflag.NewFlagSet("mortarmqd", pflag.ContinueOnError)
 	flags.SetOutput(io.Discard)
 	flags.SortFlags = false
-	flags.String("config", "", "JSON file with these settings, named with underscores; variables and flags override it")
+	flags.String("config", "", "JSON file with these settings, named with underscores; environment variables and flags override it")
 	flags.BoolVar(&c.CheckOnly, "check-config", false, "check the configuration, print every setting with its source, and exit")
 	flags.StringVar(&c.HealthCheck, "health-check", "",
 		"ask the broker that runs with this configuration whether it is ready, live or healthy, and exit with 0 or 1")
 	flags.Lookup("health-check").NoOptDefVal = "ready"
-	flags.BoolVar(&c.LocalCluster, "local-cluster", false, "start a cluster of three on this machine, to try one")
+	flags.BoolVar(&c.LocalCluster, "local-cluster", false, "start a three-node cluster on this machine, for experiments")
 	flags.BoolVar(&c.LocalNode, "local-node", false, "")
 	flags.Lookup("local-node").Hidden = true
-	flags.BoolVar(&c.Grow, "grow-to-cluster", false, "take a copy of a single node's data directory as this node's; all three nodes need the same copy")
+	flags.BoolVar(&c.Grow, "grow-to-cluster", false,
+		"start this cluster node from a copy of a single node's data directory; all three nodes need the same copy")
 	flags.BoolVar(&c.AcceptJoins, "accept-joins", false, "prepare a single node's data directory, so that the nodes in join can join it; needed once")
-	flags.BoolVar(&c.Shrink, "shrink-and-accept-data-loss", false, "run one node of a cluster alone, for good: what only the others have is lost")
+	flags.BoolVar(&c.Shrink, "shrink-and-accept-data-loss", false,
+		"permanently turn a cluster node into a single node; data that only the other nodes have is lost")
 	flags.BoolVar(&c.VersionOnly, "version", false, "print the version and exit")
 	for _, k := range keys {
 		flags.String(flagName(k.name), k.fallback, k.usage)
