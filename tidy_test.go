@@ -112,10 +112,11 @@ var rooms = []room{
 		"internal/signing",
 		"internal/feature", "internal/unexported", "node/internal/hidden",
 		"node/internal/gapset", "node/internal/history", "node/internal/recorder", "node/internal/table", "node/internal/streams", "node/internal/workflows",
-		"internal/container", "internal/joboption", "node/internal/jobid", "node/internal/limits", "node/op", "node/work", "wire", "fault",
+		"internal/container", "internal/joboption", "node/internal/jobid", "node/internal/limits", "node/op", "node/work", "wire", "wire/api", "fault",
 	}},
 	{path: "node/access", det: true, may: []string{"wire", "fault"}},
 	{path: "node/internal/streampage", det: true, may: []string{
+		"internal/feature", "internal/joboption",
 		"node/internal/steps", "node/internal/streams", "node/internal/workflows", "node/format", "node/machine", "node/op", "wire", "wire/api",
 	}},
 	{path: "node/internal/steps", det: true, may: []string{

@@ -76,3 +76,13 @@ func (c *Client) ReportCost(ctx context.Context, receipt Receipt, total int) err
 	report := workflow.Request[Message]{Action: wire.WorkflowCost, Receipt: string(receipt), Cost: uint64(total)}
 	return clientInternals{c}.ChangeWorkflows(ctx, []workflow.Request[Message]{report})[0].Err
 }
+
+// RefundEstimate returns the cost that a delivery was charged to its key's
+// bucket, except for 1. Call it before you fail a job that has used nothing,
+// for example because a connection was refused. The queue's bucket gets nothing
+// back. It has no effect after ReportCost, is safe to repeat, and needs a
+// broker with format version 9.
+func (c *Client) RefundEstimate(ctx context.Context, receipt Receipt) error {
+	refund := workflow.Request[Message]{Action: wire.WorkflowRefund, Receipt: string(receipt)}
+	return clientInternals{c}.ChangeWorkflows(ctx, []workflow.Request[Message]{refund})[0].Err
+}

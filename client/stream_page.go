@@ -8,8 +8,9 @@ import (
 )
 
 // ReadStream returns the next events of a job's stream after a cursor, which is
-// "" for the start. With wait it blocks until there is an event or ctx ends,
-// also across a failover. It needs the right to read the job's result.
+// "" for the start. With wait it blocks until there is an event, the page's
+// Budget changes or ctx ends, also across a failover. It needs the right to
+// read the job's result.
 func (c *Client) ReadStream(ctx context.Context, queue, job, cursor string, wait bool) (api.StreamPage, error) {
 	read := wire.StreamRead{Wait: wait, Queue: []byte(queue), Job: []byte(job), Cursor: []byte(cursor)}
 	var page api.StreamPage

@@ -98,12 +98,13 @@ func (f *follower) next() string {
 		case "data":
 			var e struct {
 				api.StreamEvent
-				Name string // of a failure
+				Name   string // of a failure
+				Budget api.BudgetWait
 			}
 			if err := json.Unmarshal([]byte(value), &e); err != nil {
 				f.t.Fatal(err)
 			}
-			return strings.TrimSpace(name + " " + e.Key + string(e.Value) + e.State + e.Name)
+			return strings.TrimSpace(name + " " + e.Key + string(e.Value) + e.State + e.Name + e.Budget.Scope)
 		}
 	}
 	return "closed"

@@ -203,7 +203,11 @@ func (d *dispatchWatch) judge(chosen jobStart, rivals []jobStart, running runnin
 
 	scope := turnScope{partition: m.partition, priority: chosen.priority()}
 	if m.group.setting(op.SettingFair) != 0 {
-		d.checkShares(chosen, rivals, running)
+		// Shares by cost depend on all that this leader has seen. The tests of
+		// the machine measure them.
+		if m.group.setting(op.SettingFairByCost) == 0 {
+			d.checkShares(chosen, rivals, running)
+		}
 		scope.key = chosen.key()
 		rivals = slices.DeleteFunc(rivals, func(r jobStart) bool { return r.key() != chosen.key() })
 	} else {

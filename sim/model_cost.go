@@ -16,23 +16,50 @@ type runCharge struct {
 	reported       bool
 }
 
-// reportCost follows a Charge. held says that the run has not ended.
-func (m *jobModel) reportCost(i int, held bool, cost int64, now op.LogMillis) {
-	g, key, c := m.group, m.message(i).key, &m.jobs[i].charge
+// followCharge follows a Charge. held says that the run has not ended.
+func (m *jobModel) followCharge(v machine.View, i int, held bool, o *op.Op) {
+	j, cost := &m.jobs[i], int64(o.Cost())
 	if !held {
-		m.fail(checker.PropertyReceipts, i, "it reports a cost while it is %v", m.jobs[i].state)
+		m.fail(checker.PropertyReceipts, i, "it reports a cost while it is %v", j.state)
 	}
-	if c.reported && cost <= c.ofGroup {
-		return
+	switch _, _, now := v.Applied(); {
+	case o.IsRefund() && !j.charge.reported && j.charge.ofKey > 1:
+		m.w.Coverage.Reach("sim.estimate_refunded")
+		m.correctKey(i, 1, now)
+	case o.IsRefund(), j.charge.reported && cost <= j.charge.ofGroup:
+	default:
+		m.reportCost(v, i, cost)
 	}
+	if sum, _ := v.ReportedCost(op.Origin{Group: o.Group, Partition: o.Partition, Sequence: o.Sequence}); int64(sum) != j.reported {
+		m.fail(PropertyLimits, i, "its runs have reported a cost of %d, and its lookup has %d", j.reported, sum)
+	}
+}
+
+// reportCost follows a report that has an effect.
+func (m *jobModel) reportCost(v machine.View, i int, cost int64) {
 	m.w.Coverage.Reach("sim.cost_reported")
-	g.starts.correct(g.groupRate(""), "", cost-c.ofGroup, now)
+	g, j := m.group, &m.jobs[i]
+	if v.Settings().Version >= feature.Budgets {
+		j.reported += cost
+		if j.charge.reported {
+			j.reported -= j.charge.ofGroup
+		}
+	}
+	_, _, now := v.Applied()
+	g.starts.correct(g.groupRate(""), "", cost-j.charge.ofGroup, now)
+	m.correctKey(i, cost, now)
+	j.charge.ofGroup, j.charge.reported = cost, true
+}
+
+// correctKey changes what a run has taken from its key's bucket.
+func (m *jobModel) correctKey(i int, cost int64, now op.LogMillis) {
+	g, key, c := m.group, m.message(i).key, &m.jobs[i].charge
 	if m.lacksIndex { // the group may not know the job's key yet
 		g.keyStarts.doubt(key, cost-c.ofKey, now)
 	} else {
 		g.keyStarts.correct(g.keyRate(key), key, cost-c.ofKey, now)
 	}
-	*c = runCharge{cost, cost, true}
+	c.ofKey = cost
 }
 
 // changeLimit follows a Limit.

@@ -41,6 +41,7 @@ type modelJob struct {
 	until    op.LogMillis // the deadline in flight, the due time while it waits
 	grace    op.LogMillis // until when it may stay in flight after a Pause
 	charge   runCharge
+	reported int64 // by all its runs, since format 9
 	failures int64
 	declines int  // since a handler last failed it
 	expired  bool // its last lease has expired, and that attempt may still be uncounted
@@ -170,7 +171,7 @@ func (m *jobModel) apply(v machine.View, o *op.Op, res *machine.Result) {
 			}
 		}
 	case op.KindCharge:
-		m.reportCost(i, held, int64(o.Cost()), now)
+		m.followCharge(v, i, held, o)
 	default:
 		m.extend(i, held, now+op.LogMillis(o.DelayMillis))
 	}

@@ -164,6 +164,7 @@ func withLimits(p *plan.Plan, m *machine.Machine) *machine.Machine {
 	l.StatusKeys, l.Patches = knob("max_status_keys"), knob("max_patches")
 	l.StreamBytes, l.Spans = knob("max_stream_bytes"), knob("max_spans")
 	l.SweepRows, l.RunJobs, l.LateRuns = knob("sweep_rows"), knob("run_jobs"), knob("late_runs")
+	l.EndedCosts = knob("ended_costs")
 	l.Salts, l.SaltsKept = knob("max_salts"), max(knob("max_salts")/16, 2)
 	return m
 }

@@ -31,8 +31,12 @@ func (s JobState) String() string {
 	return jobStateNames[s]
 }
 
-// ParseJobState reads what JobState.String returns.
+// ParseJobState reads what JobState.String returns, and "diverged" as another
+// name for JobHeld.
 func ParseJobState(name string) (JobState, bool) {
+	if name == "diverged" {
+		return JobHeld, true
+	}
 	i := slices.Index(jobStateNames[:], name)
 	return JobState(max(i, 0)), i >= 0
 }

@@ -59,9 +59,25 @@ const (
 	// WorkflowBeginStep records that the function of a step is about to run. It
 	// needs format version 9.
 	WorkflowBeginStep
+	// WorkflowMeter asks whether a metered step may run. If the job's key or
+	// queue is in debt, it suspends the job, unless it has FlagWorkflowHold. It
+	// needs format version 9.
+	WorkflowMeter
+	// WorkflowRefund returns the run's estimate to its key's bucket, except for
+	// 1. It is for any job of a shared group, and needs format version 9.
+	WorkflowRefund
 
 	workflowActionEnd
 )
+
+func (a WorkflowAction) namesStep() bool {
+	switch a {
+	case WorkflowSuspend, WorkflowRestart, WorkflowRestartForSignals, WorkflowWrite, WorkflowCost, WorkflowMeter, WorkflowRefund:
+		return false
+	default:
+		return true
+	}
+}
 
 // Flags of a WorkflowRequest.
 const (
@@ -185,8 +201,7 @@ func (m *WorkflowRequest) Check() error {
 	if err := cmp.Or(m.checkValue(), m.checkFacts()); err != nil {
 		return err
 	}
-	concernsNoStep := WorkflowSuspend <= m.Action && m.Action <= WorkflowRestartForSignals || m.Action == WorkflowWrite || m.Action == WorkflowCost
-	if concernsNoStep && len(m.Name)+len(m.Signal) == 0 {
+	if !m.Action.namesStep() && len(m.Name)+len(m.Signal) == 0 {
 		return nil
 	}
 	if err := CheckStepName(m.Name); err != nil || len(m.Signal) == 0 {
@@ -198,7 +213,7 @@ func (m *WorkflowRequest) Check() error {
 // checkValue checks the Value of the actions from format version 7 on.
 func (m *WorkflowRequest) checkValue() error {
 	switch m.Action {
-	case WorkflowCatch, WorkflowGiveUp, WorkflowCancel, WorkflowRestartForSignals, WorkflowBeginStep:
+	case WorkflowCatch, WorkflowGiveUp, WorkflowCancel, WorkflowRestartForSignals, WorkflowBeginStep, WorkflowMeter, WorkflowRefund:
 		if len(m.Value) > 0 {
 			return malformed("this request of a workflow has no value")
 		}

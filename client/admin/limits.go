@@ -52,3 +52,10 @@ func (c *Client) ClearDebt(ctx context.Context, of LimitRef) (api.Limit, error) 
 func (c *Client) Limits(ctx context.Context, queue, group, after string) (api.Limits, error) {
 	return call(ctx, c, endpoint.Limits, endpoint.At(queue).With("group", group, "after", after))
 }
+
+// Balances returns up to 500 keys whose buckets are not full, beginning with
+// the one that takes longest to refill. An empty key stands for the jobs
+// without a key.
+func (c *Client) Balances(ctx context.Context, queue, group string) (api.Limits, error) {
+	return call(ctx, c, endpoint.Balances, endpoint.At(queue).With("group", group))
+}

@@ -252,6 +252,9 @@ var (
 	Limits = row[api.Limits]("GET /v1/queues/{name}/limits", forReaders, "group after max",
 		"?after=NEXT&max=N: the keys that have limits of their own",
 		onHTTP("list_limits", "GET /limits"))
+	Balances = row[api.Limits]("GET /v1/queues/{name}/balances", forReaders, "group max",
+		"?max=N: the keys whose buckets take longest to refill",
+		onHTTP("list_balances", "GET /balances"))
 	Limit = row[api.Limit]("GET /v1/queues/{name}/limit", forReaders, "group key",
 		"?key=K: the limits and the balance of a key, or of the queue",
 		onHTTP("show_limit", "GET /limit"))

@@ -86,4 +86,6 @@ const (
 
 	StepFacts uint8 = 9 // a step can have facts, a recorded start, or be a question
 	KeyPauses uint8 = 9 // a single key can be paused
+
+	Budgets uint8 = 9 // metered steps, refunds of estimates, and the sum of each job's reports
 )

@@ -84,4 +84,8 @@ type Outcome struct {
 	Patch     *api.Patch `json:"patch,omitempty"` // with the answer that was saved first
 	Order     uint32     `json:"order,omitempty"` // of the request's call, once that has ended
 	Err       error      `json:"-"`
+
+	// Budget is what a metered step must wait for. Only a report of a cost, and
+	// wire.WorkflowMeter with Hold, can have it.
+	Budget *api.BudgetWait `json:"budget,omitempty"`
 }

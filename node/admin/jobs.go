@@ -125,6 +125,7 @@ func jobBody(j *inspect.JobInfo, mayRead bool) api.Job {
 	b.Workflow, b.WaitsFor, b.Parent = j.Workflow, j.WaitsFor, j.Parent
 	b.Children, b.NeedsNewerWorker = j.Children, j.NeedsNewerWorker
 	b.Hooks, b.Checked, b.Held = j.Hooks, j.Checked, j.Held
+	b.Budget, b.ReportedCost = j.Budget, j.ReportedCost
 	if j.LetterLive {
 		b.DeadLetter = &api.Place{Topic: j.LetterTopic, Partition: uint16(j.Letter.Partition), Sequence: Uint64(j.Letter.Sequence)}
 	}

@@ -32,11 +32,21 @@ func (h *handler) limitList(w http.ResponseWriter, r *http.Request) {
 	}
 	most := int(p.number("max", question.LimitsMax, 1, question.LimitsMax))
 	page, f := askQueue(h, r, p, question.Limits{After: string(after), Max: most})
+	replyLimits(w, page, f)
+}
+
+func (h *handler) balanceList(w http.ResponseWriter, r *http.Request) {
+	p := readParams(r)
+	page, f := askQueue(h, r, p, question.Balances(p.number("max", question.LimitsMax, 1, question.LimitsMax)))
+	replyLimits(w, page, f)
+}
+
+func replyLimits(w http.ResponseWriter, page question.LimitPage, f *failure) {
 	if f != nil {
 		f.reply(w)
 		return
 	}
-	body := api.Limits{Items: []api.Limit{}}
+	body := api.Limits{Items: []api.Limit{}, Unnamed: page.Unnamed}
 	for _, l := range page.Items {
 		body.Items = append(body.Items, limitBody(l))
 		if page.More {

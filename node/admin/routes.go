@@ -119,6 +119,7 @@ func (h *handler) handlers() map[*endpoint.Endpoint]http.HandlerFunc {
 		endpoint.ProceedSelected: h.changeSelected(inspect.QueryProceed, proceedStates),
 
 		endpoint.Limits:      h.limitList,
+		endpoint.Balances:    h.balanceList,
 		endpoint.Limit:       h.limitShow,
 		endpoint.SetLimit:    h.limitSet,
 		endpoint.RemoveLimit: h.limitRemove,

@@ -125,6 +125,9 @@ type JobInfo struct {
 	Checked          bool
 	Held             *api.Hold // its error and its version come from a record too
 
+	Budget       *api.BudgetWait // it may be too short without the record, which has the job's cost
+	ReportedCost *uint64
+
 	// History has its events, if they were asked for and its queue keeps them.
 	History        *history.Lookup
 	HistoryDamaged bool // some cannot be read
@@ -265,11 +268,22 @@ func (i *Inspector) Job(g *JobGroup, id wire.JobID) JobInfo {
 	letters, _ := i.view.Topic(view.Letter.Topic)
 	j.LetterTopic = letters.Name
 	i.addWorkflow(g, &j)
+	i.addBudget(g, &j, 0)
+	if sum, ok := i.view.ReportedCost(g.Origin(id)); ok {
+		j.ReportedCost = new(sum)
+	}
 	j.Restarts, _ = i.view.Restarts(g.Origin(id))
 	if view.HasFinalEnd() {
 		i.addAftermath(g.Origin(id), &j)
 	}
 	return j
+}
+
+// addBudget adds to a ready job the budget that it waits for.
+func (i *Inspector) addBudget(g *JobGroup, j *JobInfo, price joboption.Price) {
+	if j.State == wire.JobReady {
+		j.Budget = i.view.BudgetWait(g.Origin(j.ID), uint32(price), i.source.LogTime(), uint64(i.source.Now().Wall))
+	}
 }
 
 var (
@@ -423,6 +437,9 @@ func (i *Inspector) readPublished(g *JobGroup, j *JobInfo) session.Lookup {
 		return found
 	}
 	j.HasRecord, j.Record = true, rec
+	if price := joboption.PriceIn(rec.Headers); price != 0 {
+		i.addBudget(g, j, price)
+	}
 	if j.Letter.Sequence == 0 {
 		return found
 	}
@@ -452,7 +469,7 @@ func (i *Inspector) addJob(q *Query, j *JobInfo, a *Answer) bool {
 	if j.Held != nil {
 		size += jobSize + len(j.Held.Error)
 	}
-	if j.WaitsFor != nil || j.Parent != nil || j.Hooks != nil {
+	if j.WaitsFor != nil || j.Parent != nil || j.Hooks != nil || j.Budget != nil {
 		size += jobSize
 	}
 	charged := jobSize + size + j.historyBytes

@@ -17,6 +17,7 @@ func (g *group) encodeIndex(p op.PartitionID, w *tableWriter) {
 		w.addSet(tagRetries, p, &l.notes[noteRetries])
 		w.addSet(tagDeclines, p, &l.notes[noteDeclines])
 		w.addSet(tagCharges, p, &l.notes[noteCharge])
+		w.addSet(tagReported, p, &l.notes[noteReported])
 		if l.plainTo != 0 {
 			w.addPair(tagPlainTo, g.id, p, keyValue{Key: uint64(l.plainTo)})
 		}
@@ -73,6 +74,9 @@ func (q queue) load(tag byte, which int, p keyValue) bool {
 		return unpackTag(p.Value).priority.Valid()
 	case tagRetries, tagDeclines, tagCharges:
 		q.setNote(noteKind(tag-tagRetries), op.Sequence(p.Key), p.Value)
+		return p.Value != 0
+	case tagReported:
+		q.setNote(noteReported, op.Sequence(p.Key), p.Value)
 		return p.Value != 0
 	case tagKeyLimits:
 		return q.m.loadKeyLimit(q.g, p)

@@ -44,6 +44,8 @@ import (
 //	retries       as deferred, with joboption.Retries in place of due
 //	declines      as deferred, with their number in place of due
 //	charges       as deferred, with noteCharge in place of due
+//	reported      as deferred, with noteReported in place of due
+//	ended costs   as reported, for jobs that have ended
 //	key limits    as deferred, in partition 0, with the pairs of keyLimits
 //	too late      as deferred, with one pair: ends.tooLate, 0
 //	plain to      as deferred, with one pair: queueIndex.plainTo, 0
@@ -100,6 +102,12 @@ const (
 const (
 	tagCharges        = 122 + byte(noteCharge)
 	tagKeyLimits byte = 125
+)
+
+// These are of version 9.
+const (
+	tagReported   byte = 126
+	tagEndedCosts byte = 127
 )
 
 // tagManyGaps is of version 5.

@@ -19,6 +19,7 @@ type sharedGroup struct {
 	inLines  int                                     // the retried jobs among those (job_names.go)
 
 	keyLimits keyLimits
+	costs     container.Sparse[op.PartitionID, pairSet] // sequence, noteReported: see endedCosts
 
 	// The rest differs from node to node, and Apply decides nothing by it.
 
@@ -28,6 +29,8 @@ type sharedGroup struct {
 	// they are served. After a restart all keys begin as equals.
 	clock         uint64
 	keylessServed uint64
+	spent         costClock
+	keylessSpent  costShare
 	awaited       awaitedJob // by the group's bucket
 }
 
@@ -50,6 +53,9 @@ type sharedTable struct {
 	// do for a first delivery: it stands still while there is no leader.
 	dealTime  uint64
 	dealFirst op.DeliveryID // the first delivery id of that Deal
+
+	costs    endedCosts
+	keyNames keyNames
 }
 
 // queueIndex returns the queueIndex of a partition, or nil. s may be nil.

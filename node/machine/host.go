@@ -197,6 +197,12 @@ func (h host) Suspend(job op.Origin, until workflows.Time, hasRun bool) {
 	}
 }
 
+func (h host) IsOverBudget(job op.Origin) bool { return h.MeteredWait(job, 0) != nil }
+
+func (h host) NoteOverBudget(job op.Origin) {
+	h.m.changeQueue(h.groupOf(job), job.Partition).noteOverBudget(job.Sequence)
+}
+
 func (h host) Cancel(job op.Origin) {
 	h.m.cancel(h.groupOf(job), job.Partition, job.Sequence, causeOf(wire.JobReasonCancelled))
 }

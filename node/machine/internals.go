@@ -23,7 +23,7 @@ var defaultLimits = limits.State{
 	Steps: wire.MaxWorkflowSteps, Signals: wire.MaxWorkflowSteps, StatusKeys: wire.MaxStatusKeys,
 	Patches: wire.MaxPatches, Children: wire.MaxWorkflowChildren, SweepRows: workflows.SweepRowsMax,
 	StreamBytes: wire.MaxStreamBytes, Spans: streams.SpansMax,
-	Salts: saltsMax, SaltsKept: saltsKept, RunJobs: runMax, LateRuns: history.LateRuns,
+	Salts: saltsMax, SaltsKept: saltsKept, RunJobs: runMax, LateRuns: history.LateRuns, EndedCosts: endedCostsMax,
 }
 
 // Limits returns the limits, which may be lowered before the first op. They
@@ -32,7 +32,8 @@ func (x internals) Limits() *limits.State { return &x.m.limits }
 
 // Leftovers names the tables that have rows about messages or jobs. It is empty
 // once all of those have ended, and every time of retention is over. Dedup
-// windows are left out: they go only when their memory is needed.
+// windows and the costs of ended jobs are left out: they go only when their
+// memory is needed.
 func (x internals) Leftovers() (tables []string) {
 	m := x.m
 	note := func(table string, rows int) {

@@ -37,7 +37,7 @@ var jobTables []jobTable
 // Loading a table leads back to the list, so it cannot have an initializer.
 func init() {
 	jobTables = []jobTable{{
-		tags:       []byte{tagRuns, tagJobTags, tagPlainTo, tagRetries, tagDeclines, tagCharges},
+		tags:       []byte{tagRuns, tagJobTags, tagPlainTo, tagRetries, tagDeclines, tagCharges, tagReported},
 		encode:     (*group).encodeIndex,
 		load:       (*loader).shared,
 		finishLoad: (*loader).finishQueueIndex,
@@ -65,6 +65,13 @@ func init() {
 		check:      (*Machine).checkEnds,
 		reset:      (*Machine).resetEnds,
 		remove:     (*Machine).removeEnds,
+	}, {
+		tags:   []byte{tagEndedCosts},
+		encode: (*group).encodeCosts,
+		load:   (*loader).costs,
+		check:  (*Machine).checkCosts,
+		reset:  (*Machine).resetCosts,
+		remove: (*Machine).removeCosts,
 	}}
 }
 

@@ -231,6 +231,7 @@ func (m *Machine) removeEntry(g *group, c *cursor, n uint32) {
 	} else if at.tag != (jobTag{}) {
 		q.removeTag(e.seq, at.tag)
 	}
+	q.keepReported(e.seq)
 	for kind := range noteKinds {
 		q.setNote(kind, e.seq, 0)
 	}

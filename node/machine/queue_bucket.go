@@ -17,15 +17,19 @@ type bucket struct {
 	used uint64 // ns until it is full again; what exceeds the capacity is a debt
 }
 
-// wait returns how long a start must wait for its cost, or 0. One that costs
+// delay returns how long a start must wait for its cost, or 0. One that costs
 // more than the burst waits until the bucket is full.
-func (b *bucket) wait(cost uint32) op.LogMillis {
+func (b *bucket) delay(cost uint32) op.LogMillis {
 	needed := b.used + min(uint64(cost), b.burst)*b.interval
 	if cost == 0 || needed <= b.capacity() {
 		return 0
 	}
-	// No timer reaches as far as the end of the largest debt.
-	return op.LogMillis(min((needed-b.capacity()+nanosPerMilli-1)/nanosPerMilli, wire.MaxLongDelayMillis))
+	return op.LogMillis((needed - b.capacity() + nanosPerMilli - 1) / nanosPerMilli)
+}
+
+// wait is delay for a timer, which cannot reach the end of the largest debt.
+func (b *bucket) wait(cost uint32) op.LogMillis {
+	return min(b.delay(cost), op.LogMillis(wire.MaxLongDelayMillis))
 }
 
 func (b *bucket) take(cost uint32) {

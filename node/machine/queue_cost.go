@@ -4,6 +4,7 @@ package machine
 // (cost.md).
 
 import (
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/node/op"
 )
@@ -12,26 +13,52 @@ import (
 // which is 0 if the job has no price and has reported nothing.
 type charge struct {
 	cost  uint32
-	flags uint8
+	flags uint16
 }
 
 // The flags of a charge. Their numbers are in checkpoints.
 const (
-	chargeFreeWakes uint8 = 1 << iota // the job has free_wakes
-	chargeWake                        // the run followed a wait
-	chargeUnseen                      // no handler has seen the run
-	chargeReported                    // the cost is the one that the run has reported
-	chargeUnmetered                   // shifted by a limiter: that had no rate, and has taken nothing
+	chargeFreeWakes uint16 = 1 << iota // the job has free_wakes
+	chargeWake                         // the run followed a wait
+	chargeUnseen                       // no handler has seen the run
+	chargeReported                     // the cost is the one that the run has reported
+	chargeUnmetered                    // shifted by a limiter: that had no rate, and has taken nothing
+	_
+
+	// These are of version 9.
+
+	chargeRefunded   // the key has got all but 1 back
+	chargeOverBudget // the run has ended at a metered step, to wait for a budget
+	chargeResumed    // the run followed that wait
 )
 
-func (c charge) has(flag uint8) bool { return c.flags&flag != 0 }
+func (c charge) has(flag uint16) bool { return c.flags&flag != 0 }
 
 // takenBy returns what one limiter has taken.
 func (c charge) takenBy(which int) uint32 {
 	if c.has(chargeUnmetered << which) {
 		return 0
 	}
+	if c.has(chargeRefunded) && which == limiterOfKeys {
+		return 1
+	}
 	return c.cost
+}
+
+// required returns what the buckets must hold for the start. A job that waits
+// at a metered step resumes as soon as the debt is repaid. It is then charged
+// its whole estimate, or else all such jobs would resume before the first of
+// them has reported anything.
+func (c charge) required() uint32 {
+	if c.has(chargeResumed) {
+		return 1
+	}
+	return c.cost
+}
+
+// resumesNext reports whether the next start ends a wait for a budget.
+func (c charge) resumesNext() bool {
+	return c.has(chargeOverBudget) || c.has(chargeUnseen) && c.has(chargeResumed)
 }
 
 // wakesNext reports whether the next start of a waiting job is a wake. A run
@@ -45,7 +72,7 @@ func (c charge) wakesNext(e *ledgerEntry) bool {
 
 func (q queue) lastCharge(seq op.Sequence) charge {
 	note := q.note(noteCharge, seq)
-	return charge{uint32(note) ^ 1, uint8(note >> 32)}
+	return charge{uint32(note) ^ 1, uint16(note >> 32)}
 }
 
 // setCharge needs the job's entry to be unlisted, if that changes isFreeWake.
@@ -65,8 +92,13 @@ func (q queue) nextCharge(seq op.Sequence, price joboption.Price) charge {
 	if price == 0 {
 		return c
 	}
-	if n := q.m.ledger.find(q.c, seq); n != 0 && q.lastCharge(seq).wakesNext(q.m.ledger.At(n)) {
-		c = charge{price.OfWake(), chargeWake}
+	if n := q.m.ledger.find(q.c, seq); n != 0 {
+		switch last := q.lastCharge(seq); {
+		case last.resumesNext():
+			c.flags = chargeResumed
+		case last.wakesNext(q.m.ledger.At(n)):
+			c = charge{price.OfWake(), chargeWake}
+		}
 	}
 	if price.OfWake() == 0 {
 		c.flags |= chargeFreeWakes
@@ -116,12 +148,60 @@ func (m *Machine) settleCost(o *op.Op, res *Result) {
 	}
 	q := m.changeQueue(g, o.Partition)
 	last, cost := q.lastCharge(e.seq), o.Cost()
+	if o.IsRefund() {
+		q.refundEstimate(e.seq, last)
+		return
+	}
 	if last.has(chargeReported) && cost <= last.cost {
 		return
 	}
-	q.setCharge(e.seq, charge{cost, last.flags&(chargeFreeWakes|chargeWake) | chargeReported})
+	q.setCharge(e.seq, charge{cost, last.flags&(chargeFreeWakes|chargeWake|chargeResumed) | chargeReported})
+	q.correctCharge(e.seq, last, cost)
 
-	tag, _ := q.tagOf(e.seq)
+	if last.has(chargeReported) {
+		cost -= last.cost
+	}
+	if m.settings.Version >= feature.Budgets {
+		q.addReported(e.seq, cost)
+	}
+}
+
+// refundEstimate gives a run's key its estimate back. The group's bucket keeps
+// the charge, because it protects a provider that may be failing. The key still
+// pays 1, so that its rate bounds its attempts.
+func (q queue) refundEstimate(seq op.Sequence, last charge) {
+	taken := last.takenBy(limiterOfKeys)
+	if last.has(chargeReported) || taken <= 1 {
+		return
+	}
+	last.flags |= chargeRefunded
+	q.setCharge(seq, last)
+
+	tag, _ := q.tagOf(seq)
+	b := q.m.bucketOf(q.g, limiterOfKeys, tag.key, q.m.logTime)
+	b.refund(taken - 1)
+	q.m.correctBucket(q.g, limiterOfKeys, tag.key, b)
+	q.m.rerankKey(q.g, tag.key)
+}
+
+// noteOverBudget comes before the suspension of a run at a metered step. Its
+// next start is no free wake, and is charged the estimate again. So a run that
+// has reported nothing gets its estimate back.
+func (q queue) noteOverBudget(seq op.Sequence) {
+	last := q.lastCharge(seq)
+	q.setCharge(seq, charge{flags: chargeOverBudget})
+	if !last.has(chargeReported) {
+		q.correctCharge(seq, last, 0)
+	}
+}
+
+// correctCharge settles the difference between a run's charge and a cost.
+func (q queue) correctCharge(seq op.Sequence, last charge, cost uint32) {
+	m, g := q.m, q.g
+	tag, _ := q.tagOf(seq)
+	if q.policy.fairByCost {
+		q.costShareOf(q.subqueues.find(tag.key)).correct(last.cost, cost)
+	}
 	for which, key := range [limiterCount]keyID{limiterOfKeys: tag.key} {
 		b := m.bucketOf(g, which, key, m.logTime)
 		if taken := last.takenBy(which); cost > taken {

@@ -184,7 +184,7 @@ func (q queue) skip(seq op.Sequence) bool {
 // Which of the jobs that may start comes first is the leader's choice (Plan).
 func (q queue) lease(s *op.Step, id op.DeliveryID) bool {
 	charged := q.nextCharge(s.Sequence, joboption.Price(s.Price))
-	if q.policy.room(q.g.shared.tally.leases) == 0 || !q.affords(limiterOfGroup, 0, charged.cost) {
+	if q.policy.room(q.g.shared.tally.leases) == 0 || !q.affords(limiterOfGroup, 0, charged.required()) {
 		return false
 	}
 	if s.Sequence != q.c.next {
@@ -219,7 +219,7 @@ func (q queue) leaseFirst(s *op.Step, id op.DeliveryID, charged charge) bool {
 			return false
 		}
 	}
-	if c.count == q.m.entriesMax(q.g) || q.holds().has(seq) || !q.keyAllows(job.tag.key, charged.cost) || !q.mayStartFirst(&job, s.Receive) {
+	if c.count == q.m.entriesMax(q.g) || q.holds().has(seq) || !q.keyAllows(job.tag.key, charged.required()) || !q.mayStartFirst(&job, s.Receive) {
 		return false
 	}
 
@@ -246,7 +246,7 @@ func (q queue) leaseFirst(s *op.Step, id op.DeliveryID, charged charge) bool {
 func (q queue) leaseAgain(e *ledgerEntry, s *op.Step, id op.DeliveryID, charged charge) bool {
 	tag, _ := q.tagOf(e.seq)
 	isDue := e.state == DeliveryWaiting && e.retryAt() <= q.m.retryTime()
-	if !isDue || !q.keyAllows(tag.key, charged.cost) || !q.followsOwn(tag.key, e.seq, s.Receive) {
+	if !isDue || !q.keyAllows(tag.key, charged.required()) || !q.followsOwn(tag.key, e.seq, s.Receive) {
 		return false
 	}
 	at := q.unlist(e)
@@ -341,6 +341,9 @@ func (q queue) countStart(seq op.Sequence, at listing, kind jobKind, charged cha
 	// for the group's bucket. That job could wait for ever.
 	if charged.cost == 0 && !q.affords(limiterOfGroup, 0, q.m.nextCost(q.g)) {
 		return
+	}
+	if q.policy.fairByCost {
+		q.g.shared.spent.countStart(q.costShareOf(s), charged.cost)
 	}
 	q.served = q.g.shared.tick()
 	q.dueTurn = q.dueTurn.after(at.tag.priority, kind)

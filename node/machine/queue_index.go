@@ -122,7 +122,10 @@ func (l *queueIndex) tally() tally {
 	t := tally{
 		indexes: 1, leases: l.inFlight.Len(), runs: l.runs, tags: l.tags.Len(), tagged: l.tagged, blocked: l.blocked,
 		subqueues: len(l.subqueues.all), keyed: l.keys.bySeq.Len(), parked: l.parked,
-		notes: l.notes[noteRetries].Len() + l.notes[noteDeclines].Len() + l.notes[noteCharge].Len(), suspended: l.suspended.Len(), free: l.free,
+		suspended: l.suspended.Len(), free: l.free,
+	}
+	for kind := range noteKinds {
+		t.notes += l.notes[kind].Len()
 	}
 	if s := l.subqueues.special[keyNone]; s != nil {
 		t.keyless = int(s.running)
@@ -138,6 +141,7 @@ const (
 	noteRetries  noteKind = iota // the job's joboption.Retries
 	noteDeclines                 // how often it was declined since a handler last failed it
 	noteCharge                   // the charge of its last run; since version 8
+	noteReported                 // 1 plus the sum of the costs that its runs have reported; since version 9
 	noteKinds
 )
 
@@ -284,6 +288,9 @@ func (m *Machine) indexAppended(o *op.Op, a *Append) {
 		tag := jobTag{priority: o.Priority}
 		if q.policy.keyed {
 			tag.key = keyIDOf(cmp.Or(op.HashKey(o.Key), op.NoKey))
+			if q.policy.ratePerKey.limits() {
+				m.shared.keyNames.remember(groupKey{id, tag.key}, o.Key)
+			}
 		} else if q.c.next > before && q.c.next < a.Sequence {
 			// This job must overtake a plain backlog. That needs no record to
 			// be read, and takes few runs.

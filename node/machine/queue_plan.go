@@ -32,8 +32,9 @@ type planning struct {
 	policy  *policy
 	now     op.LogMillis
 	wake    op.LogMillis
-	clock   uint64 // goes on from sharedGroup.clock
-	keyless share  // the jobs without a key are one key, in whatever partition
+	clock   uint64    // goes on from sharedGroup.clock
+	spent   costClock // goes on from sharedGroup.spent
+	keyless share     // the jobs without a key are one key, in whatever partition
 	visits  []*visit
 	used    int // of visits
 
@@ -103,7 +104,7 @@ func (p *Plan) Begin(v View, id op.GroupID, now op.LogMillis, lacksMemory bool) 
 	for _, old := range p.visits[:p.used] {
 		old.subqueue = nil // it may be removed before the next use
 	}
-	p.planning = planning{group: g.shared, policy: m.policyOf(g), now: now, wake: never, clock: g.shared.clock, visits: p.visits}
+	p.planning = planning{group: g.shared, policy: m.policyOf(g), now: now, wake: never, clock: g.shared.clock, spent: g.shared.spent, visits: p.visits}
 	p.partitions, p.byRank = p.partitions[:0], p.byRank[:0]
 	acks := p.takeAcks(v, id)
 	p.room, p.bucket = p.policy.room(g.shared.tally.leases-len(acks)), m.bucketOf(g, limiterOfGroup, 0, now)
@@ -182,7 +183,8 @@ func (p *Plan) partition(part op.PartitionID) *partitionPlan {
 //     not hold back a free wake.
 //  2. Otherwise one of the highest priority that has a job that may start.
 //  3. With fair, one of the key with the fewest running jobs, and among those
-//     of the key that was served longest ago.
+//     of the key that was served longest ago. With fair_by_cost too, one of
+//     the key that has spent least (see costClock).
 //  4. Within that, new jobs take turns with those that have come due.
 //
 // The same job comes again until Take, Pass or Hold is called, or Afford fails.
@@ -235,18 +237,19 @@ func (p *Plan) Afford(price uint32, expiresIn op.LogMillis) bool {
 		return true
 	}
 	c := &p.chosen
-	c.cost = c.in.queue.nextCharge(c.job.seq, joboption.Price(price)).cost
-	job := awaitedJob{c.job.seq, c.cost, c.in.view.part, never}
+	charged := c.in.queue.nextCharge(c.job.seq, joboption.Price(price))
+	c.cost = charged.cost
+	job := awaitedJob{c.job.seq, charged.required(), c.in.view.part, never}
 	if expiresIn > 0 {
 		job.until = p.now + expiresIn
 	}
-	if b := &c.from.share.budget; b.wait(c.cost) > 0 {
+	if b := &c.from.share.budget; b.wait(job.cost) > 0 {
 		b.saver, b.goal = c.from.subqueue, c.job
 		c.in.await(c.from.subqueue, job)
 		c.in.evaluate(c.from)
 		return false
 	}
-	if p.awaitBucket(c.cost) {
+	if p.awaitBucket(job.cost) {
 		p.group.awaited = job
 		p.wakeAt(job.until)
 		return false
@@ -258,6 +261,9 @@ func (p *Plan) Afford(price uint32, expiresIn op.LogMillis) bool {
 // that has no cost of its own.
 func (p *Plan) Take() {
 	p.clock++
+	if p.policy.fairByCost {
+		p.spent.countStart(&p.chosen.from.share.spent, p.chosen.cost)
+	}
 	p.chosen.from.share.budget.take(p.chosen.cost)
 	p.chosen.in.take(p.chosen.from, &p.chosen.job)
 	p.pay(p.chosen.cost)
@@ -397,6 +403,7 @@ type share struct {
 	budget  budget
 	running int
 	served  uint64
+	spent   costShare
 	known   bool
 }
 
@@ -519,7 +526,7 @@ func (in *partitionPlan) visit(s *subqueue) *visit {
 		v.share, served = &in.keyless, in.queue.g.shared.keylessServed
 	}
 	if !v.share.known {
-		*v.share = share{room: in.queue.keyRoom(s), running: in.queue.runningOf(s), served: served, known: true}
+		*v.share = share{room: in.queue.keyRoom(s), running: in.queue.runningOf(s), served: served, spent: *in.queue.costShareOf(s), known: true}
 		v.share.budget.bucket = in.queue.m.bucketOf(in.queue.g, limiterOfKeys, s.key, in.now)
 	}
 	in.evaluate(v)
@@ -579,7 +586,7 @@ func (in *partitionPlan) ranksOf(v *visit) [jobKinds]rank {
 	if v.closed || v.share.room == 0 {
 		return [jobKinds]rank{}
 	}
-	return ranksOf(&v.best, in.policy.fair, v.share.running, v.share.served)
+	return ranksOf(&v.best, in.policy.fair, in.policy.turnOf(v.share.running, v.share.served, v.share.spent))
 }
 
 func (in *partitionPlan) offer(v *visit) {

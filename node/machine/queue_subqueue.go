@@ -29,6 +29,7 @@ type subqueue struct {
 
 	awaited awaitedJob      // by its key's bucket
 	served  uint64          // see sharedGroup.clock
+	spent   costShare       // with fair_by_cost
 	ranks   [readySets]rank // under which it is in subqueues.ready, or 0
 	timer   delayTime       // under which it is in subqueues.timers, or 0
 	at      uint32          // in subqueues.all
@@ -193,8 +194,8 @@ const (
 )
 
 // rank orders subqueues: the lowest goes first. Its top bits are the priority.
-// With fair the others are the running jobs and when the key was served.
-// Otherwise they are the age of the job. 0 is no rank.
+// With fair the others are the key's turn (ranking.turnOf). Otherwise they are
+// the age of the job. 0 is no rank.
 type rank uint64
 
 const (
@@ -207,15 +208,11 @@ func rankOf(p wire.Priority, order uint64) rank {
 	return rank((levelOf(p)+1)<<rankLevelShift | order%(1<<rankLevelShift))
 }
 
-func fairRank(p wire.Priority, running int, served uint64) rank {
-	return rankOf(p, uint64(min(running, runningMax))<<servedBits|served%(1<<servedBits))
-}
-
 // level returns the rank without all but its priority.
 func (r rank) level() rank { return r >> rankLevelShift << rankLevelShift }
 
 // ranksOf returns the ranks of a subqueue that has these candidates.
-func ranksOf(best *[jobKinds]candidate, fair bool, running int, served uint64) (ranks [jobKinds]rank) {
+func ranksOf(best *[jobKinds]candidate, fair bool, turn uint64) (ranks [jobKinds]rank) {
 	for kind := range best {
 		c := &best[kind]
 		switch {
@@ -223,9 +220,9 @@ func ranksOf(best *[jobKinds]candidate, fair bool, running int, served uint64) (
 		case !fair:
 			ranks[kind] = rankOf(c.priority, c.age)
 		case ranks[0] == 0:
-			ranks[0] = fairRank(c.priority, running, served)
+			ranks[0] = rankOf(c.priority, turn)
 		default:
-			ranks[0] = min(ranks[0], fairRank(c.priority, running, served))
+			ranks[0] = min(ranks[0], rankOf(c.priority, turn))
 		}
 	}
 	return ranks
@@ -257,6 +254,7 @@ func (q queue) subqueue(key keyID) *subqueue {
 	}
 	s.ordered = q.g.shared.byKey
 	s.served = q.g.shared.tick() - headStart
+	s.spent.at = q.g.shared.spent
 	s.at = uint32(len(t.all))
 	if t.byKey == nil {
 		t.byKey = map[keyID]*subqueue{}
@@ -306,23 +304,24 @@ func (q queue) ranksAt(s *subqueue, now op.LogMillis) (ranks [readySets]rank, ti
 	if s.waiting() == 0 || q.keyRoom(s) == 0 {
 		return ranks, 0
 	}
+	turn := q.policy.turnOf(int(s.running), s.served, s.spent)
 	whole := q.m.bucketOf(q.g, limiterOfKeys, s.key, now)
 	if !whole.limits() && q.policy.fair && s.hasOnlyRuns() { // most starts and acks come this way
-		ranks[0] = fairRank(s.runAt(s.firstRun).tag.priority, int(s.running), s.served)
+		ranks[0] = rankOf(s.runAt(s.firstRun).tag.priority, turn)
 		return ranks, 0
 	}
 	var at position
 	best, wake := q.candidates(s, &at, &budget{bucket: whole}, now)
-	byKind := ranksOf(&best, q.policy.fair, int(s.running), s.served)
+	byKind := ranksOf(&best, q.policy.fair, turn)
 	copy(ranks[:], byKind[:])
 	if s.retries > 0 {
 		at.skipFirsts()
 		retries, retryWake := q.candidates(s, &at, &budget{bucket: whole}, now)
-		ranks[readyRetries] = ranksOf(&retries, q.policy.fair, int(s.running), s.served)[kindDue]
+		ranks[readyRetries] = ranksOf(&retries, q.policy.fair, turn)[kindDue]
 		wake = min(wake, retryWake)
 	}
 	if free, _ := q.nextFree(s, &at, now); free.seq != 0 {
-		ranks[readyFree] = ranksOf(&[jobKinds]candidate{kindDue: free}, q.policy.fair, int(s.running), s.served)[kindDue]
+		ranks[readyFree] = ranksOf(&[jobKinds]candidate{kindDue: free}, q.policy.fair, turn)[kindDue]
 	}
 	if wake == 0 || wake == never {
 		return ranks, 0

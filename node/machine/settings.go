@@ -126,6 +126,7 @@ func (p *policy) room(running int) int {
 // ranking is the part of a policy that the ranks of subqueues depend on.
 type ranking struct {
 	fair             bool
+	fairByCost       bool
 	delayHoldsKey    bool
 	maxRunningPerKey int
 	ratePerKey       rate
@@ -146,6 +147,7 @@ func (m *Machine) policyOf(g *group) *policy {
 func (m *Machine) readPolicy(g *group) (p policy) {
 	value := func(s op.Setting) uint64 { return m.setting(g, s, s.Info().Default) }
 	p.fair = value(op.SettingFair) != 0
+	p.fairByCost = p.fair && value(op.SettingFairByCost) != 0
 	p.delayHoldsKey = value(op.SettingDelayHoldsKey) != 0
 	p.maxRunningPerKey = int(value(op.SettingMaxRunningPerKey))
 	p.burstPerKey = cmp.Or(value(op.SettingMaxBurstPerKey), value(op.SettingMaxBurst))

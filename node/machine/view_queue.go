@@ -482,10 +482,4 @@ func (v View) Limits(id op.GroupID, now op.LogMillis) GroupLimits {
 }
 
 // AwaitedCost returns the cost of the job that a key saves up for, or 0.
-func (q *QueueView) AwaitedCost(key string) uint32 {
-	s := q.l.subqueues.find(idOfKey(key))
-	if s == nil || q.m.View().Settled(q.g.id, q.part, s.awaited.seq) {
-		return 0
-	}
-	return s.awaited.cost
-}
+func (q *QueueView) AwaitedCost(key string) uint32 { return q.queue().awaitedCost(idOfKey(key)) }

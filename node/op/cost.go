@@ -34,6 +34,20 @@ func NewCharge(job Origin, delivery DeliveryID, cost uint32) Op {
 	return Op{Kind: KindCharge, Group: job.Group, Partition: job.Partition, Sequence: job.Sequence, Delivery: delivery, DelayMillis: cost}
 }
 
+// chargeRefund is the Reason of a Charge that reports no cost. Since version 9.
+const chargeRefund uint8 = 1
+
+// NewRefund returns a Charge that gives the estimate of a delivery back to its
+// key, except for 1.
+func NewRefund(job Origin, delivery DeliveryID) Op {
+	o := NewCharge(job, delivery, 0)
+	o.Reason = chargeRefund
+	return o
+}
+
+// IsRefund reports whether NewRefund has made a Charge.
+func (o *Op) IsRefund() bool { return o.Kind == KindCharge && o.Reason == chargeRefund }
+
 // Cost returns the cost that a Charge reports.
 func (o *Op) Cost() uint32 { return o.DelayMillis }
 

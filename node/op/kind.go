@@ -163,7 +163,7 @@ const (
 	KindSigningKey
 
 	// KindCharge settles what Delivery, in a shared Group, has really cost
-	// (NewCharge). Since version 8.
+	// (NewCharge). Since version 8. Version 9 adds NewRefund.
 	KindCharge
 	// KindLimit changes the limits of one key in the shared Group, or clears a
 	// debt (NewLimit). Since version 8.

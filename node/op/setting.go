@@ -52,6 +52,7 @@ const (
 	SettingHistorySteps
 	SettingMaxCost
 	SettingMaxBurstPerKey
+	SettingFairByCost
 
 	// SettingEnd is one above the last setting.
 	SettingEnd
@@ -111,47 +112,47 @@ var settingInfos = [SettingEnd]SettingInfo{
 	SettingLease: {
 		Name: "delivery_lease_ms", Since: versionOperable, OfGroups: true, HasKey: true,
 		Unit: UnitMillis, Default: 30_000, Min: 500, Max: dayMillis,
-		Usage: "time after which an unanswered delivery is repeated, unless the consumer renews its lease",
+		Usage: "visibility timeout: an unacknowledged message is redelivered after this time, unless its consumer renews the lease",
 	},
 	SettingAttempts: {
 		Name: "delivery_max_attempts", Since: versionOperable, OfGroups: true, HasKey: true,
-		Default: 5, Min: 1, Max: 1000, ZeroMeans: "attempts without end",
-		Usage: "failed deliveries after which a message becomes a dead letter",
+		Default: 5, Min: 1, Max: 1000, ZeroMeans: "unlimited attempts",
+		Usage: "number of failed deliveries after which a message becomes a dead letter",
 	},
 	SettingBackoffBase: {
 		Name: "retry_backoff_base_ms", Since: versionOperable, OfGroups: true, HasKey: true,
 		Unit: UnitMillis, Default: 1000, Min: 100, Max: dayMillis, ZeroMeans: "no backoff in a shared group, and 100 in a partitioned one",
-		Usage: "delay before a message's first redelivery; it doubles with each further one",
+		Usage: "delay before a message's first redelivery; it doubles with each retry (exponential backoff)",
 	},
 	SettingBackoffMax: {
 		Name: "retry_backoff_max_ms", Since: versionOperable, OfGroups: true, HasKey: true,
 		Unit: UnitMillis, Default: 30_000, Min: 100, Max: dayMillis,
-		Usage: "longest delay before a redelivery, also the first",
+		Usage: "maximum delay before any redelivery, including the first",
 	},
 	SettingMaxUnsettled: {
 		Name: "max_unsettled", Since: versionOperable, OfGroups: true,
 		Default: wire.MaxUnsettled, Min: 1, Max: wire.MaxUnsettled,
-		Usage: "messages of one partition that are delivered to a group and not settled; with 1, none overtakes one that failed",
+		Usage: "maximum number of delivered but unacknowledged messages per partition; with 1, no message overtakes a failed one",
 	},
 	SettingMessageBytes: {
 		Name: "message_max_bytes", Since: versionOperable,
 		Unit: UnitBytes, Default: wire.MaxValueLen, Min: 1, Max: wire.MaxValueLen,
-		Usage: "size of the largest message that may be published: value and headers",
+		Usage: "maximum size of a published message, counting its value and headers",
 	},
 	SettingPublishRate: {
 		Name: "publish_max_rate", Since: versionOperable,
 		Default: 0, Min: 0, Max: 10_000_000,
-		Usage: "messages that all connections together may publish per second; 0 means no limit",
+		Usage: "maximum publish rate in messages per second, across all connections; 0 means no limit",
 	},
 	SettingRetentionSettled: {
 		Name: "retention_settled", Since: versionOperable, HasKey: true,
 		Unit: UnitBool, Default: 0, Min: 0, Max: 1,
-		Usage: "remove messages that every group of their topic has settled, if there is a group",
+		Usage: "remove a message once every group of its topic has settled it; it has no effect on a topic without groups",
 	},
 	SettingRetentionGrace: {
 		Name: "retention_grace_ms", Since: versionOperable, HasKey: true,
 		Unit: UnitMillis, Default: 60_000, Min: 0, Max: dayMillis,
-		Usage: "time for which retention_settled keeps a settled message at least",
+		Usage: "minimum time for which retention_settled keeps a settled message",
 	},
 	SettingRetentionMillis: {
 		Name: "retention_ms", Since: versionOperable, HasKey: true,
@@ -166,7 +167,7 @@ var settingInfos = [SettingEnd]SettingInfo{
 	SettingRetentionForce: {
 		Name: "retention_force", Since: versionOperable, HasKey: true,
 		Unit: UnitBool, Default: 0, Min: 0, Max: 1,
-		Usage: "age and size also remove messages that a group has not settled: it loses them",
+		Usage: "let retention_ms and retention_bytes remove unsettled messages too, which their groups then never receive",
 	},
 	SettingDeadLetterRetention: {
 		Name: "dlq_retention_ms", Since: versionOperable, HasKey: true,
@@ -181,67 +182,67 @@ var settingInfos = [SettingEnd]SettingInfo{
 	SettingMaxBlocked: {
 		Name: "max_blocked", Since: VersionFourth, OfGroups: true,
 		Default: 1_000_000, Min: 1, Max: 10_000_000,
-		Usage: "runs of waiting jobs that a partition indexes by key and priority; later jobs wait in the order of the log",
+		Usage: "size of a partition's index of waiting jobs, in runs of consecutive jobs with one key and priority; further jobs wait in publish order",
 	},
 	SettingDedupWindow: {
 		Name: "dedup_window_ms", Since: VersionFourth,
 		Unit: UnitMillis, Default: 300_000, Min: 1, Max: 7 * dayMillis,
-		Usage: "time in which a second publish with the same message id is not stored",
+		Usage: "deduplication window: within this time, a second publish with the same message id is not stored",
 	},
 	SettingRevokeMax: {
 		Name: "revoke_max_ms", Since: VersionFourth, OfGroups: true,
 		Unit: UnitMillis, Default: 3_600_000, Min: 10_000, Max: 7 * dayMillis,
-		Usage: "longest time that a partition waits for running handlers before it moves, if their consumer asks for that",
+		Usage: "maximum time that a rebalance waits for a partition's running handlers, if their consumer asks it to wait",
 	},
 	SettingFair: {
 		Name: "fair", Since: VersionFifth, OfGroups: true, SharedOnly: true,
 		Unit: UnitBool, Default: 0, Min: 0, Max: 1,
-		Usage: "start the job of the key that has the fewest running jobs, so that keys share the workers",
+		Usage: "share the workers fairly between keys, such as tenants: the key with the fewest running jobs goes next",
 	},
 	SettingMaxRunning: {
 		Name: "max_running", Since: VersionFifth, OfGroups: true, SharedOnly: true,
 		Default: 0, Min: 0, Max: 1_000_000,
-		Usage: "jobs that may be in flight at once; 0 means no limit",
+		Usage: "concurrency limit: the maximum number of running jobs, across all workers; 0 means no limit",
 	},
 	SettingMaxRunningPerKey: {
 		Name: "max_running_per_key", Since: VersionFifth, OfGroups: true, SharedOnly: true,
 		Default: 0, Min: 0, Max: 1_000_000,
-		Usage: "jobs of one key that may be in flight at once; 0 means no limit",
+		Usage: "per-key concurrency limit: the maximum number of running jobs with the same key; 0 means no limit",
 	},
 	SettingMaxRate: {
 		Name: "max_rate", Since: VersionFifth, OfGroups: true, SharedOnly: true,
 		Unit: UnitRate, Default: 0, Min: 0, Max: rateMax,
-		Usage: "how often a job may start, retries included; 0 means no limit",
+		Usage: "rate limit on job starts, including retries; a job counts as its cost; 0 means no limit",
 	},
 	SettingMaxRatePerKey: {
 		Name: "max_rate_per_key", Since: VersionFifth, OfGroups: true, SharedOnly: true,
 		Unit: UnitRate, Default: 0, Min: 0, Max: rateMax,
-		Usage: "how often a job of one key may start, retries included; 0 means no limit",
+		Usage: "per-key rate limit on job starts, including retries; a job counts as its cost; 0 means no limit",
 	},
 	SettingMaxBurst: {
 		Name: "max_burst", Since: VersionFifth, OfGroups: true, SharedOnly: true,
 		Default: 1, Min: 1, Max: wire.MaxCost,
-		Usage: "jobs, or their cost, that may start at once under max_rate, after a quiet time; also the default of max_burst_per_key",
+		Usage: "size of the token bucket of max_rate: the jobs, or their cost, that may start together after idle time; also the default of max_burst_per_key",
 	},
 	SettingRetryJitter: {
 		Name: "retry_jitter_percent", Since: VersionFifth, OfGroups: true,
 		Default: 0, Min: 0, Max: 100,
-		Usage: "each backoff is shortened at random by up to this much, so that retries do not come together",
+		Usage: "shorten each backoff randomly by up to this percentage, which spreads retries out",
 	},
 	SettingProbation: {
 		Name: "probation", Since: VersionFifth, OfGroups: true, SharedOnly: true,
 		Unit: UnitBool, Default: 1, Min: 0, Max: 1,
-		Usage: "give few jobs to a worker that fails all of them while other workers succeed",
+		Usage: "throttle a worker that fails all its jobs while other workers succeed",
 	},
 	SettingPaused: {
 		Name: "paused", Since: VersionFifth, OfGroups: true, SharedOnly: true,
 		Unit: UnitBool, Default: 0, Min: 0, Max: 1,
-		Usage: "start no job; a group is paused if it or its topic has this",
+		Usage: "stop starting jobs; a group is paused if this is set on the group or on its topic",
 	},
 	SettingDelayHoldsKey: {
 		Name: "delay_holds_key", Since: VersionFifth, OfGroups: true, SharedOnly: true,
 		Unit: UnitBool, Default: 0, Min: 0, Max: 1,
-		Usage: "with order=key, later jobs of a key wait for a delayed one, as in a FIFO queue of SQS",
+		Usage: "with order=key, later jobs of a key wait for a delayed one, as in an SQS FIFO queue",
 	},
 	SettingDeadLetterOnReceive: {
 		Name: "dead_letter_on_receive", Since: VersionFifth, OfGroups: true, SharedOnly: true,
@@ -251,42 +252,42 @@ var settingInfos = [SettingEnd]SettingInfo{
 	SettingDedupGeneration: {
 		Name: "dedup_generation", Since: VersionFifth,
 		Default: 0, Min: 0, Max: 1 << 50,
-		Usage: "a message id counts as repeated only under the same value, so raising it forgets the topic's ids; a purge raises it in a FIFO queue of SQS",
+		Usage: "raise this number to make the topic forget the message ids that it has seen; a purge raises it in an SQS FIFO queue",
 	},
 	SettingKeepFinished: {
 		Name: "keep_finished_ms", Since: VersionFifth, OfGroups: true,
 		Unit: UnitMillis, Default: dayMillis, Min: 1000, Max: 400 * dayMillis,
-		Usage: "time for which a shared group remembers how a job has ended",
+		Usage: "how long you can look up a finished job and its result",
 	},
 	SettingKeyRunFailsTogether: {
 		Name: "key_run_fails_together", Since: VersionSixth, OfGroups: true, SharedOnly: true,
 		Unit: UnitBool, Default: 0, Min: 0, Max: 1,
-		Usage: "with order=key, jobs that were received behind a failed one of their key lose an attempt too, as in a FIFO queue of SQS",
+		Usage: "with order=key, when a job fails, the later jobs of its key in the same batch lose an attempt too, as in an SQS FIFO queue",
 	},
 	SettingProbationWait: {
 		Name: "probation_wait_ms", Since: VersionSixth, OfGroups: true, SharedOnly: true,
 		Unit: UnitMillis, Default: 300_000, Min: 0, Max: dayMillis,
-		Usage: "time for which a job's last attempt waits for a busy worker, rather than go to one that fails all its jobs",
+		Usage: "how long a job's last attempt waits for a healthy but busy worker before it may go to a worker on probation",
 	},
 	SettingRetryKeepsName: {
 		Name: "retry_keeps_name", Since: VersionSixth,
 		Unit: UnitBool, Default: 0, Min: 0, Max: 1,
-		Usage: "a dead job that is retried or redriven takes turns with the other jobs of its name or schedule",
+		Usage: "a retried or redriven dead job keeps its name, so it never runs concurrently with another job of that name or schedule",
 	},
 	SettingReplaceKeepsDue: {
 		Name: "replace_keeps_due", Since: VersionSixth,
 		Unit: UnitBool, Default: 0, Min: 0, Max: 1,
-		Usage: "a publish with replace spares a job that is due and the only one of its name; the new job runs after it",
+		Usage: "a publish with replace does not cancel a job that is already due, if no other job has its name; the new job runs after it",
 	},
 	SettingPrivateResults: {
 		Name: "private_results", Since: VersionSixth,
 		Unit: UnitBool, Default: 0, Min: 0, Max: 1,
-		Usage: "the results of jobs need the right read, consume or operate; otherwise each publisher can read them all",
+		Usage: "reading a job's result requires the permission read, consume or operate; without this setting, any publisher can read all results",
 	},
 	SettingHistory: {
 		Name: "history_ms", Since: VersionSeventh, HasKey: true,
 		Unit: UnitMillis, Default: 0, Min: 0, Max: 400 * dayMillis,
-		Usage: "time for which a queue keeps the arguments, attempts and logs of its jobs; 0 keeps none, and erases what it has",
+		Usage: "how long a queue keeps the arguments, attempts and logs of its jobs; 0 turns the history off and erases it",
 	},
 	SettingHistorySteps: {
 		Name: "history_steps", Since: VersionEighth, HasKey: true,
@@ -301,7 +302,12 @@ var settingInfos = [SettingEnd]SettingInfo{
 	SettingMaxBurstPerKey: {
 		Name: "max_burst_per_key", Since: VersionNinth, OfGroups: true, SharedOnly: true,
 		Default: 0, Min: 0, Max: wire.MaxCost,
-		Usage: "jobs of one key, or their cost, that may start at once under max_rate_per_key; 0 means the value of max_burst",
+		Usage: "size of each key's token bucket under max_rate_per_key, in jobs or their cost; 0 means the value of max_burst",
+	},
+	SettingFairByCost: {
+		Name: "fair_by_cost", Since: VersionNinth, OfGroups: true, SharedOnly: true,
+		Unit: UnitBool, Default: 0, Min: 0, Max: 1,
+		Usage: "with fair, give each key an equal share of cost, such as tokens, instead of an equal number of running jobs",
 	},
 }
 

@@ -105,6 +105,9 @@ const (
 	// WorkflowBeginStep adds the step Name without an outcome, unless it
 	// exists. It is fenced by Delivery. Since version 9.
 	WorkflowBeginStep
+	// WorkflowMeter suspends Job if its key or its queue is in debt, until they
+	// are not. It is fenced by Delivery. Since version 9.
+	WorkflowMeter
 
 	workflowActionEnd
 )
@@ -112,7 +115,7 @@ const (
 var workflowActionNames = [...]string{
 	"invalid", "save", "spawn", "mark", "wait_set", "wait_time", "wait_signal", "signal", "skip_failed", "sweep", "restore", "begin",
 	"fail", "catch", "give_up", "cancel", "status", "wait_first", "suspend", "forget", "restart", "restart_for_signals", "hook",
-	"patch", "diverge", "proceed", "wake", "write", "begin_step",
+	"patch", "diverge", "proceed", "wake", "write", "begin_step", "meter",
 }
 
 func (a WorkflowAction) String() string {

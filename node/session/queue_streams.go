@@ -27,6 +27,10 @@ const (
 	diskReadsMax = 16
 	// outputPause is the time between two looks at a full output.
 	outputPause = 10 * clock.Millisecond
+	// budgetPause is the time between two looks at the waiting reads of a queue
+	// with a rate. Time and other jobs change a job's wait for a budget, so no
+	// op names the reads to wake.
+	budgetPause = clock.Second
 	// readsPerVisit weighs reads that only move to another list.
 	readsPerVisit = 16
 )
@@ -54,6 +58,9 @@ type streamReads struct {
 	cold        container.FIFO[*streamRead] // for their turn at the disk
 	loading     container.FIFO[*streamRead] // for a record
 	atDisk      []*streamRead               // have their turn, and may load records
+
+	budgeted  container.PairSet // the groups whose reads are woken at budgetsAt
+	budgetsAt clock.Instant
 
 	goesFirst bool   // see tick
 	page      []byte // scratch
@@ -175,9 +182,36 @@ func (sr *streamReads) onApplied(o *op.Op) {
 	for _, jobs := range sr.view.Streams().Changed {
 		sr.wakeJobs(jobs)
 	}
-	// Publishers lose their right, also to a stream that is quiet.
-	if (o.Kind == op.KindSet || o.Kind == op.KindConfigure) && o.Changes().Value(op.SettingPrivateResults) != 0 {
-		sr.wakeAll()
+	if o.Kind == op.KindLimit {
+		sr.watchBudgets(o.Group)
+	}
+	if o.Kind != op.KindSet && o.Kind != op.KindConfigure {
+		return
+	}
+	// Publishers lose their right, also to a stream that is quiet. A new rate
+	// can make jobs wait.
+	for _, s := range [...]op.Setting{op.SettingPrivateResults, op.SettingMaxRate, op.SettingMaxRatePerKey} {
+		if o.Changes().Value(s) != 0 {
+			sr.wakeAll()
+		}
+	}
+}
+
+// watchBudgets has the waiting reads of a group woken within budgetPause.
+func (sr *streamReads) watchBudgets(id op.GroupID) {
+	if sr.budgeted.Len() == 0 {
+		sr.budgetsAt = sr.now.Add(budgetPause)
+	}
+	if group := (container.Pair{Key: uint64(id)}); !sr.budgeted.Has(group) {
+		sr.budgeted.Add(group)
+	}
+}
+
+func (sr *streamReads) wakeBudgeted() {
+	for sr.budgeted.Len() > 0 && sr.now >= sr.budgetsAt {
+		group := sr.budgeted.First()
+		sr.budgeted.Remove(group)
+		sr.wakeJobs(state.WholeGroup(op.GroupID(group.Key)))
 	}
 }
 
@@ -223,6 +257,7 @@ func (sr *streamReads) tick() {
 
 // serve answers as many reads as this turn may.
 func (sr *streamReads) serve() {
+	sr.wakeBudgeted()
 	if sr.now >= sr.resumeAt {
 		sr.resumeAt = sr.now.Add(outputPause)
 		for !sr.full.Empty() {
@@ -283,6 +318,9 @@ func (sr *streamReads) answer(c *clientConn, x *streamRead) bool {
 	case page.IsIdle && x.waits:
 		x.awaited = page.Current
 		sr.waiting.Add(waitKey(x.awaited, x.number))
+		if sr.view.HasBudgets(job.Group) {
+			sr.watchBudgets(job.Group)
+		}
 	case (isRefused || page.MayBeStale || !x.waits) && !sr.reads.LedAt(x.arrived):
 		sr.unconfirmed.Push(x)
 	case isRefused:
@@ -336,7 +374,7 @@ func (sr *streamReads) readPage(x *streamRead, topic op.TopicID, job op.Origin) 
 	if cache, ok := sr.broker.(recordCache); ok && !slices.Contains(sr.atDisk, x) {
 		lookUp = cache.CachedRecord
 	}
-	src := streampage.Source{View: sr.view, Now: sr.broker.LogTime(), Tag: sr.conns.jobTag(topic)}
+	src := streampage.Source{View: sr.view, Now: sr.broker.LogTime(), Wall: uint64(sr.wall), Tag: sr.conns.jobTag(topic)}
 	src.Record = func(part op.PartitionID, seq op.Sequence) (format.Record, bool) {
 		rec, found := lookUp(topic, part, seq)
 		if found != LookupHit && found != LookupPending {
@@ -382,6 +420,8 @@ func (sr *streamReads) deadline() clock.Instant {
 		return sr.now
 	case !sr.full.Empty():
 		return max(sr.now, sr.resumeAt)
+	case sr.budgeted.Len() > 0:
+		return max(sr.now, sr.budgetsAt)
 	}
 	return clock.Never
 }

@@ -70,6 +70,8 @@ type workflowCall struct {
 		Ready     []string   `json:"ready,omitempty"`
 		Patch     *api.Patch `json:"patch,omitempty"`
 		Order     uint32     `json:"order,omitempty"`
+
+		Budget *api.BudgetWait `json:"budget,omitempty"`
 	}
 }
 
@@ -106,7 +108,10 @@ func (ws *workflows) execute(r request, call *wire.Call) {
 	if (m.Action == wire.WorkflowWrite || m.SharesStream) && !r.hasVersion("the stream of a job", feature.Streams) {
 		return
 	}
-	if m.Action == wire.WorkflowCost {
+	if (m.Action == wire.WorkflowMeter || m.Action == wire.WorkflowRefund) && !r.hasVersion("a metered step or a refund", feature.Budgets) {
+		return
+	}
+	if m.Action == wire.WorkflowCost || m.Action == wire.WorkflowRefund {
 		ws.reportCost(r, call.ID, &m)
 		return
 	}
@@ -139,13 +144,17 @@ func (ws *workflows) admitsCall(r request) bool {
 	return true
 }
 
-// reportCost executes a wire.WorkflowCost, which makes no workflow of its job.
+// reportCost executes a wire.WorkflowCost or a wire.WorkflowRefund. Neither
+// makes a workflow of its job.
 func (ws *workflows) reportCost(r request, callID uint64, m *wire.WorkflowRequest) {
 	if !r.hasVersion("the report of a cost", feature.Costs) || !ws.admitsCall(r) {
 		return
 	}
 	ws.lastRef++
 	ws.proposal = op.NewCharge(jobOf(m.Receipt), op.DeliveryID(m.Receipt.DeliveryID), uint32(m.Millis))
+	if m.Action == wire.WorkflowRefund {
+		ws.proposal = op.NewRefund(jobOf(m.Receipt), op.DeliveryID(m.Receipt.DeliveryID))
+	}
 	if code := ws.propose(Ref{Kind: refWorkflow, Arg: ws.lastRef}); code != wire.CodeOK {
 		r.refuse(code, "")
 		return
@@ -212,8 +221,10 @@ func (ws *workflows) changeOf(r request, m *wire.WorkflowRequest) op.WorkflowCha
 	if m.Action == wire.WorkflowRestart || m.Action == wire.WorkflowRestartForSignals {
 		c.Name, c.Index = nil, ws.signalIDMillis(op.TopicID(x.TopicID))
 	}
-	if m.Action == wire.WorkflowWrite {
+	if m.Action == wire.WorkflowWrite || m.Action == wire.WorkflowMeter {
 		c.Name, c.Checked = nil, false // it records no call
+	}
+	if m.Action == wire.WorkflowWrite {
 		action.SetRerun(&c, uint32(m.Millis))
 	}
 	if m.Action == wire.WorkflowFail {
@@ -384,7 +395,7 @@ func (ws *workflows) proposeChange(c *op.WorkflowChange, ref Ref) wire.Code {
 
 func maySuspend(c *op.WorkflowChange) bool {
 	switch c.Action {
-	case op.WorkflowWaitSet, op.WorkflowWaitTime, op.WorkflowWaitSignal, op.WorkflowWaitFirst, op.WorkflowSuspend, op.WorkflowRestart:
+	case op.WorkflowWaitSet, op.WorkflowWaitTime, op.WorkflowWaitSignal, op.WorkflowWaitFirst, op.WorkflowSuspend, op.WorkflowRestart, op.WorkflowMeter:
 		return c.Flags&op.WorkflowHold == 0
 	case op.WorkflowDiverge:
 		return true
@@ -499,11 +510,15 @@ func (ws *workflows) onCallOutcome(ref uint64, o *op.Op, res *machine.Result) {
 
 	call.result.Order = res.Workflow.Order
 	switch c := o.WorkflowChange(); {
-	case call.code != wire.CodeOK, c.Action == op.WorkflowWrite, o.Kind == op.KindCharge:
+	case call.code != wire.CodeOK, c.Action == op.WorkflowWrite, o.IsRefund():
+	case o.Kind == op.KindCharge:
+		call.result.Budget = ws.view.MeteredWait(op.Origin{Group: o.Group, Partition: o.Partition, Sequence: o.Sequence}, uint64(ws.wall))
 	case res.Workflow.Suspended:
 		call.result.Suspended = true
 	case res.Cancelled:
 		call.code, call.message = wire.CodeJobCancelled, "the job is cancelled: stop working on it and give it back"
+	case c.Action == op.WorkflowMeter:
+		call.result.Budget = ws.view.MeteredWait(c.Job, uint64(ws.wall))
 	case c.Action == op.WorkflowSuspend:
 		call.result.Ready = ws.view.ReadySteps(c.Job, c.Value)
 	case c.Action == op.WorkflowPatch:

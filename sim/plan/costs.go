@@ -13,7 +13,7 @@ const (
 )
 
 // costActions are those of the small simulator that need the knob costs.
-var costActions = []string{"report", "set_rate", "limit_key", "clear_debt"}
+var costActions = []string{"report", "set_rate", "limit_key", "clear_debt", "meter", "refund", "fair_by_cost"}
 
 // addCosts gives costs and tight rates to the busy queue of a complete plan. It
 // has randomness of its own.
@@ -45,6 +45,11 @@ func addCosts(p *Plan) *Plan {
 	for range r.Intn(8) {
 		g.add(r, g.anytime(r), "pause_key", queue, num("key", r.Intn(3)), num("paused", r.Intn(2)))
 	}
+	p.Events[busy].Args = append(p.Events[busy].Args, num("refunds", pick(r, 0, 300, 700)))
+	for range r.Intn(3) {
+		g.add(r, g.anytime(r), "set_jobs", queue, num("fair", 1), num("fair_by_cost", pick(r, 0, 1, 1)))
+	}
+	p.setKnob("ended_costs", pick(r, 3, 1000))
 	p.sort()
 	return p
 }
@@ -57,6 +62,8 @@ func addCostActions(p *Plan) *Plan {
 	}
 	p.setKnob("costs", 1)
 	weights := []int{int(pick(r, 0, 10, 30)), int(pick(r, 1, 5)), int(pick(r, 0, 2, 8)), int(pick(r, 0, 2, 8))}
+	weights = append(weights, int(pick(r, 0, 30, 60)), int(pick(r, 0, 10)), int(pick(r, 0, 2)))
+	p.setKnob("ended_costs", pick(r, 2, 1000))
 	g, others, permille := generator{plan: p, kinds: kinds}, p.Events, int(pick(r, 30, 200))
 	draw := func(arg string) Arg {
 		return word(arg, machineKinds[0].param(arg).Words, costActions[r.Weighted(weights...)])

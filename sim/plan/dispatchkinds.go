@@ -26,6 +26,7 @@ var dispatchKinds = []*Kind{
 			{Name: "period", Unit: Time, Min: second, Max: hour, Default: 60 * second, What: "of these rates"},
 			{Name: "burst", Unit: Count, Max: 1000, What: "max_burst"},
 			{Name: "burst_per_key", Unit: Count, Max: 1000, What: "max_burst_per_key"},
+			flag("fair_by_cost", 0, "fair_by_cost"),
 			{Name: "jitter", Unit: Percent, Max: 100, What: "retry_jitter_percent"},
 			flag("delay_holds_key", 0, "delay_holds_key"),
 			{Name: "max_blocked", Unit: Count, Max: 1_000_000, What: "max_blocked"},

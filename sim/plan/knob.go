@@ -174,6 +174,7 @@ var knobs = []*Knob{
 	limit("max_salts", 4096, "salts of job ids in a partition", 2, 4),
 	limit("run_jobs", 1<<13, "jobs in one run of a queue's index", 2, 5),
 	limit("late_runs", 45, "last runs of a job that its history shows", 1, 3),
+	{Param{Name: "ended_costs", Unit: Count, Min: 1, Max: 500_000, Default: 500_000, What: "the most ended jobs whose reported costs are kept"}, nil},
 
 	// Retention, for all topics (retention.go).
 	{Param{Name: "retention_settled", Unit: Flag, Max: 1, What: "1: messages that every group has settled are removed"}, nil},

@@ -38,6 +38,7 @@ var queueKinds = []*Kind{
 				What: "the queue that gets its dead letters; -1: the twin. If that is missing in the end, it is made then"},
 			{Name: "cost", Unit: Count, Max: 1000, What: "of its dearest job, once the log has format 8. With a cost, its rates end with the fault phase"},
 			permille("reports", "runs of workers that report a cost, of up to twice that"),
+			permille("refunds", "reports that ask for the estimate back instead"),
 			permille("results", "jobs whose acks have a result, if the queue is made in a log of format 5"),
 			{Name: "result_size", Unit: Bytes, Max: 64 << 10, Default: 100, What: "of the largest result"}}},
 	{Name: "application", About: Load, Args: []Param{id, restart, earlyLogs},

@@ -40,6 +40,9 @@ const JobSuspended = "suspended"
 // never the State of a Job either: see Job.Held.
 const JobHeld = "held"
 
+// JobDiverged is JobHeld, under the name that the manual uses.
+const JobDiverged = JobHeld
+
 // Job is a job of a queue, or of another shared group. What does not apply to
 // its state, or is no longer stored, is left out.
 type Job struct {
@@ -156,6 +159,13 @@ type Job struct {
 	// Held is set for a workflow whose code no longer fits its steps. Between
 	// its offers it is delayed and suspended.
 	Held *Hold `json:"held,omitempty"`
+
+	// Budget is set for a ready job that waits for a rate limit or for its
+	// paused key.
+	Budget *BudgetWait `json:"budget,omitempty"`
+	// ReportedCost is the sum of the costs that its runs have reported, or nil
+	// if none has. It needs format version 9.
+	ReportedCost *uint64 `json:"reported_cost,omitempty"`
 }
 
 // ResultBytes returns the result as the worker has given it, or nil if there is

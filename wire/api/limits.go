@@ -20,8 +20,30 @@ type Limit struct {
 }
 
 // Limits is a page of the keys that have limits of their own or are paused, in
-// no order.
+// no order. A list of used buckets has the same form.
 type Limits struct {
 	Items []Limit `json:"items"`
 	Next  string  `json:"next,omitempty"` // the parameter after of the next page
+	// Unnamed counts the keys that a list of used buckets leaves out, because
+	// the leader knows only their hashes.
+	Unnamed int `json:"unnamed,omitempty"`
+}
+
+// The scopes of a BudgetWait.
+const (
+	BudgetOfKey   = "key"   // the key's bucket cannot pay, or the key is paused
+	BudgetOfQueue = "queue" // only the queue's bucket cannot pay
+)
+
+// BudgetWait says that a job waits for a rate limit or for a paused key.
+type BudgetWait struct {
+	Scope string `json:"scope"`
+	// Until is when the buckets will have refilled enough, in RFC 3339, and
+	// WaitMs is the time until then. Other jobs may still go first. A paused
+	// key has neither.
+	Until  string `json:"until,omitempty"`
+	WaitMs uint64 `json:"wait_ms,omitempty"`
+	Paused bool   `json:"paused,omitempty"`
+
+	_ struct{}
 }

@@ -60,4 +60,7 @@ type StreamPage struct {
 	// Ended says that Cursor is after the job's end. Only a retry of the job
 	// adds further events.
 	Ended bool `json:"ended,omitempty"`
+	// Budget is set while the job waits for a budget, unless the page has More.
+	// A read that waits also returns when this changes.
+	Budget *BudgetWait `json:"budget,omitempty"`
 }

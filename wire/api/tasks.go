@@ -41,4 +41,6 @@ type FinishedJob struct {
 	Ended    string `json:"ended"`
 	WaitMs   int64  `json:"wait_ms"` // from its due time to its first start
 	RunMs    int64  `json:"run_ms"`  // of its last attempt
+
+	ReportedCost *uint64 `json:"reported_cost,omitempty"` // as in Job
 }

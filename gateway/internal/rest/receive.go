@@ -95,7 +95,7 @@ func deliveries(ds []*client.Delivery) []delivery {
 
 func (r request) receiveOptions(query url.Values) (o client.ReceiveOptions, err error) {
 	o = client.ReceiveOptions{Group: query.Get("group"), Max: 1, ID: r.Header.Get(idHeader), Worker: query.Get("worker")}
-	level, _ := strconv.Atoi(r.Header.Get(workflowsHeader)) // an older worker sends none
+	level := r.workflowLevel()
 	o.Workflows, o.ChecksReplay, o.HonoursFacts = level >= levelReplays, level >= levelChecks, level >= levelFacts
 	if wire.CheckWorkerName(o.Worker) != nil {
 		return o, service.Invalid("worker must have at most %d bytes of UTF-8, without control characters", wire.MaxWorkerLen)

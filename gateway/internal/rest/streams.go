@@ -134,10 +134,11 @@ func signedFailure(err error) *service.Failure {
 // when the last one is sent, so a slow caller holds one page at most.
 type streamReader struct {
 	request
-	grant    *streamurl.Grant // nil for a caller with a token
-	at       service.StreamPosition
-	hasEnded bool
-	quiet    *time.Timer // fires when nothing was sent for quietMax
+	grant     *streamurl.Grant // nil for a caller with a token
+	at        service.StreamPosition
+	hasEnded  bool
+	isWaiting bool        // the caller was told that the job waits for a budget
+	quiet     *time.Timer // fires when nothing was sent for quietMax
 }
 
 func (r request) serveStream(ctx context.Context, grant *streamurl.Grant) error {
@@ -199,7 +200,7 @@ func (s *streamReader) relayPage(ctx context.Context) error {
 	s.hasEnded = page.Ended
 
 	began := time.Now()
-	err = s.send(s.encode(page.Events))
+	err = s.send(s.encode(page))
 	if time.Since(began) > slowSend {
 		s.at.Wait = false
 	}
@@ -266,12 +267,23 @@ func shortened(page api.StreamPage) api.StreamPage {
 	return page
 }
 
-// encode returns the events that the caller may see.
-func (s *streamReader) encode(events []api.StreamEvent) []byte {
+// budgetEvent begins or changes a wait for a budget, or without Budget ends it.
+// It has no cursor, so released libraries skip it.
+type budgetEvent struct {
+	Type   string          `json:"type"`
+	Budget *api.BudgetWait `json:"budget,omitempty"`
+}
+
+// encode returns the events of a page that the caller may see.
+func (s *streamReader) encode(page api.StreamPage) []byte {
 	var b bytes.Buffer
-	b.Grow(sizeOfEvents(events))
-	for i := range events {
-		e := &events[i]
+	b.Grow(sizeOfEvents(page.Events))
+	if !page.More && (s.isWaiting || page.Budget != nil) {
+		s.isWaiting = page.Budget != nil
+		writeEvent(&b, "budget", budgetEvent{"budget", page.Budget})
+	}
+	for i := range page.Events {
+		e := &page.Events[i]
 		if e.Type == api.StreamStatus && s.grant != nil && !slices.Contains(s.grant.Status, e.Key) {
 			continue
 		}

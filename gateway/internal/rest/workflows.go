@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"reflect"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -26,6 +27,11 @@ const (
 	levelChecks     = 3
 	levelFacts      = 4
 )
+
+func (r request) workflowLevel() int {
+	level, _ := strconv.Atoi(r.Header.Get(workflowsHeader)) // an older worker sends none
+	return level
+}
 
 type workflowRequest = workflow.Request[client.Message]
 
@@ -199,7 +205,7 @@ var stepFields = reflect.VisibleFields(reflect.TypeFor[stepBody]())
 func (b *stepBody) check() error {
 	a, known := action.Find(b.Action, "")
 	if !known {
-		return service.Invalid("action must be fail, catch, give_up, cancel, status, patch, cost, begin, wait or suspend")
+		return service.Invalid("action must be fail, catch, give_up, cancel, status, patch, cost, refund, begin, meter, wait or suspend")
 	}
 	taken := strings.Fields("action receipt checked " + action.Table[a].Fields)
 	for _, f := range stepFields {
@@ -238,7 +244,7 @@ func (r request) step() error {
 	return r.changeWorkflow(b.stepName, workflowRequest{
 		Action: named, Value: b.Value, Version: b.Version, Revision: b.Revision, Steps: b.Steps, Log: b.Log,
 		Error: b.Error, Retries: api.Options{Attempts: b.Attempts, Backoff: b.Backoff, BackoffMax: b.BackoffMax}, Last: b.Last,
-		Duration: millis(b.DurationMs), Waived: b.Waived, Cost: *cmp.Or(b.Cost, new(uint64)),
+		Duration: millis(b.DurationMs), Waived: b.Waived, Hold: b.Hold, Cost: *cmp.Or(b.Cost, new(uint64)),
 	})
 }
 
@@ -258,6 +264,10 @@ func (r request) changeWorkflow(step stepName, change workflowRequest) error {
 	outcomes, err := r.Caller.ChangeWorkflows(r.Context(), r.topic, change)
 	if err != nil {
 		return err
+	}
+	// Released libraries accept only an empty response to a report.
+	if change.Action == wire.WorkflowCost && r.workflowLevel() < levelFacts {
+		outcomes[0].Budget = nil
 	}
 	return r.answer(outcomes[0], outcomes[0].Err)
 }

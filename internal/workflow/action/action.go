@@ -43,6 +43,8 @@ var Table = [...]Row{
 	wire.WorkflowWrite:             {op.WorkflowWrite, feature.Streams, "", "", ""},
 	wire.WorkflowCost:              {0, feature.Costs, "cost", "", "cost"}, // its op is a Charge
 	wire.WorkflowBeginStep:         {op.WorkflowBeginStep, feature.StepFacts, "begin", "", "name facts"},
+	wire.WorkflowMeter:             {op.WorkflowMeter, feature.Budgets, "meter", "", "hold log"},
+	wire.WorkflowRefund:            {0, feature.Budgets, "refund", "", ""}, // its op is a Charge
 }
 
 // Find returns the first action that has a name in POST /step, and a kind of

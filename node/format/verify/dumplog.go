@@ -102,6 +102,9 @@ func (d *dumper) op(o *op.Op) string {
 	if o.Kind == op.KindConfigure {
 		return d.configuration(o)
 	}
+	if o.IsRefund() {
+		return fmt.Sprintf("refund group=%d partition=%d sequence=%d delivery=%d", o.Group, o.Partition, o.Sequence, o.Delivery)
+	}
 	if o.Kind == op.KindCharge {
 		return fmt.Sprintf("charge group=%d partition=%d sequence=%d delivery=%d cost=%d", o.Group, o.Partition, o.Sequence, o.Delivery, o.Cost())
 	}

@@ -25,6 +25,7 @@ type Finished struct {
 	Ended        clock.WallMillis
 	Partition    op.PartitionID
 	State        wire.JobState
+	ReportedCost *uint64 // only in a copy, for which the caller looks it up
 }
 
 // Count counts the attempt for its task.

@@ -13,4 +13,6 @@ type State struct {
 	SaltsKept int // though their jobs are gone
 	RunJobs   int // in one run of a queue's index
 	LateRuns  int // of a job, that a lookup in the history returns
+
+	EndedCosts int // jobs of all queues whose reported costs outlast their ends
 }

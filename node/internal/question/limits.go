@@ -25,10 +25,11 @@ type Limits struct {
 	Max   int
 }
 
-// LimitPage is the answer to Limits.
+// LimitPage is the answer to Limits and Balances.
 type LimitPage struct {
-	Items []machine.LimitView
-	More  bool
+	Items   []machine.LimitView
+	More    bool
+	Unnamed int // see machine.View.UsedKeys
 }
 
 // Answer returns one page.
@@ -40,5 +41,22 @@ func (q Limits) Answer(s *State) (page LimitPage) {
 		key = s.View.NextLimitedKey(s.Group.ID, key)
 	}
 	page.More = key != ""
+	return page
+}
+
+// Balances asks for up to so many keys whose buckets are not full.
+type Balances int
+
+// Answer returns the only page.
+func (q Balances) Answer(s *State) (page LimitPage) {
+	var keys []string
+	keys, page.Unnamed = s.View.UsedKeys(s.Group.ID, int(q), s.Now)
+	for _, key := range keys {
+		if !s.Reserve(limitSize + len(key)) {
+			s.TooLarge()
+			break
+		}
+		page.Items = append(page.Items, s.View.KeyLimit(s.Group.ID, key, s.Now))
+	}
 	return page
 }

@@ -151,5 +151,12 @@ type Finished struct{}
 
 // Answer returns the newest first.
 func (Finished) Answer(s *State) Rows[activity.Finished] {
-	return rowsOf(s, s.Activity.Finished(s.Group.ID))
+	jobs := s.Activity.Finished(s.Group.ID)
+	for i := range jobs {
+		j := &jobs[i]
+		if sum, ok := s.View.ReportedCost(op.Origin{Group: s.Group.ID, Partition: j.Partition, Sequence: j.Sequence}); ok {
+			j.ReportedCost = new(sum)
+		}
+	}
+	return rowsOf(s, jobs)
 }

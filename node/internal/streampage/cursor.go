@@ -22,6 +22,15 @@ type Cursor struct {
 	began    streams.Position
 	status   op.Sequence // the record of the last status that it has got
 	endedJob op.Sequence // the job whose end it has just got, or 0
+
+	budget toldBudget // only in the cursor of a page, and not in those of events
+}
+
+// toldBudget is the wait for a budget that a reader has got. The zero value is
+// none, and is left out of a cursor's text.
+type toldBudget struct {
+	mark  uint64 // see markOf
+	price uint64 // of the job, so that its record is read only once
 }
 
 const cursorFields = 6
@@ -47,6 +56,9 @@ func (c *Cursor) appendText(b []byte) []byte {
 	for _, n := range [cursorFields]uint64{c.tag, uint64(c.position), c.chunks, uint64(c.began), uint64(c.status), uint64(c.endedJob)} {
 		raw = binary.AppendUvarint(raw, n)
 	}
+	if c.budget != (toldBudget{}) {
+		raw = binary.AppendUvarint(binary.AppendUvarint(raw, c.budget.mark), c.budget.price)
+	}
 	// The letter keeps it from looking like a flag on a command line.
 	return base64.RawURLEncoding.AppendEncode(append(b, 'c'), raw)
 }
@@ -59,6 +71,10 @@ func ParseCursor(text []byte) (Cursor, bool) {
 	raw, err := base64.RawURLEncoding.AppendDecode(nil, text[1:])
 	var n [cursorFields]uint64
 	rest, ok := streams.CutVarints(raw, n[:])
-	c := Cursor{n[0], streams.Position(n[1]), n[2], streams.Position(n[3]), op.Sequence(n[4]), op.Sequence(n[5])}
+	var budget [2]uint64
+	if len(rest) > 0 {
+		rest, ok = streams.CutVarints(rest, budget[:])
+	}
+	c := Cursor{n[0], streams.Position(n[1]), n[2], streams.Position(n[3]), op.Sequence(n[4]), op.Sequence(n[5]), toldBudget{budget[0], budget[1]}}
 	return c, text[0] == 'c' && err == nil && ok && len(rest) == 0
 }

@@ -12,6 +12,8 @@ import (
 	"math"
 	"strconv"
 
+	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/internal/steps"
 	"github.com/mortarmq/mortarmq/node/internal/streams"
@@ -28,12 +30,16 @@ const (
 	pageItems = 256
 	// retriesMax bounds the retries across which a plain job is followed.
 	retriesMax = 16
+	// budgetMillis is the precision of a wait for a budget. A shorter wait is
+	// not announced, or a page would flicker with each start under a fast rate.
+	budgetMillis = 1000
 )
 
 // Source is what a page is made of.
 type Source struct {
 	View machine.View
 	Now  op.LogMillis
+	Wall uint64      // Now in Unix ms
 	Tag  wire.JobTag // that the queue has today
 	// Record returns a record of the job's topic, if it is at hand.
 	Record func(op.PartitionID, op.Sequence) (format.Record, bool)
@@ -65,6 +71,7 @@ type builder struct {
 // default group.
 func Read(buf []byte, src *Source, job op.Origin, after Cursor) Page {
 	b := builder{src: src, cursor: after}
+	b.cursor.budget = toldBudget{}
 	b.JSON = append(buf, `{"events":[`...)
 	state := b.findJob(job)
 	if state.HasFinalEnd() && b.hasToldEnd() {
@@ -85,8 +92,60 @@ func Read(buf []byte, src *Source, job op.Origin, after Cursor) Page {
 		b.addEvent(api.StreamEnd, appendString(nil, "state", state.State.String()), nil)
 		return b.finish(`,"ended":true`)
 	}
-	b.IsIdle = b.events == 0
-	return b.finish("")
+
+	budget, ok := b.findBudget(state, after.budget)
+	if !ok {
+		b.IsStuck = b.events == 0
+		return b.finish(`,"more":true`)
+	}
+	b.IsIdle = b.events == 0 && b.cursor.budget == after.budget
+	if budget == nil {
+		return b.finish("")
+	}
+	text, _ := json.Marshal(budget) // it has only strings and numbers
+	return b.finish(`,"budget":` + string(text))
+}
+
+// findBudget returns the budget that the job waits for, or nil, and notes it in
+// the cursor. It returns false if it needs the job's record first.
+func (b *builder) findBudget(state machine.JobView, told toldBudget) (*api.BudgetWait, bool) {
+	v, price := b.src.View, uint32(0)
+	if told.mark != 0 {
+		price = uint32(told.price)
+	}
+	// An older node could not read the cursor.
+	if state.State != wire.JobReady || v.Settings().Version < feature.Budgets {
+		return nil, true
+	}
+	budget := v.BudgetWait(b.Current, price, b.src.Now, b.src.Wall)
+	if budget == nil {
+		return nil, true
+	}
+	if told.mark == 0 {
+		if !budget.Paused && budget.WaitMs < budgetMillis {
+			return nil, true
+		}
+		job, ok := b.src.Record(b.Current.Partition, b.Current.Sequence)
+		if !ok {
+			return nil, false
+		}
+		price = uint32(joboption.PriceIn(job.Headers))
+		budget = v.BudgetWait(b.Current, price, b.src.Now, b.src.Wall) // a price can only make it longer
+	}
+	b.cursor.budget = toldBudget{markOf(budget, b.src.Now), uint64(price)}
+	return budget, true
+}
+
+// markOf returns a number above 0 that stays the same while a wait does.
+func markOf(budget *api.BudgetWait, now op.LogMillis) uint64 {
+	if budget.Paused {
+		return 1
+	}
+	mark := 2 * (1 + (uint64(now)+budget.WaitMs)/budgetMillis)
+	if budget.Scope == api.BudgetOfQueue {
+		mark++
+	}
+	return mark
 }
 
 // findJob follows the retries of a job, and returns the state of the last one.

@@ -119,6 +119,8 @@ func (t *tables) Apply(o *op.Op, c op.WorkflowChange) Result {
 		x.write()
 	case op.WorkflowBeginStep:
 		x.beginStep()
+	case op.WorkflowMeter:
+		x.meter()
 	}
 	if x.res.Code == wire.CodeOK {
 		x.res.Workflow.Step, x.res.Workflow.State = int(x.index), x.t.stateOf(x.ref(), &x.step)

@@ -37,6 +37,8 @@ type Host interface {
 	IsStored(l Letter) bool
 	// IsPostponed reports whether a job has woken, and found no worker.
 	IsPostponed(job op.Origin) bool
+	// IsOverBudget reports whether a metered step of a running job must wait.
+	IsOverBudget(job op.Origin) bool
 	// RetryPolicy returns the backoff of a step that had so many failures
 	// before, and its attempts. 0 attempts means no limit.
 	RetryPolicy(job op.Origin, failures uint16, own joboption.Retries) (backoff op.LogMillis, attempts uint64)
@@ -59,6 +61,9 @@ type Host interface {
 	// is cancelled, it ends instead.
 	Suspend(job op.Origin, until Time, hasRun bool)
 	MakeDue(job op.Origin)
+	// NoteOverBudget comes before a Suspend. The job then starts only once its
+	// key and its queue are out of debt.
+	NoteOverBudget(job op.Origin)
 	// Cancel ends an unsettled job, or marks it if it runs. CancelAffected also
 	// adds the job to Table.Affected, because the op does not name it.
 	Cancel(job op.Origin)

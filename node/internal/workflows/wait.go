@@ -317,12 +317,34 @@ func (x *workflowOp) suspendForAny() {
 	x.suspendUntil(next.index, next.at)
 }
 
+// meter suspends a job whose metered step must wait for a budget. The job is
+// due at once, and waits for its buckets like any other. So whatever ends the
+// debt also resumes it.
+//
+// No step is recorded. The next run replays as it would after a crash.
+func (x *workflowOp) meter() {
+	if !x.checkReceipt() || x.res.Cancelled || x.has(op.WorkflowHold) || !x.t.host.IsOverBudget(x.Job) {
+		return
+	}
+	// Only a job without steps needs room.
+	if x.noteStepBegan(); x.res.Code != wire.CodeOK {
+		return
+	}
+	x.t.endHold(&x.w) // its replay has got past its place
+	x.t.put(&x.w)
+	x.t.host.NoteOverBudget(x.Job)
+	x.endDelivery(x.t.host.Now())
+	x.t.front.Streams.Wake(JobRange{x.Job, x.Job})
+}
+
 // repeatsSuspension reports whether the op may be the one that has suspended
 // its job.
 func (x *workflowOp) repeatsSuspension() bool {
 	switch x.Action {
 	case op.WorkflowWaitSet, op.WorkflowWaitTime, op.WorkflowWaitSignal, op.WorkflowWaitFirst:
 		return x.index == x.w.waitsFor && !x.has(op.WorkflowHold)
+	case op.WorkflowMeter:
+		return !x.has(op.WorkflowHold)
 	default:
 		return x.Action == op.WorkflowSuspend || x.Action == op.WorkflowRestart || x.Action == op.WorkflowDiverge
 	}

@@ -235,6 +235,9 @@ func (a *application) reportCosts(q *stage.Queue, receipt wire.Receipt) {
 	}
 	for _, delay := range [...]int64{0, r.Range(0, 300)} {
 		report := wire.WorkflowRequest{Action: wire.WorkflowCost, Receipt: receipt, Millis: uint64(r.Range(0, r.Range(0, 2*q.Int("cost"))))}
+		if refunds := int(q.Int("refunds")); refunds > 0 && r.Bool(refunds) {
+			report = wire.WorkflowRequest{Action: wire.WorkflowRefund, Receipt: receipt}
+		}
 		call := &wire.Call{Method: []byte(wire.MethodWorkflow), Body: report.Append(nil)}
 		a.after(clock.Duration(delay)*clock.Millisecond, func() { a.queueInput(core.Input{Kind: core.InputCall, Ref: uint64(a.newHandle()), Call: call}) })
 	}

@@ -239,7 +239,8 @@ func (r *stateReader) read(v machine.View) {
 	g, _ := v.Group(j.at.Group)
 	record := func(p op.PartitionID, seq op.Sequence) (format.Record, bool) {
 		rec, ok := s.records[recordPlace{g.Topic, p, seq}]
-		if !ok || v.NextKept(g.Topic, p, seq) != seq {
+		isJob := p == j.at.Partition && seq == j.at.Sequence // it is read for its cost
+		if !ok && !isJob || v.NextKept(g.Topic, p, seq) != seq {
 			r.fail("needs record %d of partition %d, which is gone", seq, p)
 		}
 		return rec, !s.rand.Bool(30) // or else it is on the disk

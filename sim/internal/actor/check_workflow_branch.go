@@ -134,10 +134,28 @@ func (m *workflowWatch) followBranch(v machine.View, j *workflowJob, s *workflow
 		m.patch(j, c)
 	case op.WorkflowDiverge:
 		m.diverge(v, j, c, res)
+	case op.WorkflowMeter:
+		m.meter(v, j, c, res)
 	default:
 		return false
 	}
 	return true
+}
+
+// meter follows a metered step. The small simulator, which knows the costs,
+// judges whether the job had to wait.
+func (m *workflowWatch) meter(v machine.View, j *workflowJob, c *op.WorkflowChange, res *machine.Result) {
+	if !res.Workflow.Suspended {
+		return
+	}
+	m.w.Coverage.Reach("sim.waited_for_budget")
+	j.voided, j.waitsAt, j.stepBegan = c.Delivery, nil, true
+	j.endHold()
+	_, _, now := v.Applied()
+	d, _ := v.Delivery(j.at.Group, j.at.Partition, j.at.Sequence)
+	if !d.Suspended || d.Due != now || j.hasSeenLease() && d.Attempts != j.delivery.Attempts {
+		m.fail(PropertyAttempts, j, "it waits for a budget at attempt %d, and has %+v", j.delivery.Attempts, d)
+	}
 }
 
 func (m *workflowWatch) suspendForAny(v machine.View, j *workflowJob, c *op.WorkflowChange, res *machine.Result) {

@@ -81,7 +81,7 @@ func (m *workflowWatch) followPlace(v machine.View, j *workflowJob, before stepP
 	}
 	var place []placeCall
 	switch s := j.step(c.Name); {
-	case c.Action == op.WorkflowDiverge, c.Action == op.WorkflowRestart:
+	case c.Action == op.WorkflowDiverge, c.Action == op.WorkflowRestart, c.Action == op.WorkflowMeter:
 	case res.Workflow.Suspended:
 		for _, s := range append([]*workflowStep{j.waitsAt}, j.alsoWaitsAt...) {
 			place = append(place, s.ownCall())

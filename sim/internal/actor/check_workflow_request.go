@@ -82,6 +82,8 @@ func mayRepeatSuspension(s *workflowStep, c *op.WorkflowChange) bool {
 	switch c.Action {
 	case op.WorkflowWaitSet, op.WorkflowWaitTime, op.WorkflowWaitSignal, op.WorkflowWaitFirst:
 		return s != nil && c.Flags&op.WorkflowHold == 0
+	case op.WorkflowMeter:
+		return c.Flags&op.WorkflowHold == 0
 	default:
 		return c.Action == op.WorkflowSuspend || c.Action == op.WorkflowRestart || c.Action == op.WorkflowDiverge
 	}
@@ -188,7 +190,8 @@ func isProgress(s *workflowStep, c *op.WorkflowChange, res *machine.Result) bool
 		return s.isCaughtBy(c)
 	case op.WorkflowRestart:
 		return !res.Cancelled
-	case op.WorkflowFail, op.WorkflowStatus, op.WorkflowSuspend, op.WorkflowRestartForSignals, op.WorkflowPatch, op.WorkflowDiverge, op.WorkflowBeginStep:
+	case op.WorkflowFail, op.WorkflowStatus, op.WorkflowSuspend, op.WorkflowRestartForSignals, op.WorkflowPatch, op.WorkflowDiverge, op.WorkflowBeginStep,
+		op.WorkflowMeter:
 		return false
 	default:
 		return s == nil

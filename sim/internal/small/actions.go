@@ -106,6 +106,8 @@ func (l *Leader) act(do string) {
 		l.set(g)
 	case "set_rate":
 		l.setRate(g)
+	case "fair_by_cost":
+		l.setFairByCost(g)
 	case "limit_key":
 		l.limitKey(g)
 	case "clear_debt":
@@ -333,6 +335,12 @@ func (l *Leader) work(g machine.GroupView, do string) {
 		if l.hasCosts() {
 			l.apply(op.NewCharge(j.Origin, o.Delivery, uint32(l.cost())))
 		}
+	case do == "refund":
+		if l.hasBudgets() {
+			l.apply(op.NewRefund(j.Origin, o.Delivery))
+		}
+	case do == "meter":
+		l.meter(j, o.Delivery)
 	case do == "extend":
 		o.Kind, o.DelayMillis = op.KindExtend, oneOf[uint32](r, 50, 1000, 3_600_000)
 		l.apply(o)

@@ -14,13 +14,25 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
+// startKind is what a start follows, which decides its cost.
+type startKind uint8
+
+const (
+	afterAnyOther startKind = iota
+	afterWait
+	afterBudget // a wait at a metered step
+)
+
 // wakes says which starts of a job follow a wait.
 type wakes struct {
-	last, next bool
-	isOpen     bool // no worker has ended the last one
+	last, next startKind
+	isOpen     bool  // no worker has ended the last one
+	estimate   int64 // what the last one was charged, until it reports a cost
 }
 
 func (l *Leader) hasCosts() bool { return l.Plan.Knob("costs") != 0 && l.has(feature.Costs) }
+
+func (l *Leader) hasBudgets() bool { return l.hasCosts() && l.has(feature.Budgets) }
 
 func (l *Leader) cost() int64 { return oneOf[int64](l.rand, 0, 0, 1, 2, 3, 5, 10, 40) }
 
@@ -42,6 +54,24 @@ func (l *Leader) setRate(g machine.GroupView) {
 		s = op.SettingMaxBurstPerKey
 	}
 	l.apply(op.NewSet(g.Topic, 0, op.Overrides("").With(s, value)))
+}
+
+func (l *Leader) setFairByCost(g machine.GroupView) {
+	if l.hasBudgets() {
+		l.apply(op.NewSet(g.Topic, 0, op.Overrides("").With(op.SettingFair, 1).With(op.SettingFairByCost, oneOf[uint64](l.rand, 0, 1, 1))))
+	}
+}
+
+// meter lets a worker reach a metered step, often after an expensive one.
+func (l *Leader) meter(j *job, delivery op.DeliveryID) {
+	if !l.hasBudgets() || !l.hasWorkflows() {
+		return
+	}
+	if l.rand.Bool(500) {
+		l.apply(op.NewCharge(j.Origin, delivery, uint32(l.cost())))
+	}
+	hold := oneOf(l.rand, 0, 0, 0, op.WorkflowHold)
+	l.step(j, op.WorkflowChange{Action: op.WorkflowMeter, Flags: hold, Job: j.Origin, Delivery: delivery, Millis: op.NoTimeout})
 }
 
 func (l *Leader) limitKey(g machine.GroupView) {
@@ -77,7 +107,7 @@ func (l *Leader) removeKeyLimits(g machine.GroupView) {
 func (l *Leader) nextCost(j *job) int64 {
 	cost, _ := joboption.Cost.NumberIn(j.record.Headers)
 	switch {
-	case !j.wakes.next:
+	case j.wakes.next != afterWait:
 		return max(int64(cost), 1)
 	case joboption.FreeWakes.In(j.record.Headers) != nil:
 		return 0
@@ -86,8 +116,11 @@ func (l *Leader) nextCost(j *job) int64 {
 }
 
 // bucketsOf returns the bucket of a Deal's group, and then that of each step's
-// key. It returns none for another op.
+// key. For a metered step it returns those of its job, and otherwise none.
 func (l *Leader) bucketsOf(o *op.Op) (buckets []machine.LimitView) {
+	if c := o.WorkflowChange(); c.Action == op.WorkflowMeter {
+		return l.bucketsOfJob(l.byPlace[c.Job])
+	}
 	if o.Kind != op.KindDeal || !l.hasCosts() {
 		return nil
 	}
@@ -97,6 +130,17 @@ func (l *Leader) bucketsOf(o *op.Op) (buckets []machine.LimitView) {
 		buckets = append(buckets, l.view.KeyLimit(o.Group, string(j.record.Key), l.now()))
 	}
 	return buckets
+}
+
+// bucketsOfJob returns the buckets of a job's group and key, if they exist.
+func (l *Leader) bucketsOfJob(j *job) []machine.LimitView {
+	if j == nil {
+		return nil
+	}
+	if _, exists := l.view.Group(j.Group); !exists {
+		return nil
+	}
+	return []machine.LimitView{l.view.GroupLimit(j.Group, l.now()), l.view.KeyLimit(j.Group, string(j.record.Key), l.now())}
 }
 
 // followCosts follows an op. before is what bucketsOf has returned before it.
@@ -116,10 +160,34 @@ func (l *Leader) followCosts(o *op.Op, res *machine.Result, before []machine.Lim
 			}
 		}
 	case j == nil || !j.wakes.isOpen:
+	case o.Kind == op.KindCharge && !o.IsRefund():
+		j.wakes.estimate = 0
+	case c.Action == op.WorkflowMeter:
+		l.checkMeter(j, &c, res, before)
+	case o.Kind == op.KindNack && o.Reason >= op.NackUnseen, c.Action == op.WorkflowDiverge && !res.Deduplicated:
+		j.wakes = wakes{next: j.wakes.last}
 	case o.Kind == op.KindNack:
-		j.wakes = wakes{next: o.Reason >= op.NackUnseen && j.wakes.last}
+		j.wakes = wakes{}
 	case res.Workflow.Suspended && !res.Deduplicated:
-		j.wakes = wakes{next: c.Action != op.WorkflowDiverge || j.wakes.last}
+		j.wakes = wakes{next: afterWait}
+	}
+}
+
+// checkMeter checks that a metered step waits for a paused key and for a debt
+// beyond its run's own estimate, and for nothing but a pause or a debt.
+func (l *Leader) checkMeter(j *job, c *op.WorkflowChange, res *machine.Result, buckets []machine.LimitView) {
+	lowest, isPaused := min(buckets[0].Balance, buckets[1].Balance), buckets[1].Paused
+	waits := res.Workflow.Suspended
+	if c.Flags&op.WorkflowHold != 0 || res.Cancelled {
+		waits = l.view.MeteredWait(j.Origin, 0) != nil
+	}
+	mayWait, mustWait := isPaused || lowest < 0, isPaused || lowest+j.wakes.estimate < 0
+	knowsKey := !l.view.LacksIndex(j.Group)
+	if knowsKey && (waits && !mayWait || mustWait && !waits) {
+		l.Fail(actor.PropertyLimits, "a metered step of %+v waits: %t, with an estimate of %d and the buckets %+v", j.Origin, waits, j.wakes.estimate, buckets)
+	}
+	if res.Workflow.Suspended {
+		j.wakes = wakes{next: afterBudget}
 	}
 }
 
@@ -134,13 +202,17 @@ func (l *Leader) checkCharges(o *op.Op, want []machine.LimitView) {
 			l.Fail(actor.PropertyLimits, "%+v starts while its key is paused", j.Origin)
 		}
 		cost := l.nextCost(j)
-		j.wakes = wakes{last: j.wakes.next, isOpen: true}
+		j.wakes = wakes{last: j.wakes.next, isOpen: true, estimate: cost}
+		required := cost
+		if j.wakes.last == afterBudget {
+			required = 1
+		}
 		for k := range want {
 			b := &want[k]
 			if b.Rate == 0 || k > 0 && b.Key != string(j.record.Key) {
 				continue
 			}
-			if cost > 0 && b.Balance < min(cost, int64(b.Burst)) {
+			if cost > 0 && b.Balance < min(required, int64(b.Burst)) {
 				l.Fail(actor.PropertyLimits, "%+v starts with a cost of %d from the bucket %+v", j.Origin, cost, *b)
 			}
 			b.Balance -= cost
@@ -155,7 +227,7 @@ func (l *Leader) checkCharges(o *op.Op, want []machine.LimitView) {
 // starts nothing.
 func (l *Leader) checkFreeWakes(g machine.GroupView) {
 	for _, j := range l.jobs {
-		if j.Group != g.ID || !j.wakes.next || l.nextCost(j) != 0 || l.lookUp(j).State != wire.JobReady {
+		if j.Group != g.ID || l.nextCost(j) != 0 || l.lookUp(j).State != wire.JobReady {
 			continue
 		}
 		if limit := l.view.KeyLimit(g.ID, string(j.record.Key), l.now()); limit.Running == 0 && !limit.Paused {
