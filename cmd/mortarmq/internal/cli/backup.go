@@ -37,10 +37,10 @@ type backupOptions struct {
 func backupFlags(f *pflag.FlagSet, c *call) {
 	o := &backupOptions{}
 	c.values = o
-	f.StringVar(&o.rate, "rate", "16MiB", "bytes per second that are fetched at most; 0 means no limit")
-	f.Var((*units.DurationFlag)(&o.every), "every", "keep running, and begin a backup this often")
+	f.StringVar(&o.rate, "rate", "16MiB", "maximum download rate in bytes per second; 0 means no limit")
+	f.Var((*units.DurationFlag)(&o.every), "every", "keep running, and start a backup at this interval")
 	addStoreWaitFlag(f, &o.patience)
-	f.StringVar(&o.keep, "keep", "", "in a bucket, thin out old backups and remove those beyond this age, such as 30d; or all")
+	f.StringVar(&o.keep, "keep", "", "in a bucket, thin out old backups and remove those older than this, such as 30d; all keeps every backup")
 }
 
 // keepFor returns 0 if all backups stay.

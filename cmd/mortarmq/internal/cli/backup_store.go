@@ -24,7 +24,7 @@ import (
 var urlScheme = regexp.MustCompile(`^\s*([A-Za-z][A-Za-z0-9+.-]+)://`)
 
 func addStoreWaitFlag(f *pflag.FlagSet, patience *time.Duration) {
-	f.Var((*units.DurationFlag)(patience), "store-wait", "wait this long for a bucket that goes away, such as 10m")
+	f.Var((*units.DurationFlag)(patience), "store-wait", "how long to retry while the bucket is unreachable, such as 10m")
 }
 
 // openStore returns nil if place is a directory.
@@ -77,7 +77,7 @@ type backupChoice struct {
 
 func (o *backupChoice) addFlags(f *pflag.FlagSet) {
 	addStoreWaitFlag(f, &o.patience)
-	f.StringVar(&o.timeline, "timeline", "", "in a bucket, the timeline that backups list names")
+	f.StringVar(&o.timeline, "timeline", "", "in a bucket, the timeline to use, as shown by backups list")
 	f.StringVar(&o.at, "at", "", "in a bucket, the last backup up to this time, such as -2h or 2026-01-31T12:00:00Z")
 }
 

@@ -37,7 +37,7 @@ func benchFlags(f *pflag.FlagSet, c *call) {
 	f.StringVar(&o.loads, "loads", "1x1,16x1,64x1,64x16", "loads to measure, each as CONNECTIONSxINFLIGHT: connections and requests in flight on each")
 	o.size = 1024
 	f.Var((*units.SizeFlag)(&o.size), "size", "size of a message in bytes")
-	f.Var((*units.SizeFlag)(&o.headerBytes), "header-bytes", "size of the headers of a message in bytes, besides --size")
+	f.Var((*units.SizeFlag)(&o.headerBytes), "header-bytes", "size of the headers of a message in bytes, in addition to --size")
 	f.Float64Var(&o.seconds, "seconds", 3, "duration of each measurement in seconds, after half a second of warm-up")
 	f.IntVar(&o.runs, "runs", 5, "number of times that every measurement is repeated")
 	f.StringVar(&o.topic, "topic", "bench", "topic to publish to; if it does not exist, it is created and removed at the end")

@@ -51,7 +51,7 @@ func leaderGet(ctx context.Context, c *call, a *admin.Client) error {
 }
 
 func leaderTransferFlags(f *pflag.FlagSet, c *call) {
-	c.values = f.String("to", "", "id of the node that is to lead; without it, any follower that has everything")
+	c.values = f.String("to", "", "id of the new leader; by default any follower that has caught up")
 }
 
 func leaderTransfer(ctx context.Context, c *call, a *admin.Client) error {

@@ -19,12 +19,12 @@ func init() { cobra.EnableCommandSorting = false } // the order is that of the t
 
 const rootHelp = `mortarmq manages a MortarMQ broker, and publishes and consumes messages.
 
-Flags may stand before or after the command. --addr, --admin and --token-file
+Flags may come before or after the command. --addr, --admin and --token-file
 can also be set with MORTARMQ_ADDR, MORTARMQ_ADMIN and MORTARMQ_TOKEN_FILE,
 and the --tls flags likewise, such as MORTARMQ_TLS_CA_FILE.
 
-Exit codes: 0 done, 2 wrong usage or input, 3 no broker reached, 4 refused,
-130 interrupted, 141 the reader of the output has gone.`
+Exit codes: 0 success, 2 invalid usage or input, 3 broker unreachable,
+4 rejected, 130 interrupted, 141 broken pipe.`
 
 // run finds the command, parses its flags and runs it.
 func (e *Env) run(ctx context.Context) error {
@@ -208,15 +208,15 @@ func (c *call) addCompletion(cmd *cobra.Command, row *command) {
 	case "groups reset":
 		flags["to"] = flags["from"]
 	case "jobs list":
-		flags["state"] = words("delayed", "ready", "blocked", "running", "retrying", "suspended", "held", "dead", "cancelled")
+		flags["state"] = words("delayed", "ready", "blocked", "running", "retrying", "suspended", "held", "diverged", "dead", "cancelled")
 	case "jobs search":
-		flags["state"] = words("delayed", "ready", "blocked", "running", "retrying", "suspended", "held", "done", "dead", "cancelled")
+		flags["state"] = words("delayed", "ready", "blocked", "running", "retrying", "suspended", "held", "diverged", "done", "dead", "cancelled")
 	case "jobs cancel":
-		flags["state"] = words("delayed", "ready", "blocked", "running", "retrying", "suspended", "held")
+		flags["state"] = words("delayed", "ready", "blocked", "running", "retrying", "suspended", "held", "diverged")
 	case "jobs proceed":
-		flags["state"] = words("held")
+		flags["state"] = words("held", "diverged")
 	case "jobs wake":
-		flags["state"] = words("suspended", "held")
+		flags["state"] = words("suspended", "held", "diverged")
 	case "jobs retry":
 		flags["state"] = words("delayed", "retrying", "dead")
 	}

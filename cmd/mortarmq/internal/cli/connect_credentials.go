@@ -181,7 +181,7 @@ func (t *tlsFlags) define(f *pflag.FlagSet, getenv func(string) string) {
 	on, err := strconv.ParseBool(getenv("MORTARMQ_TLS"))
 	on = on || err != nil && getenv("MORTARMQ_TLS") != ""
 	f.BoolVar(&t.on, "tls", on, "use TLS; each of the other --tls flags implies it")
-	f.StringVar(&t.ca, "tls-ca-file", getenv("MORTARMQ_TLS_CA_FILE"), "file with the certificates to trust, in place of the system's")
+	f.StringVar(&t.ca, "tls-ca-file", getenv("MORTARMQ_TLS_CA_FILE"), "file with the CA certificates to trust, instead of the system's")
 	f.StringVar(&t.cert, "tls-cert-file", getenv("MORTARMQ_TLS_CERT_FILE"), "file with the client certificate")
 	f.StringVar(&t.key, "tls-key-file", getenv("MORTARMQ_TLS_KEY_FILE"), "file with the private key of the client certificate")
 	f.StringVar(&t.serverName, "tls-server-name", getenv("MORTARMQ_TLS_SERVER_NAME"), "name in the broker's certificate, if not the host of its address")

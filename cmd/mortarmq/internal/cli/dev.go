@@ -24,7 +24,7 @@ type devOptions struct {
 func devFlags(f *pflag.FlagSet, c *call) {
 	o := &devOptions{}
 	c.values = o
-	f.IntVar(&o.port, "port", dev.DefaultPort, "the HTTP port; the client port is 8 above it and the console 10; 0 takes free ports")
+	f.IntVar(&o.port, "port", dev.DefaultPort, "the HTTP port; the client port is this plus 8, and the console this plus 10; 0 picks free ports")
 	f.StringVar(&o.dir, "dir", ".mortarmq", "the directory for the broker's data")
 	f.BoolVar(&o.outbox, "outbox", false, "also relay the outbox, unless another relay has the database")
 	f.StringVar(&o.database, "database", "", databaseHelp)

@@ -165,8 +165,8 @@ type selectOptions struct {
 func selectFlags(f *pflag.FlagSet, c *call) {
 	o := &selectOptions{}
 	c.values = o
-	f.Func("group", "only those that this `group` gave up", setName(&o.Group))
-	f.BoolVar(&c.ofQueue, "queue", false, "only those that the default group gave up")
+	f.Func("group", "only the dead letters of this `group`", setName(&o.Group))
+	f.BoolVar(&c.ofQueue, "queue", false, "only the dead letters of the default group")
 	partitionsFlag(f, &o.Partitions)
 	f.Func("sequence", "with --partition: only this `sequence` of dlq list, or FIRST-LAST", func(text string) error {
 		first, last, isRange := strings.Cut(text, "-")
@@ -179,7 +179,7 @@ func selectFlags(f *pflag.FlagSet, c *call) {
 		o.sequences = text
 		return cmp.Or(setPositive(&o.First)(first), setPositive(&o.Last)(last))
 	})
-	f.Func("limit", "at most this `number`, in the order of dlq list", setPositive(&o.Limit))
+	f.Func("limit", "maximum `number` of dead letters, in the order of dlq list", setPositive(&o.Limit))
 	namedFlag(f, c)
 }
 
@@ -187,7 +187,7 @@ func dlqRedriveFlags(f *pflag.FlagSet, c *call) {
 	selectFlags(f, c)
 	f.Func("to", "publish them to this `topic`, which must exist", setName(&c.values.(*selectOptions).to))
 	f.BoolVar(&c.values.(*selectOptions).onlyFailedGroup, "only-failed-group", false,
-		"deliver each only to the group that gave it up; the other groups skip it")
+		"deliver each message only to the group in which it failed; the other groups skip it")
 }
 
 func setName(name *string) func(string) error {

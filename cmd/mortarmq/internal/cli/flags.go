@@ -26,7 +26,7 @@ func (c *call) commonFlags(f *pflag.FlagSet) {
 	}
 	f.StringVar(&c.addrs, "addr", value(c.addrs, "MORTARMQ_ADDR", "127.0.0.1:7188"), "client address of the broker; separate several addresses with commas")
 	f.StringVar(&c.admin, "admin", value(c.admin, "MORTARMQ_ADMIN", "127.0.0.1:7190"),
-		"admin address of the broker; of several, separated by commas, the leader's is used")
+		"admin address of the broker; if you list several with commas, the leader's is used")
 	f.StringVar(&c.tokenFile, "token-file", value(c.tokenFile, "MORTARMQ_TOKEN_FILE", ""), "file that holds the client token")
 	c.tlsFlags.define(f, c.Getenv)
 	f.BoolVar(&c.json, "json", c.json, "print JSON")

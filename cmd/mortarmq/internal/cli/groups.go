@@ -68,7 +68,7 @@ func groupsResetFlags(f *pflag.FlagSet, c *call) {
 	f.StringVar(&o.To, "to", "", "earliest, latest, a sequence, or a time such as 2026-01-31, 2026-01-31T12:00:00Z, -15m or -7d, "+
 		"which means the first message that is not older")
 	partitionsFlag(f, &o.Partitions)
-	f.BoolVar(&o.DryRun, "dry-run", false, "print where the group would go, and change nothing")
+	f.BoolVar(&o.DryRun, "dry-run", false, "print the group's new position, and change nothing")
 	queueFlag(f, c)
 }
 
@@ -184,7 +184,7 @@ func (c *call) warnIfBeyondEnd(ctx context.Context, a *admin.Client, o *admin.Re
 
 var keyColumns = columnList("key waiting running")
 
-const keysHelp = "It needs fair=true, --order key or a limit per key. waiting jobs are ready, blocked or delayed.\n" +
+const keysHelp = "It needs fair=true, --order key or a per-key limit. waiting jobs are ready, blocked or delayed.\n" +
 	"The empty key stands for all jobs without one."
 
 func topicsKeysFlags(f *pflag.FlagSet, c *call) {
@@ -227,8 +227,8 @@ func groupsKeys(ctx context.Context, c *call, a *admin.Client) error {
 
 var workerColumns = columnList("worker probation running successes failures last_receive_ms oldest_running_ms next_job_ms version gone")
 
-const workersHelp = "The leader counts since it leads, and forgets a worker that is absent for two minutes.\n" +
-	"gone means that it has had neither a receive nor a job for five seconds.\n" +
+const workersHelp = "A failover resets the counts. A worker is no longer listed after two minutes of absence.\n" +
+	"gone means that the worker has neither asked for a job nor held one for five seconds.\n" +
 	"The worker - stands for all callers of HTTP and SQS without a name."
 
 func groupsWorkers(ctx context.Context, c *call, a *admin.Client) error {

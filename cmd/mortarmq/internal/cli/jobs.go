@@ -35,7 +35,7 @@ func (o *jobsOptions) selects() bool {
 func jobFlags(f *pflag.FlagSet, c *call) {
 	o := &jobsOptions{}
 	c.values = o
-	f.Func("group", "a shared `group` in place of the queue's own", setName(&o.Group))
+	f.Func("group", "a shared `group`, instead of the queue's default group", setName(&o.Group))
 }
 
 // jobsFlags returns the flags of a command that selects jobs in these states.
@@ -43,16 +43,16 @@ func jobsFlags(states string) func(*pflag.FlagSet, *call) {
 	return func(f *pflag.FlagSet, c *call) {
 		jobFlags(f, c)
 		o := c.values.(*jobsOptions)
-		f.Func("state", "the jobs in this `state`: "+states, setName(&o.State))
-		f.Func("key", "the jobs with this `key`", setName(&o.Key))
-		f.Func("task", "the jobs of this `task`", setName(&o.Task))
-		f.Func("text", "the jobs with this `text` in their arguments, error, key, name or task", setName(&o.Text))
-		f.Func("error", "the jobs with this `text` in their error", setName(&o.Error))
-		f.Func("worker", "the jobs that this `worker` has run", setName(&o.Worker))
-		f.Func("worker-version", "the jobs that workers of this `version` have run", setName(&o.Version))
-		f.Func("parent", "the children of this `job`", setName(&o.Parent))
-		f.Func("since", "the jobs from this `time` on, such as 2d or 2026-01-31", setPastTime(&o.Since))
-		f.Func("until", "the jobs up to this `time`", setPastTime(&o.Until))
+		f.Func("state", "only jobs in this `state`: "+states, setName(&o.State))
+		f.Func("key", "only jobs with this `key`", setName(&o.Key))
+		f.Func("task", "only jobs of this `task`", setName(&o.Task))
+		f.Func("text", "only jobs with this `text` in their arguments, error, key, name or task", setName(&o.Text))
+		f.Func("error", "only jobs with this `text` in their error", setName(&o.Error))
+		f.Func("worker", "only jobs that this `worker` has run", setName(&o.Worker))
+		f.Func("worker-version", "only jobs that workers of this `version` have run", setName(&o.Version))
+		f.Func("parent", "only children of this `job`", setName(&o.Parent))
+		f.Func("since", "only jobs since this `time`, such as 2d or 2026-01-31", setPastTime(&o.Since))
+		f.Func("until", "only jobs up to this `time`", setPastTime(&o.Until))
 	}
 }
 
@@ -70,8 +70,8 @@ func (o *jobsOptions) addCountFlags(f *pflag.FlagSet) {
 }
 
 func jobsListFlags(f *pflag.FlagSet, c *call) {
-	jobsFlags("delayed, ready, blocked, running, retrying, suspended, held, dead or cancelled; by default all that have not ended")(f, c)
-	f.Func("limit", "at most this `number`", setPositive(&c.values.(*jobsOptions).limit))
+	jobsFlags("delayed, ready, blocked, running, retrying, suspended, diverged (held), dead or cancelled; by default all unfinished jobs")(f, c)
+	f.Func("limit", "maximum `number` of jobs", setPositive(&c.values.(*jobsOptions).limit))
 }
 
 // jobsShow prints a line for each fact that is known of a job.
@@ -128,6 +128,10 @@ func (c *call) printJob(j *shownJob) error {
 	add("max_attempts", j.MaxAttempts.String())
 	add("name", j.Name)
 	addOptionRows(t, &j.Options)
+	if j.ReportedCost != nil {
+		t.row("reported_cost", *j.ReportedCost)
+	}
+	add("waits_for_budget", budgetFacts(j.Budget))
 	add("priority", j.Priority)
 	add("key", string(key))
 	add("published", j.Published)
@@ -305,8 +309,8 @@ func jobsCancel(ctx context.Context, c *call, a *admin.Client) error {
 
 func jobsRetryFlags(f *pflag.FlagSet, c *call) {
 	jobsChangeFlags("delayed, retrying or dead")(f, c)
-	f.BoolVar(&c.values.(*jobsOptions).SkipFailed, "skip-failed", false, "a dead workflow goes on without its failed children, instead of retrying them")
-	f.Func("from-step", "a dead workflow forgets the step with this `name` and all later ones, and runs them again", setName(&c.values.(*jobsOptions).fromStep))
+	f.BoolVar(&c.values.(*jobsOptions).SkipFailed, "skip-failed", false, "let a dead workflow continue without its failed children, instead of retrying them")
+	f.Func("from-step", "rerun a dead workflow from the step with this `name`, discarding it and all later steps", setName(&c.values.(*jobsOptions).fromStep))
 }
 
 func jobsRetry(ctx context.Context, c *call, a *admin.Client) error {
@@ -467,7 +471,7 @@ func hasJobName(text []byte) bool {
 func withNameFlag(flags func(*pflag.FlagSet, *call)) func(*pflag.FlagSet, *call) {
 	return func(f *pflag.FlagSet, c *call) {
 		flags(f, c)
-		f.Func("name", "the job with this `name`, in place of its id", setJobName(&c.values.(*jobsOptions).name))
+		f.Func("name", "select the job by this `name` instead of its id", setJobName(&c.values.(*jobsOptions).name))
 	}
 }
 

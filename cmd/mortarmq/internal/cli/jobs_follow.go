@@ -20,7 +20,7 @@ type jobFollowOptions struct{ name, after string }
 func jobsFollowFlags(f *pflag.FlagSet, c *call) {
 	o := &jobFollowOptions{}
 	c.values = o
-	f.Func("name", "the job with this `name`, in place of its id", setJobName(&o.name))
+	f.Func("name", "select the job by this `name` instead of its id", setJobName(&o.name))
 	f.StringVar(&o.after, "after", "", "begin after the event with this `cursor`, which --json prints")
 }
 

@@ -36,11 +36,11 @@ func (c *call) showProgress(text string) {
 }
 
 func jobsSearchFlags(f *pflag.FlagSet, c *call) {
-	jobsFlags("delayed, ready, blocked, running, retrying, suspended, held, done, dead or cancelled")(f, c)
+	jobsFlags("delayed, ready, blocked, running, retrying, suspended, diverged (held), done, dead or cancelled")(f, c)
 	o := c.values.(*jobsOptions)
 	o.limit = 100
-	f.Func("name", "the jobs that have or had this `name`", setJobName(&o.Name))
-	f.Func("limit", "at most this `number` (default 100)", setPositive(&o.limit))
+	f.Func("name", "only jobs that have or had this `name`", setJobName(&o.Name))
+	f.Func("limit", "maximum `number` of jobs (default 100)", setPositive(&o.limit))
 }
 
 func jobsSearch(ctx context.Context, c *call, a *admin.Client) error {
@@ -177,7 +177,7 @@ func (j *shownJob) addRunRows(t *table) {
 func jobsRerunFlags(f *pflag.FlagSet, c *call) {
 	jobsFlags("done, dead or cancelled; by default done")(f, c)
 	o := c.values.(*jobsOptions)
-	f.Func("name", "the jobs that had this `name`", setJobName(&o.Name))
+	f.Func("name", "only jobs that had this `name`", setJobName(&o.Name))
 	o.addCountFlags(f)
 }
 
@@ -204,7 +204,7 @@ func jobsTrendFlags(f *pflag.FlagSet, c *call) {
 	c.values = o
 	f.Func("task", "only this `task`", setName(&o.Task))
 	f.Func("since", "from this `time` on, such as 7d or 2026-01-31 (default 1d)", setPastTime(&o.Since))
-	f.Func("step", "a row for each `minute` or hour, in place of each version", setName(&o.Step))
+	f.Func("step", "a row for each `minute` or hour, instead of each version", setName(&o.Step))
 }
 
 func jobsTrend(ctx context.Context, c *call, a *admin.Client) (err error) {

@@ -29,8 +29,8 @@ type jobWaitOptions struct {
 func jobsWaitFlags(f *pflag.FlagSet, c *call) {
 	o := &jobWaitOptions{}
 	c.values = o
-	f.Func("group", "a shared `group` in place of the queue's own", setName(&o.Group))
-	f.Func("name", "the job with this `name`, in place of its id", setJobName(&o.Name))
+	f.Func("group", "a shared `group`, instead of the queue's default group", setName(&o.Group))
+	f.Func("name", "select the job by this `name` instead of its id", setJobName(&o.Name))
 	f.Var((*units.DurationFlag)(&o.timeout), "timeout", "give up after this long, such as 10m, and leave the job as it is; 0 means no limit")
 	f.BoolVar(&o.result, "result", false, "print only the job's result, byte for byte")
 }

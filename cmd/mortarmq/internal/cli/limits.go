@@ -11,11 +11,11 @@ import (
 
 var limitColumns = columnList("key max_rate max_burst max_running balance own paused")
 
-const limitsHelp = "A limit of 0 is no limit. balance is the cost that may start now, or a debt if it is negative.\n" +
+const limitsHelp = "A limit of 0 means unlimited. balance is what is left in the token bucket, or a debt if it is negative.\n" +
 	"own says whether the key has limits of its own."
 
 func limitsFlags(f *pflag.FlagSet, c *call) {
-	c.values = f.String("group", "", "a shared group of the topic, in place of the queue's own")
+	c.values = f.String("group", "", "a shared group of the topic, instead of the queue's default group")
 }
 
 func (c *call) limitRef() admin.LimitRef {
@@ -72,6 +72,32 @@ func limitsList(ctx context.Context, c *call, a *admin.Client) error {
 			return err
 		}
 	}
+}
+
+func limitsBalances(ctx context.Context, c *call, a *admin.Client) error {
+	t, ref := c.table(), c.limitRef()
+	used, err := a.Balances(ctx, ref.Queue, ref.Group)
+	if err != nil {
+		return err
+	}
+	if used.Unnamed > 0 {
+		c.notef("%s not listed, because the leader has seen no recent publish with them: limits show finds any key", plural(uint64(used.Unnamed), "key"))
+	}
+	if err := addLimitRows(t, used.Items...); err != nil {
+		return err
+	}
+	return t.print()
+}
+
+// budgetFacts describes the budget that a job waits for, which may be nil.
+func budgetFacts(wait *api.BudgetWait) string {
+	switch {
+	case wait == nil:
+		return ""
+	case wait.Paused:
+		return "scope=" + wait.Scope + " paused=true"
+	}
+	return "scope=" + wait.Scope + " until=" + wait.Until
 }
 
 func (c *call) printLimit(l api.Limit, err error) error {

@@ -29,7 +29,7 @@ func nodesList(ctx context.Context, c *call, a *admin.Client) error {
 }
 
 func nodesAddFlags(f *pflag.FlagSet, c *call) {
-	c.values = f.Bool("force", false, "add it although restart_wait_ms is never: while it is down, no restarted node takes part")
+	c.values = f.Bool("force", false, "add it even if restart_wait_ms is never; while it is down, no restarted node can rejoin")
 }
 
 func nodesAdd(ctx context.Context, c *call, a *admin.Client) error {

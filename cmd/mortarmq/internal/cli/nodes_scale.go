@@ -49,8 +49,8 @@ type scaleStep func(context.Context, api.Nodes) error
 func nodesScaleFlags(f *pflag.FlagSet, c *call) {
 	s := &scaling{call: c}
 	c.values = s
-	f.StringVar(&s.fromFile, "from-file", "", "for prepare: a file with the replicas so far; if it does not exist, the size stays")
-	f.StringVar(&s.domain, "domain", "", "what follows a pod's name in its host name; nodes elsewhere are left alone")
+	f.StringVar(&s.fromFile, "from-file", "", "for prepare: a file with the current number of replicas; if it is missing, the size is unchanged")
+	f.StringVar(&s.domain, "domain", "", "suffix of the pods' host names; nodes with other host names are left alone")
 	f.Var((*units.DurationFlag)(&s.timeout), "timeout", "give up after this long, such as 10m; 0 means no limit")
 }
 

@@ -16,7 +16,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/units"
 )
 
-const databaseHelp = "the `URL` of the database, such as postgresql://shop@db/shop; by default MORTARMQ_DATABASE. The PG* variables give what it lacks"
+const databaseHelp = "the `URL` of the database, such as postgresql://shop@db/shop; by default MORTARMQ_DATABASE. The PG* variables fill in the rest"
 
 type outboxOptions struct {
 	database string
@@ -48,7 +48,7 @@ func outboxRelayFlags(f *pflag.FlagSet, c *call) {
 	o.access = outbox.ReadWrite
 	f.StringVar(&o.metrics, "listen-metrics", "", "serve /metrics at this `HOST:PORT`, without a token")
 	f.Var((*units.DurationFlag)(&o.lease), "lease", "how long the other relays wait for this one if it dies")
-	f.Var((*units.DurationFlag)(&o.poll), "poll", "the pause between two looks at the table")
+	f.Var((*units.DurationFlag)(&o.poll), "poll", "polling interval for the table")
 	f.BoolVar(&o.untilEnd, "until-end", false, "exit when no row waits; parked ones do not count")
 }
 

@@ -63,7 +63,7 @@ func pubFlags(f *pflag.FlagSet, c *call) {
 	f.Var((*units.SizeFlag)(&o.size), "size", "publish pieces of this many bytes instead of lines")
 	f.Float64Var(&o.rate, "rate", 0, "messages per second; 0 means no limit")
 	f.Func("producer-id", "a `name` or number for this input; the same command then stores only the messages that are missing", setName(&o.producerID))
-	f.Func("id", "the `id` of the one message; it is not stored if the topic has got that id within dedup_window_ms", setName(&o.id))
+	f.Func("id", "deduplication `id` of a single message; it is not stored if the topic has seen that id within dedup_window_ms", setName(&o.id))
 	o.json.flags(f)
 }
 

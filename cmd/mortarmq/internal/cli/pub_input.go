@@ -231,9 +231,9 @@ func (j *jsonInput) flags(f *pflag.FlagSet) {
 	options := strings.Join(optiontext.Names(optiontext.Line), ", ")
 	f.BoolVar(&j.describes, "ndjson", false, "each line is a JSON object with value, and optionally key, headers, "+options+" and id")
 	f.StringVar(&j.key, "key-field", "", "each line is a JSON object that is published whole; this field is its key")
-	f.StringVar(&j.headers, "headers-field", "", "likewise: this field has its headers")
-	f.StringVar(&j.delay, "delay-field", "", "likewise: this field is its delay, in milliseconds or as a time such as 90s")
-	f.StringVar(&j.id, "id-field", "", "likewise: this field is its id; a line is not stored if the topic has got that id within dedup_window_ms")
+	f.StringVar(&j.headers, "headers-field", "", "like --key-field, for the headers")
+	f.StringVar(&j.delay, "delay-field", "", "like --key-field, for the delay, in milliseconds or as a time such as 90s")
+	f.StringVar(&j.id, "id-field", "", "like --key-field, for the deduplication id; a line is not stored if the topic has seen that id within dedup_window_ms")
 }
 
 func (j *jsonInput) namesFields() bool {

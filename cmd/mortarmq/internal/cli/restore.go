@@ -28,7 +28,7 @@ func restoreFlags(f *pflag.FlagSet, c *call) {
 	c.values = o
 	o.patience = 10 * time.Minute // a failure would discard all that has arrived
 	o.addFlags(f)
-	f.BoolVar(&o.SameCluster, "same-cluster", false, "keep the cluster_id; only if the old broker is gone for good")
+	f.BoolVar(&o.SameCluster, "same-cluster", false, "keep the cluster_id; only if the old broker is permanently gone")
 	f.BoolVar(&o.PauseRetention, "pause-retention", false, "the broker removes nothing, until DATA_DIR/"+backup.PauseName+" is removed")
 	f.BoolVar(&o.KeepPartial, "keep-partial", false, "after a failure or an interrupt, leave the files for the next try; --once does so too")
 	f.BoolVar(&o.Once, "once", false, "succeed and change nothing if restore --once has made DATA_DIR from this backup; for init containers")

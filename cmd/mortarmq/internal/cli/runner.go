@@ -46,7 +46,7 @@ type runner struct {
 	longTexts bool
 	// results makes the standard output of a command the result of its job.
 	results bool
-	// rejectExit has the exit codes that make a dead letter at once.
+	// rejectExit has the exit codes that dead-letter the job without a retry.
 	rejectExit *codeList
 	// fail stops the worker, which then exits with the error.
 	fail func(error)
@@ -54,7 +54,7 @@ type runner struct {
 
 func rejectExitFlag(f *pflag.FlagSet) *codeList {
 	l := &codeList{lowest: 1, highest: 255, example: "2,64-78"}
-	f.Var(l, "reject-exit", "exit codes of the command that make a dead letter at once, such as "+l.example)
+	f.Var(l, "reject-exit", "exit codes of the command that dead-letter the job without a retry, such as "+l.example)
 	return l
 }
 

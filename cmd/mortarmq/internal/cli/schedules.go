@@ -25,9 +25,9 @@ type scheduleOptions struct {
 func schedulesSetFlags(f *pflag.FlagSet, c *call) {
 	o := &scheduleOptions{}
 	c.values = o
-	f.StringVar(&o.spec.Cron, "cron", "", "a `line` of minute, hour, day of month, month and weekday, such as '0 2 * * mon-fri', or @daily and the like")
-	f.StringVar(&o.spec.TZ, "tz", "", "the `zone` of --cron, such as Europe/Berlin; default UTC")
-	f.StringVar(&o.spec.Every, "every", "", "an `interval` in place of --cron, from 1s to 400d")
+	f.StringVar(&o.spec.Cron, "cron", "", "a cron `line` of minute, hour, day of month, month and weekday, such as '0 2 * * mon-fri', or @daily and the like")
+	f.StringVar(&o.spec.TZ, "tz", "", "the time `zone` of --cron, such as Europe/Berlin; default UTC")
+	f.StringVar(&o.spec.Every, "every", "", "an `interval` instead of --cron, from 1s to 400d")
 	f.StringVar(&o.value, "value", "", "value of every job")
 	f.StringVar(&o.key, "key", "", "key of every job")
 	f.Var((*headersFlag)(&o.headers), "header", "a header of every job; may be repeated")
@@ -43,7 +43,7 @@ func schedulesSetFlags(f *pflag.FlagSet, c *call) {
 			return err
 		})
 	}
-	f.StringVar(&o.spec.Missed, "missed", api.MissedOnce, "once: one job stands for all occurrences that are more than 60 s late; skip: they get none")
+	f.StringVar(&o.spec.Missed, "missed", api.MissedOnce, "once: publish one job for all occurrences that are more than 60 s late; skip: publish none")
 	f.StringVar(&o.spec.Overlap, "overlap", api.OverlapSkip, "skip: runs neither pile up nor overlap; allow: they may")
 }
 

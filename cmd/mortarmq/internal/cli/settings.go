@@ -109,8 +109,8 @@ func (c *call) setDeclared(ctx context.Context, id uint16, change *api.TopicChan
 }
 
 const (
-	pauseHelp  = "Running jobs finish, and publishes are stored. result is paused."
-	resumeHelp = "result is resumed, or paused if another pause applies: a topic and each of its groups have their own."
+	pauseHelp  = "Running jobs finish, and publishing continues. result is paused."
+	resumeHelp = "result is resumed, or paused if another pause applies: a topic and each of its groups are paused separately."
 )
 
 func topicsPause(ctx context.Context, c *call, a *admin.Client) error {

@@ -39,15 +39,15 @@ func subFlags(f *pflag.FlagSet, c *call) {
 	f.Uint64Var(&o.count, "count", 0, "exit after this many messages; 0 means no limit")
 	f.StringVar(&o.from, "from", "", "earliest (the default) or latest: where a new group starts; an existing group continues where it was")
 	f.StringVar(&o.exec, "exec", "", "run this shell command for each message instead of printing it; the value is on its standard input; "+
-		"exit status 0 acknowledges the message, any other status has it delivered again")
+		"exit status 0 acknowledges the message, any other status causes a redelivery")
 	f.BoolVar(&o.noRenew, "no-renew", false, "with --exec: do not renew a message's lease while its command runs; "+
 		"if the command takes longer than delivery_lease_ms, that is a failed attempt and the message is delivered again")
 	o.rejectExit = rejectExitFlag(f)
 	f.StringVar(&o.format, "format", "plain", "plain, tsv or json")
-	f.IntVar(&o.parallel, "parallel", 0, "with --exec: run up to this many commands at once, also for one partition, which gives up the order; "+
+	f.IntVar(&o.parallel, "parallel", 0, "with --exec: run up to this many commands concurrently, even within a partition, which loses ordering; "+
 		"0 means one for each partition")
 	f.BoolVar(&o.untilEnd, "until-end", false, "exit when the group has settled all messages that the topic has now; uses the admin port")
-	f.Var((*units.DurationFlag)(&o.maxWait), "max-wait", "exit when there was no message for this long, such as 5s; 0 means no limit")
+	f.Var((*units.DurationFlag)(&o.maxWait), "max-wait", "exit after this long without a message, such as 5s; 0 means no limit")
 }
 
 // parallelMax bounds --parallel. It is the default credit of a partition, so

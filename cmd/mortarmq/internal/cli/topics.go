@@ -34,7 +34,7 @@ func topicsCreateFlags(f *pflag.FlagSet, c *call) {
 	c.values = o
 	f.IntVar(&o.partitions, "partitions", 0, "number of partitions; 0 is the broker's default, and 1 for a queue")
 	f.BoolVar(&o.queue, "queue", false, "make it a queue: each message goes to any free worker, and is removed when it is done")
-	f.StringVar(&o.order, "order", "", "with --queue: `key` handles the messages of one key one after the other")
+	f.StringVar(&o.order, "order", "", "with --queue: `key` runs the jobs of each key one at a time, in order (FIFO)")
 	f.StringArrayVar(&o.set, "set", nil, "a setting as `KEY=VALUE`, see topics set; may be repeated; uses the admin port")
 }
 
@@ -222,8 +222,8 @@ const (
 )
 
 const topicKeysHelp = `
-  dead_letter_topic      topic that gets the dead letters in place of NAME.dlq
-  attribute.NAME         text that the topic keeps for its users; an empty VALUE removes it`
+  dead_letter_topic      topic that gets the dead letters instead of NAME.dlq
+  attribute.NAME         your own metadata for the topic; an empty VALUE removes it`
 
 // parseTopicChange reads and checks the KEY=VALUE arguments of a topic.
 func parseTopicChange(args []string) (change api.TopicChange, err error) {

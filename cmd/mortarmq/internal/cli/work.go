@@ -40,18 +40,19 @@ type workOptions struct {
 func workFlags(f *pflag.FlagSet, c *call) {
 	o := &workOptions{}
 	c.values = o
-	f.StringVar(&o.group, "group", "", "a shared group that gets all jobs for itself, in place of the queue's own; created if it does not exist")
-	f.StringVar(&o.name, "name", "", "what the broker lists this worker as; by default HOST:PID")
-	f.IntVar(&o.parallel, "parallel", 1, "run up to this many commands or requests at once")
+	f.StringVar(&o.group, "group", "", "a shared group that gets its own copy of every job, instead of the default group; created if missing")
+	f.StringVar(&o.name, "name", "", "the worker's name in lists and in the console; by default HOST:PID")
+	f.IntVar(&o.parallel, "parallel", 1, "run up to this many commands or requests concurrently")
 	f.Var((*units.DurationFlag)(&o.timeout), "timeout",
 		"end a request, or a command and its process group, after this long, such as 10m, and retry its job; 0 means no limit")
-	f.Var((*units.DurationFlag)(&o.lease), "lease", "how long jobs stay with this worker if it dies; it does not limit a command; 0 means delivery_lease_ms")
+	f.Var((*units.DurationFlag)(&o.lease), "lease", "time until a crashed worker's jobs are redelivered; not a timeout; 0 means delivery_lease_ms")
 	f.BoolVar(&o.untilEnd, "until-end", false, "exit when the queue has no job left")
-	f.BoolVar(&o.result, "result", false, "store the standard output, or the body of the answer to --url, as the job's result; more than 4 MiB fails the job")
-	f.StringVar(&o.url, "url", "", "POST each job to this URL, in place of a command")
+	f.BoolVar(&o.result, "result", false, "store the standard output, or the response body of --url, as the job's result; more than 4 MiB fails the job")
+	f.StringVar(&o.url, "url", "", "POST each job to this URL (a webhook), instead of running a command")
 	o.rejectExit = rejectExitFlag(f)
 	o.rejectStatus = &codeList{lowest: 300, highest: 599, example: "400,410-422"}
-	f.Var(o.rejectStatus, "reject-status", "answers to --url that make a dead letter at once, such as 400,410-422 or 4xx, unless they have Retry-After")
+	f.Var(o.rejectStatus, "reject-status",
+		"statuses from --url that dead-letter the job without a retry, such as 400,410-422 or 4xx, unless they have Retry-After")
 	f.Func("secret-file", "sign the requests of --url as Standard Webhooks does, with the secret in this `file`", func(path string) error {
 		o.secretFile = &path
 		return nil
