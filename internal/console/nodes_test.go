@@ -34,16 +34,16 @@ func TestEightNodes(t *testing.T) {
 	}
 	must(first.admin.AddNode(t.Context(), 8, admin.AddNodeOptions{}))
 	p.visit(nodes[5].url)
-	p.see("3 of 3 voters work", "the loss of 1 of them", "invited", "Node 8 is not connected")
+	p.see("3 of 3 voters are available", "the loss of 1 of them", "invited", "Node 8 is not connected")
 	p.wait(`document.body.innerText.match(/standby\s+[<\d. ]+m?s/g)?.length === 4`)
 	p.wait(`document.body.innerText.match(/ free/g)?.length === 7`)
 
 	must(first.admin.SetVoters(t.Context(), []uint16{1, 2, 3, 5, 7}, admin.SetVotersOptions{}))
-	p.see("The broker is healthy", "5 of 5 voters work", "the loss of 2 of them")
+	p.see("The broker is healthy", "5 of 5 voters are available", "the loss of 2 of them")
 	for _, id := range []int{4, 5, 7} {
 		must(0, nodes[id-1].Close())
 	}
-	p.see("needs attention", "3 of 5 voters work", "The next failure stops the cluster")
+	p.see("needs attention", "3 of 5 voters are available", "The next failure stops the cluster")
 	p.wait(`document.body.innerText.match(/unreachable/g)?.length === 3`)
 	p.picture("nodes", 1100)
 }

@@ -24,10 +24,10 @@ func TestFirstDay(t *testing.T) {
 	n.consume("orders", "billing", acknowledge)()
 	n.publish("orders", 12, order)
 	n.publish("orders", 1, func(int) client.Message { return client.Message{Delay: time.Hour} })
-	p.see("but work stands still", "The group has no members: start a consumer.", "Ready 12", "Delayed 1", "Largest backlog orders 12", "Oldest backlog orders")
+	p.see("but work is stalled", "The group has no members: start a consumer.", "Ready 12", "Delayed 1", "Largest backlog orders 12", "Oldest backlog orders")
 
 	p.click(".ranking a", "orders")
-	p.see("billing", "stands still", "The group has no members", "Partitions")
+	p.see("billing", "is stalled", "The group has no members", "Partitions")
 	n.consume("orders", "billing", hang)
 	p.click("a", "billing")
 	p.see("Oldest delivery", "(attempt 1) and is not acknowledged yet", "max_unsettled")
@@ -51,7 +51,7 @@ func TestTopicList(t *testing.T) {
 	n.publish("t41", 3, order)
 	p.visit(n.url)
 	p.click("nav a", "Logs")
-	p.see("1–50 of 60 logs", "Billing stands still.")
+	p.see("1–50 of 60 logs", "Billing is stalled.")
 	p.click("button", "Next")
 	p.see("51–60 of 60 logs", "t59")
 	p.click("th button", "Waiting")
@@ -100,7 +100,7 @@ func TestMessages(t *testing.T) {
 		p.see(append(want, "Matches")...)
 	}
 	search("start", "-1h", `{"order":70000}`, "Searched 50 of 121 messages")
-	p.click("button", "Go on")
+	p.click("button", "Keep searching")
 	p.see("Searched 100 of 121 messages", `{"order":70099}`)
 	search("start", "100", `{"order":70099}`, "Searched to the end: 22 messages")
 	search("start", "soon", "time must be such as")
@@ -153,7 +153,7 @@ func TestChanges(t *testing.T) {
 			t.Error(settings)
 		}
 	}
-	set("delivery_max_attempts", "", "in force")
+	set("delivery_max_attempts", "", "have taken effect")
 	p.wait(`!document.body.innerText.includes("set on the group")`)
 }
 

@@ -30,7 +30,7 @@ func TestQueue(t *testing.T) {
 	p.see("There is no log yet.")
 	p.open("topic?topic=jobs")
 	p.see("Blocked 2", "Running 7", "running", "Dead letters go to failed", "customer-0 1")
-	p.lacks("stands still", "default group", "artition")
+	p.lacks("is stalled", "default group", "artition")
 
 	p.fill("max_rate", "600/m")
 	p.press("Enter", 13)
@@ -62,9 +62,11 @@ func TestKeyLimits(t *testing.T) {
 	must(n.client.SetLimit(t.Context(), "jobs", "zenith", client.Settings{"max_running": "8"}))
 	p.visit(n.url)
 	p.open("queue?topic=jobs")
-	p.see("max_burst=500 applies to both rates", "500/d, balance 500 of 500, 8 at once")
-	p.fill("paused_key", "<b>a&b")
-	p.click("button", "Pause this key")
+	p.see("max_burst=500 applies to both rates", "500/d, 8 concurrent", "500 of 500")
+	p.fill("limited_key", "<b>a&b")
+	p.click("button", "Look up")
+	p.see("<b>a&b")
+	p.click("button", "Pause key")
 	p.click("dialog button", "Pause")
 	p.see("<b>a&b paused")
 	if !must(n.client.Limit(t.Context(), "jobs", "<b>a&b")).Paused {
@@ -73,7 +75,33 @@ func TestKeyLimits(t *testing.T) {
 	p.pictureIfAsked("key-limits", 1100)
 	p.click("button", "Resume key")
 	p.click("dialog button", "Resume")
-	p.wait(`document.querySelectorAll(".key-limits li").length === 1`)
+	p.wait(`!document.querySelector(".key-limits .badge")`)
+}
+
+// Goal: the console shows a key's debt, each job's cost and its wait for the
+// budget, and forgives the debt.
+func TestBudgets(t *testing.T) {
+	t.Parallel()
+	p, n := newTab(t), openNode(t, "", nil).dial("")
+	n.queue("jobs", api.TopicSpec{Settings: api.SettingValues{"max_rate_per_key": "1/d", "max_burst_per_key": "10000"}})
+	n.publish("jobs", 2, func(int) client.Message { return client.Message{Key: []byte("<b>acme"), Task: "agent", Cost: 2000} })
+	running := must(n.client.Receive(t.Context(), "jobs", client.ReceiveOptions{Max: 1, Lease: time.Hour}))[0]
+	if err := n.client.ReportCost(t.Context(), running.Receipt, 147_882); err != nil {
+		t.Fatal(err)
+	}
+	p.visit(n.url)
+	p.open("queue?topic=jobs&state=ready")
+	p.see("The key <b>acme is over its budget by 137,882", "0 of 10,000", "waits for a budget", "≈ 2,000")
+	p.click(".rows a", "agent")
+	p.see("It waits for its key's budget", "Earliest start")
+	p.open("queue?topic=jobs&state=running")
+	p.see("147,882")
+	p.click("button", "Forgive debt")
+	p.click("dialog button", "Forgive")
+	p.see("The debt is forgiven.")
+	if balance := *must(n.client.Limit(t.Context(), "jobs", "<b>acme")).Balance; balance != 0 {
+		t.Errorf("the balance is %d", balance)
+	}
 }
 
 // Goal: some jobs, those of a key, and all of a state are changed after a
@@ -300,7 +328,7 @@ func TestUntrustedJobs(t *testing.T) {
 	p.fill("find", "n"+long+"1")
 	p.press("Enter", 13)
 	p.click("main td a", "")
-	p.seeAsText("A worker has it.", "Name n"+long+"1")
+	p.seeAsText("A worker is running it.", "Name n"+long+"1")
 	p.fill("find", markup+"x")
 	p.press("Enter", 13)
 	p.seeAsText("Search for "+markup, "No job matches.")
@@ -356,7 +384,7 @@ func TestRightsOnJobs(t *testing.T) {
 	p.visit(n.url)
 	p.open("queue?topic=own")
 	p.signIn("m")
-	p.see("Ready 1", "Listing jobs needs the right")
+	p.see("Ready 1", "Listing jobs requires permission")
 	p.lacks("customer-0", "Pause", "Purge", "Save")
 
 	p.click("button", "Sign out")
@@ -417,7 +445,7 @@ func TestTaskAndProgress(t *testing.T) {
 	close(reports)
 	p.see("It has succeeded.")
 	p.open("queue?topic=jobs&state=done")
-	p.seeAsText("Done 1", "Last done jobs", "v"+markup+shown+" w 1", "50% · 1")
+	p.seeAsText("Done 1", "Recently completed jobs", "v"+markup+shown+" w 1", "50% · 1")
 	p.click(".tasks td a", "")
 	p.wait(`document.getElementsByName("task")[0]?.value === %s && document.querySelectorAll(".rows tbody").length === 1`, task)
 	p.click(".states a", "Dead")

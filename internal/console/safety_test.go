@@ -102,7 +102,7 @@ func TestUsers(t *testing.T) {
 	p.open("")
 	p.see("2 logs", "Nodes")
 	p.open("messages?topic=orders")
-	p.see("Your user lacks the right for this.")
+	p.see("Your user lacks permission for this.")
 
 	p.click("button", "Sign out")
 	p.signIn("schlüssel")
@@ -116,7 +116,7 @@ func TestUsers(t *testing.T) {
 	p.open("")
 	p.see("1 log", "Largest backlog")
 	p.open("topic?topic=salaries")
-	p.see("Your user lacks the right for this.")
+	p.see("Your user lacks permission for this.")
 }
 
 // Goal: with tokens alone everybody reads, and a token unlocks the changes.
@@ -179,7 +179,7 @@ func TestProxyAndRestart(t *testing.T) {
 	target.Store(must(url.Parse("http://127.0.0.1:0"))) // another test may get the broker's port
 	n.client.Close()
 	must(0, n.Close())
-	p.see("The broker does not answer.", "through the proxy")
+	p.see("The broker is not responding.", "through the proxy")
 	n = openNode(t, dir, nil).dial("")
 	target.Store(must(url.Parse(n.url)))
 	n.publish("orders", 1, func(int) client.Message { return order(5) })
@@ -204,7 +204,7 @@ func TestFailover(t *testing.T) {
 	p.wait(`document.body.innerText.match(/ free/g)?.length === 3`)
 
 	must(0, nodes[leader-1].Close())
-	p.see("2 of 3 voters work", "needs attention", "unreachable", "leader")
+	p.see("2 of 3 voters are available", "needs attention", "unreachable", "leader")
 	follower.dial("").publish("later", 1, order)
 	p.see("2 logs")
 	p.open("publish?topic=orders")

@@ -35,7 +35,7 @@ func TestTasks(t *testing.T) {
 	p.task("retry one job", func() {
 		// Its next attempt is an hour away.
 		p.clickIn("accounts", "accounts")
-		p.see("Retrying jobs", "holds up later jobs of its key. The key is customer-3. Its attempt 1 has failed: the account is locked")
+		p.see("Retrying jobs", "blocks later jobs of its key. The key is customer-3. Its attempt 1 has failed: the account is locked")
 		id := firstJob("Retry")
 		p.see("Retried: 1 job.", "Its attempt 2 has failed")
 		if j := must(n.client.Job(ctx, "accounts", id, client.JobOptions{})); j.Attempts != 2 {
@@ -73,7 +73,7 @@ func TestTasks(t *testing.T) {
 		p.click("nav a", "Schedules")
 		p.see("At 02:00 on day 1 of the month")
 		p.clickIn("monthly-sales", "Run now")
-		p.see("monthly-sales has made a job.")
+		p.see("monthly-sales has published a job.")
 		if must(n.client.Schedule(ctx, "reports", "monthly-sales")).LastJob == nil {
 			t.Error("it has not run")
 		}

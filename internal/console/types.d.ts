@@ -49,6 +49,8 @@ interface Setting { name: string; value: number; source: string; text?: string; 
 interface Limit {
   key: string; key_encoding?: string; own: boolean; paused: boolean; max_rate: string; max_burst: number; max_running: number; balance?: number
 }
+interface Limits { items: Limit[]; unnamed?: number }
+interface BudgetWait { scope: string; until?: string; paused?: boolean }
 interface Topic {
   partitions: number; kind: string; order?: string; dead_letter_topic?: string; attributes?: Record<string, string>;
   settings?: Setting[]; items: { partition: number; first_seq: string; last_seq: string; messages: string; bytes: number }[]
@@ -81,7 +83,7 @@ interface Job {
   queue?: string; version?: string; error_summary?: string; value_cut?: boolean; runs?: Run[]; covered?: Coverage; run_ms?: number;
   on_dead?: string; on_cancel?: string; hooks?: { on: string; state: string; queue?: string; job?: string }[];
   restarts?: number; untaken_signals?: number; needs_newer_worker?: boolean; checked?: boolean; steps_gone?: boolean;
-  held?: { version?: string; since: string; count: number }
+  held?: { version?: string; since: string; count: number }; budget?: BudgetWait; cost?: number; reported_cost?: number
 }
 interface Run {
   attempt: number; outcome: string; worker?: string; version?: string; started?: string; ended?: string;

@@ -138,19 +138,19 @@ func TestHeldWorkflow(t *testing.T) {
 	p.click(".bar button", "Wake")
 	why := `task refund (version v2) wanted step "<b>pay</b>", but its last run stopped at wait "approval"`
 	n.call("POST", "refunds/nack", object{"receipts": []string{n.receiveOverHTTP("refunds")}, "diverged": true, "text": why})
-	p.see("Why it is held", why, "Roll the deploy back.", "Held since", "fraud-check: old path")
+	p.see("Why it has diverged", why, "Roll the deploy back.", "Diverged since", "fraud-check: old path")
 	p.picture("held", 760)
 
 	p.open("")
-	p.see("but workflows are held", "1 workflow is held", why)
+	p.see("but workflows have diverged", "1 workflow has diverged", why)
 	p.pictureIfAsked("held-overview", 760)
-	p.click("main a", "1 workflow is held")
-	p.see("Held jobs", "v2")
+	p.click("main a", "1 workflow has diverged")
+	p.see("Diverged jobs", "v2")
 	p.pictureIfAsked("held-list", 640)
 	p.click(".head button", "Proceed all")
 	p.see("gives up its open waits")
-	p.click("dialog button", "Proceed with 1 held job")
-	p.see("Proceeding: 1 job.", "No job is held.")
+	p.click("dialog button", "Proceed with 1 diverged job")
+	p.see("Proceeding: 1 job.", "No job is diverged.")
 }
 
 // Goal: a finished workflow shows how long its steps took, opens their cut

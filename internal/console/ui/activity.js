@@ -3,7 +3,7 @@
 import { ApiError, get, queuePath } from "./api.js";
 import { h, update } from "./dom.js";
 import { counted, number, runTime, sentence } from "./format.js";
-import { jobCell } from "./jobcells.js";
+import { costColumns, jobCell } from "./jobcells.js";
 import { card, figure, filterInput, isInUse, link, moment, note, table } from "./widgets.js";
 
 const tasksShown = 5;
@@ -62,7 +62,7 @@ export function taskTable(view, place) {
       { title: "95% within", kind: "number wide", cell: (t) => runTime(t.run_p95_ms) },
       { title: "Longest", kind: "number wide", cell: (t) => runTime(t.run_max_ms) },
     ], showsAll ? tasks : tasks.slice(0, tasksShown)),
-    tasks.length > tasksShown && h("div", { class: "foot" }, h("span", {}, `${counted(tasks.length, "task")}, those with the most failures first`),
+    tasks.length > tasksShown && h("div", { class: "foot" }, h("span", {}, `${counted(tasks.length, "task")}, most failures first`),
       h("button", { class: "small", onclick: toggle }, showsAll ? "Show fewer" : "Show all"))));
 
   return async () => {
@@ -91,19 +91,20 @@ export function doneList(view, place) {
     const task = view.params.get("task");
     const rows = finished.items.filter((j) => j.state === "done" && (!task || j.task === task));
     update(content,
-      rows.length === 0 ? note(finished.refusal ?? `No ${task ? "such " : ""}job was done lately.`) : table([
+      rows.length === 0 ? note(finished.refusal ?? `No ${task ? "such " : ""}job has completed recently.`) : table([
         { title: "Job", kind: "grow", cell: (j) => jobCell(view.topic, view.params.get("group") ?? "", j) },
         { title: "Worker", kind: "clip wide", cell: (j) => j.worker || figure(0) },
+        ...costColumns(rows),
         { title: "Attempts", kind: "number wide", cell: (j) => figure(j.attempts) },
         { title: "Waited", kind: "number wide", cell: (j) => runTime(j.wait_ms) },
         { title: "Ran", kind: "number", cell: (j) => runTime(j.run_ms) },
         { title: "Ended", kind: "number faint", cell: (j) => moment(j.ended) },
       ], rows.slice(0, shown)),
       h("div", { class: "foot" }, h("span", {}, "The leader remembers the last 100 finished jobs. ",
-        link("search", { topic: view.topic, state: "done" }, "A history keeps older ones.")),
+        link("search", { topic: view.topic, state: "done" }, "Turn on the history to keep older jobs.")),
         rows.length > shown && h("button", { onclick: showAll }, `Show all ${rows.length}`)));
   };
-  place.replaceChildren(card("", h("div", { class: "head" }, h("h2", {}, "Last done jobs"), filterInput(view, "task", "Filter by task", draw)), content));
+  place.replaceChildren(card("", h("div", { class: "head" }, h("h2", {}, "Recently completed jobs"), filterInput(view, "task", "Filter by task", draw)), content));
 
   return async () => {
     if (isInUse(content)) return;

@@ -11,7 +11,9 @@ export const address = (page, params = {}) => `#/${page}${query(params)}`;
 
 export function currentAddress() {
   const [, page, search] = /^#?\/?([^?]*)(.*)$/s.exec(location.hash) ?? [];
-  return { page, params: new URLSearchParams(search) };
+  const params = new URLSearchParams(search);
+  if (params.get("state") === "diverged") params.set("state", "held");
+  return { page, params };
 }
 
 /**

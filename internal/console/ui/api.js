@@ -61,7 +61,7 @@ export function query(params) {
 export function segment(name) {
   // A browser resolves these, escaped or not, and would ask for another path.
   if (name === "." || name === "..") {
-    throw new ApiError(400, "", "a browser cannot put this name into a path: use the command mortarmq");
+    throw new ApiError(400, "", "a browser cannot put this name into a URL: use the mortarmq command");
   }
   return encodeURIComponent(name);
 }
@@ -94,7 +94,7 @@ async function request(method, path, { node, body, seconds, reviver }) {
     answer = JSON.parse(await response.text(), reviver);
   } catch {
     // No answer, or that of a proxy.
-    throw new ApiError(0, "", `the broker does not answer${method === "GET" ? "" : ": the change may have been made"}`);
+    throw new ApiError(0, "", `the broker is not responding${method === "GET" ? "" : ": the change may have been made"}`);
   }
   if (!response.ok) throw new ApiError(response.status, answer.name, answer.message, answer.reason);
   return answer;

@@ -35,10 +35,10 @@ export const deadLettersPage = (view) => deadLetters(view, view.root);
 function storesOf({ topic, summary: t }, group) {
   /** @type {[string, Store][]} */
   const stores = [];
-  if (t?.dead_letter_topic_of) stores.push(["Those of other topics", { topic, named: "true" }]);
-  if (t?.dead_letter_topic) stores.push([`Those in ${t.dead_letter_topic}`, { topic: t.dead_letter_topic, named: "true", source: topic, group }]);
+  if (t?.dead_letter_topic_of) stores.push(["From other topics", { topic, named: "true" }]);
+  if (t?.dead_letter_topic) stores.push([`In ${t.dead_letter_topic}`, { topic: t.dead_letter_topic, named: "true", source: topic, group }]);
   const own = (t?.dead ?? 0) - (t?.ready_letters ?? 0) - (t?.blocked_letters ?? 0);
-  if (stores.length === 0 || own > 0) stores.push([`Those in ${topic}.dlq`, { topic, group }]);
+  if (stores.length === 0 || own > 0) stores.push([`In ${topic}.dlq`, { topic, group }]);
   return stores;
 }
 

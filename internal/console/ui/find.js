@@ -7,7 +7,7 @@ import { h, update } from "./dom.js";
 import { searchInto } from "./jobsearch.js";
 import { action, badge, card, jobLink, link, note, table, topicLink } from "./widgets.js";
 
-// A search pauses after so many requests, until the user says "Go on".
+// A search pauses after so many requests, until the user says "Keep searching".
 const stepsMax = 50;
 
 /** @typedef {{topic: string, group: string, job: string}} FoundJob */
@@ -41,7 +41,7 @@ export function findPage(view) {
     unfinished.length > 0 && note("Only the first messages of these queues were read. Search all of ",
       unfinished.slice(0, 20).map((name, i) => [i > 0 && ", ", link("find", { text, in: name }, name)]), "."),
     next && h("div", { class: "foot" }, h("span", {}, `The search is at ${next.split("\n")[0]}.`),
-      !running && h("button", { onclick: action(search) }, "Go on")));
+      !running && h("button", { onclick: action(search) }, "Keep searching")));
 
   const search = async () => {
     running = true;
@@ -76,7 +76,7 @@ export function findPage(view) {
       await byText.refresh();
     } catch (error) {
       if (!(error instanceof ApiError && [401, 403].includes(error.status))) throw error;
-      update(matches, note("Finding jobs needs the right to read them."));
+      update(matches, note("Finding jobs requires the permission read."));
     }
   };
 }

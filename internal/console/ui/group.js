@@ -31,7 +31,7 @@ export function groupPage({ root, topic, params, me }) {
     /** @param {GroupPartition} p */
     const reason = (p) => {
       const why = reasons.get(p.partition);
-      return why ? explanation(why) : p.lag === 0 && h("span", { class: "faint" }, "Nothing: all is settled.");
+      return why ? explanation(why) : p.lag === 0 && h("span", { class: "faint" }, "Nothing: all messages are settled.");
     };
     const first = g.kind === "partitioned" ? members(g) : note(link("queue", { topic, group: group || undefined }, "See its jobs"), ".");
     update(content, first, card(g.items.length > 1 ? "Partitions" : "Progress", table([
@@ -54,7 +54,7 @@ export async function purge(path, name, thing) {
   /** @type {Group} */
   const { lag } = await get(path);
   const consequence = `It has ${counted(lag, `unfinished ${thing}`)} now. ` +
-    `They are dropped, also those in flight and delayed, and those that arrive until you confirm.`;
+    `All are dropped, including in-flight and delayed ones, and any that arrive before you confirm.`;
   if (!await ask(`Purge ${name}?`, consequence, "Purge", "danger")) return;
   const { purged } = await post(`${path}/purge`, {});
   toast(`Purged: ${counted(purged, thing)}.`);

@@ -46,8 +46,8 @@ export function coverage({ topic, me }, covered, reload) {
   return h("div", { class: "coverage" },
     latest && note(`The history goes back to ${latest}${earliest === latest ? "" : `, and in some queues to ${earliest}`}.`),
     covered.map((c) => c.gaps?.map((gap) => note(`A part of the history of ${c.queue} from ${time(gap.since)} to ${time(gap.until)} is missing.`))),
-    covered.some((c) => c.lacks_room) && note("The disk is short, so no history is recorded now."),
-    without.length > 0 && !topic && note("Done jobs cannot be found where no history is kept: ", names,
+    covered.some((c) => c.lacks_room) && note("Disk space is low, so no history is being recorded."),
+    without.length > 0 && !topic && note("Completed jobs cannot be found in queues without a history: ", names,
       without.length > queuesNamed && ` and ${counted(without.length - queuesNamed, "more queue")}`, "."),
     without.length > 0 && topic && note("This queue keeps no history of done jobs, earlier attempts and logs. ",
       me.may.includes("operate") && h("button", { class: "small", onclick: action(() => switchOn(topic).then(reload)) }, "Keep history…")));

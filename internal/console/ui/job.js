@@ -22,20 +22,22 @@ const meanings = {
   ready: "It waits for a worker, a limit or the end of a pause.",
   blocked: "It waits for an earlier job of its key or of its name.",
   delayed: "It has not started, and is not due yet.",
-  running: "A worker has it.",
+  running: "A worker is running it.",
   retrying: "An attempt has failed, and the next one is not due yet.",
-  held: "Its code no longer fits its saved steps. Nothing new has run, and it keeps its attempts and signals.",
+  held: "Its code no longer matches its saved steps. Nothing new has run, and it keeps its attempts and signals.",
   done: "It has succeeded.",
   dead: "It was rejected, or has used up its attempts.",
-  forgotten: "It has ended, and it is no longer known how.",
+  forgotten: "It has ended, and its outcome is no longer stored.",
 };
 
 /** @param {Job} j */
 function meaning(j) {
   if (j.cancelling) return "It is cancelled, and its worker has not stopped yet.";
-  if (j.dying) return "It will not start again, and waits for its dead letter. A late ack can still make it done.";
+  if (j.dying) return "It will not start again, and waits for its dead letter. A late acknowledgement can still complete it.";
   if (j.state === "cancelled" && j.error) return sentence(j.error);
   if (j.state === "held") return meanings.held;
+  if (j.budget?.paused) return "It waits until its key is resumed, and holds no worker.";
+  if (j.budget) return `It waits for its ${j.budget.scope}'s budget to refill, and holds no worker.`;
   if (j.needs_newer_worker && j.state === "ready") return "It waits for a worker whose library is new enough for the workflow calls that it has used.";
   if (j.checked && j.state === "ready") return "It waits for a worker whose library can check its replay, a limit or the end of a pause.";
   if (j.waits_for) return `It waits for ${waitsFor(j.waits_for)}, and holds no worker.`;
@@ -83,16 +85,16 @@ export function jobPage(view) {
           j.progress !== undefined && card("Progress", progressBar(j.progress), value(shortened(JSON.stringify(j.progress)))),
           j.held && heldCard(j),
           j.steps_gone && card("Steps", note(`The steps${j.result === undefined ? ", signals and result" : " and signals"} of this workflow are gone. `,
-            "They stay for keep_finished_ms, or within the history's time and budget if the queue has history_steps. ",
+            "They are kept for keep_finished_ms, or for as long as the job's history if the queue has history_steps. ",
             link("settings", { topic }, "See its settings."))),
           j.error && !j.held && !["cancelled", "done"].includes(j.state) && card("Last error", h("pre", { class: "error", tabindex: 0 }, j.error)),
           status.length > 0 && card("Status",
             facts({}, status.map((s) => [s.key, savedValue(s.key, s, () => readStatusValue(topic, j, s.key))]))),
-          j.result_withheld && card("Result", "You may not see the result of this job."),
+          j.result_withheld && card("Result", "You do not have permission to see the result of this job."),
           j.result !== undefined && card("Result", wholeValue("Result", j.result, j.result_encoding)),
           card(j.task ? "Arguments" : "Value",
             j.value !== undefined ? wholeValue(j.task ? "Arguments" : "Value", j.value, j.value_encoding) : note("It is no longer stored."),
-            j.value_cut && note("The history has kept only this start.")),
+            j.value_cut && note("The history has kept only the beginning.")),
           timelineCard(j, workflow, async (name) => (await readStep(topic, j, name))?.value),
           j.covered && !group && !j.runs && coverage(view, [j.covered], load)),
         card("", facts({ ...j, bytes: j.value_cut ? undefined : body?.bytes }, factsOf(topic, group, j, workflow.patches)))));
@@ -110,11 +112,11 @@ export function jobPage(view) {
 function heldCard(j) {
   /** @type {(name: string, text: string) => Child} */
   const cure = (name, text) => h("li", {}, h("b", {}, name), ` ${text}`);
-  return card("Why it is held",
+  return card("Why it has diverged",
     j.error && h("pre", { class: "error", tabindex: 0 }, j.error),
     h("ul", { class: "cures" },
-      cure("Roll the deploy back.", "The job then goes on by itself."),
-      cure("Deploy a patch,", "so that old workflows keep their path. The job goes on by itself, too."),
+      cure("Roll the deploy back.", "The job then resumes automatically."),
+      cure("Deploy a patch,", "so that old workflows keep their path. The job then resumes automatically."),
       cure("Let it proceed.", "It gives up its open waits, and takes the new path."),
       cure("Cancel it.", "Its children are cancelled too.")));
 }
@@ -198,14 +200,17 @@ function factsOf(topic, group, j, patches) {
     ["Parent", j.parent && link("job", { topic: j.parent.queue, job: j.parent.job }, `${j.parent.queue}: ${j.parent.set}, child ${j.parent.index}`)],
     ["Began as", j.workflow && j.workflow !== j.job && jobLink(topic, group, j.workflow)],
     ["Published", at(j.published)],
-    ["Held since", at(j.held?.since)],
-    [{ retrying: "Next attempt", held: "Next offer" }[j.state] ?? "Due", at(j.due)],
+    ["Diverged since", at(j.held?.since)],
+    [{ retrying: "Next attempt", held: "Next replay" }[j.state] ?? "Due", at(j.due)],
+    ["Earliest start", at(j.budget?.until)],
     ["Lease ends", at(j.lease_ends)],
     ["Ended", at(j.ended)],
     ["Reason", j.reason?.replace("_", " ")],
     ["Replaced by", j.replaced_by && jobLink(topic, group, j.replaced_by)],
     ["Attempts", j.attempts > 0 && number(j.attempts)],
-    ["Attempts allowed", j.max_attempts !== undefined && (j.max_attempts > 0 ? number(j.max_attempts) : "without end")],
+    ["Attempts allowed", j.max_attempts !== undefined && (j.max_attempts > 0 ? number(j.max_attempts) : "unlimited")],
+    ["Estimated cost", j.cost !== undefined && number(j.cost)],
+    ["Reported cost", j.reported_cost !== undefined && number(j.reported_cost)],
     ["Backoff", span(j.backoff)],
     ["Longest backoff", span(j.backoff_max)],
     ["Must start within", span(j.expires)],

@@ -1,8 +1,8 @@
-// What tells jobs apart in a row: the task, the arguments and the progress.
+// What tells jobs apart in a row: the task, the arguments, the progress and the cost.
 
 import { h } from "./dom.js";
 import { number } from "./format.js";
-import { badge, jobLink, link } from "./widgets.js";
+import { badge, figure, jobLink, link, moment } from "./widgets.js";
 
 /**
  * @param {string} topic
@@ -12,7 +12,8 @@ import { badge, jobLink, link } from "./widgets.js";
 export const jobCell = (topic, group, j) => [
   h("span", { class: "line" },
     j.task ? link("job", { topic, group: group || undefined, job: j.job }, j.task) : jobLink(topic, group, j.job),
-    j.cancelling && badge("warn", "cancelling"), j.held && badge("bad", "held")),
+    j.cancelling && badge("warn", "cancelling"), j.held && badge("bad", "diverged")),
+  j.budget && h("small", { class: "line" }, j.budget.paused ? "its key is paused" : ["waits for a budget, expected ", moment(j.budget.until)]),
   j.name && h("small", { class: "line" }, j.name),
   j.preview && h("code", { class: "line faint" }, j.preview),
 ];
@@ -37,8 +38,23 @@ export function progressBar(progress) {
   return Number.isFinite(percent) && percent >= 0 && percent <= 100 ? bar(percent / 100, `${Math.floor(percent)}%`) : undefined;
 }
 
-/** @type {(value: number, text: string) => Child} */
-const bar = (value, text) => h("div", { class: "meter" }, h("progress", { value, "aria-label": "Progress" }), h("small", { class: "line" }, text));
+/** @type {(value: number, text: string, label?: string) => Child} */
+export const bar = (value, text, label = "Progress") =>
+  h("div", { class: "meter" }, h("progress", { value, "aria-label": label }), h("small", { class: "line" }, text));
 
 /** @param {unknown} progress */
 export const progressCell = (progress) => progressBar(progress) ?? h("code", {}, typeof progress === "string" ? progress : JSON.stringify(progress));
+
+/** @param {Job} j */
+function costCell(j) {
+  if (j.reported_cost !== undefined) return number(j.reported_cost);
+  return j.cost ? h("span", { class: "faint", title: "An estimate: the job has not reported a cost" }, `≈ ${number(j.cost)}`) : figure(0);
+}
+
+/**
+ * Returns the column of costs, or none if no job has a cost.
+ * @param {Job[]} rows
+ * @returns {Column<Job>[]}
+ */
+export const costColumns = (rows) =>
+  (rows.some((j) => j.cost || j.reported_cost !== undefined) ? [{ title: "Cost", kind: "number wide", cell: costCell }] : []);

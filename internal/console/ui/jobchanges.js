@@ -4,7 +4,7 @@
 import { get, post, queuePath, remove } from "./api.js";
 import { h } from "./dom.js";
 import { counted, number, sentence } from "./format.js";
-import { ask, describe, toast } from "./widgets.js";
+import { ask, describe, stateName, toast } from "./widgets.js";
 
 // So many ids go into one request, and so many pages are read to count the
 // jobs that match a filter.
@@ -17,7 +17,7 @@ const countedPagesMax = 10;
 export const cancel = {
   verb: "Cancel", past: "Cancelled", kind: "risky", states: ["ready", "blocked", "running", "retrying", "delayed", "suspended", "held"],
   consequence: (state) => (state === "running"
-    ? "The worker is told to stop. A job that succeeds all the same is done. Otherwise it never starts again."
+    ? "The worker is told to stop. If the job still succeeds, it counts as done. Otherwise it never starts again."
     : `A cancelled job never starts again.${["suspended", "held"].includes(state) ? " Its children are cancelled too." : ""} This cannot be undone.`),
 };
 
@@ -25,7 +25,7 @@ export const cancel = {
 export const retry = {
   verb: "Retry", past: "Retried", kind: "", states: ["retrying", "delayed", "dead"],
   consequence: (state) => ({
-    dead: "Each comes back as a new job with fresh attempts. Those of one name or schedule can run at once, unless the queue has retry_keeps_name.",
+    dead: "Each comes back as a new job with fresh attempts. Jobs with one name or schedule can then overlap, unless retry_keeps_name is set.",
     failed: "A dead job comes back as a new one with fresh attempts. A job in its backoff is due now.",
   })[state] ?? "Each is due now, and keeps its attempts.",
 };
@@ -50,7 +50,7 @@ export const proceed = {
  * @param {Child} [more]
  */
 function confirm(what, { topic, group, state }, howMany, more) {
-  const jobs = `${howMany} ${state} job${howMany === "1" ? "" : "s"}`;
+  const jobs = `${howMany} ${stateName(state)} job${howMany === "1" ? "" : "s"}`;
   const consequence = [h("p", {}, what.consequence(state), what === cancel && " A job with on_cancel starts that task."), more && h("p", {}, more)];
   const verb = what === proceed ? "Proceed with" : what.verb;
   return ask(`${verb} ${jobs} of ${group || topic}?`, consequence, `${verb} ${jobs}`, what === cancel || what === proceed ? "danger" : "primary");
@@ -147,7 +147,7 @@ export async function changeAll(what, s, most) {
   const more = [
     (s.key || s.task) && ["These are all", s.task && [" of the task ", h("code", {}, s.task)], s.key && [" with the key ", h("code", {}, s.key)],
       `, at least ${number(ids.length)}. `],
-    "Jobs that enter this state meanwhile may be hit too.",
+    "Jobs that enter this state meanwhile may be affected too.",
   ];
   if (!await confirm(what, s, (s.key || s.task ? "up to " : "") + number(most), more)) return false;
   return report(what, bySelection(what, s.topic, params));
@@ -186,7 +186,7 @@ export async function changeMatching(what, topic, filter) {
   }
   const s = { topic, group: String(filter.group ?? ""), state: String(filter.state ?? "failed") };
   if (count === 0) {
-    toast(`No ${s.state} job matches.`, "info");
+    toast(`No ${stateName(s.state)} job matches.`, "info");
     return false;
   }
   const sought = filter.error ?? filter.text;

@@ -4,10 +4,10 @@ import { pick, remember } from "./address.js";
 import { ApiError, get, queuePath } from "./api.js";
 import { h, update } from "./dom.js";
 import { counted, number, sentence } from "./format.js";
-import { errorLink, jobCell, progressCell } from "./jobcells.js";
+import { costColumns, errorLink, jobCell, progressCell } from "./jobcells.js";
 import { cancel, changeAll, changeJobs, proceed, retry } from "./jobchanges.js";
 import { inline } from "./payload.js";
-import { action, card, figure, filterInput, isInUse, moment, note, table } from "./widgets.js";
+import { action, card, figure, filterInput, isInUse, moment, note, stateName, table } from "./widgets.js";
 import { waitsFor } from "./workflow.js";
 
 const pageSize = 25;
@@ -17,7 +17,7 @@ const fillMs = 250;
 /** @type {Record<string, [string, "published" | "due" | "lease_ends" | "ended"]>} the time that matters in a state */
 const times = {
   running: ["Lease ends", "lease_ends"], retrying: ["Next attempt", "due"], delayed: ["Due", "due"], suspended: ["Waits until", "due"],
-  held: ["Next offer", "due"], dead: ["Died", "ended"], cancelled: ["Cancelled", "ended"],
+  held: ["Next replay", "due"], dead: ["Died", "ended"], cancelled: ["Cancelled", "ended"],
 };
 
 /**
@@ -97,6 +97,7 @@ export function jobList(view, place, most, refreshPage) {
       rows.some((j) => j.key) && { title: "Key", kind: hasProgress ? "clip wide" : "clip", cell: (j) => (j.key ? inline(j.key, j.key_encoding) : figure(0)) },
       rows.some((j) => j.priority !== "normal") && { title: "Priority", kind: "wide",
         cell: (j) => h("span", { class: j.priority === "normal" && "faint" }, j.priority) },
+      ...costColumns(rows),
       { title: "Attempts", kind: "number wide", cell: (j) => figure(j.attempts) },
       state === "running" && { title: "Worker", kind: "clip wide", cell: (j) => j.worker || figure(0) },
       { title: when, kind: changes.length > 0 ? "wide faint" : "faint", cell: (j) => moment(j[field]) },
@@ -114,17 +115,18 @@ export function jobList(view, place, most, refreshPage) {
     const isFiltered = key || task || worker;
     const ids = [...selected];
     const all = isFiltered ? "all that match" : "all";
-    update(head, `${sentence(state).slice(0, -1)} jobs`, worker && [" of ", h("code", {}, worker)]);
+    update(head, `${sentence(stateName(state)).slice(0, -1)} jobs`, worker && [" of ", h("code", {}, worker)]);
     update(buttons, rows.length > 0 && changes.map((c) => h("button", {
       class: c.kind, onclick: act(() => (ids.length > 0 ? changeJobs(c, selection(), ids) : changeAll(c, selection(), most(key)))),
     }, ids.length > 0 ? `${c.verb} ${number(ids.length)} selected` : `${c.verb} ${all}…`)));
     const error = (/** @type {Job} */ j) => errorLink(topic, group, j);
+    const none = next ? "None so far." : `No ${isFiltered ? "such " : ""}job is ${stateName(state)}.`;
     update(content,
-      rows.length > 0 ? table(columns(rows), rows, error) : note(refusal ?? (next ? "None so far." : `No ${isFiltered ? "such " : ""}job is ${state}.`)),
+      rows.length > 0 ? table(columns(rows), rows, error) : note(refusal ?? none),
       (next || starts.length > 1) && h("div", { class: "foot" },
         h("span", {}, `Page ${starts.length}: ${counted(rows.length, "job")}`),
         h("button", { disabled: starts.length === 1, onclick: turn(starts.slice(0, -1)) }, "Previous"),
-        h("button", { disabled: !next, onclick: turn([...starts, next]) }, rows.length < pageSize && next ? "Search on" : "Next")));
+        h("button", { disabled: !next, onclick: turn([...starts, next]) }, rows.length < pageSize && next ? "Keep searching" : "Next")));
   };
 
   const filters = ["task", "key"].map((name) => filterInput(view, name, `Filter by ${name}`, () => {

@@ -5,9 +5,9 @@ import { ApiError, get, queuePath } from "./api.js";
 import { h, update } from "./dom.js";
 import { counted, number, runTime, sentence, time } from "./format.js";
 import { coverage } from "./history.js";
-import { errorLink, jobCell } from "./jobcells.js";
+import { costColumns, errorLink, jobCell } from "./jobcells.js";
 import { cancel, changeMatching, proceed, rerun, retry } from "./jobchanges.js";
-import { action, card, figure, filterInput, link, moment, note, stateBadge, stateOf, table } from "./widgets.js";
+import { action, card, figure, filterInput, link, moment, note, stateBadge, stateName, stateOf, table } from "./widgets.js";
 
 const pageSize = 50;
 const states = ["ready", "blocked", "delayed", "running", "retrying", "suspended", "held", "done", "dead", "cancelled"];
@@ -75,7 +75,7 @@ class JobSearch {
     const reached = this.page?.reached ? `, back to ${time(this.page.reached)}` : "";
     update(this.place,
       this.buttons(rows),
-      rows.length > 0 && table(this.columns(), rows, (j) => errorLink(j.queue ?? "", String(this.filter.group ?? ""), j)),
+      rows.length > 0 && table(this.columns(rows), rows, (j) => errorLink(j.queue ?? "", String(this.filter.group ?? ""), j)),
       this.refusal && note(this.refusal),
       this.isDone && rows.length === 0 && note("No job matches."),
       this.page?.next && h("div", { class: "foot" },
@@ -97,13 +97,15 @@ class JobSearch {
     }, `${c.verb} all that match…`)));
   }
 
-  columns() {
+  /** @param {Job[]} rows */
+  columns(rows) {
     /** @type {(Column<Job> | false)[]} */
     const all = [
       { title: "Job", kind: "grow", cell: (j) => jobCell(j.queue ?? "", String(this.filter.group ?? ""), j) },
       !this.view.topic && { title: "Queue", kind: "clip wide", cell: (j) => link("search", { ...this.filter, topic: j.queue }, j.queue) },
       !this.filter.state && { title: "State", cell: (j) => stateBadge(stateOf(j)) },
       { title: "Worker", kind: "clip wide", cell: (j) => j.worker || figure(0) },
+      ...costColumns(rows),
       { title: "Attempts", kind: "number wide", cell: (j) => figure(j.attempts) },
       { title: "Ran", kind: "number wide", cell: (j) => figure(j.run_ms ?? 0, runTime) },
       { title: "When", kind: "number faint", cell: (j) => moment(j.ended ?? j.published) },
@@ -143,7 +145,7 @@ export function searchPage(view) {
   const { reload, refresh } = searchInto(view, content);
   const changed = () => action(reload)();
   const state = h("select", { name: "state", "aria-label": "State" },
-    h("option", { value: "" }, "Any state"), states.map((s) => h("option", { selected: s === view.params.get("state") }, s)));
+    h("option", { value: "" }, "Any state"), states.map((s) => h("option", { value: s, selected: s === view.params.get("state") }, stateName(s))));
   state.addEventListener("change", () => {
     remember(view, { state: state.value || undefined });
     changed();

@@ -1,66 +1,162 @@
-// The keys of a queue that are paused, or have limits of their own.
+// The limits, balances and debts of a queue's keys.
 
-import { ApiError, get, post, queuePath } from "./api.js";
+import { ApiError, get, post, queuePath, remove } from "./api.js";
 import { h, update } from "./dom.js";
-import { number } from "./format.js";
+import { counted, number } from "./format.js";
+import { bar } from "./jobcells.js";
 import { inline } from "./payload.js";
-import { action, ask, badge, card, form, toast } from "./widgets.js";
+import { action, ask, badge, card, figure, form, link, table, toast } from "./widgets.js";
 
 const keysShown = 10;
 
-/**
- * @param {string} topic
- * @param {string} group
- * @param {boolean} mayChange
- */
-export function keyLimitsCard(topic, group, mayChange) {
-  const list = h("div");
-  const input = h("input", { name: "paused_key", placeholder: "key", "aria-label": "Key to pause", autocomplete: "off", required: true });
+/** @typedef {Limit & {isQueue?: boolean}} Row without a key, it is the queue or else its jobs that have no key */
 
-  /** @type {(key: string, pause: boolean) => Promise<void>} */
-  const change = async (key, pause) => {
-    // It asks, because the rows move: a double click would reach another key.
-    const verb = pause ? "Pause" : "Resume";
-    const consequence = pause ? "None of its jobs starts. Its running jobs finish." : "Its jobs start again.";
-    if (!await ask(`${verb} the key “${key}”?`, consequence, verb, "primary")) return;
-    await post(`${queuePath(topic)}/limit/${pause ? "pause" : "resume"}`, { group: group || undefined, key });
-    toast(pause ? "Paused." : "Resumed.");
-    await refresh();
-  };
+/** @param {Limit} l */
+const debtOf = (l) => Math.max(-(l.balance ?? 0), 0);
 
-  const pauseEntered = async () => {
-    await change(input.value, true);
-    input.value = "";
-  };
+/** @param {Limit} l */
+const shareLeft = (l) => (l.balance ?? l.max_burst) / l.max_burst;
+
+export class KeyLimits {
+  /** Says at the top of the page that keys are in debt. */
+  notice = h("div");
+  #list = h("div", { class: "key-limits" });
+  #input = h("input", { name: "limited_key", placeholder: "Any key", "aria-label": "Key to look up", autocomplete: "off", required: true });
+  #lookedUp = "";
+  /** @type {{settings: Setting[], waiting: Key[]}} */
+  #queue = { settings: [], waiting: [] };
+
+  /**
+   * @param {string} topic
+   * @param {string} group
+   * @param {boolean} mayChange
+   */
+  constructor(topic, group, mayChange) {
+    this.topic = topic;
+    this.group = group || undefined;
+    this.mayChange = mayChange;
+    const lookUp = () => {
+      this.#lookedUp = this.#input.value;
+      return this.#load();
+    };
+    this.element = card("",
+      h("div", { class: "head" }, h("h2", {}, "Limits and budgets by key"), form("find-key", lookUp, this.#input, h("button", {}, "Look up"))),
+      this.#list);
+  }
+
+  /**
+   * @param {Setting[]} settings
+   * @param {Key[]} waiting the keys with the most waiting jobs
+   */
+  refresh(settings, waiting) {
+    this.#queue = { settings, waiting };
+    return this.#load();
+  }
+
+  /**
+   * Returns undefined for a request that is rejected, such as in an older format version.
+   * @param {string} route
+   * @param {Params} [params]
+   */
+  #read(route, params) {
+    return get(`${queuePath(this.topic)}/${route}`, { group: this.group, ...params }).catch((error) => {
+      if (!(error instanceof ApiError) || error.status === 0) throw error;
+    });
+  }
+
+  async #load() {
+    const has = (/** @type {string} */ name) => this.#queue.settings.some((s) => s.name === name && s.value > 0);
+    /** @type {[Limits?, Limits?, Limit?, Limit?]} */
+    const [own, used, queue, sought] = await Promise.all([
+      this.#read("limits"),
+      has("max_rate_per_key") ? this.#read("balances", { max: 100 }) : undefined,
+      has("max_rate") ? this.#read("limit") : undefined,
+      this.#lookedUp ? this.#read("limit", { key: this.#lookedUp }) : undefined,
+    ]);
+    // After a restart the leader knows most keys only by their hashes, but waiting jobs still name theirs.
+    const unlisted = used?.unnamed ? this.#queue.waiting.filter((k) => k.key && !k.key_encoding) : [];
+    /** @type {(Limit | undefined)[]} */
+    const waiting = await Promise.all(unlisted.map((k) => this.#read("limit", { key: k.key })));
+
+    const known = [...own?.items ?? [], ...used?.items ?? [], ...waiting].filter((l) => l !== undefined)
+      .toSorted((a, b) => Number(b.paused) - Number(a.paused) || shareLeft(a) - shareLeft(b) || a.key.localeCompare(b.key));
+    const keys = [...new Map((sought ? [sought, ...known] : known).map((l) => [`${l.key_encoding} ${l.key}`, l])).values()];
+    this.#draw(queue, keys, used?.unnamed ?? 0);
+  }
+
+  /**
+   * @param {Limit | undefined} queue
+   * @param {Limit[]} keys
+   * @param {number} unnamed
+   */
+  #draw(queue, keys, unnamed) {
+    /** @type {Row[]} */
+    const rows = [...queue ? [{ ...queue, isQueue: true }] : [], ...keys.slice(0, keysShown)];
+    update(this.#list,
+      rows.length > 0 && table([
+        { title: "Key", kind: "grow", cell: (l) => [this.#name(l), " ", l.paused && badge("info", "paused")] },
+        { title: "Limit", kind: "wide", cell: (l) => [summary(l), l.own && h("small", { class: "line" }, "its own limit")] },
+        { title: "Balance", cell: balance },
+        { title: "Debt", kind: "number", cell: (l) => h("span", { class: debtOf(l) > 0 && "alarm" }, figure(debtOf(l))) },
+        // A binary key cannot be a parameter here.
+        { title: "", kind: "number", cell: (l) => this.mayChange && !l.key_encoding && this.#buttons(l) },
+      ], rows),
+      keys.length > keysShown && h("p", { class: "faint" }, "For more keys, run ",
+        h("code", {}, "mortarmq limits balances"), " or ", h("code", {}, "mortarmq limits list"), "."),
+      unnamed > 0 && h("p", { class: "faint" }, `Up to ${counted(unnamed, "key")} without a recent publish may be missing. You can look up any key.`));
+
+    const [worst, ...others] = keys.filter((l) => l.key && debtOf(l) > 0).toSorted((a, b) => debtOf(b) - debtOf(a));
+    update(this.notice, worst && h("p", { class: "why" }, "The key ", this.#name(worst), ` is over its budget by ${number(debtOf(worst))}. `,
+      "Its new jobs and metered steps wait until that debt is repaid.", others.length > 0 && " Other keys are in debt too."));
+  }
+
+  /** @param {Row} l */
+  #name(l) {
+    if (!l.key) return h("i", {}, l.isQueue ? "whole queue" : "no key");
+    if (l.key_encoding) return inline(l.key, l.key_encoding);
+    return link("queue", { topic: this.topic, group: this.group, state: "ready", key: l.key }, l.key);
+  }
+
+  /**
+   * Each asks first, because the rows move: a double click would reach another key.
+   * @param {Row} l
+   */
+  #buttons(l) {
+    return [
+      debtOf(l) > 0 && h("button", { class: "small", onclick: action(() => this.#forgive(l)) }, "Forgive debt"),
+      l.key && h("button", { class: "small", onclick: action(() => this.#switchPause(l)) }, l.paused ? "Resume key" : "Pause key"),
+    ];
+  }
 
   /** @param {Limit} l */
-  const row = (l) => h("li", {},
-    h("span", {}, inline(l.key, l.key_encoding), " ", l.paused && badge("info", "paused"), l.own && h("small", { class: "line" }, summary(l))),
-    // A key that is no text cannot be a parameter here.
-    mayChange && !l.key_encoding &&
-      h("button", { onclick: action(() => change(l.key, !l.paused)) }, l.paused ? "Resume key" : "Pause key"));
+  async #switchPause({ key, paused }) {
+    const verb = paused ? "Resume" : "Pause";
+    const consequence = paused ? "Its jobs start again." : "None of its jobs starts. Its running jobs continue until they finish or reach a metered step.";
+    if (!await ask(`${verb} the key “${key}”?`, consequence, verb, "primary")) return;
+    await post(`${queuePath(this.topic)}/limit/${verb.toLowerCase()}`, { group: this.group, key });
+    toast(`${verb}d.`);
+    await this.#load();
+  }
 
-  const element = card("Per-key limits", list, mayChange && form("pause-key", pauseEntered, input, h("button", {}, "Pause this key")));
-
-  const refresh = async () => {
-    /** @type {{items: Limit[]}} */
-    const { items } = await get(`${queuePath(topic)}/limits`, { group: group || undefined }).catch((error) => {
-      if (error instanceof ApiError && error.status !== 0) return { items: [] }; // such as in an older format version
-      throw error;
-    });
-    const sorted = items.toSorted((a, b) => Number(b.paused) - Number(a.paused) || a.key.localeCompare(b.key));
-    element.hidden = items.length === 0 && !mayChange;
-    update(list, h("ul", { class: "key-limits" }, sorted.slice(0, keysShown).map(row)),
-      items.length > keysShown && h("small", { class: "line" }, "There are more: ", h("code", {}, "mortarmq limits list"), " shows all."));
-  };
-  return { element, refresh };
+  /** @param {Limit} l */
+  async #forgive({ key }) {
+    const whose = key ? `the key “${key}”` : "the queue and of its jobs without a key";
+    if (!await ask(`Forgive the debt of ${whose}?`, "The balance becomes 0, and then refills at the normal rate.", "Forgive", "primary")) return;
+    await remove(`${queuePath(this.topic)}/debt`, { group: this.group, key: key || undefined });
+    toast("The debt is forgiven.");
+    await this.#load();
+  }
 }
 
 /** @param {Limit} l */
 function summary(l) {
-  const parts = [
-    l.balance !== undefined && `${l.max_rate}, balance ${number(l.balance)} of ${number(l.max_burst)}`,
-    l.max_running > 0 && `${number(l.max_running)} at once`,
-  ];
+  const parts = [l.balance !== undefined && l.max_rate, l.max_running > 0 && `${number(l.max_running)} concurrent`];
   return parts.filter(Boolean).join(", ") || "unlimited";
+}
+
+/** @param {Limit} l */
+function balance(l) {
+  if (l.balance === undefined) return figure(0);
+  const left = Math.max(l.balance, 0);
+  return bar(left / l.max_burst, `${number(left)} of ${number(l.max_burst)}`, "Balance");
 }

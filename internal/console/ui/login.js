@@ -26,5 +26,5 @@ export function loginForm(expired, done) {
   };
   return h("div", { class: "login" }, card("Sign in", form("stack", submit,
     field("Token", token), problem, h("button", { class: "primary" }, "Sign in"),
-    note("It is the text of your token file. The console keeps it until you close this tab."))));
+    note("Paste the contents of your token file. The console keeps it until you close this tab."))));
 }

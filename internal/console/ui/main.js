@@ -157,7 +157,7 @@ function report(error, root) {
 function showAway(error) {
   awaySince = error ? awaySince || Date.now() : 0;
   document.body.classList.toggle("stale", Boolean(error));
-  update(fixed("#away"), error && h("p", {}, h("b", {}, describe(error)), ` Since ${time(awaySince)} this page is out of date. It recovers by itself.`));
+  update(fixed("#away"), error && h("p", {}, h("b", {}, describe(error)), ` This page has been out of date since ${time(awaySince)}. It reconnects automatically.`));
 }
 
 /** @param {string} page */

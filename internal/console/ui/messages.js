@@ -195,6 +195,6 @@ export function messagePage({ root, topic, params, summary }) {
       { title: "Attempts", kind: "number", cell: (s) => figure(s.attempts) },
       { title: "Deadline", kind: "prose", cell: (s) => (s.deadline ? `${states[s.state]?.[2] ?? ""} ${time(s.deadline)}` : figure(0)) },
       { title: "Member", kind: "wide", cell: (s) => (s.member ? h("code", {}, s.member) : figure(0)) },
-    ], items), items.some((s) => s.state === "settled") && note("Settled means acknowledged, given up as a dead letter, or skipped.")));
+    ], items), items.some((s) => s.state === "settled") && note("Settled means acknowledged, dead-lettered or skipped.")));
   };
 }

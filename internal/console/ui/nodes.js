@@ -50,13 +50,13 @@ export function nodeTable(broker, members, answers) {
  * @param {Member[]} members
  */
 function summary(broker, members) {
-  if (broker.role !== "leader") return `Node ${broker.node_id} reaches no leader, so this is its own view.`;
+  if (broker.role !== "leader") return `Node ${broker.node_id} cannot reach a leader, so this is its own view.`;
   const voters = members.filter((m) => m.role === "voter").length;
   const working = broker.peers?.filter((p) => p.role === "leader" || p.role === "follower").length ?? 0;
   const spare = working - Math.floor(voters / 2) - 1;
   if (voters === 1) return "There is one voter, and its failure stops the cluster.";
-  if (spare < 0) return `Of ${voters} voters, no majority works.`;
-  return `${working} of ${voters} voters work. ${spare > 0 ? `The cluster survives the loss of ${spare} of them.` : "The next failure stops the cluster."}`;
+  if (spare < 0) return `No majority of the ${voters} voters is available.`;
+  return `${working} of ${voters} voters are available. ${spare > 0 ? `The cluster survives the loss of ${spare} of them.` : "The next failure stops the cluster."}`;
 }
 
 /**

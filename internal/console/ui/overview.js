@@ -24,7 +24,7 @@ const levels = {
   low_space: ["bad", "The disk is nearly full"],
   disk_full: ["bad", "The disk is full"],
   damaged: ["bad", "Stored messages are damaged"],
-  no_relay: ["bad", "This node cannot pass requests to the leader"],
+  no_relay: ["bad", "This node cannot forward requests to the leader"],
   read_only: ["bad", "The cluster accepts no messages"],
 };
 
@@ -63,7 +63,7 @@ export function overviewPage({ root, me }) {
     update(health, healthLine(broker, sums));
     charts.element.hidden = !seesAll || sums.topics === 0;
     if (sums.topics === 0) {
-      update(numbers, seesAll ? firstSteps() : card("No topics", note("Your user may read no topic that exists.")));
+      update(numbers, seesAll ? firstSteps() : card("No topics", note("Your user has no permission to read any existing topic.")));
       update(backlogs);
       return;
     }
@@ -83,8 +83,8 @@ function healthLine(broker, sums) {
   const wrong = [
     broker.warnings && "a limit is nearly used up",
     sums?.failing && "jobs are failing",
-    sums?.held_jobs && "workflows are held",
-    sums?.still && "work stands still",
+    sums?.held_jobs && "workflows have diverged",
+    sums?.still && "work is stalled",
     sums?.on_probation && "a worker is on probation",
   ].filter(Boolean);
   const but = tone === "good" && wrong.length > 0 ? `, but ${wrong.slice(0, 2).join(" and ")}` : "";
@@ -118,7 +118,7 @@ async function attention(overview, mayRead) {
       `${number(g.ready + g.blocked + g.retrying + g.in_flight)} unfinished`)),
     h("div", {}, await troubles(t, g, mayRead)))));
   return rows.length > 0 && card("Needs attention", h("ul", { class: "standstills" }, rows),
-    all.length > rows.length && note("These are the worst. The lists of ", link("queues", {}, "queues"), " and of ", link("topics", {}, "logs"), " have all."));
+    all.length > rows.length && note("These are the worst. The lists of ", link("queues", {}, "queues"), " and of ", link("topics", {}, "logs"), " are complete."));
 }
 
 /** @param {Overview} queues */

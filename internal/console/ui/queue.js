@@ -12,14 +12,14 @@ import { purge } from "./group.js";
 import { keepsHistory } from "./history.js";
 import { jobList } from "./joblist.js";
 import { doneHistory } from "./jobsearch.js";
-import { keyLimitsCard } from "./keylimits.js";
+import { KeyLimits } from "./keylimits.js";
 import { inline } from "./payload.js";
 import { settingsCard } from "./settings.js";
 import { deadCount } from "./topics.js";
 import { blocker, status, troubles } from "./trouble.js";
 import { action, ask, card, groupName, link, note, stateOf, toast } from "./widgets.js";
 
-const limitNames = ["max_running", "max_rate", "max_burst", "fair", "max_running_per_key", "max_rate_per_key", "max_burst_per_key"];
+const limitNames = ["max_running", "max_rate", "max_burst", "fair", "fair_by_cost", "max_running_per_key", "max_rate_per_key", "max_burst_per_key"];
 const keysShown = 8;
 // So many jobs are read for their keys, if the queue does not count by key.
 const keySample = 1000;
@@ -38,7 +38,9 @@ export function queuePage(view) {
   const charts = new Charts(topic, true);
   const tasks = h("div", { class: "tasks" });
   const refreshTasks = taskTable(view, tasks);
-  root.append(bar, reasons, tasks, tabs, h("div", { class: "beside" }, list, side), charts.element);
+  const keyLimits = new KeyLimits(topic, group, me.may.includes("operate"));
+  const main = h("div", { class: "stack" }, list, mayRead && keyLimits.element);
+  root.append(bar, reasons, keyLimits.notice, tasks, tabs, h("div", { class: "beside" }, main, side), charts.element);
 
   /** @type {Group} */
   let g;
@@ -47,7 +49,6 @@ export function queuePage(view) {
   /** @type {{limits: ReturnType<typeof settingsCard>, refreshList: () => Promise<void>} | undefined} */
   let parts;
   let hadOthers = false;
-  const keyLimits = keyLimitsCard(topic, group, me.may.includes("operate"));
   const keyCounts = keyCounter(topic, group);
 
   /** @param {TopicOverview} t */
@@ -60,9 +61,10 @@ export function queuePage(view) {
     const state = view.params.get("state") ?? "";
     if (state === "dead" && mayRead && await mayListLetters(t)) {
       side.remove();
+      keyLimits.element.remove();
       return { limits, refreshList: deadLetters({ ...view, summary: t }, list, hadOthers || group ? group : undefined) };
     }
-    side.replaceChildren(keys, limits.element, ...(mayRead ? [keyLimits.element] : []));
+    side.replaceChildren(keys, limits.element);
     /** @param {string | undefined} key */
     const most = (key) => {
       const k = largest.items.find((x) => x.key === key && !x.sampled && !largest.partial);
@@ -70,7 +72,7 @@ export function queuePage(view) {
     };
     if (mayRead && state === "done" && !group && await keepsHistory(topic)) return { limits, refreshList: doneHistory(view, list) };
     if (mayRead) return { limits, refreshList: state === "done" ? doneList(view, list) : jobList(view, list, most, refresh) };
-    list.append(card("", note("Listing jobs needs the right to read this queue.")));
+    list.append(card("", note("Listing jobs requires permission to read this queue.")));
     return { limits, refreshList: async () => {} };
   };
 
@@ -97,8 +99,9 @@ export function queuePage(view) {
     if (!parts || (t.groups > 1 && !hadOthers)) parts = await build(t);
     parts.limits.show(g.settings);
     const drawKeys = async () => {
-      [largest] = await Promise.all([keyCounts(g), keyLimits.refresh()]);
+      largest = await keyCounts(g);
       update(keys, keysCard(topic, group, largest, g.blocked > g.ready ? "blocked" : "ready"));
+      await keyLimits.refresh(g.settings, largest.items);
     };
     const drawReasons = async () => {
       const blocking = await blockingJob(topic, group, g, mayRead && !t.dead_letter_topic_of);
@@ -128,7 +131,7 @@ function statesOf(t, g) {
     { state: "retrying", title: "Retrying", tone: "retrying", count: g.retrying },
     { state: "delayed", title: "Delayed", tone: "delayed", count: g.delayed - g.retrying - suspended },
     suspended > 0 && { state: "suspended", title: "Suspended", tone: "suspended", count: suspended },
-    held > 0 && { state: "held", title: "Held", tone: "held", count: held },
+    held > 0 && { state: "held", title: "Diverged", tone: "held", count: held },
     { state: "dead", title: "Dead", tone: "dead", count: t.dead + (t.letters_there ?? 0), text: deadCount(t) },
     { state: "cancelled", title: "Cancelled", tone: "plain" },
     { state: "done", title: "Done", tone: "good", count: done, text: done < 1e7 ? undefined : short(done) },
@@ -180,7 +183,7 @@ async function switchPause(t, g, group) {
   const [ofTopic, ofGroup] = [`v1/topics/${segment(t.topic)}`, groupPath(t.topic, group)];
   if (g.held !== "paused") {
     await post(`${t.groups > 1 || group ? ofGroup : ofTopic}/pause`, {});
-    toast("Paused: no job starts. Running jobs finish, and publishing goes on.");
+    toast("Paused: no job starts. Running jobs finish, and publishing continues.");
     return;
   }
   /** @type {{settings: Setting[]}} */
@@ -208,7 +211,7 @@ async function blockingJob(topic, group, g, wanted) {
   // That a key's jobs wait for each other is no trouble by itself.
   if (!job.error && job.state !== "delayed") return undefined;
   const blocks = [blocker(topic, group, job.job), job.key && [" The key is ", inline(job.key, job.key_encoding), "."]];
-  if (job.held) return h("p", { class: "why" }, blocks, " It is held.");
+  if (job.held) return h("p", { class: "why" }, blocks, " It has diverged.");
   return h("p", { class: "why" }, blocks,
     job.error
       ? [` Its attempt ${job.attempts - Number(job.state === "running")} has failed: `, h("code", { class: "alarm" }, job.error_summary ?? job.error)]

@@ -136,7 +136,7 @@ export async function change(what, store, chosen) {
     toast(`${describe(error)}${done > 0 ? ` ${past} before that: ${number(done)}.` : ""}`, "bad");
     return true;
   }
-  const others = store.named && what !== purge ? " The others stay: their origin is not known, or is closed to you." : " The others were gone already.";
+  const others = store.named && what !== purge ? " The others stay: their source topic is unknown, or you lack permission for it." : " The others were gone already.";
   reportEnd(refusal || warning, `${past}: ${counted(done, "dead letter")}.${done < count && !refusal ? others : ""}`);
   return true;
 }

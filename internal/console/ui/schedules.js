@@ -30,7 +30,7 @@ export function schedulesPage(view) {
     await Promise.all([...unknown].map(async (name) => rights.set(name, (await get("v1/whoami", { topic: name })).may.includes("publish"))));
     if (mine !== asked) return;
     update(list,
-      items.length > 0 ? table(columns(), items) : note("There is no schedule. ", !topic && "A queue gets one on its page Schedules."),
+      items.length > 0 ? table(columns(), items) : note("There is no schedule. ", !topic && "Create one on a queue's Schedules page."),
       (next || starts.length > 1) && h("div", { class: "foot" }, h("span", {}, `Page ${starts.length} of ${counted(total, "schedule")}`),
         h("button", { disabled: starts.length === 1, onclick: turn(starts.slice(0, -1)) }, "Previous"),
         h("button", { disabled: !next, onclick: turn([...starts, next]) }, "Next")));
@@ -45,9 +45,9 @@ export function schedulesPage(view) {
   const button = (s, title, verb) => {
     const onclick = action(async () => {
       const { skipped, warning } = await post(`${pathOf(s.topic, s.name)}/${verb}`, {});
-      if (warning) toast(`${skipped ? "No job was made" : "A job was made"}, and ${warning}.`, "warn");
-      else if (skipped) toast(`No job was made: the last job of ${s.name} has not started.`, "warn");
-      else toast(verb === "run" ? `${s.name} has made a job.` : `${s.name} is ${verb}d.`);
+      if (warning) toast(`${skipped ? "No job was published" : "A job was published"}, and ${warning}.`, "warn");
+      else if (skipped) toast(`No job was published: the last job of ${s.name} has not started.`, "warn");
+      else toast(verb === "run" ? `${s.name} has published a job.` : `${s.name} is ${verb}d.`);
       await refresh();
     });
     return h("button", { class: "small", "aria-label": `${title}: ${s.name}`, onclick }, title);
@@ -119,8 +119,8 @@ function scheduleForm(topic, s, mayChange) {
   const when = input("when", s?.cron ?? s?.every, "0 2 * * *, @daily or 90s");
   const tz = input("tz", s?.tz, "UTC");
   const priority = select("priority", s?.priority || "normal", ["highest", "high", "normal", "low", "lowest"].map((p) => [p]));
-  const overlap = select("overlap", s?.overlap ?? "", [["skip", "skip this run"], ["allow", "run all the same"]]);
-  const missed = select("missed", s?.missed ?? "", [["once", "make up for one"], ["skip", "make up for none"]]);
+  const overlap = select("overlap", s?.overlap ?? "", [["skip", "skip this run"], ["allow", "run anyway"]]);
+  const missed = select("missed", s?.missed ?? "", [["once", "run once to catch up"], ["skip", "skip them"]]);
   const task = input("task", s?.task, "optional");
   const key = input("key", s?.key, "optional");
   const headers = area("headers", 2, (s?.headers ?? []).map((x) => `${x.name}=${x.value}`).join("\n"));
@@ -149,13 +149,13 @@ function scheduleForm(topic, s, mayChange) {
     location.hash = address("schedules", { topic });
   };
   const drop = action(async () => {
-    if (!s || !await ask(`Delete the schedule ${s.name}?`, "It makes no further job. Those that it has made stay.", "Delete", "danger")) return;
+    if (!s || !await ask(`Delete the schedule ${s.name}?`, "It publishes no more jobs. The jobs that it has already published remain.", "Delete", "danger")) return;
     await remove(pathOf(topic, s.name), {});
     location.hash = address("schedules", { topic });
   });
   return card("", form("", save, h("fieldset", { class: "stack", disabled: !mayChange },
     !s && field("Name", name),
-    h("div", { class: "filters" }, field("When: a line of cron, or an interval", when, "grow"), field("Time zone, for cron", tz)),
+    h("div", { class: "filters" }, field("When: a cron expression, or an interval", when, "grow"), field("Time zone, for cron", tz)),
     h("div", { class: "filters" }, field("Priority", priority), field("If the last job has not ended", overlap), field("If runs were missed", missed)),
     field("Task", task),
     field(s?.key_encoding ? "Key, in base64" : "Key", key), field("Headers: one NAME=VALUE on each line", headers),

@@ -4,7 +4,7 @@ import { get } from "./api.js";
 import { h } from "./dom.js";
 import { counted, number } from "./format.js";
 
-// A search pauses after so many requests, until the user says "Go on".
+// A search pauses after so many requests, until the user says "Keep searching".
 const stepsMax = 10;
 
 /**
@@ -70,7 +70,7 @@ export class Search {
     return [
       h("span", {}, `Searched ${number(this.scanned)} of ${counted(this.scanned + this.left, thing)}.`),
       h("progress", { value: this.scanned, max: this.scanned + this.left }),
-      h("button", { disabled: this.running, onclick: goOn }, "Go on"),
+      h("button", { disabled: this.running, onclick: goOn }, "Keep searching"),
     ];
   }
 }

@@ -7,50 +7,51 @@ import { ask, badge, card, form, link, note, table, toast } from "./widgets.js";
 
 /** @type {Record<string, string>} */
 const meanings = {
-  delivery_lease_ms: "Time after which an unanswered delivery is repeated.",
+  delivery_lease_ms: "Visibility timeout: an unacknowledged message is redelivered after this time.",
   delivery_max_attempts: "Failed deliveries after which a message becomes a dead letter. 0 is never.",
-  retry_backoff_base_ms: "Delay before the first retry. It doubles with each one.",
+  retry_backoff_base_ms: "Delay before the first retry. It doubles with each retry.",
   retry_backoff_max_ms: "Longest delay before a retry.",
-  max_unsettled: "Messages of a partition that may be delivered and not settled.",
-  message_max_bytes: "Size of the largest message.",
+  max_unsettled: "Maximum number of delivered but unacknowledged messages per partition.",
+  message_max_bytes: "Maximum message size.",
   publish_max_rate: "Messages that may be published per second. 0 is no limit.",
   retention_settled: "Remove messages that every group has settled.",
-  retention_grace_ms: "Time for which a settled message is kept at least.",
+  retention_grace_ms: "Minimum time for which a settled message is kept.",
   retention_ms: "Age at which messages are removed. 0 is never.",
   retention_bytes: "Size of a partition beyond which old messages are removed. 0 is no limit.",
-  retention_force: "Age and size also remove messages that a group has not settled.",
+  retention_force: "The age and size limits also remove messages that a group has not settled.",
   dlq_retention_ms: "Age at which dead letters are removed. 0 is never.",
   group_idle_ms: "Time without members after which a group is deleted. 0 is never.",
-  max_blocked: "Runs of waiting jobs that are indexed by key and priority. Later jobs wait in the order of the log.",
+  max_blocked: "Size of the index of waiting jobs, in runs with one key and priority. Further jobs wait in publish order.",
   revoke_max_ms: "Longest time that a partition waits for running handlers before it moves to another consumer.",
-  dedup_window_ms: "Time in which a second publish with the same id is not stored.",
-  fair: "Keys share the workers: the one with the fewest running jobs is next.",
-  max_running: "Jobs that may be in flight at once. 0 is no limit.",
-  max_running_per_key: "Jobs of one key that may be in flight at once. 0 is no limit.",
-  max_rate: "How often a job may start, such as 10/s, 300/15m or 1000/d. 0 is no limit.",
-  max_rate_per_key: "How often a job of one key may start. 0 is no limit.",
-  max_burst: "Jobs that may start at once under max_rate, after a quiet time.",
-  max_burst_per_key: "Jobs of one key that may start at once under max_rate_per_key. The default is max_burst.",
+  dedup_window_ms: "Deduplication window: within this time, a second publish with the same id is not stored.",
+  fair: "Share the workers fairly between keys: the key with the fewest running jobs goes next.",
+  fair_by_cost: "With fair, each key gets an equal share of cost, such as tokens, instead of an equal number of running jobs.",
+  max_running: "Concurrency limit: the maximum number of running jobs. 0 is no limit.",
+  max_running_per_key: "Concurrency limit for each key. 0 is no limit.",
+  max_rate: "Rate limit on job starts or their cost, such as 10/s, 300/15m or 1000/d. 0 is no limit.",
+  max_rate_per_key: "Rate limit for each key. 0 is no limit.",
+  max_burst: "Size of the token bucket of max_rate: the jobs, or their cost, that may start together after idle time.",
+  max_burst_per_key: "Size of each key's token bucket. The default is max_burst.",
   max_cost: "Highest cost that a job may be published with. Rates count each job by its cost.",
-  retry_jitter_percent: "Each backoff is shortened at random by up to this much.",
-  probation: "Give few jobs to a worker that fails all of them while others succeed.",
-  probation_wait_ms: "Time for which a last attempt waits for a busy worker, rather than go to a failing one.",
-  key_run_fails_together: "Jobs that were received behind a failed one of their key lose an attempt too.",
-  retry_keeps_name: "A dead job that is retried takes turns with the other jobs of its name or schedule.",
-  replace_keeps_due: "A publish with replace spares a job that is due. The new job runs after it.",
-  private_results: "Results need the right read, consume or operate. Otherwise each publisher can read them all.",
-  paused: "Start no job. A group is paused if it or its topic is.",
+  retry_jitter_percent: "Each backoff is shortened randomly by up to this percentage.",
+  probation: "Throttle a worker that fails all its jobs while others succeed.",
+  probation_wait_ms: "How long a last attempt waits for a healthy but busy worker before it may go to a failing worker.",
+  key_run_fails_together: "When a job fails, the later jobs of its key in the same batch lose an attempt too.",
+  retry_keeps_name: "A retried dead job never runs concurrently with another job of its name or schedule.",
+  replace_keeps_due: "A publish with replace does not cancel a job that is already due. The new job runs after it.",
+  private_results: "Reading results requires the permission read, consume or operate. Without this, any publisher can read them.",
+  paused: "Stop starting jobs. A group is paused if it or its topic is.",
   delay_holds_key: "With order=key, later jobs of a key wait for a delayed one.",
   dead_letter_on_receive: "A job without attempts left becomes a dead letter only when a receive would get it, as in SQS.",
   dedup_generation: "Raise it to forget the ids of all earlier publishes.",
-  keep_finished_ms: "Time for which the end and the result of a job are remembered.",
+  keep_finished_ms: "How long you can look up a finished job and its result.",
   history_ms: "Time for which the arguments, attempts and logs of a queue's jobs are kept. 0 erases them.",
   history_steps: "The history also keeps the steps, signals, status and result of finished workflows.",
 };
 
 const switches = [
   "retention_settled", "retention_force", "fair", "probation", "paused", "delay_holds_key", "dead_letter_on_receive",
-  "key_run_fails_together", "retry_keeps_name", "replace_keeps_due", "private_results", "history_steps",
+  "key_run_fails_together", "retry_keeps_name", "replace_keeps_due", "private_results", "history_steps", "fair_by_cost",
 ];
 
 /** @type {Record<string, [number, string][]>} by the last word of a name */
@@ -115,7 +116,7 @@ export function settingsCard(path, owner, mayChange, limits) {
     const list = changes.map((c) => h("p", {}, h("code", {}, c.name), `: ${c.from} → `, h("b", {}, c.to)));
     if (!await ask(`Change ${counted(changes.length, "setting")}?`, list, "Change", "primary")) return;
     draw((await post(`${path}/settings`, Object.fromEntries(changes.map((c) => [c.name, c.to])))).items);
-    toast("The settings are in force.");
+    toast("The settings have taken effect.");
   };
 
   return {
@@ -144,7 +145,7 @@ export function settingsPage({ root, topic, me, summary }) {
     const own = inForce.filter((s) => s.source === "group").map((s) => s.name);
     update(more, configuration(t),
       own.length > 0 && note(`The queue's group has its own ${own.join(", ")}. `, link("group", { topic }, "See its settings"), "."),
-      summary?.items.some((g) => g.group) && note("A group can have values of its own. They are on its page."));
+      summary?.items.some((g) => g.group) && note("A group can override these settings on its own page."));
   };
 }
 

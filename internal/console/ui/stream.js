@@ -109,7 +109,7 @@ export class StreamView {
     update(this.element, this.#parts.some((part) => part.span) && card("",
       h("h2", {}, "Stream ", !hasEnded && badge("info", "live")),
       h("pre", { tabindex: 0 }, this.#parts.map((part) => h("div", {}, part.label && h("div", { class: "name" }, part.label), part.text))),
-      this.#isCut && note("This is only its end. The command mortarmq jobs follow prints all that is kept.")));
+      this.#isCut && note("Only the end of the stream is shown. Run mortarmq jobs follow to print the rest.")));
     const text = this.element.querySelector("pre");
     if (text && wasAtEnd) text.scrollTop = text.scrollHeight;
   }

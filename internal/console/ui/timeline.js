@@ -4,7 +4,7 @@ import { h, svg } from "./dom.js";
 import { counted, number, runTime, time } from "./format.js";
 import { progressBar } from "./jobcells.js";
 import { readableValue, savedValue } from "./payload.js";
-import { badge, card, link, moment, note } from "./widgets.js";
+import { badge, card, link, moment, note, stateName } from "./widgets.js";
 
 const width = 1000;
 // The bar of a moment stays visible beside that of a week.
@@ -36,12 +36,12 @@ export function timelineCard(j, { steps, signals, formerChildren }, readValue) {
   return card("Timeline",
     h("div", { class: "axis" }, h("small", {}, time(axis.from)), h("small", {}, time(axis.to))),
     h("ol", { class: "timeline" }, entries.toSorted((a, b) => (a.start ?? "").localeCompare(b.start ?? "")).map((e) => line(e, axis))),
-    signals.length > 0 && note("Signals that it has not taken: ", signals.map(untaken).join(", ")));
+    signals.length > 0 && note("Unconsumed signals: ", signals.map(untaken).join(", ")));
 }
 
 /** @param {Signal} s */
 function untaken(s) {
-  if (s.set_aside) return `${s.name} (set aside, because its value does not fit)`;
+  if (s.set_aside) return `${s.name} (set aside, because its value failed validation)`;
   return s.unasked ? `${s.name} (ignored, because it came before its question or after another answer)` : s.name;
 }
 
@@ -59,7 +59,7 @@ function line(e, axis, kind = "") {
   const bar = svg("rect", { x: ((start - axis.from) * scale).toFixed(1), width: (barWidthMin + lasted * scale).toFixed(1), height: 1 });
   return [
     h("li", { class: `${tone} ${kind}` },
-      h("span", {}, e.title, " ", badge(tone, e.state.replace("_", " "))),
+      h("span", {}, e.title, " ", badge(tone, stateName(e.state))),
       svg("svg", { viewBox: `0 0 ${width} 1`, preserveAspectRatio: "none", role: "img" }, e.start && [svg("title", {}, time(start)), bar]),
       h("small", { class: "number" }, lasted > 0 && runTime(lasted)),
       h("div", { class: "details" }, e.details)),

@@ -45,6 +45,6 @@ function groupTable(t) {
       { title: "Oldest", kind: "number", cell: (g) => figure(g.oldest_due_ms, duration) },
       { title: "Out", kind: "number wide", cell: (g) => figure(g.out_per_second, rate) },
     ], t.items, (g) => g.still && whyStill(t, g)),
-    t.groups > t.items.length && note(`${counted(t.groups - t.items.length, "group")} with less to do are left out.`),
+    t.groups > t.items.length && note(`${counted(t.groups - t.items.length, "group")} with smaller backlogs are not shown.`),
   ];
 }

@@ -105,7 +105,7 @@ function listPage(view, kind, title, columns, command) {
     const overview = await getOverview({ ...pick(view, ["search", "reverse", "skip"]), sort: sort(), kind, max: pageSize });
     if (mine !== asked) return; // the user has typed on
     if (overview.matched > 0) update(list, table(columns(overview).map(sortable), overview.items, standstills), pager(overview));
-    else update(list, view.params.has("search") ? note(`No ${kind} matches.`) : note(`There is no ${kind} yet. Make one: `, h("code", {}, command)));
+    else update(list, view.params.has("search") ? note(`No ${kind} matches.`) : note(`There is no ${kind} yet. Create one: `, h("code", {}, command)));
   };
 
   /** @param {Params} changes */

@@ -14,7 +14,7 @@ import { badge, explanation, jobLink, link } from "./widgets.js";
 export function status(g) {
   const troubles = [
     g.failing > 0 && badge("bad", "failing"),
-    g.held_jobs > 0 && badge("bad", "held jobs"),
+    g.held_jobs > 0 && badge("bad", "diverged jobs"),
     g.still && badge("warn", "stands still"),
     g.on_probation > 0 && badge("warn", "probation"),
     g.held === "paused" ? badge("info", "paused") : g.limited && badge("info", "limited"),
@@ -30,7 +30,7 @@ export function status(g) {
 export const isTroubled = (g) => g.failing > 0 || g.held_jobs > 0 || g.still || g.on_probation > 0;
 
 /**
- * Says why a group stands still.
+ * Says why a group is stalled.
  * @param {TopicOverview} t
  * @param {GroupOverview} g
  * @param {Child} [subject]
@@ -39,8 +39,8 @@ export function whyStill(t, g, subject) {
   const where = t.partitions > 1 && (g.members > 0 || g.kind !== "partitioned") ? `in partition ${g.partition ?? 0}, ` : "";
   const why = g.blocking_job && g.holds === "blocked"
     ? blocker(t.topic, g.group, g.blocking_job)
-    : explanation(g.why ? where + g.why : "it has work, and settles nothing");
-  return h("p", { class: "why" }, subject, subject && " stands still. ", why);
+    : explanation(g.why ? where + g.why : "it has a backlog, and is completing nothing");
+  return h("p", { class: "why" }, subject, subject && " is stalled. ", why);
 }
 
 /**
@@ -48,7 +48,7 @@ export function whyStill(t, g, subject) {
  * @param {string} group
  * @param {string} job
  */
-export const blocker = (topic, group, job) => ["Job ", jobLink(topic, group, job), " holds up later jobs of its key."];
+export const blocker = (topic, group, job) => ["Job ", jobLink(topic, group, job), " blocks later jobs of its key."];
 
 /**
  * Returns a job that tells why a group is failing, if there is one.
@@ -94,8 +94,8 @@ export async function troubles(t, g, mayRead) {
       h("p", { class: "why bad" }, `${rates} `, link("queue", { topic, group, state: g.retrying > 0 ? "retrying" : "dead" }, waiting), error),
     isBlocked ? h("p", { class: "why bad" }, blocker(topic, g.group, g.blocking_job ?? ""), error) : g.still && whyStill(t, g),
     g.held_jobs > 0 && h("p", { class: "why bad" },
-      link("queue", { topic, state: "held" }, `${counted(g.held_jobs, "workflow")} ${g.held_jobs === 1 ? "is" : "are"} held`),
-      ": the code no longer fits the saved steps. A rollback or a patch heals that.", held && errorLink(topic, "", held)),
+      link("queue", { topic, state: "held" }, `${counted(g.held_jobs, "workflow")} ${g.held_jobs === 1 ? "has" : "have"} diverged`),
+      ": the code no longer matches the saved steps. Roll back, or deploy a patch.", held && errorLink(topic, "", held)),
     g.on_probation > 0 && h("p", { class: "why" },
       link("workers", { topic }, `${number(g.on_probation)} of ${counted(g.workers, "worker")} ${g.on_probation === 1 ? "is" : "are"} on probation`),
       ": the last jobs failed there, while other workers succeed."),

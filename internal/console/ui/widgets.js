@@ -66,8 +66,11 @@ export function stateOf(j) {
   return j.suspended ? "suspended" : j.state;
 }
 
+/** @param {string} state as the API has it, where "held" has other meanings too */
+export const stateName = (state) => (state === "held" ? "diverged" : state.replace("_", " "));
+
 /** @param {string} state of a job */
-export const stateBadge = (state) => badge(tones[state] ?? "plain", state);
+export const stateBadge = (state) => badge(tones[state] ?? "plain", stateName(state));
 
 /**
  * Returns a time as its distance from now.
@@ -125,10 +128,10 @@ export function tiles(counts, deadAddress, ofJobs) {
     tile("ready", "Ready", counts.ready, `waiting for a ${ofJobs ? "worker" : "consumer"}`),
     counts.blocked > 0 && tile("blocked", "Blocked", counts.blocked, "behind their key"),
     tile("in_flight", ofJobs ? "Running" : "In flight", counts.in_flight, "delivered, not settled"),
-    (ofJobs || counts.retrying > 0) && tile("retrying", "Retrying", counts.retrying, "failed, and due again"),
+    (ofJobs || counts.retrying > 0) && tile("retrying", "Retrying", counts.retrying, "failed, awaiting a retry"),
     tile("delayed", "Delayed", counts.delayed, "not due yet"),
     counts.suspended > 0 && tile("suspended", "Suspended", counts.suspended, "workflows that wait"),
-    counts.held_jobs > 0 && tile("held", "Held", counts.held_jobs, "their code has changed"),
+    counts.held_jobs > 0 && tile("held", "Diverged", counts.held_jobs, "their code has changed"),
     tile("dead", "Dead", counts.dead, deadAddress && counts.dead ? "see why they failed →" : "given up", deadAddress));
 }
 
@@ -207,7 +210,7 @@ export function action(work) {
 
 /** @param {unknown} error */
 export function describe(error) {
-  if (error instanceof ApiError && error.code === "NOT_PERMITTED") return "Your user lacks the right for this.";
+  if (error instanceof ApiError && error.code === "NOT_PERMITTED") return "Your user lacks permission for this.";
   return sentence(error instanceof Error ? error.message : String(error));
 }
 

@@ -22,9 +22,9 @@ export function workersPage(view) {
     }
     const [living, gone] = [items.filter((w) => !w.gone), items.filter((w) => w.gone)];
     const all = `${counted(living.length, "worker")}${gone.length > 0 ? `, and ${number(gone.length)} gone lately` : ""}`;
-    const shown = total > items.length ? `${number(items.length)} of ${counted(total, "worker")}, those in trouble first` : all;
+    const shown = total > items.length ? `${number(items.length)} of ${counted(total, "worker")}, failing workers first` : all;
     update(list, table(columns(!topic || items.some((w) => w.group), items.some((w) => w.version)), [...living, ...gone], probation),
-      h("div", { class: "foot" }, `${shown}. A new leader counts from zero.`));
+      h("div", { class: "foot" }, `${shown}. A failover resets the counts.`));
   };
   if (!topic) root.append(h("div", { class: "title" }, h("h1", {}, "Workers"), filterInput(view, "search", "Filter by queue", () => action(refresh)())));
   root.append(list);
@@ -41,8 +41,8 @@ function state(w) {
 
 /** @param {QueueWorker} w */
 const probation = (w) => w.probation && !w.gone && h("p", { class: "why bad" },
-  `Its last jobs have failed while other workers succeed, so it gets few: ` +
-  `the next ${w.next_job_ms > 0 ? `in ${duration(w.next_job_ms)}` : "now"}. Mend or stop it.`);
+  `Its last jobs have failed while other workers succeed, so it is throttled: ` +
+  `it gets its next job ${w.next_job_ms > 0 ? `in ${duration(w.next_job_ms)}` : "now"}. Fix or stop it.`);
 
 /** @param {QueueWorker} w */
 const queue = (w) => ({ topic: w.topic, group: w.group || undefined });

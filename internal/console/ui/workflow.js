@@ -189,7 +189,7 @@ export const readStatusValue = async (topic, j, key) => (await getValues(`${jobP
  */
 export async function wake(topic, j) {
   await post(`${jobPath(topic, j)}/wake`, {});
-  toast(j.held ? "The job is offered to the workers again." : "A worker replays the job. Its waits go on, unless its code has changed.");
+  toast(j.held ? "The job is offered to the workers again." : "A worker replays the job. Its waits stay open, unless its code has changed.");
 }
 
 /**
@@ -237,7 +237,7 @@ export function problemOf(json) {
  */
 export async function resume(topic, j, params = {}) {
   const { successor, warning } = await post(`${jobPath(topic, j)}/retry`, params);
-  reportEnd(warning, "The workflow goes on.");
+  reportEnd(warning, "The workflow resumes.");
   if (successor) location.assign(address("job", { topic, job: successor }));
 }
 
@@ -255,8 +255,8 @@ export async function cancelTree(topic, j) {
  * @param {Job} j
  */
 export async function skipFailed(topic, j) {
-  const consequence = "They do not run again, and the workflow gets no result in their places. This cannot be undone.";
-  if (await ask("Go on without the failed children?", consequence, "Skip them", "danger")) await resume(topic, j, { skip_failed: "true" });
+  const consequence = "They do not run again, and the workflow gets no results for them. This cannot be undone.";
+  if (await ask("Continue without the failed children?", consequence, "Skip them", "danger")) await resume(topic, j, { skip_failed: "true" });
 }
 
 /**
