@@ -5,63 +5,130 @@ import {
   eventParser,
   interruptible,
   silenceMillis,
+  type BudgetEvent,
+  type StreamBudget,
   type StreamChunk,
   type StreamEvent,
 } from "./common/stream-events.js";
 
-export { applyEvent, type StreamChunk, type StreamEvent };
+export { applyEvent, type BudgetEvent, type StreamBudget, type StreamChunk, type StreamEvent };
 
 /** A stream so far, without the chunks that a retry has taken back. */
 export interface StreamView<V = unknown> {
   chunks: StreamChunk<V>[];
   /** The chunks that are strings, joined. Show it as text, and never as HTML. */
   text: string;
-  /** The newest values of the keys that the address shows. */
+  /** The newest values of the keys that the signed URL shows. */
   status: Record<string, unknown>;
   /** Some chunks are missing. */
   hasGap: boolean;
+  /** Set while the job waits for a budget. */
+  budget?: StreamBudget;
   /** How the job has ended. It is undefined until then. */
   state?: (StreamEvent & { type: "end" })["state"];
 }
 
+type Batch<V> = (StreamEvent<V> | BudgetEvent)[];
+
+/** What a reader keeps from one connection to the next. */
+interface Reader {
+  query: string;
+  /** It was told that the job waits for a budget. */
+  isWaiting: boolean;
+  hasEnded: boolean;
+}
+
+/** The URL has expired, or was revoked. */
+class Forbidden extends Error {}
+
 const retryMillis = 1000;
 
 /**
+ * A signed URL from a handle's `streamUrl`, or a function that asks your server for one. The
+ * function is called at the start, and again whenever the URL has expired or was revoked. If it
+ * throws, so does the loop that reads the stream.
+ */
+export type StreamSource = string | ((signal: AbortSignal) => string | Promise<string>);
+
+/**
  * Yields a new view whenever the stream has changed, until its job ends. It reconnects after any
- * outage, whereas an EventSource gives up at a proxy's 502. It throws if the address is refused.
+ * outage, whereas an EventSource gives up at a proxy's 502. It throws if the URL is rejected and
+ * cannot be renewed.
  *
- * @param url - The address from a handle's `streamUrl`.
+ * @param url - The signed URL, or a function that renews it.
  * @param options - When `signal` aborts, the connection closes and the loop throws.
  */
 export function watchStream<V = unknown>(
-  url: string,
+  url: StreamSource,
   options: { signal?: AbortSignal } = {},
 ): AsyncGenerator<StreamView<V>, void> {
   return interruptible(({ signal }) => readViews<V>(url, signal), options.signal);
 }
 
+/**
+ * Like {@link watchStream}, but yields the events themselves, in the batches in which they arrive.
+ *
+ * @param url - The signed URL, or a function that renews it.
+ * @param options - When `signal` aborts, the connection closes and the loop throws.
+ */
+export function streamEvents<V = unknown>(
+  url: StreamSource,
+  options: { signal?: AbortSignal } = {},
+): AsyncGenerator<(StreamEvent<V> | BudgetEvent)[], void> {
+  return interruptible(({ signal }) => readEvents<V>(url, signal), options.signal);
+}
+
 async function* readViews<V>(
-  url: string,
+  source: StreamSource,
   signal: AbortSignal,
 ): AsyncGenerator<StreamView<V>, void> {
   let view: StreamView<V> = { chunks: [], text: "", status: {}, hasGap: false };
-  let query = "";
+  for await (const events of readEvents<V>(source, signal)) {
+    view = withEvents(view, events);
+    yield view;
+  }
+}
+
+async function* readEvents<V>(
+  source: StreamSource,
+  signal: AbortSignal,
+): AsyncGenerator<Batch<V>, void> {
+  const reader: Reader = { query: "", isWaiting: false, hasEnded: false };
+  let url: string | undefined;
   for (;;) {
-    for await (const events of connect<V>(url + query, signal)) {
-      query = `?after=${events.at(-1)!.cursor}`;
-      view = withEvents(view, events);
-      yield view;
-      if (view.state) return;
+    // If even a new URL is rejected, asking for further ones would never end.
+    const mayRenew = url !== undefined && typeof source === "function";
+    url ??= typeof source === "function" ? await source(signal) : source;
+    try {
+      for await (const events of connect<V>(url, reader, signal)) {
+        advance(reader, events);
+        yield events;
+        if (reader.hasEnded) return;
+      }
+    } catch (error) {
+      if (!(mayRenew && error instanceof Forbidden)) throw error;
+      url = undefined;
+      continue;
     }
     signal.throwIfAborted();
     await new Promise((resolve) => setTimeout(resolve, retryMillis * (0.5 + Math.random())));
   }
 }
 
-function withEvents<V>(last: StreamView<V>, events: StreamEvent<V>[]): StreamView<V> {
+function advance<V>(reader: Reader, events: Batch<V>): void {
+  for (const event of events) {
+    if (event.type === "budget") reader.isWaiting = event.budget !== undefined;
+    else reader.query = `?after=${event.cursor}`;
+    if (event.type === "end") reader.hasEnded = true;
+  }
+}
+
+function withEvents<V>(last: StreamView<V>, events: Batch<V>): StreamView<V> {
   const view = { ...last, chunks: [...last.chunks] };
   for (const event of events) {
-    applyEvent(view.chunks, event);
+    if (event.type !== "budget") applyEvent(view.chunks, event);
+    else if (event.budget) view.budget = event.budget;
+    else delete view.budget;
     if (event.type === "status") view.status = { ...view.status, [event.key]: event.value };
     if (event.type === "gap") view.hasGap = true;
     if (event.type === "end") view.state = event.state;
@@ -71,7 +138,11 @@ function withEvents<V>(last: StreamView<V>, events: StreamEvent<V>[]): StreamVie
 }
 
 /** Yields the events of one connection, until that ends, fails or falls silent. */
-async function* connect<V>(url: string, outer?: AbortSignal): AsyncGenerator<StreamEvent<V>[]> {
+async function* connect<V>(
+  url: string,
+  from: Reader,
+  outer?: AbortSignal,
+): AsyncGenerator<Batch<V>> {
   outer?.throwIfAborted();
   const connection = new AbortController();
   const close = () => connection.abort();
@@ -81,12 +152,15 @@ async function* connect<V>(url: string, outer?: AbortSignal): AsyncGenerator<Str
   };
   outer?.addEventListener("abort", close);
   try {
-    const response = await unlessBroken(fetch(url, { signal: connection.signal }));
+    const response = await unlessBroken(fetch(url + from.query, { signal: connection.signal }));
     if (!response || response.status >= 500 || [408, 429].includes(response.status)) return;
     if (!response.headers.get("content-type")?.startsWith("text/event-stream")) {
       const text = await unlessBroken(response.text());
-      throw new Error(`the stream's address answers ${response.status}: ${text?.slice(0, 300)}`);
+      const message = `the stream's address answers ${response.status}: ${text?.slice(0, 300)}`;
+      throw response.status === 403 ? new Forbidden(message) : new Error(message);
     }
+    // The wait may have ended meanwhile. If not, this connection announces it again.
+    if (from.isWaiting) yield [{ type: "budget" }];
     const reader = response.body!.getReader();
     const parse = eventParser<V>(JSON.parse);
     for (;;) {

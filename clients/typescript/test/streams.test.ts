@@ -4,7 +4,7 @@ import { once } from "node:events";
 import { writeFileSync } from "node:fs";
 import http from "node:http";
 import type { AddressInfo } from "node:net";
-import { test } from "node:test";
+import { test, type TestContext } from "node:test";
 import { App, applyEvent, type StreamChunk } from "mortarmq";
 import { watchStream } from "mortarmq/browser";
 import { startBroker } from "mortarmq/testing";
@@ -171,13 +171,8 @@ test("a job takes back its chunks when a neighbour ends its process", async (t) 
   );
 });
 
-test("a page resumes after half an event and a 502, and stops at a refusal", async (t) => {
-  const bodies = [
-    'data: {"type":"chunk","cursor":"1","span":1,"value":"old"}\n\ndata: {"type":"chu',
-    502,
-    'data: {"type":"reset","cursor":"2"}\n\ndata: {"type":"chunk","cursor":"3","span":2,"value":"new"}\n\n',
-    403,
-  ];
+/** Responds to each request with the next of some events or statuses. */
+async function serve(t: TestContext, bodies: (string | number)[]) {
   const asked: unknown[] = [];
   const server = http.createServer((request, response) => {
     const body = bodies[asked.push(request.url) - 1];
@@ -186,7 +181,36 @@ test("a page resumes after half an event and a 502, and stops at a refusal", asy
   });
   await once(server.listen(0, "127.0.0.1"), "listening");
   t.after(() => server.close());
-  const views = watchStream(`http://127.0.0.1:${(server.address() as AddressInfo).port}/`);
+  return { url: `http://127.0.0.1:${(server.address() as AddressInfo).port}/`, asked };
+}
+
+test("a page shows a wait for a budget, and renews its URL until a new one is rejected", async (t) => {
+  const { url, asked } = await serve(t, [
+    'data: {"type":"chunk","cursor":"1","span":1,"value":"a"}\n\ndata: {"type":"budget","budget":{"scope":"key"}}\n\n',
+    403,
+    'data: {"type":"chunk","cursor":"2","span":1,"value":"b"}\n\n',
+    403,
+    403,
+  ]);
+  let signed = 0;
+  const seen: string[] = [];
+  await assert.rejects(async () => {
+    for await (const view of watchStream(async () => url + ++signed)) {
+      seen.push(`${view.text} ${view.budget?.scope}`);
+    }
+  }, /403/);
+  assert.deepEqual(seen.slice(-3), ["a key", "a undefined", "ab undefined"]);
+  assert.deepEqual(asked, ["/1", "/1?after=1", "/2?after=1", "/2?after=2", "/3?after=2"]);
+});
+
+test("a page resumes after half an event and a 502, and stops at a refusal", async (t) => {
+  const { url, asked } = await serve(t, [
+    'data: {"type":"chunk","cursor":"1","span":1,"value":"old"}\n\ndata: {"type":"chu',
+    502,
+    'data: {"type":"reset","cursor":"2"}\n\ndata: {"type":"chunk","cursor":"3","span":2,"value":"new"}\n\n',
+    403,
+  ]);
+  const views = watchStream(url);
   assert.equal((await views.next()).value?.text, "old");
   assert.equal((await views.next()).value?.text, "new");
   await assert.rejects(views.next(), /403/);

@@ -26,6 +26,21 @@ export type StreamEvent<V = unknown> =
   | { type: "gap"; cursor: string }
   | { type: "end"; cursor: string; state: "done" | "dead" | "cancelled" | "forgotten" };
 
+/** The budget that a job waits for. */
+export interface StreamBudget {
+  /** Whose budget it is: that of the job's key, or that of its whole queue. */
+  scope: "key" | "queue";
+  /** The earliest time at which the job continues, in RFC 3339. A paused key has none. */
+  until?: string;
+  paused?: boolean;
+}
+
+/** Begins or changes a wait for a budget. Without `budget`, the wait is over. */
+export interface BudgetEvent {
+  type: "budget";
+  budget?: StreamBudget;
+}
+
 /** A stream without events has a comment every 15 s. After this time, its connection is dead. */
 export const silenceMillis = 35_000;
 
@@ -49,7 +64,7 @@ export function applyEvent<V>(chunks: StreamChunk<V>[], event: StreamEvent<V>): 
  */
 export function eventParser<V>(
   parse: (json: string) => unknown,
-): (bytes: Uint8Array) => StreamEvent<V>[] {
+): (bytes: Uint8Array) => (StreamEvent<V> | BudgetEvent)[] {
   const decoder = new TextDecoder();
   let rest = "";
   return (bytes) => {
@@ -57,9 +72,9 @@ export function eventParser<V>(
     rest = lines.pop()!;
     const events = lines
       .filter((line) => line.startsWith("data:"))
-      .map((line) => parse(line.slice("data:".length)) as StreamEvent<V>);
+      .map((line) => parse(line.slice("data:".length)) as StreamEvent<V> | BudgetEvent);
     // A failure has no cursor. If it lasts, the next request is refused with it.
-    return events.filter((event) => "cursor" in event);
+    return events.filter((event) => "cursor" in event || event.type === "budget");
   };
 }
 

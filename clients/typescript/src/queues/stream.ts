@@ -88,6 +88,7 @@ async function* readFrom<V>(
     const parse = eventParser<V>(parseJSON);
     for await (const bytes of transport.follow(withQuery(path, { after }), signal)) {
       for (const event of parse(bytes)) {
+        if (event.type === "budget") continue; // a server has the job's lookup for that
         after = event.cursor;
         breaks = 0;
         yield event;
