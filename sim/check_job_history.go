@@ -228,7 +228,7 @@ func (j *toldJob) onReceipt(v machine.View, o *op.Op, res *machine.Result) {
 		j.isDone = true
 	case res.Cancelled:
 		outcome = "cancelled"
-	case o.Kind == op.KindDeadLetter, o.Reason == op.NackReject:
+	case o.Kind == op.KindDeadLetter, o.Kind == op.KindNack && o.Reason == op.NackReject:
 		outcome = "rejected"
 	case !r.isOpen:
 		return

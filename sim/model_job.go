@@ -351,7 +351,7 @@ func (m *jobModel) step(v machine.View, s *op.Step, id op.DeliveryID) (started b
 		m.group.checkLimits(jobStart{model: m, i: i}, now)
 		charged := m.group.noteStart(m.message(i), now)
 		*j = modelJob{state: jobInFlight, delivery: id, receive: s.Receive, until: until, failures: j.failures,
-			name: j.name, turn: j.turn, attempts: j.attempts + 1, errorText: j.errorText, declines: j.declines, charge: charged}
+			name: j.name, turn: j.turn, attempts: j.attempts + 1, errorText: j.errorText, declines: j.declines, charge: charged, reported: j.reported}
 		if sent := m.w.leader.late.leaderTime(v); sent > now+op.LogMillis(lateMax.Millis()) {
 			j.grace = sent + op.LogMillis(s.LeaseMillis/2) // its commit was slow
 		}
