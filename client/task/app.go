@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/client/core"
+	"github.com/mortarmq/mortarmq/client/task/internal/lru"
 	"github.com/mortarmq/mortarmq/client/task/internal/replay"
 	"github.com/mortarmq/mortarmq/internal/unexported"
 	"github.com/mortarmq/mortarmq/internal/workflow"
@@ -63,6 +65,12 @@ type AppOptions struct {
 	Edition string
 	// Without turns rules of the edition off, such as RuleInheritKey.
 	Without Rule
+
+	// ReplayCacheBytes bounds the memory in which a worker keeps the saved
+	// calls of recent workflows, so that a wake fetches only the new ones. A
+	// workflow stays for five minutes after the start of its last run. Default
+	// 0: 64 MiB. A negative number turns the cache off.
+	ReplayCacheBytes int
 }
 
 // App publishes jobs, and routes them to the functions of their tasks. Its
@@ -76,6 +84,7 @@ type App struct {
 	rules     Rule              // of a task without options
 	format    atomic.Int64      // the highest format version that the broker has shown
 	producers sync.Map          // *client.Producer by queue
+	cache     *lru.Cache[workflowKey, *cachedWorkflow]
 	warned    *warnedPlaces
 	reported  reportedKinds
 	working   workCalls
@@ -115,6 +124,7 @@ func NewApp(c *client.Client, opt AppOptions) *App {
 		panic("mortarmq: AppOptions.CheckReplay needs Strict")
 	}
 	a := &App{c: c, opt: opt, rules: rules, routes: map[string]route{}, renamed: map[string]string{}, warned: newWarnedPlaces(warnedPlacesMax)}
+	a.cache = lru.New[workflowKey, *cachedWorkflow](cmp.Or(opt.ReplayCacheBytes, defaultCacheBytes), cacheLifetime)
 	a.appAccess = unexported.Grant(appInternals{a})
 	return a
 }
@@ -309,11 +319,11 @@ func (a *App) Handler(queue string) client.Handler {
 			log = &logBuffer{delivery: d}
 			defer log.flush()
 		}
-		chunks := &chunkWriter{ctx: ctx}
+		chunks, spent := &chunkWriter{ctx: ctx}, new(usage)
 		for rerun := replay.Rerun(nil); ; {
 			r := a.newRun(queue, d.Task(), cmp.Or(d.Workflow(), d.JobID()), brokerStore{brokerReader{a, queue, d.JobID()}, d})
 			r.delivery, r.log, r.keepsPlace = d, log, d.KeepsPlace()
-			r.chunks = chunks
+			r.chunks, r.usage = chunks, spent
 			if err := r.work(ctx, rerun); !r.runsAgain {
 				return err
 			}
@@ -356,10 +366,25 @@ func (r *run) work(ctx context.Context, rerun replay.Rerun) error {
 		r.report(ctx, slog.LevelWarn, "a job has lost its lease, and may run again")
 	case err != nil:
 		r.reportFailure(ctx, err)
+		r.refundEstimate(ctx, err)
 	default:
 		r.report(ctx, slog.LevelDebug, "a job is done")
 	}
+	if r.cached != nil && !r.runsAgain && r.endsJob(ctx, err) {
+		r.app.cache.Remove(r.cacheKey())
+	}
 	return err
+}
+
+// endsJob reports whether no run follows one that returns err.
+func (r *run) endsJob(ctx context.Context, err error) bool {
+	isCancelled := errors.Is(err, client.ErrCancelled) || errors.Is(context.Cause(ctx), client.ErrCancelled)
+	return err == nil || isCancelled || settlementOf(err) == core.SettleReject || r.isLastAttempt()
+}
+
+func (r *run) isLastAttempt() bool {
+	d := r.delivery
+	return d.MaxAttempts > 0 && d.Failures()+1 >= d.MaxAttempts && !r.hasFailedStep.Load()
 }
 
 func (a *App) wrapRun(queue string, handle client.Handler) client.Handler {
@@ -379,17 +404,17 @@ func (r *run) prepare(ctx context.Context) (function, error) {
 	if _, isKnown := a.routes[r.task]; !isKnown || d.Workflow() == "" {
 		return a.route(r.task, d.Value, false)
 	}
-	saved, err := r.store.steps(ctx)
+	saved, err := r.fetch(ctx)
 	if err == nil {
-		d.Value, err = currentArguments(&saved, d.Value)
+		d.Value, err = currentArguments(saved, d.Value)
 	}
 	if err != nil {
 		return func(context.Context) ([]byte, error) { return nil, fmt.Errorf("reading the job's steps: %w", err) }, nil
 	}
 	r.args = d.Value
-	r.load(&saved)
+	r.load(saved)
 	if d.Failures() == 0 {
-		r.lastWait.Store(lastWait(&saved))
+		r.lastWait.Store(lastWait(saved))
 	}
 	// An early signal gives a job its workflow id too, so only a step tells.
 	return a.route(r.task, d.Value, len(saved.Items) > 0)

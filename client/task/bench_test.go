@@ -3,6 +3,11 @@
 package task_test
 
 import (
+	"context"
+	"fmt"
+	"strconv"
+	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -25,4 +30,46 @@ func BenchmarkPublish(b *testing.B) {
 	for b.Loop() {
 		must(ship.Publish(b.Context(), app, args, task.PublishOptions{}))
 	}
+}
+
+// BenchmarkLongLoop reports the CPU time of a turn, with that of a broker in
+// memory. Each turn calls a child and runs a step, which return 4 KB each.
+func BenchmarkLongLoop(b *testing.B) {
+	for _, edition := range []string{"0.8", ""} {
+		for _, cacheBytes := range []int{0, -1} {
+			for _, turns := range []int{40, 400} {
+				b.Run(fmt.Sprintf("edition=%s/cached=%t/turns=%d", edition, cacheBytes == 0, turns), func(b *testing.B) {
+					benchmarkLoop(b, task.AppOptions{Edition: edition, ReplayCacheBytes: cacheBytes}, turns)
+				})
+			}
+		}
+	}
+}
+
+func benchmarkLoop(b *testing.B, opt task.AppOptions, turns int) {
+	type message struct{ Role, Text string }
+	reply := message{"tool", strings.Repeat("x", 4000)}
+	app, _ := newApp(brokertest.Start(b).Client(), opt)
+	tool, agent := task.Define[round, message]("tool", task.Options{}), task.Define[task.None, int]("agent", task.Options{})
+	tool.Handle(app, func(context.Context, round) (message, error) { return reply, nil })
+	agent.Handle(app, func(ctx context.Context, _ task.None) (_ int, err error) {
+		for i := 0; i < turns && err == nil; i++ {
+			if _, err = tool.Call(ctx, "tool-"+strconv.Itoa(i), round{i}, task.ChildOptions{}); err == nil {
+				_, err = task.Step(ctx, "model-"+strconv.Itoa(i), func(context.Context) (message, error) { return reply, nil })
+			}
+		}
+		return turns, err
+	})
+	defer work(b, app)()
+	began := cpuTime()
+	for b.Loop() {
+		must(must(agent.Publish(b.Context(), app, task.None{}, task.PublishOptions{})).Result(b.Context()))
+	}
+	b.ReportMetric(float64((cpuTime()-began).Microseconds())/float64(b.N*turns), "cpu-µs/turn")
+}
+
+func cpuTime() time.Duration {
+	var used syscall.Rusage
+	_ = syscall.Getrusage(syscall.RUSAGE_SELF, &used) // its arguments are valid
+	return time.Duration(used.Utime.Nano() + used.Stime.Nano())
 }

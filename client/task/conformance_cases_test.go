@@ -32,10 +32,10 @@ var (
 	statementWords = map[string]string{
 		"list": "", "together": "limit", "repeat": "do", "catch": "of do", "value": "", "effect": "", "sleep": "",
 		"fail": "", "fail_permanently": "", "reject": "", "decline": "", "retry_later": "", "rethrow": "", "reach": "", "log": "", "warn": "", "app_log": "level",
-		"step": "do options", "call": "task args options", "map": "task items args options allow_failures cursor do",
+		"step": "do options codec", "call": "task args options", "map": "task items args options allow_failures cursor do",
 		"wait": "duration unawaited", "wait_for_signal": "timeout name typed", "set_status": "value", "restart": "", "report_cost": "",
 		"start": "task args options", "result": "", "cancel": "", "first": "children signals timeout", "await_published": "", "patched": "do else",
-		"write": "", "ask": "subject timeout", "race": "",
+		"write": "", "ask": "subject timeout", "race": "", "writer": "", "write_to": "value",
 	}
 	eventWords = map[string]string{
 		"publish": "args options label deduplicated same_as times", "publish_json": "json options", "signal": "value id job unique times",
@@ -98,7 +98,7 @@ var rulesByName = map[string]task.Rule{
 	"follow_retries": task.RuleFollowRetries, "inherit_key": task.RuleInheritKey, "history_steps": task.RuleHistorySteps,
 	"replace_keeps_due": task.RuleReplaceKeepsDue, "discard_interrupted": task.RuleDiscardInterrupted, "stable_values": task.RuleStableValues,
 	"compare_calls": task.RuleCompareCalls, "keep_races": task.RuleKeepRaces, "end_handler": task.RuleEndHandler,
-	"reject_mistakes": task.RuleRejectMistakes, "record_starts": task.RuleRecordStarts,
+	"reject_mistakes": task.RuleRejectMistakes, "record_starts": task.RuleRecordStarts, "refund_estimate": task.RuleRefundEstimate,
 }
 
 func (names caseRules) joined() (rules task.Rule) {
@@ -136,6 +136,8 @@ type caseOptions struct {
 	Input      any
 	Compare    *bool
 	AtMostOnce bool `yaml:"at_most_once"`
+	Numbered   bool
+	Metered    bool
 }
 
 // ofPublish puts the prefix before the name of a queue.

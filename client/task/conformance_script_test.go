@@ -246,6 +246,7 @@ func (r scriptRun) step(s *statement, name string) (any, error) {
 	given := s.Options.ofPublish("")
 	opt := task.StepOptions{Attempts: given.Attempts, Backoff: given.Backoff, BackoffMax: given.BackoffMax}
 	opt.Timeout, opt.AtMostOnce = caseDuration(s.Options.Timeout), s.Options.AtMostOnce
+	opt.Numbered, opt.Metered = s.Options.Numbered, s.Options.Metered
 	if *cmp.Or(s.Options.Compare, new(true)) {
 		opt.Input = expand(s.Options.Input, r.variable)
 	}

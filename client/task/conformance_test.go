@@ -644,6 +644,9 @@ func (w *world) workUntil(e *caseEvent) (state string, result any, cause string)
 		if info.Suspended && info.Held != nil && regexp.MustCompile(e.Error).MatchString(info.Held.Error) {
 			state, info.Error = "held", info.Held.Error
 		}
+		if info.Budget != nil && e.text == "over_budget" {
+			state = e.text
+		}
 		if state == api.JobDone {
 			result = must(job.Result(w.t.Context()))
 		}

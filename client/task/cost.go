@@ -5,9 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/client/core"
+	"github.com/mortarmq/mortarmq/internal/unexported"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
@@ -33,11 +36,45 @@ func ReportCost(ctx context.Context, cost int) error {
 	if !r.keepsPlace {
 		return errNoCosts
 	}
-	total := min(r.cost.Add(uint64(cost)), wire.MaxCost)
-	if err := r.store.change(ctx, request{Action: wire.WorkflowCost, Cost: total}).Err; err != nil {
-		r.warn("the report of a cost", fmt.Errorf("%w: the run keeps its last charge", err))
+	r.usage.mayHaveSpent.Store(true)
+	total := min(r.usage.cost.Add(uint64(cost)), wire.MaxCost)
+	o := r.store.change(ctx, request{Action: wire.WorkflowCost, Cost: total})
+	if o.Err != nil {
+		r.warn("the report of a cost", fmt.Errorf("%w: the run keeps its last charge", o.Err))
+	}
+	isKeyInDebt := o.Budget != nil && o.Budget.Scope == api.BudgetOfKey && !o.Budget.Paused
+	if step := ctx.Value(stepKey{}); isKeyInDebt && step != nil && ctx.Value(meteredKey{}) == nil {
+		r.warn("a budget", fmt.Errorf("step %q reports a cost while its key is in debt, but is not metered, "+
+			"so the budget cannot stop this job: set StepOptions.Metered on the step", step))
 	}
 	return nil
+}
+
+// usage is what the runs of one delivery have used.
+type usage struct {
+	cost         atomic.Uint64 // as reported
+	mayHaveSpent atomic.Bool   // so the estimate is not refunded
+}
+
+// refundEstimate applies RuleRefundEstimate to an attempt that has failed.
+func (r *run) refundEstimate(ctx context.Context, err error) {
+	d, how := r.delivery, settlementOf(err)
+	if estimate, _ := d.Options().Cost.Int64(); estimate <= 1 || !r.rules.has(RuleRefundEstimate) {
+		return
+	}
+	isFailure := (how == core.SettleRetry || how == core.SettleReject) && !unexported.Of(d).IsDecline(err)
+	wasCutOff := ctx.Err() != nil || r.wasStopped.Load() || r.isAbandoned.Load() || isPanic(err) || errors.Is(err, client.ErrCancelled)
+	if !isFailure || wasCutOff || r.usage.mayHaveSpent.Load() {
+		return
+	}
+	if err := r.store.change(ctx, request{Action: wire.WorkflowRefund}).Err; err != nil {
+		r.warn("the refund of an estimate", fmt.Errorf("%w; the run keeps its charge", err))
+	}
+}
+
+func isPanic(err error) bool {
+	_, ok := errors.AsType[*client.PanicError](err)
+	return ok
 }
 
 // refundCost gives back the estimate of a run that fails before its function is

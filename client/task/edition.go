@@ -69,6 +69,10 @@ const (
 	// Ended.Begun. That costs a request for each step. It needs
 	// RuleCheckReplay.
 	RuleRecordStarts
+	// RuleRefundEstimate returns a job's Cost, except for 1, to its key if an
+	// attempt fails before it has reported a cost, written a chunk or finished
+	// a metered step. There is no refund after a timeout, a panic or a stop.
+	RuleRefundEstimate
 
 	rulesEnd
 )
@@ -77,7 +81,7 @@ const (
 var editions = map[string]Rule{
 	"": 0,
 	"0.8": RuleStrict | RuleCheckReplay | RuleTimeoutPerStep | RuleFollowRetries | RuleInheritKey | RuleHistorySteps | RuleReplaceKeepsDue |
-		RuleDiscardInterrupted | RuleStableValues | RuleCompareCalls | RuleKeepRaces | RuleEndHandler | RuleRejectMistakes | RuleRecordStarts,
+		RuleDiscardInterrupted | RuleStableValues | RuleCompareCalls | RuleKeepRaces | RuleEndHandler | RuleRejectMistakes | RuleRecordStarts | RuleRefundEstimate,
 }
 
 // recordingRules store facts at the broker.

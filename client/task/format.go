@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/wire"
 )
 
 const (
@@ -73,4 +74,17 @@ func (r *run) requireFacts(ctx context.Context, what string) error {
 		return client.ReleaseAfter(formatPause, errNoFacts)
 	}
 	return nil
+}
+
+// sizeLimit returns the limit of the run's broker. Only a text above the old
+// one costs a request.
+func (r *run) sizeLimit(ctx context.Context, text []byte, old, current int) int {
+	if len(text) > old && r.delivery != nil && r.app.lacksFormat(ctx, r.queue, factsFormat) {
+		return old
+	}
+	return current
+}
+
+func (r *run) valueLimit(ctx context.Context, text []byte) int {
+	return r.sizeLimit(ctx, text, wire.MaxLargeValue, wire.MaxWorkflowValue)
 }

@@ -42,7 +42,7 @@ func (r *run) invoke(ctx context.Context, f function) (result []byte, err error)
 		if !r.isProbe {
 			r.endReplay(ctx, err)
 		} else if _, isSequenced := r.replay.(*replay.Sequencer); isSequenced {
-			_ = r.replay.Request(ctx, replay.Return) // it only waits for the branches
+			_ = r.replay.Request(ctx, replay.Return, false) // it only waits for the branches
 		}
 	})
 	return result, err

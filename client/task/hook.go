@@ -116,7 +116,7 @@ func (e Ended) StepKey(name string) string { return cmp.Or(e.keyPrefix, e.Job) +
 func (e *Ended) loadStarts(saved *api.Steps) {
 	e.keyPrefix = keyPrefix(cmp.Or(e.keyPrefix, e.Job), saved.Restarts)
 	var book factBook
-	book.load(saved)
+	book.load(saved, nil)
 	if book.stored[startsNote] == nil || saved.HasForgotten {
 		return
 	}
@@ -190,7 +190,7 @@ func eachDoneChild(ctx context.Context, job reader, yield func(EndedChild) bool)
 		if set.Kind != api.StepSet {
 			continue
 		}
-		for child, err := range readChildren(ctx, job, set.Name, "") {
+		for child, err := range readChildren(ctx, job.children, set.Name, "") {
 			if err != nil {
 				return err
 			}
@@ -317,7 +317,7 @@ func succeededSteps(ctx context.Context, job reader, steps []api.Step) (map[stri
 		if s.Kind != api.StepSet || s.Children.Spawned != 1 || s.Children.Failed > 0 {
 			continue
 		}
-		for child, err := range readChildren(ctx, job, s.Name, "") {
+		for child, err := range readChildren(ctx, job.children, s.Name, "") {
 			if err == nil && !child.ResultWithheld { // then only Children can say so
 				values[s.Name], err = resultText(&child)
 			}

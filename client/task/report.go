@@ -33,7 +33,6 @@ func (r *run) report(ctx context.Context, level slog.Level, text string, more ..
 // task fails in a new way. Error trackers listen at that level.
 func (r *run) reportFailure(ctx context.Context, err error) {
 	d, how := r.delivery, settlementOf(err)
-	isLast := d.MaxAttempts > 0 && d.Failures()+1 >= d.MaxAttempts && !r.hasFailedStep.Load()
 	level, text := slog.LevelWarn, "a job has failed"
 	isTheStop := errors.Is(err, context.Canceled) || errors.Is(err, context.Cause(ctx)) || errors.Is(err, client.ErrCancelled)
 	switch {
@@ -45,7 +44,7 @@ func (r *run) reportFailure(ctx context.Context, err error) {
 		text = "a job has returned an error after it was told to stop"
 	case how != core.SettleReject && (how != core.SettleRetry || ctx.Err() != nil):
 		level, text = slog.LevelDebug, "a job was stopped or given back"
-	case how == core.SettleReject || isLast:
+	case how == core.SettleReject || r.isLastAttempt():
 		level, text = slog.LevelError, "a job has failed for the last time"
 	case r.isStrict() && r.app.reported.add(r.task, err, time.Now()):
 		level = slog.LevelError

@@ -36,7 +36,7 @@ var errParallelWrite = client.Reject(errors.New("mortarmq: a replay could repeat
 // only the task's next call lets those chunks go.
 var errTooMuchDeferred = errors.New("mortarmq: 16 MiB of chunks wait for the next call after a caught failure: write them inside a step")
 
-// Write adds value, as up to 64 KiB of JSON, to the stream of the current job,
+// Write adds value, as up to 1 MiB of JSON, to the stream of the current job,
 // which Job.Stream reads. It waits only if it is far ahead of the broker. A
 // step is saved, and a run ends, only after its chunks are stored.
 //
@@ -52,7 +52,7 @@ func Write(ctx context.Context, value any) error {
 		return nil
 	}
 	text, err := encodeAny(r.strictness, "a chunk", value)
-	if err := cmp.Or(err, checkSize(text, wire.MaxChunk)); err != nil {
+	if err := cmp.Or(err, checkSize(text, r.sizeLimit(ctx, text, wire.MaxChunk, wire.MaxLargeChunk))); err != nil {
 		return client.Reject(fmt.Errorf("a chunk cannot be written: %w", err))
 	}
 	step, isInStep := ctx.Value(stepKey{}).(string)
@@ -228,6 +228,7 @@ func (w *chunkWriter) add(ctx context.Context, r *run, chunk api.Chunk) error {
 		w.steps = map[string]bool{}
 	}
 	w.steps[chunk.Step] = true
+	r.usage.mayHaveSpent.Store(true)
 	w.push(r, chunk)
 	return nil
 }
@@ -277,12 +278,13 @@ func (w *chunkWriter) send(r *run) {
 	}
 }
 
-// nextRequest returns the oldest chunks that fit into one, and their size.
+// nextRequest returns the oldest chunks that fit into one, and their size. A
+// large one goes alone.
 func (w *chunkWriter) nextRequest() (_ request, size int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	n := 0
-	for n < min(len(w.pending), wire.MaxWriteChunks) && size+len(w.pending[n].Value) <= wire.MaxWriteBytes {
+	for n < min(len(w.pending), wire.MaxWriteChunks) && (n == 0 || size+len(w.pending[n].Value) <= wire.MaxWriteBytes) {
 		size += len(w.pending[n].Value)
 		n++
 	}

@@ -48,7 +48,7 @@ func must[T any](value T, err error) T {
 	return value
 }
 
-func wantText(t *testing.T, got any, part string) {
+func wantText(t testing.TB, got any, part string) {
 	t.Helper()
 	if !strings.Contains(fmt.Sprint(got), part) {
 		t.Errorf("got %v, want %q in it", got, part)
@@ -83,7 +83,7 @@ func newApp(c *client.Client, opt task.AppOptions) (*task.App, *lines) {
 }
 
 // work returns when the app has run a job.
-func work(t *testing.T, app *task.App) (stop func()) {
+func work(t testing.TB, app *task.App) (stop func()) {
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
 	go func() { defer cancel(); ended <- app.Work(ctx, client.WorkerOptions{Slots: 4}) }()
@@ -117,7 +117,7 @@ func TestFailures(t *testing.T) {
 		}},
 		"panicked: jam":           {2, func(context.Context) (any, error) { panic("jam") }},
 		"timed out after 50ms":    {2, func(ctx context.Context) (any, error) { <-ctx.Done(); return nil, ctx.Err() }},
-		"result cannot be stored": {1, func(context.Context) (any, error) { return make([]byte, 512<<10), nil }},
+		"result cannot be stored": {1, func(context.Context) (any, error) { return make([]byte, 4<<20), nil }},
 	} {
 		t.Run(cause, func(t *testing.T) {
 			app, log := newApp(brokertest.Start(t).Client(), task.AppOptions{})

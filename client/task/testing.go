@@ -86,15 +86,22 @@ func checkEvery(every time.Duration) error {
 }
 
 func checkSignal(s api.Signal) error {
-	return cmp.Or(wire.CheckStepName([]byte(s.Name)), checkSize(s.Value, wire.MaxStepValue))
+	return cmp.Or(wire.CheckStepName([]byte(s.Name)), checkSize(s.Value, wire.MaxWorkflowValue))
 }
 
 func checkWaitingSignals(signals []api.Signal) error {
-	size := 0
+	small, large := 0, 0
 	for _, s := range signals {
-		size += len(s.Value)
+		if len(s.Value) > wire.MaxStepValue {
+			large += len(s.Value)
+		} else {
+			small += len(s.Value)
+		}
 	}
-	if len(signals) > wire.MaxWorkflowSteps || size > wire.MaxWorkflowBytes {
+	if large > wire.MaxLargeSignalsBytes {
+		return fmt.Errorf("a workflow may have %d MiB of large waiting signals", wire.MaxLargeSignalsBytes>>20)
+	}
+	if len(signals) > wire.MaxWorkflowSteps || small > wire.MaxWorkflowBytes {
 		return fmt.Errorf("a workflow may have %d waiting signals, with %d MiB", wire.MaxWorkflowSteps, wire.MaxWorkflowBytes>>20)
 	}
 	return nil

@@ -324,8 +324,8 @@ func (j *testJob) check(req *request) error {
 		size += len(j.saved.Items[i].Value) + len(j.saved.Items[i].Facts)
 	}
 	problem := checkRequest(req)
-	if req.Action == wire.WorkflowSave && size > wire.MaxLargeWorkflowBytes {
-		problem = fmt.Errorf("a workflow may have %d MiB of values", wire.MaxLargeWorkflowBytes>>20)
+	if req.Action == wire.WorkflowSave && size > wire.MaxWorkflowTotal {
+		problem = fmt.Errorf("a workflow may have %d MiB of values", wire.MaxWorkflowTotal>>20)
 	}
 	return j.run.tell(stepPlace(req.Name), problem)
 }

@@ -70,7 +70,7 @@ func encodeResult(s strictness, result pointer) ([]byte, error) {
 	}
 	// Each failure is a Reject: a retry would do the work again, and end alike.
 	value, loss, err := roundtrip.MarshalValue(result)
-	if len(value) > wire.MaxLargeValue {
+	if len(value) > wire.MaxWorkflowValue {
 		err = errors.New(wire.ResultTooLarge(len(value)))
 	}
 	if err != nil {

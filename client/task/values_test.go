@@ -138,7 +138,7 @@ func TestLimitsInTest(t *testing.T) {
 		"attempts must be":      {child: task.PublishOptions{Attempts: 1001}},
 		"400 days for one wait": {wait: 401 * day},
 		"may have 1024":         {progressSize: 1024},
-		"may have 65536":        {signalSize: 65537},
+		"may have 4194304":      {signalSize: 4<<20 + 1},
 	} {
 		for _, strict := range []bool{false, true} {
 			app, log := newApp(nil, task.AppOptions{Strict: strict})

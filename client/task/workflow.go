@@ -75,11 +75,11 @@ func (t *definition) restart(ctx context.Context, args pointer) error {
 	value, err := encodeArgs(r.strictness, args)
 	if t.isHook() || t.name != r.task {
 		err = mistakef("mortarmq: a job of task %q cannot restart as %q: it must be its own task, and no hook", r.task, t.name)
-	} else if tooLarge := checkSize(value, wire.MaxLargeValue); tooLarge != nil {
+	} else if tooLarge := checkSize(value, r.valueLimit(ctx, value)); tooLarge != nil {
 		err = client.Reject(fmt.Errorf("the value of a restart: %w", tooLarge))
 	}
 	if err == nil {
-		err = r.awaitTurn(ctx, c, replay.Restart)
+		err = r.awaitTurn(ctx, c, replay.Restart, replay.InBranch())
 	}
 	r.mu.Lock()
 	err = cmp.Or(r.end, err, context.Cause(ctx), r.checkPlace(ctx, c))
@@ -93,6 +93,7 @@ func (t *definition) restart(ctx context.Context, args pointer) error {
 	}
 	if err == nil {
 		r.traceLastWait(ctx)
+		r.app.cache.Remove(r.cacheKey())
 		_, err = r.send(ctx, request{Action: wire.WorkflowRestart, Value: value})
 	}
 	return r.endWith(r.judge(err))

@@ -88,7 +88,7 @@ func (q *question) status() []byte {
 }
 
 func (q *question) verifySubject(saved *api.Step) error {
-	asked := q.run.facts.byStep[q.name].Subject
+	asked := q.run.facts.of(q.name).Subject
 	if asked == nil || isSameJSON(asked, q.facts.Subject) {
 		return q.run.verifySignal(saved, q.name)
 	}

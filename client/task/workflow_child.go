@@ -83,11 +83,14 @@ func (c *childSet) eachResult(ctx context.Context, result pointer, yield func(er
 	for child, err := range children(ctx, c.name, "") {
 		setZero(result)
 		if err == nil && child.State == api.JobDone && r.rules.has(RuleStableValues) {
-			text, _ := jobOfChild(&child).ResultBytes() // decodeResult has that error
-			err = r.verifyReceived(resultNote, c.name, r.facts.byStep[c.name].Type, text, typeAt(result))
+			text := func() []byte {
+				text, _ := jobOfChild(&child).ResultBytes() // decodeResult has that error
+				return text
+			}
+			err = r.verifyReceived(resultNote, c.name, r.facts.of(c.name).Type, text, typeAt(result))
 		}
 		if err == nil && (child.State == api.JobDone || c.allowFailures) {
-			err = decodeResult(c.strictness, jobOfChild(&child), result)
+			err = r.decodeOnce(c.name, child.Index, result, func() error { return decodeResult(c.strictness, jobOfChild(&child), result) })
 			if child.State == api.JobDone && !child.ResultWithheld {
 				err = r.misfit(err)
 			}

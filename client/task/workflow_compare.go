@@ -69,7 +69,8 @@ func (r *run) digest(value any) string {
 
 // compareCall checks that a name still means the same call.
 func (r *run) compareCall(c *call) error {
-	recorded, isSaved := r.facts.byStep[c.name]
+	recorded := r.facts.of(c.name)
+	isSaved := recorded != noFacts
 	if was, is := recorded.Task, c.facts.Task; was != "" && is != "" && was != is && !slices.Contains(c.formerNames, was) {
 		return r.mismatch(c.name, fmt.Sprintf("it runs the task %s as %q, which was saved for the task %s", is, c.name, was),
 			"If the task was renamed, list its old name in Options.FormerNames. Otherwise keep the old call for old runs with task.Patched.")

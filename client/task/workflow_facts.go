@@ -1,9 +1,11 @@
 package task
 
 import (
+	"cmp"
 	"encoding/json"
 	"maps"
 	"reflect"
+	"slices"
 	"sync"
 
 	"github.com/mortarmq/mortarmq/client/task/internal/replay"
@@ -50,7 +52,8 @@ const noteBytesMax = 64 << 10
 // factBook has the facts of one workflow. The zero value has none.
 type factBook struct {
 	// These are from earlier runs, and do not change.
-	byStep map[string]facts
+	byStep map[string]recordedCall
+	stamps []*replay.Stamp // in the order of replay.Steps
 	stored notes
 
 	mu      sync.Mutex
@@ -58,19 +61,41 @@ type factBook struct {
 	pending notes           // those that no request has taken yet
 }
 
-func (b *factBook) load(page *api.Steps) {
+// recordedCall is what earlier runs have saved under one name.
+type recordedCall struct {
+	step  *api.Step
+	facts *facts
+	final *finalCall // nil unless it is cached
+}
+
+// noFacts are those of a new call.
+var noFacts = new(facts)
+
+func parseFacts(step *api.Step) *facts {
+	f := new(facts)
+	if len(step.Facts) > 0 {
+		_ = json.Unmarshal(step.Facts, f) // a rule that lacks its fact does not apply
+	}
+	return f
+}
+
+// load takes the facts of page. cached may be nil.
+func (b *factBook) load(page *api.Steps, cached *cachedWorkflow) {
 	steps := replay.Steps(page)
 	if len(steps) == 0 {
 		return
 	}
-	b.byStep, b.stored = make(map[string]facts, len(steps)), notes{}
-	for _, step := range steps {
-		var f facts
-		if len(step.Facts) > 0 {
-			_ = json.Unmarshal(step.Facts, &f) // a rule that lacks its fact does not apply
+	b.byStep, b.stored = make(map[string]recordedCall, len(steps)), notes{}
+	b.stamps = make([]*replay.Stamp, len(steps))
+	for i, step := range steps {
+		c := recordedCall{step: step}
+		if cached != nil && i < len(cached.finals) && cached.finals[i] != nil {
+			c.facts, c.final = cached.finals[i].facts, cached.finals[i]
+		} else {
+			c.facts = parseFacts(step)
 		}
-		b.byStep[step.Name] = f
-		for key, note := range f.Notes {
+		b.byStep[step.Name], b.stamps[i] = c, &c.facts.Stamp
+		for key, note := range c.facts.Notes {
 			if b.stored[key] == nil {
 				b.stored[key] = note
 			}
@@ -78,22 +103,15 @@ func (b *factBook) load(page *api.Steps) {
 	}
 }
 
+// of returns the recorded facts of a step, which the caller must not change.
+func (b *factBook) of(step string) *facts { return cmp.Or(b.byStep[step].facts, noFacts) }
+
 // argumentsStep stands for the job's arguments where a step is expected.
 const argumentsStep = ""
 
-// stamps reports whether every saved step has one.
-func (b *factBook) stamps() (_ map[string]replay.Stamp, isStamped bool) {
-	if len(b.byStep) == 0 {
-		return nil, true
-	}
-	stamps := make(map[string]replay.Stamp, len(b.byStep))
-	for name, f := range b.byStep {
-		if f.After == nil {
-			return nil, false
-		}
-		stamps[name] = f.Stamp
-	}
-	return stamps, true
+// isStamped reports whether every saved step has a stamp.
+func (b *factBook) isStamped() bool {
+	return !slices.ContainsFunc(b.stamps, func(s *replay.Stamp) bool { return s.After == nil })
 }
 
 func skippedKey(c replay.Call) string { return skippedNote + c.Kind + " " + c.Name }
@@ -118,7 +136,7 @@ func (b *factBook) note(key string, value json.RawMessage) {
 func (b *factBook) attachNotes(step string, f *facts) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	earlier := b.byStep[step].Notes
+	earlier := b.of(step).Notes
 	if len(earlier)+len(b.pending) == 0 {
 		return
 	}
@@ -157,7 +175,7 @@ func (r *run) decideOnStarts() {
 // publish or last restart.
 func (r *run) isSurelyFirst() bool {
 	d := r.delivery
-	return len(r.saved) == 0 && (d == nil || d.Attempt == 1 && !d.FromDLQ && r.id == d.JobID())
+	return len(r.facts.byStep) == 0 && (d == nil || d.Attempt == 1 && !d.FromDLQ && r.id == d.JobID())
 }
 
 // encodeFacts returns the facts of a call for the request that stores them, or

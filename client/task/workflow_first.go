@@ -113,7 +113,7 @@ func (r *run) verifyCases(first *api.Step, cases map[string]Case) error {
 	if first.State != api.StepWaiting || isOverdue(first) || !r.rules.has(RuleCompareCalls) {
 		return nil
 	}
-	recorded := r.facts.byStep[first.Name].Signals
+	recorded := r.facts.of(first.Name).Signals
 	var lost, gained string
 	for name := range recorded {
 		if _, isCase := cases[name]; !isCase {

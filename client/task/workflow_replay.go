@@ -77,9 +77,9 @@ func (r *run) beginReplay(rerun replay.Rerun) {
 	r.isChecked = r.rules.has(RuleCheckReplay) || len(replay.Binding(r.page.Patches, retired)) > 0
 	r.isChecked = r.isChecked || r.isDry // App.Check also looks at the tasks without the option
 	opt := replay.Options{Checks: r.isChecked && !r.page.Proceed, Retired: retired, Timeout: route.Timeout}
-	if stamps, isStamped := r.facts.stamps(); isStamped && r.rules.has(RuleKeepRaces) {
+	if r.facts.isStamped() && r.rules.has(RuleKeepRaces) {
 		r.clock = replay.NewClock(r.page)
-		opt.Clock, opt.Stamps, opt.WasSkipped = r.clock, stamps, r.facts.wasSkipped
+		opt.Clock, opt.Stamps, opt.WasSkipped = r.clock, r.facts.stamps, r.facts.wasSkipped
 		opt.Arguments, opt.OnHaste = r.args, r.warnOfHaste
 	}
 	switch {
@@ -104,8 +104,8 @@ func (r *run) warnOfHaste() {
 }
 
 // request waits until the replay lets a call go on. A divergence ends the run.
-func (r *run) request(ctx context.Context, c replay.Call) error {
-	err := r.replay.Request(ctx, c)
+func (r *run) request(ctx context.Context, c replay.Call, inBranch bool) error {
+	err := r.replay.Request(ctx, c, inBranch)
 	if d, ok := err.(*replay.Divergence); ok {
 		return r.diverge(d)
 	}
@@ -166,7 +166,7 @@ func (r *run) endReplay(ctx context.Context, err error) {
 	}
 	isFinal := err != nil && r.replay.IsReplaying() && r.isFinalError(ctx, err)
 	if err == nil || isFinal {
-		refusal := r.replay.Request(context.WithoutCancel(ctx), replay.Return)
+		refusal := r.replay.Request(context.WithoutCancel(ctx), replay.Return, false)
 		if d := divergenceIn(refusal); d != nil {
 			if isFinal && d.Wanted == replay.Return {
 				d.Problem, d.IsOfType = err.Error(), errors.Is(err, errWrongArguments)

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"runtime/debug"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -44,8 +43,9 @@ type run struct {
 	status   statuses
 	unread   *unreadJob // nil unless it is a hook that lacks its ended job
 
-	args          []byte     // as the last restart has left them
-	page          *api.Steps // what earlier runs have saved
+	args          []byte          // as the last restart has left them
+	page          *api.Steps      // what earlier runs have saved
+	cached        *cachedWorkflow // has page, or is nil
 	replay        replay.Engine
 	clock         *replay.Clock // nil unless the calls get stamps
 	facts         factBook
@@ -62,7 +62,7 @@ type run struct {
 	isDry, isProbe, stopsAtPlace bool
 
 	ending chan struct{} // see announceEnd
-	cost   atomic.Uint64 // that it has reported
+	usage  *usage
 	// These are for watchStranded. A call of the function's own goroutine
 	// clears the failure.
 	branchFailure atomic.Pointer[StepFailed]
@@ -80,15 +80,19 @@ type run struct {
 	deferredBytes  int
 
 	mu        sync.Mutex
-	idle      sync.Cond            // busy has fallen
-	saved     map[string]*api.Step // by earlier runs
-	used      map[string]bool      // names in this run
-	busy      int                  // calls under way
-	waiting   bool                 // the one under way may suspend the job
+	idle      sync.Cond             // busy has fallen
+	sets      map[string]*api.Step  // see remember
+	numbers   map[string]stepNumber // by the name of numbered steps
+	used      map[string]bool       // names in this run
+	busy      int                   // calls under way
+	waiting   bool                  // the one under way may suspend the job
 	told      []*toldFailure
 	unguarded map[string]bool // steps whose own error the function has got
 	end       error           // replaces whatever the function returns
 	result    any             // for ResultOf
+
+	parked       int // of busy: see awaitBudget
+	isSuspending bool
 
 	hasOverlap bool // two calls were under way at once
 	fanOut     fanOut
@@ -122,8 +126,9 @@ type call struct {
 }
 
 type (
-	runKey  struct{}
-	stepKey struct{} // in the context of a step's function
+	runKey     struct{}
+	meteredKey struct{} // in the context of a metered step's function
+	stepKey    struct{} // in the context of a step's function
 )
 
 func runOf(ctx context.Context) *run {
@@ -137,7 +142,7 @@ func errNoJob(name string) error {
 
 func (a *App) newRun(queue, task, id string, s store) *run {
 	r := &run{strictness: a.strictness(a.currentName(task)), queue: queue, id: id, store: s, page: new(api.Steps), ending: make(chan struct{}, 1)}
-	r.idle.L = &r.mu
+	r.idle.L, r.usage = &r.mu, new(usage)
 	return r
 }
 
@@ -145,11 +150,7 @@ func (a *App) newRun(queue, task, id string, s store) *run {
 func (r *run) load(saved *api.Steps) {
 	r.page, r.restarts = saved, saved.Restarts
 	r.expectsSignals.Store(len(saved.Signals) > 0)
-	r.saved = map[string]*api.Step{}
-	for _, s := range slices.Concat(saved.Begun, saved.Failures, saved.Items) {
-		r.saved[s.Name] = &s
-	}
-	r.facts.load(saved)
+	r.facts.load(saved, r.cached)
 	r.status.load(saved.Status)
 }
 
@@ -179,7 +180,7 @@ func (r *run) handler(f function) client.Handler {
 func (r *run) call(ctx context.Context, f function) ([]byte, error) {
 	r.ctx = ctx
 	if route := r.app.routes[r.task]; route.Timeout != 0 {
-		r.timeout = newRunTimeout(ctx, r.strictness, route.Options, len(r.saved) > 0)
+		r.timeout = newRunTimeout(ctx, r.strictness, route.Options, len(r.facts.byStep) > 0)
 		defer r.timeout.stop()
 		r.ctx = r.timeout.ctx
 	}
@@ -224,6 +225,7 @@ func (r *run) setResult(result any) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.result = result
+	r.usage.mayHaveSpent.Store(true)
 }
 
 // withTimeout names the timeout if that has passed.
@@ -260,7 +262,7 @@ func (r *run) step(ctx context.Context, c *call, take func(*api.Step) (*api.Step
 	}
 	c.isGuarded = c.isGuarded || r.isStrict()
 	turn := replay.Call{Name: c.name, Kind: c.role}
-	if err := r.awaitTurn(ctx, c, turn); err != nil {
+	if err := r.awaitTurn(ctx, c, turn, inBranch); err != nil {
 		return nil, r.guard(ctx, c, err)
 	}
 	defer r.replay.Pass(turn)
@@ -301,18 +303,18 @@ func (r *run) step(ctx context.Context, c *call, take func(*api.Step) (*api.Step
 }
 
 // awaitTurn waits for the replay, unless begin is going to refuse the call.
-func (r *run) awaitTurn(ctx context.Context, c *call, turn replay.Call) error {
+func (r *run) awaitTurn(ctx context.Context, c *call, turn replay.Call, inBranch bool) error {
 	if ctx.Value(stepKey{}) != nil || r.endWith(nil) != nil {
 		return nil
 	}
 	if c.startsSet {
 		start := replay.Call{Name: c.name, Kind: api.CallStart}
-		if err := r.request(ctx, start); err != nil {
+		if err := r.request(ctx, start, inBranch); err != nil {
 			return err
 		}
 		r.replay.Pass(start)
 	}
-	return r.request(ctx, turn)
+	return r.request(ctx, turn, inBranch)
 }
 
 // goOn makes a call that no earlier run has answered.
@@ -362,20 +364,21 @@ func isFinal(s *api.Step) bool {
 func (r *run) begin(ctx context.Context, c *call) (*api.Step, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	r.awaitSuspension()
 	if err := cmp.Or(r.end, asMistake(wire.CheckStepName([]byte(c.name))), r.checkPlace(ctx, c)); err != nil {
 		return nil, err
 	}
 	if r.used == nil {
-		r.used, r.unguarded = map[string]bool{}, map[string]bool{}
+		r.used, r.unguarded = make(map[string]bool, len(r.facts.byStep)+1), map[string]bool{}
 	}
-	saved := r.saved[c.name]
+	saved := r.saved(c.name)
 	switch {
 	case ctx.Err() != nil && !c.isGuarded:
 		// A guarded call replays all the same. After an errgroup has cancelled
 		// ctx, the function must still learn what it has to undo.
 		return nil, context.Cause(ctx)
 	case r.used[c.name] && !c.isRepeat:
-		return nil, mistakef("mortarmq: the name %q is used twice in one run: in a loop, add a number to it", c.name)
+		return nil, mistakef("mortarmq: the name %q is used twice in one run: in a loop, add a number to it or the id of its item, or set StepOptions.Numbered", c.name)
 	case saved != nil && saved.Kind != c.kind:
 		return nil, fmt.Errorf("mortarmq: %q was saved as a %s, and is now a %s: %w", c.name, saved.Kind, c.kind, errOtherKind)
 	}
@@ -429,11 +432,11 @@ func (r *run) leave(c *call, isAnswered bool) {
 func (r *run) remember(set *api.Step) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.saved == nil {
-		r.saved = map[string]*api.Step{}
-	}
-	r.saved[set.Name] = set
+	r.sets = withEntry(r.sets, set.Name, set)
 }
+
+// saved returns the step of a name, or nil. The caller holds mu.
+func (r *run) saved(name string) *api.Step { return cmp.Or(r.sets[name], r.facts.byStep[name].step) }
 
 // resetFailures follows the broker, which does so for each new step.
 func (r *run) resetFailures() {
@@ -514,6 +517,10 @@ func (r *run) change(ctx context.Context, req request) (none workflow.Outcome, _
 	switch req.Action {
 	case wire.WorkflowWaitTime, wire.WorkflowWaitSignal, wire.WorkflowWaitSet, wire.WorkflowWaitFirst, wire.WorkflowRestart:
 		req.Log = r.log.flush() // no ack follows a suspension
+	case wire.WorkflowMeter:
+		if !req.Hold {
+			req.Log = r.log.flush()
+		}
 	default:
 	}
 	for waited := time.Duration(0); ; waited += roomPause {

@@ -219,7 +219,7 @@ func children(ctx context.Context, set, state string) iter.Seq2[api.Child, error
 			yield(*child, nil)
 			return
 		}
-		for child, err := range readChildren(ctx, r.store, set, state) {
+		for child, err := range readChildren(ctx, r.childrenPage, set, state) {
 			if err != nil {
 				err = r.endWith(err)
 			}
@@ -235,7 +235,7 @@ func children(ctx context.Context, set, state string) iter.Seq2[api.Child, error
 func (r *run) savedChild(set string) *api.Child {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if step := r.saved[set]; step != nil {
+	if step := r.saved(set); step != nil {
 		return step.Child
 	}
 	return nil

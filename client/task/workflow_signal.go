@@ -99,11 +99,14 @@ func describeRenamedSignal(wait, was, is string) string {
 func decodeSignal(ctx context.Context, signal string, wait *api.Step, into pointer) error {
 	r := runOf(ctx)
 	r.hasTakenSignal.Store(true)
-	recorded := r.facts.byStep[wait.Name]
-	if err := r.verifyReceived(signalNote, wait.Name, cmp.Or(recorded.Signals[signal], recorded.Type), wait.Value, typeAt(into)); err != nil {
+	recorded := r.facts.of(wait.Name)
+	text := func() []byte { return wait.Value }
+	if err := r.verifyReceived(signalNote, wait.Name, cmp.Or(recorded.Signals[signal], recorded.Type), text, typeAt(into)); err != nil {
 		return err
 	}
-	err := decodeValue(r.strictness, signalPlace(signal), "the value of signal "+signal, wait.Value, into)
+	err := r.decodeOnce(wait.Name, 0, into, func() error {
+		return decodeValue(r.strictness, signalPlace(signal), "the value of signal "+signal, wait.Value, into)
+	})
 	if err = r.misfit(err); err != nil {
 		err = r.endIfStrict(fmt.Errorf("%w; to wait again, retry the dead job with --from-step %s", err, shellword.Quote(wait.Name)))
 	}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strconv"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
@@ -18,7 +19,7 @@ import (
 )
 
 // Step calls f until it has succeeded once, and saves its value as up to
-// 512 KiB of JSON. Later runs of the job get that value without a call. f runs
+// 4 MiB of JSON. Later runs of the job get that value without a call. f runs
 // again if the worker dies before the value is saved, so give other systems
 // StepKey.
 //
@@ -52,6 +53,16 @@ type StepOptions struct {
 	// and so can a restore, a promotion or a reset that loses the record. It
 	// needs an edition or CheckReplay, and a broker with format version 9.
 	AtMostOnce bool
+	// Numbered saves the steps of one name as "name#1", "name#2" and so on, for
+	// a loop whose order is the same in each run. Two of them that run at the
+	// same time make the job dead. Goroutines that take turns also need names
+	// of their own, but the library cannot see that mistake.
+	Numbered bool
+	// Metered keeps the step from starting while the job's key or queue is in
+	// debt, or the key is paused: see ReportCost. Once no other step runs, the
+	// job waits without a worker and loses no attempt, and the step returns
+	// ErrSuspended. It needs a broker with format version 9.
+	Metered bool
 }
 
 func (o *StepOptions) validate() error {
@@ -115,14 +126,24 @@ func runStep(ctx context.Context, name string, opt *StepOptions, into pointer, t
 	if r == nil {
 		return errNoJob(name)
 	}
+	if opt != nil && opt.Numbered && ctx.Value(stepKey{}) == nil {
+		number, ok := r.takeNumber(name)
+		if !ok {
+			return r.endWith(r.refuseParallel(name))
+		}
+		defer r.returnNumber(name)
+		name += "#" + strconv.Itoa(number)
+	}
 	s := &stepCall{run: r, hasOptions: opt != nil, f: f, into: into}
 	s.call = call{name: name, kind: api.StepValue, role: api.CallStep, neverWaits: true, isGuarded: s.hasOptions || r.isStrict(), read: s.decode}
 	s.isReplay = func(saved *api.Step) bool { return s.isGuarded && saved.State == api.StepFailed }
 	if s.hasOptions {
 		s.opt = *opt
+	}
+	if s.opt.Input != nil {
 		s.facts.Args, s.callee = r.digest(opt.Input), fmt.Sprintf("%p", typed)
 	}
-	recorded := r.facts.byStep[name]
+	recorded := r.facts.of(name)
 	s.facts.Once = s.opt.AtMostOnce || recorded.Once
 	s.facts.OutcomeUnknown = recorded.OutcomeUnknown
 	s.isGuarded = s.isGuarded || s.facts.Once
@@ -144,15 +165,47 @@ func runStep(ctx context.Context, name string, opt *StepOptions, into pointer, t
 	return cmp.Or[error](r.tellFailure(failure, step, s.cause), failure)
 }
 
+// stepNumber counts the numbered steps of one name.
+type stepNumber struct {
+	last      int
+	isRunning bool
+}
+
+// takeNumber fails until the previous step has returned its number.
+func (r *run) takeNumber(name string) (number int, ok bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	previous := r.numbers[name]
+	r.numbers = withEntry(r.numbers, name, stepNumber{previous.last + 1, true})
+	return previous.last + 1, !previous.isRunning
+}
+
+func (r *run) returnNumber(name string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.numbers[name] = stepNumber{last: r.numbers[name].last}
+}
+
+func (r *run) refuseParallel(name string) error {
+	err := client.Reject(mistakef("mortarmq: two numbered steps %q run at the same time, so a replay could swap their results: "+
+		"give each branch a name of its own, such as one with its item's id", name))
+	if r.replay.IsReplaying() {
+		return r.misfit(err)
+	}
+	return err
+}
+
 func (s *stepCall) decode(step *api.Step) error {
 	r := s.run
 	if step.State != api.StepDone {
 		return nil
 	}
-	if err := r.verifyType(s.name, r.facts.byStep[s.name].Type, typeAt(s.into)); err != nil {
+	if err := r.verifyType(s.name, r.facts.of(s.name).Type, typeAt(s.into)); err != nil {
 		return err
 	}
-	err := r.misfit(decodeValue(r.strictness, stepPlace(s.name), "the value of step "+s.name, step.Value, s.into))
+	err := r.decodeOnce(s.name, 0, s.into, func() error {
+		return r.misfit(decodeValue(r.strictness, stepPlace(s.name), "the value of step "+s.name, step.Value, s.into))
+	})
 	if err != nil && s.isGuarded {
 		return r.endWith(err)
 	}
@@ -167,6 +220,12 @@ func (s *stepCall) attempt(ctx context.Context, saved *api.Step) (*api.Step, err
 	}
 	if saved != nil && s.facts.Once {
 		return s.refuseRepeat(ctx, saved)
+	}
+	if s.opt.Metered {
+		if err := r.awaitBudget(ctx, s.name); err != nil {
+			return nil, err
+		}
+		ctx = context.WithValue(ctx, meteredKey{}, true)
 	}
 	if saved == nil && (s.facts.Once || r.recordsStarts) {
 		if _, err := r.send(ctx, request{Action: wire.WorkflowBeginStep, Name: s.name, Facts: r.encodeFacts(&s.call)}); err != nil {
@@ -220,6 +279,9 @@ func (s *stepCall) invoke(ctx context.Context) (value pointer) {
 	endStep()
 	s.took = time.Since(began)
 	s.hasTimedOut = s.opt.Timeout > 0 && s.took >= s.opt.Timeout
+	if s.hasTimedOut || s.cause == nil && s.opt.Metered || isPanic(s.cause) {
+		r.usage.mayHaveSpent.Store(true)
+	}
 	if s.cause == nil && ctx.Err() != nil {
 		r.warnOfInterruption(ctx, stepPlace(s.name))
 	}
@@ -232,8 +294,12 @@ func (s *stepCall) invoke(ctx context.Context) (value pointer) {
 func (s *stepCall) save(ctx context.Context, value pointer) (*api.Step, error) {
 	r := s.run
 	text, err := encode(r.strictness, stepPlace(s.name), roundtrip.Marshal, value)
-	err = cmp.Or(err, checkSize(text, wire.MaxLargeValue))
+	if err != nil {
+		err = fmt.Errorf("%w; or wrap the value in a type with MarshalJSON and UnmarshalJSON", err)
+	}
+	err = cmp.Or(err, checkSize(text, r.valueLimit(ctx, text)))
 	if err != nil { // a retry would only repeat the step's effect
+		r.usage.mayHaveSpent.Store(true)
 		return nil, r.endWith(client.Reject(fmt.Errorf("step %q has run, but its value cannot be saved: %w", s.name, err)))
 	}
 	s.facts.Type = r.recordType(typeAt(value))

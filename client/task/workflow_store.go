@@ -31,11 +31,13 @@ type reader interface {
 	children(ctx context.Context, set, state, after string) (api.Children, error)
 }
 
+type childrenReader func(ctx context.Context, set, state, after string) (api.Children, error)
+
 // readChildren yields those of a set. An error is the last.
-func readChildren(ctx context.Context, job reader, set, state string) iter.Seq2[api.Child, error] {
+func readChildren(ctx context.Context, read childrenReader, set, state string) iter.Seq2[api.Child, error] {
 	return func(yield func(api.Child, error) bool) {
 		for after := "0"; after != ""; {
-			page, err := job.children(ctx, set, state, after)
+			page, err := read(ctx, set, state, after)
 			if err != nil {
 				yield(api.Child{}, err)
 				return
@@ -91,7 +93,7 @@ func (b brokerStore) change(running context.Context, req request) workflow.Outco
 }
 
 func (b brokerStore) untakenSignals(ctx context.Context) int {
-	steps, _ := b.readSteps(ctx, "cut", "1")
+	steps, _ := b.readSteps(ctx, "", "cut", "1")
 	return len(slices.DeleteFunc(steps.Signals, func(s api.PendingSignal) bool { return s.Unasked })) // Ask reports those
 }
 
@@ -117,16 +119,25 @@ func (b brokerReader) children(ctx context.Context, set, state, after string) (a
 	return endpoint.Call(ctx, unexported.Of(b.app.c), endpoint.Children, args)
 }
 
-func (b brokerReader) steps(ctx context.Context) (api.Steps, error) { return b.readSteps(ctx) }
+func (b brokerReader) steps(ctx context.Context) (api.Steps, error) { return b.readSteps(ctx, "") }
 
-func (b brokerReader) readSteps(ctx context.Context, params ...string) (all api.Steps, err error) {
+// readSteps returns all pages as one. With the CacheToken of an earlier read,
+// that may be incremental.
+func (b brokerReader) readSteps(ctx context.Context, token string, params ...string) (all api.Steps, err error) {
 	read := func(after string) (api.Steps, error) {
-		return endpoint.Call(ctx, unexported.Of(b.app.c), endpoint.Steps, endpoint.At(b.queue, b.id).With("after", after).With(params...))
+		args := endpoint.At(b.queue, b.id).With("after", after).With(params...)
+		if token != "" && (after == "0" || all.Incremental) {
+			args = args.With("cached", token)
+		}
+		return endpoint.Call(ctx, unexported.Of(b.app.c), endpoint.Steps, args)
 	}
 	all, err = read("0")
 	for err == nil && all.Next != "" {
 		var page api.Steps
 		page, err = read(all.Next)
+		if err == nil && page.Incremental != all.Incremental {
+			return b.readSteps(ctx, "", params...)
+		}
 		all.Items = append(all.Items, page.Items...)
 		all.Failures = append(all.Failures, page.Failures...)
 		all.Begun = append(all.Begun, page.Begun...)

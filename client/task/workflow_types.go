@@ -47,32 +47,37 @@ func (r *run) verifyType(step, recorded string, t reflect.Type) error {
 // verifyReceived is verifyType for a value that another program has written: a
 // signal, a child's result or the arguments. The type that first read it
 // counts. expected is the facts.Type with which the job began to wait for it.
-func (r *run) verifyReceived(kind, step, expected string, text []byte, t reflect.Type) error {
+func (r *run) verifyReceived(kind, step, expected string, text func() []byte, t reflect.Type) error {
 	if !r.rules.has(RuleStableValues) {
 		return nil
 	}
-	var first facts
 	if note := r.facts.stored[kind+step]; note != nil {
-		_ = json.Unmarshal(note, &first) // as in factBook.load
+		if string(note) == typeNote(fingerprint.FieldsOf(t).Digest) {
+			return nil
+		}
+		var first facts
+		_ = json.Unmarshal(note, &first) // as in parseFacts
 		return r.verifyType(step, first.Type, t)
 	}
 	// The writer may have had either type, so only here the value has a say.
 	if r.findRename(expected, t) != "" {
-		losses, _ := roundtrip.Unmarshal(text, reflect.New(t).Interface()) // the caller gets that error itself
+		losses, _ := roundtrip.Unmarshal(text(), reflect.New(t).Interface()) // the caller gets that error itself
 		if len(losses) > 0 && losses[0].IsUnknownField {
 			return r.verifyType(step, expected, t)
 		}
 	}
 	if digest := r.recordType(t); digest != "" {
-		r.facts.note(kind+step, json.RawMessage(`{"type":"`+digest+`"}`))
+		r.facts.note(kind+step, json.RawMessage(typeNote(digest)))
 	}
 	return nil
 }
+
+func typeNote(digest string) string { return `{"type":"` + digest + `"}` }
 
 // verifyArguments precedes the task's function. r may be nil.
 func (r *run) verifyArguments(t reflect.Type) error {
 	if r == nil {
 		return nil
 	}
-	return r.verifyReceived(argumentsNote, argumentsStep, "", r.args, t)
+	return r.verifyReceived(argumentsNote, argumentsStep, "", func() []byte { return r.args }, t)
 }

@@ -156,11 +156,11 @@ a cancel goes down the tree:
 
 a child whose result is too large is dead at once:
   tasks:
-    part: {attempts: 3, do: [effect: part, value: $bytes524289]}
+    part: {attempts: 3, do: [effect: part, value: $bytes4194305]}
     order: {do: [{call: one, task: part}]}
   events:
     - publish: order
-    - {expect: dead, error: child 0.* is dead.*524288}
+    - {expect: dead, error: child 0.* is dead.*4194304}
     - effects: [part]
 
 a child has no unique and no id:

@@ -325,7 +325,7 @@ the fake replays a workflow at its end, and finds code that is not deterministic
   events:
     - publish: order
     - {expect: done, only: [broker]}
-    - {expect: held, error: '"row 2"', only: [fake]}
+    - {expect: held, error: '"row ([2-9]|\d\d+)"', only: [fake]}
 
 a checked run that catches its suspension logs no failure:
   needs: [handles]

@@ -165,7 +165,7 @@ a chunk that is too large is not retried:
   needs: [retries]
   edition: "0.8"
   tasks:
-    chat: {attempts: 3, do: [{step: answer, do: [effect: model, write: $bytes70000]}]}
+    chat: {attempts: 3, do: [{step: answer, do: [effect: model, write: $bytes1048577]}]}
   events:
     - publish: chat
     - {expect: dead, error: chunk}

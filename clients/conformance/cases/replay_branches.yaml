@@ -26,7 +26,7 @@ a replay returns saved calls in the order in which they ended:
     order:
       do:
         - together:
-            - list: [{step: slow, do: [sleep: 250]}, {effect: slow, if: {run: 2}}]
+            - list: [{step: slow, do: [sleep: 250]}, sleep: 15, {effect: slow, if: {run: 2}}]
             - list: [sleep: 20, step: quick, {effect: quick, if: {run: 2}}]
         - {wait: pause, duration: 200ms}
   events:

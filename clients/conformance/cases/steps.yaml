@@ -197,26 +197,26 @@ a function that is called in place has no job to suspend:
     - {call_in_place: stepping, except: [go]}
     - {effects: [charge], except: [go]}
 
-a value may have 512 KiB:
+a value may have 4 MiB:
   tasks:
-    order: {do: [{step: report, do: [value: $bytes524288]}]}
+    order: {do: [{step: report, do: [value: $bytes4194304]}]}
   events:
     - publish: order
-    - {expect: done, result: $bytes524288}
+    - {expect: done, result: $bytes4194304}
 
 a larger value ends the job, even if the error is caught:
   tasks:
     order:
       attempts: 3
       do:
-        - catch: [{step: report, do: [effect: report, value: $bytes524289]}]
+        - catch: [{step: report, do: [effect: report, value: $bytes4194305]}]
         - catch: [{step: send, do: [effect: send]}]
   events:
     - publish: order
-    - {expect: dead, error: report.* 524289 bytes}
+    - {expect: dead, error: report.* 4194305 bytes}
     - effects: [report]
 
-all values may have 8 MiB, and a replay finds each:
+all values may have 32 MiB, and a replay finds each:
   strict: true
   large: true
   tasks:
@@ -225,11 +225,11 @@ all values may have 8 MiB, and a replay finds each:
       do:
         - repeat: 20
           do:
-            - {step: page $i, do: [effect: page, value: $bytes520000]}
+            - {step: page $i, do: [effect: page, value: $bytes2080000]}
             - {wait: pause, duration: 10ms, if: {i: 14}}
   events:
     - publish: order
-    - {expect: dead, error: 8 MiB|8388608}
+    - {expect: dead, error: 32 MiB|33554432}
     - counts: {page: 17}
 
 a workflow may have 1024 steps:

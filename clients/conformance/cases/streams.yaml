@@ -18,14 +18,14 @@ a job that writes nothing has only an end:
     - expect: done
     - {stream: [], state: done}
 
-a chunk may have 64 KiB:
+a chunk may have 1 MiB:
   needs: [handles]
   tasks:
-    chat: {do: [{repeat: 5, do: [write: $bytes65536]}, write: $bytes65537]}
+    chat: {do: [{repeat: 5, do: [write: $bytes1048576]}, write: $bytes1048577]}
   events:
     - publish: chat
-    - {expect: dead, error: '65536|64 KiB'}
-    - stream: [$bytes65536, $bytes65536, $bytes65536, $bytes65536, $bytes65536]
+    - {expect: dead, error: '1048576|1 MiB'}
+    - stream: [$bytes1048576, $bytes1048576, $bytes1048576, $bytes1048576, $bytes1048576]
 
 a retry takes back the chunks of its job:
   needs: [handles, retries]

@@ -269,12 +269,12 @@ a number as text:
     - {expect: done, result: 17, only: [python]}
     - {expect: dead, error: argument, except: [python]}
 
-a result may have 512 KiB:
+a result may have 4 MiB:
   tasks:
-    report: {do: [value: $bytes524288]}
+    report: {do: [value: $bytes4194304]}
   events:
     - publish: report
-    - {expect: done, result: $bytes524288}
+    - {expect: done, result: $bytes4194304}
 
 middleware wraps each publish and each attempt:
   needs: [middleware]

@@ -131,10 +131,10 @@ a single task may be strict, and its parent gets the refusal:
 a strict task with a result above the limit is dead, and is not repeated:
   strict: true
   tasks: &large
-    report: {attempts: 3, do: [effect: report, value: $bytes524289]}
+    report: {attempts: 3, do: [effect: report, value: $bytes4194305]}
   events:
     - publish: report
-    - {expect: dead, error: result.*524288}
+    - {expect: dead, error: result.*4194304}
     - effects: [report]
 
 another task is told of a result above the limit, and is not repeated:
@@ -144,7 +144,7 @@ another task is told of a result above the limit, and is not repeated:
     # Python and TypeScript drop it, and log that. TypeScript's fake fails the test.
     - {expect: done, only: [python, typescript broker]}
     - {expect: dead, only: [go, typescript fake]}
-    - {logged: "524288", times: 1, only: [python, broker]}
+    - {logged: "4194304", times: 1, only: [python, broker]}
     - effects: [report]
 
 a fake tells any task of an option that the broker refuses:

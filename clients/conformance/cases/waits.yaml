@@ -58,14 +58,14 @@ a signal without a value:
     - {expect: done, result: true, only: [python]}
     - {expect: done, result: null, except: [python]}
 
-a signal may have 64 KiB:
+a signal may have 4 MiB:
   strict: true
   tasks:
     order: {do: [wait_for_signal: paid, value: taken]}
   events:
     - publish: order
-    - {signal: paid, value: $bytes65537, refused: 65536|64 KiB}
-    - {signal: paid, value: $bytes65000}
+    - {signal: paid, value: $bytes4194305, refused: 4194304|4 MiB}
+    - {signal: paid, value: $bytes4194304}
     - {expect: done, result: taken}
 
 a done or cancelled job refuses signals:

@@ -34,7 +34,8 @@ func (c Call) Suspends() bool { return c.Kind == api.CallWait || c.Kind == api.C
 
 // Steps returns all that a page has: the saved ones, and then those whose
 // function has failed or only begun.
-func Steps(page *api.Steps) (steps []*api.Step) {
+func Steps(page *api.Steps) []*api.Step {
+	steps := make([]*api.Step, 0, len(page.Items)+len(page.Failures)+len(page.Begun))
 	for _, list := range [...][]api.Step{page.Items, page.Failures, page.Begun} {
 		for i := range list {
 			steps = append(steps, &list[i])

@@ -17,10 +17,10 @@ type Options struct {
 	Checks  bool
 	Retired []string      // patches
 	Timeout time.Duration // of the run, or 0
-	// Only a Sequencer needs these. Stamps has one for each saved step, by
-	// name.
+	// Only a Sequencer needs these. Stamps has one for each saved step, in the
+	// order of Steps.
 	Clock      *Clock
-	Stamps     map[string]Stamp
+	Stamps     []*Stamp
 	WasSkipped func(Call) bool // by an earlier run: see Sequencer.Skipped
 	Arguments  []byte          // of the job
 	OnHaste    func()          // a step returns early, because pacing has taken too long
@@ -31,8 +31,8 @@ type Options struct {
 type Engine interface {
 	// Request waits until the call may return what is saved, or may proceed. It
 	// fails with a *Divergence, with the error of Stop, or because ctx of an
-	// unfinished call is cancelled.
-	Request(ctx context.Context, c Call) error
+	// unfinished call is cancelled. inBranch is from InBranch, which is slow.
+	Request(ctx context.Context, c Call, inBranch bool) error
 	// Pass follows a successful Request, just before the call returns.
 	Pass(c Call)
 	// Stop fails the calls that wait, and all later ones.

@@ -116,13 +116,13 @@ func NewSequencer(page *api.Steps, opt Options) *Sequencer {
 }
 
 // Request implements Engine.
-func (s *Sequencer) Request(ctx context.Context, c Call) error {
+func (s *Sequencer) Request(ctx context.Context, c Call, inBranch bool) error {
 	s.mu.Lock()
 	if s.stopped != nil || s.isOpen.Load() && len(s.skipped) == 0 && !s.isProbe {
 		defer s.mu.Unlock()
 		return s.stopped
 	}
-	w := s.markRequested(ctx, c)
+	w := s.markRequested(ctx, c, inBranch)
 	// A cancelled call is about to fail, as it may have in the last run. The
 	// cancel of a finished child does nothing, so no run has recorded it.
 	result := s.byCall[Call{c.Name, api.CallResult}]
@@ -152,8 +152,8 @@ func (s *Sequencer) Request(ctx context.Context, c Call) error {
 
 // markRequested returns the waiter of a call. The caller holds mu, as for all
 // unexported methods.
-func (s *Sequencer) markRequested(ctx context.Context, c Call) *waiter {
-	w := &waiter{Call: c, ctx: ctx, saved: s.byCall[c], inBranch: InBranch(), suspectsAfter: open, suspectsBranchAfter: open, verdict: make(chan error, 1)}
+func (s *Sequencer) markRequested(ctx context.Context, c Call, inBranch bool) *waiter {
+	w := &waiter{Call: c, ctx: ctx, saved: s.byCall[c], inBranch: inBranch, suspectsAfter: open, suspectsBranchAfter: open, verdict: make(chan error, 1)}
 	w.since, w.after = time.Now(), s.returned
 	s.isShuffled = s.isShuffled || w.inBranch && w.saved != nil && w.saved.after > w.after
 	s.noteOvertaken(w)
@@ -161,8 +161,7 @@ func (s *Sequencer) markRequested(ctx context.Context, c Call) *waiter {
 	s.requested = append(s.requested, c)
 	s.lastEvent = w.since
 	s.hasBranches = s.hasBranches || w.inBranch
-	isRequested := func(other *Span) bool { return other == w.saved }
-	s.missing, s.skipped = slices.DeleteFunc(s.missing, isRequested), slices.DeleteFunc(s.skipped, isRequested)
+	s.missing, s.skipped = without(s.missing, w.saved), without(s.skipped, w.saved)
 	if w.saved != nil && !s.isOpen.Load() {
 		s.asked++
 	}
@@ -172,6 +171,16 @@ func (s *Sequencer) markRequested(ctx context.Context, c Call) *waiter {
 		w.suspectsBranchAfter = s.returnedToMain
 	}
 	return w
+}
+
+// without removes a call, which is usually among the first.
+func without(calls []*Span, c *Span) []*Span {
+	i := slices.Index(calls, c)
+	if i < 0 {
+		return calls
+	}
+	copy(calls[1:], calls[:i])
+	return calls[1:]
 }
 
 // noteOvertaken finds a call that once followed directly on a return. Now it

@@ -22,7 +22,7 @@ const (
 // lost a race that it had won.
 func (s *Sequencer) noteOverdue(w *waiter) {
 	hasStamp := w.saved != nil && w.Kind != api.CallResult && w.Kind != api.CallCancel
-	if hasStamp && w.since.Sub(s.lastReturn) > w.saved.delay+paceMargin {
+	if hasStamp && w.saved.after <= w.after && w.since.Sub(s.lastReturn) > w.saved.delay+paceMargin {
 		s.paceBefore(w.saved)
 	}
 }

@@ -40,12 +40,15 @@ func newTimeline(page *api.Steps, opt *Options) *Timeline {
 	if len(steps) == 0 {
 		return t
 	}
-	t.byCall = make(map[Call]*Span, len(steps))
 	for _, c := range cmp.Or(page.Place, new(api.ReplayPlace)).Calls {
 		t.place = append(t.place, Call{c.Name, c.Call})
 	}
-	for _, step := range steps {
-		t.addStep(step, opt.Stamps[step.Name])
+	for i, step := range steps {
+		t.addStep(step, opt.Stamps[i])
+	}
+	t.byCall = make(map[Call]*Span, len(t.recorded))
+	for _, s := range t.recorded {
+		t.byCall[s.Call] = s
 	}
 	t.spans = slices.DeleteFunc(slices.Clone(t.recorded), func(s *Span) bool {
 		// These may lie behind a step that an operator's retry has forgotten.
@@ -58,7 +61,7 @@ func newTimeline(page *api.Steps, opt *Options) *Timeline {
 	return t
 }
 
-func (t *Timeline) addStep(step *api.Step, stamp Stamp) {
+func (t *Timeline) addStep(step *api.Step, stamp *Stamp) {
 	s := Span{
 		Call: Call{step.Name, api.CallWait}, after: *stamp.After, order: open, resumed: stamp.Resumed,
 		isLate: stamp.DelayMs > 0, delay: time.Duration(stamp.DelayMs) * time.Millisecond, isParallel: stamp.Parallel,
@@ -107,7 +110,6 @@ func (t *Timeline) addSet(set *api.Step, s Span) {
 func (t *Timeline) add(s Span) {
 	s.isRequired = s.isRequired || slices.Contains(t.place, s.Call)
 	t.recorded = append(t.recorded, &s)
-	t.byCall[s.Call] = &s
 }
 
 func (t *Timeline) findOverlaps() {

@@ -124,7 +124,8 @@ func TestUnmarshal(t *testing.T) {
 }
 
 // Goal: for any type and value, a loss is reported if and only if the reader
-// gets something else. -rapid.seed repeats a failure.
+// gets something else. A Copy equals what it has got. -rapid.seed repeats a
+// failure.
 func TestEqualOrTold(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		sent := reflect.New(drawType(t, 3))
@@ -140,6 +141,10 @@ func TestEqualOrTold(t *testing.T) {
 				before, after := content(sent.Elem(), false), content(got.Elem(), false)
 				if isEqual := err == nil && before == after; isEqual != (loss == nil) {
 					t.Fatalf("%v\nsent %s\n  as %s\n got %s, %v\nloss %v", sent.Type().Elem(), before, text, after, err, loss)
+				}
+				twin := reflect.New(sent.Type().Elem())
+				if _, ok := Copy(twin.Elem(), got.Elem()); ok && !reflect.DeepEqual(twin.Interface(), got.Interface()) {
+					t.Fatalf("the copy of %s is %s", after, content(twin.Elem(), false))
 				}
 				if rounded := findRounded(text, got.Elem()); loss == nil && rounded != nil {
 					t.Fatalf("the reader of %s gets a false alarm: %v", text, rounded)

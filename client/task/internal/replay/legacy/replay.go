@@ -101,11 +101,11 @@ func (r *Replay) HasBranches() bool {
 // Request waits until the call may return what is saved, or may go on. Pass
 // must follow, unless it fails: with a *Divergence, with the error of Stop, or
 // because ctx of a new call is cancelled.
-func (r *Replay) Request(ctx context.Context, c replay.Call) error {
+func (r *Replay) Request(ctx context.Context, c replay.Call, inBranch bool) error {
 	if r.isOpen.Load() && !r.HasMissed() {
 		return nil
 	}
-	w := &waiter{Call: c, saved: r.byCall[c], inBranch: replay.InBranch()}
+	w := &waiter{Call: c, saved: r.byCall[c], inBranch: inBranch}
 	if w.isNew() && r.search != nil {
 		r.mu.Lock()
 		r.timing.noteNew(c)
