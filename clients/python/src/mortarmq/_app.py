@@ -14,6 +14,7 @@ from typing_extensions import Unpack
 from ._async import AsyncAppQueue, AsyncQueue
 from ._durations import Duration, duration, seconds
 from ._edition import UNSET, Rule, check_switch, resolve
+from ._limits import REPLAY_CACHE_BYTES
 from ._loop import block_on, wait_for_courier
 from ._registry import Registry
 from ._simulation.plan import Fault
@@ -28,7 +29,7 @@ from ._tasks.task import AsyncTask, Task
 from ._testing.broker import FakeBroker
 from ._testing.recorder import Recorder
 from ._transport.http import ClientOptions, hide_token
-from ._values import IfSupported
+from ._values import IfSupported, whole_number
 from ._worker.capture import Capture
 from ._worker.lifespan import ProcessHook, check_hook
 from ._worker.worker import Worker, WorkerOptions
@@ -95,6 +96,8 @@ class App:
         capture_logs: A level such as "info", from which on the application's own log records enter
             the history.
         defaults: Options for all its tasks. A task's own option replaces the default.
+        replay_cache_bytes: How much each worker process keeps of the saved calls of recent
+            workflows, so that a wake fetches only new ones. The default is 64 MiB, and 0 is none.
         **options: The token, TLS and the timeout: see `ClientOptions`.
     """
 
@@ -114,6 +117,7 @@ class App:
         version: str | None = None,
         capture_logs: str | None = None,
         defaults: TaskDefaults | None = None,
+        replay_cache_bytes: int = REPLAY_CACHE_BYTES,
         **options: Unpack[ClientOptions],
     ) -> None:
         hide_token(options)
@@ -129,6 +133,9 @@ class App:
         self._registry = self._registry_class(self)
         self._registry.connection.strictness = Strictness(rules=rules)
         self._registry.connection.version = _check_version(version)
+        if (cache_bytes := whole_number(replay_cache_bytes, 0, sys.maxsize)) is None:
+            raise ValueError(f"replay_cache_bytes is a number from 0, not {replay_cache_bytes!r}")
+        self._registry.connection.replay_cache_bytes = cache_bytes
         if history is not None:
             self._registry.history = _history_setting(history)
         if history_steps or (history is not None and "history_steps" in rules):

@@ -16,6 +16,8 @@ CHUNK_BYTES_MAX = 1 << 20
 OLD_VALUE_BYTES_MAX = 512 << 10
 #: Of a status. Before format 9 also of a signal or a chunk, and before format 7 of all values.
 SMALL_VALUE_BYTES_MAX = 64 << 10
+#: The default size of a worker's cache of saved calls.
+REPLAY_CACHE_BYTES = 64 << 20
 
 _DELAY_MAX = "400d"
 _RANGES = {

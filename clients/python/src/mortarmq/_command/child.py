@@ -98,12 +98,11 @@ class _Child:
         self._io_loop = io_loop()
         self._home = home
         self._max_memory = max_memory
-        backend = app.connection.backend()
         self._main = main
         self._timeouts = {str(name): float(limit) for name, limit in app.timeouts().items()}
         route, in_thread = (main.route, main.post) if main else (app.route, None)
         self._runner = LocalRunner(
-            backend, route, concurrency, self._loop, home, self._done, in_thread
+            app.connection, route, concurrency, self._loop, home, self._done, in_thread
         )
         self._link = Link(self._take, self._exit)
         self._jobs: dict[HeldJob, _Reported] = {}

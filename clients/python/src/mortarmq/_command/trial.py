@@ -12,7 +12,8 @@ from typing import NamedTuple
 from .._errors import NotFoundError
 from .._job import Diverged
 from .._loop import Reply
-from .._queues.held import HeldJob, Saved
+from .._queues.held import HeldJob
+from .._queues.saved import Saved
 from .._queues.timeout import Timeout
 from .._registry import Registry
 from .._transport.http import segment

@@ -12,6 +12,7 @@ from typing_extensions import Unpack
 
 from .._errors import NotFoundError
 from .._host import PerProcess
+from .._limits import REPLAY_CACHE_BYTES
 from .._loop import Reply, note
 from .._strict import Strictness
 from .._transport.http import ClientOptions
@@ -44,6 +45,7 @@ class Connection:
         self._warned: set[tuple[str, str]] = set()
         #: The application's, which its workers report.
         self.version: str | None = None
+        self.replay_cache_bytes = REPLAY_CACHE_BYTES
         #: Returns those of the App that has this client.
         self.declared_queues: Callable[[], list[str]] = list
 

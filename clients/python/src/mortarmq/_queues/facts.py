@@ -6,7 +6,10 @@ costs no request, because the next call that stores facts carries it.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from .._values import JSON, to_json
+from .saved import Saved
 
 # The broker takes 256 KiB of facts. The rest is for the call's own, and for its older notes.
 _NOTES_BYTES_MAX = 96 << 10
@@ -25,16 +28,24 @@ def merged(old: JSON, new: JSON) -> JSON:
     return both
 
 
+def _notes_of(step: JSON) -> Iterator[tuple[str, JSON]]:
+    if notes := facts_of(step).get("notes"):
+        yield step["name"], notes
+
+
 class Notes:
     """The notes of a workflow: those that are stored, and those that wait for a call."""
 
-    def __init__(self, steps: dict[str, JSON], has_proceeded: bool) -> None:
+    def __init__(self, saved: Saved) -> None:
         self._known: JSON = {}
         self._unsent: JSON = {}
-        for step in steps.values():
-            if notes := facts_of(step).get("notes"):
-                self._known = merged(self._known, notes)
-        self._has_proceeded = has_proceeded
+        for notes in saved.index(_notes_of).values():
+            older = {key: self._known[key] for key in notes if key in self._known}
+            self._known |= merged(older, notes) if older else notes
+        self._has_proceeded = saved.proceed
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(list(self._known))
 
     def __contains__(self, key: str) -> bool:
         return key in self._known
@@ -61,7 +72,7 @@ class Notes:
         """Move the waiting notes into the facts of a request, and return its field."""
         for key in list(self._unsent):
             notes = facts.get("notes", {})
-            if len(to_json(notes).encode()) > _NOTES_BYTES_MAX:
+            if notes and len(to_json(notes).encode()) > _NOTES_BYTES_MAX:
                 break
             if note := self._unsent.pop(key, None):  # threads may race
                 facts["notes"] = notes | {key: note}

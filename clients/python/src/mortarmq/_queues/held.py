@@ -8,7 +8,6 @@ from collections import deque
 from collections.abc import Callable, Container, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from contextvars import ContextVar
-from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Any, Literal, TypeAlias
 
@@ -20,41 +19,14 @@ from .._values import JSON
 from .backend import Backend
 from .facts import Notes
 from .log import RunLog
+from .saved import Saved
 from .timeout import Timeout
 from .writer import StreamWriter
 
 CancelReason: TypeAlias = Literal["cancelled", "lease lost", "shutdown", "timeout"]
 
-_DOUBLINGS_MAX = 10
-
 #: The job of the task whose function is running.
 running_task: ContextVar[HeldJob | None] = ContextVar("mortarmq_task", default=None)
-
-
-@dataclass
-class Saved:
-    """What earlier runs have recorded."""
-
-    steps: dict[str, JSON] = field(default_factory=dict)
-    status: dict[str, JSON] = field(default_factory=dict)
-    restarts: int = 0
-    #: Those of the last restart.
-    arguments: bytes | None = None
-    #: The untaken ones.
-    signals: list[JSON] = field(default_factory=list)
-    #: The calls at which the last run stopped. It is None if the broker keeps no place.
-    place: list[JSON] | None = None
-    patches: list[JSON] = field(default_factory=list)
-    #: An operator has let the job go on under new code.
-    proceed: bool = False
-    #: How often in a row it has been held.
-    holds: int = 0
-    #: A retry from a step has forgotten some.
-    has_forgotten: bool = False
-
-    @property
-    def patience_factor(self) -> int:
-        return 1 << min(self.holds, _DOUBLINGS_MAX)
 
 
 class HeldJob:
@@ -165,7 +137,7 @@ class HeldJob:
     @property
     def notes(self) -> Notes:
         if self._notes is None:
-            vars(self).setdefault("_notes", Notes(self.saved.steps, self.saved.proceed))
+            vars(self).setdefault("_notes", Notes(self.saved))
         assert self._notes is not None
         return self._notes
 

@@ -40,6 +40,9 @@ from .secret import Secret, drop_frames
 T = TypeVar("T")
 R = TypeVar("R")
 
+#: Only workers with it get jobs with a saved failure, a restart, a check or facts, and budgets.
+WORKFLOWS_HEADER = {"Mortarmq-Workflows": "4"}
+
 # Each success of a broker has one of these fields, and each error all of those.
 _SUCCESS_FIELDS = frozenset(
     (

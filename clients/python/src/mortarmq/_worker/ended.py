@@ -12,7 +12,8 @@ from .._errors import AuthError, MortarMQError, NotFoundError
 from .._hooks import HOOKS, Ended, EndedChild, EndedChildren
 from .._job import Reject
 from .._queues.facts import Notes
-from .._queues.held import HeldJob, Saved
+from .._queues.held import HeldJob
+from .._queues.saved import Saved
 from .._tasks.definition import Definition
 from .._transport.http import segment
 from .._values import JSON, read_bytes

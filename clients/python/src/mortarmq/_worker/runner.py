@@ -19,15 +19,16 @@ from typing import Protocol, TypeAlias
 from .._host import IMPLICIT_DAEMON, start_thread
 from .._job import JobCancelled
 from .._loop import Mailbox, Post, io_loop, note, post_log, spawn
-from .._queues.backend import Backend
+from .._queues.connection import Connection
 from .._queues.held import CancelReason, HeldJob
 from .._queues.timeout import Timeout
 from .._sentry import active_sentry, sentry_scope
 from .._values import current_trace
 from .._workflows import strays
+from .._workflows.cache import ReplayCache
 from .._workflows.job import Job, running_job
 from .._workflows.saved import load_saved
-from .outcomes import Outcome, after_chunks, error_text, outcome_of, timed_out
+from .outcomes import Nack, Outcome, after_chunks, error_text, outcome_of, timed_out
 
 Handler: TypeAlias = Callable[[Job], object]
 #: Returns a job's handler, whether that is a coroutine function, and its timeout in seconds.
@@ -112,7 +113,7 @@ class LocalRunner:
 
     def __init__(
         self,
-        backend: Backend,
+        connection: Connection,
         route: Router,
         concurrency: int,
         loop: asyncio.AbstractEventLoop,
@@ -121,7 +122,8 @@ class LocalRunner:
         in_thread: Post | None = None,
         version: str | None = None,
     ) -> None:
-        self._backend = backend
+        self._backend = connection.backend()
+        self._cache = ReplayCache(connection.replay_cache_bytes)
         self._route = route
         self._concurrency = concurrency
         self._loop = loop
@@ -161,7 +163,7 @@ class LocalRunner:
             job.timeout = Timeout(timeout)
             run.timer = io_loop().call_later(timeout, self._time_out, run, job.timeout)
         if "workflow" in job.item:
-            run.loading = spawn(load_saved(job))
+            run.loading = spawn(load_saved(job, self._cache))
             run.loading.add_done_callback(partial(self._loaded, run, is_async))
         else:
             self._dispatch(run, is_async)
@@ -243,6 +245,7 @@ class LocalRunner:
         return error_text("".join(lines).rstrip())
 
     async def close(self) -> None:
+        self._cache.clear()
         for run in self._runs.values():
             strays.running.discard(run.job)
             if run.timer:
@@ -308,5 +311,7 @@ class LocalRunner:
             self._report(job, outcome)
 
     def _report(self, job: HeldJob, outcome: Outcome) -> None:
-        del self._runs[job]
+        if self._runs.pop(job).loading:
+            comes_again = isinstance(outcome, Nack) and not (outcome.reject or outcome.is_last)
+            self._cache.end_run(job, comes_again)
         self._done(job, outcome)

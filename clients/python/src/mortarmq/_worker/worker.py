@@ -34,7 +34,7 @@ from .._loop import (
     wait_for_courier,
 )
 from .._queues.connection import Connection
-from .._transport.http import segment
+from .._transport.http import WORKFLOWS_HEADER, segment
 from .._values import JSON, check_options
 from .lifespan import Lifespan, in_new_thread
 from .output import drop_unread_output
@@ -210,8 +210,7 @@ class Worker:
         query = self._query | {"worker": name}
         self._io_loop = io_loop()
         backend = self._connection.backend()
-        # Only workers with this header get jobs with a saved failure, a restart, a check or facts.
-        headers = {"Mortarmq-Workflows": "4"}
+        headers = WORKFLOWS_HEADER.copy()
         if self._work_ahead:
             headers["Mortarmq-Work-Ahead"] = "1"
 
@@ -251,10 +250,9 @@ class Worker:
 
     def _make_runner(self, home: Post, slots: Slots) -> Runner:
         loop = asyncio.get_running_loop()
-        backend = self._connection.backend()
         done, version = slots.on_outcome, self._connection.version
         return LocalRunner(
-            backend, self._route, self._concurrency, loop, home, done, version=version
+            self._connection, self._route, self._concurrency, loop, home, done, version=version
         )
 
 

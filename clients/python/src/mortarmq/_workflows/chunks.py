@@ -157,7 +157,7 @@ class Chunks:
 
     def on_call(self, call: Call) -> None:
         """Without the check, one branch may pass its place while another still replays."""
-        if self._replay.is_replaying and call in self._replay.place.late:
+        if self._replay.is_replaying and self._replay.place.is_late(call):
             self._past_place.add(self._run.branch())
         self.release()
 

@@ -7,6 +7,7 @@ import contextlib
 from .._errors import NEEDS_COSTS, MortarMQError
 from .._queues.held import HeldJob
 from .._tasks.sender import Sender
+from .._transport.http import WORKFLOWS_HEADER
 from .._values import COST_MAX, read_text, to_json
 
 _KEYED_SETTINGS = ("fair", "max_rate_per_key", "max_running_per_key")
@@ -30,7 +31,9 @@ async def send_cost(job: HeldJob, total: int) -> bool:
     assert job.backend
     body = to_json({"action": "cost", "receipt": job.item["receipt"], "cost": total}).encode()
     try:
-        answer = await job.backend.call(job.queue, "POST", "/step", body=body, may_be_empty=True)
+        answer = await job.backend.call(
+            job.queue, "POST", "/step", body=body, headers=WORKFLOWS_HEADER, may_be_empty=True
+        )
     except MortarMQError as error:
         job.strictness.warn("the report of a cost", error.message, "the run keeps its last charge")
         return False

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Iterator
 from typing import NamedTuple
 
-from .._queues.held import Saved
+from .._queues.saved import Saved
 from .._values import JSON
 
 _FINAL = ("done", "timed_out", "caught")
@@ -48,6 +49,26 @@ def _own_call(step: JSON) -> Call:
     return Call(step["name"], {"step": "step", "set": "result"}.get(step["kind"], "wait"))
 
 
+def ended_calls(step: JSON) -> Iterator[tuple[Call, int]]:
+    if step["state"] in _FINAL:
+        yield _own_call(step), step.get("order", 0)
+    if step["kind"] == "set":
+        if step["state"] != "spawning":
+            yield Call(step["name"], "start"), step.get("start_order", 0)
+        if step.get("cancelled") or step.get("cancel_order"):
+            yield Call(step["name"], "cancel"), step.get("cancel_order", 0)
+
+
+def effects_of(step: JSON) -> Iterator[tuple[Call, None]]:
+    if step["kind"] in ("step", "set"):
+        yield Call(step["name"], "start" if step["kind"] == "set" else "step"), None
+
+
+def _as_wait(step: JSON) -> Iterator[tuple[Call, JSON]]:
+    if step["kind"] not in ("step", "set"):
+        yield _own_call(step), step
+
+
 def last_change(step: JSON) -> str:
     return str(step.get("ended", step.get("time", "")))
 
@@ -67,40 +88,25 @@ class Place:
 
     def __init__(self, saved: Saved) -> None:
         self._steps = saved.steps
-        steps = list(saved.steps.values())
         if saved.place is None:
-            self.calls = _derive_place(steps)
+            self.calls = _derive_place(list(saved.steps.values()))
         else:
             self.calls = [Call(call["name"], call["call"]) for call in saved.place]
+        self._last_order = max(map(self._order, self.calls), default=0) or math.inf
         #: The calls that have a saved outcome, with their order. That is 0 if they have none.
-        self.ended: dict[Call, int] = {}
+        self.ended = saved.index(ended_calls)
         #: The calls that would run again under another name.
-        self.effects: set[Call] = set()
+        self.effects = saved.index(effects_of).keys()
         #: The waits whose end no run has seen.
         self.open_waits: set[Call] = set()
-        for step in steps:
-            self._add(step)
-        orders = [self._order(call) for call in self.calls]
-        last = max(orders, default=0) or math.inf
-        #: The calls that return only after the replay, although they have ended.
-        self.late = {call for call, order in self.ended.items() if order > last}
-        self.late.update(self.calls, self.open_waits)
+        for call, wait in saved.index(_as_wait).items():
+            if wait["state"] == "waiting" or self._has_ended_since(wait):
+                self.open_waits.add(call)
 
-    def _add(self, step: JSON) -> None:
-        own = _own_call(step)
-        if step["state"] in _FINAL:
-            self.ended[own] = self._order(own)
-        if own.kind == "step":
-            self.effects.add(own)
-        elif own.kind == "result":
-            start, cancel = Call(own.name, "start"), Call(own.name, "cancel")
-            self.effects.add(start)
-            if step["state"] != "spawning":
-                self.ended[start] = self._order(start)
-            if step.get("cancelled") or step.get("cancel_order"):
-                self.ended[cancel] = self._order(cancel)
-        elif step["state"] == "waiting" or self._has_ended_since(step):
-            self.open_waits.add(own)
+    def is_late(self, call: Call) -> bool:
+        """Report whether a call returns only after the replay, although it may have ended."""
+        is_behind_place = self.ended.get(call, 0) > self._last_order
+        return is_behind_place or call in self.open_waits or call in self.calls
 
     def _has_ended_since(self, wait: JSON) -> bool:
         """Report whether a signal has ended a wait after another branch recorded the place."""

@@ -29,7 +29,7 @@ class Questions:
         self._replay = replay
         saved = run.job.saved
         self._stored = saved.status.get(_KEY, {})
-        asked = [step for step in saved.steps.values() if step.get("question")]
+        asked = saved.index(_as_question).values()
         waiting = (step for step in asked if step["state"] == "waiting")
         self._open = {step["name"]: facts_of(step).get("subject") for step in waiting}
         self._sender: JSON = {}
@@ -88,6 +88,10 @@ class Questions:
                     self._shown = shown
             finally:
                 self._sender.clear()
+
+
+def _as_question(step: JSON) -> list[tuple[str, JSON]]:
+    return [(step["name"], step)] if step.get("question") else []
 
 
 def _has_set(subject: object) -> bool:

@@ -7,16 +7,24 @@ from collections.abc import Awaitable, Callable
 
 from .._errors import MortarMQError, is_too_old
 from .._job import JobCancelled
-from .._queues.held import HeldJob, Saved
+from .._queues.held import HeldJob
+from .._queues.saved import Saved
 from .._values import JSON, read_bytes
+from .cache import ReplayCache
 from .run import Run
 
 
 async def read_saved(
-    read: Callable[[str, JSON], Awaitable[JSON]], first_page: JSON | None = None
+    read: Callable[[str, JSON], Awaitable[JSON]],
+    first_page: JSON | None = None,
+    cached: Saved | None = None,
 ) -> Saved:
     """`read` takes a path below the job's, and a query."""
-    saved, page = Saved(), first_page or await read("/steps", {"after": None})
+    token = cached.cache_token if cached else None
+    page = first_page or await read("/steps", {"after": None, "cached": token})
+    saved = Saved(cache_token=page.get("cache_token", ""))
+    if not page.get("incremental"):
+        cached = token = None
     while True:
         steps = [*page["items"], *page.get("failures", ()), *page.get("begun", ())]
         saved.steps |= {step["name"]: step for step in steps}
@@ -30,17 +38,24 @@ async def read_saved(
         if "arguments" in page:
             saved.arguments = read_bytes(page, "arguments")
         if not page.get("next"):
-            return saved
-        page = await read("/steps", {"after": page["next"]})
+            break
+        page = await read("/steps", {"after": page["next"], "cached": token})
+        if cached and not page.get("incremental"):  # a failover has come between two pages
+            return await read_saved(read)
+    if cached:
+        saved.extend(cached)
+    return saved
 
 
-async def load_saved(job: HeldJob) -> None:
+async def load_saved(job: HeldJob, cache: ReplayCache | None = None) -> None:
     """It comes before the handler, because a restart may have replaced the job's arguments."""
     run = Run(job)
     try:
         if "rerun" in job.item and job.keeps_place:
             await job.open_writer().send([])  # takes back what the dead process has written
-        job.saved = await read_saved(run.read)
+        job.saved = await read_saved(run.read, cached=cache.take(job) if cache else None)
+        if cache:
+            cache.put(job)
     except JobCancelled as cancel:
         raise run.end or cancel from None
     except MortarMQError as error:
@@ -50,4 +65,5 @@ async def load_saved(job: HeldJob) -> None:
 
 
 def saved_value(step: JSON) -> bytes:
-    return json.dumps(step.get("value")).encode()
+    data: bytes | None = step.get("value_json")  # see ReplayCache
+    return data or json.dumps(step.get("value")).encode()

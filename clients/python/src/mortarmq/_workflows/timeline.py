@@ -6,7 +6,7 @@ import math
 from dataclasses import dataclass
 
 from .._queues.facts import Notes, facts_of
-from .._queues.held import Saved
+from .._queues.saved import Saved
 from .._values import JSON
 from .place import Call, Place
 

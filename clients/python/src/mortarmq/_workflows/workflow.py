@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import json
 import re
 import time
 import weakref
@@ -478,13 +479,14 @@ class Workflow(Run):
 
         def load(step: JSON) -> Winner:
             signal = fields.get("signal") or step["winner"]["name"]
-            value = step.get("value")
             # A deploy may have taken the winner out of the race.
             if converter := converters.get(signal):
                 try:
                     value = load_value(self.job, "signal", name, converter, saved_value(step))
                 except Renamed as error:  # the signal is right, and must not be set aside
                     raise self.replay.misfit(name, error) from None
+            else:
+                value = json.loads(saved_value(step))
             return Winner(signal, True if value is None else value)  # None is the timeout
 
         self.job.has_signals |= bool(hints)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 
-from ..._queues.held import Saved
+from ..._queues.saved import Saved
 from ..._values import read_time
 from ..place import Call, Place, last_change
 
@@ -17,7 +17,7 @@ class TimedPlace(Place):
 
     def __init__(self, saved: Saved) -> None:
         super().__init__(saved)
-        early = (call for call, order in self.ended.items() if order and call not in self.late)
+        early = (call for call, order in self.ended.items() if order and not self.is_late(call))
         #: The calls that have an order and are not late, sorted by it.
         self.ordered = sorted(early, key=self.ended.__getitem__)
 

@@ -12,7 +12,8 @@ import sys
 
 from ..._clock import monotonic
 from ..._job import JobCancelled
-from ..._queues.held import HeldJob, Saved
+from ..._queues.held import HeldJob
+from ..._queues.saved import Saved
 from ..._values import read_time
 from ..branches import BRANCH_SECONDS
 from ..engine import Engine
@@ -65,7 +66,7 @@ class Replay(Engine):
 
     def needs_order(self, call: Call) -> bool:
         # No run has seen this end yet. Without branches its order is of no use.
-        is_unordered = self.place.ended.get(call) == 0 and call in self.place.late
+        is_unordered = self.place.ended.get(call) == 0 and self.place.is_late(call)
         return is_unordered and self._run.is_checked and self._branches.are_many
 
     async def request(self, call: Call) -> None:
@@ -100,7 +101,7 @@ class Replay(Engine):
             await self._until_first(branch, self._may_go)
             run.raise_if_ended()
             run.job.raise_if_cancelled()
-            if self.trace and self._verdict and (order is None or call in place.late):
+            if self.trace and self._verdict and (order is None or place.is_late(call)):
                 self.trace.ended.add(call)
                 raise JobCancelled("the run has diverged")
         except (JobCancelled, asyncio.CancelledError):
@@ -125,7 +126,7 @@ class Replay(Engine):
         order = place.ended.get(call)
         if order is None:
             turns.enter(branch, Tier.FAILED if place.has_failed(call) else Tier.NEW)
-        elif call in place.late:
+        elif place.is_late(call):
             turns.enter(branch, Tier.LATE, order or sys.maxsize, place.time_of(call))
         elif call in self.timing.hurried:
             turns.enter(branch, Tier.RETURNING)

@@ -1,0 +1,90 @@
+"""Keeps the saved calls of recent workflows, so that a wake fetches only what is new."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from contextvars import Context
+from typing import NamedTuple, TypeAlias
+
+from .._loop import io_loop
+from .._queues.held import HeldJob
+from .._queues.saved import Saved
+from .._values import JSON
+
+_KEEP_SECONDS = 300
+# With the results of its children, a workflow grows no larger than its own values could make it.
+_WORKFLOW_BYTES_MAX = 32 << 20
+# About what the objects and index entries of a step take beyond its JSON.
+_STEP_OVERHEAD_BYTES = 2048
+
+_Key: TypeAlias = tuple[str, str]
+
+
+class _Entry(NamedTuple):
+    saved: Saved
+    size: int
+    expiry: asyncio.TimerHandle
+
+
+class ReplayCache:
+    """It is for the I/O loop. The broker confirms an entry at each use, so none can be stale."""
+
+    def __init__(self, bytes_max: int) -> None:
+        self._bytes_max = bytes_max
+        self._entries: dict[_Key, _Entry] = {}  # the least recently used comes first
+        self.size = 0
+
+    def take(self, job: HeldJob) -> Saved | None:
+        """Remove the entry of a job, and return it."""
+        return self._remove((job.queue, job.workflow_id))
+
+    def put(self, job: HeldJob) -> None:
+        """Keep what a job has fetched. It must come before the handler reads that."""
+        saved, key = job.saved, (job.queue, job.workflow_id)
+        self._remove(key)
+        if not (saved.cache_token and self._bytes_max):
+            return
+        for name in saved.steps.keys() - saved.sizes.keys():
+            saved.sizes[name] = _compact(saved.steps[name])
+        saved.sizes[None] = len(json.dumps([saved.status, saved.signals, saved.patches]))
+        if (size := saved.size) > self._bytes_max:
+            return
+        while self.size + size > self._bytes_max:
+            self._remove(next(iter(self._entries)))
+        saved.bytes_max = min(self._bytes_max, _WORKFLOW_BYTES_MAX)
+        expiry = io_loop().call_later(_KEEP_SECONDS, self._remove, key, context=Context())
+        self._entries[key] = _Entry(saved, size, expiry)
+        self.size += size
+
+    def end_run(self, job: HeldJob, comes_again: bool) -> None:
+        """Drop the entry of a job that has ended, or count the pages that its run has added."""
+        entry = self._entries.get((job.queue, job.workflow_id))
+        if not (entry and entry.saved is job.saved):  # its next run may have begun already
+            return
+        if not comes_again:
+            self.take(job)
+        elif job.saved.pages:
+            self.put(job)
+
+    def clear(self) -> None:
+        for key in list(self._entries):
+            self._remove(key)
+
+    def _remove(self, key: _Key) -> Saved | None:
+        if not (entry := self._entries.pop(key, None)):
+            return None
+        entry.expiry.cancel()
+        self.size -= entry.size
+        return entry.saved
+
+
+def _compact(step: JSON) -> int:
+    """Turn a mutable value into JSON, which is also far smaller. Return the step's size."""
+    data = b""
+    if isinstance(step.get("value"), list | dict):
+        data = json.dumps(step.pop("value"), separators=(",", ":")).encode()
+    size = len(json.dumps(step)) + len(data) + _STEP_OVERHEAD_BYTES
+    if data:
+        step["value_json"] = data
+    return size
