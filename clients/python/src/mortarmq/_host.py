@@ -11,7 +11,8 @@ import threading
 from collections.abc import Callable
 from concurrent.futures import Future
 from dataclasses import dataclass
-from typing import Any, Generic, TypeVar, cast
+from functools import cached_property
+from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
 
 T = TypeVar("T")
 
@@ -153,3 +154,14 @@ class _ImplicitDaemon(int):
 #: Handlers run on daemon threads. This tells the threads that have only inherited that from those
 #: which their author has declared safe to kill.
 IMPLICIT_DAEMON = cast(bool, _ImplicitDaemon(True))
+
+
+class lazy(cached_property[T]):
+    """Before Python 3.12, all instances of a `cached_property` queue up at one lock."""
+
+    if not TYPE_CHECKING:
+
+        def __get__(self, instance: object, owner: type | None = None) -> object:
+            if instance is None:
+                return self
+            return vars(instance).setdefault(self.attrname, self.func(instance))  # threads may race

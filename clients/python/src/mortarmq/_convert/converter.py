@@ -5,7 +5,7 @@ from __future__ import annotations
 import functools
 import marshal
 import sys
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Container, Iterable, Iterator
 from datetime import time
 from typing import Any, cast
 
@@ -118,6 +118,10 @@ class Converter:
         # By way of JSON, because a strict model takes text for a date only from there.
         return self.load(write_json(parsed), may_decline)
 
+    def is_exact(self, value: object) -> bool:
+        """Report whether a value is immutable, and would be loaded as it is."""
+        return type(value) in self._schema.exact_types
+
     @property
     def has_fields(self) -> bool:
         return bool(self._schema.classes or self._schema.typed_dicts)
@@ -226,12 +230,21 @@ class EncodedStep(StepConverter):
     def load(self, data: bytes, may_decline: bool = False) -> Any:
         return self._apply("decode", self._decode, super().load(data))
 
+    def is_exact(self, value: object) -> bool:
+        return False
+
     def _apply(self, option: str, function: Callable[[Any], object], value: object) -> object:
         try:
             return function(value)
         except Exception as error:
             problem = f"{option} has raised {type(error).__name__}: {error}"
             raise TypeError(self._strictness.text(self._place, problem)) from error
+
+
+def exact_types_of(function: object) -> Container[type]:
+    """Return the types of a function's values that need no conversion."""
+    hint = return_type(function)
+    return schema_of(hint).exact_types if hint in (str, int, bool, pydantic.JsonValue) else ()
 
 
 def _list_paged_parts(value: object) -> object:

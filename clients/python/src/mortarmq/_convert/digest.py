@@ -20,6 +20,7 @@ from .parts import SCALARS, fields_of
 
 _CHARS_MAX = 64 << 10
 _NODES_MAX = 10_000
+_FLAT_MAX = 8
 _PRINTED = (date, time, timedelta, Decimal, UUID, PurePath, range)
 _CONTAINERS = (list, tuple, deque, set, frozenset, dict)
 _KNOWN = (*_PRINTED, *_CONTAINERS, str, int, float, enum.Enum, pydantic.BaseModel)
@@ -35,6 +36,8 @@ def digest(value: object) -> str:
     has them, and survives a changed default in a value that was saved with the old one.
     """
     try:
+        if text := _write_flat_call(value):
+            return _hash(text)
         writer = _Writer(with_defaults=False)
         text = _hash(writer.write(value))
         if writer.has_met_default:
@@ -49,7 +52,20 @@ def is_same(old: str, new: str) -> bool:
 
 
 def _hash(text: str) -> str:
-    return hashlib.sha256(text.encode(errors="backslashreplace")).hexdigest()[:16]
+    return hashlib.blake2b(text.encode(), digest_size=8).hexdigest()
+
+
+def _write_flat_call(value: Any) -> str:
+    """Return what `_Writer` would for positional scalars without keywords, or else nothing."""
+    if not (type(value) is tuple and len(value) == 2):
+        return ""
+    args, keywords = value
+    if not (type(args) is tuple and type(keywords) is dict) or keywords or len(args) > _FLAT_MAX:
+        return ""
+    for each in args:
+        if type(each) not in SCALARS or (type(each) is str and len(each) > _CHARS_MAX // _FLAT_MAX):
+            return ""
+    return f"[[{','.join(map(ascii, args))}],{{}}]"
 
 
 class _Writer:

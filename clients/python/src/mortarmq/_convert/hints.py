@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import builtins
 import inspect
 import sys
 from collections.abc import Awaitable, Coroutine, Mapping
 from functools import partial
-from types import SimpleNamespace
+from types import FunctionType, SimpleNamespace
 from typing import Any, get_args, get_origin, get_type_hints
 
 import pydantic
@@ -33,16 +34,21 @@ def return_type(function: Any) -> Any:
     """Return the type of a function's value. Its other annotations need not exist at run time."""
     while isinstance(function, partial):
         function = function.func
-    if isinstance(function, type):
-        return function
-    if hasattr(function, "__wrapped__"):
+    if type(function) is not FunctionType or hasattr(function, "__wrapped__"):
+        if isinstance(function, type):
+            return function
         function = inspect.unwrap(function)
-    if not inspect.isfunction(function) and callable(function) and not inspect.isroutine(function):
-        function = type(function).__call__
+        if callable(function) and not inspect.isroutine(function):
+            function = type(function).__call__
     # Without an annotation, a UUID or a date would silently come back as text.
     hint = _annotations(function).get("return", pydantic.JsonValue)
     if type(hint) is type or hint is pydantic.JsonValue:
         return hint
+    names = getattr(function, "__globals__", {})
+    # Postponed annotations are slow to evaluate, and most of them only name a class.
+    named = names.get(hint, vars(builtins).get(hint)) if type(hint) is str else None
+    if issubclass(type(named), type):
+        return named
     only = SimpleNamespace(__annotations__={"return": hint})
-    hint = get_type_hints(only, getattr(function, "__globals__", {}), include_extras=True)["return"]
+    hint = get_type_hints(only, names, include_extras=True)["return"]
     return get_args(hint)[-1] if get_origin(hint) in (Awaitable, Coroutine) else hint

@@ -83,7 +83,7 @@ class Schema:
 
 def schema_of(hint: Any) -> Schema:
     """Return a schema without building one for each step or signal."""
-    if type(hint) is type:  # the text of a plain class adds nothing
+    if type(hint) is type or hint is pydantic.JsonValue:  # the text of a plain class adds nothing
         return _shared_schema(hint, "")
     try:
         hash(hint)

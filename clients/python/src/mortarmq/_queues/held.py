@@ -8,11 +8,11 @@ from collections import deque
 from collections.abc import Callable, Container, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from contextvars import ContextVar
-from functools import cached_property
 from typing import Any, Literal, TypeAlias
 
 from .._clock import virtual_time
 from .._edition import Rule, Rules
+from .._host import lazy
 from .._job import JobCancelled, is_among, is_mistake
 from .._strict import Strictness
 from .._values import JSON
@@ -102,7 +102,6 @@ class HeldJob:
     progress: str | None = None
     cancel_reason: CancelReason | None = None
     _woken: threading.Event | None = None
-    _notes: Notes | None = None
 
     def __init__(self, item: JSON) -> None:
         self.item = item
@@ -122,11 +121,11 @@ class HeldJob:
         """The attributes of its log records, and its tags in Sentry."""
         return {"mortarmq_job": self.id, "mortarmq_queue": self.queue, "mortarmq_task": self.task}
 
-    @cached_property
+    @lazy
     def saved(self) -> Saved:
         return Saved()
 
-    @cached_property
+    @lazy
     def open_steps(self) -> dict[str, tuple[int, JSON]]:
         """The earlier failures and the options of the steps that count their own attempts.
 
@@ -134,12 +133,9 @@ class HeldJob:
         """
         return {}
 
-    @property
+    @lazy
     def notes(self) -> Notes:
-        if self._notes is None:
-            vars(self).setdefault("_notes", Notes(self.saved))
-        assert self._notes is not None
-        return self._notes
+        return Notes(self.saved)
 
     @property
     def rules(self) -> Rules:

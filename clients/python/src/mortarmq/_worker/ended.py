@@ -107,7 +107,7 @@ def make_ended(hook: Job, end: _End | MortarMQError, tasks: Mapping[str, Definit
         fields["children"] = EndedChildren(lambda: _Pages(end).next_page)
         value = end.saved.arguments or value
         fields["workflow_id"], fields["restarts"] = end.workflow_id, end.saved.restarts
-        notes = Notes(end.saved.steps, has_proceeded=False)
+        notes = Notes(end.saved)
         shape = notes.get("arguments").get("value", {})
         if "starts" in notes and not end.saved.has_forgotten:
             steps = end.saved.steps.values()

@@ -51,10 +51,10 @@ class Comparison:
         if not self._is_on:
             return {}
         old = self._recorded(name, "set").get("fn", task.name)
-        if old not in task.names and not self._job.notes.accepts(name):
+        if old != task.name and old not in task.names and not self._job.notes.accepts(name):
             problem = f"starts the task {task.name!r} as {name!r}, which was the task {old!r}"
             raise self._replay.diverge(problem, _TASK_CURE)
-        return {"fn": task.name} | self._compare(name, task.name, input, "set")
+        return self._compare(name, task.name, input, "set") or {"fn": task.name}
 
     def _recorded(self, name: str, kind: str) -> JSON:
         step = self._job.saved.steps.get(name)
@@ -63,17 +63,21 @@ class Comparison:
     def _compare(self, name: str, function: str, input: object, kind: str = "step") -> JSON:
         if input is NO_INPUT or not (args := digest(input)):
             return {}
-        old = self._recorded(name, kind)
-        has_mismatched = not is_same(old.get("args", args), args)
-        if has_mismatched and not self._job.notes.accepts(name):
+        facts, step = {"fn": function, "args": args}, self._job.saved.steps.get(name)
+        if not step:
+            if self._job.saved.steps:  # or else no call can mismatch
+                self._note(self._claimed, name, function, args)
+            return facts
+        old = facts_of(step)
+        if step["kind"] != kind or is_same(old.get("args", args), args):
+            return facts
+        if not self._job.notes.accepts(name):
             # A task's former name stands for the same function.
             self._note(self._vacated, name, function if kind == "set" else old["fn"], old["args"])
-        if has_mismatched or name not in self._job.saved.steps:
-            self._note(self._claimed, name, function, args)
-        # A step without a result runs again, with its new arguments.
-        if has_mismatched and self._job.saved.steps[name]["state"] not in ("retrying", "begun"):
+        self._note(self._claimed, name, function, args)
+        if step["state"] not in ("retrying", "begun"):  # those run again, with the new arguments
             self._warn_of_change(name)
-        return {"fn": function, "args": args}
+        return facts
 
     def _note(self, names: dict[tuple[str, str], str], name: str, function: str, args: str) -> None:
         for form in args.split():

@@ -10,7 +10,7 @@ import threading
 from collections.abc import AsyncIterable, Awaitable, Callable, Coroutine, Iterable, Mapping
 from contextvars import ContextVar, copy_context
 from datetime import datetime, timezone
-from functools import cached_property, partial
+from functools import cache, cached_property, partial
 from typing import (
     TYPE_CHECKING,
     Any,
@@ -82,6 +82,13 @@ def _raise_if_step_has_expired() -> None:
     """The workflow has gone on without such a step, so it must leave no more traces."""
     if step_time_left() <= 0:
         raise JobCancelled("timeout")
+
+
+@cache
+def _workflow_class() -> type[Workflow]:
+    from .workflow import Workflow  # it imports pydantic
+
+    return Workflow
 
 
 def _awaitable_on_a_loop(written: Awaitable[None]) -> None:
@@ -285,7 +292,7 @@ class Job(Value):
         flow = self._open_workflow()
         if options and options.get("numbered"):
             name = flow.number(name)
-        return flow.perform(flow.step, name, function, options)
+        return flow.recall_or_perform("step", name, function, options)
 
     def options(self, **options: Unpack[StepOptions]) -> Steps:
         """Return a `step` with these options, which fails as in a strict task.
@@ -314,7 +321,7 @@ class Job(Value):
             **kwargs: The task's keyword arguments.
         """
         flow = self._open_workflow()
-        return cast(R, flow.perform(flow.call, name, task, args, kwargs))
+        return cast(R, flow.recall_or_perform("call", name, task, args, kwargs))
 
     def start(self, name: str, task: Task[P, R], /, *args: P.args, **kwargs: P.kwargs) -> Child[R]:
         """Like `call`, but return at once.
@@ -509,9 +516,8 @@ class Job(Value):
 
     def _open_workflow(self) -> Workflow:
         if not self._workflow:
-            from .workflow import Workflow  # it imports pydantic
-
-            vars(self).setdefault("_workflow", Workflow(self._held, self))  # threads may race
+            workflow = _workflow_class()(self._held, self)
+            vars(self).setdefault("_workflow", workflow)  # threads may race
         assert self._workflow
         return self._workflow
 

@@ -92,7 +92,9 @@ class Place:
             self.calls = _derive_place(list(saved.steps.values()))
         else:
             self.calls = [Call(call["name"], call["call"]) for call in saved.place]
-        self._last_order = max(map(self._order, self.calls), default=0) or math.inf
+        orders: list[float] = sorted(filter(None, map(self._order, self.calls))) or [math.inf]
+        #: The lowest and highest order among its calls that have one.
+        self.first_order, self._last_order = orders[0], orders[-1]
         #: The calls that have a saved outcome, with their order. That is 0 if they have none.
         self.ended = saved.index(ended_calls)
         #: The calls that would run again under another name.

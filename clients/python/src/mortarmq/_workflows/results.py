@@ -9,6 +9,7 @@ from typing import Generic, Literal, TypeVar, cast, overload
 
 from .._errors import AuthError, NotFoundError
 from .._loop import block_on
+from .._queues.held import HeldJob
 from .._tasks.definition import Definition
 from .._values import JSON, Paged, Value, read_bytes
 from .run import Run, counted
@@ -107,27 +108,37 @@ class Results(Sequence[R], Paged):
             after = page["next"]
 
     def _load(self, child: JSON) -> R:
-        id, result = child.get("job", ""), None
-        if child.get("result_withheld"):
-            text = "is done, but this worker may not read the results of its queue"
-            raise AuthError(f"child {child['index']} {text}", "NOT_PERMITTED")
-        if child["state"] == "done":
-            try:
-                result = self._convert(id, read_bytes(child, "result"))
-            except (TypeError, NotFoundError) as error:
-                raise self._misfit(self._name, error) from None
+        job, is_alone = self._run.job, len(self) == 1
+        result = load_result(job, self._name, self._task, child, self._misfit, is_alone)
         if self._as_outcomes:
+            id = child.get("job", "")
             result = Outcome(child["index"], id, child["state"], result, child.get("error"))
         return cast(R, result)
 
-    def _convert(self, id: str, data: bytes) -> object:
-        if not data:
-            return self._task.load_result(id, Value(data))
-        converter = self._task.signature().result
-        return load_value(self._run.job, "result", self._name, converter, data, len(self) == 1)
-
     def __repr__(self) -> str:
         return f"<Results of {self._name!r}: {len(self)} children, {self.failed} failed>"
+
+
+def load_result(
+    job: HeldJob,
+    name: str,
+    task: Definition,
+    child: JSON,
+    misfit: Callable[[str, Exception], BaseException],
+    is_alone: bool = True,
+) -> object:
+    """Convert the result of a child. It is None unless the child is done."""
+    if child.get("result_withheld"):
+        text = "is done, but this worker may not read the results of its queue"
+        raise AuthError(f"child {child['index']} {text}", "NOT_PERMITTED")
+    if child["state"] != "done":
+        return None
+    try:
+        if not (data := read_bytes(child, "result")):
+            return task.load_result(child.get("job", ""), Value(data))
+        return load_value(job, "result", name, task.signature().result, data, is_alone)
+    except (TypeError, NotFoundError) as error:
+        raise misfit(name, error) from None
 
 
 async def first_of(results: Results[R]) -> R:

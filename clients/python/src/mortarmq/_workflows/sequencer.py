@@ -11,7 +11,7 @@
 from __future__ import annotations
 
 import asyncio
-import itertools
+import bisect
 import math
 from collections.abc import Callable
 from dataclasses import dataclass, field
@@ -69,8 +69,9 @@ class Sequencer(Engine):
         super().__init__(run, patches, Place(job.saved))
         self._failures = failures
         self._timeline = Timeline(job.saved, self.place, job.notes)
-        # The calls that are neither requested nor skipped, in the order in which they began.
-        self._missing = {span.call: span for span in self._timeline.spans}
+        # The calls that are neither requested nor skipped.
+        self._missing = self._timeline.by_call.copy()
+        self._passed = 0  # no span before this index is missing
         self._skipped: list[Span] = []
         self._waiting: dict[object, Call] = {}
         self._made: dict[Call, tuple[JSON, list[str]]] = {}  # with the failures raised before each
@@ -95,6 +96,42 @@ class Sequencer(Engine):
             await self._replay(call, branch)
         if order := self.place.ended.get(call):
             self._advance(order)
+
+    def take_next(self, name: str, kind: str, then: str = "") -> bool:
+        """Let a saved call return immediately if it is next, overlaps none, and is not the last.
+
+        `then` is a second call of that name, which must follow it directly.
+        """
+        spans, missing, overlaps = self._timeline.spans, self._missing, self._timeline.overlaps
+        if len(missing) <= 2 or self._verdict or self._suspects or not self._is_enforced:
+            return False
+        index = self._passed
+        first, last = spans[index], spans[index + 1 if then else index]
+        if first.call != (name, kind) or last.call != (name, then or kind):
+            return False
+        if overlaps and (first.call in overlaps or last.call in overlaps):
+            return False
+        if last.order >= self.place.first_order:
+            return False
+        self._passed += 2 if then else 1
+        missing.pop(first.call, None)
+        self._strike(last.call)
+        self._advance(int(last.order))
+        return True
+
+    def _strike(self, call: Call) -> Span | None:
+        """Take a call off the missing ones."""
+        span, spans, index = self._missing.pop(call, None), self._timeline.spans, self._passed
+        while index < len(spans) and spans[index].call not in self._missing:
+            index += 1
+        self._passed = index
+        return span
+
+    def _missing_before(self, order: float = math.inf) -> list[Span]:
+        """Return the missing calls that began before an order, the earliest first."""
+        spans = self._timeline.spans
+        end = len(spans) if order == math.inf else bisect.bisect_left(spans, (order,))
+        return [span for span in spans[self._passed : end] if span.call in self._missing]
 
     def needs_order(self, call: Call) -> bool:
         return self.place.ended.get(call) == 0
@@ -160,7 +197,7 @@ class Sequencer(Engine):
         self._suspects.pop(call, None)
         if is_root:  # the branches have joined
             self._suspects.clear()
-        if span := self._missing.pop(call, None):
+        if span := self._strike(call):
             self._note_overtaken(span)
             self._requested_orders.add(span.order)
         # The wait for a child leaves no trace until it ends, and does nothing.
@@ -203,8 +240,8 @@ class Sequencer(Engine):
 
     def _may_return(self, branch: object) -> bool:
         call = self._waiting[branch]
-        order, spans = self.place.ended[call], list(self._missing.values())
-        missing = list(itertools.takewhile(lambda span: span.after < order, spans))
+        order = self.place.ended[call]
+        missing = self._missing_before(order)
         # A failure waits even in a relaxed group, because a task group cancels the other branches.
         is_relaxed = order <= self._relaxed_until and not self.place.has_failed(call)
         is_exempt = order in self.hints.overtaken or (is_relaxed and self._pauses >= _PAUSES_MAX)
@@ -222,7 +259,7 @@ class Sequencer(Engine):
             return True
         # The timer of a race may have begun with this call, however late that is in the replay.
         began = facts_of(self.place.step_of(call)).get("elapsed_ms", 0) / 1000
-        timer = _latest_of(_timers_among(missing)) - began
+        timer = _latest_of(self._timers_among(missing)) - began
         if not self._has_stalled(missing, self.place.has_failed(call), timer):
             return False
         absent.update(span.call for span in missing)
@@ -236,7 +273,7 @@ class Sequencer(Engine):
             self._suspects |= {s.call: s for s in parallel if s.call in self.place.effects}
             self._skip(missing)
             return True
-        if _latest_of(_timers_among(missing)) > self._longest_elapsed():
+        if _latest_of(self._timers_among(missing)) > self._longest_elapsed():
             # Both outcomes of a race may make the same calls, so nothing would show another winner.
             self.diverge(*self._explain(call))  # the next offer waits twice as long
             return False
@@ -252,7 +289,7 @@ class Sequencer(Engine):
 
     def _skip(self, spans: list[Span]) -> None:
         for span in spans:
-            self._missing.pop(span.call, None)
+            self._strike(span.call)
         self._skipped += spans
 
     def _is_required(self, span: Span) -> bool:
@@ -261,13 +298,13 @@ class Sequencer(Engine):
 
     def _required(self) -> list[Span]:
         suspects = list(self._suspects.values()) if self._first_new_at < math.inf else []
-        return [*filter(self._is_required, list(self._missing.values())), *suspects]
+        return [*filter(self._is_required, self._missing_before()), *suspects]
 
     def _is_blocked(self) -> bool:
         return self._is_enforced and bool(self._patches.owed or self._required())
 
     def _may_proceed(self, branch: object) -> bool:
-        missing = list(self._missing.values())
+        missing = self._missing_before()
         if self.is_free or not (missing or self._is_blocked()):
             return True
         is_cleared = self.hints.probed.issuperset(list(self._waiting.values()))
@@ -350,14 +387,13 @@ class Sequencer(Engine):
         problem = place.describe_miss(call)
         if span and not self._unreached:
             problem = f"wants {call} and skips {span.call}; its place is {place}"
-        if span and span.overlaps:
-            return f"{problem}; {span.call} overlapped {span.overlaps}", _OVERLAP_CURE
+        if span and (other := self._timeline.overlaps.get(span.call)):
+            return f"{problem}; {span.call} overlapped {other}", _OVERLAP_CURE
         return problem, ""
 
-
-def _timers_among(spans: list[Span]) -> list[Span]:
-    """Return the calls that may follow a timer which has won a race."""
-    return [span for span in spans if "late" in span.facts and span.overlaps]
+    def _timers_among(self, spans: list[Span]) -> list[Span]:
+        """Return the calls that may follow a timer which has won a race."""
+        return [s for s in spans if "late" in s.facts and s.call in self._timeline.overlaps]
 
 
 def _latest_of(spans: list[Span]) -> float:

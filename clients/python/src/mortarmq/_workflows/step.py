@@ -29,6 +29,15 @@ from .values import fits, load_value
 _INTERRUPTED = {"type": "Interrupted", "message": "it has begun, and its outcome is unknown"}
 
 
+def input_of(function: partial[object], options: StepOptions | None) -> object:
+    """Return what a replay compares of a step."""
+    args, keywords = function.args, function.keywords
+    given = (args, keywords) if args or keywords else NO_INPUT
+    if not options:
+        return given
+    return NO_INPUT if options.get("compare") is False else options.get("input", given)
+
+
 class Step:
     """A call of `Job.step`. Without options, only a strict task counts its failures."""
 
@@ -52,7 +61,7 @@ class Step:
         #: What the broker has of it. It is empty for a new step.
         self.record = record
         #: Each request replaces the stored facts, so these begin as a copy of them.
-        self.facts = dict(facts_of(self.record))
+        self.facts = dict(facts_of(record)) if record else {}
         if self._options.get("at_most_once") and run.job.backend:
             self.facts["once"] = True
 
@@ -61,14 +70,6 @@ class Step:
         if encode := self._options.get("encode"):
             return EncodedStep(strictness, place, encode, self._options["decode"])
         return AnnotatedStep(strictness, place, self._function)
-
-    @property
-    def input(self) -> object:
-        """What a replay compares."""
-        if self._options.get("compare") is False:
-            return NO_INPUT
-        args, keywords = self._function.args, self._function.keywords
-        return self._options.get("input", (args, keywords) if args or keywords else NO_INPUT)
 
     @property
     def may_modify_input(self) -> bool:
@@ -114,7 +115,7 @@ class Step:
                 value = await call_with_timeout(run, self._function, seconds(timeout))
             else:
                 value = self._function()
-            if inspect.isawaitable(value):
+            if type(value) not in SCALARS and inspect.isawaitable(value):
                 value = await self._await(value)
             if self._options.get("metered"):
                 job.may_have_spent = True
@@ -182,7 +183,8 @@ class Step:
             if shape and fits(job, shape):
                 self.facts["value"] = shape
         stored = await self._store(fields | job.notes.attach(self.facts), data)
-        return value if has_shape and stored is data else converter.load(stored)
+        is_loaded = has_shape or converter.is_exact(value)
+        return value if is_loaded and stored is data else converter.load(stored)
 
     def _dump(self, value: object) -> bytes:
         # A retry would only repeat the step's effect, with the same end.

@@ -3,29 +3,34 @@
 from __future__ import annotations
 
 import math
-from dataclasses import dataclass
+from collections.abc import Iterator
+from typing import NamedTuple
 
 from .._queues.facts import Notes, facts_of
 from .._queues.saved import Saved
 from .._values import JSON
-from .place import Call, Place
+from .place import RETURN, Call, Place, effects_of, ended_calls
+
+# These calls have no record of their own, so a note says when they began.
+_NOTED = ("result", "cancel")
 
 
-@dataclass(slots=True)
-class Span:
+class Span(NamedTuple):
     """A recorded call, from the clock at which the handler made it to the order of its end."""
 
-    call: Call
     after: float
     #: It is infinite while the call is open.
     order: float
+    call: Call
     facts: JSON
-    #: A call that was in flight at the same time.
-    overlaps: Call | None = None
 
 
 def has_timeline(saved: Saved) -> bool:
-    return all("after" in facts_of(step) for step in saved.steps.values())
+    return all(saved.index(_has_moment).values())
+
+
+def _has_moment(step: JSON) -> Iterator[tuple[str, bool]]:
+    yield step["name"], "after" in facts_of(step)
 
 
 class Timeline:
@@ -33,26 +38,23 @@ class Timeline:
 
     def __init__(self, saved: Saved, place: Place, notes: Notes) -> None:
         self._place = place
+        self.by_call = _expected_spans(saved, place, notes) if saved.steps else {}
         #: In the order in which they began.
-        self.spans: list[Span] = []
-        for call in {*place.ended, *place.effects, *place.open_waits, *place.calls}:
-            # A result or a cancel may lie behind a step that an operator's retry has forgotten.
-            is_uncertain = saved.has_forgotten and call.kind in ("result", "cancel")
-            if call in place.calls or not (is_uncertain or f"skipped:{call.key}" in notes):
-                self.spans.append(_span_of(call, place, notes))
-        self.spans.sort(key=lambda span: (span.after, span.order, span.call))
-        longest = None
-        for span in self.spans:
-            if longest and span.after < longest.order:
-                span.overlaps = longest.call
-                longest.overlaps = longest.overlaps or span.call
-            if not longest or span.order > longest.order:
-                longest = span
+        self.spans = sorted(self.by_call.values())
+        #: For each call that overlapped others, one of those.
+        self.overlaps: dict[Call, Call] = {}
+        longest, end = RETURN, -math.inf
+        for after, order, call, _ in self.spans:
+            if after < end:
+                self.overlaps[call] = longest
+                self.overlaps.setdefault(longest, call)
+            if order > end:
+                longest, end = call, order
 
     def is_required(self, span: Span) -> bool:
         """A deploy may remove or reorder any other call."""
         is_pending = span.order == math.inf and (span.call.kind == "wait" or "once" in span.facts)
-        return span.call in self._place.calls or is_pending or span.overlaps is not None
+        return span.call in self._place.calls or is_pending or span.call in self.overlaps
 
     def end_of_group(self, order: float) -> float:
         """Return the last order among the ended calls that overlaps connect with this one."""
@@ -62,11 +64,33 @@ class Timeline:
         return order
 
 
-def _span_of(call: Call, place: Place, notes: Notes) -> Span:
-    step, order = place.step_of(call), place.ended.get(call) or math.inf
-    facts = facts_of(step)
+def _expected_spans(saved: Saved, place: Place, notes: Notes) -> dict[Call, Span]:
+    spans = saved.index(_spans_of).copy()
+    for call in *place.open_waits, *place.calls:
+        spans[call] = _span_of(call, place.step_of(call), place.ended.get(call), {})
+    # A result or a cancel may lie behind a step that an operator's retry has forgotten.
+    gone = [call for call in spans if call.kind in _NOTED] if saved.has_forgotten else []
+    for key in notes:
+        kind, _, name = key.removeprefix("skipped:").partition(":")
+        if key.startswith("skipped:"):
+            gone.append(Call(name, kind))
+        elif kind in _NOTED and "after" in notes.get(key) and (call := Call(name, kind)) in spans:
+            spans[call] = _span_of(call, place.step_of(call), place.ended.get(call), notes.get(key))
+    for call in gone:
+        if call not in place.calls:
+            spans.pop(call, None)
+    return spans
+
+
+def _spans_of(step: JSON) -> Iterator[tuple[Call, Span]]:
+    for call, order in *effects_of(step), *ended_calls(step):
+        yield call, _span_of(call, step, order, {})
+
+
+def _span_of(call: Call, step: JSON, ended: int | None, note: JSON) -> Span:
+    facts, order = facts_of(step), ended or math.inf
     if call.kind == "result" and "joins" in facts:
-        return Span(call, step.get("start_order", order - 1), order, facts)
-    if call.kind in ("result", "cancel"):
-        facts = notes.get(call.key)
-    return Span(call, facts.get("after", order - 1), order, facts)
+        return Span(step.get("start_order", order - 1), order, call, facts)
+    if call.kind in _NOTED:
+        facts = note
+    return Span(facts.get("after", order - 1), order, call, facts)

@@ -35,8 +35,10 @@ def load_value(
     job: HeldJob, kind: str, name: str, converter: Converter, data: bytes, is_alone: bool = True
 ) -> Any:
     """Convert a step's value, a signal or a result. The results of a `map` share one note."""
+    if not converter.has_fields:
+        return converter.load(data)
     note, step = f"{kind}:{name}", job.saved.steps.get(name, {})
-    if not (converter.has_fields and is_stable(job, note, step)):
+    if not is_stable(job, note, step):
         return converter.load(data)
     return load_noted(job, note, step, converter.loader(data, with_factories=is_alone))
 

@@ -10,12 +10,13 @@ import asyncio
 import contextlib
 import json
 import re
+import threading
 import time
 import weakref
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from datetime import datetime
 from functools import partial
-from typing import Any, cast
+from typing import Any, Literal, cast
 
 from .._convert.converter import Converter
 from .._convert.signals import dump_value
@@ -51,12 +52,13 @@ from .patches import Patches
 from .place import RESTART, RETURN, Call, fatal_error
 from .questions import Questions
 from .races import Child, Winner
+from .recall import NOT_RECALLED, Recall
 from .results import Results, describe_failures, first_of
 from .run import BrokerTooOld, Run, counted, inside_step, step_name
 from .saved import saved_value
 from .sequencer import Sequencer
 from .statuses import Statuses
-from .step import Step
+from .step import Step, input_of
 from .timeline import has_timeline
 from .values import expectation, load_value
 from .waits import LoadSignal, OpenWaits, deadline_fields
@@ -82,6 +84,7 @@ class Workflow(Run):
     # These are made at their first use.
     _waits: OpenWaits | None = None
     _statuses: Statuses | None = None
+    _recall: Recall | None = None
 
     def __init__(self, job: HeldJob, owner: object) -> None:
         super().__init__(job, owner)
@@ -102,6 +105,8 @@ class Workflow(Run):
         else:
             self.replay = Replay(run, self.patches)
         self._comparison = Comparison(job, self.replay)
+        if job.saved.steps and isinstance(self.replay, Sequencer):
+            self._recall = Recall(run, self.replay, self._comparison)
         self._questions = Questions(run, self.replay)
         self.chunks = Chunks(run, self.replay, self.failures)
         #: The steps whose last failure has left the handler. `close` sets it.
@@ -133,6 +138,39 @@ class Workflow(Run):
             raise mistake(ValueError(f"the name {name!r} is used twice in this workflow: {advice}"))
         self._names[name] = len(self._names)
         return self._begin(name, partial(operation, name, *args))
+
+    def recall_or_perform(self, verb: Literal["step", "call"], name: str, *args: Any) -> Any:
+        """Like `perform`, but faster for a saved call that comes in its turn."""
+        is_saved = self._recall and type(name) is str and name in self.job.saved.steps
+        is_alone = not (self._unfinished or self.end)
+        if not (is_saved and is_alone and self.replay.is_replaying) or name in self._names:
+            return self.perform(getattr(self, verb), name, *args)
+        self._names[name] = len(self._names)
+        if self.is_awaited():
+            self._unfinished.append(name)
+            return self._recall_when_awaited(verb, name, args)
+        value = self._try_recall(threading.get_ident(), verb, name, args)
+        if value is NOT_RECALLED:
+            return self._begin(name, partial(getattr(self, verb), name, *args))
+        return value
+
+    async def _recall_when_awaited(self, verb: str, name: str, args: Sequence[object]) -> object:
+        self._unfinished.remove(name)
+        value = self._try_recall(self.branch(), verb, name, args)
+        if value is NOT_RECALLED:
+            return await self._begin(name, partial(getattr(self, verb), name, *args))
+        return value
+
+    def _try_recall(self, branch: object, verb: str, name: str, args: Sequence[object]) -> object:
+        if branch != self.branches.root or self._unfinished or self.end or self.job.cancel_reason:
+            return NOT_RECALLED
+        try:
+            value = getattr(self._recall, verb)(name, *args)
+        except Exception as error:
+            raise self.stop(error) from None
+        if self._statuses and value is not NOT_RECALLED:
+            self._statuses.confirm()
+        return value
 
     def number(self, name: str) -> str:
         """Return the full name for the next call of a numbered step."""
@@ -226,8 +264,11 @@ class Workflow(Run):
 
     async def _save_decisions(self) -> None:
         """It comes before anything that a replay would not skip."""
-        await self.failures.save()
-        await self.patches.save()
+        failures = self.failures
+        if failures.unsaved or failures.unrecorded or failures.abandoned:
+            await failures.save()
+        if self.patches.answers:
+            await self.patches.save()
         self.chunks.release()
 
     def patched(self, name: str) -> bool:
@@ -249,7 +290,8 @@ class Workflow(Run):
                 await self.failures.save()
             self._need_check(f"step {name!r} with at_most_once")
         step = Step(self, name, function, options, self._find(name, "step"))
-        compared = self._comparison.of_step(name, function.func, step.input)
+        input = input_of(function, options)
+        compared = self._comparison.of_step(name, function.func, input)
         call = Call(name, "step")
         await self._arrive(call)
         if self._statuses:
@@ -278,7 +320,7 @@ class Workflow(Run):
                     await step.fail(self.failures, error)
                 else:
                     if compared and step.may_modify_input:
-                        self._comparison.warn_if_modified(name, step.input, compared["args"])
+                        self._comparison.warn_if_modified(name, input, compared["args"])
                     return await step.save(value)
         if step.record["state"] != "done":
             await self.failures.tell(step.failure(), step.record, self._names[name])
