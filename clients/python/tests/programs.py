@@ -7,6 +7,7 @@ import contextlib
 import contextvars
 import copy
 import itertools
+import math
 import random
 import sys
 import threading
@@ -14,6 +15,7 @@ import time
 from collections.abc import Iterator
 from concurrent.futures import FIRST_COMPLETED, ThreadPoolExecutor, wait
 from dataclasses import dataclass, field, replace
+from functools import partial
 from typing import Any, Protocol
 
 import mortarmq
@@ -90,7 +92,14 @@ class Drawing:
             weights |= {"group": 1, "catch": 2, "semaphore": 0 if "semaphore" in within else 4}
             weights["contest"] = 2 if self.has_contests else 0
         if self.has_edition:
-            weights |= {"once": 2, "loop": 1, "consumers": 1, "quiet contest": self.has_contests}
+            weights |= {
+                "once": 2,
+                "loop": 1,
+                "consumers": 1,
+                "quiet contest": 2 * self.has_contests,
+            }
+            weights["set"] = 1
+            weights["shared"] = 0 if depth > 1 or "semaphore" in within else 1
         [kind] = draw.choices(list(weights), list(weights.values()))
         match kind:
             case "group":
@@ -101,7 +110,11 @@ class Drawing:
                 return replace(self.contest(), kind=kind)
             case "consumers":
                 steps = [self.node("step", is_slow=draw.random() < 0.5) for _ in range(4)]
+                if self.has_contests and draw.random() < 0.3:
+                    steps[draw.randrange(4)] = replace(self.contest(), kind="quiet contest")
                 return self.node(kind if self.is_async else "pool", steps, count=draw.randint(1, 3))
+            case "shared":
+                return self.node(kind, [self.locker(), self.locker()], count=draw.randint(0, 1))
             case "semaphore":
                 return self.node(kind, self.sequence(depth + 1, within | {kind}).body)
             case "catch":
@@ -115,6 +128,12 @@ class Drawing:
                     kind, inside, count=draw.random() < 0.1, is_slow=draw.random() < 0.2
                 )
         return self.node(kind, count=draw.randint(0, 1))
+
+    def locker(self) -> Node:
+        """Draw code that takes the semaphore after a step, or after code of any speed."""
+        first = self.node(self.draw.choice(["step", "slow", "jitter"]), is_slow=True)
+        inside = [self.node(self.draw.choice(["step", "slow"])), self.node("step")]
+        return self.node("list", [first, self.node("semaphore", inside)])
 
     def contest(self) -> Node:
         """Draw a race outside the broker: a step in slow code, against a step or a timer."""
@@ -130,7 +149,7 @@ class Drawing:
         # A lone rival runs against the timeout of the wait for it. Threads have the real clock,
         # on which so short a timer ties with anything.
         timers = [[[self.node("slow"), *lag()]], []] if self.is_async else []
-        rivals += draw.choice([[[step()]], *timers])
+        rivals += draw.choice([[[step(), *(lag() if self.has_edition else ())]], *timers])
         bodies = [self.node("rival", body) for body in rivals]
         return self.node("contest", bodies, count=draw.randint(1, 12))
 
@@ -139,7 +158,7 @@ class Drawing:
         program, draw = copy.deepcopy(program), self.draw
         nodes = [node for node, _ in program.walk()]
         script = draw.choice([n for n in nodes if n.kind in ("list", "semaphore")]).body
-        named = [n for n in nodes if n.kind in ("step", "wait", "call", "race", "timer")]
+        named = [n for n in nodes if n.kind in ("step", "wait", "call", "race", "timer", "set")]
         kind, index = (
             draw.choice(["rename", "insert", "remove", "swap"]),
             draw.randrange(len(script)),
@@ -161,13 +180,34 @@ class Drawing:
         return kind, program
 
 
+@dataclass
+class Race:
+    """When the call after a contest was made, and when each rival or the timeout ends."""
+
+    called_at: float = 0
+    ends: list[float] = field(default_factory=lambda: [math.inf, math.inf])
+
+
+class Name(str):
+    """Its place in a set depends on a salt, as that of any text depends on the process."""
+
+    salt = 0
+
+    def __hash__(self) -> int:
+        return random.Random(f"{self.salt}{self}").getrandbits(32)
+
+
 class Observer(Protocol):
     """What a run tells its test."""
 
+    def now(self) -> float: ...
+    def jitter(self) -> int: ...
+    def salt(self) -> int: ...
     def may_die(self) -> None: ...
     def has_effect(self, node: Node) -> None: ...
     def has_winner(self, other_step: str) -> None: ...
-    def has_flipped(self, node: Node, loser: Node) -> None: ...
+    def has_raced(self, node: Node, race: Race) -> None: ...
+    def has_flipped(self, node: Node, loser: int) -> None: ...
     def order_items(self, node: Node) -> list[str]: ...
     def pays(self, node: Node, item: str) -> str: ...
     def waits_for(self, name: str, signal: str) -> None: ...
@@ -211,12 +251,14 @@ class Interpreter:
         """Take a step that is named after the winner, while the loser still runs."""
         # Half a unit avoids ties with slow code, which have no right answer.
         timeout = (node.count + 0.5) * SLOW_SECONDS if len(node.body) == 1 else None
-        runs = [self.do_list(rival) for rival in node.body]
+        race = Race()
+        race.ends[1] = self.observer.now() + (timeout or math.inf)
+        runs = [self.compete(rival, race, index) for index, rival in enumerate(node.body)]
         if self.is_async:
             tasks = [asyncio.create_task(run) for run in runs]
             try:
                 done, _ = await asyncio.wait(tasks, timeout=timeout, return_when=FIRST_COMPLETED)
-                await self.reward(node, tasks, done)
+                await self.reward(node, race, tasks, done)
                 await asyncio.gather(*tasks)
             finally:
                 for task in tasks:
@@ -224,11 +266,52 @@ class Interpreter:
             return
         with ThreadPoolExecutor() as pool:
             futures = [pool.submit(contextvars.copy_context().run, run_now, run) for run in runs]
-            await self.reward(node, futures, wait(futures, timeout, FIRST_COMPLETED).done)
+            await self.reward(node, race, futures, wait(futures, timeout, FIRST_COMPLETED).done)
             for future in futures:
                 future.result()
 
     do_quiet_contest = do_contest
+
+    async def compete(self, rival: Node, race: Race, index: int) -> None:
+        # Its end is noted in advance, because the run may not last that long.
+        for at in range(len(rival.body) + 1):
+            rest = rival.body[at:]
+            if all(each.kind == "slow" for each in rest):
+                race.ends[index] = self.observer.now() + sum(map(slow_seconds, rest))
+            if rest:
+                await self.run(rest[0])
+
+    async def do_shared(self, node: Node) -> None:
+        """Compete for the semaphore with a branch of one's own."""
+        branch, own = node.body
+        if not self.is_async:
+            with ThreadPoolExecutor() as pool:
+                future = pool.submit(contextvars.copy_context().run, run_now, self.run(branch))
+                await self.run(own)
+                future.result()
+        elif node.count and "task group" in GROUPS:
+            async with asyncio.TaskGroup() as group:
+                group.create_task(self.run(branch))
+                await self.run(own)
+        else:
+            task = asyncio.create_task(self.run(branch))
+            await self.run(own)
+            await task
+
+    async def do_set(self, node: Node) -> None:
+        """Loop over a set, with calls that are named by item."""
+        names = [Name(f"{name}{node.number}") for name in ("anna", "bob", "carl")]
+        for name in names:
+            name.salt = self.observer.salt()
+        for name in set(names):
+            pay = partial(self.observer.pays, node, str(name))
+            await self.outcome(self.job.step(f"{node.name}-{name}", pay))
+            if node.count:
+                await self.outcome(self.job.wait(f"{node.name}-{name}-pause", 0.001))
+
+    async def do_jitter(self, node: Node) -> None:
+        for _ in range(self.observer.jitter()):
+            await self.do_slow(node)
 
     async def do_consumers(self, node: Node) -> None:
         steps = iter(node.body)
@@ -240,13 +323,13 @@ class Interpreter:
         await asyncio.gather(*(consume() for _ in range(node.count)))
 
     async def do_loop(self, node: Node) -> None:
-        """Loop over an unordered collection, and name the steps by index or by item."""
+        """Loop over an unordered collection, and make the mistake of naming the steps by index."""
 
         def pay(_loop: int, item: str) -> str:
             return self.observer.pays(node, item)
 
         for index, item in enumerate(self.observer.order_items(node)):
-            name = f"{node.name}-{index if node.count else item}"
+            name = f"{node.name}-{index}"
             await self.outcome(self.job.step(name, pay, node.number, item))
 
     async def do_once(self, node: Node) -> None:
@@ -258,14 +341,19 @@ class Interpreter:
         with contextlib.suppress(mortarmq.StepFailed):
             await self.outcome(self.job.options(at_most_once=True).step(node.name, work))
 
-    async def reward(self, node: Node, rivals: list[Any], done: set[Any]) -> None:
+    async def reward(self, node: Node, race: Race, rivals: list[Any], done: set[Any]) -> None:
         for rival in done:
             rival.result()
         if node.kind == "quiet contest":  # no name gives another winner away
-            has_won = rivals[0] in done
-            had_won = await self.outcome(self.job.step(node.name, lambda: has_won))
-            if had_won != has_won and had_won < len(node.body):
-                self.observer.has_flipped(node, node.body[had_won])
+            has_won, race.called_at = rivals[0] in done, self.observer.now()
+
+            def decide() -> bool:
+                self.observer.has_raced(node, race)
+                return has_won
+
+            had_won = await self.outcome(self.job.step(node.name, decide))
+            if had_won != has_won:
+                self.observer.has_flipped(node, had_won)
             return
         won, lost = f"{node.name}-won", f"{node.name}-lost"
         name, other = (won, lost) if rivals[0] in done else (lost, won)
@@ -287,7 +375,7 @@ class Interpreter:
             await self.run(node.body[1])
 
     async def do_slow(self, node: Node) -> None:
-        seconds = SLOW_SECONDS * (1 + node.number % 5)
+        seconds = slow_seconds(node)
         sleep = asyncio.sleep if self.is_async else time.sleep
         await self.outcome(sleep(seconds if self.is_async else seconds / 5))
 
@@ -339,9 +427,13 @@ class Interpreter:
             await self.outcome(self.job.restart(round=1))
 
 
+def slow_seconds(node: Node) -> float:
+    return SLOW_SECONDS * (1 + node.number % 5)
+
+
 def precedes(path: Any, other: Any) -> bool:
     """Report whether one statement always comes before another, given their paths."""
     for (kind, index), (_, other_index) in zip(path, other, strict=False):
         if index != other_index:
-            return kind not in ("gather", "task group", "pool") and index < other_index
+            return kind not in ("gather", "task group", "pool", "shared") and index < other_index
     return False

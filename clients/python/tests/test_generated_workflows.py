@@ -5,23 +5,33 @@ To repeat one, set MORTARMQ_FIRST_PROGRAM to its seed. Threads may need several 
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
+import gc
+import json
 import os
 import random
+import re
 import time
 from collections import Counter
 from collections.abc import Iterator
 from typing import Any
 
+import programs
 import pytest
-from programs import Drawing, Interpreter, Node, precedes
+from programs import Drawing, Interpreter, Node, Race, precedes
 from virtual_time import Clock
 
 import mortarmq
 from mortarmq._loop import run_now
+from mortarmq._queues.facts import Notes
 from mortarmq._queues.held import HeldJob
-from mortarmq._workflows import engine, run, sequencer
+from mortarmq._queues.saved import Saved
+from mortarmq._workflows import engine, pace, run, sequencer
 from mortarmq._workflows.job import held_of, workflow_of
+from mortarmq._workflows.place import Place
+from mortarmq._workflows.saved import read_saved, saved_value
+from mortarmq._workflows.timeline import Timeline
 from mortarmq._workflows.workflow import Workflow
 
 PROGRAMS = int(os.environ.get("MORTARMQ_PROGRAMS", "200"))
@@ -29,6 +39,7 @@ FIRST = int(os.environ.get("MORTARMQ_FIRST_PROGRAM", "0"))
 REAL_PROGRAMS = 36
 # How often in a row unchanged code may be found held, before it counts as held for good.
 HOLDS_MAX = 10
+RACE_HOLDS_MAX = 4
 
 pytestmark = pytest.mark.timeout(120 + PROGRAMS)
 
@@ -51,7 +62,10 @@ class Story:
         self.signals: dict[str, bool] = {}  # whether each is sent
         self.statuses: set[tuple[int, int]] = set()
         self.faults: list[str] = []
-        self.was_held = False
+        self.was_held = self.has_tie = self.stays_held = False
+        self.races: dict[int, Race] = {}
+        self.salt = 0
+        self.last_life: Life | None = None
         self.may_stay_held = has_edition and "contest" in str(self.program)
         self.shuffles = has_edition  # until the job is held
         self.has_hook = has_edition and draw.random() < 0.4
@@ -68,6 +82,8 @@ class Story:
         if saved.holds and held_of(job).is_trial:  # a probe has the code of the run that follows
             return Life(self, job, 0)
         self.runs += 1
+        if not (saved.holds or hasattr(held_of(job), "life")):  # a held job meets the same process
+            self.salt = self.seed + self.runs
         if round != self.round:
             self.round, self.finished, self.effects = round, set(), set()
         if self.runs == self.deploy_at and saved.holds >= 3:  # it would come after the probes
@@ -79,6 +95,8 @@ class Story:
             for name, step in saved.steps.items():
                 if step["kind"] == "step" and step["state"] == "done" and name in nodes:
                     self.finished.add(nodes[name])
+                elif name.endswith("-pause"):  # another item of its set may come first
+                    continue
                 elif step["kind"] not in ("step", "set") and (
                     step["state"] == "waiting" or (name in unseen and not step.get("order"))
                 ):
@@ -100,7 +118,8 @@ class Story:
             self.program = self.old_program = self.new_program
         elif info.held:
             self.holds = info.raw["held"].get("count", self.holds + 1)
-            if self.may_stay_held and self.holds == HOLDS_MAX:
+            self.stays_held = self.may_stay_held and self.holds >= RACE_HOLDS_MAX
+            if self.stays_held:
                 return True
             assert self.holds < HOLDS_MAX, f"{self}: {info.raw['held']['error']}"
         elif info.suspended:
@@ -120,10 +139,11 @@ class Story:
     def judge(self, handle: Any) -> None:
         if self.ended and self.ended.begun is not None:
             assert self.effects <= self.ended.begun, f"{self} has hidden a step from its hook"
-        if self.ended or self.holds == HOLDS_MAX:
-            assert not self.faults, f"{self}: {self.faults}"
+        assert not self.faults, f"{self}: {self.faults}"
+        if self.ended or self.stays_held:
             return
-        assert (handle.info().state, self.faults) == ("done", []), f"{self}: {handle.info().error}"
+        assert handle.info().state == "done", f"{self}: {handle.info().error}"
+        assert not self.last_life.flipped, f"{self}: {self.last_life.flipped} got another winner"
         assert not self.open_waits, f"{self} has skipped an open wait"
         if not self.has_status_order:
             return
@@ -152,6 +172,8 @@ class Life:
         self.is_dead = False
         self.flipped = ""
         held_of(job).life = self
+        if not held_of(job).is_trial:
+            story.last_life = self
 
     def may_die(self) -> None:
         self.points -= 1
@@ -174,23 +196,41 @@ class Life:
         if other_step in held_of(self.job).saved.steps:
             self.story.faults.append(f"a race has another winner, though {other_step} is saved")
 
-    def has_flipped(self, node: Node, loser: Node) -> None:
+    def now(self) -> float:
+        return asyncio.get_running_loop().time() if self.story.is_async else 0
+
+    def jitter(self) -> int:
+        # No replay can give a race its old timing if the code itself varies.
+        return 1 if self.story.may_stay_held else self.story.draw.randint(0, 2)
+
+    def salt(self) -> int:
+        return self.story.salt
+
+    def has_raced(self, node: Node, race: Race) -> None:
+        self.story.races[node.number] = race
+
+    def has_flipped(self, node: Node, loser: int) -> None:
         """A race is protected if a call began between the ends of the winner and of the loser."""
-        steps = held_of(self.job).saved.steps
-        ends = (steps.get(each.name, {}).get("order", 0) for each in loser.body)
-        if max(ends) > steps[node.name]["facts"]["after"]:
+        steps, race = held_of(self.job).saved.steps, self.story.races[node.number]
+        calls = node.body[loser].body if loser < len(node.body) else []
+        ends = [steps.get(each.name, {}).get("order", 0) for each in calls]
+        was_in_flight = max(ends, default=0) > steps[node.name]["facts"]["after"]
+        # No clock decides a tie, and the real one of threads decides nothing on a busy machine.
+        lead = race.ends[loser] - race.called_at if self.story.is_async else 0
+        if was_in_flight or lead > pace.MARGIN_SECONDS + 0.005:
             self.flipped = node.name
+        else:
+            self.story.has_tie = True
 
     def paid(self, node: Node) -> list[str]:
         steps = held_of(self.job).saved.steps.items()
-        return [s["value"] for n, s in steps if n.startswith(f"{node.name}-") and "value" in s]
+        return [s["value"] for n, s in steps if re.match(f"n{node.number}x?-", n) and "value" in s]
 
     def order_items(self, node: Node) -> list[str]:
         items = ["anna", "bob", "carl"]
         if self.story.shuffles and self.story.draw.random() < 0.3:
             return self.story.draw.sample(items, len(items))
-        begun = [item for item in items if f"{node.name}-{item}" in held_of(self.job).saved.steps]
-        return list(dict.fromkeys([*self.paid(node), *begun, *items]))
+        return list(dict.fromkeys([*self.paid(node), *items]))
 
     def pays(self, node: Node, item: str) -> str:
         if item in self.paid(node):
@@ -207,7 +247,7 @@ class Life:
 
 
 @pytest.fixture(autouse=True)
-def kills_and_haste(monkeypatch: pytest.MonkeyPatch) -> None:
+def kills_and_haste(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     persist = run.Run.persist
 
     async def persist_or_die(self: run.Run, send: Any) -> Any:
@@ -221,9 +261,23 @@ def kills_and_haste(monkeypatch: pytest.MonkeyPatch) -> None:
         return answer
 
     monkeypatch.setattr(run.Run, "persist", persist_or_die)
-    monkeypatch.setattr(engine, "_LOOK_SECONDS", 0.001)
-    monkeypatch.setattr(HeldJob, "patience", 0.03)
-    monkeypatch.setattr(sequencer, "_ELAPSED_SECONDS_MIN", 0.001)  # in proportion
+    set_speed(monkeypatch, is_lifelike=False)
+    yield
+    gc.unfreeze()
+
+
+def set_speed(patch: pytest.MonkeyPatch, is_lifelike: bool) -> None:
+    """On the virtual clock, the edition has its real margin and patience."""
+    patch.setattr(programs, "SLOW_SECONDS", 0.07 if is_lifelike else 0.001)
+    patch.setattr(Clock, "scale", 20 if is_lifelike else 1)
+    patch.setattr(engine, "_LOOK_SECONDS", 0.5 if is_lifelike else 0.001)
+    patch.setattr(HeldJob, "patience", 1 if is_lifelike else 0.03)
+    patch.setattr(sequencer, "_FULL_PAUSES", 2 if is_lifelike else 40)  # as in a large pool
+    patch.setattr(pace, "_PROMPT_TURNS", 1 if is_lifelike else 24)  # that clock has no lag
+    gc.collect(1)
+    gc.freeze()  # the search for sets need not walk through all of pytest
+    for module in pace, sequencer:
+        patch.setattr(module, "MARGIN_SECONDS", 0.05 if is_lifelike else 0.01)
 
 
 @pytest.fixture
@@ -280,11 +334,12 @@ def live_through(story: Story, app: mortarmq.App, publish: Any) -> None:
 
 
 @pytest.mark.parametrize("edition", [None, "0.8"])
-def test_with_the_fake(app: mortarmq.App, clock: Clock, edition: str | None) -> None:
+def test_with_the_fake(app: mortarmq.App, clock: Clock, monkeypatch, edition: str | None) -> None:
     publish, counts, faults = define_tasks(app, edition=edition), Counter(), []
     for seed in range(FIRST, FIRST + PROGRAMS):
         story = Story(seed, has_edition=bool(edition))
         clock.is_virtual, clock.draw = story.is_async, random.Random(seed)
+        set_speed(monkeypatch, is_lifelike=bool(edition) and story.is_async)
         try:
             live_through(story, app, publish)
         except AssertionError as fault:  # a long campaign shall show more than its first
@@ -292,8 +347,8 @@ def test_with_the_fake(app: mortarmq.App, clock: Clock, edition: str | None) -> 
             print(fault, flush=True)
         stories.clear()
         has_deploy = 0 < story.deploy_at <= story.runs
-        counts.update(runs=story.runs, deploys=has_deploy, held=story.was_held)
-        counts.update(cancelled=bool(story.ended), held_by_a_race=story.holds == HOLDS_MAX)
+        counts.update(runs=story.runs, deploys=has_deploy, held=story.was_held, ties=story.has_tie)
+        counts.update(cancelled=bool(story.ended), held_by_a_race=story.stays_held)
     print(PROGRAMS, "programs:", dict(counts))
     assert not faults
     assert PROGRAMS < 100 or 0 < counts["held"] < counts["deploys"]
@@ -311,9 +366,38 @@ def test_without_the_check(app: mortarmq.App, clock: Clock, caplog) -> None:
         assert "check_replay" not in caplog.text, story
 
 
+def view_of(saved: Saved) -> list[object]:
+    """Return all that a replay takes from the saved calls."""
+    place, notes = Place(saved), Notes(saved)
+    fields = ("kind", "state", "facts", "error", "failures", "winner")
+    steps = {n: [json.loads(saved_value(s)), *map(s.get, fields)] for n, s in saved.steps.items()}
+    calls = [place.calls, place.ended, set(place.effects), Timeline(saved, place, notes).spans]
+    return [steps, calls, {key: notes.get(key) for key in notes}, saved.arguments, saved.patches]
+
+
+@pytest.fixture
+def cache_verdicts(monkeypatch: pytest.MonkeyPatch) -> list[bool]:
+    """For each fetch with the cache, whether it equals the full fetches before and after it."""
+    verdicts = []
+
+    async def read_both_ways(read: Any, cached: Saved | None) -> Saved:
+        if not cached:
+            return await read_saved(read)
+        before, saved, after = [await read_saved(read, cached=c) for c in (None, cached, None)]
+        is_shared = any(step is cached.steps.get(name) for name, step in saved.steps.items())
+        if is_shared and view_of(before) == view_of(after):  # or a signal has come meanwhile
+            verdicts.append(view_of(saved) == view_of(after))
+        return saved
+
+    monkeypatch.setattr("mortarmq._workflows.saved.read_saved", read_both_ways)
+    return verdicts
+
+
 @pytest.mark.parametrize("edition", [None, "0.8"])
-def test_with_a_broker(mortarmq_broker: object, app: mortarmq.App, edition: str | None) -> None:
-    """Goal: the fake agrees with the broker."""
+def test_with_a_broker(
+    mortarmq_broker: object, app: mortarmq.App, cache_verdicts: list[bool], edition: str | None
+) -> None:
+    """Goal: the fake agrees with the broker, and a cached replay with an uncached one."""
     publish = define_tasks(app, edition=edition)
     # On the real clock, the short timers of contests would tie with anything.
     drawn = [Story(seed, has_contests=False) for seed in range(FIRST, FIRST + REAL_PROGRAMS)]
@@ -324,3 +408,5 @@ def test_with_a_broker(mortarmq_broker: object, app: mortarmq.App, edition: str 
                 if story.advance(handle):
                     story.judge(living.pop(story))
             time.sleep(0.02)
+    print(len(cache_verdicts), "cached fetches")
+    assert set(cache_verdicts) == {True}

@@ -26,6 +26,7 @@ from mortarmq._workflows import run, sequencer
 from mortarmq._workflows.legacy import replay
 
 REQUEST_SECONDS_MAX = 0.002
+RUN_SECONDS_MAX = 3600
 
 
 def _any_thread_awaits_a_core() -> bool:
@@ -41,15 +42,19 @@ def _any_thread_awaits_a_core() -> bool:
 class Clock(selectors.SelectSelector):
     """As a loop's selector it is told how long the loop would sleep."""
 
+    #: Stretches the requests and polls of coroutines.
+    scale = 1
+
     def __init__(self) -> None:
         super().__init__()
-        self.now = 0.0
+        self.now = self.deadline = 0.0
         self.is_virtual = True
         self.draw = random.Random()
 
     def select(self, timeout: float | None = None) -> list[Any]:
         assert timeout is not None, "the run would wait for ever"
         self.now += timeout
+        assert self.now < self.deadline, "the run does not end"
         return []
 
     def monotonic(self) -> float:
@@ -57,9 +62,11 @@ class Clock(selectors.SelectSelector):
 
     def finish(self, call: Coroutine[Any, Any, Any]) -> Any:
         """Like `asyncio.run`, on one loop for all runs."""
+        self.deadline = self.now + RUN_SECONDS_MAX
         try:
             return self.loop.run_until_complete(call)
         finally:
+            self.deadline += RUN_SECONDS_MAX
             if left := asyncio.all_tasks(self.loop):
                 for task in left:
                     task.cancel()
@@ -72,7 +79,7 @@ class Clock(selectors.SelectSelector):
 
         async def travel(run: run.Run) -> None:
             if run.is_awaited():
-                await asyncio.sleep(clock.draw.uniform(0, REQUEST_SECONDS_MAX))
+                await asyncio.sleep(clock.draw.uniform(0, REQUEST_SECONDS_MAX) * clock.scale)
             else:
                 time.sleep(0)  # noqa: ASYNC251
 
@@ -90,7 +97,10 @@ class Clock(selectors.SelectSelector):
             return await io(run, run.job.backend._save(run.job.queue, item))  # noqa: SLF001
 
         async def pause(run: run.Run) -> None:
-            await asyncio.sleep(0.01) if run.is_awaited() else time.sleep(0.0002)  # noqa: ASYNC251
+            if run.is_awaited():
+                await asyncio.sleep(0.01 * clock.scale)
+            else:
+                time.sleep(0.0002)  # noqa: ASYNC251
 
         def now() -> str:
             moment = datetime.fromtimestamp(clock.monotonic(), timezone.utc)
@@ -121,5 +131,6 @@ class Clock(selectors.SelectSelector):
         for name, method in ("io", io), ("save", save), ("pause", pause):
             patch.setattr(run.Run, name, method)
         patch.setattr(_clock, "time", SimpleNamespace(monotonic=self.monotonic))
+        patch.setattr(run.Run, "limit_handler", lambda *_: None)  # its grace is real time
         patch.setattr(steps, "_now", now)
         patch.setattr(Registry, "finish", lambda _, call: clock.finish(call))

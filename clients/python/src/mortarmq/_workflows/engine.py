@@ -83,6 +83,11 @@ class Engine(abc.ABC):
         return self._is_enforced and not self.is_free
 
     @property
+    def owes_calls(self) -> bool:
+        """Whether it has let a call run before the end of the replay, which is still to come."""
+        return False
+
+    @property
     def has_missed_place(self) -> bool:
         return bool(self._unreached)
 
@@ -120,7 +125,12 @@ class Engine(abc.ABC):
             if is_first and not (run.end or self._verdict) and may_go(branch):
                 return
             if not (run.end or self._verdict):
-                await turns.sleep(branch, is_awaited, _LOOK_SECONDS if is_first else _SLEEP_SECONDS)
+                seconds = self._seconds_to_look() if is_first else _SLEEP_SECONDS
+                await turns.sleep(branch, is_awaited, seconds)
+
+    def _seconds_to_look(self) -> float:
+        """Return when the first in line checks again whether it may go."""
+        return _LOOK_SECONDS
 
     def _lets_threads_pass(self) -> bool:
         return False

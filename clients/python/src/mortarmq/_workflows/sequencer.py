@@ -3,9 +3,9 @@
 1. An ended call returns once all calls that began before its end are requested.
 2. Any other call proceeds once all calls and patches are requested, and the ended have returned.
 3. At a stall, the run skips the missing calls that are not required. If that does not help, it
-   relaxes rule 1 for one group, or else probes, or else diverges.
-4. A wait may let a timer beat a step that had won. So if an ended call has waited in vain, or was
-   overtaken, the handler runs again without that wait before any call proceeds.
+   relaxes rule 1 for one group, or admits another item of a loop, or probes, or else diverges.
+4. Other timing may give a race another winner. So if an ended call has waited in vain, or a call
+   was mistimed or overtaken, the handler runs again with better hints before any call proceeds.
 """
 
 from __future__ import annotations
@@ -13,15 +13,18 @@ from __future__ import annotations
 import asyncio
 import bisect
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 
 from .._clock import monotonic
-from .._job import JobCancelled, RunAgain
+from .._host import lazy
+from .._job import JobCancelled, RetryLater, RunAgain
 from .._queues.facts import facts_of
 from .._values import JSON
 from .engine import Engine
 from .failures import Failures
+from .loops import Loops
+from .pace import MARGIN_SECONDS, Pace, TurnCounter, is_late
 from .patches import Patches
 from .place import Call, Place
 from .run import Run
@@ -32,13 +35,13 @@ from .turns import Tier
 _IMPATIENCE = 20
 # A missing call gets the time that it took at first, up to so many times the patience.
 _ELAPSED_PATIENCE_MAX = 10
-# A shorter time is not recorded, because even the shortest wait covers it.
-_ELAPSED_SECONDS_MIN = 1 / _IMPATIENCE
+# A shorter time is not recorded.
+_ELAPSED_SECONDS_MIN = 0.005
 # The patience doubles with each hold, and a job that waits keeps its slot.
 _PATIENCE_SECONDS_MAX = 64
 _TIMEOUT_SHARE_KEPT = 0.9
-# A pool that has shrunk may have a thousand saved calls, and only so many of them pause.
-_PAUSES_MAX = 40
+# A pool that has shrunk may have a thousand saved calls, so after these its pauses get shorter.
+_FULL_PAUSES = 40
 # Threads may stall at other calls each time.
 _RERUNS_MAX = 4
 _OVERLAP_CURE = (
@@ -52,47 +55,64 @@ _OVERLAP_CURE = (
 class Hints:
     """What the runs of one delivery pass on."""
 
+    pace: Pace
     #: For each ended call that has waited in vain, the calls that did not come.
     stalled: dict[Call, set[Call]] = field(default_factory=dict)
     #: The orders of the ended calls that a timer has overtaken while they waited.
     overtaken: set[float] = field(default_factory=set)
     #: The calls that a probe has failed. If it succeeds, they replace no saved call.
     probed: set[Call] = field(default_factory=set)
+    #: A loop visits its items in another order, so its calls need no stall to overtake others.
+    has_other_order: bool = False
     reruns: int = 0
 
 
 class Sequencer(Engine):
     """The engine for calls that have recorded when they began."""
 
+    _passed = 0  # no span before this index is missing
+    _clock = 0  # the highest order that has returned
+    # The clock at the first call without a record, which may be a later call under a new name.
+    _first_new_at = math.inf
+    _relaxed_until = 0.0  # ended calls up to this order only pause for missing ones
+    _pauses = 0
+    _awaited_time = 0.0
+    _cure = ""
+    _has_waited_in_vain = False
+    _has_new_pace = False
+    _has_admitted = False  # a call has proceeded although others are missing
+
     def __init__(self, run: Run, patches: Patches, failures: Failures) -> None:
         job = run.job
         super().__init__(run, patches, Place(job.saved))
         self._failures = failures
+        self._made: dict[Call, tuple[JSON, list[str]]] = {}  # with the failures raised before each
+        self._began = self._moved_at = self._returned_at = monotonic()
+        self._resumed = max(self.place.ended.values(), default=0)
+        self._is_over = self.is_free  # unlike `is_free`, it stays true
+        if not self._is_over:
+            self._begin_replay()
+
+    def _begin_replay(self) -> None:
+        job = self._run.job
         self._timeline = Timeline(job.saved, self.place, job.notes)
-        # The calls that are neither requested nor skipped.
-        self._missing = self._timeline.by_call.copy()
-        self._passed = 0  # no span before this index is missing
+        self._missing = self._timeline.by_call.copy()  # neither requested nor skipped
         self._skipped: list[Span] = []
         self._waiting: dict[object, Call] = {}
-        self._made: dict[Call, tuple[JSON, list[str]]] = {}  # with the failures raised before each
-        self._clock = 0  # the highest order that has returned
-        # The clock at the first call without a record, which may be a later call under a new name.
-        self._first_new_at = math.inf
-        self._relaxed_until = 0.0  # ended calls up to this order do not wait for missing ones
-        self._pauses = 0
-        self._began = self._moved_at = self._returned_at = monotonic()
-        self._cure = ""
         # Skipped steps of the current branches. Behind a semaphore, their new name may come late.
         self._suspects: dict[Call, Span] = {}
-        self._requested_orders: set[float] = set()
-        self._must_rerun = False
-        self.hints = Hints()
+        self._requested_at: dict[float, float] = {}  # by order
+        self._overtaken: set[float] = set()
+        self._admitted: dict[object, Call] = {}  # by branch, until they return
+        self._cleared: set[object] = set()  # the branches that are past a call of the probe
+        self._turn_counter = TurnCounter()
+        self.hints = Hints(Pace(job))
 
     async def request(self, call: Call) -> None:
         run, branch = self._run, self._run.branch()
         run.turns.leave(branch)
         self._stamp(call, branch)
-        if not self.is_free:
+        if not self._is_over:
             await self._replay(call, branch)
         if order := self.place.ended.get(call):
             self._advance(order)
@@ -102,6 +122,8 @@ class Sequencer(Engine):
 
         `then` is a second call of that name, which must follow it directly.
         """
+        if self._is_over:
+            return False
         spans, missing, overlaps = self._timeline.spans, self._missing, self._timeline.overlaps
         if len(missing) <= 2 or self._verdict or self._suspects or not self._is_enforced:
             return False
@@ -111,7 +133,9 @@ class Sequencer(Engine):
             return False
         if overlaps and (first.call in overlaps or last.call in overlaps):
             return False
-        if last.order >= self.place.first_order:
+        if last.order >= self.place.first_order or self.hints.pace.durations or self._has_admitted:
+            return False
+        if self._may_race and (is_late(first) or self._delay()):
             return False
         self._passed += 2 if then else 1
         missing.pop(first.call, None)
@@ -137,6 +161,9 @@ class Sequencer(Engine):
         return self.place.ended.get(call) == 0
 
     async def hand_over(self, branch: object) -> None:
+        if self._has_admitted:  # the calls that wait in the replay may wait for this one
+            self._run.turns.promote(branch, Tier.LIVE, Tier.UNRECORDED)
+            self._admitted.pop(branch, None)
         await super().hand_over(branch)
         if order := self._run.orders.pop(branch, 0):
             self._advance(order)
@@ -144,6 +171,18 @@ class Sequencer(Engine):
     def _advance(self, order: int) -> None:
         self._clock = max(self._clock, order)
         self._moved_at = self._returned_at = monotonic()
+        if not self._is_over and self._may_race:
+            self._turn_counter.start()
+
+    @property
+    def _may_race(self) -> bool:
+        """Even one branch can race, within `asyncio.timeout`."""
+        return self._run.branches.are_many or asyncio._get_running_loop() is not None
+
+    def _delay(self) -> float:
+        """Return the seconds since the last return, or 0 if a call would now be prompt."""
+        delay = monotonic() - self._returned_at
+        return 0 if delay < MARGIN_SECONDS or self._turn_counter.turns_left else delay
 
     def _stamp(self, call: Call, branch: object) -> None:
         """Note the moment of a call. It may follow a part of its operation that has just ended."""
@@ -155,11 +194,15 @@ class Sequencer(Engine):
         if now - self._began >= _ELAPSED_SECONDS_MIN:
             facts["elapsed_ms"] = int((now - self._began) * 1000)
         if now - self._returned_at >= _ELAPSED_SECONDS_MIN:
-            facts["late"] = True  # no other call has caused it, so a timer may have
+            facts["delay_ms"] = int((now - self._returned_at) * 1000)
+        if self._resumed:
+            facts["resumed"] = self._resumed
         self._made[call] = facts, raised
 
     def facts_of(self, call: Call) -> JSON:
         facts, raised = self._made[call]
+        if not raised:
+            return facts
         # A failure gets its order only when it is caught.
         catches = (self._failures.catch_orders.get(name, 0) for name in raised)
         return facts | {"after": max([facts["after"], *catches])}
@@ -169,6 +212,9 @@ class Sequencer(Engine):
         if self._verdict and branch == run.branches.root:
             # It has swallowed the probe's failure, so its calls prove nothing.
             raise JobCancelled("the run has diverged")
+        if self._has_admitted:
+            self._admitted.pop(branch, None)  # it may have raised
+            self.is_replaying, self.is_free = bool(self._missing), False
         self._note_request(call, is_root=branch == run.branches.root)
         await self._wait_for_turn(call, branch)
         if place.ended.get(call):
@@ -188,8 +234,23 @@ class Sequencer(Engine):
             raise (asyncio.CancelledError if is_side_task else JobCancelled)("it is a probe")
         else:
             self._rerun_if_due()
-            self._set_free()
+            if not self._is_over and self._is_blocked():
+                self._admit(call, branch)
+            else:
+                self._set_free()
             run.turns.leave(branch)
+
+    def _admit(self, call: Call, branch: object) -> None:
+        """Let a call and the code after it run. The missing calls stay required."""
+        if call in self.hints.probed and self._run.branches.is_one_branch(branch):
+            self._cleared.add(branch)
+        self._admitted[branch] = call
+        self._has_admitted = self.is_free = True
+        self.is_replaying, self._run.job.withheld = False, None
+
+    @property
+    def owes_calls(self) -> bool:
+        return self._has_admitted and not self._is_over
 
     def _note_request(self, call: Call, is_root: bool) -> None:
         self._moved_at = monotonic()
@@ -198,24 +259,45 @@ class Sequencer(Engine):
         if is_root:  # the branches have joined
             self._suspects.clear()
         if span := self._strike(call):
-            self._note_overtaken(span)
-            self._requested_orders.add(span.order)
+            if self._may_race and self._is_enforced and span.is_timed and not self._verdict:
+                self._check_timing(span)
+            self._requested_at[span.order] = self._moved_at
         # The wait for a child leaves no trace until it ends, and does nothing.
         elif not self.place.has_recorded(call) and call.kind != "result":
             self._first_new_at = min(self._first_new_at, self._clock)
 
-    def _note_overtaken(self, span: Span) -> None:
-        """A call that once followed a return may now follow a timer, while that return waits."""
-        has_become_late = "late" in self._made[span.call][0] and "late" not in span.facts
-        is_cause_waiting = span.after > self._clock and span.after in self._requested_orders
-        if has_become_late and is_cause_waiting and span.after not in self.hints.overtaken:
-            self.hints.overtaken.add(span.after)
-            self._must_rerun = True
+    def _check_timing(self, span: Span) -> None:
+        hints, delay = self.hints, self._delay()
+        # One branch alone follows another return only if calls were removed or reordered.
+        clock = self._clock if self._run.branches.are_many else span.after
+        if not self._relaxed_until:  # a query before a step may simply be quicker today
+            clock = max(clock, span.after)
+        is_disturbed = self._has_new_pace or self._has_admitted or hints.stalled or hints.overtaken
+        is_undisturbed = self._clock == span.after and not is_disturbed
+        if hints.pace.check(span, self._timeline.spans, clock, delay, is_undisturbed):
+            self._has_new_pace = True
+        # A call that once followed a return may now follow a timer, while that return waits.
+        is_cause_waiting = span.after > self._clock and span.after in self._requested_at
+        if delay and not is_late(span) and is_cause_waiting and span.after not in hints.overtaken:
+            self._overtaken.add(span.after)
 
     def _rerun_if_due(self) -> None:
-        if self._must_rerun and self.is_held_back and self.hints.reruns < _RERUNS_MAX:
-            self.hints.reruns += 1
-            raise self._run.stop(RunAgain("the replay begins again"))
+        hints = self.hints
+        if self._is_over or not self._is_enforced:
+            return
+        if self._has_waited_in_vain and hints.reruns < _RERUNS_MAX:
+            hints.reruns += 1
+        elif not self._has_new_pace:
+            if not self._overtaken:
+                return
+            hints.overtaken |= self._overtaken  # to return out of order is the last resort
+        raise self._rerun()
+
+    def _rerun(self) -> BaseException:
+        why = "the replay begins again"
+        if self._has_admitted:  # only a new delivery fetches what this run has saved
+            return self._run.stop(RetryLater(0, why, count_attempt=False))
+        return self._run.stop(RunAgain(why))
 
     async def _wait_for_turn(self, call: Call, branch: object) -> None:
         run = self._run
@@ -238,32 +320,54 @@ class Sequencer(Engine):
         finally:
             del self._waiting[branch]
 
+    def _seconds_to_look(self) -> float:
+        usual, left = super()._seconds_to_look(), self._awaited_time - monotonic()
+        return min(left, usual) if left > 0 else usual
+
+    def _has_come(self, time: float) -> bool:
+        """The waits of a replay have their own limits, and must not use up the task's timeout."""
+        job, self._awaited_time = self._run.job, time
+        if job.timeout and job.timeout.left() < _TIMEOUT_SHARE_KEPT * job.timeout.seconds:
+            job.renew_timeout()
+        return round(time - monotonic(), 4) <= 0
+
     def _may_return(self, branch: object) -> bool:
         call = self._waiting[branch]
         order = self.place.ended[call]
+        if self._is_over or order in self.hints.overtaken:
+            return True
+        duration = self.hints.pace.durations.get(order)
+        if duration and not self._has_come(self._requested_at.get(order, -math.inf) + duration):
+            return False
         missing = self._missing_before(order)
+        if not missing:
+            return True
+        if self.hints.has_other_order and not self._not_other_items([call], missing):
+            return True
         # A failure waits even in a relaxed group, because a task group cancels the other branches.
         is_relaxed = order <= self._relaxed_until and not self.place.has_failed(call)
-        is_exempt = order in self.hints.overtaken or (is_relaxed and self._pauses >= _PAUSES_MAX)
-        if not missing or self.is_free or is_exempt:
-            return True
-        if not self._has_waited(call, missing):
+        if not self._has_waited(call, missing, is_relaxed):
             return False
         self._pauses += is_relaxed
         return is_relaxed or self._on_stall(call, missing)
 
-    def _has_waited(self, call: Call, missing: list[Span]) -> bool:
+    def _has_waited(self, call: Call, missing: list[Span], is_relaxed: bool) -> bool:
         """Report whether an ended call has waited long enough, in this run or an earlier one."""
-        absent = self.hints.stalled.setdefault(call, set())
+        absent = self.hints.stalled.get(call, set())
         if all(span.call in absent for span in missing):
             return True
-        # The timer of a race may have begun with this call, however late that is in the replay.
-        began = facts_of(self.place.step_of(call)).get("elapsed_ms", 0) / 1000
-        timer = _latest_of(self._timers_among(missing)) - began
-        if not self._has_stalled(missing, self.place.has_failed(call), timer):
+        if is_relaxed:
+            # Pace finds a rival that comes later than this.
+            patience = MARGIN_SECONDS * _FULL_PAUSES / max(self._pauses, _FULL_PAUSES)
+        else:
+            # The timer of a race may have begun with this call, however late that is in the replay.
+            began = facts_of(self.place.step_of(call)).get("elapsed_ms", 0) / 1000
+            timer = _latest_of(self._timers_among(missing)) - began
+            patience = self._patience(missing, self.place.has_failed(call), timer)
+        if not self._has_stalled(missing, patience):
             return False
-        absent.update(span.call for span in missing)
-        self._must_rerun |= self._run.branches.are_many
+        self.hints.stalled[call] = absent | {span.call for span in missing}
+        self._has_waited_in_vain |= self._run.branches.are_many
         return True
 
     def _on_stall(self, call: Call, missing: list[Span]) -> bool:
@@ -278,9 +382,11 @@ class Sequencer(Engine):
             self.diverge(*self._explain(call))  # the next offer waits twice as long
             return False
         self._relax(call)
-        if self.place.has_failed(call) and self._first_new_at == math.inf:
-            # The failure may cancel them while they wait for its semaphore.
-            self._skip([span for span in missing if span.call not in self.place.calls])
+        if self.place.has_failed(call):
+            # It may cancel their branches, which wait for its semaphore or are at another item.
+            has_new = self._first_new_at < math.inf
+            kept = self._not_other_items(list(self._waiting.values()), missing) if has_new else []
+            self._skip([s for s in missing if not (s in kept or s.call in self.place.calls)])
         return True
 
     def _relax(self, call: Call) -> None:
@@ -303,48 +409,86 @@ class Sequencer(Engine):
     def _is_blocked(self) -> bool:
         return self._is_enforced and bool(self._patches.owed or self._required())
 
+    @lazy
+    def _loops(self) -> Loops:
+        return Loops(self._run.job, [span.call for span in self._timeline.spans])
+
+    def _not_other_items(self, calls: Iterable[Call], spans: list[Span]) -> list[Span]:
+        """Return the spans that are not just other items of the loops of these calls."""
+        made, covered = list(self._made), set[Call]()
+        absent = [
+            *self._missing.copy(),
+            *(s.call for s in self._skipped if s.call not in self._made),
+        ]
+        # The calls of `take_next` leave no trace, and come in their recorded order.
+        known = {*made, *absent}
+        requested = [s.call for s in self._timeline.spans if s.call not in known] + made
+        for call in calls:
+            covered |= self._loops.other_items(call, absent, requested)
+        return [span for span in spans if span.call not in covered]
+
+    def _lacks_only_items(self, calls: Iterable[Call]) -> bool:
+        required, calls = self._required(), [*calls, *self._admitted.copy().values()]
+        return not (self._patches.owed or (required and self._not_other_items(calls, required)))
+
     def _may_proceed(self, branch: object) -> bool:
-        missing = self._missing_before()
-        if self.is_free or not (missing or self._is_blocked()):
+        hints, missing, waiting = self.hints, self._missing_before(), list(self._waiting.values())
+        if self._is_over or not (missing or self._is_blocked()):
             return True
-        is_cleared = self.hints.probed.issuperset(list(self._waiting.values()))
-        if not self._has_stalled(missing, is_last_chance=not is_cleared):
+        is_cleared = all(
+            c in hints.probed or b in self._cleared for b, c in self._waiting.copy().items()
+        )
+        if hints.has_other_order and self._is_blocked() and self._lacks_only_items(waiting):
+            return True
+        patience = MARGIN_SECONDS if is_cleared else self._patience(missing, is_last_chance=True)
+        if not self._has_stalled(missing, patience):
             return False
         if not self._is_blocked():
             self._skip(missing)
-        elif not is_cleared:
-            self._on_blocked(self._waiting[branch])
-            return False
-        return True
+            return True
+        return is_cleared or self._on_blocked(self._waiting[branch])
 
-    def _has_stalled(self, missing: list[Span], is_last_chance: bool, timer: float = 0) -> bool:
-        run = self._run
-        if len(run.calls) > len(self._waiting) + len(run.resting):
-            return False  # a branch is reading the results of children
-        has_branches = run.branches.are_many or any("parallel" in span.facts for span in missing)
-        if not (has_branches or run.job.saved.holds):
-            return True  # only the branch that waits here has ever made those calls
-        patience = min(run.job.offer_patience, _PATIENCE_SECONDS_MAX)
+    def _patience(self, missing: list[Span], is_last_chance: bool, timer: float = 0) -> float:
+        """Return how long to wait for the missing calls after the last move of any branch."""
+        patience = min(self._run.job.offer_patience, _PATIENCE_SECONDS_MAX)
         if (self._relaxed_until or self._skipped or self.hints.probed) and not is_last_chance:
             patience /= _IMPATIENCE
         longest = self._longest_elapsed()
         due = self._began + min(_latest_of(missing), longest)
-        due = max(due, self._moved_at + min(timer, longest))
-        # This wait has a limit of its own, so it must not use up the task's timeout.
-        if (timeout := run.job.timeout) and timeout.left() < _TIMEOUT_SHARE_KEPT * timeout.seconds:
-            run.job.renew_timeout()
-        return monotonic() >= max(self._moved_at, due) + patience
+        return patience + max(due - self._moved_at, min(timer, longest), 0)
+
+    def _has_stalled(self, missing: list[Span], patience: float) -> bool:
+        run = self._run
+        if len(run.calls) > len(self._waiting) + len(run.resting):
+            return False  # a branch is reading the results of children, or was admitted
+        has_branches = run.branches.are_many or any("parallel" in span.facts for span in missing)
+        if not (has_branches or run.job.saved.holds):
+            return True  # only the branch that waits here has ever made those calls
+        return self._has_come(self._moved_at + patience)
 
     def _longest_elapsed(self) -> float:
         return _ELAPSED_PATIENCE_MAX * self._run.job.offer_patience
 
-    def _on_blocked(self, call: Call) -> None:
-        """Only calls that would record something wait. They may hold a semaphore."""
+    def _on_blocked(self, call: Call) -> bool:
+        """Only calls that would record something wait. Report whether they are admitted."""
+        run, hints, required = self._run, self.hints, self._required()
         self._rerun_if_due()
-        if self.hints.probed or list(self._waiting) == [self._run.branches.root]:
+        if self._lacks_only_items(list(self._waiting.values())):
+            hints.has_other_order = True
+            return True
+        if self._has_admitted and run.branches.are_many and self._clock > self._resumed:
+            raise self._rerun()  # a probe needs what this run has saved
+        # Unchanged code cannot be past a call that the handler has made alone.
+        are_parallel = bool(required) and all("parallel" in span.facts for span in required)
+        if hints.probed:
             self.diverge(*self._explain(call))
+        elif are_parallel and hints.pace.restore(required[0], self._timeline.spans):
+            raise self._rerun()  # with their old timing, branches take a semaphore in the old order
+        elif are_parallel or list(self._waiting) != [run.branches.root]:
+            self._probe(call)  # the waiting calls may hold a semaphore
         else:
-            self._probe(call)
+            self.diverge(*self._explain(call))
+        return False
 
     def _probe(self, call: Call) -> None:
         """Fail the waiting calls. If the code then requests all required ones, it runs again."""
@@ -358,9 +502,10 @@ class Sequencer(Engine):
         """Conclude a probe. A `gather` that has raised leaves its other branches running."""
         run = self._run
         while self._verdict and not (run.end or run.job.cancelled):
-            if not self._is_blocked():
-                run.stop(RunAgain("the replay begins again"))
-            elif not run.is_awaited() or self._has_stalled([], is_last_chance=True):
+            missing = self._required()
+            if self._lacks_only_items(list(self.hints.probed)):
+                self._rerun()
+            elif self._has_stalled(missing, self._patience([], is_last_chance=True)):
                 break
             else:
                 await run.pause()
@@ -375,7 +520,8 @@ class Sequencer(Engine):
         for span in self._skipped:
             if span.call not in self._made:
                 self._run.job.notes.add(f"skipped:{span.call.key}", True)
-        self.is_replaying, self.is_free, self._run.job.withheld = False, True, None
+        self._is_over = self.is_free = True
+        self.is_replaying, self._run.job.withheld = False, None
 
     def _explain(self, call: Call) -> tuple[str, str]:
         """Return why a call cannot go on, and the cure if that is not the usual one."""
@@ -393,9 +539,9 @@ class Sequencer(Engine):
 
     def _timers_among(self, spans: list[Span]) -> list[Span]:
         """Return the calls that may follow a timer which has won a race."""
-        return [s for s in spans if "late" in s.facts and s.call in self._timeline.overlaps]
+        return [s for s in spans if is_late(s) and s.call in self._timeline.overlaps]
 
 
 def _latest_of(spans: list[Span]) -> float:
     """Return the most seconds that a run took to make one of these calls."""
-    return float(max((span.facts.get("elapsed_ms", 0) for span in spans), default=0)) / 1000
+    return max((span.elapsed for span in spans), default=0)

@@ -24,6 +24,26 @@ class Span(NamedTuple):
     call: Call
     facts: JSON
 
+    @property
+    def is_timed(self) -> bool:
+        """Whether the handler has made it itself, and its facts have survived."""
+        return "after" in self.facts and not (self.call.kind == "result" and "joins" in self.facts)
+
+    @property
+    def elapsed(self) -> float:
+        """The seconds from the start of its run to its request."""
+        return float(self.facts.get("elapsed_ms", 0)) / 1000
+
+    @property
+    def delay(self) -> float:
+        """The seconds from the last return to its request."""
+        return float(self.facts.get("delay_ms", 0)) / 1000
+
+    @property
+    def resumed(self) -> int:
+        """The highest order at the start of its run."""
+        return int(self.facts.get("resumed", 0))
+
 
 def has_timeline(saved: Saved) -> bool:
     return all(saved.index(_has_moment).values())

@@ -275,7 +275,8 @@ class Workflow(Run):
         _check_name(name, "the name of a patch")
         self._check_outside_steps(name)
         self._need_check(f"patch {name!r}")
-        return self.patches.ask(name, self.replay.is_replaying) or not self.job.backend
+        is_replaying = self.replay.is_replaying or self.replay.owes_calls
+        return self.patches.ask(name, is_replaying) or not self.job.backend
 
     def _need_check(self, what: str) -> None:
         if self.job.backend and not self.job.checks_replay:
@@ -633,6 +634,8 @@ class Workflow(Run):
         await self.replay.on_handler_end()
         has_status = self._questions.is_stale or (self._statuses and self._statuses.has_unsent)
         is_needed = not self.replay.is_free or has_status or self.job.is_trial
+        if raised is None and self.replay.owes_calls:
+            is_needed = True
         if self.end or not is_needed:
             return
         if raised is None:

@@ -1,0 +1,129 @@
+"""Recognizes a loop that visits its items in another order than before, as one over a set does.
+
+There a new call looks like a renamed one, except that both are named after different ids of one
+collection. A name with the time or a random part has no such id, and so still diverges.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import gc
+import itertools
+import json
+import operator
+import re
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
+from datetime import date
+from enum import Enum
+from functools import cache, partial
+from pathlib import PurePath
+from typing import NamedTuple
+from uuid import UUID
+
+from .._queues.held import HeldJob
+from .._values import read_bytes
+from .place import Call
+from .saved import saved_value
+
+_WORD = re.compile(r"[^\W_]+|.")
+_ID_TYPES = (str, int, UUID, date, Enum, PurePath)
+_SET_ITERATOR = type(iter(set[object]()))
+
+
+class _Item(NamedTuple):
+    id: str
+    #: The call without that id.
+    pattern: Call
+
+
+class _Collection:
+    def __init__(self, ids: set[str], is_unordered: bool) -> None:
+        #: The code is seen to loop over it as a set.
+        self.is_unordered = is_unordered
+        self.item_of = cache(partial(_find_item, ids))
+
+    def items_of(self, calls: Iterable[Call]) -> list[_Item]:
+        return list(filter(None, map(self.item_of, calls)))
+
+
+class Loops:
+    """It is made only when a run would otherwise diverge."""
+
+    def __init__(self, job: HeldJob, recorded: list[Call]) -> None:
+        self._recorded = recorded  # in the order in which they began
+        found: defaultdict[str, set[str]] = defaultdict(set)
+        for path, data in _saved_texts(job):
+            with contextlib.suppress(ValueError, RecursionError):
+                _collect(json.loads(data), path, found)
+        self._collections = [_Collection(ids, False) for ids in found.values() if len(ids) > 1]
+        self._looked_for: set[Call] = set()
+
+    def other_items(self, call: Call, absent: list[Call], requested: list[Call]) -> set[Call]:
+        """Return the absent calls that `call` cannot replace, because they are of other items."""
+        is_known = any(each.is_unordered and each.item_of(call) for each in self._collections)
+        if call.name and not is_known and call not in self._looked_for:
+            self._looked_for.add(call)
+            self._collections += (_Collection(ids, True) for ids in _iterated_sets())
+        loops = [c for c in self._collections if self._is_next_item(c, call, absent, requested)]
+        return {other for loop in loops for other in absent if loop.item_of(other)}
+
+    def _is_next_item(
+        self, ids: _Collection, call: Call, absent: list[Call], requested: list[Call]
+    ) -> bool:
+        if not ((item := ids.item_of(call)) and (others := ids.items_of(absent))):
+            return False
+        if any(other.id == item.id for other in others):  # it may be that call, renamed
+            return False
+        recorded, made = ids.items_of(self._recorded), ids.items_of([*requested, call])
+        patterns = {each.pattern for each in recorded}
+        # These two rule out a random choice, and batches with a new size.
+        is_loop, has_other_order = len(patterns) < len(recorded), made[0].id != recorded[0].id
+        has_made_all = {each.pattern for each in others} <= {each.pattern for each in made}
+        has_same_body = item.pattern in patterns or has_made_all
+        return has_same_body and (ids.is_unordered or (is_loop and has_other_order))
+
+
+def _find_item(ids: set[str], call: Call) -> _Item | None:
+    """Find the longest id that consists of whole words of the call's name."""
+    name = call.name
+    edges = [0, *(word.end() for word in _WORD.finditer(name))]
+    found = [(a, b) for a, b in itertools.combinations(edges, 2) if name[a:b] in ids]
+    if not found:
+        return None
+    start, end = max(found, key=lambda part: part[1] - part[0])
+    return _Item(name[start:end], Call(f"{name[:start]}{{}}{name[end:]}", call.kind))
+
+
+def _saved_texts(job: HeldJob) -> Iterator[tuple[str, bytes]]:
+    yield "", job.saved.arguments or read_bytes(job.item, "value")
+    for name, step in job.saved.steps.items():
+        yield name, read_bytes(step["child"], "result") if "child" in step else saved_value(step)
+
+
+def _collect(value: object, path: str, found: defaultdict[str, set[str]]) -> None:
+    """A collection is the keys of an object, or the ids at one path below an array."""
+    if type(value) in (str, int):
+        found[path].add(str(value))
+    elif isinstance(value, list):
+        for item in value:
+            _collect(item, f"{path}[]", found)
+    elif isinstance(value, dict):
+        found[f"{path}{{}}"].update(value)
+        for key, item in value.items():
+            _collect(item, f"{path}.{key}", found)
+
+
+def _iterated_sets() -> Iterator[set[str]]:
+    """Yield the ids of each set over which some loop of this process is running.
+
+    A set keeps its order within a process, so offering the job again would not help. The set may
+    have no name, as in `for user in set(users)`, and then only the garbage collector can find it.
+    """
+    # All the work is one call into C, so no thread runs while its unfinished tuples are held.
+    # `isinstance` would evaluate lazy objects.
+    objects, again = itertools.tee(itertools.chain.from_iterable(map(gc.get_objects, [None])))
+    is_iterator = map(partial(operator.is_, _SET_ITERATOR), map(type, again))
+    iterators = list(itertools.compress(objects, is_iterator))
+    for items in gc.get_referents(*iterators):
+        yield {format(item) for item in list(items) if issubclass(type(item), _ID_TYPES)}

@@ -1,0 +1,105 @@
+"""The cache of saved calls, and the limits of values at an older broker."""
+
+import itertools
+
+import pytest
+from conftest import until
+
+import mortarmq
+from mortarmq._loop import block_on
+from mortarmq._queues.held import HeldJob
+from mortarmq._queues.saved import Saved
+from mortarmq._workflows import cache
+from mortarmq._workflows.run import Run
+from mortarmq.testing import Broker
+
+TURNS = 12
+
+
+@pytest.mark.parametrize("cache_bytes", [0, 64 << 20])
+def test_a_wake_fetches_only_what_is_new(mortarmq_broker: Broker, monkeypatch, cache_bytes) -> None:
+    """Goal: that also holds for large results, and each run gets its own copy of each value."""
+    app, fetched, read = mortarmq.App(edition="0.8", replay_cache_bytes=cache_bytes), [], Run.read
+
+    async def read_and_count(run: Run, tail: str, query: dict) -> dict:
+        page = await read(run, tail, query)
+        fetched.extend((tail, item.get("name") or query["set"]) for item in page["items"])
+        return page
+
+    monkeypatch.setattr(Run, "read", read_and_count)
+    child = app.task("child")(lambda: ["x" * 20_000])
+
+    @app.task(attempts=1)
+    def agent() -> int:
+        job, size = mortarmq.current_job(), 0
+        for turn in range(TURNS):
+            size += len(job.step(f"step-{turn}", lambda: ["x" * 5_000]).pop())
+            size += len(job.call(f"child-{turn}", child).pop())
+        return size
+
+    with app.client, app.worker():
+        assert agent.publish().result() == TURNS * 25_000
+    counts = fetched.count(("/steps", "step-0")), fetched.count(("/children", "child-0"))
+    assert counts == ((1, 2) if cache_bytes else (TURNS, TURNS))
+
+
+def test_a_retry_from_a_step(mortarmq_broker: Broker, monkeypatch) -> None:
+    app, numbers = mortarmq.App(edition="0.8"), itertools.count()
+    child = app.task("child")(lambda: None)
+    # The entry stays, as it does in a worker that has not seen the job's end.
+    monkeypatch.setattr(cache.ReplayCache, "end_run", lambda *_: None)
+
+    @app.task(attempts=1)
+    def order() -> float:
+        job = mortarmq.current_job()
+        job.step("first", str, "x" * 5_000)
+        number = job.step("draw", next, numbers)
+        job.call("child", child)
+        return 1 / number
+
+    with app.client, app.worker():
+        job = order.publish()
+        job.wait()
+        job.retry(from_step="draw")
+        assert job.result() == 1
+
+
+def test_the_size_and_the_age_of_entries(monkeypatch) -> None:
+    kept = cache.ReplayCache(250_000)
+
+    async def put(id: str, size: int) -> HeldJob:
+        job = HeldJob({"job": id, "max_attempts": 1})
+        job.saved = Saved({"step": {"value": ["x" * size]}}, cache_token="token")
+        kept.put(job)
+        return job
+
+    async def fill() -> None:
+        jobs = [await put(id, 300_000 if id == "d" else 100_000) for id in "abcd"]
+        kept.end_run(jobs[2], comes_again=False)
+        assert [job.id for job in jobs if kept.take(job)] == ["b"]
+        monkeypatch.setattr(cache, "_KEEP_SECONDS", 0)
+        await put("e", 1)
+        assert kept.size
+
+    block_on(fill())
+    until(lambda: kept.size == 0)
+    with pytest.raises(ValueError, match="replay_cache_bytes"):
+        mortarmq.App(replay_cache_bytes=-1)
+
+
+def test_what_format_8_lacks() -> None:
+    large = "x" * 600_000
+    calls = {
+        "result": (lambda job: large, "524288"),
+        "step": (lambda job: job.step("a", str, large)[0], "524288|512 KiB"),
+        "restart": (lambda job: job.restart(large), "ValueError.*524288"),
+        "chunk": (lambda job: job.write(large), "ValueError.*65536"),
+        "meter": (lambda job: job.options(metered=True).step("a", int), "turn metered off"),
+    }
+    with Broker("--format-version", "8") as broker:
+        app = mortarmq.App(broker.url, strict=True)
+        task = app.task("job", attempts=1)(lambda name: calls[name][0](mortarmq.current_job()))
+        with app.client, app.worker():
+            for name, (_, error) in calls.items():
+                with pytest.raises(mortarmq.JobFailedError, match=error):
+                    task.publish(name).result()
