@@ -343,12 +343,13 @@ def test_a_double_click(caplog) -> None:
     assert caplog.text.count("ignores answers") == 1
 
 
-def test_a_race_in_a_pool_that_shrinks() -> None:
+def test_a_race_in_a_pool_that_shrinks(monkeypatch) -> None:
     """Goal: the timer wins again, though the replay cannot keep the order of the branches."""
     app, slots, winners = mortarmq.App(edition="0.8"), iter([2]), []
+    (clock := Clock()).install(monkeypatch)
 
     @app.task
-    async def order() -> None:
+    async def order() -> str:
         job, pool = mortarmq.current_async_job(), asyncio.Semaphore(next(slots, 1))
         reporting = asyncio.Event()
 
@@ -365,11 +366,12 @@ def test_a_race_in_a_pool_that_shrinks() -> None:
 
         await asyncio.gather(pack(), race())
         await job.wait("pause", 60)
+        return winners[-1]
 
-    with app.testing() as test:
-        order.publish()
+    with app.testing() as test, contextlib.closing(clock.loop):
+        job = order.publish()
         test.drain()
-    assert set(winners) == {"timer"}
+        assert job.result() == "timer"
 
 
 @pytest.mark.parametrize("delay", ["removed step", "slow branch"])

@@ -238,7 +238,8 @@ class HeldJob:
             self.open_steps[name] = step
         else:
             self.open_steps.pop(name, None)
-        self._tell("step", str.__str__(name), step)  # a StrEnum could not be marshalled
+        if self.tell_supervisor:
+            self._tell("step", str.__str__(name), step)  # a StrEnum could not be marshalled
 
     def timing_step(self, name: str) -> AbstractContextManager[None]:
         """Surround the function of a step."""

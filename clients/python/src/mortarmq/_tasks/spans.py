@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Iterator
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from datetime import datetime
 from typing import Any, Literal, Protocol
 
@@ -21,6 +21,9 @@ from .call import Call
 
 def is_tracing() -> bool:
     return _has_provider() or bool(active_sentry())
+
+
+_NO_SPAN = nullcontext()
 
 
 def records_spans() -> bool:
@@ -104,6 +107,8 @@ def process_span(job: _Job) -> Iterator[None]:
 
 
 def step_span(kind: Literal["step", "wait"], name: str, began: datetime | None = None) -> Any:
+    if "opentelemetry.trace" not in sys.modules and "sentry_sdk" not in sys.modules:
+        return _NO_SPAN
     attributes = {"mortarmq.step": name}
     if _has_provider():
         return _open(f"{kind} {name}", "INTERNAL", attributes, began)

@@ -64,7 +64,7 @@ class Loops:
         is_known = any(each.is_unordered and each.item_of(call) for each in self._collections)
         if call.name and not is_known and call not in self._looked_for:
             self._looked_for.add(call)
-            self._collections += (_Collection(ids, True) for ids in _iterated_sets())
+            self._collections += (_Collection(ids, True) for ids in _iterated_sets(call))
         loops = [c for c in self._collections if self._is_next_item(c, call, absent, requested)]
         return {other for loop in loops for other in absent if loop.item_of(other)}
 
@@ -114,16 +114,25 @@ def _collect(value: object, path: str, found: defaultdict[str, set[str]]) -> Non
             _collect(item, f"{path}.{key}", found)
 
 
-def _iterated_sets() -> Iterator[set[str]]:
-    """Yield the ids of each set over which some loop of this process is running.
+def _iterated_sets(call: Call) -> Iterator[set[str]]:
+    """Yield the ids of each set over which a loop is running, if it is at the item of this call.
 
     A set keeps its order within a process, so offering the job again would not help. The set may
     have no name, as in `for user in set(users)`, and then only the garbage collector can find it.
     """
-    # All the work is one call into C, so no thread runs while its unfinished tuples are held.
-    # `isinstance` would evaluate lazy objects.
-    objects, again = itertools.tee(itertools.chain.from_iterable(map(gc.get_objects, [None])))
-    is_iterator = map(partial(operator.is_, _SET_ITERATOR), map(type, again))
-    iterators = list(itertools.compress(objects, is_iterator))
-    for items in gc.get_referents(*iterators):
-        yield {format(item) for item in list(items) if issubclass(type(item), _ID_TYPES)}
+    for iterator in _set_iterators():
+        for items in map(list, gc.get_referents(iterator)):
+            ids = [format(each) if issubclass(type(each), _ID_TYPES) else "" for each in items]
+            visited = ids[: len(ids) - operator.length_hint(iterator)]
+            if _find_item(set(visited[-1:]), call):
+                yield set(ids)
+
+
+def _set_iterators() -> list[object]:
+    # Another thread would fail if it resized a tuple that this list holds. So the list is filled,
+    # searched and cleared within one call into C, during which no other thread runs.
+    objects: list[object] = []
+    fill = map(objects.extend, map(gc.get_objects, [None]))
+    is_wanted = map(partial(operator.is_, _SET_ITERATOR), map(type, objects))
+    search, clear = itertools.compress(objects, is_wanted), map(list.clear, [objects])
+    return list(filter(None, itertools.chain(fill, search, clear)))

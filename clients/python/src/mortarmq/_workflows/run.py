@@ -132,7 +132,8 @@ class Run:
         return bool(loop) and asyncio.current_task(loop) not in (None, self.job.outer_task)
 
     def branch(self) -> object:
-        return asyncio.current_task() if self.is_awaited() else threading.get_ident()
+        is_awaited = asyncio._get_running_loop() and self.is_awaited()
+        return asyncio.current_task() if is_awaited else threading.get_ident()
 
     async def in_order(self, request: Awaitable[JSON]) -> JSON:
         """Await a request that may end a call, and line the branch up by that call's order."""
@@ -259,10 +260,13 @@ class Run:
         # The broker does so for each new step, and `is_last_attempt` must follow.
         self.job.item["failures"] = 0
 
-    def body(self, fields: JSON, **encoded: bytes) -> bytes:
+    def body(
+        self, fields: JSON, write: Callable[[JSON], bytes] | None = None, /, **encoded: bytes
+    ) -> bytes:
         """Return a JSON object of the receipt, `fields`, and values that are JSON already."""
         mark = {"checked": True} if self.is_checked else {}
-        body = to_json({"receipt": self.job.item["receipt"], **mark, **fields}).encode()
+        fields = {"receipt": self.job.item["receipt"], **mark, **fields}
+        body = write(fields) if write else to_json(fields).encode()
         for name, value in encoded.items():
             body = b'%b,"%b":%b}' % (body[:-1], name.encode(), value)
         return body
@@ -270,7 +274,8 @@ class Run:
     async def save(self, item: bytes) -> JSON:
         """Save the value of a step. Unlike `io`, it needs no task on the I/O loop."""
         assert self.job.backend
-        await self.flush_chunks()
+        if self.job.writer:
+            await self.flush_chunks()
         is_awaited = self.is_awaited()
         reply: Reply[JSON] = Reply(asyncio.Future()) if is_awaited else Reply.for_one_wait()
         self.job.backend.save(self.job.queue, item, reply)

@@ -20,6 +20,7 @@ from .._clock import monotonic
 from .._host import lazy
 from .._job import JobCancelled, RetryLater, RunAgain
 from .._queues.facts import facts_of
+from .._queues.saved import Saved
 from .._values import JSON
 from .engine import Engine
 from .failures import Failures
@@ -49,6 +50,7 @@ _OVERLAP_CURE = (
     "`mortarmq jobs proceed`. If the code is unchanged, it races a step against code outside "
     "steps: use job.options(timeout=...).step(...) or job.first(...) instead."
 )
+_NO_PLACE = Place(Saved())
 
 
 @dataclass
@@ -84,7 +86,7 @@ class Sequencer(Engine):
 
     def __init__(self, run: Run, patches: Patches, failures: Failures) -> None:
         job = run.job
-        super().__init__(run, patches, Place(job.saved))
+        super().__init__(run, patches, Place(job.saved) if job.saved.steps else _NO_PLACE)
         self._failures = failures
         self._made: dict[Call, tuple[JSON, list[str]]] = {}  # with the failures raised before each
         self._began = self._moved_at = self._returned_at = monotonic()
@@ -110,7 +112,8 @@ class Sequencer(Engine):
 
     async def request(self, call: Call) -> None:
         run, branch = self._run, self._run.branch()
-        run.turns.leave(branch)
+        if run.branches.are_many or self._resumed:  # or else it cannot be in line
+            run.turns.leave(branch)
         self._stamp(call, branch)
         if not self._is_over:
             await self._replay(call, branch)
@@ -164,7 +167,8 @@ class Sequencer(Engine):
         if self._has_admitted:  # the calls that wait in the replay may wait for this one
             self._run.turns.promote(branch, Tier.LIVE, Tier.UNRECORDED)
             self._admitted.pop(branch, None)
-        await super().hand_over(branch)
+        if self._run.branches.are_many or self._run.job.is_trial:
+            await super().hand_over(branch)
         if order := self._run.orders.pop(branch, 0):
             self._advance(order)
 

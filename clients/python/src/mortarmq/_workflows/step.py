@@ -8,7 +8,7 @@ import inspect
 from collections.abc import Awaitable, Callable
 from functools import partial
 
-from .._convert.converter import AnnotatedStep, EncodedStep, StepConverter
+from .._convert.converter import AnnotatedStep, EncodedStep, StepConverter, write_json
 from .._convert.parts import SCALARS
 from .._convert.stable import load_stably
 from .._durations import seconds
@@ -41,6 +41,10 @@ def input_of(function: partial[object], options: StepOptions | None) -> object:
 class Step:
     """A call of `Job.step`. Without options, only a strict task counts its failures."""
 
+    has_ended = False
+    _began = 0.0
+    _cause: BaseException | None = None
+
     def __init__(
         self,
         run: Run,
@@ -54,36 +58,32 @@ class Step:
         self._function = function
         self._options: StepOptions = options or {}
         self._retries = None if options is None else retry_fields(options)
-        self._converter = self._make_converter()
-        self._began = 0.0
-        self._cause: BaseException | None = None
-        self.counts_failures = run.job.strictness.is_strict or options is not None
+        strictness, place = run.job.strictness, f"step {name!r}"
+        self._converter: StepConverter
+        if options and (encode := options.get("encode")):
+            self._converter = EncodedStep(strictness, place, encode, options["decode"])
+        else:
+            self._converter = AnnotatedStep(strictness, place, function.func)
+        self.counts_failures = strictness.is_strict or options is not None
         #: What the broker has of it. It is empty for a new step.
         self.record = record
         #: Each request replaces the stored facts, so these begin as a copy of them.
-        self.facts = dict(facts_of(record)) if record else {}
-        if self._options.get("at_most_once") and run.job.backend:
+        self.facts: JSON = {}
+        if record:
+            self._set_record(record)
+            self.facts |= facts_of(record)
+        if options and options.get("at_most_once") and run.job.backend:
             self.facts["once"] = True
-
-    def _make_converter(self) -> StepConverter:
-        strictness, place = self._run.job.strictness, f"step {self._name!r}"
-        if encode := self._options.get("encode"):
-            return EncodedStep(strictness, place, encode, self._options["decode"])
-        return AnnotatedStep(strictness, place, self._function)
 
     @property
     def may_modify_input(self) -> bool:
-        parts = (
-            *self._function.args,
-            *self._function.keywords.values(),
-            self._options.get("input"),
-        )
-        return not SCALARS.issuperset(map(type, parts))
+        function = self._function
+        has_others = bool(function.keywords) or "input" in self._options
+        return has_others or not SCALARS.issuperset(map(type, function.args))
 
-    @property
-    def has_ended(self) -> bool:
-        state = self.record.get("state")
-        return state in ("done", "caught") or (state == "failed" and self.counts_failures)
+    def _set_record(self, record: JSON) -> None:
+        self.record, state = record, record["state"]
+        self.has_ended = state in ("done", "caught") or (state == "failed" and self.counts_failures)
 
     @property
     def needs_budget(self) -> bool:
@@ -100,7 +100,7 @@ class Step:
             error = self.record.get("error") or _INTERRUPTED
             fields = {"last": True, **job.notes.attach(self.facts)}
             request = fail_request(self._name, error["type"], error["message"], fields)
-            self.record = (await run.post("/step", request))["step"]
+            self._set_record((await run.post("/step", request))["step"])
         elif not self.record and (is_once or "starts" in job.notes):
             body = run.body({"name": self._name, "begin": True, **job.notes.attach(self.facts)})
             await run.persist(partial(run.save, body))
@@ -154,7 +154,7 @@ class Step:
             if isinstance(error, TimeoutError | JobCancelled):
                 self.facts["unknown"] = True
         fields |= run.job.notes.attach(self.facts)
-        self.record = await failures.count(self._name, error, self._retries, fields)
+        self._set_record(await failures.count(self._name, error, self._retries, fields))
         self._cause = error
 
     def failure(self) -> StepFailed:
@@ -177,13 +177,14 @@ class Step:
         data = self._dump(value)
         if not job.backend:  # its task is called in place
             return converter.load(data)
-        has_shape = "stable_values" in job.rules and converter.has_fields
+        is_exact = converter.is_exact(value)
+        has_shape = not is_exact and "stable_values" in job.rules and converter.has_fields
         if has_shape:
             value, shape = load_stably(converter.loader(data), {}, None)
             if shape and fits(job, shape):
                 self.facts["value"] = shape
         stored = await self._store(fields | job.notes.attach(self.facts), data)
-        is_loaded = has_shape or converter.is_exact(value)
+        is_loaded = has_shape or is_exact
         return value if is_loaded and stored is data else converter.load(stored)
 
     def _dump(self, value: object) -> bytes:
@@ -203,7 +204,7 @@ class Step:
 
     async def _store(self, fields: JSON, data: bytes) -> bytes:
         run = self._run
-        save = partial(run.save, run.body(fields, value=data))
+        save = partial(run.save, run.body(fields, write_json, value=data))
         try:
             answer = await run.in_order(self._despite_cancel(save))
         except MortarMQError as error:

@@ -141,7 +141,9 @@ class Workflow(Run):
 
     def recall_or_perform(self, verb: Literal["step", "call"], name: str, *args: Any) -> Any:
         """Like `perform`, but faster for a saved call that comes in its turn."""
-        is_saved = self._recall and type(name) is str and name in self.job.saved.steps
+        if not self._recall:
+            return self.perform(getattr(self, verb), name, *args)
+        is_saved = type(name) is str and name in self.job.saved.steps
         is_alone = not (self._unfinished or self.end)
         if not (is_saved and is_alone and self.replay.is_replaying) or name in self._names:
             return self.perform(getattr(self, verb), name, *args)
@@ -253,10 +255,9 @@ class Workflow(Run):
         if self._questions.is_stale and self.replay.is_free and not self.job.is_trial:
             await self._questions.show()  # the last run has ended before it could
         self.chunks.on_call(call)
-        # Without the check, a request would change the order in which saved calls return.
-        may_send = self.is_checked or call not in self.replay.place.ended
         if self._statuses and self._statuses.has_unsent and self.replay.is_free:
-            if may_send:
+            # Without the check, a request would change the order in which saved calls return.
+            if self.is_checked or call not in self.replay.place.ended:
                 await self._statuses.send_all()
             elif not self.branches.are_many:
                 await self._statuses.send_changed()
@@ -297,7 +298,7 @@ class Workflow(Run):
         await self._arrive(call)
         if self._statuses:
             await self._statuses.catch_up(step.record)
-        if step.needs_budget:
+        if options and step.needs_budget:
             self._metered.add(name)
             self.failures.abandoned.discard(name)
             await self._open_waits().wait_for_budget(name)
@@ -308,7 +309,8 @@ class Workflow(Run):
                 await self._save_decisions()
                 # A step that runs again began when it was first called.
                 step.facts |= compared if step.record else compared | self.replay.facts_of(call)
-                await step.begin()
+                if options or "starts" in self.job.notes:
+                    await step.begin()
             if not step.has_ended:
                 self.chunks.on_step(name)
                 try:

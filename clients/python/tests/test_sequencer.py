@@ -1,0 +1,130 @@
+"""Races and unordered loops under the edition, on a virtual clock."""
+
+import asyncio
+import contextlib
+import itertools
+from collections.abc import Callable, Iterator
+from typing import Any
+
+import pytest
+from programs import Name
+from virtual_time import Clock
+
+import mortarmq
+
+USERS = ["anna", "bob", "carl", "dora", "emil"]
+
+
+@pytest.fixture(autouse=True)
+def clock(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    clock = Clock()
+    clock.install(monkeypatch)
+    with contextlib.closing(clock.loop):
+        yield
+
+
+def run(handler: Callable[[mortarmq.AsyncJob, bool], Any]) -> mortarmq.JobInfo:
+    """The handler is told whether this is its first run."""
+    app, runs = mortarmq.App(edition="0.8"), itertools.count()
+
+    @app.task
+    async def order() -> Any:
+        job = mortarmq.current_async_job()
+        result = await handler(job, not next(runs))
+        await job.wait("pause", 60)
+        return result
+
+    with app.testing() as test:
+        job = order.publish()
+        test.drain(raise_errors=False)
+        return job.info()
+
+
+async def race(job: mortarmq.AsyncJob) -> str:
+    """The timer wins, because the branch has slow code after its step."""
+
+    async def quote() -> str:
+        await job.step("quote", asyncio.sleep, 0.4)
+        return await asyncio.sleep(0.3, "quote")
+
+    try:
+        winner = await asyncio.wait_for(quote(), 0.5)
+    except asyncio.TimeoutError:
+        winner = "timer"
+    await job.step("report", int)
+    return winner
+
+
+@pytest.mark.parametrize("others", [0, 45])
+def test_a_race_with_slow_code_in_a_pool_that_shrinks(others: int) -> None:
+    async def handler(job: mortarmq.AsyncJob, is_first: bool) -> str:
+        pool = asyncio.Semaphore(100 if is_first else 1)
+
+        async def item(n: int) -> Any:
+            async with pool:
+                return await (job.step(f"item-{n}", int) if n < others else race(job))
+
+        return (await asyncio.gather(*map(item, range(others + 1))))[-1]
+
+    assert run(handler).result.json() == "timer"
+
+
+def test_a_race_behind_a_semaphore_that_the_handler_takes_first() -> None:
+    async def handler(job: mortarmq.AsyncJob, is_first: bool) -> str:
+        lock = asyncio.Semaphore()
+
+        async def branch() -> str:
+            async with lock:
+                return await race(job)
+
+        task = asyncio.create_task(branch())
+        if is_first:
+            await task
+            raise ConnectionError
+        async with lock:
+            await job.step("mail", int)
+        return await task
+
+    assert run(handler).result.json() == "timer"
+
+
+def test_code_of_any_speed_warns_and_continues(caplog) -> None:
+    async def handler(job: mortarmq.AsyncJob, is_first: bool) -> None:
+        await job.step("ask", asyncio.sleep, 5)
+        await asyncio.sleep(0.1 if is_first else 0.5)
+
+    assert run(handler).state == "done"
+    assert "takes another time" in caplog.text
+
+
+def as_set(users: list[str], salt: int) -> set[str]:
+    names = [Name(user) for user in users]
+    for name in names:
+        name.salt = salt
+    return set(names)
+
+
+@pytest.mark.parametrize(
+    ("order", "verb", "paid_first", "continues"),
+    [
+        (as_set, "pay", 1, True),
+        (as_set, "pay", 3, True),
+        (as_set, "charge", 3, False),
+        (lambda users, is_first: sorted(users, reverse=is_first), "pay", 2, True),
+        (lambda users, is_first: [users[is_first]], "pay", 1, False),  # a random choice
+        (lambda users, is_first: users[:: 2 + is_first], "pay", 2, False),  # another batch size
+        (lambda users, is_first: [f"{user}-{is_first}" for user in users], "pay", 2, False),
+    ],
+)
+def test_an_interrupted_loop(order: Any, verb: str, paid_first: int, continues: bool) -> None:
+    """Goal: only another item of the same loop may run before the saved ones."""
+    paid: list[str] = []
+
+    async def handler(job: mortarmq.AsyncJob, is_first: bool) -> None:
+        for user in order(await job.step("list", lambda: USERS), is_first):
+            await job.step(f"{'pay' if is_first else verb}-{user}", paid.append, user)
+            if is_first and len(paid) == paid_first:
+                raise ConnectionError
+
+    assert run(handler).held != continues
+    assert len(paid) == len(set(map(str, paid))) == (len(USERS) if continues else paid_first)
