@@ -298,10 +298,13 @@ class Sequencer(Engine):
         raise self._rerun()
 
     def _rerun(self) -> BaseException:
-        why = "the replay begins again"
-        if self._has_admitted:  # only a new delivery fetches what this run has saved
-            return self._run.stop(RetryLater(0, why, count_attempt=False))
-        return self._run.stop(RunAgain(why))
+        run, why = self._run, "the replay begins again"
+        if not self._has_admitted:
+            return run.stop(RunAgain(why))
+        if self._clock > self._resumed or run.working:
+            # Only a new delivery fetches what this run has saved.
+            return run.stop(RetryLater(0, why, count_attempt=False))
+        return self.diverge(*self._explain(next(reversed(self._made))))  # it would end the same way
 
     async def _wait_for_turn(self, call: Call, branch: object) -> None:
         run = self._run
