@@ -39,6 +39,7 @@ export class App {
       historySteps: 1,
       version: 1,
       captureLogs: 1,
+      replayCacheBytes: 1,
       defaults: 1,
       ...clientOptions,
     });

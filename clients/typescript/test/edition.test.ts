@@ -98,6 +98,73 @@ test("a step keeps its win while the replay waits for a slow branch", (t) =>
     assert.equal(await (await slow.publish()).result(), "quote");
   }));
 
+test("a race keeps either winner if a branch ends in slow code, also after 45 stalls", (t) =>
+  inVirtualTime(async () => {
+    const { app } = setUp(t);
+    const task = app.task("order", {}, async (args: { millis: number; others: number }, job) => {
+      const limited = limiter(job.attempt === 1 ? 3 : 1);
+      const pack = (i: number) => sleep(5).then(() => job.step(`pack ${i}`, () => sleep(20)));
+      const packs = Array.from({ length: args.others }, (_, i) => limited(() => pack(i)));
+      const winner = await limited(async () => {
+        const quote = job.step("quote", () => sleep(args.millis)).then(() => sleep(300, "quote"));
+        const first = await Promise.race([quote, sleep(500, "timeout")]);
+        await Promise.all([job.step("report", () => {}), quote]);
+        return first;
+      });
+      await Promise.all(packs);
+      await job.wait("pause", "1h");
+      return winner;
+    });
+    app.testing();
+    for (const others of [0, 45]) {
+      const winners = [];
+      for (const millis of [100, 400, 900])
+        winners.push(await (await task.publish({ millis, others })).result());
+      assert.deepEqual(winners, ["quote", "timeout", "timeout"]);
+    }
+  }));
+
+test("slow code that varies makes only one wake repeat the time of a step", (t) =>
+  inVirtualTime(async () => {
+    const { app, count } = setUp(t);
+    const loads: number[] = [];
+    const task = app.task("agent", {}, async (_, job) => {
+      const began = Date.now();
+      await job.step("load", () => sleep(60_000));
+      loads.push(Math.round((Date.now() - began) / 1000));
+      await sleep(100 * loads.length);
+      for (const name of "abc") await job.wait(name, "1h");
+    });
+    app.testing();
+    await (await task.publish()).result();
+    assert.deepEqual([loads.filter(Boolean), count(/timing of a replay/)], [[60, 10], 1]);
+  }));
+
+test("a loop by id continues in another order, but not under other names", (t) =>
+  inVirtualTime(async () => {
+    for (const [later, outcome] of [
+      ["pay-", "abdc"],
+      ["charge-", "ab"],
+    ]) {
+      const { app } = setUp(t);
+      let paid = "";
+      const task = app.task("payroll", {}, async ({ ids }: { ids: string[] }, job) => {
+        const isFirst = job.attempt === 1;
+        for (const id of isFirst ? ids : ids.toReversed()) {
+          if (isFirst && id === "c") throw new Error("the worker crashes");
+          await job.step((isFirst ? "pay-" : later) + id, () => (paid += id));
+        }
+      });
+      const recorder = app.testing();
+      await task.publish({ ids: [..."abcd"] });
+      await recorder.drain({ throws: false });
+      assert.deepEqual(
+        [paid, recorder.jobs[0]!.state],
+        [outcome, later === "pay-" ? "done" : "held"],
+      );
+    }
+  }));
+
 test("a step may have begun if the starts are not known", async (t) => {
   const { app } = setUp(t);
   const undo = app.task("undo", {}, (ended: EndedWithStarts) => ended.mayHaveBegun("charge"));
@@ -481,4 +548,19 @@ test("a child can opt out of the comparison of its arguments", async (t) => {
     await (await task.publish()).result();
     assert.equal(count(/changed arguments/), Number(compare));
   }
+});
+
+test("a wait for the status of questions outlasts the time between two of them", async (t) => {
+  const { app, work } = setUp(t);
+  const task = app.task("refund", {}, async (_, job) => {
+    await job.ask("first", 1, { timeout: 1 });
+    await job.waitForSignal("go");
+    await job.ask("second", 2);
+  });
+  work();
+  const job = await task.publish();
+  await until(async () => (await job.info()).waitsFor?.name === "go");
+  const open = job.status("questions", { timeout: "5m" });
+  await job.signal("go");
+  assert.deepEqual(await open, { second: 2 });
 });

@@ -1,11 +1,12 @@
-// Generated workflows are killed at any point, and edited. SEED, RUNS and REAL_RUNS choose others.
+// Generated workflows are killed at any point, and edited. SEED, RUNS and REAL_RUNS choose others,
+// and CROWDED puts more races behind semaphores.
 import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { App, Reject, type Ended, type Job, type JobInfo } from "mortarmq";
 import { newQueue } from "./helpers.js";
 import { fakeBackend, killed, realBackend, type Around, type SavedStep } from "./replay/brokers.js";
-import { draw, edit, hasKind, leavesOf, Random, Run } from "./replay/program.js";
+import { draw, edit, hasKind, ids, leavesOf, Random, Run, type Finish } from "./replay/program.js";
 import { inVirtualTime } from "./replay/time.js";
 
 type Mode = "unchanged" | "edited" | "unchecked";
@@ -13,6 +14,8 @@ type Mode = "unchanged" | "edited" | "unchecked";
 const firstSeed = Number(process.env.SEED ?? 1);
 const runs = Number(process.env.RUNS ?? 100);
 const realRuns = Number(process.env.REAL_RUNS ?? 4);
+/** With SEED=6 and STRIDE=6, all programs have timers and hide the winners of their races. */
+const stride = Number(process.env.STRIDE ?? 1);
 const holdsMax = 40;
 
 const isOpen = ({ kind, state }: SavedStep) => kind !== "set" && state === "waiting";
@@ -23,13 +26,14 @@ async function trial(
   mode: Mode,
   isReal: boolean,
   hasEdition = false,
+  isCrowded = Boolean(process.env.CROWDED),
 ): Promise<string> {
   const random = new Random(seed);
   const isChecked = mode !== "unchecked";
   // After an edit, code that is slower than the replay's patience looks like code that is gone.
   const slowMillis = isReal ? 30 : mode === "edited" ? 300 : 3000;
   const hasTimers = isChecked && seed % 3 === 0;
-  const original = draw(random, { slowMillis, isChecked, hasTimers, hasEdition });
+  const original = draw(random, { slowMillis, isChecked, hasTimers, hasEdition, isCrowded });
   const edited = mode === "edited" ? edit(random, original) : original;
   const signals = leavesOf(original)
     .filter(({ kind }) => kind === "signal" || kind === "first")
@@ -84,12 +88,15 @@ async function trial(
   let runsBeforeEdit = mode === "edited" ? 1 + random.below(4) : Infinity;
   /** The calls that the edited code has made in that round. */
   const asked = new Set<string>();
+  const finishes: Finish[] = [];
+  /** What the runs that had an effect have seen. */
+  const surprises: string[] = [];
   let latest: Run | undefined;
   let final: Run | undefined;
   // With a hook, the edition records the start of each step.
   const onCancel = hasEdition && seed % 4 === 1 ? app.task<Ended>("undo") : undefined;
   const isUnordered = hasKind(original, "loop") && seed % 5 < 2;
-  const task = app.task<{ round?: number }>(
+  const task = app.task<{ round?: number; ids: string[] }>(
     "workflow",
     { onCancel },
     async ({ round = 0 }, running) => {
@@ -104,6 +111,7 @@ async function trial(
         };
       }
       latest = new Run(running, round, child, (effect) => {
+        surprises.push(...latest!.surprises);
         effects.push(`${effect} of round ${round}`);
         if (left?.round === round && left.effects.has(effect)) violations.push(`repeats ${effect}`);
       });
@@ -111,7 +119,11 @@ async function trial(
         if (!asked.has(name)) violations.push(`skips ${name}`);
       }
       const run = latest;
-      run.hidesWinners = hasEdition && mode === "unchanged" && seed % 2 === 0;
+      // On a busy machine, real timers can be late by any margin.
+      run.hidesWinners = !isReal && hasEdition && mode === "unchanged" && seed % 2 === 0;
+      if (!isReal) run.shuffle = random;
+      run.finishes = finishes;
+      run.isRearranged = !isReal && mode === "unchanged" && running.attempt > 1 + ((seed % 7) % 3);
       if (isUnordered) run.items.push(...run.items.splice(0, random.below(3)));
       try {
         await run.run(left ? edited : original);
@@ -129,7 +141,7 @@ async function trial(
   });
 
   backend.begin(app);
-  const job = await task.publish({});
+  const job = await task.publish({ ids });
   backend.watch(job.id);
   try {
     let info: JobInfo = await job.info();
@@ -138,7 +150,8 @@ async function trial(
       const why = `${info.held?.error ?? info.error ?? info.waitsFor?.name}`;
       assert.ok(round < backend.roundsMax && info.state !== "dead", `it is ${info.state}: ${why}`);
       if (isUnordered && info.held?.error.includes("have moved")) return "held for its loop";
-      if (hasEdition && hasKind(original, "race") && !left && holds > 8) return "held for a race";
+      const blamesRace = hasKind(original, "race") && !/-u\d/.test(why);
+      if (hasEdition && blamesRace && !left && holds > 8) return "held for a race";
       assert.ok(holds < holdsMax, `it stays held: ${why}`);
       if (info.held && left && info.held.count >= (isReal ? 1 : 6)) break;
       if (info.suspended) await sendSignal();
@@ -153,7 +166,7 @@ async function trial(
     const starts = effects.filter((effect) => effect.startsWith("start of"));
     assert.equal(new Set(starts).size, starts.length, "a step with atMostOnce runs twice");
     if (left) return "edited and done";
-    assert.deepEqual(final!.surprises, []);
+    assert.equal([...new Set([...surprises, ...final!.surprises])].join(), "");
     assert.deepEqual(
       warnings.filter((line) => line.includes("checkReplay")),
       [],
@@ -164,6 +177,8 @@ async function trial(
     const races = new Set(won.map(({ name }) => name.split(" won by ")[0]));
     assert.equal(races.size, won.length, "a race has two winners");
     for (const [key, value] of final!.statuses) assert.equal(await job.status(key), value, key);
+    if (final!.ties > 0) return "done with a tie";
+    if (warnings.some((line) => line.includes("timing"))) return "done with a warning";
     const { runs: all } = await job.history();
     return holds > 0 || all.some(({ outcome }) => outcome === "held") ? "held for a while" : "done";
   } catch (error) {
@@ -183,7 +198,10 @@ async function tryAll(
 ): Promise<void> {
   const counts: Record<string, number> = {};
   const failures: string[] = [];
-  const seeds = Array.from({ length: isReal ? realRuns : runs }, (_, i) => firstSeed + i).values();
+  const seeds = Array.from(
+    { length: isReal ? realRuns : runs },
+    (_, i) => firstSeed + i * stride,
+  ).values();
   const work = async () => {
     for (const seed of seeds) {
       await trial(seed, mode, isReal, hasEdition).then(
@@ -225,6 +243,12 @@ test("a branch in slow code is not taken for a removed one, so no race gets two 
   inVirtualTime(async () => {
     const seeds = [690, 837, 1008, 1248, 1818, 3870, 16_638];
     for (const seed of seeds) await trial(seed, "unchanged", false);
+  }));
+
+test("races keep their winners behind a semaphore that is taken in another order", () =>
+  inVirtualTime(async () => {
+    const seeds = [750, 1242, 1404, 1512, 1524, 3492, 5052, 5184, 6180, 6468];
+    for (const seed of seeds) await trial(seed, "unchanged", false, true, true);
   }));
 
 /** Runs a checked workflow until it is done. Its first run crashes at its end. Counts its holds. */

@@ -23,7 +23,7 @@ test("the return value is the result", async (t) => {
     Buffer.from([255, 0]),
     undefined,
     circle,
-    "x".repeat(524_289),
+    "x".repeat(4_194_305),
   ];
   const jobs = await Promise.all(results.map((_, i) => queue.publish(i)));
   const { warnings } = work(t, queue, (job) => results[job.json() as number], { concurrency: 10 });

@@ -35,14 +35,16 @@ export interface Attempts {
   isLastAttempt: boolean;
 }
 
+type Counts = Pick<Delivery, "attempt" | "failures" | "max_attempts">;
+
 // `attempt` also counts deliveries that were given back, so that guess can be too high, but never
 // too low.
-export const failuresOf = (delivery: Delivery): number => delivery.failures ?? delivery.attempt - 1;
+export const failuresOf = (delivery: Counts): number => delivery.failures ?? delivery.attempt - 1;
 
-export const isLastAttempt = (delivery: Delivery): boolean =>
+export const isLastAttempt = (delivery: Counts): boolean =>
   delivery.max_attempts > 0 && failuresOf(delivery) + 1 >= delivery.max_attempts;
 
-export const attemptsOf = (delivery: Delivery): Attempts => ({
+export const attemptsOf = (delivery: Counts): Attempts => ({
   failures: failuresOf(delivery),
   maxAttempts: delivery.max_attempts,
   isLastAttempt: isLastAttempt(delivery),

@@ -4,8 +4,9 @@ import { chainOf } from "./log.js";
 
 const mistakes = new WeakSet<object>();
 
-export function mistake(message: string): InvalidError {
-  const error = invalid(message);
+export const mistake = (message: string): InvalidError => markAsMistake(invalid(message));
+
+export function markAsMistake(error: InvalidError): InvalidError {
   mistakes.add(error);
   return error;
 }

@@ -1,10 +1,11 @@
 import { performance } from "node:perf_hooks";
+import { setTimeout as sleep } from "node:timers/promises";
 import { millis, type Duration } from "../common/duration.js";
 import { AuthError, invalid } from "../common/errors.js";
 import { decodeHistory, type JobHistory, type WireHistory } from "../common/history.js";
 import { decodeJob, hasEnded, JobFailedError, type JobInfo } from "../common/info.js";
 import { checkOptions, refuseUnknown, warnOnce } from "../common/options.js";
-import type { Payload } from "../common/payload.js";
+import { toJSON, type Payload } from "../common/payload.js";
 import { ResultPayload } from "../common/result.js";
 import type { StreamEvent } from "../common/stream-events.js";
 import type { Strictness } from "../common/strictness.js";
@@ -216,7 +217,7 @@ export class JobHandle<T = unknown, R = unknown> {
 
   /**
    * Resolves to what the job has last given to `setStatus`, or to undefined if it has set nothing
-   * by the timeout or by its end.
+   * by the timeout or by its end. For the key `questions`, it waits until one is open.
    *
    * @param key - The name of the status.
    * @param options - How long to wait for a value. By default the call does not wait.
@@ -236,8 +237,12 @@ export class JobHandle<T = unknown, R = unknown> {
           signal: options.signal,
         },
       );
-      if (answer.found) return (answer.value ?? null) as V;
-      if (answer.ended || performance.now() >= deadline) return undefined;
+      const value = answer.found ? ((answer.value ?? null) as V) : undefined;
+      if (answer.ended || performance.now() >= deadline) return value;
+      if (!answer.found) continue;
+      if (key !== "questions" || toJSON(value) !== "{}") return value;
+      // No question is open, but the broker waits only for a key without a value.
+      await sleep(Math.min(200, Math.max(deadline - performance.now(), 0)));
     }
   }
 

@@ -33,6 +33,7 @@ import {
 } from "../worker/job.js";
 import type { Program } from "../worker/run.js";
 import { Runner } from "../worker/runner.js";
+import { ReplayCache } from "../workflows/cache.js";
 import { Notebook } from "../workflows/notebook.js";
 import { misfitCure } from "../workflows/session.js";
 import {
@@ -111,6 +112,11 @@ export interface AppOptions extends ClientOptions {
   version?: string;
   /** From this level on, what jobs write to `console` goes into the history too. Default: none. */
   captureLogs?: LogLevel;
+  /**
+   * A worker process keeps the saved calls of recent workflows for five minutes, so that a wake
+   * fetches only what is new. This limits their size as JSON, and 0 turns it off. Default: 64 MiB.
+   */
+  replayCacheBytes?: number;
   /** Options for all tasks of the app. A task's own option replaces its default. */
   defaults?: TaskDefaults;
 }
@@ -165,6 +171,7 @@ export class Registry {
   readonly #captureLogs: LogLevel | undefined;
   /** What each queue of this program declares, unless it has a setting of its own. */
   readonly #settings: Declared["settings"];
+  readonly #cache: ReplayCache;
   readonly #defaults: TaskDefaults;
   readonly #ownQueues = new Map<string, Queue>();
   readonly #options: ClientOptions;
@@ -187,6 +194,7 @@ export class Registry {
     historySteps,
     version,
     captureLogs,
+    replayCacheBytes,
     defaults = {},
     ...options
   }: AppOptions) {
@@ -201,6 +209,7 @@ export class Registry {
       );
     }
     this.#defaults = { ...defaults };
+    this.#cache = new ReplayCache(replayCacheBytes);
     this.#version = version;
     this.#captureLogs = captureLogs;
     this.#settings =
@@ -525,7 +534,7 @@ export class Registry {
   runner(log: Log): Runner {
     let made: BrokerStore | undefined;
     const store = (queue: string) => (made ??= new BrokerStore(this.transport, queue));
-    return new Runner({ ...this.program, store }, log);
+    return new Runner({ ...this.program, store, cache: this.#cache }, log);
   }
 
   get program(): Omit<Program, "store"> {

@@ -207,9 +207,9 @@ export class Task<Input, Result, Args = Input> {
     hookTargets.set(this, definition);
     preparers.set(this, {
       names: [definition.name, ...definition.formerNames],
-      prepare: (args, given, parent) => {
+      with: (given, parent) => {
         const options = withInheritedKey(given, definition.defaults.inheritKey, parent);
-        return backend.prepareChild(definition, this.#callOf(args, options));
+        return (args) => backend.prepareChild(definition, this.#callOf(args, options));
       },
     });
   }

@@ -10,6 +10,7 @@ import {
   type StepsPage,
   requestItemsMax,
   stepsMax,
+  valueBytesMax,
   type Notes,
   type Page,
   type Patch,
@@ -62,9 +63,11 @@ interface Kept extends Omit<Step, "value" | "children" | "until"> {
   told?: WireChild[];
 }
 
-const bytesMax = 8 << 20;
+const bytesMax = 32 << 20;
 const signalsMax = 1024;
 const signalBytesMax = 4 << 20;
+/** Signals above `valueBytesMax` share this, so that they leave room for small ones. */
+const largeSignalBytesMax = 16 << 20;
 const statusesMax = 256;
 const patchesMax = 256;
 const depthMax = 16;
@@ -215,7 +218,11 @@ export class MemoryStore implements Store {
       );
     }
     const signals = [...this.#signals, { name, json, id, sentAt: this.#test.tick() }];
-    if (signals.length > signalsMax || bytesOf(signals) > signalBytesMax) {
+    const largeBytes = bytesOf(signals.filter((signal) => bytesOf([signal]) > valueBytesMax));
+    if (largeBytes > largeSignalBytesMax) {
+      throw beyondLimit(`${largeSignalBytesMax} bytes of large waiting signals`);
+    }
+    if (signals.length > signalsMax || bytesOf(signals) - largeBytes > signalBytesMax) {
       throw beyondLimit(`${signalsMax} waiting signals, of ${signalBytesMax} bytes in all`);
     }
     if (id) this.#signalIds.add(id);

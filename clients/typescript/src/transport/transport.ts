@@ -384,6 +384,9 @@ function withAdvice(message: string): string {
   return tooOld.test(message) ? `${message}; this client needs MortarMQ 0.4.0 or later` : message;
 }
 
+const proxyAdvice =
+  ": a proxy in front of the broker limits the size of requests, such as nginx with client_max_body_size";
+
 function parseAnswer(
   origin: string,
   status: number,
@@ -417,7 +420,8 @@ function parseAnswer(
   }
   const message =
     `${origin} has answered ${status} ` +
-    `${JSON.stringify(text.trim().slice(0, 200))}, which is not a broker's answer`;
+    `${JSON.stringify(text.trim().slice(0, 200))}, which is not a broker's answer` +
+    (status === 413 ? proxyAdvice : "");
   return fromWire({ name: `HTTP_${status}`, message }, status);
 }
 

@@ -202,7 +202,7 @@ export class Job<T = unknown, Args = T> extends Payload<T> {
    * In parallel branches, a write outside steps makes the job dead. If writes are not awaited, the
    * run fails once 16 MiB of them wait for the broker.
    *
-   * @param chunk - Up to 64 KiB of JSON, such as a token of a model. A larger one throws at once.
+   * @param chunk - Up to 1 MiB of JSON, such as a token of a model. A larger one throws at once.
    */
   write(chunk: unknown): Promise<void> {
     return this.#link.useWorkflow().write(chunk);
@@ -240,7 +240,7 @@ export class Job<T = unknown, Args = T> extends Payload<T> {
   }
 
   /**
-   * Calls `run` until it has succeeded once, and keeps its value: up to 512 KiB of JSON. Later runs
+   * Calls `run` until it has succeeded once, and keeps its value: up to 4 MiB of JSON. Later runs
    * get that at once.
    *
    * @param name - Identifies this call in every run, so it must be unique within the workflow.

@@ -8,6 +8,7 @@ import { isMistake } from "../common/mistakes.js";
 import { encode, type Encoded } from "../common/payload.js";
 import type { Schema } from "../common/schema.js";
 import type { Strictness } from "../common/strictness.js";
+import type { ReplayCache } from "../workflows/cache.js";
 import type { Host, ReplayOptions } from "../workflows/session.js";
 import type { RetriedStep, Store } from "../workflows/store.js";
 import { TypedValue } from "../workflows/values.js";
@@ -55,6 +56,7 @@ export interface Attempt {
 export interface Program {
   handler: Handler;
   store(queue: string): Store;
+  cache?: ReplayCache;
   strictness(task: string): Strictness;
   /** Strings and bytes become JSON too. */
   hasJSONResults?: boolean;
@@ -123,6 +125,10 @@ export class Run implements JobLink, Host, LogContext {
 
   get replayOptions(): ReplayOptions {
     return this.#program.replayOptions?.(this.job.task) ?? unchecked;
+  }
+
+  get cache(): ReplayCache | undefined {
+    return this.#program.cache;
   }
 
   get captureLogs(): LogLevel | undefined {

@@ -171,6 +171,9 @@ export class Runner implements Executor {
       outcome.nack.step_began = true;
     }
     run.isDone = !outcome.nack && !outcome.suspended;
+    const isDead =
+      outcome.nack?.reject ?? (outcome.nack?.text !== undefined && run.job.isLastAttempt);
+    if (run.isDone || isDead || run.reason?.code === "JOB_CANCELLED") run.workflow?.uncache();
     run.timeout?.clear();
     if (run.isDone && run.workflow?.mayHaveSignals) outcome.mayHaveSignals = true;
     logEnd?.(outcome);
@@ -269,7 +272,7 @@ export class Runner implements Executor {
     return { decline: true, text };
   }
 
-  #onResult(receipt: string, { strictness }: Run, value: unknown): Outcome {
+  #onResult(receipt: string, { strictness, replayOptions }: Run, value: unknown): Outcome {
     if (value === undefined || value === null) return { receipt };
     const result = encode(this.#program.hasJSONResults ? toJSON(value) : value);
     const size = sizeOf(result);
@@ -277,7 +280,7 @@ export class Runner implements Executor {
       throw invalid(`it has ${size} bytes, and at most ${largeValueBytesMax} are kept`);
     }
     if (this.#program.hasJSONResults) tellOfLoss(strictness, "result", value);
-    return { receipt, result, needsResult: strictness.isStrict };
+    return { receipt, result, needsResult: strictness.isStrict || replayOptions.hasEdition };
   }
 
   /** The handler has had its effect, so its result never leads to a retry. */

@@ -3,10 +3,11 @@ import { Reject } from "../common/control.js";
 import { ConflictError, invalid, needsStreams } from "../common/errors.js";
 import { tellOfLoss } from "../common/losses.js";
 import { checkUse } from "../common/mistakes.js";
+import { spendingOf } from "./costs.js";
 import type { Failures } from "./failures.js";
 import type { Replay } from "./replay.js";
 import type { Session } from "./session.js";
-import { encodeValue } from "./store.js";
+import { chunkBytesMax, encodeValue } from "./store.js";
 
 /** Nothing can hold back a handler that does not await its writes, so its run fails here. */
 const unstoredBytesMax = 16 << 20;
@@ -52,13 +53,15 @@ export class Chunks {
     underWay: ReadonlySet<string>,
   ): Promise<void> | undefined {
     const session = this.#session;
-    const json = checkUse("a chunk", () => encodeValue(value));
+    const json = checkUse("a chunk", () => encodeValue(value, chunkBytesMax));
     checkUse("job.write", () => tellOfLoss(session.strictness, "chunk", value));
     if (!session.store || session.isDry) return undefined;
     if (!session.delivery.keeps_place) throw new ConflictError("UNSUPPORTED_VERSION", needsStreams);
     if (session.host?.isDone) throw invalid("the handler of this job has ended");
     this.#release();
     this.#checkRoom();
+    if (step !== undefined || !this.#replay.isRepeating)
+      spendingOf(session.delivery).mayHaveSpent = true;
     if (step !== undefined) {
       this.#steps.add(step);
       return session.writer.add(`{"step":${JSON.stringify(step)},"value":${json}}`);

@@ -77,7 +77,7 @@ export function withInheritedKey(
 ): ChildOptions {
   if (rules.has("inheritKey")) {
     if ((options.inheritKey ?? ofTask) === false) return options;
-    options = { ...options, inheritKey: true };
+    if (!ofTask) options = { ...options, inheritKey: true };
   }
   const inherits = parent.inherit_key || (options.inheritKey ?? ofTask);
   const lacksKey = parent.key && (options.key ?? "").length === 0;

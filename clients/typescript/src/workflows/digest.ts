@@ -1,10 +1,14 @@
-import { createHash } from "node:crypto";
+import crypto from "node:crypto";
 import { isDate, isMap, isSet, isUint8Array } from "node:util/types";
 import { isPlain } from "../common/path.js";
 
 const charsMax = 64 << 10;
 const nodesMax = 10_000;
 const depthMax = 100;
+
+/** Node has the faster function from 20.12 on. */
+const sha256 = (text: string): string =>
+  crypto.hash?.("sha256", text) ?? crypto.createHash("sha256").update(text).digest("hex");
 
 /**
  * Returns a digest of plain data, whatever the order of its keys and sets. Anything else, such as a
@@ -24,11 +28,15 @@ export function digestOf(input: unknown): string | undefined {
     if (typeof value === "string") return leaf("s", value);
     if (typeof value !== "object" || value === null) return leaf("p", String(value));
     const parts = (items: Iterable<unknown>) => Array.from(items, (item) => write(item, depth + 1));
+    if (Array.isArray(value) && value.length > nodesMax) throw new RangeError("too many parts");
     if (Array.isArray(value)) return `[${parts(value).join()}]`;
     if (isPlain(value)) {
-      const entries = Object.entries(value).filter(([, part]) => part !== undefined);
-      const fields = entries.map(([key, part]) => leaf("s", key) + write(part, depth + 1));
-      return `{${fields.toSorted().join()}}`;
+      let fields = "";
+      const keys = Object.keys(value);
+      for (const key of keys.length > 1 ? keys.toSorted() : keys) {
+        if (value[key] !== undefined) fields += `${leaf("s", key)}${write(value[key], depth + 1)},`;
+      }
+      return `{${fields}}`;
     }
     if (isSet(value) || isMap(value)) return `(${parts(value).toSorted().join()})`;
     if (isDate(value)) return leaf("d", String(value.getTime()));
@@ -36,7 +44,7 @@ export function digestOf(input: unknown): string | undefined {
     return leaf("b", Buffer.from(value.subarray(0, charsMax + 1)).toString("latin1"));
   };
   try {
-    return createHash("sha256").update(write(input, 0)).digest("hex").slice(0, 16);
+    return sha256(write(input, 0)).slice(0, 16);
   } catch {
     // A getter may throw too, and a comparison must not fail the call.
     return undefined;

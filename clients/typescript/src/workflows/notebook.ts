@@ -16,6 +16,10 @@ export class Notebook {
   /** By step. A request replaces the facts of its step, so it must carry these again. */
   readonly #carried = new Map<string, Record<string, Note>>();
 
+  get isEmpty(): boolean {
+    return this.#notes.size === 0;
+  }
+
   load(steps: Iterable<Step>): void {
     for (const { name, facts } of steps) {
       if (!facts?.notes) continue;
@@ -61,6 +65,8 @@ export class Notebook {
   withCarried(step: string, facts: Facts): Facts | undefined {
     const notes = this.#carried.get(step);
     if (notes) return { ...facts, notes };
-    return Object.values(facts).some((fact) => fact !== undefined) ? facts : undefined;
+    const hasAny =
+      facts.after !== undefined || Object.values(facts).some((fact) => fact !== undefined);
+    return hasAny ? facts : undefined;
   }
 }

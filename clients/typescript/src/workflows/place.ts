@@ -3,6 +3,7 @@ import { isFinal, type Call, type Saved, type Step } from "./store.js";
 
 /** A call that an earlier run has recorded. */
 export interface Recorded extends Call {
+  key: string;
   /** Otherwise it is an open wait, or work that is still to be done. */
   isEnded: boolean;
   isPlace: boolean;
@@ -31,8 +32,17 @@ export function listCalls({ steps, place }: Saved): Map<string, Recorded> {
   for (const step of steps.values()) {
     const { name, kind, time: began = "", ended = began } = step;
     const add = (call: Call["call"], isEnded: boolean, order: number | undefined, time: string) => {
-      const recorded = { name, call, isEnded, isPlace: false, order: isEnded ? order : undefined };
-      calls.set(keyOf(recorded), { ...recorded, time, step });
+      const key = keyOf({ name, call });
+      calls.set(key, {
+        key,
+        name,
+        call,
+        isEnded,
+        isPlace: false,
+        order: isEnded ? order : undefined,
+        time,
+        step,
+      });
     };
     if (kind !== "set") {
       add(kind === "step" ? "step" : "wait", isFinal(step), step.order, ended);

@@ -1,3 +1,4 @@
+import { performance } from "node:perf_hooks";
 import type { Patches } from "./patches.js";
 import type { Patience } from "./patience.js";
 import { describeCall, listCalls, type Recorded } from "./place.js";
@@ -14,6 +15,8 @@ export interface Gate {
   after: Recorded | undefined;
   /** It is the end of the handler, which comes after all calls. */
   isEnd: boolean;
+  /** By `performance.now()`. */
+  since: number;
   resolve(value?: Promise<void>): void;
   reject(error: unknown): void;
 }
@@ -98,6 +101,9 @@ export abstract class Replay {
   /** Returns a promise if the call must wait for its turn, or for the end of the replay. */
   abstract request(call: Call): Promise<void> | undefined;
 
+  /** Like `request`, if a saved call can return immediately. Otherwise it reports false. */
+  recall?(call: Call): boolean;
+
   /** Reports whether a wait that has ended without an order must get one before it returns. */
   abstract get ordersWaits(): boolean;
 
@@ -141,7 +147,15 @@ export abstract class Replay {
 
   protected gate(wanted: string, recorded: Recorded | undefined, isEnd: boolean): Promise<void> {
     return new Promise((resolve, reject) => {
-      this.gates.add({ wanted, recorded, isEnd, after: this.returned, resolve, reject });
+      this.gates.add({
+        wanted,
+        recorded,
+        isEnd,
+        after: this.returned,
+        since: performance.now(),
+        resolve,
+        reject,
+      });
       this.patience?.onMove();
       if (!this.isMoving) void this.#moveAll();
     });

@@ -1,5 +1,5 @@
 import { AuthError, MortarMQError } from "../common/errors.js";
-import { listsWithGaps } from "../common/losses.js";
+import { copyLossless, listsWithGaps } from "../common/losses.js";
 import { parseJSON, Payload } from "../common/payload.js";
 import type { Page, Step, WireChild } from "./store.js";
 import type { Results } from "./types.js";
@@ -58,6 +58,14 @@ export class PagedResults implements Results<unknown> {
   toJSON(): never {
     throw new TypeError("the results of a map are read in pages: use await results.toArray()");
   }
+}
+
+const parsedResults = new WeakMap<WireChild, unknown>();
+
+/** Like `resultOfChild`, for a cached child that many runs read. A copy is faster than a parser. */
+export function recallResult(child: WireChild): unknown {
+  if (!parsedResults.has(child)) parsedResults.set(child, resultOfChild(child));
+  return copyLossless(parsedResults.get(child));
 }
 
 /** Returns the result of a child that is done. */

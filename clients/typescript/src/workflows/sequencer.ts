@@ -1,26 +1,35 @@
 import { performance } from "node:perf_hooks";
+import { nextTick } from "node:process";
 import type { Failures } from "./failures.js";
+import { Loops } from "./loops.js";
+import { marginMillis, Pace, warnOfTiming } from "./pace.js";
 import type { Patches } from "./patches.js";
 import { Patience } from "./patience.js";
-import { describeCall, isRepeatable, keyOf } from "./place.js";
+import { describeCall, isRepeatable, keyOf, type Recorded } from "./place.js";
 import { Replay, type Gate, type Stamp } from "./replay.js";
 import { GivenBack, PlaceReached, Probed, type Session } from "./session.js";
 import { stepsMax, type Call, type Saved } from "./store.js";
 import { isRequired, Timeline, type Span } from "./timeline.js";
 
-/** A shorter time is not recorded, because every wait for a call covers it. */
-const elapsedMillisMin = 50;
-/** After so many waits in vain, a relaxed group no longer waits for the timers of its races. */
-const stallsMax = 40;
+/** A shorter time is not recorded. */
+const elapsedMillisMin = 5;
+/** After waiting so long in vain, a relaxed group only warns of the races that it may contain. */
+const stalledMillisMax = 60_000;
 
 /** What the runs of one delivery pass on. The sets only grow, so the runs come to an end. */
 class Hints {
-  /** By the order of an ended call: the keys of the calls for which it has waited in vain. */
-  readonly stalled = new Map<number, Set<string>>();
+  /** By the description of a call: the keys of the calls for which it has waited in vain. */
+  readonly stalled = new Map<string, Set<string>>();
+  stalledMillis = 0;
   /** The orders of the ended calls that a timer has overtaken while they waited. */
   readonly overtaken = new Set<number>();
   /** The calls that a probe has failed. If it succeeds, they replace no saved call. */
   readonly probed = new Set<string>();
+  /** The `resumed` of the run that has probed last. */
+  probedAt = -1;
+  /** A loop visits its items in another order, so its calls need no stall to overtake others. */
+  hasOtherOrder = false;
+  readonly pace = new Pace();
 }
 
 /**
@@ -30,25 +39,35 @@ class Hints {
  * 2. Any other call proceeds once all calls and patches are requested, and the ended have returned.
  * 3. At a stall, the run skips the missing calls that are not required. If that does not help, it
  *    relaxes rule 1 for one group, or else probes, or else diverges.
- * 4. A wait may let a timer beat a step that had won. So if an ended call has waited in vain, or was
- *    overtaken, the handler runs again without that wait before any call proceeds.
+ * 4. Another timing may give a native race another winner. So after a wait in vain, or a call that
+ *    has not come as recorded, the handler runs again with a hint before any call proceeds.
  */
 export class Sequencer extends Replay {
   override isOrdered = true;
   readonly ordersWaits = true;
   protected patience: Patience | undefined;
   readonly #failures: Failures;
+  #saved!: Saved;
   #timeline!: Timeline;
+  #loops: Loops | undefined;
+  readonly #requested: Call[] = [];
   /** The calls that are neither requested nor skipped, by key, in the order in which they began. */
   readonly #missing = new Map<string, Span>();
   /** The clock at the first call without a record, which may be a later call under a new name. */
   #firstNewAt = Infinity;
-  /** Ended calls up to this order return without waiting, except for a race's timer. */
+  /** Ended calls up to this order return without waiting. */
   #relaxedUntil = 0;
+  /** The handler is in an item of a loop that no earlier run has finished. */
+  #isInNewItem = false;
   #hasStalled = false;
   readonly #hints: Hints;
   #mustRerun = false;
-  #mayProbe: boolean;
+  /** The highest order that earlier runs have left. */
+  #resumed = 0;
+  /** Calls that a probe has cleared have run. */
+  #hasCleared = false;
+  /** The orders of the ended calls that a timer has overtaken in this run. */
+  readonly #overtaken = new Set<number>();
   /** What the stall before the probe has found. */
   #problem = "";
 
@@ -57,22 +76,27 @@ export class Sequencer extends Replay {
     this.#failures = failures;
     const hint = session.host?.hint;
     this.#hints = hint instanceof Hints ? hint : new Hints();
-    this.#mayProbe = this.#hints.probed.size === 0;
+  }
+
+  override get isRepeating(): boolean {
+    return this.isReplaying && !this.#isInNewItem;
   }
 
   override begin(saved: Saved): void {
     super.begin(saved);
+    for (const { order = 0 } of this.calls.values()) this.#resumed = Math.max(this.#resumed, order);
     this.isGated ||= this.isReplaying;
     if (!this.isGated) return;
     if (!saved.proceeds) this.patience = new Patience(this.session.options, saved.holds);
+    this.#saved = saved;
     this.#timeline = new Timeline(this.calls.values(), this.session.notebook, saved.hasForgotten);
-    for (const span of this.#timeline.spans) this.#missing.set(keyOf(span.call), span);
+    for (const span of this.#timeline.spans) this.#missing.set(span.call.key, span);
     for (const call of this.place) this.unasked.add(call);
   }
 
   override stamp(): Stamp {
     const { turns, host } = this.session;
-    const { clock, isAlone, isLate } = turns;
+    const { clock, isAlone, delayMillis } = turns;
     const { told } = this.#failures;
     const elapsed = host ? Math.ceil(performance.now() - host.began) : 0;
     const isSlow = elapsed >= elapsedMillisMin;
@@ -80,7 +104,8 @@ export class Sequencer extends Replay {
       // A failure gets its order only when it is saved as caught, just before the next request.
       after: Math.max(clock, this.#failures.lastOrderOf(told)),
       elapsed_ms: isSlow ? elapsed : undefined,
-      late: (isLate && (isSlow || clock > 0 || !isAlone)) || undefined,
+      delay_ms: isSlow || clock > 0 || !isAlone ? delayMillis : undefined,
+      resumed: this.#resumed || undefined,
       parallel: !isAlone || undefined,
     });
   }
@@ -88,12 +113,53 @@ export class Sequencer extends Replay {
   request(call: Call): Promise<void> | undefined {
     if (!this.isGated) return undefined;
     const key = keyOf(call);
-    const recorded = this.calls.get(key);
-    this.#noteOvertaken(this.#missing.get(key));
-    this.#missing.delete(key);
-    if (recorded) this.unasked.delete(recorded);
+    const span = this.#missing.get(key);
+    const recorded = span?.call ?? this.calls.get(key);
+    if (span && this.patience && !this.isProbing) this.#checkTiming(span);
+    this.#requested.push(call);
+    if (recorded) this.#missing.delete(recorded.key);
     else this.#firstNewAt = Math.min(this.#firstNewAt, this.session.turns.clock);
-    return this.gate(describeCall(call), recorded, false);
+    if (recorded?.isPlace) this.unasked.delete(recorded);
+    if (!span || !this.#isPlainNext(span)) return this.gate(describeCall(call), recorded, false);
+    // Any other branch makes its call before the next tick, which is far cheaper than a gate.
+    return new Promise((resolve) =>
+      nextTick(() =>
+        resolve(
+          this.#isPlainNext(span)
+            ? this.#pass(span.call)
+            : this.gate(describeCall(call), recorded, false),
+        ),
+      ),
+    );
+  }
+
+  override recall(call: Call): boolean {
+    const span = this.#missing.get(keyOf(call));
+    if (!span || this.#missing.size === 1 || !this.#isPlainNext(span)) return false;
+    this.#missing.delete(span.call.key);
+    this.#pass(span.call);
+    return true;
+  }
+
+  /** Reports whether an ended call is next in a sequence, and nothing else goes on in the run. */
+  #isPlainNext({ call, after, order, overlaps }: Span): boolean {
+    const { turns, isBusy, end } = this.session;
+    const isNext = after === turns.clock && order < Infinity && !overlaps;
+    const isLast = call.isPlace || this.#missing.size === 0;
+    const isQuiet = turns.isAlone && this.gates.size === 0 && !isBusy && !end && !this.isProbing;
+    return (
+      isNext &&
+      !isLast &&
+      isQuiet &&
+      !this.patches.retiredEarly &&
+      !this.#hints.pace.millisOf(order)
+    );
+  }
+
+  /** A failure in a new item of a loop leaves the remaining items out, whatever their order. */
+  override requestEnd(wanted: string): Promise<void> | undefined {
+    const hasItemFailed = this.#isInNewItem && wanted.startsWith("to end with");
+    return hasItemFailed ? undefined : super.requestEnd(wanted);
   }
 
   /** The error may be the probe's own, while other branches have yet to make their calls. */
@@ -108,7 +174,7 @@ export class Sequencer extends Replay {
     if (this.isProbing) return next ? this.#return(next) : this.#probe();
     // The code after the last ended call is new, so the replay ends before that call returns.
     if (this.#missing.size === 0 && ended.length <= 1) {
-      if (this.#mustRerun) throw this.#rerun();
+      this.#rerunIfDisturbed();
       this.isReplaying = false;
       this.withheld = [];
     }
@@ -118,42 +184,68 @@ export class Sequencer extends Replay {
     }
     const overtaken = ended.find((gate) => this.#hints.overtaken.has(orderOf(gate)));
     const due = next && this.#mayReturn(next) ? next : overtaken;
-    return due ? this.#return(due) : this.#onStall(next);
+    if (!due) return this.#onStall(next);
+    if (due !== overtaken && (await this.#waitForRivals(due))) return;
+    const left = due.since + this.#hints.pace.millisOf(orderOf(due)) - performance.now();
+    if (left > 0 && (await this.#sleep(Math.min(left, this.patience!.allow(left, true))))) return;
+    this.#return(due);
   }
 
-  /** This call once followed straight on a return. Now it follows a timer, while that return waits. */
-  #noteOvertaken(span: Span | undefined): void {
-    if (!span || span.facts.late || !this.session.turns.isLate) return;
-    const isWaiting = [...this.gates].some((gate) => orderOf(gate) === span.after);
-    if (!isWaiting || this.#hints.overtaken.has(span.after)) return;
-    this.#hints.overtaken.add(span.after);
-    this.#mustRerun = true;
+  /** Even out of order, a call waits for the timers that may have beaten it. See `#waitFor`. */
+  #waitForRivals(gate: Gate): Promise<boolean> | false {
+    if (this.#relaxedUntil === 0 && orderOf(gate) < Infinity) return false;
+    const rivals = this.#missingBefore(gate).filter(mayRace);
+    if (this.#hints.stalledMillis < stalledMillisMax) return this.#waitFor(rivals, gate);
+    if (rivals[0]) warnOfTiming(this.session, rivals[0]);
+    return false;
+  }
+
+  /** Compares what has led to a call with its record. A difference may be a race with another winner. */
+  #checkTiming(span: Span): void {
+    const { facts, call, after } = span;
+    // The library makes this call itself, or its facts were lost in a crash.
+    if (facts.after === undefined || (facts.joins && call.call === "result")) return;
+    const { pace, overtaken, stalled } = this.#hints;
+    const { clock, delayMillis } = this.session.turns;
+    if (delayMillis === undefined) return;
+    // Out of order, the recorded delay says nothing.
+    const isOverdue =
+      clock === after
+        ? delayMillis > (facts.delay_ms ?? 0) + marginMillis
+        : clock > after || this.#relaxedUntil > 0;
+    const isUndisturbed = !this.#mustRerun && clock === after && stalled.size === 0;
+    if (isOverdue && pace.slowDown(span, this.#timeline.spans, this.session, isUndisturbed))
+      this.#mustRerun = true;
+    // It follows a timer, while the return that it once followed is kept waiting.
+    const gate = [...this.gates].find((each) => orderOf(each) === after);
+    if (!gate || overtaken.has(after)) return;
+    const took = after > (facts.resumed ?? 0) ? (gate.recorded!.step.duration_ms ?? 0) : 0;
+    const due = gate.since + Math.max(took, pace.millisOf(after)) + (facts.delay_ms ?? 0);
+    const isHeldUp = this.#relaxedUntil > 0 && performance.now() > due + marginMillis;
+    if (facts.delay_ms === undefined || isHeldUp) this.#overtaken.add(after);
   }
 
   #mayReturn(gate: Gate): boolean {
     const [first] = this.#missing.values();
-    if (!first || orderOf(gate) <= first.after) return true;
-    if (orderOf(gate) > this.#relaxedUntil) return false;
-    if (this.#hints.stalled.size >= stallsMax) return true;
-    return this.#hasWaited(gate, this.#missingBefore(gate).filter(mayRace));
+    return !first || orderOf(gate) <= Math.max(first.after, this.#relaxedUntil);
   }
 
   #missingBefore(gate: Gate | undefined): Span[] {
     return [...this.#missing.values()].filter(({ after }) => !gate || after < orderOf(gate));
   }
 
-  #hasWaited(gate: Gate, missing: Span[]): boolean {
-    const absent = this.#hints.stalled.get(orderOf(gate));
-    return missing.every(({ call }) => absent?.has(keyOf(call)));
-  }
-
   #mayProceed(): boolean {
     return !this.isReplaying && this.patches.unasked.size === 0;
   }
 
+  #pass(call: Recorded): void {
+    this.#isInNewItem = false;
+    this.returned = call;
+    this.session.turns.advance(call.order);
+  }
+
   #return(gate: Gate): void {
-    this.returned = gate.recorded;
-    this.session.turns.advance(orderOf(gate));
+    this.#pass(gate.recorded!);
     this.gates.delete(gate);
     gate.resolve();
   }
@@ -163,30 +255,35 @@ export class Sequencer extends Replay {
     const missing = this.#missingBefore(next);
     // An operator lets the job proceed.
     if (!this.patience) return this.#skip(missing);
+    const items = this.#hints.hasOtherOrder ? this.#findOtherItems(next) : [];
+    if (items.length > 0) return next ? this.#return(next) : this.#admit(items);
     const required = missing.filter((span) => this.#isRequired(span));
     const maySkip = required.length === 0 && missing.length > 0;
     if (!next && !maySkip) return this.#onBlocked(this.patience, required);
 
-    const isNew = !next || !this.#hasWaited(next, missing);
-    if (isNew && (await this.#waitFor(missing, next, this.patience))) return;
-    if (isNew && next) {
-      const absent = this.#hints.stalled.get(orderOf(next)) ?? new Set();
-      for (const { call } of missing) absent.add(keyOf(call));
-      this.#hints.stalled.set(orderOf(next), absent);
-      this.#mustRerun = true;
-    }
+    if (await this.#waitFor(missing, next)) return;
+    if (this.#findOtherItems(next).length > 0) return;
     if (maySkip) this.#skip(missing);
     else this.#relax(next!);
   }
 
-  /** Reports whether a branch has moved. It diverges if it could not wait out a race's timer. */
-  async #waitFor(missing: Span[], next: Gate | undefined, patience: Patience): Promise<boolean> {
+  /**
+   * Reports whether a branch has moved. A call waits for another one in vain only once in a delivery.
+   * It diverges if it could not wait out a race's timer.
+   */
+  async #waitFor(missing: Span[], gate: Gate | undefined): Promise<boolean> {
+    const { stalled } = this.#hints;
+    const absent = (gate && stalled.get(gate.wanted)) ?? new Set<string>();
+    if (missing.every(({ call }) => absent.has(call.key))) return false;
+    const patience = this.patience!;
     // A late call may follow a timer, which began at some time since the start of its run. Waiting
     // that long at each stall would take too long, so later ones count from the waiting call.
-    const isBrief = this.#hasStalled || patience.isAtLimit;
-    const since = isBrief ? (next?.recorded!.step.facts?.elapsed_ms ?? 0) : 0;
-    const late = missing.filter(({ facts }) => facts.late);
-    const timerMillis = Math.max(latestOf(late) - since, 0);
+    const own = this.#hasStalled || patience.isAtLimit ? gate?.recorded?.step.facts : undefined;
+    const timerOf = ({ facts: { delay_ms, elapsed_ms = 0, resumed } }: Span) =>
+      delay_ms === undefined
+        ? 0
+        : elapsed_ms - ((own?.resumed === resumed && own?.elapsed_ms) || 0);
+    const timerMillis = Math.max(0, ...missing.map(timerOf));
     const racing = missing.filter(mayRace);
     const mayBeRace = racing.length > 0;
     const millis = patience.allow(timerMillis, !mayBeRace, this.#hasStalled);
@@ -195,7 +292,20 @@ export class Sequencer extends Replay {
     if (mayBeRace && millis < timerMillis)
       throw this.diverge(this.#explain(racing), undefined, true);
     this.#hasStalled = true;
+    if (!gate) return false;
+    for (const { call } of missing) absent.add(call.key);
+    stalled.set(gate.wanted, absent);
+    this.#hints.stalledMillis += millis;
+    this.#mustRerun = true;
     return false;
+  }
+
+  /** Lets calls run before the replay has ended. The missing ones stay missing. */
+  #admit(gates: Gate[]): void {
+    this.#rerunIfDisturbed();
+    if (this.session.isDry) throw this.stop(new PlaceReached());
+    this.#isInNewItem = true;
+    this.release(gates);
   }
 
   /** Its branches may take a semaphore in another order, or their pool may have shrunk. */
@@ -205,19 +315,26 @@ export class Sequencer extends Replay {
 
   /** Only calls that would record something wait. They may hold a semaphore that others need. */
   async #onBlocked(patience: Patience, required: Span[]): Promise<void> {
-    if (this.#mustRerun) throw this.#rerun();
+    this.#rerunIfDisturbed();
     const missing = [...this.#missing.values()];
     const cleared = [...this.gates].filter(({ wanted }) => this.#hints.probed.has(wanted));
-    if (await this.#wait(patience.allow(latestOf(missing), cleared.length > 0))) return;
     if (cleared.length > 0) {
-      this.#mayProbe = this.#hints.probed.size < stepsMax;
+      for (const gate of cleared) if (await this.#waitForRivals(gate)) return;
+      this.#rerunIfDisturbed();
+      this.#hasCleared = true;
       return this.release(cleared);
     }
+    if (await this.#wait(patience.allow(latestOf(missing), false))) return;
+    if (this.#findOtherItems(undefined).length > 0) return;
+    const mayProbe = this.#hasCleared || this.#hints.probedAt < this.#resumed;
+    this.#hints.probedAt = this.#resumed;
     this.#problem = this.#explain(required);
     const hasBranches =
       this.session.turns.hasBranches ||
-      missing.some(({ overlaps, facts }) => overlaps ?? facts.parallel ?? facts.late);
-    this.isProbing = hasBranches && this.#mayProbe && [...this.gates].some(({ isEnd }) => !isEnd);
+      missing.some(
+        ({ overlaps, facts }) => overlaps ?? facts.parallel ?? facts.delay_ms !== undefined,
+      );
+    this.isProbing = hasBranches && mayProbe && [...this.gates].some(({ isEnd }) => !isEnd);
     if (!this.isProbing) throw this.#giveUp();
   }
 
@@ -242,10 +359,28 @@ export class Sequencer extends Replay {
   /** Reports whether a branch has moved in time. */
   #wait(millis: number, decidesRace = false): Promise<boolean> {
     const signal = this.session.host?.controller.signal;
-    if (decidesRace && !this.session.isDry) return this.patience!.sleep(millis, signal);
+    if (decidesRace && !this.session.isDry) return this.#sleep(millis);
     const [missing] = this.#missing.keys();
     const [gate] = this.gates;
     return this.patience!.waitAt(`${missing} ${gate?.wanted} ${this.isProbing}`, millis, signal);
+  }
+
+  #sleep(millis: number): Promise<boolean> {
+    return this.patience!.sleep(millis, this.session.host?.controller.signal);
+  }
+
+  /** Returns the waiting calls for which only other items of their loop are missing. */
+  #findOtherItems(next: Gate | undefined): Gate[] {
+    const missing = this.#missingBefore(next).map(({ call }) => call);
+    if (missing.length === 0 || (!next && this.patches.unasked.size > 0)) return [];
+    const recorded = this.#timeline.spans.map(({ call }) => call);
+    this.#loops ??= new Loops(this.session.delivery.value, this.#saved, recorded, this.#requested);
+    const gates = (next ? [next] : [...this.gates]).filter(({ wanted }) => {
+      const call = this.#requested.findLast((each) => describeCall(each) === wanted);
+      return call && this.#loops!.mayOvertake(call, missing);
+    });
+    this.#hints.hasOtherOrder ||= gates.length > 0;
+    return gates;
   }
 
   #isRequired(span: Span): boolean {
@@ -255,9 +390,18 @@ export class Sequencer extends Replay {
   /** The note keeps later runs from waiting for them, and new calls from overlapping them. */
   #skip(spans: Span[]): void {
     for (const { call } of spans) {
-      this.#missing.delete(keyOf(call));
-      this.session.notebook.add(`skipped:${keyOf(call)}`, true);
+      this.#missing.delete(call.key);
+      this.session.notebook.add(`skipped:${call.key}`, true);
     }
+  }
+
+  /** A race may have another winner in this run, so none of its calls may proceed. */
+  #rerunIfDisturbed(): void {
+    const hasRunCleared = this.#hasCleared && this.session.turns.clock > this.#resumed;
+    if (this.#mustRerun || hasRunCleared) throw this.#rerun();
+    // Returning a call out of order is the last resort.
+    for (const order of this.#overtaken) this.#hints.overtaken.add(order);
+    if (this.#overtaken.size > 0) throw this.#rerun();
   }
 
   #rerun(): Error {
@@ -291,7 +435,8 @@ export class Sequencer extends Replay {
 const orderOf = ({ recorded }: Gate): number => recorded?.order ?? Infinity;
 
 /** It may follow a timer that has beaten another call. */
-const mayRace = ({ facts, overlaps }: Span): boolean => Boolean(facts.late && overlaps);
+const mayRace = ({ facts, overlaps }: Span): boolean =>
+  facts.delay_ms !== undefined && overlaps !== undefined;
 
 const latestOf = (spans: Span[]): number =>
   Math.max(0, ...spans.map(({ facts }) => facts.elapsed_ms ?? 0));

@@ -3,11 +3,18 @@ import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promi
 import { Reject, Suspended } from "../common/control.js";
 import type { Delivery } from "../common/delivery.js";
 import type { Rules } from "../common/edition.js";
-import { invalid, MortarMQError, needsNewerBroker, UnavailableError } from "../common/errors.js";
+import {
+  invalid,
+  InvalidError,
+  MortarMQError,
+  needsNewerBroker,
+  UnavailableError,
+} from "../common/errors.js";
+import { markAsMistake } from "../common/mistakes.js";
 import type { Encoded } from "../common/payload.js";
 import type { Strictness } from "../common/strictness.js";
 import { isForeign } from "../transport/transport.js";
-import { spendingOf } from "./costs.js";
+import type { ReplayCache } from "./cache.js";
 import { Grace } from "./grace.js";
 import { Notebook } from "./notebook.js";
 import {
@@ -39,6 +46,7 @@ export interface ReplayOptions {
 export interface Host {
   /** By `performance.now()`. */
   readonly began: number;
+  readonly cache: ReplayCache | undefined;
   /** A call that has read the job's signal has returned. Throws if its result must be discarded. */
   checkInterrupted(): void;
   /** Why the job's signal has aborted. */
@@ -177,8 +185,6 @@ export class Session {
   pendingWait: Promise<unknown> | undefined;
   /** The broker has refused a request of format version 7. */
   hasOldBroker = false;
-  /** By `performance.now()`. */
-  lastCallEnded = 0;
   /** Gives the writer the chunks that need no longer wait. */
   releaseChunks: (() => void) | undefined;
   /** Until this time of `performance.now()`, another branch may be about to write a chunk. */
@@ -210,6 +216,10 @@ export class Session {
 
   get isChecked(): boolean {
     return this.turns.isOn;
+  }
+
+  get lastCallEnded(): number {
+    return this.turns.returnedAt;
   }
 
   get isDry(): boolean {
@@ -339,10 +349,11 @@ export class Session {
   /** A refusal ends the run, because its job must not be done with chunks missing. */
   async write(first: number, chunks: string[]): Promise<void> {
     const { receipt, rerun } = this.delivery;
-    spendingOf(this.delivery).mayHaveSpent = true;
     try {
       await this.request((store) => store.write({ receipt, rerun, first }, chunks));
     } catch (error) {
+      // A proxy or an older broker would refuse a large chunk at each retry.
+      if (error instanceof InvalidError) markAsMistake(error);
       throw this.stop(new Interrupted("write", error));
     }
   }

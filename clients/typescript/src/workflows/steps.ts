@@ -114,7 +114,7 @@ export class Steps {
     if (this.#mustBegin(call, saved)) await this.#begin(call);
     retried.facts = notebook.withCarried(name, facts);
     const attempts = attemptsOf({
-      ...delivery,
+      attempt: delivery.attempt,
       failures: before?.failures ?? 0,
       max_attempts: retried.attempts ?? delivery.max_attempts,
     });

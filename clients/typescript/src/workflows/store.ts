@@ -68,8 +68,10 @@ export interface Facts {
   after?: number;
   /** The time since the start of that run. */
   elapsed_ms?: number;
-  /** A timer or I/O outside steps came just before the call. */
-  late?: true;
+  /** The time since the latest return, if a timer or I/O outside steps came just before the call. */
+  delay_ms?: number;
+  /** The highest order at the start of that run. */
+  resumed?: number;
   /** Another call was in flight, which a crash may have left without a record. */
   parallel?: true;
   /** The wait for the set begins as its start returns. */
@@ -245,6 +247,10 @@ export interface PendingSignal {
 }
 
 export interface StepsPage extends Page<Step> {
+  /** Lets a later request leave out the calls that have ended by now. */
+  cache_token?: string;
+  /** The broker has confirmed the token of the request. */
+  incremental?: boolean;
   failures?: Step[];
   begun?: Step[];
   has_forgotten?: boolean;
@@ -283,7 +289,7 @@ export interface Saved {
 
 /** Keeps the state of workflows: a queue of a broker, or a test. Every call is safe to repeat. */
 export interface Store {
-  steps(job: string, after: string | undefined): Promise<StepsPage>;
+  steps(job: string, after: string | undefined, cached?: string): Promise<StepsPage>;
   children(
     job: string,
     query: { set: string; after?: string; state?: "failed"; max?: number },
@@ -308,10 +314,11 @@ interface Save {
 }
 
 export const stepsMax = 1024;
-/** Of a signal, a status and a chunk. Before format version 7, it is the limit of all values. */
+/** Of a status. Before format version 7, it is the limit of all values. */
 export const valueBytesMax = 65_536;
-/** Of a step's value and a result. */
-export const largeValueBytesMax = 524_288;
+/** Of a step's value, a result and a signal. Before format version 9, the broker allows less. */
+export const largeValueBytesMax = 4 << 20;
+export const chunkBytesMax = 1 << 20;
 /** JSON.stringify escapes a surrogate only if it lacks its other half. */
 const loneSurrogate = /(?<!\\)(?:\\\\)*\\ud[89a-f]/;
 export const requestItemsMax = 1000;
@@ -364,7 +371,7 @@ export async function readSaved(read: (after?: string) => Promise<StepsPage>): P
 
 export function checkName(what: string, name: string): void {
   const isText = typeof name === "string" && /^[^\p{Cc}\p{Cs}]+$/u.test(name);
-  if (!isText || Buffer.byteLength(name) > 255) {
+  if (!isText || (name.length > 255 / 3 && Buffer.byteLength(name) > 255)) {
     throw invalid(
       `the name of ${what} must be 1 to 255 bytes of text, not ${JSON.stringify(name)}`,
     );
@@ -379,7 +386,7 @@ export function encodeValue(value: unknown, bytesMax = valueBytesMax): string {
     throw invalid(`the value has ${size} bytes of JSON, and at most ${bytesMax} are allowed`);
   }
   // The broker refuses it in these values.
-  if (loneSurrogate.test(json)) {
+  if (json.includes("\\ud") && loneSurrogate.test(json)) {
     throw invalid(
       "the value has half of a surrogate pair, as when slice cuts an emoji: " +
         "call toWellFormed() on the text",
@@ -397,7 +404,7 @@ export function encodeSignal(
 ): string {
   refuseUnknown("signal", options, { id: 1 });
   checkName("a signal", signal);
-  const json = encodeValue(value);
+  const json = encodeValue(value, largeValueBytesMax);
   tellOfLoss(strictness, `signal "${signal}"`, value);
   return withField({ signal, id: options.id || randomUUID() }, "value", json);
 }
@@ -474,8 +481,8 @@ export class BrokerStore implements Store {
     this.#path = queuePath(queue);
   }
 
-  steps(job: string, after: string | undefined): Promise<StepsPage> {
-    return this.#read(job, "/steps", { expect: "items", query: { after } });
+  steps(job: string, after: string | undefined, cached?: string): Promise<StepsPage> {
+    return this.#read(job, "/steps", { expect: "items", query: { after, cached } });
   }
 
   children(job: string, query: Request["query"]): Promise<Page<WireChild>> {
@@ -509,7 +516,10 @@ export class BrokerStore implements Store {
   }
 
   save(receipt: string, name: string, json: string, notes: Notes): Promise<Answer> {
-    return this.#steps.add(withField({ receipt, name, ...notes }, "value", json));
+    const { checked, duration_ms, facts } = notes;
+    return this.#steps.add(
+      withField({ receipt, name, checked, duration_ms, facts }, "value", json),
+    );
   }
 
   write(write: Write, chunks: string[]): Promise<Answer> {

@@ -1,5 +1,5 @@
 import type { Notebook } from "./notebook.js";
-import { keyOf, type Recorded } from "./place.js";
+import type { Recorded } from "./place.js";
 import type { Facts } from "./store.js";
 
 /** A recorded call, from the clock at which the handler made it to the order of its end. */
@@ -26,7 +26,11 @@ export class Timeline {
       // behind a step that an operator's retry has forgotten.
       const isFollowUp = call.call === "cancel" || (call.call === "result" && !facts.joins);
       const isUncertain = isFollowUp && (order === Infinity || hasForgotten);
-      if (!call.isPlace && (isUncertain || notebook.get(`skipped:${keyOf(call)}`))) continue;
+      if (
+        !call.isPlace &&
+        (isUncertain || (!notebook.isEmpty && notebook.get(`skipped:${call.key}`)))
+      )
+        continue;
       this.spans.push({ call, facts, order, after: facts.after ?? order - 1 });
     }
     this.spans.sort((a, b) => a.after - b.after);
@@ -58,6 +62,7 @@ export function isRequired({ call, facts, order, overlaps }: Span): boolean {
 
 function factsOf({ name, call, step }: Recorded, notebook: Notebook): Facts {
   const { facts = {}, start_order: started } = step;
-  if (call === "result" && facts.joins && started) return { after: started, joins: true };
+  if (call === "result" && facts.joins && started)
+    return { after: started, joins: true, resumed: facts.resumed, elapsed_ms: facts.elapsed_ms };
   return call === "result" || call === "cancel" ? notebook.factsOf(`${call}:${name}`) : facts;
 }

@@ -1,3 +1,4 @@
+import { performance } from "node:perf_hooks";
 import { nextTick } from "node:process";
 import { setImmediate } from "node:timers";
 import { setImmediate as nextTurn } from "node:timers/promises";
@@ -22,8 +23,10 @@ export class Turns {
   hasChunks = false;
   /** The highest order that has been handed to the handler. */
   clock = 0;
-  /** The latest call did not follow straight on another, so a timer or I/O has come before it. */
-  isLate = false;
+  /** If a timer or I/O has come just before the latest call: the time since `returnedAt`. */
+  delayMillis: number | undefined;
+  /** When a call last returned, by `performance.now()`. */
+  returnedAt = performance.now();
   #isChained = false;
   readonly #unanswered = new Set<Promise<unknown>>();
   readonly #ready: Ready[] = [];
@@ -38,7 +41,9 @@ export class Turns {
   /** Counts a call of the handler until `leave`. If it `chains`, one right after it is not late. */
   enter(chains = true): void {
     if (++this.#calls > 1) this.hasBranches = true;
-    this.isLate = !this.#isChained;
+    this.delayMillis = this.#isChained
+      ? undefined
+      : Math.round(performance.now() - this.returnedAt);
     if (chains) this.#chain();
   }
 

@@ -22,7 +22,7 @@ import { LegacyStatuses } from "./legacy/statuses.js";
 import { Patches } from "./patches.js";
 import { Questions, subjectCure, yesOrNo } from "./questions.js";
 import type { Replay, Stamp } from "./replay.js";
-import { describeFailures, PagedResults, retryAdvice } from "./results.js";
+import { describeFailures, PagedResults, recallResult, retryAdvice } from "./results.js";
 import { Sequencer } from "./sequencer.js";
 import {
   Interrupted,
@@ -73,7 +73,8 @@ import { Waiter, type WaitPlan } from "./waiter.js";
 interface Preparer {
   /** The task's name, and then its former names. */
   names: readonly string[];
-  prepare(args: unknown, options: ChildOptions, parent: Session): Promise<NewChild>;
+  /** Returns a function that makes a child of its arguments. */
+  with(options: ChildOptions, parent: Session): (args: unknown) => Promise<NewChild>;
 }
 
 /** How each Task makes a child. */
@@ -237,7 +238,9 @@ export class Workflow implements Calls {
         step = await this.#work(name, () => {
           this.#chunks?.onStep(name);
           // A retried step keeps the moment of its first attempt.
-          const facts = { ...(step?.facts ?? stamp?.()), args, once };
+          const facts = step?.facts ? { ...step.facts } : (stamp?.() ?? {});
+          facts.args = args;
+          facts.once = once;
           const watched = args ? this.#comparison.watch(name, run, options?.input) : run;
           const noted = options?.schema ? this.#notingType(name, options.schema, watched) : watched;
           const call = { name, run: noted, options, facts };
@@ -293,6 +296,10 @@ export class Workflow implements Calls {
     return this.#perform(name, "set", async (saved, stamp) => {
       checkOptions("call", options, childOptions);
       await this.#startChild({ name, task, digest, stamp, joins: true }, saved, args, options);
+      // A long workflow replays hundreds of these at each wake, so they take a shorter way.
+      const { child, state } = saved.steps.get(name) ?? {};
+      const isDone = state === "done" && child?.state === "done";
+      if (isDone && this.#replay.recall?.({ name, call: "result" })) return recallResult(child);
       return (await this.#join(name, saved, false)).at(0);
     });
   }
@@ -339,7 +346,7 @@ export class Workflow implements Calls {
           `with a cursor, the items of "${name}" must be a function of the last cursor`,
         );
       }
-      const { prepare } = preparerOf(task);
+      const preparer = preparerOf(task);
       const set = saved.steps.get(name);
       await this.#fill({ name, task, digest, stamp, joins: true }, saved, async (facts) => {
         const queue = options.queue ?? task.queue;
@@ -350,7 +357,7 @@ export class Workflow implements Calls {
             items,
             cursor,
             strictness: this.#session.strictness,
-            prepare: (item) => prepare(item, ofChildren, this.#session),
+            prepare: preparer.with(ofChildren, this.#session),
             send: (spawn) => this.#spawn({ ...spawn, facts }, options),
           },
           set,
@@ -468,7 +475,7 @@ export class Workflow implements Calls {
       const isInStep = this.#steps.outer !== undefined;
       // A status records no time, so the call after a late one must count as late too.
       if (!isInStep) session.turns.enter(false);
-      const { isLate } = session.turns;
+      const isLate = session.turns.delayMillis !== undefined;
       try {
         const { statuses } = this.#loaded ?? (await session.track(this.#read()));
         await this.#statuses.set(key, json, isInStep, statuses.get(key));
@@ -579,10 +586,17 @@ export class Workflow implements Calls {
       await this.#read();
       await this.#replay.requestEnd("to restart");
       await session.afterWork();
+      this.uncache();
       return session.suspend({ action: "restart", ...value }, "the job restarts", () =>
         this.#failures.save(),
       );
     });
+  }
+
+  /** Frees the saved calls of a workflow that ends or restarts. */
+  uncache(): void {
+    const { host, delivery } = this.#session;
+    if (delivery.workflow) host?.cache?.remove(delivery.workflow);
   }
 
   /** Lets the ack restart a job that has untaken signals. */
@@ -727,7 +741,7 @@ export class Workflow implements Calls {
         this.#unfinished.delete(name);
         this.#leaveUnderWay(name);
         this.#session.turns.leave();
-        this.#session.lastCallEnded = performance.now();
+        this.#session.turns.returnedAt = performance.now();
       }
     };
     return this.#guard(name, kind, enter, isGuarded);
@@ -798,13 +812,17 @@ export class Workflow implements Calls {
   }
 
   #read(): Promise<Saved> {
-    const { job, workflow, rerun } = this.#session.delivery;
-    this.#saved ??= readSaved(async (after) => {
-      if (workflow || rerun) return this.#session.request((store) => store.steps(job, after));
+    const { delivery, host } = this.#session;
+    const { job, workflow, rerun } = delivery;
+    const readSteps = async (after?: string, token?: string) => {
+      if (workflow || rerun)
+        return this.#session.request((store) => store.steps(job, after, token));
       if (this.typedArguments)
         await this.typedArguments.stabilize(this.#session, "arguments", this.#hold);
       return { items: [] };
-    }).then((saved) => {
+    };
+    const read = () => (workflow && host?.cache?.read(workflow, readSteps)) || readSaved(readSteps);
+    this.#saved ??= read().then((saved) => {
       this.#begin(saved);
       return (this.#loaded = saved);
     });
@@ -835,7 +853,7 @@ export class Workflow implements Calls {
     return this.#fill(start, saved, async (facts) => {
       let child: NewChild;
       try {
-        child = await preparerOf(task).prepare(args, options, this.#session);
+        child = await preparerOf(task).with(options, this.#session)(args);
       } catch (error) {
         throwAsMistake(error);
       }
@@ -891,7 +909,7 @@ export class Workflow implements Calls {
         );
     }
     const step = await this.#waiter.wait(saved, wait, plan);
-    await this.#statuses.catchUp?.(saved, saved.steps.get(wait.name));
+    if (this.#statuses.catchUp) await this.#statuses.catchUp(saved, saved.steps.get(wait.name));
     return step;
   }
 
@@ -909,13 +927,19 @@ export class Workflow implements Calls {
       allow_failures: allowFailures,
     });
     if (stamp && !saved.steps.get(name)?.order) session.notebook.add(`result:${name}`, stamp());
-    // Another branch must not suspend the job while this one reads.
-    const read = (query: object) =>
-      session.next(
-        session.turns.apart(
-          session.request((store) => store.children(delivery.job, { set: name, ...query })),
-        ),
-      );
+    // In an unordered replay, the time of a request decides the order of branches.
+    const isCacheable =
+      set === saved.steps.get(name) && (this.#replay.isOrdered || !session.turns.hasBranches);
+    const cache = isCacheable ? session.host?.cache : undefined;
+    const read = (given: object) => {
+      const query = { set: name, ...given };
+      const fetch = () => session.request((store) => store.children(delivery.job, query));
+      const page = cache?.readChildren(delivery.workflow!, saved, query, fetch) ?? fetch();
+      // The time of this request is not slow code of the handler.
+      page.then(() => (session.turns.returnedAt = performance.now())).catch(() => {});
+      // Another branch must not suspend the job while this one reads.
+      return session.next(session.turns.apart(page));
+    };
     if (set.state !== "failed" && set.state !== "caught") {
       // Without the check, the time of a request decides the order of branches, which must stay.
       return new PagedResults(set, read, allowFailures, session.isChecked ? set.child : undefined);

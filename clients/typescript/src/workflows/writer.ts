@@ -1,4 +1,4 @@
-// The broker's limits for one write.
+// Every broker takes a write of this size. A larger chunk goes alone.
 const batchChunksMax = 1000;
 const batchBytesMax = 256 << 10;
 /** With so many bytes unstored, a handler waits for the broker. */

@@ -1,4 +1,5 @@
 // Draws workflows from a seed, edits them, and runs them.
+import { performance } from "node:perf_hooks";
 import { setTimeout as sleep } from "node:timers/promises";
 import { StepFailed, type Job, type Task } from "mortarmq";
 import { limiter } from "../limiter.js";
@@ -40,6 +41,8 @@ export type Node =
   | Leaf
   | { kind: "timer"; millis: number }
   | { kind: "loop"; name: string }
+  | { kind: "shared"; own: Node[]; branches: Node[][]; millis: number; limit: number }
+  | { kind: "each"; size: number; body: Leaf[] }
   | { kind: "pool"; limit: number; branches: Node[][] }
   | { kind: "status"; key: string; value: string }
   | { kind: "catch"; body: Node[]; cure: Node[] }
@@ -59,14 +62,19 @@ export interface Shape {
   hasTimers: boolean;
   /** It adds pools, loops over unordered items, questions, and steps that run at most once. */
   hasEdition: boolean;
+  /** Each program with timers has races behind a semaphore. */
+  isCrowded: boolean;
 }
+
+/** They are among the arguments of each job. */
+export const ids = ["u1", "u2", "u3", "u4", "u5", "u6"];
 
 const kinds: Kind[] = ["step", "step", "step", "step", "wait", "signal", "signal", "call"];
 const rareKinds: Kind[] = ["map", "cancel", "first", "patch"];
 
 export function draw(
   random: Random,
-  { slowMillis, isChecked, hasTimers, hasEdition }: Shape,
+  { slowMillis, isChecked, hasTimers, hasEdition, isCrowded }: Shape,
 ): Program {
   const hasSlowCode = random.below(3) === 0;
   let names = 0;
@@ -100,7 +108,36 @@ export function draw(
   });
   const loop = (): Node => ({ kind: "loop", name: leaf().name });
   const once = () => leaf("once");
+  const each = (): Node => ({
+    kind: "each",
+    size: 2 + random.below(ids.length - 1),
+    body: [leaf("step"), leaf(random.pick(["step", "wait", "call"] as const))].slice(
+      random.below(2),
+    ),
+  });
+  const contender = () => [hasTimers && random.below(4) > 0 ? timedRace() : leaf("step")];
+  const shared = (): Node => ({
+    kind: "shared",
+    millis: 2 + length(),
+    limit: 1 + random.below(2),
+    own: contender(),
+    branches: [contender(), contender()],
+  });
+  const crowd = (): Node => {
+    const size = random.below(25) === 0 ? 45 : 3;
+    const fillers = Array.from({ length: size }, () => [
+      { ...leaf("step"), slowMillis: 5, failures: size > 3 ? 0 : random.below(2) },
+    ]);
+    return {
+      kind: "allSettled",
+      name: "crowd",
+      limit: 3,
+      branches: [...fillers, contender(), contender()],
+    };
+  };
   const node = (depth: number, key: string): Node => {
+    if (hasEdition && depth === 0 && random.below(6) === 0)
+      return random.pick([shared, crowd, each])();
     if (hasEdition && random.below(6) === 0) {
       return random.pick([pool, pool, once, once, loop, () => leaf("ask"), () => leaf("cancel")])();
     }
@@ -119,6 +156,9 @@ export function draw(
       ),
     };
   };
+  if (hasEdition && hasTimers && random.below(isCrowded ? 1 : 4) === 0) {
+    return { body: [random.pick([shared, shared, crowd])(), leaf("wait")], restarts: false };
+  }
   const part = (): Node => ({ kind: "catch", body: list(0, "stage"), cure: list(2, "stage") });
   const body = random.below(4) === 0 ? [part(), part()] : [part()];
   return { body, restarts: random.below(5) === 0 };
@@ -127,6 +167,8 @@ export function draw(
 function listsOf(nodes: Node[]): Node[][] {
   const inner = nodes.flatMap((node) => {
     if (node.kind === "catch") return [node.body, node.cure];
+    if (node.kind === "each") return [node.body];
+    if (node.kind === "shared") return [node.own, ...node.branches];
     return "branches" in node ? node.branches : [];
   });
   return [nodes, ...inner.flatMap(listsOf)];
@@ -161,6 +203,16 @@ const inserted: Leaf = {
   failures: 0,
 };
 
+/** When a run called the step after a race, and when each branch of that race ended. */
+export interface Finish {
+  calledAt: number;
+  /** The first failure has the index -1. */
+  endedAt: Record<number, number>;
+}
+
+/** The library cannot tell apart two timers that are closer than this. */
+const marginMillis = 25;
+
 type ChildTask = Task<{ fails?: boolean }, null>;
 
 /** One call of the handler. */
@@ -173,6 +225,14 @@ export class Run {
   hidesWinners = false;
   /** The order in which this run finds the items of a loop. */
   items = ["anna", "bob", "carl"];
+  /** Draws the order of the loops that name their calls by id. */
+  shuffle: Random | undefined;
+  /** Its crowds get one slot in place of three, and its handler takes a shared semaphore first. */
+  isRearranged = false;
+  /** Those of all runs of the job. The step after a race saves its index. */
+  finishes: Finish[] = [];
+  /** Races with another winner, in which no call began clearly between the ends of the two. */
+  ties = 0;
   /** What it has seen that differs from an earlier run. */
   readonly surprises: string[] = [];
   readonly #job: Job;
@@ -189,7 +249,7 @@ export class Run {
 
   async run({ body, restarts }: Program): Promise<void> {
     await this.#list(body).catch(onlyFailures);
-    if (restarts && this.#round === 0) await this.#job.restart({ round: 1 });
+    if (restarts && this.#round === 0) await this.#job.restart({ round: 1, ids });
   }
 
   async #list(nodes: Node[]): Promise<void> {
@@ -204,6 +264,18 @@ export class Run {
     }
     if (node.kind === "timer") return sleep(node.millis);
     if (node.kind === "loop") return this.#loop(node.name);
+    if (node.kind === "each") return this.#each(ids.slice(0, node.size), node.body);
+    if (node.kind === "shared") {
+      const limited = limiter(node.limit);
+      const take = (nodes: Node[]) => limited(() => this.#list(nodes).catch(onlyFailures));
+      const branches = Promise.all(
+        node.branches.map((nodes) => sleep(node.millis).then(() => take(nodes))),
+      );
+      branches.catch(() => {});
+      await sleep(this.isRearranged ? 1 : node.millis + 5);
+      await take(node.own);
+      return branches;
+    }
     if (node.kind === "pool") {
       const queue = node.branches.values();
       const consume = async () => {
@@ -222,31 +294,59 @@ export class Run {
         return this.#list(node.cure);
       });
     }
-    const limited = limiter(node.limit);
-    // Nothing records the end of code outside steps, so the edition protects only a branch that ends
-    // with its call. With distinct names, another winner must still hold the job.
-    const trim = (nodes: Node[]) =>
-      this.hidesWinners && nodes.length > 1 && nodes.at(-1)!.kind === "timer"
-        ? nodes.slice(0, -1)
-        : nodes;
-    const branches = node.branches
-      .map(trim)
-      .map((nodes, i) => limited(() => this.#list(nodes)).then(() => i));
+    const limited = limiter(node.name === "crowd" && this.isRearranged ? 1 : node.limit);
+    const endedAt: Finish["endedAt"] = {};
+    const branches = node.branches.map((nodes, i) =>
+      limited(() => this.#list(nodes)).then(
+        () => {
+          endedAt[i] = performance.now();
+          return i;
+        },
+        (error: unknown) => {
+          endedAt[-1] ??= performance.now();
+          throw error;
+        },
+      ),
+    );
     if (node.kind === "all") return Promise.all(branches);
     const settled = Promise.allSettled(branches);
     if (node.kind === "race") {
-      const winner = await Promise.race(branches).catch(onlyFailures);
-      const name = `${node.name} won by ${winner}`;
-      const saved = await this.#job.step(this.hidesWinners ? node.name : name, () => {
-        this.#onEffect(name);
-        return name;
-      });
-      if (saved !== name) this.surprises.push(`${name}, and before ${saved}`);
+      await this.#report(node.name, await Promise.race(branches).catch(onlyFailures), endedAt);
     }
     for (const outcome of await settled) {
       if (outcome.status === "rejected") onlyFailures(outcome.reason);
     }
     return undefined;
+  }
+
+  async #report(
+    race: string,
+    winner: number | undefined,
+    endedAt: Finish["endedAt"],
+  ): Promise<void> {
+    const name = `${race} won by ${winner}`;
+    const finish = this.finishes.push({ calledAt: performance.now(), endedAt }) - 1;
+    const saved = await this.#job.step(this.hidesWinners ? race : name, () => {
+      this.#onEffect(name);
+      return { name, finish };
+    });
+    if (saved.name === name) return;
+    const first = this.finishes[saved.finish]!;
+    const lostBy = (first.endedAt[winner ?? -1] ?? Infinity) - first.calledAt;
+    if (lostBy <= marginMillis) this.ties++;
+    else this.surprises.push(`${name}, which had lost by ${lostBy} ms`);
+  }
+
+  async #each(left: string[], body: Leaf[]): Promise<void> {
+    while (left.length > 0) {
+      const [id] = left.splice(this.shuffle?.below(left.length) ?? 0, 1);
+      const ofItem = (leaf: Leaf) => ({
+        ...leaf,
+        name: `${leaf.name}-${id}`,
+        effect: `${leaf.effect}-${id}`,
+      });
+      await this.#list(body.map(ofItem)).catch(onlyFailures);
+    }
   }
 
   async #loop(name: string): Promise<void> {

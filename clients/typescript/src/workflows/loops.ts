@@ -1,0 +1,89 @@
+import { isContainer } from "../common/path.js";
+import { parseJSON } from "../common/payload.js";
+import { keyOf } from "./place.js";
+import type { Call, Saved } from "./store.js";
+
+/** A call that is named after an id, and its key without that id. */
+interface Item {
+  id: string;
+  pattern: string;
+}
+
+const depthMax = 16;
+
+/**
+ * Recognizes a loop that visits its items in another order than before. There a new call looks like
+ * a renamed one, except that both are named after different ids of one recorded collection. A name
+ * with the time or a random part has no such id, and so still diverges.
+ */
+export class Loops {
+  /** By path: the keys of an object, or the strings and numbers below an array. */
+  readonly #collections = new Map<string, Set<string>>();
+  readonly #recorded: Call[];
+  readonly #requested: Call[];
+
+  /** Both lists of calls are in the order in which they began. The second one keeps growing. */
+  constructor(args: string, saved: Saved, recorded: Call[], requested: Call[]) {
+    this.#recorded = recorded;
+    this.#requested = requested;
+    this.#collect(parseOrSkip(saved.value?.value ?? args), "", 0);
+    for (const { name, value, child } of saved.steps.values()) {
+      this.#collect(value ?? parseOrSkip(child?.result), name, 0);
+    }
+  }
+
+  /** Reports whether a call need not wait for the missing ones, because they are of other items. */
+  mayOvertake(call: Call, missing: Call[]): boolean {
+    return [...this.#collections.values()].some((ids) => {
+      const item = ids.size > 1 && itemOf(call, ids);
+      if (!item) return false;
+      const itemsOf = (calls: Call[]) => calls.flatMap((each) => itemOf(each, ids) ?? []);
+      const others = itemsOf(missing);
+      const recorded = itemsOf(this.#recorded);
+      const requested = itemsOf(this.#requested);
+      const hasOtherOrder = requested[0]?.id !== recorded[0]?.id;
+      const isLoop = new Set(recorded.map(({ pattern }) => pattern)).size < recorded.length;
+      const mayBeRenamed = others.some(({ id }) => id === item.id);
+      const hasSameBody =
+        hasPattern(recorded, item) || others.every((each) => hasPattern(requested, each));
+      return (
+        others.length === missing.length && hasOtherOrder && isLoop && !mayBeRenamed && hasSameBody
+      );
+    });
+  }
+
+  #collect(value: unknown, path: string, depth: number): void {
+    if (typeof value === "string" || typeof value === "number" || typeof value === "bigint") {
+      this.#collections.set(path, (this.#collections.get(path) ?? new Set()).add(String(value)));
+    } else if (Array.isArray(value) && depth < depthMax) {
+      for (const item of value) this.#collect(item, `${path}[]`, depth + 1);
+    } else if (isContainer(value) && depth < depthMax) {
+      this.#collect(Object.keys(value), `${path}{}`, depth);
+      for (const key in value) this.#collect(value[key], `${path}.${key}`, depth + 1);
+    }
+  }
+}
+
+const hasPattern = (items: Item[], wanted: Item): boolean =>
+  items.some(({ pattern }) => pattern === wanted.pattern);
+
+/** Finds the longest id that consists of whole words of the call's name. */
+function itemOf({ name, call }: Call, ids: Set<string>): Item | undefined {
+  const parts = name.match(/[\p{L}\p{N}]+|./gu) ?? [];
+  for (let length = parts.length; length > 0; length--) {
+    for (let at = 0; at + length <= parts.length; at++) {
+      const id = parts.slice(at, at + length).join("");
+      if (!ids.has(id)) continue;
+      return { id, pattern: keyOf({ call, name: parts.toSpliced(at, length, "{}").join("") }) };
+    }
+  }
+  return undefined;
+}
+
+function parseOrSkip(text = "null"): unknown {
+  try {
+    return parseJSON(text);
+  } catch {
+    return undefined;
+  }
+}
