@@ -250,7 +250,11 @@ a branch that is past its saved calls keeps its status while a sibling replays:
       do:
         - {set_status: stage, value: began}
         - together:
-            - list: [step: pack, {set_status: stage, value: packed, if: {run: 2}}]
+            - list:
+                - step: pack
+                - {set_status: stage, value: packed, if: {run: 2}}
+                # If pack was slow, the edition calls the handler again to pace it.
+                - {set_status: stage, value: packed, if: {run: 3}}
             - list: [sleep: 100, {step: bill, do: [{fail: busy, if: {run: 1}}]}]
   events:
     - publish: order

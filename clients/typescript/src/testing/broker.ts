@@ -18,7 +18,7 @@ import { Runner } from "../worker/runner.js";
 import { describeUntaken } from "../worker/untaken.js";
 import { offersTried } from "../workflows/patience.js";
 import { Diverged } from "../workflows/session.js";
-import { encodeSignal, encodeValue } from "../workflows/store.js";
+import { encodeSignal, encodeValue, largeValueBytesMax } from "../workflows/store.js";
 import { MemoryStore, refusal } from "./memory.js";
 
 export interface RecordedJob {
@@ -194,7 +194,12 @@ export class MemoryBroker {
     if (repeated) return this.refer(repeated, true);
     const { joined, cancelled } = this.#claimName(options);
     const entry = joined ?? Object.assign(this.add(task, options, value), { cancelled });
-    if (signal) this.workflowOf(entry).signal(signal[0], encodeValue(signal[1]), undefined);
+    if (signal)
+      this.workflowOf(entry).signal(
+        signal[0],
+        encodeValue(signal[1], largeValueBytesMax),
+        undefined,
+      );
     if (id) this.#published.set(`${queue} ${id}`, entry.job.id);
     return this.refer(entry.job.id, joined !== undefined);
   }
@@ -664,7 +669,11 @@ export class MemoryBroker {
             message: `job ${id} is ${state}, and takes no signal`,
           });
         }
-        return this.workflowOf(entry).signal(signal, encodeValue(value), options.id);
+        return this.workflowOf(entry).signal(
+          signal,
+          encodeValue(value, largeValueBytesMax),
+          options.id,
+        );
       },
     };
   }
