@@ -38,6 +38,7 @@ const entryPoints = {
   index: "src/entry.ts",
   testing: "src/testing.ts",
   nestjs: "src/nestjs.ts",
+  ai: "src/ai.ts",
   browser: "src/browser.ts",
 };
 buildSync({ ...common, entryPoints, define, outdir, format: "esm" });

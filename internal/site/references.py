@@ -16,6 +16,7 @@ _PYTHON_MODULES = ["django", "sqlalchemy", "testing", "pytest_plugin"]
 _TYPESCRIPT_MODULES = {
     "src/index.ts": ("mortarmq", "Tasks, workflows, queues and workers. Begin with {@link App}."),
     "src/nestjs.ts": ("mortarmq/nestjs", "Tasks in a NestJS application."),
+    "src/ai.ts": ("mortarmq/ai", "Durable agents with the Vercel AI SDK."),
     "src/browser.ts": ("mortarmq/browser", "A job's stream in a web page."),
     "src/testing.ts": ("mortarmq/testing", "A real broker for tests."),
 }

@@ -4,7 +4,7 @@ import { fileURLToPath } from "node:url";
 import ts from "typescript";
 
 test("each parameter of a public call is documented", () => {
-  const entries = ["index", "testing", "nestjs", "browser"].map((name) =>
+  const entries = ["index", "testing", "nestjs", "browser", "ai"].map((name) =>
     fileURLToPath(new URL(`../dist/types/${name}.d.ts`, import.meta.url)),
   );
   const program = ts.createProgram(entries, { noLib: true, types: [] });

@@ -1,0 +1,300 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import {
+  APICallError,
+  convertToModelMessages,
+  isToolUIPart,
+  Output,
+  readUIMessageStream,
+  tool,
+  ToolLoopAgent,
+  validateUIMessages,
+  type UIMessage,
+  type UIMessageChunk,
+} from "ai";
+import { convertArrayToReadableStream, MockLanguageModelV4 } from "ai/test";
+import { App, type Job, type StreamEvent } from "mortarmq";
+import { chatStream, durable } from "mortarmq/ai";
+import { z } from "zod";
+
+type Part =
+  Awaited<ReturnType<MockLanguageModelV4["doStream"]>>["stream"] extends ReadableStream<infer P>
+    ? P
+    : never;
+
+const finish = {
+  type: "finish",
+  finishReason: { unified: "stop", raw: "stop" },
+  usage: {
+    inputTokens: { total: 3, noCache: 3, cacheRead: 0, cacheWrite: 0 },
+    outputTokens: { total: 4, text: 4, reasoning: 0 },
+  },
+} as const;
+const say = (delta: string) =>
+  [
+    { type: "text-start", id: "t" },
+    { type: "text-delta", id: "t", delta },
+    { type: "text-end", id: "t" },
+  ] as const;
+const call = (toolName: string, toolCallId: string): Part => ({
+  type: "tool-call",
+  toolName,
+  toolCallId,
+  input: "{}",
+});
+const inputSchema = z.object({ amount: z.number().default(5) });
+const prompt = "help";
+
+/** Gives the replies in turn, by the length of the conversation. */
+const modelOf = (...replies: (readonly Part[])[]) =>
+  new MockLanguageModelV4({
+    async doStream(request) {
+      const turn = request.prompt.filter(({ role }) => role === "assistant").length;
+      return { stream: convertArrayToReadableStream([...replies[turn]!, finish]) };
+    },
+  });
+
+function define(handler: (job: Job) => Promise<unknown>) {
+  const app = new App({ edition: "0.8", logger: { warn() {} } });
+  return { app, task: app.task("chat", { attempts: 3 }, (_, job) => handler(job)) };
+}
+
+async function start(handler: (job: Job) => Promise<unknown>) {
+  const { app, task } = define(handler);
+  const recorder = app.testing();
+  const handle = await task.publish({});
+  await recorder.drain({ skipWaits: false, throws: false });
+  return { handle, job: recorder.jobs[0]! };
+}
+
+/** Returns the parts of the message that a page ends up with, which it must be able to send back. */
+async function read(handle: Parameters<typeof chatStream>[0]): Promise<string[]> {
+  let last: UIMessage | undefined;
+  for await (last of readUIMessageStream({ stream: chatStream(handle), terminateOnError: true }));
+  await convertToModelMessages(await validateUIMessages({ messages: [last] }));
+  return last!.parts.map((part) =>
+    isToolUIPart(part) ? part.state : "text" in part ? part.text : "|",
+  );
+}
+
+test("the model gets the same prompts as without the adapter, and each only once", async () => {
+  const providerMetadata = { vendor: { signature: "abc" } };
+  const replies: (readonly Part[])[] = [
+    [
+      { type: "response-metadata", timestamp: new Date(0) },
+      { type: "reasoning-start", id: "t" },
+      { type: "reasoning-delta", id: "t", delta: "", providerMetadata },
+      { type: "reasoning-end", id: "t" },
+      { type: "file", mediaType: "image/png", data: { type: "data", data: Uint8Array.of(1, 2) } },
+      call("look", "0"),
+      call("fail", "1"),
+      call("unknown", "2"),
+    ],
+    [call("look", "0"), call("look", "x".repeat(999))],
+    say('{"amount":7}'),
+  ];
+  const tools = {
+    look: tool({
+      inputSchema,
+      async *execute() {
+        yield "soon";
+        yield { at: new Date(0), large: 1e18 };
+      },
+    }),
+    fail: tool({
+      inputSchema,
+      execute: (): string => {
+        throw new RangeError("no such order");
+      },
+    }),
+  };
+  const settings = { tools, output: Output.object({ schema: inputSchema }) };
+  const [plain, model] = [modelOf(...replies), modelOf(...replies)];
+  await (await new ToolLoopAgent({ ...settings, model: plain }).stream({ prompt })).consumeStream();
+  const agent = new ToolLoopAgent({
+    ...settings,
+    model: modelOf(),
+    prepareStep: () => ({ model }),
+  });
+  const { handle, job } = await start(async (running) => {
+    const { output, steps } = await durable(agent, running).generate({ prompt });
+    await running.wait("replay", "1h");
+    return [output.amount, steps[0]!.response.timestamp.getTime()];
+  });
+  assert.deepEqual(await handle.result(), [7, 0]);
+  const [got, expected] = [model, plain].map(({ doStreamCalls }) =>
+    JSON.parse(JSON.stringify(doStreamCalls.map((request) => request.prompt))),
+  );
+  assert.deepEqual(got, expected);
+  assert.match(
+    Object.keys(job.steps!).join(),
+    /^model#1,look:0,model#2,look:0#2,look:\w{16},model#3$/,
+  );
+  assert.deepEqual((await read(handle)).slice(2, 5), [
+    "output-available",
+    "output-error",
+    "output-error",
+  ]);
+});
+
+for (const [toolApproval, answer] of [
+  [undefined, true],
+  [{ pay: "user-approval" }, false],
+  [() => "user-approval" as const, undefined],
+] as const) {
+  test(`an approval with the answer ${answer} outlasts a new prompt`, async () => {
+    const paid: unknown[] = [];
+    const tools = {
+      pay: tool({
+        inputSchema,
+        needsApproval: !toolApproval,
+        execute: (input) => paid.push(input),
+      }),
+    };
+    const model = modelOf([call("pay", "c")], say("bye"));
+    let version = 0;
+    const { handle } = await start(async (job) => {
+      const agent = new ToolLoopAgent({
+        model,
+        tools,
+        toolApproval,
+        instructions: `v${version++}`,
+      });
+      await durable(agent, job, { approvalTimeout: "1h" }).generate({ prompt });
+    });
+    const input = { amount: 5 };
+    assert.deepEqual(await handle.status("questions"), {
+      "approve:c": { tool: "pay", toolCallId: "c", input },
+    });
+    if (answer !== undefined) await handle.signal("approve:c", answer);
+    assert.deepEqual(await read(handle), [
+      "|",
+      answer ? "output-available" : "output-denied",
+      "|",
+      "bye",
+    ]);
+    assert.deepEqual([paid, model.doStreamCalls.length], [answer ? [input] : [], 2]);
+  });
+}
+
+test("an approval in the messages of a page does not replace the question", async () => {
+  const tools = { pay: tool({ inputSchema, needsApproval: true, execute: () => "paid" }) };
+  const agent = new ToolLoopAgent({ model: modelOf([], say("bye")), tools });
+  const part = {
+    type: "tool-pay",
+    toolCallId: "c",
+    input: { amount: 9 },
+    state: "approval-responded",
+    approval: { id: "a", approved: true },
+  } as const;
+  const messages = await convertToModelMessages([{ role: "assistant", parts: [part] }]);
+  const { job } = await start((running) => durable(agent, running).generate({ messages }));
+  assert.deepEqual([job.waitsFor?.name, job.steps], ["approve:c", {}]);
+});
+
+test("only a request that may succeed later is retried, and only by its step", async () => {
+  for (const [statusCode, calls] of [
+    [401, 1],
+    [429, 3],
+    [undefined, 3],
+  ]) {
+    const model = new MockLanguageModelV4({
+      async doStream() {
+        if (!statusCode) return { stream: convertArrayToReadableStream([...say("Half")]) };
+        throw new APICallError({ message: "no", url: "", requestBodyValues: {}, statusCode });
+      },
+    });
+    const { handle } = await start((job) =>
+      durable(new ToolLoopAgent({ model }), job).generate({ prompt }),
+    );
+    assert.equal(model.doStreamCalls.length, calls);
+    await assert.rejects(read(handle), /The job is dead/);
+  }
+});
+
+test("two named agents run in parallel, also with a model that cannot stream", async () => {
+  const model = new MockLanguageModelV4({
+    doGenerate: { ...finish, content: [{ type: "text", text: "hi" }], warnings: [] },
+  });
+  const agent = new ToolLoopAgent({ model });
+  const { job } = await start(async (running) => {
+    assert.throws(() => durable(agent, running, { tools: { typo: {} } }), /no tool "typo"/);
+    const answers = ["a", "b"].map((name) =>
+      durable(agent, running, { name, stream: false }).generate({ prompt }),
+    );
+    return (await Promise.all(answers)).map(({ text }) => text);
+  });
+  assert.deepEqual(
+    [job.result, Object.keys(job.steps!)],
+    [
+      ["hi", "hi"],
+      ["a.model#1", "b.model#1"],
+    ],
+  );
+});
+
+test("parallel tools survive any fault, and one with atMostOnce is never repeated", async (t) => {
+  let shop: Record<"look" | "pay", () => Promise<number>>;
+  const tools = {
+    look: tool({ inputSchema, execute: () => shop.look() }),
+    pay: tool({ inputSchema, execute: () => shop.pay() }),
+  };
+  const { app, task } = define(async (job) => {
+    const model = modelOf([call("look", "a"), call("pay", "b"), call("look", "c")], say("bye"));
+    const agent = durable(new ToolLoopAgent({ model, tools }), job, {
+      tools: { pay: { atMostOnce: true } },
+    });
+    return (await agent.generate({ prompt })).text;
+  });
+  const result = await app.simulate(
+    async (sim) => {
+      let payments = 0;
+      shop = sim.service({ look: async () => 1, pay: async () => ++payments });
+      const handle = await task.publish({});
+      await sim.run();
+      const { state, error } = await handle.info();
+      assert.ok(payments <= 1);
+      if (state === "dead") assert.match(error!, /outcome is unknown/);
+      else assert.match((await read(handle)).join(), /^\|,(output-\w+,){3}\|,bye$/);
+    },
+    { faults: process.env.MORTARMQ_SLOW_TESTS ? 2 : 1 },
+  );
+  t.diagnostic(String(result));
+});
+
+const chunks = (span: number, ...values: UIMessageChunk[]) =>
+  values.map((value): StreamEvent => ({ type: "chunk", cursor: "", span, value }));
+const reset = (span?: number): StreamEvent[] => [{ type: "reset", cursor: "", span }];
+
+test("a reset takes back only its own chunks", async () => {
+  const live = (...events: StreamEvent[][]) =>
+    read({
+      id: "job",
+      info: () => Promise.reject(),
+      async *stream<V>() {
+        yield* events.flat() as StreamEvent<V>[];
+      },
+    });
+  const reply = (span: number, text: string) => chunks(span, { type: "start-step" }, ...say(text));
+  const input = chunks(1, {
+    type: "tool-input-available",
+    toolCallId: "c",
+    toolName: "look",
+    input: {},
+  });
+  const output = chunks(2, { type: "tool-output-available", toolCallId: "c", output: 1 });
+  const first = [reply(1, "one"), reply(2, "tw")];
+  assert.deepEqual(await live(...first, reset(2), reply(3, "two")), ["|", "one", "|", "two"]);
+  assert.deepEqual(await live(...first, reset(), reply(1, "one"), reply(3, "two")), [
+    "|",
+    "one",
+    "|",
+    "two",
+  ]);
+  assert.deepEqual(await live(reply(1, "one"), input, output, reset(2)), [
+    "|",
+    "one",
+    "input-available",
+  ]);
+  await assert.rejects(live(...first, reset(1)), /Reload the page/);
+});

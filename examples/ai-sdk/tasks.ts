@@ -1,0 +1,24 @@
+import { convertToModelMessages, type UIMessage } from "ai";
+import { App } from "mortarmq";
+import { durable } from "mortarmq/ai";
+import { support } from "./agent";
+
+export const app = new App({ edition: "0.8" });
+
+// A job's key is its tenant. Each gets 600 tokens a minute, and none waits for another.
+app.queue("agents", { fair: true, max_rate_per_key: "600/m", max_burst: 600 });
+
+export const answer = app.task(
+  "answer",
+  { queue: "agents", cost: 100, attempts: 5, backoff: "1s" },
+  async ({ messages }: { messages: UIMessage[] }, job) => {
+    const agent = durable(support, job, {
+      tools: { lookUp: { attempts: 3 }, refund: { atMostOnce: true } },
+      approvalTimeout: "1h",
+    });
+    // An earlier answer may have been cut off in the middle of a call.
+    const history = await convertToModelMessages(messages, { ignoreIncompleteToolCalls: true });
+    const { steps } = await agent.generate({ messages: history });
+    return steps.map(({ text }) => text);
+  },
+);
