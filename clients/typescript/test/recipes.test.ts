@@ -152,9 +152,11 @@ workflows.simulate("fulfil", { order: 17 }, async (sim, job) => {
   assert.match(String(await job.result()), /^label-1 and label-2 left at the door$|^lost$/);
 });
 workflows.simulate("refund", { order: 17 }, async (sim, job) => {
+  const began = Date.now();
   sim.eventually("approved", answer(job, "approve"));
   await sim.run();
-  assert.equal(await job.result(), sim.happened("approved") ? "refunded" : "denied");
+  const hasExpired = Date.now() - began >= 86_400_000;
+  assert.match(String(await job.result()), hasExpired ? /refunded|denied/ : /refunded/);
 });
 workflows.simulate("pay_all", { people: ["anna", "bob"] }, endsWith(["paid anna", "paid bob"]));
 workflows.simulate("ship", { order: 17 }, endsWith("support checks order 17"));

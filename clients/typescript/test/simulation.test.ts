@@ -149,6 +149,29 @@ test("branches, children and timers change their order", async () => {
   await assert.rejects(racing, { plan: "timer while idle", story: /3d passes[^]*go is ignored/ });
 });
 
+test("a signal after the deadline is too late, even if the job has not run since", async () => {
+  await simulate(
+    (job) => job.waitForSignal("go", { timeout: "1d" }),
+    async (sim, handle) => {
+      sim.eventually("go", () => handle.signal("go", 7));
+      assert.equal(await handle.result(), null);
+    },
+    { plan: "timer while idle; go before order runs #2" },
+  );
+});
+
+test("an assertion inside a fake fails the scenario", async () => {
+  let check: () => void;
+  const checking = simulate(
+    async () => check(),
+    (sim) => {
+      check = sim.service(() => assert.fail("in the fake"), { name: "check" });
+      return sim.run();
+    },
+  );
+  await assert.rejects(checking, /without any fault\n.*in the fake/);
+});
+
 test("the jobs of a key keep their order, and a schedule fires on request", async () => {
   const app = newApp();
   app.queue("default", { order: "key" });

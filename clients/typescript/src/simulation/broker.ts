@@ -78,6 +78,7 @@ export class SimulatedBroker extends MemoryBroker {
 
   /** Applies the time that has passed, and returns the jobs that can run, oldest first. */
   ready(): Entry[] {
+    for (const { workflow } of this.entries.values()) workflow?.noteDeadlines();
     for (const [entry, due] of this.#due) {
       if (due > this.now()) continue;
       this.#due.delete(entry);

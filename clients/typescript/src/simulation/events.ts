@@ -96,6 +96,11 @@ export class Events {
     if (!this.#isBusy()) for (const resolve of this.#onRest.splice(0)) resolve();
   }
 
+  /** Fails the scenario, even if a job catches the error. */
+  fail(error: unknown): void {
+    this.#failure ??= { error };
+  }
+
   throwIfFailed(): void {
     if (this.#failure) throw this.#failure.error;
   }
@@ -110,7 +115,7 @@ export class Events {
       if (reason === "job_ended" || reason === "question_closed") {
         this.#plan.tell(() => `${name} is ignored: ${(error as Error).message}`);
       } else {
-        this.#failure ??= { error };
+        this.fail(error);
       }
     } finally {
       this.#waits.delete(name);

@@ -24,7 +24,6 @@ export class Scheduler {
   readonly #waiters = new Set<Waiter>();
   #lastWait = Promise.resolve();
   #runs = 0;
-  #misuse: Error | undefined;
 
   constructor(registry: Registry, world: World, hasLogs: boolean) {
     this.#world = world;
@@ -112,7 +111,7 @@ export class Scheduler {
       );
     }
     await this.broker.run(entry);
-    if (this.#misuse) throw this.#misuse;
+    this.#world.events.throwIfFailed();
   }
 
   #skipTo(time: number): void {
@@ -129,10 +128,11 @@ export class Scheduler {
     const { clock, events } = this.#world;
     if (timeoutMillis === 0 || isOver()) return;
     if (callingWorker.getStore()) {
-      this.#misuse = invalid(
+      const misuse = invalid(
         "a simulation runs one job at a time, so a handler cannot wait for a handle: use job.call",
       );
-      throw this.#misuse;
+      events.fail(misuse);
+      throw misuse;
     }
     const deadline = clock.now + timeoutMillis;
     if (!events.isCalling) {

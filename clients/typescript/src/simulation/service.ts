@@ -83,10 +83,13 @@ export class Service<T extends object> {
     let value: unknown;
     try {
       value = call.effect();
+    } catch (error) {
+      this.#rethrow(error);
     } finally {
       if (!(value instanceof Promise)) this.#respond(call, fault);
     }
-    return value instanceof Promise ? value.finally(() => this.#respond(call, fault)) : value;
+    if (!(value instanceof Promise)) return value;
+    return value.catch((error) => this.#rethrow(error)).finally(() => this.#respond(call, fault));
   }
 
   async #callAsync(call: Call): Promise<unknown> {
@@ -97,6 +100,8 @@ export class Service<T extends object> {
     const fault = this.#request(call, visit, mayHang ? [...faults, "step timeout"] : faults);
     try {
       return await call.effect();
+    } catch (error) {
+      return this.#rethrow(error);
     } finally {
       if (fault === "step timeout") await this.#hang(signal!);
       this.#respond(call, fault);
@@ -127,6 +132,13 @@ export class Service<T extends object> {
     if (!signal.aborted) await new Promise((resolve) => signal.addEventListener("abort", resolve));
     clock.hangs--;
     throw signal.reason;
+  }
+
+  /** A job would only retry an assertion that fails inside a fake. Jest's have a `matcherResult`. */
+  #rethrow(error: unknown): never {
+    const isAssertion = Object(error).name === "AssertionError" || "matcherResult" in Object(error);
+    if (isAssertion) this.#world.events.fail(error);
+    throw error;
   }
 
   #lost(name: string): unknown {

@@ -55,6 +55,8 @@ interface Kept extends Omit<Step, "value" | "children" | "until"> {
   taken?: Signal;
   /** The tick at which a question was asked. */
   askedAt?: number;
+  /** The tick at which its deadline has passed. */
+  dueAt?: number;
   /** The worker checks its signals, so an arrival does not end it. */
   check?: boolean;
   until?: number;
@@ -237,6 +239,12 @@ export class MemoryStore implements Store {
       open.ended = this.#stamp();
     }
     return true;
+  }
+
+  /** Lets the deadlines that have passed win over the signals and children that come from now on. */
+  noteDeadlines(): void {
+    for (const step of this.#steps.values())
+      if (this.#isDue(step)) step.dueAt ??= this.#test.tick();
   }
 
   /** Reports whether a wait of a suspended job is over. */
@@ -540,8 +548,10 @@ export class MemoryStore implements Store {
     return undefined;
   }
 
-  #signalsFor({ signals = [], askedAt = 0 }: Kept): Signal[] {
-    return this.#signals.filter(({ name, sentAt }) => signals.includes(name) && sentAt > askedAt);
+  #signalsFor({ signals = [], askedAt = 0, dueAt = Infinity }: Kept): Signal[] {
+    return this.#signals.filter(
+      ({ name, sentAt }) => signals.includes(name) && sentAt > askedAt && sentAt < dueAt,
+    );
   }
 
   #isUnasked({ name, sentAt }: Signal): boolean {
@@ -553,10 +563,10 @@ export class MemoryStore implements Store {
     return until <= this.#test.now();
   }
 
-  #firstEnded({ sets = [] }: Kept): Kept | undefined {
+  #firstEnded({ sets = [], dueAt = Infinity }: Kept): Kept | undefined {
     return sets
       .map((name) => this.#steps.get(name)!)
-      .filter((set) => this.#isReady(set))
+      .filter((set) => this.#endOf(set) < dueAt)
       .toSorted((a, b) => this.#endOf(a) - this.#endOf(b))[0];
   }
 

@@ -14,6 +14,7 @@ interface Runner {
 }
 
 interface Answer {
+  state: string;
   items: { job: string; receipt: string; error?: { name: string } }[];
 }
 
@@ -52,6 +53,8 @@ export class Reenactment {
   readonly #call: Registry["transport"]["call"];
   readonly #visits = new Map<string, number>();
   readonly #outages = new Map<string, string>();
+  /** A restart leaves its children to themselves. */
+  readonly #childQueues = new Set<string>();
   #run: { task: string; path: string; receipt: string; abort(code: string): void } | undefined;
   #hasCrashed = false;
 
@@ -70,6 +73,8 @@ export class Reenactment {
           action = begin ? "begin" : route,
         } = route === "save" ? body.items[0] : body;
         await this.#reach(`before ${this.#run!.task} ${verbs[action]} ${name}`.trim());
+        if (route === "spawn") this.#childQueues.add(`/v1/topics/${body.queue}`);
+        if (route === "restart") this.#childQueues.clear();
       }
       return this.#call(method, path, call);
     };
@@ -101,7 +106,7 @@ export class Reenactment {
     });
     if (!suspended) {
       await this.#reach(`before ${task} ends`).catch((error) => assert.ok(this.#hasCrashed, error));
-      if (this.#hasCrashed) await this.#post("extend", { lease: "0s" });
+      if (this.#hasCrashed) await this.#expireLease(job);
       else if (nack) await this.#post("nack", nack);
       else await this.#post("ack", result && { results: { [receipt]: result.value } });
     }
@@ -110,8 +115,15 @@ export class Reenactment {
 
   /** The cancel of a parent takes a moment to reach its running child. */
   async untilChildIsCancelled(): Promise<void> {
-    if (!/^(child|racer|item)$/.test(this.#run?.task ?? "")) return;
+    if (!this.#childQueues.has(this.#run?.path ?? "")) return;
     await until(async () => (await this.#post("extend", { lease: "1h" })).items[0]!.error);
+  }
+
+  async #expireLease(job: string): Promise<void> {
+    // A lease of 0 would count as a nack.
+    await this.#post("extend", { lease: "500ms" });
+    const lookUp = () => this.#call("GET", `${this.#run!.path}/jobs/${job}`, { expect: "job" });
+    await until(async () => (await lookUp()).state !== "running");
   }
 
   #post(route: string, fields: object | undefined): Promise<Answer> {
