@@ -225,7 +225,7 @@ export class SimulatedBroker extends MemoryBroker {
         throw new DOMException(`job ${id} ${describeState(this.current(id))}`, "TimeoutError");
       },
       status: async (key, options = {}) => {
-        const isSet = () => this.current(id).workflow?.statuses().has(key) ?? false;
+        const isSet = () => this.current(id).workflow?.hasStatus(key) ?? false;
         await this.#waitUntil(() => isSet() || hasEnded(), statusMillis(key, options));
         return ref.status(key);
       },

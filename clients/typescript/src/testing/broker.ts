@@ -80,7 +80,7 @@ export interface Entry {
 
 const runsMax = 10_000;
 
-export const isWaiting = ({ state }: RecordedJob): boolean =>
+const isWaiting = ({ state }: RecordedJob): boolean =>
   state === "ready" || state === "delayed" || state === "retrying";
 
 const reportedState = ({ state }: RecordedJob): JobState =>
@@ -527,7 +527,8 @@ export class MemoryBroker {
   /** Runs jobs, and skips the waits that end within the timeout, until there is a value. */
   async #status({ job }: Entry, key: string, timeoutMillis: number): Promise<unknown> {
     const read = () => this.#find(job.id).workflow?.statuses().get(key);
-    const mustWait = () => read() === undefined && (isWaiting(job) || job.state === "suspended");
+    const isSet = () => this.#find(job.id).workflow?.hasStatus(key);
+    const mustWait = () => !isSet() && (isWaiting(job) || job.state === "suspended");
     const limit = this.#now + timeoutMillis;
     if (timeoutMillis === 0 || !mustWait()) return read();
     do {

@@ -143,6 +143,12 @@ export class MemoryStore implements Store {
     return sets.length > 0 ? this.#count(sets) : undefined;
   }
 
+  /** Reports whether a wait for a status is over. That for `questions` lasts until one is open. */
+  hasStatus(key: string): boolean {
+    const json = this.#statuses.get(key)?.json;
+    return json !== undefined && (key !== "questions" || json !== "{}");
+  }
+
   failuresOf(step: string): number {
     return this.#steps.get(step)?.failures ?? 0;
   }
