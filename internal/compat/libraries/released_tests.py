@@ -3,14 +3,15 @@
 from collections.abc import Iterator
 
 import pytest
-from mortarmq import _workflows
-from mortarmq._worker import legacy_search
+from mortarmq import _clock, _workflows
+from mortarmq._workflows import run
 from mortarmq._workflows.legacy import replay
 
-# The property test replaces the clock of these private modules, which have moved. It also shortens
-# a polling interval, which is elsewhere now and may stay as it is.
-vars(_workflows).update(replay=replay, search=legacy_search)
-vars(replay).update(_LOOK_SECONDS=None)
+# The property test replaces `time` in several private modules, of which one clock is left. It also
+# shortens a polling interval, which is elsewhere now and may stay as it is.
+vars(_workflows).update(replay=replay, search=_clock)
+vars(replay).update(time=None, _LOOK_SECONDS=None)
+vars(run).update(time=None)
 
 # A part of each warning that the release did not have.
 NEW_WARNINGS = [
@@ -21,6 +22,7 @@ NEW_WARNINGS = [
     "rule reject_mistakes is off",
     "with other arguments than were recorded",
     "is abandoned",
+    "takes another time",
 ]
 
 
