@@ -1,3 +1,4 @@
+import gc
 import os
 import shutil
 import signal
@@ -24,6 +25,12 @@ def until(holds: Callable[[], object]) -> None:
     """Wait for a state. The timeout of the test ends a wait that hangs."""
     while not holds():
         time.sleep(0.02)
+
+
+@pytest.fixture(autouse=True, scope="module")
+def no_garbage() -> None:
+    """An abandoned asyncio task logs when it is collected, which must not be in a later test."""
+    gc.collect()
 
 
 @pytest.fixture(autouse=True)

@@ -425,7 +425,7 @@ def test_typed_signals_status_and_hooks(app: mortarmq.App, run: Run) -> None:
             app.task("wrong", on_cancel=hook)(lambda: None)
 
 
-@pytest.mark.parametrize(("size", "reads"), [(10, 4), (20_000, 1 + 2 + 3 + 4)])
+@pytest.mark.parametrize(("size", "reads"), [(10, 4), (20_000, 1 + 2 + 2 + 2)])
 def test_a_replay_reads_only_long_results(mortarmq_broker: Broker, size: int, reads: int) -> None:
     with proxy_to(mortarmq_broker.url) as proxy:
         app = mortarmq.App(proxy.url, strict=True, check_replay=True)

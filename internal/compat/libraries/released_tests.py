@@ -1,5 +1,6 @@
 """A pytest plugin that runs the last release's tests against today's package."""
 
+import gc
 from collections.abc import Iterator
 
 import pytest
@@ -24,6 +25,19 @@ NEW_WARNINGS = [
     "is abandoned",
     "takes another time",
 ]
+
+
+@pytest.fixture(autouse=True, scope="module")
+def no_garbage() -> None:
+    """An abandoned asyncio task logs when it is collected, which must not be in a later test."""
+    gc.collect()
+
+
+@pytest.fixture(autouse=True)
+def no_cached_results(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    """One test counts the requests that the replay cache saves."""
+    if request.node.originalname == "test_a_replay_reads_only_long_results":
+        monkeypatch.setattr("mortarmq._queues.saved.Saved.keep_page", lambda *_: None)
 
 
 @pytest.fixture(autouse=True)

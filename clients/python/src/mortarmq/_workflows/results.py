@@ -64,8 +64,6 @@ class Results(Sequence[R], Paged):
         # Without the check, the time of a request decides the order of branches, which must stay.
         if "child" in step and run.is_checked:
             self._page[0] = step["child"]
-        elif page := run.job.saved.pages.get((self._name, 0)):
-            self._page = {child["index"]: child for child in page["items"]}
         self.failed: int = step["children"]["failed"]
         """How many children are dead or cancelled."""
 
@@ -96,12 +94,9 @@ class Results(Sequence[R], Paged):
         """Replace the page by one that has this child."""
         # A reader that goes backwards gets the page that ends here.
         back = min(len(self._page), _PAGE_CHILDREN_MAX) - 1 if index + 1 in self._page else 0
-        after, saved = max(index - back, 0), self._run.job.saved
+        after = max(index - back, 0)
         while True:
-            if not (page := saved.pages.get((self._name, int(after)))):
-                page = await self._run.read("/children", {"set": self._name, "after": after})
-                if self._run.is_checked:
-                    saved.keep_page(self._name, int(after), page)
+            page = await self._run.read("/children", {"set": self._name, "after": after})
             self._page = {child["index"]: child for child in page["items"]}
             if index in self._page:
                 return self._page[index]

@@ -426,6 +426,16 @@ class Workflow(Run):
             raise self.stop(Reject(text))
         await self.failures.tell(ChildFailed(name, "ChildFailed", text), step, self._names[name])
 
+    async def read(self, tail: str, query: JSON) -> JSON:
+        # Without the check, the time of a request decides the order of branches, which must stay.
+        if tail != "/children" or "state" in query or not self.is_checked:
+            return await super().read(tail, query)
+        saved, key = self.job.saved, (query["set"], int(query["after"]))
+        if not (page := saved.pages.get(key)):
+            page = await super().read(tail, query)
+            saved.keep_page(*key, page)
+        return page
+
     async def _wait(
         self, fields: JSON, load: LoadSignal | None = None, facts: JSON | None = None
     ) -> JSON:
