@@ -160,6 +160,9 @@ var knobs = []*Knob{
 		oneOf(1)},
 	{Param{Name: "streams", Unit: Flag, Max: 1, What: "1: the workers of workflows also write chunks, and follow streams"}, sometimes(500, 1)},
 	{Param{Name: "facts", Unit: Flag, Max: 1, What: "1: workers that check replays also record facts and starts of steps, and ask questions"}, sometimes(500, 1)},
+	{Param{Name: "cached_steps", Unit: Flag, Max: 1, What: "1: workers keep the pages of steps that they have read, and ask only for what is new"},
+		sometimes(700, 1)},
+	{Param{Name: "large_values", Unit: Count, Max: 3, What: "steps, results, signals, arguments and chunks whose size needs format version 9"}, nil},
 	{Param{Name: "audit", Unit: Flag, Max: 1, What: "1: depth, lag, stats and explain are asked for and compared with a model"}, nil},
 
 	// Limits that are constants in a real broker.

@@ -70,6 +70,10 @@ func addWorkflows(p *Plan) *Plan {
 	if r.Bool(150) {
 		p.setKnob("workflows_max_bytes", pick(r, 2<<10, 8<<10, 32<<10))
 	}
+	// A small disk or a small budget for answers could never take such a value.
+	if r := r.Fork("large values"); r.Bool(400) && min(p.Knob("disk_bytes"), p.Knob("answer_bytes")) >= 64<<20 {
+		p.setKnob("large_values", pick(r, 1, 3))
+	}
 	changes := make([]int, len(workflowChanges))
 	for i := range changes {
 		changes[i] = int(pick(r, 0, 0, 1, 3))

@@ -148,6 +148,9 @@ func (m *workflowWatch) newChunks(j *workflowJob, c *op.WorkflowChange) (values 
 	for i, line := range slices.Collect(bytes.Lines(c.Value)) {
 		if c.Index+uint32(i) == run.Next {
 			want := run.Line()
+			if len(line) > wire.MaxChunk {
+				want = padded(want, len(line))
+			}
 			if c.Flags&op.WorkflowNoRoom == 0 && !bytes.Equal(line, want) {
 				m.fail(PropertyStreamExact, j, "the log has the chunk %.30s in the place of %.30s", line, want)
 			}

@@ -19,11 +19,14 @@ import (
 // the log, and the deliveries and ends of single jobs from the node. Values,
 // counts, wake-ups and the fate of children follow from its own rules.
 type workflowWatch struct {
-	w          *Actors
-	lost       waiver.Reason // why it no longer follows the log
-	now        op.LogMillis  // with all downtime
-	limits     workflowLimits
-	keepsFacts bool // the log has the format for them
+	w               *Actors
+	lost            waiver.Reason // why it no longer follows the log
+	now             op.LogMillis  // with all downtime
+	limits          workflowLimits
+	keepsFacts      bool // the log has the format for them
+	hasLargerValues bool // likewise
+	// largeValues counts those that enlarge has made.
+	largeValues int64
 	// wasAtLimit says that a request was refused for one of the limits.
 	wasAtLimit bool
 
@@ -183,6 +186,7 @@ func (w *Actors) FollowWorkflows(v machine.View, o *op.Op, res *machine.Result, 
 	}
 	_, _, now := v.Applied()
 	m.now, m.keepsFacts = now+v.Downtime(), v.Settings().Version >= feature.StepFacts
+	m.hasLargerValues = v.Settings().Version >= feature.LargerValues
 	c := o.WorkflowChange()
 	if c.Action == op.WorkflowSignal && o.Kind == op.KindPublish {
 		c, res = publishedSignal(v, o, *res)

@@ -76,18 +76,48 @@ func linesOf(p api.Steps) []string {
 	return lines
 }
 
+// stepCache has the pages that a worker has read last of each workflow. It
+// never drops any, so that only the broker can find them outdated.
+type stepCache map[*workflowJob]api.Steps
+
+// withCached completes incremental pages as a library does. The order of their
+// items is that in the model's page.
+func withCached(got, cached, model api.Steps) api.Steps {
+	indexIn := func(steps []api.Step, name string) int {
+		return slices.IndexFunc(steps, func(s api.Step) bool { return s.Name == name })
+	}
+	sent := slices.Concat(got.Items, got.Failures, got.Begun)
+	for _, s := range slices.Concat(cached.Items, cached.Failures, cached.Begun) {
+		if indexIn(sent, s.Name) < 0 {
+			got.Items = append(got.Items, s)
+		}
+	}
+	slices.SortStableFunc(got.Items, func(a, b api.Step) int { return indexIn(model.Items, a.Name) - indexIn(model.Items, b.Name) })
+	return got
+}
+
 // readSteps reads all pages of a job's steps, and judges them if j is its
-// model. It gives up at a refusal.
-func (w *Actors) readSteps(queue string, id wire.JobID, j *workflowJob, size int, then func([]api.Step)) {
+// model. Cached and uncached reads must both equal that. It gives up at a
+// refusal.
+func (k *workflowWorker) readSteps(queue string, id wire.JobID, j *workflowJob, then func([]api.Step)) {
+	w, cached := k.w, k.cache[j]
 	began, before := *cmp.Or(j, &workflowJob{}), j.page()
 	var all api.Steps
 	var read func(after int)
 	read = func(after int) {
 		steps, q := blank.Steps, inspect.Query{Kind: inspect.QueryTyped, Topic: queue}
-		steps.Job, steps.After, steps.Max = id, after, size
+		steps.Job, steps.After, steps.Max = id, after, int(k.spec.Int("pages"))
+		if after == 0 || all.Incremental {
+			steps.Cached = cached.CacheToken
+		}
 		page := typed(&q.Typed, steps.Answer)
 		w.queries.send(q, func(a *inspect.Answer) {
 			if a.Code != wire.CodeOK {
+				return
+			}
+			if after > 0 && page.Incremental != all.Incremental {
+				cached = api.Steps{}
+				read(0)
 				return
 			}
 			if after == 0 {
@@ -100,6 +130,15 @@ func (w *Actors) readSteps(queue string, id wire.JobID, j *workflowJob, size int
 			if next, err := strconv.Atoi(page.Next); err == nil {
 				read(next)
 				return
+			}
+			if all.Incremental {
+				w.Coverage.Reach("sim.steps_cached")
+				all = withCached(all, cached, before)
+			} else if cached.CacheToken != "" {
+				w.Coverage.Reach("sim.steps_cache_outdated")
+			}
+			if w.Plan.Knob("cached_steps") != 0 {
+				k.cache[j] = all
 			}
 			if j != nil && j.canGoOn() && j.at == began.at && id == j.id(j.at) && j.forgets == began.forgets && !began.isRestarting {
 				w.workflows.checkPages(j, before, all, j.ops == began.ops)

@@ -216,7 +216,7 @@ func (k *workflowOperator) changeTree(r *prng.Rand, queue string, cancels bool) 
 // signal sends a signal once or twice. Mostly its value is its id.
 func (k *workflowOperator) signal(j *workflowJob, name string) {
 	k.signals++
-	s := &api.Signal{Name: name, Value: fmt.Append(nil, k.signals), ID: fmt.Sprint(k.signals)}
+	s := &api.Signal{Name: name, Value: k.w.workflows.enlarge(k.rand, fmt.Append(nil, k.signals), mediumSizes), ID: fmt.Sprint(k.signals)}
 	if !k.w.Quiesced { // afterwards it must end a wait
 		s.ID = string(k.w.vary(k.rand, []byte(s.ID)))
 	}

@@ -130,7 +130,11 @@ func (k *coreProcess) draws(arg string) bool {
 
 func (k *coreProcess) settle(receipt wire.Receipt, how core.Settle) {
 	hasResult := how == core.SettleAck && !k.w.leavesOut(k.rand)
-	k.send(core.Input{Kind: core.InputReceipt, Receipt: &receipt, Settle: how, HasResult: hasResult, Value: fmt.Append(nil, receipt.DeliveryID)})
+	value := fmt.Append(nil, receipt.DeliveryID)
+	if hasResult {
+		value = k.w.workflows.enlarge(k.rand, value, largeSizes)
+	}
+	k.send(core.Input{Kind: core.InputReceipt, Receipt: &receipt, Settle: how, HasResult: hasResult, Value: value})
 }
 
 // receiveAgain plans the receive after one that has ended, and returns its

@@ -74,6 +74,9 @@ func (k *workflowWorker) write(receipt wire.Receipt, step []byte) {
 	}
 	for range k.rand.Weighted(1, 6, 3, 3) {
 		name, line := oneOf(k.rand, step, step, step, nil, []byte("step0")), w.Line()
+		if w.Next == 3 { // chunks are many, and would leave no large value to the rest
+			line = k.w.workflows.enlarge(k.rand, line, mediumSizes)
+		}
 		if name != nil && k.rand.Bool(60) {
 			line = []byte("\n")
 		}

@@ -101,6 +101,7 @@ type workflowWorker struct {
 	queues         []string
 	entities       *entityClient // that embeds it, or nil
 	streams        workerStreams
+	cache          stepCache
 	placesKeptFrom uint64 // the first delivery that it has checked
 }
 
@@ -112,7 +113,7 @@ func newWorkflowWorker(w *Actors, id int, e *plan.Event) actor {
 }
 
 func workerOf(p *coreProcess, queues []string) *workflowWorker {
-	k := &workflowWorker{coreProcess: p, queues: queues, placesKeptFrom: math.MaxUint64}
+	k := &workflowWorker{coreProcess: p, queues: queues, cache: stepCache{}, placesKeptFrom: math.MaxUint64}
 	p.w.hasOlderWorker = p.w.hasOlderWorker || p.spec.On("older")
 	for _, queue := range queues {
 		if !p.spec.On("older") { // alone, it could not finish every workflow
@@ -179,7 +180,7 @@ func (k *workflowWorker) onReceived(r *core.Received) {
 			k.entities.runScript(j.Receipt, k.entities.requestsOf(&j))
 		case k.spec.Int("pages") > 0:
 			life := k.core
-			k.w.readSteps(queue, id, k.w.workflows.jobOf(j.Receipt), int(k.spec.Int("pages")), func(saved []api.Step) {
+			k.readSteps(queue, id, k.w.workflows.jobOf(j.Receipt), func(saved []api.Step) {
 				if k.core == life {
 					k.replay(j.Receipt, p, saved)
 				}
@@ -260,6 +261,9 @@ func (k *workflowWorker) call(receipt wire.Receipt, q wire.WorkflowRequest, then
 	q.Receipt = receipt
 	if (q.Action == wire.WorkflowSave || q.Action == wire.WorkflowFail) && !k.w.leavesOut(k.rand) { // no two have the same value
 		q.Value = fmt.Appendf(nil, `"%0*x"`, [...]int{1, 3000}[k.rand.Weighted(9, 1)], k.rand.Uint64())
+	}
+	if q.Action == wire.WorkflowSave || q.Action == wire.WorkflowRestart && k.entities == nil {
+		q.Value = k.w.workflows.enlarge(k.rand, q.Value, largeSizes)
 	}
 	k.addChecks(&q)
 	k.addChunks(&q)
