@@ -19,8 +19,8 @@ const (
 	MaxWriteChunks = 1000
 	// MaxWriteBytes bounds the JSON of those chunks together.
 	MaxWriteBytes = 256 << 10
-	// MaxLargeChunk replaces both MaxChunk and MaxWriteBytes from format version
-	// 9 on.
+	// MaxLargeChunk replaces both MaxChunk and MaxWriteBytes from format
+	// version 9 on.
 	MaxLargeChunk = 1 << 20
 	// MaxStreamBytes is how much of its newest chunks a stream keeps. Apply
 	// depends on it.

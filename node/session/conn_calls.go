@@ -126,8 +126,8 @@ func (s *Sessions) OnCallResult(now clock.Reading, res *CallResult) {
 	s.conns.calls.bytes -= res.Call.size()
 	if c := s.conns.byID[res.Call.Conn]; c != nil {
 		c.calls--
-		// A worker may ask for many large steps at once. Queueing them all would
-		// delay its renewals, and get it disconnected as a slow consumer.
+		// A worker may ask for many large steps at once. Queueing them all
+		// would delay its renewals, and make it a slow consumer.
 		if len(res.Body) > largeResultBytes && res.Call.Method == "GET" && c.OutputFull() {
 			c.refuseCall(res.Call.ID, wire.CodeBackpressure, "this connection has not read its earlier answers yet: try again")
 			return

@@ -118,7 +118,7 @@ func (q *Steps) begin(s *State, job op.Origin, restarts uint32) {
 	*q = Steps{Job: q.Job, After: q.After, Max: q.Max, Cut: q.Cut, WithResults: q.WithResults, Cached: q.Cached}
 	q.page.at, q.answer.Items = q.After, []api.Step{}
 	var current workflows.CacheToken
-	// Below that version, the next request may reach a node that rejects a token.
+	// Below that version, another node might reject the token.
 	if q.Cut == 0 && s.View.Settings().Version >= feature.CachedSteps {
 		_, epoch, _ := s.View.Applied()
 		cached := workflows.ParseCacheToken(q.Cached)

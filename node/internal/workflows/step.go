@@ -39,8 +39,8 @@ const (
 	StepCaught // it has failed, and its handler has gone on; since version 7
 )
 
-// stepBegun is the first state of a StepValue whose start is recorded. It shares
-// its number with the first state of a set. Since version 9.
+// stepBegun is the first state of a StepValue whose start is recorded. It
+// shares its number with the first state of a set. Since version 9.
 const stepBegun = StepSpawning
 
 // step is a row of tables.steps. Its name and value are in its record.
