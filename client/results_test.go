@@ -85,3 +85,17 @@ func TestResultTooLarge(t *testing.T) {
 		t.Errorf("%+v: %v", j, err)
 	}
 }
+
+// Goal: the largest signal fits into a call and into a publish, and one more
+// byte is refused.
+func TestLargestSignal(t *testing.T) {
+	q := newQueue(t)
+	value := []byte(strings.Repeat("1", wire.MaxWorkflowValue+1))
+	id := q.submit(client.Message{Name: "n", IfRunning: "join", Signal: "go", SignalValue: value[1:]})
+	_, err := q.SignalJob(q.ctx, "jobs", id, api.Signal{Name: "go", Value: value[1:]}, client.JobOptions{})
+	q.check(err)
+	_, err = q.SignalJob(q.ctx, "jobs", id, api.Signal{Name: "go", Value: value}, client.JobOptions{})
+	if err == nil || !strings.Contains(err.Error(), "at most 4 MiB") {
+		t.Error(err)
+	}
+}

@@ -132,7 +132,7 @@ func TestBadInput(t *testing.T) {
 		{"POST q/ack", `{"receipts": []} {}`, 400, "more follows"},
 		{"POST q/ack", ``, 400, `{"receipts": [...]}`},
 		{"POST q/ack", toJSON(object{"receipts": make([]string, 1025)}), 400, "receipts has more than 1024 items"},
-		{"POST q/ack", strings.Repeat(" ", 8<<20+1), 413, "larger than"},
+		{"POST q/ack", strings.Repeat(" ", 16<<20+1), 413, "larger than"},
 		{"POST q/nack", `{"receipts": [], "delay": 5}`, 400, "delay: expected a string"},
 		{"POST q/nack", `{"receipts": [], "delay": "1s", "reject": true}`, 400, "leave release and delay out"},
 		{"POST q/extend", `{"receipts": [], "lease": "13h"}`, 400, "lease: 13h is out of range"},
