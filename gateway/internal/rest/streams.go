@@ -195,12 +195,13 @@ func (s *streamReader) relayPage(ctx context.Context) error {
 	default:
 		page = shortened(page)
 	}
+	events := s.encode(page)
 	s.at.Cursor = page.Cursor
 	s.at.Wait = !page.More
 	s.hasEnded = page.Ended
 
 	began := time.Now()
-	err = s.send(s.encode(page))
+	err = s.send(events)
 	if time.Since(began) > slowSend {
 		s.at.Wait = false
 	}
@@ -274,11 +275,12 @@ type budgetEvent struct {
 	Budget *api.BudgetWait `json:"budget,omitempty"`
 }
 
-// encode returns the events of a page that the caller may see.
+// encode returns the events of the next page that the caller may see.
 func (s *streamReader) encode(page api.StreamPage) []byte {
 	var b bytes.Buffer
 	b.Grow(sizeOfEvents(page.Events))
-	if !page.More && (s.isWaiting || page.Budget != nil) {
+	isRepeat := s.isWaiting && page.Budget != nil && page.Cursor == s.at.Cursor // a page's cursor changes with its budget
+	if !page.More && !isRepeat && (s.isWaiting || page.Budget != nil) {
 		s.isWaiting = page.Budget != nil
 		writeEvent(&b, "budget", budgetEvent{"budget", page.Budget})
 	}
