@@ -30,7 +30,7 @@ var validUses = map[string]string{
 	"schedules run": "t s", "schedules delete": "t s",
 	"nodes list": "", "nodes add": "4", "nodes remove": "4", "voters set": "3", "nodes scale": "finish 3 --timeout 50ms",
 	"limits set": "t k max_running=1", "limits remove": "t k", "limits list": "t", "limits show": "t k", "limits clear-debt": "t k",
-	"limits pause": "t k", "limits resume": "t k",
+	"limits pause": "t k", "limits resume": "t k", "limits balances": "t",
 	"outbox schema": "", "outbox relay": "--until-end", "outbox status": "", "outbox retry": "",
 	"work": "t -- cat", "dev": "-- true", "bench": "--runs 1 --loads 1x1",
 }

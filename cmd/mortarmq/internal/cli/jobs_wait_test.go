@@ -22,13 +22,13 @@ func TestPubWait(t *testing.T) {
 	ctx, stop := context.WithCancel(t.Context())
 	worked := make(chan outcome)
 	go func() {
-		worked <- b.work(ctx, "q --result --parallel 3", `read x; case $x in bad) echo why >&2; exit 1;; huge) head -c 524289 /dev/zero;; *) echo $x$x;; esac`)
+		worked <- b.work(ctx, "q --result --parallel 3", `read x; case $x in bad) echo why >&2; exit 1;; huge) head -c 4194305 /dev/zero;; *) echo $x$x;; esac`)
 	}()
 	if o := b.exec("a\nb\nc\n", "pub q --wait"); o.code != exitOK || o.out != "aa\nbb\ncc\n" {
 		t.Errorf("%+v", o)
 	}
 	o := b.exec("bad\nhuge\nd\n", "pub q --wait")
-	if o.code != exitRefused || o.out != "\n\ndd\n" || !strings.Contains(o.errs, `is dead: "why"`) || !strings.Contains(o.errs, "has 524289 bytes") {
+	if o.code != exitRefused || o.out != "\n\ndd\n" || !strings.Contains(o.errs, `is dead: "why"`) || !strings.Contains(o.errs, "has 4194305 bytes") {
 		t.Errorf("%+v", o)
 	}
 	id := strings.TrimSpace(b.exec("e\n", "pub q --print-ids").out)
