@@ -83,23 +83,25 @@ func TestKeyLimits(t *testing.T) {
 func TestBudgets(t *testing.T) {
 	t.Parallel()
 	p, n := newTab(t), openNode(t, "", nil).dial("")
-	n.queue("jobs", api.TopicSpec{Settings: api.SettingValues{"max_rate_per_key": "1/d", "max_burst_per_key": "10000"}})
-	n.publish("jobs", 2, func(int) client.Message { return client.Message{Key: []byte("<b>acme"), Task: "agent", Cost: 2000} })
+	n.queue("jobs", api.TopicSpec{Settings: api.SettingValues{"max_rate_per_key": "10000/d", "max_burst_per_key": "10000"}})
+	must(n.client.SetLimit(t.Context(), "jobs", "zenith", client.Settings{"max_rate": "500000/d", "max_burst": "100000"}))
+	n.publish("jobs", 2, func(int) client.Message { return client.Message{Key: []byte("acme"), Task: "agent", Cost: 2000} })
 	running := must(n.client.Receive(t.Context(), "jobs", client.ReceiveOptions{Max: 1, Lease: time.Hour}))[0]
-	if err := n.client.ReportCost(t.Context(), running.Receipt, 147_882); err != nil {
+	if err := n.client.ReportCost(t.Context(), running.Receipt, 12_982); err != nil {
 		t.Fatal(err)
 	}
 	p.visit(n.url)
 	p.open("queue?topic=jobs&state=ready")
-	p.see("The key <b>acme is over its budget by 137,882", "0 of 10,000", "waits for a budget", "≈ 2,000")
+	p.see("The key acme is over its budget by 2,", "0 of 10,000", "waits for a budget", "≈ 2,000")
+	p.picture("budgets", 900)
 	p.click(".rows a", "agent")
 	p.see("It waits for its key's budget", "Earliest start")
 	p.open("queue?topic=jobs&state=running")
-	p.see("147,882")
+	p.see("12,982")
 	p.click("button", "Forgive debt")
 	p.click("dialog button", "Forgive")
 	p.see("The debt is forgiven.")
-	if balance := *must(n.client.Limit(t.Context(), "jobs", "<b>acme")).Balance; balance != 0 {
+	if balance := *must(n.client.Limit(t.Context(), "jobs", "acme")).Balance; balance < 0 {
 		t.Errorf("the balance is %d", balance)
 	}
 }

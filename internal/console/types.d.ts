@@ -50,7 +50,7 @@ interface Limit {
   key: string; key_encoding?: string; own: boolean; paused: boolean; max_rate: string; max_burst: number; max_running: number; balance?: number
 }
 interface Limits { items: Limit[]; unnamed?: number }
-interface BudgetWait { scope: string; until?: string; paused?: boolean }
+interface BudgetWait { scope: string; until?: string; wait_ms?: number; paused?: boolean }
 interface Topic {
   partitions: number; kind: string; order?: string; dead_letter_topic?: string; attributes?: Record<string, string>;
   settings?: Setting[]; items: { partition: number; first_seq: string; last_seq: string; messages: string; bytes: number }[]

@@ -13,10 +13,17 @@ export const jobCell = (topic, group, j) => [
   h("span", { class: "line" },
     j.task ? link("job", { topic, group: group || undefined, job: j.job }, j.task) : jobLink(topic, group, j.job),
     j.cancelling && badge("warn", "cancelling"), j.held && badge("bad", "diverged")),
-  j.budget && h("small", { class: "line" }, j.budget.paused ? "its key is paused" : ["waits for a budget, expected ", moment(j.budget.until)]),
+  j.budget && budgetLine(j.budget),
   j.name && h("small", { class: "line" }, j.name),
   j.preview && h("code", { class: "line faint" }, j.preview),
 ];
+
+/** @param {BudgetWait} budget */
+function budgetLine({ paused, until, wait_ms: waitMs = 0 }) {
+  if (paused) return h("small", { class: "line" }, "its key is paused");
+  // Under a fast rate, every job of a backlog waits for a moment.
+  return waitMs >= 1000 && h("small", { class: "line" }, "waits for a budget, earliest start ", moment(until));
+}
 
 /**
  * Returns a job's error in one line. A leader of an older release sends no summary.
