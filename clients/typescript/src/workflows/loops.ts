@@ -19,6 +19,8 @@ const depthMax = 16;
 export class Loops {
   /** By path: the keys of an object, or the strings and numbers below an array. */
   readonly #collections = new Map<string, Set<string>>();
+  /** What `itemOf` has found, by collection. */
+  readonly #items = new Map<Set<string>, Map<Call, Item | undefined>>();
   readonly #recorded: Call[];
   readonly #requested: Call[];
 
@@ -35,21 +37,30 @@ export class Loops {
   /** Reports whether a call need not wait for the missing ones, because they are of other items. */
   mayOvertake(call: Call, missing: Call[]): boolean {
     return [...this.#collections.values()].some((ids) => {
-      const item = ids.size > 1 && itemOf(call, ids);
+      const item = ids.size > 1 && this.#itemOf(call, ids);
       if (!item) return false;
-      const itemsOf = (calls: Call[]) => calls.flatMap((each) => itemOf(each, ids) ?? []);
+      const find = (each: Call) => this.#itemOf(each, ids);
+      const firstOf = (calls: Call[]) => find(calls.find(find) ?? call)!.id;
+      // A loop that begins as before may have a new stride, and not a new order.
+      if (!missing.every(find) || firstOf(this.#requested) === firstOf(this.#recorded))
+        return false;
+      const itemsOf = (calls: Call[]) => calls.map(find).filter((each) => each !== undefined);
       const others = itemsOf(missing);
       const recorded = itemsOf(this.#recorded);
       const requested = itemsOf(this.#requested);
-      const hasOtherOrder = requested[0]?.id !== recorded[0]?.id;
+      // A single item may be a random choice, or the winner of a race.
       const isLoop = new Set(recorded.map(({ pattern }) => pattern)).size < recorded.length;
       const mayBeRenamed = others.some(({ id }) => id === item.id);
       const hasSameBody =
         hasPattern(recorded, item) || others.every((each) => hasPattern(requested, each));
-      return (
-        others.length === missing.length && hasOtherOrder && isLoop && !mayBeRenamed && hasSameBody
-      );
+      return isLoop && !mayBeRenamed && hasSameBody;
     });
+  }
+
+  #itemOf(call: Call, ids: Set<string>): Item | undefined {
+    const items = this.#items.get(ids) ?? new Map<Call, Item | undefined>();
+    if (!items.has(call)) this.#items.set(ids, items.set(call, itemOf(call, ids)));
+    return items.get(call);
   }
 
   #collect(value: unknown, path: string, depth: number): void {

@@ -1,4 +1,5 @@
 import type { Session } from "./session.js";
+import type { Call } from "./store.js";
 import type { Span } from "./timeline.js";
 
 /** Timers are not exact, so a smaller difference means nothing. */
@@ -79,11 +80,11 @@ function durationsBefore(late: Span, spans: Span[]): Map<number, number> {
 /** The note spares later wakes the time, since slow code is far more common than a race. */
 function giveUp(session: Session, overdue: Span): false {
   session.notebook.add("unsteady", true);
-  warnOfTiming(session, overdue);
+  warnOfTiming(session, overdue.call);
   return false;
 }
 
-export function warnOfTiming({ strictness }: Session, { call }: Span): void {
+export function warnOfTiming({ strictness }: Session, call: Call): void {
   strictness.warn({
     place: "the timing of a replay",
     problem: `it differs before "${call.name}", so a native race there could get another winner`,

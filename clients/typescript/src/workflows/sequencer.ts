@@ -13,6 +13,8 @@ import { isRequired, Timeline, type Span } from "./timeline.js";
 
 /** A shorter time is not recorded. */
 const elapsedMillisMin = 5;
+/** The first call of a run follows no other, and is late only after this time. */
+const startMillis = 50;
 /** After waiting so long in vain, a relaxed group only warns of the races that it may contain. */
 const stalledMillisMax = 60_000;
 
@@ -55,7 +57,7 @@ export class Sequencer extends Replay {
   readonly #missing = new Map<string, Span>();
   /** The clock at the first call without a record, which may be a later call under a new name. */
   #firstNewAt = Infinity;
-  /** Ended calls up to this order return without waiting. */
+  /** Ended calls up to this order return without waiting, except for a race's timer. */
   #relaxedUntil = 0;
   /** The handler is in an item of a loop that no earlier run has finished. */
   #isInNewItem = false;
@@ -99,12 +101,12 @@ export class Sequencer extends Replay {
     const { clock, isAlone, delayMillis } = turns;
     const { told } = this.#failures;
     const elapsed = host ? Math.ceil(performance.now() - host.began) : 0;
-    const isSlow = elapsed >= elapsedMillisMin;
+    const isStart = elapsed < startMillis && clock === 0 && isAlone;
     return () => ({
       // A failure gets its order only when it is saved as caught, just before the next request.
       after: Math.max(clock, this.#failures.lastOrderOf(told)),
-      elapsed_ms: isSlow ? elapsed : undefined,
-      delay_ms: isSlow || clock > 0 || !isAlone ? delayMillis : undefined,
+      elapsed_ms: elapsed >= elapsedMillisMin ? elapsed : undefined,
+      delay_ms: isStart ? undefined : delayMillis,
       resumed: this.#resumed || undefined,
       parallel: !isAlone || undefined,
     });
@@ -120,17 +122,11 @@ export class Sequencer extends Replay {
     if (recorded) this.#missing.delete(recorded.key);
     else this.#firstNewAt = Math.min(this.#firstNewAt, this.session.turns.clock);
     if (recorded?.isPlace) this.unasked.delete(recorded);
-    if (!span || !this.#isPlainNext(span)) return this.gate(describeCall(call), recorded, false);
+    const gate = () => this.gate(describeCall(call), recorded, false);
+    if (!span || !this.#isPlainNext(span)) return gate();
     // Any other branch makes its call before the next tick, which is far cheaper than a gate.
-    return new Promise((resolve) =>
-      nextTick(() =>
-        resolve(
-          this.#isPlainNext(span)
-            ? this.#pass(span.call)
-            : this.gate(describeCall(call), recorded, false),
-        ),
-      ),
-    );
+    const pass = () => (this.#isPlainNext(span) ? this.#pass(span.call) : gate());
+    return new Promise((resolve) => nextTick(() => resolve(pass())));
   }
 
   override recall(call: Call): boolean {
@@ -187,7 +183,11 @@ export class Sequencer extends Replay {
     if (!due) return this.#onStall(next);
     if (due !== overtaken && (await this.#waitForRivals(due))) return;
     const left = due.since + this.#hints.pace.millisOf(orderOf(due)) - performance.now();
-    if (left > 0 && (await this.#sleep(Math.min(left, this.patience!.allow(left, true))))) return;
+    if (left > 0) {
+      const allowed = this.patience!.allow(left, true);
+      if (allowed < left) warnOfTiming(this.session, due.recorded!);
+      if (await this.#sleep(Math.min(left, allowed))) return;
+    }
     this.#return(due);
   }
 
@@ -195,8 +195,9 @@ export class Sequencer extends Replay {
   #waitForRivals(gate: Gate): Promise<boolean> | false {
     if (this.#relaxedUntil === 0 && orderOf(gate) < Infinity) return false;
     const rivals = this.#missingBefore(gate).filter(mayRace);
-    if (this.#hints.stalledMillis < stalledMillisMax) return this.#waitFor(rivals, gate);
-    if (rivals[0]) warnOfTiming(this.session, rivals[0]);
+    const limit = Math.min(stalledMillisMax, (this.session.options.timeoutMillis ?? Infinity) / 2);
+    if (this.#hints.stalledMillis < limit) return this.#waitFor(rivals, gate);
+    if (rivals[0]) warnOfTiming(this.session, rivals[0].call);
     return false;
   }
 

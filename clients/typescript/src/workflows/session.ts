@@ -352,7 +352,7 @@ export class Session {
     try {
       await this.request((store) => store.write({ receipt, rerun, first }, chunks));
     } catch (error) {
-      // A proxy or an older broker would refuse a large chunk at each retry.
+      // An older broker would refuse a large chunk at each retry.
       if (error instanceof InvalidError) markAsMistake(error);
       throw this.stop(new Interrupted("write", error));
     }
@@ -377,6 +377,7 @@ export class Session {
       } catch (error) {
         if (!(error instanceof MortarMQError)) throw error;
         const { code, reason, message } = error;
+        if (error.status === 413) markAsMistake(error);
         if (reason === "workflow_limit") throw this.stop(new Reject(withCure(message)));
         if (code === "JOB_CANCELLED") {
           this.host?.abort(code, "the job is cancelled");
