@@ -53,9 +53,17 @@ export type StepOptions = Pick<JobOptions, "attempts" | "backoff" | "backoffMax"
 
 /** Saves a value that is not plain JSON, such as the response class of an SDK. */
 export interface StepCodec<Value, Stored, Decoded = Value> {
-  /** Returns the plain JSON to save. It must not be async. If it throws, the job is dead. */
+  /**
+   * Returns the plain JSON to save. It must not be async. If it throws, the job is dead.
+   *
+   * @param value - What the step's function has returned.
+   */
   encode(value: Value): Stored;
-  /** Returns the step's result, in the first run too. If it throws, a checked job is held. */
+  /**
+   * Returns the step's result, in the first run too. If it throws, a checked job is held.
+   *
+   * @param stored - A copy of the saved JSON.
+   */
   decode(stored: Stored): Decoded;
 }
 
