@@ -215,9 +215,13 @@ class Life:
         calls = node.body[loser].body if loser < len(node.body) else []
         ends = [steps.get(each.name, {}).get("order", 0) for each in calls]
         was_in_flight = max(ends, default=0) > steps[node.name]["facts"]["after"]
-        # No clock decides a tie, and the real one of threads decides nothing on a busy machine.
-        lead = race.ends[loser] - race.called_at if self.story.is_async else 0
-        if was_in_flight or lead > pace.MARGIN_SECONDS + 0.005:
+        if self.story.is_async:  # no clock decides a tie
+            lead = race.ends[loser] - race.called_at
+            is_protected = was_in_flight or lead > pace.MARGIN_SECONDS + 0.005
+        else:  # on a busy machine, threads can outlast any margin, so only their order counts
+            hints = workflow_of(self.job).replay.hints
+            is_protected = was_in_flight and not (hints.stalled or hints.overtaken)
+        if is_protected:
             self.flipped = node.name
         else:
             self.story.has_tie = True

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import math
+from typing import NamedTuple
 
 from .._queues.held import HeldJob
 from .place import Call
@@ -24,7 +25,19 @@ _PROMPT_TURNS = 24
 
 def is_late(span: Span) -> bool:
     """Report whether no return has caused a call, so that a timer may have."""
-    return span.delay >= MARGIN_SECONDS
+    return span.delay >= MARGIN_SECONDS or "late" in span.facts
+
+
+class Timing(NamedTuple):
+    """When a replay makes a call."""
+
+    clock: float
+    #: The seconds since the last return, or 0 within the margin.
+    delay: float
+    #: The handler has awaited nothing since that return.
+    is_prompt: bool
+    #: The run has kept its recorded order and timing so far.
+    is_undisturbed: bool
 
 
 class Pace:
@@ -37,12 +50,11 @@ class Pace:
         self._first_delays: dict[Call, float] = {}
         self._seconds_left: float = _PACED_SECONDS_MAX
 
-    def check(
-        self, span: Span, spans: list[Span], clock: float, delay: float, is_undisturbed: bool
-    ) -> bool:
-        """Judge a call that comes `delay` after a return. Report whether the handler must rerun."""
+    def check(self, span: Span, spans: list[Span], timing: Timing) -> bool:
+        """Judge a call that the handler makes now. Report whether the handler must run again."""
+        clock, delay, is_prompt, is_undisturbed = timing
         # It once followed a timer, and now directly follows a call that this timer had beaten.
-        is_beaten = not delay and is_late(span) and clock > span.after
+        is_beaten = is_prompt and is_late(span) and clock > span.after
         is_slower = delay > span.delay + MARGIN_SECONDS
         if not (is_beaten or is_slower or (delay and clock != span.after)):
             return False
@@ -113,8 +125,8 @@ class Pace:
 class TurnCounter:
     """Tells a handler that has awaited something from one that a busy event loop has delayed."""
 
-    def __init__(self) -> None:
-        self.turns_left = 0
+    turns_left = 0
+    has_run_out = False
 
     def start(self) -> None:
         if loop := asyncio._get_running_loop():
@@ -124,5 +136,6 @@ class TurnCounter:
 
     def _count(self, loop: asyncio.AbstractEventLoop) -> None:
         self.turns_left -= 1
+        self.has_run_out = not self.turns_left
         if self.turns_left:
             loop.call_soon(self._count, loop)

@@ -25,7 +25,7 @@ from .._values import JSON
 from .engine import Engine
 from .failures import Failures
 from .loops import Loops
-from .pace import MARGIN_SECONDS, Pace, TurnCounter, is_late
+from .pace import MARGIN_SECONDS, Pace, Timing, TurnCounter, is_late
 from .patches import Patches
 from .place import Call, Place
 from .run import Run
@@ -38,6 +38,7 @@ _IMPATIENCE = 20
 _ELAPSED_PATIENCE_MAX = 10
 # A shorter time is not recorded.
 _ELAPSED_SECONDS_MIN = 0.005
+_TIMER_SECONDS_MIN = 0.0001
 # The patience doubles with each hold, and a job that waits keeps its slot.
 _PATIENCE_SECONDS_MAX = 64
 _TIMEOUT_SHARE_KEPT = 0.9
@@ -91,6 +92,7 @@ class Sequencer(Engine):
         self._made: dict[Call, tuple[JSON, list[str]]] = {}  # with the failures raised before each
         self._began = self._moved_at = self._returned_at = monotonic()
         self._resumed = max(self.place.ended.values(), default=0)
+        self._turn_counter = TurnCounter()
         self._is_over = self.is_free  # unlike `is_free`, it stays true
         if not self._is_over:
             self._begin_replay()
@@ -107,7 +109,6 @@ class Sequencer(Engine):
         self._overtaken: set[float] = set()
         self._admitted: dict[object, Call] = {}  # by branch, until they return
         self._cleared: set[object] = set()  # the branches that are past a call of the probe
-        self._turn_counter = TurnCounter()
         self.hints = Hints(Pace(job))
 
     async def request(self, call: Call) -> None:
@@ -138,7 +139,7 @@ class Sequencer(Engine):
             return False
         if last.order >= self.place.first_order or self.hints.pace.durations or self._has_admitted:
             return False
-        if self._may_race and (is_late(first) or self._delay()):
+        if self._may_race and self._delay():
             return False
         self._passed += 2 if then else 1
         missing.pop(first.call, None)
@@ -175,7 +176,8 @@ class Sequencer(Engine):
     def _advance(self, order: int) -> None:
         self._clock = max(self._clock, order)
         self._moved_at = self._returned_at = monotonic()
-        if not self._is_over and self._may_race:
+        self._turn_counter.has_run_out = False
+        if self._run.branches.are_many or not self._is_over:
             self._turn_counter.start()
 
     @property
@@ -199,6 +201,8 @@ class Sequencer(Engine):
             facts["elapsed_ms"] = int((now - self._began) * 1000)
         if now - self._returned_at >= _ELAPSED_SECONDS_MIN:
             facts["delay_ms"] = int((now - self._returned_at) * 1000)
+        if self._turn_counter.has_run_out and now - self._returned_at >= _TIMER_SECONDS_MIN:
+            facts["late"] = True  # also if some other branch's call has only just returned
         if self._resumed:
             facts["resumed"] = self._resumed
         self._made[call] = facts, raised
@@ -278,12 +282,17 @@ class Sequencer(Engine):
             clock = max(clock, span.after)
         is_disturbed = self._has_new_pace or self._has_admitted or hints.stalled or hints.overtaken
         is_undisturbed = self._clock == span.after and not is_disturbed
-        if hints.pace.check(span, self._timeline.spans, clock, delay, is_undisturbed):
+        is_prompt = not delay and "late" not in self._made[span.call][0]
+        timing = Timing(clock, delay, is_prompt, is_undisturbed)
+        if hints.pace.check(span, self._timeline.spans, timing):
             self._has_new_pace = True
         # A call that once followed a return may now follow a timer, while that return waits.
-        is_cause_waiting = span.after > self._clock and span.after in self._requested_at
-        if delay and not is_late(span) and is_cause_waiting and span.after not in hints.overtaken:
-            self._overtaken.add(span.after)
+        cause = span.after
+        is_cause_waiting = cause > self._clock and cause in self._requested_at
+        if delay and span.delay < MARGIN_SECONDS and is_cause_waiting:
+            due = self._requested_at[cause] + hints.pace.durations.get(cause, -math.inf)
+            if cause not in hints.overtaken and monotonic() > due + MARGIN_SECONDS:
+                self._overtaken.add(cause)
 
     def _rerun_if_due(self) -> None:
         hints = self.hints
