@@ -101,8 +101,19 @@ class Story:
                     step["state"] == "waiting" or (name in unseen and not step.get("order"))
                 ):
                     self.open_waits.add(name)
+            self.open_waits -= self.cancelled_calls(saved)
         is_calm = held_of(job).is_trial or saved.holds or not self.kills
         return Life(self, job, 0 if is_calm else self.kills.pop())
+
+    def cancelled_calls(self, saved: Saved) -> set[str]:
+        """Return those of the task groups that a caught failure has ended. None of them is open."""
+        caught = {name for name, step in saved.steps.items() if step["state"] == "caught"}
+        names = set()
+        for group, _ in self.old_program.walk():
+            own = (node for branch in group.body for node in branch.body if node.kind == "step")
+            if group.kind == "task group" and any(node.name in caught for node in own):
+                names.update(node.name for node, _ in group.walk())
+        return names
 
     def advance(self, handle: Any) -> bool:
         """Do what the job waits for. Report whether it has ended."""
@@ -113,7 +124,7 @@ class Story:
         elif info.held and self.program is not self.old_program:
             self.program, self.was_held = self.old_program, True  # a rollback must heal it
         elif info.held and self.skips_new_step(info.raw["held"]["error"]):
-            # Slow threads had held the job for a moment, after the new code had saved a step.
+            # Slow threads or a shuffled loop had held the job after the new code had saved a call.
             # The rollback is then a deploy that does not fit, and the new code must finish.
             self.program = self.old_program = self.new_program
         elif info.held:
@@ -134,7 +145,7 @@ class Story:
     def skips_new_step(self, error: str) -> bool:
         old = {node.name for node, _ in self.old_program.walk()}
         added = {node.name for node, _ in self.new_program.walk()} - old
-        return any(f"skips the step {name!r}" in error for name in added)
+        return any(re.search(f"'{name}['-]", error) for name in added)
 
     def judge(self, handle: Any) -> None:
         if self.ended and self.ended.begun is not None:

@@ -8,7 +8,7 @@ from collections import deque
 from collections.abc import Callable, Container, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from contextvars import ContextVar
-from typing import Any, Literal, TypeAlias
+from typing import TYPE_CHECKING, Any, Literal, TypeAlias
 
 from .._clock import virtual_time
 from .._edition import Rule, Rules
@@ -22,6 +22,9 @@ from .log import RunLog
 from .saved import Saved
 from .timeout import Timeout
 from .writer import StreamWriter
+
+if TYPE_CHECKING:
+    from .._convert.stable import Load
 
 CancelReason: TypeAlias = Literal["cancelled", "lease lost", "shutdown", "timeout"]
 
@@ -47,6 +50,8 @@ class HeldJob:
     tell_supervisor: Callable[..., None] | None = None
     #: Converts the arguments of its task, for a restart.
     dump_arguments: Callable[[Sequence[object], Mapping[str, object]], str] | None = None
+    #: Loads its arguments again, to note their defaults if it becomes a workflow.
+    unnoted_arguments: Load | None = None
     #: The asyncio task of its handler.
     root_task: asyncio.Task[Any] | None = None
     #: The number of its handler's thread, if that is no coroutine.

@@ -112,10 +112,13 @@ class Signature:
             raise TypeError(f"task {self._task}: missing a required argument: {min(missing)!r}")
         return {n: self._converter(n).load_parsed(v, may_decline) for n, v in given.items()}
 
-    def has_shape(self, given: JSON) -> bool:
-        """Report whether a job's arguments have any default or model that could be recorded."""
-        uses_default = not self._stable_defaults.keys() <= given.keys()
-        return uses_default or any(self._converter(name).has_fields for name in given)
+    def has_mutable_shape(self, given: JSON) -> bool:
+        """Report whether a handler could change the defaults of a job's arguments."""
+        has_scalars = SCALARS.issuperset(map(type, self._stable_defaults.values()))
+        return not has_scalars or any(self._converter(name).has_fields for name in given)
+
+    def uses_defaults(self, given: JSON) -> bool:
+        return not self._stable_defaults.keys() <= given.keys()
 
     def loader(self, given: JSON, may_decline: bool = False) -> Load:
         """Like `load`, for `load_stably`, which adds the recorded defaults to `given`."""

@@ -156,7 +156,12 @@ class TaskHandler:
         has_begun = "workflow" in held.item and held.saved.steps
         signature = self._task.signature()
         try:
-            if not (is_stable(held, "arguments", {}) and signature.has_shape(given)):
+            if not is_stable(held, "arguments", {}):
+                return signature.load(given, may_decline=not has_begun)
+            if not (workflow_of(job) or signature.has_mutable_shape(given)):
+                # Most jobs never make a call, and so record nothing.
+                if signature.uses_defaults(given):
+                    held.unnoted_arguments = signature.loader(given)
                 return signature.load(given, may_decline=not has_begun)
             # Recorded defaults are added to the JSON, which the run after a probe needs as it was.
             load = signature.loader(deepcopy(given) if has_begun else given, not has_begun)

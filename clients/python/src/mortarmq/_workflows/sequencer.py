@@ -38,6 +38,7 @@ _IMPATIENCE = 20
 _ELAPSED_PATIENCE_MAX = 10
 # A shorter time is not recorded.
 _ELAPSED_SECONDS_MIN = 0.005
+# No timer fires sooner. On a virtual clock, turns of the event loop take no time at all.
 _TIMER_SECONDS_MIN = 0.0001
 # The patience doubles with each hold, and a job that waits keeps its slot.
 _PATIENCE_SECONDS_MAX = 64

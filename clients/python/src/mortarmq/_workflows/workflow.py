@@ -60,7 +60,7 @@ from .sequencer import Sequencer
 from .statuses import Statuses
 from .step import Step, input_of
 from .timeline import has_timeline
-from .values import expectation, load_value
+from .values import expectation, load_noted, load_value
 from .waits import LoadSignal, OpenWaits, deadline_fields
 
 _NOT_IN_A_NAME = re.compile(r"[\x00-\x1f\x7f-\x9f\ud800-\udfff]")
@@ -112,6 +112,8 @@ class Workflow(Run):
         #: The steps whose last failure has left the handler. `close` sets it.
         self.fatal_steps: list[str] = []
         job.set_step_began()
+        if job.unnoted_arguments:
+            load_noted(job, "arguments", {}, job.unnoted_arguments)
         if job.saved.status:  # the replay asks whether it has repeated them
             self._open_statuses()
 
