@@ -161,7 +161,7 @@ func TestHistorySwitch(t *testing.T) {
 	n.queue("jobs", api.TopicSpec{})
 	p.visit(n.url)
 	p.open("find?text=4711")
-	p.see("No job matches.", "where no history is kept")
+	p.see("No job matches.", "in queues without a history")
 	p.click(".coverage a", "jobs")
 	p.click("button", "Keep history")
 	p.click("dialog button", "Keep it for 7 days")

@@ -22,7 +22,7 @@ func TestStream(t *testing.T) {
 
 	p.visit(n.url)
 	p.open("job?topic=agents&job=" + published.Job)
-	p.see("A worker has it")
+	p.see("A worker is running it")
 	p.lacks("Stream")
 	write(0, "draft", "A false ")
 	write(1, "draft", "start")
