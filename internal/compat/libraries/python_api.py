@@ -4,6 +4,7 @@ An addition adds facts, and a break takes one away. No fact names a private
 module or class, so these may change freely.
 """
 
+import contextlib
 import dataclasses
 import inspect
 import re
@@ -110,8 +111,9 @@ def class_facts(subject: str, cls: type) -> Iterator[str]:
     # An attribute may be declared, assigned in a method, or a property.
     attributes = hints(cls)
     for base in filter(is_ours, cls.__mro__):
-        for name in ASSIGNED.findall(inspect.getsource(base)):
-            attributes.setdefault(name, Any)
+        with contextlib.suppress(OSError):  # it names the public module instead of its own
+            for name in ASSIGNED.findall(inspect.getsource(base)):
+                attributes.setdefault(name, Any)
     for name, member in inspect.getmembers(cls):
         getter = getattr(member, "fget", None) or getattr(member, "func", None)
         if name.startswith("_") and not PROTOCOLS.fullmatch(name):
