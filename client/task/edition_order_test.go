@@ -162,3 +162,35 @@ func TestRacesThatEndInSlowCode(t *testing.T) {
 		})
 	}
 }
+
+// Goal: a timer has beaten a saved step only because a replay kept that waiting
+// for a slow branch. It keeps that win in a pool that has shrunk.
+func TestRaceThatAReplayHasDecided(t *testing.T) {
+	racing := func(size int, slow time.Duration, stopAt int) release {
+		return func(ctx context.Context) (winner string, _ error) {
+			var pool errgroup.Group
+			pool.SetLimit(size)
+			pool.Go(func() error {
+				quote := make(chan error, 1)
+				go func() { quote <- stepOf(ctx, "quote", 20*time.Millisecond) }()
+				select {
+				case <-quote:
+				case <-time.After(100 * time.Millisecond):
+					winner = "timer"
+				}
+				return (&payroll{stopAt: stopAt}).pay(ctx, "pay-%s", "anna")
+			})
+			pool.Go(func() error {
+				time.Sleep(slow)
+				return stepOf(ctx, "audit", 0)
+			})
+			err := errors.Join(pool.Wait(), task.Wait(ctx, "pause", 3*time.Minute))
+			return winner, err
+		}
+	}
+	deploying(t, edition, func(d *deployment) {
+		d.run(racing(2, 10*time.Millisecond, 0))
+		d.run(racing(2, 200*time.Millisecond, -1))
+		wantText(t, d.run(racing(1, 10*time.Millisecond, -1)), `done: "timer"`)
+	})
+}

@@ -24,6 +24,9 @@ type Stamp struct {
 	DelayMs int64 `json:"delay_ms,omitempty"`
 	// Resumed is the highest order that was saved when the run began.
 	Resumed uint32 `json:"resumed,omitempty"`
+	// KeptMs has, for a late call, how long the replay had recently kept saved
+	// steps waiting. That may be why a timer has beaten one of them.
+	KeptMs map[string]int64 `json:"kept_ms,omitempty"`
 	// Parallel says that it came from another goroutine than the handler's own.
 	Parallel bool `json:"parallel,omitempty"`
 }
@@ -34,6 +37,15 @@ type Clock struct {
 	mu                     sync.Mutex
 	order, caught, resumed uint32
 	began, lastReturn      time.Time
+	kept                   []keptStep // the latest ones
+}
+
+// keptMax bounds Stamp.KeptMs.
+const keptMax = 16
+
+type keptStep struct {
+	name            string
+	waited, elapsed time.Duration
 }
 
 // NewClock returns the clock of a run that begins now.
@@ -73,6 +85,13 @@ func (c *Clock) Advance(order uint32) {
 	c.order, c.lastReturn = max(c.order, order), time.Now()
 }
 
+// noteKept is called when a saved step returns after a wait.
+func (c *Clock) noteKept(name string, waited time.Duration) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.kept = append(c.kept[max(len(c.kept)+1-keptMax, 0):], keptStep{name, waited, time.Since(c.began)})
+}
+
 // Catch is called with the order that a failure gets when it is saved as
 // caught. The call that follows the failure has its stamp by then.
 func (c *Clock) Catch(order uint32) {
@@ -92,5 +111,14 @@ func (c *Clock) Final(s Stamp) Stamp {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	s.After = new(max(*s.After, c.caught))
+	if s.DelayMs == 0 || len(c.kept) == 0 {
+		return s
+	}
+	s.KeptMs = map[string]int64{}
+	for _, step := range c.kept {
+		if s.ElapsedMs < (step.elapsed + paceWindow).Milliseconds() {
+			s.KeptMs[step.name] = step.waited.Milliseconds()
+		}
+	}
 	return s
 }

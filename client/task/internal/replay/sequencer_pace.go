@@ -30,15 +30,24 @@ func (s *Sequencer) noteOverdue(w *waiter) {
 // noteStretch finds a step that has waited for longer than it once took, only
 // because the branches run in another order. It may thereby lose a race.
 func (s *Sequencer) noteStretch(w *waiter) {
-	isStretched := w.inBranch && time.Since(w.since) > w.saved.took+paceMargin
+	waited := time.Since(w.since)
+	if w.inBranch && w.Kind == api.CallStep && waited >= lateMin {
+		s.opt.Clock.noteKept(w.Name, waited)
+	}
+	isStretched := w.inBranch && waited > w.saved.took+paceMargin
 	if isStretched && s.isShuffled && s.relax(w) {
 		s.mustRerun = true
 	}
 }
 
 // paceBefore lets the steps that ran shortly before c take their recorded time.
-// Those of other runs took none in the run that made c.
+// Those of other runs took only as long as they were kept waiting.
 func (s *Sequencer) paceBefore(c *Span) {
+	for name, ms := range c.keptMs {
+		if step := s.byCall[Call{name, api.CallStep}]; step != nil {
+			s.pace(step, time.Duration(ms)*time.Millisecond)
+		}
+	}
 	var steps []*Span
 	for _, step := range s.spans {
 		isRecent := step.resumed == c.resumed && step.after <= c.after && c.elapsed-step.elapsed-step.took < paceWindow
@@ -51,10 +60,14 @@ func (s *Sequencer) paceBefore(c *Span) {
 	}
 	for _, step := range steps {
 		// A step that outlasted the call need only do so again.
-		if length := min(step.took, c.elapsed-step.elapsed+elapsedMin+paceMargin); length > s.paced[step.Call] {
-			s.paced[step.Call] = length
-			s.mustRerun = s.mustRerun || step.order <= s.returned
-		}
+		s.pace(step, min(step.took, c.elapsed-step.elapsed+elapsedMin+paceMargin))
+	}
+}
+
+func (s *Sequencer) pace(step *Span, length time.Duration) {
+	if length > s.paced[step.Call] {
+		s.paced[step.Call] = length
+		s.mustRerun = s.mustRerun || step.order <= s.returned
 	}
 }
 
@@ -83,7 +96,7 @@ func (s *Sequencer) awaitPace(next *waiter) {
 			continue
 		}
 		// Durations are rounded, so the order decides a tie.
-		lead := pause - (w.saved.took - time.Since(w.since))
+		lead := pause - (max(w.saved.took, s.paced[w.Call]) - time.Since(w.since))
 		if lead >= lateMin || lead > -lateMin && w.saved.order < first.saved.order {
 			first, pause = w, pause-lead
 		}

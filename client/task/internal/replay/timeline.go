@@ -19,6 +19,7 @@ type Span struct {
 	after, order, resumed uint32
 	elapsed, delay, took  time.Duration
 	isLate, isParallel    bool // as in Stamp
+	keptMs                map[string]int64
 
 	hasEnded   bool  // so it needs no function and no wait
 	isRequired bool  // a replay that lacks it diverges
@@ -63,7 +64,7 @@ func newTimeline(page *api.Steps, opt *Options) *Timeline {
 
 func (t *Timeline) addStep(step *api.Step, stamp *Stamp) {
 	s := Span{
-		Call: Call{step.Name, api.CallWait}, after: *stamp.After, order: open, resumed: stamp.Resumed,
+		Call: Call{step.Name, api.CallWait}, after: *stamp.After, order: open, resumed: stamp.Resumed, keptMs: stamp.KeptMs,
 		isLate: stamp.DelayMs > 0, delay: time.Duration(stamp.DelayMs) * time.Millisecond, isParallel: stamp.Parallel,
 		elapsed: time.Duration(stamp.ElapsedMs) * time.Millisecond, took: time.Duration(step.DurationMs) * time.Millisecond,
 	}
