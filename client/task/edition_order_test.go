@@ -194,3 +194,22 @@ func TestRaceThatAReplayHasDecided(t *testing.T) {
 		wantText(t, d.run(racing(1, 10*time.Millisecond, -1)), `done: "timer"`)
 	})
 }
+
+// Goal: if the code after a branch has become slower, no replay can repeat its
+// timing. The job continues with a warning.
+func TestTimingThatVaries(t *testing.T) {
+	slowed := func(slow time.Duration) release {
+		return func(ctx context.Context) (string, error) {
+			var branch errgroup.Group
+			branch.Go(func() error { return stepOf(ctx, "quote", time.Second) })
+			err := branch.Wait()
+			time.Sleep(slow)
+			return "", errors.Join(err, awaitDeploy(ctx))
+		}
+	}
+	deploying(t, edition, func(d *deployment) {
+		d.run(slowed(50 * time.Millisecond))
+		wantText(t, d.run(slowed(150*time.Millisecond)), "done")
+		wantText(t, d.log, "the timing of a replay")
+	})
+}

@@ -80,7 +80,7 @@ func (r *run) beginReplay(rerun replay.Rerun) {
 	if r.facts.isStamped() && r.rules.has(RuleKeepRaces) {
 		r.clock = replay.NewClock(r.page)
 		opt.Clock, opt.Stamps, opt.WasSkipped = r.clock, r.facts.stamps, r.facts.wasSkipped
-		opt.Arguments, opt.OnHaste = r.args, r.warnOfHaste
+		opt.Arguments, opt.OnUnsteady = r.args, r.warnOfTiming
 	}
 	switch {
 	case rerun != nil:
@@ -98,8 +98,8 @@ func (r *run) isReordered() bool {
 	return ok && sequencer.IsReordered()
 }
 
-func (r *run) warnOfHaste() {
-	r.warn("the timing of a replay", errors.New("repeating it takes too long, so a race between a step and a timer may get another winner: "+
+func (r *run) warnOfTiming() {
+	r.warn("the timing of a replay", errors.New("it varies or takes too long to repeat, so a race between a step and a timer may get another winner: "+
 		"use StepOptions.Timeout, move slow code into steps, and limit goroutines with errgroup's SetLimit"))
 }
 

@@ -378,7 +378,8 @@ func (r *run) begin(ctx context.Context, c *call) (*api.Step, error) {
 		// ctx, the function must still learn what it has to undo.
 		return nil, context.Cause(ctx)
 	case r.used[c.name] && !c.isRepeat:
-		return nil, mistakef("mortarmq: the name %q is used twice in one run: in a loop, add a number to it or the id of its item, or set StepOptions.Numbered", c.name)
+		return nil, mistakef("mortarmq: the name %q is used twice in one run: "+
+			"in a loop, add a number to it or the id of its item, or set StepOptions.Numbered", c.name)
 	case saved != nil && saved.Kind != c.kind:
 		return nil, fmt.Errorf("mortarmq: %q was saved as a %s, and is now a %s: %w", c.name, saved.Kind, c.kind, errOtherKind)
 	}

@@ -63,6 +63,9 @@ func collect(values []any, mayBeMap bool, yield func(collection)) {
 // split returns the longest id in the name of a call, and the call with a gap
 // in its place. item is "" if the name has none.
 func (ids collection) split(c Call) (item string, pattern Call) {
+	if len(c.Name) > wire.MaxStepName || !utf8.ValidString(c.Name) {
+		return "", Call{} // the run is about to reject that name
+	}
 	for start, end := range phrases(c.Name) {
 		if end-start > len(item) && ids[c.Name[start:end]] {
 			item, pattern = c.Name[start:end], Call{c.Name[:start] + "\x00" + c.Name[end:], c.Kind}
@@ -76,7 +79,7 @@ func phrases(name string) iter.Seq2[int, int] {
 	return func(yield func(start, end int) bool) {
 		starts := []int{0}
 		for end, r := range name + " " {
-			if !isSeparator(r) || end > wire.MaxStepName {
+			if !isSeparator(r) {
 				continue
 			}
 			for _, start := range starts {

@@ -9,5 +9,6 @@
 // Go cannot see whether a goroutine is blocked, so a time without any call
 // counts as a stall. A run that repeats its saved calls never meets that timer.
 //
-// The package knows neither values nor the broker. Package task has those.
+// The package does not know the broker, and reads values only to find the ids
+// of a loop.
 package replay

@@ -23,7 +23,7 @@ type Options struct {
 	Stamps     []*Stamp
 	WasSkipped func(Call) bool // by an earlier run: see Sequencer.Skipped
 	Arguments  []byte          // of the job
-	OnHaste    func()          // a step returns early, because pacing has taken too long
+	OnUnsteady func()          // pacing does not help, or takes too long
 }
 
 // Engine decides when the calls of one run return. Its methods may be called

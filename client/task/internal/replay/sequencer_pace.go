@@ -22,8 +22,13 @@ const (
 // lost a race that it had won.
 func (s *Sequencer) noteOverdue(w *waiter) {
 	hasStamp := w.saved != nil && w.Kind != api.CallResult && w.Kind != api.CallCancel
-	if hasStamp && w.saved.after <= w.after && w.since.Sub(s.lastReturn) > w.saved.delay+paceMargin {
-		s.paceBefore(w.saved)
+	if !hasStamp || w.saved.after > w.after || w.since.Sub(s.lastReturn) <= w.saved.delay+paceMargin {
+		return
+	}
+	s.paceBefore(w.saved)
+	// The run has paced its steps in vain, so the code outside steps varies.
+	if !s.paceEnd.IsZero() && !s.mustRerun && !s.isShuffled && w.saved.isLate {
+		s.opt.OnUnsteady()
 	}
 }
 
@@ -81,7 +86,7 @@ func (s *Sequencer) pause(w *waiter) time.Duration {
 	}
 	pause, left := s.paced[w.Call]-time.Since(w.since), time.Until(s.paceEnd)
 	if pause > 0 && left <= 0 {
-		s.opt.OnHaste()
+		s.opt.OnUnsteady()
 	}
 	return min(pause, left)
 }
