@@ -9,7 +9,7 @@ import { startBroker } from "mortarmq/testing";
 import * as v from "valibot";
 import { z } from "zod";
 import { commandWith, pathOf } from "./command.js";
-import { broker, lookUp, newQueue, until } from "./helpers.js";
+import { broker, lookUp, newQueue, script, until } from "./helpers.js";
 import { limiter } from "./limiter.js";
 import { inVirtualTime } from "./replay/time.js";
 
@@ -563,4 +563,20 @@ test("a wait for the status of questions outlasts the time between two of them",
   const open = job.status("questions", { timeout: "5m" });
   await job.signal("go");
   assert.deepEqual(await open, { second: 2 });
+});
+
+test("a replay goes on while a test's fake timers hold back process.nextTick", async (t) => {
+  const code = `import { install } from "@sinonjs/fake-timers";
+    import { syncBuiltinESMExports } from "node:module";
+    import { App } from "mortarmq";
+    const app = new App({ edition: "0.8" });
+    const task = app.task("order", {}, async (_, job) => {
+      for (const name of "abc") await job.wait(name, "1h");
+    });
+    app.testing();
+    install({ toFake: ["nextTick"] });
+    syncBuiltinESMExports();
+    await (await task.publish()).result();`;
+  const run = script(t, newQueue(), code);
+  assert.equal(await run.exit, 0, run.output);
 });

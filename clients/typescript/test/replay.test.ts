@@ -251,6 +251,11 @@ test("races keep their winners behind a semaphore that is taken in another order
     for (const seed of seeds) await trial(seed, "unchanged", false, true, true);
   }));
 
+test("a semaphore that the handler shares, or a shuffled loop, does not keep a job held", () =>
+  inVirtualTime(async () => {
+    for (const seed of [154, 311, 539, 584, 1121]) await trial(seed, "unchanged", false, true);
+  }));
+
 /** Runs a checked workflow until it is done. Its first run crashes at its end. Counts its holds. */
 async function crashOnce(flow: (job: Job, isFirst: boolean) => Promise<void>): Promise<number> {
   const app = new App({ strict: true, checkReplay: true, history: "1h", defaults: { backoff: 0 } });

@@ -97,6 +97,7 @@ export class Run implements JobLink, Host, LogContext {
   timeout: Timeout | undefined;
   hint: object | undefined;
   readonly began = performance.now();
+  burst: number | undefined;
   isDone = false;
   isDry = false;
   /** Those that a timeout would fail. */

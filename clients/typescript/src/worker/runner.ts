@@ -16,6 +16,7 @@ import {
   type Failure,
   type RetriedStep,
 } from "../workflows/store.js";
+import { currentBurst } from "../workflows/turns.js";
 import { concluding, isRejected } from "./job.js";
 import { captureConsole, inLogContext } from "./job-log.js";
 import { resultRefused, type LeaseHost, type Outcome } from "./leases.js";
@@ -135,6 +136,7 @@ export class Runner implements Executor {
       const isRerun = delivery.rerun && delivery.keeps_place;
       if (isRerun) await run.useWorkflow().takeBackChunks();
       if (delivery.workflow || isRerun) await run.loadValue();
+      if (isChecked) run.burst = currentBurst();
       const call = () => inLogContext(run, () => handler(run.job));
       const value = await concluding(run.job, () =>
         run.timeout && owner.callTimed ? owner.callTimed(receipt, call) : call(),

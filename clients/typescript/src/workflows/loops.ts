@@ -17,6 +17,8 @@ const depthMax = 16;
  * with the time or a random part has no such id, and so still diverges.
  */
 export class Loops {
+  /** A call has looked like another item, but the record could not prove that. */
+  hasUnprovenItem = false;
   /** By path: the keys of an object, or the strings and numbers below an array. */
   readonly #collections = new Map<string, Set<string>>();
   /** What `itemOf` has found, by collection. */
@@ -40,10 +42,7 @@ export class Loops {
       const item = ids.size > 1 && this.#itemOf(call, ids);
       if (!item) return false;
       const find = (each: Call) => this.#itemOf(each, ids);
-      const firstOf = (calls: Call[]) => find(calls.find(find) ?? call)!.id;
-      // A loop that begins as before may have a new stride, and not a new order.
-      if (!missing.every(find) || firstOf(this.#requested) === firstOf(this.#recorded))
-        return false;
+      if (!missing.every(find)) return false;
       const itemsOf = (calls: Call[]) => calls.map(find).filter((each) => each !== undefined);
       const others = itemsOf(missing);
       const recorded = itemsOf(this.#recorded);
@@ -53,7 +52,11 @@ export class Loops {
       const mayBeRenamed = others.some(({ id }) => id === item.id);
       const hasSameBody =
         hasPattern(recorded, item) || others.every((each) => hasPattern(requested, each));
-      return isLoop && !mayBeRenamed && hasSameBody;
+      if (mayBeRenamed || !hasSameBody) return false;
+      // A loop that begins as before may have a new stride, and not a new order.
+      const isProven = isLoop && requested[0]!.id !== recorded[0]!.id;
+      this.hasUnprovenItem ||= !isProven;
+      return isProven;
     });
   }
 

@@ -1,5 +1,4 @@
 import { performance } from "node:perf_hooks";
-import { nextTick } from "node:process";
 import type { Failures } from "./failures.js";
 import { Loops } from "./loops.js";
 import { marginMillis, Pace, warnOfTiming } from "./pace.js";
@@ -10,11 +9,12 @@ import { Replay, type Gate, type Stamp } from "./replay.js";
 import { GivenBack, PlaceReached, Probed, type Session } from "./session.js";
 import { stepsMax, type Call, type Saved } from "./store.js";
 import { isRequired, Timeline, type Span } from "./timeline.js";
+import { afterMicrotasks } from "./turns.js";
 
 /** A shorter time is not recorded. */
 const elapsedMillisMin = 5;
-/** The first call of a run follows no other, and is late only after this time. */
-const startMillis = 50;
+/** So often a handler runs again, in the hope that it shuffles its loop into a provable order. */
+const redrawsMax = 32;
 /** After waiting so long in vain, a relaxed group only warns of the races that it may contain. */
 const stalledMillisMax = 60_000;
 
@@ -31,6 +31,7 @@ class Hints {
   probedAt = -1;
   /** A loop visits its items in another order, so its calls need no stall to overtake others. */
   hasOtherOrder = false;
+  redraws = 0;
   readonly pace = new Pace();
 }
 
@@ -101,12 +102,11 @@ export class Sequencer extends Replay {
     const { clock, isAlone, delayMillis } = turns;
     const { told } = this.#failures;
     const elapsed = host ? Math.ceil(performance.now() - host.began) : 0;
-    const isStart = elapsed < startMillis && clock === 0 && isAlone;
     return () => ({
       // A failure gets its order only when it is saved as caught, just before the next request.
       after: Math.max(clock, this.#failures.lastOrderOf(told)),
       elapsed_ms: elapsed >= elapsedMillisMin ? elapsed : undefined,
-      delay_ms: isStart ? undefined : delayMillis,
+      delay_ms: delayMillis,
       resumed: this.#resumed || undefined,
       parallel: !isAlone || undefined,
     });
@@ -126,7 +126,7 @@ export class Sequencer extends Replay {
     if (!span || !this.#isPlainNext(span)) return gate();
     // Any other branch makes its call before the next tick, which is far cheaper than a gate.
     const pass = () => (this.#isPlainNext(span) ? this.#pass(span.call) : gate());
-    return new Promise((resolve) => nextTick(() => resolve(pass())));
+    return new Promise((resolve) => afterMicrotasks(() => resolve(pass())));
   }
 
   override recall(call: Call): boolean {
@@ -327,6 +327,8 @@ export class Sequencer extends Replay {
     }
     if (await this.#wait(patience.allow(latestOf(missing), false))) return;
     if (this.#findOtherItems(undefined).length > 0) return;
+    const mayBeShuffled = this.#loops?.hasUnprovenItem && !this.session.turns.hasBranches;
+    if (mayBeShuffled && this.#hints.redraws++ < redrawsMax) throw this.#rerun();
     const mayProbe = this.#hasCleared || this.#hints.probedAt < this.#resumed;
     this.#hints.probedAt = this.#resumed;
     this.#problem = this.#explain(required);

@@ -25,7 +25,7 @@ import {
   type RetriedStep,
   type Store,
 } from "./store.js";
-import { Turns } from "./turns.js";
+import { Turns, type Start } from "./turns.js";
 import { allowUnhandled } from "./unawaited.js";
 import { StreamWriter } from "./writer.js";
 
@@ -43,7 +43,7 @@ export interface ReplayOptions {
 }
 
 /** What a workflow needs of the attempt that runs it. */
-export interface Host {
+export interface Host extends Start {
   /** By `performance.now()`. */
   readonly began: number;
   readonly cache: ReplayCache | undefined;
@@ -173,7 +173,7 @@ export class Session {
   readonly store: Store | undefined;
   readonly host: Host | undefined;
   readonly options: ReplayOptions;
-  readonly turns = new Turns();
+  readonly turns: Turns;
   readonly notebook = new Notebook();
   readonly grace: Grace | undefined;
   /** Goes with each request that records something. */
@@ -205,6 +205,7 @@ export class Session {
     this.strictness = strictness;
     this.store = store;
     this.host = host;
+    this.turns = new Turns(host);
     this.options = options;
     this.setChecked(options.rules.has("checkReplay"));
     if (host && options.rules.has("endHandler")) this.grace = new Grace(this);

@@ -3,11 +3,38 @@ import { nextTick } from "node:process";
 import { setImmediate } from "node:timers";
 import { setImmediate as nextTurn } from "node:timers/promises";
 
+export interface Start {
+  /** In which the handler was called. */
+  readonly burst?: number;
+}
+
 interface Ready {
   order: number;
   /** Decides between equal orders. */
   ticket: number;
   resolve(): void;
+}
+
+/** A tick that a microtask schedules runs when no further microtask is left. */
+export function afterMicrotasks(run: () => void): void {
+  // The fake timers of Jest would never run it.
+  if ("clock" in nextTick) setImmediate(run);
+  else nextTick(run);
+}
+
+let burst = 0;
+let isBurstOpen = false;
+
+/** Numbers the stretches of code between which a timer or I/O can come. */
+export function currentBurst(): number {
+  if (!isBurstOpen) afterMicrotasks(endBurst);
+  isBurstOpen = true;
+  return burst;
+}
+
+function endBurst(): void {
+  burst++;
+  isBurstOpen = false;
 }
 
 /**
@@ -27,11 +54,17 @@ export class Turns {
   delayMillis: number | undefined;
   /** When a call last returned, by `performance.now()`. */
   returnedAt = performance.now();
-  #isChained = false;
+  /** In which the handler last made a call, or got a result. */
+  #burst: number | undefined;
+  readonly #start: Start | undefined;
   readonly #unanswered = new Set<Promise<unknown>>();
   readonly #ready: Ready[] = [];
   #calls = 0;
   #tickets = 0;
+
+  constructor(start?: Start) {
+    this.#start = start;
+  }
 
   /** No two calls overlap at this moment. */
   get isAlone(): boolean {
@@ -41,9 +74,8 @@ export class Turns {
   /** Counts a call of the handler until `leave`. If it `chains`, one right after it is not late. */
   enter(chains = true): void {
     if (++this.#calls > 1) this.hasBranches = true;
-    this.delayMillis = this.#isChained
-      ? undefined
-      : Math.round(performance.now() - this.returnedAt);
+    const isChained = (this.#burst ?? this.#start?.burst) === burst;
+    this.delayMillis = isChained ? undefined : Math.round(performance.now() - this.returnedAt);
     if (chains) this.#chain();
   }
 
@@ -52,11 +84,8 @@ export class Turns {
     if (chains) this.#chain();
   }
 
-  /** A tick that a microtask schedules runs when no further microtask is left. */
   #chain(): void {
-    if (!this.isOn || this.#isChained) return;
-    this.#isChained = true;
-    nextTick(() => (this.#isChained = false));
+    if (this.isOn) this.#burst = currentBurst();
   }
 
   advance(order = 0): void {
