@@ -27,7 +27,7 @@ func TestFirstDay(t *testing.T) {
 	p.see("but work is stalled", "The group has no members: start a consumer.", "Ready 12", "Delayed 1", "Largest backlog orders 12", "Oldest backlog orders")
 
 	p.click(".ranking a", "orders")
-	p.see("billing", "is stalled", "The group has no members", "Partitions")
+	p.see("billing", "stalled", "The group has no members", "Partitions")
 	n.consume("orders", "billing", hang)
 	p.click("a", "billing")
 	p.see("Oldest delivery", "(attempt 1) and is not acknowledged yet", "max_unsettled")

@@ -30,7 +30,7 @@ func TestQueue(t *testing.T) {
 	p.see("There is no log yet.")
 	p.open("topic?topic=jobs")
 	p.see("Blocked 2", "Running 7", "running", "Dead letters go to failed", "customer-0 1")
-	p.lacks("is stalled", "default group", "artition")
+	p.lacks("stalled", "default group", "artition")
 
 	p.fill("max_rate", "600/m")
 	p.press("Enter", 13)

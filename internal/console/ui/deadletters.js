@@ -268,7 +268,7 @@ class DeadLetterList {
       d.text && h("pre", { class: "error all", tabindex: 0 }, d.text),
       h("div", {}, facts(d, [
         ...(d.group ? [/** @type {[string, Child]} */ (["Group", d.group])] : []),
-        ["Given up", `${d.time ? time(d.time) : ""}, ${d.reason === "rejected" ? "rejected at attempt" : "after attempt"} ${d.attempts}`],
+        ["Dead-lettered", `${d.time ? time(d.time) : ""}, ${d.reason === "rejected" ? "rejected at attempt" : "after attempt"} ${d.attempts}`],
         ["Was", d.job && topic ? ["job ", jobLink(topic, d.group, d.job)] : message],
       ]), this.mayOperate && h("button", { class: "small risky", onclick: this.act(purge, async () => choose([d])) }, "Purge")),
       h("div", {}, value(d)));

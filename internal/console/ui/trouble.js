@@ -15,7 +15,7 @@ export function status(g) {
   const troubles = [
     g.failing > 0 && badge("bad", "failing"),
     g.held_jobs > 0 && badge("bad", "diverged jobs"),
-    g.still && badge("warn", "stands still"),
+    g.still && badge("warn", "stalled"),
     g.on_probation > 0 && badge("warn", "probation"),
     g.held === "paused" ? badge("info", "paused") : g.limited && badge("info", "limited"),
   ].filter(Boolean);

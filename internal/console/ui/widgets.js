@@ -132,7 +132,7 @@ export function tiles(counts, deadAddress, ofJobs) {
     tile("delayed", "Delayed", counts.delayed, "not due yet"),
     counts.suspended > 0 && tile("suspended", "Suspended", counts.suspended, "workflows that wait"),
     counts.held_jobs > 0 && tile("held", "Diverged", counts.held_jobs, "their code has changed"),
-    tile("dead", "Dead", counts.dead, deadAddress && counts.dead ? "see why they failed →" : "given up", deadAddress));
+    tile("dead", "Dead", counts.dead, deadAddress && counts.dead ? "see why they failed →" : "dead-lettered", deadAddress));
 }
 
 /**
