@@ -62,7 +62,8 @@ class SimulatedJob(FakeJob):
         self.is_cancelling = False
         self._error_text = ""
         self._declines = 0
-        self._step_backoffs: list[float] = []
+        #: The steps that have failed in this run, with their backoffs.
+        self.failed_steps: dict[str, float] = {}
 
     def _new_job(self, queue: str, line: JSON) -> FakeJob:
         return SimulatedJob(self._broker, queue, line)
@@ -142,13 +143,20 @@ class SimulatedJob(FakeJob):
     def lease(self) -> HeldJob:
         self.tell("runs")
         self._app = self._broker.app
-        self._step_backoffs.clear()
+        self.failed_steps.clear()
         return self._start()
 
     def on_step_failure(self, request: JSON) -> None:
-        failures = self.workflow.steps[request["name"]]["failures"]
-        is_retried = self.workflow.steps[request["name"]]["state"] == "retrying"
-        self._step_backoffs.append(self._backoff(failures, request) if is_retried else 0)
+        step = self.workflow.steps[request["name"]]
+        backoff = self._backoff(step["failures"], request) if step["state"] == "retrying" else 0
+        self.failed_steps[step["name"]] = backoff
+
+    def on_signal(self) -> None:
+        self._step_began = True  # a signal makes any job a workflow
+        self.workflow.deliver_signals()
+
+    def on_progress(self) -> None:
+        self._failures = 0
 
     def _backoff(self, failures: int, step: JSON) -> float:
         options, settings = self.line | step, self._queue_spec["settings"]
@@ -173,8 +181,6 @@ class SimulatedJob(FakeJob):
         self._step_began |= bool(self.workflow.steps or self.workflow.status)
         self._step_began |= held_of(run).step_began and outcome is not EXPIRY
         self.log += log.text() if (log := held_of(run).log) else ""
-        if self.workflow.restarts == held_of(run).saved.restarts:
-            self._failures = run.failures
         if self.state != "running":
             return
         if not isinstance(outcome, Nack):
@@ -211,7 +217,7 @@ class SimulatedJob(FakeJob):
             backoff: float = _DECLINE_SECONDS * nack.decline
         elif self.workflow.has_failed_step and nack is not EXPIRY:
             self.tell(f"fails: {self._summary()}")
-            backoff = max(self._step_backoffs)
+            backoff = max(self.failed_steps.values())
         else:
             self._failures += 1
             if 0 < self.max_attempts <= self._failures:

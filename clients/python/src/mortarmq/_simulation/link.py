@@ -44,9 +44,13 @@ class _Attempt(Protocol):
     async def travel(self, fault: str | None = None) -> None: ...
 
 
+def _verb(path: str, body: JSON) -> str | None:
+    return _VERBS.get("begin" if body.get("begin") else body.get("action", path))
+
+
 def request_place(task: str, path: str, body: JSON) -> str | None:
     """Return the name of the point before a request, if there is one."""
-    verb = _VERBS.get("begin" if body.get("begin") else body.get("action", path))
+    verb = _verb(path, body)
     if not verb or "for_signals" in body:
         return None
     return f"before {task} {verb} {body.get('name', '')}".rstrip()
@@ -106,15 +110,20 @@ class Link:
         return answer
 
     async def apply(self, path: str, body: JSON) -> JSON:
-        job = self._job
+        job, verb, name = self._job, _verb(path, body), body.get("name", "")
         with self._lock:
+            if verb == "fails" and name in job.failed_steps:  # a delivery counts once
+                return {"step": job.workflow.steps[name]}
+            is_new = name not in job.workflow.steps
+            if verb in ("saves", "catches") or (is_new and verb in ("waits for", "starts")):
+                job.on_progress()
             if path == "/save":
                 answer = job.workflow.save(body)
             else:
                 answer = await self._broker.call(job.queue, "POST", path, body=to_json(body))
             if answer.get("suspended"):
                 job.suspend()
-            elif body.get("action") == "fail":
+            elif verb == "fails":
                 job.on_step_failure(body)
             elif body.get("action") == "give_up":
                 job.workflow.has_given_up = True

@@ -163,6 +163,8 @@ class Search:
             try:
                 self._scenario(Simulation(scheduler))
             except _test_failures() as error:
+                if "pytest-timeout" in str(error):  # it says nothing about this plan
+                    raise
                 return plan, error
             finally:
                 self._has_threads |= plan.has_threads

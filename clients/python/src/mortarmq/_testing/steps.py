@@ -279,6 +279,8 @@ class RecordedSteps(Generic[C]):
             fields |= {"question": True, "asked_at": next(moments)}
         fields["chooses"] = body["kind"] == "first" or body.get("check") or body.get("question")
         step = self._record(body, body["kind"], "waiting", **fields)
+        if step["state"] == "done" and "order" not in step:  # see `deliver_signals`
+            return self._end_call(step)
         # The signals up to this one are set aside.
         step["after"] = body.get("offer", 1) - (not body.get("set_aside"))
         if not self._is_due(step, now):
@@ -293,12 +295,22 @@ class RecordedSteps(Generic[C]):
         elif winner := self._winner(step):
             if "value" in winner and body.get("check") and winner["offer"] != body.get("offer"):
                 return {"step": step | winner}
-            step["taken"] = [signal for signal in self.signals if signal["at"] == winner["offer"]]
-            self.signals = [signal for signal in self.signals if signal not in step["taken"]]
-            step |= winner | {"state": "done"}
+            self._take(step, winner)
         else:
             step["state"] = "done" if step["kind"] == "wait" else "timed_out"
         return self._end_call(step)
+
+    def _take(self, step: JSON, winner: JSON) -> None:
+        step["taken"] = [signal for signal in self.signals if signal["at"] == winner["offer"]]
+        self.signals = [signal for signal in self.signals if signal not in step["taken"]]
+        step |= winner | {"state": "done", "ended": _now()}
+
+    def deliver_signals(self) -> None:
+        """End the plain waits whose signal has come. The broker does so before the next run."""
+        for step in self.steps.values():
+            is_open = step["kind"] == "signal" and step["state"] == "waiting"
+            if is_open and not step["chooses"] and (winner := self._winner(step)):
+                self._take(step, winner)
 
     def _end_set(self, step: JSON, allow_failures: bool) -> None:
         # What the parent is told never changes, though a dead child may still be cancelled.
@@ -324,7 +336,7 @@ class RecordedSteps(Generic[C]):
     def _is_due(self, step: JSON, now: float) -> bool:
         if step["kind"] == "set":
             return all(child.has_ended() for child in self.children[step["name"]])
-        return bool(self._winner(step) or step.get("due", now + 1) <= now)
+        return bool("taken" in step or self._winner(step) or step.get("due", now + 1) <= now)
 
     def _winner(self, step: JSON) -> JSON | None:
         """Return the fields that the earliest signal or ended child gives a wait."""
