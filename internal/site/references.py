@@ -12,7 +12,7 @@ from pages import Pages, link
 
 Navigation = list[Any]  # of a page's name, or of {title: name or Navigation}
 
-_PYTHON_MODULES = ["django", "sqlalchemy", "testing", "pytest_plugin"]
+_PYTHON_MODULES = ["django", "pydantic_ai", "sqlalchemy", "testing", "pytest_plugin"]
 _TYPESCRIPT_MODULES = {
     "src/index.ts": ("mortarmq", "Tasks, workflows, queues and workers. Begin with {@link App}."),
     "src/nestjs.ts": ("mortarmq/nestjs", "Tasks in a NestJS application."),
