@@ -7,6 +7,7 @@ from provider import Provider
 
 # No test may send traces anywhere.
 os.environ.update(OPENAI_AGENTS_DISABLE_TRACING="1", LANGSMITH_TRACING="false")
+os.environ.update(FASTMCP_CHECK_FOR_UPDATES="off")
 
 
 @pytest.fixture
