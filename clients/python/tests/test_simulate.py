@@ -116,7 +116,7 @@ def test_a_crashed_worker_cleans_nothing_up(app, pay):
 
 
 def test_branches_change_their_order_and_survive_faults(app):
-    @app.task
+    @app.task(timeout="1d")
     async def both() -> list[int]:
         job = mortarmq.current_async_job()
 
@@ -126,7 +126,9 @@ def test_branches_change_their_order_and_survive_faults(app):
             await job.write(amount)
             return await world.bank.acharge(amount)
 
-        return await asyncio.gather(job.step("a", branch, 1), job.step("b", branch, 2))
+        steps = [asyncio.ensure_future(job.step(f"pay-{n}", branch, n)) for n in (1, 2)]
+        await asyncio.wait(steps)  # a stop leaves them running
+        return [step.result() for step in steps]
 
     in_order = scenario_of(both, lambda _, charges: charges[0] == 1)
     assert failure_of(app, in_order, without=["request lost"]).plan == "delay at bank.acharge"

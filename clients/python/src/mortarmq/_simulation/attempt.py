@@ -166,6 +166,10 @@ class Attempt:
         self.fail_test(AssertionError(f"{self._job} never ends, because {why}"))
         self._on_handler_end(None, JobCancelled(why))
 
+    def has_lease(self) -> bool:
+        """A worker settles the job when its handler ends, so leftover branches save nothing."""
+        return self._job.state == "running" and not (self.is_gone or self._end)
+
     def is_awaited(self) -> bool:
         return self.loop is not None and asyncio._get_running_loop() is self.loop
 

@@ -35,8 +35,7 @@ _VERBS = {
 
 
 class _Attempt(Protocol):
-    is_gone: bool
-
+    def has_lease(self) -> bool: ...
     def is_awaited(self) -> bool: ...
     def worker_faults(self) -> list[str]: ...
     def delays(self) -> list[str]: ...
@@ -86,19 +85,16 @@ class Link:
             reply.send_outcome(lambda: run_now(change))
 
     def write_chunk(self, chunk: bytes) -> None:
-        if self._has_lease():
+        if self._attempt.has_lease():
             self._job.workflow.stream.write(self._job.id, [json.loads(chunk)])
-
-    def _has_lease(self) -> bool:
-        return self._job.state == "running" and not self._attempt.is_gone
 
     async def _change(self, path: str, body: JSON) -> JSON:
         attempt, job = self._attempt, self._job
-        if (place := request_place(job.name, path, body)) and self._has_lease():
+        if (place := request_place(job.name, path, body)) and attempt.has_lease():
             fault = attempt.point(place, attempt.worker_faults() + attempt.delays())
             if fault == "delay":
                 await attempt.travel(fault)
-        if not self._has_lease():
+        if not attempt.has_lease():
             raise NotFoundError("the receipt is stale", "UNKNOWN_DELIVERY", 404)
         # The broker records what a cancelled job has done, but lets it begin nothing.
         is_cancelled = job.is_cancelling and body.get("action") not in ("cost", "refund")

@@ -13,6 +13,7 @@ from typing import Any
 
 from typing_extensions import TypeVarTuple, Unpack
 
+from .._job import JobCancelled, Suspended
 from .._workflows.branches import waits_in
 
 Ts = TypeVarTuple("Ts")
@@ -67,6 +68,11 @@ class VirtualLoop(asyncio.SelectorEventLoop):
 
     def time(self) -> float:
         return self._now()
+
+    def default_exception_handler(self, context: dict[str, Any]) -> None:
+        # Each plan would log the branches that the end of a run has stopped.
+        if not isinstance(context.get("exception"), JobCancelled | Suspended):
+            super().default_exception_handler(context)
 
     def _sleep(self, timeout: float | None) -> list[Any]:
         select = self._poller.really_select
