@@ -136,6 +136,23 @@ def test_branches_change_their_order_and_survive_faults(app):
     assert app.simulate(whole).exhaustive
 
 
+def test_a_signal_may_come_between_the_requests_of_branches(app, pay):
+    @app.task
+    async def both() -> None:
+        job = mortarmq.current_async_job()
+
+        async def branch() -> None:
+            await job.wait_for_signal("go")
+            await job.step("late", int)
+
+        await asyncio.gather(branch(), job.call("child", pay), job.step("early", int))
+
+    def go(sim, job):
+        sim.eventually("go", lambda: job.signal("go"))
+
+    app.simulate(scenario_of(both, lambda job, _: job.state == "done", go))
+
+
 def test_threads_run_but_are_not_exhausted(app):
     @app.task
     def pooled() -> None:

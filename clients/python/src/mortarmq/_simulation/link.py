@@ -100,6 +100,8 @@ class Link:
         is_cancelled = job.is_cancelling and body.get("action") not in ("cost", "refund")
         is_refused = is_cancelled and (path == "/restart" or body.get("begin"))
         answer = {} if is_refused else await self.apply(path, body)
+        if "step" in answer:  # a signal may change the record while this response is on its way
+            answer["step"] = answer["step"].copy()
         await attempt.travel()
         if is_cancelled and not answer.get("suspended"):
             raise ConflictError("the job is cancelled", "JOB_CANCELLED", 409)
