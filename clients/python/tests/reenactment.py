@@ -7,6 +7,7 @@ deliver, or a fault whose point does not come, is a difference.
 import asyncio
 import contextlib
 import contextvars
+import copy
 import functools
 import inspect
 import json
@@ -83,8 +84,10 @@ class Reenactment:
         )
         self._events: dict[str, Callable[[], object]] = {}
         self._ends: queue.SimpleQueue[Outcome] = queue.SimpleQueue()
+        connection = copy.copy(self._app.connection)
+        connection.fake = self
         self._runner = LocalRunner(
-            self, self._app.route, 1, loop, directly, lambda _, outcome: self._ends.put(outcome)
+            connection, self._app.route, 1, loop, directly, lambda _, end: self._ends.put(end)
         )
         self._crashed: set[str] = set()
         self._ids: dict[SimulatedJob, str] = {}
