@@ -87,17 +87,19 @@ def a_claim_is_decided_or_escalated(sim: Simulation, patch: pytest.MonkeyPatch) 
 
 
 def a_chat_answers_each_question_once(
-    sim: Simulation, patch: pytest.MonkeyPatch
+    sim: Simulation, patch: pytest.MonkeyPatch, count: int = 2
 ) -> None:
     connect(sim, patch, chat)
-    questions = [chat.Question(f"q{n}", f"text {n}") for n in range(6)]
-    for question in questions[:5]:
+    questions = [chat.Question(f"q{n}", f"text {n}") for n in range(count)]
+    for question in questions[:-1]:
         chat.ask("anna", question)
-    sim.eventually("ask", lambda: chat.ask("anna", questions[5]))
+    sim.eventually("ask", lambda: chat.ask("anna", questions[-1]))
     sim.run(may_wait=True)
     [session] = sim.jobs
-    assert len(session.status) == 6
-    assert session.status["q5"] == "I saw 11 lines, the last being: text 5"
+    assert session.status == {
+        f"q{n}": f"I saw {2 * n + 1} lines, the last being: text {n}"
+        for n in range(count)
+    }
 
 
 def a_graph_is_built_in_any_order(sim: Simulation, _: pytest.MonkeyPatch) -> None:
@@ -121,3 +123,7 @@ def a_graph_is_built_in_any_order(sim: Simulation, _: pytest.MonkeyPatch) -> Non
 def test_recipe(scenario: Scenario, monkeypatch: pytest.MonkeyPatch) -> None:
     faults = 2 if os.environ.get("MORTARMQ_SLOW_TESTS") else 1
     print(app.simulate(lambda sim: scenario(sim, monkeypatch), faults=faults))
+
+
+def test_a_chat_survives_its_restart(monkeypatch: pytest.MonkeyPatch) -> None:
+    app.simulate(lambda sim: a_chat_answers_each_question_once(sim, monkeypatch, 6))
