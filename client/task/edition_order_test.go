@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -163,22 +164,28 @@ func TestRacesThatEndInSlowCode(t *testing.T) {
 	}
 }
 
-// Goal: a timer has beaten a saved step only because a replay kept that waiting
-// for a slow branch. It keeps that win in a pool that has shrunk.
+// Goal: a timer has beaten a saved or a new step only because a replay kept
+// that waiting for a slow branch. It keeps that win in a pool that has shrunk.
 func TestRaceThatAReplayHasDecided(t *testing.T) {
-	racing := func(size int, slow time.Duration, stopAt int) release {
+	racing := func(size int, slow time.Duration, stopBefore string) release {
 		return func(ctx context.Context) (winner string, _ error) {
+			step := func(name string, took time.Duration) error {
+				if strings.Contains(stopBefore, name) {
+					<-ctx.Done()
+				}
+				return stepOf(ctx, name, took)
+			}
 			var pool errgroup.Group
 			pool.SetLimit(size)
 			pool.Go(func() error {
 				quote := make(chan error, 1)
-				go func() { quote <- stepOf(ctx, "quote", 20*time.Millisecond) }()
+				go func() { quote <- step("quote", 20*time.Millisecond) }()
 				select {
 				case <-quote:
 				case <-time.After(100 * time.Millisecond):
 					winner = "timer"
 				}
-				return (&payroll{stopAt: stopAt}).pay(ctx, "pay-%s", "anna")
+				return step("report", 0)
 			})
 			pool.Go(func() error {
 				time.Sleep(slow)
@@ -188,11 +195,13 @@ func TestRaceThatAReplayHasDecided(t *testing.T) {
 			return winner, err
 		}
 	}
-	deploying(t, edition, func(d *deployment) {
-		d.run(racing(2, 10*time.Millisecond, 0))
-		d.run(racing(2, 200*time.Millisecond, -1))
-		wantText(t, d.run(racing(1, 10*time.Millisecond, -1)), `done: "timer"`)
-	})
+	for _, unsaved := range []string{"report", "quote report"} {
+		deploying(t, edition, func(d *deployment) {
+			d.run(racing(2, 10*time.Millisecond, unsaved))
+			d.run(racing(2, 200*time.Millisecond, ""))
+			wantText(t, d.run(racing(1, 10*time.Millisecond, "")), `done: "timer"`)
+		})
+	}
 }
 
 // Goal: if the code after a branch has become slower, no replay can repeat its

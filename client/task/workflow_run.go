@@ -261,11 +261,14 @@ func (r *run) step(ctx context.Context, c *call, take func(*api.Step) (*api.Step
 		return nil, r.endWith(errParallelWrite)
 	}
 	c.isGuarded = c.isGuarded || r.isStrict()
-	turn := replay.Call{Name: c.name, Kind: c.role}
+	turn, requested := replay.Call{Name: c.name, Kind: c.role}, time.Now()
 	if err := r.awaitTurn(ctx, c, turn, inBranch); err != nil {
 		return nil, r.guard(ctx, c, err)
 	}
 	defer r.replay.Pass(turn)
+	if r.clock != nil && inBranch {
+		c.facts.WaitedMs = time.Since(requested).Milliseconds()
+	}
 	saved, err := r.begin(ctx, c)
 	if errors.Is(err, errOtherKind) {
 		err = r.misfit(err)

@@ -27,6 +27,8 @@ type Stamp struct {
 	// KeptMs has, for a late call, how long the replay had recently kept saved
 	// steps waiting. That may be why a timer has beaten one of them.
 	KeptMs map[string]int64 `json:"kept_ms,omitempty"`
+	// WaitedMs is how long the replay kept this call itself waiting.
+	WaitedMs int64 `json:"waited_ms,omitempty"`
 	// Parallel says that it came from another goroutine than the handler's own.
 	Parallel bool `json:"parallel,omitempty"`
 }

@@ -66,7 +66,7 @@ func (t *Timeline) addStep(step *api.Step, stamp *Stamp) {
 	s := Span{
 		Call: Call{step.Name, api.CallWait}, after: *stamp.After, order: open, resumed: stamp.Resumed, keptMs: stamp.KeptMs,
 		isLate: stamp.DelayMs > 0, delay: time.Duration(stamp.DelayMs) * time.Millisecond, isParallel: stamp.Parallel,
-		elapsed: time.Duration(stamp.ElapsedMs) * time.Millisecond, took: time.Duration(step.DurationMs) * time.Millisecond,
+		elapsed: time.Duration(stamp.ElapsedMs) * time.Millisecond, took: time.Duration(stamp.WaitedMs+int64(step.DurationMs)) * time.Millisecond,
 	}
 	switch step.State {
 	case api.StepCaught:
