@@ -100,7 +100,7 @@ def test_code_of_any_speed_warns_and_continues(caplog) -> None:
 def as_set(users: list[str], salt: int) -> set[str]:
     names = [Name(user) for user in users]
     for name in names:
-        name.salt = salt
+        name.salt = int(salt)
     return set(names)
 
 

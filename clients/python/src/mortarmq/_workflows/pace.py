@@ -93,6 +93,7 @@ class Pace:
         # A step's own duration lacks the time of its save, but the next call knows its return.
         of_run = (span for span in spans if span.resumed == resumed and span.is_timed)
         returned_at = {span.after: span.elapsed - span.delay for span in of_run}
+        returned_at |= {order: millis / 1000 for order, millis in late.facts.get("returns_ms", ())}
         # The code after these has only ever seen them return immediately.
         replayed = {span.after for span in spans if span.resumed >= span.after}
         durations: dict[float, float] = {}

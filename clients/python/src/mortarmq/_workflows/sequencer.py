@@ -40,6 +40,7 @@ _ELAPSED_PATIENCE_MAX = 10
 _ELAPSED_SECONDS_MIN = 0.005
 # No timer fires sooner. On a virtual clock, turns of the event loop take no time at all.
 _TIMER_SECONDS_MIN = 0.0001
+_RETURNS_MAX = 16
 # The patience doubles with each hold, and a job that waits keeps its slot.
 _PATIENCE_SECONDS_MAX = 64
 _TIMEOUT_SHARE_KEPT = 0.9
@@ -66,6 +67,8 @@ class Hints:
     overtaken: set[float] = field(default_factory=set)
     #: The calls that a probe has failed. If it succeeds, they replace no saved call.
     probed: set[Call] = field(default_factory=set)
+    #: The missing calls that a new one may have replaced. A rerun may get to that one later.
+    replaceable: set[Call] = field(default_factory=set)
     #: A loop visits its items in another order, so its calls need no stall to overtake others.
     has_other_order: bool = False
     reruns: int = 0
@@ -80,6 +83,7 @@ class Sequencer(Engine):
     _first_new_at = math.inf
     _relaxed_until = 0.0  # ended calls up to this order only pause for missing ones
     _pauses = 0
+    _returns: tuple[tuple[int, int], ...] = ()  # the latest new ones in branches, with their times
     _awaited_time = 0.0
     _cure = ""
     _has_waited_in_vain = False
@@ -178,6 +182,9 @@ class Sequencer(Engine):
         self._clock = max(self._clock, order)
         self._moved_at = self._returned_at = monotonic()
         self._turn_counter.has_run_out = False
+        if self._run.branches.are_many and order > self._resumed:
+            latest = order, int((self._returned_at - self._began) * 1000)
+            self._returns = (*self._returns[1 - _RETURNS_MAX :], latest)
         if self._run.branches.are_many or not self._is_over:
             self._turn_counter.start()
 
@@ -204,6 +211,8 @@ class Sequencer(Engine):
             facts["delay_ms"] = int((now - self._returned_at) * 1000)
         if self._turn_counter.has_run_out and now - self._returned_at >= _TIMER_SECONDS_MIN:
             facts["late"] = True  # also if some other branch's call has only just returned
+        if self._returns and ("late" in facts or now - self._returned_at >= MARGIN_SECONDS):
+            facts["returns_ms"] = self._returns  # no other call may have followed them
         if self._resumed:
             facts["resumed"] = self._resumed
         self._made[call] = facts, raised
@@ -401,9 +410,11 @@ class Sequencer(Engine):
         self._relax(call)
         if self.place.has_failed(call):
             # It may cancel their branches, which wait for its semaphore or are at another item.
-            has_new = self._first_new_at < math.inf
-            kept = self._not_other_items(list(self._waiting.values()), missing) if has_new else []
-            self._skip([s for s in missing if not (s in kept or s.call in self.place.calls)])
+            kept = self.hints.replaceable
+            if self._first_new_at < math.inf:
+                others = self._not_other_items(list(self._waiting.values()), missing)
+                kept.update(span.call for span in others)
+            self._skip([s for s in missing if not (s.call in kept or s.call in self.place.calls)])
         return True
 
     def _relax(self, call: Call) -> None:
