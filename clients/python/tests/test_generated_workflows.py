@@ -145,7 +145,8 @@ class Story:
     def skips_new_step(self, error: str) -> bool:
         old = {node.name for node, _ in self.old_program.walk()}
         added = {node.name for node, _ in self.new_program.walk()} - old
-        return any(re.search(f"(skips|its place)[^;]* '{name}['-]", error) for name in added)
+        saved = re.sub(r"wants the [^']*'[^']*'", "", error)
+        return any(re.search(f"'{name}['-]", saved) for name in added)
 
     def judge(self, handle: Any) -> None:
         if self.ended and self.ended.begun is not None:

@@ -110,6 +110,8 @@ class Pace:
                 ended = returned_at.get(order, began + took)
                 durations[order] = max(ended - max(began, now - _WINDOW_SECONDS), 0)
             elif is_of_run or order not in replayed:  # it was in flight
+                if not is_of_run:  # it may have waited for the replay, long before it ran
+                    began = min(began, now - late.delay)
                 durations[order] = max(now + MARGIN_SECONDS - began, 0)
         return durations
 
