@@ -123,5 +123,6 @@ func (s *jobSearch) wasInLists(q *searchedQueue, j *pastJob) bool {
 	}
 	id := j.ID.String()
 	isListed := slices.ContainsFunc(s.body.Items, func(item api.Job) bool { return item.ID == id })
-	return isListed || !q.IsOn || s.leadIn == 0 || j.Record.Timestamp < q.Since
+	// The lists include the millisecond in which the history began.
+	return isListed || !q.IsOn || s.leadIn == 0 || j.Record.Timestamp <= q.Since
 }
