@@ -63,9 +63,9 @@ const (
 	KindRead
 	// KindWrite writes Buf at Offset. N is len(Buf) when it succeeds.
 	KindWrite
-	// KindZero writes Length zero bytes at Offset. It really writes them,
-	// rather than only reserving space, so that a later overwrite finds its
-	// blocks allocated. FlagLog makes an exception.
+	// KindZero writes Length zero bytes at Offset. Zeros that it appends to a
+	// file take their space and read as zeros, but the disk may only allocate
+	// them. Zeros within the file really overwrite what was there.
 	KindZero
 	// KindSync makes the file's data and size durable (fdatasync).
 	KindSync
@@ -125,8 +125,8 @@ const (
 	// the file as usual.
 	FlagDirect
 	// FlagLog says that the file is written from front to back, and through
-	// this handle alone. The zeros that KindZero appends to it take their space
-	// and read as zeros, but the disk chooses when to write them.
+	// this handle alone. The disk then writes the zeros that KindZero appends
+	// whenever that makes the later syncs faster.
 	FlagLog
 )
 

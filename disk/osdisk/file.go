@@ -113,11 +113,25 @@ func (d *Disk) executeOnFile(f *file, r *disk.Request) (int64, disk.Errno) {
 	if f.log != nil {
 		return f.log.execute(r)
 	}
+	// Commits would wait behind the zeros, which only a log profits from.
+	if r.Kind == disk.KindZero && f.allocate(r.Offset, r.Length) {
+		return 0, disk.OK
+	}
 	n, err := d.change(f, r)
 	if r.Kind == disk.KindWrite && err == disk.OK {
 		f.writeBack(r.Offset, n)
 	}
 	return n, err
+}
+
+// allocate appends space without writing it, and reports whether it could. If
+// not, the write of the zeros finds out whether the disk is full.
+func (f *file) allocate(offset, length int64) bool {
+	var stat unix.Stat_t
+	if unix.Fstat(f.fd, &stat) != nil || offset != stat.Size {
+		return false // zeros within the file have something to erase
+	}
+	return allocateSpace(f.fd, offset, length) == nil
 }
 
 // writeBackBytes is the size of the pieces in which a file leaves the page

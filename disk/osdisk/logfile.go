@@ -5,8 +5,6 @@ package osdisk
 import (
 	"sync"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/mortarmq/mortarmq/disk"
 )
 
@@ -57,14 +55,9 @@ func (l *logFile) execute(r *disk.Request) (int64, disk.Errno) {
 
 func (l *logFile) hasLargeWrites() bool { return l.d.logWriteBytes.Load() >= largeWriteBytes }
 
-// allocate appends unfilled space, and reports whether it could. If not, the
-// write of the zeros finds out whether the disk is full.
+// allocate appends unfilled space, and reports whether it could.
 func (l *logFile) allocate(offset, length int64) bool {
-	var stat unix.Stat_t
-	if unix.Fstat(l.f.fd, &stat) != nil || offset != stat.Size {
-		return false // zeros within the file have something to erase
-	}
-	if allocateSpace(l.f.fd, offset, length) != nil {
+	if !l.f.allocate(offset, length) {
 		return false
 	}
 	if l.from >= l.to {

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"golang.org/x/sys/unix"
 	"pgregory.net/rapid"
 
 	"github.com/mortarmq/mortarmq/disk"
@@ -29,10 +30,7 @@ func openLog(t *testing.T) (d *Disk, run func(disk.Request) uint64) {
 	return d, run
 }
 
-// Goal: large writes share the disk with no zeros, and small ones mostly find
-// their space filled.
-func TestLogZeros(t *testing.T) {
-	const mib = 1 << 20
+func needAllocation(t *testing.T) {
 	probe, err := os.Create(filepath.Join(t.TempDir(), "probe"))
 	if err != nil {
 		t.Fatal(err)
@@ -41,7 +39,33 @@ func TestLogZeros(t *testing.T) {
 	if err := allocateSpace(int(probe.Fd()), 0, 1); err != nil {
 		t.Skipf("this file system cannot allocate: %v", err)
 	}
+}
 
+// Goal: a file that only reserves space, such as the ballast, takes that space
+// without writes that would delay commits.
+func TestReservedZeros(t *testing.T) {
+	const size = 1 << 20
+	needAllocation(t)
+	d, run := openLog(t)
+	run(disk.Request{Kind: disk.KindClose})
+	run(disk.Request{Kind: disk.KindOpen, Flags: disk.FlagCreate, Path: "ballast"})
+	if n := run(disk.Request{Kind: disk.KindZero, Length: size}); n != 0 {
+		t.Errorf("%d zeros were written", n)
+	}
+	var stat unix.Stat_t
+	if err := unix.Fstatat(d.rootFD, "ballast", &stat, 0); err != nil || stat.Size != size {
+		t.Errorf("the file has %d bytes: %v", stat.Size, err)
+	}
+	if n := run(disk.Request{Kind: disk.KindZero, Length: size}); n != size {
+		t.Errorf("%d bytes were erased", n)
+	}
+}
+
+// Goal: large writes share the disk with no zeros, and small ones mostly find
+// their space filled.
+func TestLogZeros(t *testing.T) {
+	const mib = 1 << 20
+	needAllocation(t)
 	_, run := openLog(t)
 	if n := run(disk.Request{Kind: disk.KindZero, Length: mib}); n != mib {
 		t.Errorf("a quiet log got %d zeros", n)
