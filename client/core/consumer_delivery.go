@@ -69,7 +69,9 @@ func (sub *subscriber) copyMessage(key, value []byte) (k, v []byte) {
 		return b[:len(key):len(key)], b[len(key):n:n]
 	}
 	if len(sub.chunk)+n > cap(sub.chunk) {
-		sub.chunk = make([]byte, 0, chunkSize)
+		// The first ones are small. Otherwise thousands of clients that each get
+		// one job would pause their process with garbage collections.
+		sub.chunk = make([]byte, 0, min(2*max(n, cap(sub.chunk)), chunkSize))
 	}
 	at := len(sub.chunk)
 	sub.chunk = append(append(sub.chunk, key...), value...)
