@@ -17,6 +17,7 @@ type library struct {
 	name          string
 	needs         string                // a file that install-peers has made
 	appendfsync   string                // of its Redis, or "" for MortarMQ
+	onPostgres    bool                  // instead of either
 	env           []string              // for its drivers
 	use           use                   // of MortarMQ
 	skips         func(clientLoad) bool // may be nil
@@ -25,8 +26,12 @@ type library struct {
 }
 
 // onBothKinds returns a peer twice: on a Redis that syncs each write, as we do,
-// and on one that syncs once a second, as most teams run it.
+// and on one that syncs once a second, as most teams run it. A peer on
+// PostgreSQL has only one kind.
 func onBothKinds(peer library) (both []library) {
+	if peer.onPostgres {
+		return []library{peer}
+	}
 	for _, appendfsync := range []string{"always", "everysec"} {
 		l := peer
 		l.name += " " + appendfsync
@@ -232,8 +237,8 @@ func inBothModes(l library) []library {
 // deployedTasks returns the libraries as their manuals set them up. All of them
 // keep their finished jobs.
 func (d drivers) deployedTasks() [][]library {
-	groupOf := func(ours func(drivers) library, peer library) []library {
-		group := beside(inBothModes(ours(d)), peer)
+	groupOf := func(ours func(drivers) library, peers ...library) []library {
+		group := beside(inBothModes(ours(d)), peers...)
 		if d.before != nil {
 			old := ours(*d.before)
 			old.name += " before"
@@ -248,8 +253,10 @@ func (d drivers) deployedTasks() [][]library {
 	}
 	prefork := library{name: "Celery", needs: python, publish: d.peerPublisher("with_celery"), work: always(d.celery("prefork", 2))}
 	prefork.skips = func(load clientLoad) bool { return load.works && load.underWay > 1 } // a process has one slot
+	onPostgres := d.inNode("BullMQ PostgreSQL", "bullmq")
+	onPostgres.onPostgres = true
 	return [][]library{
-		groupOf(drivers.inWorkerCommand, d.inNode("BullMQ", "bullmq")),
+		groupOf(drivers.inWorkerCommand, d.inNode("BullMQ", "bullmq"), onPostgres),
 		groupOf(func(d drivers) library { return d.supervised("Python", "empty", "2") }, prefork),
 	}
 }
@@ -323,8 +330,9 @@ func (r *run) measureLibraries(ctx context.Context, list func(drivers) [][]libra
 // admitted returns the libraries that are installed, and that --only admits.
 func (r *run) admitted(d drivers, all []library) []library {
 	_, noRedis := r.findProgram("redis-server")
+	_, noPostgres := r.findProgram("postgres")
 	return slices.DeleteFunc(all, func(l library) bool {
-		isMissing := !d.has(l.needs) || l.appendfsync != "" && noRedis != nil
+		isMissing := !d.has(l.needs) || l.appendfsync != "" && noRedis != nil || l.onPostgres && noPostgres != nil
 		if isMissing {
 			log.Printf("%s: %v: it or its broker is not installed", l.name, errLeftOut)
 		}

@@ -45,6 +45,7 @@ type run struct {
 	publishOnly   bool
 	keep          string // a directory, or ""
 	fanIn         int
+	lengths       []string
 
 	disk    slowDisk // nil: the real one
 	charted []*table
@@ -93,9 +94,13 @@ func main() {
 	}
 }
 
+// self is the path of this program.
+const self = "/proc/self/exe"
+
 // roles are the helpers for which this program re-executes itself.
 var roles = map[string]func(args []string) error{
-	"serve-ceiling": serveCeiling, "serve-empty": serveEmpty, "serve-restate": serveRestate, "delay-syncs": delaySyncs,
+	"serve-ceiling": serveCeiling, "serve-empty": serveEmpty, "delay-syncs": delaySyncs, "drive-loop": driveLoop,
+	"serve-restate": serveIsolated(startRestate), "serve-temporal": serveIsolated(startTemporal),
 }
 
 func measure() error {
@@ -125,6 +130,7 @@ func measure() error {
 	pflag.BoolVar(&r.noGrace, "no-grace", false, "for queues: set retention_grace_ms to 0")
 	pflag.StringVar(&r.profiles, "profile", "", "for queues, dispatch and stream-writers: directory for a CPU profile of each node in each turn")
 	pflag.IntVar(&r.fanIn, "fan-in", 10_000, "for workflows: children of one parent")
+	pflag.StringSliceVar(&r.lengths, "lengths", []string{"short", "long"}, "for workflows: short ones, the long loop, or both")
 	pflag.StringVar(&r.keep, "keep", "", "for search: directory in which the filled brokers stay for the next run")
 	pflag.Usage = func() {
 		fmt.Fprintf(os.Stderr, "usage: go run . [FLAG...] [%s]...\n%s", strings.Join(names, "|"), pflag.CommandLine.FlagUsages())
@@ -140,6 +146,9 @@ func measure() error {
 	}
 	if slices.ContainsFunc(r.loads, func(load string) bool { return queuesOf(load) == 0 }) {
 		return fmt.Errorf("each of --loads is a number of queues, or %s", loadNoWait)
+	}
+	if slices.ContainsFunc(r.lengths, func(length string) bool { return workflowLengths[length] == nil }) {
+		return fmt.Errorf("each of --lengths is short or long")
 	}
 	if r.beforeClients != "" && r.before == "" {
 		return fmt.Errorf("--before-clients needs --before")

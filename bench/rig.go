@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"errors"
-	"io"
 	"log"
 	"math"
 	"os"
@@ -33,7 +32,7 @@ type rig struct {
 	library
 	run     *run
 	broker  *processes
-	server  io.Closer
+	stop    func()
 	drivers map[clientLoad]*driver
 	backlog float64
 }
@@ -43,18 +42,24 @@ func (g *rig) startBroker(ctx context.Context) (err error) {
 		return err
 	}
 	var addr string
-	if g.appendfsync == "" {
+	switch {
+	case g.onPostgres:
+		if addr, err = g.run.startPostgres(ctx, g.broker); err != nil {
+			return err
+		}
+		g.stop = func() { stopPostgres(g.broker) }
+	case g.appendfsync == "":
 		m, err := g.run.startMortar(ctx, g.broker, 1, g.use)
 		if err != nil {
 			return err
 		}
-		g.server, addr = m, m.http[0]
-	} else {
+		g.stop, addr = func() { m.Close() }, m.http[0]
+	default:
 		s, err := g.run.startRedisWith(ctx, g.broker, g.appendfsync)
 		if err != nil {
 			return err
 		}
-		g.server, addr = s, s.admin.Options().Addr
+		g.stop, addr = func() { s.Close() }, s.admin.Options().Addr
 	}
 	g.env = append(slices.Clip(g.env), "BENCH_ADDR="+addr)
 	g.drivers = map[clientLoad]*driver{}
@@ -142,8 +147,8 @@ func (g *rig) endDrivers() {
 
 func (g *rig) close() {
 	g.endDrivers()
-	if g.server != nil {
-		g.server.Close()
+	if g.stop != nil {
+		g.stop()
 	}
 	g.broker.Close()
 }

@@ -55,7 +55,7 @@ func onSlowDisk(measure measurement) measurement {
 		}()
 		// The load would make a goroutine late, so a process delays them.
 		delay := slowSync - time.Duration(median(syncs.sorted("the real disk", "ms"))*float64(time.Millisecond))
-		delayer := p.command(nil, "/proc/self/exe", "delay-syncs", delay.String())
+		delayer := p.command(nil, self, "delay-syncs", delay.String())
 		delayer.Stderr = os.Stderr
 		if err := slow.disk.do(func() error { return sendSyncsTo(delayer) }); err != nil {
 			return err

@@ -1,8 +1,7 @@
 // A driver for clients.go: node node.mjs mortarmq|tasks|bullmq publish|work
-import { createRequire } from "node:module";
 import { concurrency, count, keepsJobs, publishForEver, value } from "./driver.mjs";
 
-const { BENCH_ADDR, BENCH_BUILD, BENCH_PEERS } = process.env;
+const { BENCH_ADDR, BENCH_BUILD } = process.env;
 const [library, mode] = process.argv.slice(2);
 
 if (library === "mortarmq") {
@@ -15,9 +14,7 @@ if (library === "mortarmq") {
   if (mode === "publish") await publishForEver(() => empty.publish({ value }));
   else app.work({ jobs: concurrency });
 } else {
-  const { Queue, Worker } = createRequire(`${BENCH_PEERS}/node/`)("bullmq");
-  const [host, port] = BENCH_ADDR.split(":");
-  const connection = { host, port: Number(port) };
+  const { Queue, Worker, connection } = await import("./bullmq.mjs");
   if (mode === "publish") {
     const queue = new Queue("jobs", { connection });
     await publishForEver(() => queue.add("job", value));

@@ -3,7 +3,7 @@
 import os
 
 import mortarmq
-from workflows import UNDER_WAY, measure
+from workflows import UNDER_WAY, VALUE, measure
 
 VARIANT = os.environ.get("BENCH_VARIANT")
 rules = (
@@ -30,5 +30,21 @@ def three_steps(n: int) -> int:
     return n
 
 
+def large(n: int) -> str:
+    return VALUE
+
+
+child = app.task(large)
+
+
+@app.task
+def loop(turns: int) -> int:
+    job, size = mortarmq.current_job(), 0
+    for n in range(turns):
+        size += len(job.call(f"child-{n}", child, n))
+        size += len(job.step(f"step-{n}", large, n))
+    return size
+
+
 with app.worker(concurrency=UNDER_WAY):
-    measure(lambda n: three_steps.publish(n).result)
+    measure(lambda n: three_steps.publish(n).result, lambda n: loop.publish(n).result)

@@ -1,5 +1,6 @@
 // A driver for workflows.go: node workflows.mjs LIBRARY
 // For each line `rate|alone|fan-in COUNT` it prints workflows a second, the median milliseconds of one alone, or children a second.
+// For `loop TURNS` it prints the milliseconds of the loop that loop.go describes.
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
 import { once } from "node:events";
@@ -13,6 +14,7 @@ const { BENCH_ADDR, BENCH_ADMIN, BENCH_BUILD, BENCH_PEERS, BENCH_VARIANT } = pro
 const library = process.argv[2];
 const peer = createRequire(`${BENCH_PEERS}/node/`);
 const concurrency = 64;
+const value = "x".repeat(4000);
 
 const numbers = (length) => Array.from({ length }, (_, n) => ({ n }));
 const sum = (values) => values.reduce((a, b) => a + b, 0);
@@ -30,8 +32,18 @@ async function mortarmq() {
   const steps = app.task("steps", BENCH_VARIANT === "hook" ? { onDead: undo } : {}, ({ n }, job) => addThree(n, job.step.bind(job)));
   const child = app.task("child", {}, ({ n }) => n + 1);
   const parent = app.task("parent", {}, async ({ n }, job) => sum(await (await job.map("all", child, numbers(n))).toArray()));
+  const large = app.task("large", {}, () => value);
+  const loop = app.task("loop", {}, async ({ n: turns }, job) => {
+    let bytes = 0;
+    for (let n = 0; n < turns; n++) {
+      bytes += (await job.call(`child-${n}`, large, { n })).length;
+      bytes += (await job.step(`step-${n}`, () => value)).length;
+    }
+    return bytes;
+  });
   app.work(undefined, { concurrency });
-  return async (n, mode) => (await (mode === "fan-in" ? parent : steps).publish({ n })).result();
+  const tasks = { steps, loop, "fan-in": parent };
+  return async (n, mode = "steps") => (await tasks[mode].publish({ n })).result();
 }
 
 // Restate is called with node:http, which costs less than the fetch of its own client.
@@ -59,9 +71,7 @@ async function restate(kind) {
 }
 
 async function bullmq() {
-  const { FlowProducer, Worker } = peer("bullmq");
-  const [host, port] = BENCH_ADDR.split(":");
-  const connection = { host, port: Number(port) };
+  const { FlowProducer, Worker, connection } = await import("./bullmq.mjs");
   const flows = new FlowProducer({ connection });
   const children = new Worker("children", async ({ data }) => data.n + 1, { connection, concurrency });
   const parents = new Worker("parents", async (job) => sum(Object.values(await job.getChildrenValues())), { connection });
@@ -82,6 +92,7 @@ async function millis(mode, size) {
     for (let n = next++; n < size; n = next++) assert.equal(await run(n), n + 3);
   };
   if (mode === "fan-in") assert.equal(await run(size, mode), (size * (size + 1)) / 2);
+  else if (mode === "loop") assert.equal(await run(size, mode), 2 * size * value.length);
   else await Promise.all(Array.from({ length: Math.min(size, concurrency) }, caller));
   return performance.now() - began;
 }
@@ -92,6 +103,8 @@ for await (const line of createInterface(process.stdin)) {
     const times = [];
     while (times.length < Number(count)) times.push(await millis(mode, 1));
     console.log(times.toSorted((a, b) => a - b)[times.length >> 1]);
+  } else if (mode === "loop") {
+    console.log(await millis(mode, Number(count)));
   } else {
     console.log((1000 * Number(count)) / (await millis(mode, Number(count))));
   }

@@ -1,0 +1,125 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"log"
+	"log/slog"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/client/task"
+)
+
+// In each turn of the loop, a workflow calls a child and runs a step. Both
+// return valueBytes.
+const (
+	shortLoopTurns = 40
+	longLoopTurns  = 400
+	valueBytes     = 4000
+)
+
+// loopCost is the milliseconds that a turn takes.
+type loopCost struct{ wall, serverCPU, allCPU float64 }
+
+// longLoop measures how the cost of a turn grows with a workflow's length.
+func (r *run) longLoop(ctx context.Context, d drivers) error {
+	engines := []engine{{name: "Go", driver: []string{self, "drive-loop"}, serve: r.onMortar(asQueue), loops: true}}
+	engines = slices.DeleteFunc(append(engines, r.engines(d)...), func(e engine) bool { return !e.loops })
+	for _, e := range engines {
+		if slices.Contains([]string{"Go", "TypeScript", "Python"}, e.name) {
+			e.name += ", four workers"
+			e.copies, e.rivals = 3, nil
+			engines = append(engines, e)
+		}
+	}
+	warmUp := func(s *startedEngine, _ *table) error {
+		_, err := s.ask("loop", 2*shortLoopTurns)
+		return err
+	}
+	return r.compareEngines(ctx, d, "a turn of 400", engines, warmUp, loopTurn)
+}
+
+func loopTurn(s *startedEngine, figures *table) error {
+	short, err := measureLoops(s, shortLoopTurns)
+	if err != nil {
+		return err
+	}
+	long, err := measureLoops(s, longLoopTurns)
+	if err != nil {
+		return err
+	}
+	figures.add(s.name, "ms", long.wall)
+	figures.add(s.name, "CPU ms", long.allCPU)
+	figures.add(s.name, "CPU, times that at 40", long.allCPU/short.allCPU)
+	if short.serverCPU > 0 { // an isolated server counts among the workers
+		figures.add(s.name, "server's CPU, times that at 40", long.serverCPU/short.serverCPU)
+	}
+	return nil
+}
+
+// measureLoops runs loops of one length, one after the other. The kernel counts
+// CPU time in hundredths of a second, so they last for at least a second.
+func measureLoops(s *startedEngine, turns int) (loopCost, error) {
+	server, workers := s.server.usage(), s.workers.usage()
+	var millis, done float64
+	for millis < 1000 {
+		took, err := s.ask("loop", turns)
+		if err != nil {
+			return loopCost{}, err
+		}
+		millis += took
+		done += float64(turns)
+	}
+	server, workers = s.server.usage().since(server), s.workers.usage().since(workers)
+	perTurn := func(cpu time.Duration) float64 { return 1000 * cpu.Seconds() / done }
+	return loopCost{millis / done, perTurn(server.cpu), perTurn(server.cpu + workers.cpu)}, nil
+}
+
+// driveLoop is the driver of the Go library.
+func driveLoop([]string) error {
+	ctx := context.Background()
+	c, err := client.Dial(ctx, client.Options{Addrs: []string{os.Getenv("BENCH_CLIENT_ADDR")}})
+	if err != nil {
+		return err
+	}
+	type args struct{ N int }
+	value := strings.Repeat("x", valueBytes)
+	app := task.NewApp(c, task.AppOptions{Edition: "0.8", Logger: slog.New(slog.DiscardHandler)})
+	child, loop := task.Define[args, string]("child", task.Options{}), task.Define[args, int]("loop", task.Options{})
+	child.Handle(app, func(context.Context, args) (string, error) { return value, nil })
+	loop.Handle(app, func(ctx context.Context, turns args) (bytes int, _ error) {
+		for n := range turns.N {
+			called, err := child.Call(ctx, fmt.Sprint("child-", n), args{n}, task.ChildOptions{})
+			if err != nil {
+				return 0, err
+			}
+			saved, err := task.Step(ctx, fmt.Sprint("step-", n), func(context.Context) (string, error) { return value, nil })
+			if err != nil {
+				return 0, err
+			}
+			bytes += len(called) + len(saved)
+		}
+		return bytes, nil
+	})
+	go func() { log.Fatal(app.Work(ctx, client.WorkerOptions{Slots: 64})) }()
+
+	for {
+		var turns int
+		if _, err := fmt.Scanf("loop %d\n", &turns); err != nil {
+			return err
+		}
+		began := time.Now()
+		job, err := loop.Publish(ctx, app, args{turns}, task.PublishOptions{})
+		if err != nil {
+			return err
+		}
+		if bytes, err := job.Result(ctx); bytes != 2*turns*valueBytes {
+			return fmt.Errorf("the loop got %d bytes: %v", bytes, err)
+		}
+		fmt.Println(1000 * time.Since(began).Seconds())
+	}
+}
