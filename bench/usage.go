@@ -21,10 +21,14 @@ func usageOf(wanted func(pid, parent, group int) bool) (sum usage) {
 	for _, dir := range dirs {
 		stat, _ := os.ReadFile(dir + "/stat") // empty if the process has ended
 		fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
-		if len(fields) < 13 || !wanted(number(filepath.Base(dir)), number(fields[1]), number(fields[2])) {
+		if len(fields) < 15 || !wanted(number(filepath.Base(dir)), number(fields[1]), number(fields[2])) {
 			continue
 		}
-		sum.cpu += time.Duration(number(fields[11])+number(fields[12])) * 10 * time.Millisecond // utime and stime, in ticks
+		// The times in user and system mode include those of children that have
+		// ended, such as PostgreSQL's connections.
+		for _, ticks := range fields[11:15] {
+			sum.cpu += time.Duration(number(ticks)) * 10 * time.Millisecond
+		}
 		counts, _ := os.ReadFile(dir + "/io")
 		_, rest, _ := strings.Cut(string(counts), "\nwrite_bytes: ")
 		written, _, _ := strings.Cut(rest, "\n")
