@@ -102,9 +102,11 @@ func (j *untypedJob) status(ctx context.Context, key string, value any, timeout 
 // key without a value.
 func (j *untypedJob) awaitStatus(ctx context.Context, key string, timeout time.Duration) (api.JobStatus, error) {
 	deadline := time.Now().Add(timeout)
+	// Without the edition, "questions" may be a key of the application's own.
+	awaitsQuestion := key == questionsKey && j.strictness.rules.has(recordingRules)
 	for pause := questionPollMin; ; pause = min(2*pause, questionPollMax) {
 		status, err := unexported.Of(j.strictness.app.c).AwaitStatus(ctx, j.Queue, j.ID, key, time.Until(deadline))
-		isBetweenQuestions := err == nil && key == questionsKey && string(status.Value) == noQuestions && !status.Ended
+		isBetweenQuestions := err == nil && awaitsQuestion && string(status.Value) == noQuestions && !status.Ended
 		if !isBetweenQuestions || !time.Now().Before(deadline) {
 			return status, err
 		}

@@ -26,13 +26,13 @@ a replay returns saved calls in the order in which they ended:
     order:
       do:
         - together:
-            - list: [{step: slow, do: [sleep: 250]}, sleep: 15, {effect: slow, if: {run: 2}}]
-            - list: [sleep: 20, step: quick, {effect: quick, if: {run: 2}}]
+            - list: [{step: slow, do: [reach: saved, sleep: 100]}, sleep: 150, {effect: slow, if: {run: 2}}]
+            - list: [sleep: 250, step: quick, {effect: saved, if: {run: 1}}, {effect: quick, if: {run: 2}}]
         - {wait: pause, duration: 200ms}
   events:
     - publish: order
     - expect: done
-    - effects: [quick, slow]
+    - effects: [saved, quick, slow]
 
 a new call waits for a slow branch that has the place:
   needs: [retries]

@@ -19,6 +19,7 @@ a job that writes nothing has only an end:
     - {stream: [], state: done}
 
 a chunk may have 1 MiB:
+  edition: "0.8"
   needs: [handles]
   tasks:
     chat: {do: [{repeat: 5, do: [write: $bytes1048576]}, write: $bytes1048577]}

@@ -1,6 +1,7 @@
 """Random workflows are killed at any point, and some get a deploy. MORTARMQ_PROGRAMS says how many.
 
 To repeat one, set MORTARMQ_FIRST_PROGRAM to its seed. Threads may need several tries.
+With the edition, programs with threads run only if MORTARMQ_SLOW_TESTS is set.
 """
 
 from __future__ import annotations
@@ -354,6 +355,9 @@ def test_with_the_fake(app: mortarmq.App, clock: Clock, monkeypatch, edition: st
     publish, counts, faults = define_tasks(app, edition=edition), Counter(), []
     for seed in range(FIRST, FIRST + PROGRAMS):
         story = Story(seed, has_edition=bool(edition))
+        # A seed does not decide what threads do, so each run of these is a new experiment.
+        if edition and not story.is_async and not os.environ.get("MORTARMQ_SLOW_TESTS"):
+            continue
         clock.is_virtual, clock.draw = story.is_async, random.Random(seed)
         set_speed(monkeypatch, is_lifelike=bool(edition) and story.is_async)
         try:

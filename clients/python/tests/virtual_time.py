@@ -6,6 +6,7 @@ So its seed decides all that it does. Threads keep the real clock.
 
 import asyncio
 import contextlib
+import itertools
 import random
 import selectors
 import threading
@@ -21,6 +22,7 @@ import pytest
 from mortarmq import _clock
 from mortarmq._loop import run_now
 from mortarmq._registry import Registry
+from mortarmq._simulation.loop import _Task
 from mortarmq._testing import steps
 from mortarmq._workflows import run, sequencer
 from mortarmq._workflows.legacy import replay
@@ -49,7 +51,7 @@ class Clock(selectors.SelectSelector):
         super().__init__()
         self.now = self.deadline = 0.0
         self.is_virtual = True
-        self.draw = random.Random()
+        self.draw = random.Random(0)
 
     def select(self, timeout: float | None = None) -> list[Any]:
         assert timeout is not None, "the run would wait for ever"
@@ -67,7 +69,7 @@ class Clock(selectors.SelectSelector):
             return self.loop.run_until_complete(call)
         finally:
             self.deadline += RUN_SECONDS_MAX
-            if left := asyncio.all_tasks(self.loop):
+            if left := sorted(asyncio.all_tasks(self.loop), key=hash):
                 for task in left:
                     task.cancel()
                 self.loop.run_until_complete(asyncio.gather(*left, return_exceptions=True))
@@ -76,6 +78,8 @@ class Clock(selectors.SelectSelector):
         clock, broker_lock = self, threading.Lock()
         self.loop = asyncio.SelectorEventLoop(self)
         self.loop.time = self.monotonic
+        self.loop.task_numbers = itertools.count()
+        self.loop.set_task_factory(_Task)
 
         async def travel(run: run.Run) -> None:
             if run.is_awaited():

@@ -162,7 +162,7 @@ for (const isRecorded of [true, false]) {
         [/task price: argument day: Date/, (job) => job.call("c", price, { day })],
         [/Reject: step "s": .*surrogate/, (job) => job.step("s", () => "😀".slice(1))],
         [/cursor of "m": Date/, (job) => job.map("m", price, () => [{}], { cursor: () => day })],
-        [/has run, but its result is refused: it has 700002 bytes/, () => "x".repeat(700_000)],
+        [/has run, but its result is refused: it has 4194306 bytes/, () => "x".repeat(4 << 20)],
       ];
       for (const [i, [error, handler]] of cases.entries()) {
         const job = await app.task(`t${i}`, options, (_, running) => handler(running)).publish();

@@ -16,6 +16,8 @@ const placesMax = 1024;
 /** Tells a program of findings: a strict task refuses, and any other warns once for each place. */
 export class Strictness {
   readonly isStrict: boolean;
+  /** Without the edition, the status "questions" may be a key of the application's own. */
+  awaitsQuestions = false;
   readonly #subject: string;
   readonly #logger: () => Logger | undefined;
   readonly #warned = new Set<string>();

@@ -217,7 +217,8 @@ export class JobHandle<T = unknown, R = unknown> {
 
   /**
    * Resolves to what the job has last given to `setStatus`, or to undefined if it has set nothing
-   * by the timeout or by its end. For the key `questions`, it waits until one is open.
+   * by the timeout or by its end. For the key `questions`, an app with an edition waits until one
+   * is open.
    *
    * @param key - The name of the status.
    * @param options - How long to wait for a value. By default the call does not wait.
@@ -240,7 +241,8 @@ export class JobHandle<T = unknown, R = unknown> {
       const value = answer.found ? ((answer.value ?? null) as V) : undefined;
       if (answer.ended || performance.now() >= deadline) return value;
       if (!answer.found) continue;
-      if (key !== "questions" || toJSON(value) !== "{}") return value;
+      const awaitsQuestion = key === "questions" && this.#strictness.awaitsQuestions;
+      if (!awaitsQuestion || toJSON(value) !== "{}") return value;
       // No question is open, but the broker waits only for a key without a value.
       await sleep(Math.min(200, Math.max(deadline - performance.now(), 0)));
     }

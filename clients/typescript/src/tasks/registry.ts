@@ -226,6 +226,7 @@ export class Registry {
     this.name = name;
     this.logger = logger;
     this.#strictness = new Strictness("app", strict ?? rules.has("strict"), () => this.logger);
+    this.#strictness.awaitsQuestions = rules.has("compareCalls");
     this.#options = options;
   }
 
@@ -315,6 +316,7 @@ export class Registry {
     const rejects = compileRejectOn(rejectOn);
     const isStrict = strict ?? rules.has("strict");
     const strictness = new Strictness(`task ${name}`, isStrict, () => this.logger);
+    strictness.awaitsQuestions = rules.has("compareCalls");
     if (schema !== undefined && typeof schema?.["~standard"]?.validate !== "function") {
       throw invalid("schema must be a Standard Schema, such as z.object({...})");
     }

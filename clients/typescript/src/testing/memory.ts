@@ -146,7 +146,8 @@ export class MemoryStore implements Store {
   /** Reports whether a wait for a status is over. That for `questions` lasts until one is open. */
   hasStatus(key: string): boolean {
     const json = this.#statuses.get(key)?.json;
-    return json !== undefined && (key !== "questions" || json !== "{}");
+    if (key !== "questions" || json !== "{}") return json !== undefined;
+    return ![...this.#steps.values()].some((step) => step.question); // the job's own status
   }
 
   failuresOf(step: string): number {

@@ -202,7 +202,8 @@ export class Job<T = unknown, Args = T> extends Payload<T> {
    * In parallel branches, a write outside steps makes the job dead. If writes are not awaited, the
    * run fails once 16 MiB of them wait for the broker.
    *
-   * @param chunk - Up to 1 MiB of JSON, such as a token of a model. A larger one throws at once.
+   * @param chunk - JSON, such as a token of a model. More than 1 MiB, or 64 KiB without an edition,
+   *   throws at once.
    */
   write(chunk: unknown): Promise<void> {
     return this.#link.useWorkflow().write(chunk);

@@ -7,7 +7,7 @@ import { spendingOf } from "./costs.js";
 import type { Failures } from "./failures.js";
 import type { Replay } from "./replay.js";
 import type { Session } from "./session.js";
-import { chunkBytesMax, encodeValue } from "./store.js";
+import { chunkBytesMax, encodeValue, valueBytesMax } from "./store.js";
 
 /** Nothing can hold back a handler that does not await its writes, so its run fails here. */
 const unstoredBytesMax = 16 << 20;
@@ -53,7 +53,10 @@ export class Chunks {
     underWay: ReadonlySet<string>,
   ): Promise<void> | undefined {
     const session = this.#session;
-    const json = checkUse("a chunk", () => encodeValue(value, chunkBytesMax));
+    // An older broker rejects a large chunk only later, when the handler cannot catch that. Each
+    // attempt would then repeat the step, unless the rule ends the job.
+    const bytesMax = session.options.rules.has("rejectMistakes") ? chunkBytesMax : valueBytesMax;
+    const json = checkUse("a chunk", () => encodeValue(value, bytesMax));
     checkUse("job.write", () => tellOfLoss(session.strictness, "chunk", value));
     if (!session.store || session.isDry) return undefined;
     if (!session.delivery.keeps_place) throw new ConflictError("UNSUPPORTED_VERSION", needsStreams);

@@ -928,8 +928,7 @@ export class Workflow implements Calls {
     });
     if (stamp && !saved.steps.get(name)?.order) session.notebook.add(`result:${name}`, stamp());
     // In an unordered replay, the time of a request decides the order of branches.
-    const isCacheable =
-      set === saved.steps.get(name) && (this.#replay.isOrdered || !session.turns.hasBranches);
+    const isCacheable = set === saved.steps.get(name) && this.#replay.isOrdered;
     const cache = isCacheable ? session.host?.cache : undefined;
     const read = (given: object) => {
       const query = { set: name, ...given };

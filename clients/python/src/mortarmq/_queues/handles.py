@@ -226,17 +226,19 @@ class AsyncJobHandle:
         Args:
             key: The key that the job has used.
             timeout: How long to wait for a value, though not beyond the job's end. By default it
-                does not wait. For "questions" it waits until one is open.
+                does not wait. For "questions", an app with an edition waits until one is open.
             type: Converts the value, as an annotation converts an argument.
         """
         deadline = time.monotonic() + any_seconds(timeout or 0)
         is_fake = self._job.connection.backend().is_fake  # there no job runs meanwhile
+        # Without the edition, "questions" may be a key of the application's own.
+        awaits_question = key == "questions" and "compare_calls" in self._strictness.rules
         polls = 0
         while True:
             wait = min(max(deadline - time.monotonic(), 0), _STATUS_WAIT_SECONDS)
             query = {"key": key, "wait": duration(wait)}
             answer = await self._request("GET", "/status", query, wait=wait)
-            is_between_questions = key == "questions" and answer.get("value") == {}
+            is_between_questions = awaits_question and answer.get("value") == {}
             is_over = answer["ended"] or is_fake or time.monotonic() >= deadline
             if is_over or (answer["found"] and not is_between_questions):
                 return _load_status(self._strictness, key, answer.get("value"), type)
@@ -352,7 +354,7 @@ class JobHandle:
         Args:
             key: The key that the job has used.
             timeout: How long to wait for a value, though not beyond the job's end. By default it
-                does not wait. For "questions" it waits until one is open.
+                does not wait. For "questions", an app with an edition waits until one is open.
             type: Converts the value, as an annotation converts an argument.
         """
         value = block_on(self._async.status(key, timeout=timeout))

@@ -749,10 +749,6 @@ class Leases:
         if isinstance(lease.outcome, bytes):
             is_large = len(lease.outcome) > SMALL_VALUE_BYTES_MAX
             too_large |= is_large and (isinstance(error, InvalidError) or is_too_old(error))
-            if lease.job.needs_result and _is_blocked(lease, error):
-                # Otherwise its lease would expire, and each attempt would end in the same way.
-                await self._give_up_result(lease, InvalidError(f"a proxy rejects it: {error}"))
-                return True
             if too_large or error.code == "METADATA_READ_ONLY":
                 await self._give_up_result(lease, error)
                 return True

@@ -45,7 +45,10 @@ class ReplayCache:
         self._remove(key)
         if not (saved.cache_token and self._bytes_max):
             return
-        for name in saved.steps.keys() - saved.sizes.keys():
+        fresh = saved.steps.keys() - saved.sizes.keys()
+        if any(saved.steps[name].get("child", {}).get("result_withheld") for name in fresh):
+            return  # the token stays valid when an operator grants the permission
+        for name in fresh:
             saved.sizes[name] = _compact(saved.steps[name])
         saved.sizes[None] = len(json.dumps([saved.status, saved.signals, saved.patches]))
         if (size := saved.size) > self._bytes_max:
