@@ -93,7 +93,7 @@ func startTemporal(ctx context.Context, p *processes) ([]string, error) {
 	err := p.start([]string{"TEMPORAL_VERSION_CHECK_DISABLED=1"}, filepath.Join(os.Getenv("BENCH_PEERS"), temporalServer),
 		"server", "start-dev", "--headless", "--ip", "127.0.0.1", "--port", portOf(addr), "--db-filename", p.path(0, "db"),
 		"--sqlite-pragma", "journal_mode=wal", "--sqlite-pragma", "synchronous=full",
-		// By default, its one shard looks for new tasks only every 50 ms, which is all that one would measure.
+		// It has one shard, whose limit on polls would delay each task.
 		"--dynamic-config-value", "history.transferProcessorMaxPollRPS=10000")
 	if err != nil {
 		return nil, err

@@ -29,7 +29,8 @@ func (r *run) engines(d drivers) []engine {
 		{"fan-in, children a second", "fan-in", max(r.fanIn, 1)},
 	}
 	steps, fanIn := all[:2], all[2:]
-	typeScript := engine{name: "TypeScript", needs: bullMQ, loads: all, driver: node("mortarmq"), rivals: []string{"Restate", "Restate, service", "BullMQ", "BullMQ, PostgreSQL"}, loops: true}
+	typeScript := engine{name: "TypeScript", needs: bullMQ, loads: all, driver: node("mortarmq"), loops: true}
+	typeScript.rivals = []string{"Restate", "Restate, service", "BullMQ", "BullMQ, PostgreSQL"}
 	inPython := engine{name: "Python", needs: python, loads: steps, driver: module("with_workflows"), rivals: []string{"DBOS", "Temporal"}, loops: true}
 	peers := []engine{
 		{name: "Restate", needs: restateServer, loads: steps, driver: node("restate"), serve: isolated("serve-restate")},

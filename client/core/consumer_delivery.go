@@ -69,8 +69,8 @@ func (sub *subscriber) copyMessage(key, value []byte) (k, v []byte) {
 		return b[:len(key):len(key)], b[len(key):n:n]
 	}
 	if len(sub.chunk)+n > cap(sub.chunk) {
-		// The first ones are small. Otherwise thousands of clients that each get
-		// one job would pause their process with garbage collections.
+		// The first ones are small. Otherwise thousands of clients that get
+		// one job each would pause their process with garbage collections.
 		sub.chunk = make([]byte, 0, min(2*max(n, cap(sub.chunk)), chunkSize))
 	}
 	at := len(sub.chunk)
