@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -176,10 +177,11 @@ func TestRaceThatAReplayHasDecided(t *testing.T) {
 				return stepOf(ctx, name, took)
 			}
 			var pool errgroup.Group
+			var racer sync.WaitGroup
 			pool.SetLimit(size)
 			pool.Go(func() error {
 				quote := make(chan error, 1)
-				go func() { quote <- step("quote", 20*time.Millisecond) }()
+				racer.Go(func() { quote <- step("quote", 20*time.Millisecond) })
 				select {
 				case <-quote:
 				case <-time.After(100 * time.Millisecond):
@@ -191,8 +193,9 @@ func TestRaceThatAReplayHasDecided(t *testing.T) {
 				time.Sleep(slow)
 				return stepOf(ctx, "audit", 0)
 			})
-			err := errors.Join(pool.Wait(), task.Wait(ctx, "pause", 3*time.Minute))
-			return winner, err
+			err := pool.Wait()
+			racer.Wait() // a wait must not overlap the step that has lost
+			return winner, errors.Join(err, task.Wait(ctx, "pause", 3*time.Minute))
 		}
 	}
 	for _, unsaved := range []string{"report", "quote report"} {
