@@ -1,4 +1,5 @@
 # A deploy makes the replay wait for a call that does not come. That changes the winner of no race.
+# A timer wins by a clear margin, because a lead of a few milliseconds is not protected (docs/design/deploys.md, "Limits").
 
 a step keeps its win after an earlier step is removed:
   needs: [deploys]
@@ -25,7 +26,7 @@ a timer keeps its win after an earlier step is removed:
         - list:
             - &race
               list:
-                - race: [{step: quote, do: [reach: reporting, effect: quoted, value: quote]}, sleep: 300]
+                - race: [{step: quote, do: [reach: reporting, sleep: 500, effect: quoted, value: quote]}, sleep: 300]
                 - {step: report, do: [effect: reporting, reach: quoted, sleep: 300]}
             - wait_for_signal: go
   events:

@@ -11,6 +11,9 @@ const (
 	// paceMargin is how much later than recorded a call may come. No clock
 	// resolves a closer race.
 	paceMargin = 25 * time.Millisecond
+	// paceLead is the most by which a paced step outlasts a call. It covers
+	// the delay of a timer on a busy machine.
+	paceLead = 500 * time.Millisecond
 	// paceWindow is how long before a call its timer may have begun.
 	paceWindow = 10 * time.Second
 	// paceMax bounds the time for which one run paces its steps.
@@ -65,7 +68,7 @@ func (s *Sequencer) paceBefore(c *Span) {
 	}
 	for _, step := range steps {
 		// A step that outlasted the call need only do so again.
-		s.pace(step, min(step.took, c.elapsed-step.elapsed+elapsedMin+paceMargin))
+		s.pace(step, min(step.took, c.elapsed-step.elapsed+elapsedMin+paceLead))
 	}
 }
 
