@@ -18,7 +18,7 @@ from mortarmq._simulation.plan import Plan
 COUNT = int(os.environ.get("PLANS", "1000" if os.environ.get("MORTARMQ_SLOW_TESTS") else "20"))
 FIRST = int(os.environ.get("SEED", "0"))
 #: The simulation once differed from the broker in these.
-ONCE_DIFFERENT = [131, 415, 434, 731]
+ONCE_DIFFERENT = [131, 415, 434, 731, 2854]
 BATCHES = [range(n, min(n + 50, FIRST + COUNT)) for n in range(FIRST, FIRST + COUNT, 50)]
 
 CALLS = ["step", "step", "caught", "once", "bare", "sleep", "expired", "status"]

@@ -112,7 +112,8 @@ class Link:
         with self._lock:
             if verb == "fails" and name in job.failed_steps:  # a delivery counts once
                 return {"step": job.workflow.steps[name]}
-            is_new = name not in job.workflow.steps
+            # Further children of an existing set are progress too.
+            is_new = name not in job.workflow.steps or bool(body.get("items"))
             if verb in ("saves", "catches") or (is_new and verb in ("waits for", "starts")):
                 job.on_progress()
             if path == "/save":
