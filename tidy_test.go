@@ -52,6 +52,7 @@ var rooms = []room{
 	{path: "internal/workflow", may: []string{"wire", "wire/api"}},
 	{path: "internal/workflow/action", det: true, may: []string{"internal/feature", "internal/joboption", "node/op", "wire", "wire/api"}},
 	{path: "internal/feature", det: true},
+	{path: "internal/lineage", det: true},
 	{path: "internal/membership", det: true, may: []string{"clock"}},
 	{path: "internal/unexported", det: true},
 	{path: "internal/signing", det: true},
