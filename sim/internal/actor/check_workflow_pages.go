@@ -229,7 +229,7 @@ func (x *inquiry) askSearch() {
 	search.Meets = func(_ *format.Record, isFailure bool) uint8 { return map[bool]uint8{wantsFailure: 1}[isFailure] }
 	hits := typed(&x.Typed, search.Answer)
 	x.ask(inspect.QueryTyped, func(*inspect.Answer) bool {
-		isFound, meets := false, len(x.model.status) > 0
+		isFound, meets := false, len(x.model.status) > 0 || x.model.arguments != 0
 		if wantsFailure {
 			meets = slices.ContainsFunc(x.model.steps, func(s *workflowStep) bool {
 				return s.kind == machine.StepValue && (s.hasFailed() || s.state == api.StepCaught)
