@@ -179,6 +179,10 @@ func (t *trims) forget(p *partition, last op.Sequence) {
 	}
 	p.written = max(p.written, last)
 
+	// Whoever waits to read one of these records can go on in the next turn,
+	// even if the disk has stalled.
+	t.set.work.again = t.set.work.again || len(p.reads.unfinished) > 0
+
 	// A segment that is removed needs no sync.
 	if files.unsyncedBase <= last {
 		files.unsynced = false
