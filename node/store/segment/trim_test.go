@@ -140,3 +140,28 @@ func TestCutAfterFailedWrite(t *testing.T) {
 	w.settle()
 	w.checkCuts(0, logs)
 }
+
+// Goal: a reader that waits for a record gets a turn when that record is cut,
+// although the disk does not respond.
+func TestCutWakesReader(t *testing.T) {
+	w := newWorld(t, 1, smallOptions())
+	w.recover(nil)
+	var m cutModel
+	for range 3 {
+		w.s.Append(1, 0, m.add(0, 20<<10, true))
+	}
+	w.crash(simdisk.PowerLoss, w.flush())
+	if _, status := w.s.Read(1, 0, 1); status != Pending {
+		t.Fatalf("the read is %v, want it pending", status)
+	}
+	w.s.Take(nil)
+
+	w.s.Cut(1, 0, 1)
+	w.s.Take(nil)
+	if at := w.s.NextDeadline(); at > w.now {
+		t.Errorf("the next turn is at %d, want %d", at, w.now)
+	}
+	if _, status := w.s.Read(1, 0, 1); status != Missing {
+		t.Errorf("the read is %v, want it missing", status)
+	}
+}
