@@ -65,7 +65,7 @@ func (n *Network) openSocket(ctx context.Context, addr string) (stdnet.Conn, err
 	if err != nil {
 		return nil, err
 	}
-	return dialFirst(ctx, ips, port)
+	return dialFirst(ctx, n.names.rotate(host, ips), port)
 }
 
 // dialFirst connects to the first of some addresses that answers. It begins the

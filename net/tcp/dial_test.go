@@ -3,6 +3,7 @@ package tcp
 import (
 	"context"
 	stdnet "net"
+	"reflect"
 	"slices"
 	"strings"
 	"sync"
@@ -160,4 +161,23 @@ func TestDialFirst(t *testing.T) {
 		t.Fatal(err)
 	}
 	socket.Close()
+}
+
+// Goal: successive dials begin with each node behind a name, in whatever order
+// the name server lists them. One machine keeps its preferred family.
+func TestRotate(t *testing.T) {
+	a, b := stdnet.IPAddr{IP: stdnet.IPv4(127, 0, 0, 1)}, stdnet.IPAddr{IP: stdnet.IPv4(127, 0, 0, 2)}
+	v6 := stdnet.IPAddr{IP: stdnet.IPv6loopback}
+	for name, c := range map[string]struct{ answers, want [][]stdnet.IPAddr }{
+		"fixed":       {[][]stdnet.IPAddr{{a, b}, {a, b}, {a, b}}, [][]stdnet.IPAddr{{a, b}, {b, a}, {a, b}}},
+		"round robin": {[][]stdnet.IPAddr{{a, b}, {b, a}}, [][]stdnet.IPAddr{{a, b}, {b, a}}},
+		"dual stack":  {[][]stdnet.IPAddr{{a, v6}, {a, v6}}, [][]stdnet.IPAddr{{a, v6}, {a, v6}}},
+	} {
+		s := names{hosts: map[string]*host{name: {}}}
+		for i, answer := range c.answers {
+			if got := s.rotate(name, answer); !reflect.DeepEqual(got, c.want[i]) {
+				t.Errorf("%s: dial %d tries %v", name, i, got)
+			}
+		}
+	}
 }

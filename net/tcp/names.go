@@ -5,6 +5,7 @@ import (
 	"errors"
 	"maps"
 	stdnet "net"
+	"slices"
 	"sync"
 	"time"
 )
@@ -36,6 +37,7 @@ type host struct {
 	lookup     *lookup // under way, or nil
 	ips        []stdnet.IPAddr
 	answeredAt time.Time
+	tried      []string // the addresses with which dials have begun in this round
 }
 
 // lookup is one question to the resolver. Its result is set when done is
@@ -66,6 +68,29 @@ func (s *names) resolve(ctx context.Context, name string) ([]stdnet.IPAddr, erro
 	case <-ctx.Done():
 		return nil, &stdnet.DNSError{Err: ctx.Err().Error(), Name: name, IsTimeout: true}
 	}
+}
+
+// rotate returns a name's addresses in the order for the next dial. Each dial
+// begins with another one, because a hung or isolated node still accepts
+// connections. Only the resolver's preferred family takes turns: an address of
+// the other family is usually the same machine.
+func (s *names) rotate(name string, ips []stdnet.IPAddr) []stdnet.IPAddr {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	h := s.hosts[name]
+	if h == nil {
+		return ips
+	}
+	// A counter would not do, because the name server may rotate its answers too.
+	first := slices.IndexFunc(ips, func(ip stdnet.IPAddr) bool {
+		sameFamily := (ip.IP.To4() == nil) == (ips[0].IP.To4() == nil)
+		return sameFamily && !slices.Contains(h.tried, ip.String())
+	})
+	if first < 0 || len(h.tried) >= len(ips) {
+		first, h.tried = 0, nil
+	}
+	h.tried = append(h.tried, ips[first].String())
+	return slices.Concat(ips[first:], ips[:first])
 }
 
 // begin returns the lookup of a name that is under way, or a new one, and the

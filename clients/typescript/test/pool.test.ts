@@ -1,8 +1,9 @@
 import assert from "node:assert/strict";
 import { subscribe, unsubscribe } from "node:diagnostics_channel";
+import dns from "node:dns";
 import { once } from "node:events";
 import http from "node:http";
-import { createServer, type AddressInfo, type Socket } from "node:net";
+import net, { createServer, type AddressInfo, type LookupFunction, type Socket } from "node:net";
 import { test, type TestContext } from "node:test";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { Client } from "mortarmq";
@@ -107,3 +108,37 @@ test("fastTransport overrules the detection", async (t) => {
   // @ts-expect-error the text of a variable
   assert.throws(() => new Client({ fastTransport: "false" }), /must be true or false/);
 });
+
+for (const fastTransport of [true, false]) {
+  const name = `a client leaves a failing address of its host name, fast: ${fastTransport}`;
+  const skip = process.platform !== "linux" && "it needs several loopback addresses";
+  test(name, { skip }, async (t) => {
+    const hosts = ["127.0.0.1", "127.0.0.2", "127.0.0.3"];
+    const asked: string[] = [];
+    let leader = "";
+    const server = http.createServer(({ socket }, response) => {
+      asked.push(socket.localAddress!);
+      response.writeHead(socket.localAddress === leader ? 200 : 503).end(stored);
+    });
+    server.keepAliveTimeout = 0;
+    // Only the wildcard gets a port that is certainly free at all three addresses.
+    await once(server.listen(0, "0.0.0.0"), "listening");
+    t.after(() => server.close().closeAllConnections());
+    const found = hosts.map((address) => ({ address, family: 4 }));
+    const lookup: LookupFunction = (_host, _options, done) => process.nextTick(done, null, found);
+    t.mock.method(dns, "lookup", lookup);
+    // On a busy machine, Node would skip an address that has not connected in 250 ms.
+    const attemptMillis = net.getDefaultAutoSelectFamilyAttemptTimeout();
+    net.setDefaultAutoSelectFamilyAttemptTimeout(600_000);
+    t.after(() => net.setDefaultAutoSelectFamilyAttemptTimeout(attemptMillis));
+
+    const url = `mq.test:${(server.address() as AddressInfo).port}`;
+    const queue = new Client({ url, fastTransport }).queue("jobs");
+    for (const [i, failed] of hosts.entries()) {
+      leader = hosts[(i + 1) % hosts.length]!;
+      await queue.publish("a");
+      await queue.publish("b");
+      assert.deepEqual(asked.splice(0), [failed, leader, leader]);
+    }
+  });
+}

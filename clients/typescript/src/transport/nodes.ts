@@ -120,8 +120,10 @@ export class Nodes {
     return this.all[this.#current]!;
   }
 
-  moveOn(): void {
-    this.#current = (this.#current + 1) % this.all.length;
+  /** Leaves a node and the address that its name has led to, unless another call has done so. */
+  moveOn(node = this.current, turn = node.pool.turn): void {
+    node.pool.moveOn(turn);
+    if (node === this.current) this.#current = (this.#current + 1) % this.all.length;
   }
 
   refreshToken(): void {

@@ -3,6 +3,7 @@ import https from "node:https";
 import net from "node:net";
 import tls, { type ConnectionOptions } from "node:tls";
 import { silenceMillis } from "../common/stream-events.js";
+import { Addresses } from "./addresses.js";
 import { Connection, idleMillis, IdleSince, type Exchange, type Listener } from "./connection.js";
 
 /** Its path is escaped, and its headers are lines of ASCII. */
@@ -24,10 +25,14 @@ export class Pool {
   /** Undefined decides at each request, because a mock may come and go. */
   readonly #isFast: boolean | undefined;
   readonly #sockets = new Set<net.Socket>();
-  readonly #idle: Connection[] = [];
+  readonly #addresses = new Addresses();
+  /** Other runtimes treat this option differently, so they resolve names alone. */
+  readonly #lookup = isNode() ? { lookup: this.#addresses.lookup } : {};
+  #idle: Connection[] = [];
   #agent: http.Agent | undefined;
   /** For the sockets of the agent. */
   readonly #idleSince = new WeakMap<net.Socket, IdleSince>();
+  readonly #turns = new WeakMap<net.Socket, number>();
 
   constructor(url: URL, tlsOptions: ConnectionOptions, isFast: boolean | undefined) {
     this.#isFast = isFast;
@@ -56,7 +61,7 @@ export class Pool {
   }
 
   #connect(onread: net.OnReadOpts): net.Socket {
-    const options = { ...this.#address, onread };
+    const options = { ...this.#address, ...this.#lookup, onread };
     const socket: net.Socket = this.#tls
       ? tls.connect({ ...this.#tls, ...options })
       : net.connect(options);
@@ -86,17 +91,23 @@ export class Pool {
       this.#agent = new module.Agent({ keepAlive: true, timeout: idleMillis, ...this.#tls });
       this.#agent.on("free", (socket: net.Socket) => this.#idleSince.set(socket, new IdleSince()));
     }
+    const { turn } = this;
     for (const socket of Object.values(this.#agent.freeSockets ?? {}).flat()) {
-      if (socket && this.#idleSince.get(socket)?.isStale) socket.destroy();
+      if (!socket) continue;
+      if (this.#idleSince.get(socket)?.isStale || this.#turns.get(socket) !== turn) {
+        socket.destroy();
+      }
     }
     const { host: hostname, port } = this.#address;
-    return module.request({
+    const request = module.request({
       ...options,
+      ...this.#lookup,
       protocol: this.#tls ? "https:" : "http:",
       hostname,
       port,
       agent: this.#agent,
     });
+    return request.on("socket", (socket) => this.#turns.set(socket, turn));
   }
 
   #sendWithAgent({ body, ...options }: Request, listener: Listener): Exchange {
@@ -123,12 +134,28 @@ export class Pool {
     return exchange;
   }
 
+  get turn(): number {
+    return this.#addresses.turn;
+  }
+
+  /** Sends further requests to the host's next address, after a failure in `turn`. */
+  moveOn(turn: number): void {
+    if (!this.#addresses.moveOn(turn)) return;
+    for (const connection of this.#idle.splice(0)) connection.close();
+    // Busy connections return to the old list, and time out there.
+    this.#idle = [];
+  }
+
   /** Requests under way fail. Later ones connect again. */
   close(): void {
     this.#idle.length = 0;
     for (const socket of this.#sockets) socket.destroy();
     this.#agent?.destroy();
   }
+}
+
+function isNode(): boolean {
+  return Boolean(process.versions.llhttp) && !process.versions.bun && !process.versions.deno;
 }
 
 const verdicts = new WeakMap<object, boolean>();
@@ -140,12 +167,10 @@ const verdicts = new WeakMap<object, boolean>();
  */
 function isNodesOwn(request: object): boolean {
   if (!verdicts.has(request)) {
-    const isNode =
-      Boolean(process.versions.llhttp) && !process.versions.bun && !process.versions.deno;
     const source = Function.prototype.toString.call(request);
     verdicts.set(
       request,
-      isNode && /^function request\(.*(new |ReflectConstruct\()ClientRequest\b/s.test(source),
+      isNode() && /^function request\(.*(new |ReflectConstruct\()ClientRequest\b/s.test(source),
     );
   }
   return verdicts.get(request)!;

@@ -123,6 +123,7 @@ export class Transport {
         Math.max(0, Math.min(waitUntil - began, attempt === 1 ? Infinity : (deadline - began) / 2)),
       );
       const target = withQuery(path, wait > 0 ? { wait: `${wait}ms`, ...call.query } : call.query);
+      const { turn } = node.pool;
       const limit = call.answerMillis ?? Math.min(deadline - began, wait + answerMillis);
       try {
         const answer = await this.#send(node, token, method, target, body, call, limit);
@@ -146,7 +147,7 @@ export class Transport {
         } else if (!oneBadNode) {
           throw withCallersStack(error);
         }
-        if (nodes.current === node) nodes.moveOn();
+        nodes.moveOn(node, turn);
 
         // The time for a poll does not prolong retries that fail at once.
         if (attempt === 1) deadline = Math.min(deadline, performance.now() + timeout);

@@ -10,19 +10,21 @@ import asyncio
 
 from aiohttp.connector import Connection
 
-from .direct import route_of
+from .connector import Route
 from .exchange import FRESH_SECONDS, Broken, Exchange
 
 
 class Channel(asyncio.Protocol):
     """It is in `idle` between its requests, and closes when it has been there for too long."""
 
-    def __init__(self, url: str, connection: Connection, idle: list[Channel]) -> None:
+    def __init__(
+        self, url: str, connection: Connection, route: Route | None, idle: list[Channel]
+    ) -> None:
         if not connection.transport:
             connection.close()
             raise Broken("Server disconnected")
         self.exchange = Exchange(url)
-        self.route = route_of(url, connection)
+        self.route = route
         self._connection = connection
         self._transport = connection.transport
         self._opener = self._transport.get_protocol()
@@ -45,7 +47,7 @@ class Channel(asyncio.Protocol):
             self._expect_bytes()
             await self._answered
         except BaseException:  # after a cancel, the broker must see that nobody waits
-            self._close()
+            self.close()
             raise
         # A proxy may answer before it has read the whole request.
         is_spent = self._transport.is_closing() or self._transport.get_write_buffer_size()
@@ -53,12 +55,12 @@ class Channel(asyncio.Protocol):
             self._expire_at(self._loop.time() + FRESH_SECONDS)
             self._idle.append(self)
         else:
-            self._close()
+            self.close()
         return self.exchange.take_answer()
 
     def data_received(self, data: bytes) -> None:
         if not self._answered or self._answered.done():  # such as a proxy's 408
-            self._close()
+            self.close()
             return
         try:
             self.exchange.feed(data)
@@ -99,9 +101,9 @@ class Channel(asyncio.Protocol):
     def _fail(self, error: Broken) -> None:
         if self._answered and not self._answered.done():
             self._answered.set_exception(error)
-        self._close()
+        self.close()
 
-    def _close(self) -> None:
+    def close(self) -> None:
         if self._timer:
             self._timer.cancel()
         if self in self._idle:

@@ -13,14 +13,13 @@ import ssl
 import time
 from collections.abc import Callable, Mapping
 from functools import partial
-from typing import Any, NamedTuple, TypeVar
+from typing import TypeVar
 
-import aiohttp
-from aiohttp.connector import Connection
 from yarl import URL
 
 from .._host import forks_unsafely, is_green
 from .._loop import SIGNAL_CHECK_SECONDS
+from .connector import Connector, Route
 from .exchange import FRESH_SECONDS, Broken, Exchange
 from .secret import SecretBytes
 
@@ -28,31 +27,6 @@ T = TypeVar("T")
 
 _CONNECT_SECONDS = 1
 _READ_BYTES_MAX = 16 << 10
-
-
-class _Route(NamedTuple):
-    origin: URL
-    address: tuple[Any, ...]
-    tls: ssl.SSLObject | None
-
-
-def route_of(url: URL | str, connection: Connection) -> _Route | None:
-    transport = connection.transport
-    if transport and (address := transport.get_extra_info("peername")):
-        return _Route(URL(url).origin(), address, transport.get_extra_info("ssl_object"))
-    return None
-
-
-class Connector(aiohttp.TCPConnector):
-    """Remembers where the last request went, and when."""
-
-    route: _Route | None = None
-    used = 0.0
-
-    async def connect(self, req: aiohttp.ClientRequest, *args: Any, **options: Any) -> Any:
-        connection = await super().connect(req, *args, **options)
-        self.route, self.used = route_of(req.url, connection), time.monotonic()
-        return connection
 
 
 def _has_plain_sockets() -> bool:
@@ -72,6 +46,7 @@ class Direct:
         self._connector = connector
         self._socket: socket.socket | None = None
         self._url = ""  # it is empty unless the socket is fit for another request
+        self._turn = 0
         self._unsent = b""
         self._awaited = 0  # the event for which the last call of the socket would have waited
         self._used = 0.0
@@ -82,6 +57,8 @@ class Direct:
         is_fresh = url == self._url and time.monotonic() - self._used < FRESH_SECONDS
         if not (self._socket and is_fresh and _has_plain_sockets()):
             return False
+        if self._turn != self._connector.turn:
+            return False
         if not self._poll(select.POLLIN, 0):
             return True
         # It has ended, or has a proxy's 408, unless these are only the tickets of TLS.
@@ -90,12 +67,12 @@ class Direct:
         except Broken:
             return False
 
-    def find_route(self, url: str) -> _Route | None:
+    def find_route(self, url: str) -> Route | None:
         """Return where `open` would connect."""
         route, now = self._connector.route, time.monotonic()
         if not route or now - self._connector.used > FRESH_SECONDS or now < self._rest_until:
             return None
-        if not _has_plain_sockets() or forks_unsafely():
+        if route.turn != self._connector.turn or not _has_plain_sockets() or forks_unsafely():
             return None
         return route if route.origin == URL(url).origin() else None
 
@@ -115,7 +92,7 @@ class Direct:
             return False
         return True
 
-    def _connect(self, url: str, route: _Route, deadline: float) -> None:
+    def _connect(self, url: str, route: Route, deadline: float) -> None:
         def begin() -> socket.socket:
             family = socket.AF_INET if len(route.address) == 2 else socket.AF_INET6
             self._socket = socket.socket(family)
@@ -137,7 +114,7 @@ class Direct:
             self._socket = secure = self._call(wrap, select.POLLIN, deadline)
             self._call(partial(_shake_hands, secure), select.POLLIN, deadline)
         self._exchange = Exchange(url)
-        self._url, self._used = url, time.monotonic()
+        self._url, self._turn, self._used = url, route.turn, time.monotonic()
 
     def fileno(self) -> int:
         assert self._socket

@@ -29,8 +29,9 @@ from .._host import forks_unsafely
 from .._loop import io_loop, is_current, kept, note, on_io_loop, spawn
 from .._values import JSON, check_options, to_json
 from .channel import Channel
+from .connector import Connector
 from .dev import dev_url, warn_of_ignored
-from .direct import Connector, Direct
+from .direct import Direct
 from .events import NETWORK_ERRORS, EventSource
 from .exchange import Broken
 from .files import load_tls, read_token
@@ -223,9 +224,8 @@ class _Pool:
     def __init__(self, tls: ssl.SSLContext | bool, server_name: str | None) -> None:
         self._server_name = server_name
         self.loop = io_loop()
-        # With a limit on connections, long polls could starve renewals.
         # An idle connection has a timer, which would wake the thread.
-        self.connector = Connector(limit=0, ssl=tls, force_close=forks_unsafely())
+        self.connector = Connector(tls, force_close=forks_unsafely())
         self.session = aiohttp.ClientSession(connector=self.connector)
         #: The idle ones, by URL.
         self.channels: defaultdict[str, list[Channel]] = defaultdict(list)
@@ -272,6 +272,8 @@ class _Pool:
     ) -> tuple[int, bytes]:
         """Make one try on a channel."""
         began, idle = time.monotonic(), self.channels[url]
+        while idle and (route := idle[-1].route) and route.turn != self.connector.turn:
+            idle[-1].close()
         channel = idle.pop() if idle else await self._open_channel(url, limits)
         self.connector.route, self.connector.used = channel.route, began
         data = channel.exchange.begin(method, path, headers, body)
@@ -292,7 +294,7 @@ class _Pool:
             connection = await self.connector.connect(request, [], limits.for_aiohttp())
         except asyncio.TimeoutError as error:
             raise aiohttp.ConnectionTimeoutError("no connection in time") from error
-        return Channel(url, connection, self.channels[url])
+        return Channel(url, connection, self.connector.route, self.channels[url])
 
     def close_direct(self) -> None:
         if direct := self.take_direct():
@@ -469,12 +471,14 @@ class Http:
 
         async def send() -> JSON:
             deadline = time.monotonic() + timeout
-            self._current = (self._current + move_on) % len(self._urls)
+            if move_on:
+                self._move_on(self._current, self._turn)
             unknown, failures = False, 0
             reason: UnavailableError | None = None
             untrusted: set[int] = set()
             while True:
                 index, token, outcome = tried.pop() if tried else (self._current, self._token, None)
+                turn = self._turn
                 left = max(deadline - time.monotonic(), 0.1)
                 # A broker that is only slow gets more time in each round.
                 silence = patience * 2 ** min(failures // len(self._urls), 2)
@@ -501,8 +505,7 @@ class Http:
                             raise AuthError(error.message) from error.__cause__
                     unknown |= error.outcome_unknown
                     failures += 1
-                    if self._current == index:  # or another request has moved on already
-                        self._current = (index + 1) % len(self._urls)
+                    self._move_on(index, turn)
                     # The last try is cut short, so an earlier answer says more.
                     if not reason or error.status or not reason.status:
                         reason = error
@@ -516,6 +519,17 @@ class Http:
                         raise reason from reason.__cause__
 
         return await on_io_loop(send())
+
+    @property
+    def _turn(self) -> int:
+        return self._pool.connector.turn if self._pool else 0
+
+    def _move_on(self, index: int, turn: int) -> None:
+        """Leave a URL, and the address that its name has led to."""
+        if self._current == index:  # or another request has moved on already
+            self._current = (index + 1) % len(self._urls)
+        if self._pool:
+            self._pool.connector.move_on(self._urls[index], turn)
 
     @property
     def current_url(self) -> str:

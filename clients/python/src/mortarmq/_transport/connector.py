@@ -1,0 +1,76 @@
+"""Opens connections, and chooses among the addresses of a host name."""
+
+from __future__ import annotations
+
+import ssl
+import time
+from collections.abc import Sequence
+from typing import Any, NamedTuple
+from weakref import WeakKeyDictionary
+
+import aiohttp
+from aiohttp.abc import ResolveResult
+from aiohttp.connector import Connection
+from aiohttp.tracing import Trace
+from yarl import URL
+
+
+class Route(NamedTuple):
+    """Where a connection leads, and in which turn of its connector it was opened."""
+
+    origin: URL
+    address: tuple[Any, ...]
+    tls: ssl.SSLObject | None
+    turn: int
+
+
+class Connector(aiohttp.TCPConnector):
+    """Remembers where the last request went, and when.
+
+    aiohttp takes the first address that accepts a connection, which a hung or isolated broker
+    does too. So the addresses of a name keep their order here until `move_on` changes it.
+    """
+
+    def __init__(self, tls: ssl.SSLContext | bool, force_close: bool) -> None:
+        # With a limit on connections, long polls could starve renewals.
+        super().__init__(limit=0, ssl=tls, force_close=force_close)
+        self.route: Route | None = None
+        self.used = 0.0
+        #: Counts the moves to another address. Connections of an earlier turn are not used again.
+        self.turn = 0
+        self._turns: WeakKeyDictionary[object, int] = WeakKeyDictionary()
+        self._orders: dict[str, list[str]] = {}
+
+    async def connect(self, req: aiohttp.ClientRequest, *args: Any, **options: Any) -> Connection:
+        while True:
+            turn = self.turn
+            connection = await super().connect(req, *args, **options)
+            if self._turns.setdefault(connection.protocol, turn) >= turn:
+                break
+            connection.close()
+        route, transport = None, connection.transport
+        if transport and (address := transport.get_extra_info("peername")):
+            route = Route(req.url.origin(), address, transport.get_extra_info("ssl_object"), turn)
+        self.route, self.used = route, time.monotonic()
+        return connection
+
+    async def _resolve_host(
+        self, host: str, port: int, traces: Sequence[Trace] | None = None
+    ) -> list[ResolveResult]:
+        # A resolver of our own could not set the order, because aiohttp's cache rotates it.
+        found = await super()._resolve_host(host, port, traces)
+        known = self._orders.pop(host, [])
+        # One address of each family is one machine, such as localhost.
+        if len({each["family"] for each in found}) == len(found):
+            return found
+        current = {each["host"]: each for each in found}
+        order = [address for address in dict.fromkeys([*known, *current]) if address in current]
+        self._orders[host] = order
+        return [current[address] for address in order]
+
+    def move_on(self, url: str, turn: int) -> None:
+        """Move to the host's next address after a failure in `turn`, unless that has happened."""
+        order = self._orders.get(URL(url).raw_host or "", [])
+        if turn == self.turn and len(order) > 1:
+            order.append(order.pop(0))
+            self.turn += 1
