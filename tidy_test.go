@@ -53,6 +53,7 @@ var rooms = []room{
 	{path: "internal/workflow/action", det: true, may: []string{"internal/feature", "internal/joboption", "node/op", "wire", "wire/api"}},
 	{path: "internal/feature", det: true},
 	{path: "internal/lineage", det: true},
+	{path: "internal/standing", may: []string{"internal/lineage", "internal/membership"}},
 	{path: "internal/membership", det: true, may: []string{"clock"}},
 	{path: "internal/unexported", det: true},
 	{path: "internal/signing", det: true},
@@ -124,6 +125,7 @@ var rooms = []room{
 		"internal/feature", "node/internal/workflows", "node/format", "node/machine", "node/op", "wire", "wire/api", "clock",
 	}},
 	{path: "node/session", det: true, may: []string{
+		"internal/lineage", "internal/membership",
 		"internal/unexported", "node/internal/invariant",
 		"internal/feature", "internal/workflow/action", "node/internal/hidden",
 		"node/internal/history", "internal/reason", "node/internal/limits", "node/internal/steps", "wire/api",
@@ -131,7 +133,7 @@ var rooms = []room{
 		"node/internal/activity", "node/internal/joberror",
 		"internal/container", "node/access", "node/internal/quorum", "node/op", "node/work", "node/machine", "node/format", "wire", "clock", "net", "fault",
 	}},
-	{path: "node/peer", det: true, may: []string{"internal/membership", "wire/msgtrans", "clock", "net", "fault"}},
+	{path: "node/peer", det: true, may: []string{"internal/lineage", "internal/membership", "wire/msgtrans", "clock", "net", "fault"}},
 	{path: "node/catchup", det: true, may: []string{"node/op", "node/format", "node/store/...", "disk", "clock", "fault"}},
 	{path: "node/retention", det: true, may: []string{
 		"internal/feature", "node/internal/hidden",
@@ -145,6 +147,7 @@ var rooms = []room{
 		"node/internal/activity", "node/internal/joberror", "node/internal/steps", "clock", "node/format", "node/machine", "node/op", "wire", "wire/api",
 	}},
 	{path: "node/inspect", det: true, may: []string{
+		"internal/lineage",
 		"internal/signing",
 		"internal/feature", "internal/membership", "internal/unexported", "node/internal/hidden",
 		"node/internal/history", "node/internal/jobfilter", "internal/joboption",
@@ -178,6 +181,7 @@ var rooms = []room{
 		"node/session", "node/store", "node/work", "clock", "disk", "fault", "wire", "node/internal/scheduler", "node/internal/steps",
 	}},
 	{path: "node", det: true, may: []string{
+		"internal/lineage",
 		"internal/unexported",
 		"internal/feature", "internal/membership",
 		"internal/container", "node/op", "node/format", "node/replica", "node/store/...", "node/work", "node/machine", "node/session",
@@ -209,7 +213,7 @@ var rooms = []room{
 	}},
 	{path: "internal/memorydisk", may: []string{"clock", "disk", "sim/simdisk"}},
 	{path: "examples/tasks", may: []string{"client", "client/task"}},
-	{path: "client/core", det: true, may: []string{"internal/reason", "wire", "clock", "net", "fault"}},
+	{path: "client/core", det: true, may: []string{"internal/lineage", "internal/reason", "wire", "clock", "net", "fault"}},
 	{path: "client/internal/testnode", may: []string{"node/...", "sim/simdisk", "wire", "clock", "net"}},
 	{path: "client", may: []string{
 		"internal/joboption",

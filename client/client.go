@@ -5,12 +5,14 @@ import (
 	"crypto/rand"
 	"encoding/binary"
 	"fmt"
+	"log/slog"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client/core"
 	"github.com/mortarmq/mortarmq/clock/osclock"
+	"github.com/mortarmq/mortarmq/internal/reason"
 	"github.com/mortarmq/mortarmq/internal/unexported"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/wire"
@@ -39,7 +41,8 @@ type Client struct {
 	waits  atomic.Int32 // calls of WaitJob that are open at the broker
 	polls  endPolls     // for all further ones
 
-	hasConnection atomic.Bool
+	hasConnection  atomic.Bool
+	rejectsRetired atomic.Bool
 
 	jobs                jobQueue
 	publishCallbacks    publishCallbacks
@@ -94,6 +97,7 @@ func Dial(ctx context.Context, opt Options) (*Client, error) {
 		receives: map[uint64]chan core.Received{}, settles: map[uint64]*settleCall{}, calls: map[uint64]chan core.Called{},
 	}
 	c.clientAccess = unexported.Grant(clientInternals{c})
+	c.rejectsRetired.Store(opt.RejectRetired)
 	c.hasToken = opt.Token != ""
 	c.opt.Token = "" // only the core needs it, and fmt would print it with the Client
 	c.inbox.wake = make(chan struct{}, 1)
@@ -185,6 +189,26 @@ func (c *Client) connectionChanged(addr string, err error) {
 	}
 	for watch := range c.connectionWatchers.Range {
 		c.connectionCallbacks.add(func() { (*watch.(*func(error)))(err) })
+	}
+}
+
+// warnOfBroker logs a warning away from the loop, because a handler of the log
+// may block.
+func (c *Client) warnOfBroker(addr, warning string) {
+	if warning != "" {
+		c.connectionCallbacks.add(func() { slog.Warn(warning, "broker", addr) })
+	}
+}
+
+// warnIfSkipped logs once why an address is of no use. Otherwise nobody would
+// notice, as long as another address works.
+func (c *Client) warnIfSkipped(addr string, err *core.Err) {
+	why := reason.Of(err.Code, err.Message)
+	if why != reason.NotMember && why != reason.RetiredLineage {
+		return
+	}
+	if _, isTold := c.warned.LoadOrStore([2]string{addr, why}, true); !isTold {
+		c.warnOfBroker(addr, "a broker is skipped: "+err.Message)
 	}
 }
 

@@ -32,6 +32,9 @@ func (x clientInternals) Send(ctx context.Context, r endpoint.Request, answer an
 // IsConnected reports whether the Client has a connection now.
 func (x clientInternals) IsConnected() bool { return x.c.hasConnection.Load() }
 
+// RejectRetired turns Options.RejectRetired on.
+func (x clientInternals) RejectRetired() { x.c.rejectsRetired.Store(true) }
+
 // WatchConnection calls watch in place of a missing Options.OnConnection.
 func (x clientInternals) WatchConnection(watch func(error)) (stop func()) {
 	x.c.connectionWatchers.Store(&watch, nil)

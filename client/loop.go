@@ -114,6 +114,9 @@ func (c *Client) loop() {
 			in = append(in, core.Input{Kind: core.InputNet, Net: events[i]})
 		}
 		c.refreshToken(events)
+		if c.rejectsRetired.Load() {
+			c.core.RejectRetired()
+		}
 		now := c.clock.Read().Mono
 		c.turnAt.Store(int64(now))
 		c.core.Turn(now, in, &out)
@@ -185,8 +188,10 @@ func (c *Client) deliver(out *core.Effects) {
 func (c *Client) deliverEvent(e *core.Event) {
 	switch e.Kind {
 	case core.EventConnected:
+		c.warnOfBroker(e.Text, e.Warning)
 		c.connectionChanged(e.Text, nil)
 	case core.EventDisconnected:
+		c.warnIfSkipped(e.Text, &e.Err)
 		c.connectionChanged(e.Text, fromCore(&e.Err))
 	case core.EventFailed:
 		c.refused(&e.Err)

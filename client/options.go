@@ -91,6 +91,12 @@ type Options struct {
 	// to that of the handler: for example otel.GetTextMapPropagator(). The
 	// client starts no spans. Default nil: none is carried.
 	Propagator propagation.TextMapPropagator
+
+	// RejectRetired keeps a client that has connected to a promoted standby
+	// from returning to the brokers that it replaced. The edition of a task.App
+	// turns it on too. Default false: a change of the lineage is only logged,
+	// to slog.Default().
+	RejectRetired bool
 }
 
 // Format implements fmt.Formatter. It hides Token, so that the options can be

@@ -20,6 +20,7 @@ import (
 	"github.com/mortarmq/mortarmq/gateway/internal/sqs"
 	"github.com/mortarmq/mortarmq/internal/rarelog"
 	"github.com/mortarmq/mortarmq/internal/signing"
+	"github.com/mortarmq/mortarmq/internal/standing"
 	"github.com/mortarmq/mortarmq/node/access"
 )
 
@@ -86,6 +87,9 @@ type Options struct {
 	// SigningKey returns the key of signed addresses as this node has it.
 	// Default nil: no address is valid.
 	SigningKey func(context.Context) (signing.Key, error)
+	// Standing has the node's lineage, and says when callers must use another
+	// node. Default nil: the lineage is unknown, and they never must.
+	Standing *standing.Board
 }
 
 // Server is the HTTP port.
@@ -123,6 +127,7 @@ func Serve(l *stdnet.TCPListener, o Options) *Server { return serveOn(l, o) }
 
 // serveOn also takes a listener without sockets, for tests in virtual time.
 func serveOn(l stdnet.Listener, o Options) *Server {
+	o.Standing = cmp.Or(o.Standing, standing.NewBoard())
 	s := &Server{options: o, service: service.New(service.Options{Network: o.Network, Admin: o.Admin, Timeout: o.Hold, MaxWaits: o.MaxWaits, Log: o.Log})}
 	s.sqs.StoreUnenforced = o.SQSStoreUnenforced
 	s.limits.BytesMax = cmp.Or(o.BytesMax, BytesMax)
@@ -226,6 +231,13 @@ func (s *Server) serve(w http.ResponseWriter, in *http.Request) {
 		return
 	}
 	r.Caller = service.Caller{Service: s.service, Token: token, User: s.userOf(token), Addr: in.RemoteAddr}
+	release, f := s.checkStanding(r)
+	if f != nil {
+		r.SkipBody()
+		a.Refuse(r, f)
+		return
+	}
+	defer release()
 	a.Serve(r)
 }
 

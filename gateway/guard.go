@@ -45,7 +45,7 @@ func (s *Server) checkBrowser(r *httpio.Request) *service.Failure {
 	if origin != "" && (slices.Contains(s.options.Origins, origin) || slices.Contains(s.options.Origins, "*")) {
 		h := r.W.Header()
 		h.Set("Access-Control-Allow-Origin", origin)
-		h.Set("Access-Control-Expose-Headers", "x-amzn-query-error, x-amzn-requestid, retry-after")
+		h.Set("Access-Control-Expose-Headers", "x-amzn-query-error, x-amzn-requestid, retry-after, mortarmq-lineage")
 		h.Set("Vary", "Origin")
 		return nil
 	}

@@ -48,6 +48,12 @@ func (s *Server) serveSigned(r *httpio.Request) {
 	if answerPreflight(r) {
 		return
 	}
+	release, f := s.checkStanding(r)
+	if f != nil {
+		s.own.RefuseSigned(r, f)
+		return
+	}
+	defer release()
 	key, grant, err := s.addresses.verify(r.Context(), r.URL.Path)
 	if err != nil {
 		s.wrongAddresses.Log(s.options.Log, "a signed address was refused", "port", "http", "remote", r.RemoteAddr, "error", err)

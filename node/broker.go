@@ -3,6 +3,8 @@ package node
 import (
 	"bytes"
 
+	"github.com/mortarmq/mortarmq/internal/lineage"
+	"github.com/mortarmq/mortarmq/internal/membership"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/internal/quorum"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -16,6 +18,9 @@ var noRef session.Ref
 
 // broker is the node as session.Broker.
 type broker struct{ n *Node }
+
+func (b broker) Lineage() lineage.Info             { return b.n.lineage }
+func (b broker) Detachment() membership.Detachment { return b.n.cluster.Detachment() }
 
 // Propose puts o into the log, or returns why not. Refusals that depend on this
 // node alone, such as a full disk, are decided here. Apply must give the same

@@ -7,6 +7,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/internal/container"
+	"github.com/mortarmq/mortarmq/internal/lineage"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/internal/cluster"
@@ -62,8 +63,9 @@ type Node struct {
 	result machine.Result
 
 	startedAt   clock.Reading
-	identified  bool // the sessions know the cluster id of the node's files
-	unbounded   bool // see finishEntry
+	identified  bool         // the sessions know the cluster id of the node's files
+	lineage     lineage.Info // of those files; zero while it is unknown
+	unbounded   bool         // see finishEntry
 	drain       drain
 	space       diskSpace
 	stalls      stalls
@@ -210,8 +212,17 @@ func (n *Node) identify() {
 	}
 	if id, promised, ok := n.store.Known(); ok {
 		n.identified = true
+		n.readLineage()
 		n.sessions.OnIdentity(n.now, id.ClusterID, promised)
 		n.cluster.Identify(id)
+	}
+}
+
+// readLineage takes the lineage from the store. A directory that grows into a
+// cluster has none until it has met the other nodes.
+func (n *Node) readLineage() {
+	if id, _, _ := n.store.Known(); !id.Lineage.Growing() {
+		n.lineage = lineage.Of(id.ClusterID, id.Lineage.Origin, id.Lineage.Draw)
 	}
 }
 

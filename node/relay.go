@@ -1,6 +1,7 @@
 package node
 
 import (
+	"github.com/mortarmq/mortarmq/internal/lineage"
 	"github.com/mortarmq/mortarmq/internal/membership"
 	"github.com/mortarmq/mortarmq/node/replica"
 )
@@ -28,3 +29,9 @@ func (n *Node) Routes() Routes { return Routes(n.cluster.Routes()) }
 // Linked returns the nodes that this one has a link to, with the addresses that
 // they have announced. The list is never modified.
 func (n *Node) Linked() []membership.Node { return n.cluster.Linked() }
+
+// Standing returns the lineage of the node's data, which is zero while it is
+// unknown, and whether clients should use another node.
+func (n *Node) Standing() (lineage.Info, membership.Detachment) {
+	return n.lineage, n.cluster.Detachment()
+}

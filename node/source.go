@@ -2,6 +2,7 @@ package node
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/lineage"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/internal/host"
@@ -43,12 +44,15 @@ func (s source) Unreadable(t op.TopicID, p op.PartitionID, seq op.Sequence) stri
 
 func (s source) NotServing() (wire.Code, string) { return s.n.cluster.NotServing() }
 
+func (s source) Lineage() lineage.Info { return s.n.lineage }
+
 // Broker returns the state of the node in short.
 func (s source) Broker() inspect.BrokerInfo {
 	n := s.n
 	info := inspect.BrokerInfo{
 		NodeID:       n.config.Store.NodeID,
 		Version:      n.config.Version,
+		Lineage:      n.lineage,
 		Serving:      n.phase == host.Serving,
 		Stopping:     n.drain.active,
 		Uptime:       n.now.Mono.Sub(n.startedAt.Mono),

@@ -17,6 +17,7 @@ func (n *Node) onStoreEvent(ev *store.Event) {
 		n.applyCommitted()
 	case store.EventSuperblockDurable:
 		if n.cluster.FinishGrowing(ev) {
+			n.readLineage()
 			return
 		}
 		n.replica.OnVoteDurable(n.now.Mono, ev.Promised, ev.Learner)

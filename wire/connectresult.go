@@ -6,6 +6,8 @@ const (
 	serverInfoFixed = 37 // with an empty version
 	clusterIDSize   = 16
 	featuresSize    = 4
+	lineageSize     = 6
+	lineagesSize    = 3 * lineageSize
 )
 
 // Features say which tails of requests a broker knows. It would ignore or
@@ -32,6 +34,8 @@ const (
 	FeatureWorkflows uint32 = 1 << 21 // calls with MethodWorkflow
 
 	FeatureHistory uint32 = 1 << 24 // LOG in ACK, NACK and a workflow's request; VERSION in Receive
+
+	FeatureLineage uint32 = 1 << 28 // ServerInfo names the lineage
 )
 
 var (
@@ -109,6 +113,11 @@ func (m *LeaderHint) Append(b []byte) []byte {
 //	36      1     version_len
 //	37      V     version
 //	37+V    4     features; missing if there are none
+//	41+V    6     lineage
+//	47+V    12    two retired lineages, or zeros
+//
+// The last two fields need FeatureLineage. They are missing if the lineage is
+// the start of cluster_id, as it is until a cluster's history branches.
 //
 // Later versions may add fields at the end.
 type ServerInfo struct {
@@ -121,12 +130,24 @@ type ServerInfo struct {
 	CreditBytes         uint32
 	Version             []byte // of the broker, at most 255 bytes; borrowed from the result
 	Features            uint32
+	// Lineage names the history of the broker's data, and Retired those that
+	// promotions have replaced with it. All are zero without FeatureLineage.
+	Lineage [lineageSize]byte
+	Retired [2][lineageSize]byte
+}
+
+func (m *ServerInfo) hasLineageFields() bool {
+	isImplied := m.Lineage == [lineageSize]byte(m.ClusterID[:]) && m.Retired == [2][lineageSize]byte{}
+	return m.Features&FeatureLineage != 0 && !isImplied
 }
 
 // size returns info_len.
 func (m *ServerInfo) size() int {
 	if m.Features == 0 {
 		return serverInfoFixed + len(m.Version)
+	}
+	if m.hasLineageFields() {
+		return serverInfoFixed + len(m.Version) + featuresSize + lineagesSize
 	}
 	return serverInfoFixed + len(m.Version) + featuresSize
 }
@@ -151,8 +172,21 @@ func (m *ServerInfo) decode(p []byte) error {
 	m.Version = p[37 : 37+n : 37+n]
 	if rest := p[37+n:]; len(rest) >= featuresSize {
 		m.Features = be.Uint32(rest)
+		m.decodeLineages(rest[featuresSize:])
 	}
 	return nil
+}
+
+func (m *ServerInfo) decodeLineages(p []byte) {
+	switch {
+	case m.Features&FeatureLineage == 0:
+	case len(p) < lineagesSize:
+		copy(m.Lineage[:], m.ClusterID[:])
+	default:
+		copy(m.Lineage[:], p)
+		copy(m.Retired[0][:], p[lineageSize:])
+		copy(m.Retired[1][:], p[2*lineageSize:])
+	}
 }
 
 func (m *ServerInfo) append(b []byte) []byte {
@@ -169,7 +203,13 @@ func (m *ServerInfo) append(b []byte) []byte {
 	if b = append(b, m.Version...); m.Features == 0 {
 		return b
 	}
-	return be.AppendUint32(b, m.Features)
+	b = be.AppendUint32(b, m.Features)
+	if m.hasLineageFields() {
+		b = append(b, m.Lineage[:]...)
+		b = append(b, m.Retired[0][:]...)
+		b = append(b, m.Retired[1][:]...)
+	}
+	return b
 }
 
 // ConnectResult is the result in CONNECT's OK. It is empty, or with LEADER_HINT

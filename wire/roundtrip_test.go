@@ -112,6 +112,9 @@ func within(t *rapid.T, m any) {
 	case *Credit:
 		m.Mode %= 2
 	case *ConnectResult:
+		if m.Info.Features&FeatureLineage == 0 {
+			m.Info.Lineage, m.Info.Retired = [6]byte{}, [2][6]byte{}
+		}
 		*m = sendable(m)
 	case *Err:
 		m.Tail = nil // only two codes may have one: see TestErrTails
@@ -159,7 +162,7 @@ func fillStruct(t *rapid.T, v reflect.Value) {
 				fillStruct(t, f)
 			}
 		case reflect.Array:
-			reflect.Copy(f, reflect.ValueOf(rapid.SliceOfN(rapid.Byte(), f.Len(), f.Len()).Draw(t, name)))
+			fillArray(t, f, name)
 		case reflect.Int8:
 			f.SetInt(int64(rapid.Int8().Draw(t, name)))
 		default:
@@ -204,6 +207,16 @@ func announced(m any) bool {
 		return m.HasSettings
 	}
 	return false
+}
+
+func fillArray(t *rapid.T, f reflect.Value, name string) {
+	if f.Type().Elem().Kind() != reflect.Array {
+		reflect.Copy(f, reflect.ValueOf(rapid.SliceOfN(rapid.Byte(), f.Len(), f.Len()).Draw(t, name)))
+		return
+	}
+	for i := range f.Len() {
+		fillArray(t, f.Index(i), name)
+	}
 }
 
 func TestRoundTrips(t *testing.T) {
@@ -419,5 +432,22 @@ func TestAppendPanics(t *testing.T) {
 			}()
 			f()
 		}()
+	}
+}
+
+// Goal: lineages survive a round trip, and a cluster's first one takes no room.
+func TestServerInfoLineage(t *testing.T) {
+	first := ServerInfo{ClusterID: [16]byte{1, 2}, Features: FeatureLineage, Lineage: [6]byte{1, 2}}
+	promoted := ServerInfo{ClusterID: first.ClusterID, Features: FeatureLineage, Lineage: [6]byte{3}, Retired: [2][6]byte{{4}, {1, 2}}}
+	older := ServerInfo{ClusterID: first.ClusterID, Features: FeatureHeaders}
+	for _, want := range []ServerInfo{first, promoted, older} {
+		var got ServerInfo
+		encoded := want.append(nil)[2:]
+		if err := got.decode(encoded); err != nil || len(encoded) != want.size() || got.Lineage != want.Lineage || got.Retired != want.Retired {
+			t.Errorf("%+v became %+v: %v", want, got, err)
+		}
+	}
+	if first.size() != older.size() {
+		t.Errorf("a first lineage takes %d bytes", first.size()-older.size())
 	}
 }

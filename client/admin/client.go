@@ -242,6 +242,10 @@ func (c *Client) findLeader(ctx context.Context, addrs []string) (string, error)
 		case best.addr == "":
 			best = a
 			time.AfterFunc(leaderWait, cancel)
+		case slices.Contains(best.body.RetiredLineages, a.body.Lineage):
+			// The epochs of two lineages say nothing about which one is newer.
+		case slices.Contains(a.body.RetiredLineages, best.body.Lineage):
+			best = a
 		case a.body.LeaderEpoch > best.body.LeaderEpoch, a.body.LeaderEpoch == best.body.LeaderEpoch && a.body.Role == "leader":
 			best = a
 		}

@@ -4,6 +4,7 @@ import (
 	"strings"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/lineage"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -53,6 +54,9 @@ type connection struct {
 	electing       bool   // a node knew no leader since the last pause
 	leaderRefusals int    // refusals in a row by a node that leads but cannot commit
 	fallback       relayFallback
+
+	lineages       lineage.Memory
+	rejectsRetired bool // see Core.RejectRetired
 
 	buf         []byte // frames of this turn
 	sent        int    // length of the part of buf that the network has

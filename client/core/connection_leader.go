@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/lineage"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -53,6 +54,12 @@ func (cn *connection) connected(res *wire.ConnectResult) bool {
 		cn.abort("the broker there belongs to another cluster than the one that named it")
 		return false
 	}
+	broker := lineageOf(&res.Info)
+	cn.lineages.Learn(broker)
+	if cn.rejects(broker.ID) {
+		cn.leaveRetired(broker.ID)
+		return false
+	}
 	cn.fallback.hinted = false
 	if res.HasHint && res.Hint.LeaderID != res.Hint.NodeID {
 		if hint := string(res.Hint.Addr); hint != "" {
@@ -64,6 +71,10 @@ func (cn *connection) connected(res *wire.ConnectResult) bool {
 		cn.lost(Err{Reason: ReasonDisconnected, Op: wire.OpConnect, Message: "the broker does not know who leads"})
 		return false
 	}
+	if broker.HasRetired(cn.lineages.Current()) {
+		// A promoted standby is no deposed leader, even with a lower epoch.
+		cn.core.directory.identity.leader = res.Hint.NodeID
+	}
 	if res.HasInfo && cn.core.directory.identity.deposed(cn.now, res) {
 		cn.hangUp()
 		cn.lost(Err{Reason: ReasonDisconnected, Op: wire.OpConnect, Message: "the broker leads an epoch that has ended"})
@@ -72,6 +83,21 @@ func (cn *connection) connected(res *wire.ConnectResult) bool {
 	cn.phase, cn.redirects, cn.lastSubscription = phaseOpen, 0, 0
 	cn.fallback = relayFallback{}
 	return true
+}
+
+func lineageOf(info *wire.ServerInfo) lineage.Info {
+	return lineage.Info{Cluster: info.ClusterID, ID: info.Lineage, Retired: [2]lineage.ID{info.Retired[0], info.Retired[1]}}
+}
+
+func (cn *connection) rejects(id lineage.ID) bool {
+	return cn.rejectsRetired && cn.lineages.IsRetired(id)
+}
+
+// leaveRetired ends the connection like any failed attempt. Its address is
+// tried again later, because the node may be emptied and join the new lineage.
+func (cn *connection) leaveRetired(id lineage.ID) {
+	cn.hangUp()
+	cn.lost(Err{Reason: ReasonRefused, Op: wire.OpConnect, Code: wire.CodeStaleLeaderEpoch, Message: lineage.TextRejected(id.String())})
 }
 
 // followHint goes on after a follower of a cluster has named the leader.
@@ -333,6 +359,8 @@ func (l *leaderDiscovery) onAnswer(res *wire.ConnectResult) {
 	last := &cn.core.directory.identity
 	isLater := res.HasInfo && last.known && last.cluster == res.Info.ClusterID && res.Hint.LeaderEpoch > last.epoch
 	switch {
+	case cn.rejects(res.Info.Lineage):
+		// Its leader is of no use, however high its epoch is.
 	case isLater && res.Hint.LeaderID == last.leader && l.now >= l.restartSuspectedAt():
 		cn.abort("the broker has started again")
 		l.refusedUntil, cn.leaderHint, cn.due = 0, cn.addr, l.now

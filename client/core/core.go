@@ -220,6 +220,10 @@ func (c *Core) SetToken(token []byte) {
 	}
 }
 
+// RejectRetired makes later connections skip a broker whose lineage another
+// broker has named as retired by a promotion.
+func (c *Core) RejectRetired() { c.conn.rejectsRetired = true }
+
 // onFrame hands a frame to the part that it is for. An error ends the
 // connection.
 func (c *Core) onFrame(f wire.Frame) error {
@@ -346,7 +350,7 @@ func (c *Core) connected(res *wire.ConnectResult) {
 	} else {
 		c.publisher.wakeAll()
 	}
-	c.event(Event{Kind: EventConnected, Text: c.conn.addr})
+	c.event(Event{Kind: EventConnected, Text: c.conn.addr, Warning: c.conn.lineages.Use(res.Info.Lineage)})
 }
 
 func (c *Core) onErr(m *wire.Err) error {

@@ -144,7 +144,7 @@ type EventKind uint8
 const (
 	EventInvalid EventKind = iota
 	// EventConnected: there is a connection to a node that leads. Text is its
-	// address. Fields: Text.
+	// address. Fields: Text, and Warning if the lineage has changed.
 	EventConnected
 	// EventDisconnected: the connection has ended, or could not be made.
 	// Another attempt follows. Fields: Text, Err.
@@ -230,5 +230,6 @@ type Event struct {
 	Member     uint64 // member_id
 	Epoch      uint64 // ownership epoch
 	Text       string // address
+	Warning    string // for the application's log, or ""
 	Err        Err
 }

@@ -123,6 +123,9 @@ func NewApp(c *client.Client, opt AppOptions) *App {
 	if opt.CheckReplay && !rules.has(RuleStrict) {
 		panic("mortarmq: AppOptions.CheckReplay needs Strict")
 	}
+	if c != nil && rules.has(RuleRejectRetired) {
+		unexported.Of(c).RejectRetired()
+	}
 	a := &App{c: c, opt: opt, rules: rules, routes: map[string]route{}, renamed: map[string]string{}, warned: newWarnedPlaces(warnedPlacesMax)}
 	a.cache = lru.New[workflowKey, *cachedWorkflow](cmp.Or(opt.ReplayCacheBytes, defaultCacheBytes), cacheLifetime)
 	a.appAccess = unexported.Grant(appInternals{a})

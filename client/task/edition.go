@@ -73,6 +73,9 @@ const (
 	// attempt fails before it has reported a cost, written a chunk or finished
 	// a metered step. There is no refund after a timeout, a panic or a stop.
 	RuleRefundEstimate
+	// RuleRejectRetired turns on client.Options.RejectRetired for the app's
+	// client. Only the app's edition decides it.
+	RuleRejectRetired
 
 	rulesEnd
 )
@@ -81,7 +84,8 @@ const (
 var editions = map[string]Rule{
 	"": 0,
 	"0.8": RuleStrict | RuleCheckReplay | RuleTimeoutPerStep | RuleFollowRetries | RuleInheritKey | RuleHistorySteps | RuleReplaceKeepsDue |
-		RuleDiscardInterrupted | RuleStableValues | RuleCompareCalls | RuleKeepRaces | RuleEndHandler | RuleRejectMistakes | RuleRecordStarts | RuleRefundEstimate,
+		RuleDiscardInterrupted | RuleStableValues | RuleCompareCalls | RuleKeepRaces | RuleEndHandler | RuleRejectMistakes | RuleRecordStarts | RuleRefundEstimate |
+		RuleRejectRetired,
 }
 
 // recordingRules store facts at the broker.

@@ -14,6 +14,7 @@ package lineage
 
 import (
 	"crypto/sha256"
+	"encoding/binary"
 	"encoding/hex"
 	"slices"
 )
@@ -39,7 +40,8 @@ func (id ID) String() string {
 
 // Info is what a broker tells clients about its lineage.
 type Info struct {
-	ID ID
+	Cluster [16]byte
+	ID      ID
 	// Retired has the lineages that promotions replaced with this one, the
 	// newest first. Unused places are zero.
 	Retired [2]ID
@@ -47,8 +49,12 @@ type Info struct {
 
 // Of returns the Info of a data directory.
 func Of(cluster, origin [16]byte, draw [8]byte) Info {
+	// The lineage with which a cluster was founded is named after the cluster.
+	if origin == [16]byte{} && draw == [8]byte{} {
+		return Info{Cluster: cluster, ID: ID(cluster[:])}
+	}
 	sum := sha256.Sum256(slices.Concat(cluster[:], origin[:], draw[:]))
-	info := Info{ID: ID(sum[:])}
+	info := Info{Cluster: cluster, ID: ID(sum[:])}
 	if string(origin[:len(promotedMark)]) == promotedMark {
 		ids := origin[len(promotedMark):]
 		info.Retired = [2]ID{ID(ids), ID(ids[IDSize:])}
@@ -60,4 +66,29 @@ func Of(cluster, origin [16]byte, draw [8]byte) Info {
 // The new lineage also needs a random draw that is not zero.
 func (i Info) SuccessorOrigin() [16]byte {
 	return [16]byte(slices.Concat([]byte(promotedMark), i.ID[:], i.Retired[0][:]))
+}
+
+// HasRetired reports whether a promotion has replaced other with this lineage.
+func (i Info) HasRetired(other ID) bool { return other != ID{} && slices.Contains(i.Retired[:], other) }
+
+// RetiredNames returns the retired IDs as text, or nil.
+func (i Info) RetiredNames() (names []string) {
+	for _, id := range i.Retired {
+		if id != (ID{}) {
+			names = append(names, id.String())
+		}
+	}
+	return names
+}
+
+// Salt returns a number for the cursors and tokens that are valid only in this
+// lineage. It is 0 for a cluster's first lineage, whose cursors thus stay as
+// earlier releases made them.
+func (i Info) Salt() uint32 {
+	return binary.BigEndian.Uint32(i.ID[:]) ^ binary.BigEndian.Uint32(i.Cluster[:])
+}
+
+// TextRejected explains why a client does not use a broker with that lineage.
+func TextRejected(id string) string {
+	return "this broker has the lineage " + id + ", which a promotion has retired: stop the broker, or restart the client if the promotion was abandoned"
 }

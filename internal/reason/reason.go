@@ -29,6 +29,13 @@ const (
 	QuestionClosed = "question_closed"  // the question of this signal has its answer, or has timed out
 )
 
+// The reasons for which a client must use another node.
+const (
+	NotMember      = "not_member"      // the node was removed, or has not joined
+	CutOff         = "cut_off"         // the standby reaches no voter
+	RetiredLineage = "retired_lineage" // the client rejects the node's lineage
+)
+
 // The reasons for which one publish may lack room while others are stored.
 const (
 	DelayedRoom    = "delayed_room"     // max_delayed
@@ -57,6 +64,10 @@ var phrases = []struct {
 	{FormatVersion, wire.CodeMalformedPayload, "a workflow has an unknown action"}, // from an older leader
 	{Starting, wire.CodeMetadataReadOnly, "starting"},
 	{OtherLeader, wire.CodeStaleLeaderEpoch, "leader="},
+	{NotMember, wire.CodeStaleLeaderEpoch, "not a member of the cluster"},
+	{NotMember, wire.CodeBackpressure, "not a member of the cluster"}, // in place of CONNECT's OK
+	{CutOff, wire.CodeStaleLeaderEpoch, "cannot reach any voter"},
+	{RetiredLineage, wire.CodeStaleLeaderEpoch, "a promotion has retired"},
 	{AnswerTooLarge, wire.CodeBackpressure, "the answer is larger"},
 	{DelayedKeyRoom, wire.CodeQuotaExceeded, "delay_holds_key"}, // its message has the next phrase too
 	{DelayedRoom, wire.CodeQuotaExceeded, "max_delayed is reached"},

@@ -210,7 +210,10 @@ func brokerFor(r *http.Request, b Broker) Broker {
 	if scopeOf(r.Context()) == nil {
 		return b
 	}
-	return Broker{NodeID: b.NodeID, Level: b.Level, Serving: b.Serving, Role: b.Role, LeaderEpoch: b.LeaderEpoch}
+	return Broker{
+		NodeID: b.NodeID, Level: b.Level, Serving: b.Serving, Role: b.Role, LeaderEpoch: b.LeaderEpoch,
+		Lineage: b.Lineage, RetiredLineages: b.RetiredLineages,
+	}
 }
 
 // whoami answers from the rules alone, so it does

@@ -18,6 +18,7 @@ func brokerBody(b *inspect.BrokerInfo) Broker {
 	body := Broker{
 		NodeID: b.NodeID, UptimeS: int64(b.Uptime) / int64(time.Second), Connections: b.Connections, Version: b.Version,
 		Serving: b.Serving && !b.Stopping, LeaderEpoch: b.LeaderEpoch, LastOp: Uint64(b.LastOp), FreeBytes: b.FreeBytes, LowSpace: b.LowSpace,
+		Lineage: b.Lineage.ID.String(), RetiredLineages: b.Lineage.RetiredNames(),
 	}
 	body.Damaged = damageBodies(b.Damaged)
 	for _, use := range b.Limits {

@@ -15,8 +15,10 @@ import (
 	"github.com/mortarmq/mortarmq/clock/osclock"
 	"github.com/mortarmq/mortarmq/disk"
 	"github.com/mortarmq/mortarmq/internal/calendar"
+	"github.com/mortarmq/mortarmq/internal/lineage"
 	"github.com/mortarmq/mortarmq/internal/membership"
 	"github.com/mortarmq/mortarmq/internal/relay"
+	"github.com/mortarmq/mortarmq/internal/standing"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/net/pipe"
 	"github.com/mortarmq/mortarmq/net/tcp"
@@ -90,6 +92,7 @@ type Driver struct {
 	peers    *tcp.Listener // nil for a single node
 	relay    *relay.Relay  // likewise
 	node     core
+	standing *standing.Board
 	queries  queryInbox
 	calls    calls
 	token    loopToken
@@ -108,6 +111,7 @@ type core interface {
 	Ready() bool
 	Routes() node.Routes
 	Linked() []membership.Node
+	Standing() (lineage.Info, membership.Detachment)
 }
 
 // Open takes the port and then the data directory, which it makes if it is
@@ -115,7 +119,7 @@ type core interface {
 // the node serves wait until it does. Errors are written for the operator: they
 // name what is in the way.
 func Open(o Options) (*Driver, error) {
-	d := &Driver{log: o.Log, clock: osclock.New(), token: newLoopToken(), opened: time.Now(), serving: make(chan struct{})}
+	d := &Driver{log: o.Log, clock: osclock.New(), token: newLoopToken(), opened: time.Now(), serving: make(chan struct{}), standing: standing.NewBoard()}
 	d.net = tcp.New(tcp.Options{
 		Divert: d.newRelay(&o),
 		Wake:   d.token.notify, Arrived: d.runFromReader, StrangerBytes: unauthBytesMax, AcceptedMax: o.AcceptedMax, PeersAcceptedMax: peer.AcceptedMax,

@@ -179,6 +179,7 @@ func (l *loop) turn() {
 	for _, a := range l.out.Audits {
 		l.logAudit(a)
 	}
+	l.standing.Update(l.node.Standing())
 	l.updateRoutes() // before a client or an operator hears of a new leader
 	if len(l.out.Net) > 0 {
 		l.net.Submit(l.out.Net)

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/internal/relay"
+	"github.com/mortarmq/mortarmq/internal/standing"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/net/tcp"
 )
@@ -38,6 +39,9 @@ func (d *Driver) newRelay(o *Options) func(net.Plane, []byte) tcp.Diversion {
 
 // Relay returns the relay for the admin port, or nil for a single node.
 func (d *Driver) Relay() *relay.Relay { return d.relay }
+
+// Standing returns the node's lineage and detachment for the HTTP port.
+func (d *Driver) Standing() *standing.Board { return d.standing }
 
 // updateRoutes tells the relay what a turn has changed.
 func (l *loop) updateRoutes() {

@@ -2,6 +2,7 @@ package inspect
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/lineage"
 	"github.com/mortarmq/mortarmq/internal/membership"
 	"github.com/mortarmq/mortarmq/node/internal/limits"
 )
@@ -42,6 +43,8 @@ type BrokerInfo struct {
 	// Members are all nodes of the membership, and Revision is its revision.
 	Members  []membership.Status
 	Revision uint64
+	// Lineage is zero while it is unknown.
+	Lineage lineage.Info
 }
 
 // QuorumState says whether a majority is there to commit changes.

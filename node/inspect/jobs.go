@@ -7,6 +7,7 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/joboption"
+	"github.com/mortarmq/mortarmq/internal/lineage"
 	"github.com/mortarmq/mortarmq/node/access"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/internal/activity"
@@ -147,6 +148,9 @@ type jobSessions interface {
 	WorkerOf(op.GroupID, op.PartitionID, op.Sequence) string
 	Activity() *activity.Board
 }
+
+// lineageSource is a Source that knows the lineage of its data.
+type lineageSource interface{ Lineage() lineage.Info }
 
 // JobGroup is the shared group of a query about jobs.
 type JobGroup struct {
@@ -540,6 +544,9 @@ func (i *Inspector) answerTyped(q *Query, w *Wait, a *Answer) bool {
 	s := question.State{View: i.view, Now: i.source.LogTime(), Group: g.GroupView, Tag: g.Tag}
 	s.Activity, s.Instant = i.sessions.(jobSessions).Activity(), i.source.Now().Mono
 	s.Reserve = func(bytes int) bool { return a.reserve(q, bytes) }
+	if node, ok := i.source.(lineageSource); ok {
+		s.LineageSalt = node.Lineage().Salt()
+	}
 	s.TooLarge = a.refuseTooLarge
 	s.Refuse, s.Resumed = a.Refuse, w.part != nil
 	s.Wall, s.TagOf = i.source.Now().Wall, i.sessions.(jobSessions).JobTag

@@ -1,6 +1,10 @@
 package peer
 
-import "fmt"
+import (
+	"fmt"
+
+	"github.com/mortarmq/mortarmq/internal/lineage"
+)
 
 // Lineage tells apart histories that have one cluster id. It is the lineage of
 // the superblock (formats.md).
@@ -30,9 +34,17 @@ func (p *Plane) SetLineage(lineage Lineage) {
 
 // explainLineage says what to do about a node whose lineage does not fit.
 func (p *Plane) explainLineage(other Lineage) string {
-	const ranAlone = "the directory of %s has run alone, and has another history than the cluster: " +
-		"stop %[1]s, move its directory away, and start it with an empty one (runbook RB-1)"
+	// The node that all others refuse may be the one that serves production.
+	const advice = "find out which side your clients use before you empty a directory (docs/reference/health.md, Two histories)"
+	const ranAlone = "the directory of %s has run alone, and has another history than the cluster: " + advice
+	const retired = "it has another history than this node, and a promotion has retired the lineage of %s, %s: " +
+		"stop all nodes with that lineage, and keep the promoted one, which has %s (runbook RB-19)"
+	ours, theirs := lineage.Of(p.cluster, p.lineage.Origin, p.lineage.Draw), lineage.Of(p.cluster, other.Origin, other.Draw)
 	switch own := p.lineage; {
+	case theirs.HasRetired(ours.ID):
+		return fmt.Sprintf(retired, "this node", ours.ID, theirs.ID)
+	case ours.HasRetired(theirs.ID):
+		return fmt.Sprintf(retired, "that node", theirs.ID, ours.ID)
 	case own.growing() && other.growing():
 		return "the two directories are not the same copy of a single node's: " +
 			"stop all three nodes, copy the newest directory to the other two, and start them with --grow-to-cluster"
@@ -41,6 +53,6 @@ func (p *Plane) explainLineage(other Lineage) string {
 	case other.growing():
 		return fmt.Sprintf(ranAlone, "that node")
 	}
-	return "it has another history than this node, of an earlier or later --grow-to-cluster, restore or forced shrink: " +
-		"stop the node whose directory does not belong here, move that away, and start it with an empty one (runbook RB-1)"
+	return fmt.Sprintf("it has another history than this node (lineage %s, not %s), from a --grow-to-cluster, restore, drill or forced shrink: ",
+		theirs.ID, ours.ID) + advice
 }

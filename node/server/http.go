@@ -60,6 +60,7 @@ func (s *Server) serveHTTP(l *stdnet.TCPListener, c *config.Config, o *Options, 
 		BytesMax: max(gateway.BytesMax*budgetPercent(o.Limits.MemoryBytes)/100, gateway.BytesMin), Log: o.Log,
 		Hold: o.HTTPHold, Timeout: o.HTTPTimeout, SQSStoreUnenforced: c.HTTP.SQSStoreUnenforced, MaxWaits: ao.MaxWaits,
 		MaxEventStreams: c.HTTP.MaxEventStreams, MaxStreamReaders: readers, ReaderConnections: readerConnections, SigningKey: s.signingKey,
+		Standing: s.Standing(),
 	})
 }
 

@@ -7,6 +7,8 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/internal/container"
+	"github.com/mortarmq/mortarmq/internal/lineage"
+	"github.com/mortarmq/mortarmq/internal/membership"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node/access"
 	"github.com/mortarmq/mortarmq/node/format"
@@ -197,6 +199,10 @@ func (s *Sessions) connect(c *clientConn, f wire.Frame) {
 		c.TurnAway("this node has not joined a cluster yet: try another node")
 		return
 	}
+	if s.standing.Detachment() == membership.NotMember && m.ClientFlags&wire.FlagConnectServerInfo != 0 {
+		c.TurnAway(membership.NotMember.Error())
+		return
+	}
 	if !s.conns.users.mayConnect(login) {
 		c.TurnAway(textUserConnections)
 		return
@@ -286,6 +292,11 @@ func (c *clientConn) appendConnected(b []byte) []byte {
 		}
 		if cs.cfg.Calls {
 			m.Info.Features |= wire.FeatureCalls
+		}
+		if own := cs.standing.Lineage(); own.ID != (lineage.ID{}) {
+			m.Info.Features |= wire.FeatureLineage
+			m.Info.Lineage = own.ID
+			m.Info.Retired[0], m.Info.Retired[1] = own.Retired[0], own.Retired[1]
 		}
 	}
 	return m.AppendOK(b)

@@ -17,10 +17,11 @@ import (
 //  2. Ops are proposed only while this node leads. Broker.Propose may still
 //     refuse one.
 type env struct {
-	cfg    Config
-	view   machine.View
-	broker Broker
-	reads  readIndex
+	cfg      Config
+	view     machine.View
+	broker   Broker
+	reads    readIndex
+	standing standing
 
 	now        clock.Instant
 	wall       clock.WallMillis

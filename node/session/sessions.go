@@ -50,7 +50,7 @@ func New(cfg Config, m *machine.Machine, b Broker) *Sessions {
 	if err := cfg.Validate(); err != nil {
 		panic(err)
 	}
-	s := &Sessions{env: env{cfg: cfg.withDefaults(), view: m.View(), broker: b, reads: readIndexOf(b), work: m.Work()}}
+	s := &Sessions{env: env{cfg: cfg.withDefaults(), view: m.View(), broker: b, reads: readIndexOf(b), standing: standingOf(b), work: m.Work()}}
 	s.checkAccess = unexported.Grant(s.check)
 	e := &s.env
 	s.conns = connections{env: e, pool: conn.NewPool(s.cfg.connLimits(), s.work), byID: map[net.ConnID]*clientConn{}}

@@ -25,6 +25,10 @@ type Broker struct {
 	// A single node has neither of these.
 	Role  string `json:"role,omitempty"`
 	Peers []Peer `json:"peers,omitempty"`
+	// Lineage names the history of the node's data, once that is known.
+	// RetiredLineages are those that promotions have replaced with it.
+	Lineage         string   `json:"lineage,omitempty"`
+	RetiredLineages []string `json:"retired_lineages,omitempty"`
 }
 
 // Leader is the body of /v1/leader. LeaderID is 0 while the leader is unknown.

@@ -62,8 +62,9 @@ type Request struct {
 	Action string
 	Status int
 
-	body       []byte // if ReadUnverified has read it
-	unverified bool   // reserved also counts in Limits.unverified
+	interrupt  context.Context // see InterruptAfter
+	body       []byte          // if ReadUnverified has read it
+	unverified bool            // reserved also counts in Limits.unverified
 	reserved   int64
 	decoded    int              // bytes that ReserveDecoded was told of
 	buffers    [2]*bytes.Buffer // of the body and of the answer
@@ -77,6 +78,25 @@ func (r *Request) buffer(i int) *bytes.Buffer {
 	}
 	r.buffers[i].Reset()
 	return r.buffers[i]
+}
+
+// InterruptAfter ends the request's context, with the same cause, if another
+// context ends before release is called. The caller still gets a response.
+func (r *Request) InterruptAfter(other context.Context) (release func()) {
+	original := r.Request
+	ctx, cancel := context.WithCancelCause(r.Context())
+	stop := context.AfterFunc(other, func() { cancel(context.Cause(other)) })
+	r.Request, r.interrupt = r.WithContext(ctx), other
+	return func() {
+		stop()
+		cancel(nil)
+		r.Request = original
+	}
+}
+
+// isInterrupted reports whether InterruptAfter is why the context has ended.
+func (r *Request) isInterrupted() bool {
+	return r.interrupt != nil && errors.Is(context.Cause(r.Context()), context.Cause(r.interrupt))
 }
 
 // End gives the request's memory back.
@@ -322,7 +342,7 @@ func (r *Request) Deliver(kind ContentType, body any) bool {
 
 // DeliverBytes is Deliver for an answer that is encoded.
 func (r *Request) DeliverBytes(kind ContentType, data []byte) bool {
-	if r.Context().Err() != nil {
+	if r.Context().Err() != nil && !r.isInterrupted() {
 		return false
 	}
 	r.W.Header()["Content-Length"] = []string{strconv.Itoa(len(data))}

@@ -8,6 +8,8 @@ import (
 	"strings"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/membership"
+	"github.com/mortarmq/mortarmq/internal/reason"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -54,7 +56,12 @@ func FailureOf(err error) *Failure {
 		return f
 	}
 	f := &Failure{Unknown: errors.Is(err, client.ErrOutcomeUnknown)}
-	if e, ok := errors.AsType[*client.Error](err); ok && e.Code != wire.CodeOK {
+	if d, ok := errors.AsType[membership.Detachment](err); ok {
+		f.Status = http.StatusServiceUnavailable
+		f.Code = wire.CodeStaleLeaderEpoch
+		f.Message = d.Error()
+		f.Reason = reason.Of(f.Code, f.Message)
+	} else if e, ok := errors.AsType[*client.Error](err); ok && e.Code != wire.CodeOK {
 		info, _ := e.Code.Info()
 		f.Status = statusOf(e.Code)
 		f.Code = e.Code

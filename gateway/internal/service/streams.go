@@ -2,9 +2,12 @@ package service
 
 import (
 	"context"
+	"errors"
 	"sync"
+	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/unexported"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
@@ -99,8 +102,32 @@ func (c Caller) readStream(ctx context.Context, at StreamPosition) (page api.Str
 			}
 			defer func() { <-slots.taken }()
 		}
+		ctx, stop := c.whileConnected(ctx, cl)
+		defer stop()
 		page, err = cl.ReadStream(ctx, at.Topic, at.Job, at.Cursor, at.Wait)
 		return err
 	})
 	return page, err
+}
+
+var errNoLeader = errors.New("this node cannot reach a leader")
+
+// whileConnected returns a context that ends when cl has no connection at two
+// checks in a row. A read that waits has no timeout, and its reader gets
+// keepalives. So the reader would never leave a node that is cut off.
+func (s *Service) whileConnected(ctx context.Context, cl *client.Client) (_ context.Context, stop func()) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	// Most reads end before the first check, and need no goroutine.
+	watch := time.AfterFunc(s.options.Timeout, func() {
+		for ctx.Err() == nil {
+			wasConnected := unexported.Of(cl).IsConnected()
+			if Sleep(ctx, s.options.Timeout) && !wasConnected && !unexported.Of(cl).IsConnected() {
+				cancel(errNoLeader)
+			}
+		}
+	})
+	return ctx, func() {
+		watch.Stop()
+		cancel(nil)
+	}
 }

@@ -87,6 +87,8 @@ type Cluster interface {
 	ChangeMembership(q *Request, a *inspect.Answer) bool
 	// NotServing returns the error for a request that needs a serving leader.
 	NotServing() (wire.Code, string)
+	// Detachment says whether clients should use another node.
+	Detachment() membership.Detachment
 	// Describe fills in the fields of info about the other nodes and the
 	// quorum.
 	Describe(info *inspect.BrokerInfo)

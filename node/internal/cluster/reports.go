@@ -19,8 +19,8 @@ const electionTimeout = 10 * clock.Second
 var reportedCodes = [...]wire.Code{wire.CodeCatchupRequired, wire.CodeLogGap, wire.CodeUncleanElectionRejected, wire.CodeElectionTimeout}
 
 // reports logs and counts the error codes that describe nodes and are never
-// sent to clients (cluster.md, "Codes for operators"). Nothing else depends on
-// it.
+// sent to clients (cluster.md, "Codes for operators"). Only Detachment depends
+// on it.
 type reports struct {
 	counts [len(reportedCodes)]uint64
 	logs   [len(reportedCodes)]host.Throttle

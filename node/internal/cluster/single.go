@@ -58,6 +58,7 @@ func (*single) FinishGrowing(*store.Event) bool         { return false }
 func (*single) Roster() *quorum.Roster                  { return nil }
 func (*single) Linked() []membership.Node               { return nil }
 func (*single) OnEvent(*net.Event) bool                 { return false }
+func (*single) Detachment() membership.Detachment       { return membership.Attached }
 func (*single) Tick()                                   {}
 func (*single) SendMessages()                           {}
 func (*single) EndTurn(out []net.Request) []net.Request { return out }

@@ -183,6 +183,8 @@ const textLeaderChanges = "the next leader epoch is starting: try again in a mom
 func (c *replicated) NotServing() (wire.Code, string) {
 	leader, known := c.leaderIndex()
 	switch {
+	case !known && c.Detachment() != membership.Attached:
+		return wire.CodeStaleLeaderEpoch, c.Detachment().Error()
 	case c.node.Phase() < host.Following:
 		return wire.CodeMetadataReadOnly, c.node.Sessions().ReadOnlyText()
 	case c.node.Replica().Leads():
@@ -192,6 +194,18 @@ func (c *replicated) NotServing() (wire.Code, string) {
 	}
 	p := c.peer(leader)
 	return wire.CodeStaleLeaderEpoch, fmt.Sprintf("this node does not lead: ask the admin port of node %d; for clients, leader=%s", p.ID, p.ClientAddr)
+}
+
+func (c *replicated) Detachment() membership.Detachment {
+	switch m := &c.members; {
+	case m.voters.Has(c.self) || !m.current.IsRecorded():
+		return membership.Attached
+	case !m.all.Has(c.self):
+		return membership.NotMember
+	case c.up&m.voters == 0 && c.reports.election == wire.CodeElectionTimeout:
+		return membership.CutOff
+	}
+	return membership.Attached
 }
 
 func (c *replicated) Routes() (r Routes) {

@@ -35,6 +35,8 @@ type State struct {
 	Group machine.GroupView
 	Tag   wire.JobTag // of the group's topic
 
+	LineageSalt uint32 // see lineage.Info.Salt
+
 	Activity *activity.Board
 	Instant  clock.Instant // Now, on the clock of Activity
 

@@ -39,7 +39,8 @@ func (q StreamPage) Answer(s *State) []byte {
 		rec, isWhole = s.ReadRecord(part, seq)
 		return rec, isWhole
 	}
-	page := streampage.Read(nil, &streampage.Source{View: s.View, Now: s.Now, Wall: uint64(s.Wall), Tag: s.Tag, Record: read}, job, q.After)
+	src := streampage.Source{View: s.View, Now: s.Now, Wall: uint64(s.Wall), Tag: s.Tag, LineageSalt: s.LineageSalt, Record: read}
+	page := streampage.Read(nil, &src, job, q.After)
 	// A page that lacks a record is made anew when that is loaded, so only the
 	// last one is counted.
 	if (isWhole || s.IsOverdue()) && !s.Reserve(len(page.JSON)) {

@@ -6,7 +6,6 @@ import (
 
 	"github.com/mortarmq/mortarmq/node/internal/streams"
 	"github.com/mortarmq/mortarmq/node/op"
-	"github.com/mortarmq/mortarmq/wire"
 )
 
 // TextCursor refuses what ParseCursor cannot read.
@@ -35,11 +34,19 @@ type toldBudget struct {
 
 const cursorFields = 6
 
+// The low streamBits of a tag name the stream, and the others the lineage.
+const streamBits = 35
+
 // tagOf tells a stream from one with other chunks at the same positions, which
-// a job has after a restore, or after a reset of its group.
-func tagOf(queue wire.JobTag, birth op.DeliveryID) uint64 {
-	const goldenRatio, tagBits = 0x9E3779B97F4A7C15, 35
-	return (uint64(queue) ^ uint64(birth)) * goldenRatio >> (64 - tagBits)
+// a job has after a restore, a promotion, or a reset of its group.
+func tagOf(src *Source, birth op.DeliveryID) uint64 {
+	const goldenRatio = 0x9E3779B97F4A7C15
+	stream := (uint64(src.Tag) ^ uint64(birth)) * goldenRatio >> (64 - streamBits)
+	return uint64(src.LineageSalt)<<streamBits | stream
+}
+
+func (c *Cursor) hasLineageOf(src *Source) bool {
+	return c.tag>>streamBits == tagOf(src, 0)>>streamBits
 }
 
 func (c *Cursor) isAtStart() bool { return c.position == 0 && c.chunks == 0 }

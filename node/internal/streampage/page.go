@@ -41,6 +41,8 @@ type Source struct {
 	Now  op.LogMillis
 	Wall uint64      // Now in Unix ms
 	Tag  wire.JobTag // that the queue has today
+	// LineageSalt is that of lineage.Info.
+	LineageSalt uint32
 	// Record returns a record of the job's topic, if it is at hand.
 	Record func(op.PartitionID, op.Sequence) (format.Record, bool)
 }
@@ -162,15 +164,15 @@ func (b *builder) findJob(job op.Origin) machine.JobView {
 }
 
 func (b *builder) hasToldEnd() bool {
-	isSameStream := b.stream.Birth == 0 || b.cursor.tag == tagOf(b.src.Tag, b.stream.Birth)
-	return isSameStream && b.cursor.endedJob >= b.Current.Sequence
+	isSameStream := b.stream.Birth == 0 || b.cursor.tag == tagOf(b.src, b.stream.Birth)
+	return isSameStream && b.cursor.hasLineageOf(b.src) && b.cursor.endedJob >= b.Current.Sequence
 }
 
 // begin moves the cursor into the part of the stream that is kept.
 func (b *builder) begin(hasEnded bool) {
 	c, s := &b.cursor, &b.stream
-	tag, mayHaveChunks := tagOf(b.src.Tag, s.Birth), !c.isAtStart()
-	isEarly := c.isAtStart() && c.tag == tagOf(b.src.Tag, 0) // it came before the first chunk
+	tag, mayHaveChunks := tagOf(b.src, s.Birth), !c.isAtStart()
+	isEarly := c.isAtStart() && c.tag == tagOf(b.src, 0) // it came before the first chunk
 	isForeign := c.tag != tag && !isEarly || c.position > s.Last || c.position == s.Last && c.chunks > 0
 
 	// Nobody knows which of such a reader's chunks are void, so it starts over.

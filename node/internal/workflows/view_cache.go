@@ -49,6 +49,8 @@ func (c CacheToken) Has(index int) bool {
 type CacheScope struct {
 	Tag   wire.JobTag
 	Epoch op.Epoch
+	// LineageSalt is needed because two lineages can have the same epochs.
+	LineageSalt uint32
 }
 
 // CheckCache returns the token for a workflow's steps as they are now, and
@@ -82,7 +84,7 @@ func (t *tables) CheckCache(job op.Origin, scope CacheScope, cached CacheToken) 
 
 	// A reader also keeps the open calls, and is never told to delete one. So
 	// whatever removes a call must change the digest.
-	var common uint64
+	common := mix(0, uint64(scope.LineageSalt))
 	for _, n := range [...]uint64{uint64(scope.Tag), uint64(scope.Epoch), uint64(w.id.lane), uint64(w.id.seq), uint64(r.count), uint64(r.arguments), forgotten} {
 		common = mix(common, n)
 	}

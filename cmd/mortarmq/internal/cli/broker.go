@@ -15,12 +15,16 @@ func brokerStatus(ctx context.Context, c *call, a *admin.Client) error {
 	if err != nil {
 		return err
 	}
+	var lineage any = emptyCell{}
+	if b.Lineage != "" {
+		lineage = b.Lineage
+	}
 	t := c.table()
 	if b.Version == "" { // the other values are withheld too, and not 0
-		t.row(b.NodeID, emptyCell{}, emptyCell{}, emptyCell{})
+		t.row(b.NodeID, emptyCell{}, emptyCell{}, emptyCell{}, lineage)
 		c.notef(`the broker shows its state only to a monitor and to an operator of ">"`)
 	} else {
-		t.row(b.NodeID, b.UptimeS, b.Connections, b.Version)
+		t.row(b.NodeID, b.UptimeS, b.Connections, b.Version, lineage)
 	}
 	if *c.values.(*bool) {
 		t = c.peerTable(b.Peers)
@@ -30,6 +34,9 @@ func brokerStatus(ctx context.Context, c *call, a *admin.Client) error {
 	}
 	if b.Reason != "" {
 		c.sayf("%s: %s", b.Level, b.Reason)
+	}
+	for _, retired := range b.RetiredLineages {
+		c.sayf("a promotion has retired the lineage %s", retired)
 	}
 	for _, w := range b.Warnings {
 		c.sayf("warning: %s", w)

@@ -222,7 +222,7 @@ func commands() []command {
 				"It permits new nodes to join, waits until they have caught up, and changes one node at a time.\n" +
 				"Run it again after an interruption."},
 		{name: "broker status", summary: "show the broker's state", run: withAdmin(brokerStatus), flags: brokerStatusFlags,
-			columns: columnList("node_id uptime_s connections version"),
+			columns: columnList("node_id uptime_s connections version lineage"),
 			details: "With --peers: " + strings.Join(peerColumns, ", ") + "."},
 		{name: "pub", args: "TOPIC", summary: "publish each line of standard input", run: pub, flags: pubFlags,
 			columns: columnList("sent acknowledged deduplicated failed seconds"),

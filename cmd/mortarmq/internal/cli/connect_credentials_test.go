@@ -67,7 +67,7 @@ func TestTLSAndUsers(t *testing.T) {
 		{"dlq redrive t", exitRefused, "NOT_PERMITTED"},
 		{"topics list --tls-server-name other", exitNoBroker, "valid for mq"},
 		{"topics list --tls-ca-file=", exitNoBroker, "check --tls-ca-file"},
-		{"broker status", exitOK, "1\t-\t-\t-\n"},
+		{"broker status", exitOK, "1\t-\t-\t-\t"},
 		{"broker status --peers", exitOK, "only to a monitor"},
 		{"topics list --tls-key-file=", exitUsage, "set both"},
 	} {

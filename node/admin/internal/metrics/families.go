@@ -28,6 +28,8 @@ func counter(name, help string, labels ...string) *family {
 // start.
 var (
 	buildInfo   = gauge("build_info", "Always 1. The labels are the version of the broker and of the Go release that built it.", "version", "goversion")
+	lineageInfo = gauge("lineage_info", "Always 1. The labels name the history of this node's data.", "cluster_id", "lineage")
+	retiredInfo = gauge("lineage_retired_info", "Always 1, for each lineage that a promotion has replaced with this node's.", "cluster_id", "lineage")
 	uptime      = gauge("broker_uptime_seconds", "Seconds since the broker started.")
 	connections = gauge("connections", "Open client connections.")
 	leaderEpoch = gauge("leader_epoch", "Current leader epoch.")

@@ -8,6 +8,7 @@
 package metrics
 
 import (
+	"encoding/hex"
 	"math"
 	"net/http"
 	"runtime"
@@ -85,6 +86,13 @@ func (c Scrape) Collect(ch chan<- prometheus.Metric) {
 func (c Scrape) node(e emitter) {
 	b, s := &c.Stats.Broker, &c.Stats.Sessions
 	e.put(buildInfo, 1, b.Version, runtime.Version())
+	if id := b.Lineage.ID.String(); id != "" {
+		cluster := hex.EncodeToString(b.Lineage.Cluster[:])
+		e.put(lineageInfo, 1, cluster, id)
+		for _, retired := range b.Lineage.RetiredNames() {
+			e.put(retiredInfo, 1, cluster, retired)
+		}
+	}
 	e.put(uptime, seconds(b.Uptime))
 	e.put(connections, float64(b.Connections))
 	e.put(leaderEpoch, float64(b.LeaderEpoch))

@@ -12,6 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/common/expfmt"
 
+	"github.com/mortarmq/mortarmq/internal/lineage"
 	"github.com/mortarmq/mortarmq/internal/membership"
 	"github.com/mortarmq/mortarmq/internal/relay"
 	"github.com/mortarmq/mortarmq/node/inspect"
@@ -37,6 +38,8 @@ func TestMetricsDocs(t *testing.T) {
 		},
 		Rejected: []inspect.CodeCount{{}}, LatencyCount: 1, Journal: inspect.JournalStats{CheckpointOp: 1},
 		Broker: inspect.BrokerInfo{
+			Lineage: lineage.Info{ID: lineage.ID{2}, Retired: [2]lineage.ID{{1}}},
+
 			Limits: []limits.Use{{}}, Reports: []inspect.CodeCount{{}}, Peers: []inspect.PeerInfo{{Met: true, HasProgress: true}},
 			Members: []membership.Status{{Node: membership.Node{Role: membership.Standby}}}, Role: inspect.RoleLeader,
 		},

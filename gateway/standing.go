@@ -1,0 +1,55 @@
+package gateway
+
+import (
+	"context"
+	"net/http"
+	"strings"
+
+	"github.com/mortarmq/mortarmq/gateway/internal/httpio"
+	"github.com/mortarmq/mortarmq/gateway/internal/service"
+	"github.com/mortarmq/mortarmq/internal/lineage"
+	"github.com/mortarmq/mortarmq/internal/reason"
+	"github.com/mortarmq/mortarmq/wire"
+	wireapi "github.com/mortarmq/mortarmq/wire/api"
+)
+
+// checkStanding adds the node's lineage to the response. It returns a failure
+// if the caller must use another node. Otherwise the request's context ends if
+// the node is detached before release is called.
+func (s *Server) checkStanding(r *httpio.Request) (release func(), f *service.Failure) {
+	node := s.options.Standing.Load()
+	if node.Header != nil {
+		r.W.Header()[wireapi.LineageHeader] = node.Header
+	}
+	f = checkLineage(node.Lineage, r.Header[wireapi.RejectLineagesHeader])
+	if f == nil && node.Attached.Err() != nil {
+		f = service.FailureOf(context.Cause(node.Attached))
+	}
+	if f != nil {
+		// Behind a load balancer or a shared name, only a new connection can
+		// reach another node.
+		r.W.Header().Set("Connection", "close")
+		return nil, f
+	}
+	return r.InterruptAfter(node.Attached), nil
+}
+
+// checkLineage refuses a request that rejects this node's lineage. The node
+// remembers nothing of that, so a caller affects only its own request.
+func checkLineage(own string, rejected []string) *service.Failure {
+	if rejected == nil {
+		return nil
+	}
+	// If the request were held, a retired lineage might execute it later.
+	if own == "" {
+		const text = "the broker is starting, and does not know its lineage yet: try again"
+		return &service.Failure{Status: http.StatusServiceUnavailable, Code: wire.CodeMetadataReadOnly, Reason: reason.Starting, Message: text}
+	}
+	for id := range strings.SplitSeq(strings.Join(rejected, ","), ",") {
+		if strings.TrimSpace(id) == own {
+			text := lineage.TextRejected(own)
+			return &service.Failure{Status: http.StatusServiceUnavailable, Code: wire.CodeStaleLeaderEpoch, Reason: reason.RetiredLineage, Message: text}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,72 @@
+// Package standing tells the HTTP port its node's lineage, and whether the node
+// can lead clients to a leader. Every request needs both, so they are published
+// after a turn and read without one.
+package standing
+
+import (
+	"context"
+	"strings"
+	"sync/atomic"
+
+	"github.com/mortarmq/mortarmq/internal/lineage"
+	"github.com/mortarmq/mortarmq/internal/membership"
+)
+
+// Snapshot is the standing of a node after a turn. It is never modified.
+type Snapshot struct {
+	// Lineage is empty until the node has read or initialized its directory.
+	Lineage string
+	// Header is the value of api.LineageHeader, or nil without a Lineage.
+	Header []string
+	// Attached ends when the node is detached. Its cause is then a
+	// membership.Detachment.
+	Attached context.Context
+}
+
+// Board has the current Snapshot. Any goroutine may call Load, and one at a
+// time may call Update.
+type Board struct {
+	current atomic.Pointer[Snapshot]
+
+	lineage    lineage.ID
+	detachment membership.Detachment
+	detach     context.CancelCauseFunc
+}
+
+// NewBoard returns the Board of a node that is starting.
+func NewBoard() *Board {
+	attached, detach := context.WithCancelCause(context.Background())
+	b := &Board{detach: detach}
+	b.current.Store(&Snapshot{Attached: attached})
+	return b
+}
+
+// Load returns the current Snapshot.
+func (b *Board) Load() *Snapshot { return b.current.Load() }
+
+// Update publishes a new Snapshot if anything has changed.
+func (b *Board) Update(info lineage.Info, d membership.Detachment) {
+	if info.ID == b.lineage && d == b.detachment {
+		return
+	}
+	next := Snapshot{Lineage: info.ID.String(), Header: headerOf(info), Attached: b.Load().Attached}
+	if b.detachment != membership.Attached { // a context ends only once
+		next.Attached, b.detach = context.WithCancelCause(context.Background())
+	}
+	if d != membership.Attached {
+		b.detach(d)
+	}
+	b.lineage, b.detachment = info.ID, d
+	b.current.Store(&next)
+}
+
+func headerOf(info lineage.Info) []string {
+	value := info.ID.String()
+	if value == "" {
+		return nil
+	}
+	if retired := info.RetiredNames(); retired != nil {
+		value += "; retired=" + strings.Join(retired, ",")
+	}
+	return []string{value}
+}

@@ -1,0 +1,25 @@
+package session
+
+import (
+	"github.com/mortarmq/mortarmq/internal/lineage"
+	"github.com/mortarmq/mortarmq/internal/membership"
+)
+
+// standing is the part of a Broker that knows the node's place in its cluster.
+type standing interface {
+	Lineage() lineage.Info
+	Detachment() membership.Detachment
+}
+
+// unknownStanding is for a Broker without that part.
+type unknownStanding struct{}
+
+func (unknownStanding) Lineage() lineage.Info             { return lineage.Info{} }
+func (unknownStanding) Detachment() membership.Detachment { return membership.Attached }
+
+func standingOf(b Broker) standing {
+	if s, ok := b.(standing); ok {
+		return s
+	}
+	return unknownStanding{}
+}
