@@ -22,6 +22,8 @@ class Proxy(ThreadingHTTPServer):
         self.abandoned: list[str] = []  # given up during their delay
         self.foreign: dict[str, tuple[int, bytes]] = {}  # given in place of the broker
         self.location = ""  # is a header of each answer
+        self.lineage = ""  # likewise
+        self.rejected: dict[str, str | None] = {}  # the lineages that each action last rejected
         self.cut = b""  # is removed from the broker's answers
         self.unknown = b""  # a request with this word is refused, as by an older broker
         self.bodies: list[bytes] = []  # of the requests
@@ -40,6 +42,7 @@ class Relay(BaseHTTPRequestHandler):
         self.server.seen.append(action)
         body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
         self.server.bodies.append(body)
+        self.server.rejected[action] = self.headers["Mortarmq-Reject-Lineages"]
         if foreign := self.server.foreign.get(action):
             self.answer(*foreign)
             return
@@ -70,6 +73,8 @@ class Relay(BaseHTTPRequestHandler):
             self.send_header("Content-Type", "text/event-stream")
         if self.server.location:
             self.send_header("Location", self.server.location)
+        if self.server.lineage:
+            self.send_header("Mortarmq-Lineage", self.server.lineage)
         self.end_headers()
         self.wfile.write(body)
 

@@ -129,6 +129,8 @@ class App:
         if check_replay and "strict" not in rules:
             raise ValueError("check_replay needs strict=True")
         self.name = name
+        if options.get("reject_retired") is None:
+            options["reject_retired"] = "reject_retired" in rules
         self.client = Client(url, **options)
         self._registry = self._registry_class(self)
         self._registry.connection.strictness = Strictness(rules=rules)

@@ -21,6 +21,7 @@ Rule: TypeAlias = Literal[
     "reject_mistakes",
     "record_starts",
     "refund_estimate",
+    "reject_retired",
 ]
 Rules: TypeAlias = frozenset[Rule]
 
@@ -30,7 +31,7 @@ _EDITIONS: dict[str, tuple[Rule, ...]] = {
         *("strict", "check_replay", "timeout_per_step", "follow_retries", "inherit_key"),
         *("history_steps", "replace_keeps_due", "discard_interrupted", "stable_values"),
         *("compare_calls", "keep_races", "end_handler", "reject_mistakes", "record_starts"),
-        "refund_estimate",
+        *("refund_estimate", "reject_retired"),
     ),
 }
 _NAMES: tuple[Rule, ...] = get_args(Rule)

@@ -80,6 +80,7 @@ async function serve({ registry, setup }: Loaded): Promise<void> {
     process.on("message", ({ mortarmq: order }: Envelope<Order>) => {
       if (order?.kind === "jobs") {
         const { queue, deliveries } = order;
+        registry.transport.lineages.retire(deliveries.at(-1)?.retiredLineages);
         if (!queues.has(queue)) {
           queues.set(queue, {
             runner: registry.runner(new Log(registry.logger ?? console, queue)),

@@ -8,6 +8,11 @@ export interface Delivery extends WireContent {
   time: string;
   lease_ms: number;
   max_attempts: number;
+  /**
+   * Leases adds the lineages that it rejects. The handler's thread or process has a client of its
+   * own, which may never have met the promoted node.
+   */
+  retiredLineages?: string;
   /** A broker of 0.4.0 does not send it. */
   failures?: number;
   suspect?: boolean;

@@ -23,6 +23,7 @@ const editions = {
     "rejectMistakes",
     "recordStarts",
     "refundEstimate",
+    "rejectRetired",
   ],
 } as const;
 

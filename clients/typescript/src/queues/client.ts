@@ -13,6 +13,7 @@ export const clientOptions = {
   serverName: 1,
   timeout: 1,
   fastTransport: 1,
+  rejectRetired: 1,
 } as const;
 
 /** Lets an App share the connections of its client. */

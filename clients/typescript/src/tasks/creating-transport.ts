@@ -17,6 +17,10 @@ export class CreatingTransport extends Transport {
     return this.#inner.options;
   }
 
+  override get lineages(): Transport["lineages"] {
+    return this.#inner.lineages;
+  }
+
   override get currentUrl(): string {
     return this.#inner.currentUrl;
   }

@@ -10,7 +10,7 @@ import {
   type RuleOptions,
 } from "../common/edition.js";
 import { invalid, InvalidError, withCallersStack } from "../common/errors.js";
-import { logLevels, type Log, type Logger, type LogLevel } from "../common/log.js";
+import { Log, logLevels, type Logger, type LogLevel } from "../common/log.js";
 import { checkFlag, refuseUnknown } from "../common/options.js";
 import { encodeMessage, jobOptions, parseJSON, retryOptions, toJSON } from "../common/payload.js";
 import { isPromise, type Schema } from "../common/schema.js";
@@ -227,7 +227,10 @@ export class Registry {
     this.logger = logger;
     this.#strictness = new Strictness("app", strict ?? rules.has("strict"), () => this.logger);
     this.#strictness.awaitsQuestions = rules.has("compareCalls");
-    this.#options = options;
+    this.#options = {
+      ...options,
+      rejectRetired: options.rejectRetired ?? rules.has("rejectRetired"),
+    };
   }
 
   /** It is made late, because a program may load its variables after its tasks. */
@@ -235,6 +238,7 @@ export class Registry {
     if (!this.#client) {
       this.#client = new Client(this.#options);
       this.transport.strictness = this.#strictness;
+      this.transport.warn = (message) => new Log(this.logger ?? console, "client").warn(message);
       this.transport.isDeclared = (queue) => this.#queues.has(queue);
       createAsDeclared(this.transport, () => this.queues.values());
     }

@@ -2,9 +2,15 @@ import type { OnReadOpts, Socket } from "node:net";
 import { performance } from "node:perf_hooks";
 import { HTTPParser } from "http-parser-js";
 
+/** Those headers of a response that the transport reads. */
+export interface ResponseHeaders {
+  location?: string;
+  lineage?: string;
+}
+
 /** Gets the one outcome of a request. */
 export interface Listener {
-  onAnswer(status: number, text: string, location: string | undefined): void;
+  onAnswer(status: number, text: string, headers: ResponseHeaders): void;
   onError(error: Error): void;
 }
 
@@ -45,7 +51,7 @@ export class Connection implements Exchange {
   readonly #parser = new HTTPParser(HTTPParser.RESPONSE);
   #listener: Listener | undefined;
   #status = 0;
-  #location: string | undefined;
+  #headers: ResponseHeaders = {};
   #body: Buffer[] = [];
   #isComplete = false;
   #keepMillis = 0;
@@ -56,7 +62,10 @@ export class Connection implements Exchange {
     this.#parser[HTTPParser.kOnHeadersComplete] = ({ statusCode, shouldKeepAlive, headers }) => {
       if (this.#isComplete) throw new Error("there are two answers to one request");
       this.#status = statusCode;
-      this.#location = statusCode >= 300 ? headerOf(headers, "location") : undefined;
+      this.#headers = {
+        location: statusCode >= 300 ? headerOf(headers, "location") : undefined,
+        lineage: headerOf(headers, "mortarmq-lineage"),
+      };
       this.#keepMillis = shouldKeepAlive ? keepMillis(headers) : 0;
     };
     this.#parser[HTTPParser.kOnBody] = (part, _, length) => {
@@ -123,7 +132,7 @@ export class Connection implements Exchange {
     } else {
       this.close();
     }
-    this.#takeListener()?.onAnswer(this.#status, text, this.#location);
+    this.#takeListener()?.onAnswer(this.#status, text, this.#headers);
   }
 
   #takeListener(): Listener | undefined {

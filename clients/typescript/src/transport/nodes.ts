@@ -32,6 +32,11 @@ export interface ClientOptions {
    * replaced `http.request`, or the runtime is not Node.
    */
   fastTransport?: boolean;
+  /**
+   * Whether to skip the brokers that a promoted standby has replaced. Default: false, unless an
+   * app's edition turns it on.
+   */
+  rejectRetired?: boolean;
 }
 
 export interface Node {

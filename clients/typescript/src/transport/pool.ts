@@ -123,11 +123,10 @@ export class Pool {
       response.on("error", listener.onError);
       response.on("data", (chunk: Buffer) => chunks.push(chunk));
       response.on("end", () =>
-        listener.onAnswer(
-          response.statusCode!,
-          Buffer.concat(chunks).toString(),
-          response.headers.location,
-        ),
+        listener.onAnswer(response.statusCode!, Buffer.concat(chunks).toString(), {
+          location: response.headers.location,
+          lineage: response.headers["mortarmq-lineage"]?.toString(),
+        }),
       );
     });
     request.end(body);

@@ -17,9 +17,11 @@ import {
   type WireError,
 } from "../common/errors.js";
 import { printable } from "../common/log.js";
+import { warnOnce } from "../common/options.js";
 import { parseJSON } from "../common/payload.js";
 import { command, redirects } from "../common/shared.js";
 import { Strictness } from "../common/strictness.js";
+import { Lineages } from "./lineages.js";
 import { Nodes, type ClientOptions, type Node } from "./nodes.js";
 import type { Request } from "./pool.js";
 
@@ -77,12 +79,21 @@ export class Transport {
   isDeclared: (queue: string) => boolean = () => false;
   /** For the signals that are sent without a task. An app sets its own. */
   strictness = new Strictness("client");
+  /** Reports a change of the lineage, or a node that is skipped. An app or a worker sets its own. */
+  warn: (message: string) => void = warnOnce;
+  readonly #rejectsRetired: boolean;
+  #lineages: Lineages;
   readonly #followsRedirects: boolean;
   #redirect: string | undefined;
   #target: Nodes;
 
   constructor(options: ClientOptions, env: Record<string, string | undefined> = process.env) {
-    const { timeout = "60s" } = options;
+    const { timeout = "60s", rejectRetired = false } = options;
+    if (typeof rejectRetired !== "boolean") {
+      throw invalid(`rejectRetired must be true or false, not ${JSON.stringify(rejectRetired)}`);
+    }
+    this.#rejectsRetired = rejectRetired;
+    this.#lineages = this.#newLineages();
     this.timeoutMillis = millis("timeout", timeout, 1);
     this.#followsRedirects = options.url === undefined;
     this.#target = new Nodes(options, env);
@@ -94,13 +105,26 @@ export class Transport {
       // The credentials of a real deployment are not for a test's broker.
       const { fastTransport } = this.#target.options;
       this.#target = new Nodes({ url: this.#redirect, fastTransport }, {});
+      this.#lineages = this.#newLineages();
     }
     return this.#target;
   }
 
+  #newLineages(): Lineages {
+    return new Lineages(this.#rejectsRetired, (message) => this.warn(message));
+  }
+
+  get lineages(): Lineages {
+    return this.#lineages;
+  }
+
   /** What another thread needs to reach the same brokers, without variables. */
   get options(): ClientOptions {
-    return { ...this.#nodes.options, timeout: this.timeoutMillis };
+    return {
+      ...this.#nodes.options,
+      timeout: this.timeoutMillis,
+      rejectRetired: this.#rejectsRetired,
+    };
   }
 
   /** Retries on all nodes until one serves the call, or the timeout ends. */
@@ -141,6 +165,7 @@ export class Transport {
         // One node's bad certificate is no reason to give up the others.
         const oneBadNode = error.code === "TLS" && untrusted.add(node).size < nodes.all.length;
         if (error instanceof UnavailableError) {
+          this.#lineages.onRefusal(node.origin, error);
           outcomeUnknown ||= error.outcomeUnknown;
           error.outcomeUnknown = outcomeUnknown;
           if (isRedirect(error.status) || (error.status > 0 && !isForeign(error))) refusal = error;
@@ -180,7 +205,11 @@ export class Transport {
   /** Makes one try to read an event stream, at the node that has last served. */
   follow(path: string, signal: AbortSignal): AsyncIterable<Uint8Array> {
     const { current, token } = this.#nodes;
-    const headers = { ...(token && { authorization: `Bearer ${token}` }) };
+    const { rejected } = this.#lineages;
+    const headers = {
+      ...(token && { authorization: `Bearer ${token}` }),
+      ...(rejected && { "mortarmq-reject-lineages": rejected }),
+    };
     return current.pool.follow({ method: "GET", path: current.prefix + path, headers }, signal);
   }
 
@@ -249,6 +278,8 @@ export class Transport {
     };
     Object.assign(headers, call.headers);
     if (token) headers.authorization = `Bearer ${token}`;
+    const lineages = this.#lineages;
+    if (lineages.rejected) headers["mortarmq-reject-lineages"] = lineages.rejected;
     if (call.idempotencyKey) headers["idempotency-key"] = call.idempotencyKey;
     // The publisher waits for room itself.
     if (path.endsWith("/batch")) headers["mortarmq-quota"] = "refuse";
@@ -262,7 +293,7 @@ export class Transport {
       const exchange = pool.send(
         { method, path: prefix + path, headers, body },
         {
-          onAnswer(status, text, location) {
+          onAnswer(status, text, { location, lineage }) {
             end();
             const answer =
               location && isRedirect(status)
@@ -270,6 +301,7 @@ export class Transport {
                 : parseAnswer(origin, status, text, call);
             if (answer instanceof MortarMQError) reject(answer);
             else resolve(answer);
+            lineages.onResponse(origin, status, lineage);
           },
           onError(cause) {
             end();

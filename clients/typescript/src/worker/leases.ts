@@ -25,6 +25,8 @@ import { UntakenSignals } from "./untaken.js";
 
 export interface LeaseOptions {
   client: ClientOptions;
+  /** The lineages that the worker's client rejects already. */
+  retiredLineages: string;
   queue: string;
   path: string;
   queueSpec: object;
@@ -201,6 +203,8 @@ export class Leases implements Neighbour {
     this.#send = port.postMessage.bind(port);
     this.#transport = new Transport(options.client, {});
     this.#transport.queueSpec = () => options.queueSpec;
+    this.#transport.lineages.retire(options.retiredLineages);
+    this.#transport.warn = (message) => this.#send({ kind: "warning", message });
     this.#turn = turn;
     this.#untaken = new UntakenSignals(this.#transport, options.path, (message) =>
       this.#send({ kind: "warning", message }),
@@ -475,6 +479,8 @@ export class Leases implements Neighbour {
   }
 
   #start(deliveries: Delivery[]): void {
+    const { rejected } = this.#transport.lineages;
+    if (rejected) for (const delivery of deliveries) delivery.retiredLineages = rejected;
     if (this.#ahead) this.#ahead.add(deliveries);
     else this.#send({ kind: "jobs", deliveries });
   }

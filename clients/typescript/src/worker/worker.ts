@@ -82,6 +82,7 @@ export class Worker {
    */
   readonly closed: Promise<void>;
   readonly #executor: Executor;
+  readonly #transport: Transport;
   readonly #owner: Owner;
   readonly #log: Log;
   readonly #graceMillis: number;
@@ -109,6 +110,7 @@ export class Worker {
     const { concurrency, workAhead, leaseMillis, graceMillis } = workerLimits(options);
     this.#log = new Log(logger, queue);
     checkOptions("work", options, workerOptions, (message) => this.#log.warn(message));
+    this.#transport = transport;
     this.#graceMillis = graceMillis;
     this.#executor = executor(this.#log);
     this.#owner = {
@@ -128,6 +130,7 @@ export class Worker {
     const port = host.open(
       {
         client: transport.options,
+        retiredLineages: transport.lineages.rejected,
         queue,
         path,
         queueSpec: transport.queueSpec(path),
@@ -192,6 +195,7 @@ export class Worker {
 
   #onNotice(notice: Notice): void {
     if (notice.kind === "jobs") {
+      this.#transport.lineages.retire(notice.deliveries.at(-1)?.retiredLineages);
       const attempts = notice.deliveries.map((delivery) => ({
         delivery,
         owner: this.#owner,

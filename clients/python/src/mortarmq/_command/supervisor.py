@@ -27,6 +27,7 @@ from typing import Any
 from .._loop import log, note, post_log, spawn
 from .._queues.held import CancelReason, HeldJob
 from .._sentry import tell_sentry
+from .._transport.lineages import Lineages
 from .._worker.outcomes import RELEASE, Nack, Outcome, log_failure, timed_out, timeout_requests
 from .._worker.slots import Slots
 from .child import STOP_TICKS, TICK_SECONDS
@@ -179,6 +180,8 @@ class Supervisor:
         self.starts = 0
         #: With --reload, the files that children have loaded, and their times when they did.
         self.loaded: dict[str, int] = {}
+        #: What the client that receives the jobs knows.
+        self.lineages: Lineages | None = None
         self._last_version: str | None = None
 
     def open(self) -> None:
@@ -207,6 +210,9 @@ class Supervisor:
         return rooms
 
     def start(self, job: HeldJob) -> None:
+        # A child has a client of its own, which may never have met the promoted node.
+        if self.lineages and self.lineages.rejected:
+            job.item["retired_lineages"] = self.lineages.rejected
         best, most, is_misnamed = None, 0, False
         for child in self._children:
             if not child.alone and (room := child.room()) > most:

@@ -59,11 +59,13 @@ class _SupervisedWorker(Worker):
             args.reload,
         )
         self._args = args
+        self._lineages = app.connection.backend().lineages
         self._supervisor_class = supervisor
         self.reached_goal = False
 
     def _make_runner(self, home: Post, slots: Slots) -> Supervisor:
         self._supervisor = self._supervisor_class(self._plan, slots)
+        self._supervisor.lineages = self._lineages
         return self._supervisor
 
     def _why_not_ready(self) -> str:

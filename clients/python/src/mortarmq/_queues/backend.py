@@ -8,6 +8,7 @@ from typing import Any, Protocol, TypeVar
 from .._info import JobInfo
 from .._loop import Reply
 from .._transport.events import EventSource
+from .._transport.lineages import Lineages
 from .._values import JSON
 
 T = TypeVar("T")
@@ -22,6 +23,8 @@ class Backend(Protocol):
     is_fake: bool
     #: The addresses of its nodes. A fake has none.
     urls: Sequence[str] = ()
+    #: What it knows of their lineages. A fake has none.
+    lineages: Lineages | None = None
 
     def publish(self, queue: str, line: JSON, handle: Callable[[JSON], T]) -> T:
         """Store a job, and return what `handle` makes of the answer. It blocks."""

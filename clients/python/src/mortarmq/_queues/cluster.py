@@ -47,6 +47,7 @@ class Cluster(Backend):
         self._http = Http(url, options)
         self.timeout = self._http.timeout
         self.fast_transport = self._http.fast_transport
+        self.lineages = self._http.lineages
         self.urls = self._http._urls  # noqa: SLF001
         self._publishers: PerProcess[dict[str, Publisher]] = PerProcess(dict)
         self._saves: PerProcess[dict[tuple[str, str], Saves]] = PerProcess(dict)

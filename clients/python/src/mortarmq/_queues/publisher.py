@@ -65,12 +65,14 @@ class _Publish(Line):
         self.polled = time.monotonic()
 
 
-def _stored(tried: Try | None) -> JSON | None:
+def _stored(tried: Try | None, http: Http) -> JSON | None:
     """Return the item of an answer which says that a lone job is stored."""
-    if not tried or isinstance(tried.outcome, Exception) or tried.outcome[0] >= 300:
+    if not tried or isinstance(tried.outcome, Exception) or tried.outcome.status >= 300:
+        return None
+    if tried.outcome.lineage != http.lineages.last_header:  # the I/O loop must see that
         return None
     try:
-        [item] = json.loads(tried.outcome[1].decode())["items"]
+        [item] = json.loads(tried.outcome.body.decode())["items"]
     except (ValueError, KeyError, TypeError):
         return None
     return item if isinstance(item, dict) and "error" not in item else None
@@ -132,7 +134,7 @@ class Publisher:
 
     def _on_readable(self, publish: _Publish, flight: Flight, future: asyncio.Future[Any]) -> None:
         tried = flight.look()
-        if item := _stored(tried):
+        if item := _stored(tried, self._http):
             self._end_direct(publish)
             if not future.done():
                 future.set_result(publish.handle(item))
@@ -153,7 +155,7 @@ class Publisher:
             else:
                 publish.with_caller, publish.polled, self._direct = True, publish.began, publish
                 tried = self._http.post_directly(self._path, publish.line, publish.note_poll)
-                if item := _stored(tried):
+                if item := _stored(tried, self._http):
                     return handle(item)
                 io_loop().call_soon_threadsafe(self._take_over, publish, tried)
             is_queued = True

@@ -11,7 +11,7 @@ import asyncio
 from aiohttp.connector import Connection
 
 from .connector import Route
-from .exchange import FRESH_SECONDS, Broken, Exchange
+from .exchange import FRESH_SECONDS, Broken, Exchange, Response
 
 
 class Channel(asyncio.Protocol):
@@ -35,8 +35,8 @@ class Channel(asyncio.Protocol):
         self._silence = self._deadline = self._expires = 0.0
         self._timer: asyncio.TimerHandle | None = None
 
-    async def request(self, data: bytes, silence: float, total: float) -> tuple[int, bytes]:
-        """Send what `exchange.begin` has made, and return the answer's status and body.
+    async def request(self, data: bytes, silence: float, total: float) -> Response:
+        """Send what `exchange.begin` has made, and return the response.
 
         It gives up after `silence` seconds without a byte, or `total` seconds in all.
         """

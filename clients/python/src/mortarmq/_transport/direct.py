@@ -20,7 +20,7 @@ from yarl import URL
 from .._host import forks_unsafely, is_green
 from .._loop import SIGNAL_CHECK_SECONDS
 from .connector import Connector, Route
-from .exchange import FRESH_SECONDS, Broken, Exchange
+from .exchange import FRESH_SECONDS, Broken, Exchange, Response
 from .secret import SecretBytes
 
 T = TypeVar("T")
@@ -133,8 +133,8 @@ class Direct:
             self._unsent = SecretBytes(self._unsent[sent:])
             self._awaited = select.POLLOUT if self._unsent else select.POLLIN
 
-    def advance(self) -> tuple[int, bytes] | None:
-        """Go on without waiting. Return the answer's status and body once it is complete."""
+    def advance(self) -> Response | None:
+        """Go on without waiting. Return the response once it is complete."""
         assert self._socket
         if self._unsent:
             self._write()
@@ -150,7 +150,7 @@ class Direct:
             self._url, self._used = self._busy_url, time.monotonic()
         return answer
 
-    def wait_for_answer(self, deadline: float) -> tuple[int, bytes]:
+    def wait_for_answer(self, deadline: float) -> Response:
         while True:
             self._wait(self._awaited, deadline)
             if answer := self.advance():

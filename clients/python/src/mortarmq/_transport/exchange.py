@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from typing import NamedTuple
 
 import httptools
 from aiohttp.http import SERVER_SOFTWARE
@@ -16,6 +17,12 @@ FRESH_SECONDS = 15
 
 class Broken(Exception):
     """The connection has failed, or has been silent for too long."""
+
+
+class Response(NamedTuple):
+    status: int
+    body: bytes
+    lineage: str | None  # the header Mortarmq-Lineage
 
 
 class Exchange:
@@ -71,7 +78,7 @@ class Exchange:
                 return self._fields[name].decode(errors="replace")
         return None
 
-    def take_answer(self) -> tuple[int, bytes]:
+    def take_answer(self) -> Response:
         body = b"".join(self._body)
         self._body.clear()
-        return self.status, body
+        return Response(self.status, body, self.header(b"mortarmq-lineage"))

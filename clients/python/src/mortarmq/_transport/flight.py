@@ -9,7 +9,7 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from .direct import Direct
-from .exchange import Broken
+from .exchange import Broken, Response
 
 
 class Try(NamedTuple):
@@ -17,7 +17,7 @@ class Try(NamedTuple):
 
     address: int  # the index of the URL
     token: str | None
-    outcome: tuple[int, bytes] | Broken
+    outcome: Response | Broken
 
 
 def can_watch_sockets(loop: asyncio.AbstractEventLoop) -> bool:
@@ -81,7 +81,7 @@ class Flight:
         finally:
             self._lock.release()
 
-    def _read(self) -> tuple[int, bytes] | Broken | None:
+    def _read(self) -> Response | Broken | None:
         try:
             if answer := self._direct.advance():
                 return answer

@@ -33,9 +33,10 @@ from .connector import Connector
 from .dev import dev_url, warn_of_ignored
 from .direct import Direct
 from .events import NETWORK_ERRORS, EventSource
-from .exchange import Broken
+from .exchange import Broken, Response
 from .files import load_tls, read_token
 from .flight import Flight, Try
+from .lineages import Lineages
 from .secret import Secret, drop_frames
 
 T = TypeVar("T")
@@ -97,6 +98,8 @@ class ClientOptions(TypedDict, total=False):
     """How long a call is retried. The default is 60 seconds."""
     fast_transport: bool | None
     """Whether requests may bypass aiohttp. By default they do, unless that is instrumented."""
+    reject_retired: bool | None
+    """Whether to skip the brokers that a promoted standby has replaced. An edition turns it on."""
 
 
 def hide_token(options: ClientOptions) -> None:
@@ -269,7 +272,7 @@ class _Pool:
         headers: dict[str, str],
         body: bytes,
         limits: _Limits,
-    ) -> tuple[int, bytes]:
+    ) -> Response:
         """Make one try on a channel."""
         began, idle = time.monotonic(), self.channels[url]
         while idle and (route := idle[-1].route) and route.turn != self.connector.turn:
@@ -278,11 +281,11 @@ class _Pool:
         self.connector.route, self.connector.used = channel.route, began
         data = channel.exchange.begin(method, path, headers, body)
         left = began + limits.total - time.monotonic()
-        status, text = await channel.request(data, limits.silence or math.inf, left)
+        response = await channel.request(data, limits.silence or math.inf, left)
         self.has_cookies |= bool(channel.exchange.header(b"set-cookie"))
-        if 300 <= status < 400 and (location := channel.exchange.header(b"location")):
-            raise _redirect_error(url, status, location)
-        return status, text
+        if 300 <= response.status < 400 and (location := channel.exchange.header(b"location")):
+            raise _redirect_error(url, response.status, location)
+        return response
 
     def server_name(self, url: str) -> str | None:
         return self._server_name if url.startswith("https") else None
@@ -333,6 +336,10 @@ class Http:
         self.fast_transport = options.get("fast_transport")
         if not isinstance(self.fast_transport, bool | None):
             raise TypeError(f"fast_transport is True, False or None, not {self.fast_transport!r}")
+        reject_retired = options.get("reject_retired")
+        if not isinstance(reject_retired, bool | None):
+            raise TypeError(f"reject_retired is True, False or None, not {reject_retired!r}")
+        self.lineages = Lineages(bool(reject_retired))
 
         self._token, self._token_file = options.get("token"), None
         if not self._token and not options.get("token_file"):
@@ -351,6 +358,7 @@ class Http:
         self._urls = [_parse_url(text.strip(), scheme) for text in urls]
         if any(URL(each).password for each in self._urls):  # only aiohttp makes a header of it
             self.fast_transport = False
+        self._shown_urls = [_SECRETS_OF_URL.sub("", each) for each in self._urls]
         self._current = 0
         self._tls: ssl.SSLContext | bool = True
         if ca_file or cert_file:
@@ -488,7 +496,9 @@ class Http:
                     url = self._urls[index]
                     if isinstance(outcome, Broken):
                         raise _no_answer(url, outcome)
-                    status, text = outcome or await self._try(method, url, path, data, own, limits)
+                    response = outcome or await self._try(method, url, path, data, own, limits)
+                    status, text, lineage = response
+                    self.lineages.on_response(self._shown_urls[index], status, lineage)
                     answer = _read_answer(url, status, text, items, self._served, may_be_empty)
                     self._note_served(url)
                     return answer
@@ -503,6 +513,7 @@ class Http:
                         untrusted.add(index)
                         if len(untrusted) == len(self._urls) and not self._served:
                             raise AuthError(error.message) from error.__cause__
+                    self.lineages.on_refusal(self._shown_urls[index], error)
                     unknown |= error.outcome_unknown
                     failures += 1
                     self._move_on(index, turn)
@@ -534,7 +545,7 @@ class Http:
     @property
     def current_url(self) -> str:
         """It has no password, so it may be shown."""
-        return _SECRETS_OF_URL.sub("", self._urls[self._current])
+        return self._shown_urls[self._current]
 
     async def follow(self, path: str, cursor: str) -> EventSource | None:
         """Make one try to open a stream, at the address that last worked."""
@@ -572,6 +583,8 @@ class Http:
         headers = {"Content-Type": "application/json"}
         if self._token:
             headers["Authorization"] = Secret("Bearer " + self._token)
+        if rejected := self.lineages.rejected:
+            headers["Mortarmq-Reject-Lineages"] = rejected
         if path.endswith("/batch"):
             headers["Mortarmq-Quota"] = "refuse"  # the publisher waits for room itself
         # The broker holds a publish for 15 s. Ask it to say why before this call gives up,
@@ -589,7 +602,7 @@ class Http:
         data: bytes | None,
         headers: dict[str, str],
         limits: _Limits,
-    ) -> tuple[int, bytes]:
+    ) -> Response:
         headers = self._headers(path, limits.total) | headers
         try:
             pool = self._open()
@@ -608,7 +621,8 @@ class Http:
                 pool.has_cookies |= "Set-Cookie" in response.headers
                 if 300 <= response.status < 400 and "Location" in response.headers:
                     raise _redirect_error(url, response.status, response.headers["Location"])
-                return response.status, await response.read()
+                lineage = response.headers.get("Mortarmq-Lineage")
+                return Response(response.status, await response.read(), lineage)
         except aiohttp.ClientConnectorCertificateError as error:
             drop_frames(error)
             advice = "see ca_file and server_name"

@@ -153,6 +153,8 @@ class LocalRunner:
 
     def start(self, job: HeldJob) -> None:
         job.backend, job.abandon = self._backend, self._abandon
+        if "retired_lineages" in job.item and self._backend.lineages:
+            self._backend.lineages.retire(job.item["retired_lineages"])
         try:
             handler, is_async, timeout = self._route(job)
         except Exception as error:
