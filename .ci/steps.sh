@@ -212,6 +212,8 @@ step_nightly_services() {
   .ci/sqs-suites
   .ci/outbox nightly
   .ci/s3 nightly
+  from_apt chromium
+  .ci/sso
 }
 
 step_nightly_models() {

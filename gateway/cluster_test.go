@@ -15,10 +15,12 @@ import (
 	"github.com/mortarmq/mortarmq/node/server"
 )
 
+const clusterSecret = "a secret of some length"
+
 // startCluster starts three nodes. Their client_addr lead nowhere: the HTTP
 // port must not need them.
 func startCluster(t *testing.T, o server.Options, more map[string]string) []*node {
-	secret := writeFile(t, "a secret of some length")
+	secret := writeFile(t, clusterSecret)
 	var addrs, peers []string
 	for i := range 3 {
 		addrs = append(addrs, testkit.FreeAddr(t))

@@ -18,6 +18,7 @@ import (
 	"github.com/mortarmq/mortarmq/gateway/internal/rest"
 	"github.com/mortarmq/mortarmq/gateway/internal/service"
 	"github.com/mortarmq/mortarmq/gateway/internal/sqs"
+	"github.com/mortarmq/mortarmq/internal/authn"
 	"github.com/mortarmq/mortarmq/internal/rarelog"
 	"github.com/mortarmq/mortarmq/internal/signing"
 	"github.com/mortarmq/mortarmq/internal/standing"
@@ -57,6 +58,8 @@ type Options struct {
 	// Users, if set, returns the users in force. Then a request that lacks its
 	// right is refused before its body is read.
 	Users func() *access.Users
+	// Auth, if set, checks the tokens of Users, and replaces Accepts.
+	Auth *authn.Authenticator
 	// TLS, if set, returns the TLS of a new connection.
 	TLS func() *tls.Config
 	// Host is the host in listen_http.
@@ -225,12 +228,15 @@ func (s *Server) serve(w http.ResponseWriter, in *http.Request) {
 		s.serveSigned(r)
 		return
 	}
-	token, ok := s.admit(r, a)
+	id, ok := s.admit(r, a)
 	if !ok {
 		boundBody(r)
 		return
 	}
-	r.Caller = service.Caller{Service: s.service, Token: token, User: s.userOf(token), Addr: in.RemoteAddr}
+	r.Caller = service.Caller{Service: s.service, Token: id.Token, Identity: id, Addr: in.RemoteAddr}
+	if id.Login != nil {
+		r.Caller.User, r.Caller.Subject = id.Login.User, id.Login.Subject
+	}
 	release, f := s.checkStanding(r)
 	if f != nil {
 		r.SkipBody()

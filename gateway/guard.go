@@ -9,6 +9,7 @@ import (
 	"github.com/mortarmq/mortarmq/gateway/internal/httpio"
 	"github.com/mortarmq/mortarmq/gateway/internal/service"
 	"github.com/mortarmq/mortarmq/gateway/internal/sqs"
+	"github.com/mortarmq/mortarmq/internal/authn"
 	"github.com/mortarmq/mortarmq/internal/rebinding"
 	"github.com/mortarmq/mortarmq/node/access"
 	"github.com/mortarmq/mortarmq/wire"
@@ -20,14 +21,14 @@ const authFailPause = wire.AuthFailDelayMillis * time.Millisecond
 
 var sameOrigin = http.NewCrossOriginProtection()
 
-// admit returns the token with which a request is served, or else answers it.
-func (s *Server) admit(r *httpio.Request, a api) (token string, ok bool) {
+// admit returns the caller of a request, or else answers it.
+func (s *Server) admit(r *httpio.Request, a api) (id authn.Identity, ok bool) {
 	if f := s.checkBrowser(r); f != nil {
 		a.Refuse(r, f)
-		return "", false
+		return id, false
 	}
 	if answerPreflight(r) {
-		return "", false
+		return id, false
 	}
 	return s.authenticate(r, a)
 }
@@ -63,7 +64,7 @@ func (s *Server) checkBrowser(r *httpio.Request) *service.Failure {
 // needs none: a foreign page has no token, and the browser verifies the name.
 func (s *Server) mayBeRebound(r *http.Request) bool {
 	o := &s.options
-	return o.Accepts == nil && o.TLS == nil && rebinding.Guard{Hosts: []string{o.Host}, Origins: o.Origins}.Refuses(r)
+	return !s.needsToken() && o.TLS == nil && rebinding.Guard{Hosts: []string{o.Host}, Origins: o.Origins}.Refuses(r)
 }
 
 // answerPreflight answers the CORS preflight of an allowed origin, and reports
@@ -85,31 +86,53 @@ func answerPreflight(r *httpio.Request) bool {
 	return true
 }
 
-// authenticate returns the token for the broker, or refuses the request.
-// Without tokens that is the same for all callers, so that they share their
-// clients.
-func (s *Server) authenticate(r *httpio.Request, a api) (token string, ok bool) {
-	if s.options.Accepts == nil {
-		return "", true
+func (s *Server) needsToken() bool { return s.options.Auth != nil || s.options.Accepts != nil }
+
+// authenticate returns the caller, or refuses the request. Without tokens all
+// callers are the same, so that they share their clients.
+func (s *Server) authenticate(r *httpio.Request, a api) (id authn.Identity, ok bool) {
+	if !s.needsToken() {
+		return id, true
 	}
 	if key, claimed := s.accessKeyOf(r, a); claimed {
 		if !s.verify(r, key) {
-			return "", false
+			return id, false
 		}
-		return key.Token(), true
+		return s.identityOf(key.Token()), true
 	}
 
-	if token = a.Token(r.Request); s.options.Accepts(token) {
-		return token, true
+	token := a.Token(r.Request)
+	id, err := s.checkToken(r, a, token)
+	if err == nil {
+		return id, true
 	}
-	s.wrongTokens.Log(s.options.Log, "a wrong or missing token was refused", "port", "http", "remote", r.RemoteAddr)
+	line := []any{"port", "http", "remote", r.RemoteAddr}
+	if err != authn.ErrUnknown {
+		line = append(line, "error", err)
+	}
+	s.wrongTokens.Log(s.options.Log, "a wrong or missing token was refused", line...)
 	holdOff(r)
-	f := &service.Failure{Status: http.StatusUnauthorized, Code: wire.CodeAuthFailed, Message: "the token is wrong"}
+	f := service.FailureOf(err)
 	if token == "" {
 		f.Message = "this broker requires a token"
 	}
 	a.Refuse(r, f)
-	return "", false
+	return id, false
+}
+
+func (s *Server) checkToken(r *httpio.Request, a api, token string) (authn.Identity, *authn.Error) {
+	if s.options.Auth == nil {
+		if !s.options.Accepts(token) {
+			return authn.Identity{}, authn.ErrUnknown
+		}
+		return s.identityOf(token), nil
+	}
+	id, err := s.options.Auth.Authenticate(r.Context(), token)
+	// A move task of SQS outlasts its request, and would outlast the JWT.
+	if err == nil && id.Login.Delegated && a == &s.sqs {
+		return authn.Identity{}, &authn.Error{Message: "the SQS API does not accept JWTs"}
+	}
+	return id, err
 }
 
 // verify checks the signature of a request, or refuses it. That waits for the
@@ -149,13 +172,12 @@ func holdOff(r *httpio.Request) {
 	r.W.Header().Set("Connection", "close")
 }
 
-// userOf returns the user of a token, or nil.
-func (s *Server) userOf(token string) *access.User {
-	if s.options.Users == nil {
-		return nil
+// identityOf returns the caller who has a token that was accepted. If the users
+// were reloaded just now, it may have no login, and the broker refuses it.
+func (s *Server) identityOf(token string) authn.Identity {
+	id := authn.Identity{Token: token}
+	if s.options.Users != nil {
+		id.Login = s.options.Users().Find(sha256.Sum256([]byte(token)))
 	}
-	if login := s.options.Users().Find(sha256.Sum256([]byte(token))); login != nil {
-		return login.User
-	}
-	return nil // the users were reloaded just now, and the broker refuses the token
+	return id
 }

@@ -102,8 +102,15 @@ func without(rights ...string) []string {
 }
 
 // Goal: each request succeeds with just its rights, and is refused to a user
-// who has all rights but one of these, or all rights on other topics.
+// who has all rights but one of these, or all rights on other topics. That
+// holds for static tokens and for JWTs.
 func TestRights(t *testing.T) {
+	t.Parallel()
+	t.Run("static", func(t *testing.T) { testRights(t, false) })
+	t.Run("JWT", func(t *testing.T) { testRights(t, true) })
+}
+
+func testRights(t *testing.T, withJWTs bool) {
 	outsider := user("outsider")
 	users := []object{user("root", allRights...), outsider, user("create publish", "create", "publish"),
 		user("operate publish", "operate", "publish"), user("no consume|operate", without("consume", "operate")...),
@@ -112,7 +119,9 @@ func TestRights(t *testing.T) {
 		outsider[right] = []string{"elsewhere"}
 		users = append(users, user(right, right), user("no "+right, without(right)...))
 	}
-	c := start(t, "users_file="+usersFile(t, users...))
+	issuer := newSignOn(t, users...)
+	c := start(t, "users_file="+issuer.path)
+	c.as(issuer.Sign("root", nil)).get("/v1/topics").ok()
 	root := c.as("root")
 	root.deadLetters(20)
 	job := root.post("q/messages", "x").get("job")
@@ -121,16 +130,20 @@ func TestRights(t *testing.T) {
 	cancel := use{request: "CancelMessageMoveTask", rights: "operate", in: object{"TaskHandle": task.get("TaskHandle")}}
 	for _, u := range append([]use{cancel}, uses(root.post("q/receive?lease=1h", "").get("items.0.receipt"), job)...) {
 		t.Log(u.request, u.rights)
-		u.checkRefused(u.send(c.as("outsider")), 403, "NOT_PERMITTED", "AccessDenied")
+		as := c.as
+		if withJWTs && !u.isSQS() {
+			as = func(name string) caller { return c.as(issuer.Sign(name, nil)) }
+		}
+		u.checkRefused(u.send(as("outsider")), 403, "NOT_PERMITTED", "AccessDenied")
 		for right := range strings.FieldsSeq(u.rights) {
-			u.checkRefused(u.send(c.as("no "+right)), 403, "NOT_PERMITTED", "AccessDenied")
+			u.checkRefused(u.send(as("no "+right)), 403, "NOT_PERMITTED", "AccessDenied")
 		}
 		allowed := strings.Split(u.rights, "|")
 		if u.rights == "" {
 			allowed = allRights
 		}
 		for _, name := range allowed {
-			if a := u.send(c.as(name)).ok(); strings.Contains(a.body, `"error"`) || strings.Contains(a.body, "SenderFault") {
+			if a := u.send(as(name)).ok(); strings.Contains(a.body, `"error"`) || strings.Contains(a.body, "SenderFault") {
 				t.Error(a.body)
 			}
 		}

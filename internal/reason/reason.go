@@ -27,6 +27,8 @@ const (
 	ChildrenFailed = "children_failed"  // a retry needs skip_failed
 	FailureSaved   = "failure_saved"    // a retry needs from_step
 	QuestionClosed = "question_closed"  // the question of this signal has its answer, or has timed out
+	TokenExpired   = "token_expired"    // a renewed token may be accepted
+	JWTRejected    = "jwt_rejected"     // the message says what is wrong with it
 )
 
 // The reasons for which a client must use another node.
@@ -64,6 +66,8 @@ var phrases = []struct {
 	{FormatVersion, wire.CodeMalformedPayload, "a workflow has an unknown action"}, // from an older leader
 	{Starting, wire.CodeMetadataReadOnly, "starting"},
 	{OtherLeader, wire.CodeStaleLeaderEpoch, "leader="},
+	{TokenExpired, wire.CodeAuthFailed, "token expired"},
+	{JWTRejected, wire.CodeAuthFailed, "the JWT"},
 	{NotMember, wire.CodeStaleLeaderEpoch, "not a member of the cluster"},
 	{NotMember, wire.CodeBackpressure, "not a member of the cluster"}, // in place of CONNECT's OK
 	{CutOff, wire.CodeStaleLeaderEpoch, "cannot reach any voter"},

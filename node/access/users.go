@@ -36,6 +36,11 @@ type User struct {
 	Monitor bool
 	Quota   Quota
 	Keys    []Key
+	// Expiries has the Unix time, in seconds, of those Digests that expire.
+	Expiries map[Digest]int64
+	// Delegates maps the id of each rule for JWTs to the digest of the token
+	// with which the HTTP port acts for them. Find accepts both.
+	Delegates map[Digest]Digest
 }
 
 // Quota bounds all connections of a user to one node together. 0 is no bound.
@@ -50,6 +55,11 @@ type Login struct {
 	*User
 	Digest Digest
 	Of     *Users
+	// Delegated marks the login of a rule for JWTs, whose id is in Digest. Only
+	// the HTTP port of a node may present a token for it.
+	Delegated bool
+	// Subject is the claim "sub" of the caller's JWT, or "".
+	Subject string
 }
 
 // Users is one version of all users.
@@ -57,6 +67,7 @@ type Users struct {
 	byDigest map[Digest]*Login
 	byName   map[string]*User
 	byKeyID  map[string]Key
+	expiries map[Digest]int64
 
 	fingerprint uint64
 }
@@ -67,7 +78,7 @@ func New(list []User) (*Users, error) {
 	if len(list) > UsersMax {
 		return nil, fmt.Errorf("there are %d users, %d at most", len(list), UsersMax)
 	}
-	us := &Users{byDigest: map[Digest]*Login{}, byName: map[string]*User{}, byKeyID: map[string]Key{}}
+	us := &Users{byDigest: map[Digest]*Login{}, byName: map[string]*User{}, byKeyID: map[string]Key{}, expiries: map[Digest]int64{}}
 	for i := range list {
 		if err := us.add(&list[i]); err != nil {
 			return nil, fmt.Errorf("user %q: %w", list[i].Name, err)
@@ -102,6 +113,12 @@ func (u *User) fingerprint() uint64 {
 	for _, k := range u.Keys {
 		facts = append(facts, "key "+k.Token())
 	}
+	for d, seconds := range u.Expiries { // order-free: sorted below
+		facts = append(facts, fmt.Sprintf("expiry %x %d", d, seconds))
+	}
+	for id := range u.Delegates { // order-free: sorted below
+		facts = append(facts, fmt.Sprintf("oidc %x", id))
+	}
 	slices.Sort(facts)
 	sum := sha256.Sum256([]byte(strings.Join(slices.Compact(facts), "\n")))
 	return binary.BigEndian.Uint64(sum[:])
@@ -132,6 +149,13 @@ func (us *Users) add(u *User) error {
 		}
 		us.byDigest[d] = &Login{User: u, Digest: d, Of: us}
 	}
+	for d, seconds := range u.Expiries { // order-free: fills a map
+		us.expiries[d] = seconds
+	}
+	for id, token := range u.Delegates { // order-free: fills a map
+		login := &Login{User: u, Digest: id, Of: us, Delegated: true}
+		us.byDigest[id], us.byDigest[token] = login, login
+	}
 	us.byName[u.Name] = u
 	return nil
 }
@@ -142,3 +166,45 @@ func (us *Users) Find(d Digest) *Login { return us.byDigest[d] }
 
 // Has reports whether there is a user of that name.
 func (us *Users) Has(name string) bool { return us.byName[name] != nil }
+
+// ExpiryOf returns the Unix time in seconds at which a token expires, if it
+// does. It also knows the tokens that At has removed.
+func (us *Users) ExpiryOf(d Digest) (seconds int64, ok bool) {
+	seconds, ok = us.expiries[d]
+	return seconds, ok
+}
+
+// FirstExpiries returns, by the name of each user that has expiring tokens, the
+// earliest of their times. That may be in the past.
+func (us *Users) FirstExpiries() map[string]int64 {
+	first := map[string]int64{}
+	for name, u := range us.byName { // order-free: fills a map
+		for _, seconds := range u.Expiries { // order-free: takes the minimum
+			if known, ok := first[name]; !ok || seconds < known {
+				first[name] = seconds
+			}
+		}
+	}
+	return first
+}
+
+// At returns a version of the users without the tokens that have expired at a
+// Unix time. next is when another token expires, or 0. The fingerprint stays,
+// so it does not depend on a node's clock.
+func (us *Users) At(now int64) (_ *Users, next int64) {
+	valid := *us
+	valid.byDigest = make(map[Digest]*Login, len(us.byDigest))
+	for d, old := range us.byDigest { // order-free: fills a map, and takes the minimum
+		seconds, expires := us.expiries[d]
+		if expires && seconds <= now {
+			continue
+		}
+		if expires && (next == 0 || seconds < next) {
+			next = seconds
+		}
+		login := *old
+		login.Of = &valid
+		valid.byDigest[d] = &login
+	}
+	return &valid, next
+}

@@ -7,10 +7,13 @@ import (
 	stdnet "net"
 	"net/http"
 	"net/netip"
+	"net/url"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/authn"
+	"github.com/mortarmq/mortarmq/internal/caller"
 	"github.com/mortarmq/mortarmq/internal/endpoint"
 	"github.com/mortarmq/mortarmq/internal/rebinding"
 	"github.com/mortarmq/mortarmq/node/access"
@@ -103,15 +106,27 @@ func bearer(r *http.Request) (string, bool) {
 
 // refuseToken answers a request without a valid token, after a pause.
 func (h *handler) refuseToken(w http.ResponseWriter, r *http.Request, why string) {
+	h.refuseCaller(w, r, &authn.Error{Message: why + ": send Authorization: Bearer TOKEN, or use mortarmq --token-file"})
+}
+
+// refuseCaller is refuseToken with the whole message. details go to the log.
+func (h *handler) refuseCaller(w http.ResponseWriter, r *http.Request, err *authn.Error, details ...any) {
 	if h.options.Log != nil {
-		h.limits.wrongTokens.Log(h.options.Log, "a wrong or missing token was refused", "port", "admin", "remote", r.RemoteAddr)
+		h.limits.wrongTokens.Log(h.options.Log, "a wrong or missing token was refused", append([]any{"port", "admin", "remote", r.RemoteAddr}, details...)...)
 	}
 	select {
 	case <-time.After(authFailPause):
 	case <-r.Context().Done():
 	}
 	w.Header().Set("WWW-Authenticate", "Bearer")
-	newFailure(wire.CodeAuthFailed, why+": send Authorization: Bearer TOKEN, or use mortarmq --token-file").reply(w)
+	tokenFailure(err).reply(w)
+}
+
+func tokenFailure(err *authn.Error) *failure {
+	if err.Temporary {
+		return newFailure(wire.CodeBackpressure, err.Message)
+	}
+	return newFailure(wire.CodeAuthFailed, err.Message)
 }
 
 // covers reports whether the permit of a route extends to all that a request
@@ -149,12 +164,26 @@ func (h *handler) guard(rt route) http.HandlerFunc {
 			return
 		}
 		user := &access.User{}
-		if login := h.login(r); login != nil {
-			user = login.User
-		} else if !p.Public {
+		id, err := h.authenticate(r)
+		switch {
+		case err == nil:
+			user = id.Login.User
+			r = r.WithContext(context.WithValue(r.Context(), loginKey{}, id.Login))
+		case p.Public:
+		case err == authn.ErrUnknown:
 			h.refuseToken(w, r, "this broker requires the token of a user")
 			return
+		default:
+			h.refuseCaller(w, r, err, "error", err)
+			return
 		}
+		// A change runs to its end, or its caller would not know the outcome.
+		if !p.Change {
+			ctx, stop := id.WhileValid(r.Context())
+			defer stop()
+			r = r.WithContext(ctx)
+		}
+
 		serve := rt.serve
 		switch {
 		case user.OperatesAll(), user.Monitor && p.Monitor && rt.covers(r):
@@ -167,18 +196,34 @@ func (h *handler) guard(rt route) http.HandlerFunc {
 	}
 }
 
-// login returns the caller's login, or nil if it has none or there are no
-// users.
+// authenticate finds the caller of a broker that has users.
+func (h *handler) authenticate(r *http.Request) (authn.Identity, *authn.Error) {
+	if digest, isCall := r.Context().Value(digestKey{}).(access.Digest); isCall {
+		if login := h.options.Users().Find(digest); login != nil {
+			return authn.Identity{Login: login}, nil
+		}
+		return authn.Identity{}, authn.ErrUnknown
+	}
+	token, _ := bearer(r)
+	if caller.IsOverHTTP(r.RemoteAddr) {
+		// The HTTP port has verified the JWT, and watches its expiry.
+		if shared := h.options.Users().Find(sha256.Sum256([]byte(token))); shared != nil && shared.Delegated {
+			login := *shared
+			login.Subject, _ = url.PathUnescape(r.Header.Get(authn.SubjectHeader)) // the port has escaped it
+			return authn.Identity{Login: &login}, nil
+		}
+	}
+	return h.options.Auth.Authenticate(r.Context(), token)
+}
+
+// loginKey finds the caller's access.Login in the context of a request.
+type loginKey struct{}
+
+// login returns the login that guard has found, or nil if the caller has none
+// or there are no users.
 func (h *handler) login(r *http.Request) *access.Login {
-	if h.options.Users == nil {
-		return nil
-	}
-	digest, isCall := r.Context().Value(digestKey{}).(access.Digest)
-	if !isCall {
-		token, _ := bearer(r)
-		digest = sha256.Sum256([]byte(token))
-	}
-	return h.options.Users().Find(digest)
+	login, _ := r.Context().Value(loginKey{}).(*access.Login)
+	return login
 }
 
 // scopeOf returns the scope of a request, or nil.
@@ -224,11 +269,7 @@ func (h *handler) whoami(w http.ResponseWriter, r *http.Request) {
 	switch {
 	case h.options.Users != nil:
 		login := h.login(r)
-		if login == nil { // the users were reloaded behind the guard
-			h.refuseToken(w, r, "this broker requires the token of a user")
-			return
-		}
-		me = api.Identity{Login: "users", User: login.Name, May: mayDo(login.User, r.URL.Query().Get("topic"))}
+		me = api.Identity{Login: "users", User: login.Name, Subject: login.Subject, May: mayDo(login.User, r.URL.Query().Get("topic"))}
 	case len(h.options.TokenDigests) == 0:
 	case !given:
 		me = api.Identity{Login: "tokens", May: []string{"watch"}}

@@ -5,6 +5,7 @@ package admin
 import (
 	"context"
 	"crypto/sha256"
+	"log/slog"
 	stdnet "net"
 	"net/http"
 	"net/http/httptest"
@@ -13,8 +14,11 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/authn"
+	"github.com/mortarmq/mortarmq/internal/authn/testissuer"
 	"github.com/mortarmq/mortarmq/internal/endpoint"
 	"github.com/mortarmq/mortarmq/node/access"
 	"github.com/mortarmq/mortarmq/wire/api"
@@ -45,6 +49,33 @@ func withUsers(t *testing.T, q Querier) *handler {
 	}
 	h := newHandler(q, Options{HTTPAddr: "127.0.0.1:7180", Users: func() *access.Users { return users }})
 	return &h
+}
+
+// acceptJWTs replaces the tokens of withUsers with JWTs, and returns their
+// issuer. The subject of a JWT is the name of its user.
+func acceptJWTs(t *testing.T, h *handler) *testissuer.Issuer {
+	issuer := testissuer.Start(t)
+	config := &authn.Config{Issuers: []authn.Issuer{{URL: issuer.URL, CAFile: issuer.CAFile}}}
+	var list []access.User
+	for name := range strings.FieldsSeq(everybody) {
+		rule := authn.Rule{User: name, Issuer: issuer.URL, Audience: testissuer.Audience, Claims: map[string]string{"sub": name}}
+		u := *h.options.Users().Find(sha256.Sum256([]byte(name))).User
+		u.Digests, u.Delegates = nil, map[access.Digest]access.Digest{rule.ID(): {}}
+		list, config.Rules = append(list, u), append(config.Rules, rule)
+	}
+	users, err := access.New(list)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	h.options.Users = func() *access.Users { return users }
+	h.options.Auth = authn.New(h.options.Users, slog.Default())
+	t.Cleanup(h.options.Auth.Close)
+	for !h.options.Auth.IssuersUp()[issuer.URL] {
+		h.options.Auth.Refresh(config, false)
+		time.Sleep(5 * time.Millisecond)
+	}
+	return issuer
 }
 
 func askAs(h http.Handler, user, request string) (int, string) {
@@ -121,24 +152,34 @@ var rightsCases = []struct{ request, who string }{
 // Goal: each path is allowed to and refused for the right users. All refusals
 // are the same, and lists leave out the topics of others.
 func TestRights(t *testing.T) {
+	t.Run("static", func(t *testing.T) { testRights(t, false) })
+	t.Run("JWT", func(t *testing.T) { testRights(t, true) })
+}
+
+func testRights(t *testing.T, withJWTs bool) {
 	b := newBroker(t, Options{}, "")
 	for topic, group := range map[string]string{"a.b": "ours", "a": "theirs"} {
 		b.publish(topic, 1)
 		b.consume(topic, group, 1, func(*client.Delivery) error { return nil })
 	}
-	h := withUsers(t, b.driver).mux()
+	port, tokenOf := withUsers(t, b.driver), func(user string) string { return user }
+	if withJWTs {
+		issuer := acceptJWTs(t, port)
+		tokenOf = func(user string) string { return issuer.Sign(user, nil) }
+	}
+	h := port.mux()
 	for _, list := range []string{"GET /v1/topics", "GET /v1/groups", "GET /v1/overview"} {
-		if _, body := askAs(h, "consume", list); !strings.Contains(body, `"a.b"`) || strings.Contains(body, `"a"`) {
+		if _, body := askAs(h, tokenOf("consume"), list); !strings.Contains(body, `"a.b"`) || strings.Contains(body, `"a"`) {
 			t.Errorf("%s: %s", list, body)
 		}
 	}
 	if status, body := askAs(h, "", "GET /readyz"); status != http.StatusOK || strings.Contains(body, `"test"`) {
 		t.Errorf("a probe: %d %s", status, body)
 	}
-	_, refusal := askAs(h, "publish", "GET /metrics")
+	_, refusal := askAs(h, tokenOf("publish"), "GET /metrics")
 	for _, c := range rightsCases {
 		for user := range strings.FieldsSeq(everybody) {
-			status, body := askAs(h, user, c.request)
+			status, body := askAs(h, tokenOf(user), c.request)
 			may := strings.Contains(c.who+" root", user)
 			if may == (status == http.StatusForbidden) || status == http.StatusUnauthorized || !may && body != refusal {
 				t.Errorf("%s as %s: %d %s", c.request, user, status, body)

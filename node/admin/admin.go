@@ -16,6 +16,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/mortarmq/mortarmq/internal/authn"
 	"github.com/mortarmq/mortarmq/internal/console"
 	"github.com/mortarmq/mortarmq/internal/relay"
 	"github.com/mortarmq/mortarmq/node/access"
@@ -48,6 +49,8 @@ type Options struct {
 	// Users, if set, returns the users in force. They take the place of
 	// TokenDigests, and reading needs a right, too.
 	Users func() *access.Users
+	// Auth checks the tokens of Users. Default: it accepts only static ones.
+	Auth *authn.Authenticator
 	// Origins are those under which a browser may open the console of a port
 	// without TLS, directly or through a proxy.
 	Origins []string
@@ -155,7 +158,9 @@ func (h *handler) query(ctx context.Context, q inspect.Query, limit time.Duratio
 	defer cancel()
 	q.Scope = scopeOf(ctx)
 	a, err := h.queryBounded(ctx, q)
-	switch {
+	switch lapse := authn.Lapse(ctx); {
+	case lapse != nil:
+		return inspect.Answer{}, tokenFailure(lapse)
 	case errors.Is(err, context.DeadlineExceeded):
 		return a, newFailure(wire.CodeInternal, fmt.Sprintf("the broker did not answer within %v; a requested change may still be made", limit))
 	case err != nil:
@@ -253,6 +258,9 @@ func Handler(q Querier, o Options) http.Handler {
 }
 
 func newHandler(q Querier, o Options) handler {
+	if o.Users != nil && o.Auth == nil {
+		o.Auth = authn.New(o.Users, o.Log)
+	}
 	return handler{
 		zeroLimitLogged: new(sync.Once),
 		node:            q, options: o, process: metrics.Process(), limits: newLimits(),

@@ -22,6 +22,9 @@ func (h *handler) metrics(w http.ResponseWriter, r *http.Request) {
 	if h.options.Expiries != nil {
 		scrape.Expiries = h.options.Expiries()
 	}
+	if h.options.Users != nil {
+		scrape.TokenExpiries, scrape.IssuersUp = h.options.Users().FirstExpiries(), h.options.Auth.IssuersUp()
+	}
 	if h.options.ReloadFailures != nil {
 		scrape.ReloadFailures = h.options.ReloadFailures()
 	}

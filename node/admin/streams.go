@@ -96,11 +96,15 @@ func (h *handler) readStreamURLSpec(w http.ResponseWriter, r *http.Request, p *p
 }
 
 // issuerOf returns the digest of the caller's token, if the broker has tokens.
+// For a JWT it is the id of its rule, so the URL survives the JWT's renewal.
 func (h *handler) issuerOf(r *http.Request) signing.Issuer {
+	if login := h.login(r); login != nil {
+		return login.Digest
+	}
 	if digest, isCall := r.Context().Value(digestKey{}).(access.Digest); isCall {
 		return digest
 	}
-	if h.options.Users == nil && len(h.options.TokenDigests) == 0 {
+	if len(h.options.TokenDigests) == 0 {
 		return signing.Issuer{}
 	}
 	token, _ := bearer(r)

@@ -14,9 +14,12 @@ import (
 func TestAccessKeys(t *testing.T) {
 	const secret = "hush/hush+hush-hush"
 	parse := func(keys string) (*access.Users, error) {
-		users, _, err := parseUsers(fmt.Appendf(nil, `{"users": [{"name": "u", "access_keys": %s}, {"name": "v", "digests": "%x"}]}`,
-			strings.ReplaceAll(keys, "SECRET", secret), sha256.Sum256([]byte("token"))))
-		return users, err
+		file, _, err := parseUsers(fmt.Appendf(nil, `{"users": [{"name": "u", "access_keys": %s}, {"name": "v", "digests": "%x"}]}`,
+			strings.ReplaceAll(keys, "SECRET", secret), sha256.Sum256([]byte("token"))), "", nil)
+		if err != nil {
+			return nil, err
+		}
+		return file.users, nil
 	}
 	const good = `{"id": "a", "secret": "SECRET"}`
 	for _, keys := range []string{good, "[" + good + ",]", `{"Id": " a", "Secret": "SECRET\n"}`} {

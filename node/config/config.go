@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/mortarmq/mortarmq/internal/authn"
 	"github.com/mortarmq/mortarmq/node/access"
 )
 
@@ -62,6 +63,7 @@ type Config struct {
 	// Watched reads their files again.
 	PeerTLS, ClientTLS, AdminTLS func() *tls.Config
 	Users                        func() *access.Users
+	OIDC                         func() *authn.Config
 	Watched                      []Watched
 
 	// Grow is set by --grow-to-cluster, Shrink by
@@ -86,6 +88,8 @@ type Config struct {
 	values       map[string]value
 	warnings     []string      // until TakeWarnings
 	certificates *certificates // nil without TLS
+
+	tokenWarnings map[string]expiryWarning // the last one of each user
 }
 
 type value struct {
@@ -161,7 +165,7 @@ func (c *Config) resolve(env environment) error {
 		}
 	}
 	resolveCluster := func() error { return c.resolveCluster(env) }
-	for _, resolve := range []func() error{c.resolveUsers, c.resolveTLS, resolveCluster} {
+	for _, resolve := range []func() error{c.resolveTLS, resolveCluster, c.resolveUsers} {
 		if err := resolve(); err != nil {
 			return err
 		}

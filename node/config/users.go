@@ -1,12 +1,18 @@
 package config
 
 import (
+	"cmp"
+	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
+	"time"
 
+	"github.com/mortarmq/mortarmq/internal/authn"
 	"github.com/mortarmq/mortarmq/internal/textfile"
 	"github.com/mortarmq/mortarmq/internal/units"
 	"github.com/mortarmq/mortarmq/node/access"
@@ -15,7 +21,7 @@ import (
 // fileUser is a user as the users file has it (docs/operate/access.md).
 type fileUser struct {
 	Name               string     `json:"name"`
-	Digests            oneOrMore  `json:"digests"`
+	Digests            fileTokens `json:"digests"`
 	Publish            oneOrMore  `json:"publish"`
 	Consume            oneOrMore  `json:"consume"`
 	Create             oneOrMore  `json:"create"`
@@ -28,6 +34,7 @@ type fileUser struct {
 	PublishesPerSecond count      `json:"publishes_per_second"`
 	BytesPerSecond     size       `json:"bytes_per_second"`
 	AccessKeys         accessKeys `json:"access_keys"`
+	OIDC               oidcRules  `json:"oidc"`
 }
 
 // oneOrMore is a list of strings, or a single one without the brackets.
@@ -65,8 +72,33 @@ func (s *size) UnmarshalJSON(data []byte) error {
 	return err
 }
 
-// resolveUsers reads the users file, if there is one.
-func (c *Config) resolveUsers() (err error) {
+// usersFile is one version of the users file.
+type usersFile struct {
+	users *access.Users // including expired tokens
+	oidc  authn.Config
+	valid atomic.Pointer[validUsers]
+}
+
+// validUsers are the users in force during a period, in Unix seconds.
+type validUsers struct {
+	users       *access.Users
+	from, until int64 // until is 0 if no further token expires
+}
+
+// at returns the users without the tokens that have expired. It returns the
+// same version until another token expires, or the clock is set back.
+func (f *usersFile) at(now time.Time) *access.Users {
+	v, seconds := f.valid.Load(), now.Unix()
+	if v == nil || seconds < v.from || v.until != 0 && seconds >= v.until {
+		v = &validUsers{from: seconds}
+		v.users, v.until = f.users.At(seconds)
+		f.valid.Store(v)
+	}
+	return v.users
+}
+
+// resolveUsers reads the users file, if there is one. It needs ClusterSecret.
+func (c *Config) resolveUsers() error {
 	keys := c.withFiles("users_file")
 	switch {
 	case len(keys) == 0:
@@ -74,24 +106,33 @@ func (c *Config) resolveUsers() (err error) {
 	case len(c.TokenDigests) > 0:
 		return errors.New("users_file and token_digest_file: set only one; give the digests to a user")
 	}
-	c.Users, err = watch(c, "users", keys, func(files [][]byte) (*access.Users, error) {
-		users, warnings, err := parseUsers(files[0])
+	secret := c.ClusterSecret
+	if len(secret) == 0 { // no other node has to accept the delegate tokens
+		secret = []byte(rand.Text())
+	}
+	current, err := watch(c, "users", keys, func(files [][]byte) (*usersFile, error) {
+		file, warnings, err := parseUsers(files[0], filepath.Dir(c.values["users_file"].text), secret)
 		if err != nil {
 			return nil, fmt.Errorf("users_file: %w", err)
 		}
 		for _, w := range warnings {
 			c.warnf("users_file: %s", w)
 		}
-		return users, nil
+		return file, nil
 	})
-	return err
+	if err != nil {
+		return err
+	}
+	c.Users = func() *access.Users { return current().at(time.Now()) }
+	c.OIDC = func() *authn.Config { return &current().oidc }
+	return nil
 }
 
-var errNotUsers = errors.New(`the file must be one object, {"users": [...]}`)
+var errNotUsers = errors.New(`the file must be one object, {"users": [...]}, which may also have "issuers"`)
 
 // parseUsers parses a users file. One that is half written is no JSON, so it
-// removes nobody.
-func parseUsers(data []byte) (users *access.Users, warnings []string, err error) {
+// removes nobody. dir is its directory, and secret that of authn.Config.
+func parseUsers(data []byte, dir string, secret []byte) (file *usersFile, warnings []string, err error) {
 	root, err := textfile.ParseJSON(data)
 	if err != nil {
 		return nil, nil, err
@@ -102,27 +143,40 @@ func parseUsers(data []byte) (users *access.Users, warnings []string, err error)
 	}
 	// If a key is repeated, only its last list counts. Package json would merge
 	// them.
-	var file []fileUser
+	file = &usersFile{oidc: authn.Config{Secret: secret}}
+	var list []byte
 	members, _ := root.Members()
-	if len(members) == 0 || json.Unmarshal(members[len(members)-1].JSON(), &file) != nil || file == nil {
+	for _, m := range members {
+		if !isIssuers(m) {
+			list = m.JSON()
+			continue
+		}
+		file.oidc.Issuers, err = parseIssuers(m.Value, dir)
+		if err != nil {
+			return nil, nil, err
+		}
+	}
+
+	var users []fileUser
+	if json.Unmarshal(list, &users) != nil || users == nil {
 		return nil, nil, errNotUsers
 	}
-	users, err = usersOf(file)
-	return users, check.warnings, err
+	file.users, err = usersOf(users, &file.oidc)
+	return file, check.warnings, err
 }
 
-func usersOf(file []fileUser) (*access.Users, error) {
+func isIssuers(m textfile.Member) bool { return strings.EqualFold(m.Name, "issuers") }
+
+// usersOf also adds the users' rules to oidc.
+func usersOf(file []fileUser, oidc *authn.Config) (*access.Users, error) {
+	owners := map[string]string{}
 	list := make([]access.User, len(file))
 	for i, f := range file {
 		u := &list[i]
 		u.Name, u.Monitor, u.Keys = f.Name, f.Monitor, f.AccessKeys
 		u.Quota = access.Quota{Connections: int64(f.MaxConnections), PublishesPerSecond: int64(f.PublishesPerSecond), BytesPerSecond: int64(f.BytesPerSecond)}
-		for k, digest := range f.Digests {
-			d, ok := parseDigest(digest)
-			if !ok { // not quoted: it may be the token
-				return nil, fmt.Errorf("user %q: digest %d is not a SHA-256 digest in hex; create one with mortarmq new-token", f.Name, k+1)
-			}
-			u.Digests = append(u.Digests, access.Digest(d))
+		if err := cmp.Or(addTokens(u, f.Digests), addRules(oidc, u, f.OIDC, owners)); err != nil {
+			return nil, fmt.Errorf("user %q: %w", f.Name, err)
 		}
 		give := func(right access.Rights, patterns []string) {
 			for _, p := range patterns {

@@ -21,6 +21,9 @@ func (uc *usersCheck) file(root textfile.Value) error {
 	members, _ := root.Members()
 	uc.warnOfRepeats(members)
 	for _, m := range members {
+		if isIssuers(m) { // parseIssuers checks them
+			continue
+		}
 		users, isList := m.Elements()
 		if !strings.EqualFold(m.Name, "users") || !isList && string(m.JSON()) != "null" {
 			return fmt.Errorf("line %d: %q: %w", m.Line(), m.Name, errNotUsers)

@@ -11,9 +11,10 @@ func (c *Config) warnf(format string, args ...any) {
 
 // TakeWarnings returns what the operator should be told and was not told yet:
 // about the configuration, about files that were read again, and about
-// certificates that expire. It must not run at the same time as a Reread.
+// certificates and tokens that expire. It must not run during a Reread.
 func (c *Config) TakeWarnings(now time.Time) []string {
 	c.warnOfExpiry(now)
+	c.warnOfTokenExpiry(now)
 	warnings := c.warnings
 	c.warnings = nil
 	return warnings

@@ -55,7 +55,7 @@ func (s *Server) serveHTTP(l *stdnet.TCPListener, c *config.Config, o *Options, 
 		readerConnections = o.Limits.HTTPReaders
 	}
 	return gateway.Serve(l, gateway.Options{
-		Network: s.newLeaderNetwork, Admin: admin.Handler(s.Driver, ao), Accepts: accepts(c), Users: c.Users, TLS: c.ClientTLS,
+		Network: s.newLeaderNetwork, Admin: admin.Handler(s.Driver, ao), Accepts: accepts(c), Users: c.Users, Auth: s.auth, TLS: c.ClientTLS,
 		Host: host, Origins: c.HTTP.Origins, MaxConnections: cmp.Or(o.Limits.HTTP, c.HTTP.MaxConnections),
 		BytesMax: max(gateway.BytesMax*budgetPercent(o.Limits.MemoryBytes)/100, gateway.BytesMin), Log: o.Log,
 		Hold: o.HTTPHold, Timeout: o.HTTPTimeout, SQSStoreUnenforced: c.HTTP.SQSStoreUnenforced, MaxWaits: ao.MaxWaits,
@@ -91,12 +91,9 @@ func (s *Server) signingKey(ctx context.Context) (signing.Key, error) {
 	return a.SigningKey, err
 }
 
-// accepts returns a function that checks a token, or nil if no token is needed.
+// accepts returns a function that checks the tokens of TokenDigests, or nil.
 // Its timing depends only on the digest, which reveals nothing about a token.
 func accepts(c *config.Config) func(token string) bool {
-	if c.Users != nil {
-		return func(token string) bool { return c.Users().Find(sha256.Sum256([]byte(token))) != nil }
-	}
 	if len(c.TokenDigests) == 0 {
 		return nil
 	}

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/caller"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/net/pipe"
 	"github.com/mortarmq/mortarmq/net/tcp"
@@ -48,7 +49,7 @@ func (n *leaderNetwork) dialRelay(ctx context.Context, _ string) (tcp.Stream, er
 	if rl == nil {
 		return tcp.Stream{}, errors.New("the broker is starting")
 	}
-	s, release, err := rl.DialLeader(ctx, "the HTTP port")
+	s, release, err := rl.DialLeader(ctx, caller.HTTPPort)
 	if err == nil {
 		n.releaseLast(&release)
 	}

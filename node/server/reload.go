@@ -8,23 +8,33 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/authn"
 	"github.com/mortarmq/mortarmq/node/access"
 	"github.com/mortarmq/mortarmq/node/config"
 )
 
-// reloadEvery is how often users and certificates are read without a signal.
-const reloadEvery = 10 * time.Second
+const (
+	// reloadEvery is how often files are read without a signal.
+	reloadEvery = 10 * time.Second
+	// expireEvery is how long the client port may accept an expired token.
+	expireEvery = time.Second
+)
 
-// reloadUntil calls reload on each signal and every reloadEvery.
-func reloadUntil(stopped <-chan struct{}, hangUp <-chan os.Signal, reload func()) {
+// reloadUntil calls reload on each signal and every reloadEvery, and expire
+// every expireEvery.
+func reloadUntil(stopped <-chan struct{}, hangUp <-chan os.Signal, reload func(signalled bool), expire func()) {
+	reloads, expiries := time.Tick(reloadEvery), time.Tick(expireEvery)
 	for {
 		select {
 		case <-stopped:
 			return
 		case <-hangUp:
-		case <-time.After(reloadEvery):
+			reload(true)
+		case <-reloads:
+			reload(false)
+		case <-expiries:
+			expire()
 		}
-		reload()
 	}
 }
 
@@ -48,22 +58,50 @@ func (f reloadFailures) load() map[string]bool {
 	return failed
 }
 
+// reloader keeps users, issuers' keys and certificates up to date.
+type reloader struct {
+	config   *config.Config
+	auth     *authn.Authenticator // nil without users
+	setUsers func(*access.Users)
+	failures reloadFailures
+	log      *slog.Logger
+
+	users *access.Users // as last given to the node
+}
+
 // reload puts changed files into force, and logs that afterwards.
-func reload(c *config.Config, setUsers func(*access.Users), failures reloadFailures, log *slog.Logger) {
-	for _, w := range c.Watched {
+func (r *reloader) reload(signalled bool) {
+	var reloaded []string
+	for _, w := range r.config.Watched {
 		changed, err := w.Reread()
-		failures[w.Name].Store(err != nil)
+		r.failures[w.Name].Store(err != nil)
 		switch {
 		case err != nil:
-			log.Error("not reloaded: the last good version stays in force", "what", w.Name, "error", err)
+			r.log.Error("not reloaded: the last good version stays in force", "what", w.Name, "error", err)
 		case changed:
-			if c.Users != nil {
-				setUsers(c.Users())
-			}
-			log.Info("reloaded", "what", w.Name)
+			r.updateUsers()
+			reloaded = append(reloaded, w.Name)
 		}
 	}
-	logWarnings(c, log)
+	if r.auth != nil {
+		r.auth.Refresh(r.config.OIDC(), signalled)
+	}
+	for _, name := range reloaded {
+		r.log.Info("reloaded", "what", name)
+	}
+	logWarnings(r.config, r.log)
+}
+
+// updateUsers gives the node the users in force. They change with their file,
+// and when a token expires, so the node needs no clock for that.
+func (r *reloader) updateUsers() {
+	if r.config.Users == nil {
+		return
+	}
+	if users := r.config.Users(); users != r.users {
+		r.users = users
+		r.setUsers(users)
+	}
 }
 
 func logWarnings(c *config.Config, log *slog.Logger) {

@@ -13,7 +13,7 @@ func TestReloadWithoutSignal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		stopped, reloads := make(chan struct{}), 0
 		time.AfterFunc(31*time.Second, func() { close(stopped) })
-		if reloadUntil(stopped, nil, func() { reloads++ }); reloads != 3 {
+		if reloadUntil(stopped, nil, func(bool) { reloads++ }, func() {}); reloads != 3 {
 			t.Fatalf("%d reloads", reloads)
 		}
 	})

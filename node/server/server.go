@@ -14,6 +14,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/disk"
 	"github.com/mortarmq/mortarmq/gateway"
+	"github.com/mortarmq/mortarmq/internal/authn"
 	"github.com/mortarmq/mortarmq/internal/restoremark"
 	"github.com/mortarmq/mortarmq/node/admin"
 	"github.com/mortarmq/mortarmq/node/backup"
@@ -53,8 +54,9 @@ type Limits struct {
 // Server is a broker whose ports are open. The embedded driver's Run starts it.
 type Server struct {
 	*driver.Driver
-	admin    *admin.Server   // nil without listen_admin
-	gateway  *gateway.Server // nil without listen_http
+	admin    *admin.Server        // nil without listen_admin
+	gateway  *gateway.Server      // nil without listen_http
+	auth     *authn.Authenticator // nil without users_file
 	stopping *atomic.Bool
 
 	reloading     *sync.WaitGroup
@@ -100,12 +102,16 @@ func Open(c *config.Config, o Options) (*Server, error) {
 		}
 		return nil, err
 	}
+	if c.Users != nil {
+		s.auth = authn.New(c.Users, o.Log)
+		s.auth.Refresh(c.OIDC(), true)
+	}
 	failures := newReloadFailures(c)
 	adminOptions := admin.Options{
 		Users: c.Users, TLS: c.AdminTLS, Expiries: c.Expiries, Log: o.Log, Relay: s.Relay(),
 		TokenDigests: c.TokenDigests, NoMetrics: !c.MetricsEnabled, MaxConnections: c.AdminMaxConnections,
 		LastBackupFile: lastBackupFile(c, &o), AnonymousRead: c.AdminAnonymousRead, Origins: c.HTTP.Origins,
-		MaxWaits: maxWaits(o.Limits.MemoryBytes), ReloadFailures: failures.load,
+		MaxWaits: maxWaits(o.Limits.MemoryBytes), ReloadFailures: failures.load, Auth: s.auth,
 	}
 	if isSoleFounder(c) {
 		adminOptions.ReadJoin = c.ReadJoin
@@ -124,7 +130,8 @@ func Open(c *config.Config, o Options) (*Server, error) {
 	stopped := make(chan struct{})
 	s.stopReloading = sync.OnceFunc(func() { close(stopped) })
 	if len(c.Watched) > 0 {
-		s.reloading.Go(func() { reloadUntil(stopped, o.Reload, func() { reload(c, s.SetUsers, failures, o.Log) }) })
+		r := &reloader{config: c, auth: s.auth, setUsers: s.SetUsers, failures: failures, log: o.Log}
+		s.reloading.Go(func() { reloadUntil(stopped, o.Reload, r.reload, r.updateUsers) })
 	}
 	logMemory(o.Log, o.Limits.MemoryBytes)
 	where := []any{"client", s.ClientAddr(), "admin", s.AdminAddr(), "data_dir", c.DataDir}
@@ -162,6 +169,9 @@ func (s *Server) AdminAddr() string {
 func (s *Server) Close() {
 	s.stopReloading()
 	defer s.reloading.Wait()
+	if s.auth != nil {
+		defer s.auth.Close()
+	}
 	if s.gateway != nil {
 		s.gateway.Close()
 	}

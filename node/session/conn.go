@@ -6,6 +6,7 @@ import (
 	"strconv"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/caller"
 	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/internal/lineage"
 	"github.com/mortarmq/mortarmq/internal/membership"
@@ -188,7 +189,7 @@ func (s *Sessions) connect(c *clientConn, f wire.Frame) {
 	}
 
 	login, proved, ok := s.authenticate(m.Token)
-	if !ok {
+	if !ok || login != nil && login.Delegated && !caller.IsHTTPPort(c.remote) {
 		c.auditWrongToken()
 		c.RefuseToken()
 		return

@@ -49,6 +49,7 @@ type connUser struct {
 
 const (
 	textTokenRemoved    = "the token of this connection was removed: connect with another one"
+	textTokenExpired    = "this connection's token expired: connect with another one"
 	textUserConnections = "this user has reached its max_connections: close one, or try again later"
 )
 
@@ -197,7 +198,11 @@ func (c *clientConn) updateUser() {
 	}
 	c.endForbiddenReceives()
 	if login == nil {
-		c.Fail(wire.CodeAuthFailed, wire.OpNone, textTokenRemoved)
+		text := textTokenRemoved
+		if _, isStillListed := us.current.ExpiryOf(c.user.Digest); isStillListed {
+			text = textTokenExpired
+		}
+		c.Fail(wire.CodeAuthFailed, wire.OpNone, text)
 	}
 }
 

@@ -131,6 +131,8 @@ type Identity struct {
 	// Login is what the broker has: "none", "tokens" or "users".
 	Login string `json:"login"`
 	User  string `json:"user,omitempty"`
+	// Subject is the claim "sub" of the caller's JWT, if it has sent one.
+	Subject string `json:"subject,omitempty"`
 	// May has what the caller may do with the topic of the request, or else
 	// with all topics: "watch" their numbers, "read" messages, "operate",
 	// "signal" workflows, and "publish" through the admin port.

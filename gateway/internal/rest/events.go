@@ -52,6 +52,8 @@ func (r request) events() error {
 	ctx, cancel := context.WithCancel(r.Context())
 	defer cancel()
 	defer context.AfterFunc(r.Caller.Draining(), cancel)()
+	ctx, stop := r.Caller.Identity.WhileValid(ctx)
+	defer stop()
 
 	r.Caller.Stream = true
 	s := stream{request: r}

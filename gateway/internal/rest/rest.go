@@ -92,8 +92,10 @@ func (*API) Refuse(r *httpio.Request, f *service.Failure) {
 	switch f.Status {
 	case http.StatusUnauthorized:
 		r.W.Header().Set("WWW-Authenticate", "Bearer")
-		f = f.WithStatus(f.Status)
-		f.Message += ": send the header Authorization: Bearer TOKEN"
+		if f.Reason == "" { // with a reason, the header has arrived
+			f = f.WithStatus(f.Status)
+			f.Message += ": send the header Authorization: Bearer TOKEN"
+		}
 	case http.StatusTooManyRequests, http.StatusServiceUnavailable:
 		r.W.Header().Set("Retry-After", "1")
 	}

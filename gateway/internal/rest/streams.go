@@ -87,7 +87,11 @@ func (r request) streamURL() error {
 	return r.answer(service.Call(r.Context(), r.Caller, endpoint.StreamURL, r.adminArgs().WithBody(spec)))
 }
 
-func (r request) jobStream() error { return r.serveStream(r.Context(), nil) }
+func (r request) jobStream() error {
+	ctx, stop := r.Caller.Identity.WhileValid(r.Context())
+	defer stop()
+	return r.serveStream(ctx, nil)
+}
 
 // ServeSigned answers a request whose signed address is verified, until ctx
 // ends.

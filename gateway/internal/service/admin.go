@@ -7,10 +7,12 @@ import (
 	"errors"
 	"io"
 	"net/http"
+	"net/url"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/client/admin"
+	"github.com/mortarmq/mortarmq/internal/authn"
 	"github.com/mortarmq/mortarmq/internal/endpoint"
 	"github.com/mortarmq/mortarmq/internal/reason"
 	"github.com/mortarmq/mortarmq/internal/unexported"
@@ -68,7 +70,7 @@ func ask[T any](ctx context.Context, c Caller, repeat bool, call func(context.Co
 	if c.Stream {
 		slots = &c.streamSlots
 	}
-	port := &inProcess{handler: c.options.Admin, caller: c.from()}
+	port := &inProcess{handler: c.options.Admin, caller: c.from(), subject: c.Subject}
 	a, err := admin.New(admin.Options{Token: c.Token, Transport: port, RetryTimeout: time.Nanosecond})
 	if err != nil {
 		return body, err
@@ -131,6 +133,7 @@ func isTransient(err error) bool {
 type inProcess struct {
 	handler http.Handler
 	caller  string
+	subject string
 	// deferred is the last request, if it was a change and got 429 or 503.
 	deferred string
 }
@@ -146,6 +149,9 @@ func (p *inProcess) RoundTrip(r *http.Request) (_ *http.Response, err error) {
 	in := r.Clone(r.Context())
 	in.RequestURI = r.URL.RequestURI()
 	in.RemoteAddr = p.caller
+	if p.subject != "" {
+		in.Header.Set(authn.SubjectHeader, url.PathEscape(p.subject))
+	}
 	if in.Body == nil {
 		in.Body = http.NoBody
 	}

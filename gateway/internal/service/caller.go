@@ -3,6 +3,8 @@ package service
 import (
 	"slices"
 
+	"github.com/mortarmq/mortarmq/internal/authn"
+	"github.com/mortarmq/mortarmq/internal/caller"
 	"github.com/mortarmq/mortarmq/node/access"
 )
 
@@ -13,6 +15,9 @@ type Caller struct {
 	User   *access.User // nil if the broker has no users
 	Addr   string       // for the audit log
 	Stream bool         // the request is a stream of events
+
+	Subject  string         // of the caller's JWT, or ""
+	Identity authn.Identity // ends long requests when the token expires
 
 	RefuseAtQuota bool // a publish that lacks room is refused at once
 }
@@ -30,7 +35,7 @@ func (c Caller) MaySomewhere(right access.Rights) bool {
 
 // from names the caller in the audit log. The admin handler knows the requests
 // of this port by it.
-func (c Caller) from() string { return c.Addr + " over HTTP" }
+func (c Caller) from() string { return c.Addr + caller.OverHTTP }
 
 // audit logs a change for which the leader has no line with its caller.
 func (c Caller) audit(action, result string) {

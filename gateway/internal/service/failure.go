@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/authn"
 	"github.com/mortarmq/mortarmq/internal/membership"
 	"github.com/mortarmq/mortarmq/internal/reason"
 	"github.com/mortarmq/mortarmq/wire"
@@ -54,6 +55,12 @@ func (f Failure) WithStatus(status int) *Failure {
 func FailureOf(err error) *Failure {
 	if f, ok := errors.AsType[*Failure](err); ok {
 		return f
+	}
+	if e, ok := errors.AsType[*authn.Error](err); ok {
+		if e.Temporary {
+			return Busy("%s", e.Message)
+		}
+		return &Failure{Status: http.StatusUnauthorized, Code: wire.CodeAuthFailed, Message: e.Message, Reason: reason.Of(wire.CodeAuthFailed, e.Message)}
 	}
 	f := &Failure{Unknown: errors.Is(err, client.ErrOutcomeUnknown)}
 	if d, ok := errors.AsType[membership.Detachment](err); ok {

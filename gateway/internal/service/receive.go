@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/authn"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -16,13 +17,16 @@ func (c Caller) Receive(ctx context.Context, topic string, o client.ReceiveOptio
 	o.Anonymous = true // all callers share a connection
 	if o.Wait > 0 {
 		defer context.AfterFunc(c.draining, cancel)()
+		var stop func()
+		ctx, stop = c.Identity.WhileValid(ctx)
+		defer stop()
 	}
 	err = c.withClient(ctx, key{c.Token, forReceiving}, func(cl *client.Client) (err error) {
 		ds, err = cl.Receive(ctx, topic, o)
 		return err
 	})
-	if err != nil && ctx.Err() != nil && c.draining.Err() != nil {
-		return nil, nil // the caller polls again, at another node
+	if err != nil && ctx.Err() != nil && (c.draining.Err() != nil || authn.Lapse(ctx) != nil) {
+		return nil, nil // the caller polls again, at another node or with a new token
 	}
 	return ds, err
 }

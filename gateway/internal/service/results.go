@@ -88,8 +88,9 @@ func isOfOneJob(err error) bool {
 // ErrTooManyWaits refuses a wait beyond Options.MaxWaits.
 var ErrTooManyWaits = Busy("as many requests wait for jobs as the broker's memory limit allows: try again, or wait for many jobs in one request")
 
-// longPoll calls poll with a context that ends after wait, or when the port
-// begins to close. It reports whether that came first, which is no error.
+// longPoll calls poll with a context that ends after wait, when the token
+// expires, or when the port begins to close. It reports whether that came
+// first, which is no error.
 //
 // It waits on a client, not in the admin handler: a follower has few relays for
 // that, and a client carries many waits over one.
@@ -105,6 +106,8 @@ func (c Caller) longPoll(ctx context.Context, wait time.Duration, poll func(cont
 	ctx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
 	defer context.AfterFunc(c.draining, cancel)()
+	ctx, stop := c.Identity.WhileValid(ctx)
+	defer stop()
 
 	err = c.withClient(ctx, c.waitKey(slot), func(cl *client.Client) error { return poll(ctx, cl) })
 	if err != nil && ctx.Err() != nil {

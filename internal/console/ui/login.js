@@ -18,7 +18,7 @@ export function loginForm(expired, done) {
     } catch (error) {
       setToken("");
       if (!(error instanceof ApiError && error.status === 401)) throw error;
-      update(problem, "The broker does not know this token.");
+      update(problem, error.reason ? `The broker rejects this token: ${error.message}.` : "The broker does not know this token.");
       token.select();
       return;
     }
@@ -27,4 +27,14 @@ export function loginForm(expired, done) {
   return h("div", { class: "login" }, card("Sign in", form("stack", submit,
     field("Token", token), problem, h("button", { class: "primary" }, "Sign in"),
     note("Paste the contents of your token file. The console keeps it until you close this tab."))));
+}
+
+/**
+ * Explains a 401 behind a single sign-on proxy, where pasting a token would not help.
+ * @param {ApiError} error
+ */
+export function signOnNotice(error) {
+  const text = error.reason ? `The broker rejects your sign-in: ${error.message}.` : "Your session has ended.";
+  return h("div", { class: "login" }, card("Sign in", form("stack", async () => location.reload(),
+    h("p", { class: "problem", role: "alert" }, text), h("button", { class: "primary" }, "Try again"))));
 }

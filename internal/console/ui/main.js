@@ -10,7 +10,7 @@ import { time } from "./format.js";
 import { groupPage } from "./group.js";
 import { jobPage } from "./job.js";
 import { searchPage } from "./jobsearch.js";
-import { loginForm } from "./login.js";
+import { loginForm, signOnNotice } from "./login.js";
 import { messagePage, messagesPage } from "./messages.js";
 import { overviewPage } from "./overview.js";
 import { publishPage } from "./publish.js";
@@ -141,7 +141,9 @@ function report(error, root) {
   }
   showAway(undefined);
   if (error instanceof ApiError && error.status === 401) {
-    root.replaceChildren(loginForm(hasToken(), open));
+    // Either a proxy has responded itself, or the broker rejects a token that the proxy has added.
+    const isBehindProxy = !error.code || (error.reason && !hasToken());
+    root.replaceChildren(isBehindProxy ? signOnNotice(error) : loginForm(hasToken(), open));
     setToken("");
     me = undefined;
     drawAccount();

@@ -182,6 +182,11 @@ var (
 	standbyLag     = gauge("standby_lag_seconds", "Replication lag: the standby has every write acknowledged longer ago than this. +Inf if unknown.", "peer")
 )
 
+var tokenExpiry = gauge("token_expiry_timestamp_seconds",
+	"Unix time of the earliest expiry among a user's static tokens. Absent if none of them expires.", "user")
+
+var issuerUp = gauge("oidc_issuer_up", "1 if the last refresh of an OpenID Connect issuer's keys has succeeded.", "issuer")
+
 var tlsExpiry = gauge("tls_expiry_timestamp_seconds",
 	"Unix time at which the loaded certificates expire, by the configuration key of their file. Absent without TLS.", "file")
 

@@ -36,7 +36,9 @@ type Scrape struct {
 	LastBackup  int64                // in seconds since 1970, or 0
 	BackupEvery int64                // in seconds, or 0
 
-	ReloadFailures map[string]bool // by what is reloaded
+	ReloadFailures map[string]bool  // by what is reloaded
+	TokenExpiries  map[string]int64 // by user, in seconds since 1970
+	IssuersUp      map[string]bool  // by URL
 
 	namedAsText bool // Serve writes the series of namedMetrics itself
 }
@@ -71,6 +73,12 @@ func (c Scrape) Collect(ch chan<- prometheus.Metric) {
 	e.put(backupInterval, float64(c.BackupEvery))
 	for file, at := range c.Expiries {
 		e.put(tlsExpiry, float64(at.Unix()), file)
+	}
+	for user, seconds := range c.TokenExpiries {
+		e.put(tokenExpiry, float64(seconds), user)
+	}
+	for issuer, up := range c.IssuersUp {
+		e.flag(issuerUp, up, issuer)
 	}
 	for what, failed := range c.ReloadFailures {
 		e.flag(reloadFailed, failed, what)

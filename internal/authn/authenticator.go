@@ -1,0 +1,163 @@
+package authn
+
+import (
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/go-jose/go-jose/v4"
+
+	"github.com/mortarmq/mortarmq/node/access"
+)
+
+// SubjectHeader carries the percent-encoded subject of a JWT from the HTTP port
+// to the leader's admin handler. It is read only beside a delegate token.
+const SubjectHeader = "Mortarmq-Subject"
+
+// Config is what one version of the users file says about JWTs.
+type Config struct {
+	Issuers []Issuer
+	Rules   []Rule
+	Secret  []byte // of DelegateToken
+}
+
+// Error says why a token was rejected. Its sender may read it.
+type Error struct {
+	Message   string
+	Temporary bool // the token may be valid, but cannot be verified now
+}
+
+func (e *Error) Error() string { return e.Message }
+
+// ErrUnknown rejects a token about which nothing is known.
+var ErrUnknown = reject("the token is wrong")
+
+func reject(format string, args ...any) *Error { return &Error{Message: fmt.Sprintf(format, args...)} }
+
+func expiredAt(t time.Time) *Error {
+	return reject("the token expired at %s", t.UTC().Format(time.RFC3339))
+}
+
+// Authenticator checks tokens. Any goroutine may use it.
+type Authenticator struct {
+	users    func() *access.Users
+	log      *slog.Logger
+	verifier atomic.Pointer[verifier]
+
+	closing context.Context
+	close   context.CancelFunc
+	mu      sync.Mutex // orders the start of a fetch and Close
+	fetches sync.WaitGroup
+}
+
+// New returns an Authenticator for the users in force. Until Refresh is called,
+// it accepts only static tokens, and needs neither a log nor Close.
+func New(users func() *access.Users, log *slog.Logger) *Authenticator {
+	a := &Authenticator{users: users, log: log}
+	a.closing, a.close = context.WithCancel(context.Background())
+	a.verifier.Store(&verifier{})
+	return a
+}
+
+// Refresh puts c into force, and starts to fetch the keys that are due, or with
+// force all keys. One goroutine calls it every few seconds.
+func (a *Authenticator) Refresh(c *Config, force bool) {
+	v := a.verifier.Load()
+	if v.config != c {
+		previous := v.keyrings
+		v = &verifier{config: c, keyrings: map[string]*keyring{}, cache: map[access.Digest]*verified{}}
+		for _, issuer := range c.Issuers {
+			// Editing a user must not lose the keys of an issuer that is down.
+			ring := previous[issuer.URL]
+			if ring == nil || ring.source != issuer {
+				ring = a.newKeyring(issuer)
+			}
+			v.keyrings[issuer.URL] = ring
+		}
+		a.verifier.Store(v)
+	}
+
+	v.forgetStale()
+	for _, ring := range v.keyrings {
+		if force || ring.failed.Load() || ring.source.KeysFile != "" {
+			ring.refresh(0)
+		} else {
+			ring.refresh(refreshEvery)
+		}
+	}
+}
+
+func (a *Authenticator) newKeyring(issuer Issuer) *keyring {
+	var warned time.Time // fetches of one keyring never overlap
+	load := func(ctx context.Context) ([]jose.JSONWebKey, error) {
+		keys, err := issuer.loadKeys(ctx)
+		if err != nil && a.closing.Err() == nil && time.Since(warned) >= refreshEvery {
+			warned = time.Now()
+			a.log.Warn("the keys of an issuer could not be refreshed", "issuer", issuer.URL, "error", err)
+		}
+		return keys, err
+	}
+	return &keyring{source: issuer, load: load, spawn: a.spawn}
+}
+
+func (a *Authenticator) spawn(fetch func(context.Context)) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.closing.Err() == nil {
+		a.fetches.Go(func() { fetch(a.closing) })
+	}
+}
+
+// Authenticate returns the caller who has a token.
+func (a *Authenticator) Authenticate(ctx context.Context, token string) (Identity, *Error) {
+	users, digest := a.users(), sha256.Sum256([]byte(token))
+	id := Identity{Token: token, from: a, bearer: token}
+	if seconds, ok := users.ExpiryOf(digest); ok {
+		id.expires = time.Unix(seconds, 0)
+		if !time.Now().Before(id.expires) {
+			return Identity{}, expiredAt(id.expires)
+		}
+	}
+	if login := users.Find(digest); login != nil && !login.Delegated {
+		id.Login = login
+		return id, nil
+	}
+
+	v := a.verifier.Load()
+	if len(v.keyrings) == 0 || !looksLikeJWT(token) {
+		return Identity{}, ErrUnknown
+	}
+	proof, err := v.verify(ctx, token)
+	if err != nil {
+		return Identity{}, err
+	}
+	shared := a.users().Find(proof.rule)
+	if shared == nil {
+		return Identity{}, &Error{Temporary: true, Message: "the users are being reloaded: try again"}
+	}
+	login := *shared
+	login.Subject = proof.subject
+	id.Login, id.Token, id.expires = &login, proof.delegate, proof.expires
+	return id, nil
+}
+
+// IssuersUp says of each issuer whether its last refresh has succeeded.
+func (a *Authenticator) IssuersUp() map[string]bool {
+	up := map[string]bool{}
+	for url, ring := range a.verifier.Load().keyrings {
+		up[url] = ring.current() != nil && !ring.failed.Load()
+	}
+	return up
+}
+
+// Close ends the fetches in flight, and waits for them.
+func (a *Authenticator) Close() {
+	a.mu.Lock()
+	a.close()
+	a.mu.Unlock()
+	a.fetches.Wait()
+}

@@ -1,0 +1,269 @@
+package authn
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"log/slog"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/go-jose/go-jose/v4"
+
+	"github.com/mortarmq/mortarmq/internal/authn/testissuer"
+	"github.com/mortarmq/mortarmq/node/access"
+)
+
+type claims = testissuer.Claims
+
+// fakeIssuer replaces the network, so that tests run in virtual time.
+type fakeIssuer struct {
+	testissuer.Key
+	published atomic.Pointer[[]byte] // nil: the issuer hangs
+	fetches   atomic.Int32
+}
+
+func (f *fakeIssuer) publish(keys ...testissuer.Key) {
+	f.published.Store(new(testissuer.KeySet(keys...)))
+}
+
+func (f *fakeIssuer) load(ctx context.Context) ([]jose.JSONWebKey, error) {
+	f.fetches.Add(1)
+	if keys := f.published.Load(); keys != nil {
+		return parseKeys(*keys)
+	}
+	<-ctx.Done()
+	return nil, errors.New("no response")
+}
+
+// fixture has two issuers, and the static tokens "static" and "for.an.hour".
+type fixture struct {
+	*Authenticator
+	t           *testing.T
+	config      *Config
+	main, other fakeIssuer
+}
+
+func withFixture(t *testing.T, test func(*testing.T, *fixture)) {
+	synctest.Test(t, func(t *testing.T) {
+		const main, other = "https://main.invalid", "https://other.invalid"
+		f := &fixture{t: t, config: &Config{Secret: []byte("secret"), Issuers: []Issuer{{URL: main}, {URL: other}}, Rules: []Rule{
+			{"anna", main, testissuer.Audience, map[string]string{"sub": "a"}},
+			{"ben", main, testissuer.Audience, map[string]string{"email": "ben@example.com"}},
+			{"ops", main, testissuer.Audience, map[string]string{"groups": "ops"}},
+			{"ci", other, testissuer.Audience, map[string]string{"repository": "shop", "ref": "main"}},
+		}}}
+		short := sha256.Sum256([]byte("for.an.hour"))
+		list := []access.User{{
+			Name: "root", Digests: []access.Digest{sha256.Sum256([]byte("static")), short},
+			Expiries: map[access.Digest]int64{short: time.Now().Add(time.Hour).Unix()},
+		}}
+		for _, r := range f.config.Rules {
+			delegate := sha256.Sum256([]byte(DelegateToken(f.config.Secret, r.ID())))
+			list = append(list, access.User{Name: r.User, Delegates: map[access.Digest]access.Digest{r.ID(): delegate}})
+		}
+		users, err := access.New(list)
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		f.Authenticator = New(func() *access.Users { return users }, slog.New(slog.DiscardHandler))
+		defer f.Close()
+		keyrings := map[string]*keyring{}
+		for url, issuer := range map[string]*fakeIssuer{main: &f.main, other: &f.other} {
+			issuer.Key = testissuer.NewKey(url, "first")
+			issuer.publish(issuer.Key)
+			keyrings[url] = &keyring{source: Issuer{URL: url}, load: issuer.load, spawn: f.spawn}
+		}
+		f.verifier.Store(&verifier{keyrings: keyrings})
+		f.refreshAfter(0)
+		test(t, f)
+	})
+}
+
+func (f *fixture) refreshAfter(d time.Duration) {
+	time.Sleep(d)
+	f.Refresh(f.config, false)
+	synctest.Wait()
+}
+
+// want checks for "is USER", "temporary", or words of the error.
+func (f *fixture) want(token, words string) Identity {
+	f.t.Helper()
+	id, err := f.Authenticate(f.t.Context(), token)
+	got := "temporary"
+	if err == nil {
+		got = "is " + id.Login.Name
+	} else if !err.Temporary {
+		got = err.Message
+	}
+	if !strings.Contains(got, words) || strings.Contains(got, token) {
+		f.t.Errorf("got %q, want %q", got, words)
+	}
+	return id
+}
+
+// Goal: a JWT leads to its one user, or to an error that names the cause.
+func TestClaims(t *testing.T) {
+	withFixture(t, func(_ *testing.T, f *fixture) {
+		now := time.Now().Unix()
+		for _, c := range []struct {
+			changes claims
+			want    string
+		}{
+			{nil, "is anna"},
+			{claims{"aud": []string{"x", testissuer.Audience}, "nbf": now + 60, "exp": now + 1}, "is anna"},
+			{claims{"sub": "b", "email": "ben@example.com", "email_verified": true}, "is ben"},
+			{claims{"sub": "b", "email": "ben@example.com", "email_verified": "true"}, "is ben"},
+			{claims{"sub": "b", "email": "ben@example.com", "email_verified": false}, "email_verified"},
+			{claims{"sub": "b", "email": "ben@example.com"}, "email_verified"},
+			{claims{"sub": "c", "groups": []any{claims{}, "dev", "ops"}}, "is ops"},
+			{claims{"sub": "c", "groups": "dev ops"}, "matches no user"},
+			{claims{"sub": "c", "repository": "shop", "ref": "main"}, "matches no user"}, // a rule of the other issuer
+			{claims{"sub": "A", "SUB": "a"}, "matches no user"},
+			{claims{"groups": "ops"}, "two users"},
+			{claims{"exp": now}, "token expired"},
+			{claims{"exp": -62135596800}, "token expired"}, // the zero time
+			{claims{"exp": nil}, "no expiry"},
+			{claims{"exp": "never"}, "malformed"},
+			{claims{"nbf": now + 61}, "not valid yet"},
+			{claims{"aud": "x"}, "audience"},
+			{claims{"aud": nil}, "audience"},
+			{claims{"iss": f.main.Issuer + "/"}, "not in the users file"},
+			{claims{"iss": f.other.Issuer}, "current key"},
+			{claims{"sub": nil, "groups": "ops"}, "needs a subject"},
+			{claims{"sub": strings.Repeat("x", subjectBytesMax+1), "groups": "ops"}, "needs a subject"},
+			{claims{"padding": strings.Repeat("x", jwtBytesMax)}, "longer than"},
+		} {
+			token := f.main.Sign("a", c.changes)
+			f.want(token, c.want)
+			f.want(token, c.want) // from the cache
+		}
+		f.want(f.other.Sign("job", claims{"repository": "shop", "ref": "main"}), "is ci")
+		f.want(f.other.Sign("job", claims{"repository": "shop", "ref": "fork"}), "matches no user")
+	})
+}
+
+// Goal: nothing can replace the issuer's signature.
+func TestForgedTokens(t *testing.T) {
+	withFixture(t, func(_ *testing.T, f *fixture) {
+		good, own := f.main.Sign("a", nil), f.main.Sign("stranger", nil)
+		f.want(f.want(good, "is anna").Token, "wrong")
+		f.want(testissuer.Unsigned(good), "not signed")
+		f.want(good[:strings.LastIndex(good, ".")]+own[strings.LastIndex(own, "."):], "current key")
+		f.want(testissuer.NewKey(f.main.Issuer, "first").Sign("a", nil), "current key")
+		symmetric := f.main.Key
+		symmetric.Key, symmetric.Algorithm = testissuer.KeySet(f.main.Key), "HS256"
+		f.want(symmetric.Sign("a", nil), "not signed")
+		f.want(`"anna" `+f.config.Rules[0].Selector(), "wrong")
+	})
+}
+
+// Goal: the id of a rule never changes, because signed URLs contain it.
+func TestRuleID(t *testing.T) {
+	rule := Rule{"anna", "https://id.example.com", "mq", map[string]string{"sub": "é", "groups": "ops"}}
+	if got := fmt.Sprintf("%x", rule.ID()); got != "41ba1e2fd0e5a646b6cdfd4cde239cf6aff4c3a86fe20637ed1ea29d88beea4d" {
+		t.Error(got)
+	}
+}
+
+// Goal: a new key works on first use, a withdrawn one ends cached tokens and
+// open requests, and unknown keys cause few fetches.
+func TestRotation(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		next := testissuer.NewKey(f.main.Issuer, "next")
+		old, renewed := f.main.Sign("a", nil), next.Sign("a", nil)
+		for range 20 {
+			time.Sleep(refreshGap / 10)
+			f.want(renewed, "current key")
+		}
+		if n := f.main.fetches.Load(); n != 3 {
+			t.Errorf("%d fetches", n)
+		}
+
+		f.main.publish(f.main.Key, next)
+		time.Sleep(refreshGap)
+		f.want(renewed, "is anna")
+		ctx, stop := f.want(old, "is anna").WhileValid(t.Context())
+		defer stop()
+
+		f.main.publish(next)
+		f.refreshAfter(refreshEvery)
+		f.want(old, "current key")
+		f.want(renewed, "is anna")
+		time.Sleep(2 * recheckEvery)
+		if Lapse(ctx) == nil {
+			t.Error("the request is still open")
+		}
+	})
+}
+
+// Goal: while an issuer hangs, only a few tokens with unknown keys wait for it.
+// Its known keys survive a reload, and last for keysAgeMax.
+func TestHangingIssuer(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		f.main.published.Store(nil)
+		f.config = new(*f.config)
+		f.refreshAfter(refreshEvery)
+		began, unknown := time.Now(), testissuer.NewKey(f.main.Issuer, "next").Sign("a", nil)
+		var requests sync.WaitGroup
+		for range 3 * waitersMax {
+			requests.Go(func() { f.want(unknown, "temporary") })
+			synctest.Wait()
+		}
+		f.want("static", "is root")
+		f.want(f.main.Sign("a", nil), "is anna")
+		f.want(f.other.Sign("job", claims{"repository": "shop", "ref": "main"}), "is ci")
+		if n := f.verifier.Load().keyrings[f.main.Issuer].waiters.Load(); n != waitersMax || time.Since(began) != 0 {
+			t.Errorf("%d requests wait after %v", n, time.Since(began))
+		}
+		requests.Wait()
+		f.want(unknown, "temporary")
+		if time.Since(began) != waitMax || f.main.fetches.Load() != 2 {
+			t.Errorf("%d fetches after %v", f.main.fetches.Load(), time.Since(began))
+		}
+
+		f.refreshAfter(keysAgeMax - time.Hour)
+		f.want(f.main.Sign("a", nil), "is anna")
+		if up := f.IssuersUp(); up[f.main.Issuer] || !up[f.other.Issuer] {
+			t.Error(up)
+		}
+		f.refreshAfter(time.Hour)
+		f.want(f.main.Sign("a", nil), "temporary")
+		f.main.publish(f.main.Key)
+		f.refreshAfter(fetchTimeout)
+		f.want(f.main.Sign("a", nil), "is anna")
+	})
+}
+
+// Goal: an open request ends exactly when its token expires.
+func TestOpenRequestEnds(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		for _, token := range []string{"for.an.hour", f.main.Sign("a", claims{"exp": time.Now().Add(2 * time.Hour).Unix()})} {
+			began := time.Now()
+			ctx, stop := f.want(token, "is ").WhileValid(t.Context())
+			<-ctx.Done()
+			stop()
+			if time.Since(began) != time.Hour || Lapse(ctx) == nil {
+				t.Errorf("%v after %v", context.Cause(ctx), time.Since(began))
+			}
+			f.want(token, "token expired")
+		}
+	})
+}
+
+// Goal: the cache stays within its limit.
+func TestCacheLimit(t *testing.T) {
+	v := verifier{cache: map[access.Digest]*verified{}}
+	for i := range cachedMax + 10 {
+		v.remember(access.Digest{byte(i), byte(i >> 8)}, &verified{})
+	}
+	if len(v.cache) != cachedMax {
+		t.Error(len(v.cache))
+	}
+}

@@ -1,0 +1,19 @@
+// Package authn finds the user behind the bearer token of a request to the
+// admin or HTTP port. The token is static, or a JWT of an OpenID Connect issuer
+// (docs/design/identity.md).
+//
+// A JWT is verified with the keys of its [Issuer], and must match the [Rule] of
+// exactly one user. The deterministic core never sees it: the HTTP port acts
+// for the caller with the rule's delegate token.
+//
+// Invariants:
+//
+//  1. A static token is looked up first, and never waits for an issuer.
+//  2. A token chooses among the configured issuers and their keys. No key or
+//     address is ever taken from it.
+//  3. An issuer has at most one fetch in flight, and no lock is held during it.
+//  4. A delegate token is never accepted from a caller.
+//  5. No error contains a token, or a claim that was not verified.
+//
+// The package checks no permissions, and signs nobody in.
+package authn

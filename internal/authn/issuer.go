@@ -1,0 +1,192 @@
+package authn
+
+import (
+	"context"
+	"crypto/rsa"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"os"
+	"strings"
+
+	"github.com/go-jose/go-jose/v4"
+
+	"github.com/mortarmq/mortarmq/internal/textfile"
+)
+
+// Limits of issuers.
+const (
+	IssuersMax       = 16
+	keysMax          = 256     // of one issuer
+	documentBytesMax = 1 << 20 // of a response or a file
+
+	// Smaller keys are weak, and larger ones make forged tokens expensive.
+	rsaBitsMin, rsaBitsMax = 2048, 8192
+)
+
+// Issuer says where the keys of an issuer come from.
+type Issuer struct {
+	URL      string // equals the claim "iss" of its tokens
+	CAFile   string // if set, replaces the system's certificate authorities
+	KeysFile string // if set, the issuer is never contacted
+}
+
+// Validate checks the URL and reads the files. It does not use the network.
+func (is Issuer) Validate() (err error) {
+	switch {
+	case !isHTTPS(is.URL) || strings.ContainsAny(is.URL, "?#"):
+		return errors.New(`"url" must be an https URL without a query or password, exactly as in the claim "iss" of its tokens`)
+	case is.KeysFile != "" && is.CAFile != "":
+		return errors.New(`set only one of "keys_file" and "ca_file": an issuer with a keys file is never contacted`)
+	case is.KeysFile != "":
+		_, err = is.readKeys()
+	default:
+		_, err = is.authorities()
+	}
+	return err
+}
+
+func isHTTPS(address string) bool {
+	u, err := url.Parse(address)
+	return err == nil && u.Scheme == "https" && u.Host != "" && u.User == nil
+}
+
+func (is Issuer) loadKeys(ctx context.Context) ([]jose.JSONWebKey, error) {
+	if is.KeysFile != "" {
+		return is.readKeys()
+	}
+	return is.fetchKeys(ctx)
+}
+
+func (is Issuer) readKeys() (keys []jose.JSONWebKey, err error) {
+	data, err := readFile(is.KeysFile)
+	if err == nil {
+		keys, err = parseKeys(data)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("keys_file: %w", err)
+	}
+	return keys, nil
+}
+
+// authorities returns nil for those of the system.
+func (is Issuer) authorities() (*x509.CertPool, error) {
+	if is.CAFile == "" {
+		return nil, nil
+	}
+	data, err := readFile(is.CAFile)
+	if err != nil {
+		return nil, fmt.Errorf("ca_file: %w", err)
+	}
+	pool := x509.NewCertPool()
+	if !pool.AppendCertsFromPEM(textfile.Decode(data)) {
+		return nil, fmt.Errorf("ca_file: %s has no certificate in PEM", is.CAFile)
+	}
+	return pool, nil
+}
+
+// readFile rejects a pipe, which could block forever.
+func readFile(path string) ([]byte, error) {
+	if info, err := os.Stat(path); err == nil && (!info.Mode().IsRegular() || info.Size() > documentBytesMax) {
+		return nil, fmt.Errorf("%s is not a regular file of at most 1 MiB", path)
+	}
+	return os.ReadFile(path)
+}
+
+// fetchKeys follows OpenID Connect Discovery.
+func (is Issuer) fetchKeys(ctx context.Context) ([]jose.JSONWebKey, error) {
+	roots, err := is.authorities()
+	if err != nil {
+		return nil, err
+	}
+	// A transport follows no redirect, which might lead away from HTTPS.
+	transport := &http.Transport{
+		Proxy: http.ProxyFromEnvironment, TLSClientConfig: &tls.Config{RootCAs: roots},
+		TLSHandshakeTimeout: fetchTimeout, MaxResponseHeaderBytes: 64 << 10,
+	}
+	defer transport.CloseIdleConnections()
+
+	data, err := get(ctx, transport, strings.TrimSuffix(is.URL, "/")+"/.well-known/openid-configuration")
+	if err != nil {
+		return nil, err
+	}
+	var discovery struct {
+		Issuer  string `json:"issuer"`
+		KeysURL string `json:"jwks_uri"`
+	}
+	switch err := json.Unmarshal(data, &discovery); {
+	case err != nil:
+		return nil, fmt.Errorf("the discovery document: %w", err)
+	case discovery.Issuer != is.URL:
+		return nil, fmt.Errorf("the issuer calls itself %.200q: the users file must have exactly the same URL", discovery.Issuer)
+	case !isHTTPS(discovery.KeysURL):
+		return nil, fmt.Errorf("jwks_uri is %.200q, which is not an https URL", discovery.KeysURL)
+	}
+
+	data, err = get(ctx, transport, discovery.KeysURL)
+	if err != nil {
+		return nil, err
+	}
+	return parseKeys(data)
+}
+
+func get(ctx context.Context, transport http.RoundTripper, address string) ([]byte, error) {
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, address, nil)
+	if err != nil {
+		return nil, err
+	}
+	response, err := transport.RoundTrip(request)
+	if err != nil {
+		return nil, fmt.Errorf("GET %.200s: %w", address, err)
+	}
+	defer response.Body.Close()
+	if response.StatusCode != http.StatusOK {
+		return nil, fmt.Errorf("GET %.200s: status %d", address, response.StatusCode)
+	}
+	data, err := io.ReadAll(io.LimitReader(response.Body, documentBytesMax+1))
+	if len(data) > documentBytesMax {
+		return nil, fmt.Errorf("GET %.200s: the response is larger than 1 MiB", address)
+	}
+	return data, err
+}
+
+var errNoUsableKey = errors.New("no key is a public signing key: use RSA with 2048 to 8192 bits, ECDSA or Ed25519")
+
+// parseKeys returns the public signing keys of a JSON Web Key Set. It skips
+// other keys, because a set may also have keys for encryption or of new types.
+func parseKeys(data []byte) (keys []jose.JSONWebKey, _ error) {
+	const want = `the keys must be a JSON Web Key Set, {"keys": [...]}`
+	root, err := textfile.ParseJSON(data)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", want, err)
+	}
+	var set struct{ Keys []json.RawMessage }
+	if json.Unmarshal(root.JSON(), &set) != nil || set.Keys == nil {
+		return nil, errors.New(want)
+	}
+	if len(set.Keys) > keysMax {
+		return nil, fmt.Errorf("there are %d keys, %d at most", len(set.Keys), keysMax)
+	}
+	for _, text := range set.Keys {
+		var key jose.JSONWebKey
+		if key.UnmarshalJSON(text) == nil && isSigningKey(&key) {
+			keys = append(keys, key)
+		}
+	}
+	if len(keys) == 0 && len(set.Keys) > 0 {
+		return nil, errNoUsableKey
+	}
+	return keys, nil
+}
+
+func isSigningKey(key *jose.JSONWebKey) bool {
+	if k, ok := key.Key.(*rsa.PublicKey); ok && (k.N.BitLen() < rsaBitsMin || k.N.BitLen() > rsaBitsMax) {
+		return false
+	}
+	return key.IsPublic() && key.Valid() && (key.Use == "" || key.Use == "sig")
+}

@@ -1,0 +1,194 @@
+package authn
+
+import (
+	"context"
+	"crypto/sha256"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/go-jose/go-jose/v4"
+	"github.com/go-jose/go-jose/v4/jwt"
+
+	"github.com/mortarmq/mortarmq/node/access"
+)
+
+const (
+	// jwtBytesMax leaves room for other headers on the admin port.
+	jwtBytesMax     = 12 << 10
+	subjectBytesMax = 1024
+	// cachedMax bounds the JWTs whose verification is remembered.
+	cachedMax = 4096
+	// clockSkew is how far an issuer's clock may be ahead. It does not extend
+	// the life of a token.
+	clockSkew = time.Minute
+)
+
+// algorithms has no HMAC, with which a public key could serve as the secret.
+var algorithms = []jose.SignatureAlgorithm{
+	jose.RS256, jose.RS384, jose.RS512, jose.PS256, jose.PS384, jose.PS512, jose.ES256, jose.ES384, jose.ES512, jose.EdDSA,
+}
+
+// verifier checks JWTs against one version of the users file.
+type verifier struct {
+	config   *Config
+	keyrings map[string]*keyring // by the issuer's URL
+
+	mu    sync.Mutex
+	cache map[access.Digest]*verified
+}
+
+// verified is what a valid JWT has proved.
+type verified struct {
+	rule     access.Digest
+	delegate string // the rule's token
+	subject  string
+	expires  time.Time
+
+	keyring *keyring
+	keys    *keySet // the JWT is verified again when these are replaced
+}
+
+func looksLikeJWT(token string) bool { return strings.Count(token, ".") == 2 }
+
+func (v *verifier) verify(ctx context.Context, token string) (*verified, *Error) {
+	if len(token) > jwtBytesMax {
+		return nil, reject("the JWT is longer than %d bytes: configure its issuer to include fewer claims", jwtBytesMax)
+	}
+	digest := sha256.Sum256([]byte(token))
+	v.mu.Lock()
+	proof := v.cache[digest]
+	v.mu.Unlock()
+
+	if proof == nil || proof.keys != proof.keyring.current() {
+		var err *Error
+		if proof, err = v.verifyUncached(ctx, token); err != nil {
+			return nil, err
+		}
+		v.remember(digest, proof)
+	}
+	if !time.Now().Before(proof.expires) {
+		return nil, expiredAt(proof.expires)
+	}
+	return proof, nil
+}
+
+// remember evicts an arbitrary entry if the cache is full.
+func (v *verifier) remember(digest access.Digest, proof *verified) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	for other := range v.cache {
+		if len(v.cache) < cachedMax {
+			break
+		}
+		delete(v.cache, other)
+	}
+	v.cache[digest] = proof
+}
+
+// forgetStale frees the entries that hold on to replaced keys.
+func (v *verifier) forgetStale() {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	for digest, proof := range v.cache {
+		if proof.keys != proof.keyring.current() {
+			delete(v.cache, digest)
+		}
+	}
+}
+
+// verifyUncached checks everything except whether the JWT has expired.
+func (v *verifier) verifyUncached(ctx context.Context, token string) (*verified, *Error) {
+	var standard jwt.Claims
+	var all map[string]any
+	parsed, err := jwt.ParseSigned(token, algorithms)
+	if err != nil || parsed.UnsafeClaimsWithoutVerification(&standard, &all) != nil {
+		return nil, reject("the JWT is malformed, or is not signed with RSA, ECDSA or EdDSA")
+	}
+	ring := v.keyrings[standard.Issuer]
+	if ring == nil {
+		return nil, reject(`the JWT's issuer ("iss") is not in the users file`)
+	}
+	keys, refusal := checkSignature(ctx, parsed, ring)
+	switch {
+	case refusal != nil:
+		return nil, refusal
+	case standard.Expiry == nil:
+		return nil, reject(`the JWT has no expiry ("exp")`)
+	case standard.Subject == "" || len(standard.Subject) > subjectBytesMax:
+		return nil, reject(`the JWT needs a subject ("sub") of 1 to %d bytes`, subjectBytesMax)
+	case time.Until(standard.NotBefore.Time()) > clockSkew:
+		return nil, reject("the JWT is not valid yet: check the clocks of the broker and the issuer")
+	}
+
+	rule, refusal := v.match(&standard, all)
+	if refusal != nil {
+		return nil, refusal
+	}
+	id := rule.ID()
+	return &verified{
+		rule: id, delegate: DelegateToken(v.config.Secret, id), subject: standard.Subject, expires: standard.Expiry.Time(), keyring: ring, keys: keys,
+	}, nil
+}
+
+// checkSignature returns the version of the keys that has verified a token.
+func checkSignature(ctx context.Context, token *jwt.JSONWebToken, ring *keyring) (*keySet, *Error) {
+	known := ring.current()
+	if isSignedBy(token, known) {
+		return known, nil
+	}
+	isRecent := ring.awaitRefresh(ctx)
+	if fetched := ring.current(); fetched != known && isSignedBy(token, fetched) {
+		return fetched, nil
+	}
+	if !isRecent {
+		return nil, &Error{Temporary: true, Message: "the keys of the JWT's issuer are not available: try again, or use a static token"}
+	}
+	return nil, reject("the JWT is not signed with a current key of its issuer")
+}
+
+func isSignedBy(token *jwt.JSONWebToken, set *keySet) bool {
+	if set == nil {
+		return false
+	}
+	header := token.Headers[0]
+	for _, key := range set.keys {
+		// Only an issuer with several keys has to say which one it has used.
+		isNamed := key.KeyID == header.KeyID || len(set.keys) == 1
+		allowsAlgorithm := key.Algorithm == "" || key.Algorithm == header.Algorithm
+		if isNamed && allowsAlgorithm && token.Claims(key.Key) == nil {
+			return true
+		}
+	}
+	return false
+}
+
+// match returns the first rule that matches, if no other user has one. The
+// order of users in the file must not decide a caller's permissions.
+func (v *verifier) match(standard *jwt.Claims, all map[string]any) (found *Rule, _ *Error) {
+	knowsAudience := false
+	for i := range v.config.Rules {
+		rule := &v.config.Rules[i]
+		if rule.Issuer != standard.Issuer || !standard.Audience.Contains(rule.Audience) {
+			continue
+		}
+		knowsAudience = true
+		switch {
+		case !rule.matchesClaims(all):
+		case found == nil:
+			found = rule
+		case found.User != rule.User:
+			return nil, reject("the JWT of %q matches two users, %q and %q: ask the operator", standard.Subject, found.User, rule.User)
+		}
+	}
+
+	switch {
+	case found != nil:
+		return found, nil
+	case !knowsAudience:
+		return nil, reject(`no user has the JWT's audience ("aud"), %.200q`, strings.Join(standard.Audience, " "))
+	case all["email"] != nil && !hasValue(all["email_verified"], "true"):
+		return nil, reject(`the JWT of %q matches no user, and its "email" is ignored because "email_verified" is not true`, standard.Subject)
+	}
+	return nil, reject("the JWT of %q matches no user: ask the operator", standard.Subject)
+}
