@@ -98,7 +98,7 @@ var rooms = []room{
 	{path: "node/internal/activity", det: true, may: []string{"internal/container", "node/op", "wire", "clock"}},
 	{path: "node/replica", det: true, may: []string{"internal/membership", "node/internal/quorum", "node/op", "clock", "fault"}},
 	{path: "node/store", det: true, may: []string{
-		"internal/unexported", "node/internal/invariant",
+		"internal/lineage", "internal/unexported", "node/internal/invariant",
 		"internal/feature", "internal/membership", "internal/container", "node/op", "node/format", "node/work", "disk", "clock", "fault",
 	}},
 	{path: "node/internal/table", det: true, may: []string{"internal/container"}},
@@ -197,6 +197,7 @@ var rooms = []room{
 	{path: "node/driver", may: []string{"internal/...", "wire", "clock/...", "disk/...", "net/...", "node/..."}},
 	{path: "client/admin", may: []string{"internal/endpoint", "internal/membership", "internal/unexported", "internal/reason", "client", "wire", "wire/api"}},
 	{path: "internal/backupsource", may: []string{"node/op", "node/format", "node/catchup"}},
+	{path: "internal/promotion", may: []string{"internal/...", "clock/...", "disk/osdisk", "net", "node/..."}},
 	{path: "internal/restoremark", may: []string{"node/format"}},
 	{path: "node/backup", may: []string{
 		"internal/membership", "internal/backupsource", "internal/restoremark", "wire/api", "node/op", "node/format", "node/machine", "node/catchup",
@@ -207,6 +208,7 @@ var rooms = []room{
 	}},
 	{path: "node/server", may: []string{
 		"internal/authn", "internal/caller",
+		"internal/membership", "internal/promotion",
 		"clock", "disk", "internal/restoremark", "internal/signing", "node/...", "gateway", "client", "net", "net/pipe", "net/tcp",
 	}},
 	{path: "broker", may: []string{"internal/memorydisk", "client", "net/pipe", "node/config", "node/server"}},

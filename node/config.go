@@ -5,6 +5,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/fault"
+	"github.com/mortarmq/mortarmq/internal/membership"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/internal/limits"
 	"github.com/mortarmq/mortarmq/node/machine"
@@ -77,6 +78,9 @@ type Config struct {
 	Join []string
 	// Advertise has this node's own addresses. Default: its entry in Peers.
 	Advertise Peer
+	// Members guards against a second cluster, and against members whose
+	// configurations differ. Default: off.
+	Members membership.Options
 	// PortLimits, if set, appends the use of the limits that a port enforces
 	// outside the node. They are only reported. It must not block.
 	PortLimits func([]limits.Use) []limits.Use

@@ -4,6 +4,7 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/disk"
 	"github.com/mortarmq/mortarmq/fault"
+	"github.com/mortarmq/mortarmq/internal/membership"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/inspect"
@@ -56,7 +57,7 @@ type clusterHost struct{ nodeHost }
 
 func (h clusterHost) Sessions() cluster.Sessions { return h.sessions }
 
-func (h clusterHost) LeaderKeys() []cluster.LeaderKey   { return h.config.leaderKeys() }
+func (h clusterHost) LeaderKeys() []membership.Key      { return h.config.leaderKeys() }
 func (h clusterHost) Applying() bool                    { return h.applying.left > 0 }
 func (h clusterHost) ApplyCommitted()                   { h.applyCommitted() }
 func (h clusterHost) ForgetPending()                    { h.forgetPending() }

@@ -8,7 +8,9 @@ import (
 	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/internal/membership"
 	"github.com/mortarmq/mortarmq/net"
+	"github.com/mortarmq/mortarmq/node/access"
 	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/store"
 	"github.com/mortarmq/mortarmq/sim/simdisk"
 	"github.com/mortarmq/mortarmq/wire"
@@ -221,4 +223,112 @@ func TestPeersAreListedByID(t *testing.T) {
 		ids = append(ids, p.ID)
 	}
 	wantWords(t, fmt.Sprint(ids), "[1 2 3 4]")
+}
+
+// Goal: after the cluster has moved away, its wiped founders do not found a
+// second one while the voter is unreachable. Listening covers a short outage,
+// and the key bootstrap any outage, even if the first founder lacks it.
+func TestWipedFoundersRejoin(t *testing.T) {
+	for _, outage := range []clock.Duration{2 * clock.Second, 20 * clock.Second} {
+		c := newEmptySite(t, 3, func(config *Config) { config.Members.FoundersListen = membership.FoundersListenTime })
+		c.joinLate()
+		c.setVoters(membership.Change{Voters: membership.IDs{4}})
+		c.kill(c.late)
+		for i := range 3 {
+			c.kill(i)
+		}
+		for i := range 3 {
+			c.nodes[i].disk = simdisk.New(simdisk.Options{})
+			c.startChanged(i, func(config *Config) { config.Members.NoBootstrap = outage > membership.FoundersListenTime && i > 0 })
+		}
+		c.pass(outage)
+		if c.leader() != nil {
+			t.Fatalf("a second cluster serves after %v", outage)
+		}
+		if outage > membership.FoundersListenTime {
+			wantWords(t, c.info(1).Degraded, "bootstrap is false")
+			c.kill(0)
+			c.nodes[0].disk = simdisk.New(simdisk.Options{})
+			c.start(0)
+		}
+		c.start(c.late)
+		c.create("a", 1)
+		c.level()
+	}
+}
+
+// Goal: with bootstrap=false, a sole founder waits, and a single node exits.
+func TestNoBootstrapAlone(t *testing.T) {
+	c := &lagging{testCluster: newClusterOf(t, 1, 1, func(config *Config) { config.Members.NoBootstrap = true })}
+	c.pass(3 * membership.ListenTime)
+	wantWords(t, c.info(0).Degraded, "bootstrap is false")
+	c.kill(0)
+	c.nodes[0].mayFail = true
+	c.startChanged(0, func(config *Config) { config.Peers, config.Join = nil, nil })
+	c.until("an exit", func() bool { return c.nodes[0].node == nil })
+	wantWords(t, c.nodes[0].exit, "bootstrap is false")
+}
+
+// Goal: every node lists an empty voter as a learner, also without a leader,
+// and stops doing so when the voter has its copy.
+func TestStatusOfEmptyVoter(t *testing.T) {
+	c := newEmptySite(t, 3, nil)
+	c.joinLate()
+	check := func(want bool) {
+		t.Helper()
+		c.pass(10 * clock.Second)
+		for _, i := range []int{0, 2, c.late} {
+			if s := c.info(i).Members[2]; !s.Connected || s.Learner != want {
+				t.Errorf("node %d lists %+v", i+1, s)
+			}
+		}
+	}
+	for i := range 3 {
+		c.kill(i)
+	}
+	c.nodes[2].disk = simdisk.New(simdisk.Options{})
+	c.start(0)
+	c.start(2)
+	check(true)
+	c.start(1)
+	check(false)
+}
+
+// Goal: the leader and each member report how the member differs, follow a
+// reload of the users, and keep the result without a link. Health stays.
+func TestMembersAreCompared(t *testing.T) {
+	nobody, _ := access.New(nil)
+	somebody, _ := access.New([]access.User{{Name: "a", Digests: []access.Digest{{1}}}})
+	c := newEmptySite(t, 3, func(config *Config) {
+		config.Members.CompareEvery, config.Session.Users = membership.CompareEvery, nobody
+		if config.Store.NodeID < 4 {
+			config.Retention = config.Retention.With(op.SettingHistory, 5000)
+		}
+	})
+	c.joinLate()
+	leader := int(c.leader().config.Store.NodeID) - 1
+	follower := (leader + 1) % 3
+	check := func(member int, want string) {
+		t.Helper()
+		c.pass(3 * membership.CompareEvery)
+		for _, i := range []int{leader, member} {
+			if s := c.info(i).Members[member]; s.LeaderKeys == nil || s.Differences.String() != want {
+				t.Errorf("node %d lists %+v", i+1, s)
+			}
+		}
+		if info := c.info(leader); info.Quorum != inspect.QuorumHealthy {
+			t.Error(info.Degraded)
+		}
+	}
+	const lacksHistory = "its history_ms is 0 where the leader's is 5000"
+	check(c.late, lacksHistory)
+	c.nodes[follower].in = append(c.nodes[follower].in, Input{Kind: InputUsers, Users: somebody})
+	check(follower, "its users_file differs from the leader's")
+	c.nodes[follower].in = append(c.nodes[follower].in, Input{Kind: InputUsers, Users: nobody})
+	check(follower, "")
+	c.net.Partition([]string{"node1", "node2", "node3"}, []string{"node4"})
+	check(c.late, lacksHistory)
+	if n := c.logged(c.late, lacksHistory); n != 1 {
+		t.Errorf("it is logged %d times", n)
+	}
 }

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 
+	"github.com/mortarmq/mortarmq/internal/membership"
 	"github.com/mortarmq/mortarmq/node/internal/cluster"
 	"github.com/mortarmq/mortarmq/node/internal/repair"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -81,6 +82,7 @@ func (c *Config) cluster() cluster.Config {
 	config := cluster.Config{
 		Self:              c.Store.NodeID,
 		Advertise:         cluster.Peer(c.Advertise),
+		Members:           c.Members,
 		Join:              c.Join,
 		LeaderPriority:    c.LeaderPriority,
 		PatienceStep:      c.Timeouts.patienceStep(),
@@ -98,15 +100,23 @@ func (c *Config) cluster() cluster.Config {
 	return config
 }
 
+// LeaderKeys returns the keys that a node with this configuration compares with
+// those of its leader.
+func (c *Config) LeaderKeys() []membership.Key {
+	complete := *c
+	complete.setDefaults()
+	return complete.leaderKeys()
+}
+
 // leaderKeys returns the keys that apply to the whole cluster while this node
 // leads. Those that fit a node to its machine are not among them.
-func (c *Config) leaderKeys() []cluster.LeaderKey {
+func (c *Config) leaderKeys() []membership.Key {
 	s := &c.Session
 	tokens := uint64(0)
 	for _, digest := range s.TokenDigests {
 		tokens += binary.BigEndian.Uint64(digest[:]) // in any order
 	}
-	keys := []cluster.LeaderKey{
+	keys := []membership.Key{
 		{Name: "users_file", Value: s.Users.Fingerprint()},
 		{Name: "token_digest_file", Value: tokens},
 		{Name: op.SettingAttempts.String(), Value: uint64(c.Settings.DeliveryMaxAttempts)},
@@ -129,7 +139,7 @@ func (c *Config) leaderKeys() []cluster.LeaderKey {
 	}
 	for setting := op.SettingBackoffMax + 1; setting < op.SettingEnd; setting++ {
 		if setting.Info().HasKey {
-			keys = append(keys, cluster.LeaderKey{Name: setting.String(), Value: c.Retention.Value(setting)})
+			keys = append(keys, membership.Key{Name: setting.String(), Value: c.Retention.Value(setting)})
 		}
 	}
 	return keys

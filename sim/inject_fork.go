@@ -102,14 +102,17 @@ func (c *wrongDirWatch) couldWarn(n *simNode) bool {
 const shrunkFor = 8 * clock.Second
 
 // shrinkWatch follows a standby through a forced shrink, and then prepares it
-// for joins. It must continue a prefix of the committed log that is as long as
-// its lag said, and forget the other nodes.
+// for joins. A promotion does both. The node must continue a prefix of the
+// committed log that is as long as its lag said, and forget the other nodes.
 type shrinkWatch struct {
 	blindCheck
 	owes   op.Number
 	start  op.Header // of the last epoch that it has applied
 	shrunk bool      // it has served as a single node
 	alone  bool      // it has since recorded a membership of its own
+
+	promotes bool
+	promoted bool // the command has ended
 }
 
 func injectLostSite(w *world, e *plan.Event) {
@@ -120,7 +123,7 @@ func injectLostSite(w *world, e *plan.Event) {
 	for _, founder := range w.founders {
 		founder.crash(crash{kind: simdisk.PowerLoss, down: e.Lasts(), why: "power_loss"})
 	}
-	c := &shrinkWatch{owes: max(w.members.standbys[n.slot].shown, n.process.Applied())}
+	c := &shrinkWatch{owes: max(w.members.standbys[n.slot].shown, n.process.Applied()), promotes: e.Int("promote") == 1}
 	s := n.substitute(e.Lasts()+shrunkFor, c).node
 	s.disk, s.reconfigure = n.copyDisk(), c.configure
 	s.start()
@@ -145,9 +148,14 @@ func (n *simNode) hasLinkTo(other *simNode) bool {
 }
 
 func (c *shrinkWatch) configure(config *node.Config) {
-	config.Peers, config.Store.Membership = nil, store.MembershipAcceptJoins
-	if !c.shrunk {
-		config.Join, config.Store.Membership = nil, store.MembershipShrink
+	switch {
+	case c.promoted: // it starts as it did as a standby
+	case c.promotes:
+		config.Peers, config.Join, config.Store.Membership = nil, nil, store.MembershipPromote
+	case c.shrunk:
+		config.Peers, config.Store.Membership = nil, store.MembershipAcceptJoins
+	default:
+		config.Peers, config.Join, config.Store.Membership = nil, nil, store.MembershipShrink
 	}
 }
 
@@ -163,6 +171,11 @@ func (c *shrinkWatch) opApplied(n *simNode, h *op.Header, o *op.Op, _ *machine.R
 }
 
 func (c *shrinkWatch) afterTurn(n *simNode) {
+	if c.promotes && !c.promoted && n.process != nil && n.process.Following() {
+		c.promoted = true
+		n.crash(crash{kind: simdisk.Kill, why: "the promotion has ended"})
+		return
+	}
 	if c.shrunk || !n.serving() {
 		return
 	}
@@ -170,5 +183,7 @@ func (c *shrinkWatch) afterTurn(n *simNode) {
 		n.w.Fail(PropertyShrink, "%s goes on after entry %d, which is not committed or comes before entry %d", n.net.Name(), kept, c.owes)
 	}
 	c.shrunk = true
-	n.stop(0)
+	if !c.promotes {
+		n.stop(0)
+	}
 }

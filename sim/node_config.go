@@ -5,6 +5,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/internal/calendar"
+	"github.com/mortarmq/mortarmq/internal/membership"
 	"github.com/mortarmq/mortarmq/internal/unexported"
 	"github.com/mortarmq/mortarmq/node"
 	"github.com/mortarmq/mortarmq/node/format"
@@ -36,6 +37,7 @@ func (n *simNode) config() node.Config {
 		OnProposed:  n.onProposed,
 		Calendar:    new(calendar.Calendar),
 		Timeouts:    node.Timeouts{Election: w.knobs.electionTimeout, Restart: w.knobs.restartWait},
+		Members:     membership.Options{CompareEvery: p.Span("compare_every")},
 		TopicIDs:    int(p.Knob("topic_ids")),
 		TurnEntries: int(p.Knob("turn_entries")),
 		Settings: op.Settings{

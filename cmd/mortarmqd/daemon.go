@@ -23,6 +23,7 @@ import (
 // Main is one run of the program. Tests start it as main does.
 type Main struct {
 	Args    []string
+	Stdin   io.Reader
 	Stdout  io.Writer
 	Stderr  io.Writer
 	Signals <-chan os.Signal
@@ -57,6 +58,8 @@ func (m Main) Run() int {
 	switch {
 	case c.HealthCheck != "":
 		err = m.healthCheck(c)
+	case c.Promote != nil:
+		err = m.promote(c)
 	case c.LocalCluster:
 		err = m.runLocalCluster(c)
 	default:

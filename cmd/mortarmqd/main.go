@@ -17,5 +17,5 @@ import (
 func init() { runtime.LockOSThread() }
 
 func main() {
-	os.Exit(Main{Args: os.Args[1:], Stdout: os.Stdout, Stderr: os.Stderr, Signals: signals.Stop}.Run())
+	os.Exit(Main{Args: os.Args[1:], Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr, Signals: signals.Stop}.Run())
 }

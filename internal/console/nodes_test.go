@@ -11,6 +11,9 @@ import (
 	"github.com/mortarmq/mortarmq/internal/testkit"
 )
 
+// oddNode has another configuration than the leader.
+const oddNode = 6
+
 // join starts a further node of n's cluster.
 func (n *node) join(id uint16) *node {
 	config := maps.Clone(n.config)
@@ -18,6 +21,9 @@ func (n *node) join(id uint16) *node {
 		"node_id": fmt.Sprint(id), "join": n.config["listen_peer"], "advertise": "127.0.0.1",
 		"listen_peer": testkit.FreeAddr(n.t), "listen_client": testkit.FreeAddr(n.t),
 	})
+	if id == oddNode {
+		config["max_topics"] = "77"
+	}
 	return openNode(n.t, n.t.TempDir(), config)
 }
 
@@ -35,6 +41,7 @@ func TestEightNodes(t *testing.T) {
 	must(first.admin.AddNode(t.Context(), 8, admin.AddNodeOptions{}))
 	p.visit(nodes[5].url)
 	p.see("3 of 3 voters are available", "the loss of 1 of them", "invited", "Node 8 is not connected")
+	p.see("configuration differs", "Its max_topics is 77")
 	p.wait(`document.body.innerText.match(/standby\s+[<\d. ]+m?s/g)?.length === 4`)
 	p.wait(`document.body.innerText.match(/ free/g)?.length === 7`)
 

@@ -25,7 +25,10 @@ interface Column<T> {
 
 interface Identity { login: string; user?: string; may: string[] }
 interface Peer { node_id: number; client_addr: string; role: string; connected: boolean; lag: number | null; lagging: boolean }
-interface Member { node_id: number; client_addr: string; role: string; state: string; lag_entries: number | null; lag_ms: number | null; problem?: string }
+interface Member {
+  node_id: number; client_addr: string; role: string; state: string; lag_entries: number | null; lag_ms: number | null; problem?: string;
+  config_differences?: { key: string; text: string }[] | null;
+}
 interface Broker { node_id: number; version: string; uptime_s: number; connections: number; level: string; reason?: string; warnings?: string[]; role?: string; peers?: Peer[] }
 interface Counts {
   ready: number; in_flight: number; delayed: number; blocked: number; dead: number; in_per_second: number; out_per_second: number;

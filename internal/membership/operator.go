@@ -39,4 +39,15 @@ type Status struct {
 	Lag    clock.Duration
 	// Problem says in words what is wrong with the node, or is empty.
 	Problem string
+	// LeaderKeys is what the node's keys were last compared with, or nil if
+	// they were not. Differences is the result.
+	LeaderKeys  []Key
+	Differences Differences
+}
+
+// PromoteFlags are the flags of mortarmqd promote.
+type PromoteFlags struct {
+	Force bool // although a voter responds, or the node is not a standby
+	Yes   bool // although it may erase data or change the users
+	Drill bool // beside production, whose lineage is not retired
 }

@@ -93,9 +93,21 @@ func nodesBody(b *inspect.BrokerInfo) api.Nodes {
 			millis := (m.Lag + clock.Millisecond - 1).Millis()
 			n.LagMs = &millis
 		}
+		n.ConfigDifferences = configDifferences(&m)
 		body.Items = append(body.Items, n)
 	}
 	return body
+}
+
+func configDifferences(m *membership.Status) *[]api.ConfigDifference {
+	if m.LeaderKeys == nil {
+		return nil
+	}
+	list := []api.ConfigDifference{}
+	for _, d := range m.Differences {
+		list = append(list, api.ConfigDifference{Key: d.Name, Text: d.String()})
+	}
+	return &list
 }
 
 func nodeState(m *membership.Status) string {

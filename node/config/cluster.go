@@ -82,6 +82,8 @@ func (c *Config) checkConversion() error {
 		return errors.New("--grow-to-cluster is for a node of a cluster: set peers to its three nodes")
 	case c.Shrink && !c.isSingle():
 		return errors.New("--shrink-and-accept-data-loss makes a single node: remove peers and join")
+	case c.Promote != nil && c.isSingle():
+		return errors.New("promote needs the standby's own configuration, which has join or peers: pass the same file, flags and variables as its service")
 	case c.AcceptJoins && len(c.Peers) > 1:
 		return errors.New("--accept-joins prepares a single node, and a cluster of three needs no preparation: remove the flag")
 	case c.AcceptJoins && c.isSingle():

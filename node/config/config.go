@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/mortarmq/mortarmq/internal/authn"
+	"github.com/mortarmq/mortarmq/internal/membership"
 	"github.com/mortarmq/mortarmq/node/access"
 )
 
@@ -24,6 +25,7 @@ type Config struct {
 	Peers                   []Peer
 	Join                    []string
 	Advertise               Peer // this node; zero for a single node
+	NoBootstrap             bool // the key bootstrap is false
 	LeaderPriority          []uint16
 	ElectionTimeoutMs       int64
 	DiskTimeoutMs           int64
@@ -71,6 +73,8 @@ type Config struct {
 	Grow, Shrink bool
 	// AcceptJoins is set by --accept-joins.
 	AcceptJoins bool
+	// Promote is nil unless the command is mortarmqd promote.
+	Promote *membership.PromoteFlags
 	// CheckOnly is set by --check-config.
 	CheckOnly bool
 	// HealthCheck is set by --health-check: ready, live or healthy. Then only
@@ -128,6 +132,7 @@ func (c *Config) resolve(env environment) error {
 	c.ListenClient, c.ListenAdmin = text("listen_client"), text("listen_admin")
 	c.ListenPeer = text("listen_peer")
 	c.ElectionTimeoutMs, c.DiskTimeoutMs, c.RestartWaitMs = num("election_timeout_ms"), num("disk_timeout_ms"), num("restart_wait_ms")
+	c.NoBootstrap = text("bootstrap") == "false"
 	c.DataDir = text("data_dir")
 	c.EraseWithinMs = num("erase_within_ms")
 	c.SegmentMaxBytes = num("segment_max_bytes")

@@ -10,6 +10,14 @@ import (
 
 const helpColumns = 80
 
+const helpPromote = `
+mortarmqd promote: make a stopped standby the only voter, and exit
+
+Run it once, with the standby's usual settings, and then start the node as
+before. Data that the standby has not received is lost. It has these flags too:
+
+`
+
 const helpFooter = `
 A SIZE is a number of bytes, or has a unit, as in 64MiB. A TIME is a number of
 milliseconds, or has a unit, as in 30s or 7d. A LIST has commas between items.
@@ -23,11 +31,18 @@ Exit codes: 0 after a normal stop, 1 if the broker could not start or stopped
 because of a fatal error.
 `
 
-// writeHelp lists each flag with the kind of its value, and below that its
+func writeHelp(w io.Writer, broker, promote *pflag.FlagSet) {
+	fmt.Fprint(w, "mortarmqd: the MortarMQ broker\n\n")
+	writeFlags(w, broker)
+	fmt.Fprint(w, helpPromote)
+	writeFlags(w, promote)
+	fmt.Fprint(w, helpFooter)
+}
+
+// writeFlags lists each flag with the kind of its value, and below that its
 // meaning and default. The flag library's own list would call every value a
 // string, because a key's text is parsed only when its source is known.
-func writeHelp(w io.Writer, flags *pflag.FlagSet) {
-	fmt.Fprint(w, "mortarmqd: the MortarMQ broker\n\n")
+func writeFlags(w io.Writer, flags *pflag.FlagSet) {
 	flags.VisitAll(func(f *pflag.Flag) {
 		if f.Hidden {
 			return
@@ -40,7 +55,6 @@ func writeHelp(w io.Writer, flags *pflag.FlagSet) {
 		fmt.Fprintf(w, "  --%s%s\n", f.Name, value)
 		writeIndented(w, words)
 	})
-	fmt.Fprint(w, helpFooter)
 }
 
 // describeFlag returns the text that follows a flag's name, and its default.

@@ -27,6 +27,12 @@ func TestJoin(t *testing.T) {
 		fourth + "--local-cluster":                         "remove peers, join",
 		fourth + "--advertise " + strings.Repeat("a", 251): "may have 255 bytes",
 
+		"promote":                         "the standby's own configuration",
+		fourth + "promote now":            `unexpected argument "now"`,
+		fourth + "promote --check-config": "cannot be combined",
+		fourth + "--force":                "flags of mortarmqd promote",
+		fourth + "--bootstrap=false":      "bootstrap\tfalse\tflag",
+
 		"--join mq1":                        "has no default id",
 		"--join mq1 --peers mq1,mq2,mq3":    "has no default id",
 		"--join mq1 --peers mq1,mq4,mq3":    "node_id\t2\thostname",

@@ -55,6 +55,8 @@ var keys = slices.Concat([]key{
 		usage: "initial nodes of a cluster (three or one), identical on every node, such as mq1,mq2,mq3; without peers or join, the node runs alone"},
 	{name: "join", kind: kindList, fallback: "[]",
 		usage: "peer addresses of other nodes of the cluster, such as mq1,mq2:7189; a node that is not in peers needs at least one"},
+	{name: "bootstrap", kind: kindBool, fallback: "true", choices: []string{"true", "false"}, isSwitch: true,
+		usage: "let a node with an empty data directory create a new cluster; set it to false once the cluster exists"},
 	{name: "advertise", kind: kindText, fallback: unset,
 		usage: "addresses at which nodes and clients reach this node, such as mq4 or mq4:7189/mq4:7188; defaults to its entry in peers, or its host name"},
 	{name: "leader_priority", kind: kindList, fallback: "[]",

@@ -9,6 +9,8 @@ import (
 	"strings"
 
 	"github.com/spf13/pflag"
+
+	"github.com/mortarmq/mortarmq/internal/membership"
 )
 
 // ErrHelp is what Load returns for --help.
@@ -22,10 +24,11 @@ func Load(args []string, usage io.Writer) (*Config, error) {
 
 func load(args []string, env environment, usage io.Writer) (*Config, error) {
 	c := withDefaults()
-	flags := c.flagSet()
+	flags, promote := c.flagSet(), new(membership.PromoteFlags)
+	flags.AddFlagSet(promoteFlags(promote))
 	if err := flags.Parse(args); err != nil {
 		if errors.Is(err, pflag.ErrHelp) {
-			writeHelp(usage, flags)
+			writeHelp(usage, c.flagSet(), promoteFlags(promote))
 			return nil, ErrHelp
 		}
 		return nil, flagError(err)
@@ -33,8 +36,8 @@ func load(args []string, env environment, usage io.Writer) (*Config, error) {
 	if c.VersionOnly {
 		return c, nil
 	}
-	if flags.NArg() > 0 {
-		return nil, argumentError(flags)
+	if err := c.readCommand(flags, promote); err != nil {
+		return nil, err
 	}
 
 	c.file = cmp.Or(flags.Lookup("config").Value.String(), env.variables[configVariable])
@@ -112,15 +115,15 @@ func (c *Config) resolveHealthCheck() error {
 
 func flagName(key string) string { return strings.ReplaceAll(key, "_", "-") }
 
-// argumentError refuses the first word that is no flag.
-func argumentError(flags *pflag.FlagSet) error {
+// argumentError refuses a word that is neither a flag nor a command.
+func argumentError(flags *pflag.FlagSet, word string) error {
 	advice := "settings are flags; see mortarmqd --help"
 	flags.Visit(func(f *pflag.Flag) {
 		if f.NoOptDefVal != "" && f.Value.Type() == "string" {
 			advice = fmt.Sprintf("if it is the value of --%s, write --%[1]s=VALUE", f.Name)
 		}
 	})
-	return fmt.Errorf("unexpected argument %q: %s", flags.Arg(0), advice)
+	return fmt.Errorf("unexpected argument %q: %s", word, advice)
 }
 
 // flagError improves the flag library's message with what was probably meant.

@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/membership"
+	"github.com/mortarmq/mortarmq/internal/promotion"
 	"github.com/mortarmq/mortarmq/node"
 	"github.com/mortarmq/mortarmq/node/backup"
 	"github.com/mortarmq/mortarmq/node/config"
@@ -35,8 +37,8 @@ func pollMaxWait(millis int64) clock.Duration {
 	return clock.Duration(millis) * clock.Millisecond
 }
 
-// membership returns the kind of data directory that the node takes.
-func membership(c *config.Config) store.Membership {
+// directoryKind returns the kind of data directory that the node takes.
+func directoryKind(c *config.Config) store.Membership {
 	switch {
 	case c.Grow:
 		return store.MembershipGrow
@@ -53,6 +55,26 @@ func membership(c *config.Config) store.Membership {
 }
 
 func isSoleFounder(c *config.Config) bool { return len(c.Peers) == 1 && c.Peers[0].ID == c.NodeID }
+
+// storesContact reports whether the node keeps what a promotion needs.
+func storesContact(c *config.Config, s *Options) bool { return s.Disk == nil && c.ListenPeer != "" }
+
+func memberOptions(c *config.Config, s *Options) membership.Options {
+	o := membership.Options{NoBootstrap: c.NoBootstrap, CompareEvery: membership.CompareEvery}
+	if !c.LocalNode { // a cluster for experiments should start immediately
+		o.FoundersListen = membership.FoundersListenTime
+	}
+	if storesContact(c, s) {
+		o.LeaderKeys = promotion.LoadContact(c.DataDir).LeaderKeys
+	}
+	return o
+}
+
+// NewPromotion prepares the promotion that c.Promote asks for.
+func NewPromotion(c *config.Config, limits Limits) *promotion.Promotion {
+	o := driverOptions(c, &Options{Limits: limits})
+	return &promotion.Promotion{PromoteFlags: *c.Promote, DataDir: o.DataDir, Node: o.Node, PeerTLS: o.PeerTLS}
+}
 
 func driverOptions(c *config.Config, s *Options) driver.Options {
 	reserve := storeReserve(c.StorageReserve)
@@ -96,7 +118,7 @@ func driverOptions(c *config.Config, s *Options) driver.Options {
 		},
 		Store: store.Options{
 			NodeID:                  c.NodeID,
-			Membership:              membership(c),
+			Membership:              directoryKind(c),
 			EraseWithin:             clock.Duration(c.EraseWithinMs) * clock.Millisecond,
 			SegmentMaxBytes:         c.SegmentMaxBytes,
 			SegmentHandlesMax:       s.Limits.Segments,
@@ -116,6 +138,7 @@ func driverOptions(c *config.Config, s *Options) driver.Options {
 		o.Node.Peers = append(o.Node.Peers, node.Peer{ID: p.ID, Addr: p.Addr, ClientAddr: p.ClientAddr})
 	}
 	o.Node.Join = c.Join
+	o.Node.Members = memberOptions(c, s)
 	o.Node.Advertise = node.Peer(c.Advertise)
 	o.Node.Secret, o.Node.LeaderPriority = c.ClusterSecret, c.LeaderPriority
 	rand.Read(o.Node.Random[:])

@@ -15,6 +15,7 @@ import (
 	"github.com/mortarmq/mortarmq/disk"
 	"github.com/mortarmq/mortarmq/gateway"
 	"github.com/mortarmq/mortarmq/internal/authn"
+	"github.com/mortarmq/mortarmq/internal/promotion"
 	"github.com/mortarmq/mortarmq/internal/restoremark"
 	"github.com/mortarmq/mortarmq/node/admin"
 	"github.com/mortarmq/mortarmq/node/backup"
@@ -132,6 +133,9 @@ func Open(c *config.Config, o Options) (*Server, error) {
 	if len(c.Watched) > 0 {
 		r := &reloader{config: c, auth: s.auth, setUsers: s.SetUsers, failures: failures, log: o.Log}
 		s.reloading.Go(func() { reloadUntil(stopped, o.Reload, r.reload, r.updateUsers) })
+	}
+	if storesContact(c, &o) {
+		s.reloading.Go(func() { promotion.RecordContact(stopped, s.Driver, c.DataDir, o.Log) })
 	}
 	logMemory(o.Log, o.Limits.MemoryBytes)
 	where := []any{"client", s.ClientAddr(), "admin", s.AdminAddr(), "data_dir", c.DataDir}

@@ -2,6 +2,7 @@ package store
 
 import (
 	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/internal/lineage"
 	"github.com/mortarmq/mortarmq/internal/membership"
 	"github.com/mortarmq/mortarmq/node/format"
 )
@@ -28,9 +29,16 @@ const (
 	// MembershipAcceptJoins is MembershipJoin, and also takes the directory of
 	// a single node, which it prepares for joins.
 	MembershipAcceptJoins
+	// MembershipPromote is MembershipShrink, but retires the former lineage,
+	// and leaves a directory that also starts with peers or join.
+	MembershipPromote
+	// MembershipDrill is MembershipPromote, but retires nothing.
+	MembershipDrill
 )
 
 func (m Membership) clustered() bool { return m == MembershipCluster || m == MembershipGrow }
+
+func (m Membership) promotes() bool { return m == MembershipPromote || m == MembershipDrill }
 
 // hasOthers reports whether a directory is one of several in its cluster.
 func hasOthers(sb *format.Superblock) bool { return sb.Clustered || sb.Joins >= membership.Joined }
@@ -48,6 +56,13 @@ func (s *Store) converted(sb format.Superblock) format.Superblock {
 	case o.Membership == MembershipShrink && hasOthers(&sb):
 		sb.Clustered, sb.Learner, sb.Lineage = false, false, format.Lineage{Draw: o.Draw}
 		sb.Joins = membership.NoJoins
+	case o.Membership.promotes() && hasOthers(&sb):
+		next := format.Lineage{Draw: o.Draw}
+		if o.Membership == MembershipPromote {
+			next.Origin = lineage.Of(sb.ClusterID, sb.Lineage.Origin, sb.Lineage.Draw).SuccessorOrigin()
+		}
+		sb.Clustered, sb.Learner, sb.Lineage = false, false, next
+		sb.Joins = membership.AcceptsJoins
 	case o.Membership == MembershipAcceptJoins && !hasOthers(&sb) && o.FormatVersion >= feature.Membership:
 		sb.Joins = membership.AcceptsJoins
 	}
@@ -79,10 +94,11 @@ func (s *Store) SetJoins(state membership.JoinState) bool {
 // otherMembership returns why a directory is of the wrong kind, or "".
 func (o *Options) otherMembership(sb *format.Superblock) string {
 	isSingle := !sb.Clustered && sb.Joins == membership.NoJoins
+	leaves := o.Membership == MembershipShrink || o.Membership.promotes()
 	switch {
-	case o.Membership == MembershipShrink && sb.Joins == membership.Joining:
+	case leaves && sb.Joins == membership.Joining:
 		return "this node was still joining, and has no complete copy: shrink the cluster to another node, or restore a backup"
-	case o.Membership == MembershipShrink && sb.Dropped:
+	case leaves && sb.Dropped:
 		return "this node has dropped its data to make room, and has no copy yet: shrink the cluster to one of the other nodes"
 	case o.Membership == MembershipSingle && sb.Clustered:
 		return "these files belong to a cluster that began with three nodes, but peers is empty: set peers or join; " +

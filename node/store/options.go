@@ -20,7 +20,7 @@ type Options struct {
 	NodeID uint16
 	// Membership is the kind of directory that is taken. Default: any.
 	Membership Membership
-	// Draw is random. MembershipShrink makes it the directory's lineage.
+	// Draw is random. A forced shrink or a promotion puts it into the lineage.
 	Draw [8]byte
 	// Stagger is 1, 2 or 3, different on each node of a cluster (stagger.go).
 	// The default, 0, is for a single node.

@@ -68,6 +68,7 @@ var knobs = []*Knob{
 	{flag("entities", 0, "1, with machine: every name has if_running, and the model of hooks follows too"), nil},
 	{Param{Name: "nodes", Unit: Count, Min: 1, Max: 3, Default: 1, What: "1, or 3 for a cluster"}, nil},
 	{Param{Name: "standbys", Unit: Count, Max: machinesMax - 1, What: "further machines, which can join those nodes"}, nil},
+	{Param{Name: "compare_every", Unit: Time, Max: hour, What: "how often members compare their configuration with the leader's; 0: never"}, nil},
 	{Param{Name: "election_timeout", Unit: Time, Min: 100 * millisecond, Max: 3 * second, Default: 3 * second,
 		What: "how long a follower waits for a silent leader; random plans also have the broker's 700 ms"}, nil},
 	{Param{Name: "restart_wait", Unit: Time, Min: second, Max: endlessWait, Default: 3 * second, What: "how long a restarted node waits for a silent one"}, nil},

@@ -38,7 +38,8 @@ var standbyKinds = []*Kind{
 	{Name: "accept_joins", About: Operator, What: "A sole founder restarts with a peer port. Until then it was a single node."},
 	{Name: "wrong_dir", About: Cluster, What: "A sole founder dies, and runs with another directory for a while. It must not lead with that.",
 		Args: []Param{{Name: "with", Unit: Word, Words: wrongDirWords, What: "that directory"}, lasting(5 * second)}},
-	{Name: "lost_site", About: Cluster, Args: []Param{standbyParam, lasting(2 * second)},
+	{Name: "lost_site", About: Cluster, Args: []Param{standbyParam, lasting(2 * second),
+		flag("promote", 0, "1: mortarmqd promote converts the standby, which keeps its configuration")},
 		What: "All founders lose power, and a standby is shrunk by force. It still runs, with a peer port, when they return."},
 }
 
@@ -71,8 +72,9 @@ func addStandbys(p *Plan) *Plan {
 		g.standby(r.Fork(standbyWords[i]), i)
 	}
 	if r.Bool(300) {
-		g.add(r, g.late(r), "lost_site", num("standby", r.Intn(count)), forMillis(r, 100, 5000))
+		g.add(r, g.late(r), "lost_site", num("standby", r.Intn(count)), forMillis(r, 100, 5000), num("promote", r.Fork("promote").Intn(2)))
 	}
+	p.setKnob("compare_every", pick(r.Fork("compare"), 300*millisecond, 2*second))
 	p.Events = slices.DeleteFunc(p.Events, func(e Event) bool { return e.At > p.End || p.lacksFor(&e) != "" })
 	p.sort()
 	return p

@@ -43,6 +43,7 @@ func drawVoters(seed uint64) *Plan {
 	machines := max(founders+1, int(pick(r, 3, 4, 4, 5, 5, 5, 6, machinesMax)))
 	p.setKnob("nodes", int64(founders))
 	p.setKnob("standbys", int64(machines-founders))
+	p.setKnob("compare_every", 2*second)
 	if founders == 1 && r.Bool(500) {
 		g.add(r, between(r, 0, 1000), "accept_joins")
 	}

@@ -40,4 +40,16 @@ type Node struct {
 	// longer ago than this.
 	LagMs   *int64 `json:"lag_ms"`
 	Problem string `json:"problem,omitempty"`
+	// ConfigDifferences lists how the node's users and settings differed from
+	// the leader's at the last comparison. It is null if there was none.
+	ConfigDifferences *[]ConfigDifference `json:"config_differences"`
+}
+
+// ConfigDifference is a key of the configuration that would change the
+// cluster's behaviour if its node became the leader.
+type ConfigDifference struct {
+	_   struct{}
+	Key string `json:"key"`
+	// Text describes the difference for people.
+	Text string `json:"text"`
 }

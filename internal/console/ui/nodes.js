@@ -41,7 +41,14 @@ export function nodeTable(broker, members, answers) {
     { title: "Lag", kind: "number", cell: lag },
     { title: "Disk", kind: "number", cell: (m) => disk(answerOf(m)) },
     { title: "Sync", kind: "number wide", cell: (m) => figure((answerOf(m)?.sync_us ?? 0) / 1000, duration) },
-  ], rows, (/** @type {Member} */ m) => m.problem && h("p", { class: "why" }, sentence(m.problem))));
+  ], rows, problems));
+}
+
+/** @param {Member} member */
+function problems(member) {
+  const texts = (member.config_differences ?? []).map((d) => d.text);
+  if (member.problem) texts.unshift(member.problem);
+  return texts.length > 0 && h("p", { class: "why" }, texts.map(sentence).join(" "));
 }
 
 /**
@@ -72,6 +79,7 @@ function badges(member, peer) {
     badge("plain", peer?.role === "follower" ? "follower" : member.role),
     isAway && badge("bad", "unreachable"),
     member.state === "learner" && badge("warn", "learner"),
+    Boolean(member.config_differences?.length) && badge("warn", "configuration differs"),
     lags && !isAway && badge("warn", "lags"));
 }
 

@@ -37,7 +37,8 @@ type bootstrap struct {
 	ids     [quorum.IndexesMax]store.Identity // without NodeID
 	askAt   clock.Instant                     // again
 	begunAt clock.Instant
-	waits   string // for what, in words
+	metAt   clock.Instant // when the link to another founder last opened or closed
+	waits   string        // for what, in words
 
 	// Of a single node's directory; zero for an empty one.
 	growing  bool
@@ -71,6 +72,9 @@ func (c *replicated) isOneOfThreeFounders() bool {
 // onLink takes EventUp or EventDown of a peer.
 func (b *bootstrap) onLink(c *replicated, peerIndex int, ev *peer.Event) {
 	b.ids[peerIndex] = store.Identity{ClusterID: ev.Cluster, Lineage: format.Lineage(ev.Lineage)}
+	if c.founders.Has(peerIndex) {
+		b.metAt = c.node.Now()
+	}
 	switch {
 	case ev.Kind == peer.EventDown:
 		b.states[peerIndex] = peerUnknown
@@ -121,6 +125,9 @@ func (b *bootstrap) tick(c *replicated) {
 	if c.config.foundsAlone() && hasListened && !b.knowsCluster(c) {
 		b.finish(c, store.Identity{ClusterID: c.config.NewClusterID}, false)
 	}
+	if c.config.Members.FoundersListen > 0 {
+		b.decide(c)
+	}
 }
 
 // knowsCluster reports whether a node has shown that there is a cluster
@@ -134,6 +141,12 @@ func (b *bootstrap) knowsCluster(c *replicated) bool {
 	return c.members.newest.IsRecorded()
 }
 
+// mayNotFound reports whether the key bootstrap forbids a new cluster. A
+// directory that grows keeps its data, so the key does not apply to it.
+func (b *bootstrap) mayNotFound(c *replicated) bool {
+	return c.config.Members.NoBootstrap && !b.growing
+}
+
 // explainWait tells the operator what to do if no leader will reach this node.
 func (b *bootstrap) explainWait(c *replicated) {
 	withData := c.otherVoters()
@@ -143,12 +156,17 @@ func (b *bootstrap) explainWait(c *replicated) {
 		}
 	}
 	switch m := c.members.newest; {
-	case !m.IsRecorded() || b.waits == textTwoHistories:
+	case b.waits == textTwoHistories:
+	case !m.IsRecorded():
+		if b.mayNotFound(c) && c.founders.Has(c.self) {
+			b.waitFor(c, host.Warn, "the data directory is empty, and bootstrap is false: this node waits for an existing cluster; "+
+				"to create a new one, remove that key")
+		}
 	case m.Node(c.config.Self).Role == membership.None:
 		b.waitFor(c, host.Warn, textNoMember(c.config.Self))
 	case withData == 0:
 		b.waitFor(c, host.Error, "the cluster is in use, but no voter has its data: "+
-			"put their directories back, or start a standby with --shrink-and-accept-data-loss")
+			"put their directories back, or stop them and run mortarmqd promote on a standby")
 	case !c.isOneOfThreeFounders():
 		b.waitFor(c, host.Info, "the data directory is empty: this node waits for the leader, which must reach it at "+c.config.Advertise.Addr)
 	}
@@ -219,6 +237,9 @@ func (b *bootstrap) decide(c *replicated) {
 	case most >= peerUnused && b.seesOtherHistory(c, id):
 		b.waitFor(c, host.Error, textTwoHistories)
 		return
+	case most < peerInUse && b.mayNotFound(c):
+		// Nor does it give a majority to a founder that lacks the key.
+		return
 	case most >= peerUnused:
 		// The cluster has its identity, and this node takes it.
 	case b.knowsCluster(c):
@@ -230,6 +251,11 @@ func (b *bootstrap) decide(c *replicated) {
 	case b.growing:
 		id.Lineage.Draw = [8]byte(c.config.NewClusterID[:])
 		id.Lineage.Draw[0] |= 1
+	case c.node.Now().Sub(b.metAt) < c.config.Members.FoundersListen:
+		// The cluster may have moved to other nodes, which still dial their
+		// members. The founder that started last may be the only such member.
+		b.waitFor(c, host.Info, "the data directory is empty: all three nodes listen for an existing cluster before they create one")
+		return
 	default:
 		id.ClusterID = c.config.NewClusterID
 	}

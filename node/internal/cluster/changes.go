@@ -171,7 +171,7 @@ func (g *changes) progressOf(c *replicated, peerIndex int) string {
 }
 
 const textFoundsAlone = "the leader would found a second cluster if it lost its directory: " +
-	"first name another node in its key join"
+	"first name another node in its key join, or restart it with bootstrap=false"
 
 // add makes an invited node a standby.
 func (g *changes) add(c *replicated, m *membership.Membership, n membership.Node) {

@@ -117,7 +117,7 @@ type Host interface {
 	// Applying reports whether an entry is applied in part.
 	Applying() bool
 	// LeaderKeys returns what this node would impose as the leader.
-	LeaderKeys() []LeaderKey
+	LeaderKeys() []membership.Key
 
 	// Identify calls Cluster.Identify, if the store knows the identity by now.
 	Identify() bool

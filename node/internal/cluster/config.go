@@ -21,6 +21,7 @@ type Config struct {
 	Random       [32]byte
 	NewClusterID [16]byte
 	Settings     op.Settings
+	Members      membership.Options
 
 	// Each voter campaigns PatienceStep later than the one before it in
 	// LeaderPriority.
@@ -73,7 +74,7 @@ func (c *Config) hasThreeFounders() bool { return len(c.Peers) == replica.NodesM
 // foundsAlone reports whether this node creates a cluster of one when its
 // directory is empty. If Join names another node, that one may have the data.
 func (c *Config) foundsAlone() bool {
-	if len(c.Peers) != 1 || c.Peers[0].ID != c.Self {
+	if c.Members.NoBootstrap || len(c.Peers) != 1 || c.Peers[0].ID != c.Self {
 		return false
 	}
 	return !slices.ContainsFunc(c.Join, func(addr string) bool { return addr != c.Peers[0].Addr && addr != c.Advertise.Addr })

@@ -9,6 +9,7 @@
 //
 //	members.go     who the members are, and the links to them
 //	changes.go     how a leader changes the membership
+//	comparison.go  how the members' configurations differ from the leader's
 //	lags.go        how far the standbys are behind in time
 //	bootstrap.go   what an empty directory means
 //	majority.go    whether a majority follows this leader

@@ -31,6 +31,7 @@ type peerWatch struct {
 
 	refusal string // why the last attempt to connect failed
 	follows bool   // it has answered an Append on its present link
+	isEmpty bool   // it has shown on that link that it has no log
 
 	lied bool // the log has reported it
 	lies uint64
@@ -54,7 +55,11 @@ type peerWatch struct {
 func (w *peerWatch) setRefusal(why string) { w.refusal = why }
 
 // onLink is called when the node's link opens or closes.
-func (w *peerWatch) onLink() { w.follows = false }
+func (w *peerWatch) onLink(isEmpty bool) { w.follows, w.isEmpty = false, isEmpty }
+
+// onMembership notes that the node has a log. It sends no other message to a
+// fellow follower when it gets one.
+func (w *peerWatch) onMembership() { w.isEmpty = false }
 
 // forgetProgress is called when the node is added or removed.
 func (w *peerWatch) forgetProgress() { w.goalEpoch, w.lagging = 0, false }
@@ -69,6 +74,7 @@ func (w *peerWatch) onMessage(c *replicated, m *replica.Message) {
 	w.epoch = m.Epoch
 	w.last = m.Last.Number
 	w.follows = w.follows || m.Kind == replica.KindAppended
+	w.isEmpty = m.Learner && m.Last.Number == 0
 
 	p := c.node.Replica().Progress(m.From)
 	if p.Lied && !w.lied {

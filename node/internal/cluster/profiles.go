@@ -2,8 +2,6 @@ package cluster
 
 import (
 	"encoding/binary"
-	"fmt"
-	"strings"
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/internal/membership"
@@ -11,19 +9,11 @@ import (
 	"github.com/mortarmq/mortarmq/node/replica"
 )
 
-// LeaderKey is a key of the configuration that applies to the whole cluster
-// while its node leads.
-type LeaderKey struct {
-	Name string
-	// Value is a hash of the content if the key names a file.
-	Value uint64
-}
-
-// profile is what a leader must know of a standby before it promotes it.
+// profile is what a node reports of its links and its configuration.
 type profile struct {
 	at     clock.Instant // when it arrived
 	linked membership.IDs
-	keys   map[string]uint64
+	keys   []membership.Key
 }
 
 // profiles has the last profile of each node, on its present link.
@@ -34,6 +24,9 @@ const (
 	kindAskProfile = 117
 	kindProfile    = 118
 )
+
+// profileKeysMax leaves room for the keys of later releases.
+const profileKeysMax = 1024
 
 func isProfileMessage(b []byte) bool {
 	return len(b) > 0 && (b[0] == kindAskProfile || b[0] == kindProfile)
@@ -58,6 +51,7 @@ func (ps *profiles) receive(c *replicated, peerIndex int, data []byte) error {
 	if err == nil {
 		p.at = c.node.Now()
 		ps[peerIndex] = p
+		c.comparison.onKeys(c, peerIndex, p.keys)
 	}
 	return err
 }
@@ -73,7 +67,7 @@ func (ps *profiles) since(peerIndex int, t clock.Instant) *profile {
 	return nil
 }
 
-func encodeProfile(linked []membership.Node, keys []LeaderKey) []byte {
+func encodeProfile(linked []membership.Node, keys []membership.Key) []byte {
 	b := []byte{kindProfile, byte(len(linked))}
 	for _, n := range linked {
 		b = binary.BigEndian.AppendUint16(b, n.ID)
@@ -89,34 +83,18 @@ func decodeProfile(data []byte) (*profile, error) {
 	if len(data) < 2 || len(data) < 2+2*int(data[1]) {
 		return nil, replica.ErrMessage
 	}
-	p, b := &profile{keys: map[string]uint64{}}, data[2:]
+	p, b := new(profile), data[2:]
 	for range data[1] {
 		p.linked = append(p.linked, binary.BigEndian.Uint16(b))
 		b = b[2:]
 	}
 	for len(b) > 0 {
 		valueAt := 1 + int(b[0])
-		if len(b) < valueAt+8 {
+		if len(b) < valueAt+8 || len(p.keys) == profileKeysMax {
 			return nil, replica.ErrMessage
 		}
-		p.keys[string(b[1:valueAt])] = binary.BigEndian.Uint64(b[valueAt:])
+		p.keys = append(p.keys, membership.Key{Name: string(b[1:valueAt]), Value: binary.BigEndian.Uint64(b[valueAt:])})
 		b = b[valueAt+8:]
 	}
 	return p, nil
-}
-
-// differences names the keys in which the node differs from the leader, or
-// returns "". A key that only one of two releases knows is not compared.
-func (p *profile) differences(leader []LeaderKey) string {
-	var texts []string
-	for _, k := range leader {
-		switch value, known := p.keys[k.Name]; {
-		case !known || value == k.Value:
-		case strings.HasSuffix(k.Name, "_file"):
-			texts = append(texts, fmt.Sprintf("its %s differs from the leader's", k.Name))
-		default:
-			texts = append(texts, fmt.Sprintf("its %s is %d where the leader's is %d", k.Name, value, k.Value))
-		}
-	}
-	return strings.Join(texts, ", and ")
 }

@@ -37,20 +37,21 @@ type replicated struct {
 	announced   [quorum.IndexesMax]Peer // with the last link of each node
 	joinRefusal string                  // why an address in join failed last, since the last link
 
-	members   members
-	changes   changes
-	profiles  profiles
-	lags      lags
-	bootstrap bootstrap
-	majority  majority
-	handover  handover
-	fitness   fitness
-	versions  versions
-	readIndex readIndex
-	watches   [quorum.IndexesMax]peerWatch
-	caughtUp  caughtUp
-	reports   reports
-	restart   restart
+	members    members
+	changes    changes
+	profiles   profiles
+	comparison comparison
+	lags       lags
+	bootstrap  bootstrap
+	majority   majority
+	handover   handover
+	fitness    fitness
+	versions   versions
+	readIndex  readIndex
+	watches    [quorum.IndexesMax]peerWatch
+	caughtUp   caughtUp
+	reports    reports
+	restart    restart
 
 	// Memory that is reused from message to message.
 	event peer.Event
@@ -78,6 +79,7 @@ func newReplicated(node Host, config Config, repairs *repair.Manager, disk *disk
 	repairs.Connect(links{c})
 	c.members = members{own: founders, newest: founders, current: founders}
 	c.members.adopt(c)
+	c.comparison.leader = config.Members.LeaderKeys
 	return c
 }
 
@@ -112,6 +114,7 @@ func (c *replicated) forget(peerIndex int) {
 	c.node.Replica().Forget(peerIndex)
 	c.announced[peerIndex] = Peer{}
 	c.watches[peerIndex] = peerWatch{}
+	c.comparison.forget(peerIndex)
 	c.versions.forget(peerIndex)
 	c.restart.forget(peerIndex)
 }
@@ -267,7 +270,7 @@ func (c *replicated) onLink(peerIndex int, ev *peer.Event) {
 		p := c.peer(linked)
 		c.linked = append(c.linked, membership.Node{ID: p.ID, Addr: p.Addr, ClientAddr: p.ClientAddr})
 	}
-	c.watches[peerIndex].onLink()
+	c.watches[peerIndex].onLink(up && ev.Cluster == [16]byte{})
 	c.members.onLink(peerIndex)
 	c.changes.onLink(peerIndex)
 	c.profiles.onLink(peerIndex)
@@ -295,6 +298,7 @@ func (c *replicated) onMessage(peerIndex int, data []byte) {
 	case isLagMessage(data):
 		err = c.lags.receive(c, peerIndex, data)
 	case len(data) > 0 && data[0] == kindMembership:
+		c.watches[peerIndex].onMembership()
 		err = c.members.receive(c, peerIndex, data)
 	default:
 		err = c.onReplicaMessage(peerIndex, data)
@@ -364,6 +368,7 @@ func (c *replicated) Tick() {
 	c.readIndex.confirmIfOnlyVoter(c)
 
 	c.lags.tick(c)
+	c.comparison.tick(c)
 	for peerIndex := range c.members.all.All() {
 		c.watches[peerIndex].watchLag(c, peerIndex)
 	}

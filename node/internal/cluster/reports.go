@@ -145,7 +145,7 @@ func (r *reports) whyLeaderless(c *replicated) string {
 	case c.members.current.Node(c.config.Self).Role == membership.None:
 		return textNoMember(c.config.Self)
 	case !c.members.voters.Has(c.self):
-		return "no leader is known, and a standby cannot lead: start the voters; if they are lost for good, see --shrink-and-accept-data-loss"
+		return "no leader is known, and a standby cannot lead: start the voters; if they are lost for good, see mortarmqd promote in runbook RB-19"
 	case c.IsOnlyVoter():
 		return "this node is the only voter, and listens for other members before it leads"
 	}

@@ -21,6 +21,10 @@ type single struct {
 }
 
 func (s *single) Bootstrap(*store.Event) {
+	if s.config.Members.NoBootstrap {
+		s.node.Fail("the data directory is empty, and bootstrap is false: check data_dir, restore a backup, or remove that key to create a new broker")
+		return
+	}
 	s.node.Logf(host.Info, "empty data directory: creating a new cluster of one node")
 	s.node.Store().Bootstrap(store.Identity{ClusterID: s.config.NewClusterID, NodeID: s.config.Self}, false)
 }

@@ -64,7 +64,11 @@ func (c *replicated) memberStatus(n membership.Node) membership.Status {
 		return s
 	}
 	s.Leads, s.Learner = info.Role == inspect.RoleLeader, info.Role == inspect.RoleLearner
-	s.HasProgress, s.LagEntries = info.HasProgress, info.Lag
+	// An empty node has no replica yet that could report it as a learner.
+	isEmpty := c.watches[peerIndex].isEmpty || peerIndex == c.self && c.bootstrap.active
+	s.Learner = s.Learner || isEmpty
+	c.comparison.describe(c, peerIndex, &s)
+	s.HasProgress, s.LagEntries = info.HasProgress && !isEmpty, info.Lag
 	s.Lag, s.HasLag = c.lags.of(c, peerIndex)
 	s.Problem = c.weakness(peerIndex, &info)
 	if n.Role == membership.Standby && s.Learner {
@@ -159,7 +163,7 @@ func (c *replicated) awaited() string {
 	case c.members.voters.Has(peerIndex):
 		return text
 	case c.up.Has(peerIndex) && c.hears(peerIndex):
-		return text + ": that standby has entries that the voters have lost, so stop them, and start it with --shrink-and-accept-data-loss"
+		return text + ": that standby has entries that the voters have lost, so stop all nodes, and run mortarmqd promote on it"
 	}
 	return text + ": start that standby, remove it with mortarmq nodes remove, or restart this node with a lower restart_wait_ms"
 }

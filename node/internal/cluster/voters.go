@@ -121,7 +121,7 @@ func (s *voterStep) obstacle(c *replicated, m *membership.Membership, want *memb
 	// This comes first, or the operator would hear of it only after the copy.
 	for _, id := range newcomers {
 		if p := c.profiles.since(c.roster.Index(id), s.begunAt); p != nil && !want.Force {
-			if differences := p.differences(c.node.LeaderKeys()); differences != "" {
+			if differences := membership.Compare(p.keys, c.node.LeaderKeys()); len(differences) > 0 {
 				return wire.CodeMalformedPayload, fmt.Sprintf("node %d would change the cluster whenever it leads, because %s: "+
 					"give both the same configuration, or use --force", id, differences)
 			}

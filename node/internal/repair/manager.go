@@ -114,7 +114,8 @@ type perStore struct {
 // New returns the Manager of a single node. Connect makes it one of a cluster.
 func New(node Host, config Config) *Manager {
 	m := &Manager{node: node, config: config}
-	if config.Membership == store.MembershipShrink {
+	switch config.Membership {
+	case store.MembershipShrink, store.MembershipPromote, store.MembershipDrill:
 		m.prepareSwitches()
 	}
 	return m

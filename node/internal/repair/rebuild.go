@@ -93,7 +93,7 @@ func (r *rebuild) tick(m *Manager) {
 	r.askAt = n.Now().Add(ProbeEvery)
 	if m.peers.Voters() == quorum.Only(m.peers.Self()) {
 		// A standby may lack acknowledged entries, so an operator must decide.
-		n.Fail("this node is damaged, and is the only voter: start a standby with --shrink-and-accept-data-loss, or restore a backup")
+		n.Fail("this node is damaged, and is the only voter: run mortarmqd promote on a standby, or restore a backup")
 		return
 	}
 	for peerIndex := range m.peers.Up().All() {

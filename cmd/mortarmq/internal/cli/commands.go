@@ -202,9 +202,10 @@ func commands() []command {
 		{name: "leader transfer", args: "[--to NODE]", summary: "transfer leadership to a follower",
 			run: withAdmin(leaderTransfer), flags: leaderTransferFlags, columns: columnList("leader_id leader_epoch")},
 		{name: "nodes list", summary: "list the nodes of the cluster, with their roles and lags", run: withAdmin(nodesList),
-			columns: columnList("node_id role state lag_entries lag_ms addr client_addr problem"),
+			columns: columnList("node_id role state lag_entries lag_ms addr client_addr problem config"),
 			details: "role is voter, standby or invited. state is leader, connected, learner or disconnected.\n" +
 				"A standby has everything that was acknowledged more than lag_ms ago.\n" +
+				"config is same, or lists the keys in which the node's users and settings differ from the leader's.\n" +
 				"A node that reaches no leader shows its own view, and only its own lag."},
 		{name: "nodes add", args: "NODE", summary: "permit a node to join as a standby", run: withAdmin(nodesAdd), flags: nodesAddFlags,
 			columns: columnList("node_id role"),

@@ -1,8 +1,10 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"strconv"
+	"strings"
 
 	"github.com/spf13/pflag"
 
@@ -17,15 +19,40 @@ func nodesList(ctx context.Context, c *call, a *admin.Client) error {
 	}
 	t := c.table()
 	for _, n := range nodes.Items {
-		t.row(n.NodeID, n.Role, n.State, cellOf(n.LagEntries), cellOf(n.LagMs), textCell(n.Addr), textCell(n.ClientAddr), textCell(n.Problem))
+		t.row(n.NodeID, n.Role, n.State, cellOf(n.LagEntries), cellOf(n.LagMs), textCell(n.Addr), textCell(n.ClientAddr), textCell(n.Problem),
+			textCell(configSummary(n)))
 	}
 	if err := t.print(); err != nil {
 		return err
 	}
+	warnOfDifferences(c, nodes)
 	if nodes.NodeID != nodes.LeaderID {
 		c.sayf("node %d reaches no leader, so this is its own view", nodes.NodeID)
 	}
 	return nil
+}
+
+// configSummary returns "" if the node was not compared with the leader.
+func configSummary(n api.Node) string {
+	if n.ConfigDifferences == nil {
+		return ""
+	}
+	var keys []string
+	for _, d := range *n.ConfigDifferences {
+		keys = append(keys, d.Key)
+	}
+	return cmp.Or(strings.Join(keys, ","), "same")
+}
+
+func warnOfDifferences(c *call, nodes api.Nodes) {
+	for _, n := range nodes.Items {
+		if n.ConfigDifferences == nil {
+			continue
+		}
+		for _, d := range *n.ConfigDifferences {
+			c.notef("warning: node %d: %s", n.NodeID, d.Text)
+		}
+	}
 }
 
 func nodesAddFlags(f *pflag.FlagSet, c *call) {

@@ -9,6 +9,7 @@ import (
 	"github.com/mortarmq/mortarmq/client/admin"
 	"github.com/mortarmq/mortarmq/internal/membership"
 	"github.com/mortarmq/mortarmq/internal/units"
+	"github.com/mortarmq/mortarmq/wire/api"
 )
 
 type votersSetOptions struct {
@@ -53,6 +54,23 @@ func votersSet(ctx context.Context, c *call, a *admin.Client) error {
 	for _, n := range nodes.Items {
 		t.row(n.NodeID, n.Role)
 	}
+	warnOfWeakVoters(c, nodes)
 	c.notef("give your clients the addresses of all voters, which mortarmq nodes list shows")
 	return t.print()
+}
+
+// warnOfWeakVoters warns if the cluster survives fewer failures than its size
+// suggests. A change only needs a majority, so a dead voter can stay one.
+func warnOfWeakVoters(c *call, nodes api.Nodes) {
+	voters := len(nodes.Voters())
+	healthy := voters
+	for _, n := range nodes.Items {
+		if n.Role == "voter" && n.Problem != "" {
+			c.notef("warning: %s", n.Problem)
+			healthy--
+		}
+	}
+	if healthy < voters && healthy <= voters/2+1 {
+		c.notef("warning: with %d of %d voters healthy, the next failure can stop the cluster: repair the others, or choose other voters", healthy, voters)
+	}
 }

@@ -187,6 +187,9 @@ var tokenExpiry = gauge("token_expiry_timestamp_seconds",
 
 var issuerUp = gauge("oidc_issuer_up", "1 if the last refresh of an OpenID Connect issuer's keys has succeeded.", "issuer")
 
+var configDifferences = gauge("member_config_differences",
+	"Configuration keys, including the users, in which the member differed from the leader at their last comparison.", "peer")
+
 var tlsExpiry = gauge("tls_expiry_timestamp_seconds",
 	"Unix time at which the loaded certificates expire, by the configuration key of their file. Absent without TLS.", "file")
 

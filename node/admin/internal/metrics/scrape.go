@@ -209,13 +209,16 @@ func (c Scrape) cluster(e emitter) {
 	}
 }
 
-// memberMetrics puts this node's role, and the lags that it can know: its own,
-// and on a leader that of each standby.
+// memberMetrics puts this node's role, and the lags and differences that it can
+// know: its own, and on a leader those of the other members.
 func memberMetrics(e emitter, b *inspect.BrokerInfo) {
 	isVoter := false
 	for _, m := range b.Members {
 		if m.ID == b.NodeID {
 			isVoter = m.Role == membership.Voter
+		}
+		if m.LeaderKeys != nil {
+			e.put(configDifferences, float64(len(m.Differences)), strconv.Itoa(int(m.ID)))
 		}
 		isWatched := m.ID == b.NodeID || b.Role == inspect.RoleLeader
 		if m.Role != membership.Standby || !isWatched {

@@ -1,0 +1,72 @@
+package membership
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// Key is a key of the configuration that applies to the whole cluster while its
+// node leads.
+type Key struct {
+	Name string `json:"name"`
+	// Value is a hash of the content if the key names a file.
+	Value uint64 `json:"value,string"`
+}
+
+// Difference is a key in which a member differs from the leader.
+type Difference struct {
+	Name           string
+	Member, Leader uint64
+}
+
+// Differences is the result of a comparison.
+type Differences []Difference
+
+// Compare returns the keys in which a member differs from the leader. A key
+// that only one of two releases knows is not compared.
+func Compare(member, leader []Key) (differences Differences) {
+	for _, k := range leader {
+		i := slices.IndexFunc(member, func(own Key) bool { return own.Name == k.Name })
+		if i >= 0 && member[i].Value != k.Value {
+			differences = append(differences, Difference{Name: k.Name, Member: member[i].Value, Leader: k.Value})
+		}
+	}
+	return differences
+}
+
+// ChangesUsers reports whether the member has other users or tokens.
+func (d Difference) ChangesUsers() bool { return strings.HasSuffix(d.Name, "_file") }
+
+// MayErase reports whether the member, as the leader, could remove data that
+// the present leader keeps.
+func (d Difference) MayErase() bool {
+	isLower := d.Member < d.Leader
+	switch d.Name {
+	case "history_ms", "history_steps", "retention_grace_ms":
+		return isLower
+	case "retention_settled", "retention_force":
+		return !isLower
+	case "retention_ms", "retention_bytes", "dlq_retention_ms", "group_idle_ms":
+		return d.Member != 0 && (isLower || d.Leader == 0) // 0 is no limit
+	case "history_max_bytes":
+		return isLower || d.Leader == 0 // 0 depends on the size of the disk
+	}
+	return false
+}
+
+// String describes the member. It never shows the hash of a file.
+func (d Difference) String() string {
+	if d.ChangesUsers() {
+		return fmt.Sprintf("its %s differs from the leader's", d.Name)
+	}
+	return fmt.Sprintf("its %s is %d where the leader's is %d", d.Name, d.Member, d.Leader)
+}
+
+func (ds Differences) String() string {
+	texts := make([]string, len(ds))
+	for i, d := range ds {
+		texts[i] = d.String()
+	}
+	return strings.Join(texts, ", and ")
+}
