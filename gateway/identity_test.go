@@ -117,7 +117,8 @@ func TestJWTsInCluster(t *testing.T) {
 	next := testissuer.NewKey(s.URL, "next")
 	s.Publish(next)
 	w.token = next.Sign("anna", nil)
-	for _, port := range ports {
+	// The third node comes first, because it may have become the leader.
+	for _, port := range append([]caller{followers[1].caller}, ports...) {
 		s.reloadUntil("the key is withdrawn", func() bool { return port.as(good).get("/v1/topics").status == 401 })
 		port.as(w.token).get("/v1/topics").ok()
 	}

@@ -67,7 +67,7 @@ func TestTokenExpiry(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	file, _ := parseIdentityFile("2030-06-30", "2030-06-30 02:00:00+02:00", "")
+	file, _ := parseIdentityFile("2030-06-30", "2030-06-30 02:00:00+0200", "")
 	for _, step := range []struct {
 		left time.Duration
 		want string

@@ -40,7 +40,7 @@ func parseToken(entry textfile.Value) (t fileToken, err error) {
 func (t *fileToken) readExpiry(v textfile.Value) error {
 	var text string
 	_ = intoString(&text)(v) // no layout accepts ""
-	for _, layout := range []string{time.DateOnly, time.RFC3339} {
+	for _, layout := range []string{time.DateOnly, time.RFC3339, "2006-01-02T15:04:05Z0700"} {
 		if at, err := time.Parse(layout, strings.Replace(text, " ", "T", 1)); err == nil && at.Unix() >= 0 {
 			t.expires = at
 			return nil

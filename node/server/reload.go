@@ -83,9 +83,7 @@ func (r *reloader) reload(signalled bool) {
 			reloaded = append(reloaded, w.Name)
 		}
 	}
-	if r.auth != nil {
-		r.auth.Refresh(r.config.OIDC(), signalled)
-	}
+	refreshIssuers(r.config, r.auth, signalled)
 	for _, name := range reloaded {
 		r.log.Info("reloaded", "what", name)
 	}
@@ -101,6 +99,13 @@ func (r *reloader) updateUsers() {
 	if users := r.config.Users(); users != r.users {
 		r.users = users
 		r.setUsers(users)
+	}
+}
+
+// refreshIssuers does nothing if a program has set c.Users without a file.
+func refreshIssuers(c *config.Config, auth *authn.Authenticator, force bool) {
+	if auth != nil && c.OIDC != nil {
+		auth.Refresh(c.OIDC(), force)
 	}
 }
 

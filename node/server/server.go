@@ -105,8 +105,8 @@ func Open(c *config.Config, o Options) (*Server, error) {
 	}
 	if c.Users != nil {
 		s.auth = authn.New(c.Users, o.Log)
-		s.auth.Refresh(c.OIDC(), true)
 	}
+	refreshIssuers(c, s.auth, true)
 	failures := newReloadFailures(c)
 	adminOptions := admin.Options{
 		Users: c.Users, TLS: c.AdminTLS, Expiries: c.Expiries, Log: o.Log, Relay: s.Relay(),
