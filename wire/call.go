@@ -62,13 +62,20 @@ func IsCall(p []byte) bool {
 	return len(p) >= declareFixed && be.Uint32(p) == 0 && be.Uint16(p[4:])&FlagDeclareCall != 0
 }
 
+// IsSignal reports whether m sends a signal to a job, so that its body may have
+// MaxSignalBody bytes.
+func (m *Call) IsSignal() bool {
+	path, _, _ := bytes.Cut(m.Target, []byte("?"))
+	return string(m.Method) == "POST" && bytes.HasSuffix(path, []byte("/signal")) && bytes.Contains(path, []byte("/jobs/"))
+}
+
 // Fits reports whether m is within the limits of a call. With MethodWorkflow
 // its body may fill the frame.
 func (m *Call) Fits() bool {
 	bodyMax := MaxCallBody
 	if string(m.Method) == MethodWorkflow {
 		bodyMax = MaxFrameLen - 1 - callFixed - len(m.Method) - len(m.Target)
-	} else if path, _, _ := bytes.Cut(m.Target, []byte("?")); bytes.HasSuffix(path, []byte("/signal")) {
+	} else if m.IsSignal() {
 		bodyMax = MaxSignalBody
 	}
 	return len(m.Method) <= 0xFF && len(m.Target) <= MaxCallTarget && len(m.Body) <= bodyMax

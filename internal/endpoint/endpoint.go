@@ -15,8 +15,8 @@ import (
 // Endpoint is a row of the table.
 type Endpoint struct {
 	// Admin is its route on the admin port, which calls over the client port
-	// use too. HTTP is its route on the HTTP port, below the path of a topic. A
-	// port does not serve a route that has no Method.
+	// use too. HTTP is its route on the HTTP port, below the path of a topic
+	// unless it IsAbsolute. A port does not serve a route that has no Method.
 	Admin, HTTP Route
 	// Action names it in the metrics and the document of the HTTP port.
 	Action string
@@ -52,6 +52,9 @@ func route(pattern, params string) Route {
 
 // Pattern returns the route as http.ServeMux takes it.
 func (r Route) Pattern() string { return r.Method + " " + r.Path }
+
+// IsAbsolute reports whether a route of the HTTP port is about no single topic.
+func (r Route) IsAbsolute() bool { return strings.HasPrefix(r.Path, "/v1/") }
 
 // Permit says who may use an endpoint. Where users are configured, one who
 // operates all topics may use each, and all others need what its Permit asks

@@ -119,7 +119,8 @@ var (
 // Queues.
 var (
 	Queues = row[api.Queues]("GET /v1/queues", forAnyUser, "prefix dead_letter_topic after max",
-		"?prefix=P&dead_letter_topic=T&after=NAME&max=N: queues, by name")
+		"?prefix=P&dead_letter_topic=T&after=NAME&max=N: queues, by name",
+		onHTTP("list_queues", "GET /v1/topics"))
 	Queue = row[api.Queue]("GET /v1/queues/{name}", forAnyUser, "",
 		"one queue: its counts, settings and attributes",
 		onHTTP("describe", "GET"))

@@ -3,7 +3,6 @@ package admin
 import (
 	"context"
 	"net/http"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -93,7 +92,8 @@ func (l *limits) acquire(ctx context.Context, b *budget, n int, wait time.Durati
 }
 
 func isSignal(r *http.Request) bool {
-	return r.Method == http.MethodPost && strings.HasSuffix(r.URL.Path, "/signal") && strings.Contains(r.URL.Path, "/jobs/")
+	call := wire.Call{Method: []byte(r.Method), Target: []byte(r.URL.EscapedPath())}
+	return call.IsSignal()
 }
 
 // bodyLimit returns how much of a request's body may be read. A large one must

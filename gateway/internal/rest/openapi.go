@@ -106,8 +106,11 @@ func (d *describer) describe() object {
 	d.noteOptions()
 	paths, schemas := object{}, object{}
 	for _, rt := range routes {
-		path := topicsPath + "{topic}" + rt.HTTP.Path
-		var wildcards []any
+		path := rt.HTTP.Path
+		if !rt.HTTP.IsAbsolute() {
+			path = topicsPath + "{topic}" + path
+		}
+		wildcards := []any{}
 		for segment := range strings.SplitSeq(path, "/") {
 			if strings.HasPrefix(segment, "{") {
 				wildcards = append(wildcards, ref("parameters", strings.Trim(segment, "{}")))
@@ -115,7 +118,6 @@ func (d *describer) describe() object {
 		}
 		paths[path] = d.merge(paths[path], object{"parameters": wildcards, strings.ToLower(rt.HTTP.Method): d.operation(rt)})
 	}
-	paths[queuesPath] = object{"get": d.operation(queueList)}
 	paths[streamurl.Prefix+"{address}"] = d.signedStream()
 	for t, name := range schemaNames {
 		schemas[name] = d.structSchema(t)

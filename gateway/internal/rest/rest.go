@@ -23,10 +23,7 @@ import (
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
-const (
-	queuesPath = "/v1/topics"
-	topicsPath = queuesPath + "/"
-)
+const topicsPath = "/v1/topics/"
 
 var (
 	jsonType = httpio.ContentType{"application/json"}
@@ -109,23 +106,18 @@ func errorOf(f *service.Failure) *api.Error {
 // route does not use http.ServeMux, which would redirect a name such as "/".
 func (a *API) route(r *httpio.Request) error {
 	path := r.URL.EscapedPath()
-	if path == queuesPath {
-		return a.listQueues(r)
-	}
-	name, ok := strings.CutPrefix(path, topicsPath)
-	if !ok {
-		return serveFile(r, path)
-	}
-	tail := ""
-	if i := strings.IndexByte(name, '/'); i >= 0 {
-		name, tail = name[:i], name[i:]
+	name, tail := "", path
+	below, hasTopic := strings.CutPrefix(path, topicsPath)
+	if hasTopic {
+		name, _, _ = strings.Cut(below, "/")
+		tail = below[len(name):]
 	}
 
 	var allowed []string
 	for i := range routes {
 		rt := &routes[i]
 		switch item, ok := rt.match(tail); {
-		case !ok:
+		case !ok, rt.HTTP.IsAbsolute() == hasTopic:
 		case rt.HTTP.Method == r.Method:
 			return a.serve(r, rt, name, item)
 		default:
@@ -133,28 +125,18 @@ func (a *API) route(r *httpio.Request) error {
 		}
 	}
 	if allowed == nil {
-		return unknownPath(path)
+		return serveFile(r, path)
 	}
 	return wrongMethod(r, allowed...)
-}
-
-func (a *API) listQueues(r *httpio.Request) error {
-	if r.Method != queueList.HTTP.Method {
-		return wrongMethod(r, queueList.HTTP.Method)
-	}
-	r.Action = queueList.Action
-	query, err := parseQuery(r.URL.RawQuery, queueList.HTTP.Params)
-	if err != nil {
-		return err
-	}
-	return request{Request: r, api: a, endpoint: endpoint.Queues, query: query}.forwardRaw()
 }
 
 func (a *API) serve(r *httpio.Request, rt *route, escapedName, escapedItem string) (err error) {
 	r.Action = rt.Action
 	req := request{Request: r, api: a, endpoint: rt.Endpoint}
-	if req.topic, err = topicName(escapedName); err != nil {
-		return err
+	if !rt.HTTP.IsAbsolute() {
+		if req.topic, err = topicName(escapedName); err != nil {
+			return err
+		}
 	}
 	if req.item, err = url.PathUnescape(escapedItem); err != nil {
 		return service.Invalid("the path: %v", err)

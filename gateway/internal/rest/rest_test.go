@@ -27,7 +27,6 @@ func TestDocument(t *testing.T) {
 	for _, rt := range routes {
 		delete(d.Operations, rt.Action)
 	}
-	delete(d.Operations, queueList.Action)
 	for _, what := range slices.AppendSeq(d.stale, maps.Keys(d.Operations)) {
 		t.Errorf("openapi.notes.json describes %s, which does not exist", what)
 	}

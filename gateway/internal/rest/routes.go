@@ -32,6 +32,7 @@ var handlers = map[*endpoint.Endpoint]handler{
 	endpoint.Extend:  {serve: request.extend, body: reflect.TypeFor[extendBody](), answer: reflect.TypeFor[outcomes]()},
 	endpoint.Events:  {serve: request.events},
 
+	endpoint.Queues:      {serve: request.forwardRaw},
 	endpoint.CreateTopic: {serve: request.create},
 	endpoint.ChangeTopic: {serve: request.change},
 	endpoint.DeleteTopic: {serve: request.delete, answer: reflect.TypeFor[deletion]()},
@@ -79,13 +80,6 @@ var handlers = map[*endpoint.Endpoint]handler{
 
 var routes = listRoutes()
 
-// queueList is endpoint.Queues as this port serves it. The table has only the
-// routes below a topic.
-var queueList = route{Endpoint: &endpoint.Endpoint{
-	Action: "list_queues", Answer: endpoint.Queues.Answer,
-	HTTP: endpoint.Route{Method: http.MethodGet, Params: endpoint.Queues.Admin.Params},
-}}
-
 // listRoutes returns the routes in the order in which Allow names methods.
 func listRoutes() (list []route) {
 	for _, method := range []string{http.MethodPut, http.MethodPatch, http.MethodPost, http.MethodGet, http.MethodDelete} {
@@ -102,8 +96,8 @@ func listRoutes() (list []route) {
 	return list
 }
 
-// match reports whether a path below a topic is that of the route. item is the
-// segment that stands where the route has one in braces.
+// match reports whether a path, without that of its topic, is the route's. item
+// is the segment that stands where the route has one in braces.
 func (rt *route) match(tail string) (item string, ok bool) {
 	before, rest, hasItem := strings.Cut(rt.HTTP.Path, "{")
 	if !hasItem {
