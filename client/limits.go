@@ -14,7 +14,7 @@ import (
 // "max_running", in place of all that it had. For one that is left out, the
 // queue's limit per key applies, and "unlimited" lifts it. So does "0", with a
 // warning: PauseKey stops a key. Like RemoveLimit and ClearDebt, it needs the
-// right operate and a broker with format version 8.
+// right limit or operate, and a broker with format version 8.
 func (c *Client) SetLimit(ctx context.Context, queue, key string, limits Settings) (api.Limit, error) {
 	limit, err := call(ctx, c, endpoint.SetLimit, endpoint.At(queue).WithSettings(limits).With("key", key))
 	c.warnOnce(queue, limit.Warning)
@@ -23,7 +23,7 @@ func (c *Client) SetLimit(ctx context.Context, queue, key string, limits Setting
 
 // PauseKey starts no further job of a key until ResumeKey. Its running jobs
 // finish, and publishing continues. SetLimit and RemoveLimit do not end the
-// pause. It needs the right operate and a broker with format version 9.
+// pause. It needs the right limit or operate, and format version 9.
 func (c *Client) PauseKey(ctx context.Context, queue, key string) (api.Limit, error) {
 	return call(ctx, c, endpoint.PauseKey, endpoint.At(queue).With("key", key))
 }

@@ -119,7 +119,7 @@ func docsRight(p Permit) string {
 		name   string
 	}{
 		{Reading, "read"}, {access.Publish, "publish"}, {access.Consume, "consume"}, {access.Create, "create"},
-		{access.Delete, "delete"}, {access.Signal, "signal"}, {access.Operate, "operate"},
+		{access.Delete, "delete"}, {access.Signal, "signal"}, {access.Limit, "limit"}, {access.Operate, "operate"},
 	} {
 		if rights&r.rights == r.rights {
 			names = append(names, r.name)

@@ -87,6 +87,8 @@ var (
 	forDeleters       = Permit{Rights: access.Delete, Change: true}
 	forOperators      = Permit{Rights: access.Operate, Change: true}
 	forSignallers     = Permit{Rights: access.Signal | access.Operate, Change: true}
+	forLimiters       = Permit{Rights: access.Limit | access.Operate, Change: true}
+	forLimitReaders   = Permit{Rights: access.Limit | Reading, ShowsData: true}
 	forAdministrators = Permit{Change: true} // those who operate all topics
 )
 

@@ -250,29 +250,29 @@ var (
 // The limits of single keys. A key may have any bytes, so it is no part of the
 // path.
 var (
-	Limits = row[api.Limits]("GET /v1/queues/{name}/limits", forReaders, "group after max",
+	Limits = row[api.Limits]("GET /v1/queues/{name}/limits", forLimitReaders, "group after max",
 		"?after=NEXT&max=N: the keys that have limits of their own",
 		onHTTP("list_limits", "GET /limits"))
 	Balances = row[api.Limits]("GET /v1/queues/{name}/balances", forReaders, "group max",
 		"?max=N: the keys whose buckets take longest to refill",
 		onHTTP("list_balances", "GET /balances"))
-	Limit = row[api.Limit]("GET /v1/queues/{name}/limit", forReaders, "group key",
+	Limit = row[api.Limit]("GET /v1/queues/{name}/limit", forLimitReaders, "group key",
 		"?key=K: the limits and the balance of a key, or of the queue",
 		onHTTP("show_limit", "GET /limit"))
-	SetLimit = row[api.Limit]("PUT /v1/queues/{name}/limit", forOperators, "group key max_rate max_burst max_running",
+	SetLimit = row[api.Limit]("PUT /v1/queues/{name}/limit", forLimiters, "group key max_rate max_burst max_running",
 		"?key=K&max_rate=R&max_burst=N&max_running=N: give a key limits of its own",
 		repeatable, onHTTP("set_limit", "PUT /limit"))
-	RemoveLimit = row[api.Limit]("DELETE /v1/queues/{name}/limit", forOperators, "group key",
+	RemoveLimit = row[api.Limit]("DELETE /v1/queues/{name}/limit", forLimiters, "group key",
 		"?key=K: remove them",
 		repeatable, onHTTP("remove_limit", "DELETE /limit"))
-	PauseKey = row[api.Limit]("POST /v1/queues/{name}/limit/pause", forOperators, "group key",
+	PauseKey = row[api.Limit]("POST /v1/queues/{name}/limit/pause", forLimiters, "group key",
 		"?key=K: start no job of a key",
 		repeatable, onHTTP("pause_key", "POST /limit/pause"))
-	ResumeKey = row[api.Limit]("POST /v1/queues/{name}/limit/resume", forOperators, "group key",
+	ResumeKey = row[api.Limit]("POST /v1/queues/{name}/limit/resume", forLimiters, "group key",
 		"?key=K: end the pause of a key",
 		repeatable, onHTTP("resume_key", "POST /limit/resume"))
 	// A repeat could forgive a later debt.
-	ClearDebt = row[api.Limit]("DELETE /v1/queues/{name}/debt", forOperators, "group key",
+	ClearDebt = row[api.Limit]("DELETE /v1/queues/{name}/debt", forLimiters, "group key",
 		"?key=K: forgive the debt of a key, or of the queue",
 		onHTTP("clear_debt", "DELETE /debt"))
 )

@@ -20,13 +20,14 @@ const (
 	Operate
 	Signal
 	Read
+	Limit // the limits of single keys
 
 	// AnyRight has every right, also those of later releases. One is enough to
 	// learn that a topic exists.
 	AnyRight = ^Rights(0)
-	// All is all but Read.
+	// All is all but Read and Limit.
 	All = Any | Signal
-	// Any is all but Signal and Read.
+	// Any is all but Signal, Read and Limit.
 	Any = Publish | Consume | Create | Delete | Operate
 )
 

@@ -303,6 +303,9 @@ func mayDo(u *access.User, topic string) []string {
 	} else if has(access.Signal) { // which operate includes
 		may = append(may, "signal")
 	}
+	if has(access.Limit) && !has(access.Operate) {
+		may = append(may, "limit")
+	}
 	if has(access.Operate) && has(access.Publish) {
 		may = append(may, "publish")
 	}

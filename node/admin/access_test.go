@@ -24,7 +24,7 @@ import (
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
-const everybody = "publish consume read operate mover monitor root"
+const everybody = "publish consume read limit operate mover monitor root"
 
 // withUsers returns a handler for everybody. A user's token is its name.
 func withUsers(t *testing.T, q Querier) *handler {
@@ -35,6 +35,7 @@ func withUsers(t *testing.T, q Querier) *handler {
 		{Name: "publish", Rules: on(access.Publish|access.Create|access.Delete, "a.*")},
 		{Name: "consume", Rules: on(access.Consume, "a.*")},
 		{Name: "read", Rules: on(access.Read, "a.*")},
+		{Name: "limit", Rules: on(access.Limit, "a.*")},
 		{Name: "operate", Rules: on(access.Operate, "a.*")},
 		{Name: "mover", Rules: on(access.Operate|access.Publish, "a.*")},
 		{Name: "monitor", Monitor: true},
@@ -142,6 +143,12 @@ var rightsCases = []struct{ request, who string }{
 	{"GET /v1/queues/a/jobs/jkpc6tewa7tnpe001hpjg/stream/page", ""},
 	{"GET /v1/queues/a.b/jobs/jkpc6tewa7tnpe001hpjg/stream/url", "publish consume read operate mover"},
 	{"GET /v1/queues/a/jobs/jkpc6tewa7tnpe001hpjg/stream/url", ""},
+	{"PUT /v1/queues/a.b/limit?key=k&max_running=1", "limit operate mover"}, {"PUT /v1/queues/a/limit?key=k&max_running=1", ""},
+	{"PUT /v1/queues/a.b/limit?key=k&max_running=1&group=theirs", ""}, {"DELETE /v1/queues/a.b/limit?key=k", "limit operate mover"},
+	{"POST /v1/queues/a.b/limit/pause?key=k", "limit operate mover"}, {"POST /v1/queues/a.b/limit/resume?key=k", "limit operate mover"},
+	{"DELETE /v1/queues/a.b/debt?key=k", "limit operate mover"}, {"DELETE /v1/queues/a.b/debt", "operate mover"},
+	{"GET /v1/queues/a.b/limit?key=k", "consume read limit operate mover"}, {"GET /v1/queues/a.b/limits", "consume read limit operate mover"},
+	{"GET /v1/queues/a/limits", ""}, {"GET /v1/queues/a.b/balances", "consume read operate mover"},
 	{"POST /v1/signing-key/rotate", ""},
 	{"GET /v1/backups/1", ""}, {"DELETE /v1/backups/1", ""}, {"POST /v1/backups/completed", ""},
 	{"GET /v1/nodes", "monitor"}, {"PUT /v1/nodes/4", ""}, {"DELETE /v1/nodes/4", ""}, {"PUT /v1/voters?ids=1", ""},

@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/mortarmq/mortarmq/node/access"
 	"github.com/mortarmq/mortarmq/node/config"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/internal/question"
@@ -96,7 +97,13 @@ func (h *handler) limitRemove(w http.ResponseWriter, r *http.Request) {
 }
 
 func (h *handler) debtClear(w http.ResponseWriter, r *http.Request) {
-	h.changeLimit(w, r, readParams(r), op.LimitChange{ClearDebt: true})
+	p := readParams(r)
+	// The right to limit keys does not extend to the budget of the whole queue.
+	if s := scopeOf(r.Context()); s != nil && p.Get("key") == "" && !s.User.May(access.Operate, pathName(r)) {
+		newFailure(wire.CodeNotPermitted, "").reply(w)
+		return
+	}
+	h.changeLimit(w, r, p, op.LimitChange{ClearDebt: true})
 }
 
 func (h *handler) keyPause(w http.ResponseWriter, r *http.Request) {

@@ -29,6 +29,7 @@ type fileUser struct {
 	Operate            oneOrMore  `json:"operate"`
 	Signal             oneOrMore  `json:"signal"`
 	Read               oneOrMore  `json:"read"`
+	Limit              oneOrMore  `json:"limit"`
 	Monitor            bool       `json:"monitor"`
 	MaxConnections     count      `json:"max_connections"`
 	PublishesPerSecond count      `json:"publishes_per_second"`
@@ -190,6 +191,7 @@ func usersOf(file []fileUser, oidc *authn.Config) (*access.Users, error) {
 		give(access.Operate, f.Operate)
 		give(access.Signal, f.Signal)
 		give(access.Read, f.Read)
+		give(access.Limit, f.Limit)
 	}
 	return access.New(list)
 }

@@ -135,6 +135,6 @@ type Identity struct {
 	Subject string `json:"subject,omitempty"`
 	// May has what the caller may do with the topic of the request, or else
 	// with all topics: "watch" their numbers, "read" messages, "operate",
-	// "signal" workflows, and "publish" through the admin port.
+	// "signal" workflows, "limit" keys, and "publish" through the admin port.
 	May []string `json:"may"`
 }

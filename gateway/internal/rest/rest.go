@@ -52,7 +52,7 @@ type request struct {
 // rightNames are as in users_file.
 var rightNames = map[access.Rights]string{
 	access.Publish: "publish", access.Consume: "consume", access.Create: "create",
-	access.Delete: "delete", access.Operate: "operate", access.Signal: "signal", access.Read: "read",
+	access.Delete: "delete", access.Operate: "operate", access.Signal: "signal", access.Read: "read", access.Limit: "limit",
 }
 
 // lacks returns the refusal of a user who has none of some rights. It names the
