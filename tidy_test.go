@@ -35,6 +35,7 @@ var rooms = []room{
 	{path: "internal/shellword", det: true},
 	{path: "internal/rarelog"},
 	{path: "internal/roomwait"},
+	{path: "internal/audit", may: []string{"internal/endpoint", "internal/streamurl", "internal/caller", "node/access"}},
 	{path: "internal/boundedjson", may: []string{"internal/units"}},
 	{path: "internal/rebinding"},
 	{path: "internal/connlimit"},
@@ -207,7 +208,7 @@ var rooms = []room{
 		"github.com/prometheus/client_golang/...",
 	}},
 	{path: "node/server", may: []string{
-		"internal/authn", "internal/caller",
+		"internal/audit", "internal/authn", "internal/caller",
 		"internal/membership", "internal/promotion",
 		"clock", "disk", "internal/restoremark", "internal/signing", "node/...", "gateway", "client", "net", "net/pipe", "net/tcp",
 	}},

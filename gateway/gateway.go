@@ -18,6 +18,7 @@ import (
 	"github.com/mortarmq/mortarmq/gateway/internal/rest"
 	"github.com/mortarmq/mortarmq/gateway/internal/service"
 	"github.com/mortarmq/mortarmq/gateway/internal/sqs"
+	"github.com/mortarmq/mortarmq/internal/audit"
 	"github.com/mortarmq/mortarmq/internal/authn"
 	"github.com/mortarmq/mortarmq/internal/rarelog"
 	"github.com/mortarmq/mortarmq/internal/signing"
@@ -78,6 +79,8 @@ type Options struct {
 	// 10 s.
 	Timeout time.Duration
 	Log     *slog.Logger
+	// Audit, if set, gets the audit records in place of Log.
+	Audit *audit.Log
 	// SQSStoreUnenforced lets a queue have attributes that have no effect.
 	SQSStoreUnenforced bool
 	// MaxEventStreams bounds the requests that follow a topic. Default 1024.
@@ -131,7 +134,8 @@ func Serve(l *stdnet.TCPListener, o Options) *Server { return serveOn(l, o) }
 // serveOn also takes a listener without sockets, for tests in virtual time.
 func serveOn(l stdnet.Listener, o Options) *Server {
 	o.Standing = cmp.Or(o.Standing, standing.NewBoard())
-	s := &Server{options: o, service: service.New(service.Options{Network: o.Network, Admin: o.Admin, Timeout: o.Hold, MaxWaits: o.MaxWaits, Log: o.Log})}
+	o.Audit = cmp.Or(o.Audit, audit.To(o.Log))
+	s := &Server{options: o, service: service.New(service.Options{Network: o.Network, Admin: o.Admin, Timeout: o.Hold, MaxWaits: o.MaxWaits, Audit: o.Audit})}
 	s.sqs.StoreUnenforced = o.SQSStoreUnenforced
 	s.limits.BytesMax = cmp.Or(o.BytesMax, BytesMax)
 	s.limits.Timeout = cmp.Or(o.Timeout, 10*time.Second)

@@ -6,6 +6,8 @@
 package endpoint
 
 import (
+	"cmp"
+	"net/url"
 	"reflect"
 	"strings"
 
@@ -23,6 +25,8 @@ type Endpoint struct {
 	// About is its line in the admin port's answer to GET /.
 	About  string
 	Permit Permit
+	// Audit says how its requests appear in the audit log.
+	Audit Audit
 	// Repeatable lets a request be sent again when its outcome is unknown.
 	Repeatable bool
 	// Long says that only the caller limits the time of a request.
@@ -97,6 +101,44 @@ func (p Permit) except(params string) Permit {
 	return p
 }
 
+// Audit is a kind of request in the audit log. That of a row follows from its
+// method, path and Permit, unless the row names one.
+type Audit uint8
+
+// The kinds.
+const (
+	AuditNever    Audit = iota // it shows no payload, or its handler records it
+	AuditAlways                // it changes something, or creates a credential
+	AuditBrowsing              // it lists or searches payloads
+	AuditLookup                // it shows the payloads of one job
+)
+
+func (e *Endpoint) defaultAudit() Audit {
+	r := e.Admin
+	if r.Method == "" {
+		r = e.HTTP
+	}
+	switch {
+	case r.Method != "GET" && e.Admin.Method == "": // the requests of publishers and workers
+		return AuditNever
+	case r.Method != "GET":
+		return AuditAlways
+	case strings.Contains(r.Path, "{job}"):
+		return AuditLookup
+	case e.Permit.ShowsData:
+		return AuditBrowsing
+	}
+	return AuditNever
+}
+
+// AuditOf returns the kind of one request.
+func (e *Endpoint) AuditOf(query url.Values) Audit {
+	if e == Jobs && query.Get("name") != "" {
+		return AuditLookup
+	}
+	return e.Audit
+}
+
 // All is the table, in the order in which GET / lists it.
 var All []*Endpoint
 
@@ -116,6 +158,7 @@ func add(answer reflect.Type, pattern string, p Permit, params, about string, op
 	for _, set := range options {
 		set(e)
 	}
+	e.Audit = cmp.Or(e.Audit, e.defaultAudit())
 	All = append(All, e)
 	return e
 }
@@ -154,6 +197,10 @@ func httpParams(params string) option {
 
 func takes(body any) option {
 	return func(e *Endpoint) { e.Body = reflect.TypeOf(body) }
+}
+
+func audited(kind Audit) option {
+	return func(e *Endpoint) { e.Audit = kind }
 }
 
 func repeatable(e *Endpoint) { e.Repeatable = true }

@@ -241,7 +241,7 @@ var (
 		onHTTP("stream_page", "GET /jobs/{job}/stream/page"))
 	StreamURL = row[api.StreamURL]("GET /v1/queues/{name}/jobs/{job}/stream/url", forSubmitters, "",
 		"a signed address of a job's stream, as the body says",
-		takes(api.StreamURLSpec{}), onHTTP("stream_url", "POST /jobs/{job}/stream/url"))
+		takes(api.StreamURLSpec{}), audited(AuditAlways), onHTTP("stream_url", "POST /jobs/{job}/stream/url"))
 	RotateSigningKey = row[api.SigningKey]("POST /v1/signing-key/rotate", forAdministrators, "",
 		"replace the key of signed addresses, which ends all of them",
 		repeatable)
@@ -329,11 +329,13 @@ var (
 		"begin a backup: keep a checkpoint with all that is acknowledged",
 		long)
 	ReadBackup = row[any]("GET /v1/backups/{id}", forAdministrators, "path offset max",
-		"?path=P&offset=N&max=N: bytes of one of its files")
+		"?path=P&offset=N&max=N: bytes of one of its files",
+		audited(AuditBrowsing))
 	EndBackup      = row[any]("DELETE /v1/backups/{id}", forAdministrators, "", "end the backup")
 	CompleteBackup = row[any]("POST /v1/backups/completed", forAdministrators, "every", "note for the metrics that a backup is complete, and their interval")
 	Explain        = row[api.List[api.Explanation]]("GET /v1/explain", forWatchers, "topic partition group queue",
-		"?topic=T&partition=P&group=G: what blocks a partition")
+		"?topic=T&partition=P&group=G: what blocks a partition",
+		audited(AuditBrowsing)) // it may quote a key
 	Metrics = row[any]("GET /metrics", forMonitors, "", "metrics for Prometheus")
 )
 

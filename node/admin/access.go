@@ -160,7 +160,7 @@ func (h *handler) guard(rt route) http.HandlerFunc {
 				h.refuseToken(w, r, "reading messages from another machine requires a client token")
 				return
 			}
-			h.audited(access.Nobody, rt.serve)(w, r)
+			h.audited(rt.Endpoint, rt.serve)(w, r)
 			return
 		}
 		user := &access.User{}
@@ -192,7 +192,7 @@ func (h *handler) guard(rt route) http.HandlerFunc {
 		default:
 			serve = func(w http.ResponseWriter, _ *http.Request) { newFailure(wire.CodeNotPermitted, "").reply(w) }
 		}
-		h.audited(user.Name, serve)(w, r)
+		h.audited(rt.Endpoint, serve)(w, r)
 	}
 }
 

@@ -2,9 +2,13 @@ package admin
 
 import (
 	"net/http"
-	"strings"
 	"sync"
 	"time"
+
+	"github.com/mortarmq/mortarmq/internal/audit"
+	"github.com/mortarmq/mortarmq/internal/caller"
+	"github.com/mortarmq/mortarmq/internal/endpoint"
+	"github.com/mortarmq/mortarmq/node/access"
 )
 
 const (
@@ -16,41 +20,68 @@ const (
 	refusalsMax = 20
 )
 
-// audited logs each request that is no read, with who sent it, from where, and
-// the status of the answer. Requests without a valid token are left out, or
-// unauthenticated callers could fill the log.
-func (h *handler) audited(user string, next http.HandlerFunc) http.HandlerFunc {
+// audited records the requests of an endpoint in the audit log, with who sent
+// them, from where, and the status of the response.
+func (h *handler) audited(e *endpoint.Endpoint, next http.HandlerFunc) http.HandlerFunc {
+	if e.Audit == endpoint.AuditNever {
+		return next
+	}
 	return func(w http.ResponseWriter, r *http.Request) {
-		if r.Method == http.MethodGet || r.Method == http.MethodHead || !h.hasToken(r) {
-			next(w, r)
-			return
+		var user *access.User
+		record := audit.Record{User: access.Nobody, From: r.RemoteAddr}
+		if login := h.login(r); login != nil {
+			user, record.User, record.Subject = login.User, login.Name, login.Subject
 		}
-		answer, uri := &statusWriter{ResponseWriter: w, status: http.StatusOK}, r.RequestURI
-		if len(uri) > changeURIMax {
-			uri = uri[:changeURIMax] + "..."
-			badRequest("the URI of a change may have %d bytes", changeURIMax).reply(answer)
-		} else {
+		answer := &statusWriter{ResponseWriter: w, status: http.StatusOK}
+		// Callers who lack a required token are left out, or anybody could fill
+		// the log. They change nothing and see no payload.
+		switch log := h.options.Audit; {
+		case e.Audit == endpoint.AuditAlways && h.hasToken(r):
+			h.auditChange(record, answer, r, next)
+		case log.Covers(e.AuditOf(r.URL.Query()), user) && !h.isStranger(r) && !audit.IsInternal(r.RemoteAddr):
+			defer h.auditRead(record, answer, r) // a response that is cut off ends in a panic
 			next(answer, r)
-		}
-		// The HTTP port repeats such a request many times, and logs it when it
-		// gives up. A caller cannot choose its RemoteAddr.
-		if answer.deferred && strings.Contains(r.RemoteAddr, " over HTTP") {
-			return
-		}
-		line := []any{"user", user, "from", r.RemoteAddr, "action", r.Method + " " + uri + answer.body, "result", http.StatusText(answer.status)}
-		if answer.status == http.StatusBadRequest || answer.status == http.StatusForbidden {
-			skipped, ok := h.limits.refusals.admit(user, time.Now())
-			if !ok {
-				return
-			}
-			if skipped > 0 {
-				line = append(line, "skipped_before", skipped)
-			}
-		}
-		if h.options.Log != nil {
-			h.options.Log.Info("audit", line...)
+		default:
+			next(w, r)
 		}
 	}
+}
+
+func (h *handler) auditChange(record audit.Record, answer *statusWriter, r *http.Request, next http.HandlerFunc) {
+	uri := r.RequestURI
+	if len(uri) > changeURIMax {
+		uri = uri[:changeURIMax] + "..."
+		badRequest("the URI of a change may have %d bytes", changeURIMax).reply(answer)
+	} else {
+		next(answer, r)
+	}
+	// The HTTP port repeats such a request many times, and logs it when it
+	// gives up.
+	if answer.deferred && caller.IsOverHTTP(r.RemoteAddr) {
+		return
+	}
+	record.Action = r.Method + " " + uri + answer.body
+	if h.setResult(&record, answer.status) {
+		h.options.Audit.Write(record)
+	}
+}
+
+func (h *handler) auditRead(record audit.Record, answer *statusWriter, r *http.Request) {
+	record.Action = r.Method + " " + r.RequestURI
+	if h.setResult(&record, answer.status) {
+		h.options.Audit.WriteRead(record)
+	}
+}
+
+// setResult completes a record. It returns false for a refusal beyond the rate
+// of its user.
+func (h *handler) setResult(record *audit.Record, status int) (ok bool) {
+	record.Result = http.StatusText(status)
+	if status != http.StatusBadRequest && status != http.StatusForbidden {
+		return true
+	}
+	record.Skipped, ok = h.limits.refusals.admit(record.User, time.Now())
+	return ok
 }
 
 // auditBody adds to the line of a change what its body asks for.

@@ -8,6 +8,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/mortarmq/mortarmq/internal/audit"
 )
 
 // auditedPort runs changes through the audit.
@@ -20,17 +22,18 @@ type auditedPort struct {
 
 func newAuditedPort() *auditedPort {
 	p := &auditedPort{user: "app"}
-	p.handler = handler{options: Options{Log: slog.New(slog.NewTextHandler(&p.log, nil))}, limits: newLimits()}
+	p.handler = newHandler(stub{}, Options{Log: slog.New(slog.NewTextHandler(&p.log, nil))})
 	return p
 }
 
 // post sends a change that ends with a status, and returns that of the answer.
 func (p *auditedPort) post(uri string, status int) int {
 	answer := httptest.NewRecorder()
-	p.audited(p.user, func(w http.ResponseWriter, _ *http.Request) {
+	w, r := &statusWriter{ResponseWriter: answer}, httptest.NewRequest(http.MethodPost, uri, nil)
+	p.auditChange(audit.Record{User: p.user}, w, r, func(w http.ResponseWriter, _ *http.Request) {
 		p.tried++
 		w.WriteHeader(status)
-	})(answer, httptest.NewRequest(http.MethodPost, uri, nil))
+	})
 	return answer.Code
 }
 

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -16,6 +17,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/mortarmq/mortarmq/internal/audit"
 	"github.com/mortarmq/mortarmq/internal/authn"
 	"github.com/mortarmq/mortarmq/internal/console"
 	"github.com/mortarmq/mortarmq/internal/relay"
@@ -64,6 +66,8 @@ type Options struct {
 	ReloadFailures func() map[string]bool
 	// Log, if set, gets a line for each change, and some for wrong tokens.
 	Log *slog.Logger
+	// Audit, if set, gets the audit records in place of Log.
+	Audit *audit.Log
 	// LastBackupFile, if set, keeps the time of the last backup over a restart.
 	LastBackupFile string
 	// HTTPAddr and HTTPMetrics are those of the HTTP port, if there is one.
@@ -261,6 +265,7 @@ func newHandler(q Querier, o Options) handler {
 	if o.Users != nil && o.Auth == nil {
 		o.Auth = authn.New(o.Users, o.Log)
 	}
+	o.Audit = cmp.Or(o.Audit, audit.To(o.Log))
 	return handler{
 		zeroLimitLogged: new(sync.Once),
 		node:            q, options: o, process: metrics.Process(), limits: newLimits(),

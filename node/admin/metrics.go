@@ -28,6 +28,7 @@ func (h *handler) metrics(w http.ResponseWriter, r *http.Request) {
 	if h.options.ReloadFailures != nil {
 		scrape.ReloadFailures = h.options.ReloadFailures()
 	}
+	scrape.AuditDiverted = h.options.Audit.Diverted()
 	others := []prometheus.Gatherer{h.process}
 	if h.options.HTTPMetrics != nil {
 		others = append(others, h.options.HTTPMetrics)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/rand"
 	"crypto/sha256"
+	"fmt"
 	"net/http"
 	"net/url"
 	"strings"
@@ -65,6 +66,7 @@ func (h *handler) streamURL(w http.ResponseWriter, r *http.Request) {
 		badRequest("the address would have more than %d bytes: name fewer keys in status", streamurl.PathBytesMax).reply(w)
 		return
 	}
+	auditBody(w, fmt.Sprintf(" expires=%s status=%q", expires.UTC().Format(time.RFC3339), spec.Status))
 	reply(w, http.StatusOK, api.StreamURL{URL: strings.TrimRight(spec.BaseURL, "/") + path, Path: path, Expires: expires.UTC().Format(time.RFC3339)})
 }
 

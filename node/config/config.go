@@ -59,6 +59,8 @@ type Config struct {
 	MetricsEnabled          bool
 	LogLevel                string
 	LogFormat               string
+	AuditFile               string // "" for none
+	AuditReads              string
 	FormatVersion           uint8 // 0: the newest
 
 	// These return what is in force, and are nil where nothing is configured.
@@ -159,6 +161,10 @@ func (c *Config) resolve(env environment) error {
 	c.AdminAnonymousRead = text("admin_anonymous_read") == "true"
 	c.MetricsEnabled = text("metrics_enabled") == "true"
 	c.LogLevel, c.LogFormat = text("log_level"), text("log_format")
+	c.AuditReads = text("audit_reads")
+	if path := text("audit_file"); path != unset {
+		c.AuditFile = path
+	}
 	c.FormatVersion = uint8(num("format_version"))
 	var err error
 	if c.StorageReserve, err = ParseReserve(text("storage_reserve")); err != nil {
@@ -187,6 +193,9 @@ func (c *Config) crossCheck() error {
 	}
 	if c.DataDir == "" {
 		return errors.New("data_dir: must not be empty")
+	}
+	if c.AuditReads != "off" && c.AuditFile == "" && (c.LogLevel == "warn" || c.LogLevel == "error") {
+		return fmt.Errorf("audit_reads: log_level %s would discard the audit log: set audit_file, or log_level info", c.LogLevel)
 	}
 	if c.hasTokens() && c.allowAnonymous {
 		c.warnf("allow_anonymous: has no effect, because token_digest_file or users_file is set: every client needs a token")

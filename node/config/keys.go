@@ -144,6 +144,10 @@ var keys = slices.Concat([]key{
 	{name: "metrics_enabled", kind: kindBool, fallback: "true", choices: []string{"true", "false"}, usage: "serve /metrics on the admin port"},
 	{name: "log_level", kind: kindText, fallback: "info", choices: []string{"debug", "info", "warn", "error"}, usage: "lowest level that is logged"},
 	{name: "log_format", kind: kindText, fallback: "text", choices: []string{"text", "json"}, usage: "format of the log"},
+	{name: "audit_file", kind: kindText, fallback: unset,
+		usage: "file to which the audit log is appended as JSON lines, regardless of log_level; by default it is part of the log"},
+	{name: "audit_reads", kind: kindText, fallback: "off", choices: []string{"off", "operators", "all"},
+		usage: "whose reads of payloads the audit log records; all includes the routine reads of publishers and workers"},
 	{name: "format_version", kind: kindInt, fallback: "0", min: int64(format.OldestPinned), max: int64(format.Newest), canBeOff: true,
 		usage: "highest format version that the node writes, so that you can downgrade to the previous release; 0 means the newest"},
 })

@@ -3,15 +3,19 @@
 package driver
 
 import (
+	"github.com/mortarmq/mortarmq/internal/audit"
 	"github.com/mortarmq/mortarmq/node/session"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
 // logAudit logs each change, but only some wrong tokens: anybody can send one.
 func (l *loop) logAudit(a session.Audit) {
-	if a.Result == wire.CodeAuthFailed {
+	switch {
+	case a.Result == wire.CodeAuthFailed:
 		l.wrongTokens.Log(l.log, "a wrong or missing token was refused", "port", "client", "remote", a.From)
-		return
+	case !a.IsRead:
+		l.audit.Write(audit.Record{User: a.User, From: a.From, Action: a.Action, Result: a.Result.String()})
+	case !audit.IsInternal(a.From):
+		l.audit.WriteRead(audit.Record{User: a.User, From: a.From, Action: a.Action, Result: audit.Permitted})
 	}
-	l.log.Info("audit", "user", a.User, "from", a.From, "action", a.Action, "result", a.Result.String())
 }

@@ -3,6 +3,7 @@
 package driver
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"fmt"
@@ -14,6 +15,7 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/clock/osclock"
 	"github.com/mortarmq/mortarmq/disk"
+	"github.com/mortarmq/mortarmq/internal/audit"
 	"github.com/mortarmq/mortarmq/internal/calendar"
 	"github.com/mortarmq/mortarmq/internal/lineage"
 	"github.com/mortarmq/mortarmq/internal/membership"
@@ -65,6 +67,8 @@ type Options struct {
 	ListenPeer   string // empty for a single node
 	Node         node.Config
 	Log          *slog.Logger
+	// Audit, if set, gets the audit records in place of Log.
+	Audit *audit.Log
 	// PeerTLS and ClientTLS, if set, return the TLS of a new connection: for
 	// both ends of one between nodes, and for one of a client.
 	PeerTLS, ClientTLS func() *tls.Config
@@ -83,6 +87,7 @@ type Options struct {
 // Driver drives one node.
 type Driver struct {
 	log      *slog.Logger
+	audit    *audit.Log
 	clock    *osclock.Clock
 	disk     storage
 	net      *tcp.Network
@@ -120,6 +125,7 @@ type core interface {
 // name what is in the way.
 func Open(o Options) (*Driver, error) {
 	d := &Driver{log: o.Log, clock: osclock.New(), token: newLoopToken(), opened: time.Now(), serving: make(chan struct{}), standing: standing.NewBoard()}
+	d.audit = cmp.Or(o.Audit, audit.To(o.Log))
 	d.net = tcp.New(tcp.Options{
 		Divert: d.newRelay(&o),
 		Wake:   d.token.notify, Arrived: d.runFromReader, StrangerBytes: unauthBytesMax, AcceptedMax: o.AcceptedMax, PeersAcceptedMax: peer.AcceptedMax,

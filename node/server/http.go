@@ -57,7 +57,7 @@ func (s *Server) serveHTTP(l *stdnet.TCPListener, c *config.Config, o *Options, 
 	return gateway.Serve(l, gateway.Options{
 		Network: s.newLeaderNetwork, Admin: admin.Handler(s.Driver, ao), Accepts: accepts(c), Users: c.Users, Auth: s.auth, TLS: c.ClientTLS,
 		Host: host, Origins: c.HTTP.Origins, MaxConnections: cmp.Or(o.Limits.HTTP, c.HTTP.MaxConnections),
-		BytesMax: max(gateway.BytesMax*budgetPercent(o.Limits.MemoryBytes)/100, gateway.BytesMin), Log: o.Log,
+		BytesMax: max(gateway.BytesMax*budgetPercent(o.Limits.MemoryBytes)/100, gateway.BytesMin), Log: o.Log, Audit: s.audit,
 		Hold: o.HTTPHold, Timeout: o.HTTPTimeout, SQSStoreUnenforced: c.HTTP.SQSStoreUnenforced, MaxWaits: ao.MaxWaits,
 		MaxEventStreams: c.HTTP.MaxEventStreams, MaxStreamReaders: readers, ReaderConnections: readerConnections, SigningKey: s.signingKey,
 		Standing: s.Standing(),

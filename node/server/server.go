@@ -14,6 +14,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/disk"
 	"github.com/mortarmq/mortarmq/gateway"
+	"github.com/mortarmq/mortarmq/internal/audit"
 	"github.com/mortarmq/mortarmq/internal/authn"
 	"github.com/mortarmq/mortarmq/internal/promotion"
 	"github.com/mortarmq/mortarmq/internal/restoremark"
@@ -58,6 +59,7 @@ type Server struct {
 	admin    *admin.Server        // nil without listen_admin
 	gateway  *gateway.Server      // nil without listen_http
 	auth     *authn.Authenticator // nil without users_file
+	audit    *audit.Log
 	stopping *atomic.Bool
 
 	reloading     *sync.WaitGroup
@@ -89,12 +91,19 @@ func Open(c *config.Config, o Options) (*Server, error) {
 	httpPort, err := bindHTTP(c, o.Log)
 	s := &Server{stopping: new(atomic.Bool), reloading: new(sync.WaitGroup)}
 	if err == nil {
+		s.audit, err = audit.Open(audit.Options{Log: o.Log, File: c.AuditFile, NodeID: c.NodeID, Reads: audit.Reads(c.AuditReads)})
+	}
+	if err == nil {
 		o.Pipes = o.Pipes || httpPort != nil
 		options := driverOptions(c, &o)
 		options.Node.PortLimits = s.httpLimits // no turn runs before Run
+		options.Audit, options.Node.Session.AuditsReadsOf = s.audit, s.audit.CoversWork
 		s.Driver, err = driver.Open(options)
 	}
 	if err != nil {
+		if s.audit != nil {
+			s.audit.Close()
+		}
 		if port != nil {
 			port.Close()
 		}
@@ -109,7 +118,7 @@ func Open(c *config.Config, o Options) (*Server, error) {
 	refreshIssuers(c, s.auth, true)
 	failures := newReloadFailures(c)
 	adminOptions := admin.Options{
-		Users: c.Users, TLS: c.AdminTLS, Expiries: c.Expiries, Log: o.Log, Relay: s.Relay(),
+		Users: c.Users, TLS: c.AdminTLS, Expiries: c.Expiries, Log: o.Log, Audit: s.audit, Relay: s.Relay(),
 		TokenDigests: c.TokenDigests, NoMetrics: !c.MetricsEnabled, MaxConnections: c.AdminMaxConnections,
 		LastBackupFile: lastBackupFile(c, &o), AnonymousRead: c.AdminAnonymousRead, Origins: c.HTTP.Origins,
 		MaxWaits: maxWaits(o.Limits.MemoryBytes), ReloadFailures: failures.load, Auth: s.auth,
@@ -171,6 +180,9 @@ func (s *Server) AdminAddr() string {
 // Close releases the ports, the goroutines and the directory. It waits for the
 // disk.
 func (s *Server) Close() {
+	// A journal disk that hangs must not hold back the pending audit records.
+	// Those of the requests that end from now on go to the log.
+	s.audit.Close()
 	s.stopReloading()
 	defer s.reloading.Wait()
 	if s.auth != nil {

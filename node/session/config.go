@@ -22,6 +22,9 @@ type Config struct {
 	TokenDigests [][32]byte
 	// Users, if set, are used instead of TokenDigests. OnUsers replaces them.
 	Users *access.Users
+	// AuditsReadsOf, if set, reports whether a user's deliveries and reads of
+	// streams are audited. The user is nil if there are none.
+	AuditsReadsOf func(*access.User) bool
 	// MaxConnections bounds the connections. Default 10 000.
 	MaxConnections int
 	// StrangersMin is how many unauthenticated connections (those before

@@ -234,6 +234,10 @@ func (ms *members) subscribe(r request, payload []byte) {
 	if !r.permit(access.Consume, op.TopicID(m.TopicID), textNoConsume) {
 		return
 	}
+	if r.c.auditsReads() {
+		t, _ := ms.view.Topic(op.TopicID(m.TopicID))
+		r.c.auditRead("consume topic " + t.Name)
+	}
 	if len(r.c.subs) >= wire.MaxSubscriptionsPerConn {
 		r.refuse(wire.CodeGroupAssignmentLimit, "this connection already has 64 subscriptions: open another connection for more")
 		return

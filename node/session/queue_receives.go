@@ -136,6 +136,9 @@ func (rs *receives) admit(r request, m *wire.Receive) bool {
 		r.refuse(wire.CodeNotPermitted, textNoConsume)
 		return false
 	}
+	if r.c.auditsReads() {
+		r.c.auditRead("consume topic " + string(m.Topic))
+	}
 	if !r.takesQueues("a shared group") || !r.takesLease(m.LeaseMillis) {
 		return false
 	}

@@ -327,6 +327,9 @@ func (sr *streamReads) answer(c *clientConn, x *streamRead) bool {
 		c.refuseCall(x.id, refusal.code, refusal.text)
 		return true
 	default:
+		if c.auditsReads() {
+			c.auditRead("read stream " + string(x.queue) + " " + x.job.String())
+		}
 		c.SendCallResult(&wire.CallResult{ID: x.id, Status: statusOK, Body: page.JSON})
 		return true
 	}

@@ -1,6 +1,7 @@
 package session
 
 import (
+	"cmp"
 	"crypto/sha256"
 
 	"github.com/mortarmq/mortarmq/clock"
@@ -300,11 +301,12 @@ func (r request) refuseJoin(group []byte, code wire.Code, text string) {
 	r.refuse(code, text)
 }
 
-// Audit says who created or deleted a topic, and from where. With the result
-// AUTH_FAILED it says from where a wrong token came.
+// Audit says who created, deleted or read a topic, and from where. With the
+// result AUTH_FAILED it says from where a wrong token came.
 type Audit struct {
 	User, From, Action string
 	Result             wire.Code // CodeOK, or a code that leaves the outcome unknown
+	IsRead             bool
 }
 
 // audits remembers who proposed an op, because the connection may have ended
@@ -322,6 +324,21 @@ func (r request) audit() {
 		a.User = r.c.user.Name
 	}
 	r.c.conns.audits.proposed[r.ref()] = a
+}
+
+// auditsReads reports whether the connection's reads are to be audited.
+func (c *clientConn) auditsReads() bool {
+	var user *access.User
+	if c.user != nil {
+		user = c.user.User
+	}
+	covers := c.conns.cfg.AuditsReadsOf
+	return covers != nil && covers(user)
+}
+
+func (c *clientConn) auditRead(action string) {
+	as := &c.conns.audits
+	as.done = append(as.done, Audit{User: cmp.Or(c.UserName(), access.Nobody), From: c.remote, Action: action, IsRead: true})
 }
 
 func (c *clientConn) auditWrongToken() {

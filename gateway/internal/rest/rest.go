@@ -144,6 +144,7 @@ func (a *API) serve(r *httpio.Request, rt *route, escapedName, escapedItem strin
 	if req.query, err = parseQuery(r.URL.RawQuery, rt.HTTP.Params); err != nil {
 		return err
 	}
+	r.Caller.AuditRequest(r.Request, rt.Endpoint, req.topic, req.query)
 	// A single right is checked before the body is read. The broker checks a
 	// delete, which has none.
 	if _, single := rightNames[rt.Permit.Rights]; single && rt.Permit.Rights != access.Delete && !r.Caller.May(rt.Permit.Rights, req.topic) {

@@ -1,10 +1,14 @@
 package service
 
 import (
+	"net/http"
+	"net/url"
 	"slices"
 
+	"github.com/mortarmq/mortarmq/internal/audit"
 	"github.com/mortarmq/mortarmq/internal/authn"
 	"github.com/mortarmq/mortarmq/internal/caller"
+	"github.com/mortarmq/mortarmq/internal/endpoint"
 	"github.com/mortarmq/mortarmq/node/access"
 )
 
@@ -38,10 +42,34 @@ func (c Caller) MaySomewhere(right access.Rights) bool {
 func (c Caller) from() string { return c.Addr + caller.OverHTTP }
 
 // audit logs a change for which the leader has no line with its caller.
-func (c Caller) audit(action, result string) {
-	user := access.Nobody
-	if c.User != nil {
-		user = c.User.Name
+func (c Caller) audit(action, result string) { c.options.Audit.Write(c.record(action, result)) }
+
+// AuditRequest records a request if it reads payloads. That precedes the read,
+// because a stream may stay open for days.
+func (c Caller) AuditRequest(r *http.Request, e *endpoint.Endpoint, topic string, query url.Values) {
+	if c.options.Audit.Covers(e.AuditOf(query), c.User) {
+		c.auditRead(r.Method+" "+r.URL.RequestURI(), c.May(e.Permit.Rights, topic))
 	}
-	c.options.Log.Info("audit", "user", user, "from", c.from(), "action", action, "result", result)
+}
+
+func (c Caller) auditReceive(topic string) {
+	if c.options.Audit.CoversWork(c.User) && c.May(access.Consume, topic) {
+		c.auditRead("consume topic "+topic, true)
+	}
+}
+
+func (c Caller) auditRead(action string, isPermitted bool) {
+	result := audit.Permitted
+	if !isPermitted {
+		result = http.StatusText(http.StatusForbidden)
+	}
+	c.options.Audit.WriteRead(c.record(action, result))
+}
+
+func (c Caller) record(action, result string) audit.Record {
+	r := audit.Record{User: access.Nobody, Subject: c.Subject, From: c.from(), Action: action, Result: result}
+	if c.User != nil {
+		r.User = c.User.Name
+	}
+	return r
 }

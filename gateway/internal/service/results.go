@@ -64,6 +64,9 @@ func (c Caller) WaitJobs(ctx context.Context, topic, group string, ids []string,
 		}
 		for i, id := range ended.Jobs {
 			j, err := cl.Job(ctx, topic, id, client.JobOptions{Group: group})
+			if err == nil && c.options.Audit.CoversWork(c.User) {
+				c.auditRead("read job "+topic+" "+id, true)
+			}
 			switch {
 			case err != nil && !isOfOneJob(err) && i == 0:
 				return err

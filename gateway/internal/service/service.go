@@ -11,12 +11,12 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"log/slog"
 	"net/http"
 	"sync"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/audit"
 )
 
 const (
@@ -54,8 +54,8 @@ type Options struct {
 	Timeout time.Duration
 	// MaxWaits bounds the requests that wait for jobs, unless it is 0.
 	MaxWaits int
-	// Log gets the lines of the audit that the leader cannot write.
-	Log *slog.Logger
+	// Audit gets the records that the leader cannot write.
+	Audit *audit.Log
 }
 
 // Service is shared by all requests of a port.

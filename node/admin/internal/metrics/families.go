@@ -199,3 +199,5 @@ var backupSuccess = gauge("backup_last_success_timestamp_seconds",
 	"Unix time at which the last backup from this node completed. 0 if there was none.")
 
 var backupInterval = gauge("backup_interval_seconds", "The --every of the last backup from this node. 0 if it had none.")
+
+var auditDiverted = counter("audit_diverted_total", "Audit records that audit_file could not take, and that went to the broker's log instead.")

@@ -39,6 +39,7 @@ type Scrape struct {
 	ReloadFailures map[string]bool  // by what is reloaded
 	TokenExpiries  map[string]int64 // by user, in seconds since 1970
 	IssuersUp      map[string]bool  // by URL
+	AuditDiverted  uint64
 
 	namedAsText bool // Serve writes the series of namedMetrics itself
 }
@@ -69,6 +70,7 @@ func (c Scrape) Collect(ch chan<- prometheus.Metric) {
 	c.node(e)
 	c.journal(e)
 	c.cluster(e)
+	e.put(auditDiverted, float64(c.AuditDiverted))
 	e.put(backupSuccess, float64(c.LastBackup))
 	e.put(backupInterval, float64(c.BackupEvery))
 	for file, at := range c.Expiries {

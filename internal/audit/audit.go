@@ -1,0 +1,129 @@
+// Package audit writes the audit log (docs/reference/audit.md). All ports of a
+// node share one Log, which decides which reads are recorded, removes
+// credentials from the text, and writes to the broker's log or to a file.
+//
+// It never rejects a request, and no request waits for the file.
+package audit
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"net/url"
+	"regexp"
+	"strings"
+	"time"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/mortarmq/mortarmq/internal/streamurl"
+)
+
+// Record says who did what.
+type Record struct {
+	User    string
+	Subject string // of a JWT, or ""
+	From    string
+	Action  string
+	Result  string
+	Skipped int // rejected requests of this user that got no record before this one
+}
+
+// Options configure a Log.
+type Options struct {
+	// Log gets the records if there is no File, or if File cannot take them.
+	Log *slog.Logger
+	// File is the path of the audit file. Default: none.
+	File string
+	// NodeID is added to each record in File.
+	NodeID uint16
+	// Reads selects the reads that are recorded. Default: none.
+	Reads Reads
+}
+
+// Log is the audit log of a node. It is safe for concurrent use.
+type Log struct {
+	log    *slog.Logger
+	file   *file // nil without Options.File
+	reads  Reads
+	recent recentReads
+}
+
+// To returns a Log that records changes in log, which may be nil.
+func To(log *slog.Logger) *Log {
+	if log == nil {
+		log = slog.New(slog.DiscardHandler)
+	}
+	return &Log{log: log}
+}
+
+// Open returns a Log, which must be closed.
+func Open(o Options) (*Log, error) {
+	l := To(o.Log)
+	l.reads = o.Reads
+	if o.File == "" {
+		return l, nil
+	}
+	out := &appender{path: o.File}
+	if err := out.follow(); err != nil {
+		return nil, fmt.Errorf("audit_file: %w", err)
+	}
+	l.file = startFile(out, o.NodeID, l.log)
+	return l, nil
+}
+
+// Write writes a record.
+func (l *Log) Write(r Record) {
+	attrs := []slog.Attr{slog.String("user", r.User)}
+	if r.Subject != "" {
+		attrs = append(attrs, slog.String("subject", printable(r.Subject)))
+	}
+	action := printable(credentials.ReplaceAllLiteralString(r.Action, "[redacted]"))
+	attrs = append(attrs, slog.String("from", r.From), slog.String("action", action), slog.String("result", r.Result))
+	if r.Skipped > 0 {
+		attrs = append(attrs, slog.Int("skipped_before", r.Skipped))
+	}
+
+	if l.file == nil {
+		l.log.LogAttrs(context.Background(), slog.LevelInfo, "audit", attrs...)
+		return
+	}
+	l.file.add(entry{at: time.Now(), attrs: attrs, size: len(action) + len(r.Subject)})
+}
+
+// Diverted returns how many records the file could not take.
+func (l *Log) Diverted() uint64 {
+	if l.file == nil {
+		return 0
+	}
+	return l.file.diverted.Load()
+}
+
+// Close writes the pending records. It returns even if the disk hangs.
+func (l *Log) Close() {
+	if l.file != nil {
+		l.file.close(closeWait)
+	}
+}
+
+// credentials matches JWTs and the paths of signed URLs. No route takes one as
+// a parameter, but people paste them into searches. The minimum lengths spare
+// names that only begin in the same way.
+var credentials = regexp.MustCompile(
+	`eyJ[\w-]{8,}\.[\w-]{16,}\.[\w-]{32,}|` + strings.ReplaceAll(streamurl.Prefix, "/", "(?:/|%2[Ff])") + `[\w-]{64,}`)
+
+// printable escapes invisible characters as in a URL. JSON leaves some of them
+// as they are, and a terminal would interpret those.
+func printable(text string) string {
+	var b strings.Builder
+	for text != "" {
+		r, size := utf8.DecodeRuneInString(text)
+		if r != utf8.RuneError && unicode.IsPrint(r) {
+			b.WriteRune(r)
+		} else {
+			b.WriteString(url.QueryEscape(text[:size]))
+		}
+		text = text[size:]
+	}
+	return b.String()
+}

@@ -1,0 +1,89 @@
+package audit
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/mortarmq/mortarmq/internal/caller"
+	"github.com/mortarmq/mortarmq/internal/endpoint"
+	"github.com/mortarmq/mortarmq/node/access"
+)
+
+// Reads is the value of audit_reads. Any other value records no read.
+type Reads string
+
+// The levels.
+const (
+	ReadsOfOperators Reads = "operators"
+	ReadsOfAll       Reads = "all"
+)
+
+// Permitted is the Result of a read that is recorded when it begins.
+const Permitted = "Permitted"
+
+const (
+	// repeatWindow is the period in which equal reads share one record. The
+	// console and workers repeat their requests every few seconds.
+	repeatWindow   = time.Minute
+	recentReadsMax = 16 << 10
+)
+
+// Covers reports whether a user's request is recorded as a read.
+func (l *Log) Covers(kind endpoint.Audit, u *access.User) bool {
+	if kind == endpoint.AuditBrowsing {
+		return l.reads == ReadsOfOperators || l.reads == ReadsOfAll
+	}
+	return kind == endpoint.AuditLookup && l.CoversWork(u)
+}
+
+// CoversWork reports whether a user's deliveries and lookups of single jobs are
+// recorded. Applications make those for every job. u is nil without users.
+func (l *Log) CoversWork(u *access.User) bool {
+	return l.reads == ReadsOfAll || l.reads == ReadsOfOperators && isOperator(u)
+}
+
+func isOperator(u *access.User) bool {
+	return u == nil || slices.ContainsFunc(u.Rules, func(r access.Rule) bool { return r.Rights&(access.Read|access.Operate) != 0 })
+}
+
+// IsInternal reports whether a request comes from an HTTP port, or from the
+// program that embeds the broker. The HTTP port records its reads itself,
+// because its callers share connections and cached pages.
+func IsInternal(from string) bool {
+	return caller.IsHTTPPort(from) || caller.IsOverHTTP(from)
+}
+
+// WriteRead writes the record of a read, unless it repeats a recent one.
+func (l *Log) WriteRead(r Record) {
+	if l.recent.add(r, time.Now()) {
+		l.Write(r)
+	}
+}
+
+// recentReads has the digests of the reads in the current window.
+type recentReads struct {
+	mu    sync.Mutex
+	began time.Time
+	seen  map[[sha256.Size]byte]bool
+}
+
+// add reports whether a read is the first of its kind in the window.
+func (rs *recentReads) add(r Record, now time.Time) bool {
+	// Each request to the admin port comes from a new source port.
+	host := r.From[:strings.LastIndexByte(r.From, ':')+1]
+	digest := sha256.Sum256(fmt.Appendf(nil, "%q%q%q%q%s%d", r.User, r.Subject, host, r.Action, r.Result, r.Skipped))
+
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	// Forgetting early only causes additional records.
+	if now.Sub(rs.began) >= repeatWindow || len(rs.seen) >= recentReadsMax {
+		rs.began, rs.seen = now, map[[sha256.Size]byte]bool{}
+	}
+	isFirst := !rs.seen[digest]
+	rs.seen[digest] = true
+	return isFirst
+}
