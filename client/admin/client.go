@@ -53,7 +53,8 @@ type Options struct {
 	// TLS, if set, is used for every request. Default nil: plain HTTP.
 	TLS *tls.Config
 	// TokenFunc and TLSFunc, if set, take the place of Token and TLS. They are
-	// called for each request, on any goroutine.
+	// called for each request, on any goroutine. If a token has expired, the
+	// request waits up to RetryTimeout for TokenFunc to return another one.
 	TokenFunc func() string
 	TLSFunc   func() *tls.Config
 	// RetryTimeout is how long a request is repeated while the broker starts or
@@ -96,6 +97,8 @@ type Client struct {
 	http    *http.Client
 	leader  atomic.Pointer[string] // its address, or nil if it has to be found
 	through *client.Client         // if set, it carries all requests
+
+	canRenew bool // the options have a TokenFunc
 }
 
 // New returns a Client. It does not connect yet.
@@ -107,12 +110,13 @@ func New(o Options) (*Client, error) {
 		o.Addrs = []string{DefaultAddr}
 	}
 	o.RetryTimeout = cmp.Or(o.RetryTimeout, 5*time.Second)
-	if token := o.Token; o.TokenFunc == nil {
+	canRenew := o.TokenFunc != nil
+	if token := o.Token; !canRenew {
 		o.TokenFunc = func() string { return token }
 	}
 	o.Token = "" // fmt would print it with the Client, and does not look into a function
 	transport := &http.Transport{Proxy: http.ProxyFromEnvironment, DisableKeepAlives: true, TLSClientConfig: o.TLS}
-	return withAccess(&Client{options: o, http: &http.Client{Transport: o.transport(transport)}}), nil
+	return withAccess(&Client{options: o, canRenew: canRenew, http: &http.Client{Transport: o.transport(transport)}}), nil
 }
 
 // Through returns a Client that needs no admin port. It sends its requests over

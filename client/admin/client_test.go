@@ -65,3 +65,41 @@ func TestReason(t *testing.T) {
 		server.Close()
 	}
 }
+
+// Goal: a request with an expired token waits for the next one, and is sent
+// once more. Any other rejection, and a fixed token, fail immediately.
+func TestTokenRenewal(t *testing.T) {
+	for _, c := range []struct {
+		fields  string
+		isFixed bool
+		sent    int32
+	}{
+		{fields: `"reason": "token_expired"`, sent: 2},
+		{fields: `"reason": "token_expired"`, isFixed: true, sent: 1},
+		{fields: `"reason": "token_expired", "partial": true`, sent: 1},
+		{fields: `"message": "wrong"`, sent: 1},
+	} {
+		var sent, asked atomic.Int32
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			sent.Add(1)
+			if r.Header.Get("Authorization") == "Bearer 1" {
+				fmt.Fprint(w, "{}")
+				return
+			}
+			http.Error(w, `{"code": "0006", "name": "AUTH_FAILED", `+c.fields+"}", http.StatusUnauthorized)
+		}))
+		o := Options{Addrs: []string{server.Listener.Addr().String()}, Token: "0", RetryTimeout: time.Hour}
+		if !c.isFixed {
+			o.TokenFunc = func() string { return fmt.Sprint(asked.Add(1) / 3) }
+		}
+		a, err := New(o)
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, err = a.Purge(t.Context(), "t", Selection{})
+		if sent.Load() != c.sent || errors.Is(err, client.ErrUnauthorized) != (c.sent == 1) {
+			t.Errorf("%+v: %d requests: %v", c, sent.Load(), err)
+		}
+		server.Close()
+	}
+}

@@ -14,6 +14,7 @@ import (
 	"strconv"
 	"strings"
 	"sync/atomic"
+	"time"
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/endpoint"
@@ -36,6 +37,7 @@ type request struct {
 	// asked answers itself.
 	relay    string
 	answerer *answerer // if it is set, it gets who answered
+	token string
 }
 
 // content returns the body as JSON, or nil.
@@ -76,8 +78,35 @@ func (e unanswered) Is(target error) bool {
 	return target == client.ErrNoBroker || target == ErrNotAdminPort && e.foreign || target == client.ErrOutcomeUnknown && e.unknown
 }
 
-// exchange sends one request and decodes the answer into body.
+// exchange sends a request to one node and decodes the answer into body. If its
+// token has expired, it repeats the request with the next token.
 func (c *Client) exchange(ctx context.Context, addr string, r request, body any) error {
+	r.token = c.options.TokenFunc()
+	err := c.exchangeOnce(ctx, addr, r, body)
+	// A TokenFunc that returns ever new, expired tokens must not loop for ever.
+	until := time.Now().Add(c.options.RetryTimeout)
+	for c.canRenew && isExpiry(err) && time.Now().Before(until) {
+		select {
+		case <-ctx.Done():
+			return err
+		case <-time.After(retryPause):
+		}
+		if next := c.options.TokenFunc(); next != r.token {
+			r.token = next
+			err = c.exchangeOnce(ctx, addr, r, body)
+		}
+	}
+	return err
+}
+
+// isExpiry reports whether an expired token kept a request from having an
+// effect.
+func isExpiry(err error) bool {
+	refusal, ok := errors.AsType[*client.Error](err)
+	return ok && refusal.Reason == reason.TokenExpired && !refusal.Unknown
+}
+
+func (c *Client) exchangeOnce(ctx context.Context, addr string, r request, body any) error {
 	resp, err := c.send(ctx, addr, r)
 	if err != nil {
 		return err
@@ -131,8 +160,8 @@ func (c *Client) send(ctx context.Context, addr string, r request) (*http.Respon
 	if err != nil {
 		return nil, &client.Error{Code: wire.CodeMalformedPayload, Message: err.Error()}
 	}
-	if token := c.options.TokenFunc(); token != "" {
-		req.Header.Set("Authorization", "Bearer "+token)
+	if r.token != "" {
+		req.Header.Set("Authorization", "Bearer "+r.token)
 	}
 	if r.relay != "" {
 		req.Header.Set(api.RelayHeader, r.relay)

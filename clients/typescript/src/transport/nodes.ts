@@ -3,6 +3,7 @@ import { invalid } from "../common/errors.js";
 import { warnOnce } from "../common/options.js";
 import { Pool } from "./pool.js";
 import { readText } from "./textfile.js";
+import { Token } from "./token.js";
 
 export interface ClientOptions {
   /**
@@ -12,7 +13,7 @@ export interface ClientOptions {
   url?: string | string[];
   /** Default: `MORTARMQ_TOKEN`. */
   token?: string;
-  /** Is read again when the broker refuses its token. Default: `MORTARMQ_TOKEN_FILE`. */
+  /** A file with the token, which may be renewed at any time. Default: `MORTARMQ_TOKEN_FILE`. */
   tokenFile?: string;
   /** The authorities to trust in place of Node's, in PEM. Default: `MORTARMQ_TLS_CA_FILE`. */
   caFile?: string;
@@ -50,7 +51,7 @@ export class Nodes {
   /** With the variables filled in, so that another thread can make its own. */
   readonly options: ClientOptions;
   readonly all: Node[];
-  token: string;
+  readonly token: Token;
   /** A broker has answered, so the options are right. */
   served = false;
   #current = 0;
@@ -118,7 +119,7 @@ export class Nodes {
       serverName,
       fastTransport,
     };
-    this.token = this.#readToken();
+    this.token = new Token(token, tokenFile);
   }
 
   get current(): Node {
@@ -129,20 +130,6 @@ export class Nodes {
   moveOn(node = this.current, turn = node.pool.turn): void {
     node.pool.moveOn(turn);
     if (node === this.current) this.#current = (this.#current + 1) % this.all.length;
-  }
-
-  refreshToken(): void {
-    this.token = this.#readToken();
-  }
-
-  #readToken(): string {
-    const token = (
-      this.options.token ||
-      readText("tokenFile", this.options.tokenFile) ||
-      ""
-    ).trim();
-    if (/[^ -~]/.test(token)) throw invalid("the token must be one line of ASCII");
-    return token;
   }
 
   close(): void {

@@ -1,4 +1,4 @@
-import { existsSync, readFileSync } from "node:fs";
+import { existsSync, readFileSync, statSync } from "node:fs";
 import { homedir } from "node:os";
 import { invalid } from "../common/errors.js";
 
@@ -9,8 +9,7 @@ import { invalid } from "../common/errors.js";
 export function readText(option: string, file: string | undefined): string | undefined {
   if (!file) return undefined;
   try {
-    const isInHome = /^~[/\\]/.test(file) && !existsSync(file);
-    const lines = decode(readFileSync(isInHome ? homedir() + file.slice(1) : file)).split(/[\r\n]/);
+    const lines = decode(readFileSync(pathOf(file))).split(/[\r\n]/);
     // trim also removes byte order marks.
     return lines
       .map((line) => line.trim())
@@ -19,6 +18,15 @@ export function readText(option: string, file: string | undefined): string | und
   } catch (error) {
     throw invalid(`${option}: ${(error as Error).message}`);
   }
+}
+
+export function isRegular(file: string): boolean {
+  return statSync(pathOf(file), { throwIfNoEntry: false })?.isFile() ?? true;
+}
+
+function pathOf(file: string): string {
+  const isInHome = /^~[/\\]/.test(file) && !existsSync(file);
+  return isInHome ? homedir() + file.slice(1) : file;
 }
 
 function decode(bytes: Buffer): string {

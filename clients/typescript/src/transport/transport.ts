@@ -140,7 +140,8 @@ export class Transport {
     const nodes = this.#nodes;
 
     for (let attempt = 1; ; attempt++) {
-      const { current: node, token } = nodes;
+      const node = nodes.current;
+      const token = nodes.token.current();
       const began = performance.now();
       // A retry that waited beyond the deadline would look like an outage.
       const wait = Math.ceil(
@@ -152,16 +153,14 @@ export class Transport {
       try {
         const answer = await this.#send(node, token, method, target, body, call, limit);
         nodes.served = true;
+        nodes.token.wasAccepted = true;
         return answer as T;
       } catch (cause) {
         call.signal?.throwIfAborted();
         if (!(cause instanceof MortarMQError)) throw cause;
-        if (cause.status === 401) {
-          nodes.refreshToken();
-          if (nodes.token !== token) continue;
-        }
+        if (cause.status === 401 && nodes.token.reread() !== token) continue;
         nodes.served ||= cause.status > 0 && !isForeign(cause);
-        const error = asOutage(cause, nodes.served) ?? cause;
+        const error = asOutage(cause, nodes.served) ?? asLateRenewal(cause, nodes) ?? cause;
         // One node's bad certificate is no reason to give up the others.
         const oneBadNode = error.code === "TLS" && untrusted.add(node).size < nodes.all.length;
         if (error instanceof UnavailableError) {
@@ -204,7 +203,8 @@ export class Transport {
 
   /** Makes one try to read an event stream, at the node that has last served. */
   follow(path: string, signal: AbortSignal): AsyncIterable<Uint8Array> {
-    const { current, token } = this.#nodes;
+    const { current } = this.#nodes;
+    const token = this.#nodes.token.current();
     const { rejected } = this.#lineages;
     const headers = {
       ...(token && { authorization: `Bearer ${token}` }),
@@ -473,4 +473,11 @@ function asOutage(error: MortarMQError, served: boolean): UnavailableError | und
   const isMisconfigured = !served && (error instanceof AuthError || error.status === 400);
   if (isTooLarge || isMisconfigured) return undefined;
   return unavailable(error, isForeign(error));
+}
+
+/** Turns a 401 into an outage, through which workers keep their jobs, if a new token is due. */
+function asLateRenewal(error: MortarMQError, nodes: Nodes): UnavailableError | undefined {
+  if (!nodes.token.awaitsRenewal(error)) return undefined;
+  const message = `${error.message}; tokenFile has no newer token yet`;
+  return new UnavailableError(error.code, message, error.status);
 }

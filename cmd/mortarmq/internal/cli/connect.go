@@ -40,6 +40,9 @@ func (c *call) dial(ctx context.Context) (*client.Client, error) {
 	if errors.Is(err, client.ErrNoBroker) {
 		return nil, noBrokerError{fmt.Errorf("%w: %s", err, noBrokerHint(err, "--addr"))}
 	}
+	if errors.Is(err, client.ErrUnauthorized) && strings.HasPrefix(c.credentials.token(), "eyJ") { // the base64 of {"
+		return nil, fmt.Errorf("%w; %s has a JWT, but this command uses the client port, which accepts only static tokens", err, c.tokenFile)
+	}
 	return cl, c.credentials.explain(err)
 }
 

@@ -28,6 +28,10 @@ def _encoding(data: bytes) -> str:
     return "utf-16-be" if data[0:4:2] == b"\0\0" else "utf-8-sig"
 
 
+def is_regular(name: str) -> bool:
+    return _path(name).is_file()
+
+
 def read_token(name: str) -> str:
     data = SecretBytes(_path(name).read_bytes())
     # That error has the token in it, and must not even be the context of ours.

@@ -34,10 +34,11 @@ from .dev import dev_url, warn_of_ignored
 from .direct import Direct
 from .events import NETWORK_ERRORS, EventSource
 from .exchange import Broken, Response
-from .files import load_tls, read_token
+from .files import load_tls
 from .flight import Flight, Try
 from .lineages import Lineages
 from .secret import Secret, drop_frames
+from .token import Token
 
 T = TypeVar("T")
 R = TypeVar("R")
@@ -85,7 +86,7 @@ class ClientOptions(TypedDict, total=False):
     token: str | None
     """The user's token, or else MORTARMQ_TOKEN."""
     token_file: str | os.PathLike[str] | None
-    """A file with the token, or else MORTARMQ_TOKEN_FILE."""
+    """A file with the token, or else MORTARMQ_TOKEN_FILE. It may be renewed at any time."""
     ca_file: str | os.PathLike[str] | None
     """A private certificate authority, or else MORTARMQ_TLS_CA_FILE."""
     cert_file: str | os.PathLike[str] | None
@@ -341,12 +342,10 @@ class Http:
             raise TypeError(f"reject_retired is True, False or None, not {reject_retired!r}")
         self.lineages = Lineages(bool(reject_retired))
 
-        self._token, self._token_file = options.get("token"), None
-        if not self._token and not options.get("token_file"):
-            self._token = option("token", "MORTARMQ_")
-        if not self._token:
-            self._token_file = option("token_file", "MORTARMQ_")
-        self._read_token()
+        token = options.get("token")
+        if not token and not options.get("token_file"):
+            token = Secret(option("token", "MORTARMQ_") or "")
+        self._token = Token(token, None if token else option("token_file", "MORTARMQ_"))
 
         ca_file, cert_file = option("ca_file"), option("cert_file")
         self._server_name = option("server_name")
@@ -367,14 +366,6 @@ class Http:
         self._pool: _Pool | None = None
         self._down = False
         self._served = False  # ever, which proves that the client is set up right
-
-    def _read_token(self) -> None:
-        """Read the token's file, if there is one."""
-        if self._token_file:
-            self._token = read_token(self._token_file)
-        self._token = Secret((self._token or "").strip())
-        if not self._token.isprintable():
-            raise ValueError("a token must be one line of text")
 
     def _open(self) -> _Pool:
         if self._pool is None or not is_current(self._pool.loop):
@@ -407,7 +398,7 @@ class Http:
         `on_poll` is called several times a second while it waits.
         """
         pool = self._pool_for_caller()
-        index, token = self._current, self._token
+        index, token = self._current, self._token.current()
         deadline = time.monotonic() + min(self.timeout, _PATIENCE_SECONDS)
         if not (pool and (direct := pool.take_direct())):
             return None
@@ -424,7 +415,7 @@ class Http:
     def begin_directly(self, path: str, body: bytes) -> Flight | None:
         """Like `post_directly`, for a caller that must not block."""
         pool = self._pool_for_caller()
-        index, token = self._current, self._token
+        index, token = self._current, self._token.current()
         if not (pool and (direct := pool.take_direct())):
             return None
         url = self._urls[index]
@@ -485,7 +476,8 @@ class Http:
             reason: UnavailableError | None = None
             untrusted: set[int] = set()
             while True:
-                index, token, outcome = tried.pop() if tried else (self._current, self._token, None)
+                untried = (self._current, self._token.current(), None)
+                index, token, outcome = tried.pop() if tried else untried
                 turn = self._turn
                 left = max(deadline - time.monotonic(), 0.1)
                 # A broker that is only slow gets more time in each round.
@@ -499,14 +491,14 @@ class Http:
                     response = outcome or await self._try(method, url, path, data, own, limits)
                     status, text, lineage = response
                     self.lineages.on_response(self._shown_urls[index], status, lineage)
+                    if status == 401:
+                        self._raise_if_renewal_is_due(url, text, token)
                     answer = _read_answer(url, status, text, items, self._served, may_be_empty)
                     self._note_served(url)
                     return answer
                 except AuthError as error:
-                    if error.status != 401:
-                        raise
-                    self._read_token()
-                    if self._token == token:  # another request may have read the new one
+                    # Another request may have read the new token already.
+                    if error.status != 401 or self._token.reread() == token:
                         raise
                 except UnavailableError as error:
                     if isinstance(error.__cause__, aiohttp.ClientConnectorCertificateError):
@@ -568,6 +560,17 @@ class Http:
         response.close()
         return None
 
+    def _raise_if_renewal_is_due(self, url: str, text: bytes, token: str | None) -> None:
+        """Turn a 401 into an outage, through which workers keep their jobs."""
+        if self._token.reread() != token:
+            return
+        try:
+            _read_answer(url, 401, text, None, self._served, may_be_empty=False)
+        except AuthError as error:
+            if self._token.awaits_renewal(error, self._served):
+                message = f"{error.message}; token_file has no newer token yet"
+                raise UnavailableError(message, error.code, error.status) from None
+
     def _note_served(self, url: str) -> None:
         self._served = True
         if self._down:
@@ -581,8 +584,8 @@ class Http:
 
     def _headers(self, path: str, seconds: float) -> dict[str, str]:
         headers = {"Content-Type": "application/json"}
-        if self._token:
-            headers["Authorization"] = Secret("Bearer " + self._token)
+        if token := self._token.current():
+            headers["Authorization"] = Secret("Bearer " + token)
         if rejected := self.lineages.rejected:
             headers["Mortarmq-Reject-Lineages"] = rejected
         if path.endswith("/batch"):

@@ -1,0 +1,52 @@
+"""A client's token, which may come from a file that another program renews."""
+
+from __future__ import annotations
+
+import contextlib
+import time
+
+from .._errors import AuthError, reason_of
+from .files import is_regular, read_token
+from .secret import Secret
+
+_REREAD_SECONDS = 1.0
+
+
+class Token:
+    """Any thread may use it."""
+
+    def __init__(self, text: str | None, file: str | None) -> None:
+        self._value = _checked(read_token(file) if file else text or "")
+        self._file = file if file and is_regular(file) else None  # a pipe can be read only once
+        self._read_at = time.monotonic()
+
+    def current(self) -> str:
+        """Return the token for the next request."""
+        # A new static token is used only after a rejection, as the broker may not know it yet.
+        if self._is_jwt() and time.monotonic() - self._read_at >= _REREAD_SECONDS:
+            return self.reread()
+        return self._value
+
+    def reread(self) -> str:
+        """A file that is being replaced may be missing or empty. That keeps the last token."""
+        self._read_at = time.monotonic()
+        if self._file:
+            with contextlib.suppress(OSError, ValueError):
+                self._value = _checked(read_token(self._file)) or self._value
+        return self._value
+
+    def awaits_renewal(self, rejection: AuthError, was_served: bool) -> bool:
+        """Report whether a 401 is likely to end when the file changes."""
+        # A JWT that has worked can also be half written, or have a key that was just rotated.
+        may_pass = reason_of(rejection) == "token_expired" or (was_served and self._is_jwt())
+        return self._file is not None and may_pass
+
+    def _is_jwt(self) -> bool:
+        return self._value.startswith("eyJ")  # the base64 of {"
+
+
+def _checked(text: str) -> Secret:
+    text = Secret(text.strip())
+    if not text.isprintable():
+        raise ValueError("a token must be one line of text")
+    return text
