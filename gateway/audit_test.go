@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -31,7 +32,7 @@ func startAudited(t *testing.T, reads string) auditedNode {
 	root["operate"] = ">"
 	users := usersFile(t, root, user("app", "create", "publish", "consume"), user("billing", "limit"))
 	n := startNode(t, server.Options{}, map[string]string{"users_file": users, "audit_file": file, "audit_reads": reads})
-	return auditedNode{n, newCaller(t, "http://"+n.AdminAddr()), file}
+	return auditedNode{n, n.adminPort(), file}
 }
 
 // records returns the user, action and result of each record so far.
@@ -65,7 +66,7 @@ func TestAuditCoversEveryPayload(t *testing.T) {
 	publish := func() string { return root.post("q/messages?key="+payload, payload).get("job") }
 	publish()
 	w.receive()
-	w.settle("nack", `, "error": "`+payload+`"`)
+	w.settle("nack", `, "text": "`+payload+`"`)
 	w.id = publish()
 	publish()
 	w.receive()
@@ -164,6 +165,22 @@ func (n auditedNode) work(user string, w *writer) []string {
 		user + " consume topic q Permitted",
 		user + " read stream q " + w.id + " Permitted",
 		user + " GET /v1/queues/q/jobs/" + w.id + " OK",
+	}
+}
+
+// Goal: changes and reads on both ports name the subject of their JWT.
+func TestAuditNamesSubject(t *testing.T) {
+	t.Parallel()
+	s := newSignOn(t, user("anna", allRights...))
+	n := startNode(t, server.Options{}, map[string]string{"users_file": s.path, "audit_reads": "operators"})
+	anna := n.as(s.Sign("anna", nil))
+	anna.get("/v1/topics").ok()
+	anna.newWriter().sign(anna.token, "")
+	n.adminPort().as(anna.token).get("/v1/search?topic=q&text=" + anna.token)
+	anna.do("DELETE", "/v1/topics/q", "").ok()
+	for _, action := range []string{"PUT /v1/topics/q", "consume topic q", "/stream/url expires=", `text=\[redacted\]`, "delete topic q"} {
+		record := regexp.MustCompile("msg=audit user=anna subject=anna .*" + action)
+		eventually(t, action, func() bool { return record.MatchString(n.log.String()) })
 	}
 }
 

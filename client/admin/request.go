@@ -37,7 +37,7 @@ type request struct {
 	// asked answers itself.
 	relay    string
 	answerer *answerer // if it is set, it gets who answered
-	token string
+	token    string
 }
 
 // content returns the body as JSON, or nil.
