@@ -8,6 +8,6 @@ updates:
       modules:
         patterns: ["*"]
   - package-ecosystem: github-actions
-    directories: [/, /.github/actions/prepare]
+    directories: [/, /.github/actions/prepare, /.github/actions/latest-go]
     schedule:
       interval: weekly

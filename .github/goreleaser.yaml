@@ -77,6 +77,12 @@ nfpms:
     overrides:
       deb: {dependencies: [passwd]}
       rpm: {dependencies: [/usr/sbin/useradd]}
+# Syft reads the Go modules from the programs in each archive.
+sboms:
+  - artifacts: archive
+    documents: ["{{ .ArtifactName }}.spdx.json"]
+    args: ["$artifact", --output, "spdx-json=$document"]
+    env: [SYFT_CHECK_FOR_APP_UPDATE=false]
 checksum:
   name_template: "mortarmq_{{ .Version }}_checksums.txt"
   extra_files: [{glob: bin/share/*.tgz}, {glob: bin/packages/*}]

@@ -1,21 +1,38 @@
-# A tag vX.Y.Z makes archives, deb, rpm, wheels, npm packages, the chart and checksums,
+# A tag vX.Y.Z makes archives, deb, rpm, wheels, npm packages, the chart, SBOMs and checksums,
 # after everything has held. It attaches them to the release, and uploads to no registry.
 name: release
 on:
   push:
     tags: ["v*"]
 permissions:
-  contents: write
+  contents: read
 jobs:
+  # The tests install many packages, which must not be able to publish or sign.
+  test:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0 # internal/compat builds the last release
+      - uses: ./.github/actions/prepare
+      - run: bash .ci/run full
+  vulnerabilities:
+    uses: ./.github/workflows/vulnerabilities.yml
   release:
+    needs: [test, vulnerabilities]
+    permissions:
+      contents: write
+      id-token: write # signs the provenance
+      attestations: write
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     steps:
       - uses: actions/checkout@v4
         with:
           fetch-depth: 0 # the version that the programs tell comes from the tag
-      - uses: ./.github/actions/prepare
-      - run: bash .ci/run full
+      - uses: ./.github/actions/latest-go
+      - uses: anchore/sbom-action/download-syft@v0
       - uses: azure/setup-helm@v4
       - uses: goreleaser/goreleaser-action@v6
         with:
@@ -23,3 +40,8 @@ jobs:
           args: release --clean --config .github/goreleaser.yaml
         env:
           GITHUB_TOKEN: ${{ secrets.GITHUB_TOKEN }}
+      # The checksums name every file of the release, including the SBOMs.
+      - run: cp dist/mortarmq_*_checksums.txt dist/subjects.txt
+      - uses: actions/attest-build-provenance@v3
+        with:
+          subject-checksums: dist/subjects.txt
