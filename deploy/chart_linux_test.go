@@ -100,8 +100,31 @@ func TestChartOfOne(t *testing.T) {
 	m.run(consume)
 }
 
-// Goal: the API server accepts the objects for a bucket, a load balancer and
-// KEDA's workers, and their pods meet the standard "restricted". None runs.
+// Goal: a second release is the standby of the first. Its Job promotes it only
+// when the voters are gone, and the data then moves back.
+func TestChartStandby(t *testing.T) {
+	m, _ := newCluster(t)
+	m.env = append(m.env, "VOTERS=mortarmq-0.mortarmq-nodes.default.svc.cluster.local",
+		"PROMOTED=mortarmq-standby-0.mortarmq-standby-nodes.default.svc.cluster.local")
+	promotion := func(n int) string { return m.manual("kubernetes.md", "Promote the standby", n) }
+	m.run(m.manual("kubernetes.md", "Install", 1))
+	m.await(healthy)
+	m.run(publish + "mortarmq nodes add 6")
+	m.run("kubectl get secret mortarmq -o yaml | sed 's/^  name: .*/  name: first-site/' | kubectl create -f -")
+	m.run(m.manual("kubernetes.md", "Run a standby", 1))
+	m.refuses("helm upgrade mortarmq-standby deploy/helm/mortarmq --reuse-values --set standby.nodeId=7", "an upgrade cannot")
+
+	m.run(promotion(1) + "kubectl wait job/promote --for condition=failed --timeout 5m")
+	m.run("helm uninstall mortarmq; kubectl delete pvc -l app.kubernetes.io/instance=mortarmq")
+	m.run(promotion(2) + promotion(3))
+	m.await("kubectl exec mortarmq-standby-0 -- " + healthy)
+	m.run(promotion(4))
+	m.await(healthy)
+	m.run(consume)
+}
+
+// Goal: the API server accepts the optional objects and KEDA's workers, and
+// their pods meet the standard "restricted". None runs.
 func TestChartObjects(t *testing.T) {
 	m := newMachine(t)
 	m.unpack()
@@ -114,6 +137,8 @@ func TestChartObjects(t *testing.T) {
 		strings.ReplaceAll(m.manual("kubernetes.md", "From a bucket", 1), " --wait", ""),
 		m.manual("kubernetes.md", "Backup to a bucket", 1),
 		m.manual("kubernetes.md", "Reach it from outside", 1),
+		m.manual("kubernetes.md", "Restrict the network", 1),
+		"VOTERS=mq1\n" + strings.ReplaceAll(m.manual("kubernetes.md", "Run a standby", 1), "--wait", "--set standby.loadBalancer=true,standby.advertise=mq6"),
 		upgrade + "--set s3.secretName=,s3.serviceAccountName=role,tls.secretName=tls,restore.url=s3://bucket/mq",
 		upgrade + "--set restore.url=",
 	} {

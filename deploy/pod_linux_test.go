@@ -96,7 +96,11 @@ func (p *pod) podmanArgs(c *container, volumes map[string]string) []string {
 		command, _ := json.Marshal(c.Command) // strings cannot fail
 		args = append(args, "--entrypoint", string(command))
 	}
-	return append(append(args, c.Image), c.Args...)
+	args = append(args, c.Image)
+	for _, arg := range c.Args {
+		args = append(args, strings.NewReplacer(earlier...).Replace(arg))
+	}
+	return args
 }
 
 // passes reports whether the container at ip passes a probe.

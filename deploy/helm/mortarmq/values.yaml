@@ -6,6 +6,15 @@ replicas: 3
 # restarts the nodes once. It needs an image newer than 0.6.0.
 growable: false
 
+# Makes this release the standby of a cluster in another site. It needs replicas: 1
+# and auth.existingSecret. These values stay the same after a promotion.
+standby:
+  join: [] # peer addresses of the voters, such as mq1.example.com:7189
+  nodeId: 6 # 1 to 5 belong to the pods of the first site
+  advertise: "" # the host at which the voters reach this node; empty: the pod's host name
+  loadBalancer: false # true: the Service NAME-peer exposes the peer port
+  loadBalancerAnnotations: {} # such as your cloud's annotation for an internal address
+
 image:
   repository: mortarmq
   tag: "" # empty: the chart's appVersion
@@ -22,6 +31,9 @@ auth:
   # Users as in docs/operate/access.md, beside "admin" and "monitor". A change takes
   # effect without a restart.
   users: []
+  # OIDC issuers as in docs/operate/sso.md, such as [{url: "https://id.example.com"}].
+  issuers: []
+  issuerFiles: {} # the contents of their ca_file or keys_file, by file name
   # A Secret of your own, with the keys users.json, admin-token, monitor-token
   # and cluster-secret. Set it if your tool only renders the chart, as Argo CD
   # does: each rendering would make new tokens.
@@ -45,6 +57,14 @@ service:
   admin: true # false: only the Service NAME-nodes has the admin port, inside the cluster
   loadBalancerSourceRanges: [] # such as 203.0.113.0/24
 clusterDomain: cluster.local
+
+# Lets only this release's pods and the listed sources connect to the nodes. Each list is
+# the "from" of a NetworkPolicy, such as [{podSelector: {}}]. An empty list admits nobody else.
+networkPolicy:
+  enabled: false
+  clients: [] # to the client port and the HTTP port
+  admin: [] # to the admin port: Prometheus, and the console's proxy
+  peers: [] # to the peer port: the nodes of another site
 
 # required: no two nodes on one machine. preferred: for a cluster with fewer
 # machines than replicas, where one failure can stop the broker.

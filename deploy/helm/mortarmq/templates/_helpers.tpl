@@ -47,7 +47,11 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" | 
   {{- end -}}
   {{- $own = merge $own (dict "peers" $peers "listen_peer" "0.0.0.0:7189" "cluster_secret_file" "/etc/mortarmq/auth/cluster-secret") -}}
 {{- end -}}
-{{- if include "mortarmq.joins" . -}}
+{{- if (.Values.standby).join -}}
+  {{- /* Without peers it never founds a cluster. */ -}}
+  {{- $standby := .Values.standby -}}
+  {{- $own = merge (omit $own "peers") (dict "node_id" $standby.nodeId "join" $standby.join "advertise" ($standby.advertise | default (first $hosts))) -}}
+{{- else if include "mortarmq.joins" . -}}
   {{- /* A single pod names only itself. It still founds the cluster then, and no other pod can take itself for node 1. */ -}}
   {{- $_ := set $own "join" $hosts -}}
   {{- $reserved = append $reserved "advertise" -}}
@@ -105,6 +109,21 @@ securityContext:
   allowPrivilegeEscalation: false
   readOnlyRootFilesystem: true
   capabilities: {drop: [ALL]}
+{{- end }}
+
+{{/* A node's files. The pod adds the volume "data". */}}
+{{- define "mortarmq.nodeMounts" -}}
+- {name: data, mountPath: /data}
+- {name: config, mountPath: /etc/mortarmq/config, readOnly: true}
+{{ include "mortarmq.adminMounts" . }}
+{{- end }}
+
+{{- define "mortarmq.nodeVolumes" -}}
+- {name: config, configMap: {name: {{ include "mortarmq.name" . }}}}
+- {name: auth, secret: {secretName: {{ include "mortarmq.secret" . | quote }}}}
+{{- with .Values.tls.secretName }}
+- {name: tls, secret: {secretName: {{ quote . }}}}
+{{- end }}
 {{- end }}
 
 {{/* The variables with which the command line works as the user admin. */}}

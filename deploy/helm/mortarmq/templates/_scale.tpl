@@ -5,7 +5,7 @@
 
 {{/* Not empty if the pods have a peer port. */}}
 {{- define "mortarmq.clustered" -}}
-{{- if or .Values.growable (gt (int .Values.replicas) 1) }}true{{ end -}}
+{{- if or .Values.growable (gt (int .Values.replicas) 1) (.Values.standby).join }}true{{ end -}}
 {{- end }}
 
 {{/* Refuses a size that the release cannot take. */}}

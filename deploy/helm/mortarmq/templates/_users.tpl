@@ -4,11 +4,13 @@ users, so the upgrade would seem to work, and the next start would fail.
 Like the broker, it ignores the case of keys and takes a string for a list.
 */}}
 {{- define "mortarmq.checkUsers" -}}
-{{- $rights := list "publish" "consume" "create" "delete" "operate" "signal" "read" -}}
+{{- $rights := list "publish" "consume" "create" "delete" "operate" "signal" "read" "limit" -}}
 {{- $counts := list "max_connections" "publishes_per_second" -}}
-{{- $keys := concat (list "name" "digests" "monitor" "bytes_per_second" "access_keys") $rights $counts -}}
+{{- $keys := concat (list "name" "digests" "monitor" "bytes_per_second" "access_keys" "oidc") $rights $counts -}}
 {{- $names := list "admin" "monitor" -}}
 {{- $digests := list -}}
+{{- $issuers := list -}}
+{{- range .Values.auth.issuers }}{{ $issuers = append $issuers .url }}{{ end -}}
 {{- range $i, $user := .Values.auth.users -}}
   {{- $name := "" -}}
   {{- range $written, $value := $user -}}
@@ -27,11 +29,19 @@ Like the broker, it ignores the case of keys and takes a string for a list.
       {{- fail (printf "%s: must be a whole number" $where) -}}
     {{- else if eq $key "digests" -}}
       {{- range $items -}}
-        {{- $digest := toString . | trim | lower -}}
+        {{- $digest := . -}}
+        {{- if kindIs "map" . }}{{ $digest = get . "digest" }}{{ end -}}
+        {{- $digest = toString $digest | trim | lower -}}
         {{- if or (not (regexMatch "^[0-9a-f]{64}$" $digest)) (has $digest $digests) -}}
           {{- fail (printf "%s: each must be a SHA-256 digest in hex that occurs once; create one with mortarmq new-token" $where) -}}
         {{- end -}}
         {{- $digests = append $digests $digest -}}
+      {{- end -}}
+    {{- else if eq $key "oidc" -}}
+      {{- range $items -}}
+        {{- if not (and (kindIs "map" .) (has .issuer $issuers) .audience .claims) -}}
+          {{- fail (printf "%s: each needs an issuer from auth.issuers, an audience and claims" $where) -}}
+        {{- end -}}
       {{- end -}}
     {{- else if has $key $rights -}}
       {{- range $items -}}

@@ -1,5 +1,5 @@
-{{- if and .Values.auth.existingSecret .Values.auth.users }}
-  {{- fail "auth.users has no effect with auth.existingSecret: put the users into its users.json" }}
+{{- if and .Values.auth.existingSecret (or .Values.auth.users .Values.auth.issuers .Values.auth.issuerFiles) }}
+  {{- fail "auth.users has no effect with auth.existingSecret, and neither have auth.issuers and auth.issuerFiles: put them into that Secret" }}
 {{- end }}
 {{- if not .Values.auth.existingSecret }}
 {{- include "mortarmq.checkUsers" . }}
@@ -13,7 +13,10 @@
 {{- $admin := dict "name" "admin" "digests" (list (get $data "admin-token" | sha256sum)) }}
 {{- $admin = merge $admin (dict "publish" $all "consume" $all "create" $all "delete" $all "operate" $all) }}
 {{- $monitor := dict "name" "monitor" "digests" (list (get $data "monitor-token" | sha256sum)) "monitor" true }}
-{{- $_ := set $data "users.json" (dict "users" (concat (list $admin $monitor) .Values.auth.users) | toRawJson) }}
+{{- $file := dict "users" (concat (list $admin $monitor) .Values.auth.users) }}
+{{- with .Values.auth.issuers }}{{ $_ := set $file "issuers" . }}{{ end }}
+{{- $_ := set $data "users.json" (toRawJson $file) }}
+{{- $data = merge $data (.Values.auth.issuerFiles | default dict) }}
 apiVersion: v1
 kind: Secret
 metadata:

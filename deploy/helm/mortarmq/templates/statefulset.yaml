@@ -18,6 +18,9 @@ metadata:
     {{- if .Values.growable }}
     mortarmq/growable: "true"
     {{- end }}
+    {{- if (.Values.standby).join }}
+    mortarmq/standby: {{ quote .Values.standby.nodeId }}
+    {{- end }}
     mortarmq/storage: {{ quote .Values.storage.size }}
 spec:
   replicas: {{ .Values.replicas }}
@@ -118,18 +121,9 @@ spec:
             preStop: {sleep: {seconds: 3}}
           {{- end }}
           volumeMounts:
-            - {name: data, mountPath: /data}
-            - {name: config, mountPath: /etc/mortarmq/config, readOnly: true}
-            - {name: auth, mountPath: /etc/mortarmq/auth, readOnly: true}
-            {{- if .Values.tls.secretName }}
-            - {name: tls, mountPath: /etc/mortarmq/tls, readOnly: true}
-            {{- end }}
+            {{- include "mortarmq.nodeMounts" . | nindent 12 }}
       volumes:
-        - {name: config, configMap: {name: {{ $name }}}}
-        - {name: auth, secret: {secretName: {{ include "mortarmq.secret" . | quote }}}}
-        {{- with .Values.tls.secretName }}
-        - {name: tls, secret: {secretName: {{ quote . }}}}
-        {{- end }}
+        {{- include "mortarmq.nodeVolumes" . | nindent 8 }}
         {{- with .Values.restore.claimName }}
         - {name: backup, persistentVolumeClaim: {claimName: {{ quote . }}, readOnly: true}}
         {{- end }}
