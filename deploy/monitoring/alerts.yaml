@@ -96,6 +96,34 @@ groups:
           summary: "Standby {{ $labels.peer }} of {{ $labels.job }} is more than 30 seconds behind."
           runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-18-a-standby-lags
 
+      # It counts the lineages that have a majority. Counting leaders would also
+      # fire in an election, because the nodes are scraped at different times.
+      - alert: MortarMQTwoLeaders
+        expr: |
+          count by (job, namespace) (
+            count by (job, namespace, lineage) (
+              mortarmq_lineage_info{job=~".*mortarmq.*"}
+              and ignoring (cluster_id, lineage) mortarmq_quorum_state{job=~".*mortarmq.*"} < 2
+            )
+          ) > 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.job }} has {{ $value }} leaders with different data, so jobs may run twice."
+          runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-20-two-leaders
+
+      # The leader and the node itself both report it. A rollout differs for a while.
+      - alert: MortarMQSettingsDiffer
+        expr: |
+          max by (job, namespace, peer) (mortarmq_member_config_differences{job=~".*mortarmq.*"}) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The users or settings of node {{ $labels.peer }} of {{ $labels.job }} differ from the leader's."
+          runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-21-settings-differ
+
       # A rolling restart changes the leader up to once for each voter.
       - alert: MortarMQLeaderChangesOften
         expr: |
@@ -312,6 +340,35 @@ groups:
         annotations:
           summary: "{{ $labels.file }} of {{ $labels.instance }} expires within a week."
           runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-11-certificate-expires
+
+      - alert: MortarMQTokenExpires
+        expr: |
+          min by (job, namespace, user) (mortarmq_token_expiry_timestamp_seconds{job=~".*mortarmq.*"}) - time() < 7 * 86400
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A token of the user {{ $labels.user }} expires within a week, or has expired."
+          runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-22-tokens-are-about-to-fail
+
+      - alert: MortarMQIssuerDown
+        expr: |
+          mortarmq_oidc_issuer_up{job=~".*mortarmq.*"} == 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} cannot fetch the keys of {{ $labels.issuer }}."
+          runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-22-tokens-are-about-to-fail
+
+      - alert: MortarMQAuditDiverted
+        expr: |
+          increase(mortarmq_audit_diverted_total{job=~".*mortarmq.*"}[15m]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} could not write records to its audit file."
+          runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-23-the-audit-file-is-incomplete
 
       # A certificate and its key may not match for a moment while they change.
       - alert: MortarMQReloadFailed

@@ -561,3 +561,90 @@ tests:
       - {series: 'mortarmq_backup_interval_seconds{job="mortarmq",instance="b"}', values: 0 0 60 0x40}
     alert_rule_test:
       - {eval_time: 30m, alertname: MortarMQBackupOld, exp_alerts: []}
+
+  - name: a drill and a promotion are silent, until the old site has a majority again
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_lineage_info{job="mortarmq",instance="a",cluster_id="c",lineage="old"}', values: 1x14 stale}
+      - {series: 'mortarmq_quorum_state{job="mortarmq",instance="a"}', values: 0x4 2x4 1x4 stale}
+      - {series: 'mortarmq_lineage_info{job="mortarmq",instance="d",cluster_id="c",lineage="old"}', values: 1x4 stale}
+      - {series: 'mortarmq_lineage_info{job="mortarmq",instance="d",cluster_id="c",lineage="new"}', values: _x5 1x15}
+      - {series: 'mortarmq_quorum_state{job="mortarmq",instance="d"}', values: 0x20}
+      - {series: 'mortarmq_lineage_info{job="mortarmq-drill",instance="e",cluster_id="c",lineage="copy"}', values: 1x20}
+      - {series: 'mortarmq_quorum_state{job="mortarmq-drill",instance="e"}', values: 0x20}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: MortarMQTwoLeaders, exp_alerts: []}
+      - {eval_time: 9m, alertname: MortarMQTwoLeaders, exp_alerts: []}
+      - eval_time: 11m
+        alertname: MortarMQTwoLeaders
+        exp_alerts:
+          - exp_labels: {severity: critical, job: mortarmq}
+            exp_annotations:
+              summary: "mortarmq has 2 leaders with different data, so jobs may run twice."
+              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-20-two-leaders
+      - {eval_time: 15m, alertname: MortarMQTwoLeaders, exp_alerts: []}
+
+  - name: a rollout reaches a voter and forgets the standby, while the leader changes
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_member_config_differences{job="mortarmq",instance="a",peer="2"}', values: 1x9 stale}
+      - {series: 'mortarmq_member_config_differences{job="mortarmq",instance="a",peer="4"}', values: 2x9 stale}
+      - {series: 'mortarmq_member_config_differences{job="mortarmq",instance="b",peer="2"}', values: 1x9 0x15}
+      - {series: 'mortarmq_member_config_differences{job="mortarmq",instance="b",peer="4"}', values: _x10 2x9 0x5}
+    alert_rule_test:
+      - {eval_time: 14m, alertname: MortarMQSettingsDiffer, exp_alerts: []}
+      - eval_time: 15m
+        alertname: MortarMQSettingsDiffer
+        exp_alerts:
+          - exp_labels: {severity: warning, job: mortarmq, peer: "4"}
+            exp_annotations:
+              summary: "The users or settings of node 4 of mortarmq differ from the leader's."
+              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-21-settings-differ
+      - {eval_time: 20m, alertname: MortarMQSettingsDiffer, exp_alerts: []}
+
+  - name: a token enters its last week, and is replaced on one node after the other
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_token_expiry_timestamp_seconds{job="mortarmq",instance="a",user="shop"}', values: 605100x19 9000000x15}
+      - {series: 'mortarmq_token_expiry_timestamp_seconds{job="mortarmq",instance="b",user="shop"}', values: 605100x29 9000000x5}
+      - {series: 'mortarmq_token_expiry_timestamp_seconds{job="mortarmq",instance="b",user="ci"}', values: 9000000x35}
+    alert_rule_test:
+      - {eval_time: 20m, alertname: MortarMQTokenExpires, exp_alerts: []}
+      - eval_time: 21m
+        alertname: MortarMQTokenExpires
+        exp_alerts:
+          - exp_labels: {severity: warning, job: mortarmq, user: shop}
+            exp_annotations:
+              summary: "A token of the user shop expires within a week, or has expired."
+              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-22-tokens-are-about-to-fail
+      - {eval_time: 30m, alertname: MortarMQTokenExpires, exp_alerts: []}
+
+  - name: an issuer fails briefly, and then for long
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_oidc_issuer_up{job="mortarmq",instance="a",issuer="https://id.example.com"}', values: 0x4 1 0x19 1x5}
+    alert_rule_test:
+      - {eval_time: 20m, alertname: MortarMQIssuerDown, exp_alerts: []}
+      - eval_time: 21m
+        alertname: MortarMQIssuerDown
+        exp_alerts:
+          - exp_labels: {severity: warning, job: mortarmq, instance: a, issuer: "https://id.example.com"}
+            exp_annotations:
+              summary: "a cannot fetch the keys of https://id.example.com."
+              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-22-tokens-are-about-to-fail
+      - {eval_time: 26m, alertname: MortarMQIssuerDown, exp_alerts: []}
+
+  - name: the disk of the audit file is full for a moment
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_audit_diverted_total{job="mortarmq",instance="a"}', values: 0x4 7x25}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: MortarMQAuditDiverted, exp_alerts: []}
+      - eval_time: 6m
+        alertname: MortarMQAuditDiverted
+        exp_alerts:
+          - exp_labels: {severity: warning, job: mortarmq, instance: a}
+            exp_annotations:
+              summary: "a could not write records to its audit file."
+              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-23-the-audit-file-is-incomplete
+      - {eval_time: 25m, alertname: MortarMQAuditDiverted, exp_alerts: []}

@@ -12,6 +12,15 @@ func init() {
 
 const threeAddresses = `export MORTARMQ_ADDR=127.0.0.1:7181,127.0.0.1:7182,127.0.0.1:7183 MORTARMQ_ADMIN=127.0.0.1:7191,127.0.0.1:7192,127.0.0.1:7193`
 
+// twoSites starts the example cluster with a standby that has one message, and
+// has stored its comparison with the leader.
+const twoSites = threeAddresses + `
+	docs/cluster/cluster.sh start 1 2 3 4
+	echo from the first site | mortarmq pub orders --key anna
+	mortarmq nodes add 4
+	await 'mortarmq nodes list' '*standby?connected?0*'
+	await 'test -s cluster-data/node4/last-contact && echo stored' stored`
+
 // operateSessions run docs/operate. The tests of package deploy run the pages
 // that need systemd, containers or Kubernetes.
 var operateSessions = []session{
@@ -120,16 +129,34 @@ var operateSessions = []session{
 		await 'mortarmq nodes list' '*standby?connected*'
 		mortarmq tail orders --from earliest --follow=false --admin 127.0.0.1:7192`,
 		prints: []string{"2\tinvited\n", "from the single node\n"}},
-	{name: "RB-19", page: "docs/operate/runbooks.md", script: threeAddresses + `
-		docs/cluster/cluster.sh start 1 2 3 4
-		healthy
-		echo from the first site | mortarmq pub orders
-		mortarmq nodes add 4
+	{name: "drill", page: "docs/operate/standby.md", needs: []string{"openssl"}, script: twoSites + `
+		{Rehearse a promotion 1} &
+		MORTARMQ_ADMIN=127.0.0.1:7195 healthy
+		echo in the drill | mortarmq pub orders --key anna --addr 127.0.0.1:7185
+		echo in production | mortarmq pub orders --key anna
 		await 'mortarmq nodes list' '*standby?connected?0*'
-		{RB-19: the first site is lost 1} &
+		mortarmq tail orders --from earliest --follow=false --admin 127.0.0.1:7195
+		mortarmq tail orders --from earliest --follow=false`,
+		prints: []string{"from the first site\nin the drill\n", "from the first site\nin production\n"}},
+	{name: "RB-19 and RB-20", page: "docs/operate/runbooks.md", script: twoSites + `
+		{RB-19: the first site is lost 1}
+		echo from the second site | mortarmq pub orders --key anna
+		docs/cluster/cluster.sh start 1 2 3
+		MORTARMQ_ADMIN=127.0.0.1:7191 healthy
+		{RB-20: two leaders 1}
+		docs/cluster/cluster.sh stop 1 2 3
+		{When the first site returns 1}
 		healthy
 		mortarmq tail orders --from earliest --follow=false`,
-		prints: []string{"4\tstandby\t", "reaches no leader", "from the first site\n"}},
+		prints: []string{"a promotion has retired the lineage", "3\tvoter\n4\tstandby\n", "from the first site\nfrom the second site\n"}},
+	{name: "new secret", page: "docs/operate/cluster.md", needs: []string{"openssl"}, script: twoSites + `
+		{Rotate the cluster's secret 1}
+		mortarmq nodes list
+		docs/cluster/cluster.sh stop 4
+		docs/cluster/cluster.sh start 4
+		await 'mortarmq nodes list' '*standby?connected?0*'
+		mortarmq tail orders --from earliest --follow=false`,
+		prints: []string{"4\tstandby\tdisconnected", "from the first site\n"}},
 
 	{name: "RB-1, RB-13 and RB-3", page: "docs/operate/runbooks.md", needs: []string{"curl"}, script: threeAddresses + `
 		docs/cluster/cluster.sh start

@@ -48,6 +48,7 @@ var build = sync.OnceValues(func() ([]byte, error) {
 var wrappers = map[string]string{
 	// Load must cause no election, and no report of a slow disk.
 	"mortarmqd": `case "$*" in
+promote*) exec "$PROGRAMS/mortarmqd" "$@" --election-timeout-ms 3000 --disk-timeout-ms 60000 ;;
 *--config*) exec "$PROGRAMS/mortarmqd" --election-timeout-ms 3000 --disk-timeout-ms 60000 "$@" ;;
 *) exec "$PROGRAMS/mortarmqd" --disk-timeout-ms 60000 --listen-client 127.0.0.1:7188 --listen-admin 127.0.0.1:7190 --listen-http 127.0.0.1:7180 "$@" ;;
 esac`,
