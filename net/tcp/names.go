@@ -81,7 +81,7 @@ func (s *names) rotate(name string, ips []stdnet.IPAddr) []stdnet.IPAddr {
 	if h == nil {
 		return ips
 	}
-	// A counter would not do, because the name server may rotate its answers too.
+	// A counter would not do: the name server may rotate its answers too.
 	first := slices.IndexFunc(ips, func(ip stdnet.IPAddr) bool {
 		sameFamily := (ip.IP.To4() == nil) == (ips[0].IP.To4() == nil)
 		return sameFamily && !slices.Contains(h.tried, ip.String())
