@@ -42,7 +42,7 @@ func TestEightNodes(t *testing.T) {
 	p.visit(nodes[5].url)
 	p.see("3 of 3 voters are available", "the loss of 1 of them", "invited", "Node 8 is not connected")
 	p.see("configuration differs", "Its max_topics is 77")
-	p.wait(`document.body.innerText.match(/standby\s+[<\d. ]+m?s/g)?.length === 4`)
+	p.wait(`document.body.innerText.match(/standby\s+(configuration differs\s+)?[<\d. ]+m?s/g)?.length === 4`)
 	p.wait(`document.body.innerText.match(/ free/g)?.length === 7`)
 
 	must(first.admin.SetVoters(t.Context(), []uint16{1, 2, 3, 5, 7}, admin.SetVotersOptions{}))
