@@ -89,7 +89,8 @@ func (c *call) declareTopic(ctx context.Context, cl *client.Client) error {
 }
 
 // startingTimeout limits the wait for a broker that is starting or electing.
-var startingTimeout = 5 * time.Second
+// Only tests replace the default of package admin.
+var startingTimeout time.Duration
 
 // adminClient returns a client for the ports of --admin.
 func (c *call) adminClient(ctx context.Context) (*admin.Client, error) {

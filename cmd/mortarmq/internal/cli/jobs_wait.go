@@ -19,6 +19,9 @@ import (
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
+// lastLookupTimeout limits the lookup of a job after its wait has timed out.
+const lastLookupTimeout = 5 * time.Second
+
 // jobWaitOptions are the flags of jobs wait.
 type jobWaitOptions struct {
 	client.JobOptions
@@ -72,7 +75,7 @@ func jobsWait(ctx context.Context, c *call) error {
 	}
 	j, err := cl.WaitJob(waiting, queue, id, o.JobOptions)
 	if err != nil && ctx.Err() == nil && waiting.Err() != nil {
-		last, cancel := context.WithTimeout(ctx, startingTimeout)
+		last, cancel := context.WithTimeout(ctx, lastLookupTimeout)
 		defer cancel()
 		j, err = cl.Job(last, queue, id, o.JobOptions)
 	}
