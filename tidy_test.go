@@ -257,7 +257,8 @@ var rooms = []room{
 
 // detStd lists the standard packages that deterministic packages may import.
 var detStd = []string{
-	"bytes", "cmp", "container/heap", "embed", "encoding/base32", "encoding/base64", "encoding/binary", "encoding/json", "errors", "fmt", "hash/crc32",
+	"bytes", "cmp", "container/heap", "embed", "encoding/base32", "encoding/base64", "encoding/binary", "encoding/hex", "encoding/json",
+	"errors", "fmt", "hash/crc32",
 	"crypto/sha256", "crypto/hmac", "crypto/subtle",
 	"io", "iter", "math", "math/bits", "net/url", "slices", "sort", "strconv", "strings", "unsafe", "unicode", "unicode/utf8", "unicode/utf16", "regexp",
 }
