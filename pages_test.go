@@ -65,6 +65,11 @@ func TestReadme(t *testing.T) {
 	if lines := strings.Count(readme, "\n"); lines > 160 {
 		t.Errorf("the README has %d lines: move some to the manual", lines)
 	}
+	for line := range strings.SplitSeq(readme, "\n") {
+		if len(line) > 120 && !strings.HasPrefix(line, "|") {
+			t.Errorf("wrap this line of the README at 120 columns: %s", line)
+		}
+	}
 	withoutCode := regexp.MustCompile("(?s)```.*?```").ReplaceAllString(readme, "")
 	if _, commands, _ := strings.Cut(withoutCode, "\n    "); !strings.HasPrefix(commands, "go run ./cmd/mortarmqd\n") {
 		t.Error("the first command of the README does not start the broker")

@@ -1,4 +1,4 @@
-# The rules for children, of docs/guide/workflows.md and docs/reference/workflows.md.
+# The rules for children, of docs/guide/children.md and docs/reference/workflows.md.
 
 children run once, and their results have the order of the items:
   tasks:

@@ -1,4 +1,4 @@
-# The rules for waits and signals, of docs/guide/workflows.md and docs/reference/workflows.md.
+# The rules for waits and signals, of docs/guide/signals.md and docs/reference/workflows.md.
 
 a signal wakes the job, which costs no attempt:
   tasks: &paid

@@ -145,13 +145,15 @@ recipes.simulate("agent", { goal: "please tidy up" }, async (sim, job) => {
 });
 
 const workflows = load("workflows", 0);
+const children = load("children", 0);
+const signals = load("signals", 0);
 
 workflows.simulate("fulfil", { order: 17 }, async (sim, job) => {
   sim.eventually("delivered", () => job.signal("delivered", "door"));
   await sim.run();
   assert.match(String(await job.result()), /^label-1 and label-2 left at the door$|^lost$/);
 });
-workflows.simulate("refund", { order: 17 }, async (sim, job) => {
+signals.simulate("refund", { order: 17 }, async (sim, job) => {
   const began = Date.now();
   sim.eventually("approved", answer(job, "approve"));
   await sim.run();
@@ -160,13 +162,14 @@ workflows.simulate("refund", { order: 17 }, async (sim, job) => {
 });
 workflows.simulate("pay_all", { people: ["anna", "bob"] }, endsWith(["paid anna", "paid bob"]));
 workflows.simulate("ship", { order: 17 }, endsWith("support checks order 17"));
-workflows.simulate("count_printed", {}, endsWith(2));
-workflows.simulate("label_both", {}, endsWith("label-1 and label-2"));
-workflows.simulate("label_all", {}, async (sim) => {
+children.simulate("count_printed", {}, endsWith(2));
+children.simulate("label_both", {}, endsWith("label-1 and label-2"));
+children.simulate("label_all", {}, async (sim) => {
   await sim.run();
   assert.equal(sim.jobs.filter(({ parent, state }) => parent && state === "done").length, 10);
 });
 
 test("each task of those pages has run, except for the hook of an order that is stuck", () => {
-  assert.deepEqual([...recipes.untested, ...workflows.untested], ["tell_support"]);
+  const untested = [recipes, workflows, children, signals].flatMap((page) => [...page.untested]);
+  assert.deepEqual(untested, ["tell_support"]);
 });

@@ -210,6 +210,10 @@ var operateSessions = []session{
 
 // referenceSessions run the pages of docs/reference that have commands.
 var referenceSessions = []session{
+	{name: "kill it", page: "docs/reference/delivery.md", script: `
+		fails 'wait $BROKER'
+		{Try a crash 1}`,
+		prints: []string{"all there, once\n"}},
 	{name: "admin port", page: "docs/reference/admin-api.md", needs: []string{"curl"}, script: `
 		mortarmqd & serving
 		{Queues 1}

@@ -13,8 +13,4 @@ var readmeSessions = []session{
 		serving
 		{A first queue 1}`,
 		prints: []string{"2\t2\t0\t0\t", `"deduplicated":false`, "resized photo 1\n", "resized photo 2\n", "resized photo 3\n"}},
-	{name: "kill it", page: "README.md", script: `
-		fails 'wait $BROKER'
-		{Kill it 1}`,
-		prints: []string{"all there, once\n"}},
 }

@@ -43,7 +43,7 @@ func TestSimulatedGuides(t *testing.T) {
 	testtime.Slow(t, "it compiles and simulates the code of the guides")
 	body := ""
 	for _, g := range readGuides(t) {
-		if !slices.Contains([]string{"agents", "recipes", "workflows"}, g.name) {
+		if !slices.Contains([]string{"children", "recipes", "signals", "streaming", "workflows"}, g.name) {
 			continue
 		}
 		setup := ""
