@@ -30,8 +30,8 @@ func docRow(c CodeInfo) string {
 		effect = "unknown"
 	}
 	retry := map[Retry]string{
-		RetryNever: "gives up", RetryBackoff: "backs off, repeats", RetryLeader: "finds the leader, repeats",
-		RetryRejoin: "rejoins the group", RetryContinue: "goes on",
+		RetryNever: "gives up", RetryBackoff: "backs off, retries", RetryLeader: "finds the leader, retries",
+		RetryRejoin: "rejoins the group", RetryContinue: "continues",
 	}[c.Retry]
 	return fmt.Sprintf("| %04X | %s | %s | %s | %s | %s |", uint16(c.Code), c.Name, closes, effect, retry, c.Advice)
 }
