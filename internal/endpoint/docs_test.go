@@ -22,7 +22,7 @@ func TestRouteDocs(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	table := "| admin port | HTTP port | right | what it does |\n|---|---|---|---|\n"
+	table := "| admin port | HTTP port | permission | what it does |\n|---|---|---|---|\n"
 	for _, e := range All {
 		if e.OfGroup == nil {
 			table += docsRow(t, e)
@@ -46,16 +46,16 @@ func TestRouteDocs(t *testing.T) {
 var aboutHTTP = map[string]string{
 	"write":   "write chunks to the [streams](streams.md#over-http) of jobs",
 	"stream":  "follow a job's stream, as server-sent events",
-	"publish": "[publish](http.md#publish) the body as it is",
-	"batch":   "publish many messages",
+	"publish": "[publish](http.md#publish) the request body as one message",
+	"batch":   "publish a batch of messages",
 	"receive": "[lease messages](http.md#receive-and-settle)",
-	"ack":     "settle them",
-	"nack":    "give them back",
-	"extend":  "move the end of their lease",
+	"ack":     "acknowledge leased messages",
+	"nack":    "return leased messages to the queue, or reject them",
+	"extend":  "extend the leases of messages",
 	"save":    "save steps of [workflows](workflows.md#over-http)",
-	"spawn":   "spawn children",
+	"spawn":   "start a workflow's children",
 	"wait":    "wait for children, a time or a signal",
-	"step":    "[any other action](workflows.md#the-actions-of-step) of a workflow",
+	"step":    "perform [any other action](workflows.md#the-actions-of-step) of a workflow",
 	"restart": "restart a workflow",
 	"events":  "[follow a topic](http.md#follow-a-topic)",
 	"delete":  "delete a topic",

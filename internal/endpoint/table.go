@@ -17,23 +17,23 @@ const (
 
 // The broker, and lists over all topics.
 var (
-	Health = row[any]("GET /healthz", forProbes, "", "200, or 503 with level and reason if an operator is needed")
-	Live   = row[any]("GET /livez", forProbes, "", "200 unless the process hangs")
-	Ready  = row[any]("GET /readyz", forProbes, "", "200 if clients are served and the node has caught up, otherwise 503")
+	Health = row[any]("GET /healthz", forProbes, "", "health check: 200, or 503 with a level and a reason if an operator must act")
+	Live   = row[any]("GET /livez", forProbes, "", "liveness probe: 200 unless the process hangs")
+	Ready  = row[any]("GET /readyz", forProbes, "", "readiness probe: 200 if clients are served and the node has caught up, otherwise 503")
 	Stats  = row[any]("GET /stats", forMonitors, "topic group queue section",
-		"?topic=T, ?group=G or ?section=broker|connections|delivery|journal|rejected: counters")
-	Broker         = row[api.Broker]("GET /v1/broker", forAnyUser, "", "the broker's state")
-	Leader         = row[api.Leader]("GET /v1/leader", forAnyUser, "", "the leader")
-	TransferLeader = row[api.Leader]("POST /v1/leader/transfer", forAdministrators, "to", "?to=NODE: hand the lead over to a follower")
-	Whoami         = row[api.Identity]("GET /v1/whoami", forAnyUser, "topic", "?topic=T: the caller, and what it may do")
+		"?topic=T, ?group=G or ?section=broker|connections|delivery|journal|rejected: get the node's counters")
+	Broker         = row[api.Broker]("GET /v1/broker", forAnyUser, "", "get the broker's status")
+	Leader         = row[api.Leader]("GET /v1/leader", forAnyUser, "", "get the current leader")
+	TransferLeader = row[api.Leader]("POST /v1/leader/transfer", forAdministrators, "to", "?to=NODE: transfer leadership to a follower")
+	Whoami         = row[api.Identity]("GET /v1/whoami", forAnyUser, "topic", "?topic=T: get the caller's name and permissions")
 	Overview       = row[api.Overview]("GET /v1/overview", forWatchers, "topic kind search sort reverse skip max",
-		"?search=TEXT&sort=ready&skip=N&max=N or ?topic=T: backlogs, rates, and why groups stand still")
+		"?search=TEXT&sort=ready&skip=N&max=N or ?topic=T: get backlogs, rates, and the reasons why groups are stalled")
 	History = row[api.History]("GET /v1/history", forWatchers, "topic after",
-		"?topic=T&after=UNIX_MS: this node's numbers of the last hour")
+		"?topic=T&after=UNIX_MS: get this node's statistics for the last hour")
 	AllWorkers = row[api.AllWorkers]("GET /v1/workers", forWatchers, "topic search max",
-		"?search=TEXT&max=N or ?topic=T: the workers of many queues")
+		"?search=TEXT&max=N or ?topic=T: list workers across queues")
 	AllSchedules = row[api.AllSchedules]("GET /v1/schedules", forReaders, "topic search after max",
-		"?search=TEXT&after=NEXT&max=N or ?topic=T: the schedules of many queues")
+		"?search=TEXT&after=NEXT&max=N or ?topic=T: list schedules across queues")
 	FindJobs = row[api.FoundJobs]("GET /v1/jobs", forReaders, "find topic after",
 		"?find=TEXT&topic=T&after=NEXT: find a job by id, name or MessageId")
 	SearchAllJobs = row[api.JobSearch]("GET /v1/jobs/search", forReaders, jobFilters+" name after max",
@@ -42,43 +42,43 @@ var (
 
 // The membership.
 var (
-	Nodes   = row[api.Nodes]("GET /v1/nodes", forMonitors, "", "the nodes of the cluster, with their roles and lags")
+	Nodes   = row[api.Nodes]("GET /v1/nodes", forMonitors, "", "list the cluster's nodes, with their roles and replication lag")
 	AddNode = row[api.Nodes]("PUT /v1/nodes/{id}", forAdministrators, "force revision",
 		"?force=true&revision=N: permit a node to join as a standby",
 		repeatable)
 	RemoveNode = row[api.Nodes]("DELETE /v1/nodes/{id}", forAdministrators, "revision",
-		"?revision=N: remove a standby, or withdraw that permission",
+		"?revision=N: remove a standby, or withdraw a node's permission to join",
 		repeatable)
 	SetVoters = row[api.Nodes]("PUT /v1/voters", forAdministrators, "ids from force",
-		"?ids=1,2,4&from=1,2,3&force=true: take one step towards these voters",
+		"?ids=1,2,4&from=1,2,3&force=true: make the next membership change towards the given set of voters",
 		repeatable)
 )
 
 // Topics.
 var (
-	Topics      = row[api.List[api.Topic]]("GET /v1/topics", forAnyUser, "", "all topics")
-	Topic       = row[api.Topic]("GET /v1/topics/{name...}", forAnyUser, "", "one topic")
+	Topics      = row[api.List[api.Topic]]("GET /v1/topics", forAnyUser, "", "list all topics")
+	Topic       = row[api.Topic]("GET /v1/topics/{name...}", forAnyUser, "", "describe a topic")
 	CreateTopic = row[api.Declared]("PUT /v1/topics/{name}", forCreators, "",
-		"make a topic or queue as the body says, unless it exists",
+		"create a topic or queue, unless it exists",
 		repeatable, takes(api.TopicSpec{}), onHTTP("create", "PUT"))
 	ChangeTopic = row[api.Queue]("PATCH /v1/topics/{name}", forOperators, "",
-		"change settings, attributes and dead-letter topic as the body says",
+		"change a topic's settings, attributes or dead-letter topic",
 		repeatable, takes(api.TopicChange{}), onHTTP("change", "PATCH"))
 	SetTopic = row[api.List[api.Setting]]("POST /v1/topics/{name}/settings", forOperators, AnySetting,
 		"?KEY=VALUE&KEY=default: change settings of a topic",
 		repeatable)
 	Pause = row[api.Pause]("POST /v1/topics/{name}/pause", forOperators, "group",
-		"?group=G: start no job, in all shared groups or in one",
+		"?group=G: pause all shared groups of a topic, or one of them",
 		repeatable, onHTTP("pause", "POST /pause"))
 	Resume = row[api.Pause]("POST /v1/topics/{name}/resume", forOperators, "group",
-		"?group=G: undo that",
+		"?group=G: resume all shared groups of a topic, or one of them",
 		repeatable, onHTTP("resume", "POST /resume"))
 	Tail = row[api.Tail]("GET /v1/tail", forReaders, "topic from back max",
-		"?topic=T&back=N or &from=1,1, &max=N: a topic's records, without a consumer group")
+		"?topic=T&back=N or &from=1,1, &max=N: read a topic's messages without a consumer group")
 	Search = row[api.Search]("GET /v1/search", forReaders, "topic partition from back time key header text max cut",
-		"?topic=T&time=TIME&key=K&header=NAME=VALUE&text=TEXT&from=1,1: find messages")
+		"?topic=T&time=TIME&key=K&header=NAME=VALUE&text=TEXT&from=1,1: search a topic's messages")
 	Message = row[api.List[api.MessageState]]("GET /v1/message", forWatchers, "topic partition sequence",
-		"?topic=T&partition=P&sequence=S: a message's state in each group")
+		"?topic=T&partition=P&sequence=S: get a message's state in each group")
 	PublishAsOperator = row[api.PartitionSeq]("POST /v1/topics/{name}/messages", forOperators, "",
 		"publish the message in the body",
 		takes(NewMessage{}))
@@ -92,37 +92,37 @@ type NewMessage struct {
 
 // Groups.
 var (
-	Groups  = row[api.List[api.Group]]("GET /v1/groups", forAnyUser, "topic", "?topic=T: all groups, or those of a topic")
-	Group   = row[api.Group]("GET /v1/groups/{name}", forWatchers, "", "one group, with an item per partition")
+	Groups  = row[api.List[api.Group]]("GET /v1/groups", forAnyUser, "topic", "?topic=T: list all groups, or a topic's groups")
+	Group   = row[api.Group]("GET /v1/groups/{name}", forWatchers, "", "describe a group and its partitions")
 	Workers = row[api.Workers]("GET /v1/groups/{name}/workers", forWatchers, "",
-		"the workers of a shared group, those on probation first")
+		"list a shared group's workers, starting with any on probation")
 	Keys = row[api.Keys]("GET /v1/groups/{name}/keys", forReaders, "max",
-		"?max=N: the keys with the most waiting jobs",
+		"?max=N: list the keys with the most waiting jobs",
 		onHTTP("keys", "GET /keys"), httpParams("group max"))
 	SetGroup = row[api.List[api.Setting]]("POST /v1/groups/{name}/settings", forOperators, AnySetting,
 		"?KEY=VALUE&KEY=default: change settings of a group",
 		repeatable)
 	PauseGroup = row[api.Pause]("POST /v1/groups/{name}/pause", forOperators, "",
-		"start no job in a shared group",
+		"pause a shared group",
 		repeatable)
 	ResumeGroup = row[api.Pause]("POST /v1/groups/{name}/resume", forOperators, "",
-		"undo that",
+		"resume a shared group",
 		repeatable)
 	ResetGroup = row[api.GroupReset]("POST /v1/groups/{name}/reset", forOperators.except("partition dry_run"), resetParams,
-		"?to=earliest|latest|SEQ|TIME: set the position of a group that has no members")
+		"?to=earliest|latest|SEQ|TIME: reset the offsets of a group that has no members")
 	ResetSelected = row[api.GroupReset]("POST /v1/groups/{name}/reset/selected", forOperators, resetParams,
-		"?to=TO&partition=0,1&dry_run=true: reset some partitions, or say where to")
+		"?to=TO&partition=0,1&dry_run=true: reset selected partitions, or preview a reset")
 	DeleteGroup = row[api.Result]("DELETE /v1/groups/{name}", forOperators, "", "delete a group that has no members")
-	PurgeGroup  = row[api.Purged]("POST /v1/groups/{name}/purge", forOperators, "", "drop all that a group has not settled")
+	PurgeGroup  = row[api.Purged]("POST /v1/groups/{name}/purge", forOperators, "", "drop a group's unsettled messages")
 )
 
 // Queues.
 var (
 	Queues = row[api.Queues]("GET /v1/queues", forAnyUser, "prefix dead_letter_topic after max",
-		"?prefix=P&dead_letter_topic=T&after=NAME&max=N: queues, by name",
+		"?prefix=P&dead_letter_topic=T&after=NAME&max=N: list queues, sorted by name",
 		onHTTP("list_queues", "GET /v1/topics"))
 	Queue = row[api.Queue]("GET /v1/queues/{name}", forAnyUser, "",
-		"one queue: its counts, settings and attributes",
+		"get a queue's counts, settings and attributes",
 		onHTTP("describe", "GET"))
 	_                = queueRow(Group, "a queue's default group, as /v1/groups/{name}")
 	_                = queueRow(Workers, "as for a group")
@@ -135,101 +135,101 @@ var (
 	_                = queueRow(PurgeGroup, "as for a group")
 	_                = queueRow(DeleteGroup, "as for a group; the topic stays")
 	NamedDeadLetters = row[api.DeadLetters]("GET /v1/queues/{name}/letters", forReaders, "state from max values",
-		"?state=live: the messages of a named dead-letter topic, as /v1/dlq")
+		"?state=live: list the messages of a named dead-letter topic, in the format of /v1/dlq")
 	RedriveQueue = row[api.Moved]("POST /v1/queues/{name}/redrive", forOperators, "to limit from until",
-		"?to=TOPIC&limit=N: move the messages of a named dead-letter topic back",
+		"?to=TOPIC&limit=N: redrive the messages of a named dead-letter topic",
 		repeatable, long)
 )
 
 // Jobs. A retry is not repeatable: it could skip a later attempt's backoff.
 var (
 	Jobs = row[api.Jobs]("GET /v1/queues/{name}/jobs", forReaders, jobSelection+" after max name wait",
-		"?state=S&key=K&task=T&after=NEXT&max=N: a page of jobs; ?name=N&wait=30s: one job",
+		"?state=S&key=K&task=T&after=NEXT&max=N: list jobs; ?name=N&wait=30s: get the job with that name",
 		onHTTP("list_jobs", "GET /jobs"))
 	// The HTTP port takes the first route that matches, so this precedes Job.
 	SearchJobs = row[api.JobSearch]("GET /v1/queues/{name}/jobs/search", forReaders, "group "+jobFilters+" name after max",
-		"?text=TEXT&error=E&since=2d&after=NEXT: search living and finished jobs",
+		"?text=TEXT&error=E&since=2d&after=NEXT: search unfinished and finished jobs",
 		onHTTP("search_jobs", "GET /jobs/search"))
 	JobHistory = row[api.Job]("GET /v1/queues/{name}/jobs/{job}/history", forReaders, "group",
-		"one job with its arguments, runs and logs",
+		"get a job with its arguments, runs and logs",
 		onHTTP("job_history", "GET /jobs/{job}/history"))
 	Job = row[api.Job]("GET /v1/queues/{name}/jobs/{job}", forSubmitters, "group wait",
-		"?wait=30s: one job, at once or when it has ended",
+		"?wait=30s: look up a job, and optionally wait for it to finish",
 		onHTTP("show_job", "GET /jobs/{job}"), httpParams("wait group"))
 	JobEnds = row[api.JobIDs]("GET /v1/queues/{name}/ends", forSubmitters, "group wait",
-		"?wait=30s: which of the jobs in the body have ended",
+		"?wait=30s: find out which of the jobs in the body have finished",
 		takes(api.JobIDs{}), onHTTP("wait_jobs", "POST /jobs/wait"), httpParams("wait group"))
 	FinishedJobs = row[api.FinishedJobs]("GET /v1/queues/{name}/finished", forReaders, "group",
-		"the last jobs that have run and ended",
+		"list the jobs that ran and finished most recently",
 		onHTTP("finished_jobs", "GET /finished"))
 	Tasks = row[api.Tasks]("GET /v1/queues/{name}/tasks", forWatchers, "group",
-		"successes, failures and run times of each task",
+		"get each task's successes, failures and run times",
 		onHTTP("tasks", "GET /tasks"))
 	TaskHistory = row[api.TaskHistory]("GET /v1/queues/{name}/tasks/history", forReaders, "task since step",
-		"?task=T&since=7d&step=hour: the same by time and by version",
+		"?task=T&since=7d&step=hour: get task statistics over time and by version",
 		onHTTP("task_history", "GET /tasks/history"))
 	RerunJob = row[api.Job]("POST /v1/queues/{name}/jobs/{job}/rerun", forOperators, "",
 		"publish a finished job's arguments as a new job",
 		onHTTP("rerun_job", "POST /jobs/{job}/rerun"))
 	RerunJobs = row[api.JobsChanged]("POST /v1/queues/{name}/jobs/rerun", forOperators, jobFilters+" with_name count dry_run after",
-		"?task=T&since=2d&count=N&after=NEXT: rerun many finished jobs; ?dry_run=true counts them",
+		"?task=T&since=2d&count=N&after=NEXT: rerun the matching finished jobs; ?dry_run=true: only count them",
 		onHTTP("rerun_jobs", "POST /jobs/rerun"), httpParams(jobFilters+" with_name count dry_run"))
 	CancelJob = row[api.Job]("DELETE /v1/queues/{name}/jobs/{job}", forOperators, "group",
 		"cancel a job",
 		repeatable, onHTTP("cancel_job", "DELETE /jobs/{job}"))
 	RetryJob = row[api.Job]("POST /v1/queues/{name}/jobs/{job}/retry", forOperators, "group skip_failed from_step",
-		"make a job due now, or redrive a dead one; ?skip_failed=true: without its failed children; ?from_step=S: from that step on",
+		"run a waiting or dead job now; ?skip_failed=true: skip its failed children; ?from_step=S: rerun it from that step",
 		onHTTP("retry_job", "POST /jobs/{job}/retry"))
 	CancelJobs = row[api.JobsChanged]("DELETE /v1/queues/{name}/jobs", forOperators, jobChange+" after name",
-		"?state=S&key=K&task=T&after=NEXT: cancel many jobs; ?name=N: those of a name",
+		"?state=S&key=K&task=T&after=NEXT: cancel the matching jobs; ?name=N: cancel the jobs with that name",
 		repeatable, onHTTP("cancel_jobs", "DELETE /jobs"), httpParams(jobChange+" name"))
 	RetryJobs = row[api.JobsChanged]("POST /v1/queues/{name}/jobs/retry", forOperators, jobChange+" after name skip_failed from_step",
-		"?state=S&key=K&task=T&after=NEXT: retry many jobs; ?name=N: those of a name",
+		"?state=S&key=K&task=T&after=NEXT: retry the matching jobs; ?name=N: retry the jobs with that name",
 		onHTTP("retry_jobs", "POST /jobs/retry"), httpParams(jobChange+" name skip_failed from_step"))
 	CancelSelected = row[api.JobsChanged]("POST /v1/queues/{name}/jobs/cancel/selected", forOperators, "group state jobs",
-		"?jobs=JOB,JOB&state=S: cancel some jobs")
+		"?jobs=JOB,JOB&state=S: cancel the listed jobs")
 	RetrySelected = row[api.JobsChanged]("POST /v1/queues/{name}/jobs/retry/selected", forOperators, "group state jobs skip_failed",
-		"?jobs=JOB,JOB&state=S: retry some jobs")
+		"?jobs=JOB,JOB&state=S: retry the listed jobs")
 )
 
 // Workflows. A signal is repeatable if it has an id: see SignalArgs.
 var (
 	Steps = row[api.Steps]("GET /v1/queues/{name}/jobs/{job}/steps", forReaders, "after max cut cached",
-		"?after=NEXT&max=N&cut=BYTES&cached=TOKEN: a page of a workflow's steps",
+		"?after=NEXT&max=N&cut=BYTES&cached=TOKEN: list a workflow's steps",
 		onHTTP("steps", "GET /jobs/{job}/steps"))
 	Children = row[api.Children]("GET /v1/queues/{name}/jobs/{job}/children", forReaders, "set state after max cut",
-		"?set=S&state=failed&after=INDEX&max=N&cut=BYTES: a page of its children",
+		"?set=S&state=failed&after=INDEX&max=N&cut=BYTES: list a workflow's children",
 		onHTTP("children", "GET /jobs/{job}/children"))
 	Workflows = row[api.Workflows]("GET /v1/queues/{name}/workflows", forReaders, "after max",
-		"?after=NEXT&max=N: a page of the workflows that can go on, with their content and steps",
+		"?after=NEXT&max=N: list the workflows that can still resume, with their arguments and steps",
 		onHTTP("workflows", "GET /workflows"))
 	JobStatus = row[api.JobStatus]("GET /v1/queues/{name}/jobs/{job}/status", forSubmitters, "key wait",
-		"?key=K&wait=30s: a value of a workflow's status, at once or when it is set",
+		"?key=K&wait=30s: get a value of a workflow's status, and optionally wait until it is set",
 		onHTTP("job_status", "GET /jobs/{job}/status"))
 	Signal = row[api.Signalled]("POST /v1/queues/{name}/jobs/{job}/signal", forSignallers, "",
-		"send a job the signal in the body",
+		"send a signal to a job",
 		takes(api.Signal{}), onHTTP("signal", "POST /jobs/{job}/signal"))
 	SignalNamed = row[api.Signalled]("POST /v1/queues/{name}/jobs/signal", forSignallers, "name",
-		"?name=N: the same for the job of a name",
+		"?name=N: send a signal to the job with the given name",
 		takes(api.Signal{}), onHTTP("signal_named", "POST /jobs/signal"))
 )
 
 // Held workflows. No change is repeatable: it could hit a later hold.
 var (
 	ProceedJob = row[api.Job]("POST /v1/queues/{name}/jobs/{job}/proceed", forOperators, "group",
-		"let a held job give up its open waits, and go on under the new code",
+		"let a diverged job abandon its open waits and continue with the new code",
 		onHTTP("proceed_job", "POST /jobs/{job}/proceed"))
 	WakeJob = row[api.Job]("POST /v1/queues/{name}/jobs/{job}/wake", forOperators, "group",
-		"have a sleeping or held job replayed now",
+		"replay a sleeping or diverged job now",
 		onHTTP("wake_job", "POST /jobs/{job}/wake"))
 	ProceedJobs = row[api.JobsChanged]("POST /v1/queues/{name}/jobs/proceed", forOperators, jobChange+" after name",
-		"?state=held&task=T&error=E&after=NEXT: let many held jobs proceed; ?name=N: that of a name",
+		"?state=held&task=T&error=E&after=NEXT: let the matching diverged jobs proceed; ?name=N: only the job with that name",
 		onHTTP("proceed_jobs", "POST /jobs/proceed"), httpParams(jobChange+" name"))
 	WakeJobs = row[api.JobsChanged]("POST /v1/queues/{name}/jobs/wake", forOperators, jobChange+" after name",
-		"?state=S&task=T&after=NEXT: wake many jobs; ?name=N: that of a name",
+		"?state=S&task=T&after=NEXT: wake the matching jobs; ?name=N: only the job with that name",
 		onHTTP("wake_jobs", "POST /jobs/wake"), httpParams(jobChange+" name"))
 	ProceedSelected = row[api.JobsChanged]("POST /v1/queues/{name}/jobs/proceed/selected", forOperators, "group state jobs",
-		"?jobs=JOB,JOB: let some held jobs proceed")
+		"?jobs=JOB,JOB: let the listed diverged jobs proceed")
 )
 
 // The streams of jobs.
@@ -237,13 +237,13 @@ var (
 	Write      = httpRow("write", "POST /write", forConsumers, "")
 	JobStream  = httpRow("stream", "GET /jobs/{job}/stream", forSubmitters, "after")
 	StreamPage = row[api.StreamPage]("GET /v1/queues/{name}/jobs/{job}/stream/page", forSubmitters, "after",
-		"?after=CURSOR: the next events of a job's stream, without waiting",
+		"?after=CURSOR: get the next events of a job's stream, without waiting",
 		onHTTP("stream_page", "GET /jobs/{job}/stream/page"))
 	StreamURL = row[api.StreamURL]("GET /v1/queues/{name}/jobs/{job}/stream/url", forSubmitters, "",
-		"a signed address of a job's stream, as the body says",
+		"create a signed URL for a job's stream",
 		takes(api.StreamURLSpec{}), audited(AuditAlways), onHTTP("stream_url", "POST /jobs/{job}/stream/url"))
 	RotateSigningKey = row[api.SigningKey]("POST /v1/signing-key/rotate", forAdministrators, "",
-		"replace the key of signed addresses, which ends all of them",
+		"rotate the signing key, which invalidates all signed URLs",
 		repeatable)
 )
 
@@ -251,25 +251,25 @@ var (
 // path.
 var (
 	Limits = row[api.Limits]("GET /v1/queues/{name}/limits", forLimitReaders, "group after max",
-		"?after=NEXT&max=N: the keys that have limits of their own",
+		"?after=NEXT&max=N: list the keys that have their own limits",
 		onHTTP("list_limits", "GET /limits"))
 	Balances = row[api.Limits]("GET /v1/queues/{name}/balances", forReaders, "group max",
-		"?max=N: the keys whose buckets take longest to refill",
+		"?max=N: list the keys whose token buckets take longest to refill",
 		onHTTP("list_balances", "GET /balances"))
 	Limit = row[api.Limit]("GET /v1/queues/{name}/limit", forLimitReaders, "group key",
-		"?key=K: the limits and the balance of a key, or of the queue",
+		"?key=K: get the limits and the balance of a key, or of the queue",
 		onHTTP("show_limit", "GET /limit"))
 	SetLimit = row[api.Limit]("PUT /v1/queues/{name}/limit", forLimiters, "group key max_rate max_burst max_running",
-		"?key=K&max_rate=R&max_burst=N&max_running=N: give a key limits of its own",
+		"?key=K&max_rate=R&max_burst=N&max_running=N: override the queue's per-key limits for one key",
 		repeatable, onHTTP("set_limit", "PUT /limit"))
 	RemoveLimit = row[api.Limit]("DELETE /v1/queues/{name}/limit", forLimiters, "group key",
-		"?key=K: remove them",
+		"?key=K: remove a key's own limits",
 		repeatable, onHTTP("remove_limit", "DELETE /limit"))
 	PauseKey = row[api.Limit]("POST /v1/queues/{name}/limit/pause", forLimiters, "group key",
-		"?key=K: start no job of a key",
+		"?key=K: pause a key",
 		repeatable, onHTTP("pause_key", "POST /limit/pause"))
 	ResumeKey = row[api.Limit]("POST /v1/queues/{name}/limit/resume", forLimiters, "group key",
-		"?key=K: end the pause of a key",
+		"?key=K: resume a key",
 		repeatable, onHTTP("resume_key", "POST /limit/resume"))
 	// A repeat could forgive a later debt.
 	ClearDebt = row[api.Limit]("DELETE /v1/queues/{name}/debt", forLimiters, "group key",
@@ -280,63 +280,63 @@ var (
 // Schedules.
 var (
 	Schedules = row[api.Schedules]("GET /v1/queues/{name}/schedules", forReaders, "after max",
-		"?after=NAME&max=N: a queue's schedules, by name",
+		"?after=NAME&max=N: list a queue's schedules, sorted by name",
 		onHTTP("list_schedules", "GET /schedules"))
 	Schedule = row[api.Schedule]("GET /v1/queues/{name}/schedules/{schedule}", forReaders, "",
-		"one schedule, with its next times",
+		"get a schedule and its next run times",
 		onHTTP("show_schedule", "GET /schedules/{schedule}"))
 	SetSchedule = row[api.ScheduleSet]("PUT /v1/queues/{name}/schedules/{schedule}", forOperators, "",
-		"make or change a schedule as the body says",
+		"create or update a schedule",
 		repeatable, takes(api.ScheduleSpec{}), onHTTP("set_schedule", "PUT /schedules/{schedule}"))
 	DeleteSchedule = row[api.ScheduleDeleted]("DELETE /v1/queues/{name}/schedules/{schedule}", forOperators, "",
-		"delete a schedule; its jobs stay",
+		"delete a schedule, but keep the jobs that it has published",
 		repeatable, onHTTP("delete_schedule", "DELETE /schedules/{schedule}"))
 	PauseSchedule = row[api.Schedule]("POST /v1/queues/{name}/schedules/{schedule}/pause", forOperators, "",
-		"make no jobs until it is resumed",
+		"pause a schedule",
 		repeatable, onHTTP("pause_schedule", "POST /schedules/{schedule}/pause"))
 	ResumeSchedule = row[api.Schedule]("POST /v1/queues/{name}/schedules/{schedule}/resume", forOperators, "",
-		"go on with its next time from now",
+		"resume a schedule at its next run time",
 		repeatable, onHTTP("resume_schedule", "POST /schedules/{schedule}/resume"))
 	RunSchedule = row[api.ScheduleRun]("POST /v1/queues/{name}/schedules/{schedule}/run", forOperators, "",
-		"make a job of it now",
+		"publish a schedule's job now",
 		onHTTP("run_schedule", "POST /schedules/{schedule}/run"))
 )
 
 // Dead letters.
 var (
-	DeadLetters       = row[api.DeadLetters]("GET /v1/dlq", forReaders, "topic state from max values", "?topic=T&state=live: dead letters")
+	DeadLetters       = row[api.DeadLetters]("GET /v1/dlq", forReaders, "topic state from max values", "?topic=T&state=live: list dead letters")
 	SearchDeadLetters = row[api.DeadLetterSearch]("GET /v1/dlq/search", forReaders, "topic named source group newest partition from key header text error max cut",
-		"?topic=T&error=E&key=K&header=NAME=VALUE&text=TEXT&from=1,1: find dead letters")
+		"?topic=T&error=E&key=K&header=NAME=VALUE&text=TEXT&from=1,1: search dead letters")
 	DeadLetterErrors = row[api.DeadLetterErrors]("GET /v1/dlq/errors", forReaders, "topic named source group from key header text",
 		"?topic=T&from=1,1: count dead letters by their error")
 	Redrive = row[api.Redriven]("POST /v1/dlq/{name}/redrive", forOperators.except(redriveParams), redriveParams,
 		"publish each dead letter back to its topic, once",
 		long)
 	RedriveSelected = row[api.Redriven]("POST /v1/dlq/{name}/redrive/selected", forOperators, redriveParams,
-		"?group=G&partition=P&first=S&last=S&limit=N&to=TOPIC: redrive some",
+		"?group=G&partition=P&first=S&last=S&limit=N&to=TOPIC: redrive selected dead letters",
 		long)
 	Purge = row[api.Purged]("POST /v1/dlq/{name}/purge", forOperators.except(purgeParams), purgeParams,
 		"discard the dead letters",
 		long, onHTTP("purge_dead", "POST /dead/purge"), httpParams(""))
 	PurgeSelected = row[api.Purged]("POST /v1/dlq/{name}/purge/selected", forOperators, purgeParams,
-		"?group=G&partition=P&first=S&last=S&limit=N: purge some",
+		"?group=G&partition=P&first=S&last=S&limit=N: discard selected dead letters",
 		long)
 )
 
 // Backups and diagnosis.
 var (
 	BeginBackup = row[api.Backup]("POST /v1/backups", forAdministrators, "",
-		"begin a backup: keep a checkpoint with all that is acknowledged",
+		"begin a backup, which keeps a checkpoint with all acknowledged data",
 		long)
 	ReadBackup = row[any]("GET /v1/backups/{id}", forAdministrators, "path offset max",
-		"?path=P&offset=N&max=N: bytes of one of its files",
+		"?path=P&offset=N&max=N: read part of a backup's file",
 		audited(AuditBrowsing))
-	EndBackup      = row[any]("DELETE /v1/backups/{id}", forAdministrators, "", "end the backup")
-	CompleteBackup = row[any]("POST /v1/backups/completed", forAdministrators, "every", "note for the metrics that a backup is complete, and their interval")
+	EndBackup      = row[any]("DELETE /v1/backups/{id}", forAdministrators, "", "end a backup")
+	CompleteBackup = row[any]("POST /v1/backups/completed", forAdministrators, "every", "record a completed backup and the backup interval in the metrics")
 	Explain        = row[api.List[api.Explanation]]("GET /v1/explain", forWatchers, "topic partition group queue",
-		"?topic=T&partition=P&group=G: what blocks a partition",
+		"?topic=T&partition=P&group=G: explain what blocks a partition",
 		audited(AuditBrowsing)) // it may quote a key
-	Metrics = row[any]("GET /metrics", forMonitors, "", "metrics for Prometheus")
+	Metrics = row[any]("GET /metrics", forMonitors, "", "get metrics for Prometheus")
 )
 
 // The HTTP port serves these as a client of the binary protocol, or as a
