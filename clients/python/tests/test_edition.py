@@ -160,6 +160,20 @@ def test_other_types_with_a_renamed_field(mortarmq_broker: Broker, make) -> None
     assert through_deploy(refund_from("step"), make("amount"), make("total")).held
 
 
+def test_diverged_is_sent_as_held(queue: mortarmq.Queue, monkeypatch: pytest.MonkeyPatch) -> None:
+    call, sent = mortarmq.AsyncQueue._call, []  # noqa: SLF001
+
+    async def record(self: Any, method: str, path: str, query: Any, **options: Any) -> Any:
+        sent.append(query["state"])
+        return await call(self, method, path, query, **options)
+
+    queue.publish("not diverged")
+    monkeypatch.setattr(mortarmq.AsyncQueue, "_call", record)
+    assert list(queue.jobs(state="diverged")) == list(queue.search(state="diverged")) == []
+    assert queue.cancel_jobs(state="diverged") == 0
+    assert set(sent) == {"held"}
+
+
 def test_the_default_of_a_parameter(mortarmq_broker: Broker) -> None:
     def define(app: mortarmq.App, default: str) -> Callable[[], Any]:
         @app.task("refund")

@@ -12,12 +12,12 @@ from typing_extensions import Self, Unpack
 
 from ._durations import Duration, duration
 from ._errors import ConflictError, InvalidError, MortarMQError, NotFoundError, is_too_old
-from ._info import JobInfo, LimitInfo, QueueInfo, ScheduleInfo, State, StateOrSuspended
+from ._info import JobInfo, LimitInfo, QueueInfo, ScheduleInfo, State, StateFilter
 from ._loop import note
 from ._queues.answers import read_job, read_limit, read_queue, read_schedule
 from ._queues.connection import BaseClient, connection_of
 from ._queues.handles import AsyncJobHandle, JobRef, marks_missing_value, signal_body
-from ._queues.search import SearchOptions, Selection, change_query, search_pages
+from ._queues.search import SearchOptions, Selection, change_query, search_pages, sent_state
 from ._transport.http import segment
 from ._values import (
     JSON,
@@ -159,7 +159,7 @@ class AsyncQueue:
     async def jobs(
         self,
         *,
-        state: StateOrSuspended | None = None,
+        state: StateFilter | None = None,
         key: str | None = None,
         task: str | None = None,
     ) -> AsyncIterator[JobInfo]:
@@ -170,7 +170,8 @@ class AsyncQueue:
             key: Selects the jobs with this key.
             task: Selects the jobs of this task.
         """
-        async for item in self._pages("/jobs", {"state": state, "key": key, "task": task}):
+        filters = {"state": sent_state(state), "key": key, "task": task}
+        async for item in self._pages("/jobs", filters):
             yield read_job(item)
 
     async def search(
@@ -189,7 +190,7 @@ class AsyncQueue:
     async def cancel_jobs(
         self,
         *,
-        state: StateOrSuspended | None = None,
+        state: StateFilter | None = None,
         key: str | None = None,
         task: str | None = None,
         count: int | None = None,
@@ -205,8 +206,8 @@ class AsyncQueue:
                 needs it.
             **selection: Further filters, as in `SearchOptions`.
         """
-        query = change_query(selection) | {"state": state, "key": key, "task": task, "count": count}
-        return await self._change_jobs("DELETE", "/jobs", query)
+        filters = {"state": sent_state(state), "key": key, "task": task, "count": count}
+        return await self._change_jobs("DELETE", "/jobs", change_query(selection) | filters)
 
     async def retry_jobs(
         self,

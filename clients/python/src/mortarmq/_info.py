@@ -13,6 +13,8 @@ State: TypeAlias = Literal[
 ]
 #: `State` must not grow, because programs match on all of its members.
 StateOrSuspended: TypeAlias = State | Literal["suspended"]
+#: "held" and "diverged" both select the workflows that have diverged.
+StateFilter: TypeAlias = StateOrSuspended | Literal["held", "diverged"]
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -10,7 +10,7 @@ from typing import Any
 from typing_extensions import Self, Unpack
 
 from ._async import AsyncAppQueue, AsyncQueue
-from ._info import JobInfo, StateOrSuspended
+from ._info import JobInfo, StateFilter
 from ._loop import Reply, block_on, log, to_application, wait_for_courier
 from ._queues.connection import BaseClient, connection_of
 from ._queues.handles import JobHandle, JobRef, blocking, marks_missing_value, signal_body
@@ -141,7 +141,7 @@ class Queue:
     def jobs(
         self,
         *,
-        state: StateOrSuspended | None = None,
+        state: StateFilter | None = None,
         key: str | None = None,
         task: str | None = None,
     ) -> Iterator[JobInfo]:

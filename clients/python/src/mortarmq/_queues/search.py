@@ -10,7 +10,7 @@ from typing import TypedDict
 
 from .._durations import Duration, duration
 from .._errors import NEEDS_FORMAT_7, InvalidError, is_too_old
-from .._info import JobInfo, StateOrSuspended
+from .._info import JobInfo, StateFilter
 from .._loop import note
 from .._values import JSON, check_options
 from .answers import read_job
@@ -42,10 +42,15 @@ class SearchOptions(Selection, total=False):
 
     task: str | None
     """The name of its task."""
-    state: StateOrSuspended | None
+    state: StateFilter | None
     """Its state, such as "dead"."""
     key: str | None
     """Its key."""
+
+
+def sent_state(state: StateFilter | None) -> str | None:
+    """An older broker does not know the alias "diverged"."""
+    return "held" if state == "diverged" else state
 
 
 def change_query(selection: Selection) -> JSON:
@@ -72,7 +77,7 @@ async def search_pages(
     call: Callable[..., Awaitable[JSON]], queue: str, options: SearchOptions, limit: int | None
 ) -> AsyncGenerator[list[JobInfo], None]:
     """Yield the jobs of each answer, so that an early match does not wait for a long scan."""
-    query = _query(options)
+    query = _query(options) | {"state": sent_state(options.get("state"))}
     left = sys.maxsize if limit is None else limit
     living: set[str] = set()  # one that ends during the search is found again
     while left > 0:
