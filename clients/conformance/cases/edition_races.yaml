@@ -6,9 +6,9 @@ a timer keeps its win against a step:
     order:
       do:
         - race:
-            - {step: quote, do: [reach: reporting, effect: quoted, value: quote]}
+            - list: [{step: quote, do: [reach: reporting]}, {effect: quoted, if: {run: 1}}]
             - list: [sleep: 100]
-        - {step: report, do: [effect: reporting, reach: quoted, sleep: 300]}
+        - {step: report, do: [effect: reporting, reach: quoted]}
         - {wait: pause, duration: 200ms}
         - {step: bill, do: [effect: bill]}
   events:
@@ -26,7 +26,7 @@ a saved step returns only after the calls that began before its end:
             - list:
                 - sleep: 100
                 - {effect: timer, if: {run: 2}}
-                - {step: report, do: [effect: reporting, reach: quoted, sleep: 300]}
+                - {step: report, do: [effect: reporting, reach: quoted]}
         - {wait: pause, duration: 200ms}
   events:
     - publish: order

@@ -1,5 +1,4 @@
 # A deploy makes the replay wait for a call that does not come. That changes the winner of no race.
-# A timer wins by a clear margin, because a lead of a few milliseconds is not protected (docs/design/deploys.md, "Limits").
 
 a step keeps its win after an earlier step is removed:
   needs: [deploys]
@@ -12,7 +11,7 @@ a step keeps its win after an earlier step is removed:
   events:
     - publish: order
     - {expect: suspended, waits_for: go}
-    - deploy: {order: {do: [list: [race: [*quick, sleep: 700], step: report, wait_for_signal: go]]}}
+    - deploy: {order: {do: [list: [race: [*quick, list: [sleep: 700, {sleep: 5000, if: {run: 3}}]], step: report, wait_for_signal: go]]}}
     - {signal: go, value: 1}
     - {expect: done, result: [quote, null, 1]}
 
@@ -26,8 +25,8 @@ a timer keeps its win after an earlier step is removed:
         - list:
             - &race
               list:
-                - race: [{step: quote, do: [reach: reporting, sleep: 500, effect: quoted, value: quote]}, sleep: 300]
-                - {step: report, do: [effect: reporting, reach: quoted, sleep: 300]}
+                - race: [&slow {list: [{step: quote, do: [reach: reporting]}, effect: quoted]}, sleep: 300]
+                - &report {step: report, do: [effect: reporting, reach: quoted]}
             - wait_for_signal: go
   events:
     - publish: order
@@ -39,10 +38,17 @@ a timer keeps its win after an earlier step is removed:
 a timer keeps its win in a pool that shrinks:
   needs: [deploys]
   edition: "0.8"
-  tasks: {order: {do: [list: [together: &pool [{step: pack, do: [sleep: 100]}, *race], wait_for_signal: go]]}}
+  tasks:
+    order:
+      do:
+        - list:
+            - together: &pool
+                - list: [{step: pack, do: [sleep: 100]}, effect: packed]
+                - list: [race: [*slow, list: [reach: packed, sleep: 300, value: timer]], *report]
+            - wait_for_signal: go
   events:
     - publish: order
     - {expect: suspended, waits_for: go}
     - deploy: {order: {do: [list: [{together: *pool, limit: 1}, wait_for_signal: go]]}}
     - {signal: go, value: 1}
-    - {expect: done, result: [[null, [null, null]], 1]}
+    - {expect: done, result: [[[null, null], [[null, null, timer], null]], 1]}

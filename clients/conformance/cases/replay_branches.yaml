@@ -26,8 +26,8 @@ a replay returns saved calls in the order in which they ended:
     order:
       do:
         - together:
-            - list: [{step: slow, do: [reach: saved, sleep: 100]}, sleep: 150, {effect: slow, if: {run: 2}}]
-            - list: [sleep: 250, step: quick, {effect: saved, if: {run: 1}}, {effect: quick, if: {run: 2}}]
+            - list: [{step: slow, do: [reach: saved]}, {effect: slow, if: {run: 2}}]
+            - list: [sleep: 250, {effect: quick, if: {run: 2}}, step: quick, {effect: saved, if: {run: 1}}]
         - {wait: pause, duration: 200ms}
   events:
     - publish: order
@@ -57,7 +57,7 @@ a renamed step is held although another branch has the place:
   tasks:
     order:
       do:
-        - together: [{step: charge, do: [effect: charge]}, &pack {step: pack, do: [sleep: 100]}]
+        - together: [{step: charge, do: [reach: pack, effect: charge]}, &pack {step: pack, do: [effect: pack, reach: charge, sleep: 100]}]
         - fail: a bug
   events:
     - publish: order
@@ -65,7 +65,7 @@ a renamed step is held although another branch has the place:
     - deploy: {order: {do: [together: [{step: bill, do: [effect: charge]}, *pack]]}}
     - retry: order
     - {expect: held, error: '"bill"'}
-    - effects: [charge]
+    - effects: [pack, charge]
 
 a step that was removed before an earlier wait does not hold later branches:
   needs: [deploys]
@@ -82,6 +82,8 @@ a step that was removed before an earlier wait does not hold later branches:
             - together:
                 - {step: old, do: [{fail: busy, if: {run: 2}}]}
                 - {step: new, do: [effect: new], if: {run: 3}}
+                - {step: new, do: [effect: new], if: {run: 4}} # on a busy machine, a replay may begin again
+            - value: over
     - signal: go
     - expect: done
     - effects: [new]
@@ -108,7 +110,7 @@ a caught failure is replayed with its branches:
         - catch:
             - together:
                 - {step: hotel, do: [effect: hotel]}
-                - {step: flight, do: [sleep: 20, reject: full]}
+                - {step: flight, do: [reach: hotel, sleep: 20, reject: full]}
           of: step
           do: [{step: undo, do: [effect: undo]}]
         - {wait: pause, duration: 10ms}
