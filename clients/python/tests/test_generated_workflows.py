@@ -63,7 +63,8 @@ class Story:
         self.signals: dict[str, bool] = {}  # whether each is sent
         self.statuses: set[tuple[int, int]] = set()
         self.faults: list[str] = []
-        self.was_held = self.has_tie = self.stays_held = False
+        self.was_held = self.stays_held = False
+        self.remarks: set[str] = set()  # why it stays held, or why a flip is excused
         self.races: dict[int, Race] = {}
         self.salt = 0
         self.last_life: Life | None = None
@@ -132,6 +133,10 @@ class Story:
             self.holds = info.raw["held"].get("count", self.holds + 1)
             self.stays_held = self.may_stay_held and self.holds >= RACE_HOLDS_MAX
             if self.stays_held:
+                names_race = "races a step" in info.raw["held"]["error"]
+                self.remarks.add(
+                    "stays held at an overlap" if names_race else "stays held elsewhere"
+                )
                 return True
             assert self.holds < HOLDS_MAX, f"{self}: {info.raw['held']['error']}"
         elif info.suspended:
@@ -231,13 +236,15 @@ class Life:
         if self.story.is_async:  # no clock decides a tie
             lead = race.ends[loser] - race.called_at
             is_protected = was_in_flight or lead > pace.MARGIN_SECONDS + 0.005
+            excuse = "a tie" if lead > 0 else "no call before the loser's end"
         else:  # on a busy machine, threads can outlast any margin, so only their order counts
             hints = workflow_of(self.job).replay.hints
             is_protected = was_in_flight and not (hints.stalled or hints.overtaken)
+            excuse = "threads after a stall" if was_in_flight else "threads with no call in flight"
         if is_protected:
             self.flipped = node.name
         else:
-            self.story.has_tie = True
+            self.story.remarks.add(f"flipped: {excuse}")
 
     def paid(self, node: Node) -> list[str]:
         steps = held_of(self.job).saved.steps.items()
@@ -367,8 +374,8 @@ def test_with_the_fake(app: mortarmq.App, clock: Clock, monkeypatch, edition: st
             print(fault, flush=True)
         stories.clear()
         has_deploy = 0 < story.deploy_at <= story.runs
-        counts.update(runs=story.runs, deploys=has_deploy, held=story.was_held, ties=story.has_tie)
-        counts.update(cancelled=bool(story.ended), held_by_a_race=story.stays_held)
+        counts.update(runs=story.runs, deploys=has_deploy, held=story.was_held)
+        counts.update(story.remarks, cancelled=bool(story.ended), threads=not story.is_async)
     print(PROGRAMS, "programs:", dict(counts))
     assert not faults
     assert PROGRAMS < 100 or 0 < counts["held"] < counts["deploys"]

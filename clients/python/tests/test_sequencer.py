@@ -11,6 +11,7 @@ from programs import Name
 from virtual_time import Clock
 
 import mortarmq
+from mortarmq._workflows import engine
 
 USERS = ["anna", "bob", "carl", "dora", "emil"]
 
@@ -19,6 +20,7 @@ USERS = ["anna", "bob", "carl", "dora", "emil"]
 def clock(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     clock = Clock()
     clock.install(monkeypatch)
+    monkeypatch.setattr(engine, "_LOOK_SECONDS", 0.5)  # fewer polls save CPU time
     with contextlib.closing(clock.loop):
         yield
 
@@ -40,12 +42,12 @@ def run(handler: Callable[[mortarmq.AsyncJob, bool], Any]) -> mortarmq.JobInfo:
         return job.info()
 
 
-async def race(job: mortarmq.AsyncJob) -> str:
+async def race(job: mortarmq.AsyncJob, tail: float = 0.3) -> str:
     """The timer wins, because the branch has slow code after its step."""
 
     async def quote() -> str:
         await job.step("quote", asyncio.sleep, 0.4)
-        return await asyncio.sleep(0.3, "quote")
+        return await asyncio.sleep(tail, "quote")
 
     try:
         winner = await asyncio.wait_for(quote(), 0.5)
@@ -65,6 +67,89 @@ def test_a_race_with_slow_code_in_a_pool_that_shrinks(others: int) -> None:
                 return await (job.step(f"item-{n}", int) if n < others else race(job))
 
         return (await asyncio.gather(*map(item, range(others + 1))))[-1]
+
+    assert run(handler).result.json() == "timer"
+
+
+@pytest.mark.parametrize("others", [1, 8])
+@pytest.mark.parametrize("lag", [0.2, 0.9])
+def test_a_timer_that_a_busy_machine_delays(others: int, lag: float, caplog) -> None:
+    """Goal: in a pool that has shrunk, the recorded order decides the race, and not the time."""
+
+    async def handler(job: mortarmq.AsyncJob, is_first: bool) -> str:
+        pool = asyncio.Semaphore(100 if is_first else 1)
+
+        async def item(n: int) -> Any:
+            async with pool:
+                if n < others:
+                    return await job.step(f"item-{n}", int)
+                quote = asyncio.ensure_future(job.step("quote", asyncio.sleep, 0.6))
+                done, _ = await asyncio.wait([quote], timeout=0.5 if is_first else 0.5 + lag)
+                await job.step("report", int)
+                await quote
+                return "quote" if done else "timer"
+
+        return (await asyncio.gather(*map(item, range(others + 1))))[-1]
+
+    assert run(handler).result.json() == "timer"
+    assert "takes another time" not in caplog.text
+
+
+@pytest.mark.parametrize("tail", [0, 0.3])
+def test_a_step_keeps_its_win_while_another_branch_is_late(tail: float) -> None:
+    """Goal: the wait for a timer that has nothing to do with a step does not cost it its race."""
+
+    async def handler(job: mortarmq.AsyncJob, is_first: bool) -> str:
+        pool = asyncio.Semaphore(3 if is_first else 1)
+
+        async def item(name: str) -> None:
+            async with pool:
+                await job.step(name, int)
+
+        async def mail() -> None:
+            await asyncio.gather(item("pack"), item("bill"))
+            await asyncio.sleep(1 if is_first else 1.9)
+            await job.step("mail", int)
+
+        async def quote() -> None:
+            await job.step("quote", asyncio.sleep, 1.2)
+            await asyncio.sleep(tail)
+
+        other, winner = asyncio.create_task(mail()), "timer"
+        with contextlib.suppress(asyncio.TimeoutError):
+            await asyncio.wait_for(quote(), 1.5 + 2 * tail)
+            winner = "quote"
+        await job.step("report", int)
+        await other
+        return winner
+
+    assert run(handler).result.json() == "quote"
+
+
+def test_a_large_pool_with_slow_code_warns_and_continues(caplog) -> None:
+    async def handler(job: mortarmq.AsyncJob, is_first: bool) -> None:
+        pool = asyncio.Semaphore(100 if is_first else 1)
+
+        async def item(n: int) -> None:
+            async with pool:
+                await asyncio.sleep(4)
+                await job.step(f"item-{n}", int)
+
+        await job.step("list", int)
+        await asyncio.gather(*map(item, range(15)))
+
+    assert run(handler).state == "done"
+    assert "could change its winner" in caplog.text
+
+
+@pytest.mark.parametrize("tail", [0.3, 0.46])
+def test_a_race_while_another_branch_has_the_latest_return(tail: float) -> None:
+    async def handler(job: mortarmq.AsyncJob, _: bool) -> str:
+        async def audit() -> None:
+            await asyncio.sleep(0.43)
+            await job.step("audit", int)
+
+        return (await asyncio.gather(race(job, tail), audit()))[0]
 
     assert run(handler).result.json() == "timer"
 

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import abc
 import asyncio
+import math
 from collections import deque
 from collections.abc import Callable
 
+from .._clock import monotonic
 from .._job import Diverged, Renamed, Suspended
 from .._values import JSON
 from .patches import Patches
@@ -112,8 +114,10 @@ class Engine(abc.ABC):
         if run.branches.are_many and run.turns.tier_of(branch) in (Tier.LIVE, Tier.UNRECORDED):
             await self._until_first(branch, lambda _: True)
 
-    async def _until_first(self, branch: object, may_go: Callable[[object], bool]) -> None:
-        """Return when the branch is first in line and may go, or when the run is over."""
+    async def _until_first(
+        self, branch: object, may_go: Callable[[object], bool], deadline: float = math.inf
+    ) -> None:
+        """Return when the branch is first in line and may go, or the time or the run is over."""
         run, turns, is_awaited = self._run, self._run.turns, self._run.is_awaited()
         while not (run.end or run.job.cancelled or self._verdict):
             if is_awaited and turns.first() == branch:
@@ -124,9 +128,11 @@ class Engine(abc.ABC):
             is_first = turns.first() == branch
             if is_first and not (run.end or self._verdict) and may_go(branch):
                 return
+            if (left := round(deadline - monotonic(), 4)) <= 0:
+                return
             if not (run.end or self._verdict):
                 seconds = self._seconds_to_look() if is_first else _SLEEP_SECONDS
-                await turns.sleep(branch, is_awaited, seconds)
+                await turns.sleep(branch, is_awaited, min(seconds, left))
 
     def _seconds_to_look(self) -> float:
         """Return when the first in line checks again whether it may go."""

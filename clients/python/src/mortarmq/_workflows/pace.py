@@ -28,6 +28,13 @@ def is_late(span: Span) -> bool:
     return span.delay >= MARGIN_SECONDS or "late" in span.facts
 
 
+def _times_of_returns(late: Span, spans: list[Span]) -> dict[float, float]:
+    """A step's own duration lacks the time of its save, but later calls know when it returned."""
+    of_run = (span for span in spans if span.resumed == late.resumed and span.is_timed)
+    times = {span.after: span.elapsed - span.delay for span in of_run}
+    return times | {order: millis / 1000 for order, millis in late.facts.get("returns_ms", ())}
+
+
 class Timing(NamedTuple):
     """When a replay makes a call."""
 
@@ -77,6 +84,16 @@ class Pace:
         """Pace the calls before one that has not come. Report whether that changes anything."""
         return self._seconds_left > 0 and self._add(self._durations_before(span, spans, span.after))
 
+    def times_of(self, ended: Span, later: Span, spans: list[Span]) -> tuple[float, float]:
+        """Return how long a call must take, and how long after its return a later one came."""
+        order = ended.order
+        took = self._durations_before(later, spans, later.after).get(order, 0)
+        returned_at = _times_of_returns(later, spans).get(order, later.elapsed - later.delay)
+        # It still has to outlast the timers that may have beaten it.
+        rivals = (s for s in spans if s.after < order and s.resumed == ended.resumed and is_late(s))
+        ends = (s.elapsed - ended.elapsed + MARGIN_SECONDS for s in rivals if s is not ended)
+        return max(took, self.durations.get(order, 0), *ends), later.elapsed - returned_at
+
     def _growth(self, durations: dict[float, float]) -> float:
         return sum(max(new - self.durations.get(order, 0), 0) for order, new in durations.items())
 
@@ -90,10 +107,7 @@ class Pace:
     def _durations_before(self, late: Span, spans: list[Span], clock: float) -> dict[float, float]:
         """Return, by order, how long the calls took that ran before `late` in the same run."""
         resumed, now = late.resumed, late.elapsed
-        # A step's own duration lacks the time of its save, but the next call knows its return.
-        of_run = (span for span in spans if span.resumed == resumed and span.is_timed)
-        returned_at = {span.after: span.elapsed - span.delay for span in of_run}
-        returned_at |= {order: millis / 1000 for order, millis in late.facts.get("returns_ms", ())}
+        returned_at = _times_of_returns(late, spans)
         # The code after these has only ever seen them return immediately.
         replayed = {span.after for span in spans if span.resumed >= span.after}
         durations: dict[float, float] = {}
@@ -117,8 +131,11 @@ class Pace:
 
     def _give_up(self, span: Span) -> None:
         self._job.notes.add("unsteady", True)  # so that later wakes do not try again
+        self.warn(span.call)
+
+    def warn(self, call: Call) -> None:
         problem = (
-            f"the code before {span.call.name!r} takes another time, "
+            f"the code before {call.name!r} takes another time, "
             "so a native race could change its winner"
         )
         cure = "move slow code into a step, and use a step's timeout in place of a race"

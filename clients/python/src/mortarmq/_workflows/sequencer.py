@@ -13,13 +13,12 @@ from __future__ import annotations
 import asyncio
 import bisect
 import math
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 
 from .._clock import monotonic
 from .._host import lazy
 from .._job import JobCancelled, RetryLater, RunAgain
-from .._queues.facts import facts_of
 from .._queues.saved import Saved
 from .._values import JSON
 from .engine import Engine
@@ -46,8 +45,12 @@ _PATIENCE_SECONDS_MAX = 64
 _TIMEOUT_SHARE_KEPT = 0.9
 # A pool that has shrunk may have a thousand saved calls, so after these its pauses get shorter.
 _FULL_PAUSES = 40
+# So many calls wait patiently for prompt calls too: a timer can fire just as another call returns.
+_PATIENT_STALLS = 4
+# After waiting so long in vain, a delivery warns and leaves its races to `Pace`.
+_STALLED_SECONDS_MAX = 60
 # Threads may stall at other calls each time.
-_RERUNS_MAX = 4
+_RERUNS_MAX = 16
 _OVERLAP_CURE = (
     "To remove a call that overlapped another, use job.patched(...), or let the job go on with "
     "`mortarmq jobs proceed`. If the code is unchanged, it races a step against code outside "
@@ -63,8 +66,9 @@ class Hints:
     pace: Pace
     #: For each ended call that has waited in vain, the calls that did not come.
     stalled: dict[Call, set[Call]] = field(default_factory=dict)
-    #: The orders of the ended calls that a timer has overtaken while they waited.
-    overtaken: set[float] = field(default_factory=set)
+    stalled_seconds: float = 0
+    #: By order, the ended calls that a timer has overtaken, and how many seconds each may wait.
+    overtaken: dict[float, float] = field(default_factory=dict)
     #: The calls that a probe has failed. If it succeeds, they replace no saved call.
     probed: set[Call] = field(default_factory=set)
     #: The missing calls that a new one may have replaced. A rerun may get to that one later.
@@ -81,7 +85,7 @@ class Sequencer(Engine):
     _clock = 0  # the highest order that has returned
     # The clock at the first call without a record, which may be a later call under a new name.
     _first_new_at = math.inf
-    _relaxed_until = 0.0  # ended calls up to this order only pause for missing ones
+    _relaxed_until = 0.0  # ended calls up to this order return even if others stay missing
     _pauses = 0
     _returns: tuple[tuple[int, int], ...] = ()  # the latest new ones in branches, with their times
     _awaited_time = 0.0
@@ -111,7 +115,8 @@ class Sequencer(Engine):
         # Skipped steps of the current branches. Behind a semaphore, their new name may come late.
         self._suspects: dict[Call, Span] = {}
         self._requested_at: dict[float, float] = {}  # by order
-        self._overtaken: set[float] = set()
+        self._kept: dict[Call, float] = {}  # when each call that had to wait has returned
+        self._overtaken: dict[float, float] = {}
         self._admitted: dict[object, Call] = {}  # by branch, until they return
         self._cleared: set[object] = set()  # the branches that are past a call of the probe
         self.hints = Hints(Pace(job))
@@ -296,13 +301,21 @@ class Sequencer(Engine):
         timing = Timing(clock, delay, is_prompt, is_undisturbed)
         if hints.pace.check(span, self._timeline.spans, timing):
             self._has_new_pace = True
-        # A call that once followed a return may now follow a timer, while that return waits.
-        cause = span.after
-        is_cause_waiting = cause > self._clock and cause in self._requested_at
-        if delay and span.delay < MARGIN_SECONDS and is_cause_waiting:
-            due = self._requested_at[cause] + hints.pace.durations.get(cause, -math.inf)
-            if cause not in hints.overtaken and monotonic() > due + MARGIN_SECONDS:
-                self._overtaken.add(cause)
+        # A run that has waited in vain is repeated anyway, and then keeps other calls waiting.
+        if not (is_prompt or self._has_waited_in_vain) and (hints.stalled or not is_late(span)):
+            self._find_overtaken(span)
+
+    def _find_overtaken(self, span: Span) -> None:
+        """A call that once followed a return may follow a timer now, if that return has waited."""
+        hints, timeline, now = self.hints, self._timeline, monotonic()
+        for kept, returned_at in self._kept.copy().items():
+            order = self.place.ended[kept]
+            is_cause = order <= span.after if hints.stalled else order == span.after > self._clock
+            if is_cause and order in self._requested_at and order not in hints.overtaken:
+                took, gap = hints.pace.times_of(timeline.by_call[kept], span, timeline.spans)
+                waited = min(returned_at, now) - self._requested_at[order]
+                if waited > took + MARGIN_SECONDS and now - returned_at < max(gap, MARGIN_SECONDS):
+                    self._overtaken[order] = took
 
     def _rerun_if_due(self) -> None:
         hints = self.hints
@@ -312,6 +325,8 @@ class Sequencer(Engine):
             hints.reruns += 1
         elif not self._has_new_pace:
             if not self._overtaken:
+                if self._has_waited_in_vain:
+                    hints.pace.warn(next(reversed(hints.stalled)))
                 return
             hints.overtaken |= self._overtaken  # to return out of order is the last resort
         raise self._rerun()
@@ -327,15 +342,13 @@ class Sequencer(Engine):
 
     async def _wait_for_turn(self, call: Call, branch: object) -> None:
         run = self._run
-        may_go: Callable[[object], bool] = self._may_proceed
-        if order := self.place.ended.get(call):
-            run.turns.enter(branch, Tier.ORDERED, 0 if order in self.hints.overtaken else order)
-            may_go = self._may_return
-        else:
-            run.turns.enter(branch, Tier.FAILED if self.place.has_failed(call) else Tier.NEW)
         self._waiting[branch] = call
         try:
-            await self._until_first(branch, may_go)
+            if order := self.place.ended.get(call):
+                await self._wait_to_return(call, order, branch)
+            else:
+                run.turns.enter(branch, Tier.FAILED if self.place.has_failed(call) else Tier.NEW)
+                await self._until_first(branch, self._may_proceed)
             run.raise_if_ended()
             run.job.raise_if_cancelled()
         except (JobCancelled, asyncio.CancelledError):
@@ -345,6 +358,23 @@ class Sequencer(Engine):
             raise
         finally:
             del self._waiting[branch]
+
+    async def _wait_to_return(self, call: Call, order: int, branch: object) -> None:
+        hints, turns, began = self.hints, self._run.turns, monotonic()
+        deadline = began + hints.overtaken.get(order, math.inf)
+        self._kept[call] = math.inf
+        turns.enter(branch, Tier.ORDERED, order)
+        try:
+            await self._until_first(branch, self._may_return, deadline)
+            if order in hints.overtaken:
+                turns.enter(branch, Tier.ORDERED, 0)
+                await self._until_first(branch, lambda _: True)
+                if self._timers_among(self._awaited_by(call, self._missing_before(order))):
+                    hints.pace.warn(call)  # only its recorded duration keeps it behind them
+        finally:  # a timer may have cancelled it
+            self._kept[call] = monotonic()
+            if monotonic() - began < MARGIN_SECONDS:
+                del self._kept[call]
 
     def _seconds_to_look(self) -> float:
         usual, left = super()._seconds_to_look(), self._awaited_time - monotonic()
@@ -360,7 +390,7 @@ class Sequencer(Engine):
     def _may_return(self, branch: object) -> bool:
         call = self._waiting[branch]
         order = self.place.ended[call]
-        if self._is_over or order in self.hints.overtaken:
+        if self._is_over:
             return True
         duration = self.hints.pace.durations.get(order)
         if duration and not self._has_come(self._requested_at.get(order, -math.inf) + duration):
@@ -377,22 +407,32 @@ class Sequencer(Engine):
         self._pauses += is_relaxed
         return is_relaxed or self._on_stall(call, missing)
 
+    def _awaited_by(self, call: Call, missing: list[Span]) -> list[Span]:
+        """A call waits for another one in vain only once in a delivery."""
+        absent = self.hints.stalled.get(call, ())
+        return [span for span in missing if span.call not in absent]
+
     def _has_waited(self, call: Call, missing: list[Span], is_relaxed: bool) -> bool:
         """Report whether an ended call has waited long enough, in this run or an earlier one."""
-        absent = self.hints.stalled.get(call, set())
-        if all(span.call in absent for span in missing):
+        hints, awaited = self.hints, self._awaited_by(call, missing)
+        if not awaited:
             return True
-        if is_relaxed:
-            # Pace finds a rival that comes later than this.
+        # Even out of order, it waits for the timers that may have beaten it.
+        timers = self._timers_among(awaited)
+        is_early = len(hints.stalled) < _PATIENT_STALLS and call in self._timeline.overlaps
+        is_patient = hints.stalled_seconds < _STALLED_SECONDS_MAX if timers else is_early
+        if is_patient or self.place.has_failed(call):
+            patience = self._patience(awaited, is_last_chance=True, timer=_latest_of(timers))
+        elif is_relaxed:
             patience = MARGIN_SECONDS * _FULL_PAUSES / max(self._pauses, _FULL_PAUSES)
         else:
-            # The timer of a race may have begun with this call, however late that is in the replay.
-            began = facts_of(self.place.step_of(call)).get("elapsed_ms", 0) / 1000
-            timer = _latest_of(self._timers_among(missing)) - began
-            patience = self._patience(missing, self.place.has_failed(call), timer)
+            patience = self._patience(awaited, is_last_chance=False)
         if not self._has_stalled(missing, patience):
             return False
-        self.hints.stalled[call] = absent | {span.call for span in missing}
+        if timers and not (is_patient and patience > _latest_of(timers)):
+            hints.pace.warn(timers[0].call)
+        hints.stalled.setdefault(call, set()).update(span.call for span in awaited)
+        hints.stalled_seconds += patience
         self._has_waited_in_vain |= self._run.branches.are_many
         return True
 
