@@ -218,6 +218,24 @@ test("a job that is held or never ends fails without an assertion", async () => 
   );
 });
 
+test("further children of an existing set restore the attempts of their parent", async () => {
+  const app = newApp();
+  const child = app.task<{ text: string }>("child", {}, () => {});
+  const handler = (job: Job) =>
+    job
+      .map("all", child, function* () {
+        // So large a child has a request of its own, and each run gets further than the last.
+        for (let i = 0; i < 3 + job.attempt; i++) yield { text: "x".repeat(300_000) };
+        if (job.attempt < 3) throw new Error("the query has failed");
+      })
+      .then(() => {});
+  const scenario = async (sim: Simulation, handle: TaskHandle) => {
+    await sim.run();
+    assert.equal((await handle.info()).state, "done");
+  };
+  await simulate(handler, scenario, { plan: "" }, { attempts: 2 }, app);
+});
+
 test("an answer counts only after its question, and both fakes say so", async () => {
   const answering = (timeout: number) =>
     simulate(

@@ -888,6 +888,8 @@ export class Workflow implements Calls {
     const [child] = spawn.children;
     const send = async (store: Store) => {
       const answer = await store.spawn(receipt, { ...spawn, parent, stream, ...session.notes });
+      // Further children of an existing set are progress too.
+      if (child) session.onNewStep();
       // Only now is the queue sure to exist.
       if (child && session.delivery.key && session.strictness.isStrict)
         await warnOfLostKey(session, child);
