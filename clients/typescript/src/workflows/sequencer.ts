@@ -188,7 +188,15 @@ export class Sequencer extends Replay {
       if (allowed < left) warnOfTiming(this.session, due.recorded!);
       if (await this.#sleep(Math.min(left, allowed))) return;
     }
+    if (due === overtaken) this.#warnOfRivals(due);
     this.#return(due);
+  }
+
+  /** An overtaken call waits for no timer, although one of them may have beaten it. */
+  #warnOfRivals(gate: Gate): void {
+    const absent = this.#hints.stalled.get(gate.wanted);
+    const rival = this.#missingBefore(gate).find((s) => mayRace(s) && !absent?.has(s.call.key));
+    if (rival) warnOfTiming(this.session, rival.call);
   }
 
   /** Even out of order, a call waits for the timers that may have beaten it. See `#waitFor`. */
