@@ -87,6 +87,19 @@ def test_the_size_and_the_age_of_entries(monkeypatch) -> None:
         mortarmq.App(replay_cache_bytes=-1)
 
 
+@pytest.mark.parametrize("is_withheld", [False, True])
+def test_a_withheld_result_is_fetched_again(is_withheld: bool) -> None:
+    """Goal: a permission that an operator grants takes effect at the next wake."""
+    kept, job = cache.ReplayCache(250_000), HeldJob({"job": "a", "max_attempts": 1})
+    job.saved = Saved({"bill": {"child": {"result_withheld": is_withheld}}}, cache_token="token")
+
+    async def put_and_take() -> Saved | None:
+        kept.put(job)
+        return kept.take(job)
+
+    assert block_on(put_and_take()) is (None if is_withheld else job.saved)
+
+
 def test_what_format_8_lacks() -> None:
     large = "x" * 600_000
     calls = {

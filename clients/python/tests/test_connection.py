@@ -43,6 +43,19 @@ def test_ack_asks_for_next(queue: Queue, mortarmq_broker: Broker, lose: set[str]
     assert runs == list(range(20))
 
 
+def test_a_result_that_a_firewall_rejects(mortarmq_broker: Broker, caplog) -> None:
+    """Goal: a strict task's job runs again, because the rejection may be temporary."""
+    with proxy_to(mortarmq_broker.url) as proxy:
+        app = mortarmq.App(proxy.url, strict=True)
+        report = app.task("report", attempts=100, backoff=0)(lambda: "<script>")
+        proxy.foreign = {"ack": (403, b"this looks like code")}
+        with app.client, app.worker(lease=1):
+            job = report.publish()
+            until(lambda: "could not be settled" in caplog.text or job.info().has_ended)
+            del proxy.foreign["ack"]
+            assert job.result() == "<script>"
+
+
 def test_old_broker_gets_plain_acks(queue: Queue, mortarmq_broker: Broker) -> None:
     """Goal: a broker that delivers as 0.4.0 does gets no ack that it would refuse."""
     jobs = [queue.publish(n) for n in range(3)]

@@ -295,7 +295,7 @@ def test_which_changed_arguments_warn(caplog, call: str, warns: bool) -> None:
 
 
 def test_waiting_for_the_second_question(mortarmq_broker: Broker, monkeypatch) -> None:
-    app = mortarmq.App(edition="0.8")
+    app = mortarmq.App(edition="0.8", without=["compare_calls"])
 
     @app.task
     def review() -> None:
@@ -315,6 +315,20 @@ def test_waiting_for_the_second_question(mortarmq_broker: Broker, monkeypatch) -
         job.signal("legal", True)
         until(lambda: job.info().waits_for == "go")
         assert job.status("questions", timeout="1h") == {"finance": 2}
+
+
+@pytest.mark.parametrize("options", [{}, {"edition": "0.8", "without": ["await_questions"]}])
+def test_an_own_status_named_questions(mortarmq_broker: Broker, options: dict) -> None:
+    app = mortarmq.App(**options)
+
+    @app.task
+    def survey() -> None:
+        job = mortarmq.current_job()
+        job.set_status("questions", {})
+        job.wait_for_signal("go")
+
+    with app.client, app.worker():
+        assert survey.publish().status("questions", timeout="1h") == {}
 
 
 def test_a_modified_argument_and_a_map_over_a_set(caplog) -> None:

@@ -122,6 +122,21 @@ test("the wakes of a loop fetch each value about once, unless the cache is too s
   assert.throws(() => new App({ replayCacheBytes: -1 }), /replayCacheBytes/);
 });
 
+test("an unchecked replay fetches a map's results again, since that orders its branches", async (t) => {
+  const value = "x".repeat(100_000);
+  const proxy = await startProxy(t);
+  const app = newApp({ url: proxy.url, edition: undefined });
+  const child = app.task("child", {}, () => value);
+  let reads = 0;
+  const task = app.task("report", {}, async (_, job) => {
+    await (await job.map("all", child, [undefined, undefined])).toArray();
+    reads++;
+    for (let i = 0; i < 3; i++) await job.wait(`pause ${i}`, 20);
+  });
+  await working(app, async () => (await task.publish()).result());
+  assert.ok(proxy.bytes > reads * 2 * value.length, `${proxy.bytes} bytes in ${reads} reads`);
+});
+
 test("a value that a proxy or an older format refuses ends its job after one call", async (t) => {
   const old = await startBroker({ args: ["--format-version", "8"] });
   t.after(old.stop);

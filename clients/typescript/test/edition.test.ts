@@ -50,6 +50,23 @@ for (const [timerMillis, stepMillis] of [
     }));
 }
 
+test("a timer keeps its win while another branch has the latest return", (t) =>
+  inVirtualTime(async () => {
+    for (const tailMillis of [300, 460]) {
+      const { app } = setUp(t);
+      const task = app.task("order", {}, async (_, job) => {
+        const audit = sleep(430).then(() => job.step("audit", () => {}));
+        const quote = job.step("quote", () => sleep(400)).then(() => sleep(tailMillis, "quote"));
+        const winner = await Promise.race([quote, sleep(500, "timeout")]);
+        await Promise.all([audit, job.step("report", () => {})]);
+        await job.wait("pause", "1h");
+        return winner;
+      });
+      app.testing();
+      assert.equal(await (await task.publish()).result(), "timeout");
+    }
+  }));
+
 /** Lets a step race a timer of 300 ms, and returns the winner that a later run sees. */
 async function raceTimer(job: Job, millis = 100): Promise<string> {
   const winner = await Promise.race([
@@ -563,6 +580,46 @@ test("a wait for the status of questions outlasts the time between two of them",
   const open = job.status("questions", { timeout: "5m" });
   await job.signal("go");
   assert.deepEqual(await open, { second: 2 });
+});
+
+test("without awaitQuestions, an empty status named questions is a value", async (t) => {
+  for (const options of [{ edition: undefined }, { without: ["awaitQuestions"] }] as const) {
+    const { app, work } = setUp(t, options);
+    const task = app.task("survey", {}, async (_, job) => {
+      await job.setStatus("questions", {});
+      await job.waitForSignal("go");
+    });
+    work();
+    const wait = { timeout: "1h", signal: AbortSignal.timeout(120_000) } as const;
+    assert.deepEqual(await (await task.publish()).status("questions", wait), {});
+  }
+});
+
+test("the fake waits between two questions only with awaitQuestions", async (t) => {
+  for (const awaits of [true, false]) {
+    const { app } = setUp(t, { without: [awaits ? "compareCalls" : "awaitQuestions"] });
+    const task = app.task("refund", {}, async (_, job) => {
+      await job.ask("first", 1);
+      await job.wait("pause", "1m");
+      await job.ask("second", 2);
+    });
+    const fake = app.testing();
+    const job = await task.publish();
+    await fake.drain({ skipWaits: false });
+    await job.signal("first", true);
+    await fake.drain({ skipWaits: false });
+    assert.deepEqual(await job.status("questions", { timeout: "1h" }), awaits ? { second: 2 } : {});
+  }
+});
+
+test("without the edition, a chunk above 64 KiB throws immediately", async (t) => {
+  const { app } = setUp(t, { edition: undefined });
+  const task = app.task("chat", {}, async (_, job) => {
+    await job.write("x".repeat(65_534));
+    assert.throws(() => job.write("x".repeat(65_535)), /65536|64 KiB/);
+  });
+  app.testing();
+  await (await task.publish()).result();
 });
 
 test("a replay goes on while a test's fake timers hold back process.nextTick", async (t) => {

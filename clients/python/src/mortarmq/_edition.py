@@ -22,6 +22,7 @@ Rule: TypeAlias = Literal[
     "record_starts",
     "refund_estimate",
     "reject_retired",
+    "await_questions",
 ]
 Rules: TypeAlias = frozenset[Rule]
 
@@ -31,7 +32,7 @@ _EDITIONS: dict[str, tuple[Rule, ...]] = {
         *("strict", "check_replay", "timeout_per_step", "follow_retries", "inherit_key"),
         *("history_steps", "replace_keeps_due", "discard_interrupted", "stable_values"),
         *("compare_calls", "keep_races", "end_handler", "reject_mistakes", "record_starts"),
-        *("refund_estimate", "reject_retired"),
+        *("refund_estimate", "reject_retired", "await_questions"),
     ),
 }
 _NAMES: tuple[Rule, ...] = get_args(Rule)

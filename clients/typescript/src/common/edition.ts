@@ -24,6 +24,7 @@ const editions = {
     "recordStarts",
     "refundEstimate",
     "rejectRetired",
+    "awaitQuestions",
   ],
 } as const;
 

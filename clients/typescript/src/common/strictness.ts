@@ -16,7 +16,7 @@ const placesMax = 1024;
 /** Tells a program of findings: a strict task refuses, and any other warns once for each place. */
 export class Strictness {
   readonly isStrict: boolean;
-  /** Without the edition, the status "questions" may be a key of the application's own. */
+  /** The rule `awaitQuestions`. Without it, the status "questions" may be the application's own. */
   awaitsQuestions = false;
   readonly #subject: string;
   readonly #logger: () => Logger | undefined;

@@ -217,8 +217,8 @@ export class JobHandle<T = unknown, R = unknown> {
 
   /**
    * Resolves to what the job has last given to `setStatus`, or to undefined if it has set nothing
-   * by the timeout or by its end. For the key `questions`, an app with an edition waits until one
-   * is open.
+   * by the timeout or by its end. For the key `questions`, the rule `awaitQuestions` waits until
+   * one is open.
    *
    * @param key - The name of the status.
    * @param options - How long to wait for a value. By default the call does not wait.

@@ -225,7 +225,7 @@ export class SimulatedBroker extends MemoryBroker {
         throw new DOMException(`job ${id} ${describeState(this.current(id))}`, "TimeoutError");
       },
       status: async (key, options = {}) => {
-        const isSet = () => this.current(id).workflow?.hasStatus(key) ?? false;
+        const isSet = () => this.hasStatus(this.current(id), key);
         await this.#waitUntil(() => isSet() || hasEnded(), statusMillis(key, options));
         return ref.status(key);
       },

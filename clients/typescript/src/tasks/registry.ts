@@ -226,7 +226,7 @@ export class Registry {
     this.name = name;
     this.logger = logger;
     this.#strictness = new Strictness("app", strict ?? rules.has("strict"), () => this.logger);
-    this.#strictness.awaitsQuestions = rules.has("compareCalls");
+    this.#strictness.awaitsQuestions = rules.has("awaitQuestions");
     this.#options = {
       ...options,
       rejectRetired: options.rejectRetired ?? rules.has("rejectRetired"),
@@ -320,7 +320,7 @@ export class Registry {
     const rejects = compileRejectOn(rejectOn);
     const isStrict = strict ?? rules.has("strict");
     const strictness = new Strictness(`task ${name}`, isStrict, () => this.logger);
-    strictness.awaitsQuestions = rules.has("compareCalls");
+    strictness.awaitsQuestions = rules.has("awaitQuestions");
     if (schema !== undefined && typeof schema?.["~standard"]?.validate !== "function") {
       throw invalid("schema must be a Standard Schema, such as z.object({...})");
     }

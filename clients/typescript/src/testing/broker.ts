@@ -524,10 +524,14 @@ export class MemoryBroker {
     dead.successor = Object.assign(next, { workflow, depth, isInHook, stepBegan, continues });
   }
 
+  protected hasStatus({ job, workflow }: Entry, key: string): boolean {
+    return workflow?.hasStatus(key, this.registry.strictnessOf(job.task).awaitsQuestions) ?? false;
+  }
+
   /** Runs jobs, and skips the waits that end within the timeout, until there is a value. */
   async #status({ job }: Entry, key: string, timeoutMillis: number): Promise<unknown> {
     const read = () => this.#find(job.id).workflow?.statuses().get(key);
-    const isSet = () => this.#find(job.id).workflow?.hasStatus(key);
+    const isSet = () => this.hasStatus(this.#find(job.id), key);
     const mustWait = () => !isSet() && (isWaiting(job) || job.state === "suspended");
     const limit = this.#now + timeoutMillis;
     if (timeoutMillis === 0 || !mustWait()) return read();

@@ -143,11 +143,10 @@ export class MemoryStore implements Store {
     return sets.length > 0 ? this.#count(sets) : undefined;
   }
 
-  /** Reports whether a wait for a status is over. That for `questions` lasts until one is open. */
-  hasStatus(key: string): boolean {
+  /** Reports whether a wait for a status is over. */
+  hasStatus(key: string, awaitsQuestions: boolean): boolean {
     const json = this.#statuses.get(key)?.json;
-    if (key !== "questions" || json !== "{}") return json !== undefined;
-    return ![...this.#steps.values()].some((step) => step.question); // the job's own status
+    return json !== undefined && !(awaitsQuestions && key === "questions" && json === "{}");
   }
 
   failuresOf(step: string): number {

@@ -226,13 +226,13 @@ class AsyncJobHandle:
         Args:
             key: The key that the job has used.
             timeout: How long to wait for a value, though not beyond the job's end. By default it
-                does not wait. For "questions", an app with an edition waits until one is open.
+                does not wait. For "questions", the rule await_questions waits until one is open.
             type: Converts the value, as an annotation converts an argument.
         """
         deadline = time.monotonic() + any_seconds(timeout or 0)
         is_fake = self._job.connection.backend().is_fake  # there no job runs meanwhile
-        # Without the edition, "questions" may be a key of the application's own.
-        awaits_question = key == "questions" and "compare_calls" in self._strictness.rules
+        # Without the rule, "questions" may be a key of the application's own.
+        awaits_question = key == "questions" and "await_questions" in self._strictness.rules
         polls = 0
         while True:
             wait = min(max(deadline - time.monotonic(), 0), _STATUS_WAIT_SECONDS)
@@ -354,7 +354,7 @@ class JobHandle:
         Args:
             key: The key that the job has used.
             timeout: How long to wait for a value, though not beyond the job's end. By default it
-                does not wait. For "questions", an app with an edition waits until one is open.
+                does not wait. For "questions", the rule await_questions waits until one is open.
             type: Converts the value, as an annotation converts an argument.
         """
         value = block_on(self._async.status(key, timeout=timeout))
