@@ -37,6 +37,7 @@ from mortarmq._workflows.workflow import Workflow
 
 PROGRAMS = int(os.environ.get("MORTARMQ_PROGRAMS", "200"))
 FIRST = int(os.environ.get("MORTARMQ_FIRST_PROGRAM", "0"))
+IS_SLOW = bool(os.environ.get("MORTARMQ_SLOW_TESTS"))  # a fixture hides it from the tests
 REAL_PROGRAMS = 36
 # How often in a row unchanged code may be found held, before it counts as held for good.
 HOLDS_MAX = 10
@@ -363,7 +364,7 @@ def test_with_the_fake(app: mortarmq.App, clock: Clock, monkeypatch, edition: st
     for seed in range(FIRST, FIRST + PROGRAMS):
         story = Story(seed, has_edition=bool(edition))
         # A seed does not decide what threads do, so each run of these is a new experiment.
-        if edition and not story.is_async and not os.environ.get("MORTARMQ_SLOW_TESTS"):
+        if edition and not story.is_async and not IS_SLOW:
             continue
         clock.is_virtual, clock.draw = story.is_async, random.Random(seed)
         set_speed(monkeypatch, is_lifelike=bool(edition) and story.is_async)
@@ -379,6 +380,15 @@ def test_with_the_fake(app: mortarmq.App, clock: Clock, monkeypatch, edition: st
     print(PROGRAMS, "programs:", dict(counts))
     assert not faults
     assert PROGRAMS < 100 or 0 < counts["held"] < counts["deploys"]
+
+
+def test_a_return_while_an_abandoned_loop_has_another_order(
+    app: mortarmq.App, clock: Clock, monkeypatch
+) -> None:
+    story = Story(2314, has_edition=True)
+    clock.draw = random.Random(story.seed)
+    set_speed(monkeypatch, is_lifelike=True)
+    live_through(story, app, define_tasks(app, edition="0.8"))
 
 
 def test_without_the_check(app: mortarmq.App, clock: Clock, caplog) -> None:

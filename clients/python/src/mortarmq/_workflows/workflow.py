@@ -650,7 +650,8 @@ class Workflow(Run):
         is_needed = not self.replay.is_free or has_status or self.job.is_trial
         if raised is None and self.replay.owes_calls:
             is_needed = True
-        if self.end or not is_needed:
+        # A run that is closing has been here before, inside the middleware.
+        if self.end or self.is_closing or not is_needed:
             return
         if raised is None:
             call = RETURN
