@@ -382,10 +382,9 @@ def test_with_the_fake(app: mortarmq.App, clock: Clock, monkeypatch, edition: st
     assert PROGRAMS < 100 or 0 < counts["held"] < counts["deploys"]
 
 
-def test_a_return_while_an_abandoned_loop_has_another_order(
-    app: mortarmq.App, clock: Clock, monkeypatch
-) -> None:
-    story = Story(2314, has_edition=True)
+@pytest.mark.parametrize("seed", [2314, 3338])
+def test_a_program_that_once_failed(app: mortarmq.App, clock: Clock, monkeypatch, seed) -> None:
+    story = Story(seed, has_edition=True)
     clock.draw = random.Random(story.seed)
     set_speed(monkeypatch, is_lifelike=True)
     live_through(story, app, define_tasks(app, edition="0.8"))

@@ -361,7 +361,8 @@ class Sequencer(Engine):
 
     async def _wait_to_return(self, call: Call, order: int, branch: object) -> None:
         hints, turns, began = self.hints, self._run.turns, monotonic()
-        deadline = began + hints.overtaken.get(order, math.inf)
+        paced = hints.pace.durations.get(order, 0)  # it may have grown since it was overtaken
+        deadline = began + max(hints.overtaken.get(order, math.inf), paced)
         self._kept[call] = math.inf
         turns.enter(branch, Tier.ORDERED, order)
         try:
