@@ -99,7 +99,7 @@ var rulesByName = map[string]task.Rule{
 	"replace_keeps_due": task.RuleReplaceKeepsDue, "discard_interrupted": task.RuleDiscardInterrupted, "stable_values": task.RuleStableValues,
 	"compare_calls": task.RuleCompareCalls, "keep_races": task.RuleKeepRaces, "end_handler": task.RuleEndHandler,
 	"reject_mistakes": task.RuleRejectMistakes, "record_starts": task.RuleRecordStarts, "refund_estimate": task.RuleRefundEstimate,
-	"reject_retired": task.RuleRejectRetired,
+	"reject_retired": task.RuleRejectRetired, "await_questions": task.RuleAwaitQuestions,
 }
 
 func (names caseRules) joined() (rules task.Rule) {

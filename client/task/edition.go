@@ -76,6 +76,10 @@ const (
 	// RuleRejectRetired turns on client.Options.RejectRetired for the app's
 	// client. Only the app's edition decides it.
 	RuleRejectRetired
+	// RuleAwaitQuestions lets Job.Status wait for the key "questions" until a
+	// question is open: see Ask. The rules of the caller decide it, and not
+	// those of the worker.
+	RuleAwaitQuestions
 
 	rulesEnd
 )
@@ -85,7 +89,7 @@ var editions = map[string]Rule{
 	"": 0,
 	"0.8": RuleStrict | RuleCheckReplay | RuleTimeoutPerStep | RuleFollowRetries | RuleInheritKey | RuleHistorySteps | RuleReplaceKeepsDue |
 		RuleDiscardInterrupted | RuleStableValues | RuleCompareCalls | RuleKeepRaces | RuleEndHandler | RuleRejectMistakes | RuleRecordStarts | RuleRefundEstimate |
-		RuleRejectRetired,
+		RuleRejectRetired | RuleAwaitQuestions,
 }
 
 // recordingRules store facts at the broker.

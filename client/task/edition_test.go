@@ -369,19 +369,23 @@ func TestAnswerWithoutValue(t *testing.T) {
 }
 
 // Goal: a caller that waits for the status "questions" gets the second one too.
+// Only RuleAwaitQuestions decides that.
 func TestStatusAwaitsNextQuestion(t *testing.T) {
-	deploying(t, edition, func(d *deployment) {
-		d.run(func(ctx context.Context) (string, error) {
-			_, _, _ = task.Ask[bool](ctx, "legal", 1, task.AskOptions{Timeout: time.Second}) // a suspension fails the next calls too
-			_ = task.Wait(ctx, "pause", d.workFor)
-			_, _, err := task.Ask[bool](ctx, "finance", 2, task.AskOptions{})
-			return "", err
+	recording := task.RuleStableValues | task.RuleCompareCalls | task.RuleKeepRaces | task.RuleRecordStarts
+	for without, want := range map[task.Rule]string{0: "map[finance:2]", recording: "map[finance:2]", task.RuleAwaitQuestions: "map[]"} {
+		deploying(t, task.AppOptions{Edition: "0.8", Without: without}, func(d *deployment) {
+			d.run(func(ctx context.Context) (string, error) {
+				_, _, _ = task.Ask[bool](ctx, "legal", 1, task.AskOptions{Timeout: time.Second}) // a suspension fails the next calls too
+				_ = task.Wait(ctx, "pause", d.workFor)
+				_, _, err := task.Ask[bool](ctx, "finance", 2, task.AskOptions{})
+				return "", err
+			})
+			defer work(d.t, d.app)()
+			var open map[string]int
+			must(d.job.Status(d.t.Context(), "questions", &open, time.Minute))
+			wantText(t, open, want)
 		})
-		defer work(d.t, d.app)()
-		var open map[string]int
-		must(d.job.Status(d.t.Context(), "questions", &open, time.Minute))
-		wantText(t, open, "map[finance:2]")
-	})
+	}
 }
 
 // Goal: the parent's edition decides whether a child inherits its key.

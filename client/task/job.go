@@ -54,7 +54,7 @@ func (j Job[Result]) Info(ctx context.Context) (api.Job, error) {
 // Status decodes what the job has stored with SetStatus into value, which is a
 // pointer or nil. It waits up to timeout for the key, and needs no worker. ok
 // is false if the key has no value by then, or at the job's end. For the key
-// "questions" an app with an edition waits until one is open: see Ask.
+// "questions" it waits until one is open, if the app has RuleAwaitQuestions.
 func (j Job[Result]) Status(ctx context.Context, key string, value any, timeout time.Duration) (ok bool, err error) {
 	return (*untypedJob)(&j).status(ctx, key, value, timeout)
 }

@@ -102,8 +102,8 @@ func (j *untypedJob) status(ctx context.Context, key string, value any, timeout 
 // key without a value.
 func (j *untypedJob) awaitStatus(ctx context.Context, key string, timeout time.Duration) (api.JobStatus, error) {
 	deadline := time.Now().Add(timeout)
-	// Without the edition, "questions" may be a key of the application's own.
-	awaitsQuestion := key == questionsKey && j.strictness.rules.has(recordingRules)
+	// Without the rule, "questions" may be a key of the application's own.
+	awaitsQuestion := key == questionsKey && j.strictness.rules.has(RuleAwaitQuestions)
 	for pause := questionPollMin; ; pause = min(2*pause, questionPollMax) {
 		status, err := unexported.Of(j.strictness.app.c).AwaitStatus(ctx, j.Queue, j.ID, key, time.Until(deadline))
 		isBetweenQuestions := err == nil && awaitsQuestion && string(status.Value) == noQuestions && !status.Ended
