@@ -249,13 +249,11 @@ a branch that is past its saved calls keeps its status while a sibling replays:
       attempts: 2
       do:
         - {set_status: stage, value: began}
+        - {together: [step: pack, list: [sleep: 100, {step: bill, do: [fail: busy]}]], if: {run: 1}}
+        # All later runs get here. On a busy machine, the edition may repeat its replay several times.
         - together:
-            - list:
-                - step: pack
-                - {set_status: stage, value: packed, if: {run: 2}}
-                # If pack was slow, the edition calls the handler again to pace it.
-                - {set_status: stage, value: packed, if: {run: 3}}
-            - list: [sleep: 100, {step: bill, do: [{fail: busy, if: {run: 1}}]}]
+            - list: [step: pack, {set_status: stage, value: packed}]
+            - list: [sleep: 100, step: bill]
   events:
     - publish: order
     - expect: done
