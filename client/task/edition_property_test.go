@@ -25,10 +25,15 @@ import (
 )
 
 var (
-	programs     = flag.Int("programs", 20, "how many programs TestEditionOfDrawnPrograms draws")
+	programs     = flag.Int("programs", defaultPrograms, "how many programs TestEditionOfDrawnPrograms draws")
 	firstProgram = flag.Int("first-program", 0, "the seed of the first of those")
+	showAll      = flag.Bool("show-all", false, "log the runs of each program")
 	showHeld     = flag.Bool("show-held", false, "log those that stay held, as they may")
 )
+
+// defaultPrograms are staggered, so that each run of the test is the same. The
+// further ones also meet the scheduler's choices.
+const defaultPrograms = 20
 
 // trialsPerBroker run together, because a broker's idle time costs the most.
 const trialsPerBroker = 100
@@ -48,6 +53,7 @@ func TestEditionOfDrawnPrograms(t *testing.T) {
 			broker := brokertest.Start(t)
 			var all sync.WaitGroup
 			for i, tr := range trials {
+				tr.isStaggered = first+i < defaultPrograms
 				c := broker.Client()
 				all.Go(func() {
 					defer c.Close()
@@ -61,10 +67,13 @@ func TestEditionOfDrawnPrograms(t *testing.T) {
 			if len(tr.faults) > 0 {
 				t.Errorf("-first-program %d -programs 1: %s", first+i, tr.report())
 			}
-			if tr.isHeld && *showHeld {
+			if *showAll || tr.isHeld && *showHeld {
 				t.Logf("program %d, %s%s", first+i, tr.outcome(), tr.report())
 			}
 			outcomes[tr.outcome()]++
+			if tr.hasFlippedTie {
+				outcomes["with another winner of a tie, which is exempt"]++
+			}
 		}
 	}
 	for _, outcome := range slices.Sorted(maps.Keys(outcomes)) {
@@ -81,11 +90,25 @@ func (tr *trial) outcome() string {
 	}
 	switch {
 	case tr.isHeld:
-		return kind + ": stayed held"
+		return kind + ": stayed held " + tr.causeOfHold()
 	case tr.holdsMax > 0:
 		return kind + ": finished after a hold"
 	}
 	return kind + ": never held"
+}
+
+func (tr *trial) causeOfHold() string {
+	switch {
+	case tr.current == tr.edited:
+		return "under the edit"
+	case strings.Contains(tr.lastEnd, "items of a loop have moved"):
+		return "by a loop that is named by index"
+	case strings.Contains(tr.lastEnd, `wanted step "lo`) && strings.Contains(tr.program.String(), "by-run"):
+		return "by names that differ in each run"
+	case strings.Contains(tr.lastEnd, "-won-by-"):
+		return "by a race between branches"
+	}
+	return "for another reason"
 }
 
 func (p *part) isNondeterministic() bool {
@@ -166,6 +189,7 @@ func (r *programRun) pool(ctx context.Context, p *part) error {
 // after either winner, so no name shows a change.
 func (r *programRun) raceTimer(ctx context.Context, p *part) error {
 	quote, slow, report := p.parts[0], p.parts[1], p.parts[2]
+	r.stagger(p)
 	var quoteErr error
 	var lead time.Duration
 	began, quoted, winner := time.Now(), make(chan struct{}), "timer"
@@ -185,6 +209,7 @@ func (r *programRun) raceTimer(ctx context.Context, p *part) error {
 	}
 	hasRun := false
 	reported, err := task.Step(ctx, report.name, func(context.Context) (string, error) {
+		r.stagger(report)
 		hasRun = true
 		r.goesOn(report.name)
 		r.mu.Lock()
@@ -195,7 +220,9 @@ func (r *programRun) raceTimer(ctx context.Context, p *part) error {
 	})
 	key := [2]int{r.round, p.id}
 	r.mu.Lock()
-	if err == nil && reported != winner && !r.ties[key] {
+	if err == nil && reported != winner && r.ties[key] {
+		r.flippedTie = true
+	} else if err == nil && reported != winner {
 		r.strayed = p.name
 		r.note("%s is now won by %s", p.name, winner)
 	}
@@ -222,7 +249,7 @@ func (r *programRun) loop(ctx context.Context, p *part) error {
 		return ids, nil
 	})
 	r.mu.Lock()
-	order, run := r.random.Perm(len(ids)), r.runs
+	order, run := r.random(p).Perm(len(ids)), r.runs
 	r.mu.Unlock()
 	for i := 0; i < len(order) && err == nil; i++ {
 		item, name := p.parts[order[i]], p.name+"-"+ids[order[i]]
@@ -246,7 +273,8 @@ func (r *programRun) loop(ctx context.Context, p *part) error {
 func (r *programRun) shared(ctx context.Context, p *part) error {
 	lock := make(chan struct{}, 1)
 	take := func(item *part) error {
-		time.Sleep(r.jitter())
+		time.Sleep(r.jitter(item))
+		r.stagger(item)
 		lock <- struct{}{}
 		defer func() { <-lock }()
 		return r.perform(ctx, item)
@@ -266,6 +294,7 @@ func (r *programRun) begins(name string, atMostOnce bool) {
 	if r.strayed != "" {
 		r.fault("%s runs though %s had another winner", name, r.strayed)
 	}
+	r.hasFlippedTie = r.hasFlippedTie || r.flippedTie
 	key := fmt.Sprint(r.round, " ", name)
 	if atMostOnce && r.begun[key] {
 		r.fault("%s begins twice", name)

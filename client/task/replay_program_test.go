@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"slices"
 	"strings"
 	"time"
@@ -206,9 +207,30 @@ func (a *author) edit(program *part) *part {
 // programRun is one run of a drawn program.
 type programRun struct {
 	*trial
-	round    int
-	isKilled bool   // guarded by mu
-	strayed  string // guarded by mu: a race that had another winner
+	round      int
+	number     uint64
+	isKilled   bool   // guarded by mu
+	flippedTie bool   // guarded by mu
+	strayed    string // guarded by mu: a race that had another winner
+}
+
+// random has the draws of one statement in this run, so that they do not depend
+// on the order of goroutines.
+func (r *programRun) random(p *part) *rand.Rand {
+	return rand.New(rand.NewPCG(r.seed+r.number, uint64(p.id)))
+}
+
+// jitter starts the goroutines of each run in another order.
+func (r *programRun) jitter(p *part) time.Duration {
+	return time.Duration(r.random(p).IntN(100)) * time.Microsecond
+}
+
+// stagger separates the goroutines that wake at the same instant, so that the
+// fake clock decides their order, and not the scheduler.
+func (r *programRun) stagger(p *part) {
+	if r.isStaggered {
+		time.Sleep(time.Duration(1 + r.random(p).IntN(10_000)))
+	}
 }
 
 // errKilled ends a run so that it records nothing more, as after a crash.
@@ -238,6 +260,7 @@ func (r *programRun) all(ctx context.Context, parts []*part) error {
 }
 
 func (r *programRun) perform(ctx context.Context, p *part) error {
+	r.stagger(p)
 	if err := r.tick(); err != nil {
 		return err
 	}
@@ -283,7 +306,9 @@ func (r *programRun) step(ctx context.Context, p *part, name string) error {
 }
 
 func (r *programRun) stepWith(ctx context.Context, p *part, name string, opt task.StepOptions) error {
+	r.stagger(p)
 	_, err := task.StepWith(ctx, name, opt, func(context.Context) (int, error) {
+		r.stagger(p)
 		if err := r.tick(); err != nil {
 			return 0, err
 		}
@@ -339,7 +364,8 @@ func (r *programRun) branches(ctx context.Context, p *part) error {
 	}
 	for _, branch := range p.parts {
 		group.Go(func() error {
-			time.Sleep(r.jitter())
+			time.Sleep(r.jitter(branch))
+			r.stagger(branch)
 			if err := slots.Acquire(ctx, 1); err != nil {
 				return err
 			}

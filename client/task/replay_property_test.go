@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"math/rand/v2"
 	"slices"
 	"strings"
 	"sync"
@@ -68,10 +67,13 @@ type trial struct {
 	child           *task.Task[sum, int]
 	cancelAt        int // a tick, or 0
 	cancel          func()
+	seed            uint64
+	isStaggered     bool // see stagger
 
 	mu              sync.Mutex
-	random          *rand.Rand
 	ticks, runs     int
+	calls           uint64           // of the function, with those of probes
+	lastEnd         string           // the error of the last run
 	holds, holdsMax int              // in a row
 	delivery        *client.Delivery // of the last run
 	hasDiverged     bool             // the last run
@@ -81,6 +83,7 @@ type trial struct {
 	effects         map[[2]int]string // the name under which it has succeeded
 	begun           map[string]bool   // steps whose function was called, with their round
 	ties            map[[2]int]bool   // races that were too close to call
+	hasFlippedTie   bool              // and then run a step
 	isHeld          bool              // in the end
 	openWait        string
 	faults, trace   []string
@@ -92,7 +95,7 @@ func drawTrial(t *rapid.T, isEdited bool, edition string) *trial {
 	tr.ties = map[[2]int]bool{}
 	tr.current, tr.rounds = tr.program, rapid.SampledFrom([]int{1, 1, 1, 2}).Draw(t, "rounds")
 	tr.kills = rapid.SliceOfN(rapid.IntRange(1, 4*a.parts), 0, 4).Draw(t, "kills")
-	tr.random = rand.New(rand.NewPCG(rapid.Uint64().Draw(t, "seed"), 0))
+	tr.seed = rapid.Uint64().Draw(t, "seed")
 	if a.hasEdition { // so that all is replayed, and something runs afterwards
 		tr.program.parts = append(tr.program.parts, a.part("wait"), a.timed("step"))
 	}
@@ -183,9 +186,9 @@ func publishInBubble(ctx context.Context, app *task.App, c *client.Client) (id s
 
 func (tr *trial) run(ctx context.Context, args round) (task.None, error) {
 	tr.mu.Lock()
-	program := tr.current
+	tr.calls++
+	program, r := tr.current, &programRun{trial: tr, round: args.N, number: tr.calls}
 	tr.mu.Unlock()
-	r := &programRun{trial: tr, round: args.N}
 	err := r.perform(ctx, program)
 	if err == nil && args.N+1 < tr.rounds {
 		err = drawn.Restart(ctx, round{args.N + 1})
@@ -217,6 +220,7 @@ func (tr *trial) endRun(err error) bool {
 	tr.mu.Lock()
 	defer tr.mu.Unlock()
 	text, _, _ := strings.Cut(fmt.Sprint(err), "\n")
+	tr.lastEnd = text
 	if tr.holds <= holdsOfEdit {
 		tr.note("run %d ends with %s", tr.runs, text)
 	}
@@ -284,13 +288,6 @@ func (tr *trial) effect(p *part, round int, name string) error {
 	}
 	tr.effects[key] = name
 	return nil
-}
-
-// jitter starts the goroutines of each run in another order.
-func (tr *trial) jitter() time.Duration {
-	tr.mu.Lock()
-	defer tr.mu.Unlock()
-	return time.Duration(tr.random.IntN(100)) * time.Microsecond
 }
 
 func (tr *trial) report() string {
