@@ -135,16 +135,17 @@ func TestRacesThatEndInSlowCode(t *testing.T) {
 	racing := func(races, size int) release {
 		return func(ctx context.Context) (string, error) {
 			var pool errgroup.Group
+			var racers sync.WaitGroup
 			var timeouts atomic.Int32
 			pool.SetLimit(size)
 			for i := range races {
 				pool.Go(func() error {
 					quote := make(chan error, 1)
-					go func() {
+					racers.Go(func() {
 						err := stepOf(ctx, fmt.Sprint("quote-", i), 200*time.Millisecond)
 						time.Sleep(150 * time.Millisecond)
 						quote <- err
-					}()
+					})
 					select {
 					case <-quote:
 					case <-time.After(250 * time.Millisecond):
@@ -153,8 +154,9 @@ func TestRacesThatEndInSlowCode(t *testing.T) {
 					return stepOf(ctx, fmt.Sprint("report-", i), 0)
 				})
 			}
-			err := errors.Join(pool.Wait(), awaitDeploy(ctx))
-			return fmt.Sprint(timeouts.Load()), err
+			err := pool.Wait()
+			racers.Wait() // a wait must not overlap a step that has lost
+			return fmt.Sprint(timeouts.Load()), errors.Join(err, awaitDeploy(ctx))
 		}
 	}
 	for _, races := range []int{1, 60} {
@@ -203,6 +205,41 @@ func TestRaceThatAReplayHasDecided(t *testing.T) {
 			d.run(racing(2, 10*time.Millisecond, unsaved))
 			d.run(racing(2, 200*time.Millisecond, ""))
 			wantText(t, d.run(racing(1, 10*time.Millisecond, "")), `done: "timer"`)
+		})
+	}
+}
+
+// Goal: a timer keeps a narrow win although a busy machine fires it much later
+// in every replay, also in a pool that has shrunk.
+func TestDelayedTimer(t *testing.T) {
+	racing := func(size int, timer time.Duration) release {
+		return func(ctx context.Context) (winner string, _ error) {
+			var pool errgroup.Group
+			pool.SetLimit(size)
+			pool.Go(func() error { return stepOf(ctx, "pack", 100*time.Millisecond) })
+			pool.Go(func() error {
+				winner = "quote"
+				quote := make(chan struct{})
+				go func() {
+					defer close(quote)
+					_ = stepOf(ctx, "quote", 301*time.Millisecond) // a failure ends the run
+				}()
+				select {
+				case <-quote:
+				case <-time.After(timer):
+					winner = "timeout"
+				}
+				defer func() { <-quote }()
+				return stepOf(ctx, "report", 5*time.Millisecond)
+			})
+			err := errors.Join(pool.Wait(), awaitDeploy(ctx))
+			return winner, err
+		}
+	}
+	for _, size := range []int{2, 1} {
+		deploying(t, edition, func(d *deployment) {
+			d.run(racing(2, 300*time.Millisecond))
+			wantText(t, d.run(racing(size, 1100*time.Millisecond)), `done: "timeout"`)
 		})
 	}
 }

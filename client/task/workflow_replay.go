@@ -93,6 +93,15 @@ func (r *run) beginReplay(rerun replay.Rerun) {
 	r.decideOnStarts()
 }
 
+// isInBranch avoids the walk of the stack where it can, because that is the
+// most expensive part of a saved call.
+func (r *run) isInBranch(name string) bool {
+	if sequencer, ok := r.replay.(*replay.Sequencer); ok && sequencer.IsNextInSequence(name) {
+		return false
+	}
+	return replay.InBranch()
+}
+
 func (r *run) isReordered() bool {
 	sequencer, ok := r.replay.(*replay.Sequencer)
 	return ok && sequencer.IsReordered()

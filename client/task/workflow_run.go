@@ -252,7 +252,7 @@ func (r *run) step(ctx context.Context, c *call, take func(*api.Step) (*api.Step
 	if r == nil {
 		return nil, errNoJob(c.name)
 	}
-	inBranch := replay.InBranch()
+	inBranch := r.isInBranch(c.name)
 	c.facts.Stamp = r.clock.Stamp(inBranch)
 	if !inBranch {
 		r.branchFailure.Store(nil)
@@ -261,14 +261,11 @@ func (r *run) step(ctx context.Context, c *call, take func(*api.Step) (*api.Step
 		return nil, r.endWith(errParallelWrite)
 	}
 	c.isGuarded = c.isGuarded || r.isStrict()
-	turn, requested := replay.Call{Name: c.name, Kind: c.role}, time.Now()
+	turn := replay.Call{Name: c.name, Kind: c.role}
 	if err := r.awaitTurn(ctx, c, turn, inBranch); err != nil {
 		return nil, r.guard(ctx, c, err)
 	}
 	defer r.replay.Pass(turn)
-	if r.clock != nil && inBranch {
-		c.facts.WaitedMs = time.Since(requested).Milliseconds()
-	}
 	saved, err := r.begin(ctx, c)
 	if errors.Is(err, errOtherKind) {
 		err = r.misfit(err)
@@ -288,6 +285,7 @@ func (r *run) step(ctx context.Context, c *call, take func(*api.Step) (*api.Step
 	}
 	step = saved
 	if !isAnswered {
+		r.clock.Proceed(&c.facts.Stamp)
 		if step, err = r.goOn(ctx, c, saved, take); err != nil {
 			return nil, err
 		}

@@ -7,11 +7,14 @@ import (
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
-// Shorter times are noise, and are not recorded.
 const (
-	elapsedMin = 50 * time.Millisecond
-	lateMin    = 2 * time.Millisecond
+	// lateMin is the shortest time that is recorded. Anything less is noise.
+	lateMin = 2 * time.Millisecond
+	// keptMax bounds Stamp.KeptMs.
+	keptMax = 32
 )
+
+func millis(ms int64) time.Duration { return time.Duration(ms) * time.Millisecond }
 
 // Stamp says when the handler made a call. It is stored with the call.
 type Stamp struct {
@@ -24,9 +27,10 @@ type Stamp struct {
 	DelayMs int64 `json:"delay_ms,omitempty"`
 	// Resumed is the highest order that was saved when the run began.
 	Resumed uint32 `json:"resumed,omitempty"`
-	// KeptMs has, for a late call, how long the replay had recently kept saved
-	// steps waiting. That may be why a timer has beaten one of them.
-	KeptMs map[string]int64 `json:"kept_ms,omitempty"`
+	// KeptMs has, by order, how long the replay took to return the latest saved
+	// calls of branches. The first and the late calls after a replay have it,
+	// because those times may have decided a race.
+	KeptMs map[uint32]int64 `json:"kept_ms,omitempty"`
 	// WaitedMs is how long the replay kept this call itself waiting.
 	WaitedMs int64 `json:"waited_ms,omitempty"`
 	// Parallel says that it came from another goroutine than the handler's own.
@@ -39,15 +43,15 @@ type Clock struct {
 	mu                     sync.Mutex
 	order, caught, resumed uint32
 	began, lastReturn      time.Time
-	kept                   []keptStep // the latest ones
+	lastTimer              time.Time  // of the latest call that no return has caused
+	kept                   []keptCall // the latest ones
+	lastKept               time.Time
+	keptAt                 uint32 // the highest order by then
 }
 
-// keptMax bounds Stamp.KeptMs.
-const keptMax = 16
-
-type keptStep struct {
-	name            string
-	waited, elapsed time.Duration
+type keptCall struct {
+	order  uint32
+	waited time.Duration
 }
 
 // NewClock returns the clock of a run that begins now.
@@ -68,11 +72,13 @@ func (c *Clock) Stamp(inBranch bool) Stamp {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	s, now := Stamp{After: new(c.order), Parallel: inBranch, Resumed: c.resumed}, time.Now()
-	if elapsed := now.Sub(c.began); elapsed >= elapsedMin {
+	if elapsed := now.Sub(c.began); elapsed >= lateMin {
 		s.ElapsedMs = elapsed.Milliseconds()
 	}
 	if delay := now.Sub(c.lastReturn); delay >= lateMin {
-		s.DelayMs = delay.Milliseconds()
+		s.DelayMs, c.lastTimer = delay.Milliseconds(), now
+	} else if now.Sub(c.lastTimer) < lateMin { // equal timers fire together
+		s.DelayMs = 1
 	}
 	return s
 }
@@ -87,11 +93,36 @@ func (c *Clock) Advance(order uint32) {
 	c.order, c.lastReturn = max(c.order, order), time.Now()
 }
 
-// noteKept is called when a saved step returns after a wait.
-func (c *Clock) noteKept(name string, waited time.Duration) {
+// noteKept is called when a saved call of a branch returns.
+func (c *Clock) noteKept(order uint32, waited time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.kept = append(c.kept[max(len(c.kept)+1-keptMax, 0):], keptStep{name, waited, time.Since(c.began)})
+	c.kept = append(c.kept[max(len(c.kept)+1-keptMax, 0):], keptCall{order, waited})
+	c.lastKept, c.keptAt = time.Now(), max(c.order, c.resumed)
+}
+
+func (c *Clock) forgetKept() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.kept = nil
+}
+
+// Proceed completes the stamp of a call that the replay has let through.
+func (c *Clock) Proceed(s *Stamp) {
+	if c == nil {
+		return
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if waited := time.Since(c.began) - millis(s.ElapsedMs); s.Parallel && waited >= lateMin {
+		s.WaitedMs = waited.Milliseconds()
+	}
+	if len(c.kept) > 0 && (*s.After <= c.keptAt || s.DelayMs > 0 && time.Since(c.lastKept) < paceWindow) {
+		s.KeptMs = map[uint32]int64{}
+		for _, call := range c.kept {
+			s.KeptMs[call.order] = call.waited.Milliseconds()
+		}
+	}
 }
 
 // Catch is called with the order that a failure gets when it is saved as
@@ -113,14 +144,5 @@ func (c *Clock) Final(s Stamp) Stamp {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	s.After = new(max(*s.After, c.caught))
-	if s.DelayMs == 0 || len(c.kept) == 0 {
-		return s
-	}
-	s.KeptMs = map[string]int64{}
-	for _, step := range c.kept {
-		if s.ElapsedMs < (step.elapsed + paceWindow).Milliseconds() {
-			s.KeptMs[step.name] = step.waited.Milliseconds()
-		}
-	}
 	return s
 }

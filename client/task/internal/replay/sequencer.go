@@ -19,10 +19,12 @@ import (
 //  3. At a stall, the run skips the missing calls that are not required. If
 //     that does not help, it relaxes rule 1 for one group, or else admits
 //     other items of a loop, or else probes, or else diverges.
-//  4. A wait may let a timer beat a step that had won. So if an ended call has
-//     waited in vain, or was overtaken, the handler runs again without that
-//     wait before any call proceeds.
-//  5. A step that takes no time may beat a timer that had won. So before an
+//  4. In a relaxed group, a call still waits for its rivals: the late calls
+//     that began before its end.
+//  5. A wait may let a timer beat a step that had won. So if a step has waited
+//     in vain, or may have been overtaken, the handler runs again with a hint
+//     before any call proceeds.
+//  6. A step that takes no time may beat a timer that had won. So before an
 //     overdue call, and before a late call of a relaxed group, steps take their
 //     recorded time.
 //
@@ -38,20 +40,23 @@ type Sequencer struct {
 
 	isReplaying, isOpen, isReordered atomic.Bool
 
-	mu                  sync.Mutex
-	patches             Patches
-	missing             []*Span // neither requested nor skipped, sorted by after
-	waiting             []*waiter
-	turn                *waiter       // the saved call that is returning
-	proven              map[Call]bool // calls that run during the replay
-	skipped             []*Span       // no longer awaited, and still not requested
-	hints               hints
-	paced               map[Call]time.Duration // see rule 5; it passes on as the hints do
-	mustRerun           bool                   // see rule 4
-	lastEvent           time.Time              // a request or a return
-	isShuffled          bool                   // a branch has come before a return that it once followed
-	hasStalled          bool
-	lastReturn, paceEnd time.Time
+	mu         sync.Mutex
+	patches    Patches
+	missing    []*Span // neither requested nor skipped, sorted by after
+	waiting    []*waiter
+	turn       *waiter       // the saved call that is returning
+	proven     map[Call]bool // calls that run during the replay
+	skipped    []*Span       // no longer awaited, and still not requested
+	hints      hints
+	mustRerun  bool // see rule 5
+	hasStalled bool
+
+	recent     []*waiter       // the ended calls of branches since the last wait
+	rivals     map[Call][]Call // see mayBeRival; they pass on as the hints do, and only shrink
+	grace      time.Duration   // how long a rival may be overdue
+	isShuffled bool            // a branch has come before a return that it once followed
+	began      time.Time       // the first run of the delivery
+	paceEnd    time.Time
 
 	requested []Call
 	index     *loopIndex // nil until a call is blocked
@@ -76,9 +81,11 @@ type hints map[Call]hint
 type hint uint8
 
 const (
-	skipped   hint = 1 << iota // nothing waits for it
-	relaxed                    // no ended call waits for it
-	overtaken                  // it waits for nothing
+	skipped    hint = 1 << iota // nothing waits for it
+	relaxed                     // rule 4 replaces rule 1 for it
+	amidTimers                  // its relaxed group has timers or other slow code
+	paced                       // it takes its recorded time
+	stretched                   // a timer may have overtaken it
 )
 
 // waiter is a call of this run.
@@ -91,7 +98,9 @@ type waiter struct {
 	// A new call may be a missing one under another name, if that ended after
 	// these orders. The second is for the calls of branches.
 	suspectsAfter, suspectsBranchAfter uint32
-	since                              time.Time
+	since, returnedAt                  time.Time
+	hint                               hint      // at its request
+	met                                []*waiter // the rivals that came while it waited
 	verdict                            chan error
 }
 
@@ -101,10 +110,10 @@ func (w *waiter) hasEnded() bool { return w.saved != nil && w.saved.hasEnded }
 func NewSequencer(page *api.Steps, opt Options) *Sequencer {
 	s := &Sequencer{
 		Timeline: newTimeline(page, &opt), page: page, opt: opt, patience: NewPatience(page.Holds, opt.Timeout),
-		patches: NewPatches(page.Patches, opt.Retired), hints: hints{}, paced: map[Call]time.Duration{},
-		lastReturn: time.Now(), proven: map[Call]bool{},
+		patches: NewPatches(page.Patches, opt.Retired), hints: hints{}, rivals: map[Call][]Call{},
+		began: time.Now(), proven: map[Call]bool{},
 	}
-	s.missing = slices.Clone(s.spans)
+	s.missing, s.grace = slices.Clone(s.spans), s.patience.Length
 	if !opt.Checks { // an operator lets the job proceed
 		s.patches.Unasked = nil
 	} else if name := RetiredEarly(page.Patches, opt.Retired); name != "" {
@@ -113,6 +122,18 @@ func NewSequencer(page *api.Steps, opt Options) *Sequencer {
 	s.isReplaying.Store(true)
 	s.advance()
 	return s
+}
+
+// IsNextInSequence reports whether a woken workflow without branches is about
+// to repeat its next saved call. It then does not matter which goroutine asks.
+func (s *Sequencer) IsNextInSequence(name string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.hasBranches || len(s.waiting)+len(s.skipped) > 0 || len(s.missing) == 0 || !slices.ContainsFunc(s.place, Call.Suspends) {
+		return false
+	}
+	next := s.missing[0]
+	return next.Name == name && next.hasEnded && !next.isParallel && !next.isRequired
 }
 
 // Request implements Engine.
@@ -154,12 +175,18 @@ func (s *Sequencer) Request(ctx context.Context, c Call, inBranch bool) error {
 // unexported methods.
 func (s *Sequencer) markRequested(ctx context.Context, c Call, inBranch bool) *waiter {
 	w := &waiter{Call: c, ctx: ctx, saved: s.byCall[c], inBranch: inBranch, suspectsAfter: open, suspectsBranchAfter: open, verdict: make(chan error, 1)}
-	w.since, w.after = time.Now(), s.returned
+	w.since, w.after, w.hint = time.Now(), s.returned, s.hints[c]
 	s.isShuffled = s.isShuffled || w.inBranch && w.saved != nil && w.saved.after > w.after
-	s.noteOvertaken(w)
-	s.noteOverdue(w)
+	if w.saved != nil {
+		s.checkTiming(w)
+	}
+	if w.inBranch && w.hasEnded() {
+		s.recent = append(s.recent, w)
+	} else if w.hasEnded() && w.Suspends() { // it runs alone, so all races are decided
+		s.recent = nil
+		s.opt.Clock.forgetKept()
+	}
 	s.requested = append(s.requested, c)
-	s.lastEvent = w.since
 	s.hasBranches = s.hasBranches || w.inBranch
 	s.missing, s.skipped = without(s.missing, w.saved), without(s.skipped, w.saved)
 	if w.saved != nil && !s.isOpen.Load() {
@@ -183,20 +210,6 @@ func without(calls []*Span, c *Span) []*Span {
 	return calls[1:]
 }
 
-// noteOvertaken finds a call that once followed directly on a return. Now it
-// follows a timer, while that return is kept waiting.
-func (s *Sequencer) noteOvertaken(w *waiter) {
-	if w.saved == nil || w.saved.isLate || w.since.Sub(s.lastEvent) < lateMin {
-		return
-	}
-	for _, kept := range s.waiting {
-		if kept.hasEnded() && kept.saved.order == w.saved.after && (!s.mayReturn(kept) || s.pause(kept) > 0) {
-			s.hints[kept.Call] |= overtaken
-			s.mustRerun = true
-		}
-	}
-}
-
 func (s *Sequencer) lacksPlace() bool {
 	return slices.ContainsFunc(s.missing, func(c *Span) bool { return slices.Contains(s.place, c.Call) })
 }
@@ -212,7 +225,6 @@ func (s *Sequencer) Pass(c Call) {
 		return
 	}
 	delete(s.proven, c)
-	s.lastReturn = time.Now()
 	s.advance()
 }
 
@@ -226,10 +238,8 @@ func (s *Sequencer) advance() {
 		return
 	}
 	switch next := s.nextEnded(); {
-	case next != nil && s.pause(next) > 0:
-		s.awaitPace(next)
-	case next != nil && s.mayReturn(next):
-		s.handOver(next)
+	case next != nil && len(s.awaitedBy(next)) == 0:
+		s.returnWhenDue(next)
 	case next != nil:
 		s.awaitStall(next)
 	case s.isProbe && s.mayProceed():
@@ -245,7 +255,7 @@ func (s *Sequencer) advance() {
 	case s.mayProceed():
 		s.release(nil, everyone)
 	case s.IsReordered() && s.releaseOtherItems():
-	case len(s.waiting) > 0 && !s.releaseProven():
+	case len(s.waiting) > 0 && (s.awaitsLateCalls() || !s.releaseProven()):
 		s.awaitStall(nil)
 	}
 }
@@ -268,9 +278,6 @@ func everyone(*waiter) bool { return true }
 // nextEnded returns the waiting call whose turn it is, or nil.
 func (s *Sequencer) nextEnded() (next *waiter) {
 	for _, w := range s.waiting {
-		if s.hints[w.Call]&overtaken != 0 {
-			return w
-		}
 		if w.hasEnded() && (next == nil || w.saved.order < next.saved.order) {
 			next = w
 		}
@@ -278,17 +285,18 @@ func (s *Sequencer) nextEnded() (next *waiter) {
 	return next
 }
 
-func (s *Sequencer) mayReturn(w *waiter) bool {
-	return s.hints[w.Call]&overtaken != 0 || len(s.awaitedBy(w)) == 0
+// missingBefore returns the missing calls that began before the end of w.
+func (s *Sequencer) missingBefore(w *waiter) []*Span {
+	if end := slices.IndexFunc(s.missing, func(c *Span) bool { return c.after >= w.saved.order }); end >= 0 {
+		return s.missing[:end]
+	}
+	return s.missing
 }
 
-// awaitedBy returns the missing calls that began before the end of w.
+// awaitedBy returns the calls for which rule 1 keeps w waiting.
 func (s *Sequencer) awaitedBy(w *waiter) (calls []*Span) {
-	for _, c := range s.missing {
-		if c.after >= w.saved.order {
-			break
-		}
-		if s.hints[c.Call]&relaxed == 0 {
+	for _, c := range s.missingBefore(w) {
+		if (s.hints[c.Call]|s.hints[w.Call])&relaxed == 0 {
 			calls = append(calls, c)
 		}
 	}
@@ -296,7 +304,6 @@ func (s *Sequencer) awaitedBy(w *waiter) (calls []*Span) {
 }
 
 func (s *Sequencer) handOver(w *waiter) {
-	s.noteStretch(w)
 	if order := w.saved.order; order != open {
 		s.opt.Clock.Advance(order)
 		s.returned = max(s.returned, order)
@@ -304,8 +311,8 @@ func (s *Sequencer) handOver(w *waiter) {
 			s.returnedToMain = max(s.returnedToMain, order)
 		}
 	}
-	s.turn, s.lastEvent = w, time.Now()
-	s.lastReturn = s.lastEvent
+	s.noteReturn(w)
+	s.turn = w
 	s.waiting = slices.DeleteFunc(s.waiting, func(other *waiter) bool { return other == w })
 	if s.IsReordered() && !s.IsOpen() {
 		s.isReplaying.Store(true)
@@ -368,12 +375,12 @@ func (s *Sequencer) release(verdict error, selects func(*waiter) bool) {
 
 // admit lets the selected calls run although the replay is not over.
 func (s *Sequencer) admit(selects func(*waiter) bool) {
-	s.release(nil, func(w *waiter) bool {
+	for _, w := range s.waiting {
 		if selects(w) {
 			s.proven[w.Call] = true
 		}
-		return s.proven[w.Call]
-	})
+	}
+	s.release(nil, func(w *waiter) bool { return s.proven[w.Call] })
 }
 
 // Stop implements Engine. The first error stays.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/mortarmq/mortarmq/wire/api"
 )
@@ -69,7 +70,7 @@ func (s *Sequencer) rerunWith(found proof) Rerun {
 // successor returns an engine that need not repeat the stalls of s.
 func (s *Sequencer) successor(page *api.Steps, opt Options) *Sequencer {
 	next := NewSequencer(page, opt)
-	next.hints, next.paced, next.hasStalled = maps.Clone(s.hints), maps.Clone(s.paced), true
+	next.hints, next.rivals, next.began, next.hasStalled = maps.Clone(s.hints), maps.Clone(s.rivals), s.began, true
 	next.index, next.redraws, next.redrawEnd = s.index, s.redraws, s.redrawEnd
 	next.skip(slices.DeleteFunc(slices.Clone(next.missing), func(c *Span) bool { return s.hints[c.Call]&skipped == 0 }))
 	next.advance()
@@ -95,16 +96,29 @@ func (s *Sequencer) refuse(selects func(*waiter) bool) {
 	s.release(ErrNotRun, selects)
 }
 
-// releaseProven lets the calls proceed that replace none of the required ones,
-// and reports whether any of them is running.
-func (s *Sequencer) releaseProven() bool {
-	if s.proof != nil {
-		required := s.required()
-		s.admit(func(w *waiter) bool {
-			unseen, wasRefused := s.proof[w.Call]
-			isProven := w.saved != nil || wasRefused && len(common(unseen, required)) == 0
-			return isProven && (w.inBranch || wasRefused && w.Kind == api.CallStep)
-		})
+// isProven reports whether a probe has shown that w replaces no required call.
+func (s *Sequencer) isProven(w *waiter) bool {
+	unseen, wasRefused := s.proof[w.Call]
+	mayBlock := s.proof != nil && (w.inBranch || wasRefused && w.Kind == api.CallStep)
+	return mayBlock && (w.saved != nil || wasRefused && (len(unseen) == 0 || len(common(unseen, s.required())) == 0))
+}
+
+// awaitsLateCalls reports whether the proven calls proceed only at a stall,
+// because they may have rivals too.
+func (s *Sequencer) awaitsLateCalls() bool {
+	if s.proof == nil || !slices.ContainsFunc(s.missing, (*Span).isLate) {
+		return false
 	}
+	if time.Since(s.began) >= paceTotalMax*s.patience.Length {
+		s.opt.OnUnsteady()
+		return false
+	}
+	return true
+}
+
+// releaseProven lets the proven calls proceed, and reports whether any of them
+// is running.
+func (s *Sequencer) releaseProven() bool {
+	s.admit(s.isProven)
 	return len(s.proven) > 0
 }

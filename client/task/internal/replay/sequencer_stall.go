@@ -53,9 +53,11 @@ func (s *Sequencer) isAlone(st *stall) bool {
 		return !slices.ContainsFunc(st.awaited, func(c *Span) bool { return c.isParallel })
 	}
 	// Waits run alone. But a failure in a branch may be about to cancel the
-	// call.
-	mayBeCancelled := slices.ContainsFunc(s.missing, func(c *Span) bool { return c.isParallel && slices.Contains(s.catches, c.order) })
-	return slices.ContainsFunc(s.place, Call.Suspends) && !mayBeCancelled && (s.page.Holds == 0 || s.lacksPlace())
+	// call, and a relaxed group has not waited for its branches.
+	mayCome := slices.ContainsFunc(s.missing, func(c *Span) bool {
+		return c.isParallel && (slices.Contains(s.catches, c.order) || s.hints[c.Call]&relaxed != 0)
+	})
+	return slices.ContainsFunc(s.place, Call.Suspends) && !mayCome && (s.page.Holds == 0 || s.lacksPlace())
 }
 
 // allow returns how long to wait, and sets isEarly if that may be too short.
@@ -66,9 +68,9 @@ func (s *Sequencer) allow(st *stall) time.Duration {
 	var timer time.Duration
 	mayBeRace := false
 	for _, c := range st.awaited {
-		if c.isLate || s.page.Holds > 0 {
+		if c.isLate() || s.page.Holds > 0 {
 			timer = max(timer, c.elapsed)
-			mayBeRace = mayBeRace || c.isLate && c.overlaps != nil && st.next != nil
+			mayBeRace = mayBeRace || c.isLate() && c.overlaps != nil && st.next != nil
 		}
 	}
 	// Waiting that long at each stall would take too long.
@@ -78,7 +80,7 @@ func (s *Sequencer) allow(st *stall) time.Duration {
 	if st.next != nil && s.patience.isAtLimit() { // the two times may be from different runs
 		timer = min(timer, st.next.saved.took)
 	}
-	base, endsRun := s.patience.Length, st.isBlocked && !s.isProbe
+	base, endsRun := s.patience.Length, st.isBlocked && !s.isProbe && !slices.ContainsFunc(s.waiting, s.isProven)
 	if s.hasStalled && !endsRun {
 		base /= haste
 	}
@@ -90,6 +92,8 @@ func (s *Sequencer) allow(st *stall) time.Duration {
 func (s *Sequencer) onStall(st *stall) {
 	required := common(st.awaited, s.required())
 	switch {
+	case st.next == nil && s.releaseProven():
+		return
 	case st.isBlocked:
 		s.onBlocked()
 	case st.isEarly: // both outcomes may make the same calls, so nothing would show another winner
@@ -101,6 +105,8 @@ func (s *Sequencer) onStall(st *stall) {
 	}
 	if w := st.next; w != nil && s.hasBranches && time.Since(w.since) >= lateMin {
 		s.mustRerun = true
+		// Their times are of no use after this wait.
+		s.recent = slices.DeleteFunc(s.recent, func(w *waiter) bool { return !w.returnedAt.IsZero() })
 	}
 	s.advance()
 }
@@ -125,22 +131,25 @@ func (s *Sequencer) Skipped() (calls []Call) {
 }
 
 // relax is for a call that may hold a semaphore which the missing ones need.
-// Its group then keeps the winners of races by pace, and no longer by order. It
-// reports whether that is news.
-func (s *Sequencer) relax(w *waiter) (isNews bool) {
+func (s *Sequencer) relax(w *waiter) {
 	start, end := min(w.saved.after, w.after), s.endOfGroup(w.saved.order)
-	for _, c := range s.spans {
-		isInGroup := c.after < end && (c.order > start || slices.Contains(s.missing, c))
-		if !isInGroup || s.hints[c.Call]&relaxed != 0 {
+	group := slices.DeleteFunc(slices.Clone(s.spans), func(c *Span) bool {
+		return c.after >= end || c.order <= start && !slices.Contains(s.missing, c)
+	})
+	added := relaxed
+	for _, c := range group {
+		if !c.isLate() {
 			continue
 		}
-		s.hints[c.Call] |= relaxed
-		isNews = true
-		if c.isLate {
-			s.paceBefore(c)
+		s.paceBefore(c)
+		// Slow code before the group makes its first calls late, all at once.
+		if (c.elapsed - group[0].elapsed).Abs() > lateMin {
+			added |= amidTimers
 		}
 	}
-	return isNews
+	for _, c := range append(group, w.saved) {
+		s.hints[c.Call] |= added
+	}
 }
 
 // onBlocked is for a stall at which only new and unfinished calls wait.

@@ -17,13 +17,33 @@ const open = math.MaxUint32
 type Span struct {
 	Call
 	after, order, resumed uint32
-	elapsed, delay, took  time.Duration
-	isLate, isParallel    bool // as in Stamp
-	keptMs                map[string]int64
+	elapsed, delay        time.Duration // as in Stamp
+	ended                 time.Duration // since the start of its run
+	// took is the time from its request to its return, in the latest run that
+	// has recorded that. timedIn is the resumed of that run.
+	took       time.Duration
+	timedIn    uint32
+	isParallel bool
 
 	hasEnded   bool  // so it needs no function and no wait
 	isRequired bool  // a replay that lacks it diverges
 	overlaps   *Span // one of the calls that it overlaps, or nil
+}
+
+// isLate reports whether the call may have followed a timer.
+func (s *Span) isLate() bool { return s.delay > 0 }
+
+// timeSince bounds the recorded time from the return of an earlier call to the
+// request of s.
+func (s *Span) timeSince(earlier *Span) (shortest, longest time.Duration) {
+	if earlier.resumed != s.resumed {
+		return s.delay, s.elapsed
+	}
+	longest = max(s.elapsed-earlier.ended, s.delay)
+	if earlier.order == s.after { // the delay is without the time of the save
+		return s.delay, longest
+	}
+	return longest, longest
 }
 
 // Timeline has the calls that earlier runs have recorded. It is immutable.
@@ -47,6 +67,7 @@ func newTimeline(page *api.Steps, opt *Options) *Timeline {
 	for i, step := range steps {
 		t.addStep(step, opt.Stamps[i])
 	}
+	t.applyKept(opt.Stamps)
 	t.byCall = make(map[Call]*Span, len(t.recorded))
 	for _, s := range t.recorded {
 		t.byCall[s.Call] = s
@@ -64,10 +85,13 @@ func newTimeline(page *api.Steps, opt *Options) *Timeline {
 
 func (t *Timeline) addStep(step *api.Step, stamp *Stamp) {
 	s := Span{
-		Call: Call{step.Name, api.CallWait}, after: *stamp.After, order: open, resumed: stamp.Resumed, keptMs: stamp.KeptMs,
-		isLate: stamp.DelayMs > 0, delay: time.Duration(stamp.DelayMs) * time.Millisecond, isParallel: stamp.Parallel,
-		elapsed: time.Duration(stamp.ElapsedMs) * time.Millisecond, took: time.Duration(stamp.WaitedMs+int64(step.DurationMs)) * time.Millisecond,
+		Call: Call{step.Name, api.CallWait}, after: *stamp.After, order: open, resumed: stamp.Resumed, timedIn: stamp.Resumed,
+		elapsed: millis(stamp.ElapsedMs), delay: millis(stamp.DelayMs), isParallel: stamp.Parallel,
 	}
+	if step.Kind == api.StepValue {
+		s.took = millis(stamp.WaitedMs + int64(step.DurationMs))
+	}
+	s.ended = s.elapsed + s.took
 	switch step.State {
 	case api.StepCaught:
 		t.catches = append(t.catches, step.Order)
@@ -111,6 +135,24 @@ func (t *Timeline) addSet(set *api.Step, s Span) {
 func (t *Timeline) add(s Span) {
 	s.isRequired = s.isRequired || slices.Contains(t.place, s.Call)
 	t.recorded = append(t.recorded, &s)
+}
+
+// applyKept gives each call the time that it took in the latest run. That run
+// has kept the winners of all earlier ones, and may have decided further races.
+func (t *Timeline) applyKept(stamps []*Stamp) {
+	latest := map[uint32]*Stamp{}
+	for _, stamp := range stamps {
+		for order := range stamp.KeptMs {
+			if latest[order] == nil || latest[order].Resumed < stamp.Resumed {
+				latest[order] = stamp
+			}
+		}
+	}
+	for _, s := range t.recorded {
+		if stamp := latest[s.order]; stamp != nil && s.order != open && !s.Suspends() {
+			s.took, s.timedIn = millis(stamp.KeptMs[s.order]), stamp.Resumed
+		}
+	}
 }
 
 func (t *Timeline) findOverlaps() {
