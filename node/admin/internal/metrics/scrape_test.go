@@ -43,7 +43,8 @@ func TestMetricsDocs(t *testing.T) {
 			Limits: []limits.Use{{}}, Reports: []inspect.CodeCount{{}}, Peers: []inspect.PeerInfo{{Met: true, HasProgress: true}},
 			Members: []membership.Status{{Node: membership.Node{Role: membership.Standby}, LeaderKeys: []membership.Key{{}}}}, Role: inspect.RoleLeader,
 		},
-	}, Relay: relay.New(relay.Options{}), Expiries: map[string]time.Time{"tls_cert_file": {}}, ReloadFailures: map[string]bool{"users": true}})
+	}, Relay: relay.New(relay.Options{}), Expiries: map[string]time.Time{"tls_cert_file": {}}, ReloadFailures: map[string]bool{"users": true},
+		TokenExpiries: map[string]int64{"app": 1}, IssuersUp: map[string]bool{"https://issuer.example": true}})
 	families, err := one.Gather()
 	if err != nil {
 		t.Fatal(err)
