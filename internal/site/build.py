@@ -1,6 +1,7 @@
 """Builds the site from the repository's Markdown and source. Run it with .ci/site."""
 
 import argparse
+import shutil
 import subprocess
 from pathlib import Path
 
@@ -15,6 +16,7 @@ INDEX = "docs/README.md"
 INTERNALS = "Internals"
 PYTHON_README = "clients/python/README.md"
 TYPESCRIPT_README = "clients/typescript/README.md"
+SEARCH_LICENCES = ("minisearch/LICENSE.txt", "stemmer/license")
 
 
 def manual(pages: Pages) -> dict[str, Navigation]:
@@ -49,6 +51,18 @@ def manual(pages: Pages) -> dict[str, Navigation]:
     return sections
 
 
+def replace_search(tools: Path, work: Path) -> None:
+    """Bundles the folder search in place of Zensical's worker, with its libraries' licences."""
+    source = work / "search"
+    modules = tools / "node_modules"
+    shutil.copytree(HERE / "search", source)
+    (source / "node_modules").symlink_to(modules)
+    (worker,) = work.glob("site/assets/javascripts/workers/search.*.js")
+    licences = "\n".join((modules / file).read_text() for file in SEARCH_LICENCES)
+    flags = ["--bundle", "--minify", f"--banner:js=/*\n{licences}*/", f"--outfile={worker}"]
+    subprocess.run([modules / ".bin/esbuild", source / "worker.ts", *flags], check=True)
+
+
 def build(repository: Path, tools: Path, work: Path) -> None:
     pages = Pages(repository, work / "pages")
     home = [{"MortarMQ": pages.add("README.md")}, {"All pages": pages.add(INDEX)}]
@@ -71,6 +85,7 @@ def build(repository: Path, tools: Path, work: Path) -> None:
     (work / "python_members.py").symlink_to(HERE / "python_members.py")
     (work / "mkdocs.yml").write_text(yaml.safe_dump(settings, sort_keys=False))
     subprocess.run(["zensical", "build", "--strict"], cwd=work, check=True)
+    replace_search(tools, work)
 
 
 if __name__ == "__main__":

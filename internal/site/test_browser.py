@@ -64,20 +64,47 @@ def test_the_language_is_kept_across_pages(page):
     expect(python).to_be_hidden()
 
 
-def test_search_finds_the_manual_and_each_api(page):
+def search(page, words):
+    """Types into the open dialog, and returns the hits. None is left from an earlier search."""
+    hits = page.get_by_role("option")
+    page.get_by_role("combobox").fill("")
+    expect(hits).to_have_count(0)
+    page.get_by_role("combobox").fill(words)
+    expect(hits.first).to_be_visible()
+    return hits
+
+
+def test_search_finds_names_and_answers_questions(page):
     page.goto("index.html")
     page.locator(".md-search__button").click()
     for words, found in {
         "wait_for_signal": "api/python/",
         "jobLogFields": "api/typescript/",
         "StepWith": "api/go/client/task.html",
+        "Is there a way to pause my queues over the weekend?": "docs/guide/priorities.html",
+        "k8s": "docs/operate/kubernetes.html",  # a synonym
+        "kubernates": "docs/operate/kubernetes.html",  # a typo
+        "debou": "docs/guide/names.html",  # an unfinished word
         "dead letters": "docs/guide/dead-letters.html",
     }.items():
-        page.get_by_role("combobox").fill(words)
-        result = page.locator(f"ol a[href*='{found}'][href*='h=']").first
+        result = search(page, words).and_(page.locator(f"[href*='{found}']")).first
         expect(result).to_be_visible()
+    expect(result.locator("mark").first).to_contain_text("dead", ignore_case=True)
     result.click()
     page.wait_for_url("**/dead-letters.html*")
+
+
+def test_search_loads_more_hits_and_filters_by_tag(page):
+    page.goto("index.html")
+    page.locator(".md-search__button").click()
+    hits = search(page, "retry")
+    for position in range(10):
+        expect(hits.nth(position)).to_have_attribute("aria-selected", "true")
+        page.get_by_role("combobox").press("ArrowDown")
+    expect(hits.nth(10)).to_be_attached()
+    page.get_by_role("button", name="Go API").click()
+    expect(hits.and_(page.locator(":not([href*='api/go/'])"))).to_have_count(0)
+    expect(hits.first).to_be_visible()
 
 
 def test_search_has_only_the_internals_that_operators_need():

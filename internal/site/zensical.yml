@@ -14,7 +14,6 @@ theme:
     - navigation.footer
     - navigation.prune
     - navigation.tabs
-    - search.highlight
     - toc.follow
   palette:
     - media: "(prefers-color-scheme: light)"
