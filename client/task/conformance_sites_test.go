@@ -138,7 +138,13 @@ func (given sitesCase) run(t *testing.T) {
 		for _, pattern := range step.Warns {
 			warnings += ".*" + pattern + ".*\n"
 		}
-		if !regexp.MustCompile("^" + warnings + "$").MatchString(logged.String()) {
+		own := "" // other tests' clients may still write to the default log
+		for line := range strings.Lines(logged.String()) {
+			if _, addr, _ := strings.Cut(line, " broker="); slices.Contains(nodes.addrs, strings.TrimSpace(addr)) {
+				own += line
+			}
+		}
+		if !regexp.MustCompile("^" + warnings + "$").MatchString(own) {
 			t.Fatalf("step %d: the log is\n%s\nand not\n%s", i+1, logged.String(), warnings)
 		}
 	}

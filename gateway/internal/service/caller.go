@@ -47,8 +47,13 @@ func (c Caller) audit(action, result string) { c.options.Audit.Write(c.record(ac
 // AuditRequest records a request if it reads payloads. That precedes the read,
 // because a stream may stay open for days.
 func (c Caller) AuditRequest(r *http.Request, e *endpoint.Endpoint, topic string, query url.Values) {
-	if c.options.Audit.Covers(e.AuditOf(query), c.User) {
-		c.auditRead(r.Method+" "+r.URL.RequestURI(), c.May(e.Permit.Rights, topic))
+	switch {
+	case !c.options.Audit.Covers(e.AuditOf(query), c.User):
+	case c.May(e.Permit.Rights, topic):
+		c.auditRead(r.Method+" "+r.URL.RequestURI(), true)
+	default:
+		// Without the URI, repeats share a record, and cannot fill the disk.
+		c.auditRead(e.Action, false)
 	}
 }
 
