@@ -312,7 +312,7 @@ func TestMembersAreCompared(t *testing.T) {
 		t.Helper()
 		c.pass(3 * membership.CompareEvery)
 		for _, i := range []int{leader, member} {
-			if s := c.info(i).Members[member]; s.LeaderKeys == nil || s.Differences.String() != want {
+			if s := c.info(i).Members[member]; s.Comparison == nil || s.Comparison.Differences.String() != want {
 				t.Errorf("node %d lists %+v", i+1, s)
 			}
 		}

@@ -20,6 +20,12 @@ type Difference struct {
 	Member, Leader uint64
 }
 
+// Comparison is the last comparison of a member with its leader.
+type Comparison struct {
+	LeaderKeys  []Key
+	Differences Differences
+}
+
 // Differences is the result of a comparison.
 type Differences []Difference
 

@@ -39,10 +39,8 @@ type Status struct {
 	Lag    clock.Duration
 	// Problem says in words what is wrong with the node, or is empty.
 	Problem string
-	// LeaderKeys is what the node's keys were last compared with, or nil if
-	// they were not. Differences is the result.
-	LeaderKeys  []Key
-	Differences Differences
+	// Comparison is nil if the node's keys were not compared with a leader's.
+	Comparison *Comparison
 }
 
 // PromoteFlags are the flags of mortarmqd promote.

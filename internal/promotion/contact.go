@@ -61,8 +61,8 @@ func (c *Contact) update(b *inspect.BrokerInfo, askedAt time.Time) {
 			c.Voters[m.ID] = m.Addr
 		}
 	}
-	if self.LeaderKeys != nil {
-		c.LeaderKeys = self.LeaderKeys
+	if self.Comparison != nil {
+		c.LeaderKeys = self.Comparison.LeaderKeys
 	}
 	switch {
 	case self.Role == membership.Voter, self.Learner:

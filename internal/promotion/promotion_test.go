@@ -92,7 +92,7 @@ func TestContact(t *testing.T) {
 	if update(membership.Status{Learner: true}); c.Role != "" {
 		t.Errorf("a newcomer stores %+v", c)
 	}
-	update(membership.Status{HasLag: true, Lag: 1100 * clock.Millisecond, LeaderKeys: []membership.Key{{Name: "a"}}})
+	update(membership.Status{HasLag: true, Lag: 1100 * clock.Millisecond, Comparison: &membership.Comparison{LeaderKeys: []membership.Key{{Name: "a"}}}})
 	update(membership.Status{})
 	if c.CompleteAt.Unix() != 98 || len(c.LeaderKeys) != 1 || fmt.Sprint(c.Voters) != "map[1:a:1]" {
 		t.Errorf("%+v", c)

@@ -100,11 +100,11 @@ func nodesBody(b *inspect.BrokerInfo) api.Nodes {
 }
 
 func configDifferences(m *membership.Status) *[]api.ConfigDifference {
-	if m.LeaderKeys == nil {
+	if m.Comparison == nil {
 		return nil
 	}
 	list := []api.ConfigDifference{}
-	for _, d := range m.Differences {
+	for _, d := range m.Comparison.Differences {
 		list = append(list, api.ConfigDifference{Key: d.Name, Text: d.String()})
 	}
 	return &list

@@ -76,7 +76,7 @@ func (k *comparison) describe(c *replicated, peerIndex int, s *membership.Status
 	if peerIndex == c.self {
 		member = c.node.LeaderKeys()
 	}
-	if member != nil && (leads || peerIndex == c.self) {
-		s.LeaderKeys, s.Differences = leader, membership.Compare(member, leader)
+	if member != nil && leader != nil && (leads || peerIndex == c.self) {
+		s.Comparison = &membership.Comparison{LeaderKeys: leader, Differences: membership.Compare(member, leader)}
 	}
 }

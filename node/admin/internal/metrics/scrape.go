@@ -219,8 +219,8 @@ func memberMetrics(e emitter, b *inspect.BrokerInfo) {
 		if m.ID == b.NodeID {
 			isVoter = m.Role == membership.Voter
 		}
-		if m.LeaderKeys != nil {
-			e.put(configDifferences, float64(len(m.Differences)), strconv.Itoa(int(m.ID)))
+		if m.Comparison != nil {
+			e.put(configDifferences, float64(len(m.Comparison.Differences)), strconv.Itoa(int(m.ID)))
 		}
 		isWatched := m.ID == b.NodeID || b.Role == inspect.RoleLeader
 		if m.Role != membership.Standby || !isWatched {

@@ -41,7 +41,7 @@ func TestMetricsDocs(t *testing.T) {
 			Lineage: lineage.Info{ID: lineage.ID{2}, Retired: [2]lineage.ID{{1}}},
 
 			Limits: []limits.Use{{}}, Reports: []inspect.CodeCount{{}}, Peers: []inspect.PeerInfo{{Met: true, HasProgress: true}},
-			Members: []membership.Status{{Node: membership.Node{Role: membership.Standby}, LeaderKeys: []membership.Key{{}}}}, Role: inspect.RoleLeader,
+			Members: []membership.Status{{Node: membership.Node{Role: membership.Standby}, Comparison: &membership.Comparison{}}}, Role: inspect.RoleLeader,
 		},
 	}, Relay: relay.New(relay.Options{}), Expiries: map[string]time.Time{"tls_cert_file": {}}, ReloadFailures: map[string]bool{"users": true},
 		TokenExpiries: map[string]int64{"app": 1}, IssuersUp: map[string]bool{"https://issuer.example": true}})
