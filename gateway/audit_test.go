@@ -121,7 +121,7 @@ func TestAuditLevels(t *testing.T) {
 				want = []string{"app GET /v1/tail?topic=q OK", "billing GET /v1/tail?topic=q Forbidden"}
 			}
 			if level == "all" {
-				want = append(want, "billing show_job Forbidden")
+				want = append(want, "billing stream Forbidden")
 			}
 			for _, name := range []string{"root", "app"} {
 				if records := n.work(name, w); slices.Contains(workOf, name) {
