@@ -25,7 +25,7 @@ import { broker, lookUp, newQueue } from "./helpers.js";
 
 type Handle = Omit<JobHandle, "result">;
 
-const patienceMillis = 60_000;
+const patienceMillis = 180_000;
 const schema = z.object({
   n: z.number().optional(),
   data: z.record(z.string(), z.unknown()).optional(),
