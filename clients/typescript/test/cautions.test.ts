@@ -7,7 +7,7 @@ import type { AddressInfo } from "node:net";
 import { text } from "node:stream/consumers";
 import { describe, test, type TestContext } from "node:test";
 import { promisify } from "node:util";
-import { buildSync } from "esbuild";
+import { build } from "esbuild";
 import { App, type AppOptions, type EndedWithChildren } from "mortarmq";
 import { startBroker } from "mortarmq/testing";
 import { z } from "zod";
@@ -123,11 +123,13 @@ describe("cautions", { concurrency: 4 }, () => {
         job.step("charge", () => { throw new CardDeclined(); }).catch((error) => error.type));
       app.testing();
       order.publish().then((job) => job.result()).then(console.log);`;
-    const run = (keepNames: boolean) => {
+    const run = async (keepNames: boolean) => {
       const stdin = { contents, resolveDir: process.cwd() };
       const options = { bundle: true, minify: true, keepNames, platform: "node" } as const;
+      // A synchronous build would make the workers of concurrent tests warn of a blocked loop.
+      const { outputFiles } = await build({ ...options, stdin, write: false });
       const running = promisify(execFile)(process.execPath);
-      running.child.stdin!.end(buildSync({ ...options, stdin, write: false }).outputFiles[0]!.text);
+      running.child.stdin!.end(outputFiles[0]!.text);
       return running;
     };
     assert.match((await run(false)).stderr, /step "charge": .* minified .* --keep-names/);
