@@ -117,7 +117,7 @@ test("a step keeps its win while the replay waits for a slow branch", (t) =>
 
 test("a race keeps either winner if a branch ends in slow code, also after 45 stalls", (t) =>
   inVirtualTime(async () => {
-    const { app } = setUp(t);
+    const { app, count } = setUp(t);
     const task = app.task("order", {}, async (args: { millis: number; others: number }, job) => {
       const limited = limiter(job.attempt === 1 ? 3 : 1);
       const pack = (i: number) => sleep(5).then(() => job.step(`pack ${i}`, () => sleep(20)));
@@ -135,13 +135,14 @@ test("a race keeps either winner if a branch ends in slow code, also after 45 st
     app.testing();
     for (const others of [0, 45]) {
       const winners = [];
-      for (const millis of [100, 400, 900])
+      for (const millis of [100, 900])
         winners.push(await (await task.publish({ millis, others })).result());
-      assert.deepEqual(winners, ["quote", "timeout", "timeout"]);
+      assert.deepEqual(winners, ["quote", "timeout"]);
+      assert.equal(count(/order of a replay/), others > 0 ? 1 : 0);
     }
   }));
 
-test("slow code that varies makes only one wake repeat the time of a step", (t) =>
+test("slow code that varies neither delays a wake nor causes a warning", (t) =>
   inVirtualTime(async () => {
     const { app, count } = setUp(t);
     const loads: number[] = [];
@@ -154,7 +155,7 @@ test("slow code that varies makes only one wake repeat the time of a step", (t) 
     });
     app.testing();
     await (await task.publish()).result();
-    assert.deepEqual([loads.filter(Boolean), count(/timing of a replay/)], [[60, 10], 1]);
+    assert.deepEqual([loads.filter(Boolean), count(/of a replay/)], [[60], 0]);
   }));
 
 test("a loop by id continues in another order, but not under other names", (t) =>

@@ -6,7 +6,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { App, Reject, type Ended, type Job, type JobInfo } from "mortarmq";
 import { newQueue } from "./helpers.js";
 import { fakeBackend, killed, realBackend, type Around, type SavedStep } from "./replay/brokers.js";
-import { draw, edit, hasKind, ids, leavesOf, Random, Run, type Finish } from "./replay/program.js";
+import { draw, edit, hasKind, ids, leavesOf, Random, Run } from "./replay/program.js";
 import { inVirtualTime } from "./replay/time.js";
 
 type Mode = "unchanged" | "edited" | "unchecked";
@@ -88,7 +88,6 @@ async function trial(
   let runsBeforeEdit = mode === "edited" ? 1 + random.below(4) : Infinity;
   /** The calls that the edited code has made in that round. */
   const asked = new Set<string>();
-  const finishes: Finish[] = [];
   /** What the runs that had an effect have seen. */
   const surprises: string[] = [];
   let latest: Run | undefined;
@@ -122,7 +121,6 @@ async function trial(
       // On a busy machine, real timers can be late by any margin.
       run.hidesWinners = !isReal && hasEdition && mode === "unchanged" && seed % 2 === 0;
       if (!isReal) run.shuffle = random;
-      run.finishes = finishes;
       run.isRearranged = !isReal && mode === "unchanged" && running.attempt > 1 + ((seed % 7) % 3);
       if (isUnordered) run.items.push(...run.items.splice(0, random.below(3)));
       try {
@@ -177,8 +175,8 @@ async function trial(
     const races = new Set(won.map(({ name }) => name.split(" won by ")[0]));
     assert.equal(races.size, won.length, "a race has two winners");
     for (const [key, value] of final!.statuses) assert.equal(await job.status(key), value, key);
-    if (final!.ties > 0) return "done with a tie";
-    if (warnings.some((line) => line.includes("timing"))) return "done with a warning";
+    if (final!.unprotected > 0) return "done with another winner of an unprotected race";
+    if (warnings.some((line) => line.includes("order of a replay"))) return "done with a warning";
     const { runs: all } = await job.history();
     return holds > 0 || all.some(({ outcome }) => outcome === "held") ? "held for a while" : "done";
   } catch (error) {

@@ -1,4 +1,3 @@
-import { performance } from "node:perf_hooks";
 import type { Patches } from "./patches.js";
 import type { Patience } from "./patience.js";
 import { describeCall, listCalls, type Recorded } from "./place.js";
@@ -15,8 +14,6 @@ export interface Gate {
   after: Recorded | undefined;
   /** It is the end of the handler, which comes after all calls. */
   isEnd: boolean;
-  /** By `performance.now()`. */
-  since: number;
   resolve(value?: Promise<void>): void;
   reject(error: unknown): void;
 }
@@ -147,15 +144,7 @@ export abstract class Replay {
 
   protected gate(wanted: string, recorded: Recorded | undefined, isEnd: boolean): Promise<void> {
     return new Promise((resolve, reject) => {
-      this.gates.add({
-        wanted,
-        recorded,
-        isEnd,
-        after: this.returned,
-        since: performance.now(),
-        resolve,
-        reject,
-      });
+      this.gates.add({ wanted, recorded, isEnd, after: this.returned, resolve, reject });
       this.patience?.onMove();
       if (!this.isMoving) void this.#moveAll();
     });

@@ -1,7 +1,6 @@
 import { performance } from "node:perf_hooks";
 import type { Failures } from "./failures.js";
 import { Loops } from "./loops.js";
-import { marginMillis, Pace, warnOfTiming } from "./pace.js";
 import type { Patches } from "./patches.js";
 import { Patience } from "./patience.js";
 import { describeCall, isRepeatable, keyOf, type Recorded } from "./place.js";
@@ -32,7 +31,6 @@ class Hints {
   /** A loop visits its items in another order, so its calls need no stall to overtake others. */
   hasOtherOrder = false;
   redraws = 0;
-  readonly pace = new Pace();
 }
 
 /**
@@ -42,8 +40,8 @@ class Hints {
  * 2. Any other call proceeds once all calls and patches are requested, and the ended have returned.
  * 3. At a stall, the run skips the missing calls that are not required. If that does not help, it
  *    relaxes rule 1 for one group, or else probes, or else diverges.
- * 4. Another timing may give a native race another winner. So after a wait in vain, or a call that
- *    has not come as recorded, the handler runs again with a hint before any call proceeds.
+ * 4. While a call waits, a native timer that had lost to it may fire. So after a wait in vain, or one
+ *    that a timer has overtaken, the handler runs again without it before any call proceeds.
  */
 export class Sequencer extends Replay {
   override isOrdered = true;
@@ -71,6 +69,8 @@ export class Sequencer extends Replay {
   #hasCleared = false;
   /** The orders of the ended calls that a timer has overtaken in this run. */
   readonly #overtaken = new Set<number>();
+  /** Names the first call that has gone on while one of its rivals was missing. */
+  #disorder: string | undefined;
   /** What the stall before the probe has found. */
   #problem = "";
 
@@ -99,14 +99,14 @@ export class Sequencer extends Replay {
 
   override stamp(): Stamp {
     const { turns, host } = this.session;
-    const { clock, isAlone, delayMillis } = turns;
+    const { clock, isAlone, isLate } = turns;
     const { told } = this.#failures;
     const elapsed = host ? Math.ceil(performance.now() - host.began) : 0;
     return () => ({
       // A failure gets its order only when it is saved as caught, just before the next request.
       after: Math.max(clock, this.#failures.lastOrderOf(told)),
       elapsed_ms: elapsed >= elapsedMillisMin ? elapsed : undefined,
-      delay_ms: delayMillis,
+      late: isLate || undefined,
       resumed: this.#resumed || undefined,
       parallel: !isAlone || undefined,
     });
@@ -117,7 +117,7 @@ export class Sequencer extends Replay {
     const key = keyOf(call);
     const span = this.#missing.get(key);
     const recorded = span?.call ?? this.calls.get(key);
-    if (span && this.patience && !this.isProbing) this.#checkTiming(span);
+    if (span && this.patience && !this.isProbing) this.#noteOvertaken(span);
     this.#requested.push(call);
     if (recorded) this.#missing.delete(recorded.key);
     else this.#firstNewAt = Math.min(this.#firstNewAt, this.session.turns.clock);
@@ -143,13 +143,7 @@ export class Sequencer extends Replay {
     const isNext = after === turns.clock && order < Infinity && !overlaps;
     const isLast = call.isPlace || this.#missing.size === 0;
     const isQuiet = turns.isAlone && this.gates.size === 0 && !isBusy && !end && !this.isProbing;
-    return (
-      isNext &&
-      !isLast &&
-      isQuiet &&
-      !this.patches.retiredEarly &&
-      !this.#hints.pace.millisOf(order)
-    );
+    return isNext && !isLast && isQuiet && !this.patches.retiredEarly;
   }
 
   /** A failure in a new item of a loop leaves the remaining items out, whatever their order. */
@@ -182,61 +176,40 @@ export class Sequencer extends Replay {
     const due = next && this.#mayReturn(next) ? next : overtaken;
     if (!due) return this.#onStall(next);
     if (due !== overtaken && (await this.#waitForRivals(due))) return;
-    const left = due.since + this.#hints.pace.millisOf(orderOf(due)) - performance.now();
-    if (left > 0) {
-      const allowed = this.patience!.allow(left, true);
-      if (allowed < left) warnOfTiming(this.session, due.recorded!);
-      if (await this.#sleep(Math.min(left, allowed))) return;
-    }
-    if (due === overtaken) this.#warnOfRivals(due);
     this.#return(due);
-  }
-
-  /** An overtaken call waits for no timer, although one of them may have beaten it. */
-  #warnOfRivals(gate: Gate): void {
-    const absent = this.#hints.stalled.get(gate.wanted);
-    const rival = this.#missingBefore(gate).find((s) => mayRace(s) && !absent?.has(s.call.key));
-    if (rival) warnOfTiming(this.session, rival.call);
   }
 
   /** Even out of order, a call waits for the timers that may have beaten it. See `#waitFor`. */
   #waitForRivals(gate: Gate): Promise<boolean> | false {
     if (this.#relaxedUntil === 0 && orderOf(gate) < Infinity) return false;
-    const rivals = this.#missingBefore(gate).filter(mayRace);
     const limit = Math.min(stalledMillisMax, (this.session.options.timeoutMillis ?? Infinity) / 2);
-    if (this.#hints.stalledMillis < limit) return this.#waitFor(rivals, gate);
-    if (rivals[0]) warnOfTiming(this.session, rivals[0].call);
-    return false;
+    return this.#hints.stalledMillis < limit && this.#waitFor(this.#rivalsOf(gate), gate);
   }
 
-  /** Compares what has led to a call with its record. A difference may be a race with another winner. */
-  #checkTiming(span: Span): void {
-    const { facts, call, after } = span;
+  #rivalsOf(gate: Gate): Span[] {
+    return this.#missingBefore(gate).filter(mayRace);
+  }
+
+  #noteMissingRival(gate: Gate): void {
+    const [rival] = this.#rivalsOf(gate);
+    if (rival) this.#disorder ??= `${gate.wanted} could not wait for ${describeCall(rival.call)}`;
+  }
+
+  /** A call that once followed a return now follows a timer, while that return is kept waiting. */
+  #noteOvertaken({ facts, call, after }: Span): void {
     // The library makes this call itself, or its facts were lost in a crash.
     if (facts.after === undefined || (facts.joins && call.call === "result")) return;
-    const { pace, overtaken, stalled } = this.#hints;
-    const { clock, delayMillis } = this.session.turns;
-    if (delayMillis === undefined) return;
-    // Out of order, the recorded delay says nothing.
-    const isOverdue =
-      clock === after
-        ? delayMillis > (facts.delay_ms ?? 0) + marginMillis
-        : clock > after || this.#relaxedUntil > 0;
-    const isUndisturbed = !this.#mustRerun && clock === after && stalled.size === 0;
-    if (isOverdue && pace.slowDown(span, this.#timeline.spans, this.session, isUndisturbed))
-      this.#mustRerun = true;
-    // It follows a timer, while the return that it once followed is kept waiting.
-    const gate = [...this.gates].find((each) => orderOf(each) === after);
-    if (!gate || overtaken.has(after)) return;
-    const took = after > (facts.resumed ?? 0) ? (gate.recorded!.step.duration_ms ?? 0) : 0;
-    const due = gate.since + Math.max(took, pace.millisOf(after)) + (facts.delay_ms ?? 0);
-    const isHeldUp = this.#relaxedUntil > 0 && performance.now() > due + marginMillis;
-    if (facts.delay_ms === undefined || isHeldUp) this.#overtaken.add(after);
+    if (facts.late || !this.session.turns.isLate || this.#hints.overtaken.has(after)) return;
+    if ([...this.gates].some((gate) => orderOf(gate) === after)) this.#overtaken.add(after);
   }
 
   #mayReturn(gate: Gate): boolean {
+    return this.#isInOrder(gate) || orderOf(gate) <= this.#relaxedUntil;
+  }
+
+  #isInOrder(gate: Gate): boolean {
     const [first] = this.#missing.values();
-    return !first || orderOf(gate) <= Math.max(first.after, this.#relaxedUntil);
+    return !first || orderOf(gate) <= first.after;
   }
 
   #missingBefore(gate: Gate | undefined): Span[] {
@@ -254,6 +227,7 @@ export class Sequencer extends Replay {
   }
 
   #return(gate: Gate): void {
+    if (!this.#isInOrder(gate)) this.#noteMissingRival(gate);
     this.#pass(gate.recorded!);
     this.gates.delete(gate);
     gate.resolve();
@@ -288,10 +262,8 @@ export class Sequencer extends Replay {
     // A late call may follow a timer, which began at some time since the start of its run. Waiting
     // that long at each stall would take too long, so later ones count from the waiting call.
     const own = this.#hasStalled || patience.isAtLimit ? gate?.recorded?.step.facts : undefined;
-    const timerOf = ({ facts: { delay_ms, elapsed_ms = 0, resumed } }: Span) =>
-      delay_ms === undefined
-        ? 0
-        : elapsed_ms - ((own?.resumed === resumed && own?.elapsed_ms) || 0);
+    const timerOf = ({ facts: { late, elapsed_ms = 0, resumed } }: Span) =>
+      late ? elapsed_ms - ((own?.resumed === resumed && own?.elapsed_ms) || 0) : 0;
     const timerMillis = Math.max(0, ...missing.map(timerOf));
     const racing = missing.filter(mayRace);
     const mayBeRace = racing.length > 0;
@@ -329,6 +301,7 @@ export class Sequencer extends Replay {
     const cleared = [...this.gates].filter(({ wanted }) => this.#hints.probed.has(wanted));
     if (cleared.length > 0) {
       for (const gate of cleared) if (await this.#waitForRivals(gate)) return;
+      for (const gate of cleared) this.#noteMissingRival(gate);
       this.#rerunIfDisturbed();
       this.#hasCleared = true;
       return this.release(cleared);
@@ -342,9 +315,7 @@ export class Sequencer extends Replay {
     this.#problem = this.#explain(required);
     const hasBranches =
       this.session.turns.hasBranches ||
-      missing.some(
-        ({ overlaps, facts }) => overlaps ?? facts.parallel ?? facts.delay_ms !== undefined,
-      );
+      missing.some(({ overlaps, facts }) => overlaps ?? facts.parallel ?? facts.late);
     this.isProbing = hasBranches && mayProbe && [...this.gates].some(({ isEnd }) => !isEnd);
     if (!this.isProbing) throw this.#giveUp();
   }
@@ -413,6 +384,13 @@ export class Sequencer extends Replay {
     // Returning a call out of order is the last resort.
     for (const order of this.#overtaken) this.#hints.overtaken.add(order);
     if (this.#overtaken.size > 0) throw this.#rerun();
+    if (!this.#disorder) return;
+    // Slow code behind a semaphore looks the same as a race, and must not be held.
+    this.session.strictness.warn({
+      place: "the order of a replay",
+      problem: `${this.#disorder}, so a native race between them could get another winner`,
+      cure: "move slow code into a step, and use a step's timeout in place of a race",
+    });
   }
 
   #rerun(): Error {
@@ -447,7 +425,7 @@ const orderOf = ({ recorded }: Gate): number => recorded?.order ?? Infinity;
 
 /** It may follow a timer that has beaten another call. */
 const mayRace = ({ facts, overlaps }: Span): boolean =>
-  facts.delay_ms !== undefined && overlaps !== undefined;
+  facts.late === true && overlaps !== undefined;
 
 const latestOf = (spans: Span[]): number =>
   Math.max(0, ...spans.map(({ facts }) => facts.elapsed_ms ?? 0));

@@ -68,8 +68,8 @@ export interface Facts {
   after?: number;
   /** The time since the start of that run. */
   elapsed_ms?: number;
-  /** The time since the latest return, if a timer or I/O outside steps came just before the call. */
-  delay_ms?: number;
+  /** A timer or I/O outside steps came just before the call. */
+  late?: true;
   /** The highest order at the start of that run. */
   resumed?: number;
   /** Another call was in flight, which a crash may have left without a record. */

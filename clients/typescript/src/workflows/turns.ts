@@ -50,8 +50,8 @@ export class Turns {
   hasChunks = false;
   /** The highest order that has been handed to the handler. */
   clock = 0;
-  /** If a timer or I/O has come just before the latest call: the time since `returnedAt`. */
-  delayMillis: number | undefined;
+  /** A timer or I/O has come just before the latest call. */
+  isLate = false;
   /** When a call last returned, by `performance.now()`. */
   returnedAt = performance.now();
   /** In which the handler last made a call, or got a result. */
@@ -74,8 +74,7 @@ export class Turns {
   /** Counts a call of the handler until `leave`. If it `chains`, one right after it is not late. */
   enter(chains = true): void {
     if (++this.#calls > 1) this.hasBranches = true;
-    const isChained = (this.#burst ?? this.#start?.burst) === burst;
-    this.delayMillis = isChained ? undefined : Math.round(performance.now() - this.returnedAt);
+    this.isLate = (this.#burst ?? this.#start?.burst) !== burst;
     if (chains) this.#chain();
   }
 

@@ -475,7 +475,7 @@ export class Workflow implements Calls {
       const isInStep = this.#steps.outer !== undefined;
       // A status records no time, so the call after a late one must count as late too.
       if (!isInStep) session.turns.enter(false);
-      const isLate = session.turns.delayMillis !== undefined;
+      const { isLate } = session.turns;
       try {
         const { statuses } = this.#loaded ?? (await session.track(this.#read()));
         await this.#statuses.set(key, json, isInStep, statuses.get(key));

@@ -1,5 +1,4 @@
 // Draws workflows from a seed, edits them, and runs them.
-import { performance } from "node:perf_hooks";
 import { setTimeout as sleep } from "node:timers/promises";
 import { StepFailed, type Job, type Task } from "mortarmq";
 import { limiter } from "../limiter.js";
@@ -177,7 +176,7 @@ function listsOf(nodes: Node[]): Node[][] {
 export const hasKind = ({ body }: Program, wanted: Node["kind"]): boolean =>
   listsOf(body).some((nodes) => nodes.some(({ kind }) => kind === wanted));
 
-export const leavesOf = ({ body }: Program): Leaf[] =>
+export const leavesOf = ({ body }: Pick<Program, "body">): Leaf[] =>
   listsOf(body).flatMap((nodes) => nodes.filter((node) => "effect" in node));
 
 /** Returns a copy in which one thing is renamed, removed, inserted or moved. */
@@ -203,15 +202,8 @@ const inserted: Leaf = {
   failures: 0,
 };
 
-/** When a run called the step after a race, and when each branch of that race ended. */
-export interface Finish {
-  calledAt: number;
-  /** The first failure has the index -1. */
-  endedAt: Record<number, number>;
-}
-
-/** The library cannot tell apart two timers that are closer than this. */
-const marginMillis = 25;
+/** By the index of the branch: whether the edition promises that it stays a loser of its race. */
+type Protection = boolean[];
 
 type ChildTask = Task<{ fails?: boolean }, null>;
 
@@ -229,12 +221,11 @@ export class Run {
   shuffle: Random | undefined;
   /** Its crowds get one slot in place of three, and its handler takes a shared semaphore first. */
   isRearranged = false;
-  /** Those of all runs of the job. The step after a race saves its index. */
-  finishes: Finish[] = [];
-  /** Races with another winner, in which no call began clearly between the ends of the two. */
-  ties = 0;
+  /** Races with another winner, which were decided between two pieces of code outside steps. */
+  unprotected = 0;
   /** What it has seen that differs from an earlier run. */
   readonly surprises: string[] = [];
+  readonly #inFlight = new Set<Leaf>();
   readonly #job: Job;
   readonly #round: number;
   readonly #child: ChildTask;
@@ -260,7 +251,8 @@ export class Run {
     if ("effect" in node) {
       if (node.slowMillis > 0) await sleep(node.slowMillis);
       this.asked.add(node.name);
-      return this.#call(node);
+      this.#inFlight.add(node);
+      return this.#call(node).finally(() => this.#inFlight.delete(node));
     }
     if (node.kind === "timer") return sleep(node.millis);
     if (node.kind === "loop") return this.#loop(node.name);
@@ -295,23 +287,17 @@ export class Run {
       });
     }
     const limited = limiter(node.name === "crowd" && this.isRearranged ? 1 : node.limit);
-    const endedAt: Finish["endedAt"] = {};
     const branches = node.branches.map((nodes, i) =>
-      limited(() => this.#list(nodes)).then(
-        () => {
-          endedAt[i] = performance.now();
-          return i;
-        },
-        (error: unknown) => {
-          endedAt[-1] ??= performance.now();
-          throw error;
-        },
-      ),
+      limited(() => this.#list(nodes)).then(() => i),
     );
     if (node.kind === "all") return Promise.all(branches);
     const settled = Promise.allSettled(branches);
     if (node.kind === "race") {
-      await this.#report(node.name, await Promise.race(branches).catch(onlyFailures), endedAt);
+      await this.#report(
+        node.name,
+        node.branches,
+        await Promise.race(branches).catch(onlyFailures),
+      );
     }
     for (const outcome of await settled) {
       if (outcome.status === "rejected") onlyFailures(outcome.reason);
@@ -319,22 +305,20 @@ export class Run {
     return undefined;
   }
 
-  async #report(
-    race: string,
-    winner: number | undefined,
-    endedAt: Finish["endedAt"],
-  ): Promise<void> {
+  /** The winner is undefined if a failure has ended the race. */
+  async #report(race: string, branches: Node[][], winner: number | undefined): Promise<void> {
     const name = `${race} won by ${winner}`;
-    const finish = this.finishes.push({ calledAt: performance.now(), endedAt }) - 1;
+    const hasCallWon = winner === undefined || "effect" in (branches[winner]!.at(-1) ?? {});
+    const protection: Protection = branches.map(
+      (body) => hasCallWon || leavesOf({ body }).some((leaf) => this.#inFlight.has(leaf)),
+    );
     const saved = await this.#job.step(this.hidesWinners ? race : name, () => {
       this.#onEffect(name);
-      return { name, finish };
+      return { name, protection };
     });
     if (saved.name === name) return;
-    const first = this.finishes[saved.finish]!;
-    const lostBy = (first.endedAt[winner ?? -1] ?? Infinity) - first.calledAt;
-    if (lostBy <= marginMillis) this.ties++;
-    else this.surprises.push(`${name}, which had lost by ${lostBy} ms`);
+    if (saved.protection[winner ?? -1] === false) this.unprotected++;
+    else this.surprises.push(`${name}, but ${saved.name} before`);
   }
 
   async #each(left: string[], body: Leaf[]): Promise<void> {
