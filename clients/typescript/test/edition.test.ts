@@ -52,11 +52,11 @@ for (const [timerMillis, stepMillis] of [
 
 test("a timer keeps its win while another branch has the latest return", (t) =>
   inVirtualTime(async () => {
-    for (const tailMillis of [300, 460]) {
+    for (const auditMillis of [430, 500]) {
       const { app } = setUp(t);
       const task = app.task("order", {}, async (_, job) => {
-        const audit = sleep(430).then(() => job.step("audit", () => {}));
-        const quote = job.step("quote", () => sleep(400)).then(() => sleep(tailMillis, "quote"));
+        const audit = sleep(auditMillis).then(() => job.step("audit", () => {}));
+        const quote = job.step("quote", () => sleep(700, "quote"));
         const winner = await Promise.race([quote, sleep(500, "timeout")]);
         await Promise.all([audit, job.step("report", () => {})]);
         await job.wait("pause", "1h");
@@ -118,8 +118,10 @@ test("a step keeps its win while the replay waits for a slow branch", (t) =>
 test("a race keeps either winner if a branch ends in slow code, also after 45 stalls", (t) =>
   inVirtualTime(async () => {
     const { app, count } = setUp(t);
+    const begun = new Set<string>();
     const task = app.task("order", {}, async (args: { millis: number; others: number }, job) => {
-      const limited = limiter(job.attempt === 1 ? 3 : 1);
+      const limited = limiter(begun.has(job.id) ? 1 : 3);
+      begun.add(job.id);
       const pack = (i: number) => sleep(5).then(() => job.step(`pack ${i}`, () => sleep(20)));
       const packs = Array.from({ length: args.others }, (_, i) => limited(() => pack(i)));
       const winner = await limited(async () => {
