@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log"
 	"runtime"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -297,5 +299,51 @@ func TestOnTrouble(t *testing.T) {
 	}
 	if err := <-done; err != nil || calls.Load() != 1 {
 		t.Fatalf("%v, called %d times", err, calls.Load())
+	}
+}
+
+// quotaLog counts the log lines about groups_max_bytes.
+type quotaLog struct{ atomic.Int32 }
+
+func (l *quotaLog) Write(line []byte) (int, error) {
+	if strings.Contains(string(line), "groups_max_bytes") {
+		l.Add(1)
+	}
+	return len(line), nil
+}
+
+// Goal: a consumer or worker whose group does not fit logs that once, keeps
+// trying, and does not call OnTrouble.
+func TestGroupWithoutRoom(t *testing.T) {
+	defer log.SetOutput(log.Writer())
+	onTrouble := func(err error) { t.Errorf("OnTrouble: %v", err) }
+	for who, refused := range map[string]wire.Op{"consumer": wire.OpSub, "worker": wire.OpSub, "first worker of a queue": wire.OpDeclare} {
+		var warnings quotaLog
+		log.SetOutput(&warnings)
+		s, refusals := serve(t), 0
+		ctx, cancel := context.WithCancel(t.Context())
+		s.Lock()
+		s.Broker.Refuse = func(op wire.Op) (wire.Code, string) {
+			if op != refused {
+				return wire.CodeOK, ""
+			}
+			refusals++
+			if refusals == 3 {
+				cancel()
+			}
+			return wire.CodeQuotaExceeded, "groups_max_bytes is used up"
+		}
+		s.Unlock()
+		c := dial(t, s, Options{})
+		var err error
+		if who == "consumer" {
+			_, err = c.Consumer(ctx, "orders", "g", ConsumerOptions{OnTrouble: onTrouble})
+		} else {
+			_, err = c.Worker(ctx, "mails", WorkerOptions{OnTrouble: onTrouble})
+		}
+		await(t, "a warning", func() bool { return warnings.Load() > 0 })
+		if !errors.Is(err, context.Canceled) || warnings.Load() != 1 {
+			t.Fatalf("%s: %v, with %d warnings", who, err, warnings.Load())
+		}
 	}
 }

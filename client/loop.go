@@ -1,6 +1,7 @@
 package client
 
 import (
+	"log/slog"
 	"sync"
 	"time"
 
@@ -213,7 +214,9 @@ func (c *Client) deliverEvent(e *core.Event) {
 	case core.EventClosed:
 		c.ended = true
 	default:
-		if r := c.runner(e.Handle); r != nil {
+		if warning := e.Warning; warning != "" {
+			c.connectionCallbacks.add(func() { slog.Warn(warning) })
+		} else if r := c.runner(e.Handle); r != nil {
 			r.onEvent(e)
 		}
 	}

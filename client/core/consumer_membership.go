@@ -132,6 +132,7 @@ func (s *consumer) subRefused(err Err, info wire.CodeInfo) {
 		}
 	}
 	if s.stopping || repeat {
+		s.warnIfNoRoom(err)
 		s.joinLater()
 		s.checkStop()
 		return

@@ -336,6 +336,9 @@ func (d *directory) callRefused(k *declareCall, err Err, info wire.CodeInfo) {
 	}
 	repeat = repeat || k.topic != nil && err.Code != wire.CodeUnknownTopic && err.Code != wire.CodeNotPermitted // the users of the topic need an answer
 	if !k.abandoned && repeat && !formatStaysOld(&err, k.failures) {
+		if k.worker != nil {
+			k.worker.warnIfNoRoom(err)
+		}
 		k.failures++
 		k.due = d.now.Add(d.backoff(k.failures))
 		return

@@ -188,7 +188,8 @@ const (
 	EventLost
 	// EventConsumerTrouble: the broker cannot read what the consumer owns
 	// (INTERNAL). The consumer continues, with pauses. The event comes once for
-	// each text, until messages come again. Fields: Handle, Err.
+	// each text, until messages come again. Fields: Handle, Err. If Warning is
+	// set too, nothing is damaged, but the broker has no memory for the group.
 	EventConsumerTrouble
 	// EventConsumerFailed: a consumer has ended because of a refusal. Fields:
 	// Handle, Err.

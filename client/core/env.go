@@ -4,6 +4,7 @@ import (
 	"math/bits"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/reason"
 )
 
 // env holds what all parts of a Core share.
@@ -82,6 +83,16 @@ func (l *lifecycle) reportTrouble(text string, err Err) {
 		l.trouble = text
 		l.event(Event{Kind: EventConsumerTrouble, Handle: l.handle, Err: err})
 	}
+}
+
+// warnIfNoRoom reports once that the broker has no memory for the group. The
+// request is retried, but it may fail until an operator acts.
+func (l *lifecycle) warnIfNoRoom(err Err) {
+	if l.trouble == err.Message || reason.Of(err.Code, err.Message) != reason.GroupsMemory {
+		return
+	}
+	l.trouble = err.Message
+	l.event(Event{Kind: EventConsumerTrouble, Handle: l.handle, Err: err, Warning: "waiting to join a group: " + err.Message})
 }
 
 // reportEnd reports the last event: a failure if err is one, else the end of a

@@ -482,6 +482,9 @@ func (r *receive) failed(err Err) {
 		r.polls = true
 		r.makeDue()
 	case isTransient(err.Code) && !formatStaysOld(&err, r.failures):
+		if r.worker != nil {
+			r.worker.warnIfNoRoom(err)
+		}
 		r.backOff()
 	case len(r.jobs) > 0:
 		r.finish(Err{}) // if the cause lasts, the next receive meets it

@@ -9,6 +9,7 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
+	"github.com/mortarmq/mortarmq/sim/internal/waiver"
 	"github.com/mortarmq/mortarmq/sim/plan"
 	"github.com/mortarmq/mortarmq/sim/prng"
 	"github.com/mortarmq/mortarmq/sim/simnet"
@@ -33,6 +34,7 @@ type coreClient struct {
 	life         uint64
 	ready        bool // the producer can publish
 	joined       bool // the consumer is a member of its group
+	toldOfQuota  bool // the library has reported that its group exceeds a quota
 	awayFor      clock.Duration
 	disconnected bool // for good
 
@@ -70,7 +72,7 @@ func (c *coreClient) start() {
 		return
 	}
 	c.life++
-	c.ready, c.joined, c.awayFor = false, false, 0
+	c.ready, c.joined, c.toldOfQuota, c.awayFor = false, false, false, 0
 	if !c.produces {
 		c.consumer.deliveries.reset(c)
 	}
@@ -194,6 +196,8 @@ func (c *coreClient) onEvent(e *core.Event) {
 		c.ready = true
 	case core.EventJoined:
 		c.joined = true
+	case core.EventConsumerTrouble:
+		c.toldOfQuota = e.Err.Code == wire.CodeQuotaExceeded
 	case core.EventProducerFailed, core.EventConsumerFailed:
 		if c.core != nil && !c.disconnected {
 			c.w.After(100*clock.Millisecond, func() { c.crash(50 * clock.Millisecond) })
@@ -267,10 +271,33 @@ func (c *coreClient) unfinished() string {
 	if c.produces {
 		return c.producer.unfinished(c)
 	}
-	if c.core != nil && !c.joined {
-		return fmt.Sprintf("client %d has not joined its group", c.id)
+	if c.core == nil {
+		return ""
 	}
-	return ""
+	noRoom := waiver.When(!c.joined && c.toldOfQuota && c.groupLacksRoom(), "its new group does not fit")
+	if c.w.Waived(PropertyLiveness, "a consumer joins its group", noRoom) || c.joined {
+		return ""
+	}
+	return fmt.Sprintf("client %d has not joined its group", c.id)
+}
+
+// Upper bounds of the memory that a new group with a member needs (limits.md,
+// "Groups").
+const (
+	newGroupBytes          = 1024
+	newGroupPartitionBytes = 272
+)
+
+// groupLacksRoom reports whether the consumer's group does not exist, and the
+// other groups leave no memory for it now. A run ends only when those have
+// settled their messages, so only an operator could still make room.
+func (c *coreClient) groupLacksRoom() bool {
+	leader := c.w.Leader().Process()
+	if _, exists := leader.Machine().View().GroupByName([]byte(c.groupName)); exists {
+		return false
+	}
+	needed := newGroupBytes + newGroupPartitionBytes*c.w.Plan.Topics[c.spec.Int("topic")].Partitions
+	return int64(leader.Sessions().Stats().GroupBytes)+int64(needed) > c.w.Plan.Knob("groups_bytes")
 }
 
 func (c *coreClient) disconnect() {

@@ -6,6 +6,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/session"
 	"github.com/mortarmq/mortarmq/sim/internal/waiver"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -37,6 +38,7 @@ type World interface {
 // Process is what actors read of a running node.Node.
 type Process interface {
 	Machine() *machine.Machine
+	Sessions() *session.Sessions
 	Pending() int
 }
 
