@@ -118,9 +118,6 @@ func checksOf(n *simNode) []check {
 	if w.Plan.Knob("early_turns") != 0 && w.Plan.Knob("nodes")+w.Plan.Knob("standbys") == 1 {
 		checks = append(checks, &deadlineWatch{})
 	}
-	if w.Plan.Span("erase_within") != 0 {
-		checks = append(checks, &n.pins)
-	}
 	if w.Plan.Knob("variety") != 0 {
 		checks = append(checks, &w.checkpoints)
 	}

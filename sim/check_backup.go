@@ -54,7 +54,7 @@ type backupRun struct {
 	event                      *plan.Event
 	node                       *simNode
 	incarnation, term, reloads int // of the node, when the backup began
-	began, ended               clock.Instant
+	began                      clock.Instant
 	applied                    op.Number         // when it began
 	digests                    map[op.Number]any // of the node's next states
 
@@ -160,7 +160,7 @@ func (b *backupRun) run(yield func(struct{}) bool) {
 			b.pinEndsAt = b.node.uptime().Add(pinLasts)
 		}
 	}
-	b.done, b.ended = true, b.w.Now
+	b.done = true
 }
 
 // attempt copies the files of one checkpoint, and judges them.

@@ -234,25 +234,7 @@ func (r *retentionWatch) checkErased(markers [][]byte, since clock.Instant) {
 // wasCalmSince reports whether no trouble, backup or copy can have kept files.
 func (w *world) wasCalmSince(since clock.Instant) bool {
 	isTroubled := func(n *simNode) bool {
-		return n.process == nil || n.health.Last(stage.AnyTrouble) >= since || n.pins.open > 0
+		return n.process == nil || n.health.Last(stage.AnyTrouble) >= since || n.shadow.pinnedSince(since)
 	}
-	mayPin := func(b *backupRun) bool { return !b.done || b.pinEndsAt != 0 || b.ended >= since }
-	return w.Service.Last(stage.AnyTrouble) < since && !slices.ContainsFunc(w.nodes, isTroubled) && !slices.ContainsFunc(w.backups.runs, mayPin)
-}
-
-// pinWatch counts the checkpoints whose files a node keeps for a copy. If the
-// other node dies, the pin outlasts that trouble until it expires.
-type pinWatch struct {
-	blindCheck
-	open   int64
-	before int64 // pinBalance before the turn
-}
-
-func (p *pinWatch) started(*simNode)                       { p.open = 0 }
-func (p *pinWatch) beforeTurn(n *simNode, _ clock.Reading) { p.before = pinBalance(n.w) }
-func (p *pinWatch) afterTurn(n *simNode)                   { p.open += pinBalance(n.w) - p.before }
-
-// pinBalance returns how many more pins all nodes have made than released.
-func pinBalance(w *world) int64 {
-	return int64(w.Coverage.Count("store.pinned") - w.Coverage.Count("store.unpinned"))
+	return w.Service.Last(stage.AnyTrouble) < since && !slices.ContainsFunc(w.nodes, isTroubled)
 }

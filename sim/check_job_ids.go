@@ -208,7 +208,7 @@ func injectRestore(n *simNode, _ *plan.Event) {
 	}
 	// Only their clocks tell two copies of one state apart. Both are far
 	// behind, so that nothing expires.
-	r, err := runCopy(n, 1+clock.WallMillis(w.Now.Sub(0)/clock.Millisecond))
+	r, err := runCopy(n, 1+clock.WallMillis(w.Now.Sub(0).Millis()))
 	if err == nil {
 		err = r.history.goOn()
 	}

@@ -28,8 +28,10 @@ type shadow struct {
 
 	generations map[op.TopicID]op.Generation // of the last topic with each id
 
-	checkpoints, pins           int // that the process has made, and holds
-	checkpointsOfAll, pinsOfAll int // before this turn
+	checkpoints, pins           int           // that the process has made, and holds
+	checkpointsOfAll, pinsOfAll int           // before this turn
+	reloads                     int           // of the process, after its last turn
+	pinnedAt                    clock.Instant // the last turn that began with a pin
 }
 
 type shadowLog struct {
@@ -312,10 +314,17 @@ func (s *shadow) checkMoves(v machine.View, id op.GroupID, joined op.MemberID) {
 // turns.
 func (s *shadow) beforeTurn(*simNode, clock.Reading) { s.checkpointsOfAll, s.pinsOfAll = s.marks() }
 
-func (s *shadow) afterTurn(*simNode) {
+func (s *shadow) afterTurn(n *simNode) {
 	checkpoints, pins := s.marks()
 	s.checkpoints += checkpoints - s.checkpointsOfAll
-	s.pins += pins - s.pinsOfAll
+	if s.pins > 0 {
+		s.pinnedAt = n.w.Now
+	}
+	s.pins = max(0, s.pins+pins-s.pinsOfAll)
+	// A reload replaces the store, whose pins end even if nobody releases them.
+	if n.process != nil && n.process.Reloads() != s.reloads {
+		s.reloads, s.pins = n.process.Reloads(), 0
+	}
 
 	// A backup or a copy keeps the segments of deleted topics (storage.md,
 	// "Backup"), so the count of checkpoints begins again.
@@ -323,6 +332,10 @@ func (s *shadow) afterTurn(*simNode) {
 		s.deleted[i].checkpoints = s.checkpoints
 	}
 }
+
+// pinnedSince reports whether the process has kept files for a backup or a copy
+// since an instant. If the reader dies, its pin lasts until it expires.
+func (s *shadow) pinnedSince(since clock.Instant) bool { return s.pins > 0 || s.pinnedAt > since }
 
 func (s *shadow) marks() (checkpoints, pins int) {
 	c := s.n.w.Coverage

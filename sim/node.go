@@ -58,7 +58,6 @@ type simNode struct {
 	shadow    shadow
 	drop      dropWatch
 	handover  handoverWatch
-	pins      pinWatch
 	wallSteps wallSteps
 
 	servedEpoch op.Epoch // the highest, of all incarnations

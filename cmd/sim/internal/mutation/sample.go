@@ -36,8 +36,9 @@ func (s Sample) Draw(root, main string) (mutants []*Mutant, total int, err error
 	if err != nil {
 		return nil, 0, err
 	}
+	linkedFiles := strings.Fields(linked)
 	for _, file := range chosen {
-		if !slices.Contains(strings.Fields(linked), file) {
+		if !slices.Contains(linkedFiles, file) {
 			continue
 		}
 		found, err := s.mutantsOf(root, file[1:])
