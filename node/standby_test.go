@@ -93,6 +93,29 @@ func TestStandby(t *testing.T) {
 	}
 }
 
+// Goal: a restarted node omits a standby only until it has read its log, and
+// shows that by the revision 0.
+func TestMembersAfterRestart(t *testing.T) {
+	c := newEmptySite(t, 3, nil)
+	c.until("a recorded membership", func() bool { return len(c.serving().view.Membership()) > 0 })
+	c.start(c.late)
+	c.inviteLate()
+	c.until("a standby", func() bool { return source{c.serving()}.Broker().Members[c.late].Role == membership.Standby })
+	c.pass(clock.Second)
+	for i := range c.late + 1 {
+		c.kill(i)
+	}
+	c.start(0)
+	n := c.nodes[0].node
+	c.until("the end of recovery", func() bool {
+		b := source{n}.Broker()
+		if len(b.Members) <= c.late && (n.Ready() || b.Revision != 0 || b.LeaderID != 0) {
+			t.Fatalf("the standby is missing from %+v", b)
+		}
+		return n.Ready()
+	})
+}
+
 // Goal: a cluster that invites and removes nodes for ever does not run out of
 // peer indexes, and neither does a standby that replays all of that.
 func TestManyFormerNodes(t *testing.T) {

@@ -29,6 +29,9 @@ func nodesList(ctx context.Context, c *call, a *admin.Client) error {
 	if nodes.NodeID != nodes.LeaderID {
 		c.sayf("node %d reaches no leader, so this is its own view", nodes.NodeID)
 	}
+	if nodes.LeaderID == 0 && nodes.Revision == 0 {
+		c.notef("warning: node %d lists only its configured peers; if it is still starting, members may be missing", nodes.NodeID)
+	}
 	return nil
 }
 

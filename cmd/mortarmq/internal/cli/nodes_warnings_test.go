@@ -36,3 +36,18 @@ func TestNodeWarnings(t *testing.T) {
 		}
 	}
 }
+
+// Goal: a list that comes only from a node's configuration has a warning.
+func TestNodesListOfStartingNode(t *testing.T) {
+	t.Parallel()
+	views := []api.Nodes{{NodeID: 1}, {NodeID: 1, Revision: 1}, {NodeID: 1, LeaderID: 1}}
+	server := httptest.NewServer(&membershipPort{views: views})
+	defer server.Close()
+	b := &broker{t: t, env: map[string]string{"MORTARMQ_ADMIN": server.Listener.Addr().String()}}
+	for i, view := range views {
+		out, code := b.run("nodes list")
+		if code != exitOK || strings.Contains(out, "members may be missing") != (i == 0) {
+			t.Errorf("%+v: exit %d: %s", view, code, out)
+		}
+	}
+}
