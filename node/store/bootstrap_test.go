@@ -90,3 +90,31 @@ func TestRootIsSynced(t *testing.T) {
 		}
 	}
 }
+
+// Goal: a start makes the superblock's name durable, because the process that
+// renamed it may have been killed before it synced the directory.
+func TestSuperblockNameIsSynced(t *testing.T) {
+	for seed := range uint64(20) {
+		w, m := newWorld(t, seed), &model{}
+		// The sync after the rename never reaches the disk.
+		w.refuse = func(r *disk.Request) bool {
+			return r.Kind == disk.KindSyncDir && w.s.bootstrapper.stage == bootstrapSyncName
+		}
+		m.start(w)
+		w.until("the rename", func() bool { return len(w.refused) > 0 })
+		w.crash(simdisk.Kill)
+		w.refuse = nil
+
+		m.start(w)
+		w.recover()
+		w.promise(1)
+		w.appendOne(m, 100)
+		w.crash(simdisk.PowerLoss)
+
+		m.start(w)
+		w.recover()
+		if w.recovered.Number != 1 {
+			t.Fatalf("seed %d: the flushed entry is lost", seed)
+		}
+	}
+}
