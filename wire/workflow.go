@@ -140,7 +140,7 @@ type WorkflowRequest struct {
 	Action  WorkflowAction
 	Flags   uint8
 	Receipt Receipt
-	Millis  uint64
+	Millis  uint64 // a time, or what the action says, such as a cost
 	First   uint32 // the number of the first child, or what the action says
 
 	// These need format version 8, of which FlagMsgKeepsPlace tells.

@@ -135,7 +135,7 @@ func (m *Mender) ask(sources []int) {
 
 // OnPeer is called when a node is connected, or no longer.
 func (m *Mender) OnPeer(index int) {
-	// It may have the record, and the cluster may be waiting for this repair.
+	// That node may have the record, and the cluster may wait for this repair.
 	// After a reload all links are new, which must not shorten the pause.
 	if m.lacking && !m.reload && slices.Contains(m.node.Donors(), index) {
 		m.pause, m.nextAt = 0, min(m.nextAt, m.Host.Now().Add(repairPauseMin))

@@ -66,7 +66,7 @@ type Op struct {
 	Partitions      uint16
 	Group           GroupID
 	Count           uint32
-	DelayMillis     uint32
+	DelayMillis     uint32  // Charge: no time, but what Cost returns
 	User            uint32  // Publish: whose share a new dedup window takes
 	Target          TopicID // DeadLetter, Move: where the record goes
 	TargetPartition PartitionID

@@ -13,14 +13,14 @@ import (
 )
 
 // checkAccess lets the node call Sessions.check.
-type checkAccess = unexported.Access[func(r *invariant.Report, isSettled bool)]
+type checkAccess = unexported.Access[func(r *invariant.Report, nonePending bool)]
 
-// check verifies the invariants of all parts. isSettled says that every
+// check verifies the invariants of all parts. nonePending says that every
 // proposed op has its outcome. Then nothing may be reserved for an op, and the
 // unsettled messages must be those of the machine's ledger.
-func (s *Sessions) check(r *invariant.Report, isSettled bool) {
-	r.Add(s.checkGroups(isSettled))
-	s.shared.Check(r, isSettled)
+func (s *Sessions) check(r *invariant.Report, nonePending bool) {
+	r.Add(s.checkGroups(nonePending))
+	s.shared.Check(r, nonePending)
 	s.streams.check(r)
 	invariant.Recount(r, "connections by id", len(s.conns.byID), s.conns.slots.inUse())
 	calls := 0
@@ -28,7 +28,7 @@ func (s *Sessions) check(r *invariant.Report, isSettled bool) {
 		calls += n
 	}
 	r.Require(len(s.workflows.perConn) <= calls, "only connections with calls are listed")
-	if !isSettled {
+	if !nonePending {
 		return
 	}
 	invariant.Recount(r, "calls of workflows", calls, s.workflows.ready.Len()+s.workflows.stalled.Len())
@@ -55,7 +55,7 @@ func (s *Sessions) check(r *invariant.Report, isSettled bool) {
 	invariant.Recount(r, "connections of users", connections, 0)
 }
 
-func (s *Sessions) checkGroups(isSettled bool) error {
+func (s *Sessions) checkGroups(nonePending bool) error {
 	if err := s.conns.pool.CheckInvariants(); err != nil {
 		return err
 	}
@@ -78,7 +78,7 @@ func (s *Sessions) checkGroups(isSettled bool) error {
 			if int(gp.part) != p || gp.group != g || s.groups.partitions.at(gp.index) != gp {
 				return fmt.Errorf("groups invariant 2: partition %d of group %d is another one", p, id)
 			}
-			if err := checkPartition(s, gp, isSettled); err != nil {
+			if err := checkPartition(s, gp, nonePending); err != nil {
 				return fmt.Errorf("group %d partition %d: %w", id, p, err)
 			}
 		}
@@ -171,7 +171,7 @@ func checkMember(s *Sessions, m *member) error {
 	return nil
 }
 
-func checkPartition(s *Sessions, gp *groupPartition, isSettled bool) error {
+func checkPartition(s *Sessions, gp *groupPartition, nonePending bool) error {
 	ds := &s.deliveries
 	if gp.owner == nil && gp.unsettled > 0 {
 		return fmt.Errorf("group partition invariant 3: %d messages without an owner", gp.unsettled)
@@ -221,7 +221,7 @@ func checkPartition(s *Sessions, gp *groupPartition, isSettled bool) error {
 			return fmt.Errorf("sequence %d is not in the table, or not below %d", seq, gp.nextFirst)
 		}
 	}
-	if !isSettled || gp.owner == nil || gp.loading {
+	if !nonePending || gp.owner == nil || gp.loading {
 		return nil
 	}
 	return checkLedger(s, gp, seen)

@@ -202,7 +202,7 @@ func (d *dispatch) awaitsSoundWorker(s *scan, seq op.Sequence) bool {
 		return false
 	}
 	// While other workers succeed, the job only waits for its turn with them.
-	wait, succeededAt := gs.probationWait(id), d.doubted.roster.succeededAt
+	wait, succeededAt := gs.probationWait(id), d.doubted.pool.succeededAt
 	return d.now < job.Due+op.LogMillis(wait.Millis()) || succeededAt != 0 && gs.host.Now().Sub(succeededAt) < wait
 }
 

@@ -33,11 +33,11 @@ const (
 // long its job is held.
 func (gs *Groups) Diverged(job op.Origin, delivery op.DeliveryID) (version string, delay clock.Duration) {
 	took, workers, mayHeal := replayCost, 1, false
-	if j := gs.held.running.find(delivery); j != nil && j.worker.roster != nil {
-		ro := j.worker.roster
+	if j := gs.held.running.find(delivery); j != nil && j.worker.pool != nil {
+		pool := j.worker.pool
 		version = j.worker.version
-		took, workers = max(took, gs.host.Now().Sub(j.began)), max(1, len(ro.byName)-ro.absent)
-		mayHeal = len(ro.present) > 1 || version == "" && workers > 1
+		took, workers = max(took, gs.host.Now().Sub(j.began)), max(1, len(pool.byName)-pool.absent)
+		mayHeal = len(pool.present) > 1 || version == "" && workers > 1
 	}
 	before, _ := gs.view.Replays().Hold(job)
 	delay = holdDelay << min(before.Count, holdDoublings)
@@ -77,7 +77,7 @@ func (gs *Groups) onAppeared(id op.GroupID, w *worker) {
 	if gs.view.Replays().HeldJobs(id) == 0 {
 		return
 	}
-	walk := &w.roster.walk
+	walk := &w.pool.walk
 	if walk.isWanted && walk.wantedVersion != w.version {
 		walk.wantedVersion = ""
 	} else {
@@ -94,11 +94,11 @@ func (gs *Groups) walkDue() bool {
 		return false
 	}
 	id := op.GroupID(number)
-	ro := gs.workers.rosters[gs.rosterKeyOf(id)]
-	if ro == nil {
+	pool := gs.workers.pools[gs.poolKeyOf(id)]
+	if pool == nil {
 		return true
 	}
-	walk := &ro.walk
+	walk := &pool.walk
 	if !walk.isUnderWay {
 		if !walk.isWanted {
 			return true

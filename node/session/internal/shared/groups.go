@@ -103,6 +103,14 @@ type group struct {
 	recordBytes int            // of the last record that a dispatch has read
 }
 
+// onlyAwaitsJobs reports whether receives wait for jobs, and a dispatch has
+// nothing else to do. It must cover every field that can stand for work.
+func (g *group) onlyAwaitsJobs() bool {
+	onlyWaits := g.waiting.Len() > 0 && g.arrived.Len()+g.barred.Len()+g.nonBlocking.Len() == 0
+	hasWork := g.runnable || g.runsAgain || g.pending+g.inherited+g.inGrace > 0
+	return onlyWaits && !hasWork
+}
+
 // topicWaiters are the groups that sleep until something happens in a topic.
 type topicWaiters struct {
 	topic  op.TopicID
@@ -122,7 +130,7 @@ func New(host Host, cfg Config, m *machine.Machine) *Groups {
 func (gs *Groups) Reset() {
 	*gs = Groups{env: gs.env, Stats: gs.Stats, byTopic: map[op.TopicID]*topicWaiters{}}
 	gs.pauses.env = &gs.env
-	gs.workers.rosters = map[rosterKey]*roster{}
+	gs.workers.pools = map[poolKey]*workerPool{}
 	gs.held.endedByKey = map[jobKey]*heldJob{}
 }
 
@@ -357,10 +365,8 @@ func (gs *Groups) OnOutcome(o *op.Op, res *machine.Result) {
 // something to do, and reports whether it does. While workers keep up, that
 // saves up to two dispatches for each job.
 func (gs *Groups) sleepIfDrained(g *group) bool {
-	onlyWaits := g.waiting.Len() > 0 && g.arrived.Len()+g.barred.Len()+g.nonBlocking.Len() == 0
-	hasWork := g.runnable || g.runsAgain || g.pending+g.inherited+g.inGrace > 0
 	mayShareCommit := gs.host.Pending() > 0 && gs.looksAhead()
-	if !onlyWaits || hasWork || mayShareCommit || !gs.view.IsDrained(g.id) {
+	if !g.onlyAwaitsJobs() || mayShareCommit || !gs.view.IsDrained(g.id) {
 		return false
 	}
 	if g.sleepsIn == nil {

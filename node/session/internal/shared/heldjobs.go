@@ -138,7 +138,7 @@ func (gs *Groups) onReceipt(o *op.Op, res *machine.Result) {
 	}
 	switch w := j.worker; {
 	case o.Kind == op.KindAck:
-		if w.roster != nil {
+		if w.pool != nil {
 			gs.onSuccess(j)
 		}
 		now := gs.host.Now()
@@ -151,7 +151,7 @@ func (gs *Groups) onReceipt(o *op.Op, res *machine.Result) {
 		return
 	case o.Kind == op.KindExtend:
 		j.sparedUntil = 0
-		if !j.runs() && w.roster != nil { // its lease had expired
+		if !j.runs() && w.pool != nil { // its lease had expired
 			gs.held.unlistEnded(j)
 			gs.listRunning(j)
 		}
@@ -246,7 +246,7 @@ func (gs *Groups) forgetJob(j *heldJob) {
 func (gs *Groups) WorkerOf(id op.GroupID, part op.PartitionID, seq op.Sequence) string {
 	d, unsettled := gs.view.Delivery(id, part, seq)
 	j := gs.held.find(jobKey{seq, id, part}, d.Delivery)
-	if j == nil || j.worker.group != gs.rosterKeyOf(id) {
+	if j == nil || j.worker.group != gs.poolKeyOf(id) {
 		return ""
 	}
 	// A later lease is not known here if its connection closed before the

@@ -61,8 +61,8 @@ func (d *dispatch) needsOf(s *scan, seq op.Sequence) (n needs) {
 
 // hasWorkerFor reports whether a worker with a receive or a job suits a job.
 func (gs *Groups) hasWorkerFor(id op.GroupID, n needs) bool {
-	if ro := gs.workers.rosters[gs.rosterKeyOf(id)]; ro != nil {
-		for c := range ro.present { // order-free: any
+	if pool := gs.workers.pools[gs.poolKeyOf(id)]; pool != nil {
+		for c := range pool.present { // order-free: any
 			if n.suit(c) {
 				return true
 			}

@@ -65,12 +65,12 @@ func (w *worker) setOnProbation(on bool) {
 	if w.onProbation == on {
 		return
 	}
-	from, to := &w.roster.others, &w.roster.onProbation
+	from, to := &w.pool.others, &w.pool.onProbation
 	if !on {
 		from, to = to, from
 	}
-	from.Remove(&w.inRoster)
-	to.PushBack(&w.inRoster, w)
+	from.Remove(&w.inPool)
+	to.PushBack(&w.inPool, w)
 	w.onProbation = on
 }
 
@@ -96,15 +96,15 @@ func (gs *Groups) probationWait(id op.GroupID) clock.Duration {
 func (gs *Groups) onSuccess(j *heldJob) {
 	w, now := j.worker, gs.host.Now()
 	w.successes++
-	w.roster.succeededAt = now
+	w.pool.succeededAt = now
 	if w.isFailing() {
-		w.roster.recoveredAt = now
+		w.pool.recoveredAt = now
 	}
 	w.failed, w.blamed = w.failed[:0], false
 	gs.notePresence(w)
 	gs.endProbation(w)
 
-	if other := j.failedBy.worker; other != nil && other.roster == w.roster && other.successes == j.failedBy.successes {
+	if other := j.failedBy.worker; other != nil && other.pool == w.pool && other.successes == j.failedBy.successes {
 		other.blamed = true
 		gs.judge(other, j.key.group)
 	}
@@ -113,7 +113,7 @@ func (gs *Groups) onSuccess(j *heldJob) {
 func (gs *Groups) onFailure(j *heldJob, rejected bool) {
 	w := j.worker
 	w.failures++
-	w.roster.failures++
+	w.pool.failures++
 	w.failedAt = gs.host.Now()
 	if !w.isFailing() {
 		w.failingSince = w.failedAt
@@ -129,11 +129,11 @@ func (gs *Groups) onFailure(j *heldJob, rejected bool) {
 }
 
 // hasSoundWorker reports whether a worker that is not failing is still there.
-func (gs *Groups) hasSoundWorker(ro *roster, id op.GroupID) bool {
-	if ro.sound.Len() > 0 {
+func (gs *Groups) hasSoundWorker(pool *workerPool, id op.GroupID) bool {
+	if pool.sound.Len() > 0 {
 		return true
 	}
-	if last := ro.soundAbsent.Back(); last != nil && gs.host.Now().Sub(last.absentSince) < presenceGrace {
+	if last := pool.soundAbsent.Back(); last != nil && gs.host.Now().Sub(last.absentSince) < presenceGrace {
 		return true
 	}
 	// After a failover the sound workers may be busy for long with jobs of the
@@ -149,10 +149,10 @@ func (gs *Groups) isDoubted(w *worker, id op.GroupID) bool {
 	}
 	// If another failing worker has recovered, an outage may be over. This one
 	// has not had a job since to show that.
-	if w.failedAt < w.roster.recoveredAt && !w.onProbation {
+	if w.failedAt < w.pool.recoveredAt && !w.onProbation {
 		return false
 	}
-	return gs.hasProbation(id) && gs.hasSoundWorker(w.roster, id)
+	return gs.hasProbation(id) && gs.hasSoundWorker(w.pool, id)
 }
 
 // judge begins or ends the probation of a worker.
@@ -174,7 +174,7 @@ func (gs *Groups) killsJobs(w *worker, id op.GroupID) bool {
 	if slices.ContainsFunc(w.failed, func(f failure) bool { return !f.final }) {
 		return false
 	}
-	return gs.host.Now().Sub(max(w.failingSince, w.roster.succeededAt)) < gs.probationWait(id)/finalWaitDivisor
+	return gs.host.Now().Sub(max(w.failingSince, w.pool.succeededAt)) < gs.probationWait(id)/finalWaitDivisor
 }
 
 func (gs *Groups) endProbation(w *worker) {

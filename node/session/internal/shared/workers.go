@@ -23,21 +23,21 @@ const (
 // workers is what the leader knows of the workers of all groups. None of it is
 // in the log, so a new leader begins without any.
 type workers struct {
-	rosters map[rosterKey]*roster
-	count   int
-	absent  container.List[worker]  // without receives and running jobs, by absentSince
-	probes  container.Heap[*worker] // those with barred receives, by probeAt
+	pools  map[poolKey]*workerPool
+	count  int
+	absent container.List[worker]  // without receives and running jobs, by absentSince
+	probes container.Heap[*worker] // those with barred receives, by probeAt
 }
 
-// rosterKey names a group. Its id would not do, because a later group may get
+// poolKey names a group. Its id would not do, because a later group may get
 // it.
-type rosterKey struct {
+type poolKey struct {
 	serial uint64 // of the topic
 	group  string
 }
 
-// roster is the workers of one group. It exists while it has one.
-type roster struct {
+// workerPool is the workers of one group. It exists while it has one.
+type workerPool struct {
 	byName map[string]*worker
 
 	onProbation, others container.List[worker]
@@ -59,13 +59,13 @@ type roster struct {
 // worker is all receives of a group that have one name. Those without a name
 // are the worker "".
 type worker struct {
-	name   string
-	code   // of its last receive
-	group  rosterKey
-	roster *roster // nil once it is forgotten
+	name  string
+	code  // of its last receive
+	group poolKey
+	pool  *workerPool // nil once it is forgotten
 
-	inRoster, inSound, inAbsent, inLeaving container.Link[worker]
-	soundList                              *container.List[worker] // that inSound is in, or nil
+	inPool, inSound, inAbsent, inLeaving container.Link[worker]
+	soundList                            *container.List[worker] // that inSound is in, or nil
 
 	receives            int
 	assigned            int // of receives, those whose Deal is in the log's queue
@@ -73,20 +73,20 @@ type worker struct {
 	successes, failures uint64
 	receivedAt          clock.Instant
 	absentSince         clock.Instant
-	isPresent           bool // roster.present counts it
+	isPresent           bool // pool.present counts it
 
 	probation
 }
 
-func (gs *Groups) rosterKeyOf(id op.GroupID) rosterKey {
+func (gs *Groups) poolKeyOf(id op.GroupID) poolKey {
 	g, _ := gs.view.Group(id)
 	t, _ := gs.view.Topic(g.Topic)
-	return rosterKey{t.Serial, g.Name}
+	return poolKey{t.Serial, g.Name}
 }
 
 // enlist counts a new receive for its worker, and returns that.
 func (gs *Groups) enlist(id op.GroupID, req *Request) *worker {
-	key, runs := gs.rosterKeyOf(id), code{req.Version, req.Ability}
+	key, runs := gs.poolKeyOf(id), code{req.Version, req.Ability}
 	w := gs.workers.find(key, req.Worker)
 	appears := w == nil || w.code != runs || w.isGone(gs.host.Now())
 	if w == nil {
@@ -111,8 +111,8 @@ func (gs *Groups) notePresence(w *worker) {
 	case absent:
 		w.absentSince = gs.host.Now()
 		gs.workers.absent.PushBack(&w.inAbsent, w)
-		w.roster.leaving.PushBack(&w.inLeaving, w)
-		w.roster.absent++
+		w.pool.leaving.PushBack(&w.inLeaving, w)
+		w.pool.absent++
 	default:
 		gs.workers.endAbsence(w)
 	}
@@ -121,15 +121,15 @@ func (gs *Groups) notePresence(w *worker) {
 	case w.isFailing():
 		w.listAsSound(nil)
 	case w.inAbsent.Linked():
-		w.listAsSound(&w.roster.soundAbsent)
+		w.listAsSound(&w.pool.soundAbsent)
 	default:
-		w.listAsSound(&w.roster.sound)
+		w.listAsSound(&w.pool.sound)
 	}
 }
 
-// setPresent counts a worker in roster.present, or no longer.
+// setPresent counts a worker in pool.present, or no longer.
 func (w *worker) setPresent(isPresent bool) {
-	switch present := w.roster.present; {
+	switch present := w.pool.present; {
 	case isPresent == w.isPresent:
 	case isPresent:
 		present[w.code]++
@@ -173,14 +173,14 @@ func (gs *Groups) wakeWorker() bool {
 	return true
 }
 
-func (ws *workers) find(key rosterKey, name string) *worker {
-	if ro := ws.rosters[key]; ro != nil {
-		return ro.byName[name]
+func (ws *workers) find(key poolKey, name string) *worker {
+	if pool := ws.pools[key]; pool != nil {
+		return pool.byName[name]
 	}
 	return nil
 }
 
-func (ws *workers) add(key rosterKey, name string) *worker {
+func (ws *workers) add(key poolKey, name string) *worker {
 	if ws.count >= workersMax && ws.absent.Len() > 0 {
 		ws.forget(ws.absent.Front())
 	} else if ws.count >= workersMax {
@@ -189,38 +189,38 @@ func (ws *workers) add(key rosterKey, name string) *worker {
 			return w
 		}
 	}
-	ro := ws.rosters[key]
-	if ro == nil {
-		ro = &roster{byName: map[string]*worker{}, present: map[code]int{}}
-		ws.rosters[key] = ro
+	pool := ws.pools[key]
+	if pool == nil {
+		pool = &workerPool{byName: map[string]*worker{}, present: map[code]int{}}
+		ws.pools[key] = pool
 	}
-	w := &worker{name: name, group: key, roster: ro}
-	ro.byName[name] = w
-	ro.others.PushBack(&w.inRoster, w)
+	w := &worker{name: name, group: key, pool: pool}
+	pool.byName[name] = w
+	pool.others.PushBack(&w.inPool, w)
 	ws.count++
 	return w
 }
 
 // forget removes an absent worker.
 func (ws *workers) forget(w *worker) {
-	ro := w.roster
+	pool := w.pool
 	w.listAsSound(nil)
 	w.setOnProbation(false)
-	ro.others.Remove(&w.inRoster)
-	delete(ro.byName, w.name)
-	if len(ro.byName) == 0 {
-		delete(ws.rosters, w.group)
+	pool.others.Remove(&w.inPool)
+	delete(pool.byName, w.name)
+	if len(pool.byName) == 0 {
+		delete(ws.pools, w.group)
 	}
 	ws.endAbsence(w)
 	ws.count--
-	w.roster = nil
+	w.pool = nil
 }
 
 func (ws *workers) endAbsence(w *worker) {
 	ws.absent.Remove(&w.inAbsent)
-	w.roster.absent--
+	w.pool.absent--
 	if w.inLeaving.Linked() {
-		w.roster.leaving.Remove(&w.inLeaving)
+		w.pool.leaving.Remove(&w.inLeaving)
 	}
 }
 
@@ -254,13 +254,13 @@ type Worker struct {
 
 // Workers returns up to most workers of a group, those on probation first.
 func (gs *Groups) Workers(id op.GroupID, most int) (list []Worker) {
-	ro := gs.workers.rosters[gs.rosterKeyOf(id)]
-	if ro == nil {
+	pool := gs.workers.pools[gs.poolKeyOf(id)]
+	if pool == nil {
 		return nil
 	}
-	now, applies := gs.host.Now(), gs.hasProbation(id) && gs.hasSoundWorker(ro, id)
-	for _, first := range [...]*worker{ro.onProbation.Front(), ro.others.Front()} {
-		for w := first; w != nil && len(list) < most; w = w.inRoster.Next() {
+	now, applies := gs.host.Now(), gs.hasProbation(id) && gs.hasSoundWorker(pool, id)
+	for _, first := range [...]*worker{pool.onProbation.Front(), pool.others.Front()} {
+		for w := first; w != nil && len(list) < most; w = w.inPool.Next() {
 			x := Worker{
 				Name: w.name, Version: w.version, Receives: w.receives, Running: w.running.Len(), Successes: w.successes, Failures: w.failures,
 				SinceReceive: now.Sub(w.receivedAt), OnProbation: applies && w.onProbation, Failing: w.isFailing(), Gone: w.isGone(now),
@@ -280,31 +280,31 @@ func (gs *Groups) Workers(id op.GroupID, most int) (list []Worker) {
 // countWorkers returns how many workers a group has, how many of them are on
 // probation, and how many jobs have failed since it last had none.
 func (gs *Groups) countWorkers(id op.GroupID) (all, onProbation int, failures uint64) {
-	ro := gs.workers.rosters[gs.rosterKeyOf(id)]
-	if ro == nil {
+	pool := gs.workers.pools[gs.poolKeyOf(id)]
+	if pool == nil {
 		return 0, 0, 0
 	}
-	if gs.hasProbation(id) && gs.hasSoundWorker(ro, id) {
-		onProbation = ro.onProbation.Len()
+	if gs.hasProbation(id) && gs.hasSoundWorker(pool, id) {
+		onProbation = pool.onProbation.Len()
 	}
-	return len(ro.byName), onProbation, ro.failures
+	return len(pool.byName), onProbation, pool.failures
 }
 
 // GoneWorkers counts the workers of a group that are gone and not forgotten.
 // After very many have left at once, it takes some calls to count them all.
 func (gs *Groups) GoneWorkers(id op.GroupID) int {
-	ro := gs.workers.rosters[gs.rosterKeyOf(id)]
-	if ro == nil {
+	pool := gs.workers.pools[gs.poolKeyOf(id)]
+	if pool == nil {
 		return 0
 	}
-	for range min(ro.leaving.Len(), tendMax) {
-		w := ro.leaving.Front()
+	for range min(pool.leaving.Len(), tendMax) {
+		w := pool.leaving.Front()
 		if !w.isGone(gs.host.Now()) {
 			break
 		}
-		ro.leaving.Remove(&w.inLeaving)
+		pool.leaving.Remove(&w.inLeaving)
 	}
-	return ro.absent - ro.leaving.Len()
+	return pool.absent - pool.leaving.Len()
 }
 
 // tendMax bounds the jobs, and the receives, that tendWorkers handles at once.
