@@ -6,7 +6,7 @@ import dataclasses
 import itertools
 import threading
 import uuid
-from collections.abc import Callable
+from collections.abc import Callable, Generator, Iterable, Iterator
 from datetime import timedelta
 from pathlib import Path
 from typing import Any
@@ -19,7 +19,7 @@ from virtual_time import Clock
 
 import mortarmq
 from mortarmq._convert.digest import digest, is_same
-from mortarmq.testing import Broker
+from mortarmq.testing import Broker, Simulation, SimulationFailure
 
 
 def test_bad_options() -> None:
@@ -528,3 +528,241 @@ def test_a_parent_can_keep_its_key(options: dict[str, Any]) -> None:
         job = parent.options(key="acme").publish()
         test.drain()
         assert job.result() == (not options)
+
+
+def drained(app: mortarmq.App, task: Any, *args: object) -> Any:
+    with app.testing() as test:
+        job = task.publish(*args)
+        test.drain(raise_errors=False)
+        return job.result()
+
+
+@pytest.mark.parametrize("without", [[], ["compare_calls"]])
+@pytest.mark.parametrize("effect", ["task", "queue", "signal"])
+@pytest.mark.parametrize("place", ["before", "step", "after"])
+def test_a_publish_that_a_replay_repeats(caplog, place: str, effect: str, without: list) -> None:
+    app = mortarmq.App(edition="0.8", without=without)
+    mail = app.task("mail")(lambda: None)
+
+    def send(at: str) -> None:
+        if at == place:
+            {
+                "task": mail.publish,
+                "queue": lambda: app.get_queue("default").publish({}, task="mail"),
+                "signal": lambda: order.job(mortarmq.current_job().id).signal("paid"),
+            }[effect]()
+
+    @app.task
+    def order() -> None:
+        job = mortarmq.current_job()
+        send("before")
+        job.step("mail", send, "step")
+        job.wait("pause", 60)
+        send("after")
+
+    drained(app, order)
+    warns = place == "before" and not without
+    assert caplog.text.count("each replay repeats that") == warns
+
+
+@pytest.mark.parametrize("without", [[], ["end_handler"]])
+@pytest.mark.parametrize("end", ["wait", "retry", "death", "restart"])
+def test_a_publish_in_a_finally_block(mortarmq_broker: Broker, end: str, without: list) -> None:
+    """Goal: it is sent by the run that really leaves the block, and middleware can always send."""
+    app, runs = mortarmq.App(edition="0.8", without=without), itertools.count()
+    cleanups, metrics = app.client.queue("cleanups"), app.client.queue("metrics")
+
+    @app.around_run
+    def measure(job: mortarmq.Job) -> Iterator[None]:
+        try:
+            yield
+        finally:
+            metrics.publish(job.id)
+
+    @app.task(backoff=0)
+    def order() -> None:
+        job, run = mortarmq.current_job(), next(runs)
+        try:
+            {
+                "wait": lambda: job.wait_for_signal("go"),
+                "retry": lambda: job.step("pay", divmod, 1, run),
+                "death": lambda: job.step("pay", lambda: object()),
+                "restart": lambda: run or job.restart(),
+            }[end]()
+        finally:
+            cleanups.publish(run)
+
+    with app.client:
+        with app.worker():
+            job = order.publish()
+            if end == "wait":
+                until(lambda: job.info().waits_for == "go")
+                job.signal("go")
+            job.wait()
+        count = next(runs)
+        until(lambda: metrics.info().ready == count)
+        assert cleanups.info().ready == (count if without or end == "restart" else 1)
+
+
+@pytest.mark.parametrize("compare", [True, False])
+@pytest.mark.parametrize("variable", ["paid", "receipts", "cache"])
+def test_a_step_that_modifies_a_variable_of_its_task(caplog, variable: str, compare: bool) -> None:
+    app, cache = mortarmq.App(edition="0.8"), []
+
+    @app.task
+    def order() -> None:
+        paid, receipts = False, []
+
+        def pay() -> None:
+            nonlocal paid
+            paid = variable == "paid"
+            (receipts if variable == "receipts" else cache).append("receipt")
+
+        mortarmq.current_job().options(compare=compare).step("pay", pay)
+
+    drained(app, order)
+    warns = compare and variable != "cache"
+    assert (f"step 'pay' has changed {variable!r}" in caplog.text) == warns
+
+
+@pytest.mark.parametrize("edition", [None, "0.8"])
+def test_an_iterable_can_be_read_twice(edition: str | None) -> None:
+    app = mortarmq.App(strict=True, edition=edition)
+
+    class Sheet(TypedDict):
+        rows: Iterable[Iterable[int]]
+
+    def load() -> Sheet:
+        return Sheet(rows=[[1], [2]])
+
+    @app.task
+    def total(amounts: Iterable[int], ids: Generator[int, None, None]) -> list[int]:
+        rows = mortarmq.current_job().step("load", load)["rows"]
+        return [next(ids), *(sum(amounts) + sum(map(sum, rows)) for _ in range(2))]
+
+    assert drained(app, total, [10, 20], [7]) == [7, 33, 33 if edition else 0]
+
+
+def test_a_map_over_a_string() -> None:
+    app = mortarmq.App(edition="0.8")
+    mail = app.task("mail")(lambda to: to)
+
+    def notify() -> list[str]:
+        return list(mortarmq.current_job().map("mail", mail, "ann"))
+
+    with pytest.raises(mortarmq.JobFailedError, match="a child for each character"):
+        drained(app, app.task("new")(notify))
+    assert drained(app, app.task("old", without=["reject_mistakes"])(notify)) == ["a", "n", "n"]
+
+
+def test_a_simulation_reorders_the_set_of_asyncio_wait() -> None:
+    app = mortarmq.App(edition="0.8")
+
+    @app.task
+    async def trip(is_sorted: bool) -> bool:
+        job = mortarmq.current_async_job()
+        done, _ = await asyncio.wait([asyncio.create_task(job.step(n, str, n)) for n in "abc"])
+        hotel = (min if is_sorted else next)(task.result() for task in done)
+        booked = await job.step("book", lambda: hotel)
+        await job.wait("stay", "1d")
+        return booked == hotel
+
+    def scenario(sim: Simulation, is_sorted: bool) -> None:
+        job = trip.publish(is_sorted)
+        sim.run()
+        assert job.result(), "another hotel is paid"
+
+    assert app.simulate(lambda sim: scenario(sim, True)).exhaustive
+    with pytest.raises(SimulationFailure, match="another hotel is paid"):
+        app.simulate(lambda sim: scenario(sim, False), faults=0)
+
+
+def test_a_default_that_the_handler_has_modified() -> None:
+    """Goal: a workflow records the defaults that its handler got, although it does so later."""
+    app, seen, numbers = mortarmq.App(edition="0.8"), set(), itertools.count(1)
+
+    class Cart(pydantic.BaseModel):
+        items: list[int] = []
+
+    @dataclasses.dataclass
+    class Ticket:
+        items: list[int] = dataclasses.field(default_factory=list)
+
+        def __post_init__(self) -> None:
+            self.items = self.items or [next(numbers)]
+
+    for model in Cart, Ticket:
+
+        @app.task(model.__name__)
+        def order(given: model) -> None:
+            given.items.append(0)
+            seen.add(tuple(given.items))
+            mortarmq.current_job().wait("pause", 60)
+
+        with app.testing() as test:
+            app.get_queue("default").publish({"given": {}}, task=order.name)
+            test.drain()
+    assert seen == {(0,), (1, 0)}
+
+
+def test_new_children_restore_the_attempts(mortarmq_broker: Broker, monkeypatch) -> None:
+    """Goal: `is_last_attempt` is true only in the run after which the broker gives up."""
+    monkeypatch.setattr("mortarmq._workflows.children.BATCH_ITEMS_MAX", 1)
+    app, seen = mortarmq.App(edition="0.8"), []
+    mail = app.task("mail")(lambda user: None)
+
+    def users() -> Iterator[int]:
+        yield from range(4 if seen else 2)
+        seen.append(mortarmq.current_job().is_last_attempt)
+        raise ConnectionError
+
+    @app.task(attempts=2, backoff=0)
+    def notify() -> None:
+        mortarmq.current_job().map("mail", mail, users())
+
+    with app.client, app.worker():
+        assert notify.publish().wait().state == "dead"
+    assert seen == [False, False, True]
+
+
+@pytest.mark.parametrize("first", [ValueError(), mortarmq.RetryLater(1)])
+def test_the_longest_retry_later_of_parallel_steps(first: Exception) -> None:
+    app = mortarmq.App(edition="0.8")
+
+    async def fail_once(seconds: int, error: Exception) -> None:
+        await asyncio.sleep(seconds)
+        if not mortarmq.current_job().failures:
+            raise error
+
+    @app.task
+    async def sync() -> None:
+        job, busy = mortarmq.current_async_job(), mortarmq.RetryLater("1h")
+        await asyncio.gather(job.step("a", fail_once, 1, first), job.step("b", fail_once, 2, busy))
+
+    def scenario(sim: Simulation) -> None:
+        job = sync.publish()
+        sim.run(until="59m")
+        assert not job.info().has_ended
+        sim.run()
+        assert job.info().state == "done"
+
+    app.simulate(scenario, faults=0)
+
+
+def test_a_cancelled_wait_for_a_signal(caplog) -> None:
+    app = mortarmq.App(edition="0.8")
+
+    @app.task
+    async def review() -> None:
+        job = mortarmq.current_async_job()
+        approval = asyncio.create_task(job.wait_for_signal("go", step="first"))
+        await job.wait("reminder", "1d")
+        approval.cancel()
+        await job.wait_for_signal("go", step="second")
+
+    def scenario(sim: Simulation) -> None:
+        review.publish()
+        sim.run(may_wait=True)
+
+    app.simulate(scenario, faults=0)
+    assert "'first' stays open, and can take the signal that 'second'" in caplog.text

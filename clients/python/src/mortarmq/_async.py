@@ -17,6 +17,7 @@ from ._loop import note
 from ._queues.answers import read_job, read_limit, read_queue, read_schedule
 from ._queues.connection import BaseClient, connection_of
 from ._queues.handles import AsyncJobHandle, JobRef, marks_missing_value, signal_body
+from ._queues.held import check_effect
 from ._queues.search import SearchOptions, Selection, change_query, search_pages, sent_state
 from ._transport.http import segment
 from ._values import (
@@ -91,6 +92,7 @@ class AsyncQueue:
             **options: Its key, priority, delay and the other `PublishOptions`.
         """
         published = partial(JobRef.published, self._connection, self.name)
+        check_effect("publishes a job")
         line = publish_line(value, options)
         return AsyncJobHandle(await self._connection.apublish(self.name, line, published))
 

@@ -44,7 +44,7 @@ class Strictness:
             log.warning("%s", self.text(place + path, problem, cure))
 
     def is_first_look(self, place: str) -> bool:
-        """Report whether a check that costs a request is still to be made."""
+        """Report whether an expensive check is still to be made."""
         is_first = place not in self._looked_at and len(self._looked_at) < _PLACES_MAX
         if is_first:
             self._looked_at.add(place)

@@ -14,6 +14,7 @@ from ._info import JobInfo, StateFilter
 from ._loop import Reply, block_on, log, to_application, wait_for_courier
 from ._queues.connection import BaseClient, connection_of
 from ._queues.handles import JobHandle, JobRef, blocking, marks_missing_value, signal_body
+from ._queues.held import check_effect
 from ._queues.publisher import flush_if_last_chance
 from ._queues.search import SearchOptions, search_pages
 from ._values import JSON, PublishOptions, publish_line
@@ -71,6 +72,7 @@ class Queue:
             value: Bytes travel as they are, text as UTF-8, and anything else as JSON.
             **options: Its key, priority, delay and the other `PublishOptions`.
         """
+        check_effect("publishes a job")
         line = publish_line(value, options)
         return self._connection.backend().publish(self.name, line, self._published)
 
@@ -84,6 +86,7 @@ class Queue:
             value: As in `publish`.
             **options: As in `publish`.
         """
+        check_effect("publishes a job")
         line = publish_line(value, options)
         future: Future[JobHandle] = Future()
         future.set_running_or_notify_cancel()

@@ -5,9 +5,9 @@ from __future__ import annotations
 import functools
 import marshal
 import sys
-from collections.abc import Callable, Container, Iterable, Iterator
+from collections.abc import Callable, Container, Generator, Iterable, Iterator
 from datetime import time
-from typing import Any, cast
+from typing import Any, cast, get_origin
 
 import pydantic
 import pydantic_core
@@ -68,7 +68,8 @@ class Converter:
         try:
             if type(value) in schema.exact_types:
                 data = write_json(value)
-                parse_json(data)  # refuses an integer that is too long for its reader
+                if type(value) is int:
+                    parse_json(data)  # refuses an integer that is too long for its reader
                 return data
             if type(value) not in SCALARS:
                 value = self._prepare(value)
@@ -97,7 +98,7 @@ class Converter:
         schema = self._schema
         declines = may_decline and self._strictness.is_strict
         try:
-            value = schema.read(data)
+            value = self._read(data)
         except ValueError as error:
             if declines and _has_forbidden_field(error):
                 raise Decline(str(self._refusal(error))) from None
@@ -126,6 +127,10 @@ class Converter:
     def has_fields(self) -> bool:
         return bool(self._schema.classes or self._schema.typed_dicts)
 
+    @property
+    def has_constant_defaults(self) -> bool:
+        return self._schema.has_constant_defaults
+
     def keys_by_class(self) -> dict[str, list[str]]:
         classes = self._schema.classes.items()
         return {cls.__name__: sorted(first_keys(record.fields).values()) for cls, record in classes}
@@ -146,7 +151,15 @@ class Converter:
         return load
 
     def _read_parsed(self, parsed: object) -> object:
-        return self._schema.read(write_json(parsed))
+        return self._read(write_json(parsed))
+
+    def _read(self, data: bytes) -> object:
+        value = self._schema.read(data)
+        if not (self._schema.has_iterables and "stable_values" in self._strictness.rules):
+            return value
+        # A list that is annotated as an Iterable would otherwise be empty in its second loop.
+        is_generator = (get_origin(self._hint) or self._hint) is Generator
+        return value if is_generator else _list_iterables(value)
 
     def _prepare(self, value: object) -> object:
         if isinstance(value, Paged):
@@ -190,9 +203,6 @@ class StepConverter(Converter):
     No other language reads it. So without an annotation a tuple can be marked, and stays one.
     """
 
-    def __init__(self, strictness: Strictness, place: str, function: object) -> None:
-        super().__init__(strictness, place, return_type(function))
-
     def _prepare(self, value: object) -> object:
         value = super()._prepare(value)
         return rebuild(value, _mark_tuple) if self._hint is pydantic.JsonValue else value
@@ -221,7 +231,7 @@ class EncodedStep(StepConverter):
         encode: Callable[[Any], object],
         decode: Callable[[Any], object],
     ) -> None:
-        super().__init__(strictness, place, None)
+        super().__init__(strictness, place, pydantic.JsonValue)
         self._encode, self._decode = encode, decode
 
     def dump(self, value: object) -> bytes:
@@ -239,6 +249,16 @@ class EncodedStep(StepConverter):
         except Exception as error:
             problem = f"{option} has raised {type(error).__name__}: {error}"
             raise TypeError(self._strictness.text(self._place, problem)) from error
+
+
+def step_converter(strictness: Strictness, name: str, function: object) -> AnnotatedStep:
+    """Return the converter of a step's value. The jobs of a task share that of a plain class."""
+    hint = return_type(function)
+    is_plain = type(hint) is type or hint is pydantic.JsonValue
+    return (_shared_step if is_plain else AnnotatedStep)(strictness, f"step {name!r}", hint)
+
+
+_shared_step = functools.lru_cache(maxsize=1024)(AnnotatedStep)
 
 
 def exact_types_of(function: object) -> Container[type]:
@@ -259,6 +279,19 @@ def _list_paged_parts(value: object) -> object:
         return rebuild(value, to_list)
     except (TypeError, RecursionError):
         return value
+
+
+def _list_iterables(value: Any) -> object:
+    """Return a copy with lists in place of the iterators that pydantic makes of an Iterable.
+
+    Models and dataclasses keep theirs, because pydantic warns when it writes a list from there.
+    """
+    kind = type(value)
+    if kind is dict:
+        return {key: _list_iterables(part) for key, part in value.items()}
+    if kind.__name__ == "ValidatorIterator":  # pydantic does not export this class
+        kind = list
+    return kind(map(_list_iterables, value)) if kind in (list, tuple) else value
 
 
 def restore_tuples(value: object) -> object:

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import dataclasses
 import enum
+import functools
 import hashlib
 import sys
 from collections import deque
+from collections.abc import Callable
 from datetime import date, time, timedelta
 from decimal import Decimal
 from pathlib import PurePath
@@ -15,15 +17,15 @@ from uuid import UUID
 
 import pydantic
 
-from .._values import JSON
-from .parts import SCALARS, fields_of
+from .parts import SCALARS, SEQUENCES, fields_of
 
 _CHARS_MAX = 64 << 10
 _NODES_MAX = 10_000
 _FLAT_MAX = 8
-_PRINTED = (date, time, timedelta, Decimal, UUID, PurePath, range)
+_PRINTED = (date, time, timedelta, Decimal, UUID, PurePath, range, str, int, float)
+_TEXTS = (str, bytes)
+_FILLABLE = (list, dict, set)
 _CONTAINERS = (list, tuple, deque, set, frozenset, dict)
-_KNOWN = (*_PRINTED, *_CONTAINERS, str, int, float, enum.Enum, pydantic.BaseModel)
 
 
 def digest(value: object) -> str:
@@ -77,46 +79,51 @@ class _Writer:
         self.has_met_default = False
 
     def write(self, value: object) -> str:
-        kind = type(value)  # `isinstance` would evaluate a lazy object of Django
+        kind: type = type(value)  # `isinstance` would evaluate a lazy object of Django
         self._nodes += 1
-        if issubclass(kind, str | bytes):
+        if issubclass(kind, _TEXTS):
             self._chars += len(value)  # type: ignore[arg-type]
         if self._nodes > _NODES_MAX or self._chars > _CHARS_MAX:
             raise OverflowError
         if kind in SCALARS or kind is bytes:
             return ascii(value)
-        is_known = issubclass(kind, _KNOWN) or dataclasses.is_dataclass(kind)
-        return self._write_known(value) if is_known else self._write_other(value)
+        return self._method_for(kind)(self, value)
+
+    @staticmethod
+    @functools.lru_cache(maxsize=1024)
+    def _method_for(kind: type) -> Callable[[_Writer, Any], str]:
+        if issubclass(kind, enum.Enum):
+            return lambda writer, member: writer.write(member.value)
+        if issubclass(kind, _PRINTED):
+            return lambda _, value: ascii(str(value))
+        if issubclass(kind, SEQUENCES):
+            return lambda writer, items: f"[{','.join(map(writer.write, items))}]"
+        if issubclass(kind, set | frozenset):
+            return lambda writer, items: f"<{','.join(sorted(map(writer.write, items)))}>"
+        if issubclass(kind, dict):
+            return _Writer._write_dict
+        if issubclass(kind, pydantic.BaseModel):
+            return _Writer._write_model
+        return _Writer._write_dataclass if dataclasses.is_dataclass(kind) else _Writer._write_other
 
     def _write_other(self, value: Any) -> str:
         # The other columns of a row may change while the workflow sleeps.
         model = getattr(sys.modules.get("django.db.models"), "Model", ())
         return f"?{self.write(value.pk)}" if issubclass(type(value), model) else "?"
 
-    def _write_known(self, value: object) -> str:
-        if isinstance(value, enum.Enum):
-            return self.write(value.value)
-        if isinstance(value, (*_PRINTED, str, int, float)):
-            return ascii(str(value))
-        if isinstance(value, list | tuple | deque):
-            return f"[{','.join(map(self.write, value))}]"
-        if isinstance(value, set | frozenset):
-            return f"<{','.join(sorted(map(self.write, value)))}>"
-        items = (value if isinstance(value, dict) else self._given_fields(value)).items()
-        pairs = sorted(f"{self.write(key)}:{self.write(part)}" for key, part in items)
-        return f"{{{','.join(pairs)}}}"
+    def _write_dict(self, value: dict[Any, object]) -> str:
+        pairs = [f"{self.write(key)}:{self.write(part)}" for key, part in value.items()]
+        return f"{{{','.join(sorted(pairs))}}}"
 
-    def _given_fields(self, model: object) -> JSON:
+    def _write_model(self, model: pydantic.BaseModel) -> str:
         """Leave out the defaults, so that a new field changes no digest."""
+        fields, names = fields_of(model) or {}, model.model_fields_set
+        # A list that was filled in place is not among the fields that are set.
+        given = {n: v for n, v in fields.items() if n in names or (type(v) in _FILLABLE and v)}
+        return self._write_dict(given | (model.model_extra or {}))
+
+    def _write_dataclass(self, model: Any) -> str:
         fields = fields_of(model) or {}
-        if isinstance(model, pydantic.BaseModel):
-            # A list that was filled in place is not among the fields that are set.
-            filled = {name for name, v in fields.items() if type(v) in (list, dict, set) and v}
-            given = {
-                name: v for name, v in fields.items() if name in model.model_fields_set | filled
-            }
-            return given | (model.model_extra or {})
-        assert dataclasses.is_dataclass(model)
         for field in dataclasses.fields(model):
             value = fields[field.name]
             is_default = type(value) in SCALARS and value == field.default
@@ -125,4 +132,4 @@ class _Writer:
                 type(value) in _CONTAINERS and not value
             ):
                 del fields[field.name]
-        return fields
+        return self._write_dict(fields)

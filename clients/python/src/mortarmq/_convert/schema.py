@@ -55,6 +55,9 @@ class Schema:
         self.exact_types = {t for t in (str, int, bool) if hint is t or hint is pydantic.JsonValue}
         self.has_models = "model" in kinds
         self.has_times = "time" in kinds
+        self.has_iterables = "generator" in kinds
+        #: Reading runs none of the application's code, which could make up an id or a time.
+        self.has_constant_defaults = not any(map(_runs_code, nodes))
         self.has_any = "any" in kinds
         self.has_unions = "union" in kinds
         self.has_readers = bool(kinds & _READERS) or any(n.get("custom_init") for n in nodes)
@@ -138,6 +141,12 @@ def _nodes(part: object) -> Iterator[JSON]:
     elif isinstance(part, (dict, list, tuple)):
         for inner in part.values() if isinstance(part, dict) else part:
             yield from _nodes(inner)
+
+
+def _runs_code(node: JSON) -> bool:
+    has_factory = node.get("default_factory") not in (None, list, dict, set)
+    has_init = bool(node.get("custom_init") or node.get("post_init"))
+    return has_factory or has_init or node["type"].startswith("function-")
 
 
 def _fields(node: JSON) -> dict[str, JSON]:

@@ -109,6 +109,9 @@ def _plain_defaults(site: Site) -> JSON:
 
     plain = {}
     for key, value in site.defaults.items():
+        if value is None or type(value) is bool or (type(value) is str and value.isascii()):
+            plain[key] = value  # most defaults are these, which need no trial
+            continue
         with contextlib.suppress(TypeError, ValueError, RecursionError):
             if type(value) not in SCALARS:
                 value = pydantic_core.to_jsonable_python(rebuild(value, settle), round_trip=True)

@@ -22,7 +22,7 @@ from .._transport.http import back_off, segment
 from .._values import JSON, Value
 from .answers import read_job
 from .connection import Connection
-from .held import running_task
+from .held import check_effect, running_task
 from .stream import StreamEvent, StreamReader
 
 P = ParamSpec("P")
@@ -65,6 +65,7 @@ def signal_body(
     strictness: Strictness, signal: str, value: object, id: str | None, hint: Any
 ) -> JSON:
     """It is for the caller's thread, because it runs validators and the handlers of the log."""
+    check_effect("sends a signal")
     from .._convert.signals import dump_value
 
     place = f"signal {signal!r}"

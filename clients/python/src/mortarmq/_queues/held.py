@@ -32,6 +32,13 @@ CancelReason: TypeAlias = Literal["cancelled", "lease lost", "shutdown", "timeou
 running_task: ContextVar[HeldJob | None] = ContextVar("mortarmq_task", default=None)
 
 
+def check_effect(effect: str) -> None:
+    """Let the caller's workflow, if any, object to an effect such as "publishes a job"."""
+    job = running_task.get()
+    if check := job and job.check_effect:
+        check(effect)
+
+
 class HeldJob:
     """One delivery of a job."""
 
@@ -50,6 +57,10 @@ class HeldJob:
     tell_supervisor: Callable[..., None] | None = None
     #: Converts the arguments of its task, for a restart.
     dump_arguments: Callable[[Sequence[object], Mapping[str, object]], str] | None = None
+    #: That of its workflow, until the handler ends.
+    check_effect: Callable[[str], None] | None = None
+    #: The function of its task.
+    function: Callable[..., object] | None = None
     #: Loads its arguments again, to note their defaults if it becomes a workflow.
     unnoted_arguments: Load | None = None
     #: The asyncio task of its handler.

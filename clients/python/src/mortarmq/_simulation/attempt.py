@@ -60,7 +60,9 @@ class Attempt:
         self._task: asyncio.Task[None] | None = None
         self._end: tuple[Outcome, BaseException | None] | None = None
         self._test_failure: BaseException | None = None
-        self.loop = VirtualLoop(self.now, self._pass_time) if self._route.is_async else None
+        self.loop: VirtualLoop | None = None
+        if self._route.is_async:
+            self.loop = VirtualLoop(self.now, self._pass_time, job.runs)
         #: Its worker has crashed, so nothing that it still does may have an effect.
         self.is_gone = False
 

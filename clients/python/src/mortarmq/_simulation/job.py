@@ -58,6 +58,8 @@ class SimulatedJob(FakeJob):
         self.id = self._workflow_id = self.line["job"] = f"job{next(broker.numbers)}"
         self.name = self.task.rpartition(".")[2]
         self._due = broker.skipped + self.delay.total_seconds()
+        #: Unlike `attempts`, it also counts wakes.
+        self.runs = 0
         #: It was cancelled while it ran, which takes effect unless that run succeeds.
         self.is_cancelling = False
         self._error_text = ""
@@ -142,6 +144,7 @@ class SimulatedJob(FakeJob):
 
     def lease(self) -> HeldJob:
         self.tell("runs")
+        self.runs += 1
         self._app = self._broker.app
         self.failed_steps.clear()
         return self._start()

@@ -54,7 +54,9 @@ class _Task(asyncio.Task[Any]):
 class VirtualLoop(asyncio.SelectorEventLoop):
     """The loop of one run. `pass_time` gets None if nothing can ever happen again."""
 
-    def __init__(self, now: Callable[[], float], pass_time: Callable[[float | None], None]) -> None:
+    def __init__(
+        self, now: Callable[[], float], pass_time: Callable[[float | None], None], run: int
+    ) -> None:
         self._now = now
         self._pass_time = pass_time
         self._poller = _Selector(self._sleep)
@@ -62,7 +64,9 @@ class VirtualLoop(asyncio.SelectorEventLoop):
         self._is_called = threading.Event()
         #: It stands still until a thread has returned, so that thread races nothing.
         self.is_blocked = False
-        self.task_numbers = itertools.count()
+        # In a worker, each run sees the sets of `asyncio.wait` in another order. Here every second
+        # run reverses them, so that a workflow which relies on that order fails its test.
+        self.task_numbers = itertools.count() if run % 2 else itertools.count(2**30 - 1, -1)
         super().__init__(self._poller)
         self.set_task_factory(_Task)
 

@@ -12,6 +12,7 @@ from urllib.parse import quote, urlencode
 from .._hooks import hook_text
 from .._queues.connection import Connection
 from .._queues.handles import JobRef
+from .._queues.held import check_effect
 from .._transport.http import segment
 from .._values import (
     JSON,
@@ -59,12 +60,13 @@ class Sender:
             self.task.strictness.tell("option unique", problem, cure)
         return Sender(self.task, self.options | options, self.get_connection, self.middleware)
 
-    def _refuse_parent_stream(self) -> None:
+    def _check_publish(self) -> None:
         if self.options.get("parent_stream"):
             raise ValueError("parent_stream is for a child: use job.call, job.start or job.map")
+        check_effect("publishes a job")
 
     def send(self, value: str) -> JobRef:
-        self._refuse_parent_stream()
+        self._check_publish()
         if line := self._line_from_template(value):
             return self.connection.backend().publish(self.queue, line, self._published(self.queue))
         with self.publishing(value) as call:
@@ -77,7 +79,7 @@ class Sender:
         return self._job_in_outbox() if database else job
 
     async def asend(self, value: str) -> JobRef:
-        self._refuse_parent_stream()
+        self._check_publish()
         if line := self._line_from_template(value):
             return await self.connection.apublish(self.queue, line, self._published(self.queue))
         with self.publishing(value) as call:

@@ -6,6 +6,7 @@ It needs pydantic, so only the first task imports it.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from functools import cached_property
 from typing import Any, get_type_hints
 
 import pydantic
@@ -112,13 +113,20 @@ class Signature:
             raise TypeError(f"task {self._task}: missing a required argument: {min(missing)!r}")
         return {n: self._converter(n).load_parsed(v, may_decline) for n, v in given.items()}
 
-    def has_mutable_shape(self, given: JSON) -> bool:
-        """Report whether a handler could change the defaults of a job's arguments."""
-        has_scalars = SCALARS.issuperset(map(type, self._stable_defaults.values()))
-        return not has_scalars or any(self._converter(name).has_fields for name in given)
+    @cached_property
+    def _converters_with_fields(self) -> list[Converter]:
+        return [each for each in (*self._named.values(), self._others) if each and each.has_fields]
 
-    def uses_defaults(self, given: JSON) -> bool:
-        return not self._stable_defaults.keys() <= given.keys()
+    @cached_property
+    def has_constant_defaults(self) -> bool:
+        """Whether a second conversion finds the same defaults, whatever the handler has done."""
+        has_scalars = SCALARS.issuperset(map(type, self._stable_defaults.values()))
+        return has_scalars and all(c.has_constant_defaults for c in self._converters_with_fields)
+
+    def has_shape(self, given: JSON) -> bool:
+        """Report whether a workflow may have defaults or fields to record for these arguments."""
+        uses_defaults = not self._stable_defaults.keys() <= given.keys()
+        return uses_defaults or bool(self._converters_with_fields)
 
     def loader(self, given: JSON, may_decline: bool = False) -> Load:
         """Like `load`, for `load_stably`, which adds the recorded defaults to `given`."""

@@ -126,6 +126,7 @@ class TaskHandler:
         held.strictness = self._task.strictness
         held.reject_on = self._task.reject_on
         held.needs_result = held.strictness.is_strict
+        held.function = self._task.function
         held.dump_arguments = signature.dump
         if held.timeout:
             held.timeout.is_per_step = "timeout_per_step" in held.rules
@@ -158,9 +159,9 @@ class TaskHandler:
         try:
             if not is_stable(held, "arguments", {}):
                 return signature.load(given, may_decline=not has_begun)
-            if not (workflow_of(job) or signature.has_mutable_shape(given)):
+            if signature.has_constant_defaults and not workflow_of(job):
                 # Most jobs never make a call, and so record nothing.
-                if signature.uses_defaults(given):
+                if signature.has_shape(given):
                     held.unnoted_arguments = signature.loader(given)
                 return signature.load(given, may_decline=not has_begun)
             # Recorded defaults are added to the JSON, which the run after a probe needs as it was.

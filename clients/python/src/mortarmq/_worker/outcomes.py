@@ -172,9 +172,13 @@ def _outcome_of(
         outcome = _succeeded(job, value) if error is None else _failed(job, error, timeout)
     except Reject as rejection:
         outcome = _failed(job, rejection)
-    if workflow and isinstance(outcome, Nack) and not outcome.release:
-        return replace(outcome, step_began=True)
-    return outcome
+    if not (workflow and isinstance(outcome, Nack)):
+        return outcome
+    is_retry = not (job.cancelled or outcome.decline or outcome.reject)
+    if is_retry and workflow.failures.has_ended_run and "end_handler" in job.rules:
+        # The error is that of the first step to fail, but a parallel one may need a longer pause.
+        outcome = replace(outcome, delay=workflow.failures.longest_delay())
+    return outcome if outcome.release else replace(outcome, step_began=True)
 
 
 def after_chunks(job: HeldJob, outcome: Outcome) -> Outcome:

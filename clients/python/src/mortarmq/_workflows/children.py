@@ -15,6 +15,7 @@ from functools import partial
 from typing import Any
 
 from .._convert.converter import StepConverter
+from .._convert.hints import return_type
 from .._errors import NotFoundError
 from .._job import Reject, mistake
 from .._queues.saves import BATCH_BYTES_MAX, BATCH_ITEMS_MAX
@@ -65,6 +66,18 @@ class ChildSet:
         self._items: Any = None
         self._is_async = False
         self._lacks_key = False  # a child does, behind the middleware
+        self._spawned = -1  # the children that the broker has, once it has the set
+
+    def check_items(self, items: object) -> None:
+        """Reject what is iterable, but is surely not meant as the items of a new map."""
+        rules = self._run.job.rules
+        if isinstance(items, set | frozenset) and "compare_calls" in rules:
+            problem = "a set has no order that its results could match: pass sorted(items)"
+        elif isinstance(items, str | bytes) and "reject_mistakes" in rules:
+            problem = "a string would start a child for each character: pass a list"
+        else:
+            return
+        raise mistake(TypeError(f"the items of {self.name!r}: {problem}"))
 
     async def spawn_one(self, args: Sequence[object], kwargs: Mapping[str, Any], _: JSON) -> None:
         await self._send(0, [self._line(self.task.signature().dump(args, kwargs))], {"seal": True})
@@ -72,12 +85,15 @@ class ChildSet:
     async def spawn(self, items: Any, cursor: Callable[[Any], object] | None, saved: JSON) -> None:
         first, mark = saved.get("marked", 0), json.loads(saved.get("mark", "{}"))
         spawned = saved["children"]["spawned"] if saved else 0
+        if saved:
+            self._spawned = spawned
         self._queue = saved.get("queue", self._queue)  # a deploy may have moved the task
         running = hashlib.sha256()
         if cursor:
             if not callable(items):
                 raise TypeError(f"with a cursor, the items of {self.name!r} are a function of it")
-            cursors = StepConverter(self._run.job.strictness, f"step {self.name!r}: cursor", cursor)
+            place = f"step {self.name!r}: cursor"
+            cursors = StepConverter(self._run.job.strictness, place, return_type(cursor))
             items = items(cursors.load(mark["cursor"].encode()) if "cursor" in mark else None)
         self._open(items)
 
@@ -177,6 +193,9 @@ class ChildSet:
             create = partial(run.job.backend.call, queue, "PUT", body=spec)
             await run.io(run.persist(create))
             await send()
+        if first + len(lines) > self._spawned:  # the set is new, or has new children
+            self._spawned = first + len(lines)
+            run.reset_failures()
         job = run.job
         has_lost_key = self._lacks_key and job.item.get("key")
         if has_lost_key and job.strictness.is_strict and job.strictness.is_first_look(queue):

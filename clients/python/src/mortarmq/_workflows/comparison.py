@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+import contextlib
+import inspect
+from typing import Any
+
 from .._convert.digest import digest, is_same
 from .._queues.facts import facts_of
 from .._queues.held import HeldJob
@@ -21,6 +25,22 @@ _TASK_CURE = (
     "If the task was renamed, list its old name in former_names. "
     "Otherwise put the change behind job.patched(...)."
 )
+
+
+def digest_variables(job: HeldJob, closure: Any) -> dict[str, str]:
+    """Digest the local variables of a job's function that a closure has captured, by name.
+
+    Each replay makes those anew. Any other variable, such as a cache, may outlive the run.
+    """
+    task = job.function and inspect.unwrap(job.function)
+    if not (inspect.isfunction(task) and closure.__qualname__.startswith(f"{task.__qualname__}.")):
+        return {}
+    digests = {}
+    for name, cell in zip(closure.__code__.co_freevars, closure.__closure__, strict=True):
+        if name in task.__code__.co_cellvars:
+            with contextlib.suppress(ValueError):  # it has no value yet
+                digests[name] = digest(cell.cell_contents)
+    return digests
 
 
 class Comparison:
@@ -101,6 +121,13 @@ class Comparison:
 
     def warn_if_modified(self, name: str, input: object, before: str) -> None:
         if digest(input) != before:
-            problem = f"step {name!r} has changed one, and a replay skips that change"
-            cure = "return the new value from the step"
-            self._job.strictness.warn("a modified argument", problem, cure)
+            self._warn_of_skipped_change("a modified argument", name, "one")
+
+    def warn_if_assigned(self, name: str, closure: object, before: dict[str, str]) -> None:
+        if changed := before.items() - digest_variables(self._job, closure).items():
+            variable, _ = min(changed)
+            self._warn_of_skipped_change("a modified variable", name, repr(variable))
+
+    def _warn_of_skipped_change(self, place: str, name: str, what: str) -> None:
+        problem = f"step {name!r} has changed {what}, and a replay skips that change"
+        self._job.strictness.warn(place, problem, "return the new value from the step")

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from typing import NoReturn
 
+from .._durations import any_seconds
 from .._errors import NEEDS_FORMAT_7, MortarMQError
 from .._job import Decline, JobCancelled, Reject, RetryLater, StepFailed, deciding_error
 from .._values import JSON
@@ -46,6 +47,8 @@ class Failures:
         self.unrecorded: set[str] = set()
         #: The steps that count their failures, but whose asyncio task the handler has cancelled.
         self.abandoned: set[str] = set()
+        #: The errors of the steps that are to be tried again.
+        self.retried: list[BaseException] = []
 
     @property
     def may_move_place(self) -> bool:
@@ -53,6 +56,17 @@ class Failures:
         if self._run.branches.are_many:
             return bool(self.unsaved)
         return any(step["kind"] == "set" for step in list(self.unsaved.values()))
+
+    @property
+    def has_ended_run(self) -> bool:
+        """Whether the run has ended so that a step can be tried again."""
+        return any(error is self._run.end for error in self.retried)
+
+    def longest_delay(self) -> str:
+        """Return the longest delay of the steps that have raised RetryLater, or else nothing."""
+        decisions = map(deciding_error, self.retried)
+        delays = [each.delay for each in decisions if isinstance(each, RetryLater)]
+        return max(delays, key=any_seconds, default="")
 
     async def count(
         self, name: str, error: BaseException, options: JSON | None, fields: JSON
@@ -82,6 +96,7 @@ class Failures:
             except MortarMQError as refused:  # the handler must not take it for the step's end
                 run.stop(refused)
         if step["state"] == "retrying":
+            self.retried.append(error)
             run.stop(error)
         else:
             run.job.set_open_step(name, None)

@@ -7,8 +7,9 @@ import contextlib
 import inspect
 from collections.abc import Awaitable, Callable
 from functools import partial
+from types import FunctionType
 
-from .._convert.converter import AnnotatedStep, EncodedStep, StepConverter, write_json
+from .._convert.converter import EncodedStep, StepConverter, step_converter, write_json
 from .._convert.parts import SCALARS
 from .._convert.stable import load_stably
 from .._durations import seconds
@@ -19,7 +20,7 @@ from .._queues.facts import facts_of
 from .._tasks.options import StepOptions
 from .._tasks.spans import step_span
 from .._values import JSON, retry_fields
-from .comparison import NO_INPUT
+from .comparison import NO_INPUT, digest_variables
 from .failures import Failures, fail_request
 from .run import Run, counted, inside_step
 from .saved import saved_value
@@ -58,12 +59,12 @@ class Step:
         self._function = function
         self._options: StepOptions = options or {}
         self._retries = None if options is None else retry_fields(options)
-        strictness, place = run.job.strictness, f"step {name!r}"
+        strictness = run.job.strictness
         self._converter: StepConverter
         if options and (encode := options.get("encode")):
-            self._converter = EncodedStep(strictness, place, encode, options["decode"])
+            self._converter = EncodedStep(strictness, f"step {name!r}", encode, options["decode"])
         else:
-            self._converter = AnnotatedStep(strictness, place, function.func)
+            self._converter = step_converter(strictness, name, function.func)
         self.counts_failures = strictness.is_strict or options is not None
         #: What the broker has of it. It is empty for a new step.
         self.record = record
@@ -80,6 +81,17 @@ class Step:
         function = self._function
         has_others = bool(function.keywords) or "input" in self._options
         return has_others or not SCALARS.issuperset(map(type, function.args))
+
+    def digest_captured(self) -> dict[str, str]:
+        """Digest the variables of the task's function that this step's closure could modify."""
+        job, function = self._run.job, self._function.func
+        if not (type(function) is FunctionType and function.__closure__):
+            return {}
+        if "compare_calls" not in job.rules or self._options.get("compare") is False:
+            return {}
+        # They may be large, so each closure in the source is checked once in a process.
+        place = f"{function.__qualname__}:{function.__code__.co_firstlineno}"
+        return digest_variables(job, function) if job.strictness.is_first_look(place) else {}
 
     def _set_record(self, record: JSON) -> None:
         self.record, state = record, record["state"]

@@ -24,9 +24,11 @@ from .._durations import Duration
 from .._errors import NEEDS_FORMAT_7, MortarMQError
 from .._job import (
     ChildFailed,
+    Diverged,
     JobCancelled,
     Reject,
     Renamed,
+    RunAgain,
     StepFailed,
     Suspended,
     deciding_error,
@@ -73,7 +75,7 @@ _SIGNAL_CURE = (
 
 
 def _check_name(name: str, what: str = "a step's name") -> None:
-    is_text = isinstance(name, str) and not _NOT_IN_A_NAME.search(name)
+    is_text = isinstance(name, str) and (name.isprintable() or not _NOT_IN_A_NAME.search(name))
     if not (is_text and 0 < len(name.encode()) <= _NAME_BYTES_MAX):
         raise mistake(ValueError(f"{what} is 1 to {_NAME_BYTES_MAX} bytes of text: {name!r}"))
 
@@ -86,12 +88,17 @@ class Workflow(Run):
     _statuses: Statuses | None = None
     _recall: Recall | None = None
 
+    _is_restarting = False
+
     def __init__(self, job: HeldJob, owner: object) -> None:
         super().__init__(job, owner)
         self._owner = owner  # the handler's Job
         self._names: dict[str, int] = {}  # used in this run, with their order
         self._numbers: dict[str, int] = {}  # the last of each numbered step
         self._metered: set[str] = set()
+        # By signal, the name of its latest wait, and of one that the handler has cancelled.
+        self._signal_waits: dict[str, str] = {}
+        self._cancelled_waits: dict[str, str] = {}
         self._unfinished: list[str] = []
         self._started: dict[str, ChildSet] = {}
         self._ended_sets: dict[str, JSON] = {}
@@ -112,6 +119,7 @@ class Workflow(Run):
         #: The steps whose last failure has left the handler. `close` sets it.
         self.fatal_steps: list[str] = []
         job.set_step_began()
+        job.check_effect = self._check_effect
         if job.unnoted_arguments:
             load_noted(job, "arguments", {}, job.unnoted_arguments)
         if job.saved.status:  # the replay asks whether it has repeated them
@@ -206,6 +214,27 @@ class Workflow(Run):
             raise mistake(
                 RuntimeError(f"{name!r} is inside step {outer!r}, which a replay would skip")
             )
+
+    def _check_effect(self, effect: str) -> None:
+        """Object to a publish or a signal outside steps, if another run makes it too."""
+        job = self.job
+        if step_name(self._owner):
+            return
+        problem, cure = f"job {job.id} {effect} outside a step", "put it into a step"
+        if "end_handler" in job.rules and self._ends_early():
+            # A `finally` block would report the end of a workflow that has only paused.
+            problem += " after its run has ended, so nothing is sent"
+            job.strictness.warn("an early effect", problem, cure)
+            self.raise_if_ended()
+        if "compare_calls" in job.rules and self.chunks.is_repeat():
+            problem += ", and each replay repeats that"
+            job.strictness.warn("a repeated effect", problem, cure)
+
+    def _ends_early(self) -> bool:
+        """Report whether the run has ended, and a later one will continue from the same place."""
+        if self._is_restarting or self.job.cancelled:
+            return False
+        return self.failures.has_ended_run or isinstance(self.end, Suspended | Diverged | RunAgain)
 
     def _begin(
         self, label: str, operation: Callable[[], Awaitable[object]], moves_place: bool = True
@@ -315,6 +344,7 @@ class Workflow(Run):
                     await step.begin()
             if not step.has_ended:
                 self.chunks.on_step(name)
+                captured = step.digest_captured()
                 try:
                     value = await step.execute()
                 except BaseException as error:
@@ -326,6 +356,8 @@ class Workflow(Run):
                 else:
                     if compared and step.may_modify_input:
                         self._comparison.warn_if_modified(name, input, compared["args"])
+                    if captured and not self.branches.are_many:  # another may have changed them
+                        self._comparison.warn_if_assigned(name, function.func, captured)
                     return await step.save(value)
         if step.record["state"] != "done":
             await self.failures.tell(step.failure(), step.record, self._names[name])
@@ -345,10 +377,8 @@ class Workflow(Run):
 
     async def map(self, name: str, task: Any, items: Any, cursor: Any, allow: bool) -> Results[Any]:
         children = ChildSet(self, name, task)
-        is_new = name not in self.job.saved.steps
-        if is_new and isinstance(items, set | frozenset) and "compare_calls" in self.job.rules:
-            problem = "a set has no order that its results could match: pass sorted(items)"
-            raise mistake(TypeError(f"the items of {name!r}: {problem}"))
+        if name not in self.job.saved.steps:
+            children.check_items(items)
         input = self._comparison.input_of_map(items)
         await self._spawn(children, partial(children.spawn, items, cursor), input, joins=True)
         results = await self._join(children, allow)
@@ -411,8 +441,6 @@ class Workflow(Run):
                     children.facts = facts | expectation(self.job, children.task.signature().result)
                 with inside_step(self._owner, name):  # a replay skips the items too
                     await spawn(saved)
-            if not saved:
-                self.reset_failures()
 
     async def _join(self, children: ChildSet, allow: bool) -> Results[Any]:
         name = children.name
@@ -550,7 +578,14 @@ class Workflow(Run):
         # A signal that is offered ends its wait within exactly one run, which then has the span.
         checks = any(hints.values()) or (hints and records_spans())
         facts = (facts or {}) | expectation(self.job, *converters.values())
-        step = await self._wait(fields, load if checks else None, facts)
+        self._signal_waits.update((signal, name) for signal in hints)
+        self._warn_of_cancelled_waits()
+        try:
+            step = await self._wait(fields, load if checks else None, facts)
+        except asyncio.CancelledError:
+            self._cancelled_waits.update((signal, name) for signal in hints)
+            self._warn_of_cancelled_waits()  # the next wait may begin before the cancel arrives
+            raise
         if step["state"] == "timed_out":
             return None
         if step.get("winner", {}).get("kind") == "set":
@@ -565,6 +600,16 @@ class Workflow(Run):
             ):
                 raise end from None
             raise TypeError(f"{error}: {cure}") from None
+
+    def _warn_of_cancelled_waits(self) -> None:
+        """A wait stays open in the broker when the handler cancels its asyncio task."""
+        if "keep_races" not in self.job.rules or self.end or self.job.cancelled:
+            return
+        for signal, old in self._cancelled_waits.items():
+            if (new := self._signal_waits[signal]) != old:
+                problem = f"{old!r} stays open, and can take the signal that {new!r} waits for"
+                cure = "give the wait a timeout, or use job.first"
+                self.job.strictness.warn("a cancelled wait", problem, cure)
 
     def set_status(self, key: str, value: object, hint: Any) -> Any:
         _check_name(key, "the key of a status")
@@ -615,6 +660,7 @@ class Workflow(Run):
         await self._arrive(RESTART)
         self.chunks.close()
         with await self._open_waits().take_turn():
+            self._is_restarting = True
             await self.post("/restart", {"value": value})
 
     async def restart_for_signals(self) -> None:
@@ -689,6 +735,7 @@ class Workflow(Run):
     def finish(self, error: BaseException | None) -> BaseException | None:
         """Return the error of a run whose handler has raised `error`. A suspension is none."""
         self.job.is_unwinding = self.has_handler = False
+        self.job.check_effect = None
         self.replay.finish()
         if self.is_suspended:
             return None
