@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
+	"path/filepath"
 	"runtime/debug"
 
 	"github.com/mortarmq/mortarmq/internal/memorydisk"
@@ -44,7 +46,14 @@ func (o Options) config() (*config.Config, error) {
 			return nil, fmt.Errorf("%s: use Options.Dir and Options.Log instead", key)
 		}
 	}
-	c, err := config.FromValues(o.Config)
+	values := map[string]string{}
+	maps.Copy(values, o.Config)
+	// Rules for JWTs depend on a secret in the directory. The path is absolute,
+	// because the key would expand a "~".
+	if dir, err := filepath.Abs(o.Dir); err == nil && !o.InMemory {
+		values["data_dir"] = dir
+	}
+	c, err := config.FromValues(values)
 	if err != nil {
 		return nil, err
 	}

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net/http"
 	"os"
+	"path/filepath"
 	"strings"
 	"sync"
 	"syscall"
@@ -15,8 +16,10 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/client/admin"
 	"github.com/mortarmq/mortarmq/internal/authn"
 	"github.com/mortarmq/mortarmq/internal/authn/testissuer"
+	"github.com/mortarmq/mortarmq/node/backup"
 	"github.com/mortarmq/mortarmq/node/server"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
@@ -178,6 +181,40 @@ func TestJWTEndsOpenRequests(t *testing.T) {
 	signed.want(`chunk "a"`)
 	s.setUsers(user("anna", "create"))
 	s.reloadUntil("the URL is revoked", func() bool { return n.get(address).status == 403 })
+}
+
+// Goal: a JWT's signed URL survives a restart. A backup and the text of the
+// rule are not enough to create one that the original broker accepts.
+func TestBackupCannotSignForJWTs(t *testing.T) {
+	t.Parallel()
+	operator := user("root")
+	operator["operate"] = ">"
+	s := newSignOn(t, user("anna", allRights...), operator)
+	token, values := s.Sign("anna", nil), map[string]string{"users_file": s.path, "data_dir": t.TempDir()}
+	n := startNode(t, server.Options{}, values)
+	n.as(token).get("/v1/topics").ok()
+	w := n.as(token).newWriter()
+	address := w.sign(token, "")
+	w.write("a")
+	w.settle("ack", "")
+
+	saved, restored := filepath.Join(t.TempDir(), "backup"), filepath.Join(t.TempDir(), "data")
+	root, _ := admin.New(admin.Options{Addrs: []string{n.AdminAddr()}, Token: "root"})
+	if _, err := backup.Take(t.Context(), root.Backup(), saved, 0); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := backup.Restore(t.Context(), saved, restored, backup.RestoreOptions{SameCluster: true}); err != nil {
+		t.Fatal(err)
+	}
+	n.stop()
+	n = startNode(t, server.Options{}, values)
+	n.get(address).ok()
+
+	values["data_dir"] = restored
+	other := startNode(t, server.Options{}, values).as(token)
+	other.get("/v1/topics").ok()
+	fromBackup := other.do("POST", w.path+"/url", "").ok().get("path")
+	n.get(fromBackup).refused(403, "NOT_PERMITTED", "revoked")
 }
 
 // Goal: a static token expires on all ports, with its connections and signed

@@ -135,7 +135,7 @@ func (a *Authenticator) Authenticate(ctx context.Context, token string) (Identit
 	if err != nil {
 		return Identity{}, err
 	}
-	shared := a.users().Find(proof.rule)
+	shared := a.users().Find(proof.digest)
 	if shared == nil {
 		return Identity{}, &Error{Temporary: true, Message: "the users are being reloaded: try again"}
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/sha256"
 	"errors"
-	"fmt"
 	"log/slog"
 	"strings"
 	"sync"
@@ -164,10 +163,10 @@ func TestForgedTokens(t *testing.T) {
 	})
 }
 
-// Goal: the id of a rule never changes, because signed URLs contain it.
-func TestRuleID(t *testing.T) {
+// Goal: the token of a rule never changes, because signed URLs depend on it.
+func TestDelegateToken(t *testing.T) {
 	rule := Rule{"anna", "https://id.example.com", "mq", map[string]string{"sub": "é", "groups": "ops"}}
-	if got := fmt.Sprintf("%x", rule.ID()); got != "41ba1e2fd0e5a646b6cdfd4cde239cf6aff4c3a86fe20637ed1ea29d88beea4d" {
+	if got := DelegateToken([]byte("secret"), rule.ID()); got != "2460cffe8a603cc023a829d504a78fde8e4205df2c011d9d9867b0d6069aeb79" {
 		t.Error(got)
 	}
 }

@@ -56,15 +56,14 @@ func (r *Rule) Selector() string {
 	return fmt.Sprintf("%+q %+q %+q", r.Issuer, r.Audience, r.Claims) // fmt sorts the keys
 }
 
-// ID identifies the rule wherever a digest identifies a static token. Signed
-// URLs contain it, so its derivation must never change. It uses another hash
-// than digests do, or the text of the rule would be a valid token.
+// ID identifies the rule. It contains no secret, and so grants nothing.
 func (r *Rule) ID() access.Digest {
 	return sha512.Sum512_256(fmt.Appendf(nil, "%+q %s", r.User, r.Selector()))
 }
 
 // DelegateToken returns the token with which the HTTP port acts for the callers
 // who match a rule. All nodes that have the same secret derive the same token.
+// Signed URLs contain its digest, so its derivation must never change.
 func DelegateToken(secret []byte, rule access.Digest) string {
 	mac := hmac.New(sha256.New, secret)
 	mac.Write([]byte("mortarmq delegate token\x00"))

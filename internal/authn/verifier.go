@@ -40,8 +40,8 @@ type verifier struct {
 
 // verified is what a valid JWT has proved.
 type verified struct {
-	rule     access.Digest
-	delegate string // the rule's token
+	delegate string        // the rule's token
+	digest   access.Digest // of delegate
 	subject  string
 	expires  time.Time
 
@@ -125,9 +125,9 @@ func (v *verifier) verifyUncached(ctx context.Context, token string) (*verified,
 	if refusal != nil {
 		return nil, refusal
 	}
-	id := rule.ID()
+	delegate := DelegateToken(v.config.Secret, rule.ID())
 	return &verified{
-		rule: id, delegate: DelegateToken(v.config.Secret, id), subject: standard.Subject, expires: standard.Expiry.Time(), keyring: ring, keys: keys,
+		delegate: delegate, digest: sha256.Sum256([]byte(delegate)), subject: standard.Subject, expires: standard.Expiry.Time(), keyring: ring, keys: keys,
 	}, nil
 }
 

@@ -39,7 +39,8 @@ type User struct {
 	// Expiries has the Unix time, in seconds, of those Digests that expire.
 	Expiries map[Digest]int64
 	// Delegates maps the id of each rule for JWTs to the digest of the token
-	// with which the HTTP port acts for them. Find accepts both.
+	// with which the HTTP port acts for them. Find accepts only the digest,
+	// because anybody can compute an id.
 	Delegates map[Digest]Digest
 }
 
@@ -55,8 +56,8 @@ type Login struct {
 	*User
 	Digest Digest
 	Of     *Users
-	// Delegated marks the login of a rule for JWTs, whose id is in Digest. Only
-	// the HTTP port of a node may present a token for it.
+	// Delegated marks the login of a rule for JWTs. Only the HTTP port of a
+	// node may present a token for it.
 	Delegated bool
 	// Subject is the claim "sub" of the caller's JWT, or "".
 	Subject string
@@ -152,9 +153,8 @@ func (us *Users) add(u *User) error {
 	for d, seconds := range u.Expiries { // order-free: fills a map
 		us.expiries[d] = seconds
 	}
-	for id, token := range u.Delegates { // order-free: fills a map
-		login := &Login{User: u, Digest: id, Of: us, Delegated: true}
-		us.byDigest[id], us.byDigest[token] = login, login
+	for _, d := range u.Delegates { // order-free: fills a map
+		us.byDigest[d] = &Login{User: u, Digest: d, Of: us, Delegated: true}
 	}
 	us.byName[u.Name] = u
 	return nil

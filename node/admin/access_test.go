@@ -61,7 +61,7 @@ func acceptJWTs(t *testing.T, h *handler) *testissuer.Issuer {
 	for name := range strings.FieldsSeq(everybody) {
 		rule := authn.Rule{User: name, Issuer: issuer.URL, Audience: testissuer.Audience, Claims: map[string]string{"sub": name}}
 		u := *h.options.Users().Find(sha256.Sum256([]byte(name))).User
-		u.Digests, u.Delegates = nil, map[access.Digest]access.Digest{rule.ID(): {}}
+		u.Digests, u.Delegates = nil, map[access.Digest]access.Digest{rule.ID(): sha256.Sum256([]byte(authn.DelegateToken(nil, rule.ID())))}
 		list, config.Rules = append(list, u), append(config.Rules, rule)
 	}
 	users, err := access.New(list)

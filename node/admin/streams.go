@@ -98,7 +98,7 @@ func (h *handler) readStreamURLSpec(w http.ResponseWriter, r *http.Request, p *p
 }
 
 // issuerOf returns the digest of the caller's token, if the broker has tokens.
-// For a JWT it is the id of its rule, so the URL survives the JWT's renewal.
+// For a JWT that is its rule's delegate token, so the URL outlives the JWT.
 func (h *handler) issuerOf(r *http.Request) signing.Issuer {
 	if login := h.login(r); login != nil {
 		return login.Digest

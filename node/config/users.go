@@ -2,7 +2,6 @@ package config
 
 import (
 	"cmp"
-	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -109,7 +108,7 @@ func (c *Config) resolveUsers() error {
 	}
 	secret := c.ClusterSecret
 	if len(secret) == 0 { // no other node has to accept the delegate tokens
-		secret = []byte(rand.Text())
+		secret = authn.LoadSecret(c.DataDir)
 	}
 	current, err := watch(c, "users", keys, func(files [][]byte) (*usersFile, error) {
 		file, warnings, err := parseUsers(files[0], filepath.Dir(c.values["users_file"].text), secret)

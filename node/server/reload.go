@@ -65,6 +65,9 @@ type reloader struct {
 	setUsers func(*access.Users)
 	failures reloadFailures
 	log      *slog.Logger
+	// storesSecret is set while a single node has yet to store the secret of
+	// its delegate tokens.
+	storesSecret bool
 
 	users *access.Users // as last given to the node
 }
@@ -83,11 +86,25 @@ func (r *reloader) reload(signalled bool) {
 			reloaded = append(reloaded, w.Name)
 		}
 	}
+	r.storeSecret()
 	refreshIssuers(r.config, r.auth, signalled)
 	for _, name := range reloaded {
 		r.log.Info("reloaded", "what", name)
 	}
 	logWarnings(r.config, r.log)
+}
+
+// storeSecret lets the signed URLs of JWTs survive a restart. A broker that
+// accepts no JWTs gets no file.
+func (r *reloader) storeSecret() {
+	if !r.storesSecret || r.config.OIDC == nil || len(r.config.OIDC().Rules) == 0 {
+		return
+	}
+	if err := authn.StoreSecret(r.config.DataDir, r.config.OIDC().Secret); err != nil {
+		r.log.Warn("signed URLs that are created with a JWT will end at the next restart", "error", err)
+		return
+	}
+	r.storesSecret = false
 }
 
 // updateUsers gives the node the users in force. They change with their file,

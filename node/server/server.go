@@ -141,6 +141,8 @@ func Open(c *config.Config, o Options) (*Server, error) {
 	s.stopReloading = sync.OnceFunc(func() { close(stopped) })
 	if len(c.Watched) > 0 {
 		r := &reloader{config: c, auth: s.auth, setUsers: s.SetUsers, failures: failures, log: o.Log}
+		r.storesSecret = o.Disk == nil && len(c.ClusterSecret) == 0
+		r.storeSecret()
 		s.reloading.Go(func() { reloadUntil(stopped, o.Reload, r.reload, r.updateUsers) })
 	}
 	if storesContact(c, &o) {
