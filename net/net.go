@@ -68,14 +68,17 @@ const (
 
 // Event reports one thing that happened to a connection.
 type Event struct {
-	Kind   EventKind
-	Conn   ConnID
-	Plane  Plane
-	Cause  Cause
-	Remote string // Opened: the peer's address as text
-	Data   []byte // Bytes: borrowed until the turn has ended (invariant 3)
-	Queued int    // Progress: bytes accepted by Send and not yet written
-	Reason string // Closed: why a dial failed, for people; may be empty
+	Kind  EventKind
+	Conn  ConnID
+	Plane Plane
+	Cause Cause
+	// Internal is set in Opened if the peer runs in this process, or is the
+	// HTTP port of another node.
+	Internal bool
+	Remote   string // Opened: the peer's address as text
+	Data     []byte // Bytes: borrowed until the turn has ended (invariant 3)
+	Queued   int    // Progress: bytes accepted by Send and not yet written
+	Reason   string // Closed: why a dial failed, for people; may be empty
 }
 
 // RequestKind is the kind of a Request.

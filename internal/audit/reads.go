@@ -8,7 +8,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/mortarmq/mortarmq/internal/caller"
 	"github.com/mortarmq/mortarmq/internal/endpoint"
 	"github.com/mortarmq/mortarmq/node/access"
 )
@@ -48,13 +47,6 @@ func (l *Log) CoversWork(u *access.User) bool {
 
 func isOperator(u *access.User) bool {
 	return u == nil || slices.ContainsFunc(u.Rules, func(r access.Rule) bool { return r.Rights&(access.Read|access.Operate) != 0 })
-}
-
-// IsInternal reports whether a request comes from an HTTP port, or from the
-// program that embeds the broker. The HTTP port records its reads itself,
-// because its callers share connections and cached pages.
-func IsInternal(from string) bool {
-	return caller.IsHTTPPort(from) || caller.IsOverHTTP(from)
 }
 
 // WriteRead writes the record of a read, unless it repeats a recent one.

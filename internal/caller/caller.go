@@ -1,27 +1,34 @@
-// Package caller recognizes the HTTP port by the remote address of a connection
-// or request. A client cannot choose that address: it comes from the socket, or
-// from a node that has proved that it knows the cluster's secret.
+// Package caller says whether a request comes from a part of the broker itself.
+// A client cannot claim that: the origin is set within the process, or by a
+// node that has proved that it knows the cluster's secret.
 package caller
 
-import "strings"
+import "context"
 
+// Origin is where a request comes from.
+type Origin uint8
+
+// The origins.
 const (
-	// HTTPPort is the name under which a follower's HTTP port connects to the
-	// leader's client port.
-	HTTPPort = "the HTTP port"
-	// OverHTTP follows the address of a caller for whom the HTTP port sends a
-	// request to the admin handler.
-	OverHTTP = " over HTTP"
-
-	// inProcess is pipe.Addr, which deterministic packages cannot import.
-	inProcess = "in-process:0"
+	// External is a client of the admin port or the client port.
+	External Origin = iota
+	// HTTPPort is a node's HTTP port, which acts for one of its callers. It
+	// audits their reads itself, because they share connections and pages.
+	HTTPPort
+	// InternalClient is a call on a client connection that is shared by the
+	// callers of an HTTP port, or belongs to the program around the broker.
+	InternalClient
 )
 
-// IsHTTPPort reports whether a connection to the client port comes from another
-// node's HTTP port, or from this process.
-func IsHTTPPort(remote string) bool {
-	return remote == inProcess || strings.HasPrefix(remote, HTTPPort)
+type originKey struct{}
+
+// With returns the context for a request with that origin.
+func With(ctx context.Context, o Origin) context.Context {
+	return context.WithValue(ctx, originKey{}, o)
 }
 
-// IsOverHTTP reports whether an admin request comes from a node's HTTP port.
-func IsOverHTTP(remote string) bool { return strings.Contains(remote, OverHTTP) }
+// Of returns the origin of a request.
+func Of(ctx context.Context) Origin {
+	o, _ := ctx.Value(originKey{}).(Origin)
+	return o
+}

@@ -18,6 +18,8 @@ func (r *Relay) accept(first []byte, s tcp.Stream, detach func() bool) {
 		return // the peer port refuses it, and logs that
 	}
 
+	s.Internal = q.httpPort
+
 	// The answers are so short that the socket takes them at once.
 	admin, caller := r.admin.Load(), fmt.Sprintf("%s via node %d", q.caller, q.from)
 	switch why := r.refusal(&q); {

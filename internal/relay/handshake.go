@@ -56,18 +56,28 @@ var (
 	errProof     = errors.New("it does not know the secret of this cluster")
 )
 
+// The flags of a request. A node ignores those that it does not know.
+const (
+	flagTLS = 1 << iota
+	flagHTTPPort
+)
+
 // request is what the end that dialed asks for.
 type request struct {
 	port     port
 	from, to uint16
 	tls      bool   // the caller came over TLS
+	httpPort bool   // it is the HTTP port of the dialer, or came through it
 	caller   string // its address
 }
 
 func (q *request) encode() []byte {
 	b := []byte{byte(q.port), 0}
 	if q.tls {
-		b[1] = 1
+		b[1] |= flagTLS
+	}
+	if q.httpPort {
+		b[1] |= flagHTTPPort
 	}
 	b = binary.BigEndian.AppendUint16(b, q.from)
 	b = binary.BigEndian.AppendUint16(b, q.to)
@@ -79,7 +89,7 @@ func decodeRequest(b []byte) (request, error) {
 		return request{}, errMalformed
 	}
 	return request{
-		port: port(b[0]), tls: b[1]&1 != 0,
+		port: port(b[0]), tls: b[1]&flagTLS != 0, httpPort: b[1]&flagHTTPPort != 0,
 		from: binary.BigEndian.Uint16(b[2:]), to: binary.BigEndian.Uint16(b[4:]), caller: string(b[requestFixed:]),
 	}, nil
 }

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/caller"
 	"github.com/mortarmq/mortarmq/internal/rarelog"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/net/tcp"
@@ -144,7 +145,7 @@ func (r *Relay) dial(ctx context.Context, to *route, p port, caller string) (s t
 }
 
 // connect opens a relay to a port of the node at addr, unless ctx ends first.
-func (r *Relay) connect(ctx context.Context, addr string, node uint16, p port, caller string) (s tcp.Stream, answer string, err error) {
+func (r *Relay) connect(ctx context.Context, addr string, node uint16, p port, callerAddr string) (s tcp.Stream, answer string, err error) {
 	if s.Conn, err = new(stdnet.Dialer).DialContext(ctx, "tcp", addr); err != nil {
 		return s, "", err
 	}
@@ -153,7 +154,8 @@ func (r *Relay) connect(ctx context.Context, addr string, node uint16, p port, c
 	}
 
 	stop := context.AfterFunc(ctx, func() { s.Close() })
-	answer, err = open(s, r.options.Secret, request{port: p, from: r.options.Self, to: node, tls: r.options.CallersTLS, caller: caller})
+	q := request{port: p, from: r.options.Self, to: node, tls: r.options.CallersTLS, httpPort: caller.Of(ctx) == caller.HTTPPort, caller: callerAddr}
+	answer, err = open(s, r.options.Secret, q)
 	if !stop() {
 		err = errors.New("it did not answer in time")
 	}

@@ -169,7 +169,7 @@ func (e *end) report(into []net.Event, budget int) []net.Event {
 	e.ready = false
 	if e.opening {
 		e.opening = false
-		into = append(into, net.Event{Kind: net.EventOpened, Conn: e.id, Plane: e.plane, Remote: Addr})
+		into = append(into, net.Event{Kind: net.EventOpened, Conn: e.id, Plane: e.plane, Remote: Addr, Internal: true})
 	}
 	if !e.paused && e.in.Len() > 0 {
 		into = append(into, net.Event{Kind: net.EventBytes, Conn: e.id, Plane: e.plane, Data: e.take(budget)})

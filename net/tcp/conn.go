@@ -20,6 +20,7 @@ type conn struct {
 
 	// See divert.go. Only the reader uses offered.
 	offered     bool
+	internal    bool
 	adoptedFrom string
 
 	mu         sync.Mutex
@@ -85,7 +86,7 @@ func (c *conn) attach(socket *stdnet.TCPConn) bool {
 		c.layer = wrap(socket, c.dialed)
 	}
 	setSocketOptions(socket)
-	c.network.inbox.post(c, net.Event{Kind: net.EventOpened, Remote: remote})
+	c.network.inbox.post(c, net.Event{Kind: net.EventOpened, Remote: remote, Internal: c.internal})
 	c.mu.Unlock()
 	return true
 }

@@ -16,6 +16,8 @@ type Stream struct {
 	stdnet.Conn // a *TCPConn
 	// Layer is read and written in place of the socket. It may be nil.
 	Layer io.ReadWriter
+	// Internal becomes net.Event.Internal when the stream is adopted.
+	Internal bool
 }
 
 // Read reads from the layer, or from the socket.
@@ -83,7 +85,7 @@ func (r *reader) divert() (detached bool) {
 	r.diversion, r.first = nil, nil
 
 	n.inbox.pauseReader(c) // other unauthenticated connections need not wait for this one
-	diversion(first, Stream{c.socket, c.layer}, func() bool {
+	diversion(first, Stream{Conn: c.socket, Layer: c.layer}, func() bool {
 		detached = detached || c.detach()
 		return detached
 	})
@@ -126,7 +128,7 @@ func (n *Network) Adopt(s Stream, remote string) {
 	c := newConn(n, n.options.NextID(), net.PlaneClient)
 	c.offered = true
 	c.layer = s.Layer
-	c.adoptedFrom = remote
+	c.adoptedFrom, c.internal = remote, s.Internal
 	if !n.awaitSlot(net.PlaneClient) || !n.register(c) {
 		s.Close()
 		return

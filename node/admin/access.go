@@ -205,7 +205,7 @@ func (h *handler) authenticate(r *http.Request) (authn.Identity, *authn.Error) {
 		return authn.Identity{}, authn.ErrUnknown
 	}
 	token, _ := bearer(r)
-	if caller.IsOverHTTP(r.RemoteAddr) {
+	if caller.Of(r.Context()) == caller.HTTPPort {
 		// The HTTP port has verified the JWT, and watches its expiry.
 		if shared := h.options.Users().Find(sha256.Sum256([]byte(token))); shared != nil && shared.Delegated {
 			login := *shared

@@ -38,7 +38,7 @@ func (h *handler) audited(e *endpoint.Endpoint, next http.HandlerFunc) http.Hand
 		switch log := h.options.Audit; {
 		case e.Audit == endpoint.AuditAlways && h.hasToken(r):
 			h.auditChange(record, answer, r, next)
-		case log.Covers(e.AuditOf(r.URL.Query()), user) && !h.isStranger(r) && !audit.IsInternal(r.RemoteAddr):
+		case log.Covers(e.AuditOf(r.URL.Query()), user) && !h.isStranger(r) && caller.Of(r.Context()) == caller.External:
 			defer h.auditRead(record, answer, r) // a response that is cut off ends in a panic
 			next(answer, r)
 		default:
@@ -57,7 +57,7 @@ func (h *handler) auditChange(record audit.Record, answer *statusWriter, r *http
 	}
 	// The HTTP port repeats such a request many times, and logs it when it
 	// gives up.
-	if answer.deferred && caller.IsOverHTTP(r.RemoteAddr) {
+	if answer.deferred && caller.Of(r.Context()) == caller.HTTPPort {
 		return
 	}
 	record.Action = r.Method + " " + uri + answer.body

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"strings"
 
+	"github.com/mortarmq/mortarmq/internal/caller"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/session"
 	"github.com/mortarmq/mortarmq/wire"
@@ -56,6 +57,9 @@ func onlyOnAdminPort(w http.ResponseWriter, r *http.Request) {
 
 func serveCall(ctx context.Context, routes http.Handler, w http.ResponseWriter, call *session.Call) (f *failure) {
 	ctx = context.WithValue(ctx, digestKey{}, call.Digest)
+	if call.Internal {
+		ctx = caller.With(ctx, caller.InternalClient)
+	}
 	r, err := http.NewRequestWithContext(ctx, call.Method, call.Target, bytes.NewReader(call.Body))
 	if err != nil || !strings.HasPrefix(call.Target, "/") {
 		return badRequest("a call needs a method of HTTP and a path, such as GET /v1/queues")

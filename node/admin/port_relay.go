@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/caller"
 	"github.com/mortarmq/mortarmq/internal/relay"
 	"github.com/mortarmq/mortarmq/net/tcp"
 	"github.com/mortarmq/mortarmq/wire"
@@ -37,6 +38,9 @@ func (h *handler) relayed(next http.Handler) http.Handler {
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set(api.NodeHeader, strconv.Itoa(int(rl.Self())))
+		if conn, _ := relayOf(r.Context()); conn.Internal {
+			r = r.WithContext(caller.With(r.Context(), caller.HTTPPort))
+		}
 		node, f := h.relayTarget(r)
 		answerHere := func(why error) {
 			next.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), notRelayedKey{}, why)))
@@ -160,9 +164,9 @@ func newRelayPort(addr stdnet.Addr) *relayPort {
 }
 
 // adopt waits until s is accepted.
-func (p *relayPort) adopt(s tcp.Stream, caller string) {
+func (p *relayPort) adopt(s tcp.Stream, from string) {
 	select {
-	case p.conns <- relayedConn{s, callerAddr(caller)}:
+	case p.conns <- relayedConn{s, callerAddr(from)}:
 	case <-p.closed:
 		s.Close()
 	}
@@ -200,9 +204,14 @@ func (a callerAddr) String() string  { return string(a) }
 
 // cameOverRelay reports whether another node has relayed a request.
 func cameOverRelay(ctx context.Context) bool {
-	k, ok := ctx.Value(connKey{}).(*trackedConn)
-	if ok {
-		_, ok = k.accepted().(relayedConn)
-	}
+	_, ok := relayOf(ctx)
 	return ok
+}
+
+// relayOf returns the connection over which a request was relayed, if it was.
+func relayOf(ctx context.Context) (conn relayedConn, ok bool) {
+	if k, isTracked := ctx.Value(connKey{}).(*trackedConn); isTracked {
+		conn, ok = k.accepted().(relayedConn)
+	}
+	return conn, ok
 }

@@ -15,7 +15,7 @@ func (l *loop) logAudit(a session.Audit) {
 		l.wrongTokens.Log(l.log, "a wrong or missing token was refused", "port", "client", "remote", a.From)
 	case !a.IsRead:
 		l.audit.Write(audit.Record{User: a.User, From: a.From, Action: a.Action, Result: a.Result.String()})
-	case !audit.IsInternal(a.From):
+	default:
 		l.audit.WriteRead(audit.Record{User: a.User, From: a.From, Action: a.Action, Result: audit.Permitted})
 	}
 }

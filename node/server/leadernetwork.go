@@ -49,7 +49,7 @@ func (n *leaderNetwork) dialRelay(ctx context.Context, _ string) (tcp.Stream, er
 	if rl == nil {
 		return tcp.Stream{}, errors.New("the broker is starting")
 	}
-	s, release, err := rl.DialLeader(ctx, caller.HTTPPort)
+	s, release, err := rl.DialLeader(caller.With(ctx, caller.HTTPPort), "the HTTP port")
 	if err == nil {
 		n.releaseLast(&release)
 	}

@@ -6,7 +6,6 @@ import (
 	"strconv"
 
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/internal/caller"
 	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/internal/lineage"
 	"github.com/mortarmq/mortarmq/internal/membership"
@@ -189,7 +188,7 @@ func (s *Sessions) connect(c *clientConn, f wire.Frame) {
 	}
 
 	login, proved, ok := s.authenticate(m.Token)
-	if !ok || login != nil && login.Delegated && !caller.IsHTTPPort(c.remote) {
+	if !ok || login != nil && login.Delegated && !c.Internal {
 		c.auditWrongToken()
 		c.RefuseToken()
 		return

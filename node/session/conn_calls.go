@@ -41,6 +41,7 @@ type Call struct {
 	ID             uint64
 	Digest         access.Digest // of the connection's token, if the broker has tokens
 	From           string
+	Internal       bool // as in net.Event
 	Method, Target string
 	Body           []byte
 }
@@ -81,7 +82,7 @@ func (cs *connections) call(r request, payload []byte) {
 		return
 	default:
 		call := Call{Conn: c.ID(), ID: m.ID, From: c.remote, Method: string(m.Method), Target: string(m.Target), Body: slices.Clone(m.Body)}
-		call.Digest = cs.users.digests[c.ID()]
+		call.Digest, call.Internal = cs.users.digests[c.ID()], c.Internal
 		if c.user != nil {
 			call.Digest = c.user.Digest
 		}

@@ -56,7 +56,7 @@ func (c *Config) connLimits() conn.Limits {
 }
 
 // open adds a new connection, unless the pool turns it away.
-func (cs *connections) open(id net.ConnID, remote string) {
+func (cs *connections) open(id net.ConnID, remote string, internal bool) {
 	if !cs.pool.Accepts(id) {
 		return
 	}
@@ -67,6 +67,7 @@ func (cs *connections) open(id net.ConnID, remote string) {
 	*c = clientConn{conns: cs, gen: c.gen + 1, remote: remote, leaderLost: cs.leader.lost, epochs: cs.epochs}
 	cs.byID[id] = c
 	cs.pool.Open(&c.Conn, slot, id, c)
+	c.Internal = internal
 }
 
 // remove forgets a connection that has ended.

@@ -91,7 +91,7 @@ func (s *Sessions) begin(now clock.Reading) {
 func (s *Sessions) OnEvent(now clock.Reading, ev *net.Event) {
 	s.begin(now)
 	if ev.Kind == net.EventOpened {
-		s.conns.open(ev.Conn, ev.Remote)
+		s.conns.open(ev.Conn, ev.Remote, ev.Internal)
 		return
 	}
 	c := s.conns.byID[ev.Conn]

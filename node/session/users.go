@@ -326,14 +326,15 @@ func (r request) audit() {
 	r.c.conns.audits.proposed[r.ref()] = a
 }
 
-// auditsReads reports whether the connection's reads are to be audited.
+// auditsReads reports whether the connection's reads are to be audited. The
+// HTTP port audits its own, because its callers share connections.
 func (c *clientConn) auditsReads() bool {
 	var user *access.User
 	if c.user != nil {
 		user = c.user.User
 	}
 	covers := c.conns.cfg.AuditsReadsOf
-	return covers != nil && covers(user)
+	return covers != nil && !c.Internal && covers(user)
 }
 
 func (c *clientConn) auditRead(action string) {

@@ -13,6 +13,7 @@ import (
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/client/admin"
 	"github.com/mortarmq/mortarmq/internal/authn"
+	"github.com/mortarmq/mortarmq/internal/caller"
 	"github.com/mortarmq/mortarmq/internal/endpoint"
 	"github.com/mortarmq/mortarmq/internal/reason"
 	"github.com/mortarmq/mortarmq/internal/unexported"
@@ -146,7 +147,7 @@ func (p *inProcess) RoundTrip(r *http.Request) (_ *http.Response, err error) {
 			panic(v)
 		}
 	}()
-	in := r.Clone(r.Context())
+	in := r.Clone(caller.With(r.Context(), caller.HTTPPort))
 	in.RequestURI = r.URL.RequestURI()
 	in.RemoteAddr = p.caller
 	if p.subject != "" {

@@ -7,7 +7,6 @@ import (
 
 	"github.com/mortarmq/mortarmq/internal/audit"
 	"github.com/mortarmq/mortarmq/internal/authn"
-	"github.com/mortarmq/mortarmq/internal/caller"
 	"github.com/mortarmq/mortarmq/internal/endpoint"
 	"github.com/mortarmq/mortarmq/node/access"
 )
@@ -37,9 +36,8 @@ func (c Caller) MaySomewhere(right access.Rights) bool {
 	return c.User == nil || slices.ContainsFunc(c.User.Rules, func(r access.Rule) bool { return r.Rights&right != 0 })
 }
 
-// from names the caller in the audit log. The admin handler knows the requests
-// of this port by it.
-func (c Caller) from() string { return c.Addr + caller.OverHTTP }
+// from names the caller in the audit log.
+func (c Caller) from() string { return c.Addr + " over HTTP" }
 
 // audit logs a change for which the leader has no line with its caller.
 func (c Caller) audit(action, result string) { c.options.Audit.Write(c.record(action, result)) }

@@ -52,6 +52,8 @@ type Conn struct {
 	state State
 	hold  holdReasons
 
+	Internal bool // as in net.Event; set by the owner
+
 	// What Flush has to do for the connection.
 	inFlush   bool
 	wantAdmit bool // CONNECT has succeeded
