@@ -16,6 +16,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
+	"github.com/mortarmq/mortarmq/internal/jwttext"
 	"github.com/mortarmq/mortarmq/internal/streamurl"
 )
 
@@ -107,10 +108,8 @@ func (l *Log) Close() {
 }
 
 // credentials matches JWTs and the paths of signed URLs. No route takes one as
-// a parameter, but people paste them into searches. The minimum lengths spare
-// names that only begin in the same way.
-var credentials = regexp.MustCompile(
-	`eyJ[\w-]{8,}\.[\w-]{16,}\.[\w-]{32,}|` + strings.ReplaceAll(streamurl.Prefix, "/", "(?:/|%2[Ff])") + `[\w-]{64,}`)
+// a parameter, but people paste them into searches.
+var credentials = regexp.MustCompile(jwttext.Pattern() + "|" + strings.ReplaceAll(streamurl.Prefix, "/", "(?:/|%2[Ff])") + `[\w-]{64,}`)
 
 // printable escapes invisible characters as in a URL. JSON leaves some of them
 // as they are, and a terminal would interpret those.

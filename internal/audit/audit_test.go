@@ -56,6 +56,7 @@ func TestText(t *testing.T) {
 	signed := streamurl.Sign(signing.Key{Number: 1}, streamurl.Grant{})
 	for action, want := range map[string]string{
 		"?text=" + jwt + "&topic=t":        "?text=[redacted]&topic=t",
+		"?text=eyA" + jwt[3:]:              "?text=[redacted]",
 		"?text=" + signed:                  "?text=[redacted]",
 		"?text=" + url.QueryEscape(signed): "?text=[redacted]",
 		"delete topic eyJ.a.b":             "delete topic eyJ.a.b",

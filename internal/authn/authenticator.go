@@ -11,6 +11,7 @@ import (
 
 	"github.com/go-jose/go-jose/v4"
 
+	"github.com/mortarmq/mortarmq/internal/jwttext"
 	"github.com/mortarmq/mortarmq/node/access"
 )
 
@@ -128,7 +129,7 @@ func (a *Authenticator) Authenticate(ctx context.Context, token string) (Identit
 	}
 
 	v := a.verifier.Load()
-	if len(v.keyrings) == 0 || !looksLikeJWT(token) {
+	if len(v.keyrings) == 0 || !jwttext.Is(token) {
 		return Identity{}, ErrUnknown
 	}
 	proof, err := v.verify(ctx, token)

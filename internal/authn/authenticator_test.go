@@ -160,6 +160,7 @@ func TestForgedTokens(t *testing.T) {
 		symmetric.Key, symmetric.Algorithm = testissuer.KeySet(f.main.Key), "HS256"
 		f.want(symmetric.Sign("a", nil), "not signed")
 		f.want(`"anna" `+f.config.Rules[0].Selector(), "wrong")
+		f.want("prod.billing.2027", "wrong")
 	})
 }
 

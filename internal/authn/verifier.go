@@ -49,8 +49,6 @@ type verified struct {
 	keys    *keySet // the JWT is verified again when these are replaced
 }
 
-func looksLikeJWT(token string) bool { return strings.Count(token, ".") == 2 }
-
 func (v *verifier) verify(ctx context.Context, token string) (*verified, *Error) {
 	if len(token) > jwtBytesMax {
 		return nil, reject("the JWT is longer than %d bytes: configure its issuer to include fewer claims", jwtBytesMax)

@@ -23,7 +23,8 @@ def encode(data: bytes) -> str:
 
 def jwt(seconds: int, subject: str = "pod") -> str:
     claims = {"iss": ISSUER, "aud": "mq", "sub": subject, "exp": int(time.time()) + seconds}
-    text = ".".join(encode(json.dumps(part).encode()) for part in ({"alg": "EdDSA"}, claims))
+    header = '{ "alg": "EdDSA" }'  # with the space, the token does not begin with eyJ
+    text = ".".join(encode(part.encode()) for part in (header, json.dumps(claims)))
     return f"{text}.{encode(KEY.sign(text.encode()))}"
 
 

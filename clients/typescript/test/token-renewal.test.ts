@@ -19,8 +19,9 @@ function write(name: string, content: string | object): string {
 
 function jwt(seconds: number, sub = "pod"): string {
   const claims = { iss: issuer, aud: "mq", sub, exp: Math.floor(Date.now() / 1000) + seconds };
-  const text = [{ alg: "EdDSA" }, claims]
-    .map((part) => Buffer.from(JSON.stringify(part)).toString("base64url"))
+  const header = '{ "alg": "EdDSA" }'; // with the space, the token does not begin with eyJ
+  const text = [header, JSON.stringify(claims)]
+    .map((part) => Buffer.from(part).toString("base64url"))
     .join(".");
   return `${text}.${sign(null, Buffer.from(text), privateKey).toString("base64url")}`;
 }

@@ -3,6 +3,8 @@ import { invalid, type MortarMQError } from "../common/errors.js";
 import { isRegular, readText } from "./textfile.js";
 
 const rereadMillis = 1000;
+/** The broker's rule: the base64 of "{" followed by a key, a space or a line break. */
+const jwtStarts = ["eyJ", "eyA", "ewo", "ew0"];
 
 /** A client's token, which may come from a file that another program renews. */
 export class Token {
@@ -43,7 +45,7 @@ export class Token {
   }
 
   #isJWT(): boolean {
-    return this.#value.startsWith("eyJ"); // the base64 of {"
+    return jwtStarts.some((start) => this.#value.startsWith(start));
   }
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/client/admin"
+	"github.com/mortarmq/mortarmq/internal/jwttext"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -40,7 +41,7 @@ func (c *call) dial(ctx context.Context) (*client.Client, error) {
 	if errors.Is(err, client.ErrNoBroker) {
 		return nil, noBrokerError{fmt.Errorf("%w: %s", err, noBrokerHint(err, "--addr"))}
 	}
-	if errors.Is(err, client.ErrUnauthorized) && strings.HasPrefix(c.credentials.token(), "eyJ") { // the base64 of {"
+	if errors.Is(err, client.ErrUnauthorized) && jwttext.Is(c.credentials.token()) {
 		return nil, fmt.Errorf("%w; %s has a JWT, but this command uses the client port, which accepts only static tokens", err, c.tokenFile)
 	}
 	return cl, c.credentials.explain(err)

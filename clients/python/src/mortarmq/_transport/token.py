@@ -10,6 +10,8 @@ from .files import is_regular, read_token
 from .secret import Secret
 
 _REREAD_SECONDS = 1.0
+# The broker's rule: the base64 of "{" followed by a key, a space or a line break.
+_JWT_STARTS = ("eyJ", "eyA", "ewo", "ew0")
 
 
 class Token:
@@ -42,7 +44,7 @@ class Token:
         return self._file is not None and may_pass
 
     def _is_jwt(self) -> bool:
-        return self._value.startswith("eyJ")  # the base64 of {"
+        return self._value.startswith(_JWT_STARTS)
 
 
 def _checked(text: str) -> Secret:

@@ -1,0 +1,19 @@
+package jwttext
+
+import (
+	"encoding/base64"
+	"testing"
+)
+
+// Goal: a JWT is recognized however its issuer formats the header, and a static
+// token is not, even with dots.
+func TestIs(t *testing.T) {
+	for _, space := range []string{"", " ", "\n  ", "\n\t", "\r\n"} {
+		if header := "{" + space + `"alg":"ES256"}`; !Is(base64.RawURLEncoding.EncodeToString([]byte(header))) {
+			t.Errorf("%q is not recognized", header)
+		}
+	}
+	if Is("") || Is("prod.billing.2027") {
+		t.Error("a static token is taken for a JWT")
+	}
+}
