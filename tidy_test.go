@@ -166,7 +166,7 @@ var rooms = []room{
 		"node/store", "node/store/inflight", "node/store/segment", "clock", "disk", "fault",
 	}},
 	{path: "node/internal/cluster", det: true, may: []string{
-		"internal/feature", "internal/membership",
+		"internal/feature", "internal/lineage", "internal/membership",
 		"node/internal/quorum", "node/internal/diskwatch", "node/internal/host", "node/internal/repair", "node/format", "node/inspect",
 		"node/op", "node/peer", "node/replica", "node/session", "node/store", "clock", "fault", "net", "wire",
 	}},
@@ -202,7 +202,8 @@ var rooms = []room{
 	{path: "internal/promotion", may: []string{"internal/...", "clock/...", "disk/osdisk", "net", "node/..."}},
 	{path: "internal/restoremark", may: []string{"node/format"}},
 	{path: "node/backup", may: []string{
-		"internal/membership", "internal/backupsource", "internal/restoremark", "wire/api", "node/op", "node/format", "node/machine", "node/catchup",
+		"internal/lineage", "internal/membership", "internal/backupsource", "internal/restoremark",
+		"wire/api", "node/op", "node/format", "node/machine", "node/catchup",
 	}},
 	{path: "gateway", may: []string{
 		"client", "client/admin", "wire", "wire/api", "node/access", "internal/...",

@@ -5,6 +5,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/fault"
+	"github.com/mortarmq/mortarmq/internal/lineage"
 	"github.com/mortarmq/mortarmq/internal/membership"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/internal/limits"
@@ -91,7 +92,7 @@ func (c *Config) setDefaults() {
 	s := &c.Settings
 	s.Version = cmp.Or(s.Version, format.Newest)
 	c.Store.FormatVersion = max(s.Version, format.OldestPinned)
-	c.Store.Draw = [8]byte(c.NewClusterID[:])
+	c.Store.Draw = lineage.NewDraw(c.NewClusterID[:])
 	s.SegmentMaxBytes = uint32(cmp.Or(c.Store.SegmentMaxBytes, 64<<20)) &^ (format.SegmentMaxUnit - 1)
 	c.PendingBytesMax, c.Store.Coverage = cmp.Or(c.PendingBytesMax, replica.PendingBytesMax), c.Coverage
 	c.TopicIDs = cmp.Or(c.TopicIDs, wire.MaxTopicPairs)

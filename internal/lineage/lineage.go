@@ -25,6 +25,9 @@ const (
 	// promotedMark tells the origin of a promotion from that of a grown
 	// cluster, which is a hash.
 	promotedMark = "MMPR"
+	// saltedMark begins the draws of lineages that have a salt. One in 65536 of
+	// the earlier draws has it by chance, which only resets stream readers.
+	saltedMark = "MS"
 )
 
 // ID names a cluster id together with a lineage. Zero means unknown.
@@ -45,6 +48,15 @@ type Info struct {
 	// Retired has the lineages that promotions replaced with this one, the
 	// newest first. Unused places are zero.
 	Retired [2]ID
+
+	isSalted bool
+}
+
+// NewDraw returns the draw of a new lineage, which is never zero.
+func NewDraw(random []byte) [8]byte {
+	sum := sha256.Sum256(random)
+	copy(sum[:], saltedMark)
+	return [8]byte(sum[:])
 }
 
 // Of returns the Info of a data directory.
@@ -54,7 +66,7 @@ func Of(cluster, origin [16]byte, draw [8]byte) Info {
 		return Info{Cluster: cluster, ID: ID(cluster[:])}
 	}
 	sum := sha256.Sum256(slices.Concat(cluster[:], origin[:], draw[:]))
-	info := Info{Cluster: cluster, ID: ID(sum[:])}
+	info := Info{Cluster: cluster, ID: ID(sum[:]), isSalted: string(draw[:len(saltedMark)]) == saltedMark}
 	if string(origin[:len(promotedMark)]) == promotedMark {
 		ids := origin[len(promotedMark):]
 		info.Retired = [2]ID{ID(ids), ID(ids[IDSize:])}
@@ -63,7 +75,7 @@ func Of(cluster, origin [16]byte, draw [8]byte) Info {
 }
 
 // SuccessorOrigin returns the origin of a new lineage that retires this one.
-// The new lineage also needs a random draw that is not zero.
+// The new lineage also needs a NewDraw.
 func (i Info) SuccessorOrigin() [16]byte {
 	return [16]byte(slices.Concat([]byte(promotedMark), i.ID[:], i.Retired[0][:]))
 }
@@ -82,9 +94,12 @@ func (i Info) RetiredNames() (names []string) {
 }
 
 // Salt returns a number for the cursors and tokens that are valid only in this
-// lineage. It is 0 for a cluster's first lineage, whose cursors thus stay as
-// earlier releases made them.
+// lineage. It is 0 for a cluster's first lineage, and for one that began before
+// release 0.8, so an upgrade or a rollback does not change their cursors.
 func (i Info) Salt() uint32 {
+	if !i.isSalted {
+		return 0
+	}
 	return binary.BigEndian.Uint32(i.ID[:]) ^ binary.BigEndian.Uint32(i.Cluster[:])
 }
 

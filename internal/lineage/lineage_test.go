@@ -15,7 +15,8 @@ func TestPromotions(t *testing.T) {
 	if second.Retired != [2]ID{first.ID} || third.Retired != [2]ID{second.ID, first.ID} || second.HasRetired(ID{}) {
 		t.Errorf("they retire %v and %v", second.Retired, third.Retired)
 	}
-	restored, grown := Of(cluster, [16]byte{}, [8]byte{3}), Of(cluster, [16]byte{9, 9, 9, 9, 9}, [8]byte{3})
+	draw := NewDraw([]byte{3})
+	restored, grown := Of(cluster, [16]byte{}, draw), Of(cluster, [16]byte{9, 9, 9, 9, 9}, draw)
 	for _, other := range []Info{restored, grown} {
 		if other.RetiredNames() != nil || other.Salt() == 0 {
 			t.Errorf("%+v retires a lineage, or has no salt", other)
@@ -23,6 +24,15 @@ func TestPromotions(t *testing.T) {
 	}
 	if first.Salt() != 0 {
 		t.Error("the cursors of a first lineage have changed")
+	}
+}
+
+// Goal: a lineage that release 0.7.0 has begun keeps that release's cursors.
+func TestEarlierLineagesHaveNoSalt(t *testing.T) {
+	for _, origin := range [][16]byte{{}, {9, 9, 9, 9, 9}} {
+		if salt := Of([16]byte{1}, origin, [8]byte{0xd1, 0x7c, 3}).Salt(); salt != 0 {
+			t.Errorf("the origin %x has the salt %x", origin, salt)
+		}
 	}
 }
 

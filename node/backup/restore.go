@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 
 	"github.com/mortarmq/mortarmq/internal/backupsource"
+	"github.com/mortarmq/mortarmq/internal/lineage"
 	"github.com/mortarmq/mortarmq/internal/membership"
 	"github.com/mortarmq/mortarmq/node/catchup"
 	"github.com/mortarmq/mortarmq/node/format"
@@ -98,7 +99,7 @@ func (o RestoreOptions) superblock(sb format.Superblock) format.Superblock {
 	sb.NodeID, sb.Clustered, sb.Learner, sb.Lineage = cmp.Or(o.NodeID, 1), false, false, format.Lineage{}
 	sb.Joins = membership.NoJoins
 	if o.SameCluster {
-		rand.Read(sb.Lineage.Draw[:])
+		sb.Lineage.Draw = lineage.NewDraw([]byte(rand.Text()))
 	} else {
 		rand.Read(sb.ClusterID[:])
 	}

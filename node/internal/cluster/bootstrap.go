@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/lineage"
 	"github.com/mortarmq/mortarmq/internal/membership"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/internal/host"
@@ -249,8 +250,7 @@ func (b *bootstrap) decide(c *replicated) {
 		// in the same state. It then reopens its links, which tells the others.
 		return
 	case b.growing:
-		id.Lineage.Draw = [8]byte(c.config.NewClusterID[:])
-		id.Lineage.Draw[0] |= 1
+		id.Lineage.Draw = lineage.NewDraw(c.config.NewClusterID[:])
 	case c.node.Now().Sub(b.metAt) < c.config.Members.FoundersListen:
 		// The cluster may have moved to other nodes, which still dial their
 		// members. The founder that started last may be the only such member.
