@@ -245,6 +245,9 @@ func TestWipedFoundersRejoin(t *testing.T) {
 		if c.leader() != nil {
 			t.Fatalf("a second cluster serves after %v", outage)
 		}
+		if isFounding := c.info(1).Founding; isFounding != (outage < membership.FoundersListenTime) {
+			t.Errorf("after %v, Founding is %t", outage, isFounding)
+		}
 		if outage > membership.FoundersListenTime {
 			wantWords(t, c.info(1).Degraded, "bootstrap is false")
 			c.kill(0)

@@ -24,7 +24,6 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/endpoint"
-	"github.com/mortarmq/mortarmq/internal/membership"
 	"github.com/mortarmq/mortarmq/internal/reason"
 	"github.com/mortarmq/mortarmq/internal/unexported"
 	"github.com/mortarmq/mortarmq/wire"
@@ -59,8 +58,7 @@ type Options struct {
 	TokenFunc func() string
 	TLSFunc   func() *tls.Config
 	// RetryTimeout is how long a request is repeated while the broker starts or
-	// the cluster elects a leader. Default 5 s, and 9 s for a broker that says
-	// that it is starting.
+	// the cluster elects a leader. Default 5 s.
 	RetryTimeout time.Duration
 	// Transport, if set, carries the requests in place of a connection for
 	// each.
@@ -101,9 +99,6 @@ type Client struct {
 	through *client.Client         // if set, it carries all requests
 
 	canRenew bool // the options have a TokenFunc
-	// startGrace extends the default RetryTimeout, most of which the founders
-	// of a new cluster spend listening for an existing one.
-	startGrace time.Duration
 }
 
 // New returns a Client. It does not connect yet.
@@ -114,10 +109,6 @@ func New(o Options) (*Client, error) {
 	if o.Addrs = slices.Clone(o.Addrs); len(o.Addrs) == 0 {
 		o.Addrs = []string{DefaultAddr}
 	}
-	var startGrace time.Duration
-	if o.RetryTimeout == 0 {
-		startGrace = time.Duration(membership.FoundersListenTime)
-	}
 	o.RetryTimeout = cmp.Or(o.RetryTimeout, 5*time.Second)
 	canRenew := o.TokenFunc != nil
 	if token := o.Token; !canRenew {
@@ -125,7 +116,7 @@ func New(o Options) (*Client, error) {
 	}
 	o.Token = "" // fmt would print it with the Client, and does not look into a function
 	transport := &http.Transport{Proxy: http.ProxyFromEnvironment, DisableKeepAlives: true, TLSClientConfig: o.TLS}
-	return withAccess(&Client{options: o, canRenew: canRenew, startGrace: startGrace, http: &http.Client{Transport: o.transport(transport)}}), nil
+	return withAccess(&Client{options: o, canRenew: canRenew, http: &http.Client{Transport: o.transport(transport)}}), nil
 }
 
 // Through returns a Client that needs no admin port. It sends its requests over
@@ -175,7 +166,6 @@ func (c *Client) do(ctx context.Context, r request, body any) error {
 	if r.Path != endpoint.Broker.Admin.Path {
 		r.relay = api.RelayLeader
 	}
-	var grace time.Duration
 	for until := time.Now().Add(c.options.RetryTimeout); ; {
 		addr, err := c.leaderAddr(ctx)
 		if err != nil {
@@ -185,10 +175,7 @@ func (c *Client) do(ctx context.Context, r request, body any) error {
 			return nil
 		}
 		c.leader.Store(nil)
-		if refusal, ok := errors.AsType[*client.Error](err); ok && refusal.Reason == reason.Starting {
-			grace = c.startGrace
-		}
-		if !c.mayRetry(err) || ctx.Err() != nil || time.Now().After(until.Add(grace)) {
+		if !c.mayRetry(err) || ctx.Err() != nil || time.Now().After(until) {
 			return err
 		}
 		select {

@@ -41,6 +41,9 @@ func (h *handler) relayed(next http.Handler) http.Handler {
 		if conn, _ := relayOf(r.Context()); conn.Internal {
 			r = r.WithContext(caller.With(r.Context(), caller.HTTPPort))
 		}
+		if rl.Leader() == 0 {
+			h.holdWhileFounding(r)
+		}
 		node, f := h.relayTarget(r)
 		answerHere := func(why error) {
 			next.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), notRelayedKey{}, why)))

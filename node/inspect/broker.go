@@ -35,6 +35,9 @@ type BrokerInfo struct {
 	Role     Role
 	Peers    []PeerInfo
 	Degraded string
+	// Founding is set while three empty founders have met, and only listen for
+	// an existing cluster before they create one.
+	Founding bool
 	// CatchingUp is set until the node has reached its leader for the first
 	// time since the start.
 	CatchingUp bool

@@ -148,6 +148,16 @@ func (b *bootstrap) mayNotFound(c *replicated) bool {
 	return c.config.Members.NoBootstrap && !b.growing
 }
 
+// isFounding reports whether only time has to pass until the cluster exists.
+func (b *bootstrap) isFounding(c *replicated) bool {
+	for peerIndex := range c.founders.Without(c.self).All() {
+		if b.states[peerIndex] != peerEmpty {
+			return false
+		}
+	}
+	return c.isOneOfThreeFounders() && !b.growing && !b.mayNotFound(c) && !b.knowsCluster(c)
+}
+
 // explainWait tells the operator what to do if no leader will reach this node.
 func (b *bootstrap) explainWait(c *replicated) {
 	withData := c.otherVoters()

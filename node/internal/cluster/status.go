@@ -98,6 +98,7 @@ func (c *replicated) Describe(info *inspect.BrokerInfo) {
 	switch {
 	case c.bootstrap.active:
 		info.Degraded = c.bootstrap.waits + c.refusals()
+		info.Founding = c.bootstrap.isFounding(c)
 	case c.repairs.Rebuilding() != "":
 		info.Degraded = c.repairs.Rebuilding() + ": it takes another node's state as soon as a majority of the voters runs and has its data" + c.refusals()
 	case c.node.Phase() < host.Following:

@@ -1,0 +1,50 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"time"
+
+	"github.com/mortarmq/mortarmq/internal/relay"
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+const (
+	// foundingHoldMax covers the founders' listening and their first election.
+	// It is below the 10 s after which a client gives up a read.
+	foundingHoldMax = 8 * time.Second
+	foundingPoll    = 50 * time.Millisecond
+)
+
+// holdWhileFounding delays a request for the leader while a new cluster is
+// being created. A rejection would use up most of the 5 s for which a client
+// retries. Probes and other questions about this node are not delayed.
+func (h *handler) holdWhileFounding(r *http.Request) {
+	isRead := r.Method == http.MethodGet || r.Method == http.MethodHead
+	if isRead && r.Header.Get(api.RelayHeader) != api.RelayLeader {
+		return
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), foundingHoldMax)
+	defer cancel()
+	status := inspect.Query{Kind: inspect.QueryBroker}
+	a, f := h.query(ctx, status, queryTimeout)
+	if f != nil || !a.Broker.Founding {
+		return
+	}
+	for f == nil && ctx.Err() == nil && !a.Broker.Stopping {
+		if _, isReady := Readiness(&a.Broker); isReady && hasRoute(h.options.Relay) {
+			return
+		}
+		time.Sleep(foundingPoll)
+		a, f = h.query(ctx, status, queryTimeout)
+	}
+}
+
+// hasRoute reports whether further waiting cannot help the relay. A follower is
+// ready before it has applied the entry that permits relays.
+func hasRoute(rl *relay.Relay) bool {
+	err := rl.Hindrance()
+	return rl.Leader() != 0 && (err == nil || errors.As(err, new(relay.Obstacle)))
+}
