@@ -51,7 +51,7 @@ func (b *Backup) Read(ctx context.Context, path string, offset int64, into []byt
 	for until := (time.Time{}); ; time.Sleep(retryPause) {
 		part := filePart{data: into}
 		limited, cancel := context.WithTimeout(ctx, changeTimeout)
-		err := b.client.exchange(limited, b.node.addr, request{Request: read, relay: b.node.relay}, &part)
+		err := b.client.exchange(limited, b.node.port, request{Request: read, relay: b.node.relay}, &part)
 		cancel()
 		if err == nil {
 			return len(part.data), part.size, nil
@@ -70,7 +70,7 @@ func (b *Backup) Read(ctx context.Context, path string, offset int64, into []byt
 // End releases the pin, so the broker may remove the files.
 func (b *Backup) End(ctx context.Context) error {
 	r := endpoint.NewRequest(endpoint.EndBackup, endpoint.At(b.id))
-	return b.client.exchange(ctx, b.node.addr, request{Request: r, relay: b.node.relay}, &struct{}{})
+	return b.client.exchange(ctx, b.node.port, request{Request: r, relay: b.node.relay}, &struct{}{})
 }
 
 // Completed tells the node that began the backup that it is whole and synced.
@@ -78,14 +78,14 @@ func (b *Backup) End(ctx context.Context) error {
 func (b *Backup) Completed(ctx context.Context) error {
 	if b.Every > 0 {
 		r := endpoint.NewRequest(endpoint.CompleteBackup, endpoint.At().With("every", fmt.Sprint(b.Every.Milliseconds(), "ms")))
-		err := b.client.exchange(ctx, b.node.addr, request{Request: r, relay: b.node.relay}, &struct{}{})
+		err := b.client.exchange(ctx, b.node.port, request{Request: r, relay: b.node.relay}, &struct{}{})
 		// Earlier releases refuse the parameter.
 		if code, _ := client.CodeOf(err); code != wire.CodeMalformedPayload {
 			return err
 		}
 	}
 	r := endpoint.NewRequest(endpoint.CompleteBackup, endpoint.At())
-	return b.client.exchange(ctx, b.node.addr, request{Request: r, relay: b.node.relay}, &struct{}{})
+	return b.client.exchange(ctx, b.node.port, request{Request: r, relay: b.node.relay}, &struct{}{})
 }
 
 // filePart is the body of an answer that is not JSON.

@@ -18,6 +18,7 @@ import (
 	"fmt"
 	stdnet "net"
 	"net/http"
+	"net/netip"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -46,7 +47,8 @@ const (
 // Options configure a Client. The zero value works.
 type Options struct {
 	// Addrs are the admin addresses as HOST:PORT. Of several, the leader's is
-	// used. Default DefaultAddr.
+	// used. A single name may have the IP addresses of several nodes. Default
+	// DefaultAddr.
 	Addrs []string
 	// Token authenticates the client. Default none.
 	Token string
@@ -95,10 +97,11 @@ type Client struct {
 	internalAccess
 	options Options
 	http    *http.Client
-	leader  atomic.Pointer[string] // its address, or nil if it has to be found
+	leader  atomic.Pointer[target] // nil if it has to be found
 	through *client.Client         // if set, it carries all requests
 
 	canRenew bool // the options have a TokenFunc
+	lookUp   func(ctx context.Context, network, host string) ([]netip.Addr, error)
 }
 
 // New returns a Client. It does not connect yet.
@@ -115,8 +118,9 @@ func New(o Options) (*Client, error) {
 		o.TokenFunc = func() string { return token }
 	}
 	o.Token = "" // fmt would print it with the Client, and does not look into a function
-	transport := &http.Transport{Proxy: http.ProxyFromEnvironment, DisableKeepAlives: true, TLSClientConfig: o.TLS}
-	return withAccess(&Client{options: o, canRenew: canRenew, http: &http.Client{Transport: o.transport(transport)}}), nil
+	transport := &http.Transport{Proxy: http.ProxyFromEnvironment, DialContext: dialTarget, DisableKeepAlives: true, TLSClientConfig: o.TLS}
+	c := &Client{options: o, canRenew: canRenew, lookUp: stdnet.DefaultResolver.LookupNetIP, http: &http.Client{Transport: o.transport(transport)}}
+	return withAccess(c), nil
 }
 
 // Through returns a Client that needs no admin port. It sends its requests over
@@ -167,15 +171,15 @@ func (c *Client) do(ctx context.Context, r request, body any) error {
 		r.relay = api.RelayLeader
 	}
 	for until := time.Now().Add(c.options.RetryTimeout); ; {
-		addr, err := c.leaderAddr(ctx)
+		to, err := c.leaderTarget(ctx)
 		if err != nil {
 			return err
 		}
-		if err = c.exchange(ctx, addr, r, body); err == nil {
+		if err = c.exchange(ctx, to, r, body); err == nil {
 			return nil
 		}
 		c.leader.Store(nil)
-		if !c.mayRetry(err) || ctx.Err() != nil || time.Now().After(until) {
+		if !c.mayRetry(to, err) || ctx.Err() != nil || time.Now().After(until) {
 			return err
 		}
 		select {
@@ -189,57 +193,70 @@ func (c *Client) do(ctx context.Context, r request, body any) error {
 // mayRetry reports whether a request that failed has changed nothing and may
 // succeed in a moment. A single broker refuses with the same code while it
 // starts and while it stops, but waiting helps only while it starts.
-func (c *Client) mayRetry(err error) bool {
+func (c *Client) mayRetry(to target, err error) bool {
 	code, _ := client.CodeOf(err)
 	refusal, _ := errors.AsType[*client.Error](err) // set if there is a code
+	isOnlyPort := len(c.options.Addrs) == 1 && !to.ip.IsValid()
 	switch {
 	case errors.Is(err, client.ErrOutcomeUnknown):
 		return false
-	case len(c.options.Addrs) == 1 && code == wire.CodeStaleLeaderEpoch:
+	case isOnlyPort && code == wire.CodeStaleLeaderEpoch:
 		// A follower that names the leader's address cannot relay to it.
 		return refusal.Reason != reason.OtherLeader
-	case len(c.options.Addrs) == 1:
+	case isOnlyPort:
 		return code == wire.CodeMetadataReadOnly && refusal.Reason == reason.Starting
 	}
 	return code == wire.CodeStaleLeaderEpoch || code == wire.CodeMetadataReadOnly || errors.Is(err, client.ErrNoBroker)
 }
 
-// leaderAddr returns the address for the next request.
-func (c *Client) leaderAddr(ctx context.Context) (string, error) {
-	if len(c.options.Addrs) == 1 {
-		return c.options.Addrs[0], nil
+// leaderTarget returns the port for the next request.
+func (c *Client) leaderTarget(ctx context.Context) (target, error) {
+	known := c.leader.Load()
+	if known != nil && !known.ip.IsValid() {
+		return *known, nil
 	}
-	if addr := c.leader.Load(); addr != nil {
-		return *addr, nil
+	// A name may have been pointed at another site since the last request.
+	targets := c.targets(ctx)
+	if known != nil && slices.Contains(targets, *known) {
+		return *known, nil
 	}
-	addr, err := c.findLeader(ctx, c.options.Addrs)
-	if err == nil {
-		c.leader.Store(&addr)
+
+	to := target{addr: c.options.Addrs[0]}
+	if len(targets) > 1 {
+		// If no node of a name responds, the request is still sent: the name
+		// may belong to a load balancer that forwards only some paths.
+		switch leader, err := c.findLeader(ctx, targets); {
+		case err == nil:
+			to = leader
+		case len(c.options.Addrs) > 1:
+			return target{}, err
+		}
 	}
-	return addr, err
+	c.leader.Store(&to)
+	return to, nil
 }
 
 // findLeader asks all admin ports at once. It returns that of the leader or, if
 // none says that it leads, of another node.
-func (c *Client) findLeader(ctx context.Context, addrs []string) (string, error) {
+func (c *Client) findLeader(ctx context.Context, targets []target) (target, error) {
 	type answer struct {
-		addr string
+		target
 		body api.Broker
 		err  error
 	}
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
-	answers := make(chan answer, len(addrs))
-	for _, addr := range addrs {
+	answers := make(chan answer, len(targets))
+	for _, to := range targets {
 		go func() {
-			a := answer{addr: addr}
-			a.err = c.exchange(ctx, addr, request{Request: endpoint.NewRequest(endpoint.Broker, endpoint.At())}, &a.body)
+			a := answer{target: to}
+			a.err = c.exchange(ctx, to, request{Request: endpoint.NewRequest(endpoint.Broker, endpoint.At())}, &a.body)
 			answers <- a
 		}()
 	}
 	var best answer
 	var errs []error
-	for range addrs {
+	for range targets {
 		switch a := <-answers; {
 		case a.err != nil:
 			errs = append(errs, a.err)
@@ -255,7 +272,7 @@ func (c *Client) findLeader(ctx context.Context, addrs []string) (string, error)
 		}
 	}
 	if best.addr == "" {
-		return "", errors.Join(errs...)
+		return target{}, errors.Join(errs...)
 	}
-	return best.addr, nil
+	return best.target, nil
 }

@@ -5,6 +5,13 @@ import (
 	"net/http"
 )
 
+func (o Options) scheme() string {
+	if o.TLS != nil || o.TLSFunc != nil {
+		return "https"
+	}
+	return "http"
+}
+
 // transport returns Transport, or else base, with the TLS of TLSFunc if that is
 // set.
 func (o Options) transport(base *http.Transport) http.RoundTripper {

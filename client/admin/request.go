@@ -54,7 +54,7 @@ func (r request) content() io.Reader {
 
 // answerer is how to reach the node that answered a request.
 type answerer struct {
-	addr  string // that was asked
+	port  target // that was asked
 	relay string // the node's id; empty if it is a single node, or an older one
 }
 
@@ -80,9 +80,9 @@ func (e unanswered) Is(target error) bool {
 
 // exchange sends a request to one node and decodes the answer into body. If its
 // token has expired, it repeats the request with the next token.
-func (c *Client) exchange(ctx context.Context, addr string, r request, body any) error {
+func (c *Client) exchange(ctx context.Context, to target, r request, body any) error {
 	r.token = c.options.TokenFunc()
-	err := c.exchangeOnce(ctx, addr, r, body)
+	err := c.exchangeOnce(ctx, to, r, body)
 	// A TokenFunc that returns ever new, expired tokens must not loop for ever.
 	until := time.Now().Add(c.options.RetryTimeout)
 	for c.canRenew && isExpiry(err) && time.Now().Before(until) {
@@ -93,7 +93,7 @@ func (c *Client) exchange(ctx context.Context, addr string, r request, body any)
 		}
 		if next := c.options.TokenFunc(); next != r.token {
 			r.token = next
-			err = c.exchangeOnce(ctx, addr, r, body)
+			err = c.exchangeOnce(ctx, to, r, body)
 		}
 	}
 	return err
@@ -106,22 +106,22 @@ func isExpiry(err error) bool {
 	return ok && refusal.Reason == reason.TokenExpired && !refusal.Unknown
 }
 
-func (c *Client) exchangeOnce(ctx context.Context, addr string, r request, body any) error {
-	resp, err := c.send(ctx, addr, r)
+func (c *Client) exchangeOnce(ctx context.Context, to target, r request, body any) error {
+	resp, err := c.send(ctx, to, r)
 	if err != nil {
 		return err
 	}
 	defer resp.Body.Close()
 	if r.answerer != nil {
-		*r.answerer = answerer{addr, resp.Header.Get(api.NodeHeader)}
+		*r.answerer = answerer{to, resp.Header.Get(api.NodeHeader)}
 	}
 	if part, ok := body.(*filePart); ok && resp.StatusCode == http.StatusOK {
-		return part.read(addr, resp)
+		return part.read(to.addr, resp)
 	}
 	changes := r.Method != http.MethodGet
 	data, err := io.ReadAll(io.LimitReader(resp.Body, answerBytesMax))
 	if err != nil {
-		return unanswered{error: fmt.Errorf("the connection to the admin port %s was lost: %w", addr, err), unknown: changes}
+		return unanswered{error: fmt.Errorf("the connection to the admin port %s was lost: %w", to.addr, err), unknown: changes}
 	}
 	if resp.StatusCode == http.StatusOK {
 		if raw, ok := body.(*endpoint.RawAnswer); ok {
@@ -129,7 +129,7 @@ func (c *Client) exchangeOnce(ctx context.Context, addr string, r request, body 
 			return nil
 		}
 		if err := json.Unmarshal(data, body); err != nil {
-			err = fmt.Errorf("the server at %s is %w, or its version differs from this program's (%w)", addr, ErrNotAdminPort, err)
+			err = fmt.Errorf("the server at %s is %w, or its version differs from this program's (%w)", to.addr, ErrNotAdminPort, err)
 			return unanswered{error: err, unknown: changes}
 		}
 		return nil
@@ -138,7 +138,7 @@ func (c *Client) exchangeOnce(ctx context.Context, addr string, r request, body 
 	_ = json.Unmarshal(data, &e) // then there is no code
 	code, err := strconv.ParseUint(e.Code, 16, 16)
 	if err != nil || e.Name == "" { // a proxy may have passed the request on
-		return unanswered{error: fmt.Errorf("the server at %s is %w (%s)", addr, ErrNotAdminPort, resp.Status), unknown: changes && resp.StatusCode >= 500}
+		return unanswered{error: fmt.Errorf("the server at %s is %w (%s)", to.addr, ErrNotAdminPort, resp.Status), unknown: changes && resp.StatusCode >= 500}
 	}
 	info, _ := wire.Code(code).Info()
 	return &client.Error{
@@ -148,11 +148,9 @@ func (c *Client) exchangeOnce(ctx context.Context, addr string, r request, body 
 }
 
 // send sends one request and waits for the head of the answer.
-func (c *Client) send(ctx context.Context, addr string, r request) (*http.Response, error) {
-	address := "http://" + addr + r.Target()
-	if c.options.TLS != nil || c.options.TLSFunc != nil {
-		address = "https://" + addr + r.Target()
-	}
+func (c *Client) send(ctx context.Context, to target, r request) (*http.Response, error) {
+	address := c.options.scheme() + "://" + to.addr + r.Target()
+	ctx = context.WithValue(ctx, targetKey{}, to)
 	var connected atomic.Bool
 	connected.Store(c.options.Transport != nil) // it need not report connections
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connected.Store(true) }})
@@ -174,9 +172,9 @@ func (c *Client) send(ctx context.Context, addr string, r request) (*http.Respon
 		err = e.Err
 	}
 	if strings.Contains(err.Error(), "malformed HTTP") {
-		return nil, unanswered{error: fmt.Errorf("the server at %s does not speak HTTP, so it is not an admin port (a client port?)", addr), foreign: true}
+		return nil, unanswered{error: fmt.Errorf("the server at %s does not speak HTTP, so it is not an admin port (a client port?)", to.addr), foreign: true}
 	}
-	return nil, unanswered{error: fmt.Errorf("no broker answers on the admin port %s: %w", addr, err), unknown: r.Method != http.MethodGet && connected.Load()}
+	return nil, unanswered{error: fmt.Errorf("no broker answers on the admin port %s: %w", to.addr, err), unknown: r.Method != http.MethodGet && connected.Load()}
 }
 
 // commaList returns numbers as the value of a parameter.
