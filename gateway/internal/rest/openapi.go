@@ -156,10 +156,14 @@ func (d *describer) operation(rt route) object {
 	if body := cmp.Or(rt.body, rt.Body); body != nil {
 		o["requestBody"] = object{"content": content(body, notes.Body)}
 	}
-	if params := append(d.parameters(rt.HTTP, notes.Parameters), notes.Headers...); params != nil {
-		o["parameters"] = params
+	o["parameters"] = slices.Concat(d.parameters(rt.HTTP, notes.Parameters), notes.Headers, []any{ref("parameters", "RejectLineages")})
+	o = d.merge(o, notes.More)
+	for _, response := range o["responses"].(object) {
+		if own := response.(object); own["$ref"] == nil {
+			own["headers"] = d.merge(own["headers"], object{api.LineageHeader: ref("headers", "Lineage")})
+		}
 	}
-	return d.merge(o, notes.More)
+	return o
 }
 
 func (d *describer) parameters(rt endpoint.Route, notes object) (list []any) {

@@ -37,6 +37,15 @@ func TestDocument(t *testing.T) {
 	}
 }
 
+// Goal: every operation documents the headers for lineages.
+func TestDocumentHasLineages(t *testing.T) {
+	count := func(text string) int { return bytes.Count(openAPI(), []byte(text)) }
+	operations := count(`"operationId"`)
+	if count(api.RejectLineagesHeader) != 1 || count("/parameters/RejectLineages") != operations || count(api.LineageHeader) < operations {
+		t.Error("an operation lacks a header")
+	}
+}
+
 // Goal: no route hides another, and one that is forwarded has a path on the
 // admin port that takes its topic and its parameters.
 func TestRoutes(t *testing.T) {
