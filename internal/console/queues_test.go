@@ -106,6 +106,29 @@ func TestBudgets(t *testing.T) {
 	}
 }
 
+// Goal: a user who may only limit keys is not offered the queue's own debt.
+func TestRightsOnDebts(t *testing.T) {
+	t.Parallel()
+	users := fmt.Sprintf(`{"users": [
+		{"name": "root", "digests": %q, "publish": ">", "consume": ">", "create": ">", "operate": ">"},
+		{"name": "billing", "digests": %q, "read": "jobs", "limit": "jobs"}]}`, digest("r"), digest("b"))
+	p, n := newTab(t), openNode(t, "", map[string]string{"users_file": writeFile(t, users)}).dial("r")
+	n.queue("jobs", api.TopicSpec{Settings: api.SettingValues{"max_rate": "10/d", "max_rate_per_key": "10/d"}})
+	n.publish("jobs", 1, order)
+	running := must(n.client.Receive(t.Context(), "jobs", client.ReceiveOptions{Max: 1, Lease: time.Hour}))[0]
+	if err := n.client.ReportCost(t.Context(), running.Receipt, 100); err != nil {
+		t.Fatal(err)
+	}
+	p.visit(n.url)
+	p.open("queue?topic=jobs")
+	for i, token := range []string{"b", "r"} {
+		p.signIn(token)
+		p.see("whole queue", "Pause key")
+		p.wait(fmt.Sprintf(`document.body.innerText.match(/Forgive debt/g)?.length === %d`, i+1))
+		p.click("button", "Sign out")
+	}
+}
+
 // Goal: some jobs, those of a key, and all of a state are changed after a
 // question with their number, also by keyboard.
 func TestManyJobs(t *testing.T) {

@@ -29,12 +29,13 @@ export class KeyLimits {
   /**
    * @param {string} topic
    * @param {string} group
-   * @param {boolean} mayChange
+   * @param {string[]} may the user's permissions on the queue
    */
-  constructor(topic, group, mayChange) {
+  constructor(topic, group, may) {
     this.topic = topic;
     this.group = group || undefined;
-    this.mayChange = mayChange;
+    this.mayOperate = may.includes("operate");
+    this.mayLimit = may.includes("limit");
     const lookUp = () => {
       this.#lookedUp = this.#input.value;
       return this.#load();
@@ -98,8 +99,7 @@ export class KeyLimits {
         { title: "Limit", kind: "wide", cell: (l) => [summary(l), l.own && h("small", { class: "line" }, "its own limit")] },
         { title: "Balance", cell: balance },
         { title: "Debt", kind: "number", cell: (l) => h("span", { class: debtOf(l) > 0 && "alarm" }, figure(debtOf(l))) },
-        // A binary key cannot be a parameter here.
-        { title: "", kind: "number", cell: (l) => this.mayChange && !l.key_encoding && this.#buttons(l) },
+        { title: "", kind: "number", cell: (l) => this.#mayChange(l) && this.#buttons(l) },
       ], rows),
       keys.length > keysShown && h("p", { class: "faint" }, "For more keys, run ",
         h("code", {}, "mortarmq limits balances"), " or ", h("code", {}, "mortarmq limits list"), "."),
@@ -115,6 +115,13 @@ export class KeyLimits {
     if (!l.key) return h("i", {}, l.isQueue ? "whole queue" : "no key");
     if (l.key_encoding) return inline(l.key, l.key_encoding);
     return link("queue", { topic: this.topic, group: this.group, state: "ready", key: l.key }, l.key);
+  }
+
+  /** @param {Row} l */
+  #mayChange(l) {
+    if (l.key_encoding) return false; // a binary key cannot be a parameter here
+    // The permission to limit keys does not extend to the budget of the whole queue.
+    return this.mayOperate || this.mayLimit && Boolean(l.key);
   }
 
   /**

@@ -38,7 +38,7 @@ export function queuePage(view) {
   const charts = new Charts(topic, true);
   const tasks = h("div", { class: "tasks" });
   const refreshTasks = taskTable(view, tasks);
-  const keyLimits = new KeyLimits(topic, group, me.may.includes("limit") || me.may.includes("operate"));
+  const keyLimits = new KeyLimits(topic, group, me.may);
   const main = h("div", { class: "stack" }, list, mayRead && keyLimits.element);
   root.append(bar, reasons, keyLimits.notice, tasks, tabs, h("div", { class: "beside" }, main, side), charts.element);
 
