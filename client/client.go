@@ -105,6 +105,9 @@ func Dial(ctx context.Context, opt Options) (*Client, error) {
 	coreOpt := opt.core()
 	coreOpt.FirstConn = net.ConnID(clientCount.Add(1) << 32)
 	c.core = core.New(coreOpt)
+	if opt.ResponseTimeout == 0 {
+		unexported.Of(c.core).VerifyIdle()
+	}
 	if opt.Network != nil {
 		c.net = opt.Network(c.inbox.wakeLoop)
 	} else {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client/core"
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/unexported"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/net/tcp"
 )
@@ -116,7 +117,7 @@ func (c *Client) loop() {
 		}
 		c.refreshToken(events)
 		if c.rejectsRetired.Load() {
-			c.core.RejectRetired()
+			unexported.Of(c.core).RejectRetired()
 		}
 		now := c.clock.Read().Mono
 		c.turnAt.Store(int64(now))

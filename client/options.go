@@ -143,7 +143,7 @@ func (o Options) withDefaults() Options {
 func (o Options) core() core.Options {
 	o = o.withDefaults()
 	return core.Options{
-		Addrs: o.Addrs, Token: []byte(o.Token), Seed: o.Seed, LookoutAfter: core.UsualLookoutAfter, VerifiesIdle: o.ResponseTimeout == 0,
+		Addrs: o.Addrs, Token: []byte(o.Token), Seed: o.Seed, LookoutAfter: core.UsualLookoutAfter,
 		ConnectTimeout: clock.Duration(o.ConnectTimeout), ResponseTimeout: clock.Duration(o.ResponseTimeout),
 		Keepalive: clock.Duration(o.Keepalive), BackoffBase: clock.Duration(o.BackoffBase),
 		BackoffMax: clock.Duration(o.BackoffMax), MaxInFlight: o.MaxInFlight,

@@ -56,7 +56,8 @@ type connection struct {
 	fallback       relayFallback
 
 	lineages       lineage.Memory
-	rejectsRetired bool // see Core.RejectRetired
+	rejectsRetired bool // see coreInternals.RejectRetired
+	verifiesIdle   bool // see coreInternals.VerifyIdle
 
 	buf         []byte // frames of this turn
 	sent        int    // length of the part of buf that the network has
@@ -386,7 +387,7 @@ func (cn *connection) ping() {
 	cn.request(request{op: wire.OpPing})
 }
 
-// These are the times of Options.VerifiesIdle.
+// These are the times of verifyIfIdle.
 const (
 	verifyAfter   = 10 * clock.Second
 	verifyTimeout = 2 * clock.Second
@@ -398,7 +399,7 @@ const (
 func (cn *connection) verifyIfIdle() {
 	// A reconnect would cost the others more than the wait.
 	onlyPublishes := len(cn.core.subscriber.consumers) == 0 && !cn.core.shared.mayHaveLeases()
-	if !cn.options.VerifiesIdle || !onlyPublishes {
+	if !cn.verifiesIdle || !onlyPublishes {
 		return
 	}
 	if cn.unanswered.len() == 0 && cn.now >= cn.lastSent.Add(verifyAfter) && cn.options.MaxRequests > 1 {

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/unexported"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -94,7 +95,8 @@ func TestSilence(t *testing.T) {
 func TestVerifiesIdle(t *testing.T) {
 	for _, frozen := range []clock.Duration{20 * clock.Second, 40 * clock.Second} {
 		for _, isForgotten := range []bool{true, false} {
-			w := newWorld(t, Options{VerifiesIdle: true})
+			w := newWorld(t, Options{})
+			unexported.Of(w.core).VerifyIdle()
 			w.producer(1, "orders", nil)
 			w.current().dead = isForgotten
 			w.now = w.now.Add(frozen)

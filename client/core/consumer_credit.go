@@ -181,7 +181,7 @@ func (cr *credit) normalBytes() int64 { return cr.consumer.settings.credit.bytes
 // awaitsLimit reports whether PULLs have to wait until the limit is changed.
 func (cr *credit) awaitsLimit() bool {
 	r := &cr.raise
-	return r.requested || r.need > 0 && (!r.raised || r.done && cr.consumer.held().bytes <= cr.normalBytes())
+	return r.requested || r.need > 0 && (!r.raised || r.done && cr.consumer.buffered().bytes <= cr.normalBytes())
 }
 
 // pullWasEmpty ends a raise: the large message is not there any more.
@@ -196,7 +196,7 @@ func (cr *credit) pullWasEmpty() {
 func (cr *credit) messageExceeds(need uint32) {
 	r := &cr.raise
 	taken := r.raised && !r.done // by messages of other partitions
-	if int64(need) > r.need || taken && cr.consumer.held().bytes <= cr.normalBytes() {
+	if int64(need) > r.need || taken && cr.consumer.buffered().bytes <= cr.normalBytes() {
 		*r = limitRaise{need: int64(need), requested: r.requested}
 	} else {
 		r.done = false // it fits when the other messages are settled
@@ -217,10 +217,10 @@ func (cr *credit) sendLimit() bool {
 		if s.now < r.notBefore || !cr.allAnswered() {
 			return false
 		}
-		held := s.held().bytes
+		buffered := s.buffered().bytes
 		if !r.done {
-			bytes = min(max(bytes, r.need+held), 1<<32-1)
-		} else if held > bytes {
+			bytes = min(max(bytes, r.need+buffered), 1<<32-1)
+		} else if buffered > bytes {
 			return false // the large message is still here
 		}
 	case cr.isShort():
@@ -277,9 +277,9 @@ func (cr *credit) allAnswered() bool {
 	return true
 }
 
-// held returns the unsettled deliveries of this membership that are here, and
-// those whose settlement is being repeated.
-func (s *consumer) held() amount {
+// buffered returns the unsettled deliveries of this membership that are here,
+// and those whose settlement is being repeated.
+func (s *consumer) buffered() amount {
 	var sum amount
 	for _, p := range s.partitions {
 		sum.add(amount{int64(p.queue.len()), p.queue.bytes})

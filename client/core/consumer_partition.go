@@ -312,9 +312,9 @@ func (s *consumer) room() int64 {
 		if !p.owned || p.revoking {
 			continue
 		}
-		n, held := p.startableMax(), int64(len(p.unsettled)+p.queue.len()-p.queuedAgain())
-		if held <= n/2 {
-			room = max(room, n-held)
+		n, buffered := p.startableMax(), int64(len(p.unsettled)+p.queue.len()-p.queuedAgain())
+		if buffered <= n/2 {
+			room = max(room, n-buffered)
 		} else if p.awaited.seq != 0 && p.queue.find(p.awaited.seq) < 0 {
 			room = max(room, 1) // the queue waits for that one
 		}

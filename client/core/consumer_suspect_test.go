@@ -222,7 +222,7 @@ func TestRaisedLimitWithLongHandler(t *testing.T) {
 	s, g, most := w.core.subscriber.consumers[0], w.broker.Group("g"), int64(0)
 	l.until("all others", 2*clock.Minute, func() bool {
 		w.checkCredit()
-		most = max(most, s.held().bytes)
+		most = max(most, s.buffered().bytes)
 		return g.Unsettled() == 1
 	})
 	if most > limit+large+1 {

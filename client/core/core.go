@@ -2,6 +2,7 @@ package core
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/unexported"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -12,6 +13,7 @@ import (
 // The work is in its parts. Core itself passes inputs and frames to them, runs
 // their timers, lets them send and collects the effects.
 type Core struct {
+	coreAccess
 	env
 	conn       connection      // to the node that leads
 	discovery  leaderDiscovery // asks other nodes who leads
@@ -38,6 +40,7 @@ func New(opt Options) *Core {
 	c.subscriber = subscriber{env: &c.env, conn: &c.conn, directory: &c.directory}
 	c.shared.init(c)
 	c.caller = caller{env: &c.env, conn: &c.conn}
+	c.coreAccess = unexported.Grant(coreInternals{c})
 	return c
 }
 
@@ -219,10 +222,6 @@ func (c *Core) SetToken(token []byte) {
 		c.options.Token = token
 	}
 }
-
-// RejectRetired makes later connections skip a broker whose lineage another
-// broker has named as retired by a promotion.
-func (c *Core) RejectRetired() { c.conn.rejectsRetired = true }
 
 // onFrame hands a frame to the part that it is for. An error ends the
 // connection.

@@ -26,7 +26,7 @@
 //	credit, puller     how much the broker may send, and the requests for it
 //	receiver, receive  requests for messages of shared groups, and their repeats
 //	settler            ack, nack and extend of receipts, and their repeats
-//	worker, heldJob    slots, renewals and suspects of a worker
+//	worker, leasedJob  slots, renewals and suspects of a worker
 //
 // # The life of a publish
 //

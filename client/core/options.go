@@ -31,9 +31,6 @@ type Options struct {
 	// s. If the oldest unanswered request is a PUB, it gets 1 s more for each
 	// 64 KiB, up to 45 s in all.
 	ResponseTimeout clock.Duration
-	// VerifiesIdle sends a PING ahead of the first publish after 10 s of
-	// silence, and gives the connection up if that is not answered in 2 s.
-	VerifiesIdle bool
 	// LookoutAfter is the delay of leader discovery: how long an answer may be
 	// overdue before the other Addrs are asked who leads, on a second
 	// connection. Default 0: never.

@@ -55,7 +55,7 @@ type shared struct {
 	conn     *connection
 	receiver receiver
 	settler  settler
-	held     int // jobs of all workers
+	leased   int // jobs of all workers
 
 	// A turn costs nothing for a worker to which nothing has happened.
 	workers map[Handle]*worker
@@ -99,11 +99,11 @@ func (sh *shared) send() {
 
 // reserved returns how many requests publishes must leave free: enough to renew
 // each job for a whole lease without an answer.
-func (sh *shared) reserved() int { return min(sh.held*renewalsPerLease, renewalsMax) }
+func (sh *shared) reserved() int { return min(sh.leased*renewalsPerLease, renewalsMax) }
 
 // mayHaveLeases reports whether workers hold jobs, or jobs may be on their way.
 func (sh *shared) mayHaveLeases() bool {
-	return sh.held > 0 || len(sh.receiver.byID) > 0 || len(sh.settler.last) > 0
+	return sh.leased > 0 || len(sh.receiver.byID) > 0 || len(sh.settler.last) > 0
 }
 
 // probeInterval is how long a client with waiting receives or jobs sends

@@ -144,7 +144,7 @@ func (rc *receiver) onEnd(m *wire.ReceiveEnd) {
 	switch {
 	case r == nil:
 	case m.Code == wire.CodeOK:
-		r.held = len(m.Message) > 0
+		r.throttled = len(m.Message) > 0
 		r.ended()
 	default:
 		r.uncertain = true // its dispatch batch may still be committed
@@ -286,7 +286,7 @@ type receive struct {
 	ownID    bool         // the core has drawn the id
 
 	provesIdle bool // its worker had no job when it began, and it does not wait
-	held       bool // it has ended empty because of a pause or a limit
+	throttled  bool // it has ended empty because of a pause or a limit
 
 	state     receiveState
 	waitUntil clock.Instant

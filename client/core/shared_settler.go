@@ -28,7 +28,7 @@ type settlement struct {
 
 	// At most one of these is set. It gets the outcome.
 	ref     uint64
-	job     *heldJob
+	job     *leasedJob
 	receive *receive
 
 	next      *settlement // of the same delivery; it is sent after this one's last answer

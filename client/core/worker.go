@@ -77,20 +77,20 @@ type worker struct {
 	failures  int           // receives in a row that failed
 	resumeAt  clock.Instant // the end of the backoff after them
 
-	receives  []*receive
-	lastJobs  int                      // that the last receive has brought
-	jobs      map[messageName]*heldJob // from their arrival to the last answer
-	waiting   ring[*heldJob]
-	running   map[uint64]*heldJob // by the delivery id that the application has
-	renewals  schedule[*heldJob]
-	suspect   *heldJob      // the job that runs alone, or is about to
-	stuckAt   clock.Instant // when the handlers that the suspect waits for count as stuck; 0 if it does not wait
-	turn      *heldJob      // the suspect for which it has the turn of its process
-	processAt clock.Instant // when it looks at its process again; 0 if it does not wait for that
-	idleTold  bool          // EventIdle was reported, and no job has come since
-	heldUntil clock.Instant // when it asks again whether a pause or a limit still holds jobs back; 0 if none did
-	poll      cancelPoll
-	ahead     workAhead
+	receives       []*receive
+	lastJobs       int                        // that the last receive has brought
+	jobs           map[messageName]*leasedJob // from their arrival to the last answer
+	waiting        ring[*leasedJob]
+	running        map[uint64]*leasedJob // by the delivery id that the application has
+	renewals       schedule[*leasedJob]
+	suspect        *leasedJob    // the job that runs alone, or is about to
+	stuckAt        clock.Instant // when the handlers that the suspect waits for count as stuck; 0 if it does not wait
+	turn           *leasedJob    // the suspect for which it has the turn of its process
+	processAt      clock.Instant // when it looks at its process again; 0 if it does not wait for that
+	idleTold       bool          // EventIdle was reported, and no job has come since
+	throttledUntil clock.Instant // when it asks again whether a pause or a limit still holds jobs back; 0 if none did
+	poll           cancelPoll
+	ahead          workAhead
 
 	idleAt  clock.Instant // when a stop found no handler running; 0 before
 	failure Err           // why it stops; zero if the application asked for the stop
@@ -103,7 +103,7 @@ func (sh *shared) newWorker(in *Input, d *directory) {
 	assert(sh.workers[in.Handle] == nil, "a worker handle is used twice")
 	w := &worker{
 		lifecycle: lifecycle{env: sh.env, handle: in.Handle}, shared: sh, directory: d,
-		jobs: map[messageName]*heldJob{}, running: map[uint64]*heldJob{},
+		jobs: map[messageName]*leasedJob{}, running: map[uint64]*leasedJob{},
 	}
 	if in.Worker != nil {
 		w.opt = *in.Worker
@@ -204,8 +204,8 @@ func (w *worker) step() {
 	if w.now >= w.resumeAt {
 		w.resumeAt = 0
 	}
-	if w.now >= w.heldUntil {
-		w.heldUntil = 0
+	if w.now >= w.throttledUntil {
+		w.throttledUntil = 0
 	}
 
 	switch {
@@ -235,7 +235,7 @@ func (w *worker) startJobs() {
 
 // giveBack gives up the receives, and releases every job that has not begun,
 // except keep.
-func (w *worker) giveBack(keep *heldJob) {
+func (w *worker) giveBack(keep *leasedJob) {
 	w.ahead.window = 0
 	for _, r := range w.receives {
 		// The check of topic and group brings no job. It goes on during a
@@ -270,7 +270,7 @@ func (w *worker) demand() {
 	}
 	free -= asked
 
-	if w.opt.ReportIdle && !w.idleTold && len(w.jobs) == 0 && w.heldUntil == 0 {
+	if w.opt.ReportIdle && !w.idleTold && len(w.jobs) == 0 && w.throttledUntil == 0 {
 		// Only a receive that does not wait proves that nothing is ready.
 		for _, r := range w.receives {
 			r.endWait()
@@ -309,9 +309,9 @@ func (w *worker) ask(n, ahead int, waitUntil clock.Instant) *receive {
 	return r
 }
 
-// heldPause is how long a worker with ReportIdle waits for jobs that are held
-// back before it asks again. Other workers may have got them meanwhile.
-const heldPause = clock.Second
+// throttlePause is how long a worker with ReportIdle waits for jobs that are
+// held back before it asks again. Other workers may have got them meanwhile.
+const throttlePause = clock.Second
 
 // received handles the outcome of a receive.
 func (w *worker) received(r *receive, jobs []Job, err Err) {
@@ -331,8 +331,8 @@ func (w *worker) received(r *receive, jobs []Job, err Err) {
 		}
 	}
 	if len(jobs) == 0 {
-		if r.held {
-			w.heldUntil = w.now.Add(heldPause)
+		if r.throttled {
+			w.throttledUntil = w.now.Add(throttlePause)
 		} else if r.provesIdle {
 			w.idleTold = true
 			w.event(Event{Kind: EventIdle, Handle: w.handle})
@@ -343,10 +343,10 @@ func (w *worker) received(r *receive, jobs []Job, err Err) {
 	w.idleTold, w.trouble = false, ""
 	w.lastJobs = len(jobs)
 	w.schedulePoll()
-	held := make([]heldJob, len(jobs))
+	leased := make([]leasedJob, len(jobs))
 	for i := range jobs {
-		held[i] = heldJob{Job: jobs[i], worker: w}
-		held[i].arrive()
+		leased[i] = leasedJob{Job: jobs[i], worker: w}
+		leased[i].arrive()
 	}
 }
 
@@ -450,8 +450,8 @@ func (w *worker) deadline() clock.Instant {
 	if w.resumeAt != 0 {
 		d = min(d, w.resumeAt)
 	}
-	if w.heldUntil != 0 {
-		d = min(d, w.heldUntil)
+	if w.throttledUntil != 0 {
+		d = min(d, w.throttledUntil)
 	}
 	if w.stuckAt != 0 {
 		d = min(d, w.stuckAt)
@@ -468,7 +468,7 @@ func (w *worker) deadline() clock.Instant {
 // end ends the worker. Settlements that are unanswered are still repeated.
 func (w *worker) end(err Err) {
 	w.ended = true
-	w.shared.held -= len(w.jobs)
+	w.shared.leased -= len(w.jobs)
 	w.opt.Process.Leave()
 	delete(w.shared.workers, w.handle)
 	w.shared.alarms.unset(w)

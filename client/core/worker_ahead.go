@@ -12,10 +12,12 @@ import (
 // "Working ahead"; C19).
 
 const (
-	// A worker holds the work of two round trips for each slot, in this range.
-	aheadWorkMin = 5 * clock.Millisecond
-	aheadWorkMax = 20 * clock.Millisecond
-	aheadJobsMax = 256
+	// A worker prefetches the work of so many round trips for each slot, within
+	// the range below. Python and TypeScript use the same numbers.
+	aheadRoundTrips = 3
+	aheadWorkMin    = 10 * clock.Millisecond
+	aheadWorkMax    = 20 * clock.Millisecond
+	aheadJobsMax    = 256
 	// aheadWaitMax is how long a job may wait for a slot.
 	aheadWaitMax = 30 * clock.Millisecond
 )
@@ -50,7 +52,7 @@ func (w *worker) resizeWindow(r *receive, jobs []Job) {
 	if len(jobs) == 0 || a.jobTime == 0 {
 		return
 	}
-	work := min(max(2*clock.Duration(a.roundTrip), aheadWorkMin), aheadWorkMax)
+	work := min(max(aheadRoundTrips*clock.Duration(a.roundTrip), aheadWorkMin), aheadWorkMax)
 	perSlot := int(min(work/clock.Duration(a.jobTime), aheadJobsMax))
 	if perSlot == 0 || !jobs[len(jobs)-1].MayWait {
 		a.window = 0

@@ -21,11 +21,11 @@ const (
 // messageName is a receipt without its delivery id.
 type messageName wire.Receipt
 
-// heldJob is a message that a worker holds. Its Receipt is that of the newest
+// leasedJob is a message that a worker holds. Its Receipt is that of the newest
 // delivery. Its DeliveryID is the one that the application knows.
 //
 // Its alarm is the next renewal.
-type heldJob struct {
+type leasedJob struct {
 	alarm
 	Job
 	worker *worker
@@ -47,7 +47,7 @@ type heldJob struct {
 	hasTask    bool
 }
 
-func (j *heldJob) name() messageName {
+func (j *leasedJob) name() messageName {
 	n := messageName(j.Receipt)
 	n.DeliveryID = 0
 	return n
@@ -55,7 +55,7 @@ func (j *heldJob) name() messageName {
 
 // arrive queues a new delivery until a slot is free. If the worker still has
 // the message, because its lease ran out, no second handler starts (C17).
-func (j *heldJob) arrive() {
+func (j *leasedJob) arrive() {
 	w := j.worker
 	j.Consumer, j.heardAt = w.handle, w.now
 	j.arrivedAt = w.now
@@ -75,7 +75,7 @@ func (j *heldJob) arrive() {
 	}
 
 	w.jobs[j.name()] = j
-	w.shared.held++
+	w.shared.leased++
 	w.waiting.push(j)
 	j.leaseBegan(w.now)
 	if j.Suspect && w.suspect == nil {
@@ -84,7 +84,7 @@ func (j *heldJob) arrive() {
 }
 
 // adopt continues the job under the receipt of a later delivery.
-func (j *heldJob) adopt(later *heldJob) {
+func (j *leasedJob) adopt(later *leasedJob) {
 	j.stopRenewing()
 	j.Receipt, j.Lease = later.Receipt, later.Lease
 	j.leaseBegan(j.worker.now)
@@ -93,7 +93,7 @@ func (j *heldJob) adopt(later *heldJob) {
 // renewalPauseMin keeps a very short lease from flooding the broker.
 const renewalPauseMin = 10 * clock.Millisecond
 
-func (j *heldJob) leaseBegan(at clock.Instant) {
+func (j *leasedJob) leaseBegan(at clock.Instant) {
 	j.worker.renewals.set(j, at.Add(max(j.Lease/renewalsPerLease, renewalPauseMin)))
 	j.planReport()
 }
@@ -106,21 +106,21 @@ const (
 	reportRepeat = 10 * clock.Second
 )
 
-func (j *heldJob) setProgress(progress []byte) {
+func (j *leasedJob) setProgress(progress []byte) {
 	if !bytes.Equal(progress, j.progress) {
 		j.progress, j.unreported = progress, true
 		j.planReport()
 	}
 }
 
-func (j *heldJob) setLog(log string) {
+func (j *leasedJob) setLog(log string) {
 	j.log, j.unreported = log, true
 	j.planReport()
 }
 
 // planReport brings the next renewal forward if the job's progress calls for
 // that. While a renewal is unanswered, its answer does so.
-func (j *heldJob) planReport() {
+func (j *leasedJob) planReport() {
 	if j.progress == nil && j.log == "" || j.state != jobRunning || j.renewal != nil || !j.isSet() {
 		return
 	}
@@ -133,12 +133,12 @@ func (j *heldJob) planReport() {
 
 // isInDoubt reports whether a waiting job may be with another worker by now. It
 // does not start until the answer to its renewal tells.
-func (j *heldJob) isInDoubt() bool {
+func (j *leasedJob) isInDoubt() bool {
 	return j.renewal != nil && j.worker.now.Sub(j.heardAt) >= j.Lease
 }
 
 // start hands the job to the application.
-func (j *heldJob) start() {
+func (j *leasedJob) start() {
 	w := j.worker
 	j.state, j.startedAt = jobRunning, w.now
 	w.running[j.DeliveryID] = j
@@ -148,7 +148,7 @@ func (j *heldJob) start() {
 	j.Key, j.Value, j.Headers = nil, nil, nil
 }
 
-func (j *heldJob) renewalDue() {
+func (j *leasedJob) renewalDue() {
 	w := j.worker
 	switch {
 	case j.startedAt != 0 && w.opt.HandlerMax > 0 && w.now.Sub(j.startedAt) >= w.opt.HandlerMax:
@@ -170,7 +170,7 @@ func (j *heldJob) renewalDue() {
 // renew extends the lease, unless that is under way. It states the length,
 // because the group's lease may have been shortened, and then the next renewal
 // would be too late.
-func (j *heldJob) renew() {
+func (j *leasedJob) renew() {
 	if j.renewal != nil {
 		return
 	}
@@ -182,12 +182,12 @@ func (j *heldJob) renew() {
 	w.shared.settler.add(j.renewal)
 }
 
-func (j *heldJob) stopRenewing() {
+func (j *leasedJob) stopRenewing() {
 	j.worker.renewals.unset(j)
 	j.withdrawRenewal()
 }
 
-func (j *heldJob) withdrawRenewal() {
+func (j *leasedJob) withdrawRenewal() {
 	if j.renewal != nil {
 		j.renewal.withdrawn = true
 		j.renewal = nil
@@ -195,7 +195,7 @@ func (j *heldJob) withdrawRenewal() {
 }
 
 // handlerEnded executes InputSettle.
-func (j *heldJob) handlerEnded(in *Input) {
+func (j *leasedJob) handlerEnded(in *Input) {
 	delete(j.worker.running, j.DeliveryID)
 	j.worker.ahead.jobTime.add(j.worker.now.Sub(j.startedAt))
 	j.hasTask = in.HasTask
@@ -211,7 +211,7 @@ func (j *heldJob) handlerEnded(in *Input) {
 }
 
 // settle sends the job's result. The lease is renewed until that is answered.
-func (j *heldJob) settle(s *settlement) {
+func (j *leasedJob) settle(s *settlement) {
 	j.withdrawRenewal()
 	s.receipt, s.job = j.Receipt, j
 	if s.settle != SettleDrop || s.diverged { // any other drop is no run
@@ -223,7 +223,7 @@ func (j *heldJob) settle(s *settlement) {
 }
 
 // answered handles the last answer to a renewal or a result.
-func (j *heldJob) answered(s *settlement, err Err) {
+func (j *leasedJob) answered(s *settlement, err Err) {
 	w := j.worker
 	w.wake()
 	switch {
@@ -248,7 +248,7 @@ func isResultRefused(code wire.Code) bool {
 }
 
 // failWith gives up a result. The attempt fails with the refusal as its error.
-func (j *heldJob) failWith(err *Err) {
+func (j *leasedJob) failWith(err *Err) {
 	j.worker.event(Event{Kind: EventConsumerTrouble, Handle: j.worker.handle, Err: *err})
 	how := SettleRetry
 	if j.hasTask && len(j.result.text) > wire.MaxJobResult {
@@ -259,14 +259,14 @@ func (j *heldJob) failWith(err *Err) {
 }
 
 // given returns the delivery id that the application has seen, or 0.
-func (j *heldJob) given() uint64 {
+func (j *leasedJob) given() uint64 {
 	if j.startedAt == 0 {
 		return 0
 	}
 	return j.DeliveryID
 }
 
-func (j *heldJob) renewalAnswered(err Err) {
+func (j *leasedJob) renewalAnswered(err Err) {
 	w := j.worker
 	w.renewals.unset(j)
 	switch err.Code {
@@ -289,14 +289,14 @@ func (j *heldJob) renewalAnswered(err Err) {
 }
 
 // done forgets the job.
-func (j *heldJob) done() {
+func (j *leasedJob) done() {
 	if j.state == jobDone {
 		return
 	}
 	j.stopRenewing()
 	j.state = jobDone
 	delete(j.worker.jobs, j.name())
-	j.worker.shared.held--
+	j.worker.shared.leased--
 }
 
 // A worker that holds jobs polls the broker for those that are cancelled. One
@@ -375,7 +375,7 @@ func (w *worker) pollEnded(cancelled wire.PollResult) {
 		w.pollAt(w.now, cancelled[len(cancelled)-1]+1)
 	}
 	w.wake()
-	byDelivery := make(map[uint64]*heldJob, len(w.jobs))
+	byDelivery := make(map[uint64]*leasedJob, len(w.jobs))
 	for _, j := range w.jobs { // order-free: into a map
 		byDelivery[j.Receipt.DeliveryID] = j
 	}
@@ -387,14 +387,14 @@ func (w *worker) pollEnded(cancelled wire.PollResult) {
 }
 
 // mayBeCancelled reports whether news of a cancel would change something.
-func (j *heldJob) mayBeCancelled() bool {
+func (j *leasedJob) mayBeCancelled() bool {
 	return j.state == jobWaiting || j.state == jobRunning && !j.cancelled
 }
 
 // cancel gives a job back that has not begun, or tells its handler to stop. The
 // lease is renewed until the handler returns, so the job still counts as
 // running.
-func (j *heldJob) cancel() {
+func (j *leasedJob) cancel() {
 	w := j.worker
 	switch {
 	case !j.mayBeCancelled():

@@ -63,7 +63,7 @@ func (w *worker) serveSuspect() bool {
 }
 
 // waitingSuspect returns the first suspect that waits for a slot, or nil.
-func (w *worker) waitingSuspect() *heldJob {
+func (w *worker) waitingSuspect() *leasedJob {
 	for i := range w.waiting.len() {
 		if j := *w.waiting.at(i); j.Suspect && j.state == jobWaiting {
 			return j
@@ -74,8 +74,8 @@ func (w *worker) waitingSuspect() *heldJob {
 
 // isAlone reports whether the worker has a free slot, and holds nothing else
 // that would fail if it died. If only handlers are in the way, it sets stuckAt.
-func (w *worker) isAlone(suspect *heldJob) bool {
-	at := w.quietAt(suspect, (*heldJob).stuckAt)
+func (w *worker) isAlone(suspect *leasedJob) bool {
+	at := w.quietAt(suspect, (*leasedJob).stuckAt)
 	if w.now < at {
 		w.stuckAt = at
 		return false
@@ -85,7 +85,7 @@ func (w *worker) isAlone(suspect *heldJob) bool {
 
 // quietAt returns from when the worker holds no job but except, and those whose
 // handlers are past their limit. That is Never while it waits for the broker.
-func (w *worker) quietAt(except *heldJob, limit func(*heldJob) clock.Instant) clock.Instant {
+func (w *worker) quietAt(except *leasedJob, limit func(*leasedJob) clock.Instant) clock.Instant {
 	for _, r := range w.receives {
 		if r.state != receiveDone {
 			return clock.Never
@@ -106,7 +106,7 @@ func (w *worker) quietAt(except *heldJob, limit func(*heldJob) clock.Instant) cl
 
 // takeTurn reports whether the other workers of the process let a suspect
 // start.
-func (w *worker) takeTurn(j *heldJob) bool {
+func (w *worker) takeTurn(j *leasedJob) bool {
 	w.checkTurn()
 	wait, ok := w.opt.Process.Take()
 	if !ok {
@@ -163,7 +163,7 @@ func (w *worker) yieldToOthers() bool {
 // is worth waiting for.
 func (w *worker) reportQuiet() {
 	drain := w.opt.Process.DrainTime()
-	if at := w.quietAt(nil, func(j *heldJob) clock.Instant { return j.startedAt.Add(drain) }); w.now < at {
+	if at := w.quietAt(nil, func(j *leasedJob) clock.Instant { return j.startedAt.Add(drain) }); w.now < at {
 		w.processAt = min(w.processAt, at)
 	} else {
 		w.opt.Process.Quiet()
@@ -171,10 +171,10 @@ func (w *worker) reportQuiet() {
 }
 
 // stuckAt returns the instant from which a running handler counts as stuck.
-func (j *heldJob) stuckAt() clock.Instant { return j.startedAt.Add(stuckLeases * j.Lease) }
+func (j *leasedJob) stuckAt() clock.Instant { return j.startedAt.Add(stuckLeases * j.Lease) }
 
 // isBlocked reports whether the job is rejected and its dead letter cannot be
 // stored. That may last until an operator acts.
-func (j *heldJob) isBlocked() bool {
+func (j *leasedJob) isBlocked() bool {
 	return j.state == jobSettling && j.result.refusal.Code == wire.CodeDLQUnavailable
 }

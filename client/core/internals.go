@@ -1,0 +1,16 @@
+package core
+
+import "github.com/mortarmq/mortarmq/internal/unexported"
+
+// coreAccess lets package client reach coreInternals through unexported.Of.
+type coreAccess = unexported.Access[coreInternals]
+
+type coreInternals struct{ c *Core }
+
+// RejectRetired makes later connections skip a broker whose lineage another
+// broker has named as retired by a promotion.
+func (x coreInternals) RejectRetired() { x.c.conn.rejectsRetired = true }
+
+// VerifyIdle makes the Core send a PING ahead of the first publish after 10 s
+// of silence, and close the connection if that is not answered in 2 s.
+func (x coreInternals) VerifyIdle() { x.c.conn.verifiesIdle = true }
