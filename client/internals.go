@@ -82,6 +82,14 @@ func (jobInternals) IsDecline(err error) bool {
 	return ok && e.decline
 }
 
+// RetryDelay returns the delay of an error from RetryAfter, and otherwise 0.
+func (jobInternals) RetryDelay(err error) time.Duration {
+	if e, ok := errors.AsType[*settleError](err); ok && e.how == core.SettleRetry {
+		return e.delay
+	}
+	return 0
+}
+
 // IsStop reports whether a context has ended because its worker is stopping.
 func (jobInternals) IsStop(cause error) bool { return errors.Is(cause, errWorkerStopped) }
 

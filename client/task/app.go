@@ -387,6 +387,9 @@ func (r *run) endsJob(ctx context.Context, err error) bool {
 
 func (r *run) isLastAttempt() bool {
 	d := r.delivery
+	if d == nil { // in Task.Test, only steps are retried
+		return !r.hasFailedStep.Load()
+	}
 	return d.MaxAttempts > 0 && d.Failures()+1 >= d.MaxAttempts && !r.hasFailedStep.Load()
 }
 

@@ -41,7 +41,7 @@ func (t *definition) isHook() bool { return t.args == reflect.TypeFor[Ended]() }
 
 func (t *definition) publish(ctx context.Context, app *App, args pointer, opt *PublishOptions) (untypedJob, error) {
 	m, err := t.message(app, args, opt)
-	if err := cmp.Or(err, app.refuseInDryRun(ctx, "a publish")); err != nil {
+	if err := cmp.Or(err, app.admitSend(ctx, "a publish")); err != nil {
 		return untypedJob{}, err
 	}
 	queue := cmp.Or(opt.Queue, t.opt.Queue)

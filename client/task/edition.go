@@ -43,11 +43,14 @@ const (
 	RuleDiscardInterrupted
 	// RuleStableValues holds a workflow if the type of a saved value has both
 	// lost a field and gained one, as after a rename. It needs RuleCheckReplay.
+	// It also makes Job.Status replace the old value of its variable.
 	RuleStableValues
 	// RuleCompareCalls holds a workflow if a child now has another task, or if
 	// the items of a loop have moved to other names. Any other change of a
 	// child's arguments or of StepOptions.Input warns, and fails App.Check. It
 	// needs RuleCheckReplay.
+	//
+	// It also warns if a replay publishes or signals outside a step.
 	RuleCompareCalls
 	// RuleKeepRaces records when each call began, so that a select between a
 	// step and a timer has the same winner in a replay. That works only if some
@@ -61,9 +64,14 @@ const (
 	// it is abandoned with a warning. The outcome of the run stands. A run also
 	// ends if a goroutine gets a StepFailed, and the function then makes no
 	// call within its Timeout, or five minutes if it has none.
+	//
+	// After a suspension or a failure that will be retried, a publish or a
+	// signal outside steps is not sent, and returns that error as a step does.
+	// If parallel steps fail, the longest of their client.RetryAfter applies.
 	RuleEndHandler
 	// RuleRejectMistakes makes a job dead without retries after a mistake that
 	// every attempt would repeat, such as a wait inside a step.
+	// It only warns of a search for a step's own error: see StepFailed.Is.
 	RuleRejectMistakes
 	// RuleRecordStarts records the start of each step of a job with a hook, for
 	// Ended.Begun. That costs a request for each step. It needs

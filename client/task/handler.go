@@ -29,12 +29,13 @@ var errRunEnded = errors.New("mortarmq: the run has ended, but the task's functi
 
 // invoke calls the task's function with r.ctx.
 func (r *run) invoke(ctx context.Context, f function) (result []byte, err error) {
+	r.wasCalled.Store(true)
 	replay.Main(func() {
 		func() {
+			defer r.noteReturn()
 			defer r.watchForStuck()()
 			result, err = recovering(r.ctx, f)
 		}()
-		r.hasReturned.Store(true)
 		r.wasStopped.Store(r.ctx.Err() != nil)
 		if err == nil && r.endWith(nil) == nil {
 			r.warnOfInterruption(r.ctx, "its function")
@@ -46,6 +47,16 @@ func (r *run) invoke(ctx context.Context, f function) (result []byte, err error)
 		}
 	})
 	return result, err
+}
+
+func (r *run) isInFunction() bool { return r.wasCalled.Load() && !r.hasReturned.Load() }
+
+// noteReturn follows the task's function, however that has ended.
+func (r *run) noteReturn() {
+	r.hasReturned.Store(true)
+	for _, f := range r.toldFailures() {
+		hiddenCauses.Delete(f.err)
+	}
 }
 
 // invokeUntilEnd is invoke with RuleEndHandler. Go cannot stop a goroutine, so

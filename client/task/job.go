@@ -55,6 +55,9 @@ func (j Job[Result]) Info(ctx context.Context) (api.Job, error) {
 // pointer or nil. It waits up to timeout for the key, and needs no worker. ok
 // is false if the key has no value by then, or at the job's end. For the key
 // "questions" it waits until one is open, if the app has RuleAwaitQuestions.
+//
+// With RuleStableValues the status replaces the old value. Otherwise it is
+// merged into it, as by json.Unmarshal.
 func (j Job[Result]) Status(ctx context.Context, key string, value any, timeout time.Duration) (ok bool, err error) {
 	return (*untypedJob)(&j).status(ctx, key, value, timeout)
 }

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"reflect"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
@@ -24,7 +25,7 @@ func (j *untypedJob) result(ctx context.Context, opt ResultOptions, into pointer
 	if j.ID == "" {
 		return errNoID
 	}
-	j.warnOfHeldSlot(ctx)
+	j.warnOfBlockedSlot(ctx)
 	followsRetries := opt.FollowRetries || j.strictness.rules.has(RuleFollowRetries)
 	for id := j.ID; ; {
 		info, err := j.strictness.app.c.WaitJob(ctx, j.Queue, id, client.JobOptions{})
@@ -45,9 +46,9 @@ func retryOf(j *api.Job) string {
 	return cmp.Or(j.Current, j.Successor)
 }
 
-// warnOfHeldSlot warns a task that waits for a job of its own queue. Each queue
+// warnOfBlockedSlot warns a task that waits for a job of its own queue. Each queue
 // has its own slots, so a wait for another queue holds up only itself.
-func (j *untypedJob) warnOfHeldSlot(ctx context.Context) {
+func (j *untypedJob) warnOfBlockedSlot(ctx context.Context) {
 	r := runOf(ctx)
 	if r == nil || r.queue != j.Queue {
 		return
@@ -90,12 +91,22 @@ func (j *untypedJob) status(ctx context.Context, key string, value any, timeout 
 		err = errOldBroker
 	}
 	if err == nil && ok && value != nil {
-		err = json.Unmarshal(text, value)
+		err = j.decodeStatus(text, value)
 	}
 	if err != nil {
 		return false, fmt.Errorf("the status %q of job %s: %w", key, j.ID, err)
 	}
 	return ok, nil
+}
+
+func (j *untypedJob) decodeStatus(text []byte, into pointer) error {
+	// Unmarshal merges, so a variable that is polled in a loop would keep the
+	// keys and fields that the status has lost.
+	v := reflect.ValueOf(into)
+	if j.strictness.rules.has(RuleStableValues) && v.Kind() == reflect.Pointer && !v.IsNil() {
+		setZero(into)
+	}
+	return json.Unmarshal(text, into)
 }
 
 // awaitStatus polls between two questions, because the broker waits only for a
@@ -121,7 +132,7 @@ func (j *untypedJob) stream(ctx context.Context, opt StreamOptions) iter.Seq2[ap
 	if j.ID == "" {
 		return func(yield func(api.StreamEvent, error) bool) { yield(api.StreamEvent{}, errNoID) }
 	}
-	j.warnOfHeldSlot(ctx)
+	j.warnOfBlockedSlot(ctx)
 	return j.strictness.app.c.Stream(ctx, j.Queue, j.ID, opt)
 }
 
@@ -147,7 +158,7 @@ func (j *untypedJob) signal(ctx context.Context, signal string, value any) error
 		return errNoID
 	}
 	text, err := encodeSignal(j.strictness, signal, value)
-	if err = cmp.Or(err, j.strictness.app.refuseInDryRun(ctx, "a signal")); err == nil {
+	if err = cmp.Or(err, j.strictness.app.admitSend(ctx, "a signal")); err == nil {
 		_, err = j.strictness.app.c.SignalJob(ctx, j.Queue, j.ID, api.Signal{Name: signal, Value: text}, client.JobOptions{})
 	}
 	return err

@@ -95,6 +95,7 @@ func (t *definition) restart(ctx context.Context, args pointer) error {
 		r.traceLastWait(ctx)
 		r.app.cache.Remove(r.cacheKey())
 		_, err = r.send(ctx, request{Action: wire.WorkflowRestart, Value: value})
+		r.hasRestarted.Store(errors.Is(err, ErrSuspended))
 	}
 	return r.endWith(r.judge(err))
 }

@@ -7,11 +7,13 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"sync"
 	"unicode"
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/client/core"
 	"github.com/mortarmq/mortarmq/client/task/internal/replay"
+	"github.com/mortarmq/mortarmq/internal/unexported"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
@@ -48,6 +50,39 @@ const (
 
 // Error returns the step's name and the message.
 func (e *StepFailed) Error() string { return fmt.Sprintf("step %q failed: %s", e.Step, e.Message) }
+
+// Is returns false. With RuleRejectMistakes it warns if errors.Is would have
+// found target in the step's own error.
+func (e *StepFailed) Is(target error) bool {
+	e.warnIfHidden(func(cause error) bool { return errors.Is(cause, target) })
+	return false
+}
+
+// As is like Is, for errors.As. It does not change target.
+func (e *StepFailed) As(target any) bool {
+	if _, isFromLibrary := target.(*settler); !isFromLibrary {
+		e.warnIfHidden(func(cause error) bool { return errors.As(cause, reflect.New(typeAt(target)).Interface()) })
+	}
+	return false
+}
+
+func (e *StepFailed) warnIfHidden(matches func(cause error) bool) {
+	entry, _ := hiddenCauses.Load(e)
+	if hidden, ok := entry.(hiddenCause); ok && matches(hidden.cause) {
+		hidden.warn("the error of "+stepPlace(e.Step), errors.New("errors.Is and errors.As do not find it in a StepFailed, because a replay would not have it: "+
+			"check it inside the step and return a value, or compare StepFailed.Type"))
+	}
+}
+
+// hiddenCauses maps a *StepFailed to its hiddenCause until the task's function
+// returns. As a field, that would make a failure unequal to its replay.
+var hiddenCauses sync.Map
+
+// hiddenCause is a step's own error, with the task to warn.
+type hiddenCause struct {
+	strictness
+	cause error
+}
 
 // ChildFailed tells a strict task that a child is dead or cancelled. For
 // errors.As it is also a *StepFailed.
@@ -92,6 +127,9 @@ func (r *run) tellFailure(failure *StepFailed, step *api.Step, cause error) erro
 		r.idle.Wait()
 	}
 	r.told = append(r.told, &toldFailure{failure, step, cause, step.State == api.StepCaught})
+	if cause != nil && r.rules.has(RuleRejectMistakes) && r.isInFunction() {
+		hiddenCauses.Store(failure, hiddenCause{r.strictness, cause})
+	}
 	if r.rules.has(RuleEndHandler) && replay.InBranch() {
 		r.branchFailure.Store(failure)
 		r.watchStranded(failure, 0)
@@ -128,6 +166,29 @@ func (r *run) toldFailures() []*toldFailure {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.told
+}
+
+// noteRetryDelay takes the error of a step that will be retried.
+func (r *run) noteRetryDelay(cause error) {
+	if r.delivery == nil || !r.rules.has(RuleEndHandler) {
+		return
+	}
+	delay := unexported.Of(r.delivery).RetryDelay(cause)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.retryDelay = max(r.retryDelay, delay)
+}
+
+// withRetryDelay gives the end of a run the longest client.RetryAfter of its
+// steps. The first failure ends the run, but the next run retries them all.
+func (r *run) withRetryDelay(end error) error {
+	r.mu.Lock()
+	delay := r.retryDelay
+	r.mu.Unlock()
+	if delay == 0 || settlementOf(end) != core.SettleRetry {
+		return end
+	}
+	return client.RetryAfter(delay, end)
 }
 
 // giveUp turns the function's error into a rejection if it has a told failure.

@@ -70,6 +70,8 @@ type run struct {
 
 	hasGoneOn      atomic.Bool // with a call that is not only replayed
 	hasFailedStep  atomic.Bool // so a nack costs the job no attempt
+	hasRestarted   atomic.Bool
+	wasCalled      atomic.Bool // the function was
 	hasReturned    atomic.Bool // the function has
 	isAbandoned    atomic.Bool // see RuleEndHandler
 	wasStopped     atomic.Bool // ctx had ended when the function returned
@@ -90,6 +92,8 @@ type run struct {
 	unguarded map[string]bool // steps whose own error the function has got
 	end       error           // replaces whatever the function returns
 	result    any             // for ResultOf
+
+	retryDelay time.Duration // the longest that a failed step has asked for
 
 	parked       int // of busy: see awaitBudget
 	isSuspending bool
@@ -206,7 +210,7 @@ func (r *run) call(ctx context.Context, f function) ([]byte, error) {
 	}
 	switch {
 	case end != nil:
-		return nil, end
+		return nil, r.withRetryDelay(end)
 	case err == nil:
 		return result, r.leaveSignals(ctx)
 	}

@@ -19,7 +19,8 @@ import (
 
 // SignalOptions configure WaitForSignal. The zero value works.
 type SignalOptions struct {
-	// Timeout counts from the first call. Default 0: none.
+	// Timeout counts from the first call. Default 0: none. With a negative one,
+	// the wait only takes a signal that has already arrived.
 	Timeout time.Duration
 	// Step names the wait, as a loop must. Default: the signal's name.
 	Step string

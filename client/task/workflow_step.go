@@ -353,6 +353,7 @@ func (s *stepCall) fail(ctx context.Context) (*api.Step, error) {
 		// No time is left to handle the failure, so the next run is told.
 		return nil, causedError{errors.New(req.Error.Message), context.DeadlineExceeded}
 	case step.State == api.StepRetrying:
+		r.noteRetryDelay(cause)
 		return nil, cause
 	}
 	return step, nil

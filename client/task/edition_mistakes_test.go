@@ -1,0 +1,182 @@
+//go:build linux || darwin
+
+package task_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"strings"
+	"testing"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/client/task"
+)
+
+var alert = task.Define[task.None, task.None]("alert", task.Options{Queue: "alerts"})
+
+func (d *deployment) alert(ctx context.Context) (task.None, error) {
+	_, err := alert.Publish(context.WithoutCancel(ctx), d.app, task.None{}, task.PublishOptions{})
+	return task.None{}, err
+}
+
+func (d *deployment) wantWarning(text string, isWanted bool) {
+	d.t.Helper()
+	if log := fmt.Sprint(d.log); strings.Contains(log, text) != isWanted {
+		d.t.Errorf("the warning %q is wanted: %t, and the log is:\n%s", text, isWanted, log)
+	}
+}
+
+func stepReturning(ctx context.Context, value any, cause error) error {
+	_, err := task.Step(ctx, "charge", func(context.Context) (any, error) { return value, cause })
+	return err
+}
+
+// Goal: an error path publishes nothing at a suspension or before a retry. It
+// still does if the job will not run again.
+func TestPublishInErrorPath(t *testing.T) {
+	wait := func(ctx context.Context, _ *deployment) error { return task.Wait(ctx, "pause", time.Second) }
+	hasRestarted := false
+	for name, c := range map[string]struct {
+		code          func(context.Context, *deployment) error
+		without       task.Rule
+		sent, refused int
+	}{
+		"suspension": {code: wait, refused: 1},
+		"rule off":   {code: wait, without: task.RuleEndHandler, sent: 1},
+		"retries":    {code: func(ctx context.Context, _ *deployment) error { return stepReturning(ctx, nil, fs.ErrClosed) }, sent: 1, refused: 2},
+		"death":      {code: func(ctx context.Context, _ *deployment) error { return stepReturning(ctx, make(chan int), nil) }, sent: 1},
+		"restart": {sent: 1, code: func(ctx context.Context, _ *deployment) error {
+			if hasRestarted {
+				return nil
+			}
+			hasRestarted = true
+			return deployed.Restart(ctx, task.None{})
+		}},
+		"cancel": {sent: 1, code: func(ctx context.Context, d *deployment) error {
+			must(d.job.Cancel(d.t.Context()))
+			<-ctx.Done()
+			return wait(ctx, d)
+		}},
+	} {
+		deploying(t, task.AppOptions{Edition: "0.8", Without: c.without}, func(d *deployment) {
+			bySuccess := map[bool]int{}
+			d.run(func(ctx context.Context) (string, error) {
+				err := c.code(ctx, d)
+				if err != nil {
+					_, refusal := d.alert(ctx)
+					bySuccess[refusal == nil]++
+				}
+				return "", err
+			})
+			if bySuccess[true] != c.sent || bySuccess[false] != c.refused {
+				t.Errorf("%s: %d alerts were sent, and %d refused", name, bySuccess[true], bySuccess[false])
+			}
+			d.wantWarning("after its run has ended", c.refused > 0)
+		})
+	}
+}
+
+// Goal: a running step may publish after its neighbour has ended the run, even
+// if it uses the context of the task's function.
+func TestPublishInLateStep(t *testing.T) {
+	deploying(t, edition, func(d *deployment) {
+		d.run(func(ctx context.Context) (string, error) {
+			failed := make(chan error, 1)
+			time.AfterFunc(time.Millisecond, func() { failed <- stepReturning(ctx, nil, fs.ErrClosed) })
+			_, err := task.Step(ctx, "alert", func(context.Context) (task.None, error) {
+				time.Sleep(time.Second)
+				return d.alert(ctx)
+			})
+			return "", errors.Join(err, <-failed)
+		})
+		d.wantWarning("outside a step", false)
+	})
+}
+
+// Goal: a publish outside steps warns only if a replay repeats it.
+func TestRepeatedPublish(t *testing.T) {
+	for _, isBeforeWait := range []bool{true, false} {
+		deploying(t, edition, func(d *deployment) {
+			wantText(d.t, d.run(func(ctx context.Context) (string, error) {
+				if isBeforeWait {
+					must(d.alert(ctx))
+				}
+				err := task.Wait(ctx, "pause", time.Second)
+				if err == nil {
+					_, err = d.alert(ctx)
+				}
+				return "", err
+			}), "done")
+			d.wantWarning("each replay repeats that", isBeforeWait)
+		})
+	}
+}
+
+// Goal: looking for a step's own error in its StepFailed never succeeds, and
+// warns if that error would have matched.
+func TestSearchForStepError(t *testing.T) {
+	for _, c := range []struct {
+		finds func(error) bool
+		warns bool
+	}{
+		{func(err error) bool { return errors.Is(err, fs.ErrNotExist) }, true},
+		{func(err error) bool { found, _ := errors.AsType[*fs.PathError](err); return found != nil }, true},
+		{func(err error) bool { return errors.Is(err, task.ErrSuspended) }, false},
+		{func(err error) bool { return errors.As(err, new(*task.ChildFailed)) }, false},
+	} {
+		deploying(t, edition, func(d *deployment) {
+			wantText(d.t, d.run(func(ctx context.Context) (string, error) {
+				err := stepReturning(ctx, nil, client.Reject(&fs.PathError{Err: fs.ErrNotExist}))
+				return "", fmt.Errorf("found %t in %w", c.finds(err), err)
+			}), "dead: found false")
+			d.wantWarning("errors.Is and errors.As", c.warns)
+		})
+	}
+}
+
+// Goal: a variable that is reused for a status keeps nothing of its old value.
+func TestStatusReplacesValue(t *testing.T) {
+	for opt, want := range map[*task.AppOptions]string{&edition: "map[new:2]", {}: "map[new:2 old:1]"} {
+		deploying(t, *opt, func(d *deployment) {
+			d.run(func(ctx context.Context) (string, error) {
+				return "", task.SetStatus(ctx, "open", map[string]int{"new": 2})
+			})
+			open := map[string]int{"old": 1}
+			must(d.job.Status(d.t.Context(), "open", &open, 0))
+			wantText(d.t, fmt.Sprint(open), want)
+		})
+	}
+}
+
+// Goal: a step's RetryAfter applies even if its neighbour has failed first.
+func TestRetryAfterInParallel(t *testing.T) {
+	for without, want := range map[task.Rule]string{0: "1m0s", task.RuleEndHandler: "0s"} {
+		deploying(t, task.AppOptions{Edition: "0.8", Without: without}, func(d *deployment) {
+			var failedAt time.Time
+			wantText(d.t, d.run(func(ctx context.Context) (string, error) {
+				var steps errgroup.Group
+				pause, isRetry := time.Since(failedAt), !failedAt.IsZero()
+				for i, cause := range []error{fs.ErrClosed, client.RetryAfter(time.Minute, fs.ErrClosed), client.RetryAfter(time.Second, fs.ErrClosed)} {
+					steps.Go(func() error {
+						_, err := task.Step(ctx, fmt.Sprint("call-", i), func(context.Context) (int, error) {
+							if isRetry {
+								return i, nil
+							}
+							time.Sleep(time.Duration(i+1) * time.Second)
+							return i, cause
+						})
+						return err
+					})
+				}
+				err := steps.Wait()
+				failedAt = time.Now()
+				return pause.Round(time.Minute).String(), err
+			}), fmt.Sprintf("done: %q", want))
+		})
+	}
+}

@@ -1,0 +1,47 @@
+package task
+
+import (
+	"context"
+	"errors"
+	"fmt"
+)
+
+// admitSend precedes a publish or a signal. Outside steps these are not saved,
+// so a workflow would send them in runs that its author did not expect.
+func (a *App) admitSend(ctx context.Context, what string) error {
+	if err := a.refuseInDryRun(ctx, what); err != nil {
+		return err
+	}
+	r := runOf(ctx)
+	if r == nil || !r.isOutsideSteps(ctx) {
+		return nil
+	}
+	switch end := r.endWith(nil); {
+	case end != nil && r.rules.has(RuleEndHandler) && r.isReplayedAfter(end):
+		r.warn(what+" was not sent", fmt.Errorf("job %s made it outside a step after its run has ended, and will run again: put it into a step", r.id))
+		return end
+	case r.rules.has(RuleCompareCalls) && r.replay.IsReplaying():
+		r.warn(what, fmt.Errorf("job %s sends it outside a step, and each replay repeats that: put it into a step", r.id))
+	}
+	return nil
+}
+
+// isOutsideSteps reports whether the caller is the task's function, and
+// certainly neither a step nor middleware.
+func (r *run) isOutsideSteps(ctx context.Context) bool {
+	if ctx.Value(stepKey{}) != nil || !r.isInFunction() {
+		return false
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.busy == 0 // a step's closure may use the context of the function
+}
+
+// isReplayedAfter reports whether a later run is to continue where this one has
+// ended. If not, the function's error path has no other chance to report.
+func (r *run) isReplayedAfter(end error) bool {
+	if errors.Is(end, ErrSuspended) || divergenceIn(end) != nil { // neither uses up an attempt
+		return !r.hasRestarted.Load()
+	}
+	return !r.endsJob(r.ctx, end)
+}
