@@ -146,7 +146,10 @@ func (r scriptRun) perform(s *statement) (value any, err error) {
 			err = errors.New("waited in vain for " + text)
 		}
 	case "await_published":
-		job := must(r.world.tasks[text].Publish(r.ctx, r.world.app, caseArgs{}, task.PublishOptions{}))
+		job, err := r.world.tasks[text].Publish(r.ctx, r.world.app, caseArgs{}, task.PublishOptions{})
+		if err != nil {
+			return nil, err
+		}
 		ctx, cancel := context.WithTimeout(r.ctx, time.Second) // it also bounds the lookup that precedes the warning
 		defer cancel()
 		_, _ = job.Result(ctx)

@@ -171,6 +171,20 @@ a chunk that is too large is not retried:
     - {expect: dead, error: chunk}
     - effects: [model]
 
+an error path publishes nothing at a suspension:
+  needs: [scheduling]
+  edition: "0.8"
+  tasks:
+    alert: {do: [effect: alert]}
+    order: {do: [{catch: [wait_for_signal: go], do: [await_published: alert, effect: published]}]}
+  events:
+    - publish: order
+    - {expect: suspended, waits_for: go}
+    - signal: go
+    - expect: done
+    - {effects: [], only: [go]}
+    - {logged: after its run has ended, times: 1, only: [go]}
+
 a wait inside a step is not retried:
   needs: [retries]
   edition: "0.8"
