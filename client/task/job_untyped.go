@@ -46,8 +46,8 @@ func retryOf(j *api.Job) string {
 	return cmp.Or(j.Current, j.Successor)
 }
 
-// warnOfBlockedSlot warns a task that waits for a job of its own queue. Each queue
-// has its own slots, so a wait for another queue holds up only itself.
+// warnOfBlockedSlot warns a task that waits for a job of its own queue. Each
+// queue has its own slots, so a wait for another queue holds up only itself.
 func (j *untypedJob) warnOfBlockedSlot(ctx context.Context) {
 	r := runOf(ctx)
 	if r == nil || r.queue != j.Queue {
