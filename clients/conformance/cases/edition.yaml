@@ -185,6 +185,21 @@ an error path publishes nothing at a suspension:
     - {effects: [], only: [go]}
     - {logged: after its run has ended, times: 1, only: [go]}
 
+a step chooses the delay of its retry even if another has failed first:
+  needs: [retries, scheduling]
+  edition: "0.8"
+  tasks:
+    sync:
+      attempts: 2
+      backoff: 1h
+      do:
+        - together:
+            - {step: plain, do: [reach: began, effect: failing, {fail: down, if: {run: 1}}]}
+            - {step: limited, do: [effect: began, reach: failing, sleep: 50, {retry_later: 1ms, if: {run: 1}}]}
+  events:
+    - publish: sync
+    - {expect: done, only: [go]}
+
 a wait inside a step is not retried:
   needs: [retries]
   edition: "0.8"
