@@ -134,17 +134,20 @@ func TestQuestionsLackRoom(t *testing.T) {
 }
 
 // Goal: steps without their place are refused, because a worker would take the
-// workflow for a new one.
-func TestOverdueStepsAreRefused(t *testing.T) {
+// workflow for a new one. An unread status is refused, and not called unset.
+func TestOverdueAnswersAreRefused(t *testing.T) {
 	f := newFlows(t, nil)
-	q := questionsAbout(f.richWorkflow())["steps"]
-	ask := q.Typed
-	q.Typed = func(s *question.State) any {
-		s.IsOverdue = func() bool { return true }
-		answer, _ := interruptAt(0, ask, *s)
-		return answer
+	questions := questionsAbout(f.richWorkflow())
+	for _, name := range []string{"steps", "status"} {
+		q := questions[name]
+		ask := q.Typed
+		q.Typed = func(s *question.State) any {
+			s.IsOverdue = func() bool { return true }
+			answer, _ := interruptAt(0, ask, *s)
+			return answer
+		}
+		f.equal(f.ask(q).Code, wire.CodeBackpressure)
 	}
-	f.equal(f.ask(q).Code, wire.CodeBackpressure)
 }
 
 // Goal: the list shows a workflow as of one moment, though it has moved on

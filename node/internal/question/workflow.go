@@ -311,7 +311,12 @@ func (q Status) Answer(s *State) (a StatusOf) {
 	a.Current, a.Ended = s.View.JobID(s.Tag, s.Group.Topic, job.Partition, job.Sequence), view.HasFinalEnd()
 
 	seq := s.View.StatusRecord(job, q.Key)
-	if rec, ok := s.ReadStep(seq); ok && new(page).reserve(s, len(rec.Value)) {
+	rec, ok := s.ReadStep(seq)
+	// Otherwise the caller would conclude that the key has no value.
+	if !ok && s.IsOverdue() {
+		s.Refuse(wire.CodeBackpressure, "the status could not be read in time: try again")
+	}
+	if ok && new(page).reserve(s, len(rec.Value)) {
 		a.Found, a.Value = seq != 0, steps.Value(rec.Value)
 	}
 	return a
