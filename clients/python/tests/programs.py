@@ -7,7 +7,6 @@ import contextlib
 import contextvars
 import copy
 import itertools
-import math
 import random
 import sys
 import threading
@@ -180,12 +179,8 @@ class Drawing:
         return kind, program
 
 
-@dataclass
-class Race:
-    """When the call after a contest was made, and when each rival or the timeout ends."""
-
-    called_at: float = 0
-    ends: list[float] = field(default_factory=lambda: [math.inf, math.inf])
+#: The events of a contest in their order. A rival "calls" a step, "returns" from it, or "wakes".
+Race = list[tuple[int, str]]
 
 
 class Name(str):
@@ -200,7 +195,6 @@ class Name(str):
 class Observer(Protocol):
     """What a run tells its test."""
 
-    def now(self) -> float: ...
     def jitter(self) -> int: ...
     def salt(self) -> int: ...
     def may_die(self) -> None: ...
@@ -251,8 +245,7 @@ class Interpreter:
         """Take a step that is named after the winner, while the loser still runs."""
         # Half a unit avoids ties with slow code, which have no right answer.
         timeout = (node.count + 0.5) * SLOW_SECONDS if len(node.body) == 1 else None
-        race = Race()
-        race.ends[1] = self.observer.now() + (timeout or math.inf)
+        race: Race = []
         runs = [self.compete(rival, race, index) for index, rival in enumerate(node.body)]
         if self.is_async:
             tasks = [asyncio.create_task(run) for run in runs]
@@ -273,13 +266,11 @@ class Interpreter:
     do_quiet_contest = do_contest
 
     async def compete(self, rival: Node, race: Race, index: int) -> None:
-        # Its end is noted in advance, because the run may not last that long.
-        for at in range(len(rival.body) + 1):
-            rest = rival.body[at:]
-            if all(each.kind == "slow" for each in rest):
-                race.ends[index] = self.observer.now() + sum(map(slow_seconds, rest))
-            if rest:
-                await self.run(rest[0])
+        for node in rival.body:
+            if node.kind == "step":
+                race.append((index, "calls"))
+            await self.run(node)
+            race.append((index, "returns" if node.kind == "step" else "wakes"))
 
     async def do_shared(self, node: Node) -> None:
         """Compete for the semaphore with a branch of one's own."""
@@ -345,7 +336,7 @@ class Interpreter:
         for rival in done:
             rival.result()
         if node.kind == "quiet contest":  # no name gives another winner away
-            has_won, race.called_at = rivals[0] in done, self.observer.now()
+            has_won, race = rivals[0] in done, race.copy()
 
             def decide() -> bool:
                 self.observer.has_raced(node, race)

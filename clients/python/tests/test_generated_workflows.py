@@ -6,7 +6,6 @@ With the edition, programs with threads run only if MORTARMQ_SLOW_TESTS is set.
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import gc
 import json
@@ -26,9 +25,10 @@ from virtual_time import Clock
 import mortarmq
 from mortarmq._loop import run_now
 from mortarmq._queues.facts import Notes
-from mortarmq._queues.held import HeldJob
+from mortarmq._queues.held import HeldJob, running_task
 from mortarmq._queues.saved import Saved
-from mortarmq._workflows import engine, pace, run, sequencer
+from mortarmq._strict import Strictness
+from mortarmq._workflows import comparison, engine, run, stamps
 from mortarmq._workflows.job import held_of, workflow_of
 from mortarmq._workflows.place import Place
 from mortarmq._workflows.saved import read_saved, saved_value
@@ -42,6 +42,7 @@ REAL_PROGRAMS = 36
 # How often in a row unchanged code may be found held, before it counts as held for good.
 HOLDS_MAX = 10
 RACE_HOLDS_MAX = 4
+PROTECTED = "a protected race"
 
 pytestmark = pytest.mark.timeout(120 + PROGRAMS)
 
@@ -65,7 +66,7 @@ class Story:
         self.statuses: set[tuple[int, int]] = set()
         self.faults: list[str] = []
         self.was_held = self.stays_held = False
-        self.remarks: set[str] = set()  # why it stays held, or why a flip is excused
+        self.remarks: set[str] = set()  # the classes in which it is counted
         self.races: dict[int, Race] = {}
         self.salt = 0
         self.last_life: Life | None = None
@@ -122,6 +123,8 @@ class Story:
         """Do what the job waits for. Report whether it has ended."""
         info = handle.info()
         self.shuffles &= not info.held
+        if info.held and comparison._MOVED_CURE in info.raw["held"]["error"]:  # noqa: SLF001
+            self.remarks.add("held by a loop that is named by index")
         if info.suspended and 0 < self.cancel_at <= self.runs:
             handle.cancel()
         elif info.held and self.program is not self.old_program:
@@ -134,10 +137,8 @@ class Story:
             self.holds = info.raw["held"].get("count", self.holds + 1)
             self.stays_held = self.may_stay_held and self.holds >= RACE_HOLDS_MAX
             if self.stays_held:
-                names_race = "races a step" in info.raw["held"]["error"]
-                self.remarks.add(
-                    "stays held at an overlap" if names_race else "stays held elsewhere"
-                )
+                assert "races a step" in info.raw["held"]["error"], f"{self}: {info.raw['held']}"
+                self.remarks.add("stays held")
                 return True
             assert self.holds < HOLDS_MAX, f"{self}: {info.raw['held']['error']}"
         elif info.suspended:
@@ -158,11 +159,12 @@ class Story:
     def judge(self, handle: Any) -> None:
         if self.ended and self.ended.begun is not None:
             assert self.effects <= self.ended.begun, f"{self} has hidden a step from its hook"
+        if not (self.ended or self.stays_held):
+            self.last_life.judge_flips()
         assert not self.faults, f"{self}: {self.faults}"
         if self.ended or self.stays_held:
             return
         assert handle.info().state == "done", f"{self}: {handle.info().error}"
-        assert not self.last_life.flipped, f"{self}: {self.last_life.flipped} got another winner"
         assert not self.open_waits, f"{self} has skipped an open wait"
         if not self.has_status_order:
             return
@@ -189,7 +191,8 @@ class Life:
     def __init__(self, story: Story, job: mortarmq.Job, points: int) -> None:
         self.story, self.job, self.points = story, job, points
         self.is_dead = False
-        self.flipped = ""
+        self.flips: dict[str, str] = {}  # the kind of each race that has another winner
+        self.has_warned = False
         held_of(job).life = self
         if not held_of(job).is_trial:
             story.last_life = self
@@ -202,8 +205,7 @@ class Life:
             raise workflow.stop(mortarmq.RetryLater(0, "killed", count_attempt=False))
 
     def has_effect(self, node: Node) -> None:
-        if self.flipped:
-            self.story.faults.append(f"{node.name} has run after {self.flipped} got another winner")
+        self.judge_flips()
         is_repeat = node.kind == "once" and node.name in self.story.effects
         self.story.effects.add(node.name)
         if is_repeat or node.number in self.story.finished:
@@ -215,12 +217,8 @@ class Life:
         if other_step in held_of(self.job).saved.steps:
             self.story.faults.append(f"a race has another winner, though {other_step} is saved")
 
-    def now(self) -> float:
-        return asyncio.get_running_loop().time() if self.story.is_async else 0
-
     def jitter(self) -> int:
-        # No replay can give a race its old timing if the code itself varies.
-        return 1 if self.story.may_stay_held else self.story.draw.randint(0, 2)
+        return self.story.draw.randint(0, 2)
 
     def salt(self) -> int:
         return self.story.salt
@@ -229,23 +227,29 @@ class Life:
         self.story.races[node.number] = race
 
     def has_flipped(self, node: Node, loser: int) -> None:
-        """A race is protected if a call began between the ends of the winner and of the loser."""
+        """Only the order of events says whether a race is protected, and never their times."""
         steps, race = held_of(self.job).saved.steps, self.story.races[node.number]
         calls = node.body[loser].body if loser < len(node.body) else []
         ends = [steps.get(each.name, {}).get("order", 0) for each in calls]
-        was_in_flight = max(ends, default=0) > steps[node.name]["facts"]["after"]
-        if self.story.is_async:  # no clock decides a tie
-            lead = race.ends[loser] - race.called_at
-            is_protected = was_in_flight or lead > pace.MARGIN_SECONDS + 0.005
-            excuse = "a tie" if lead > 0 else "no call before the loser's end"
-        else:  # on a busy machine, threads can outlast any margin, so only their order counts
-            hints = workflow_of(self.job).replay.hints
-            is_protected = was_in_flight and not (hints.stalled or hints.overtaken)
-            excuse = "threads after a stall" if was_in_flight else "threads with no call in flight"
-        if is_protected:
-            self.flipped = node.name
+        winner, after = 1 - loser, steps[node.name]["facts"]["after"]
+        last_event = dict(race).get(winner)
+        if (loser, "calls") in race and max(ends) > after:
+            self.flips[node.name] = PROTECTED
+        elif last_event != "returns":
+            self.flips[node.name] = "slow code had won"
+        elif (loser, "returns") in race[: race.index((winner, "calls"))]:
+            self.flips[node.name] = "code before a step had beaten code after another"
+        elif not self.story.is_async and 0 < max(ends) <= after:
+            self.flips[node.name] = "both threads were past their steps"
         else:
-            self.story.remarks.add(f"flipped: {excuse}")
+            self.flips[node.name] = PROTECTED
+
+    def judge_flips(self) -> None:
+        """A flip counts once its run has an effect or a result."""
+        for name, kind in self.flips.copy().items():
+            if kind == PROTECTED and not self.has_warned:
+                self.story.faults.append(f"{name} has silently got another winner")
+            self.story.remarks.add(f"flipped: {kind}")
 
     def paid(self, node: Node) -> list[str]:
         steps = held_of(self.job).saved.steps.items()
@@ -273,7 +277,7 @@ class Life:
 
 @pytest.fixture(autouse=True)
 def kills_and_haste(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
-    persist = run.Run.persist
+    persist, warn = run.Run.persist, Strictness.warn
 
     async def persist_or_die(self: run.Run, send: Any) -> Any:
         """A kill may also come before a request, or between its effect and its answer."""
@@ -285,6 +289,15 @@ def kills_and_haste(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
             life.may_die()
         return answer
 
+    def note_warning(self: Strictness, place: str, *texts: str, **options: str) -> None:
+        """The log has only the first warning of a task."""
+        if place == "the order of a replay":
+            life = running_task.get().life
+            life.has_warned = True
+            life.story.remarks.add("warned")
+        warn(self, place, *texts, **options)
+
+    monkeypatch.setattr(Strictness, "warn", note_warning)
     monkeypatch.setattr(run.Run, "persist", persist_or_die)
     set_speed(monkeypatch, is_lifelike=False)
     yield
@@ -292,17 +305,14 @@ def kills_and_haste(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
 
 
 def set_speed(patch: pytest.MonkeyPatch, is_lifelike: bool) -> None:
-    """On the virtual clock, the edition has its real margin and patience."""
+    """On the virtual clock, the edition has its real patience."""
     patch.setattr(programs, "SLOW_SECONDS", 0.07 if is_lifelike else 0.001)
     patch.setattr(Clock, "scale", 20 if is_lifelike else 1)
     patch.setattr(engine, "_LOOK_SECONDS", 0.5 if is_lifelike else 0.001)
     patch.setattr(HeldJob, "patience", 1 if is_lifelike else 0.03)
-    patch.setattr(sequencer, "_FULL_PAUSES", 2 if is_lifelike else 40)  # as in a large pool
-    patch.setattr(pace, "_PROMPT_TURNS", 1 if is_lifelike else 24)  # that clock has no lag
+    patch.setattr(stamps, "_PROMPT_TURNS", 1 if is_lifelike else 24)  # that clock has no lag
     gc.collect(1)
     gc.freeze()  # the search for sets need not walk through all of pytest
-    for module in pace, sequencer:
-        patch.setattr(module, "MARGIN_SECONDS", 0.05 if is_lifelike else 0.01)
 
 
 @pytest.fixture

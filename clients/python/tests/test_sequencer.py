@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import itertools
+import random
 from collections.abc import Callable, Iterator
 from typing import Any
 
@@ -11,7 +12,7 @@ from programs import Name
 from virtual_time import Clock
 
 import mortarmq
-from mortarmq._workflows import engine
+from mortarmq._workflows import engine, stamps
 
 USERS = ["anna", "bob", "carl", "dora", "emil"]
 
@@ -42,38 +43,18 @@ def run(handler: Callable[[mortarmq.AsyncJob, bool], Any]) -> mortarmq.JobInfo:
         return job.info()
 
 
-async def race(job: mortarmq.AsyncJob, tail: float = 0.3) -> str:
-    """The timer wins, because the branch has slow code after its step."""
-
-    async def quote() -> str:
-        await job.step("quote", asyncio.sleep, 0.4)
-        return await asyncio.sleep(tail, "quote")
-
-    try:
-        winner = await asyncio.wait_for(quote(), 0.5)
-    except asyncio.TimeoutError:
-        winner = "timer"
+async def race(job: mortarmq.AsyncJob, lag: float = 0) -> str:
+    """The timer wins, and the next call begins while the step is in flight."""
+    quote = asyncio.ensure_future(job.step("quote", asyncio.sleep, 0.6))
+    done, _ = await asyncio.wait([quote], timeout=0.5 + lag)
     await job.step("report", int)
-    return winner
+    await quote
+    return "quote" if done else "timer"
 
 
-@pytest.mark.parametrize("others", [0, 45])
-def test_a_race_with_slow_code_in_a_pool_that_shrinks(others: int) -> None:
-    async def handler(job: mortarmq.AsyncJob, is_first: bool) -> str:
-        pool = asyncio.Semaphore(100 if is_first else 1)
-
-        async def item(n: int) -> Any:
-            async with pool:
-                return await (job.step(f"item-{n}", int) if n < others else race(job))
-
-        return (await asyncio.gather(*map(item, range(others + 1))))[-1]
-
-    assert run(handler).result.json() == "timer"
-
-
-@pytest.mark.parametrize("others", [1, 8])
-@pytest.mark.parametrize("lag", [0.2, 0.9])
-def test_a_timer_that_a_busy_machine_delays(others: int, lag: float, caplog) -> None:
+@pytest.mark.parametrize("others", [1, 45])
+@pytest.mark.parametrize("lag", [0, 0.9])
+def test_a_timer_that_a_busy_machine_delays(others: int, lag: float) -> None:
     """Goal: in a pool that has shrunk, the recorded order decides the race, and not the time."""
 
     async def handler(job: mortarmq.AsyncJob, is_first: bool) -> str:
@@ -83,20 +64,15 @@ def test_a_timer_that_a_busy_machine_delays(others: int, lag: float, caplog) -> 
             async with pool:
                 if n < others:
                     return await job.step(f"item-{n}", int)
-                quote = asyncio.ensure_future(job.step("quote", asyncio.sleep, 0.6))
-                done, _ = await asyncio.wait([quote], timeout=0.5 if is_first else 0.5 + lag)
-                await job.step("report", int)
-                await quote
-                return "quote" if done else "timer"
+                return await race(job, 0 if is_first else lag)
 
         return (await asyncio.gather(*map(item, range(others + 1))))[-1]
 
     assert run(handler).result.json() == "timer"
-    assert "takes another time" not in caplog.text
 
 
-@pytest.mark.parametrize("tail", [0, 0.3])
-def test_a_step_keeps_its_win_while_another_branch_is_late(tail: float) -> None:
+@pytest.mark.parametrize("steps", [1, 2])
+def test_a_step_keeps_its_win_while_another_branch_is_late(steps: int) -> None:
     """Goal: the wait for a timer that has nothing to do with a step does not cost it its race."""
 
     async def handler(job: mortarmq.AsyncJob, is_first: bool) -> str:
@@ -113,11 +89,12 @@ def test_a_step_keeps_its_win_while_another_branch_is_late(tail: float) -> None:
 
         async def quote() -> None:
             await job.step("quote", asyncio.sleep, 1.2)
-            await asyncio.sleep(tail)
+            if steps == 2:
+                await job.step("convert", int)
 
         other, winner = asyncio.create_task(mail()), "timer"
         with contextlib.suppress(asyncio.TimeoutError):
-            await asyncio.wait_for(quote(), 1.5 + 2 * tail)
+            await asyncio.wait_for(quote(), 1.5)
             winner = "quote"
         await job.step("report", int)
         await other
@@ -139,19 +116,24 @@ def test_a_large_pool_with_slow_code_warns_and_continues(caplog) -> None:
         await asyncio.gather(*map(item, range(15)))
 
     assert run(handler).state == "done"
-    assert "could change its winner" in caplog.text
+    assert '"item-0" could not wait for "item-1"' in caplog.text
 
 
-@pytest.mark.parametrize("tail", [0.3, 0.46])
-def test_a_race_while_another_branch_has_the_latest_return(tail: float) -> None:
-    async def handler(job: mortarmq.AsyncJob, _: bool) -> str:
-        async def audit() -> None:
-            await asyncio.sleep(0.43)
-            await job.step("audit", int)
+@pytest.mark.parametrize("call", ["step", "status"])
+def test_a_pool_without_slow_code_shrinks_silently(call: str, caplog) -> None:
+    async def handler(job: mortarmq.AsyncJob, is_first: bool) -> None:
+        pool = asyncio.Semaphore(5 if is_first else 2)
 
-        return (await asyncio.gather(race(job, tail), audit()))[0]
+        async def item(n: int) -> None:
+            async with pool:
+                if call == "status":
+                    await job.set_status("item", n)
+                await job.step(f"item-{n}", asyncio.sleep, 0.1 * (n % 3))
 
-    assert run(handler).result.json() == "timer"
+        await asyncio.gather(*map(item, range(12)))
+
+    assert run(handler).state == "done"
+    assert not caplog.text
 
 
 def test_a_race_behind_a_semaphore_that_the_handler_takes_first() -> None:
@@ -173,13 +155,49 @@ def test_a_race_behind_a_semaphore_that_the_handler_takes_first() -> None:
     assert run(handler).result.json() == "timer"
 
 
-def test_code_of_any_speed_warns_and_continues(caplog) -> None:
+def test_a_semaphore_that_the_owner_of_a_branch_takes_sooner() -> None:
+    """Goal: the job continues, although a probe would make the handler cancel its branch."""
+
     async def handler(job: mortarmq.AsyncJob, is_first: bool) -> None:
-        await job.step("ask", asyncio.sleep, 5)
-        await asyncio.sleep(0.1 if is_first else 0.5)
+        lock = asyncio.Semaphore()
+
+        async def branch() -> None:
+            await asyncio.sleep(0.1)
+            async with lock:
+                await asyncio.sleep(0.3)
+                await job.step("bill", int)
+
+        task = asyncio.create_task(branch())
+        try:
+            await job.step("pack", asyncio.sleep, 0.2)
+            async with lock:
+                if is_first:
+                    raise ConnectionError
+                await job.step("mail", int)
+            await task
+        finally:
+            task.cancel()
 
     assert run(handler).state == "done"
-    assert "takes another time" in caplog.text
+
+
+@pytest.mark.parametrize("turns", [True, False])
+def test_slow_code_of_any_speed_is_silent(turns: bool, monkeypatch, caplog) -> None:
+    """Goal: also if, as among threads, a call soon after an unrelated return counts as prompt."""
+    if not turns:
+        monkeypatch.setattr(stamps.Stamps, "_count_turns", lambda _: None)
+    draw = random.Random(1)
+
+    async def handler(job: mortarmq.AsyncJob, _: bool) -> None:
+        async def item(n: int) -> None:
+            for part in range(3):
+                await asyncio.sleep(draw.uniform(0.05, 0.4))
+                await job.step(f"item-{n}-{part}", asyncio.sleep, 0.05 * n)
+
+        await asyncio.gather(*map(item, range(6)))
+
+    assert run(handler).state == "done"
+    assert not caplog.text
 
 
 def as_set(users: list[str], salt: int) -> set[str]:

@@ -9,12 +9,13 @@ import contextlib
 import itertools
 import random
 import selectors
+import sys
 import threading
 import time
 from collections.abc import Coroutine
 from datetime import datetime, timezone
 from pathlib import Path
-from types import SimpleNamespace
+from types import FrameType, SimpleNamespace
 from typing import Any
 
 import pytest
@@ -39,6 +40,25 @@ def _any_thread_awaits_a_core() -> bool:
             if state in ("R", "D") and int(thread.name) != threading.get_native_id():
                 return True
     return False
+
+
+def _is_blocked(frame: FrameType) -> bool:
+    """Report whether the thread with this innermost frame needs another one to wake it."""
+    function, local = (frame.f_globals["__name__"], frame.f_code.co_name), frame.f_locals
+    if function == ("threading", "wait"):
+        return local.get("waiter") in list(getattr(local["self"], "_waiters", ()))
+    if function == ("concurrent.futures.thread", "_worker"):
+        return local["work_queue"].empty() and "work_item" not in local
+    is_joining = function in (("threading", "join"), ("threading", "_wait_for_tstate_lock"))
+    return is_joining and local["self"].ident in sys._current_frames()
+
+
+def _are_blocked(bystanders: set[threading.Thread]) -> bool:
+    """Report whether all other threads of the test are blocked, however busy the machine is."""
+    frames = sys._current_frames()
+    others = set(threading.enumerate()) - bystanders - {threading.current_thread()}
+    own = (thread.ident for thread in others if not thread.name.startswith("mortarmq"))
+    return all(number in frames and _is_blocked(frames[number]) for number in own)
 
 
 class Clock(selectors.SelectSelector):
@@ -121,14 +141,20 @@ class Clock(selectors.SelectSelector):
             is_moving = _any_thread_awaits_a_core() or self._run.branches.any_is_busy()
             return not is_moving and have_stopped(self, is_last_chance=True)
 
+        bystanders = set(threading.enumerate()) - {threading.current_thread()}
         has_stalled = sequencer.Sequencer._has_stalled  # noqa: SLF001
 
-        def has_really_stalled(*args: Any, **options: Any) -> bool:
-            if not has_stalled(*args, **options):
+        def has_really_stalled(
+            self: sequencer.Sequencer, missing: list[Any], seconds: float
+        ) -> bool:
+            moved_at = self._moved_at
+            if not has_stalled(self, missing, seconds):
                 return False
-            return clock.is_virtual or (
-                not _any_thread_awaits_a_core() and has_stalled(*args, **options)
-            )
+            if clock.is_virtual:
+                return True
+            # The threads are inspected one by one, and one may wake another meanwhile.
+            is_quiet = _are_blocked(bystanders) and not _any_thread_awaits_a_core()
+            return is_quiet and _are_blocked(bystanders) and self._moved_at == moved_at
 
         patch.setattr(sequencer.Sequencer, "_has_stalled", has_really_stalled)
         patch.setattr(replay.Replay, "_have_stopped", have_really_stopped)

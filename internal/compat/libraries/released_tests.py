@@ -23,7 +23,7 @@ NEW_WARNINGS = [
     "rule reject_mistakes is off",
     "with other arguments than were recorded",
     "is abandoned",
-    "takes another time",
+    "could not wait for",
 ]
 
 # These assert that a result above 512 KiB is rejected.

@@ -4,11 +4,9 @@ from __future__ import annotations
 
 import abc
 import asyncio
-import math
 from collections import deque
 from collections.abc import Callable
 
-from .._clock import monotonic
 from .._job import Diverged, Renamed, Suspended
 from .._values import JSON
 from .patches import Patches
@@ -22,11 +20,6 @@ _LOOK_SECONDS = 0.005
 _SLEEP_SECONDS = 2
 # So many turns of the event loop take a value through nested task groups to the next call.
 _SETTLING_TURNS = 8
-_CURES = (
-    "Roll the deploy back, put the change behind job.patched(...), or let the job go on under "
-    "this code with `mortarmq jobs proceed`. If the code is unchanged, it is not deterministic: "
-    "put each query, clock, random number and loop over a set into a step."
-)
 _RETIRED_CURE = "Use the code with job.patched(...) until no job is on the old path."
 
 
@@ -44,6 +37,12 @@ class Engine(abc.ABC):
        Such a patch may lie behind the place, because it is saved before the next step begins.
     """
 
+    _usual_cure = (
+        "Roll the deploy back, put the change behind job.patched(...), or let the job go on under "
+        "this code with `mortarmq jobs proceed`. If the code is unchanged, it is not "
+        "deterministic: put each query, clock, random number and loop over a set into a step."
+    )
+
     def __init__(self, run: Run, patches: Patches, place: Place) -> None:
         self._run = run
         self._patches = patches
@@ -51,10 +50,8 @@ class Engine(abc.ABC):
         self._is_enforced = run.is_checked and not run.job.saved.proceed
         self.is_replaying = bool(place.calls)
         self.is_free = not (self.is_replaying or (self._is_enforced and patches.owed))
-        #: Reports whether the run has yet to repeat a call of `set_status`.
-        self.owes_status: Callable[[], bool] = bool
         #: While a probe runs, the problem for which the job is held unless the probe clears it.
-        self._verdict = ""
+        self._verdict = self._cure = ""
         #: The calls of the place that the run has not made yet.
         self._unreached = set(place.calls)
         if self._is_enforced and self.is_replaying:
@@ -77,7 +74,7 @@ class Engine(abc.ABC):
 
     def finish(self) -> None:
         if self._verdict:
-            self.diverge(self._verdict)
+            self.diverge(self._verdict, self._cure)
 
     @property
     def is_held_back(self) -> bool:
@@ -114,32 +111,21 @@ class Engine(abc.ABC):
         if run.branches.are_many and run.turns.tier_of(branch) in (Tier.LIVE, Tier.UNRECORDED):
             await self._until_first(branch, lambda _: True)
 
-    async def _until_first(
-        self, branch: object, may_go: Callable[[object], bool], deadline: float = math.inf
-    ) -> None:
-        """Return when the branch is first in line and may go, or the time or the run is over."""
+    async def _until_first(self, branch: object, may_go: Callable[[object], bool]) -> None:
+        """Return when the branch is first in line and may go, or the run has ended or probes."""
         run, turns, is_awaited = self._run, self._run.turns, self._run.is_awaited()
         while not (run.end or run.job.cancelled or self._verdict):
-            if is_awaited and turns.first() == branch:
-                for _ in range(_SETTLING_TURNS if run.branches.are_many else 1):
-                    await asyncio.sleep(0)
-            elif not is_awaited and run.branches.are_many and self._lets_threads_pass():
-                await run.pause()
+            await self._let_others_move(branch, is_awaited)
             is_first = turns.first() == branch
             if is_first and not (run.end or self._verdict) and may_go(branch):
                 return
-            if (left := round(deadline - monotonic(), 4)) <= 0:
-                return
             if not (run.end or self._verdict):
-                seconds = self._seconds_to_look() if is_first else _SLEEP_SECONDS
-                await turns.sleep(branch, is_awaited, min(seconds, left))
+                await turns.sleep(branch, is_awaited, _LOOK_SECONDS if is_first else _SLEEP_SECONDS)
 
-    def _seconds_to_look(self) -> float:
-        """Return when the first in line checks again whether it may go."""
-        return _LOOK_SECONDS
-
-    def _lets_threads_pass(self) -> bool:
-        return False
+    async def _let_others_move(self, branch: object, is_awaited: bool) -> None:
+        if is_awaited and self._run.turns.first() == branch:
+            for _ in range(_SETTLING_TURNS if self._run.branches.are_many else 1):
+                await asyncio.sleep(0)
 
     def _describe_owed_patch(self, call: Call) -> str:
         place = f"; its place is {self.place}" if self.place.calls else ""
@@ -152,8 +138,8 @@ class Engine(abc.ABC):
         """End the run, so that its job is held. Return what to raise."""
         version = self._run.job.version
         worker = f"version {version}" if version else "no version"
-        text = f"the run has diverged: it {problem}. This worker has {worker}. {cure or _CURES}"
-        return self._run.stop(Diverged(text, problem, cure))
+        text = f"the run has diverged: it {problem}. This worker has {worker}."
+        return self._run.stop(Diverged(f"{text} {cure or self._usual_cure}", problem, cure))
 
     def misfit(self, name: str, error: Exception) -> BaseException:
         """Return what to raise for a saved value or step that the code cannot take."""

@@ -25,6 +25,7 @@ from .._queues.held import HeldJob
 from .._values import read_bytes
 from .place import Call
 from .saved import saved_value
+from .timeline import Span, Timeline
 
 _WORD = re.compile(r"[^\W_]+|.")
 _ID_TYPES = (str, int, UUID, date, Enum, PurePath)
@@ -48,10 +49,11 @@ class _Collection:
 
 
 class Loops:
-    """It is made only when a run would otherwise diverge."""
+    """It reads all saved values, so it is made only after a stall."""
 
-    def __init__(self, job: HeldJob, recorded: list[Call]) -> None:
-        self._recorded = recorded  # in the order in which they began
+    def __init__(self, job: HeldJob, timeline: Timeline) -> None:
+        self._timeline = timeline
+        self._recorded = [span.call for span in timeline.spans]
         found: defaultdict[str, set[str]] = defaultdict(set)
         for path, data in _saved_texts(job):
             with contextlib.suppress(ValueError, RecursionError):
@@ -59,7 +61,16 @@ class Loops:
         self._collections = [_Collection(ids, False) for ids in found.values() if len(ids) > 1]
         self._looked_for: set[Call] = set()
 
-    def other_items(self, call: Call, absent: list[Call], requested: list[Call]) -> set[Call]:
+    def unexplained(self, spans: list[Span], calls: list[Call], made: list[Call]) -> list[Span]:
+        """Return the spans that are not just other items of the loops that make these calls."""
+        absent = [*self._timeline.missing.copy(), *set(self._timeline.skipped).difference(made)]
+        # `made` lacks the calls of `Recall`, which come in their recorded order.
+        known = {*made, *absent}
+        requested = [call for call in self._recorded if call not in known] + made
+        items = {item for call in calls for item in self._other_items(call, absent, requested)}
+        return [span for span in spans if span.call not in items]
+
+    def _other_items(self, call: Call, absent: list[Call], requested: list[Call]) -> set[Call]:
         """Return the absent calls that `call` cannot replace, because they are of other items."""
         is_known = any(each.is_unordered and each.item_of(call) for each in self._collections)
         if call.name and not is_known and call not in self._looked_for:

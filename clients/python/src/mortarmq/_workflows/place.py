@@ -45,13 +45,13 @@ def fatal_error(error: BaseException) -> Call:
     return Call("", f"raise {type(error).__name__} ({str(error)[:_ERROR_CHARS_MAX]!r})")
 
 
-def _own_call(step: JSON) -> Call:
+def own_call(step: JSON) -> Call:
     return Call(step["name"], {"step": "step", "set": "result"}.get(step["kind"], "wait"))
 
 
 def ended_calls(step: JSON) -> Iterator[tuple[Call, int]]:
     if step["state"] in _FINAL:
-        yield _own_call(step), step.get("order", 0)
+        yield own_call(step), step.get("order", 0)
     if step["kind"] == "set":
         if step["state"] != "spawning":
             yield Call(step["name"], "start"), step.get("start_order", 0)
@@ -66,21 +66,7 @@ def effects_of(step: JSON) -> Iterator[tuple[Call, None]]:
 
 def _as_wait(step: JSON) -> Iterator[tuple[Call, JSON]]:
     if step["kind"] not in ("step", "set"):
-        yield _own_call(step), step
-
-
-def last_change(step: JSON) -> str:
-    return str(step.get("ended", step.get("time", "")))
-
-
-def _derive_place(steps: list[JSON]) -> list[Call]:
-    """Guess it for a broker that keeps none. That is good enough for the status."""
-    if not steps:
-        return []
-    last = max(reversed(steps), key=last_change)
-    if last["kind"] == "set" and last["state"] in ("spawning", "waiting"):
-        return [Call(last["name"], "start")]
-    return [_own_call(last)]
+        yield own_call(step), step
 
 
 class Place:
@@ -88,10 +74,7 @@ class Place:
 
     def __init__(self, saved: Saved) -> None:
         self._steps = saved.steps
-        if saved.place is None:
-            self.calls = _derive_place(list(saved.steps.values()))
-        else:
-            self.calls = [Call(call["name"], call["call"]) for call in saved.place]
+        self.calls = self._read_calls(saved)
         orders: list[float] = sorted(filter(None, map(self._order, self.calls))) or [math.inf]
         #: The lowest and highest order among its calls that have one.
         self.first_order, self._last_order = orders[0], orders[-1]
@@ -104,6 +87,9 @@ class Place:
         for call, wait in saved.index(_as_wait).items():
             if wait["state"] == "waiting" or self._has_ended_since(wait):
                 self.open_waits.add(call)
+
+    def _read_calls(self, saved: Saved) -> list[Call]:
+        return [Call(call["name"], call["call"]) for call in saved.place or ()]
 
     def is_late(self, call: Call) -> bool:
         """Report whether a call returns only after the replay, although it may have ended."""

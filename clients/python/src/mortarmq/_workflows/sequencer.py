@@ -4,16 +4,17 @@
 2. Any other call proceeds once all calls and patches are requested, and the ended have returned.
 3. At a stall, the run skips the missing calls that are not required. If that does not help, it
    relaxes rule 1 for one group, or admits another item of a loop, or probes, or else diverges.
-4. Other timing may give a race another winner. So if an ended call has waited in vain, or a call
-   was mistimed or overtaken, the handler runs again with better hints before any call proceeds.
+4. While a call waits, a timer may fire that it had beaten. So after a wait in vain, or if a call
+   was overtaken, the handler runs again without that wait before any call proceeds.
+
+docs/design/deploys.md explains these terms.
 """
 
 from __future__ import annotations
 
 import asyncio
-import bisect
+import itertools
 import math
-from collections.abc import Iterable
 from dataclasses import dataclass, field
 
 from .._clock import monotonic
@@ -24,37 +25,29 @@ from .._values import JSON
 from .engine import Engine
 from .failures import Failures
 from .loops import Loops
-from .pace import MARGIN_SECONDS, Pace, Timing, TurnCounter, is_late
 from .patches import Patches
 from .place import Call, Place
 from .run import Run
-from .timeline import Span, Timeline
+from .stamps import Stamps
+from .timeline import Span, Timeline, seconds_to_reach
 from .turns import Tier
 
-# After one wait in vain, the waits that cannot hold the job are this much shorter.
-_IMPATIENCE = 20
-# A missing call gets the time that it took at first, up to so many times the patience.
-_ELAPSED_PATIENCE_MAX = 10
-# A shorter time is not recorded.
-_ELAPSED_SECONDS_MIN = 0.005
-# No timer fires sooner. On a virtual clock, turns of the event loop take no time at all.
-_TIMER_SECONDS_MIN = 0.0001
-_RETURNS_MAX = 16
 # The patience doubles with each hold, and a job that waits keeps its slot.
 _PATIENCE_SECONDS_MAX = 64
-_TIMEOUT_SHARE_KEPT = 0.9
-# A pool that has shrunk may have a thousand saved calls, so after these its pauses get shorter.
-_FULL_PAUSES = 40
-# So many calls wait patiently for prompt calls too: a timer can fire just as another call returns.
-_PATIENT_STALLS = 4
-# After waiting so long in vain, a delivery warns and leaves its races to `Pace`.
+# A missing call also gets the time that it took at first, up to so many times the patience.
+_ELAPSED_PATIENCE_MAX = 10
+# Once a delivery has waited so long in vain, rivals get no more time than other calls.
 _STALLED_SECONDS_MAX = 60
-# Threads may stall at other calls each time.
+# Threads may stall at other calls in each run.
 _RERUNS_MAX = 16
+_TIMEOUT_SHARE_KEPT = 0.9
+_RACE_CURE = (
+    "If it races a step against code outside steps, use job.options(timeout=...).step(...) or "
+    "job.first(...) instead."
+)
 _OVERLAP_CURE = (
     "To remove a call that overlapped another, use job.patched(...), or let the job go on with "
-    "`mortarmq jobs proceed`. If the code is unchanged, it races a step against code outside "
-    "steps: use job.options(timeout=...).step(...) or job.first(...) instead."
+    f"`mortarmq jobs proceed`. Unchanged code can diverge too. {_RACE_CURE}"
 )
 _NO_PLACE = Place(Saved())
 
@@ -63,12 +56,14 @@ _NO_PLACE = Place(Saved())
 class Hints:
     """What the runs of one delivery pass on."""
 
-    pace: Pace
-    #: For each ended call that has waited in vain, the calls that did not come.
+    #: For each call that has waited in vain, the calls that did not come.
     stalled: dict[Call, set[Call]] = field(default_factory=dict)
     stalled_seconds: float = 0
-    #: By order, the ended calls that a timer has overtaken, and how many seconds each may wait.
-    overtaken: dict[float, float] = field(default_factory=dict)
+    #: For a call that has followed a timer, the calls that it should have followed. They no
+    #: longer wait. If that has not helped, the set is empty.
+    overtaken: dict[Call, set[Call]] = field(default_factory=dict)
+    #: The ended calls that return as if they had this higher order.
+    postponed: dict[Call, float] = field(default_factory=dict)
     #: The calls that a probe has failed. If it succeeds, they replace no saved call.
     probed: set[Call] = field(default_factory=set)
     #: The missing calls that a new one may have replaced. A rerun may get to that one later.
@@ -81,274 +76,137 @@ class Hints:
 class Sequencer(Engine):
     """The engine for calls that have recorded when they began."""
 
-    _passed = 0  # no span before this index is missing
-    _clock = 0  # the highest order that has returned
+    _usual_cure = f"{Engine._usual_cure} {_RACE_CURE}"  # noqa: SLF001
     # The clock at the first call without a record, which may be a later call under a new name.
     _first_new_at = math.inf
     _relaxed_until = 0.0  # ended calls up to this order return even if others stay missing
-    _pauses = 0
-    _returns: tuple[tuple[int, int], ...] = ()  # the latest new ones in branches, with their times
-    _awaited_time = 0.0
-    _cure = ""
     _has_waited_in_vain = False
-    _has_new_pace = False
     _has_admitted = False  # a call has proceeded although others are missing
+    _warning = ""  # it is logged only if this run proceeds
 
     def __init__(self, run: Run, patches: Patches, failures: Failures) -> None:
         job = run.job
         super().__init__(run, patches, Place(job.saved) if job.saved.steps else _NO_PLACE)
-        self._failures = failures
-        self._made: dict[Call, tuple[JSON, list[str]]] = {}  # with the failures raised before each
-        self._began = self._moved_at = self._returned_at = monotonic()
-        self._resumed = max(self.place.ended.values(), default=0)
-        self._turn_counter = TurnCounter()
+        self._stamps = Stamps(failures)
         self._is_over = self.is_free  # unlike `is_free`, it stays true
-        if not self._is_over:
-            self._begin_replay()
-
-    def _begin_replay(self) -> None:
-        job = self._run.job
+        if self._is_over:
+            return
+        self.hints = Hints()
         self._timeline = Timeline(job.saved, self.place, job.notes)
-        self._missing = self._timeline.by_call.copy()  # neither requested nor skipped
-        self._skipped: list[Span] = []
-        self._waiting: dict[object, Call] = {}
-        # Skipped steps of the current branches. Behind a semaphore, their new name may come late.
-        self._suspects: dict[Call, Span] = {}
-        self._requested_at: dict[float, float] = {}  # by order
-        self._kept: dict[Call, float] = {}  # when each call that had to wait has returned
-        self._overtaken: dict[float, float] = {}
+        self._moved_at = monotonic()  # the last request or return
+        self._waiting: dict[object, Call] = {}  # by branch
+        self._unreturned: set[Call] = set()  # those, and the calls that were cancelled in line
+        self._last_returned: dict[object, Call] = {}  # by branch
         self._admitted: dict[object, Call] = {}  # by branch, until they return
         self._cleared: set[object] = set()  # the branches that are past a call of the probe
-        self.hints = Hints(Pace(job))
+        # Skipped steps of the current branches. Behind a semaphore, their new name may come late.
+        self._suspects: dict[Call, Span] = {}
+        self._overtaken: dict[Call, set[Call]] = {}  # for the hints of the next run
 
     async def request(self, call: Call) -> None:
         run, branch = self._run, self._run.branch()
-        if run.branches.are_many or self._resumed:  # or else it cannot be in line
-            run.turns.leave(branch)
-        self._stamp(call, branch)
+        run.turns.leave(branch)
+        is_parallel = branch != run.branches.root or len(run.calls) > 1
+        self._stamps.stamp(call, run.orders.pop(branch, 0), is_parallel)
         if not self._is_over:
-            await self._replay(call, branch)
+            self._note_request(call, branch)
+            await self._wait_for_turn(call, branch)
+            if self.place.ended.get(call):
+                self._return(call, branch)
+            else:
+                self._proceed(call, branch)
         if order := self.place.ended.get(call):
             self._advance(order)
+            run.orders[branch] = order  # it may have to read a child's result before it returns
 
     def take_next(self, name: str, kind: str, then: str = "") -> bool:
         """Let a saved call return immediately if it is next, overlaps none, and is not the last.
 
         `then` is a second call of that name, which must follow it directly.
         """
-        if self._is_over:
+        if self._is_over or self._verdict or self._has_admitted or not self._is_enforced:
             return False
-        spans, missing, overlaps = self._timeline.spans, self._missing, self._timeline.overlaps
-        if len(missing) <= 2 or self._verdict or self._suspects or not self._is_enforced:
+        timeline = self._timeline
+        if len(timeline.missing) <= 2 or self._suspects or self._unreturned or self.hints.postponed:
             return False
-        index = self._passed
-        first, last = spans[index], spans[index + 1 if then else index]
-        if first.call != (name, kind) or last.call != (name, then or kind):
+        first, last = timeline.spans[timeline.next], timeline.spans[timeline.next + bool(then)]
+        is_next = first.call == (name, kind) and last.call == (name, then or kind)
+        has_overlap = first.call in timeline.overlaps or last.call in timeline.overlaps
+        if not is_next or has_overlap or last.order >= self.place.first_order:
             return False
-        if overlaps and (first.call in overlaps or last.call in overlaps):
-            return False
-        if last.order >= self.place.first_order or self.hints.pace.durations or self._has_admitted:
-            return False
-        if self._may_race and self._delay():
-            return False
-        self._passed += 2 if then else 1
-        missing.pop(first.call, None)
-        self._strike(last.call)
+        timeline.missing.pop(first.call, None)
+        timeline.strike(last.call)
+        self._last_returned[self._run.branches.root] = last.call
         self._advance(int(last.order))
         return True
-
-    def _strike(self, call: Call) -> Span | None:
-        """Take a call off the missing ones."""
-        span, spans, index = self._missing.pop(call, None), self._timeline.spans, self._passed
-        while index < len(spans) and spans[index].call not in self._missing:
-            index += 1
-        self._passed = index
-        return span
-
-    def _missing_before(self, order: float = math.inf) -> list[Span]:
-        """Return the missing calls that began before an order, the earliest first."""
-        spans = self._timeline.spans
-        end = len(spans) if order == math.inf else bisect.bisect_left(spans, (order,))
-        return [span for span in spans[self._passed : end] if span.call in self._missing]
 
     def needs_order(self, call: Call) -> bool:
         return self.place.ended.get(call) == 0
 
-    async def hand_over(self, branch: object) -> None:
-        if self._has_admitted:  # the calls that wait in the replay may wait for this one
-            self._run.turns.promote(branch, Tier.LIVE, Tier.UNRECORDED)
-            self._admitted.pop(branch, None)
-        if self._run.branches.are_many or self._run.job.is_trial:
-            await super().hand_over(branch)
-        if order := self._run.orders.pop(branch, 0):
-            self._advance(order)
-
-    def _advance(self, order: int) -> None:
-        self._clock = max(self._clock, order)
-        self._moved_at = self._returned_at = monotonic()
-        self._turn_counter.has_run_out = False
-        if self._run.branches.are_many and order > self._resumed:
-            latest = order, int((self._returned_at - self._began) * 1000)
-            self._returns = (*self._returns[1 - _RETURNS_MAX :], latest)
-        if self._run.branches.are_many or not self._is_over:
-            self._turn_counter.start()
-
-    @property
-    def _may_race(self) -> bool:
-        """Even one branch can race, within `asyncio.timeout`."""
-        return self._run.branches.are_many or asyncio._get_running_loop() is not None
-
-    def _delay(self) -> float:
-        """Return the seconds since the last return, or 0 if a call would now be prompt."""
-        delay = monotonic() - self._returned_at
-        return 0 if delay < MARGIN_SECONDS or self._turn_counter.turns_left else delay
-
-    def _stamp(self, call: Call, branch: object) -> None:
-        """Note the moment of a call. It may follow a part of its operation that has just ended."""
-        run, now, raised = self._run, monotonic(), list(self._failures.unsaved)
-        after = max(self._clock, run.orders.pop(branch, 0), self._failures.last_catch)
-        facts: JSON = {"after": after}
-        if branch != run.branches.root or len(run.calls) > 1:
-            facts["parallel"] = True
-        if now - self._began >= _ELAPSED_SECONDS_MIN:
-            facts["elapsed_ms"] = int((now - self._began) * 1000)
-        if now - self._returned_at >= _ELAPSED_SECONDS_MIN:
-            facts["delay_ms"] = int((now - self._returned_at) * 1000)
-        if self._turn_counter.has_run_out and now - self._returned_at >= _TIMER_SECONDS_MIN:
-            facts["late"] = True  # also if some other branch's call has only just returned
-        if self._returns and ("late" in facts or now - self._returned_at >= MARGIN_SECONDS):
-            facts["returns_ms"] = self._returns  # no other call may have followed them
-        if self._resumed:
-            facts["resumed"] = self._resumed
-        self._made[call] = facts, raised
-
     def facts_of(self, call: Call) -> JSON:
-        facts, raised = self._made[call]
-        if not raised:
-            return facts
-        # A failure gets its order only when it is caught.
-        catches = (self._failures.catch_orders.get(name, 0) for name in raised)
-        return facts | {"after": max([facts["after"], *catches])}
-
-    async def _replay(self, call: Call, branch: object) -> None:
-        run, place = self._run, self.place
-        if self._verdict and branch == run.branches.root:
-            # It has swallowed the probe's failure, so its calls prove nothing.
-            raise JobCancelled("the run has diverged")
-        if self._has_admitted:
-            self._admitted.pop(branch, None)  # it may have raised
-            self.is_replaying, self.is_free = bool(self._missing), False
-        self._note_request(call, is_root=branch == run.branches.root)
-        await self._wait_for_turn(call, branch)
-        if place.ended.get(call):
-            run.turns.enter(branch, Tier.RETURNING)
-            if place.has_failed(call):  # it may cancel their branches
-                self._suspects.clear()
-            # The code after the last ended call is new, so the replay ends before that returns.
-            if not (self._missing or self._verdict or run.turns.first_of(Tier.ORDERED)):
-                self._rerun_if_due()
-                self.is_replaying, run.job.withheld = False, None
-                if not (self._patches.owed or self._suspects):
-                    self._set_free()
-        elif self._verdict:
-            self.hints.probed.add(call)
-            # Any other error would make a task group cancel the branches that are to go on.
-            is_side_task = run.is_awaited() and branch != run.branches.root
-            raise (asyncio.CancelledError if is_side_task else JobCancelled)("it is a probe")
-        else:
-            self._rerun_if_due()
-            if not self._is_over and self._is_blocked():
-                self._admit(call, branch)
-            else:
-                self._set_free()
-            run.turns.leave(branch)
-
-    def _admit(self, call: Call, branch: object) -> None:
-        """Let a call and the code after it run. The missing calls stay required."""
-        if call in self.hints.probed and self._run.branches.is_one_branch(branch):
-            self._cleared.add(branch)
-        self._admitted[branch] = call
-        self._has_admitted = self.is_free = True
-        self.is_replaying, self._run.job.withheld = False, None
+        return self._stamps.facts_of(call)
 
     @property
     def owes_calls(self) -> bool:
         return self._has_admitted and not self._is_over
 
-    def _note_request(self, call: Call, is_root: bool) -> None:
+    def hold_others(self) -> None:
+        super().hold_others()
+        if not self._stamps.is_late():  # this request is no slow code, so it counts as a return
+            self._run.orders.setdefault(self._run.branch(), 0)
+
+    async def hand_over(self, branch: object) -> None:
+        run = self._run
+        if self._has_admitted:  # the calls that wait in the replay may wait for this one
+            run.turns.promote(branch, Tier.LIVE, Tier.UNRECORDED)
+            self._admitted.pop(branch, None)
+        if run.branches.are_many or run.job.is_trial:
+            await super().hand_over(branch)
+        if branch in run.orders:
+            self._advance(run.orders.pop(branch))
+
+    def _advance(self, order: int) -> None:
+        self._stamps.advance(order, self._run.branches.are_many)
+        if not self._is_over:
+            self._moved_at = monotonic()
+
+    # The way of one call through a replay.
+
+    def _note_request(self, call: Call, branch: object) -> None:
+        if branch == self._run.branches.root:
+            if self._verdict:  # it has swallowed the probe's failure, so its calls prove nothing
+                raise JobCancelled("the run has diverged")
+            self._suspects.clear()  # the branches have joined
+        if self._has_admitted:
+            self._admitted.pop(branch, None)  # it may have raised
+            self.is_replaying, self.is_free = bool(self._timeline.missing), False
         self._moved_at = monotonic()
         self._unreached.discard(call)
         self._suspects.pop(call, None)
-        if is_root:  # the branches have joined
-            self._suspects.clear()
-        if span := self._strike(call):
-            if self._may_race and self._is_enforced and span.is_timed and not self._verdict:
-                self._check_timing(span)
-            self._requested_at[span.order] = self._moved_at
+        # A thread must be in line before it stops being missing, or a later call could pass it.
+        self._waiting[branch] = call
+        self._unreturned.add(call)
+        if self.place.ended.get(call):
+            self._run.turns.enter(branch, Tier.ORDERED, self._order_of(call))
+        else:
+            self._run.turns.enter(branch, Tier.FAILED if self.place.has_failed(call) else Tier.NEW)
+        if span := self._timeline.strike(call):
+            self._find_overtaken(span)
         # The wait for a child leaves no trace until it ends, and does nothing.
         elif not self.place.has_recorded(call) and call.kind != "result":
-            self._first_new_at = min(self._first_new_at, self._clock)
+            self._first_new_at = min(self._first_new_at, self._stamps.clock)
 
-    def _check_timing(self, span: Span) -> None:
-        hints, delay = self.hints, self._delay()
-        # One branch alone follows another return only if calls were removed or reordered.
-        clock = self._clock if self._run.branches.are_many else span.after
-        if not self._relaxed_until:  # a query before a step may simply be quicker today
-            clock = max(clock, span.after)
-        is_disturbed = self._has_new_pace or self._has_admitted or hints.stalled or hints.overtaken
-        is_undisturbed = self._clock == span.after and not is_disturbed
-        is_prompt = not delay and "late" not in self._made[span.call][0]
-        timing = Timing(clock, delay, is_prompt, is_undisturbed)
-        if hints.pace.check(span, self._timeline.spans, timing):
-            self._has_new_pace = True
-        # A run that has waited in vain is repeated anyway, and then keeps other calls waiting.
-        if not (is_prompt or self._has_waited_in_vain) and (hints.stalled or not is_late(span)):
-            self._find_overtaken(span)
-
-    def _find_overtaken(self, span: Span) -> None:
-        """A call that once followed a return may follow a timer now, if that return has waited."""
-        hints, timeline, now = self.hints, self._timeline, monotonic()
-        for kept, returned_at in self._kept.copy().items():
-            order = self.place.ended[kept]
-            is_cause = order <= span.after if hints.stalled else order == span.after > self._clock
-            if is_cause and order in self._requested_at and order not in hints.overtaken:
-                took, gap = hints.pace.times_of(timeline.by_call[kept], span, timeline.spans)
-                waited = min(returned_at, now) - self._requested_at[order]
-                if waited > took + MARGIN_SECONDS and now - returned_at < max(gap, MARGIN_SECONDS):
-                    self._overtaken[order] = took
-
-    def _rerun_if_due(self) -> None:
-        hints = self.hints
-        if self._is_over or not self._is_enforced:
-            return
-        if self._has_waited_in_vain and hints.reruns < _RERUNS_MAX:
-            hints.reruns += 1
-        elif not self._has_new_pace:
-            if not self._overtaken:
-                if self._has_waited_in_vain:
-                    hints.pace.warn(next(reversed(hints.stalled)))
-                return
-            hints.overtaken |= self._overtaken  # to return out of order is the last resort
-        raise self._rerun()
-
-    def _rerun(self) -> BaseException:
-        run, why = self._run, "the replay begins again"
-        if not self._has_admitted:
-            return run.stop(RunAgain(why))
-        if self._clock > self._resumed or run.working:
-            # Only a new delivery fetches what this run has saved.
-            return run.stop(RetryLater(0, why, count_attempt=False))
-        return self.diverge(*self._explain(next(reversed(self._made))))  # it would end the same way
+    def _order_of(self, call: Call) -> float:
+        """Return the position of an ended call in the line."""
+        if any(call in calls for calls in self.hints.overtaken.values()):
+            return 0
+        return self.hints.postponed.get(call, self.place.ended[call])
 
     async def _wait_for_turn(self, call: Call, branch: object) -> None:
         run = self._run
-        self._waiting[branch] = call
+        may_go = self._may_return if self.place.ended.get(call) else self._may_proceed
         try:
-            if order := self.place.ended.get(call):
-                await self._wait_to_return(call, order, branch)
-            else:
-                run.turns.enter(branch, Tier.FAILED if self.place.has_failed(call) else Tier.NEW)
-                await self._until_first(branch, self._may_proceed)
+            await self._until_first(branch, may_go)
             run.raise_if_ended()
             run.job.raise_if_cancelled()
         except (JobCancelled, asyncio.CancelledError):
@@ -358,114 +216,204 @@ class Sequencer(Engine):
             raise
         finally:
             del self._waiting[branch]
-
-    async def _wait_to_return(self, call: Call, order: int, branch: object) -> None:
-        hints, turns, began = self.hints, self._run.turns, monotonic()
-        paced = hints.pace.durations.get(order, 0)  # it may have grown since it was overtaken
-        deadline = began + max(hints.overtaken.get(order, math.inf), paced)
-        self._kept[call] = math.inf
-        turns.enter(branch, Tier.ORDERED, order)
-        try:
-            await self._until_first(branch, self._may_return, deadline)
-            if order in hints.overtaken:
-                turns.enter(branch, Tier.ORDERED, 0)
-                await self._until_first(branch, lambda _: True)
-                if self._timers_among(self._awaited_by(call, self._missing_before(order))):
-                    hints.pace.warn(call)  # only its recorded duration keeps it behind them
-        finally:  # a timer may have cancelled it
-            self._kept[call] = monotonic()
-            if monotonic() - began < MARGIN_SECONDS:
-                del self._kept[call]
-
-    def _seconds_to_look(self) -> float:
-        usual, left = super()._seconds_to_look(), self._awaited_time - monotonic()
-        return min(left, usual) if left > 0 else usual
-
-    def _has_come(self, time: float) -> bool:
-        """The waits of a replay have their own limits, and must not use up the task's timeout."""
-        job, self._awaited_time = self._run.job, time
-        if job.timeout and job.timeout.left() < _TIMEOUT_SHARE_KEPT * job.timeout.seconds:
-            job.renew_timeout()
-        return round(time - monotonic(), 4) <= 0
+        self._unreturned.discard(call)
 
     def _may_return(self, branch: object) -> bool:
         call = self._waiting[branch]
-        order = self.place.ended[call]
-        if self._is_over:
-            return True
-        duration = self.hints.pace.durations.get(order)
-        if duration and not self._has_come(self._requested_at.get(order, -math.inf) + duration):
+        missing = self._timeline.missing_before(self._order_of(call))
+        if self._run.turns.first() != branch:  # a thread has only just made an earlier call
             return False
-        missing = self._missing_before(order)
-        if not missing:
+        if self._is_over or not missing:
             return True
         if self.hints.has_other_order and not self._not_other_items([call], missing):
             return True
-        # A failure waits even in a relaxed group, because a task group cancels the other branches.
-        is_relaxed = order <= self._relaxed_until and not self.place.has_failed(call)
-        if not self._has_waited(call, missing, is_relaxed):
+        return self._has_waited(call, missing) and self._on_stall(call, missing)
+
+    def _may_proceed(self, branch: object) -> bool:
+        hints, missing, waiting = self.hints, self._timeline.missing_before(), self._waiting.copy()
+        if self._is_over or not (missing or self._is_blocked()):
+            return self._run.turns.first() == branch
+        if self._is_blocked():
+            if hints.has_other_order and self._lacks_only_items(list(waiting.values())):
+                return True
+            if all(call in hints.probed or each in self._cleared for each, call in waiting.items()):
+                return self._has_waited(waiting[branch], missing)
+        if not self._has_stalled(missing, self._patience()):
             return False
-        self._pauses += is_relaxed
-        return is_relaxed or self._on_stall(call, missing)
+        if self._is_blocked():
+            return self._on_blocked(branch)
+        self._timeline.skip(missing)
+        return True
 
-    def _awaited_by(self, call: Call, missing: list[Span]) -> list[Span]:
-        """A call waits for another one in vain only once in a delivery."""
-        absent = self.hints.stalled.get(call, ())
-        return [span for span in missing if span.call not in absent]
+    def _return(self, call: Call, branch: object) -> None:
+        turns = self._run.turns
+        turns.enter(branch, Tier.RETURNING)
+        self._last_returned[branch] = call
+        self._note_rivals(call, self.place.ended[call])
+        if self.place.has_failed(call):  # it may cancel their branches
+            self._suspects.clear()
+        # The code after the last ended call is new, so the replay ends before that call returns.
+        if not (self._timeline.missing or self._verdict or turns.first_of(Tier.ORDERED)):
+            self._stop_replaying(is_over=not (self._patches.owed or self._suspects))
 
-    def _has_waited(self, call: Call, missing: list[Span], is_relaxed: bool) -> bool:
-        """Report whether an ended call has waited long enough, in this run or an earlier one."""
-        hints, awaited = self.hints, self._awaited_by(call, missing)
+    def _proceed(self, call: Call, branch: object) -> None:
+        run = self._run
+        if self._verdict:
+            self.hints.probed.add(call)
+            # Any other error would make a task group cancel the branches that are to go on.
+            is_side_task = run.is_awaited() and branch != run.branches.root
+            raise (asyncio.CancelledError if is_side_task else JobCancelled)("it is a probe")
+        self._note_rivals(call, math.inf)
+        self._stop_replaying(is_over=not self._is_blocked())
+        if not self._is_over:  # the call is admitted, and the missing ones stay required
+            if call in self.hints.probed and run.branches.is_one_branch(branch):
+                self._cleared.add(branch)
+            self._admitted[branch] = call
+            self._has_admitted = self.is_free = True
+        run.turns.leave(branch)
+
+    def _stop_replaying(self, is_over: bool) -> None:
+        job = self._run.job
+        self._rerun_if_disturbed()
+        self.is_replaying, job.withheld = False, None
+        if self._warning:
+            cure = "move slow code into a step, and use a step's timeout in place of a race"
+            job.strictness.warn("the order of a replay", self._warning, cure)
+        if is_over:
+            # The note keeps later runs from waiting for a call, and new calls from overlapping it.
+            for call in self._timeline.skipped:
+                if call not in self._stamps.made:
+                    job.notes.add(f"skipped:{call.key}", True)
+            self._is_over = self.is_free = True
+
+    # How long to wait for missing calls.
+
+    def _has_waited(self, call: Call, missing: list[Span]) -> bool:
+        """Report whether a call has waited in vain for all of these, now or in an earlier run."""
+        hints = self.hints
+        awaited = [span for span in missing if span.call not in hints.stalled.get(call, ())]
         if not awaited:
             return True
-        # Even out of order, it waits for the timers that may have beaten it.
-        timers = self._timers_among(awaited)
-        is_early = len(hints.stalled) < _PATIENT_STALLS and call in self._timeline.overlaps
-        is_patient = hints.stalled_seconds < _STALLED_SECONDS_MAX if timers else is_early
-        if is_patient or self.place.has_failed(call):
-            patience = self._patience(awaited, is_last_chance=True, timer=_latest_of(timers))
-        elif is_relaxed:
-            patience = MARGIN_SECONDS * _FULL_PAUSES / max(self._pauses, _FULL_PAUSES)
-        else:
-            patience = self._patience(awaited, is_last_chance=False)
-        if not self._has_stalled(missing, patience):
+        seconds, rivals = self._patience(), self._timeline.rivals_among(awaited)
+        if rivals and hints.stalled_seconds < _STALLED_SECONDS_MAX:
+            seconds += self._time_for(rivals)  # their timer may only just have begun
+        elif not self.place.has_failed(call):  # a failure may cancel the missing calls
+            # In a pool that has shrunk, a thousand calls may stall. They take 7.5 s together.
+            seconds /= len(hints.stalled) + 1
+        if not self._has_stalled(awaited, seconds):
             return False
-        if timers and not (is_patient and patience > _latest_of(timers)):
-            hints.pace.warn(timers[0].call)
         hints.stalled.setdefault(call, set()).update(span.call for span in awaited)
-        hints.stalled_seconds += patience
-        self._has_waited_in_vain |= self._run.branches.are_many
+        hints.stalled_seconds += seconds
+        if self._run.branches.are_many and self.place.ended.get(call):
+            self._has_waited_in_vain = True
         return True
+
+    def _has_stalled(self, missing: list[Span], seconds: float) -> bool:
+        """Report whether the missing calls are due, and no branch has moved for so long since."""
+        run, job = self._run, self._run.job
+        if len(run.calls) > len(self._waiting) + len(run.resting):
+            return False  # a branch is reading the results of children, or was admitted
+        has_branches = run.branches.are_many or any("parallel" in span.facts for span in missing)
+        if not (has_branches or job.saved.holds):
+            return True  # only the branch that waits here has ever made those calls
+        # The waits of a replay have their own limits, and must not use up the task's timeout.
+        if job.timeout and job.timeout.left() < _TIMEOUT_SHARE_KEPT * job.timeout.seconds:
+            job.renew_timeout()
+        due = self._stamps.began + self._time_for(missing)
+        if monotonic() < max(due, self._moved_at) + seconds:
+            return False
+        # This thread may have been preempted since it listed them.
+        return self._unreturned.isdisjoint(span.call for span in missing)
+
+    def _patience(self) -> float:
+        return min(self._run.job.offer_patience, _PATIENCE_SECONDS_MAX)
+
+    def _time_for(self, spans: list[Span]) -> float:
+        return min(seconds_to_reach(spans), _ELAPSED_PATIENCE_MAX * self._run.job.offer_patience)
+
+    # What to do if they do not come.
 
     def _on_stall(self, call: Call, missing: list[Span]) -> bool:
         """Report whether an ended call returns although earlier calls are missing."""
+        place, timeline = self.place, self._timeline
+        if place.ended[call] <= self._relaxed_until and not place.has_failed(call):
+            return True
         if not any(map(self._is_required, missing)):
             parallel = (span for span in missing if "parallel" in span.facts)
-            self._suspects |= {s.call: s for s in parallel if s.call in self.place.effects}
-            self._skip(missing)
+            self._suspects |= {span.call: span for span in parallel if span.call in place.effects}
+            timeline.skip(missing)
             return True
-        if _latest_of(self._timers_among(missing)) > self._longest_elapsed():
+        rivals = timeline.rivals_among(missing)
+        if self._time_for(rivals) < seconds_to_reach(rivals):
             # Both outcomes of a race may make the same calls, so nothing would show another winner.
             self.diverge(*self._explain(call))  # the next offer waits twice as long
             return False
-        self._relax(call)
-        if self.place.has_failed(call):
-            # It may cancel their branches, which wait for its semaphore or are at another item.
-            kept = self.hints.replaceable
-            if self._first_new_at < math.inf:
-                others = self._not_other_items(list(self._waiting.values()), missing)
-                kept.update(span.call for span in others)
-            self._skip([s for s in missing if not (s.call in kept or s.call in self.place.calls)])
+        self._relax(call, missing)
         return True
 
-    def _relax(self, call: Call) -> None:
+    def _relax(self, call: Call, missing: list[Span]) -> None:
         """Its branches may take a semaphore in another order, or their pool may have shrunk."""
         self._relaxed_until = self._timeline.end_of_group(self.place.ended[call])
+        if self.place.has_failed(call):
+            # It may cancel the branches of the missing calls, which then never come.
+            if self._first_new_at < math.inf:
+                others = self._not_other_items(list(self._waiting.values()), missing)
+                self.hints.replaceable.update(span.call for span in others)
+            kept = self.hints.replaceable.union(self.place.calls)
+            self._note_rivals(call, self.place.ended[call])
+            self._timeline.skip([span for span in missing if span.call not in kept])
 
-    def _skip(self, spans: list[Span]) -> None:
-        for span in spans:
-            self._strike(span.call)
-        self._skipped += spans
+    def _on_blocked(self, branch: object) -> bool:
+        """Only calls that would record something wait. Report whether they are admitted."""
+        run, hints, required = self._run, self.hints, self._required()
+        self._rerun_if_disturbed()
+        if self._lacks_only_items(list(self._waiting.values())):
+            hints.has_other_order = True
+            return True
+        if self._has_admitted and run.branches.are_many and self._has_saved():
+            raise self._rerun()  # a probe needs what this run has saved
+        # Unchanged code cannot be past a call that the handler has made alone.
+        are_parallel = bool(required) and all("parallel" in span.facts for span in required)
+        if are_parallel and not hints.probed and self._postpone(required[0]):
+            raise self._rerun()
+        if not hints.probed and (are_parallel or list(self._waiting) != [run.branches.root]):
+            self._probe(self._waiting[branch])  # the waiting calls may hold a semaphore
+        else:
+            self.diverge(*self._explain(self._waiting[branch]))
+        return False
+
+    def _postpone(self, missing: Span) -> bool:
+        """Let the next run make a missing call before the waiting branches take its semaphore.
+
+        A probe cannot free a branch from the owner of its task group, whose failure cancels it.
+        """
+        if self.hints.postponed or self._has_admitted or not self._run.is_awaited():
+            return False
+        for call in map(self._last_returned.get, list(self._waiting)):
+            if call and self.place.ended[call] <= missing.after:
+                self.hints.postponed[call] = missing.after + 0.5
+        return bool(self.hints.postponed)
+
+    def _probe(self, call: Call) -> None:
+        """Fail the waiting calls. If the code then requests all required ones, it runs again."""
+        self._verdict, self._cure = self._explain(call)
+        self._moved_at = monotonic()
+        self._run.turns.wake_all()
+        self._run.limit_handler(self._run.job.offer_patience)
+
+    async def on_handler_end(self) -> None:
+        """Conclude a probe. A `gather` that has raised leaves its other branches running."""
+        run = self._run
+        while self._verdict and not (run.end or run.job.cancelled):
+            if self._lacks_only_items(list(self.hints.probed)):
+                self._rerun()
+            elif self._has_stalled(self._required(), self._patience()):
+                break
+            else:
+                await run.pause()
+        self.finish()
+
+    # Which missing calls hold the job.
 
     def _is_required(self, span: Span) -> bool:
         may_be_renamed = span.order > self._first_new_at and span.call in self.place.effects
@@ -473,124 +421,21 @@ class Sequencer(Engine):
 
     def _required(self) -> list[Span]:
         suspects = list(self._suspects.values()) if self._first_new_at < math.inf else []
-        return [*filter(self._is_required, self._missing_before()), *suspects]
+        return [*filter(self._is_required, self._timeline.missing_before()), *suspects]
 
     def _is_blocked(self) -> bool:
         return self._is_enforced and bool(self._patches.owed or self._required())
 
     @lazy
     def _loops(self) -> Loops:
-        return Loops(self._run.job, [span.call for span in self._timeline.spans])
+        return Loops(self._run.job, self._timeline)
 
-    def _not_other_items(self, calls: Iterable[Call], spans: list[Span]) -> list[Span]:
-        """Return the spans that are not just other items of the loops of these calls."""
-        made, covered = list(self._made), set[Call]()
-        absent = [
-            *self._missing.copy(),
-            *(s.call for s in self._skipped if s.call not in self._made),
-        ]
-        # The calls of `take_next` leave no trace, and come in their recorded order.
-        known = {*made, *absent}
-        requested = [s.call for s in self._timeline.spans if s.call not in known] + made
-        for call in calls:
-            covered |= self._loops.other_items(call, absent, requested)
-        return [span for span in spans if span.call not in covered]
+    def _not_other_items(self, calls: list[Call], spans: list[Span]) -> list[Span]:
+        return spans and self._loops.unexplained(spans, calls, list(self._stamps.made))
 
-    def _lacks_only_items(self, calls: Iterable[Call]) -> bool:
-        required, calls = self._required(), [*calls, *self._admitted.copy().values()]
-        return not (self._patches.owed or (required and self._not_other_items(calls, required)))
-
-    def _may_proceed(self, branch: object) -> bool:
-        hints, missing, waiting = self.hints, self._missing_before(), list(self._waiting.values())
-        if self._is_over or not (missing or self._is_blocked()):
-            return True
-        is_cleared = all(
-            c in hints.probed or b in self._cleared for b, c in self._waiting.copy().items()
-        )
-        if hints.has_other_order and self._is_blocked() and self._lacks_only_items(waiting):
-            return True
-        patience = MARGIN_SECONDS if is_cleared else self._patience(missing, is_last_chance=True)
-        if not self._has_stalled(missing, patience):
-            return False
-        if not self._is_blocked():
-            self._skip(missing)
-            return True
-        return is_cleared or self._on_blocked(self._waiting[branch])
-
-    def _patience(self, missing: list[Span], is_last_chance: bool, timer: float = 0) -> float:
-        """Return how long to wait for the missing calls after the last move of any branch."""
-        patience = min(self._run.job.offer_patience, _PATIENCE_SECONDS_MAX)
-        if (self._relaxed_until or self._skipped or self.hints.probed) and not is_last_chance:
-            patience /= _IMPATIENCE
-        longest = self._longest_elapsed()
-        due = self._began + min(_latest_of(missing), longest)
-        return patience + max(due - self._moved_at, min(timer, longest), 0)
-
-    def _has_stalled(self, missing: list[Span], patience: float) -> bool:
-        run = self._run
-        if len(run.calls) > len(self._waiting) + len(run.resting):
-            return False  # a branch is reading the results of children, or was admitted
-        has_branches = run.branches.are_many or any("parallel" in span.facts for span in missing)
-        if not (has_branches or run.job.saved.holds):
-            return True  # only the branch that waits here has ever made those calls
-        return self._has_come(self._moved_at + patience)
-
-    def _longest_elapsed(self) -> float:
-        return _ELAPSED_PATIENCE_MAX * self._run.job.offer_patience
-
-    def _on_blocked(self, call: Call) -> bool:
-        """Only calls that would record something wait. Report whether they are admitted."""
-        run, hints, required = self._run, self.hints, self._required()
-        self._rerun_if_due()
-        if self._lacks_only_items(list(self._waiting.values())):
-            hints.has_other_order = True
-            return True
-        if self._has_admitted and run.branches.are_many and self._clock > self._resumed:
-            raise self._rerun()  # a probe needs what this run has saved
-        # Unchanged code cannot be past a call that the handler has made alone.
-        are_parallel = bool(required) and all("parallel" in span.facts for span in required)
-        if hints.probed:
-            self.diverge(*self._explain(call))
-        elif are_parallel and hints.pace.restore(required[0], self._timeline.spans):
-            raise self._rerun()  # with their old timing, branches take a semaphore in the old order
-        elif are_parallel or list(self._waiting) != [run.branches.root]:
-            self._probe(call)  # the waiting calls may hold a semaphore
-        else:
-            self.diverge(*self._explain(call))
-        return False
-
-    def _probe(self, call: Call) -> None:
-        """Fail the waiting calls. If the code then requests all required ones, it runs again."""
-        run = self._run
-        self._verdict, self._cure = self._explain(call)
-        self._moved_at = monotonic()
-        run.turns.wake_all()
-        run.limit_handler(run.job.offer_patience)
-
-    async def on_handler_end(self) -> None:
-        """Conclude a probe. A `gather` that has raised leaves its other branches running."""
-        run = self._run
-        while self._verdict and not (run.end or run.job.cancelled):
-            missing = self._required()
-            if self._lacks_only_items(list(self.hints.probed)):
-                self._rerun()
-            elif self._has_stalled(missing, self._patience([], is_last_chance=True)):
-                break
-            else:
-                await run.pause()
-        self.finish()
-
-    def finish(self) -> None:
-        if self._verdict:
-            self.diverge(self._verdict, self._cure)
-
-    def _set_free(self) -> None:
-        # The note keeps later runs from waiting for a call, and new calls from overlapping it.
-        for span in self._skipped:
-            if span.call not in self._made:
-                self._run.job.notes.add(f"skipped:{span.call.key}", True)
-        self._is_over = self.is_free = True
-        self.is_replaying, self._run.job.withheld = False, None
+    def _lacks_only_items(self, calls: list[Call]) -> bool:
+        calls = [*calls, *self._admitted.copy().values()]
+        return not (self._patches.owed or self._not_other_items(calls, self._required()))
 
     def _explain(self, call: Call) -> tuple[str, str]:
         """Return why a call cannot go on, and the cure if that is not the usual one."""
@@ -606,11 +451,51 @@ class Sequencer(Engine):
             return f"{problem}; {span.call} overlapped {other}", _OVERLAP_CURE
         return problem, ""
 
-    def _timers_among(self, spans: list[Span]) -> list[Span]:
-        """Return the calls that may follow a timer which has won a race."""
-        return [s for s in spans if is_late(s) and s.call in self._timeline.overlaps]
+    # Races against native timers.
 
+    def _find_overtaken(self, span: Span) -> None:
+        """If a prompt call now comes late, a timer may have beaten the calls that led to it."""
+        known = self.hints.overtaken.get(span.call)
+        if known == set() or not (span.is_prompt and self._stamps.is_late()):
+            return
 
-def _latest_of(spans: list[Span]) -> float:
-    """Return the most seconds that a run took to make one of these calls."""
-    return max((span.elapsed for span in spans), default=0)
+        def is_pending(call: Call) -> bool:
+            return call in self._unreturned or call in self._timeline.missing
+
+        causes = set(itertools.takewhile(is_pending, self._timeline.causes_of(span)))
+        if causes & self._unreturned:
+            self._overtaken[span.call] = causes | (known or set())
+        elif known:  # it follows slow code, which had once ended just after an unrelated return
+            self._overtaken[span.call] = set()
+
+    def _note_rivals(self, call: Call, order: float) -> None:
+        """Prepare the warning if a call goes on although one of its rivals is missing."""
+        if self._warning or not self._is_enforced:
+            return
+        rivals = self._timeline.missing_before(order)
+        if self.hints.reruns < _RERUNS_MAX:  # or else no rerun undoes the wait for the others
+            rivals = self._timeline.rivals_among(rivals)
+        if rivals := self._not_other_items([call], rivals):
+            self._warning = (
+                f'"{call.name or call.kind}" could not wait for "{rivals[0].call.name}", '
+                "so a native race between them could get another winner"
+            )
+
+    def _rerun_if_disturbed(self) -> None:
+        hints, is_disturbed = self.hints, self._has_waited_in_vain or self._overtaken
+        if is_disturbed and self._is_enforced and not self._is_over and hints.reruns < _RERUNS_MAX:
+            if not self._has_waited_in_vain:  # to return out of order is the last resort
+                hints.overtaken |= self._overtaken
+            hints.reruns += 1
+            raise self._rerun()
+
+    def _rerun(self) -> BaseException:
+        run, why = self._run, "the replay begins again"
+        if not self._has_admitted:
+            return run.stop(RunAgain(why))
+        if self._has_saved() or run.working:  # only a new delivery fetches what it has saved
+            return run.stop(RetryLater(0, why, count_attempt=False))
+        return self.diverge(*self._explain(list(self._stamps.made)[-1]))  # a rerun would end here
+
+    def _has_saved(self) -> bool:
+        return self._stamps.clock > max(self.place.ended.values(), default=0)

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import bisect
 import math
 from collections.abc import Iterator
 from typing import NamedTuple
 
+from .._host import lazy
 from .._queues.facts import Notes, facts_of
 from .._queues.saved import Saved
 from .._values import JSON
@@ -25,24 +27,14 @@ class Span(NamedTuple):
     facts: JSON
 
     @property
-    def is_timed(self) -> bool:
-        """Whether the handler has made it itself, and its facts have survived."""
-        return "after" in self.facts and not (self.call.kind == "result" and "joins" in self.facts)
+    def is_prompt(self) -> bool:
+        """Whether it is known to have followed a return directly. A crash can lose a note."""
+        return "after" in self.facts and "late" not in self.facts
 
-    @property
-    def elapsed(self) -> float:
-        """The seconds from the start of its run to its request."""
-        return float(self.facts.get("elapsed_ms", 0)) / 1000
 
-    @property
-    def delay(self) -> float:
-        """The seconds from the last return to its request."""
-        return float(self.facts.get("delay_ms", 0)) / 1000
-
-    @property
-    def resumed(self) -> int:
-        """The highest order at the start of its run."""
-        return int(self.facts.get("resumed", 0))
+def seconds_to_reach(spans: list[Span]) -> float:
+    """Return the longest time from the start of a run to one of these calls."""
+    return max((int(span.facts.get("elapsed_ms", 0)) for span in spans), default=0) / 1000
 
 
 def has_timeline(saved: Saved) -> bool:
@@ -54,13 +46,17 @@ def _has_moment(step: JSON) -> Iterator[tuple[str, bool]]:
 
 
 class Timeline:
-    """The calls that a replay expects. It does not change during a run."""
+    """The calls that a replay expects, and which of them it still lacks."""
 
     def __init__(self, saved: Saved, place: Place, notes: Notes) -> None:
         self._place = place
-        self.by_call = _expected_spans(saved, place, notes) if saved.steps else {}
-        #: In the order in which they began.
-        self.spans = sorted(self.by_call.values())
+        #: The calls that are neither requested nor skipped.
+        self.missing = _expected_spans(saved, place, notes) if saved.steps else {}
+        self.skipped: list[Call] = []
+        #: All calls, in the order in which they began.
+        self.spans = sorted(self.missing.values())
+        #: The index of the first span that is missing.
+        self.next = 0
         #: For each call that overlapped others, one of those.
         self.overlaps: dict[Call, Call] = {}
         longest, end = RETURN, -math.inf
@@ -70,6 +66,38 @@ class Timeline:
                 self.overlaps.setdefault(longest, call)
             if order > end:
                 longest, end = call, order
+
+    def strike(self, call: Call) -> Span | None:
+        """Take a call off the missing ones, and return its span if it was among them."""
+        span, index = self.missing.pop(call, None), self.next
+        while index < len(self.spans) and self.spans[index].call not in self.missing:
+            index += 1
+        self.next = index
+        return span
+
+    def skip(self, spans: list[Span]) -> None:
+        for span in spans:
+            self.strike(span.call)
+            self.skipped.append(span.call)
+
+    def missing_before(self, order: float = math.inf) -> list[Span]:
+        """Return the missing calls that began before an order, the earliest first."""
+        end = len(self.spans) if order == math.inf else bisect.bisect_left(self.spans, (order,))
+        return [span for span in self.spans[self.next : end] if span.call in self.missing]
+
+    def rivals_among(self, spans: list[Span]) -> list[Span]:
+        """Return the calls that may follow a timer which has won a race."""
+        return [span for span in spans if "late" in span.facts and span.call in self.overlaps]
+
+    def causes_of(self, span: Span) -> Iterator[Call]:
+        """Yield the call whose return this one followed directly, then that call's, and so on."""
+        while span.is_prompt and span.after < span.order and span.after in self._by_order:
+            span = self._by_order[span.after]
+            yield span.call
+
+    @lazy
+    def _by_order(self) -> dict[float, Span]:
+        return {span.order: span for span in self.spans}
 
     def is_required(self, span: Span) -> bool:
         """A deploy may remove or reorder any other call."""

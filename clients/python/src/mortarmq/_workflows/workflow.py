@@ -133,7 +133,8 @@ class Workflow(Run):
         kind = Statuses if self.is_checked else CountedStatuses
         statuses = self._statuses or kind(self, self.replay, self._save_decisions)
         statuses = cast(Statuses, vars(self).setdefault("_statuses", statuses))  # threads may race
-        self.replay.owes_status = statuses.is_behind
+        if isinstance(self.replay, Replay):
+            self.replay.owes_status = statuses.is_behind
         return statuses
 
     def perform(self, operation: Callable[..., Awaitable[object]], name: str, *args: Any) -> Any:

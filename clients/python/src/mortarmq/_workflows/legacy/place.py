@@ -5,11 +5,25 @@ from __future__ import annotations
 import math
 
 from ..._queues.saved import Saved
-from ..._values import read_time
-from ..place import Call, Place, last_change
+from ..._values import JSON, read_time
+from ..place import Call, Place, own_call
 
 # The worker's clock gives a duration, and the broker's an end. Both round, and they drift.
 _ROUNDING_SECONDS, _DRIFT = 0.002, 0.01
+
+
+def _last_change(step: JSON) -> str:
+    return str(step.get("ended", step.get("time", "")))
+
+
+def _derive_place(steps: list[JSON]) -> list[Call]:
+    """Guess it for a broker that keeps none. That is good enough for the status."""
+    if not steps:
+        return []
+    last = max(reversed(steps), key=_last_change)
+    if last["kind"] == "set" and last["state"] in ("spawning", "waiting"):
+        return [Call(last["name"], "start")]
+    return [own_call(last)]
 
 
 class TimedPlace(Place):
@@ -21,10 +35,15 @@ class TimedPlace(Place):
         #: The calls that have an order and are not late, sorted by it.
         self.ordered = sorted(early, key=self.ended.__getitem__)
 
+    def _read_calls(self, saved: Saved) -> list[Call]:
+        if saved.place is None:
+            return _derive_place(list(saved.steps.values()))
+        return super()._read_calls(saved)
+
     def time_of(self, call: Call) -> str:
         """Return about when a call has ended, or "" if the broker does not say."""
         step = self.step_of(call)
-        return str(step.get("time", "")) if call.kind == "start" else last_change(step)
+        return str(step.get("time", "")) if call.kind == "start" else _last_change(step)
 
     def is_before(self, call: Call, other: Call) -> bool:
         if self._order(call) and self._order(other):

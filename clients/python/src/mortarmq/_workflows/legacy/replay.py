@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import random
 import sys
+from collections.abc import Callable
 
 from ..._clock import monotonic
 from ..._job import JobCancelled
@@ -52,6 +53,8 @@ class Replay(Engine):
         self._branches = run.branches = InspectedBranches(job, run.branches.owner)
         may_warn = job.strictness.is_strict and saved.place and not run.is_checked
         self._detours = Detours(run, self._branches, self.place) if may_warn else None
+        #: Reports whether the run has yet to repeat a call of `set_status`.
+        self.owes_status: Callable[[], bool] = bool
         self._asked: set[Call] = set()
         self._rivals: set[Call] = set()
         self._waiting: dict[object, Call] = {}
@@ -150,9 +153,12 @@ class Replay(Engine):
         if self.trace and (self._waiting or self._branches.any_may_move()):
             self.trace.racers.append(call)
 
-    def _lets_threads_pass(self) -> bool:
+    async def _let_others_move(self, branch: object, is_awaited: bool) -> None:
         """At every other offer a call takes time, as its request did, in which a lock may pass."""
-        return self.is_held_back and self._run.job.saved.holds % 2 == 1
+        if is_awaited:
+            await super()._let_others_move(branch, is_awaited)
+        elif self._branches.are_many and self.is_held_back and self._run.job.saved.holds % 2 == 1:
+            await self._run.pause()
 
     def _may_go(self, branch: object) -> bool:
         """Decide for the first branch in line."""

@@ -1,0 +1,79 @@
+"""Notes when the handler makes each call. A later run builds its `Timeline` from these facts."""
+
+from __future__ import annotations
+
+import asyncio
+
+from .._clock import monotonic
+from .._values import JSON
+from .failures import Failures
+from .place import Call
+
+# Code that awaits nothing slow reaches its next call within so many turns of the event loop.
+# Unlike a time, that holds on a busy machine too. Threads have no turns, so they need a time.
+_PROMPT_TURNS = 24
+_PROMPT_SECONDS = 0.05
+# No timer fires sooner. On a virtual clock, turns take no time at all.
+_TIMER_SECONDS_MIN = 0.0001
+
+
+class Stamps:
+    """The clock of one run, and the calls that it has seen."""
+
+    #: The highest order that has returned to the handler.
+    clock = 0
+    _loop: asyncio.AbstractEventLoop | None = None  # the one whose turns are counted
+    _turns_left = 0
+
+    def __init__(self, failures: Failures) -> None:
+        self._failures = failures
+        self.began = self._returned_at = monotonic()
+        #: The facts of each call, and the failures that were raised before it.
+        self.made: dict[Call, tuple[JSON, list[str]]] = {}
+
+    def stamp(self, call: Call, own_order: int, is_parallel: bool) -> None:
+        """`own_order` is that of an earlier part of the same operation, such as a child's start."""
+        raised = list(self._failures.unsaved)
+        facts: JSON = {"after": max(self.clock, own_order, self._failures.last_catch)}
+        if is_parallel:
+            facts["parallel"] = True
+        if (elapsed := monotonic() - self.began) >= _PROMPT_SECONDS:
+            facts["elapsed_ms"] = int(elapsed * 1000)
+        if self.is_late() and not raised:
+            facts["late"] = True
+        elif is_parallel and not self._loop:
+            self._count_turns()
+        self.made[call] = facts, raised
+
+    def facts_of(self, call: Call) -> JSON:
+        facts, raised = self.made[call]
+        if not raised:
+            return facts
+        # A failure gets its order only when it is caught.
+        catches = (self._failures.catch_orders.get(name, 0) for name in raised)
+        return facts | {"after": max([facts["after"], *catches])}
+
+    def advance(self, order: int, has_branches: bool) -> None:
+        """Note that a call returns. A run without branches saves the cost of counting turns."""
+        self.clock = max(self.clock, order)
+        self._returned_at = monotonic()
+        if has_branches or self._loop:
+            self._count_turns()
+
+    def is_late(self) -> bool:
+        """Report whether a call would now follow a timer or slow code, rather than a return."""
+        delay = monotonic() - self._returned_at
+        if self._loop and self._loop is asyncio._get_running_loop():
+            return not self._turns_left and delay >= _TIMER_SECONDS_MIN
+        return delay >= _PROMPT_SECONDS
+
+    def _count_turns(self) -> None:
+        if loop := asyncio._get_running_loop():
+            if not self._turns_left or loop is not self._loop:
+                loop.call_soon(self._on_turn, loop)
+            self._loop, self._turns_left = loop, _PROMPT_TURNS
+
+    def _on_turn(self, loop: asyncio.AbstractEventLoop) -> None:
+        self._turns_left = max(self._turns_left - 1, 0)
+        if self._turns_left:
+            loop.call_soon(self._on_turn, loop)
