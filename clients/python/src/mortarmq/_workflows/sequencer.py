@@ -59,9 +59,10 @@ class Hints:
     #: For each call that has waited in vain, the calls that did not come.
     stalled: dict[Call, set[Call]] = field(default_factory=dict)
     stalled_seconds: float = 0
-    #: For a call that has followed a timer, the calls that it should have followed. They no
-    #: longer wait. If that has not helped, the set is empty.
+    #: For a call that has followed a timer, the calls that it should follow. They do not wait.
     overtaken: dict[Call, set[Call]] = field(default_factory=dict)
+    #: That has not helped: slow code had merely ended just after an unrelated return.
+    has_false_alarms: bool = False
     #: The ended calls that return as if they had this higher order.
     postponed: dict[Call, float] = field(default_factory=dict)
     #: The calls that a probe has failed. If it succeeds, they replace no saved call.
@@ -455,18 +456,19 @@ class Sequencer(Engine):
 
     def _find_overtaken(self, span: Span) -> None:
         """If a prompt call now comes late, a timer may have beaten the calls that led to it."""
-        known = self.hints.overtaken.get(span.call)
-        if known == set() or not (span.is_prompt and self._stamps.is_late()):
+        known = self.hints.overtaken.get(span.call, set())
+        if self._has_waited_in_vain or not (known or self._stamps.is_late()):
             return
 
         def is_pending(call: Call) -> bool:
             return call in self._unreturned or call in self._timeline.missing
 
         causes = set(itertools.takewhile(is_pending, self._timeline.causes_of(span)))
-        if causes & self._unreturned:
-            self._overtaken[span.call] = causes | (known or set())
-        elif known:  # it follows slow code, which had once ended just after an unrelated return
+        if (causes & self._unreturned) - known and not self.hints.has_false_alarms:
+            self._overtaken[span.call] = causes | known
+        elif known and not self._stamps.follows(span.after):
             self._overtaken[span.call] = set()
+            self.hints.has_false_alarms = True
 
     def _note_rivals(self, call: Call, order: float) -> None:
         """Prepare the warning if a call goes on although one of its rivals is missing."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 
 from .._clock import monotonic
 from .._values import JSON
@@ -28,6 +29,7 @@ class Stamps:
     def __init__(self, failures: Failures) -> None:
         self._failures = failures
         self.began = self._returned_at = monotonic()
+        self._returns: dict[float, float] = {}  # the time of each order
         #: The facts of each call, and the failures that were raised before it.
         self.made: dict[Call, tuple[JSON, list[str]]] = {}
 
@@ -56,7 +58,7 @@ class Stamps:
     def advance(self, order: int, has_branches: bool) -> None:
         """Note that a call returns. A run without branches saves the cost of counting turns."""
         self.clock = max(self.clock, order)
-        self._returned_at = monotonic()
+        self._returned_at = self._returns[order] = monotonic()
         if has_branches or self._loop:
             self._count_turns()
 
@@ -66,6 +68,13 @@ class Stamps:
         if self._loop and self._loop is asyncio._get_running_loop():
             return not self._turns_left and delay >= _TIMER_SECONDS_MIN
         return delay >= _PROMPT_SECONDS
+
+    def follows(self, order: float) -> bool:
+        """Report whether a call would now directly follow the return with this order."""
+        returned_at = self._returns.get(order, -math.inf)
+        if returned_at == self._returned_at:
+            return not self.is_late()
+        return monotonic() - returned_at < _PROMPT_SECONDS
 
     def _count_turns(self) -> None:
         if loop := asyncio._get_running_loop():
