@@ -28,10 +28,11 @@ import {
 import type { StreamOptions, StreamUrlOptions } from "../queues/stream.js";
 import type { PublishOptions } from "../queues/publisher.js";
 import { concluding, Job } from "../worker/job.js";
-import type { ReplayOptions } from "../workflows/session.js";
+import { Session, type ReplayOptions } from "../workflows/session.js";
 import type { NewChild } from "../workflows/store.js";
 import { withInheritedKey } from "../workflows/costs.js";
-import { preparers, Workflow } from "../workflows/workflow.js";
+import { preparers } from "../workflows/children.js";
+import { Workflow } from "../workflows/workflow.js";
 import { checkSent } from "./arguments.js";
 import { warnOfNullSignal } from "./cautions.js";
 import {
@@ -291,7 +292,7 @@ export class Task<Input, Result, Args = Input> {
       lease_ms: 0,
       time: new Date().toISOString(),
     };
-    const workflow = new Workflow(delivery, strictness, this.#definition.replay);
+    const workflow = new Workflow(new Session(delivery, strictness, this.#definition.replay));
     const log = new Log(this.#backend.logger ?? console, this.name);
     const job = new Job(delivery, {
       queue: this.queue,

@@ -9,7 +9,7 @@ import { encode, type Encoded } from "../common/payload.js";
 import type { Schema } from "../common/schema.js";
 import type { Strictness } from "../common/strictness.js";
 import type { ReplayCache } from "../workflows/cache.js";
-import type { Host, ReplayOptions } from "../workflows/session.js";
+import { Session, type Host, type ReplayOptions } from "../workflows/session.js";
 import type { RetriedStep, Store } from "../workflows/store.js";
 import { TypedValue } from "../workflows/values.js";
 import { Workflow } from "../workflows/workflow.js";
@@ -139,13 +139,9 @@ export class Run implements JobLink, Host, LogContext {
   useWorkflow(): Workflow {
     if (!this.workflow) {
       const store = this.#program.store(this.queue);
-      this.workflow = new Workflow(
-        this.#attempt.delivery,
-        this.strictness,
-        this.replayOptions,
-        store,
-        this,
-      );
+      const { delivery } = this.#attempt;
+      const session = new Session(delivery, this.strictness, this.replayOptions, store, this);
+      this.workflow = new Workflow(session);
       this.workflow.typedArguments = this.#typedArguments;
       this.#followAttempts(this.workflow);
       this.#watchSignal();

@@ -9,6 +9,7 @@ import {
   MortarMQError,
   needsNewerBroker,
 } from "../common/errors.js";
+import { checkCall } from "../common/mistakes.js";
 import type { WireJob } from "../common/info.js";
 import { tellOfLoss } from "../common/losses.js";
 import { refuseUnknown } from "../common/options.js";
@@ -571,3 +572,7 @@ function explainFormat(error: unknown): never {
   const isOld = needsNewerBroker(error) || String(error).includes("unknown field");
   throw isOld ? new ConflictError("UNSUPPORTED_VERSION", needsFacts) : error;
 }
+
+/** Like `checkName`, for a name in a handler's code, which no retry can fix. */
+export const checkCallName: typeof checkName = (what, name) =>
+  checkCall(() => checkName(what, name));

@@ -1,54 +1,42 @@
 import { performance } from "node:perf_hooks";
 import { setImmediate } from "node:timers";
-import { inspect, isDeepStrictEqual } from "node:util";
+import { isDeepStrictEqual } from "node:util";
 import { decisiveOf, Reject } from "../common/control.js";
-import { attemptsOf, type Attempts, type Delivery } from "../common/delivery.js";
+import { attemptsOf, type Attempts } from "../common/delivery.js";
 import { millis, type Duration } from "../common/duration.js";
 import { invalid, needsNewerBroker } from "../common/errors.js";
 import { shorten } from "../common/log.js";
 import { tellOfLoss } from "../common/losses.js";
-import { checkCall, checkUse, isMistake, mistake, throwAsMistake } from "../common/mistakes.js";
+import { checkCall, checkUse, isMistake, mistake } from "../common/mistakes.js";
 import { refuseUnknown } from "../common/options.js";
 import { isContainer } from "../common/path.js";
 import { checkCost, jobOptions, parseJSON, toJSON, type Encoded } from "../common/payload.js";
 import type { Schema } from "../common/schema.js";
-import type { Strictness } from "../common/strictness.js";
+import { Children } from "./children.js";
 import { Chunks } from "./chunks.js";
 import { Comparison, type Hold } from "./comparison.js";
-import { sendCost, warnOfLostKey } from "./costs.js";
+import { sendCost } from "./costs.js";
 import { Failures } from "./failures.js";
 import { LegacyReplay } from "./legacy/replay.js";
 import { LegacyStatuses } from "./legacy/statuses.js";
 import { Patches } from "./patches.js";
 import { Questions, subjectCure, yesOrNo } from "./questions.js";
 import type { Replay, Stamp } from "./replay.js";
-import { describeFailures, PagedResults, recallResult, retryAdvice } from "./results.js";
+import { recallResult } from "./results.js";
 import { Sequencer } from "./sequencer.js";
-import {
-  Interrupted,
-  misfitCure,
-  Probed,
-  Session,
-  type Host,
-  type ReplayOptions,
-} from "./session.js";
+import { Interrupted, misfitCure, Probed, type Session } from "./session.js";
 import { convertSignal, findMisfit, findRename, renameCure } from "./signals.js";
-import { Spawner } from "./spawner.js";
 import { Statuses } from "./statuses.js";
 import { checkStepOptions, numberedInParallel, Numbering, validate } from "./step-options.js";
 import { Steps } from "./steps.js";
 import {
-  checkName,
+  checkCallName,
   encodeValue,
   isFinal,
   readSaved,
   stepsMax,
-  type Facts,
-  type NewChild,
   type Saved,
-  type Spawn,
   type Step,
-  type Store,
   type Wait,
 } from "./store.js";
 import type {
@@ -70,26 +58,6 @@ import { allowUnhandled } from "./unawaited.js";
 import { TypedValue } from "./values.js";
 import { Waiter, type WaitPlan } from "./waiter.js";
 
-interface Preparer {
-  /** The task's name, and then its former names. */
-  names: readonly string[];
-  /** Returns a function that makes a child of its arguments. */
-  with(options: ChildOptions, parent: Session): (args: unknown) => Promise<NewChild>;
-}
-
-/** How each Task makes a child. */
-export const preparers = new WeakMap<object, Preparer>();
-
-/** The start of a `call`, a `start` or a `map`. */
-interface Start {
-  name: string;
-  task: ChildTask;
-  /** Of the arguments. */
-  digest: string | undefined;
-  stamp: Stamp | undefined;
-  joins?: true;
-}
-
 const childOptions = {
   queue: 1,
   delay: 1,
@@ -100,7 +68,6 @@ const childOptions = {
   compare: 1,
   ...jobOptions,
 } as const;
-const contendersMax = 64;
 
 /** The calls of one run of a workflow. A job that makes none and has saved nothing has no Workflow. */
 export class Workflow implements Calls {
@@ -117,6 +84,7 @@ export class Workflow implements Calls {
   readonly #comparison: Comparison;
   #replay!: Replay;
   #waiter!: Waiter;
+  #children!: Children;
   #statuses!: Statuses;
   #questions: Questions | undefined;
   #chunks: Chunks | undefined;
@@ -126,7 +94,6 @@ export class Workflow implements Calls {
   readonly #unfinished = new Map<string, string>();
   /** The unfinished calls, except those that a failure has left behind, as in a Promise.all. */
   readonly #underWay = new Set<string>();
-  readonly #children = new Map<string, Child>();
   #saved: Promise<Saved> | undefined;
   #loaded: Saved | undefined;
   readonly #hasCheck: boolean;
@@ -134,14 +101,9 @@ export class Workflow implements Calls {
   /** A suspension has passed the `catch` blocks of all branches. */
   #hasUnwound = false;
 
-  constructor(
-    delivery: Delivery,
-    strictness: Strictness,
-    options: ReplayOptions,
-    store?: Store,
-    host?: Host,
-  ) {
-    this.#session = new Session(delivery, strictness, options, store, host);
+  constructor(session: Session) {
+    const { options } = session;
+    this.#session = session;
     this.#hasCheck = options.rules.has("checkReplay");
     this.#patches = new Patches(this.#session);
     this.#failures = new Failures(this.#session, this.#patches);
@@ -158,6 +120,16 @@ export class Workflow implements Calls {
       : new LegacyReplay(session, this.#patches);
     this.#statuses = new (isSequenced ? Statuses : LegacyStatuses)(session, failures, this.#replay);
     this.#waiter = new Waiter(session, failures, this.#replay);
+    this.#children = new Children(session, {
+      comparison: this.#comparison,
+      failures,
+      replay: this.#replay,
+      statuses: this.#statuses,
+      steps: this.#steps,
+      enter: (name, operation) => this.#enter(name, "set", operation),
+      work: (name, run) => this.#work(name, run),
+      wait: (saved, wait) => this.#wait(saved, wait),
+    });
   }
 
   /** The first call whose arguments differ from the recorded ones. */
@@ -295,12 +267,17 @@ export class Workflow implements Calls {
     const digest = this.#digest(args, options);
     return this.#perform(name, "set", async (saved, stamp) => {
       checkOptions("call", options, childOptions);
-      await this.#startChild({ name, task, digest, stamp, joins: true }, saved, args, options);
+      await this.#children.startOne(
+        { name, task, digest, stamp, joins: true },
+        saved,
+        args,
+        options,
+      );
       // A long workflow replays hundreds of these at each wake, so they take a shorter way.
       const { child, state } = saved.steps.get(name) ?? {};
       const isDone = state === "done" && child?.state === "done";
       if (isDone && this.#replay.recall?.({ name, call: "result" })) return recallResult(child);
-      return (await this.#join(name, saved, false)).at(0);
+      return (await this.#children.join(name, saved, false)).at(0);
     });
   }
 
@@ -308,29 +285,8 @@ export class Workflow implements Calls {
     const digest = this.#digest(args, options);
     return this.#perform(name, "set", async (saved, stamp) => {
       checkOptions("start", options, childOptions);
-      await this.#startChild({ name, task, digest, stamp }, saved, args, options);
-      let result: Promise<unknown> | undefined;
-      let cancelled: Promise<void> | undefined;
-      const session = this.#session;
-      const join = async () => (await this.#join(name, saved, false, this.#replay.stamp?.())).at(0);
-      const cancel = async () => {
-        const made = this.#replay.stamp?.();
-        await this.#replay.request({ name, call: "cancel" });
-        if (saved.steps.get(name)?.cancelled) return;
-        await this.#work(name, () => session.inOrder(session.change({ action: "cancel", name })));
-        if (made) session.notebook.add(`cancel:${name}`, made());
-      };
-      const forget = (error: unknown) => {
-        cancelled = undefined; // the handler may try it again
-        throw error;
-      };
-      const child = {
-        name,
-        result: () => this.#enter(name, "set", () => (result ??= join())),
-        cancel: () => this.#enter(name, "set", () => (cancelled ??= cancel().catch(forget))),
-      };
-      this.#children.set(name, child);
-      return child;
+      await this.#children.startOne({ name, task, digest, stamp }, saved, args, options);
+      return this.#children.handleOf(name, saved);
     });
   }
 
@@ -340,38 +296,10 @@ export class Workflow implements Calls {
     const digest = Array.isArray(list) ? this.#digest(list, options) : undefined;
     return this.#perform(name, "set", async (saved, stamp) => {
       checkOptions("map", options, { allowFailures: 1, cursor: 1, ...childOptions });
-      const { allowFailures = false, cursor, ...ofChildren } = options;
-      if (cursor && typeof items !== "function") {
-        throw mistake(
-          `with a cursor, the items of "${name}" must be a function of the last cursor`,
-        );
-      }
-      const preparer = preparerOf(task);
-      const set = saved.steps.get(name);
-      await this.#fill({ name, task, digest, stamp, joins: true }, saved, async (facts) => {
-        const queue = options.queue ?? task.queue;
-        const spawner = new Spawner(
-          {
-            name,
-            queue,
-            items,
-            cursor,
-            strictness: this.#session.strictness,
-            prepare: preparer.with(ofChildren, this.#session),
-            send: (spawn) => this.#spawn({ ...spawn, facts }, options),
-          },
-          set,
-        );
-        if (await this.#steps.runInside(name, () => spawner.run().catch(throwAsMistake))) return;
-        const advice = "give them a fixed order, save them in a step, or use a cursor";
-        throw this.#session.stop(
-          new Reject(
-            `the items of "${name}" have changed since an earlier run started ` +
-              `${set!.children!.spawned} of its children: ${advice}`,
-          ),
-        );
-      });
-      return this.#join(name, saved, allowFailures);
+      const { allowFailures = false, ...others } = options;
+      const start = { name, task, digest, stamp, joins: true } as const;
+      await this.#children.startAll(start, saved, items, others);
+      return this.#children.join(name, saved, allowFailures);
     });
   }
 
@@ -438,7 +366,7 @@ export class Workflow implements Calls {
     return this.#perform(name, "first", async (saved, facts) => {
       checkOptions("first", options, { timeout: 1 });
       const { timeout } = options;
-      const { sets, schemas } = this.#sortContenders(name, among);
+      const { sets, schemas } = this.#children.sortContenders(name, among);
       const signals = [...schemas.keys()];
       this.mayHaveSignals ||= signals.length > 0;
       const check = ({ winner, value }: Step) =>
@@ -453,7 +381,7 @@ export class Workflow implements Calls {
       if (kind === "signal") {
         return { name: winner, value: await this.#takeSignal(winner, schemas.get(winner), step) };
       }
-      const child = this.#children.get(winner);
+      const child = this.#children.started.get(winner);
       if (!child) throw invalid(`"${winner}" has won "${name}", but this run has not started it`);
       // The child's result is a call of its own, which must not look like another branch.
       this.#unfinished.delete(name);
@@ -848,56 +776,6 @@ export class Workflow implements Calls {
     return this.#session.work(() => this.#failures.save(name).then(run));
   }
 
-  #startChild(start: Start, saved: Saved, args: unknown, options: ChildOptions): Promise<void> {
-    const { name, task } = start;
-    return this.#fill(start, saved, async (facts) => {
-      let child: NewChild;
-      try {
-        child = await preparerOf(task).with(options, this.#session)(args);
-      } catch (error) {
-        throwAsMistake(error);
-      }
-      await this.#spawn(
-        { name, queue: child.queue, first: 0, children: [child], seal: true, facts },
-        options,
-      );
-    });
-  }
-
-  /** Starts the children of a set, unless an earlier run has started all. */
-  async #fill(start: Start, saved: Saved, spawn: (facts?: Facts) => Promise<void>): Promise<void> {
-    const { name, task, digest, stamp, joins } = start;
-    const set = saved.steps.get(name);
-    const compared = this.#comparison.compareChild(set, preparerOf(task).names, digest);
-    const turn = this.#replay.request({ name, call: "start" });
-    if (turn) await turn;
-    else if (!set) await this.#statuses.catchUp?.(saved, set);
-    if (!set) this.#comparison.checkNew(name, task.name, digest);
-    const facts = () =>
-      this.#session.notebook.attach(name, { ...stamp?.(), ...compared, joins: stamp && joins });
-    if (!set || set.state === "spawning")
-      await this.#work(name, () => spawn(set ? undefined : facts()));
-    if (!set) this.#session.onNewStep();
-  }
-
-  async #spawn(spawn: Omit<Spawn, "parent">, options: ChildOptions): Promise<void> {
-    const session = this.#session;
-    session.throwIfEnded();
-    const { receipt, job: parent } = session.delivery;
-    const stream = options.parentStream || undefined;
-    const [child] = spawn.children;
-    const send = async (store: Store) => {
-      const answer = await store.spawn(receipt, { ...spawn, parent, stream, ...session.notes });
-      // Further children of an existing set are progress too.
-      if (child) session.onNewStep();
-      // Only now is the queue sure to exist.
-      if (child && session.delivery.key && session.strictness.isStrict)
-        await warnOfLostKey(session, child);
-      return answer;
-    };
-    await session.inOrder(session.record(send));
-  }
-
   async #wait(saved: Saved, wait: Wait, plan: WaitPlan = {}): Promise<Step> {
     const { check } = plan;
     const before = saved.steps.get(wait.name);
@@ -915,44 +793,6 @@ export class Workflow implements Calls {
     return step;
   }
 
-  async #join(
-    name: string,
-    saved: Saved,
-    allowFailures: boolean,
-    stamp?: Stamp,
-  ): Promise<Results<unknown>> {
-    const session = this.#session;
-    const { delivery, strictness } = session;
-    const set = await this.#wait(saved, {
-      name,
-      kind: "set",
-      allow_failures: allowFailures,
-    });
-    if (stamp && !saved.steps.get(name)?.order) session.notebook.add(`result:${name}`, stamp());
-    // In an unordered replay, the time of a request decides the order of branches.
-    const isCacheable = set === saved.steps.get(name) && this.#replay.isOrdered;
-    const cache = isCacheable ? session.host?.cache : undefined;
-    const read = (given: object) => {
-      const query = { set: name, ...given };
-      const fetch = () => session.request((store) => store.children(delivery.job, query));
-      const page = cache?.readChildren(delivery.workflow!, saved, query, fetch) ?? fetch();
-      // The time of this request is not slow code of the handler.
-      page.then(() => (session.turns.returnedAt = performance.now())).catch(() => {});
-      // Another branch must not suspend the job while this one reads.
-      return session.next(session.turns.apart(page));
-    };
-    if (set.state !== "failed" && set.state !== "caught") {
-      // Without the check, the time of a request decides the order of branches, which must stay.
-      return new PagedResults(set, read, allowFailures, session.isChecked ? set.child : undefined);
-    }
-    const message = await describeFailures(set, read);
-    if (strictness.isStrict || set.state === "caught") {
-      return this.#failures.tellOfChildren(set, message);
-    }
-    // A retry may change these outcomes, so the handler must not act on them.
-    throw session.stop(new Reject(`${message}\n  ${retryAdvice}`));
-  }
-
   #expect(name: string, schema: Schema | undefined): WaitPlan["prepare"] {
     if (!schema || !this.#session.options.rules.has("stableValues")) return undefined;
     return () => new TypedValue(schema, "{}", {}).noteExpected(this.#session, `signal:${name}`);
@@ -968,46 +808,10 @@ export class Workflow implements Calls {
       convertSignal(signal, schema, step, this.#session.strictness, stabilize),
     );
   }
-
-  /** Returns the names of the children of a `first`, and the schema of each of its signals. */
-  #sortContenders(
-    name: string,
-    among: readonly Contender[],
-  ): { sets: string[]; schemas: Map<string, Schema | undefined> } {
-    if (!Array.isArray(among) || among.length === 0 || among.length > contendersMax) {
-      throw mistake(`"${name}" takes an array of 1 to ${contendersMax} children and signals`);
-    }
-    const sets: string[] = [];
-    const schemas = new Map<string, Schema | undefined>();
-    for (const each of among) {
-      if (typeof each === "string" || each?.signal !== undefined) {
-        const { signal = each, schema } = each;
-        checkCallName("a signal", signal);
-        schemas.set(signal, schema);
-      } else if (each && this.#children.get(each.name) === each) {
-        sets.push(each.name);
-      } else {
-        const given = inspect(each, { depth: -1 });
-        throw mistake(`"${name}" takes signals and what "await job.start()" gives, not ${given}`);
-      }
-    }
-    if (new Set([...sets, ...schemas.keys()]).size < among.length) {
-      throw mistake(`the children and signals of "${name}" must have different names`);
-    }
-    return { sets, schemas };
-  }
 }
 
 const checkOptions: typeof refuseUnknown = (method, options, known) =>
   checkCall(() => refuseUnknown(method, options, known));
-
-const checkCallName: typeof checkName = (what, name) => checkCall(() => checkName(what, name));
-
-function preparerOf(task: ChildTask): Preparer {
-  const preparer = preparers.get(task);
-  if (!preparer) throw mistake("a child needs a task, as app.task returns it");
-  return preparer;
-}
 
 function deadlineOf(limit: Duration | Date): Pick<Wait, "timeout" | "until"> {
   // A duration that is computed from the clock is negative when the job wakes.

@@ -1,0 +1,267 @@
+import { performance } from "node:perf_hooks";
+import { inspect } from "node:util";
+import { Reject } from "../common/control.js";
+import { mistake, throwAsMistake } from "../common/mistakes.js";
+import type { Schema } from "../common/schema.js";
+import type { Comparison } from "./comparison.js";
+import { warnOfLostKey } from "./costs.js";
+import type { Failures } from "./failures.js";
+import type { Replay, Stamp } from "./replay.js";
+import { describeFailures, PagedResults, retryAdvice } from "./results.js";
+import type { Session } from "./session.js";
+import { Spawner } from "./spawner.js";
+import type { Statuses } from "./statuses.js";
+import type { Steps } from "./steps.js";
+import {
+  checkCallName,
+  type Facts,
+  type NewChild,
+  type Saved,
+  type Spawn,
+  type Step,
+  type Store,
+  type Wait,
+} from "./store.js";
+import type {
+  Child,
+  ChildOptions,
+  ChildTask,
+  Contender,
+  Items,
+  MapOptions,
+  Results,
+} from "./types.js";
+
+interface Preparer {
+  /** The task's name, and then its former names. */
+  names: readonly string[];
+  /** Returns a function that makes a child of its arguments. */
+  with(options: ChildOptions, parent: Session): (args: unknown) => Promise<NewChild>;
+}
+
+/** How each Task makes a child. */
+export const preparers = new WeakMap<object, Preparer>();
+
+/** The start of a `call`, a `start` or a `map`. */
+interface Start {
+  name: string;
+  task: ChildTask;
+  /** Of the arguments. */
+  digest: string | undefined;
+  stamp: Stamp | undefined;
+  joins?: true;
+}
+
+/** What children need of the workflow that starts them. */
+interface Parent {
+  comparison: Comparison;
+  failures: Failures;
+  replay: Replay;
+  statuses: Statuses;
+  steps: Steps;
+  /** Makes a call that must be awaited, and that a replay must reach. */
+  enter<T>(name: string, operation: () => Promise<T>): Promise<T>;
+  /** Runs the part of a call that a replay skips. */
+  work<T>(name: string, run: () => Promise<T>): Promise<T>;
+  wait(saved: Saved, wait: Wait): Promise<Step>;
+}
+
+const contendersMax = 64;
+
+/** Starts the children of one run, and collects their results. */
+export class Children {
+  /** What `job.start` has returned, by name. */
+  readonly started = new Map<string, Child>();
+  readonly #session: Session;
+  readonly #parent: Parent;
+
+  constructor(session: Session, parent: Parent) {
+    this.#session = session;
+    this.#parent = parent;
+  }
+
+  startOne(start: Start, saved: Saved, args: unknown, options: ChildOptions): Promise<void> {
+    const { name, task } = start;
+    return this.#fill(start, saved, async (facts) => {
+      let child: NewChild;
+      try {
+        child = await preparerOf(task).with(options, this.#session)(args);
+      } catch (error) {
+        throwAsMistake(error);
+      }
+      await this.#spawn(
+        { name, queue: child.queue, first: 0, children: [child], seal: true, facts },
+        options,
+      );
+    });
+  }
+
+  startAll(start: Start, saved: Saved, items: Items, options: MapOptions): Promise<void> {
+    const { name, task } = start;
+    const { cursor, ...ofChildren } = options;
+    if (cursor && typeof items !== "function") {
+      throw mistake(`with a cursor, the items of "${name}" must be a function of the last cursor`);
+    }
+    const preparer = preparerOf(task);
+    const set = saved.steps.get(name);
+    return this.#fill(start, saved, async (facts) => {
+      const queue = options.queue ?? task.queue;
+      const spawner = new Spawner(
+        {
+          name,
+          queue,
+          items,
+          cursor,
+          strictness: this.#session.strictness,
+          prepare: preparer.with(ofChildren, this.#session),
+          send: (spawn) => this.#spawn({ ...spawn, facts }, options),
+        },
+        set,
+      );
+      if (await this.#parent.steps.runInside(name, () => spawner.run().catch(throwAsMistake)))
+        return;
+      const advice = "give them a fixed order, save them in a step, or use a cursor";
+      throw this.#session.stop(
+        new Reject(
+          `the items of "${name}" have changed since an earlier run started ` +
+            `${set!.children!.spawned} of its children: ${advice}`,
+        ),
+      );
+    });
+  }
+
+  /** Makes what `job.start` returns. */
+  handleOf(name: string, saved: Saved): Child {
+    let result: Promise<unknown> | undefined;
+    let cancelled: Promise<void> | undefined;
+    const session = this.#session;
+    const join = async () =>
+      (await this.join(name, saved, false, this.#parent.replay.stamp?.())).at(0);
+    const cancel = async () => {
+      const made = this.#parent.replay.stamp?.();
+      await this.#parent.replay.request({ name, call: "cancel" });
+      if (saved.steps.get(name)?.cancelled) return;
+      await this.#parent.work(name, () =>
+        session.inOrder(session.change({ action: "cancel", name })),
+      );
+      if (made) session.notebook.add(`cancel:${name}`, made());
+    };
+    const forget = (error: unknown) => {
+      cancelled = undefined; // the handler may try it again
+      throw error;
+    };
+    const child = {
+      name,
+      result: () => this.#parent.enter(name, () => (result ??= join())),
+      cancel: () => this.#parent.enter(name, () => (cancelled ??= cancel().catch(forget))),
+    };
+    this.started.set(name, child);
+    return child;
+  }
+
+  async join(
+    name: string,
+    saved: Saved,
+    allowFailures: boolean,
+    stamp?: Stamp,
+  ): Promise<Results<unknown>> {
+    const session = this.#session;
+    const { delivery, strictness } = session;
+    const set = await this.#parent.wait(saved, {
+      name,
+      kind: "set",
+      allow_failures: allowFailures,
+    });
+    if (stamp && !saved.steps.get(name)?.order) session.notebook.add(`result:${name}`, stamp());
+    // In an unordered replay, the time of a request decides the order of branches.
+    const isCacheable = set === saved.steps.get(name) && this.#parent.replay.isOrdered;
+    const cache = isCacheable ? session.host?.cache : undefined;
+    const read = (given: object) => {
+      const query = { set: name, ...given };
+      const fetch = () => session.request((store) => store.children(delivery.job, query));
+      const page = cache?.readChildren(delivery.workflow!, saved, query, fetch) ?? fetch();
+      // The time of this request is not slow code of the handler.
+      page.then(() => (session.turns.returnedAt = performance.now())).catch(() => {});
+      // Another branch must not suspend the job while this one reads.
+      return session.next(session.turns.apart(page));
+    };
+    if (set.state !== "failed" && set.state !== "caught") {
+      // Without the check, the time of a request decides the order of branches, which must stay.
+      return new PagedResults(set, read, allowFailures, session.isChecked ? set.child : undefined);
+    }
+    const message = await describeFailures(set, read);
+    if (strictness.isStrict || set.state === "caught") {
+      return this.#parent.failures.tellOfChildren(set, message);
+    }
+    // A retry may change these outcomes, so the handler must not act on them.
+    throw session.stop(new Reject(`${message}\n  ${retryAdvice}`));
+  }
+
+  /** Returns the names of the children of a `first`, and the schema of each of its signals. */
+  sortContenders(
+    name: string,
+    among: readonly Contender[],
+  ): { sets: string[]; schemas: Map<string, Schema | undefined> } {
+    if (!Array.isArray(among) || among.length === 0 || among.length > contendersMax) {
+      throw mistake(`"${name}" takes an array of 1 to ${contendersMax} children and signals`);
+    }
+    const sets: string[] = [];
+    const schemas = new Map<string, Schema | undefined>();
+    for (const each of among) {
+      if (typeof each === "string" || each?.signal !== undefined) {
+        const { signal = each, schema } = each;
+        checkCallName("a signal", signal);
+        schemas.set(signal, schema);
+      } else if (each && this.started.get(each.name) === each) {
+        sets.push(each.name);
+      } else {
+        const given = inspect(each, { depth: -1 });
+        throw mistake(`"${name}" takes signals and what "await job.start()" gives, not ${given}`);
+      }
+    }
+    if (new Set([...sets, ...schemas.keys()]).size < among.length) {
+      throw mistake(`the children and signals of "${name}" must have different names`);
+    }
+    return { sets, schemas };
+  }
+
+  /** Starts the children of a set, unless an earlier run has started all. */
+  async #fill(start: Start, saved: Saved, spawn: (facts?: Facts) => Promise<void>): Promise<void> {
+    const { name, task, digest, stamp, joins } = start;
+    const set = saved.steps.get(name);
+    const compared = this.#parent.comparison.compareChild(set, preparerOf(task).names, digest);
+    const turn = this.#parent.replay.request({ name, call: "start" });
+    if (turn) await turn;
+    else if (!set) await this.#parent.statuses.catchUp?.(saved, set);
+    if (!set) this.#parent.comparison.checkNew(name, task.name, digest);
+    const facts = () =>
+      this.#session.notebook.attach(name, { ...stamp?.(), ...compared, joins: stamp && joins });
+    if (!set || set.state === "spawning")
+      await this.#parent.work(name, () => spawn(set ? undefined : facts()));
+    if (!set) this.#session.onNewStep();
+  }
+
+  async #spawn(spawn: Omit<Spawn, "parent">, options: ChildOptions): Promise<void> {
+    const session = this.#session;
+    session.throwIfEnded();
+    const { receipt, job: parent } = session.delivery;
+    const stream = options.parentStream || undefined;
+    const [child] = spawn.children;
+    const send = async (store: Store) => {
+      const answer = await store.spawn(receipt, { ...spawn, parent, stream, ...session.notes });
+      // Further children of an existing set are progress too.
+      if (child) session.onNewStep();
+      // Only now is the queue sure to exist.
+      if (child && session.delivery.key && session.strictness.isStrict)
+        await warnOfLostKey(session, child);
+      return answer;
+    };
+    await session.inOrder(session.record(send));
+  }
+}
+
+function preparerOf(task: ChildTask): Preparer {
+  const preparer = preparers.get(task);
+  if (!preparer) throw mistake("a child needs a task, as app.task returns it");
+  return preparer;
+}
