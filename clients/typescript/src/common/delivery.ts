@@ -20,6 +20,8 @@ export interface Delivery extends WireContent {
   may_wait?: boolean;
   /** The broker has format version 8, and takes the fields of a checked run. */
   keeps_place?: boolean;
+  /** The worker adds it if the broker had format version 9 when the worker started. */
+  hasLargeChunks?: boolean;
   on_dead?: string;
   on_cancel?: string;
   inherit_key?: boolean;

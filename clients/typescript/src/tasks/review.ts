@@ -29,12 +29,12 @@ export class Review {
 
   /** Call it after the queue has got its declarations. It rejects if the broker is too old. */
   async ofServed(declared: Declared): Promise<void> {
-    await this.#format(declared);
-    await Promise.all([
-      this.#places(declared),
-      this.#retries(declared),
-      this.#schedules(declared.queue, true),
-    ]);
+    const described = await this.#get<WireSettings>(queuePath(declared.queue), {
+      expect: "settings",
+    });
+    this.#format(declared, described);
+    this.#retries(declared, described);
+    await Promise.all([this.#places(declared), this.#schedules(declared.queue, true)]);
   }
 
   /** Looks into the queues that a task may have left. */
@@ -44,12 +44,13 @@ export class Review {
     await Promise.all([...others].map((queue) => this.#schedules(queue, false)));
   }
 
-  /** Otherwise each step would run, and then fail to be saved. */
-  async #format({ queue, tasks }: Declared): Promise<void> {
+  #format({ tasks }: Declared, described: WireSettings | undefined): void {
     const recording = tasks.find(({ recordsFacts }) => recordsFacts);
-    if (!recording) return;
-    const described = await this.#get<WireSettings>(queuePath(queue), { expect: "settings" });
-    if (!described || (described.format_version ?? 0) >= 9) return;
+    // Without an answer, assume the format that the tasks need.
+    const hasFormat9 = described ? (described.format_version ?? 0) >= 9 : recording !== undefined;
+    this.#transport.hasLargeChunks ||= hasFormat9;
+    if (hasFormat9 || !recording) return;
+    // Otherwise each step would run, and then fail to be saved.
     throw new ConflictError("UNSUPPORTED_VERSION", `the task ${recording.name}: ${needsFacts}`);
   }
 
@@ -67,9 +68,8 @@ export class Review {
     });
   }
 
-  async #retries({ queue, settings, tasks }: Declared): Promise<void> {
+  #retries({ queue, settings, tasks }: Declared, present: WireSettings | undefined): void {
     if ("delivery_max_attempts" in settings || tasks.every((task) => task.hasAttempts)) return;
-    const present = await this.#get<WireSettings>(queuePath(queue), { expect: "settings" });
     const attempts = present?.settings.find(({ name }) => name === "delivery_max_attempts");
     // Any value that somebody has set is a choice.
     if (attempts?.source !== "default") return;

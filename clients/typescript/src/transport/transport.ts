@@ -77,6 +77,8 @@ export class Transport {
   queueSpec: (path: string) => object = () => ({ queue: true });
   /** Reports whether the app that owns this transport has a queue. */
   isDeclared: (queue: string) => boolean = () => false;
+  /** The broker has format version 9, as the start of a worker has found. */
+  hasLargeChunks = false;
   /** For the signals that are sent without a task. An app sets its own. */
   strictness = new Strictness("client");
   /** Reports a change of the lineage, or a node that is skipped. An app or a worker sets its own. */

@@ -196,6 +196,8 @@ export class Worker {
   #onNotice(notice: Notice): void {
     if (notice.kind === "jobs") {
       this.#transport.lineages.retire(notice.deliveries.at(-1)?.retiredLineages);
+      const { hasLargeChunks } = this.#transport;
+      for (const delivery of notice.deliveries) delivery.hasLargeChunks = hasLargeChunks;
       const attempts = notice.deliveries.map((delivery) => ({
         delivery,
         owner: this.#owner,

@@ -53,9 +53,9 @@ export class Chunks {
     underWay: ReadonlySet<string>,
   ): Promise<void> | undefined {
     const session = this.#session;
-    // An older broker rejects a large chunk only later, when the handler cannot catch that. Each
-    // attempt would then repeat the step, unless the rule ends the job.
-    const bytesMax = session.options.rules.has("rejectMistakes") ? chunkBytesMax : valueBytesMax;
+    // An older broker rejects a large chunk only later, when the handler cannot catch that.
+    const mayBeLarge = session.delivery.hasLargeChunks || !session.store || session.isDry;
+    const bytesMax = mayBeLarge ? chunkBytesMax : valueBytesMax;
     const json = checkUse("a chunk", () => encodeValue(value, bytesMax));
     checkUse("job.write", () => tellOfLoss(session.strictness, "chunk", value));
     if (!session.store || session.isDry) return undefined;
