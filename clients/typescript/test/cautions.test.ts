@@ -114,6 +114,22 @@ describe("cautions", { concurrency: 4 }, () => {
     assert.match(warnings.join(), /holds its slot .* job\.call/);
   });
 
+  test("a wait that hangs inside a handler warns, however many waits came before it", async (t) => {
+    const { app, warnings, work } = newApp(t);
+    const mail = await app.task("mail", {}, () => "sent").publish({}, { delay: "1h" });
+    const order = app.task("order", {}, async () => {
+      // No handler awaits these, so they look like the waits of a web server.
+      for (let i = 0; i < 100; i++) queueMicrotask(() => void mail.wait().catch(() => {}));
+      await Promise.resolve();
+      await mail.wait();
+    });
+    const job = await order.publish();
+    work();
+    await until(() => /holds its slot/.test(warnings.join()));
+    await mail.cancel();
+    await job.result();
+  });
+
   test("a minified class of an error is told", async () => {
     const contents = `
       import { App } from "mortarmq";

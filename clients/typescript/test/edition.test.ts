@@ -4,7 +4,14 @@ import { once } from "node:events";
 import { test, type TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { pathToFileURL } from "node:url";
-import { App, StepFailed, type AppOptions, type EndedWithStarts, type Job } from "mortarmq";
+import {
+  App,
+  RetryLater,
+  StepFailed,
+  type AppOptions,
+  type EndedWithStarts,
+  type Job,
+} from "mortarmq";
 import { startBroker } from "mortarmq/testing";
 import * as v from "valibot";
 import { z } from "zod";
@@ -615,16 +622,6 @@ test("the fake waits between two questions only with awaitQuestions", async (t) 
   }
 });
 
-test("without the edition, a chunk above 64 KiB throws immediately", async (t) => {
-  const { app } = setUp(t, { edition: undefined });
-  const task = app.task("chat", {}, async (_, job) => {
-    await job.write("x".repeat(65_534));
-    assert.throws(() => job.write("x".repeat(65_535)), /65536|64 KiB/);
-  });
-  app.testing();
-  await (await task.publish()).result();
-});
-
 test("a replay goes on while a test's fake timers hold back process.nextTick", async (t) => {
   const code = `import { install } from "@sinonjs/fake-timers";
     import { syncBuiltinESMExports } from "node:module";
@@ -639,4 +636,137 @@ test("a replay goes on while a test's fake timers hold back process.nextTick", a
     await (await task.publish()).result();`;
   const run = script(t, newQueue(), code);
   assert.equal(await run.exit, 0, run.output);
+});
+
+test("children and publishes get their arguments as they were at the call", async (t) => {
+  const { app } = setUp(t);
+  app.use({ publish: (_, next) => Promise.resolve().then(next) });
+  const schema = z.object({ page: z.object({ n: z.number() }), day: z.coerce.date<Date>() });
+  const echo = app.task("echo", { schema }, ({ page, day }) => `${page.n}/${day.getTime()}`);
+  const inLoop = (send: (name: string, args: z.input<typeof schema>) => Promise<unknown>) => {
+    const args = { page: { n: 0 }, day: new Date(0) };
+    return Promise.all(
+      [1, 2].map((n) => {
+        args.page.n = n;
+        args.day.setTime(n);
+        return send(String(n), args);
+      }),
+    );
+  };
+  const parent = app.task("parent", {}, async (_, job) => [
+    await inLoop((n, args) => job.call(`call-${n}`, echo, args)),
+    await inLoop(async (n, args) => (await job.start(`start-${n}`, echo, args)).result()),
+    await inLoop(async (n, args) => (await job.map(`map-${n}`, echo, [args])).at(0)),
+  ]);
+  app.testing();
+  const both = ["1/1", "2/2"];
+  assert.deepEqual(await (await parent.publish()).result(), [both, both, both]);
+  assert.deepEqual(await inLoop(async (_, args) => (await echo.publish(args)).result()), both);
+});
+
+test("parallel steps are retried after their longest RetryLater, whichever fails first", async (t) => {
+  const { app } = setUp(t);
+  let retriedAt: number[] = [];
+  const task = app.task("sync", {}, (_, job) => {
+    const errors = [new Error("down"), new RetryLater("1h"), new RetryLater("1m")];
+    return Promise.all(
+      errors.map((error, i) =>
+        job.step(`api-${i}`, async () => {
+          await sleep(100 * i);
+          if (job.failures === 0) throw error;
+          retriedAt.push(Date.now());
+        }),
+      ),
+    );
+  });
+  await app.simulate(
+    async (sim) => {
+      retriedAt = [];
+      const due = Date.now() + 3_600_000;
+      await task.publish();
+      await sim.run();
+      assert.deepEqual(
+        retriedAt.map((time) => time >= due),
+        [true, true, true],
+      );
+    },
+    { faults: 0 },
+  );
+});
+
+test("a restart warns if the schema transforms its own output again", async (t) => {
+  const { app, count } = setUp(t);
+  const schema = z.object({
+    user: z.string().trim(),
+    price: z.number().transform((euros) => euros * 100),
+    month: z.number(),
+  });
+  app.testing();
+  for (const [name, original] of [
+    ["careful", { price: 5 }],
+    ["careless", {}],
+  ] as const) {
+    const task = app.task(name, { schema }, async (args, job) => {
+      if (args.month === 1) await job.restart({ ...args, ...original, month: 2 });
+    });
+    await (await task.publish({ user: " anna", price: 5, month: 1 })).result();
+  }
+  assert.equal(count(/careless.*arguments\.price: .* transforms it again/), 1);
+  assert.equal(count(/careful/), 0);
+});
+
+test("a finally block publishes once, when no replay will reach it again", async (t) => {
+  const { app, count } = setUp(t);
+  const report = app.task("report", {}, () => {});
+  const { jobs } = app.testing();
+  const bodies: [string, (job: Job) => unknown, number][] = [
+    ["wait", (job) => job.wait("pause", "1h"), 1],
+    ["failure", (job) => job.step("pay", () => Promise.reject(new Error("down"))), 1],
+    ["mistake", (job) => job.wait("pause", new Date(NaN)), 1],
+    ["restart", (job) => job.text() === "{}" && job.restart({ again: true }), 2],
+  ];
+  for (const [name, body, reports] of bodies) {
+    const task = app.task(name, { attempts: 3 }, async (_, job) => {
+      try {
+        await body(job);
+      } finally {
+        await report.publish();
+      }
+    });
+    const handle = await task.publish();
+    const before = jobs.length;
+    await handle.wait();
+    assert.equal(jobs.length - before, reports, name);
+  }
+  assert.equal(count(/outside a step after its run has ended/), 2);
+});
+
+test("a wait that has lost a native race fails its job with the remedy", async (t) => {
+  const { app } = setUp(t);
+  const task = app.task("approve", { attempts: 1 }, (_, job) =>
+    Promise.race([job.waitForSignal("go"), job.wait("tick", "1h")]),
+  );
+  app.testing();
+  await assert.rejects((await task.publish()).result(), /awaiting "go".* use job\.first/);
+});
+
+test("the limit of a chunk follows the broker's format, and not the edition", async (t) => {
+  const old = await startBroker({ args: ["--format-version", "8"] });
+  t.after(() => old.stop());
+  for (const [options, expected] of [
+    [{ edition: undefined }, /written/],
+    [{ url: old.url, without: ["checkReplay", "refundEstimate"] }, /65536/],
+  ] as const) {
+    const { app, work } = setUp(t, options);
+    const task = app.task("chat", {}, (_, job) => {
+      try {
+        return job.write("x".repeat(100_000)).then(() => "written");
+      } catch (error) {
+        return String(error);
+      }
+    });
+    const worker = work();
+    assert.match(await (await task.publish()).result(), expected);
+    await worker.close();
+  }
 });

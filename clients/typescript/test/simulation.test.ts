@@ -330,3 +330,28 @@ test("mistakes in a scenario are named", async () => {
   };
   await assert.rejects(simulate(pay, failingEvent), /in the event/);
 });
+
+test("a catch that acts on a suspension is found, and a finally or a step in it is not", async () => {
+  const report = () => bank.pay("status");
+  const order = (onError: (job: Job) => unknown) => async (job: Job) => {
+    try {
+      await pay(job);
+      await job.wait("pause", "1h");
+    } catch (error) {
+      await onError(job);
+      throw error;
+    } finally {
+      await report();
+    }
+  };
+  await assert.rejects(
+    simulate(order(report), run),
+    /order has succeeded, but it called bank.pay on an error path/,
+  );
+  await simulate(
+    order((job) => job.step("report", report)),
+    run,
+    {},
+    { attempts: 3 },
+  );
+});

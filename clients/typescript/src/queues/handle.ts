@@ -7,6 +7,7 @@ import { decodeJob, hasEnded, JobFailedError, type JobInfo } from "../common/inf
 import { checkOptions, refuseUnknown, warnOnce } from "../common/options.js";
 import { toJSON, type Payload } from "../common/payload.js";
 import { ResultPayload } from "../common/result.js";
+import { checkSender } from "../common/sender.js";
 import type { StreamEvent } from "../common/stream-events.js";
 import type { Strictness } from "../common/strictness.js";
 import type { Transport } from "../transport/transport.js";
@@ -205,6 +206,7 @@ export class JobHandle<T = unknown, R = unknown> {
    * @param options - An `id` makes the call safe to repeat.
    */
   async signal(signal: string, value?: unknown, options: { id?: string } = {}): Promise<boolean> {
+    checkSender("sends a signal");
     const call = { expect: "job", body: encodeSignal(signal, value, options, this.#strictness) };
     return !(
       await this.#transport.call<{ deduplicated?: boolean }>(

@@ -1,6 +1,7 @@
 import { ConflictError, invalid, NotFoundError, withCallersStack } from "../common/errors.js";
 import { decodeJob, type JobInfo, type JobState, type WireJob } from "../common/info.js";
 import { checkOptions, refuseUnknown, warnOnce, withoutLookalikes } from "../common/options.js";
+import { checkSender } from "../common/sender.js";
 import { Strictness, warnOfGenerator } from "../common/strictness.js";
 import { queuePath, type Call, type Transport } from "../transport/transport.js";
 import type { Handler } from "../worker/run.js";
@@ -125,6 +126,7 @@ export class Queue<T = unknown, R = unknown> {
    * @param options - When and how this job runs.
    */
   async publish(value: T, options: PublishOptions = {}): Promise<JobHandle<T, R>> {
+    checkSender("publishes a job");
     try {
       checkOptions("publish", options, publishOptions);
       const { job = "", deduplicated } = await this.#publisher.publish(
@@ -200,6 +202,7 @@ export class Queue<T = unknown, R = unknown> {
     value?: unknown,
     options: { id?: string } = {},
   ): Promise<boolean> {
+    checkSender("sends a signal");
     const call = {
       expect: "job",
       query: { name },

@@ -149,6 +149,7 @@ export class SimulatedBroker extends MemoryBroker {
 
   protected override start(attempt: Attempt, program: Program, log: Log): void {
     this.#isInCancelledTree = false;
+    this.#world.errorPaths.useCode(this.registry);
     this.#worker = new SimulatedWorker(this.#world, attempt, program, log);
     this.#worker.start();
   }

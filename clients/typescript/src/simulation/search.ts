@@ -4,6 +4,7 @@ import { invalid } from "../common/errors.js";
 import { refuseUnknown } from "../common/options.js";
 import type { Registry } from "../tasks/registry.js";
 import { Clock } from "./clock.js";
+import { ErrorPaths } from "./error-paths.js";
 import { Events } from "./events.js";
 import { faultKinds, Plan, separator, type FaultKind } from "./plan.js";
 import { Scheduler } from "./scheduler.js";
@@ -144,7 +145,12 @@ class Search {
 
   async #try(text: string, purpose: "search" | "story" | "replay"): Promise<Trial> {
     const plan = new Plan(text, this.#options.without, purpose !== "search");
-    const world = { plan, clock: new Clock(this.#began), events: new Events(plan) };
+    const world = {
+      plan,
+      clock: new Clock(this.#began),
+      events: new Events(plan),
+      errorPaths: new ErrorPaths(),
+    };
     const scheduler = new Scheduler(this.#registry, world, purpose === "replay");
     try {
       await onClock(world.clock, () => this.#scenario(new Simulation(world, scheduler)));

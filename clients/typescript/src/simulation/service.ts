@@ -71,6 +71,7 @@ export class Service<T extends object> {
         const worker = callingWorker.getStore();
         const effect = () => callingWorker.run(undefined, () => method.apply(owner ?? self, args));
         if (!worker) return effect();
+        worker.beforeCall(name);
         const call = { worker, name, args, faults, effect };
         return isAsync(method) ? this.#callAsync(call) : this.#callSync(call);
       },

@@ -1,13 +1,15 @@
 import { AsyncLocalStorage } from "node:async_hooks";
 import { MortarMQError } from "../common/errors.js";
 import type { Log } from "../common/log.js";
-import { stepSignalOf, type Job } from "../worker/job.js";
+import { interruptionOf, stepSignalOf, type Job } from "../worker/job.js";
 import type { Outcome } from "../worker/leases.js";
 import type { Attempt, Program } from "../worker/run.js";
 import { Runner, timedOut } from "../worker/runner.js";
+import { isInAnyStep } from "../workflows/steps.js";
 import type { Answer, Change, Store } from "../workflows/store.js";
 import { allowUnhandled } from "../workflows/unawaited.js";
 import type { Clock, Timer } from "./clock.js";
+import type { ErrorPaths } from "./error-paths.js";
 import type { Events } from "./events.js";
 import type { Plan } from "./plan.js";
 
@@ -16,6 +18,7 @@ export interface World {
   plan: Plan;
   clock: Clock;
   events: Events;
+  errorPaths: ErrorPaths;
 }
 
 /** The worker whose handler is calling. Inside a service there is none. */
@@ -112,6 +115,11 @@ export class SimulatedWorker {
     return visit;
   }
 
+  beforeCall(name: string): void {
+    if (!this.#job || this.hasCrashed || isInAnyStep()) return;
+    this.#world.errorPaths.onCall(this.#job, name, interruptionOf(this.#job));
+  }
+
   afterCall(name: string): void {
     this.throwIfCrashed();
     this.#offerFaults(this.#world.plan.visit(`after ${name}`));
@@ -140,12 +148,15 @@ export class SimulatedWorker {
     this.#timers.push(this.#world.clock.after(millis, action));
   }
 
-  async #finish({ suspended }: Outcome): Promise<void> {
+  async #finish({ suspended, nack }: Outcome): Promise<void> {
     if (this.#isOver) return;
     if (!suspended && !this.hasCrashed) {
       this.#offerFaults(this.#world.plan.visit(`before ${this.#task} ends`), false);
     }
     this.#isOver = true;
+    const isDone = !suspended && !nack && !this.hasCrashed;
+    const finding = isDone && this.#world.errorPaths.findingOf(this.#attempt.delivery.job);
+    if (finding) this.#world.events.fail(new Error(finding));
     await this.#world.events.untilRest();
     for (const timer of this.#timers) timer.close();
   }

@@ -1,7 +1,11 @@
 // Warnings about jobs that would go wrong without an error, and that no single call could refuse.
 import { performance } from "node:perf_hooks";
+import { clearTimeout, setTimeout } from "node:timers";
 import type { Delivery } from "../common/delivery.js";
 import { NotFoundError } from "../common/errors.js";
+import { formatPath, isPlain, keysOf, valueAt, type Path } from "../common/path.js";
+import { parseJSON } from "../common/payload.js";
+import { ask, tryOut, type Schema } from "../common/schema.js";
 import type { Strictness } from "../common/strictness.js";
 import { queuePath, segment, type Transport } from "../transport/transport.js";
 import type { HookOptions } from "./hooks.js";
@@ -16,6 +20,8 @@ interface Definition {
 
 const framesMax = 200;
 const stacksPerSecond = 32;
+/** It is above the usual wait behind a backlog, which would otherwise cost a stack for each job. */
+const longWaitMillis = 10_000;
 const lookupMillis = 3000;
 
 /**
@@ -43,8 +49,28 @@ export class Handlers {
   };
 
   /** Warns if the caller holds a slot that the job may need for which it is about to wait. */
-  onWait({ name, strictness }: Definition): void {
-    if (this.#running === 0 || !this.#mayReadStack() || !this.#isInside()) return;
+  onWait(definition: Definition, wait?: Promise<unknown>): Promise<void> | undefined {
+    if (this.#running === 0) return undefined;
+    if (wait && !this.#mayReadStack()) return this.#warnIfLong(definition, wait);
+    this.#warnIfInside(definition);
+    return undefined;
+  }
+
+  /** The caller awaits this, so the async stack still has its frames after the pause. */
+  async #warnIfLong(definition: Definition, wait: Promise<unknown>): Promise<void> {
+    const isLong = await new Promise<boolean>((resolve) => {
+      const timer = setTimeout(() => resolve(true), longWaitMillis);
+      const onEnd = () => {
+        clearTimeout(timer);
+        resolve(false);
+      };
+      wait.then(onEnd, onEnd);
+    });
+    if (isLong) this.#warnIfInside(definition);
+  }
+
+  #warnIfInside({ name, strictness }: Definition): void {
+    if (!this.#isInside()) return;
     strictness.warn({
       place: "a wait for its result",
       problem:
@@ -54,7 +80,7 @@ export class Handlers {
     });
   }
 
-  /** A stack costs a tenth of a short job, so a busy process looks only at some of its waits. */
+  /** A stack costs a tenth of a short job, so a busy process skips most of its short waits. */
   #mayReadStack(): boolean {
     const now = performance.now();
     if (now >= this.#refillAt) {
@@ -121,4 +147,31 @@ export async function warnOfOtherCluster(
       cure: "give both apps the same url, or publish the job in a step",
     });
   }
+}
+
+/**
+ * Warns if a restart passes on a part of the handler's arguments that the schema changes again, as
+ * when it turns euros into cents. It is no error, because the equal value may be a coincidence.
+ */
+export async function warnOfSecondTransform(
+  strictness: Strictness,
+  schema: Schema,
+  oldJSON: string,
+  newJSON: string,
+): Promise<void> {
+  const before = await ask(schema, tryOut(parseJSON(oldJSON)));
+  const after = await ask(schema, tryOut(parseJSON(newJSON)));
+  const find = (given: unknown, path: Path): Path[] => {
+    if (isPlain(given)) return keysOf(given).flatMap((key) => find(given[key], [...path, key]));
+    const isPassedOn = given === valueAt(before?.value, path);
+    return isPassedOn && given !== valueAt(after?.value, path) ? [path] : [];
+  };
+  const [path] = find(parseJSON(newJSON), []);
+  if (!path) return;
+  strictness.warn({
+    place: "the restart's arguments",
+    path: formatPath(path),
+    problem: "this value is the schema's output, and the schema transforms it again",
+    cure: "pass the original value from job.json(), or transform it in the handler",
+  });
 }

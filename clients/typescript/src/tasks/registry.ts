@@ -14,6 +14,8 @@ import { Log, logLevels, type Logger, type LogLevel } from "../common/log.js";
 import { checkFlag, refuseUnknown } from "../common/options.js";
 import { encodeMessage, jobOptions, parseJSON, retryOptions, toJSON } from "../common/payload.js";
 import { isPromise, type Schema } from "../common/schema.js";
+import { checkSender } from "../common/sender.js";
+import { snapshot } from "../common/snapshot.js";
 import { Strictness, type Finding } from "../common/strictness.js";
 import { Client, transports } from "../queues/client.js";
 import { JobHandle, jobWithoutId, type JobRef } from "../queues/handle.js";
@@ -23,6 +25,7 @@ import { encodeSchedule } from "../queues/schedules.js";
 import type { ClientOptions } from "../transport/nodes.js";
 import { queuePath, refuseUnderCheck, type Transport } from "../transport/transport.js";
 import {
+  asSender,
   concluding,
   deliveryOf,
   hasBegun,
@@ -46,7 +49,13 @@ import {
 } from "../workflows/store.js";
 import { TypedValue } from "../workflows/values.js";
 import { checkArguments, checkSent, type Checked } from "./arguments.js";
-import { Handlers, warnOfMissingHooks, warnOfNullSignal, warnOfOtherCluster } from "./cautions.js";
+import {
+  Handlers,
+  warnOfMissingHooks,
+  warnOfNullSignal,
+  warnOfOtherCluster,
+  warnOfSecondTransform,
+} from "./cautions.js";
 import { CreatingTransport } from "./creating-transport.js";
 import {
   appHeader,
@@ -408,6 +417,10 @@ export class Registry {
   }
 
   publish(definition: Definition, call: TaskCall): Promise<TaskHandle> {
+    checkSender("publishes a job");
+    // Middleware may await something before the arguments are encoded.
+    const mayChange = this.middleware.length > 0 && definition.replay.rules.has("stableValues");
+    if (mayChange) call.args = snapshot(call.args);
     return this.#wrapPublish(call, () => this.#send(definition, call));
   }
 
@@ -505,7 +518,7 @@ export class Registry {
     }
     const cautions = {
       followsRetries: definition.replay.rules.has("followRetries"),
-      onWait: () => this.#handlers.get(queue)?.onWait(definition),
+      onWait: (wait?: Promise<unknown>) => this.#handlers.get(queue)?.onWait(definition, wait),
       onNullSignal: (signal: string) => warnOfNullSignal(definition, signal),
     };
     if (this.standIn) return new TaskHandle(this.standIn.publish(call, json), cautions);
@@ -553,7 +566,7 @@ export class Registry {
       replayOptions: (task) => this.tasks.get(task)?.replay,
       restartsForSignals: (task) => this.tasks.get(task)!.restartsForSignals,
       rejects: (task, error) => this.tasks.get(task)?.rejects(error) ?? false,
-      encodeArguments: async (task, args) => encodeArguments(this.tasks.get(task)!, args),
+      encodeArguments: (job, args) => encodeRestart(this.tasks.get(job.task)!, job, args),
     };
   }
 
@@ -652,7 +665,8 @@ export class Registry {
 
   #wrap(job: Job, handler: () => unknown): unknown {
     if (!this.#handlers.has(job.queue)) this.#handlers.set(job.queue, new Handlers(job.queue));
-    const run = () => this.#handlers.get(job.queue)!.call(handler);
+    const call = () => this.#handlers.get(job.queue)!.call(handler);
+    const run = watchesSending(this.tasks.get(job.task)!) ? () => asSender(job, call) : call;
     const middleware = isDryRun(job)
       ? this.middleware
       : withTelemetry(this.middleware, this.strictnessOf(job.task).isStrict);
@@ -665,6 +679,23 @@ export class Registry {
     }
     return next();
   }
+}
+
+/**
+ * AsyncLocalStorage slows every promise of the process. A handler that takes only its arguments
+ * cannot be a workflow, so it is spared that.
+ */
+function watchesSending({ handler, replay: { rules } }: Definition): boolean {
+  return handler?.length !== 1 && (rules.has("compareCalls") || rules.has("endHandler"));
+}
+
+async function encodeRestart(definition: Definition, job: Job, args: unknown): Promise<string> {
+  const { schema, strictness, replay } = definition;
+  const json = await encodeArguments(definition, args);
+  if (schema && replay.rules.has("stableValues")) {
+    await warnOfSecondTransform(strictness, schema, job.text() || "{}", json);
+  }
+  return json;
 }
 
 /** Returns their JSON. It is a promise only if the schema needs one, which keeps the order. */

@@ -323,7 +323,8 @@ export class Task<Input, Result, Args = Input> {
 /** What a task adds to its handles: a default, and warnings of uses that may go wrong. */
 interface Cautions {
   followsRetries?: boolean;
-  onWait?(): void;
+  /** Await the promise that it may return. That resolves no later than the wait. */
+  onWait?(wait?: Promise<unknown>): Promise<void> | undefined;
   onNullSignal(signal: string): void;
 }
 
@@ -359,9 +360,11 @@ export class TaskHandle<Result = unknown> {
    */
   async wait(options: WaitOptions = {}): Promise<JobInfo<unknown, Result>> {
     refuseUnknown("a wait for a job", options, waitOptions);
-    this.#cautions?.onWait?.();
     const { followRetries = this.#cautions?.followsRetries } = options;
-    return this.#job.wait({ ...options, followRetries });
+    const ended = this.#job.wait({ ...options, followRetries });
+    const watching = this.#cautions?.onWait?.(ended);
+    if (watching) await watching;
+    return ended;
   }
 
   /**
@@ -392,7 +395,7 @@ export class TaskHandle<Result = unknown> {
    * @param options - A cursor to resume `after`, and a `timeout` or a `signal` that ends the loop.
    */
   stream<V = unknown>(options: StreamOptions = {}): AsyncGenerator<StreamEvent<V>, void> {
-    this.#cautions?.onWait?.();
+    void this.#cautions?.onWait?.();
     return this.#job.stream(options);
   }
 

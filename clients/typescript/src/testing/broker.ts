@@ -4,6 +4,7 @@ import type { JobRun } from "../common/history.js";
 import { decodeJob, hasEnded, type JobInfo, type JobState } from "../common/info.js";
 import { Log, type Logger } from "../common/log.js";
 import { encode, parseJSON, type WireContent } from "../common/payload.js";
+import { checkSender } from "../common/sender.js";
 import type { StreamEvent } from "../common/stream-events.js";
 import { statusMillis, type JobRef, type RetryOptions } from "../queues/handle.js";
 import { encodeStreamUrl, streamMillis, type StreamOptions } from "../queues/stream.js";
@@ -278,6 +279,7 @@ export class MemoryBroker {
       workflow: workflowId(entry),
       history: true,
       keeps_place: true,
+      hasLargeChunks: true,
       ...encodeHooks(job.options),
     };
     const { registry } = this;
@@ -663,6 +665,7 @@ export class MemoryBroker {
         return `${base}/v1/streams/${this.#find(id).job.id}`;
       },
       signal: async (signal, value, options = {}) => {
+        checkSender("sends a signal");
         const entry = this.current(id);
         const strictness = this.registry.strictnessOf(entry.job.task);
         encodeSignal(signal, value, options, strictness); // checks them

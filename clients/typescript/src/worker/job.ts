@@ -11,6 +11,7 @@ import {
   type Returned,
 } from "../common/payload.js";
 import type { Schema } from "../common/schema.js";
+import { senders } from "../common/sender.js";
 import type {
   AllStepOptions,
   ArgsOf,
@@ -77,6 +78,16 @@ export async function concluding(job: Job, handler: () => unknown): Promise<unkn
     return link.workflow.conclude({ status: "rejected", reason });
   }
   return link.workflow ? link.workflow.conclude({ status: "fulfilled", value }) : value;
+}
+
+/** Calls a handler so that its workflow learns of its publishes and signals. */
+export function asSender(job: Job, handler: () => unknown): unknown {
+  return senders.run(linkOf(job), handler);
+}
+
+/** Returns the end of a run that is still unwinding, if its job will be replayed. */
+export function interruptionOf(job: Job): Error | undefined {
+  return linkOf(job).workflow?.interruption;
 }
 
 /** Reports whether an earlier run of the job has saved a step, started a child or waited. */
@@ -202,8 +213,8 @@ export class Job<T = unknown, Args = T> extends Payload<T> {
    * In parallel branches, a write outside steps makes the job dead. If writes are not awaited, the
    * run fails once 16 MiB of them wait for the broker.
    *
-   * @param chunk - JSON, such as a token of a model. More than 1 MiB, or 64 KiB without an edition,
-   *   throws at once.
+   * @param chunk - JSON, such as a token of a model. More than 1 MiB throws at once. The limit is
+   *   64 KiB before the broker's format version 9, and in a queue without tasks.
    */
   write(chunk: unknown): Promise<void> {
     return this.#link.useWorkflow().write(chunk);

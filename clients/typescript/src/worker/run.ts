@@ -68,7 +68,7 @@ export interface Program {
   replayOptions?(task: string): ReplayOptions | undefined;
   restartsForSignals?(task: string): boolean;
   /** Checks the arguments of a restart, and returns their JSON. */
-  encodeArguments?(task: string, args: unknown): Promise<string>;
+  encodeArguments?(job: Job, args: unknown): Promise<string>;
 }
 
 const unchecked: ReplayOptions = { rules: new Set(), retiredPatches: [], stalls: new Map() };
@@ -165,7 +165,7 @@ export class Run implements JobLink, Host, LogContext {
   }
 
   async encodeArguments(args: unknown): Promise<Encoded> {
-    return encode((await this.#program.encodeArguments?.(this.job.task, args)) ?? args);
+    return encode((await this.#program.encodeArguments?.(this.job, args)) ?? args);
   }
 
   rejects(error: unknown): boolean {

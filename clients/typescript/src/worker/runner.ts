@@ -251,9 +251,12 @@ export class Runner implements Executor {
     const isLast = decisive instanceof Reject || job.isLastAttempt;
     if (isLast) this.#log.error(failed, error);
     const full = reason ? `${reason.message}\n${text}` : text;
-    if (decisive instanceof RetryLater) return { text: full, delay: `${decisive.delayMillis}ms` };
-    if (!isLast) this.#log.warn(`${failed}: ${text}`);
-    return { text: full, reject: decisive instanceof Reject || undefined };
+    const asked = decisive instanceof RetryLater ? decisive : undefined;
+    if (!isLast && !asked) this.#log.warn(`${failed}: ${text}`);
+    if (decisive instanceof Reject) return { text: full, reject: true };
+    // The first failure ends the run, but the next run also retries the steps that failed after it.
+    const later = workflow?.retryLater ?? asked;
+    return { text: full, delay: later && `${later.delayMillis}ms` };
   }
 
   /** A deploy may hold ten thousand jobs, so each cause is logged once in a while. */

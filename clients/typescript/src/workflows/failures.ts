@@ -33,6 +33,10 @@ export class StepTimeout extends MortarMQError {
 export class Failures {
   /** A failure has left the handler, so the job is dead. */
   isFatal = false;
+  /** A step has failed, and has attempts left. */
+  isRetrying = false;
+  /** The longest one among the errors of the steps that have attempts left. */
+  retryLater: RetryLater | undefined;
   readonly #session: Session;
   readonly #patches: Patches;
   readonly #told = new Map<StepFailed, Step>();
@@ -114,12 +118,19 @@ export class Failures {
       if (hasOptions) throw Object.assign(refusal as Error, { cause: thrown });
       session.fallBack(refusal);
     }
+    if (step?.state === "retrying") this.#onRetry(decisive);
     // A run that has timed out has no time left to handle the failure.
     const isTold = step !== undefined && step.state !== "retrying" && !reason;
     // Otherwise the exception is logged as the error of the run.
     if (isTold || session.end) session.host?.warn(`step "${name}" has failed: ${describe(thrown)}`);
     if (isTold) return step!;
     throw session.stop(new Interrupted(name, thrown));
+  }
+
+  #onRetry(error: unknown): void {
+    this.isRetrying = true;
+    if (!(error instanceof RetryLater)) return;
+    if (error.delayMillis >= (this.retryLater?.delayMillis ?? 0)) this.retryLater = error;
   }
 
   /** Throws a last failure, once the steps beside it are saved. */

@@ -55,6 +55,9 @@ export const stepKeyOf = (workflow: string, restarts: number, name: string): str
 
 const runningStep = new AsyncLocalStorage<Running>();
 
+/** That includes a step of a task that the handler calls in place. */
+export const isInAnyStep = (): boolean => runningStep.getStore() !== undefined;
+
 /** Calls the functions of one run's steps, and saves their values. */
 export class Steps {
   readonly #session: Session;

@@ -2,6 +2,7 @@
 import type { Duration } from "../common/duration.js";
 import type { JobOptions, MessageOptions } from "../common/payload.js";
 import type { Schema } from "../common/schema.js";
+import type { Sending } from "../common/sender.js";
 
 /** Any Task. */
 export interface ChildTask {
@@ -167,6 +168,8 @@ export type FirstOptions = Pick<SignalWaitOptions, "timeout">;
 /** What a Job needs of its Workflow. */
 export interface Calls {
   readonly isSuspended: boolean;
+  readonly interruption: Error | undefined;
+  checkSending(what: Sending): void;
   step(name: string, run: StepFunction<unknown>, options?: AllStepOptions): Promise<unknown>;
   call(name: string, task: ChildTask, args: unknown, options: ChildOptions): Promise<unknown>;
   map(name: string, task: ChildTask, items: Items, options: MapOptions): Promise<Results<unknown>>;

@@ -1,7 +1,7 @@
 import { performance } from "node:perf_hooks";
 import { setImmediate } from "node:timers";
 import { isDeepStrictEqual } from "node:util";
-import { decisiveOf, Reject } from "../common/control.js";
+import { decisiveOf, Reject, Suspended, type RetryLater } from "../common/control.js";
 import { attemptsOf, type Attempts } from "../common/delivery.js";
 import { millis, type Duration } from "../common/duration.js";
 import { invalid, needsNewerBroker } from "../common/errors.js";
@@ -12,6 +12,8 @@ import { refuseUnknown } from "../common/options.js";
 import { isContainer } from "../common/path.js";
 import { checkCost, jobOptions, parseJSON, toJSON, type Encoded } from "../common/payload.js";
 import type { Schema } from "../common/schema.js";
+import type { Sending } from "../common/sender.js";
+import { snapshot } from "../common/snapshot.js";
 import { Children } from "./children.js";
 import { Chunks } from "./chunks.js";
 import { Comparison, type Hold } from "./comparison.js";
@@ -28,7 +30,7 @@ import { Interrupted, misfitCure, Probed, type Session } from "./session.js";
 import { convertSignal, findMisfit, findRename, renameCure } from "./signals.js";
 import { Statuses } from "./statuses.js";
 import { checkStepOptions, numberedInParallel, Numbering, validate } from "./step-options.js";
-import { Steps } from "./steps.js";
+import { isInAnyStep, Steps } from "./steps.js";
 import {
   checkCallName,
   encodeValue,
@@ -68,6 +70,9 @@ const childOptions = {
   compare: 1,
   ...jobOptions,
 } as const;
+const raceHint =
+  ". A wait that loses a Promise.race stays open, and can still take a signal: " +
+  "use job.first, or the wait's own timeout";
 
 /** The calls of one run of a workflow. A job that makes none and has saved nothing has no Workflow. */
 export class Workflow implements Calls {
@@ -100,6 +105,7 @@ export class Workflow implements Calls {
   #callsAfterEnd = 0;
   /** A suspension has passed the `catch` blocks of all branches. */
   #hasUnwound = false;
+  #isRestarting = false;
 
   constructor(session: Session) {
     const { options } = session;
@@ -154,6 +160,23 @@ export class Workflow implements Calls {
   get isUnwinding(): boolean {
     const { isChecked, isSuspended, isOver } = this.#session;
     return isChecked && (isSuspended || this.#replay.isProbing) && !isOver;
+  }
+
+  /** With the rule `endHandler`: the end of a run that is still unwinding, and will be replayed. */
+  get interruption(): Error | undefined {
+    const { end, isOver, host, options } = this.#session;
+    if (!end || isOver || this.#isRestarting || !options.rules.has("endHandler")) return undefined;
+    const abort = host?.reason?.code;
+    if (abort === "JOB_CANCELLED") return undefined;
+    // Other failures than that of a retried step may be the job's last.
+    const isTemporary =
+      end instanceof Interrupted ? this.#failures.isRetrying : end instanceof Suspended;
+    return isTemporary || abort === "SHUTDOWN" ? end : undefined;
+  }
+
+  /** The longest wait that a failed step of this run has asked for. */
+  get retryLater(): RetryLater | undefined {
+    return this.#session.options.rules.has("endHandler") ? this.#failures.retryLater : undefined;
   }
 
   /** Resolves when the wait that is under way has its answer. */
@@ -263,7 +286,15 @@ export class Workflow implements Calls {
     return options?.compare === false ? undefined : this.#comparison.digest(input);
   }
 
+  /** A new call is sent only after an await, and by then a loop may have reused its objects. */
+  #snapshot<T>(name: string, value: T): T {
+    const state = this.#loaded?.steps.get(name)?.state;
+    const isSent = state !== undefined && state !== "spawning";
+    return isSent || !this.#session.options.rules.has("stableValues") ? value : snapshot(value);
+  }
+
   call(name: string, task: ChildTask, args: unknown, options: ChildOptions): Promise<unknown> {
+    [args, options] = this.#snapshot(name, [args, options] as const);
     const digest = this.#digest(args, options);
     return this.#perform(name, "set", async (saved, stamp) => {
       checkOptions("call", options, childOptions);
@@ -282,6 +313,7 @@ export class Workflow implements Calls {
   }
 
   start(name: string, task: ChildTask, args: unknown, options: ChildOptions): Promise<Child> {
+    [args, options] = this.#snapshot(name, [args, options] as const);
     const digest = this.#digest(args, options);
     return this.#perform(name, "set", async (saved, stamp) => {
       checkOptions("start", options, childOptions);
@@ -291,6 +323,8 @@ export class Workflow implements Calls {
   }
 
   map(name: string, task: ChildTask, items: Items, options: MapOptions): Promise<Results<unknown>> {
+    options = this.#snapshot(name, options);
+    if (Array.isArray(items)) items = this.#snapshot(name, items);
     // Other lists can be read only once. The order of a Set is that of its results.
     const list = items instanceof Set ? [...items] : items;
     const digest = Array.isArray(list) ? this.#digest(list, options) : undefined;
@@ -304,6 +338,7 @@ export class Workflow implements Calls {
   }
 
   wait(name: string, limit: Duration | Date): Promise<void> {
+    limit = this.#snapshot(name, limit);
     return this.#perform(name, "wait", async (saved, facts) => {
       await this.#wait(saved, { name, kind: "wait", ...deadlineOf(limit) }, { facts });
     });
@@ -454,6 +489,27 @@ export class Workflow implements Calls {
     await sendCost(this.#session, cost, step?.isMetered ? undefined : step?.name);
   }
 
+  /** The handler is about to send something that the workflow does not record. */
+  checkSending(what: Sending): void {
+    if (isInAnyStep()) return;
+    const { delivery, strictness, options, isDry } = this.#session;
+    const action = `job ${delivery.job} ${what} outside a step`;
+    const cure = "put it into a step";
+    const { interruption } = this;
+    if (interruption) {
+      const problem = `${action} after its run has ended, so that is not sent`;
+      strictness.warn({ place: "an error path", problem, cure });
+      throw interruption;
+    }
+    if (this.#replay.isRepeating && options.rules.has("compareCalls") && !isDry) {
+      strictness.warn({
+        place: "a replay",
+        problem: `${action}, and each replay repeats that`,
+        cure,
+      });
+    }
+  }
+
   patched(name: string): boolean {
     checkCallName("a patch", name);
     if (!this.#hasCheck) {
@@ -515,6 +571,7 @@ export class Workflow implements Calls {
       await this.#replay.requestEnd("to restart");
       await session.afterWork();
       this.uncache();
+      this.#isRestarting = true;
       return session.suspend({ action: "restart", ...value }, "the job restarts", () =>
         this.#failures.save(),
       );
@@ -569,6 +626,7 @@ export class Workflow implements Calls {
     if (turn) await turn.catch(() => {});
     if (ending) this.#statuses.storeSkipped?.();
     const unawaited = isFirst && this.#findUnawaited();
+    const isWait = unawaited && this.#waiter.isOpen(unawaited);
     session.isOver = true;
     session.grace?.clear();
     if (isFirst && (ending || this.isSuspended)) this.#replay.warnOfNewPath?.(!session.end);
@@ -585,7 +643,9 @@ export class Workflow implements Calls {
     if (session.end) throw session.end instanceof Interrupted ? session.end.cause : session.end;
     if (handler.status === "rejected") throw await this.#failures.onThrow(handler.reason);
     if (unawaited) {
-      throw session.stop(invalid(`the handler has returned without awaiting "${unawaited}"`));
+      const problem = `the handler has returned without awaiting "${unawaited}"`;
+      const hint = isWait && session.options.hasEdition ? raceHint : "";
+      throw session.stop(invalid(problem + hint));
     }
     return handler.value;
   }

@@ -1,0 +1,17 @@
+// Lets a workflow know of the publishes and signals that its handler sends through any client.
+import { AsyncLocalStorage } from "node:async_hooks";
+import { shared } from "./shared.js";
+
+export type Sending = "publishes a job" | "sends a signal";
+
+/** The run whose handler is calling. It has a workflow from its first call on. */
+interface Sender {
+  readonly workflow: { checkSending(what: Sending): void } | undefined;
+}
+
+export const senders = shared("senders", new AsyncLocalStorage<Sender>());
+
+/** Throws if the caller is a workflow that must not send anything now. */
+export function checkSender(what: Sending): void {
+  senders.getStore()?.workflow?.checkSending(what);
+}

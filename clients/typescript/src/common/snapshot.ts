@@ -1,0 +1,22 @@
+import { isDate } from "node:util/types";
+import { listsWithGaps } from "./losses.js";
+import { isContainer, isPlain, keysOf, type Container } from "./path.js";
+
+/**
+ * Copies the plain objects, arrays and dates of a value that is encoded later, because its owner may
+ * change it meanwhile. Unlike structuredClone, it leaves all other parts as they are, so schemas and
+ * middleware still recognize them.
+ */
+export function snapshot<T>(value: T, copies = new Map<unknown, unknown>()): T {
+  if (isDate(value) && value.constructor.name === "Date") return new Date(value) as T;
+  if (!isPlain(value) || typeof value.toJSON === "function") return value;
+  // A cycle is kept, for the encoder to report.
+  if (copies.has(value)) return copies.get(value) as T;
+  const copy = (Array.isArray(value) ? [...value] : { ...value }) as Container;
+  copies.set(value, copy);
+  if (listsWithGaps.has(value)) listsWithGaps.add(copy);
+  for (const key of keysOf(copy)) {
+    if (isContainer(copy[key])) copy[key] = snapshot(copy[key], copies);
+  }
+  return copy as T;
+}
