@@ -182,8 +182,8 @@ an error path publishes nothing at a suspension:
     - {expect: suspended, waits_for: go}
     - signal: go
     - expect: done
-    - {effects: [], only: [go, python]}
-    - {logged: after its run has ended, times: 1, only: [go, python]}
+    - {effects: []}
+    - {logged: after its run has ended, times: 1}
 
 a step chooses the delay of its retry even if another has failed first:
   needs: [retries, scheduling]
@@ -198,7 +198,7 @@ a step chooses the delay of its retry even if another has failed first:
             - {step: limited, do: [effect: began, reach: failing, sleep: 50, {retry_later: 1ms, if: {run: 1}}]}
   events:
     - publish: sync
-    - {expect: done, only: [go, python]}
+    - {expect: done}
 
 a wait inside a step is not retried:
   needs: [retries]

@@ -86,7 +86,7 @@ a publish outside a step warns when a replay repeats it:
     - {expect: suspended, waits_for: go}
     - signal: go
     - expect: done
-    - {logged: each replay repeats that, times: 1, only: [go, python]}
+    - {logged: each replay repeats that, times: 1}
 
 a step that runs at most once is saved like any other:
   strict: true

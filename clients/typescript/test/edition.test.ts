@@ -643,13 +643,13 @@ test("children and publishes get their arguments as they were at the call", asyn
   app.use({ publish: (_, next) => Promise.resolve().then(next) });
   const schema = z.object({ page: z.object({ n: z.number() }), day: z.coerce.date<Date>() });
   const echo = app.task("echo", { schema }, ({ page, day }) => `${page.n}/${day.getTime()}`);
-  const inLoop = (send: (name: string, args: z.input<typeof schema>) => Promise<unknown>) => {
-    const args = { page: { n: 0 }, day: new Date(0) };
+  const reused = { page: { n: 0 }, day: new Date(0) };
+  const inLoop = (send: (name: string, args: typeof reused) => Promise<unknown>) => {
     return Promise.all(
       [1, 2].map((n) => {
-        args.page.n = n;
-        args.day.setTime(n);
-        return send(String(n), args);
+        reused.page.n = n;
+        reused.day.setTime(n);
+        return send(String(n), reused);
       }),
     );
   };
