@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+	"golang.org/x/sync/semaphore"
 
 	"github.com/mortarmq/mortarmq/client/task"
 )
@@ -129,9 +130,9 @@ func TestLockSharedWithBranch(t *testing.T) {
 	}
 }
 
-// Goal: timers keep their wins against branches that end in slow code, also in
-// a pool that has shrunk.
-func TestRacesThatEndInSlowCode(t *testing.T) {
+// Goal: equal timers keep their wins in a pool that has shrunk, although each
+// fires just as the report of another returns.
+func TestEqualTimersInPool(t *testing.T) {
 	racing := func(races, size int) release {
 		return func(ctx context.Context) (string, error) {
 			var pool errgroup.Group
@@ -141,14 +142,10 @@ func TestRacesThatEndInSlowCode(t *testing.T) {
 			for i := range races {
 				pool.Go(func() error {
 					quote := make(chan error, 1)
-					racers.Go(func() {
-						err := stepOf(ctx, fmt.Sprint("quote-", i), 200*time.Millisecond)
-						time.Sleep(150 * time.Millisecond)
-						quote <- err
-					})
+					racers.Go(func() { quote <- stepOf(ctx, fmt.Sprint("quote-", i), 350*time.Millisecond) })
 					select {
 					case <-quote:
-					case <-time.After(250 * time.Millisecond):
+					case <-time.After(250*time.Millisecond + time.Duration(i)*time.Microsecond):
 						timeouts.Add(1)
 					}
 					return stepOf(ctx, fmt.Sprint("report-", i), 0)
@@ -244,11 +241,13 @@ func TestDelayedTimer(t *testing.T) {
 	}
 }
 
-// Goal: if the code after a branch has become slower, no replay can repeat its
-// timing. The job continues with a warning.
+// Goal: code outside steps may take another time in each run. That costs no
+// further run and no warning.
 func TestTimingThatVaries(t *testing.T) {
+	runs := 0
 	slowed := func(slow time.Duration) release {
 		return func(ctx context.Context) (string, error) {
+			runs++
 			var branch errgroup.Group
 			branch.Go(func() error { return stepOf(ctx, "quote", time.Second) })
 			err := branch.Wait()
@@ -259,6 +258,95 @@ func TestTimingThatVaries(t *testing.T) {
 	deploying(t, edition, func(d *deployment) {
 		d.run(slowed(50 * time.Millisecond))
 		wantText(t, d.run(slowed(150*time.Millisecond)), "done")
-		wantText(t, d.log, "the timing of a replay")
+		wantText(t, fmt.Sprintf("runs: %d, log: %q", runs, d.log), `runs: 2, log: ""`)
+	})
+}
+
+// Goal: a pool that has shrunk warns only if a call cannot wait for a late one.
+func TestWarningOfOrder(t *testing.T) {
+	pooled := func(size int, slow time.Duration) release {
+		return func(ctx context.Context) (string, error) {
+			var pool errgroup.Group
+			pool.SetLimit(size)
+			pool.Go(func() error { return stepOf(ctx, "pack", time.Second) })
+			pool.Go(func() error {
+				time.Sleep(slow)
+				return stepOf(ctx, "bill", time.Second)
+			})
+			return "", errors.Join(pool.Wait(), awaitDeploy(ctx))
+		}
+	}
+	for slow, want := range map[time.Duration]string{0: "log: .", 50 * time.Millisecond: "could not wait for step"} {
+		deploying(t, edition, func(d *deployment) {
+			d.run(pooled(2, slow))
+			wantText(t, d.run(pooled(1, slow)), "done")
+			wantText(t, fmt.Sprintf("log: %v.", d.log), want)
+		})
+	}
+}
+
+// Goal: a step keeps its win against another step in a pool that has shrunk,
+// although the loser's goroutine starts first.
+func TestRaceOfStepsInPool(t *testing.T) {
+	racing := func(size int) release {
+		return func(ctx context.Context) (winner string, _ error) {
+			var pool, racers errgroup.Group
+			ended := make(chan string, 2)
+			pool.SetLimit(size)
+			pool.Go(func() error { return stepOf(ctx, "pack", 3*time.Second) })
+			pool.Go(func() error {
+				for i, name := range []string{"slow", "quick"} {
+					racers.Go(func() error {
+						defer func() { ended <- name }()
+						return stepOf(ctx, name, time.Duration(2-i)*time.Second)
+					})
+					time.Sleep(time.Microsecond)
+				}
+				winner = <-ended
+				return errors.Join(stepOf(ctx, "report", 0), racers.Wait())
+			})
+			err := errors.Join(pool.Wait(), awaitDeploy(ctx))
+			return winner, err
+		}
+	}
+	deploying(t, edition, func(d *deployment) {
+		d.run(racing(2))
+		wantText(t, d.run(racing(1)), `done: "quick"`)
+	})
+}
+
+// Goal: a failed call cancels the branches that wait for a semaphore, so no
+// probe can clear a new call. The job is not held if one run in five has the
+// recorded order.
+func TestSemaphoreThatAProbeCancels(t *testing.T) {
+	deploying(t, edition, func(d *deployment) {
+		runs, attempts := 0, 0
+		wantText(t, d.run(func(ctx context.Context) (string, error) {
+			group, ctx := errgroup.WithContext(ctx)
+			slots, names := semaphore.NewWeighted(1), []string{"bill", "pack"}
+			if runs++; runs%5 == 1 {
+				slices.Reverse(names)
+			}
+			for _, name := range names {
+				group.Go(func() error {
+					if err := slots.Acquire(ctx, 1); err != nil {
+						return err
+					}
+					_, err := task.Step(ctx, name, func(context.Context) (int, error) {
+						if attempts++; attempts == 1 {
+							return 0, errors.New("busy")
+						}
+						return 0, nil
+					})
+					time.AfterFunc(time.Microsecond, func() { slots.Release(1) }) // after the group's cancel
+					return err
+				})
+				time.Sleep(time.Nanosecond)
+			}
+			return "", group.Wait()
+		}), "done")
+		if strings.Contains(d.log.String(), "is held") {
+			t.Error(d.log)
+		}
 	})
 }

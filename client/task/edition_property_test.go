@@ -9,9 +9,11 @@ import (
 	"flag"
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -36,12 +38,13 @@ var (
 const defaultPrograms = 20
 
 // trialsPerBroker run together, because a broker's idle time costs the most.
-const trialsPerBroker = 100
+const trialsPerBroker = 250
 
 // Goal: as in TestReplayOfDrawnPrograms, but with the edition. Odd seeds have
-// an edit. No race changes its winner, no item of a loop is handled twice, no
-// step with AtMostOnce begins twice, and a hook knows each step that has begun.
-// Only a nondeterministic program may stay held without an edit.
+// an edit. No protected race silently changes its winner, no item of a loop is
+// handled twice, no step with AtMostOnce begins twice, and a hook knows each
+// step that has begun. Without an edit, only a race or an unstable name may
+// hold a job permanently, and only slow code may cause a warning of the order.
 func TestEditionOfDrawnPrograms(t *testing.T) {
 	outcomes := map[string]int{}
 	for first, end := *firstProgram, *firstProgram+testtime.Sample(10, *programs); first < end; first += trialsPerBroker {
@@ -64,6 +67,7 @@ func TestEditionOfDrawnPrograms(t *testing.T) {
 			time.Sleep(time.Minute) // for abandoned functions
 		})
 		for i, tr := range trials {
+			remarks := tr.judgeWarning()
 			if len(tr.faults) > 0 {
 				t.Errorf("-first-program %d -programs 1: %s", first+i, tr.report())
 			}
@@ -71,8 +75,8 @@ func TestEditionOfDrawnPrograms(t *testing.T) {
 				t.Logf("program %d, %s%s", first+i, tr.outcome(), tr.report())
 			}
 			outcomes[tr.outcome()]++
-			if tr.hasFlippedTie {
-				outcomes["with another winner of a tie, which is exempt"]++
+			for _, remark := range slices.AppendSeq(remarks, maps.Keys(tr.flips)) {
+				outcomes["with "+remark]++
 			}
 		}
 	}
@@ -85,8 +89,10 @@ func (tr *trial) outcome() string {
 	kind := "unchanged"
 	if tr.edited != nil {
 		kind = "edited"
-	} else if tr.program.isNondeterministic() {
-		kind = "unchanged with a native race or unstable names"
+	} else if tr.program.has("by-index", "by-run") {
+		kind = "unchanged with unstable names"
+	} else if tr.program.has("race", "timer") {
+		kind = "unchanged with a native race"
 	}
 	switch {
 	case tr.isHeld:
@@ -97,22 +103,47 @@ func (tr *trial) outcome() string {
 	return kind + ": never held"
 }
 
+func (tr *trial) hasWarned() bool { return strings.Contains(tr.log.String(), "the order of a replay") }
+
+// judgeWarning returns the class of an unchanged program's warning, if any.
+func (tr *trial) judgeWarning() []string {
+	switch {
+	case tr.edited != nil || !tr.hasWarned():
+	case !tr.program.has("slow"): // each race has some
+		tr.fault("a program without slow code gets a warning: %v", &tr.log)
+	case tr.program.has("race", "timer"):
+		return []string{"a warning, unchanged: it has a race"}
+	case tr.program.has("semaphore", "cancelling-semaphore", "limited", "cancelling", "pool", "shared"):
+		return []string{"a warning, unchanged: it has slow code and a semaphore"}
+	default:
+		tr.fault("a program without a race or a semaphore gets a warning: %v", &tr.log)
+	}
+	return nil
+}
+
+const heldByRace = "by a race between branches"
+
+// causeOfHold returns "" unless the last error is one that may be permanent.
 func (tr *trial) causeOfHold() string {
 	switch {
 	case tr.current == tr.edited:
 		return "under the edit"
 	case strings.Contains(tr.lastEnd, "items of a loop have moved"):
 		return "by a loop that is named by index"
-	case strings.Contains(tr.lastEnd, `wanted step "lo`) && strings.Contains(tr.program.String(), "by-run"):
+	case strings.Contains(tr.lastEnd, `wanted step "lo`) && tr.program.has("by-run"):
 		return "by names that differ in each run"
-	case strings.Contains(tr.lastEnd, "-won-by-"):
-		return "by a race between branches"
+	case wantsOtherWinner.MatchString(tr.lastEnd):
+		return heldByRace
 	}
-	return "for another reason"
+	return ""
 }
 
-func (p *part) isNondeterministic() bool {
-	return p.verb == "race" || p.verb == "timer" || p.style == "by-index" || p.style == "by-run" || slices.ContainsFunc(p.parts, (*part).isNondeterministic)
+var wantsOtherWinner = regexp.MustCompile(`wanted step "\w+-won-by-`)
+
+// has reports whether a statement in p has one of the verbs or styles.
+func (p *part) has(words ...string) bool {
+	return slices.Contains(words, p.verb) || slices.Contains(words, p.style) ||
+		slices.ContainsFunc(p.parts, func(inner *part) bool { return inner.has(words...) })
 }
 
 func (a *author) editionStatement(verb string) *part {
@@ -185,19 +216,26 @@ func (r *programRun) pool(ctx context.Context, p *part) error {
 	return cmp.Or(consumers.Wait(), ctx.Err())
 }
 
+// decision is the outcome of a race. It is protected if the step was still in
+// flight, or has won without slow code after it.
+type decision struct {
+	Race, Winner string
+	IsProtected  bool
+}
+
 // raceTimer races a step and slow code against a timer. It takes the same step
 // after either winner, so no name shows a change.
 func (r *programRun) raceTimer(ctx context.Context, p *part) error {
 	quote, slow, report := p.parts[0], p.parts[1], p.parts[2]
 	r.stagger(p)
 	var quoteErr error
-	var lead time.Duration
-	began, quoted, winner := time.Now(), make(chan struct{}), "timer"
+	var hasReturned atomic.Bool
+	quoted, winner := make(chan struct{}), "timer"
 	go func() {
 		defer close(quoted)
 		quoteErr = r.step(ctx, quote, quote.name)
+		hasReturned.Store(true)
 		time.Sleep(slow.took)
-		lead = (time.Since(began) - p.took).Abs()
 	}()
 	select {
 	case <-quoted:
@@ -207,37 +245,25 @@ func (r *programRun) raceTimer(ctx context.Context, p *part) error {
 	if winner == "quote" && quoteErr != nil {
 		return quoteErr
 	}
-	hasRun := false
-	reported, err := task.Step(ctx, report.name, func(context.Context) (string, error) {
+	now := decision{p.name, winner, !hasReturned.Load() || winner == "quote" && slow.took == 0}
+	reported, err := task.Step(ctx, report.name, func(context.Context) (decision, error) {
 		r.stagger(report)
-		hasRun = true
 		r.goesOn(report.name)
 		r.mu.Lock()
-		r.note("%s reports %s", report.name, winner)
+		r.note("%s reports %+v", report.name, now)
 		r.mu.Unlock()
 		time.Sleep(report.took)
-		return winner, r.tick()
+		return now, r.tick()
 	})
-	key := [2]int{r.round, p.id}
 	r.mu.Lock()
-	if err == nil && reported != winner && r.ties[key] {
-		r.flippedTie = true
-	} else if err == nil && reported != winner {
-		r.strayed = p.name
+	if err == nil && reported.Winner != winner {
+		r.strayed = append(r.strayed, reported)
 		r.note("%s is now won by %s", p.name, winner)
 	}
 	r.mu.Unlock()
 	<-quoted
-	if hasRun {
-		r.mu.Lock()
-		r.ties[key] = lead <= tieMax
-		r.mu.Unlock()
-	}
 	return errors.Join(err, quoteErr)
 }
-
-// tieMax is the lead up to which a replay need not keep a race's winner.
-const tieMax = 26 * time.Millisecond
 
 // loop has another order in each run, as that over a map has.
 func (r *programRun) loop(ctx context.Context, p *part) error {
@@ -291,10 +317,16 @@ func (r *programRun) shared(ctx context.Context, p *part) error {
 func (r *programRun) begins(name string, atMostOnce bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.strayed != "" {
-		r.fault("%s runs though %s had another winner", name, r.strayed)
+	for _, race := range r.strayed {
+		switch {
+		case !race.IsProtected:
+			r.flips["a flip of an unprotected race"] = true
+		case r.hasWarned(): // in any run, since a worker warns only once
+			r.flips["a flip of a protected race, and a warning"] = true
+		default:
+			r.fault("%s runs without a warning, though %s had another winner", name, race.Race)
+		}
 	}
-	r.hasFlippedTie = r.hasFlippedTie || r.flippedTie
 	key := fmt.Sprint(r.round, " ", name)
 	if atMostOnce && r.begun[key] {
 		r.fault("%s begins twice", name)

@@ -207,11 +207,10 @@ func (a *author) edit(program *part) *part {
 // programRun is one run of a drawn program.
 type programRun struct {
 	*trial
-	round      int
-	number     uint64
-	isKilled   bool   // guarded by mu
-	flippedTie bool   // guarded by mu
-	strayed    string // guarded by mu: a race that had another winner
+	round    int
+	number   uint64
+	isKilled bool       // guarded by mu
+	strayed  []decision // guarded by mu: of the races that now have another winner
 }
 
 // random has the draws of one statement in this run, so that they do not depend

@@ -82,9 +82,9 @@ type trial struct {
 	attempts        map[[2]int]int    // by round and step
 	effects         map[[2]int]string // the name under which it has succeeded
 	begun           map[string]bool   // steps whose function was called, with their round
-	ties            map[[2]int]bool   // races that were too close to call
-	hasFlippedTie   bool              // and then run a step
-	isHeld          bool              // in the end
+	flips           map[string]bool   // the kinds of races after whose flip a step has run
+	log             lines
+	isHeld          bool // in the end
 	openWait        string
 	faults, trace   []string
 }
@@ -92,7 +92,7 @@ type trial struct {
 func drawTrial(t *rapid.T, isEdited bool, edition string) *trial {
 	a := &author{T: t, hasEdition: edition != ""}
 	tr := &trial{program: a.list(scope{}), attempts: map[[2]int]int{}, effects: map[[2]int]string{}, begun: map[string]bool{}, edition: edition}
-	tr.ties = map[[2]int]bool{}
+	tr.flips = map[string]bool{}
 	tr.current, tr.rounds = tr.program, rapid.SampledFrom([]int{1, 1, 1, 2}).Draw(t, "rounds")
 	tr.kills = rapid.SliceOfN(rapid.IntRange(1, 4*a.parts), 0, 4).Draw(t, "kills")
 	tr.seed = rapid.Uint64().Draw(t, "seed")
@@ -132,7 +132,8 @@ func (tr *trial) play(ctx context.Context, c *client.Client, queue string) {
 		}
 	}
 	app := task.NewApp(c, task.AppOptions{
-		Strict: true, CheckReplay: true, Edition: tr.edition, Logger: slog.New(slog.DiscardHandler), Middleware: []task.Middleware{{Run: watch}},
+		Strict: true, CheckReplay: true, Edition: tr.edition, Middleware: []task.Middleware{{Run: watch}},
+		Logger: slog.New(slog.NewTextHandler(&tr.log, &slog.HandlerOptions{Level: slog.LevelWarn})),
 	})
 	tr.child = task.Define[sum, int]("add", task.Options{Queue: queue})
 	tr.child.Handle(app, addUp)
@@ -232,7 +233,10 @@ func (tr *trial) endRun(err error) bool {
 	if tr.current == tr.edited {
 		return tr.holds == holdsOfEdit && tr.hasEditGoneOn
 	}
-	if tr.edition != "" && tr.holds == holdsOfRace && tr.program.isNondeterministic() {
+	if tr.edition != "" && tr.holds >= holdsOfRace && tr.causeOfHold() != "" {
+		if tr.causeOfHold() == heldByRace && !strings.Contains(err.Error(), "StepOptions.Timeout") {
+			tr.fault("the error names no remedy: %v", err)
+		}
 		return true
 	}
 	if tr.holds == holdsForGood {

@@ -181,7 +181,7 @@ func (j *testJob) runOnce(ctx context.Context) {
 	case j.saved.Restarts > testRepeatsMax:
 		j.err = fmt.Errorf("%w: it has restarted %d times", ErrSuspended, testRepeatsMax)
 	case errors.Is(end, ErrSuspended), j.run.runsAgain:
-	case divergenceIn(end) != nil && j.saved.Holds+1 < j.run.replay.Offers():
+	case divergenceIn(end) != nil && j.saved.Holds+1 < j.run.offers():
 		j.saved.Holds++
 	case divergenceIn(err) != nil:
 		j.err = err // a held job has not ended, and starts no hook

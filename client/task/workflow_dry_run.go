@@ -12,10 +12,12 @@ import (
 // or has lost a race, it returns errRunAgain, and may choose the engine of
 // the next run.
 func (r *run) probe(ctx context.Context, err error) error {
-	if d := divergenceIn(err); d == nil || !d.MayBeBlocked && !d.MayBeRace {
+	d := divergenceIn(err)
+	if d == nil || !d.MayBeBlocked && !d.MayBeRace {
 		return err
 	}
-	if r.hasGoneOn.Load() { // so the next run has less to prove
+	needsHints := r.clock != nil && d.MayBeRace
+	if r.hasGoneOn.Load() && !needsHints { // so the next run has less to prove
 		r.runsAgain = true
 		return errRunAgain
 	}
@@ -61,7 +63,7 @@ func (r *run) rehearse(ctx context.Context) (dry *run, err error) {
 		switch {
 		case dry.rerun != nil:
 			rerun = dry.rerun
-		case divergenceIn(err) != nil && page.Holds+1 < dry.replay.Offers():
+		case divergenceIn(err) != nil && page.Holds+1 < dry.offers():
 			page.Holds, rerun = page.Holds+1, nil // as the next offer would
 		default:
 			return dry, err

@@ -12,6 +12,15 @@ import (
 // other file knows package legacy.
 func newLegacyEngine(page *api.Steps, opt replay.Options) replay.Engine { return legacy.New(page, opt) }
 
+// offers is how often a test or a check tries a replay that diverges. Only the
+// legacy engine has another schedule for each offer.
+func (r *run) offers() uint32 {
+	if engine, isLegacy := r.replay.(*legacy.Replay); isLegacy {
+		return engine.Offers()
+	}
+	return 1
+}
+
 // hasMissedPlace reports whether a run without the check has made a new call
 // before its place.
 func (r *run) hasMissedPlace() bool {

@@ -80,7 +80,7 @@ func (r *run) beginReplay(rerun replay.Rerun) {
 	if r.facts.isStamped() && r.rules.has(RuleKeepRaces) {
 		r.clock = replay.NewClock(r.page)
 		opt.Clock, opt.Stamps, opt.WasSkipped = r.clock, r.facts.stamps, r.facts.wasSkipped
-		opt.Arguments, opt.OnUnsteady = r.args, r.warnOfTiming
+		opt.Arguments, opt.OnDisorder = r.args, r.warnOfDisorder
 	}
 	switch {
 	case rerun != nil:
@@ -93,23 +93,14 @@ func (r *run) beginReplay(rerun replay.Rerun) {
 	r.decideOnStarts()
 }
 
-// isInBranch avoids the walk of the stack where it can, because that is the
-// most expensive part of a saved call.
-func (r *run) isInBranch(name string) bool {
-	if sequencer, ok := r.replay.(*replay.Sequencer); ok && sequencer.IsNextInSequence(name) {
-		return false
-	}
-	return replay.InBranch()
-}
-
 func (r *run) isReordered() bool {
 	sequencer, ok := r.replay.(*replay.Sequencer)
 	return ok && sequencer.IsReordered()
 }
 
-func (r *run) warnOfTiming() {
-	r.warn("the timing of a replay", errors.New("it varies or takes too long to repeat, so a race between a step and a timer may get another winner: "+
-		"use StepOptions.Timeout, move slow code into steps, and limit goroutines with errgroup's SetLimit"))
+func (r *run) warnOfDisorder(problem string) {
+	r.warn("the order of a replay", fmt.Errorf("%s, so a native race between them could get another winner: "+
+		"move slow code into a step, and use a step's timeout in place of a race", problem))
 }
 
 // request waits until the replay lets a call go on. A divergence ends the run.

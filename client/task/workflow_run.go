@@ -256,7 +256,7 @@ func (r *run) step(ctx context.Context, c *call, take func(*api.Step) (*api.Step
 	if r == nil {
 		return nil, errNoJob(c.name)
 	}
-	inBranch := r.isInBranch(c.name)
+	inBranch := replay.InBranch()
 	c.facts.Stamp = r.clock.Stamp(inBranch)
 	if !inBranch {
 		r.branchFailure.Store(nil)
@@ -289,7 +289,6 @@ func (r *run) step(ctx context.Context, c *call, take func(*api.Step) (*api.Step
 	}
 	step = saved
 	if !isAnswered {
-		r.clock.Proceed(&c.facts.Stamp)
 		if step, err = r.goOn(ctx, c, saved, take); err != nil {
 			return nil, err
 		}
@@ -497,7 +496,9 @@ func withRestartAdvice(limit error) error {
 func (r *run) send(ctx context.Context, req request) (*api.Step, error) {
 	o, err := r.change(ctx, req)
 	switch {
-	case o.Order == 0, req.Action == wire.WorkflowFail: // a failure counts from its catch
+	case req.Action == wire.WorkflowFail, req.Action == wire.WorkflowStatus:
+		r.clock.Advance(0) // the next call is not late, but a failure's order counts from its catch
+	case o.Order == 0:
 	case req.Action == wire.WorkflowCatch:
 		r.clock.Catch(o.Order)
 	default:

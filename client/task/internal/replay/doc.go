@@ -6,6 +6,10 @@
 // its Sequencer returns the saved calls as they happened. Package legacy has
 // the Engine for workflows without stamps.
 //
+// Begin with Request and advance in sequencer.go, which are all that unchanged
+// code in its recorded order needs. sequencer_stall.go handles missing calls.
+// It leads to the files for races, for the probe and for loops.
+//
 // Go cannot see whether a goroutine is blocked, so a time without any call
 // counts as a stall. A run that repeats its saved calls never meets that timer.
 //

@@ -21,9 +21,9 @@ type Options struct {
 	// order of Steps.
 	Clock      *Clock
 	Stamps     []*Stamp
-	WasSkipped func(Call) bool // by an earlier run: see Sequencer.Skipped
-	Arguments  []byte          // of the job
-	OnUnsteady func()          // pacing does not help, or takes too long
+	WasSkipped func(Call) bool      // by an earlier run: see Sequencer.Skipped
+	Arguments  []byte               // of the job
+	OnDisorder func(problem string) // a call could not wait for its rival
 }
 
 // Engine decides when the calls of one run return. Its methods may be called
@@ -56,8 +56,6 @@ type Engine interface {
 	Asked() int
 	// HasBranches reports whether a call has come from a further goroutine.
 	HasBranches() bool
-	// Offers is how often a test or a check tries a replay that diverges.
-	Offers() uint32
 	// Divergence returns that of a run that wants a call other than its place.
 	Divergence(wanted Call) *Divergence
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -22,19 +23,42 @@ var (
 	firstCrowd = flag.Int("first-crowd", 0, "the seed of the first of those")
 )
 
-// Goal: races keep their winners behind a semaphore whose order and size
-// change, also if a replay has decided them. The drawn programs of package task
-// rarely have all that at once. These need no broker, and so cost far less.
+// Goal: no protected race silently gets another winner behind a semaphore whose
+// order and size change, even if a replay has decided it. A race is protected
+// if its step was in flight when the report began, or has won without slow code
+// after it. The drawn programs of package task rarely have all that at once.
 func TestCrowdedRaces(t *testing.T) {
 	outcomes := map[string]int{}
 	for seed := *firstCrowd; seed < *firstCrowd+*crowds; seed++ {
 		c := drawCrowd(uint64(seed))
 		synctest.Test(t, func(*testing.T) { outcomes[c.play()]++ })
-		if c.fault != "" {
-			t.Errorf("-first-crowd %d -crowds 1: %s\n%v\n%s", seed, c.fault, c.branches, strings.Join(c.trace, "\n"))
+		for flip := range c.flips {
+			outcomes[flip]++
+		}
+		if c.flips[silentFlip] || *crowds == 1 {
+			t.Logf("%v\n%s", c.branches, strings.Join(c.trace, "\n"))
+		}
+		if c.flips[silentFlip] {
+			t.Errorf("-first-crowd %d -crowds 1: %s", seed, silentFlip)
+		} else if c.flips[warnedFlip] {
+			t.Logf("-first-crowd %d -crowds 1: %s", seed, warnedFlip)
 		}
 	}
-	t.Log(outcomes)
+	for _, outcome := range slices.Sorted(maps.Keys(outcomes)) {
+		t.Log(outcomes[outcome], outcome)
+	}
+}
+
+const (
+	silentFlip      = "a protected race has flipped silently"
+	warnedFlip      = "a protected race has flipped with a warning"
+	unprotectedFlip = "an unprotected race has flipped"
+)
+
+// decision is the outcome of a race in the run that has saved its report.
+type decision struct {
+	winner      string
+	isProtected bool
 }
 
 // item is a step with slow code after it. If it has a timer, that races both,
@@ -53,16 +77,18 @@ type crowd struct {
 	mu        sync.Mutex
 	saved     []api.Step
 	stamps    []*Stamp
-	winners   map[string]string // by item, unless it was too close to call
-	hasWarned bool
-	fault     string
+	winners   map[string]decision // by item
+	hasWarned bool                // in any run, since a worker warns only once
+	flips     map[string]bool
 	trace     []string
 }
 
 func drawCrowd(seed uint64) *crowd {
-	c := &crowd{random: rand.New(rand.NewPCG(seed, 0)), winners: map[string]string{}}
+	c := &crowd{random: rand.New(rand.NewPCG(seed, 0)), winners: map[string]decision{}, flips: map[string]bool{}}
 	// The nanoseconds keep timers apart, so that the scheduler decides nothing.
-	oneOf := func(ms ...int64) time.Duration { return millis(ms[c.random.IntN(len(ms))]) + c.jitter() }
+	oneOf := func(ms ...time.Duration) time.Duration {
+		return ms[c.random.IntN(len(ms))]*time.Millisecond + c.jitter()
+	}
 	c.branches, c.slots = make([][]item, 2+c.random.IntN(3)), 1+c.random.IntN(4)
 	for b := range c.branches {
 		for i := range 1 + c.random.IntN(2) {
@@ -91,8 +117,6 @@ func (c *crowd) play() (outcome string) {
 			c.slots = max(c.slots-1, 1)
 		}
 		switch r := c.deliver(holds, savesLeft, fmt.Sprint("end", ends)); {
-		case c.fault != "":
-			return "flipped"
 		case r.end == nil:
 			ends, holds = ends+1, 0
 		case r.end != errKilled:
@@ -113,7 +137,7 @@ type crowdRun struct {
 	engine    Engine
 	clock     *Clock
 	savesLeft int
-	strayed   string // a race that has another winner
+	strayed   []decision // of the races that now have another winner
 	hasGoneOn bool
 	end       error
 }
@@ -130,13 +154,14 @@ func (c *crowd) deliver(holds uint32, savesLeft int, last string) *crowdRun {
 		}
 		r := &crowdRun{crowd: c, clock: NewClock(page), savesLeft: savesLeft}
 		r.engine = next(page, Options{
-			Checks: true, Clock: r.clock, Stamps: c.stamps, WasSkipped: func(Call) bool { return false }, OnUnsteady: func() { r.hasWarned = true },
+			Checks: true, Clock: r.clock, Stamps: c.stamps, WasSkipped: func(Call) bool { return false }, OnDisorder: func(string) { r.hasWarned = true },
 		})
 		r.handle(last)
-		if d, _ := r.end.(*Divergence); d == nil || !d.MayBeBlocked && !d.MayBeRace {
+		d, _ := r.end.(*Divergence)
+		if d == nil || !d.MayBeBlocked && !d.MayBeRace {
 			return r
 		}
-		if r.hasGoneOn {
+		if r.hasGoneOn && !d.MayBeRace {
 			next = first
 			continue
 		}
@@ -176,13 +201,12 @@ func (r *crowdRun) handle(last string) {
 }
 
 func (r *crowdRun) perform(it item) (err error) {
-	began, ended, winner := time.Now(), make(chan struct{}), "timer"
-	var lead time.Duration
+	returned, ended, winner := make(chan struct{}, 1), make(chan struct{}), "timer"
 	go func() {
 		defer close(ended)
 		_, err = r.step(it.Name, it.Step, true)
+		returned <- struct{}{}
 		time.Sleep(it.Slow)
-		lead = (time.Since(began) - it.Timer).Abs()
 	}()
 	select {
 	case <-ended:
@@ -192,8 +216,10 @@ func (r *crowdRun) perform(it item) (err error) {
 	case <-time.After(cmp.Or(it.Timer, time.Hour)):
 	}
 	r.mu.Lock()
-	if cmp.Or(r.winners[it.Name], winner) != winner {
-		r.strayed = it.Name
+	isProtected := len(returned) == 0 || winner == "step" && it.Slow < time.Millisecond // which is only jitter
+	if before, isDecided := r.winners[it.Name]; isDecided && before.winner != winner {
+		r.strayed = append(r.strayed, before)
+		r.note("%s is now won by its %s", it.Name, winner)
 	}
 	r.mu.Unlock()
 	isNew, reportErr := r.step(it.Name+"-report", it.Report, true)
@@ -201,9 +227,9 @@ func (r *crowdRun) perform(it item) (err error) {
 	time.Sleep(it.Report % time.Millisecond)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if isNew && lead > paceMargin+time.Millisecond {
-		r.winners[it.Name] = winner
-		r.note("%s is won by its %s", it.Name, winner)
+	if isNew {
+		r.winners[it.Name] = decision{winner, isProtected && err == nil}
+		r.note("%s is decided: %+v", it.Name, r.winners[it.Name])
 	}
 	return cmp.Or(err, reportErr)
 }
@@ -223,10 +249,16 @@ func (r *crowdRun) step(name string, took time.Duration, inBranch bool) (isNew b
 		return false, err
 	}
 	r.hasGoneOn = true
-	if r.strayed != "" && !inBranch {
-		r.fault = fmt.Sprintf("%s has another winner (warned: %t)", r.strayed, r.hasWarned)
+	for _, race := range r.strayed {
+		switch {
+		case !race.isProtected:
+			r.flips[unprotectedFlip] = true
+		case r.hasWarned:
+			r.flips[warnedFlip] = true
+		default:
+			r.flips[silentFlip] = true
+		}
 	}
-	r.clock.Proceed(&stamp)
 	r.mu.Unlock()
 	time.Sleep(took)
 	r.mu.Lock()
@@ -236,7 +268,7 @@ func (r *crowdRun) step(name string, took time.Duration, inBranch bool) (isNew b
 		return false, errKilled
 	}
 	order := uint32(len(r.saved) + 1)
-	r.saved = append(r.saved, api.Step{Name: name, Kind: api.StepValue, State: api.StepDone, Order: order, DurationMs: uint32(took.Milliseconds())})
+	r.saved = append(r.saved, api.Step{Name: name, Kind: api.StepValue, State: api.StepDone, Order: order})
 	r.stamps = append(r.stamps, new(r.clock.Final(stamp)))
 	r.note("%s is saved as %d after %d: %v", name, order, *stamp.After, stamp)
 	r.clock.Advance(order)

@@ -1,14 +1,20 @@
 package replay
 
 import (
+	"cmp"
 	"context"
 	"slices"
+	"sort"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/mortarmq/mortarmq/wire/api"
 )
+
+// settleTime without a request means that the goroutines which woke together
+// have made their calls. It stands in for the turn of an event loop.
+const settleTime = time.Millisecond
 
 // Sequencer is the Engine of a workflow whose calls all have a Stamp.
 //
@@ -24,9 +30,6 @@ import (
 //  5. A wait may let a timer beat a step that had won. So if a step has waited
 //     in vain, or may have been overtaken, the handler runs again with a hint
 //     before any call proceeds.
-//  6. A step that takes no time may beat a timer that had won. So before an
-//     overdue call, and before a late call of a relaxed group, steps take their
-//     recorded time.
 //
 // Invariant 1: at most one saved call is between Request and Pass.
 // Invariant 2: while a call waits, the timer runs or another call is under way.
@@ -35,58 +38,35 @@ type Sequencer struct {
 	opt      Options
 	page     *api.Steps
 	patience Patience
-	proof    proof // nil before a probe
+	began    time.Time
 	isProbe  bool
 
 	isReplaying, isOpen, isReordered atomic.Bool
 
-	mu         sync.Mutex
-	patches    Patches
-	missing    []*Span // neither requested nor skipped, sorted by after
-	waiting    []*waiter
-	turn       *waiter       // the saved call that is returning
-	proven     map[Call]bool // calls that run during the replay
-	skipped    []*Span       // no longer awaited, and still not requested
-	hints      hints
-	mustRerun  bool // see rule 5
-	hasStalled bool
-
-	recent     []*waiter       // the ended calls of branches since the last wait
-	rivals     map[Call][]Call // see mayBeRival; they pass on as the hints do, and only shrink
-	grace      time.Duration   // how long a rival may be overdue
-	isShuffled bool            // a branch has come before a return that it once followed
-	began      time.Time       // the first run of the delivery
-	paceEnd    time.Time
-
-	requested []Call
-	index     *loopIndex // nil until a call is blocked
-	redraws   int        // see mayRedraw
-	redrawEnd time.Time
+	mu        sync.Mutex
+	patches   Patches
+	hints     hints
+	missing   []*Span       // neither requested nor skipped, sorted by after
+	skipped   []*Span       // no longer awaited, and still not requested
+	requested []*waiter     // in the order of their requests
+	waiting   []*waiter     // the ended calls by order, and then the others
+	turn      *waiter       // the saved call that is returning
+	admitted  map[Call]bool // calls that run during the replay
+	index     *loopIndex    // nil until a call is blocked
+	timer     *time.Timer
 
 	// These are the highest orders that have returned: to any goroutine, and to
 	// the handler's own.
 	returned, returnedToMain uint32
 	asked                    int
 	hasBranches              bool
-	refused                  []*waiter // by a probe
-	blamed                   []*Span   // missing at the divergence
+	hasJustReturned          bool    // a saved call has, and no request has followed yet
+	hasRefused               bool    // as a probe
+	mustRerun                bool    // see rule 5
+	disorder                 string  // see noteMissingRival
+	blamed                   []*Span // missing at the divergence
 	stopped                  error
-	timer                    *time.Timer
 }
-
-// hints is what the runs of one delivery pass on about each saved call. They
-// only grow, so the runs come to an end.
-type hints map[Call]hint
-
-type hint uint8
-
-const (
-	skipped    hint = 1 << iota // nothing waits for it
-	relaxed                     // rule 4 replaces rule 1 for it
-	amidTimers                  // its relaxed group has timers or other slow code
-	paced                       // it takes its recorded time
-	stretched                   // a timer may have overtaken it
-)
 
 // waiter is a call of this run.
 type waiter struct {
@@ -98,22 +78,33 @@ type waiter struct {
 	// A new call may be a missing one under another name, if that ended after
 	// these orders. The second is for the calls of branches.
 	suspectsAfter, suspectsBranchAfter uint32
-	since, returnedAt                  time.Time
-	hint                               hint      // at its request
-	met                                []*waiter // the rivals that came while it waited
+	since                              time.Time
+	hasMetTimer                        bool // a late call has come while it waited
+	isSettled                          bool // see settleTime
 	verdict                            chan error
 }
 
 func (w *waiter) hasEnded() bool { return w.saved != nil && w.saved.hasEnded }
 
+func (w *waiter) order() uint32 {
+	if w.saved == nil {
+		return open
+	}
+	return w.saved.order
+}
+
 // NewSequencer returns the engine of a run that has read page.
 func NewSequencer(page *api.Steps, opt Options) *Sequencer {
+	return newSequencer(page, opt, hints{flags: map[Call]hint{}, rivals: map[Call][]Call{}})
+}
+
+func newSequencer(page *api.Steps, opt Options, h hints) *Sequencer {
 	s := &Sequencer{
 		Timeline: newTimeline(page, &opt), page: page, opt: opt, patience: NewPatience(page.Holds, opt.Timeout),
-		patches: NewPatches(page.Patches, opt.Retired), hints: hints{}, rivals: map[Call][]Call{},
-		began: time.Now(), proven: map[Call]bool{},
+		patches: NewPatches(page.Patches, opt.Retired), hints: h, began: time.Now(), admitted: map[Call]bool{},
 	}
-	s.missing, s.grace = slices.Clone(s.spans), s.patience.Length
+	s.missing = slices.Clone(s.spans)
+	s.skip(filter(s.spans, func(c *Span) bool { return h.has(c.Call, skipped) }))
 	if !opt.Checks { // an operator lets the job proceed
 		s.patches.Unasked = nil
 	} else if name := RetiredEarly(page.Patches, opt.Retired); name != "" {
@@ -122,18 +113,6 @@ func NewSequencer(page *api.Steps, opt Options) *Sequencer {
 	s.isReplaying.Store(true)
 	s.advance()
 	return s
-}
-
-// IsNextInSequence reports whether a woken workflow without branches is about
-// to repeat its next saved call. It then does not matter which goroutine asks.
-func (s *Sequencer) IsNextInSequence(name string) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.hasBranches || len(s.waiting)+len(s.skipped) > 0 || len(s.missing) == 0 || !slices.ContainsFunc(s.place, Call.Suspends) {
-		return false
-	}
-	next := s.missing[0]
-	return next.Name == name && next.hasEnded && !next.isParallel && !next.isRequired
 }
 
 // Request implements Engine.
@@ -148,9 +127,13 @@ func (s *Sequencer) Request(ctx context.Context, c Call, inBranch bool) error {
 	// cancel of a finished child does nothing, so no run has recorded it.
 	result := s.byCall[Call{c.Name, api.CallResult}]
 	isVoid := ctx.Err() == context.Canceled || c.Kind == api.CallCancel && result != nil && result.order != open
-	if isVoid && !w.hasEnded() {
+	switch {
+	case w.hasEnded():
+		i := sort.Search(len(s.waiting), func(i int) bool { return !s.waiting[i].hasEnded() || s.waiting[i].order() > w.order() })
+		s.waiting = slices.Insert(s.waiting, i, w)
+	case isVoid:
 		w.verdict <- nil
-	} else {
+	default:
 		s.waiting = append(s.waiting, w)
 	}
 	s.advance()
@@ -172,21 +155,15 @@ func (s *Sequencer) Request(ctx context.Context, c Call, inBranch bool) error {
 }
 
 // markRequested returns the waiter of a call. The caller holds mu, as for all
-// unexported methods.
+// unexported methods but findings.
 func (s *Sequencer) markRequested(ctx context.Context, c Call, inBranch bool) *waiter {
 	w := &waiter{Call: c, ctx: ctx, saved: s.byCall[c], inBranch: inBranch, suspectsAfter: open, suspectsBranchAfter: open, verdict: make(chan error, 1)}
-	w.since, w.after, w.hint = time.Now(), s.returned, s.hints[c]
-	s.isShuffled = s.isShuffled || w.inBranch && w.saved != nil && w.saved.after > w.after
-	if w.saved != nil {
-		s.checkTiming(w)
+	w.since, w.after = time.Now(), s.returned
+	if len(s.waiting) > 0 && s.opt.Clock.Stamp(inBranch).Late {
+		w.hasMetTimer = true
+		s.onLateCall(w.saved)
 	}
-	if w.inBranch && w.hasEnded() {
-		s.recent = append(s.recent, w)
-	} else if w.hasEnded() && w.Suspends() { // it runs alone, so all races are decided
-		s.recent = nil
-		s.opt.Clock.forgetKept()
-	}
-	s.requested = append(s.requested, c)
+	s.requested, s.hasJustReturned = append(s.requested, w), false
 	s.hasBranches = s.hasBranches || w.inBranch
 	s.missing, s.skipped = without(s.missing, w.saved), without(s.skipped, w.saved)
 	if w.saved != nil && !s.isOpen.Load() {
@@ -210,6 +187,11 @@ func without(calls []*Span, c *Span) []*Span {
 	return calls[1:]
 }
 
+// filter returns the selected elements in a new slice.
+func filter[E any](all []E, selects func(E) bool) []E {
+	return slices.DeleteFunc(slices.Clone(all), func(e E) bool { return !selects(e) })
+}
+
 func (s *Sequencer) lacksPlace() bool {
 	return slices.ContainsFunc(s.missing, func(c *Span) bool { return slices.Contains(s.place, c.Call) })
 }
@@ -221,10 +203,10 @@ func (s *Sequencer) Pass(c Call) {
 	defer s.mu.Unlock()
 	if s.turn != nil && s.turn.Call == c {
 		s.turn = nil
-	} else if !s.proven[c] {
+	} else if !s.admitted[c] {
 		return
 	}
-	delete(s.proven, c)
+	delete(s.admitted, c)
 	s.advance()
 }
 
@@ -237,30 +219,26 @@ func (s *Sequencer) advance() {
 	if s.stopped != nil || s.turn != nil {
 		return
 	}
-	switch next := s.nextEnded(); {
-	case next != nil && len(s.awaitedBy(next)) == 0:
-		s.returnWhenDue(next)
-	case next != nil:
-		s.awaitStall(next)
+	switch {
+	case s.hasEndedWaiter():
+		s.returnNext()
 	case s.isProbe && s.mayProceed():
-		s.refuse(everyone)
-	case s.isProbe && len(s.refused) > 0:
+		s.release(ErrNotRun, everyone)
+	case s.hasRefused:
 		// The return waits for the branches that have now got the semaphore.
-		s.refuse(func(w *waiter) bool { return w.Call != Return })
-		if len(s.waiting) > 0 {
-			s.awaitStall(nil)
-		}
-	case s.mustRerun && !s.isProbe && len(s.waiting) > 0:
-		s.rerun()
+		s.release(ErrNotRun, func(w *waiter) bool { return w.Call != Return })
+		s.awaitStall()
 	case s.mayProceed():
 		s.release(nil, everyone)
-	case s.IsReordered() && s.releaseOtherItems():
-	case len(s.waiting) > 0 && (s.awaitsLateCalls() || !s.releaseProven()):
-		s.awaitStall(nil)
+	case s.mustRerun && !s.isProbe && len(s.waiting) > 0:
+		s.rerun()
+	case s.IsReordered() && s.admitOtherItems(), s.admitCleared():
+	case len(s.admitted) == 0: // otherwise their return may bring the missing calls
+		s.awaitStall()
 	}
 }
 
-// setTimer calls f with mu, unless the run advances first.
+// setTimer calls f with mu and advances, unless the run advances first.
 func (s *Sequencer) setTimer(wait time.Duration, f func()) {
 	var timer *time.Timer
 	timer = time.AfterFunc(wait, func() {
@@ -268,6 +246,7 @@ func (s *Sequencer) setTimer(wait time.Duration, f func()) {
 		defer s.mu.Unlock()
 		if s.timer == timer {
 			f()
+			s.advance()
 		}
 	})
 	s.timer = timer
@@ -275,44 +254,67 @@ func (s *Sequencer) setTimer(wait time.Duration, f func()) {
 
 func everyone(*waiter) bool { return true }
 
-// nextEnded returns the waiting call whose turn it is, or nil.
-func (s *Sequencer) nextEnded() (next *waiter) {
+func (s *Sequencer) hasEndedWaiter() bool { return len(s.waiting) > 0 && s.waiting[0].hasEnded() }
+
+// returnNext hands over the first ended call that may return, or sets the
+// timer.
+func (s *Sequencer) returnNext() {
+	var blocked *waiter
+	mustSettle := false
 	for _, w := range s.waiting {
-		if w.hasEnded() && (next == nil || w.saved.order < next.saved.order) {
-			next = w
+		switch {
+		case !w.hasEnded(), blocked != nil && !s.hints.has(w.Call, overtaken):
+		case mustSettle && !(w.isSettled && s.hints.has(w.Call, relaxed)): // newer calls must not starve a settled one
+		case len(s.awaitedBy(w)) > 0:
+			blocked = cmp.Or(blocked, w)
+		case s.mustSettle(w):
+			mustSettle = true
+		default:
+			s.handOver(w)
+			return
 		}
 	}
-	return next
+	switch {
+	case mustSettle:
+		s.setTimer(settleTime, func() {
+			s.hasJustReturned = false
+			for _, w := range s.waiting {
+				w.isSettled = true
+			}
+		})
+	case s.hints.has(blocked.Call, relaxed):
+		s.awaitRivals(blocked)
+	default:
+		s.awaitStall()
+	}
+}
+
+// mustSettle reports whether w has to let other goroutines make their calls.
+func (s *Sequencer) mustSettle(w *waiter) bool {
+	// Out of order, a step that has beaten w may be about to come, or may not
+	// have reported its win yet.
+	if len(s.missingBefore(w)) > 0 {
+		return !w.isSettled || s.hasJustReturned
+	}
+	// Equal timers fire together, so another one may just have overtaken w.
+	return w.hasMetTimer && !w.isSettled
 }
 
 // missingBefore returns the missing calls that began before the end of w.
 func (s *Sequencer) missingBefore(w *waiter) []*Span {
-	if end := slices.IndexFunc(s.missing, func(c *Span) bool { return c.after >= w.saved.order }); end >= 0 {
-		return s.missing[:end]
-	}
-	return s.missing
-}
-
-// awaitedBy returns the calls for which rule 1 keeps w waiting.
-func (s *Sequencer) awaitedBy(w *waiter) (calls []*Span) {
-	for _, c := range s.missingBefore(w) {
-		if (s.hints[c.Call]|s.hints[w.Call])&relaxed == 0 {
-			calls = append(calls, c)
-		}
-	}
-	return calls
+	return s.missing[:sort.Search(len(s.missing), func(i int) bool { return s.missing[i].after >= w.order() })]
 }
 
 func (s *Sequencer) handOver(w *waiter) {
 	if order := w.saved.order; order != open {
-		s.opt.Clock.Advance(order)
 		s.returned = max(s.returned, order)
 		if !w.inBranch {
 			s.returnedToMain = max(s.returnedToMain, order)
 		}
 	}
-	s.noteReturn(w)
-	s.turn = w
+	s.opt.Clock.Advance(s.returned)
+	s.noteMissingRival(w)
+	s.turn, s.hasJustReturned = w, true
 	s.waiting = slices.DeleteFunc(s.waiting, func(other *waiter) bool { return other == w })
 	if s.IsReordered() && !s.IsOpen() {
 		s.isReplaying.Store(true)
@@ -324,11 +326,7 @@ func (s *Sequencer) handOver(w *waiter) {
 // mayProceed reports whether new and unfinished calls may run. It ends the
 // replay when only patches are missing, since those may lie behind the place.
 func (s *Sequencer) mayProceed() bool {
-	if len(s.missing) > 0 || s.nextEnded() != nil || len(s.required()) > 0 {
-		return false
-	}
-	if s.mustRerun && !s.isProbe {
-		s.rerun()
+	if len(s.missing) > 0 || s.hasEndedWaiter() || len(s.required()) > 0 || s.rerunIfDisturbed() {
 		return false
 	}
 	s.isReplaying.Store(false)
@@ -350,11 +348,6 @@ func (s *Sequencer) required() []*Span {
 	})
 }
 
-// rerun ends the run. Probe then returns the engine of the next.
-func (s *Sequencer) rerun() {
-	s.stop(&Divergence{Mismatch: "its replay has to begin again", MayBeRace: true})
-}
-
 func (s *Sequencer) stop(err error) {
 	if s.stopped == nil { // it is written once, because Probe then reads it without mu
 		s.stopped = err
@@ -373,14 +366,15 @@ func (s *Sequencer) release(verdict error, selects func(*waiter) bool) {
 	})
 }
 
-// admit lets the selected calls run although the replay is not over.
-func (s *Sequencer) admit(selects func(*waiter) bool) {
-	for _, w := range s.waiting {
-		if selects(w) {
-			s.proven[w.Call] = true
-		}
+// admit lets calls run although the replay is not over.
+func (s *Sequencer) admit(calls []*waiter) {
+	if s.rerunIfDisturbed() {
+		return
 	}
-	s.release(nil, func(w *waiter) bool { return s.proven[w.Call] })
+	for _, w := range calls {
+		s.admitted[w.Call] = true
+	}
+	s.release(nil, func(w *waiter) bool { return s.admitted[w.Call] })
 }
 
 // Stop implements Engine. The first error stays.
@@ -433,9 +427,6 @@ func (s *Sequencer) HasBranches() bool {
 	defer s.mu.Unlock()
 	return s.hasBranches
 }
-
-// Offers implements Engine. Each offer follows the same rules.
-func (s *Sequencer) Offers() uint32 { return 1 }
 
 // Divergence implements Engine.
 func (s *Sequencer) Divergence(wanted Call) *Divergence {

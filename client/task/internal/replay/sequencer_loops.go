@@ -74,12 +74,12 @@ func (s *Sequencer) loopsOf(c Call) (loops []*loop) {
 
 // isOtherItem reports whether c belongs to an item that the loop now reaches
 // earlier, and so replaces none of the loop's absent calls.
-func (l *loop) isOtherItem(c Call, requested []Call) bool {
+func (l *loop) isOtherItem(c Call, requested []*waiter) bool {
 	item, pattern := l.ids.split(c)
 	firstItem, seen := "", map[Call]bool{} // calls and their patterns
 	for _, earlier := range requested {
-		item, pattern := l.ids.split(earlier)
-		seen[earlier], seen[pattern] = true, true
+		item, pattern := l.ids.split(earlier.Call)
+		seen[earlier.Call], seen[pattern] = true, true
 		if firstItem == "" {
 			firstItem = item
 		}
@@ -97,17 +97,18 @@ func (l *loop) isOtherItem(c Call, requested []Call) bool {
 	return true
 }
 
-// releaseOtherItems lets calls proceed if all required ones belong to other
+// admitOtherItems lets calls proceed if all required ones belong to other
 // items of their loops, and reports whether it has. Those stay required.
-func (s *Sequencer) releaseOtherItems() bool {
-	required, admitted := s.required(), map[Call]bool{}
+func (s *Sequencer) admitOtherItems() bool {
+	var items []*waiter
+	required := s.required()
 	if s.isProbe || len(s.patches.Unasked) > 0 || len(required) == 0 {
 		return false
 	}
 	for _, w := range s.waiting {
 		for _, l := range s.loopsOf(w.Call) {
 			if l.isOtherItem(w.Call, s.requested) {
-				admitted[w.Call] = true
+				items = append(items, w)
 				required = slices.DeleteFunc(required, func(c *Span) bool { return l.items[c.Call] != "" })
 			}
 		}
@@ -117,7 +118,7 @@ func (s *Sequencer) releaseOtherItems() bool {
 	}
 	s.isReordered.Store(true)
 	s.isReplaying.Store(false) // until a saved call returns
-	s.admit(func(w *waiter) bool { return admitted[w.Call] })
+	s.admit(items)
 	return true
 }
 
@@ -140,8 +141,8 @@ func (s *Sequencer) mayRedraw() bool {
 			limit = max(limit, redrawsMin+redrawsPerItem*len(l.ids))
 		}
 	}
-	if s.redrawEnd.IsZero() {
-		s.redrawEnd = time.Now().Add(elapsedMax * s.patience.Length)
+	if s.hints.redrawEnd.IsZero() {
+		s.hints.redrawEnd = time.Now().Add(elapsedMax * s.patience.Length)
 	}
-	return !w.inBranch && s.redraws < min(limit, redrawsMax) && time.Now().Before(s.redrawEnd)
+	return !w.inBranch && s.hints.redraws < min(limit, redrawsMax) && time.Now().Before(s.hints.redrawEnd)
 }

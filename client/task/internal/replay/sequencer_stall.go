@@ -11,7 +11,7 @@ const (
 	// elapsedMax bounds, in patiences, how much of a missing call's elapsed
 	// time a stall waits for.
 	elapsedMax = 10
-	// After its first stall, a run divides its patience by haste.
+	// After its first stall, a delivery divides its patience by haste.
 	haste = 20
 )
 
@@ -23,21 +23,24 @@ type stall struct {
 	isEarly   bool // an awaited call may still be behind its timer
 }
 
-// awaitStall calls onStall unless something happens before the missing calls
-// are overdue.
-func (s *Sequencer) awaitStall(next *waiter) {
-	st := stall{next: next, awaited: s.missing}
-	if next == nil {
+// awaitStall calls onStall unless something happens within the patience.
+func (s *Sequencer) awaitStall() {
+	st := stall{awaited: s.missing}
+	switch {
+	case len(s.waiting) == 0:
+		return
+	case s.hasEndedWaiter():
+		st.next, st.awaited = s.waiting[0], s.missingBefore(s.waiting[0])
+	default:
 		st.isBlocked = len(s.missing) == 0 || len(s.required()) > 0
-	} else {
-		st.awaited = s.awaitedBy(next)
 	}
 	if s.isAlone(&st) {
 		s.onStall(&st)
+		s.advance()
 		return
 	}
 	s.setTimer(s.allow(&st), func() {
-		s.hasStalled = true
+		s.hints.stalls++
 		s.onStall(&st)
 	})
 }
@@ -49,13 +52,13 @@ func (s *Sequencer) isAlone(st *stall) bool {
 	switch {
 	case own < 0 || len(st.awaited) == 0:
 		return false
-	case !st.isBlocked, s.redraws > 0:
+	case !st.isBlocked, s.hints.redraws > 0:
 		return !slices.ContainsFunc(st.awaited, func(c *Span) bool { return c.isParallel })
 	}
 	// Waits run alone. But a failure in a branch may be about to cancel the
 	// call, and a relaxed group has not waited for its branches.
 	mayCome := slices.ContainsFunc(s.missing, func(c *Span) bool {
-		return c.isParallel && (slices.Contains(s.catches, c.order) || s.hints[c.Call]&relaxed != 0)
+		return c.isParallel && (slices.Contains(s.catches, c.order) || s.hints.has(c.Call, relaxed))
 	})
 	return slices.ContainsFunc(s.place, Call.Suspends) && !mayCome && (s.page.Holds == 0 || s.lacksPlace())
 }
@@ -66,57 +69,49 @@ func (s *Sequencer) allow(st *stall) time.Duration {
 	// of its run. Any other call has followed its predecessor, as for a
 	// semaphore. Only a held job allows for a coincidence.
 	var timer time.Duration
+	var from *Span
+	if st.next != nil && s.hints.stalls > 0 { // waiting that long at each stall would take too long
+		from = st.next.saved
+	}
 	mayBeRace := false
 	for _, c := range st.awaited {
-		if c.isLate() || s.page.Holds > 0 {
-			timer = max(timer, c.elapsed)
-			mayBeRace = mayBeRace || c.isLate() && c.overlaps != nil && st.next != nil
+		if c.mayFollowTimer || s.page.Holds > 0 {
+			timer = max(timer, c.gapTo(from))
+			mayBeRace = mayBeRace || c.mayFollowTimer && c.overlaps != nil && st.next != nil
 		}
 	}
-	// Waiting that long at each stall would take too long.
-	if st.next != nil && (s.hasStalled || s.patience.isAtLimit()) {
-		timer = max(timer-st.next.saved.elapsed, 0)
-	}
-	if st.next != nil && s.patience.isAtLimit() { // the two times may be from different runs
-		timer = min(timer, st.next.saved.took)
-	}
-	base, endsRun := s.patience.Length, st.isBlocked && !s.isProbe && !slices.ContainsFunc(s.waiting, s.isProven)
-	if s.hasStalled && !endsRun {
+	base, endsRun := s.patience.Length, st.isBlocked && !s.isProbe
+	if s.hints.stalls > 0 && !endsRun {
 		base /= haste
 	}
 	wait := s.patience.Limit(base+min(timer, elapsedMax*s.patience.Length), endsRun || mayBeRace)
-	st.isEarly = mayBeRace && wait < timer && s.opt.Checks && !s.isProbe
+	st.isEarly = mayBeRace && wait < timer && s.opt.Checks && !s.isProbe && !s.patience.isAtLimit()
 	return wait
 }
 
 func (s *Sequencer) onStall(st *stall) {
-	required := common(st.awaited, s.required())
+	required := filter(s.required(), func(c *Span) bool { return slices.Contains(st.awaited, c) })
+	if st.next != nil && s.hasBranches && time.Since(st.next.since) >= lateMin {
+		s.mustRerun = true
+	}
 	switch {
-	case st.next == nil && s.releaseProven():
-		return
 	case st.isBlocked:
 		s.onBlocked()
-	case st.isEarly: // both outcomes may make the same calls, so nothing would show another winner
+	case st.isEarly: // the next delivery has more patience
 		s.stop(s.explain(required))
 	case len(required) == 0:
 		s.skip(st.awaited)
 	default:
 		s.relax(st.next)
 	}
-	if w := st.next; w != nil && s.hasBranches && time.Since(w.since) >= lateMin {
-		s.mustRerun = true
-		// Their times are of no use after this wait.
-		s.recent = slices.DeleteFunc(s.recent, func(w *waiter) bool { return !w.returnedAt.IsZero() })
-	}
-	s.advance()
 }
 
 func (s *Sequencer) skip(calls []*Span) {
 	for _, c := range calls {
-		s.hints[c.Call] |= skipped
+		s.hints.flags[c.Call] |= skipped
 	}
 	s.skipped = append(s.skipped, calls...)
-	s.missing = slices.DeleteFunc(s.missing, func(c *Span) bool { return s.hints[c.Call]&skipped != 0 })
+	s.missing = slices.DeleteFunc(s.missing, func(c *Span) bool { return s.hints.has(c.Call, skipped) })
 }
 
 // Skipped returns the calls that seem to have left the code. A note of them
@@ -133,39 +128,32 @@ func (s *Sequencer) Skipped() (calls []Call) {
 // relax is for a call that may hold a semaphore which the missing ones need.
 func (s *Sequencer) relax(w *waiter) {
 	start, end := min(w.saved.after, w.after), s.endOfGroup(w.saved.order)
-	group := slices.DeleteFunc(slices.Clone(s.spans), func(c *Span) bool {
-		return c.after >= end || c.order <= start && !slices.Contains(s.missing, c)
-	})
+	group := filter(s.spans, func(c *Span) bool { return c.after < end && (c.order > start || slices.Contains(s.missing, c)) })
 	added := relaxed
-	for _, c := range group {
-		if !c.isLate() {
-			continue
-		}
-		s.paceBefore(c)
-		// Slow code before the group makes its first calls late, all at once.
-		if (c.elapsed - group[0].elapsed).Abs() > lateMin {
-			added |= amidTimers
-		}
+	// Slow code before the group makes its first calls late, all at once.
+	if slices.ContainsFunc(group, func(c *Span) bool { return c.isLate && c.gapTo(group[0]) > lateMin }) {
+		added |= amidTimers
 	}
 	for _, c := range append(group, w.saved) {
-		s.hints[c.Call] |= added
+		s.hints.flags[c.Call] |= added
 	}
 }
 
 // onBlocked is for a stall at which only new and unfinished calls wait.
 func (s *Sequencer) onBlocked() {
 	if s.isProbe {
-		s.refuse(everyone)
+		s.hasRefused = true
+		s.release(ErrNotRun, everyone)
 		return
 	}
-	if s.releaseOtherItems() {
+	if s.admitOtherItems() {
 		return
 	}
 	s.blamed = s.required()
 	// Unchanged code has made all earlier calls of the handler's own goroutine.
 	lacksOwnCall := slices.ContainsFunc(s.blamed, func(c *Span) bool { return !c.isParallel })
 	if lacksOwnCall && s.mayRedraw() {
-		s.redraws++
+		s.hints.redraws++
 		s.rerun()
 		return
 	}

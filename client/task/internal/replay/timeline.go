@@ -17,33 +17,29 @@ const open = math.MaxUint32
 type Span struct {
 	Call
 	after, order, resumed uint32
-	elapsed, delay        time.Duration // as in Stamp
-	ended                 time.Duration // since the start of its run
-	// took is the time from its request to its return, in the latest run that
-	// has recorded that. timedIn is the resumed of that run.
-	took       time.Duration
-	timedIn    uint32
-	isParallel bool
+	elapsed               time.Duration // these are as in Stamp
+	isLate, isParallel    bool
 
-	hasEnded   bool  // so it needs no function and no wait
-	isRequired bool  // a replay that lacks it diverges
-	overlaps   *Span // one of the calls that it overlaps, or nil
+	hasEnded       bool  // so it needs no function and no wait
+	isRequired     bool  // a replay that lacks it diverges
+	mayFollowTimer bool  // it is late, or began together with a late call
+	overlaps       *Span // one of the calls that it overlaps, or nil
 }
 
-// isLate reports whether the call may have followed a timer.
-func (s *Span) isLate() bool { return s.delay > 0 }
+// isOfRun reports whether the run of s has also ended other, which may be nil.
+func (s *Span) isOfRun(other *Span) bool {
+	return other != nil && other.hasEnded && other.resumed == s.resumed
+}
 
-// timeSince bounds the recorded time from the return of an earlier call to the
-// request of s.
-func (s *Span) timeSince(earlier *Span) (shortest, longest time.Duration) {
-	if earlier.resumed != s.resumed {
-		return s.delay, s.elapsed
+// beganAfter is false if s is known to have begun no later than other.
+func (s *Span) beganAfter(other *Span) bool { return !s.isOfRun(other) || s.elapsed > other.elapsed }
+
+// gapTo returns how long after another call s began, or else after its run.
+func (s *Span) gapTo(other *Span) time.Duration {
+	if s.isOfRun(other) {
+		return s.elapsed - other.elapsed
 	}
-	longest = max(s.elapsed-earlier.ended, s.delay)
-	if earlier.order == s.after { // the delay is without the time of the save
-		return s.delay, longest
-	}
-	return longest, longest
+	return s.elapsed
 }
 
 // Timeline has the calls that earlier runs have recorded. It is immutable.
@@ -67,7 +63,6 @@ func newTimeline(page *api.Steps, opt *Options) *Timeline {
 	for i, step := range steps {
 		t.addStep(step, opt.Stamps[i])
 	}
-	t.applyKept(opt.Stamps)
 	t.byCall = make(map[Call]*Span, len(t.recorded))
 	for _, s := range t.recorded {
 		t.byCall[s.Call] = s
@@ -78,20 +73,17 @@ func newTimeline(page *api.Steps, opt *Options) *Timeline {
 		return (isUncertain || opt.WasSkipped(s.Call)) && !slices.Contains(t.place, s.Call)
 	})
 	slices.Sort(t.catches)
-	slices.SortStableFunc(t.spans, func(a, b *Span) int { return cmp.Compare(a.after, b.after) })
+	slices.SortStableFunc(t.spans, func(a, b *Span) int { return cmp.Or(cmp.Compare(a.after, b.after), cmp.Compare(a.elapsed, b.elapsed)) })
 	t.findOverlaps()
+	t.findTimers()
 	return t
 }
 
 func (t *Timeline) addStep(step *api.Step, stamp *Stamp) {
 	s := Span{
-		Call: Call{step.Name, api.CallWait}, after: *stamp.After, order: open, resumed: stamp.Resumed, timedIn: stamp.Resumed,
-		elapsed: millis(stamp.ElapsedMs), delay: millis(stamp.DelayMs), isParallel: stamp.Parallel,
+		Call: Call{step.Name, api.CallWait}, after: *stamp.After, order: open, resumed: stamp.Resumed,
+		elapsed: time.Duration(stamp.ElapsedMs) * time.Millisecond, isLate: stamp.Late, isParallel: stamp.Parallel,
 	}
-	if step.Kind == api.StepValue {
-		s.took = millis(stamp.WaitedMs + int64(step.DurationMs))
-	}
-	s.ended = s.elapsed + s.took
 	switch step.State {
 	case api.StepCaught:
 		t.catches = append(t.catches, step.Order)
@@ -137,21 +129,15 @@ func (t *Timeline) add(s Span) {
 	t.recorded = append(t.recorded, &s)
 }
 
-// applyKept gives each call the time that it took in the latest run. That run
-// has kept the winners of all earlier ones, and may have decided further races.
-func (t *Timeline) applyKept(stamps []*Stamp) {
-	latest := map[uint32]*Stamp{}
-	for _, stamp := range stamps {
-		for order := range stamp.KeptMs {
-			if latest[order] == nil || latest[order].Resumed < stamp.Resumed {
-				latest[order] = stamp
-			}
+// findTimers allows for equal timers. They fire together, and the call after
+// the first one may return just before the next call is made.
+func (t *Timeline) findTimers() {
+	var late *Span
+	for _, s := range t.spans {
+		if s.isLate {
+			late = s
 		}
-	}
-	for _, s := range t.recorded {
-		if stamp := latest[s.order]; stamp != nil && s.order != open && !s.Suspends() {
-			s.took, s.timedIn = millis(stamp.KeptMs[s.order]), stamp.Resumed
-		}
+		s.mayFollowTimer = s.isLate || s.isOfRun(late) && s.gapTo(late).Abs() <= lateMin
 	}
 }
 

@@ -247,7 +247,7 @@ func (r *Replay) Divergence(wanted replay.Call) *replay.Divergence {
 	return d
 }
 
-// Offers implements replay.Engine.
+// Offers is how often a test or a check tries a replay that diverges.
 func (r *Replay) Offers() uint32 {
 	if r.HasBranches() {
 		return offersTried
