@@ -350,3 +350,35 @@ func TestSemaphoreThatAProbeCancels(t *testing.T) {
 		}
 	})
 }
+
+// Goal: two steps keep their win against one timer, although the replay keeps
+// both waiting for a slow branch, and the second for less time than it took.
+func TestOvertakenChain(t *testing.T) {
+	deploying(t, edition, func(d *deployment) {
+		wantText(t, d.run(func(ctx context.Context) (string, error) {
+			step := func(name string, ms time.Duration) { _ = stepOf(ctx, name, ms*time.Millisecond) } // a failure ends the run
+			var branches sync.WaitGroup
+			branches.Go(func() {
+				for _, name := range []string{"audit", "mail"} {
+					time.Sleep(400 * time.Millisecond)
+					step(name, 0)
+				}
+			})
+			step("load", 350)
+			winner, booked := "steps", make(chan struct{})
+			branches.Go(func() {
+				step("quote", 100)
+				step("book", 400)
+				close(booked)
+			})
+			select {
+			case <-booked:
+			case <-time.After(600 * time.Millisecond):
+				winner = "timer"
+			}
+			step("report", 0)
+			branches.Wait()
+			return winner, task.Wait(ctx, "pause", time.Second)
+		}), `done: "steps"`)
+	})
+}

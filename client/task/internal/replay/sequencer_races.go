@@ -75,19 +75,31 @@ func (s *Sequencer) onLateCall(c *Span) {
 	for _, w := range s.waiting {
 		w.hasMetTimer, w.isSettled = true, false
 		waited := time.Since(w.since) - lateMin
-		if !wasPrompt || w.order() > c.after || waited < 0 {
-			continue
-		}
-		// Goroutines run in parallel, so c may have followed an earlier return
-		// than the latest. A timer that lost has run for longer than this gap.
-		gap := c.gapTo(w.saved)
-		if w.order() == c.after || waited > gap {
+		if wasPrompt && w.order() <= c.after && waited >= 0 && s.isStretched(w, c) {
 			s.mustRerun = s.mustRerun || !s.hints.has(w.Call, overtaken)
 			s.hints.flags[w.Call] |= overtaken
 			s.relax(w)
-			s.narrowRivals(w, min(waited, gap))
+			s.narrowRivals(w, min(waited, c.gapTo(w.saved)))
 		}
 	}
+}
+
+// isStretched reports whether c now comes later than it did, counted from w or
+// from the steps that led directly to w. Otherwise no timer that lost can have
+// fired, and c follows slow code that once ended just after a return.
+func (s *Sequencer) isStretched(w *waiter, c *Span) bool {
+	isLater := func(from *waiter) bool { return time.Since(from.since)-lateMin > c.gapTo(from.saved) }
+	// Goroutines run in parallel, so c may have followed an earlier return than
+	// the latest.
+	if w.order() < c.after {
+		return isLater(w)
+	}
+	for _, earlier := range slices.Backward(s.requested) {
+		if earlier.order() == w.saved.after && !w.saved.isLate && !isLater(w) {
+			w = earlier
+		}
+	}
+	return isLater(w)
 }
 
 // noteMissingRival is called when w returns or proceeds during the replay.
