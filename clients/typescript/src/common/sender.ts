@@ -4,11 +4,12 @@ import { shared } from "./shared.js";
 
 export type Sending = "publishes a job" | "sends a signal";
 
-/** The run whose handler is calling. It has a workflow from its first call on. */
-interface Sender {
-  readonly workflow: { checkSending(what: Sending): void } | undefined;
+/** The run or the step whose function is calling. Only a run has a workflow, from its first call on. */
+export interface Sender {
+  readonly workflow?: { checkSending(what: Sending): void } | undefined;
 }
 
+/** Runs and steps share it, because each AsyncLocalStorage slows every promise of the process. */
 export const senders = shared("senders", new AsyncLocalStorage<Sender>());
 
 /** Throws if the caller is a workflow that must not send anything now. */

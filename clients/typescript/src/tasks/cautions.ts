@@ -51,7 +51,7 @@ export class Handlers {
   /** Warns if the caller holds a slot that the job may need for which it is about to wait. */
   onWait(definition: Definition, wait?: Promise<unknown>): Promise<void> | undefined {
     if (this.#running === 0) return undefined;
-    if (wait && !this.#mayReadStack()) return this.#warnIfLong(definition, wait);
+    if (!this.#mayReadStack()) return wait && this.#warnIfLong(definition, wait);
     this.#warnIfInside(definition);
     return undefined;
   }

@@ -1,4 +1,3 @@
-import { AsyncLocalStorage } from "node:async_hooks";
 import { randomUUID } from "node:crypto";
 import { setMaxListeners } from "node:events";
 import { performance } from "node:perf_hooks";
@@ -9,6 +8,7 @@ import { millis } from "../common/duration.js";
 import { MortarMQError } from "../common/errors.js";
 import { tellOfLoss } from "../common/losses.js";
 import { encodeRetries, parseJSON } from "../common/payload.js";
+import { senders, type Sender } from "../common/sender.js";
 import { findTracer } from "../common/tracing.js";
 import { spendingOf } from "./costs.js";
 import { StepTimeout, type Failures } from "./failures.js";
@@ -25,7 +25,7 @@ import {
 } from "./store.js";
 import type { AllStepOptions, StepFunction } from "./types.js";
 
-export interface Running {
+export interface Running extends Sender {
   steps: Steps;
   name: string;
   attempts?: Attempts;
@@ -53,10 +53,11 @@ const codecCure = ", or give the step the options encode and decode";
 export const stepKeyOf = (workflow: string, restarts: number, name: string): string =>
   restarts > 0 ? `${workflow}.${restarts}:${name}` : `${workflow}:${name}`;
 
-const runningStep = new AsyncLocalStorage<Running>();
+const isStep = (sender: Sender | undefined): sender is Running =>
+  sender !== undefined && "steps" in sender;
 
 /** That includes a step of a task that the handler calls in place. */
-export const isInAnyStep = (): boolean => runningStep.getStore() !== undefined;
+export const isInAnyStep = (): boolean => isStep(senders.getStore());
 
 /** Calls the functions of one run's steps, and saves their values. */
 export class Steps {
@@ -74,13 +75,14 @@ export class Steps {
 
   /** The step of this run that the caller is inside. */
   get outer(): Running | undefined {
-    const outer = runningStep.getStore();
-    return outer?.steps === this ? outer : undefined;
+    const outer = senders.getStore();
+    return isStep(outer) && outer.steps === this ? outer : undefined;
   }
 
   /** Runs other code that a replay skips, as it does a step. */
   runInside<T>(name: string, run: () => T): T {
-    return runningStep.run({ steps: this, name }, run);
+    const running: Running = { steps: this, name };
+    return senders.run(running, run);
   }
 
   /** Notes that all starts will be recorded, if no earlier run can have begun a step unnoticed. */
@@ -177,7 +179,7 @@ export class Steps {
     const running: Running = { steps: this, name, attempts, isMetered: options?.metered };
     const unlimited = async () => {
       try {
-        const value = await runningStep.run(running, run, { key });
+        const value = await senders.run(running, run, { key });
         if (running.isMetered) spendingOf(this.#session.delivery).mayHaveSpent = true;
         if (running.hasReadSignal) this.#session.host?.checkInterrupted();
         return value;

@@ -30,7 +30,7 @@ import { Interrupted, misfitCure, Probed, type Session } from "./session.js";
 import { convertSignal, findMisfit, findRename, renameCure } from "./signals.js";
 import { Statuses } from "./statuses.js";
 import { checkStepOptions, numberedInParallel, Numbering, validate } from "./step-options.js";
-import { isInAnyStep, Steps } from "./steps.js";
+import { Steps } from "./steps.js";
 import {
   checkCallName,
   encodeValue,
@@ -491,7 +491,6 @@ export class Workflow implements Calls {
 
   /** The handler is about to send something that the workflow does not record. */
   checkSending(what: Sending): void {
-    if (isInAnyStep()) return;
     const { delivery, strictness, options, isDry } = this.#session;
     const action = `job ${delivery.job} ${what} outside a step`;
     const cure = "put it into a step";
