@@ -129,20 +129,25 @@ func TestStatusRepeatedBySlowBranch(t *testing.T) {
 	wantText(t, stage, "last")
 }
 
-// Goal: a wait beside a goroutine that writes tokens is refused, and does not
-// cut the text off silently.
+// Goal: a wait beside a goroutine that writes tokens does not cut the text off
+// silently. The edition refuses it, and other jobs continue with a warning.
 func TestWaitBesideTokens(t *testing.T) {
+	chat := func(ctx context.Context) (string, error) {
+		var writer sync.WaitGroup
+		defer writer.Wait()
+		writer.Go(func() {
+			for token := 0; token < 20 && task.Write(ctx, token) == nil; token++ {
+				time.Sleep(10 * time.Millisecond)
+			}
+		})
+		time.Sleep(55 * time.Millisecond)
+		return "", task.Wait(ctx, "pause", time.Second)
+	}
+	deploying(t, edition, func(d *deployment) {
+		wantText(t, d.run(chat), "dead: mortarmq: a replay could repeat or omit a chunk")
+	})
 	deploying(t, checked, func(d *deployment) {
-		wantText(t, d.run(func(ctx context.Context) (string, error) {
-			var writer sync.WaitGroup
-			defer writer.Wait()
-			writer.Go(func() {
-				for token := 0; token < 20 && task.Write(ctx, token) == nil; token++ {
-					time.Sleep(10 * time.Millisecond)
-				}
-			})
-			time.Sleep(55 * time.Millisecond)
-			return "", task.Wait(ctx, "pause", time.Second)
-		}), "dead: mortarmq: a replay could repeat or omit a chunk")
+		wantText(t, d.run(chat), "done")
+		wantText(t, d.log, "a chunk of a suspended job")
 	})
 }

@@ -1,6 +1,7 @@
 package task
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -21,9 +22,9 @@ const (
 	aheadBytesMax  = 4 * wire.MaxWriteBytes
 )
 
-// deferredChunksMax bounds the memory of tiny chunks, each of which takes about
-// 64 bytes besides its value.
-const deferredChunksMax = wire.MaxStreamBytes / 64
+// chunkEnd follows each deferred chunk, and cannot occur in JSON. Those chunks
+// share a buffer, because an api.Chunk for each would dwarf tiny values.
+const chunkEnd = 0
 
 var errNoStreams = errors.New("mortarmq: a stream needs a broker with format version 8, and a job of the queue's default group")
 
@@ -74,11 +75,11 @@ func Write(ctx context.Context, value any) error {
 
 	r.saving.Lock()
 	defer r.saving.Unlock()
-	if r.deferredBytes+len(text) > wire.MaxStreamBytes || len(r.deferredChunks) == deferredChunksMax {
+	if r.deferredBytes+len(text) > wire.MaxStreamBytes {
 		return r.endWith(r.judge(mistake{errTooMuchDeferred}))
 	}
 	r.deferredBytes += len(text)
-	r.deferredChunks = append(r.deferredChunks, api.Chunk{Value: text})
+	r.deferredChunks = append(append(r.deferredChunks, text...), chunkEnd)
 	if r.mayCatchMovePlace() {
 		return r.endWith(nil)
 	}
@@ -129,18 +130,19 @@ func (s *chunkSeries) add(inBranch bool) {
 
 // awaitSeries precedes a wait. If another goroutine is still writing, its next
 // chunk is refused and ends the run. After the suspension that would be too
-// late, and the job would succeed with a part of its text.
+// late, and the job would succeed with a part of its text. Without the rule
+// the job must not die of that, so Write only warns.
 func (r *run) awaitSeries() error {
 	r.mu.Lock()
 	s := r.series
 	r.mu.Unlock()
-	if s.count > 0 && (s.inBranch || replay.InBranch()) {
+	if r.rules.has(RuleRejectMistakes) && s.count > 0 && (s.inBranch || replay.InBranch()) {
 		time.Sleep(min(seriesQuietMin+2*s.longestPause, seriesQuietMax) - time.Since(s.last))
 	}
 	return r.endWith(nil)
 }
 
-// cutsOffSeries reports whether a branch was too slow for awaitSeries.
+// cutsOffSeries reports whether the job was suspended while a branch wrote.
 func (r *run) cutsOffSeries() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -177,7 +179,9 @@ func (r *run) mayCatchMovePlace() bool {
 func (r *run) writeDeferred(ctx context.Context) error {
 	deferred := r.deferredChunks
 	r.deferredChunks, r.deferredBytes = nil, 0
-	for _, chunk := range deferred {
+	for len(deferred) > 0 {
+		var chunk api.Chunk
+		chunk.Value, deferred, _ = bytes.Cut(deferred, []byte{chunkEnd})
 		if err := r.endWith(nil); err != nil {
 			return err
 		}

@@ -78,13 +78,11 @@ func TestWriteBatches(t *testing.T) {
 	}
 }
 
-// Goal: the chunks that wait behind a caught failure have a limit.
+// Goal: the chunks that wait behind a caught failure have a limit, and take
+// hardly more memory than their JSON.
 func TestDeferredChunksAreBounded(t *testing.T) {
-	fillDeferred(t, strings.Repeat("x", wire.MaxChunk-len(`""`)), wire.MaxStreamBytes/wire.MaxChunk)
-	fillDeferred(t, "", deferredChunksMax)
-}
-
-func fillDeferred(t *testing.T, chunk string, fitting int) {
+	const fitting = wire.MaxStreamBytes / wire.MaxChunk
+	chunk := strings.Repeat("x", wire.MaxChunk-len(`""`))
 	r := NewApp(nil, AppOptions{}).newRun("q", "t", "id", slowStore{})
 	r.ctx = context.WithValue(t.Context(), runKey{}, r)
 	r.chunks, r.keepsPlace = &chunkWriter{ctx: r.ctx}, true
@@ -94,6 +92,9 @@ func fillDeferred(t *testing.T, chunk string, fitting int) {
 		if err := Write(r.ctx, chunk); err != nil {
 			t.Fatal(err)
 		}
+	}
+	if size := len(r.deferredChunks); size != wire.MaxStreamBytes+fitting {
+		t.Errorf("they take %d bytes", size)
 	}
 	if err := Write(r.ctx, 1); !errors.Is(err, errTooMuchDeferred) {
 		t.Errorf("got %v", err)

@@ -77,8 +77,8 @@ type run struct {
 	wasStopped     atomic.Bool // ctx had ended when the function returned
 	hasTakenSignal atomic.Bool
 	expectsSignals atomic.Bool
-	saving         sync.Mutex  // guards toldFailure.isSaved and the next two; it comes before mu
-	deferredChunks []api.Chunk // see mayCatchMovePlace
+	saving         sync.Mutex // guards toldFailure.isSaved and the next two; it comes before mu
+	deferredChunks []byte     // see mayCatchMovePlace and chunkEnd
 	deferredBytes  int
 
 	mu        sync.Mutex

@@ -403,8 +403,8 @@ a chunk arrives while its step runs:
     - expect: running
 
 a branch that goes on writing after another has begun to wait is refused:
-  needs: [handles, parallel waits]
-  strict: true
+  needs: [handles, parallel waits, await]
+  edition: "0.8"
   tasks:
     chat:
       do:
@@ -414,6 +414,25 @@ a branch that goes on writing after another has begun to wait is refused:
   events:
     - publish: chat
     - {expect: dead, error: write it inside a step}
+
+without the edition, a chunk beside the wait at which a job has slept only warns:
+  released_engine: true
+  needs: [deploys, parallel waits]
+  strict: true
+  check_replay: true
+  tasks:
+    chat:
+      do:
+        # The condition stands for a branch that the suspension has cut off.
+        - together: [wait_for_signal: go, {list: [write: late, effect: wrote], if: {run: 2}}]
+  events:
+    - publish: chat
+    - {expect: suspended, waits_for: go}
+    - wake: chat
+    - reach: wrote
+    - signal: go
+    - expect: done
+    - {logged: chunk of a suspended job, times: 1}
 
 a step keeps all its chunks when another branch begins to wait:
   needs: [handles, parallel waits]

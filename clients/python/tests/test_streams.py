@@ -39,7 +39,7 @@ def test_lost_answer(queue: Queue, mortarmq_broker: Broker) -> None:
 
 def test_chunks_beside_a_wait_are_not_lost() -> None:
     """Goal: a replay does not take the chunks that a suspension has cut off for repeats."""
-    app = mortarmq.App(strict=True, check_replay=True)
+    app = mortarmq.App(edition="0.8")
 
     @app.task
     async def chat() -> None:

@@ -25,7 +25,8 @@ const quietMillisMax = 500;
  * 3. One beside a call of another branch is refused. That call moves the place at any moment, so a
  *    replay could not tell whether the chunk is final.
  * 4. A suspended job can no longer be refused. So after a series of chunks, a wait leaves time for
- *    the next one to show that their branch has not ended.
+ *    the next one to show that their branch has not ended. Without `rejectMistakes` the job
+ *    suspends immediately and survives, with a warning.
  */
 export class Chunks {
   readonly #session: Session;
@@ -78,6 +79,11 @@ export class Chunks {
     const beside = isRepeating
       ? this.#replay.place.find(({ name, call }) => call === "wait" && underWay.has(name))?.name
       : first;
+    if (beside !== undefined && !session.rejectsMistakes) {
+      // The suspension of a pending wait voids the refusal.
+      if (isRepeating || session.pendingWait) this.#warnOfWait();
+      if (isRepeating) return undefined;
+    }
     if (beside !== undefined) return this.#refuse(beside);
     if (isRepeating) return undefined;
     this.#expectNext();
@@ -97,7 +103,10 @@ export class Chunks {
 
   /** The end of a run passes through `finally` blocks, which the next run reaches again. */
   #dropAfterSuspension(): undefined {
-    if (!this.#session.isOver || this.#writtenAt === 0) return;
+    if (this.#session.isOver && this.#writtenAt > 0) this.#warnOfWait();
+  }
+
+  #warnOfWait(): void {
     this.#session.strictness.warn({
       place: "chunk of a suspended job",
       problem: "its branch still writes while another waits, so a replay may repeat or omit chunks",
@@ -111,7 +120,7 @@ export class Chunks {
     this.#pauseMillis = isSeries ? Math.max(this.#pauseMillis, now - this.#writtenAt) : 0;
     this.#writtenAt = now;
     // A faster writer shows itself while its earlier chunks are being stored.
-    if (this.#pauseMillis < 1) return;
+    if (this.#pauseMillis < 1 || !this.#session.rejectsMistakes) return;
     const quietMillis = Math.min(quietMillisMin + 2 * this.#pauseMillis, quietMillisMax);
     this.#session.chunkExpectedUntil = now + quietMillis;
   }

@@ -223,6 +223,10 @@ export class Session {
     return this.turns.returnedAt;
   }
 
+  get rejectsMistakes(): boolean {
+    return this.options.rules.has("rejectMistakes");
+  }
+
   get isDry(): boolean {
     return this.host?.isDry ?? false;
   }
@@ -309,7 +313,7 @@ export class Session {
     let hasFailed = false;
     return this.record(async (store) => {
       // A chunk may have been refused meanwhile. A suspension would void that outcome.
-      if (this.end && !hasFailed) throw this.end;
+      if (this.end && !hasFailed && this.rejectsMistakes) throw this.end;
       if (log !== undefined && hasFailed) await store.hasParent(job);
       try {
         return await store.change(receipt, { ...change, ...this.notes }, log);

@@ -149,7 +149,15 @@ class Chunks:
             is_over = branch in self._calling or monotonic() > wrote_at + _PAUSE_SECONDS
             return is_over or not run.branches.is_busy(branch)
 
-        await run.until(has_finished)
+        if "reject_mistakes" in run.job.rules:
+            await run.until(has_finished)
+        elif isinstance(branch, asyncio.Task) and not has_finished():  # a thread may be idle
+            self._warn_of_wait()
+
+    def _warn_of_wait(self) -> None:
+        problem = "if a branch still writes while another waits, a replay may repeat or omit chunks"
+        cure = "write them inside a step, or after all branches have ended"
+        self._run.job.strictness.warn("chunk of a suspended job", problem, cure)
 
     def on_failure(self) -> None:
         """A `gather` that raises leaves its other calls behind, and the handler may write again."""
@@ -176,11 +184,16 @@ class Chunks:
         if step:
             self._steps.add(step)
             return send_chunk(run.job, chunk)
-        # The last run was suspended at this point, so it cannot have stored the chunk.
-        is_beside_place = not self._at_place.isdisjoint(self._calling)
         # The end of a run passes through `finally` blocks, which the next run reaches again.
-        if run.end or (self.is_repeat() and not is_beside_place):
+        if run.end:
             return WRITTEN
+        if self.is_repeat():
+            if self._at_place.isdisjoint(self._calling):
+                return WRITTEN
+            # The last run was suspended at this point, so it cannot have stored the chunk.
+            if "reject_mistakes" not in run.job.rules:
+                self._warn_of_wait()
+                return WRITTEN
         if self._is_in_parallel():
             # A retry could take the chunk for a repeat, and succeed without it.
             raise run.stop(Reject(_IN_PARALLEL))
