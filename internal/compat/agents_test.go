@@ -143,8 +143,14 @@ func (w worker) takeAgent(queue, version, value string) *client.Delivery {
 // exactly these texts.
 func (w worker) hasStream(queue, job string, want ...string) {
 	w.o.t.Helper()
+	w.hasStreamAfter(queue, job, "", want...)
+}
+
+// hasStreamAfter is hasStream for a reader that resumes from a cursor.
+func (w worker) hasStreamAfter(queue, job, cursor string, want ...string) {
+	w.o.t.Helper()
 	var chunks []api.StreamEvent
-	for event, err := range w.Stream(w.o.t.Context(), queue+w.tag, job, client.StreamOptions{}) {
+	for event, err := range w.Stream(w.o.t.Context(), queue+w.tag, job, client.StreamOptions{After: cursor}) {
 		if err != nil || event.Type == api.StreamGap {
 			w.o.t.Fatal(event, err)
 		}

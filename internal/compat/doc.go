@@ -15,7 +15,7 @@
 //	stored/COMMIT/                a data directory, a backup, a bucket, a voter
 //	                              with its standby; and the workflows and
 //	                              outbox rows of orders/
-//	orders/                       applications that use the libraries
+//	orders/, saga/, shipments/    applications that use the libraries
 //	frozen.txt                    the hashes of all stored data in the tree
 //	exports.txt                   what machinery exports since the last release
 //

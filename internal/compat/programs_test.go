@@ -157,10 +157,11 @@ func (p programs) must(t *testing.T, line string) string {
 	return r.out
 }
 
-// eventually waits until done reports true.
+// eventually waits until done reports true. It asks less often over time,
+// because many checks start a program, which slows down what they wait for.
 func eventually(t *testing.T, what string, done func() bool) {
 	t.Helper()
-	for begun := time.Now(); !done(); time.Sleep(20 * time.Millisecond) {
+	for begun := time.Now(); !done(); time.Sleep(min(20*time.Millisecond+time.Since(begun)/10, time.Second)) {
 		if time.Since(begun) > patience {
 			t.Fatalf("waited in vain for %s", what)
 		}

@@ -7,44 +7,68 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
-	"strings"
-	"syscall"
 	"testing"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/internal/testkit"
-	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
-var released = flag.String("released", "", "with -run ReleasedWorkers: a copy of testdata/orders that imports the last release's libraries")
+var (
+	released     = flag.String("released", "", "with -run ReleasedWorkers: a copy of testdata/orders that imports the last release's libraries")
+	releasedLoad = flag.Int("released.load", 100, "with -run ReleasedWorkers: the most workflows that a queue gets between two restarts")
+)
 
 const shipmentTables = `
-	CREATE TABLE shipments (id serial PRIMARY KEY, queue text, signalled boolean DEFAULT false);
+	CREATE TABLE shipments (id serial PRIMARY KEY, queue text, signalled boolean DEFAULT false, sleeps boolean DEFAULT false);
 	-- A row for each run of a step's function, and how often the step has returned that run's value.
 	CREATE TABLE runs (id serial PRIMARY KEY, shipment int REFERENCES shipments, step text, returns int DEFAULT 0);
 	CREATE INDEX ON runs (shipment, step);
 	CREATE VIEW saved AS SELECT runs.*, queue FROM runs JOIN shipments ON shipments.id = shipment WHERE returns > 0;
-	-- Publishers pause for these queues, so that a slow machine builds no endless backlog.
+	-- Each queue may get so many shipments after that id.
+	CREATE TABLE quota AS SELECT 0 AS after, 0 AS most;
+	-- Publishers pause for these queues, so that a slow machine builds no endless backlog, and has time left for the test.
 	CREATE VIEW overloaded AS SELECT queue FROM shipments WHERE id NOT IN (SELECT shipment FROM runs WHERE step = 'send')
-		GROUP BY queue HAVING count(*) >= 30`
+		GROUP BY queue HAVING count(*) >= 30
+		UNION SELECT queue FROM shipments, quota WHERE id > after GROUP BY queue, most HAVING count(*) >= most`
 
-var shipmentQueues = []string{"shipments-python", "shipments-typescript"}
+const shipmentsPackage = "./internal/compat/testdata/shipments"
+
+// Each queue has so many workflows that sleep until the load ends, and so many
+// jobs that the rate limit of their key holds back.
+const sleepersPerQueue, rationedPerQueue = 10, 3
+
+var shipmentQueues = []string{"shipments-go", "shipments-python", "shipments-typescript"}
 
 // shipments is the publishers and workers of testdata/orders/shipments.py and
-// shipments.mjs. Each workflow comes through the outbox, waits for a child and
+// its two ports. Each workflow comes through the outbox, waits for a child and
 // a timer, and then sleeps until the test signals it.
 type shipments struct {
 	shop
 	db         *pgx.Conn
 	client     *client.Client
 	publishers []func(os.Signal) error // each stops one
+	sleepers   []sleeper
 }
 
-func startShipments(s shop) *shipments {
+// sleeper is a workflow that waits for its signal until the load ends.
+type sleeper struct {
+	shipment   int
+	queue, job string
+	cursor     string // after the chunks that it wrote before the wait
+}
+
+// buildShipments returns the application's command for each language.
+func buildShipments(t *testing.T, r release) map[string]string {
+	tree, commands := t.TempDir(), releasedCommands("shipments")
+	checkOut(t, r.commit, tree)
+	write(t, filepath.Join(tree, shipmentsPackage, "main.go"), read(t, "testdata/shipments/main.go"))
+	commands["go"] = filepath.Join(string(build(t, tree, t.TempDir(), "-trimpath", shipmentsPackage)), "shipments")
+	return commands
+}
+
+func startShipments(s shop, commands map[string]string) *shipments {
 	t := s.t
 	s.run(shipmentTables, psql)
 	db, err := pgx.Connect(t.Context(), "")
@@ -59,14 +83,63 @@ func startShipments(s shop) *shipments {
 	t.Cleanup(func() { cl.Close() })
 
 	for _, queue := range shipmentQueues {
-		s.do("", "topics create %s --queue --set history_ms=1d", queue)
+		s.do("", "topics create %s --queue --set history_ms=1d --set max_running_per_key=4", queue)
+		s.do("", "limits set %s rationed max_rate=1/d max_burst=1", queue)
+		for range 1 + rationedPerQueue {
+			s.do("{}\n", "pub %s --task quote --key rationed", queue)
+		}
 	}
 	load := &shipments{shop: s, db: db, client: cl}
-	for _, command := range releasedCommands("shipments") {
+	load.allow(sleepersPerQueue)
+	for _, command := range commands {
 		s.background(command + " work")
 		load.publishers = append(load.publishers, s.background(command+" publish"))
 	}
+	for _, queue := range shipmentQueues {
+		load.chooseSleepers(queue)
+		eventually(t, "the one job that the burst allows", func() bool { return len(s.jobs(queue, "--task quote")) <= rationedPerQueue })
+	}
 	return load
+}
+
+func (s *shipments) chooseSleepers(queue string) {
+	const sent = "saved WHERE queue = $1 AND step = 'send'"
+	eventually(s.t, "sleeping workflows in "+queue, func() bool { return s.count(sent, queue) >= sleepersPerQueue })
+	w := s.worker("")
+	defer w.Close()
+	ids := s.numbers("UPDATE shipments SET sleeps = true WHERE id IN (SELECT shipment FROM "+sent+" LIMIT $2) RETURNING id", queue, sleepersPerQueue)
+	jobs := s.find(s.operator, ids)
+	for _, id := range ids {
+		var page api.StreamPage
+		w.readJob(queue, jobs[id].ID+"/stream/page", &page)
+		z := sleeper{id, queue, jobs[id].ID, page.Cursor}
+		eventually(s.t, "the wait for a signal", func() bool { return z.isAsleep(w) })
+		s.sleepers = append(s.sleepers, z)
+	}
+}
+
+func (z sleeper) isAsleep(w worker) bool {
+	var job api.Job
+	w.readJob(z.queue, z.job, &job)
+	return job.Suspended && job.WaitsFor.Name == "arrived"
+}
+
+// checkWaiting fails unless the sleepers still sleep, and the rate limits still
+// hold their jobs back.
+func (s *shipments) checkWaiting() {
+	s.t.Helper()
+	w := s.worker("")
+	defer w.Close()
+	for _, z := range s.sleepers {
+		if !z.isAsleep(w) {
+			s.t.Fatalf("shipment %d no longer waits for its signal", z.shipment)
+		}
+	}
+	for _, queue := range shipmentQueues {
+		if jobs := s.jobs(queue, "--task quote"); len(jobs) != rationedPerQueue {
+			s.t.Fatalf("the limit in %s holds back %v: %s", queue, jobs, s.do("", "limits list %s", queue))
+		}
+	}
 }
 
 // releasedCommands returns the command of an application for each language.
@@ -94,7 +167,7 @@ func (s *shipments) count(from string, args ...any) int {
 // and have none yet. The youngest get it before they wait for it.
 func (s *shipments) signal(share float64) {
 	const pick = `UPDATE shipments SET signalled = true
-		WHERE queue = $1 AND NOT signalled AND random() < $2 AND id IN (SELECT shipment FROM saved) RETURNING id`
+		WHERE queue = $1 AND NOT signalled AND NOT sleeps AND random() < $2 AND id IN (SELECT shipment FROM saved) RETURNING id`
 	for _, queue := range shipmentQueues {
 		for _, id := range s.numbers(pick, queue, share) {
 			name := strconv.Itoa(id)
@@ -106,15 +179,18 @@ func (s *shipments) signal(share float64) {
 	}
 }
 
-// flows waits until more workflows have begun in each queue. Then it wakes so
-// few that some sleep through all restarts.
+// allow lets each queue get n more shipments, after the id that it returns.
+func (s *shipments) allow(n int) int {
+	return s.numbers("UPDATE quota SET most = $1, after = (SELECT coalesce(max(id), 0) FROM shipments) RETURNING after", n)[0]
+}
+
+// flows waits until more workflows have begun in each queue, and wakes a few.
 func (s *shipments) flows() {
 	s.t.Helper()
-	before := s.count("shipments")
+	before := s.allow(*releasedLoad)
 	for _, queue := range shipmentQueues {
 		eventually(s.t, "more workflows in "+queue, func() bool {
-			time.Sleep(200 * time.Millisecond) // leave the database to the workers
-			return s.count("saved WHERE queue = $1 AND shipment > $2 AND step = 'charge'", queue, before) >= 10
+			return s.count("saved WHERE queue = $1 AND shipment > $2 AND step = 'charge'", queue, before) >= min(10, *releasedLoad/2)
 		})
 	}
 	s.checkSavedSteps()
@@ -135,6 +211,10 @@ func (s *shipments) checkSavedSteps() {
 func (s *shipments) finish() {
 	for _, stop := range s.publishers {
 		_ = stop(os.Kill) // the error only names the signal
+	}
+	s.run("UPDATE shipments SET sleeps = false", psql)
+	for _, queue := range shipmentQueues {
+		s.do("", "limits remove %s rationed", queue)
 	}
 	eventually(s.t, "the end of all jobs", func() bool {
 		s.signal(1)
@@ -161,26 +241,61 @@ func (s *shipments) finish() {
 // begun returns the shipments that have saved a step.
 func (s *shipments) begun() []int { return s.numbers("SELECT DISTINCT shipment FROM saved") }
 
-// checkFound fails unless a search of o's broker finds each of these shipments,
-// among the living jobs or in the history.
-func (s *shipments) checkFound(o operator, ids []int) {
+// find returns the job of each of these shipments. It fails unless a search of
+// o's broker finds them all, among the living jobs or in the history.
+func (s *shipments) find(o operator, ids []int) map[int]api.Job {
 	s.t.Helper()
 	w := o.worker("")
 	defer w.Close()
-	found := map[string]bool{}
+	found := map[string]api.Job{}
 	for _, queue := range shipmentQueues {
 		for job, err := range w.Search(s.t.Context(), queue, client.JobSelection{Task: "ship"}) {
 			if err != nil {
 				s.t.Fatal(err)
 			}
-			found[job.Name] = true
+			job.Queue = queue
+			found[job.Name] = job
 		}
 	}
+	jobs := map[int]api.Job{}
 	for _, id := range ids {
-		if !found[strconv.Itoa(id)] {
+		job, ok := found[strconv.Itoa(id)]
+		if !ok {
 			s.t.Fatalf("a search finds %d shipments, but not number %d", len(found), id)
 		}
+		jobs[id] = job
 	}
+	return jobs
+}
+
+// checkStreams fails unless o's broker has each finished shipment's stream,
+// with the chunks of exactly those runs that were saved.
+func (s *shipments) checkStreams(o operator) {
+	s.t.Helper()
+	w := o.worker("")
+	defer w.Close()
+	jobs, chunks := s.find(o, s.begun()), 0
+	for id, job := range jobs {
+		want := []string{"begun"}
+		for _, run := range s.numbers("SELECT id FROM saved WHERE shipment = $1 AND step <> 'pack' ORDER BY id", id) {
+			want = append(want, strconv.Itoa(run))
+		}
+		w.hasStream(job.Queue, job.ID, want...)
+		chunks += len(want)
+	}
+	s.t.Logf("%v has %d complete streams with %d chunks", o.clients, len(jobs), chunks)
+}
+
+// checkCursors fails unless each sleeper's cursor leads to just its last chunk.
+func (s *shipments) checkCursors() {
+	s.t.Helper()
+	w := s.worker("")
+	defer w.Close()
+	for _, z := range s.sleepers {
+		run := s.numbers("SELECT id FROM saved WHERE shipment = $1 AND step = 'close'", z.shipment)[0]
+		w.hasStreamAfter(z.queue, z.job, z.cursor, strconv.Itoa(run))
+	}
+	s.t.Logf("%d readers have resumed from the release's cursors", len(s.sleepers))
 }
 
 // checkBackup adds a backup of the cluster to the bucket, and restores it with
@@ -190,83 +305,7 @@ func (s *shipments) checkBackup(p programs, nodes []*broker, bucket string) {
 	begun := s.begun()
 	p.against(nodes...).withBucket(bucket).do("", "backup %s", backupsURL)
 	restored := p.start(s.t, p.restoreBucket(s.t, bucket)).ready()
-	s.checkFound(p.against(restored), begun)
+	s.find(p.against(restored), begun)
 	restored.stop()
 	s.t.Logf("%s has restored all %d shipments from the bucket", p, len(begun))
-}
-
-// Goal: the steps of upgrading.md for three nodes and the outbox relay, while
-// the last release's workers in Python and TypeScript run workflows. The
-// cluster is upgraded with the format pinned, taken back, and upgraded for
-// good. No workflow is lost, and no saved step runs again. The history stays
-// whole, and one bucket takes the backups of all stages.
-func TestUpgradeUnderReleasedWorkers(t *testing.T) {
-	if *released == "" {
-		t.Skip("it needs the released libraries and PostgreSQL: run .ci/clients upgrade")
-	}
-	all := releases(t)
-	r := all[len(all)-1]
-	old, now := r.programs(t), programs(os.Getenv("MORTARMQ_BIN"))
-
-	c := newCluster(t)
-	var urls []string
-	for i := range c.nodes {
-		c.start(i, old, "--listen-http", testkit.FreeAddr(t), "--listen-admin", testkit.FreeAddr(t))
-		urls = append(urls, "http://"+c.nodes[i].http)
-	}
-	c.lead(0)
-	s := shop{operator: old.against(c.nodes[:]...), commands: releasedCommands("orders")}
-	s.env = append(append(os.Environ(), s.env...), "MORTARMQ_URL="+strings.Join(urls, ","))
-	s.run(s.do("", "outbox schema"), psql)
-	// These stay dead, half spawned, suspended or held through all restarts.
-	for queue := range s.commands {
-		s.beginOrders(queue)
-	}
-	stopRelay := s.background(string(old) + "/mortarmq outbox relay")
-	load := startShipments(s)
-	defer func() {
-		if t.Failed() {
-			t.Logf("the outbox and the queues:\n%s%s", s.do("", "outbox status"), s.do("", "topics list"))
-		}
-	}()
-	eventually(t, "sleeping workflows", func() bool { return load.count("saved WHERE step = 'send'") >= 40 })
-	asleep := load.numbers("SELECT shipment FROM saved WHERE step = 'send'")
-
-	bucket := t.TempDir()
-	roll := func(version uint8, p programs, args ...string) {
-		c.lead(0)
-		load.checkBackup(old, c.nodes[:], bucket) // it also leaves a checkpoint for p to read
-		for i, n := range c.nodes {
-			n.stop()
-			c.start(i, p, append(args, "--listen-http", n.http, "--listen-admin", n.admin)...)
-			c.nodes[i].ready()
-			if i == 0 {
-				c.lead(0) // so that each release leads the other
-			}
-			load.flows()
-			if got := versionOf(t, c.dataDir(i)); got != version {
-				t.Fatalf("node %d has version %d with %s %v", i+1, got, p, args)
-			}
-		}
-		if err := stopRelay(syscall.SIGTERM); err != nil {
-			t.Fatal("the relay after SIGTERM: ", err)
-		}
-		stopRelay = s.background(string(p) + "/mortarmq outbox relay")
-		t.Logf("all nodes run %s %v, and %d workflows lack their signal", p, args, load.count("shipments WHERE NOT signalled"))
-	}
-	roll(r.format, now, r.pin())
-	roll(r.format, old)
-	roll(r.format, now, r.pin())
-	roll(format.Newest, now)
-	now.awaitNewestLog(c.nodes[:]...)
-	load.flows()
-
-	t.Logf("%d workflows have slept through all 12 restarts", load.count("shipments WHERE NOT signalled AND id = ANY($1)", asleep))
-	load.finish()
-	for queue := range s.commands {
-		s.finishOrders(queue)
-		s.finishAgents(queue + "-agents")
-	}
-	load.checkFound(s.operator, load.begun())
-	load.checkBackup(now, c.nodes[:], bucket)
 }

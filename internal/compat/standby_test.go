@@ -42,6 +42,39 @@ func (o operator) awaitStandby() {
 	eventually(o.t, "a standby without lag", func() bool { return strings.Contains(o.do("", "nodes list"), "\tstandby\tconnected\t0\t") })
 }
 
+// standby is a fourth node of a cluster.
+type standby struct {
+	*broker
+	dir   string
+	flags []string
+}
+
+// addStandby follows standby.md.
+func (c *cluster) addStandby(p programs) *standby {
+	s := &standby{dir: c.dataDir(3), flags: []string{
+		"--node-id", "4", "--cluster-secret-file", filepath.Join(c.dir, "secret"), "--join", c.peers[0],
+		"--listen-peer", testkit.FreeAddr(c.t), "--listen-client", testkit.FreeAddr(c.t), "--advertise", "127.0.0.1",
+	}}
+	o := p.against(c.nodes[:]...)
+	o.do("", "nodes add 4")
+	s.broker = p.start(c.t, s.dir, s.flags...)
+	o.awaitStandby()
+	return s
+}
+
+func (s *standby) restart(p programs, args ...string) {
+	s.stop()
+	s.broker = p.start(s.t, s.dir, append(args, s.flags...)...).ready()
+}
+
+// promote makes the standby the only voter. The other nodes must have stopped.
+func (s *standby) promote(p programs) operator {
+	s.stop()
+	p.must(s.t, "mortarmqd promote --storage-reserve 0% --data-dir "+s.dir+" "+strings.Join(s.flags, " "))
+	s.broker = p.start(s.t, s.dir, s.flags...).ready()
+	return p.against(s.broker)
+}
+
 // recordStandby freezes a pair of a release as a kill leaves it. The standby
 // has joined after half of the data was written, and a third node is invited.
 func recordStandby(t *testing.T, r release, p programs) {

@@ -14,7 +14,11 @@ async function insert(connection, statement, ...values) {
 
 async function notedStep(job, shipment, name) {
   const noteRun = "INSERT INTO runs (shipment, step) VALUES ($1, $2)";
-  const run = await job.step(name, () => insert(db, noteRun, shipment, name));
+  const run = await job.step(name, async () => {
+    const id = await insert(db, noteRun, shipment, name);
+    await job.write(id);
+    return id;
+  });
   const noteReturn = "UPDATE runs SET returns = returns + 1 WHERE (id, shipment, step) = ($1, $2, $3)";
   const { rowCount } = await db.query(noteReturn, [run, shipment, name]);
   if (rowCount !== 1) throw new Reject(`${name} returned ${run}, which is none of its runs`);
@@ -26,6 +30,7 @@ const pack = app.task("pack", { queue }, async ({ shipment }, job) => {
 });
 
 const ship = app.task("ship", { queue }, async ({ shipment }, job) => {
+  await job.write("begun");
   await notedStep(job, shipment, "charge");
   const packed = await job.call("child", pack, { shipment });
   await job.wait("pause", `${1 + (shipment % 3)}s`);
@@ -37,15 +42,17 @@ const ship = app.task("ship", { queue }, async ({ shipment }, job) => {
   await notedStep(job, shipment, "close");
 });
 
+app.task("quote", { queue }, () => 7);
+
 async function publish() {
   const outbox = await db.connect();
   while (true) {
-    await sleep(50);
+    await sleep(100);
     const overloaded = await outbox.query("SELECT 1 FROM overloaded WHERE queue = $1", [queue]);
     if (overloaded.rowCount > 0) continue;
     await outbox.query("BEGIN");
     const shipment = await insert(outbox, "INSERT INTO shipments (queue) VALUES ($1)", queue);
-    await ship.publish({ shipment }, { outbox, unique: String(shipment) });
+    await ship.publish({ shipment }, { outbox, unique: String(shipment), key: String(shipment % 4) });
     await outbox.query("COMMIT");
   }
 }

@@ -1,4 +1,4 @@
-"""A steady load of workflows, whose steps note each of their runs in PostgreSQL.
+"""A steady load of workflows, whose steps note each of their runs in PostgreSQL and in a stream.
 
 The argument is "publish" or "work". The tables are in shipments_test.go.
 """
@@ -20,9 +20,14 @@ def insert(statement: str, *values: object) -> int:
     return new_id
 
 
+def note_run(shipment: int, name: str) -> int:
+    run = insert("INSERT INTO runs (shipment, step) VALUES (%s, %s)", shipment, name)
+    mortarmq.current_job().write(run)
+    return run
+
+
 def noted_step(shipment: int, name: str) -> None:
-    note_run = "INSERT INTO runs (shipment, step) VALUES (%s, %s)"
-    run = mortarmq.current_job().step(name, insert, note_run, shipment, name)
+    run = mortarmq.current_job().step(name, note_run, shipment, name)
     note_return = "UPDATE runs SET returns = returns + 1 WHERE (id, shipment, step) = (%s, %s, %s)"
     if db.execute(note_return, (run, shipment, name)).rowcount != 1:
         raise mortarmq.Reject(f"{name} returned {run}, which is none of its runs")
@@ -37,6 +42,7 @@ def pack(shipment: int) -> int:
 @app.task("ship", queue=QUEUE)
 def ship(shipment: int) -> None:
     job = mortarmq.current_job()
+    job.write("begun")
     noted_step(shipment, "charge")
     packed = job.call("child", pack, shipment)
     job.wait("pause", f"{1 + shipment % 3}s")
@@ -47,14 +53,19 @@ def ship(shipment: int) -> None:
     noted_step(shipment, "close")
 
 
+@app.task("quote", queue=QUEUE)
+def quote() -> int:
+    return 7
+
+
 def publish() -> None:
     while True:
-        time.sleep(0.05)
+        time.sleep(0.1)
         if db.execute("SELECT 1 FROM overloaded WHERE queue = %s", [QUEUE]).rowcount:
             continue
         with db.transaction():
             shipment = insert("INSERT INTO shipments (queue) VALUES (%s)", QUEUE)
-            ship.options(outbox=db, unique=str(shipment)).publish(shipment)
+            ship.options(outbox=db, unique=str(shipment), key=str(shipment % 4)).publish(shipment)
 
 
 if sys.argv[1] == "publish":

@@ -1,0 +1,117 @@
+//go:build linux || darwin
+
+package compat
+
+import (
+	"os"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/mortarmq/mortarmq/internal/testkit"
+	"github.com/mortarmq/mortarmq/node/format"
+)
+
+// Goal: the steps of upgrading.md for three voters, a standby and the outbox
+// relay, while the last release's workers in all languages run workflows. The
+// cluster is upgraded with the format pinned, taken back, and upgraded for
+// good. No workflow is lost, and no saved step runs again. Sleeping and held
+// workflows, streams, limits and the history are preserved, also on the
+// standby, and one bucket takes the backups of all stages.
+func TestUpgradeUnderReleasedWorkers(t *testing.T) {
+	if *released == "" {
+		t.Skip("it needs the released libraries and PostgreSQL: run .ci/clients upgrade")
+	}
+	all := releases(t)
+	r := all[len(all)-1]
+	old, now := r.programs(t), programs(os.Getenv("MORTARMQ_BIN"))
+	workers := buildShipments(t, r)
+
+	c := newCluster(t)
+	var urls []string
+	for i := range c.nodes {
+		c.start(i, old, "--listen-http", testkit.FreeAddr(t), "--listen-admin", testkit.FreeAddr(t))
+		urls = append(urls, "http://"+c.nodes[i].http)
+	}
+	c.lead(0)
+	spare := c.addStandby(old)
+	s := shop{operator: old.against(c.nodes[:]...), commands: releasedCommands("orders")}
+	s.env = append(append(os.Environ(), s.env...), "MORTARMQ_URL="+strings.Join(urls, ","))
+	s.run(s.do("", "outbox schema"), psql)
+	// These stay dead, half spawned, suspended or held through all restarts.
+	for queue := range s.commands {
+		s.beginOrders(queue)
+	}
+	s.fillAgents("1")
+	stopRelay := s.background(string(old) + "/mortarmq outbox relay")
+	defer func() {
+		if t.Failed() {
+			t.Logf("the outbox and the queues:\n%s%s", s.do("", "outbox status"), s.do("", "topics list"))
+		}
+	}()
+	load := startShipments(s, workers)
+
+	bucket := t.TempDir()
+	roll := func(version uint8, p programs, args ...string) {
+		c.lead(0)
+		load.checkBackup(old, c.nodes[:], bucket) // it also leaves a checkpoint for p to read
+		load.flows()
+		for i, n := range c.nodes {
+			n.stop()
+			c.start(i, p, append(args, "--listen-http", n.http, "--listen-admin", n.admin)...)
+			c.nodes[i].ready()
+			if i == 0 {
+				c.lead(0) // so that each release leads the other
+			}
+			load.flows()
+		}
+		// The standby comes last, so it too has followed the other release.
+		eventually(t, "a connected standby", func() bool { return strings.Contains(s.do("", "nodes list"), "\tstandby\tconnected\t") })
+		spare.restart(p, args...)
+		load.flows()
+		for i := range len(c.nodes) + 1 {
+			if got := versionOf(t, c.dataDir(i)); got != version {
+				t.Fatalf("node %d has version %d with %s %v", i+1, got, p, args)
+			}
+		}
+		if err := stopRelay(syscall.SIGTERM); err != nil {
+			t.Fatal("the relay after SIGTERM: ", err)
+		}
+		stopRelay = s.background(string(p) + "/mortarmq outbox relay")
+		load.checkWaiting()
+		withHeldJob := []string{"python-agents", "typescript-agents", "agents1"}
+		for _, queue := range withHeldJob {
+			if held := s.jobs(queue, "--state held"); len(held) != 1 {
+				t.Fatalf("%s has the held jobs %v with %s %v", queue, held, p, args)
+			}
+		}
+		t.Logf("all nodes run %s %v: %d workflows lack their signal, %d have slept throughout, %d are held, and limits hold back %d jobs",
+			p, args, load.count("shipments WHERE NOT signalled"), len(load.sleepers), len(withHeldJob), rationedPerQueue*len(shipmentQueues))
+	}
+	roll(r.format, now, r.pin())
+	roll(r.format, old)
+	roll(r.format, now, r.pin())
+	roll(format.Newest, now)
+	now.awaitNewestLog(c.nodes[:]...)
+	load.flows()
+	load.checkWaiting()
+
+	load.finish()
+	for queue := range s.commands {
+		hooks := s.jobs(queue+"-trips", "--task undo")
+		s.finishOrders(queue)
+		s.finishTrips(queue+"-trips", hooks)
+		s.finishAgents(queue + "-agents")
+	}
+	load.checkStreams(s.operator)
+	load.checkCursors()
+	load.checkBackup(now, c.nodes[:], bucket)
+
+	s.awaitStandby()
+	for _, n := range c.nodes {
+		n.kill()
+	}
+	promoted := spare.promote(now)
+	load.checkStreams(promoted)
+	promoted.finishAgents("1")
+}
