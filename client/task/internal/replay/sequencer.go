@@ -93,6 +93,11 @@ func (w *waiter) order() uint32 {
 	return w.saved.order
 }
 
+// mayRace reports whether another goroutine may have made c after w had begun.
+func (w *waiter) mayRace(c *Span) bool {
+	return (w.inBranch || c.isParallel) && (!c.isOfRun(w.saved) || c.elapsed > w.saved.elapsed)
+}
+
 // NewSequencer returns the engine of a run that has read page.
 func NewSequencer(page *api.Steps, opt Options) *Sequencer {
 	return newSequencer(page, opt, hints{flags: map[Call]hint{}, rivals: map[Call][]Call{}})
@@ -293,7 +298,7 @@ func (s *Sequencer) returnNext() {
 func (s *Sequencer) mustSettle(w *waiter) bool {
 	// Out of order, a step that has beaten w may be about to come, or may not
 	// have reported its win yet.
-	if len(s.missingBefore(w)) > 0 {
+	if w.inBranch && len(s.missingBefore(w)) > 0 {
 		return !w.isSettled || s.hasJustReturned
 	}
 	// Equal timers fire together, so another one may just have overtaken w.

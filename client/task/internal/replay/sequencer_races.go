@@ -24,7 +24,7 @@ func (s *Sequencer) awaitedBy(w *waiter) []*Span {
 	}
 	possible, isNarrowed := s.hints.rivals[w.Call]
 	return filter(s.missingBefore(w), func(c *Span) bool {
-		return c.mayFollowTimer && c.beganAfter(w.saved) && (!isNarrowed || slices.Contains(possible, c.Call))
+		return c.mayFollowTimer && w.mayRace(c) && (!isNarrowed || slices.Contains(possible, c.Call))
 	})
 }
 
@@ -107,7 +107,7 @@ func (s *Sequencer) noteMissingRival(w *waiter) {
 	for _, c := range s.missingBefore(w) {
 		// A timer that fires just after an unrelated return makes no late call.
 		// So in a group with late calls, any other call may be a rival too.
-		if s.disorder == "" && (c.mayFollowTimer || s.hints.has(c.Call, amidTimers)) && c.beganAfter(w.saved) {
+		if s.disorder == "" && (c.mayFollowTimer || s.hints.has(c.Call, amidTimers)) && w.mayRace(c) {
 			s.disorder = fmt.Sprintf("%v could not wait for %v", w.Call, c.Call)
 		}
 	}

@@ -31,9 +31,6 @@ func (s *Span) isOfRun(other *Span) bool {
 	return other != nil && other.hasEnded && other.resumed == s.resumed
 }
 
-// beganAfter is false if s is known to have begun no later than other.
-func (s *Span) beganAfter(other *Span) bool { return !s.isOfRun(other) || s.elapsed > other.elapsed }
-
 // gapTo returns how long after another call s began, or else after its run.
 func (s *Span) gapTo(other *Span) time.Duration {
 	if s.isOfRun(other) {
