@@ -45,6 +45,8 @@ def _any_thread_awaits_a_core() -> bool:
 def _is_blocked(frame: FrameType) -> bool:
     """Report whether the thread with this innermost frame needs another one to wake it."""
     function, local = (frame.f_globals["__name__"], frame.f_code.co_name), frame.f_locals
+    if function == (__name__, "pause"):  # it polls, as in a wait
+        return True
     if function == ("threading", "wait"):
         return local.get("waiter") in list(getattr(local["self"], "_waiters", ()))
     if function == ("concurrent.futures.thread", "_worker"):
