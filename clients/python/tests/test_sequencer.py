@@ -103,6 +103,29 @@ def test_a_step_keeps_its_win_while_another_branch_is_late(steps: int) -> None:
     assert run(handler).result.json() == "quote"
 
 
+@pytest.mark.parametrize("are_parallel", [False, True])
+def test_two_steps_keep_their_win_beside_a_slow_branch(are_parallel: bool) -> None:
+    async def handler(job: mortarmq.AsyncJob, _: bool) -> bool:
+        async def audit() -> None:
+            await asyncio.sleep(5.05)
+            await job.step("audit", int)
+
+        async def quote() -> None:
+            steps = (job.step(name, asyncio.sleep, 0.1) for name in "ab")
+            for each in [asyncio.gather(*steps)] if are_parallel else steps:
+                await each
+
+        other = asyncio.create_task(audit())
+        await job.step("load", asyncio.sleep, 5)
+        quoting = asyncio.create_task(quote())
+        done, _ = await asyncio.wait([quoting], timeout=0.3)
+        await job.step("report", int)
+        await asyncio.gather(other, quoting)
+        return bool(done)
+
+    assert run(handler).result.json() is True
+
+
 def test_a_large_pool_with_slow_code_warns_and_continues(caplog) -> None:
     async def handler(job: mortarmq.AsyncJob, is_first: bool) -> None:
         pool = asyncio.Semaphore(100 if is_first else 1)

@@ -200,7 +200,7 @@ class Sequencer(Engine):
     def _order_of(self, call: Call) -> float:
         """Return the position of an ended call in the line."""
         if any(call in calls for calls in self.hints.overtaken.values()):
-            return 0
+            return -1 / self.place.ended[call]  # before all others, and in their own order
         return self.hints.postponed.get(call, self.place.ended[call])
 
     async def _wait_for_turn(self, call: Call, branch: object) -> None:
@@ -457,16 +457,20 @@ class Sequencer(Engine):
     def _find_overtaken(self, span: Span) -> None:
         """If a prompt call now comes late, a timer may have beaten the calls that led to it."""
         known = self.hints.overtaken.get(span.call, set())
-        if self._has_waited_in_vain or not (known or self._stamps.is_late()):
+        is_as_recorded = self._stamps.follows(span.after) if known else not self._stamps.is_late()
+        if is_as_recorded or self._has_waited_in_vain:
             return
 
         def is_pending(call: Call) -> bool:
             return call in self._unreturned or call in self._timeline.missing
 
         causes = set(itertools.takewhile(is_pending, self._timeline.causes_of(span)))
+        if known:  # that was not enough, so it may follow a `gather` of several calls
+            earlier = (each.call for each in self._timeline.spans if each.order <= span.after)
+            causes = set(filter(is_pending, earlier))
         if (causes & self._unreturned) - known and not self.hints.has_false_alarms:
             self._overtaken[span.call] = causes | known
-        elif known and not self._stamps.follows(span.after):
+        elif known:
             self._overtaken[span.call] = set()
             self.hints.has_false_alarms = True
 
