@@ -122,6 +122,27 @@ test("a step keeps its win while the replay waits for a slow branch", (t) =>
     assert.equal(await (await slow.publish()).result(), "quote");
   }));
 
+for (const [shape, fetchAll] of Object.entries({
+  "a sequence": (fetch: (name: string) => Promise<void>) => fetch("a").then(() => fetch("b")),
+  "a pair": (fetch: (name: string) => Promise<void>) => Promise.all([fetch("a"), fetch("b")]),
+})) {
+  test(`${shape} of steps keeps its win while the replay waits for a slow branch`, (t) =>
+    inVirtualTime(async () => {
+      const { app } = setUp(t);
+      const task = app.task("order", {}, async (_, job) => {
+        const audit = sleep(5050).then(() => job.step("audit", () => {}));
+        await job.step("load", () => sleep(5000));
+        const quotes = fetchAll((name) => job.step(name, () => sleep(100)));
+        const winner = await Promise.race([quotes.then(() => "quotes"), sleep(300, "timeout")]);
+        await Promise.all([job.step("report", () => {}), audit, quotes]);
+        await job.wait("pause", "1h");
+        return winner;
+      });
+      app.testing();
+      assert.equal(await (await task.publish()).result(), "quotes");
+    }));
+}
+
 test("a race keeps either winner if a branch ends in slow code, also after 45 stalls", (t) =>
   inVirtualTime(async () => {
     const { app, count } = setUp(t);

@@ -1,6 +1,7 @@
 // Generated workflows are killed at any point, and edited. SEED, RUNS and REAL_RUNS choose others,
 // and CROWDED puts more races behind semaphores.
 import assert from "node:assert/strict";
+import { AsyncResource } from "node:async_hooks";
 import { test, type TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { App, Reject, type Ended, type Job, type JobInfo } from "mortarmq";
@@ -38,11 +39,12 @@ async function trial(
   const signals = leavesOf(original)
     .filter(({ kind }) => kind === "signal" || kind === "first")
     .flatMap(({ effect }) => [`${effect} of round 0`, `${effect} of round 1`]);
-  const sendSignal = async () => {
+  // It is also called during a run's requests, but must not count as a signal of that handler.
+  const sendSignal = AsyncResource.bind(async () => {
     const [signal] = signals.splice(random.below(signals.length), 1);
     // The job may have ended.
     if (signal) await job.signal(signal).catch(() => {});
-  };
+  });
 
   let killsLeft = random.below(5);
   let isKilled = false;

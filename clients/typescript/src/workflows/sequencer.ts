@@ -199,8 +199,15 @@ export class Sequencer extends Replay {
   #noteOvertaken({ facts, call, after }: Span): void {
     // The library makes this call itself, or its facts were lost in a crash.
     if (facts.after === undefined || (facts.joins && call.call === "result")) return;
-    if (facts.late || !this.session.turns.isLate || this.#hints.overtaken.has(after)) return;
-    if ([...this.gates].some((gate) => orderOf(gate) === after)) this.#overtaken.add(after);
+    if (facts.late || !this.session.turns.isLate) return;
+    // The timer may have beaten several steps, which later runs find one by one. Out of order,
+    // an earlier call is more likely to be unrelated.
+    const earliest = this.#relaxedUntil > 0 ? after : 0;
+    const kept = [...this.gates]
+      .map(orderOf)
+      .filter((order) => order >= earliest && order <= after);
+    const suspects = kept.filter((order) => !this.#hints.overtaken.has(order));
+    if (suspects.length > 0) this.#overtaken.add(Math.max(...suspects));
   }
 
   #mayReturn(gate: Gate): boolean {
