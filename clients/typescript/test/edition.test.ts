@@ -123,8 +123,8 @@ test("a step keeps its win while the replay waits for a slow branch", (t) =>
   }));
 
 for (const [shape, fetchAll] of Object.entries({
-  "a sequence": (fetch: (name: string) => Promise<void>) => fetch("a").then(() => fetch("b")),
-  "a pair": (fetch: (name: string) => Promise<void>) => Promise.all([fetch("a"), fetch("b")]),
+  "a sequence": (fetch: (name: string) => Promise<null>) => fetch("a").then(() => fetch("b")),
+  "a pair": (fetch: (name: string) => Promise<null>) => Promise.all([fetch("a"), fetch("b")]),
 })) {
   test(`${shape} of steps keeps its win while the replay waits for a slow branch`, (t) =>
     inVirtualTime(async () => {
