@@ -425,11 +425,13 @@ without the edition, a chunk beside the wait at which a job has slept only warns
       do:
         # The condition stands for a branch that the suspension has cut off.
         - together: [wait_for_signal: go, {list: [write: late, effect: wrote], if: {run: 2}}]
+        - value: sent
   events:
     - publish: chat
     - {expect: suspended, waits_for: go}
     - wake: chat
     - reach: wrote
+    - {expect: suspended, waits_for: go}
     - signal: go
     - expect: done
     - {logged: chunk of a suspended job, times: 1}
