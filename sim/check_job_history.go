@@ -310,6 +310,8 @@ func readHistories(w *world) (events map[eventPlace][]byte, size int64) {
 				if events[place] == nil {
 					rec, found := w.leader.process.Record(t.ID, op.HistoryPartition, at)
 					if found != session.LookupHit {
+						// The read begins anew if the cache has dropped it.
+						w.leader.readByCheckAt = w.Now
 						if place != asked {
 							asked = place
 							w.leader.query(inspect.Query{Kind: inspect.QueryBroker}) // the read begins in a turn

@@ -219,7 +219,11 @@ func (x *inquiry) askWorkflows() {
 		if i < 0 {
 			return !page.Done || len(x.model.steps) == 0
 		}
-		return slices.Equal(linesOf(page.Steps[i]), linesOf(x.model.page())) && page.Total >= len(a.Jobs)
+		got, want := page.Steps[i], x.model.page()
+		if got.Next != "" && len(got.Items) <= len(want.Items) { // large values end a page early
+			got, want = api.Steps{Items: got.Items}, api.Steps{Items: want.Items[:len(got.Items)]}
+		}
+		return slices.Equal(linesOf(got), linesOf(want)) && page.Total >= len(a.Jobs)
 	})
 }
 
