@@ -26,7 +26,6 @@ func (d *deadlineWatch) afterTurn(n *simNode) {
 	switch {
 	case n.w.Now != d.earlyAt || len(n.inputs) > 0:
 	case n.clockChangedAt >= d.sleptAt: // a timer or a schedule may be due early
-	case n.readByCheckAt >= d.sleptAt: // that work came after its last turn
 	case len(n.out.Disk) > 0:
 		n.w.Fail(PropertyLate, "the node had asked for no turn, but had work for the disk: %s", n.disk.Describe(&n.out.Disk[0]))
 	case len(n.out.Net)+len(n.out.Answers) > 0:

@@ -13,6 +13,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/session"
+	"github.com/mortarmq/mortarmq/sim/internal/actor"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -296,39 +297,45 @@ type eventPlace struct {
 // readHistories returns all events that the leader stores, and their size.
 func readHistories(w *world) (events map[eventPlace][]byte, size int64) {
 	events = map[eventPlace][]byte{}
-	var asked eventPlace
+	var missing eventPlace
 	// Time passes during a read, so it goes on until one pass needs none.
-	complete := w.runUntil(w.Now.Add(readMax), func() bool {
-		if !w.leader.serving() {
-			return false
+	for end := w.Now.Add(readMax); w.Now < end && w.runUntil(end, func() bool { return w.leader.serving() }); {
+		if size, missing = addEventsInMemory(w.leader, events); missing.at == 0 {
+			return events, size
 		}
-		size = 0
-		v := w.leader.process.Machine().View()
-		for t, ok := v.NextTopic(0); ok; t, ok = v.NextTopic(t.ID) {
-			for at := v.FirstSeq(t.ID, op.HistoryPartition); at <= v.LastSeq(t.ID, op.HistoryPartition); at++ {
-				place := eventPlace{t.ID, at}
-				if events[place] == nil {
-					rec, found := w.leader.process.Record(t.ID, op.HistoryPartition, at)
-					if found != session.LookupHit {
-						// The read begins anew if the cache has dropped it.
-						w.leader.readByCheckAt = w.Now
-						if place != asked {
-							asked = place
-							w.leader.query(inspect.Query{Kind: inspect.QueryBroker}) // the read begins in a turn
-						}
-						return false
-					}
-					events[place] = bytes.Clone(rec.Value)
-				}
-				size += int64(format.RecordHeaderSize + len(events[place]))
-			}
-		}
-		return true
-	})
-	if !complete && !w.Stopped {
-		w.failStuck(fmt.Sprintf("the event %+v of a history cannot be read", asked))
+		// A record that exceeds the cache stays in memory only for the turn in
+		// which its read ends. So only a query can get it.
+		t, _ := w.leader.process.Machine().View().Topic(missing.topic)
+		query, event := actor.HistoryEventQuery(t.Name, missing.at)
+		id, isAnswered := w.leader.query(query), false
+		w.onAnswer = func(a *inspect.Answer) { isAnswered = isAnswered || a.ID == id }
+		w.runUntil(end, func() bool { return isAnswered })
+		events[missing] = *event
+	}
+	if !w.Stopped {
+		w.failStuck(fmt.Sprintf("the event %+v of a history cannot be read", missing))
 	}
 	return events, size
+}
+
+// addEventsInMemory returns the size of all events, or else the first one that
+// needs a read.
+func addEventsInMemory(n *simNode, events map[eventPlace][]byte) (size int64, missing eventPlace) {
+	v := n.process.Machine().View()
+	for t, ok := v.NextTopic(0); ok; t, ok = v.NextTopic(t.ID) {
+		for at := v.FirstSeq(t.ID, op.HistoryPartition); at <= v.LastSeq(t.ID, op.HistoryPartition); at++ {
+			place := eventPlace{t.ID, at}
+			if events[place] == nil {
+				rec, found := n.process.Record(t.ID, op.HistoryPartition, at)
+				if found != session.LookupHit {
+					return 0, place
+				}
+				events[place] = bytes.Clone(rec.Value)
+			}
+			size += int64(format.RecordHeaderSize + len(events[place]))
+		}
+	}
+	return size, eventPlace{}
 }
 
 // compare returns how the lookup of a job is wrong, or "".

@@ -60,8 +60,6 @@ type simNode struct {
 	handover  handoverWatch
 	wallSteps wallSteps
 
-	readByCheckAt clock.Instant // when a check last began a read between turns
-
 	servedEpoch op.Epoch // the highest, of all incarnations
 
 	// The incarnation.

@@ -90,6 +90,7 @@ type blanks struct {
 	SearchSteps question.SearchSteps[uint8]
 	SeekHistory question.SeekHistory
 	HistoryPage question.HistoryPage
+	Event       question.Event
 	LastJobs    question.LastJobs
 	Ended       question.Ended
 	HasJob      question.HasJob

@@ -2,6 +2,7 @@ package question
 
 import (
 	"cmp"
+	"slices"
 	"sort"
 
 	"github.com/mortarmq/mortarmq/node/format"
@@ -173,4 +174,13 @@ func (q LastJobs) Answer(s *State) (r JobRange) {
 		r.First, r.Last = last+1-min(last, stretch), max(r.Last, last)
 	}
 	return r
+}
+
+// Event asks for one event of the history as it is stored, for checkers.
+type Event struct{ At op.Sequence }
+
+// Answer returns nil if the event could not be read.
+func (q Event) Answer(s *State) []byte {
+	rec, _ := s.ReadHistory(q.At)
+	return slices.Clone(rec.Value)
 }

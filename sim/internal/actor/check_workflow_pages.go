@@ -58,6 +58,18 @@ func (j *workflowJob) page() (p api.Steps) {
 	return p
 }
 
+// cutLike returns the beginning of all, with as much of each kind as page has.
+func cutLike(all, page api.Steps) api.Steps {
+	all.Items = all.Items[:min(len(all.Items), len(page.Items))]
+	all.Failures = all.Failures[:min(len(all.Failures), len(page.Failures))]
+	all.Begun = all.Begun[:min(len(all.Begun), len(page.Begun))]
+	all.Signals = all.Signals[:min(len(all.Signals), len(page.Signals))]
+	all.Status = slices.DeleteFunc(all.Status, func(want api.StatusEntry) bool {
+		return !slices.ContainsFunc(page.Status, func(got api.StatusEntry) bool { return got.Key == want.Key })
+	})
+	return all
+}
+
 // linesOf describes a page without its times.
 func linesOf(p api.Steps) []string {
 	lines := []string{fmt.Sprint(p.Restarts, " restarts, ", len(p.Failures), " failures, patches ", p.Patches)}
@@ -220,8 +232,8 @@ func (x *inquiry) askWorkflows() {
 			return !page.Done || len(x.model.steps) == 0
 		}
 		got, want := page.Steps[i], x.model.page()
-		if got.Next != "" && len(got.Items) <= len(want.Items) { // large values end a page early
-			got, want = api.Steps{Items: got.Items}, api.Steps{Items: want.Items[:len(got.Items)]}
+		if got.Next != "" { // large values end a page early
+			want = cutLike(want, got)
 		}
 		return slices.Equal(linesOf(got), linesOf(want)) && page.Total >= len(a.Jobs)
 	})

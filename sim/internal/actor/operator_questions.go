@@ -31,6 +31,16 @@ func typed[State, T any, F ~func(State) any](into *F, answer func(State) T) *T {
 	return told
 }
 
+// HistoryEventQuery returns the query for one event of a queue's history, and
+// where its answer will be.
+func HistoryEventQuery(queue string, at op.Sequence) (q inspect.Query, event *[]byte) {
+	request := blank.Event
+	request.At = at
+	q = inspect.Query{Kind: inspect.QueryTyped, Topic: queue}
+	event = typed(&q.Typed, request.Answer)
+	return q, event
+}
+
 // inquiry is an operator's question about a random job or message, or its
 // group. The answer is compared with the model of workflows, or with the state
 // of single jobs, which the models of queues judge.
