@@ -13,9 +13,9 @@ import (
 
 const (
 	// A worker prefetches the work of so many round trips for each slot, within
-	// the range below. Python and TypeScript use the same numbers.
-	aheadRoundTrips = 3
-	aheadWorkMin    = 10 * clock.Millisecond
+	// the range below.
+	aheadRoundTrips = 2
+	aheadWorkMin    = 5 * clock.Millisecond
 	aheadWorkMax    = 20 * clock.Millisecond
 	aheadJobsMax    = 256
 	// aheadWaitMax is how long a job may wait for a slot.

@@ -13,7 +13,7 @@ func newAheadScript(t *testing.T) *script {
 	s := newWorkerScript(t, WorkerOptions{WorkAhead: true})
 	s.msgFlags = wire.FlagMsgMayWait
 	s.serve('b', 1)
-	s.pass(2 * clock.Millisecond)
+	s.pass(clock.Millisecond)
 	s.finish(1, SettleAck)
 	s.expect("wait b 1; joined; run 1; ack 1; wait c 1")
 	s.serve('c', 2)
@@ -22,7 +22,7 @@ func newAheadScript(t *testing.T) *script {
 	return s
 }
 
-// Goal: the window doubles up to 10 ms of work, and is refilled when half of it
+// Goal: the window doubles up to 5 ms of work, and is refilled when half of it
 // is used. A job starts without waiting for the answer to the last one's ack.
 func TestWorkerWorksAhead(t *testing.T) {
 	s := newAheadScript(t)
@@ -30,7 +30,7 @@ func TestWorkerWorksAhead(t *testing.T) {
 	s.serve('f', 5, 6)
 	s.expect("receive f 0+2")
 	for _, job := range []uint64{2, 3} {
-		s.pass(2 * clock.Millisecond)
+		s.pass(clock.Millisecond)
 		s.finish(job, SettleAck)
 	}
 	s.expect("ack 2; run 3; ack 3; receive g 0+3; run 4")
