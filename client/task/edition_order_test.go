@@ -3,6 +3,7 @@
 package task_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -381,4 +382,38 @@ func TestOvertakenChain(t *testing.T) {
 			return winner, task.Wait(ctx, "pause", time.Second)
 		}), `done: "steps"`)
 	})
+}
+
+// Goal: steps in a sequence or side by side keep their win against one timer,
+// although the replay keeps them waiting for much longer than that.
+func TestOvertakenSteps(t *testing.T) {
+	for _, limit := range []int{1, 2} {
+		deploying(t, edition, func(d *deployment) {
+			wantText(t, d.run(func(ctx context.Context) (string, error) {
+				var branches, quotes errgroup.Group
+				branches.Go(func() error {
+					time.Sleep(5050 * time.Millisecond)
+					return stepOf(ctx, "audit", 0)
+				})
+				err := stepOf(ctx, "load", 5*time.Second)
+				winner, quoted := "steps", make(chan struct{})
+				branches.Go(func() error {
+					defer close(quoted)
+					quotes.SetLimit(limit)
+					quotes.Go(func() error { return stepOf(ctx, "a", 100*time.Millisecond) })
+					quotes.Go(func() error { return stepOf(ctx, "b", 120*time.Millisecond) })
+					return quotes.Wait()
+				})
+				select {
+				case <-quoted:
+				case <-time.After(300 * time.Millisecond):
+					winner = "timer"
+				}
+				if err := cmp.Or(err, stepOf(ctx, "report", 0), branches.Wait()); err != nil {
+					return "", err
+				}
+				return winner, task.Wait(ctx, "pause", time.Second)
+			}), `done: "steps"`)
+		})
+	}
 }
