@@ -392,7 +392,7 @@ def test_with_the_fake(app: mortarmq.App, clock: Clock, monkeypatch, edition: st
     assert PROGRAMS < 100 or 0 < counts["held"] < counts["deploys"]
 
 
-@pytest.mark.parametrize("seed", [2314, 3338])
+@pytest.mark.parametrize("seed", [2314, 3338, 4296])
 def test_a_program_that_once_failed(app: mortarmq.App, clock: Clock, monkeypatch, seed) -> None:
     story = Story(seed, has_edition=True)
     clock.draw = random.Random(story.seed)

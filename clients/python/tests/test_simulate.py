@@ -136,6 +136,21 @@ def test_branches_change_their_order_and_survive_faults(app):
     assert app.simulate(whole).exhaustive
 
 
+def test_equal_sleeps_end_in_the_order_of_their_start(app):
+    @app.task
+    async def sleepers() -> list[int]:
+        woken = []
+
+        async def sleep(number: int) -> None:
+            await asyncio.sleep(0.1)
+            woken.append(number)
+
+        await asyncio.gather(*map(sleep, range(8)))
+        return woken
+
+    app.simulate(scenario_of(sleepers, lambda job, _: job.result == list(range(8))))
+
+
 def test_a_signal_may_come_between_the_requests_of_branches(app, pay):
     @app.task
     async def both() -> None:

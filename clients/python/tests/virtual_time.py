@@ -23,7 +23,7 @@ import pytest
 from mortarmq import _clock
 from mortarmq._loop import run_now
 from mortarmq._registry import Registry
-from mortarmq._simulation.loop import _Task
+from mortarmq._simulation.loop import OrderedLoop, _Task
 from mortarmq._testing import steps
 from mortarmq._workflows import run, sequencer
 from mortarmq._workflows.legacy import replay
@@ -98,7 +98,7 @@ class Clock(selectors.SelectSelector):
 
     def install(self, patch: pytest.MonkeyPatch) -> None:
         clock, broker_lock = self, threading.Lock()
-        self.loop = asyncio.SelectorEventLoop(self)
+        self.loop = OrderedLoop(self)
         self.loop.time = self.monotonic
         self.loop.task_numbers = itertools.count()
         self.loop.set_task_factory(_Task)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import math
 import re
 import selectors
 import threading
@@ -51,7 +52,24 @@ class _Task(asyncio.Task[Any]):
         return self._number
 
 
-class VirtualLoop(asyncio.SelectorEventLoop):
+class OrderedLoop(asyncio.SelectorEventLoop):
+    """Fires equal timers in the order of their start, as a real clock would by advancing.
+
+    On a clock that stands still, their order would depend on the other timers in asyncio's heap.
+    """
+
+    _instant = math.nan
+    _latest: dict[float, float]  # the last time given to each deadline that was set in that instant
+
+    def call_at(self, when: float, *args: Any, **options: Any) -> asyncio.TimerHandle:  # type: ignore[override]
+        if self._instant != self.time():
+            self._instant, self._latest = self.time(), {}
+        latest = self._latest
+        latest[when] = math.nextafter(latest[when], math.inf) if when in latest else when
+        return super().call_at(latest[when], *args, **options)
+
+
+class VirtualLoop(OrderedLoop):
     """The loop of one run. `pass_time` gets None if nothing can ever happen again."""
 
     def __init__(
