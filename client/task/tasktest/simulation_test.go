@@ -325,3 +325,27 @@ func TestEndlessJobs(t *testing.T) {
 	expect(t, Options{Plan: noFaults}, func(s *shop) { s.run(hang) }, "has not returned")
 	expect(t, Options{Plan: noFaults}, func(s *shop) { s.run(repeat) }, "after 1000 runs")
 }
+
+// Goal: a scenario finds the mistakes that no rule can tell from correct code.
+func TestMistakesOutsideSteps(t *testing.T) {
+	expect(t, Options{}, func(s *shop) {
+		s.run(func(ctx context.Context) error {
+			person := "nobody"
+			if _, err := task.Step(ctx, "choose", func(context.Context) (none, error) { person = "anna"; return none{}, nil }); err != nil {
+				return err
+			}
+			return s.pay(ctx, "pay", person, task.StepOptions{})
+		})
+		s.wantPaid("anna", "anna anna")
+	}, "nobody]")
+
+	expect(t, Options{}, func(s *shop) {
+		s.run(func(ctx context.Context) error {
+			if err := task.Wait(ctx, "pause", time.Minute); err != nil {
+				return errors.Join(err, s.bank(context.WithoutCancel(ctx), "refund"))
+			}
+			return nil
+		})
+		s.wantPaid("")
+	}, "paid: [refund]")
+}
