@@ -29,6 +29,7 @@ func LoadSecret(dataDir string) []byte {
 }
 
 // StoreSecret keeps a secret for the next start, unless it is stored already.
+// It does not sync: a power loss can only end the signed URLs, see LoadSecret.
 func StoreSecret(dataDir string, secret []byte) error {
 	if bytes.Equal(LoadSecret(dataDir), secret) {
 		return nil

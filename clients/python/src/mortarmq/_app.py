@@ -303,7 +303,9 @@ class App:
         return Worker(app.connection, names, app.route, options, prepare, app.lifespan, served)
 
     def work(self, *queues: str, **options: Unpack[WorkerOptions]) -> None:
-        """Run tasks in this process until SIGTERM or Ctrl-C. Here a timeout can only ask.
+        """Run tasks in this process until SIGTERM or Ctrl-C.
+
+        A timeout cancels a job here, but cannot stop a function that ignores the cancel.
 
         Args:
             *queues: The queues to work on. The default is all of the app.

@@ -108,7 +108,8 @@ class DeclaredQueue:
 
         await self._if_allowed("edition", read)
         if queue and queue.get("format_version", 0) < _FORMAT_OF_FACTS:
-            raise ConflictError(f"the edition {NEEDS_FORMAT_9}, or set without={sorted(RECORDING)}")
+            rules = sorted({*RECORDING, "refund_estimate"})
+            raise ConflictError(f"the edition {NEEDS_FORMAT_9}, or set without={rules}")
 
     async def warn_of_few_attempts(self) -> None:
         """Warn if the queue has the broker's default, which nobody has chosen for it."""
