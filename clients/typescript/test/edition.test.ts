@@ -736,6 +736,19 @@ test("a restart warns if the schema transforms its own output again", async (t) 
   assert.equal(count(/careful/), 0);
 });
 
+test("options after the function of a step are not ignored silently", async (t) => {
+  const { app, count } = setUp(t);
+  let payments = 0;
+  // @ts-expect-error plain JavaScript allows it
+  const pay = (_: unknown, job: Job) => job.step("pay", () => ++payments, { atMostOnce: true });
+  const rejecting = app.task("rejecting", {}, pay);
+  const warning = app.task("warning", { without: ["rejectMistakes"] }, pay);
+  app.testing();
+  await assert.rejects((await rejecting.publish({})).result(), /job\.options/);
+  assert.equal(await (await warning.publish({})).result(), 1);
+  assert.equal(count(/task warning.*has no effect/), 1);
+});
+
 test("a finally block publishes once, when no replay will reach it again", async (t) => {
   const { app, count } = setUp(t);
   const report = app.task("report", {}, () => {});

@@ -258,8 +258,9 @@ export class Job<T = unknown, Args = T> extends Payload<T> {
    * @param name - Identifies this call in every run, so it must be unique within the workflow.
    * @param run - Does the work. It gets a `key` that can serve as an idempotency key.
    */
-  step<R>(name: string, run: StepFunction<R>): Promise<Returned<R>> {
-    return this.#link.useWorkflow().step(name, run) as Promise<Returned<R>>;
+  step<R>(name: string, run: StepFunction<R>): Promise<Returned<R>>;
+  step(name: string, run: StepFunction<unknown>, extra?: unknown): Promise<unknown> {
+    return this.#link.useWorkflow().step(name, run, undefined, extra);
   }
 
   /**
@@ -287,8 +288,8 @@ export class Job<T = unknown, Args = T> extends Payload<T> {
   options(options?: StepOptions): Pick<Job, "step">;
   options(options: AllStepOptions = {}): Pick<Job, "step"> {
     return {
-      step: <R>(name: string, run: StepFunction<R>) =>
-        this.#link.useWorkflow().step(name, run, options) as Promise<Returned<R>>,
+      step: <R>(name: string, run: StepFunction<R>, extra?: unknown) =>
+        this.#link.useWorkflow().step(name, run, options, extra) as Promise<Returned<R>>,
     };
   }
 

@@ -5,6 +5,7 @@ import { invalid } from "../common/errors.js";
 import { checkFlag, refuseUnknown } from "../common/options.js";
 import { encodeRetries } from "../common/payload.js";
 import { describeIssues, type Schema } from "../common/schema.js";
+import type { Finding } from "../common/strictness.js";
 import type { AllStepOptions } from "./types.js";
 
 const known = {
@@ -43,6 +44,13 @@ export function checkStepOptions(options: AllStepOptions, hasCheck: boolean): vo
     throw invalid("atMostOnce needs an edition, or a strict task with checkReplay: true");
   }
 }
+
+/** Other engines take a step's options, or its arguments, after the function. */
+export const extraArgument = (step: string): Finding => ({
+  place: `step "${step}"`,
+  problem: "an argument after its function has no effect",
+  cure: "write job.options({ ... }).step(name, () => ...)",
+});
 
 /** Numbers the steps of one run that share a name. */
 export class Numbering {

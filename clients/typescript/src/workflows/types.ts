@@ -170,7 +170,13 @@ export interface Calls {
   readonly isSuspended: boolean;
   readonly interruption: Error | undefined;
   checkSending(what: Sending): void;
-  step(name: string, run: StepFunction<unknown>, options?: AllStepOptions): Promise<unknown>;
+  /** `extra` is an argument after the function, which only a type checker would refuse. */
+  step(
+    name: string,
+    run: StepFunction<unknown>,
+    options?: AllStepOptions,
+    extra?: unknown,
+  ): Promise<unknown>;
   call(name: string, task: ChildTask, args: unknown, options: ChildOptions): Promise<unknown>;
   map(name: string, task: ChildTask, items: Items, options: MapOptions): Promise<Results<unknown>>;
   wait(name: string, limit: Duration | Date): Promise<void>;

@@ -29,7 +29,13 @@ import { Sequencer } from "./sequencer.js";
 import { Interrupted, misfitCure, Probed, type Session } from "./session.js";
 import { convertSignal, findMisfit, findRename, renameCure } from "./signals.js";
 import { Statuses } from "./statuses.js";
-import { checkStepOptions, numberedInParallel, Numbering, validate } from "./step-options.js";
+import {
+  checkStepOptions,
+  extraArgument,
+  numberedInParallel,
+  Numbering,
+  validate,
+} from "./step-options.js";
 import { Steps } from "./steps.js";
 import {
   checkCallName,
@@ -198,7 +204,12 @@ export class Workflow implements Calls {
     return { ...ofJob, isLastAttempt: isFatal || (ofJob.isLastAttempt && !isCounted) };
   }
 
-  step(given: string, run: StepFunction<unknown>, options?: AllStepOptions): Promise<unknown> {
+  step(
+    given: string,
+    run: StepFunction<unknown>,
+    options?: AllStepOptions,
+    extra?: unknown,
+  ): Promise<unknown> {
     const session = this.#session;
     const isNumberInUse = options?.numbered && this.#unfinished.has(this.#numbering.latest(given));
     const name = options?.numbered ? this.#numbering.next(given) : given;
@@ -225,6 +236,11 @@ export class Workflow implements Calls {
       const isCounted = isGuarded || once;
       const isDecided = step?.state === "failed" ? isCounted : step && isFinal(step);
       if (!step || !isDecided) {
+        if (extra !== undefined) {
+          const finding = extraArgument(name);
+          if (session.rejectsMistakes) throw mistake(session.strictness.describe(finding));
+          if (session.strictness.isStrict) session.strictness.warn(finding);
+        }
         if (options) checkCall(() => checkStepOptions(options, this.#hasCheck));
         this.#comparison.checkNew(name, run, args);
         if (options?.metered && session.store && !(once && step)) await this.#waiter.meter(name);
