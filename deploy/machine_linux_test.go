@@ -194,7 +194,11 @@ exec docker-compose "$@"
 			logs, _ := m.try("for c in $(podman ps -a --format '{{.Names}}'); do echo == $c; podman logs --tail 12 $c 2>&1; done")
 			m.Log(logs)
 		}
-		m.run("podman rm --all --force --time 0; umount --recursive --quiet " + root + "/store/overlay || true")
+		m.run("podman rm --all --force --time 0")
+		// Each container's monitor then runs a cleanup, which would mount the store
+		// again. That of an exec lingers for minutes, so it is not awaited.
+		m.run("while pkill -KILL -f '^[^ ]*(conmon|podman) .*" + root + "/store'; do sleep 0.1; done")
+		m.run("umount --recursive --quiet " + root + "/store/overlay || true")
 	})
 }
 
