@@ -208,6 +208,7 @@ func TestBackupCannotSignForJWTs(t *testing.T) {
 	}
 	n.stop()
 	n = startNode(t, server.Options{}, values)
+	n.as(token).get("/v1/topics").ok() // until it serves, any signed URL gets a 200 that says to retry
 	n.get(address).ok()
 
 	values["data_dir"] = restored
