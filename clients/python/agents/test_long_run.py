@@ -18,7 +18,7 @@ import mortarmq
 from mortarmq._programs import find_program
 
 pytestmark = pytest.mark.skipif(
-    not os.environ.get("MORTARMQ_SLOW_TESTS"), reason="needs MORTARMQ_SLOW_TESTS"
+    not os.environ.get("MORTARMQ_LONG_TESTS"), reason="needs MORTARMQ_LONG_TESTS"
 )
 
 KILL, APPROVAL, FAILOVER, DEPLOY, TURNS = 15, 30, 45, 57, 60

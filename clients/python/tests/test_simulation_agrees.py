@@ -15,7 +15,7 @@ import mortarmq
 from mortarmq._loop import run_now
 from mortarmq._simulation.plan import Plan
 
-COUNT = int(os.environ.get("PLANS", "1000" if os.environ.get("MORTARMQ_SLOW_TESTS") else "20"))
+COUNT = int(os.environ.get("PLANS", "1000" if os.environ.get("MORTARMQ_LONG_TESTS") else "20"))
 FIRST = int(os.environ.get("SEED", "0"))
 #: The simulation once differed from the broker in these.
 ONCE_DIFFERENT = [131, 415, 434, 731, 2854]

@@ -257,7 +257,7 @@ test("parallel tools survive any fault, and one with atMostOnce is never repeate
       if (state === "dead") assert.match(error!, /outcome is unknown/);
       else assert.match((await read(handle)).join(), /^\|,(output-\w+,){3}\|,bye$/);
     },
-    { faults: process.env.MORTARMQ_SLOW_TESTS ? 2 : 1 },
+    { faults: process.env.MORTARMQ_LONG_TESTS ? 2 : 1 },
   );
   t.diagnostic(String(result));
 });

@@ -9,7 +9,7 @@ import { z } from "zod";
 
 // The tests may run in a copy of the package, where only this link leads to the repository.
 const guides = `${realpathSync(new URL("../../conformance", import.meta.url))}/../../docs/guide`;
-const faults = process.env.MORTARMQ_SLOW_TESTS ? 2 : 1;
+const faults = process.env.MORTARMQ_LONG_TESTS ? 2 : 1;
 
 /** They follow the three rules of the saga's recipe. */
 function newServices() {

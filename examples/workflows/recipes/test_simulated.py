@@ -1,4 +1,4 @@
-"""Each recipe under every single fault, and with MORTARMQ_SLOW_TESTS under every pair."""
+"""Each recipe under every single fault, and with MORTARMQ_LONG_TESTS under every pair."""
 
 import os
 from collections.abc import Callable
@@ -121,7 +121,7 @@ def a_graph_is_built_in_any_order(sim: Simulation, _: pytest.MonkeyPatch) -> Non
     ],
 )
 def test_recipe(scenario: Scenario, monkeypatch: pytest.MonkeyPatch) -> None:
-    faults = 2 if os.environ.get("MORTARMQ_SLOW_TESTS") else 1
+    faults = 2 if os.environ.get("MORTARMQ_LONG_TESTS") else 1
     print(app.simulate(lambda sim: scenario(sim, monkeypatch), faults=faults))
 
 
