@@ -28,7 +28,8 @@ import (
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
-const casePatience = time.Minute
+// Under the race detector, the largest case takes most of a minute when alone.
+const casePatience = 3 * time.Minute
 
 // Goal: the library follows the rules that all languages share, with a broker
 // and in Task.Test.
