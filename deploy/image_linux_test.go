@@ -51,7 +51,9 @@ func TestImageFromCheckout(t *testing.T) {
 	m.withPodman()
 	m.run("git clone -q " + ask(t, "git", "rev-parse", "--show-toplevel") + " checkout")
 	m.env = append(m.env, "GOCACHE="+ask(t, "go", "env", "GOCACHE"), "GOMODCACHE="+ask(t, "go", "env", "GOMODCACHE"))
-	m.env = append(m.env, "GOFLAGS=-trimpath") // this machine's may turn off the version stamp
+	// The inherited GOFLAGS may have -buildvcs=false, which leaves the program
+	// without a version.
+	m.env = append(m.env, "GOFLAGS=-trimpath")
 	m.run("cd checkout\n" + m.manual("containers.md", "Containers", 1))
 	m.prints("docker run --rm mortarmq --version", "mortarmqd v")
 }

@@ -195,8 +195,9 @@ exec docker-compose "$@"
 			m.Log(logs)
 		}
 		m.run("podman rm --all --force --time 0")
-		// Each container's monitor then runs a cleanup, which would mount the
-		// store again. That of an exec lingers for minutes, so they are killed.
+		// When a container's monitor exits, it runs a cleanup that mounts the
+		// store again. The monitor of an exec stays for minutes, so the test
+		// kills the monitors instead of waiting for them.
 		m.run("while pkill -KILL -f '^[^ ]*(conmon|podman) .*" + root + "/store'; do sleep 0.1; done")
 		m.run("umount --recursive --quiet " + root + "/store/overlay || true")
 	})

@@ -139,7 +139,7 @@ def test_a_large_pool_with_slow_code_warns_and_continues(caplog) -> None:
         await asyncio.gather(*map(item, range(15)))
 
     assert run(handler).state == "done"
-    assert '"item-0" could not wait for "item-' in caplog.text
+    assert '"item-0" could not wait for "item-13"' in caplog.text
 
 
 @pytest.mark.parametrize("call", ["step", "status"])

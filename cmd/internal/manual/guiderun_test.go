@@ -33,14 +33,11 @@ func TestGuides(t *testing.T) {
 		"go": sync.OnceValue(func() error { return compileGo(t, compiled, guides) }),
 	}
 	exports := guideExports(t, compiled)
-	// Runs compute more than they wait, so more at once would only time out.
-	slots := make(chan struct{}, 4)
+	parallel := limitParallel(4)
 	for _, r := range runsOf(guides) {
 		t.Run(r.name(), func(t *testing.T) {
-			t.Parallel()
-			slots <- struct{}{}
+			parallel(t)
 			defer func() {
-				<-slots
 				if t.Skipped() && *nodeModules != "" {
 					t.Error("no guide may be skipped in this run")
 				}

@@ -36,13 +36,10 @@ func TestSalvage(t *testing.T) {
 	if len(archives) == 0 || len(released) == 0 {
 		t.Fatal("the stored directories are missing")
 	}
-	// Runs only compute, so more at once would time out on a busy machine.
-	slots := make(chan struct{}, 2)
+	parallel := limitParallel(2)
 	for _, archive := range append(archives, released...) {
 		t.Run(filepath.Base(archive), func(t *testing.T) {
-			t.Parallel()
-			slots <- struct{}{}
-			defer func() { <-slots }()
+			parallel(t)
 			dir := t.TempDir()
 			if err := compat.Unpack(archive, dir); err != nil {
 				t.Fatal(err)

@@ -202,3 +202,15 @@ func printsInOrder(t *testing.T, out string, want []string) {
 		}
 	}
 }
+
+// limitParallel returns a replacement for t.Parallel that lets at most n tests
+// run at once. It is for tests that keep a processor busy, which would time out
+// if all of them ran together.
+func limitParallel(n int) func(*testing.T) {
+	slots := make(chan struct{}, n)
+	return func(t *testing.T) {
+		t.Parallel()
+		slots <- struct{}{}
+		t.Cleanup(func() { <-slots })
+	}
+}
