@@ -17,6 +17,28 @@ compile() { GOGC=400 go list -export -test "$@" >/dev/null; }
 # packages_with PATTERN prints the packages whose source has a matching line.
 packages_with() { grep -rlE "$1" --include='*.go' --exclude-dir=bin . | xargs -n1 dirname | sort -u; }
 
+# tests_with PATTERN PACKAGE [HELPER] prints the tests that have a matching line,
+# or call a function that has one. For a line elsewhere, it prints ".*".
+tests_with() {
+  local name
+  awk -v pattern="$1" '/^(func|var) / { name = $1 == "func" ? $2 : ""; sub(/[[(].*/, "", name) }
+    $0 ~ pattern { print name ? name : ".*" }' "$2"/*_test.go | sort -u | while read -r name; do
+    case $name in
+    Test* | '.*') echo "$name" ;;
+    "${3:-}") ;; # the helper's own declaration
+    *) tests_with "${name}[(]" "$2" "$name" ;;
+    esac
+  done
+}
+
+# test_matching PATTERN FLAG... runs those tests of the packages on its input.
+test_matching() {
+  local package
+  while read -r package; do
+    echo "$package -run ^($(tests_with "$1" "$package" | paste -sd '|'))\$ ${*:2}"
+  done | xargs -L 1 -P 2 go test
+}
+
 # tagged TAG prints the packages that have files for a build tag.
 tagged() { packages_with "^//go:build.*$1"; }
 
@@ -198,8 +220,9 @@ step_nightly_vet() {
 
 step_nightly_tests() {
   race ./client/core
-  # The other packages would only repeat `full`, which also has TestCoverage.
-  packages_with 'testtime\.(Long|IsLong|Size)\(' | MORTARMQ_LONG_TESTS=1 xargs go test -skip '^TestCoverage$' -timeout 1h
+  # The other tests would only repeat `full`, which also has TestCoverage.
+  local long='testtime[.](Long|IsLong|Size)[(]'
+  packages_with "$long" | MORTARMQ_LONG_TESTS=1 test_matching "$long" -skip '^TestCoverage$' -timeout 1h
 }
 
 step_nightly_clients() { .ci/clients nightly; }
@@ -217,12 +240,10 @@ step_nightly_services() {
 }
 
 step_nightly_models() {
+  local model='rapid[.](Make)?Check[(]'
   # A start that destroys both slots of the superblock takes 4000 checks to find.
-  go test ./node/store ./node/store/segment -count=1 -timeout 2h -rapid.checks=4000
-  local models
-  models=$(packages_with 'rapid\.(Make)?Check\(' | grep -v '^./node/store')
-  # shellcheck disable=SC2086 # a list
-  go test $models -count=1 -timeout 2h -rapid.checks=1000
+  packages_with "$model" | grep '^./node/store' | test_matching "$model" -count=1 -timeout 2h -rapid.checks=4000
+  packages_with "$model" | grep -v '^./node/store' | test_matching "$model" -count=1 -timeout 2h -rapid.checks=1000
 }
 
 step_nightly_fuzz() {
