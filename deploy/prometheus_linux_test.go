@@ -16,6 +16,7 @@ import (
 // fire on real faults of a cluster and not before. It takes a quarter of an
 // hour, because it waits as long as the rules do.
 func TestPrometheus(t *testing.T) {
+	t.Parallel()
 	m := newMachine(t)
 	m.unpack()
 	m.env = append(m.env, "MORTARMQ_ADDR=127.0.0.1:7181,127.0.0.1:7182,127.0.0.1:7183", "MORTARMQ_ADMIN=127.0.0.1:7191,127.0.0.1:7192,127.0.0.1:7193",
@@ -28,7 +29,7 @@ func TestPrometheus(t *testing.T) {
 			"--listen-http 127.0.0.1:716$n --listen-client 127.0.0.1:718$n --listen-admin 127.0.0.1:719$n", n))
 	}
 	m.await("mortarmq leader get | grep healthy")
-	m.start("exec prometheus --config.file deploy/monitoring/prometheus.yaml --storage.tsdb.path tsdb --web.listen-address 127.0.0.1:9090")
+	p := startPrometheus(m, "deploy/monitoring/prometheus.yaml", "127.0.0.1:9090")
 
 	// One group keeps up, one has lost its consumer, and a queue has no worker.
 	m.run("mortarmq topics create clicks; mortarmq topics create orders --partitions 1 --set delivery_max_attempts=1")
@@ -40,18 +41,18 @@ func TestPrometheus(t *testing.T) {
 	m.run("echo resize | mortarmq pub jobs --key a")
 	m.refuses("mortarmq topics create orders --partitions 2", "TOPIC_EXISTS_MISMATCH")
 
-	awaitDashboard(t, false)
+	p.awaitDashboard(t, false)
 
 	var expected []string
 	fires := func(alert, labels string) {
 		t.Helper()
-		awaitSeries(t, fmt.Sprintf(`ALERTS{alertstate="firing", alertname="MortarMQ%s", %s}`, alert, labels), 12*time.Minute)
+		p.awaitSeries(t, fmt.Sprintf(`ALERTS{alertstate="firing", alertname="MortarMQ%s", %s}`, alert, labels), 12*time.Minute)
 		t.Log(alert, "fires")
 		expected = append(expected, "MortarMQ"+alert)
 	}
 	noOthers := func() {
 		t.Helper()
-		for _, s := range series(t, `max_over_time(ALERTS{alertstate="firing"}[1h])`) {
+		for _, s := range p.series(t, `max_over_time(ALERTS{alertstate="firing"}[1h])`) {
 			if !slices.Contains(expected, s.Metric["alertname"]) || s.Metric["group"] == "stats" {
 				t.Errorf("%v has fired", s.Metric)
 			}
@@ -84,8 +85,10 @@ func TestPrometheus(t *testing.T) {
 }
 
 // Goal: a broker whose jobs are retried, sleep and run on a schedule fires no
-// alert, while two others fire exactly those of their faults. It takes as long.
+// alert, while two others fire exactly those of their faults. It takes as long,
+// so it runs at the same time, on other ports.
 func TestPrometheusWithJobs(t *testing.T) {
+	t.Parallel()
 	m := newMachine(t)
 	m.unpack()
 	m.run(`for n in 1 2 3; do mkdir disk$n; mount -t tmpfs -o size=1g tmpfs disk$n; done
@@ -96,23 +99,23 @@ func TestPrometheusWithJobs(t *testing.T) {
 	config := "global: {scrape_interval: 15s, evaluation_interval: 15s}\nrule_files: [deploy/monitoring/alerts.yaml]\nscrape_configs:\n"
 	// broker returns the start of a script that uses it.
 	broker := func(n int, job, flags string) string {
-		config += fmt.Sprintf("- {job_name: %s, authorization: {credentials_file: token}, static_configs: [targets: ['127.0.0.1:719%d']]}\n", job, n)
-		use := fmt.Sprintf("n=%d; export MORTARMQ_ADDR=127.0.0.1:718$n MORTARMQ_ADMIN=127.0.0.1:719$n\n", n)
-		m.start(use + "exec mortarmqd --data-dir disk$n/data --users-file users$n.json --listen-http 127.0.0.1:716$n " +
+		config += fmt.Sprintf("- {job_name: %s, authorization: {credentials_file: token}, static_configs: [targets: ['127.0.0.1:729%d']]}\n", job, n)
+		use := fmt.Sprintf("n=%d; export MORTARMQ_ADDR=127.0.0.1:728$n MORTARMQ_ADMIN=127.0.0.1:729$n\n", n)
+		m.start(use + "exec mortarmqd --data-dir disk$n/data --users-file users$n.json --listen-http 127.0.0.1:726$n " +
 			"--listen-client $MORTARMQ_ADDR --listen-admin $MORTARMQ_ADMIN " + flags)
 		m.await(use + "echo true | mortarmq pub jobs --queue --task shell")
 		return use
 	}
 	well, faulty, full := broker(1, "mortarmq", ""), broker(2, "mortarmq-faulty", "--max-delayed 1000"), broker(3, "mortarmq-full", "")
 	m.write("prometheus.yaml", config, 0o644)
-	m.start("exec prometheus --config.file prometheus.yaml --storage.tsdb.path tsdb --web.listen-address 127.0.0.1:9090")
+	p := startPrometheus(m, "prometheus.yaml", "127.0.0.1:9091")
 
 	m.run(well + `mortarmq topics set jobs history_ms=1h
 		mortarmq schedules set jobs tick --every 10s --task shell --value 'echo done'
 		echo false | mortarmq pub jobs --task shell --backoff 1h --backoff-max 1h
 		echo 'sleep 20; false' | mortarmq pub jobs --task shell --attempts 0 --backoff 20s
 		echo order | mortarmq pub flows --queue
-		post() { curl -sS --fail-with-body -H "Authorization: Bearer $(cat token)" http://127.0.0.1:7161/v1/topics/flows/$1 -d "$2"; }
+		post() { curl -sS --fail-with-body -H "Authorization: Bearer $(cat token)" http://127.0.0.1:7261/v1/topics/flows/$1 -d "$2"; }
 		receipt=$(post receive '' | grep -o '"receipt": *"[^"]*"')
 		post wait "{$receipt"', "name": "paid", "kind": "signal"}'`)
 	m.start(well + "exec mortarmq work jobs --parallel 2 --result -- sh")
@@ -126,15 +129,15 @@ func TestPrometheusWithJobs(t *testing.T) {
 	m.start(faulty + "exec mortarmq work hung -- sh")
 	m.start(faulty + "exec mortarmq work failing -- sh")
 	stopBackups := m.start(faulty + "exec mortarmq backup backup2 --every 1m")
-	awaitSeries(t, `mortarmq_backup_interval_seconds{job="mortarmq-faulty"} == 60`, patience)
+	p.awaitSeries(t, `mortarmq_backup_interval_seconds{job="mortarmq-faulty"} == 60`, patience)
 	stopBackups()
 	m.run(faulty + "printf 'false\\n%.0s' {1..20} | mortarmq pub failing --backoff 1h --backoff-max 1h")
 
 	m.run(full + `mortarmq schedules set jobs tick --every 10s
 		while (($(df --output=avail -BM disk3 | tr -dc 0-9) > 96)); do fallocate -l 32M $(mktemp -p disk3); done`) // the reserve is 102 MiB
-	awaitSeries(t, `mortarmq_disk_low{job="mortarmq-full"} == 1`, patience)
+	p.awaitSeries(t, `mortarmq_disk_low{job="mortarmq-full"} == 1`, patience)
 	m.start(full + "exec mortarmq work jobs --result -- echo result")
-	awaitDashboard(t, true)
+	p.awaitDashboard(t, true)
 
 	others := `max_over_time(ALERTS{alertstate="firing"}[1h])`
 	for _, a := range []struct{ job, name, topic string }{
@@ -143,21 +146,29 @@ func TestPrometheusWithJobs(t *testing.T) {
 		{"faulty", "BacklogOld", "jobs"}, {"faulty", "BacklogOld", "hung"}, {"faulty", "BackupOld", ""},
 	} {
 		fired := fmt.Sprintf(`max_over_time(ALERTS{alertstate="firing", job="mortarmq-%s", alertname="MortarMQ%s", topic=%q}[1h])`, a.job, a.name, a.topic)
-		awaitSeries(t, fired, 13*time.Minute)
+		p.awaitSeries(t, fired, 13*time.Minute)
 		t.Log(a, "fires")
 		others += " unless " + fired
 	}
 	// The retried jobs are old enough to be mistaken for a backlog.
-	awaitSeries(t, `mortarmq_group_oldest_due_seconds{job="mortarmq", topic="jobs"} > 700`, patience)
-	for _, s := range series(t, others) {
+	p.awaitSeries(t, `mortarmq_group_oldest_due_seconds{job="mortarmq", topic="jobs"} > 700`, patience)
+	for _, s := range p.series(t, others) {
 		t.Errorf("%v has fired", s.Metric)
 	}
 	m.run("cp users1.json users2.json")
-	awaitSeries(t, `absent(ALERTS{alertname="MortarMQReloadFailed"})`, patience)
+	p.awaitSeries(t, `absent(ALERTS{alertname="MortarMQReloadFailed"})`, patience)
+}
+
+// prometheus is the address of a running Prometheus.
+type prometheus string
+
+func startPrometheus(m *machine, config, address string) prometheus {
+	m.start("exec prometheus --config.file " + config + " --storage.tsdb.path tsdb --web.listen-address " + address)
+	return prometheus(address)
 }
 
 // awaitDashboard waits for data in the queries about jobs, or in the others.
-func awaitDashboard(t *testing.T, aboutJobs bool) {
+func (p prometheus) awaitDashboard(t *testing.T, aboutJobs bool) {
 	t.Helper()
 	jobs := regexp.MustCompile(`task|result|history|retrying|workflow|suspended|hooks|schedule|workers|runnable|limit_|backup|outbox`)
 	variables := strings.NewReplacer("$job", "mortarmq", "$namespace", ".*", "$topic", ".*", "$outbox", ".*", "$__rate_interval", "1m")
@@ -165,9 +176,9 @@ func awaitDashboard(t *testing.T, aboutJobs bool) {
 		switch {
 		case jobs.MatchString(q) != aboutJobs:
 		case strings.Contains(q, "outbox"), strings.Contains(q, "standby"): // none runs, so it need only be valid
-			series(t, variables.Replace(q))
+			p.series(t, variables.Replace(q))
 		default:
-			awaitSeries(t, variables.Replace(q), 2*time.Minute)
+			p.awaitSeries(t, variables.Replace(q), 2*time.Minute)
 		}
 	}
 	t.Log("the dashboard has data")
@@ -180,9 +191,9 @@ type sample struct {
 
 // series returns the answer to a query, or nothing while Prometheus starts. NaN
 // is no data.
-func series(t *testing.T, query string) []sample {
+func (p prometheus) series(t *testing.T, query string) []sample {
 	t.Helper()
-	resp, err := http.PostForm("http://127.0.0.1:9090/api/v1/query", url.Values{"query": {query}})
+	resp, err := http.PostForm("http://"+string(p)+"/api/v1/query", url.Values{"query": {query}})
 	if err != nil {
 		return nil
 	}
@@ -200,9 +211,9 @@ func series(t *testing.T, query string) []sample {
 	return slices.DeleteFunc(answer.Data.Result, func(s sample) bool { return s.Value[1] == "NaN" })
 }
 
-func awaitSeries(t *testing.T, query string, limit time.Duration) {
+func (p prometheus) awaitSeries(t *testing.T, query string, limit time.Duration) {
 	t.Helper()
-	for end := time.Now().Add(limit); len(series(t, query)) == 0; time.Sleep(2 * time.Second) {
+	for end := time.Now().Add(limit); len(p.series(t, query)) == 0; time.Sleep(2 * time.Second) {
 		if time.Now().After(end) {
 			t.Fatalf("no data for %s", query)
 		}
