@@ -253,7 +253,10 @@ step_nightly_fuzz() {
 }
 
 # Random plans must find the bugs that have no scenario.
-step_nightly_planted() { test_planted ./sim ./node ./node/replica -run Planted -timeout 1h; }
+step_nightly_planted() {
+  test_planted ./node ./node/replica -run Planted -timeout 1h
+  test_planted ./sim -run PlantedSearch -v -timeout 3h
+}
 
 step_nightly_simulator() {
   enumerate 32

@@ -32,31 +32,24 @@ func TestMain(m *testing.M) {
 }
 
 // Goal: each planted bug is caught by the scenarios that its file names.
-// Without -short, random plans must catch the bugs that have no scenario.
 func TestPlanted(t *testing.T) {
-	bugs, err := overlay.Checkout("..").Bugs()
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, b := range bugs {
-		b.NoSeeds = b.NoSeeds || b.Property == ""
-		if len(b.Scenarios) == 0 && (testing.Short() || b.NoSeeds) {
-			continue
+	for _, b := range plantedBugs(t) {
+		if len(b.Scenarios) > 0 || *rewrite && !b.NoSeeds {
+			runInProcess(t, b.Name, func(t *testing.T) { trial{t, b}.run() })
 		}
-		t.Run(b.Name, func(t *testing.T) {
-			if os.Getenv("SIM_PLANTED") != "" {
-				trial{t, b}.run()
-				return
-			}
-			// The switches are global, so parallel bugs need a process each.
-			t.Parallel()
-			cmd := exec.Command(os.Args[0], "-test.run=^TestPlanted$/^"+b.Name+"$", fmt.Sprint("-test.short=", testing.Short()), fmt.Sprint("-rewrite=", *rewrite))
-			cmd.Env = append(os.Environ(), "GOGC=600", "SIM_PLANTED=1")
-			out, err := cmd.CombinedOutput()
-			t.Logf("%s", out)
-			if err != nil {
-				t.Error(err)
-			}
+	}
+}
+
+// Goal: random plans catch each planted bug that has no scenario.
+func TestPlantedSearch(t *testing.T) {
+	if testing.Short() {
+		t.Skip("it runs thousands of seeds")
+	}
+	for name, cluster := range map[string]bool{"single": false, "cluster": true} {
+		runInProcess(t, name, func(t *testing.T) {
+			search(t, slices.DeleteFunc(plantedBugs(t), func(b planted.Bug) bool {
+				return len(b.Scenarios) > 0 || b.NoSeeds || b.Cluster != cluster
+			})...)
 		})
 	}
 }
@@ -64,7 +57,7 @@ func TestPlanted(t *testing.T) {
 // Goal: Shrink makes a smaller scenario of a random plan that has found a bug.
 func TestPlantedShrinks(t *testing.T) {
 	b := trial{t, planted.Bug{Name: "ack_before_sync", Property: sim.PropertyDurable}}
-	p := b.search()
+	p := search(t, b.Bug)
 	b.must(sim.Plant(b.Name))
 	defer fault.Pull(b.Name)
 	small, result, _ := sim.Shrink(p, sim.Run(p, sim.Options{}), sim.ShrinkRuns)
@@ -74,6 +67,36 @@ func TestPlantedShrinks(t *testing.T) {
 	}
 }
 
+func plantedBugs(t *testing.T) []planted.Bug {
+	bugs, err := overlay.Checkout("..").Bugs()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i, b := range bugs {
+		bugs[i].NoSeeds = b.NoSeeds || b.Property == ""
+	}
+	return bugs
+}
+
+// runInProcess runs a parallel subtest in a process of its own, because the
+// switches of the bugs are global.
+func runInProcess(t *testing.T, name string, test func(*testing.T)) {
+	only := "-test.run=^" + t.Name() + "$/^" + name + "$"
+	t.Run(name, func(t *testing.T) {
+		if os.Getenv("SIM_PLANTED") != "" {
+			test(t)
+			return
+		}
+		t.Parallel()
+		cmd := exec.Command(os.Args[0], only, "-test.v", fmt.Sprint("-rewrite=", *rewrite))
+		cmd.Env = append(os.Environ(), "GOGC=600", "SIM_PLANTED=1")
+		cmd.Stdout, cmd.Stderr = t.Output(), t.Output()
+		if err := cmd.Run(); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
 // trial is the test of one bug.
 type trial struct {
 	t *testing.T
@@ -81,17 +104,14 @@ type trial struct {
 }
 
 func (b trial) run() {
-	if !slices.Contains(planted.Built, b.Name) {
-		b.t.Fatal("its edits are stale: see go test ./internal/planted/...")
-	}
 	catching := slices.DeleteFunc(slices.Clone(b.Scenarios), b.hasDrifted)
 	switch {
 	case *rewrite && len(catching) > 0:
 		b.noteScenarios(catching...)
+	case *rewrite && b.NoSeeds:
+		b.t.Fatal("random plans do not reach the bug: write a scenario")
 	case *rewrite:
-		b.noteScenarios(b.writeScenario(b.search()))
-	case len(b.Scenarios) == 0:
-		b.search()
+		b.noteScenarios(b.writeScenario(search(b.t, b.Bug)))
 	}
 }
 
@@ -119,34 +139,68 @@ func (b trial) hasDrifted(scenario string) bool {
 	return true
 }
 
-// isCaughtBy reports whether the plan, run with the bug, breaks a property that
-// is there for the bug, or an expectation of its own.
+// isCaughtBy reports whether the plan catches the bug when it is the only one.
 func (b trial) isCaughtBy(p *plan.Plan) bool {
-	b.must(fault.Plant(b.Name))
-	defer fault.Pull(b.Name)
-	return slices.ContainsFunc(sim.Run(p, sim.Options{}).All, func(f checker.Finding) bool {
-		if b.Property == "" {
-			return f.Property != sim.PropertyReach
-		}
-		return f.Property == b.Property || slices.Contains(b.Also, f.Property) || f.Property == sim.PropertyExpectation
-	})
+	return slices.ContainsFunc(runWith(b.t, p, b.Bug), b.explains)
 }
 
-// search returns a random plan that catches the bug, and holds without it.
-func (b trial) search() *plan.Plan {
-	draw := plan.Draw
-	if b.Cluster {
-		draw = plan.DrawCluster
+// explains reports whether a finding is about a property that is there for the
+// bug, or about an expectation of the plan.
+func (b trial) explains(f checker.Finding) bool {
+	if b.Property == "" {
+		return f.Property != sim.PropertyReach
 	}
-	for seed := uint64(1); seed <= caughtWithin && !b.NoSeeds; seed++ {
-		if p := draw(seed); b.isCaughtBy(p) {
+	return f.Property == b.Property || slices.Contains(b.Also, f.Property) || f.Property == sim.PropertyExpectation
+}
+
+// search runs random plans until each bug is caught by one that holds without
+// it, and returns the last plan. Either all of the bugs need a cluster or none.
+//
+// Most plans catch nothing. So a plan first runs with all remaining bugs at
+// once, and then with each bug alone that could explain what broke.
+func search(t *testing.T, bugs ...planted.Bug) (p *plan.Plan) {
+	for seed := uint64(1); seed <= caughtWithin && len(bugs) > 0; {
+		draw := plan.Draw
+		if bugs[0].Cluster {
+			draw = plan.DrawCluster
+		}
+		p = draw(seed)
+		findings, before := runWith(t, p, bugs...), len(bugs)
+		bugs = slices.DeleteFunc(bugs, func(bug planted.Bug) bool {
+			b := trial{t, bug}
+			if !slices.ContainsFunc(findings, b.explains) || !b.isCaughtBy(p) {
+				return false
+			}
 			b.mustHold(p)
-			fmt.Println("caught by seed", seed)
-			return p
+			t.Logf("seed %d catches %s", seed, b.Name)
+			return true
+		})
+		// A caught bug may have hidden another, so its seed runs again.
+		if len(bugs) == before {
+			seed++
 		}
 	}
-	b.t.Fatal(`no plan catches it: write a scenario, and put "seeds: none" into the bug's file`)
-	return nil
+	for _, b := range bugs {
+		t.Errorf(`no plan catches %s: write a scenario, and put "seeds: none" into its file`, b.Name)
+	}
+	if t.Failed() {
+		t.FailNow()
+	}
+	return p
+}
+
+// runWith returns what breaks when a plan runs with these bugs.
+func runWith(t *testing.T, p *plan.Plan, bugs ...planted.Bug) []checker.Finding {
+	for _, b := range bugs {
+		if !slices.Contains(planted.Built, b.Name) {
+			t.Fatalf("the edits of %s are stale: see go test ./internal/planted/...", b.Name)
+		}
+		if err := fault.Plant(b.Name); err != nil {
+			t.Fatal(err)
+		}
+		defer fault.Pull(b.Name)
+	}
+	return sim.Run(p, sim.Options{}).All
 }
 
 // retimed returns the same events with other delays of network, disk and turns.
