@@ -47,7 +47,8 @@ func (c *cluster) majorityHas(p Position, m *membership.Membership) bool {
 		if roleOf(m, i) != membership.Voter {
 			continue
 		}
-		if n.log.has(p) && !n.log.learner || slices.Contains(n.lost, p.Hash) {
+		counts := !n.log.learner || slices.Contains(n.log.hadAsVoter, p.Hash)
+		if n.log.has(p) && counts || slices.Contains(n.lost, p.Hash) {
 			have++
 		}
 	}

@@ -320,7 +320,7 @@ func (c *cluster) disk(i, k int) bool {
 	switch {
 	case l.vote != nil && k != 1 && n.slow != "votes":
 		v := *l.vote
-		l.promised, l.learner, l.vote = v.promised, v.learner, nil
+		l.writeVote()
 		c.note("%d promises %d", i, v.promised)
 		n.r.OnVoteDurable(c.now, v.promised, v.learner)
 	case l.batch != nil && n.slow != "entries":

@@ -42,6 +42,10 @@ type testLog struct {
 	readFrom op.Number
 	read     []byte    // what the journal had when it was asked
 	first    op.Number // the journal begins here
+
+	// hadAsVoter has the entries that were durable when the node became a
+	// learner. Its acknowledgements of them may still be on their way.
+	hadAsVoter []op.Hash
 }
 
 func (l *testLog) CanAppend() bool      { return l.batch == nil && !l.cutting }
@@ -92,11 +96,21 @@ func (l *testLog) write(n int) {
 	}
 }
 
+// writeVote makes the pending vote durable.
+func (l *testLog) writeVote() {
+	if l.vote.learner && !l.learner {
+		for _, e := range l.entries {
+			l.hadAsVoter = append(l.hadAsVoter, e.hash)
+		}
+	}
+	l.promised, l.learner, l.vote = l.vote.promised, l.vote.learner, nil
+}
+
 // end is what a crash does. Of what is in flight the vote is written or not,
 // and so is the truncation, or the first entries of the batch.
 func (l *testLog) end(vote bool, entries int) {
 	if l.vote != nil && vote {
-		l.promised, l.learner = l.vote.promised, l.vote.learner
+		l.writeVote()
 	}
 	if l.batch != nil {
 		l.write(min(entries, l.batch.Entries()))

@@ -104,7 +104,7 @@ func (s *solo) sync() {
 func (s *solo) completeRequest() bool {
 	switch l := s.disk; {
 	case l.vote != nil:
-		l.promised, l.learner, l.vote = l.vote.promised, l.vote.learner, nil
+		l.writeVote()
 		s.OnVoteDurable(s.now, l.promised, l.learner)
 	case l.batch != nil:
 		l.write(l.batch.Entries())
