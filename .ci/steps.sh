@@ -248,7 +248,10 @@ step_nightly_models() {
 
 step_nightly_fuzz() {
   grep -roE '^func Fuzz[A-Za-z0-9_]+' --include='*_test.go' . | while IFS=: read -r file name; do
-    go test "$(dirname "$file")" -run '^$' -fuzz "^${name#func }\$" -fuzztime 10s -fuzzminimizetime 0
+    local fuzz=(go test "$(dirname "$file")" -run '^$' -fuzz "^${name#func }\$" -fuzztime 10s -fuzzminimizetime 0)
+    "${fuzz[@]}" | tee "$tmp/fuzz" && continue
+    # Go sometimes reports the end of -fuzztime as a failure. Only that gets a second try.
+    if grep -qx ' *context deadline exceeded' "$tmp/fuzz"; then "${fuzz[@]}"; else false; fi
   done
 }
 

@@ -28,7 +28,13 @@ func fuzzCodec(f *testing.F, file string) {
 			return
 		}
 		again := c.body(c.encode(m))
-		if c.unknown(m) {
+		if r, ok := m.(*ConnectResult); ok && r.HasInfo && len(again) != len(p) {
+			// The info of another release may be longer or shorter than ours,
+			// so only its fields survive.
+			if back, err := c.decode(again, arg); err != nil || dump(back) != dump(m) {
+				t.Fatalf("%s\n got %x, %v\nfrom %x", dump(m), again, err, p)
+			}
+		} else if c.unknown(m) {
 			// An unknown tail is dropped, so the result is a prefix of the
 			// input.
 			if !bytes.HasPrefix(p, again) {

@@ -157,6 +157,15 @@ func FuzzSegmentHeader(f *testing.F) {
 			if h.PutSegment(back); i == 1 {
 				h.PutIndex(back)
 			}
+			if h.Lacks != 0 {
+				// The encoder then chooses the version itself, and leaves
+				// Lacks out of an index.
+				back[4] = h.FormatVersion
+				if i == 1 {
+					binary.BigEndian.PutUint32(back[52:], h.Lacks)
+				}
+				resum(back)
+			}
 			if !bytes.Equal(back, b[:SegmentHeaderSize]) {
 				t.Fatal("decodes what is not written")
 			}
