@@ -140,7 +140,9 @@ func (c *cluster) isAtRest() bool {
 		_, settled := r.Membership()
 		hasAll := r.last == c.nodes[l].r.last && r.applied == r.last && len(n.applied) == len(c.committed)
 		isReady := settled && r.leader == l && r.Votes() && r.VoteSaved() && !r.restarted && r.Pending() == 0
-		if roleOf(c.members, i).IsMember() && !(hasAll && isReady) {
+		// A leader sends nothing to a silent node, which will then campaign.
+		isHeard := i == l || !c.nodes[l].r.silent(c.now, &c.nodes[l].r.peers[i])
+		if roleOf(c.members, i).IsMember() && !(hasAll && isReady && isHeard) {
 			return false
 		}
 	}

@@ -35,7 +35,8 @@ func TestRandomFaults(t *testing.T) {
 // Goal: the same as TestRandomFaults, with seeds that no earlier run has had.
 func FuzzFaults(f *testing.F) {
 	f.Add(uint64(0))
-	f.Add(uint64(8544)) // a voter acknowledges, and then becomes a learner
+	f.Add(uint64(8544))  // a voter acknowledges, and then becomes a learner
+	f.Add(uint64(14681)) // the faults end while the followers are silent
 	f.Fuzz(func(t *testing.T, seed uint64) { mustHold(t, drawPlan(seed)) })
 }
 
