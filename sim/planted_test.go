@@ -34,8 +34,8 @@ func TestMain(m *testing.M) {
 // Goal: each planted bug is caught by the scenarios that its file names.
 func TestPlanted(t *testing.T) {
 	for _, b := range plantedBugs(t) {
-		if len(b.Scenarios) > 0 || *rewrite && !b.NoSeeds {
-			runInProcess(t, b.Name, func(t *testing.T) { trial{t, b}.run() })
+		if len(b.Scenarios) > 0 || *rewrite && !b.NoSeeds && !testing.Short() {
+			runInSubprocess(t, b.Name, func(t *testing.T) { trial{t, b}.run() })
 		}
 	}
 }
@@ -46,7 +46,7 @@ func TestPlantedSearch(t *testing.T) {
 		t.Skip("it runs thousands of seeds")
 	}
 	for name, cluster := range map[string]bool{"single": false, "cluster": true} {
-		runInProcess(t, name, func(t *testing.T) {
+		runInSubprocess(t, name, func(t *testing.T) {
 			search(t, slices.DeleteFunc(plantedBugs(t), func(b planted.Bug) bool {
 				return len(b.Scenarios) > 0 || b.NoSeeds || b.Cluster != cluster
 			})...)
@@ -78,9 +78,9 @@ func plantedBugs(t *testing.T) []planted.Bug {
 	return bugs
 }
 
-// runInProcess runs a parallel subtest in a process of its own, because the
+// runInSubprocess runs a parallel subtest in its own process, because the
 // switches of the bugs are global.
-func runInProcess(t *testing.T, name string, test func(*testing.T)) {
+func runInSubprocess(t *testing.T, name string, test func(*testing.T)) {
 	only := "-test.run=^" + t.Name() + "$/^" + name + "$"
 	t.Run(name, func(t *testing.T) {
 		if os.Getenv("SIM_PLANTED") != "" {
