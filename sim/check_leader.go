@@ -155,8 +155,17 @@ type handoverWatch struct {
 	blindCheck
 	query uint64
 	at    clock.Instant
-	won   int // elections that had been won before the request
+	wins  wins // before the request
 }
+
+// wins counts won elections twice, because a winner whose links are cut starts
+// its epoch long before it can tell the others.
+type wins struct {
+	started   uint64
+	announced int
+}
+
+func (w *world) wins() wins { return wins{w.Coverage.Count("replica.epoch_started"), w.promises.won} }
 
 // answered checks the answer to the handover. Its election may take one leader
 // lease. The handover may fail sooner only if the wrong node wins.
@@ -168,7 +177,7 @@ func (h *handoverWatch) answered(n *simNode, a *inspect.Answer) {
 	}
 	took := w.Now.Sub(h.at)
 	isEarly := givenUp && took < clock.Second
-	waived := w.Waived(PropertyHandover, "a handover is not given up early", waiver.When(isEarly && h.won != w.promises.won, "a node has won"))
+	waived := w.Waived(PropertyHandover, "a handover is not given up early", waiver.When(isEarly && h.wins != w.wins(), "a node has won"))
 	if isEarly && !waived {
 		w.Note(PropertyHandover, "%s gives up a handover after %d ms, before any node has won", n.net.Name(), took.Millis())
 	}

@@ -158,7 +158,7 @@ func injectHandover(n *simNode, _ *plan.Event) {
 	if n.process == nil {
 		return
 	}
-	n.handover = handoverWatch{query: n.query(inspect.Query{Kind: inspect.QueryTransfer}), at: n.w.Now, won: n.w.promises.won}
+	n.handover = handoverWatch{query: n.query(inspect.Query{Kind: inspect.QueryTransfer}), at: n.w.Now, wins: n.w.wins()}
 }
 
 func injectUpgrade(n *simNode, e *plan.Event) {
