@@ -127,7 +127,7 @@ func TestClaims(t *testing.T) {
 			{claims{"sub": "A", "SUB": "a"}, "matches no user"},
 			{claims{"groups": "ops"}, "two users"},
 			{claims{"exp": now}, "token expired"},
-			{claims{"exp": -62135596800}, "token expired"}, // the zero time
+			{claims{"exp": int64(-62135596800)}, "token expired"}, // the zero time
 			{claims{"exp": nil}, "no expiry"},
 			{claims{"exp": "never"}, "malformed"},
 			{claims{"nbf": now + 61}, "not valid yet"},

@@ -62,7 +62,7 @@ func (*generated) ProtoMessage() {}
 func TestLosses(t *testing.T) {
 	type object = map[string]any
 	for want, pointer := range map[string]any{
-		`["id"]: an integer above 2^53`:            &object{"id": 1<<53 + 1},
+		`["id"]: an integer above 2^53`:            &object{"id": int64(1<<53 + 1)},
 		`["raw"]: an integer above 2^53`:           &object{"raw": json.RawMessage("9007199254740993")},
 		`["a"][0]: a []uint8 in an interface`:      &object{"a": []any{[]byte("hunter2")}},
 		"a time.Time in an interface":              new(any(time.Now())),
