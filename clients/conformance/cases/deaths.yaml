@@ -18,6 +18,28 @@ a cancel leaves a plain dead job alone:
     - cancel: mail
     - expect: dead
 
+a signal makes a job a workflow, which can be cancelled when it is dead:
+  needs: [handles]
+  tasks:
+    mail: {do: [fail: bounced]}
+  events:
+    - publish: mail
+    - signal: go
+    - expect: dead
+    - cancel: mail
+    - expect: cancelled
+
+a signal to a dead job does so too:
+  needs: [handles]
+  tasks:
+    mail: {do: [fail: bounced]}
+  events:
+    - publish: mail
+    - expect: dead
+    - signal: go
+    - cancel: mail
+    - expect: cancelled
+
 a cancel reaches a dead job below a finished child:
   needs: [handles]
   tasks:

@@ -123,8 +123,10 @@ export class MemoryStore implements Store {
     this.#test = test;
   }
 
+  /** A signal too makes any job a workflow. */
   get hasBegun(): boolean {
-    return this.#steps.size + this.#statuses.size + this.#patches.size + this.restarts > 0;
+    const saved = this.#steps.size + this.#statuses.size + this.#patches.size;
+    return saved + this.#signals.length + this.restarts > 0;
   }
 
   get untakenSignals(): number {

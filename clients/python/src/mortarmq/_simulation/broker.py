@@ -56,11 +56,6 @@ class SimulatedBroker(FakeBroker):
             rivals = [old for old in rivals if old.state != "ready" or old is not living[0]]
         return super()._take_name(new, rivals)
 
-    def _signal(self, job: FakeJob, body: JSON) -> JSON:
-        answer = super()._signal(job, body)
-        cast(SimulatedJob, job).on_signal()
-        return answer
-
     async def call(self, queue: str, *args: Any, **options: Any) -> JSON:
         self._check_sender()
         return await super().call(queue, *args, **options)

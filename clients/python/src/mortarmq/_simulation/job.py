@@ -155,7 +155,7 @@ class SimulatedJob(FakeJob):
         self.failed_steps[step["name"]] = backoff
 
     def on_signal(self) -> None:
-        self._step_began = True  # a signal makes any job a workflow
+        super().on_signal()
         self.workflow.deliver_signals()
 
     def on_progress(self) -> None:

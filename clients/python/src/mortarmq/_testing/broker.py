@@ -190,7 +190,9 @@ class FakeBroker(Backend):
             problem = f"it has {size} bytes, and may have {VALUE_BYTES_MAX}"
             cure = "a broker refuses it, so keep its value elsewhere and send the address"
             self._strictness(job.task).tell(place, problem, cure, error=InvalidError)
-        return {"job": job.id, "deduplicated": not job.workflow.signal(body)}
+        is_new = job.workflow.signal(body)
+        job.on_signal()
+        return {"job": job.id, "deduplicated": not is_new}
 
     def _store_child(self, parent: FakeJob, spawn: JSON, line: JSON) -> FakeJob:
         queue, name = spawn["queue"], spawn["name"]

@@ -182,6 +182,9 @@ class FakeJob(RecordedJob):
             for children in self.parent.workflow.children.values():
                 children[:] = [self if child is dead else child for child in children]
 
+    def on_signal(self) -> None:
+        self._step_began = True  # a signal makes any job a workflow
+
     def cancel(self) -> None:
         if self.waits() or (self.state in ("suspended", "dead") and self._step_began):
             self.cancel_tree()
