@@ -38,9 +38,7 @@ func (n *testNode) serves() bool { return n.up && !n.paused && n.r.Serving() }
 
 // replaceDisk gives another disk to a node that is down.
 func (n *testNode) replaceDisk(l *testLog) {
-	for _, e := range n.log.entries {
-		n.lost = append(n.lost, e.hash)
-	}
+	n.lost = append(n.lost, n.log.hashes()...)
 	n.log = l
 }
 

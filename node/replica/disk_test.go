@@ -99,11 +99,16 @@ func (l *testLog) write(n int) {
 // writeVote makes the pending vote durable.
 func (l *testLog) writeVote() {
 	if l.vote.learner && !l.learner {
-		for _, e := range l.entries {
-			l.hadAsVoter = append(l.hadAsVoter, e.hash)
-		}
+		l.hadAsVoter = append(l.hadAsVoter, l.hashes()...)
 	}
 	l.promised, l.learner, l.vote = l.vote.promised, l.vote.learner, nil
+}
+
+func (l *testLog) hashes() (all []op.Hash) {
+	for _, e := range l.entries {
+		all = append(all, e.hash)
+	}
+	return all
 }
 
 // end is what a crash does. Of what is in flight the vote is written or not,
