@@ -258,6 +258,11 @@ func (gs *Groups) Workers(id op.GroupID, most int) (list []Worker) {
 	if pool == nil {
 		return nil
 	}
+	// The dispatch sweeps too, but only when its last batch is committed.
+	if g := gs.find(id); g != nil {
+		state, _ := gs.view.Group(id)
+		gs.sweepJobs(g, state.Leases)
+	}
 	now, applies := gs.host.Now(), gs.hasProbation(id) && gs.hasSoundWorker(pool, id)
 	for _, first := range [...]*worker{pool.onProbation.Front(), pool.others.Front()} {
 		for w := first; w != nil && len(list) < most; w = w.inPool.Next() {
