@@ -1,15 +1,18 @@
 """The worker of tasks, with and without a supervisor. See also ../hosts/test_supervisor.py."""
 
+import asyncio
 import os
 import signal
 import threading
 from pathlib import Path
+from unittest.mock import Mock, call
 
 import chores
 import pytest
 from conftest import Command, output, until
 
 import mortarmq
+from mortarmq._command import supervisor
 from mortarmq.testing import Broker
 
 
@@ -107,6 +110,23 @@ def test_finally_after_timeout(command: Command, how: str, end: str) -> None:
     command("worker habits")
     assert job.wait().error.startswith(f"timed out after 1s, and {end}")
     assert Path("clean").exists()
+
+
+def test_stacks_before_interrupt() -> None:
+    """Goal: a blocked process has time to print its stacks before its threads run again."""
+    process = Mock(pid=1)
+    child = supervisor._Child(process, Mock(), alone=True)
+    child.link, child.ready, child.can_interrupt = Mock(), True, True
+    child.jobs, child.deadlines = {1: Mock()}, {1: float("-inf")}
+
+    async def watch() -> None:
+        for _ in range(supervisor.STOP_TICKS):
+            child.tick()
+        assert process.send_signal.mock_calls == [call(signal.SIGUSR2)]
+        await asyncio.sleep(2 * supervisor.TICK_SECONDS)
+        assert process.send_signal.mock_calls[1:] == [call(supervisor.INTERRUPT)]
+
+    asyncio.run(watch())
 
 
 def test_finally_after_grace(command: Command) -> None:

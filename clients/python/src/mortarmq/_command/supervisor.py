@@ -128,7 +128,9 @@ class _Child:
             note(WARNING, "process %d does not answer, and is killed", pid)
             self.process.send_signal(signal.SIGUSR2)  # it prints its stacks, also without the GIL
             self.retired = self.frozen = True
-            self.kill_soon()
+            # Later, because an interrupt lets its threads run, and Python may crash if it
+            # prints a stack that changes.
+            asyncio.get_running_loop().call_later(TICK_SECONDS, self.kill_soon)
 
     def kill_soon(self) -> None:
         """Leave only the time that a function on the main thread needs to clean up."""
