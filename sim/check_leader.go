@@ -158,8 +158,8 @@ type handoverWatch struct {
 	wins  wins // before the request
 }
 
-// wins counts won elections twice, because a winner whose links are cut starts
-// its epoch long before it can tell the others.
+// wins counts won elections in two ways, because a winner whose links are cut
+// starts its epoch long before it can tell the others.
 type wins struct {
 	started   uint64
 	announced int

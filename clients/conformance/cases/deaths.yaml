@@ -29,7 +29,7 @@ a signal makes a job a workflow, which can be cancelled when it is dead:
     - cancel: mail
     - expect: cancelled
 
-a signal to a dead job does so too:
+a dead job that gets a signal can be cancelled:
   needs: [handles]
   tasks:
     mail: {do: [fail: bounced]}

@@ -181,8 +181,8 @@ class SimulatedJob(FakeJob):
 
     def settle(self, run: Job, outcome: Outcome, error: BaseException | None) -> None:
         """Apply the ack or nack that ends a run."""
-        self._step_began |= bool(self.workflow.steps or self.workflow.status)
-        self._step_began |= held_of(run).step_began and outcome is not EXPIRY
+        self._is_workflow |= bool(self.workflow.steps or self.workflow.status)
+        self._is_workflow |= held_of(run).step_began and outcome is not EXPIRY
         self.log += log.text() if (log := held_of(run).log) else ""
         if self.state != "running":
             return

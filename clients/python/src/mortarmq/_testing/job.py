@@ -128,7 +128,7 @@ class FakeJob(RecordedJob):
         self.workflow = self._steps
         self.is_woken = False
         self._failures = 0
-        self._step_began = False
+        self._is_workflow = False
         self._reason = ""
         self.ended_at = 0
         self._workflow_id = self.id
@@ -157,7 +157,7 @@ class FakeJob(RecordedJob):
 
     def current(self) -> FakeJob:
         """Return the newest job that retries have made of a workflow."""
-        return self.successor.current() if self.successor and self._step_began else self
+        return self.successor.current() if self.successor and self._is_workflow else self
 
     def retry(self, skip_failed: bool = False, from_step: str | None = None) -> None:
         if self.state != "dead" or self.successor:
@@ -171,22 +171,22 @@ class FakeJob(RecordedJob):
                     child.retry()
         line = {name: v for name, v in self._line.items() if name not in ("delay_ms", "at")}
         self.successor = self._new_job(self.queue, line)
-        self.successor.continue_from(self, self._workflow_id, self._step_began)
+        self.successor.continue_from(self, self._workflow_id, self._is_workflow)
         self._store(self.successor)
 
-    def continue_from(self, dead: FakeJob, workflow_id: str, step_began: bool) -> None:
+    def continue_from(self, dead: FakeJob, workflow_id: str, is_workflow: bool) -> None:
         self.workflow = self._steps = dead.workflow
-        self._workflow_id, self._step_began = workflow_id, step_began
+        self._workflow_id, self._is_workflow = workflow_id, is_workflow
         self.parent, self.may_have_hooks = dead.parent, dead.may_have_hooks
         if isinstance(self.parent, FakeJob):
             for children in self.parent.workflow.children.values():
                 children[:] = [self if child is dead else child for child in children]
 
     def on_signal(self) -> None:
-        self._step_began = True  # a signal makes any job a workflow
+        self._is_workflow = True  # a signal makes any job a workflow
 
     def cancel(self) -> None:
-        if self.waits() or (self.state in ("suspended", "dead") and self._step_began):
+        if self.waits() or (self.state in ("suspended", "dead") and self._is_workflow):
             self.cancel_tree()
 
     def cancel_tree(self) -> None:
@@ -242,7 +242,7 @@ class FakeJob(RecordedJob):
                 raw["children"] = self._steps.count_children(self._steps.waiting)
         if self.held:
             raw |= {"state": "delayed", "suspended": True, "held": {"error": str(self.error)}}
-        if self._step_began or self.hooks:
+        if self._is_workflow or self.hooks:
             raw |= {"workflow": self._workflow_id, "restarts": self._steps.restarts}
         if self.successor:
             raw |= {"successor": self.successor.id, "current": self.successor.current().id}
@@ -296,7 +296,7 @@ class FakeJob(RecordedJob):
         finally:
             if workflow := workflow_of(job):
                 workflow.close(None)
-            self._step_began |= held.step_began
+            self._is_workflow |= held.step_began
             self.log += held.log.text() if held.log and not held.is_trial else ""
             strays.running.discard(held)
             running_job.reset(token)
@@ -308,7 +308,7 @@ class FakeJob(RecordedJob):
         held.is_trial, self.is_on_trial = self.is_on_trial, False
         held.backend = self._app.connection.fake
         held.outer_task = asyncio._get_running_loop() and asyncio.current_task()
-        if self._step_began or self._workflow_id != self.id:
+        if self._is_workflow or self._workflow_id != self.id:
             held.item["workflow"] = self._workflow_id
             run_now(load_saved(held))
             held.set_offer_patience(HeldJob.patience)  # a test is not to get slower and slower
