@@ -12,7 +12,7 @@ import pytest
 from conftest import Command, output, until
 
 import mortarmq
-from mortarmq._command import supervisor
+from mortarmq._command.supervisor import INTERRUPT, STOP_TICKS, TICK_SECONDS, _Child
 from mortarmq.testing import Broker
 
 
@@ -115,16 +115,16 @@ def test_finally_after_timeout(command: Command, how: str, end: str) -> None:
 def test_stacks_before_interrupt() -> None:
     """Goal: a blocked process has time to print its stacks before its threads run again."""
     process = Mock(pid=1)
-    child = supervisor._Child(process, Mock(), alone=True)
+    child = _Child(process, Mock(), alone=True)
     child.link, child.ready, child.can_interrupt = Mock(), True, True
     child.jobs, child.deadlines = {1: Mock()}, {1: float("-inf")}
 
     async def watch() -> None:
-        for _ in range(supervisor.STOP_TICKS):
+        for _ in range(STOP_TICKS):
             child.tick()
         assert process.send_signal.mock_calls == [call(signal.SIGUSR2)]
-        await asyncio.sleep(2 * supervisor.TICK_SECONDS)
-        assert process.send_signal.mock_calls[1:] == [call(supervisor.INTERRUPT)]
+        await asyncio.sleep(2 * TICK_SECONDS)
+        assert process.send_signal.mock_calls[1:] == [call(INTERRUPT)]
 
     asyncio.run(watch())
 
