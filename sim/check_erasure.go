@@ -142,14 +142,19 @@ func (r *retentionWatch) stillStored(f finishedRecords) string {
 	return r.fileInGap(format.PartitionDirOf(f.topic.ID, f.topic.Generation, f.part)+"/", l)
 }
 
-// markers returns the ends of the values of some removed records. It
-// leaves out those that another record has too, such as a dead letter.
+// markers returns the unique ends of the values of some removed records.
 func (r *retentionWatch) markers(l *copiedLog, seqs []op.Sequence) (markers [][]byte) {
 	for i := len(seqs) - 1; i >= 0; i -= 1 + len(seqs)/markersMax {
 		if seq := seqs[i]; int(seq) <= len(l.records) && l.isGone(seq) && len(l.records[seq-1].Value) >= markerSize {
 			markers = appendMarker(markers, l.records[seq-1].Value)
 		}
 	}
+	return r.unique(markers)
+}
+
+// unique removes the markers that two records have, as a dead letter may, or a
+// message of an actor that numbers its own.
+func (r *retentionWatch) unique(markers [][]byte) [][]byte {
 	return slices.DeleteFunc(markers, func(marker []byte) bool {
 		n := 0
 		for _, other := range r.logs { // order-free: a sum
@@ -221,6 +226,7 @@ func (r *retentionWatch) checkErased(markers [][]byte, since clock.Instant) {
 		}
 	case len(markers) > 0 && w.Now.Sub(since) >= w.Plan.Span("erase_within")+r.rules.longestGrace+erasureSlack:
 		w.Coverage.Reach("sim.erased_in_time")
+		markers = r.unique(markers) // records were added meanwhile
 		if found := fileWith(w, markers); found != "" {
 			w.Fail(PropertySpace, "after erase_within, %s", found)
 		}
