@@ -15,7 +15,8 @@ import (
 // them in AppOptions.Without or Options.Without to turn them off.
 type Rule uint64
 
-// The rules of the edition "0.8".
+// The rules up to RuleAwaitQuestions are those of the edition "0.8". The edition
+// "0.9" adds the rest.
 const (
 	// RuleStrict is AppOptions.Strict.
 	RuleStrict Rule = 1 << iota
@@ -89,16 +90,32 @@ const (
 	// those of the worker.
 	RuleAwaitQuestions
 
+	// RuleCompleteReplay holds a workflow unless its replay makes every saved
+	// call before a new one. So a loop must keep its order, and removing a call
+	// needs Patched or Options.RetiredCalls. It needs RuleCheckReplay.
+	RuleCompleteReplay
+	// RuleNumberWaits lets a loop repeat the name of a wait. The second wait is
+	// saved as "name#2", and so on.
+	RuleNumberWaits
+	// RuleFinishCalls finishes, saves and logs a step that is still running in
+	// a goroutine when the task's function returns. If it fails, the run fails.
+	RuleFinishCalls
+	// RuleReplayInTests makes Task.Test replay the workflow after each step, so
+	// that a test sees what a retry would do.
+	RuleReplayInTests
+
 	rulesEnd
 )
 
-// editions has the rules of each edition. A released row never changes.
-var editions = map[string]Rule{
-	"": 0,
-	"0.8": RuleStrict | RuleCheckReplay | RuleTimeoutPerStep | RuleFollowRetries | RuleInheritKey | RuleHistorySteps | RuleReplaceKeepsDue |
+// The rules of a released edition never change.
+const (
+	edition08 = RuleStrict | RuleCheckReplay | RuleTimeoutPerStep | RuleFollowRetries | RuleInheritKey | RuleHistorySteps | RuleReplaceKeepsDue |
 		RuleDiscardInterrupted | RuleStableValues | RuleCompareCalls | RuleKeepRaces | RuleEndHandler | RuleRejectMistakes | RuleRecordStarts | RuleRefundEstimate |
-		RuleRejectRetired | RuleAwaitQuestions,
-}
+		RuleRejectRetired | RuleAwaitQuestions
+	edition09 = edition08 | RuleCompleteReplay | RuleNumberWaits | RuleFinishCalls | RuleReplayInTests
+)
+
+var editions = map[string]Rule{"": 0, "0.8": edition08, "0.9": edition09}
 
 // recordingRules store facts at the broker.
 const recordingRules = RuleStableValues | RuleCompareCalls | RuleKeepRaces | RuleRecordStarts
@@ -144,7 +161,7 @@ func resolveRules(app *AppOptions, task *Options) Rule {
 	rules.set(RuleStrict, isStrict)
 	rules.set(RuleCheckReplay, isChecked)
 	if !isChecked {
-		rules.set(recordingRules, false)
+		rules.set(recordingRules|RuleCompleteReplay, false)
 	}
 	return rules
 }

@@ -89,13 +89,18 @@ type Options struct {
 	// before. A worker also runs the jobs with those names, and a workflow
 	// accepts the children that it has started under them.
 	FormerNames NameList
+	// RetiredCalls, such as Names("audit", "notify-*"), are steps, waits and
+	// children that were removed from the code. "*" matches any text. A replay
+	// does not wait for them, and a job whose code still makes one is held.
+	// They need CheckReplay.
+	RetiredCalls NameList
 }
 
-// NameList is a list of task names that leaves Options comparable. Get it from
+// NameList is a list of names that leaves Options comparable. Get it from
 // Names.
 type NameList struct{ lines string }
 
-// Names returns the list for Options.FormerNames.
+// Names returns the list for Options.FormerNames or Options.RetiredCalls.
 func Names(names ...string) NameList { return NameList{strings.Join(names, "\n")} }
 
 func (n NameList) list() []string { return PatchNames(n).list() }
