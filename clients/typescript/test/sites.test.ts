@@ -16,7 +16,7 @@ const step = z.strictObject({
   warns: z.array(z.string()).default([]),
 });
 const sitesCase = z.strictObject({
-  edition: z.literal("0.8").optional(),
+  edition: z.enum(["0.8", "0.9"]).optional(),
   without_rule: z.boolean().optional(),
   reject_retired: z.boolean().optional(),
   steps: z.array(step),

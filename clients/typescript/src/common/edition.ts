@@ -5,28 +5,36 @@ import { invalid } from "./errors.js";
 /** Of the package, from build.cjs. */
 declare const VERSION: string;
 
+const since08 = [
+  "strict",
+  "checkReplay",
+  "timeoutPerStep",
+  "followRetries",
+  "inheritKey",
+  "historySteps",
+  "replaceKeepsDue",
+  "discardInterrupted",
+  "stableValues",
+  "compareCalls",
+  "keepRaces",
+  "endHandler",
+  "rejectMistakes",
+  "recordStarts",
+  "refundEstimate",
+  "rejectRetired",
+  "awaitQuestions",
+] as const;
+
+const since09 = [
+  "completeReplay",
+  "numberWaits",
+  "finishCalls",
+  "bareSignals",
+  "replayInTests",
+] as const;
+
 /** An entry never changes after its release. */
-const editions = {
-  "0.8": [
-    "strict",
-    "checkReplay",
-    "timeoutPerStep",
-    "followRetries",
-    "inheritKey",
-    "historySteps",
-    "replaceKeepsDue",
-    "discardInterrupted",
-    "stableValues",
-    "compareCalls",
-    "keepRaces",
-    "endHandler",
-    "rejectMistakes",
-    "recordStarts",
-    "refundEstimate",
-    "rejectRetired",
-    "awaitQuestions",
-  ],
-} as const;
+const editions = { "0.8": since08, "0.9": [...since08, ...since09] } as const;
 
 /** The release whose recommended behaviour an app or a task adopts. */
 export type Edition = keyof typeof editions;
@@ -82,6 +90,7 @@ export function resolveRules(app: RuleOptions, task: RuleOptions = {}): Rules {
   }
   if (!rules.has("strict")) rules.delete("checkReplay");
   if (!rules.has("checkReplay")) for (const rule of recordingRules) rules.delete(rule);
+  if (!rules.has("keepRaces")) rules.delete("completeReplay");
   return rules;
 }
 

@@ -152,6 +152,7 @@ const taskOptions = {
   restartForSignals: 1,
   checkReplay: 1,
   retiredPatches: 1,
+  retiredCalls: 1,
   timeoutPerStep: 1,
 } as const;
 const unbornChild = new TaskHandle(
@@ -316,6 +317,7 @@ export class Registry {
       edition = this.#ruleOptions.edition,
       without: _,
       formerNames = [],
+      retiredCalls = [],
       ...ofJobs
     } = remaining;
     const rules = resolveRules(this.#ruleOptions, options);
@@ -344,6 +346,11 @@ export class Registry {
     if (!Array.isArray(retiredPatches)) throw invalid("retiredPatches takes an array of names");
     for (const patch of retiredPatches) checkName("a patch", patch);
     if (retiredPatches.length > 0 && !isChecked) throw invalid("retiredPatches needs checkReplay");
+    if (!Array.isArray(retiredCalls)) throw invalid("retiredCalls takes an array of names");
+    for (const call of retiredCalls) checkName("a retired call", call);
+    if (retiredCalls.length > 0 && !rules.has("completeReplay")) {
+      throw invalid('retiredCalls needs the rule completeReplay of edition "0.9"');
+    }
     checkPriority(ofJobs.priority);
     encodeMessage("", ofJobs); // checks the others
     const hooks = encodeHooks(ofJobs);
@@ -385,6 +392,7 @@ export class Registry {
         rules,
         hasEdition: Boolean(edition),
         retiredPatches: [...retiredPatches],
+        retiredCalls: [...retiredCalls],
         timeoutMillis: this.timeouts.get(name),
         version: this.#version,
         stalls: new Map(),

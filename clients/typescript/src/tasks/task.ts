@@ -86,6 +86,11 @@ export interface TaskOptions extends JobOptions, HookOptions {
   checkReplay?: boolean;
   /** The names of the calls of `job.patched` that the code no longer has. */
   retiredPatches?: readonly string[];
+  /**
+   * The names of the calls that the code no longer makes, so that a replay does not require them.
+   * `*` stands for any text, as in `"notify-*"`. A job whose code still makes one is held.
+   */
+  retiredCalls?: readonly string[];
 }
 
 export interface TaskPublishOptions

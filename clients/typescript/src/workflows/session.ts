@@ -35,6 +35,7 @@ export interface ReplayOptions {
   /** Then a rule that is off was turned off on purpose. */
   hasEdition?: boolean;
   retiredPatches: readonly string[];
+  retiredCalls?: readonly string[];
   timeoutMillis?: number;
   /** Of the app. */
   version?: string;

@@ -9,7 +9,7 @@ const names = z.array(text).default([]);
 const words = z.record(text, z.unknown());
 const settings = z.record(text, text.or(z.number()));
 const flag = z.boolean().default(false);
-const edition = z.literal("0.8").optional();
+const edition = z.enum(["0.8", "0.9"]).optional();
 const places = z.array(text.regex(/^((go|python|typescript)( broker| fake)?|broker|fake)$/));
 
 /** Returns the schema of the lines that begin with a verb. */
