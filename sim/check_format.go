@@ -89,9 +89,12 @@ var opFeatures = [...]struct {
 		if o.Kind == op.KindLimit && (o.LimitChange().Pause || o.LimitChange().Resume) {
 			return true
 		}
+		return o.WorkflowChange().Action > op.WorkflowWrite
+	}},
+	{feature.CancelVoidsChunks, func(o *op.Op) bool {
 		return o.Kind > op.KindLimit || o.Cause > op.CauseHoles || o.Kind == op.KindNack && o.Reason > op.NackDecline ||
-			hasFieldOf(o, feature.KeyPauses) || hasStep(o, func(s op.Step) bool { return s.Action > op.ActionPostpone }) ||
-			o.WorkflowChange().Action > op.WorkflowWrite
+			hasFieldOf(o, feature.CancelVoidsChunks) || hasStep(o, func(s op.Step) bool { return s.Action > op.ActionPostpone }) ||
+			o.WorkflowChange().Action > op.WorkflowMeter
 	}},
 }
 

@@ -88,4 +88,6 @@ const (
 	KeyPauses uint8 = 9 // a single key can be paused
 
 	Budgets uint8 = 9 // metered steps, refunds of estimates, and the sum of each job's reports
+
+	CancelVoidsChunks uint8 = 10 // a stream that ends voids the open chunks of cancelled descendants
 )

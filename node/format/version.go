@@ -35,9 +35,11 @@ const (
 	VersionEighth = op.VersionEighth
 	// VersionNinth has the layouts that formats.md lists under "Version 9".
 	VersionNinth = op.VersionNinth
+	// VersionTenth has the layouts that formats.md lists under "Version 10".
+	VersionTenth = op.VersionTenth
 
 	// versionLast is the latest version of this list.
-	versionLast = VersionNinth
+	versionLast = VersionTenth
 )
 
 const (

@@ -22,3 +22,6 @@ const VersionEighth uint8 = 8
 
 // VersionNinth is format.VersionNinth, likewise.
 const VersionNinth uint8 = 9
+
+// VersionTenth is format.VersionTenth, likewise.
+const VersionTenth uint8 = 10

@@ -66,7 +66,7 @@ var operateSessions = []session{
 		serving
 		kill $!; wait $!
 		mortarmq verify data`,
-		prints: []string{"format version 8"}},
+		prints: []string{"format version 9"}},
 
 	{name: "three nodes", page: "docs/operate/cluster.md", needs: []string{"openssl"}, script: `
 		{Try it on one machine 1}
