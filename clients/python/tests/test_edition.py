@@ -23,8 +23,8 @@ from mortarmq.testing import Broker, Simulation, SimulationFailure
 
 
 def test_bad_options() -> None:
-    with pytest.raises(ValueError, match=r"unknown edition '0.9': mortarmq \d.* only '0.8'"):
-        mortarmq.App(edition="0.9")
+    with pytest.raises(ValueError, match=r"unknown edition '9.9': mortarmq \d.* only '0.8'"):
+        mortarmq.App(edition="9.9")
     with pytest.raises(ValueError, match=r"unknown rule 'races'.*keep_races"):
         mortarmq.App(edition="0.8").task(without=["races"])(lambda: None)
     with pytest.raises(TypeError, match="a list of rules"):

@@ -182,6 +182,7 @@ class App:
             "timeout_per_step",
             "check_replay",
             "retired_patches",
+            "retired_calls",
         ):
             if option in options:
                 raise TypeError(f"task {name}: {option} belongs to the program that runs it")

@@ -77,8 +77,9 @@ class DeclaredQueue:
 
     def add_schedule(self, task: str, options: TaskOptions) -> None:
         of_runs = ("timeout", "timeout_per_step", "strict", "reject_on", "restart_for_signals")
-        of_replays = ("check_replay", "retired_patches", "edition", "without", "former_names")
-        schedule = {n: v for n, v in options.items() if n not in ("queue", *of_runs, *of_replays)}
+        of_deploys = ("retired_patches", "retired_calls", "former_names")
+        left_out = ("queue", "check_replay", "edition", "without", *of_runs, *of_deploys)
+        schedule = {name: value for name, value in options.items() if name not in left_out}
         headers = {_APP_HEADER: self._app} if self._app else {}
         self._schedules[task] = schedule | {"task": task, "headers": headers}
 

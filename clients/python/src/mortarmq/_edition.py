@@ -23,6 +23,10 @@ Rule: TypeAlias = Literal[
     "refund_estimate",
     "reject_retired",
     "await_questions",
+    "complete_replay",
+    "number_waits",
+    "finish_calls",
+    "replay_in_tests",
 ]
 Rules: TypeAlias = frozenset[Rule]
 
@@ -35,6 +39,10 @@ _EDITIONS: dict[str, tuple[Rule, ...]] = {
         *("refund_estimate", "reject_retired", "await_questions"),
     ),
 }
+_EDITIONS["0.9"] = (
+    *_EDITIONS["0.8"],
+    *("complete_replay", "number_waits", "finish_calls", "replay_in_tests"),
+)
 _NAMES: tuple[Rule, ...] = get_args(Rule)
 
 #: The rules that record facts. They need the check of replays, and format version 9.
@@ -66,7 +74,11 @@ def resolve(edition: str | None, *levels: Mapping[str, object]) -> Rules:
                 rules.add(name)
     if "strict" not in rules:
         rules.discard("check_replay")
-    return frozenset(rules if "check_replay" in rules else rules - RECORDING)
+    if "check_replay" not in rules:
+        rules -= {*RECORDING, "replay_in_tests"}
+    if "keep_races" not in rules:  # it records the order that a complete replay follows
+        rules.discard("complete_replay")
+    return frozenset(rules)
 
 
 def check_switch(name: str, value: object) -> None:

@@ -67,9 +67,10 @@ class HeldJob:
     root_task: asyncio.Task[Any] | None = None
     #: The number of its handler's thread, if that is no coroutine.
     root_thread: int | None = None
-    #: These two are options of its task.
+    #: These three are options of its task.
     checks_replay = False
     retired_patches: frozenset[str] = frozenset()
+    retired_calls: Sequence[str] = ()
     #: The seconds that a new call waits for slow branches of a replay. Each hold doubles them.
     patience = 1.0
     #: The run only tries whether it gets back to its place, and ends there.
@@ -103,6 +104,10 @@ class HeldJob:
     version: str | None = None
     #: Describes the first call whose arguments differ from the recorded ones.
     changed_arguments = ""
+    #: Describes the guess that has let a replay go on without a saved call.
+    guess = ""
+    #: Its run ends after a step, so that a test sees a replay (the rule replay_in_tests).
+    replays_steps = False
     #: The steps that have seen the reason to stop. "" stands for the code outside steps.
     interrupted: Container[str] = frozenset()
     #: The worker has cancelled the asyncio task of its handler.

@@ -55,6 +55,12 @@ class Definition:
         self.retired_patches = frozenset(options.get("retired_patches") or ())
         if self.retired_patches and not self.checks_replay:
             raise ValueError(f"task {name}: retired_patches needs check_replay=True")
+        self.retired_calls = tuple(options.get("retired_calls") or ())
+        if self.retired_calls and "complete_replay" not in rules:
+            problem = 'retired_calls needs the rule complete_replay of edition="0.9"'
+            raise ValueError(f"task {name}: {problem}")
+        if not all(pattern.strip("*") for pattern in self.retired_calls):
+            raise ValueError(f"task {name}: a pattern in retired_calls needs more than *")
         self.signature = functools.cache(self._read_signature)
 
     def _read_signature(self) -> Signature:

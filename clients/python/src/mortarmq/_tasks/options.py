@@ -61,6 +61,11 @@ class TaskOptions(JobOptions, total=False):
     """Whether a job is held if changed code would send it down another path. It needs `strict`."""
     retired_patches: Sequence[str]
     """The names of calls of `Job.patched` that were removed, with their old paths."""
+    retired_calls: Sequence[str]
+    """The names of steps, children and waits that were removed. `*` matches any text.
+
+    A replay does not require them, and code that still makes one is held. It needs edition 0.9.
+    """
     restart_for_signals: bool
     """A job that has taken a signal, and ends with untaken ones, begins anew instead."""
 
@@ -168,8 +173,8 @@ def check_values(options: Mapping[str, Any], known: frozenset[str]) -> None:
             raise TypeError(
                 f"timeout_per_step is True or False, not {value!r}: timeout has the time"
             )
-        elif name == "retired_patches" and not _is_list_of_text(value):
-            raise TypeError(f'retired_patches is a list of names, as ["new-tax"], not {value!r}')
+        elif name in ("retired_patches", "retired_calls") and not _is_list_of_text(value):
+            raise TypeError(f'{name} is a list of names, as ["new-tax"], not {value!r}')
         elif name == "former_names" and not _is_list_of_text(value):
             raise TypeError(f'former_names is a list of names, as ["mail.send"], not {value!r}')
         elif name in ("strict", "check_replay", "at_most_once", "compare", "numbered", "metered"):

@@ -150,6 +150,7 @@ class TaskHandler:
             text = self._task.strictness.text("option check_replay", problem, cure)
             raise RetryLater(_UPGRADE_SECONDS, text, count_attempt=False)
         job.checks_replay, job.retired_patches = True, self._task.retired_patches
+        job.retired_calls = self._task.retired_calls
 
     def _load(self, job: Job, given: JSON) -> JSON:
         # A job that has had effects must go on, also after a rollback of its code.
