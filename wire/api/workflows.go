@@ -59,6 +59,10 @@ type Step struct {
 
 	// Winner has ended a step of the kind StepFirst.
 	Winner *Winner `json:"winner,omitempty"`
+	// WakeMask tells which signals and sets wake an open StepFirst. It is 64
+	// bits in hexadecimal. The bit of a name is the eighth byte of its SHA-256,
+	// modulo 64. Each repeat of the wait replaces the mask.
+	WakeMask string `json:"wake_mask,omitempty"`
 	// Offer is the number of a signal that the wait has not taken yet. Value
 	// and Winner are then that signal's.
 	Offer uint32 `json:"offer,omitempty"`

@@ -20,6 +20,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"strconv"
 	"strings"
@@ -110,6 +111,9 @@ func Describe(v machine.View, s *machine.StepView, now op.LogMillis, wall clock.
 	step.Question = s.Question
 	if s.Kind == machine.StepFirst && s.ValueRecord != 0 {
 		step.Winner = &api.Winner{Kind: kinds[s.Winner]}
+	}
+	if s.WakeMask != 0 {
+		step.WakeMask = fmt.Sprintf("%016x", s.WakeMask)
 	}
 	if s.Due != 0 {
 		step.Until = timeOf(s.Due)

@@ -99,7 +99,8 @@ func (s *step) raiseRevision()             { s.as(StepSet).narrow++ }
 
 func (s *step) awaitedName() uint64           { return s.as(StepWait).wide }
 func (s *step) setAwaitedName(name uint64)    { s.as(StepWait).wide = name }
-func (s *step) mayHaveRival(name uint64) bool { return s.as(StepFirst).wide&nameBit(name) != 0 }
+func (s *step) mayHaveRival(name uint64) bool { return s.rivals()&nameBit(name) != 0 }
+func (s *step) rivals() uint64                { return s.as(StepFirst).wide }
 func (s *step) setRivals(bits uint64)         { s.as(StepFirst).wide = bits }
 func (s *step) winner() (index uint16, ok bool) {
 	return s.narrow, s.state == StepDone && s.awaitsOthers()

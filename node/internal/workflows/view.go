@@ -116,6 +116,7 @@ type StepView struct {
 	Failures  int      // of a StepValue
 	Version   uint32   // of a StepStatus
 	Winner    StepKind // of a wait with a ValueRecord
+	WakeMask  uint64   // of an open StepFirst: the nameBit of each rival
 	SetAside  bool     // of a StepSignal
 	Forgotten bool     // it is no longer a step, and may have no Record
 
@@ -170,6 +171,8 @@ func (t *tables) Step(job op.Origin, index int) (StepView, bool) {
 	case hasWinner:
 		winner, _ := t.steps.Get(stepRef{w.id, won}.key())
 		view.ValueRecord, view.Winner = winner.record, winner.kind
+	case s.kind == StepFirst && s.state == StepWaiting:
+		view.WakeMask = s.rivals()
 	case s.kind == StepSet:
 		set, _ := t.sets.Get(ref.key())
 		view.Set = SetView{Spawned: set.spawned, Done: set.done, Failed: set.failed, Marked: set.marked, MarkRecord: set.markRecord}
