@@ -180,6 +180,9 @@ var (
 	RetryJob = row[api.Job]("POST /v1/queues/{name}/jobs/{job}/retry", forOperators, "group skip_failed from_step",
 		"run a waiting or dead job now; ?skip_failed=true: skip its failed children; ?from_step=S: rerun it from that step",
 		onHTTP("retry_job", "POST /jobs/{job}/retry"))
+	DiscardJob = row[api.Purged]("POST /v1/queues/{name}/jobs/{job}/discard", forOperators, "",
+		"discard a dead job, so that it can no longer be retried",
+		repeatable, onHTTP("discard_job", "POST /jobs/{job}/discard"))
 	CancelJobs = row[api.JobsChanged]("DELETE /v1/queues/{name}/jobs", forOperators, jobChange+" after name",
 		"?state=S&key=K&task=T&after=NEXT: cancel the matching jobs; ?name=N: cancel the jobs with that name",
 		repeatable, onHTTP("cancel_jobs", "DELETE /jobs"), httpParams(jobChange+" name"))

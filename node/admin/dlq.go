@@ -10,6 +10,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
 )
 
 // redriveStep is how many dead letters one query redrives. Other queries and
@@ -129,11 +130,50 @@ func (h *handler) purge(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// changeDeadLetters sends queries until the limit is reached, or until all
+// discardJob purges the dead letter of one job, if it has one.
+func (h *handler) discardJob(w http.ResponseWriter, r *http.Request) {
+	p := readParams(r)
+	lookup := jobQuery(r, p, inspect.QueryJob)
+	if p.failure != nil {
+		p.failure.reply(w)
+		return
+	}
+	found, ok := h.queryOrReply(w, r, lookup)
+	if !ok {
+		return
+	}
+	j := &found.Jobs[0]
+	if !j.LetterLive {
+		reply(w, http.StatusOK, Purged{})
+		return
+	}
+	// The caller's permission does not extend to a named dead-letter topic.
+	if !j.Letter.Topic.IsTwin() {
+		newFailure(wire.CodeTopicExistsMismatch, fmt.Sprintf("the dead job was sent to %s: cancel it there", j.LetterTopic)).reply(w)
+		return
+	}
+	letter := inspect.Letters{Some: true, First: uint64(j.Letter.Sequence), Last: uint64(j.Letter.Sequence)}
+	letter.Partitions = append(letter.Partitions, uint16(j.Letter.Partition))
+	if sum, ok := h.changeLetters(w, r, inspect.QueryPurge, letter, 1); ok {
+		reply(w, http.StatusOK, Purged{Purged: sum.Purged})
+	}
+}
+
+// changeDeadLetters is changeLetters for the selection in a request.
+func (h *handler) changeDeadLetters(w http.ResponseWriter, r *http.Request, kind inspect.QueryKind) (sum inspect.Answer, ok bool) {
+	letters, limit, f := selection(r)
+	if f != nil {
+		f.reply(w)
+		return sum, false
+	}
+	return h.changeLetters(w, r, kind, letters, limit)
+}
+
+// changeLetters sends queries until the limit is reached, or until all
 // selected dead letters that existed at its start are handled. If that fails it
 // replies with the error and returns false.
-func (h *handler) changeDeadLetters(w http.ResponseWriter, r *http.Request, kind inspect.QueryKind) (sum inspect.Answer, ok bool) {
-	letters, left, f := selection(r)
+func (h *handler) changeLetters(w http.ResponseWriter, r *http.Request, kind inspect.QueryKind, letters inspect.Letters, left uint64) (sum inspect.Answer, ok bool) {
+	var f *failure
 	q := inspect.Query{Kind: kind, Topic: pathName(r), Letters: letters}
 	for f == nil {
 		var a inspect.Answer

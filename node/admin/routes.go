@@ -93,6 +93,7 @@ func (h *handler) handlers() map[*endpoint.Endpoint]http.HandlerFunc {
 		endpoint.JobHistory:     h.jobHistory,
 		endpoint.TaskHistory:    h.taskHistory,
 		endpoint.RerunJobs:      h.changeJobs(inspect.QueryPublish, rerunStates),
+		endpoint.DiscardJob:     h.discardJob,
 		endpoint.RerunJob:       h.rerunJob,
 		endpoint.CancelJob:      h.changeJob(inspect.QueryCancel),
 		endpoint.RetryJob:       h.changeJob(inspect.QueryRetry),
