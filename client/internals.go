@@ -90,6 +90,30 @@ func (jobInternals) RetryDelay(err error) time.Duration {
 	return 0
 }
 
+// Delay is RetryDelay for an error from ReleaseAfter too.
+func (jobInternals) Delay(err error) time.Duration {
+	if e, ok := errors.AsType[*settleError](err); ok {
+		return e.delay
+	}
+	return 0
+}
+
+// OnSettled calls f if the broker stores the outcome of the running handler. f
+// runs in the client's loop, so it must not block.
+func (x jobInternals) OnSettled(f func(core.Settle)) {
+	if x.j != nil {
+		x.j.onSettled = f
+	}
+}
+
+// WorkerSlots returns the slots of the job's worker, and at least 1.
+func (x jobInternals) WorkerSlots() int {
+	if x.j == nil || x.j.worker == nil {
+		return 1
+	}
+	return max(x.j.worker.opt.Slots, 1)
+}
+
 // IsStop reports whether a context has ended because its worker is stopping.
 func (jobInternals) IsStop(cause error) bool { return errors.Is(cause, errWorkerStopped) }
 

@@ -29,6 +29,8 @@ type job struct {
 	cancel   context.CancelCauseFunc // ends the context of the worker's handler
 	result   *jobResult              // nil without SetResult
 
+	onSettled func(core.Settle) // see jobInternals.OnSettled
+
 	keepsHistory bool
 	keepsPlace   bool
 	mayWait      bool

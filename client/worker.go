@@ -26,7 +26,8 @@ type Worker struct {
 
 	// Guarded by mu.
 	running []*job
-	stats   WorkerStats // only its counters
+	stats   WorkerStats                  // only its counters
+	watched map[uint64]func(core.Settle) // job.onSettled by delivery, until the broker answers
 }
 
 // thisProcess has the workers of all Clients, because they die together.
@@ -41,7 +42,7 @@ func (c *Client) Worker(ctx context.Context, topic string, opt WorkerOptions) (*
 	if err := opt.Validate(); err != nil {
 		return nil, err
 	}
-	w := &Worker{opt: opt.withDefaults(), callbacks: callbackQueue{limit: connectionCallbacksMax}}
+	w := &Worker{opt: opt.withDefaults(), callbacks: callbackQueue{limit: connectionCallbacksMax}, watched: map[uint64]func(core.Settle){}}
 	w.lifecycle = lifecycle{c: c, stopGrace: w.opt.StopGrace, errGrace: errWorkerStopped}
 	in := core.Input{Kind: core.InputWorker, Topic: topic, Group: opt.Group, Worker: w.opt.core()}
 	// The progress of no job only makes the worker take a step.
@@ -189,6 +190,9 @@ func (w *Worker) settle(j *job, in *core.Input) {
 	w.running[last].index = j.index
 	w.running[j.index] = w.running[last]
 	w.running = slices.Delete(w.running, last, last+1)
+	if j.onSettled != nil {
+		w.watched[j.id] = j.onSettled
+	}
 	w.mu.Unlock()
 	w.c.inbox.post(in)
 }
@@ -201,7 +205,7 @@ func (c *Client) deliverSettled(all []core.Settled) {
 		if i == 0 || all[i].Consumer != all[i-1].Consumer {
 			w, _ = c.runner(all[i].Consumer).(*Worker)
 		}
-		if w != nil && all[i].Settle != core.SettleDrop {
+		if w != nil {
 			w.settled(&all[i])
 		}
 	}
@@ -210,7 +214,15 @@ func (c *Client) deliverSettled(all []core.Settled) {
 func (w *Worker) settled(s *core.Settled) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	if onSettled := w.watched[s.Given]; onSettled != nil {
+		delete(w.watched, s.Given)
+		// The second is the answer to a repeat whose first try has counted.
+		if !s.Lost && s.Code == wire.CodeOK || s.Lost && s.Code == wire.CodeUnknownDelivery {
+			onSettled(s.Settle)
+		}
+	}
 	switch {
+	case s.Settle == core.SettleDrop:
 	case s.Lost || s.Code != wire.CodeOK:
 		w.stats.Lost++
 		if !s.Lost {

@@ -52,9 +52,10 @@ type AppOptions struct {
 	// Version is the default of client.WorkerOptions.Version in Work.
 	Version string
 	// Defaults apply to each task that this app publishes or handles, unless
-	// the task has a value of its own. They may have Timeout and RejectOn,
-	// which a worker applies, and Attempts, Backoff, BackoffMax and Expires,
-	// which a publisher applies. So give both the same.
+	// the task has a value of its own. They may have Timeout, RejectOn,
+	// RetryOn, AtMostOnce and IgnoreResult, which a worker applies, and
+	// Attempts, Backoff, BackoffMax and Expires, which a publisher applies. So
+	// give both the same.
 	Defaults Options
 
 	// Edition, such as "0.8", turns on all that is recommended as of that
@@ -71,6 +72,14 @@ type AppOptions struct {
 	// workflow stays for five minutes after the start of its last run. Default
 	// 0: 64 MiB. A negative number turns the cache off.
 	ReplayCacheBytes int
+
+	// OnSettled is called when the broker has stored the success or failure of
+	// an attempt. Unlike middleware, it can therefore publish a job with the
+	// same Unique. Each call has its own goroutine. While more of them run than
+	// a worker has slots, it starts no jobs. Work waits five seconds for them
+	// before it returns. A crash loses the call, so use Options.OnDead for what
+	// must happen. Task.Test and simulations do not call it.
+	OnSettled func(context.Context, Settled)
 }
 
 // App publishes jobs, and routes them to the functions of their tasks. Its
@@ -88,6 +97,7 @@ type App struct {
 	warned    *warnedPlaces
 	reported  reportedKinds
 	working   workCalls
+	callbacks runningCallbacks
 	checks    atomic.Int32 // calls of Check under way
 	stuck     atomic.Int32 // see Health.Stuck
 
@@ -252,6 +262,9 @@ func (a *App) Work(ctx context.Context, opt client.WorkerOptions, queues ...stri
 	defer stop()
 	working := a.working.begin(ctx, len(queues))
 	defer a.working.end(working)
+	defer a.finishCallbacks()
+	defer a.reportOutages()()
+	defer a.reportSlowStart(working).Stop()
 
 	for _, queue := range queues {
 		if err := a.declare(ctx, queue, false); err != nil {
@@ -266,7 +279,6 @@ func (a *App) Work(ctx context.Context, opt client.WorkerOptions, queues ...stri
 	if opt.OnTrouble == nil {
 		opt.OnTrouble = func(err error) { a.log().Warn("a worker has trouble with the broker", "error", err) }
 	}
-	defer a.reportOutages()()
 
 	ended := make(chan error)
 	for _, queue := range queues {
@@ -317,17 +329,21 @@ func (a *App) knownQueues() []string {
 // queue. Unlike Work, it declares nothing.
 func (a *App) Handler(queue string) client.Handler {
 	return func(ctx context.Context, d *client.Delivery) error {
+		if a.opt.OnSettled != nil && !a.callbacks.awaitAtMost(ctx, unexported.Of(d).WorkerSlots()) {
+			return client.Unseen(context.Cause(ctx))
+		}
 		var log *logBuffer
 		if d.KeepsHistory() {
 			log = &logBuffer{delivery: d}
 			defer log.flush()
 		}
-		chunks, spent := &chunkWriter{ctx: ctx}, new(usage)
+		chunks, spent, start := &chunkWriter{ctx: ctx}, new(usage), new(recordedStart)
 		for rerun := replay.Rerun(nil); ; {
 			r := a.newRun(queue, d.Task(), cmp.Or(d.Workflow(), d.JobID()), brokerStore{brokerReader{a, queue, d.JobID()}, d})
 			r.delivery, r.log, r.keepsPlace = d, log, d.KeepsPlace()
-			r.chunks, r.usage = chunks, spent
+			r.chunks, r.usage, r.start = chunks, spent, start
 			if err := r.work(ctx, rerun); !r.runsAgain {
+				r.watchSettlement(ctx, err)
 				return err
 			}
 			rerun = r.rerun
@@ -349,14 +365,19 @@ func (r *run) work(ctx context.Context, rerun replay.Rerun) error {
 		return client.ReleaseAfter(formatPause, err)
 	}
 	r.warnOfMissingHooks()
+	if err := r.recordStart(ctx); err != nil {
+		r.reportFailure(ctx, err)
+		return err
+	}
 
 	r.report(ctx, slog.LevelDebug, "a job starts")
 	err = r.app.wrapRun(r.queue, r.handler(f))(context.WithValue(ctx, runKey{}, r), r.delivery)
 	err = cmp.Or(r.finishStream(), err) // here, because middleware may write too
 	end := r.endWith(nil)
-	if end == nil && r.rejects(ctx, err) {
+	if end == nil && r.rejects(ctx, err) || r.endsUnlisted(ctx, err) {
 		err = client.Reject(err)
 	}
+	err = r.endStart(ctx, err)
 	switch {
 	case r.runsAgain:
 	case errors.Is(end, ErrSuspended):
@@ -369,6 +390,7 @@ func (r *run) work(ctx context.Context, rerun replay.Rerun) error {
 		r.report(ctx, slog.LevelWarn, "a job has lost its lease, and may run again")
 	case err != nil:
 		r.reportFailure(ctx, err)
+		r.warnOfLongDelay(err)
 		r.refundEstimate(ctx, err)
 	default:
 		r.report(ctx, slog.LevelDebug, "a job is done")
@@ -415,6 +437,7 @@ func (r *run) prepare(ctx context.Context) (function, error) {
 		d.Value, err = currentArguments(saved, d.Value)
 	}
 	if err != nil {
+		r.lacksSteps = true
 		return func(context.Context) ([]byte, error) { return nil, fmt.Errorf("reading the job's steps: %w", err) }, nil
 	}
 	r.args = d.Value

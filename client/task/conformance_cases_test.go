@@ -35,7 +35,7 @@ var (
 		"step": "do options codec", "call": "task args options", "map": "task items args options allow_failures cursor do",
 		"wait": "duration unawaited", "wait_for_signal": "timeout name typed", "set_status": "value", "restart": "", "report_cost": "",
 		"start": "task args options", "result": "", "cancel": "", "first": "children signals timeout", "await_published": "", "patched": "do else",
-		"write": "", "ask": "subject timeout", "race": "", "writer": "", "write_to": "value",
+		"write": "", "ask": "subject timeout", "race": "", "writer": "", "retry_free": "", "write_to": "value",
 	}
 	eventWords = map[string]string{
 		"publish": "args options label deduplicated same_as times", "publish_json": "json options", "signal": "value id job unique times",
@@ -67,6 +67,7 @@ type conformanceCase struct {
 		Defaults         caseTask
 		ProcessHooks     bool `yaml:"process_hooks"`
 		ResultMiddleware bool `yaml:"result_middleware"`
+		OnSettled        bool `yaml:"on_settled"`
 	}
 }
 
@@ -82,6 +83,9 @@ type caseTask struct {
 	RestartForSignals bool   `yaml:"restart_for_signals"`
 	TimeoutPerStep    bool   `yaml:"timeout_per_step"`
 	RejectOn          bool   `yaml:"reject_on"`
+
+	RetryOn      []string `yaml:"retry_on"`
+	IgnoreResult *bool    `yaml:"ignore_result"`
 
 	CheckReplay    *bool    `yaml:"check_replay"`
 	RetiredPatches []string `yaml:"retired_patches"`
@@ -136,7 +140,7 @@ type caseOptions struct {
 	Timeout    string
 	Input      any
 	Compare    *bool
-	AtMostOnce bool `yaml:"at_most_once"`
+	AtMostOnce *bool `yaml:"at_most_once"`
 	Numbered   bool
 	Metered    bool
 }

@@ -179,6 +179,8 @@ func (r scriptRun) perform(s *statement) (value any, err error) {
 		err = client.Reject(errors.New(text))
 	case "decline":
 		err = client.Decline(errors.New(text))
+	case "retry_free":
+		err = client.ReleaseAfter(caseDuration(text), errors.New("not yet"))
 	case "retry_later":
 		err = client.RetryAfter(caseDuration(text), errors.New("not yet"))
 	default:
@@ -248,7 +250,7 @@ func (r scriptRun) step(s *statement, name string) (any, error) {
 	}
 	given := s.Options.ofPublish("")
 	opt := task.StepOptions{Attempts: given.Attempts, Backoff: given.Backoff, BackoffMax: given.BackoffMax}
-	opt.Timeout, opt.AtMostOnce = caseDuration(s.Options.Timeout), s.Options.AtMostOnce
+	opt.Timeout, opt.AtMostOnce = caseDuration(s.Options.Timeout), *cmp.Or(s.Options.AtMostOnce, new(false))
 	opt.Numbered, opt.Metered = s.Options.Numbered, s.Options.Metered
 	if *cmp.Or(s.Options.Compare, new(true)) {
 		opt.Input = expand(s.Options.Input, r.variable)

@@ -138,6 +138,9 @@ func (w *world) deploy(tasks map[string]caseTask, version string) {
 	if given.Middleware {
 		opt.Middleware = []task.Middleware{{Publish: sendTenant, Run: w.watchRun}}
 	}
+	if given.App.OnSettled {
+		opt.OnSettled = w.onSettled
+	}
 	if given.App.ResultMiddleware {
 		opt.Middleware = append(opt.Middleware, task.Middleware{Run: w.watchResult})
 	}
@@ -174,6 +177,13 @@ func (w *world) options(declared caseTask, options caseOptions) task.Options {
 	opt.RestartForSignals, opt.TimeoutPerStep = declared.RestartForSignals, declared.TimeoutPerStep
 	opt.CheckReplay, opt.RetiredPatches = declared.CheckReplay, task.Patches(declared.RetiredPatches...)
 	opt.Edition, opt.Without, opt.FormerNames = declared.Edition, declared.Without.joined(), task.Names(declared.FormerNames...)
+	opt.AtMostOnce, opt.IgnoreResult = declared.Options.AtMostOnce, declared.IgnoreResult
+	if declared.RetryOn != nil {
+		opt.RetryOn = task.NoErrors
+	}
+	for _, name := range declared.RetryOn {
+		opt.RetryOn = errors.Join(opt.RetryOn, map[string]error{"permanent": Permanent{}, "timeout": context.DeadlineExceeded}[name])
+	}
 	if declared.RejectOn {
 		opt.RejectOn = errors.Join(os.ErrNotExist, Permanent{})
 	}
@@ -211,6 +221,14 @@ func (w *world) watchResult(_ string, next client.Handler) client.Handler {
 			w.addEffect("result " + text)
 		}
 		return err
+	}
+}
+
+func (w *world) onSettled(ctx context.Context, s task.Settled) {
+	n := recode[caseArgs](json.RawMessage(s.Arguments)).N
+	w.addEffect(fmt.Sprintf("%s %d %s %v", s.Task, n, s.State, cmp.Or(s.Result, any(s.Err))))
+	if s.Task == "chain" && n > 0 {
+		must(w.tasks[s.Task].Publish(ctx, w.app, caseArgs{N: n - 1}, task.PublishOptions{Unique: s.Task, IfRunning: client.IfRunningJoin}))
 	}
 }
 

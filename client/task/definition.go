@@ -82,6 +82,9 @@ func (t *definition) message(app *App, args pointer, opt *PublishOptions) (clien
 		IfRunning: opt.IfRunning, Signal: opt.Signal,
 	}
 	m.Headers.Set(contentType.Name, contentType.Value)
+	if _, isDefault := own.RetryOn.(defaultErrors); isDefault && opt.Attempts != 0 && opt.Attempts == own.Attempts {
+		m.Headers.Set(ownAttemptsHeader, t.name)
+	}
 	if opt.SignalValue != nil {
 		m.SignalValue, err = encodeSignal(s, opt.Signal, opt.SignalValue)
 	}
@@ -109,6 +112,7 @@ func (t *definition) handle(app *App, f func(ctx context.Context, args pointer) 
 		app.renamed[name] = t.name
 	}
 	t.handler.set(app)
+	ignoresResult := isOn(t.opt.withDefaults(app).IgnoreResult)
 	finish := func(ctx context.Context, args pointer) ([]byte, error) {
 		result, err := f(ctx, args)
 		if err != nil {
@@ -116,6 +120,9 @@ func (t *definition) handle(app *App, f func(ctx context.Context, args pointer) 
 		}
 		if r := runOf(ctx); r != nil { // middleware may have replaced ctx
 			r.setResult(valueAt(result))
+		}
+		if ignoresResult {
+			return nil, nil
 		}
 		return encodeResult(s, result)
 	}

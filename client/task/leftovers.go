@@ -15,7 +15,12 @@ import (
 // the app does not expect it. It is only advice, so it ignores failures.
 func (a *App) warnOfLeftovers(ctx context.Context, served []string) {
 	for _, queue := range served {
-		a.warnOfFewAttempts(ctx, queue)
+		found, _ := a.c.Queue(ctx, queue)
+		a.warnOfFewAttempts(ctx, queue, &found)
+		if found.Paused {
+			a.log().WarnContext(ctx, fmt.Sprintf("queue %[1]s is paused, so the worker gets none of its jobs. "+
+				"To resume it, run: mortarmq topics resume %[1]s", shellword.Quote(queue)))
+		}
 	}
 	for _, queue := range a.queuesWithSchedules(ctx, served) {
 		schedules, _ := a.c.Schedules(ctx, queue)
@@ -32,7 +37,7 @@ func (a *App) warnOfLeftovers(ctx context.Context, served []string) {
 	}
 }
 
-func (a *App) warnOfFewAttempts(ctx context.Context, queue string) {
+func (a *App) warnOfFewAttempts(ctx context.Context, queue string, found *api.Queue) {
 	const setting = "delivery_max_attempts"
 	isUsed := false
 	for _, r := range a.routes {
@@ -41,7 +46,6 @@ func (a *App) warnOfFewAttempts(ctx context.Context, queue string) {
 	if _, isDeclared := a.opt.Queues[queue][setting]; isDeclared || !isUsed {
 		return
 	}
-	found, _ := a.c.Queue(ctx, queue)
 	for _, s := range found.Settings {
 		if s.Name == setting && s.Source == "default" {
 			a.log().WarnContext(ctx, fmt.Sprintf("queue %[1]s was not created by an app, so a job is dead after %[2]d attempts, and is not retried for a day. "+

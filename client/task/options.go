@@ -94,7 +94,24 @@ type Options struct {
 	// does not wait for them, and a job whose code still makes one is held.
 	// They need CheckReplay.
 	RetiredCalls NameList
+
+	// RetryOn lists the only errors that are retried, as RejectOn lists those
+	// that are not. It may also be NoErrors or AllErrors. A timeout counts as
+	// context.DeadlineExceeded. A client.RetryAfter and the loss of a worker
+	// are always retried, and RejectOn wins. A list in AppOptions.Defaults does
+	// not apply to a task, a publish or a step with Attempts of its own.
+	RetryOn error
+	// AtMostOnce, such as new(true), makes a job dead if a crash or a stop has
+	// interrupted its run. Without RetryOn next to it, it also means NoErrors.
+	// It costs a write before each run. Such a task cannot wait, restart or
+	// have children.
+	AtMostOnce *bool
+	// IgnoreResult, such as new(true), neither encodes nor stores what the
+	// function returns. Callers and parents get the zero value.
+	IgnoreResult *bool
 }
+
+func isOn(option *bool) bool { return option != nil && *option }
 
 // NameList is a list of names that leaves Options comparable. Get it from
 // Names.
@@ -126,7 +143,7 @@ func (o Options) Validate() error {
 // defaultable lists the fields that withDefaults fills in. Queue is not among
 // them, because a publisher and a worker make separate Apps and must agree on
 // it. Nor is Priority, whose normal value is zero and could not override one.
-var defaultable = []string{"Timeout", "Attempts", "Backoff", "BackoffMax", "Expires", "RejectOn"}
+var defaultable = []string{"Timeout", "Attempts", "Backoff", "BackoffMax", "Expires", "RejectOn", "RetryOn", "AtMostOnce", "IgnoreResult"}
 
 func (o Options) validateAsDefaults() error {
 	for field, value := range reflect.ValueOf(o).Fields() {
@@ -139,6 +156,12 @@ func (o Options) validateAsDefaults() error {
 
 func (o Options) withDefaults(app *App) Options {
 	d := &app.opt.Defaults
+	o.RetryOn = listedErrors(o.RetryOn, o.AtMostOnce)
+	o.AtMostOnce = cmp.Or(o.AtMostOnce, d.AtMostOnce)
+	if ofApp := listedErrors(d.RetryOn, o.AtMostOnce); ofApp != nil && o.RetryOn == nil && o.Attempts == 0 {
+		o.RetryOn = defaultErrors{ofApp}
+	}
+	o.IgnoreResult = cmp.Or(o.IgnoreResult, d.IgnoreResult)
 	o.Timeout = cmp.Or(o.Timeout, d.Timeout)
 	o.Attempts = cmp.Or(o.Attempts, d.Attempts)
 	o.Backoff = cmp.Or(o.Backoff, d.Backoff)
@@ -149,6 +172,13 @@ func (o Options) withDefaults(app *App) Options {
 		o.Timeout = 0
 	}
 	return o
+}
+
+func listedErrors(retryOn error, atMostOnce *bool) error {
+	if retryOn == nil && isOn(atMostOnce) {
+		return NoErrors
+	}
+	return retryOn
 }
 
 // PublishOptions configure one job. The zero value works.

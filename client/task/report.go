@@ -77,6 +77,18 @@ func (a *App) reportOutages() (stop func()) {
 	})
 }
 
+// stallPatience is how long something may keep a worker from taking jobs before
+// the log names it.
+const stallPatience = 10 * time.Second
+
+func (a *App) reportSlowStart(working *workCall) *time.Timer {
+	return time.AfterFunc(stallPatience, func() {
+		if working.unstarted.Load() > 0 {
+			a.log().Warn("the worker takes no jobs yet, because it is still waiting for the broker")
+		}
+	})
+}
+
 // stopReportPeriod is longer than the default grace, and shorter than the 30
 // seconds after which many platforms kill a process.
 const stopReportPeriod = 15 * time.Second

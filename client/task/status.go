@@ -41,6 +41,9 @@ func (e *earlierStatus) hasValue(text []byte) bool {
 func (s *statuses) load(saved []api.StatusEntry) {
 	s.earlier = map[string]*earlierStatus{}
 	for _, entry := range saved {
+		if entry.Key == startKey {
+			continue
+		}
 		s.earlier[entry.Key] = &earlierStatus{StatusEntry: entry}
 		s.setVersion(entry.Key, entry.Version)
 	}

@@ -176,7 +176,7 @@ func (j *testJob) runOnce(ctx context.Context) {
 	if err == nil && end == nil && j.run.isChecked {
 		err = j.replayOnceMore(ctx)
 	}
-	isRejected := settlementOf(err) == core.SettleReject || end == nil && j.run.rejects(ctx, err)
+	isRejected := settlementOf(err) == core.SettleReject || end == nil && j.run.rejects(ctx, err) || j.run.endsUnlisted(ctx, err)
 	switch {
 	case j.saved.Restarts > testRepeatsMax:
 		j.err = fmt.Errorf("%w: it has restarted %d times", ErrSuspended, testRepeatsMax)

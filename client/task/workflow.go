@@ -79,6 +79,9 @@ func (t *definition) restart(ctx context.Context, args pointer) error {
 		err = client.Reject(fmt.Errorf("the value of a restart: %w", tooLarge))
 	}
 	if err == nil {
+		err = r.admitWait("restart")
+	}
+	if err == nil {
 		err = r.awaitTurn(ctx, c, replay.Restart, replay.InBranch())
 	}
 	r.mu.Lock()

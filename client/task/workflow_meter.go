@@ -21,8 +21,8 @@ const (
 // awaitBudget precedes the function of a metered step. During a debt the step
 // is parked, and the job is suspended once no other step runs.
 func (r *run) awaitBudget(ctx context.Context, step string) error {
-	if r.delivery == nil {
-		return nil
+	if err := r.admitWait(step); err != nil || r.delivery == nil {
+		return err
 	}
 	if r.app.lacksFormat(ctx, r.queue, factsFormat) {
 		err := fmt.Errorf("step %q is metered, which needs format version 9: upgrade or unpin the broker, or turn Metered off", step)

@@ -181,7 +181,7 @@ func (r *run) endReplay(ctx context.Context, err error) {
 // isFinalError reports whether no retry under this code would do better.
 func (r *run) isFinalError(ctx context.Context, err error) bool {
 	isTold := slices.ContainsFunc(r.toldFailures(), func(f *toldFailure) bool { return errors.Is(err, f.err) })
-	return isTold || settlementOf(err) == core.SettleReject || r.rejects(ctx, err) || errors.Is(err, errWrongArguments)
+	return isTold || settlementOf(err) == core.SettleReject || r.rejects(ctx, err) || r.endsUnlisted(ctx, err) || errors.Is(err, errWrongArguments)
 }
 
 // saveDecisions saves the failures that the function has caught, and the

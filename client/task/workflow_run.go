@@ -57,12 +57,14 @@ type run struct {
 	keepsPlace    bool // the broker does
 	isChecked     bool
 	recordsStarts bool
+	lacksSteps    bool // they could not be read, so the task's function is not called
 	// A dry run only replays, and changes nothing. That of a probe goes on
 	// after a new call has failed.
 	isDry, isProbe, stopsAtPlace bool
 
 	ending chan struct{} // see announceEnd
 	usage  *usage
+	start  *recordedStart // nil without a worker
 	// These are for watchStranded. A call of the function's own goroutine
 	// clears the failure.
 	branchFailure atomic.Pointer[StepFailed]
@@ -255,6 +257,11 @@ func recovering[T any](ctx context.Context, f func(context.Context) (T, error)) 
 func (r *run) step(ctx context.Context, c *call, take func(*api.Step) (*api.Step, error)) (step *api.Step, err error) {
 	if r == nil {
 		return nil, errNoJob(c.name)
+	}
+	if c.kind != api.StepValue {
+		if err := r.admitWait(c.name); err != nil {
+			return nil, err
+		}
 	}
 	inBranch := replay.InBranch()
 	c.facts.Stamp = r.clock.Stamp(inBranch)

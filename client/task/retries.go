@@ -1,0 +1,88 @@
+package task
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/unexported"
+)
+
+// These are values for Options.RetryOn.
+const (
+	// NoErrors is the empty list. A job then runs again only after a
+	// client.RetryAfter, or if its worker is lost.
+	NoErrors errorList = "no errors"
+	// AllErrors retries any error, although AppOptions.Defaults has a list.
+	AllErrors errorList = "all errors"
+)
+
+type errorList string
+
+func (l errorList) Error() string { return string(l) }
+
+// defaultErrors is a RetryOn that a task has from its app. It does not apply to
+// a publish or a step with Attempts of its own.
+type defaultErrors struct{ error }
+
+// ownAttemptsHeader marks a job whose own Attempts equal the app's default. Its
+// value is the task, because a hook inherits the headers of another job.
+const ownAttemptsHeader = "mortarmq-own-attempts"
+
+// retryDelayMax is the broker's limit for the delay of a nack.
+const retryDelayMax = 24 * time.Hour
+
+// isUnlisted reports whether Options.RetryOn makes err final. stepAttempts are
+// those of the step that has failed, if any.
+func (r *run) isUnlisted(err error, hasTimedOut bool, stepAttempts int) bool {
+	listed := r.app.routes[r.task].RetryOn
+	if ofApp, ok := listed.(defaultErrors); ok {
+		if stepAttempts != 0 || r.hasOwnAttempts() {
+			return false
+		}
+		listed = ofApp.error
+	}
+	if listed == nil || listed == AllErrors || errors.As(err, new(settler)) {
+		return false
+	}
+	if hasTimedOut { // which may cause any error
+		err = context.DeadlineExceeded
+	}
+	return !isAny(err, listed)
+}
+
+func (r *run) hasOwnAttempts() bool {
+	d := r.delivery
+	if d == nil {
+		return false
+	}
+	given, ofApp := d.Options().Attempts, optionsOf(&client.Message{Attempts: r.app.opt.Defaults.Attempts}).Attempts
+	return given != "" && (given != ofApp || d.Header(ownAttemptsHeader) == d.Task())
+}
+
+// endsUnlisted is isUnlisted for the error of a whole run, which may be nil.
+func (r *run) endsUnlisted(ctx context.Context, err error) bool {
+	end := r.endWith(nil)
+	switch {
+	case err == nil || ctx.Err() != nil || r.lacksSteps:
+		return false
+	case r.runsAgain || divergenceIn(end) != nil || errors.Is(end, ErrSuspended) || errors.Is(end, client.ErrCancelled):
+		return false
+	case end != nil && r.hasFailedStep.Load(): // the step has decided
+		return false
+	}
+	return r.isUnlisted(err, r.hasTimedOut(), 0)
+}
+
+func (r *run) hasTimedOut() bool {
+	return r.timeout != nil && r.timeout.ctx.Err() == context.DeadlineExceeded
+}
+
+func (r *run) warnOfLongDelay(err error) {
+	if delay := unexported.Of(r.delivery).Delay(err); delay > retryDelayMax {
+		r.warn("the delay of a retry", fmt.Errorf("it is %v, so the job runs again after the limit of 24 hours: "+
+			"for a longer pause, publish a new job with a Delay", delay.Round(time.Second)))
+	}
+}
