@@ -136,7 +136,7 @@ func TestPrometheusWithJobs(t *testing.T) {
 	m.run(full + `mortarmq schedules set jobs tick --every 10s
 		while (($(df --output=avail -BM disk3 | tr -dc 0-9) > 96)); do fallocate -l 32M $(mktemp -p disk3); done`) // the reserve is 102 MiB
 	p.awaitSeries(t, `mortarmq_disk_low{job="mortarmq-full"} == 1`, patience)
-	m.start(full + "exec mortarmq work jobs --result -- echo result")
+	m.start(full + "exec mortarmq work jobs --result -- seq 2000") // a small result would be kept
 	p.awaitDashboard(t, true)
 
 	others := `max_over_time(ALERTS{alertstate="firing"}[1h])`

@@ -3,6 +3,7 @@ package node
 import (
 	"bytes"
 
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/lineage"
 	"github.com/mortarmq/mortarmq/internal/membership"
 	"github.com/mortarmq/mortarmq/node/format"
@@ -91,15 +92,21 @@ func (b broker) dropChunksWithoutRoom(o *op.Op) {
 	o.Workflow = c.Append(nil)
 }
 
-// borrowShare is the part of the reserve that children's results may take.
-const borrowShare = 8
+const (
+	// borrowShare is the part of the reserve that children's results may take.
+	borrowShare = 8
+	// Other results of up to smallResultMax bytes have a part of their own, so
+	// that they cannot keep a tree from ending.
+	smallResultShare = 16
+	smallResultMax   = 4 << 10
+)
 
 // fitsDisk reports whether o may be proposed with the space that is left. On a
 // full disk it changes those ops that can do without their record.
 func (b broker) fitsDisk(o *op.Op) bool {
 	switch n := b.n; {
 	case b.hasRoom(o):
-		n.space.borrowed = 0
+		n.space.borrowed, n.space.borrowedSmall = 0, 0
 	case o.Kind == op.KindWorkflow:
 		// Only Apply knows whether it adds anything. A repeat does not.
 		c := o.WorkflowChange()
@@ -115,14 +122,43 @@ func (b broker) fitsDisk(o *op.Op) bool {
 			return false
 		}
 		n.space.borrowed = borrowed
-	default:
+	case !b.borrowForResult(o):
 		// Only acks drain a queue. If this one were refused, its job would run
 		// again, and become a dead letter in the end.
-		n.config.Coverage.Reach("node.result_dropped")
-		n.meters.resultsDropped++
-		o.HasResult, o.Value, o.Timestamp = false, nil, 0
+		b.dropResult(o)
 	}
 	return true
+}
+
+// isNull reports whether a result tells no more than that its job is done.
+func isNull(result []byte) bool { return len(result) == 0 || string(result) == "null" }
+
+// borrowForResult reports whether the reserve takes the result of an ack, and
+// then counts it.
+func (b broker) borrowForResult(o *op.Op) bool {
+	n, size := b.n, format.RecordHeaderSize+len(format.ResultKey{}.Append(nil))+len(o.Value)
+	borrowed := n.space.borrowedSmall + int64(size)
+	if isNull(o.Value) || len(o.Value) > smallResultMax || borrowed > n.space.reserve/smallResultShare {
+		return false
+	}
+	// Another program may have used up the reserve. And a result that is kept
+	// must not get its ack refused.
+	if !n.store.LeavesCheckpointRoom(int64(n.replica.Pending()+size)) || b.isBackedUp(o) {
+		return false
+	}
+	n.config.Coverage.Reach("node.result_in_reserve")
+	n.space.borrowedSmall = borrowed
+	return true
+}
+
+// dropResult takes the result from an ack, which then records the loss.
+func (b broker) dropResult(o *op.Op) {
+	b.n.config.Coverage.Reach("node.result_dropped")
+	b.n.meters.resultsDropped++
+	if !isNull(o.Value) && b.n.view.Settings().Version >= feature.DroppedResults {
+		o.Reason = op.AckResultDropped
+	}
+	o.HasResult, o.Value, o.Timestamp = false, nil, 0
 }
 
 // stepsTopic returns the topic to whose op.StepsPartition o may append, or 0.

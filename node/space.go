@@ -11,7 +11,9 @@ type diskSpace struct {
 	free, total, reserve int64 // bytes
 	low                  bool  // free is below the reserve
 
-	borrowed int64 // bytes of the reserve that children's results have taken since there last was room
+	// Bytes of the reserve that results have taken since there last was room.
+	borrowed      int64 // by children
+	borrowedSmall int64 // by other jobs
 
 	loggedLow bool // what the log said last, so that it also says when it ends
 	log       host.Throttle

@@ -305,6 +305,35 @@ func TestWorkflowOnFullDisk(t *testing.T) {
 	f.equal(f.node.view.Counts(op.GroupID(kid.GroupID), 0, broker{f.node}.LogTime()).Ready, uint64(0))
 }
 
+// Goal: on a full disk, small results are kept up to their share. The loss of
+// any other result but null is recorded, and survives a crash.
+func TestResultsOnFullDisk(t *testing.T) {
+	f := newFlows(t, func(c *Config) { c.Store.ReserveBytes = 256 << 20 })
+	small, large, null, late := f.newJob(), f.newJob(), f.newJob(), f.newJob()
+	f.disk.SetCapacity(f.disk.Used() + 128<<20)
+	f.until("low space", func() bool { return f.node.space.low })
+
+	f.equal(f.finish(small, `"stolen card"`), wire.CodeOK)
+	f.equal(f.finish(large, strings.Repeat("1", smallResultMax+1)), wire.CodeOK)
+	f.equal(f.node.space.borrowed, int64(0))
+	f.node.space.borrowedSmall = f.node.space.reserve / smallResultShare
+	f.equal(f.finish(null, "null"), wire.CodeOK)
+	f.equal(f.finish(late, "1"), wire.CodeOK)
+
+	lookUp := func(j flowJob) [3]any {
+		info := f.about(inspect.QueryJob, j, inspect.JobQuery{Result: true}).Jobs[0]
+		return [3]any{info.State, string(info.Result), info.ResultDropped}
+	}
+	for range 2 {
+		f.equal(lookUp(small), [3]any{wire.JobDone, `"stolen card"`, false})
+		f.equal(lookUp(large), [3]any{wire.JobDone, "", true})
+		f.equal(lookUp(null), [3]any{wire.JobDone, "", false})
+		f.equal(lookUp(late), [3]any{wire.JobDone, "", true})
+		f.pass(5 * clock.Second)
+		f.kill()
+	}
+}
+
 // Goal: a job's own limits differ from the quota, at which new workflows stop
 // first. An older log says what it lacks.
 func TestWorkflowLimits(t *testing.T) {

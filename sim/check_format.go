@@ -96,6 +96,11 @@ var opFeatures = [...]struct {
 			hasFieldOf(o, feature.CancelVoidsChunks) || hasStep(o, func(s op.Step) bool { return s.Action > op.ActionPostpone }) ||
 			o.WorkflowChange().Action > op.WorkflowMeter
 	}},
+	{feature.QuestionIDs, func(o *op.Op) bool {
+		c := o.WorkflowChange()
+		return c.Action == op.WorkflowSignal && c.Question
+	}},
+	{feature.DroppedResults, func(o *op.Op) bool { return o.Kind == op.KindAck && o.Reason != 0 }},
 }
 
 // hasStep reports whether o is a Deal with a step that matches.

@@ -106,6 +106,7 @@ func jobBody(j *inspect.JobInfo, mayRead bool) api.Job {
 		Dying:     j.IsDying(), ReplacedBy: j.Replacement().String(),
 	}
 	b.Current = j.Current
+	b.ResultDropped = j.ResultDropped
 	b.Restarts, b.UntakenSignals = j.Restarts, j.UntakenSignals
 	if j.HasFinalEnd() && j.State != wire.JobDone {
 		b.Reason = j.Reason.String()

@@ -21,7 +21,7 @@ func (m *Machine) ack(o *op.Op, res *Result) {
 	c := m.changeCursor(g, o.Partition)
 	c.delivered++
 	m.removeEntry(g, c, n)
-	m.endJobs(g, o.Partition, endDone, o.Sequence, o.Sequence, 0)
+	m.endJobs(g, o.Partition, endDone, o.Sequence, o.Sequence, m.causeOfAck(o))
 	if o.HasResult && m.keepsEnds(g) {
 		m.appendResult(g, o, res)
 		m.keepOutcome(g, o, o.Value, res)

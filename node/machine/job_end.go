@@ -36,7 +36,7 @@ func (m *Machine) endJobs(g *group, p op.PartitionID, kind endSet, first, last o
 	if m.names.Jobs > 0 {
 		m.freeNames(g, p, first, last)
 	}
-	if e := g.ends(p); e != nil && e.isException(kind, first) {
+	if e := g.ends(p); e != nil && (e.isException(kind, first) || cause == causeResultDropped) {
 		m.recordEnd(g, p, kind, first, last, cause)
 	}
 	if m.workflows.HasLane(g.id, p) {

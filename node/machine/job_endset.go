@@ -57,7 +57,7 @@ const (
 	endCancelled endSet = iota
 	endDead             // its dead letter was not redriven
 	endBuried           // dead, and its dead letter was redriven or never written
-	endDone             // below the watermark
+	endDone             // below the watermark, or with causeResultDropped
 	endSkipped          // the record was meant for another group
 
 	detailLetter      // the sequence of its dead letter, and above that its topic
@@ -297,6 +297,17 @@ const (
 	reasonShift  = 60
 	sequenceMask = 1<<sequenceBits - 1
 )
+
+// causeResultDropped is that of done jobs whose results were not stored. It has
+// no reason. Since version 10.
+const causeResultDropped endCause = 1
+
+func (m *Machine) causeOfAck(o *op.Op) endCause {
+	if o.Reason == op.AckResultDropped && m.settings.Version >= feature.DroppedResults {
+		return causeResultDropped
+	}
+	return 0
+}
 
 func causeOf(reason wire.JobReason) endCause { return endCause(reason) << reasonShift }
 

@@ -48,6 +48,9 @@ type JobView struct {
 	Letter     Letter      // while its record is stored
 	LetterLive bool        // it can be redriven
 	Successor  op.Sequence // in the job's partition, or 0
+
+	// ResultDropped says that a done job had a result, and the disk no room.
+	ResultDropped bool
 }
 
 // HasFinalEnd reports whether the job has an end that no ack can change. One
@@ -97,7 +100,7 @@ func (m *Machine) endedJob(g *group, p op.PartitionID, seq op.Sequence, now dela
 	case !isException || kind == endSkipped || !m.isKnown(g, p, kind, r, m.keepFinished(g), now):
 		return JobView{State: wire.JobForgotten}
 	case kind == endDone:
-		return JobView{State: wire.JobDone}
+		return JobView{State: wire.JobDone, ResultDropped: e.cause(r.last) == causeResultDropped}
 	case kind == endCancelled || e.isCancelledDead(seq):
 		cause := e.cause(r.last)
 		return JobView{State: wire.JobCancelled, HasEndTime: true, EndedAgo: now.since(r.at), Reason: cause.reason(), ReplacedBy: cause.replacement(seq)}

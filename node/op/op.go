@@ -50,6 +50,10 @@ const (
 	NackDecline uint8 = 5
 )
 
+// AckResultDropped is the reason of an Ack whose result the leader had no room
+// for. Since version 10.
+const AckResultDropped uint8 = 1
+
 // Op is one op of any kind. One struct serves all kinds so that ops can be
 // reused without allocation. The comment of each kind names the fields that it
 // uses; the others are zero. Byte slices are borrowed: by Builder.Add until it

@@ -114,6 +114,9 @@ type Job struct {
 	ResultEncoding string  `json:"result_encoding,omitempty"`
 	// ResultWithheld says that it has a result which the caller may not see.
 	ResultWithheld bool `json:"result_withheld,omitempty"`
+	// ResultDropped says that the job is done, but a full disk has cost it a
+	// result other than null. It needs format version 10.
+	ResultDropped bool `json:"result_dropped,omitempty"`
 
 	// Progress is what the worker of a running job has reported last. Only a
 	// caller who may see the job's result gets it.

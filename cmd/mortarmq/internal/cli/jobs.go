@@ -157,6 +157,9 @@ func (c *call) printJob(j *shownJob) error {
 	if j.ValueCut {
 		add("value_cut", "true")
 	}
+	if j.ResultDropped {
+		add("result_dropped", "true")
+	}
 	if j.ResultWithheld {
 		add("result_withheld", "true")
 	} else if result, err := j.ResultBytes(); err != nil {

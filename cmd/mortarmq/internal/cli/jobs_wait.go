@@ -90,10 +90,17 @@ func jobsWait(ctx context.Context, c *call) error {
 	if err == nil {
 		err = c.printResult(result)
 	}
-	if j.State == api.JobDone && j.Result == nil && !j.ResultWithheld {
+	c.noteDroppedResult(&j)
+	if j.State == api.JobDone && j.Result == nil && !j.ResultWithheld && !j.ResultDropped {
 		c.notef("the job is done, and has no result, or none any more")
 	}
 	return errors.Join(err, unlessDone(&j))
+}
+
+func (c *call) noteDroppedResult(j *api.Job) {
+	if j.ResultDropped {
+		c.notef("job %s is done, but its result was dropped, because the broker's disk was nearly full", j.ID)
+	}
 }
 
 // printResult prints a result as it is, unless a terminal would act on it.
@@ -199,6 +206,7 @@ func (p *resultPrinter) run(ctx context.Context, cl *client.Client, published <-
 // print prints at least one line for each job, so that results of one line stay
 // beside their input.
 func (p *resultPrinter) print(j *api.Job) error {
+	p.c.noteDroppedResult(j)
 	if p.c.json {
 		return p.c.jsonEncoder(&p.c.output).Encode(j)
 	}
