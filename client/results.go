@@ -148,17 +148,35 @@ func callAndWait[T any](ctx context.Context, c *Client, e endpoint.Of[T], args e
 // AwaitStatus reads a status, and waits up to timeout for a value or the job's
 // end.
 func (x clientInternals) AwaitStatus(ctx context.Context, queue, id, key string, timeout time.Duration) (api.JobStatus, error) {
-	args, deadline := endpoint.At(queue, id).With("key", key), time.Now().Add(timeout)
+	return callUntil(ctx, x.c, endpoint.JobStatus, endpoint.At(queue, id).With("key", key), timeout, func(s api.JobStatus) bool { return s.Found || s.Ended })
+}
+
+// JobQuestions returns the open questions of a workflow, oldest first. If there
+// is none, it waits up to timeout for one, though not beyond the job's end.
+// Answer one with SignalJob and api.Signal.Question.
+func (c *Client) JobQuestions(ctx context.Context, queue, id string, timeout time.Duration) ([]api.Question, error) {
+	args, err := endpoint.AtJob(queue, "", id, "")
+	if err != nil {
+		return nil, badJob(err)
+	}
+	open, err := callUntil(ctx, c, endpoint.JobQuestions, args, timeout, func(q api.Questions) bool { return len(q.Items) > 0 || q.Ended })
+	return open.Items, err
+}
+
+// callUntil repeats a call that can wait, until its answer is final or the
+// timeout has passed.
+func callUntil[T any](ctx context.Context, c *Client, e endpoint.Of[T], args endpoint.Args, timeout time.Duration, isFinal func(T) bool) (T, error) {
+	deadline := time.Now().Add(timeout)
 	for {
 		began, pause := time.Now(), waitPause
 		wait := min(max(deadline.Sub(began), 0), api.JobWaitMax).Round(time.Millisecond)
-		status, err := callAndWait(ctx, x.c, endpoint.JobStatus, args, wait)
+		answer, err := callAndWait(ctx, c, e, args, wait)
 		if errors.Is(err, errNoRoomToWait) {
 			pause = pollPause
-			status, err = call(ctx, x.c, endpoint.JobStatus, args)
+			answer, err = call(ctx, c, e, args)
 		}
-		if err != nil || status.Found || status.Ended || !time.Now().Before(deadline) {
-			return status, err
+		if err != nil || isFinal(answer) || !time.Now().Before(deadline) {
+			return answer, err
 		}
 		select {
 		case <-time.After(min(pause-time.Since(began), time.Until(deadline))):

@@ -117,3 +117,52 @@ func TestFactsWhenPinned(t *testing.T) {
 		a.has("reason", "format_version")
 	}
 }
+
+func (f *flow) answerQuestion(question, value, id string) answer {
+	return f.do("POST", "/v1/topics/q/jobs/"+f.id+"/signal", fmt.Sprintf(`{"question": %q, "value": %s, "id": %q}`, question, value, id))
+}
+
+// openQuestion asks about a subject without suspending, and returns the id.
+func (f *flow) openQuestion(subject string) string {
+	f.ask("ok", `"hold": true, "facts": {"subject": `+subject+`}`)
+	return f.about("GET", "/questions?wait=1s").has("items.#", "1", "items.0.name", "ok", "items.0.subject", subject).get("items.0.id")
+}
+
+// Goal: an answer counts once and only for its own opening, and its request is
+// safe to repeat even after a restart.
+func TestAnswerByID(t *testing.T) {
+	f := startWithFacts(t)
+	f.about("GET", "/questions?wait=10ms").has("items.#", "0", "ended", "false")
+	first := f.openQuestion("138")
+	f.about("GET", "/steps").has("items.0.question_id", first)
+	f.answerQuestion("ok", "true", "").refused(400, "MALFORMED_PAYLOAD", "not the id of a question")
+	f.answerQuestion(first+"0", "true", "").has("reason", "question_closed") // the same sequence in another lineage
+
+	f.answerQuestion(first, `"yes"`, "click").has("deduplicated", "false")
+	f.answerQuestion(first, `"yes"`, "click").has("deduplicated", "true")
+	f.answerQuestion(first, `"no"`, "").has("reason", "question_closed")
+	f.about("GET", "/questions").has("items.#", "0")
+	f.step("wait", "rival", `"kind": "signal", "signal": "ok", "hold": true`).has("step.state", "waiting")
+	f.ask("ok").has("step.value", "yes")
+
+	f.post("q/restart", f.body(`"value": "x"`))
+	f.run()
+	second := f.openQuestion("517")
+	f.answerQuestion(first, `"yes"`, "click").has("deduplicated", "true")
+	f.answerQuestion(first, `"yes"`, "").refused(409, "GROUP_EXISTS_MISMATCH", "question is closed")
+	f.answerQuestion(second, `"no"`, "click").has("deduplicated", "false")
+
+	// A restart keeps other signals that were not taken.
+	f.post("q/restart", f.body(`"value": "y"`))
+	f.run()
+	f.about("GET", "/steps").has("signals", "")
+	f.answerQuestion(second, `"no"`, "click").has("reason", "question_closed")
+}
+
+// Goal: a broker that is pinned to format 9 lists questions, and stores no
+// answer that its release would misread.
+func TestAnswerWhenPinned(t *testing.T) {
+	f := startChecked(t, "", "format_version=9")
+	f.honoursFacts = true
+	f.answerQuestion(f.openQuestion("138"), "true", "").has("reason", "format_version")
+}

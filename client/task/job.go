@@ -3,6 +3,7 @@ package task
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"iter"
 	"time"
@@ -23,7 +24,8 @@ type Job[Result any] struct {
 
 // Result waits until the job has ended, and returns its result. The error is a
 // *JobError unless the job is done. A done job without a result gives the zero
-// value, also after keep_finished_ms has removed its result.
+// value, also after keep_finished_ms has removed its result. But see
+// ErrResultDropped.
 //
 // The end of ctx ends the wait, and does not cancel the job.
 func (j Job[Result]) Result(ctx context.Context) (Result, error) {
@@ -92,6 +94,32 @@ func (j Job[Result]) Cancel(ctx context.Context) (api.Job, error) {
 func (j Job[Result]) Signal(ctx context.Context, signal string, value any) error {
 	return (*untypedJob)(&j).signal(ctx, signal, value)
 }
+
+// Question is an open call of Ask. Its Subject is JSON.
+type Question = api.Question
+
+// Questions returns the job's questions that have no answer yet, oldest first.
+// If there is none, it waits up to timeout for one, though not beyond the job's
+// end.
+func (j Job[Result]) Questions(ctx context.Context, timeout time.Duration) ([]Question, error) {
+	return (*untypedJob)(&j).questions(ctx, timeout)
+}
+
+// Answer answers the Question with this ID. It never counts for a later
+// question of the same name: once that one is closed, the error is
+// ErrQuestionClosed. It needs a broker with format version 10.
+func (j Job[Result]) Answer(ctx context.Context, id string, value any) error {
+	return (*untypedJob)(&j).answer(ctx, id, value)
+}
+
+var (
+	// ErrQuestionClosed says that an answer does not count, because its question
+	// has one already, has timed out, or is no longer asked.
+	ErrQuestionClosed = errors.New("mortarmq: the answer does not count")
+	// ErrResultDropped says that a job is done, but that a full disk has cost it
+	// its result. Without RuleStableValues, Result logs a warning instead.
+	ErrResultDropped = errors.New("its result was dropped, because the broker's disk was nearly full")
+)
 
 // JobError says that a job is dead, cancelled or forgotten.
 type JobError struct{ Job api.Job }

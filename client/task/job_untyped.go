@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/reason"
 	"github.com/mortarmq/mortarmq/internal/unexported"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
@@ -66,6 +67,12 @@ func decodeResult(s strictness, j *api.Job, into pointer) error {
 		return &JobError{*j}
 	case j.ResultWithheld:
 		return fmt.Errorf("%w to see the result of job %s", client.ErrNotPermitted, j.ID)
+	case j.ResultDropped:
+		err := fmt.Errorf("job %s is done, but %w", j.ID, ErrResultDropped)
+		if s.rules.has(RuleStableValues) {
+			return fmt.Errorf("mortarmq: %w", err)
+		}
+		s.warn("a dropped result", err)
 	}
 	value, err := j.ResultBytes()
 	if err != nil {
@@ -154,12 +161,38 @@ func (j *untypedJob) cancel(ctx context.Context) (api.Job, error) {
 }
 
 func (j *untypedJob) signal(ctx context.Context, signal string, value any) error {
+	return j.send(ctx, api.Signal{Name: signal}, value)
+}
+
+func (j *untypedJob) questions(ctx context.Context, timeout time.Duration) ([]Question, error) {
+	if j.ID == "" {
+		return nil, errNoID
+	}
+	open, err := j.strictness.app.c.JobQuestions(ctx, j.Queue, j.ID, timeout)
+	if code, _ := client.CodeOf(err); code == wire.CodeUnknownOp {
+		return nil, fmt.Errorf("the list of questions needs a broker of release 0.9.0: %w", err)
+	}
+	return open, err
+}
+
+func (j *untypedJob) answer(ctx context.Context, id string, value any) error {
+	if id == "" {
+		return errors.New("mortarmq: an answer needs the id of a question, from Job.Questions")
+	}
+	err := j.send(ctx, api.Signal{Question: id}, value)
+	if refusal, ok := errors.AsType[*client.Error](err); ok && refusal.Reason == reason.QuestionClosed {
+		return fmt.Errorf("%w: %w", ErrQuestionClosed, err)
+	}
+	return err
+}
+
+func (j *untypedJob) send(ctx context.Context, s api.Signal, value any) (err error) {
 	if j.ID == "" {
 		return errNoID
 	}
-	text, err := encodeSignal(j.strictness, signal, value)
+	s.Value, err = encodeSignal(j.strictness, cmp.Or(s.Name, "answer"), value)
 	if err = cmp.Or(err, j.strictness.app.admitSend(ctx, "a signal")); err == nil {
-		_, err = j.strictness.app.c.SignalJob(ctx, j.Queue, j.ID, api.Signal{Name: signal, Value: text}, client.JobOptions{})
+		_, err = j.strictness.app.c.SignalJob(ctx, j.Queue, j.ID, s, client.JobOptions{})
 	}
 	return err
 }

@@ -39,10 +39,10 @@ type AskOptions struct {
 //
 //	approved, ok, err := task.Ask[bool](ctx, "approve", order, task.AskOptions{})
 //
-// Meanwhile the status "questions" and the console show subject under name, as
-// up to 64 KiB of JSON. The answer is the signal name. It counts only if it
-// arrives while the question is open, and it is set aside if it is no T. name
-// also identifies the call, as in Step.
+// Meanwhile Job.Questions, the status "questions" and the console show subject,
+// as up to 64 KiB of JSON. The answer comes from Job.Answer, or as the signal
+// name. It counts only if it arrives while the question is open, and it is set
+// aside if it is no T. name also identifies the call, as in Step.
 //
 // The subject is saved, and a replay with another one is held. So the workflow
 // acts on what was approved. Compute a subject that may vary in a step.

@@ -209,8 +209,11 @@ var (
 	JobStatus = row[api.JobStatus]("GET /v1/queues/{name}/jobs/{job}/status", forSubmitters, "key wait",
 		"?key=K&wait=30s: get a value of a workflow's status, and optionally wait until it is set",
 		onHTTP("job_status", "GET /jobs/{job}/status"))
+	JobQuestions = row[api.Questions]("GET /v1/queues/{name}/jobs/{job}/questions", forSubmitters, "wait",
+		"?wait=30s: list a workflow's open questions, and optionally wait until there is one",
+		onHTTP("job_questions", "GET /jobs/{job}/questions"))
 	Signal = row[api.Signalled]("POST /v1/queues/{name}/jobs/{job}/signal", forSignallers, "",
-		"send a signal to a job",
+		"send a signal to a job, or answer one of its questions",
 		takes(api.Signal{}), onHTTP("signal", "POST /jobs/{job}/signal"))
 	SignalNamed = row[api.Signalled]("POST /v1/queues/{name}/jobs/signal", forSignallers, "name",
 		"?name=N: send a signal to the job with the given name",

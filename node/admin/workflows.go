@@ -2,6 +2,7 @@ package admin
 
 import (
 	"cmp"
+	"encoding/json"
 	"net/http"
 	"time"
 	"unicode/utf8"
@@ -107,16 +108,11 @@ func (h *handler) jobStatus(w http.ResponseWriter, r *http.Request) {
 	if wire.CheckStepName([]byte(ask.Key)) != nil {
 		p.fail("key must be 1 to 255 bytes of UTF-8 without control characters")
 	}
-	if !h.mayRead(r, q.Topic) && h.options.Users == nil { // as for a result
-		p.failure = newFailure(wire.CodeNotPermitted, "the status of a job needs a token")
-	}
+	h.checkStatusReader(r, p)
 	status, f := askQueue(h, r, p, ask)
 	if f == nil && !status.Found && !status.Ended && wait > 0 {
-		if res, ok := r.Context().Value(reservationKey{}).(*reservation); ok {
-			res.shrink(0)
-		}
 		q.Jobs = &inspect.JobQuery{IDs: []wire.JobID{status.Current}, StatusKey: ask.Key}
-		if f = h.awaitEnd(r.Context(), q, wait); f == nil {
+		if f = h.awaitNews(r, q, wait); f == nil {
 			status, f = askQueue(h, r, p, ask)
 		}
 	}
@@ -126,6 +122,64 @@ func (h *handler) jobStatus(w http.ResponseWriter, r *http.Request) {
 	}
 	beginJSON(w, http.StatusOK)
 	writeJSON(w, status.JobStatus)
+}
+
+// checkStatusReader demands a token, as the lookup of a result does.
+func (h *handler) checkStatusReader(r *http.Request, p *params) {
+	if !h.mayRead(r, pathName(r)) && h.options.Users == nil {
+		p.failure = newFailure(wire.CodeNotPermitted, "the status of a job needs a token")
+	}
+}
+
+// awaitNews is awaitEnd after an answer that is not sent, and needs no memory.
+func (h *handler) awaitNews(r *http.Request, q inspect.Query, wait time.Duration) *failure {
+	if res, ok := r.Context().Value(reservationKey{}).(*reservation); ok {
+		res.shrink(0)
+	}
+	return h.awaitEnd(r.Context(), q, wait)
+}
+
+// jobQuestions answers with a job's open questions. With wait it does so when
+// there is one, or the job has ended.
+func (h *handler) jobQuestions(w http.ResponseWriter, r *http.Request) {
+	p := readParams(r)
+	q, wait := jobQuery(r, p, inspect.QueryJobEnd), jobWait(p)
+	ask := &question.Asked{Job: q.Jobs.IDs[0]}
+	h.checkStatusReader(r, p)
+	asked, f := askQueue(h, r, p, ask)
+	if f == nil && len(asked.Waits) == 0 && !asked.Ended && wait > 0 {
+		q.Jobs = &inspect.JobQuery{IDs: []wire.JobID{asked.Current}, UntilAsked: true}
+		if f = h.awaitNews(r, q, wait); f == nil {
+			asked, f = askQueue(h, r, p, ask)
+		}
+	}
+	if f != nil {
+		f.reply(w)
+		return
+	}
+	body := api.Questions{Items: make([]api.Question, len(asked.Waits)), Ended: asked.Ended}
+	for i, step := range asked.Waits {
+		var facts struct{ Subject json.RawMessage }
+		_ = json.Unmarshal(step.Facts, &facts) // a worker need not record a subject
+		body.Items[i] = api.Question{ID: step.QuestionID, Name: step.Name, Subject: steps.Value(facts.Subject)}
+	}
+	beginJSON(w, http.StatusOK)
+	writeJSON(w, body)
+}
+
+// nameAnswer gives an answer the name of the signal that its question waits
+// for, which only the question's record tells.
+func (h *handler) nameAnswer(r *http.Request, q *inspect.Query) (f *failure) {
+	switch s := q.Jobs.Signal; {
+	case s.Question == "":
+	case s.Name != "":
+		f = badRequest("give either the name of a signal or the id of a question")
+	case steps.QuestionRecord(s.Question) == 0:
+		f = badRequest("%.64q is not the id of a question: take the id, and not the name, from the job's list of questions", s.Question)
+	default:
+		s.Name, f = askGroup(r.Context(), h, q.Topic, q.Group, question.AwaitedSignal{Job: q.Jobs.IDs[0], QuestionID: s.Question})
+	}
+	return f
 }
 
 func (h *handler) signal(w http.ResponseWriter, r *http.Request) {
@@ -152,6 +206,10 @@ func (h *handler) signal(w http.ResponseWriter, r *http.Request) {
 	}
 	// Of two jobs with one name the older has started, and holds up the other.
 	q.Jobs.IDs = q.Jobs.IDs[len(q.Jobs.IDs)-1:]
+	if f := h.nameAnswer(r, &q); f != nil {
+		f.reply(w)
+		return
+	}
 	a, f := h.query(r.Context(), q, changeTimeout)
 	if f != nil {
 		f.reply(w)

@@ -68,6 +68,8 @@ type JobQuery struct {
 	FromStep string
 	// StatusKey lets a QueryJobEnd end as soon as this key has a value.
 	StatusKey string
+	// UntilAsked lets it end as soon as the job has an open question.
+	UntilAsked bool
 	// Signal is what a QuerySignal sends to the first job. With Name, it lets
 	// a QueryJob find a workflow that was retried without that name.
 	Signal *api.Signal

@@ -161,6 +161,12 @@ func (v View) FindStep(job op.Origin, name []byte) (int, bool) {
 	return v.m.workflows.FindStep(job, name)
 }
 
+// OpenQuestions returns the records of the questions that a job's workflow
+// would accept an answer to at now, oldest first.
+func (v View) OpenQuestions(job op.Origin, now op.LogMillis) []op.Sequence {
+	return v.m.workflows.OpenQuestions(job, workflows.Time(v.m.retryTimeAt(now)))
+}
+
 // StatusRecord returns the record with the value of a key of the status, or 0.
 func (v View) StatusRecord(job op.Origin, key string) op.Sequence {
 	return v.m.workflows.StatusRecord(job, key)

@@ -38,6 +38,8 @@ const (
 	// WorkflowWaitSignal waits for Signal, for at most Millis.
 	WorkflowWaitSignal
 	// WorkflowSignal gives Job the signal Name with Value, once for each ID.
+	// With Question it is only for the wait whose record is Millis; since
+	// version 10.
 	WorkflowSignal
 	// WorkflowSkipFailed lets Job go on past its sets that have failed.
 	WorkflowSkipFailed

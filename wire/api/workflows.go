@@ -82,6 +82,8 @@ type Step struct {
 	// Question says that the wait takes only a signal that arrives while it is
 	// open.
 	Question bool `json:"question,omitempty"`
+	// QuestionID is the ID of that Question. Only a page of steps has it.
+	QuestionID string `json:"question_id,omitempty"`
 }
 
 // StepError is the failure of a step's function.
@@ -162,6 +164,25 @@ type JobStatus struct {
 	Ended bool            `json:"ended"` // the job is done, dead or cancelled
 }
 
+// Question is a workflow's question that waits for an answer.
+type Question struct {
+	// ID changes when the workflow asks again under the same name, as after a
+	// restart.
+	ID      string          `json:"id"`
+	Name    string          `json:"name"`
+	Subject json.RawMessage `json:"subject"`
+
+	_ struct{}
+}
+
+// Questions are the open questions of a job, oldest first.
+type Questions struct {
+	Items []Question `json:"items"`
+	Ended bool       `json:"ended"` // the job is done, dead or cancelled
+
+	_ struct{}
+}
+
 // PendingSignal is a signal that no wait has taken yet.
 type PendingSignal struct {
 	Name string `json:"name"`
@@ -214,6 +235,10 @@ type Signal struct {
 	// A second signal with this ID is dropped, so the request is safe to
 	// repeat.
 	ID string `json:"id,omitempty"`
+	// Question is the ID of a Question, in place of Name. The signal is then
+	// the answer to it, and is rejected unless that very question is open. It
+	// needs format version 10.
+	Question string `json:"question,omitempty"`
 }
 
 // Signalled is the answer to a signal.

@@ -249,6 +249,13 @@ func (r request) step() error {
 }
 
 func (r request) jobStatus() error {
+	return awaitOfJob(r, endpoint.JobStatus, "key", r.query.Get("key"))
+}
+
+func (r request) jobQuestions() error { return awaitOfJob(r, endpoint.JobQuestions) }
+
+// awaitOfJob forwards a read of a job that has the parameter wait.
+func awaitOfJob[T any](r request, e endpoint.Of[T], params ...string) error {
 	wait, err := duration("wait", r.query.Get("wait"), api.JobWaitMax)
 	if err != nil {
 		return err
@@ -256,7 +263,7 @@ func (r request) jobStatus() error {
 	if err := r.RoomForAnswer(); err != nil {
 		return err
 	}
-	return r.answer(r.Caller.JobStatus(r.Context(), r.topic, r.item, r.query.Get("key"), wait))
+	return r.answer(service.CallAndWait(r.Context(), r.Caller, e, endpoint.At(r.topic, r.item).With(params...), wait))
 }
 
 func (r request) changeWorkflow(step stepName, change workflowRequest) error {

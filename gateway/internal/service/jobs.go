@@ -21,18 +21,17 @@ func (c Caller) OnJob(ctx context.Context, e endpoint.Of[api.Job], topic, id str
 	return Call(ctx, c, e, args.With("skip_failed", endpoint.UnlessZero(o.SkipFailed), "from_step", o.FromStep))
 }
 
-// JobStatus returns a key of a job's status. It waits for a value as WaitJob
+// CallAndWait is Call for a route with the parameter wait. It waits as WaitJob
 // does for the end.
-func (c Caller) JobStatus(ctx context.Context, topic, id, key string, wait time.Duration) (status api.JobStatus, err error) {
-	args := endpoint.At(topic, id).With("key", key)
+func CallAndWait[T any](ctx context.Context, c Caller, e endpoint.Of[T], args endpoint.Args, wait time.Duration) (answer T, err error) {
 	expired, err := c.longPoll(ctx, wait, func(ctx context.Context, cl *client.Client) error {
-		r := endpoint.NewRequest(endpoint.JobStatus, args.With("wait", api.JobWaitMax.String()))
-		return cl.Call(ctx, r.Method, r.Target(), nil, &status)
+		r := endpoint.NewRequest(e, args.With("wait", api.JobWaitMax.String()))
+		return cl.Call(ctx, r.Method, r.Target(), nil, &answer)
 	})
 	if expired {
-		return Call(ctx, c, endpoint.JobStatus, args)
+		return Call(ctx, c, e, args)
 	}
-	return status, err
+	return answer, err
 }
 
 // ChangeWorkflows returns an outcome for each request, or one error for all.

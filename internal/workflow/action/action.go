@@ -59,3 +59,12 @@ func Find(name, kind string) (wire.WorkflowAction, bool) {
 func UsesFacts(c *op.WorkflowChange) bool {
 	return len(c.Facts) > 0 || c.Question || c.Action == op.WorkflowBeginStep
 }
+
+// SetOpening makes a signal the answer to the question that has this record. It
+// needs feature.QuestionIDs.
+func SetOpening(c *op.WorkflowChange, record op.Sequence) {
+	c.Question, c.Millis = true, uint64(record)
+}
+
+// Opening returns what SetOpening has set.
+func Opening(c *op.WorkflowChange) op.Sequence { return op.Sequence(c.Millis) }

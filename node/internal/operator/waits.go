@@ -49,7 +49,13 @@ type jobKey struct {
 	group     op.GroupID
 	partition op.PartitionID
 	sequence  op.Sequence
-	status    string // a key whose value ends the wait too, or ""
+	until     earlyEnd
+}
+
+// earlyEnd is what ends a wait before the end of its job.
+type earlyEnd struct {
+	status   string // a key that has a value, or ""
+	question bool   // any that is open
 }
 
 // awaited is a job, and the waits for it.
@@ -62,12 +68,12 @@ type awaited struct {
 
 // wait is a query that is answered when the first of its jobs is over.
 type wait struct {
-	query  uint64
-	status string
-	group  op.GroupID
-	tag    wire.JobTag
-	ids    []wire.JobID // nil once it has ended
-	jobs   []*awaited   // those that it is linked to
+	query uint64
+	until earlyEnd
+	group op.GroupID
+	tag   wire.JobTag
+	ids   []wire.JobID // nil once it has ended
+	jobs  []*awaited   // those that it is linked to
 }
 
 func newWaits(node Host) waits {
@@ -89,7 +95,7 @@ func (ws *waits) add(q *inspect.Query) {
 		a.Refuse(wire.CodeBackpressure, "50000 jobs are awaited: try again, or look the job up without wait")
 	default:
 		if g, ok := ws.node.Inspector().FindJobs(q, a.Refuse); ok {
-			w := &wait{query: q.ID, group: g.ID, tag: g.Tag, ids: q.Jobs.IDs, status: q.Jobs.StatusKey}
+			w := &wait{query: q.ID, group: g.ID, tag: g.Tag, ids: q.Jobs.IDs, until: earlyEnd{q.Jobs.StatusKey, q.Jobs.UntilAsked}}
 			ws.byQuery[q.ID] = w
 			ws.ids += len(w.ids)
 			ws.changed.Push(w)
@@ -103,7 +109,7 @@ func (ws *waits) add(q *inspect.Query) {
 func (ws *waits) link(w *wait) bool {
 	for _, id := range w.ids {
 		ws.node.Work().Visit(1)
-		key := jobKey{w.group, op.PartitionID(id.Partition), op.Sequence(id.Sequence), w.status}
+		key := jobKey{w.group, op.PartitionID(id.Partition), op.Sequence(id.Sequence), w.until}
 		if ws.isOver(key, w.tag) {
 			return false
 		}
@@ -127,10 +133,14 @@ func (ws *waits) isOver(key jobKey, tag wire.JobTag) bool {
 	if !ws.serves() || !ok || !g.Shared || ws.node.Sessions().JobTag(g.Topic) != tag {
 		return true
 	}
-	if key.status != "" && view.StatusRecord(op.Origin{Group: key.group, Partition: key.partition, Sequence: key.sequence}, key.status) != 0 {
+	job, now := op.Origin{Group: key.group, Partition: key.partition, Sequence: key.sequence}, ws.node.Replica().LogTime(ws.node.Now())
+	if key.until.status != "" && view.StatusRecord(job, key.until.status) != 0 {
 		return true
 	}
-	j, ok := view.Job(key.group, key.partition, key.sequence, ws.node.Replica().LogTime(ws.node.Now()))
+	j, ok := view.Job(key.group, key.partition, key.sequence, now)
+	if key.until.question && !j.Cancelling && len(view.OpenQuestions(job, now)) > 0 {
+		return true
+	}
 	return !ok || j.HasFinalEnd()
 }
 
@@ -172,7 +182,9 @@ func (ws *waits) noteApplied(o *op.Op) {
 	}
 	key := jobKey{group: o.Group, partition: o.Partition, sequence: o.Sequence}
 	if c := o.WorkflowChange(); c.Action == op.WorkflowStatus {
-		key = jobKey{c.Job.Group, c.Job.Partition, c.Job.Sequence, string(c.Name)}
+		key = jobKey{c.Job.Group, c.Job.Partition, c.Job.Sequence, earlyEnd{status: string(c.Name)}}
+	} else if c.Question {
+		key = jobKey{c.Job.Group, c.Job.Partition, c.Job.Sequence, earlyEnd{question: true}}
 	}
 	if j := ws.byKey[key]; j != nil && !j.isNamed {
 		j.isNamed = true

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/internal/workflow/action"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/internal/steps"
@@ -22,7 +23,8 @@ const (
 	lostNamedMax = 5
 )
 
-// proposeSignal proposes the op of a QuerySignal.
+// proposeSignal proposes the op of a QuerySignal. An answer has the name that
+// question.AwaitedSignal has found. Without one, it can only be a repeat.
 func (c *change) proposeSignal(q *inspect.Query) {
 	g, ok := c.node.Inspector().FindJobs(q, c.end)
 	s := q.Jobs.Signal
@@ -31,7 +33,9 @@ func (c *change) proposeSignal(q *inspect.Query) {
 	case !ok:
 	case c.view.Settings().Version < feature.Workflows:
 		c.end(wire.CodeMetadataReadOnly, format.NeedsVersion("a signal", feature.Workflows))
-	case err != nil || len(s.ID) > signalIDMax:
+	case s.Question != "" && c.view.Settings().Version < feature.QuestionIDs:
+		c.end(wire.CodeMetadataReadOnly, format.NeedsVersion("an answer by the id of its question", feature.QuestionIDs))
+	case err != nil && s.Question == "", len(s.ID) > signalIDMax:
 		c.end(wire.CodeMalformedPayload, "a signal has a name of 1 to 255 bytes without control characters, and an id of at most 128")
 	case tooLarge != "":
 		c.end(wire.CodeQuotaExceeded, tooLarge)
@@ -46,8 +50,11 @@ func (c *change) proposeSignal(q *inspect.Query) {
 		job.Sequence = w.ID
 	}
 	x := op.WorkflowChange{Action: op.WorkflowSignal, Job: job, Name: []byte(s.Name), Value: s.Value, Timestamp: uint64(c.node.Wall())}
+	if s.Question != "" {
+		action.SetOpening(&x, steps.QuestionRecord(s.Question))
+	}
 	if s.ID != "" {
-		sum := sha256.Sum256([]byte(s.ID))
+		sum := sha256.Sum256([]byte(s.Question + s.ID)) // each question has its own ids
 		x.ID = max(binary.BigEndian.Uint64(sum[:]), 1)
 	}
 	if q.Login != nil {

@@ -61,6 +61,29 @@ func (s *State) findJob(id wire.JobID) (op.Origin, bool) {
 	return job, exists
 }
 
+// findStatusOwner returns the job that retries have made of one, or refuses. A
+// status needs the rights that a result needs.
+func (s *State) findStatusOwner(id wire.JobID) (job op.Origin, view machine.JobView, ok bool) {
+	if !s.SeesResults(s.Group.Topic) {
+		s.Refuse(wire.CodeNotPermitted, "the queue has private_results, and a status needs the right read, consume or operate: ask the operator")
+		return job, view, false
+	}
+	job, exists := s.findJob(id)
+	if !exists {
+		return job, view, false
+	}
+	job, _ = s.View.CurrentJob(job)
+	view, _ = s.View.Job(job.Group, job.Partition, job.Sequence, s.Now)
+	return job, view, true
+}
+
+// refuseIfOverdue follows a failed read without which the answer would mislead.
+func (s *State) refuseIfOverdue(what string) {
+	if s.IsOverdue() {
+		s.Refuse(wire.CodeBackpressure, what+" could not be read in time: try again")
+	}
+}
+
 // Steps asks for at most Max steps of a workflow, from number After on.
 type Steps struct {
 	Job             wire.JobID
@@ -89,9 +112,7 @@ func (q *Steps) Answer(s *State) api.Steps {
 	}
 	if q.After == 0 && !(q.addArguments(s, arguments) && q.addReplay(s, job)) {
 		// Without these a worker would take the workflow for a new one.
-		if s.IsOverdue() {
-			s.Refuse(wire.CodeBackpressure, "the steps could not be read in time: try again")
-		}
+		s.refuseIfOverdue("the steps")
 		return q.answer
 	}
 	for q.answer.Next = ""; ; q.page.at++ {
@@ -224,6 +245,7 @@ func (q *Steps) add(s *State, job op.Origin, view *machine.StepView) bool {
 		}
 	}
 	step.Name, step.Time, step.Signal, step.Facts = q.named.Name, q.named.Time, q.named.Signal, q.named.Facts
+	step.QuestionID = q.named.QuestionID
 	if view.Kind == machine.StepSignal {
 		if !q.page.reserve(s, len(step.Name)) {
 			return false
@@ -298,23 +320,17 @@ type StatusOf struct {
 
 // Answer refuses a caller who may not read the queue's results.
 func (q Status) Answer(s *State) (a StatusOf) {
-	if !s.SeesResults(s.Group.Topic) {
-		s.Refuse(wire.CodeNotPermitted, "the queue has private_results, and a status needs the right read, consume or operate: ask the operator")
+	job, view, ok := s.findStatusOwner(q.Job)
+	if !ok {
 		return a
 	}
-	job, exists := s.findJob(q.Job)
-	if !exists {
-		return a
-	}
-	job, _ = s.View.CurrentJob(job)
-	view, _ := s.View.Job(job.Group, job.Partition, job.Sequence, s.Now)
 	a.Current, a.Ended = s.View.JobID(s.Tag, s.Group.Topic, job.Partition, job.Sequence), view.HasFinalEnd()
 
 	seq := s.View.StatusRecord(job, q.Key)
 	rec, ok := s.ReadStep(seq)
 	// Otherwise the caller would conclude that the key has no value.
-	if !ok && s.IsOverdue() {
-		s.Refuse(wire.CodeBackpressure, "the status could not be read in time: try again")
+	if !ok {
+		s.refuseIfOverdue("the status")
 	}
 	if ok && new(page).reserve(s, len(rec.Value)) {
 		a.Found, a.Value = seq != 0, steps.Value(rec.Value)

@@ -138,6 +138,27 @@ func SetName(step *api.Step, rec *format.Record) {
 		signal, _ := Split(rec)
 		step.Signal = string(signal)
 	}
+	if step.Question {
+		step.QuestionID = QuestionID(rec)
+	}
+}
+
+// QuestionID returns the id of the question that a record has opened. It
+// includes the time, because after a restore or a promotion another question
+// can get the same sequence.
+func QuestionID(rec *format.Record) string {
+	return "q_" + strconv.FormatUint(uint64(rec.Sequence), 36) + "_" + strconv.FormatUint(rec.Timestamp, 36)
+}
+
+// QuestionRecord returns the sequence in a QuestionID, or 0 for any other text.
+func QuestionRecord(id string) op.Sequence {
+	sequence, timestamp, _ := strings.Cut(strings.TrimPrefix(id, "q_"), "_")
+	seq, _ := strconv.ParseUint(sequence, 36, 64) // the comparison covers both errors
+	at, _ := strconv.ParseUint(timestamp, 36, 64)
+	if QuestionID(&format.Record{Sequence: op.Sequence(seq), Timestamp: at}) != id {
+		return 0
+	}
+	return op.Sequence(seq)
 }
 
 // SetValue adds to a step what its ValueRecord has. A value of more than cut

@@ -84,7 +84,11 @@ func (t *tables) Apply(o *op.Op, c op.WorkflowChange) Result {
 	case op.WorkflowWaitSignal:
 		x.wait(StepWait)
 	case op.WorkflowSignal:
-		x.signal()
+		if x.Question {
+			x.answer()
+		} else {
+			x.signal()
+		}
 	case op.WorkflowSkipFailed:
 		x.skipFailed()
 	case op.WorkflowBegin:

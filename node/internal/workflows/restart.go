@@ -178,9 +178,7 @@ func (t *tables) dropSteps(w *workflow) {
 		case s.isAvailableSignal():
 			w.valueBytes += s.bytes()
 		default:
-			if s.kind == StepSignal && s.senderID() != 0 { // its sender may still repeat it
-				t.host.RememberID(t.signalID(w, s.name, s.senderID()), r.idMillis, w.user, w.id.seq)
-			}
+			t.rememberSignal(w, &s, r.idMillis)
 			t.freeStep(key, s)
 			continue
 		}
@@ -189,6 +187,18 @@ func (t *tables) dropSteps(w *workflow) {
 		w.steps++
 	}
 	t.put(w)
+}
+
+// rememberSignal keeps the id of a row that a restart removes, if it is a
+// signal. Its sender may still repeat it.
+func (t *tables) rememberSignal(w *workflow, s *step, millis uint32) {
+	switch {
+	case s.kind != StepSignal || s.senderID() == 0:
+	case !s.has(stepAnswer):
+		t.host.RememberID(t.signalID(w, s.name, s.senderID()), millis, w.user, w.id.seq)
+	case s.state == StepDone: // the repeat of any other answer is refused
+		t.host.RememberID(t.signalID(w, answerName, s.senderID()), millis, w.user, w.id.seq)
+	}
 }
 
 // signalID is the message id that stands in for the row of a signal, which a

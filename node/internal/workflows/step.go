@@ -118,6 +118,14 @@ func (s *step) senderID() uint64    { return s.as(StepSignal).wide }
 func (s *step) version() uint32     { return uint32(s.as(StepStatus).wide) }
 func (s *step) setVersion(v uint32) { s.as(StepStatus).wide = uint64(v) }
 
+// A StepSignal with stepAnswer also has the number of its question.
+
+func (s *step) question() uint16 { return s.as(StepSignal).narrow }
+func (s *step) setQuestion(index uint16) {
+	s.as(StepSignal).narrow = index
+	s.marks |= stepAnswer
+}
+
 // These units let the size of any value fit into two bytes of its row.
 const (
 	sizeUnit      = 16
@@ -149,8 +157,14 @@ func (s *step) has(mark stepMarks) bool { return s.marks&mark != 0 }
 
 func (s *step) isUntakenSignal() bool { return s.kind == StepSignal && s.state == StepWaiting }
 
-// isAvailableSignal reports whether s is a signal that a wait may still take.
-func (s *step) isAvailableSignal() bool { return s.isUntakenSignal() && !s.has(stepUnasked) }
+// isAvailableSignal reports whether s is a signal that any wait may still take.
+func (s *step) isAvailableSignal() bool { return s.isUntakenSignal() && !s.has(stepUnasked|stepAnswer) }
+
+// isUntakenAnswer reports whether s is a signal that only its question may
+// still take.
+func (s *step) isUntakenAnswer() bool {
+	return s.isUntakenSignal() && s.has(stepAnswer) && !s.has(stepUnasked)
+}
 
 // hasOnlyBegun reports whether the start of a step's function is recorded, but
 // no outcome.
@@ -173,9 +187,10 @@ const (
 	stepForgotten                       // by a WorkflowForget; the row stays, so that others keep their numbers
 	stepPatched                         // a patch whose answer is true; this mark and the next are of version 8
 	stepWaived                          // a patch for which a run need not ask
-	stepQuestion                        // a wait that takes only a signal that arrives while it is open; this mark and the later ones are of version 9
+	stepQuestion                        // a wait that takes only a signal that arrives while it is open; this mark and the next two are of version 9
 	stepUnasked                         // a signal that has missed its question, and that no wait takes
 	stepLarge                           // its size is in largeSizeUnit
+	stepAnswer                          // a signal for one opening of a question; since version 10
 )
 
 // stepsOf returns the steps of a workflow with their numbers. The caller does

@@ -120,6 +120,7 @@ type queries interface {
 	StatusRecord(job op.Origin, key string) op.Sequence
 	ReadySteps(job op.Origin, list []byte) (ready []string)
 	UntakenSignals(job op.Origin) int
+	OpenQuestions(job op.Origin, now Time) (records []op.Sequence)
 	AwaitedChildren(job op.Origin) (sum SetView)
 	Children(job op.Origin, step int, from uint32) iter.Seq[ChildView]
 

@@ -10,12 +10,7 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// Refusals of the ops about waits.
-const (
-	textQuestionClosed = "this question is closed: it was answered already, or has timed out"
-	textAnswerUnasked  = "this question is closed to the signal with this id, which first arrived too early or too late: answer with a new id"
-	textNoSuchWait     = "the workflow has no wait and no sealed set with one of these names: record each of them first"
-)
+const textNoSuchWait = "the workflow has no wait and no sealed set with one of these names: record each of them first"
 
 // wait applies a wait for a time, for a signal, or for the first of several
 // rivals. It ends the wait or suspends the job.
@@ -30,7 +25,7 @@ func (x *workflowOp) wait(kind StepKind) {
 		x.noteFoundEnded()
 		return
 	}
-	var among rivals
+	among := rivals{wait: x.index}
 	if kind == StepFirst && !x.findRivals(&among) {
 		return
 	}
@@ -97,34 +92,6 @@ func (x *workflowOp) addWait() bool {
 	return true
 }
 
-// markUnasked is called when the op's wait opens, and when it ends. If it is a
-// question, any answer that is waiting then was not given to it while it was
-// open, or has lost to an earlier one. Such a signal stays for operators to
-// see, but must never approve anything.
-func (x *workflowOp) markUnasked() {
-	if !x.step.has(stepQuestion) {
-		return
-	}
-	for _, s := range x.t.stepsWhere(&x.w, func(s step) bool { return s.isAvailableSignal() && s.name == x.step.awaitedName() }) {
-		s.marks |= stepUnasked
-		x.t.putStep(&x.w, s.index, s.step)
-	}
-}
-
-// isQuestionClosed reports whether the newest wait for a signal is a question
-// that has ended.
-func (x *workflowOp) isQuestionClosed(signal uint64) (isClosed bool) {
-	if !x.w.replay.has(replayHasFacts) || x.t.isRestarting(&x.w) {
-		return false
-	}
-	for _, s := range x.t.stepsOf(&x.w) {
-		if s.kind == StepWait && s.isNamed() && s.awaitedName() == signal {
-			isClosed = s.has(stepQuestion) && s.state >= StepDone
-		}
-	}
-	return isClosed
-}
-
 // takes reports whether s is an open wait that takes a signal as it comes.
 func (s *step) takes(signal *step) bool {
 	return s.kind == StepWait && s.state < StepDone && !s.has(stepChooses) && signal.isAvailableSignal() && s.awaitedName() == signal.name
@@ -138,7 +105,10 @@ func (x *workflowOp) take(waitAt uint16, wait *step, signalAt uint16, signal *st
 }
 
 // rivals are what can end a wait that chooses, by HashName.
-type rivals struct{ sets, signals []uint64 }
+type rivals struct {
+	sets, signals []uint64
+	wait          uint16 // the number of that wait
+}
 
 // nameBit stands for a name in the row of a StepFirst, which has no room for a
 // list. Another name with that bit only wakes the job in vain.
@@ -171,6 +141,9 @@ func (r *rivals) hasSet(s step) bool {
 }
 
 func (r *rivals) hasSignal(s step) bool {
+	if s.isUntakenAnswer() {
+		return s.question() == r.wait
+	}
 	return s.isAvailableSignal() && slices.Contains(r.signals, s.name)
 }
 

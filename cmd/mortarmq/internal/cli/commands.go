@@ -145,6 +145,12 @@ func commands() []command {
 		{name: "jobs signal", args: "QUEUE [JOB] SIGNAL [VALUE]", summary: "send a signal to a workflow", run: withAdmin(jobsSignal), flags: jobsSignalFlags,
 			columns: columnList("job deduplicated"),
 			details: "VALUE is JSON, or - to read it from standard input. The signal is kept until the job waits for it."},
+		{name: "jobs questions", args: "QUEUE JOB", summary: "list the open questions of a workflow", run: withAdmin(jobsQuestions),
+			columns: columnList("id name subject")},
+		{name: "jobs answer", args: "QUEUE JOB QUESTION VALUE", summary: "answer a question of a workflow", run: withAdmin(jobsAnswer),
+			columns: columnList("job deduplicated"),
+			details: "QUESTION is an id from jobs questions. VALUE is JSON, or - to read it from standard input.\n" +
+				"The command fails if that question is closed, even if the job has asked again under the same name."},
 		{name: "explain", args: "TOPIC PARTITION [--group G]", summary: "explain what blocks a partition", run: withAdmin(explain), flags: explainFlags,
 			columns: columnList("key value")},
 		{name: "dlq list", args: "TOPIC", summary: "list dead letters with reason and origin", run: withAdmin(dlqList), flags: dlqListFlags,

@@ -194,7 +194,7 @@ func (j *shownJob) stepRow(s *api.Step) (name, text string) {
 	f := j.recorded[stepID{s.Name, s.Time}]
 	if s.Question {
 		// The subject is not cut, because whoever answers must see all of it.
-		return "question", describeStep(s) + facts("subject", string(f.Subject))
+		return "question", describeStep(s) + facts("id", s.QuestionID, "subject", string(f.Subject))
 	}
 	return s.Kind, describeStep(s) + facts("at_most_once", endpoint.UnlessZero(f.AtMostOnce), "outcome_unknown", endpoint.UnlessZero(f.OutcomeUnknown))
 }
@@ -265,7 +265,37 @@ func jobsSignal(ctx context.Context, c *call, a *admin.Client) error {
 			return err
 		}
 	}
-	sent, err := a.SignalJob(ctx, c.args[0], id, signal, client.JobOptions{Name: o.name})
+	return c.sendSignal(ctx, a, id, signal, client.JobOptions{Name: o.name})
+}
+
+func jobsQuestions(ctx context.Context, c *call, a *admin.Client) error {
+	open, err := endpoint.Call(ctx, unexported.Of(a), endpoint.JobQuestions, endpoint.At(c.args[0], c.args[1]))
+	if err != nil {
+		return err
+	}
+	if c.json {
+		return c.printJSON(open.Items)
+	}
+	t := c.table()
+	for _, q := range open.Items {
+		t.row(q.ID, q.Name, string(q.Subject))
+	}
+	return t.print()
+}
+
+func jobsAnswer(ctx context.Context, c *call, a *admin.Client) error {
+	if c.args[2] == "" {
+		return usagef("name the question by its id, which jobs questions lists")
+	}
+	value, err := signalValue(c.args[3], c.Stdin)
+	if err != nil {
+		return err
+	}
+	return c.sendSignal(ctx, a, c.args[1], api.Signal{Question: c.args[2], Value: value}, client.JobOptions{})
+}
+
+func (c *call) sendSignal(ctx context.Context, a *admin.Client, job string, signal api.Signal, opt client.JobOptions) error {
+	sent, err := a.SignalJob(ctx, c.args[0], job, signal, opt)
 	if err != nil {
 		return err
 	}

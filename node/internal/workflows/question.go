@@ -1,0 +1,115 @@
+package workflows
+
+// This file has the questions of a workflow, and their answers (workflows.md,
+// "Facts, starts and questions"). Since version 9.
+
+import (
+	"slices"
+
+	"github.com/mortarmq/mortarmq/internal/workflow/action"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// Refusals of answers.
+const (
+	textQuestionClosed = "this question is closed: it was answered already, or has timed out"
+	textAnswerUnasked  = "this question is closed to the signal with this id, which first arrived too early or too late: answer with a new id"
+	textOpeningClosed  = "this question is closed: it was answered already, has timed out, or this job no longer asks it"
+)
+
+// OpenQuestions returns the records of the questions that a job's workflow
+// would accept an answer to, oldest first.
+func (t *tables) OpenQuestions(job op.Origin, now Time) (records []op.Sequence) {
+	w, _ := t.workflow(job)
+	for _, q := range t.openQuestions(&w, now) {
+		records = append(records, q.record)
+	}
+	return records
+}
+
+// openQuestions leaves out a question whose answer only waits for a worker.
+// That question is open again if the worker sets the answer aside.
+func (t *tables) openQuestions(w *workflow, now Time) []numberedStep {
+	if !w.replay.has(replayHasFacts) || !w.canGoOn() {
+		return nil
+	}
+	questions := t.stepsWhere(w, func(s step) bool { return s.has(stepQuestion) && s.state == StepWaiting && s.at > now })
+	signalled, answered := map[uint64]bool{}, map[uint16]bool{}
+	for _, s := range t.stepsOf(w) {
+		switch {
+		case s.has(stepSetAside):
+		case s.isAvailableSignal():
+			signalled[s.name] = true
+		case s.isUntakenAnswer():
+			answered[s.question()] = true
+		}
+	}
+	return slices.DeleteFunc(questions, func(q numberedStep) bool { return answered[q.index] || signalled[q.awaitedName()] })
+}
+
+// answer stores a signal that only one opening of a question can take, if that
+// is still open. Since version 10.
+func (x *workflowOp) answer() {
+	if x.w.state != workflowFreeing && x.repeatsAnswer() {
+		x.res.Deduplicated = true
+		return
+	}
+	t, opening := x.t, action.Opening(&x.WorkflowChange)
+	open := t.openQuestions(&x.w, t.host.Now())
+	at := slices.IndexFunc(open, func(q numberedStep) bool { return q.record == opening && q.awaitedName() == HashName(x.Name) })
+	job := t.host.JobInfo(x.currentJob())
+	if at < 0 || job.HasFinalEnd && !job.LetterLive {
+		x.res.refuse(wire.CodeGroupExistsMismatch, textOpeningClosed)
+		return
+	}
+	if !x.admitsSignal(false, true) {
+		return
+	}
+	x.step = newSignal(HashName(x.Name), x.ID)
+	x.step.at = t.host.Now()
+	x.step.setQuestion(open[at].index)
+	x.addStep(StepWaiting)
+	t.notify(&x.w, open[at:at+1])
+}
+
+// answerName stands for the name of any answer among the ids of signals. The
+// leader no longer finds the real name once the question is closed.
+const answerName = 0
+
+// repeatsAnswer reports whether the op's answer was stored before, and has not
+// lost to another. It sets x.index.
+func (x *workflowOp) repeatsAnswer() bool {
+	x.index, x.step, x.exists = x.t.firstStep(&x.w, func(s step) bool {
+		return s.has(stepAnswer) && !s.has(stepUnasked) && s.senderID() == x.ID && x.ID != 0
+	})
+	return x.exists || x.cameBeforeRestart(answerName)
+}
+
+// markUnasked is called when the op's wait opens, and when it ends. If it is a
+// question, any answer that is waiting then was not given to it while it was
+// open, or has lost to an earlier one. Such a signal stays for operators to
+// see, but must never approve anything.
+func (x *workflowOp) markUnasked() {
+	if !x.step.has(stepQuestion) {
+		return
+	}
+	for _, s := range x.t.stepsWhere(&x.w, func(s step) bool { return s.isUntakenSignal() && !s.has(stepUnasked) && s.name == x.step.awaitedName() }) {
+		s.marks |= stepUnasked
+		x.t.putStep(&x.w, s.index, s.step)
+	}
+}
+
+// isQuestionClosed reports whether the newest wait for a signal is a question
+// that has ended.
+func (x *workflowOp) isQuestionClosed(signal uint64) (isClosed bool) {
+	if !x.w.replay.has(replayHasFacts) || x.t.isRestarting(&x.w) {
+		return false
+	}
+	for _, s := range x.t.stepsOf(&x.w) {
+		if s.kind == StepWait && s.isNamed() && s.awaitedName() == signal {
+			isClosed = s.has(stepQuestion) && s.state >= StepDone
+		}
+	}
+	return isClosed
+}
