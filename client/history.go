@@ -1,10 +1,15 @@
 package client
 
 import (
+	"cmp"
 	"context"
+	"fmt"
 	"iter"
+	"slices"
+	"sync"
 
 	"github.com/mortarmq/mortarmq/internal/endpoint"
+	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
@@ -60,6 +65,60 @@ func (c *Client) warnOfNoHistory(queue string, page api.JobSearch) {
 // operate.
 func (c *Client) JobHistory(ctx context.Context, queue, id string) (api.Job, error) {
 	return c.callJob(ctx, endpoint.JobHistory, queue, id, JobOptions{})
+}
+
+// lookupsMax bounds the concurrent requests of JobDetails.
+const lookupsMax = 8
+
+// JobDetails returns the jobs of a list or a search with their arguments,
+// results and runs. It calls JobHistory for each, so pass one page at a time.
+func (c *Client) JobDetails(ctx context.Context, queue string, jobs []api.Job) ([]api.Job, error) {
+	detailed := slices.Clone(jobs)
+	for batch := range slices.Chunk(detailed, lookupsMax) {
+		var lookups sync.WaitGroup
+		var errs [lookupsMax]error
+		for i := range batch {
+			lookups.Go(func() { batch[i], errs[i] = c.JobHistory(ctx, queue, batch[i].ID) })
+		}
+		lookups.Wait()
+		if err := cmp.Or(errs[:]...); err != nil {
+			return nil, err
+		}
+	}
+	return detailed, nil
+}
+
+// LastJob returns the id of the newest job that has or had a name, or "". It
+// finds a finished job only in the queue's history.
+func (c *Client) LastJob(ctx context.Context, queue, name string) (id string, _ error) {
+	living, err := c.Job(ctx, queue, "", JobOptions{Name: name})
+	if code, _ := CodeOf(err); code != wire.CodeUnknownJob {
+		return living.ID, err
+	}
+	for job, err := range c.Search(ctx, queue, JobSelection{Name: name}) {
+		return job.ID, err
+	}
+	return "", nil
+}
+
+// CountDone counts the done jobs in a queue's history, of one task or for ""
+// of all. It fails if the queue keeps no history.
+func (c *Client) CountDone(ctx context.Context, queue, task string) (done uint64, err error) {
+	// The broker reads a long history over several requests.
+	var figures api.TaskHistory
+	for !figures.Complete {
+		figures, err = call(ctx, c, endpoint.TaskHistory, endpoint.At(queue).With("task", task, "since", "400d"))
+		if err != nil {
+			return 0, err
+		}
+		if figures.Covered.Since == "" {
+			return 0, fmt.Errorf("mortarmq: queue %q keeps no history, so it cannot count done jobs: set history_ms", queue)
+		}
+	}
+	for _, series := range figures.Items {
+		done += series.Done
+	}
+	return done, nil
 }
 
 // RerunJob publishes the arguments of a finished job again, and returns the new

@@ -101,6 +101,18 @@ func (c *Client) WakeJob(ctx context.Context, queue, id string, opt JobOptions) 
 	return c.callJob(ctx, endpoint.WakeJob, queue, id, opt)
 }
 
+// DiscardJob removes the dead letter of a job, so that the job is no longer
+// listed as dead and cannot be retried. It does nothing to any other job, and
+// reports whether there was a dead letter.
+func (c *Client) DiscardJob(ctx context.Context, queue, id string) (bool, error) {
+	args, err := endpoint.AtJob(queue, "", id, "")
+	if err != nil {
+		return false, badJob(err)
+	}
+	answer, err := call(ctx, c, endpoint.DiscardJob, args)
+	return answer.Purged > 0, err
+}
+
 func (c *Client) callJob(ctx context.Context, e endpoint.Of[api.Job], queue, id string, opt JobOptions) (api.Job, error) {
 	args, err := endpoint.AtJob(queue, opt.Group, id, opt.Name)
 	if err != nil {

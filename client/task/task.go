@@ -1,6 +1,10 @@
 package task
 
-import "context"
+import (
+	"context"
+
+	"github.com/mortarmq/mortarmq/wire/api"
+)
 
 const defaultQueue = "default"
 
@@ -31,6 +35,13 @@ func (t *Task[Args, Result]) Name() string { return t.def.name }
 func (t *Task[Args, Result]) Publish(ctx context.Context, app *App, args Args, opt PublishOptions) (Job[Result], error) {
 	job, err := t.def.publish(ctx, app, &args, &opt)
 	return Job[Result](job), err
+}
+
+// Schedule creates or changes a schedule, whose jobs have args and the task's
+// options. The name identifies it within the queue, as in
+// client.Client.DeleteSchedule. An unchanged schedule keeps its next time.
+func (t *Task[Args, Result]) Schedule(ctx context.Context, app *App, name string, args Args, opt ScheduleOptions) (api.ScheduleSet, error) {
+	return t.def.schedule(ctx, app, name, &args, &opt)
 }
 
 // Job returns the job with an id that was kept, in the task's queue.

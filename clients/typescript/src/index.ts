@@ -35,6 +35,7 @@ export type {
   TaskHandler,
   TaskOptions,
   TaskPublishOptions,
+  TaskScheduleOptions,
 } from "./tasks/task.js";
 export type { RecordedJob } from "./testing/broker.js";
 export type { Recorder } from "./testing/recorder.js";

@@ -20,6 +20,7 @@ from ._hooks import Ended, EndedChild, EndedChildren
 from ._info import BudgetWait, JobInfo, LimitInfo, QueueInfo, ScheduleInfo, State
 from ._job import ChildFailed, Decline, JobCancelled, Reject, RetryLater, StepFailed, Suspended
 from ._queues.handles import AsyncJobHandle, JobHandle
+from ._queues.schedules import ScheduleTimes
 from ._queues.search import SearchOptions
 from ._queues.stream import StreamEvent
 from ._sync import Client, Queue
@@ -79,6 +80,7 @@ __all__ = [
     "RetryLater",
     "Rule",
     "ScheduleInfo",
+    "ScheduleTimes",
     "SearchOptions",
     "State",
     "StepFailed",

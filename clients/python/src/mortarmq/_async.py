@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import shlex
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterable
 from functools import partial
 from typing import Any, Literal
 
 from typing_extensions import Self, Unpack
 
-from ._durations import Duration, duration
+from ._durations import Duration
 from ._errors import ConflictError, InvalidError, MortarMQError, NotFoundError, is_too_old
 from ._info import JobInfo, LimitInfo, QueueInfo, ScheduleInfo, State, StateFilter
 from ._loop import note
@@ -18,6 +19,7 @@ from ._queues.answers import read_job, read_limit, read_queue, read_schedule
 from ._queues.connection import BaseClient, connection_of
 from ._queues.handles import AsyncJobHandle, JobRef, marks_missing_value, signal_body
 from ._queues.held import check_effect
+from ._queues.schedules import ScheduleTimes, set_schedule
 from ._queues.search import SearchOptions, Selection, change_query, search_pages, sent_state
 from ._transport.http import segment
 from ._values import (
@@ -31,6 +33,9 @@ from ._values import (
 )
 from ._worker.runner import Handler
 from ._worker.worker import Worker, WorkerOptions, route_to
+
+# The concurrent requests of `details`.
+_LOOKUPS_MAX = 8
 
 
 class AsyncClient(BaseClient):
@@ -135,6 +140,17 @@ class AsyncQueue:
                 raise
             return None
 
+    async def find_last(self, name: str) -> AsyncJobHandle | None:
+        """Like `find`, but fall back to the newest job of that name in the queue's history.
+
+        Args:
+            name: The `name` of its publish, which tasks call `unique`.
+        """
+        if living := await self.find(name):
+            return living
+        found = [job async for job in self.search(name=name, limit=1)]
+        return self.job(found[0].id) if found else None
+
     @marks_missing_value
     async def signal(
         self,
@@ -188,6 +204,34 @@ class AsyncQueue:
         async for page in search_pages(self._call, self.name, options, limit):
             for job in page:
                 yield job
+
+    async def details(self, jobs: Iterable[JobInfo]) -> list[JobInfo]:
+        """Return listed jobs with their arguments, results and runs.
+
+        Args:
+            jobs: One page of the jobs from `jobs` or `search`. Each takes a request.
+        """
+        slots = asyncio.Semaphore(_LOOKUPS_MAX)
+
+        async def look_up(job: JobInfo) -> JobInfo:
+            async with slots:
+                return await self.job(job.id).history()
+
+        return await asyncio.gather(*map(look_up, jobs))
+
+    async def count_done(self, *, task: str | None = None) -> int:
+        """Count the done jobs in the queue's history. Raise InvalidError if it keeps none.
+
+        Args:
+            task: Counts only the jobs of this task.
+        """
+        while True:  # the broker reads a long history over several requests
+            figures = await self._call("GET", "/tasks/history", {"task": task, "since": "400d"})
+            if "since" not in figures["covered"]:
+                problem = f"queue {self.name} keeps no history, so it cannot count done jobs"
+                raise InvalidError(f'{problem}: see App(history="7d")')
+            if figures["complete"]:
+                return sum(series["done"] for series in figures["items"])
 
     async def cancel_jobs(
         self,
@@ -243,6 +287,14 @@ class AsyncQueue:
             text = "queue %s: refused %d of the jobs; the first is %s"
             note(logging.WARNING, text, self.name, refused, answer["refusal"])
         return int(answer["changed"])
+
+    async def discard(self, id: str) -> bool:
+        """Discard one dead job, so that it cannot be retried. Return False for any other job.
+
+        Args:
+            id: The id of the job.
+        """
+        return bool((await self._call("POST", f"/jobs{segment(id)}/discard"))["purged"])
 
     async def purge_dead(self) -> int:
         """Discard all dead jobs, so that none of them can be retried. Return their number."""
@@ -408,11 +460,9 @@ class AsyncQueue:
             **options: The `task`, `key`, `headers`, priority, retries and hooks of each job.
         """
         check_options(options, MessageOptions.__optional_keys__)
-        body = message(value, options)
-        body |= {"cron": cron, "tz": tz, "missed": missed, "overlap": overlap}
-        body["every"] = None if every is None else duration(every)
-        answer = await self._call("PUT", "/schedules" + segment(name), body=body, create=True)
-        return read_schedule(answer)
+        job = message(value, self._connection.schedule_options(options))
+        times = ScheduleTimes(cron=cron, tz=tz, every=every, missed=missed, overlap=overlap)
+        return await set_schedule(self._connection, self.name, name, job, times)
 
     async def schedule(self, name: str) -> ScheduleInfo:
         """Look up a schedule.

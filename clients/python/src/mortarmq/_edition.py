@@ -27,6 +27,7 @@ Rule: TypeAlias = Literal[
     "number_waits",
     "finish_calls",
     "replay_in_tests",
+    "schedule_options",
 ]
 Rules: TypeAlias = frozenset[Rule]
 
@@ -41,7 +42,7 @@ _EDITIONS: dict[str, tuple[Rule, ...]] = {
 }
 _EDITIONS["0.9"] = (
     *_EDITIONS["0.8"],
-    *("complete_replay", "number_waits", "finish_calls", "replay_in_tests"),
+    *("complete_replay", "number_waits", "finish_calls", "replay_in_tests", "schedule_options"),
 )
 _NAMES: tuple[Rule, ...] = get_args(Rule)
 

@@ -11,6 +11,7 @@ from ._declared import DeclaredQueue
 from ._durations import seconds
 from ._edition import RECORDING
 from ._job import Decline
+from ._loop import post_log
 from ._queues.connection import Connection, connection_of
 from ._queues.held import HeldJob
 from ._sync import Client
@@ -19,7 +20,7 @@ from ._tasks.middleware import Chain
 from ._tasks.options import CallOptions, TaskDefaults
 from ._tasks.sender import Sender
 from ._tasks.spans import process_span, send_span
-from ._values import JSON, IfSupported
+from ._values import JSON, IfSupported, JobOptions, MessageOptions
 from ._worker.capture import Capture
 from ._worker.handler import TaskHandler
 from ._worker.lifespan import Lifespan
@@ -56,6 +57,7 @@ class Registry:
         self._app = app
         self.connection.create_queues_with(lambda queue: self.declared(queue).spec())
         self.connection.declared_queues = self.declared_queues
+        self.connection.schedule_options = self._schedule_options
         self.tasks: dict[str, Definition] = {}
         #: Of the tasks that have a body.
         self.routes: dict[str, Route] = {}
@@ -113,6 +115,20 @@ class Registry:
             if task.queue == name and (task.declared.get("cron") or task.declared.get("every")):
                 queue.add_schedule(task.name, task.declared)
         return queue
+
+    def _schedule_options(self, given: MessageOptions) -> MessageOptions:
+        task = self.tasks.get(given.get("task") or "")
+        if not task:
+            return given
+        omitted = JobOptions.__optional_keys__ - given.keys()
+        missing = {n: v for n, v in task.declared.items() if n in omitted and v is not None}
+        if "schedule_options" in task.rules:
+            return cast(MessageOptions, {**missing, **given})
+        if missing:
+            problem = f"its jobs do not get the task's options {', '.join(sorted(missing))}"
+            cure = "call the task's own method schedule"
+            post_log(lambda: task.strictness.warn("set_schedule", problem, cure))
+        return given
 
     def check(self) -> None:
         for task in self.tasks.values():

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from concurrent.futures import Future
 from functools import partial
 from typing import Any
@@ -11,11 +11,10 @@ from typing_extensions import Self, Unpack
 
 from ._async import AsyncAppQueue, AsyncQueue
 from ._info import JobInfo, StateFilter
-from ._loop import Reply, block_on, log, to_application, wait_for_courier
+from ._loop import block_on, wait_for_courier
 from ._queues.connection import BaseClient, connection_of
 from ._queues.handles import JobHandle, JobRef, blocking, marks_missing_value, signal_body
 from ._queues.held import check_effect
-from ._queues.publisher import flush_if_last_chance
 from ._queues.search import SearchOptions, search_pages
 from ._values import JSON, PublishOptions, publish_line
 from ._worker.runner import Handler
@@ -60,7 +59,6 @@ class Queue:
         self.name = name
         self._async = AsyncAppQueue(client, name) if self._creates else AsyncQueue(client, name)
         self._connection = connection_of(client)
-        self._submits = self._connection.submits
 
     def _published(self, item: JSON) -> JobHandle:
         return JobHandle(JobRef.published(self._connection, self.name, item))
@@ -87,24 +85,7 @@ class Queue:
             **options: As in `publish`.
         """
         check_effect("publishes a job")
-        line = publish_line(value, options)
-        future: Future[JobHandle] = Future()
-        future.set_running_or_notify_cancel()
-        backend = self._connection.backend()
-        self._submits.get().acquire()
-        try:
-            backend.submit(self.name, line, Reply(future, to_application()), self._published)
-        except BaseException:
-            self._submits.get().release()
-            raise
-        future.add_done_callback(self._submitted)
-        flush_if_last_chance()
-        return future
-
-    def _submitted(self, future: Future[JobHandle]) -> None:
-        self._submits.get().release()
-        if error := future.exception():  # the caller may never look
-            log.error("a publish to %s has failed: %s", self.name, error, exc_info=error)
+        return self._connection.submit(self.name, publish_line(value, options), self._published)
 
     def worker(self, handler: Handler, **options: Unpack[WorkerOptions]) -> Worker:
         """Make a worker that does not run yet.
@@ -139,6 +120,15 @@ class Queue:
             name: The `name` of its publish, which tasks call `unique`.
         """
         job = block_on(self._async.find(name))
+        return self.job(job.id) if job else None
+
+    def find_last(self, name: str) -> JobHandle | None:
+        """Like `find`, but fall back to the newest job of that name in the queue's history.
+
+        Args:
+            name: The `name` of its publish, which tasks call `unique`.
+        """
+        job = block_on(self._async.find_last(name))
         return self.job(job.id) if job else None
 
     def jobs(
@@ -184,6 +174,15 @@ class Queue:
         while (page := block_on(next_page())) is not None:
             yield from page
 
+    def details(self, jobs: Iterable[JobInfo]) -> list[JobInfo]:
+        """Return listed jobs with their arguments, results and runs.
+
+        Args:
+            jobs: One page of the jobs from `jobs` or `search`. Each takes a request.
+        """
+        # Those iterators block, so the I/O loop must not be the one to read them.
+        return block_on(self._async.details(list(jobs)))
+
     def run_schedule(self, name: str) -> JobHandle:
         """Publish a schedule's job now. `deduplicated` means that the last one still waits.
 
@@ -218,6 +217,8 @@ class Queue:
 
     cancel_jobs = blocking(AsyncQueue.cancel_jobs)
     retry_jobs = blocking(AsyncQueue.retry_jobs)
+    count_done = blocking(AsyncQueue.count_done)
+    discard = blocking(AsyncQueue.discard)
     purge_dead = blocking(AsyncQueue.purge_dead)
     create = blocking(AsyncQueue.create)
     configure = blocking(AsyncQueue.configure)

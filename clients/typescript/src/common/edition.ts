@@ -31,6 +31,7 @@ const since09 = [
   "finishCalls",
   "bareSignals",
   "replayInTests",
+  "scheduleOptions",
 ] as const;
 
 /** An entry never changes after its release. */

@@ -1,9 +1,10 @@
 import { ConflictError, invalid, NotFoundError, withCallersStack } from "../common/errors.js";
+import type { JobHistory } from "../common/history.js";
 import { decodeJob, type JobInfo, type JobState, type WireJob } from "../common/info.js";
 import { checkOptions, refuseUnknown, warnOnce, withoutLookalikes } from "../common/options.js";
 import { checkSender } from "../common/sender.js";
 import { Strictness, warnOfGenerator } from "../common/strictness.js";
-import { queuePath, type Call, type Transport } from "../transport/transport.js";
+import { queuePath, segment, type Call, type Transport } from "../transport/transport.js";
 import type { Handler } from "../worker/run.js";
 import { Runner } from "../worker/runner.js";
 import { Worker, type WorkerOptions } from "../worker/worker.js";
@@ -95,6 +96,15 @@ function decode(q: WireQueue): QueueInfo {
     settings,
     ...(q.suspended ? { suspended: q.suspended } : {}),
   };
+}
+
+/** The concurrent requests of `details`. */
+const lookupsMax = 8;
+
+interface TaskFigures {
+  items: { done: number }[];
+  complete: boolean;
+  covered: { since?: string };
 }
 
 function groupOf(method: string, options: { group?: string }): string | undefined {
@@ -189,6 +199,18 @@ export class Queue<T = unknown, R = unknown> {
   }
 
   /**
+   * Like `find`, but falls back to the newest job of that name in the queue's history.
+   *
+   * @param name - The `name` of its publish, which tasks call `unique`.
+   */
+  async findLast(name: string): Promise<JobHandle<T, R> | undefined> {
+    const living = await this.find(name);
+    if (living) return living;
+    for await (const { id } of this.search({ name })) return this.job(id);
+    return undefined;
+  }
+
+  /**
    * Like `signal` of a handle, for the job that has a name.
    *
    * @param name - The `name` of the job's publish, which tasks call `unique`.
@@ -242,6 +264,52 @@ export class Queue<T = unknown, R = unknown> {
    */
   search(filter: SearchFilter = {}): Search<T, R> {
     return new Search(this.#transport, this.name, filter);
+  }
+
+  /**
+   * Resolves to listed jobs with their arguments, results and runs. Each takes a request.
+   *
+   * @param jobs - What `jobs` or `search` returns, or an array of such jobs.
+   * @param options - A `limit` takes only the first jobs.
+   */
+  async details(
+    jobs: Iterable<{ id: string }> | AsyncIterable<{ id: string }>,
+    options: { limit?: number } = {},
+  ): Promise<JobHistory<T, R>[]> {
+    refuseUnknown("details", options, { limit: 1 });
+    const { limit = Infinity } = options;
+    if (!(limit >= 1)) throw invalid(`limit must be at least 1, not ${limit}`);
+    const ids: string[] = [];
+    for await (const { id } of jobs) {
+      if (ids.push(id) >= limit) break;
+    }
+    const detailed: JobHistory<T, R>[] = [];
+    while (ids.length > 0) {
+      const lookups = ids.splice(0, lookupsMax).map((id) => this.job(id).history());
+      detailed.push(...(await Promise.all(lookups)));
+    }
+    return detailed;
+  }
+
+  /**
+   * Counts the done jobs in the queue's history. Rejects with an InvalidError if it keeps none.
+   *
+   * @param filter - A `task` counts only the jobs of that task.
+   */
+  async countDone(filter: { task?: string } = {}): Promise<number> {
+    refuseUnknown("countDone", filter, { task: 1 });
+    const call = { expect: "complete", query: { ...filter, since: "400d" } };
+    // The broker reads a long history over several requests.
+    for (;;) {
+      const figures = await this.#call<TaskFigures>("GET", "/tasks/history", call);
+      if (!figures.covered.since) {
+        throw invalid(
+          `${this.name} keeps no history, so it cannot count done jobs: ` +
+            'switch it on with new App({ history: "7d" })',
+        );
+      }
+      if (figures.complete) return figures.items.reduce((sum, { done }) => sum + done, 0);
+    }
   }
 
   /**
@@ -433,6 +501,16 @@ export class Queue<T = unknown, R = unknown> {
     // A repeat could forgive a later debt.
     const call = { expect: "max_burst", query: { key: key || undefined }, unsafe: true };
     return decodeLimit(await this.#call("DELETE", "/debt", call));
+  }
+
+  /**
+   * Discards one dead job, so that it cannot be retried. Resolves to false for any other job.
+   *
+   * @param id - The id of the job.
+   */
+  async discard(id: string): Promise<boolean> {
+    const action = `/jobs/${segment("the id of a job", id)}/discard`;
+    return (await this.#call<{ purged: number }>("POST", action, { expect: "purged" })).purged > 0;
   }
 
   /** Discards all dead jobs of the queue, and resolves to their number. */

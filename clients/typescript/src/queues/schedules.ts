@@ -134,6 +134,21 @@ function decode<T>(s: WireSchedule): Schedule<T> {
   };
 }
 
+function schedulePath(queuePath: string, name: string): string {
+  return `${queuePath}/schedules/${segment("the name of a schedule", name)}`;
+}
+
+export async function setSchedule<T>(
+  transport: Transport,
+  queuePath: string,
+  name: string,
+  body: object,
+): Promise<Schedule<T>> {
+  const path = schedulePath(queuePath, name);
+  const set = () => transport.call<WireSchedule>("PUT", path, { expect: "counts", body });
+  return decode(await transport.withQueue(queuePath, set));
+}
+
 /** The schedules of one queue. The broker keeps and fires them. */
 export class Schedules<T = unknown, R = unknown> {
   readonly #transport: Transport;
@@ -165,11 +180,7 @@ export class Schedules<T = unknown, R = unknown> {
       ...jobOptions,
     });
     const body = encodeSchedule(withoutLookalikes(options));
-    return decode(
-      await this.#transport.withQueue(this.#queuePath, () =>
-        this.#transport.call("PUT", this.#path(name), { expect: "counts", body }),
-      ),
-    );
+    return setSchedule(this.#transport, this.#queuePath, name, this.#transport.scheduleSpec(body));
   }
 
   /**
@@ -245,6 +256,6 @@ export class Schedules<T = unknown, R = unknown> {
   }
 
   #path(name: string): string {
-    return `${this.#queuePath}/schedules/${segment("the name of a schedule", name)}`;
+    return schedulePath(this.#queuePath, name);
   }
 }

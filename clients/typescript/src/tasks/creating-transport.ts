@@ -8,6 +8,7 @@ export class CreatingTransport extends Transport {
   constructor(inner: Transport, path: string) {
     super(inner.options, {});
     this.queueSpec = inner.queueSpec;
+    this.scheduleSpec = inner.scheduleSpec;
     this.strictness = inner.strictness;
     this.#inner = inner;
     this.#path = path;

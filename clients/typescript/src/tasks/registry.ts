@@ -21,7 +21,7 @@ import { Client, transports } from "../queues/client.js";
 import { JobHandle, jobWithoutId, type JobRef } from "../queues/handle.js";
 import { Publisher, toItem } from "../queues/publisher.js";
 import { Queue } from "../queues/queue.js";
-import { encodeSchedule } from "../queues/schedules.js";
+import { encodeSchedule, setSchedule, type Schedule } from "../queues/schedules.js";
 import type { ClientOptions } from "../transport/nodes.js";
 import { queuePath, refuseUnderCheck, type Transport } from "../transport/transport.js";
 import {
@@ -250,6 +250,8 @@ export class Registry {
       this.transport.strictness = this.#strictness;
       this.transport.warn = (message) => new Log(this.logger ?? console, "client").warn(message);
       this.transport.isDeclared = (queue) => this.#queues.has(queue);
+      this.transport.scheduleSpec = (given) =>
+        withTaskOptions(given, this.tasks.get(given.task as string));
       createAsDeclared(this.transport, () => this.queues.values());
     }
     return this.#client;
@@ -430,6 +432,23 @@ export class Registry {
     const mayChange = this.middleware.length > 0 && definition.replay.rules.has("stableValues");
     if (mayChange) call.args = snapshot(call.args);
     return this.#wrapPublish(call, () => this.#send(definition, call));
+  }
+
+  /** Middleware belongs to one request, so it does not see a schedule. */
+  async schedule(
+    definition: Definition,
+    name: string,
+    { args, options }: TaskCall,
+  ): Promise<Schedule> {
+    checkSender("sets a schedule");
+    if (this.standIn) throw invalid("app.testing() has no schedules: use a broker");
+    const value = await encodeArguments(definition, args);
+    const headers = { "content-type": "application/json", ...options.headers };
+    const body = {
+      ...encodeSchedule({ ...options, task: definition.name, value, headers }),
+      ...encodeHooks(options),
+    };
+    return setSchedule(this.transport, queuePath(options.queue), name, body);
   }
 
   /** Takes a child as far as a publish goes before its request. */
@@ -695,6 +714,26 @@ export class Registry {
  */
 function watchesSending({ handler, replay: { rules } }: Definition): boolean {
   return handler?.length !== 1 && (rules.has("compareCalls") || rules.has("endHandler"));
+}
+
+/** Completes a schedule that names its task only by text, or warns of what it lacks. */
+function withTaskOptions(given: Record<string, unknown>, task: Definition | undefined): object {
+  if (!task) return given;
+  // The edition sets inheritKey on every task, but only a schedule with a key can miss it.
+  const inheritKey = Boolean(given.key) && task.defaults.inheritKey;
+  const { headers: _, ...own } = encodeSchedule({ ...task.defaults, inheritKey });
+  const missing = Object.entries({ ...own, ...encodeHooks(task.defaults) }).filter(
+    ([option, value]) => value !== undefined && given[option] === undefined,
+  );
+  if (task.replay.rules.has("scheduleOptions")) return { ...given, ...Object.fromEntries(missing) };
+  if (missing.length > 0) {
+    task.strictness.warn({
+      place: "schedules.set",
+      problem: `its jobs do not get the task's options ${missing.map(([option]) => option).join(", ")}`,
+      cure: "call the task's own method schedule",
+    });
+  }
+  return given;
 }
 
 async function encodeRestart(definition: Definition, job: Job, args: unknown): Promise<string> {

@@ -25,6 +25,7 @@ import {
   type StatusOptions,
   type WaitOptions,
 } from "../queues/handle.js";
+import type { Schedule, ScheduleOptions } from "../queues/schedules.js";
 import type { StreamOptions, StreamUrlOptions } from "../queues/stream.js";
 import type { PublishOptions } from "../queues/publisher.js";
 import { concluding, Job } from "../worker/job.js";
@@ -108,6 +109,12 @@ export interface TaskPublishOptions
   outbox?: Outbox;
 }
 
+/** Give it `cron` or `every`. The other options replace those of the task. */
+export interface TaskScheduleOptions extends Omit<ScheduleOptions, "value" | "task">, HookOptions {
+  /** In place of the task's queue. */
+  queue?: string;
+}
+
 /** As NoInfer, which compilers before 5.4 lack. */
 type Uninferred<T> = [T][T extends unknown ? 0 : never];
 
@@ -163,6 +170,7 @@ interface Backend {
   readonly logger: Logger | undefined;
   publish(definition: Definition, call: TaskCall): Promise<TaskHandle>;
   prepareChild(definition: Definition, call: TaskCall): Promise<NewChild>;
+  schedule(definition: Definition, name: string, call: TaskCall): Promise<Schedule>;
   job(definition: Definition, queue: string, id: string): JobRef;
 }
 
@@ -190,6 +198,21 @@ const publishOptions = {
   outbox: 1,
   ifRunning: 1,
   signal: 1,
+  onDead: 1,
+  onCancel: 1,
+  ...jobOptions,
+} as const;
+
+const scheduleOptions = {
+  cron: 1,
+  tz: 1,
+  every: 1,
+  missed: 1,
+  overlap: 1,
+  queue: 1,
+  key: 1,
+  priority: 1,
+  headers: 1,
   onDead: 1,
   onCancel: 1,
   ...jobOptions,
@@ -258,6 +281,23 @@ export class Task<Input, Result, Args = Input> {
       this.#definition,
       this.#callOf(args, options),
     )) as TaskHandle<Returned<Result>>;
+  }
+
+  /**
+   * Creates or changes a schedule whose jobs have this task's options. An unchanged one keeps its
+   * next time.
+   *
+   * @param name - Identifies the schedule within the task's queue.
+   * @param args - Those of each job. They are checked as for a publish.
+   * @param options - When it fires.
+   */
+  async schedule(
+    name: string,
+    args: Given<Input>,
+    options: TaskScheduleOptions,
+  ): Promise<Schedule> {
+    refuseUnknown("schedule", options, scheduleOptions);
+    return this.#backend.schedule(this.#definition, name, this.#callOf(args, options));
   }
 
   #callOf(args: unknown, options: TaskPublishOptions): TaskCall {

@@ -75,6 +75,8 @@ export class Transport {
   readonly timeoutMillis: number;
   /** Returns the body of the request that creates a missing queue. */
   queueSpec: (path: string) => object = () => ({ queue: true });
+  /** Lets the app that owns this transport add a task's options to a schedule. */
+  scheduleSpec: (given: Record<string, unknown>) => object = (given) => given;
   /** Reports whether the app that owns this transport has a queue. */
   isDeclared: (queue: string) => boolean = () => false;
   /** The broker has format version 9, as the start of a worker has found. */

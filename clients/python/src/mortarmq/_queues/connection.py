@@ -6,6 +6,8 @@ import asyncio
 import logging
 import threading
 from collections.abc import Callable, Sequence
+from concurrent.futures import Future
+from functools import partial
 from typing import Any, TypeVar
 
 from typing_extensions import Unpack
@@ -13,12 +15,13 @@ from typing_extensions import Unpack
 from .._errors import NotFoundError
 from .._host import PerProcess
 from .._limits import REPLAY_CACHE_BYTES
-from .._loop import Reply, note
+from .._loop import Reply, log, note, to_application
 from .._strict import Strictness
 from .._transport.http import ClientOptions
-from .._values import JSON
+from .._values import JSON, MessageOptions
 from .backend import Backend
 from .cluster import Cluster
+from .publisher import flush_if_last_chance
 from .read_only import ReadOnly
 
 T = TypeVar("T")
@@ -38,7 +41,7 @@ class Connection:
         self._made_during = Redirect.current
         #: It is set during `App.testing`.
         self.fake: Backend | None = None
-        #: Limits the publishes of `Queue.submit` that are under way.
+        #: Limits the publishes of `submit` that are under way.
         self.submits = PerProcess(lambda: threading.Semaphore(_SUBMITS_MAX))
         #: For what belongs to no task, such as a signal that is sent by name.
         self.strictness = Strictness()
@@ -48,6 +51,8 @@ class Connection:
         self.replay_cache_bytes = REPLAY_CACHE_BYTES
         #: Returns those of the App that has this client.
         self.declared_queues: Callable[[], list[str]] = list
+        #: Lets that App add a task's options to those of a schedule.
+        self.schedule_options: Callable[[MessageOptions], MessageOptions] = lambda given: given
 
     def warn_of(self, queue: str, *answers: JSON) -> None:
         """Log once each warning that the broker has added to a limit or a setting."""
@@ -82,6 +87,25 @@ class Connection:
 
     def create_queues_with(self, new_queue: Callable[[str], JSON]) -> None:
         self._own.new_queue = new_queue
+
+    def submit(self, queue: str, line: JSON, handle: Callable[[JSON], T]) -> Future[T]:
+        """Publish without waiting, unless too many such publishes are in flight."""
+        future: Future[T] = Future()
+        future.set_running_or_notify_cancel()
+        self.submits.get().acquire()
+        try:
+            self.backend().submit(queue, line, Reply(future, to_application()), handle)
+        except BaseException:
+            self.submits.get().release()
+            raise
+        future.add_done_callback(partial(self._submitted, queue))
+        flush_if_last_chance()
+        return future
+
+    def _submitted(self, queue: str, future: Future[Any]) -> None:
+        self.submits.get().release()
+        if error := future.exception():  # the caller may never look
+            log.error("a publish to %s has failed: %s", queue, error, exc_info=error)
 
     async def apublish(self, queue: str, line: JSON, handle: Callable[[JSON], T]) -> T:
         reply: Reply[T] = Reply(asyncio.get_running_loop().create_future())

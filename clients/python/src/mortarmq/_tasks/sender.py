@@ -4,19 +4,24 @@ from __future__ import annotations
 
 import contextlib
 import contextvars
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Coroutine, Iterator
+from concurrent.futures import Future
 from dataclasses import dataclass, field
 from functools import partial
+from typing import Any, TypeVar
 from urllib.parse import quote, urlencode
 
 from .._hooks import hook_text
+from .._info import ScheduleInfo
 from .._queues.connection import Connection
 from .._queues.handles import JobRef
 from .._queues.held import check_effect
+from .._queues.schedules import ScheduleTimes, set_schedule
 from .._transport.http import segment
 from .._values import (
     JSON,
     IfSupported,
+    MessageOptions,
     bytes_field,
     cost_fields,
     current_trace,
@@ -28,6 +33,8 @@ from .definition import Definition
 from .middleware import Chain
 from .options import CallOptions, check_values
 from .outbox import Database, Row, make_row
+
+T = TypeVar("T")
 
 # The application may change what these refer to between two publishes.
 _MUTABLE_OPTIONS = frozenset(("headers", "signal", "outbox"))
@@ -91,6 +98,35 @@ class Sender:
                 job = await self.connection.apublish(call.queue, self.line(call), published)
                 call.id = job.id
         return self._job_in_outbox() if database else job
+
+    def submit(self, value: str, handle: Callable[[JobRef], T]) -> Future[T]:
+        self._check_publish()
+
+        def submit(queue: str, line: JSON) -> Future[T]:
+            published = self._published(queue)
+            return self.connection.submit(queue, line, lambda item: handle(published(item)))
+
+        if line := self._line_from_template(value):
+            return submit(self.queue, line)
+        with self.publishing(value) as call:
+            if self._database(call):
+                raise ValueError("submit cannot insert into an outbox: use publish")
+            return submit(call.queue, self.line(call))
+
+    def schedule(
+        self, name: str, value: str, times: ScheduleTimes
+    ) -> Coroutine[Any, Any, ScheduleInfo]:
+        """Check a schedule on the caller's thread, and return the call that stores it."""
+        given = {option for option, setting in self.options.items() if setting}
+        if unfit := given - MessageOptions.__optional_keys__ - {"queue"}:
+            raise ValueError(f"a schedule cannot have the option {min(unfit)}")
+        check_effect("sets a schedule")
+        # Middleware and the caller's trace belong to one request, and not to all future jobs.
+        call = Call(
+            self.task.name, self.queue, value, dict(self.options.get("headers") or ()), self.options
+        )
+        job = contextvars.Context().run(self.line, call)
+        return set_schedule(self.connection, self.queue, name, job, times)
 
     def send_on_commit(self, value: str) -> None:
         from django.db import transaction

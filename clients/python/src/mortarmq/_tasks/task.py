@@ -5,14 +5,17 @@ from __future__ import annotations
 import copy
 import functools
 from collections.abc import Coroutine, Generator, Mapping, Sequence
+from concurrent.futures import Future
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar, cast
 
 from typing_extensions import Self, Unpack
 
 from .._durations import Duration
 from .._edition import UNSET
+from .._info import ScheduleInfo
 from .._loop import block_on
 from .._queues.handles import AsyncJobHandle, JobHandle, JobRef
+from .._queues.schedules import ScheduleTimes
 from .definition import Definition
 from .options import CallOptions
 from .sender import Sender
@@ -28,7 +31,7 @@ _REPLACEMENTS = {
 
 
 class Arguments:
-    """The arguments of one child of `Job.map`. Get them from `Task.arguments`."""
+    """The arguments of a schedule, or of a child of `Job.map`. Get them from `Task.arguments`."""
 
     _given: object = None  # unlike in their JSON, a digest can sort the sets in these
 
@@ -77,7 +80,7 @@ class Task(Generic[P, R]):
         return task
 
     def arguments(self, /, *args: P.args, **kwargs: P.kwargs) -> Arguments:
-        """Return an item for `Job.map` that has several arguments.
+        """Check and pack arguments for `schedule`, or as an item for `Job.map`.
 
         Args:
             *args: The task's positional arguments.
@@ -114,6 +117,54 @@ class Task(Generic[P, R]):
             **kwargs: The task's keyword arguments.
         """
         self._sender.send_on_commit(self._dump(args, kwargs))
+
+    def submit(self, /, *args: P.args, **kwargs: P.kwargs) -> Future[TaskHandle[R]]:
+        """Publish without waiting, so that one thread fills batches, as `Queue.submit` does.
+
+        Middleware ends before the job is stored, so it sees neither its id nor the broker's error.
+
+        Args:
+            *args: The task's positional arguments.
+            **kwargs: The task's keyword arguments.
+        """
+        value = self._dump(args, kwargs)
+        return self._sender.submit(value, lambda job: TaskHandle(job, self._definition))
+
+    def schedule(
+        self, name: str, arguments: Arguments | None = None, **times: Unpack[ScheduleTimes]
+    ) -> ScheduleInfo:
+        """Create or change a schedule whose jobs have this task's options.
+
+        Args:
+            name: The name of the schedule within the task's queue.
+            arguments: Those of each job, from `arguments`. By default there are none.
+            **times: `cron` or `every`, and the other `ScheduleTimes`.
+        """
+        value = value_of(self._check_scheduled(arguments))
+        return block_on(self._sender.schedule(name, value, times))
+
+    async def aschedule(
+        self, name: str, arguments: Arguments | None = None, **times: Unpack[ScheduleTimes]
+    ) -> ScheduleInfo:
+        """Like `schedule`, for asyncio.
+
+        Args:
+            name: The name of the schedule within the task's queue.
+            arguments: Those of each job, from `arguments`. By default there are none.
+            **times: `cron` or `every`, and the other `ScheduleTimes`.
+        """
+        value = value_of(self._check_scheduled(arguments))
+        return await self._sender.schedule(name, value, times)
+
+    def _check_scheduled(self, arguments: object) -> Arguments:
+        if arguments is None:
+            return Arguments(self._dump((), {}))
+        if not isinstance(arguments, Arguments):
+            cure = 'write task.schedule("name", task.arguments(...), cron=...)'
+            raise TypeError(
+                f"task {self.name}: a schedule got a {type(arguments).__name__}: {cure}"
+            )
+        return arguments
 
     def _dump(self, args: Sequence[object], kwargs: Mapping[str, object]) -> str:
         return self._definition.signature().dump(args, kwargs)
