@@ -153,6 +153,7 @@ class Run:
         if job.id:  # or it is called in place
             world.jobs[label] = world.tasks[task].options(queue=job.queue).job(job.id)
         self.variables = arguments | {"run": world.runs[label]}
+        self.begun: set[str] = set()
         self.writers: dict[str, Callable[[object], Any]] = {}
         self.children: dict[str, mortarmq.Child[Any]] = {}
 
@@ -301,12 +302,21 @@ class Run:
         raise mortarmq.RetryLater(delay)
 
     async def do_step(
-        self, name: str, do: Script = (), options: Words | None = None, codec: str = ""
+        self,
+        name: str,
+        do: Script = (),
+        options: Words | None = None,
+        codec: str = "",
+        unawaited: bool = False,
     ) -> Any:
+        if unawaited:
+            return await self.leave_behind(name, self.do_step(name, do, options, codec))
+
         def plain() -> Any:
-            return finish(self.script(do))
+            return finish(coroutine())
 
         async def coroutine() -> Any:
+            self.begun.add(name)
             return await self.script(do)
 
         function = coroutine if self.world.is_async else plain
@@ -314,6 +324,27 @@ class Run:
             options = (options or {}) | CODECS[codec]
         steps = self.job if options is None else self.job.options(**self.expand(options))
         return await self.outcome(steps.step(self.expand(name), function))
+
+    async def leave_behind(self, name: str, step: Coroutine[Any, Any, Any]) -> None:
+        if self.world.is_async:
+            branch = asyncio.create_task(step)
+            branch.add_done_callback(lambda _: branch.cancelled() or branch.exception())
+        else:
+            pool = ThreadPoolExecutor(1)
+            branch = pool.submit(contextvars.copy_context().run, finish, step)
+            pool.shutdown(wait=False)
+        while not (name in self.begun or branch.done()):
+            await self.do_sleep(1)
+
+    async def do_now(self, name: str | None) -> str:
+        return self.label("time", await self.outcome(self.job.now(*[name] if name else [])))
+
+    async def do_uuid(self, name: str) -> str:
+        return self.label("uuid", self.job.uuid(name))
+
+    def label(self, kind: str, value: object) -> str:
+        numbers = self.world.numbers.setdefault(kind, {})
+        return f"{kind} {numbers.setdefault(value, len(numbers) + 1)}"
 
     async def do_call(
         self, name: str, task: str, args: Words | None = None, options: Words | None = None
@@ -421,6 +452,7 @@ class World(contextlib.ExitStack):
         self.case, self.url, self.is_async, self.log = case, url, is_async, log
         self.effects: list[str] = []
         self.runs: Counter[str] = Counter()
+        self.numbers: dict[str, dict[object, int]] = {}  # of the distinct times and uuids
         self.unknown: set[str] = set()
         self.jobs: dict[str, Any] = {}  # by label; "" is the last one published
         self.labels: dict[str, str] = {}  # by id

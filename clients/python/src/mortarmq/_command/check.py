@@ -27,7 +27,7 @@ from .unstarted import find_obstacle, list_unstarted
 
 _SAMPLE_IDS = 3
 _CAUSES_MAX = 100  # of one task
-_CAUSE_CHARS_MAX = 400
+_CAUSE_CHARS_MAX = 2000
 _PROGRESS_SECONDS = 2
 _NUMBER = re.compile(r"\d+")
 _NOTICE = "Replaying workflows. No step runs, but the code outside steps and on_start hooks do."
@@ -68,6 +68,8 @@ class _TaskReport:
     old_paths: Counter[str] = field(default_factory=Counter)
     #: By retired patch, the jobs that depend on its name being listed.
     retired: Counter[str] = field(default_factory=Counter)
+    #: The same by pattern of `retired_calls`.
+    retired_calls: Counter[str] = field(default_factory=Counter)
 
     @property
     def failed(self) -> int:
@@ -79,6 +81,8 @@ class _TaskReport:
             self.old_paths[name] += not answer
         for name, is_needed in verdict.retired.items():
             self.retired[name] += is_needed
+        for pattern, is_needed in verdict.retired_calls.items():
+            self.retired_calls[pattern] += is_needed
         if error := verdict.error:
             is_held = isinstance(error, Diverged)
             text = (
@@ -109,6 +113,12 @@ class _TaskReport:
                 lines.append(f"  patch {name!r} must stay in retired_patches: {count} asked for it")
             elif is_complete and not self.causes:
                 lines.append(f"  patch {name!r} can leave retired_patches, {_AFTER_DEPLOY}")
+        for pattern, count in sorted(self.retired_calls.items()):
+            if count:
+                why = f"{count} have saved such a call"
+                lines.append(f"  {pattern!r} must stay in retired_calls: {why}")
+            elif is_complete and not self.causes:
+                lines.append(f"  {pattern!r} can leave retired_calls, {_AFTER_DEPLOY}")
         return lines
 
 
@@ -127,6 +137,8 @@ class _Check:
         #: By task, the causes of the divergences so far, without their numbers.
         self._divergences: defaultdict[str, set[str]] = defaultdict(set)
         self._cures: set[str] = set()
+        #: The jobs that go on with a warning, by its advice and their task.
+        self._warned: defaultdict[tuple[str, str], _TaskReport] = defaultdict(_TaskReport)
         self._are_queues_named = bool(args.queues)
         self._is_complete = True
         self._shown_at = time.monotonic()
@@ -161,6 +173,8 @@ class _Check:
         task, id = listed["job"]["task"], listed["job"]["job"]
         verdict = await self._judge(queue, listed)
         self._reports[task].add(id, verdict)
+        for text, advice in verdict.warnings.items():
+            self._warned[advice, task].add_cause(id, text)
         if isinstance(verdict.error, Diverged):
             self._cures.add(verdict.error.cure or _CURES)
             self._divergences[task].add(_NUMBER.sub("", verdict.error.cause))
@@ -242,6 +256,9 @@ class _Check:
             failed += report.failed
         if self._unstartable:
             print(_START_CURES)
+        for (advice, name), report in sorted(self._warned.items()):
+            print(f"task {name}:", *report.lines(self._is_complete), sep="\n")
+            print(f"Warning: {advice}.")
         return failed + self._print_changed() + self._print_unserved()
 
     def _print_changed(self) -> int:

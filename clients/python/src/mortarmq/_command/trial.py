@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import threading
+from collections.abc import Mapping
 from dataclasses import replace
 from functools import partial
 from typing import NamedTuple
@@ -19,6 +20,7 @@ from .._registry import Registry
 from .._transport.http import segment
 from .._values import JSON
 from .._workflows.job import Job, held_of, running_job, workflow_of
+from .._workflows.retired import needed_patterns
 from .._workflows.saved import read_saved
 from .._workflows.sequencer import Sequencer
 
@@ -36,6 +38,10 @@ class Verdict(NamedTuple):
     retired: dict[str, bool]
     #: Describes the first call whose arguments differ from the recorded ones.
     changed_arguments: str = ""
+    #: For each pattern of `retired_calls`, whether the job depends on it.
+    retired_calls: Mapping[str, bool] = {}
+    #: What does not stop the job, each with its advice.
+    warnings: Mapping[str, str] = {}
 
 
 class Trial:
@@ -82,6 +88,8 @@ class Trial:
             {name: answer for name, answer in answers.items() if name not in retired},
             {name: name in binding for name in retired},
             held_of(job).changed_arguments,
+            needed_patterns(held_of(job).retired_calls, saved),
+            {} if error else held_of(job).warnings,
         )
 
     def _make_job(self, saved: Saved) -> Job:

@@ -25,6 +25,8 @@ class Backend(Protocol):
     urls: Sequence[str] = ()
     #: What it knows of their lineages. A fake has none.
     lineages: Lineages | None = None
+    #: The seconds by which a fake's clock is ahead.
+    skipped: float = 0
 
     def publish(self, queue: str, line: JSON, handle: Callable[[JSON], T]) -> T:
         """Store a job, and return what `handle` makes of the answer. It blocks."""

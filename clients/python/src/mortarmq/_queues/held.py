@@ -104,10 +104,8 @@ class HeldJob:
     version: str | None = None
     #: Describes the first call whose arguments differ from the recorded ones.
     changed_arguments = ""
-    #: Describes the guess that has let a replay go on without a saved call.
-    guess = ""
-    #: Its run ends after a step, so that a test sees a replay (the rule replay_in_tests).
-    replays_steps = False
+    #: `App.testing` runs it, so the rule replay_in_tests applies.
+    is_tested = False
     #: The steps that have seen the reason to stop. "" stands for the code outside steps.
     interrupted: Container[str] = frozenset()
     #: The worker has cancelled the asyncio task of its handler.
@@ -152,6 +150,11 @@ class HeldJob:
 
         A step is here while its function runs, and stays if its failure ends the run.
         """
+        return {}
+
+    @lazy
+    def warnings(self) -> dict[str, str]:
+        """What a trial has found that does not stop the job, each with its advice."""
         return {}
 
     @lazy

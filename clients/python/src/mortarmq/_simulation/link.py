@@ -67,6 +67,10 @@ class Link:
         self._attempt = attempt
         self._lock = threading.Lock()
 
+    @property
+    def skipped(self) -> float:
+        return self._broker.skipped
+
     async def call(
         self, queue: str, method: str, tail: str = "", query: Any = None, body: Any = None, **_: Any
     ) -> JSON:

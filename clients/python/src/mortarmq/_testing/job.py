@@ -22,6 +22,7 @@ from .._registry import Registry
 from .._values import JSON, message, read_bytes, read_headers, read_text, read_time
 from .._workflows import strays
 from .._workflows.job import Ending, Job, held_of, running_job, workflow_of
+from .._workflows.run import Replayed
 from .._workflows.saved import load_saved
 from .steps import RecordedSteps, moments
 
@@ -143,6 +144,8 @@ class FakeJob(RecordedJob):
         self.restarts_for_signals = False
         #: It has returned, and is replayed once more before it is done.
         self.is_on_trial = False
+        #: Its run has ended after a step, and the next one follows immediately.
+        self.is_replayed = False
 
     def _new_job(self, queue: str, line: JSON) -> FakeJob:
         return FakeJob(self._app, queue, line, self._store)
@@ -267,6 +270,8 @@ class FakeJob(RecordedJob):
         self.state, self.error = "running", None
         self.restarts_for_signals = self._steps.has_failed_step = False
         held = self._deliver()
+        if self.is_replayed and self._run:
+            held.progress, self.is_replayed = self._run.progress, False
         if not held.is_trial:
             self._run = held
             self._steps.stream.void_open()
@@ -275,6 +280,7 @@ class FakeJob(RecordedJob):
     @contextlib.contextmanager
     def attempt(self, raise_errors: bool) -> Iterator[Job]:
         held = self._start()
+        held.is_tested = True
         job = Job(held.item, held)
         token = running_job.set(job)
         strays.running.add(held)
@@ -319,8 +325,10 @@ class FakeJob(RecordedJob):
             return
         self._failures = job.failures
         untaken = len(self._steps.signals)
-        held = held_of(job)
-        if job.suspended and not held.is_trial:
+        held, workflow = held_of(job), workflow_of(job)
+        if workflow and isinstance(workflow.end, Replayed):
+            self.is_replayed = self.is_woken = True
+        elif job.suspended and not held.is_trial:
             self.state = "suspended"
         elif self.restarts_for_signals and self._steps.has_signal_for_restart():
             self.restart(None)

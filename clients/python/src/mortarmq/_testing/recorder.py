@@ -36,8 +36,9 @@ class Recorder:
         """Run the jobs on this thread until none waits, without waiting for delays.
 
         A workflow runs again from the top after each wait, as in a worker. With `check_replay`
-        it is replayed once more at its end, and fails if that takes another path. The date and the
-        order of a set stay the same in a test, so it does not find code that depends on them.
+        it is replayed once more at its end, and fails if that takes another path. With edition 0.9
+        it is also replayed after each step, and beyond 64 calls after every 64 steps. The date and
+        the order of a set stay the same in a test, so it does not find code that depends on them.
 
         Args:
             raise_errors: Raises the first exception of a task here. Otherwise a job is retried
@@ -82,7 +83,7 @@ class Recorder:
                     raise RuntimeError(f"task {job.task} is published or retried without end")
                 if job.waits():  # an earlier one may have cancelled it
                     yield job
-                if job.is_on_trial:
+                while job.is_replayed or job.is_on_trial:
                     yield job
 
     def _runnable(self, skip_waits: bool) -> list[FakeJob]:

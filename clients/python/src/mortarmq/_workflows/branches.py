@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import re
 import threading
+from collections.abc import Callable
 from typing import Any
 
 from .._queues.held import HeldJob
@@ -17,6 +18,7 @@ from .._queues.held import HeldJob
 BRANCH_SECONDS = 5
 # A task that waits in these only waits for other tasks of its run, unless it shares the lock.
 RESTS = re.compile(r"asyncio\.(locks\.|queues\.|tasks\._wait)|(asyncio|anyio)\..*\.__aexit__")
+_JOINS = re.compile(r"(asyncio\.taskgroups|anyio\..*)\.__aexit__")
 
 
 class Branches:
@@ -42,6 +44,18 @@ class Branches:
     def is_one_branch(self, branch: object) -> bool:
         """A thread of a pool runs several, one after the other."""
         return branch == self.root or isinstance(branch, asyncio.Task)
+
+    def watch_join(self) -> Callable[[object], bool] | None:
+        """If the handler awaits the end of its tasks, return a test for its later ones."""
+        root = self.root
+        awaited = getattr(root, "_fut_waiter", None)
+        if not (awaited and isinstance(root, asyncio.Task)):
+            return None
+        is_join = isinstance(awaited, asyncio.Task) or hasattr(awaited, "_children")
+        if not (is_join or waits_in(root, _JOINS)):
+            return None
+        earlier = asyncio.all_tasks(root.get_loop())
+        return lambda branch: awaited.done() and branch not in earlier
 
     def any_task_is_busy(self) -> bool:
         """Report whether a task that has made a call before waits for something of its own."""

@@ -24,6 +24,7 @@ from typing import (
     cast,
     overload,
 )
+from uuid import NAMESPACE_URL, UUID, uuid5
 
 from typing_extensions import Unpack
 
@@ -101,8 +102,8 @@ class Job(Value):
 
     `step`, `call`, `map`, `start`, `first`, `wait` and `wait_for_signal` make it a workflow. After
     a wait or a failure its handler runs again from the top, and they return what they have returned
-    before. Each needs a name of its own. In a coroutine they are awaited, as are `set_status`,
-    `write` and `restart`.
+    before. Each needs a name of its own, except that edition 0.9 numbers a repeated wait. In a
+    coroutine they are awaited, as are `now`, `set_status`, `write` and `restart`.
     """
 
     _workflow: Workflow | None = None  # it is made when needed, so that other jobs pay nothing
@@ -263,7 +264,35 @@ class Job(Value):
         """An idempotency key, which is the same in each run of a step until a `restart`."""
         if not (name := step_name(self)):
             raise RuntimeError("step_key exists only inside the function of a step")
+        return self._key_of(name)
+
+    def _key_of(self, name: str) -> str:
         return step_key(self.workflow_id or self._item["time"], self._held.saved.restarts, name)
+
+    def uuid(self, name: str) -> UUID:
+        """Return an id that is the same in each run until a `restart`. It needs `check_replay`.
+
+        It is derived from the workflow's id, so it costs no request, and is no secret. It is not
+        awaited.
+
+        Args:
+            name: Tells the ids of one workflow apart. The same name gives the same id.
+        """
+        self._tell_if_stray(f"uuid {name!r}")
+        self._open_workflow().check_uuid(name)
+        return uuid5(NAMESPACE_URL, f"mortarmq:{self._key_of(name)}")
+
+    def now(self, name: str = "now") -> datetime:
+        """Return the time in UTC, and save it, so that a replay gets the same one.
+
+        Each call is a numbered step. Inside a step it saves nothing. In a test it includes the
+        waits that were skipped. It needs `check_replay`.
+
+        Args:
+            name: The name of those steps. Give each concurrent branch its own.
+        """
+        self._tell_if_stray(f"step {name!r}")
+        return cast(datetime, self._open_workflow().saved_time(name))
 
     @property
     def suspended(self) -> bool:
@@ -352,13 +381,13 @@ class Job(Value):
         with its failure.
 
         Args:
-            name: Identifies this call in later runs. It must be unique within the workflow.
+            name: Identifies this call in later runs. Repeats are numbered as in `wait`.
             *rivals: Up to 64 children from `start`, and names of signals.
             timeout: A duration or a time, after which it returns None.
             types: The types that convert the values of signals, by the signal's name.
         """
         flow = self._open_workflow()
-        return flow.perform(flow.first, name, rivals, timeout, dict(types or ()))
+        return flow.perform(flow.first, flow.number_wait(name), rivals, timeout, dict(types or ()))
 
     @overload
     def map(
@@ -401,11 +430,12 @@ class Job(Value):
         """Wait without holding a worker.
 
         Args:
-            name: Identifies this call in later runs. It must be unique within the workflow.
+            name: Identifies this call in later runs. With edition 0.9, repeats are saved as
+                "name#2" and so on. Otherwise it must be unique within the workflow.
             limit: A duration, or a time with a time zone. A wait may last up to 400 days.
         """
         flow = self._open_workflow()
-        return cast(None, flow.perform(flow.wait, name, limit))
+        return cast(None, flow.perform(flow.wait, flow.number_wait(name), limit))
 
     @overload
     def wait_for_signal(
@@ -432,11 +462,12 @@ class Job(Value):
         Args:
             signal: The name of the signal.
             timeout: A duration or a time, after which it returns None.
-            step: Names this wait, which a loop needs. The default is the signal's name.
+            step: Names this wait as in `wait`. The default is the signal's name.
             type: Converts the value. In a strict task, a signal that does not fit is set aside.
         """
         flow = self._open_workflow()
-        return flow.perform(flow.wait_for_signal, step or signal, signal, timeout, type)
+        name = flow.number_wait(step or signal)
+        return flow.perform(flow.wait_for_signal, name, signal, timeout, type)
 
     @overload
     def ask(self, name: str, subject: object, *, timeout: None = None) -> bool: ...
@@ -583,6 +614,8 @@ class AsyncJob(Job):
         ) -> _Awaited[Any]: ...
         def ask(self, *args: Any, **kwargs: Any) -> Any: ...
 
+        async def now(self, name: str = "now") -> datetime: ...  # type: ignore[override]
+
         async def report_cost(self, cost: int) -> None: ...  # type: ignore[override]
 
         async def set_status(self, key: str, value: object, *, type: Any = None) -> None: ...  # type: ignore[override]
@@ -712,7 +745,7 @@ class Ending:
 
     def __exit__(self, _kind: object, raised: BaseException | None, _frames: object) -> bool:
         if (workflow := workflow_of(self._job)) and not workflow.is_awaited():
-            run_now(workflow.end_replay(raised))
+            run_now(workflow.end_handler(raised))
         return self._raise_outcome(raised)
 
     def _raise_outcome(self, raised: BaseException | None) -> bool:
@@ -735,7 +768,7 @@ class Ending:
 
     async def __aexit__(self, _kind: object, raised: BaseException | None, _frames: object) -> bool:
         if workflow := workflow_of(self._job):
-            await workflow.end_replay(raised)
+            await workflow.end_handler(raised)
             await workflow.let_steps_end(raised)
         return self._raise_outcome(raised)
 

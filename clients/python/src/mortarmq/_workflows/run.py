@@ -92,6 +92,10 @@ class BrokerTooOld(Exception):
     """The broker lacks the requests of format 7."""
 
 
+class Replayed(Suspended):
+    """Ends a run in a test, so that the next one replays its steps."""
+
+
 class Run:
     """What the parts of a workflow share.
 
@@ -106,7 +110,8 @@ class Run:
         self.is_checked = job.keeps_place and (job.checks_replay or has_patch)
         self.branches = Branches(job, owner)
         self.turns = Turns()
-        self._last_order = 0
+        #: The highest order that the broker has answered with.
+        self.last_order = 0
         #: By branch, the order of an answer that has not returned to the handler yet.
         self.orders: dict[object, int] = {}
         #: The handler is still running.
@@ -140,13 +145,13 @@ class Run:
         if not self.is_checked:
             return await request
         branch = self.branch()
-        self.turns.enter(branch, Tier.LIVE, self._last_order + 0.5)  # below any that it can get
+        self.turns.enter(branch, Tier.LIVE, self.last_order + 0.5)  # below any that it can get
         order = 0
         try:
             answer = await request
             order = answer.get("order", 0)
         finally:
-            self._last_order = max(self._last_order, order)
+            self.last_order = max(self.last_order, order)
             self.orders[branch] = order
             if order and self.branches.are_many:
                 self.turns.enter(branch, Tier.LIVE, order)

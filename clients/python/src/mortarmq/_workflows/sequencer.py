@@ -2,8 +2,8 @@
 
 1. An ended call returns once all calls that began before its end are requested.
 2. Any other call proceeds once all calls and patches are requested, and the ended have returned.
-3. At a stall, the run skips the missing calls that are not required. If that does not help, it
-   relaxes rule 1 for one group, or admits another item of a loop, or probes, or else diverges.
+3. Every saved call is required, unless it is retired. At a stall among concurrent branches, the run
+   relaxes rule 1 for one group, or probes. At any other stall it diverges.
 4. While a call waits, a timer may fire that it had beaten. So after a wait in vain, or if a call
    was overtaken, the handler runs again without that wait before any call proceeds.
 
@@ -15,21 +15,21 @@ from __future__ import annotations
 import asyncio
 import itertools
 import math
+from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from .._clock import monotonic
-from .._host import lazy
 from .._job import JobCancelled, RetryLater, RunAgain
 from .._queues.saved import Saved
 from .._values import JSON
 from .engine import Engine
 from .failures import Failures
-from .loops import Loops
 from .patches import Patches
 from .place import Call, Place
+from .retired import find_pattern
 from .run import Run
 from .stamps import Stamps
-from .timeline import Span, Timeline, seconds_to_reach
+from .timeline import Span, Timeline, list_names, seconds_to_reach
 from .turns import Tier
 
 # The patience doubles with each hold, and a job that waits keeps its slot.
@@ -41,13 +41,16 @@ _STALLED_SECONDS_MAX = 60
 # Threads may stall at other calls in each run.
 _RERUNS_MAX = 16
 _TIMEOUT_SHARE_KEPT = 0.9
-_RACE_CURE = (
+RACE_CURE = (
     "If it races a step against code outside steps, use job.options(timeout=...).step(...) or "
     "job.first(...) instead."
 )
-_OVERLAP_CURE = (
-    "To remove a call that overlapped another, use job.patched(...), or let the job go on with "
-    f"`mortarmq jobs proceed`. Unchanged code can diverge too. {_RACE_CURE}"
+_MISSING_CURE = (
+    "To recover this job: roll back a deploy that changed its calls, list a call that was really "
+    "removed in retired_calls, make the code visit the saved items first and in the printed order, "
+    "or cancel the job. `mortarmq jobs proceed` ignores the missing calls, so it can repeat an "
+    "effect or overpay. To prevent this in other jobs: sort the items of a loop, or choose them in "
+    "a step behind job.patched(...)."
 )
 _NO_PLACE = Place(Saved())
 
@@ -67,28 +70,34 @@ class Hints:
     postponed: dict[Call, float] = field(default_factory=dict)
     #: The calls that a probe has failed. If it succeeds, they replace no saved call.
     probed: set[Call] = field(default_factory=set)
+    #: At a stall, a call was ahead of its turn, so the branches are in another order.
+    are_reordered: bool = False
+    reruns: int = 0
+
+    # The rest is only for legacy/guesses.py.
     #: The missing calls that a new one may have replaced. A rerun may get to that one later.
     replaceable: set[Call] = field(default_factory=set)
     #: A loop visits its items in another order, so its calls need no stall to overtake others.
     has_other_order: bool = False
-    reruns: int = 0
+    #: The calls that were missing at the first guess.
+    passed_over: list[Span] = field(default_factory=list)
 
 
 class Sequencer(Engine):
     """The engine for calls that have recorded when they began."""
 
-    _usual_cure = f"{Engine._usual_cure} {_RACE_CURE}"  # noqa: SLF001
-    # The clock at the first call without a record, which may be a later call under a new name.
-    _first_new_at = math.inf
+    _usual_cure = f"{Engine._usual_cure} {RACE_CURE}"  # noqa: SLF001
     _relaxed_until = 0.0  # ended calls up to this order return even if others stay missing
     _has_waited_in_vain = False
     _has_admitted = False  # a call has proceeded although others are missing
+    _follows_join: Callable[[object], bool] | None = None
+    _given_back: RetryLater | None = None
     _warning = ""  # it is logged only if this run proceeds
 
     def __init__(self, run: Run, patches: Patches, failures: Failures) -> None:
         job = run.job
         super().__init__(run, patches, Place(job.saved) if job.saved.steps else _NO_PLACE)
-        self._stamps = Stamps(failures)
+        self._stamps = Stamps(failures, max(self.place.ended.values(), default=0))
         self._is_over = self.is_free  # unlike `is_free`, it stays true
         if self._is_over:
             return
@@ -100,9 +109,15 @@ class Sequencer(Engine):
         self._last_returned: dict[object, Call] = {}  # by branch
         self._admitted: dict[object, Call] = {}  # by branch, until they return
         self._cleared: set[object] = set()  # the branches that are past a call of the probe
-        # Skipped steps of the current branches. Behind a semaphore, their new name may come late.
-        self._suspects: dict[Call, Span] = {}
         self._overtaken: dict[Call, set[Call]] = {}  # for the hints of the next run
+        if job.retired_calls:
+            self._drop_retired()
+
+    def _drop_retired(self) -> None:
+        timeline, patterns = self._timeline, self._run.job.retired_calls
+        timeline.skip([span for span in timeline.spans if find_pattern(patterns, span.call.name)])
+        if not timeline.missing:
+            self._stop_replaying(is_over=not self._expects_more())
 
     async def request(self, call: Call) -> None:
         run, branch = self._run, self._run.branch()
@@ -110,7 +125,9 @@ class Sequencer(Engine):
         is_parallel = branch != run.branches.root or len(run.calls) > 1
         self._stamps.stamp(call, run.orders.pop(branch, 0), is_parallel)
         if not self._is_over:
-            self._note_request(call, branch)
+            if self._verdict and self._ignores_probe(branch):
+                raise JobCancelled("the run has diverged")
+            self._line_up(call, branch)
             await self._wait_for_turn(call, branch)
             if self.place.ended.get(call):
                 self._return(call, branch)
@@ -128,7 +145,7 @@ class Sequencer(Engine):
         if self._is_over or self._verdict or self._has_admitted or not self._is_enforced:
             return False
         timeline = self._timeline
-        if len(timeline.missing) <= 2 or self._suspects or self._unreturned or self.hints.postponed:
+        if len(timeline.missing) <= 2 or self._unreturned or self.hints.postponed:
             return False
         first, last = timeline.spans[timeline.next], timeline.spans[timeline.next + bool(then)]
         is_next = first.call == (name, kind) and last.call == (name, then or kind)
@@ -173,17 +190,12 @@ class Sequencer(Engine):
 
     # The way of one call through a replay.
 
-    def _note_request(self, call: Call, branch: object) -> None:
-        if branch == self._run.branches.root:
-            if self._verdict:  # it has swallowed the probe's failure, so its calls prove nothing
-                raise JobCancelled("the run has diverged")
-            self._suspects.clear()  # the branches have joined
+    def _line_up(self, call: Call, branch: object) -> None:
         if self._has_admitted:
             self._admitted.pop(branch, None)  # it may have raised
             self.is_replaying, self.is_free = bool(self._timeline.missing), False
         self._moved_at = monotonic()
         self._unreached.discard(call)
-        self._suspects.pop(call, None)
         # A thread must be in line before it stops being missing, or a later call could pass it.
         self._waiting[branch] = call
         self._unreturned.add(call)
@@ -193,9 +205,6 @@ class Sequencer(Engine):
             self._run.turns.enter(branch, Tier.FAILED if self.place.has_failed(call) else Tier.NEW)
         if span := self._timeline.strike(call):
             self._find_overtaken(span)
-        # The wait for a child leaves no trace until it ends, and does nothing.
-        elif not self.place.has_recorded(call) and call.kind != "result":
-            self._first_new_at = min(self._first_new_at, self._stamps.clock)
 
     def _order_of(self, call: Call) -> float:
         """Return the position of an ended call in the line."""
@@ -224,26 +233,23 @@ class Sequencer(Engine):
         missing = self._timeline.missing_before(self._order_of(call))
         if self._run.turns.first() != branch:  # a thread has only just made an earlier call
             return False
-        if self._is_over or not missing:
-            return True
-        if self.hints.has_other_order and not self._not_other_items([call], missing):
-            return True
+        return self._is_over or not missing or self._may_overtake(call, missing)
+
+    def _may_overtake(self, call: Call, missing: list[Span]) -> bool:
         return self._has_waited(call, missing) and self._on_stall(call, missing)
 
     def _may_proceed(self, branch: object) -> bool:
         hints, missing, waiting = self.hints, self._timeline.missing_before(), self._waiting.copy()
         if self._is_over or not (missing or self._is_blocked()):
             return self._run.turns.first() == branch
-        if self._is_blocked():
-            if hints.has_other_order and self._lacks_only_items(list(waiting.values())):
-                return True
-            if all(call in hints.probed or each in self._cleared for each, call in waiting.items()):
-                return self._has_waited(waiting[branch], missing)
+        are_cleared = all(c in hints.probed or each in self._cleared for each, c in waiting.items())
+        if are_cleared and self._is_blocked():
+            return self._has_waited(waiting[branch], missing)
         if not self._has_stalled(missing, self._patience()):
             return False
         if self._is_blocked():
             return self._on_blocked(branch)
-        self._timeline.skip(missing)
+        self._skip(missing)
         return True
 
     def _return(self, call: Call, branch: object) -> None:
@@ -251,11 +257,13 @@ class Sequencer(Engine):
         turns.enter(branch, Tier.RETURNING)
         self._last_returned[branch] = call
         self._note_rivals(call, self.place.ended[call])
-        if self.place.has_failed(call):  # it may cancel their branches
-            self._suspects.clear()
         # The code after the last ended call is new, so the replay ends before that call returns.
         if not (self._timeline.missing or self._verdict or turns.first_of(Tier.ORDERED)):
-            self._stop_replaying(is_over=not (self._patches.owed or self._suspects))
+            self._stop_replaying(is_over=not self._expects_more())
+
+    def _expects_more(self) -> bool:
+        """Report whether the run may still diverge, although no call is missing."""
+        return bool(self._patches.owed)
 
     def _proceed(self, call: Call, branch: object) -> None:
         run = self._run
@@ -283,7 +291,8 @@ class Sequencer(Engine):
         if is_over:
             # The note keeps later runs from waiting for a call, and new calls from overlapping it.
             for call in self._timeline.skipped:
-                if call not in self._stamps.made:
+                # After `proceed`, a call that has only moved must not hold the job again.
+                if call not in self._stamps.made or job.saved.proceed:
                     job.notes.add(f"skipped:{call.key}", True)
             self._is_over = self.is_free = True
 
@@ -297,7 +306,7 @@ class Sequencer(Engine):
             return True
         seconds, rivals = self._patience(), self._timeline.rivals_among(awaited)
         if rivals and hints.stalled_seconds < _STALLED_SECONDS_MAX:
-            seconds += self._time_for(rivals)  # their timer may only just have begun
+            seconds += self._time_for(rivals, call)  # their timer may only just have begun
         elif not self.place.has_failed(call):  # a failure may cancel the missing calls
             # In a pool that has shrunk, a thousand calls may stall. They take 7.5 s together.
             seconds /= len(hints.stalled) + 1
@@ -305,6 +314,7 @@ class Sequencer(Engine):
             return False
         hints.stalled.setdefault(call, set()).update(span.call for span in awaited)
         hints.stalled_seconds += seconds
+        hints.are_reordered = self._are_reordered()
         if self._run.branches.are_many and self.place.ended.get(call):
             self._has_waited_in_vain = True
         return True
@@ -320,7 +330,8 @@ class Sequencer(Engine):
         # The waits of a replay have their own limits, and must not use up the task's timeout.
         if job.timeout and job.timeout.left() < _TIMEOUT_SHARE_KEPT * job.timeout.seconds:
             job.renew_timeout()
-        due = self._stamps.began + self._time_for(missing)
+        first = self._waiting.get(run.turns.first())
+        due = self._stamps.began + self._time_for(missing, first)
         if monotonic() < max(due, self._moved_at) + seconds:
             return False
         # This thread may have been preempted since it listed them.
@@ -329,48 +340,72 @@ class Sequencer(Engine):
     def _patience(self) -> float:
         return min(self._run.job.offer_patience, _PATIENCE_SECONDS_MAX)
 
-    def _time_for(self, spans: list[Span]) -> float:
-        return min(seconds_to_reach(spans), _ELAPSED_PATIENCE_MAX * self._run.job.offer_patience)
+    def _are_reordered(self) -> bool:
+        spans = map(self._timeline.by_call.get, list(self._waiting.values()))
+        is_ahead = (span is None or span.after > self._stamps.clock for span in spans)
+        return self.hints.are_reordered or any(is_ahead)
+
+    def _time_for(self, missing: list[Span], waiting: Call | None) -> float:
+        limit = _ELAPSED_PATIENCE_MAX * self._run.job.offer_patience
+        return min(self._time_needed(missing, waiting), limit)
+
+    def _time_needed(self, missing: list[Span], waiting: Call | None) -> float:
+        """A missing call may follow a timer, which can have begun at the start of its run.
+
+        But among reordered branches it may need the waiting call's semaphore. The steps before that
+        call then say nothing about a timer, however slow they were.
+        """
+        origin: JSON = {}
+        if waiting and self._are_reordered():
+            if span := self._timeline.by_call.get(waiting):
+                origin = span.facts
+            elif waiting in self.hints.probed:
+                origin = self._timeline.end_of(self._stamps.clock)
+        return seconds_to_reach(missing, origin)
 
     # What to do if they do not come.
 
     def _on_stall(self, call: Call, missing: list[Span]) -> bool:
         """Report whether an ended call returns although earlier calls are missing."""
-        place, timeline = self.place, self._timeline
-        if place.ended[call] <= self._relaxed_until and not place.has_failed(call):
+        if not self._is_enforced:  # an operator lets the job proceed
+            self._skip(missing)
             return True
-        if not any(map(self._is_required, missing)):
-            parallel = (span for span in missing if "parallel" in span.facts)
-            self._suspects |= {span.call: span for span in parallel if span.call in place.effects}
-            timeline.skip(missing)
-            return True
-        rivals = timeline.rivals_among(missing)
-        if self._time_for(rivals) < seconds_to_reach(rivals):
+        if self._breaks_sequence(call, missing):
+            self.diverge(*self._explain(call))
+            return False
+        return self.place.ended[call] <= self._relaxed_until or self._relax(call, missing)
+
+    def _skip(self, missing: list[Span]) -> None:
+        self._timeline.skip(missing)
+
+    def _breaks_sequence(self, call: Call, missing: list[Span]) -> bool:
+        """Report whether the handler itself had made this call after one of the missing ones."""
+
+        def was_alone(span: Span) -> bool:
+            # In branches, a crash can lose the note that has the facts of a child's result.
+            is_known = "after" in span.facts or not self._run.branches.are_many
+            return is_known and "parallel" not in span.facts
+
+        own = self._timeline.by_call.get(call)
+        if not (own and was_alone(own)):
+            return False
+        # After a loop in another order under edition 0.8, even calls in sequence overlap.
+        return any(was_alone(span) and span.order < own.order for span in missing)
+
+    def _relax(self, call: Call, missing: list[Span]) -> bool:
+        """Its branches may take a semaphore in another order, or their pool may have shrunk."""
+        rivals = self._timeline.rivals_among(missing)
+        if self._time_for(rivals, call) < self._time_needed(rivals, call):
             # Both outcomes of a race may make the same calls, so nothing would show another winner.
             self.diverge(*self._explain(call))  # the next offer waits twice as long
             return False
-        self._relax(call, missing)
-        return True
-
-    def _relax(self, call: Call, missing: list[Span]) -> None:
-        """Its branches may take a semaphore in another order, or their pool may have shrunk."""
         self._relaxed_until = self._timeline.end_of_group(self.place.ended[call])
-        if self.place.has_failed(call):
-            # It may cancel the branches of the missing calls, which then never come.
-            if self._first_new_at < math.inf:
-                others = self._not_other_items(list(self._waiting.values()), missing)
-                self.hints.replaceable.update(span.call for span in others)
-            kept = self.hints.replaceable.union(self.place.calls)
-            self._note_rivals(call, self.place.ended[call])
-            self._timeline.skip([span for span in missing if span.call not in kept])
+        return True
 
     def _on_blocked(self, branch: object) -> bool:
         """Only calls that would record something wait. Report whether they are admitted."""
         run, hints, required = self._run, self.hints, self._required()
         self._rerun_if_disturbed()
-        if self._lacks_only_items(list(self._waiting.values())):
-            hints.has_other_order = True
-            return True
         if self._has_admitted and run.branches.are_many and self._has_saved():
             raise self._rerun()  # a probe needs what this run has saved
         # Unchanged code cannot be past a call that the handler has made alone.
@@ -397,16 +432,25 @@ class Sequencer(Engine):
 
     def _probe(self, call: Call) -> None:
         """Fail the waiting calls. If the code then requests all required ones, it runs again."""
+        self._follows_join = self._run.branches.watch_join()
         self._verdict, self._cure = self._explain(call)
         self._moved_at = monotonic()
         self._run.turns.wake_all()
         self._run.limit_handler(self._run.job.offer_patience)
 
+    def _ignores_probe(self, branch: object) -> bool:
+        """Report whether the handler has swallowed the probe's failure, so a call proves nothing.
+
+        A loop does that if each of its items has a task group, or a `gather` that returns errors.
+        """
+        is_next_round = self._follows_join is not None and self._follows_join(branch)
+        return is_next_round or branch == self._run.branches.root
+
     async def on_handler_end(self) -> None:
         """Conclude a probe. A `gather` that has raised leaves its other branches running."""
         run = self._run
         while self._verdict and not (run.end or run.job.cancelled):
-            if self._lacks_only_items(list(self.hints.probed)):
+            if self._has_passed_probe():
                 self._rerun()
             elif self._has_stalled(self._required(), self._patience()):
                 break
@@ -414,43 +458,38 @@ class Sequencer(Engine):
                 await run.pause()
         self.finish()
 
+    def _has_passed_probe(self) -> bool:
+        return not self._is_blocked()
+
     # Which missing calls hold the job.
 
-    def _is_required(self, span: Span) -> bool:
-        may_be_renamed = span.order > self._first_new_at and span.call in self.place.effects
-        return self._is_enforced and (may_be_renamed or self._timeline.is_required(span))
-
     def _required(self) -> list[Span]:
-        suspects = list(self._suspects.values()) if self._first_new_at < math.inf else []
-        return [*filter(self._is_required, self._timeline.missing_before()), *suspects]
+        return self._timeline.missing_before() if self._is_enforced else []
 
     def _is_blocked(self) -> bool:
         return self._is_enforced and bool(self._patches.owed or self._required())
-
-    @lazy
-    def _loops(self) -> Loops:
-        return Loops(self._run.job, self._timeline)
-
-    def _not_other_items(self, calls: list[Call], spans: list[Span]) -> list[Span]:
-        return spans and self._loops.unexplained(spans, calls, list(self._stamps.made))
-
-    def _lacks_only_items(self, calls: list[Call]) -> bool:
-        calls = [*calls, *self._admitted.copy().values()]
-        return not (self._patches.owed or self._not_other_items(calls, self._required()))
 
     def _explain(self, call: Call) -> tuple[str, str]:
         """Return why a call cannot go on, and the cure if that is not the usual one."""
         place = self.place
         call = next((c for c in list(self._waiting.values()) if not place.has_recorded(c)), call)
-        span = next(iter(self._required()), None)
-        if not span and self._patches.owed:
+        if missing := self._required():
+            return self._describe_missing(call, missing)
+        if self._patches.owed:
             return self._describe_owed_patch(call), ""
-        problem = place.describe_miss(call)
-        if span and not self._unreached:
-            problem = f"wants {call} and skips {span.call}; its place is {place}"
-        if span and (other := self._timeline.overlaps.get(span.call)):
-            return f"{problem}; {span.call} overlapped {other}", _OVERLAP_CURE
-        return problem, ""
+        return place.describe_miss(call), ""
+
+    def _describe_missing(self, call: Call, missing: list[Span]) -> tuple[str, str]:
+        timeline, order = self._timeline, ""
+        if ended := self.place.ended.get(call):
+            missing = timeline.missing_before(ended) or missing
+        if self.place.has_recorded(call):
+            pending = self._unreturned.union(timeline.missing)
+            rest = [span for span in timeline.spans if span.call in pending]
+            order = f"; the saved order from there is {list_names(rest)}"
+        problem = f"wants {call}, but has not made the saved calls {list_names(missing)}{order}"
+        may_race = any(span.call in timeline.overlaps or "late" in span.facts for span in missing)
+        return problem, f"{_MISSING_CURE} {RACE_CURE}" if may_race else _MISSING_CURE
 
     # Races against native timers.
 
@@ -478,14 +517,17 @@ class Sequencer(Engine):
         """Prepare the warning if a call goes on although one of its rivals is missing."""
         if self._warning or not self._is_enforced:
             return
-        rivals = self._timeline.missing_before(order)
-        if self.hints.reruns < _RERUNS_MAX:  # or else no rerun undoes the wait for the others
-            rivals = self._timeline.rivals_among(rivals)
-        if rivals := self._not_other_items([call], rivals):
+        if rivals := self._rivals_of(call, order):
             self._warning = (
                 f'"{call.name or call.kind}" could not wait for "{rivals[0].call.name}", '
                 "so a native race between them could get another winner"
             )
+
+    def _rivals_of(self, call: Call, order: float) -> list[Span]:
+        missing = self._timeline.missing_before(order)
+        if self.hints.reruns >= _RERUNS_MAX:  # no rerun undoes the wait for any of them
+            return missing
+        return self._timeline.rivals_among(missing)
 
     def _rerun_if_disturbed(self) -> None:
         hints, is_disturbed = self.hints, self._has_waited_in_vain or self._overtaken
@@ -500,8 +542,19 @@ class Sequencer(Engine):
         if not self._has_admitted:
             return run.stop(RunAgain(why))
         if self._has_saved() or run.working:  # only a new delivery fetches what it has saved
-            return run.stop(RetryLater(0, why, count_attempt=False))
+            self._given_back = self._given_back or RetryLater(0, why, count_attempt=False)
+            return run.stop(self._given_back)
         return self.diverge(*self._explain(list(self._stamps.made)[-1]))  # a rerun would end here
 
     def _has_saved(self) -> bool:
-        return self._stamps.clock > max(self.place.ended.values(), default=0)
+        return self._stamps.clock > self._stamps.resumed
+
+    def finish(self) -> None:
+        """A job is given back for free only after progress, or it could come back without end."""
+        run = self._run
+        if run.end and run.end is self._given_back and not run.working:
+            self._given_back = None
+            if not (self._has_saved() or run.last_order > self._stamps.resumed):
+                run.end = None
+                self.diverge(*self._explain(list(self._stamps.made)[-1]))
+        super().finish()

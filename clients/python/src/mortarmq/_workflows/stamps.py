@@ -26,7 +26,9 @@ class Stamps:
     _loop: asyncio.AbstractEventLoop | None = None  # the one whose turns are counted
     _turns_left = 0
 
-    def __init__(self, failures: Failures) -> None:
+    def __init__(self, failures: Failures, resumed: int) -> None:
+        #: The highest order that earlier runs have left. It tells the runs apart.
+        self.resumed = resumed
         self._failures = failures
         self.began = self._returned_at = monotonic()
         self._returns: dict[float, float] = {}  # the time of each order
@@ -37,6 +39,8 @@ class Stamps:
         """`own_order` is that of an earlier part of the same operation, such as a child's start."""
         raised = list(self._failures.unsaved)
         facts: JSON = {"after": max(self.clock, own_order, self._failures.last_catch)}
+        if self.resumed:
+            facts["resumed"] = self.resumed
         if is_parallel:
             facts["parallel"] = True
         if (elapsed := monotonic() - self.began) >= _PROMPT_SECONDS:

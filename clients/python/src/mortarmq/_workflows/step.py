@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import inspect
 from collections.abc import Awaitable, Callable
+from datetime import datetime
 from functools import partial
 from types import FunctionType
 
@@ -19,7 +20,7 @@ from .._limits import SMALL_VALUE_BYTES_MAX, VALUE_BYTES_MAX
 from .._queues.facts import facts_of
 from .._tasks.options import StepOptions
 from .._tasks.spans import step_span
-from .._values import JSON, retry_fields
+from .._values import JSON, read_time, retry_fields
 from .comparison import NO_INPUT, digest_variables
 from .failures import Failures, fail_request
 from .run import Run, counted, inside_step
@@ -28,6 +29,14 @@ from .step_timeout import Timeout, call_with_timeout
 from .values import fits, load_value
 
 _INTERRUPTED = {"type": "Interrupted", "message": "it has begun, and its outcome is unknown"}
+
+
+def _write_time(time: datetime) -> str:
+    return time.isoformat(timespec="milliseconds").replace("+00:00", "Z")
+
+
+#: The options of the step that `Job.now` saves.
+CLOCK_OPTIONS: StepOptions = {"encode": _write_time, "decode": read_time}
 
 
 def input_of(function: partial[object], options: StepOptions | None) -> object:
@@ -106,6 +115,8 @@ class Step:
     async def begin(self) -> None:
         """Record the start where that is needed. It ends a step that must not run again."""
         run, job, is_once = self._run, self._run.job, "once" in self.facts
+        if self._options is CLOCK_OPTIONS:  # it has no effect that a hook could undo
+            return
         if is_once and self.record:
             if self.record["state"] == "begun":
                 self.facts["unknown"] = True

@@ -15,6 +15,7 @@ from .place import RETURN, Call, Place, effects_of, ended_calls
 
 # These calls have no record of their own, so a note says when they began.
 _NOTED = ("result", "cancel")
+_LISTED_NAMES_MAX = 20
 
 
 class Span(NamedTuple):
@@ -32,9 +33,24 @@ class Span(NamedTuple):
         return "after" in self.facts and "late" not in self.facts
 
 
-def seconds_to_reach(spans: list[Span]) -> float:
-    """Return the longest time from the start of a run to one of these calls."""
-    return max((int(span.facts.get("elapsed_ms", 0)) for span in spans), default=0) / 1000
+def seconds_to_reach(spans: list[Span], origin: JSON) -> float:
+    """Return the longest time to one of these calls, from the moment with the facts `origin`.
+
+    For a call of another run, it is the time from the start of that run.
+    """
+
+    def millis(facts: JSON) -> int:
+        is_same_run = facts.get("resumed") == origin.get("resumed")
+        return int(facts.get("elapsed_ms", 0) - origin.get("elapsed_ms", 0) * is_same_run)
+
+    return max([0, *(millis(span.facts) for span in spans)]) / 1000
+
+
+def list_names(spans: list[Span]) -> str:
+    """List calls in the order of their ends, in which a handler without branches must make them."""
+    names = list(dict.fromkeys(span.call.name for span in sorted(spans, key=lambda s: s.order)))
+    listed, rest = ", ".join(map(repr, names[:_LISTED_NAMES_MAX])), len(names) - _LISTED_NAMES_MAX
+    return f"{listed} and {rest} more" if rest > 0 else listed
 
 
 def has_timeline(saved: Saved) -> bool:
@@ -99,10 +115,16 @@ class Timeline:
     def _by_order(self) -> dict[float, Span]:
         return {span.order: span for span in self.spans}
 
-    def is_required(self, span: Span) -> bool:
-        """A deploy may remove or reorder any other call."""
-        is_pending = span.order == math.inf and (span.call.kind == "wait" or "once" in span.facts)
-        return span.call in self._place.calls or is_pending or span.call in self.overlaps
+    @lazy
+    def by_call(self) -> dict[Call, Span]:
+        return {span.call: span for span in self.spans}
+
+    def end_of(self, order: float) -> JSON:
+        """Return the facts that a call would have had directly after the one with this order."""
+        if not (span := self._by_order.get(order)):
+            return {}
+        duration = self._place.step_of(span.call).get("duration_ms", 0)
+        return span.facts | {"elapsed_ms": span.facts.get("elapsed_ms", 0) + duration}
 
     def end_of_group(self, order: float) -> float:
         """Return the last order among the ended calls that overlaps connect with this one."""

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import hashlib
 import time
 from collections.abc import Awaitable, Callable
 from datetime import datetime, timedelta, timezone
@@ -21,6 +22,7 @@ from .._tasks.spans import records_spans, step_span
 from .._values import JSON, read_time
 from .branches import BRANCH_SECONDS
 from .failures import Failures
+from .leftovers import OpenCall
 from .logger import JobLogger
 from .run import BrokerTooOld, Run, counted
 
@@ -53,6 +55,15 @@ def deadline_fields(limit: Duration | datetime | None) -> JSON:
     if isinstance(limit, datetime):
         return {"until": limit.isoformat()}
     return {"timeout": duration(length)}
+
+
+def unheard_rivals(step: JSON, names: list[str]) -> list[str]:
+    """Return the signals and children that would not wake a job which sleeps in this `first`."""
+    if step.get("state") != "waiting" or "wake_mask" not in step:
+        return []
+    mask = int(step["wake_mask"], 16)
+    bits = {name: hashlib.sha256(name.encode()).digest()[7] % 64 for name in names}
+    return [name for name in names if not mask >> bits[name] & 1]
 
 
 def _emit_span(step: JSON) -> None:
@@ -105,7 +116,7 @@ class OpenWaits:
         with await self._run.work():
             return await self._send(fields | {"hold": True}, load)
 
-    async def wait_for_budget(self, step: str) -> None:
+    async def wait_for_budget(self, step: str, call: OpenCall) -> None:
         """Return once the job's key and queue are out of debt."""
         run = self._run
         while True:
@@ -119,7 +130,9 @@ class OpenWaits:
                     raise run.stop(RuntimeError(f"{problem}: {cure}")) from None
             if "budget" not in answer:
                 return
+            call.lacks_budget = True
             await self._park(_BUDGET)
+            call.lacks_budget = False
 
     def _has_woken_job(self, step: JSON) -> bool:
         """Report whether a signal has ended this wait since the last run."""

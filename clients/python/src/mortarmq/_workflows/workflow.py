@@ -13,8 +13,8 @@ import re
 import threading
 import time
 import weakref
-from collections.abc import Awaitable, Callable, Mapping, Sequence
-from datetime import datetime
+from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
+from datetime import datetime, timedelta, timezone
 from functools import partial
 from typing import Any, Literal, cast
 
@@ -47,6 +47,8 @@ from .comparison import NO_INPUT, Comparison
 from .costs import add_cost, send_cost
 from .engine import Engine
 from .failures import Failures
+from .leftovers import Leftovers, OpenCall
+from .legacy.guesses import GuessingSequencer
 from .legacy.replay import Replay
 from .legacy.statuses import CountedStatuses
 from .logger import release_log
@@ -56,18 +58,26 @@ from .questions import Questions
 from .races import Child, Winner
 from .recall import NOT_RECALLED, Recall
 from .results import Results, describe_failures, first_of
-from .run import BrokerTooOld, Run, counted, inside_step, step_name
+from .retired import find_open_wait, find_pattern
+from .run import BrokerTooOld, Replayed, Run, counted, inside_step, step_name
 from .saved import saved_value
 from .sequencer import Sequencer
 from .statuses import Statuses
-from .step import Step, input_of
+from .step import CLOCK_OPTIONS, Step, input_of
 from .timeline import has_timeline
 from .values import expectation, load_noted, load_value
-from .waits import LoadSignal, OpenWaits, deadline_fields
+from .waits import LoadSignal, OpenWaits, deadline_fields, unheard_rivals
 
 _NOT_IN_A_NAME = re.compile(r"[\x00-\x1f\x7f-\x9f\ud800-\udfff]")
 _NAME_BYTES_MAX = 255
 _RIVALS_MAX = 64
+# Replays have a quadratic cost. So beyond this many calls, a test has one for this many steps.
+_REPLAYED_STEPS = 64
+_RETIRED_CURE = "Remove the call from the code, or the pattern from retired_calls."
+_RETIRED_WAIT_CURE = (
+    "Keep the wait's old name, or run `mortarmq jobs proceed`, which abandons the old wait and any "
+    "signal that it has taken."
+)
 _SIGNAL_CURE = (
     "Keep the old signal behind job.patched(...), or run `mortarmq jobs wake` and then "
     "`mortarmq jobs proceed` for the job."
@@ -89,12 +99,17 @@ class Workflow(Run):
     _recall: Recall | None = None
 
     _is_restarting = False
+    _unreplayed = 0  # the steps that this run has saved, if a test is to replay them
+    _unsent_cost: tuple[int, str] | None = None  # the run's total, and the step that reported last
 
     def __init__(self, job: HeldJob, owner: object) -> None:
         super().__init__(job, owner)
         self._owner = owner  # the handler's Job
         self._names: dict[str, int] = {}  # used in this run, with their order
         self._numbers: dict[str, int] = {}  # the last of each numbered step
+        self._wait_numbers: dict[str, int] = {}
+        self._unreturned_waits: set[str] = set()  # also those that the handler has cancelled
+        self._reports: list[Coroutine[Any, Any, None]] = []  # see `_report`
         self._metered: set[str] = set()
         # By signal, the name of its latest wait, and of one that the handler has cancelled.
         self._signal_waits: dict[str, str] = {}
@@ -106,9 +121,11 @@ class Workflow(Run):
         run = weakref.proxy(self)
         self.failures = Failures(run)
         self.patches = Patches(run)
+        self._leftovers = Leftovers(run)
         self.replay: Engine
         if "keep_races" in job.rules and has_timeline(job.saved):
-            self.replay = Sequencer(run, self.patches, self.failures)
+            kind = Sequencer if "complete_replay" in job.rules else GuessingSequencer
+            self.replay = kind(run, self.patches, self.failures)
         else:
             self.replay = Replay(run, self.patches)
         self._comparison = Comparison(job, self.replay)
@@ -141,6 +158,9 @@ class Workflow(Run):
         """Return the value of an operation, or a coroutine of it if the caller can await one."""
         _check_name(name)
         self._check_outside_steps(name)
+        if self.job.retired_calls and (pattern := find_pattern(self.job.retired_calls, name)):
+            problem = f"makes the call {name!r}, which matches {pattern!r} in retired_calls"
+            raise self.replay.diverge(problem, _RETIRED_CURE)
         if name in self._names:
             advice = (
                 "in a loop, add the item's id to it, give a step the option numbered, "
@@ -155,6 +175,8 @@ class Workflow(Run):
         if not self._recall:
             return self.perform(getattr(self, verb), name, *args)
         is_saved = type(name) is str and name in self.job.saved.steps
+        if is_saved and self.job.retired_calls:
+            is_saved = not find_pattern(self.job.retired_calls, name)
         is_alone = not (self._unfinished or self.end)
         if not (is_saved and is_alone and self.replay.is_replaying) or name in self._names:
             return self.perform(getattr(self, verb), name, *args)
@@ -203,6 +225,39 @@ class Workflow(Run):
         self._numbers[name] = last + 1
         return f"{name}#{last + 1}"
 
+    def number_wait(self, name: str) -> str:
+        """Return the full name for the next wait. The first one keeps its name."""
+        if "number_waits" not in self.job.rules:
+            return name
+        _check_name(name)
+        self._check_outside_steps(name)
+        last = self._wait_numbers.get(name, 0)
+        if (f"{name}#{last}" if last > 1 else name) in self._unreturned_waits:
+            problem = f"the name {name!r} is used twice by waits that are open at the same time"
+            cure = "give each branch a name of its own, and use a timeout in place of a race"
+            if self.replay.is_held_back:  # earlier code got further, so a rollback heals the job
+                raise self.replay.diverge(f"finds that {problem}", f"{cure.capitalize()}.")
+            raise mistake(ValueError(f"{problem}: {cure}"))
+        self._wait_numbers[name] = last + 1
+        numbered = f"{name}#{last + 1}" if last else name
+        self._unreturned_waits.add(numbered)
+        return numbered
+
+    def saved_time(self, name: str) -> Any:
+        self._need_check("job.now()")
+        if step_name(self._owner):
+            return asyncio.sleep(0, self._read_clock()) if self.is_awaited() else self._read_clock()
+        read = partial(self._read_clock)
+        return self.recall_or_perform("step", self.number(name), read, CLOCK_OPTIONS)
+
+    def _read_clock(self) -> datetime:
+        skipped = self.job.backend.skipped if self.job.backend else 0
+        return datetime.now(timezone.utc) + timedelta(seconds=skipped)
+
+    def check_uuid(self, name: str) -> None:
+        _check_name(name, "the name of a uuid")
+        self._need_check("job.uuid()")
+
     def perform_unnamed(self, label: str, operation: Callable[[], Awaitable[object]]) -> Any:
         """Like `perform`, for an operation that records no step of its own."""
         self._check_outside_steps(label)
@@ -215,6 +270,8 @@ class Workflow(Run):
             raise mistake(
                 RuntimeError(f"{name!r} is inside step {outer!r}, which a replay would skip")
             )
+        if self._leftovers.is_closed:
+            raise self._leftovers.refusal()
 
     def _check_effect(self, effect: str) -> None:
         """Object to a publish or a signal outside steps, if another run makes it too."""
@@ -241,33 +298,44 @@ class Workflow(Run):
         self, label: str, operation: Callable[[], Awaitable[object]], moves_place: bool = True
     ) -> Any:
         self._unfinished.append(label)
-        call = self._workflow_call(label, operation, moves_place)
+        call = self._workflow_call(OpenCall(label, self._leftovers.returns), operation, moves_place)
         return call if self.is_awaited() else run_now(call)
 
     async def _workflow_call(
-        self, label: str, operation: Callable[[], Awaitable[object]], moves_place: bool
+        self, call: OpenCall, operation: Callable[[], Awaitable[object]], moves_place: bool
     ) -> object:
-        branch = self.branch()
+        branch, label, leftovers = self.branch(), call.label, self._leftovers
         self.branches.begin_call(branch)
+        leftovers.open.setdefault(branch, call)  # a step may set a status
         if moves_place:
             self.chunks.begin_call(branch)
         try:
             with counted(self.calls):
+                if self._unreplayed:
+                    self._replay_if_due(branch)
                 value = await operation()
                 await self.replay.hand_over(branch)
-                return value
+            if self._unreplayed:
+                self._replay_if_due(branch)
+            if moves_place:
+                self._on_return(call)
+            return value
         except BrokerTooOld:
             raise self.stop(RuntimeError(f"{label!r} {NEEDS_FORMAT_7}")) from None
         except JobCancelled:
             self.job.note_interruption(step_name(self._owner))
+            if label in leftovers.dropped:
+                raise leftovers.refusal() from None
             raise
-        except StepFailed:
+        except StepFailed as failure:
+            self._on_return(call, failure)
             self.chunks.on_failure()
             raise
         except Exception as error:
             # Nothing records it, so an `except` would take a branch that a replay does not.
             if self.job.strictness.is_strict:
                 raise self.stop(error) from None
+            self._on_return(call, error)
             raise
         finally:
             self.branches.end_call(branch)
@@ -275,6 +343,18 @@ class Workflow(Run):
             self._unfinished.remove(label)
             if moves_place:
                 self.chunks.end_call(branch)
+            if leftovers.open.get(branch) is call:
+                del leftovers.open[branch]
+
+    def _on_return(self, call: OpenCall, failure: Exception | None = None) -> None:
+        self._unreturned_waits.discard(call.label)
+        self._leftovers.on_return(call, failure)
+
+    def _replay_if_due(self, branch: object) -> None:
+        """End the run of a test, unless that would cut off a call (the rule replay_in_tests)."""
+        is_due = len(self._names) <= _REPLAYED_STEPS or self._unreplayed >= _REPLAYED_STEPS
+        if is_due and branch == self.branches.root and len(self._unfinished) == 1:
+            raise self.stop(Replayed("the test replays the workflow"))
 
     async def _arrive(self, call: Call, kind: str = "") -> JSON:
         """Wait for the replay, and return what is saved of the call. `kind` is that of its step."""
@@ -298,6 +378,8 @@ class Workflow(Run):
     async def _save_decisions(self) -> None:
         """It comes before anything that a replay would not skip."""
         failures = self.failures
+        if self._unsent_cost:
+            await self._send_cost(*self._unsent_cost)
         if failures.unsaved or failures.unrecorded or failures.abandoned:
             await failures.save()
         if self.patches.answers:
@@ -333,7 +415,7 @@ class Workflow(Run):
         if options and step.needs_budget:
             self._metered.add(name)
             self.failures.abandoned.discard(name)
-            await self._open_waits().wait_for_budget(name)
+            await self._open_waits().wait_for_budget(name, self._leftovers.open[self.branch()])
         with await self.work():
             if not step.has_ended:
                 self.failures.unrecorded.discard(name)
@@ -345,6 +427,8 @@ class Workflow(Run):
                     await step.begin()
             if not step.has_ended:
                 self.chunks.on_step(name)
+                if self._leftovers.has_returned:
+                    self._leftovers.warn_of_step(name)
                 captured = step.digest_captured()
                 try:
                     value = await step.execute()
@@ -359,7 +443,12 @@ class Workflow(Run):
                         self._comparison.warn_if_modified(name, input, compared["args"])
                     if captured and not self.branches.are_many:  # another may have changed them
                         self._comparison.warn_if_assigned(name, function.func, captured)
+                    if self.job.is_tested and "replay_in_tests" in self.job.rules:
+                        self._unreplayed += 1
                     return await step.save(value)
+                finally:
+                    if self._unsent_cost:  # no replay would report it again
+                        await self._send_cost(*self._unsent_cost)
         if step.record["state"] != "done":
             await self.failures.tell(step.failure(), step.record, self._names[name])
         try:
@@ -477,6 +566,7 @@ class Workflow(Run):
             if self._statuses and is_plain_place and self.is_checked and not self.branches.are_many:
                 self._statuses.warn_of_differences(fields["signal"])
         self.chunks.on_wait(call)
+        self._leftovers.open[self.branch()].is_wait = True
         saved, waits = await self._arrive(call, fields["kind"]), self._open_waits()
         if not saved and call.kind == "wait":
             waits.new_facts[call.name] = lambda: (facts or {}) | self.replay.facts_of(call)
@@ -555,8 +645,17 @@ class Workflow(Run):
             raise mistake(
                 ValueError(f"{name!r} has a type for {min(unknown)!r}, but not that signal")
             )
+        if self.job.is_trial:
+            self._check_rivals(name, sets + signals)
         fields = {"name": name, "kind": "first", "sets": sets, "signals": signals}
         return await self._race(fields | deadline_fields(limit), dict.fromkeys(signals) | hints)
+
+    def _check_rivals(self, name: str, rivals: list[str]) -> None:
+        job = self.job
+        for rival in unheard_rivals(job.saved.steps.get(name, {}), rivals):
+            problem = f"the wait {name!r} began without {rival!r}, which will not wake the job"
+            cure = f"after the deploy, run `mortarmq jobs wake {job.queue} --state suspended`"
+            job.warnings[f"would go on, but {problem}"] = cure
 
     async def _race(self, fields: JSON, hints: JSON, facts: JSON | None = None) -> Winner | None:
         """Wait for a signal or a `first`. `hints` has the type of each signal, or None."""
@@ -575,6 +674,8 @@ class Workflow(Run):
                 value = json.loads(saved_value(step))
             return Winner(signal, True if value is None else value)  # None is the timeout
 
+        if self.job.retired_calls and name not in self.job.saved.steps:
+            self._check_retired_waits(name, hints)
         self.job.has_signals |= bool(hints)
         # A signal that is offered ends its wait within exactly one run, which then has the span.
         checks = any(hints.values()) or (hints and records_spans())
@@ -602,6 +703,15 @@ class Workflow(Run):
                 raise end from None
             raise TypeError(f"{error}: {cure}") from None
 
+    def _check_retired_waits(self, name: str, signals: JSON) -> None:
+        """A retired wait stays open in the broker, so the job would never see that signal."""
+        if old := find_open_wait(self.job.retired_calls, self.job.saved, signals):
+            problem = (
+                f"waits for the signal {old['signal']!r} in {name!r}, "
+                f"but the retired wait {old['name']!r} would take it"
+            )
+            raise self.replay.diverge(problem, _RETIRED_WAIT_CURE)
+
     def _warn_of_cancelled_waits(self) -> None:
         """A wait stays open in the broker when the handler cancels its asyncio task."""
         if "keep_races" not in self.job.rules or self.end or self.job.cancelled:
@@ -622,9 +732,23 @@ class Workflow(Run):
         is_in_step = bool(step_name(self._owner))
         if self.job.backend:
             self._open_statuses().set(key, data, is_in_step)
-        return self._begin(
-            "set_status", partial(self._send_status, key, is_in_step), moves_place=False
-        )
+        send = partial(self._send_status, key, is_in_step)
+        begin = partial(self._begin, "set_status", send, moves_place=False)
+        return self._report(begin) if is_in_step and self.is_awaited() else begin()
+
+    def _report(self, send: Callable[[], Awaitable[None]]) -> Coroutine[Any, Any, None]:
+        """Return a coroutine that need not be awaited, because a plain function cannot do that.
+
+        The run then sends the cost or the status itself, before its next call.
+        """
+
+        async def report() -> None:
+            self._reports.remove(call)
+            await send()
+
+        call = report()
+        self._reports.append(call)
+        return call
 
     async def _send_status(self, key: str, is_in_step: bool) -> None:
         if not is_in_step:
@@ -638,13 +762,18 @@ class Workflow(Run):
         is_repeat = not step_name(self._owner) and self.chunks.is_repeat()
         if not job.backend or job.is_trial or is_repeat or self.is_suspended:
             return WRITTEN if self.is_awaited() else None
-        call = self._send_cost(add_cost(job, cost))
-        return call if self.is_awaited() else run_now(call)
+        report = add_cost(job, cost), step_name(self._owner)
+        if not self.is_awaited():
+            return run_now(self._send_cost(*report))
+        self._unsent_cost = report
+        return self._report(partial(self._send_cost, *report))
 
-    async def _send_cost(self, total: int) -> None:
+    async def _send_cost(self, total: int, step: str) -> None:
+        if self._unsent_cost and self._unsent_cost[0] <= total:
+            self._unsent_cost = None
         with counted(self.working):  # a suspension would void the receipt
             is_in_debt = await self.io(send_cost(self.job, total))
-        if is_in_debt and (step := step_name(self._owner)) and step not in self._metered:
+        if is_in_debt and step and step not in self._metered:
             problem = (
                 f"step {step!r} reports a cost while its key is in debt, but is not metered, "
                 "so the budget cannot stop this job"
@@ -689,9 +818,37 @@ class Workflow(Run):
             raise ValueError(problem)
         return step
 
-    async def end_replay(self, raised: BaseException | None) -> None:
-        """To end the job is new, so it too waits for the replay. A retry would replay again."""
+    async def end_handler(self, raised: BaseException | None) -> None:
+        """Do what remains after the handler. With middleware or a fake, it is called twice."""
         self.has_handler = False
+        if self._unsent_cost and not self.is_suspended:
+            await self._send_cost(*self._unsent_cost)
+        has_returned = raised is None and not (self.end or self._leftovers.has_returned)
+        is_alone = not self._unfinished
+        if has_returned and "finish_calls" in self.job.rules:
+            await self._finish_calls()
+        else:
+            await self._end_replay(raised)
+        if has_returned and is_alone and self._unreplayed and not self._unfinished:
+            self.stop(Replayed("the test replays the workflow"))
+
+    async def _finish_calls(self) -> None:
+        leftovers = self._leftovers
+        leftovers.has_returned = True
+        # The return counts as a call that rests, so that no wait suspends the job.
+        with counted(self.calls), counted(self.resting):
+            if self.is_awaited():
+                await asyncio.sleep(0)  # a task may just have been created, or cancelled
+            await self._end_replay(None)
+            await leftovers.finish()
+            for name in leftovers.dropped:
+                await self._questions.close(name, is_answered=False)
+            self.is_closing = True
+        if leftovers.failure and not self.end:
+            raise leftovers.failure
+
+    async def _end_replay(self, raised: BaseException | None) -> None:
+        """To end the job is new, so it too waits for the replay. A retry would replay again."""
         await self.replay.on_handler_end()
         has_status = self._questions.is_stale or (self._statuses and self._statuses.has_unsent)
         is_needed = not self.replay.is_free or has_status or self.job.is_trial
@@ -741,10 +898,11 @@ class Workflow(Run):
         if self.is_suspended:
             return None
         self.chunks.close()
+        unfinished = [name for name in self._unfinished if name not in self._leftovers.dropped]
         # A `gather` that has raised a failure leaves its other branches behind.
-        forgotten = len(self._unfinished) - (len(self.calls) if self.failures.told else 0)
-        if forgotten > 0 and not error:
-            name = min(self._unfinished)
+        is_excused = self.failures.told and not self._leftovers.is_closed
+        if len(unfinished) > (len(self.calls) if is_excused else 0) and not error:
+            name = min(unfinished)
             self.stop(RuntimeError(f"the handler has returned without awaiting {name!r}"))
         return self.end or error
 
@@ -754,6 +912,8 @@ class Workflow(Run):
         if error and error is not self.end:
             self.fatal_steps = failed_steps(error)
         self.stop(JobCancelled("the run has ended"))
+        while self._reports:
+            self._reports.pop().close()  # or Python would warn that it was never awaited
         release_log(self.job)  # it has missed its place, so its lines were no repeats
         if not self.calls:  # the last cycle is the one with the handler's Job
             self._owner = self.branches.owner = None

@@ -21,11 +21,11 @@ from pathlib import PurePath
 from typing import NamedTuple
 from uuid import UUID
 
-from .._queues.held import HeldJob
-from .._values import read_bytes
-from .place import Call
-from .saved import saved_value
-from .timeline import Span, Timeline
+from ..._queues.held import HeldJob
+from ..._values import read_bytes
+from ..place import Call
+from ..saved import saved_value
+from ..timeline import Span, Timeline
 
 _WORD = re.compile(r"[^\W_]+|.")
 _ID_TYPES = (str, int, UUID, date, Enum, PurePath)
