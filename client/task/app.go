@@ -58,11 +58,11 @@ type AppOptions struct {
 	// give both the same.
 	Defaults Options
 
-	// Edition, such as "0.8", turns on all that is recommended as of that
+	// Edition, such as "0.9", turns on all that is recommended as of that
 	// release: see Rule. New programs should set it, in publishers and workers.
 	// An edition never changes, and an option that is set wins over it.
-	// Adopting one is an ordinary deploy, after which sleeping workflows
-	// continue. "0.8" needs a broker with format version 9. Default "": none.
+	// Adopting one is an ordinary deploy, so run App.Check first. An edition
+	// needs a broker with at least format version 9. Default "": none.
 	Edition string
 	// Without turns rules of the edition off, such as RuleInheritKey.
 	Without Rule
@@ -107,7 +107,8 @@ type App struct {
 // route is a task that an App handles.
 type route struct {
 	Options
-	rules Rule
+	rules   Rule
+	retired retiredCalls
 	// bind returns the call of the task's function with these arguments. It
 	// fails only if one of them, or a field in one, is unknown.
 	bind func(args []byte, hasBegun bool) (function, error)

@@ -333,7 +333,9 @@ func (c *check) replay(ctx context.Context, queue string, w *api.Workflow) check
 // outcome judges a dry run that has ended with err.
 func (r *run) outcome(err error) checkreport.Result {
 	result := checkreport.Result{Patches: append(r.replay.TakeUnsaved(), r.page.Patches...), Retired: r.app.routes[r.task].RetiredPatches.list()}
-	switch d := divergenceIn(err); {
+	result.RetiredCalls = r.retiredInUse()
+	d := divergenceIn(err)
+	switch {
 	case d != nil && r.rules.has(RuleCheckReplay):
 		result.Outcome, result.Cause = checkreport.Held, d.Error()
 	case d != nil:
@@ -342,6 +344,18 @@ func (r *run) outcome(err error) checkreport.Result {
 		result.Outcome, result.Cause = checkreport.Fails, errorline.Find(errorLine(err.Error()))
 	case r.changed.describe() != "":
 		result.Outcome, result.Cause = checkreport.Changed, r.changed.describe()
+	}
+	if d != nil {
+		if d.Lacking != nil && !d.IsOfType {
+			result.Advice = lackingCure
+		}
+		return result
+	}
+	if guess := r.describeGuess(); guess != "" {
+		result.Warnings, result.Advice = []string{"it would go on " + guess}, "Warning about the saved calls that a job would pass: "+guessRisk+"."
+	}
+	if unheard := r.unheard.Load(); unheard != nil {
+		result.Warnings = append(result.Warnings, *unheard)
 	}
 	return result
 }

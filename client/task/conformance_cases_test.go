@@ -32,10 +32,10 @@ var (
 	statementWords = map[string]string{
 		"list": "", "together": "limit", "repeat": "do", "catch": "of do", "value": "", "effect": "", "sleep": "",
 		"fail": "", "fail_permanently": "", "reject": "", "decline": "", "retry_later": "", "rethrow": "", "reach": "", "log": "", "warn": "", "app_log": "level",
-		"step": "do options codec", "call": "task args options", "map": "task items args options allow_failures cursor do",
+		"step": "do options codec unawaited", "call": "task args options", "map": "task items args options allow_failures cursor do",
 		"wait": "duration unawaited", "wait_for_signal": "timeout name typed", "set_status": "value", "restart": "", "report_cost": "",
 		"start": "task args options", "result": "", "cancel": "", "first": "children signals timeout", "await_published": "", "patched": "do else",
-		"write": "", "ask": "subject timeout", "race": "", "writer": "", "retry_free": "", "write_to": "value",
+		"write": "", "ask": "subject timeout", "race": "", "writer": "", "retry_free": "", "write_to": "value", "now": "", "uuid": "",
 	}
 	eventWords = map[string]string{
 		"publish": "args options label deduplicated same_as times", "publish_json": "json options", "signal": "value id job unique times",
@@ -89,6 +89,7 @@ type caseTask struct {
 
 	CheckReplay    *bool    `yaml:"check_replay"`
 	RetiredPatches []string `yaml:"retired_patches"`
+	RetiredCalls   []string `yaml:"retired_calls"`
 
 	Edition     string
 	Without     caseRules
@@ -104,6 +105,8 @@ var rulesByName = map[string]task.Rule{
 	"compare_calls": task.RuleCompareCalls, "keep_races": task.RuleKeepRaces, "end_handler": task.RuleEndHandler,
 	"reject_mistakes": task.RuleRejectMistakes, "record_starts": task.RuleRecordStarts, "refund_estimate": task.RuleRefundEstimate,
 	"reject_retired": task.RuleRejectRetired, "await_questions": task.RuleAwaitQuestions,
+	"complete_replay": task.RuleCompleteReplay, "number_waits": task.RuleNumberWaits, "finish_calls": task.RuleFinishCalls,
+	"replay_in_tests": task.RuleReplayInTests,
 }
 
 func (names caseRules) joined() (rules task.Rule) {
@@ -230,7 +233,7 @@ type statement struct {
 	If, Args, Restart                     map[string]any
 	Options                               caseOptions
 	Items, Value, Subject                 any
-	Cursor, Typed                         bool
+	Cursor, Typed, Unawaited              bool
 	AllowFailures                         bool `yaml:"allow_failures"`
 }
 

@@ -192,7 +192,24 @@ func (r scriptRun) perform(s *statement) (value any, err error) {
 func (r scriptRun) callWorkflow(s *statement, text string) (value any, err error) {
 	switch s.verb {
 	case "step":
-		return r.step(s, text)
+		if !s.Unawaited {
+			return r.step(s, text, func() {})
+		}
+		begun, onBegin := context.WithCancel(context.Background())
+		go func() {
+			defer onBegin()
+			_, _ = r.step(s, text, onBegin)
+		}()
+		<-begun.Done()
+	case "now":
+		name, _ := s.subject.(string)
+		now, err := task.Now(r.ctx, name)
+		if err != nil {
+			return nil, err
+		}
+		return r.world.numbered("time", now.String()), nil
+	case "uuid":
+		return r.world.numbered("uuid", task.UUID(r.ctx, text)), nil
 	case "start":
 		r.children[text], err = r.world.tasks[s.Task].Start(r.ctx, text, caseArgsOf(s.Args, r.variable), r.childOptions(s))
 	case "result":
@@ -243,8 +260,9 @@ func (r scriptRun) catch(s *statement) (any, error) {
 	return r.script(s.Do)
 }
 
-func (r scriptRun) step(s *statement, name string) (any, error) {
+func (r scriptRun) step(s *statement, name string, onBegin func()) (any, error) {
 	f := func(ctx context.Context) (any, error) {
+		onBegin()
 		r.ctx, r.stepKey = ctx, task.StepKey(ctx)
 		return r.script(s.Do)
 	}

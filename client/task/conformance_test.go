@@ -90,6 +90,7 @@ type world struct {
 
 	mu      sync.Mutex
 	effects []string
+	seen    map[string][]string // see numbered
 	runs    map[string]int
 	jobs    map[string]*caseJob // by label; "" is the last one published
 	labels  map[string]string   // by id
@@ -112,6 +113,7 @@ func newWorld(t *testing.T, given *conformanceCase, c *client.Client, prefix str
 		t: t, given: given, c: c, prefix: prefix, edition: given.Edition, tasks: map[string]*task.Task[caseArgs, any]{},
 		effects: []string{}, runs: map[string]int{}, jobs: map[string]*caseJob{}, labels: map[string]string{}, readers: map[string]caseReader{},
 	}
+	w.seen = map[string][]string{}
 	w.deploy(given.Tasks, "")
 	return w
 }
@@ -184,6 +186,7 @@ func (w *world) options(declared caseTask, options caseOptions) task.Options {
 	for _, name := range declared.RetryOn {
 		opt.RetryOn = errors.Join(opt.RetryOn, map[string]error{"permanent": Permanent{}, "timeout": context.DeadlineExceeded}[name])
 	}
+	opt.RetiredCalls = task.Names(declared.RetiredCalls...)
 	if declared.RejectOn {
 		opt.RejectOn = errors.Join(os.ErrNotExist, Permanent{})
 	}
@@ -247,6 +250,16 @@ func (w *world) addEffect(text string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.effects = append(w.effects, text)
+}
+
+// numbered stands for a time or an id, such as "time 2" for the second one.
+func (w *world) numbered(kind, value string) string {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if !slices.Contains(w.seen[kind], value) {
+		w.seen[kind] = append(w.seen[kind], value)
+	}
+	return fmt.Sprint(kind, " ", slices.Index(w.seen[kind], value)+1)
 }
 
 func (w *world) hasEffect(text string) bool {
@@ -632,7 +645,7 @@ func (w *world) expect(e *caseEvent) {
 // testAll begins the case anew with all jobs and signals so far, because
 // Task.Test keeps no job that could go on.
 func (w *world) testAll(e *caseEvent) (state string, result any, cause string) {
-	w.effects, w.runs = []string{}, map[string]int{}
+	w.effects, w.runs, w.seen = []string{}, map[string]int{}, map[string][]string{}
 	for _, job := range w.tested {
 		job.result, job.err = job.test()
 	}

@@ -108,6 +108,10 @@ func (t *definition) handle(app *App, f func(ctx context.Context, args pointer) 
 	if len(t.opt.RetiredPatches.list()) > 0 && !s.rules.has(RuleCheckReplay) {
 		panic(fmt.Sprintf("mortarmq: task %q has RetiredPatches, so it needs CheckReplay", t.name))
 	}
+	retired, _ := parseRetiredCalls(t.opt.RetiredCalls) // Define has validated them
+	if retired != nil && !s.rules.has(RuleCompleteReplay) {
+		panic(fmt.Sprintf("mortarmq: task %q has RetiredCalls, so it needs the rule complete_replay of edition 0.9", t.name))
+	}
 	for _, name := range t.opt.FormerNames.list() {
 		app.renamed[name] = t.name
 	}
@@ -128,7 +132,9 @@ func (t *definition) handle(app *App, f func(ctx context.Context, args pointer) 
 	}
 	if t.isHook() {
 		hook := func(ctx context.Context, ended Ended) ([]byte, error) { return finish(ctx, &ended) }
-		app.routes[t.name] = app.hookRoute(t.opt.withDefaults(app), s.rules, hook)
+		hookRoute := app.hookRoute(t.opt.withDefaults(app), s.rules, hook)
+		hookRoute.retired = retired
+		app.routes[t.name] = hookRoute
 		return
 	}
 	checkArgs := func(value []byte) error {
@@ -151,7 +157,7 @@ func (t *definition) handle(app *App, f func(ctx context.Context, args pointer) 
 			return finish(ctx, args)
 		}, nil
 	}
-	app.routes[t.name] = route{Options: t.opt.withDefaults(app), rules: s.rules, checkArgs: checkArgs, bind: bind}
+	app.routes[t.name] = route{Options: t.opt.withDefaults(app), rules: s.rules, retired: retired, checkArgs: checkArgs, bind: bind}
 }
 
 // lastHandler has the app that was last given a task's function, for a warning.

@@ -9,7 +9,7 @@
 //
 // A program that only publishes needs no more than that definition:
 //
-//	app := task.NewApp(c, task.AppOptions{Edition: "0.8"})
+//	app := task.NewApp(c, task.AppOptions{Edition: "0.9"})
 //	job, err := Welcome.Publish(ctx, app, Mail{"anna"}, task.PublishOptions{})
 //	answer, err := job.Result(ctx)
 //
@@ -39,7 +39,9 @@
 //
 // With AppOptions.CheckReplay, a workflow whose new code no longer leads to
 // where its last run stopped is held, and does nothing. Patched keeps the old
-// path for old runs, and App.Check finds such runs before a deploy.
+// path for old runs, and App.Check finds such runs before a deploy. A replay
+// must repeat its calls in order, so sort the keys of a map, and use Now and
+// UUID in place of the clock and random ids.
 //
 // Write adds a chunk to the job's stream, such as a token of a model. Programs
 // read it with Job.Stream, and browsers from Job.StreamURL.

@@ -92,7 +92,7 @@ const (
 
 	// RuleCompleteReplay holds a workflow unless its replay makes every saved
 	// call before a new one. So a loop must keep its order, and removing a call
-	// needs Patched or Options.RetiredCalls. It needs RuleCheckReplay.
+	// needs Patched or Options.RetiredCalls. It needs RuleKeepRaces.
 	RuleCompleteReplay
 	// RuleNumberWaits lets a loop repeat the name of a wait. The second wait is
 	// saved as "name#2", and so on.
@@ -101,7 +101,7 @@ const (
 	// a goroutine when the task's function returns. If it fails, the run fails.
 	RuleFinishCalls
 	// RuleReplayInTests makes Task.Test replay the workflow after each step, so
-	// that a test sees what a retry would do.
+	// that a test sees what a retry would do. It needs RuleCheckReplay.
 	RuleReplayInTests
 
 	rulesEnd
@@ -161,7 +161,10 @@ func resolveRules(app *AppOptions, task *Options) Rule {
 	rules.set(RuleStrict, isStrict)
 	rules.set(RuleCheckReplay, isChecked)
 	if !isChecked {
-		rules.set(recordingRules|RuleCompleteReplay, false)
+		rules.set(recordingRules|RuleReplayInTests, false)
+	}
+	if !rules.has(RuleKeepRaces) {
+		rules.set(RuleCompleteReplay, false)
 	}
 	return rules
 }

@@ -97,7 +97,8 @@ func TestLoopOverConstantMap(t *testing.T) {
 			return "", nil
 		}), "done")
 		wantText(t, slices.Sorted(slices.Values(p.paid)), fmt.Sprint(staff))
-		wantText(t, fmt.Sprintf("log: %q", d.log), `log: ""`)
+		d.wantWarning("is held", false)
+		d.wantWarning("a guess in a replay", true)
 	})
 }
 
@@ -414,6 +415,40 @@ func TestOvertakenSteps(t *testing.T) {
 				}
 				return winner, task.Wait(ctx, "pause", time.Second)
 			}), `done: "steps"`)
+		})
+	}
+}
+
+// Goal: the duration of a saved step does not count as a timer when the
+// branches after it take a semaphore in another order.
+func TestSlowStepBeforeSemaphore(t *testing.T) {
+	var finished time.Time
+	querying := func(queries ...time.Duration) release {
+		return func(ctx context.Context) (string, error) {
+			var branches errgroup.Group
+			slots, err := make(chan struct{}, 2), stepOf(ctx, "load", 30*time.Second)
+			for i, ms := range queries {
+				branches.Go(func() error {
+					time.Sleep(ms * time.Millisecond)
+					slots <- struct{}{}
+					defer func() { <-slots }()
+					return stepOf(ctx, fmt.Sprint("item-", i), 100*time.Millisecond)
+				})
+			}
+			err = errors.Join(err, branches.Wait(), awaitDeploy(ctx))
+			finished = time.Now()
+			return "", err
+		}
+	}
+	for _, name := range []string{"0.8", "0.9"} {
+		deploying(t, task.AppOptions{Edition: name}, func(d *deployment) {
+			d.run(querying(10, 20, 30))
+			woken := time.Now() // on the fake clock
+			wantText(t, d.run(querying(30, 20, 10)), "done")
+			d.wantWarning("is held", false)
+			if took := finished.Sub(woken); took > 5*time.Second {
+				t.Errorf("edition %s: the wake took %v", name, took)
+			}
 		})
 	}
 }

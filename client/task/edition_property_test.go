@@ -24,6 +24,7 @@ import (
 	"github.com/mortarmq/mortarmq/broker/brokertest"
 	"github.com/mortarmq/mortarmq/client/task"
 	"github.com/mortarmq/mortarmq/internal/testtime"
+	"github.com/mortarmq/mortarmq/wire/api"
 )
 
 var (
@@ -40,17 +41,19 @@ const defaultPrograms = 20
 // trialsPerBroker run together, because a broker's idle time costs the most.
 const trialsPerBroker = 250
 
-// Goal: as in TestReplayOfDrawnPrograms, but with the edition. Odd seeds have
+// Goal: as in TestReplayOfDrawnPrograms, but with each edition. Odd seeds have
 // an edit. No protected race silently changes its winner, no item of a loop is
 // handled twice, no step with AtMostOnce begins twice, and a hook knows each
-// step that has begun. Without an edit, only a race or an unstable name may
-// hold a job permanently, and only slow code may cause a warning of the order.
+// step that has begun. Without an edit, only a race or an unstable loop may
+// hold a job permanently, only slow code may cause a warning of the order, and
+// the stream has each chunk once. No job spins.
 func TestEditionOfDrawnPrograms(t *testing.T) {
 	outcomes := map[string]int{}
 	for first, end := *firstProgram, *firstProgram+testtime.Sample(10, *programs); first < end; first += trialsPerBroker {
 		var trials []*trial
 		for seed := first; seed < min(first+trialsPerBroker, end); seed++ {
-			trials = append(trials, rapid.Custom(func(t *rapid.T) *trial { return drawTrial(t, seed%2 == 1, "0.8") }).Example(seed))
+			edition := []string{"0.9", "0.8"}[seed/2%2]
+			trials = append(trials, rapid.Custom(func(t *rapid.T) *trial { return drawTrial(t, seed%2 == 1, edition) }).Example(seed))
 		}
 		synctest.Test(t, func(t *testing.T) {
 			broker := brokertest.Start(t)
@@ -94,6 +97,7 @@ func (tr *trial) outcome() string {
 	} else if tr.program.has("race", "timer") {
 		kind = "unchanged with a native race"
 	}
+	kind = "in " + tr.edition + ", " + kind
 	switch {
 	case tr.isHeld:
 		return kind + ": stayed held " + tr.causeOfHold()
@@ -107,6 +111,10 @@ func (tr *trial) hasWarned() bool { return strings.Contains(tr.log.String(), "th
 
 // judgeWarning returns the class of an unchanged program's warning, if any.
 func (tr *trial) judgeWarning() []string {
+	mayBeReordered := tr.edited != nil || tr.program.has("loop", "branches", "pool", "shared", "race")
+	if strings.Contains(tr.log.String(), "a guess in a replay") && (tr.edition != "0.8" || !mayBeReordered) {
+		tr.fault("it warns of a guess: %v", &tr.log)
+	}
 	switch {
 	case tr.edited != nil || !tr.hasWarned():
 	case !tr.program.has("slow"): // each race has some
@@ -134,6 +142,8 @@ func (tr *trial) causeOfHold() string {
 		return "by names that differ in each run"
 	case wantsOtherWinner.MatchString(tr.lastEnd):
 		return heldByRace
+	case tr.edition != "0.8" && strings.Contains(tr.lastEnd, `wanted step "lo`):
+		return "by a loop in another order"
 	}
 	return ""
 }
@@ -178,6 +188,45 @@ func (r *programRun) once(ctx context.Context, p *part) error {
 		return nil
 	}
 	return err
+}
+
+// abandon cancels a child that has missed its deadline, and then sleeps.
+func (r *programRun) abandon(ctx context.Context, p *part) error {
+	// After an error the further calls fail too.
+	child, _ := r.child.Start(ctx, p.name+"-child", sum{}, task.ChildOptions{PublishOptions: task.PublishOptions{Delay: 1000 * time.Hour}})
+	_, err := task.First(ctx, p.name, 10*time.Millisecond, child.Into(nil))
+	r.waited(p.name, err)
+	if err := cmp.Or(err, child.Cancel(ctx), r.tick()); err != nil {
+		return err
+	}
+	return r.wait(ctx, &part{verb: "wait", name: p.name + "-pause"})
+}
+
+// checkChunks follows a job that is done. An edit may move a chunk across the
+// place, and so repeat or omit it.
+func (tr *trial) checkChunks(ctx context.Context, job task.Job[task.None]) {
+	if tr.hasEditGoneOn || tr.current == tr.edited {
+		return
+	}
+	var chunks []api.StreamEvent
+	for event, err := range job.Stream(ctx, task.StreamOptions{}) {
+		event = must(event, err)
+		chunks = event.Apply(chunks)
+	}
+	var got, want []string
+	for _, chunk := range chunks {
+		got = append(got, recode[string](chunk.Value))
+	}
+	for round := range tr.rounds {
+		for _, p := range tr.program.parts {
+			if p.verb == "write" {
+				want = append(want, fmt.Sprint(round, " ", p.id))
+			}
+		}
+	}
+	if !slices.Equal(got, want) {
+		tr.fault("the stream has %q, and not %q", got, want)
+	}
 }
 
 // pool has consumers of a channel. Those that quit at an error leave the

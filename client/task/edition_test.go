@@ -34,6 +34,7 @@ type deployment struct {
 	job task.Job[string]
 
 	workFor time.Duration // in each run
+	retired []string      // calls
 }
 
 func deploying(t *testing.T, opt task.AppOptions, test func(*deployment)) {
@@ -46,7 +47,8 @@ var deployed = task.Define[task.None, string]("deployed", task.Options{Attempts:
 
 func (d *deployment) install(code release) {
 	d.app, d.log = newApp(d.c, d.opt)
-	deployed.Handle(d.app, func(ctx context.Context, _ task.None) (string, error) { return code(ctx) })
+	handled := task.Define[task.None, string](deployed.Name(), task.Options{RetiredCalls: task.Names(d.retired...)})
+	handled.Handle(d.app, func(ctx context.Context, _ task.None) (string, error) { return code(ctx) })
 }
 
 // run publishes the job or signals it, works for a while, and describes it.

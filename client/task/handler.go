@@ -45,6 +45,12 @@ func (r *run) invoke(ctx context.Context, f function) (result []byte, err error)
 		} else if _, isSequenced := r.replay.(*replay.Sequencer); isSequenced {
 			_ = r.replay.Request(ctx, replay.Return, false) // it only waits for the branches
 		}
+		if err == nil && !r.isProbe && r.endWith(nil) == nil {
+			err = r.finishCalls()
+		}
+		if err == nil {
+			err = r.replayInTest()
+		}
 	})
 	return result, err
 }

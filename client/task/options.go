@@ -92,7 +92,7 @@ type Options struct {
 	// RetiredCalls, such as Names("audit", "notify-*"), are steps, waits and
 	// children that were removed from the code. "*" matches any text. A replay
 	// does not wait for them, and a job whose code still makes one is held.
-	// They need CheckReplay.
+	// They need RuleCompleteReplay.
 	RetiredCalls NameList
 
 	// RetryOn lists the only errors that are retried, as RejectOn lists those
@@ -137,7 +137,8 @@ func (o Options) Validate() error {
 			return fmt.Errorf("its former name %q: %w", name, err)
 		}
 	}
-	return checkEdition(o.Edition, o.Without)
+	_, err := parseRetiredCalls(o.RetiredCalls)
+	return cmp.Or(err, checkEdition(o.Edition, o.Without))
 }
 
 // defaultable lists the fields that withDefaults fills in. Queue is not among

@@ -138,7 +138,7 @@ func (a *author) statement(s scope) *part {
 		verbs = "once timer " + verbs
 	}
 	if a.hasEdition && !s.inBranch {
-		verbs = "pool loop shared " + verbs
+		verbs = "write pool abandon loop write shared " + verbs
 	}
 	s.depth++
 	switch verb := a.oneOf(verbs); verb {
@@ -294,6 +294,10 @@ func (r *programRun) perform(ctx context.Context, p *part) error {
 		return r.shared(ctx, p)
 	case "loop":
 		return r.loop(ctx, p)
+	case "write":
+		return task.Write(ctx, fmt.Sprint(r.round, " ", p.id))
+	case "abandon":
+		return r.abandon(ctx, p)
 	case "wait", "signal", "call", "first":
 		return r.wait(ctx, p)
 	}

@@ -32,6 +32,8 @@ const (
 	holdsOfEdit = 4
 	// holdsOfRace ends the trial of a program that may stay held.
 	holdsOfRace = 6
+	// runsOfSpin in a row, without an effect or a hold, mean that the job spins.
+	runsOfSpin = 200
 )
 
 // Goal: drawn programs are killed at drawn points, with a real broker on a fake
@@ -72,6 +74,7 @@ type trial struct {
 
 	mu              sync.Mutex
 	ticks, runs     int
+	idleRuns        int              // see runsOfSpin
 	calls           uint64           // of the function, with those of probes
 	lastEnd         string           // the error of the last run
 	holds, holdsMax int              // in a row
@@ -169,6 +172,7 @@ func (tr *trial) play(ctx context.Context, c *client.Client, queue string) {
 	if end.State != api.JobDone {
 		tr.fault("the job is %s: %s, %v", end.State, end.Error, err)
 	}
+	tr.checkChunks(ctx, job)
 	var status string
 	must(job.Status(ctx, "stage", &status, 0))
 	if want := tr.current.lastStatuses(); want != nil && !slices.Contains(want, status) {
@@ -225,9 +229,15 @@ func (tr *trial) endRun(err error) bool {
 	if tr.holds <= holdsOfEdit {
 		tr.note("run %d ends with %s", tr.runs, text)
 	}
-	if tr.hasDiverged = strings.Contains(text, "has diverged"); !tr.hasDiverged {
-		return false
+	tr.hasDiverged = strings.Contains(text, "has diverged")
+	if !tr.hasDiverged {
+		tr.idleRuns++
+		if tr.idleRuns == runsOfSpin {
+			tr.fault("the job spins")
+		}
+		return tr.idleRuns >= runsOfSpin
 	}
+	tr.idleRuns = 0
 	tr.holds++
 	tr.holdsMax = max(tr.holdsMax, tr.holds)
 	if tr.current == tr.edited {
@@ -278,6 +288,7 @@ func (tr *trial) effect(p *part, round int, name string) error {
 	defer tr.mu.Unlock()
 	key := [2]int{round, p.id}
 	tr.attempts[key]++
+	tr.idleRuns = 0
 	if tr.current != tr.edited {
 		tr.holds = 0
 	}

@@ -105,27 +105,19 @@ func (r *run) admitWrite() bool {
 	return r.busy == 0 && !r.fanOut.hasCall
 }
 
-// A suspension waits so long for the next chunk of a series.
-const (
-	seriesQuietMin = 50 * time.Millisecond
-	seriesQuietMax = 500 * time.Millisecond
-)
+// seriesQuiet is how long a suspension waits for the next chunk of a series.
+const seriesQuiet = time.Second
 
 // chunkSeries describes the chunks that a run has written outside steps.
 type chunkSeries struct {
-	count        int
-	last         time.Time
-	longestPause time.Duration
-	inBranch     bool // the last one
+	count    int
+	last     time.Time
+	inBranch bool // the last one
 }
 
 func (s *chunkSeries) add(inBranch bool) {
-	now := time.Now()
-	if s.count > 0 {
-		s.longestPause = max(s.longestPause, now.Sub(s.last))
-	}
 	s.count++
-	s.last, s.inBranch = now, inBranch
+	s.last, s.inBranch = time.Now(), inBranch
 }
 
 // awaitSeries precedes a wait. If another goroutine is still writing, its next
@@ -137,7 +129,7 @@ func (r *run) awaitSeries() error {
 	s := r.series
 	r.mu.Unlock()
 	if r.rules.has(RuleRejectMistakes) && s.count > 0 && (s.inBranch || replay.InBranch()) {
-		time.Sleep(min(seriesQuietMin+2*s.longestPause, seriesQuietMax) - time.Since(s.last))
+		time.Sleep(seriesQuiet - time.Since(s.last))
 	}
 	return r.endWith(nil)
 }

@@ -27,7 +27,9 @@ import (
 // end, and a hook's error fails the test. So do more than 1000 restarts.
 //
 // With CheckReplay a finished workflow is replayed once more, so its code
-// outside steps runs again. A replay that diverges fails the test.
+// outside steps runs again. A replay that diverges fails the test. With
+// RuleReplayInTests it is also replayed after each step, which then returns
+// ErrSuspended as a wait does.
 //
 // An option, a wait, a signal, a progress or a sum of saved values beyond the
 // broker's limits fails the test of a strict task. Any other task gets a

@@ -473,6 +473,8 @@ func (j *testJob) children(_ context.Context, set, state, _ string) (page api.Ch
 
 func (j *testJob) untakenSignals(context.Context) int { return len(j.signals) }
 
+func (j *testJob) currentTime() time.Time { return time.Now().Add(j.now) }
+
 func (j *testJob) setProgress(text []byte) error {
 	return j.run.tell("progress", checkSize(text, client.MaxJobProgress))
 }

@@ -7,8 +7,47 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/mortarmq/mortarmq/client/task/internal/replay"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
+
+// A test replays after each step until the workflow has testReplaySpan calls,
+// and then after every testReplaySpan steps, since the cost is quadratic.
+const testReplaySpan = 64
+
+func (r *run) replaysInTest() bool { return r.delivery == nil && r.rules.has(RuleReplayInTests) }
+
+func (r *run) countNewStep() {
+	if r.replaysInTest() {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.newSteps++
+	}
+}
+
+// replayInTest applies RuleReplayInTests after a step, before a call, and at
+// the return. It suspends the job if a replay is due. The steps of branches
+// have to wait until the function's own goroutine gets here.
+func (r *run) replayInTest() error {
+	if !r.replaysInTest() || replay.InBranch() || !r.replay.IsOpen() {
+		return nil
+	}
+	// A replay whose branches take a semaphore in another order needs a second.
+	sequencer, ok := r.replay.(*replay.Sequencer)
+	isSlow := ok && sequencer.HasStalled()
+
+	r.mu.Lock()
+	isCheap := !isSlow && len(r.used) <= testReplaySpan
+	isDue := r.busy == 0 && r.newSteps > 0 && (isCheap || r.newSteps >= testReplaySpan || r.isFinishing)
+	if isDue { // under the lock, so that no branch begins a step meanwhile
+		r.end = cmp.Or(r.end, ErrSuspended)
+	}
+	r.mu.Unlock()
+	if !isDue {
+		return nil
+	}
+	return r.endWith(ErrSuspended)
+}
 
 // page returns what the job has saved so far.
 func (j *testJob) page() *api.Steps {

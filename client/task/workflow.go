@@ -3,12 +3,15 @@ package task
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
+	"crypto/sha1"
 	"errors"
 	"fmt"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/client/task/internal/replay"
+	"github.com/mortarmq/mortarmq/internal/unexported"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
@@ -48,14 +51,74 @@ func StepKey(ctx context.Context) string {
 	return keyPrefix(r.id, r.restarts) + ":" + name
 }
 
+// urlNamespace is that of RFC 9562, section 6.6.
+const urlNamespace = "\x6b\xa7\xb8\x11\x9d\xad\x11\xd1\x80\xb4\x00\xc0\x4f\xd4\x30\xc8"
+
+// UUID returns an id that is the same for name in each run of the current job,
+// and differs after a restart. It is derived as StepKey is, so it costs no
+// request, and is no secret. Without a job it is random.
+//
+// It needs CheckReplay. Otherwise the run fails.
+func UUID(ctx context.Context, name string) string {
+	r := runOf(ctx)
+	if r == nil {
+		return uuid5(rand.Text())
+	}
+	_ = r.requireCheck("UUID") // the next call returns that error
+	if r.delivery != nil {
+		unexported.Of(r.delivery).StepBegan() // so the retry of a dead job keeps the workflow id
+	}
+	return uuid5("mortarmq:" + keyPrefix(r.id, r.restarts) + ":" + name)
+}
+
+func uuid5(name string) string {
+	id := sha1.Sum([]byte(urlNamespace + name))
+	id[6], id[8] = id[6]&0x0f|0x50, id[8]&0x3f|0x80 // the version and the variant
+	return fmt.Sprintf("%x-%x-%x-%x-%x", id[:4], id[4:6], id[6:8], id[8:10], id[10:16])
+}
+
+// savedTime is the value of the step behind Now.
+type savedTime string
+
+// Now returns the time at which the job first made this call, in UTC and whole
+// milliseconds. A deadline that is computed from time.Now would move with each
+// replay.
+//
+// Each call is a numbered step: see StepOptions.Numbered. name is "now" if it
+// is empty, and each goroutine needs its own. Inside a step, and without a job,
+// nothing is saved. In Task.Test the time includes the waits that were skipped.
+//
+// It needs CheckReplay. Otherwise the run fails.
+func Now(ctx context.Context, name string) (time.Time, error) {
+	r := runOf(ctx)
+	if r == nil {
+		return time.Now().UTC().Truncate(time.Millisecond), nil
+	}
+	if err := r.requireCheck("Now"); err != nil {
+		return time.Time{}, err
+	}
+	if ctx.Value(stepKey{}) != nil {
+		return r.store.currentTime().UTC().Truncate(time.Millisecond), nil
+	}
+	saved, err := StepWith(ctx, cmp.Or(name, "now"), StepOptions{Numbered: true}, func(context.Context) (savedTime, error) {
+		return savedTime(api.FormatTime(r.store.currentTime())), nil
+	})
+	if err != nil {
+		return time.Time{}, err
+	}
+	now, err := time.Parse(time.RFC3339, string(saved))
+	return now, r.endIfStrict(r.misfit(err))
+}
+
 // Wait suspends the job until d has passed since its first call, which may be
 // 400 days. Meanwhile the job holds no worker. name identifies the wait, as in
-// Step. See ErrSuspended.
+// Step, but with RuleNumberWaits a loop may repeat it. See ErrSuspended.
 func Wait(ctx context.Context, name string, d time.Duration) error {
 	r := runOf(ctx)
 	c := &call{name: name, kind: api.StepWait, role: api.CallWait}
+	r.numberWait(c)
 	_, err := r.step(ctx, c, func(saved *api.Step) (*api.Step, error) {
-		return r.send(ctx, request{Action: wire.WorkflowWaitTime, Name: name, Timeout: &d, Facts: r.creationFacts(c, saved)})
+		return r.send(ctx, request{Action: wire.WorkflowWaitTime, Name: c.name, Timeout: &d, Facts: r.creationFacts(c, saved)})
 	})
 	return err
 }
@@ -95,6 +158,7 @@ func (t *definition) restart(ctx context.Context, args pointer) error {
 		err = cmp.Or(r.storeDeferredStatus(ctx, false), r.saveDecisions(ctx))
 	}
 	if err == nil {
+		r.warnOfGuess()
 		r.traceLastWait(ctx)
 		r.app.cache.Remove(r.cacheKey())
 		_, err = r.send(ctx, request{Action: wire.WorkflowRestart, Value: value})

@@ -17,7 +17,7 @@ func (r *run) probe(ctx context.Context, err error) error {
 		return err
 	}
 	needsHints := r.clock != nil && d.MayBeRace
-	if r.hasGoneOn.Load() && !needsHints { // so the next run has less to prove
+	if r.hasSavedCall.Load() && !needsHints { // so the next run has less to prove
 		r.runsAgain = true
 		return errRunAgain
 	}

@@ -110,12 +110,14 @@ type toldFailure struct {
 	isSaved bool
 }
 
-// isCancelledByFailure reports whether the function has cancelled ctx after
-// another call's error, as an errgroup does. That is no further failure.
-func (r *run) isCancelledByFailure(ctx context.Context) bool {
+// isCancelledByFunction reports whether the function has cancelled ctx after
+// another call's error, as an errgroup does, or at its return, as for the loser
+// of a race. That is no further failure.
+func (r *run) isCancelledByFunction(ctx context.Context) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return ctx.Err() == context.Canceled && r.ctx.Err() == nil && (r.end != nil || len(r.told) > 0)
+	isLeftBehind := r.rules.has(RuleFinishCalls) && r.hasReturned.Load()
+	return ctx.Err() == context.Canceled && r.ctx.Err() == nil && (r.end != nil || len(r.told) > 0 || isLeftBehind)
 }
 
 // tellFailure waits until the running steps are saved, so that the function
@@ -125,6 +127,9 @@ func (r *run) tellFailure(failure *StepFailed, step *api.Step, cause error) erro
 	defer r.mu.Unlock()
 	for r.busy > 0 {
 		r.idle.Wait()
+	}
+	if step.State != api.StepCaught {
+		r.noteLateFailure(failure)
 	}
 	r.told = append(r.told, &toldFailure{failure, step, cause, step.State == api.StepCaught})
 	if cause != nil && r.rules.has(RuleRejectMistakes) && r.isInFunction() {

@@ -2,10 +2,14 @@ package task
 
 import (
 	"context"
+	"crypto/sha256"
 	"fmt"
 	"reflect"
+	"strconv"
+	"strings"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/shellword"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
@@ -65,7 +69,12 @@ func First(ctx context.Context, name string, timeout time.Duration, cases ...Cas
 	}
 	r := runOf(ctx)
 	first := &call{name: name, kind: api.StepFirst, role: api.CallWait}
-	first.verify = func(saved *api.Step) error { return r.verifyCases(saved, byName) }
+	r.numberWait(first)
+	name = first.name
+	first.verify = func(saved *api.Step) error {
+		r.noteUnheardCases(saved, cases)
+		return r.verifyCases(saved, byName)
+	}
 	step, err := r.step(ctx, first, func(saved *api.Step) (*api.Step, error) {
 		if len(cases) == 0 || len(cases) > wire.MaxWaitFirst || len(byName) < len(cases) {
 			return nil, mistakef("mortarmq: %q needs 1 to %d children and signals, with different names", name, wire.MaxWaitFirst)
@@ -105,6 +114,25 @@ func (r *run) recordSignals(cases []Case) map[string]string {
 		}
 	}
 	return types
+}
+
+// noteUnheardCases tells App.Check of the cases that a deploy has added to an
+// open First. The broker learns of them only when a run repeats the wait.
+func (r *run) noteUnheardCases(first *api.Step, cases []Case) {
+	if !r.stopsAtPlace || first.WakeMask == "" || isOverdue(first) {
+		return
+	}
+	mask, _ := strconv.ParseUint(first.WakeMask, 16, 64) // without a mask, every case is named
+	var unheard []string
+	for _, c := range cases {
+		if bit := sha256.Sum256([]byte(c.name))[7] % 64; mask>>bit&1 == 0 {
+			unheard = append(unheard, strconv.Quote(c.name))
+		}
+	}
+	if unheard != nil {
+		r.unheard.Store(new(fmt.Sprintf("the wait %q began without %s, which will not wake the job: "+
+			"after the deploy, run `mortarmq jobs wake %s --state suspended`", first.Name, strings.Join(unheard, ", "), shellword.Quote(r.queue))))
+	}
 }
 
 // verifyCases finds an open First that has both lost a signal and gained one.

@@ -21,6 +21,18 @@ import (
 // immediately, in the same delivery.
 var errRunAgain = errors.New("mortarmq: the replay begins again")
 
+var errUnchecked = errors.New("it needs CheckReplay, in the options of a strict app or task")
+
+// These follow the names of the calls that a replay has not made.
+const (
+	lackingCure = "To recover this job: roll back a deploy that changed its calls, list a call that was really removed in Options.RetiredCalls, " +
+		"make the code visit the saved items first and in the printed order, or cancel the job. " +
+		"`mortarmq jobs proceed` ignores the missing calls, so it can repeat an effect or overpay. " +
+		"To prevent this in other jobs: sort the items of a loop, such as the keys of a map, or choose them in a step behind task.Patched."
+	guessRisk = "if later calls depend on them, as with a running total, the job can repeat an effect or overpay; " +
+		"sort the items of a loop, and use edition 0.9, which holds such a job"
+)
+
 // Patched tells old runs of a workflow from new ones, so that a change of its
 // code holds none of them:
 //
@@ -45,13 +57,21 @@ func Patched(ctx context.Context, name string) bool {
 	if step := ctx.Value(stepKey{}); step != nil {
 		err = fmt.Errorf("it is inside step %q, which a later run skips: move it out", step)
 	} else if !r.isChecked {
-		err = errors.New("it needs CheckReplay, in the options of a strict app or task")
+		err = errUnchecked
 	}
 	if err != nil {
 		_ = r.endWith(r.judge(mistakef("mortarmq: the patch %q: %w", name, err)))
 		return false
 	}
 	return r.replay.Patched(name)
+}
+
+// requireCheck ends a run that uses a function without CheckReplay.
+func (r *run) requireCheck(function string) error {
+	if r.isChecked {
+		return nil
+	}
+	return r.endWith(r.judge(mistakef("mortarmq: %s: %w", function, errUnchecked)))
 }
 
 // PatchNames is a list of patches that leaves Options comparable. Get it from
@@ -81,6 +101,8 @@ func (r *run) beginReplay(rerun replay.Rerun) {
 		r.clock = replay.NewClock(r.page)
 		opt.Clock, opt.Stamps, opt.WasSkipped = r.clock, r.facts.stamps, r.facts.wasSkipped
 		opt.Arguments, opt.OnDisorder = r.args, r.warnOfDisorder
+		opt.Complete = r.rules.has(RuleCompleteReplay)
+		opt.IsRetired = func(c replay.Call) bool { return r.retired.match(c.Name) != "" }
 	}
 	switch {
 	case rerun != nil:
@@ -96,6 +118,27 @@ func (r *run) beginReplay(rerun replay.Rerun) {
 func (r *run) isReordered() bool {
 	sequencer, ok := r.replay.(*replay.Sequencer)
 	return ok && sequencer.IsReordered()
+}
+
+// describeGuess returns "" unless a guess has let the replay pass saved calls.
+func (r *run) describeGuess() string {
+	if sequencer, ok := r.replay.(*replay.Sequencer); ok {
+		if calls := sequencer.Guessed(); calls != nil {
+			return fmt.Sprintf("without the saved calls %s, as if they were removed or their order did not matter", replay.List(calls))
+		}
+	}
+	return ""
+}
+
+// warnOfGuess precedes everything new that a run does.
+func (r *run) warnOfGuess() {
+	if r.isDry || r.hasGuessed.Load() {
+		return
+	}
+	if guess := r.describeGuess(); guess != "" {
+		r.warn("a guess in a replay", fmt.Errorf("job %s goes on %s: %s", r.id, guess, guessRisk))
+		r.hasGuessed.Store(true)
+	}
 }
 
 func (r *run) warnOfDisorder(problem string) {
@@ -130,6 +173,9 @@ func (r *run) diverge(d *replay.Divergence) error {
 	}
 	cure := "Roll the deploy back, or keep the old path for old runs with task.Patched. " +
 		"If the code is unchanged, put what differs between runs into a step, such as a query, the time or the order of a map."
+	if d.Lacking != nil {
+		cure = lackingCure
+	}
 	if d.IsOfType {
 		cure = "Use code that accepts what is saved: for example, add a field in place of changing the type of one."
 	}
@@ -146,7 +192,7 @@ func (r *run) diverge(d *replay.Divergence) error {
 	if d.MayBeBlocked {
 		cure += " Take a semaphore before its goroutine starts, as errgroup's SetLimit does."
 	}
-	if r.delivery != nil && !d.IsOfType {
+	if r.delivery != nil && !d.IsOfType && !d.OmitsProceed && d.Lacking == nil {
 		cure += fmt.Sprintf(" To go on under this code, run: mortarmq jobs proceed %s %s", r.queue, r.delivery.JobID())
 	}
 	return r.endWith(&workflow.Diverged{Err: fmt.Errorf("task %s (version %s) has diverged: %w\n  %s", r.task, cmp.Or(version, "unknown"), d, cure)})
@@ -173,7 +219,9 @@ func (r *run) endReplay(ctx context.Context, err error) {
 			}
 			refusal = r.diverge(d)
 		}
-		_ = r.endWith(refusal)
+		if r.endWith(refusal) == nil {
+			r.warnOfGuess()
+		}
 	}
 	_ = r.endWith(r.storeDeferredStatus(ctx, true))
 }

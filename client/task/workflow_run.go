@@ -49,6 +49,8 @@ type run struct {
 	replay        replay.Engine
 	clock         *replay.Clock // nil unless the calls get stamps
 	facts         factBook
+	retired       retiredCalls
+	unheard       atomic.Pointer[string] // see noteUnheardCases
 	changed       changedCalls
 	line          replay.Line
 	runsAgain     bool         // see errRunAgain
@@ -71,6 +73,8 @@ type run struct {
 	requests      atomic.Uint64
 
 	hasGoneOn      atomic.Bool // with a call that is not only replayed
+	hasSavedCall   atomic.Bool // a step has ended, or a child has started
+	hasGuessed     atomic.Bool // see warnOfGuess
 	hasFailedStep  atomic.Bool // so a nack costs the job no attempt
 	hasRestarted   atomic.Bool
 	wasCalled      atomic.Bool // the function was
@@ -84,9 +88,10 @@ type run struct {
 	deferredBytes  int
 
 	mu        sync.Mutex
-	idle      sync.Cond             // busy has fallen
+	idle      sync.Cond             // busy or open has fallen
 	sets      map[string]*api.Step  // see remember
 	numbers   map[string]stepNumber // by the name of numbered steps
+	waits     map[string]int        // how many of each name have returned
 	used      map[string]bool       // names in this run
 	busy      int                   // calls under way
 	waiting   bool                  // the one under way may suspend the job
@@ -94,6 +99,11 @@ type run struct {
 	unguarded map[string]bool // steps whose own error the function has got
 	end       error           // replaces whatever the function returns
 	result    any             // for ResultOf
+
+	open        []*openCall
+	isFinishing bool // the function has succeeded: see finishCalls
+	lateFailure error
+	newSteps    int // see replayInTest
 
 	retryDelay time.Duration // the longest that a failed step has asked for
 
@@ -108,6 +118,7 @@ type run struct {
 // call describes one call of the workflow.
 type call struct {
 	name, kind string
+	series     string // the name of a wait without its number
 	// Any error of a guarded call ends the run, except for a told failure. So
 	// no branch depends on an error that the next run may not get. All calls of
 	// a strict task are guarded.
@@ -149,6 +160,7 @@ func errNoJob(name string) error {
 func (a *App) newRun(queue, task, id string, s store) *run {
 	r := &run{strictness: a.strictness(a.currentName(task)), queue: queue, id: id, store: s, page: new(api.Steps), ending: make(chan struct{}, 1)}
 	r.idle.L, r.usage = &r.mu, new(usage)
+	r.retired = a.routes[r.task].retired
 	return r
 }
 
@@ -190,6 +202,7 @@ func (r *run) call(ctx context.Context, f function) ([]byte, error) {
 		defer r.timeout.stop()
 		r.ctx = r.timeout.ctx
 	}
+	r.ctx = context.WithValue(r.ctx, functionKey{}, true)
 	if r.replay.Checks() {
 		defer context.AfterFunc(ctx, func() { r.replay.Stop(context.Cause(ctx)) })()
 	}
@@ -263,6 +276,16 @@ func (r *run) step(ctx context.Context, c *call, take func(*api.Step) (*api.Step
 			return nil, err
 		}
 	}
+	if c.kind != api.StepValue { // runStep keeps its call open until it has told a failure
+		open, err := r.openCall(ctx, c)
+		if err != nil {
+			return nil, err
+		}
+		defer r.closeCall(open)
+	}
+	if err := r.refuseRetired(c); err != nil {
+		return nil, err
+	}
 	inBranch := replay.InBranch()
 	c.facts.Stamp = r.clock.Stamp(inBranch)
 	if !inBranch {
@@ -318,6 +341,9 @@ func (r *run) awaitTurn(ctx context.Context, c *call, turn replay.Call, inBranch
 	if ctx.Value(stepKey{}) != nil || r.endWith(nil) != nil {
 		return nil
 	}
+	if err := r.replayInTest(); err != nil {
+		return err
+	}
 	if c.startsSet {
 		start := replay.Call{Name: c.name, Kind: api.CallStart}
 		if err := r.request(ctx, start, inBranch); err != nil {
@@ -341,6 +367,7 @@ func (r *run) goOn(ctx context.Context, c *call, saved *api.Step, take func(*api
 			return nil, err
 		}
 	}
+	r.warnOfGuess()
 	r.hasGoneOn.Store(true)
 	if err := cmp.Or(r.storeDeferredStatus(ctx, r.isReordered()), r.saveDecisions(ctx)); err != nil {
 		return nil, err
@@ -354,6 +381,9 @@ func (r *run) goOn(ctx context.Context, c *call, saved *api.Step, take func(*api
 	step, err := take(saved)
 	if err != nil {
 		return nil, r.guard(ctx, c, err)
+	}
+	if c.role == api.CallStep || c.role == api.CallStart {
+		r.hasSavedCall.Store(true)
 	}
 	if saved == nil && c.kind != api.StepValue {
 		r.resetFailures()
@@ -438,6 +468,23 @@ func (r *run) leave(c *call, isAnswered bool) {
 	if !isAnswered && !c.isGuarded && c.kind == api.StepValue {
 		r.unguarded[c.name] = true
 	}
+	if isAnswered && c.series != "" {
+		r.waits = withEntry(r.waits, c.series, r.waits[c.series]+1)
+	}
+}
+
+// numberWait applies RuleNumberWaits to the name of a wait. It counts only the
+// waits that have returned, so two open ones still collide. r may be nil.
+func (r *run) numberWait(c *call) {
+	if r == nil || !r.rules.has(RuleNumberWaits) {
+		return
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	c.series = c.name
+	if earlier := r.waits[c.name]; earlier > 0 {
+		c.name = fmt.Sprint(c.name, "#", earlier+1)
+	}
 }
 
 // remember lets further calls about a child find its set as it is now.
@@ -464,7 +511,7 @@ func (r *run) guard(ctx context.Context, c *call, err error) error {
 		return err
 	}
 	err = r.judge(err)
-	if errors.Is(err, errOldBroker) || c.isGuarded && !r.isCancelledByFailure(ctx) {
+	if errors.Is(err, errOldBroker) || c.isGuarded && !r.isCancelledByFunction(ctx) {
 		return r.endWith(err)
 	}
 	return err

@@ -22,7 +22,8 @@ type SignalOptions struct {
 	// Timeout counts from the first call. Default 0: none. With a negative one,
 	// the wait only takes a signal that has already arrived.
 	Timeout time.Duration
-	// Step names the wait, as a loop must. Default: the signal's name.
+	// Step names the wait, as a loop must without RuleNumberWaits. Default: the
+	// signal's name.
 	Step string
 }
 
@@ -38,6 +39,7 @@ func WaitForSignal[T any](ctx context.Context, signal string, opt SignalOptions)
 
 func waitForSignal(ctx context.Context, signal string, opt SignalOptions, into pointer) (ok bool, err error) {
 	r, c := runOf(ctx), newSignalCall(ctx, cmp.Or(opt.Step, signal), signal, into)
+	r.numberWait(c)
 	c.verify = func(saved *api.Step) error {
 		if r.replay.Checks() && r.isPlace(c.name) {
 			r.warnOfChangedStatus(c.name)
@@ -138,6 +140,9 @@ func signalCheck(into pointer) func([]byte) error {
 
 // awaitSignals sends a wait, and judges the signals that it offers.
 func (r *run) awaitSignals(ctx context.Context, wait request, timeout time.Duration, checks signalChecks) (*api.Step, error) {
+	if err := r.refuseRetiredRival(&wait); err != nil {
+		return nil, err
+	}
 	if timeout != 0 {
 		wait.Timeout = &timeout
 	}

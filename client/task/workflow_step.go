@@ -148,8 +148,16 @@ func runStep(ctx context.Context, name string, opt *StepOptions, into pointer, t
 	s.facts.OutcomeUnknown = recorded.OutcomeUnknown
 	s.isGuarded = s.isGuarded || s.facts.Once
 
+	open, err := r.openCall(ctx, &s.call)
+	if err != nil {
+		return err
+	}
+	defer r.closeCall(open)
 	defer func() { s.ticket.Leave() }()
 	step, err := r.step(ctx, &s.call, func(saved *api.Step) (*api.Step, error) { return s.attempt(ctx, saved) })
+	if err == nil && step.State == api.StepDone {
+		err = r.replayInTest()
+	}
 	if err != nil {
 		setZero(into)
 		return err
@@ -227,7 +235,8 @@ func (s *stepCall) attempt(ctx context.Context, saved *api.Step) (*api.Step, err
 		}
 		ctx = context.WithValue(ctx, meteredKey{}, true)
 	}
-	if saved == nil && (s.facts.Once || r.recordsStarts) {
+	_, isClock := s.into.(*savedTime) // it has no effect that a hook would undo
+	if saved == nil && (s.facts.Once || r.recordsStarts && !isClock) {
 		if _, err := r.send(ctx, request{Action: wire.WorkflowBeginStep, Name: s.name, Facts: r.encodeFacts(&s.call)}); err != nil {
 			return nil, err
 		}
@@ -314,6 +323,7 @@ func (s *stepCall) save(ctx context.Context, value pointer) (*api.Step, error) {
 		return nil, r.endIfStrict(err)
 	}
 	r.clock.Advance(o.Order)
+	r.countNewStep()
 	r.resetFailures()
 	return cmp.Or(o.Step, &api.Step{State: api.StepDone, Value: text}), nil
 }
@@ -322,7 +332,7 @@ func (s *stepCall) save(ctx context.Context, value pointer) (*api.Step, error) {
 // attempt left, and otherwise the error that ends the run.
 func (s *stepCall) fail(ctx context.Context) (*api.Step, error) {
 	r, cause, how := s.run, s.cause, settlementOf(s.cause)
-	isStopped := r.ctx.Err() == context.Canceled || r.isCancelledByFailure(ctx)
+	isStopped := r.ctx.Err() == context.Canceled || r.isCancelledByFunction(ctx)
 	if isStopped || how == core.SettleRelease {
 		return nil, cause
 	}

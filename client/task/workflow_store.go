@@ -61,6 +61,8 @@ type store interface {
 	// untakenSignals is only for a warning, so it is 0 after a failure.
 	untakenSignals(context.Context) int
 	setProgress(text []byte) error
+	// currentTime includes the time that a test has skipped.
+	currentTime() time.Time
 }
 
 // brokerStore is the store of a delivered job.
@@ -98,6 +100,8 @@ func (b brokerStore) untakenSignals(ctx context.Context) int {
 }
 
 func (b brokerStore) setProgress(text []byte) error { return b.job.SetProgress(text) }
+
+func (brokerStore) currentTime() time.Time { return time.Now() }
 
 // dryStore is the store of a run that only replays.
 type dryStore struct{ store }

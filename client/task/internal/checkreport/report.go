@@ -15,9 +15,9 @@ import (
 )
 
 const (
-	samplesMax = 3  // ids of one cause
-	causesMax  = 20 // of one task; further ones are counted together
-	causeMax   = 400
+	samplesMax = 3    // ids of one cause
+	causesMax  = 20   // of one task; further ones are counted together
+	causeMax   = 2000 // room for two lists of calls
 )
 
 // Outcome says what the next run of a job would do.
@@ -27,6 +27,7 @@ type Outcome int
 const (
 	GoesOn Outcome = iota
 	Skipped
+	warned  // only for the groups of Result.Warnings
 	Changed // it continues, but fails the check unless Report.AcceptsChanges
 	Held
 	Strays // it diverges, and its task has no check
@@ -37,7 +38,7 @@ const (
 var verbs = [...]string{
 	Skipped: "not replayed", Held: "would be held", Fails: "would fail in the replay",
 	Strays: "would take another path, since the task lacks CheckReplay", CannotStart: "could not start",
-	Changed: "would continue with changed arguments",
+	Changed: "would continue with changed arguments", warned: "with a warning",
 }
 
 // Result is that of one replay.
@@ -46,6 +47,10 @@ type Result struct {
 	Cause   string
 	Patches []api.Patch // saved, or answered in the replay
 	Retired []string
+	// RetiredCalls says for each pattern whether the job depends on it.
+	RetiredCalls map[string]bool
+	Warnings     []string // they do not fail the check
+	Advice       string   // the report has it once
 }
 
 // Report has the results so far. The zero value works, from any goroutine.
@@ -57,6 +62,7 @@ type Report struct {
 	mu       sync.Mutex
 	tasks    map[string]*taskReport
 	unserved []Unserved
+	advice   []string
 }
 
 // Unserved has the workflows of a task in a queue that the code does not serve.
@@ -67,10 +73,11 @@ type Unserved struct {
 }
 
 type taskReport struct {
-	counts  [len(verbs)]int
-	groups  map[groupKey]*group
-	oldPath map[string]int // how many jobs have a false answer, by patch
-	retired map[string]int // how many depend on the name being listed, by retired patch
+	counts       [len(verbs)]int
+	groups       map[groupKey]*group
+	oldPath      map[string]int // how many jobs have a false answer, by patch
+	retired      map[string]int // how many depend on the name being listed, by retired patch
+	retiredCalls map[string]int // the same by pattern
 }
 
 type groupKey struct {
@@ -94,7 +101,7 @@ func (r *Report) Add(task, job string, result Result) {
 	}
 	t := r.tasks[task]
 	if t == nil {
-		t = &taskReport{groups: map[groupKey]*group{}, oldPath: map[string]int{}, retired: map[string]int{}}
+		t = &taskReport{groups: map[groupKey]*group{}, oldPath: map[string]int{}, retired: map[string]int{}, retiredCalls: map[string]int{}}
 		r.tasks[task] = t
 	}
 	t.counts[result.Outcome]++
@@ -111,6 +118,18 @@ func (r *Report) Add(task, job string, result Result) {
 		default:
 			t.oldPath[p.Name]++
 		}
+	}
+	for pattern, isInUse := range result.RetiredCalls {
+		t.retiredCalls[pattern] += 0
+		if isInUse {
+			t.retiredCalls[pattern]++
+		}
+	}
+	for _, warning := range result.Warnings {
+		t.addCause(job, warned, warning)
+	}
+	if result.Advice != "" && !slices.Contains(r.advice, result.Advice) {
+		r.advice = append(r.advice, result.Advice)
 	}
 	if result.Outcome != GoesOn {
 		t.addCause(job, result.Outcome, result.Cause)
@@ -168,6 +187,10 @@ func (r *Report) String() string {
 		t.writeGroups(&b)
 		isPartial := r.IsSample || slices.ContainsFunc(r.unserved, func(u Unserved) bool { return u.Task == name })
 		t.writePatches(&b, isPartial)
+		t.writeRetiredCalls(&b, isPartial)
+	}
+	for _, advice := range slices.Sorted(slices.Values(r.advice)) {
+		fmt.Fprintln(&b, advice)
 	}
 	if r.hasUnacceptedChanges() {
 		b.WriteString("A call with changed arguments keeps its saved result. If that is harmless, set CheckOptions.AcceptChangedArguments.\n")
@@ -215,6 +238,16 @@ func (t *taskReport) writePatches(b *strings.Builder, isPartial bool) {
 			fmt.Fprintf(b, "  patch %q must stay in RetiredPatches: %d asked for it\n", name, n)
 		} else if !isPartial && t.failed() == 0 {
 			fmt.Fprintf(b, "  patch %q can leave RetiredPatches, once no worker has older code\n", name)
+		}
+	}
+}
+
+func (t *taskReport) writeRetiredCalls(b *strings.Builder, isPartial bool) {
+	for _, pattern := range slices.Sorted(maps.Keys(t.retiredCalls)) {
+		if n := t.retiredCalls[pattern]; n > 0 {
+			fmt.Fprintf(b, "  %q must stay in RetiredCalls: %d have saved such a call\n", pattern, n)
+		} else if !isPartial && t.failed() == 0 {
+			fmt.Fprintf(b, "  %q can leave RetiredCalls, once no worker has older code\n", pattern)
 		}
 	}
 }

@@ -2,6 +2,8 @@ package replay
 
 import (
 	"fmt"
+	"slices"
+	"strings"
 
 	"github.com/mortarmq/mortarmq/wire/api"
 )
@@ -27,6 +29,23 @@ func (c Call) String() string {
 		return fmt.Sprintf("the %s of %q", c.Kind, c.Name)
 	}
 	return "to " + c.Kind
+}
+
+// listedMax bounds the names in one message.
+const listedMax = 20
+
+// List names calls in a message. The calls of a child share one name.
+func List(calls []Call) string {
+	var names []string
+	for _, c := range calls {
+		if name := "'" + c.Name + "'"; !slices.Contains(names, name) {
+			names = append(names, name)
+		}
+	}
+	if len(names) > listedMax {
+		return fmt.Sprintf("%s and %d more", strings.Join(names[:listedMax], ", "), len(names)-listedMax)
+	}
+	return strings.Join(names, ", ")
 }
 
 // Suspends reports whether the call runs alone, because it may suspend the job.

@@ -9,6 +9,9 @@ import (
 type Divergence struct {
 	Wanted Call
 	Place  []Call
+	// Lacking has the saved calls that a complete replay needs before Wanted.
+	// If that is saved too, Remaining has all that have not returned.
+	Lacking, Remaining []Call
 	// Missing is a saved call that Wanted may replace, in a run that has come
 	// to its place in another branch.
 	Missing *Call
@@ -27,8 +30,10 @@ type Divergence struct {
 	IsOfType bool
 	// Mismatch says how a call differs from the saved one of its name.
 	Mismatch string
-	// Cure replaces the usual advice.
-	Cure string
+	// Cure replaces the usual advice. With OmitsProceed, it is not followed by
+	// the advice to let the job proceed.
+	Cure         string
+	OmitsProceed bool
 
 	// MayBeBlocked says that a branch was waiting with a new call, and may have
 	// kept the others from a semaphore. A Probe can tell.
@@ -49,10 +54,16 @@ func (d *Divergence) Error() string {
 		return d.Mismatch
 	case d.RetiredEarly != "":
 		return fmt.Sprintf("it needs the old path of the patch %q, which was retired too early", d.RetiredEarly)
+	case d.Problem != "" && d.Lacking != nil && !d.IsOfType:
+		return fmt.Sprintf("it failed in its replay with %.500q, but has not made the saved calls %s; %s", d.Problem, List(d.Lacking), place)
 	case d.Problem != "":
 		return fmt.Sprintf("it failed in its replay with %.500q, but %s", d.Problem, place)
 	case d.Patch != "":
 		return fmt.Sprintf("it wanted %v, but has not asked for the patch %q, whose new path an earlier run has taken", d.Wanted, d.Patch)
+	case d.Remaining != nil:
+		return fmt.Sprintf("it wanted %v, but has not made the saved calls %s; the saved order from there is %s", d.Wanted, List(d.Lacking), List(d.Remaining))
+	case d.Lacking != nil:
+		return fmt.Sprintf("it wanted %v, but has not made the saved calls %s; %s", d.Wanted, List(d.Lacking), place)
 	case d.Overlapped != nil:
 		return fmt.Sprintf("it wanted %v, but has not asked for the saved %s, which overlapped %v, so removing it needs task.Patched; %s",
 			d.Wanted, strings.TrimPrefix(d.Missing.String(), "the "), *d.Overlapped, place)

@@ -8,7 +8,8 @@
 //
 // Begin with Request and advance in sequencer.go, which are all that unchanged
 // code in its recorded order needs. sequencer_stall.go handles missing calls.
-// It leads to the files for races, for the probe and for loops.
+// It leads to the files for races and for the probe. sequencer_guesses.go and
+// collection.go are only for a replay without Options.Complete.
 //
 // Go cannot see whether a goroutine is blocked, so a time without any call
 // counts as a stall. A run that repeats its saved calls never meets that timer.

@@ -24,6 +24,10 @@ type Options struct {
 	WasSkipped func(Call) bool      // by an earlier run: see Sequencer.Skipped
 	Arguments  []byte               // of the job
 	OnDisorder func(problem string) // a call could not wait for its rival
+	// Complete requires every saved call, except those for which IsRetired is
+	// true. Otherwise the Sequencer guesses why a call is missing.
+	Complete  bool
+	IsRetired func(Call) bool
 }
 
 // Engine decides when the calls of one run return. Its methods may be called

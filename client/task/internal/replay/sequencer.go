@@ -22,9 +22,9 @@ const settleTime = time.Millisecond
 //     requested. So a race keeps its winner.
 //  2. Any other call proceeds once all calls and patches are requested, and the
 //     ended ones have returned.
-//  3. At a stall, the run skips the missing calls that are not required. If
-//     that does not help, it relaxes rule 1 for one group, or else admits
-//     other items of a loop, or else probes, or else diverges.
+//  3. At a stall, the run relaxes rule 1 for one group of branches, or else
+//     probes, or else diverges. The handler's own goroutine must keep its
+//     order. Without Options.Complete, guesses come first.
 //  4. In a relaxed group, a call still waits for its rivals: the late calls
 //     that began before its end.
 //  5. A wait may let a timer beat a step that had won. So if a step has waited
@@ -48,6 +48,7 @@ type Sequencer struct {
 	hints     hints
 	missing   []*Span       // neither requested nor skipped, sorted by after
 	skipped   []*Span       // no longer awaited, and still not requested
+	passed    []*Span       // all that were skipped, even if they came later
 	requested []*waiter     // in the order of their requests
 	waiting   []*waiter     // the ended calls by order, and then the others
 	turn      *waiter       // the saved call that is returning
@@ -71,17 +72,15 @@ type Sequencer struct {
 // waiter is a call of this run.
 type waiter struct {
 	Call
-	ctx      context.Context
-	saved    *Span // nil for a new call
-	inBranch bool
-	after    uint32 // the highest order that had returned
-	// A new call may be a missing one under another name, if that ended after
-	// these orders. The second is for the calls of branches.
-	suspectsAfter, suspectsBranchAfter uint32
-	since                              time.Time
-	hasMetTimer                        bool // a late call has come while it waited
-	isSettled                          bool // see settleTime
-	verdict                            chan error
+	ctx         context.Context
+	saved       *Span // nil for a new call
+	inBranch    bool
+	after       uint32   // the highest order that had returned
+	suspects    suspects // only for guesses
+	since       time.Time
+	hasMetTimer bool // a late call has come while it waited
+	isSettled   bool // see settleTime
+	verdict     chan error
 }
 
 func (w *waiter) hasEnded() bool { return w.saved != nil && w.saved.hasEnded }
@@ -136,6 +135,9 @@ func (s *Sequencer) Request(ctx context.Context, c Call, inBranch bool) error {
 	case w.hasEnded():
 		i := sort.Search(len(s.waiting), func(i int) bool { return !s.waiting[i].hasEnded() || s.waiting[i].order() > w.order() })
 		s.waiting = slices.Insert(s.waiting, i, w)
+		if lacking := s.predecessors(w); len(lacking) > 0 {
+			s.stop(s.explainLack(w, lacking))
+		}
 	case isVoid:
 		w.verdict <- nil
 	default:
@@ -162,7 +164,7 @@ func (s *Sequencer) Request(ctx context.Context, c Call, inBranch bool) error {
 // markRequested returns the waiter of a call. The caller holds mu, as for all
 // unexported methods but findings.
 func (s *Sequencer) markRequested(ctx context.Context, c Call, inBranch bool) *waiter {
-	w := &waiter{Call: c, ctx: ctx, saved: s.byCall[c], inBranch: inBranch, suspectsAfter: open, suspectsBranchAfter: open, verdict: make(chan error, 1)}
+	w := &waiter{Call: c, ctx: ctx, saved: s.byCall[c], inBranch: inBranch, verdict: make(chan error, 1)}
 	w.since, w.after = time.Now(), s.returned
 	if len(s.waiting) > 0 && s.opt.Clock.Stamp(inBranch).Late {
 		w.hasMetTimer = true
@@ -174,11 +176,7 @@ func (s *Sequencer) markRequested(ctx context.Context, c Call, inBranch bool) *w
 	if w.saved != nil && !s.isOpen.Load() {
 		s.asked++
 	}
-	if w.saved == nil && s.lacksPlace() {
-		w.suspectsAfter, w.suspectsBranchAfter = s.returned, s.returnedToMain
-	} else if w.saved == nil && w.inBranch {
-		w.suspectsBranchAfter = s.returnedToMain
-	}
+	w.suspects = s.suspectsOf(w)
 	return w
 }
 
@@ -339,17 +337,27 @@ func (s *Sequencer) mayProceed() bool {
 	return s.isOpen.Load()
 }
 
-// required returns the calls without which nothing may proceed. A skipped one
-// counts too, because its new name may only have waited for a semaphore.
+// required returns the calls without which nothing may proceed.
 func (s *Sequencer) required() []*Span {
-	var after, branchAfter uint32 = open, open
-	for _, w := range s.waiting {
-		after, branchAfter = min(after, w.suspectsAfter), min(branchAfter, w.suspectsBranchAfter)
+	switch {
+	case !s.opt.Checks: // an operator lets the job proceed
+		return nil
+	case s.opt.Complete:
+		return slices.Clone(s.missing)
 	}
-	return slices.DeleteFunc(slices.Concat(s.skipped, s.missing), func(c *Span) bool {
-		hasOwnName := c.Kind == api.CallStep || c.Kind == api.CallStart
-		mayBeRenamed := hasOwnName && (c.order > after || c.isParallel && c.order > branchAfter)
-		return !s.opt.Checks || !c.isRequired && !mayBeRenamed
+	return s.guessRequired()
+}
+
+// predecessors returns the missing calls that the handler's own goroutine made
+// before w. If w is from that goroutine too, no semaphore explains their
+// absence.
+func (s *Sequencer) predecessors(w *waiter) []*Span {
+	isSequential := !w.inBranch && (w.saved == nil || w.saved.isSequential())
+	if !s.opt.Complete || !s.opt.Checks || !isSequential {
+		return nil
+	}
+	return filter(s.missingBefore(w), func(c *Span) bool {
+		return c.isSequential() && (!w.hasEnded() || c.order != open && c.order <= w.order())
 	})
 }
 

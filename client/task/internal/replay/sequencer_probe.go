@@ -70,6 +70,9 @@ func (s *Sequencer) cleared() []*waiter {
 	}
 	required := s.required()
 	return filter(s.waiting, func(w *waiter) bool {
+		if len(s.predecessors(w)) > 0 { // a loop that ignores errors passes any probe
+			return false
+		}
 		withCall := filter(s.hints.probes, func(requested map[Call]bool) bool { return requested[w.Call] })
 		return (w.inBranch || w.Kind == api.CallStep) && (w.saved != nil || haveRequested(withCall, required))
 	})

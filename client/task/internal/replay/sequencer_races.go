@@ -32,7 +32,7 @@ func (s *Sequencer) awaitedBy(w *waiter) []*Span {
 func (s *Sequencer) awaitRivals(w *waiter) {
 	var timer time.Duration
 	for _, c := range s.awaitedBy(w) {
-		timer = max(timer, c.gapTo(w.saved))
+		timer = max(timer, s.timerBefore(c, w))
 	}
 	// A busy machine delays timers, but many waits must not take too long.
 	grace := s.patience.Length / time.Duration(min(max(s.hints.stalls, 1), haste))

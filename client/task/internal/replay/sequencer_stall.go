@@ -69,16 +69,21 @@ func (s *Sequencer) allow(st *stall) time.Duration {
 	// of its run. Any other call has followed its predecessor, as for a
 	// semaphore. Only a held job allows for a coincidence.
 	var timer time.Duration
-	var from *Span
-	if st.next != nil && s.hints.stalls > 0 { // waiting that long at each stall would take too long
-		from = st.next.saved
-	}
+	// A call ahead of its turn shows that the branches are in another order, so
+	// the time of earlier steps is no timer. And waiting for all of that time
+	// at each stall would take too long.
+	isAhead := func(w *waiter) bool { return w.saved == nil || w.saved.after > s.returned }
+	countsFromNext := st.next != nil && (s.hints.stalls > 0 || slices.ContainsFunc(s.waiting, isAhead))
 	mayBeRace := false
 	for _, c := range st.awaited {
-		if c.mayFollowTimer || s.page.Holds > 0 {
-			timer = max(timer, c.gapTo(from))
-			mayBeRace = mayBeRace || c.mayFollowTimer && c.overlaps != nil && st.next != nil
+		switch {
+		case !c.mayFollowTimer && s.page.Holds == 0:
+		case countsFromNext:
+			timer = max(timer, s.timerBefore(c, st.next))
+		default:
+			timer = max(timer, c.elapsed)
 		}
+		mayBeRace = mayBeRace || c.mayFollowTimer && c.overlaps != nil && st.next != nil
 	}
 	base, endsRun := s.patience.Length, st.isBlocked && !s.isProbe
 	if s.hints.stalls > 0 && !endsRun {
@@ -110,19 +115,26 @@ func (s *Sequencer) skip(calls []*Span) {
 	for _, c := range calls {
 		s.hints.flags[c.Call] |= skipped
 	}
-	s.skipped = append(s.skipped, calls...)
+	s.skipped, s.passed = append(s.skipped, calls...), append(s.passed, calls...)
 	s.missing = slices.DeleteFunc(s.missing, func(c *Span) bool { return s.hints.has(c.Call, skipped) })
 }
 
-// Skipped returns the calls that seem to have left the code. A note of them
+// Skipped returns the calls that have left the code, or seem to. A note of them
 // keeps later runs from waiting for them, and new calls from overlapping them.
-func (s *Sequencer) Skipped() (calls []Call) {
+func (s *Sequencer) Skipped() []Call {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, c := range s.skipped {
-		calls = append(calls, c.Call)
+	if s.opt.Complete { // after a proceed, a call that has only moved must not hold the job again
+		return callsOf(slices.Concat(s.retired, s.passed))
 	}
-	return calls
+	return callsOf(s.skipped)
+}
+
+// HasStalled reports whether the delivery has waited for a call in vain.
+func (s *Sequencer) HasStalled() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.hints.stalls > 0
 }
 
 // relax is for a call that may hold a semaphore which the missing ones need.
@@ -146,15 +158,10 @@ func (s *Sequencer) onBlocked() {
 		s.release(ErrNotRun, everyone)
 		return
 	}
-	if s.admitOtherItems() {
-		return
-	}
 	s.blamed = s.required()
 	// Unchanged code has made all earlier calls of the handler's own goroutine.
 	lacksOwnCall := slices.ContainsFunc(s.blamed, func(c *Span) bool { return !c.isParallel })
-	if lacksOwnCall && s.mayRedraw() {
-		s.hints.redraws++
-		s.rerun()
+	if !s.opt.Complete && s.guessAtLoop(lacksOwnCall) {
 		return
 	}
 	d := s.explain(s.blamed)
@@ -168,15 +175,21 @@ func (s *Sequencer) onBlocked() {
 
 func (s *Sequencer) explain(required []*Span) *Divergence {
 	firstNew := slices.IndexFunc(s.waiting, func(w *waiter) bool { return w.saved == nil })
-	d := s.Divergence(s.waiting[max(firstNew, 0)].Call)
-	overlapping := slices.IndexFunc(required, func(c *Span) bool { return c.overlaps != nil })
+	w := s.waiting[max(firstNew, 0)]
 	switch {
 	case len(required) == 0:
-		d.Patch = s.patches.Unasked[0]
-	case overlapping >= 0:
-		d.Missing, d.Overlapped = &required[overlapping].Call, &required[overlapping].overlaps.Call
-	case !s.lacksPlace():
-		d.Missing = &required[0].Call
+		return &Divergence{Wanted: w.Call, Place: s.place, Patch: s.patches.Unasked[0]}
+	case s.opt.Complete:
+		return s.explainLack(w, required)
+	}
+	return s.explainFailedGuess(w, required)
+}
+
+func (s *Sequencer) explainLack(w *waiter, lacking []*Span) *Divergence {
+	d := s.Divergence(w.Call)
+	d.Lacking = s.inSavedOrder(lacking)
+	if w.hasEnded() {
+		d.Remaining = s.inSavedOrder(append(slices.Clone(s.missing), w.saved))
 	}
 	return d
 }

@@ -19,12 +19,17 @@ type Span struct {
 	after, order, resumed uint32
 	elapsed               time.Duration // these are as in Stamp
 	isLate, isParallel    bool
+	took                  time.Duration // by the function of a step
 
 	hasEnded       bool  // so it needs no function and no wait
-	isRequired     bool  // a replay that lacks it diverges
+	isRequired     bool  // no guess may skip it
 	mayFollowTimer bool  // it is late, or began together with a late call
 	overlaps       *Span // one of the calls that it overlaps, or nil
 }
+
+// isSequential reports whether the handler's own goroutine has made the call. A
+// cancel has no stamp, so it may be from a branch.
+func (s *Span) isSequential() bool { return !s.isParallel && s.Kind != api.CallCancel }
 
 // isOfRun reports whether the run of s has also ended other, which may be nil.
 func (s *Span) isOfRun(other *Span) bool {
@@ -43,6 +48,7 @@ func (s *Span) gapTo(other *Span) time.Duration {
 type Timeline struct {
 	recorded []*Span
 	spans    []*Span // those that a replay expects, sorted by after
+	retired  []*Span // those that it would expect, but for Options.IsRetired
 	byCall   map[Call]*Span
 	place    []Call
 	catches  []uint32 // their orders, sorted
@@ -67,8 +73,15 @@ func newTimeline(page *api.Steps, opt *Options) *Timeline {
 	t.spans = slices.DeleteFunc(slices.Clone(t.recorded), func(s *Span) bool {
 		// These may lie behind a step that an operator's retry has forgotten.
 		isUncertain := page.HasForgotten && (s.Kind == api.CallResult || s.Kind == api.CallCancel)
+		// A set shows the failure of its child even if no run has asked for it.
+		isUncertain = isUncertain || s.Kind == api.CallResult && s.order == open
 		return (isUncertain || opt.WasSkipped(s.Call)) && !slices.Contains(t.place, s.Call)
 	})
+	if opt.Complete {
+		isRetired := func(s *Span) bool { return opt.IsRetired(s.Call) }
+		t.retired = filter(t.spans, isRetired)
+		t.spans = slices.DeleteFunc(t.spans, isRetired)
+	}
 	slices.Sort(t.catches)
 	slices.SortStableFunc(t.spans, func(a, b *Span) int { return cmp.Or(cmp.Compare(a.after, b.after), cmp.Compare(a.elapsed, b.elapsed)) })
 	t.findOverlaps()
@@ -80,6 +93,7 @@ func (t *Timeline) addStep(step *api.Step, stamp *Stamp) {
 	s := Span{
 		Call: Call{step.Name, api.CallWait}, after: *stamp.After, order: open, resumed: stamp.Resumed,
 		elapsed: time.Duration(stamp.ElapsedMs) * time.Millisecond, isLate: stamp.Late, isParallel: stamp.Parallel,
+		took: time.Duration(step.DurationMs) * time.Millisecond,
 	}
 	switch step.State {
 	case api.StepCaught:
@@ -161,6 +175,37 @@ func (t *Timeline) endOf(s *Span) uint32 {
 		return t.catches[i]
 	}
 	return s.order
+}
+
+// timerBefore returns how long a timer may have run before c, if it began
+// together with w.
+func (t *Timeline) timerBefore(c *Span, w *waiter) time.Duration {
+	if c.isOfRun(w.saved) {
+		return c.gapTo(w.saved)
+	}
+	// The run of c has no time for w, but w has followed the calls that had
+	// returned.
+	var began time.Duration
+	for _, earlier := range t.spans {
+		if c.isOfRun(earlier) && earlier.order <= min(w.after, c.after) {
+			began = max(began, earlier.elapsed+earlier.took)
+		}
+	}
+	return c.elapsed - began
+}
+
+// inSavedOrder returns the calls of spans, in the order in which they ended.
+func (t *Timeline) inSavedOrder(spans []*Span) []Call {
+	sorted := filter(t.recorded, func(c *Span) bool { return slices.Contains(spans, c) })
+	slices.SortStableFunc(sorted, func(a, b *Span) int { return cmp.Compare(a.order, b.order) })
+	return callsOf(sorted)
+}
+
+func callsOf(spans []*Span) (calls []Call) {
+	for _, c := range spans {
+		calls = append(calls, c.Call)
+	}
+	return calls
 }
 
 // endOfGroup returns the last order among the ended calls that a chain of

@@ -1,9 +1,14 @@
 package replay
 
+// This file has the guesses of a replay without Options.Complete: that a deploy
+// has removed a missing call, and that the items of a loop are independent.
+
 import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/mortarmq/mortarmq/wire/api"
 )
 
 const (
@@ -13,6 +18,80 @@ const (
 	redrawsPerItem = 4
 	redrawsMax     = 1024
 )
+
+// Guessed returns the saved calls that a guess has let the run pass.
+func (s *Sequencer) Guessed() []Call {
+	if s.opt.Complete || !s.opt.Checks {
+		return nil
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	// The call of a branch that has come after all was only behind a semaphore.
+	guessed := slices.Concat(filter(s.passed, (*Span).isSequential), s.skipped)
+	if s.IsReordered() {
+		guessed = append(guessed, s.missing...)
+	}
+	if len(guessed) == 0 {
+		return nil
+	}
+	return s.inSavedOrder(guessed)
+}
+
+// suspects says that a new call may be a missing one under another name, if
+// that ended after these orders. The second is for the calls of branches.
+type suspects struct{ after, branchAfter uint32 }
+
+func (s *Sequencer) suspectsOf(w *waiter) suspects {
+	switch {
+	case w.saved == nil && s.lacksPlace():
+		return suspects{s.returned, s.returnedToMain}
+	case w.saved == nil && w.inBranch:
+		return suspects{open, s.returnedToMain}
+	}
+	return suspects{open, open}
+}
+
+// guessRequired returns the calls that a deploy cannot simply have removed. A
+// skipped one counts too, because its new name may only have waited for a
+// semaphore.
+func (s *Sequencer) guessRequired() []*Span {
+	var after, branchAfter uint32 = open, open
+	for _, w := range s.waiting {
+		after, branchAfter = min(after, w.suspects.after), min(branchAfter, w.suspects.branchAfter)
+	}
+	return slices.DeleteFunc(slices.Concat(s.skipped, s.missing), func(c *Span) bool {
+		hasOwnName := c.Kind == api.CallStep || c.Kind == api.CallStart
+		mayBeRenamed := hasOwnName && (c.order > after || c.isParallel && c.order > branchAfter)
+		return !c.isRequired && !mayBeRenamed
+	})
+}
+
+// guessAtLoop reports whether it has taken a stall for a loop in another order,
+// and has admitted a call or ended the run.
+func (s *Sequencer) guessAtLoop(lacksOwnCall bool) bool {
+	if s.admitOtherItems() {
+		return true
+	}
+	if !lacksOwnCall || !s.mayRedraw() {
+		return false
+	}
+	s.hints.redraws++
+	s.rerun()
+	return true
+}
+
+// explainFailedGuess says why one of the required calls cannot be skipped.
+func (s *Sequencer) explainFailedGuess(w *waiter, required []*Span) *Divergence {
+	d := s.Divergence(w.Call)
+	overlapping := slices.IndexFunc(required, func(c *Span) bool { return c.overlaps != nil })
+	switch {
+	case overlapping >= 0:
+		d.Missing, d.Overlapped = &required[overlapping].Call, &required[overlapping].overlaps.Call
+	case !s.lacksPlace():
+		d.Missing = &required[0].Call
+	}
+	return d
+}
 
 // loop has the recorded calls that are named by the ids of one collection.
 type loop struct {

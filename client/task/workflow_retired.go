@@ -1,0 +1,89 @@
+package task
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/mortarmq/mortarmq/client/task/internal/replay"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// retiredCalls is Options.RetiredCalls, ready for matching.
+type retiredCalls []retiredPattern
+
+type retiredPattern struct {
+	text  string
+	names *regexp.Regexp
+}
+
+func parseRetiredCalls(patterns NameList) (retired retiredCalls, _ error) {
+	for _, text := range patterns.list() {
+		names, err := regexp.Compile("(?s)^" + strings.ReplaceAll(regexp.QuoteMeta(text), `\*`, ".*") + "$")
+		if err != nil || strings.Trim(text, "*") == "" {
+			return nil, fmt.Errorf("the pattern %q in RetiredCalls must have a part of a name", text)
+		}
+		retired = append(retired, retiredPattern{text, names})
+	}
+	return retired, nil
+}
+
+// match returns the first pattern that covers a name, or "".
+func (r retiredCalls) match(name string) string {
+	for _, p := range r {
+		if p.names.MatchString(name) {
+			return p.text
+		}
+	}
+	return ""
+}
+
+// refuseRetired holds a job whose code still makes a retired call. Otherwise
+// retiring the calls of a loop would let it go on in another order.
+func (r *run) refuseRetired(c *call) error {
+	pattern := r.retired.match(c.name)
+	if pattern == "" {
+		return nil
+	}
+	return r.diverge(&replay.Divergence{
+		Mismatch: fmt.Sprintf("it makes the call '%s', which matches '%s' in retired calls", c.name, pattern),
+		Cure:     "Remove the call from the code, or the pattern from Options.RetiredCalls.", OmitsProceed: true,
+	})
+}
+
+// refuseRetiredRival holds a job whose new wait would lose its signal to a
+// retired one, which stays open at the broker.
+func (r *run) refuseRetiredRival(wait *request) error {
+	if r.retired == nil || r.page.Proceed || r.facts.of(wait.Name) != noFacts {
+		return nil
+	}
+	for i := range r.page.Items {
+		old := &r.page.Items[i]
+		isRival := old.Kind == api.StepSignal && (old.Signal == wait.Signal || slices.Contains(wait.Signals, old.Signal))
+		isUnread := old.State == api.StepWaiting || old.Order == 0 && r.isPlace(old.Name)
+		if isRival && isUnread && r.retired.match(old.Name) != "" {
+			return r.diverge(&replay.Divergence{
+				Mismatch: fmt.Sprintf("it waits for the signal '%s' in '%s', but the retired wait '%s' would take it", old.Signal, wait.Name, old.Name),
+				Cure:     "Keep the wait's old name. A job that proceeds abandons the old wait, and any signal that it has taken.",
+			})
+		}
+	}
+	return nil
+}
+
+// retiredInUse says for each pattern whether the job still depends on it.
+func (r *run) retiredInUse() map[string]bool {
+	inUse := map[string]bool{}
+	for _, p := range r.retired {
+		inUse[p.text] = false
+	}
+	if sequencer, ok := r.replay.(*replay.Sequencer); ok {
+		for _, c := range sequencer.Skipped() {
+			if pattern := r.retired.match(c.Name); pattern != "" {
+				inUse[pattern] = true
+			}
+		}
+	}
+	return inUse
+}
