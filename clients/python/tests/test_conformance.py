@@ -79,7 +79,10 @@ class NoSuchUser(Permanent):
     pass
 
 
-def with_reject_on(options: Words) -> Words:
+def with_errors(options: Words) -> Words:
+    if "retry_on" in options:
+        classes = {"permanent": Permanent, "timeout": TimeoutError}
+        options = options | {"retry_on": [classes[name] for name in options["retry_on"]]}
     return options | {"reject_on": Permanent} if options.get("reject_on") else options
 
 
@@ -298,6 +301,9 @@ class Run:
     async def do_decline(self, text: str) -> None:
         raise mortarmq.Decline(text)
 
+    async def do_retry_free(self, delay: str) -> None:
+        raise mortarmq.RetryLater(delay, count_attempt=False)
+
     async def do_retry_later(self, delay: str) -> None:
         raise mortarmq.RetryLater(delay)
 
@@ -477,18 +483,22 @@ class World(contextlib.ExitStack):
             self.app.queue(self.prefix + name, **settings)
         self.tasks: dict[str, Any] = {}
         for name, words in tasks.items():
-            self.tasks[name] = self.define(name, **self.with_hooks(with_reject_on(words)))
+            self.tasks[name] = self.define(name, **self.with_hooks(with_errors(words)))
         if self.case.middleware:
             self.app.around_publish(self.send_tenant)
             self.app.around_run(self.watch_run)
 
     def make_app(
-        self, process_hooks: bool = False, result_middleware: bool = False, **options: Any
+        self,
+        process_hooks: bool = False,
+        result_middleware: bool = False,
+        on_settled: bool = False,
+        **options: Any,
     ) -> mortarmq.App:
         async def coroutine(effect: str) -> None:
             self.effects.append(effect)
 
-        options["defaults"] = with_reject_on(options.get("defaults", {}))
+        options["defaults"] = with_errors(options.get("defaults", {}))
         for name in "strict", "check_replay", "edition", "without":
             if value := getattr(self.case, name):
                 options[name] = value
@@ -499,7 +509,16 @@ class World(contextlib.ExitStack):
             app.on_stop(partial(hook, f"stop {number}"))
         if result_middleware:
             app.around_run(self.watch_result)
+        if on_settled:
+            app.on_settled(self.settled if self.is_async else lambda s: finish(self.settled(s)))
         return app
+
+    async def settled(self, run: mortarmq.Settled) -> None:
+        n = run.arguments.get("n", 0)
+        self.effects.append(f"{run.task} {n} {run.state} {run.result or run.error}")
+        if run.task == "chain" and n:
+            task = self.tasks[run.task].options(unique=run.task, if_running="join")
+            await task.apublish(n - 1) if self.is_async else task.publish(n - 1)
 
     def with_hooks(self, options: Words) -> Words:
         hooks = options.keys() & {"on_dead", "on_cancel"}

@@ -24,7 +24,7 @@ from ._strict import Strictness
 from ._sync import AppQueue, Client, Queue
 from ._tasks.call import Call
 from ._tasks.definition import Definition
-from ._tasks.options import TaskDefaults, TaskOptions, check_values
+from ._tasks.options import TaskDefaults, TaskOptions, check_values, with_defaults
 from ._tasks.task import AsyncTask, Task
 from ._testing.broker import FakeBroker
 from ._testing.recorder import Recorder
@@ -32,6 +32,7 @@ from ._transport.http import ClientOptions, hide_token
 from ._values import IfSupported, whole_number
 from ._worker.capture import Capture
 from ._worker.lifespan import ProcessHook, check_hook
+from ._worker.settled import Settled
 from ._worker.worker import Worker, WorkerOptions
 from ._workflows.job import Job
 
@@ -39,6 +40,7 @@ P = ParamSpec("P")
 R = TypeVar("R")
 AroundPublish = TypeVar("AroundPublish", bound=Callable[[Call], Iterator[None]])
 AroundRun = TypeVar("AroundRun", bound=Callable[[Job], Iterator[None]])
+OnSettled = TypeVar("OnSettled", bound=Callable[[Settled], object])
 StartOrStop = TypeVar("StartOrStop", bound=ProcessHook)
 
 _VERSION_BYTES_MAX = 255
@@ -179,6 +181,9 @@ class App:
         for option in (
             "restart_for_signals",
             "reject_on",
+            "retry_on",
+            "at_most_once",
+            "soft_timeout",
             "timeout_per_step",
             "check_replay",
             "retired_patches",
@@ -192,10 +197,13 @@ class App:
         self, name: str | None, options: TaskOptions, has_body: bool, function: Callable[..., Any]
     ) -> Task[..., Any]:
         name = _default_name(function) if name is None else name
-        options = cast(TaskOptions, {**self._registry.defaults, **options})
+        has_own_retry_on = "retry_on" in options or bool(options.get("at_most_once"))
+        options = with_defaults(options, self._registry.defaults)
         edition = self._edition if options.get("edition") is None else options["edition"]
         rules = resolve(edition, self._switches, options)
-        task = Definition(name, function, options, rules, has_body=has_body)
+        task = Definition(
+            name, function, options, rules, has_body=has_body, has_own_retry_on=has_own_retry_on
+        )
         # An annotation may name a class further down. A worker checks again when it starts.
         with contextlib.suppress(NameError):
             task.check()
@@ -268,6 +276,19 @@ class App:
         self._registry.lifespan.on_stop.append(hook)
         return hook
 
+    def on_settled(self, callback: OnSettled) -> OnSettled:
+        """Call the decorated function when the broker has stored an attempt's success or failure.
+
+        Unlike middleware, it can therefore publish a job with the same `unique`. It runs in the
+        worker, concurrently with the next jobs, and its error is only logged. A crash loses the
+        call, so use `on_dead` for what must happen.
+
+        Args:
+            callback: A function or a coroutine function that takes a `Settled`.
+        """
+        self._registry.callbacks.add(callback)
+        return callback
+
     def around_publish(self, middleware: AroundPublish) -> AroundPublish:
         """Wrap each publish in the decorated function.
 
@@ -301,7 +322,9 @@ class App:
         app = self._registry
         prepare = partial(app.prepare, names)
         served = {(q, task): app.tasks[task].function for q in names for task in app.routes}
-        return Worker(app.connection, names, app.route, options, prepare, app.lifespan, served)
+        return Worker(
+            app.connection, names, app.route, options, prepare, app.lifespan, served, app.callbacks
+        )
 
     def work(self, *queues: str, **options: Unpack[WorkerOptions]) -> None:
         """Run tasks in this process until SIGTERM or Ctrl-C.

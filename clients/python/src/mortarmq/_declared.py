@@ -78,7 +78,8 @@ class DeclaredQueue:
     def add_schedule(self, task: str, options: TaskOptions) -> None:
         of_runs = ("timeout", "timeout_per_step", "strict", "reject_on", "restart_for_signals")
         of_deploys = ("retired_patches", "retired_calls", "former_names")
-        left_out = ("queue", "check_replay", "edition", "without", *of_runs, *of_deploys)
+        of_ends = ("retry_on", "at_most_once", "ignore_result", "soft_timeout")
+        left_out = ("queue", "check_replay", "edition", "without", *of_runs, *of_deploys, *of_ends)
         schedule = {name: value for name, value in options.items() if name not in left_out}
         headers = {_APP_HEADER: self._app} if self._app else {}
         self._schedules[task] = schedule | {"task": task, "headers": headers}
@@ -112,7 +113,16 @@ class DeclaredQueue:
             rules = sorted({*RECORDING, "refund_estimate"})
             raise ConflictError(f"the edition {NEEDS_FORMAT_9}, or set without={rules}")
 
-    async def warn_of_few_attempts(self) -> None:
+    async def warn_of_state(self, uses_attempts: bool) -> None:
+        """Tell a worker that starts what it would not expect of its queue."""
+        stored, queue = await self._call("GET"), _shell_word(self._queue.name)
+        if stored.get("paused"):
+            text = "queue %s is paused, so the worker gets none of its jobs. To resume it, run: %s"
+            note(logging.WARNING, text, queue, f"mortarmq topics resume {queue}")
+        if uses_attempts:
+            self._warn_of_few_attempts(stored)
+
+    def _warn_of_few_attempts(self, stored: JSON) -> None:
         """Warn if the queue has the broker's default, which nobody has chosen for it."""
         if "delivery_max_attempts" in self.settings:
             return
@@ -122,7 +132,7 @@ class DeclaredQueue:
             " delivery_max_attempts=32 retry_backoff_base_ms=2s retry_backoff_max_ms=75m"
         )
         queue = _shell_word(self._queue.name)
-        for setting in (await self._call("GET"))["settings"]:
+        for setting in stored["settings"]:
             if (setting["name"], setting["source"]) == ("delivery_max_attempts", "default"):
                 note(logging.WARNING, text, queue, setting["value"], queue)
 

@@ -5,7 +5,9 @@ The name of this module is stored with failed jobs, and in pickles.
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterator
+from datetime import datetime
 from typing import Literal, TypeVar, cast
 
 from ._durations import Duration, any_seconds, duration
@@ -13,6 +15,7 @@ from ._durations import Duration, any_seconds, duration
 E = TypeVar("E", bound=Exception)
 
 _MISTAKE = "_mortarmq_mistake"
+_DELAY_SECONDS_MAX = 24 * 3600
 
 
 class Reject(Exception):
@@ -23,17 +26,31 @@ class RetryLater(Exception):
     """Raise it in a handler to run the job again later.
 
     Args:
-        delay: Seconds, a timedelta, or text such as "5m". It may be up to 24 hours.
+        delay: Seconds, a timedelta, text such as "5m", or a datetime. The job waits for at most
+            24 hours, and the worker warns if that is less than you have asked for.
         reason: Becomes the job's error.
         count_attempt: Whether this counts as a failed attempt.
     """
 
-    def __init__(self, delay: Duration, reason: str = "", *, count_attempt: bool = True) -> None:
+    _caution: tuple[str, str, str] | None = None
+
+    def __init__(
+        self, delay: Duration | datetime, reason: str = "", *, count_attempt: bool = True
+    ) -> None:
         super().__init__(delay, reason)
-        seconds = any_seconds(delay)
-        if not 0 <= seconds <= 24 * 3600:
-            raise ValueError(f"the delay of a retry must be from 0 to 24 hours, not {delay!r}")
-        self.delay = duration(seconds)
+        # An error here would be retried within seconds, which is the opposite of what was asked.
+        if isinstance(delay, datetime):
+            seconds = delay.timestamp() - time.time()
+            if delay.utcoffset() is None:
+                problem = "it has no time zone, and is read as the worker's local time"
+                self._caution = ("the time of a retry", problem, "use datetime.now(timezone.utc)")
+        else:
+            seconds = any_seconds(delay)
+        if seconds > _DELAY_SECONDS_MAX:
+            problem = f"it is {delay}, so the job runs again after the limit of 24 hours"
+            cure = "for a longer pause, publish a new job with a delay"
+            self._caution = ("the delay of a retry", problem, cure)
+        self.delay = duration(min(max(seconds, 0), _DELAY_SECONDS_MAX))
         self.reason = reason
         self.count_attempt = count_attempt
 
@@ -52,6 +69,13 @@ class Decline(Exception):
     The job loses no attempt, and comes again after a growing delay. After about
     an hour of declines it fails.
     """
+
+
+class SoftTimeout(Exception):
+    """Is raised in a task's function at its `soft_timeout`. The function may catch it."""
+
+    def __str__(self) -> str:
+        return super().__str__() or "the task has exceeded its soft_timeout"
 
 
 class JobCancelled(BaseException):
@@ -187,6 +211,18 @@ def is_among(error: BaseException, kinds: tuple[type[Exception], ...]) -> bool:
     """Report whether an error, or one in its group, is a plain failure of one of these classes."""
     decisions = (Reject, RetryLater, Decline)
     return any(isinstance(e, kinds) and not isinstance(e, decisions) for e in _leaves(error))
+
+
+def is_plain_failure(error: BaseException) -> bool:
+    """Report whether nothing in an error says by itself what becomes of the job."""
+    decisions = (Reject, RetryLater, Decline, Diverged, JobCancelled, Suspended)
+    return not any(isinstance(leaf, decisions) for leaf in _leaves(error))
+
+
+def retry_cautions(error: BaseException) -> Iterator[tuple[str, str, str]]:
+    """Yield a warning's parts for each RetryLater that may come at another time than was meant."""
+    retries = (leaf for leaf in _leaves(error) if isinstance(leaf, RetryLater))
+    return filter(None, (retry._caution for retry in retries))  # noqa: SLF001
 
 
 def mistake(error: E) -> E:

@@ -24,9 +24,11 @@ from ._values import JSON, IfSupported, JobOptions, MessageOptions
 from ._worker.capture import Capture
 from ._worker.handler import TaskHandler
 from ._worker.lifespan import Lifespan
+from ._worker.settled import Callbacks
 from ._workflows.job import Job, held_of
 from ._workflows.strays import note_task
 
+A = TypeVar("A")
 R = TypeVar("R")
 
 # The longest that a worker's start waits for what only leads to warnings.
@@ -68,6 +70,7 @@ class Registry:
         self.around_publish = Chain(send_span)
         self.around_run: Chain[Job] = Chain(process_span, self.result_of)
         self.lifespan = Lifespan()
+        self.callbacks = Callbacks(self.tasks, self.result_of)
         self.defaults: TaskDefaults = {}
 
     @property
@@ -162,7 +165,7 @@ class Registry:
     async def _warn_of_leftovers(self, served: Sequence[str]) -> None:
         tasks = list(self.tasks.values())
         relied_on = {t.queue for t in tasks if t.has_body and t.declared.get("attempts") is None}
-        checks = [self.declared(name).warn_of_few_attempts() for name in relied_on & set(served)]
+        checks = [self.declared(name).warn_of_state(name in relied_on) for name in served]
         # The HTTP port cannot list queues, and most tasks begin their life in "default".
         for name in {"default", *served, *self.settings, *(task.queue for task in tasks)}:
             checks.append(self.declared(name).warn_of_stale_schedules(self.routes, name in served))
@@ -170,6 +173,7 @@ class Registry:
         await asyncio.gather(*checks, return_exceptions=True)
 
     def route(self, job: HeldJob) -> Route:
+        job.has_callbacks = bool(self.callbacks.functions)
         if route := self.routes.get(job.task):
             return route
         raise Decline(f"unknown task {job.task}" if job.task else "the job has no task")
@@ -182,9 +186,9 @@ class Registry:
         """Run a task's coroutine from a thread that has no event loop."""
         return asyncio.run(call)
 
-    async def in_thread(self, handler: Callable[[Job], R], job: Job) -> R:
-        """Run a task's function from the event loop of a test."""
-        return await asyncio.to_thread(handler, job)
+    async def in_thread(self, function: Callable[[A], R], argument: A) -> R:
+        """Run a task's function or a callback from the event loop of a test."""
+        return await asyncio.to_thread(function, argument)
 
     def drive(self, run_loop: Callable[[], None]) -> None:
         """Call a function that runs the event loop of a simulation."""

@@ -1,9 +1,12 @@
 """A process that runs the jobs of a supervisor. It knows nothing of leases.
 
 The supervisor sends        This process sends
-  start NUMBER DELIVERY       ready TIMEOUTS CAN_INTERRUPT VERSION
+  start NUMBER DELIVERY       ready TIMEOUTS CAN_INTERRUPT VERSION HAS_CALLBACKS
   cancel NUMBER REASON        done NUMBER OUTCOME NEEDS_RESULT HAS_SIGNALS
+  settled DELIVERY OUTCOME    called RECEIPT
   exit                        progress NUMBER JSON
+                              final timeout NUMBER
+                              unrepeatable NUMBER BOOL
                               waits NUMBER BOOL
                               began NUMBER
                               renewed NUMBER
@@ -32,7 +35,17 @@ from dataclasses import astuple, dataclass
 from typing import Any
 
 from .._host import is_green, start_thread, unpatched
-from .._loop import Post, Reply, io_loop, is_current, log, on_io_loop, to_caller, wait_for_courier
+from .._loop import (
+    Post,
+    Reply,
+    io_loop,
+    is_current,
+    log,
+    on_io_loop,
+    spawn,
+    to_caller,
+    wait_for_courier,
+)
 from .._queues.held import HeldJob
 from .._registry import Registry
 from .._transport.dev import dev_url
@@ -53,6 +66,14 @@ TICK_SECONDS = 0.25
 STOP_TICKS = 12
 # Of the 5 seconds that a process has for its exit, the threads of its jobs may use so many.
 _THREADS_SECONDS = 3
+
+
+def pack(outcome: Outcome) -> tuple[object, ...] | bytes | None:
+    return astuple(outcome) if isinstance(outcome, Nack) else outcome
+
+
+def unpack(plain: tuple[Any, ...] | bytes | None) -> Outcome:
+    return Nack(*plain) if isinstance(plain, tuple) else plain
 
 
 def _memory() -> int:
@@ -106,6 +127,9 @@ class _Child:
         )
         self._link = Link(self._take, self._exit)
         self._jobs: dict[HeldJob, _Reported] = {}
+        self._callbacks = app.callbacks
+        self._has_callbacks = bool(app.callbacks.functions)
+        self._unsettled: dict[str, HeldJob] = {}  # by receipt, for their results and errors
         self._answered = True
         self._measuring = False
         self.ended: asyncio.Future[None] = self._loop.create_future()
@@ -117,7 +141,9 @@ class _Child:
 
     async def open(self, fd: int) -> None:
         await self._link.open(socket.socket(fileno=fd))
-        self._link.send("ready", self._timeouts, bool(self._main), self._version)
+        self._link.send(
+            "ready", self._timeouts, bool(self._main), self._version, self._has_callbacks
+        )
         self._tick()
 
     def _take(self, messages: list[Any]) -> None:
@@ -132,8 +158,18 @@ class _Child:
                     for job, reported in self._jobs.items():
                         if reported.number == number and not job.cancelled:
                             self._runner.cancel(job, reason)
+                case "settled", item, plain:
+                    # The process that has run the job may have ended.
+                    job = self._unsettled.pop(item["receipt"], None) or HeldJob(item)
+                    spawn(self._call_back(job, unpack(plain)))
                 case ("exit",):
                     self._exit()
+
+    async def _call_back(self, job: HeldJob, outcome: Outcome) -> None:
+        try:
+            await self._callbacks.call_in_worker(self._loop, self._home, job, outcome)
+        finally:
+            self._link.send("called", job.item["receipt"])
 
     def _tell(self, job: HeldJob, kind: str, *fields: object) -> None:
         """Send a message from a handler's thread, before its next line can crash the process."""
@@ -172,10 +208,11 @@ class _Child:
             self._measuring = True
             io_loop().call_soon(self._check_memory)
         self._tell_of_imports()
-        plain = astuple(outcome) if isinstance(outcome, Nack) else outcome
+        if self._has_callbacks:
+            self._unsettled[job.item["receipt"]] = job
         del self._jobs[job]
         is_last = not self._jobs and not self._measuring  # so nothing else could share the write
-        fields = (reported.number, plain, job.needs_result, job.has_signals)
+        fields = (reported.number, pack(outcome), job.needs_result, job.has_signals)
         self._link.send("done", *fields, now=is_last)
 
     def _tell_of_imports(self) -> None:
@@ -286,7 +323,8 @@ def main(
             await app.lifespan.start(in_thread)
         except Exception as error:
             raise CommandError(f"a start hook has failed:\n{describe_failure(error)}") from None
-        if main and any(map(inspect.iscoroutinefunction, app.lifespan.on_start)):
+        hooks = (*app.lifespan.on_start, *app.callbacks.functions)
+        if main and any(map(inspect.iscoroutinefunction, hooks)):
             main.keep_loop_running()
         child = _Child(app, concurrency, max_memory, home, main, Imports() if reload else None)
         await on_io_loop(child.open(fd))

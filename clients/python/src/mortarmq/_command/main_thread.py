@@ -60,7 +60,7 @@ class MainThread:
         self._is_in_loop = True
         self._has_coroutines = False
         self._is_interrupted = False
-        self._ended_job: Job | None = None  # its run has ended, and its function has not
+        self._in_signal: Callable[[], None] | None = None  # what the next signal is for
         #: The job whose function is running. Meanwhile the loop may stand still.
         self.job: Job | None = None
         signal.signal(INTERRUPT, self._interrupt)
@@ -136,6 +136,7 @@ class MainThread:
         try:
             self.job = job
             held_of(job).interrupt = self._end_function
+            held_of(job).call_in_signal = self._call_in_signal
             return handler(job)
         finally:
             self.job = None
@@ -151,15 +152,21 @@ class MainThread:
                 signal.signal(number, handler)
 
     def _end_function(self) -> None:
-        self._ended_job = self.job
-        if self._ended_job:
-            signal.pthread_kill(threading.main_thread().ident or 0, INTERRUPT)
-
-    def _interrupt(self, *_: object) -> None:
-        ended, self._ended_job = self._ended_job, None
-        if ended:  # unlike after the supervisor's signal, the process lives on
+        def raise_if_running() -> None:
             if ended is self.job:
                 raise JobCancelled("the run has ended")
+
+        if ended := self.job:
+            self._call_in_signal(raise_if_running)
+
+    def _call_in_signal(self, call: Callable[[], None]) -> None:
+        self._in_signal = call
+        signal.pthread_kill(threading.main_thread().ident or 0, INTERRUPT)
+
+    def _interrupt(self, *_: object) -> None:
+        call, self._in_signal = self._in_signal, None
+        if call:  # unlike after the supervisor's signal, the process lives on
+            call()
             return
         # Only once, or the function's cleanup would be cut short.
         if self.job and not self._is_interrupted:

@@ -19,7 +19,7 @@ import math
 import signal
 import time
 from collections import deque
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from logging import DEBUG, ERROR, INFO, WARNING
 from typing import Any
@@ -28,9 +28,18 @@ from .._loop import log, note, post_log, spawn
 from .._queues.held import CancelReason, HeldJob
 from .._sentry import tell_sentry
 from .._transport.lineages import Lineages
-from .._worker.outcomes import RELEASE, Nack, Outcome, log_failure, timed_out, timeout_requests
+from .._worker.outcomes import (
+    RELEASE,
+    Nack,
+    Outcome,
+    is_last_failure,
+    log_failure,
+    timed_out,
+    timeout_nack,
+)
+from .._worker.settled import is_attempt
 from .._worker.slots import Slots
-from .child import STOP_TICKS, TICK_SECONDS
+from .child import STOP_TICKS, TICK_SECONDS, pack, unpack
 from .main_thread import INTERRUPT
 from .process import Family, Link, Process
 from .target import CommandError
@@ -79,6 +88,9 @@ class _Child:
         self.jobs: dict[int, HeldJob] = {}
         self.deadlines: dict[int, float] = {}  # of a timeout, or the time of a cancel
         self.stuck: dict[int, str] = {}  # with the error that a timeout gets
+        self.has_callbacks = False
+        #: By receipt, from a job's outcome until its callbacks have returned.
+        self.callbacks: dict[str, asyncio.Event] = {}
         self.last_start = math.inf  # of a job
         self.silent_ticks = 0
         self.ready = False
@@ -139,7 +151,10 @@ class _Child:
         else:
             self.kill_at = 0
 
-    def exit_if_drained(self) -> None:
+    def exit_if_drained(self, is_closing: bool) -> None:
+        # A stuck job is settled only after the exit, so that cannot wait for a callback.
+        if self.callbacks and not (is_closing or self.stuck):
+            return
         if self.retired and self.kill_at == math.inf and len(self.jobs) == len(self.stuck):
             self._exit_within(_EXIT_SECONDS)
 
@@ -176,6 +191,7 @@ class Supervisor:
         self._start_failures = 0
         self._start_after = 0.0
         self._closing = False
+        self._has_callbacks = False
         #: Some child has imported the application.
         self.has_worked = False
         #: Counts the starts of jobs, and so gives each a number.
@@ -280,7 +296,7 @@ class Supervisor:
             elif child.room():
                 child.retire(DEBUG, "no job is left to run alone")
         for child in self._children:
-            child.exit_if_drained()
+            child.exit_if_drained(self._closing)
 
         all_slow = all(child.last_start < now - _ALONE_SECONDS for child in alone)
         if may_start and self._suspects and all_slow and len(alone) < _ALONE_PROCESSES_MAX:
@@ -340,10 +356,17 @@ class Supervisor:
                     child.deadlines.pop(number, None)
                     child.stuck.pop(number, None)
                     self._start_failures = 0
-                    outcome: Outcome = Nack(*plain) if type(plain) is tuple else plain
                     job = child.jobs.pop(number)
                     job.needs_result, job.has_signals = needs_result, has_signals
-                    self._settle(job, outcome)
+                    if child.has_callbacks:
+                        child.callbacks[job.item["receipt"]] = asyncio.Event()
+                    self._settle(job, unpack(plain))
+                case "called", receipt:
+                    child.callbacks.pop(receipt).set()
+                case "final timeout", number:
+                    child.jobs[number].is_timeout_final = True
+                case "unrepeatable", number, is_unrepeatable:
+                    child.jobs[number].is_unrepeatable = is_unrepeatable
                 case ("alive",):
                     child.silent_ticks = 0
                 case "progress", number, text:
@@ -366,7 +389,9 @@ class Supervisor:
                 case "loaded", files:
                     for file, stamp in files.items():
                         self.loaded.setdefault(file, stamp)
-                case "ready", timeouts, can_interrupt, version:
+                case "ready", timeouts, can_interrupt, version, has_callbacks:
+                    child.has_callbacks = has_callbacks
+                    self._has_callbacks |= has_callbacks
                     child.version = self._last_version = version
                     child.can_interrupt = can_interrupt
                     child.timeouts, child.silent_ticks = timeouts, 0
@@ -382,6 +407,8 @@ class Supervisor:
 
     def _on_end(self, child: _Child) -> None:
         end = child.process.end
+        for called in child.callbacks.values():
+            called.set()
         if not child.jobs and not child.retired and not self._slots.stopping:
             what = "an idle process has ended" if child.ready else "a process could not start"
             self._start_failed(f"{what}: {end}")
@@ -389,12 +416,15 @@ class Supervisor:
         suspects = []
         for number, job in child.jobs.items():
             error = child.blame(number)
-            if not (error and (child.frozen or number in child.stuck)):
+            has_timed_out = bool(error) and (child.frozen or number in child.stuck)
+            if not has_timed_out:
                 job.open_steps.clear()  # unlike a timeout, a crash is no failure of a step
             if job.cancelled:
                 self._settle(job, RELEASE)
             elif error:
-                self._charge(job, error)
+                self._charge(job, timeout_nack(job, error) if has_timed_out else Nack(error))
+            elif job.is_unrepeatable:
+                self._settle(job, Nack(f"its process has ended: {end}"))
             elif job.may_suspend:  # its receipt may be void, and another worker have the job
                 self._settle(job, RELEASE)
             else:
@@ -411,16 +441,31 @@ class Supervisor:
             )
 
     def _settle(self, job: HeldJob, outcome: Outcome) -> None:
+        if self._has_callbacks:
+            job.after_settle = partial(self._call_back, job)
         self._slots.on_outcome(job, outcome)
 
-    def _charge(self, job: HeldJob, error: str) -> None:
+    async def _call_back(self, job: HeldJob, outcome: Outcome) -> None:
+        """Have the job's own process call the application, or else the next one that is ready."""
+        receipt = job.item["receipt"]
+        while True:
+            living = [c for c in self._children if c.ready and c.kill_at == math.inf]
+            own = [child for child in living if receipt in child.callbacks]
+            if not (own or is_attempt(job, outcome)):
+                return
+            if able := own or [child for child in living if not child.retired]:
+                break
+            await asyncio.sleep(TICK_SECONDS)
+        able[0].link.send("settled", job.item, pack(outcome))
+        await able[0].callbacks.setdefault(receipt, asyncio.Event()).wait()
+
+    def _charge(self, job: HeldJob, nack: Nack) -> None:
         if self._plan.concurrency > 1:  # its retries shall not take other jobs along
             self._culprits[job.queue, job.id] = None
             if len(self._culprits) > _CULPRITS_MAX:
                 del self._culprits[next(iter(self._culprits))]
-        post_log(partial(log_failure, job, ProcessError(error), ERROR))
-        nack = Nack(error, step_began=job.step_began, step_requests=timeout_requests(job, error))
-        self._settle(job, nack)
+        post_log(partial(log_failure, job, ProcessError(nack.text), ERROR))
+        self._settle(job, replace(nack, step_began=job.step_began, is_last=is_last_failure(job)))
 
 
 def _report(error: ProcessError, consequence: str) -> None:

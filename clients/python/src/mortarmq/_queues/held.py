@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import threading
 from collections import deque
-from collections.abc import Callable, Container, Iterator, Mapping, Sequence
+from collections.abc import Callable, Container, Coroutine, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, Literal, TypeAlias
@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Literal, TypeAlias
 from .._clock import virtual_time
 from .._edition import Rule, Rules
 from .._host import lazy
-from .._job import JobCancelled, is_among, is_mistake
+from .._job import JobCancelled, is_among, is_mistake, is_plain_failure, retry_cautions
 from .._strict import Strictness
 from .._values import JSON
 from .backend import Backend
@@ -49,6 +49,21 @@ class HeldJob:
     strictness = Strictness()
     #: The errors that its task does not retry.
     reject_on: tuple[type[Exception], ...] = ()
+    #: The only errors that it retries. The App's default spares a step with its own attempts.
+    retry_on: tuple[type[Exception], ...] | None = None
+    is_retry_on_default = False
+    #: It has a timeout that `retry_on` does not list.
+    is_timeout_final = False
+    at_most_once = False
+    #: Its start is recorded, and its function has not asked for another run.
+    is_unrepeatable = False
+    #: The request to /step that removes that record.
+    start_withdrawal = ""
+    #: Its App has `on_settled`. Only then is `raised` kept, which is the error of its run.
+    has_callbacks = False
+    raised: BaseException | None = None
+    #: Takes its outcome when its lease has ended, or RELEASE if the broker has stored none.
+    after_settle: Callable[..., Coroutine[Any, Any, None]] | None = None
     #: What its task's function has returned, for middleware.
     returned: object = None
     #: A wait is sent, so the broker may have voided the receipt.
@@ -112,6 +127,8 @@ class HeldJob:
     is_task_cancelled = False
     #: Raises JobCancelled in a plain function. That is possible only on the main thread.
     interrupt: Callable[[], None] | None = None
+    #: Has a signal handler call something inside that function.
+    call_in_signal: Callable[[Callable[[], None]], None] | None = None
     #: Settles the job although its handler still runs. It is for the I/O loop.
     abandon: Callable[[HeldJob], None] | None = None
     is_abandoned = False
@@ -206,11 +223,32 @@ class HeldJob:
             return False
         if is_among(error, self.reject_on):
             return True
+        if self.is_unlisted(error) and not self.open_steps:  # a failed step decides for itself
+            return True
         if self.max_attempts == 1 and "reject_mistakes" not in self.rules:
             return False
         return is_mistake(error) and self._applies(
             "reject_mistakes", f"job {self.id} is retried, though no retry can fix this: {error}"
         )
+
+    def is_unlisted(self, error: BaseException, step_options: JSON | None = None) -> bool:
+        """Report whether `retry_on` makes the error of the job or of a step final."""
+        is_exempt = self.is_retry_on_default and "attempts" in (step_options or ())
+        if self.retry_on is None or is_exempt:
+            return False
+        return is_plain_failure(error) and not is_among(error, self.retry_on)
+
+    def warn_of_retries(self, error: BaseException) -> None:
+        for caution in retry_cautions(error):
+            self.strictness.warn(*caution)
+
+    def set_timeout_final(self) -> None:
+        self.is_timeout_final = True
+        self._tell("final timeout")
+
+    def set_unrepeatable(self, is_unrepeatable: bool) -> None:
+        self.is_unrepeatable = is_unrepeatable
+        self._tell("unrepeatable", is_unrepeatable)
 
     def note_interruption(self, step: str) -> None:
         if self.cancelled:
@@ -245,8 +283,9 @@ class HeldJob:
         self.raise_if_cancelled()
 
     def wake(self) -> None:
-        if self._woken:
-            self._woken.set()
+        woken, self._woken = self._woken, None  # after a soft timeout it may sleep again
+        if woken:
+            woken.set()
 
     def set_may_suspend(self, may: bool) -> None:
         self.may_suspend = may

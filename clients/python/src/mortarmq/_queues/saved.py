@@ -13,6 +13,8 @@ K = TypeVar("K")
 V = TypeVar("V")
 
 _DOUBLINGS_MAX = 10
+#: The status in which a task with `at_most_once` records its start.
+START_KEY = "mortarmq.started"
 
 
 @dataclass
@@ -21,6 +23,8 @@ class Saved:
 
     steps: dict[str, JSON] = field(default_factory=dict)
     status: dict[str, JSON] = field(default_factory=dict)
+    #: The status START_KEY. It is not among the others, because no replay sets it.
+    start: JSON = field(default_factory=dict)
     restarts: int = 0
     #: Those of the last restart.
     arguments: bytes | None = None

@@ -7,6 +7,7 @@ import inspect
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, cast
 
+from .._durations import seconds
 from .._edition import Rules
 from .._errors import NotFoundError
 from .._hooks import HOOKS, Hook, hook_text
@@ -31,6 +32,7 @@ class Definition:
         rules: Rules,
         *,
         has_body: bool,
+        has_own_retry_on: bool = False,
     ) -> None:
         check_values(options, TaskOptions.__optional_keys__)
         if not (name.isprintable() and 0 < len(name.encode()) <= _NAME_BYTES_MAX):
@@ -44,9 +46,20 @@ class Definition:
         self.declared = options
         self.queue = options.get("queue", "default")
         self.reject_on = error_classes(options.get("reject_on"))
+        listed = options.get("retry_on")
+        self.retry_on = None if listed is None else error_classes(listed)
+        #: Then it does not apply to a publish or a step with its own attempts.
+        self.is_retry_on_default = listed is not None and not has_own_retry_on
+        self.at_most_once = bool(options.get("at_most_once"))
+        self.ignores_result = bool(options.get("ignore_result"))
+        self.soft_timeout = seconds(options.get("soft_timeout") or 0)
         #: It is false if another program runs the task.
         self.has_body = has_body
         self.is_async = inspect.iscoroutinefunction(function)
+        if self.soft_timeout and self.is_async and has_body:
+            # Asynchronous libraries clean up after a cancel, but not after any other exception.
+            cure = "set soft_timeout=None, and use asyncio.wait_for or asyncio.timeout inside it"
+            raise TypeError(f"task {name}: soft_timeout cannot interrupt an async def: {cure}")
         self.rules = rules
         self.strictness = Strictness(name, rules)
         self.checks_replay = "check_replay" in rules
@@ -66,7 +79,7 @@ class Definition:
     def _read_signature(self) -> Signature:
         from .signature import Signature
 
-        return Signature(self.name, self.function, self.strictness)
+        return Signature(self.name, self.function, self.strictness, self.ignores_result)
 
     def check(self) -> None:
         """Raise what would otherwise fail each job."""

@@ -14,6 +14,20 @@ from .._values import ATTEMPTS_MAX, JobOptions, Priority, check_options, cost_fi
 
 # Other job queues set these on a task.
 _LIMITS = frozenset(("rate_limit", "max_rate", "concurrency", "max_running"))
+_SWITCHES = (
+    "strict",
+    "check_replay",
+    "at_most_once",
+    "ignore_result",
+    "compare",
+    "numbered",
+    "metered",
+)
+_POSITIVE_DURATIONS = ("timeout", "soft_timeout", "every", "expires", "backoff_max")
+
+#: Marks a job whose own attempts equal the App's default. Its value is the task, because a hook
+#: inherits the headers of another job.
+OWN_ATTEMPTS_HEADER = "mortarmq-own-attempts"
 
 
 ErrorClasses: TypeAlias = type[Exception] | Sequence[type[Exception]]
@@ -30,6 +44,10 @@ class TaskDefaults(TypedDict, total=False):
     expires: Duration | None
     timeout: Duration | None
     reject_on: ErrorClasses | None
+    retry_on: ErrorClasses | None
+    at_most_once: bool
+    ignore_result: bool
+    soft_timeout: Duration | None
 
 
 class TaskOptions(JobOptions, total=False):
@@ -43,6 +61,26 @@ class TaskOptions(JobOptions, total=False):
     """The timeout begins anew whenever a step starts or ends, so each step gets all of it."""
     reject_on: ErrorClasses | None
     """Exceptions of these classes are not retried. They act as `Reject` does."""
+    retry_on: ErrorClasses | None
+    """Only exceptions of these classes are retried, so an empty list means none. None means all.
+
+    A timeout counts as TimeoutError. `RetryLater` and a lost worker are always retried, and
+    `reject_on` wins. The App's default spares a task, a publish or a step with its own `attempts`.
+    """
+    at_most_once: bool
+    """Makes a job dead if a crash or a shutdown has interrupted its run.
+
+    Without `retry_on` next to it, it also means `retry_on=[]`. It costs a write before each run.
+    Such a task cannot wait, restart or have children.
+    """
+    ignore_result: bool
+    """What the function returns is neither checked nor stored. Callers and parents get None."""
+    soft_timeout: Duration | None
+    """After this time, `SoftTimeout` is raised in the function, which must not be an async def.
+
+    A blocking call is interrupted only under the worker command with --concurrency 1, or under
+    gevent. In a thread, the exception follows when that call returns.
+    """
     cron: str | None
     """A schedule such as "0 2 * * *", on which the broker publishes jobs without arguments."""
     tz: str | None
@@ -138,13 +176,28 @@ class CallOptions(JobOptions, total=False):
     """A connection or session of PostgreSQL, in whose transaction the job is inserted."""
 
 
-def error_classes(given: ErrorClasses | None) -> tuple[type[Exception], ...]:
-    """Return the value of `reject_on` as `isinstance` takes it."""
+def with_defaults(options: TaskOptions, defaults: TaskDefaults) -> TaskOptions:
+    merged = cast(TaskOptions, {**defaults, **options})
+    if "retry_on" in options:
+        return merged
+    if options.get("at_most_once"):
+        merged["retry_on"] = ()
+    elif options.get("attempts") is not None:
+        merged.pop("retry_on", None)
+    elif merged.get("at_most_once"):
+        merged.setdefault("retry_on", ())
+    return merged
+
+
+def error_classes(
+    given: ErrorClasses | None, option: str = "reject_on"
+) -> tuple[type[Exception], ...]:
+    """Return the value of `reject_on` or `retry_on` as `isinstance` takes it."""
     if given is None:
         return ()
     classes = tuple(given) if isinstance(given, Sequence) else (given,)
     if not all(isinstance(each, type) and issubclass(each, Exception) for each in classes):
-        raise TypeError(f"reject_on takes subclasses of Exception, such as KeyError, not {given!r}")
+        raise TypeError(f"{option} takes subclasses of Exception, such as KeyError, not {given!r}")
     return classes
 
 
@@ -177,13 +230,13 @@ def check_values(options: Mapping[str, Any], known: frozenset[str]) -> None:
             raise TypeError(f'{name} is a list of names, as ["new-tax"], not {value!r}')
         elif name == "former_names" and not _is_list_of_text(value):
             raise TypeError(f'former_names is a list of names, as ["mail.send"], not {value!r}')
-        elif name in ("strict", "check_replay", "at_most_once", "compare", "numbered", "metered"):
+        elif name in _SWITCHES:
             check_switch(name, value)
         elif name in ("encode", "decode") and (iscoroutinefunction(value) or not callable(value)):
             raise TypeError(f"{name} is a plain function of one value, not {value!r}")
-        elif name == "reject_on":
-            error_classes(value)
+        elif name in ("reject_on", "retry_on"):
+            error_classes(value, name)
         elif name in ("delay", "backoff"):
             seconds(value)
-        elif name in ("timeout", "every", "expires", "backoff_max") and not seconds(value):
+        elif name in _POSITIVE_DURATIONS and not seconds(value):
             raise ValueError(f"{name} must be longer than 0, or None")

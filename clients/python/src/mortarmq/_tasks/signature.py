@@ -25,7 +25,13 @@ from .options import CallOptions
 class Signature:
     """The parameters and the result of a task. It raises NameError for an undefined annotation."""
 
-    def __init__(self, task: str, function: Callable[..., Any], strictness: Strictness) -> None:
+    def __init__(
+        self,
+        task: str,
+        function: Callable[..., Any],
+        strictness: Strictness,
+        ignores_result: bool = False,
+    ) -> None:
         self._task = task
         self._signature = signature_of(function)
         self._named: dict[str, Converter] = {}
@@ -61,6 +67,8 @@ class Signature:
             elif name in hints or type(p.default) in (*SCALARS, list, tuple, dict):
                 # Any other default, such as a timedelta, would come back as text.
                 self._stable_defaults[name] = p.default
+        if ignores_result:  # it may be a type that has no JSON
+            hints.pop("return", None)
         self.result = Converter(strictness, "result", hints.get("return", Any))
 
     def _converter(self, name: str) -> Converter:

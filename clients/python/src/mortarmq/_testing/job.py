@@ -20,6 +20,8 @@ from .._loop import block_on, log, run_now
 from .._queues.held import HeldJob
 from .._registry import Registry
 from .._values import JSON, message, read_bytes, read_headers, read_text, read_time
+from .._worker.outcomes import RELEASE, Nack, Outcome
+from .._worker.settled import Finish, is_attempt
 from .._workflows import strays
 from .._workflows.job import Ending, Job, held_of, running_job, workflow_of
 from .._workflows.run import Replayed
@@ -130,6 +132,7 @@ class FakeJob(RecordedJob):
         self.is_woken = False
         self._failures = 0
         self._is_workflow = False
+        self._outcome: Outcome = RELEASE  # of its last run, for the callbacks
         self._reason = ""
         self.ended_at = 0
         self._workflow_id = self.id
@@ -267,7 +270,7 @@ class FakeJob(RecordedJob):
     def _start(self) -> HeldJob:
         self.attempts += not self.is_woken
         self.is_woken = self.held = False
-        self.state, self.error = "running", None
+        self.state, self.error, self._outcome = "running", None, RELEASE
         self.restarts_for_signals = self._steps.has_failed_step = False
         held = self._deliver()
         if self.is_replayed and self._run:
@@ -336,6 +339,7 @@ class FakeJob(RecordedJob):
             self.is_on_trial = self.is_woken = True
         else:
             self._end("done")
+            self._outcome = None
             if untaken:
                 log.warning("job %s is done with untaken signals: %d", held_of(job).label, untaken)
 
@@ -355,6 +359,7 @@ class FakeJob(RecordedJob):
                 workflow.failures.give_up_requests(workflow.fatal_steps)
             )
         is_free = isinstance(decision, RetryLater) and not decision.count_attempt
+        is_given_back = is_free
         is_free |= self._steps.has_failed_step
         is_final = held_of(job).has_run or isinstance(decision, (Reject, Decline))
         is_final |= held_of(job).rejects(error)
@@ -364,6 +369,19 @@ class FakeJob(RecordedJob):
             self._end("dead", "rejected")
         elif job.is_last_attempt and not is_free:
             self._end("dead", "failed")
+        self._outcome = Nack(release=is_given_back, is_last=self.has_ended())
+        held_of(job).warn_of_retries(error)
+
+    @property
+    def has_callbacks_due(self) -> bool:
+        return bool(
+            self._app.callbacks.functions and self._run and is_attempt(self._run, self._outcome)
+        )
+
+    def call_back(self, finish: Finish) -> None:
+        assert self._run
+        self._run.raised = self.error
+        self._app.callbacks.call(self._run, self._outcome, finish)
 
     def _check_result(self, held: HeldJob) -> None:
         size = len(self._result or b"")

@@ -9,6 +9,7 @@ from functools import partial
 from typing import cast
 
 from .._registry import Registry
+from .._worker.settled import Finish, finish_on
 from .broker import FakeBroker
 from .job import FakeJob, RecordedJob
 
@@ -49,9 +50,13 @@ class Recorder:
             handler, is_async, _ = self._app.routes[recorded.task]
             if is_async and asyncio._get_running_loop():
                 raise RuntimeError("within an event loop, use await adrain()")
-            with recorded.attempt(raise_errors) as job:
-                result = contextvars.copy_context().run(handler, job)
-                recorded.keep_result(job, self._app.finish(result) if is_async else result)
+            try:
+                with recorded.attempt(raise_errors) as job:
+                    result = contextvars.copy_context().run(handler, job)
+                    recorded.keep_result(job, self._app.finish(result) if is_async else result)
+            finally:
+                if recorded.has_callbacks_due:
+                    recorded.call_back(self._app.finish)
 
     async def adrain(self, *, raise_errors: bool = True, skip_waits: bool = True) -> None:
         """Like `drain`, with coroutine functions on this event loop, and others in a thread.
@@ -64,8 +69,13 @@ class Recorder:
             handler, is_async, _ = self._app.routes[recorded.task]
             if not is_async:
                 handler = partial(self._app.in_thread, handler)
-            with recorded.attempt(raise_errors) as job:
-                recorded.keep_result(job, await asyncio.create_task(handler(job)))
+            try:
+                with recorded.attempt(raise_errors) as job:
+                    recorded.keep_result(job, await asyncio.create_task(handler(job)))
+            finally:
+                if recorded.has_callbacks_due:
+                    finish: Finish = partial(finish_on, asyncio.get_running_loop())
+                    await self._app.in_thread(recorded.call_back, finish)
 
     def _waiting(self, skip_waits: bool) -> Iterator[FakeJob]:
         """Yield the next job, again and again. Those that other programs run stay as they are."""

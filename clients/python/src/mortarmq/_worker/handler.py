@@ -5,13 +5,15 @@ from __future__ import annotations
 import inspect
 from collections.abc import Callable, Coroutine, Mapping
 from copy import deepcopy
+from functools import partial
 from typing import Any
 
 from .._job import RetryLater, RunAgain
-from .._loop import block_on, on_io_loop
+from .._loop import block_on, on_io_loop, run_now
 from .._queues.held import HeldJob, running_task
 from .._tasks.definition import Definition
 from .._tasks.middleware import Chain
+from .._tasks.options import OWN_ATTEMPTS_HEADER
 from .._values import JSON
 from .._workflows.costs import refund_cost
 from .._workflows.engine import misfit_cure
@@ -20,7 +22,9 @@ from .._workflows.values import is_stable, load_noted
 from .capture import Capture
 from .ended import make_ended, read_end, record_starts, warn_of_missing_hooks
 from .legacy_search import probes
+from .once import record_start
 from .outcomes import drop_result
+from .soft_timeout import call_with_soft_timeout
 
 # A job that cannot be checked is offered again after this time.
 _UPGRADE_SECONDS = 10
@@ -47,6 +51,8 @@ class TaskHandler:
 
     def run(self, job: Job) -> bytes | None:
         given = self._begin(job)
+        if self._task.at_most_once:
+            run_now(record_start(held_of(job)))
         result = None  # if middleware swallows an error
         with self._middleware.enter(job):
             result = self._run(job, given)
@@ -56,6 +62,8 @@ class TaskHandler:
 
     async def run_async(self, job: Job) -> bytes | None:
         given = self._begin(job)
+        if self._task.at_most_once:
+            await record_start(held_of(job))
         result = None
         with self._middleware.enter(job):
             result = await self._run_async(job, given)
@@ -105,7 +113,11 @@ class TaskHandler:
             except TypeError:
                 block_on(refund_cost(held_of(job)))
                 raise
-        result = self._task.function(**arguments)
+        held, function = held_of(job), self._task.function
+        if (limit := self._task.soft_timeout) and not held.is_simulated:
+            result = call_with_soft_timeout(held, limit, partial(function, **arguments))
+        else:
+            result = function(**arguments)
         if inspect.iscoroutine(result):  # a plain decorator hides a coroutine function
             return self._finish(result)
         return result
@@ -125,6 +137,9 @@ class TaskHandler:
         held, signature = held_of(job), self._task.signature()
         held.strictness = self._task.strictness
         held.reject_on = self._task.reject_on
+        held.at_most_once = self._task.at_most_once
+        if self._task.retry_on is not None:
+            self._apply_retry_on(job)
         held.needs_result = held.strictness.is_strict
         held.function = self._task.function
         held.dump_arguments = signature.dump
@@ -141,6 +156,16 @@ class TaskHandler:
         if self._capture:
             self._capture.begin(held)
         return {} if signature.ended_parameter else signature.parse(job.bytes)
+
+    def _apply_retry_on(self, job: Job) -> None:
+        held, task = held_of(job), self._task
+        if task.is_retry_on_default and "attempts" in held.item:
+            is_marked = job.headers.get(OWN_ATTEMPTS_HEADER) == job.task
+            if is_marked or held.max_attempts != task.declared.get("attempts"):
+                return  # its publish has given it attempts of its own
+        held.retry_on, held.is_retry_on_default = task.retry_on, task.is_retry_on_default
+        if held.timeout and held.is_unlisted(TimeoutError()):
+            held.set_timeout_final()
 
     def _ask_for_check(self, job: HeldJob) -> None:
         if not job.keeps_place:
@@ -182,7 +207,7 @@ class TaskHandler:
         return None
 
     def _dump_result(self, job: Job, result: object) -> bytes | None:
-        if result is None or job.suspended:
+        if result is None or job.suspended or self._task.ignores_result:
             return None
         try:
             return self._task.signature().result.dump(result)

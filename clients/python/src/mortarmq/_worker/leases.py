@@ -33,6 +33,7 @@ from .outcomes import (
     Outcome,
     describe_outcome,
     why_result_is_needed,
+    without_repeat,
 )
 from .runner import Runner
 from .suspects import turns
@@ -59,6 +60,7 @@ _STUCK_LEASES = 10
 # At a stop: the time for cancelled handlers to end, and then for the last answers.
 _CLEANUP_SECONDS = 2
 _SETTLE_SECONDS = 5
+_CALLBACK_SECONDS = 5
 # If so many renewals pass a proxy that refuses an ack or nack, that is no outage.
 _RENEWALS_BESIDE_REFUSAL = 10
 # For a suspect, while another one has the turn, and for a decline that the broker refuses.
@@ -104,6 +106,7 @@ class _Lease:
     state: _State = _State.RECEIVED
     renewals: int = 0  # in this state
     outcome: Outcome = None  # from SETTLING on
+    is_stored: bool = False  # the broker has taken its outcome
     report: tuple[str | None, int] = (None, 0)  # as last sent
     report_sent: float = 0
 
@@ -177,6 +180,7 @@ class Leases:
         self._run_seconds = math.inf  # of the last job
         self._has_next = False  # the broker of the last delivery lets an ack ask for jobs
         self._lookups: set[asyncio.Task[None]] = set()
+        self._callbacks: set[asyncio.Task[None]] = set()
         self._stops = 0
         self._failed = False
         self._is_verbose = log.isEnabledFor(DEBUG)  # on the I/O loop it could take a lock
@@ -214,14 +218,16 @@ class Leases:
             await asyncio.wait([recall])
             if not await self._until(lambda: not self._held, _SETTLE_SECONDS):
                 note(WARNING, "%d jobs are not settled, and will run again", len(self._held))
+            if not await self._until(lambda: not self._callbacks, _CALLBACK_SECONDS):
+                note(WARNING, "the worker stops, although on_settled has not returned")
             if self._lookups:
                 await asyncio.wait(self._lookups)
         finally:
             self._turn.members.remove(self)
             for lease in self._in(*_State):
                 self._move(lease, _State.GONE)  # this ends the retries of acks and nacks
-            renewer.cancel()
-            reporter.cancel()
+            for task in renewer, reporter, *self._callbacks:
+                task.cancel()
 
     async def _work(self) -> None:
         """Receive until a stop, except while another worker's suspect needs the process."""
@@ -251,8 +257,17 @@ class Leases:
         lease.state, lease.renewals = state, 0
         if state is _State.GONE:
             del self._held[lease.job]
+            if lease.job.after_settle:
+                call = lease.job.after_settle(lease.outcome if lease.is_stored else RELEASE)
+                lease.job.after_settle = None  # it refers to the job
+                self._add_callback(self._spawn(call))
         if lease.suspect and state in (_State.LOST, _State.GONE):
             self._turn.end(lease)
+
+    def _add_callback(self, callback: asyncio.Task[None]) -> None:
+        self._callbacks.add(callback)
+        callback.add_done_callback(self._callbacks.discard)
+        callback.add_done_callback(lambda _: self.changed())
 
     def _in(self, *states: _State) -> list[_Lease]:
         return [lease for lease in self._held.values() if lease.state in states]
@@ -307,9 +322,10 @@ class Leases:
         return self._counts[_State.RECEIVED]
 
     def _piled_acks(self) -> int:
-        """A slot is free before its ack is answered, but acks must not pile up."""
+        """A slot is free before its ack is answered, but acks and callbacks must not pile up."""
         allowed = self._concurrency + (2 * self._ahead.window.size if self._ahead else 0)
-        return max(self._counts[_State.SETTLING] - allowed, 0)
+        piled_callbacks = len(self._callbacks) - self._concurrency
+        return max(self._counts[_State.SETTLING] - allowed, piled_callbacks, 0)
 
     def _free_slots(self) -> int:
         return self._slots.free() - self._piled_acks()
@@ -664,6 +680,7 @@ class Leases:
             self._move(lease, _State.GONE)
             return
         self._move(lease, _State.SETTLING)
+        outcome = without_repeat(lease.job, outcome)
         # The ack of a last attempt must not wait for a refill: a crash would make the job dead.
         is_urgent = (self._counts[_State.AHEAD] or self._source.asked) and not may_wait(lease.job)
         if self._keeps_acks and not is_urgent and not isinstance(outcome, Nack):
@@ -690,7 +707,7 @@ class Leases:
                 if lease.state is _State.SETTLING and not (
                     error and await self._retries(lease, error)
                 ):
-                    self._settled(lease)
+                    self._settled(lease, error)
             self.changed()
             failures = failures + 1 if any(isinstance(e, UnavailableError) for e in errors) else 0
             if failures:
@@ -719,7 +736,9 @@ class Leases:
                         post_log(partial(lease.job.strictness.warn, *text))
                 break
 
-    def _settled(self, lease: _Lease) -> None:
+    def _settled(self, lease: _Lease, error: MortarMQError | None = None) -> None:
+        may_be_repeat = lease.job.cancel_reason != "lease lost"
+        lease.is_stored = not error or (error.code == "UNKNOWN_DELIVERY" and may_be_repeat)
         self._move(lease, _State.GONE)
         if lease.job.has_signals and not lease.nack:
             lookup = spawn(self._warn_of_untaken_signals(lease.job))

@@ -4,14 +4,18 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+import logging
 import threading
 from collections.abc import Callable
 from functools import partial
 from typing import TypeAlias
 
-from .._loop import Post, Reply, log
+from .._loop import Post, Reply, io_loop, log, note
 
 ProcessHook: TypeAlias = Callable[[], object]
+
+#: How long something may keep a worker from taking jobs before the log names it.
+STALL_SECONDS = 10
 
 
 def check_hook(hook: ProcessHook) -> None:
@@ -43,8 +47,20 @@ class Lifespan:
         self.on_stop: list[ProcessHook] = []
 
     async def start(self, in_thread: Post) -> None:
-        for hook in self.on_start:
-            await _call(hook, in_thread)
+        running: ProcessHook | None = None
+
+        def warn_if_running(hook: ProcessHook) -> None:
+            if hook is running:
+                text = "this process takes no jobs, because the start hook %s has not returned"
+                note(logging.WARNING, text, getattr(hook, "__qualname__", type(hook).__name__))
+
+        loop = io_loop()  # a hook may block the running one
+        try:
+            for running in self.on_start:
+                loop.call_soon_threadsafe(loop.call_later, STALL_SECONDS, warn_if_running, running)
+                await _call(running, in_thread)
+        finally:
+            running = None
 
     async def stop(self, in_thread: Post) -> None:
         for hook in reversed(self.on_stop):

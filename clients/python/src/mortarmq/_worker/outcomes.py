@@ -14,15 +14,25 @@ from types import FrameType
 from typing import TYPE_CHECKING, TypeAlias
 
 from .._errors import MortarMQError, UnavailableError
-from .._job import Decline, Diverged, JobCancelled, Reject, RetryLater, deciding_error, is_mistake
+from .._job import (
+    Decline,
+    Diverged,
+    JobCancelled,
+    Reject,
+    RetryLater,
+    deciding_error,
+    is_among,
+    is_mistake,
+)
 from .._limits import VALUE_BYTES_MAX
-from .._loop import block_on, log, note
+from .._loop import block_on, log, note, post_log
 from .._queues.held import HeldJob
 from .._sentry import is_new_kind, tell_sentry
 from .._values import JSON, to_bytes, to_json
 from .._workflows.costs import deserves_refund
 from .._workflows.failures import fail_request
 from .._workflows.job import Job, held_of, workflow_of
+from .once import INTERRUPTED
 
 if TYPE_CHECKING:
     from .._workflows.workflow import Workflow
@@ -107,6 +117,22 @@ def is_last_failure(job: HeldJob) -> bool:
     return not job.open_steps and 0 < job.max_attempts <= job.failures + 1
 
 
+def timeout_nack(job: HeldJob, text: str) -> Nack:
+    requests = timeout_requests(job, text)
+    return Nack(text, reject=job.is_timeout_final and not requests, step_requests=requests)
+
+
+def without_repeat(job: HeldJob, outcome: Outcome) -> Outcome:
+    """Reject a job now that its next worker would find interrupted. It is for the I/O loop."""
+    if not (job.is_unrepeatable and isinstance(outcome, Nack)):
+        return outcome
+    if outcome.reject or outcome.is_last or job.cancel_reason in ("cancelled", "lease lost"):
+        return outcome
+    error = Reject(f"{INTERRUPTED}: {outcome.text or 'its worker has stopped'}")
+    post_log(partial(_log, logging.ERROR, job, error, "is dead: %s", INTERRUPTED))
+    return Nack(str(error), reject=True, step_requests=outcome.step_requests)
+
+
 def log_failure(job: HeldJob, error: BaseException, level: int = logging.WARNING) -> None:
     """Log a failed attempt. The last one of the job is always an error."""
     step = next(iter(job.open_steps.copy()), "")
@@ -145,11 +171,27 @@ def outcome_of(
     view: Job, timeout: float | None, value: object, error: BaseException | None
 ) -> Outcome:
     outcome = _outcome_of(view, timeout, value, error)
-    if not isinstance(outcome, Nack) or outcome.suspended or outcome.diverged or outcome.decline:
+    if not isinstance(outcome, Nack) or outcome.suspended:
         return outcome
-    if not deserves_refund(held_of(view)):
+    job = held_of(view)
+    if job.start_withdrawal and not outcome.reject and not _is_interrupted(view, outcome):
+        job.set_unrepeatable(False)
+        outcome = replace(outcome, step_requests=(*outcome.step_requests, job.start_withdrawal))
+    if outcome.diverged or outcome.decline or not deserves_refund(job):
         return outcome
     return replace(outcome, step_requests=(REFUND, *outcome.step_requests))
+
+
+def _is_interrupted(view: Job, nack: Nack) -> bool:
+    """Report whether a job with `at_most_once` would run again without having asked for that."""
+    job, workflow = held_of(view), workflow_of(view)
+    if not job.is_unrepeatable:
+        return False
+    if workflow and workflow.lacks_room:
+        return True
+    if nack.delay or nack.decline:
+        return False
+    return job.is_timeout_final if job.cancel_reason == "timeout" else job.cancelled
 
 
 def _outcome_of(
@@ -165,6 +207,7 @@ def _outcome_of(
         if isinstance(workflow.end, Diverged):
             return _held(job, workflow.end)
         if error and workflow.fatal_steps:
+            job.raised = error if job.has_callbacks else None
             _log(logging.ERROR, job, error, "is dead: %r has failed", workflow.fatal_steps[0])
             requests = tuple(map(to_json, workflow.failures.give_up_requests(workflow.fatal_steps)))
             return Nack(_describe(error), reject=True, step_began=True, step_requests=requests)
@@ -269,8 +312,11 @@ def _explain_debugger(error: BaseException) -> None:
 
 def _failed(job: HeldJob, error: BaseException, timeout: float | None = None) -> Outcome:
     _explain_debugger(error)
+    job.warn_of_retries(error)
+    job.raised = error if job.has_callbacks else None
     if job.rejects(error):
-        why = "no retry can fix its error" if is_mistake(error) else "its error is in reject_on"
+        where = "in reject_on" if is_among(error, job.reject_on) else "not in retry_on"
+        why = "no retry can fix its error" if is_mistake(error) else f"its error is {where}"
         _log(logging.ERROR, job, error, f"is rejected, because {why}")
         return Nack(_describe(error), reject=True)
     error = deciding_error(error)
@@ -283,9 +329,10 @@ def _failed(job: HeldJob, error: BaseException, timeout: float | None = None) ->
         return Nack(reason, decline=True)
     if isinstance(error, RetryLater):
         nack = Nack(_describe(error, error.reason), error.delay, release=not error.count_attempt)
+        if error.count_attempt and is_last_failure(job):
+            nack = replace(nack, text=nack.text or "it has asked for a retry in its last attempt")
     elif timeout and job.cancel_reason == "timeout":
-        text = f"{timed_out(timeout)}\n{_describe(error)}"
-        nack = Nack(text, step_requests=timeout_requests(job, text))
+        nack = timeout_nack(job, f"{timed_out(timeout)}\n{_describe(error)}")
         cause, error = error, TimeoutError(timed_out(timeout))
         error.__cause__ = cause
     elif job.cancelled:
@@ -298,5 +345,5 @@ def _failed(job: HeldJob, error: BaseException, timeout: float | None = None) ->
 
     if nack.release:
         return nack
-    log_failure(job, error)
+    log_failure(job, error, logging.ERROR if nack.reject else logging.WARNING)
     return replace(nack, is_last=is_last_failure(job))

@@ -28,6 +28,7 @@ from .._workflows import strays
 from .._workflows.cache import ReplayCache
 from .._workflows.job import Job, running_job
 from .._workflows.saved import load_saved
+from .lifespan import STALL_SECONDS
 from .outcomes import Nack, Outcome, after_chunks, error_text, outcome_of, timed_out
 
 Handler: TypeAlias = Callable[[Job], object]
@@ -214,6 +215,12 @@ class LocalRunner:
             if run.loading:
                 run.loading.cancel()
             self._loop.call_soon_threadsafe(run.cancel_task)
+            if not job.tell_supervisor:  # which would replace this process
+                if run.timer:
+                    run.timer.cancel()
+                text = "job %s has not stopped, so its slot takes no other job until it returns"
+                warn = partial(note, logging.WARNING, text, job.label)
+                run.timer = io_loop().call_later(STALL_SECONDS, warn)
 
     def _abandon(self, job: HeldJob) -> None:
         run = self._runs.get(job)

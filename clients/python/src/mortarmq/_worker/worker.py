@@ -34,12 +34,15 @@ from .._loop import (
     wait_for_courier,
 )
 from .._queues.connection import Connection
+from .._queues.held import HeldJob
 from .._transport.http import WORKFLOWS_HEADER, segment
 from .._values import JSON, check_options
 from .lifespan import Lifespan, in_new_thread
+from .outcomes import Outcome
 from .output import drop_unread_output
 from .reloads import Served, serving
 from .runner import Handler, LocalRunner, Router, Runner
+from .settled import Callbacks
 from .slots import Prepare, Slots
 
 # An idle worker gets an answer at least every 20 s, and a busy one every 2 s.
@@ -94,6 +97,7 @@ class Worker:
         prepare: Prepare | None = None,
         lifespan: Lifespan | None = None,
         served: Served | None = None,
+        callbacks: Callbacks | None = None,
     ) -> None:
         check_options(options, WorkerOptions.__optional_keys__)
         for queue in queues:
@@ -103,6 +107,7 @@ class Worker:
         self._route = route
         self._prepare = prepare
         self._served = served or {}
+        self._callbacks = callbacks
         self._concurrency = options.get("concurrency", 1)
         self._grace = any_seconds(options.get("grace", 30.0))
         if not isinstance(self._concurrency, int) or self._concurrency < 1 or not self._grace >= 0:
@@ -250,7 +255,13 @@ class Worker:
 
     def _make_runner(self, home: Post, slots: Slots) -> Runner:
         loop = asyncio.get_running_loop()
-        done, version = slots.on_outcome, self._connection.version
+        version = self._connection.version
+
+        def done(job: HeldJob, outcome: Outcome) -> None:
+            if self._callbacks and job.has_callbacks:
+                job.after_settle = partial(self._callbacks.call_in_worker, loop, home, job)
+            slots.on_outcome(job, outcome)
+
         return LocalRunner(
             self._connection, self._route, self._concurrency, loop, home, done, version=version
         )

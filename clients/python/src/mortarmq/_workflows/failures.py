@@ -14,6 +14,7 @@ from .._job import Decline, JobCancelled, Reject, RetryLater, StepFailed, decidi
 from .._values import JSON
 from .logger import keep_failure
 from .run import BrokerTooOld, Run, counted
+from .step_timeout import Timeout
 
 _MESSAGE_CHARS_MAX = 4096
 
@@ -74,6 +75,10 @@ class Failures:
         """Return the step after its function has raised. Unless that is final, the run ends."""
         run, decision = self._run, deciding_error(error)
         is_last = fields.get("last") or isinstance(decision, Reject) or run.job.rejects(error)
+        if not (is_last or run.job.cancelled):
+            listed_as = TimeoutError() if isinstance(error, Timeout) else error
+            is_last = run.job.is_unlisted(listed_as, options)
+        run.job.warn_of_retries(error)
         is_free = isinstance(decision, RetryLater) and not decision.count_attempt
         request = fail_request(name, type(decision).__name__, _message(decision), options or {})
         step: JSON = {"name": name, "state": "retrying", "error": request["error"]}

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable
 from .._errors import MortarMQError, is_too_old
 from .._job import JobCancelled
 from .._queues.held import HeldJob
-from .._queues.saved import Saved
+from .._queues.saved import START_KEY, Saved
 from .._values import JSON, read_bytes
 from .cache import ReplayCache
 from .run import Run
@@ -42,6 +42,7 @@ async def read_saved(
         page = await read("/steps", {"after": page["next"], "cached": token})
         if cached and not page.get("incremental"):  # a failover has come between two pages
             return await read_saved(read)
+    saved.start = saved.status.pop(START_KEY, {})
     if cached:
         saved.extend(cached)
     return saved

@@ -153,7 +153,11 @@ class Step:
         """Return what the worker sends with the failure if the task's timeout stops the step."""
         if "once" in self.facts:
             return {"attempts": 1, "last": True, "facts": self.facts | {"unknown": True}}
-        return (self._retries or {}) | ({"facts": self.facts} if self.facts else {})
+        job = self._run.job
+        fields = (self._retries or {}) | ({"facts": self.facts} if self.facts else {})
+        if job.is_timeout_final and job.is_unlisted(TimeoutError(), self._retries):
+            fields["last"] = True
+        return fields
 
     async def _await(self, call: Awaitable[object]) -> object:
         job = self._run.job

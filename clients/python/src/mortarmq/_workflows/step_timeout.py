@@ -54,7 +54,7 @@ async def call_with_timeout(run: Run, function: Callable[[], object], seconds: f
 
 def _must_stay_on_thread(run: Run) -> bool:
     """Another thread would have another connection, outside the caller's transaction."""
-    atomic = [each for each in _django_connections() if each.in_atomic_block]
+    atomic = [each for each in django_connections() if each.in_atomic_block]
     if any(map(is_atomic, atomic)):
         problem = "inside transaction.atomic() the workflow must wait until the function returns"
         cure = "begin the transaction inside the step"
@@ -62,7 +62,7 @@ def _must_stay_on_thread(run: Run) -> bool:
     return bool(atomic)
 
 
-def _django_connections() -> list[Any]:
+def django_connections() -> list[Any]:
     """Return those that this thread has used."""
     connections = getattr(sys.modules.get("django.db"), "connections", None)
     if connections is None or not sys.modules["django.conf"].settings.configured:
@@ -88,7 +88,7 @@ def _start_thread(
 ) -> None:
     def call() -> None:
         reply.send_outcome(partial(context.run, function))
-        for connection in _django_connections():
+        for connection in django_connections():
             connection.close()
 
     # Unlike an executor's, this thread lets the process exit if the function hangs.

@@ -413,6 +413,7 @@ class Workflow(Run):
         if self._statuses:
             await self._statuses.catch_up(step.record)
         if options and step.needs_budget:
+            self._need_job(name)
             self._metered.add(name)
             self.failures.abandoned.discard(name)
             await self._open_waits().wait_for_budget(name, self._leftovers.open[self.branch()])
@@ -803,6 +804,12 @@ class Workflow(Run):
     def _need_job(self, name: str) -> None:
         if not self.job.backend:
             raise RuntimeError(f"{name!r} needs a job: publish the task, or use app.testing()")
+        if self.job.at_most_once:
+            problem = "a task that runs at most once cannot wait, restart or have children"
+            cure = "set its at_most_once to False, and give the option to single steps"
+            if self.replay.is_held_back:  # earlier code got further, so a rollback heals the job
+                raise self.replay.diverge(f"calls {name!r}, but {problem}", f"To fix that, {cure}.")
+            raise self.stop(Reject(f"{name!r} is refused, because {problem}: {cure}"))
 
     def _find(self, name: str, kind: str) -> JSON:
         """Return what earlier runs have recorded under a name. It is empty for a new one."""

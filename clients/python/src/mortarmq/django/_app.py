@@ -17,6 +17,7 @@ from .._registry import Registry, Route
 from .._tasks.task import Task
 from .._workflows.job import Job
 
+A = TypeVar("A")
 R = TypeVar("R")
 
 #: The tasks that run those of django.tasks, by name. They return a record: see _backend.py.
@@ -61,8 +62,8 @@ class _DjangoRegistry(Registry):
 
         return async_to_sync(finish)()
 
-    async def in_thread(self, handler: Callable[[Job], R], job: Job) -> R:
-        return await sync_to_async(handler)(job)
+    async def in_thread(self, function: Callable[[A], R], argument: A) -> R:
+        return await sync_to_async(function)(argument)
 
     def drive(self, run_loop: Callable[[], None]) -> None:
         self.finish(sync_to_async(run_loop, thread_sensitive=False)())

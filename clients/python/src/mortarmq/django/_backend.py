@@ -50,7 +50,14 @@ if TYPE_CHECKING:
 else:
     BaseTaskBackend = import_module(f"{_PACKAGE}.backends.base").BaseTaskBackend
 
-_WORKER_OPTIONS = ("timeout", "timeout_per_step", "reject_on")
+_WORKER_OPTIONS = (
+    "timeout",
+    "soft_timeout",
+    "timeout_per_step",
+    "reject_on",
+    "retry_on",
+    "at_most_once",
+)
 _OPTIONS = frozenset(("attempts", "backoff", "backoff_max", "expires", *_WORKER_OPTIONS, *HOOKS))
 _STATUSES = {
     "running": "RUNNING",
@@ -240,8 +247,9 @@ async def _run_async(**value: Any) -> JSON | None:
 class Backend(BaseTaskBackend):
     """A backend of django.tasks.
 
-    Its OPTIONS are those of a task: attempts, backoff, backoff_max, expires, timeout, reject_on,
-    on_dead and on_cancel. The last two are the dotted paths of tasks of the App.
+    Its OPTIONS are those of a task: attempts, backoff, backoff_max, expires, timeout, soft_timeout,
+    reject_on, retry_on, at_most_once, on_dead and on_cancel. The last two are the dotted paths of
+    tasks of the App.
     """
 
     supports_defer = True
@@ -256,8 +264,11 @@ class Backend(BaseTaskBackend):
         except (TypeError, ValueError) as error:
             raise ImproperlyConfigured(f"TASKS[{alias!r}]['OPTIONS']: {error}") from None
         # Django's tasks are written for backends that do not retry.
-        options = {"attempts": registry_of(app).defaults.get("attempts", 1), **self.options}
+        options = dict(self.options)
+        if "attempts" not in registry_of(app).defaults:
+            options.setdefault("attempts", 1)
         self._worker_options = {n: options.pop(n) for n in _WORKER_OPTIONS if n in options}
+        self._worker_options["ignore_result"] = False  # the result is Django's record of the run
         self._hook_paths = {name: options.pop(name) for name in HOOKS if options.get(name)}
         self._job_options = cast(JobOptions, options)
         for queue in self.queues:

@@ -1,0 +1,63 @@
+"""Raises SoftTimeout in a plain function that runs too long."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+import threading
+from collections.abc import Callable
+
+from .._host import is_green
+from .._job import SoftTimeout
+from .._loop import io_loop
+from .._queues.held import HeldJob
+
+
+def call_with_soft_timeout(job: HeldJob, seconds: float, function: Callable[[], object]) -> object:
+    if is_green():
+        with sys.modules["gevent"].Timeout(seconds, SoftTimeout()):
+            return function()
+    alarm = _Alarm(job)
+    try:
+        io_loop().call_soon_threadsafe(alarm.start, seconds)
+        return function()
+    finally:
+        alarm.stop()
+
+
+class _Alarm:
+    """It is made and stopped on the function's thread. It rings at most once, on the I/O loop."""
+
+    _timer: asyncio.TimerHandle
+
+    def __init__(self, job: HeldJob) -> None:
+        self._job = job
+        self._thread = threading.get_ident()
+        self._lock = threading.Lock()  # so that no exception follows `stop`
+        self._is_set = True
+
+    def start(self, seconds: float) -> None:
+        self._timer = io_loop().call_later(seconds, self._ring)
+
+    def stop(self) -> None:
+        with self._lock:
+            self._is_set = False
+        io_loop().call_soon_threadsafe(lambda: self._timer.cancel())
+
+    def _ring(self) -> None:
+        import ctypes
+
+        job = self._job
+        with self._lock:
+            if not self._is_set or job.cancelled:
+                return
+            if job.call_in_signal:  # only a signal also ends a blocking call
+                job.call_in_signal(self._raise_if_set)
+                return
+            thread, error = ctypes.c_ulong(self._thread), ctypes.py_object(SoftTimeout)
+            ctypes.pythonapi.PyThreadState_SetAsyncExc(thread, error)
+            job.wake()
+
+    def _raise_if_set(self) -> None:
+        if self._is_set:
+            raise SoftTimeout
