@@ -11,11 +11,12 @@
 #                      can do that, too: bash -c postgres_restart
 #   postgres_stop      stops both, and removes their files from TMPDIR
 
+# shellcheck source=/dev/null
+. "$(dirname "${BASH_SOURCE[0]}")/root.sh"
+
 postgres_install() {
   compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null && [ -x /usr/sbin/pgbouncer ] && return
-  local apt=(env DEBIAN_FRONTEND=noninteractive apt-get -qq -o DPkg::Lock::Timeout=600)
-  [ "$(id -u)" = 0 ] || apt=(sudo "${apt[@]}")
-  "${apt[@]}" update && "${apt[@]}" install -y --no-install-recommends postgresql pgbouncer >/dev/null
+  apt_install postgresql pgbouncer
 }
 
 # postgres_run COMMAND... runs a server's program, which would refuse root.

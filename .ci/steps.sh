@@ -2,13 +2,14 @@
 # A step fails if any of its commands does, but the remaining ones still run.
 # shellcheck shell=bash disable=SC2154 # .ci/run sets tmp and draw
 
+# shellcheck source=/dev/null
+. .ci/root.sh
+
 out=sim-failures/$(git rev-parse --short=8 HEAD 2>/dev/null || echo unknown)
 staticcheck=honnef.co/go/tools/cmd/staticcheck@v0.8.2
 
 # from_apt PROGRAM installs the package of that name unless the program is there.
-from_apt() {
-  command -v "$1" >/dev/null || { apt-get update -qq && apt-get install -y -qq --no-install-recommends "$1"; } >/dev/null
-}
+from_apt() { command -v "$1" >/dev/null || apt_install "$1"; }
 
 # compile ARGUMENT... fills the build cache with packages and their tests. The
 # compiler is faster with a high GOGC, which the tests must not inherit.
@@ -119,7 +120,8 @@ step_tests() {
   if [ -n "${MORTARMQ_SLOW_TESTS:-}" ]; then
     from_apt chromium || echo "chromium cannot be installed, so the tests of pages will be skipped"
   fi
-  go test ./...
+  from_apt strace
+  MORTARMQ_REQUIRE_STRACE=1 go test ./...
 }
 
 step_race() { race ./client ./client/admin ./client/task ./broker/... ./node/driver/... ./disk/... ./net/tcp; }
@@ -226,6 +228,13 @@ step_nightly_tests() {
 }
 
 step_nightly_clients() { .ci/clients nightly; }
+
+step_nightly_versions() {
+  .ci/clients python_oldest
+  .ci/clients python_newest
+  .ci/clients node_oldest
+  .ci/clients node_newest
+}
 
 step_nightly_deploy() { .ci/deploy nightly; }
 

@@ -12,7 +12,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [go, libraries, packages, services]
+        part: [go, libraries, versions, packages, services]
     runs-on: ubuntu-24.04
     timeout-minutes: 90 # twice a part's budget, because the caches may be cold
     steps:
@@ -32,6 +32,15 @@ jobs:
             **/testdata/fuzz/
           if-no-files-found: ignore
           retention-days: 90
+  readme-on-macos:
+    runs-on: macos-15
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-go@v5
+        with:
+          go-version-file: go.mod
+      - run: bash .ci/readme
   seeds:
     runs-on: ubuntu-24.04
     timeout-minutes: 120

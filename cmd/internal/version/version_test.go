@@ -8,11 +8,14 @@ import (
 	"os/exec"
 	"path/filepath"
 	"testing"
+
+	"github.com/mortarmq/mortarmq/internal/testtime"
 )
 
 // Goal: a program that is compiled for a package prints the package's version,
 // also from a source without git's metadata.
 func TestPackaged(t *testing.T) {
+	testtime.Slow(t, "it compiles the standard library with the flags of a release")
 	const main = `package main; import "github.com/mortarmq/mortarmq/cmd/internal/version"; func main() { print(version.String()) }`
 	files := map[string]string{
 		"go.mod": "module github.com/mortarmq/mortarmq\n", "CHANGELOG.md": "## 1.2.3 (unreleased)\n## 1.2.2 (abc)\n",
