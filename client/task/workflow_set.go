@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"iter"
 	"reflect"
+	"regexp"
 	"strings"
 	"time"
 
@@ -260,11 +261,27 @@ func failedChildren(ctx context.Context, set *api.Step) (*ChildFailed, error) {
 			return nil, err
 		}
 		text += fmt.Sprintf("\n  child %d, job %s, is %s: %.200s", child.Index, cmp.Or(child.Job, "unknown"), child.State, errorLine(child.Error))
+		text += deepestCause(child.Error)
 		if left--; left == 0 {
 			break
 		}
 	}
 	return &ChildFailed{StepFailed: StepFailed{Step: set.Name, Type: "ChildFailed", Message: text}}, nil
+}
+
+// failedChild matches what failedChildren writes about a child, as do the other
+// libraries.
+var failedChild = regexp.MustCompile(`  child \d+(?:, (job \S+),)? is \w+: (.*)(?:\n[ |]*(caused by .*))?`)
+
+// deepestCause returns one more line for a child that has died of its own
+// children. It names the first of them, or passes on that one's cause.
+func deepestCause(childError string) string {
+	below := failedChild.FindStringSubmatch(childError)
+	if below == nil {
+		return ""
+	}
+	job, text, cause := cmp.Or(below[1], "a job"), below[2], below[3]
+	return fmt.Sprintf("\n    %.400s", cmp.Or(cause, "caused by "+job+": "+text))
 }
 
 // errorLine returns the line that names a child's error. Only a traceback of

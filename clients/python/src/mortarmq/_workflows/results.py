@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import re
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Generic, Literal, TypeVar, cast, overload
@@ -20,6 +21,9 @@ R = TypeVar("R")
 _PAGE_CHILDREN_MAX = 1000
 _NAMED_FAILURES_MAX = 10
 _FAILURE_CHARS_MAX = 200
+# What `describe_failures` writes about a child, as do the other libraries.
+_FAILED_CHILD = re.compile(r"  child \d+(?:, (job \S+),)? is \w+: (.*)(?:\n[ |]*(caused by .*))?")
+_GROUP_MARGIN = re.compile(r"^ *(\| |\+ Exception Group )", re.MULTILINE)
 
 
 @dataclass(frozen=True)
@@ -156,13 +160,25 @@ async def describe_failures(run: Run, step: JSON) -> str:
     for child in failed[:named]:
         job = f", job {child['job']}," if child.get("job") else ""
         lines.append(f"  child {child['index']}{job} is {child['state']}: {_gist(child)}")
+        if cause := _deepest_cause(child):
+            lines.append(f"    {cause}")
     lines.append("  Retry this job to run them again, or retry it with --skip-failed.")
     return "\n".join(lines)
+
+
+def _deepest_cause(child: JSON) -> str:
+    """If a child has died of its own children, name the first of them, or pass on its cause."""
+    if not (below := _FAILED_CHILD.search(child.get("error", ""))):
+        return ""
+    job, error, cause = below.groups()
+    return (cause or f"caused by {job or 'a job'}: {error}")[: 2 * _FAILURE_CHARS_MAX]
 
 
 def _gist(child: JSON) -> str:
     """Return the line of a child's error that names it. In a traceback it follows the frames."""
     error: str = child.get("error", "").strip()
+    if error.startswith(("Traceback", "+ Exception Group")):
+        error = _GROUP_MARGIN.sub("", error)
     lines = error.split("\n")
     if error.startswith("Traceback"):
         rest = error.rpartition('\n  File "')[2].split("\n")[1:]
