@@ -14,10 +14,11 @@ from ._errors import (
     JobFailedError,
     MortarMQError,
     NotFoundError,
+    ResultDroppedError,
     UnavailableError,
 )
 from ._hooks import Ended, EndedChild, EndedChildren
-from ._info import BudgetWait, JobInfo, LimitInfo, QueueInfo, ScheduleInfo, State
+from ._info import BudgetWait, JobInfo, LimitInfo, Question, QueueInfo, ScheduleInfo, State
 from ._job import ChildFailed, Decline, JobCancelled, Reject, RetryLater, StepFailed, Suspended
 from ._queues.handles import AsyncJobHandle, JobHandle
 from ._queues.schedules import ScheduleTimes
@@ -73,9 +74,11 @@ __all__ = [
     "Outcome",
     "Priority",
     "PublishOptions",
+    "Question",
     "Queue",
     "QueueInfo",
     "Reject",
+    "ResultDroppedError",
     "Results",
     "RetryLater",
     "Rule",

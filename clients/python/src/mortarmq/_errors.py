@@ -53,6 +53,10 @@ class JobFailedError(MortarMQError):
     info: JobInfo
 
 
+class ResultDroppedError(NotFoundError):
+    """A job is done, but a full disk has cost it its result. Do not publish it again."""
+
+
 _BY_STATUS = {401: AuthError, 403: AuthError, 404: NotFoundError, 409: ConflictError}
 
 # An item of a batch has no status of its own.
@@ -114,7 +118,9 @@ def is_too_old(error: MortarMQError) -> bool:
 def _classify(body: dict[str, Any], status: int) -> MortarMQError:
     code, message = body.get("name", ""), body["message"]
     if code == "MALFORMED_PAYLOAD" and _NOT_UNDERSTOOD.match(message):
-        if _OF_STREAMS.search(message):
+        if '/questions"' in message:
+            message = f"{message}; the list of questions needs a broker of release 0.9.0"
+        elif _OF_STREAMS.search(message):
             message = f"{message}; {NEEDS_STREAMS}"
         elif _OF_COSTS.search(message):
             message = f"{message}; {NEEDS_COSTS}"

@@ -29,6 +29,17 @@ class BudgetWait:
     """Whether its key is paused."""
 
 
+@dataclass(frozen=True, kw_only=True)
+class Question:
+    """A call of `ask` that waits for its answer."""
+
+    id: str
+    """What the handle's `answer` takes. A later question of the same name has another id."""
+    name: str
+    subject: Any
+    """What is to be decided, as plain JSON."""
+
+
 @dataclass(frozen=True)
 class JobInfo:
     """A job at one moment. A field is None if it does not apply, or is no longer stored."""
@@ -65,6 +76,11 @@ class JobInfo:
     def reason(self) -> str | None:
         """Why it has ended other than done, such as "rejected". 0.4.0 does not say."""
         return self.raw.get("reason")
+
+    @property
+    def result_dropped(self) -> bool:
+        """Whether it is done, but a full disk has cost it a result other than None."""
+        return bool(self.raw.get("result_dropped"))
 
     @property
     def replaced_by(self) -> str | None:

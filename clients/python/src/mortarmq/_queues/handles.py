@@ -14,8 +14,8 @@ from typing import Any, Concatenate, NamedTuple, ParamSpec, TypeVar, cast, overl
 
 from .._durations import Duration, any_seconds, duration
 from .._edition import UNSET
-from .._errors import AuthError, JobFailedError
-from .._info import JobInfo
+from .._errors import AuthError, JobFailedError, ResultDroppedError
+from .._info import JobInfo, Question
 from .._loop import block_on, note, on_io_loop, post_log
 from .._strict import Strictness
 from .._transport.http import back_off, segment
@@ -77,6 +77,15 @@ def signal_body(
         strictness.warn(place, problem, cure)
     # With an id, the request is safe to repeat.
     return {"signal": signal, "value": json.loads(data), "id": id or os.urandom(12).hex()}
+
+
+def _answer_body(strictness: Strictness, id: str, value: object, hint: Any) -> JSON:
+    if not (id and isinstance(id, str)):
+        raise TypeError(f"answer takes the id of one of the job's questions(), not {id!r}")
+    if value is None:  # a worker would take it for True
+        raise TypeError("an answer needs a value other than None")
+    body = signal_body(strictness, "answer", value, None, hint)
+    return {"question": id, "value": body["value"], "id": body["id"]}
 
 
 def _load_status(strictness: Strictness, key: str, value: object, hint: Any) -> Any:
@@ -192,7 +201,16 @@ class AsyncJobHandle:
         if info.raw.get("result_withheld"):
             text = f"job {id} is done, but its queue has private_results"
             raise AuthError(f"{text}: reading one needs the right consume", "NOT_PERMITTED")
+        if info.result_dropped:
+            self._report_dropped(id)
         return info.result or Value(b"")
+
+    def _report_dropped(self, id: str) -> None:
+        problem = f"job {id} is done, but its result was dropped: the broker's disk was nearly full"
+        if "stable_values" in self._strictness.rules:
+            raise ResultDroppedError(problem)
+        cure = "with an edition, result() raises ResultDroppedError"
+        post_log(lambda: self._strictness.warn("a dropped result", problem, cure))
 
     async def cancel(self) -> JobInfo:
         """End the job if it waits, and tell its handler if it runs.
@@ -263,6 +281,35 @@ class AsyncJobHandle:
         body = signal_body(self._strictness, signal, value, id, type)
         await self._request("POST", "/signal", None, body)
 
+    async def questions(self, *, timeout: Duration | None = None) -> list[Question]:
+        """Return the job's calls of `ask` that have no answer yet, oldest first.
+
+        Args:
+            timeout: How long to wait for one, though not beyond the job's end. By default it does
+                not wait.
+        """
+        deadline = time.monotonic() + any_seconds(timeout or 0)
+        is_fake = self._job.connection.backend().is_fake  # there no job runs meanwhile
+        while True:
+            wait = min(max(deadline - time.monotonic(), 0), _STATUS_WAIT_SECONDS)
+            page = await self._request("GET", "/questions", {"wait": duration(wait)}, wait=wait)
+            items = page["items"]
+            if items or page["ended"] or is_fake or time.monotonic() >= deadline:
+                return [Question(id=q["id"], name=q["name"], subject=q["subject"]) for q in items]
+
+    async def answer(self, id: str, value: object, *, type: Any = None) -> None:
+        """Answer one of the `questions`. It never counts for a later question of the same name.
+
+        Raise ConflictError if the question has an answer, has timed out, or is no longer asked.
+
+        Args:
+            id: The `id` of the question.
+            value: What `ask` returns in the job. It cannot be None.
+            type: Converts the value, as an annotation converts an argument.
+        """
+        body = _answer_body(self._strictness, id, value, type)
+        await self._request("POST", "/signal", None, body)
+
     def _open_stream(self, after: str | None, timeout: Duration | None) -> StreamReader:
         self._warn_if_in_task()
         backend = self._job.connection.backend()
@@ -327,6 +374,7 @@ class JobHandle:
     result = blocking(AsyncJobHandle.result)
     cancel = blocking(AsyncJobHandle.cancel)
     retry = blocking(AsyncJobHandle.retry)
+    questions = blocking(AsyncJobHandle.questions)
     stream_url = blocking(AsyncJobHandle.stream_url)
 
     def stream(
@@ -375,6 +423,19 @@ class JobHandle:
             type: Converts the value, as an annotation converts an argument.
         """
         body = signal_body(self._strictness, signal, value, id, type)
+        block_on(self._async._request("POST", "/signal", None, body))  # noqa: SLF001
+
+    def answer(self, id: str, value: object, *, type: Any = None) -> None:
+        """Answer one of the `questions`. It never counts for a later question of the same name.
+
+        Raise ConflictError if the question has an answer, has timed out, or is no longer asked.
+
+        Args:
+            id: The `id` of the question.
+            value: What `ask` returns in the job. It cannot be None.
+            type: Converts the value, as an annotation converts an argument.
+        """
+        body = _answer_body(self._strictness, id, value, type)
         block_on(self._async._request("POST", "/signal", None, body))  # noqa: SLF001
 
     def __repr__(self) -> str:

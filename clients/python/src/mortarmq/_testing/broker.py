@@ -7,7 +7,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, TypeVar
 
-from .._errors import InvalidError, NotFoundError
+from .._errors import ConflictError, InvalidError, NotFoundError
 from .._info import JobInfo
 from .._limits import VALUE_BYTES_MAX, find_refusal
 from .._loop import Reply, start
@@ -135,6 +135,12 @@ class FakeBroker(Backend):
                 return {"path": f"/v1/streams/{self._find(queue, id).id}"}
             case "GET", "jobs", id, "children":
                 return self._find(queue, id).workflow.list_children(query)
+            case "GET", "jobs", id, "questions":
+                job = self._find(queue, id).current()
+                items = [] if job.has_ended() else job.workflow.open_questions(self.skipped)
+                return {"items": json.loads(to_json(items)), "ended": job.has_ended()}
+            case "POST", "jobs", id, "signal" if "question" in body:
+                return self._answer(self._find(queue, id).current(), body)
             case "POST", "jobs", id, "signal":
                 return self._signal(self._find(queue, id).current(), body)
             case "POST", "jobs", "signal":
@@ -181,6 +187,15 @@ class FakeBroker(Backend):
                 raise refused_retry("another job has its name")
         job.retry(bool(query["skip_failed"]), query["from_step"])
         return job.lookup()
+
+    def _answer(self, job: FakeJob, body: JSON) -> JSON:
+        id = body["question"]
+        if not id.startswith("q_"):
+            raise InvalidError(f"{id!r} is not the id of a question", "MALFORMED_PAYLOAD", 400)
+        for question in job.workflow.open_questions(self.skipped):
+            if question["id"] == id and job.state not in ("done", "cancelled"):
+                return self._signal(job, body | {"signal": question["name"]})
+        raise ConflictError("this question is closed", "GROUP_EXISTS_MISMATCH", 409)
 
     def _signal(self, job: FakeJob, body: JSON) -> JSON:
         if job.state in ("done", "cancelled"):

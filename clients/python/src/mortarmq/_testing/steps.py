@@ -201,6 +201,18 @@ class RecordedSteps(Generic[C]):
         step = self.steps.get(signal["signal"], {})
         return step if "question" in step else None
 
+    def open_questions(self, now: float) -> list[JSON]:
+        asked = (step for step in self.steps.values() if "question" in step)
+        return [
+            {
+                "id": f"q_{step['asked_at']}",
+                "name": step["name"],
+                "subject": step["facts"]["subject"],
+            }
+            for step in asked
+            if step["state"] == "waiting" and not self._is_due(step, now)
+        ]
+
     def restart(self) -> None:
         self.signals = [signal for signal in self.signals if not self._question(signal)]
         self._has_forgotten = False
@@ -343,7 +355,8 @@ class RecordedSteps(Generic[C]):
         rivals: list[JSON] = []
         for signal in self.signals:
             is_in_time = signal["at"] > max(step["after"], step.get("asked_at", 0))
-            if signal["signal"] in step["signals"] and is_in_time:
+            is_for_it = "question" in step or "question" not in signal
+            if signal["signal"] in step["signals"] and is_in_time and is_for_it:
                 winner = {"kind": "signal", "name": signal["signal"]}
                 rivals.append({"winner": winner, "offer": signal["at"], "value": signal["value"]})
         for name in step["sets"]:

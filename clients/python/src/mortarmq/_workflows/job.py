@@ -482,9 +482,9 @@ class Job(Value):
     def ask(self, name: str, subject: object, type: Any = bool, timeout: Any = None) -> Any:
         """Ask a person, and wait for the answer without holding a worker. It needs `check_replay`.
 
-        The status "questions" shows the subject under the name while the question is open. The
-        answer is a signal of that name. One that comes earlier does not count, and one that comes
-        after the workflow has taken an answer is refused.
+        While the question is open, the `questions` of the job's handles list it, and the status
+        "questions" has its subject. The answer comes from a handle's `answer`, or as a signal of
+        that name. Only the first valid one that arrives while the question is open counts.
 
         Args:
             name: Names the question and its signal. It must be unique within the workflow.
