@@ -42,6 +42,7 @@ var (
 		"cancel": "", "retry": "skip_failed from_step", "result": "follow_retries value",
 		"call_in_place": "", "create": "", "schedule": "task", "sync": "", "deploy": "version edition", "proceed": "", "wake": "",
 		"expect": "job waits_for result error", "effects": "", "counts": "", "stored": "job", "settings": "", "logged": "times",
+		"questions": "timeout label", "answer": "value",
 		"effect": "", "reach_queue": "", "reach": "", "status": "job value timeout", "children": "job", "runs": "job", "search": "finds",
 		"pause": "", "resume": "", "queue_info": "", "purge_dead": "", "health": "", "stream": "job state", "follow": "job",
 		"limit": "value", "limits": "", "set_limit": "value", "remove_limit": "", "clear_debt": "", "pause_key": "", "resume_key": "",

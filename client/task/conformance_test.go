@@ -87,6 +87,7 @@ type world struct {
 	stop     func()                // ends the worker, once there is one
 	tested   []*caseJob            // the jobs of the fake
 	readers  map[string]caseReader // of follow, by label
+	asked    map[string]string     // the ids of questions, by label
 
 	mu      sync.Mutex
 	effects []string
@@ -111,7 +112,7 @@ type caseJob struct {
 func newWorld(t *testing.T, given *conformanceCase, c *client.Client, prefix string) *world {
 	w := &world{
 		t: t, given: given, c: c, prefix: prefix, edition: given.Edition, tasks: map[string]*task.Task[caseArgs, any]{},
-		effects: []string{}, runs: map[string]int{}, jobs: map[string]*caseJob{}, labels: map[string]string{}, readers: map[string]caseReader{},
+		effects: []string{}, runs: map[string]int{}, jobs: map[string]*caseJob{}, labels: map[string]string{}, asked: map[string]string{}, readers: map[string]caseReader{},
 	}
 	w.seen = map[string][]string{}
 	w.deploy(given.Tasks, "")
@@ -418,6 +419,10 @@ func (w *world) happenAtBroker(e *caseEvent) (err error) {
 		var value any
 		found := must(w.job(e.Job).Status(ctx, e.text, &value, caseDuration(e.Timeout)))
 		w.wantEqual([]any{found, value}, []any{e.Value != nil, e.Value})
+	case "questions":
+		w.wantQuestions(ctx, e)
+	case "answer":
+		err = w.job("").Answer(ctx, cmp.Or(w.asked[e.text], e.text), e.Value)
 	case "stream":
 		w.wantChunks(e, caseReader{})
 	case "follow":
@@ -587,6 +592,18 @@ func (w *world) wantFound(selection client.JobSelection, want []string) {
 		return len(found) >= len(want)
 	})
 	w.wantEqual(found, want)
+}
+
+func (w *world) wantQuestions(ctx context.Context, e *caseEvent) {
+	if e.Timeout != "" {
+		w.startWorker()
+	}
+	open := []any{}
+	for _, q := range must(w.job("").Questions(ctx, caseDuration(e.Timeout))) { // in Go there is at most one
+		open = append(open, []any{q.Name, q.Subject})
+		w.asked[e.Label] = q.ID
+	}
+	w.wantEqual(open, e.subject)
 }
 
 func signalOf(e *caseEvent) api.Signal {

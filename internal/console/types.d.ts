@@ -80,7 +80,8 @@ interface Job {
   job: string; state: string; attempts: number; name?: string; task?: string; priority?: string; key?: string; key_encoding?: string;
   published?: string; due?: string; lease_ends?: string; ended?: string; worker?: string; cancelling?: boolean; suspended?: boolean; error?: string;
   dead_letter?: { topic: string }; successor?: string; current?: string; value?: string; value_encoding?: string; headers?: Header[];
-  result?: string; result_encoding?: string; result_withheld?: boolean; dying?: boolean; reason?: string; replaced_by?: string;
+  result?: string; result_encoding?: string; result_withheld?: boolean; result_dropped?: boolean;
+  dying?: boolean; reason?: string; replaced_by?: string;
   preview?: string; progress?: unknown; max_attempts?: number; backoff?: string; backoff_max?: string; expires?: string;
   workflow?: string; waits_for?: WorkflowStep; parent?: { queue: string; job: string; set: string; index: number };
   queue?: string; version?: string; error_summary?: string; value_cut?: boolean; runs?: Run[]; covered?: Coverage; run_ms?: number;
@@ -102,7 +103,7 @@ interface WorkflowStep {
   name: string; kind: string; state: string; time: string; ended?: string; until?: string; signal?: string; value?: unknown; preview?: string;
   queue?: string; children?: { spawned: number; done: number; failed: number };
   error?: { type: string; message: string }; winner?: { kind: string; name: string }; revision?: number; duration_ms?: number;
-  question?: boolean; facts?: { subject?: unknown; answer?: string };
+  question?: boolean; question_id?: string; facts?: { subject?: unknown; answer?: string };
   shown?: ChildJob[] // the console adds them
 }
 interface ChildJob extends Partial<Job> { state: string; index?: number }

@@ -174,6 +174,8 @@ func (h *handler) nameAnswer(r *http.Request, q *inspect.Query) (f *failure) {
 	case s.Question == "":
 	case s.Name != "":
 		f = badRequest("give either the name of a signal or the id of a question")
+	case len(s.Value) == 0 || string(s.Value) == "null": // a worker may take it for yes
+		f = badRequest("an answer needs a value other than null")
 	case steps.QuestionRecord(s.Question) == 0:
 		f = badRequest("%.64q is not the id of a question: take the id, and not the name, from the job's list of questions", s.Question)
 	default:

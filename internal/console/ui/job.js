@@ -90,6 +90,7 @@ export function jobPage(view) {
           j.error && !j.held && !["cancelled", "done"].includes(j.state) && card("Last error", h("pre", { class: "error", tabindex: 0 }, j.error)),
           status.length > 0 && card("Status",
             facts({}, status.map((s) => [s.key, savedValue(s.key, s, () => readStatusValue(topic, j, s.key))]))),
+          j.result_dropped && card("Result", "The job is done, but its result was dropped, because the broker's disk was nearly full."),
           j.result_withheld && card("Result", "You do not have permission to see the result of this job."),
           j.result !== undefined && card("Result", wholeValue("Result", j.result, j.result_encoding)),
           card(j.task ? "Arguments" : "Value",

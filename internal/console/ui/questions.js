@@ -1,5 +1,6 @@
 // The open questions of a workflow, and a person's answers to them.
 
+import { ApiError } from "./api.js";
 import { h } from "./dom.js";
 import { readableValue } from "./payload.js";
 import { action, ask, card, field, moment, note, toast } from "./widgets.js";
@@ -50,12 +51,32 @@ async function answer(topic, j, question, chosen) {
     problem = problemOf(chosen ?? typed.value);
   } while (problem);
 
-  // While the dialog was open, a restart may have given the name to another question.
-  const current = await readStep(topic, j, question.name);
-  if (current?.state !== "waiting" || identity(current) !== identity(question)) {
-    toast("This question is no longer open. Your answer was not sent.", "bad");
-    return;
+  if (await send(topic, j, question, chosen ?? typed.value)) toast("The answer is sent.");
+  else toast("This question is no longer open. Your answer was not sent.", "bad");
+}
+
+/**
+ * Reports whether the question was still open. While the dialog was shown, a
+ * restart may have given its name to another one.
+ * @param {string} topic
+ * @param {Job} j
+ * @param {WorkflowStep} question
+ * @param {string} json
+ */
+async function send(topic, j, question, json) {
+  if (question.question_id) {
+    try {
+      await postSignal(topic, j, question.question_id, json, "question");
+      return true;
+    } catch (error) {
+      const reason = error instanceof ApiError && error.reason;
+      if (reason === "question_closed") return false;
+      if (reason !== "format_version") throw error;
+    }
   }
-  await postSignal(topic, j, question.signal ?? question.name, chosen ?? typed.value);
-  toast("The answer is sent.");
+  // Below format 10 the broker takes only a signal, so the check is left to us.
+  const current = await readStep(topic, j, question.name);
+  if (current?.state !== "waiting" || identity(current) !== identity(question)) return false;
+  await postSignal(topic, j, question.signal ?? question.name, json);
+  return true;
 }

@@ -214,10 +214,10 @@ export async function sendSignal(topic, j) {
 
 /**
  * The value goes as it was typed, because JavaScript would round a long number.
- * @type {(topic: string, j: Job, name: string, json: string) => Promise<unknown>}
+ * @type {(topic: string, j: Job, name: string, json: string, key?: "signal" | "question") => Promise<unknown>}
  */
-export const postSignal = (topic, j, name, json) =>
-  post(`${jobPath(topic, j)}/signal`, {}, new Blob([`{"signal":${JSON.stringify(name)},"value":${json}}`]));
+export const postSignal = (topic, j, name, json, key = "signal") =>
+  post(`${jobPath(topic, j)}/signal`, {}, new Blob([`{"${key}":${JSON.stringify(name)},"value":${json}}`]));
 
 /** @param {string} json */
 export function problemOf(json) {

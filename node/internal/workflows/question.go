@@ -59,7 +59,8 @@ func (x *workflowOp) answer() {
 	open := t.openQuestions(&x.w, t.host.Now())
 	at := slices.IndexFunc(open, func(q numberedStep) bool { return q.record == opening && q.awaitedName() == HashName(x.Name) })
 	job := t.host.JobInfo(x.currentJob())
-	if at < 0 || job.HasFinalEnd && !job.LetterLive {
+	hasEnded := job.HasFinalEnd && !job.LetterLive
+	if at < 0 || hasEnded || t.host.Entry(x.currentJob()).IsCancelled {
 		x.res.refuse(wire.CodeGroupExistsMismatch, textOpeningClosed)
 		return
 	}
