@@ -55,6 +55,7 @@ class World implements Surroundings {
   readonly effects: string[] = [];
   readonly labels = new Map<string, string>();
   readonly unknown: string[] = [];
+  readonly seen = { time: [], uuid: [] };
   /** By label. "" is the last one published. */
   readonly #jobs = new Map<string, Handle>();
   /** The handles that publishes have returned, which a retry does not replace. */

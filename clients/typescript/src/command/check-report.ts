@@ -1,5 +1,8 @@
 import type { Verdict } from "../tasks/dry-run.js";
+import { guessRisk } from "../workflows/legacy/guessing.js";
 import { withoutNumbers } from "../workflows/patience.js";
+import { retiredCure, retiredWaitCure } from "../workflows/retired-calls.js";
+import { missingCallsCure } from "../workflows/sequencer.js";
 import type { Unserved } from "./unserved.js";
 
 /** The jobs that have one problem. */
@@ -16,6 +19,10 @@ interface OfTask {
   groups: Map<string, Group>;
   /** The jobs that would go on, though the arguments of a saved call have changed. */
   changed: Map<string, Group>;
+  /** The jobs that would go on with a risk. They do not fail the check. */
+  warned: Map<string, Group>;
+  /** By pattern of `retiredCalls`: how many jobs depend on it. */
+  retiredCalls: Map<string, number>;
   /** By name: how many jobs have, or would get, the answer false. */
   patches: Map<string, number>;
   /** By retired patch: how many jobs depend on its name being listed. */
@@ -24,6 +31,7 @@ interface OfTask {
 
 const jobsNamed = 3;
 const groupsMax = 100;
+const printedCures = new Set([missingCallsCure, retiredCure, retiredWaitCure]);
 
 /** What `check` has found, by task and cause. */
 export class CheckReport {
@@ -31,6 +39,8 @@ export class CheckReport {
   readonly #sample: number;
   readonly #tasks = new Map<string, OfTask>();
   readonly #unstartable = new Map<string, Map<string, Group>>();
+  /** Each is printed once, below all tasks. */
+  readonly #advice = new Set<string>();
 
   constructor(sample: number) {
     this.#sample = sample;
@@ -53,6 +63,8 @@ export class CheckReport {
         isPartial: false,
         groups: new Map(),
         changed: new Map(),
+        warned: new Map(),
+        retiredCalls: new Map(),
         patches: new Map(),
         retired: new Map(),
       });
@@ -64,7 +76,17 @@ export class CheckReport {
   }
 
   add(task: string, job: string, isChecked: boolean, verdict: Verdict): void {
-    const { groups, changed, patches, retired } = this.#tasks.get(task)!;
+    const { groups, changed, warned, patches, retired, retiredCalls } = this.#tasks.get(task)!;
+    const { guess, unheard, cure } = verdict;
+    if (guess) {
+      addTo(warned, `would go on ${guess}`, job);
+      this.#advice.add(`Warning: ${guessRisk}.`);
+    }
+    if (unheard) addTo(warned, `would go on, but ${unheard}`, job);
+    if (cure && printedCures.has(cure)) this.#advice.add(cure.replaceAll("\n  ", "\n"));
+    for (const [pattern, isNeeded] of verdict.retiredCalls ?? []) {
+      retiredCalls.set(pattern, (retiredCalls.get(pattern) ?? 0) + (isNeeded ? 1 : 0));
+    }
     if (verdict.changedCall !== undefined) {
       addTo(changed, `have changed arguments in "${verdict.changedCall}"`, job);
     }
@@ -96,6 +118,7 @@ export class CheckReport {
     for (const [task, groups] of this.#unstartable) {
       lines.push(`${task}:`, ...[...groups.values()].flatMap(describeGroup));
     }
+    lines.push(...this.#advice);
     if (this.hasChangedArguments) {
       lines.push(
         "A saved call keeps its result when its arguments change. " +
@@ -140,7 +163,7 @@ function describeTask(task: string, found: OfTask): string[] {
   const fine = problems.reduce((left, { count }) => left - count, admitted);
   return [
     `${task}: ${fine} of ${admitted}${isPartial ? " sampled" : ""} workflows would go on`,
-    ...[...problems, ...found.changed.values()].flatMap(describeGroup),
+    ...[...problems, ...found.changed.values(), ...found.warned.values()].flatMap(describeGroup),
   ];
 }
 
@@ -159,6 +182,13 @@ function describePatches(found: OfTask): string[] {
       lines.push(`  the patch "${name}" must stay in retiredPatches: ${count} asked for it`);
     } else if (hasSeenAll) {
       lines.push(`  the patch "${name}" can leave retiredPatches, once no worker has older code`);
+    }
+  }
+  for (const [pattern, count] of found.retiredCalls) {
+    if (count > 0) {
+      lines.push(`  "${pattern}" must stay in retiredCalls: ${count} have saved such a call`);
+    } else if (hasSeenAll) {
+      lines.push(`  "${pattern}" can leave retiredCalls, once no worker has older code`);
     }
   }
   return lines;

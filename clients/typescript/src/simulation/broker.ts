@@ -139,6 +139,10 @@ export class SimulatedBroker extends MemoryBroker {
   // The plan with a crash before the job's end is that replay.
   protected override async replayAtEnd(): Promise<void> {}
 
+  protected override replaysSteps(): boolean {
+    return false;
+  }
+
   protected override now(): number {
     return this.#world.clock.now;
   }

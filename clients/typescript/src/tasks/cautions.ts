@@ -2,6 +2,7 @@
 import { performance } from "node:perf_hooks";
 import { clearTimeout, setTimeout } from "node:timers";
 import type { Delivery } from "../common/delivery.js";
+import type { Rules } from "../common/edition.js";
 import { NotFoundError } from "../common/errors.js";
 import { formatPath, isPlain, keysOf, valueAt, type Path } from "../common/path.js";
 import { parseJSON } from "../common/payload.js";
@@ -15,6 +16,7 @@ interface Definition {
   name: string;
   strictness: Strictness;
   defaults: HookOptions;
+  replay: { rules: Rules };
   handler?: unknown;
 }
 
@@ -114,11 +116,17 @@ export function warnOfMissingHooks({ defaults, strictness }: Definition, deliver
 }
 
 /** The broker stores no difference between null and no value, and Python reads both as True. */
-export function warnOfNullSignal({ handler, strictness }: Definition, signal: string): void {
-  if (handler || !strictness.isStrict) return;
+export function warnOfNullSignal(
+  { handler, strictness, replay }: Definition,
+  signal: string,
+): void {
+  if ((handler && !replay.rules.has("bareSignals")) || !strictness.isStrict) return;
+  const receiver = handler
+    ? "a wait without a schema receives as true"
+    : "a worker in Python receives as True";
   strictness.warn({
     place: `signal "${signal}"`,
-    problem: "null counts as no value, which a worker in Python receives as True",
+    problem: `null counts as no value, which ${receiver}`,
     cure: "leave the value out, or send an object such as { amount: null }",
   });
 }

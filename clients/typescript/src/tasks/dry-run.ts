@@ -17,6 +17,14 @@ export interface Verdict {
   hasDiverged?: boolean;
   /** The first call whose arguments differ from the recorded ones. */
   changedCall?: string;
+  /** What the replay has assumed about missing calls. */
+  guess?: string;
+  /** Says what a deploy has added to an open `first`, and how to make that wake the job. */
+  unheard?: string;
+  /** The remedies of a divergence. */
+  cure?: string;
+  /** For each pattern of `retiredCalls`, whether the job depends on it. */
+  retiredCalls?: Map<string, boolean>;
   /** The answers that the job has, or would get. */
   patches: Map<string, boolean>;
   /** For each retired patch, whether the job depends on its name being listed. */
@@ -75,12 +83,18 @@ async function replayOffer(
       timer = setTimeout(() => reject(new Error(`its code takes more than ${millis} ms`)), millis);
       concluding(run.job, () => program.handler(run.job)).then(resolve, reject);
     });
-    return { patches: run.workflow!.patches, changedCall: run.workflow!.changedCall };
+    const { changedCall, guess, retiredCalls, unheard: added } = run.workflow!;
+    const unheard =
+      added &&
+      `the wait "${added.wait}" began without "${added.contender}", which will not wake the job: ` +
+        `after the deploy, run \`mortarmq jobs wake ${queue} --state suspended\``;
+    return { patches: run.workflow!.patches, changedCall, guess, unheard, retiredCalls };
   } catch (error) {
     const hasDiverged = error instanceof Diverged;
     if (hasDiverged && error.hint) return replayOffer(program, job, holds, error.hint);
     const problem = hasDiverged ? error.problem : String(decisiveOf(error)).split("\n")[0]!;
-    return { problem, error, hasDiverged, patches: run.workflow!.patches };
+    const cure = hasDiverged ? error.cure : undefined;
+    return { problem, error, hasDiverged, cure, patches: run.workflow!.patches };
   } finally {
     clearTimeout(timer);
   }

@@ -127,6 +127,7 @@ export class MemoryBroker {
   };
   /** The time of waits. It moves only when one is skipped. */
   #now = Date.now();
+  #skippedMillis = 0;
   #ticks = 0;
   /** The job of each publish with an `id`, by its queue and that id. */
   readonly #published = new Map<string, string>();
@@ -265,9 +266,7 @@ export class MemoryBroker {
     const { job, content, published, failures } = entry;
     job.state = "running";
     if (!entry.outcome?.suspended && !entry.outcome?.nack?.diverged) job.attempts++;
-    entry.workflow?.counted.clear();
-    entry.workflow?.stream.voidOpen();
-    const delivery = {
+    const delivery: Delivery & { failures: number } = {
       ...content,
       receipt: job.id,
       job: job.id,
@@ -276,7 +275,6 @@ export class MemoryBroker {
       time: published,
       lease_ms: 0,
       failures,
-      workflow: workflowId(entry),
       history: true,
       keeps_place: true,
       hasLargeChunks: true,
@@ -295,19 +293,29 @@ export class MemoryBroker {
     const store = () => this.workflowOf(entry);
     const run: JobRun = { attempt: job.attempts, outcome: "running", started: new Date() };
     entry.runs.push(run);
-    entry.outcome = await new Promise<Outcome>((finish) => {
-      const owner: Owner = {
-        queue: job.queue,
-        mayStart: () => true,
-        report: (_receipt, json) => (job.progress = parseJSON(json)),
-        log: (_receipt, { text }) => {
-          job.log = (job.log ?? "") + text;
-          run.log = (run.log ?? "") + text;
-        },
-        finish,
-      };
-      this.start({ delivery, aborted: false, owner }, { ...registry.program, handler, store }, log);
-    });
+    const owner: Omit<Owner, "finish"> = {
+      queue: job.queue,
+      mayStart: () => true,
+      report: (_receipt, json) => (job.progress = parseJSON(json)),
+      log: (_receipt, { text }) => {
+        job.log = (job.log ?? "") + text;
+        run.log = (run.log ?? "") + text;
+      },
+    };
+    let isDue: boolean;
+    const replay = this.replaysSteps(job) ? () => void (isDue = true) : undefined;
+    const test = { skippedMillis: this.#skippedMillis, replay };
+    const program = { ...registry.program, handler, store, test };
+    // The replays after steps belong to one delivery, so they use up neither attempts nor runs.
+    do {
+      isDue = false;
+      entry.workflow?.counted.clear();
+      entry.workflow?.stream.voidOpen();
+      delivery.workflow = workflowId(entry);
+      entry.outcome = await new Promise<Outcome>((finish) => {
+        this.start({ delivery, aborted: false, owner: { ...owner, finish } }, program, log);
+      });
+    } while (isDue && entry.outcome.suspended);
     await this.replayAtEnd(entry, delivery);
     run.outcome = runOutcome(entry.outcome);
     run.error = entry.outcome.nack?.text;
@@ -315,6 +323,10 @@ export class MemoryBroker {
     // A new step has reset the failures of the delivery.
     entry.failures = delivery.failures;
     this.settle(entry, entry.outcome, log);
+  }
+
+  protected replaysSteps({ task }: RecordedJob): boolean {
+    return this.registry.tasks.get(task)!.replay.rules.has("replayInTests");
   }
 
   protected logger(): Logger {
@@ -471,6 +483,7 @@ export class MemoryBroker {
       .flatMap(({ workflow }) => workflow!.awaited)
       .reduce((time, { until = Infinity }) => Math.min(time, until), Infinity);
     if (earliest > limit) return false;
+    this.#skippedMillis += earliest - this.#now;
     this.#now = earliest;
     return this.wake();
   }

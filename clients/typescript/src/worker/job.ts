@@ -369,7 +369,8 @@ export class Job<T = unknown, Args = T> extends Payload<T> {
   /**
    * Waits for up to 400 days, and holds no worker.
    *
-   * @param name - Identifies this call in every run, so it must be unique within the workflow.
+   * @param name - Identifies this call in every run, so it must be unique within the workflow. With
+   *   edition 0.9 a loop may repeat it, and the repeats are saved as `name#2` and so on.
    * @param limit - How long to wait, or until when.
    */
   wait(name: string, limit: Duration | Date): Promise<void> {
@@ -377,7 +378,8 @@ export class Job<T = unknown, Args = T> extends Payload<T> {
   }
 
   /**
-   * Resolves to the value of the next signal of a name, which is null if it has none.
+   * Resolves to the value of the next signal of a name. A signal without a value is true, or null
+   * before edition 0.9. A schema gets null in any edition.
    *
    * @param signal - The name under which the signal is sent.
    * @param options - A `timeout`, a `schema` for the value, and a `step` name for a repeated wait.
@@ -463,6 +465,26 @@ export class Job<T = unknown, Args = T> extends Payload<T> {
    */
   setStatus(key: string, value: unknown): Promise<void> {
     return this.#link.useWorkflow().setStatus(key, value);
+  }
+
+  /**
+   * Resolves to the current time, and in a replay to the time that this call had in its first run.
+   * Each call is saved as a numbered step, except inside a step. It needs `checkReplay`.
+   *
+   * @param name - The name of those steps. Give each concurrent branch its own.
+   */
+  now(name = "now"): Promise<Date> {
+    return this.#link.useWorkflow().now(name);
+  }
+
+  /**
+   * Returns a UUID that is the same in every run until a restart, without a request. Whoever knows
+   * the job's id can compute it, so it is no secret. It needs `checkReplay`.
+   *
+   * @param name - The same name gives the same id, so in a loop add the item's id to it.
+   */
+  uuid(name: string): string {
+    return this.#link.useWorkflow().uuid(name);
   }
 
   /**

@@ -9,7 +9,7 @@ import { encode, type Encoded } from "../common/payload.js";
 import type { Schema } from "../common/schema.js";
 import type { Strictness } from "../common/strictness.js";
 import type { ReplayCache } from "../workflows/cache.js";
-import { Session, type Host, type ReplayOptions } from "../workflows/session.js";
+import { Session, type Host, type ReplayOptions, type TestControl } from "../workflows/session.js";
 import type { RetriedStep, Store } from "../workflows/store.js";
 import { TypedValue } from "../workflows/values.js";
 import { Workflow } from "../workflows/workflow.js";
@@ -57,6 +57,7 @@ export interface Program {
   handler: Handler;
   store(queue: string): Store;
   cache?: ReplayCache;
+  test?: TestControl;
   strictness(task: string): Strictness;
   /** Strings and bytes become JSON too. */
   hasJSONResults?: boolean;
@@ -130,6 +131,10 @@ export class Run implements JobLink, Host, LogContext {
 
   get cache(): ReplayCache | undefined {
     return this.#program.cache;
+  }
+
+  get test(): TestControl | undefined {
+    return this.#program.test;
   }
 
   get captureLogs(): LogLevel | undefined {

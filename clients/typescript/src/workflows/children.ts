@@ -14,6 +14,7 @@ import type { Statuses } from "./statuses.js";
 import type { Steps } from "./steps.js";
 import {
   checkCallName,
+  type Answer,
   type Facts,
   type NewChild,
   type Saved,
@@ -141,9 +142,8 @@ export class Children {
       const made = this.#parent.replay.stamp?.();
       await this.#parent.replay.request({ name, call: "cancel" });
       if (saved.steps.get(name)?.cancelled) return;
-      await this.#parent.work(name, () =>
-        session.inOrder(session.change({ action: "cancel", name })),
-      );
+      const request = () => session.change({ action: "cancel", name }).then(onlyOrder);
+      await this.#parent.work(name, () => session.inOrder(request()));
       if (made) session.notebook.add(`cancel:${name}`, made());
     };
     const forget = (error: unknown) => {
@@ -259,6 +259,9 @@ export class Children {
     await session.inOrder(session.record(send));
   }
 }
+
+/** A cancel fails its set, but is no failure itself, so it has its turn like any other call. */
+const onlyOrder = ({ order }: Answer): Answer => ({ order });
 
 function preparerOf(task: ChildTask): Preparer {
   const preparer = preparers.get(task);

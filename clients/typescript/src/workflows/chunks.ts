@@ -8,12 +8,12 @@ import type { Failures } from "./failures.js";
 import type { Replay } from "./replay.js";
 import type { Session } from "./session.js";
 import { chunkBytesMax, encodeValue, valueBytesMax } from "./store.js";
+import { currentBurst } from "./turns.js";
 
 /** Nothing can hold back a handler that does not await its writes, so its run fails here. */
 const unstoredBytesMax = 16 << 20;
-/** The bounds of the time for which a suspension waits for a further chunk. */
-const quietMillisMin = 50;
-const quietMillisMax = 500;
+/** After so long a pause, a branch is taken to have finished writing. */
+const quietMillis = 1000;
 
 /**
  * Decides which chunks of a run go to its job's stream, and when. The broker makes a chunk outside
@@ -24,8 +24,8 @@ const quietMillisMax = 500;
  *    before the chunk. Otherwise it would be final, and the next run would write it again.
  * 3. One beside a call of another branch is refused. That call moves the place at any moment, so a
  *    replay could not tell whether the chunk is final.
- * 4. A suspended job can no longer be refused. So after a series of chunks, a wait leaves time for
- *    the next one to show that their branch has not ended. Without `rejectMistakes` the job
+ * 4. A suspended job can no longer be refused. So a wait leaves time for a further chunk, unless
+ *    the branch that wrote the last one has gone on to a call. Without `rejectMistakes` the job
  *    suspends immediately and survives, with a warning.
  */
 export class Chunks {
@@ -36,9 +36,8 @@ export class Chunks {
   #waitingBytes = 0;
   /** Those that have written in this run. */
   readonly #steps = new Set<string>();
-  /** When the run last wrote outside steps, and the longest pause between such writes. */
-  #writtenAt = 0;
-  #pauseMillis = 0;
+  /** The last write outside steps. `burst` is that in which its branch has resumed. */
+  #last: { burst?: number; hasCallAfter?: boolean } | undefined;
 
   constructor(session: Session, failures: Failures, replay: Replay) {
     this.#session = session;
@@ -94,6 +93,14 @@ export class Chunks {
     return undefined;
   }
 
+  /** JavaScript does not show branches. A call that directly follows a write is of the same one. */
+  onCall(): void {
+    const last = this.#last;
+    if (!last || last.hasCallAfter) return;
+    last.hasCallAfter = true;
+    if (last.burst === currentBurst()) this.#session.chunkExpectedUntil = 0;
+  }
+
   /** The broker cannot see that a handler tries a step again within one run. */
   onStep(step: string): void {
     this.#release();
@@ -103,7 +110,7 @@ export class Chunks {
 
   /** The end of a run passes through `finally` blocks, which the next run reaches again. */
   #dropAfterSuspension(): undefined {
-    if (this.#session.isOver && this.#writtenAt > 0) this.#warnOfWait();
+    if (this.#session.isOver && this.#last) this.#warnOfWait();
   }
 
   #warnOfWait(): void {
@@ -115,14 +122,12 @@ export class Chunks {
   }
 
   #expectNext(): void {
-    const now = performance.now();
-    const isSeries = this.#writtenAt > this.#session.lastCallEnded;
-    this.#pauseMillis = isSeries ? Math.max(this.#pauseMillis, now - this.#writtenAt) : 0;
-    this.#writtenAt = now;
-    // A faster writer shows itself while its earlier chunks are being stored.
-    if (this.#pauseMillis < 1 || !this.#session.rejectsMistakes) return;
-    const quietMillis = Math.min(quietMillisMin + 2 * this.#pauseMillis, quietMillisMax);
-    this.#session.chunkExpectedUntil = now + quietMillis;
+    const last: { burst?: number } = {};
+    this.#last = last;
+    if (!this.#session.rejectsMistakes) return;
+    this.#session.chunkExpectedUntil = performance.now() + quietMillis;
+    // This runs just before the code that awaits the write.
+    void Promise.resolve().then(() => (last.burst = currentBurst()));
   }
 
   /** The job is dead at once, because a retry could take the chunk for a repeat and drop it. */

@@ -22,6 +22,15 @@ export function describeCall({ name, call }: Call): string {
     : `the ${call} of the child "${name}"`;
 }
 
+const listedMax = 20;
+
+/** Lists each name once, in the given order. */
+export function listNames(calls: readonly Call[]): string {
+  const names = [...new Set(calls.map(({ name }) => `"${name}"`))];
+  const further = names.splice(listedMax).length;
+  return names.join(", ") + (further > 0 ? ` and ${further} more` : "");
+}
+
 /** Under a new name, such a call would have its effect again. */
 export const isRepeatable = ({ call, isEnded }: Recorded): boolean =>
   call === "start" || (isEnded && (call === "step" || call === "wait"));

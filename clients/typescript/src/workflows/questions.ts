@@ -58,6 +58,12 @@ export class Questions {
     await this.#store();
   }
 
+  /** The handler has returned without the answers of these waits. */
+  async drop(names: string[]): Promise<void> {
+    const dropped = names.filter((name) => this.#open.delete(name));
+    if (dropped.length > 0) await this.#store();
+  }
+
   /** The last run may have crashed between a wait and the status. */
   repair(): void {
     if (this.#session.end) return;

@@ -42,6 +42,8 @@ export abstract class Replay {
   place: Recorded[] = [];
   /** New calls fail, to see what the code asks for without them. */
   isProbing = false;
+  /** Says what the replay has assumed about missing calls. See GuessingSequencer. */
+  guess: string | undefined;
   protected readonly session: Session;
   protected readonly patches: Patches;
   protected readonly gates = new Set<Gate>();

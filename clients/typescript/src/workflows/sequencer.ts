@@ -1,24 +1,32 @@
 import { performance } from "node:perf_hooks";
 import type { Failures } from "./failures.js";
-import { Loops } from "./loops.js";
 import type { Patches } from "./patches.js";
 import { Patience } from "./patience.js";
-import { describeCall, isRepeatable, keyOf, type Recorded } from "./place.js";
+import { describeCall, keyOf, listNames, type Recorded } from "./place.js";
 import { Replay, type Gate, type Stamp } from "./replay.js";
+import { findRetired } from "./retired-calls.js";
 import { GivenBack, PlaceReached, Probed, type Session } from "./session.js";
-import { stepsMax, type Call, type Saved } from "./store.js";
-import { isRequired, Timeline, type Span } from "./timeline.js";
+import { stepsMax, type Call, type Facts, type Saved } from "./store.js";
+import { Timeline, type Span } from "./timeline.js";
 import { afterMicrotasks } from "./turns.js";
 
 /** A shorter time is not recorded. */
 const elapsedMillisMin = 5;
-/** So often a handler runs again, in the hope that it shuffles its loop into a provable order. */
-const redrawsMax = 32;
 /** After waiting so long in vain, a relaxed group only warns of the races that it may contain. */
 const stalledMillisMax = 60_000;
 
+export const missingCallsCure =
+  "To recover this job: roll back a deploy that changed its calls, list a call that was really " +
+  "removed in retiredCalls, make the code visit the saved items first and in the printed order, " +
+  'or cancel the job. "mortarmq jobs proceed" ignores the missing calls, so it can repeat an ' +
+  "effect or overpay.\n" +
+  "  To prevent this in other jobs: sort the items of a loop, or choose them in a step behind " +
+  "job.patched().";
+export const raceAdvice =
+  "if the code is unchanged, it races a step against a timer: use the step's timeout";
+
 /** What the runs of one delivery pass on. The sets only grow, so the runs come to an end. */
-class Hints {
+export class Hints {
   /** By the description of a call: the keys of the calls for which it has waited in vain. */
   readonly stalled = new Map<string, Set<string>>();
   stalledMillis = 0;
@@ -28,9 +36,6 @@ class Hints {
   readonly probed = new Set<string>();
   /** The `resumed` of the run that has probed last. */
   probedAt = -1;
-  /** A loop visits its items in another order, so its calls need no stall to overtake others. */
-  hasOtherOrder = false;
-  redraws = 0;
 }
 
 /**
@@ -38,8 +43,8 @@ class Hints {
  *
  * 1. An ended call returns once all calls that began before its end are requested.
  * 2. Any other call proceeds once all calls and patches are requested, and the ended have returned.
- * 3. At a stall, the run skips the missing calls that are not required. If that does not help, it
- *    relaxes rule 1 for one group, or else probes, or else diverges.
+ * 3. At a stall, the run diverges. Only for concurrent branches does it first relax rule 1 for one
+ *    group, or probe.
  * 4. While a call waits, a native timer that had lost to it may fire. So after a wait in vain, or one
  *    that a timer has overtaken, the handler runs again without it before any call proceeds.
  */
@@ -48,20 +53,14 @@ export class Sequencer extends Replay {
   readonly ordersWaits = true;
   protected patience: Patience | undefined;
   readonly #failures: Failures;
-  #saved!: Saved;
-  #timeline!: Timeline;
-  #loops: Loops | undefined;
-  readonly #requested: Call[] = [];
+  protected readonly cure: string | undefined = missingCallsCure;
+  protected timeline!: Timeline;
   /** The calls that are neither requested nor skipped, by key, in the order in which they began. */
   readonly #missing = new Map<string, Span>();
-  /** The clock at the first call without a record, which may be a later call under a new name. */
-  #firstNewAt = Infinity;
   /** Ended calls up to this order return without waiting, except for a race's timer. */
   #relaxedUntil = 0;
-  /** The handler is in an item of a loop that no earlier run has finished. */
-  #isInNewItem = false;
   #hasStalled = false;
-  readonly #hints: Hints;
+  protected readonly hints: Hints;
   #mustRerun = false;
   /** The highest order that earlier runs have left. */
   #resumed = 0;
@@ -78,11 +77,7 @@ export class Sequencer extends Replay {
     super(session, patches);
     this.#failures = failures;
     const hint = session.host?.hint;
-    this.#hints = hint instanceof Hints ? hint : new Hints();
-  }
-
-  override get isRepeating(): boolean {
-    return this.isReplaying && !this.#isInNewItem;
+    this.hints = hint instanceof Hints ? hint : new Hints();
   }
 
   override begin(saved: Saved): void {
@@ -91,10 +86,11 @@ export class Sequencer extends Replay {
     this.isGated ||= this.isReplaying;
     if (!this.isGated) return;
     if (!saved.proceeds) this.patience = new Patience(this.session.options, saved.holds);
-    this.#saved = saved;
-    this.#timeline = new Timeline(this.calls.values(), this.session.notebook, saved.hasForgotten);
-    for (const span of this.#timeline.spans) this.#missing.set(span.call.key, span);
+    this.timeline = new Timeline(this.calls.values(), this.session.notebook, saved.hasForgotten);
+    for (const span of this.timeline.spans) this.#missing.set(span.call.key, span);
     for (const call of this.place) this.unasked.add(call);
+    const { options } = this.session;
+    this.skip(this.timeline.spans.filter(({ call }) => findRetired(options, call.name)));
   }
 
   override stamp(): Stamp {
@@ -118,14 +114,12 @@ export class Sequencer extends Replay {
     const span = this.#missing.get(key);
     const recorded = span?.call ?? this.calls.get(key);
     if (span && this.patience && !this.isProbing) this.#noteOvertaken(span);
-    this.#requested.push(call);
     if (recorded) this.#missing.delete(recorded.key);
-    else this.#firstNewAt = Math.min(this.#firstNewAt, this.session.turns.clock);
     if (recorded?.isPlace) this.unasked.delete(recorded);
     const gate = () => this.gate(describeCall(call), recorded, false);
     if (!span || !this.#isPlainNext(span)) return gate();
     // Any other branch makes its call before the next tick, which is far cheaper than a gate.
-    const pass = () => (this.#isPlainNext(span) ? this.#pass(span.call) : gate());
+    const pass = () => (this.#isPlainNext(span) ? this.pass(span.call) : gate());
     return new Promise((resolve) => afterMicrotasks(() => resolve(pass())));
   }
 
@@ -133,7 +127,7 @@ export class Sequencer extends Replay {
     const span = this.#missing.get(keyOf(call));
     if (!span || this.#missing.size === 1 || !this.#isPlainNext(span)) return false;
     this.#missing.delete(span.call.key);
-    this.#pass(span.call);
+    this.pass(span.call);
     return true;
   }
 
@@ -146,12 +140,6 @@ export class Sequencer extends Replay {
     return isNext && !isLast && isQuiet && !this.patches.retiredEarly;
   }
 
-  /** A failure in a new item of a loop leaves the remaining items out, whatever their order. */
-  override requestEnd(wanted: string): Promise<void> | undefined {
-    const hasItemFailed = this.#isInNewItem && wanted.startsWith("to end with");
-    return hasItemFailed ? undefined : super.requestEnd(wanted);
-  }
-
   /** The error may be the probe's own, while other branches have yet to make their calls. */
   requestFailure(): Promise<void> | undefined {
     return this.isProbing && !this.session.end ? this.requestEnd("to fail") : undefined;
@@ -161,10 +149,10 @@ export class Sequencer extends Replay {
     const ended = [...this.gates].filter((gate) => orderOf(gate) < Infinity);
     ended.sort((a, b) => orderOf(a) - orderOf(b));
     const [next] = ended;
-    if (this.isProbing) return next ? this.#return(next) : this.#probe();
+    if (this.isProbing) return next ? this.letReturn(next) : this.#probe();
     // The code after the last ended call is new, so the replay ends before that call returns.
     if (this.#missing.size === 0 && ended.length <= 1) {
-      this.#rerunIfDisturbed();
+      this.rerunIfDisturbed();
       this.isReplaying = false;
       this.withheld = [];
     }
@@ -172,22 +160,23 @@ export class Sequencer extends Replay {
       this.session.turns.advance(next?.recorded?.order);
       return this.open();
     }
-    const overtaken = ended.find((gate) => this.#hints.overtaken.has(orderOf(gate)));
+    const overtaken = ended.find((gate) => this.hints.overtaken.has(orderOf(gate)));
     const due = next && this.#mayReturn(next) ? next : overtaken;
-    if (!due) return this.#onStall(next);
+    // Without patience, an operator lets the job proceed.
+    if (!due) return this.patience ? this.onStall(next) : this.skip(this.missingBefore(next));
     if (due !== overtaken && (await this.#waitForRivals(due))) return;
-    this.#return(due);
+    this.letReturn(due);
   }
 
   /** Even out of order, a call waits for the timers that may have beaten it. See `#waitFor`. */
   #waitForRivals(gate: Gate): Promise<boolean> | false {
     if (this.#relaxedUntil === 0 && orderOf(gate) < Infinity) return false;
     const limit = Math.min(stalledMillisMax, (this.session.options.timeoutMillis ?? Infinity) / 2);
-    return this.#hints.stalledMillis < limit && this.#waitFor(this.#rivalsOf(gate), gate);
+    return this.hints.stalledMillis < limit && this.waitFor(this.#rivalsOf(gate), gate);
   }
 
   #rivalsOf(gate: Gate): Span[] {
-    return this.#missingBefore(gate).filter(mayRace);
+    return this.missingBefore(gate).filter(mayRace);
   }
 
   #noteMissingRival(gate: Gate): void {
@@ -206,7 +195,7 @@ export class Sequencer extends Replay {
     const kept = [...this.gates]
       .map(orderOf)
       .filter((order) => order >= earliest && order <= after);
-    const suspects = kept.filter((order) => !this.#hints.overtaken.has(order));
+    const suspects = kept.filter((order) => !this.hints.overtaken.has(order));
     if (suspects.length > 0) this.#overtaken.add(Math.max(...suspects));
   }
 
@@ -219,7 +208,7 @@ export class Sequencer extends Replay {
     return !first || orderOf(gate) <= first.after;
   }
 
-  #missingBefore(gate: Gate | undefined): Span[] {
+  protected missingBefore(gate: Gate | undefined): Span[] {
     return [...this.#missing.values()].filter(({ after }) => !gate || after < orderOf(gate));
   }
 
@@ -227,48 +216,69 @@ export class Sequencer extends Replay {
     return !this.isReplaying && this.patches.unasked.size === 0;
   }
 
-  #pass(call: Recorded): void {
-    this.#isInNewItem = false;
+  protected pass(call: Recorded): void {
     this.returned = call;
     this.session.turns.advance(call.order);
   }
 
-  #return(gate: Gate): void {
+  protected letReturn(gate: Gate): void {
     if (!this.#isInOrder(gate)) this.#noteMissingRival(gate);
-    this.#pass(gate.recorded!);
+    this.pass(gate.recorded!);
     this.gates.delete(gate);
     gate.resolve();
   }
 
   /** `next` is the first ended call that waits. */
-  async #onStall(next: Gate | undefined): Promise<void> {
-    const missing = this.#missingBefore(next);
-    // An operator lets the job proceed.
-    if (!this.patience) return this.#skip(missing);
-    const items = this.#hints.hasOtherOrder ? this.#findOtherItems(next) : [];
-    if (items.length > 0) return next ? this.#return(next) : this.#admit(items);
-    const required = missing.filter((span) => this.#isRequired(span));
-    const maySkip = required.length === 0 && missing.length > 0;
-    if (!next && !maySkip) return this.#onBlocked(this.patience, required);
+  protected async onStall(next: Gate | undefined): Promise<void> {
+    if (!next) return this.#onBlocked(this.patience!);
+    if (await this.waitFor(this.missingBefore(next), next)) return;
+    if (this.excusesMissing?.(next)) return;
+    if (!this.mayBlockBranch(next)) throw this.#giveUp(this.explain(next));
+    // Its branches may take a semaphore in another order, or their pool may have shrunk.
+    this.#relaxedUntil = this.timeline.endOfGroup(orderOf(next));
+  }
 
-    if (await this.#waitFor(missing, next)) return;
-    if (this.#findOtherItems(next).length > 0) return;
-    if (maySkip) this.#skip(missing);
-    else this.#relax(next!);
+  /** Only the replay of edition 0.8 has it. */
+  protected excusesMissing?(next: Gate | undefined): boolean;
+
+  protected required(): Span[] {
+    return [...this.#missing.values()];
+  }
+
+  /**
+   * Reports whether the first missing call may be in a concurrent branch, which the waiting calls
+   * keep from a semaphore. Calls in sequence must keep their order, because each may depend on the
+   * values before it.
+   */
+  protected mayBlockBranch(next: Gate | undefined): boolean {
+    const [first] = this.#missing.values();
+    if (!first) return this.session.turns.hasBranches; // only a patch is missing
+    const hasSeveral = this.gates.size > 1;
+    // Branches with slow code need not have overlapped in the first run.
+    if (hasSeveral && first.facts.late) return true;
+    const hasBranches = hasSeveral || first.overlaps !== undefined || first.facts.parallel === true;
+    const until = (next && this.#spanOf(next)?.after) ?? Infinity;
+    return hasBranches && !this.timeline.hasJoinAfter(first, until);
+  }
+
+  #spanOf({ recorded }: Gate): Span | undefined {
+    return this.timeline.spans.find(({ call }) => call === recorded);
   }
 
   /**
    * Reports whether a branch has moved. A call waits for another one in vain only once in a delivery.
    * It diverges if it could not wait out a race's timer.
    */
-  async #waitFor(missing: Span[], gate: Gate | undefined): Promise<boolean> {
-    const { stalled } = this.#hints;
+  protected async waitFor(missing: Span[], gate: Gate | undefined): Promise<boolean> {
+    const { stalled } = this.hints;
     const absent = (gate && stalled.get(gate.wanted)) ?? new Set<string>();
     if (missing.every(({ call }) => absent.has(call.key))) return false;
     const patience = this.patience!;
     // A late call may follow a timer, which began at some time since the start of its run. Waiting
-    // that long at each stall would take too long, so later ones count from the waiting call.
-    const own = this.#hasStalled || patience.isAtLimit ? gate?.recorded?.step.facts : undefined;
+    // that long at each stall would take too long, so later ones count from the waiting call. So do
+    // branches that are in another order already, or they would wait out the saved steps before them.
+    const countsFromGate = this.#hasStalled || patience.isAtLimit || this.#hasCallAhead();
+    const own = gate && countsFromGate ? startOf(gate) : undefined;
     const timerOf = ({ facts: { late, elapsed_ms = 0, resumed } }: Span) =>
       late ? elapsed_ms - ((own?.resumed === resumed && own?.elapsed_ms) || 0) : 0;
     const timerMillis = Math.max(0, ...missing.map(timerOf));
@@ -278,51 +288,42 @@ export class Sequencer extends Replay {
     if (await this.#wait(millis, mayBeRace)) return true;
     // Both outcomes of a race may make the same calls, so nothing would show another winner.
     if (mayBeRace && millis < timerMillis)
-      throw this.diverge(this.#explain(racing), undefined, true);
+      throw this.diverge(this.explain(gate, racing), this.cure, true);
     this.#hasStalled = true;
     if (!gate) return false;
     for (const { call } of missing) absent.add(call.key);
     stalled.set(gate.wanted, absent);
-    this.#hints.stalledMillis += millis;
+    this.hints.stalledMillis += millis;
     this.#mustRerun = true;
     return false;
   }
 
-  /** Lets calls run before the replay has ended. The missing ones stay missing. */
-  #admit(gates: Gate[]): void {
-    this.#rerunIfDisturbed();
-    if (this.session.isDry) throw this.stop(new PlaceReached());
-    this.#isInNewItem = true;
-    this.release(gates);
-  }
-
-  /** Its branches may take a semaphore in another order, or their pool may have shrunk. */
-  #relax(gate: Gate): void {
-    this.#relaxedUntil = this.#timeline.endOfGroup(orderOf(gate));
+  /** Reports whether a call waits that the first run had not made yet at this point. */
+  #hasCallAhead(): boolean {
+    const { clock } = this.session.turns;
+    return [...this.gates].some(
+      ({ recorded, isEnd }) => !isEnd && (recorded?.step.facts?.after ?? Infinity) > clock,
+    );
   }
 
   /** Only calls that would record something wait. They may hold a semaphore that others need. */
-  async #onBlocked(patience: Patience, required: Span[]): Promise<void> {
-    this.#rerunIfDisturbed();
+  async #onBlocked(patience: Patience): Promise<void> {
+    this.rerunIfDisturbed();
     const missing = [...this.#missing.values()];
-    const cleared = [...this.gates].filter(({ wanted }) => this.#hints.probed.has(wanted));
+    const cleared = [...this.gates].filter(({ wanted }) => this.hints.probed.has(wanted));
     if (cleared.length > 0) {
       for (const gate of cleared) if (await this.#waitForRivals(gate)) return;
       for (const gate of cleared) this.#noteMissingRival(gate);
-      this.#rerunIfDisturbed();
+      this.rerunIfDisturbed();
       this.#hasCleared = true;
       return this.release(cleared);
     }
     if (await this.#wait(patience.allow(latestOf(missing), false))) return;
-    if (this.#findOtherItems(undefined).length > 0) return;
-    const mayBeShuffled = this.#loops?.hasUnprovenItem && !this.session.turns.hasBranches;
-    if (mayBeShuffled && this.#hints.redraws++ < redrawsMax) throw this.#rerun();
-    const mayProbe = this.#hasCleared || this.#hints.probedAt < this.#resumed;
-    this.#hints.probedAt = this.#resumed;
-    this.#problem = this.#explain(required);
-    const hasBranches =
-      this.session.turns.hasBranches ||
-      missing.some(({ overlaps, facts }) => overlaps ?? facts.parallel ?? facts.late);
+    if (this.excusesMissing?.(undefined)) return;
+    const mayProbe = this.#hasCleared || this.hints.probedAt < this.#resumed;
+    this.hints.probedAt = this.#resumed;
+    this.#problem = this.explain(undefined);
+    const hasBranches = this.mayBlockBranch(undefined);
     this.isProbing = hasBranches && mayProbe && [...this.gates].some(({ isEnd }) => !isEnd);
     if (!this.isProbing) throw this.#giveUp();
   }
@@ -331,16 +332,16 @@ export class Sequencer extends Replay {
   async #probe(): Promise<void> {
     const waiting = [...this.gates].filter(({ isEnd }) => !isEnd);
     for (const gate of waiting) {
-      this.#hints.probed.add(gate.wanted);
+      this.hints.probed.add(gate.wanted);
       this.gates.delete(gate);
       gate.reject(new Probed());
     }
-    const required = [...this.#missing.values()].filter((span) => this.#isRequired(span));
+    const required = this.required();
     if (required.length === 0 && this.patches.unasked.size === 0) {
-      throw this.session.isDry ? this.stop(new PlaceReached()) : this.#rerun();
+      throw this.session.isDry ? this.stop(new PlaceReached()) : this.rerun();
     }
     // A loop that catches every error would never rest.
-    if (this.#hints.probed.size > stepsMax) throw this.#giveUp();
+    if (this.hints.probed.size > stepsMax) throw this.#giveUp();
     if (waiting.length > 0) return;
     if (!(await this.#wait(this.patience!.allow(latestOf(required), false)))) throw this.#giveUp();
   }
@@ -358,26 +359,8 @@ export class Sequencer extends Replay {
     return this.patience!.sleep(millis, this.session.host?.controller.signal);
   }
 
-  /** Returns the waiting calls for which only other items of their loop are missing. */
-  #findOtherItems(next: Gate | undefined): Gate[] {
-    const missing = this.#missingBefore(next).map(({ call }) => call);
-    if (missing.length === 0 || (!next && this.patches.unasked.size > 0)) return [];
-    const recorded = this.#timeline.spans.map(({ call }) => call);
-    this.#loops ??= new Loops(this.session.delivery.value, this.#saved, recorded, this.#requested);
-    const gates = (next ? [next] : [...this.gates]).filter(({ wanted }) => {
-      const call = this.#requested.findLast((each) => describeCall(each) === wanted);
-      return call && this.#loops!.mayOvertake(call, missing);
-    });
-    this.#hints.hasOtherOrder ||= gates.length > 0;
-    return gates;
-  }
-
-  #isRequired(span: Span): boolean {
-    return isRequired(span) || (span.order > this.#firstNewAt && isRepeatable(span.call));
-  }
-
   /** The note keeps later runs from waiting for them, and new calls from overlapping them. */
-  #skip(spans: Span[]): void {
+  protected skip(spans: Span[]): void {
     for (const { call } of spans) {
       this.#missing.delete(call.key);
       this.session.notebook.add(`skipped:${call.key}`, true);
@@ -385,12 +368,12 @@ export class Sequencer extends Replay {
   }
 
   /** A race may have another winner in this run, so none of its calls may proceed. */
-  #rerunIfDisturbed(): void {
+  protected rerunIfDisturbed(): void {
     const hasRunCleared = this.#hasCleared && this.session.turns.clock > this.#resumed;
-    if (this.#mustRerun || hasRunCleared) throw this.#rerun();
+    if (this.#mustRerun || hasRunCleared) throw this.rerun();
     // Returning a call out of order is the last resort.
-    for (const order of this.#overtaken) this.#hints.overtaken.add(order);
-    if (this.#overtaken.size > 0) throw this.#rerun();
+    for (const order of this.#overtaken) this.hints.overtaken.add(order);
+    if (this.#overtaken.size > 0) throw this.rerun();
     if (!this.#disorder) return;
     // Slow code behind a semaphore looks the same as a race, and must not be held.
     this.session.strictness.warn({
@@ -400,32 +383,50 @@ export class Sequencer extends Replay {
     });
   }
 
-  #rerun(): Error {
+  protected rerun(): Error {
     const why = "the replay begins again";
     this.withheld = [];
-    // Under the same receipt, the broker would take the next run's chunks for repeats.
-    if (this.session.hasWritten) return this.stop(new GivenBack(why));
-    return this.diverge(why, undefined, true, this.#hints);
+    if (!this.session.hasWritten) return this.diverge(why, undefined, true, this.hints);
+    // Under the same receipt, the broker would take the next run's chunks for repeats. But a new
+    // delivery has no hints, so without progress it would come to this point again and again.
+    if (this.session.turns.clock > this.#resumed) return this.stop(new GivenBack(why));
+    return this.diverge("the run has written chunks and saved no call", undefined, true);
   }
 
   /** A patch does not record its time, so only a longer wait can tell that its branch is slow. */
-  #giveUp(): Error {
-    const mayBeSlow = this.#missing.size === 0 && this.session.turns.hasBranches;
-    return this.diverge(this.#problem, undefined, mayBeSlow);
+  #giveUp(problem = this.#problem): Error {
+    const lacksCalls = this.#missing.size > 0;
+    const mayBeSlow = !lacksCalls && this.session.turns.hasBranches;
+    return this.diverge(problem, lacksCalls ? this.cure : undefined, mayBeSlow);
   }
 
-  #explain([span]: Span[]): string {
-    const gates = [...this.gates];
-    const { wanted } = gates.find(({ recorded }) => !recorded) ?? gates[0]!;
-    if (!span) return this.describeMissingPatch(wanted);
-    if (span.call.isPlace && !span.overlaps) return `the run wants ${wanted}`;
-    const problem = `the run wants ${wanted} and has left out ${describeCall(span.call)}`;
-    if (!span.overlaps) return problem;
-    return (
-      `${problem} (it overlapped ${describeCall(span.overlaps)}, so removing it needs job.patched; ` +
-      "if the code is unchanged, it races a step against a timer: use the step's timeout)"
+  /** Says why `next` cannot return, or else why the new calls cannot proceed. */
+  protected explain(next: Gate | undefined, missing = this.missingBefore(next)): string {
+    const { wanted } = next ?? this.firstNewGate();
+    if (missing.length === 0) return this.describeMissingPatch(wanted);
+    let problem = `the run wants ${wanted} and has not made the saved calls ${namesOf(missing)}`;
+    const waiting = new Set([...this.gates].map(({ recorded }) => recorded));
+    const left = this.timeline.spans.filter(
+      ({ call }) => this.#missing.has(call.key) || waiting.has(call),
     );
+    if (left.length > missing.length) problem += `; the saved order from there is ${namesOf(left)}`;
+    if (!missing.some(({ overlaps }) => overlaps)) return problem;
+    return `${problem} (it overlapped another call: ${raceAdvice})`;
   }
+
+  protected firstNewGate(): Gate {
+    const gates = [...this.gates];
+    return gates.find(({ recorded }) => !recorded) ?? gates[0]!;
+  }
+}
+
+const namesOf = (spans: Span[]): string => listNames(spans.map(({ call }) => call));
+
+/** Returns when the first run made a call. A new one counts from the end of the call before it. */
+function startOf({ recorded, after }: Gate): Facts | undefined {
+  if (recorded || !after) return recorded?.step.facts;
+  const { facts, duration_ms: tookMillis = 0 } = after.step;
+  return { resumed: facts?.resumed, elapsed_ms: (facts?.elapsed_ms ?? 0) + tookMillis };
 }
 
 const orderOf = ({ recorded }: Gate): number => recorded?.order ?? Infinity;

@@ -43,6 +43,14 @@ export interface ReplayOptions {
   stalls: Map<string, { millis: number; until: number }>;
 }
 
+/** What `app.testing()` changes about a run. */
+export interface TestControl {
+  /** The waits that the test has skipped so far. */
+  readonly skippedMillis: number;
+  /** With the rule `replayInTests`: makes the test run the job again as soon as this run has ended. */
+  replay?(): void;
+}
+
 /** What a workflow needs of the attempt that runs it. */
 export interface Host extends Start {
   /** By `performance.now()`. */
@@ -57,6 +65,7 @@ export interface Host extends Start {
   abort(code: "JOB_CANCELLED" | "LEASE_LOST", message: string): void;
   /** Writes to the worker's log, and to that of the run. */
   warn(message: string): void;
+  log(level: "info", text: string): void;
   /** The first call has begun, or the steps that a timeout would fail have changed. */
   onSteps(running: RetriedStep[]): void;
   /** It is there if the task has a timeout. */
@@ -71,6 +80,7 @@ export interface Host extends Start {
   readonly controller: AbortController;
   /** The run ends at its place, and changes nothing. */
   readonly isDry: boolean;
+  readonly test?: TestControl;
   /** That of the Diverged which has asked for this run. */
   readonly hint: object | undefined;
   /** Stops waiting for the handler. */
@@ -111,6 +121,7 @@ export class Diverged extends Suspended {
   override name = "Diverged";
   /** What the run wanted, and where it should have got. */
   readonly problem: string;
+  readonly cure: string;
   /** At a later offer the same code may get there. */
   readonly dependsOnTiming: boolean;
   /** What the replay has learned, if the job should run again with that before it is held. */
@@ -126,6 +137,7 @@ export class Diverged extends Suspended {
     const worker = version ? `the version "${version}"` : "no version";
     super(`the replay has diverged: ${problem}. This worker has ${worker}.\n  ${cure}`);
     this.problem = problem;
+    this.cure = cure;
     this.dependsOnTiming = dependsOnTiming;
     this.hint = hint;
     // The stack would show only the library.
@@ -138,6 +150,13 @@ export class Probed extends Suspended {
   constructor() {
     super("this call is left for the next run");
     allowUnhandled(this);
+  }
+}
+
+/** Ends a run that a test replays immediately. */
+export class ReplayedInTest extends Suspended {
+  constructor() {
+    super("the test replays the workflow after this step, as a retry would (rule replayInTests)");
   }
 }
 
@@ -182,6 +201,8 @@ export class Session {
   end: Error | undefined;
   /** The handler has ended, so calls that it has left behind go no further. */
   isOver = false;
+  /** The handler has returned, so nothing suspends the job. It resolves once `isOver` is set. */
+  finishing: Promise<void> | undefined;
   /** Resolves when the request that may void the receipt has its answer. */
   pendingWait: Promise<unknown> | undefined;
   /** The broker has refused a request of format version 7. */
@@ -213,7 +234,8 @@ export class Session {
   }
 
   get isSuspended(): boolean {
-    return this.end?.constructor === Suspended || this.end instanceof PlaceReached;
+    const type = this.end?.constructor;
+    return type === Suspended || type === PlaceReached || type === ReplayedInTest;
   }
 
   get isChecked(): boolean {
@@ -289,6 +311,7 @@ export class Session {
 
   /** Sends a change that may suspend the job, after `prepare`. No work may be under way. */
   async suspend(change: Change, why: string, prepare: () => Promise<void>): Promise<Answer> {
+    if (this.finishing) await this.finishing;
     this.throwIfEnded();
     const send = async () => {
       await prepare();
@@ -344,7 +367,7 @@ export class Session {
   }
 
   get hasWritten(): boolean {
-    return this.#writer !== undefined;
+    return this.#writer?.hasChunks ?? false;
   }
 
   get writer(): StreamWriter {

@@ -1,4 +1,5 @@
 // Holds the values of signals to the schemas of their waits.
+import { createHash } from "node:crypto";
 import { droppedField, findDropped } from "../common/dropped.js";
 import { invalid } from "../common/errors.js";
 import { formatPath } from "../common/path.js";
@@ -44,6 +45,16 @@ export async function convertSignal(
     strictness.warn({ place: `signal "${signal}"`, path: formatPath(dropped), ...droppedField });
   }
   return stabilize(checked.value);
+}
+
+/** Returns a signal or child that a deploy has added to an open `first`, and that will not wake it. */
+export function findUnheard(step: Step | undefined, contenders: string[]): string | undefined {
+  if (step?.state !== "waiting" || !step.wake_mask) return undefined;
+  const mask = BigInt(`0x${step.wake_mask}`);
+  return contenders.find((name) => {
+    const bit = createHash("sha256").update(name).digest()[7]! % 64;
+    return ((mask >> BigInt(bit)) & 1n) === 0n;
+  });
 }
 
 export const renameCure =

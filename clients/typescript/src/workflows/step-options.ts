@@ -67,6 +67,23 @@ export class Numbering {
   }
 }
 
+/** The rule `numberWaits`. The first wait of a name keeps it, and its repeats get a number. */
+export class WaitNumbering {
+  readonly #counts = new Map<string, number>();
+
+  /** A name that another kind of call has, or a wait that is still open, stays in use. */
+  next(given: string, used: ReadonlySet<string>, open: ReadonlyMap<string, unknown>): string {
+    const nameOf = (count: number) => (count > 1 ? `${given}#${count}` : given);
+    const count = this.#counts.get(given) ?? 0;
+    if (count === 0 ? used.has(given) : open.has(nameOf(count))) return given;
+    this.#counts.set(given, count + 1);
+    return nameOf(count + 1);
+  }
+}
+
+/** Those of `job.now`. Its step has no effect, so its start is not recorded. */
+export const clockOptions: AllStepOptions = { numbered: true };
+
 export const numberedInParallel = (name: string): Reject =>
   new Reject(
     `two numbered steps "${name}" run at the same time, so a replay could swap their results: ` +

@@ -1,4 +1,4 @@
-import { randomUUID } from "node:crypto";
+import { createHash, randomUUID } from "node:crypto";
 import { setMaxListeners } from "node:events";
 import { performance } from "node:perf_hooks";
 import { clearTimeout, setTimeout } from "node:timers";
@@ -13,6 +13,7 @@ import { findTracer } from "../common/tracing.js";
 import { spendingOf } from "./costs.js";
 import { StepTimeout, type Failures } from "./failures.js";
 import type { Session } from "./session.js";
+import { clockOptions } from "./step-options.js";
 import {
   encodeValue,
   largeValueBytesMax,
@@ -53,6 +54,16 @@ const codecCure = ", or give the step the options encode and decode";
 export const stepKeyOf = (workflow: string, restarts: number, name: string): string =>
   restarts > 0 ? `${workflow}.${restarts}:${name}` : `${workflow}:${name}`;
 
+const urlNamespace = Buffer.from("6ba7b8119dad11d180b400c04fd430c8", "hex");
+
+/** Returns the UUID of version 5 (RFC 9562) for a step's key. */
+export function uuidOf(key: string): string {
+  const hash = createHash("sha1").update(urlNamespace).update(`mortarmq:${key}`).digest();
+  hash[6] = (hash[6]! & 0x0f) | 0x50;
+  hash[8] = (hash[8]! & 0x3f) | 0x80;
+  return hash.toString("hex", 0, 16).replace(/(.{8})(.{4})(.{4})(.{4})/, "$1-$2-$3-$4-");
+}
+
 const isStep = (sender: Sender | undefined): sender is Running =>
   sender !== undefined && "steps" in sender;
 
@@ -77,6 +88,11 @@ export class Steps {
   get outer(): Running | undefined {
     const outer = senders.getStore();
     return isStep(outer) && outer.steps === this ? outer : undefined;
+  }
+
+  keyOf(name: string, restarts: number): string {
+    const { job, workflow = job } = this.#session.delivery;
+    return stepKeyOf(workflow || (this.#idInPlace ??= randomUUID()), restarts, name);
   }
 
   /** Runs other code that a replay skips, as it does a step. */
@@ -146,8 +162,8 @@ export class Steps {
     return hasHook && (options.rules.has("recordStarts") || notebook.get("starts") === true);
   }
 
-  #mustBegin({ name, facts }: StepCall, { steps }: Saved): boolean {
-    if (!this.#session.store || steps.has(name)) return false;
+  #mustBegin({ name, facts, options }: StepCall, { steps }: Saved): boolean {
+    if (!this.#session.store || steps.has(name) || options === clockOptions) return false;
     return facts.once ?? this.#recordsStarts();
   }
 
@@ -174,8 +190,8 @@ export class Steps {
     { restarts }: Saved,
     attempts?: Attempts,
   ): Promise<unknown> {
-    const { job, workflow = job, task } = this.#session.delivery;
-    const key = stepKeyOf(workflow || (this.#idInPlace ??= randomUUID()), restarts, name);
+    const { task } = this.#session.delivery;
+    const key = this.keyOf(name, restarts);
     const running: Running = { steps: this, name, attempts, isMetered: options?.metered };
     const unlimited = async () => {
       try {

@@ -47,6 +47,8 @@ export interface Step {
   /** What a wait waits for, and until when. */
   signal?: string;
   until?: string;
+  /** Of an open `first`: 64 bits in hex, which say what wakes the job. See `findUnheard`. */
+  wake_mask?: string;
   winner?: { kind: "set" | "signal"; name: string };
   /** The number of a signal that the wait may take or set aside. */
   offer?: number;

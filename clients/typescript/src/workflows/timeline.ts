@@ -52,12 +52,17 @@ export class Timeline {
     }
     return end;
   }
-}
 
-/** A deploy may remove or reorder any other call. */
-export function isRequired({ call, facts, order, overlaps }: Span): boolean {
-  const isPending = order === Infinity && (call.call === "wait" || facts.once === true);
-  return call.isPlace || isPending || overlaps !== undefined;
+  /**
+   * Reports whether the handler was a single branch at some point after the end of `span`, up to the
+   * clock `until`: it made a call right after a return, and had no other one in flight.
+   */
+  hasJoinAfter(span: Span, until: number): boolean {
+    return this.spans.some(({ call, after, facts }) => {
+      const hasOwnFacts = facts.after !== undefined && !(call.call === "result" && facts.joins);
+      return hasOwnFacts && after >= span.order && after <= until && !facts.parallel && !facts.late;
+    });
+  }
 }
 
 function factsOf({ name, call, step }: Recorded, notebook: Notebook): Facts {

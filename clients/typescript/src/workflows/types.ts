@@ -191,6 +191,8 @@ export interface Calls {
   writer(): (chunk: unknown) => Promise<void>;
   reportCost(cost: number): Promise<void>;
   patched(name: string): boolean;
+  now(name: string): Promise<Date>;
+  uuid(name: string): string;
   /** Throws if the problem keeps a checked run from its place. */
   holdIfReplaying(problem: string, cure?: string): void;
   restart(args: unknown): Promise<unknown>;

@@ -24,6 +24,8 @@ export type Check = (offered: Step) => Promise<string | undefined>;
 /** What a call adds to its wait. */
 export interface WaitPlan {
   check?: Check;
+  /** The broker has the wait with other contenders, so it must get the request again. */
+  isChanged?: boolean;
   /** Returns those for the request that creates the wait. */
   facts?(): Facts;
   /** Adds notes before a new wait is recorded. */
@@ -145,7 +147,8 @@ export class Waiter {
     // A signal that is offered is taken in exactly one run, which then makes the span.
     const wantsOffers = isForSignals && Boolean(check ?? findTracer());
     const isNew = !saved.steps.has(wait.name);
-    let mayPark = wait.kind === "set" || !(isNew || (isForSignals && saved.signals.length > 0));
+    const mustAsk = isNew || plan.isChanged || (isForSignals && saved.signals.length > 0);
+    let mayPark = wait.kind === "set" || !mustAsk;
     let reply: Reply = {};
     if (isNew && plan.prepare) await session.track(plan.prepare());
     let announce = isNew ? plan.announce : undefined;

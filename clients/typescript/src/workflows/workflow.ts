@@ -19,24 +19,35 @@ import { Chunks } from "./chunks.js";
 import { Comparison, type Hold } from "./comparison.js";
 import { sendCost } from "./costs.js";
 import { Failures } from "./failures.js";
+import { GuessingSequencer } from "./legacy/guessing.js";
 import { LegacyReplay } from "./legacy/replay.js";
 import { LegacyStatuses } from "./legacy/statuses.js";
+import { OpenCalls, type Leftovers } from "./open-calls.js";
 import { Patches } from "./patches.js";
 import { Questions, subjectCure, yesOrNo } from "./questions.js";
 import type { Replay, Stamp } from "./replay.js";
 import { recallResult } from "./results.js";
+import {
+  findNeededPatterns,
+  findRetired,
+  findRetiredTaker,
+  retiredCure,
+  retiredWaitCure,
+} from "./retired-calls.js";
 import { Sequencer } from "./sequencer.js";
-import { Interrupted, misfitCure, Probed, type Session } from "./session.js";
-import { convertSignal, findMisfit, findRename, renameCure } from "./signals.js";
+import { Interrupted, misfitCure, Probed, ReplayedInTest, type Session } from "./session.js";
+import { convertSignal, findMisfit, findRename, findUnheard, renameCure } from "./signals.js";
 import { Statuses } from "./statuses.js";
 import {
   checkStepOptions,
+  clockOptions,
   extraArgument,
   numberedInParallel,
   Numbering,
   validate,
+  WaitNumbering,
 } from "./step-options.js";
-import { Steps } from "./steps.js";
+import { Steps, uuidOf } from "./steps.js";
 import {
   checkCallName,
   encodeValue,
@@ -47,6 +58,7 @@ import {
   type Step,
   type Wait,
 } from "./store.js";
+import { TestReplays } from "./test-replays.js";
 import type {
   AllStepOptions,
   AskOptions,
@@ -88,6 +100,10 @@ export class Workflow implements Calls {
   mayHaveSignals = false;
   /** The job's arguments, if their defaults are to be recorded with its first call. */
   typedArguments: TypedValue | undefined;
+  /** For `check`: an open `first`, and a contender that will not wake the job. */
+  unheard: { wait: string; contender: string } | undefined;
+  /** For `check`: whether the job depends on each pattern of `retiredCalls`. */
+  retiredCalls: Map<string, boolean> | undefined;
   readonly #session: Session;
   readonly #patches: Patches;
   readonly #failures: Failures;
@@ -100,6 +116,10 @@ export class Workflow implements Calls {
   #questions: Questions | undefined;
   #chunks: Chunks | undefined;
   readonly #numbering = new Numbering();
+  /** Each of these three exists only with its rule. */
+  readonly #waitNumbering: WaitNumbering | undefined;
+  readonly #openCalls: OpenCalls | undefined;
+  readonly #testReplays: TestReplays | undefined;
   readonly #names = new Set<string>();
   /** The kind of each call that has not ended, by name. */
   readonly #unfinished = new Map<string, string>();
@@ -121,14 +141,18 @@ export class Workflow implements Calls {
     this.#failures = new Failures(this.#session, this.#patches);
     this.#steps = new Steps(this.#session, this.#failures);
     this.#comparison = new Comparison(this.#session, this.#hold);
+    if (options.rules.has("numberWaits")) this.#waitNumbering = new WaitNumbering();
+    if (options.rules.has("finishCalls")) this.#openCalls = new OpenCalls(session, this.#failures);
+    if (session.host?.test?.replay) this.#testReplays = new TestReplays(session);
     this.#useEngine(options.rules.has("keepRaces"));
   }
 
   #useEngine(isSequenced: boolean): void {
     const session = this.#session;
     const failures = this.#failures;
+    const Engine = session.options.rules.has("completeReplay") ? Sequencer : GuessingSequencer;
     this.#replay = isSequenced
-      ? new Sequencer(session, this.#patches, failures)
+      ? new Engine(session, this.#patches, failures)
       : new LegacyReplay(session, this.#patches);
     this.#statuses = new (isSequenced ? Statuses : LegacyStatuses)(session, failures, this.#replay);
     this.#waiter = new Waiter(session, failures, this.#replay);
@@ -147,6 +171,11 @@ export class Workflow implements Calls {
   /** The first call whose arguments differ from the recorded ones. */
   get changedCall(): string | undefined {
     return this.#comparison.changed;
+  }
+
+  /** What the replay has assumed about missing calls. */
+  get guess(): string | undefined {
+    return this.#replay.guess;
   }
 
   get runningStep(): Calls["runningStep"] {
@@ -259,6 +288,7 @@ export class Workflow implements Calls {
             ? this.#steps.runGuarded(call, saved)
             : this.#steps.runPlain(call, saved, allowRetry);
         });
+        if (step.state === "done") this.#testReplays?.afterStep(saved.steps.size);
       }
       if (step.state !== "done") return this.#failures.tell(step);
       return this.#convert(step, options) ?? step.value ?? null;
@@ -353,7 +383,12 @@ export class Workflow implements Calls {
     });
   }
 
-  wait(name: string, limit: Duration | Date): Promise<void> {
+  #nameWait(given: string): string {
+    return this.#waitNumbering?.next(given, this.#names, this.#unfinished) ?? given;
+  }
+
+  wait(given: string, limit: Duration | Date): Promise<void> {
+    const name = this.#nameWait(given);
     limit = this.#snapshot(name, limit);
     return this.#perform(name, "wait", async (saved, facts) => {
       await this.#wait(saved, { name, kind: "wait", ...deadlineOf(limit) }, { facts });
@@ -361,7 +396,8 @@ export class Workflow implements Calls {
   }
 
   waitForSignal(signal: string, options: SignalWaitOptions): Promise<unknown> {
-    const { step: name = signal, timeout, schema } = options;
+    const { step: given = signal, timeout, schema } = options;
+    const name = this.#nameWait(given);
     return this.#perform(name, "signal", async (saved, facts) => {
       checkOptions("waitForSignal", options, { timeout: 1, step: 1, schema: 1 });
       checkCallName("a signal", signal);
@@ -413,19 +449,23 @@ export class Workflow implements Calls {
     });
   }
 
-  first(name: string, among: readonly Contender[], options: FirstOptions): Promise<unknown> {
+  first(given: string, among: readonly Contender[], options: FirstOptions): Promise<unknown> {
+    const name = this.#nameWait(given);
     return this.#perform(name, "first", async (saved, facts) => {
       checkOptions("first", options, { timeout: 1 });
       const { timeout } = options;
       const { sets, schemas } = this.#children.sortContenders(name, among);
       const signals = [...schemas.keys()];
       this.mayHaveSignals ||= signals.length > 0;
+      const contender = findUnheard(saved.steps.get(name), [...signals, ...sets]);
+      const isChanged = contender !== undefined;
+      if (isChanged) this.unheard ??= { wait: name, contender };
       const check = ({ winner, value }: Step) =>
         findMisfit(winner!.name, schemas.get(winner!.name), value);
       const step = await this.#wait(
         saved,
         { name, kind: "first", sets, signals, ...(timeout !== undefined && deadlineOf(timeout)) },
-        { facts, check: [...schemas.values()].some(Boolean) ? check : undefined },
+        { facts, isChanged, check: [...schemas.values()].some(Boolean) ? check : undefined },
       );
       if (step.state === "timed_out") return undefined;
       const { kind, name: winner } = step.winner!;
@@ -525,11 +565,35 @@ export class Workflow implements Calls {
     }
   }
 
+  async now(name: string): Promise<Date> {
+    checkCallName("a time", name);
+    this.#needCheck("job.now()");
+    const { host, store } = this.#session;
+    const read = () => new Date(Date.now() + (host?.test?.skippedMillis ?? 0));
+    if (this.#steps.outer || !store) return read();
+    return new Date(String(await this.step(name, () => read().toISOString(), clockOptions)));
+  }
+
+  uuid(name: string): string {
+    checkCallName("an id", name);
+    this.#needCheck(`job.uuid("${name}")`);
+    // The retry of a dead job must keep the id of its workflow.
+    this.#onFirstCall();
+    return uuidOf(this.#steps.keyOf(name, this.#loaded?.restarts ?? 0));
+  }
+
+  #needCheck(call: string): void {
+    if (!this.#hasCheck) throw invalid(`${call} needs a strict task with checkReplay: true`);
+  }
+
+  #onFirstCall(): void {
+    if (!this.stepBegan) this.#session.host?.onSteps([]);
+    this.stepBegan = true;
+  }
+
   patched(name: string): boolean {
     checkCallName("a patch", name);
-    if (!this.#hasCheck) {
-      throw invalid(`job.patched("${name}") needs a strict task with checkReplay: true`);
-    }
+    this.#needCheck(`job.patched("${name}")`);
     const outer = this.#steps.outer;
     if (outer)
       throw mistake(`the patch "${name}" is inside "${outer.name}", which a replay would skip`);
@@ -636,13 +700,18 @@ export class Workflow implements Calls {
     const session = this.#session;
     const isFirst = !session.isOver;
     const ending = isFirst && !session.end ? this.#describeEnd(handler) : undefined;
+    const openCalls = ending && handler.status === "fulfilled" ? this.#openCalls : undefined;
+    openCalls?.onReturn();
     const turn = ending ? this.#replay.requestEnd(ending) : this.#replay.requestFailure();
     // If the replay fails, that has ended the session.
     if (turn) await turn.catch(() => {});
     if (ending) this.#statuses.storeSkipped?.();
-    const unawaited = isFirst && this.#findUnawaited();
+    const left = openCalls && !session.end ? await this.#finishCalls(openCalls) : undefined;
+    handler = left?.failure ?? handler;
+    const unawaited = left ? left.unawaited : isFirst && this.#findUnawaited();
     const isWait = unawaited && this.#waiter.isOpen(unawaited);
     session.isOver = true;
+    openCalls?.onOver();
     session.grace?.clear();
     if (isFirst && (ending || this.isSuspended)) this.#replay.warnOfNewPath?.(!session.end);
     this.#replay.end();
@@ -659,10 +728,23 @@ export class Workflow implements Calls {
     if (handler.status === "rejected") throw await this.#failures.onThrow(handler.reason);
     if (unawaited) {
       const problem = `the handler has returned without awaiting "${unawaited}"`;
-      const hint = isWait && session.options.hasEdition ? raceHint : "";
+      const hint = isWait && session.options.hasEdition && !left ? raceHint : "";
       throw session.stop(invalid(problem + hint));
     }
+    // The result that a test sees comes from a replay.
+    if (isFirst && this.#testReplays?.endRun()) return undefined;
+    for (const name of left?.dropped ?? []) {
+      session.host?.log("info", `it has returned, and drops the open wait "${name}"`);
+    }
     return handler.value;
+  }
+
+  async #finishCalls(openCalls: OpenCalls): Promise<Leftovers> {
+    const left = await openCalls.finish(this.#saved);
+    if (left.failure || left.unawaited) return left;
+    // Nobody should be shown a question whose answer would have no effect.
+    await this.#questions?.drop(left.dropped).catch((error) => this.#session.stop(error));
+    return left;
   }
 
   /** Says what the handler wants, if its end would be the job's. */
@@ -704,13 +786,20 @@ export class Workflow implements Calls {
       checkCallName("a step", name);
       if (this.#names.has(name)) {
         const problem = `the name "${name}" is used twice in this workflow`;
+        const ofWaits = this.#waitNumbering
+          ? "let a wait end before you repeat it (use job.first in place of a race)"
+          : "give waitForSignal a step";
         throw mistake(
           `${problem}: in a loop, add the item's id to it, give a step the option numbered, ` +
-            "or give waitForSignal a step",
+            `or ${ofWaits}`,
         );
       }
-      if (!this.stepBegan) this.#session.host?.onSteps([]);
-      this.stepBegan = true;
+      const pattern = this.#session.store && findRetired(this.#session.options, name);
+      if (pattern) {
+        const problem = `the run makes the call "${name}", which matches "${pattern}" in retiredCalls`;
+        throw this.#replay.diverge(problem, retiredCure);
+      }
+      this.#onFirstCall();
       this.#names.add(name);
       stamp = this.#replay.stamp?.();
       const loaded = this.#loaded;
@@ -728,6 +817,11 @@ export class Workflow implements Calls {
     operation: () => Promise<T>,
     isGuarded?: boolean,
   ): Promise<T> {
+    if (this.#session.finishing && !this.#session.isOver && !this.#steps.outer) {
+      // The return waits for the replay, which needs the saved calls of all branches.
+      const isReplayed = this.#replay.isGated && this.#loaded?.steps.has(name);
+      if (!isReplayed) return this.#openCalls!.refuse(name);
+    }
     const enter = async () => {
       this.#session.throwIfEnded();
       const outer = this.#steps.outer;
@@ -738,9 +832,14 @@ export class Workflow implements Calls {
       this.#unfinished.set(name, kind);
       this.#underWay.add(name);
       this.#session.turns.enter();
+      const open = this.#openCalls?.enter(name, kind);
       try {
         return await operation();
+      } catch (reason) {
+        if (open) open.failure = { status: "rejected", reason };
+        throw reason;
       } finally {
+        if (open) this.#openCalls!.leave(open);
         this.#unfinished.delete(name);
         this.#leaveUnderWay(name);
         this.#session.turns.leave();
@@ -787,7 +886,9 @@ export class Workflow implements Calls {
         cure: "await it; forEach and setTimeout do not await their callbacks",
       });
     }
-    const isLate = session.pendingWait !== undefined || this.#hasUnwound;
+    this.#chunks?.onCall();
+    const hasSlept = this.#hasUnwound && !(session.end instanceof ReplayedInTest);
+    const isLate = session.pendingWait !== undefined || hasSlept;
     const call: Promise<T> = operation().catch((cause: unknown) => {
       if (cause instanceof Probed) throw cause;
       // Earlier code got further, so a rollback heals the job.
@@ -805,7 +906,7 @@ export class Workflow implements Calls {
       const error = endsRun && !session.isOver ? session.stop(new Interrupted(name, cause)) : cause;
       // The end of a run rejects all its calls. One that nobody awaits any more must not end the
       // process.
-      if (session.end || session.isOver) {
+      if (session.end || session.isOver || session.finishing) {
         call.catch(() => {});
         allowUnhandled(error);
       }
@@ -837,7 +938,9 @@ export class Workflow implements Calls {
     const steps = [...saved.steps.values()];
     const lacksFacts = steps.some(({ facts }) => facts?.after === undefined);
     if (lacksFacts && this.#replay instanceof Sequencer) this.#useEngine(false);
-    this.#session.notebook.load(steps);
+    const { notebook, options, isDry } = this.#session;
+    notebook.load(steps);
+    if (isDry) this.retiredCalls = findNeededPatterns(options, saved, notebook);
     this.#steps.noteFirstRun(saved);
     this.#replay.begin(saved);
     if (steps.some(({ question }) => question)) {
@@ -853,6 +956,13 @@ export class Workflow implements Calls {
 
   async #wait(saved: Saved, wait: Wait, plan: WaitPlan = {}): Promise<Step> {
     const { check } = plan;
+    const taker = findRetiredTaker(this.#session.options, saved, wait);
+    if (taker) {
+      const problem =
+        `the run waits for the signal "${taker.signal}" in "${wait.name}", ` +
+        `but the retired wait "${taker.name}" would take it`;
+      this.#hold(taker.name, problem, retiredWaitCure);
+    }
     const before = saved.steps.get(wait.name);
     const hasSignal = before?.state === "done" && (before.winner?.kind ?? before.kind) === "signal";
     if (hasSignal && check && this.#replay.isChecking) {
@@ -874,6 +984,10 @@ export class Workflow implements Calls {
   }
 
   #takeSignal(signal: string, schema: Schema | undefined, step: Step): Promise<unknown> {
+    // A schema decides for itself what a missing value means.
+    if (!schema && this.#session.options.rules.has("bareSignals")) {
+      step = { ...step, value: step.value ?? true };
+    }
     const json = schema ? toJSON(step.value ?? null) : "";
     const stabilize = (output: unknown) =>
       isContainer(output)

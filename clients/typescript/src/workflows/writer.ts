@@ -32,6 +32,10 @@ export class StreamWriter {
     return this.#aheadBytes;
   }
 
+  get hasChunks(): boolean {
+    return this.#stored > 0 || this.#aheadBytes > 0;
+  }
+
   /** Returns a promise if the handler should wait. */
   add(chunk: string): Promise<void> | undefined {
     if (this.#hasFailed) return this.#last;

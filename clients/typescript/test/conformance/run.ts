@@ -36,6 +36,8 @@ export interface Surroundings {
   readonly labels: Map<string, string>;
   /** The variables that do not exist. An exception would only fail the job. */
   readonly unknown: string[];
+  /** The distinct values of `now` and `uuid` so far. */
+  readonly seen: Record<"time" | "uuid", string[]>;
   options(written: Words): object;
 }
 
@@ -159,15 +161,13 @@ export class Run {
         throw new Decline(s.subject);
       case "retry_later":
         throw new RetryLater(s.subject);
-      case "step": {
-        const options = s.options && world.options(this.#expand(s.options));
-        const all: object | undefined = s.codec ? { ...options, ...codecOf(s.codec) } : options;
-        const stepper = all ? job.options(all) : job;
-        return stepper.step(this.#expand(s.subject), ({ key }) => {
-          this.#variables.step_key = key.replace(job.workflowId, String(this.#variables.workflow));
-          return this.script(s.do);
-        });
-      }
+      case "step":
+        if (!s.unawaited) return this.#step(s);
+        return new Promise<void>((goOn) => void this.#step(s, goOn).finally(goOn));
+      case "now":
+        return this.#number("time", (await job.now(s.subject ?? undefined)).toISOString());
+      case "uuid":
+        return this.#number("uuid", job.uuid(this.#expand(s.subject)));
       case "start": {
         const task = world.tasks.get(s.task)!;
         const child = await job.start(
@@ -218,6 +218,24 @@ export class Run {
       default:
         return s satisfies never;
     }
+  }
+
+  #step(s: Statement & { verb: "step" }, onBegin?: () => void): Promise<unknown> {
+    const job = this.#job;
+    const options = s.options && this.#world.options(this.#expand(s.options));
+    const all: object | undefined = s.codec ? { ...options, ...codecOf(s.codec) } : options;
+    const stepper = all ? job.options(all) : job;
+    return stepper.step(this.#expand(s.subject), ({ key }) => {
+      this.#variables.step_key = key.replace(job.workflowId, String(this.#variables.workflow));
+      onBegin?.();
+      return this.script(s.do);
+    });
+  }
+
+  #number(kind: "time" | "uuid", value: string): string {
+    const seen = this.#world.seen[kind];
+    if (!seen.includes(value)) seen.push(value);
+    return `${kind} ${seen.indexOf(value) + 1}`;
   }
 
   #catch(s: Statement & { verb: "catch" }, error: unknown): unknown {

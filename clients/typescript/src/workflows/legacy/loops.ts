@@ -1,7 +1,7 @@
-import { isContainer } from "../common/path.js";
-import { parseJSON } from "../common/payload.js";
-import { keyOf } from "./place.js";
-import type { Call, Saved } from "./store.js";
+import { isContainer } from "../../common/path.js";
+import { parseJSON } from "../../common/payload.js";
+import { keyOf } from "../place.js";
+import type { Call, Saved } from "../store.js";
 
 /** A call that is named after an id, and its key without that id. */
 interface Item {

@@ -1,0 +1,164 @@
+import { describeCall, isRepeatable, keyOf, listNames, type Recorded } from "../place.js";
+import type { Gate } from "../replay.js";
+import { raceAdvice, Sequencer, type Hints } from "../sequencer.js";
+import { PlaceReached } from "../session.js";
+import type { Call, Saved } from "../store.js";
+import type { Span } from "../timeline.js";
+import { Loops } from "./loops.js";
+
+/** So often a handler runs again, in the hope that it shuffles its loop into a provable order. */
+const redrawsMax = 32;
+
+export const guessRisk =
+  "if later calls depend on them, as with a running total, the job can repeat an effect or " +
+  "overpay; sort the items of a loop, and use edition 0.9, which holds such a job";
+
+interface LoopHints extends Hints {
+  /** A loop visits its items in another order, so its calls need no stall to overtake others. */
+  hasOtherOrder?: boolean;
+  redraws?: number;
+  /** The missing calls of a sequence, for which a run has probed. */
+  probedWithout?: Span[];
+}
+
+/**
+ * The replay without the rule `completeReplay`. At a stall it guesses that a deploy has removed the
+ * missing calls, or that they are independent items of a loop. It warns before it acts on that.
+ */
+export class GuessingSequencer extends Sequencer {
+  declare protected readonly hints: LoopHints;
+  protected override readonly cure = undefined;
+  #saved!: Saved;
+  #loops: Loops | undefined;
+  readonly #requested: Call[] = [];
+  /** The calls that a guess has passed over. */
+  readonly #excused = new Set<Call>();
+  /** The clock at the first call without a record, which may be a later call under a new name. */
+  #firstNewAt = Infinity;
+  /** The handler is in an item of a loop that no earlier run has finished. */
+  #isInNewItem = false;
+
+  override get isRepeating(): boolean {
+    return this.isReplaying && !this.#isInNewItem;
+  }
+
+  override begin(saved: Saved): void {
+    super.begin(saved);
+    this.#saved = saved;
+  }
+
+  override request(call: Call): Promise<void> | undefined {
+    if (!this.isGated) return undefined;
+    this.#requested.push(call);
+    if (!this.calls.has(keyOf(call))) {
+      this.#firstNewAt = Math.min(this.#firstNewAt, this.session.turns.clock);
+    }
+    return super.request(call);
+  }
+
+  /** A failure in a new item of a loop leaves the remaining items out, whatever their order. */
+  override requestEnd(wanted: string): Promise<void> | undefined {
+    const hasItemFailed = this.#isInNewItem && wanted.startsWith("to end with");
+    return hasItemFailed ? undefined : super.requestEnd(wanted);
+  }
+
+  protected override pass(call: Recorded): void {
+    this.#isInNewItem = false;
+    super.pass(call);
+  }
+
+  protected override async onStall(next: Gate | undefined): Promise<void> {
+    const missing = this.missingBefore(next);
+    const items = this.hints.hasOtherOrder ? this.#findOtherItems(next) : [];
+    if (items.length > 0) {
+      this.#excuse(missing);
+      return next ? this.letReturn(next) : this.#admit(items);
+    }
+    const maySkip = missing.length > 0 && !missing.some((span) => this.#isRequired(span));
+    if (!maySkip) return super.onStall(next);
+    if (await this.waitFor(missing, next)) return;
+    if (this.#findOtherItems(next).length > 0) return;
+    this.#excuse(missing);
+    this.skip(missing);
+  }
+
+  protected override excusesMissing(next: Gate | undefined): boolean {
+    if (this.#findOtherItems(next).length > 0) return true;
+    const mayBeShuffled = !next && this.#loops?.hasUnprovenItem && !this.session.turns.hasBranches;
+    const { redraws = 0 } = this.hints;
+    if (!mayBeShuffled || redraws === redrawsMax) return false;
+    this.hints.redraws = redraws + 1;
+    throw this.rerun();
+  }
+
+  protected override required(): Span[] {
+    return super.required().filter((span) => this.#isRequired(span));
+  }
+
+  protected override mayBlockBranch(next: Gate | undefined): boolean {
+    if (super.mayBlockBranch(next)) return true;
+    const missing = this.missingBefore(next);
+    const mayBeBranch = ({ overlaps, facts }: Span) => overlaps ?? facts.parallel ?? facts.late;
+    if (!next && !this.session.turns.hasBranches && !missing.some(mayBeBranch)) return false;
+    // The record shows a sequence, so taking it for branches is a guess too. After a probe, it is
+    // the next run that acts on it.
+    this.#excuse(missing);
+    if (!next) this.hints.probedWithout = missing;
+    return true;
+  }
+
+  protected override release(gates: Gate[]): void {
+    if (this.hints.probedWithout) this.#excuse(this.hints.probedWithout);
+    if (this.guess) {
+      const problem = `job ${this.session.delivery.job} goes on ${this.guess}`;
+      this.session.strictness.warn({ place: "a guess in a replay", problem, cure: guessRisk });
+    }
+    super.release(gates);
+  }
+
+  protected override explain(_next: Gate | undefined, [span] = this.required()): string {
+    const { wanted } = this.firstNewGate();
+    if (!span) return this.describeMissingPatch(wanted);
+    if (span.call.isPlace && !span.overlaps) return `the run wants ${wanted}`;
+    const problem = `the run wants ${wanted} and has left out ${describeCall(span.call)}`;
+    if (!span.overlaps) return problem;
+    const other = describeCall(span.overlaps);
+    return `${problem} (it overlapped ${other}, so removing it needs job.patched; ${raceAdvice})`;
+  }
+
+  #excuse(spans: Span[]): void {
+    for (const { call } of spans) this.#excused.add(call);
+    this.guess =
+      `without the saved calls ${listNames([...this.#excused])}, ` +
+      "as if they were removed or their order did not matter";
+  }
+
+  /** Lets calls run before the replay has ended. The missing ones stay missing. */
+  #admit(gates: Gate[]): void {
+    this.rerunIfDisturbed();
+    if (this.session.isDry) throw this.stop(new PlaceReached());
+    this.#isInNewItem = true;
+    this.release(gates);
+  }
+
+  /** Returns the waiting calls for which only other items of their loop are missing. */
+  #findOtherItems(next: Gate | undefined): Gate[] {
+    const missing = this.missingBefore(next).map(({ call }) => call);
+    if (missing.length === 0 || (!next && this.patches.unasked.size > 0)) return [];
+    const recorded = this.timeline.spans.map(({ call }) => call);
+    this.#loops ??= new Loops(this.session.delivery.value, this.#saved, recorded, this.#requested);
+    const gates = (next ? [next] : [...this.gates]).filter(({ wanted }) => {
+      const call = this.#requested.findLast((each) => describeCall(each) === wanted);
+      return call && this.#loops!.mayOvertake(call, missing);
+    });
+    this.hints.hasOtherOrder ||= gates.length > 0;
+    return gates;
+  }
+
+  /** A deploy may remove or reorder any other call. */
+  #isRequired({ call, facts, order, overlaps }: Span): boolean {
+    const isPending = order === Infinity && (call.call === "wait" || facts.once === true);
+    const mayBeRenamed = order > this.#firstNewAt && isRepeatable(call);
+    return call.isPlace || isPending || overlaps !== undefined || mayBeRenamed;
+  }
+}

@@ -1,0 +1,118 @@
+import { invalid } from "../common/errors.js";
+import type { Failures } from "./failures.js";
+import type { Session } from "./session.js";
+import { allowUnhandled } from "./unawaited.js";
+
+export interface OpenCall {
+  readonly name: string;
+  readonly kind: string;
+  /** How many calls had returned, and how many failures were told, when the handler made it. */
+  readonly returns: number;
+  readonly told: number;
+  failure?: PromiseRejectedResult;
+}
+
+/** What has become of the calls that a handler has left behind. */
+export interface Leftovers {
+  /** The run ends as if the handler had thrown this. */
+  failure?: PromiseRejectedResult;
+  /** A call that can be neither finished nor dropped. */
+  unawaited?: string;
+  dropped: string[];
+}
+
+const waitKinds = new Set(["wait", "signal", "first"]);
+
+/**
+ * The rule `finishCalls`: the calls that are still open when the handler returns.
+ *
+ * 1. A step is finished and saved, and its failure fails the run.
+ * 2. A wait is dropped if another call has returned since it was made, so it may have lost a race.
+ * 3. Any other wait has been forgotten, which is an error.
+ */
+export class OpenCalls {
+  readonly #session: Session;
+  readonly #failures: Failures;
+  readonly #open = new Set<OpenCall>();
+  #returns = 0;
+  #atReturn: { calls: Set<OpenCall>; returns: number; told: number } | undefined;
+  #onOver: (() => void) | undefined;
+
+  constructor(session: Session, failures: Failures) {
+    this.#session = session;
+    this.#failures = failures;
+  }
+
+  enter(name: string, kind: string): OpenCall {
+    const call = { name, kind, returns: this.#returns, told: this.#failures.told };
+    this.#open.add(call);
+    // In a replay, a slow branch may get to a step that is to be retried only after the return.
+    if (kind === "step") this.#atReturn?.calls.add(call);
+    return call;
+  }
+
+  leave(call: OpenCall): void {
+    this.#open.delete(call);
+    this.#returns++;
+  }
+
+  /** From now on, no wait suspends the job. */
+  onReturn(): void {
+    const { told } = this.#failures;
+    this.#atReturn = { calls: new Set(this.#open), returns: this.#returns, told };
+    this.#session.finishing = new Promise((resolve) => (this.#onOver = resolve));
+  }
+
+  /** Fails a call that a branch makes after the return. The run keeps its outcome. */
+  refuse(name: string): Promise<never> {
+    const { strictness, delivery } = this.#session;
+    strictness.warn({
+      place: `call "${name}"`,
+      problem: `job ${delivery.job} has returned before this call, so it is not made`,
+      cure: "await its branch",
+    });
+    const error = invalid("the handler of this job has ended");
+    allowUnhandled(error);
+    return Promise.reject(error);
+  }
+
+  /** Call it when the replay is over. `loading` resolves when the first call can go on. */
+  async finish(loading: Promise<unknown> | undefined): Promise<Leftovers> {
+    const { calls, returns, told } = this.#atReturn!;
+    const leftovers: Leftovers = { dropped: [] };
+    if (calls.size === 0) return leftovers;
+    // A handler that has caught the failure of a Promise.all cannot await its other branches.
+    const isCaught = (call: OpenCall) => call.told < told;
+    for (const call of this.#open) if (call.kind === "step" && !isCaught(call)) this.#warnOf(call);
+    await loading?.catch(() => {});
+    await this.#session.untilIdle();
+    for (const call of calls) {
+      const isWait = waitKinds.has(call.kind);
+      const mayBeDropped = (isWait || call.kind === "set") && (call.returns < returns || told > 0);
+      if (!isWait && !this.#open.has(call)) {
+        if (!mayBeDropped && !isCaught(call)) leftovers.failure ??= call.failure;
+      } else if (mayBeDropped) {
+        leftovers.dropped.push(call.name);
+      } else if (call.kind === "restart" || !isCaught(call)) {
+        leftovers.unawaited ??= call.name;
+      }
+    }
+    return leftovers;
+  }
+
+  /** The session is over, which fails the waits that were kept from suspending. */
+  onOver(): void {
+    this.#onOver?.();
+  }
+
+  #warnOf({ name }: OpenCall): void {
+    const { strictness, delivery } = this.#session;
+    strictness.warn({
+      place: `unawaited "${name}"`,
+      problem:
+        `job ${delivery.job} has returned while the step "${name}" was running, ` +
+        "so it waits for that step, and runs nothing after it",
+      cure: "await the step",
+    });
+  }
+}
