@@ -19,7 +19,16 @@ from ._errors import (
 )
 from ._hooks import Ended, EndedChild, EndedChildren
 from ._info import BudgetWait, JobInfo, LimitInfo, Question, QueueInfo, ScheduleInfo, State
-from ._job import ChildFailed, Decline, JobCancelled, Reject, RetryLater, StepFailed, Suspended
+from ._job import (
+    ChildFailed,
+    Decline,
+    JobCancelled,
+    Reject,
+    RetryLater,
+    SoftTimeout,
+    StepFailed,
+    Suspended,
+)
 from ._queues.handles import AsyncJobHandle, JobHandle
 from ._queues.schedules import ScheduleTimes
 from ._queues.search import SearchOptions
@@ -31,6 +40,7 @@ from ._tasks.task import Arguments, AsyncTask, AsyncTaskHandle, Task, TaskHandle
 from ._transport.http import ClientOptions
 from ._values import Priority, PublishOptions, Value
 from ._worker.capture import JobFilter
+from ._worker.settled import Settled
 from ._worker.worker import Health, Worker, WorkerOptions
 from ._workflows.job import AsyncJob, Job, current_async_job, current_job
 from ._workflows.races import AsyncChild, Child, Winner
@@ -85,6 +95,8 @@ __all__ = [
     "ScheduleInfo",
     "ScheduleTimes",
     "SearchOptions",
+    "Settled",
+    "SoftTimeout",
     "State",
     "StepFailed",
     "StepOptions",

@@ -160,7 +160,7 @@ class _Child:
                             self._runner.cancel(job, reason)
                 case "settled", item, plain:
                     # The process that has run the job may have ended.
-                    job = self._unsettled.pop(item["receipt"], None) or HeldJob(item)
+                    job = self._unsettled.pop(item["receipt"], HeldJob(item))
                     spawn(self._call_back(job, unpack(plain)))
                 case ("exit",):
                     self._exit()

@@ -1,0 +1,147 @@
+"""How runs end under real kills, crashes and timeouts. The conformance suite has the rest."""
+
+import shutil
+import threading
+from collections import Counter
+from datetime import datetime, timedelta, timezone
+from pathlib import Path
+
+import endings
+import pytest
+from conftest import Command, output, slow, until
+
+import mortarmq
+from mortarmq._worker import lifespan, runner, settled
+from mortarmq.testing import Broker
+
+
+@pytest.fixture
+def worker(command: Command) -> Command:
+    shutil.copy(endings.__file__, ".")
+    Path("said").touch()
+    return lambda flags: command(f"worker endings {flags}")
+
+
+def said() -> Counter[str]:
+    return Counter(Path("said").read_text().splitlines())
+
+
+@pytest.mark.parametrize("how", ["kill", "neighbour", pytest.param("deploy", marks=slow)])
+def test_interruption(worker: Command, how: str) -> None:
+    """Goal: at_most_once ends an interrupted job, and retry_on=[] alone runs it again."""
+    once, twice = endings.once.publish(), endings.twice.publish()
+    first = worker("--concurrency 3 --grace 0s" + " --lease 3s" * (how == "kill"))
+    until(lambda: said()["once runs"] and said()["twice runs"])
+    if how == "neighbour":
+        endings.crashes.publish()
+        until(lambda: said()["crashes dead RuntimeError"] or said()["twice runs"] == 2)
+    else:
+        first.kill() if how == "kill" else first.terminate()
+        first.wait()
+        worker("--concurrency 2")
+    assert "was interrupted" in once.wait().error
+    Path("go").touch()
+    assert twice.wait().state == "done"
+    assert (said()["once runs"], said()["twice runs"]) == (1, 2)
+    if how == "neighbour":  # other processes make these calls
+        until(lambda: said()["once dead RuntimeError"] and said()["crashes dead RuntimeError"])
+
+
+def test_at_most_once_in_simulation() -> None:
+    """Goal: no plan of two faults repeats a run that has not asked for that."""
+    app, mails = mortarmq.App(edition="0.8"), []
+
+    @app.task(at_most_once=True, timeout=60)
+    def mail() -> None:
+        if mortarmq.current_job().attempt == 1:
+            raise mortarmq.RetryLater(1)
+        mails.append("sent")
+
+    def scenario(sim: mortarmq.testing.Simulation) -> None:
+        mails.clear()
+        job = mail.publish()
+        sim.run()
+        outcomes.add((job.info().state, len(mails)))
+
+    outcomes: set[tuple[str, int]] = set()
+    app.simulate(scenario, faults=2)
+    assert outcomes == {("done", 1), ("dead", 1), ("dead", 0)}
+
+
+@slow
+def test_killed_timeout_is_unlisted(worker: Command) -> None:
+    """Goal: retry_on applies to a timeout even if the supervisor has to end the run."""
+    job = endings.hangs.publish()
+    worker("")
+    assert job.wait().error.startswith("timed out after 1s, and did not stop")
+    assert said()["hangs runs"] == 1
+
+
+def test_callback_keeps_its_process(worker: Command) -> None:
+    """Goal: a replaced process lives until its callback has had the function's own value."""
+    job = endings.saves.publish()
+    process = worker("--max-jobs 1")
+    assert job.result() is None
+    until(lambda: output().count("is ready") == 2)
+    process.terminate()
+    Path("go").touch()
+    assert process.wait() == 0
+    assert said() == {"saves done Entity": 1}
+
+
+@pytest.mark.parametrize(("slots", "ways"), [(1, "spins sleeps blocks"), (2, "spins sleeps")])
+def test_soft_timeout(worker: Command, slots: int, ways: str) -> None:
+    """Goal: `except Exception` sees it, on the main thread and in others, and the process lives."""
+    jobs = [endings.cleans.publish(how) for how in ways.split()]
+    worker(f"--concurrency {slots}")
+    assert {job.result() for job in jobs} == {"SoftTimeout"}
+    assert output().count("is ready") == 1
+
+
+def test_soft_timeout_of_coroutine() -> None:
+    async def coroutine() -> None: ...
+
+    with pytest.raises(TypeError, match="soft_timeout=None"):
+        mortarmq.App(defaults={"soft_timeout": 1}).task(coroutine)
+
+
+def test_time_of_retry(queue: mortarmq.Queue, caplog: pytest.LogCaptureFixture) -> None:
+    """Goal: a time is accepted with or without a zone, and one that has passed means now."""
+    due = datetime.now(timezone.utc) + timedelta(hours=5)
+    times = {"zoned": due, "local": due.astimezone().replace(tzinfo=None)}
+
+    def handle(job: mortarmq.Job) -> None:
+        raise mortarmq.RetryLater(times[job.bytes.decode()])
+
+    jobs = [queue.publish(name) for name in times]
+    with queue.worker(handle):
+        until(lambda: all(job.info().state == "retrying" for job in jobs))
+    assert all(abs(job.info().due - due) < timedelta(minutes=10) for job in jobs)
+    assert "no time zone" in caplog.text
+    assert (
+        mortarmq.RetryLater(due - timedelta(days=1)).delay == mortarmq.RetryLater(-1).delay == "0ms"
+    )
+
+
+def test_stalled_worker_says_why(
+    mortarmq_broker: Broker, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    """Goal: the log names a start hook, a handler and callbacks that keep jobs from starting."""
+    for module in lifespan, runner, settled:
+        monkeypatch.setattr(module, "STALL_SECONDS", 0.1)
+    app, released = mortarmq.App(), threading.Event()
+    app.on_start(lambda: until(lambda: "start hook" in caplog.text))
+    app.on_settled(lambda _: released.wait())
+    app.on_settled(lambda _: 1 / 0)
+
+    @app.task(timeout=1)
+    def stuck() -> None:
+        until(lambda: "its slot takes no other job" in caplog.text)
+
+    jobs = [stuck.publish() for _ in range(10)]
+    with app.worker():
+        until(lambda: caplog.text.count("on_settled has not returned") >= 2)
+        assert jobs[-1].info().state == "ready"
+        released.set()
+        assert {job.wait().state for job in jobs} == {"done"}
+    assert caplog.text.count("on_settled has failed") >= len(jobs)
