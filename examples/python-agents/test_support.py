@@ -18,8 +18,8 @@ def test_an_order_is_refunded_at_most_once(monkeypatch: pytest.MonkeyPatch) -> N
         job = answer.publish("My lamp is broken.")
         sim.run(may_wait=True)
         assert not refunds
-        [question] = job.status("questions")
-        job.signal(question, True)
+        [question] = job.questions()
+        job.answer(question.id, True)
         sim.run()
         if job.info().state == "done":
             assert refunds == [17]
