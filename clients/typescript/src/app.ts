@@ -10,6 +10,7 @@ import { AppWorker } from "./tasks/app-worker.js";
 import { findQueue, syncApp } from "./tasks/declarations.js";
 import { Registry, type AppOptions } from "./tasks/registry.js";
 import { warnOfEarlierLoad } from "./tasks/reloads.js";
+import type { Settled } from "./tasks/settled.js";
 import { Task, type Middleware, type TaskHandler, type TaskOptions } from "./tasks/task.js";
 import { Recorder } from "./testing/recorder.js";
 import { healthOf, type Health } from "./worker/health.js";
@@ -129,6 +130,18 @@ export class App {
    */
   onStop(hook: () => unknown): void {
     this.#registry.hooks.add("onStop", hook);
+  }
+
+  /**
+   * Adds a function that runs when the broker has stored an attempt's success or failure. Unlike
+   * middleware, it can therefore publish a job with the same `unique`. A crash loses the call, so
+   * use `onDead` for what must happen.
+   *
+   * @param callback - It runs in the worker, concurrently with the next jobs. An error is only
+   *   logged.
+   */
+  onSettled(callback: (settled: Settled) => unknown): void {
+    this.#registry.callbacks.add(callback);
   }
 
   /** Returns the health of the worker that `work` or NestJS has started last. */

@@ -27,6 +27,7 @@ export type { AppWorker } from "./tasks/app-worker.js";
 export type { Ended, EndedChild, EndedWithChildren, EndedWithStarts } from "./tasks/hooks.js";
 export type { Outbox } from "./tasks/outbox.js";
 export type { AppOptions } from "./tasks/registry.js";
+export type { Settled } from "./tasks/settled.js";
 export type {
   Middleware,
   Task,

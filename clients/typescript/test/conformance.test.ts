@@ -6,6 +6,7 @@ import { isDeepStrictEqual } from "node:util";
 import {
   App,
   applyEvent,
+  MortarMQError,
   type AppWorker,
   type EndedWithStarts,
   type Job,
@@ -13,6 +14,7 @@ import {
   type JobInfo,
   type Queue,
   type Recorder,
+  type Settled,
   type StreamChunk,
   type StreamEvent,
   type Task,
@@ -31,6 +33,11 @@ const schema = z.object({
   data: z.record(z.string(), z.unknown()).optional(),
   order: orderSchema.optional(),
 });
+
+const listedErrors: Words = {
+  permanent: Permanent,
+  timeout: (error: unknown) => error instanceof MortarMQError && error.code === "TIMEOUT",
+};
 
 const camelCase = (name: string) =>
   name.replaceAll(/_(.)/g, (_, letter: string) => letter.toUpperCase());
@@ -83,6 +90,7 @@ class World implements Surroundings {
     );
     if (options.queue) options.queue = this.#prefix + String(options.queue);
     if ("rejectOn" in options) options.rejectOn = options.rejectOn ? [Permanent] : [];
+    options.retryOn &&= (options.retryOn as string[]).map((name) => listedErrors[name]);
     if (options.without) options.without = (options.without as string[]).map(camelCase);
     if (options.defaults) options.defaults = this.options(options.defaults as Words);
     for (const hook of ["onDead", "onCancel"]) {
@@ -239,7 +247,12 @@ class World implements Surroundings {
 
   #deploy(tasks: Case["tasks"], version?: string, edition = this.#case.edition): void {
     const { app, strict, check_replay: checkReplay, queues, middleware } = this.#case;
-    const { process_hooks: hasHooks, result_middleware: seesResults, ...options } = app;
+    const {
+      process_hooks: hasHooks,
+      result_middleware: seesResults,
+      on_settled: hasCallback,
+      ...options
+    } = app;
     const logger = { warn: (line: string) => this.#log.push(line), info() {} };
     this.#app = new App({
       url: broker.url,
@@ -261,6 +274,7 @@ class World implements Surroundings {
       this.#app.onStart(() => this.effects.push(`start ${n}`));
       this.#app.onStop(() => this.effects.push(`stop ${n}`));
     }
+    if (hasCallback) this.#app.onSettled((settled) => this.#onSettled(settled));
     if (seesResults) {
       this.#app.use({
         run: async (_, next) => {
@@ -270,6 +284,12 @@ class World implements Surroundings {
         },
       });
     }
+  }
+
+  async #onSettled({ task, arguments: { n = 0 }, state, result, error }: Settled): Promise<void> {
+    this.effects.push(`${task} ${n} ${state} ${result ?? (error as Error).message}`);
+    if (task !== "chain" || n === 0) return;
+    await this.tasks.get(task)!.publish({ n: Number(n) - 1 }, { unique: task, ifRunning: "join" });
   }
 
   #define(name: string, { do: script, hook, ...written }: Case["tasks"][string]): void {

@@ -1,5 +1,6 @@
 // The program of a supervised process. It loads the app, and runs the jobs that the supervisor
 // sends.
+import { AsyncLocalStorage } from "node:async_hooks";
 import { setImmediate, setInterval } from "node:timers";
 import { Worker as NodeThread } from "node:worker_threads";
 import { describe, Log } from "../common/log.js";
@@ -10,7 +11,7 @@ import type { Runner } from "../worker/runner.js";
 import { followImports } from "./imports.js";
 import { Leftovers } from "./leftovers.js";
 import { explain, load, type Loaded } from "./load.js";
-import { beatMillis, type Envelope, type Order, type Report } from "./messages.js";
+import { beatMillis, type Envelope, type Order, type Origin, type Report } from "./messages.js";
 import { Subprocesses } from "./subprocesses.js";
 
 // It ends this process and what its jobs have started. It is a thread, because a job may block the
@@ -26,6 +27,10 @@ const queues = new Map<string, { runner: Runner; owner: Owner }>();
 /** By receipt, for the jobs that have a timeout. */
 const timed = new Map<string, { subprocesses: Subprocesses; hasTimedOut: boolean }>();
 const outcomes: Outcome[] = [];
+/** By receipt, for their results and errors, until their callbacks run. */
+const unsettled = new Map<string, Attempt>();
+/** Follows the promises and timers that a handler leaves behind. */
+const origins = new AsyncLocalStorage<Origin>();
 
 function send(report: Report, then: () => void = () => {}): void {
   process.send!({ mortarmq: report } satisfies Envelope<Report>, then);
@@ -40,7 +45,7 @@ function sendStatus(): void {
   });
 }
 
-function ownerOf(queue: string): Owner {
+function ownerOf(queue: string, hasCallbacks: boolean): Owner {
   return {
     queue,
     mayStart: ({ delivery }) => unstarted.delete(delivery.receipt),
@@ -51,13 +56,18 @@ function ownerOf(queue: string): Owner {
     onWait: (receipt) => send({ kind: "wait", receipt }),
     onAbort(receipt, { code }) {
       if (code !== "TIMEOUT") return;
-      timed.get(receipt)!.hasTimedOut = true;
+      const job = timed.get(receipt); // the handler may not have begun
+      if (job) job.hasTimedOut = true;
       send({ kind: "timeout", receipt });
     },
-    callTimed(receipt, handler) {
+    onFinality: ({ delivery: { receipt }, isUnrepeatable, isTimeoutFinal }) =>
+      send({ kind: "finality", receipt, isUnrepeatable, isTimeoutFinal }),
+    call({ receipt, job, task }, handler, hasTimeout) {
+      const traced = () => origins.run({ receipt, job, task }, handler);
+      if (!hasTimeout) return traced();
       const subprocesses = new Subprocesses();
       timed.set(receipt, { subprocesses, hasTimedOut: false });
-      return subprocesses.track(handler);
+      return subprocesses.track(traced);
     },
     async finish(outcome) {
       const job = timed.get(outcome.receipt);
@@ -65,6 +75,7 @@ function ownerOf(queue: string): Owner {
       // Its retry must not run beside them. If they go on, the supervisor sees a job that does not
       // stop, and ends this process with them.
       if (job?.hasTimedOut && outcome.nack && !outcome.nack.reject) await job.subprocesses.ended();
+      if (hasCallbacks) unsettled.set(outcome.receipt, attempts.get(outcome.receipt)!);
       attempts.delete(outcome.receipt);
       unstarted.delete(outcome.receipt);
       if (outcomes.push(outcome) === 1) setImmediate(sendStatus);
@@ -76,18 +87,22 @@ async function serve({ registry, setup }: Loaded): Promise<void> {
   const resources = await setup?.();
   await registry.hooks.start();
   const leftovers = new Leftovers();
+  const hasCallbacks = registry.callbacks.exist;
+  const open = (queue: string) => {
+    if (!queues.has(queue)) {
+      queues.set(queue, {
+        runner: registry.runner(new Log(registry.logger ?? console, queue)),
+        owner: ownerOf(queue, hasCallbacks),
+      });
+    }
+    return queues.get(queue)!;
+  };
   const exit = new Promise<void>((resolve) =>
     process.on("message", ({ mortarmq: order }: Envelope<Order>) => {
       if (order?.kind === "jobs") {
         const { queue, deliveries } = order;
         registry.transport.lineages.retire(deliveries.at(-1)?.retiredLineages);
-        if (!queues.has(queue)) {
-          queues.set(queue, {
-            runner: registry.runner(new Log(registry.logger ?? console, queue)),
-            owner: ownerOf(queue),
-          });
-        }
-        const { runner, owner } = queues.get(queue)!;
+        const { runner, owner } = open(queue);
         const batch = deliveries.map((delivery) => ({ delivery, owner, aborted: false }));
         for (const attempt of batch) {
           attempts.set(attempt.delivery.receipt, attempt);
@@ -104,6 +119,20 @@ async function serve({ registry, setup }: Loaded): Promise<void> {
         const isWanted = isLast || registry.strictnessOf(job.task).isStrict;
         if (isWanted) reportFailure(job, new Error(text));
         void flushReports().then(() => send({ kind: "reported" }, sendStatus));
+      } else if (order?.kind === "settled") {
+        const { runner, owner } = open(order.queue);
+        const { receipt, job, task } = order.delivery;
+        // The process that has run the job may have ended.
+        const attempt = unsettled.get(receipt) ?? {
+          delivery: order.delivery,
+          owner,
+          aborted: false,
+        };
+        unsettled.delete(receipt);
+        const called = origins.run({ receipt, job, task }, () =>
+          runner.callBack(attempt, order.outcome),
+        );
+        void called.then(() => send({ kind: "called", receipt }));
       } else if (order?.kind === "exit") {
         resolve();
       }
@@ -113,6 +142,7 @@ async function serve({ registry, setup }: Loaded): Promise<void> {
     client: registry.transport.options,
     ...registry.declarations,
     worked: registry.workedQueues(),
+    hasCallbacks,
     timeouts: [...registry.timeouts],
   };
   send({ kind: "ready", manifest });
@@ -134,7 +164,9 @@ new NodeThread(guard, {
 for (const signal of ["SIGTERM", "SIGINT"]) process.on(signal, () => {});
 // A reader that has gone is no reason to drop jobs.
 for (const stream of [process.stdout, process.stderr]) stream.on("error", () => {});
-process.on("uncaughtExceptionMonitor", (error) => send({ kind: "dying", text: describe(error) }));
+process.on("uncaughtExceptionMonitor", (error) =>
+  send({ kind: "dying", text: describe(error), origin: origins.getStore() }),
+);
 if (tellsOfImports === "true") {
   followImports((loaded, mtimeMs) => send({ kind: "loaded", file: loaded, mtimeMs }));
 }

@@ -3,7 +3,14 @@ import { setImmediate } from "node:timers";
 import type { Attempt } from "../worker/run.js";
 import type { RetriedStep } from "../workflows/store.js";
 import { reserveInspectorPort } from "./inspector.js";
-import { beatMillis, type Envelope, type Manifest, type Order, type Report } from "./messages.js";
+import {
+  beatMillis,
+  type Envelope,
+  type Manifest,
+  type Order,
+  type Origin,
+  type Report,
+} from "./messages.js";
 import type { Sources } from "./sources.js";
 
 /** A job in a process. Times are those of `Child.age`. */
@@ -43,6 +50,8 @@ export class Child {
   readonly isSolitary: boolean;
   /** By receipt. */
   readonly jobs = new Map<string, Placed>();
+  /** By receipt, from a job's outcome until its callbacks return: what to call then. */
+  readonly callbacks = new Map<string, (() => void) | undefined>();
   /** A process that is retiring gets no further job. */
   state: "starting" | "serving" | "retiring" | "exiting" = "starting";
   /** Of the code that it has loaded. */
@@ -61,7 +70,8 @@ export class Child {
   #heardAt = 0;
   #unreported = 0;
   #killAt = startMillisMax;
-  #lastWords = { text: "", at: 0 };
+  #hasCallbacks = false;
+  #lastWords: { text: string; at: number; origin?: Origin } = { text: "", at: 0 };
 
   constructor(
     plan: { file: string; maxMemoryBytes: number; sources?: Sources },
@@ -105,6 +115,12 @@ export class Child {
   /** For so long its event loop has been blocked. */
   get silentMillis(): number {
     return this.age - this.#heardAt;
+  }
+
+  /** The run whose uncaught error has ended the process, if that is known. */
+  get culprit(): Origin | undefined {
+    const { at, origin } = this.#lastWords;
+    return this.#process.signalCode === null && this.age - at <= stopMillis ? origin : undefined;
   }
 
   get takesJobs(): boolean {
@@ -195,6 +211,7 @@ export class Child {
       this.#heardAt = this.age;
       this.#killAt = Infinity;
       this.version = report.manifest.version;
+      this.#hasCallbacks = report.manifest.hasCallbacks;
       this.#timeouts = new Map(report.manifest.timeouts);
       this.#events.onReady(report.manifest);
     } else if (report.kind === "status") {
@@ -204,6 +221,7 @@ export class Child {
         if (!owner) continue;
         this.jobs.delete(outcome.receipt);
         this.#jobsByQueue.set(owner.queue, this.jobsOf(owner.queue) - 1);
+        if (this.#hasCallbacks) this.callbacks.set(outcome.receipt, undefined);
         owner.finish(outcome);
       }
       for (const receipt of report.unstarted) {
@@ -230,12 +248,19 @@ export class Child {
     } else if (report.kind === "wait") {
       const job = this.jobs.get(report.receipt);
       if (job) job.hasWaited = true;
+    } else if (report.kind === "finality") {
+      const { isUnrepeatable, isTimeoutFinal } = report;
+      const job = this.jobs.get(report.receipt);
+      if (job) Object.assign(job.attempt, { isUnrepeatable, isTimeoutFinal });
+    } else if (report.kind === "called") {
+      this.callbacks.get(report.receipt)?.();
+      this.callbacks.delete(report.receipt);
     } else if (report.kind === "loaded") {
       this.#sources?.add(report.file, report.mtimeMs);
     } else if (report.kind === "reported") {
       this.#unreported--;
     } else if (report.kind === "dying") {
-      this.#lastWords = { text: report.text, at: this.age };
+      this.#lastWords = { text: report.text, at: this.age, origin: report.origin };
     }
   }
 

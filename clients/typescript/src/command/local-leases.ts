@@ -15,10 +15,20 @@ import { Turn } from "../worker/turn.js";
 export class LocalLeases implements LeaseHost {
   readonly #turn = new Turn();
   readonly #versionFor: (queue: string) => string | undefined;
+  readonly #lostSlotsOf: (queue: string) => number;
 
   /** `versionFor` returns the version of the code that would run the next jobs of a queue. */
-  constructor(versionFor: (queue: string) => string | undefined) {
+  constructor(
+    versionFor: (queue: string) => string | undefined,
+    lostSlotsOf: (queue: string) => number,
+  ) {
     this.#versionFor = versionFor;
+    this.#lostSlotsOf = lostSlotsOf;
+  }
+
+  /** Lets the leases of each queue count their slots again. */
+  wake(): void {
+    for (const leases of this.#turn.workers) leases.onPause();
   }
 
   open(options: LeaseOptions): Port<Command, Notice> {
@@ -29,6 +39,7 @@ export class LocalLeases implements LeaseHost {
       options,
       this.#turn,
       () => this.#versionFor(options.queue),
+      () => this.#lostSlotsOf(options.queue),
     ).run();
     return { postMessage: commands.postMessage, on: notices.on };
   }

@@ -12,6 +12,7 @@ export interface Manifest extends Declarations {
   client: ClientOptions;
   /** The queues that have handlers. */
   worked: string[];
+  hasCallbacks: boolean;
   timeouts: [task: string, millis: number][];
 }
 
@@ -25,7 +26,11 @@ export type Order =
       text: string;
       isLast: boolean;
     }
+  | { kind: "settled"; queue: string; delivery: Delivery; outcome: Outcome }
   | { kind: "exit" };
+
+/** The run whose code has thrown an error that nothing has caught. */
+export type Origin = Pick<Delivery, "receipt" | "job" | "task">;
 
 /**
  * From a process. It sends a status at least every `beatMillis`, unless its event loop is blocked.
@@ -41,7 +46,9 @@ export type Report =
   | { kind: "wait"; receipt: string }
   | { kind: "loaded"; file: string; mtimeMs: number }
   | { kind: "reported" }
-  | { kind: "dying"; text: string };
+  | { kind: "finality"; receipt: string; isUnrepeatable?: boolean; isTimeoutFinal?: boolean }
+  | { kind: "called"; receipt: string }
+  | { kind: "dying"; text: string; origin?: Origin };
 
 /** The app may use the channel too, as some do to tell a process manager that they are ready. */
 export interface Envelope<T> {

@@ -1,12 +1,14 @@
 import { performance } from "node:perf_hooks";
 import { clearInterval, setInterval } from "node:timers";
+import { setTimeout as sleep } from "node:timers/promises";
 import { isLastAttempt, labelOf } from "../common/delivery.js";
 import { invalid } from "../common/errors.js";
 import { Log } from "../common/log.js";
 import { FailureKinds } from "../tasks/telemetry.js";
+import { stallMillis } from "../worker/health.js";
+import type { Outcome } from "../worker/leases.js";
 import type { AbortCode, Attempt } from "../worker/run.js";
-import { giveBack, timedOut, timeoutsOf, type Executor } from "../worker/runner.js";
-import type { Failure } from "../workflows/store.js";
+import { giveBack, timedOut, timeoutOutcome, type Executor } from "../worker/runner.js";
 import { Child, deadlineOf, type ChildEvents, type Placed } from "./child.js";
 import { LocalLeases } from "./local-leases.js";
 import { beatMillis, type Manifest, type Order } from "./messages.js";
@@ -42,7 +44,8 @@ export const startBackoffMillis = (failures: number): number =>
  * 1. A job is given back only when no process runs it.
  * 2. The end of a process costs a job an attempt only if that ran alone, or had timed out before.
  *    Other jobs become suspects: they keep their leases, and each runs again in a solitary process.
- *    A workflow that may be suspended is given back instead.
+ *    So does a lone job if the error came from an earlier one. A workflow that may be suspended is
+ *    given back instead, and a job that runs at most once is dead.
  * 3. A process loads the code that is in place when it starts, so processes may differ in their
  *    version. A job goes to one whose version its receive has named, unless it must run alone.
  */
@@ -51,8 +54,12 @@ export class Supervisor implements Executor, ChildEvents {
   readonly ready: Promise<Manifest>;
   /** Rejects when no process serves, and none can be started. */
   readonly broken: Promise<never>;
-  readonly leaseHost = new LocalLeases((queue) => this.#versionFor(queue));
+  readonly leaseHost = new LocalLeases(
+    (queue) => this.#versionFor(queue),
+    (queue) => this.#lostSlotsOf(queue),
+  );
   readonly hasOwnProcesses = true;
+  hasCallbacks = false;
   /** Counts the attempts. */
   started = 0;
   readonly #plan: Plan;
@@ -108,6 +115,21 @@ export class Supervisor implements Executor, ChildEvents {
     }
   }
 
+  /** Has the job's own process call the application, or else the next one that is ready. */
+  async callBack({ delivery, owner: { queue } }: Attempt, outcome: Outcome): Promise<void> {
+    while (!this.#onClosed) {
+      const living = [...this.#children].filter(({ isKilled }) => !isKilled);
+      const own = living.find(({ callbacks }) => callbacks.has(delivery.receipt));
+      if (!own && outcome.nack?.release) return;
+      const child = own ?? living.find(({ takesJobs }) => takesJobs);
+      if (child) {
+        child.send({ kind: "settled", queue, delivery, outcome });
+        return new Promise((resolve) => child.callbacks.set(delivery.receipt, resolve));
+      }
+      await sleep(beatMillis);
+    }
+  }
+
   /** Ends all processes. Close the Workers first. */
   async close(): Promise<void> {
     await new Promise<void>((resolve) => {
@@ -119,6 +141,8 @@ export class Supervisor implements Executor, ChildEvents {
 
   onReady(manifest: Manifest): void {
     this.#hasServed = true;
+    this.hasCallbacks ||= manifest.hasCallbacks;
+    this.leaseHost.wake();
     this.#lastVersion = manifest.version;
     this.#failedStarts = 0;
     this.#onReady(manifest);
@@ -143,12 +167,20 @@ export class Supervisor implements Executor, ChildEvents {
 
   onExit(child: Child, how: string): void {
     this.#children.delete(child);
+    for (const resolve of child.callbacks.values()) resolve?.();
+    const { culprit } = child;
+    const isLeftover = culprit !== undefined && !child.jobs.has(culprit.receipt);
     if (child.state === "starting") {
       this.#onFailedStart(how);
     } else if (child.isKilled && child.jobs.size > 0) {
       log.warn(`process ${child.pid} was killed, because a job did not stop`);
     } else if (child.state !== "exiting" || (!child.isKilled && how !== "exited with status 0")) {
       log.warn(`process ${child.pid} has ended: ${how}`);
+    }
+    if (isLeftover) {
+      log.warn(
+        `that error came from ${labelOf(culprit)}, whose handler had already ended: look for a missing await`,
+      );
     }
     // A process that dies without work would be started in a tight loop.
     if (child.state === "serving" && child.jobsTaken === 0) {
@@ -158,13 +190,20 @@ export class Supervisor implements Executor, ChildEvents {
     const isAlone = child.jobs.size === 1;
     for (const job of child.jobs.values()) {
       const { attempt, timeoutMillis, hasTimedOut, hasWaited } = job;
+      const { receipt } = attempt.delivery;
       attempt.delivery.rerun = (attempt.delivery.rerun ?? 0) + 1;
       const hasHung = isAlone && child.isKilled && child.age > deadlineOf(job);
       if (hasTimedOut || hasHung) {
         const text = `${timedOut(timeoutMillis)}, and did not stop until its process ended`;
-        this.#charge(job, text, timeoutsOf(job.steps, text));
-      } else if (isAlone && !child.isKilled && !attempt.aborted) {
-        this.#charge(job, how);
+        this.#charge(job, timeoutOutcome(attempt, job.steps, text));
+      } else if (isAlone && !child.isKilled && !attempt.aborted && !isLeftover) {
+        this.#charge(job, {
+          receipt,
+          nack: { text: how },
+          isLast: isLastAttempt(attempt.delivery),
+        });
+      } else if (attempt.isUnrepeatable && !attempt.aborted) {
+        this.#charge(job, { receipt, nack: { text: `its process has ended: ${how}` } });
       } else if (hasWaited) {
         giveBack(attempt);
       } else {
@@ -187,25 +226,27 @@ export class Supervisor implements Executor, ChildEvents {
     if (this.#failedStarts >= failedStartsMax) this.#suspects.splice(0).forEach(giveBack);
   }
 
-  #charge({ attempt, steps }: Placed, text: string, failedSteps: Failure[] = []): void {
+  #charge({ attempt, steps }: Placed, outcome: Outcome): void {
+    const text = outcome.nack!.text!;
     const { delivery, owner } = attempt;
-    const { job: id, task = "", receipt } = delivery;
+    const { job: id, task = "" } = delivery;
     new Log(stderr, owner.queue).warn(
       `${labelOf(delivery)} has failed in attempt ${delivery.attempt}: ${text}`,
     );
-    const isLast = isLastAttempt(delivery) && failedSteps.length === 0;
+    const isLast = Boolean(outcome.isLast || attempt.isUnrepeatable);
     if (this.#failureKinds.admits(task, text) || isLast) {
       this.#failures.push({ kind: "failure", job: { id, task, queue: owner.queue }, text, isLast });
     }
     if (this.#culprits.add(id).size > culpritsMax) {
       this.#culprits.delete(this.#culprits.values().next().value!);
     }
-    owner.finish({ receipt, nack: { text, step_began: steps && true }, failedSteps });
+    owner.finish({ ...outcome, nack: { ...outcome.nack, step_began: steps && true } });
   }
 
   #tick(): void {
     for (const child of this.#children) {
       child.tick();
+      if (child.state === "starting" && child.age % stallMillis === 0) this.#onSlowStart(child);
       if (child.silentMillis !== blockedMillis || child.state === "starting") continue;
       const labels = [...child.jobs.values()]
         .slice(0, 10)
@@ -219,6 +260,24 @@ export class Supervisor implements Executor, ChildEvents {
     this.#adjust();
   }
 
+  #onSlowStart({ age, pid, isSolitary }: Child): void {
+    if (age === stallMillis) {
+      log.warn(
+        `process ${pid} takes no jobs, because it is still loading the application, or in a start hook`,
+      );
+    }
+    // They would show as running, and another worker may be able to run them.
+    (isSolitary ? this.#suspects : this.#waiting).splice(0).forEach(giveBack);
+  }
+
+  #lostSlotsOf(queue: string): number {
+    let slow = 0;
+    for (const { state, age, isSolitary } of this.#children) {
+      if (state === "starting" && age >= stallMillis && !isSolitary) slow++;
+    }
+    return slow && slow * this.#plan.concurrency(queue);
+  }
+
   /** Hands out the jobs that wait, and then starts and dismisses processes. */
   #adjust(): void {
     for (const child of this.#children) {
@@ -230,7 +289,8 @@ export class Supervisor implements Executor, ChildEvents {
       child.flush();
       const isSpare =
         child.state === "retiring" || (child.isSolitary && this.#suspects.length === 0);
-      if (this.#onClosed || (isSpare && child.jobs.size === 0)) child.dismiss();
+      if (this.#onClosed || (isSpare && child.jobs.size + child.callbacks.size === 0))
+        child.dismiss();
     }
     if (!this.#onClosed) this.#startProcesses();
     else if (this.#children.size === 0) this.#onClosed();

@@ -1,8 +1,12 @@
 // The exceptions that decide what becomes of a job.
-import { millis, type Duration } from "./duration.js";
+import { isDate } from "node:util/types";
+import { millis, parse, type Duration } from "./duration.js";
 import { chainOf, membersOf } from "./log.js";
 
 const membersMax = 10_000;
+const delayMillisMax = 86_400_000;
+/** The RetryLaters that have asked for more. */
+const shortened = new WeakSet<object>();
 
 /** Unwinds the handler of a job that waits. The job is suspended even if it is caught. */
 export class Suspended extends Error {
@@ -62,28 +66,52 @@ export class Reject extends Error {
 
 /**
  * Throw it to run the job again after `delay`, in place of the queue's backoff. It uses up an
- * attempt.
+ * attempt, unless `countAttempt` is false.
  */
 export class RetryLater extends Error {
   override name = "RetryLater";
   readonly delayMillis: number;
+  /** Only false spares the attempt. */
+  readonly countAttempt?: boolean;
 
   /**
    * Asks for a retry at a time of the handler's choice.
    *
-   * @param delay - How long the job waits, up to 24 hours.
+   * @param delay - How long the job waits, or until when. It waits for at most 24 hours, and the
+   *   worker warns if that is less than you have asked for.
    * @param message - Becomes the error of this attempt.
-   * @param options - The `cause` is added to that error.
+   * @param options - The `cause` is added to that error. With `countAttempt: false`, the job loses
+   *   no attempt.
    */
   constructor(
-    delay: Duration,
+    delay: Duration | Date,
     message = "the handler has asked for a retry",
-    options?: { cause?: unknown },
+    options?: { cause?: unknown; countAttempt?: boolean },
   ) {
     super(message, options);
-    this.delayMillis = millis("the delay of RetryLater", delay, 0, "24h");
+    const given = isDate(delay) ? delay.getTime() - Date.now() : delay;
+    const asked = parse(given);
+    if (asked > delayMillisMax) shortened.add(this);
+    // An error here would be retried within seconds, which is the opposite of what was asked.
+    const limited = Number.isNaN(asked) ? given : Math.min(Math.max(asked, 0), delayMillisMax);
+    this.delayMillis = millis("the delay of RetryLater", limited, 0, "24h");
+    this.countAttempt = options?.countAttempt ?? true;
   }
 }
+
+export const isShortened = (retry: RetryLater): boolean => shortened.has(retry);
+
+/** Any other failure counts, or a bug next to a free retry would be repeated for ever. */
+export function isFreeRetry(error: unknown): boolean {
+  const leaves = leavesOf(withMembers(error));
+  return (
+    leaves.length > 0 &&
+    leaves.every((each) => each instanceof RetryLater && each.countAttempt === false)
+  );
+}
+
+const leavesOf = (members: unknown[]): unknown[] =>
+  members.filter((each) => chainOf(each, membersOf).length === 1);
 
 /** Returns an error, and those inside it if it is an AggregateError. */
 export const withMembers = (error: unknown): unknown[] => chainOf(error, membersOf, membersMax);
@@ -97,7 +125,7 @@ export function decisiveOf(error: unknown): unknown {
   const [longest] = members
     .filter((each) => each instanceof RetryLater)
     .toSorted((a, b) => b.delayMillis - a.delayMillis);
-  const leaves = members.filter((each) => chainOf(each, membersOf).length === 1);
+  const leaves = leavesOf(members);
   const decline = leaves.every((each) => each instanceof Decline) ? leaves[0] : undefined;
   return members.find((each) => each instanceof Reject) ?? longest ?? decline ?? error;
 }

@@ -22,6 +22,8 @@ export interface Delivery extends WireContent {
   keeps_place?: boolean;
   /** The worker adds it if the broker had format version 9 when the worker started. */
   hasLargeChunks?: boolean;
+  /** The job's option, if it has that. */
+  attempts?: number;
   on_dead?: string;
   on_cancel?: string;
   inherit_key?: boolean;
@@ -58,5 +60,5 @@ export const attemptsOf = (delivery: Counts): Attempts => ({
 });
 
 /** Names a job in the log. */
-export const labelOf = ({ job, task }: Delivery): string =>
+export const labelOf = ({ job, task }: Pick<Delivery, "job" | "task">): string =>
   task ? `job ${job} of ${task}` : `job ${job}`;

@@ -35,7 +35,8 @@ export function millis(
   return Math.ceil(ms);
 }
 
-function parse(duration: Duration): number {
+/** Returns the milliseconds without a limit, or NaN if it is no duration. */
+export function parse(duration: Duration): number {
   if (typeof duration === "number") return duration;
   if (typeof duration !== "string") return NaN;
   const text = duration.trim().replace(/^\+/, "");

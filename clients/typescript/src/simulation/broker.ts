@@ -151,6 +151,11 @@ export class SimulatedBroker extends MemoryBroker {
     return this.#hasLogs ? super.logger() : silent;
   }
 
+  /** They are no part of a job, so the faults of a plan could not reach them. */
+  protected override get hasCallbacks(): boolean {
+    return false;
+  }
+
   protected override start(attempt: Attempt, program: Program, log: Log): void {
     this.#isInCancelledTree = false;
     this.#world.errorPaths.useCode(this.registry);

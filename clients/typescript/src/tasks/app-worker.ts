@@ -1,12 +1,12 @@
 import { setMaxListeners } from "node:events";
-import { setTimeout } from "node:timers";
+import { clearTimeout, setTimeout } from "node:timers";
 import { setTimeout as sleep } from "node:timers/promises";
 import { millis, type Duration } from "../common/duration.js";
 import { AuthError, ConflictError, UnavailableError } from "../common/errors.js";
 import { Log } from "../common/log.js";
 import { refuseUnknown } from "../common/options.js";
 import type { Transport } from "../transport/transport.js";
-import { healthOf, type Health } from "../worker/health.js";
+import { healthOf, stallMillis, type Health } from "../worker/health.js";
 import type { Executor } from "../worker/runner.js";
 import { closeOnSignals } from "../worker/signals.js";
 import { Worker, workerLimits, type WorkerOptions } from "../worker/worker.js";
@@ -45,7 +45,8 @@ export class AppWorker {
     setMaxListeners(0, this.#closing.signal);
     const ignoreSignals = signals ? closeOnSignals(this) : undefined;
     const review = new Review(transport, app, logger, this.#closing.signal);
-    const started = queues.size > 0 && hooks ? this.#start(hooks) : undefined;
+    const started =
+      queues.size > 0 && hooks ? this.#start(hooks, new Log(logger, "onStart")) : undefined;
     let ofOthers: Promise<void> | undefined;
     const all = [...queues].map(async ([declared, concurrency]) => {
       this.#preparing.set(declared, healthOf("starting"));
@@ -95,14 +96,16 @@ export class AppWorker {
   }
 
   /** Resolves to false if a hook has outlasted the grace, as when it waits for a database. */
-  #start(hooks: ProcessHooks): Promise<boolean> {
-    return new Promise((resolve, reject) => {
+  #start(hooks: ProcessHooks, log: Log): Promise<boolean> {
+    const warning = "the worker takes no jobs, because a start hook has not returned";
+    const timer = setTimeout(() => log.warn(warning), stallMillis).unref();
+    return new Promise<boolean>((resolve, reject) => {
       this.#abandonStart = () => resolve(false);
       // By then `work` has returned, and the rest of its module has added its hooks.
       Promise.resolve()
         .then(() => hooks.start())
         .then(() => resolve(true), reject);
-    });
+    }).finally(() => clearTimeout(timer));
   }
 
   async #prepare(transport: Transport, declared: Declared, log: Log): Promise<void> {

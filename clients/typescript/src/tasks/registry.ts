@@ -34,7 +34,7 @@ import {
   stabilizeArguments,
   type Job,
 } from "../worker/job.js";
-import type { Program } from "../worker/run.js";
+import type { Program, RunOptions } from "../worker/run.js";
 import { Runner } from "../worker/runner.js";
 import { ReplayCache } from "../workflows/cache.js";
 import { Notebook } from "../workflows/notebook.js";
@@ -70,7 +70,8 @@ import { encodeHooks, isHookJob, readEnded, type Ended } from "./hooks.js";
 import { brokenRule } from "./limits.js";
 import { checkOutbox, insertJob, jobInOutbox } from "./outbox.js";
 import { ProcessHooks } from "./process-hooks.js";
-import { compileRejectOn } from "./reject-on.js";
+import { compileRejectOn, RetryList } from "./reject-on.js";
+import { Callbacks } from "./settled.js";
 import {
   TaskHandle,
   type Definition,
@@ -132,10 +133,29 @@ export interface AppOptions extends ClientOptions {
 
 type TaskDefaults = Pick<
   TaskOptions,
-  "queue" | "timeout" | "priority" | "rejectOn" | "attempts" | "backoff" | "backoffMax" | "expires"
+  | "queue"
+  | "timeout"
+  | "priority"
+  | "rejectOn"
+  | "attempts"
+  | "backoff"
+  | "backoffMax"
+  | "expires"
+  | "retryOn"
+  | "atMostOnce"
+  | "ignoreResult"
 >;
 
-const defaultOptions = { queue: 1, timeout: 1, priority: 1, rejectOn: 1, ...retryOptions } as const;
+const defaultOptions = {
+  queue: 1,
+  timeout: 1,
+  priority: 1,
+  rejectOn: 1,
+  retryOn: 1,
+  atMostOnce: 1,
+  ignoreResult: 1,
+  ...retryOptions,
+} as const;
 const taskOptions = {
   ...defaultOptions,
   ...jobOptions,
@@ -171,6 +191,7 @@ export class Registry {
   readonly timeouts = new Map<string, number>();
   readonly middleware: Middleware[] = [];
   readonly hooks = new ProcessHooks();
+  readonly callbacks = new Callbacks(this.tasks);
   logger: Logger | undefined;
   standIn: StandIn | undefined;
   readonly #queues = new Map<string, Declared>();
@@ -305,19 +326,26 @@ export class Registry {
     if (this.tasks.has(name)) throw invalid(`two tasks have the name ${name}`);
     refuseUnknown(`the task ${name}`, options, taskOptions);
     try {
-      return this.#define(name, withDefaults(options, this.#defaults));
+      return this.#define(
+        name,
+        withDefaults(options, this.#defaults),
+        runOptions(options, this.#defaults),
+      );
     } catch (error) {
       throw error instanceof InvalidError ? invalid(`the task ${name}: ${error.message}`) : error;
     }
   }
 
-  #define(name: string, options: TaskOptions & { schema?: Schema }): Definition {
+  #define(name: string, options: TaskOptions & { schema?: Schema }, run: RunOptions): Definition {
     const { queue = "default", schema, strict, timeout, cron, tz, every, ...others } = options;
     const { restartForSignals: restartsForSignals = false, rejectOn, ...rest } = others;
     const { timeoutPerStep = false, checkReplay, retiredPatches = [], ...remaining } = rest;
     const {
       edition = this.#ruleOptions.edition,
       without: _,
+      retryOn: _retryOn,
+      atMostOnce: _atMostOnce,
+      ignoreResult: _ignoreResult,
       formerNames = [],
       retiredCalls = [],
       ...ofJobs
@@ -399,6 +427,7 @@ export class Registry {
         version: this.#version,
         stalls: new Map(),
       },
+      run,
       rejects,
       defaults: { queue, ...ofJobs },
     };
@@ -590,6 +619,8 @@ export class Registry {
       hasJSONResults: true,
       timeouts: this.timeouts,
       captureLogs: this.#captureLogs,
+      runOptions: (task) => this.tasks.get(task)?.handler && this.tasks.get(task)!.run,
+      callbacks: this.callbacks,
       replayOptions: (task) => this.tasks.get(task)?.replay,
       restartsForSignals: (task) => this.tasks.get(task)!.restartsForSignals,
       rejects: (task, error) => this.tasks.get(task)?.rejects(error) ?? false,
@@ -767,9 +798,21 @@ function checkDefaults(defaults: TaskDefaults): void {
   const { queue = "default", timeout, rejectOn, ...ofJobs } = defaults;
   queuePath(queue);
   millis("timeout", timeout ?? 1, 1);
+  runOptions({}, defaults);
   compileRejectOn(rejectOn);
   checkPriority(ofJobs.priority);
   encodeMessage("", ofJobs);
+}
+
+function runOptions(own: TaskOptions, defaults: TaskDefaults): RunOptions {
+  const { atMostOnce = false, ignoreResult = false, attempts } = withDefaults(own, defaults);
+  checkFlag("atMostOnce", atMostOnce);
+  checkFlag("ignoreResult", ignoreResult);
+  const isDefault = own.retryOn === undefined && !own.atMostOnce;
+  const { retryOn = atMostOnce ? [] : null } = isDefault ? defaults : own;
+  const retriesAll = retryOn === null || (isDefault && own.attempts !== undefined);
+  const retryList = retriesAll ? undefined : new RetryList(retryOn, isDefault, attempts);
+  return { retryList, atMostOnce, recordsStart: atMostOnce, ignoreResult };
 }
 
 function withDefaults<T extends TaskOptions>(options: T, defaults: TaskDefaults): T {

@@ -1,20 +1,29 @@
 import { isAsyncFunction } from "node:util/types";
 import { Decline, RetryLater, Suspended, withMembers } from "../common/control.js";
-import { invalid, UnavailableError } from "../common/errors.js";
+import type { Delivery } from "../common/delivery.js";
+import { invalid, MortarMQError, UnavailableError } from "../common/errors.js";
 import { describe } from "../common/log.js";
 import { warnOnce } from "../common/options.js";
+import { decodeHeaders } from "../common/payload.js";
 
 type ErrorClass = abstract new (...args: never[]) => unknown;
 type Predicate = (error: unknown) => boolean;
 
 export type RejectOn = ErrorClass | readonly ErrorClass[] | Predicate;
+export type RetryOn = ErrorClass | Predicate | readonly (ErrorClass | Predicate)[];
+
+/**
+ * Marks a job whose own attempts equal the app's default. Its value is the task, because a hook
+ * inherits the headers of another job.
+ */
+export const ownAttemptsHeader = "mortarmq-own-attempts";
 
 // A broad rule such as [Error] must not turn a wait, a deploy or an outage into a dead job.
 const neverRejected = [Suspended, RetryLater, Decline, UnavailableError];
 
 /** Returns the test of whether an error makes a job dead at once. */
 export function compileRejectOn(rule: RejectOn = []): Predicate {
-  const predicates = [rule].flat().map(toPredicate);
+  const predicates = [rule].flat().map((each) => toPredicate("rejectOn", each));
   const matches = (error: unknown) =>
     !neverRejected.some((type) => error instanceof type) && predicates.some((test) => test(error));
   return (error) => {
@@ -27,9 +36,50 @@ export function compileRejectOn(rule: RejectOn = []): Predicate {
   };
 }
 
-function toPredicate(rule: ErrorClass | Predicate): Predicate {
+/** The only errors that a task retries. */
+export class RetryList {
+  /** Then it does not apply to a publish or a step with its own attempts. */
+  readonly isDefault: boolean;
+  readonly #attempts: number | undefined;
+  readonly #predicates: Predicate[];
+  #hasTimeout: boolean | undefined;
+
+  /** `attempts` is what the task gives its jobs. */
+  constructor(rule: RetryOn, isDefault: boolean, attempts: number | undefined) {
+    this.isDefault = isDefault;
+    this.#attempts = attempts;
+    this.#predicates = [rule].flat().map((each) => toPredicate("retryOn", each));
+  }
+
+  appliesTo(delivery: Delivery, stepAttempts?: number): boolean {
+    if (!this.isDefault) return true;
+    if (stepAttempts !== undefined) return false;
+    const { attempts, task } = delivery;
+    if (attempts === undefined) return true;
+    return attempts === this.#attempts && decodeHeaders(delivery)[ownAttemptsHeader] !== task;
+  }
+
+  /** It is asked in advance, because a supervisor may have to end the run. */
+  get hasTimeout(): boolean {
+    return (this.#hasTimeout ??= this.has(new MortarMQError("TIMEOUT", "timed out")));
+  }
+
+  has(error: unknown): boolean {
+    const members = withMembers(error);
+    const decisions = [Suspended, RetryLater, Decline];
+    if (members.some((each) => decisions.some((type) => each instanceof type))) return true;
+    try {
+      return members.some((each) => this.#predicates.some((test) => test(each)));
+    } catch (failure) {
+      warnOnce(`retryOn has failed, so such an error is not retried: ${describe(failure)}`);
+      return false;
+    }
+  }
+}
+
+function toPredicate(option: string, rule: ErrorClass | Predicate): Predicate {
   if (typeof rule !== "function" || isAsyncFunction(rule)) {
-    throw invalid("rejectOn takes classes of errors, or a function that is not async");
+    throw invalid(`${option} takes classes of errors, or a function that is not async`);
   }
   // Error and its older subclasses can be called without `new`, and would then match everything.
   const isClass = /^class\b/.test(String(rule)) || "message" in (rule.prototype ?? {});

@@ -29,11 +29,20 @@ export class Review {
 
   /** Call it after the queue has got its declarations. It rejects if the broker is too old. */
   async ofServed(declared: Declared): Promise<void> {
-    const described = await this.#get<WireSettings>(queuePath(declared.queue), {
-      expect: "settings",
-    });
+    const described = await this.#get<WireSettings & { paused?: boolean }>(
+      queuePath(declared.queue),
+      {
+        expect: "settings",
+      },
+    );
     this.#format(declared, described);
     this.#retries(declared, described);
+    if (described?.paused) {
+      new Log(this.#logger, declared.queue).warn(
+        "the queue is paused, so the worker gets none of its jobs. " +
+          `To resume it, run: mortarmq topics resume ${forShell(declared.queue)}`,
+      );
+    }
     await Promise.all([this.#places(declared), this.#schedules(declared.queue, true)]);
   }
 

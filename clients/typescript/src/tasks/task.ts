@@ -29,6 +29,7 @@ import type { Schedule, ScheduleOptions } from "../queues/schedules.js";
 import type { StreamOptions, StreamUrlOptions } from "../queues/stream.js";
 import type { PublishOptions } from "../queues/publisher.js";
 import { concluding, Job } from "../worker/job.js";
+import type { RunOptions } from "../worker/run.js";
 import { Session, type ReplayOptions } from "../workflows/session.js";
 import type { NewChild } from "../workflows/store.js";
 import { withInheritedKey } from "../workflows/costs.js";
@@ -45,7 +46,7 @@ import {
   type HookOptions,
 } from "./hooks.js";
 import type { Outbox } from "./outbox.js";
-import type { RejectOn } from "./reject-on.js";
+import { ownAttemptsHeader, type RejectOn, type RetryOn } from "./reject-on.js";
 
 export interface TaskOptions extends JobOptions, HookOptions {
   /** In place of the app's `edition`, to migrate one task at a time. Null means none. */
@@ -75,6 +76,21 @@ export interface TaskOptions extends JobOptions, HookOptions {
    * or a function that tests an error.
    */
   rejectOn?: RejectOn;
+  /**
+   * The only errors that are retried, as classes or functions that test an error. An empty array
+   * means none, and null means all. A timeout is a `MortarMQError` with the code `TIMEOUT`.
+   * `RetryLater` and a lost worker are always retried, and `rejectOn` wins. The app's default does
+   * not apply to a task, a publish or a step with its own `attempts`.
+   */
+  retryOn?: RetryOn | null;
+  /**
+   * Makes a job dead if a crash or a shutdown has interrupted its run. Without `retryOn` next to it,
+   * it also means `retryOn: []`. It costs a write before each run. Such a task cannot wait, restart
+   * or have children.
+   */
+  atMostOnce?: boolean;
+  /** What the handler returns is neither checked nor stored. Callers and parents get null. */
+  ignoreResult?: boolean;
   /** Runs the task without arguments: five fields, or `@daily` and the like. */
   cron?: string;
   /** The zone of `cron`. Default UTC. */
@@ -158,6 +174,7 @@ export interface Definition {
   strictness: Strictness;
   restartsForSignals: boolean;
   replay: ReplayOptions;
+  run: RunOptions;
   rejects(error: unknown): boolean;
   defaults: JobOptions & HookOptions & { queue: string; priority?: Priority };
   /** Another task names it as `onDead` or `onCancel`. */
@@ -305,6 +322,10 @@ export class Task<Input, Result, Args = Input> {
     for (const [name, value] of Object.entries(options)) {
       if (value !== undefined && name !== "headers") Reflect.set(merged, name, value);
     }
+    const { run, defaults } = this.#definition;
+    const isExempt = run.retryList?.isDefault && options.attempts !== undefined;
+    if (isExempt && options.attempts === defaults.attempts)
+      merged.headers[ownAttemptsHeader] = this.name;
     return { task: this.name, args: args ?? {}, options: merged };
   }
 

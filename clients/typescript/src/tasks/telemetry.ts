@@ -1,6 +1,6 @@
 // Spans and Sentry's reports, as middleware.
 import { performance } from "node:perf_hooks";
-import { decisiveOf, Decline, Reject, RetryLater } from "../common/control.js";
+import { decisiveOf, Decline, isFreeRetry, Reject, RetryLater } from "../common/control.js";
 import { isError } from "../common/log.js";
 import { findSentry, type Sentry } from "../common/sentry.js";
 import { findTracer, flushSpans } from "../common/tracing.js";
@@ -91,6 +91,7 @@ function isReported(job: Job, error: unknown, isStrict: boolean): boolean {
   const decisive = decisiveOf(error);
   const isStopped = job.signal.aborted && job.signal.reason.code !== "TIMEOUT";
   if (isStopped || decisive instanceof Decline || error instanceof GivenBack) return false;
+  if (isFreeRetry(error)) return false;
   if (error instanceof Diverged)
     return failureKinds.admits(job.task, withoutNumbers(error.problem));
   if (job.isLastAttempt || decisive instanceof Reject || isRejected(job, error)) return true;

@@ -272,6 +272,7 @@ export class MemoryBroker {
       job: job.id,
       attempt: job.attempts,
       max_attempts: this.maxAttempts(job),
+      attempts: job.options.attempts,
       time: published,
       lease_ms: 0,
       failures,
@@ -303,6 +304,7 @@ export class MemoryBroker {
       },
     };
     let isDue: boolean;
+    let attempt!: Attempt;
     const replay = this.replaysSteps(job) ? () => void (isDue = true) : undefined;
     const test = { skippedMillis: this.#skippedMillis, replay };
     const program = { ...registry.program, handler, store, test };
@@ -313,7 +315,8 @@ export class MemoryBroker {
       entry.workflow?.stream.voidOpen();
       delivery.workflow = workflowId(entry);
       entry.outcome = await new Promise<Outcome>((finish) => {
-        this.start({ delivery, aborted: false, owner: { ...owner, finish } }, program, log);
+        attempt = { delivery, aborted: false, owner: { ...owner, finish } };
+        this.start(attempt, program, log);
       });
     } while (isDue && entry.outcome.suspended);
     await this.replayAtEnd(entry, delivery);
@@ -323,6 +326,12 @@ export class MemoryBroker {
     // A new step has reset the failures of the delivery.
     entry.failures = delivery.failures;
     this.settle(entry, entry.outcome, log);
+    if (this.hasCallbacks)
+      await registry.callbacks.call(attempt, entry.outcome, new Log(this.logger(), job.queue));
+  }
+
+  protected get hasCallbacks(): boolean {
+    return this.registry.callbacks.exist;
   }
 
   protected replaysSteps({ task }: RecordedJob): boolean {
@@ -334,7 +343,8 @@ export class MemoryBroker {
   }
 
   protected start(attempt: Attempt, program: Program, log: Log): void {
-    new Runner(program, log).start([attempt]);
+    const runOptions = (task: string) => ({ ...program.runOptions?.(task), recordsStart: false });
+    new Runner({ ...program, runOptions }, log).start([attempt]);
   }
 
   /** Holds a job that would be done, if a crash just before its end would have held it. */

@@ -8,6 +8,9 @@ export interface Health {
   reason: string;
 }
 
+/** How long something may keep a worker from taking jobs before the log names it. */
+export const stallMillis = 10_000;
+
 export type Unready =
   "starting" | "stopping" | "stopped" | "no process is ready" | "the broker does not answer";
 

@@ -56,6 +56,10 @@ export interface Outcome {
   mayHaveSignals?: true;
   /** Steps that a timeout has cut off. The broker counts them in place of the nack. */
   failedSteps?: Failure[];
+  /** A failure leaves the job no attempt. */
+  isLast?: boolean;
+  /** The Worker wants the notice `settled`, and answers it with `called`. */
+  isWatched?: true;
   /** Leases adds it, from the parts that it has got. */
   log?: string;
   nack?: {
@@ -78,6 +82,7 @@ export type Command =
   | { kind: "settle"; outcomes: Outcome[] }
   | { kind: "progress"; receipt: string; json: string }
   | { kind: "log"; receipt: string; part: LogPart }
+  | { kind: "called" }
   | { kind: "stop" }
   | { kind: "end" };
 
@@ -85,6 +90,7 @@ export type Command =
 export type Notice =
   | { kind: "jobs"; deliveries: Delivery[] }
   | { kind: "abort"; receipt: string; code: "JOB_CANCELLED" | "LEASE_LOST"; message: string }
+  | { kind: "settled"; receipt: string; nack: Outcome["nack"] }
   | { kind: "contact"; hasContact: boolean }
   | { kind: "warning"; message: string }
   | { kind: "error"; message: string; error: WireError & { status: number } }
@@ -114,6 +120,7 @@ interface Lease {
   log?: RunLog;
   /** Its progress or its log is still to be sent. */
   isDue?: boolean;
+  isWatched?: true;
 }
 
 const receiptsMax = 1024;
@@ -132,6 +139,7 @@ const progressMillis = 500;
 // limit of a request.
 const extendsMax = 200;
 const endMillisMax = 10_000;
+const callbackMillisMax = 5000;
 const suspectDelay = "5s";
 // Acks and receives go apart for this long after a request for both has failed.
 const apartMillis = 30_000;
@@ -158,6 +166,8 @@ export class Leases implements Neighbour {
   readonly #untaken: UntakenSignals;
   /** Under a supervisor it changes with the processes. */
   readonly #version: () => string | undefined;
+  /** The slots of processes that do not get ready. */
+  readonly #lostSlots: () => number;
   /** What the worker says of itself when it asks for jobs. */
   readonly #headers: Record<string, string> = { "mortarmq-workflows": "4" };
   readonly #ending = new AbortController();
@@ -178,6 +188,8 @@ export class Leases implements Neighbour {
   #renewals = 0;
   /** Jobs that have no outcome yet, including those that wait for a slot. */
   #running = 0;
+  /** The callbacks of settled jobs that have not returned. */
+  #calling = 0;
   #outcomes: Outcome[] = [];
   #keepsAcks = false;
   #kept: Outcome[] = [];
@@ -197,7 +209,9 @@ export class Leases implements Neighbour {
     options: LeaseOptions,
     turn: Turn,
     version = () => options.version,
+    lostSlots = () => 0,
   ) {
+    this.#lostSlots = lostSlots;
     this.#version = version;
     this.#options = options;
     this.#send = port.postMessage.bind(port);
@@ -227,6 +241,8 @@ export class Leases implements Neighbour {
         this.#ahead?.onEnded(command.outcomes);
       } else if (command.kind === "progress" || command.kind === "log") {
         this.#note(command);
+      } else if (command.kind === "called") {
+        this.#calling--;
       } else if (command.kind === "stop") {
         this.#stopping = true;
         this.#takeNoMore();
@@ -307,10 +323,12 @@ export class Leases implements Neighbour {
   /** Returns how many jobs to ask for, and how many of them would start at once. */
   #room(): { max: number; freeSlots: number } {
     const { concurrency } = this.#options;
+    // Callbacks need no slot, but must not pile up.
+    const slots = concurrency - this.#lostSlots() - Math.max(this.#calling - concurrency, 0);
     // Unsettled jobs count too, or a worker whose acks fail would take ever more.
-    const leasesMax = 2 * (concurrency + (this.#ahead?.window ?? 0));
+    const leasesMax = slots > 0 ? 2 * (concurrency + (this.#ahead?.window ?? 0)) : 0;
     const limit = Math.min(leasesMax - this.#leases.size, receiptsMax);
-    const freeSlots = Math.max(Math.min(concurrency - this.#running, limit), 0);
+    const freeSlots = Math.max(Math.min(slots - this.#running, limit), 0);
     if (!this.#ahead) return { max: freeSlots, freeSlots };
     const wanted = Math.min(freeSlots + this.#ahead.wanted(freeSlots), limit);
     // A receive whose answer was lost is repeated in full, even if the window has closed since.
@@ -628,8 +646,9 @@ export class Leases implements Neighbour {
     const unseen: Outcome[] = [];
     for (const outcome of outcomes) {
       const lease = this.#leases.get(outcome.receipt)!;
+      lease.isWatched = outcome.isWatched;
       if (lease.state === "lost" || outcome.suspended) {
-        this.#leases.delete(outcome.receipt);
+        this.#forget(outcome.receipt, { release: true });
       } else {
         lease.state = "settling";
         if (lease.log) outcome.log = lease.log.text;
@@ -709,7 +728,7 @@ export class Leases implements Neighbour {
           kind: "warning",
           message: `job ${job} could not be settled, and may run again: ${error.message}`,
         });
-        this.#leases.delete(outcome.receipt);
+        this.#forget(outcome.receipt, { release: true });
       }
     }
     this.#endTurnIfOver();
@@ -731,8 +750,17 @@ export class Leases implements Neighbour {
     await Promise.allSettled(requests);
   }
 
-  #onSettled({ receipt, mayHaveSignals }: Outcome): void {
+  #onSettled({ receipt, mayHaveSignals, nack }: Outcome): void {
     if (mayHaveSignals) this.#untaken.check(this.#leases.get(receipt)!.job, this.#ending.signal);
+    this.#forget(receipt, nack);
+  }
+
+  /** `nack` is what the broker has stored. A release also stands for nothing. */
+  #forget(receipt: string, nack: Outcome["nack"]): void {
+    if (this.#leases.get(receipt)!.isWatched) {
+      this.#calling++;
+      this.#send({ kind: "settled", receipt, nack });
+    }
     this.#leases.delete(receipt);
   }
 
@@ -785,11 +813,22 @@ export class Leases implements Neighbour {
       });
     }
     this.#ending.abort();
+    await this.#finishCallbacks();
     this.#turn.workers.delete(this);
     if (this.#suspect !== undefined) this.#turn.end();
     this.#suspect = undefined;
     this.#transport.close();
     this.#send({ kind: "ended" });
+  }
+
+  async #finishCallbacks(): Promise<void> {
+    const deadline = performance.now() + callbackMillisMax;
+    while (this.#calling > 0 && performance.now() < deadline) await sleep(10);
+    if (this.#calling === 0) return;
+    this.#send({
+      kind: "warning",
+      message: "the worker stops, although onSettled has not returned",
+    });
   }
 
   async #until(condition: () => boolean): Promise<void> {

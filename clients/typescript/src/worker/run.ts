@@ -1,5 +1,6 @@
 import { performance } from "node:perf_hooks";
 import { setTimeout } from "node:timers";
+import { decisiveOf, RetryLater } from "../common/control.js";
 import { labelOf, type Delivery } from "../common/delivery.js";
 import type { Rule } from "../common/edition.js";
 import { MortarMQError } from "../common/errors.js";
@@ -16,6 +17,7 @@ import { Workflow } from "../workflows/workflow.js";
 import { Job, type JobLink } from "./job.js";
 import { uncaptured, type LogContext } from "./job-log.js";
 import type { Outcome } from "./leases.js";
+import { RecordedStart } from "./once.js";
 import { LogWriter, type LogPart } from "./run-log.js";
 import type { Timeout } from "./timeout.js";
 
@@ -32,8 +34,10 @@ export interface Owner {
   report(receipt: string, progress: string): void;
   log(receipt: string, part: LogPart): void;
   finish(outcome: Outcome): void;
-  /** Calls the handler of a job that has a timeout. */
-  callTimed?(receipt: string, handler: () => unknown): unknown;
+  /** Calls the job's handler. */
+  call?(delivery: Delivery, handler: () => unknown, hasTimeout: boolean): unknown;
+  /** The attempt's `isUnrepeatable` or `isTimeoutFinal` has changed. */
+  onFinality?(attempt: Attempt): void;
   /** The job is a workflow. If it has a timeout, that would fail these steps. */
   onSteps?(receipt: string, running: RetriedStep[]): void;
   /** The job's timeout has begun anew. */
@@ -50,6 +54,27 @@ export interface Attempt {
   owner: Owner;
   /** The owner no longer wants it to run. */
   aborted: boolean;
+  /** Its start is recorded, and its handler has not asked for another run. */
+  isUnrepeatable?: boolean;
+  /** It has a timeout that `retryOn` does not list. */
+  isTimeoutFinal?: boolean;
+  start?: RecordedStart;
+  /** The arguments of its handler, and what that has returned or thrown, for `onSettled`. */
+  end?: { json: string; value?: unknown; error?: unknown };
+}
+
+/** What a task says about the outcomes of its runs. */
+export interface RunOptions {
+  retryList?: {
+    isDefault: boolean;
+    hasTimeout: boolean;
+    appliesTo(delivery: Delivery, stepAttempts?: number): boolean;
+    has(error: unknown): boolean;
+  };
+  atMostOnce?: boolean;
+  /** It is false under `app.testing`, where nothing interrupts a run. */
+  recordsStart?: boolean;
+  ignoreResult?: boolean;
 }
 
 /** What a Runner runs. */
@@ -67,6 +92,8 @@ export interface Program {
   captureLogs?: LogLevel;
   rejects?(task: string, error: unknown): boolean;
   replayOptions?(task: string): ReplayOptions | undefined;
+  runOptions?(task: string): RunOptions | undefined;
+  callbacks?: { exist: boolean; call(attempt: Attempt, outcome: Outcome, log: Log): Promise<void> };
   restartsForSignals?(task: string): boolean;
   /** Checks the arguments of a restart, and returns their JSON. */
   encodeArguments?(job: Job, args: unknown): Promise<string>;
@@ -91,6 +118,7 @@ for (const field of ["failures", "maxAttempts", "isLastAttempt"] as const) {
 export class Run implements JobLink, Host, LogContext {
   job: Job;
   readonly queue: string;
+  readonly options: RunOptions;
   readonly controller = new AbortController();
   /** As the controller's signal says, which is slow to read. */
   reason: MortarMQError | undefined;
@@ -119,6 +147,7 @@ export class Run implements JobLink, Host, LogContext {
     this.#program = program;
     this.#log = log;
     this.job = new Job(attempt.delivery, this);
+    this.options = program.runOptions?.(this.job.task) ?? {};
   }
 
   get strictness(): Strictness {
@@ -173,9 +202,34 @@ export class Run implements JobLink, Host, LogContext {
     return encode((await this.#program.encodeArguments?.(this.job, args)) ?? args);
   }
 
-  rejects(error: unknown): boolean {
+  /** It has a session of its own, because most such jobs never need a workflow. */
+  async recordStart(): Promise<void> {
+    const attempt = this.#attempt;
+    const store = this.#program.store(this.queue);
+    const session = new Session(attempt.delivery, this.strictness, unchecked, store, this);
+    attempt.start = new RecordedStart(session, this.workflow?.recordedStart);
+    await attempt.start.record();
+    attempt.isUnrepeatable = true;
+    attempt.owner.onFinality?.(attempt);
+  }
+
+  #retryList(step?: RetriedStep): RunOptions["retryList"] {
+    const { retryList } = this.options;
+    if (!retryList || (!step && this.workflow?.hasStepDecided)) return undefined;
+    return retryList.appliesTo(this.#attempt.delivery, step?.attempts) ? retryList : undefined;
+  }
+
+  isTimeoutFinal(step?: RetriedStep): boolean {
+    return this.#retryList(step)?.hasTimeout === false;
+  }
+
+  rejects(error: unknown, step?: RetriedStep): boolean {
     // An abort may cause any error.
-    if (this.reason) return false;
+    if (this.reason) {
+      const hasAsked = decisiveOf(error) instanceof RetryLater;
+      return this.reason.code === "TIMEOUT" && !hasAsked && this.isTimeoutFinal(step);
+    }
+    if (this.#retryList(step)?.has(error) === false) return true;
     if (this.#program.rejects?.(this.job.task, error)) return true;
     const problem = "no retry can fix it, but each repeats the work before it";
     return isMistake(error) && this.#applies("rejectMistakes", "a mistake in a call", problem);

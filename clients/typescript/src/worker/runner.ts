@@ -1,7 +1,14 @@
 import { performance } from "node:perf_hooks";
 import { clearInterval, setImmediate, setInterval, setTimeout } from "node:timers";
-import { decisiveOf, Decline, Reject, RetryLater } from "../common/control.js";
-import { labelOf, type Delivery } from "../common/delivery.js";
+import {
+  decisiveOf,
+  Decline,
+  isFreeRetry,
+  isShortened,
+  Reject,
+  RetryLater,
+} from "../common/control.js";
+import { isLastAttempt, labelOf, type Delivery } from "../common/delivery.js";
 import { invalid } from "../common/errors.js";
 import { describe, isError, shorten, type Log } from "../common/log.js";
 import { tellOfLoss } from "../common/losses.js";
@@ -10,13 +17,9 @@ import { refundEstimate } from "../workflows/costs.js";
 import { timeoutError } from "../workflows/failures.js";
 import { withoutNumbers } from "../workflows/patience.js";
 import { Diverged, GivenBack, NoPlace, NoRoom } from "../workflows/session.js";
-import {
-  largeValueBytesMax,
-  valueBytesMax,
-  type Failure,
-  type RetriedStep,
-} from "../workflows/store.js";
+import { largeValueBytesMax, valueBytesMax, type RetriedStep } from "../workflows/store.js";
 import { currentBurst } from "../workflows/turns.js";
+import { stallMillis } from "./health.js";
 import { concluding, isRejected } from "./job.js";
 import { captureConsole, inLogContext } from "./job-log.js";
 import { resultRefused, type LeaseHost, type Outcome } from "./leases.js";
@@ -34,6 +37,10 @@ export interface Executor {
   abort(attempt: Attempt, code: AbortCode, message: string): void;
   /** Ends aborted attempts without waiting for their handlers. */
   abandon(attempts: Attempt[]): void;
+  /** Then `callBack` must follow each outcome. */
+  readonly hasCallbacks: boolean;
+  /** Takes what the broker has stored, or a release if it has stored nothing. */
+  callBack(attempt: Attempt, outcome: Outcome): Promise<void>;
 }
 
 const blockedMillis = 1000;
@@ -43,9 +50,18 @@ const noRoomDelay = "10s";
 export const timedOut = (timeoutMillis: number): string =>
   `timed out after ${timeoutMillis / 1000} s`;
 
-/** Returns the failures of the steps that were running at a timeout. */
-export const timeoutsOf = (running: RetriedStep[] = [], text: string): Failure[] =>
-  running.map((step) => ({ ...step, error: timeoutError(text) }));
+/** Returns the outcome of a run that has ignored its timeout, while these steps were running. */
+export function timeoutOutcome(
+  { delivery, isTimeoutFinal }: Attempt,
+  running: RetriedStep[] = [],
+  text: string,
+): Outcome {
+  const { receipt } = delivery;
+  const failedSteps = running.map((step) => ({ ...step, error: timeoutError(text) }));
+  if (failedSteps.length > 0) return { receipt, nack: { text }, failedSteps };
+  const isLast = isTimeoutFinal || isLastAttempt(delivery);
+  return { receipt, nack: { text, reject: isTimeoutFinal || undefined }, isLast };
+}
 
 export function giveBack({ owner, delivery }: Attempt): void {
   owner.finish({ receipt: delivery.receipt, nack: { release: true } });
@@ -83,6 +99,21 @@ export class Runner implements Executor {
     } else {
       run?.abort(code, message);
     }
+    this.#warnIfStuck(attempt);
+  }
+
+  #warnIfStuck(attempt: Attempt): void {
+    if (attempt.owner.onAbort) return; // a supervisor replaces the process
+    const warning = `${labelOf(attempt.delivery)} has not stopped, so its slot takes no other job until it returns`;
+    setTimeout(() => this.#runs.has(attempt) && this.#log.warn(warning), stallMillis).unref();
+  }
+
+  get hasCallbacks(): boolean {
+    return this.#program.callbacks?.exist ?? false;
+  }
+
+  async callBack(attempt: Attempt, outcome: Outcome): Promise<void> {
+    await this.#program.callbacks?.call(attempt, outcome, this.#log);
   }
 
   abandon(attempts: Attempt[]): void {
@@ -96,9 +127,7 @@ export class Runner implements Executor {
       this.#runs.delete(attempt);
       run?.flush();
       if (run?.reason?.code === "TIMEOUT") {
-        const text = run.reason.message;
-        const failedSteps = timeoutsOf(run.runningSteps, text);
-        attempt.owner.finish({ receipt: attempt.delivery.receipt, nack: { text }, failedSteps });
+        attempt.owner.finish(timeoutOutcome(attempt, run.runningSteps, run.reason.message));
       } else {
         giveBack(attempt);
       }
@@ -136,11 +165,13 @@ export class Runner implements Executor {
       const isRerun = delivery.rerun && delivery.keeps_place;
       if (isRerun) await run.useWorkflow().takeBackChunks();
       if (delivery.workflow || isRerun) await run.loadValue();
+      if (run.options.recordsStart && !attempt.start) await run.recordStart();
       if (isChecked) run.burst = currentBurst();
       const call = () => inLogContext(run, () => handler(run.job));
       const value = await concluding(run.job, () =>
-        run.timeout && owner.callTimed ? owner.callTimed(receipt, call) : call(),
+        owner.call ? owner.call(delivery, call, run.timeout !== undefined) : call(),
       );
+      if (this.hasCallbacks) attempt.end = { json: run.job.text(), value };
       if (restartsForSignals?.(run.job.task)) await run.workflow?.restartForSignals();
       try {
         outcome = run.job.suspended
@@ -158,8 +189,11 @@ export class Runner implements Executor {
         return this.#runAgain(attempt, run, error.hint);
       }
       outcome = { receipt, nack: this.#onFailure(delivery, run, error) };
+      outcome.isLast = run.job.isLastAttempt;
+      if (this.hasCallbacks) attempt.end = { json: run.job.text(), error: run.reason ?? error };
+      if (attempt.start && !outcome.nack!.reject) await this.#allowRepeat(attempt, run, error);
       const { release, decline, diverged } = outcome.nack!;
-      const hasFailed = !(release || decline || diverged || run.reason);
+      const hasFailed = !((release && !isFreeRetry(error)) || decline || diverged || run.reason);
       if (hasFailed && run.replayOptions.rules.has("refundEstimate")) {
         await refundEstimate(this.#program.store(run.queue), delivery, run.strictness);
       }
@@ -184,6 +218,16 @@ export class Runner implements Executor {
     owner.finish(outcome);
   }
 
+  /** Lets a job with `atMostOnce` run again, unless its run was interrupted. */
+  async #allowRepeat(attempt: Attempt, { reason }: Run, error: unknown): Promise<void> {
+    const isStopped = reason && (reason.code !== "TIMEOUT" || attempt.isTimeoutFinal);
+    const hasAsked = decisiveOf(error) instanceof RetryLater;
+    const isInterrupted = error instanceof NoRoom || (isStopped && !hasAsked);
+    if ((attempt.isUnrepeatable && isInterrupted) || !(await attempt.start!.withdraw())) return;
+    attempt.isUnrepeatable = false;
+    attempt.owner.onFinality?.(attempt);
+  }
+
   /** A run that has diverged still has its lease, so the next one can use its delivery. */
   #runAgain(attempt: Attempt, last: Run, hint: object): Promise<void> {
     last.timeout?.clear();
@@ -203,10 +247,13 @@ export class Runner implements Executor {
     };
   }
 
-  #startTimeout({ delivery, owner }: Attempt, run: Run): Timeout | undefined {
+  #startTimeout(attempt: Attempt, run: Run): Timeout | undefined {
+    const { delivery, owner } = attempt;
     const { task = "", receipt } = delivery;
     const millis = this.#program.timeouts?.get(task);
     if (millis === undefined) return undefined;
+    attempt.isTimeoutFinal = run.isTimeoutFinal();
+    if (attempt.isTimeoutFinal) owner.onFinality?.(attempt);
     return new Timeout({
       millis,
       isPerStep: run.replayOptions.rules.has("timeoutPerStep"),
@@ -214,13 +261,17 @@ export class Runner implements Executor {
       onRenew: () => owner.onRenew?.(receipt),
       onEnd: () => {
         this.#log.warn(`${labelOf(delivery)} has ${timedOut(millis)}, and is asked to stop`);
-        run.abort("TIMEOUT", timedOut(millis));
+        this.abort(attempt, "TIMEOUT", timedOut(millis));
       },
     });
   }
 
   /** Logs what a handler has thrown, and returns what the broker is told. */
-  #onFailure(delivery: Delivery, { reason, job, workflow }: Run, error: unknown): Outcome["nack"] {
+  #onFailure(
+    delivery: Delivery,
+    { reason, job, workflow, strictness }: Run,
+    error: unknown,
+  ): Outcome["nack"] {
     const text = describe(error);
     if (reason && reason.code !== "TIMEOUT") {
       const isTheAbort = error === reason || (isError(error) && error.name === "AbortError");
@@ -248,7 +299,8 @@ export class Runner implements Executor {
       return this.#decline(delivery, shorten(decisive.message, 1000));
     }
     const failed = `${labelOf(delivery)} has failed in attempt ${delivery.attempt}`;
-    const isLast = decisive instanceof Reject || job.isLastAttempt;
+    const isFree = isFreeRetry(error);
+    const isLast = decisive instanceof Reject || (job.isLastAttempt && !isFree);
     if (isLast) this.#log.error(failed, error);
     const full = reason ? `${reason.message}\n${text}` : text;
     const asked = decisive instanceof RetryLater ? decisive : undefined;
@@ -256,7 +308,14 @@ export class Runner implements Executor {
     if (decisive instanceof Reject) return { text: full, reject: true };
     // The first failure ends the run, but the next run also retries the steps that failed after it.
     const later = workflow?.retryLater ?? asked;
-    return { text: full, delay: later && `${later.delayMillis}ms` };
+    if (later && isShortened(later)) {
+      strictness.warn({
+        place: "the delay of a retry",
+        problem: "it is too long, so the job runs again after the limit of 24 hours",
+        cure: "for a longer pause, publish a new job with a delay",
+      });
+    }
+    return { text: full, delay: later && `${later.delayMillis}ms`, release: isFree || undefined };
   }
 
   /** A deploy may hold ten thousand jobs, so each cause is logged once in a while. */
@@ -277,8 +336,8 @@ export class Runner implements Executor {
     return { decline: true, text };
   }
 
-  #onResult(receipt: string, { strictness, replayOptions }: Run, value: unknown): Outcome {
-    if (value === undefined || value === null) return { receipt };
+  #onResult(receipt: string, { strictness, replayOptions, options }: Run, value: unknown): Outcome {
+    if (value === undefined || value === null || options.ignoreResult) return { receipt };
     const result = encode(this.#program.hasJSONResults ? toJSON(value) : value);
     const size = sizeOf(result);
     if (size > largeValueBytesMax) {

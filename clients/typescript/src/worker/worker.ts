@@ -1,6 +1,7 @@
 import { hostname } from "node:os";
 import { setImmediate, setTimeout } from "node:timers";
 import { inspect } from "node:util";
+import { labelOf } from "../common/delivery.js";
 import { millis, type Duration } from "../common/duration.js";
 import { fromWire, invalid } from "../common/errors.js";
 import { Log, type Logger } from "../common/log.js";
@@ -8,6 +9,7 @@ import { checkFlag, checkOptions } from "../common/options.js";
 import { queuePath, type Transport } from "../transport/transport.js";
 import { healthOf, type Health, type Unready } from "./health.js";
 import type { Command, LeaseHost, Notice, Outcome } from "./leases.js";
+import { interrupted } from "./once.js";
 import type { AbortCode, Attempt, Owner } from "./run.js";
 import type { Executor } from "./runner.js";
 import { closeOnSignals } from "./signals.js";
@@ -89,6 +91,8 @@ export class Worker {
   readonly #send: (command: Command) => void;
   /** By receipt: the jobs that have no outcome yet. */
   readonly #attempts = new Map<string, Attempt>();
+  /** By receipt: the jobs whose callbacks wait for the broker's answer. */
+  readonly #unsettled = new Map<string, { attempt: Attempt; outcome: Outcome }>();
   #outcomes: Outcome[] = [];
   #state: "working" | "stopping" | "stopped" | "ending" = "working";
   #unready: Unready | "" = "starting";
@@ -208,6 +212,11 @@ export class Worker {
     } else if (notice.kind === "abort") {
       const attempt = this.#attempts.get(notice.receipt);
       if (attempt) this.#abort(attempt, notice.code, notice.message);
+    } else if (notice.kind === "settled") {
+      const { attempt, outcome } = this.#unsettled.get(notice.receipt)!;
+      this.#unsettled.delete(notice.receipt);
+      const called = this.#executor.callBack(attempt, { ...outcome, nack: notice.nack });
+      void called.then(() => this.#send({ kind: "called" }));
     } else if (notice.kind === "contact") {
       this.#unready = notice.hasContact ? "" : "the broker does not answer";
     } else if (notice.kind === "warning") {
@@ -224,11 +233,26 @@ export class Worker {
 
   #abort(attempt: Attempt, code: AbortCode, message: string): void {
     attempt.aborted = true;
+    // The broker or the job's next worker decides how such a job ends.
+    if (code !== "SHUTDOWN") attempt.isUnrepeatable = false;
     this.#executor.abort(attempt, code, message);
   }
 
   #finish(outcome: Outcome): void {
-    if (!this.#attempts.delete(outcome.receipt)) return; // it was given back
+    const { receipt, nack } = outcome;
+    const attempt = this.#attempts.get(receipt);
+    if (!attempt) return; // it was given back
+    this.#attempts.delete(receipt);
+    // Its next worker would find it interrupted, but only after a backoff and without the cause.
+    if (attempt.isUnrepeatable && nack && !nack.reject) {
+      const text = `${interrupted}: ${nack.text ?? "its worker has stopped"}`;
+      this.#log.error(`${labelOf(attempt.delivery)} is dead`, new Error(text));
+      outcome.nack = { text, reject: true };
+    }
+    if (this.#executor.hasCallbacks) {
+      outcome.isWatched = true;
+      this.#unsettled.set(receipt, { attempt, outcome });
+    }
     this.#outcomes.push(outcome);
     // No other outcome can join the last one. But a handler of this process may have left a
     // rejection unhandled, which must end the process before its job is acknowledged.

@@ -2,6 +2,7 @@ import {
   ChildFailed,
   decisiveOf,
   Decline,
+  isFreeRetry,
   Reject,
   RetryLater,
   StepFailed,
@@ -93,8 +94,11 @@ export class Failures {
     const decisive = decisiveOf(thrown);
     const error = reason ? timeoutError(reason.message) : summarize(thrown);
     const hasNotFailed = reason ? reason.code !== "TIMEOUT" : decisive instanceof Decline;
+    // The one attempt of a step that runs at most once is used up in any case.
+    const isFree = !reason && session.store && !retried.facts?.once && isFreeRetry(thrown);
+    if (isFree) this.#onRetry(decisive);
     // A status inside the step may have met the end of the run.
-    if (hasNotFailed || (session.end && thrown === session.end && !reason)) {
+    if (hasNotFailed || isFree || (session.end && thrown === session.end && !reason)) {
       throw session.stop(new Interrupted(name, thrown));
     }
     if (!reason && isMinified(thrown, error)) {
@@ -106,9 +110,11 @@ export class Failures {
     }
     let step: Step | undefined;
     try {
-      const last =
-        decisive instanceof Reject ||
-        (!(thrown instanceof StepTimeout) && session.host?.rejects(thrown) === true);
+      const hasTimedOut = reason !== undefined || thrown instanceof StepTimeout;
+      const isFinal = hasTimedOut
+        ? !(decisive instanceof RetryLater) && session.host?.isTimeoutFinal(retried)
+        : session.host?.rejects(thrown, retried);
+      const last = decisive instanceof Reject || isFinal === true;
       await this.savePatches();
       step = session.store
         ? (await session.change({ action: "fail", ...retried, error, last })).step

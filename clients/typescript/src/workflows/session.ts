@@ -74,8 +74,11 @@ export interface Host extends Start {
   onWait(): string | undefined;
   /** Checks the arguments of a restart, and returns the job's new value. */
   encodeArguments(args: unknown): Promise<Encoded>;
-  /** Reports whether the task's `rejectOn` matches an error. */
-  rejects(error: unknown): boolean;
+  /** Reports whether the task's options make the error of the job, or of a step, final. */
+  rejects(error: unknown, step?: RetriedStep): boolean;
+  /** The same for a timeout. */
+  isTimeoutFinal(step?: RetriedStep): boolean;
+  readonly options: { atMostOnce?: boolean };
   /** Its signal aborts with the `reason`. */
   readonly controller: AbortController;
   /** The run ends at its place, and changes nothing. */

@@ -139,7 +139,10 @@ export class Steps {
       failures: before?.failures ?? 0,
       max_attempts: retried.attempts ?? delivery.max_attempts,
     });
-    this.#running.add(retried);
+    // A supervisor sends the failure as it stands here, if it has to end the step at a timeout.
+    const atTimeout =
+      host?.timeout && host.isTimeoutFinal(retried) ? { ...retried, attempts: 1 } : retried;
+    this.#running.add(atTimeout);
     host?.onSteps([...this.#running]);
     const began = performance.now();
     let value: unknown;
@@ -149,7 +152,7 @@ export class Steps {
       const timed = { ...retried, ...this.#notesOf(call, began) };
       return await this.#failures.count(timed, error, options !== undefined);
     } finally {
-      this.#running.delete(retried);
+      this.#running.delete(atTimeout);
       host?.onSteps([...this.#running]);
     }
     return await this.#save(call, value, began);

@@ -273,6 +273,8 @@ export interface StepsPage extends Page<Step> {
 export interface Saved {
   steps: Map<string, Step>;
   statuses: Map<string, Status>;
+  /** The status `startKey`. It is not among the others, because no replay sets it. */
+  start?: Status;
   signals: PendingSignal[];
   /** An earlier run, or a child that shares its stream, has written some. */
   hasChunks: boolean;
@@ -316,6 +318,8 @@ interface Save {
   reject(error: unknown): void;
 }
 
+/** The status in which a task with `atMostOnce` records its start. */
+export const startKey = "mortarmq.started";
 export const stepsMax = 1024;
 /** Of a status. Before format version 7, it is the limit of all values. */
 export const valueBytesMax = 65_536;
@@ -369,6 +373,8 @@ export async function readSaved(read: (after?: string) => Promise<StepsPage>): P
     }
     after = page.next;
   } while (after);
+  saved.start = saved.statuses.get(startKey);
+  saved.statuses.delete(startKey);
   return saved;
 }
 

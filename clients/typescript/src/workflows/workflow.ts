@@ -55,6 +55,7 @@ import {
   readSaved,
   stepsMax,
   type Saved,
+  type Status,
   type Step,
   type Wait,
 } from "./store.js";
@@ -224,6 +225,17 @@ export class Workflow implements Calls {
     return this.#failures.isFatal;
   }
 
+  /** A step's failure has ended the run, and the step's options say what follows. */
+  get hasStepDecided(): boolean {
+    const { isCounted, isRetrying } = this.#failures;
+    return isRetrying || (isCounted && this.#session.end instanceof Interrupted);
+  }
+
+  /** What a task with `atMostOnce` has recorded of an earlier start. */
+  get recordedStart(): Status | undefined {
+    return this.#loaded?.start;
+  }
+
   /** Those of the caller's step if the broker counts them, and otherwise the job's. */
   get attempts(): Attempts {
     const ofStep = this.#steps.outer?.attempts;
@@ -272,6 +284,7 @@ export class Workflow implements Calls {
         }
         if (options) checkCall(() => checkStepOptions(options, this.#hasCheck));
         this.#comparison.checkNew(name, run, args);
+        if (options?.metered) this.#admitWait(name);
         if (options?.metered && session.store && !(once && step)) await this.#waiter.meter(name);
         // The handler gets the error of a plain step, and may try it again.
         const allowRetry = () => this.#names.delete(name);
@@ -810,6 +823,16 @@ export class Workflow implements Calls {
     return this.#enter(name, kind, perform, isGuarded);
   }
 
+  /** Refuses a call after which the handler would have to run again. */
+  #admitWait(name: string): void {
+    if (!this.#session.host?.options.atMostOnce) return;
+    const problem = `"${name}" is refused, because a task that runs at most once cannot wait, restart or have children`;
+    const cure = "set its atMostOnce to false, and give the option to single steps";
+    // Earlier code got further, so a rollback heals the job.
+    this.holdIfReplaying(problem, `To fix that, ${cure}.`);
+    throw this.#session.stop(new Reject(`${problem}: ${cure}`));
+  }
+
   /** Makes a call that must be awaited, and that a replay must reach. */
   #enter<T>(
     name: string,
@@ -829,6 +852,7 @@ export class Workflow implements Calls {
       if (kind !== "step" && !this.#session.store) {
         throw invalid(`"${name}" needs a job: publish the task, or use app.testing()`);
       }
+      if (kind !== "step") this.#admitWait(name);
       this.#unfinished.set(name, kind);
       this.#underWay.add(name);
       this.#session.turns.enter();

@@ -61,6 +61,7 @@ const statement = z.discriminatedUnion("verb", [
   line("reject", text, guard),
   line("decline", text, guard),
   line("retry_later", text, guard),
+  line("retry_free", text, guard),
   line("step", text, {
     ...guard,
     do: body,

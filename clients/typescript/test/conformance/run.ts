@@ -159,6 +159,8 @@ export class Run {
         throw new Reject(this.#expand(s.subject));
       case "decline":
         throw new Decline(s.subject);
+      case "retry_free":
+        throw new RetryLater(s.subject, "locked", { countAttempt: false });
       case "retry_later":
         throw new RetryLater(s.subject);
       case "step":

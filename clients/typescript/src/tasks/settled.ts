@@ -1,0 +1,102 @@
+import { clearTimeout, setTimeout } from "node:timers";
+import { labelOf } from "../common/delivery.js";
+import { invalid } from "../common/errors.js";
+import type { Log } from "../common/log.js";
+import { decodeHeaders, parseJSON } from "../common/payload.js";
+import { stallMillis } from "../worker/health.js";
+import type { Outcome } from "../worker/leases.js";
+import type { Attempt } from "../worker/run.js";
+import { checkArguments } from "./arguments.js";
+import type { Definition } from "./task.js";
+
+/** An attempt whose success or failure the broker has stored. See `App.onSettled`. */
+export interface Settled {
+  /** The id of the job. */
+  job: string;
+  task: string;
+  queue: string;
+  state: "done" | "retrying" | "dead";
+  /** As the handler gets them. They are empty if the task cannot take them. */
+  arguments: Record<string, unknown>;
+  headers: Record<string, string>;
+  /** What the handler of a done job has returned. */
+  result?: unknown;
+  /** What any other job has thrown. After a crash or a timeout, it describes that. */
+  error?: unknown;
+}
+
+/** The functions that an app has given to `onSettled`. */
+export class Callbacks {
+  readonly #functions: ((settled: Settled) => unknown)[] = [];
+  readonly #tasks: ReadonlyMap<string, Definition>;
+
+  constructor(tasks: ReadonlyMap<string, Definition>) {
+    this.#tasks = tasks;
+  }
+
+  get exist(): boolean {
+    return this.#functions.length > 0;
+  }
+
+  add(callback: (settled: Settled) => unknown): void {
+    if (typeof callback !== "function") throw invalid("onSettled takes a function");
+    this.#functions.push(callback);
+  }
+
+  /** Does nothing unless the outcome is a success or a failure. It never rejects. */
+  async call(attempt: Attempt, outcome: Outcome, log: Log): Promise<void> {
+    const { suspended, nack } = outcome;
+    if (suspended || nack?.release || nack?.decline || nack?.diverged) return;
+    const label = labelOf(attempt.delivery);
+    const warning =
+      `onSettled has not returned for ${label}. ` +
+      "While more callbacks run than the worker has slots, it takes fewer jobs or none";
+    const timer = setTimeout(() => log.warn(warning), stallMillis).unref();
+    const settled = await this.#describe(attempt, outcome);
+    for (const callback of this.#functions) {
+      try {
+        await callback(settled);
+      } catch (error) {
+        log.error(`onSettled has failed for ${label}`, error);
+      }
+    }
+    clearTimeout(timer);
+  }
+
+  async #describe(
+    { delivery, owner, end }: Attempt,
+    { nack, result, isLast }: Outcome,
+  ): Promise<Settled> {
+    const { job, task = "", value } = delivery;
+    const definition = this.#tasks.get(task);
+    const common = {
+      job,
+      task: definition?.name ?? task,
+      queue: owner.queue,
+      arguments: await argumentsOf(definition, end?.json ?? value),
+      headers: decodeHeaders(delivery),
+    };
+    if (!nack) {
+      // Without an end, the job has run in another process.
+      return {
+        ...common,
+        state: "done",
+        result: end ? end.value : result && parseJSON(result.value),
+      };
+    }
+    const state = nack.reject || isLast ? "dead" : "retrying";
+    return { ...common, state, error: end?.error ?? new Error(nack.text) };
+  }
+}
+
+async function argumentsOf(
+  task: Definition | undefined,
+  json: string,
+): Promise<Settled["arguments"]> {
+  try {
+    const { args = {} } = await checkArguments(task?.schema, parseJSON(json || "{}"));
+    return args as Settled["arguments"];
+  } catch {
+    return {}; // the job has failed of its arguments
+  }
+}

@@ -1,0 +1,30 @@
+// The app that endings.test.ts runs.
+import { existsSync } from "node:fs";
+import { setTimeout as sleep } from "node:timers/promises";
+import { App } from "mortarmq";
+
+export const app = new App({
+  edition: "0.8",
+  defaults: { queue: process.env.QUEUE, attempts: 2, retryOn: [] },
+});
+
+async function waitFor(file: string): Promise<void> {
+  while (!existsSync(file)) await sleep(20);
+}
+
+app.onStart(() => existsSync("slow") && waitFor("go"));
+app.onSettled(async ({ task, state, result, error }) => {
+  if (task === "saves") await waitFor("go");
+  console.log(task, state, (error ?? result)?.constructor.name);
+});
+
+const tasks = { once: { atMostOnce: true }, twice: {}, hangs: { timeout: "1s" } };
+for (const [name, options] of Object.entries(tasks)) {
+  app.task(name, options, () => {
+    console.log(`${name} runs`);
+    return waitFor("go");
+  });
+}
+app.task("crashes", {}, () => process.exit(3));
+app.task("saves", { ignoreResult: true }, () => new Date());
+app.task("forgets", {}, () => void waitFor("rejects").then(() => JSON.parse("stray")));
