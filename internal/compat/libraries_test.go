@@ -97,6 +97,7 @@ func (s shop) beginOrders(queue string) {
 	eventually(s.t, "two sleepers in "+agents, func() bool { return len(s.jobs(agents, "--state suspended")) == 2 })
 	s.do("", "jobs wake %s --name held", agents)
 	eventually(s.t, "a held job in "+agents, func() bool { return len(s.jobs(agents, "--state held")) == 1 })
+	eventually(s.t, "an open question in "+queue, func() bool { return len(s.jobs(queue+"-refunds", "--state suspended")) == 1 })
 	// A lease that the kill leaves behind would delay the next worker.
 	s.do("", "topics pause %s", agents)
 	eventually(s.t, "a standstill in "+agents, func() bool { return s.jobs(agents, "--state running") == nil })
@@ -183,6 +184,9 @@ func TestStoredByLibraries(t *testing.T) {
 			if r.format >= format.VersionEighth {
 				s.finishAgents(queue + "-agents")
 			}
+			if r.format >= format.VersionNinth {
+				s.finishRefund(queue + "-refunds")
+			}
 		}
 	})
 }
@@ -243,4 +247,17 @@ func (s shop) finishAgents(queue string) {
 		says(s.t, s.do("", "jobs wait %s %s", queue, job), "before true false")
 		w.hasStream(queue, job, "hello before", "plan before", "bye after")
 	}
+}
+
+// finishRefund needs the same worker. It answers a question of edition 0.8,
+// which follows a large value and the recorded facts of a loop.
+func (s shop) finishRefund(queue string) {
+	job := s.jobs(queue, "--state suspended")[0]
+	says(s.t, s.do("", "jobs show %s %s", queue, job), "order 138")
+	answer := `"true"`
+	if strings.HasPrefix(queue, "typescript") { // without a schema, it takes only a boolean
+		answer = "true"
+	}
+	s.do("", "jobs signal %s %s approve %s", queue, job, answer)
+	says(s.t, s.do("", "jobs wait %s %s", queue, job), "1200000 before before true")
 }

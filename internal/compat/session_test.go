@@ -148,6 +148,12 @@ pub model --cost 5000
 *signing-key rotate --yes
 `
 
+// pauseSession follows costSession on a broker that can pause a key.
+const pauseSession = `
+*limits pause model acme
+*limits resume model acme
+`
+
 // offline is commands that use files. They work in the directory DIR.
 const offline = `
 *backup DIR/backup
@@ -213,6 +219,9 @@ func (f facts) addSessions(o operator, version uint8) {
 	}
 	if version >= format.VersionEighth {
 		f.addSession(o, sessionPrefix, costSession)
+	}
+	if version >= format.VersionNinth {
+		f.addSession(o, sessionPrefix, pauseSession)
 	}
 }
 

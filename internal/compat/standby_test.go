@@ -12,6 +12,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/testkit"
 	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/wire/api"
 )
 
 // The ids of the nodes of a pair.
@@ -30,10 +31,16 @@ func (s pair) dataDir(id int) string { return s.path(fmt.Sprint("node", id)) }
 
 func (s pair) addresses() []string { return readLines(s.t, s.path("addresses")) }
 
-func (s pair) start(id int, p programs, args ...string) *broker {
+func (s pair) flags(id int) []string {
 	own, other := s.addresses()[id-1], s.addresses()[2-id]
-	return p.start(s.t, s.dataDir(id), append(args, "--node-id", fmt.Sprint(id), "--cluster-secret-file", s.path("secret"),
-		"--listen-peer", own, "--listen-client", testkit.FreeAddr(s.t), "--advertise", "127.0.0.1", "--join", other)...)
+	return []string{
+		"--node-id", fmt.Sprint(id), "--cluster-secret-file", s.path("secret"), "--join", other,
+		"--listen-peer", own, "--listen-client", testkit.FreeAddr(s.t), "--advertise", "127.0.0.1",
+	}
+}
+
+func (s pair) start(id int, p programs, args ...string) *broker {
+	return p.start(s.t, s.dataDir(id), append(args, s.flags(id)...)...)
 }
 
 // awaitStandby waits until the standby has all entries.
@@ -102,6 +109,51 @@ func recordStandby(t *testing.T, r release, p programs) {
 	if err := Pack(s.dir, r.stored("standby.tar.gz")); err != nil {
 		t.Fatal(err)
 	}
+	s.recordPromotion(r, p)
+}
+
+// recordPromotion freezes the pair's standby after it has taken over, and so
+// has retired the voter's lineage.
+func (s pair) recordPromotion(r release, p programs) {
+	dir := s.dataDir(standbyID)
+	p.must(s.t, "mortarmqd promote --storage-reserve 0% --data-dir "+dir+" "+strings.Join(s.flags(standbyID), " "))
+	promoted := s.start(standbyID, p).ready()
+	writeLines(s.t, r.stored("promoted.txt"), p.against(promoted).stateWithLineages())
+	promoted.kill()
+	if err := Pack(dir, r.stored("promoted.tar.gz")); err != nil {
+		s.t.Fatal(err)
+	}
+}
+
+// stateWithLineages is state for a node that has been promoted once.
+func (o operator) stateWithLineages() []string {
+	o.t.Helper()
+	w := o.worker("")
+	defer w.Close()
+	var status api.Broker
+	if err := w.Call(o.t.Context(), "GET", "/v1/broker", nil, &status); err != nil || len(status.RetiredLineages) != 1 {
+		o.t.Fatalf("the retired lineages are %v: %v", status.RetiredLineages, err)
+	}
+	return append(o.state(), "lineage: "+status.Lineage, "retired: "+status.RetiredLineages[0])
+}
+
+// Goal: a standby that a release has promoted keeps its data, its lineage and
+// the lineage that it has retired.
+func TestStoredPromotion(t *testing.T) {
+	testtime.Slow(t, "it starts a broker for each release")
+	now := currentPrograms(t)
+	t.Parallel()
+	forReleases(t, func(t *testing.T, r release) {
+		if r.format < format.VersionNinth {
+			t.Skip("it has no lineages")
+		}
+		dir := t.TempDir()
+		unpack(t, r.stored("promoted.tar.gz"), dir)
+		now.must(t, "mortarmq verify "+dir)
+		o := now.against(now.start(t, dir, "--node-id", fmt.Sprint(standbyID)).ready())
+		sameState(t, "the promoted node", o.stateWithLineages(), readLines(t, r.stored("promoted.txt")))
+		o.finishAgents("1")
+	})
 }
 
 // Goal: a release's voter and standby keep their roles in this tree. The

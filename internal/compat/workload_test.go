@@ -81,6 +81,9 @@ func (o operator) fill(tag string, version uint8) {
 	if version >= format.VersionEighth {
 		o.fillAgents(tag)
 	}
+	if version >= format.VersionNinth {
+		o.fillClaims(tag)
+	}
 }
 
 // finish publishes to and consumes from all that fill has left.
@@ -104,6 +107,9 @@ func (o operator) finish(version uint8) {
 		}
 		if version >= format.VersionEighth {
 			o.finishAgents(m[1])
+		}
+		if version >= format.VersionNinth {
+			o.finishClaims(m[1])
 		}
 	}
 }
@@ -169,7 +175,7 @@ func (o operator) state() (lines []string) {
 }
 
 // withListedJobs matches the queues whose living and dead jobs are in a state.
-var withListedJobs = regexp.MustCompile(`^(exports|tenants|flows|parts|trips|legs|undo)`)
+var withListedJobs = regexp.MustCompile(`^(exports|tenants|flows|parts|trips|legs|undo|claims)`)
 
 // ownSetting matches an attribute, or a setting whose source is its topic or
 // group.

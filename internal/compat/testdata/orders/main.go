@@ -198,6 +198,28 @@ func publishAgents(ctx context.Context, app *task.App) error {
 	return nil
 }
 
+// This task needs format version 9.
+var refund = task.Define[parcel, string]("refund", task.Options{Queue: "go-refunds", Edition: "0.8", OnCancel: undo})
+
+func runRefund(ctx context.Context, p parcel) (string, error) {
+	scan, err := task.Step(ctx, "scan", func(context.Context) (string, error) { return strings.Repeat(stage, 200_000), nil })
+	if err != nil {
+		return "", err
+	}
+	text := strconv.Itoa(len(scan))
+	for n := 1; n <= 2; n++ {
+		paid, err := task.StepWith(ctx, fmt.Sprint("pay-", n), task.StepOptions{Input: n}, func(context.Context) (payment, error) {
+			return payment{Stage: stage}, nil
+		})
+		if err != nil {
+			return "", err
+		}
+		text += " " + paid.Stage
+	}
+	answer, _, err := task.Ask[string](ctx, "approve", fmt.Sprint("order ", p.N), task.AskOptions{})
+	return text + " " + answer, err
+}
+
 func publish(ctx context.Context, app *task.App) error {
 	day := time.Date(2030, 5, 17, 0, 0, 0, 0, time.UTC)
 	db, err := pgx.Connect(ctx, "")
@@ -238,8 +260,10 @@ func main() {
 	quote.Handle(app, func(context.Context, task.None) (int, error) { return 7, nil })
 	undo.Handle(app, runUndo)
 	assist.Handle(app, runAssist)
+	refund.Handle(app, runRefund)
 	if stage == "before" {
-		if err := errors.Join(publish(ctx, app), publishTrips(ctx, app), publishAgents(ctx, app)); err != nil {
+		_, err := refund.Publish(ctx, app, parcel{N: 138}, task.PublishOptions{})
+		if err := errors.Join(err, publish(ctx, app), publishTrips(ctx, app), publishAgents(ctx, app)); err != nil {
 			log.Fatal(err)
 		}
 	}

@@ -73,7 +73,15 @@ const assist = app.task("assist", { queue: "typescript-agents", strict: true, ch
   return [plan, early, late].join(" ");
 });
 
+// This task needs format version 9.
+const refund = app.task("refund", { queue: "typescript-refunds", edition: "0.8", onCancel: undo }, async ({ order }, job) => {
+  const scan = await job.step("scan", () => stage.repeat(200_000));
+  const paid = await Promise.all([1, 2].map((n) => job.options({ input: n }).step(`pay-${n}`, () => stage)));
+  return [scan.length, ...paid, await job.ask("approve", `order ${order}`)].join(" ");
+});
+
 if (stage === "before") {
+  await refund.publish({ order: 138 });
   for (const kind of ["waiting", "held"]) await assist.publish({ kind }, { unique: kind, key: "acme", cost: 5 });
   for (const kind of ["waiting", "cancelled", "dead"]) await trip.publish({ kind, round: 1 }, { unique: kind });
   const order = { total: "9.90", day: new Date("2030-05-17") };

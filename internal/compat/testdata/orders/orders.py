@@ -121,7 +121,18 @@ def assist(kind: str) -> str:
     return f"{plan} {early} {late}".lower()
 
 
+# This task needs format version 9.
+@app.task("refund", queue="python-refunds", edition="0.8", on_cancel=undo)
+def refund(order: int) -> str:
+    job = mortarmq.current_job()
+    scan = job.step("scan", lambda: STAGE * 200_000)
+    paid = [job.step(f"pay-{n}", charge, Decimal(n), date(2030, 5, 17)).stage for n in (1, 2)]
+    answer = job.ask("approve", f"order {order}", type=str)
+    return f"{len(scan)} {' '.join(paid)} {answer}"
+
+
 if STAGE == "before":
+    refund.publish(138)
     for name in ("waiting", "held"):
         assist.options(unique=name, key="acme", cost=5).publish(name)
     for name in ("waiting", "cancelled", "dead"):
