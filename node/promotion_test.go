@@ -79,3 +79,84 @@ func TestPromotionKeepsConfiguration(t *testing.T) {
 		}
 	}
 }
+
+// promote converts a node that is down, and leaves it down.
+func (c *lagging) promote(i int) {
+	c.startChanged(i, func(config *Config) { *config = promoting(*config, store.MembershipPromote) })
+	c.until("the promotion", c.nodes[i].node.Following)
+	c.kill(i)
+}
+
+// startEmptied starts founders as RB-19 says for the way back.
+func (c *lagging) startEmptied(indexes ...int) {
+	for _, i := range indexes {
+		c.nodes[i].disk = simdisk.New(simdisk.Options{Seed: uint64(i)})
+		c.startChanged(i, func(config *Config) { config.Join, config.Members.NoBootstrap = []string{"node4:7189"}, true })
+	}
+}
+
+// moveBack makes the founders the voters again.
+func (c *lagging) moveBack() {
+	c.t.Helper()
+	c.setVoters(membership.Change{Voters: membership.IDs{1, 2, 3}, Join: []string{"node2:7189"}})
+	c.level()
+	for i := range c.founders {
+		if sb, _ := c.nodes[i].node.store.Superblock(); sb.Clustered || sb.Joins != membership.Joined {
+			c.t.Errorf("node %d: clustered %t, joins %d", i+1, sb.Clustered, sb.Joins)
+		}
+	}
+}
+
+// newLostSite returns three founders and their standby, which are all down. A
+// node that joins them needs a copy.
+func newLostSite(t *testing.T) *lagging {
+	c := newEmptySite(t, 3, nil)
+	c.create("c", 1)
+	c.joinLate()
+	c.churn()
+	c.level()
+	c.killAll()
+	return c
+}
+
+// Goal: emptied founders join a promoted node, although they first meet a
+// founder that has its lineage and no log yet.
+func TestEmptiedFounderMeetsLearner(t *testing.T) {
+	c := newLostSite(t)
+	c.promote(c.late)
+	c.start(c.late)
+	c.serving()
+	c.pass(clock.Second)
+	c.changeMembers(membership.Change{Node: 1, Join: []string{"node1:7189"}})
+	c.startEmptied(0)
+	c.until("it is a learner", c.nodes[0].node.Following)
+	c.kill(c.late)
+	c.startEmptied(1, 2)
+	c.pass(5 * clock.Second)
+	c.start(c.late)
+	c.moveBack()
+}
+
+// Goal: the same for a promoted founder that has recorded no membership yet.
+func TestEmptiedFounderMeetsPromotedFounder(t *testing.T) {
+	c := newLostSite(t)
+	c.promote(0)
+	c.startEmptied(1, 2)
+	c.start(0)
+	c.moveBack()
+}
+
+// Goal: a founder joins although it has taken its copy without the mark of a
+// newcomer, as it could in release 0.8.0.
+func TestUnmarkedNewcomerJoins(t *testing.T) {
+	c := newLostSite(t)
+	c.promote(c.late)
+	c.start(c.late)
+	c.serving()
+	c.pass(clock.Second)
+	c.changeMembers(membership.Change{Node: 1, Join: []string{"node1:7189"}})
+	c.startEmptied(0, 1, 2)
+	c.until("it is a learner", c.nodes[0].node.Following)
+	c.until("the mark is gone", func() bool { return c.nodes[0].node.store.SetJoins(membership.NoJoins) })
+	c.moveBack()
+}

@@ -74,6 +74,13 @@ func Of(cluster, origin [16]byte, draw [8]byte) Info {
 	return info
 }
 
+// IsFork reports whether a lineage began with a promotion, a forced shrink or a
+// restore that kept the cluster id. Each leaves a single node, which may lack
+// the end of the former history.
+func IsFork(origin [16]byte, draw [8]byte) bool {
+	return draw != [8]byte{} && (origin == [16]byte{} || string(origin[:len(promotedMark)]) == promotedMark)
+}
+
 // SuccessorOrigin returns the origin of a new lineage that retires this one.
 // The new lineage also needs a NewDraw.
 func (i Info) SuccessorOrigin() [16]byte {

@@ -43,6 +43,13 @@ func (m Membership) promotes() bool { return m == MembershipPromote || m == Memb
 // hasOthers reports whether a directory is one of several in its cluster.
 func hasOthers(sb *format.Superblock) bool { return sb.Clustered || sb.Joins >= membership.Joined }
 
+// isUnmarkedNewcomer reports whether a node took itself for one of three
+// founders, and then got its copy from a cluster that began with one node. The
+// directory looks like a single node's, but that is never a learner.
+func (o *Options) isUnmarkedNewcomer(sb *format.Superblock) bool {
+	return o.Membership == MembershipCluster && sb.FormatVersion >= feature.Membership && sb.Learner && !hasOthers(sb)
+}
+
 // converted returns sb with the changes that recovery makes to it. A new
 // lineage is only valid once the journal is checked.
 func (s *Store) converted(sb format.Superblock) format.Superblock {
@@ -50,6 +57,8 @@ func (s *Store) converted(sb format.Superblock) format.Superblock {
 	case s.dropping:
 		sb.Dropped = true
 		sb.Learner = true
+	case o.isUnmarkedNewcomer(&sb):
+		sb.Joins = membership.Joining
 	case o.Membership == MembershipGrow && (!hasOthers(&sb) || sb.Lineage.Growing()):
 		sb.Clustered, sb.NodeID, sb.Lineage = true, o.NodeID, format.NewLineage(sb.Promised, s.recoverer.hash)
 		sb.Joins = membership.NoJoins
@@ -93,7 +102,7 @@ func (s *Store) SetJoins(state membership.JoinState) bool {
 
 // otherMembership returns why a directory is of the wrong kind, or "".
 func (o *Options) otherMembership(sb *format.Superblock) string {
-	isSingle := !sb.Clustered && sb.Joins == membership.NoJoins
+	isSingle := !sb.Clustered && sb.Joins == membership.NoJoins && !o.isUnmarkedNewcomer(sb)
 	leaves := o.Membership == MembershipShrink || o.Membership.promotes()
 	switch {
 	case leaves && sb.Joins == membership.Joining:

@@ -33,13 +33,14 @@ const (
 // and becomes a learner. So does a node that a leader has as a member
 // (membership.md, "Joining").
 type bootstrap struct {
-	active  bool
-	states  [quorum.IndexesMax]peerState
-	ids     [quorum.IndexesMax]store.Identity // without NodeID
-	askAt   clock.Instant                     // again
-	begunAt clock.Instant
-	metAt   clock.Instant // when the link to another founder last opened or closed
-	waits   string        // for what, in words
+	active   bool
+	states   [quorum.IndexesMax]peerState
+	ids      [quorum.IndexesMax]store.Identity // without NodeID
+	learners quorum.Set                        // by their last messages
+	askAt    clock.Instant                     // again
+	begunAt  clock.Instant
+	metAt    clock.Instant // when the link to another founder last opened or closed
+	waits    string        // for what, in words
 
 	// Of a single node's directory; zero for an empty one.
 	growing  bool
@@ -96,6 +97,10 @@ func (b *bootstrap) onLink(c *replicated, peerIndex int, ev *peer.Event) {
 func (b *bootstrap) onMessage(c *replicated, peerIndex int, m *replica.Message) {
 	if b.states[peerIndex] < peerAsked {
 		return
+	}
+	b.learners = b.learners.Without(peerIndex)
+	if m.Learner && m.Kind != replica.KindAppend { // there it is about the receiver
+		b.learners = b.learners.With(peerIndex)
 	}
 	b.states[peerIndex] = peerUnused
 	if m.Epoch > b.promised || m.Last.Number > b.last || m.Learner {
@@ -251,6 +256,9 @@ func (b *bootstrap) decide(c *replicated) {
 	case most < peerInUse && b.mayNotFound(c):
 		// Nor does it give a majority to a founder that lacks the key.
 		return
+	case most == peerInUse && !b.growing && !b.knowsKind(c, id):
+		b.waitFor(c, host.Info, "the data directory is empty, and the cluster is in use: this node waits for the leader")
+		return
 	case most >= peerUnused:
 		// The cluster has its identity, and this node takes it.
 	case b.knowsCluster(c):
@@ -270,6 +278,26 @@ func (b *bootstrap) decide(c *replicated) {
 		id.ClusterID = c.config.NewClusterID
 	}
 	b.finish(c, id, most == peerInUse)
+}
+
+// knowsKind reports whether this node can tell if a cluster began with three
+// nodes or with one. Its superblock must say so, and its own peers prove
+// nothing: the founders keep them when they join a promoted node.
+func (b *bootstrap) knowsKind(c *replicated, id store.Identity) bool {
+	if m := c.members.newest; m.IsRecorded() && m.Identity == identityOf(id) {
+		return true
+	}
+	if lineage.IsFork(id.Lineage.Origin, id.Lineage.Draw) {
+		return false // its first node is about to record a membership
+	}
+	// A founder that has the log would have sent a membership if there were
+	// one. A learner may not have received it yet.
+	for peerIndex := range (c.founders &^ b.learners).All() {
+		if b.states[peerIndex] >= peerUnused {
+			return true
+		}
+	}
+	return false
 }
 
 // finish initializes the data directory.
