@@ -239,3 +239,54 @@ func TestStreamAtDeposedLeader(t *testing.T) {
 		f.equal(r.results(), "[STALE_LEADER_EPOCH]")
 	}
 }
+
+// Goal: the open chunks of a cancelled descendant are void, although it is
+// still running when its chunks stop reaching the stream.
+func TestStreamOutlivedByCancelledWriter(t *testing.T) {
+	cancel := func(f *flows, j flowJob) { f.mustCall(j, "set", wire.WorkflowRequest{Action: wire.WorkflowCancel}) }
+	for name, c := range map[string]struct {
+		act  func(f *flows, top, child, writer flowJob)
+		want string
+	}{
+		"no cancel": {func(f *flows, top, _, _ flowJob) { f.finish(top, "") }, "[1 2 done]"},
+		"the writer": {func(f *flows, top, child, _ flowJob) {
+			cancel(f, child)
+			f.finish(top, "")
+		}, "[1 done]"},
+		"its parent": {func(f *flows, top, _, _ flowJob) {
+			cancel(f, top)
+			f.finish(top, "")
+		}, "[1 done]"},
+		"the whole tree": {func(f *flows, top, _, _ flowJob) {
+			f.waitForSet(top)
+			f.about(inspect.QueryCancel, top, inspect.JobQuery{})
+		}, "[1 cancelled]"},
+		"a save after the parent's end": {func(f *flows, _, child, writer flowJob) {
+			cancel(f, child)
+			f.finish(child, "")
+			f.save(writer, "b", "0")
+		}, "[1]"},
+		"a restart": {func(f *flows, top, _, _ flowJob) {
+			cancel(f, top)
+			f.mustCall(top, "", wire.WorkflowRequest{Action: wire.WorkflowRestart})
+		}, "[1]"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newFlows(t, nil)
+			start := func(parent flowJob) flowJob {
+				f.mustCall(parent, "set", wire.WorkflowRequest{
+					Action: wire.WorkflowSpawn, Flags: wire.FlagWorkflowSeal, Queue: []byte("kids"), Children: make([]wire.Pub, 1), SharesStream: true,
+				})
+				return f.receive("kids")
+			}
+			top := f.newJob()
+			child := start(top)
+			writer := start(child)
+			f.write(writer, 0, "1\n")
+			f.save(writer, "a", "0")
+			f.write(writer, 1, "2\n")
+			c.act(f, top, child, writer)
+			f.readerOf(top).wants(c.want)
+		})
+	}
+}

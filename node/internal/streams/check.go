@@ -34,6 +34,9 @@ func (t *Table) Check(facts Facts) error {
 	for _, word := range t.pins.From(container.Pair{}) {
 		stored.pins += bits.OnesCount64(uint64(word))
 	}
+	if len(t.writers) != stored.open {
+		return fmt.Errorf("machine: M36: %d spans are open, and %d have a writer", stored.open, len(t.writers))
+	}
 	memory := t.countMemory()
 	sharesFit := len(memory.ByUser) == len(t.memory.ByUser)
 	for user, bytes := range memory.ByUser { // order-free: all must fit

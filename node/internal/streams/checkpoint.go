@@ -18,7 +18,14 @@ func (t *Table) Stored() []table.Stored {
 }
 
 // FinishLoad derives what is not stored.
-func (t *Table) FinishLoad() { t.memory = t.countMemory() }
+func (t *Table) FinishLoad() {
+	t.memory = t.countMemory()
+	for key, o := range t.open.From(container.Pair{}) {
+		job, step := splitKey(key)
+		m, _ := t.find(job)
+		t.writers[spanID{m.birth, o.span}] = spanWriter{job, StepKey(step)}
+	}
+}
 
 func (t *Table) countMemory() Memory {
 	sum := Memory{ByUser: map[uint32]uint64{}}

@@ -34,6 +34,18 @@ func KeyOfStep(hash uint64) StepKey { return StepKey(hash&numberMask | 1) }
 
 type openSpan struct{ span Span }
 
+// spanID names a span among those of all streams.
+type spanID struct {
+	birth op.DeliveryID // of its stream
+	span  Span
+}
+
+// spanWriter is the key of an openSpan.
+type spanWriter struct {
+	job  Job
+	step StepKey
+}
+
 // claim ties a span to the number of a member's step. If the member forgets
 // that step, the span is void. The writer gets its claim when the span becomes
 // final, and its ancestors get theirs at once.
@@ -164,6 +176,7 @@ func (t *Table) spanFor(w *Write, target Job) Span {
 	writer.open++
 	t.put(&writer)
 	t.open.Set(job.key(uint64(w.Step)), openSpan{s.lastSpan})
+	t.writers[spanID{writer.birth, s.lastSpan}] = spanWriter{job, w.Step}
 	for _, ancestor := range w.Path[1:] {
 		t.addClaim(ancestor.Job, s.lastSpan, ancestor.Set)
 	}
@@ -176,6 +189,7 @@ func (t *Table) closeSpan(j Job, step StepKey) (Span, bool) {
 	if ok {
 		t.open.Delete(j.key(uint64(step)))
 		m, _ := t.find(j)
+		delete(t.writers, spanID{m.birth, o.span})
 		m.open--
 		t.put(&m)
 	}
@@ -204,6 +218,21 @@ func (t *Table) VoidOpen(j Job) {
 	for range m.open {
 		step, _, _ := nextRow(&t.open, j, 0)
 		t.Void(j, StepKey(step))
+	}
+}
+
+// VoidOpenBelow voids the open spans of those descendants of a job that match.
+// It finds them by the job's claims, because a tree can have millions of jobs.
+func (t *Table) VoidOpenBelow(j Job, matches func(writer Job) bool) {
+	m, _ := t.find(j)
+	t.work.Visit(int(m.claims) / rowsPerVisit)
+	from := uint64(0)
+	for range m.claims {
+		span, _, _ := nextRow(&t.claims, j, from)
+		if w, isOpen := t.writers[spanID{m.birth, Span(span)}]; isOpen && matches(w.job) {
+			t.Void(w.job, w.step)
+		}
+		from = span + 1
 	}
 }
 

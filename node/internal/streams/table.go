@@ -55,7 +55,8 @@ type Table struct {
 	claims  table.Table[claim]    // by member and span
 	pins    table.Table[pinWord]  // by TopicKey and sequence / pinsPerWord
 
-	memory Memory // derived
+	memory  Memory                // derived
+	writers map[spanID]spanWriter // of the open spans; derived
 }
 
 // Memory is what the rows take, in bytes.
@@ -101,7 +102,7 @@ type member struct {
 
 // Init makes t an empty table.
 func (t *Table) Init(host Host, meter *work.Meter, most *limits.State) {
-	*t = Table{host: host, work: meter, limits: most, memory: Memory{ByUser: map[uint32]uint64{}}}
+	*t = Table{host: host, work: meter, limits: most, memory: Memory{ByUser: map[uint32]uint64{}}, writers: map[spanID]spanWriter{}}
 }
 
 // IsEmpty reports whether no job has a stream.

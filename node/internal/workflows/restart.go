@@ -106,6 +106,7 @@ func (x *workflowOp) restart(r restartRow) {
 	t.removeFlag(w, flagGaveUp|flagStepFailed)
 	x.resetFailures()
 	x.suspendUntil(noStep, Forever)
+	t.voidCancelledBelow(w, false)
 	t.streams.DropClaims(w.member())
 	t.host.ResetAttempts(x.Job)
 	// An open wait must take no signal meanwhile.

@@ -6,6 +6,7 @@ package workflows
 import (
 	"slices"
 
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/workflow/action"
 	"github.com/mortarmq/mortarmq/node/internal/streams"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -164,8 +165,37 @@ func (t *tables) endStream(w *workflow, how wire.JobState) {
 		t.streams.VoidOpen(job)
 	}
 	if how != wire.JobDead {
+		t.voidCancelledBelow(w, how == wire.JobCancelled || t.hasFlag(w, flagInCancelledTree))
 		t.streams.End(job)
 	}
+}
+
+// voidCancelledBelow comes before a workflow stops taking the chunks of its
+// descendants. Those that are cancelled may still run, and their own end would
+// be too late: the stream has ended by then, or they have saved half a text.
+func (t *tables) voidCancelledBelow(w *workflow, cancelsAll bool) {
+	if w.children == 0 || t.host.Version() < feature.CancelVoidsChunks {
+		return
+	}
+	t.streams.VoidOpenBelow(w.member(), func(writer streams.Job) bool {
+		return cancelsAll || t.isCancelledBelow(w, refOfMember(writer))
+	})
+}
+
+// isCancelledBelow reports whether a cancel has reached a descendant of top, or
+// a job between the two.
+func (t *tables) isCancelledBelow(top *workflow, descendant jobRef) bool {
+	w, _ := t.find(descendant)
+	t.work.Visit(int(w.depth))
+	for above := range t.ancestors(descendant) {
+		if above.id == top.id {
+			break
+		}
+		if t.isCancelled(&above) {
+			return true
+		}
+	}
+	return t.isCancelled(&w)
 }
 
 // freeStreamRow frees a row of an ended job's stream.

@@ -234,6 +234,32 @@ func (m *workflowWatch) followCallInStream(j *workflowJob, c *op.WorkflowChange)
 	j.closeChunks(ofStep(nil))
 }
 
+// voidCancelledBelow follows the end or the restart of a job, after which it
+// takes no more chunks from its descendants.
+func (m *workflowWatch) voidCancelledBelow(v machine.View, j *workflowJob) {
+	if v.Settings().Version < feature.CancelVoidsChunks {
+		return
+	}
+	for _, c := range j.claims {
+		if c.writer == j || !slices.Contains(c.writer.openChunks, c.modelChunk) {
+			continue
+		}
+		isCancelled := j.end == wire.JobCancelled || j.cancelledByParent
+		for below := c.writer; below != nil && below != j; below = below.spawner {
+			isCancelled = isCancelled || below.end == wire.JobAny && below.isCancelling
+		}
+		switch {
+		case j.end == wire.JobForgotten:
+			c.target.unjudged = "only a later sweep finds a dead letter gone"
+		case isCancelled:
+			m.w.Coverage.Reach("sim.stream_outlived")
+			m.void(c.modelChunk)
+		case j.isCancelling && j.mayBeSwept():
+			c.target.unjudged = "a job that is done in spite of its cancel passes on only that of an ancestor"
+		}
+	}
+}
+
 func (j *workflowJob) restartStream() {
 	j.closeChunks(ofStep(nil))
 	j.claims, j.claimedIn = nil, len(j.openChunks)
@@ -254,12 +280,13 @@ func (m *workflowWatch) voidForgotten(j *workflowJob) {
 }
 
 // endStream follows an end of a job.
-func (m *workflowWatch) endStream(j *workflowJob, isDone bool) {
+func (m *workflowWatch) endStream(v machine.View, j *workflowJob, isDone bool) {
 	if isDone {
 		j.closeChunks(ofStep(nil))
 	}
 	m.voidOpen(j, func(c *modelChunk) bool { return isDone || c.target != j })
 	if !j.canGoOn() {
+		m.voidCancelledBelow(v, j)
 		j.closedIn, j.closedAt = m.w.ops, m.now
 		m.streams.closed = append(m.streams.closed, j)
 	}
@@ -270,6 +297,11 @@ func (j *workflowJob) loseStream() {
 	j.unjudged = "its queue was reset or deleted"
 	for _, c := range j.openChunks {
 		c.target.unjudged = "only a later sweep ends a child whose queue is gone"
+	}
+	for _, c := range j.claims {
+		if slices.Contains(c.writer.openChunks, c.modelChunk) {
+			c.target.unjudged = "only a later sweep ends a child whose queue is gone"
+		}
 	}
 }
 

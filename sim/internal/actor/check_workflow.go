@@ -545,7 +545,7 @@ func (m *workflowWatch) observeEnd(v machine.View, j *workflowJob, o *op.Op, res
 			m.fail(PropertyTreeCancelled, j, "a sweep cancels it, and it has no ancestor that is cancelled")
 		}
 	}
-	m.endStream(j, o.Kind == op.KindAck && jobNamedBy(o) == j.at && res.Code == wire.CodeOK)
+	m.endStream(v, j, o.Kind == op.KindAck && jobNamedBy(o) == j.at && res.Code == wire.CodeOK)
 }
 
 // checkEnded verifies that finished workflows keep their steps for their time,

@@ -206,6 +206,7 @@ func (m *workflowWatch) restart(v machine.View, j *workflowJob, delivery op.Deli
 		m.fail(PropertyWakeUp, j, "after its restart it is %v, at attempt %d", view.State, view.Attempts)
 	}
 	j.restarts++
+	m.voidCancelledBelow(v, j)
 	j.restartStream()
 	j.forgets++
 	j.jobReplay = jobReplay{checkedSince: j.checkedSince, mayBeChecked: j.mayBeChecked}
