@@ -138,6 +138,13 @@ func (x jobInternals) StepBegan() {
 	}
 }
 
+// MadeCall gives the job's ack wire.FlagAckMadeCalls.
+func (x jobInternals) MadeCall() {
+	if x.j != nil {
+		x.j.madeCalls.Store(true)
+	}
+}
+
 // SetTaskResult is Delivery.SetLargeResult, but the job is rejected if the
 // result is too large for the broker.
 func (x jobInternals) SetTaskResult(result []byte) error {

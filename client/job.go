@@ -17,17 +17,18 @@ import (
 // job is a Delivery of a shared group.
 type job struct {
 	Delivery
-	c        *Client
-	receipt  wire.Receipt
-	tag      wire.JobTag
-	failures atomic.Uint32
-	hasStep  atomic.Bool             // its handler has begun one
-	workflow uint64                  // the sequence of its first job, or 0
-	firstTag wire.JobTag             // of that job
-	worker   *Worker                 // nil if it came from Receive
-	index    int                     // in Worker.running
-	cancel   context.CancelCauseFunc // ends the context of the worker's handler
-	result   *jobResult              // nil without SetResult
+	c         *Client
+	receipt   wire.Receipt
+	tag       wire.JobTag
+	failures  atomic.Uint32
+	hasStep   atomic.Bool             // its handler has begun one
+	madeCalls atomic.Bool             // its handler has changed its workflow or its stream
+	workflow  uint64                  // the sequence of its first job, or 0
+	firstTag  wire.JobTag             // of that job
+	worker    *Worker                 // nil if it came from Receive
+	index     int                     // in Worker.running
+	cancel    context.CancelCauseFunc // ends the context of the worker's handler
+	result    *jobResult              // nil without SetResult
 
 	onSettled func(core.Settle) // see jobInternals.OnSettled
 
@@ -131,6 +132,7 @@ func (j *job) finish(err error) {
 // returns the error of the attempt, if that has one.
 func (j *job) fillSettlement(in *core.Input, err error) error {
 	in.Settle = core.SettleAck
+	in.MadeCalls = j.madeCalls.Load()
 	if err == nil && j.result != nil {
 		in.HasResult, in.Value, err = true, j.result.bytes, j.result.err
 		in.HasTask = j.result.isOfTask

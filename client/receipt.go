@@ -6,6 +6,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client/core"
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/workflow"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -158,10 +159,12 @@ func (c *Client) settleAll(ctx context.Context, n int, entry func(int) (Receipt,
 	c.mu.Unlock()
 
 	logs, _ := ctx.Value(logsKey{}).(map[Receipt]string)
+	madeCalls, _ := ctx.Value(workflow.MadeCallsKey{}).(map[Receipt]bool)
 	inputs := make([]core.Input, 0, n+len(receives))
 	for i := range n {
 		text, in := entry(i)
 		in.Log = logs[text]
+		in.MadeCalls = in.MadeCalls || madeCalls[text]
 		receipt, err := wire.ParseReceipt(string(text))
 		in.Ref, in.Receipt = call.firstRef+uint64(i), &receipt
 		if err != nil {

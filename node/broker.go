@@ -21,6 +21,7 @@ var noRef session.Ref
 type broker struct{ n *Node }
 
 func (b broker) Lineage() lineage.Info             { return b.n.lineage }
+func (b broker) ForkEpoch() op.Epoch               { return b.n.forkEpoch }
 func (b broker) Detachment() membership.Detachment { return b.n.cluster.Detachment() }
 
 // Propose puts o into the log, or returns why not. Refusals that depend on this

@@ -37,6 +37,7 @@ func (n *Node) beginEpoch() {
 	n.downtime.propose(n)
 	n.keeper.BeginEpoch()
 	n.downtime.proposeRestore(n)
+	n.recordFork()
 	deleteDoomed(n)
 	n.retention.BeginEpoch()
 	n.scheduler.BeginEpoch()
@@ -48,6 +49,21 @@ func (n *Node) beginEpoch() {
 	}
 	n.sessions.SetOnlyVoter(n.cluster.IsOnlyVoter())
 	n.sessions.OnEpoch(n.now, n.epoch, true)
+}
+
+// recordFork finds the last epoch whose deliveries may have lost their ops. At
+// first only the superblock has it. Nodes that join later need it in the log.
+func (n *Node) recordFork() {
+	sb, _ := n.store.Superblock()
+	recorded := n.view.Replays().ForkEpoch()
+	n.forkEpoch = max(recorded, sb.ForkEpoch)
+	if n.forkEpoch == recorded || n.view.Settings().Version < feature.Forks {
+		return
+	}
+	c := op.WorkflowChange{Action: op.WorkflowFork, Index: uint32(n.forkEpoch)}
+	if n.replica.Propose(&op.Op{Kind: op.KindWorkflow, Workflow: c.Append(nil)}) {
+		n.refs.Push(noRef)
+	}
 }
 
 // endEpoch ends the epoch in which this node served. Its pending ops fail with

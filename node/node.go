@@ -65,6 +65,7 @@ type Node struct {
 	startedAt   clock.Reading
 	identified  bool         // the sessions know the cluster id of the node's files
 	lineage     lineage.Info // of those files; zero while it is unknown
+	forkEpoch   op.Epoch     // see recordFork
 	unbounded   bool         // see finishEntry
 	drain       drain
 	space       diskSpace

@@ -4,7 +4,9 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/membership"
+	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -13,12 +15,13 @@ import (
 	"github.com/mortarmq/mortarmq/sim/internal/waiver"
 	"github.com/mortarmq/mortarmq/sim/plan"
 	"github.com/mortarmq/mortarmq/sim/simdisk"
+	"github.com/mortarmq/mortarmq/wire"
 )
 
 // This file has the faults that could fork the history of a cluster. The models
 // follow only one history. So a substitute takes the place of a node for a
-// while: it has that node's address, but its own disk, one check and no
-// clients.
+// while: it has that node's address, but its own disk, one check and none of
+// the usual clients.
 
 // substitute kills the node for a span, and returns a machine with an empty
 // disk that can run in its place until then. The caller starts it.
@@ -113,6 +116,8 @@ type shrinkWatch struct {
 
 	promotes bool
 	promoted bool // the command has ended
+
+	survivor *survivor // from when it is alone
 }
 
 func injectLostSite(w *world, e *plan.Event) {
@@ -170,7 +175,14 @@ func (c *shrinkWatch) opApplied(n *simNode, h *op.Header, o *op.Op, _ *machine.R
 	}
 }
 
+func (c *shrinkWatch) frameSent(n *simNode, _ net.ConnID, f wire.Frame) { c.survivor.onFrame(n, f) }
+
 func (c *shrinkWatch) afterTurn(n *simNode) {
+	if c.survivor != nil {
+		c.survivor.poll(n)
+	} else if c.alone && n.binaryVersion() >= feature.Forks {
+		c.survivor = newSurvivor(n)
+	}
 	if c.promotes && !c.promoted && n.process != nil && n.process.Following() {
 		c.promoted = true
 		n.crash(crash{kind: simdisk.Kill, why: "the promotion has ended"})

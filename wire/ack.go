@@ -15,9 +15,13 @@ const (
 	// FlagAckLease means that lease_ms follows. It is for a receipt with
 	// FlagAckProgress, which otherwise gets the group's lease.
 	FlagAckLease uint16 = 1 << 3
+	// FlagAckMadeCalls says that the run has made calls of a workflow, or has
+	// written chunks. A broker that may have lost those rejects the ACK, and
+	// delivers the job again. It needs FeatureMadeCalls.
+	FlagAckMadeCalls uint16 = 1 << 7
 )
 
-const ackFlags = FlagAckProgress | FlagAckWorking | FlagAckReceipt | FlagAckLease | FlagAckPoll
+const ackFlags = FlagAckProgress | FlagAckWorking | FlagAckReceipt | FlagAckLease | FlagAckPoll | FlagAckMadeCalls
 
 const (
 	ackSize      = 32
@@ -38,7 +42,7 @@ var (
 //	6       8     seq
 //	14      8     delivery_id
 //	22      8     ownership_epoch, echoed from the MSG
-//	30      2     flags: bit0 PROGRESS, bit1 WORKING, bit2 RECEIPT, bit3 LEASE, bit4 POLL, bit5 RESULT, bit6 REPORT
+//	30      2     flags: bit0 PROGRESS, bit1 WORKING, bit2 RECEIPT, bit3 LEASE, bit4 POLL, bit5 RESULT, bit6 REPORT, bit7 MADE_CALLS
 //	32      4     with LEASE: lease_ms
 //	        8     with POLL: last_delivery_id
 //	        4+R   with RESULT: result_len, result (ResultAck)

@@ -35,7 +35,8 @@ const (
 
 	FeatureHistory uint32 = 1 << 24 // LOG in ACK, NACK and a workflow's request; VERSION in Receive
 
-	FeatureLineage uint32 = 1 << 28 // ServerInfo names the lineage
+	FeatureLineage   uint32 = 1 << 28 // ServerInfo names the lineage
+	FeatureMadeCalls uint32 = 1 << 29 // MADE_CALLS in ACK
 )
 
 var (

@@ -35,7 +35,7 @@ type ResultAck struct {
 	Result []byte
 }
 
-var errAckResult = malformed("an ACK with RESULT must have RECEIPT, no other flag, and result_len bytes after its fields")
+var errAckResult = malformed("an ACK with RESULT must have RECEIPT, no other flag but MADE_CALLS, and result_len bytes after its fields")
 
 // Decode reads a payload. Result borrows from p, and may exceed MaxJobResult.
 func (m *ResultAck) Decode(p []byte) error {
@@ -43,7 +43,7 @@ func (m *ResultAck) Decode(p []byte) error {
 		return err
 	}
 	rest := p[ackSize:]
-	if m.Flags != FlagAckReceipt|FlagAckResult || len(rest) < resultLenSize || uint64(be.Uint32(rest)) != uint64(len(rest)-resultLenSize) {
+	if m.Flags&^FlagAckMadeCalls != FlagAckReceipt|FlagAckResult || len(rest) < resultLenSize || uint64(be.Uint32(rest)) != uint64(len(rest)-resultLenSize) {
 		return errAckResult
 	}
 	m.Result = rest[resultLenSize:]

@@ -147,6 +147,7 @@ type Input struct {
 	Decline        bool // SettleDrop of a job: with wire.FlagNackDecline
 	Diverged       bool // with Decline: with wire.FlagNackDiverged
 	StepBegan      bool // any nack of a job: with wire.FlagNackStepBegan
+	MadeCalls      bool // the run has changed its workflow or its stream: see wire.FlagAckMadeCalls
 
 	Log       string // an ack, a nack or an extend of a job: the log of its run so far
 	HasResult bool   // SettleAck of a job: Value is its result

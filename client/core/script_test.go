@@ -21,6 +21,8 @@ type script struct {
 	now      clock.Instant
 	features uint32
 	msgFlags uint16 // further flags of each MSG
+	jobTag   wire.JobTag
+	lineage  [6]byte
 
 	conn       net.ConnID // that was dialed last
 	reader     wire.FrameReader
@@ -47,7 +49,7 @@ func (s *script) connect() {
 	s.reader, s.unanswered = wire.FrameReader{}, nil
 	s.turn(Input{Kind: InputNet, Net: net.Event{Kind: net.EventOpened, Conn: s.conn}})
 	s.unanswered = nil
-	res := wire.ConnectResult{HasHint: true, HasInfo: true, Info: wire.ServerInfo{ClusterID: scriptCluster, Features: s.features}}
+	res := wire.ConnectResult{HasHint: true, HasInfo: true, Info: wire.ServerInfo{ClusterID: scriptCluster, Features: s.features, Lineage: s.lineage}}
 	s.push(res.AppendOK(nil))
 }
 
@@ -100,6 +102,7 @@ func (s *script) msgs(id byte, deliveries ...uint64) {
 		m := wire.Msg{TopicID: 1, Sequence: n % 100, DeliveryID: n, Attempt: 1, OwnershipEpoch: s.ids[id-'a'],
 			Flags: wire.FlagMsgShared | wire.FlagMsgLease | wire.FlagMsgAttempts, LeaseMillis: uint32(scriptLease.Millis())}
 		m.Flags |= s.msgFlags
+		m.JobTag = s.jobTag
 		if n >= 900 {
 			m.Flags |= wire.FlagMsgSuspect
 		}

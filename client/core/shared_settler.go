@@ -25,6 +25,7 @@ type settlement struct {
 	decline        bool // likewise
 	diverged       bool // with decline
 	stepBegan      bool // of any nack
+	madeCalls      bool // of an ack or a nack
 
 	// At most one of these is set. It gets the outcome.
 	ref     uint64
@@ -53,6 +54,7 @@ func (s *settlement) renews() bool { return s.extend && s.millis != 0 }
 func (s *settlement) how(in *Input) {
 	s.settle = in.Settle
 	s.log = in.Log
+	s.madeCalls = in.MadeCalls
 	if in.HasResult && in.Settle == SettleAck {
 		s.hasResult, s.text = true, in.Value
 		return
@@ -77,8 +79,12 @@ func (s *settlement) appendFrame(b []byte, server *serverInfo) []byte {
 }
 
 func (s *settlement) appendWithoutLog(b []byte, server *serverInfo) []byte {
+	ack := s.receipt.Ack()
+	if s.madeCalls && server.features&wire.FeatureMadeCalls != 0 {
+		ack.Flags |= wire.FlagAckMadeCalls
+	}
 	if s.hasResult {
-		m := wire.ResultAck{Ack: s.receipt.Ack(), Result: s.text}
+		m := wire.ResultAck{Ack: ack, Result: s.text}
 		return m.Append(b)
 	}
 	// An older broker gets the extend alone: progress must not cost a lease.
@@ -87,11 +93,10 @@ func (s *settlement) appendWithoutLog(b []byte, server *serverInfo) []byte {
 		return m.Append(b)
 	}
 	if s.op() == wire.OpAck {
-		m := s.receipt.Ack()
 		if s.extend {
-			m = s.receipt.Extend(s.millis)
+			ack = s.receipt.Extend(s.millis)
 		}
-		return m.Append(b)
+		return ack.Append(b)
 	}
 	m := s.receipt.Nack(nackReason(s.settle))
 	if s.settle == SettleDrop {

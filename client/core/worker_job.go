@@ -5,6 +5,7 @@ import (
 	"cmp"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/lineage"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -18,8 +19,12 @@ const (
 	jobDone
 )
 
-// messageName is a receipt without its delivery id.
-type messageName wire.Receipt
+// messageName is a receipt without its delivery id. It needs the tag, because
+// after a promotion or a restore a new job can have the sequence of a lost one.
+type messageName struct {
+	wire.Receipt
+	tag wire.JobTag
+}
 
 // leasedJob is a message that a worker holds. Its Receipt is that of the newest
 // delivery. Its DeliveryID is the one that the application knows.
@@ -45,10 +50,13 @@ type leasedJob struct {
 	progress   []byte // the last that the handler has set
 	log        string // likewise
 	hasTask    bool
+
+	lineage   lineage.ID // of the delivery that the application knows
+	hasForked bool       // it has adopted a delivery of another lineage
 }
 
 func (j *leasedJob) name() messageName {
-	n := messageName(j.Receipt)
+	n := messageName{j.Receipt, j.JobTag}
 	n.DeliveryID = 0
 	return n
 }
@@ -59,6 +67,7 @@ func (j *leasedJob) arrive() {
 	w := j.worker
 	j.Consumer, j.heardAt = w.handle, w.now
 	j.arrivedAt = w.now
+	j.lineage = w.shared.conn.lineages.Current()
 	old := w.jobs[j.name()]
 	switch {
 	case old == nil:
@@ -68,7 +77,7 @@ func (j *leasedJob) arrive() {
 	case old.state == jobSettling && (old.result.settle == SettleAck || old.result.settle == SettleReject):
 		first := old.result
 		old.adopt(j)
-		old.settle(&settlement{settle: first.settle, text: first.text, hasResult: first.hasResult})
+		old.settle(&settlement{settle: first.settle, text: first.text, hasResult: first.hasResult, madeCalls: first.madeCalls})
 		return
 	default:
 		old.done()
@@ -87,6 +96,7 @@ func (j *leasedJob) arrive() {
 func (j *leasedJob) adopt(later *leasedJob) {
 	j.stopRenewing()
 	j.Receipt, j.Lease = later.Receipt, later.Lease
+	j.hasForked = j.hasForked || later.lineage != j.lineage
 	j.leaseBegan(j.worker.now)
 }
 
@@ -212,6 +222,10 @@ func (j *leasedJob) handlerEnded(in *Input) {
 
 // settle sends the job's result. The lease is renewed until that is answered.
 func (j *leasedJob) settle(s *settlement) {
+	if s.madeCalls && j.hasForked {
+		// The broker may lack those calls, and the new receipt would hide that.
+		*s = settlement{settle: SettleDrop}
+	}
 	j.withdrawRenewal()
 	s.receipt, s.job = j.Receipt, j
 	if s.settle != SettleDrop || s.diverged { // any other drop is no run

@@ -97,6 +97,32 @@ func TestWorkerAdoptsARedelivery(t *testing.T) {
 	s.expect("ack 101; wait e 1; ack 201; wait f 1")
 }
 
+// Goal: a run whose calls a promotion may have lost does not settle the job
+// under a receipt of the new lineage. A plain run does.
+func TestWorkerAdoptsAcrossLineages(t *testing.T) {
+	for madeCalls, want := range map[bool]string{true: "unseen 101", false: "ack 101"} {
+		s := newWorkerScript(t, WorkerOptions{Slots: 2})
+		s.serve('b', 1)
+		s.cut()
+		s.features, s.lineage = s.features|wire.FeatureLineage, [6]byte{9}
+		s.connect()
+		s.serve('c', 101)
+		s.log = nil
+		s.turn(Input{Kind: InputSettle, Handle: 1, Delivery: 1, Settle: SettleAck, MadeCalls: madeCalls})
+		s.expect(want + "; wait e 1")
+	}
+}
+
+// Goal: a new job that has the sequence of a lost one gets its own handler.
+func TestWorkerTellsJobsOfOneSequenceApart(t *testing.T) {
+	s := newWorkerScript(t, WorkerOptions{Slots: 2})
+	s.msgFlags, s.jobTag = wire.FlagMsgJob, 1
+	s.serve('b', 1)
+	s.log, s.jobTag = nil, 2
+	s.serve('c', 101)
+	s.expect("run 101")
+}
+
 // Goal: a suspect starts when all else is given back or finished and answered,
 // and nothing starts beside it (C18). A stuck handler holds nobody up for ever.
 func TestWorkerRunsASuspectAlone(t *testing.T) {

@@ -84,6 +84,9 @@ func (b brokerStore) change(running context.Context, req request) workflow.Outco
 	defer context.AfterFunc(running, func() { time.AfterFunc(sendGrace, cancel) })()
 
 	req.Receipt = string(b.job.Receipt)
+	if req.Action != wire.WorkflowCost && req.Action != wire.WorkflowRefund {
+		unexported.Of(b.job).MadeCall()
+	}
 	o := unexported.Of(b.app.c).ChangeWorkflows(ctx, []request{req})[0]
 	if code, _ := client.CodeOf(o.Err); code != wire.CodeUnknownTopic || req.Action != wire.WorkflowSpawn {
 		return o

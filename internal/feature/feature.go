@@ -89,6 +89,7 @@ const (
 
 	Budgets uint8 = 9 // metered steps, refunds of estimates, and the sum of each job's reports
 
+	Forks             uint8 = 10 // a workflow cannot continue a run from before a promotion, a shrink or a restore
 	CancelVoidsChunks uint8 = 10 // a stream that ends voids the open chunks of cancelled descendants
 	QuestionIDs       uint8 = 10 // a signal can be the answer to one opening of a question
 	DroppedResults    uint8 = 10 // a group remembers that a full disk has cost a job its result

@@ -13,6 +13,10 @@ import (
 // ErrSuspended tells a worker that its handler has suspended the job.
 var ErrSuspended = errors.New("mortarmq: the job is suspended, and its receipt is void")
 
+// MadeCallsKey is the key of a context's map[client.Receipt]bool. With that
+// context, the acks of those receipts have wire.FlagAckMadeCalls.
+type MadeCallsKey struct{}
+
 // Diverged is the error with which a handler has its job held. It needs
 // client.Delivery.KeepsPlace.
 type Diverged struct{ Err error }

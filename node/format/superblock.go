@@ -36,7 +36,8 @@ import (
 //	   112    8 metadata snapshot: records that it covers, 0 for no snapshot
 //	   120    8 first journal file that is needed
 //	   128    8 newest journal file whose header is synced, 0 for none
-//	   136      zeros
+//	   136    4 fork epoch; zero before version 10
+//	   140      zeros
 //	  1024 2048 doomed topics: their ids in rising order, then zeros
 //	  3072      zeros
 //	  4092    4 CRC-32C of everything before
@@ -84,13 +85,18 @@ type Superblock struct {
 	Dropped bool
 	// Joins says whether nodes may join a single node, or have joined.
 	Joins membership.JoinState
+	// ForkEpoch is the last epoch in the log when this directory was promoted,
+	// shrunk or restored under its cluster id, or 0. Later entries of the former
+	// history may be lost.
+	ForkEpoch op.Epoch
 }
 
 // Sizes of the superblock's file, in bytes.
 const (
 	SuperblockSlotSize = 4096
 	SuperblockSize     = 2 * SuperblockSlotSize
-	superblockEnd      = 136 // zeros follow
+	forkEpochAt        = 136
+	superblockEnd      = 140 // zeros follow
 
 	installedAt, installedEnd = 36, 64
 	droppedAt                 = 38
@@ -140,6 +146,9 @@ func (s *Superblock) Put(b []byte, slot uint8) {
 	be.PutUint64(b[112:], s.SnapshotRecords)
 	be.PutUint64(b[120:], s.JournalFirst)
 	be.PutUint64(b[128:], s.JournalCurrent)
+	if b[4] >= VersionTenth {
+		be.PutUint32(b[forkEpochAt:], uint32(s.ForkEpoch))
+	}
 	copy(b[doomedAt:doomedEnd], s.Doomed)
 	endHeader(b)
 }
@@ -151,6 +160,7 @@ func DecodeSuperblock(b []byte, slot uint8) (s Superblock, err error) {
 	if s.FormatVersion, err = checkHeader(b, SuperblockSlotSize, SuperblockMagic, ErrSuperblock); err != nil {
 		return s, err
 	}
+	s.ForkEpoch = op.Epoch(be.Uint32(b[forkEpochAt:]))
 	var ok bool
 	s.Doomed, ok = decodeDoomed(b[doomedAt:doomedEnd])
 	switch {
@@ -158,7 +168,7 @@ func DecodeSuperblock(b []byte, slot uint8) (s Superblock, err error) {
 		return s, failed(ErrSuperblock, "its list of topics to delete is malformed")
 	case b[5] != slot:
 		return s, failed(ErrSuperblock, "it belongs into the other slot")
-	case !isZero(b[superblockEnd:doomedAt]), !isZero(b[doomedEnd : SuperblockSlotSize-4]):
+	case !isZero(b[superblockEnd:doomedAt]), !isZero(b[doomedEnd : SuperblockSlotSize-4]), s.ForkEpoch != 0 && s.FormatVersion < VersionTenth:
 		return s, failed(ErrSuperblock, checkReserved)
 	}
 	zerosAt := droppedAt

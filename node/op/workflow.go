@@ -111,13 +111,17 @@ const (
 	// are not. It is fenced by Delivery. Since version 9.
 	WorkflowMeter
 
+	// WorkflowFork records that the ops of deliveries up to the epoch Index may
+	// be lost (lineage.md, "Receipts"). Since version 10.
+	WorkflowFork
+
 	workflowActionEnd
 )
 
 var workflowActionNames = [...]string{
 	"invalid", "save", "spawn", "mark", "wait_set", "wait_time", "wait_signal", "signal", "skip_failed", "sweep", "restore", "begin",
 	"fail", "catch", "give_up", "cancel", "status", "wait_first", "suspend", "forget", "restart", "restart_for_signals", "hook",
-	"patch", "diverge", "proceed", "wake", "write", "begin_step", "meter",
+	"patch", "diverge", "proceed", "wake", "write", "begin_step", "meter", "fork",
 }
 
 func (a WorkflowAction) String() string {

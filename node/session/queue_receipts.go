@@ -17,6 +17,10 @@ type receipts struct {
 	conns       *connections
 	deadLetters *deadLetters
 	workflows   *workflows
+
+	// forked has the deliveries that refusesForked has released, because an ack
+	// would still settle them. The jobs that were running at the fork bound it.
+	forked map[op.DeliveryID]bool
 }
 
 const textNoReceipt = "the queue or group of this receipt does not exist: it was deleted, or the receipt is not from a MSG"
@@ -57,6 +61,35 @@ func (rs *receipts) proposeFor(r request) {
 	}
 }
 
+const textForked = "this run began before a promotion, a forced shrink or a restore, which may have lost its workflow calls: " +
+	"the job runs again without using an attempt"
+
+// refusesForked ends a run whose workflow calls may be lost (lineage.md,
+// "Receipts"). It releases the job, and refuses the request after that commit.
+// madeCalls says that the request is such a call, or tells of one.
+func (rs *receipts) refusesForked(r request, x wire.Receipt, madeCalls bool) bool {
+	if op.Epoch(x.DeliveryID>>op.IDCounterBits) > rs.standing.ForkEpoch() {
+		return false
+	}
+	job := jobOf(x)
+	d, ok := rs.view.Delivery(job.Group, job.Partition, job.Sequence)
+	if !ok || d.Delivery != op.DeliveryID(x.DeliveryID) || d.Suspended {
+		return false // Apply refuses it, or recognizes the repeat of a wait
+	}
+	if !madeCalls && !rs.view.Replays().HasCalls(job) && !rs.forked[d.Delivery] {
+		return false
+	}
+	if rs.forked == nil {
+		rs.forked = map[op.DeliveryID]bool{}
+	}
+	rs.forked[d.Delivery] = true
+	o := rs.prepare(op.KindNack, x)
+	o.Reason, o.Text = op.NackRelease, []byte(textForked)
+	r.answer().Flags |= flagForked
+	rs.proposeFor(r)
+	return true
+}
+
 // flagsOfExtend are those of which each makes an ACK with RECEIPT an extend.
 const flagsOfExtend = wire.FlagAckProgress | wire.FlagAckWorking | wire.FlagAckLease
 
@@ -79,6 +112,9 @@ func (rs *receipts) ack(r request, m *wire.Ack, progress []byte) {
 		rs.poll(r, m)
 		return
 	case m.Flags&flagsOfExtend == 0:
+		if rs.refusesForked(r, x, m.Flags&wire.FlagAckMadeCalls != 0) {
+			return
+		}
 		rs.prepare(op.KindAck, x)
 	case lease == 0: // the deadline passes now
 		rs.prepare(op.KindNack, x).Flags = op.FlagDelay
@@ -146,6 +182,7 @@ func (rs *receipts) ackWithResult(r request, payload []byte) {
 	}
 	topic := op.TopicID(x.TopicID)
 	switch limit := steps.ValueMax(rs.view.Settings().Version); {
+	case rs.refusesForked(r, x, m.Flags&wire.FlagAckMadeCalls != 0):
 	case len(m.Result) > limit:
 		r.refuse(wire.CodeMutationNotPackable, wire.ResultAboveLimit(len(m.Result), limit))
 	case rs.broker.Damaged(topic, op.ResultsPartition):
@@ -162,6 +199,11 @@ func (rs *receipts) ackWithResult(r request, payload []byte) {
 func (rs *receipts) nack(r request, m *wire.Nack) {
 	x := m.Receipt()
 	if !rs.admit(r, x) {
+		return
+	}
+	// The run may have failed or diverged only because its calls are lost.
+	isRelease := m.Reason == wire.NackRelease && m.Flags&wire.FlagNackDiverged == 0
+	if !isRelease && rs.refusesForked(r, x, m.Flags&(wire.FlagNackStepBegan|wire.FlagNackDiverged) != 0) {
 		return
 	}
 	// An older log takes it as the decline that it also is.

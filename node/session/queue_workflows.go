@@ -124,6 +124,7 @@ func (ws *workflows) execute(r request, call *wire.Call) {
 	topic, change := op.TopicID(m.Receipt.TopicID), ws.changeOf(r, &m)
 	switch {
 	case action.UsesFacts(&change) && !r.hasVersion("a workflow with an edition, a question or the start of a step", feature.StepFacts):
+	case ws.refusesForked(r, m.Receipt, true):
 	case !ws.admitsCall(r):
 	case !ws.admitsSizes(r, &change):
 	case m.Flags&(wire.FlagWorkflowTimeout|wire.FlagWorkflowUntil) != 0 && change.Millis > wire.MaxLongDelayMillis:

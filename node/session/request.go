@@ -223,6 +223,10 @@ func (r request) answerApplied(o *op.Op, res *machine.Result) {
 		r.refuse(res.Code, res.Message)
 		return
 	}
+	if r.answer().Flags&flagForked != 0 {
+		r.refuse(wire.CodeStaleOwner, textForked)
+		return
+	}
 	switch a := r.answer(); o.Kind {
 	case op.KindTopicCreate, op.KindConfigure:
 		r.c.learn(res.TopicID) // this may grow the ring, which makes a stale

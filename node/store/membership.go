@@ -50,9 +50,23 @@ func (o *Options) isUnmarkedNewcomer(sb *format.Superblock) bool {
 	return o.Membership == MembershipCluster && sb.FormatVersion >= feature.Membership && sb.Learner && !hasOthers(sb)
 }
 
+// forks reports whether this start continues a history whose end may be lost,
+// under the same cluster id.
+func (o *Options) forks(sb *format.Superblock) bool {
+	if hasOthers(sb) {
+		return o.Membership == MembershipShrink || o.Membership.promotes()
+	}
+	// A restore leaves no journal. It cannot set the epoch itself, because it
+	// keeps the format version of its backup.
+	return sb.JournalCurrent == 0 && !sb.Learner && lineage.IsFork(sb.Lineage.Origin, sb.Lineage.Draw)
+}
+
 // converted returns sb with the changes that recovery makes to it. A new
 // lineage is only valid once the journal is checked.
 func (s *Store) converted(sb format.Superblock) format.Superblock {
+	if s.options.forks(&sb) && s.options.FormatVersion >= feature.Forks {
+		sb.ForkEpoch = s.recoverer.epoch
+	}
 	switch o := &s.options; {
 	case s.dropping:
 		sb.Dropped = true

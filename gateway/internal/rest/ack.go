@@ -7,10 +7,12 @@ import (
 	"net/url"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/gateway/internal/service"
 	"github.com/mortarmq/mortarmq/internal/batchitem"
+	"github.com/mortarmq/mortarmq/internal/workflow"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
@@ -18,6 +20,10 @@ import (
 // results and logs. Escaping all but ASCII makes a result up to three times as
 // long.
 const ackBytesMax = 16 << 20
+
+// madeCallsHeader has a digit for each receipt of an ack: 1 stands for
+// wire.FlagAckMadeCalls. An older broker would reject a field in the body.
+const madeCallsHeader = "Mortarmq-Made-Calls"
 
 // ackBody is the body of an ack.
 type ackBody struct {
@@ -61,7 +67,10 @@ func (r request) ack() error {
 	if body.Receipts == nil {
 		return errNoReceipts
 	}
-	ctx := client.WithLogs(r.Context(), body.Logs)
+	ctx, err := r.withMadeCalls(client.WithLogs(r.Context(), body.Logs), body.Receipts)
+	if err != nil {
+		return err
+	}
 	if len(body.Results) == 0 && body.Next == nil {
 		return r.replySettled(r.Caller.Ack(ctx, r.topic, body.Receipts))
 	}
@@ -74,6 +83,21 @@ func (r request) ack() error {
 		return r.replySettled(r.Caller.AckResults(ctx, r.topic, jobs))
 	}
 	return r.ackAndReceive(ctx, jobs, body.Next)
+}
+
+func (r request) withMadeCalls(ctx context.Context, receipts []client.Receipt) (context.Context, error) {
+	digits := r.Header.Get(madeCallsHeader)
+	if digits == "" {
+		return ctx, nil
+	}
+	if len(digits) != len(receipts) || strings.Trim(digits, "01") != "" {
+		return nil, service.Invalid("%s must have a 0 or a 1 for each receipt; no job was acknowledged", madeCallsHeader)
+	}
+	madeCalls := make(map[client.Receipt]bool, len(receipts))
+	for i, receipt := range receipts {
+		madeCalls[receipt] = digits[i] == '1'
+	}
+	return context.WithValue(ctx, workflow.MadeCallsKey{}, madeCalls), nil
 }
 
 func (r request) ackAndReceive(ctx context.Context, jobs []client.Completion, next *nextReceive) error {

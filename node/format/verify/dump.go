@@ -115,6 +115,9 @@ func (d *dumper) superblock() {
 		if s.Lineage != (format.Lineage{}) {
 			d.line("  lineage_origin=%x lineage_draw=%x", s.Lineage.Origin, s.Lineage.Draw)
 		}
+		if s.ForkEpoch != 0 {
+			d.line("  fork_epoch=%d", s.ForkEpoch)
+		}
 		if s.Dropped {
 			d.line("  dropped=true")
 		}

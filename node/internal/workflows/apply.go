@@ -64,6 +64,9 @@ func (t *tables) Apply(o *op.Op, c op.WorkflowChange) Result {
 	case op.WorkflowRestore:
 		t.setStamp(&c)
 		return Result{}
+	case op.WorkflowFork:
+		t.forks.Set(keyValue{}, fork{op.Epoch(c.Index)})
+		return Result{}
 	case op.WorkflowHook:
 		return t.startHook(o, &c)
 	}

@@ -25,6 +25,26 @@ type stamp struct {
 // begins behind the previous era.
 type era struct{ cluster uint64 }
 
+// fork is the last point at which the log may have lost entries while the
+// cluster id stayed (lineage.md, "Receipts").
+type fork struct{ epoch op.Epoch }
+
+func (f fork) Append(b []byte) []byte { return be.AppendUint32(b, uint32(f.epoch)) }
+
+func (fork) Read(r *table.Reader) fork { return fork{op.Epoch(r.U32())} }
+
+// ForkEpoch returns the last epoch before that point, or 0.
+func (t *tables) ForkEpoch() op.Epoch {
+	f, _ := t.forks.Get(keyValue{})
+	return f.epoch
+}
+
+// HasCalls reports whether a handler has stored anything for a job.
+func (t *tables) HasCalls(job op.Origin) bool {
+	w, ok := t.workflow(job)
+	return ok && (t.HasRun(job) || t.hasFlag(&w, flagStepBegan) || t.streams.Has(w.member()))
+}
+
 // setStamp stores the cluster and the time of a change. A new cluster means
 // that a backup was restored. Each lane then notes up to which job the old
 // cluster's ids hold.

@@ -182,6 +182,8 @@ type replays interface {
 	CheckCache(job op.Origin, scope CacheScope, cached CacheToken) (current CacheToken, isValid bool)
 	IsChecked(job op.Origin) bool
 	HasFacts(job op.Origin) bool
+	HasCalls(job op.Origin) bool
+	ForkEpoch() op.Epoch
 	Hold(job op.Origin) (HoldView, bool)
 	HeldJobs(id op.GroupID) (held int)
 	HeldIn(id op.GroupID, p op.PartitionID) int

@@ -88,6 +88,7 @@ type tables struct {
 	links     table.Table[link]        // by the last job of a range
 	values    table.Table[sequenceRow] // by valuesKey and the last record of a range: its first
 	stamps    table.Table[stamp]       // one row, from the first step on
+	forks     table.Table[fork]        // one row, from the first fork on
 	eras      table.Table[era]         // by the last job of a lane before a restore
 	salts     table.Table[saltRow]     // of closed lanes, by the last job with each
 

@@ -80,7 +80,7 @@ func (a *application) start() {
 	p := a.w.Plan
 	a.core = core.New(core.Options{
 		Addrs: a.w.addrs(), LookoutAfter: core.UsualLookoutAfter, Seed: prng.Mix(a.spec.Seed, a.lives),
-		FirstConn: net.ConnID(a.lives << 32), Token: a.w.clientToken(),
+		FirstConn: net.ConnID(a.lives << 32), Token: a.w.ClientToken(),
 		MaxInFlight: int(p.Knob("client_publishes")), MaxInFlightBytes: int(p.Knob("client_publish_bytes")), MaxRequests: int(p.Knob("client_requests")),
 	})
 	a.net.Restart()

@@ -176,7 +176,7 @@ func (c *caller) abort() {
 func (c *caller) onEvent(e *net.Event) {
 	switch e.Kind {
 	case net.EventOpened:
-		m := wire.Connect{ProtocolVersion: wire.Version, ClientFlags: wire.FlagConnectServerInfo, Token: c.w.clientToken()}
+		m := wire.Connect{ProtocolVersion: wire.Version, ClientFlags: wire.FlagConnectServerInfo, Token: c.w.ClientToken()}
 		c.send(m.Append(nil), callerRequest{})
 	case net.EventBytes:
 		c.reader.Feed(e.Data)

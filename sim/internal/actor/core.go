@@ -77,7 +77,7 @@ func (c *coreClient) start() {
 		c.consumer.deliveries.reset(c)
 	}
 	c.core = core.New(core.Options{Addrs: c.w.addrs(), LookoutAfter: core.UsualLookoutAfter,
-		Seed: prng.Mix(c.spec.Seed, c.life), FirstConn: net.ConnID(c.life << 32), Token: c.w.clientToken()})
+		Seed: prng.Mix(c.spec.Seed, c.life), FirstConn: net.ConnID(c.life << 32), Token: c.w.ClientToken()})
 	c.net.Restart()
 	c.w.Record("client start", stage.Int("client", c.id), stage.Int("incarnation", c.life))
 	c.deadline = c.w.Now

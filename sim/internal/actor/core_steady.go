@@ -28,7 +28,7 @@ func newSteadyClient(w *Actors, name, host string) steadyClient {
 
 // connect makes the core, which connects when it has something to ask.
 func (s *steadyClient) connect(seed uint64) {
-	s.core = core.New(core.Options{Addrs: s.w.addrs(), LookoutAfter: core.UsualLookoutAfter, Seed: seed, Token: s.w.clientToken()})
+	s.core = core.New(core.Options{Addrs: s.w.addrs(), LookoutAfter: core.UsualLookoutAfter, Seed: seed, Token: s.w.ClientToken()})
 }
 
 // queueInput gives the core an input in its next turn.

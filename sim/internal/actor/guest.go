@@ -382,9 +382,9 @@ const token = "let me in"
 // TokenDigest is what a node knows of it.
 var TokenDigest = sha256.Sum256([]byte(token))
 
-// clientToken returns the token that clients send, nil when the plan asks for
+// ClientToken returns the token that clients send, nil when the plan asks for
 // none.
-func (w *Actors) clientToken() []byte {
+func (w *Actors) ClientToken() []byte {
 	if w.Plan.Knob("authenticate") == 0 && w.Users == nil {
 		return nil
 	}

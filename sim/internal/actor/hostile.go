@@ -153,7 +153,7 @@ func (h *hostile) drawAttack() []byte {
 	if h.rand.Bool(500) { // a client may announce any flags
 		flags = uint16(h.rand.Uint64())
 	}
-	connect := (&wire.Connect{ProtocolVersion: wire.Version, ClientFlags: flags, Token: h.w.clientToken()}).Append(nil)
+	connect := (&wire.Connect{ProtocolVersion: wire.Version, ClientFlags: flags, Token: h.w.ClientToken()}).Append(nil)
 	if h.hoards {
 		return h.hoard(connect)
 	}
@@ -195,7 +195,7 @@ func (h *hostile) malformed(n int, connect []byte) []byte {
 	case 9:
 		return append(connect, connect...)
 	default: // a protocol version that does not exist
-		return (&wire.Connect{ProtocolVersion: 99, Token: h.w.clientToken()}).Append(nil)
+		return (&wire.Connect{ProtocolVersion: 99, Token: h.w.ClientToken()}).Append(nil)
 	}
 }
 

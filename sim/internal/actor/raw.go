@@ -195,7 +195,7 @@ func (r *rawClient) onEvent(e *net.Event) {
 	switch e.Kind {
 	case net.EventOpened:
 		r.phase = rawConnecting
-		m := wire.Connect{ProtocolVersion: wire.Version, ClientFlags: r.drawFlags(), Token: r.w.clientToken()}
+		m := wire.Connect{ProtocolVersion: wire.Version, ClientFlags: r.drawFlags(), Token: r.w.ClientToken()}
 		r.sendBuf = m.Append(r.sendBuf)
 		r.expectAnswer(rawRequest{op: wire.OpConnect, index: -1})
 	case net.EventBytes:

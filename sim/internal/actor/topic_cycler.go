@@ -97,7 +97,7 @@ func (c *topicCycler) turn() {
 func (c *topicCycler) onEvent(e *net.Event) {
 	switch e.Kind {
 	case net.EventOpened:
-		c.send(&wire.Connect{ProtocolVersion: wire.Version, Token: []byte(c.w.clientToken())})
+		c.send(&wire.Connect{ProtocolVersion: wire.Version, Token: []byte(c.w.ClientToken())})
 	case net.EventBytes:
 		c.reader.Feed(e.Data)
 		for f, ok, _ := c.reader.Next(); ok && c.open; f, ok, _ = c.reader.Next() {

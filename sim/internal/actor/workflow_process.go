@@ -56,7 +56,7 @@ func (k *coreProcess) start() {
 	}
 	k.life++
 	k.core = core.New(core.Options{Addrs: k.w.addrs(), LookoutAfter: core.UsualLookoutAfter,
-		Seed: prng.Mix(k.spec.Seed, k.life), FirstConn: net.ConnID(k.life << 32), Token: k.w.clientToken()})
+		Seed: prng.Mix(k.spec.Seed, k.life), FirstConn: net.ConnID(k.life << 32), Token: k.w.ClientToken()})
 	k.net.Restart()
 	k.in, k.turnAt = nil, k.w.Now
 	k.receives, k.calls = map[uint64]string{}, map[uint64]func(*core.Called){}

@@ -1,0 +1,120 @@
+package sim
+
+import (
+	"fmt"
+
+	"github.com/mortarmq/mortarmq/net"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/sim/simnet"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// survivor stands for the workers that have outlived a lost site. It brings the
+// receipt of each running job to the node that has taken over. Any of those
+// runs may have made calls that the node lacks, so it must accept only a plain
+// ack, and give the other jobs back without a failure.
+type survivor struct {
+	host       *simnet.Host
+	unanswered []oldRequest
+}
+
+// oldRequest is a request with a receipt of the lost site.
+type oldRequest struct {
+	what     string
+	frame    []byte
+	job      op.Origin
+	failures uint16 // of the job before
+	isPlain  bool
+}
+
+const (
+	survivorConn   net.ConnID = 1
+	oldRequestsMax            = 32
+)
+
+// newSurvivor dials a substitute, at a port that no other client knows.
+func newSurvivor(n *simNode) *survivor {
+	addr := n.net.Name() + ":8"
+	n.listen(addr, net.PlaneClient)
+	s := &survivor{host: n.w.Net.Host(fmt.Sprint("survivor", int64(n.w.Now)))}
+	s.host.Submit([]net.Request{{Kind: net.RequestDial, Conn: survivorConn, Addr: addr}})
+	return s
+}
+
+// poll logs in when the connection is open. The responses come to onFrame.
+func (s *survivor) poll(n *simNode) {
+	for _, e := range s.host.Poll(nil, 1<<20) {
+		if e.Kind == net.EventOpened {
+			s.send(oldRequest{frame: (&wire.Connect{ProtocolVersion: wire.Version, Token: n.w.actors.ClientToken()}).Append(nil)})
+		}
+	}
+}
+
+func (s *survivor) send(q oldRequest) {
+	s.unanswered = append(s.unanswered, q)
+	s.host.Submit([]net.Request{{Kind: net.RequestSend, Conn: survivorConn, Data: q.frame}})
+}
+
+func (s *survivor) sendReceipts(n *simNode) {
+	v := n.process.Machine().View()
+	for g, ok := v.NextGroup(0); ok; g, ok = v.NextGroup(g.ID) {
+		t, _ := v.Topic(g.Topic)
+		for p := op.PartitionID(0); g.Shared && uint16(p) < t.Partitions; p++ {
+			for d, ok := v.NextDelivery(g.ID, p, 0); ok && len(s.unanswered) < oldRequestsMax; d, ok = v.NextDelivery(g.ID, p, d.Sequence) {
+				if d.State == machine.DeliveryOut {
+					s.send(drawOldRequest(n, g.Topic, op.Origin{Group: g.ID, Partition: p, Sequence: d.Sequence}, &d))
+				}
+			}
+		}
+	}
+}
+
+func drawOldRequest(n *simNode, topic op.TopicID, job op.Origin, d *machine.DeliveryView) oldRequest {
+	receipt := wire.Receipt{
+		Cluster: wire.ClusterTag(n.w.ClusterID), TopicID: uint16(topic), GroupID: uint16(job.Group),
+		Partition: uint16(job.Partition), Sequence: uint64(job.Sequence), DeliveryID: uint64(d.Delivery),
+	}
+	q, ack := oldRequest{job: job, failures: d.Charges}, receipt.Ack()
+	_, hasWorkflow := n.process.Machine().View().Workflow(job)
+	switch kind := n.rand.Intn(4); {
+	case kind == 0 && !hasWorkflow:
+		q.what, q.frame, q.isPlain = "a plain ack", ack.Append(nil), true
+	case kind == 1:
+		ack.Flags |= wire.FlagAckMadeCalls
+		q.what, q.frame = "the ack of a run with calls", ack.Append(nil)
+	case kind == 2:
+		nack := receipt.Nack(wire.NackReject)
+		nack.Flags |= wire.FlagNackStepBegan
+		q.what, q.frame = "the reject of a run with calls", nack.Append(nil)
+	default:
+		save := wire.WorkflowRequest{Receipt: receipt, Name: []byte("after the loss"), Value: []byte("1")}
+		call := wire.Call{ID: uint64(d.Delivery), Method: []byte(wire.MethodWorkflow), Body: save.Append(nil)}
+		q.what, q.frame = "a step", call.Append(nil)
+	}
+	return q
+}
+
+// onFrame judges a response. Other errors than STALE_OWNER prove nothing,
+// because a job may have ended meanwhile.
+func (s *survivor) onFrame(n *simNode, f wire.Frame) {
+	var refusal wire.Err
+	isResponse := f.Op == wire.OpOK || f.Op == wire.OpErr && refusal.Decode(f.Payload) == nil
+	if !isResponse || len(s.unanswered) == 0 {
+		return
+	}
+	q := s.unanswered[0]
+	s.unanswered = s.unanswered[1:]
+	switch isStale := refusal.Code == wire.CodeStaleOwner; {
+	case q.what == "": // the login
+		s.sendReceipts(n)
+	case q.isPlain && isStale, !q.isPlain && f.Op == wire.OpOK:
+		n.w.Fail(PropertyShrink, "%s responds %v to %s with a receipt of the lost site, for %+v", n.net.Name(), refusal.Code, q.what, q.job)
+	case isStale:
+		n.w.Coverage.Reach("sim.old_receipt_refused")
+		d, exists := n.process.Machine().View().Delivery(q.job.Group, q.job.Partition, q.job.Sequence)
+		if exists && (d.State == machine.DeliveryOut || d.Charges > q.failures) {
+			n.w.Fail(PropertyShrink, "%s has refused %s of the lost site, and the job is not free to run again: %+v", n.net.Name(), q.what, d)
+		}
+	}
+}
