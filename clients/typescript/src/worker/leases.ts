@@ -54,6 +54,8 @@ export interface Outcome {
   suspended?: true;
   /** The job is done, and may have left signals untaken. */
   mayHaveSignals?: true;
+  /** The job is done after workflow calls or chunks. A broker that may have lost them refuses. */
+  madeCalls?: true;
   /** Steps that a timeout has cut off. The broker counts them in place of the nack. */
   failedSteps?: Failure[];
   /** A failure leaves the job no attempt. */
@@ -425,6 +427,7 @@ export class Leases implements Neighbour {
       expect: batch.length,
       body: settleBody(batch, next),
       ...shared,
+      headers: { ...shared.headers, ...settleHeaders(batch) },
       timeoutMillis: 1,
       answerMillis: pollAnswerMillis,
     };
@@ -682,6 +685,7 @@ export class Leases implements Neighbour {
     if (nack) await Promise.all(batch.map((outcome) => this.#failSteps(outcome)));
     const renewals = this.#renewals;
     const errors = await this.#post(nack ? "nack" : "ack", batch, settleBody, {
+      toHeaders: settleHeaders,
       timeoutMillis: 20_000,
     });
     // A firewall that objects to this body lets renewals pass, so the jobs would be held for ever.
@@ -769,12 +773,13 @@ export class Leases implements Neighbour {
     action: string,
     batch: T[],
     toBody: (part: T[]) => object,
-    patience: Partial<Call>,
+    options: Partial<Call> & { toHeaders?: (part: T[]) => Call["headers"] },
   ): Promise<(MortarMQError | undefined)[]> {
     const call = {
       signal: this.#ending.signal,
-      ...patience,
+      ...options,
       expect: batch.length,
+      headers: options.toHeaders?.(batch),
       body: toBody(batch),
     };
     try {
@@ -788,7 +793,7 @@ export class Leases implements Neighbour {
       if (cause instanceof MortarMQError && cause.status === 413 && batch.length > 1) {
         const halves = [batch.slice(0, batch.length >> 1), batch.slice(batch.length >> 1)];
         return (
-          await Promise.all(halves.map((half) => this.#post(action, half, toBody, patience)))
+          await Promise.all(halves.map((half) => this.#post(action, half, toBody, options)))
         ).flat();
       }
       return batch.map(() =>
@@ -856,6 +861,11 @@ export class Leases implements Neighbour {
 /** During an upgrade, a receive can reach a node that is older than the last one. */
 function refusesAhead(error: unknown): boolean {
   return error instanceof MortarMQError && error.message.includes('unknown parameter "ahead"');
+}
+
+function settleHeaders(batch: Outcome[]): Call["headers"] {
+  if (!batch.some((o) => o.madeCalls)) return undefined;
+  return { "mortarmq-made-calls": batch.map((o) => (o.madeCalls ? "1" : "0")).join("") };
 }
 
 function settleBody(batch: Outcome[], next?: object): object {

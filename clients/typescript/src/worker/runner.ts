@@ -212,6 +212,7 @@ export class Runner implements Executor {
     if (run.isDone || isDead || run.reason?.code === "JOB_CANCELLED") run.workflow?.uncache();
     run.timeout?.clear();
     if (run.isDone && run.workflow?.mayHaveSignals) outcome.mayHaveSignals = true;
+    if (run.isDone && run.workflow?.madeCalls) outcome.madeCalls = true;
     logEnd?.(outcome);
     run.flush();
     this.#runs.delete(attempt);

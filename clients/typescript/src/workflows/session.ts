@@ -194,6 +194,8 @@ export class Session {
   readonly strictness: Strictness;
   /** A task that is called in place has neither. */
   readonly store: Store | undefined;
+  /** The run has sent something else than chunks and costs. */
+  hasRecorded = false;
   readonly host: Host | undefined;
   readonly options: ReplayOptions;
   readonly turns: Turns;
@@ -398,6 +400,7 @@ export class Session {
 
   /** Like `request`, for one that records something, and so must not overtake a chunk. */
   record<T>(send: (store: Store) => Promise<T>): Promise<T> {
+    this.hasRecorded = true;
     return this.flushChunks()?.then(() => this.request(send)) ?? this.request(send);
   }
 

@@ -188,6 +188,10 @@ export class Workflow implements Calls {
     return this.#patches.answers;
   }
 
+  get madeCalls(): boolean {
+    return this.#session.hasRecorded || this.#session.hasWritten;
+  }
+
   get isSuspended(): boolean {
     return this.#session.isSuspended;
   }

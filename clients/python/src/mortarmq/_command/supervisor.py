@@ -375,6 +375,8 @@ class Supervisor:
                     child.jobs[number].may_suspend = waits
                 case "began", number:
                     child.jobs[number].step_began = True
+                case "calls", number:
+                    child.jobs[number].made_calls = True
                 case "renewed", number:
                     child.renew_timeout(number)
                 case "step", number, name, step:

@@ -98,6 +98,8 @@ class HeldJob:
     is_unwinding = False
     #: Its handler has made a call of a workflow.
     step_began = False
+    #: The run has changed its workflow or its stream, which its ack tells the broker.
+    made_calls = False
     #: Without its result, it is dead instead of done.
     needs_result = False
     #: It may end with untaken signals.
@@ -296,6 +298,12 @@ class HeldJob:
         if not self.saved.steps:
             self._tell("began")
 
+    def set_made_calls(self) -> None:
+        if not self.made_calls:
+            self.made_calls = True
+            if not self.saved.steps:  # or else the broker knows that the job is a workflow
+                self._tell("calls")
+
     def set_open_step(self, name: str, step: tuple[int, JSON] | None) -> None:
         if step:
             self.open_steps[name] = step
@@ -335,6 +343,7 @@ class HeldJob:
     def open_writer(self) -> StreamWriter:
         assert self.backend
         if not self.writer:
+            self.set_made_calls()
             writer = StreamWriter(self.backend, self.item, lambda: self.cancelled)
             vars(self).setdefault("writer", writer)  # threads may race
         assert self.writer

@@ -525,6 +525,7 @@ class Leases:
                 timeout=self._patience(),
                 repeatable=False,
                 items=[len(batch)],
+                made_calls=_made_calls(batch),
             )
             self._ack_seconds = time.monotonic() - began
             items = answer.get("next")
@@ -662,7 +663,8 @@ class Leases:
 
         async def post(part: list[_Lease]) -> list[MortarMQError | None]:
             body = {"receipts": [lease.receipt for lease in part], **fields(part)}
-            answer = await self._post(path, body=body, items=[len(part)], **options)
+            of_ack = {"made_calls": _made_calls(part)} if path == "/ack" else {}
+            answer = await self._post(path, body=body, items=[len(part)], **of_ack, **options)
             return [error_of(i["error"]) if "error" in i else None for i in answer["items"]]
 
         return await in_halves(leases, post)
@@ -816,6 +818,11 @@ def _one_request(leases: Iterable[_Lease]) -> list[_Lease]:
             break
         batch.append(lease)
     return batch
+
+
+def _made_calls(leases: list[_Lease]) -> str:
+    """Return a digit for each job. A broker that may have lost a run's calls rejects its ack."""
+    return "".join("1" if lease.job.made_calls else "0" for lease in leases)
 
 
 def _outcomes(leases: list[_Lease]) -> JSON:

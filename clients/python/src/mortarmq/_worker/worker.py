@@ -219,8 +219,12 @@ class Worker:
         if self._work_ahead:
             headers["Mortarmq-Work-Ahead"] = "1"
 
-        async def call(*args: Any, version: str | None = None, **options: Any) -> JSON:
+        async def call(
+            *args: Any, version: str | None = None, made_calls: str = "", **options: Any
+        ) -> JSON:
             named = {"Mortarmq-Worker-Version": quote(version, safe="")} if version else {}
+            if "1" in made_calls:
+                named["Mortarmq-Made-Calls"] = made_calls
             answer = await backend.call(*args, headers=headers | named, **options)
             self._answered_at = time.monotonic()
             return answer

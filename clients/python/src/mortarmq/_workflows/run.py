@@ -269,6 +269,7 @@ class Run:
         self, fields: JSON, write: Callable[[JSON], bytes] | None = None, /, **encoded: bytes
     ) -> bytes:
         """Return a JSON object of the receipt, `fields`, and values that are JSON already."""
+        self.job.set_made_calls()
         mark = {"checked": True} if self.is_checked else {}
         fields = {"receipt": self.job.item["receipt"], **mark, **fields}
         body = write(fields) if write else to_json(fields).encode()
