@@ -180,6 +180,7 @@ func (m *jobModel) noteResult(o *op.Op, res *machine.Result) {
 	if o.HasResult != t.HasResult(p, seq) && !isDropped || o.HasResult && !t.IsResult(p, seq, o.Value) {
 		m.fail(PropertyResult, i, "its ack is stored with another result than its client gave: %t, %d bytes", o.HasResult, len(o.Value))
 	}
+	m.jobs[i].isDropped = o.Reason == op.AckResultDropped
 	if o.HasResult {
 		m.jobs[i].result = &modelResult{slices.Clone(o.Value), res.Append.Timestamp}
 	}
@@ -267,6 +268,8 @@ func (rw *resultWatch) answered(n *simNode, a *inspect.Answer) {
 	case q.waits && n.process.Accepts() && !n.process.Stopping():
 		m.fail(PropertyResult, q.index, "the wait for it ends while it is %v", j.state)
 	case q.waits:
+	case a.Jobs[0].State == wire.JobDone && a.Jobs[0].ResultDropped != j.isDropped:
+		m.fail(PropertyResult, q.index, "its result was dropped: %t, but a lookup says otherwise", j.isDropped)
 	case a.Jobs[0].HasResult:
 		rw.w.Coverage.Reach("sim.result_read")
 		if j.result == nil || !bytes.Equal(a.Jobs[0].Result, j.result.value) {

@@ -54,6 +54,7 @@ type modelJob struct {
 	endedAt   op.LogMillis  // plus downtime; 0 if the log keeps no ends
 	mayForget bool          // its end has been older than keep_finished_ms, which may have risen since
 	result    *modelResult  // of its ack, or nil
+	isDropped bool          // its ack says that its result was dropped
 	dropped   bool          // it was settled without an ack
 	successor op.Sequence   // that a retry has made of a dead one
 	errorText []byte        // of its last nack that had one

@@ -124,3 +124,26 @@ def test_a_suspension_keeps_its_log_through_an_outage(
         mortarmq_broker.start()
         until(lambda: handle.info().suspended)
     assert "last words" in "".join(run.get("log", "") for run in handle.history().runs)
+
+
+@pytest.mark.parametrize("edition", ["0.8", None])
+def test_a_dropped_result_is_told(edition: str | None, caplog) -> None:
+    with Broker() as broker:
+        app = mortarmq.App(url=broker.url, edition=edition)
+
+        @app.task
+        def screen(times: int) -> str | None:
+            return "stolen card" * times or None
+
+        nothing, small, large = (screen.publish(times) for times in (0, 1, 1000))
+        broker.kill()
+        broker._command += ["--storage-reserve", "1000000GiB"]
+        broker.start()
+        with app.client, app.worker():
+            assert (nothing.result(), small.result()) == (None, "stolen card")
+            if edition:
+                with pytest.raises(mortarmq.ResultDroppedError, match="is done, but"):
+                    large.result()
+            else:
+                assert large.result() is None
+                until(lambda: "result was dropped" in caplog.text)

@@ -25,6 +25,7 @@ var validUses = map[string]string{
 	"jobs proceed": "t --state held", "jobs wake": "t --task k",
 	"jobs search": "t", "jobs trend": "t", "jobs rerun": "t jkpc6tewa7tnpe001hpjg",
 	"jobs finished": "t", "jobs tasks": "t", "jobs signal": "t jkpc6tewa7tnpe001hpjg go",
+	"jobs questions": "t jkpc6tewa7tnpe001hpjg", "jobs answer": "t jkpc6tewa7tnpe001hpjg q_1_1 true",
 	"jobs wait":     "t jkpc6tewa7tnpe001hpjg",
 	"schedules set": "t s --every 1h", "schedules list": "t", "schedules show": "t s", "schedules pause": "t s", "schedules resume": "t s",
 	"schedules run": "t s", "schedules delete": "t s",

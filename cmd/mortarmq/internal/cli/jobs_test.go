@@ -109,7 +109,7 @@ func TestJobNames(t *testing.T) {
 }
 
 // Goal: jobs show has the whole subject of a question, an answer that came too
-// early, and a step that has only begun.
+// early, and a step that has only begun. jobs answer counts once.
 func TestShowQuestion(t *testing.T) {
 	t.Parallel()
 	b := newBroker(t, nil)
@@ -125,4 +125,14 @@ func TestShowQuestion(t *testing.T) {
 	b.prints("jobs show q "+id, exitOK,
 		"question\tapprove", "subject="+subject, "unasked=true", "step\tcharge state=begun", "at_most_once=true", "newer than 0.7.0")
 	b.prints("jobs show q "+id+" --json", exitOK, `"begun":`, subject)
+
+	question := strings.Fields(b.exec("", "jobs questions q "+id).out)[0]
+	b.steps([]step{
+		{"jobs questions q " + id, exitOK, "\tapprove\t" + subject},
+		{"jobs questions q " + id + " --json", exitOK, subject},
+		{"jobs show q " + id, exitOK, "id=" + question},
+		{"jobs answer q " + id + " " + question + " yes", exitUsage, "must be JSON"},
+		{"jobs answer q " + id + " " + question + " true", exitOK, id},
+		{"jobs answer q " + id + " " + question + " true", exitRefused, "question is closed"},
+	})
 }
