@@ -250,3 +250,49 @@ a half-started set goes on from its cursor, and keeps its queue:
   events:
     - publish: order
     - {expect: done, result: [1, 2, 3, 4, 6]}
+
+the error of a tree has its deepest cause:
+  tasks: &tree
+    charge: {do: [reject: card expired]}
+    pay: {do: [{call: charge, task: charge}]}
+    order: {do: [{call: pay, task: pay}]}
+    batch: {do: [{map: orders, task: order, items: [1]}]}
+  events: &deepest
+    - publish: order
+    - {expect: dead, error: 'children of .charge. failed:\n    caused by job \S+: .*card expired\n'}
+    - publish: batch
+    - {expect: dead, error: 'children of .pay. failed:\n    caused by job \S+: .*card expired\n'}
+
+the error of a tree has its deepest cause with an edition:
+  edition: "0.8"
+  tasks: *tree
+  events: *deepest
+
+the deepest cause passes through an error that wraps it:
+  edition: "0.8"
+  tasks:
+    charge: {do: [{step: bank, do: [fail: card expired]}]}
+    pay: {do: [{catch: [{call: charge, task: charge}], of: child, do: [rethrow: wrapped]}]}
+    order: {do: [{catch: [{call: pay, task: pay}], of: child, do: [rethrow: group]}]}
+    batch: {do: [{call: order, task: order}]}
+  events:
+    - publish: batch
+    - {expect: dead, error: 'caused by job \S+: .*card expired'}
+
+a child's error is found in a group of exceptions from Python:
+  tasks:
+    charge:
+      do:
+        - reject: |
+            + Exception Group Traceback (most recent call last):
+              |   File "tasks.py", line 9, in charge
+              | ExceptionGroup: unhandled errors in a TaskGroup (1 sub-exception)
+              +-+---------------- 1 ----------------
+                | Traceback (most recent call last):
+                |   File "tasks.py", line 4, in bank
+                | ValueError: card expired
+                +------------------------------------
+    pay: {do: [{call: charge, task: charge}]}
+  events:
+    - publish: pay
+    - {expect: dead, error: "is dead: ValueError: card expired"}

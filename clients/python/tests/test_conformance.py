@@ -463,6 +463,7 @@ class World(contextlib.ExitStack):
         self.jobs: dict[str, Any] = {}  # by label; "" is the last one published
         self.labels: dict[str, str] = {}  # by id
         self.published: dict[str, Any] = {}  # unlike `jobs`, not replaced by a retry
+        self.questions: dict[str, str] = {}  # their ids, by label
         self.followed: dict[str, list[mortarmq.StreamEvent]] = {}  # by label
         self.prefix = f"case{next(case_numbers)}-"
         self.working = contextlib.ExitStack()
@@ -739,6 +740,20 @@ class World(contextlib.ExitStack):
             self.start_worker()
         assert self.jobs[job].status(key, timeout=timeout) == expand(value)
 
+    def do_questions(self, wanted: list[Any], timeout: str | None = None, label: str = "") -> None:
+        job = self.jobs[""]
+        if timeout and (self.fake or len(wanted) > 1):
+            self.work_until(lambda: len(job.questions()) >= len(wanted))
+        elif timeout:
+            self.start_worker()
+        questions = sorted(job.questions(timeout=timeout), key=lambda question: question.name)
+        assert [[question.name, question.subject] for question in questions] == wanted
+        if label:
+            self.questions[label] = questions[0].id
+
+    def do_answer(self, label: str, value: Any) -> None:
+        self.jobs[""].answer(self.questions.get(label, label), value)
+
     def do_stream(self, values: list[Any], job: str = "", state: str = "") -> None:
         async def read() -> list[mortarmq.StreamEvent]:
             handle = next(iter(self.tasks.values())).ajob(self.jobs[job].id)
@@ -807,7 +822,9 @@ class World(contextlib.ExitStack):
         if state == "held":
             return
         # A traceback quotes source, which must not pass for the message.
-        assert re.search(error, re.sub(r"(?m)^    .*\n", "", info.error or "")), info.error
+        assert re.search(error, re.sub(r"(?m)^    (?!caused by job).*\n", "", info.error or "")), (
+            info.error
+        )
         if result is not ABSENT:
             assert (info.result.json() if info.result else None) == expand(result)
 

@@ -11,6 +11,7 @@ export const {
   Client,
   Decline,
   Reject,
+  ResultDroppedError,
   RetryLater,
   Suspended,
   StepFailed,

@@ -68,6 +68,7 @@ class World implements Surroundings {
   /** The handles that publishes have returned, which a retry does not replace. */
   readonly #published = new Map<string, TaskHandle>();
   readonly #runs = new Map<string, number>();
+  readonly #questionIds: Record<string, string> = {};
   readonly #followed: Record<string, StreamEvent[]> = {};
   readonly #log: string[] = [];
   readonly #prefix = `${newQueue().name}-`;
@@ -202,6 +203,18 @@ class World implements Surroundings {
         const value = await this.#jobs.get(e.job)!.status(e.subject, { timeout: e.timeout });
         return assert.deepEqual(value ?? null, e.value ?? null);
       }
+      case "questions": {
+        if (e.timeout) await this.#work(0);
+        const open = await this.#jobs.get("")!.questions({ timeout: e.timeout });
+        open.sort((a, b) => a.name.localeCompare(b.name));
+        if (e.label) this.#questionIds[e.label] = open[0]!.id;
+        return assert.deepEqual(
+          open.map(({ name, subject }) => [name, subject]),
+          e.subject,
+        );
+      }
+      case "answer":
+        return this.#jobs.get("")!.answer(this.#questionIds[e.subject] ?? e.subject, e.value);
       case "stream":
         return this.#compareStream(e);
       case "follow":

@@ -37,6 +37,11 @@ export class NotFoundError extends MortarMQError {
   override name = "NotFoundError";
 }
 
+/** A job is done, but a full disk has cost it its result. Do not publish it again. */
+export class ResultDroppedError extends NotFoundError {
+  override name = "ResultDroppedError";
+}
+
 /** The request does not fit the queue, the job or the broker's format, or a quota is used up. */
 export class ConflictError extends MortarMQError {
   override name = "ConflictError";

@@ -33,6 +33,8 @@ export interface JobInfo<T = unknown, R = unknown> {
   result?: Payload<R>;
   /** The queue has `private_results`, and the caller may only publish. */
   resultWithheld?: boolean;
+  /** The job is done, but a full disk has cost it a result other than null. */
+  resultDropped?: boolean;
   /** Of the last failed attempt, or why the job has ended. */
   error?: string;
   /** Why it has ended and is not `done`, such as `rejected`, `lease_expired` or `replaced`. */
@@ -78,6 +80,14 @@ export interface JobInfo<T = unknown, R = unknown> {
   published?: Date;
   due?: Date;
   ended?: Date;
+}
+
+/** A call of `job.ask` that waits for its answer. */
+export interface Question<Subject = unknown> {
+  /** What the handle's `answer` takes. A later question of the same name has another id. */
+  id: string;
+  name: string;
+  subject: Subject;
 }
 
 /** A job whose result was awaited has ended, and is not `done`. */
@@ -138,6 +148,7 @@ export interface WireJob
   cancelling?: boolean;
   result?: string;
   result_withheld?: boolean;
+  result_dropped?: boolean;
   result_encoding?: "base64";
   published?: string;
   due?: string;
@@ -182,6 +193,7 @@ export function decodeJob<T, R>(job: WireJob): JobInfo<T, R> {
     result:
       job.result === undefined ? undefined : new ResultPayload(job.result, job.result_encoding),
     resultWithheld: job.result_withheld,
+    ...(job.result_dropped && { resultDropped: true }),
     error: job.error,
     reason: job.reason,
     replacedBy: job.replaced_by,

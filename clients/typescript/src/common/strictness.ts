@@ -18,6 +18,8 @@ export class Strictness {
   readonly isStrict: boolean;
   /** The rule `awaitQuestions`. Without it, the status "questions" may be the application's own. */
   awaitsQuestions = false;
+  /** The rule `stableValues`. Without it, a dropped result is only a warning. */
+  requiresResults = false;
   readonly #subject: string;
   readonly #logger: () => Logger | undefined;
   readonly #warned = new Set<string>();

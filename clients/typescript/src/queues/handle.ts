@@ -1,9 +1,15 @@
 import { performance } from "node:perf_hooks";
 import { setTimeout as sleep } from "node:timers/promises";
 import { millis, type Duration } from "../common/duration.js";
-import { AuthError, invalid } from "../common/errors.js";
+import { AuthError, invalid, ResultDroppedError } from "../common/errors.js";
 import { decodeHistory, type JobHistory, type WireHistory } from "../common/history.js";
-import { decodeJob, hasEnded, JobFailedError, type JobInfo } from "../common/info.js";
+import {
+  decodeJob,
+  hasEnded,
+  JobFailedError,
+  type JobInfo,
+  type Question,
+} from "../common/info.js";
 import { checkOptions, refuseUnknown, warnOnce } from "../common/options.js";
 import { toJSON, type Payload } from "../common/payload.js";
 import { ResultPayload } from "../common/result.js";
@@ -11,7 +17,7 @@ import { checkSender } from "../common/sender.js";
 import type { StreamEvent } from "../common/stream-events.js";
 import type { Strictness } from "../common/strictness.js";
 import type { Transport } from "../transport/transport.js";
-import { checkName, encodeSignal } from "../workflows/store.js";
+import { checkName, encodeAnswer, encodeSignal } from "../workflows/store.js";
 import {
   encodeStreamUrl,
   readStream,
@@ -68,6 +74,8 @@ export function jobWithoutId(message: string): JobRef {
     retry: refuse,
     signal: refuse,
     status: refuse,
+    questions: refuse,
+    answer: refuse,
     stream: () => {
       throw invalid(message);
     },
@@ -76,7 +84,7 @@ export function jobWithoutId(message: string): JobRef {
 }
 
 /** Returns the result of a job that has ended, or throws why it has none. */
-export function resultOf<R>(job: JobInfo<unknown, R>): Payload<R> {
+export function resultOf<R>(job: JobInfo<unknown, R>, strictness?: Strictness): Payload<R> {
   if (job.state !== "done") throw new JobFailedError(job);
   if (job.resultWithheld) {
     throw new AuthError(
@@ -85,6 +93,12 @@ export function resultOf<R>(job: JobInfo<unknown, R>): Payload<R> {
         `the queue has private_results`,
     );
   }
+  if (job.resultDropped) {
+    const problem = `job ${job.id} is done, but its result was dropped: the broker's disk was nearly full`;
+    if (strictness?.requiresResults) throw new ResultDroppedError("RESULT_DROPPED", problem);
+    const cure = "with an edition, result() rejects with a ResultDroppedError";
+    strictness?.warn({ place: "a dropped result", problem, cure });
+  }
   return job.result ?? new ResultPayload("");
 }
 
@@ -92,6 +106,12 @@ export function resultOf<R>(job: JobInfo<unknown, R>): Payload<R> {
 export function statusMillis(key: string, options: StatusOptions): number {
   refuseUnknown("status", options, { timeout: 1, signal: 1 });
   checkName("a status", key);
+  return millis("timeout", options.timeout ?? 0, 0, "400d");
+}
+
+/** Checks the options of `questions`, and returns how long it may wait. */
+export function questionsMillis(options: StatusOptions): number {
+  refuseUnknown("questions", options, { timeout: 1, signal: 1 });
   return millis("timeout", options.timeout ?? 0, 0, "400d");
 }
 
@@ -174,7 +194,7 @@ export class JobHandle<T = unknown, R = unknown> {
    * @param options - A `timeout` or a `signal` that ends the wait. The job goes on.
    */
   async result(options?: WaitOptions): Promise<Payload<R>> {
-    return resultOf(await this.wait(options));
+    return resultOf(await this.wait(options), this.#strictness);
   }
 
   /**
@@ -248,6 +268,39 @@ export class JobHandle<T = unknown, R = unknown> {
       // No question is open, but the broker waits only for a key without a value.
       await sleep(Math.min(200, Math.max(deadline - performance.now(), 0)));
     }
+  }
+
+  /**
+   * Resolves to the job's calls of `ask` that have no answer yet, oldest first.
+   *
+   * @param options - How long to wait for one, though not beyond the job's end. By default the call does not wait.
+   */
+  async questions<S = unknown>(options: StatusOptions = {}): Promise<Question<S>[]> {
+    const deadline = performance.now() + questionsMillis(options);
+    const path = `${jobPath(this.#address)}/questions`;
+    for (;;) {
+      const waitMillis = Math.min(Math.max(deadline - performance.now(), 0), pollMillis);
+      const call = { expect: "items", hasValues: true, waitMillis, signal: options.signal };
+      const { items, ended } = await this.#transport.call<{ items: Question<S>[]; ended: boolean }>(
+        "GET",
+        path,
+        call,
+      );
+      if (items.length > 0 || ended || performance.now() >= deadline) return items;
+    }
+  }
+
+  /**
+   * Answers one of the `questions`, and never a later one of the same name. Rejects with a
+   * ConflictError if the question has an answer, has timed out, or is no longer asked.
+   *
+   * @param id - The `id` of the question.
+   * @param value - What `ask` resolves to. It travels as JSON, and cannot be null.
+   */
+  async answer(id: string, value: unknown): Promise<void> {
+    checkSender("sends a signal");
+    const call = { expect: "job", body: encodeAnswer(id, value, this.#strictness) };
+    await this.#transport.call("POST", `${jobPath(this.#address)}/signal`, call);
   }
 
   /**

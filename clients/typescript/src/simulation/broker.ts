@@ -1,7 +1,7 @@
 import { millis, type Duration } from "../common/duration.js";
 import type { JobState } from "../common/info.js";
 import type { Log, Logger } from "../common/log.js";
-import { statusMillis, type JobRef, type RetryOptions } from "../queues/handle.js";
+import { questionsMillis, statusMillis, type JobRef, type RetryOptions } from "../queues/handle.js";
 import { streamMillis, type StreamOptions } from "../queues/stream.js";
 import { queueDefaults } from "../tasks/declarations.js";
 import type { Registry } from "../tasks/registry.js";
@@ -229,6 +229,7 @@ export class SimulatedBroker extends MemoryBroker {
       cancel: () => alive(() => ref.cancel()),
       retry: (options) => alive(() => ref.retry(options)),
       signal: (...args) => alive(() => ref.signal(...args)),
+      answer: (...args) => alive(() => ref.answer(...args)),
       wait: async (options = {}) => {
         await untilEnd(options.timeout === undefined ? undefined : lengthOf(options.timeout));
         if (hasEnded()) return ref.wait(options);
@@ -238,6 +239,11 @@ export class SimulatedBroker extends MemoryBroker {
         const isSet = () => this.hasStatus(this.current(id), key);
         await this.#waitUntil(() => isSet() || hasEnded(), statusMillis(key, options));
         return ref.status(key);
+      },
+      questions: async (options = {}) => {
+        const isAsked = () => this.openQuestions(this.current(id)).length > 0;
+        await this.#waitUntil(() => isAsked() || hasEnded(), questionsMillis(options));
+        return ref.questions();
       },
       async *stream<V>(options: StreamOptions = {}) {
         await untilEnd(streamMillis(options));

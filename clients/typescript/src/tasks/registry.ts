@@ -258,6 +258,7 @@ export class Registry {
     this.logger = logger;
     this.#strictness = new Strictness("app", strict ?? rules.has("strict"), () => this.logger);
     this.#strictness.awaitsQuestions = rules.has("awaitQuestions");
+    this.#strictness.requiresResults = rules.has("stableValues");
     this.#options = {
       ...options,
       rejectRetired: options.rejectRetired ?? rules.has("rejectRetired"),
@@ -362,6 +363,7 @@ export class Registry {
     const isStrict = strict ?? rules.has("strict");
     const strictness = new Strictness(`task ${name}`, isStrict, () => this.logger);
     strictness.awaitsQuestions = rules.has("awaitQuestions");
+    strictness.requiresResults = rules.has("stableValues");
     if (schema !== undefined && typeof schema?.["~standard"]?.validate !== "function") {
       throw invalid("schema must be a Standard Schema, such as z.object({...})");
     }
@@ -573,6 +575,7 @@ export class Registry {
       return new TaskHandle(jobInOutbox);
     }
     const cautions = {
+      strictness: definition.strictness,
       followsRetries: definition.replay.rules.has("followRetries"),
       onWait: (wait?: Promise<unknown>) => this.#handlers.get(queue)?.onWait(definition, wait),
       onNullSignal: (signal: string) => warnOfNullSignal(definition, signal),

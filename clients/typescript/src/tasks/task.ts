@@ -2,7 +2,7 @@ import type { Duration } from "../common/duration.js";
 import type { Edition, Rule } from "../common/edition.js";
 import { invalid } from "../common/errors.js";
 import type { JobHistory } from "../common/history.js";
-import type { JobInfo } from "../common/info.js";
+import type { JobInfo, Question } from "../common/info.js";
 import { Log, type Logger } from "../common/log.js";
 import { refuseUnknown } from "../common/options.js";
 import {
@@ -380,6 +380,7 @@ export class Task<Input, Result, Args = Input> {
   job(id: string, options: { queue?: string } = {}): TaskHandle<Returned<Result>> {
     refuseUnknown("job", options, { queue: 1 });
     return new TaskHandle(this.#backend.job(this.#definition, options.queue ?? this.queue, id), {
+      strictness: this.#definition.strictness,
       onNullSignal: (signal) => warnOfNullSignal(this.#definition, signal),
       followsRetries: this.#definition.replay.rules.has("followRetries"),
     });
@@ -388,6 +389,7 @@ export class Task<Input, Result, Args = Input> {
 
 /** What a task adds to its handles: a default, and warnings of uses that may go wrong. */
 interface Cautions {
+  strictness?: Strictness;
   followsRetries?: boolean;
   /** Await the promise that it may return. That resolves no later than the wait. */
   onWait?(wait?: Promise<unknown>): Promise<void> | undefined;
@@ -440,7 +442,8 @@ export class TaskHandle<Result = unknown> {
    * @param options - A `timeout` or a `signal` that ends the wait. The job goes on.
    */
   async result(options?: WaitOptions): Promise<Result> {
-    return parseJSON(resultOf(await this.wait(options)).text() || "null") as Result;
+    const result = resultOf(await this.wait(options), this.#cautions?.strictness);
+    return parseJSON(result.text() || "null") as Result;
   }
 
   /**
@@ -452,6 +455,26 @@ export class TaskHandle<Result = unknown> {
    */
   status<V = unknown>(key: string, options: StatusOptions = {}): Promise<V | undefined> {
     return this.#job.status(key, options);
+  }
+
+  /**
+   * Resolves to the job's calls of `ask` that have no answer yet, oldest first.
+   *
+   * @param options - How long to wait for one, though not beyond the job's end. By default the call does not wait.
+   */
+  questions<S = unknown>(options: StatusOptions = {}): Promise<Question<S>[]> {
+    return this.#job.questions(options);
+  }
+
+  /**
+   * Answers one of the `questions`, and never a later one of the same name. Rejects with a
+   * ConflictError if the question has an answer, has timed out, or is no longer asked.
+   *
+   * @param id - The `id` of the question.
+   * @param value - What `ask` resolves to. It travels as JSON, and cannot be null.
+   */
+  answer(id: string, value: unknown): Promise<void> {
+    return this.#job.answer(id, value);
   }
 
   /**

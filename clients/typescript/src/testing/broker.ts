@@ -1,12 +1,12 @@
 import type { Delivery } from "../common/delivery.js";
 import { fromWire, invalid, NotFoundError } from "../common/errors.js";
 import type { JobRun } from "../common/history.js";
-import { decodeJob, hasEnded, type JobInfo, type JobState } from "../common/info.js";
+import { decodeJob, hasEnded, type JobInfo, type JobState, type Question } from "../common/info.js";
 import { Log, type Logger } from "../common/log.js";
 import { encode, parseJSON, type WireContent } from "../common/payload.js";
 import { checkSender } from "../common/sender.js";
 import type { StreamEvent } from "../common/stream-events.js";
-import { statusMillis, type JobRef, type RetryOptions } from "../queues/handle.js";
+import { questionsMillis, statusMillis, type JobRef, type RetryOptions } from "../queues/handle.js";
 import { encodeStreamUrl, streamMillis, type StreamOptions } from "../queues/stream.js";
 import { queueDefaults } from "../tasks/declarations.js";
 import { encodeHooks, hookTargets } from "../tasks/hooks.js";
@@ -19,7 +19,7 @@ import { Runner } from "../worker/runner.js";
 import { describeUntaken } from "../worker/untaken.js";
 import { offersTried } from "../workflows/patience.js";
 import { Diverged } from "../workflows/session.js";
-import { encodeSignal, encodeValue, largeValueBytesMax } from "../workflows/store.js";
+import { encodeAnswer, encodeSignal, encodeValue, largeValueBytesMax } from "../workflows/store.js";
 import { MemoryStore, refusal } from "./memory.js";
 
 export interface RecordedJob {
@@ -553,17 +553,39 @@ export class MemoryBroker {
     return workflow?.hasStatus(key, this.registry.strictnessOf(job.task).awaitsQuestions) ?? false;
   }
 
-  /** Runs jobs, and skips the waits that end within the timeout, until there is a value. */
-  async #status({ job }: Entry, key: string, timeoutMillis: number): Promise<unknown> {
-    const read = () => this.#find(job.id).workflow?.statuses().get(key);
-    const isSet = () => this.hasStatus(this.#find(job.id), key);
-    const mustWait = () => !isSet() && (isWaiting(job) || job.state === "suspended");
+  protected openQuestions({ job, workflow }: Entry): Question[] {
+    return workflow && isLiving(job) ? workflow.openQuestions() : [];
+  }
+
+  /** Runs jobs, and skips the waits that end within the timeout, until a job has come so far. */
+  async #runUntil({ job }: Entry, isReached: () => boolean, timeoutMillis: number): Promise<void> {
+    const mustWait = () => !isReached() && (isWaiting(job) || job.state === "suspended");
     const limit = this.#now + timeoutMillis;
-    if (timeoutMillis === 0 || !mustWait()) return read();
+    if (timeoutMillis === 0 || !mustWait()) return;
     do {
       await this.drain({ throws: false, skipWaits: false });
     } while (mustWait() && this.skipWait(limit));
-    return read();
+  }
+
+  async #status(entry: Entry, key: string, timeoutMillis: number): Promise<unknown> {
+    await this.#runUntil(entry, () => this.hasStatus(entry, key), timeoutMillis);
+    return entry.workflow?.statuses().get(key);
+  }
+
+  async #questions(entry: Entry, timeoutMillis: number): Promise<Question[]> {
+    await this.#runUntil(entry, () => this.openQuestions(entry).length > 0, timeoutMillis);
+    return this.openQuestions(entry);
+  }
+
+  #answer({ job, workflow }: Entry, id: string, value: unknown): void {
+    checkSender("sends a signal");
+    encodeAnswer(id, value, this.registry.strictnessOf(job.task)); // checks them
+    if (!id.startsWith("q_")) throw invalid(`"${id}" is not the id of a question`);
+    const question = workflow?.openQuestions().find((open) => open.id === id);
+    if (!question || job.state === "done" || job.state === "cancelled") {
+      throw refusal("this question is closed", "question_closed");
+    }
+    workflow!.signal(question.name, encodeValue(value, largeValueBytesMax), undefined, true);
   }
 
   #refuseEarlyAnswer({ job, workflow }: Entry): void {
@@ -680,6 +702,9 @@ export class MemoryBroker {
       retry: (options = {}) => after((entry) => this.retry(entry, options), true),
       status: async <V>(key: string, options = {}) =>
         (await this.#status(this.current(id), key, statusMillis(key, options))) as V | undefined,
+      questions: async <S>(options = {}) =>
+        (await this.#questions(this.current(id), questionsMillis(options))) as Question<S>[],
+      answer: async (question, value) => this.#answer(this.current(id), question, value),
       stream: <V>(options = {}) =>
         this.#stream(id, options) as AsyncGenerator<StreamEvent<V>, void>,
       streamUrl: async (options = {}) => {

@@ -1,5 +1,5 @@
 import { fromWire, invalid } from "../common/errors.js";
-import { hasEnded, type JobInfo } from "../common/info.js";
+import { hasEnded, type JobInfo, type Question } from "../common/info.js";
 import { parseJSON, toJSON } from "../common/payload.js";
 import {
   isFinal,
@@ -45,6 +45,8 @@ interface Signal {
   id: string | undefined;
   sentAt: number;
   isSetAside?: boolean;
+  /** Only the question that was open at its arrival can take it. */
+  isAnswer?: boolean;
 }
 
 interface Kept extends Omit<Step, "value" | "children" | "until"> {
@@ -135,7 +137,7 @@ export class MemoryStore implements Store {
 
   /** The name of an awaited question that was answered before it was asked. */
   get earlyAnswer(): string | undefined {
-    const unasked = this.#signals.filter((signal) => this.#isUnasked(signal));
+    const unasked = this.#signals.filter((signal) => !signal.isAnswer && this.#isUnasked(signal));
     return this.awaited.find(({ name }) => unasked.some((signal) => signal.name === name))?.name;
   }
 
@@ -213,8 +215,18 @@ export class MemoryStore implements Store {
     this.#givenUp = undefined;
   }
 
+  openQuestions(): Question[] {
+    return [...this.#steps.values()]
+      .filter((step) => step.question && !this.#isReady(step))
+      .map(({ askedAt, name, facts }) => ({
+        id: `q_${askedAt}`,
+        name,
+        subject: structuredClone(facts?.subject ?? null),
+      }));
+  }
+
   /** Reports whether the signal is new. */
-  signal(name: string, json: string, id: string | undefined): boolean {
+  signal(name: string, json: string, id: string | undefined, isAnswer = false): boolean {
     if (id && this.#signals.some((signal) => signal.id === id && this.#isUnasked(signal))) {
       const message = "the signal with this id came while its question was not open";
       throw refusal(`${message}: answer with a new id`, "question_closed");
@@ -227,7 +239,7 @@ export class MemoryStore implements Store {
         "question_closed",
       );
     }
-    const signals = [...this.#signals, { name, json, id, sentAt: this.#test.tick() }];
+    const signals = [...this.#signals, { name, json, id, isAnswer, sentAt: this.#test.tick() }];
     const largeBytes = bytesOf(signals.filter((signal) => bytesOf([signal]) > valueBytesMax));
     if (largeBytes > largeSignalBytesMax) {
       throw beyondLimit(`${largeSignalBytesMax} bytes of large waiting signals`);
@@ -242,7 +254,7 @@ export class MemoryStore implements Store {
       (step) =>
         step.signal === name && step.state === "waiting" && !step.check && !this.#isDue(step),
     );
-    if (open) {
+    if (open && !isAnswer) {
       this.#decideRace(open, {});
       open.ended = this.#stamp();
     }
@@ -456,7 +468,7 @@ export class MemoryStore implements Store {
     this.restarts++;
     this.stream.onRestart();
     this.awaited = [];
-    this.#signals = this.#signals.filter((signal) => !this.#isUnasked(signal));
+    this.#signals = this.#signals.filter((signal) => !signal.isAnswer && !this.#isUnasked(signal));
     this.#hasForgotten = false;
     this.#steps.clear();
     this.#patches.clear();
@@ -556,10 +568,10 @@ export class MemoryStore implements Store {
     return undefined;
   }
 
-  #signalsFor({ signals = [], askedAt = 0, dueAt = Infinity }: Kept): Signal[] {
-    return this.#signals.filter(
-      ({ name, sentAt }) => signals.includes(name) && sentAt > askedAt && sentAt < dueAt,
-    );
+  #signalsFor({ signals = [], askedAt = 0, dueAt = Infinity, question }: Kept): Signal[] {
+    return this.#signals
+      .filter(({ isAnswer }) => question || !isAnswer)
+      .filter(({ name, sentAt }) => signals.includes(name) && sentAt > askedAt && sentAt < dueAt);
   }
 
   #isUnasked({ name, sentAt }: Signal): boolean {

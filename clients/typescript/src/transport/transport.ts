@@ -404,6 +404,7 @@ const lacksTasks =
 const lacksWorkflows = /unknown (path "[^"]*\/(save|spawn|wait|signal)"|parameter "skip_failed")/;
 const lacksStreams = /unknown (path "[^"]*\/stream\/(page|url)"|field "stream")/;
 const lacksCosts = /unknown (path "[^"]*\/(limits?|debt)"|field "(cost|free_wakes|inherit_key)")/;
+const lacksQuestions = /unknown (path "[^"]*\/questions"|field "question")/;
 const needsFormat7 = "needs a broker with format version 7";
 const lacksFormat7 = [
   /unknown path "[^"]*\/(step|restart|status|history)"/,
@@ -412,6 +413,7 @@ const lacksFormat7 = [
 ];
 
 function withAdvice(message: string): string {
+  if (lacksQuestions.test(message)) return `${message}; this needs a broker of release 0.9.0`;
   if (lacksCosts.test(message)) return `${message}; ${needsCosts}`;
   if (lacksStreams.test(message)) return `${message}; ${needsStreams}`;
   if (lacksWorkflows.test(message)) return `${message}; workflows need a broker newer than 0.4.0`;

@@ -400,11 +400,11 @@ export class Job<T = unknown, Args = T> extends Payload<T> {
   }
 
   /**
-   * Shows a subject in the status `questions`, and resolves to the answer. An answer counts only if
-   * it arrives while the question is open. If a replay has another subject, the job is held. It
-   * needs an edition or `checkReplay`.
+   * Shows a subject in a handle's `questions` and in the status of that name, and resolves to the
+   * answer. An answer counts only if it arrives while the question is open. If a replay has another
+   * subject, the job is held. It needs an edition or `checkReplay`.
    *
-   * @param name - Unique within the workflow. The answer is the signal of this name.
+   * @param name - Unique within the workflow. A signal of this name answers it too.
    * @param subject - What a person decides about. All open subjects may have 64 KiB of JSON.
    * @param options - A `schema` for an answer other than true or false.
    */

@@ -92,7 +92,7 @@ export async function describeFailures({ name, children }: Step, read: Read): Pr
     lines.push(
       ...page.items.map(
         ({ index, job, state, error = "" }) =>
-          `child ${index}${job ? `, job ${job},` : ""} is ${state}: ${errorLine(error)}`,
+          `child ${index}${job ? `, job ${job},` : ""} is ${state}: ${errorLine(error)}${deepestCause(error)}`,
       ),
     );
     after = page.next;
@@ -100,11 +100,23 @@ export async function describeFailures({ name, children }: Step, read: Read): Pr
   return [`${failed} of ${spawned} children of "${name}" failed:`, ...lines].join("\n  ");
 }
 
+/** What `describeFailures` writes about a child, as do the other libraries. */
+const failedChild = / {2}child \d+(?:, (job \S+),)? is \w+: (.*)(?:\n[ |]*(caused by .*))?/;
+
+/** If a child has died of its own children, names the first of them, or passes on its cause. */
+function deepestCause(error: string): string {
+  const below = failedChild.exec(error);
+  if (!below) return "";
+  const [, job = "a job", text, cause = `caused by ${job}: ${text}`] = below;
+  return `\n    ${cause.slice(0, 400).toWellFormed()}`;
+}
+
 /** A traceback of Python has its message after the last frame, and other errors begin with it. */
 function errorLine(error: string): string {
   let line = error.trim().split("\n")[0]!;
-  if (error.startsWith("Traceback")) {
-    const rest = error.trim().split('\n  File "').at(-1)!.split("\n").slice(1);
+  if (error.startsWith("Traceback") || line.includes("Exception Group Traceback")) {
+    const withoutMargin = error.trim().replace(/^ *\| /gm, "");
+    const rest = withoutMargin.split('\n  File "').at(-1)!.split("\n").slice(1);
     line = rest.find((each) => !each.startsWith(" ")) ?? rest.at(-1) ?? line;
   }
   return line.slice(0, 200).toWellFormed();

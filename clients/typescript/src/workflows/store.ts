@@ -418,6 +418,17 @@ export function encodeSignal(
   return withField({ signal, id: options.id || randomUUID() }, "value", json);
 }
 
+/** Checks the arguments of a handle's `answer`, and returns the body of its request. */
+export function encodeAnswer(question: string, value: unknown, strictness: Strictness): string {
+  if (typeof question !== "string" || !question) {
+    throw invalid("answer takes the id of one of the job's questions()");
+  }
+  const json = encodeValue(value, largeValueBytesMax);
+  if (json === "null") throw invalid("an answer needs a value other than null");
+  tellOfLoss(strictness, "an answer", value);
+  return withField({ question, id: randomUUID() }, "value", json);
+}
+
 /** Writes an object, with one more field that is JSON already. */
 const withField = (fields: object, name: string, json: string): string =>
   `${JSON.stringify(fields).slice(0, -1)},"${name}":${json}}`;

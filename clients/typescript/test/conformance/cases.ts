@@ -163,6 +163,12 @@ const event = z.discriminatedUnion("verb", [
   line("reach", text, common),
   line("reach_queue", words, common),
   line("effect", text, common),
+  line("questions", z.array(z.unknown()), {
+    ...common,
+    timeout: text.optional(),
+    label: text.optional(),
+  }),
+  line("answer", text, { ...common, value: z.unknown() }),
   line("status", text, { ...common, job, value: z.unknown().optional(), timeout: text.optional() }),
   line("stream", z.array(z.unknown()), { ...common, job, state: text.optional() }),
   line("follow", z.array(z.unknown()), { ...common, job }),
