@@ -7,6 +7,9 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"time"
+
+	"github.com/mortarmq/mortarmq/node/server"
 )
 
 // events returns a function that reads the next event of a stream.
@@ -99,4 +102,38 @@ func TestEventsShareMemory(t *testing.T) {
 			t.Errorf("got %.200q", event)
 		}
 	}
+}
+
+// Goal: a wait for a topic lasts until it has a message at from, or is deleted.
+// A message of another topic does not end it.
+func TestTailWait(t *testing.T) {
+	t.Parallel()
+	n := startNode(t, server.Options{}, nil)
+	n.do("PUT", "/v1/topics/log", `{"partitions": 2}`).ok()
+	n.makeQueue("other")
+	expectEnd := func(from string, cause func()) {
+		t.Helper()
+		ended := make(chan struct{})
+		go func() {
+			defer close(ended)
+			n.adminPort().do("GET", "/v1/tail/next?topic=log&wait=1m&from="+from, "")
+		}()
+		if cause != nil {
+			n.post("other/messages", "x")
+			select {
+			case <-ended:
+				t.Fatalf("the wait at %s has ended without a cause", from)
+			case <-time.After(300 * time.Millisecond): // longer than a sweep's pause
+			}
+			cause()
+		}
+		select {
+		case <-ended:
+		case <-time.After(45 * time.Second):
+			t.Fatalf("the wait at %s was not woken", from)
+		}
+	}
+	expectEnd("1,1", func() { n.post("log/messages?key=b", "new") })
+	expectEnd("1,1", nil)
+	expectEnd("1,2", func() { n.do("DELETE", "/v1/topics/log", "").ok() })
 }

@@ -75,6 +75,8 @@ var (
 		repeatable, onHTTP("resume", "POST /resume"))
 	Tail = row[api.Tail]("GET /v1/tail", forReaders, "topic from back max",
 		"?topic=T&back=N or &from=1,1, &max=N: read a topic's messages without a consumer group")
+	TailWait = row[struct{}]("GET /v1/tail/next", forWatchers, "topic from wait",
+		"?topic=T&from=1,1&wait=30s: wait until a topic may have new messages")
 	Search = row[api.Search]("GET /v1/search", forReaders, "topic partition from back time key header text max cut",
 		"?topic=T&time=TIME&key=K&header=NAME=VALUE&text=TEXT&from=1,1: search a topic's messages")
 	Message = row[api.List[api.MessageState]]("GET /v1/message", forWatchers, "topic partition sequence",

@@ -106,6 +106,7 @@ var rightsCases = []struct{ request, who string }{
 	{"POST /v1/dlq/a.b/purge", "operate mover"}, {"POST /v1/dlq/a.b/purge/selected?limit=1", "operate mover"}, {"POST /v1/dlq/a/purge", ""},
 	{"POST /v1/topics/a.b/settings?delivery_max_attempts=3", "operate mover"}, {"POST /v1/topics/a/settings?delivery_max_attempts=3", ""},
 	{"POST /v1/groups/ours/settings?delivery_max_attempts=3", "operate mover"}, {"POST /v1/groups/theirs/settings?delivery_max_attempts=3", ""},
+	{"GET /v1/tail/next?topic=a.b", "consume read operate mover monitor"}, {"GET /v1/tail/next?topic=a", "monitor"},
 	{"GET /v1/message?topic=a.b&partition=0&sequence=1", "consume read operate mover monitor"}, {"GET /v1/message?topic=a&partition=0&sequence=1", "monitor"},
 	{"POST /v1/topics/a.b/messages", "mover"}, {"POST /v1/topics/a/messages", ""},
 	{"GET /v1/whoami", everybody}, {"GET /v1/overview", everybody}, {"GET /v1/history", "monitor"},

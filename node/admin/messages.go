@@ -134,6 +134,27 @@ func (h *handler) tail(w http.ResponseWriter, r *http.Request) {
 	large.reply(w, body)
 }
 
+// tailWait responds when the topic has a message at from. That is only a hint
+// to read the tail, because it also responds when wait has passed, and
+// immediately if the node cannot wait.
+func (h *handler) tailWait(w http.ResponseWriter, r *http.Request) {
+	p := readParams(r)
+	wait := jobWait(p)
+	q, err := tailQuery(r)
+	if err != nil {
+		p.fail("%v", err)
+	}
+	if s := scopeOf(r.Context()); s != nil && !s.Has(q.Topic) {
+		p.failure = newFailure(wire.CodeNotPermitted, "")
+	}
+	if p.failure != nil {
+		p.failure.reply(w)
+		return
+	}
+	_ = h.awaitEnd(r.Context(), q, wait) // a client would repeat a refusal, instead of reading
+	reply(w, http.StatusOK, struct{}{})
+}
+
 func tailQuery(r *http.Request) (inspect.Query, error) {
 	v := r.URL.Query()
 	q := inspect.Query{Kind: inspect.QueryTail, Topic: v.Get("topic"), Max: 100}

@@ -63,6 +63,7 @@ func (h *handler) handlers() map[*endpoint.Endpoint]http.HandlerFunc {
 		endpoint.Pause:             h.topicPause(pause),
 		endpoint.Resume:            h.topicPause(resume),
 		endpoint.Tail:              h.tail,
+		endpoint.TailWait:          h.tailWait,
 		endpoint.Search:            h.search,
 		endpoint.Message:           h.message,
 		endpoint.PublishAsOperator: h.publish,

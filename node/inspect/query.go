@@ -67,7 +67,8 @@ const (
 	// QueryJobEnd is answered when one of its jobs has ended, or the node no
 	// longer knows. The answer is empty, and only a hint to look them up.
 	// Package node keeps these apart from other queries, for any time.
-	QueryJobEnd // Topic, Group, Jobs
+	// Without Jobs, it waits until the topic has a message at From.
+	QueryJobEnd // Topic, Group, Jobs; or Topic, From
 
 	// QueryTyped stands for all requests of package question.
 	QueryTyped // Topic, Group, Typed -> Typed

@@ -15,8 +15,8 @@ import (
 
 const (
 	pageMax = 1000
-	// A stream asks for new messages after a pause that doubles while there
-	// are none.
+	// The leader wakes a stream that waits for messages. Where it cannot, the
+	// stream polls, with a pause that doubles while there are none.
 	pollMin, pollMax = 20 * time.Millisecond, 320 * time.Millisecond
 	// checkEvery is how often a stream without messages checks whether its
 	// topic was replaced.
@@ -146,7 +146,16 @@ func (s *stream) restart(t *api.Topic) {
 
 // follow sends events until the caller goes, or the topic cannot be read.
 func (s *stream) follow(ctx context.Context) {
-	for pause := time.Duration(0); s.send() && service.Sleep(ctx, pause); {
+	for pause := time.Duration(0); s.send(); {
+		began := time.Now()
+		if pause > 0 {
+			s.Caller.AwaitPage(ctx, s.topic, s.next, quietMax/2)
+		}
+		// The shortest pause also lets a busy topic fill its pages.
+		waited := time.Since(began)
+		if !service.Sleep(ctx, pause-waited) {
+			return
+		}
 		more, err := s.readPage(ctx)
 		switch {
 		case ctx.Err() != nil:
@@ -157,6 +166,8 @@ func (s *stream) follow(ctx context.Context) {
 			return
 		case more:
 			pause = 0
+		case waited > pollMax:
+			pause = pollMin
 		default:
 			pause = min(max(2*pause, pollMin), pollMax)
 		}

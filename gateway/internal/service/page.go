@@ -4,10 +4,24 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strconv"
+	"strings"
+	"time"
 
+	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/client/admin"
 	"github.com/mortarmq/mortarmq/internal/endpoint"
+	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+const (
+	// pageWaitsMax leaves room for other calls. The waits use the client of
+	// receives, so that they cost a user no further connection.
+	pageWaitsMax = wire.MaxCallsPerConn * 3 / 4
+	// pageWaitDialMax is how long a stream waits for that client before it
+	// polls.
+	pageWaitDialMax = 300 * time.Millisecond
 )
 
 // PageRequest says which page of a topic a stream wants.
@@ -54,4 +68,38 @@ func (r PageRequest) read(ctx context.Context, a *admin.Client) (Page, error) {
 	}
 	topic, err := a.Topic(ctx, r.Topic)
 	return Page{tail, &topic}, err
+}
+
+// AwaitPage returns when a topic has messages at from, or after wait. It
+// returns early if it cannot wait, as under a leader of an older release, so
+// the caller must pace its reads. Streams share a wait as they share a page.
+func (c Caller) AwaitPage(ctx context.Context, topic string, from []api.Uint64, wait time.Duration) {
+	sequences := make([]string, len(from))
+	for i, next := range from {
+		sequences[i] = strconv.FormatUint(uint64(next), 10)
+	}
+	r := endpoint.NewRequest(endpoint.TailWait, endpoint.At().With("topic", topic, "from", strings.Join(sequences, ","), "wait", wait.String()))
+	e, err := c.pageWaits.acquireWith(ctx, key{c.Token, r.Target()}, func(k key) (struct{}, error) {
+		defer c.pageWaits.dropIf(func(e *entry[struct{}]) bool { return e.key == k })
+		c.sendPageWait(r, wait)
+		return struct{}{}, nil
+	})
+	if err == nil {
+		c.pageWaits.release(e)
+	}
+}
+
+// sendPageWait drops all errors, because the next read meets those that matter.
+func (c Caller) sendPageWait(r endpoint.Request, wait time.Duration) {
+	defer c.openPageWaits.Add(-1)
+	if c.openPageWaits.Add(1) > pageWaitsMax {
+		return
+	}
+	ctx, cancel := context.WithTimeout(c.draining, wait+time.Second)
+	defer cancel()
+	dialing, stop := context.WithTimeout(ctx, pageWaitDialMax)
+	defer stop()
+	_ = c.withClient(dialing, key{c.Token, forReceiving}, func(cl *client.Client) error {
+		return cl.Call(ctx, r.Method, r.Target(), nil, nil)
+	})
 }

@@ -13,6 +13,7 @@ import (
 	"errors"
 	"net/http"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
@@ -65,12 +66,14 @@ type Service struct {
 	clients      cache[*client.Client]
 	producers    cache[producer]
 	descriptions cache[*description]
-	pages        cache[Page] // only while they are read
+	pages        cache[Page]     // only while they are read
+	pageWaits    cache[struct{}] // only while they wait
 	streamReads  streamReads
 
 	requestSlots, streamSlots slots
 	publishes                 progress
 	waits                     waitCounts
+	openPageWaits             atomic.Int64
 
 	draining, closing context.Context
 	drain, close      context.CancelFunc
@@ -101,6 +104,7 @@ func New(o Options) *Service {
 		open: s.openDescription,
 	}
 	s.pages = cache[Page]{timeout: o.Timeout, tasks: &s.tasks, entries: map[key]*entry[Page]{}}
+	s.pageWaits = cache[struct{}]{timeout: o.Timeout, tasks: &s.tasks, entries: map[key]*entry[struct{}]{}}
 	s.tasks.Go(s.expireUntilClosed)
 	return s
 }

@@ -27,6 +27,9 @@ const (
 // cancel, a purge, a deletion, the loss of the lead. So no path of Apply has to
 // know of waits.
 //
+// A query without jobs waits for the next message of its topic. That topic is
+// treated as a job which a publish names, and which is over when it has grown.
+//
 // Invariant: each job of byKey is once in all. It leaves both when the sweep
 // finds that no query waits for it.
 type waits struct {
@@ -44,8 +47,11 @@ type waits struct {
 	sweepAt clock.Instant
 }
 
-// jobKey names a job as an op does.
+// jobKey names a job as an op does, or else a topic.
 type jobKey struct {
+	isTopic bool
+	topic   op.TopicID
+
 	group     op.GroupID
 	partition op.PartitionID
 	sequence  op.Sequence
@@ -62,6 +68,7 @@ type earlyEnd struct {
 type awaited struct {
 	jobKey
 	tag     wire.JobTag
+	length  uint64 // of a topic, as its oldest wait knows it
 	waits   []*wait
 	isNamed bool
 }
@@ -74,6 +81,9 @@ type wait struct {
 	tag   wire.JobTag
 	ids   []wire.JobID // nil once it has ended
 	jobs  []*awaited   // those that it is linked to
+
+	topic  jobKey // awaited in place of jobs, if it has isTopic
+	length uint64 // of that topic, as the caller knows it
 }
 
 func newWaits(node Host) waits {
@@ -91,6 +101,10 @@ func (ws *waits) add(q *inspect.Query) {
 		a.Refuse(wire.CodeNotPermitted, "")
 	case len(ws.byQuery) >= WaitsMax:
 		a.Refuse(wire.CodeBackpressure, "10000 requests are waiting for the end of a job: try again, or look the job up without wait")
+	case q.Jobs == nil:
+		if ws.addForTopic(q) {
+			return
+		}
 	case ws.ids+len(q.Jobs.IDs) > AwaitedMax || ws.all.Len() >= 2*AwaitedMax:
 		a.Refuse(wire.CodeBackpressure, "50000 jobs are awaited: try again, or look the job up without wait")
 	default:
@@ -105,25 +119,80 @@ func (ws *waits) add(q *inspect.Query) {
 	ws.node.Answer(a)
 }
 
+// addForTopic keeps a query for the messages at q.From. It reports false if
+// there is no such topic.
+func (ws *waits) addForTopic(q *inspect.Query) bool {
+	t, ok := ws.node.View().TopicByName([]byte(q.Topic))
+	if !ok {
+		return false
+	}
+	w := &wait{query: q.ID, topic: jobKey{isTopic: true, topic: t.ID}}
+	for _, next := range q.From {
+		w.length += max(next, 1) - 1
+	}
+	ws.byQuery[q.ID] = w
+	ws.changed.Push(w)
+	return true
+}
+
 // link adds a wait to its jobs. It reports false if one of them is over.
 func (ws *waits) link(w *wait) bool {
+	if w.topic.isTopic {
+		if ws.hasChanged(w.topic.topic, w.length) {
+			return false
+		}
+		// A newer length would hide from the older waits that the topic has
+		// grown.
+		if j := ws.join(w, w.topic); len(j.waits) == 1 {
+			j.length = w.length
+		}
+	}
 	for _, id := range w.ids {
 		ws.node.Work().Visit(1)
-		key := jobKey{w.group, op.PartitionID(id.Partition), op.Sequence(id.Sequence), w.until}
+		key := jobKey{group: w.group, partition: op.PartitionID(id.Partition), sequence: op.Sequence(id.Sequence), until: w.until}
 		if ws.isOver(key, w.tag) {
 			return false
 		}
-		j := ws.byKey[key]
-		if j == nil {
-			j = &awaited{jobKey: key}
-			ws.byKey[key] = j
-			ws.all.Push(j)
-		}
-		j.tag = w.tag
-		j.waits = append(j.waits, w)
-		w.jobs = append(w.jobs, j)
+		ws.join(w, key).tag = w.tag
 	}
 	return true
+}
+
+// join adds a wait to one job or topic.
+func (ws *waits) join(w *wait, key jobKey) *awaited {
+	j := ws.byKey[key]
+	if j == nil {
+		j = &awaited{jobKey: key}
+		ws.byKey[key] = j
+		ws.all.Push(j)
+	}
+	j.waits = append(j.waits, w)
+	w.jobs = append(w.jobs, j)
+	return j
+}
+
+// isDue reports whether the waits for a job or a topic are to be answered.
+func (ws *waits) isDue(j *awaited) bool {
+	if j.isTopic {
+		return ws.hasChanged(j.topic, j.length)
+	}
+	return ws.isOver(j.jobKey, j.tag)
+}
+
+// hasChanged reports whether there is no reason to wait for a topic any longer.
+// The length of a topic is the sum of its partitions' last sequences.
+func (ws *waits) hasChanged(id op.TopicID, length uint64) bool {
+	view := ws.node.View()
+	t, ok := view.Topic(id)
+	if !ws.serves() || !ok {
+		return true
+	}
+	ws.node.Work().Visit(int(t.Partitions))
+	var current uint64
+	for p := range t.Partitions {
+		current += uint64(view.LastSeq(id, op.PartitionID(p)))
+	}
+	return current != length
 }
 
 // isOver reports whether there is no reason to wait for a job any longer.
@@ -182,9 +251,12 @@ func (ws *waits) noteApplied(o *op.Op) {
 	}
 	key := jobKey{group: o.Group, partition: o.Partition, sequence: o.Sequence}
 	if c := o.WorkflowChange(); c.Action == op.WorkflowStatus {
-		key = jobKey{c.Job.Group, c.Job.Partition, c.Job.Sequence, earlyEnd{status: string(c.Name)}}
+		key = jobKey{group: c.Job.Group, partition: c.Job.Partition, sequence: c.Job.Sequence, until: earlyEnd{status: string(c.Name)}}
 	} else if c.Question {
-		key = jobKey{c.Job.Group, c.Job.Partition, c.Job.Sequence, earlyEnd{question: true}}
+		key = jobKey{group: c.Job.Group, partition: c.Job.Partition, sequence: c.Job.Sequence, until: earlyEnd{question: true}}
+	}
+	if o.Kind == op.KindPublish {
+		key = jobKey{isTopic: true, topic: o.Topic}
 	}
 	if j := ws.byKey[key]; j != nil && !j.isNamed {
 		j.isNamed = true
@@ -233,7 +305,7 @@ func (ws *waits) visit(j *awaited) bool {
 	for !meter.Full(work.Queries) {
 		meter.Step(work.Queries, "wait")
 		meter.Visit(1)
-		if len(j.waits) == 0 || !ws.isOver(j.jobKey, j.tag) {
+		if len(j.waits) == 0 || !ws.isDue(j) {
 			return true
 		}
 		ws.end(j.waits[0])
