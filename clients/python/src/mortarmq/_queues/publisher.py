@@ -173,7 +173,7 @@ class Publisher:
 
     def _prepare(self, line: JSON, reply: Reply[Any], handle: Callable[[JSON], object]) -> _Publish:
         number = next(self._numbers)
-        if "id" not in line:
+        if "id" not in line and "retry_id" not in line:
             line[self._id_field] = f"{self._id_prefix}{number:x}"
         try:
             data = to_json(line).encode()

@@ -1,4 +1,4 @@
-"""Reads the Server-Sent Events of a job's stream."""
+"""Reads the Server-Sent Events of a job's stream, or of a topic."""
 
 from __future__ import annotations
 
@@ -20,22 +20,45 @@ class EventSource:
     def __init__(self, response: aiohttp.ClientResponse) -> None:
         self._response = response
         self._rest = bytearray()
+        #: The id of the last event that has been read.
+        self.last_id = ""
+
+    async def begin(self) -> bool:
+        """Read the position with which the stream of a topic begins."""
+        try:
+            self._parse(await self._response.content.readuntil(b"\n"))
+        except NETWORK_ERRORS:
+            return False
+        return bool(self.last_id)
 
     async def read(self) -> list[JSON]:
-        """Wait for events. None come once the response has ended, in whichever way."""
+        """Wait for a job's events. None come once the response has ended, in whichever way."""
+        while (found := await self.read_any()) is not None:
+            # A failure has no cursor. If it lasts, the next request is refused with it.
+            if events := [event for event in found if "cursor" in event]:
+                return events
+        return []
+
+    async def read_any(self) -> list[JSON] | None:
+        """Return the next events, which may be none. None means that the response has ended."""
         try:
             while data := await self._response.content.readany():
                 self._rest += data
-                if b"\n" not in data:  # a large event comes in many pieces
-                    continue
-                *lines, self._rest = self._rest.split(b"\n")
-                found = (json.loads(line[5:]) for line in lines if line.startswith(b"data:"))
-                # A failure has no cursor. If it lasts, the next request is refused with it.
-                if events := [event for event in found if "cursor" in event]:
-                    return events
+                if b"\n" in data:  # a large event comes in many pieces
+                    whole, _, self._rest = self._rest.rpartition(b"\n\n")
+                    return self._parse(whole)
         except NETWORK_ERRORS:
             pass
-        return []
+        return None
+
+    def _parse(self, text: bytes | bytearray) -> list[JSON]:
+        events = []
+        for line in text.split(b"\n"):
+            if line.startswith(b"data:"):
+                events.append(json.loads(line[5:]))
+            elif line.startswith(b"id:"):
+                self.last_id = line[3:].strip().decode()
+        return events
 
     def close(self) -> None:
         self._response.close()
