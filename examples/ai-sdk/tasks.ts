@@ -3,7 +3,7 @@ import { App } from "mortarmq";
 import { durable } from "mortarmq/ai";
 import { support } from "./agent";
 
-export const app = new App({ edition: "0.8" });
+export const app = new App({ edition: "0.9" });
 
 // A job's key is its tenant. Each gets 600 tokens a minute, and none waits for another.
 app.queue("agents", { fair: true, max_rate_per_key: "600/m", max_burst: 600 });
