@@ -56,7 +56,7 @@ function load(page: string, standIns: number) {
     .map(([, code]) => code)
     .join("")
     .replace(/^(import .*|export const app .*|export )/gm, "");
-  const app = new App({ edition: "0.8" });
+  const app = new App({ edition: "0.9" });
   const tasks = new Map<string, Task<object, unknown>>();
   const task = (...args: Parameters<App["task"]>) =>
     tasks.set(args[0], app.task(...args)).get(args[0]);
@@ -161,6 +161,7 @@ signals.simulate("refund", { order: 17 }, async (sim, job) => {
   assert.match(String(await job.result()), hasExpired ? /refunded|denied/ : /refunded/);
 });
 workflows.simulate("pay_all", { people: ["anna", "bob"] }, endsWith(["paid anna", "paid bob"]));
+workflows.simulate("await_export", { seconds: 1 }, endsWith("too late"));
 workflows.simulate("ship", { order: 17 }, endsWith("support checks order 17"));
 children.simulate("count_printed", {}, endsWith(2));
 children.simulate("label_both", {}, endsWith("label-1 and label-2"));

@@ -91,6 +91,7 @@ export function resolveRules(app: RuleOptions, task: RuleOptions = {}): Rules {
   }
   if (!rules.has("strict")) rules.delete("checkReplay");
   if (!rules.has("checkReplay")) for (const rule of recordingRules) rules.delete(rule);
+  if (!rules.has("checkReplay")) rules.delete("replayInTests");
   if (!rules.has("keepRaces")) rules.delete("completeReplay");
   return rules;
 }

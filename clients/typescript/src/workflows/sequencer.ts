@@ -21,7 +21,7 @@ export const missingCallsCure =
   'or cancel the job. "mortarmq jobs proceed" ignores the missing calls, so it can repeat an ' +
   "effect or overpay.\n" +
   "  To prevent this in other jobs: sort the items of a loop, or choose them in a step behind " +
-  "job.patched().";
+  "job.patched(). Branches that share a lock must take it in a fixed order too.";
 export const raceAdvice =
   "if the code is unchanged, it races a step against a timer: use the step's timeout";
 
@@ -231,10 +231,16 @@ export class Sequencer extends Replay {
   /** `next` is the first ended call that waits. */
   protected async onStall(next: Gate | undefined): Promise<void> {
     if (!next) return this.#onBlocked(this.patience!);
+    if (this.mayBlockBranch(next)) return this.relax(next);
+    // A branch in slow code may still make the missing call, or show that there are branches.
+    const millis = this.patience!.allow(latestOf(this.missingBefore(next)), false);
+    if (!(await this.#wait(millis))) throw this.#giveUp(this.explain(next));
+  }
+
+  /** Its branches may take a semaphore in another order, or their pool may have shrunk. */
+  protected async relax(next: Gate): Promise<void> {
     if (await this.waitFor(this.missingBefore(next), next)) return;
     if (this.excusesMissing?.(next)) return;
-    if (!this.mayBlockBranch(next)) throw this.#giveUp(this.explain(next));
-    // Its branches may take a semaphore in another order, or their pool may have shrunk.
     this.#relaxedUntil = this.timeline.endOfGroup(orderOf(next));
   }
 
@@ -285,7 +291,8 @@ export class Sequencer extends Replay {
     const racing = missing.filter(mayRace);
     const mayBeRace = racing.length > 0;
     const millis = patience.allow(timerMillis, !mayBeRace, this.#hasStalled);
-    if (await this.#wait(millis, mayBeRace)) return true;
+    const decidesRace = mayBeRace && !this.session.isDry;
+    if (await (decidesRace ? this.#sleep(millis) : this.#wait(millis, true))) return true;
     // Both outcomes of a race may make the same calls, so nothing would show another winner.
     if (mayBeRace && millis < timerMillis)
       throw this.diverge(this.explain(gate, racing), this.cure, true);
@@ -346,13 +353,16 @@ export class Sequencer extends Replay {
     if (!(await this.#wait(this.patience!.allow(latestOf(required), false)))) throw this.#giveUp();
   }
 
-  /** Reports whether a branch has moved in time. */
-  #wait(millis: number, decidesRace = false): Promise<boolean> {
+  /**
+   * Reports whether a branch has moved in time. The stall of a job that `goesOn` in any case must
+   * not cut short a wait after which another job is held.
+   */
+  #wait(millis: number, goesOn = false): Promise<boolean> {
     const signal = this.session.host?.controller.signal;
-    if (decidesRace && !this.session.isDry) return this.#sleep(millis);
     const [missing] = this.#missing.keys();
     const [gate] = this.gates;
-    return this.patience!.waitAt(`${missing} ${gate?.wanted} ${this.isProbing}`, millis, signal);
+    const stall = `${missing} ${gate?.wanted} ${this.isProbing} ${goesOn}`;
+    return this.patience!.waitAt(stall, millis, signal);
   }
 
   #sleep(millis: number): Promise<boolean> {

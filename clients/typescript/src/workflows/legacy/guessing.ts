@@ -75,7 +75,7 @@ export class GuessingSequencer extends Sequencer {
       return next ? this.letReturn(next) : this.#admit(items);
     }
     const maySkip = missing.length > 0 && !missing.some((span) => this.#isRequired(span));
-    if (!maySkip) return super.onStall(next);
+    if (!maySkip) return next ? this.relax(next) : super.onStall(next);
     if (await this.waitFor(missing, next)) return;
     if (this.#findOtherItems(next).length > 0) return;
     this.#excuse(missing);
@@ -84,6 +84,8 @@ export class GuessingSequencer extends Sequencer {
 
   protected override excusesMissing(next: Gate | undefined): boolean {
     if (this.#findOtherItems(next).length > 0) return true;
+    // If the record shows a sequence, relaxing its order is a guess too.
+    if (next && !super.mayBlockBranch(next)) this.#excuse(this.missingBefore(next));
     const mayBeShuffled = !next && this.#loops?.hasUnprovenItem && !this.session.turns.hasBranches;
     const { redraws = 0 } = this.hints;
     if (!mayBeShuffled || redraws === redrawsMax) return false;
@@ -95,15 +97,14 @@ export class GuessingSequencer extends Sequencer {
     return super.required().filter((span) => this.#isRequired(span));
   }
 
-  protected override mayBlockBranch(next: Gate | undefined): boolean {
-    if (super.mayBlockBranch(next)) return true;
-    const missing = this.missingBefore(next);
+  /** Only a probe asks this. It is the next run that acts on the guess. */
+  protected override mayBlockBranch(): boolean {
+    if (super.mayBlockBranch(undefined)) return true;
+    const missing = this.missingBefore(undefined);
     const mayBeBranch = ({ overlaps, facts }: Span) => overlaps ?? facts.parallel ?? facts.late;
-    if (!next && !this.session.turns.hasBranches && !missing.some(mayBeBranch)) return false;
-    // The record shows a sequence, so taking it for branches is a guess too. After a probe, it is
-    // the next run that acts on it.
+    if (!this.session.turns.hasBranches && !missing.some(mayBeBranch)) return false;
     this.#excuse(missing);
-    if (!next) this.hints.probedWithout = missing;
+    this.hints.probedWithout = missing;
     return true;
   }
 
