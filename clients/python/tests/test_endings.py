@@ -1,5 +1,6 @@
 """How runs end under real kills, crashes and timeouts. The conformance suite has the rest."""
 
+import importlib
 import shutil
 import threading
 from collections import Counter
@@ -96,6 +97,24 @@ def test_soft_timeout(worker: Command, slots: int, ways: str) -> None:
     worker(f"--concurrency {slots}")
     assert {job.result() for job in jobs} == {"SoftTimeout"}
     assert output().count("is ready") == 1
+
+
+def test_soft_timeout_leaks_no_import_lock(
+    mortarmq_broker: Broker, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Goal: jobs that wait for the same import at their soft timeout do not block each other."""
+    (tmp_path / "slow_to_import.py").write_text("import time; time.sleep(0.3)")
+    monkeypatch.syspath_prepend(tmp_path)
+    app = mortarmq.App()
+
+    @app.task(soft_timeout=0.1, attempts=1)
+    def imports() -> None:
+        importlib.import_module("slow_to_import")
+        mortarmq.current_job().sleep(3600)
+
+    jobs = [imports.publish() for _ in range(4)]
+    with app.worker(concurrency=4, grace=0):
+        assert all("SoftTimeout" in job.wait().error for job in jobs)
 
 
 def test_soft_timeout_of_coroutine() -> None:

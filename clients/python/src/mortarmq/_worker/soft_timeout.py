@@ -6,11 +6,17 @@ import asyncio
 import sys
 import threading
 from collections.abc import Callable
+from types import FrameType
 
 from .._host import is_green
 from .._job import SoftTimeout
 from .._loop import io_loop
 from .._queues.held import HeldJob
+
+# An exception right after the acquisition of a lock would leave that locked for all other jobs. So
+# it is postponed inside an import, and for so many pauses inside a log's handler or this library.
+_PAUSES_MAX = 100
+_PAUSE_SECONDS = 0.01
 
 
 def call_with_soft_timeout(job: HeldJob, seconds: float, function: Callable[[], object]) -> object:
@@ -23,6 +29,20 @@ def call_with_soft_timeout(job: HeldJob, seconds: float, function: Callable[[], 
         return function()
     finally:
         alarm.stop()
+
+
+def _must_postpone(frame: FrameType | None, pauses: int) -> bool:
+    """Look at the innermost frames, as far as the application's own code."""
+    while frame:
+        package = str(frame.f_globals.get("__name__")).partition(".")[0]
+        if package in ("importlib", "_frozen_importlib"):
+            return True
+        if package in ("logging", "mortarmq"):
+            return pauses < _PAUSES_MAX and frame.f_code is not HeldJob.sleep.__code__
+        if package not in sys.stdlib_module_names:
+            return False
+        frame = frame.f_back
+    return False
 
 
 class _Alarm:
@@ -44,12 +64,15 @@ class _Alarm:
             self._is_set = False
         io_loop().call_soon_threadsafe(lambda: self._timer.cancel())
 
-    def _ring(self) -> None:
+    def _ring(self, pauses: int = 0) -> None:
         import ctypes
 
         job = self._job
         with self._lock:
             if not self._is_set or job.cancelled:
+                return
+            if _must_postpone(sys._current_frames().get(self._thread), pauses):
+                self._timer = io_loop().call_later(_PAUSE_SECONDS, self._ring, pauses + 1)
                 return
             if job.call_in_signal:  # only a signal also ends a blocking call
                 job.call_in_signal(self._raise_if_set)
