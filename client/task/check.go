@@ -352,10 +352,10 @@ func (r *run) outcome(err error) checkreport.Result {
 		return result
 	}
 	if guess := r.describeGuess(); guess != "" {
-		result.Warnings, result.Advice = []string{"it would go on " + guess}, "Warning about the saved calls that a job would pass: "+guessRisk+"."
+		result.Guess, result.Advice = "it would go on "+guess, "Warning about the saved calls that a job would pass: "+guessRisk+"."
 	}
 	if unheard := r.unheard.Load(); unheard != nil {
-		result.Warnings = append(result.Warnings, *unheard)
+		result.Unheard = *unheard
 	}
 	return result
 }

@@ -54,11 +54,11 @@ func TestCreditWithGuesses(t *testing.T) {
 			c := new(credit)
 			d.run(c.over("gbcadefh"))
 			report := d.check(c.over(order), task.CheckOptions{})
-			wantText(t, report, "<nil> task deployed: 1 would go on\n  1 with a warning: it would go on without the saved calls 'pay-g', 'pay-b'")
+			wantText(t, report, "<nil> task deployed: 1 would go on\n"+`  1 with a warning: it would go on without the saved calls "pay-g", "pay-b"`)
 			wantText(t, report, "overpay")
 			d.run(c.over(order))
 			wantText(t, c.paid, "180")
-			d.wantWarning("goes on without the saved calls 'pay-g', 'pay-b'", true)
+			d.wantWarning(`goes on without the saved calls \"pay-g\", \"pay-b\"`, true)
 		})
 	}
 }
@@ -69,7 +69,7 @@ func TestCreditIsHeld(t *testing.T) {
 	for want, remedy := range map[string]func(d *deployment, c *credit, hold string) string{
 		"100 done": func(d *deployment, c *credit, hold string) string {
 			printed := ""
-			for _, name := range regexp.MustCompile(`'pay-(.)'`).FindAllStringSubmatch(hold, -1) {
+			for _, name := range regexp.MustCompile(`"pay-(.)"`).FindAllStringSubmatch(hold, -1) {
 				printed += name[1]
 			}
 			return d.run(c.over(printed + "adefh"))
@@ -83,7 +83,7 @@ func TestCreditIsHeld(t *testing.T) {
 			d.proceed()
 			return d.run(c.over("acdefghb"))
 		},
-		"80 held: task deployed (version unknown) has diverged: it makes the call 'pay-a'": func(d *deployment, c *credit, _ string) string {
+		`80 held: task deployed (version unknown) has diverged: it makes the call "pay-a"`: func(d *deployment, c *credit, _ string) string {
 			d.retired = []string{"pay-*"}
 			return d.run(c.over("acdefghb"))
 		},
@@ -94,7 +94,7 @@ func TestCreditIsHeld(t *testing.T) {
 			d.opt = edition09
 			report, hold := d.check(c.over("acdefghb"), task.CheckOptions{}), d.run(c.over("acdefghb"))
 			wantText(t, report, task.ErrCheckFailed.Error())
-			for _, part := range []string{"has not made the saved calls 'pay-g', 'pay-b', 'pay-c'", "To recover", "To prevent", "overpay"} {
+			for _, part := range []string{`has not made the saved calls "pay-g", "pay-b", "pay-c"`, "To recover", "To prevent", "overpay"} {
 				wantText(t, report, part)
 				wantText(t, hold, part)
 			}
@@ -154,7 +154,7 @@ func TestSleeperWithReorderedLoop(t *testing.T) {
 		p.stopAt = 4
 		d.run(p.paying("pay-%s", 5, 4, 3, 2, 1, 0))
 		d.opt = edition09
-		wantText(t, d.check(p.paying("pay-%s", 2), task.CheckOptions{}), "'pay-anna', 'pay-bob', 'pay-fay', 'pay-emil'")
+		wantText(t, d.check(p.paying("pay-%s", 2), task.CheckOptions{}), `"pay-anna", "pay-bob", "pay-fay", "pay-emil"`)
 		wantText(t, d.run(p.paying("pay-%s", 0, 1, 5, 4, 2, 3)), "done")
 	})
 }
@@ -177,7 +177,7 @@ func TestCheckOfRetiredCalls(t *testing.T) {
 func TestProceedAfterSwap(t *testing.T) {
 	deploying(t, edition09, func(d *deployment) {
 		d.run(making("a b 1"))
-		wantText(t, d.run(making("b a 1 c 2 3")), "the saved order from there is 'a', 'b', '1'")
+		wantText(t, d.run(making("b a 1 c 2 3")), `the saved order from there is "a", "b", "1"`)
 		d.proceed()
 		d.run(making("b a 1 c 2 3"))
 		wantText(t, d.run(making("b a 1 c 2 3")), "done")

@@ -235,6 +235,7 @@ func (j *testJob) end(state, reason string, cause error, hookText string) {
 	hook, _ := joboption.ParseHook(hookText)                                // it is from Hook.String
 	value, _ := json.Marshal(ended)                                         // all its JSON was encoded here
 	job := &testJob{world: j.world, id: j.id + "/" + state, queue: hook.Queue, message: client.Message{Task: hook.Task, Value: value}, isInHook: true}
+	job.now = j.now
 	j.world.jobs = append(j.world.jobs, job)
 	j.world.hooks = append(j.world.hooks, job)
 }

@@ -57,7 +57,11 @@ func (r *run) closeCall(open *openCall) {
 func (r *run) finishCalls() error {
 	finishes := r.rules.has(RuleFinishCalls)
 	if finishes {
-		runtime.Gosched() // a goroutine that was started just before the return has yet to make its call
+		// A goroutine that was started just before the return has yet to make
+		// its call. The scheduler sometimes resumes the caller of one Gosched
+		// first, for fairness.
+		runtime.Gosched()
+		runtime.Gosched()
 	}
 	r.mu.Lock()
 	r.isFinishing = true

@@ -47,7 +47,7 @@ func (r *run) refuseRetired(c *call) error {
 		return nil
 	}
 	return r.diverge(&replay.Divergence{
-		Mismatch: fmt.Sprintf("it makes the call '%s', which matches '%s' in retired calls", c.name, pattern),
+		Mismatch: fmt.Sprintf("it makes the call %q, which matches %q in RetiredCalls", c.name, pattern),
 		Cure:     "Remove the call from the code, or the pattern from Options.RetiredCalls.", OmitsProceed: true,
 	})
 }
@@ -64,7 +64,7 @@ func (r *run) refuseRetiredRival(wait *request) error {
 		isUnread := old.State == api.StepWaiting || old.Order == 0 && r.isPlace(old.Name)
 		if isRival && isUnread && r.retired.match(old.Name) != "" {
 			return r.diverge(&replay.Divergence{
-				Mismatch: fmt.Sprintf("it waits for the signal '%s' in '%s', but the retired wait '%s' would take it", old.Signal, wait.Name, old.Name),
+				Mismatch: fmt.Sprintf("it waits for the signal %q in %q, but the retired wait %q would take it", old.Signal, wait.Name, old.Name),
 				Cure:     "Keep the wait's old name. A job that proceeds abandons the old wait, and any signal that it has taken.",
 			})
 		}

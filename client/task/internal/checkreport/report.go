@@ -27,7 +27,8 @@ type Outcome int
 const (
 	GoesOn Outcome = iota
 	Skipped
-	warned  // only for the groups of Result.Warnings
+	guessed // these two only group the warnings of a Result
+	unheard
 	Changed // it continues, but fails the check unless Report.AcceptsChanges
 	Held
 	Strays // it diverges, and its task has no check
@@ -38,7 +39,7 @@ const (
 var verbs = [...]string{
 	Skipped: "not replayed", Held: "would be held", Fails: "would fail in the replay",
 	Strays: "would take another path, since the task lacks CheckReplay", CannotStart: "could not start",
-	Changed: "would continue with changed arguments", warned: "with a warning",
+	Changed: "would continue with changed arguments", guessed: "with a warning", unheard: "with a warning",
 }
 
 // Result is that of one replay.
@@ -49,8 +50,10 @@ type Result struct {
 	Retired []string
 	// RetiredCalls says for each pattern whether the job depends on it.
 	RetiredCalls map[string]bool
-	Warnings     []string // they do not fail the check
-	Advice       string   // the report has it once
+	// These warn of a guess in the replay, and of a signal that would not wake
+	// the job. Neither fails the check.
+	Guess, Unheard string
+	Advice         string // the report has it once
 }
 
 // Report has the results so far. The zero value works, from any goroutine.
@@ -125,8 +128,11 @@ func (r *Report) Add(task, job string, result Result) {
 			t.retiredCalls[pattern]++
 		}
 	}
-	for _, warning := range result.Warnings {
-		t.addCause(job, warned, warning)
+	if result.Guess != "" {
+		t.addCause(job, guessed, result.Guess)
+	}
+	if result.Unheard != "" {
+		t.addCause(job, unheard, result.Unheard)
 	}
 	if result.Advice != "" && !slices.Contains(r.advice, result.Advice) {
 		r.advice = append(r.advice, result.Advice)
@@ -146,7 +152,9 @@ func (r *Report) AddUnserved(u Unserved) {
 func (t *taskReport) addCause(job string, outcome Outcome, cause string) {
 	// The steps of a loop differ only in their numbers.
 	key := groupKey{outcome, strings.Join(strings.FieldsFunc(cause, unicode.IsDigit), "")}
-	if t.groups[key] == nil && len(t.groups) >= causesMax {
+	if outcome == guessed { // each job may name other items, which would crowd out the failures
+		key.cause = ""
+	} else if t.groups[key] == nil && len(t.groups) >= causesMax {
 		key.cause, cause = "", "other causes"
 	}
 	g := t.groups[key]

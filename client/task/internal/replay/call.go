@@ -3,6 +3,7 @@ package replay
 import (
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/mortarmq/mortarmq/wire/api"
@@ -38,7 +39,7 @@ const listedMax = 20
 func List(calls []Call) string {
 	var names []string
 	for _, c := range calls {
-		if name := "'" + c.Name + "'"; !slices.Contains(names, name) {
+		if name := strconv.Quote(c.Name); !slices.Contains(names, name) {
 			names = append(names, name)
 		}
 	}
