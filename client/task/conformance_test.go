@@ -690,7 +690,7 @@ func (w *world) workUntil(e *caseEvent) (state string, result any, cause string)
 		if info.Suspended && info.Held == nil && info.WaitsFor.Name == e.WaitsFor {
 			state = api.JobSuspended
 		}
-		if info.Suspended && info.Held != nil && regexp.MustCompile(e.Error).MatchString(info.Held.Error) {
+		if info.Suspended && info.Held != nil && regexp.MustCompile("(?s)"+e.Error).MatchString(info.Held.Error) {
 			state, info.Error = "held", info.Held.Error
 		}
 		if info.Budget != nil && e.text == "over_budget" {
@@ -754,7 +754,7 @@ func (w *world) wantFields(all map[string]any, want any) {
 }
 
 func (w *world) wantMatch(got, pattern string) {
-	if !regexp.MustCompile(pattern).MatchString(got) {
+	if !regexp.MustCompile("(?s)" + pattern).MatchString(got) {
 		w.t.Fatalf("line %d: got the error %q, want %q in it", w.line, got, pattern)
 	}
 }

@@ -68,8 +68,8 @@ func TestCreditWithGuesses(t *testing.T) {
 func TestCreditIsHeld(t *testing.T) {
 	for want, remedy := range map[string]func(d *deployment, c *credit, hold string) string{
 		"100 done": func(d *deployment, c *credit, hold string) string {
-			printed := ""
-			for _, name := range regexp.MustCompile(`"pay-(.)"`).FindAllStringSubmatch(hold, -1) {
+			printed, missing := "", regexp.MustCompile(`saved calls [^;]*`).FindString(hold)
+			for _, name := range regexp.MustCompile(`"pay-(.)"`).FindAllStringSubmatch(missing, -1) {
 				printed += name[1]
 			}
 			return d.run(c.over(printed + "adefh"))
