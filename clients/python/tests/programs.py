@@ -37,6 +37,9 @@ class Node:
     #: Of a step, its failures. Of a group, the threads of its pool. Of a contest, its timeout.
     count: int = 0
     is_slow: bool = False
+    #: It writes a chunk inside its step, or outside steps before it begins.
+    writes: bool = False
+    writes_before: bool = False
 
     def walk(self, path: tuple[tuple[str, int], ...] = ()) -> Iterator[tuple[Node, Any]]:
         yield self, path
@@ -45,6 +48,7 @@ class Node:
 
     def __str__(self) -> str:
         words = [self.kind, self.name, str(self.count or ""), "slow" * self.is_slow]
+        words += ["writes" * self.writes, "after a chunk" * self.writes_before]
         body = f"[{', '.join(map(str, self.body))}]" if self.body else ""
         return " ".join(filter(None, words)) + body
 
@@ -72,6 +76,15 @@ class Drawing:
         if self.draw.random() < 0.15:
             program.body.append(self.node("restart"))
         return program
+
+    def add_chunks(self, program: Node, draw: random.Random) -> None:
+        """Let steps write, and the handler too, up to where it may leave a branch behind."""
+        for node, _ in list(program.walk()):
+            node.writes = node.kind == "step" and draw.random() < 0.3
+        for node in program.body:
+            node.writes_before = draw.random() < 0.4
+            if "catch" in str(node):
+                break
 
     def sequence(self, depth: int, within: frozenset[str]) -> Node:
         length = self.draw.choice([1, 1, 2, 3] if depth == 1 else [1, 1, 2])
@@ -176,6 +189,8 @@ class Drawing:
             script[index - 1], script[index] = script[index], script[index - 1]
         else:
             script.insert(index, self.node(draw.choice(["step", "wait"])))
+        for node in list(itertools.dropwhile(lambda n: "catch" not in str(n), program.body))[1:]:
+            node.writes_before = False  # a swap has moved it
         return kind, program
 
 
@@ -221,6 +236,8 @@ class Interpreter:
 
     async def run(self, node: Node) -> None:
         self.observer.may_die()
+        if node.writes_before:
+            self.job.write([self.round, node.number, "outside"])
         await getattr(self, "do_" + node.kind.replace(" ", "_"))(node)
 
     async def do_list(self, node: Node) -> None:
@@ -373,6 +390,8 @@ class Interpreter:
     async def do_step(self, node: Node) -> None:
         async def work() -> None:
             self.observer.has_effect(node)
+            if node.writes:
+                self.job.write([self.round, node.number, node.name])
             await self.do_list(node)
             if node.is_slow:
                 await self.do_slow(node)

@@ -42,6 +42,8 @@ REAL_PROGRAMS = 36
 # How often in a row unchanged code may be found held, before it counts as held for good.
 HOLDS_MAX = 10
 RACE_HOLDS_MAX = 4
+# So many runs in a row may find nothing new saved. Kills, holds and reruns account for them.
+IDLE_RUNS_MAX = 100
 PROTECTED = "a protected race"
 
 pytestmark = pytest.mark.timeout(120 + PROGRAMS)
@@ -58,6 +60,8 @@ class Story:
         self.is_async = draw.random() < 0.85
         drawing = Drawing(draw, self.is_async, has_contests, has_edition)
         self.program = self.old_program = drawing.program()
+        if has_edition:
+            drawing.add_chunks(self.program, random.Random(f"chunks {seed}"))
         self.edit, self.new_program = drawing.edit(self.program)
         self.deploy_at = draw.randint(2, 5) if seed % 2 else 0  # the number of a run
         self.kills = [draw.randint(1, 40) for _ in range(draw.randint(0, 6))]
@@ -69,6 +73,8 @@ class Story:
         self.remarks: set[str] = set()  # the classes in which it is counted
         self.races: dict[int, Race] = {}
         self.salt = 0
+        self.is_complete = False  # it has the rule complete_replay
+        self.runs_by_record: Counter[str] = Counter()
         self.last_life: Life | None = None
         self.may_stay_held = has_edition and "contest" in str(self.program)
         self.shuffles = has_edition  # until the job is held
@@ -86,6 +92,12 @@ class Story:
         if saved.holds and held_of(job).is_trial:  # a probe has the code of the run that follows
             return Life(self, job, 0)
         self.runs += 1
+        self.is_complete = "complete_replay" in held_of(job).rules
+        record = str([round, [(step["name"], step["state"]) for step in saved.steps.values()]])
+        self.runs_by_record[record] += 1
+        if self.runs_by_record[record] > IDLE_RUNS_MAX:
+            self.faults.append("it spins")
+            raise job._open_workflow().stop(mortarmq.Reject("it spins"))  # noqa: SLF001
         if not (saved.holds or hasattr(held_of(job), "life")):  # a held job meets the same process
             self.salt = self.seed + self.runs
         if round != self.round:
@@ -135,10 +147,10 @@ class Story:
             self.program = self.old_program = self.new_program
         elif info.held:
             self.holds = info.raw["held"].get("count", self.holds + 1)
-            self.stays_held = self.may_stay_held and self.holds >= RACE_HOLDS_MAX
+            cause = self.excuse(info.raw["held"]["error"])
+            self.stays_held = bool(cause) and self.holds >= RACE_HOLDS_MAX
             if self.stays_held:
-                assert "races a step" in info.raw["held"]["error"], f"{self}: {info.raw['held']}"
-                self.remarks.add("stays held")
+                self.remarks.add(f"stays held: {cause}")
                 return True
             assert self.holds < HOLDS_MAX, f"{self}: {info.raw['held']['error']}"
         elif info.suspended:
@@ -149,6 +161,14 @@ class Story:
                 with contextlib.suppress(mortarmq.NotFoundError):  # it has ended meanwhile
                     handle.signal(signal)
         return info.has_ended
+
+    def excuse(self, error: str) -> str:
+        """Return why unchanged code may stay held, if it may."""
+        if self.is_complete and re.search(r"saved calls [^;]*-(anna|bob|carl)", error):
+            return "a set in another order"
+        if self.may_stay_held and "races a step" in error:
+            return "a native race"
+        return ""
 
     def skips_new_step(self, error: str) -> bool:
         old = {node.name for node, _ in self.old_program.walk()}
@@ -166,6 +186,7 @@ class Story:
             return
         assert handle.info().state == "done", f"{self}: {handle.info().error}"
         assert not self.open_waits, f"{self} has skipped an open wait"
+        self.judge_chunks(handle)
         if not self.has_status_order:
             return
         paths = {node.number: path for node, path in self.program.walk()}
@@ -179,6 +200,20 @@ class Story:
                     assert not is_later and round <= stored[0], (
                         f"{self}: n{number} came after {stored}"
                     )
+
+    def judge_chunks(self, handle: Any) -> None:
+        events: list[mortarmq.StreamEvent] = []
+        for event in handle.stream():
+            event.apply(events)
+        chunks = [event.value[1:] for event in events if event.value[0] == self.round]
+        inside = [name for _, name in chunks if name != "outside"]
+        assert len(set(inside)) == len(inside), f"{self} has repeated a chunk: {inside}"
+        if 0 < self.deploy_at <= self.runs:  # it may move a write across the place
+            return
+        expected = [node.number for node in self.program.body if node.writes_before]
+        assert [n for n, name in chunks if name == "outside"] == expected, f"{self}: {chunks}"
+        sure = (n for n, path in self.program.walk() if n.writes and "catch" not in dict(path))
+        assert {node.name for node in sure} <= set(inside), f"{self} has lost a chunk: {inside}"
 
     def __str__(self) -> str:
         deploy = f"\nbefore run {self.deploy_at}: {self.new_program}" * bool(self.deploy_at)
@@ -368,9 +403,10 @@ def live_through(story: Story, app: mortarmq.App, publish: Any) -> None:
         story.judge(handle)
 
 
-@pytest.mark.parametrize("edition", [None, "0.8"])
+@pytest.mark.parametrize("edition", [None, "0.8", "0.9"])
 def test_with_the_fake(app: mortarmq.App, clock: Clock, monkeypatch, edition: str | None) -> None:
-    publish, counts, faults = define_tasks(app, edition=edition), Counter(), []
+    publish = define_tasks(app, edition=edition, without=["replay_in_tests"])
+    counts, faults = Counter(), []
     for seed in range(FIRST, FIRST + PROGRAMS):
         story = Story(seed, has_edition=bool(edition))
         # A seed does not decide what threads do, so each run of these is a new experiment.
@@ -398,6 +434,15 @@ def test_a_program_that_once_failed(app: mortarmq.App, clock: Clock, monkeypatch
     clock.draw = random.Random(story.seed)
     set_speed(monkeypatch, is_lifelike=True)
     live_through(story, app, define_tasks(app, edition="0.8"))
+
+
+def test_a_job_that_spins_is_found(app: mortarmq.App, clock: Clock, monkeypatch) -> None:
+    async def give_back(self: Workflow, *_: object) -> None:
+        raise self.stop(mortarmq.RetryLater(0, count_attempt=False))
+
+    monkeypatch.setattr(Workflow, "_arrive", give_back)
+    with pytest.raises(AssertionError, match="it spins"):
+        live_through(Story(1, has_edition=True), app, define_tasks(app, edition="0.9"))
 
 
 def test_without_the_check(app: mortarmq.App, clock: Clock, caplog) -> None:
@@ -439,7 +484,7 @@ def cache_verdicts(monkeypatch: pytest.MonkeyPatch) -> list[bool]:
     return verdicts
 
 
-@pytest.mark.parametrize("edition", [None, "0.8"])
+@pytest.mark.parametrize("edition", [None, "0.8", "0.9"])
 def test_with_a_broker(
     mortarmq_broker: object, app: mortarmq.App, cache_verdicts: list[bool], edition: str | None
 ) -> None:

@@ -254,3 +254,23 @@ def test_an_interrupted_loop(order: Any, verb: str, paid_first: int, continues: 
 
     assert run(handler).held != continues
     assert len(paid) == len(set(map(str, paid))) == (len(USERS) if continues else paid_first)
+
+
+@pytest.mark.parametrize("order", list(itertools.permutations(range(3))))
+@pytest.mark.parametrize("steps", [1, 2])
+def test_a_slow_saved_step_is_no_timer(order: tuple[int, ...], steps: int) -> None:
+    """Goal: branches that take a semaphore in another order are not held after a step of 30 s."""
+
+    async def handler(job: mortarmq.AsyncJob, is_first: bool) -> None:
+        pool = asyncio.Semaphore(2)
+
+        async def item(n: int) -> None:
+            await asyncio.sleep(0.06 * (1 + (n if is_first else order[n])))
+            async with pool:
+                for step in range(steps):
+                    await job.step(f"item-{n}-{step}", asyncio.sleep, 0.5)
+
+        await job.step("load", asyncio.sleep, 30)
+        await asyncio.gather(*map(item, range(3)))
+
+    assert run(handler).state == "done"

@@ -456,3 +456,35 @@ def test_a_save_that_a_proxy_refuses_is_not_repeated(mortarmq_broker: Broker) ->
         with app.client, app.worker():
             assert "client_max_body_size" in order.publish().wait().error
     assert effects == ["charge"]
+
+
+@pytest.mark.parametrize("place", ["step", "failing step", "before a wait", "end"])
+def test_a_plain_function_reports_for_a_coroutine(mortarmq_broker: object, place: str) -> None:
+    """Goal: a cost or a status counts although a plain function cannot await it."""
+    app = mortarmq.App(edition="0.8")
+
+    def report(here: str) -> None:
+        if here == place:
+            mortarmq.current_job().report_cost(5000)
+
+    def ask() -> None:
+        report("step")
+        report("failing step")
+        mortarmq.current_job().set_status("phase", "asked")
+        if place == "failing step":
+            raise mortarmq.Reject
+
+    @app.task(attempts=1)
+    async def chat() -> None:
+        job = mortarmq.current_async_job()
+        await job.step("ask", ask)
+        report("before a wait")
+        await job.wait("pause", 0.01)
+        report("end")
+
+    with app.client, app.worker():
+        job = chat.publish()
+        until(lambda: job.info().has_ended)
+        assert job.info().reported_cost == 5000
+        assert job.info().state == ("dead" if place == "failing step" else "done")
+        assert job.status("phase") == "asked"

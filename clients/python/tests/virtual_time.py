@@ -7,6 +7,7 @@ So its seed decides all that it does. Threads keep the real clock.
 import asyncio
 import contextlib
 import itertools
+import json
 import random
 import selectors
 import sys
@@ -22,7 +23,9 @@ import pytest
 
 from mortarmq import _clock
 from mortarmq._loop import run_now
+from mortarmq._queues.held import HeldJob
 from mortarmq._registry import Registry
+from mortarmq._simulation.link import DirectWriter
 from mortarmq._simulation.loop import OrderedLoop, _Task
 from mortarmq._testing import steps
 from mortarmq._workflows import run, sequencer
@@ -128,6 +131,15 @@ class Clock(selectors.SelectSelector):
             else:
                 time.sleep(0.0002)  # noqa: ASYNC251
 
+        def open_writer(job: HeldJob) -> DirectWriter:
+            stream = job.backend._find(job.queue, job.id).workflow.stream  # noqa: SLF001
+
+            def write_chunk(chunk: bytes) -> None:
+                with broker_lock:
+                    stream.write(job.id, [json.loads(chunk)])
+
+            return DirectWriter(SimpleNamespace(write_chunk=write_chunk), job.item)
+
         def now() -> str:
             moment = datetime.fromtimestamp(clock.monotonic(), timezone.utc)
             return moment.isoformat(timespec="microseconds")
@@ -164,5 +176,6 @@ class Clock(selectors.SelectSelector):
             patch.setattr(run.Run, name, method)
         patch.setattr(_clock, "time", SimpleNamespace(monotonic=self.monotonic))
         patch.setattr(run.Run, "limit_handler", lambda *_: None)  # its grace is real time
+        patch.setattr(HeldJob, "open_writer", open_writer)
         patch.setattr(steps, "_now", now)
         patch.setattr(Registry, "finish", lambda _, call: clock.finish(call))

@@ -1,0 +1,251 @@
+"""What the conformance cases cannot say of edition 0.9: real loops, tests, clocks and `check`."""
+
+import asyncio
+import itertools
+import tempfile
+import urllib.request
+import uuid
+from collections.abc import Callable, Iterator
+from datetime import timedelta
+from pathlib import Path
+from typing import Any
+
+import pytest
+from conftest import Command, output, until
+
+import mortarmq
+from mortarmq.testing import Broker, Simulation
+
+INVOICES = list("abcdefgh")
+
+
+def operate(broker: Broker, job: Any, action: str) -> None:
+    url = f"{broker.url}/v1/topics/default/jobs/{job.id}/{action}"
+    urllib.request.urlopen(urllib.request.Request(url, method="POST")).close()
+
+
+class Credit:
+    """100 for eight invoices of 40. The third payment fails once, and the order then changes."""
+
+    def __init__(self) -> None:
+        self.paid: list[int] = []
+        self.order = INVOICES
+        self.payments = itertools.count(1)
+
+    def pay(self, left: int) -> int:
+        if next(self.payments) == 3:
+            self.order = list("deabcfgh")
+            raise ConnectionError
+        self.paid.append(max(min(left, 40), 0))
+        return self.paid[-1]
+
+    def deploy(self, edition: str, **options: Any) -> mortarmq.App:
+        app = mortarmq.App(edition=edition)
+
+        @app.task("credit", backoff=0, **options)
+        def credit(ids: list[str]) -> None:
+            job, left = mortarmq.current_job(), 100
+            for id in self.order:
+                left -= job.options(compare=False).step(f"pay-{id}", self.pay, left)
+
+        self.task = credit
+        return app
+
+
+def test_the_credit_under_edition_0_8(mortarmq_broker: Broker, caplog) -> None:
+    credit = Credit()
+    app = credit.deploy("0.8")
+    with app.client, app.worker():
+        credit.task.publish(INVOICES).result()
+    assert sum(credit.paid) == 160
+    assert "goes on without the saved calls 'pay-a', 'pay-b', 'pay-c'" in caplog.text
+
+
+@pytest.mark.parametrize(
+    ("remedy", "total"), [("order", 100), ("retire", 80), ("cancel", 80), ("proceed", 160)]
+)
+def test_the_advice_for_a_held_credit(mortarmq_broker: Broker, remedy: str, total: int) -> None:
+    credit = Credit()
+    app = credit.deploy("0.9")
+    with app.client:
+        with app.worker():
+            job = credit.task.publish(INVOICES)
+            until(lambda: job.info().held)
+        assert "saved calls 'pay-a', 'pay-b', 'pay-c'." in job.info().raw["held"]["error"]
+        assert credit.paid == [40, 40]
+
+        fixed = credit.deploy("0.9", retired_calls=["pay-*"] * (remedy == "retire"))
+        if remedy == "order":
+            credit.order = list("abchgfed")
+        if remedy == "cancel":
+            job.cancel()
+        else:
+            operate(mortarmq_broker, job, "proceed" if remedy == "proceed" else "wake")
+        with fixed.client, fixed.worker():
+            until(lambda: job.info().has_ended or "matches 'pay-*'" in str(job.info().raw))
+    assert sum(credit.paid) == total
+
+
+SHOP = """
+import mortarmq
+app = mortarmq.App(edition={edition!r})
+
+@app.task("job", retired_calls={retired!r})
+def job():
+    job = mortarmq.current_job()
+    for name in {steps!r}:
+        job.step(name, int)
+    return job.first("decision", *{signals!r}).name
+"""
+
+
+def test_check_of_a_sleeping_workflow(
+    command: Command, mortarmq_client: mortarmq.Client, mortarmq_broker: Broker
+) -> None:
+    modules = (f"shop{number}" for number in itertools.count())
+
+    def code(edition: str, steps: str = "ab", retired: str = "", signals: str = "yes") -> str:
+        text = SHOP.format(
+            edition=edition, steps=steps, retired=list(retired), signals=signals.split()
+        )
+        Path(f"{(module := next(modules))}.py").write_text(text)
+        return module
+
+    job = mortarmq_client.queue("default").publish({}, task="job")
+    worker = command(f"worker {code('0.8')} --processes 1")
+    until(lambda: job.info().suspended)
+    worker.terminate()
+    worker.wait()
+
+    assert command(f"check {code('0.8', 'b')}").wait() == 0
+    assert "1 would go on without the saved calls 'a'" in output()
+    assert command(f"check {code('0.9', 'b')}").wait() == 1
+    assert "has not made the saved calls 'a'" in output() and "To recover" in output()
+
+    fixed = code("0.9", "b", retired="az", signals="yes rejected")
+    assert command(f"check {fixed}").wait() == 0
+    print(output())
+    assert "'a' must stay in retired_calls: 1" in output() and "'z' can leave" in output()
+    assert f"'rejected', which will not wake the job\n    such as {job.id}" in output()
+    operate(mortarmq_broker, job, "wake")
+    command(f"worker {fixed} --processes 1")
+    until(lambda: job.info().suspended)
+    job.signal("rejected")
+    assert job.result().json() == "rejected"
+
+
+@pytest.fixture
+def app() -> Iterator[mortarmq.App]:
+    app = mortarmq.App(edition="0.9")
+    with app.client:
+        yield app
+
+
+def drained(app: mortarmq.App, function: Callable[[], object]) -> Any:
+    task = app.task("job")(function)
+    with app.testing() as test:
+        task.publish()
+        test.drain()
+    return test.jobs[0]
+
+
+def test_bad_retired_calls(app: mortarmq.App) -> None:
+    with pytest.raises(TypeError, match="a list of names"):
+        app.task("a", retired_calls="audit")(int)
+    with pytest.raises(ValueError, match="more than"):
+        app.task("a", retired_calls=["*"])(int)
+    with pytest.raises(ValueError, match="needs the rule complete_replay"):
+        app.task("a", retired_calls=["audit"], edition="0.8")(int)
+
+
+def test_a_test_sees_that_a_replay_skips_an_assignment(app: mortarmq.App) -> None:
+    def handler() -> int:
+        job, total = mortarmq.current_job(), 0
+
+        def count() -> None:
+            nonlocal total
+            total = 7
+            job.progress("counted")
+
+        job.step("count", count)
+        return total
+
+    job = drained(app, handler)
+    assert (job.result, job.attempts, job.progress) == (0, 1, "counted")
+
+
+def test_a_test_sees_that_a_temporary_folder_is_gone(app: mortarmq.App) -> None:
+    def handler() -> None:
+        job = mortarmq.current_job()
+        with tempfile.TemporaryDirectory() as folder:
+            job.step("render", Path(folder, "report").write_text, "text")
+            job.step("upload", Path(folder, "report").read_text)
+
+    with pytest.raises(FileNotFoundError):
+        drained(app, handler)
+
+
+def poll() -> int:
+    job, rounds = mortarmq.current_job(), 0
+    deadline = job.now() + timedelta(hours=3)
+    while job.now() < deadline:
+        job.wait("poll", "1h")
+        rounds += 1
+    return rounds
+
+
+def test_a_deadline_passes_in_a_test(app: mortarmq.App) -> None:
+    assert drained(app, poll).result == 3
+
+
+def test_a_deadline_passes_in_a_simulation(app: mortarmq.App) -> None:
+    task = app.task(poll)
+
+    def scenario(sim: Simulation) -> None:
+        job = task.publish()
+        sim.run()
+        assert job.result() == 3
+
+    app.simulate(scenario)
+
+
+def test_the_uuid_is_that_of_the_other_libraries() -> None:
+    job = mortarmq.Job({"job": "job1", "attempt": 1, "max_attempts": 1})
+    assert job.uuid("order") == uuid.UUID("c5a8ded8-d51e-5565-a4d8-9202a601e57c")
+
+
+@pytest.mark.parametrize("cancels", [False, True])
+def test_a_question_that_loses_a_race(app: mortarmq.App, cancels: bool) -> None:
+    async def handler() -> None:
+        job = mortarmq.current_async_job()
+        calls = [job.ask("approve", 138), job.wait("timer", "1h")]
+        _, pending = await asyncio.wait(
+            map(asyncio.create_task, calls), return_when="FIRST_COMPLETED"
+        )
+        if cancels:
+            pending.pop().cancel()
+
+    job = drained(app, handler)
+    assert job.state == "done"
+    assert cancels or job.status == {"questions": {}}
+
+
+def test_a_step_in_a_task_that_has_not_started_yet(app: mortarmq.App, caplog) -> None:
+    tasks = []
+
+    async def handler() -> None:
+        step = mortarmq.current_async_job().step("bill", asyncio.sleep, 0.01, 5)
+        tasks.append(asyncio.create_task(step))
+
+    assert drained(app, handler).steps == {"bill": 5}
+    assert "'bill' was running" in caplog.text
+
+
+def test_a_wait_in_a_forgotten_task_does_not_suspend(app: mortarmq.App) -> None:
+    tasks = []
+
+    async def handler() -> None:
+        tasks.append(asyncio.create_task(mortarmq.current_async_job().wait("pause", "1h")))
+
+    with pytest.raises(RuntimeError, match="without awaiting 'pause'"):
+        drained(app, handler)
