@@ -5,7 +5,7 @@ import shop
 from mortarmq.pydantic_ai import MortarMQDurability
 from pydantic_ai import Agent, AgentRunError
 
-app = mortarmq.App(edition="0.8")
+app = mortarmq.App(edition="0.9")
 app.queue("agents", fair=True, max_rate_per_key="20000/m", max_burst_per_key=20000)
 
 agent = Agent(shop.model, name="support", capabilities=[MortarMQDurability()])

@@ -14,7 +14,7 @@ release = os.environ["RELEASE"]
 client = AsyncOpenAI(base_url=os.environ["PROVIDER_URL"], api_key="none", max_retries=0)
 model = OpenAIChatModel(f"mock-{release}", provider=OpenAIProvider(openai_client=client))
 agent = Agent(model, name="bot", instructions=release, capabilities=[MortarMQDurability()])
-app = mortarmq.App(edition="0.8")
+app = mortarmq.App(edition="0.9")
 
 
 @agent.tool_plain

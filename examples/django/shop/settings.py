@@ -1,7 +1,7 @@
 import os
 
 INSTALLED_APPS = ["mortarmq.django", "shop"]
-MORTARMQ = {"name": "shop", "edition": "0.8", "timeout": 5}
+MORTARMQ = {"name": "shop", "edition": "0.9", "timeout": 5}
 
 # PGHOST, PGUSER and PGPASSWORD say the rest.
 DATABASES = {

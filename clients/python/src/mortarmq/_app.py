@@ -85,7 +85,7 @@ class App:
         url: The HTTP address of a node, or several in a list or with commas between them. The
             default is MORTARMQ_URL, or else http://127.0.0.1:7180.
         name: Marks its schedules, so that `sync` can tell them from those of other applications.
-        edition: "0.8" turns on all the rules that a new application should have, among them
+        edition: "0.9" turns on all the rules that a new application should have, among them
             `strict` and `check_replay`. An explicit option wins over it.
         without: The names of the edition's rules to leave off: see `Rule`.
         strict: Makes its tasks refuse what they would otherwise only warn of, such as a value that
