@@ -1,0 +1,144 @@
+# The rules finish_calls and replay_in_tests.
+
+a wait that has lost a race is dropped at the return:
+  needs: [parallel waits, await, edition 0.9]
+  edition: "0.9"
+  tasks:
+    order: {do: [race: [wait_for_signal: approval, {wait: timer, duration: 1h}]]}
+  events:
+    - publish: order
+    - {signal: approval, value: fine}
+    - {expect: done, result: fine}
+
+the job's log names a dropped wait:
+  needs: [parallel waits, await, history, edition 0.9]
+  edition: "0.9"
+  app: {history: 1h}
+  tasks:
+    order: {do: [race: [wait_for_signal: approval, {step: look, do: [sleep: 50, value: found]}]]}
+  events:
+    - publish: order
+    - {expect: done, result: found}
+    - runs: [log: drops the open wait "approval"]
+
+a wait that has lost a race is dropped after a wake and further steps:
+  needs: [parallel waits, await, edition 0.9]
+  edition: "0.9"
+  tasks:
+    order:
+      do:
+        - race: [wait_for_signal: approval, {wait: timer, duration: 200ms}]
+        - {step: remind, do: [effect: remind]}
+  events:
+    - publish: order
+    - expect: done
+    - effects: [remind]
+
+a forgotten wait stays an error:
+  needs: [await, edition 0.9]
+  edition: "0.9"
+  tasks:
+    order: {do: [step: pack, {wait: pause, duration: 1h, unawaited: true}]}
+  events:
+    - publish: order
+    - {expect: dead, error: without awaiting}
+
+a step that runs at the return is finished and logged:
+  needs: [edition 0.9]
+  edition: "0.9"
+  without: [replay_in_tests]
+  tasks:
+    order:
+      do:
+        - {step: bill, unawaited: true, do: [sleep: 500, effect: billed]}
+        - value: sent
+  events:
+    - publish: order
+    - {expect: done, result: sent}
+    - effects: [billed]
+    - {logged: bill.* was running, times: 1}
+
+the failure of a step that runs at the return fails the run:
+  needs: [retries, edition 0.9]
+  edition: "0.9"
+  tasks:
+    order:
+      attempts: 2
+      do: [{step: bill, unawaited: true, do: [effect: bill, sleep: 500, fail: no funds]}]
+  events:
+    - publish: order
+    - {expect: dead, error: no funds}
+    - effects: [bill, bill]
+
+a handler that has caught one of two concurrent failures may return:
+  needs: [edition 0.9]
+  edition: "0.9"
+  tasks:
+    order:
+      do:
+        - catch:
+            - together:
+                - {step: a, do: [effect: a, reach: b, reject: declined]}
+                - {step: b, do: [effect: b, reach: a, reject: declined]}
+          of: step
+  events:
+    - publish: order
+    - {expect: done, result: caught}
+
+a branch that is left behind begins no further call:
+  needs: [edition 0.9]
+  edition: "0.9"
+  without: [replay_in_tests]
+  tasks:
+    order:
+      do:
+        - race:
+            - list: [{step: slow, do: [effect: begun, reach: won, sleep: 500, effect: slow]}, {step: next, do: [effect: next]}]
+            - {step: fast, do: [reach: begun]}
+        - {effect: won, if: {run: 1}}
+  events:
+    - publish: order
+    - expect: done
+    - effects: [begun, won, slow]
+
+a test replays after each step, and uses no attempt for that:
+  needs: [edition 0.9]
+  edition: "0.9"
+  tasks: &counting
+    order: {do: [list: [{step: a, do: [value: $run]}, {step: b, do: [value: $run]}, value: $run]]}
+  events:
+    - publish: order
+    - {expect: done, result: [1, 2, 3], only: [fake]}
+    - {expect: done, result: [1, 1, 1], only: [broker]}
+
+a test without the rule runs its steps in one run:
+  needs: [edition 0.9]
+  edition: "0.9"
+  without: [replay_in_tests]
+  tasks: *counting
+  events:
+    - publish: order
+    - {expect: done, result: [1, 1, 1]}
+
+a test replays concurrent steps once they have all ended:
+  needs: [edition 0.9]
+  edition: "0.9"
+  tasks:
+    order:
+      do:
+        - together: [{step: a, do: [effect: a, reach: b]}, {step: b, do: [effect: b, reach: a]}]
+        - {step: c, do: [value: $run]}
+  events:
+    - publish: order
+    - {expect: done, result: 2, only: [fake]}
+    - expect: done
+    - counts: {a: 1, b: 1}
+
+a test replays a long workflow only after every 64 steps, and at its end:
+  needs: [edition 0.9]
+  edition: "0.9"
+  tasks:
+    order: {do: [{repeat: 150, do: [step: item-$i]}, value: $run]}
+  events:
+    - publish: order
+    - {expect: done, result: 67, only: [fake]}
