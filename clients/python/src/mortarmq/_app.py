@@ -7,7 +7,7 @@ import sys
 from collections.abc import Callable, Coroutine, Iterator, Sequence
 from functools import partial
 from pathlib import Path
-from typing import Any, ParamSpec, Protocol, TypeVar, cast, overload
+from typing import Any, Literal, ParamSpec, Protocol, TypeVar, cast, overload
 
 from typing_extensions import Unpack
 
@@ -27,6 +27,7 @@ from ._tasks.definition import Definition
 from ._tasks.options import TaskDefaults, TaskOptions, check_values, with_defaults
 from ._tasks.task import AsyncTask, Task
 from ._testing.broker import FakeBroker
+from ._testing.eager import EagerBroker
 from ._testing.recorder import Recorder
 from ._transport.http import ClientOptions, hide_token
 from ._values import IfSupported, whole_number
@@ -100,6 +101,8 @@ class App:
         defaults: Options for all its tasks. A task's own option replaces the default.
         replay_cache_bytes: How much each worker process keeps of the saved calls of recent
             workflows, so that a wake fetches only new ones. The default is 64 MiB, and 0 is none.
+        eager: Runs each job within its publish, without a broker or a worker. With "raise", the
+            publish also raises the exception of a job that ends dead.
         **options: The token, TLS and the timeout: see `ClientOptions`.
     """
 
@@ -120,6 +123,7 @@ class App:
         capture_logs: str | None = None,
         defaults: TaskDefaults | None = None,
         replay_cache_bytes: int = REPLAY_CACHE_BYTES,
+        eager: bool | Literal["raise"] = False,
         **options: Unpack[ClientOptions],
     ) -> None:
         hide_token(options)
@@ -149,6 +153,20 @@ class App:
         if defaults is not None:
             check_values(defaults, TaskDefaults.__optional_keys__)
             self._registry.defaults = {**defaults}
+        self.eager = eager
+
+    @property
+    def eager(self) -> bool | Literal["raise"]:
+        """Whether each job runs within its publish. You may assign it, for example in a test."""
+        return self._eager
+
+    @eager.setter
+    def eager(self, mode: bool | Literal["raise"]) -> None:
+        if mode not in (True, False, "raise"):
+            raise TypeError(f'eager is True, False or "raise", not {mode!r}')
+        self._eager = mode
+        broker = EagerBroker(self._registry, raises=mode == "raise") if mode else None
+        self._registry.connection.eager = broker
 
     @overload
     def task(self, function: Callable[P, Coroutine[Any, Any, R]], /) -> AsyncTask[P, R]: ...

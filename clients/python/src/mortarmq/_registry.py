@@ -134,6 +134,8 @@ class Registry:
         return given
 
     def check(self) -> None:
+        if self.connection.eager:
+            raise ValueError("the app is eager, so it uses no broker or worker: set eager=False")
         for task in self.tasks.values():
             task.check()
 

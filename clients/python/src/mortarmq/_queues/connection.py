@@ -8,7 +8,7 @@ import threading
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any, Protocol, TypeVar
 
 from typing_extensions import Unpack
 
@@ -29,6 +29,11 @@ T = TypeVar("T")
 _SUBMITS_MAX = 10_000
 
 
+class _EagerBackend(Backend, Protocol):
+    async def apublish(self, queue: str, line: JSON, handle: Callable[[JSON], T]) -> T:
+        """Like `publish`, but run the job on the caller's event loop."""
+
+
 class Connection:
     """What the queues, tasks and handles of one client share."""
 
@@ -41,6 +46,8 @@ class Connection:
         self._made_during = Redirect.current
         #: It is set during `App.testing`.
         self.fake: Backend | None = None
+        #: It is set while the App is eager. A test's fake takes precedence.
+        self.eager: _EagerBackend | None = None
         #: Limits the publishes of `submit` that are under way.
         self.submits = PerProcess(lambda: threading.Semaphore(_SUBMITS_MAX))
         #: For what belongs to no task, such as a signal that is sent by name.
@@ -67,6 +74,8 @@ class Connection:
             return self.fake
         if self.is_read_only:
             return ReadOnly(self._own)
+        if self.eager:
+            return self.eager
         redirect = Redirect.current
         if redirect is None or self._has_url or redirect is self._made_during:
             return self._own
@@ -108,6 +117,8 @@ class Connection:
             log.error("a publish to %s has failed: %s", queue, error, exc_info=error)
 
     async def apublish(self, queue: str, line: JSON, handle: Callable[[JSON], T]) -> T:
+        if self.eager and self.backend() is self.eager:
+            return await self.eager.apublish(queue, line, handle)
         reply: Reply[T] = Reply(asyncio.get_running_loop().create_future())
         self.backend().submit(queue, line, reply, handle)
         return await reply.wait_async()

@@ -123,6 +123,8 @@ class HeldJob:
     changed_arguments = ""
     #: `App.testing` runs it, so the rule replay_in_tests applies.
     is_tested = False
+    #: It runs within its publish, beside the other threads of the application.
+    is_eager = False
     #: The steps that have seen the reason to stop. "" stands for the code outside steps.
     interrupted: Container[str] = frozenset()
     #: The worker has cancelled the asyncio task of its handler.

@@ -283,7 +283,7 @@ class FakeJob(RecordedJob):
     @contextlib.contextmanager
     def attempt(self, raise_errors: bool) -> Iterator[Job]:
         held = self._start()
-        held.is_tested = True
+        held.is_tested = not held.is_eager
         job = Job(held.item, held)
         token = running_job.set(job)
         strays.running.add(held)
@@ -315,7 +315,8 @@ class FakeJob(RecordedJob):
         held = HeldJob(item | {"failures": self._failures, "max_attempts": self.max_attempts})
         held.item["keeps_place"] = True
         held.is_trial, self.is_on_trial = self.is_on_trial, False
-        held.backend = self._app.connection.fake
+        held.backend = self._app.connection.fake or self._app.connection.eager
+        held.is_eager = held.backend is not self._app.connection.fake
         held.outer_task = asyncio._get_running_loop() and asyncio.current_task()
         if self._is_workflow or self._workflow_id != self.id:
             held.item["workflow"] = self._workflow_id
@@ -335,7 +336,7 @@ class FakeJob(RecordedJob):
             self.state = "suspended"
         elif self.restarts_for_signals and self._steps.has_signal_for_restart():
             self.restart(None)
-        elif held.checks_replay and self._steps.steps and not held.is_trial:
+        elif held.checks_replay and self._steps.steps and not (held.is_trial or held.is_eager):
             self.is_on_trial = self.is_woken = True
         else:
             self._end("done")

@@ -77,10 +77,13 @@ class Recorder:
                     finish: Finish = partial(finish_on, asyncio.get_running_loop())
                     await self._app.in_thread(recorded.call_back, finish)
 
+    def _jobs(self) -> list[FakeJob]:
+        return self._broker.jobs
+
     def _waiting(self, skip_waits: bool) -> Iterator[FakeJob]:
         """Yield the next job, again and again. Those that other programs run stay as they are."""
-        left = len(self._broker.jobs) + _RUNS_MAX
-        for job in self._broker.jobs:
+        left = len(self._jobs()) + _RUNS_MAX
+        for job in self._jobs():
             if job.held:  # the test may have changed its code
                 job.state = "ready"
         while jobs := self._runnable(skip_waits):
@@ -97,12 +100,12 @@ class Recorder:
                     yield job
 
     def _runnable(self, skip_waits: bool) -> list[FakeJob]:
-        suspended = [job for job in self._broker.jobs if job.state == "suspended"]
+        suspended = [job for job in self._jobs() if job.state == "suspended"]
         sleeping = [job for job in suspended if not job.held]
         for job in sleeping:
             if job.workflow.is_due(self._broker.skipped):
                 job.state, job.is_woken = "ready", True
-        jobs = [job for job in self._broker.jobs if job.waits() and job.task in self._app.routes]
+        jobs = [job for job in self._jobs() if job.waits() and job.task in self._app.routes]
         # A job that has started keeps its name, and blocks the next one that has it.
         held = {(job.queue, job.unique) for job in jobs + suspended if job.unique and job.attempts}
         jobs = [job for job in jobs if job.attempts or (job.queue, job.unique) not in held]

@@ -44,7 +44,7 @@ def find_owner() -> Strictness | None:
 
 def _has_process_to_itself(job: HeldJob) -> bool:
     """Report whether only jobs run here, as under the worker command or in `drain`."""
-    return bool(job.tell_supervisor or (job.backend and job.backend.is_fake))
+    return bool(job.tell_supervisor or (job.backend and job.backend.is_fake and not job.is_eager))
 
 
 def _may_be_the_host() -> bool:

@@ -10,6 +10,7 @@ from asgiref.sync import ThreadSensitiveContext, async_to_sync, sync_to_async
 from django import db
 from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
+from django.core.signals import setting_changed
 
 from .._app import App
 from .._queues.held import HeldJob
@@ -78,3 +79,12 @@ try:
 except (TypeError, ValueError) as error:
     advice = "it has the arguments of mortarmq.App, such as url, name and edition, in lower case"
     raise ImproperlyConfigured(f"the setting MORTARMQ is wrong ({advice}): {error}") from error
+
+
+def _follow_eager(setting: str, value: dict[str, Any] | None, **_: object) -> None:
+    """Let `override_settings` switch the eager mode."""
+    if setting == "MORTARMQ":
+        app.eager = (value or {}).get("eager", False)
+
+
+setting_changed.connect(_follow_eager)
