@@ -32,4 +32,3 @@ process hooks: [go, fake]
 # In Go, a type has its own MarshalJSON, and a step's context is its writer.
 codecs: [go]
 writers: [go]
-edition 0.9: []

@@ -1,7 +1,7 @@
 # The rule complete_replay, the option retired_calls, and the warning of edition 0.8.
 
 a retry that visits a new item first is held, and the printed order recovers it:
-  needs: [deploys, edition 0.9]
+  needs: [deploys]
   edition: "0.9"
   tasks: &interrupted
     order:
@@ -24,7 +24,7 @@ a retry that visits a new item first is held, and the printed order recovers it:
     - effects: [anna, bob, carl]
 
 edition 0.8 lets the new item run, and warns:
-  needs: [deploys, edition 0.9]
+  needs: [deploys]
   edition: "0.8"
   tasks: *interrupted
   events:
@@ -37,7 +37,7 @@ edition 0.8 lets the new item run, and warns:
     - {logged: goes on without the saved calls .*pay-anna, times: 1}
 
 a removed step is held until it is retired, and its name can later leave the list:
-  needs: [deploys, edition 0.9]
+  needs: [deploys]
   edition: "0.9"
   tasks: &two
     order: {do: [*anna, *bob, &go {wait_for_signal: go}]}
@@ -57,7 +57,7 @@ a removed step is held until it is retired, and its name can later leave the lis
     - {logged: goes on without the saved calls, times: 0}
 
 edition 0.8 warns of a removed step, and its skip still counts under 0.9:
-  needs: [deploys, edition 0.9]
+  needs: [deploys]
   edition: "0.8"
   tasks: *two
   events:
@@ -73,7 +73,7 @@ edition 0.8 warns of a removed step, and its skip still counts under 0.9:
     - {logged: goes on without the saved calls .*pay-anna, times: 1}
 
 saved steps in another order are held, and one proceed is enough:
-  needs: [deploys, edition 0.9]
+  needs: [deploys]
   edition: "0.9"
   tasks: *two
   events:
@@ -91,7 +91,7 @@ saved steps in another order are held, and one proceed is enough:
     - effects: [anna, bob, ship]
 
 a caught failure that comes early does not excuse the steps before it:
-  needs: [deploys, edition 0.9]
+  needs: [deploys]
   edition: "0.9"
   tasks:
     order: {do: [*anna, &declined {catch: [{step: pay-bob, do: [reject: declined]}], of: step}, *go]}
@@ -104,7 +104,7 @@ a caught failure that comes early does not excuse the steps before it:
     - effects: [anna]
 
 a loop that catches every error is held too:
-  needs: [deploys, edition 0.9]
+  needs: [deploys]
   edition: "0.9"
   tasks:
     order: {do: [sleep: 60, *anna, *go]}
@@ -117,7 +117,7 @@ a loop that catches every error is held too:
     - effects: [anna]
 
 code that still makes a retired call is held, in an old job and in a new one:
-  needs: [deploys, edition 0.9]
+  needs: [deploys]
   edition: "0.9"
   tasks: *two
   events:
@@ -131,7 +131,6 @@ code that still makes a retired call is held, in an old job and in a new one:
     - effects: [anna, bob]
 
 a pattern matches the whole name, and only its star is special:
-  needs: [edition 0.9]
   edition: "0.9"
   tasks:
     order: {retired_calls: [pay, "pay-an?a", "pay.anna", "[p]ay-*", PAY-*], do: [*anna]}
@@ -140,7 +139,7 @@ a pattern matches the whole name, and only its star is special:
     - expect: done
 
 a child and the wait at the place can be retired:
-  needs: [deploys, edition 0.9]
+  needs: [deploys]
   edition: "0.9"
   tasks:
     part: {do: [value: 1]}
@@ -156,7 +155,7 @@ a child and the wait at the place can be retired:
     - effects: [ship]
 
 a job is held if a retired wait would take the signal of a new one:
-  needs: [deploys, edition 0.9]
+  needs: [deploys]
   edition: "0.9"
   tasks: *two
   events:
@@ -171,7 +170,7 @@ a job is held if a retired wait would take the signal of a new one:
     - expect: done
 
 the result of a child that no run has asked for is not required:
-  needs: [scheduling, edition 0.9]
+  needs: [scheduling]
   edition: "0.9"
   tasks:
     part: {do: [value: 1]}
@@ -190,7 +189,7 @@ the result of a child that no run has asked for is not required:
     - effects: [ship]
 
 a pool that has shrunk continues with a complete replay:
-  needs: [deploys, edition 0.9]
+  needs: [deploys]
   edition: "0.9"
   tasks:
     order:

@@ -1,7 +1,7 @@
 # The rules finish_calls and replay_in_tests.
 
 a wait that has lost a race is dropped at the return:
-  needs: [parallel waits, await, edition 0.9]
+  needs: [parallel waits, await]
   edition: "0.9"
   tasks:
     order: {do: [race: [wait_for_signal: approval, {wait: timer, duration: 1h}]]}
@@ -11,7 +11,7 @@ a wait that has lost a race is dropped at the return:
     - {expect: done, result: fine}
 
 the job's log names a dropped wait:
-  needs: [parallel waits, await, history, edition 0.9]
+  needs: [parallel waits, await, history]
   edition: "0.9"
   app: {history: 1h}
   tasks:
@@ -22,7 +22,7 @@ the job's log names a dropped wait:
     - runs: [log: drops the open wait "approval"]
 
 a wait that has lost a race is dropped after a wake and further steps:
-  needs: [parallel waits, await, edition 0.9]
+  needs: [parallel waits, await]
   edition: "0.9"
   tasks:
     order:
@@ -35,7 +35,7 @@ a wait that has lost a race is dropped after a wake and further steps:
     - effects: [remind]
 
 a forgotten wait stays an error:
-  needs: [await, edition 0.9]
+  needs: [await]
   edition: "0.9"
   tasks:
     order: {do: [step: pack, {wait: pause, duration: 1h, unawaited: true}]}
@@ -44,7 +44,6 @@ a forgotten wait stays an error:
     - {expect: dead, error: without awaiting}
 
 a step that runs at the return is finished and logged:
-  needs: [edition 0.9]
   edition: "0.9"
   without: [replay_in_tests]
   tasks:
@@ -59,7 +58,7 @@ a step that runs at the return is finished and logged:
     - {logged: bill.* was running, times: 1}
 
 the failure of a step that runs at the return fails the run:
-  needs: [retries, edition 0.9]
+  needs: [retries]
   edition: "0.9"
   tasks:
     order:
@@ -71,7 +70,6 @@ the failure of a step that runs at the return fails the run:
     - effects: [bill, bill]
 
 a handler that has caught one of two concurrent failures may return:
-  needs: [edition 0.9]
   edition: "0.9"
   tasks:
     order:
@@ -86,7 +84,6 @@ a handler that has caught one of two concurrent failures may return:
     - {expect: done, result: caught}
 
 a branch that is left behind begins no further call:
-  needs: [edition 0.9]
   edition: "0.9"
   without: [replay_in_tests]
   tasks:
@@ -102,7 +99,6 @@ a branch that is left behind begins no further call:
     - effects: [begun, won, slow]
 
 a test replays after each step, and uses no attempt for that:
-  needs: [edition 0.9]
   edition: "0.9"
   tasks: &counting
     order: {do: [list: [{step: a, do: [value: $run]}, {step: b, do: [value: $run]}, value: $run]]}
@@ -112,7 +108,6 @@ a test replays after each step, and uses no attempt for that:
     - {expect: done, result: [1, 1, 1], only: [broker]}
 
 a test without the rule runs its steps in one run:
-  needs: [edition 0.9]
   edition: "0.9"
   without: [replay_in_tests]
   tasks: *counting
@@ -121,7 +116,6 @@ a test without the rule runs its steps in one run:
     - {expect: done, result: [1, 1, 1]}
 
 a test replays concurrent steps once they have all ended:
-  needs: [edition 0.9]
   edition: "0.9"
   tasks:
     order:
@@ -135,7 +129,6 @@ a test replays concurrent steps once they have all ended:
     - counts: {a: 1, b: 1}
 
 a test replays a long workflow only after every 64 steps, and at its end:
-  needs: [edition 0.9]
   edition: "0.9"
   tasks:
     order: {do: [{repeat: 150, do: [step: item-$i]}, value: $run]}

@@ -1,7 +1,6 @@
 # The rules number_waits and bare_signals, and the calls now and uuid.
 
 a polling loop may repeat its wait:
-  needs: [edition 0.9]
   edition: "0.9"
   tasks: &polling
     order:
@@ -21,7 +20,7 @@ edition 0.8 refuses a repeated wait:
     - {expect: dead, error: used twice}
 
 repeats of a wait for a signal are numbered, and each takes one signal:
-  needs: [handles, edition 0.9]
+  needs: [handles]
   edition: "0.9"
   tasks:
     order:
@@ -38,7 +37,7 @@ repeats of a wait for a signal are numbered, and each takes one signal:
     - {expect: done, result: [a, b, [stop, c]]}
 
 two open waits of one name are an error:
-  needs: [parallel waits, await, edition 0.9]
+  needs: [parallel waits, await]
   edition: "0.9"
   tasks:
     order: {do: [together: [wait_for_signal: go, wait_for_signal: go]]}
@@ -47,7 +46,7 @@ two open waits of one name are an error:
     - {expect: dead, error: used twice}
 
 steps and questions still need names of their own:
-  needs: [handles, edition 0.9]
+  needs: [handles]
   edition: "0.9"
   tasks:
     steps: {do: [step: look, step: look]}
@@ -62,7 +61,7 @@ steps and questions still need names of their own:
     - {expect: dead, error: used twice}
 
 with edition 0.9, a signal without a value is true:
-  needs: [handles, edition 0.9]
+  needs: [handles]
   edition: "0.9"
   tasks:
     order: {do: [wait_for_signal: paid]}
@@ -73,7 +72,6 @@ with edition 0.9, a signal without a value is true:
     - {expect: done, result: true, except: [go]}
 
 each call of now keeps its time in a replay:
-  needs: [edition 0.9]
   strict: true
   check_replay: true
   tasks:
@@ -85,7 +83,7 @@ each call of now keeps its time in a replay:
     - {expect: done, result: [time 1, null, time 2, null, time 3]}
 
 now is saved as a numbered step:
-  needs: [deploys, edition 0.9]
+  needs: [deploys]
   edition: "0.9"
   tasks:
     order: {do: [now: null, now: null, now: end, wait_for_signal: go]}
@@ -97,7 +95,7 @@ now is saved as a numbered step:
     - {expect: held, error: 'saved calls "now#1", "now#2", "end#1"'}
 
 a uuid depends on the job and the name, and survives the retry of a dead job:
-  needs: [retry of a dead job, edition 0.9]
+  needs: [retry of a dead job]
   strict: true
   check_replay: true
   tasks:
@@ -113,7 +111,6 @@ a uuid depends on the job and the name, and survives the retry of a dead job:
     - {expect: done, result: [uuid 3, uuid 4, uuid 3]}
 
 a restart gives a new uuid:
-  needs: [edition 0.9]
   edition: "0.9"
   tasks:
     order: {do: [uuid: order, {restart: {n: 1}, if: {n: 0}}, uuid: order]}
@@ -122,7 +119,7 @@ a restart gives a new uuid:
     - {expect: done, result: uuid 2}
 
 now and uuid need the check of replays:
-  needs: [handles, edition 0.9]
+  needs: [handles]
   tasks:
     clock: {do: [now: null]}
     order: {do: [uuid: order]}
