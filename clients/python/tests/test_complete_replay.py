@@ -124,7 +124,6 @@ def test_check_of_a_sleeping_workflow(
 
     fixed = code("0.9", "b", retired="az", signals="yes rejected")
     assert command(f"check {fixed}").wait() == 0
-    print(output())
     assert "'a' must stay in retired_calls: 1" in output() and "'z' can leave" in output()
     assert f"'rejected', which will not wake the job\n    such as {job.id}" in output()
     operate(mortarmq_broker, job, "wake")

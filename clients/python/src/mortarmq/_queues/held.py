@@ -269,7 +269,7 @@ class HeldJob:
     def _applies(self, rule: Rule, problem: str) -> bool:
         """Report whether a rule is on. If not, a strict task is told what it has missed."""
         if rule not in self.rules and self.strictness.is_strict:
-            self.strictness.warn(f"rule {rule} is off", problem, 'edition="0.8" turns it on')
+            self.strictness.warn(f"rule {rule} is off", problem, 'edition="0.9" turns it on')
         return rule in self.rules
 
     def raise_if_cancelled(self) -> None:

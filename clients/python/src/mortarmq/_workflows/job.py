@@ -512,7 +512,8 @@ class Job(Value):
         """Say what this run has really cost. Call it inside the step that has had the cost.
 
         The calls of one run add up, and their sum replaces what the run was charged. A replay
-        reports nothing again. If the broker does not take the report, it only warns.
+        reports nothing again. If the broker does not take the report, it only warns. A plain
+        function that a coroutine calls may leave out the `await`.
 
         Args:
             cost: A whole number from 0 on, such as the tokens that a model has used.

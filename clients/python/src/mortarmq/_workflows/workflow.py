@@ -395,7 +395,7 @@ class Workflow(Run):
 
     def _need_check(self, what: str) -> None:
         if self.job.backend and not self.job.checks_replay:
-            cure = 'give the task or its app check_replay=True, or edition="0.8"'
+            cure = 'give the task or its app check_replay=True, or edition="0.9"'
             raise self.stop(RuntimeError(f"{what} needs the check of replays: {cure}"))
 
     async def step(
