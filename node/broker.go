@@ -139,11 +139,11 @@ func isNull(result []byte) bool { return len(result) == 0 || string(result) == "
 func (b broker) borrowForResult(o *op.Op) bool {
 	n, size := b.n, format.RecordHeaderSize+len(format.ResultKey{}.Append(nil))+len(o.Value)
 	borrowed := n.space.borrowedSmall + int64(size)
-	if isNull(o.Value) || len(o.Value) > smallResultMax || borrowed > n.space.reserve/smallResultShare {
+	left := min(n.space.reserve, n.space.free) // another program may have taken some
+	if isNull(o.Value) || len(o.Value) > smallResultMax || borrowed > left/smallResultShare {
 		return false
 	}
-	// Another program may have used up the reserve. And a result that is kept
-	// must not get its ack refused.
+	// A result must neither hold up a checkpoint, nor get its ack refused.
 	if !n.store.LeavesCheckpointRoom(int64(n.replica.Pending()+size)) || b.isBackedUp(o) {
 		return false
 	}
