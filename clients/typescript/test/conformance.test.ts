@@ -422,7 +422,9 @@ class World implements Surroundings {
       (e.subject === "over_budget"
         ? info.budget && info.attempts > 0
         : stateOf(info) === e.subject) &&
-      (info.held ? new RegExp(e.error).test(info.held.error) : info.waitsFor?.name === e.waits_for);
+      (info.held
+        ? new RegExp(e.error, "s").test(info.held.error)
+        : info.waitsFor?.name === e.waits_for);
     const isDecided = (info?: JobInfo) =>
       info && (isExpected(info) || ["done", "dead", "cancelled"].includes(info.state));
     let info: JobInfo | undefined;
@@ -438,7 +440,7 @@ class World implements Surroundings {
       isExpected(info),
       `the job is ${stateOf(info)}: ${info.waitsFor?.name ?? info.error}`,
     );
-    assert.match(info.held?.error ?? info.error ?? "", new RegExp(e.error));
+    assert.match(info.held?.error ?? info.error ?? "", new RegExp(e.error, "s"));
     if (e.result !== undefined) assert.deepEqual(info.result?.json() ?? null, expand(e.result));
   }
 

@@ -38,6 +38,7 @@ import type { Program, RunOptions } from "../worker/run.js";
 import { Runner } from "../worker/runner.js";
 import { ReplayCache } from "../workflows/cache.js";
 import { Notebook } from "../workflows/notebook.js";
+import { checkRetiredCalls } from "../workflows/retired-calls.js";
 import { misfitCure } from "../workflows/session.js";
 import {
   BrokerStore,
@@ -378,8 +379,7 @@ export class Registry {
     if (!Array.isArray(retiredPatches)) throw invalid("retiredPatches takes an array of names");
     for (const patch of retiredPatches) checkName("a patch", patch);
     if (retiredPatches.length > 0 && !isChecked) throw invalid("retiredPatches needs checkReplay");
-    if (!Array.isArray(retiredCalls)) throw invalid("retiredCalls takes an array of names");
-    for (const call of retiredCalls) checkName("a retired call", call);
+    checkRetiredCalls(retiredCalls);
     if (retiredCalls.length > 0 && !rules.has("completeReplay")) {
       throw invalid('retiredCalls needs the rule completeReplay of edition "0.9"');
     }
