@@ -75,6 +75,7 @@ class SharedSlots(Protocol):
 
     concurrency: int
     shared: bool
+    logs_stop: bool
     runner: Runner
     ahead: Ahead | None
 
@@ -198,7 +199,7 @@ class Leases:
         try:
             await self._work()
             recall = self._spawn(self._recall())
-            if self._handlers():
+            if self._handlers() and self._slots.logs_stop:
                 note(WARNING, "stopping: waiting up to %g s for running jobs", grace)
 
             await self._until(lambda: not self._handlers() or self._stops > 1, grace)

@@ -42,6 +42,7 @@ class Slots:
         self.concurrency = concurrency
         self.shared = len(calls) > 1
         self.stopping = False
+        self.logs_stop = True
         self.ahead = Ahead(concurrency, self.free) if work_ahead else None
         self.runner = make_runner(self)
         # In the order of their turns.

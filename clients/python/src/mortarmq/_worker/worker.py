@@ -33,6 +33,7 @@ from .._loop import (
     to_caller,
     wait_for_courier,
 )
+from .._queues.backend import Backend
 from .._queues.connection import Connection
 from .._queues.held import HeldJob
 from .._transport.http import WORKFLOWS_HEADER, segment
@@ -219,13 +220,8 @@ class Worker:
         if self._work_ahead:
             headers["Mortarmq-Work-Ahead"] = "1"
 
-        async def call(
-            *args: Any, version: str | None = None, made_calls: str = "", **options: Any
-        ) -> JSON:
-            named = {"Mortarmq-Worker-Version": quote(version, safe="")} if version else {}
-            if "1" in made_calls:
-                named["Mortarmq-Made-Calls"] = made_calls
-            answer = await backend.call(*args, headers=headers | named, **options)
+        async def call(*args: Any, **options: Any) -> JSON:
+            answer = await call_for_leases(backend, headers, *args, **options)
             self._answered_at = time.monotonic()
             return answer
 
@@ -269,6 +265,21 @@ class Worker:
         return LocalRunner(
             self._connection, self._route, self._concurrency, loop, home, done, version=version
         )
+
+
+async def call_for_leases(
+    backend: Backend,
+    headers: dict[str, str],
+    *args: Any,
+    version: str | None = None,
+    made_calls: str = "",
+    **options: Any,
+) -> JSON:
+    """Send a request of `Leases`, some of whose options travel as headers."""
+    named = {"Mortarmq-Worker-Version": quote(version, safe="")} if version else {}
+    if "1" in made_calls:
+        named["Mortarmq-Made-Calls"] = made_calls
+    return await backend.call(*args, headers=headers | named, **options)
 
 
 def route_to(handler: Handler) -> Router:

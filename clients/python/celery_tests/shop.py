@@ -1,0 +1,83 @@
+"""The Celery application of the tests. Its tasks note what they do in the file `notes`."""
+
+import json
+import os
+import signal
+import time
+from pathlib import Path
+
+from celery import Celery, Task, signals
+from celery.app.task import Context
+from celery.exceptions import Reject
+from kombu import Exchange, Queue
+from kombu.common import Broadcast
+
+import mortarmq.celery  # noqa: F401
+
+app = Celery("shop")
+app.conf.update(json.loads(os.environ["SHOP_CONFIG"]))
+if os.environ.get("SHOP_ROUTES"):
+    feeds = Queue("feeds", Exchange("news", "topic"), "feed.#")
+    app.conf.task_queues = [Queue("celery"), feeds, Broadcast("everyone")]
+
+
+def note(text: str) -> None:
+    with open("notes", "a") as notes:
+        notes.write(text + "\n")
+
+
+def work(name: str, gate: str = "") -> str:
+    note(f"began {name}")
+    while gate and not Path(gate).exists():
+        time.sleep(0.05)
+    return name
+
+
+app.task(name="early")(work)
+app.task(name="late", acks_late=True)(work)
+
+
+@app.task(name="echo")
+def echo(value: object) -> object:
+    return value
+
+
+def read(self: Task, file: str) -> str:
+    note("read in a chord" if self.request.chord else "read alone")
+    return Path(file).read_text()
+
+
+app.task(name="read_early", bind=True)(read)
+app.task(name="read_late", bind=True, acks_late=True)(read)
+
+
+@app.task(name="retry", bind=True)
+def retry(self: Task) -> int:
+    if self.request.retries < 2:
+        raise self.retry(exc=KeyError("not yet"), countdown=0.1)
+    return self.request.retries
+
+
+@app.task(name="second_time", bind=True, acks_late=True, reject_on_worker_lost=True)
+def second_time(self: Task, how: str) -> str:
+    if not Path(how).exists():
+        Path(how).touch()
+        if how == "crash":
+            os.kill(os.getpid(), signal.SIGKILL)
+        raise Reject(requeue=True)
+    return how
+
+
+@signals.worker_ready.connect
+def on_ready(sender: object, **_: object) -> None:
+    note(f"ready {sender.hostname}")
+
+
+@signals.task_received.connect
+def on_received(request: Context, **_: object) -> None:
+    note(f"received {request.id}")
+
+
+@signals.task_revoked.connect
+def on_revoked(request: Context, **_: object) -> None:
+    note(f"revoked {request.id}")

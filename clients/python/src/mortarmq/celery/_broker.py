@@ -1,0 +1,182 @@
+"""The queues and topics of one Celery application. All its connections share them."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import functools
+import json
+import math
+import re
+import time
+from collections.abc import Collection, Iterator
+from typing import NamedTuple, cast
+from urllib.parse import quote
+
+from celery.worker.state import REVOKE_EXPIRES
+
+from .._durations import duration
+from .._errors import AuthError, NotFoundError
+from .._loop import block_on, log
+from .._queues.cluster import Cluster
+from .._transport.http import ClientOptions
+from .._values import JSON, publish_line, read_time
+from ._messages import CANCEL_HOOK, as_name, decode, job_options, pack, unpack
+from ._settings import Settings
+from ._topics import Topic
+
+_QUEUE = {
+    "queue": True,
+    # Failures are Celery's to retry, so they are no reason to throttle a worker.
+    "settings": {"history_ms": "7d", "dlq_retention_ms": "7d", "probation": 0},
+}
+_BINDINGS_SECONDS = 5
+_REVOKES_AT_ONCE = 8
+_NOT_IN_NAMES = re.compile(r"[*>#+%\s]")
+
+
+class Binding(NamedTuple):
+    """A route from an exchange to a queue."""
+
+    exchange: str
+    exchange_type: str
+    routing_key: str
+    queue: str
+
+
+class Broker:
+    def __init__(self, settings: Settings) -> None:
+        self.settings = settings
+        self._specs: dict[str, JSON] = {}
+        self._topics: dict[str, Topic] = {}
+        self._bindings: set[Binding] = set()
+        self._bindings_read_at = -math.inf
+        options = cast(ClientOptions, dict(settings.client_options))
+        self.cluster = Cluster(settings.urls, options, lambda name: self._specs.get(name, _QUEUE))
+        self._binding_topic = self._topic("celery-bindings", "0s")
+        self._revoke_topic = self._topic("celery-revokes", duration(REVOKE_EXPIRES))
+
+    def name_of(self, queue: str) -> str:
+        return _NOT_IN_NAMES.sub(lambda found: quote(found[0]), self.settings.prefix + queue)
+
+    def broadcasts(self, exchange: str) -> Topic:
+        return self._topic(f"broadcast.{exchange}", "5m")
+
+    def _topic(self, name: str, retention: str) -> Topic:
+        name = self.name_of(name)
+        if name not in self._topics:
+            self._specs[name] = {"partitions": 1, "settings": {"retention_ms": retention}}
+            self._topics[name] = Topic(self.cluster, name)
+        return self._topics[name]
+
+    def check(self, timeout: float | None) -> None:
+        """Raise unless a node serves, and knows this user."""
+        try:
+            block_on(self.cluster.call(self.name_of("celery-bindings"), "GET", timeout=timeout))
+        except (AuthError, NotFoundError) as error:
+            if error.code not in ("NOT_PERMITTED", "UNKNOWN_TOPIC"):
+                raise
+
+    def publish(self, queue: str, message: JSON) -> None:
+        queue, tag = self.name_of(queue), message["properties"]["delivery_tag"]
+        value = pack(message | {"prefix": self.settings.prefix})
+        line = publish_line(value, job_options(message, self.settings))
+        if "task" in line:
+            line["on_cancel"] = f"{CANCEL_HOOK}?priority=highest&attempts=0"
+        stored = self.cluster.publish(queue, line | {"retry_id": tag}, dict)
+        if not stored.get("deduplicated"):
+            return
+
+        # Either this publish was repeated, or another waiting task has the same id.
+        # Celery runs both of those tasks, so the second needs another name.
+        other = block_on(self.cluster.call(queue, "GET", f"/jobs/{stored['job']}"))
+        if tag not in other.get("value", tag):
+            self.cluster.publish(queue, line | {"name": tag, "retry_id": f"{tag}+"}, dict)
+
+    def describe(self, queue: str) -> JSON:
+        """Return the counts of a queue, or nothing if it does not exist."""
+        with contextlib.suppress(NotFoundError):
+            return block_on(self.cluster.call(self.name_of(queue), "GET"))
+        return {}
+
+    def purge(self, queue: str) -> int:
+        """Drop the waiting tasks. As on Redis, no worker has to go through them."""
+
+        def cancel(**selection: str) -> int:
+            call = functools.partial(self.cluster.call, timeout=3600, patience=3600)
+            return int(block_on(call(self.name_of(queue), "DELETE", "/jobs", selection))["changed"])
+
+        if not self.describe(queue):
+            return 0
+        count = sum(cancel(state=state) for state in ("ready", "delayed", "retrying", "blocked"))
+        before = math.inf
+        while 0 < (waiting := self.describe(queue).get("hooks_waiting", 0)) < before:
+            before = waiting
+            time.sleep(1)
+        cancel(state="ready", task=CANCEL_HOOK)
+        return count
+
+    def bindings(self, fresh: bool = False) -> set[Binding]:
+        """Return what workers have bound. A publisher need not know their queues."""
+        if fresh or time.monotonic() - self._bindings_read_at > _BINDINGS_SECONDS:
+            records = block_on(self._binding_topic.read_all())
+            self._bindings = {Binding(*json.loads(record["value"])) for record in records}
+            self._bindings_read_at = time.monotonic()
+        return self._bindings
+
+    def bind(self, binding: Binding) -> None:
+        if binding.exchange_type == "fanout":  # its queues get new names at each start
+            binding = binding._replace(routing_key="", queue="")
+        if binding not in self.bindings():
+            self._binding_topic.publish(json.dumps(binding))
+            self._bindings = self._bindings | {binding}
+
+    def send_command(self, exchange: str, message: JSON) -> None:
+        """Broadcast a command of remote control. A revoke for all workers must outlast them."""
+        command = decode(message, [message["content-type"]])
+        is_revoke = command.get("method") in ("revoke", "revoke_by_stamped_headers")
+        is_kept = is_revoke and not (command.get("destination") or command.get("pattern"))
+        if is_kept:
+            self._revoke_topic.publish(pack(message))
+        self.broadcasts(exchange).publish(pack(message))
+        if not is_kept:
+            return
+
+        # Workers forget a revoke after some hours, and a countdown may be longer.
+        ids = command["arguments"].get("task_id") or []
+        try:
+            block_on(self._cancel_waiting([ids] if isinstance(ids, str) else ids))
+        except AuthError as error:
+            log.warning("the revoke lasts only %g s: %s", REVOKE_EXPIRES, error)
+
+    async def _cancel_waiting(self, ids: Collection[str]) -> None:
+        prefix = self.name_of("")
+        queues = [name for name in await self.cluster.list_queues() if name.startswith(prefix)]
+        pairs = ((queue, id) for queue in queues for id in ids if as_name(id))
+
+        async def cancel() -> None:
+            for queue, id in pairs:
+                with contextlib.suppress(NotFoundError):
+                    job = await self.cluster.call(queue, "GET", "/jobs", {"name": id})
+                    # Another application's prefix may begin with ours.
+                    if job["state"] != "running" and self._has_published(job):
+                        await self.cluster.call(queue, "DELETE", f"/jobs/{job['job']}")
+
+        await asyncio.gather(*(cancel() for _ in range(_REVOKES_AT_ONCE)))
+
+    def _has_published(self, job: JSON) -> bool:
+        with contextlib.suppress(ValueError):
+            return unpack(job.get("value", "")).get("prefix") == self.settings.prefix
+        return False
+
+    def recent_revokes(self, accept: Collection[str]) -> Iterator[JSON]:
+        """Yield the arguments of the revokes that a running worker would still remember."""
+        for record in block_on(self._revoke_topic.read_all()):
+            if time.time() - read_time(record["time"]).timestamp() < REVOKE_EXPIRES:
+                try:
+                    yield decode(unpack(record["value"]), accept)["arguments"]
+                except Exception as error:
+                    log.warning("a stored revoke cannot be read, and is skipped: %r", error)
+
+
+broker_for = functools.cache(Broker)

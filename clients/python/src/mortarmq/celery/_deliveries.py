@@ -1,0 +1,182 @@
+"""The jobs that a channel holds. The library's `Leases` receive, renew and settle them."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import os
+import socket
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+from functools import partial
+
+from celery.worker.state import revoked
+
+from .._loop import Mailbox, io_loop, spawn
+from .._queues.held import CancelReason, HeldJob
+from .._transport.http import WORKFLOWS_HEADER
+from .._worker.outcomes import RELEASE, Outcome
+from .._worker.slots import Slots
+from .._worker.worker import call_for_leases
+from ._broker import Broker
+
+# Celery's prefetch count of 0 means no limit, which would lease a whole queue.
+_PREFETCH_MAX = 10_000
+_CLOSE_SECONDS = 10
+
+
+@dataclass(eq=False)
+class Delivery:
+    """A job between its receive and its outcome."""
+
+    job: HeldJob
+    queue: str  # as Celery names it
+    slots: Slots
+    task_id: str | None = None
+    #: An earlier delivery has recorded its start.
+    has_begun: bool = False
+    counts_in_chord: bool = False
+    #: It is set when the task enters Celery's pool, which from then on decides the outcome.
+    stop: Callable[[], None] | None = None
+    #: Reports whether the pool is running the task.
+    is_active: Callable[[], bool] = lambda: False
+
+    @property
+    def tag(self) -> str:
+        return str(self.job.item["receipt"])
+
+
+class Deliveries:
+    """Only the I/O loop changes its state. Any thread may call its plain public methods."""
+
+    def __init__(
+        self,
+        broker: Broker,
+        offer: Callable[[Delivery], None],
+        fail: Callable[[Exception], None],
+    ) -> None:
+        self.by_tag: dict[str, Delivery] = {}
+        self.name = f"{socket.gethostname()}:{os.getpid()}"
+        #: Returns the size of the pool, if prefetching is disabled.
+        self.pool_size: Callable[[], int] | None = None
+        self._broker = broker
+        self._offer = offer
+        self._fail = fail
+        self._calls: Mailbox[Callable[[], None]] = Mailbox(io_loop(), lambda call: call())
+        self._unacked: set[Delivery] = set()
+        self._prefetch = _PREFETCH_MAX
+        self._queues: dict[str, str] = {}  # Celery's names by ours
+        self._slots: Slots | None = None
+        self._runs: set[asyncio.Task[None]] = set()
+
+    def serve(self, queues: Iterable[str], prefetch: int) -> None:
+        names = {self._broker.name_of(queue): queue for queue in queues}
+        self._calls.put(partial(self._serve, names, prefetch or _PREFETCH_MAX))
+
+    def ack_early(self, delivery: Delivery) -> None:
+        """Stop counting a task as prefetched. Its lease is kept, so that it can report an error."""
+        self._calls.put(partial(self._make_room, delivery))
+
+    def end(self, delivery: Delivery, outcome: Outcome) -> None:
+        """Settle a job, unless it has an outcome already."""
+        self._calls.put(partial(self._end, delivery, outcome))
+
+    async def close(self) -> None:
+        """Return the jobs that do not run. Celery may reconnect while the others continue."""
+        self._serve({}, 0)
+        for delivery in list(self.by_tag.values()):
+            if not delivery.is_active():
+                delivery.job.cancel_reason = "shutdown"
+                self._end(delivery, RELEASE)
+                if delivery.stop:
+                    delivery.stop()
+        if self._runs:
+            await asyncio.wait(self._runs, timeout=1 if self.by_tag else _CLOSE_SECONDS)
+
+    def _serve(self, queues: dict[str, str], prefetch: int) -> None:
+        self._prefetch = prefetch
+        if queues != self._queues:
+            if self._slots:
+                self._slots.stop(now=False)  # it still renews and settles the jobs that it has
+            self._queues = queues
+            self._slots = self._start_slots() if queues else None
+        if self._slots:
+            self._slots.changed()
+
+    def _start_slots(self) -> Slots:
+        call = partial(call_for_leases, self._broker.cluster, WORKFLOWS_HEADER)
+        calls = {queue: partial(call, queue) for queue in self._queues}
+        query = {"lease": self._broker.settings.lease, "worker": self.name}
+        runner = partial(_Runner, self._free, partial(self._take, self._queues), self._cancel)
+        slots = Slots(calls, runner, self._prefetch, query, work_ahead=False)
+        slots.logs_stop = False  # they also stop when the worker only changes its queues
+        run = spawn(self._run(slots))
+        self._runs.add(run)
+        run.add_done_callback(self._runs.discard)
+        return slots
+
+    async def _run(self, slots: Slots) -> None:
+        try:
+            await slots.run(math.inf, None)
+        except Exception as error:
+            self._fail(error)
+
+    def _free(self) -> int:
+        if self.pool_size:
+            return self.pool_size() - len(self.by_tag)
+        return self._prefetch - len(self._unacked)
+
+    def _take(self, queues: dict[str, str], slots: Slots, job: HeldJob) -> None:
+        delivery = Delivery(job, queues[job.queue], slots)
+        self.by_tag[delivery.tag] = delivery
+        self._unacked.add(delivery)
+        if job.cancelled or slots.stopping:
+            self.end(delivery, RELEASE)
+        else:
+            self._offer(delivery)
+
+    def _cancel(self, job: HeldJob) -> None:
+        if delivery := self.by_tag.get(job.item["receipt"]):
+            if delivery.stop:
+                delivery.stop()
+            elif delivery.task_id not in revoked:  # or else Celery is about to discard it
+                self.end(delivery, RELEASE)
+
+    def _make_room(self, delivery: Delivery) -> None:
+        self._unacked.discard(delivery)
+        if self._slots:
+            self._slots.changed()
+
+    def _end(self, delivery: Delivery, outcome: Outcome) -> None:
+        if self.by_tag.pop(delivery.tag, None):
+            self._make_room(delivery)
+            delivery.slots.on_outcome(delivery.job, outcome)
+
+
+@dataclass
+class _Runner:
+    """Takes the place of a runner of handlers, because Celery has its own pool."""
+
+    count_free: Callable[[], int]
+    take: Callable[[Slots, HeldJob], None]
+    on_cancel: Callable[[HeldJob], None]
+    slots: Slots
+
+    def open(self) -> None:
+        pass
+
+    def free(self) -> int:
+        return self.count_free()
+
+    def version(self) -> None:
+        return None
+
+    def start(self, job: HeldJob) -> None:
+        self.take(self.slots, job)
+
+    def cancel(self, job: HeldJob, reason: CancelReason) -> None:
+        job.cancel_reason = reason
+        self.on_cancel(job)
+
+    async def close(self) -> None:
+        pass

@@ -1,0 +1,106 @@
+"""How a message of kombu is stored in a job, and what the transport reads in it."""
+
+from __future__ import annotations
+
+from base64 import b64decode
+from collections.abc import Collection
+from datetime import datetime, timedelta, timezone
+from typing import Any
+
+from kombu import Message, compression, serialization
+from kombu.utils import json
+
+from .._values import JSON, PublishOptions
+from ._settings import Settings
+
+#: The task of the job that tells a worker about a cancelled job.
+CANCEL_HOOK = "celery.revoked"
+
+_KEY_HEADER = "mortarmq_key"
+_NAME_BYTES_MAX = 255
+# The broker allows 400 days, on its own clock. A worker holds a task for the rest.
+_DELAY_MAX = timedelta(days=399)
+
+
+def pack(message: JSON) -> str:
+    """Return a job's value. The body stays in base64, because `argsrepr` may hide its secrets."""
+    headers = message["headers"]
+    shown = {
+        name: headers[f"{name}repr"] for name in ("args", "kwargs") if f"{name}repr" in headers
+    }
+    return str(json.dumps({**shown, "celery": message}, separators=(",", ":")))
+
+
+def unpack(value: str | bytes) -> JSON:
+    """Raise ValueError for a value that this transport has not published."""
+    match json.loads(value):
+        case {"celery": {"headers": dict(), "properties": {"delivery_info": dict()}} as message}:
+            return dict(message)
+    raise ValueError("it is not a Celery message")
+
+
+def decode(message: JSON, accept: Collection[str]) -> Any:
+    body = b64decode(message["body"])
+    if method := message["headers"].get("compression"):
+        body = compression.decompress(body, method)
+    kind, encoding = message["content-type"], message["content-encoding"]
+    return serialization.loads(body, kind, encoding, accept=accept)
+
+
+def task_fields(message: JSON) -> JSON:
+    """Return a task's name, id and ETA. Version 1 of Celery's protocol has them in the body."""
+    fields = message["headers"]
+    if "task" not in fields and message["content-type"] == "application/json":
+        fields = decode(message, ["application/json"])
+    return fields if isinstance(fields, dict) and "task" in fields else {}
+
+
+def as_name(text: object) -> str | None:
+    """Return the text if the broker accepts it as the name or the task of a job."""
+    if isinstance(text, str) and text.isprintable() and len(text.encode()) <= _NAME_BYTES_MAX:
+        return text or None
+    return None
+
+
+def job_options(message: JSON, settings: Settings) -> PublishOptions:
+    """`expires` is left to Celery, which must store that the task is revoked."""
+    fields, key = task_fields(message), message["headers"].get(_KEY_HEADER)
+    options = PublishOptions(
+        task=as_name(fields.get("task")),
+        name=as_name(fields.get("id")) or message["properties"]["delivery_tag"],
+        key=None if key is None else str(key),
+        priority=settings.level(int(message["properties"]["priority"])),
+        attempts=0,  # only lost workers use attempts, and they must not end a prefetched task
+    )
+    if fields.get("eta"):
+        eta = datetime.fromisoformat(fields["eta"].replace("Z", "+00:00"))
+        eta, now = eta.replace(tzinfo=eta.tzinfo or timezone.utc), datetime.now(timezone.utc)
+        if eta > now:
+            options["at"] = min(eta, now + _DELAY_MAX)
+    return options
+
+
+def _canvas_of(message: Message) -> JSON:
+    match message.payload:
+        case [_, _, dict() as canvas] | (dict() as canvas):
+            return canvas
+    return {}
+
+
+def _has_chord(signatures: list[JSON] | None) -> bool:
+    return any(
+        each.get("subtask_type") or each["options"].get("chord") for each in signatures or ()
+    )
+
+
+def counts_in_chord(message: Message) -> bool:
+    """Report whether a task counts in a chord, or the rest of its chain may do so."""
+    canvas = _canvas_of(message)
+    return bool(canvas.get("chord")) or _has_chord(canvas.get("chain"))
+
+
+def leave_chord(message: Message) -> None:
+    """Change both forms of the body, because the pool's processes decode it again."""
+    _canvas_of(message).update(chord=None, chain=None)
+    serializer = serialization.registry.type_to_name[message.content_type]
+    message.body = serialization.dumps(message.payload, serializer)[2]

@@ -1,0 +1,140 @@
+"""Follows a task through Celery's pool.
+
+kombu tells a transport only "ack", which Celery also says before a run and after a failure.
+The callbacks of the pool's `apply_async` tell how the task has really ended.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable
+from functools import partial
+from typing import Any
+
+from billiard.einfo import ExceptionInfo, ExceptionWithTraceback
+from celery.concurrency.base import BasePool
+from celery.exceptions import Ignore, Retry
+from celery.worker import state
+from celery.worker.request import Request
+
+from .._loop import Post
+from .._values import to_json
+from .._worker.outcomes import RELEASE, Nack, Outcome, error_text
+from ._deliveries import Deliveries, Delivery
+from ._settings import Settings
+from ._start import Mark, Start, Withdrawn, step_name
+
+REVOKED = b"revoked or expired"
+
+
+class Run:
+    """One task in the pool."""
+
+    def __init__(
+        self, request: Request, delivery: Delivery, deliveries: Deliveries, pool: BasePool
+    ) -> None:
+        self._request = request
+        self._delivery = delivery
+        self._deliveries = deliveries
+        self._pool = pool
+        self._is_requeued = False
+        self._may_kill = True
+        self._is_killed = False
+        self._reject = request.on_reject
+
+    def wrap(
+        self, trace: Callable[..., object], options: dict[str, Any], settings: Settings, post: Post
+    ) -> Start:
+        """Replace the callbacks in `options`, and return what the pool is to call."""
+        request, delivery, job = self._request, self._delivery, self._delivery.job
+        mark = None if request.task.acks_late else Mark(settings, job.queue, job.id, delivery.tag)
+        start = Start(trace, mark, has_begun=delivery.has_begun and bool(mark))
+
+        def stop() -> None:
+            start.is_withdrawn = True
+            post(self._kill_if_cancelled)
+
+        delivery.is_active = lambda: request in state.active_requests
+        # In this order, so that either the I/O loop or this thread sees a cancel.
+        delivery.stop = stop
+        if job.cancelled:
+            start.is_withdrawn = True
+            self._may_kill = False
+
+        request.on_reject = self._on_reject
+        for name, watch in (
+            ("accept_callback", self._on_accepted),
+            ("callback", self._on_return),
+            ("error_callback", self._on_error),
+            ("timeout_callback", self._on_timeout),
+        ):
+            options[name] = partial(watch, options[name])
+        return start
+
+    def _kill_if_cancelled(self) -> None:
+        # As on Redis, neither a lost lease nor a revoke without terminate stops a running task.
+        is_cancelled = self._delivery.job.cancel_reason == "cancelled"
+        is_due = is_cancelled and self._may_kill and self._request.id not in state.revoked
+        if is_due and self._delivery.is_active():
+            with contextlib.suppress(NotImplementedError):  # threads cannot be stopped
+                # This stores no result. The job's hook does that, also if this worker dies now.
+                self._request.cancel(self._pool, emit_retry=False)
+                self._is_killed, self._may_kill = True, False
+
+    def _on_reject(self, logger: object, errors: object, requeue: bool) -> None:
+        self._is_requeued = requeue
+        self._reject(logger, errors, requeue)
+
+    def _on_accepted(self, call: Callable[..., None], *args: object) -> None:
+        call(*args)
+        if self._request.acknowledged:
+            self._deliveries.ack_early(self._delivery)
+        if not self._pool.is_green:  # a greenlet has yet to see that it is withdrawn
+            self._kill_if_cancelled()
+
+    def _on_return(self, call: Callable[..., None], result: Any) -> None:
+        if isinstance(result, ExceptionInfo):  # from a pool without processes, after sys.exit
+            self._on_error(self._request.on_failure, result)
+            return
+        try:
+            call(result)
+        finally:
+            self._end(self._outcome_of(result[1]) if result[0] else None)
+
+    def _on_error(self, call: Callable[..., None], info: ExceptionInfo) -> None:
+        try:
+            call(info)
+        finally:
+            is_terminated = self._request.id in state.revoked
+            self._end(REVOKED if is_terminated else self._outcome_of(info))
+
+    def _on_timeout(self, call: Callable[..., None], soft: bool, timeout: float) -> None:
+        try:
+            call(soft, timeout)
+        finally:
+            if not soft:
+                self._end(self._failure(f"TimeLimitExceeded: {timeout:g} s"))
+
+    def _outcome_of(self, info: ExceptionInfo) -> Outcome:
+        error = info.exception
+        if isinstance(error, ExceptionWithTraceback):
+            error = error.exc
+        if isinstance(error, Withdrawn):
+            return RELEASE
+        if isinstance(error, Retry):  # Celery has published a new job
+            return error_text(str(error)).encode()
+        return None if isinstance(error, Ignore) else self._failure(info.traceback or repr(error))
+
+    def _failure(self, text: str) -> Nack:
+        # With a step, an operator's retry is recognized even if it keeps the job's name.
+        step = to_json({"action": "begin", "name": step_name(self._delivery.job.id)})
+        steps = (step,) if self._delivery.counts_in_chord else ()
+        return Nack(error_text(text.rstrip()), reject=True, step_requests=steps)
+
+    def _end(self, outcome: Outcome) -> None:
+        if self._is_killed or self._is_requeued or not self._request.acknowledged:
+            outcome = Nack(outcome.text, release=True) if isinstance(outcome, Nack) else RELEASE
+        self._deliveries.end(self._delivery, outcome)
+        # These references form cycles, which would keep the task's arguments in memory.
+        self._request.on_reject = self._reject
+        self._delivery.is_active, self._delivery.stop = lambda: False, lambda: None

@@ -1,0 +1,116 @@
+"""Reads the broker's URL and the transport options."""
+
+from __future__ import annotations
+
+import functools
+from dataclasses import dataclass
+from typing import Any, get_args
+
+from celery.exceptions import ImproperlyConfigured
+from kombu import Connection
+from kombu.utils.url import url_to_parts
+
+from .._durations import duration
+from .._loop import log
+from .._values import Priority
+
+SCHEME, TLS_SCHEME = "mortarmq", "mortarmqs"
+PORT = 7180
+
+# kombu repeats a publish three times, so together they outlast any election.
+_TIMEOUT_SECONDS = 10
+_LEVELS: tuple[Priority, ...] = get_args(Priority)
+_CLIENT_OPTIONS = (
+    *("token", "token_file", "ca_file", "cert_file", "key_file", "server_name"),
+    *("timeout", "reject_retired"),
+)
+_KNOWN_OPTIONS = (
+    *("lease", "urgent", "global_keyprefix", "queue_name_prefix", *_CLIENT_OPTIONS),
+    # kombu itself reads these.
+    *("max_retries", "interval_start", "interval_step", "interval_max", "connect_retries_timeout"),
+    *("errback", "callback"),
+)
+# The keys of broker_use_ssl. Those for Redis also begin with "ssl_".
+_TLS_OPTIONS = {
+    "ca_certs": "ca_file",
+    "certfile": "cert_file",
+    "keyfile": "key_file",
+    "server_hostname": "server_name",
+}
+
+
+@dataclass(frozen=True, repr=False)  # it may hold a token
+class Settings:
+    """Connections with equal settings share a client. The pool's processes get a copy."""
+
+    urls: tuple[str, ...]
+    client_options: tuple[tuple[str, Any], ...]
+    prefix: str
+    lease: str | None
+    urgent: str | None
+
+    @classmethod
+    def of(cls, connection: Connection) -> Settings:
+        options = connection.transport_options
+        _check(options)
+        client = {"timeout": _TIMEOUT_SECONDS, "token": connection.password}
+        for name, value in connection.ssl.items() if isinstance(connection.ssl, dict) else ():
+            if ours := _TLS_OPTIONS.get(name.removeprefix("ssl_")):
+                client[ours] = value
+        client |= {name: options[name] for name in _CLIENT_OPTIONS if name in options}
+
+        path = (connection.virtual_host or "").strip("/")
+        prefix = options.get("global_keyprefix") or options.get("queue_name_prefix") or ""
+        return cls(
+            urls=_urls(connection),
+            client_options=tuple(client.items()),
+            prefix=f"{path}.{prefix}" if path else prefix,
+            lease=duration(options["lease"]) if options.get("lease") else None,
+            urgent=options.get("urgent"),
+        )
+
+    def level(self, priority: int) -> Priority | None:
+        """Translate Celery's priority. As on Redis and RabbitMQ, a task without one has 0."""
+        if self.urgent:
+            index = min(max(priority, 0), 9) // 2
+            return _LEVELS[index if self.urgent == "high" else -1 - index]
+        if priority:
+            raise ImproperlyConfigured(
+                f"a task has priority {priority}, so broker_transport_options must say which "
+                'numbers go first: {"urgent": "low"} as on Redis, or "high" as on RabbitMQ'
+            )
+        return None
+
+
+def _urls(connection: Connection) -> tuple[str, ...]:
+    """Return all nodes. The client fails over by itself, so that a worker keeps its leases."""
+    nodes = [url_to_parts(url)[:3] for url in connection.alt]
+    urls = []
+    for scheme, host, port in nodes or [
+        (connection.transport_cls, connection.hostname, connection.port)
+    ]:
+        host = host or "127.0.0.1"
+        address = f"[{host}]:{port or PORT}" if ":" in host else f"{host}:{port or PORT}"
+        # Without a scheme, the client chooses TLS if it has any option or variable for it.
+        urls.append(f"https://{address}" if scheme == TLS_SCHEME or connection.ssl else address)
+    return tuple(urls)
+
+
+def _check(options: dict[str, Any]) -> None:
+    if (urgent := options.get("urgent")) not in (None, "low", "high"):
+        raise ImproperlyConfigured(f'the option urgent is "low" or "high", not {urgent!r}')
+    if options.get("deadletter_queue"):
+        raise ImproperlyConfigured("MortarMQ has no deadletter_queue: route each task to a queue")
+    if (order := options.get("queue_order_strategy", "round_robin")) != "round_robin":
+        raise ImproperlyConfigured(
+            f"MortarMQ has no queue_order_strategy {order!r}, because a worker's queues take "
+            "turns: remove it, and give urgent tasks a priority or their own workers"
+        )
+    for name in options:
+        if name not in _KNOWN_OPTIONS:
+            _warn_once(name)
+
+
+@functools.cache
+def _warn_once(option: str) -> None:
+    log.warning("the transport option %r has no effect on MortarMQ, and is ignored", option)

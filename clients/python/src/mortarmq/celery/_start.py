@@ -1,0 +1,108 @@
+"""What happens just before a task, in the process that runs it.
+
+Without acks_late a task must begin at most once, but Celery's pool does not wait for the ack.
+So this process records the start as a step of the job, and waits until that is durable.
+"""
+
+from __future__ import annotations
+
+import functools
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from billiard.einfo import ExceptionInfo
+from celery.exceptions import Ignore, SoftTimeLimitExceeded, WorkerLostError
+
+from .._errors import MortarMQError, UnavailableError, is_too_old, reason_of
+from .._loop import Reply, block_on, log
+from .._values import JSON, to_json
+from ._broker import broker_for
+from ._settings import Settings
+
+LOST = "its worker was lost after the task had started, and the task does not have acks_late"
+
+
+class Withdrawn(Ignore):  # type: ignore[misc]
+    """The task does not begin, because its job is cancelled or belongs to another worker."""
+
+
+def step_name(job: str) -> str:
+    """An operator's retry keeps the steps. It is a new job, and so may begin again."""
+    return f"start of {job}"
+
+
+class Mark(NamedTuple):
+    """All that a process needs to record a start."""
+
+    settings: Settings
+    queue: str
+    job: str
+    receipt: str
+
+    def record(self) -> bool:
+        """Report whether the task may begin. It waits for as long as no broker serves."""
+        record = self._save
+        while True:
+            try:
+                return record()
+            except MortarMQError as error:
+                if record == self._save and _cannot_store(error):
+                    _warn_of_early_acks(error.code)
+                    record = self._ack
+                elif isinstance(error, UnavailableError):
+                    time.sleep(0.1)
+                else:
+                    log.warning("job %s does not start: %s", self.job, error)
+                    return False
+
+    def _save(self) -> bool:
+        item = {"receipt": self.receipt, "name": step_name(self.job), "begin": True}
+        reply: Reply[JSON] = Reply.for_one_wait()
+        broker_for(self.settings).cluster.save(self.queue, to_json(item).encode(), reply)
+        reply.wait()
+        return True
+
+    def _ack(self) -> bool:
+        """An ack is as durable, and lets a full broker drain. The job cannot show an error then."""
+        call, body = broker_for(self.settings).cluster.call, {"receipts": [self.receipt]}
+        return "error" not in block_on(call(self.queue, "POST", "/ack", body=body))["items"][0]
+
+
+@functools.cache
+def _warn_of_early_acks(code: str) -> None:
+    effect = "so tasks are acknowledged before they run, and their jobs show no errors"
+    log.warning("the broker cannot record starts (%s), %s", code, effect)
+
+
+def _cannot_store(error: MortarMQError) -> bool:
+    is_full = error.code in ("QUOTA_EXCEEDED", "STORAGE_HIGH_WATERMARK")
+    return is_full or reason_of(error) in ("workflow_room", "workflow_limit") or is_too_old(error)
+
+
+@dataclass(repr=False)
+class Start:
+    """Wraps Celery's tracer, and returns what that does: (failed, value or error, seconds)."""
+
+    trace: Callable[..., object]
+    mark: Mark | None
+    has_begun: bool
+    #: A pool of threads sees this change while the task waits for a thread.
+    is_withdrawn: bool = False
+
+    def __call__(self, *args: object, **options: object) -> object:
+        try:
+            if self.has_begun and not self.is_withdrawn:
+                raise WorkerLostError(LOST)
+            if self.is_withdrawn or not self._is_recorded():
+                raise Withdrawn
+        except (Withdrawn, WorkerLostError):
+            return 1, ExceptionInfo(internal=True), 0.0
+        return self.trace(*args, **options)
+
+    def _is_recorded(self) -> bool:
+        try:
+            return not self.mark or self.mark.record()
+        except SoftTimeLimitExceeded:  # an outage has outlasted it
+            return False

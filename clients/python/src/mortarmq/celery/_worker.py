@@ -1,0 +1,152 @@
+"""The transport's part in a Celery worker. It decides what a received job means for its task."""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+from collections.abc import Callable
+from functools import partial
+from typing import Any
+
+from celery import bootsteps, states
+from celery.utils.functional import maybe_list
+from celery.worker import control, state
+from celery.worker.consumer import Consumer
+from celery.worker.request import Request
+from kombu.serialization import prepare_accept_content
+
+from .._errors import MortarMQError
+from .._loop import io_loop, spawn, to_caller
+from .._values import read_headers
+from .._worker.outcomes import Nack, error_text
+from .._workflows.saved import read_saved
+from ._channel import Channel, Message
+from ._messages import counts_in_chord, leave_chord
+from ._pool import Run
+from ._settings import SCHEME
+from ._start import step_name
+
+
+class Step(bootsteps.StartStopStep):  # type: ignore[misc]
+    """A step of Celery's consumer, which does nothing under another transport."""
+
+    label = "MortarMQ"
+    requires = ("celery.worker.consumer.tasks:Tasks",)
+
+    def __init__(self, consumer: Consumer, **options: object) -> None:
+        super().__init__(consumer, **options)
+        self.enabled = consumer.conninfo.transport.driver_type == SCHEME
+        if not self.enabled:
+            return
+        self._app, self._pool = consumer.app, consumer.pool
+        self._accept = prepare_accept_content(consumer.app.conf.accept_content)
+        consumer.pool.apply_async = partial(self._apply, consumer.pool.apply_async)
+        consumer.on_decode_error = partial(_on_decode_error, consumer.on_decode_error)
+        logging.getLogger("celery.worker.consumer.tasks").addFilter(_is_true_here)
+
+    def start(self, consumer: Consumer) -> None:
+        channel: Channel = consumer.task_consumer.channel
+        self._channel, channel.admit = channel, self._admit
+        channel.deliveries.name = consumer.hostname
+        if self._app.conf.worker_disable_prefetch:
+            most = getattr(consumer.controller, "max_concurrency", None)
+            channel.deliveries.pool_size = lambda: most or self._pool.num_processes
+        # This follows the start of remote control, so no revoke falls between the two.
+        channel.inbox.post(self._recall_revokes)
+
+    def _recall_revokes(self) -> None:
+        for revoke in self._channel.broker.recent_revokes(self._accept):
+            state.revoked.update(maybe_list(revoke.get("task_id")) or ())
+            if revoke.get("headers"):
+                control.revoke_by_stamped_headers(None, revoke["headers"])
+
+    def _admit(self, message: Message) -> None:
+        """Pass a message on to Celery. Only the rare cases need to ask the broker first."""
+        delivery, channel = message.delivery, message.channel
+        message.accept = self._accept
+        with contextlib.suppress(Exception):  # Celery reports a body that it cannot decode
+            delivery.counts_in_chord = counts_in_chord(message)
+        if "ended-job" in read_headers(delivery.job.item):
+            self._announce_cancel(message)
+        elif delivery.counts_in_chord or "workflow" in delivery.job.item:
+            io_loop().call_soon_threadsafe(spawn, self._look_up(message))
+        else:
+            channel.deliver(message)
+
+    def _announce_cancel(self, message: Message) -> None:
+        """Have Celery discard the task, which stores that it is revoked, and fails its chord."""
+        id = message.delivery.task_id
+        if self._state_of(message) in (states.SUCCESS, states.FAILURE):
+            message.end(b"the task had ended before its cancel")
+            return
+        is_known = id in state.revoked
+        state.revoked.add(id)
+        try:
+            message.channel.deliver(message)
+            message.end(None)
+        finally:
+            # A prefetched copy of the task must not count in its chord a second time.
+            if not is_known:
+                state.revoked.discard(id)
+
+    async def _look_up(self, message: Message) -> None:
+        """Find out what has happened to the job before. It runs on the I/O loop."""
+        delivery, job = message.delivery, message.delivery.job
+        read = partial(message.channel.broker.cluster.call, job.queue, "GET")
+        is_retry, has_successor = job.item.get("workflow", job.id) != job.id, False
+        try:
+            # Each job is published with a name, which an operator's retry or rerun lacks.
+            name = (await read(f"/jobs/{job.id}")).get("name")
+            if "workflow" in job.item:
+                saved = await read_saved(lambda tail, query: read(f"/jobs/{job.id}{tail}", query))
+                delivery.has_begun = step_name(job.id) in saved.steps
+            if delivery.has_begun and name:
+                has_successor = (await read("/jobs", {"name": name}))["job"] != job.id
+        except MortarMQError as error:
+            message.end(Nack(error_text(f"the job cannot be looked up: {error}")))
+            return
+        resume = partial(self._resume, message, is_retry or not name, has_successor)
+        message.channel.inbox.post(resume)
+
+    def _resume(self, message: Message, is_retry: bool, has_successor: bool) -> None:
+        if is_retry and message.delivery.counts_in_chord:
+            leave_chord(message)
+        # A worker may die between the end of a task and its ack. That task is not lost.
+        ended = self._state_of(message) if message.delivery.has_begun else None
+        if has_successor or ended == states.SUCCESS:
+            message.end(None)
+        elif ended == states.FAILURE:
+            message.end(Nack("its worker was lost, and its result is a failure", reject=True))
+        else:
+            message.channel.deliver(message)
+
+    def _state_of(self, message: Message) -> str | None:
+        owner = self._app.tasks.get(message.headers.get("task"), self._app)
+        with contextlib.suppress(Exception):  # there may be no result backend
+            return str(owner.backend.get_task_meta(message.delivery.task_id, cache=False)["status"])
+        return None
+
+    def _apply(
+        self, apply: Callable[..., object], trace: Callable[..., object], *args: Any, **options: Any
+    ) -> object:
+        # Custom strategies also use the pool, and settle their messages with plain acks.
+        request = getattr(options.get("callback"), "__self__", None)
+        if isinstance(request, Request) and isinstance(request.message, Message):
+            message, inbox = request.message, self._channel.inbox
+            run = Run(request, message.delivery, message.channel.deliveries, self._pool)
+            # A full pool of greenlets blocks the consumer, and with it the inbox.
+            post = to_caller() if self._pool.is_green else inbox.post
+            trace = run.wrap(trace, options, message.channel.broker.settings, post)
+        return apply(trace, *args, **options)
+
+
+def _on_decode_error(report: Callable[..., None], message: object, error: Exception) -> None:
+    """Celery acks such a message, which would look like a success."""
+    if isinstance(message, Message):
+        message.end(Nack(error_text(f"Celery cannot decode it: {error!r}"), reject=True))
+    report(message, error)
+
+
+def _is_true_here(record: logging.LogRecord) -> bool:
+    """Celery says that it ignores worker_disable_prefetch, but this step implements it."""
+    return not ("disable_prefetch" in str(record.msg) and SCHEME in str(record.msg))
