@@ -5,19 +5,20 @@ const query = new URLSearchParams(location.search);
 const run = query.get("run");
 const path = `/runs/${encodeURIComponent(run ?? "")}`;
 const element = (id: string) => document.getElementById(id)!;
-let question: string | undefined;
+let question: { id: string; subject: string } | undefined;
 
-async function post(route: string, fields: object = {}): Promise<string> {
+async function post<T = string>(route: string, fields: object = {}): Promise<T> {
   const headers = { "content-type": "application/json" };
   const response = await fetch(route, { method: "POST", headers, body: JSON.stringify(fields) });
   if (!response.ok) throw new Error(`the server answers ${response.status}`);
   return response.json();
 }
 
-function showStatus(status: Record<string, unknown>, state: string | undefined): void {
-  const subjects = (status.questions ?? {}) as Record<string, string>;
-  question = state ? undefined : Object.keys(subjects)[0];
-  element("proposal").textContent = question ? subjects[question]! : "";
+async function showStatus(status: Record<string, unknown>, state?: string): Promise<void> {
+  // The stream says when the job asks. The subject is fetched with its id, so that the two match.
+  const isAsking = !state && Object.keys(status.questions ?? {}).length > 0;
+  [question] = isAsking ? await post<(typeof question)[]>(`${path}/questions`) : [];
+  element("proposal").textContent = question?.subject ?? "";
   element("approval").hidden = !question;
   element("state").textContent = state ?? (question ? "waiting for approval" : "working");
 }
@@ -27,7 +28,8 @@ element("ask").addEventListener("submit", async (event) => {
   const fields = Object.fromEntries(new FormData(event.target as HTMLFormElement));
   location.search = String(new URLSearchParams({ ...fields, run: await post("/runs", fields) }));
 });
-const decide = (isAllowed: boolean) => post(`${path}/approval`, { question, isAllowed });
+const decide = (isAllowed: boolean) =>
+  post(`${path}/approval`, { question: question?.id, isAllowed });
 element("approve").addEventListener("click", () => decide(true));
 element("deny").addEventListener("click", () => decide(false));
 addEventListener("unhandledrejection", ({ reason }) => (element("state").textContent = reason));
@@ -42,6 +44,6 @@ if (run) {
 async function show(address: string): Promise<void> {
   for await (const { text, status, state } of watchStream(address)) {
     element("answer").textContent = text;
-    showStatus(status, state);
+    await showStatus(status, state);
   }
 }

@@ -3,7 +3,7 @@
 import type { AddressInfo } from "node:net";
 import { fileURLToPath } from "node:url";
 import express from "express";
-import { ConflictError, NotFoundError } from "mortarmq";
+import { ConflictError } from "mortarmq";
 import { agent, app } from "./tasks.js";
 
 // A tenant who pays gets a larger budget.
@@ -29,12 +29,16 @@ web.post("/runs/:id/address", async ({ params }, response) => {
   response.json(await agent.job(params.id).streamUrl(options));
 });
 
+web.post("/runs/:id/questions", async ({ params }, response) => {
+  response.json(await agent.job(params.id).questions());
+});
+
 web.post("/runs/:id/approval", async ({ params, body }, response) => {
   try {
-    await agent.job(params.id).signal(String(body.question), body.isAllowed === true);
+    await agent.job(params.id).answer(String(body.question), body.isAllowed === true);
     response.json("sent");
   } catch (error) {
-    if (!(error instanceof ConflictError || error instanceof NotFoundError)) throw error;
+    if (!(error instanceof ConflictError)) throw error;
     response.json("closed"); // The question is already answered, or the run has ended.
   }
 });

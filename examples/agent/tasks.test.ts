@@ -11,12 +11,15 @@ test("whatever fails, the text is whole, and only an approval leads to a refund"
       return "refunded";
     });
     const job = await agent.publish({ question: "It is broken." });
+    let approvals = 0;
     sim.eventually("approved", async () => {
-      await job.status("questions", { timeout: "1d" });
-      await job.signal("approval-1", true);
+      for (const question of await job.questions({ timeout: "1d" })) {
+        await job.answer(question.id, true);
+        approvals++;
+      }
     });
     await sim.run();
     assert.equal(sim.jobs[0].chunks!.join(""), await job.result());
-    assert.equal(refunds.size, Number(sim.happened("approved")));
+    assert.equal(refunds.size, approvals);
   });
 });
