@@ -178,7 +178,7 @@ var rooms = []room{
 		"internal/feature", "node/internal/host", "node/machine", "node/op", "node/session", "node/work", "clock", "wire",
 	}},
 	{path: "node/internal/operator", det: true, may: []string{
-		"internal/signing",
+		"internal/signing", "internal/workflow/action",
 		"internal/feature",
 		"internal/joboption", "internal/shellword", "node/internal/gapset",
 		"internal/container", "node/internal/cluster", "node/internal/host", "node/catchup", "node/format", "node/inspect", "node/machine", "node/op",

@@ -112,7 +112,8 @@ type caseJob struct {
 func newWorld(t *testing.T, given *conformanceCase, c *client.Client, prefix string) *world {
 	w := &world{
 		t: t, given: given, c: c, prefix: prefix, edition: given.Edition, tasks: map[string]*task.Task[caseArgs, any]{},
-		effects: []string{}, runs: map[string]int{}, jobs: map[string]*caseJob{}, labels: map[string]string{}, asked: map[string]string{}, readers: map[string]caseReader{},
+		effects: []string{}, runs: map[string]int{}, jobs: map[string]*caseJob{}, labels: map[string]string{},
+		asked: map[string]string{}, readers: map[string]caseReader{},
 	}
 	w.seen = map[string][]string{}
 	w.deploy(given.Tasks, "")

@@ -113,11 +113,11 @@ func (j Job[Result]) Answer(ctx context.Context, id string, value any) error {
 }
 
 var (
-	// ErrQuestionClosed says that an answer does not count, because its question
-	// has one already, has timed out, or is no longer asked.
+	// ErrQuestionClosed says that an answer does not count, because its
+	// question has one already, has timed out, or is no longer asked.
 	ErrQuestionClosed = errors.New("mortarmq: the answer does not count")
-	// ErrResultDropped says that a job is done, but that a full disk has cost it
-	// its result. Without RuleStableValues, Result logs a warning instead.
+	// ErrResultDropped says that a job is done, but that a full disk has cost
+	// it its result. Without RuleStableValues, Result logs a warning instead.
 	ErrResultDropped = errors.New("its result was dropped, because the broker's disk was nearly full")
 )
 
