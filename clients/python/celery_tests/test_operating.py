@@ -23,6 +23,7 @@ def test_jobs_show_tasks_and_hide_secrets(site):
     hidden = site.send("echo", "4111-1111", argsrepr="(<card>,)")
     shown = site.queue.find(hidden.id).info().value.text
     assert "<card>" in shown and "4111-1111" not in shown
+    assert "body" not in list(site.queue.jobs())[1].raw["preview"]
     site.queue.publish("no message of Celery")
     site.worker()
     assert outcome(hidden) == "4111-1111"

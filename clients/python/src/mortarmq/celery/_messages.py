@@ -28,7 +28,9 @@ def pack(message: JSON) -> str:
     shown = {
         name: headers[f"{name}repr"] for name in ("args", "kwargs") if f"{name}repr" in headers
     }
-    return str(json.dumps({**shown, "celery": message}, separators=(",", ":")))
+    # Lists show the beginning of a value, so the body comes last.
+    ordered = dict(sorted(message.items(), key=lambda item: item[0] == "body"))
+    return str(json.dumps({**shown, "celery": ordered}, separators=(",", ":")))
 
 
 def unpack(value: str | bytes) -> JSON:
