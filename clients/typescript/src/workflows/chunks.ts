@@ -15,6 +15,13 @@ const unstoredBytesMax = 16 << 20;
 /** After so long a pause, a branch is taken to have finished writing. */
 const quietMillis = 1000;
 
+/** Writes outside steps, with no call between them. */
+interface Series {
+  /** In which the writer has resumed after the first of them. */
+  burst?: number;
+  hasCallAfter?: boolean;
+}
+
 /**
  * Decides which chunks of a run go to its job's stream, and when. The broker makes a chunk outside
  * steps final when the run next moves its place. So:
@@ -36,8 +43,7 @@ export class Chunks {
   #waitingBytes = 0;
   /** Those that have written in this run. */
   readonly #steps = new Set<string>();
-  /** The last write outside steps. `burst` is that in which its branch has resumed. */
-  #last: { burst?: number; hasCallAfter?: boolean } | undefined;
+  #last: Series | undefined;
 
   constructor(session: Session, failures: Failures, replay: Replay) {
     this.#session = session;
@@ -93,7 +99,10 @@ export class Chunks {
     return undefined;
   }
 
-  /** JavaScript does not show branches. A call that directly follows a write is of the same one. */
+  /**
+   * JavaScript does not show branches. A call counts as the writer's own if it follows the writes
+   * with no timer or I/O since the first of them.
+   */
   onCall(): void {
     const last = this.#last;
     if (!last || last.hasCallAfter) return;
@@ -122,10 +131,11 @@ export class Chunks {
   }
 
   #expectNext(): void {
-    const last: { burst?: number } = {};
+    const session = this.#session;
+    if (session.rejectsMistakes) session.chunkExpectedUntil = performance.now() + quietMillis;
+    if (this.#last && !this.#last.hasCallAfter) return;
+    const last: Series = {};
     this.#last = last;
-    if (!this.#session.rejectsMistakes) return;
-    this.#session.chunkExpectedUntil = performance.now() + quietMillis;
     // This runs just before the code that awaits the write.
     void Promise.resolve().then(() => (last.burst = currentBurst()));
   }

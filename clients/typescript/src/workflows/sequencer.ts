@@ -17,9 +17,9 @@ const stalledMillisMax = 60_000;
 
 export const missingCallsCure =
   "To recover this job: roll back a deploy that changed its calls, list a call that was really " +
-  "removed in retiredCalls, make the code visit the saved items first and in the printed order, " +
-  'or cancel the job. "mortarmq jobs proceed" ignores the missing calls, so it can repeat an ' +
-  "effect or overpay.\n" +
+  "removed in retiredCalls (never single items of a loop), make the code visit the saved items " +
+  'first and in the printed order, or cancel the job. "mortarmq jobs proceed" ignores the missing ' +
+  "calls, so it can repeat an effect or overpay.\n" +
   "  To prevent this in other jobs: sort the items of a loop, or choose them in a step behind " +
   "job.patched(). Branches that share a lock must take it in a fixed order too.";
 export const raceAdvice =
