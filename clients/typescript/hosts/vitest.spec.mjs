@@ -6,7 +6,7 @@ const queue = new Client().queue("vitest");
 
 test("a simulation finds a repeated call of a mock, with fake timers", async () => {
   vi.useFakeTimers();
-  const app = new App({ edition: "0.8" });
+  const app = new App({ edition: "0.9" });
   let charge;
   const order = app.task("order", {}, async (_, job) => {
     await new Promise((resolve) => setTimeout(resolve, 100));
@@ -24,6 +24,19 @@ test("a simulation finds a repeated call of a mock, with fake timers", async () 
   await expect(app.simulate(scenario, { without: ["response lost"] })).rejects.toThrow(
     "the scenario fails with: step timeout at charge",
   );
+}, 60_000);
+
+test("a test replays each step, with fake timers", async () => {
+  vi.useFakeTimers();
+  const app = new App({ edition: "0.9" });
+  const order = app.task("order", {}, async (_, job) => {
+    let total = 0;
+    await job.step("add", () => void (total += 7));
+    await job.step("mail", () => {});
+    return total;
+  });
+  app.testing();
+  expect(await (await order.publish({})).result()).toBe(0);
 }, 60_000);
 
 test("a client of a module reaches the test's broker, with fake timers", async () => {

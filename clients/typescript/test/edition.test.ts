@@ -804,3 +804,167 @@ test("the limit of a chunk follows the broker's format, and not the edition", as
     await worker.close();
   }
 });
+
+for (const edition of ["0.8", "0.9"] as const) {
+  test(`edition ${edition}: a slow saved step does not delay branches in another order`, (t) =>
+    inVirtualTime(async () => {
+      const wakeAfter = async (slowMillis: number, stepMillis: number) => {
+        const { app } = setUp(t, { edition, without: ["replayInTests"] });
+        let wokenAt = 0;
+        const task = app.task("order", {}, async (_, job) => {
+          await job.step("slow", () => sleep(slowMillis));
+          const limited = limiter(2);
+          const branch = async (i: number) => {
+            await sleep(10 * (wokenAt ? 4 - i : i));
+            await limited(() => job.step(`part ${i}`, () => sleep(stepMillis)));
+          };
+          await Promise.all([1, 2, 3].map(branch));
+          wokenAt ||= Date.now();
+          await job.wait("pause", "1h");
+          return Date.now() - wokenAt;
+        });
+        app.testing();
+        return (await task.publish()).result();
+      };
+      for (const stepMillis of [1, 500]) {
+        assert.equal(await wakeAfter(30_000, stepMillis), await wakeAfter(10, stepMillis));
+      }
+    }));
+}
+
+test("a timer keeps its win against several steps, however slow the saved ones were", (t) =>
+  inVirtualTime(async () => {
+    const { app } = setUp(t);
+    const task = app.task("order", {}, async (_, job) => {
+      const loaded = job.step("load", () => sleep(5000));
+      const quote = loaded.then(() => job.step("quote", () => sleep(5000, "quote")));
+      const winner = await Promise.race([quote, sleep(6000, "timeout")]);
+      await job.step("report", () => sleep(5000));
+      await job.wait("pause", "1h");
+      return winner;
+    });
+    app.testing();
+    assert.equal(await (await task.publish()).result(), "timeout");
+  }));
+
+test("a wait leaves time for the next chunk of another branch, but not of its own", (t) =>
+  inVirtualTime(async () => {
+    const { app } = setUp(t);
+    const task = app.task("chat", {}, async ({ beside }: { beside: string }, job) => {
+      const tokens = async () => {
+        for (const token of "abcd") await job.write(token).then(() => sleep(400));
+      };
+      const pause = async () => {
+        if (beside === "nothing") await job.write("one moment");
+        if (beside === "a step and a wait") await job.step("load", () => {});
+        await job.wait("pause", "1h");
+      };
+      await Promise.all([beside !== "nothing" && tokens(), pause()]);
+    });
+    app.testing();
+    for (const beside of ["a wait", "a step and a wait"]) {
+      await assert.rejects((await task.publish({ beside })).result(), /write it inside a step/);
+    }
+    const began = Date.now();
+    await (await task.publish({ beside: "nothing" })).result();
+    assert.ok(Date.now() - began < 100, "of virtual time");
+  }));
+
+test("a loop whose body settles several steps is held, though it would survive a probe", (t) =>
+  inVirtualTime(async () => {
+    const { app } = setUp(t, { edition: "0.9", without: ["replayInTests"] });
+    const paid: number[] = [];
+    const task = app.task("credit", {}, async (_, job) => {
+      for (const id of job.attempt === 1 ? [1, 2] : [3, 1, 2]) {
+        const payment = job.step(`pay-${id}`, () => paid.push(id));
+        await Promise.allSettled([payment, job.step(`mail-${id}`, () => {})]);
+      }
+      if (job.attempt === 1) throw new Error("the worker crashes");
+    });
+    app.testing();
+    await assert.rejects((await task.publish()).result(), /has not made the saved calls "pay-1"/);
+    assert.deepEqual(paid, [1, 2]);
+  }));
+
+test("a signal without a value is true since edition 0.9, unless a schema takes it", async (t) => {
+  for (const [edition, bare] of [
+    ["0.8", null],
+    ["0.9", true],
+  ] as const) {
+    const { app, count } = setUp(t, { edition });
+    const task = app.task("order", {}, async (_, job) => [
+      await job.waitForSignal("a"),
+      (await job.first("any", ["b"])).value,
+      await job.waitForSignal("c", { schema: z.number().nullable() }),
+      await job.waitForSignal("d"),
+    ]);
+    app.testing();
+    const job = await task.publish();
+    await Promise.all([
+      job.signal("a"),
+      job.signal("b", null),
+      job.signal("c"),
+      job.signal("d", false),
+    ]);
+    assert.deepEqual(await job.result(), [bare, bare, null, false]);
+    assert.equal(count(/null counts as no value/), bare ? 1 : 0);
+  }
+});
+
+test("a return finishes a step that has not begun, and withdraws a question", async (t) => {
+  const { app, work, count } = setUp(t, { edition: "0.9" });
+  const effects: string[] = [];
+  const forgetful = app.task("forgetful", {}, (_, job) => {
+    const bill = job.step("bill", () => effects.push("bill"));
+    void bill.then(() => job.step("mail", () => effects.push("mail")));
+  });
+  const racing = app.task("racing", {}, (_, job) =>
+    Promise.race([job.ask("approve", 138), job.waitForSignal("withdrawn")]),
+  );
+  work();
+  await (await forgetful.publish()).result();
+  assert.deepEqual(effects, ["bill"]);
+  assert.equal(count(/"bill" was running|"mail".* is not made/), 2);
+  const job = await racing.publish();
+  await until(async () => (await job.info()).suspended);
+  await job.signal("withdrawn");
+  assert.equal(await job.result(), true);
+  assert.deepEqual(await job.status("questions"), {});
+});
+
+test("a test replays a long workflow a bounded number of times, and once at its end", async (t) => {
+  const { app } = setUp(t, { edition: "0.9" });
+  let runs = 0;
+  const task = app.task("long", { attempts: 1 }, async (_, job) => {
+    runs++;
+    let total = 0;
+    for (let i = 0; i < 200; i++) await job.step(`add ${i}`, () => void (total += 7));
+    await job.write("the end");
+    return total;
+  });
+  const recorder = app.testing();
+  assert.equal(await (await task.publish()).result(), 0);
+  // After each of the first 64 steps, after steps 128 and 192, at the return, and a dry run.
+  assert.equal(runs, 1 + 64 + 2 + 1 + 1);
+  assert.deepEqual([recorder.jobs[0]!.attempts, recorder.jobs[0]!.chunks], [1, ["the end"]]);
+});
+
+test("a deadline passes in a test and in a simulation, and an id follows RFC 9562", async (t) => {
+  const { app } = setUp(t, { edition: "0.9" });
+  const task = app.task("poll", {}, async (_, job) => {
+    const deadline = (await job.now()).getTime() + 36 * 3_600_000;
+    let polls = 0;
+    for (; (await job.now()).getTime() < deadline; polls++) await job.wait("poll", "1d");
+    return { polls, id: job.uuid("order") };
+  });
+  const recorder = app.testing();
+  // Python's uuid.uuid5(uuid.NAMESPACE_URL, "mortarmq:test-1:order").
+  const id = "986943e6-93bf-5590-95aa-dde69ee6994a";
+  assert.deepEqual(await (await task.publish()).result(), { polls: 2, id });
+  recorder.close();
+  await app.simulate(async (sim) => {
+    const job = await task.publish();
+    await sim.run();
+    assert.equal((await job.result()).polls, 2);
+  });
+});

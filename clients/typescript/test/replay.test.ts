@@ -4,10 +4,26 @@ import assert from "node:assert/strict";
 import { AsyncResource } from "node:async_hooks";
 import { test, type TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { App, Reject, type Ended, type Job, type JobInfo } from "mortarmq";
+import { App, Reject, type Edition, type Ended, type Job, type JobInfo } from "mortarmq";
 import { newQueue } from "./helpers.js";
-import { fakeBackend, killed, realBackend, type Around, type SavedStep } from "./replay/brokers.js";
-import { draw, edit, hasKind, ids, leavesOf, Random, Run } from "./replay/program.js";
+import {
+  chunksOf,
+  fakeBackend,
+  killed,
+  realBackend,
+  type Around,
+  type SavedStep,
+} from "./replay/brokers.js";
+import {
+  draw,
+  edit,
+  hasKind,
+  hasSingleSlot,
+  ids,
+  leavesOf,
+  Random,
+  Run,
+} from "./replay/program.js";
 import { inVirtualTime } from "./replay/time.js";
 
 type Mode = "unchanged" | "edited" | "unchecked";
@@ -18,6 +34,8 @@ const realRuns = Number(process.env.REAL_RUNS ?? 4);
 /** With SEED=6 and STRIDE=6, all programs have timers and hide the winners of their races. */
 const stride = Number(process.env.STRIDE ?? 1);
 const holdsMax = 40;
+/** A job that is given back more often without a request in between spins. */
+const idleDeliveriesMax = 3;
 
 const isOpen = ({ kind, state }: SavedStep) => kind !== "set" && state === "waiting";
 
@@ -26,9 +44,10 @@ async function trial(
   seed: number,
   mode: Mode,
   isReal: boolean,
-  hasEdition = false,
+  edition?: Edition,
   isCrowded = Boolean(process.env.CROWDED),
 ): Promise<string> {
+  const hasEdition = edition !== undefined;
   const random = new Random(seed);
   const isChecked = mode !== "unchecked";
   // After an edit, code that is slower than the replay's patience looks like code that is gone.
@@ -56,7 +75,10 @@ async function trial(
     }
     if (isKilled) throw killed();
   };
+  /** The attempts that have begun since the last request. A hold does not begin one. */
+  const idleAttempts = new Set<number>();
   const around: Around = async (send) => {
+    idleAttempts.clear();
     await mayKill();
     if (random.below(10) === 0) await sendSignal();
     const answer = await send();
@@ -71,7 +93,8 @@ async function trial(
   const defaults = { queue, backoff: 0, attempts: 50 };
   const app = new App({
     url: backend.url,
-    edition: hasEdition ? "0.8" : undefined,
+    edition,
+    without: seed % 4 === 0 ? [] : ["replayInTests"],
     strict: true,
     checkReplay: isChecked,
     history: "1h",
@@ -96,12 +119,15 @@ async function trial(
   let final: Run | undefined;
   // With a hook, the edition records the start of each step.
   const onCancel = hasEdition && seed % 4 === 1 ? app.task<Ended>("undo") : undefined;
+  const writes = hasEdition && seed % 7 < 3;
   const isUnordered = hasKind(original, "loop") && seed % 5 < 2;
   const task = app.task<{ round?: number; ids: string[] }>(
     "workflow",
     { onCancel },
     async ({ round = 0 }, running) => {
       isKilled = false;
+      if (idleAttempts.add(running.attempt).size > idleDeliveriesMax) throw new Reject("it spins");
+      if (writes) await running.write(round);
       if (runsBeforeEdit-- === 0 && !final) {
         const steps = await backend.steps(queue, running.id);
         const done = steps.filter(({ state }) => state === "done").map(({ name }) => name);
@@ -150,6 +176,10 @@ async function trial(
       const why = `${info.held?.error ?? info.error ?? info.waitsFor?.name}`;
       assert.ok(round < backend.roundsMax && info.state !== "dead", `it is ${info.state}: ${why}`);
       if (isUnordered && info.held?.error.includes("have moved")) return "held for its loop";
+      if (edition === "0.9" && !left && holds > 8) {
+        if (/saved calls "[^"]*-u\d/.test(why)) return "held for its loop";
+        if (hasSingleSlot(original)) return "held for a semaphore of one";
+      }
       const blamesRace = hasKind(original, "race") && !/-u\d/.test(why);
       if (hasEdition && blamesRace && !left && holds > 8) return "held for a race";
       assert.ok(holds < holdsMax, `it stays held: ${why}`);
@@ -165,6 +195,7 @@ async function trial(
     assert.deepEqual(left?.waits.filter((name) => !asked.has(name)) ?? [], [], "it skips a wait");
     const starts = effects.filter((effect) => effect.startsWith("start of"));
     assert.equal(new Set(starts).size, starts.length, "a step with atMostOnce runs twice");
+    if (writes) assert.deepEqual(await chunksOf(job), original.restarts ? [0, 1] : [0]);
     if (left) return "edited and done";
     assert.equal([...new Set([...surprises, ...final!.surprises])].join(), "");
     assert.deepEqual(
@@ -194,7 +225,7 @@ async function tryAll(
   t: TestContext,
   mode: Mode,
   isReal: boolean,
-  hasEdition = false,
+  edition?: Edition,
 ): Promise<void> {
   const counts: Record<string, number> = {};
   const failures: string[] = [];
@@ -204,7 +235,7 @@ async function tryAll(
   ).values();
   const work = async () => {
     for (const seed of seeds) {
-      await trial(seed, mode, isReal, hasEdition).then(
+      await trial(seed, mode, isReal, edition).then(
         (end) => (counts[end] = (counts[end] ?? 0) + 1),
         (error: Error) => failures.push(`SEED=${seed}: ${error.message.slice(0, 300)}`),
       );
@@ -224,14 +255,17 @@ const goals: Record<Mode, string> = {
 for (const [mode, goal] of Object.entries(goals) as [Mode, string][]) {
   test(`the fake: ${goal}`, (t) => inVirtualTime(() => tryAll(t, mode, false)));
 }
+const editions = ["0.8", "0.9"] as const;
 const editionGoals = [
-  ["unchanged", "unchanged code keeps its path, and only a race or an unordered loop may hold it"],
+  ["unchanged", "unchanged code keeps its path, and only a race or another order may hold it"],
   ["edited", goals.edited],
 ] as const;
 
 for (const [mode, goal] of editionGoals) {
-  test(`the edition in the fake: ${goal}`, (t) =>
-    inVirtualTime(() => tryAll(t, mode, false, true)));
+  for (const edition of editions) {
+    test(`edition ${edition} in the fake: ${goal}`, (t) =>
+      inVirtualTime(() => tryAll(t, mode, false, edition)));
+  }
 }
 
 test("a patch behind a semaphore that the end of a run has freed holds nothing", () =>
@@ -248,12 +282,12 @@ test("a branch in slow code is not taken for a removed one, so no race gets two 
 test("races keep their winners behind a semaphore that is taken in another order", () =>
   inVirtualTime(async () => {
     const seeds = [750, 1242, 1404, 1512, 1524, 3492, 5052, 5184, 6180, 6468];
-    for (const seed of seeds) await trial(seed, "unchanged", false, true, true);
+    for (const seed of seeds) await trial(seed, "unchanged", false, "0.8", true);
   }));
 
 test("a semaphore that the handler shares, or a shuffled loop, does not keep a job held", () =>
   inVirtualTime(async () => {
-    for (const seed of [154, 311, 539, 584, 1121]) await trial(seed, "unchanged", false, true);
+    for (const seed of [154, 311, 539, 584, 1121]) await trial(seed, "unchanged", false, "0.8");
   }));
 
 /** Runs a checked workflow until it is done. Its first run crashes at its end. Counts its holds. */
@@ -349,5 +383,7 @@ for (const [mode, goal] of Object.entries(goals) as [Mode, string][]) {
 }
 
 for (const [mode, goal] of editionGoals) {
-  test(`the edition with a broker: ${goal}`, (t) => tryAll(t, mode, true, true));
+  for (const edition of editions) {
+    test(`edition ${edition} with a broker: ${goal}`, (t) => tryAll(t, mode, true, edition));
+  }
 }

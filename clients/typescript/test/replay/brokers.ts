@@ -4,7 +4,7 @@ import http from "node:http";
 import type { AddressInfo } from "node:net";
 import { text } from "node:stream/consumers";
 import { setTimeout as sleep } from "node:timers/promises";
-import { MortarMQError, type App, type AppWorker, type Recorder } from "mortarmq";
+import { MortarMQError, type App, type AppWorker, type Recorder, type TaskHandle } from "mortarmq";
 import { broker } from "../helpers.js";
 
 export interface SavedStep {
@@ -17,6 +17,13 @@ export interface SavedStep {
 export type Around = <T>(send: () => Promise<T>) => Promise<T>;
 
 export const killed = () => new MortarMQError("UNKNOWN_DELIVERY", "the worker is killed");
+
+/** Reads the stream of a job that has ended. */
+export async function chunksOf(job: Pick<TaskHandle, "stream">): Promise<unknown[]> {
+  const chunks = [];
+  for await (const event of job.stream()) if (event.type === "chunk") chunks.push(event.value);
+  return chunks;
+}
 
 export interface Backend {
   readonly url: string;
@@ -32,7 +39,24 @@ export interface Backend {
 
 type Method = (...args: unknown[]) => Promise<{ items: SavedStep[] }>;
 type Store = Record<"steps" | "begin" | "save" | "spawn" | "change", Method>;
-type Registries = WeakMap<App, { standIn: { store(job: string): Store } }>;
+
+interface Registry {
+  standIn: { store(job: string): Store };
+  tasks: Map<string, { replay: { retiredCalls: string[] } }>;
+}
+
+function registryOf(app: App): Registry {
+  const registries = Reflect.get(globalThis, Symbol.for("mortarmq registries")) as WeakMap<
+    App,
+    Registry
+  >;
+  return registries.get(app)!;
+}
+
+/** Stands for a deploy that adds to a task's `retiredCalls`, because a fake belongs to one app. */
+export function retire(app: App, task: string, pattern: string): void {
+  registryOf(app).tasks.get(task)!.replay.retiredCalls.push(pattern);
+}
 
 export function fakeBackend(around: Around): Backend {
   let recorder: Recorder;
@@ -42,8 +66,7 @@ export function fakeBackend(around: Around): Backend {
     roundsMax: 200,
     begin(app) {
       recorder = app.testing();
-      const registries = Reflect.get(globalThis, Symbol.for("mortarmq registries")) as Registries;
-      storeOf = registries.get(app)!.standIn.store;
+      storeOf = registryOf(app).standIn.store;
     },
     watch(job) {
       const store = storeOf(job);

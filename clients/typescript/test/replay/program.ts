@@ -176,6 +176,10 @@ function listsOf(nodes: Node[]): Node[][] {
 export const hasKind = ({ body }: Program, wanted: Node["kind"]): boolean =>
   listsOf(body).some((nodes) => nodes.some(({ kind }) => kind === wanted));
 
+/** Branches behind a semaphore of one never overlap, so they leave the record of a loop. */
+export const hasSingleSlot = ({ body }: Program): boolean =>
+  listsOf(body).some((nodes) => nodes.some((node) => "limit" in node && node.limit === 1));
+
 export const leavesOf = ({ body }: Pick<Program, "body">): Leaf[] =>
   listsOf(body).flatMap((nodes) => nodes.filter((node) => "effect" in node));
 
