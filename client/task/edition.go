@@ -15,8 +15,8 @@ import (
 // them in AppOptions.Without or Options.Without to turn them off.
 type Rule uint64
 
-// The rules up to RuleAwaitQuestions are those of the edition "0.8". The edition
-// "0.9" adds the rest.
+// The rules up to RuleAwaitQuestions are those of the edition "0.8". The
+// edition "0.9" adds the rest.
 const (
 	// RuleStrict is AppOptions.Strict.
 	RuleStrict Rule = 1 << iota

@@ -32,7 +32,7 @@ const (
 	holdsOfEdit = 4
 	// holdsOfRace ends the trial of a program that may stay held.
 	holdsOfRace = 6
-	// runsOfSpin in a row, without an effect or a hold, mean that the job spins.
+	// runsOfSpin in a row without an effect or a hold mean that the job spins.
 	runsOfSpin = 200
 )
 

@@ -25,8 +25,8 @@ var errUnchecked = errors.New("it needs CheckReplay, in the options of a strict 
 
 // These follow the names of the calls that a replay has not made.
 const (
-	lackingCure = "To recover this job: roll back a deploy that changed its calls, list a call that was really removed in Options.RetiredCalls, " +
-		"make the code visit the saved items first and in the printed order, or cancel the job. " +
+	lackingCure = "To recover this job: roll back a deploy that changed its calls, list a call that was really removed in Options.RetiredCalls " +
+		"(never single items of a loop), make the code visit the saved items first and in the printed order, or cancel the job. " +
 		"`mortarmq jobs proceed` ignores the missing calls, so it can repeat an effect or overpay. " +
 		"To prevent this in other jobs: sort the items of a loop, such as the keys of a map, or choose them in a step behind task.Patched."
 	guessRisk = "if later calls depend on them, as with a running total, the job can repeat an effect or overpay; " +
