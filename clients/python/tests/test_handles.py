@@ -137,7 +137,7 @@ def test_a_dropped_result_is_told(edition: str | None, caplog) -> None:
 
         nothing, small, large = (screen.publish(times) for times in (0, 1, 1000))
         broker.kill()
-        broker._command += ["--storage-reserve", "1000000GiB"]
+        broker._command += ["--storage-reserve", "1000000GiB"]  # noqa: SLF001
         broker.start()
         with app.client, app.worker():
             assert (nothing.result(), small.result()) == (None, "stolen card")
