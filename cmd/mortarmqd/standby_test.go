@@ -214,6 +214,46 @@ func TestLostSite(t *testing.T) {
 	})
 }
 
+// Goal: a worker outlives its site, with a step that the standby never got. Its
+// ack is refused, and the job runs again although it has only one attempt.
+func TestWorkerOutlivesSite(t *testing.T) {
+	s := newTwoSites(t, 1, nil)
+	s.startVoters()
+	s.addStandby()
+	c, err := client.Dial(s.Context(), client.Options{Addrs: []string{s.nodes[1].clientAddr, s.nodes[standbyID].clientAddr}, DialTimeout: time.Minute})
+	s.check(err)
+	defer c.Close()
+
+	var steps atomic.Int64
+	reached, proceed := make(chan struct{}, 4), make(chan struct{})
+	pause := func() {
+		reached <- struct{}{}
+		<-proceed
+	}
+	app := task.NewApp(c, task.AppOptions{})
+	order := task.Define[struct{}, int64]("order", task.Options{Attempts: 1})
+	order.Handle(app, func(ctx context.Context, _ struct{}) (int64, error) {
+		pause()
+		defer pause()
+		return task.Step(ctx, "count", func(context.Context) (int64, error) { return steps.Add(1), nil })
+	})
+	go app.Work(s.Context(), client.WorkerOptions{})
+	job, err := order.Publish(s.Context(), app, struct{}{}, task.PublishOptions{})
+	s.check(err)
+
+	<-reached
+	s.awaitCaughtUp(standbyID)
+	s.nodes[standbyID].term()
+	proceed <- struct{}{}
+	<-reached
+	s.killVoters()
+	s.run(standbyID, s.alone(standbyID, "--shrink-and-accept-data-loss"))
+	close(proceed)
+	if n, err := job.Result(s.Context()); n != 2 || err != nil {
+		t.Errorf("the result is that of run %d: %v", n, err)
+	}
+}
+
 // moveBack makes node 1 the standby of the second site, and then the broker.
 func (s *twoSites) moveBack() {
 	s.nodes[standbyID].term()

@@ -332,3 +332,15 @@ func TestTooNew(t *testing.T) {
 		}
 	}
 }
+
+// Goal: the epoch of a fork keeps its place, and no older version has it.
+func TestForkEpoch(t *testing.T) {
+	for version, want := range map[uint8]op.Epoch{VersionNinth: 0, VersionTenth: 7} {
+		s, b := goldenSuperblock, make([]byte, SuperblockSlotSize)
+		s.FormatVersion, s.ForkEpoch = version, 7
+		s.Put(b, 0)
+		if got, err := DecodeSuperblock(b, 0); err != nil || got.ForkEpoch != want || b[139] != byte(want) {
+			t.Errorf("version %d: %+v, %v", version, got, err)
+		}
+	}
+}

@@ -261,3 +261,17 @@ test("a broker that does not know step_began still gets the failure of a step", 
   const { state, attempts, workflow } = await handle.wait();
   assert.deepEqual([state, attempts, workflow], ["dead", 1, undefined]);
 });
+
+test("an ack says whether its run has made calls, which a promotion may have lost", async (t) => {
+  const told: unknown[] = [];
+  const { queue } = await gate(t, ({ url, headers }) => {
+    if (url!.endsWith("/ack")) told.push(headers["mortarmq-made-calls"]);
+    return false;
+  });
+  work(t, queue, async (job: Job) => {
+    if (job.text() === "step") await job.step("charge", () => 1);
+    if (job.text() === "chunk") await job.write("x");
+  });
+  for (const kind of ["step", "plain", "chunk"]) await (await queue.publish(kind)).wait();
+  assert.deepEqual(told, ["1", undefined, "1"]);
+});
