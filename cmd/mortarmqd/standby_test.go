@@ -217,6 +217,7 @@ func TestLostSite(t *testing.T) {
 // Goal: a worker outlives its site, with a step that the standby never got. Its
 // ack is refused, and the job runs again although it has only one attempt.
 func TestWorkerOutlivesSite(t *testing.T) {
+	t.Parallel()
 	s := newTwoSites(t, 1, nil)
 	s.startVoters()
 	s.addStandby()

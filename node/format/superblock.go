@@ -86,8 +86,8 @@ type Superblock struct {
 	// Joins says whether nodes may join a single node, or have joined.
 	Joins membership.JoinState
 	// ForkEpoch is the last epoch in the log when this directory was promoted,
-	// shrunk or restored under its cluster id, or 0. Later entries of the former
-	// history may be lost.
+	// shrunk or restored under its cluster id, or 0. Later entries of the
+	// former history may be lost.
 	ForkEpoch op.Epoch
 }
 

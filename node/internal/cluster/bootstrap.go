@@ -256,7 +256,7 @@ func (b *bootstrap) decide(c *replicated) {
 	case most < peerInUse && b.mayNotFound(c):
 		// Nor does it give a majority to a founder that lacks the key.
 		return
-	case most == peerInUse && !b.growing && !b.knowsKind(c, id):
+	case most > peerUnused && !b.growing && !b.knowsKind(c, id):
 		b.waitFor(c, host.Info, "the data directory is empty, and the cluster is in use: this node waits for the leader")
 		return
 	case most >= peerUnused:
