@@ -47,10 +47,10 @@ RACE_CURE = (
 )
 _MISSING_CURE = (
     "To recover this job: roll back a deploy that changed its calls, list a call that was really "
-    "removed in retired_calls, make the code visit the saved items first and in the printed order, "
-    "or cancel the job. `mortarmq jobs proceed` ignores the missing calls, so it can repeat an "
-    "effect or overpay. To prevent this in other jobs: sort the items of a loop, or choose them in "
-    "a step behind job.patched(...)."
+    "removed in retired_calls (never single items of a loop), make the code visit the saved items "
+    "first and in the printed order, or cancel the job. `mortarmq jobs proceed` ignores the "
+    "missing calls, so it can repeat an effect or overpay. To prevent this in other jobs: sort the "
+    "items of a loop, or choose them in a step behind job.patched(...)."
 )
 _NO_PLACE = Place(Saved())
 
