@@ -170,10 +170,11 @@ func TestAnswerWhenPinned(t *testing.T) {
 // Goal: an ack's header about calls has one digit for each receipt.
 func TestAckWithMadeCalls(t *testing.T) {
 	c := start(t)
+	c.do("PUT", "/v1/topics/q", `{"queue": true}`).ok()
 	c.post("q/messages", "job").ok()
 	body := `{"receipts": ["` + c.post("q/receive", "").get("items.0.receipt") + `"]}`
 	for _, digits := range []string{"10", "y"} {
-		c.post("q/ack", body, "Mortarmq-Made-Calls", digits).refused(400, "MALFORMED_PAYLOAD", "for each receipt")
+		c.do("POST", "/v1/topics/q/ack", body, "Mortarmq-Made-Calls", digits).refused(400, "MALFORMED_PAYLOAD", "for each receipt")
 	}
 	c.post("q/ack", body, "Mortarmq-Made-Calls", "1").has("failed", "0")
 }
