@@ -332,7 +332,7 @@ export class Sequencer extends Replay {
     this.#problem = this.explain(undefined);
     const hasBranches = this.mayBlockBranch(undefined);
     this.isProbing = hasBranches && mayProbe && [...this.gates].some(({ isEnd }) => !isEnd);
-    if (!this.isProbing) throw this.#giveUp();
+    if (!this.isProbing) throw this.#giveUp(this.#problem);
   }
 
   /** Fails the waiting calls. If the code then requests all required ones, the job runs again. */
@@ -348,9 +348,10 @@ export class Sequencer extends Replay {
       throw this.session.isDry ? this.stop(new PlaceReached()) : this.rerun();
     }
     // A loop that catches every error would never rest.
-    if (this.hints.probed.size > stepsMax) throw this.#giveUp();
+    if (this.hints.probed.size > stepsMax) throw this.#giveUp(this.#problem);
     if (waiting.length > 0) return;
-    if (!(await this.#wait(this.patience!.allow(latestOf(required), false)))) throw this.#giveUp();
+    if (!(await this.#wait(this.patience!.allow(latestOf(required), false))))
+      throw this.#giveUp(this.#problem);
   }
 
   /**
@@ -404,7 +405,7 @@ export class Sequencer extends Replay {
   }
 
   /** A patch does not record its time, so only a longer wait can tell that its branch is slow. */
-  #giveUp(problem = this.#problem): Error {
+  #giveUp(problem: string): Error {
     const lacksCalls = this.#missing.size > 0;
     const mayBeSlow = !lacksCalls && this.session.turns.hasBranches;
     return this.diverge(problem, lacksCalls ? this.cure : undefined, mayBeSlow);

@@ -13,6 +13,8 @@ export const guessRisk =
   "if later calls depend on them, as with a running total, the job can repeat an effect or " +
   "overpay; sort the items of a loop, and use edition 0.9, which holds such a job";
 
+const mayBeBranch = ({ overlaps, facts }: Span) => overlaps ?? facts.parallel ?? facts.late;
+
 interface LoopHints extends Hints {
   /** A loop visits its items in another order, so its calls need no stall to overtake others. */
   hasOtherOrder?: boolean;
@@ -101,7 +103,6 @@ export class GuessingSequencer extends Sequencer {
   protected override mayBlockBranch(): boolean {
     if (super.mayBlockBranch(undefined)) return true;
     const missing = this.missingBefore(undefined);
-    const mayBeBranch = ({ overlaps, facts }: Span) => overlaps ?? facts.parallel ?? facts.late;
     if (!this.session.turns.hasBranches && !missing.some(mayBeBranch)) return false;
     this.#excuse(missing);
     this.hints.probedWithout = missing;
