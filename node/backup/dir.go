@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 
 	"github.com/mortarmq/mortarmq/node/format"
 )
@@ -96,7 +97,16 @@ func readSuperblock(root string) (sb format.Superblock, err error) {
 func makeRoot(dir string, o *owner) error {
 	dir = filepath.Clean(dir)
 	parent := filepath.Dir(dir)
-	if _, err := os.Stat(dir); !errors.Is(err, fs.ErrNotExist) || parent == dir {
+	_, err := os.Stat(dir)
+	if err == nil {
+		// Whoever made it may not have synced its name. The parent need not be
+		// readable or support syncs, so only a failure of the device counts.
+		if err := syncDir(dir + "/.."); errors.Is(err, syscall.EIO) {
+			return err
+		}
+		return nil
+	}
+	if !errors.Is(err, fs.ErrNotExist) || parent == dir {
 		return err
 	}
 	if err := makeRoot(parent, o); err != nil {

@@ -39,7 +39,8 @@ func (t *tree) begin(was format.Superblock, o RestoreOptions) (format.Superblock
 		same := sb
 		same.ClusterID, same.Lineage = begun.ClusterID, begun.Lineage
 		if bytes.Equal(slots, superblockFile(same)) {
-			return same, t.want(restoremark.Name)
+			// The earlier try may have been killed before it synced the mark.
+			return same, errors.Join(t.want(restoremark.Name), t.syncMark())
 		}
 	}
 
@@ -49,7 +50,12 @@ func (t *tree) begin(was format.Superblock, o RestoreOptions) (format.Superblock
 	if err := t.write(restoremark.Name, superblockFile(sb)); err != nil {
 		return sb, err
 	}
-	return sb, errors.Join(syncDir(t.at(format.JournalDir)), syncDir(t.root))
+	return sb, t.syncMark()
+}
+
+// syncMark syncs the directories of the mark and of the superblock.
+func (t *tree) syncMark() error {
+	return errors.Join(syncDir(t.at(format.JournalDir)), syncDir(t.root))
 }
 
 // complete makes the tree a data directory. One rename removes the mark and
@@ -61,16 +67,24 @@ func (t *tree) complete() error {
 	if err := os.Rename(t.at(restoremark.Name), t.at(format.SuperblockName)); err != nil {
 		return err
 	}
-	return errors.Join(syncDir(t.root), syncDir(t.at(format.JournalDir)))
+	return t.syncMark()
 }
 
 // abandon empties the tree. The mark goes last.
 func (t *tree) abandon() error {
-	// complete may have failed after its rename.
-	if err := t.remove(format.SuperblockName); err != nil {
+	// complete may have failed after its rename. Undo that first, or a power
+	// cut could leave the superblock with only some of the files.
+	err := os.Rename(t.at(format.SuperblockName), t.at(restoremark.Name))
+	if err == nil {
+		err = t.syncMark()
+	}
+	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
 	}
 	if err := t.removeRestored(); err != nil {
+		return err
+	}
+	if err := syncDir(t.at(format.JournalDir)); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
 	}
 	return t.remove(format.JournalDir)
