@@ -40,6 +40,7 @@ var rooms = []room{
 	{path: "internal/rebinding"},
 	{path: "internal/connlimit"},
 	{path: "internal/testtime"},
+	{path: "internal/crashtest", may: []string{"disk", "sim/simdisk"}},
 	{path: "internal/testkit", may: []string{"internal/testtime", "golang.org/x/sys/unix"}},
 	{path: "internal/testbroker", may: []string{"client", "node", "node/driver", "node/store"}},
 	{path: "internal/container", det: true, may: []string{"clock"}},

@@ -29,6 +29,9 @@ var (
 // TestMain lets the test binary stand in for the program.
 func TestMain(m *testing.M) {
 	if filepath.Base(os.Args[0]) == "mortarmq" {
+		if os.Getenv(onOneThread) != "" {
+			runOnOneThread(os.Args[1:])
+		}
 		main()
 	}
 	testtime.Overlap()
@@ -49,15 +52,22 @@ func newSession(t *testing.T) *session {
 	t.Cleanup(port.Close)
 	<-d.Ready()
 	s := &session{t: t, dir: t.TempDir()}
+	linkProgram(t, s.dir)
+	s.env = []string{"PATH=" + s.dir + ":" + os.Getenv("PATH"), "MORTARMQ_ADDR=" + d.ClientAddr(), "MORTARMQ_ADMIN=" + port.Listener.Addr().String()}
+	return s
+}
+
+// linkProgram puts the program into dir, and returns its path.
+func linkProgram(t *testing.T, dir string) string {
+	link := filepath.Join(dir, "mortarmq")
 	self, err := os.Executable()
 	if err == nil {
-		err = os.Symlink(cmp.Or(*program, self), filepath.Join(s.dir, "mortarmq"))
+		err = os.Symlink(cmp.Or(*program, self), link)
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
-	s.env = []string{"PATH=" + s.dir + ":" + os.Getenv("PATH"), "MORTARMQ_ADDR=" + d.ClientAddr(), "MORTARMQ_ADMIN=" + port.Listener.Addr().String()}
-	return s
+	return link
 }
 
 // script is a running shell script.
