@@ -25,7 +25,7 @@ func load(t *testing.T, name string) *plan.Plan {
 // Goal: the extreme states at every effect of a short plan hold, and the
 // effects lie in every window. `.ci/run full` tries more states and plans.
 func TestEnumerate(t *testing.T) {
-	testtime.Heavy(t)
+	testtime.Slow(t, "it repeats the run for each state, which TestCrashPoints in sim avoids")
 	testtime.CollectLess(t)
 	e := sim.Enumerate(load(t, "short_failed_syncs"), sim.Bounds{Effects: 1000, States: 2})
 	if e.Plan != nil {

@@ -54,3 +54,19 @@ func TestScenarios(t *testing.T) {
 		})
 	}
 }
+
+// Goal: these scenarios guard syncs that the short plans miss, and what must
+// wait for them. So they run even if TestScenarios takes a sample.
+func TestScenariosOfSyncs(t *testing.T) {
+	for _, name := range []string{
+		"cluster_first_commit_is_slow",
+		"cluster_leader_steps_down_alone",
+		"large_write_while_journal_file_grows",
+		"sync_without_space",
+	} {
+		p := load(t, name)
+		if r := sim.Run(p, sim.Options{}); sim.Failed(p, r) {
+			t.Errorf("%s: %s: %s", name, r.Property, r.What)
+		}
+	}
+}

@@ -43,6 +43,9 @@ type Enumeration struct {
 	// loss.
 	Plan   *plan.Plan
 	Result *Result
+	// Late has the states that the plan must reach, and that come only after
+	// its fault phase. No power loss was tried there.
+	Late []string
 }
 
 // Enumerate lets the power fail before each effect of a plan's fault phase, and
@@ -70,28 +73,37 @@ func Enumerate(p *plan.Plan, b Bounds) *Enumeration {
 	return e
 }
 
-// survey lists the crash points of each node. It runs the plan with a countdown
-// to a power loss that never expires.
+// survey lists the crash points of each node.
 func (e *Enumeration) survey(p *plan.Plan, limit int) (points []CrashPoint) {
 	for id := 1; id <= int(p.Knob("nodes")); id++ {
 		count := 0
-		q := p.WithPowerLoss(id, math.MaxInt32, 0)
-		q.Expect = plan.ExpectHeld
-		r := Run(q, Options{beforeEffect: func(node int, point func() CrashPoint) {
-			if node != id {
-				return
-			}
+		q, o := watchEffects(p, id, func(point func() CrashPoint) {
 			if count++; count <= limit {
 				next := point()
 				next.Effect = count
 				points = append(points, next)
 			}
-		}})
+		})
+		r := Run(q, o)
+		e.Late = r.lateStates
 		if e.Effects += count; !e.holds(q, r) {
 			return nil
 		}
 	}
 	return points
+}
+
+// watchEffects returns the plan and options of a run that calls before ahead of
+// each effect on one node's disk. The plan has a countdown to a power loss that
+// never expires.
+func watchEffects(p *plan.Plan, id int, before func(point func() CrashPoint)) (*plan.Plan, Options) {
+	q := p.WithPowerLoss(id, math.MaxInt32, 0)
+	q.Expect = plan.ExpectHeld
+	return q, Options{beforeEffect: func(node int, point func() CrashPoint) {
+		if node == id {
+			before(point)
+		}
+	}}
 }
 
 func (e *Enumeration) holds(p *plan.Plan, r *Result) bool {

@@ -153,7 +153,7 @@ func (w *world) inject(e *plan.Event) {
 	w.history.beforeEvent(e)
 	w.Record("event "+e.Kind.Name, stage.Int("seed", e.Seed))
 	if e.Kind.Fault() {
-		w.faultCount++
+		w.faults[e.Kind.Name]++
 	}
 	if e.When != "" {
 		w.Coverage.Reach("when." + e.When)

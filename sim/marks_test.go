@@ -21,7 +21,7 @@ var byUnitTest = []struct{ mark, file, test string }{
 	{"catchup.pin_expired", "node/catchup_test.go", "TestCatchUpPinEnds"},
 	{"catchup.pin_lost_to_full_disk", "node/catchup_test.go", "TestCatchUpPinEnds"},
 	{"catchup.resumed", "node/catchup_test.go", "TestCatchUpLeaderChanges"},
-	{"catchup.segment_reused", "node/standby_test.go", "TestInterruptedCopyReusesSegments"},
+	{"catchup.segment_reused", "node/standby_test.go", "TestInterruptedCopyReusesSyncedSegments"},
 	{"catchup.source_damaged", "node/catchup_test.go", "TestCatchUpRot"},
 	{"node.full_follower_needed", "node/permit_test.go", "TestFullFollowerMakesMajority"},
 	{"node.version_raised", "node/versions_test.go", "TestVersionIsRaised"},

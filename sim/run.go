@@ -53,6 +53,10 @@ type Result struct {
 	Hashes     []uint64          // after every effect, with Options.KeepHashes
 	Reached    map[string]uint64 // see fault.Coverage
 	Excused    []CheckCount      // how often waivers have silenced each check
+
+	FaultKinds map[string]int // Faults, by the name of their event
+
+	lateStates []string // see Enumeration.Late
 }
 
 // CheckCount says how often waivers have silenced one check in a run. A waiver,
@@ -102,9 +106,12 @@ func (w *world) result() *Result {
 	events, hash, hashes := w.Hashes()
 	r := &Result{
 		All: append(w.Findings, w.model.unwaived(w.Noted)...), Refused: w.model.refused, Beyond: w.model.beyondName(),
-		Events: events, Operations: w.Rec.Operations(), Committed: committed(h), Faults: w.faultCount, Deliveries: len(h.Deliveries),
-		Checks:  w.judge.checks,
+		Events: events, Operations: w.Rec.Operations(), Committed: committed(h), Deliveries: len(h.Deliveries),
+		Checks: w.judge.checks, FaultKinds: w.faults, lateStates: w.lateStates,
 		Virtual: clock.Duration(w.Now), Hash: hash, Hashes: hashes, Reached: map[string]uint64{},
+	}
+	for _, count := range w.faults { // order-free: a sum
+		r.Faults += count
 	}
 	for _, n := range w.nodes {
 		r.Restarts += n.incarnation - 1

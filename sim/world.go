@@ -2,6 +2,7 @@ package sim
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/inspect"
@@ -57,15 +58,15 @@ type world struct {
 	onAnswer  func(*inspect.Answer) // of the queries that read the final logs
 
 	// The faults.
-	model      faultModel
-	rot        segmentRot
-	healed     bool // no more happen
-	healedAt   clock.Instant
-	faultCount int         // that have happened
-	lasting    map[any]int // that have not ended, see endAfter
-	waiting    []waitingEvent
-	awaited    []awaitedMark // their marks, each once: these are looked up in every step
-	marked     *simNode      // has reached the mark of the event that is being injected, or nil
+	model    faultModel
+	rot      segmentRot
+	healed   bool // no more happen
+	healedAt clock.Instant
+	faults   map[string]int // that have happened, by kind
+	lasting  map[any]int    // that have not ended, see endAfter
+	waiting  []waitingEvent
+	awaited  []awaitedMark // their marks, each once: these are looked up in every step
+	marked   *simNode      // has reached the mark of the event that is being injected, or nil
 
 	// The checks that all nodes share.
 	log       logModel
@@ -94,6 +95,7 @@ type world struct {
 	contents    contentSample
 
 	beforeEnding map[string]uint64 // the coverage before the last stop of the nodes
+	lateStates   []string          // of Plan.Reach, which the fault phase has not reached
 }
 
 func newWorld(p *plan.Plan, o Options) *world {
@@ -105,6 +107,7 @@ func newWorld(p *plan.Plan, o Options) *world {
 	w.Net = simnet.New(simnet.Options{Seed: w.rand.SubSeed("net"), Observe: w.netObserver(), Tapper: o.Observer,
 		Link: simnet.Link{DelayMin: p.Span("link_delay_min"), DelayMax: p.Span("link_delay_max")}})
 
+	w.faults = map[string]int{}
 	w.model.w = w
 	w.log = logModel{groups: map[string]op.GroupID{}, sizes: map[recordPlace]uint64{}}
 	w.judge.w = w
@@ -201,6 +204,11 @@ func (w *world) runUntil(end clock.Instant, done func() bool) bool {
 func (w *world) quiesce() {
 	w.Quiesced = true
 	w.Record("quiesce")
+	for _, state := range w.Plan.Reach {
+		if w.Coverage.Count(state) == 0 && !strings.HasPrefix(state, waivedPrefix) {
+			w.lateStates = append(w.lateStates, state)
+		}
+	}
 	w.heal()
 	mayLead := w.nodes
 	if w.changesVoters() {

@@ -89,7 +89,7 @@ func (c *config) parse(args []string) error {
 	f.StringVar(&c.replay, "replay", "", "run the plan in this file")
 	f.StringVar(&c.convert, "convert", "", "rewrite the plan of version 1 in this file as version 2")
 	f.BoolVar(&c.trace, "trace", false, "print every effect")
-	f.BoolVar(&c.readable, "readable", terminal.Is(c.stdout), "summarize the reached states, and name the trace's files and numbers, as on a terminal")
+	f.BoolVar(&c.readable, "readable", terminal.Is(c.stdout), "explain the run, summarize its states, and name the trace's files and numbers, as on a terminal")
 	f.BoolVar(&c.shrink, "shrink", false, "also write the smallest plan that still fails, as NAME.min.txt")
 	f.BoolVar(&c.enumerate, "enumerate", false, "lose power before each effect on the disk, in every way; a failure is written as NAME.crash.txt")
 	f.IntVar(&c.bounds.Effects, "effects", 1000, "with --enumerate: the most effects of each node")

@@ -52,5 +52,8 @@ func (c *config) enumeratePlan(p *plan.Plan) int {
 	default:
 		fmt.Fprintln(c.stdout, "held: neither --states nor --effects left anything out")
 	}
+	for _, state := range e.Late {
+		fmt.Fprintf(c.stdout, "not tried: the plan reaches %s only after its fault phase; raise its \"end\"\n", state)
+	}
 	return int(sim.Held)
 }

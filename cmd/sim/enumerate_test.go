@@ -26,3 +26,14 @@ func TestEnumerate(t *testing.T) {
 		}
 	}
 }
+
+// Goal: --enumerate names a state of the plan at which the power never fails.
+func TestStateAfterLastPowerLoss(t *testing.T) {
+	for end, isLate := range map[string]bool{"500us": true, "2s": false} {
+		file := write(t, "mortarmq-plan 2\nreach node.checkpoint\nend "+end+"\nknob checkpoint_every 1s\ntopic t 1\n")
+		code, out := command(t, "--enumerate", "--effects", "1", "--states", "1", "--replay", file)
+		if code != 0 || strings.Contains(out, "reaches node.checkpoint only after") != isLate {
+			t.Errorf("end %s: exit code %d: %s", end, code, out)
+		}
+	}
+}

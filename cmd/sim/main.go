@@ -184,6 +184,9 @@ func (c *config) runPlan(p *plan.Plan, how string) int {
 	}
 	c.print(p, r, time.Since(start))
 	if !sim.Failed(p, r) {
+		if c.readable {
+			c.explain(p, r, how)
+		}
 		return c.writeReport(p, how, sim.Verdict(p, r))
 	}
 	c.reportFailure(p, r, how)

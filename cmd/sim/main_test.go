@@ -88,8 +88,9 @@ func TestDenseFlag(t *testing.T) {
 func TestReadable(t *testing.T) {
 	file := write(t, "mortarmq-plan 2\nend 1s\nknob checkpoint_every 1s\ntopic t 1\nat 500ms kill seed=26\n")
 	for _, c := range []struct{ args, want string }{
-		{"", `\nreached: .*node.checkpoint \d`},
-		{"--readable", `^held: .*\nstates reached: \d+ .*\n  checkpoints: \d+\n$`},
+		{"", `^held: .*\nreached: .*node.checkpoint \d.*\n$`},
+		{"--readable", `^held: .*\nstates reached: \d+ .*\n  checkpoints: \d+\nnodes: 1 `},
+		{"--readable", `\nfaults: 1 .*\n  kill: 1\nchecked:\n(  .*\n){4}timeline: .* --replay \S+ --report run.html\n$`},
 		{"--readable --reached", `\nreached: .*node.checkpoint \d`},
 		{"--trace", `s event kill \[1a\]\n`},
 		{"--trace", `s disk write \[\w+ \w+ \w+ 0\]\n`},

@@ -46,6 +46,34 @@ func (c *config) print(p *plan.Plan, r *sim.Result, took time.Duration) {
 	}
 }
 
+// explain tells a reader what a run that went as expected has done and checked.
+func (c *config) explain(p *plan.Plan, r *sim.Result, how string) {
+	if p.Knob("machine") != 0 { // it has neither nodes nor faults
+		return
+	}
+	if nodes := p.Knob("nodes"); nodes > 1 {
+		fmt.Fprintf(c.stdout, "nodes: a cluster of %d at the start\n", nodes)
+	} else if c.replay == "" {
+		fmt.Fprintln(c.stdout, "nodes: 1 at the start (--cluster runs a cluster)")
+	} else {
+		fmt.Fprintln(c.stdout, "nodes: 1 at the start")
+	}
+	fmt.Fprintf(c.stdout, "faults: %d (--plan shows when, --list-events describes them)\n", r.Faults)
+	for _, kind := range slices.Sorted(maps.Keys(r.FaultKinds)) {
+		fmt.Fprintf(c.stdout, "  %s: %d\n", kind, r.FaultKinds[kind])
+	}
+
+	fmt.Fprintf(c.stdout, "checked:\n  acknowledgements, against what the disk had synced: %d\n", r.Checks)
+	if r.Status == sim.Held && r.Refused == "" { // otherwise the run has ended early
+		fmt.Fprintf(c.stdout, "  messages in the final logs, for loss, duplicates and order: %d\n", r.Committed)
+		fmt.Fprintf(c.stdout, "  deliveries, against those logs and their leases: %d\n", r.Deliveries)
+		fmt.Fprintln(c.stdout, "  after the faults, that clients finish and that the files verify")
+	}
+	if c.report == "" {
+		fmt.Fprintf(c.stdout, "timeline: %s %s%s --report run.html\n", c.program(), how, c.plantedFlag())
+	}
+}
+
 func seconds(r *sim.Result) float64 { return float64(r.Virtual) / 1e9 }
 
 // verdict is the first word of a run's report.
