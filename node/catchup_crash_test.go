@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/disk"
+	"github.com/mortarmq/mortarmq/internal/crashtest"
 	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/node/store"
 	"github.com/mortarmq/mortarmq/sim/simdisk"
@@ -104,6 +106,42 @@ func crashAtEveryEffect(t *testing.T, wiped bool) (found string) {
 	t.Log(effect, "effects")
 	c.want("catchup.switched", 1)
 	return ""
+}
+
+// wantNoDamageAfterPowerCut verifies what a power cut could leave of the late
+// node now.
+func (c *lagging) wantNoDamageAfterPowerCut() {
+	c.t.Helper()
+	for what, d := range crashtest.States(c.nodes[c.late].disk) {
+		if found := damageOn(d); found != "" {
+			c.t.Fatalf("%s: %s", what, found)
+		}
+	}
+}
+
+// Goal: a segment that a copy takes over from the node's own files is durable,
+// even if the store has written it and not synced it yet.
+func TestCopySyncsKeptSegment(t *testing.T) {
+	c := newBehind(t, nil)
+	c.start(c.late)
+	m := &c.nodes[c.late]
+	c.until("the fetch", m.node.repairs.Fetcher().Active)
+	c.until("an idle disk", m.disk.Idle)
+	const handle = 99 << 24
+	for path, content := range c.contents(c.lead, "topics/1/0/") {
+		m.disk.Submit([]disk.Request{
+			{Kind: disk.KindMkdir, Lane: disk.LaneBackground, Path: disk.Parent(path)},
+			{Kind: disk.KindOpen, Lane: disk.LaneBackground, Flags: disk.FlagCreate, Handle: handle, Path: path},
+			{Kind: disk.KindWrite, Lane: disk.LaneBackground, Handle: handle, Buf: content},
+			{Kind: disk.KindClose, Lane: disk.LaneBackground, Handle: handle},
+		})
+	}
+	for m.disk.NextDeadline() != clock.Never {
+		m.disk.Step()
+	}
+	m.disk.Poll(nil) // the node must not see these completions
+	c.caughtUp()
+	c.wantNoDamageAfterPowerCut()
 }
 
 // Goal: the follower catches up after either side has crashed anywhere.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/disk"
+	"github.com/mortarmq/mortarmq/internal/crashtest"
 	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/internal/repair"
@@ -207,23 +208,45 @@ func TestRepairCrashes(t *testing.T) {
 	}
 }
 
-// Goal: no power loss brings a replaced segment back. It would lack what was
-// appended to the new one.
-func TestRepairIsDurable(t *testing.T) {
+// Goal: a power cut in a repair leaves the old segment or the whole new one.
+// Once the node uses the new one, also after a kill, the old one never returns:
+// it would lack what is appended.
+func TestRepairPowerCuts(t *testing.T) {
 	c := newStored(t)
-	c.nodes[c.late].disk.Rot(segmentOfA(13), 500, []byte{1})
-	c.read(c.late, 1, 0, 13, session.LookupHit)
-	for seed := range uint64(20) {
-		d := c.nodes[c.late].disk.Clone()
-		d.Reseed(seed)
-		if d.Crash(simdisk.PowerLoss); damageOn(d) != "" {
-			t.Fatal(damageOn(d))
+	m, path := &c.nodes[c.late], segmentOfA(13)
+	whole := m.disk.ReadFile(path)
+	m.disk.Rot(path, 500, []byte{1})
+	rotten := m.disk.ReadFile(path)
+	cutPower := func(d *simdisk.Disk, mayBeOld bool) {
+		t.Helper()
+		for what, state := range crashtest.States(d) {
+			if got := state.ReadFile(path); !bytes.Equal(got, whole) && !(mayBeOld && bytes.Equal(got, rotten)) {
+				t.Fatalf("%s: the segment has %d bytes, and is not the repaired one", what, len(got))
+			}
 		}
 	}
+
+	c.read(c.late, 1, 0, 13, session.LookupDamaged)
+	var seen uint64
+	c.until("the repair", func() bool {
+		if now := crashtest.Digest(m.disk, format.IncomingDir); now != seen {
+			seen = now
+			cutPower(m.disk, true)
+			killed := m.disk.Clone()
+			killed.Crash(simdisk.Kill)
+			if _, err := recoverAlone(m.node.config, killed, c.now, 10_000); err != nil {
+				t.Fatal(err)
+			}
+			cutPower(killed, bytes.Equal(killed.ReadFile(path), rotten))
+		}
+		return m.node.Reloads() > 0 && m.node.Ready()
+	})
+	cutPower(m.disk, false)
+	c.wantNoDamageAfterPowerCut()
 }
 
 // Goal: no checkpoint gets ahead of a growing segment that is repaired.
-func TestRepairGrowingSegment(t *testing.T) {
+func TestRepairGrowingSegmentBeforeSync(t *testing.T) {
 	c := newStored(t)
 	c.nodes[c.late].disk.Rot(segmentOfA(13), 500, []byte{1})
 	for _, i := range []int{c.lead, c.other} {

@@ -133,7 +133,7 @@ func TestManyFormerNodes(t *testing.T) {
 }
 
 // Goal: a copy whose source restarts keeps the segments that it has fetched.
-func TestInterruptedCopyReusesSegments(t *testing.T) {
+func TestInterruptedCopyReusesSyncedSegments(t *testing.T) {
 	c := newSite(t, 1)
 	c.inviteLate()
 	c.start(c.late)
@@ -149,6 +149,7 @@ func TestInterruptedCopyReusesSegments(t *testing.T) {
 	if fetched, kept := fetcher.Bytes(); kept < 240_000 || c.marks.Count("catchup.segment_reused") < 4 {
 		t.Fatalf("the last attempt fetched %d bytes, and kept %d", fetched, kept)
 	}
+	c.wantNoDamageAfterPowerCut()
 }
 
 // Goal: a source ends a standby's copy when half of its room has gone.

@@ -94,3 +94,19 @@ func TestFailedSync(t *testing.T) {
 }
 
 func (h *host) Blank() format.Superblock { return format.Superblock{} }
+
+// Goal: a copy takes no checkpoint that has the right number and epoch, but
+// belongs to another history.
+func TestCopyChecksChain(t *testing.T) {
+	sb := format.Superblock{CheckpointOp: 2, CheckpointEpoch: 1}
+	for difference := range byte(2) {
+		h := format.CheckpointHeader{Number: 2, Epoch: 1}
+		h.Hash[0] = difference
+		header := make([]byte, format.CheckpointHeaderSize)
+		h.Put(header, format.LogCheckpointMagic)
+		s := scan{file: file{kind: fileLog}, sb: &sb}
+		if _, err := s.feed(header, SizeUnknown); (err != nil) != (difference != 0) {
+			t.Errorf("the hashes differ by %d: %v", difference, err)
+		}
+	}
+}

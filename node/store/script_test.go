@@ -44,6 +44,9 @@ import (
 //	craft file=N at=A first=F durableTo=D [as=M] [epoch=E]
 //	                         puts a write of one entry into file N, as file M
 //	                         would have it
+//	fork_superblock          changes the checkpoint's hash in the superblock
+//
+// With "forked", apply, header and craft use a hash from another history.
 type script struct {
 	t   *testing.T
 	w   *world
@@ -77,6 +80,21 @@ func TestScripts(t *testing.T) {
 	}
 }
 
+// Goal: the journal stores no entry that has the right number, but continues
+// another history.
+func TestAppendChecksChain(t *testing.T) {
+	s := &script{t: t}
+	s.run(&datadriven.TestData{Cmd: "new"})
+	s.append(1, 0)
+	s.w.until("room to append", s.w.s.CanAppend)
+	defer func() {
+		if got := fmt.Sprint(recover()); !strings.Contains(got, "does not join") {
+			t.Errorf("the append ended with %s", got)
+		}
+	}()
+	s.w.s.Append(buildAfter(1, op.Hash{1}, 1, nil))
+}
+
 // word returns the argument i of d, "" if there is none.
 func word(d *datadriven.TestData, i int) string {
 	if i < len(d.CmdArgs) {
@@ -100,6 +118,14 @@ func (s *script) value(d *datadriven.TestData, key string) (n int) {
 	return n
 }
 
+// forkedIf returns hash, or another one if d says "forked".
+func forkedIf(d *datadriven.TestData, hash op.Hash) op.Hash {
+	if d.HasArg("forked") {
+		hash[0]++
+	}
+	return hash
+}
+
 // run executes a command that drives the store.
 func (s *script) run(d *datadriven.TestData) {
 	switch d.Cmd {
@@ -120,6 +146,7 @@ func (s *script) run(d *datadriven.TestData) {
 	case "idle":
 		s.settle()
 	case "apply":
+		s.m.app.hash = forkedIf(d, s.m.app.hash)
 		s.apply(d.HasArg("checkpoint"))
 	case "restart":
 		s.restart(d.HasArg("power"), s.value(d, "node"))
@@ -161,11 +188,18 @@ func (s *script) damage(d *datadriven.TestData) {
 		a, b := s.w.disk.ReadFile(path), s.w.disk.ReadFile(other)
 		s.overwrite(path, 0, b)
 		s.overwrite(other, 0, a)
+	case "fork_superblock":
+		slots := s.w.disk.ReadFile(format.SuperblockName)
+		sb, _ := format.DecodeSuperblock(slots, 0)
+		sb.CheckpointHash[0]++
+		sb.Put(slots, 0)
+		sb.Put(slots[format.SuperblockSlotSize:], 1)
+		s.overwrite(format.SuperblockName, 0, slots)
 	case "craft":
 		s.craft(d)
 	case "header":
 		first := s.value(d, "first")
-		h := format.JournalHeader{File: uint64(s.value(d, "file")), ClusterID: testCluster, First: op.Number(first), PrevHash: s.m.entries[first-2].hash}
+		h := format.JournalHeader{File: uint64(s.value(d, "file")), ClusterID: testCluster, First: op.Number(first), PrevHash: forkedIf(d, s.m.entries[first-2].hash)}
 		b := make([]byte, format.JournalBlock)
 		h.Put(b)
 		s.overwrite(format.JournalName(h.File), 0, b)
@@ -272,7 +306,7 @@ func (s *script) craft(d *datadriven.TestData) {
 	first, file := s.value(d, "first"), uint64(s.value(d, "file"))
 	var prev op.Hash
 	if first >= 2 && first-2 < len(s.m.entries) {
-		prev = s.m.entries[first-2].hash
+		prev = forkedIf(d, s.m.entries[first-2].hash)
 	}
 	b := buildAfter(op.Number(first-1), prev, op.Epoch(max(1, s.value(d, "epoch"))), []byte{1, 2})
 	number := file

@@ -126,6 +126,31 @@ func (p *damagedDir) inJournal() []damageCase {
 	}
 }
 
+// inChain are files from another history: all their checksums and numbers are
+// right, and only a hash differs.
+func (p *damagedDir) inChain() []damageCase {
+	j2, j3, other := format.JournalName(2), format.JournalName(3), op.Hash{1}
+	header := func(file uint64, first op.Number) func() {
+		return func() {
+			h := format.JournalHeader{File: file, ClusterID: testCluster, First: first, PrevHash: other}
+			h.Put(p.files[format.JournalName(file)])
+		}
+	}
+	checkpoint := func() { checkpointsOf(p.files, other, p.positions) }
+	superblock := func() {
+		s := p.super
+		s.CheckpointHash = other
+		putSuperblock(p.files, s)
+	}
+	return []damageCase{
+		{"chain from file to file", Damage, header(3, 4), j3, 0, 4, "the file does not continue"},
+		{"chain from header to entry", Damage, header(2, 1), j2, p.writes[0] + 64, 1, "an entry does not continue"},
+		{"chain from checkpoint to file", Damage, header(2, 3), j2, 0, 2, "does not continue the checkpoint"},
+		{"chain through the checkpoint", Damage, func() { checkpoint(); superblock() }, j2, p.writes[1] + 64, 2, "not the one that the checkpoint names"},
+		{"chain from superblock to checkpoint", Damage, checkpoint, format.LogCheckpointName(2), 0, 2, "superblock"},
+	}
+}
+
 // inState are the ways to break metadata and checkpoints.
 func (p *damagedDir) inState() []damageCase {
 	logPath, cursorPath := format.LogCheckpointName(2), format.CursorCheckpointName(2)
@@ -154,7 +179,7 @@ func (p *damagedDir) inState() []damageCase {
 func TestDamage(t *testing.T) {
 	p := &damagedDir{}
 	p.whole, p.super, p.positions, p.writes = directory(t)
-	for _, c := range slices.Concat(p.inSegments(t), p.inJournal(), p.inState()) {
+	for _, c := range slices.Concat(p.inSegments(t), p.inJournal(), p.inChain(), p.inState()) {
 		t.Run(c.name, func(t *testing.T) {
 			p.files = p.whole.clone()
 			c.damage()

@@ -34,7 +34,7 @@ func flushing(t *testing.T, capacity int64) *world {
 // Goal: if a topic is dropped during a checkpoint, the checkpoint ends, also on
 // a disk that has no room for the topic. Nothing in it is damaged at the next
 // start, and the journal's records of the topic can be appended.
-func TestDropDuringCheckpoint(t *testing.T) {
+func TestCrashAfterDropDuringCheckpoint(t *testing.T) {
 	for _, capacity := range []int64{0, 1} {
 		for turns := range 12 {
 			w := flushing(t, capacity)
