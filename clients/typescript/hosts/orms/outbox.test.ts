@@ -127,6 +127,13 @@ for (const [name, [mistake, inTransaction]] of Object.entries(libraries)) {
   }
 }
 
+test("Sequelize still keeps the namespace of useCLS in the private field that we read", (t) => {
+  const namespace = { get() {}, bind() {}, run() {} };
+  Sequelize.useCLS(namespace);
+  t.after(() => Reflect.deleteProperty(Sequelize, "_cls"));
+  assert.equal(Reflect.get(sequelize.Sequelize, "_cls"), namespace);
+});
+
 const dumpTables = (): string => run("pg_dump", "-s", "-t", "mortarmq*").replace(/^\\.*/gm, "");
 
 test("with the guide's recipes, Prisma and Drizzle leave the tables alone", async () => {
