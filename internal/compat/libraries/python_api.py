@@ -139,7 +139,8 @@ def facts() -> Iterator[str]:
             yield from function_facts(subject, thing)
         else:
             yield from type_facts(subject, thing)
-        if typing.get_origin(thing) is typing.Literal:  # one more would break a match on all
+        # One more would break a match on all. AnyRule is documented to grow.
+        if typing.get_origin(thing) is typing.Literal and subject != "mortarmq.AnyRule":
             yield f"{subject}: has {len(typing.get_args(thing))} members"
     for name in vars(mortarmq.pytest_plugin):
         if name.startswith("mortarmq_"):

@@ -94,8 +94,9 @@ for (const { subject, symbol, isTypeOnly } of exported) {
     const type = checker.getDeclaredTypeOfSymbol(symbol);
     if (type.isClassOrInterface()) addShape(subject, type, [type]);
     else addType(subject, type, []);
-    // A further member would break a switch over all of them.
-    if (type.isUnion() && type.types.every((member) => member.isLiteral())) facts.add(`${subject}: has ${type.types.length} members`);
+    // A further member would break a switch over all of them. These two grow with each edition.
+    const mayGrow = subject === "AnyRule" || subject === "Edition";
+    if (!mayGrow && type.isUnion() && type.types.every((member) => member.isLiteral())) facts.add(`${subject}: has ${type.types.length} members`);
     if (!isTypeOnly) for (const base of type.getBaseTypes() ?? []) facts.add(`${subject}: extends ${base.symbol.name}`);
   }
 }

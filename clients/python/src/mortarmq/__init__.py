@@ -6,7 +6,7 @@ have the queues below them, whose jobs are bytes.
 
 from ._app import App
 from ._async import AsyncClient, AsyncQueue
-from ._edition import Rule
+from ._edition import AnyRule, Rule
 from ._errors import (
     AuthError,
     ConflictError,
@@ -48,6 +48,7 @@ from ._workflows.results import Outcome, Results
 from ._zoned import Zoned
 
 __all__ = [
+    "AnyRule",
     "App",
     "Arguments",
     "AsyncChild",

@@ -13,7 +13,7 @@ from typing_extensions import Unpack
 
 from ._async import AsyncAppQueue, AsyncQueue
 from ._durations import Duration, duration, seconds
-from ._edition import UNSET, Rule, check_switch, resolve
+from ._edition import UNSET, AnyRule, check_switch, resolve
 from ._limits import REPLAY_CACHE_BYTES
 from ._loop import block_on, wait_for_courier
 from ._registry import Registry
@@ -88,7 +88,7 @@ class App:
         name: Marks its schedules, so that `sync` can tell them from those of other applications.
         edition: "0.9" turns on all the rules that a new application should have, among them
             `strict` and `check_replay`. An explicit option wins over it.
-        without: The names of the edition's rules to leave off: see `Rule`.
+        without: The names of the edition's rules to leave off: see `AnyRule`.
         strict: Makes its tasks refuse what they would otherwise only warn of, such as a value that
             would not arrive equal.
         check_replay: Holds a workflow that changed code would send down another path. It needs
@@ -114,7 +114,7 @@ class App:
         *,
         name: str | None = None,
         edition: str | None = None,
-        without: Sequence[Rule] = (),
+        without: Sequence[AnyRule] = (),
         strict: bool = UNSET,
         check_replay: bool = UNSET,
         history: Duration | None = None,

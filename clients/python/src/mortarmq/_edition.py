@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Literal, TypeAlias, cast, get_args
 
+#: The rules of edition 0.8. It must not grow, because programs may match on all of its members.
 Rule: TypeAlias = Literal[
     "strict",
     "check_replay",
@@ -23,28 +24,25 @@ Rule: TypeAlias = Literal[
     "refund_estimate",
     "reject_retired",
     "await_questions",
+]
+#: The rules of all editions. Each new edition adds to it.
+AnyRule: TypeAlias = Literal[
+    Rule,
     "complete_replay",
     "number_waits",
     "finish_calls",
     "replay_in_tests",
     "schedule_options",
 ]
-Rules: TypeAlias = frozenset[Rule]
+Rules: TypeAlias = frozenset[AnyRule]
 
-# A released row never changes, so it lists its rules and does not refer to `Rule`.
-_EDITIONS: dict[str, tuple[Rule, ...]] = {
-    "0.8": (
-        *("strict", "check_replay", "timeout_per_step", "follow_retries", "inherit_key"),
-        *("history_steps", "replace_keeps_due", "discard_interrupted", "stable_values"),
-        *("compare_calls", "keep_races", "end_handler", "reject_mistakes", "record_starts"),
-        *("refund_estimate", "reject_retired", "await_questions"),
-    ),
-}
+# A released row never changes, so it does not refer to `AnyRule`.
+_EDITIONS: dict[str, tuple[AnyRule, ...]] = {"0.8": get_args(Rule)}
 _EDITIONS["0.9"] = (
     *_EDITIONS["0.8"],
     *("complete_replay", "number_waits", "finish_calls", "replay_in_tests", "schedule_options"),
 )
-_NAMES: tuple[Rule, ...] = get_args(Rule)
+_NAMES: tuple[AnyRule, ...] = get_args(AnyRule)
 
 #: The rules that record facts. They need the check of replays, and format version 9.
 RECORDING: Rules = frozenset(("stable_values", "compare_calls", "keep_races", "record_starts"))
@@ -87,7 +85,7 @@ def check_switch(name: str, value: object) -> None:
         raise TypeError(f"{name} is True or False, not {value!r}")
 
 
-def _rules_of(edition: str | None) -> Sequence[Rule]:
+def _rules_of(edition: str | None) -> Sequence[AnyRule]:
     if edition is None:
         return ()
     if not (isinstance(edition, str) and edition in _EDITIONS):
@@ -105,7 +103,7 @@ def _version() -> str:
         return "(not installed as a package)"
 
 
-def _check_names(names: object) -> list[Rule]:
+def _check_names(names: object) -> list[AnyRule]:
     if not isinstance(names, list | tuple | set | frozenset):
         raise TypeError(f'without is a list of rules, as ["keep_races"], not {names!r}')
     for name in names:

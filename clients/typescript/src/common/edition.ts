@@ -40,13 +40,16 @@ const editions = { "0.8": since08, "0.9": [...since08, ...since09] } as const;
 /** The release whose recommended behaviour an app or a task adopts. */
 export type Edition = keyof typeof editions;
 
-/** One behaviour that an edition turns on, and that `without` can turn off. */
-export type Rule = (typeof editions)[Edition][number];
+/** One behaviour that an edition turns on, and that `without` can turn off. Later editions add more. */
+export type AnyRule = (typeof editions)[Edition][number];
 
-export type Rules = ReadonlySet<Rule>;
+/** A rule of edition 0.8. Unlike `AnyRule`, this type never grows. */
+export type Rule = (typeof since08)[number];
+
+export type Rules = ReadonlySet<AnyRule>;
 
 /** These record facts in a workflow, so they need `checkReplay` and format version 9. */
-export const recordingRules: readonly Rule[] = [
+export const recordingRules: readonly AnyRule[] = [
   "stableValues",
   "compareCalls",
   "keepRaces",
@@ -70,7 +73,7 @@ const knownRules: Rules = new Set(Object.values(editions).flat());
 
 export interface RuleOptions extends Partial<Record<(typeof optionRules)[number], boolean>> {
   edition?: Edition | null;
-  without?: readonly Rule[];
+  without?: readonly AnyRule[];
 }
 
 /** Returns the rules of an app, or of one of its tasks. */
@@ -96,7 +99,7 @@ export function resolveRules(app: RuleOptions, task: RuleOptions = {}): Rules {
   return rules;
 }
 
-function rulesOf(edition: RuleOptions["edition"]): readonly Rule[] {
+function rulesOf(edition: RuleOptions["edition"]): readonly AnyRule[] {
   if (edition === undefined || edition === null) return [];
   if (typeof edition === "string" && Object.hasOwn(editions, edition)) return editions[edition];
   throw invalid(

@@ -6,7 +6,7 @@ import {
   recordingRules,
   resolveRules,
   type Edition,
-  type Rule,
+  type AnyRule,
   type RuleOptions,
 } from "../common/edition.js";
 import { invalid, InvalidError, withCallersStack } from "../common/errors.js";
@@ -102,7 +102,7 @@ export interface AppOptions extends ClientOptions {
    */
   edition?: Edition;
   /** Rules of the edition to turn off, such as `["keepRaces"]`. */
-  without?: readonly Rule[];
+  without?: readonly AnyRule[];
   /**
    * Tasks refuse what would otherwise go wrong with only a warning, such as a value that JSON
    * changes. Default false.

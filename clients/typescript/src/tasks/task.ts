@@ -1,5 +1,5 @@
 import type { Duration } from "../common/duration.js";
-import type { Edition, Rule } from "../common/edition.js";
+import type { Edition, AnyRule } from "../common/edition.js";
 import { invalid } from "../common/errors.js";
 import type { JobHistory } from "../common/history.js";
 import type { JobInfo, Question } from "../common/info.js";
@@ -52,7 +52,7 @@ export interface TaskOptions extends JobOptions, HookOptions {
   /** In place of the app's `edition`, to migrate one task at a time. Null means none. */
   edition?: Edition | null;
   /** Rules of the edition to turn off for this task, in addition to the app's. */
-  without?: readonly Rule[];
+  without?: readonly AnyRule[];
   /**
    * The names that this task had before. It also runs the jobs that were published under them, and
    * a sleeping parent accepts it in place of them.

@@ -8,7 +8,7 @@ from inspect import iscoroutinefunction
 from typing import Any, Literal, TypeAlias, TypedDict, cast, get_args
 
 from .._durations import Duration, seconds
-from .._edition import Rule, check_switch
+from .._edition import AnyRule, check_switch
 from .._transport.http import segment
 from .._values import ATTEMPTS_MAX, JobOptions, Priority, check_options, cost_fields, whole_number
 
@@ -89,7 +89,7 @@ class TaskOptions(JobOptions, total=False):
     """A schedule with a fixed interval, in place of `cron`."""
     edition: str | None
     """Replaces the edition of the App, so that tasks can adopt one separately."""
-    without: Sequence[Rule]
+    without: Sequence[AnyRule]
     """The names of the edition's rules to leave off, in addition to those of the App."""
     former_names: Sequence[str]
     """Its names before a rename. Their jobs run as this task, and their parents do not diverge."""
