@@ -172,7 +172,8 @@ func (h *handler) changeDeadLetters(w http.ResponseWriter, r *http.Request, kind
 // changeLetters sends queries until the limit is reached, or until all
 // selected dead letters that existed at its start are handled. If that fails it
 // replies with the error and returns false.
-func (h *handler) changeLetters(w http.ResponseWriter, r *http.Request, kind inspect.QueryKind, letters inspect.Letters, left uint64) (sum inspect.Answer, ok bool) {
+func (h *handler) changeLetters(w http.ResponseWriter, r *http.Request, kind inspect.QueryKind, letters inspect.Letters, left uint64) (inspect.Answer, bool) {
+	var sum inspect.Answer
 	var f *failure
 	q := inspect.Query{Kind: kind, Topic: pathName(r), Letters: letters}
 	for f == nil {
