@@ -26,7 +26,7 @@ T = TypeVar("T")
 class FakeBroker(Backend):
     """Serves publishes, workflows and the handles of jobs from memory."""
 
-    timeout = 0
+    timeout: float = 0
     is_fake = True
 
     def __init__(self, app: Registry) -> None:
