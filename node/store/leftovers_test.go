@@ -1,6 +1,7 @@
 package store
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
@@ -15,6 +16,11 @@ import (
 // Goal: a start cuts files back to the checkpoint, and removes later ones. No
 // power cut undoes that, or they would mix with what is written next.
 func TestCutsOfStartAreSynced(t *testing.T) {
+	t.Run("plain", func(t *testing.T) { testCutsOfStart(t, false) })
+	t.Run("out of descriptors", func(t *testing.T) { testCutsOfStart(t, true) })
+}
+
+func testCutsOfStart(t *testing.T, lacksDescriptors bool) {
 	s := &script{t: t}
 	s.run(&datadriven.TestData{Cmd: "new"})
 	for _, entries := range []int{40, 4} { // the last metadata is in no snapshot
@@ -39,6 +45,17 @@ func TestCutsOfStartAreSynced(t *testing.T) {
 	w.crash(simdisk.Kill)
 	before := w.disk.Clone()
 	w.startWithoutApp()
+	if lacksDescriptors { // the first sync of a partition's directory then fails
+		w.until("the removal of a segment", func() bool { return !slices.Contains(w.disk.Files(), later[len(later)-1]) })
+		w.disk.SetDescriptors(1)
+		for range 20 {
+			w.step()
+		}
+		w.disk.SetDescriptors(0)
+		for range 200 { // until the retry
+			w.step()
+		}
+	}
 	w.recover()
 	cut := w.disk.Clone()
 	cut.LosePowerAs(simdisk.OnlyDurable.Chooser())
@@ -46,7 +63,7 @@ func TestCutsOfStartAreSynced(t *testing.T) {
 		if now := crashtest.Digest(w.disk, dir); now == crashtest.Digest(before, dir) {
 			t.Errorf("the start has cut nothing in %s", dir)
 		} else if now != crashtest.Digest(cut, dir) {
-			t.Errorf("a power cut changes %s", dir)
+			t.Errorf("a power cut changes %s: %v become %v", dir, w.disk.Files(), cut.Files())
 		}
 	}
 }
