@@ -147,7 +147,6 @@ func (b broker) borrowForResult(o *op.Op) bool {
 	if !n.store.LeavesCheckpointRoom(int64(n.replica.Pending()+size)) || b.isBackedUp(o) {
 		return false
 	}
-	n.config.Coverage.Reach("node.result_in_reserve")
 	n.space.borrowedSmall = borrowed
 	return true
 }
