@@ -15,6 +15,8 @@ from mortarmq._programs import find_program
 
 TASKS = int(os.environ.get("CELERY_TASKS", "1000"))
 KILLS = 4
+SHARE = TASKS // KILLS
+SLOTS = 4
 
 
 def configure_nodes():
@@ -48,7 +50,14 @@ def test_no_late_task_is_lost_and_no_early_one_begins_twice(site, monkeypatch):
 
     def publish(number):
         kind = ("early", "late")[number % 2]
-        site.send(kind, f"{kind} {number}", ignore_result=True)
+        site.send(kind, f"{kind} {number}", f"gate{number // SHARE}", ignore_result=True)
+
+    def await_starts(first, count):
+        until(
+            lambda: (
+                sum(int(line.split()[2]) >= first for line in notes() if "began" in line) >= count
+            )
+        )
 
     def starts(kind):
         return [count for line, count in notes().items() if line.startswith(f"began {kind}")]
@@ -61,13 +70,15 @@ def test_no_late_task_is_lost_and_no_early_one_begins_twice(site, monkeypatch):
     site.queue = site.stack.enter_context(mortarmq.Client(addresses)).queue("celery")
     workers = [site.worker(), site.worker("-P threads")]
 
-    share = TASKS // KILLS
-    for first in range(0, TASKS, share):
+    for first in range(0, TASKS, SHARE):
         with ThreadPoolExecutor(4) as publishers:
-            published = publishers.map(publish, range(first, first + share))
-            until(lambda first=first: len(starts("")) > first + share // 10)
-            leader = until(lambda: leader_of(nodes))
+            published = publishers.map(publish, range(first, first + SHARE))
+            # The worker dies with running and prefetched tasks, and the leader under load.
+            await_starts(first, SLOTS)
             kill(workers.pop(0))
+            Path(f"gate{first // SHARE}").touch()
+            await_starts(first, SHARE // 10)
+            leader = until(lambda: leader_of(nodes))
             kill(brokers[leader])
             workers.append(site.worker())
             brokers[leader] = start(leader)
@@ -78,7 +89,8 @@ def test_no_late_task_is_lost_and_no_early_one_begins_twice(site, monkeypatch):
     print(f"early: {len(early)} began, {len(dead)} dead; late: {len(late)} in {sum(late)} runs")
     assert len(late) == TASKS // 2
     assert set(early) == {1}
+    assert len(dead) + sum(late) - len(late) >= KILLS, "the kills have met no running task"
     # A task that a kill has kept from beginning is not lost in silence.
-    reported, seen = {job.value.json()["args"] for job in dead}, notes()
+    reported, seen = {job.value.json()["args"].split("'")[1] for job in dead}, notes()
     for number in range(0, TASKS, 2):
-        assert seen[f"began early {number}"] or f"('early {number}',)" in reported
+        assert seen[f"began early {number}"] or f"early {number}" in reported

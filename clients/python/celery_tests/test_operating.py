@@ -1,6 +1,7 @@
 """What only this transport has: the console's actions, keys, options and security."""
 
 import hashlib
+import itertools
 import json
 import re
 import signal
@@ -15,6 +16,7 @@ from celery.exceptions import ImproperlyConfigured
 from conftest import free_port, notes, outcome, until
 from kombu.exceptions import OperationalError
 
+from mortarmq import Client
 from mortarmq.testing import Broker
 
 
@@ -116,6 +118,19 @@ def test_a_broker_that_cannot_store_starts_still_runs_tasks(site):
     site.config["broker_url"] = old.url.replace("http", "mortarmq")
     site.worker()
     assert outcome(site.send("echo", 1)) == 1
+
+
+def test_tasks_run_while_workflows_have_no_room(site):
+    small = site.stack.enter_context(Broker("--workflows-max-bytes", "1MiB"))
+    other = site.stack.enter_context(Client(small.url, timeout=2)).queue("other")
+    filler = {"if_running": "join", "signal": ("fill", None)}
+    names = (str(number) for number in itertools.count())
+    while not [other.submit("", name=next(names), **filler) for _ in range(200)][-1].exception():
+        pass
+    site.config["broker_url"] = small.url.replace("http", "mortarmq")
+    site.worker()
+    assert outcome(site.send("echo", 1)) == 1
+    assert "cannot record starts" in Path("w1@test.log").read_text()
 
 
 def test_a_key_is_limited_across_workers(site):
