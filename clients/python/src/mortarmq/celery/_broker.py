@@ -14,6 +14,7 @@ from typing import NamedTuple, cast
 from urllib.parse import quote
 
 from celery.worker.state import REVOKE_EXPIRES
+from kombu.exceptions import DecodeError
 
 from .._durations import duration
 from .._errors import AuthError, NotFoundError
@@ -133,7 +134,11 @@ class Broker:
 
     def send_command(self, exchange: str, message: JSON) -> None:
         """Broadcast a command of remote control. A revoke for all workers must outlast them."""
-        command = decode(message, [message["content-type"]])
+        try:
+            command = decode(message, [message["content-type"]])
+        except DecodeError as error:  # a signer may lack the certificate to verify itself
+            log.warning("a command cannot be read, so it is not stored if it revokes: %s", error)
+            command = {}
         is_revoke = command.get("method") in ("revoke", "revoke_by_stamped_headers")
         is_kept = is_revoke and not (command.get("destination") or command.get("pattern"))
         if is_kept:
