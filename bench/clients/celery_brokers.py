@@ -142,7 +142,7 @@ def main() -> None:
     parser.add_argument(
         "--before", type=Path, help="an older one, for pings and readers"
     )
-    parser.add_argument("--tasks", type=int, default=1500)
+    parser.add_argument("--tasks", type=int, default=1000)
     parser.add_argument("--rounds", type=int, default=3)
     flags = parser.parse_args()
     resource.setrlimit(resource.RLIMIT_NOFILE, (8 * READERS, 8 * READERS))
