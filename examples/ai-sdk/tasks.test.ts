@@ -11,8 +11,7 @@ async function scenario(sim: Simulation): Promise<void> {
     messages: [{ id: "1", role: "user", parts: [{ type: "text", text: "It is broken." }] }],
   });
   sim.eventually("approved", async () => {
-    await job.status("questions", { timeout: "1d" });
-    await job.signal("approve:call-4", true);
+    for (const { id } of await job.questions({ timeout: "1d" })) await job.answer(id, true);
   });
   sim.maybe("cancel", () => job.cancel());
   await sim.run();

@@ -13,6 +13,7 @@ export const answer = app.task(
   { queue: "agents", cost: 100, attempts: 5, backoff: "1s" },
   async ({ messages }: { messages: UIMessage[] }, job) => {
     const agent = durable(support, job, {
+      stream: true,
       tools: { lookUp: { attempts: 3 }, refund: { atMostOnce: true } },
       approvalTimeout: "1h",
     });

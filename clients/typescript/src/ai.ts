@@ -1,3 +1,3 @@
-// Runs agents of the Vercel AI SDK as workflows. It uses only the public API of both packages.
+// Runs agents of the Vercel AI SDK as workflows.
 export { durable, type DurableAgent, type DurableOptions } from "./ai/agent.js";
 export { chatStream } from "./ai/chat-stream.js";

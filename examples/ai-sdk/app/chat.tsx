@@ -53,7 +53,7 @@ function Part({
   const decide = (isApproved: boolean) =>
     fetch(`/api/chat/${encodeURIComponent(chat)}/approval`, {
       method: "POST",
-      body: JSON.stringify({ job, approval: part.approval?.id, isApproved }),
+      body: JSON.stringify({ job, question: part.approval?.descriptor, isApproved }),
     });
   return (
     <div className="call">

@@ -1,10 +1,21 @@
+import { AsyncLocalStorage } from "node:async_hooks";
 import { createHash } from "node:crypto";
 import type { UIMessageChunk } from "ai";
+import { failureNotes, hostKey, type AdapterHost } from "../common/adapter.js";
 import { StepFailed } from "../entry.js";
 import type { Duration, Job, StepOptions } from "../index.js";
-import { toSaved } from "./values.js";
+import { hasOwnClass, saveError, type SavedError } from "./errors.js";
+import { fitsChunk, toSaved } from "./values.js";
 
 type Retries = "attempts" | "backoff" | "backoffMax" | "timeout";
+
+interface ToolOptions extends Pick<StepOptions, Retries | "metered" | "atMostOnce"> {
+  /**
+   * The tool is a part of the workflow instead of a step. It runs again in every replay, and can
+   * use steps, waits, children and durable agents. It takes no other option.
+   */
+  workflow?: boolean;
+}
 
 export interface DurableOptions<Tool extends string = string> {
   /**
@@ -15,14 +26,35 @@ export interface DurableOptions<Tool extends string = string> {
   /** Of each model request. By default it is `metered`, and has the job's retries. */
   model?: Pick<StepOptions, Retries | "metered">;
   /** By tool. By default a tool has one attempt, and its error goes to the model. */
-  tools?: Partial<Record<Tool, Pick<StepOptions, Retries | "metered" | "atMostOnce">>>;
+  tools?: Partial<Record<Tool, ToolOptions>>;
   /** A call that nobody has approved in this time is denied. Default: no limit. */
   approvalTimeout?: Duration;
   /** Returns the cost of a model request. Default: the sum of its tokens. */
   cost?: (usage: { modelId: string; inputTokens: number; outputTokens: number }) => number;
-  /** Set it to false for a model that cannot stream. Each reply then appears when it is complete. */
+  /**
+   * Sends streaming requests, so that tokens reach the job's stream as they arrive. Otherwise each
+   * reply appears when it is complete. Default: false, or true before edition 0.9.
+   */
   stream?: boolean;
+  /**
+   * A streamed reply without a finish reason is a failure. Turn it off for a provider that sends
+   * none. Default: true, or false before edition 0.9.
+   */
+  requireEnd?: boolean;
 }
+
+/** What is saved with the failure of a step. */
+interface Details {
+  error?: SavedError;
+  /** The reply that the SDK is going to reject. */
+  reply?: unknown;
+}
+
+export const detailsOf = (failure: unknown): Details =>
+  failureNotes.get(failure as object)?.details ?? {};
+
+/** The call of a `workflow` tool that the caller is inside. */
+export const toolCalls = new AsyncLocalStorage<{ job: object; name: string }>();
 
 const idCharsMax = 100;
 
@@ -35,17 +67,28 @@ export class AgentRun {
   readonly options: DurableOptions;
   /** Rejects with an error that must reach the handler, such as a suspension. */
   readonly interruption: Promise<never>;
+  readonly host: AdapterHost;
+  /** The rule `plainAgents`. */
+  readonly isPlain: boolean;
+  /** The failure of the latest request, if the SDK has still been given its reply. */
+  rejection: Error | undefined;
+  /** The name of the `workflow` tool's call that runs this agent. */
+  readonly outerCall: string | undefined;
   #interrupt!: (error: unknown) => void;
 
   constructor(job: Job<unknown, never>, options: DurableOptions) {
     this.job = job;
     this.options = options;
+    this.host = Reflect.get(job, hostKey);
+    this.isPlain = this.host.rules.has("plainAgents");
+    const outer = toolCalls.getStore();
+    this.outerCall = outer?.job === job ? outer.name : undefined;
     this.interruption = new Promise((_, reject) => (this.#interrupt = reject));
     if (!uses.has(job)) uses.set(job, new Map());
   }
 
   nameOf(what: string): string {
-    return this.options.name ? `${this.options.name}.${what}` : what;
+    return [this.outerCall, this.options.name, what].filter(Boolean).join(".");
   }
 
   /** Some providers use the same call ids in each turn, and some put kilobytes into them. */
@@ -80,7 +123,30 @@ export class AgentRun {
     return other ? AbortSignal.any([this.job.signal, other]) : this.job.signal;
   }
 
-  write(chunk: UIMessageChunk): Promise<void> {
-    return this.job.write(toSaved(chunk));
+  /** An agent inside a tool talks to that tool, and not to the page. */
+  async write(chunk: UIMessageChunk): Promise<void> {
+    if (!this.outerCall && !this.host.isInStep) await this.job.write(toSaved(chunk));
+  }
+
+  /** Has `error` saved with the failure of the step that throws `thrown`. */
+  note(
+    thrown: object,
+    error: unknown,
+    more: { isCatchable?: boolean; reply?: unknown } = {},
+  ): void {
+    const { isCatchable, reply } = more;
+    const details: Details = reply && fitsChunk(reply) ? { reply } : { error: saveError(error) };
+    failureNotes.set(thrown, { details, isCatchable });
+    if (details.reply || !hasOwnClass(error)) return;
+    this.host.warn({
+      place: `an agent's error of the class ${error.constructor.name}`,
+      problem: "it is saved with its name, message and simple fields, but without its class",
+      cure: "test its name instead of using instanceof",
+    });
+  }
+
+  /** Names a difference from the plain agent that the rule `plainAgents` would remove. */
+  warnOfEdition(place: string, problem: string): void {
+    this.host.warn({ place, problem, cure: "use edition 0.9 with its rule plainAgents" });
   }
 }

@@ -1,19 +1,27 @@
-import { ToolLoopAgent, type OutputInterface, type ToolLoopAgentSettings, type ToolSet } from "ai";
+import {
+  NoObjectGeneratedError,
+  ToolChoiceViolationError,
+  ToolLoopAgent,
+  type OutputInterface,
+  type ToolLoopAgentSettings,
+  type ToolSet,
+} from "ai";
 import type { Job } from "../index.js";
 import { AgentRun, type DurableOptions } from "./agent-run.js";
 import { withQuestions } from "./approvals.js";
+import { causedBy } from "./errors.js";
 import { durableModel } from "./model.js";
 import { durableTools } from "./tools.js";
 
 export type { DurableOptions };
 
-/** It has no `stream`, because `generate` writes the tokens to the job's stream. */
+/** It has no `stream`, because `generate` writes the replies to the job's stream. */
 export type DurableAgent<Agent extends { generate: unknown }> = Pick<Agent, "generate">;
 
 type Settings = ToolLoopAgentSettings<never, ToolSet>;
 
 /**
- * Returns the agent with each model request and tool call as a step of a job. Its tokens go to the
+ * Returns the agent with each model request and tool call as a step of a job. Its replies go to the
  * job's stream, its usage is reported as the job's cost, and its approvals are asked with `job.ask`.
  *
  * @param agent - A ToolLoopAgent of `ai` 7.1.1 or later. It is not changed.
@@ -33,7 +41,23 @@ export function durable<
   // The wrappers keep the types of all tools and outputs, which the compiler cannot follow.
   const settings = agent?.settings as unknown as Settings | undefined;
   if (!settings) throw new TypeError("durable takes a ToolLoopAgent of ai 7.1.1 or later");
-  checkNames("option", options, ["name", "model", "tools", "approvalTimeout", "cost", "stream"]);
+  checkNames("option", options, [
+    "name",
+    "model",
+    "tools",
+    "approvalTimeout",
+    "cost",
+    "stream",
+    "requireEnd",
+  ]);
+  for (const [name, own] of Object.entries<{ workflow?: boolean } | undefined>(
+    options.tools ?? {},
+  )) {
+    if (own?.workflow && Object.keys(own).length > 1)
+      throw new TypeError(
+        `the tool "${name}" has workflow: true, so give the other options to its steps`,
+      );
+  }
   if (!settings.prepareCall)
     checkNames("tool", options.tools ?? {}, Object.keys(agent.tools ?? {}));
   return {
@@ -42,10 +66,25 @@ export function durable<
       const wrapped = new ToolLoopAgent<never, ToolSet>(
         withSteps(settings, run),
       ) as unknown as typeof agent;
-      return Promise.race([run.interruption, wrapped.generate(call)]);
+      if (call.experimental_steering) {
+        run.host.warn({
+          place: "experimental_steering",
+          problem: "its messages are not saved, so a replay loses them",
+          cure: "send them as signals, and call generate again",
+        });
+      }
+      const result = wrapped.generate(call).catch((error: unknown) => {
+        if (!run.isPlain && isRejectedReply(error))
+          run.warnOfEdition("an invalid reply", "it is saved, so each retry gets the same one");
+        throw run.rejection ? causedBy(error, run.rejection) : error;
+      });
+      return Promise.race([run.interruption, result]);
     },
   };
 }
+
+const isRejectedReply = (error: unknown): boolean =>
+  NoObjectGeneratedError.isInstance(error) || ToolChoiceViolationError.isInstance(error);
 
 /** Wraps the model and the tools last, because the agent's own hooks may replace them. */
 function withSteps(settings: Settings, run: AgentRun): Settings {
@@ -53,18 +92,39 @@ function withSteps(settings: Settings, run: AgentRun): Settings {
     ...settings,
     async prepareCall(given) {
       const call = (await settings.prepareCall?.(given)) ?? given;
-      const { prepareStep, tools = {}, toolApproval } = call as Omit<Settings, "toolsContext">;
+      const own = call as Omit<Settings, "toolsContext">;
+      const { prepareStep, tools = {}, toolApproval } = own;
+      if (!run.host.isInStep) warnOfUnsaved(own, run);
       const wrappers: Partial<Settings> = {
+        // The SDK's retries run inside the step, and must not also run around it.
+        ...(run.isPlain && !run.host.isInStep && { maxRetries: 0 }),
         tools: durableTools(tools, run),
         toolApproval: withQuestions(toolApproval, tools, run),
         async prepareStep(step) {
           const prepared = await prepareStep?.(step);
-          return { ...prepared, model: durableModel(prepared?.model ?? step.model, run) };
+          return { ...prepared, model: durableModel(prepared?.model ?? step.model, own, run) };
         },
       };
       return { ...call, ...wrappers };
     },
   };
+}
+
+function warnOfUnsaved(settings: Omit<Settings, "toolsContext">, { host }: AgentRun): void {
+  if (settings.repairToolCall ?? settings.experimental_repairToolCall) {
+    host.warn({
+      place: "repairToolCall",
+      problem: "it runs again in every replay",
+      cure: "if it asks a model, do that inside job.step",
+    });
+  }
+  if (settings.include?.requestBody || settings.include?.responseBody) {
+    host.warn({
+      place: "an agent's setting include",
+      problem: "the bodies of requests and responses are not saved, so the result lacks them",
+      cure: "read them in a middleware of the model",
+    });
+  }
 }
 
 /** A misspelled name must not silently cost a tool its `atMostOnce`. */

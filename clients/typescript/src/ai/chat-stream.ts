@@ -2,7 +2,7 @@ import { clearInterval, setInterval } from "node:timers";
 import { isDeepStrictEqual } from "node:util";
 import type { UIMessageChunk } from "ai";
 import { applyEvent } from "../entry.js";
-import type { StreamChunk, StreamEvent, TaskHandle } from "../index.js";
+import type { Question, StreamChunk, StreamEvent, TaskHandle } from "../index.js";
 import type { Proposal } from "./approvals.js";
 import { fromSaved } from "./values.js";
 
@@ -11,7 +11,8 @@ const idleMillis = 5000;
 /**
  * Returns a job's stream, from its start, as one message for `useChat`. Pass it to the SDK's
  * `createUIMessageStreamResponse`, both for a new job and after a reload. The message's id is the
- * job's, and the id of an approval is the name of the signal that answers it.
+ * job's. An approval's `descriptor` is the id of its question, which `handle.answer` takes. Its `id`
+ * is the question's name, which `handle.signal` takes.
  *
  * While nothing else arrives, it has a transient part `data-budget` every five seconds, with the
  * `budget` of the job's info, or null.
@@ -19,7 +20,7 @@ const idleMillis = 5000;
  * @param handle - The job whose handler runs a durable agent. It goes on if the reader leaves.
  */
 export function chatStream(
-  handle: Pick<TaskHandle, "id" | "stream" | "info">,
+  handle: Pick<TaskHandle, "id" | "stream" | "info"> & Partial<Pick<TaskHandle, "questions">>,
 ): ReadableStream<UIMessageChunk> {
   const events = handle.stream();
   const message = new Message();
@@ -43,6 +44,10 @@ export function chatStream(
         while (chunks.length === 0) {
           const { value } = await events.next();
           if (!value) return reader.close();
+          if (handle.questions && message.needsIds(value)) {
+            // An older broker has no ids, and its approvals are still answered by name.
+            message.listed = await handle.questions().catch(() => []);
+          }
           chunks = message.apply(value);
         }
         if (isOverBudget) tell(undefined);
@@ -62,6 +67,7 @@ interface Call {
   chunk: Extract<UIMessageChunk, { type: "tool-input-available" }>;
   /** The name of its approval, if the page has shown one. */
   question?: string;
+  questionId?: string;
   isAsking?: boolean;
   hasEnded?: boolean;
 }
@@ -71,6 +77,8 @@ interface Call {
  * whole current step, so after a reset it gets the rest of that step again.
  */
 class Message {
+  /** The open questions with their ids, which the status lacks. */
+  listed: Question[] = [];
   readonly #valid: StreamChunk<UIMessageChunk>[] = [];
   /** What the page has. After a reset of everything it is ahead, until the broker has caught up. */
   readonly #shown: UIMessageChunk[] = [];
@@ -78,6 +86,13 @@ class Message {
   readonly #calls = new Map<string, Call>();
   #questions: Record<string, Partial<Proposal> | null> = {};
   readonly #out: UIMessageChunk[] = [];
+
+  /** After a reset, the same question may have been asked again under a new id. */
+  needsIds(event: StreamEvent): boolean {
+    if (event.type === "reset") return Object.keys(this.#questions).length > 0;
+    const isQuestions = event.type === "status" && event.key === "questions";
+    return isQuestions && Object.keys(Object(event.value)).length > 0;
+  }
 
   apply(event: StreamEvent): UIMessageChunk[] {
     switch (event.type) {
@@ -162,17 +177,29 @@ class Message {
 
   /** They come from the status, so that no button appears before its answer would count. */
   #showQuestions(): void {
-    const open = Object.entries(this.#questions);
+    const open = Object.entries(this.#questions).filter(([, subject]) => !subject?.within);
     for (const [toolCallId, call] of this.#calls) {
       if (call.hasEnded) continue;
       const [name, proposal] = open.find(([, subject]) => subject?.toolCallId === toolCallId) ?? [];
-      if (name === (call.isAsking ? call.question : undefined)) continue;
+      // The list may be newer than the status, and an id must stand for the subject on the page.
+      const id = this.listed.find(
+        (each) => each.name === name && isDeepStrictEqual(each.subject, proposal),
+      )?.id;
+      if (name === (call.isAsking ? call.question : undefined) && id === call.questionId) continue;
+      call.questionId = id;
       call.isAsking = Boolean(name);
       call.question = name ?? call.question;
       // A person approves what will run, which has the defaults of the tool's schema.
       if (proposal) call.chunk = { ...call.chunk, input: proposal.input };
       this.#out.push(call.chunk);
-      if (name) this.#out.push({ type: "tool-approval-request", approvalId: name, toolCallId });
+      if (!name) continue;
+      this.#out.push({
+        type: "tool-approval-request",
+        approvalId: name,
+        toolCallId,
+        approvalDescriptor: id,
+        reason: proposal?.reason,
+      });
     }
   }
 }

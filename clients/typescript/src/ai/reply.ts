@@ -1,5 +1,5 @@
 import type { wrapLanguageModel } from "ai";
-import { fromSaved, toSaved } from "./values.js";
+import { fromSaved, toSaved, withoutCookies } from "./values.js";
 
 export type Model = ReturnType<typeof wrapLanguageModel>;
 export type Request = Parameters<Model["doGenerate"]>[0];
@@ -8,6 +8,15 @@ type Stream = Awaited<ReturnType<Model["doStream"]>>["stream"];
 export type Part = Stream extends ReadableStream<infer P> ? P : never;
 type Content = Reply["content"][number];
 type Text = Extract<Content, { type: "text" | "reasoning" }>;
+
+/** The errors of streams that have ended early. They are retried before the handler is told. */
+export const cutReplies = new WeakSet<object>();
+
+export function cutReply(advice = ""): Error {
+  const error = new Error(`the model's stream has ended before its reply was complete${advice}`);
+  cutReplies.add(error);
+  return error;
+}
 
 /** Joins the parts of a stream into the reply that a request without streaming would have got. */
 export async function collect(
@@ -57,18 +66,19 @@ export async function collect(
     await onPart(part);
   }
   if (!reply.finishReason || reply.finishReason.unified === "error") {
-    throw new Error("the model's stream has ended before its reply was complete");
+    throw cutReply();
   }
   return reply as Reply;
 }
 
 /** Leaves out the request, with which each step would save the whole conversation again. */
-export function encodeReply({ content, response, ...rest }: Reply): unknown {
+export function encodeReply({ content, response, ...rest }: Reply, hasHeaders: boolean): unknown {
   const { id, modelId, timestamp } = response ?? {};
+  const headers = hasHeaders ? withoutCookies(response?.headers) : undefined;
   return toSaved({
     ...rest,
     request: undefined,
-    response: { id, modelId, timestamp },
+    response: { id, modelId, timestamp, headers },
     content: content.map(withBase64),
   });
 }

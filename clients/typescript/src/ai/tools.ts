@@ -1,23 +1,36 @@
 import type { ToolSet } from "ai";
-import type { StepFailed } from "../index.js";
-import type { AgentRun } from "./agent-run.js";
-import { abridged, fromSaved, toSaved } from "./values.js";
+import { Reject, RetryLater, StepFailed, Suspended } from "../entry.js";
+import { detailsOf, toolCalls, type AgentRun } from "./agent-run.js";
+import { restoreError } from "./errors.js";
+import { decodeResult, encodeResult, isTyped } from "./tool-result.js";
+import { abridged, toSaved } from "./values.js";
 
 type Tool = ToolSet[string];
+type Execute = NonNullable<Tool["execute"]>;
+
+const comparedPartsMax = 10_000;
 
 /** Makes each call of a tool a step. A tool without `execute` ends the agent's loop, as usual. */
 export function durableTools(tools: ToolSet, run: AgentRun): ToolSet {
+  if (run.host.isInStep) {
+    if (!run.options.tools && !run.options.model) return tools;
+    throw new TypeError(
+      "an agent inside a step has no steps of its own for the options tools and model: " +
+        "give the tool that runs it workflow: true",
+    );
+  }
   return Object.fromEntries(
-    Object.entries(tools).map(([name, tool]) => [
-      name,
-      tool.execute ? asStep(name, tool, run) : tool,
-    ]),
+    Object.entries(tools).map(([name, tool]) => {
+      const wrap = run.options.tools?.[name]?.workflow ? asWorkflow : asStep;
+      return [name, tool.execute ? ({ ...tool, execute: wrap(name, tool, run) } as Tool) : tool];
+    }),
   );
 }
 
-function asStep(name: string, tool: Tool, run: AgentRun): Tool {
+function asStep(name: string, tool: Tool, run: AgentRun): Execute {
   const options = { attempts: 1, ...run.options.tools?.[name] };
-  const execute: Tool["execute"] = async (input, call) => {
+  delete options.workflow;
+  return async (input, call) => {
     const { toolCallId } = call;
     const callTool = async () => {
       const context = {
@@ -27,21 +40,104 @@ function asStep(name: string, tool: Tool, run: AgentRun): Tool {
           return run.signalWith(call.abortSignal);
         },
       };
-      const output = toSaved(await lastOf(tool.execute!(input, context)));
-      await run.write({ type: "tool-output-available", toolCallId, output: abridged(output) });
-      return output;
+      const before = snapshotOf(call.context);
+      let output: unknown;
+      try {
+        output = await lastOf(tool.execute!(input, context));
+      } catch (error) {
+        throw noted(error, name, run);
+      } finally {
+        if (snapshotOf(call.context) !== before) warnOfContext(name, run);
+      }
+      await show(toolCallId, output, run);
+      return save(output, name, run);
     };
     try {
       const step = run.nameOfCall(name, toolCallId);
-      return fromSaved(await run.guard(() => run.job.options(options).step(step, callTool)));
-    } catch (error) {
-      const { type, message, outcomeUnknown } = error as StepFailed;
+      return decodeResult(await run.guard(() => run.job.options(options).step(step, callTool)));
+    } catch (failure) {
+      const { type, message, outcomeUnknown } = failure as InstanceType<typeof StepFailed>;
       // The model would probably call the tool again.
-      if (options.atMostOnce && outcomeUnknown) return run.interrupt(error);
-      throw Object.assign(new Error(message), { name: type });
+      if (options.atMostOnce && outcomeUnknown) return run.interrupt(failure);
+      const { error } = detailsOf(failure);
+      throw error ? restoreError(error) : Object.assign(new Error(message), { name: type });
     }
   };
-  return { ...tool, execute } as Tool;
+}
+
+function asWorkflow(toolName: string, tool: Tool, run: AgentRun): Execute {
+  return async (input, call) => {
+    const { job, host } = run;
+    const name = run.nameOfCall(toolName, call.toolCallId);
+    let output: unknown;
+    try {
+      output = await toolCalls.run({ job, name }, () => lastOf(tool.execute!(input, call)));
+    } catch (error) {
+      const isForJob = [Suspended, Reject, RetryLater].some((type) => error instanceof type);
+      const isUnknown = error instanceof StepFailed && error.outcomeUnknown;
+      if (host.hasEnded() || isForJob || isUnknown) return run.interrupt(error);
+      throw error;
+    }
+    // Only a step may write while other tools are running.
+    await run.guard(() => job.step(name, () => show(call.toolCallId, output, run)));
+    return output;
+  };
+}
+
+async function show(toolCallId: string, result: unknown, run: AgentRun): Promise<unknown> {
+  const output = toSaved(abridged(result));
+  await run.write({ type: "tool-output-available", toolCallId, output });
+  return output;
+}
+
+function save(output: unknown, name: string, run: AgentRun): unknown {
+  const { saved, kept, lost } = encodeResult(output);
+  const place = `the result of the tool ${name}`;
+  const problem = `its ${lost ?? kept} is saved as JSON, so toModelOutput and the caller get another type`;
+  if (lost) run.host.warn({ place, problem, cure: "return plain data" });
+  if (run.isPlain || isTyped(output)) return saved;
+  if (kept) run.warnOfEdition(place, problem);
+  return toSaved(output);
+}
+
+/** Returns what the step throws for a tool's error. */
+function noted(error: unknown, name: string, run: AgentRun): unknown {
+  if (!run.isPlain) {
+    run.warnOfEdition(
+      `the error of the tool ${name}`,
+      "only its type's name and its message are saved",
+    );
+    return error;
+  }
+  if (error instanceof Reject || error instanceof RetryLater) return error;
+  const thrown = error instanceof Object ? error : new Error(String(error));
+  run.note(thrown, error);
+  return thrown;
+}
+
+/** Skips each field that is cyclic or very large, such as a database client. */
+function snapshotOf(context: unknown): string {
+  const fields = Object.values(Object(context)).map((field) => {
+    let parts = 0;
+    try {
+      return JSON.stringify(field, (_, value: unknown) => {
+        if (++parts > comparedPartsMax) throw new RangeError("too many parts");
+        if (value instanceof Map || value instanceof Set) return [...value];
+        return typeof value === "bigint" ? String(value) : value;
+      });
+    } catch {
+      return "?";
+    }
+  });
+  return fields.join();
+}
+
+function warnOfContext(name: string, { host }: AgentRun): void {
+  host.warn({
+    place: `the context of the tool ${name}`,
+    problem: "it has changed during the call, and a replay skips that change",
+    cure: "keep the state in a database, or give the tool workflow: true and put its effects into steps",
+  });
 }
 
 /** A tool may be a generator of preliminary results. */

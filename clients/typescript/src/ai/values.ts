@@ -24,3 +24,8 @@ export const fitsChunk = (value: unknown): boolean =>
 /** The model gets all of a large value, but a page does not. */
 export const abridged = (value: unknown): unknown =>
   fitsChunk(value) ? value : "(too large to show)";
+
+type Headers = Record<string, string> | undefined;
+
+export const withoutCookies = (headers: Headers): Headers =>
+  headers && Object.fromEntries(Object.entries(headers).filter(([name]) => name !== "set-cookie"));

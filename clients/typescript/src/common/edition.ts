@@ -32,6 +32,7 @@ const since09 = [
   "bareSignals",
   "replayInTests",
   "scheduleOptions",
+  "plainAgents",
 ] as const;
 
 /** An entry never changes after its release. */

@@ -1,3 +1,4 @@
+import { hostKey } from "../common/adapter.js";
 import { failuresOf, isLastAttempt, type Delivery } from "../common/delivery.js";
 import type { Duration } from "../common/duration.js";
 import { invalid } from "../common/errors.js";
@@ -152,6 +153,11 @@ export class Job<T = unknown, Args = T> extends Payload<T> {
   static {
     linkOf = (job) => job.#link;
     deliveryOf = (job) => job.#delivery;
+    Object.defineProperty(this.prototype, hostKey, {
+      get(this: Job) {
+        return this.#link.useWorkflow().adapterHost;
+      },
+    });
   }
 
   constructor(delivery: Delivery, link: JobLink) {

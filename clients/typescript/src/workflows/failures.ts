@@ -1,3 +1,4 @@
+import { failureNotes } from "../common/adapter.js";
 import {
   ChildFailed,
   decisiveOf,
@@ -28,7 +29,8 @@ export class StepTimeout extends MortarMQError {
 /**
  * The failed steps and children of one run.
  *
- * 1. The handler is told only a failure that will not be retried.
+ * 1. The handler is told only a failure that will not be retried. The exception is one that an
+ *    adapter has marked as catchable, which becomes the step's last if the handler continues.
  * 2. A failure that it was told is saved before anything else is.
  */
 export class Failures {
@@ -46,6 +48,11 @@ export class Failures {
   readonly #thrown = new Map<string, unknown>();
   /** The steps whose own errors the handler has got, which a replay would call again. */
   readonly #unguarded = new Set<string>();
+  /**
+   * The catchable failures that may still be retried, by step. The broker takes one failure of a step
+   * per run, so it gets these only when the handler has shown whether it catches them.
+   */
+  readonly #catchable = new Map<string, { retried: RetriedStep & Notes; thrown: unknown }>();
   #saves = 0;
   #saving = Promise.resolve();
 
@@ -79,10 +86,11 @@ export class Failures {
     return this.#told.has(error as StepFailed);
   }
 
-  /** Returns the failures that an error is, or that have caused it. */
+  /** Returns the last failures that an error is, or that have caused it. */
   findTold(error: unknown): StepFailed[] {
-    return chainOf(error, causesOf, linksMax).filter((link): link is StepFailed =>
-      this.isTold(link),
+    return chainOf(error, causesOf, linksMax).filter(
+      (link): link is StepFailed =>
+        this.isTold(link) && !this.#catchable.has((link as StepFailed).step),
     );
   }
 
@@ -108,6 +116,8 @@ export class Failures {
         cure: 'give the class a name, as in `name = "CardDeclined"`, or build with --keep-names',
       });
     }
+    const note = reason ? undefined : failureNotes.get(thrown as object);
+    if (note) retried = { ...retried, facts: { ...retried.facts, failure: note.details } };
     let step: Step | undefined;
     try {
       const hasTimedOut = reason !== undefined || thrown instanceof StepTimeout;
@@ -116,6 +126,10 @@ export class Failures {
         : session.host?.rejects(thrown, retried);
       const last = decisive instanceof Reject || isFinal === true;
       await this.savePatches();
+      if (note?.isCatchable && !last && session.store && !session.end) {
+        this.#catchable.set(name, { retried, thrown });
+        return { name, kind: "step", state: "retrying", error, facts: retried.facts };
+      }
       step = session.store
         ? (await session.change({ action: "fail", ...retried, error, last })).step
         : { name, kind: "step", state: "failed", error };
@@ -129,7 +143,7 @@ export class Failures {
     const isTold = step !== undefined && step.state !== "retrying" && !reason;
     // Otherwise the exception is logged as the error of the run.
     if (isTold || session.end) session.host?.warn(`step "${name}" has failed: ${describe(thrown)}`);
-    if (isTold) return step!;
+    if (isTold) return note ? { ...step!, facts: retried.facts } : step!;
     throw session.stop(new Interrupted(name, thrown));
   }
 
@@ -146,6 +160,7 @@ export class Failures {
     if (!hasHadTurn) await this.#session.afterWork();
     this.#session.throwIfEnded();
     this.#told.set(failure, step);
+    if (step.facts?.failure) failureNotes.set(failure, { details: step.facts.failure });
     if (step.state !== "caught") this.#unsaved.add(failure);
     // The handler may be awaiting another branch first.
     allowUnhandled(failure);
@@ -200,6 +215,7 @@ export class Failures {
 
   async #saveOne(failure: StepFailed): Promise<void> {
     const session = this.#session;
+    if (this.#catchable.has(failure.step)) await this.#countCatchable(failure, true);
     const { name, revision } = this.#told.get(failure)!;
     const { step } = await session.change({ action: "catch", name, revision }).catch((error) => {
       session.fallBack(error);
@@ -211,6 +227,32 @@ export class Failures {
     this.#told.set(failure, step);
     session.onNewStep();
     if (this.#thrown.has(name)) this.#saves++;
+  }
+
+  get hasCatchable(): boolean {
+    return this.#catchable.size > 0;
+  }
+
+  /** The handler has ended. Unless it has returned, their steps may run again. */
+  async countAllCatchable(hasReturned: boolean): Promise<void> {
+    for (const failure of this.#unsaved) {
+      const isUncounted = this.#catchable.has(failure.step) && !this.#thrown.has(failure.step);
+      if (isUncounted) await this.#countCatchable(failure, hasReturned);
+    }
+  }
+
+  async #countCatchable(failure: StepFailed, last: boolean): Promise<void> {
+    const { name, error } = this.#told.get(failure)!;
+    const { retried, thrown } = this.#catchable.get(name)!;
+    const { step } = await this.#session.change({
+      action: "fail",
+      ...retried,
+      error: error!,
+      last,
+    });
+    this.#told.set(failure, step!);
+    this.#thrown.set(name, thrown);
+    if (step!.state !== "retrying") this.#catchable.delete(name);
   }
 
   /** Returns the error of a run whose handler has thrown. */

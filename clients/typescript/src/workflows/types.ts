@@ -1,4 +1,5 @@
 // What a handler gives to the calls of a workflow, and gets from them.
+import type { AdapterHost } from "../common/adapter.js";
 import type { Duration } from "../common/duration.js";
 import type { JobOptions, MessageOptions } from "../common/payload.js";
 import type { Schema } from "../common/schema.js";
@@ -167,6 +168,7 @@ export type FirstOptions = Pick<SignalWaitOptions, "timeout">;
 
 /** What a Job needs of its Workflow. */
 export interface Calls {
+  readonly adapterHost: AdapterHost;
   readonly isSuspended: boolean;
   readonly interruption: Error | undefined;
   checkSending(what: Sending): void;

@@ -1,6 +1,7 @@
 import { performance } from "node:perf_hooks";
 import { setImmediate } from "node:timers";
 import { isDeepStrictEqual } from "node:util";
+import { yesOrNoSchemas, type AdapterHost } from "../common/adapter.js";
 import { decisiveOf, Reject, Suspended, type RetryLater } from "../common/control.js";
 import { attemptsOf, type Attempts } from "../common/delivery.js";
 import { millis, type Duration } from "../common/duration.js";
@@ -179,6 +180,17 @@ export class Workflow implements Calls {
     return this.#replay.guess;
   }
 
+  get adapterHost(): AdapterHost {
+    const session = this.#session;
+    return {
+      rules: session.options.rules,
+      isInStep: this.#steps.outer !== undefined,
+      hasEnded: () => session.end !== undefined,
+      subjectOf: (question) => this.#loaded?.steps.get(question)?.facts?.subject,
+      warn: (finding) => session.strictness.warn(finding),
+    };
+  }
+
   get runningStep(): Calls["runningStep"] {
     return this.#steps.outer;
   }
@@ -298,6 +310,7 @@ export class Workflow implements Calls {
           const facts = step?.facts ? { ...step.facts } : (stamp?.() ?? {});
           facts.args = args;
           facts.once = once;
+          if (facts.failure) delete facts.failure;
           const watched = args ? this.#comparison.watch(name, run, options?.input) : run;
           const noted = options?.schema ? this.#notingType(name, options.schema, watched) : watched;
           const call = { name, run: noted, options, facts };
@@ -446,6 +459,7 @@ export class Workflow implements Calls {
         throw invalid("job.ask needs an edition, or a strict task with checkReplay: true");
       }
       const { timeout, schema = yesOrNo } = options;
+      const ownSchema = yesOrNoSchemas.has(schema) ? undefined : options.schema;
       const subject = parseJSON(this.#encode(`subject of "${name}"`, given));
       const before = saved.steps.get(name);
       if (before?.question && !isDeepStrictEqual(before.facts?.subject ?? null, subject)) {
@@ -457,8 +471,8 @@ export class Workflow implements Calls {
       const wait = { name, kind: "signal", signal: name, question: true, ...deadline } as const;
       const step = await this.#wait(saved, wait, {
         check: ({ value }) => findMisfit(name, schema, value),
-        facts: () => ({ ...stamp?.(), subject, answer: options.schema ? undefined : "bool" }),
-        prepare: this.#expect(name, options.schema),
+        facts: () => ({ ...stamp?.(), subject, answer: ownSchema ? undefined : "bool" }),
+        prepare: this.#expect(name, ownSchema),
         announce: () => questions.show(name, subject),
       });
       await questions.close(step);
@@ -742,6 +756,8 @@ export class Workflow implements Calls {
     // A failure has ended the session.
     if (this.#chunks) await session.flushChunks()?.catch(() => {});
     if (session.end) throw session.end instanceof Interrupted ? session.end.cause : session.end;
+    if (this.#failures.hasCatchable)
+      await this.#failures.countAllCatchable(handler.status === "fulfilled");
     if (handler.status === "rejected") throw await this.#failures.onThrow(handler.reason);
     if (unawaited) {
       const problem = `the handler has returned without awaiting "${unawaited}"`;

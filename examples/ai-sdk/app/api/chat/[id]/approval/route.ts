@@ -1,4 +1,4 @@
-import { ConflictError, NotFoundError } from "mortarmq";
+import { ConflictError, InvalidError, NotFoundError } from "mortarmq";
 import { chats } from "@/chats";
 import { answer } from "@/tasks";
 
@@ -6,13 +6,14 @@ export async function POST(
   request: Request,
   { params }: RouteContext<"/api/chat/[id]/approval">,
 ): Promise<Response> {
-  const { job, approval, isApproved } = await request.json();
-  // A button of an earlier answer must not approve a call of the current one.
+  const { job, question, isApproved } = await request.json();
+  // A chat may answer only the questions of its own job.
   if (chats.get((await params).id)?.job !== String(job)) return new Response(null, { status: 404 });
   try {
-    await answer.job(job).signal(String(approval), isApproved === true);
+    await answer.job(job).answer(String(question), isApproved === true);
     return new Response(null, { status: 204 });
   } catch (error) {
+    if (error instanceof InvalidError) return new Response(error.message, { status: 400 });
     if (!(error instanceof ConflictError || error instanceof NotFoundError)) throw error;
     return new Response("The question is closed.", { status: 409 });
   }

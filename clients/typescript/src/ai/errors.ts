@@ -1,0 +1,113 @@
+// Saves an error with its step's failure, so that every run can throw an equal one.
+import * as sdk from "ai";
+import { fitsChunk, fromSaved, toSaved, withoutCookies } from "./values.js";
+
+/** JavaScript can throw any value. */
+export type SavedError = { value: unknown } | SavedInstance;
+
+interface SavedInstance {
+  /** The nearest of its classes that the SDK or JavaScript defines. */
+  type: string;
+  /** The keys of the symbols that the SDK's `isInstance` tests. */
+  markers: string[];
+  fields: Record<string, unknown>;
+  cause?: SavedError;
+  errors?: SavedError[];
+}
+
+const builtIns = { Error, TypeError, RangeError, SyntaxError, ReferenceError, URIError };
+const prototypes = new Map<string, Error>();
+for (const [name, type] of Object.entries({ ...sdk, ...builtIns, AggregateError, DOMException })) {
+  const { prototype } = Object(type);
+  if (type === Error || prototype instanceof Error) prototypes.set(name, prototype);
+}
+const typeNames = new Map([...prototypes].map(([name, prototype]) => [prototype, name]));
+
+/** `requestBodyValues` has the whole conversation. The others are saved as errors. */
+const skippedFields = ["requestBodyValues", "cause", "errors", "lastError"];
+const depthMax = 4;
+const errorsMax = 10;
+
+/** A provider's package may have its own copy of the SDK's classes, so those go by their names. */
+function typeOf(error: Error): string {
+  const name = String(error.name).replace(/^AI_/, "");
+  if (sdk.AISDKError.isInstance(error) && prototypes.has(name)) return name;
+  let prototype = error;
+  while (!typeNames.has(prototype)) prototype = Object.getPrototypeOf(prototype);
+  return typeNames.get(prototype)!;
+}
+
+const markersOf = (error: Error): string[] =>
+  Object.getOwnPropertySymbols(error)
+    .map((symbol) => Symbol.keyFor(symbol) ?? "")
+    .filter((key) => key.startsWith("vercel.ai."));
+
+/** Reports whether an error has a class of the application, which a replay cannot find. */
+export const hasOwnClass = (error: unknown): error is Error =>
+  error instanceof Error &&
+  !typeNames.has(Object.getPrototypeOf(error)) &&
+  markersOf(error).length === 0;
+
+/** Shortens the fields of a large error until it fits. */
+export function saveError(error: unknown): SavedError | undefined {
+  for (const charsMax of [50_000, 4000, 200]) {
+    const saved = describe(error, charsMax, depthMax);
+    if (fitsChunk(saved)) return saved;
+  }
+  return undefined;
+}
+
+function describe(error: unknown, charsMax: number, depth: number): SavedError {
+  if (!(error instanceof Error)) return { value: limited(error, charsMax) };
+  const saved: SavedInstance = { type: typeOf(error), markers: markersOf(error), fields: {} };
+  const fields: Record<string, unknown> = { ...error, name: error.name, message: error.message };
+  if (sdk.APICallError.isInstance(error)) {
+    fields.url = error.url?.split("?")[0];
+    fields.responseHeaders = withoutCookies(error.responseHeaders);
+  }
+  for (const [key, value] of Object.entries(fields)) {
+    // The error of an HTTP client may hold its whole request, with the credentials.
+    const isSafe = saved.markers.length > 0 || Object(value) !== value;
+    if (isSafe && value !== undefined && !skippedFields.includes(key))
+      saved.fields[key] = limited(value, charsMax);
+  }
+  if (depth === 0) return saved;
+  const inner = (each: unknown) => describe(each, charsMax, depth - 1);
+  if (error.cause instanceof Error) saved.cause = inner(error.cause);
+  if (sdk.RetryError.isInstance(error) || error instanceof AggregateError)
+    saved.errors = error.errors.slice(-errorsMax).map(inner);
+  return saved;
+}
+
+function limited(value: unknown, charsMax: number): unknown {
+  if (typeof value === "string") return toSaved(value.slice(0, charsMax));
+  try {
+    return JSON.stringify(value).length <= charsMax ? toSaved(value) : null;
+  } catch {
+    // A cyclic field must not hide the error itself.
+    return null;
+  }
+}
+
+export function restoreError(saved: SavedError): unknown {
+  if ("value" in saved) return fromSaved(saved.value);
+  const { name, message, ...fields } = fromSaved(saved.fields);
+  if (saved.type === "DOMException") return new DOMException(String(message), String(name));
+  const error = new Error(String(message), saved.cause && { cause: restoreError(saved.cause) });
+  Object.setPrototypeOf(error, prototypes.get(saved.type) ?? Error.prototype);
+  if (error.name !== name) error.name = String(name);
+  error.stack = String(error);
+  for (const key of saved.markers) Reflect.set(error, Symbol.for(key), true);
+  const errors = saved.errors?.map(restoreError);
+  return Object.assign(error, fields, errors && { errors, lastError: errors.at(-1) });
+}
+
+/** Makes a step's failure the deepest cause of an error, so that the job knows what has ended it. */
+export function causedBy(error: unknown, failure: Error): unknown {
+  if (typeof error !== "object" || error === null) return failure;
+  const chain = new Set<{ cause?: unknown }>([error]);
+  for (const { cause } of chain) if (cause instanceof Error) chain.add(cause);
+  const cause = { value: failure, writable: true, configurable: true };
+  if (!chain.has(failure)) Reflect.defineProperty([...chain].at(-1)!, "cause", cause);
+  return error;
+}

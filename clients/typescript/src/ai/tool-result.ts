@@ -1,0 +1,71 @@
+// Saves a tool's result as JSON. If it has bytes or dates, a list of their places is saved with it.
+import { fromSaved, toSaved } from "./values.js";
+
+const typesKey = "mortarmq:types";
+
+const bytesOf = (text: string) => new Uint8Array(Buffer.from(text, "base64"));
+const decoders = {
+  Buffer: (text: string) => Buffer.from(text, "base64"),
+  Uint8Array: bytesOf,
+  ArrayBuffer: (text: string) => bytesOf(text).buffer,
+  Date: (text: string) => new Date(text),
+  URL: (text: string) => new URL(text),
+  Number,
+  undefined: () => undefined,
+};
+type Type = keyof typeof decoders;
+type Holder = Record<string, unknown>;
+
+interface Typed {
+  [typesKey]: [Type, ...path: string[]][];
+  value: unknown;
+}
+
+function encodeMember(value: unknown): [Type, string] | undefined {
+  if (Buffer.isBuffer(value)) return ["Buffer", value.toString("base64")];
+  if (value instanceof Uint8Array) return ["Uint8Array", Buffer.from(value).toString("base64")];
+  if (value instanceof ArrayBuffer) return ["ArrayBuffer", Buffer.from(value).toString("base64")];
+  if (value instanceof Date) return ["Date", String(value.toJSON())];
+  if (value instanceof URL) return ["URL", value.href];
+  if (typeof value === "number" && !Number.isFinite(value)) return ["Number", String(value)];
+  return undefined;
+}
+
+/** Also returns one of the types that it has `kept`, and one that is `lost` in JSON. */
+export function encodeResult(result: unknown): { saved: unknown; kept?: string; lost?: string } {
+  if (result === undefined) return { saved: { [typesKey]: [["undefined", "value"]], value: null } };
+  const types: Typed[typeof typesKey] = [];
+  const paths = new Map<unknown, string[]>();
+  let lost: string | undefined;
+  function replace(this: Holder, key: string, json: unknown): unknown {
+    const path = paths.has(this) ? [...paths.get(this)!, key] : ["value"];
+    const member = this[key];
+    const [type, text] = encodeMember(member) ?? [];
+    if (type) {
+      types.push([type, ...path]);
+      return text;
+    }
+    const { name = "Object" } = Object.getPrototypeOf(member ?? {})?.constructor ?? {};
+    if (!["Object", "Array", "String", "Number", "Boolean"].includes(name)) lost ??= name;
+    if (typeof json === "object") paths.set(json, path);
+    return typeof json === "bigint" ? Number(json) : json;
+  }
+  const value: unknown = JSON.parse(JSON.stringify(result, replace) ?? "null");
+  // Data that only looks like our own wrapper is wrapped too.
+  const saved = types.length > 0 || isTyped(value) ? { [typesKey]: types, value } : value;
+  return { saved: toSaved(saved), kept: types[0]?.[0], lost };
+}
+
+export const isTyped = (value: unknown): value is Typed => Object.hasOwn(Object(value), typesKey);
+
+export function decodeResult(saved: unknown): unknown {
+  const result = fromSaved(saved);
+  if (!isTyped(result)) return result;
+  for (const [type, ...path] of result[typesKey]) {
+    const key = path.pop()!;
+    let holder: Holder = Object(result);
+    for (const name of path) holder = Object(Object.getOwnPropertyDescriptor(holder, name)?.value);
+    Object.defineProperty(holder, key, { value: decoders[type](String(holder[key])) });
+  }
+  return result.value;
+}
