@@ -4,6 +4,7 @@ import {
   APICallError,
   convertToModelMessages,
   isToolUIPart,
+  NoObjectGeneratedError,
   Output,
   readUIMessageStream,
   tool,
@@ -54,8 +55,8 @@ const modelOf = (...replies: (readonly Part[])[]) =>
     },
   });
 
-function define(handler: (job: Job) => Promise<unknown>) {
-  const app = new App({ edition: "0.8", logger: { warn() {} } });
+function define(handler: (job: Job) => Promise<unknown>, edition: "0.8" | "0.9" = "0.8") {
+  const app = new App({ edition, logger: { warn() {} } });
   return { app, task: app.task("chat", { attempts: 3 }, (_, job) => handler(job)) };
 }
 
@@ -256,6 +257,30 @@ test("parallel tools survive any fault, and one with atMostOnce is never repeate
       assert.ok(payments <= 1);
       if (state === "dead") assert.match(error!, /outcome is unknown/);
       else assert.match((await read(handle)).join(), /^\|,(output-\w+,){3}\|,bye$/);
+    },
+    { faults: process.env.MORTARMQ_LONG_TESTS ? 2 : 1 },
+  );
+  t.diagnostic(String(result));
+});
+
+test("a caught invalid answer survives any fault, also while another agent runs", async (t) => {
+  const output = Output.object({ schema: inputSchema });
+  const { app, task } = define(async (job) => {
+    const ask = async (name: string, text: string) => {
+      const agent = new ToolLoopAgent({ model: modelOf(say(text)), output });
+      return (await durable(agent, job, { name, stream: true }).generate({ prompt })).output.amount;
+    };
+    const fallBack = (error: unknown) =>
+      NoObjectGeneratedError.isInstance(error) ? ask("a", "{}") : Promise.reject(error);
+    const amounts = await Promise.all([ask("a", "no").catch(fallBack), ask("b", '{"amount":1}')]);
+    await job.wait("replay", "1h");
+    return amounts;
+  }, "0.9");
+  const result = await app.simulate(
+    async (sim) => {
+      const handle = await task.publish({});
+      await sim.run();
+      assert.deepEqual(await handle.result(), [5, 1]);
     },
     { faults: process.env.MORTARMQ_LONG_TESTS ? 2 : 1 },
   );

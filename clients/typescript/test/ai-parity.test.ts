@@ -1,0 +1,240 @@
+// Compares durable agents with the same agents under the plain SDK.
+import assert from "node:assert/strict";
+import { test, type TestContext } from "node:test";
+import {
+  APICallError,
+  NoObjectGeneratedError,
+  readUIMessageStream,
+  RetryError,
+  ToolLoopAgent,
+} from "ai";
+import { App, ConflictError, Suspended, type Job, type TaskHandle } from "mortarmq";
+import { chatStream, durable, type DurableOptions } from "mortarmq/ai";
+import { cases, done, look, output, toolOf, type Case, type Wrap } from "./ai/agents.js";
+import { startProvider, vendors, type Model, type Turn, type Vendor } from "./ai/provider.js";
+import { broker, lookUp, newQueue, slow, until } from "./helpers.js";
+
+const prompt = "help";
+type Handler = (job: Job) => Promise<unknown>;
+
+function describeError(error: unknown): unknown {
+  if (!(error instanceof Error)) return error;
+  const { statusCode, responseBody, code, text, usage, lastError } = Object(error);
+  return {
+    type: error.constructor.name.replace(/^_/, ""),
+    matches: [APICallError, RetryError, NoObjectGeneratedError].map((type) =>
+      type.isInstance(error),
+    ),
+    fields: [String(error), statusCode, responseBody, code, text, usage?.totalTokens],
+    last: describeError(lastError),
+  };
+}
+
+/** Returns what the caller and its callbacks see of an agent. */
+async function observe(
+  { settings, call, options }: Case,
+  model: Model,
+  wrap: Wrap,
+): Promise<unknown> {
+  const agent = wrap(new ToolLoopAgent({ model, ...settings?.(model, wrap) }), options);
+  const parts: unknown[] = [];
+  try {
+    const result = await agent.generate({
+      prompt,
+      ...call,
+      onStepEnd({ content }) {
+        for (const part of content.map(Object))
+          parts.push([part.type, part.text, part.input, part.output, describeError(part.error)]);
+      },
+    });
+    const { text, finishReason } = result;
+    const usage = JSON.parse(JSON.stringify(result.totalUsage));
+    return { parts, text, finishReason, usage, output: finishReason === "stop" && result.output };
+  } catch (error) {
+    if (error instanceof Suspended) throw error;
+    return { parts, error: describeError(error) };
+  }
+}
+
+/** A test's broker replays the job after each step, unless `isReplayed` is false. */
+async function runDurable(each: Case, vendor: Vendor, isReplayed: boolean) {
+  const { model, requests } = await startProvider(vendor, each.turns);
+  const warnings: string[] = [];
+  const app = new App({
+    edition: "0.9",
+    without: isReplayed ? [] : ["replayInTests"],
+    logger: { warn: (text) => warnings.push(text) },
+  });
+  const outcomes: unknown[] = [];
+  const task = app.task("chat", { attempts: 1 }, async (_, job) => {
+    outcomes.push(await observe(each, model, (agent, options) => durable(agent, job, options)));
+    if (isReplayed) await job.wait("replay", "1h");
+  });
+  const recorder = app.testing();
+  await task.publish({});
+  await recorder.drain();
+  return { outcome: outcomes.at(isReplayed ? -1 : 0), requests, warnings };
+}
+
+for (const vendor of vendors) {
+  for (const [name, each] of Object.entries(cases)) {
+    test(
+      `as without the adapter: ${name}, ${vendor}`,
+      vendor === "openai" ? {} : slow,
+      async () => {
+        const { model, requests } = await startProvider(vendor, each.turns);
+        const outcome = await observe(each, model, (agent) => agent);
+        for (const isReplayed of [false, true]) {
+          const { warnings, ...got } = await runDurable(each, vendor, isReplayed);
+          if (each.warning) assert.match(warnings.join(), each.warning);
+          else assert.deepEqual(got, { outcome, requests });
+        }
+      },
+    );
+  }
+}
+
+/** Runs a job with three attempts on the real broker. */
+async function start(t: TestContext, handler: Handler, limits = {}) {
+  const queue = newQueue();
+  const app = new App({ edition: "0.9", url: broker.url, logger: { warn() {} } });
+  app.queue(queue.name, limits);
+  const options = { queue: queue.name, attempts: 3, backoff: "1ms" } as const;
+  const task = app.task("chat", options, (_, job) => handler(job));
+  const handle = await task.publish({}, { key: "acme" });
+  const worker = app.work(undefined, { signals: false });
+  t.after(() => worker.close({ grace: 0 }));
+  return { handle, queue };
+}
+
+async function textsOf(handle: Pick<TaskHandle, "id" | "stream" | "info">): Promise<string[]> {
+  let texts: string[] = [];
+  for await (const { parts } of readUIMessageStream({ stream: chatStream(handle) }))
+    texts = parts.flatMap((part) => (part.type === "text" ? [part.text] : []));
+  return texts;
+}
+
+const [invalid, valid] = [{ text: "cheap" }, { text: '{"price":5}' }];
+const outage = { status: 503 };
+const retried: [string, Turn[], DurableOptions?][] = [
+  ["an invalid answer", [invalid, invalid, valid]],
+  ["an outage beyond maxRetries", [outage, outage, outage, valid]],
+  ["a cut stream", [{ text: '{"price":1}', isCut: true }, valid], { stream: true }],
+  [
+    "a provider that sends no end",
+    [{ ...valid, isCut: true }],
+    { stream: true, requireEnd: false },
+  ],
+];
+for (const vendor of vendors) {
+  for (const [name, turns, options] of retried) {
+    test(`only the last reply counts after ${name}, ${vendor}`, async (t) => {
+      const { model, requests } = await startProvider(vendor, turns);
+      const agent = new ToolLoopAgent({ model, output });
+      const { handle } = await start(
+        t,
+        async (job) => (await durable(agent, job, options).generate({ prompt })).output,
+      );
+      assert.deepEqual(await handle.result(), { price: 5 });
+      assert.deepEqual([await textsOf(handle), requests.length], [[valid.text], turns.length]);
+    });
+  }
+}
+
+for (const [turn, type, attempts] of [
+  [invalid, NoObjectGeneratedError, 3],
+  [{ text: "long ".repeat(20_000) }, NoObjectGeneratedError, 3],
+  [{ status: 400 }, APICallError, 1],
+] as const) {
+  test(`an uncaught ${type.name} ends the job after ${attempts} requests`, async (t) => {
+    const { model, requests } = await startProvider("openai", [turn]);
+    const { handle } = await start(t, (job) =>
+      durable(new ToolLoopAgent({ model, output }), job).generate({ prompt }),
+    );
+    await assert.rejects(handle.result(), /NoObjectGeneratedError|APICallError/);
+    assert.equal(requests.length, attempts);
+  });
+
+  for (const continues of [true, false]) {
+    test(`a caught ${type.name} stays, and the handler ${continues ? "waits" : "returns"}`, async (t) => {
+      const { model, requests } = await startProvider("openai", [turn, valid]);
+      const { handle } = await start(t, async (job) => {
+        const agent = durable(new ToolLoopAgent({ model, output }), job);
+        const error = await agent.generate({ prompt }).catch((thrown) => thrown);
+        if (continues) await job.wait("replay", "50ms");
+        return type.isInstance(error);
+      });
+      assert.deepEqual(
+        [await handle.result(), requests.length, await textsOf(handle)],
+        [true, 1, []],
+      );
+    });
+  }
+}
+
+for (const [workflow, spent] of [
+  [true, 2],
+  [false, 3],
+] as const) {
+  test(`a budget counts the agent in a tool with workflow: ${workflow}`, async (t) => {
+    const each = {
+      ...cases["an agent in a tool"]!,
+      options: { tools: { research: { workflow } } },
+    };
+    const { model, requests } = await startProvider("openai", each.turns);
+    const { handle } = await start(
+      t,
+      (job) => observe(each, model, (agent, options) => durable(agent, job, options)),
+      { fair: true, max_rate_per_key: "1/h", max_burst: 1500 },
+    );
+    await until(async () => (await handle.info()).budget && requests.length >= spent);
+    await until(async () => (await handle.info()).state !== "running");
+    assert.equal(requests.length, spent);
+  });
+}
+
+test("an approval has reasons in both directions, and the id of its question", async (t) => {
+  const { model, requests } = await startProvider("openai", [look, done]);
+  let version = 0;
+  const { handle, queue } = await start(t, async (job) => {
+    const toolApproval = { look: { type: "user-approval", reason: `v${version++}` } } as const;
+    const agent = new ToolLoopAgent({ model, tools: { look: toolOf(() => 1) }, toolApproval });
+    await durable(agent, job).generate({ prompt });
+    await job.waitForSignal("end");
+  });
+  await until(async () => (await handle.info()).waitsFor);
+  assert.match(JSON.stringify(await lookUp(queue, handle.id, "/steps")), /"answer":"bool"/);
+  for await (const chunk of chatStream(handle)) {
+    if (chunk.type !== "tool-approval-request") continue;
+    assert.deepEqual([chunk.approvalId, chunk.reason], ["approve:r1-0", "v0"]);
+    const id = String(chunk.approvalDescriptor);
+    await handle.answer(id, { approved: false, reason: "Too expensive." });
+    await assert.rejects(handle.answer(id, true), ConflictError);
+    break;
+  }
+  await handle.signal("end");
+  await handle.result();
+  assert.match(JSON.stringify(requests[1]), /Too expensive/);
+});
+
+test("parallel workflow tools can run the same agent, which can ask for approvals", async (t) => {
+  const outer = await startProvider("openai", [{ calls: { a: {}, b: {} } }, done]);
+  const { model, requests } = await startProvider("openai", [look, look, { text: "Inner." }]);
+  let looks = 0;
+  const inner = new ToolLoopAgent({
+    model,
+    tools: { look: toolOf(() => ++looks) },
+    toolApproval: { look: "user-approval" },
+  });
+  const { handle } = await start(t, async (job) => {
+    const a = toolOf(async () => (await durable(inner, job).generate({ prompt })).text);
+    const agent = new ToolLoopAgent({ model: outer.model, tools: { a, b: a } });
+    await durable(agent, job, { tools: { a: { workflow: true }, b: { workflow: true } } }).generate(
+      { prompt },
+    );
+  });
+  await until(async () => (await handle.questions()).length === 2);
+  for (const { id } of await handle.questions()) await handle.answer(id, true);
+  await handle.result();
+  assert.deepEqual([looks, requests.length, await textsOf(handle)], [2, 4, [done.text]]);
+});
