@@ -33,7 +33,8 @@ function encodeMember(value: unknown): [Type, string] | undefined {
 
 /** Also returns one of the types that it has `kept`, and one that is `lost` in JSON. */
 export function encodeResult(result: unknown): { saved: unknown; kept?: string; lost?: string } {
-  if (result === undefined) return { saved: { [typesKey]: [["undefined", "value"]], value: null } };
+  if (result === undefined)
+    return { saved: { [typesKey]: [["undefined", "value"]], value: null }, kept: "undefined" };
   const types: Typed[typeof typesKey] = [];
   const paths = new Map<unknown, string[]>();
   let lost: string | undefined;
