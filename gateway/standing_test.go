@@ -74,7 +74,11 @@ func TestCursorOfLostHistory(t *testing.T) {
 	w.settle("ack", "")
 	end := reader.want("end done").lastID
 
-	w.caller, w.written = restore().caller, 1
+	// The old run cannot continue after a restore, so a new one writes.
+	w.caller = restore().caller
+	w.settle("nack", `, "release": true`)
+	w.receive()
+	w.write("kept")
 	w.write("new")
 	w.write("last")
 	w.settle("ack", "")
