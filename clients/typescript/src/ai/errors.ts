@@ -8,6 +8,8 @@ export type SavedError = { value: unknown } | SavedInstance;
 interface SavedInstance {
   /** The nearest of its classes that the SDK or JavaScript defines. */
   type: string;
+  /** Its class in the application, which a replay cannot find. */
+  lostClass?: string;
   /** The keys of the symbols that the SDK's `isInstance` tests. */
   markers: string[];
   fields: Record<string, unknown>;
@@ -42,12 +44,6 @@ const markersOf = (error: Error): string[] =>
     .map((symbol) => Symbol.keyFor(symbol) ?? "")
     .filter((key) => key.startsWith("vercel.ai."));
 
-/** Reports whether an error has a class of the application, which a replay cannot find. */
-export const hasOwnClass = (error: unknown): error is Error =>
-  error instanceof Error &&
-  !typeNames.has(Object.getPrototypeOf(error)) &&
-  markersOf(error).length === 0;
-
 /** Shortens the fields of a large error until it fits. */
 export function saveError(error: unknown): SavedError | undefined {
   for (const charsMax of [50_000, 4000, 200]) {
@@ -60,6 +56,8 @@ export function saveError(error: unknown): SavedError | undefined {
 function describe(error: unknown, charsMax: number, depth: number): SavedError {
   if (!(error instanceof Error)) return { value: limited(error, charsMax) };
   const saved: SavedInstance = { type: typeOf(error), markers: markersOf(error), fields: {} };
+  const isKnown = saved.markers.length > 0 || typeNames.has(Object.getPrototypeOf(error));
+  if (!isKnown) saved.lostClass = error.constructor.name;
   const fields: Record<string, unknown> = { ...error, name: error.name, message: error.message };
   if (sdk.APICallError.isInstance(error)) {
     fields.url = error.url?.split("?")[0];

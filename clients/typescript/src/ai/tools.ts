@@ -1,7 +1,6 @@
 import type { ToolSet } from "ai";
 import { Reject, RetryLater, StepFailed, Suspended } from "../entry.js";
 import { detailsOf, toolCalls, type AgentRun } from "./agent-run.js";
-import { restoreError } from "./errors.js";
 import { decodeResult, encodeResult, isTyped } from "./tool-result.js";
 import { abridged, toSaved } from "./values.js";
 
@@ -60,7 +59,7 @@ function asStep(name: string, tool: Tool, run: AgentRun): Execute {
       // The model would probably call the tool again.
       if (options.atMostOnce && outcomeUnknown) return run.interrupt(failure);
       const { error } = detailsOf(failure);
-      throw error ? restoreError(error) : Object.assign(new Error(message), { name: type });
+      throw error ? run.restore(error) : Object.assign(new Error(message), { name: type });
     }
   };
 }
