@@ -135,13 +135,13 @@ export class App {
   /**
    * Adds a function that runs when the broker has stored an attempt's success or failure. Unlike
    * middleware, it can therefore publish a job with the same `unique`. A crash loses the call, so
-   * use `onDead` for what must happen.
+   * use `onDead` for what must happen. Returns a function that removes the callback again.
    *
    * @param callback - It runs in the worker, concurrently with the next jobs. An error is only
    *   logged.
    */
-  onSettled(callback: (settled: Settled) => unknown): void {
-    this.#registry.callbacks.add(callback);
+  onSettled(callback: (settled: Settled) => unknown): () => void {
+    return this.#registry.callbacks.add(callback);
   }
 
   /** Returns the health of the worker that `work` or NestJS has started last. */

@@ -118,8 +118,11 @@ class Lifecycle {
   }
 
   async onModuleDestroy(): Promise<void> {
-    await this.#worker?.close();
-    for (const remove of this.#removers.splice(0)) remove();
+    try {
+      await this.#worker?.close();
+    } finally {
+      for (const remove of this.#removers.splice(0)) remove();
+    }
   }
 
   #findHandler({ prototype, method }: Mark): TaskHandler<unknown, unknown> | undefined {
@@ -133,6 +136,8 @@ class Lifecycle {
           continue;
         }
         if (wrapper.isDependencyTreeStatic() && !wrapper.isTransient) {
+          // A factory returns null to turn its provider off, as in a process that only publishes.
+          if (!wrapper.instance) continue;
           return (args, job) => (wrapper.instance as Provider)[method]!(args, job);
         }
         const moduleRef = module.getProviderByKey<ModuleRef>(ModuleRef).instance;

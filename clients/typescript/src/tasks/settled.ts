@@ -27,7 +27,7 @@ export interface Settled {
 
 /** The functions that an app has given to `onSettled`. */
 export class Callbacks {
-  readonly #functions: ((settled: Settled) => unknown)[] = [];
+  readonly #functions = new Set<(settled: Settled) => unknown>();
   readonly #tasks: ReadonlyMap<string, Definition>;
 
   constructor(tasks: ReadonlyMap<string, Definition>) {
@@ -35,12 +35,15 @@ export class Callbacks {
   }
 
   get exist(): boolean {
-    return this.#functions.length > 0;
+    return this.#functions.size > 0;
   }
 
-  add(callback: (settled: Settled) => unknown): void {
+  add(callback: (settled: Settled) => unknown): () => void {
     if (typeof callback !== "function") throw invalid("onSettled takes a function");
-    this.#functions.push(callback);
+    // A function that is added twice is also called twice, and removed one entry at a time.
+    const entry = (settled: Settled) => callback(settled);
+    this.#functions.add(entry);
+    return () => void this.#functions.delete(entry);
   }
 
   /** Does nothing unless the outcome is a success or a failure. It never rejects. */

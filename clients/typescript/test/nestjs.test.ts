@@ -1,0 +1,72 @@
+// An app outlives its NestJS applications, as when each test makes a new one.
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { Module } from "@nestjs/common";
+import { NestFactory } from "@nestjs/core";
+import { App } from "mortarmq";
+import { Handles, TasksModule } from "mortarmq/nestjs";
+import { broker, newQueue, until } from "./helpers.js";
+
+function shop() {
+  const queue = newQueue().name;
+  const app = new App({ url: broker.url, logger: { warn() {} } });
+  const task = app.task(queue, { queue, attempts: 1 });
+  const settled: string[] = [];
+
+  class Processor {
+    #stopListening?: () => void;
+
+    process() {
+      return "sent";
+    }
+
+    onModuleInit() {
+      this.#stopListening = app.onSettled(({ state }) => settled.push(state));
+    }
+
+    onApplicationShutdown() {
+      this.#stopListening?.();
+    }
+  }
+  Handles(task)(Processor.prototype, "process", {});
+
+  function start(useFactory = (): Processor | null => new Processor()) {
+    // oxlint-disable-next-line no-extraneous-class -- a module of NestJS is a class
+    class Root {}
+    const providers = [{ provide: Processor, useFactory }];
+    Module({ imports: [TasksModule.forRoot(app)], providers })(Root);
+    return NestFactory.createApplicationContext(Root, { logger: false, abortOnError: false });
+  }
+  return { app, task, settled, start };
+}
+
+test("a closed application leaves no callback behind", async () => {
+  const { task, settled, start } = shop();
+  await (await start()).close();
+  const nest = await start();
+  await (await task.publish()).wait();
+  await nest.close();
+  assert.deepEqual(settled, ["done"]);
+});
+
+test("a provider whose factory returns null takes no jobs", async (t) => {
+  const { app, task, start } = shop();
+  const before = app.health();
+  const nest = await start(() => null);
+  t.after(() => nest.close());
+  assert.deepEqual(app.health(), before);
+  await assert.rejects(task.run(), /has no handler/);
+});
+
+test("an application whose worker has failed leaves no handler behind", async () => {
+  const { app, task, start } = shop();
+  let failStart: ((error: Error) => void) | undefined;
+  app.onStart(() => new Promise((_, reject) => (failStart = reject)));
+  const nest = await start();
+  const starting = JSON.stringify(app.health());
+  const closed = nest.close().catch(() => {});
+  await until(() => failStart && JSON.stringify(app.health()) !== starting);
+  failStart!(new Error("no database"));
+  await closed;
+  await assert.rejects(task.run(), /has no handler/);
+});
