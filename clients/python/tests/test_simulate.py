@@ -1,7 +1,9 @@
 """`App.simulate`: what it finds, what it says, and what it refuses."""
 
 import asyncio
+import contextlib
 import itertools
+import uuid
 from concurrent.futures import ThreadPoolExecutor
 from types import SimpleNamespace
 
@@ -300,3 +302,43 @@ def test_mistakes_are_refused(app, pay):
     ]:
         with pytest.raises(ValueError, match=text):
             app.simulate(scenario_of(pay), **options)
+
+
+def test_a_view_finds_cancels_and_schedules_as_on_a_broker(mortarmq_broker):
+    name = f"views-{uuid.uuid4().hex}"
+    app = mortarmq.App(mortarmq_broker.url, edition="0.9", history="1d")
+
+    @app.task(queue=name)
+    def remind(user: int) -> None: ...
+
+    def view():
+        queue = app.get_queue(name)
+        ids = [remind.options(unique=f"u{n}", key=f"k{n}").publish(n).id for n in range(3)]
+        assert queue.find("u0").cancel().state == "cancelled"
+        assert queue.find("u0") is None
+        assert queue.find_last("u0").id == ids[0]
+        assert queue.cancel_jobs(key="k1") == 1
+        assert [job.id for job in queue.jobs()] == ids[2:]
+        remind.schedule("a-b", remind.arguments(7), every="1d")
+        queue.pause_schedule("a-b")
+        assert [(each.name, each.paused) for each in queue.schedules()] == [("a-b", True)]
+        assert [queue.run_schedule("a-b").deduplicated for _ in "12"] == [False, True]
+        assert [queue.delete_schedule("a-b") for _ in "12"] == [True, False]
+
+    def scenario(sim):
+        view()
+        sim.run()
+        assert [job.arguments["user"] for job in sim.jobs if job.state == "done"] == [2, 7]
+
+    with contextlib.closing(app.client):
+        view()
+    app.simulate(scenario)
+    with app.testing():
+        view()
+
+
+def test_an_eager_app_refuses_in_its_own_name():
+    queue = mortarmq.App(eager=True).client.queue("default")
+    for call in queue.pause, queue.schedules:
+        with pytest.raises(mortarmq.InvalidError, match="an eager app"):
+            call()

@@ -4,7 +4,6 @@ from decimal import Decimal
 from django.core import mail
 from django.test import TestCase
 from mortarmq.django import app
-from mortarmq.django.testing import rolled_back
 from mortarmq.testing import Simulation
 
 from .models import Order
@@ -30,8 +29,8 @@ class ShopTest(TestCase):
         self.assertFalse(Order.objects.exists())
 
     def test_a_crash_loses_no_confirmation(self) -> None:
-        @rolled_back()
         def scenario(sim: Simulation) -> None:
+            sim.database()
             self.client.post("/orders", {"email": "a@example.com", "total": "9.90"})
             sim.run()
             self.assertEqual(Order.objects.count(), 1)

@@ -27,6 +27,8 @@ class Backend(Protocol):
     lineages: Lineages | None = None
     #: The seconds by which a fake's clock is ahead.
     skipped: float = 0
+    #: Takes the option `outbox`, the queue and the job, if a simulation follows transactions.
+    fake_outbox: Callable[[object, str, JSON], None] | None = None
 
     def publish(self, queue: str, line: JSON, handle: Callable[[JSON], T]) -> T:
         """Store a job, and return what `handle` makes of the answer. It blocks."""

@@ -45,7 +45,7 @@ class Attempt:
         self._broker = broker
         self._plan = plan
         self._events = events
-        self._job = job
+        self.job = job
         self._route = broker.app.routes[job.task]
         self._held = held = job.lease()
         self._link = Link(broker, job, self)
@@ -73,17 +73,17 @@ class Attempt:
             contextvars.copy_context().run(self._run_handler)
         finally:
             strays.running.discard(self._held)
-        if self._job.state == "running" and not self.is_gone:
+        if self.job.state == "running" and not self.is_gone:
             self._thread = threading.get_ident()
-            self.point(f"before {self._job.name} ends", ["crash"])
+            self.point(f"before {self.job.name} ends", ["crash"])
         if self._test_failure:
             raise self._test_failure
         assert self._end
         outcome, error = (EXPIRY, None) if self.is_gone else self._end
         for request in outcome.step_requests if isinstance(outcome, Nack) else ():
-            run_now(self._link.apply("/step", {"receipt": self._job.id, **json.loads(request)}))
+            run_now(self._link.apply("/step", {"receipt": self.job.id, **json.loads(request)}))
         self.is_gone = True
-        self._job.settle(self._view, outcome, error)
+        self.job.settle(self._view, outcome, error)
 
     def _run_handler(self) -> None:
         virtual_time.set(self)
@@ -147,7 +147,7 @@ class Attempt:
         if not (self._held.cancelled or self._end):
             if self._held.timeout:
                 stops["timeout"] = max(self._held.timeout.left(), 0)
-            if self._job.is_cancelling:
+            if self.job.is_cancelling:
                 stops["cancelled"] = _RENEWAL_SECONDS - self._elapsed % _RENEWAL_SECONDS
         reason = min(stops, key=stops.__getitem__, default=None)
         if reason and (seconds is None or stops[reason] <= seconds):
@@ -165,12 +165,12 @@ class Attempt:
             self._give_up("its handler is in an endless loop")
 
     def _give_up(self, why: str) -> None:
-        self.fail_test(AssertionError(f"{self._job} never ends, because {why}"))
+        self.fail_test(AssertionError(f"{self.job} never ends, because {why}"))
         self._on_handler_end(None, JobCancelled(why))
 
     def has_lease(self) -> bool:
         """A worker settles the job when its handler ends, so leftover branches save nothing."""
-        return self._job.state == "running" and not (self.is_gone or self._end)
+        return self.job.state == "running" and not (self.is_gone or self._end)
 
     def is_awaited(self) -> bool:
         return self.loop is not None and asyncio._get_running_loop() is self.loop

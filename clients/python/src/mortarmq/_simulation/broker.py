@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Callable
-from typing import Any, cast, get_args
+from typing import Any, TypeVar, cast, get_args
 
 from .._registry import Registry
 from .._testing.broker import FakeBroker
@@ -13,15 +13,29 @@ from .._values import JSON, Priority
 from .job import SimulatedJob
 from .plan import Plan
 
+T = TypeVar("T")
+
 
 class SimulatedBroker(FakeBroker):
     """Its `skipped` is the virtual time."""
 
-    def __init__(self, app: Registry, plan: Plan, check_sender: Callable[[], None]) -> None:
+    _mode = "app.simulate()"
+    _how_to_run = "in a simulation, sim.run() runs it"
+
+    def __init__(
+        self,
+        app: Registry,
+        plan: Plan,
+        check_sender: Callable[[], None],
+        check_publish: Callable[[str], None],
+    ) -> None:
         super().__init__(app)
         self.plan = plan
         self.numbers = itertools.count(1)
         self._check_sender = check_sender
+        self._check_publish = check_publish
+        #: It is set while the clocks of the process follow the virtual time.
+        self.shift_clock: Callable[[float], None] | None = None
 
     @property
     def app(self) -> Registry:
@@ -36,6 +50,14 @@ class SimulatedBroker(FakeBroker):
 
     def simulated_jobs(self) -> list[SimulatedJob]:
         return cast(list[SimulatedJob], self.jobs)
+
+    def publish(self, queue: str, line: JSON, handle: Callable[[JSON], T]) -> T:
+        self._check_publish(line.get("task", "a job"))
+        return super().publish(queue, line, handle)
+
+    def relay(self, queue: str, line: JSON) -> None:
+        """Publish a row of the outbox."""
+        super().publish(queue, line, dict)
 
     def _new_job(self, queue: str, line: JSON) -> FakeJob:
         self._check_sender()
@@ -61,6 +83,8 @@ class SimulatedBroker(FakeBroker):
         return await super().call(queue, *args, **options)
 
     def advance(self, now: float) -> None:
+        if self.shift_clock:
+            self.shift_clock(now - self.skipped)
         self.skipped = now
         for job in self.simulated_jobs():
             job.workflow.close_overdue_waits(now)

@@ -11,6 +11,8 @@ from .plan import FAULTS, KINDS, Plan
 
 #: The code that runs is an event or a fake, and not the worker. So it meets no faults.
 is_outside = contextvars.ContextVar("mortarmq_outside", default=False)
+#: The name of the event that is happening, if it may happen twice.
+repeatable_event = contextvars.ContextVar("mortarmq_event", default="")
 
 
 class Events:
@@ -21,8 +23,14 @@ class Events:
         self.pending: dict[str, Callable[[], object]] = {}
         self._certain: set[str] = set()
         self._happened: dict[str, bool] = {}
+        #: By the name of an event: its repetition, which becomes pending after it.
+        self._repeats: dict[str, str] = {}
+        #: While one of these returns something true, no event interrupts a job.
+        self.obstacles: list[Callable[[], object]] = []
 
-    def add(self, name: str, action: Callable[[], object], is_certain: bool) -> None:
+    def add(
+        self, name: str, action: Callable[[], object], is_certain: bool, may_repeat: bool
+    ) -> None:
         is_text = isinstance(name, str) and name.isprintable() and name == name.strip()
         if not (is_text and name) or ";" in name or "#" in name:
             raise ValueError(f'the name of an event is text without ";" and "#", not {name!r}')
@@ -33,6 +41,11 @@ class Events:
         # An event may happen in the middle of a job, and must not see that job's context.
         context = contextvars.copy_context()
         context.run(is_outside.set, True)
+        if may_repeat:
+            context.run(repeatable_event.set, name)
+            again = self._repeats[name] = f"{name} again"
+            self.add(again, action, False, False)  # reserves the name
+            del self.pending[again]
         self.pending[name] = lambda: context.run(action)
         self._happened[name] = False
         if is_certain:
@@ -48,13 +61,18 @@ class Events:
 
     def offer(self, point: str, faults: Sequence[str]) -> str | None:
         """Fire the events that the plan has for a point, and return its fault, if any."""
+        if any(obstacle() for obstacle in self.obstacles):
+            return self._plan.choose(point, faults)
         while (choice := self._plan.choose(point, [*faults, *self.pending])) in self.pending:
             self.fire(choice)
         return choice
 
     def fire(self, name: str) -> None:
+        action = self.pending.pop(name)
+        if name in self._repeats:
+            self.pending[self._repeats[name]] = action
         try:
-            result = self.pending.pop(name)()
+            result = action()
         except (NotFoundError, ConflictError) as refusal:
             self._plan.tell(f"{name} is ignored: {refusal.message}")
             return

@@ -18,6 +18,7 @@ from .._testing.job import FakeJob
 from .._values import JSON, read_bytes
 from .._worker.outcomes import Nack, Outcome
 from .._workflows.job import Job, held_of
+from .events import repeatable_event
 from .plan import Plan
 
 #: What the end of a lease does to a job.
@@ -57,6 +58,9 @@ class SimulatedJob(FakeJob):
         # Idempotency keys contain the id, and must be the same in each run of a plan.
         self.id = self._workflow_id = self.line["job"] = f"job{next(broker.numbers)}"
         self.name = self.task.rpartition(".")[2]
+        event = repeatable_event.get()
+        #: It is the same for the jobs that an event and its repetition publish alike.
+        self.origin = (event, self.task, line.get("value")) if event else self.id
         self._due = broker.skipped + self.delay.total_seconds()
         #: Unlike `attempts`, it also counts wakes.
         self.runs = 0

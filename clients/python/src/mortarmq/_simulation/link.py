@@ -6,6 +6,7 @@ import asyncio
 import contextvars
 import json
 import threading
+import time
 from collections.abc import Sequence
 from typing import Any, Protocol, cast
 
@@ -13,7 +14,7 @@ from .._errors import ConflictError, NotFoundError
 from .._loop import Reply, run_now
 from .._queues.backend import Backend
 from .._queues.writer import StreamWriter
-from .._values import JSON, to_json
+from .._values import JSON, read_time, to_json
 from .broker import SimulatedBroker
 from .job import SimulatedJob
 
@@ -69,7 +70,8 @@ class Link:
 
     @property
     def skipped(self) -> float:
-        return self._broker.skipped
+        """How far the virtual time is ahead of `datetime.now`."""
+        return 0 if self._broker.shift_clock else self._broker.skipped
 
     async def call(
         self, queue: str, method: str, tail: str = "", query: Any = None, body: Any = None, **_: Any
@@ -113,6 +115,10 @@ class Link:
 
     async def apply(self, path: str, body: JSON) -> JSON:
         job, verb, name = self._job, _verb(path, body), body.get("name", "")
+        if (
+            "until" in body and self._broker.shift_clock
+        ):  # the fake assumes a clock that skips nothing
+            body = body | {"timeout": max(read_time(body["until"]).timestamp() - time.time(), 0)}
         with self._lock:
             if verb == "fails" and name in job.failed_steps:  # a delivery counts once
                 return {"step": job.workflow.steps[name]}

@@ -8,11 +8,13 @@ import math
 from collections import Counter
 
 from .._registry import Registry
+from .._values import JSON
 from .attempt import Attempt
 from .broker import SimulatedBroker
 from .events import Events, is_outside
 from .job import SimulatedJob
 from .plan import Plan
+from .transactions import Transactions
 
 _RUNS_OF_JOB_MAX = 1000
 _RUNS_MAX = 10_000
@@ -33,25 +35,58 @@ class Scheduler:
             raise RuntimeError("simulate has its own event loop, so call it from a plain test")
         self.plan = plan
         self.events = Events(plan)
-        self.broker = SimulatedBroker(app, plan, self._check_sender)
+        self.broker = SimulatedBroker(app, plan, self.check_sender, self._check_publish)
+        self.transactions = Transactions()
+        self.checks_waits = False
+        self._finding: AssertionError | None = None
         self._attempt: Attempt | None = None
         self._runs: Counter[SimulatedJob] = Counter()
-        self._connections = contextlib.ExitStack()
+        #: They run after the scenario.
+        self.cleanups = contextlib.ExitStack()
         self.connect(app)
 
     def connect(self, app: Registry) -> None:
-        self._connections.callback(setattr, app.connection, "fake", app.connection.fake)
+        self.cleanups.callback(setattr, app.connection, "fake", app.connection.fake)
         app.connection.fake = self.broker
 
     def close(self) -> None:
-        self._connections.close()
+        self.cleanups.close()
+
+    def patch(self, owner: object, name: str, value: object) -> None:
+        """Replace an attribute until the scenario has ended."""
+        former = getattr(owner, name)
+        setattr(owner, name, value)
+
+        @self.cleanups.callback
+        def restore() -> None:
+            # A mock that has ended within the scenario has put back the original already.
+            if getattr(owner, name) is value:
+                setattr(owner, name, former)
 
     def caller(self) -> Attempt | None:
         """Return the run for which the calling code works."""
         return None if is_outside.get() else self._attempt
 
-    def _check_sender(self) -> None:
+    def check_sender(self) -> None:
         if attempt := self.caller():
+            attempt.raise_if_gone()
+
+    def _check_publish(self, task: str) -> None:
+        if self.transactions.checks_publishes and (write := self.transactions.uncommitted_write()):
+            # It is raised later, because a view or a job might catch it.
+            self._finding = self._finding or AssertionError(
+                f"{task} is published before {write} is committed, so it may run too early or "
+                "after a rollback: publish after the commit, or use publish_on_commit or the outbox"
+            )
+
+    def insert_into_outbox(self, outbox: object, queue: str, line: JSON) -> None:
+        self.check_sender()
+        self.transactions.at_commit(outbox, lambda: self.broker.relay(queue, line))
+
+    def after_commit(self, writes: list[str]) -> None:
+        if attempt := self.caller():
+            self.plan.tell(f"  commits {', '.join(dict.fromkeys(writes))}")
+            attempt.point(f"after {writes[-1]}", ["crash"])
             attempt.raise_if_gone()
 
     def run(self, seconds: float | None) -> None:
@@ -59,8 +94,10 @@ class Scheduler:
         if self._attempt or is_outside.get():
             raise RuntimeError("only the scenario itself can call sim.run(), not a job or an event")
         end = math.inf if seconds is None else self.broker.skipped + seconds
-        while self.broker.skipped <= end and self._move(end):
+        while self.broker.skipped <= end and not self._finding and self._move(end):
             pass
+        if self._finding:
+            raise self._finding
         if self.broker.skipped < end < math.inf:
             self._pass_time(end)
 

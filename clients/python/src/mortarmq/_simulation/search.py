@@ -188,5 +188,6 @@ class Search:
 def _nondeterministic(plan: Plan, difference: str) -> RuntimeError:
     return RuntimeError(
         f"the scenario is nondeterministic: two runs of the plan {_quote(plan)} differ "
-        f"{difference}. Create all state inside the scenario, and seed its random numbers."
+        f"{difference}. Create all state inside the scenario, and seed its random numbers. "
+        "With Django, sim.database() gives each plan the same ids."
     )

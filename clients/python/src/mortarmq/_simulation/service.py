@@ -6,9 +6,11 @@ import asyncio
 import functools
 import inspect
 import math
+import sys
 from collections.abc import Callable, Sequence
 from typing import Any
 
+from .._job import Suspended
 from .._loop import run_now
 from .._workflows.run import step_time_left
 from .attempt import Attempt
@@ -43,7 +45,7 @@ def wrap_service(
         stays = may_stay_down if isinstance(may_stay_down, bool) else method in may_stay_down
         label = f"{prefix}.{method}" if method else prefix
         function = getattr(target, method) if method else target
-        return _Endpoint(scheduler, label, function, stays, error).wrapper()
+        return Endpoint(scheduler, label, function, stays, error).wrapper()
 
     is_function = inspect.isroutine(target) or isinstance(target, functools.partial)
     return wrap("") if is_function else _Proxy(target, wrap)
@@ -67,7 +69,7 @@ class _Proxy:
         return self._mortarmq_wrap("")(*args, **kwargs)
 
 
-class _Endpoint:
+class Endpoint:
     """One function or method of a service."""
 
     def __init__(
@@ -84,7 +86,8 @@ class _Endpoint:
         self._is_async = inspect.iscoroutinefunction(function)
         self._faults = [*_OUTAGES.values(), *(_OUTAGES if may_stay_down else ())]
         self._error = error
-        self._outage: str | None = None
+        self._outages: dict[str, str] = {}
+        self._has_effect = True
 
     def wrapper(self) -> Callable[..., Any]:
         def call(*args: object, **kwargs: object) -> object:
@@ -103,15 +106,17 @@ class _Endpoint:
         attempt = self._scheduler.caller()
         if not attempt:
             return await self._execute(args, kwargs)
+        self._check_wait(attempt)
         fault = self._choose_fault(attempt)
         if self._is_async:
             await attempt.travel(fault)
         attempt.raise_if_gone()
         value, failure = None, None
-        if fault != "request lost":
-            self._scheduler.plan.tell("  " + describe_call(self._name, args, kwargs))
+        if fault not in ("request lost", "server error"):
+            self._scheduler.plan.tell("  " + self._describe(args, kwargs))
             try:
                 value = await self._execute(args, kwargs)
+                self._note_effect(attempt, value)
             except AssertionError as error:
                 attempt.fail_test(error)
             except Exception as error:
@@ -123,15 +128,30 @@ class _Endpoint:
             raise failure
         return value
 
+    def _describe(self, args: tuple[object, ...], kwargs: dict[str, object]) -> str:
+        return describe_call(self._name, args, kwargs)
+
+    def _note_effect(self, attempt: Attempt, value: Any) -> None:
+        """A subclass that knows what a call means can look for its repetition."""
+
+    def _check_wait(self, attempt: Attempt) -> None:
+        wait = isinstance(sys.exc_info()[1], Suspended) and attempt.job.waits_for
+        if wait and self._has_effect and self._scheduler.checks_waits:
+            problem = f"{attempt.job} calls {self._name} while it only waits for {wait}"
+            why = "a finally block also runs at each wait"
+            cure = "clean up in a step and in hooks, or use sim.run(check_waits=False)"
+            attempt.fail_test(AssertionError(f"{problem}, because {why}: {cure}"))
+
     def _choose_fault(self, attempt: Attempt) -> str | None:
-        if self._outage:
+        if self._name in self._outages:
             attempt.point(f"at {self._name}", [], has_events=False)
-            return self._outage
+            return self._outages[self._name]
         faults = self._faults + ["step timeout"] * (0 < step_time_left() < math.inf)
         faults += attempt.delays() if self._is_async else []
         fault = attempt.point(f"at {self._name}", faults, has_events=False)
-        self._outage = _OUTAGES.get(fault or "")
-        return self._outage or fault
+        if fault in _OUTAGES:
+            self._outages[self._name] = _OUTAGES[fault]
+        return self._outages.get(self._name, fault)
 
     async def _execute(self, args: tuple[object, ...], kwargs: dict[str, object]) -> object:
         token = is_outside.set(True)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import importlib
+import time
 from collections.abc import Callable, Sequence
 from typing import Any, Protocol, TypeVar, cast
 
@@ -9,6 +11,7 @@ from .._durations import Duration, seconds
 from .._registry import Registry
 from .._tasks.task import Task, sender_of
 from .._testing.job import RecordedJob
+from .http import Http
 from .scheduler import Scheduler
 from .service import wrap_service
 
@@ -24,6 +27,7 @@ class Simulation:
 
     def __init__(self, scheduler: Scheduler) -> None:
         self._scheduler = scheduler
+        self._http: Http | None = None
 
     @property
     def jobs(self) -> list[RecordedJob]:
@@ -48,23 +52,80 @@ class Simulation:
         """
         return cast(T, wrap_service(self._scheduler, target, name, may_stay_down, error))
 
-    def eventually(self, name: str, action: Callable[[], object]) -> None:
+    def http(
+        self,
+        *,
+        safe_to_repeat: Sequence[str] = (),
+        server_errors: bool = True,
+        may_stay_down: bool = False,
+    ) -> None:
+        """Let each request that a job makes with requests or httpx fail. Your mocks answer it.
+
+        The test fails if a POST takes effect twice without the same `Idempotency-Key`.
+
+        Args:
+            safe_to_repeat: URLs without a query whose POSTs need no key. `*` matches any text.
+            server_errors: Whether a request may also get the status 500, and have no effect.
+            may_stay_down: Whether a host may also fail permanently.
+        """
+        if self._http:
+            raise RuntimeError("a scenario can call sim.http() only once")
+        self._http = Http(self._scheduler, safe_to_repeat, server_errors, may_stay_down)
+        self._http.install()
+
+    def database(self, *databases: object, check_publishes: bool = True) -> None:
+        """Let the worker crash after each committed write. Call it before the first write.
+
+        With Django, it also restores the rows, the sequences and `mail.outbox` after the plan.
+
+        Args:
+            *databases: Aliases of Django or engines of SQLAlchemy. The default is "default".
+            check_publishes: Whether a plain publish after an uncommitted write fails the test.
+        """
+        scheduler = self._scheduler
+        if aliases := [each for each in databases or ["default"] if isinstance(each, str)]:
+            from .django_database import watch_django
+
+            watch_django(scheduler, aliases)
+        for engine in (each for each in databases if not isinstance(each, str)):
+            from .sqlalchemy_database import WatchedEngine
+
+            WatchedEngine(scheduler).watch(engine)
+        scheduler.transactions.checks_publishes = check_publishes
+        scheduler.broker.fake_outbox = scheduler.insert_into_outbox
+
+    def clock(self) -> None:
+        """Let `time.time` and `datetime.now` follow the virtual time, in the whole process."""
+        broker = self._scheduler.broker
+        try:
+            time_machine = importlib.import_module("time_machine")
+        except ImportError as error:
+            raise ImportError("sim.clock() needs a package: pip install time-machine") from error
+        if not broker.shift_clock:
+            travel = time_machine.travel(time.time() + broker.skipped, tick=True)
+            broker.shift_clock = self._scheduler.cleanups.enter_context(travel).shift
+
+    def eventually(
+        self, name: str, action: Callable[[], object], *, may_repeat: bool = False
+    ) -> None:
         """Add an event that happens once: at any point, and at the latest when no job can run.
 
         Args:
             name: Its name in plans.
             action: Does what the outside world would, such as sending a signal.
+            may_repeat: Adds the fault that it happens a second time, as a webhook may.
         """
-        self._scheduler.events.add(name, action, is_certain=True)
+        self._scheduler.events.add(name, action, is_certain=True, may_repeat=may_repeat)
 
-    def maybe(self, name: str, action: Callable[[], object]) -> None:
+    def maybe(self, name: str, action: Callable[[], object], *, may_repeat: bool = False) -> None:
         """Add an event that happens once at any point, or not at all.
 
         Args:
             name: Its name in plans.
             action: Does what the outside world would, such as cancelling a job.
+            may_repeat: Adds the fault that it happens a second time, as a webhook may.
         """
-        self._scheduler.events.add(name, action, is_certain=False)
+        self._scheduler.events.add(name, action, is_certain=False, may_repeat=may_repeat)
 
     def deploy(self, app: _App) -> None:
         """Add the event "deploy", after which jobs run under new code.
@@ -95,7 +156,13 @@ class Simulation:
         """
         return self._scheduler.events.has_happened(name)
 
-    def run(self, *, may_wait: bool = False, until: Duration | None = None) -> None:
+    def run(
+        self,
+        *,
+        may_wait: bool = False,
+        until: Duration | None = None,
+        check_waits: bool | None = None,
+    ) -> None:
         """Run jobs, events and timers until nothing more can happen.
 
         It fails if a job has diverged or does not end. A dead job is not a failure by itself.
@@ -103,7 +170,12 @@ class Simulation:
         Args:
             may_wait: Allows jobs to be left waiting, for example for a signal.
             until: Stops after this much virtual time, and implies `may_wait`.
+            check_waits: Whether it fails if a `finally` block calls a service while the job only
+                waits. The default is true after `http`.
         """
         __tracebackhide__ = True
+        self._scheduler.checks_waits = bool(self._http) if check_waits is None else check_waits
         self._scheduler.run(None if until is None else seconds(until))
+        if self._http:
+            self._http.check()
         self._scheduler.check_ends(may_wait or until is not None)

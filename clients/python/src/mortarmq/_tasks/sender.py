@@ -82,6 +82,8 @@ class Sender:
             database, backend = self._database(call), self.connection.backend()
             if database and not backend.is_fake:
                 database.insert(self._row(call))
+            elif database and backend.fake_outbox:
+                backend.fake_outbox(call.options["outbox"], call.queue, self.line(call))
             else:
                 job = backend.publish(call.queue, self.line(call), self._published(call.queue))
                 call.id = job.id
@@ -95,6 +97,8 @@ class Sender:
             database = self._database(call)
             if database and not self.connection.backend().is_fake:
                 await database.ainsert(self._row(call))
+            elif database and (insert := self.connection.backend().fake_outbox):
+                insert(call.options["outbox"], call.queue, self.line(call))
             else:
                 published = self._published(call.queue)
                 job = await self.connection.apublish(call.queue, self.line(call), published)

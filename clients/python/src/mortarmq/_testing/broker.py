@@ -6,6 +6,7 @@ import json
 from collections.abc import Callable
 from functools import partial
 from typing import Any, TypeVar
+from urllib.parse import unquote
 
 from .._errors import ConflictError, InvalidError, NotFoundError
 from .._info import JobInfo
@@ -18,6 +19,7 @@ from .._strict import Strictness
 from .._transport.events import EventSource
 from .._values import JSON, to_json
 from .job import FakeJob
+from .schedules import FakeSchedules
 from .steps import refused_retry
 
 T = TypeVar("T")
@@ -28,12 +30,15 @@ class FakeBroker(Backend):
 
     timeout: float = 0
     is_fake = True
+    _mode = "app.testing()"
+    _how_to_run = "in app.testing(), drain() runs it"
 
     def __init__(self, app: Registry) -> None:
         self._app = app
         self.jobs: list[FakeJob] = []
         #: The seconds of waits that the test has skipped.
         self.skipped = 0.0
+        self._schedules: dict[str, FakeSchedules] = {}
         for task in app.tasks.values():
             # No test publishes a schedule, yet its refusal would stop each worker at its start.
             if task.declared.get("cron") or task.declared.get("every"):
@@ -106,7 +111,7 @@ class FakeBroker(Backend):
         reply.send({})
 
     async def follow(self, queue: str, tail: str, cursor: str) -> EventSource | None:
-        raise TimeoutError("the job has not ended: in app.testing(), drain() runs it")
+        raise TimeoutError(f"the job has not ended: {self._how_to_run}")
 
     def current_url(self) -> str:
         return "http://mortarmq.invalid"
@@ -115,7 +120,18 @@ class FakeBroker(Backend):
         self, queue: str, method: str, tail: str = "", query: Any = None, body: Any = None, **_: Any
     ) -> JSON:
         match method, *tail.split("/")[1:]:
-            case "GET", "jobs", id if id != "search":
+            case _, "schedules", *path:
+                return self._schedules_of(queue).call(method, body, *map(unquote, path))
+            case "GET", "jobs" if "name" in query:
+                return self._find(queue, query["name"], by_name=True).lookup()
+            case "GET", "jobs":
+                return {"items": [job.lookup() for job in self._select(queue, query)]}
+            case "GET", "jobs", "search":
+                found = self._select(queue, query, with_ended=True)
+                return {"items": [job.lookup() for job in reversed(found)]}
+            case "DELETE", "jobs":
+                return self._cancel_all(queue, query)
+            case "GET", "jobs", id:
                 return self._find(queue, id).lookup()
             case "DELETE", "jobs", id:
                 job = self._find(queue, id).current()
@@ -164,9 +180,35 @@ class FakeBroker(Backend):
                     return {}
                 job.restart(body["value"])
                 return {"suspended": True}
-        raise InvalidError(
-            "app.testing() only publishes, looks up, signals, cancels and retries: use a broker"
-        )
+        raise InvalidError(f"{self._mode} cannot serve {method} {queue}{tail}: use a broker")
+
+    def _schedules_of(self, queue: str) -> FakeSchedules:
+        new = FakeSchedules(lambda line: self.publish(queue, line, dict))
+        return self._schedules.setdefault(queue, new)
+
+    def _select(self, queue: str, query: JSON, with_ended: bool = False) -> list[FakeJob]:
+        wanted = {name.removeprefix("with_"): v for name, v in query.items() if v is not None}
+        state = wanted.pop("state", None)
+        if unknown := wanted.keys() - {"task", "key", "name"}:
+            raise InvalidError(f"{self._mode} cannot select jobs by {min(unknown)}: use a broker")
+
+        def matches(job: FakeJob) -> bool:
+            fields = {"task": job.task, "key": job.key, "name": job.unique}
+            if job.queue != queue or not wanted.items() <= fields.items():
+                return False
+            if state:
+                return job.held if state == "held" else job.state == state
+            return with_ended or not job.has_ended()
+
+        return list(filter(matches, self.jobs.copy()))
+
+    def _cancel_all(self, queue: str, query: JSON) -> JSON:
+        if not any(query.values()):
+            raise InvalidError("to cancel jobs, select them by state, key or task", status=400)
+        jobs = self._select(queue, query)
+        for job in jobs:
+            job.cancel()
+        return {"changed": sum(job.state in ("cancelled", "running") for job in jobs)}
 
     def _find(self, queue: str, id: str, by_name: bool = False) -> FakeJob:
         for job in self.jobs:
@@ -226,7 +268,7 @@ class FakeBroker(Backend):
     async def wait(self, queue: str, id: str, timeout: float | None) -> JobInfo:
         info = read_job(await self.call(queue, "GET", f"/jobs/{id}"))
         if not info.has_ended:
-            raise TimeoutError(f"job {id} is {info.state}: in app.testing(), drain() runs it")
+            raise TimeoutError(f"job {id} is {info.state}: {self._how_to_run}")
         return info
 
     async def close(self) -> None:

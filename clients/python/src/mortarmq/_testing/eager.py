@@ -18,6 +18,7 @@ from .._values import JSON
 from .broker import FakeBroker
 from .job import FakeJob
 from .recorder import Recorder
+from .schedules import FakeSchedules
 
 T = TypeVar("T")
 
@@ -69,6 +70,9 @@ class _Worker(Recorder):
 
 class EagerBroker(FakeBroker):
     """Threads may publish concurrently. Each runs its own jobs."""
+
+    _mode = "an eager app"
+    _how_to_run = "an eager app runs it within its publish"
 
     def __init__(self, app: Registry, raises: bool) -> None:
         super().__init__(app)
@@ -122,6 +126,9 @@ class EagerBroker(FakeBroker):
     def _find(self, queue: str, id: str, by_name: bool = False) -> FakeJob:
         with self._lock:
             return super()._find(queue, id, by_name)
+
+    def _schedules_of(self, queue: str) -> FakeSchedules:
+        raise InvalidError("an eager app would never fire a schedule: use a broker")
 
     def _retry(self, job: FakeJob, query: JSON) -> JSON:
         raise InvalidError("an eager app has no worker for a retry: publish the job again")
