@@ -42,6 +42,7 @@ async function nginx(t, settings = "") {
 describe("hosts", { concurrency: 3 }, () => {
   test("Jest", (t) => run(t, "jest --runInBand --no-watchman jest.spec"));
   test("vitest", (t) => run(t, "vitest run vitest.spec"));
+  test("a simulation with MSW", (t) => run(t, "node msw.spec.mjs"));
 
   for (const module of ["commonjs", "node16"]) {
     test(`tsc with ${module}`, async (t) => {

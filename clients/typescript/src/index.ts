@@ -18,6 +18,8 @@ export type { JobFilter, Queue, QueueInfo, QueueOptions, Settings } from "./queu
 export type { Schedule, ScheduleOptions, Schedules } from "./queues/schedules.js";
 export type { Search, SearchFilter } from "./queues/search.js";
 export type { StreamOptions, StreamUrlOptions } from "./queues/stream.js";
+export type { EventOptions } from "./simulation/events.js";
+export type { HttpOptions } from "./simulation/http.js";
 export type { FaultKind } from "./simulation/plan.js";
 export { SimulationFailure } from "./simulation/search.js";
 export type { SimulateOptions, SimulationResult } from "./simulation/search.js";

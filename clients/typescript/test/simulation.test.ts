@@ -6,6 +6,7 @@ import {
   App,
   SimulationFailure,
   type EndedWithStarts,
+  type HttpOptions,
   type Job,
   type SimulateOptions,
   type Simulation,
@@ -354,4 +355,71 @@ test("a catch that acts on a suspension is found, and a finally or a step in it 
     {},
     { attempts: 3 },
   );
+});
+
+const post = (key = "") =>
+  fetch(
+    new Request("https://bank.invalid/pay", {
+      method: "POST",
+      headers: { "Idempotency-Key": key },
+      body: "5",
+    }),
+  );
+
+test("each fault and check of http has a switch", async (t) => {
+  const { mock } = t.mock.method(globalThis, "fetch", async () => new Response());
+  const withHttp = (options: HttpOptions, checkWaits?: boolean) => async (sim: Simulation) => {
+    mock.resetCalls();
+    sim.http(options);
+    await sim.run({ checkWaits });
+    assert.ok(mock.callCount() > 0);
+  };
+  const safeToRepeat = ["https://bank.invalid/*"];
+  const lenient = { safeToRepeat, serverErrors: false };
+  await assert.rejects(
+    simulate(async () => void (await post()), withHttp({})),
+    /took effect twice/,
+  );
+  await assert.rejects(
+    simulate(async () => void (await post()), withHttp({ safeToRepeat })),
+    /server error/,
+  );
+  await simulate(
+    async (job) => void (await job.wait("pause", "1h").finally(post)),
+    withHttp(lenient, false),
+  );
+  // Equal requests of two steps, or concurrent ones of one step, are intended.
+  await simulate(async (job) => {
+    await job.step("first", async () => void (await post("a")));
+    await job.wait("pause", "1h");
+    await job.step("second", async () => void (await Promise.all([post("b"), post("c")])));
+  }, withHttp({}));
+});
+
+test("a route finds, signals, cancels and schedules through the app's queue", async () => {
+  const app = new App({ edition: "0.9" });
+  const remind = app.task("remind", {}, async ({ user }: { user: number }, job) =>
+    user === 2 ? job.waitForSignal("go") : user,
+  );
+  const queue = app.getQueue("default");
+  await app.simulate(async (sim) => {
+    for (const user of [0, 1, 2])
+      await remind.publish({ user }, { unique: `u${user}`, key: `k${user}` });
+    assert.equal((await (await queue.find("u0"))!.cancel()).state, "cancelled");
+    assert.equal(await queue.find("u0"), undefined);
+    assert.equal((await queue.findLast("u0"))!.id, sim.jobs[0]!.id);
+    assert.equal(await queue.cancelJobs({ key: "k1" }), 1);
+    await queue.signal("u2", "go", 2);
+    const { headers } = await remind.schedule("daily", { user: 7 }, { every: "1d" });
+    assert.deepEqual(headers, { "content-type": "application/json" });
+    const fired = await queue.schedules.run("daily");
+    assert.ok(await queue.schedules.delete("daily"));
+    await assert.rejects(queue.pause(), /cannot serve POST \/pause/);
+    await sim.run();
+    assert.equal((await fired!.info()).state, "done");
+    assert.deepEqual(
+      sim.jobs.flatMap(({ result }) => result ?? []),
+      [2, 7],
+    );
+  });
 });

@@ -32,6 +32,7 @@ const since09 = [
   "bareSignals",
   "replayInTests",
   "scheduleOptions",
+  "queuesInTests",
   "plainAgents",
 ] as const;
 

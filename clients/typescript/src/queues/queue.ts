@@ -125,7 +125,7 @@ export class Queue<T = unknown, R = unknown> {
     this.#transport = transport;
     this.#path = queuePath(name);
     this.#publisher = new Publisher(transport, this.#path);
-    this.schedules = new Schedules(transport, this.#path);
+    this.schedules = new Schedules(transport, this.#path, (id) => this.job(id));
   }
 
   /**

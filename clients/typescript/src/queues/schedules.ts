@@ -153,8 +153,14 @@ export async function setSchedule<T>(
 export class Schedules<T = unknown, R = unknown> {
   readonly #transport: Transport;
   readonly #queuePath: string;
+  readonly #job: (id: string) => JobHandle<T, R>;
 
-  constructor(transport: Transport, queuePath: string) {
+  constructor(
+    transport: Transport,
+    queuePath: string,
+    job = (id: string) => new JobHandle<T, R>(transport, queuePath, id),
+  ) {
+    this.#job = job;
     this.#transport = transport;
     this.#queuePath = queuePath;
   }
@@ -239,7 +245,7 @@ export class Schedules<T = unknown, R = unknown> {
       `${this.#path(name)}/run`,
       { expect: "skipped", unsafe: true },
     );
-    return run.skipped ? undefined : new JobHandle(this.#transport, this.#queuePath, run.job);
+    return run.skipped ? undefined : this.#job(run.job);
   }
 
   /**

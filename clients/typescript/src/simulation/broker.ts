@@ -160,6 +160,7 @@ export class SimulatedBroker extends MemoryBroker {
     this.#isInCancelledTree = false;
     this.#world.errorPaths.useCode(this.registry);
     this.#worker = new SimulatedWorker(this.#world, attempt, program, log);
+    this.#worker.restarts = this.current(attempt.delivery.job).workflow?.restarts ?? 0;
     this.#worker.start();
   }
 
@@ -170,6 +171,7 @@ export class SimulatedBroker extends MemoryBroker {
 
   protected override add(task: string, options: TaskCall["options"], value: string): Entry {
     const entry = super.add(task, options, value);
+    this.#world.events.onPublish(entry.job.id, `${task} ${value}`);
     const { at, delay = 0, expires } = options;
     const due = Math.max(at?.getTime() ?? 0, this.now() + lengthOf(delay));
     if (entry.job.state === "delayed") this.#due.set(entry, due);

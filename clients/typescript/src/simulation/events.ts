@@ -1,14 +1,33 @@
 import { AsyncLocalStorage, AsyncResource } from "node:async_hooks";
 import { inspect } from "node:util";
 import { invalid, MortarMQError } from "../common/errors.js";
+import { checkFlag, refuseUnknown } from "../common/options.js";
 import { kindOf, type Plan } from "./plan.js";
+
+export interface EventOptions {
+  /** Adds the fault that it happens a second time, as a webhook may. Default false. */
+  mayRepeat?: boolean;
+}
+
+interface Pending {
+  action: () => unknown;
+  isCertain: boolean;
+  /** It becomes pending after this event. */
+  repetition?: Pending;
+}
+
+const again = (name: string): string => `${name} again`;
 
 const callingEvent = new AsyncLocalStorage<string>();
 
 /** What happens outside the workers, such as a signal, a cancel or a deploy. */
 export class Events {
+  /** By job: a name that is the same if an event and its repetition publish it alike. */
+  readonly origins = new Map<string, string>();
+  /** For each event that may repeat, and for its repetition: the name of the former. */
+  readonly #originals = new Map<string | undefined, string>();
   readonly #plan: Plan;
-  readonly #pending = new Map<string, { action: () => unknown; isCertain: boolean }>();
+  readonly #pending = new Map<string, Pending>();
   /** By name: whether the event has happened and was accepted. */
   readonly #outcomes = new Map<string, boolean>();
   /** For each event in progress: how many jobs it waits for. */
@@ -30,7 +49,10 @@ export class Events {
     return callingEvent.getStore() !== undefined;
   }
 
-  add(name: string, action: () => unknown, isCertain: boolean): void {
+  add(name: string, action: () => unknown, isCertain: boolean, options: EventOptions = {}): void {
+    refuseUnknown("an event", options, { mayRepeat: 1 });
+    const { mayRepeat = false } = options;
+    checkFlag("mayRepeat", mayRepeat);
     if (typeof name !== "string" || !/^[^;#]+$/.test(name) || kindOf(name)) {
       throw invalid(
         `an event needs a name without ";" and "#" that no fault has, not ${inspect(name)}`,
@@ -46,6 +68,16 @@ export class Events {
       action: AsyncResource.bind(() => callingEvent.run(name, action)),
       isCertain,
     });
+    if (!mayRepeat) return;
+    this.add(again(name), action, false);
+    this.#pending.get(name)!.repetition = this.#pending.get(again(name));
+    this.#pending.delete(again(name));
+    this.#originals.set(name, name).set(again(name), name);
+  }
+
+  onPublish(job: string, content: string): void {
+    const event = this.#originals.get(callingEvent.getStore());
+    if (event) this.origins.set(job, `${event} ${content}`);
   }
 
   happened(name: string): boolean {
@@ -70,6 +102,7 @@ export class Events {
   start(name: string): boolean {
     const event = this.#pending.get(name);
     this.#pending.delete(name);
+    if (event?.repetition) this.#pending.set(again(name), event.repetition);
     if (event) void this.#run(name, event.action);
     return event !== undefined;
   }

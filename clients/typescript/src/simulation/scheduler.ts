@@ -39,8 +39,10 @@ export class Scheduler {
       while (!isOver()) {
         if (await this.#step(limit)) continue;
         if (limit < Infinity) this.#skipTo(limit);
-        return;
+        break;
       }
+      const [finding] = this.#world.suspicions.values();
+      if (finding) throw new Error(finding);
     } finally {
       this.isRunning = false;
     }

@@ -10,6 +10,7 @@ import { faultKinds, Plan, separator, type FaultKind } from "./plan.js";
 import { Scheduler } from "./scheduler.js";
 import { Simulation } from "./simulation.js";
 import { onClock, withVirtualTime } from "./virtual-time.js";
+import type { World } from "./worker.js";
 
 export interface SimulateOptions {
   /** The most deviations from the happy path in one plan. Default 1. */
@@ -145,11 +146,14 @@ class Search {
 
   async #try(text: string, purpose: "search" | "story" | "replay"): Promise<Trial> {
     const plan = new Plan(text, this.#options.without, purpose !== "search");
-    const world = {
+    const world: World = {
       plan,
       clock: new Clock(this.#began),
       events: new Events(plan),
       errorPaths: new ErrorPaths(),
+      checksWaits: false,
+      suspicions: new Map(),
+      cleanups: [],
     };
     const scheduler = new Scheduler(this.#registry, world, purpose === "replay");
     try {
@@ -158,6 +162,7 @@ class Search {
       return { plan, failure: { cause } };
     } finally {
       scheduler.broker.close();
+      for (const cleanup of world.cleanups) cleanup();
     }
     // Such a test would pass without having tried anything.
     if (scheduler.isRunning || plan.points.length === 0)

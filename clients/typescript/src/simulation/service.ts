@@ -17,6 +17,14 @@ export interface ServiceOptions {
   error?: (message: string) => unknown;
 }
 
+/** What a service that speaks HTTP knows about its calls. */
+interface Protocol {
+  describe?(args: unknown[]): string;
+  /** Makes the answer of the fault "server error". */
+  serverError?(): unknown;
+  onlyReads?: boolean;
+}
+
 type Method = (...args: unknown[]) => unknown;
 
 interface Call {
@@ -35,13 +43,15 @@ export class Service<T extends object> {
   readonly proxy: T;
   readonly #world: World;
   readonly #options: ServiceOptions;
+  readonly #protocol: Protocol;
   /** By the name of a call: the fault that it has from now on. */
   readonly #outages = new Map<string, string>();
 
-  constructor(world: World, target: T, options: ServiceOptions) {
+  constructor(world: World, target: T, options: ServiceOptions, protocol: Protocol = {}) {
     checkService(target, options);
     this.#world = world;
     this.#options = options;
+    this.#protocol = protocol;
     const { name = nameOf(target) } = options;
     if (typeof target === "function") {
       if (!name) throw invalid("this function has no name: give the service the option name");
@@ -66,12 +76,13 @@ export class Service<T extends object> {
     if (Array.isArray(mayStayDown) ? mayStayDown.includes(key) : mayStayDown) {
       faults.push("all requests lost", "all responses lost");
     }
+    if (this.#protocol.serverError) faults.push("server error");
     return new Proxy(method, {
       apply: (_, self, args) => {
         const worker = callingWorker.getStore();
         const effect = () => callingWorker.run(undefined, () => method.apply(owner ?? self, args));
         if (!worker) return effect();
-        worker.beforeCall(name);
+        if (!this.#protocol.onlyReads) worker.beforeCall(name);
         const call = { worker, name, args, faults, effect };
         return isAsync(method) ? this.#callAsync(call) : this.#callSync(call);
       },
@@ -99,6 +110,7 @@ export class Service<T extends object> {
     const signal = worker.stepSignal;
     const mayHang = signal?.aborted === false;
     const fault = this.#request(call, visit, mayHang ? [...faults, "step timeout"] : faults);
+    if (fault === "server error") return this.#protocol.serverError!();
     try {
       return await call.effect();
     } catch (error) {
@@ -117,7 +129,8 @@ export class Service<T extends object> {
     const fault = this.#outages.get(name) ?? plan.choose(visit, faults);
     if (fault?.startsWith("all ")) this.#outages.set(name, fault);
     if (fault && kindOf(fault) === "request lost") throw this.#lost(name);
-    plan.tell(() => `  ${describeCall(name, args)}`);
+    if (fault === "server error") return fault;
+    plan.tell(() => `  ${this.#protocol.describe?.(args) ?? describeCall(name, args)}`);
     return fault;
   }
 

@@ -4,6 +4,8 @@ import { checkFlag, refuseUnknown } from "../common/options.js";
 import { registries } from "../common/shared.js";
 import type { Registry } from "../tasks/registry.js";
 import type { RecordedJob } from "../testing/broker.js";
+import type { EventOptions } from "./events.js";
+import { Http, type HttpOptions } from "./http.js";
 import type { Scheduler } from "./scheduler.js";
 import { Service, type ServiceOptions } from "./service.js";
 import type { World } from "./worker.js";
@@ -14,6 +16,7 @@ export class Simulation {
   readonly jobs: readonly RecordedJob[];
   readonly #world: World;
   readonly #scheduler: Scheduler;
+  #http: Http | undefined;
 
   constructor(world: World, scheduler: Scheduler) {
     this.#world = world;
@@ -34,13 +37,27 @@ export class Simulation {
   }
 
   /**
+   * Lets each `fetch` of a job fail. The test's own mocks answer it. The scenario fails if a POST
+   * takes effect twice without the same `Idempotency-Key`.
+   *
+   * @param options - The URLs that need no key, and which faults there are.
+   */
+  http(options: HttpOptions = {}): void {
+    if (this.#http) throw invalid("a scenario can call sim.http() only once");
+    this.#http = new Http(this.#world, options);
+    this.#http.install();
+    this.#world.checksWaits = true;
+  }
+
+  /**
    * Declares an event that happens once: at any point, and at the latest when no job can run.
    *
    * @param name - Names it in a plan.
    * @param action - For example, it sends a signal. It is ignored if its job has ended.
+   * @param options - Whether it may happen twice.
    */
-  eventually(name: string, action: () => unknown): void {
-    this.#world.events.add(name, action, true);
+  eventually(name: string, action: () => unknown, options: EventOptions = {}): void {
+    this.#world.events.add(name, action, true, options);
   }
 
   /**
@@ -48,9 +65,10 @@ export class Simulation {
    *
    * @param name - Names it in a plan.
    * @param action - For example, it cancels a job.
+   * @param options - Whether it may happen twice.
    */
-  maybe(name: string, action: () => unknown): void {
-    this.#world.events.add(name, action, false);
+  maybe(name: string, action: () => unknown, options: EventOptions = {}): void {
+    this.#world.events.add(name, action, false, options);
   }
 
   /**
@@ -85,11 +103,18 @@ export class Simulation {
    * not ended. A dead job is for the scenario to judge.
    *
    * @param options - With `mayWait`, jobs need not end. `until` also limits the virtual time.
+   *   With `checkWaits`, which is the default after `http`, it rejects if a `finally` block calls a
+   *   service while its job only waits.
    */
-  async run(options: { mayWait?: boolean; until?: Duration } = {}): Promise<void> {
-    refuseUnknown("run", options, { mayWait: 1, until: 1 });
-    const { until, mayWait = until !== undefined } = options;
+  async run(
+    options: { mayWait?: boolean; until?: Duration; checkWaits?: boolean } = {},
+  ): Promise<void> {
+    refuseUnknown("run", options, { mayWait: 1, until: 1, checkWaits: 1 });
+    const { until, mayWait = until !== undefined, checkWaits = Boolean(this.#http) } = options;
     checkFlag("mayWait", mayWait);
+    checkFlag("checkWaits", checkWaits);
+    this.#world.checksWaits = checkWaits;
+    this.#http?.install(); // a mock may have replaced fetch since
     await this.#scheduler.run(until === undefined ? Infinity : millis("until", until, 0, "36500d"));
     const stuck = this.#scheduler.broker.findStuck(mayWait);
     if (stuck) throw new Error(stuck);

@@ -1,6 +1,8 @@
 import { AsyncLocalStorage } from "node:async_hooks";
+import { Suspended } from "../common/control.js";
 import { MortarMQError } from "../common/errors.js";
 import type { Log } from "../common/log.js";
+import { senders } from "../common/sender.js";
 import { interruptionOf, stepSignalOf, type Job } from "../worker/job.js";
 import type { Outcome } from "../worker/leases.js";
 import type { Attempt, Program } from "../worker/run.js";
@@ -19,6 +21,11 @@ export interface World {
   clock: Clock;
   events: Events;
   errorPaths: ErrorPaths;
+  checksWaits: boolean;
+  /** Findings that fail the scenario, unless they are withdrawn before its jobs have run. */
+  suspicions: Map<string, string>;
+  /** They run after the scenario. */
+  cleanups: (() => void)[];
 }
 
 /** The worker whose handler is calling. Inside a service there is none. */
@@ -43,6 +50,8 @@ const verbs: Partial<Record<Change["action"], string>> = {
 export class SimulatedWorker {
   hasCrashed = false;
   isCancelled = false;
+  /** Of its job, before this run. */
+  restarts = 0;
   /** Its handler has not returned in a day. */
   isStuck = false;
   /** Of the steps that have failed in this run. */
@@ -82,6 +91,17 @@ export class SimulatedWorker {
     return this.#job && stepSignalOf(this.#job);
   }
 
+  /** Names the calling step of this job, in the same way in each of its runs. */
+  get sender(): unknown[] {
+    const { job } = this.#attempt.delivery;
+    const step: unknown = isInAnyStep() && Reflect.get(senders.getStore()!, "name");
+    return [this.#world.events.origins.get(job) ?? job, this.restarts, step];
+  }
+
+  get world(): World {
+    return this.#world;
+  }
+
   start(): void {
     this.#after(runMillisMax + (this.#timeoutMillis ?? 0), () => {
       this.isStuck = true;
@@ -117,7 +137,14 @@ export class SimulatedWorker {
 
   beforeCall(name: string): void {
     if (!this.#job || this.hasCrashed || isInAnyStep()) return;
-    this.#world.errorPaths.onCall(this.#job, name, interruptionOf(this.#job));
+    const end = interruptionOf(this.#job);
+    this.#world.errorPaths.onCall(this.#job, name, end);
+    if (this.#world.checksWaits && end instanceof Suspended) {
+      const finding =
+        `${this.#task} calls ${name} while it only waits, because finally and catch blocks also ` +
+        "run at each wait: clean up in a step and in hooks, or use sim.run({ checkWaits: false })";
+      this.#world.events.fail(new Error(finding));
+    }
   }
 
   afterCall(name: string): void {

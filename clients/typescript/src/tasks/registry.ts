@@ -20,7 +20,7 @@ import { Strictness, type Finding } from "../common/strictness.js";
 import { Client, transports } from "../queues/client.js";
 import { JobHandle, jobWithoutId, type JobRef } from "../queues/handle.js";
 import { Publisher, toItem } from "../queues/publisher.js";
-import { Queue } from "../queues/queue.js";
+import type { Queue } from "../queues/queue.js";
 import { encodeSchedule, setSchedule, type Schedule } from "../queues/schedules.js";
 import type { ClientOptions } from "../transport/nodes.js";
 import { queuePath, refuseUnderCheck, type Transport } from "../transport/transport.js";
@@ -57,7 +57,6 @@ import {
   warnOfOtherCluster,
   warnOfSecondTransform,
 } from "./cautions.js";
-import { CreatingTransport } from "./creating-transport.js";
 import {
   appHeader,
   createAsDeclared,
@@ -70,6 +69,7 @@ import { dryRun, type Verdict } from "./dry-run.js";
 import { encodeHooks, isHookJob, readEnded, type Ended } from "./hooks.js";
 import { brokenRule } from "./limits.js";
 import { checkOutbox, insertJob, jobInOutbox } from "./outbox.js";
+import { OwnQueue, OwnTransport, type QueueStandIn } from "./own-queue.js";
 import { ProcessHooks } from "./process-hooks.js";
 import { compileRejectOn, RetryList } from "./reject-on.js";
 import { Callbacks } from "./settled.js";
@@ -83,9 +83,8 @@ import {
 import { withTelemetry } from "./telemetry.js";
 
 /** Takes the broker's place in a test. */
-export interface StandIn {
+export interface StandIn extends QueueStandIn {
   publish(call: TaskCall, json: string): JobRef;
-  job(id: string): JobRef;
   store(id: string): Store;
 }
 
@@ -313,10 +312,9 @@ export class Registry {
   ownQueue(name: string): Queue {
     if (!this.#ownQueues.has(name)) {
       findQueue([...this.#queues.values()], name);
-      this.#ownQueues.set(
-        name,
-        new Queue(new CreatingTransport(this.transport, queuePath(name)), name),
-      );
+      const isFaked = resolveRules(this.#ruleOptions).has("queuesInTests");
+      const standIn = () => (isFaked ? this.standIn : undefined);
+      this.#ownQueues.set(name, new OwnQueue(this.transport, name, standIn));
     }
     return this.#ownQueues.get(name)!;
   }
@@ -472,14 +470,14 @@ export class Registry {
     { args, options }: TaskCall,
   ): Promise<Schedule> {
     checkSender("sets a schedule");
-    if (this.standIn) throw invalid("app.testing() has no schedules: use a broker");
     const value = await encodeArguments(definition, args);
     const headers = { "content-type": "application/json", ...options.headers };
     const body = {
       ...encodeSchedule({ ...options, task: definition.name, value, headers }),
       ...encodeHooks(options),
     };
-    return setSchedule(this.transport, queuePath(options.queue), name, body);
+    const transport = new OwnTransport(this.transport, options.queue, () => this.standIn);
+    return setSchedule(transport, queuePath(options.queue), name, body);
   }
 
   /** Takes a child as far as a publish goes before its request. */

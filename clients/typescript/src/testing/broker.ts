@@ -1,12 +1,26 @@
 import type { Delivery } from "../common/delivery.js";
 import { fromWire, invalid, NotFoundError } from "../common/errors.js";
 import type { JobRun } from "../common/history.js";
-import { decodeJob, hasEnded, type JobInfo, type JobState, type Question } from "../common/info.js";
+import {
+  decodeJob,
+  hasEnded,
+  type JobInfo,
+  type JobState,
+  type Question,
+  type WireJob,
+} from "../common/info.js";
 import { Log, type Logger } from "../common/log.js";
-import { encode, parseJSON, type WireContent } from "../common/payload.js";
+import {
+  decodeHeaders,
+  decodeKey,
+  encode,
+  parseJSON,
+  type WireContent,
+} from "../common/payload.js";
 import { checkSender } from "../common/sender.js";
 import type { StreamEvent } from "../common/stream-events.js";
 import { questionsMillis, statusMillis, type JobRef, type RetryOptions } from "../queues/handle.js";
+import type { WireSchedule } from "../queues/schedules.js";
 import { encodeStreamUrl, streamMillis, type StreamOptions } from "../queues/stream.js";
 import { queueDefaults } from "../tasks/declarations.js";
 import { encodeHooks, hookTargets } from "../tasks/hooks.js";
@@ -21,6 +35,7 @@ import { offersTried } from "../workflows/patience.js";
 import { Diverged } from "../workflows/session.js";
 import { encodeAnswer, encodeSignal, encodeValue, largeValueBytesMax } from "../workflows/store.js";
 import { MemoryStore, refusal } from "./memory.js";
+import { MemoryQueue } from "./queue.js";
 
 export interface RecordedJob {
   id: string;
@@ -124,7 +139,9 @@ export class MemoryBroker {
     publish: (call, json) => this.publish(call, json),
     job: (id) => this.refer(id, false),
     store: (id) => this.workflowOf(this.#find(id)),
+    call: (queue, ...request) => this.#queue(queue).call(...request),
   };
+  readonly #queues = new Map<string, MemoryQueue>();
   /** The time of waits. It moves only when one is skipped. */
   #now = Date.now();
   #skippedMillis = 0;
@@ -639,6 +656,65 @@ export class MemoryBroker {
     return entry;
   }
 
+  #describe(entry: Entry): WireJob {
+    const {
+      job: { attempts, progress, options, waitsFor, parent },
+      content,
+      published,
+      outcome,
+    } = entry;
+    const state = reportedState(entry.job);
+    const isHeld = entry.job.state === "held";
+    const ofWorkflow = {
+      workflow: workflowId(entry),
+      suspended: (waitsFor && true) ?? (isHeld || undefined),
+      held: isHeld
+        ? { error: outcome!.nack!.text, since: entry.heldSince!, count: entry.workflow!.holds }
+        : undefined,
+      waits_for: waitsFor,
+      children: waitsFor && entry.workflow!.awaitedChildren,
+      restarts: entry.workflow?.restarts || undefined,
+      untaken_signals: (hasEnded({ state }) && entry.workflow?.untakenSignals) || undefined,
+      parent,
+    };
+    return {
+      ...content,
+      ...ofWorkflow,
+      job: entry.job.id,
+      successor: entry.successor?.job.id,
+      current: entry.successor && this.current(entry.job.id).job.id,
+      state,
+      attempts,
+      progress,
+      published,
+      name: options.unique,
+      reason: entry.reason,
+      result: outcome?.result?.value,
+      error: outcome?.nack?.text,
+    };
+  }
+
+  #queue(queue: string): MemoryQueue {
+    const jobs = {
+      all: () =>
+        [...this.entries.values()]
+          .filter(({ job }) => job.queue === queue)
+          .map((entry) => this.#describe(entry)),
+      refer: (id: string) => this.refer(id, false),
+      fire: (schedule: WireSchedule) => this.#fire(queue, schedule),
+    };
+    if (!this.#queues.has(queue)) this.#queues.set(queue, new MemoryQueue(jobs));
+    return this.#queues.get(queue)!;
+  }
+
+  #fire(queue: string, schedule: WireSchedule): JobRef {
+    const { name, task = "", value, overlap, attempts, priority } = schedule;
+    const unique = overlap === "allow" ? undefined : `schedule ${name}`;
+    const own = { attempts, priority, key: decodeKey(schedule), headers: decodeHeaders(schedule) };
+    const options = { ...this.registry.tasks.get(task)?.defaults, ...own, queue, unique };
+    return this.publish({ task, args: {}, options }, value || "{}");
+  }
+
   protected refer(id: string, deduplicated: boolean): JobRef {
     const after = async (
       change: (entry: Entry) => unknown,
@@ -646,41 +722,7 @@ export class MemoryBroker {
     ): Promise<JobInfo> => {
       const entry = followsRetries ? this.current(id) : this.#find(id);
       await change(entry);
-      const {
-        job: { attempts, progress, options, waitsFor, parent },
-        content,
-        published,
-        outcome,
-      } = entry;
-      const state = reportedState(entry.job);
-      const isHeld = entry.job.state === "held";
-      const ofWorkflow = {
-        workflow: workflowId(entry),
-        suspended: (waitsFor && true) ?? (isHeld || undefined),
-        held: isHeld
-          ? { error: outcome!.nack!.text, since: entry.heldSince!, count: entry.workflow!.holds }
-          : undefined,
-        waits_for: waitsFor,
-        children: waitsFor && entry.workflow!.awaitedChildren,
-        restarts: entry.workflow?.restarts || undefined,
-        untaken_signals: (hasEnded({ state }) && entry.workflow?.untakenSignals) || undefined,
-        parent,
-      };
-      return decodeJob({
-        ...content,
-        ...ofWorkflow,
-        job: entry.job.id,
-        successor: entry.successor?.job.id,
-        current: entry.successor && this.current(id).job.id,
-        state,
-        attempts,
-        progress,
-        published,
-        name: options.unique,
-        reason: entry.reason,
-        result: outcome?.result?.value,
-        error: outcome?.nack?.text,
-      });
+      return decodeJob(this.#describe(entry));
     };
     return {
       id,
