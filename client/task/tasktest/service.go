@@ -58,6 +58,8 @@ type service struct {
 	opt    ServiceOptions
 	f      reflect.Value
 	outage string // the fault of all further calls; the worker's turn guards it
+
+	hasServerErrors bool
 }
 
 func (s *service) call(args []reflect.Value) (results []reflect.Value) {
@@ -70,10 +72,7 @@ func (s *service) call(args []reflect.Value) (results []reflect.Value) {
 			results = s.f.Call(args)
 		}
 	}
-	r, isMarked := ctx.Value(runKey{}).(*run)
-	if !isMarked {
-		s.checkOutsideJob()
-	}
+	r := s.caller(ctx)
 	if r == nil {
 		invoke()
 		return results
@@ -88,6 +87,15 @@ func (s *service) call(args []reflect.Value) (results []reflect.Value) {
 	}
 	results[len(results)-1] = reflect.ValueOf(&err).Elem()
 	return results
+}
+
+// caller returns nil for a call that gets no faults.
+func (s *service) caller(ctx context.Context) *run {
+	r, isMarked := ctx.Value(runKey{}).(*run)
+	if !isMarked {
+		s.checkOutsideJob()
+	}
+	return r
 }
 
 // checkOutsideJob keeps a scenario from passing because its calls got no fault.
@@ -123,7 +131,7 @@ func (s *service) callInJob(ctx context.Context, r *run, call string, invoke fun
 	}
 	fault = cmp.Or(s.outage, fault)
 
-	if fault != requestLost {
+	if fault != requestLost && fault != serverError {
 		s.sim.trace.noteCall(stepID{r.label, step}, call)
 		w.unlocked(invoke)
 		if fault == stepTimeout {
@@ -138,6 +146,8 @@ func (s *service) callInJob(ctx context.Context, r *run, call string, invoke fun
 		return errCrashed
 	case ctx.Err() != nil && (isInterrupted || fault == stepTimeout):
 		return ctx.Err()
+	case fault == serverError:
+		return errServer
 	case fault != "":
 		return s.opt.Err
 	}
@@ -151,6 +161,9 @@ func (s *service) faults(ctx context.Context, r *run) []string {
 	faults := []string{requestLost, responseLost}
 	if s.opt.MayStayDown {
 		faults = append(faults, allRequestsLost, allResponsesLost)
+	}
+	if s.hasServerErrors {
+		faults = append(faults, serverError)
 	}
 	deadline, hasOwn := ctx.Deadline()
 	if limited := unexported.Of(r.app).Timeout(ctx); hasOwn && limited != nil {

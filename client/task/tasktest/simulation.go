@@ -35,6 +35,8 @@ type Simulation struct {
 	log      *slog.Logger
 	watchdog *time.Timer // ends t.Context with errBlocked
 
+	transports []*transport
+
 	mu        sync.Mutex
 	app       *task.App
 	queues    []string
@@ -47,6 +49,7 @@ type event struct {
 	name                           string
 	do                             func() error
 	isCertain, isOver, hasHappened bool
+	original                       *event // of a repetition
 }
 
 func runPlan(t *testing.T, opt *Options, p plan, scenario func(testing.TB, *Simulation)) (tr *trace) {
@@ -125,6 +128,13 @@ func (s *Simulation) Eventually(name string, do func() error) {
 // Maybe is like Eventually, but the event happens only as a fault.
 func (s *Simulation) Maybe(name string, do func() error) { s.declare(&event{name: name, do: do}) }
 
+// MayRepeat adds the fault that a declared event happens a second time, as a
+// webhook may. That is an event too, whose name ends with " again".
+func (s *Simulation) MayRepeat(name string) {
+	original := s.declared(name)
+	s.declare(&event{name: name + " again", do: original.do, original: original})
+}
+
 func (s *Simulation) declare(e *event) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -145,12 +155,20 @@ func (s *Simulation) event(name string) *event {
 
 // Happened reports whether an event has happened, and returned no error.
 func (s *Simulation) Happened(name string) bool {
+	e := s.declared(name)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return e.hasHappened
+}
+
+// declared fails the scenario for an unknown name.
+func (s *Simulation) declared(name string) *event {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.event(name) == nil {
 		s.t.check(fmt.Errorf("no event is named %q", name))
 	}
-	return s.event(name).hasHappened
+	return s.event(name)
 }
 
 // pendingEvents also returns the one that happens when no job can run, or "".
@@ -158,7 +176,7 @@ func (s *Simulation) pendingEvents() (names []string, next string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, e := range s.events {
-		if e.isOver {
+		if e.isOver || (e.original != nil && !e.original.isOver) {
 			continue
 		}
 		names = append(names, e.name)
@@ -228,4 +246,7 @@ func (s *Simulation) RunWith(opt RunOptions) {
 	s.setWorking(true)
 	defer s.setWorking(false)
 	s.worker.work(opt)
+	for _, t := range s.transports {
+		s.t.check(t.checkPosts())
+	}
 }

@@ -22,6 +22,7 @@ const (
 	responseLost     = "response lost"
 	allRequestsLost  = "all requests lost"
 	allResponsesLost = "all responses lost"
+	serverError      = "server error"
 	timer            = "timer"
 	delay            = "delay"
 	goesFirst        = " first" // follows the name of a task

@@ -1,0 +1,175 @@
+//go:build linux || darwin
+
+package tasktest
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/mortarmq/mortarmq/client/task"
+	"github.com/mortarmq/mortarmq/internal/unexported"
+)
+
+var errServer = errors.New(serverError)
+
+// HTTPOptions configure Simulation.HTTP. The zero value works.
+type HTTPOptions struct {
+	// SafeToRepeat lists URLs without a query whose POSTs need no
+	// Idempotency-Key. "*" matches any text.
+	SafeToRepeat []string
+	// NoServerErrors leaves out the fault "server error", with which a request
+	// gets the status 500 and has no effect.
+	NoServerErrors bool
+	// MayStayDown lets a host also fail permanently.
+	MayStayDown bool
+
+	_ struct{}
+}
+
+// HTTP wraps a mock, so that each request of a job can fail like a call of a
+// Service. A request must have its job's context, and mock must not use the
+// network. The scenario fails if a job's POST takes effect twice without the
+// same Idempotency-Key.
+func (s *Simulation) HTTP(mock http.RoundTripper, opt HTTPOptions) http.RoundTripper {
+	if mock == nil {
+		s.t.check(errors.New("HTTP needs a mock that answers the requests"))
+	}
+	t := &transport{sim: s, mock: mock, opt: opt, services: map[string]*service{}}
+	s.transports = append(s.transports, t)
+	return t
+}
+
+type transport struct {
+	sim  *Simulation
+	mock http.RoundTripper
+	opt  HTTPOptions
+
+	mu       sync.Mutex
+	services map[string]*service
+	effects  []*effect
+}
+
+// post is the same for a request and for its retry.
+type post struct{ sender, address, query, body string }
+
+// effect is a POST that the server has taken for a new one.
+type effect struct {
+	post
+	key        string
+	receiver   *run // nil if the response was lost
+	isRepeated bool // it seems to have been retried without its key
+}
+
+func (t *transport) RoundTrip(req *http.Request) (*http.Response, error) {
+	ctx, method := req.Context(), cmp.Or(req.Method, http.MethodGet)
+	// Points are named after the host, because a path may have random ids.
+	host := t.service(method + " " + req.URL.Hostname())
+	r := host.caller(ctx)
+	if r == nil {
+		return t.mock.RoundTrip(req)
+	}
+	req = req.Clone(context.WithValue(ctx, runKey{}, (*run)(nil)))
+	body, err := bufferBody(req)
+	if err != nil {
+		return nil, err
+	}
+
+	address := req.URL.Scheme + "://" + req.URL.Host + req.URL.EscapedPath()
+	var resp *http.Response
+	fault := host.callInJob(ctx, r, strings.TrimSpace(method+" "+address+" "+body), func() { resp, err = t.mock.RoundTrip(req) })
+	hasEffect := resp != nil && resp.StatusCode < http.StatusMultipleChoices
+	if hasEffect && method == http.MethodPost && !t.isSafe(address) {
+		sent := post{senderOf(ctx, r), address, req.URL.RawQuery, body}
+		t.notePost(sent, req.Header.Get("Idempotency-Key"), r, fault == nil)
+	}
+	switch {
+	case fault == nil:
+		return resp, err
+	case errors.Is(fault, errServer):
+		recorder := httptest.NewRecorder()
+		http.Error(recorder, "Internal Server Error", http.StatusInternalServerError)
+		resp = recorder.Result()
+		resp.Request = req
+		return resp, nil
+	case resp != nil && resp.Body != nil:
+		resp.Body.Close()
+	}
+	return nil, fault
+}
+
+func (t *transport) service(name string) *service {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.services[name] == nil {
+		opt := ServiceOptions{MayStayDown: t.opt.MayStayDown, Err: io.ErrUnexpectedEOF}
+		t.services[name] = &service{sim: t.sim, name: name, opt: opt, hasServerErrors: !t.opt.NoServerErrors}
+	}
+	return t.services[name]
+}
+
+func (t *transport) isSafe(address string) bool {
+	return slices.ContainsFunc(t.opt.SafeToRepeat, func(url string) bool {
+		matches, _ := regexp.MatchString("^"+strings.ReplaceAll(regexp.QuoteMeta(url), `\*`, ".*")+"$", address)
+		return matches
+	})
+}
+
+func (t *transport) notePost(sent post, key string, r *run, isAnswered bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	var own *effect
+	if i := slices.IndexFunc(t.effects, func(e *effect) bool { return key != "" && e.key == key && e.post == sent }); i >= 0 {
+		own = t.effects[i]
+	} else {
+		// A run that has seen the response repeats its request on purpose.
+		for _, e := range t.effects {
+			e.isRepeated = e.isRepeated || (e.post == sent && e.receiver != r)
+		}
+		own = &effect{post: sent, key: key}
+		t.effects = append(t.effects, own)
+	}
+	// A key that is sent again was not replaced by the one in between.
+	own.isRepeated, own.receiver = false, nil
+	if isAnswered {
+		own.receiver = r
+	}
+}
+
+func (t *transport) checkPosts() error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, e := range t.effects {
+		if e.isRepeated {
+			return errors.New("POST " + e.address + " took effect twice without the same Idempotency-Key: " +
+				"send one that a retry does not change, or list the URL in SafeToRepeat")
+		}
+	}
+	return nil
+}
+
+func senderOf(ctx context.Context, r *run) string {
+	if unexported.Of(r.app).Step(ctx) == "" {
+		return r.id()
+	}
+	return task.StepKey(ctx)
+}
+
+// bufferBody reads the body, and replaces it with a copy.
+func bufferBody(req *http.Request) (string, error) {
+	if req.Body == nil {
+		return "", nil
+	}
+	defer req.Body.Close()
+	body, err := io.ReadAll(req.Body)
+	req.Body = io.NopCloser(bytes.NewReader(body))
+	return string(body), err
+}
