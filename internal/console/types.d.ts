@@ -102,7 +102,7 @@ interface TaskHistory { items: TaskSeries[]; step_ms: number; complete: boolean;
 interface WorkflowStep {
   name: string; kind: string; state: string; time: string; ended?: string; until?: string; signal?: string; value?: unknown; preview?: string;
   queue?: string; children?: { spawned: number; done: number; failed: number };
-  error?: { type: string; message: string }; winner?: { kind: string; name: string }; revision?: number; duration_ms?: number;
+  error?: { type: string; message: string }; winner?: { kind: string; name: string }; revision?: number; order?: number; duration_ms?: number;
   question?: boolean; question_id?: string; facts?: { subject?: unknown; answer?: string };
   shown?: ChildJob[] // the console adds them
 }

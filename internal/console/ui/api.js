@@ -114,7 +114,7 @@ export function get(path, params = {}, node = undefined) {
  * Lets JSON.stringify write a long number as it was read, in a browser that can.
  * @type {(name: string, value: unknown, context?: {source?: string}) => unknown}
  */
-const keepDigits = (_, value, context) =>
+export const keepDigits = (_, value, context) =>
   (Number.isInteger(value) && !Number.isSafeInteger(value) && context?.source ? Object(JSON).rawJSON(context.source) : value);
 
 /**

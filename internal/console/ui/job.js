@@ -2,6 +2,7 @@
 
 import { address } from "./address.js";
 import { ApiError, post, queuePath, segment } from "./api.js";
+import { conversationOf } from "./conversation.js";
 import { h, update } from "./dom.js";
 import { duration, number, sentence, time } from "./format.js";
 import { coverage, readJob } from "./history.js";
@@ -69,6 +70,9 @@ export function jobPage(view) {
     const workflow = await reader.read(j);
     const offered = me.may.includes("operate") ? changes(topic, group, j, workflow.steps) : [];
     const buttons = offered.map(([verb, kind, change]) => h("button", { class: kind, onclick: action(() => change().then(load)) }, verb));
+    const conversation = conversationOf(workflow.steps);
+    // Only while the job runs can its stream be ahead of the conversation.
+    stream.element.classList.toggle("last", Boolean(conversation.card && (j.ended || j.suspended)));
     const hasQuestions = workflow.steps.some((s) => s.question);
     const status = workflow.status.filter((s) => !hasQuestions || s.key !== questionsKey);
     const mayAnswer = me.may.includes("signal") || me.may.includes("operate");
@@ -90,13 +94,14 @@ export function jobPage(view) {
           j.error && !j.held && !["cancelled", "done"].includes(j.state) && card("Last error", h("pre", { class: "error", tabindex: 0 }, j.error)),
           status.length > 0 && card("Status",
             facts({}, status.map((s) => [s.key, savedValue(s.key, s, () => readStatusValue(topic, j, s.key))]))),
+          conversation.card,
           j.result_dropped && card("Result", "The job is done, but its result was dropped, because the broker's disk was nearly full."),
           j.result_withheld && card("Result", "You do not have permission to see the result of this job."),
           j.result !== undefined && card("Result", wholeValue("Result", j.result, j.result_encoding)),
           card(j.task ? "Arguments" : "Value",
             j.value !== undefined ? wholeValue(j.task ? "Arguments" : "Value", j.value, j.value_encoding) : note("It is no longer stored."),
             j.value_cut && note("The history has kept only the beginning.")),
-          timelineCard(j, workflow, async (name) => (await readStep(topic, j, name))?.value),
+          timelineCard(j, workflow, conversation.names, async (name) => (await readStep(topic, j, name))?.value),
           j.covered && !group && !j.runs && coverage(view, [j.covered], load)),
         card("", facts({ ...j, bytes: j.value_cut ? undefined : body?.bytes }, factsOf(topic, group, j, workflow.patches)))));
   };

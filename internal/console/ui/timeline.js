@@ -24,10 +24,12 @@ const tones = {
 /**
  * @param {Job} j
  * @param {Workflow} workflow
+ * @param {Set<string>} explained the steps whose values another card shows
  * @param {(name: string) => Promise<unknown>} readValue of a step
  */
-export function timelineCard(j, { steps, signals, formerChildren }, readValue) {
-  const entries = [...(j.runs ?? []).map(runEntry), ...steps.map((s) => stepEntry(s, readValue)), ...formerChildren.map((c) => childEntry(c.queue, c))];
+export function timelineCard(j, { steps, signals, formerChildren }, explained, readValue) {
+  const stepEntries = steps.map((s) => stepEntry(s, explained.has(s.name), readValue));
+  const entries = [...(j.runs ?? []).map(runEntry), ...stepEntries, ...formerChildren.map((c) => childEntry(c.queue, c))];
   if (entries.length === 0 && signals.length === 0) return undefined;
   // What a cancel or a death has left open ends with the job.
   const now = j.ended ? Date.parse(j.ended) : Date.now();
@@ -90,13 +92,15 @@ const folded = (summary, text) => h("details", {}, h("summary", {}, summary), h(
 
 /**
  * @param {WorkflowStep} s
+ * @param {boolean} foldsValue
  * @param {(name: string) => Promise<unknown>} readValue
  * @returns {Entry}
  */
-function stepEntry(s, readValue) {
+function stepEntry(s, foldsValue, readValue) {
   // A step has the time of its function's end, or until then that of its start.
   const start = s.duration_ms ? new Date(Date.parse(s.time) - s.duration_ms).toISOString() : s.time;
   const kind = s.question ? "question" : s.kind;
+  const value = s.value !== null && savedValue(s.name, s, () => readValue(s.name));
   const hasBegun = s.state === "begun";
   return {
     title: [h("b", {}, s.name), " ", h("small", {}, kind === "set" ? "children" : kind)], state: s.state,
@@ -107,7 +111,7 @@ function stepEntry(s, readValue) {
       s.facts?.subject !== undefined && h("details", {}, h("summary", {}, h("small", {}, "Subject")), readableValue(s.facts.subject)),
       s.winner && h("small", {}, `The ${s.winner.kind === "set" ? "child" : "signal"} “${s.winner.name}” came first.`),
       s.error && h("code", { class: "alarm" }, `${s.error.type}: ${s.error.message}`),
-      s.value !== null && savedValue(s.name, s, () => readValue(s.name)),
+      value && foldsValue ? h("details", {}, h("summary", {}, h("small", {}, "Saved value")), value) : value,
       childCounts(s),
     ],
     parts: s.shown?.map((c) => childEntry(s.queue, c)),

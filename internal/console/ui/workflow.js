@@ -2,6 +2,7 @@
 
 import { address } from "./address.js";
 import { ApiError, get, getValues, post, queuePath, remove, segment } from "./api.js";
+import { isModelStep } from "./conversation.js";
 import { h } from "./dom.js";
 import { readJob } from "./history.js";
 import { reportEnd } from "./jobchanges.js";
@@ -13,6 +14,8 @@ const childrenShown = 10;
 const formerChildrenShown = 50;
 // A refresh sends so many requests for children at most. What has ended is read once, so the next one gets further.
 const requestsMax = 40;
+// A page has about 1 MiB.
+const conversationPagesMax = 8;
 
 /** @type {(topic: string, j: Job) => string} */
 const jobPath = (topic, j) => `${queuePath(topic)}/jobs/${segment(j.job)}`;
@@ -57,6 +60,8 @@ export class WorkflowReader {
   former;
   /** @type {Map<string, WorkflowStep["facts"]>} by identity */
   questionFacts = new Map();
+  /** @type {Map<string, unknown>} by identity */
+  wholeValues = new Map();
   requestsLeft = 0;
 
   /** @param {string} topic */
@@ -80,6 +85,7 @@ export class WorkflowReader {
       workflow.patches.push(...page.patches ?? []);
     }
     await this.addFacts(j, workflow.steps.filter((s) => s.question));
+    if (workflow.steps.some(isModelStep)) await this.addWholeValues(j, workflow.steps.filter((s) => s.preview !== undefined));
 
     // The last sets come first, because they hold the workflow up.
     for (const s of workflow.steps.filter((step) => step.children).toReversed()) {
@@ -103,6 +109,25 @@ export class WorkflowReader {
       this.questionFacts = found;
     }
     for (const s of questions) s.facts = this.questionFacts.get(identity(s));
+  }
+
+  /**
+   * Completes the values that the broker has cut, for a conversation. They are read only if one of them is new.
+   * @param {Job} j
+   * @param {WorkflowStep[]} cut
+   */
+  async addWholeValues(j, cut) {
+    if (cut.some((s) => !this.wholeValues.has(identity(s)))) {
+      /** @type {Map<string, unknown>} */
+      const found = new Map(cut.map((s) => [identity(s), undefined]));
+      let pagesLeft = conversationPagesMax;
+      for await (const page of stepPages(this.topic, j)) {
+        for (const s of page.items.filter((step) => found.has(identity(step)))) found.set(identity(s), s.value);
+        if (--pagesLeft === 0) break;
+      }
+      this.wholeValues = found;
+    }
+    for (const s of cut) s.value = this.wholeValues.get(identity(s));
   }
 
   /**
