@@ -8,10 +8,12 @@ from pydantic_ai import Agent, AgentRunError
 app = mortarmq.App(edition="0.9")
 app.queue("agents", fair=True, max_rate_per_key="20000/m", max_burst_per_key=20000)
 
-agent = Agent(shop.model, name="support", capabilities=[MortarMQDurability()])
+agent = Agent(
+    shop.model, name="support", capabilities=[MortarMQDurability(stream=True)]
+)
 
 
-@agent.tool_plain
+@agent.tool_plain(metadata={"mortarmq": {"attempts": 5}})
 async def look_up(order: int) -> str:
     return await shop.find_order(order)
 

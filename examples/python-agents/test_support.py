@@ -26,6 +26,7 @@ def test_an_order_is_refunded_at_most_once(monkeypatch: pytest.MonkeyPatch) -> N
             assert "".join(sim.jobs[0].chunks) == job.result()
         else:  # a person must check whether the refund went through
             assert refunds in ([], [17])
-            assert "support.refund" in str(sim.jobs[0].error)
+            error = str(sim.jobs[0].error)
+            assert "pay_back" in error or "support.refund" in error
 
     print(app.simulate(scenario))

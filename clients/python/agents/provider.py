@@ -51,6 +51,7 @@ class _Handler(BaseHTTPRequestHandler):
         message = {"role": "assistant", "content": f"{turn}. ", "tool_calls": calls or None}
         end = "tool_calls" if calls else "stop"
         if not is_streamed:
+            message["content"] = f"Turn {turn}. "
             self._send("%s", "chat.completion", USAGE, message=message, finish_reason=end)
             return
         event = ("data: %s\n\n", "chat.completion.chunk")

@@ -13,7 +13,8 @@ from mortarmq.pydantic_ai import MortarMQDurability
 release = os.environ["RELEASE"]
 client = AsyncOpenAI(base_url=os.environ["PROVIDER_URL"], api_key="none", max_retries=0)
 model = OpenAIChatModel(f"mock-{release}", provider=OpenAIProvider(openai_client=client))
-agent = Agent(model, name="bot", instructions=release, capabilities=[MortarMQDurability()])
+durability = MortarMQDurability(stream=True)
+agent = Agent(model, name="bot", instructions=release, capabilities=[durability])
 app = mortarmq.App(edition="0.9")
 
 

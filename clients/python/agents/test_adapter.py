@@ -77,7 +77,7 @@ async def test_approvals_survive_a_new_model_and_prompt(app, client, provider):
     assert (paid, provider.calls) == ([2], {0: 1, 1: 1})
     assert "in time" in provider.results[2]
     steps = [name for name in recorder.jobs[0].steps if name not in questions]
-    assert steps == ["bot.model#1", "bot.pay:call_1_1#1", "bot.model#2"]
+    assert steps == ["bot.model#1", "bot.pay:call_1_1#1", "bot.model#2", "bot.text#2"]
     assert "".join(recorder.jobs[0].chunks) == "Turn 0. Turn 1. "
 
 
@@ -93,7 +93,8 @@ async def test_a_fallback_follows_the_last_attempt(app, client, provider):
     durability = MortarMQDurability(model_options={"attempts": 2}, models={"spare": spare})
     agent = Agent(model_of(client), name="bot", capabilities=[ModelFallback(spare), durability])
     job = await drained(app, lambda: agent.run("go"))
-    assert (job.state, list(job.steps), provider.calls[0]) == ("done", ["bot.model#2"], 3)
+    assert (job.state, provider.calls[0]) == ("done", 3)
+    assert list(job.steps) == ["bot.model#2", "bot.text#2"]
 
 
 @pytest.mark.parametrize("ids", ["ab", [None, None]])
@@ -107,7 +108,8 @@ async def test_concurrent_runs_need_ids(app, client, ids):
 
     job = await drained(app, run)
     if all(ids):
-        assert (job.state, set(job.steps)) == ("done", {"bot[a].model#1", "bot[b].model#1"})
+        steps = {f"bot[{id}].{kind}#1" for id in ids for kind in ("model", "text")}
+        assert (job.state, set(job.steps)) == ("done", steps)
     else:
         assert "give each a run_id" in repr(job.error)
 

@@ -33,6 +33,7 @@ AnyRule: TypeAlias = Literal[
     "finish_calls",
     "replay_in_tests",
     "schedule_options",
+    "plain_agents",
 ]
 Rules: TypeAlias = frozenset[AnyRule]
 
@@ -41,6 +42,7 @@ _EDITIONS: dict[str, tuple[AnyRule, ...]] = {"0.8": get_args(Rule)}
 _EDITIONS["0.9"] = (
     *_EDITIONS["0.8"],
     *("complete_replay", "number_waits", "finish_calls", "replay_in_tests", "schedule_options"),
+    "plain_agents",
 )
 _NAMES: tuple[AnyRule, ...] = get_args(AnyRule)
 

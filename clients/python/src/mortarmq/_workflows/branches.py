@@ -31,6 +31,8 @@ class Branches:
         self.are_many = False
         self._known: set[object] = {self.root} if self.root else set()
         self._calling: set[object] = set()
+        #: The tasks that only wait for a call of another task, where `waits_in` cannot see that.
+        self.waiting: set[object] = set()
 
     def begin_call(self, branch: object) -> None:
         self.root = self.root or branch
@@ -69,7 +71,7 @@ class Branches:
         return branch != self.root and any(each.ident == branch for each in threading.enumerate())
 
     def _is_busy(self, future: asyncio.Future[Any], idle: re.Pattern[str]) -> bool:
-        if future.done() or future in self._calling:
+        if future.done() or future in self._calling or future in self.waiting:
             return False
         # asyncio has no public names for these two. Without the second, no branch is busy.
         if gathered := getattr(future, "_children", None):

@@ -14,6 +14,9 @@ from .engine import Engine
 from .logger import JobLogger
 from .run import Run
 
+#: In `Annotated`, it marks a wider type than bool for which the console offers Yes and No.
+YES_OR_NO = object()
+
 _KEY = "questions"
 _SUBJECT_CURE = (
     "Compute the subject in a step, so that each replay gets the same one. "

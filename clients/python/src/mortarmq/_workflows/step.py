@@ -28,6 +28,9 @@ from .saved import saved_value
 from .step_timeout import Timeout, call_with_timeout
 from .values import fits, load_value
 
+#: An attribute of a step's exception. Its JSON is saved, and each StepFailed gets it back.
+ERROR_DETAILS = "_mortarmq_details"
+
 _INTERRUPTED = {"type": "Interrupted", "message": "it has begun, and its outcome is unknown"}
 
 
@@ -180,6 +183,8 @@ class Step:
             fields["last"] = not run.job.cancelled
             if isinstance(error, TimeoutError | JobCancelled):
                 self.facts["unknown"] = True
+        if ERROR_DETAILS in vars(error) or "error" in self.facts:
+            self.facts["error"] = vars(error).get(ERROR_DETAILS, {})
         fields |= run.job.notes.attach(self.facts)
         self._set_record(await failures.count(self._name, error, self._retries, fields))
         self._cause = error
@@ -190,6 +195,8 @@ class Step:
         failure.__cause__ = self._cause
         if "unknown" in self.facts or failure.type == Timeout.__name__:
             failure.outcome_unknown = True
+        elif "error" in self.facts:
+            vars(failure)[ERROR_DETAILS] = self.facts["error"]
         return failure
 
     def load(self) -> object:

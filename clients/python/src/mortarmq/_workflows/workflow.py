@@ -54,7 +54,7 @@ from .legacy.statuses import CountedStatuses
 from .logger import release_log
 from .patches import Patches
 from .place import RESTART, RETURN, Call, fatal_error
-from .questions import Questions
+from .questions import YES_OR_NO, Questions
 from .races import Child, Winner
 from .recall import NOT_RECALLED, Recall
 from .results import Results, describe_failures, first_of
@@ -622,7 +622,7 @@ class Workflow(Run):
     ) -> object:
         self._need_check(f"question {name!r}")
         facts = self._questions.check_subject(name, subject)
-        if hint is bool:
+        if hint is bool or YES_OR_NO in getattr(hint, "__metadata__", ()):
             facts["answer"] = "bool"  # so that the console offers Yes and No
         fields = {"name": name, "kind": "signal", "signal": name, "question": True}
         winner = await self._race(fields | deadline_fields(limit), {name: hint or Any}, facts)

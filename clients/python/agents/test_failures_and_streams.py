@@ -1,0 +1,195 @@
+"""Where a durable agent does more than a plain one: retries, the job's stream and approvals."""
+
+import asyncio
+import threading
+
+import pydantic_ai as ai
+import pytest
+from scripted import Reply, call
+
+import mortarmq
+from mortarmq._workflows import waits
+from mortarmq.pydantic_ai import MortarMQDurability
+
+pytestmark = pytest.mark.anyio
+
+SENTENCE = "This is a whole sentence."
+
+
+def agent_of(model, *tools, name="bot", **options):
+    return ai.Agent(model, name=name, tools=tools, capabilities=[MortarMQDurability(**options)])
+
+
+def app_of(run, edition="0.9"):
+    app = mortarmq.App(edition=edition)
+
+    @app.task(reject_on=ai.AgentRunError, backoff="1ms")
+    async def chat() -> str:
+        return (await run.run("go")).output if isinstance(run, ai.Agent) else await run()
+
+    return app, chat
+
+
+async def drained(run, edition="0.9"):
+    app, chat = app_of(run, edition)
+    with app.testing() as recorder:
+        chat.publish()
+        await recorder.adrain(raise_errors=False)
+    return recorder.jobs[0]
+
+
+async def text_of(job):
+    chunks = []
+    async for event in job.stream():
+        event.apply(chunks)
+    return "".join(chunk.value for chunk in chunks)
+
+
+async def suspension_of(job):
+    while not (info := await job.info()).suspended:
+        assert not info.has_ended, info.error
+        await asyncio.sleep(0.02)
+
+
+@pytest.mark.parametrize("stream", [None, True])
+@pytest.mark.parametrize("fault", [429, 503, Reply(SENTENCE, is_cut=True)])
+async def test_passing_faults_are_retried(model, scripted, fault, stream):
+    scripted.play(fault, fault, fault, SENTENCE)
+    job = await drained(agent_of(model, stream=stream))
+    assert (job.state, "".join(job.chunks), len(scripted.requests)) == ("done", SENTENCE, 4)
+
+
+@pytest.mark.parametrize("model", ["openai"], indirect=True)
+@pytest.mark.parametrize(("edition", "require_end"), [("0.8", True), ("0.9", False)])
+async def test_a_reply_without_an_end(model, scripted, edition, require_end, caplog):
+    scripted.play(Reply(SENTENCE, is_cut=True))
+    job = await drained(agent_of(model, stream=True, require_end=require_end), edition)
+    assert (job.state, "".join(job.chunks)) == ("done", "This is a wh")
+    assert ("has no end" in caplog.text) == require_end
+
+
+@pytest.mark.parametrize("model", ["openai"], indirect=True)
+@pytest.mark.parametrize(("edition", "mails"), [("0.8", 32), ("0.9", 1)])
+async def test_an_uncaught_error_of_a_tool(model, scripted, edition, mails, caplog):
+    sent = []
+
+    async def mail() -> None:
+        sent.append(1)
+        raise KeyError("address")
+
+    scripted.play(call("mail"))
+    job = await drained(agent_of(model, mail), edition)
+    assert (job.state, len(sent)) == ("dead", mails)
+    assert ("may be repeated" in caplog.text) == (edition == "0.8")
+
+
+async def test_a_retried_tool_does_not_interrupt_another(model, scripted):
+    calls, has_begun = [], asyncio.Event()
+
+    async def flaky() -> None:
+        await has_begun.wait()
+        if "flaky" not in calls:
+            calls.append("flaky")
+            raise ConnectionError
+
+    async def mail() -> None:
+        calls.append("mail")
+        has_begun.set()
+        await asyncio.sleep(0.2)
+
+    scripted.play(Reply(calls=(("flaky", {}), ("mail", {}))), "Done.")
+    retried = ai.Tool(flaky, metadata={"mortarmq": {"attempts": 2}})
+    job = await drained(agent_of(model, retried, mail))
+    assert (job.state, calls) == ("done", ["mail", "flaky"])
+
+
+@pytest.mark.usefixtures("mortarmq_broker")
+class TestWithABroker:
+    @pytest.mark.parametrize("stream", [None, True])
+    @pytest.mark.parametrize("crashes", [0, 1])
+    async def test_a_rejected_answer_is_taken_back(self, model, scripted, stream, crashes):
+        scripted.play(Reply("Wait. ", (("look", {}),)), "Wrong.", "Right.")
+        agent = agent_of(model, ai.Tool(lambda: 1, name="look"), stream=stream)
+
+        @agent.output_validator
+        async def check(text: str) -> str:
+            if text == "Wrong.":
+                raise ai.ModelRetry("again")
+            if mortarmq.current_job().attempt <= crashes:
+                raise ConnectionError
+            return text
+
+        app, chat = app_of(agent)
+        async with app.worker():
+            job = await chat.apublish()
+            assert await text_of(job) == await text_of(job) == "Wait. Right."
+        assert len(scripted.requests) == 3
+
+    @pytest.mark.parametrize("stops_early", [False, True])
+    async def test_tokens_arrive_before_the_end(self, model, scripted, stops_early):
+        resume = threading.Event()
+        scripted.play(Reply(SENTENCE, resume=resume))
+
+        async def run():
+            async with agent_of(model).run_stream("go") as result:
+                async for _ in result.stream_text():
+                    resume.set()
+                    if stops_early:
+                        break
+            await mortarmq.current_async_job().wait("replay", "50ms")
+            return "read"
+
+        app, chat = app_of(run)
+        async with app.worker():
+            job = await chat.apublish()
+            assert await job.result() == "read"
+            # An answer that is not read to its end is never validated.
+            assert await text_of(job) == ("" if stops_early else SENTENCE)
+        assert len(scripted.requests) == 1
+
+    async def test_an_error_keeps_its_class_in_a_replay(self, model, scripted):
+        scripted.play(400)
+
+        async def run():
+            with pytest.raises(ai.ModelHTTPError) as caught:
+                await agent_of(model).run("go")
+            await mortarmq.current_async_job().wait_for_signal("replay")
+            return str(caught.value.status_code)
+
+        app, chat = app_of(run)
+        async with app.worker():
+            await suspension_of(job := await chat.apublish())
+            await job.signal("replay")
+            assert (await job.result(), len(scripted.requests)) == ("400", 1)
+
+    @pytest.mark.parametrize(("edition", "stream"), [("0.8", None), ("0.9", None), ("0.9", True)])
+    async def test_approvals_hold_no_worker(self, model, scripted, edition, stream, monkeypatch):
+        monkeypatch.setattr(waits, "BRANCH_SECONDS", 3600)
+        scripted.play(Reply("Wait. ", (("pay", {}), ("pay", {}))), "Done.")
+        pay = ai.Tool(lambda: "is paid", name="pay", requires_approval=True)
+        app, chat = app_of(agent_of(model, pay, stream=stream), edition)
+        async with app.worker():
+            await suspension_of(job := await chat.apublish())
+        first, second = await job.questions()
+        await job.answer(first.id, {"approved": False, "reason": "Too much."})
+        await job.signal(second.name, True)
+        async with app_of(agent_of(model, pay))[0].worker():
+            assert await text_of(job) == "Wait. Done."
+        [_, request] = map(str, scripted.requests)
+        assert "Too much." in request and request.count("is paid") == 1
+
+    async def test_a_budget_stops_a_helper_in_the_workflow(self, model, scripted):
+        scripted.play(call("consult"), call("look"))
+        helper = agent_of(model, ai.Tool(lambda: 1, name="look"), name="helper")
+
+        async def consult(ctx: ai.RunContext) -> str:
+            return (await helper.run("help", usage=ctx.usage, run_id=ctx.tool_call_id)).output
+
+        app, chat = app_of(agent_of(model, ai.Tool(consult, durable=False)))
+        app.queue("default", max_rate_per_key="1/h", max_burst_per_key=4500)
+        async with app.worker():
+            job = await chat.options(key="acme").apublish()
+            while not (info := await job.info()).budget:
+                assert not info.has_ended, info.error
+                await asyncio.sleep(0.02)
+        assert (info.reported_cost, len(scripted.requests)) == (5000, 5)

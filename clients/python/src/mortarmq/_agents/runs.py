@@ -1,0 +1,85 @@
+"""The agents that run in a job, and the names of their steps."""
+
+from __future__ import annotations
+
+import hashlib
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from typing import Any
+from weakref import WeakKeyDictionary
+
+from pydantic_ai import RunContext
+
+from .._workflows.job import current_async_job, held_of, workflow_of
+from .text import Draft
+
+_ID_CHARS_MAX = 64
+
+
+@dataclass
+class _Agents:
+    """What the agents in one run of a handler share."""
+
+    counts: Counter[str] = field(default_factory=Counter)
+    running: set[str] = field(default_factory=set)
+    default_run_ids: set[str] = field(default_factory=set)
+    #: By the prefix of a run, its last reply, which it may still reject.
+    drafts: dict[str, Draft] = field(default_factory=dict)
+    #: By the prefix of a run, the asyncio task that drives it.
+    callers: dict[str, object] = field(default_factory=dict)
+
+    def number(self, name: str) -> str:
+        self.counts[name] += 1
+        return f"{name}#{self.counts[name]}"
+
+
+_agents_by_job: WeakKeyDictionary[object, _Agents] = WeakKeyDictionary()
+
+
+def job_agents() -> _Agents:
+    return _agents_by_job.setdefault(current_async_job(), _Agents())
+
+
+def is_in_step() -> bool:
+    try:
+        return bool(current_async_job().step_key)
+    except RuntimeError:
+        return False
+
+
+def hash_of(data: bytes) -> str:
+    return hashlib.sha256(data).hexdigest()[:16]
+
+
+def short(id: str) -> str:
+    """A provider may put anything into an id, but the name of a step is limited."""
+    fits = id.isascii() and id.isprintable() and len(id) <= _ID_CHARS_MAX
+    return id if fits else hash_of(id.encode(errors="replace"))
+
+
+def prefix_of(agent: str, ctx: RunContext[Any] | None) -> str:
+    if ctx is None or ctx.run_id is None or ctx.run_id in job_agents().default_run_ids:
+        return agent
+    return f"{agent}[{short(ctx.run_id)}]"
+
+
+@contextmanager
+def caller_waiting(prefix: str) -> Iterator[None]:
+    """Let the job suspend immediately. Inside an async generator, the caller would look busy."""
+    workflow, caller = workflow_of(current_async_job()), job_agents().callers.get(prefix)
+    waiting = workflow.branches.waiting if workflow else set()
+    waiting.add(caller)
+    try:
+        yield
+    finally:
+        waiting.discard(caller)
+
+
+def is_plain() -> bool:
+    return "plain_agents" in held_of(current_async_job()).rules
+
+
+def warn(place: str, problem: str, cure: str = 'set edition="0.9"') -> None:
+    held_of(current_async_job()).strictness.warn(place, problem, cure)

@@ -1,0 +1,376 @@
+"""Runs the operations of an agent, such as requests and tool calls, as steps."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterable, Awaitable, Callable, Sequence
+from contextvars import ContextVar
+from copy import deepcopy
+from dataclasses import dataclass, replace
+from typing import Any, Generic, TypeVar, cast
+
+from pydantic_ai import RunContext, RunUsage, exceptions, messages
+from pydantic_ai import durable_exec as durable
+from pydantic_ai.capabilities import ModelFallback
+from pydantic_ai.toolsets import ToolsetTool
+
+from .._convert.digest import digest
+from .._job import Reject, RetryLater, StepFailed, is_plain_failure
+from .._tasks.options import StepOptions
+from .._values import JSON
+from .._workflows.job import current_async_job, held_of, workflow_of
+from .._workflows.step import ERROR_DETAILS
+from .errors import dump_error, load_error
+from .runs import is_plain, job_agents, prefix_of, short, warn
+from .streams import Event, is_cut, listener
+from .text import Draft, write_whole
+
+P = TypeVar("P")
+R = TypeVar("R")
+
+_RETRY_AFTER_SECONDS_MAX = 3600
+# These are added to saved values. A replay follows them, whatever its edition.
+_HAS_DRAFT = "mortarmq_draft"
+_USAGE = "mortarmq_usage"
+_IS_TUPLE = "mortarmq_tuple"
+
+_write_token: ContextVar[Callable[[str], Awaitable[None]] | None] = ContextVar(
+    "mortarmq_write", default=None
+)
+
+
+class RequestFailed(Exception):
+    """Stands for a model's passing error, which `reject_on=AgentRunError` would make final."""
+
+
+async def pass_events_on(_: object, events: AsyncIterable[messages.AgentStreamEvent]) -> None:
+    write, queue = _write_token.get(), listener.get()
+    async for event in events:
+        if queue:
+            queue.put_nowait(cast(Event, event))
+        match event:
+            case (
+                messages.PartStartEvent(part=messages.TextPart(content=text))
+                | messages.PartDeltaEvent(delta=messages.TextPartDelta(content_delta=text))
+            ) if text and write:
+                await write(text)
+
+
+@dataclass
+class Backend(durable.DurableOperationBackend[StepOptions]):
+    """Makes steps of one agent's operations."""
+
+    agent: str
+    model_options: StepOptions
+    saves_events: bool
+    writes_text: bool
+    requires_end: bool
+
+    def bind(self, operation: durable.DurableOperation[P, Any, R]) -> _Step[P, R]:
+        match operation.operation_id:
+            case durable.ModelRequestId():
+                return _Request(self, operation)
+            case durable.ToolsetCallToolId():
+                return _ToolCall(self, operation)
+        return _Step(self, operation)
+
+    def config_for_tool(
+        self, operation: durable.DurableOperation[P, Any, R], *, tool: object, tool_name: str
+    ) -> StepOptions:
+        is_call = isinstance(operation.operation_id, durable.ToolsetCallToolId)
+        metadata = tool.tool_def.metadata if is_call and isinstance(tool, ToolsetTool) else None
+        options = (metadata or {}).get("mortarmq", {})
+        if not isinstance(options, dict):
+            problem = f'the metadata "mortarmq" has step options, not {options!r}'
+            raise exceptions.UserError(f"tool {tool_name}: {problem}")
+        return cast(StepOptions, options)
+
+    def registrations(self) -> Sequence[Callable[..., object]]:
+        return ()
+
+    def execution_attempt(self) -> int:
+        return current_async_job().attempt
+
+
+class _Step(Generic[P, R]):
+    """Runs one kind of operation as a step."""
+
+    def __init__(self, backend: Backend, operation: durable.DurableOperation[P, Any, R]) -> None:
+        self._backend = backend
+        self.operation = operation
+        paid = (durable.ModelRequestId, durable.ModelCompactMessagesId)
+        self._asks_model = isinstance(operation.operation_id, paid)
+
+    async def __call__(self, params: P, *, config: object = None) -> R:
+        if self.operation.config_role == "event" and not self._backend.saves_events:
+            return cast(R, None)  # the text is written by the model's own step
+        codec = self.operation.result_codec
+
+        async def run() -> object:
+            return codec.dump(await self._execute(params))
+
+        given = self._backend.model_options if self._asks_model else cast(StepOptions, config or {})
+        return codec.load(await self._step(params, given, run))
+
+    async def _step(
+        self,
+        params: P,
+        given: StepOptions,
+        function: Callable[[], Awaitable[object]],
+        details: Callable[[], JSON] = dict,
+    ) -> Any:
+        """Return the saved value, or raise the saved error. `details` are saved with an error."""
+        job, name = current_async_job(), self._name(params)
+
+        # It has no arguments for a replay to compare, so a new prompt holds no sleeping job.
+        async def run() -> Any:
+            try:
+                return await function()
+            except Exception as error:
+                decision = _decide(error)
+                if is_plain_failure(error):
+                    self._record(error, decision, details())
+                if decision is error:
+                    raise
+                raise decision from error
+
+        options: StepOptions = {**given, "numbered": True}
+        try:
+            return await job.options(**options).step(name, run)
+        except StepFailed as failure:
+            saved = vars(failure).get(ERROR_DETAILS, {})
+            if _USAGE in saved:
+                _add_usage(cast(durable.ToolsetCallToolParams, params).ctx, saved)
+            # The first run gets the copy too, so that it takes the same path as a replay.
+            if error := load_error(saved):
+                raise error from failure
+            if isinstance(id := self.operation.operation_id, durable.ModelRequestId):
+                # This is the class for which Pydantic AI falls back to another model.
+                raise exceptions.ModelAPIError(id.model_name, failure.message) from failure
+            raise
+        finally:
+            await _let_steps_end()
+
+    def _record(self, error: Exception, decision: Exception, details: JSON) -> None:
+        place = f"a {type(error).__name__} in agent {self._backend.agent!r}"
+        # Without this rule, the broker may be too old to store the facts of a step.
+        if not (is_plain() and "stable_values" in held_of(current_async_job()).rules):
+            warn(place, "the step may be repeated, and `except` will not see this class")
+            return
+        lost: list[str] = []
+        saved = dump_error(error, lost)
+        vars(decision)[ERROR_DETAILS] = saved | details
+        cure = "do not rely on that, or raise an error that has only plain data"
+        if not load_error(saved):
+            warn(place, "it cannot be saved, so `except` will not see this class", cure)
+        elif lost:
+            warn(place, f"it is saved and raised without {', '.join(lost)}", cure)
+
+    def _name(self, params: P) -> str:
+        """Sleeping jobs depend on these names. They leave out the model, which may change."""
+        ctx = getattr(params, "ctx", None) or getattr(params, "run_context", None)
+        match id := self.operation.operation_id:
+            case durable.ModelRequestId():
+                what = "model"
+            case durable.ModelCompactMessagesId():
+                what = "compact"
+            case durable.ModelCountTokensId():
+                what = "count_tokens"
+            case durable.ModelCancelSuspendedResponseId():
+                what = "cancel_response"
+            case durable.ToolsetCallToolId():
+                what = cast(durable.ToolsetCallToolParams, params).name
+            case _:
+                what = durable.JournalOperationNamer("").operation_name(id).lstrip("_")
+        call = f":{short(ctx.tool_call_id)}" if ctx and ctx.tool_call_id else ""
+        return f"{prefix_of(self._backend.agent, ctx)}.{what}{call}"
+
+    async def _execute(self, params: P) -> R:
+        with durable.durable_unit_scope():
+            result = await self.operation.handler(params)
+        if self._asks_model:
+            await current_async_job().report_cost(_response_of(result).usage.total_tokens)
+        return result
+
+
+class _Request(_Step[P, R]):
+    """Asks the model, and writes its reply to the job's stream."""
+
+    async def __call__(self, params: P, *, config: object = None) -> R:
+        request, agents = cast(durable.ModelRequestParams, params), job_agents()
+        prefix = prefix_of(self._backend.agent, request.run_context)
+        if previous := agents.drafts.pop(prefix, None):
+            if _follows_rejection(request):
+                previous.take_back()
+            else:
+                await previous.accept()
+
+        draft, options = Draft(agents.number(f"{prefix}.text")), self._backend.model_options
+        if is_plain() and request.attempt == 1 and _has_fallback(request.run_context):
+            options = {"attempts": 1, **options}
+        try:
+            saved = await self._step(params, options, lambda: self._ask(params, draft))
+        except Exception:
+            draft.take_back()
+            raise
+        # An earlier run may have streamed this request, and saved more than the response.
+        value = saved if self._is_streamed else saved.get("response", saved)
+        result = self.operation.result_codec.load(value)
+        if _HAS_DRAFT in saved:
+            draft.text = _text_of(_response_of(result))
+            if saved[_HAS_DRAFT] == "answer":
+                agents.drafts[prefix] = draft
+            else:
+                await draft.accept()
+        return result
+
+    @property
+    def _is_streamed(self) -> bool:
+        return cast(durable.ModelRequestId, self.operation.operation_id).streaming
+
+    async def _ask(self, params: P, draft: Draft) -> JSON:
+        request = cast(durable.ModelRequestParams, params)
+        token = _write_token.set(draft.write if is_plain() else current_async_job().write)
+        try:
+            result = await self._execute(params)
+        finally:
+            _write_token.reset(token)
+        response, saved = _response_of(result), cast(JSON, self.operation.result_codec.dump(result))
+        if self._is_streamed and self._backend.requires_end:
+            self._check_end(response, request.run_context)
+        if is_plain() and self._backend.writes_text and (text := _text_of(response)):
+            outputs = {tool.name for tool in request.model_request_parameters.output_tools}
+            if all(call.tool_name in outputs for call in response.tool_calls):
+                saved[_HAS_DRAFT] = "answer"
+            elif draft.is_written:
+                saved[_HAS_DRAFT] = "remark"
+            else:  # no validator sees it, so it needs no second step
+                await write_whole(text)
+        return saved
+
+    def _check_end(self, response: messages.ModelResponse, ctx: RunContext[Any]) -> None:
+        if not is_cut(response, ctx.model):
+            return
+        problem = "the reply has no end, so it was probably cut off"
+        if is_plain():
+            cure = "if this provider never sends one, set require_end=False"
+            raise exceptions.ModelConnectionError(response.model_name or "", f"{problem}: {cure}")
+        warn(f"a reply to agent {self._backend.agent!r}", f"{problem}, but it is saved")
+
+
+class _ToolCall(_Step[P, R]):
+    """Calls a tool, and saves what the agents inside it have added to the run's usage."""
+
+    async def __call__(self, params: P, *, config: object = None) -> R:
+        call = cast(durable.ToolsetCallToolParams, params)
+        ctx, options, before = call.ctx, cast(StepOptions, config or {}), deepcopy(call.ctx.usage)
+        if is_plain():
+            # With a shared counter, parallel tools would save each other's usage.
+            call = replace(call, ctx=replace(ctx, usage=deepcopy(before)))
+            options = options if options.get("at_most_once") else {"attempts": 1, **options}
+
+        def usage() -> JSON:
+            added = call.ctx.usage - before
+            if call.ctx is not ctx:
+                is_empty = added == before - before
+                return {} if is_empty else {_USAGE: durable.JSON_CODEC.dump(RunUsage, added)}
+            if added.requests:
+                warn(f"the usage of tool {call.name!r}", "a replay does not count it")
+            return {}
+
+        async def run() -> JSON:
+            deps = _digest_deps(ctx.deps)
+            try:
+                result = await self._execute(cast(P, call))
+            finally:
+                if _digest_deps(ctx.deps) != deps:
+                    problem = "ctx.deps has changed while it ran, and a replay skips that change"
+                    cure = "declare the tool with durable=False, and put its effects into job.step"
+                    warn(f"tool {call.name!r}", problem, cure)
+            saved = cast(JSON, self.operation.result_codec.dump(result))
+            if _shown(result) != _shown(self.operation.result_codec.load(saved)):
+                problem = "saving it as JSON changes what the model gets"
+                cure = "return text or plain data, and wrap bytes in BinaryContent"
+                warn(f"the result of tool {call.name!r}", problem, cure)
+            if is_plain() and isinstance(getattr(result, "result", None), tuple | set | frozenset):
+                saved[_IS_TUPLE] = True  # some providers get a list as one block for each item
+            return saved | usage()
+
+        saved = await self._step(params, options, run, usage)
+        _add_usage(ctx, saved)
+        outcome: Any = self.operation.result_codec.load(saved)
+        if _IS_TUPLE in saved:
+            outcome.result = tuple(outcome.result)
+        return cast(R, outcome)
+
+
+async def _let_steps_end() -> None:
+    """Pydantic AI cancels the other tools once one raises, so the next run would repeat them."""
+    job = current_async_job()
+    workflow = workflow_of(job)
+    while workflow and workflow.end and workflow.working and not held_of(job).cancelled:
+        await workflow.pause()
+
+
+def _decide(error: Exception) -> Exception:
+    """Return the exception that tells the workflow whether to try the step again, and when."""
+    text = f"{type(error).__name__}: {error}"
+    if _is_final(error):
+        return Reject(text)
+    if delay := durable.model_error_retry_after(error, maximum=_RETRY_AFTER_SECONDS_MAX):
+        return RetryLater(delay, text)
+    reject_on = held_of(current_async_job()).reject_on
+    if isinstance(error, exceptions.ModelAPIError | exceptions.FallbackExceptionGroup):
+        members = getattr(error, "exceptions", [error])
+        listed = {kind for kind in reject_on for each in members if isinstance(each, kind)}
+        if listed == {exceptions.AgentRunError}:
+            return RequestFailed(text)
+    return error
+
+
+def _is_final(error: Exception) -> bool:
+    if isinstance(error, exceptions.FallbackExceptionGroup) and is_plain():
+        return all(map(_is_final, error.exceptions))
+    is_rejected = isinstance(error, exceptions.ModelRequestRejectedError)
+    return is_rejected or durable.is_non_retryable(error)
+
+
+def _response_of(result: object) -> messages.ModelResponse:
+    return cast(messages.ModelResponse, getattr(result, "response", result))
+
+
+def _text_of(response: messages.ModelResponse) -> str:
+    return "".join(part.content for part in response.parts if isinstance(part, messages.TextPart))
+
+
+def _shown(outcome: object) -> str:
+    """Return the text that a model gets for the outcome of a tool call."""
+    value = getattr(outcome, "result", None)
+    content = value.return_value if isinstance(value, messages.ToolReturn) else value
+    return messages.ToolReturnPart("", content, "").model_response_str()
+
+
+def _follows_rejection(request: durable.ModelRequestParams) -> bool:
+    if isinstance(request.messages[-1], messages.ModelResponse):  # a paused reply continues
+        return False
+    return request.attempt > 1 or any(
+        isinstance(part, messages.RetryFeedbackPart) or getattr(part, "outcome", "") == "retried"
+        for part in request.run_context.messages[-1].parts
+    )
+
+
+def _has_fallback(ctx: RunContext[Any]) -> bool:
+    capabilities: list[object] = []
+    if ctx.root_capability:
+        ctx.root_capability.apply(capabilities.append)
+    return any(isinstance(each, ModelFallback) for each in capabilities)
+
+
+def _add_usage(ctx: RunContext[Any], saved: JSON) -> None:
+    if _USAGE in saved:
+        ctx.usage.incr(durable.JSON_CODEC.load(RunUsage, saved[_USAGE]))
+
+
+def _digest_deps(deps: object) -> list[str]:
+    """The attributes count one by one, for an ordinary class, and beside one that is too large."""
+    public = (value for name, value in getattr(deps, "__dict__", {}).items() if name[0] != "_")
+    return [digest(each) for each in (deps, *public)]
