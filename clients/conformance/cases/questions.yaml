@@ -86,7 +86,6 @@ parallel questions have their own ids:
   tasks: {refund: {do: [together: [{ask: sales, subject: 1}, {ask: legal, subject: 2}]]}}
   events:
     - publish: refund
-    - {expect: suspended, waits_for: sales, except: [python]} # its threads ask in any order
     - {questions: [[legal, 2], [sales, 1]], timeout: 1m, label: legal}
     - {answer: legal, value: false}
     - {questions: [[sales, 1]], label: sales}

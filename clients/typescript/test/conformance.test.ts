@@ -205,7 +205,12 @@ class World implements Surroundings {
       }
       case "questions": {
         if (e.timeout) await this.#work(0);
-        const open = await this.#jobs.get("")!.questions({ timeout: e.timeout });
+        const job = this.#jobs.get("")!;
+        // Parallel questions open one by one, and the call returns at the first.
+        if (e.timeout && e.subject.length > 1) {
+          await this.#workUntil(async () => assert.ok((await job.questions()).length > 1));
+        }
+        const open = await job.questions({ timeout: e.timeout });
         open.sort((a, b) => a.name.localeCompare(b.name));
         if (e.label) this.#questionIds[e.label] = open[0]!.id;
         return assert.deepEqual(
