@@ -28,10 +28,9 @@ type oldRequest struct {
 	isPlain  bool
 }
 
-const (
-	survivorConn   net.ConnID = 1
-	oldRequestsMax            = 32
-)
+const survivorConn net.ConnID = 1
+
+const oldRequestsMax = 32
 
 // newSurvivor dials a substitute, at a port that no other client knows.
 func newSurvivor(n *simNode) *survivor {
