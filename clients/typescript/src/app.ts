@@ -18,7 +18,10 @@ import { workerOptions, type WorkerOptions } from "./worker/worker.js";
 
 type NoArguments = Record<string, never>;
 
-/** The tasks of an application, with their queues and schedules. It connects at its first use. */
+/**
+ * The tasks of an application, with their queues and schedules. It connects at its first use.
+ * RULES.md in this package has rules and examples.
+ */
 export class App {
   readonly #registry: Registry;
   #worker: AppWorker | undefined;

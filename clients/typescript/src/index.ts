@@ -1,3 +1,10 @@
+/**
+ * The client of MortarMQ. Before you write code with it, read RULES.md next to the package's
+ * README. That page has the rules and examples that most applications need.
+ *
+ * @packageDocumentation
+ */
+
 // The public names. A class or a function must also be listed in entry.ts.
 export { App } from "./app.js";
 export { Decline, Reject, RetryLater, Suspended } from "./common/control.js";

@@ -15,7 +15,8 @@
 //
 // Each page of docs/guide runs from top to bottom, once for each language that
 // it has and once for the shell. Each run has its own broker. `.ci/clients
-// guides` runs all of them, and `go test` those that need no library.
+// guides` runs all of them, and `go test` those that need no library. The
+// RULES.md of each library runs as a guide too.
 //
 //   - An indented block belongs to the shell. A block of sh belongs to the
 //     language in its first line, such as "# Python".

@@ -3,7 +3,9 @@
 package manual
 
 import (
+	"cmp"
 	"fmt"
+	"maps"
 	"path"
 	"path/filepath"
 	"regexp"
@@ -53,11 +55,17 @@ var (
 	shellTabs   = map[string]string{"# Python": "python", "# TypeScript": "ts", "# Go": "go"}
 )
 
+// rulePages are installed with the libraries. Each has its name as a guide.
+var rulePages = map[string]string{
+	"clients/python/src/mortarmq/RULES.md": "python-rules",
+	"clients/typescript/RULES.md":          "typescript-rules",
+}
+
 // readGuides returns the guides. It leaves out install.md, whose blocks
 // .ci/packages runs.
 func readGuides(t *testing.T) []guide {
 	var guides []guide
-	for _, page := range pagesIn(t, "docs/guide") {
+	for _, page := range slices.AppendSeq(pagesIn(t, "docs/guide"), maps.Keys(rulePages)) {
 		if page == "docs/guide/install.md" {
 			continue
 		}
@@ -65,7 +73,8 @@ func readGuides(t *testing.T) []guide {
 		if err != nil {
 			t.Fatalf("%s: %v", page, err)
 		}
-		guides = append(guides, guide{strings.TrimSuffix(path.Base(page), ".md"), blocks})
+		name := cmp.Or(rulePages[page], strings.TrimSuffix(path.Base(page), ".md"))
+		guides = append(guides, guide{name, blocks})
 	}
 	return guides
 }

@@ -3,6 +3,7 @@
 package manual
 
 import (
+	"maps"
 	"os/exec"
 	"path/filepath"
 	"regexp"
@@ -31,7 +32,8 @@ func TestMentionedCommandsExist(t *testing.T) {
 		t.Fatalf("%v: %s", err, out)
 	}
 	found := 0
-	for _, page := range append(pagesIn(t, "docs/guide", "docs/operate", "docs/reference"), "README.md") {
+	pages := append(pagesIn(t, "docs/guide", "docs/operate", "docs/reference"), "README.md")
+	for _, page := range slices.AppendSeq(pages, maps.Keys(rulePages)) {
 		text := fenced.ReplaceAllString(read(t, filepath.Join(root, page)), "")
 		for _, span := range code.FindAllString(text, -1) {
 			span = shortMention.ReplaceAllString(strings.ReplaceAll(span, "\n", " "), "`mortarmq $1 $2")

@@ -2,6 +2,9 @@
 
 `App` has tasks: typed functions that a worker runs. `Client` and `AsyncClient`
 have the queues below them, whose jobs are bytes.
+
+Before you write code with this package, read RULES.md in its directory. That page has
+the rules and examples that most applications need.
 """
 
 from ._app import App
