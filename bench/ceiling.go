@@ -30,16 +30,20 @@ type arrival struct {
 	count  int
 }
 
+// createLog fills a new file, so that later syncs have no metadata to store.
+func createLog(path string) (*os.File, error) {
+	f, err := os.Create(path)
+	if err != nil {
+		return nil, err
+	}
+	_, err = f.Write(make([]byte, ceilingFileBytes))
+	return f, errors.Join(err, f.Sync())
+}
+
 // serveCeiling takes a file, an address, and the addresses of followers.
 func serveCeiling(args []string) error {
-	f, err := os.Create(args[0])
+	f, err := createLog(args[0])
 	if err != nil {
-		return err
-	}
-	if _, err := f.Write(make([]byte, ceilingFileBytes)); err != nil {
-		return err
-	}
-	if err := f.Sync(); err != nil {
 		return err
 	}
 	l, err := net.Listen("tcp", args[1])

@@ -59,7 +59,7 @@ var measurements = []struct {
 	run  measurement
 }{
 	{"compare", onEachSize((*run).compare)}, {"slow-publish", onSlowDisk(onEachSize((*run).slowPublish))},
-	{"latency", onEachSize((*run).latency)}, {"http", onEachSize((*run).http)}, {"waiting", (*run).waiting},
+	{"latency", onEachSize((*run).latency)}, {"http", onEachSize((*run).http)}, {"ports", (*run).ports}, {"waiting", (*run).waiting},
 	{"keys", (*run).keys}, {"dispatch", (*run).dispatch}, {"tenants", (*run).tenants},
 	{"backlog", (*run).backlog}, {"flood", (*run).flood}, {"sizing", (*run).sizing},
 	{"clients", (*run).clients}, {"tasks", (*run).tasks}, {"slow-tasks", onSlowDisk((*run).slowTasks)},
@@ -99,7 +99,7 @@ const self = "/proc/self/exe"
 
 // roles are the helpers for which this program re-executes itself.
 var roles = map[string]func(args []string) error{
-	"serve-ceiling": serveCeiling, "serve-empty": serveEmpty, "delay-syncs": delaySyncs, "drive-loop": driveLoop,
+	"serve-ceiling": serveCeiling, "serve-empty": serveEmpty, "serve-syncing": serveSyncing, "delay-syncs": delaySyncs, "drive-loop": driveLoop,
 	"serve-restate": serveIsolated(startRestate), "serve-temporal": serveIsolated(startTemporal),
 }
 

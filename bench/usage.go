@@ -11,8 +11,9 @@ import (
 
 // usage is what processes have used since their start.
 type usage struct {
-	cpu     time.Duration
-	written int64 // bytes sent to the disk, in whole pages
+	cpu      time.Duration
+	written  int64 // bytes sent to the disk, in whole pages
+	switches int64 // context switches of the threads that still run
 }
 
 // usageOf returns the sum of the running processes that are wanted.
@@ -30,11 +31,21 @@ func usageOf(wanted func(pid, parent, group int) bool) (sum usage) {
 			sum.cpu += time.Duration(number(ticks)) * 10 * time.Millisecond
 		}
 		counts, _ := os.ReadFile(dir + "/io")
-		_, rest, _ := strings.Cut(string(counts), "\nwrite_bytes: ")
-		written, _, _ := strings.Cut(rest, "\n")
-		sum.written += int64(number(written))
+		sum.written += counter(counts, "write_bytes")
+		threads, _ := filepath.Glob(dir + "/task/*/status")
+		for _, thread := range threads {
+			status, _ := os.ReadFile(thread)
+			sum.switches += counter(status, "voluntary_ctxt_switches") + counter(status, "nonvoluntary_ctxt_switches")
+		}
 	}
 	return sum
+}
+
+// counter returns the number in the line "name: number" of a file in /proc.
+func counter(file []byte, name string) int64 {
+	_, rest, _ := strings.Cut(string(file), "\n"+name+":")
+	value, _, _ := strings.Cut(rest, "\n")
+	return int64(number(strings.TrimSpace(value)))
 }
 
 func ownUsage() usage { return usageOf(func(pid, _, _ int) bool { return pid == os.Getpid() }) }
@@ -46,5 +57,5 @@ func number(text string) int {
 }
 
 func (u usage) since(before usage) usage {
-	return usage{u.cpu - before.cpu, u.written - before.written}
+	return usage{u.cpu - before.cpu, u.written - before.written, u.switches - before.switches}
 }
