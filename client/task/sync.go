@@ -185,12 +185,8 @@ func (a *App) declareSchedule(ctx context.Context, name string, o Options, overw
 			return err
 		}
 	}
-	set, err := a.c.SetSchedule(ctx, o.Queue, name, client.Schedule{
-		Cron: o.Cron, TZ: o.TZ, Every: o.Every,
-		Task: name, Value: []byte("{}"), Headers: client.Headers{contentType, {Name: appHeader, Value: a.opt.Name}},
-		Priority: o.Priority, Attempts: o.Attempts, Backoff: o.Backoff, BackoffMax: o.BackoffMax, Expires: o.Expires,
-		OnDead: a.hookText(o.OnDead, false), OnCancel: a.hookText(o.OnCancel, false), Cost: o.Cost, FreeWakes: o.FreeWakes, InheritKey: o.InheritKey,
-	})
+	opt := ScheduleOptions{Cron: o.Cron, TZ: o.TZ, Every: o.Every, Headers: client.Headers{contentType, {Name: appHeader, Value: a.opt.Name}}}
+	set, err := a.c.SetSchedule(ctx, o.Queue, name, a.newSchedule(name, []byte("{}"), o, &opt, false))
 	for _, warning := range set.Warnings {
 		a.log().WarnContext(ctx, warning, "queue", o.Queue, "task", name)
 	}
