@@ -271,7 +271,7 @@ func failedChildren(ctx context.Context, set *api.Step) (*ChildFailed, error) {
 
 // failedChild matches what failedChildren writes about a child, as do the other
 // libraries.
-var failedChild = regexp.MustCompile(`  child \d+(?:, (job \S+),)? is \w+: (.*)(?:\n[ |]*(caused by .*))?`)
+var failedChild = regexp.MustCompile(`\n[ |]+child \d+, (job \S+), is \w+: (.*)(?:\n[ |]*(caused by .*))?`)
 
 // deepestCause returns one more line for a child that has died of its own
 // children. It names the first of them, or passes on that one's cause.
@@ -280,7 +280,7 @@ func deepestCause(childError string) string {
 	if below == nil {
 		return ""
 	}
-	job, text, cause := cmp.Or(below[1], "a job"), below[2], below[3]
+	job, text, cause := below[1], below[2], below[3]
 	return fmt.Sprintf("\n    %.400s", cmp.Or(cause, "caused by "+job+": "+text))
 }
 

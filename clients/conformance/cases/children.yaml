@@ -279,6 +279,14 @@ the deepest cause passes through an error that wraps it:
     - publish: batch
     - {expect: dead, error: 'caused by job \S+: .*card expired'}
 
+an error about the application's own children is no deepest cause:
+  tasks:
+    enrol: {do: [reject: "the form has errors\n  child 2 is invalid: no birthday"]}
+    family: {do: [{call: enrol, task: enrol}]}
+  events:
+    - publish: family
+    - {expect: dead, error: 'the form has errors\n +(Retry|at) '}
+
 a child's error is found in a group of exceptions from Python:
   tasks:
     charge:

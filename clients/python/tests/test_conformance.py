@@ -822,7 +822,7 @@ class World(contextlib.ExitStack):
         if state == "held":
             return
         # A traceback quotes source, which must not pass for the message.
-        assert re.search(error, re.sub(r"(?m)^    (?!caused by job).*\n", "", info.error or "")), (
+        assert re.search(error, re.sub(r"(?m)^    (?!caused by ).*\n", "", info.error or "")), (
             info.error
         )
         if result is not ABSENT:

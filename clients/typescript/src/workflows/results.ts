@@ -101,13 +101,13 @@ export async function describeFailures({ name, children }: Step, read: Read): Pr
 }
 
 /** What `describeFailures` writes about a child, as do the other libraries. */
-const failedChild = / {2}child \d+(?:, (job \S+),)? is \w+: (.*)(?:\n[ |]*(caused by .*))?/;
+const failedChild = /\n[ |]+child \d+, (job \S+), is \w+: (.*)(?:\n[ |]*(caused by .*))?/;
 
 /** If a child has died of its own children, names the first of them, or passes on its cause. */
 function deepestCause(error: string): string {
   const below = failedChild.exec(error);
   if (!below) return "";
-  const [, job = "a job", text, cause = `caused by ${job}: ${text}`] = below;
+  const [, job, text, cause = `caused by ${job}: ${text}`] = below;
   return `\n    ${cause.slice(0, 400).toWellFormed()}`;
 }
 

@@ -22,7 +22,7 @@ _PAGE_CHILDREN_MAX = 1000
 _NAMED_FAILURES_MAX = 10
 _FAILURE_CHARS_MAX = 200
 # What `describe_failures` writes about a child, as do the other libraries.
-_FAILED_CHILD = re.compile(r"  child \d+(?:, (job \S+),)? is \w+: (.*)(?:\n[ |]*(caused by .*))?")
+_FAILED_CHILD = re.compile(r"\n[ |]+child \d+, (job \S+), is \w+: (.*)(?:\n[ |]*(caused by .*))?")
 _GROUP_MARGIN = re.compile(r"^ *(\| |\+ Exception Group )", re.MULTILINE)
 
 
@@ -171,7 +171,7 @@ def _deepest_cause(child: JSON) -> str:
     if not (below := _FAILED_CHILD.search(child.get("error", ""))):
         return ""
     job, error, cause = below.groups()
-    return (cause or f"caused by {job or 'a job'}: {error}")[: 2 * _FAILURE_CHARS_MAX]
+    return (cause or f"caused by {job}: {error}")[: 2 * _FAILURE_CHARS_MAX]
 
 
 def _gist(child: JSON) -> str:
