@@ -82,9 +82,6 @@ func (t *definition) message(app *App, args pointer, opt *PublishOptions) (clien
 		IfRunning: opt.IfRunning, Signal: opt.Signal,
 	}
 	m.Headers.Set(contentType.Name, contentType.Value)
-	if _, isDefault := own.RetryOn.(defaultErrors); isDefault && opt.Attempts != 0 && opt.Attempts == own.Attempts {
-		m.Headers.Set(ownAttemptsHeader, t.name)
-	}
 	if opt.SignalValue != nil {
 		m.SignalValue, err = encodeSignal(s, opt.Signal, opt.SignalValue)
 	}
@@ -108,7 +105,7 @@ func (t *definition) handle(app *App, f func(ctx context.Context, args pointer) 
 	if len(t.opt.RetiredPatches.list()) > 0 && !s.rules.has(RuleCheckReplay) {
 		panic(fmt.Sprintf("mortarmq: task %q has RetiredPatches, so it needs CheckReplay", t.name))
 	}
-	retired, _ := parseRetiredCalls(t.opt.RetiredCalls) // Define has validated them
+	retired := t.opt.RetiredCalls.list()
 	if retired != nil && !s.rules.has(RuleCompleteReplay) {
 		panic(fmt.Sprintf("mortarmq: task %q has RetiredCalls, so it needs the rule complete_replay of edition 0.9", t.name))
 	}

@@ -64,7 +64,7 @@ func (r *run) endStart(ctx context.Context, err error) error {
 	}
 	isStopped := ctx.Err() != nil && !errors.As(err, new(settler))
 	lacksRoom := errors.Is(end, client.ErrQuota) && settlementOf(end) == core.SettleRelease
-	if r.wasCalled.Load() && (isStopped || lacksRoom || r.hasTimedOut() && r.isUnlisted(err, true, 0)) {
+	if r.wasCalled.Load() && (isStopped || lacksRoom || r.hasTimedOut() && r.isUnlisted(err, true)) {
 		return client.Reject(fmt.Errorf("%w: %w", errInterrupted, err))
 	}
 	if refusal := r.withdrawStart(ctx); refusal != nil {

@@ -98,8 +98,7 @@ type Options struct {
 	// RetryOn lists the only errors that are retried, as RejectOn lists those
 	// that are not. It may also be NoErrors or AllErrors. A timeout counts as
 	// context.DeadlineExceeded. A client.RetryAfter and the loss of a worker
-	// are always retried, and RejectOn wins. A list in AppOptions.Defaults does
-	// not apply to a task, a publish or a step with Attempts of its own.
+	// are always retried, and RejectOn wins.
 	RetryOn error
 	// AtMostOnce, such as new(true), makes a job dead if a crash or a stop has
 	// interrupted its run. Without RetryOn next to it, it also means NoErrors.
@@ -137,7 +136,7 @@ func (o Options) Validate() error {
 			return fmt.Errorf("its former name %q: %w", name, err)
 		}
 	}
-	_, err := parseRetiredCalls(o.RetiredCalls)
+	err := retiredCalls(o.RetiredCalls.list()).validate()
 	return cmp.Or(err, checkEdition(o.Edition, o.Without))
 }
 
@@ -159,9 +158,7 @@ func (o Options) withDefaults(app *App) Options {
 	d := &app.opt.Defaults
 	o.RetryOn = listedErrors(o.RetryOn, o.AtMostOnce)
 	o.AtMostOnce = cmp.Or(o.AtMostOnce, d.AtMostOnce)
-	if ofApp := listedErrors(d.RetryOn, o.AtMostOnce); ofApp != nil && o.RetryOn == nil && o.Attempts == 0 {
-		o.RetryOn = defaultErrors{ofApp}
-	}
+	o.RetryOn = cmp.Or(o.RetryOn, listedErrors(d.RetryOn, o.AtMostOnce))
 	o.IgnoreResult = cmp.Or(o.IgnoreResult, d.IgnoreResult)
 	o.Timeout = cmp.Or(o.Timeout, d.Timeout)
 	o.Attempts = cmp.Or(o.Attempts, d.Attempts)

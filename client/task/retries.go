@@ -23,27 +23,12 @@ type errorList string
 
 func (l errorList) Error() string { return string(l) }
 
-// defaultErrors is a RetryOn that a task has from its app. It does not apply to
-// a publish or a step with Attempts of its own.
-type defaultErrors struct{ error }
-
-// ownAttemptsHeader marks a job whose own Attempts equal the app's default. Its
-// value is the task, because a hook inherits the headers of another job.
-const ownAttemptsHeader = "mortarmq-own-attempts"
-
 // retryDelayMax is the broker's limit for the delay of a nack.
 const retryDelayMax = 24 * time.Hour
 
-// isUnlisted reports whether Options.RetryOn makes err final. stepAttempts are
-// those of the step that has failed, if any.
-func (r *run) isUnlisted(err error, hasTimedOut bool, stepAttempts int) bool {
+// isUnlisted reports whether Options.RetryOn makes err final.
+func (r *run) isUnlisted(err error, hasTimedOut bool) bool {
 	listed := r.app.routes[r.task].RetryOn
-	if ofApp, ok := listed.(defaultErrors); ok {
-		if stepAttempts != 0 || r.hasOwnAttempts() {
-			return false
-		}
-		listed = ofApp.error
-	}
 	if listed == nil || listed == AllErrors || errors.As(err, new(settler)) {
 		return false
 	}
@@ -51,15 +36,6 @@ func (r *run) isUnlisted(err error, hasTimedOut bool, stepAttempts int) bool {
 		err = context.DeadlineExceeded
 	}
 	return !isAny(err, listed)
-}
-
-func (r *run) hasOwnAttempts() bool {
-	d := r.delivery
-	if d == nil {
-		return false
-	}
-	given, ofApp := d.Options().Attempts, optionsOf(&client.Message{Attempts: r.app.opt.Defaults.Attempts}).Attempts
-	return given != "" && (given != ofApp || d.Header(ownAttemptsHeader) == d.Task())
 }
 
 // endsUnlisted is isUnlisted for the error of a whole run, which may be nil.
@@ -73,7 +49,7 @@ func (r *run) endsUnlisted(ctx context.Context, err error) bool {
 	case end != nil && r.hasFailedStep.Load(): // the step has decided
 		return false
 	}
-	return r.isUnlisted(err, r.hasTimedOut(), 0)
+	return r.isUnlisted(err, r.hasTimedOut())
 }
 
 func (r *run) hasTimedOut() bool {

@@ -2,38 +2,31 @@ package task
 
 import (
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/mortarmq/mortarmq/client/task/internal/replay"
+	"github.com/mortarmq/mortarmq/client/task/internal/wildcard"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
-// retiredCalls is Options.RetiredCalls, ready for matching.
-type retiredCalls []retiredPattern
+// retiredCalls has the patterns of Options.RetiredCalls.
+type retiredCalls []string
 
-type retiredPattern struct {
-	text  string
-	names *regexp.Regexp
-}
-
-func parseRetiredCalls(patterns NameList) (retired retiredCalls, _ error) {
-	for _, text := range patterns.list() {
-		names, err := regexp.Compile("(?s)^" + strings.ReplaceAll(regexp.QuoteMeta(text), `\*`, ".*") + "$")
-		if err != nil || strings.Trim(text, "*") == "" {
-			return nil, fmt.Errorf("the pattern %q in RetiredCalls must have a part of a name", text)
+func (r retiredCalls) validate() error {
+	for _, pattern := range r {
+		if strings.Trim(pattern, "*") == "" {
+			return fmt.Errorf("the pattern %q in RetiredCalls must have a part of a name", pattern)
 		}
-		retired = append(retired, retiredPattern{text, names})
 	}
-	return retired, nil
+	return nil
 }
 
 // match returns the first pattern that covers a name, or "".
 func (r retiredCalls) match(name string) string {
-	for _, p := range r {
-		if p.names.MatchString(name) {
-			return p.text
+	for _, pattern := range r {
+		if wildcard.Match(pattern, name) {
+			return pattern
 		}
 	}
 	return ""
@@ -55,7 +48,7 @@ func (r *run) refuseRetired(c *call) error {
 // refuseRetiredRival holds a job whose new wait would lose its signal to a
 // retired one, which stays open at the broker.
 func (r *run) refuseRetiredRival(wait *request) error {
-	if r.retired == nil || r.page.Proceed || r.facts.of(wait.Name) != noFacts {
+	if len(r.retired) == 0 || r.page.Proceed || r.facts.of(wait.Name) != noFacts {
 		return nil
 	}
 	for i := range r.page.Items {
@@ -75,8 +68,8 @@ func (r *run) refuseRetiredRival(wait *request) error {
 // retiredInUse says for each pattern whether the job still depends on it.
 func (r *run) retiredInUse() map[string]bool {
 	inUse := map[string]bool{}
-	for _, p := range r.retired {
-		inUse[p.text] = false
+	for _, pattern := range r.retired {
+		inUse[pattern] = false
 	}
 	if sequencer, ok := r.replay.(*replay.Sequencer); ok {
 		for _, c := range sequencer.Skipped() {

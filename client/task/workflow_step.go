@@ -341,7 +341,7 @@ func (s *stepCall) fail(ctx context.Context) (*api.Step, error) {
 	req.Last = how == core.SettleReject || s.facts.Once || !s.hasTimedOut && r.rejects(r.ctx, cause)
 	req.Error = api.StepError{Type: typeOf(cause), Message: cause.Error()}
 	hasRunTimedOut := r.ctx.Err() != nil
-	req.Last = req.Last || r.isUnlisted(cause, hasRunTimedOut || s.hasTimedOut, s.opt.Attempts)
+	req.Last = req.Last || r.isUnlisted(cause, hasRunTimedOut || s.hasTimedOut)
 	if hasRunTimedOut {
 		req.Error = api.StepError{Type: timeoutType, Message: fmt.Sprintf("timed out after %v in step %q: %v", r.app.routes[r.task].Timeout, s.name, cause)}
 	} else if s.hasTimedOut {

@@ -10,12 +10,12 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
-	"regexp"
 	"slices"
 	"strings"
 	"sync"
 
 	"github.com/mortarmq/mortarmq/client/task"
+	"github.com/mortarmq/mortarmq/client/task/internal/wildcard"
 	"github.com/mortarmq/mortarmq/internal/unexported"
 )
 
@@ -118,8 +118,7 @@ func (t *transport) service(name string) *service {
 
 func (t *transport) isSafe(address string) bool {
 	return slices.ContainsFunc(t.opt.SafeToRepeat, func(url string) bool {
-		matches, _ := regexp.MatchString("^"+strings.ReplaceAll(regexp.QuoteMeta(url), `\*`, ".*")+"$", address)
-		return matches
+		return wildcard.Match(url, address)
 	})
 }
 

@@ -73,13 +73,13 @@ a timeout is retried only if retry_on lists it:
     - {expect: dead, error: timed out}
     - counts: {plain: 1, stepped: 1, listed: 2}
 
-the default of retry_on spares a task, a publish and a step with their own attempts:
+the default of retry_on applies to a task, a publish and a step with their own attempts:
   needs: [retries]
   edition: "0.8"
-  app: {defaults: {attempts: 2, retry_on: []}}
+  app: {defaults: {attempts: 2, retry_on: [permanent]}}
   tasks:
     plain: {do: [effect: plain $n, fail: a bug]}
-    own: {attempts: 2, do: [effect: own, fail: a bug]}
+    own: {attempts: 3, do: [effect: own, {fail_permanently: listed, if: {run: 1}}, fail: a bug]}
     order:
       do:
         - {catch: [{step: a, do: [effect: step, fail: a bug]}], of: step}
@@ -87,15 +87,23 @@ the default of retry_on spares a task, a publish and a step with their own attem
   events:
     - publish: plain
     - expect: dead
-    - {publish: plain, args: {n: 2}, options: {attempts: 2}}
-    - expect: dead
     - {publish: plain, args: {n: 3}, options: {attempts: 3}}
     - expect: dead
     - publish: own
     - expect: dead
     - publish: order
     - expect: dead
-    - counts: {plain 0: 1, plain 2: 2, plain 3: 3, own: 2, step: 1, own step: 3}
+    - counts: {plain 0: 1, plain 3: 1, own: 2, step: 1, own step: 1}
+
+the default of at_most_once retries no error of a task with its own attempts:
+  needs: [retries]
+  edition: "0.8"
+  app: {defaults: {at_most_once: true}}
+  tasks: {mail: {attempts: 3, do: [effect: mail, fail: a bug]}}
+  events:
+    - publish: mail
+    - expect: dead
+    - effects: [mail]
 
 the retry_on of a task applies to all its steps, and lets it wait:
   edition: "0.8"

@@ -179,7 +179,7 @@ define(
     reject_on=PermissionError,
     **OUR_QUICK,
 )
-define("retry_once", retry, {"max_retries": 1}, attempts=2, retry_on=[])
+define("retry_once", retry, {"max_retries": 1}, attempts=2)
 define("retry_with_backoff", retry, {"retry_backoff": True}, backoff=1, backoff_max=600)
 define("count_retries", count_retries, QUICK, **OUR_QUICK)
 define("default_delay", fail, AUTO, retry_on=[OSError])

@@ -4,7 +4,7 @@ import { writeFileSync } from "node:fs";
 import { describe, test } from "node:test";
 import { App, RetryLater, type Queue } from "mortarmq";
 import { command, commandWith, pathOf } from "./command.js";
-import { newQueue, until } from "./helpers.js";
+import { broker, newQueue, until } from "./helpers.js";
 
 const app = pathOf("./endings-app.js");
 const slow = { skip: !process.env.MORTARMQ_SLOW_TESTS && "needs MORTARMQ_SLOW_TESTS" };
@@ -84,6 +84,37 @@ describe("the end of a run", { concurrency: 3, timeout: 600_000 }, () => {
     touch(run, "go");
     assert.equal((await next.wait()).state, "done");
   });
+});
+
+test('"ownAttempts" retries only a task, a publish or a step with its own attempts', async (t) => {
+  const defaults = {
+    queue: newQueue().name,
+    attempts: 2,
+    backoff: 0,
+    retryOn: "ownAttempts",
+  } as const;
+  const moved = new App({ url: broker.url, edition: "0.9", defaults });
+  const runs: Record<string, number> = {};
+  const fail = ({ name }: { name: string }) => {
+    runs[name] = (runs[name] ?? 0) + 1;
+    throw new Error("a bug");
+  };
+  const plain = moved.task("plain", {}, fail);
+  const own = moved.task("own", { attempts: 2 }, fail);
+  const stepped = moved.task("stepped", {}, (args: { name: string }, job) =>
+    job.options({ attempts: 3 }).step("charge", () => fail(args)),
+  );
+  const worker = moved.work(undefined, { signals: false, logger: { warn() {} } });
+  t.after(() => worker.close());
+  const jobs = await Promise.all([
+    plain.publish({ name: "plain" }),
+    plain.publish({ name: "same" }, { attempts: 2 }),
+    plain.publish({ name: "more" }, { attempts: 3 }),
+    own.publish({ name: "task" }),
+    stepped.publish({ name: "step" }),
+  ]);
+  for (const job of jobs) await job.wait();
+  assert.deepEqual(runs, { plain: 1, same: 2, more: 3, task: 2, step: 3 });
 });
 
 test("no plan of two faults repeats a run of atMostOnce that has not asked for that", async () => {

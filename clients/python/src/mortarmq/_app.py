@@ -215,13 +215,10 @@ class App:
         self, name: str | None, options: TaskOptions, has_body: bool, function: Callable[..., Any]
     ) -> Task[..., Any]:
         name = _default_name(function) if name is None else name
-        has_own_retry_on = "retry_on" in options or bool(options.get("at_most_once"))
         options = with_defaults(options, self._registry.defaults)
         edition = self._edition if options.get("edition") is None else options["edition"]
         rules = resolve(edition, self._switches, options)
-        task = Definition(
-            name, function, options, rules, has_body=has_body, has_own_retry_on=has_own_retry_on
-        )
+        task = Definition(name, function, options, rules, has_body=has_body)
         # An annotation may name a class further down. A worker checks again when it starts.
         with contextlib.suppress(NameError):
             task.check()

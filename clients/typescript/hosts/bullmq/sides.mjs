@@ -10,7 +10,7 @@ import { App } from "mortarmq";
 /** The options with which the guide begins. */
 export const advised = {
   app: { edition: "0.9", strict: false, history: "30d" },
-  defaults: { attempts: 2, retryOn: [], backoff: 0, backoffMax: "24h" },
+  defaults: { attempts: 2, retryOn: "ownAttempts", backoff: 0, backoffMax: "24h" },
   queue: { keep_finished_ms: "30d", retry_jitter_percent: 0 },
   worker: { grace: "24d" },
 };

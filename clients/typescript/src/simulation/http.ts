@@ -1,5 +1,6 @@
 import { invalid } from "../common/errors.js";
 import { checkFlag, refuseUnknown } from "../common/options.js";
+import { compileWildcard } from "../common/wildcard.js";
 import { Service } from "./service.js";
 import { callingWorker, type SimulatedWorker, type World } from "./worker.js";
 
@@ -23,8 +24,6 @@ const fetchError = (message: string) =>
   new TypeError("fetch failed", {
     cause: Object.assign(new Error(message), { code: "ECONNRESET" }),
   });
-const toPattern = (url: string) =>
-  new RegExp(`^${url.replace(/[^\w*]/g, "\\$&").replaceAll("*", ".*")}$`);
 
 /** Makes the calls of `fetch` into points, on top of the test's mock. */
 export class Http {
@@ -45,7 +44,7 @@ export class Http {
     }
     this.#world = world;
     this.#options = { serverErrors, mayStayDown };
-    this.#safe = safeToRepeat.map(toPattern);
+    this.#safe = safeToRepeat.map(compileWildcard);
   }
 
   install(): void {

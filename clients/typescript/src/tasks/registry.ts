@@ -38,7 +38,7 @@ import type { Program, RunOptions } from "../worker/run.js";
 import { Runner } from "../worker/runner.js";
 import { ReplayCache } from "../workflows/cache.js";
 import { Notebook } from "../workflows/notebook.js";
-import { checkRetiredCalls } from "../workflows/retired-calls.js";
+import { compileRetiredCalls } from "../workflows/retired-calls.js";
 import { misfitCure } from "../workflows/session.js";
 import {
   BrokerStore,
@@ -377,7 +377,7 @@ export class Registry {
     if (!Array.isArray(retiredPatches)) throw invalid("retiredPatches takes an array of names");
     for (const patch of retiredPatches) checkName("a patch", patch);
     if (retiredPatches.length > 0 && !isChecked) throw invalid("retiredPatches needs checkReplay");
-    checkRetiredCalls(retiredCalls);
+    const retiredPatterns = compileRetiredCalls(retiredCalls);
     if (retiredCalls.length > 0 && !rules.has("completeReplay")) {
       throw invalid('retiredCalls needs the rule completeReplay of edition "0.9"');
     }
@@ -422,7 +422,7 @@ export class Registry {
         rules,
         hasEdition: Boolean(edition),
         retiredPatches: [...retiredPatches],
-        retiredCalls: [...retiredCalls],
+        retiredCalls: retiredPatterns,
         timeoutMillis: this.timeouts.get(name),
         version: this.#version,
         stalls: new Map(),
@@ -811,8 +811,8 @@ function runOptions(own: TaskOptions, defaults: TaskDefaults): RunOptions {
   checkFlag("ignoreResult", ignoreResult);
   const isDefault = own.retryOn === undefined && !own.atMostOnce;
   const { retryOn = atMostOnce ? [] : null } = isDefault ? defaults : own;
-  const retriesAll = retryOn === null || (isDefault && own.attempts !== undefined);
-  const retryList = retriesAll ? undefined : new RetryList(retryOn, isDefault, attempts);
+  const retriesAll = retryOn === null || (retryOn === "ownAttempts" && own.attempts !== undefined);
+  const retryList = retriesAll ? undefined : new RetryList(retryOn, attempts);
   return { retryList, atMostOnce, recordsStart: atMostOnce, ignoreResult };
 }
 

@@ -10,7 +10,7 @@ type ErrorClass = abstract new (...args: never[]) => unknown;
 type Predicate = (error: unknown) => boolean;
 
 export type RejectOn = ErrorClass | readonly ErrorClass[] | Predicate;
-export type RetryOn = ErrorClass | Predicate | readonly (ErrorClass | Predicate)[];
+export type RetryOn = ErrorClass | Predicate | readonly (ErrorClass | Predicate)[] | "ownAttempts";
 
 /**
  * Marks a job whose own attempts equal the app's default. Its value is the task, because a hook
@@ -39,20 +39,21 @@ export function compileRejectOn(rule: RejectOn = []): Predicate {
 /** The only errors that a task retries. */
 export class RetryList {
   /** Then it does not apply to a publish or a step with its own attempts. */
-  readonly isDefault: boolean;
+  readonly sparesOwnAttempts: boolean;
   readonly #attempts: number | undefined;
   readonly #predicates: Predicate[];
   #hasTimeout: boolean | undefined;
 
   /** `attempts` is what the task gives its jobs. */
-  constructor(rule: RetryOn, isDefault: boolean, attempts: number | undefined) {
-    this.isDefault = isDefault;
+  constructor(rule: RetryOn, attempts: number | undefined) {
+    this.sparesOwnAttempts = rule === "ownAttempts";
     this.#attempts = attempts;
-    this.#predicates = [rule].flat().map((each) => toPredicate("retryOn", each));
+    const listed = rule === "ownAttempts" ? [] : [rule].flat();
+    this.#predicates = listed.map((each) => toPredicate("retryOn", each));
   }
 
   appliesTo(delivery: Delivery, stepAttempts?: number): boolean {
-    if (!this.isDefault) return true;
+    if (!this.sparesOwnAttempts) return true;
     if (stepAttempts !== undefined) return false;
     const { attempts, task } = delivery;
     if (attempts === undefined) return true;

@@ -79,8 +79,8 @@ export interface TaskOptions extends JobOptions, HookOptions {
   /**
    * The only errors that are retried, as classes or functions that test an error. An empty array
    * means none, and null means all. A timeout is a `MortarMQError` with the code `TIMEOUT`.
-   * `RetryLater` and a lost worker are always retried, and `rejectOn` wins. The app's default does
-   * not apply to a task, a publish or a step with its own `attempts`.
+   * `RetryLater` and a lost worker are always retried, and `rejectOn` wins. `"ownAttempts"` retries
+   * every error of a task, a publish or a step that has its own `attempts`, and no others.
    */
   retryOn?: RetryOn | null;
   /**
@@ -323,7 +323,7 @@ export class Task<Input, Result, Args = Input> {
       if (value !== undefined && name !== "headers") Reflect.set(merged, name, value);
     }
     const { run, defaults } = this.#definition;
-    const isExempt = run.retryList?.isDefault && options.attempts !== undefined;
+    const isExempt = run.retryList?.sparesOwnAttempts && options.attempts !== undefined;
     if (isExempt && options.attempts === defaults.attempts)
       merged.headers[ownAttemptsHeader] = this.name;
     return { task: this.name, args: args ?? {}, options: merged };

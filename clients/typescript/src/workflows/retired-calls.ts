@@ -1,6 +1,7 @@
 // The option `retiredCalls`: patterns of whole names, in which `*` stands for any text.
 import { inspect } from "node:util";
 import { invalid } from "../common/errors.js";
+import { compileWildcard } from "../common/wildcard.js";
 import type { Notebook } from "./notebook.js";
 import { listCalls } from "./place.js";
 import type { ReplayOptions } from "./session.js";
@@ -12,7 +13,7 @@ export const retiredWaitCure =
   'Keep the old name of the wait, or run "mortarmq jobs proceed", which abandons the old wait ' +
   "and any signal that it has taken.";
 
-export function checkRetiredCalls(patterns: readonly string[]): void {
+export function compileRetiredCalls(patterns: readonly string[]): ReplayOptions["retiredCalls"] {
   if (!Array.isArray(patterns)) throw invalid("retiredCalls takes an array of names");
   for (const pattern of patterns) {
     if (typeof pattern === "string" && /[^*]/.test(pattern)) continue;
@@ -20,14 +21,12 @@ export function checkRetiredCalls(patterns: readonly string[]): void {
       `retiredCalls takes names, or patterns such as "audit-*", not ${inspect(pattern)}`,
     );
   }
+  return patterns.map((pattern) => ({ pattern, names: compileWildcard(pattern) }));
 }
 
 /** Returns the pattern that matches the name of a call. */
 export function findRetired({ retiredCalls }: ReplayOptions, name: string): string | undefined {
-  return retiredCalls?.find((pattern) => {
-    const parts = pattern.split(/\*+/).map((part) => part.replace(/\W/g, "\\$&"));
-    return new RegExp(`^${parts.join(".*")}$`, "s").test(name);
-  });
+  return retiredCalls?.find(({ names }) => names.test(name))?.pattern;
 }
 
 /** A retired wait stays open in the broker. Returns one that would take a signal of a new wait. */
@@ -53,5 +52,5 @@ export function findNeededPatterns(
   if (!options.retiredCalls?.length) return new Map();
   const { spans } = new Timeline(listCalls(saved).values(), notebook, saved.hasForgotten);
   const needed = new Set(spans.map(({ call }) => findRetired(options, call.name)));
-  return new Map(options.retiredCalls.map((pattern) => [pattern, needed.has(pattern)]));
+  return new Map(options.retiredCalls.map(({ pattern }) => [pattern, needed.has(pattern)]));
 }

@@ -35,7 +35,7 @@ export interface ReplayOptions {
   /** Then a rule that is off was turned off on purpose. */
   hasEdition?: boolean;
   retiredPatches: readonly string[];
-  retiredCalls?: readonly string[];
+  retiredCalls?: readonly { pattern: string; names: RegExp }[];
   timeoutMillis?: number;
   /** Of the app. */
   version?: string;

@@ -49,9 +49,8 @@ class HeldJob:
     strictness = Strictness()
     #: The errors that its task does not retry.
     reject_on: tuple[type[Exception], ...] = ()
-    #: The only errors that it retries. The App's default spares a step with its own attempts.
+    #: The only errors that it retries.
     retry_on: tuple[type[Exception], ...] | None = None
-    is_retry_on_default = False
     #: It has a timeout that `retry_on` does not list.
     is_timeout_final = False
     at_most_once = False
@@ -235,10 +234,9 @@ class HeldJob:
             "reject_mistakes", f"job {self.id} is retried, though no retry can fix this: {error}"
         )
 
-    def is_unlisted(self, error: BaseException, step_options: JSON | None = None) -> bool:
+    def is_unlisted(self, error: BaseException) -> bool:
         """Report whether `retry_on` makes the error of the job or of a step final."""
-        is_exempt = self.is_retry_on_default and "attempts" in (step_options or ())
-        if self.retry_on is None or is_exempt:
+        if self.retry_on is None:
             return False
         return is_plain_failure(error) and not is_among(error, self.retry_on)
 

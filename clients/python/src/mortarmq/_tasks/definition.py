@@ -32,7 +32,6 @@ class Definition:
         rules: Rules,
         *,
         has_body: bool,
-        has_own_retry_on: bool = False,
     ) -> None:
         check_values(options, TaskOptions.__optional_keys__)
         if not (name.isprintable() and 0 < len(name.encode()) <= _NAME_BYTES_MAX):
@@ -48,8 +47,6 @@ class Definition:
         self.reject_on = error_classes(options.get("reject_on"))
         listed = options.get("retry_on")
         self.retry_on = None if listed is None else error_classes(listed)
-        #: Then it does not apply to a publish or a step with its own attempts.
-        self.is_retry_on_default = listed is not None and not has_own_retry_on
         self.at_most_once = bool(options.get("at_most_once"))
         self.ignores_result = bool(options.get("ignore_result"))
         self.soft_timeout = seconds(options.get("soft_timeout") or 0)

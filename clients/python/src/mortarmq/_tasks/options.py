@@ -25,11 +25,6 @@ _SWITCHES = (
 )
 _POSITIVE_DURATIONS = ("timeout", "soft_timeout", "every", "expires", "backoff_max")
 
-#: Marks a job whose own attempts equal the App's default. Its value is the task, because a hook
-#: inherits the headers of another job.
-OWN_ATTEMPTS_HEADER = "mortarmq-own-attempts"
-
-
 ErrorClasses: TypeAlias = type[Exception] | Sequence[type[Exception]]
 
 
@@ -65,7 +60,7 @@ class TaskOptions(JobOptions, total=False):
     """Only exceptions of these classes are retried, so an empty list means none. None means all.
 
     A timeout counts as TimeoutError. `RetryLater` and a lost worker are always retried, and
-    `reject_on` wins. The App's default spares a task, a publish or a step with its own `attempts`.
+    `reject_on` wins.
     """
     at_most_once: bool
     """Makes a job dead if a crash or a shutdown has interrupted its run.
@@ -182,8 +177,6 @@ def with_defaults(options: TaskOptions, defaults: TaskDefaults) -> TaskOptions:
         return merged
     if options.get("at_most_once"):
         merged["retry_on"] = ()
-    elif options.get("attempts") is not None:
-        merged.pop("retry_on", None)
     elif merged.get("at_most_once"):
         merged.setdefault("retry_on", ())
     return merged

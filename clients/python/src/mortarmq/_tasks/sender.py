@@ -31,7 +31,7 @@ from .._values import (
 from .call import Call, line_of
 from .definition import Definition
 from .middleware import Chain
-from .options import OWN_ATTEMPTS_HEADER, CallOptions, check_values
+from .options import CallOptions, check_values
 from .outbox import Database, Row, make_row
 
 T = TypeVar("T")
@@ -48,7 +48,6 @@ class Sender:
     options: CallOptions
     get_connection: Callable[[], Connection]
     middleware: Chain[Call]
-    has_own_attempts: bool = False
     _template: JSON = field(default_factory=dict, init=False, compare=False)
 
     @property
@@ -66,8 +65,7 @@ class Sender:
             problem = f"{unique} gives unrelated jobs the same name, so some of them never run"
             cure = 'pass a name such as f"sync-{user_id}", or None'
             self.task.strictness.tell("option unique", problem, cure)
-        has_own_attempts = self.has_own_attempts or options.get("attempts") is not None
-        return replace(self, options=self.options | options, has_own_attempts=has_own_attempts)
+        return replace(self, options=self.options | options)
 
     def _check_publish(self) -> None:
         if self.options.get("parent_stream"):
@@ -157,9 +155,6 @@ class Sender:
         )
 
     def line(self, call: Call) -> JSON:
-        is_exempt = self.has_own_attempts and self.task.is_retry_on_default
-        if is_exempt and call.options.get("attempts") == self.task.declared.get("attempts"):
-            call.headers[OWN_ATTEMPTS_HEADER] = self.task.name
         line = line_of(call, self.task.strictness)
         is_left_open = call.options.get("inherit_key") is None
         if "key" in line and is_left_open and "inherit_key" in self.task.rules:

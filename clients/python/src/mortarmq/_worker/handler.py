@@ -13,7 +13,6 @@ from .._loop import block_on, on_io_loop, run_now
 from .._queues.held import HeldJob, running_task
 from .._tasks.definition import Definition
 from .._tasks.middleware import Chain
-from .._tasks.options import OWN_ATTEMPTS_HEADER
 from .._values import JSON
 from .._workflows.costs import refund_cost
 from .._workflows.engine import misfit_cure
@@ -138,8 +137,9 @@ class TaskHandler:
         held.strictness = self._task.strictness
         held.reject_on = self._task.reject_on
         held.at_most_once = self._task.at_most_once
-        if self._task.retry_on is not None:
-            self._apply_retry_on(job)
+        held.retry_on = self._task.retry_on
+        if held.timeout and held.is_unlisted(TimeoutError()):
+            held.set_timeout_final()
         held.needs_result = held.strictness.is_strict
         held.function = self._task.function
         held.dump_arguments = signature.dump
@@ -156,16 +156,6 @@ class TaskHandler:
         if self._capture:
             self._capture.begin(held)
         return {} if signature.ended_parameter else signature.parse(job.bytes)
-
-    def _apply_retry_on(self, job: Job) -> None:
-        held, task = held_of(job), self._task
-        if task.is_retry_on_default and "attempts" in held.item:
-            is_marked = job.headers.get(OWN_ATTEMPTS_HEADER) == job.task
-            if is_marked or held.max_attempts != task.declared.get("attempts"):
-                return  # its publish has given it attempts of its own
-        held.retry_on, held.is_retry_on_default = task.retry_on, task.is_retry_on_default
-        if held.timeout and held.is_unlisted(TimeoutError()):
-            held.set_timeout_final()
 
     def _ask_for_check(self, job: HeldJob) -> None:
         if not job.keeps_place:

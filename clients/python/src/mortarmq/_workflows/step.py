@@ -158,7 +158,7 @@ class Step:
             return {"attempts": 1, "last": True, "facts": self.facts | {"unknown": True}}
         job = self._run.job
         fields = (self._retries or {}) | ({"facts": self.facts} if self.facts else {})
-        if job.is_timeout_final and job.is_unlisted(TimeoutError(), self._retries):
+        if job.is_timeout_final:
             fields["last"] = True
         return fields
 
