@@ -26,7 +26,8 @@ type Config struct {
 	Version string
 	// Settings go into each EpochStart of this node. Fields that are 0 get
 	// their defaults. SegmentMaxBytes is that of Store. Version is
-	// the highest that the node uses: the key format_version lowers it.
+	// the highest that the node uses: the key format_version lowers it, and so
+	// does Store.KeepFormat.
 	Settings op.Settings
 	// DrainMax bounds the drain after InputStop. Default 8 s.
 	DrainMax clock.Duration

@@ -122,6 +122,18 @@ func (n *Node) compareSettings(epoch op.Epoch, s *op.Settings) {
 	}
 }
 
+// pinVersion makes the node behave as if format_version were that number. The
+// replica must not have started.
+func (n *Node) pinVersion(version uint8) {
+	n.config.Settings.Version = version
+	n.config.Store.FormatVersion = version
+	n.cluster.SetVersion(version)
+	n.replica.SetEpochStart(n.cluster.EpochStart())
+	if version < format.Newest {
+		n.logf(LevelInfo, "keeping the stored format version %d: to raise it permanently, restart with format_version %d", version, format.Newest)
+	}
+}
+
 // refusesVersion ends the node if the log has reached a version that it does
 // not know, or that is above its pin.
 func (n *Node) refusesVersion(version uint8) bool {

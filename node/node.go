@@ -216,6 +216,9 @@ func (n *Node) identify() {
 		n.readLineage()
 		n.sessions.OnIdentity(n.now, id.ClusterID, promised)
 		n.cluster.Identify(id)
+		if n.config.Store.KeepFormat {
+			n.pinVersion(n.store.FormatVersion())
+		}
 	}
 }
 

@@ -92,6 +92,7 @@ func (c *Config) cluster() cluster.Config {
 		Random:            c.Random,
 		NewClusterID:      c.NewClusterID,
 		Settings:          c.Settings,
+		KeepFormat:        c.Store.KeepFormat,
 		UnwrittenBytesMax: cmp.Or(c.HeldBytesMax, 256<<20),
 	}
 	for _, p := range c.Peers {

@@ -101,6 +101,70 @@ func TestPinnedNode(t *testing.T) {
 	}
 }
 
+// Goal: with KeepFormat, a cluster keeps its version even if every node is
+// replaced. A new cluster has the newest.
+func TestKeepFormat(t *testing.T) {
+	for _, version := range []uint8{format.OldestPinned, format.Newest - 1, format.Newest} {
+		keeps := version == format.Newest
+		c := newLagging(t, func(c *Config) {
+			c.Store.KeepFormat = keeps
+			if !keeps {
+				c.Settings.Version = version
+			}
+		})
+		keeps = true
+		for _, replaces := range []bool{false, true} {
+			for _, i := range []int{c.late, c.other, c.lead} {
+				c.kill(i)
+				c.publish("a", 40, 15_000)
+				m := &c.nodes[i]
+				if replaces {
+					m.disk = simdisk.New(simdisk.Options{Seed: 7})
+				}
+				c.start(i)
+				c.pass(5 * clock.Second)
+				c.level()
+				for _, path := range m.disk.Files() {
+					if b := m.disk.ReadFile(path); len(b) > 4 && b[4] > version {
+						t.Errorf("%s has version %d, want %d", path, b[4], version)
+					}
+				}
+			}
+		}
+		if got := c.serving().view.Settings().Version; got != version {
+			t.Errorf("the log has version %d, want %d", got, version)
+		}
+	}
+}
+
+// Goal: a node that has adopted its version tells the others, so that they do
+// not raise the log above it.
+func TestAdoptedVersionIsAnnounced(t *testing.T) {
+	const older = format.Newest - 1
+	pin := older
+	c := newLagging(t, func(c *Config) { c.Settings.Version, c.Store.KeepFormat = pin, pin == 0 })
+	restart := func(i int, version uint8) {
+		c.kill(i)
+		if version == 0 {
+			c.nodes[i].disk = simdisk.New(simdisk.Options{Seed: 7})
+		}
+		pin = version
+		c.start(i)
+		c.pass(5 * clock.Second)
+		c.level()
+	}
+	restart(c.other, format.Newest)
+	restart(c.late, 0)
+	restart(c.lead, format.Newest)
+	if got := c.serving().view.Settings().Version; got != older {
+		t.Fatalf("the log has version %d", got)
+	}
+	restart(c.late, format.Newest)
+	if got := c.serving().view.Settings().Version; got != format.Newest {
+		t.Fatalf("after the last restart the log has version %d", got)
+	}
+}
+
 // Goal: a pinned log takes an operator's request from its version on. Before
 // that, the refusal names the version.
 func TestOperatorNeedsVersion(t *testing.T) {

@@ -57,11 +57,12 @@ type standby struct {
 }
 
 // addStandby follows standby.md.
-func (c *cluster) addStandby(p programs) *standby {
+func (c *cluster) addStandby(p programs, args ...string) *standby {
 	s := &standby{dir: c.dataDir(3), flags: []string{
 		"--node-id", "4", "--cluster-secret-file", filepath.Join(c.dir, "secret"), "--join", c.peers[0],
 		"--listen-peer", testkit.FreeAddr(c.t), "--listen-client", testkit.FreeAddr(c.t), "--advertise", "127.0.0.1",
 	}}
+	s.flags = append(s.flags, args...)
 	o := p.against(c.nodes[:]...)
 	o.do("", "nodes add 4")
 	s.broker = p.start(c.t, s.dir, s.flags...)

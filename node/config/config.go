@@ -61,7 +61,8 @@ type Config struct {
 	LogFormat               string
 	AuditFile               string // "" for none
 	AuditReads              string
-	FormatVersion           uint8 // 0: the newest
+	FormatVersion           uint8 // 0: the newest, unless KeepFormat is set
+	KeepFormat              bool  // format_version is "stored"
 
 	// These return what is in force, and are nil where nothing is configured.
 	// Watched reads their files again.
@@ -166,6 +167,7 @@ func (c *Config) resolve(env environment) error {
 		c.AuditFile = path
 	}
 	c.FormatVersion = uint8(num("format_version"))
+	c.KeepFormat = text("format_version") == storedFormat
 	var err error
 	if c.StorageReserve, err = ParseReserve(text("storage_reserve")); err != nil {
 		return err

@@ -58,6 +58,24 @@ func TestSources(t *testing.T) {
 	}
 }
 
+// Goal: format_version takes the word "stored" as a flag and in the file, and no
+// other key does.
+func TestStoredFormat(t *testing.T) {
+	file := write(t, "c.json", `{"format_version": "Stored"}`)
+	for line, keeps := range map[string]bool{
+		"--format-version stored": true, "--config " + file: true, "--format-version 9 --config " + file: false, "--format-version off": false,
+	} {
+		if c, err := Load(strings.Fields(line), io.Discard); err != nil || c.KeepFormat != keeps {
+			t.Errorf("%s: %+v, %v", line, c, err)
+		}
+	}
+	for flag, want := range map[string]string{"--format-version=store": `or "stored"`, "--publish-rate-limit=stored": "not a whole number"} {
+		if _, err := Load([]string{flag}, io.Discard); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: %v", flag, err)
+		}
+	}
+}
+
 // Goal: a time may have a unit, as in the settings of a topic.
 func TestTimesWithUnits(t *testing.T) {
 	c, err := Load([]string{"--config", write(t, "c.json", `{"retention_ms": "7d"}`), "--delivery-lease-ms", "2m"}, io.Discard)

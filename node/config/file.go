@@ -107,7 +107,7 @@ func (c *Config) setFromFile(name string, v any) error {
 		}
 		c.values[name] = value{text: v.String(), source: "file"}
 	case string:
-		if k.kind == kindInt && !k.isTime() && (!k.canBeOff || !strings.EqualFold(v, "off")) {
+		if k.kind == kindInt && !k.isTime() && !k.isWord(v) {
 			return fmt.Errorf("%s: must be a whole number, not a string", name)
 		}
 		c.values[name] = value{text: v, source: "file"}

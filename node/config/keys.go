@@ -28,16 +28,20 @@ type key struct {
 	name       string
 	kind       kind
 	fallback   string
-	min, max   int64 // for kindInt and kindBytes
-	canBeOff   bool  // 0 and "off" switch it off
-	canBeNever bool  // "never" stands for neverMillis
-	isSwitch   bool  // its flag alone means true
+	min, max   int64  // for kindInt and kindBytes
+	canBeOff   bool   // 0 and "off" switch it off
+	canBeNever bool   // "never" stands for neverMillis
+	word       string // a further value of a kindInt, whose number is 0
+	isSwitch   bool   // its flag alone means true
 	usage      string
 	choices    []string // for kindText and kindBool: the only values
 }
 
 // unset is the value of a text key that names no file.
 const unset = "-"
+
+// storedFormat is the value of format_version that keeps the directory's.
+const storedFormat = "stored"
 
 // neverMillis is a hundred years.
 const neverMillis = 100 * 365 * 86400000
@@ -148,8 +152,8 @@ var keys = slices.Concat([]key{
 		usage: "file to which the audit log is appended as JSON lines, regardless of log_level; by default it is part of the log"},
 	{name: "audit_reads", kind: kindText, fallback: "off", choices: []string{"off", "operators", "all"},
 		usage: "whose reads of payloads the audit log records; all includes the routine reads of publishers and workers"},
-	{name: "format_version", kind: kindInt, fallback: "0", min: int64(format.OldestPinned), max: int64(format.Newest), canBeOff: true,
-		usage: "highest format version that the node writes, so that you can downgrade to the previous release; 0 means the newest"},
+	{name: "format_version", kind: kindInt, fallback: "0", min: int64(format.OldestPinned), max: int64(format.Newest), canBeOff: true, word: storedFormat,
+		usage: "highest format version that the node writes, so that you can downgrade; stored keeps that of the data directory, and 0 means the newest"},
 })
 
 func keyByName(name string) (key, bool) {
@@ -170,6 +174,11 @@ func (k key) noting(note string) key {
 // isTime reports whether the key counts milliseconds, and so takes a unit.
 func (k key) isTime() bool { return strings.HasSuffix(k.name, "_ms") }
 
+// isWord reports whether text is a word that the key takes instead of a number.
+func (k key) isWord(text string) bool {
+	return k.canBeOff && strings.EqualFold(text, "off") || k.word != "" && strings.EqualFold(text, k.word)
+}
+
 // check checks a value. It returns the number that the value stands for, if the
 // key is a number.
 func (k key) check(value string) (int64, error) {
@@ -186,7 +195,7 @@ func (k key) check(value string) (int64, error) {
 		return 0, fmt.Errorf("%s: %q is not one of %s", k.name, value, strings.Join(k.choices, ", "))
 	case kindInt, kindBytes:
 	}
-	if k.canBeOff && (value == "off" || value == "0") {
+	if k.isWord(value) || k.canBeOff && value == "0" {
 		return 0, nil
 	}
 	if k.canBeNever && value == "never" {
@@ -201,6 +210,9 @@ func (k key) check(value string) (int64, error) {
 	}
 	if err != nil {
 		what := "a whole number"
+		if k.word != "" {
+			what += fmt.Sprintf(" or %q", k.word)
+		}
 		if k.isTime() {
 			what = `a number of milliseconds, or a time such as "30s" or "7d"`
 		}

@@ -143,6 +143,16 @@ func (p *Plane) SetIdentity(cluster [16]byte) {
 	p.reopen("the cluster id of this node has changed", func(l *link) bool { return l.cluster != cluster || !p.lineage.fits(l.lineage) })
 }
 
+// SetVersion replaces Config.Version. Only a handshake carries it, so all links
+// end, and are opened again.
+func (p *Plane) SetVersion(version uint16) {
+	if p.cfg.Version == version {
+		return
+	}
+	p.cfg.Version = version
+	p.reopen("this node has adopted the format version of its cluster", func(*link) bool { return true })
+}
+
 // reopen ends the links that are outdated, and those that are being opened.
 func (p *Plane) reopen(why string, outdated func(*link) bool) {
 	for i := range p.links {

@@ -119,6 +119,7 @@ func driverOptions(c *config.Config, s *Options) driver.Options {
 		Store: store.Options{
 			NodeID:                  c.NodeID,
 			Membership:              directoryKind(c),
+			KeepFormat:              c.KeepFormat,
 			EraseWithin:             clock.Duration(c.EraseWithinMs) * clock.Millisecond,
 			SegmentMaxBytes:         c.SegmentMaxBytes,
 			SegmentHandlesMax:       s.Limits.Segments,

@@ -31,6 +31,8 @@ type Options struct {
 	// FormatVersion is the version to which a start raises the directory. A
 	// directory of a higher one is refused. Default: format.Newest.
 	FormatVersion uint8
+	// KeepFormat lowers FormatVersion to that of an existing directory.
+	KeepFormat bool
 	// Work counts and bounds the work of each turn after recovery. Default: no
 	// bound.
 	Work *work.Meter

@@ -89,6 +89,9 @@ func (r *recoverer) chooseSlot(b []byte) {
 		chosen = 1
 	}
 	sb := slots[chosen]
+	if valid[chosen] && s.options.KeepFormat {
+		s.LimitFormat(sb.FormatVersion)
+	}
 	switch {
 	case !valid[chosen]:
 		s.reportDamage(Event{Path: superblockPath, What: "both slots are damaged", Fatal: true})

@@ -42,6 +42,8 @@ type bootstrap struct {
 	metAt    clock.Instant // when the link to another founder last opened or closed
 	waits    string        // for what, in words
 
+	logVersion uint8 // the highest format version that another node has applied
+
 	// Of a single node's directory; zero for an empty one.
 	growing  bool
 	promised op.Epoch
@@ -98,6 +100,7 @@ func (b *bootstrap) onMessage(c *replicated, peerIndex int, m *replica.Message) 
 	if b.states[peerIndex] < peerAsked {
 		return
 	}
+	b.logVersion = max(b.logVersion, m.Version)
 	b.learners = b.learners.Without(peerIndex)
 	if m.Learner && m.Kind != replica.KindAppend { // there it is about the receiver
 		b.learners = b.learners.With(peerIndex)
@@ -311,6 +314,10 @@ func (b *bootstrap) finish(c *replicated, id store.Identity, learner bool) {
 		c.node.Logf(host.Info, "the cluster is new: %d nodes", c.founders.Len())
 	}
 
+	if c.config.KeepFormat && !b.growing {
+		c.node.Store().LimitFormat(b.clusterVersion(c))
+	}
+
 	// From now on the memberships of other histories do not count.
 	c.roster.Identity = identityOf(id)
 	switch m := c.roster.Newest(c.members.own); {
@@ -321,6 +328,17 @@ func (b *bootstrap) finish(c *replicated, id store.Identity, learner bool) {
 	default:
 		c.node.Store().Bootstrap(id, learner)
 	}
+}
+
+// clusterVersion returns the lowest format version of the connected nodes, or
+// that of the log if it is higher. The log's alone would not do: a new cluster
+// has none, and a node that has just restarted may not have applied a raise.
+func (b *bootstrap) clusterVersion(c *replicated) uint8 {
+	lowest := uint16(c.config.Settings.Version)
+	for peerIndex := range c.up.All() {
+		lowest = min(lowest, c.versions.known[peerIndex])
+	}
+	return max(uint8(lowest), b.logVersion)
 }
 
 // finishGrowing takes the EventSuperblockDurable that follows Store.Grow. It

@@ -19,6 +19,9 @@ import (
 type Cluster interface {
 	// Identify takes the identity of the node's files, as soon as it is known.
 	Identify(id store.Identity)
+	// SetVersion replaces the version of Config.Settings, before the replica
+	// starts.
+	SetVersion(version uint8)
 	// Bootstrap handles EventEmptyDir, and initializes the directory.
 	Bootstrap(ev *store.Event)
 	// Join handles EventRecovered, and starts the replica.

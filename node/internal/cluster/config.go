@@ -21,6 +21,7 @@ type Config struct {
 	Random       [32]byte
 	NewClusterID [16]byte
 	Settings     op.Settings
+	KeepFormat   bool // an empty directory takes the format version of the other nodes
 	Members      membership.Options
 
 	// Each voter campaigns PatienceStep later than the one before it in

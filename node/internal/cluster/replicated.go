@@ -128,6 +128,11 @@ func (c *replicated) Identify(id store.Identity) {
 	c.open = !id.Lineage.Growing()
 }
 
+func (c *replicated) SetVersion(version uint8) {
+	c.config.Settings.Version = version
+	c.plane.SetVersion(uint16(version))
+}
+
 func (c *replicated) Bootstrap(ev *store.Event) {
 	c.node.Identify()
 	c.open = true
@@ -204,7 +209,7 @@ func (c *replicated) drain() {
 			c.watches[peerIndex].setRefusal("")
 			c.node.Logf(host.Info, "node %d is connected", ev.Peer)
 			c.setAddresses(peerIndex, Peer{ev.Peer, ev.Addr, ev.ClientAddr})
-			c.versions.onUp(c, peerIndex, ev.Version)
+			c.versions.onUp(c, peerIndex, ev)
 			c.onLink(peerIndex, ev)
 		case peer.EventDown:
 			c.node.Logf(host.Info, "node %d is no longer connected: %s", ev.Peer, ev.Why)

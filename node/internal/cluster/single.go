@@ -20,6 +20,8 @@ type single struct {
 	config Config
 }
 
+func (s *single) SetVersion(version uint8) { s.config.Settings.Version = version }
+
 func (s *single) Bootstrap(*store.Event) {
 	if s.config.Members.NoBootstrap {
 		s.node.Fail("the data directory is empty, and bootstrap is false: check data_dir, restore a backup, or remove that key to create a new broker")

@@ -5,6 +5,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/internal/host"
 	"github.com/mortarmq/mortarmq/node/internal/quorum"
+	"github.com/mortarmq/mortarmq/node/peer"
 )
 
 // versions keeps the log at a format version that all nodes know (cluster.md,
@@ -18,8 +19,11 @@ type versions struct {
 const raiseEvery = 30 * clock.Second
 
 // onUp takes the version of a node that is connected.
-func (v *versions) onUp(c *replicated, peerIndex int, version uint16) {
-	if own := uint16(c.config.Settings.Version); version != own && version != v.known[peerIndex] {
+func (v *versions) onUp(c *replicated, peerIndex int, ev *peer.Event) {
+	own, version := uint16(c.config.Settings.Version), ev.Version
+	// With KeepFormat, a node without data has not chosen its version yet.
+	isUndecided := c.config.KeepFormat && (c.bootstrap.active || ev.Cluster == [16]byte{})
+	if version != own && version != v.known[peerIndex] && !isUndecided {
 		c.node.Logf(host.Warn, "node %d uses format versions up to %d, and this node up to %d: "+
 			"upgrade the older one, or remove its key format_version, when you need no way back",
 			c.id(peerIndex), version, own)

@@ -115,6 +115,17 @@ func New(o Options) *Journal {
 	return j
 }
 
+// SetFormat replaces Options.FormatVersion and Options.FileBytesMin, before
+// Bootstrap or Check.
+func (j *Journal) SetFormat(version uint8, fileBytesMin int64) {
+	if j.phase != phaseNew {
+		panic("journal: SetFormat of a journal that is open")
+	}
+	j.options.FormatVersion = version
+	j.options.FileBytesMin = fileBytesMin
+	j.resizer.target = fileBytesMin
+}
+
 // Bootstrap prepares the first file of a new directory. EventRewritten follows;
 // after Stream the journal runs, empty.
 func (j *Journal) Bootstrap(clusterID [16]byte) {
