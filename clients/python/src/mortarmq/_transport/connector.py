@@ -5,6 +5,7 @@ from __future__ import annotations
 import ssl
 import time
 from collections.abc import Sequence
+from time import time as wall_time  # an application's tests may mock `time.time`
 from typing import Any, NamedTuple
 from weakref import WeakKeyDictionary
 
@@ -13,6 +14,8 @@ from aiohttp.abc import ResolveResult
 from aiohttp.connector import Connection
 from aiohttp.tracing import Trace
 from yarl import URL
+
+from .exchange import FRESH_SECONDS
 
 
 class Route(NamedTuple):
@@ -36,10 +39,22 @@ class Connector(aiohttp.TCPConnector):
         super().__init__(limit=0, ssl=tls, force_close=force_close)
         self.route: Route | None = None
         self.used = 0.0
-        #: Counts the moves to another address. Connections of an earlier turn are not used again.
+        #: Counts freezes and moves to another address. Connections of earlier turns are not reused.
         self.turn = 0
+        self._clock_offset = wall_time() - time.monotonic()
         self._turns: WeakKeyDictionary[object, int] = WeakKeyDictionary()
         self._orders: dict[str, list[str]] = {}
+
+    def notice_freeze(self) -> None:
+        """Begin a new turn if the monotonic clock has been stopped. Any thread may call this.
+
+        Idle connections expire by that clock. But it may stop while a serverless function is
+        frozen or a laptop sleeps, and a firewall forgets the connections in the meantime.
+        """
+        offset = wall_time() - time.monotonic()
+        if abs(offset - self._clock_offset) > FRESH_SECONDS:
+            self.turn += 1
+            self._clock_offset = offset
 
     async def connect(self, req: aiohttp.ClientRequest, *args: Any, **options: Any) -> Connection:
         while True:

@@ -371,6 +371,7 @@ class Http:
         if self._pool is None or not is_current(self._pool.loop):
             self._pool = _Pool(self._tls, self._server_name)
             weakref.finalize(self, self._pool.close_soon).atexit = False
+        self._pool.connector.notice_freeze()
         return self._pool
 
     async def close(self) -> None:
@@ -390,6 +391,7 @@ class Http:
         pool = self._pool
         if not pool or self._down or not is_current(pool.loop) or self._needs_aiohttp(pool):
             return None
+        pool.connector.notice_freeze()
         return pool
 
     def post_directly(self, path: str, body: bytes, on_poll: Callable[[], None]) -> Try | None:
