@@ -41,7 +41,7 @@ func (n auditedNode) records() (list []string) {
 	for line := range strings.Lines(string(data)) {
 		var r audit.Record
 		if json.Unmarshal([]byte(line), &r) == nil { // the last line may be incomplete
-			list = append(list, r.User+" "+r.Action+" "+r.Result)
+			list = append(list, strings.TrimSpace(r.User+" "+r.Action+" "+r.Result+" "+r.Signal))
 		}
 	}
 	return list
@@ -181,6 +181,47 @@ func TestAuditNamesSubject(t *testing.T) {
 	for _, action := range []string{"PUT /v1/topics/q", "consume topic q", "/stream/url expires=", `text=\[redacted\]`, "delete topic q"} {
 		record := regexp.MustCompile("msg=audit user=anna subject=anna .*" + action)
 		eventually(t, action, func() bool { return record.MatchString(n.log.String()) })
+	}
+}
+
+// Goal: each way to signal or cancel a job has one record, with the signal's
+// name and without its value. Other publishes have none.
+func TestAuditByEffect(t *testing.T) {
+	n := startAudited(t, "off")
+	root := n.as("root")
+	root.makeQueue("q")
+	job := root.post("q/messages?name=n&if_running=join", "x").get("job")
+	root.post("q/jobs/"+job+"/signal", `{"signal": "direct", "value": "s3cret"}`)
+	root.post("q/messages?name=n&if_running=join&signal=joined&signal_value=17", "x")
+	n.as("app").do("POST", "/v1/topics/q/messages?name=n&if_running=join&signal=forbidden", "x").refused(403, "NOT_PERMITTED", "")
+	root.post("q/messages?name=n&if_running=cancel", "x")
+	root.post("q/messages?name=n&replace=true", "x")
+
+	binary := testbroker.Dial(t, n.ClientAddr(), "root")
+	defer binary.Close()
+	producer, err := binary.Producer(t.Context(), "q", client.ProducerOptions{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, m := range []client.Message{{}, {IfRunning: client.IfRunningJoin, Signal: "binary"}, {IfRunning: client.IfRunningCancel}, {Replace: true}} {
+		m.Name = "b"
+		if _, err := producer.Publish(t.Context(), m); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	want := []string{
+		"root POST /v1/queues/q/jobs/" + job + "/signal OK direct",
+		`root publish topic q name="n" if_running=join OK joined`,
+		`root publish topic q name="n" if_running=cancel OK`,
+		`root publish topic q name="n" replace=true OK`,
+		`root publish topic q name="b" if_running=join OK binary`,
+		`root publish topic q name="b" if_running=cancel OK`,
+		`root publish topic q name="b" replace=true OK`,
+	}
+	n.awaitRecord(want[len(want)-1])
+	if got := slices.DeleteFunc(n.records(), func(r string) bool { return strings.HasPrefix(r, "root PUT") }); !slices.Equal(got, want) {
+		t.Errorf("got %q", got)
 	}
 }
 

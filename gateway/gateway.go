@@ -239,7 +239,7 @@ func (s *Server) serve(w http.ResponseWriter, in *http.Request) {
 	}
 	r.Caller = service.Caller{Service: s.service, Token: id.Token, Identity: id, Addr: in.RemoteAddr}
 	if id.Login != nil {
-		r.Caller.User, r.Caller.Subject = id.Login.User, id.Login.Subject
+		r.Caller.User = id.Login.User
 	}
 	release, f := s.checkStanding(r)
 	if f != nil {

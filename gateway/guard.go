@@ -51,13 +51,17 @@ func (s *Server) checkBrowser(r *httpio.Request) *service.Failure {
 		return nil
 	}
 
-	// The check allows every GET, but one for events would use up a stream.
-	asPost := *r.Request
-	asPost.Method = http.MethodPost
-	if sameOrigin.Check(&asPost) != nil {
+	if isCrossOrigin(r.Request) {
 		return service.Forbidden("web pages of another origin may not use this port: name the origin in http_allowed_origins")
 	}
 	return nil
+}
+
+func isCrossOrigin(r *http.Request) bool {
+	// The check allows every GET, but one for events would use up a stream.
+	asPost := *r
+	asPost.Method = http.MethodPost
+	return sameOrigin.Check(&asPost) != nil
 }
 
 // mayBeRebound is the check against DNS rebinding. A port with tokens or TLS
@@ -113,7 +117,7 @@ func (s *Server) authenticate(r *httpio.Request, a api) (id authn.Identity, ok b
 	s.wrongTokens.Log(s.options.Log, "a wrong or missing token was refused", line...)
 	holdOff(r)
 	f := service.FailureOf(err)
-	if token == "" {
+	if token == "" && err == authn.ErrUnknown {
 		f.Message = "this broker requires a token"
 	}
 	a.Refuse(r, f)
@@ -126,6 +130,14 @@ func (s *Server) checkToken(r *httpio.Request, a api, token string) (authn.Ident
 			return authn.Identity{}, authn.ErrUnknown
 		}
 		return s.identityOf(token), nil
+	}
+	if token == "" && a != &s.sqs {
+		// A proxy derives its header from a cookie, which a browser also sends
+		// for a foreign page. So the origin "*" is not enough here.
+		if isCrossOrigin(r.Request) && !slices.Contains(s.options.Origins, r.Header.Get("Origin")) {
+			return authn.Identity{}, authn.ErrUnknown
+		}
+		return s.options.Auth.AuthenticateByHeader(r.Context(), r.Header)
 	}
 	id, err := s.options.Auth.Authenticate(r.Context(), token)
 	// A move task of SQS outlasts its request, and would outlast the JWT.

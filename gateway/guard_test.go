@@ -106,11 +106,12 @@ func without(rights ...string) []string {
 // holds for static tokens and for JWTs.
 func TestRights(t *testing.T) {
 	t.Parallel()
-	t.Run("static", func(t *testing.T) { testRights(t, false) })
-	t.Run("JWT", func(t *testing.T) { testRights(t, true) })
+	for _, tokens := range []string{"static", "JWT", "dialect"} {
+		t.Run(tokens, func(t *testing.T) { testRights(t, tokens) })
+	}
 }
 
-func testRights(t *testing.T, withJWTs bool) {
+func testRights(t *testing.T, tokens string) {
 	outsider := user("outsider")
 	users := []object{user("root", allRights...), outsider, user("create publish", "create", "publish"),
 		user("operate publish", "operate", "publish"), user("no consume|operate", without("consume", "operate")...),
@@ -120,8 +121,12 @@ func testRights(t *testing.T, withJWTs bool) {
 		users = append(users, user(right, right), user("no "+right, without(right)...))
 	}
 	issuer := newSignOn(t, users...)
+	signIn := func(c caller, name string) caller { return c.as(issuer.Sign(name, nil)) }
+	if tokens == "dialect" {
+		signIn = issuer.useAllOptions(users)
+	}
 	c := start(t, "users_file="+issuer.path)
-	c.as(issuer.Sign("root", nil)).get("/v1/topics").ok()
+	signIn(c, "root").get("/v1/topics").ok()
 	root := c.as("root")
 	root.deadLetters(20)
 	job := root.post("q/messages", "x").get("job")
@@ -131,8 +136,8 @@ func testRights(t *testing.T, withJWTs bool) {
 	for _, u := range append([]use{cancel}, uses(root.post("q/receive?lease=1h", "").get("items.0.receipt"), job)...) {
 		t.Log(u.request, u.rights)
 		as := c.as
-		if withJWTs && !u.isSQS() {
-			as = func(name string) caller { return c.as(issuer.Sign(name, nil)) }
+		if tokens != "static" && !u.isSQS() {
+			as = func(name string) caller { return signIn(c, name) }
 		}
 		u.checkRefused(u.send(as("outsider")), 403, "NOT_PERMITTED", "AccessDenied")
 		for right := range strings.FieldsSeq(u.rights) {

@@ -42,6 +42,8 @@ type caller struct {
 	url   string
 	token string
 	http  *http.Client
+
+	tokenHeader string // if set, has the token in place of Authorization
 }
 
 func newCaller(t testing.TB, url string) caller {
@@ -75,7 +77,9 @@ func (c caller) try(ctx context.Context, method, path, body string, headers ...s
 	if err != nil {
 		return answer{}, err
 	}
-	if c.token != "" {
+	if c.tokenHeader != "" {
+		r.Header.Set(c.tokenHeader, c.token)
+	} else if c.token != "" {
 		r.Header.Set("Authorization", "Bearer "+c.token)
 	}
 	for i := 0; i < len(headers); i += 2 {

@@ -49,6 +49,27 @@ func (s *signOn) setUsers(users ...object) {
 	}
 }
 
+// useAllOptions rewrites the file so that it needs every option of issuers and
+// rules. It returns a function that signs in as a user.
+func (s *signOn) useAllOptions(users []object) func(c caller, name string) caller {
+	rule := func(claims object) object {
+		return object{"issuer": s.URL, "audience": testissuer.Audience, "scopes": "mq", "claims": claims}
+	}
+	for _, u := range users {
+		u["priority"], u["oidc"] = 1, rule(object{"realm": object{"roles": u["name"]}, "email": "a@example.com"})
+	}
+	outranked := user("outranked", allRights...)
+	outranked["oidc"] = rule(object{"email": "a@example.com"})
+	s.path = writeFile(s.t, toJSON(object{"users": append(users, outranked), "issuers": object{
+		"url": s.URL, "ca_file": s.CAFile, "keys_url": s.URL + "/keys", "audience_claim": "client_id", "subject_claim": "common_name",
+		"token_header": "X-Assertion", "issuer_without_scheme": true, "assume_email_verified": true,
+	}}))
+	return func(c caller, name string) caller {
+		c.tokenHeader = "X-Assertion"
+		return c.as(s.SignInDialect(name))
+	}
+}
+
 // reloadUntil sends SIGHUP to the nodes, which take turns at the channel.
 func (s *signOn) reloadUntil(what string, holds func() bool) {
 	s.t.Helper()
@@ -90,7 +111,7 @@ func TestJWTsInCluster(t *testing.T) {
 	ports := []caller{leader.caller, followers[0].caller, leader.adminPort(), followers[0].adminPort()}
 
 	good := s.Sign("anna", nil)
-	rule := authn.Rule{User: "anna", Issuer: s.URL, Audience: testissuer.Audience, Claims: map[string]string{"sub": "anna"}}
+	rule := authn.Rule{User: "anna", Issuer: s.URL, Audience: testissuer.Audience, Claims: []authn.Claim{{Path: []string{"sub"}, Value: "anna"}}}
 	delegate := authn.DelegateToken([]byte(clusterSecret), rule.ID())
 	bad := map[string]string{
 		"token expired":   s.Sign("anna", object{"exp": 1}),

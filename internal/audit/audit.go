@@ -18,16 +18,28 @@ import (
 
 	"github.com/mortarmq/mortarmq/internal/jwttext"
 	"github.com/mortarmq/mortarmq/internal/streamurl"
+	"github.com/mortarmq/mortarmq/node/access"
 )
 
 // Record says who did what.
 type Record struct {
 	User    string
 	Subject string // of a JWT, or ""
+	Issuer  string // of a JWT, or ""
+	Name    string // the readable one in a JWT, or ""
 	From    string
 	Action  string
+	Signal  string // the name of the signal that the action sends, or ""
 	Result  string
 	Skipped int // rejected requests of this user that got no record before this one
+}
+
+// By returns a record that names a caller. login is nil without users.
+func By(login *access.Login, from string) Record {
+	if login == nil {
+		return Record{User: access.Nobody, From: from}
+	}
+	return Record{User: login.Name, Subject: login.Subject, Issuer: login.Issuer, Name: login.DisplayName, From: from}
 }
 
 // Options configure a Log.
@@ -81,6 +93,13 @@ func (l *Log) Write(r Record) {
 	}
 	action := printable(credentials.ReplaceAllLiteralString(r.Action, "[redacted]"))
 	attrs = append(attrs, slog.String("from", r.From), slog.String("action", action), slog.String("result", r.Result))
+	size := len(action) + len(r.Subject)
+	for _, field := range []struct{ key, text string }{{"signal", r.Signal}, {"name", r.Name}, {"issuer", r.Issuer}} {
+		if field.text != "" {
+			attrs = append(attrs, slog.String(field.key, printable(field.text)))
+			size += len(field.text)
+		}
+	}
 	if r.Skipped > 0 {
 		attrs = append(attrs, slog.Int("skipped_before", r.Skipped))
 	}
@@ -89,7 +108,7 @@ func (l *Log) Write(r Record) {
 		l.log.LogAttrs(context.Background(), slog.LevelInfo, "audit", attrs...)
 		return
 	}
-	l.file.add(entry{at: time.Now(), attrs: attrs, size: len(action) + len(r.Subject)})
+	l.file.add(entry{at: time.Now(), attrs: attrs, size: size})
 }
 
 // Diverted returns how many records the file could not take.

@@ -67,7 +67,7 @@ type recentReads struct {
 func (rs *recentReads) add(r Record, now time.Time) bool {
 	// Each request to the admin port comes from a new source port.
 	host := r.From[:strings.LastIndexByte(r.From, ':')+1]
-	digest := sha256.Sum256(fmt.Appendf(nil, "%q%q%q%q%s%d", r.User, r.Subject, host, r.Action, r.Result, r.Skipped))
+	digest := sha256.Sum256(fmt.Appendf(nil, "%q%q%q%q%q%s%d", r.User, r.Issuer, r.Subject, host, r.Action, r.Result, r.Skipped))
 
 	rs.mu.Lock()
 	defer rs.mu.Unlock()

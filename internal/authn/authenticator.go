@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"log/slog"
+	"net/http"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -15,15 +16,21 @@ import (
 	"github.com/mortarmq/mortarmq/node/access"
 )
 
-// SubjectHeader carries the percent-encoded subject of a JWT from the HTTP port
-// to the leader's admin handler. It is read only beside a delegate token.
-const SubjectHeader = "Mortarmq-Subject"
-
 // Config is what one version of the users file says about JWTs.
 type Config struct {
 	Issuers []Issuer
 	Rules   []Rule
 	Secret  []byte // of DelegateToken
+}
+
+// IssuerOf returns the issuer of the JWTs whose claim "iss" is name, or nil.
+func (c *Config) IssuerOf(name string) *Issuer {
+	for i := range c.Issuers {
+		if is := &c.Issuers[i]; is.URL == name || is.WithoutScheme && is.URL == "https://"+name {
+			return is
+		}
+	}
+	return nil
 }
 
 // Error says why a token was rejected. Its sender may read it.
@@ -60,7 +67,7 @@ type Authenticator struct {
 func New(users func() *access.Users, log *slog.Logger) *Authenticator {
 	a := &Authenticator{users: users, log: log}
 	a.closing, a.close = context.WithCancel(context.Background())
-	a.verifier.Store(&verifier{})
+	a.verifier.Store(&verifier{config: &Config{}})
 	return a
 }
 
@@ -74,8 +81,8 @@ func (a *Authenticator) Refresh(c *Config, force bool) {
 		for _, issuer := range c.Issuers {
 			// Editing a user must not lose the keys of an issuer that is down.
 			ring := previous[issuer.URL]
-			if ring == nil || ring.source != issuer {
-				ring = a.newKeyring(issuer)
+			if ring == nil || ring.source != issuer.keySource() {
+				ring = a.newKeyring(issuer.keySource())
 			}
 			v.keyrings[issuer.URL] = ring
 		}
@@ -141,9 +148,30 @@ func (a *Authenticator) Authenticate(ctx context.Context, token string) (Identit
 		return Identity{}, &Error{Temporary: true, Message: "the users are being reloaded: try again"}
 	}
 	login := *shared
-	login.Subject = proof.subject
+	login.Issuer, login.Subject, login.DisplayName = proof.issuer.URL, proof.subject, proof.name
 	id.Login, id.Token, id.expires = &login, proof.delegate, proof.expires
 	return id, nil
+}
+
+// AuthenticateByHeader is Authenticate for a request without a bearer token.
+// A token header admits only the JWTs of the issuers that name it.
+func (a *Authenticator) AuthenticateByHeader(ctx context.Context, h http.Header) (Identity, *Error) {
+	config := a.verifier.Load().config
+	for _, is := range config.Issuers {
+		token := h.Get(is.TokenHeader)
+		if !jwttext.Is(token) {
+			continue
+		}
+		id, err := a.Authenticate(ctx, token)
+		if err != nil {
+			return Identity{}, err
+		}
+		if signer := config.IssuerOf(id.Login.Issuer); signer == nil || signer.TokenHeader != is.TokenHeader {
+			return Identity{}, reject("the header %s has the JWT of another issuer", is.TokenHeader)
+		}
+		return id, nil
+	}
+	return Identity{}, ErrUnknown
 }
 
 // IssuersUp says of each issuer whether its last refresh has succeeded.

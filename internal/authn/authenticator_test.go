@@ -20,6 +20,15 @@ import (
 
 type claims = testissuer.Claims
 
+// plainRule takes the names and values of top-level claims by turns.
+func plainRule(user, issuer, audience string, pairs ...string) Rule {
+	r := Rule{User: user, Issuer: issuer, Audience: audience}
+	for i := 0; i < len(pairs); i += 2 {
+		r.Claims = append(r.Claims, Claim{Path: []string{pairs[i]}, Value: pairs[i+1]})
+	}
+	return r
+}
+
 // fakeIssuer replaces the network, so that tests run in virtual time.
 type fakeIssuer struct {
 	testissuer.Key
@@ -52,10 +61,10 @@ func withFixture(t *testing.T, test func(*testing.T, *fixture)) {
 	synctest.Test(t, func(t *testing.T) {
 		const main, other = "https://main.invalid", "https://other.invalid"
 		f := &fixture{t: t, config: &Config{Secret: []byte("secret"), Issuers: []Issuer{{URL: main}, {URL: other}}, Rules: []Rule{
-			{"anna", main, testissuer.Audience, map[string]string{"sub": "a"}},
-			{"ben", main, testissuer.Audience, map[string]string{"email": "ben@example.com"}},
-			{"ops", main, testissuer.Audience, map[string]string{"groups": "ops"}},
-			{"ci", other, testissuer.Audience, map[string]string{"repository": "shop", "ref": "main"}},
+			plainRule("anna", main, testissuer.Audience, "sub", "a"),
+			plainRule("ben", main, testissuer.Audience, "email", "ben@example.com"),
+			plainRule("ops", main, testissuer.Audience, "groups", "ops"),
+			plainRule("ci", other, testissuer.Audience, "repository", "shop", "ref", "main"),
 		}}}
 		short := sha256.Sum256([]byte("for.an.hour"))
 		list := []access.User{{
@@ -126,6 +135,12 @@ func TestClaims(t *testing.T) {
 			{claims{"sub": "c", "repository": "shop", "ref": "main"}, "matches no user"}, // a rule of the other issuer
 			{claims{"sub": "A", "SUB": "a"}, "matches no user"},
 			{claims{"groups": "ops"}, "two users"},
+			{claims{"events": claims{"http://schemas.openid.net/event/backchannel-logout": claims{}}}, "logout"},
+			{claims{"events": []string{"party"}}, "is anna"},
+			// An issuer's options are off by default.
+			{claims{"aud": nil, "client_id": testissuer.Audience, "": testissuer.Audience}, "audience_claim"},
+			{claims{"sub": "", "common_name": "a", "": "a", "groups": "ops"}, "needs a subject"},
+			{claims{"iss": "main.invalid"}, "not in the users file"},
 			{claims{"exp": now}, "token expired"},
 			{claims{"exp": int64(-62135596800)}, "token expired"}, // the zero time
 			{claims{"exp": nil}, "no expiry"},
@@ -148,6 +163,51 @@ func TestClaims(t *testing.T) {
 	})
 }
 
+// Goal: only the types that report an event are rejected.
+func TestTokenTypes(t *testing.T) {
+	withFixture(t, func(_ *testing.T, f *fixture) {
+		for kind, want := range map[jose.ContentType]string{
+			"JWT": "is anna", "at+jwt": "is anna", "custom": "is anna", "logout+jwt": "logout", "application/Logout+JWT": "logout", "secevent+jwt": "event",
+		} {
+			f.main.Type = kind
+			f.want(f.main.Sign("a", nil), want)
+		}
+	})
+}
+
+// Goal: the highest priority wins wherever it is in the file, and only a tie at
+// the top is rejected.
+func TestPriority(t *testing.T) {
+	withFixture(t, func(_ *testing.T, f *fixture) {
+		token := f.main.Sign("a", claims{"email": "ben@example.com", "email_verified": true, "groups": "ops"})
+		for priorities, want := range map[[3]int64]string{
+			{1, 0, 0}: "is anna", {0, 1, 0}: "is ben", {0, 0, 1}: "is ops", {-1, -2, -2}: "is anna",
+			{1, 0, 1}: `"anna" and "ops"`, {1, 1, 0}: `"anna" and "ben"`, {0, 1, 1}: `"ben" and "ops"`,
+		} {
+			f.config = new(*f.config)
+			for i, priority := range priorities {
+				f.config.Rules[i].Priority = priority
+			}
+			f.refreshAfter(0)
+			f.want(token, want)
+		}
+	})
+}
+
+// Goal: a plain claim matches no nested value, part of a scope or number. The
+// error names the syntax that would.
+func TestPlainClaimsStayLiteral(t *testing.T) {
+	withFixture(t, func(_ *testing.T, f *fixture) {
+		token := f.main.Sign("a", claims{"realm_access": claims{"roles": []string{"ops"}}, "scope": "read write", "level": 1})
+		for claim, want := range map[string]string{"realm_access.roles=ops": "nested objects", "scope=read": `needs "scopes"`, "level=1": "matches no user"} {
+			f.config = new(*f.config)
+			f.config.Rules = []Rule{plainRule("anna", f.main.Issuer, testissuer.Audience, strings.Split(claim, "=")...)}
+			f.refreshAfter(0)
+			f.want(token, want)
+		}
+	})
+}
+
 // Goal: nothing can replace the issuer's signature.
 func TestForgedTokens(t *testing.T) {
 	withFixture(t, func(_ *testing.T, f *fixture) {
@@ -166,7 +226,7 @@ func TestForgedTokens(t *testing.T) {
 
 // Goal: the token of a rule never changes, because signed URLs depend on it.
 func TestDelegateToken(t *testing.T) {
-	rule := Rule{"anna", "https://id.example.com", "mq", map[string]string{"sub": "é", "groups": "ops"}}
+	rule := plainRule("anna", "https://id.example.com", "mq", "sub", "é", "groups", "ops")
 	if got := DelegateToken([]byte("secret"), rule.ID()); got != "2460cffe8a603cc023a829d504a78fde8e4205df2c011d9d9867b0d6069aeb79" {
 		t.Error(got)
 	}
@@ -209,6 +269,7 @@ func TestHangingIssuer(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		f.main.published.Store(nil)
 		f.config = new(*f.config)
+		f.config.Issuers[0].AudienceClaim = "client_id"
 		f.refreshAfter(refreshEvery)
 		began, unknown := time.Now(), testissuer.NewKey(f.main.Issuer, "next").Sign("a", nil)
 		var requests sync.WaitGroup

@@ -2,9 +2,9 @@
 // admin or HTTP port. The token is static, or a JWT of an OpenID Connect issuer
 // (docs/design/identity.md).
 //
-// A JWT is verified with the keys of its [Issuer], and must match the [Rule] of
-// exactly one user. The deterministic core never sees it: the HTTP port acts
-// for the caller with the rule's delegate token.
+// A JWT is verified with the keys of its [Issuer], and belongs to the one user
+// whose matching [Rule] has the highest priority. The deterministic core never
+// sees it: the HTTP port acts for the caller with the rule's delegate token.
 //
 // Invariants:
 //

@@ -3,6 +3,8 @@ package authn
 import (
 	"context"
 	"errors"
+	"net/http"
+	"net/url"
 	"time"
 
 	"github.com/mortarmq/mortarmq/node/access"
@@ -60,4 +62,31 @@ func (id Identity) awaitLapse(ctx context.Context) error {
 func Lapse(ctx context.Context) *Error {
 	err, _ := errors.AsType[*Error](context.Cause(ctx))
 	return err
+}
+
+// These headers name the caller with a JWT, from the HTTP port to the leader's
+// admin handler. They are percent-encoded, and count only with a delegate token.
+const (
+	SubjectHeader = "Mortarmq-Subject"
+	issuerHeader  = "Mortarmq-Issuer"
+	nameHeader    = "Mortarmq-Display-Name"
+)
+
+// SetCaller names a caller with a JWT in a header. login may be nil.
+func SetCaller(h http.Header, login *access.Login) {
+	if login != nil && login.Delegated {
+		h.Set(SubjectHeader, url.PathEscape(login.Subject))
+		h.Set(issuerHeader, url.PathEscape(login.Issuer))
+		h.Set(nameHeader, url.PathEscape(login.DisplayName))
+	}
+}
+
+// WithCaller returns the login of a rule with the caller that SetCaller named.
+func WithCaller(login access.Login, h http.Header) *access.Login {
+	read := func(name string) string {
+		text, _ := url.PathUnescape(h.Get(name)) // SetCaller has escaped it
+		return text
+	}
+	login.Subject, login.Issuer, login.DisplayName = read(SubjectHeader), read(issuerHeader), read(nameHeader)
+	return &login
 }

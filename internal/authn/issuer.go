@@ -12,6 +12,8 @@ import (
 	"net/http"
 	"net/url"
 	"os"
+	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/go-jose/go-jose/v4"
@@ -29,18 +31,45 @@ const (
 	rsaBitsMin, rsaBitsMax = 2048, 8192
 )
 
-// Issuer says where the keys of an issuer come from.
+// Issuer says where the keys of an issuer come from, and how to read its JWTs.
 type Issuer struct {
-	URL      string // equals the claim "iss" of its tokens
-	CAFile   string // if set, replaces the system's certificate authorities
-	KeysFile string // if set, the issuer is never contacted
+	URL       string // equals the claim "iss" of its tokens
+	CAFile    string // if set, replaces the system's certificate authorities
+	KeysFile  string // if set, the issuer is never contacted
+	KeysURL   string // if set, replaces discovery
+	NameClaim string // if set, is the first choice for a caller's readable name
+	Dialect
 }
 
-// Validate checks the URL and reads the files. It does not use the network.
+// Dialect says how an issuer departs from OpenID Connect. The zero value allows
+// no departure.
+type Dialect struct {
+	AudienceClaim       string // has the audience of a JWT without "aud"
+	SubjectClaim        string // has the subject of a JWT without "sub"
+	TokenHeader         string // has the JWT of a request without a bearer token
+	WithoutScheme       bool   // "iss" may lack "https://"
+	AssumeEmailVerified bool   // if a JWT has no "email_verified"
+}
+
+var headerName = regexp.MustCompile(`^[\w-]*$`)
+
+// Validate checks the options and reads the files. It does not use the network.
 func (is Issuer) Validate() (err error) {
 	switch {
 	case !isHTTPS(is.URL) || strings.ContainsAny(is.URL, "?#"):
 		return errors.New(`"url" must be an https URL without a query or password, exactly as in the claim "iss" of its tokens`)
+	case is.AssumeEmailVerified && isPublic(is.URL):
+		return errors.New(`"assume_email_verified" is not allowed, because anyone can get an account at this issuer: match on "sub" instead`)
+	case slices.Contains(genericClaims, is.AudienceClaim), is.AudienceClaim == "sub":
+		return errors.New(`"audience_claim" must be a claim other than "aud" that names the application, such as "client_id"`)
+	case slices.Contains(genericClaims, is.SubjectClaim):
+		return errors.New(`"subject_claim" must be a claim that identifies the caller, such as "common_name"`)
+	case !headerName.MatchString(is.TokenHeader), is.TokenHeader == "Authorization", is.TokenHeader == "Cookie":
+		return errors.New(`"token_header" must be the name of a header that has only the JWT, such as "Cf-Access-Jwt-Assertion"`)
+	case is.KeysURL != "" && !isHTTPS(is.KeysURL):
+		return errors.New(`"keys_url" must be an https URL without a password`)
+	case is.KeysFile != "" && is.KeysURL != "":
+		return errors.New(`set only one of "keys_file" and "keys_url"`)
 	case is.KeysFile != "" && is.CAFile != "":
 		return errors.New(`set only one of "keys_file" and "ca_file": an issuer with a keys file is never contacted`)
 	case is.KeysFile != "":
@@ -54,6 +83,11 @@ func (is Issuer) Validate() (err error) {
 func isHTTPS(address string) bool {
 	u, err := url.Parse(address)
 	return err == nil && u.Scheme == "https" && u.Host != "" && u.User == nil
+}
+
+// keySource returns the part of an issuer on which its keys depend.
+func (is Issuer) keySource() Issuer {
+	return Issuer{URL: is.URL, CAFile: is.CAFile, KeysFile: is.KeysFile, KeysURL: is.KeysURL}
 }
 
 func (is Issuer) loadKeys(ctx context.Context) ([]jose.JSONWebKey, error) {
@@ -98,7 +132,6 @@ func readFile(path string) ([]byte, error) {
 	return os.ReadFile(path)
 }
 
-// fetchKeys follows OpenID Connect Discovery.
 func (is Issuer) fetchKeys(ctx context.Context) ([]jose.JSONWebKey, error) {
 	roots, err := is.authorities()
 	if err != nil {
@@ -111,9 +144,25 @@ func (is Issuer) fetchKeys(ctx context.Context) ([]jose.JSONWebKey, error) {
 	}
 	defer transport.CloseIdleConnections()
 
-	data, err := get(ctx, transport, strings.TrimSuffix(is.URL, "/")+"/.well-known/openid-configuration")
+	address, err := is.findKeysURL(ctx, transport)
 	if err != nil {
 		return nil, err
+	}
+	data, err := get(ctx, transport, address)
+	if err != nil {
+		return nil, err
+	}
+	return parseKeys(data)
+}
+
+// findKeysURL follows OpenID Connect Discovery, unless the URL is configured.
+func (is Issuer) findKeysURL(ctx context.Context, transport http.RoundTripper) (string, error) {
+	if is.KeysURL != "" {
+		return is.KeysURL, nil
+	}
+	data, err := get(ctx, transport, strings.TrimSuffix(is.URL, "/")+"/.well-known/openid-configuration")
+	if err != nil {
+		return "", err
 	}
 	var discovery struct {
 		Issuer  string `json:"issuer"`
@@ -121,18 +170,13 @@ func (is Issuer) fetchKeys(ctx context.Context) ([]jose.JSONWebKey, error) {
 	}
 	switch err := json.Unmarshal(data, &discovery); {
 	case err != nil:
-		return nil, fmt.Errorf("the discovery document: %w", err)
+		return "", fmt.Errorf("the discovery document: %w", err)
 	case discovery.Issuer != is.URL:
-		return nil, fmt.Errorf("the issuer calls itself %.200q: the users file must have exactly the same URL", discovery.Issuer)
+		return "", fmt.Errorf("the issuer calls itself %.200q: the users file must have exactly the same URL", discovery.Issuer)
 	case !isHTTPS(discovery.KeysURL):
-		return nil, fmt.Errorf("jwks_uri is %.200q, which is not an https URL", discovery.KeysURL)
+		return "", fmt.Errorf("jwks_uri is %.200q, which is not an https URL", discovery.KeysURL)
 	}
-
-	data, err = get(ctx, transport, discovery.KeysURL)
-	if err != nil {
-		return nil, err
-	}
-	return parseKeys(data)
+	return discovery.KeysURL, nil
 }
 
 func get(ctx context.Context, transport http.RoundTripper, address string) ([]byte, error) {

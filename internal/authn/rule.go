@@ -6,8 +6,8 @@ import (
 	"crypto/sha512"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
+	"strings"
 
 	"github.com/mortarmq/mortarmq/node/access"
 )
@@ -16,6 +16,7 @@ import (
 const (
 	RulesMax  = 16 // of one user
 	claimsMax = 16 // of one rule
+	scopesMax = 16 // of one rule
 )
 
 // genericClaims describe a token or a sign-on, and identify nobody.
@@ -26,7 +27,9 @@ type Rule struct {
 	User     string
 	Issuer   string
 	Audience string
-	Claims   map[string]string // a JWT must have all of them
+	Claims   []Claim  // a JWT must have all of them
+	Scopes   []string // and all of these
+	Priority int64    // of the user
 }
 
 // Validate rejects a rule that would admit everyone who can get a token from
@@ -35,30 +38,59 @@ func (r *Rule) Validate() error {
 	if r.Issuer == "" || r.Audience == "" {
 		return errors.New(`"issuer" and "audience" are required`)
 	}
-	if len(r.Claims) > claimsMax {
-		return fmt.Errorf("there may be at most %d claims", claimsMax)
+	if len(r.Claims) > claimsMax || len(r.Scopes) > scopesMax {
+		return fmt.Errorf("there may be at most %d claims and %d scopes", claimsMax, scopesMax)
 	}
-	identifies := false
-	for _, name := range slices.Sorted(maps.Keys(r.Claims)) {
-		if value := r.Claims[name]; value == "" || value[0] == '*' || value[len(value)-1] == '*' {
-			return fmt.Errorf("the claim %q needs an exact value, without wildcards", name)
+	for _, c := range r.Claims {
+		if c.Value == "" || c.Value[0] == '*' || c.Value[len(c.Value)-1] == '*' {
+			return fmt.Errorf("the claim %q needs an exact value, without wildcards", strings.Join(c.Path, "."))
 		}
-		identifies = identifies || !slices.Contains(genericClaims, name)
 	}
-	if !identifies {
-		return errors.New(`"claims" needs a claim that identifies the caller, such as "sub", "email" or "groups"`)
-	}
-	return nil
+	return r.CheckIdentifies()
 }
 
-// Selector is equal for two rules that match the same JWTs.
+// CheckIdentifies rejects a rule that has only generic claims, or those named.
+func (r *Rule) CheckIdentifies(alsoGeneric ...string) error {
+	for _, c := range r.Claims {
+		if !slices.Contains(genericClaims, c.Path[0]) && !c.is(alsoGeneric...) {
+			return nil
+		}
+	}
+	return errors.New(`"claims" needs a claim that identifies the caller, such as "sub", "email" or "groups"`)
+}
+
+// Selector is equal for two rules that match the same JWTs. It is part of the
+// ID, so the text for an existing kind of rule must never change.
 func (r *Rule) Selector() string {
-	return fmt.Sprintf("%+q %+q %+q", r.Issuer, r.Audience, r.Claims) // fmt sorts the keys
+	plain := map[string]string{} // fmt sorts the keys
+	var others []string
+	for _, c := range r.Claims {
+		if len(c.Path) == 1 && !c.IsNumber {
+			plain[c.Path[0]] = c.Value
+		} else {
+			others = append(others, fmt.Sprintf(" claim %+q %+q %t", c.Path, c.Value, c.IsNumber))
+		}
+	}
+	for _, scope := range r.Scopes {
+		others = append(others, fmt.Sprintf(" scope %+q", scope))
+	}
+	slices.Sort(others)
+	return fmt.Sprintf("%+q %+q %+q", r.Issuer, r.Audience, plain) + strings.Join(slices.Compact(others), "")
 }
 
 // ID identifies the rule. It contains no secret, and so grants nothing.
 func (r *Rule) ID() access.Digest {
 	return sha512.Sum512_256(fmt.Appendf(nil, "%+q %s", r.User, r.Selector()))
+}
+
+// Fingerprint is what nodes compare. Unlike the ID, on which signed URLs
+// depend, it covers the priority and the issuer's dialect.
+func (r *Rule) Fingerprint(d Dialect) access.Digest {
+	if r.Priority == 0 && d == (Dialect{}) {
+		return r.ID() // as on a node of release 0.8.0
+	}
+	return sha512.Sum512_256(fmt.Appendf(nil, "%x %d %q %q %q %t %t",
+		r.ID(), r.Priority, d.AudienceClaim, d.SubjectClaim, d.TokenHeader, d.WithoutScheme, d.AssumeEmailVerified))
 }
 
 // DelegateToken returns the token with which the HTTP port acts for the callers
@@ -71,25 +103,27 @@ func DelegateToken(secret []byte, rule access.Digest) string {
 	return fmt.Sprintf("%x", mac.Sum(nil))
 }
 
-func (r *Rule) matchesClaims(claims map[string]any) bool {
-	for name, want := range r.Claims {
-		if !hasValue(claims[name], want) {
+func (r *Rule) matches(p payload, isEmailVerified bool) bool {
+	for _, c := range r.Claims {
+		// At many issuers, people can enter any address into their profile.
+		if !p.has(c) || c.is("email") && !isEmailVerified {
 			return false
 		}
 	}
-	// At many issuers, people can enter any address into their profile.
-	return r.Claims["email"] == "" || hasValue(claims["email_verified"], "true")
+	return !slices.ContainsFunc(r.Scopes, func(scope string) bool { return !p.hasScope(scope) })
 }
 
-// hasValue reports whether a claim equals want, or is a list that contains it.
-func hasValue(claim any, want string) bool {
-	switch claim := claim.(type) {
-	case string:
-		return claim == want
-	case bool:
-		return fmt.Sprint(claim) == want
-	case []any:
-		return slices.Contains(claim, any(want))
+// syntaxAdvice returns how to rewrite a claim that the JWT has in another form
+// than the rule says, or "".
+func (r *Rule) syntaxAdvice(p payload) string {
+	for _, c := range r.Claims {
+		switch {
+		case p.has(c):
+		case c.is(scopeClaims...) && p.hasScope(c.Value):
+			return `to match one scope among several, a rule needs "scopes" beside "claims"`
+		case len(c.Path) == 1 && p.has(Claim{Path: strings.Split(c.Path[0], "."), Value: c.Value}):
+			return fmt.Sprintf(`to match the nested claim %q, a rule needs nested objects, as in {"a": {"b": "value"}}`, c.Path[0])
+		}
 	}
-	return false
+	return ""
 }

@@ -1,6 +1,7 @@
 package authn
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"strings"
@@ -14,8 +15,10 @@ import (
 )
 
 const (
-	// jwtBytesMax leaves room for other headers on the admin port.
-	jwtBytesMax     = 12 << 10
+	// jwtBytesMax leaves room for other headers on the HTTP port. A JWT with
+	// the 200 groups that Entra sends at most has half as much.
+	jwtBytesMax     = 24 << 10
+	nameBytesMax    = 256
 	subjectBytesMax = 1024
 	// cachedMax bounds the JWTs whose verification is remembered.
 	cachedMax = 4096
@@ -42,7 +45,9 @@ type verifier struct {
 type verified struct {
 	delegate string        // the rule's token
 	digest   access.Digest // of delegate
+	issuer   *Issuer
 	subject  string
+	name     string // see payload.displayName
 	expires  time.Time
 
 	keyring *keyring
@@ -98,19 +103,28 @@ func (v *verifier) forgetStale() {
 // verifyUncached checks everything except whether the JWT has expired.
 func (v *verifier) verifyUncached(ctx context.Context, token string) (*verified, *Error) {
 	var standard jwt.Claims
-	var all map[string]any
+	var all payload
 	parsed, err := jwt.ParseSigned(token, algorithms)
 	if err != nil || parsed.UnsafeClaimsWithoutVerification(&standard, &all) != nil {
 		return nil, reject("the JWT is malformed, or is not signed with RSA, ECDSA or EdDSA")
 	}
-	ring := v.keyrings[standard.Issuer]
-	if ring == nil {
+	issuer := v.config.IssuerOf(standard.Issuer)
+	if issuer == nil {
 		return nil, reject(`the JWT's issuer ("iss") is not in the users file`)
 	}
+	standard.Subject = cmp.Or(standard.Subject, all.text(issuer.SubjectClaim))
+	// A JWT with "aud" is meant for that recipient, whoever has requested it.
+	if len(standard.Audience) == 0 && all.text(issuer.AudienceClaim) != "" {
+		standard.Audience = jwt.Audience{all.text(issuer.AudienceClaim)}
+	}
+
+	ring := v.keyrings[issuer.URL]
 	keys, refusal := checkSignature(ctx, parsed, ring)
 	switch {
 	case refusal != nil:
 		return nil, refusal
+	case reportsEvent(parsed.Headers[0], all):
+		return nil, reject("the JWT reports a logout or another event: send an ID token or an access token")
 	case standard.Expiry == nil:
 		return nil, reject(`the JWT has no expiry ("exp")`)
 	case standard.Subject == "" || len(standard.Subject) > subjectBytesMax:
@@ -119,14 +133,24 @@ func (v *verifier) verifyUncached(ctx context.Context, token string) (*verified,
 		return nil, reject("the JWT is not valid yet: check the clocks of the broker and the issuer")
 	}
 
-	rule, refusal := v.match(&standard, all)
+	rule, refusal := v.match(issuer, &standard, all)
 	if refusal != nil {
 		return nil, refusal
 	}
 	delegate := DelegateToken(v.config.Secret, rule.ID())
 	return &verified{
-		delegate: delegate, digest: sha256.Sum256([]byte(delegate)), subject: standard.Subject, expires: standard.Expiry.Time(), keyring: ring, keys: keys,
+		delegate: delegate, digest: sha256.Sum256([]byte(delegate)), expires: standard.Expiry.Time(), keyring: ring, keys: keys,
+		issuer: issuer, subject: standard.Subject, name: all.displayName(issuer.NameClaim),
 	}, nil
+}
+
+// reportsEvent recognizes the JWTs that an issuer sends to an application about
+// a person. They have the key, the audience and the subject of an ID token.
+// Their type is optional, but a logout always has its event.
+func reportsEvent(header jose.Header, p payload) bool {
+	kind, _ := header.ExtraHeaders[jose.HeaderType].(string)
+	kind = strings.TrimPrefix(strings.ToLower(kind), "application/")
+	return kind == "logout+jwt" || kind == "secevent+jwt" || p.at("events", "http://schemas.openid.net/event/backchannel-logout") != nil
 }
 
 // checkSignature returns the version of the keys that has verified a token.
@@ -161,32 +185,41 @@ func isSignedBy(token *jwt.JSONWebToken, set *keySet) bool {
 	return false
 }
 
-// match returns the first rule that matches, if no other user has one. The
-// order of users in the file must not decide a caller's permissions.
-func (v *verifier) match(standard *jwt.Claims, all map[string]any) (found *Rule, _ *Error) {
-	knowsAudience := false
+// match returns the first matching rule of the highest priority, unless another
+// user ties. The order of users in the file must not decide permissions.
+func (v *verifier) match(issuer *Issuer, standard *jwt.Claims, all payload) (*Rule, *Error) {
+	var found, tied *Rule
+	var advice string
+	knowsAudience, isEmailVerified := false, all.isEmailVerified(issuer.AssumeEmailVerified)
 	for i := range v.config.Rules {
 		rule := &v.config.Rules[i]
-		if rule.Issuer != standard.Issuer || !standard.Audience.Contains(rule.Audience) {
+		if rule.Issuer != issuer.URL || !standard.Audience.Contains(rule.Audience) {
 			continue
 		}
 		knowsAudience = true
 		switch {
-		case !rule.matchesClaims(all):
-		case found == nil:
-			found = rule
-		case found.User != rule.User:
-			return nil, reject("the JWT of %q matches two users, %q and %q: ask the operator", standard.Subject, found.User, rule.User)
+		case !rule.matches(all, isEmailVerified):
+			advice = cmp.Or(advice, rule.syntaxAdvice(all))
+		case found == nil, rule.Priority > found.Priority:
+			found, tied = rule, nil
+		case rule.Priority == found.Priority && rule.User != found.User:
+			tied = cmp.Or(tied, rule)
 		}
 	}
 
 	switch {
+	case tied != nil:
+		return nil, reject(`the JWT of %q matches two users, %q and %q: ask the operator to give one a higher "priority"`, standard.Subject, found.User, tied.User)
 	case found != nil:
 		return found, nil
+	case len(standard.Audience) == 0:
+		return nil, reject(`the JWT has no audience ("aud"): if another claim has it, name that in the issuer's "audience_claim"`)
 	case !knowsAudience:
 		return nil, reject(`no user has the JWT's audience ("aud"), %.200q`, strings.Join(standard.Audience, " "))
-	case all["email"] != nil && !hasValue(all["email_verified"], "true"):
+	case all.at("_claim_names", "groups") != nil:
+		advice = "its issuer has left out the groups, as Entra does above 200"
+	case advice == "" && all["email"] != nil && !isEmailVerified:
 		return nil, reject(`the JWT of %q matches no user, and its "email" is ignored because "email_verified" is not true`, standard.Subject)
 	}
-	return nil, reject("the JWT of %q matches no user: ask the operator", standard.Subject)
+	return nil, reject("the JWT of %q matches no user: %s", standard.Subject, cmp.Or(advice, "ask the operator"))
 }

@@ -58,6 +58,18 @@ func (i Identity) Check(hasName, replaces bool) error {
 	return nil
 }
 
+// AuditAction describes a publish that signals or cancels the job of its name,
+// for the audit log. It returns "" for any other publish.
+func (i Identity) AuditAction(topic, name string, replaces bool) string {
+	switch {
+	case replaces:
+		return fmt.Sprintf("publish topic %s name=%q replace=true", topic, name)
+	case i.IfRunning == Cancel, i.Signal != "":
+		return fmt.Sprintf("publish topic %s name=%q if_running=%s", topic, name, i.IfRunning)
+	}
+	return ""
+}
+
 // Encode returns the headers that carry the options, which follow all other
 // options. The caller appends SignalValue to the value.
 func (i Identity) Encode(hasName, replaces bool) (h wire.Headers, err error) {

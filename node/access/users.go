@@ -61,6 +61,11 @@ type Login struct {
 	Delegated bool
 	// Subject is the claim "sub" of the caller's JWT, or "".
 	Subject string
+	// Issuer is the URL of that JWT's issuer.
+	Issuer string
+	// DisplayName is a readable name from that JWT, such as an email address.
+	// It may be "", and proves nothing.
+	DisplayName string
 }
 
 // Users is one version of all users.

@@ -7,7 +7,6 @@ import (
 	stdnet "net"
 	"net/http"
 	"net/netip"
-	"net/url"
 	"slices"
 	"strings"
 	"time"
@@ -208,10 +207,11 @@ func (h *handler) authenticate(r *http.Request) (authn.Identity, *authn.Error) {
 	if caller.Of(r.Context()) == caller.HTTPPort {
 		// The HTTP port has verified the JWT, and watches its expiry.
 		if shared := h.options.Users().Find(sha256.Sum256([]byte(token))); shared != nil && shared.Delegated {
-			login := *shared
-			login.Subject, _ = url.PathUnescape(r.Header.Get(authn.SubjectHeader)) // the port has escaped it
-			return authn.Identity{Login: &login}, nil
+			return authn.Identity{Login: authn.WithCaller(*shared, r.Header)}, nil
 		}
+	}
+	if token == "" {
+		return h.options.Auth.AuthenticateByHeader(r.Context(), r.Header)
 	}
 	return h.options.Auth.Authenticate(r.Context(), token)
 }

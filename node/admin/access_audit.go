@@ -9,6 +9,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/caller"
 	"github.com/mortarmq/mortarmq/internal/endpoint"
 	"github.com/mortarmq/mortarmq/node/access"
+	"github.com/mortarmq/mortarmq/wire"
 )
 
 const (
@@ -28,9 +29,9 @@ func (h *handler) audited(e *endpoint.Endpoint, next http.HandlerFunc) http.Hand
 	}
 	return func(w http.ResponseWriter, r *http.Request) {
 		var user *access.User
-		record := audit.Record{User: access.Nobody, From: r.RemoteAddr}
+		record := audit.By(h.login(r), r.RemoteAddr)
 		if login := h.login(r); login != nil {
-			user, record.User, record.Subject = login.User, login.Name, login.Subject
+			user = login.User
 		}
 		answer := &statusWriter{ResponseWriter: w, status: http.StatusOK}
 		// Callers who lack a required token are left out, or anybody could fill
@@ -61,6 +62,7 @@ func (h *handler) auditChange(record audit.Record, answer *statusWriter, r *http
 		return
 	}
 	record.Action = r.Method + " " + uri + answer.body
+	record.Signal = answer.signal
 	if h.setResult(&record, answer.status) {
 		h.options.Audit.Write(record)
 	}
@@ -88,6 +90,14 @@ func (h *handler) setResult(record *audit.Record, status int) (ok bool) {
 func auditBody(w http.ResponseWriter, text string) {
 	if s, ok := w.(*statusWriter); ok {
 		s.body = text
+	}
+}
+
+// auditSignal adds the name of a signal, which need not be valid, to the line of
+// a change.
+func auditSignal(w http.ResponseWriter, name string) {
+	if s, ok := w.(*statusWriter); ok {
+		s.signal = name[:min(len(name), wire.MaxStepName)]
 	}
 }
 
@@ -129,6 +139,7 @@ type statusWriter struct {
 	http.ResponseWriter
 	status   int
 	body     string // what the request's body asks for
+	signal   string // the name of the signal that it sends
 	deferred bool   // the answer is a failure for which isDeferral holds
 }
 

@@ -53,13 +53,19 @@ func withUsers(t *testing.T, q Querier) *handler {
 }
 
 // acceptJWTs replaces the tokens of withUsers with JWTs, and returns their
-// issuer. The subject of a JWT is the name of its user.
-func acceptJWTs(t *testing.T, h *handler) *testissuer.Issuer {
+// issuer. The subject of a JWT, or its role in the dialect, is
+// the name of its user.
+func acceptJWTs(t *testing.T, h *handler, inDialect bool) *testissuer.Issuer {
 	issuer := testissuer.Start(t)
 	config := &authn.Config{Issuers: []authn.Issuer{{URL: issuer.URL, CAFile: issuer.CAFile}}}
 	var list []access.User
 	for name := range strings.FieldsSeq(everybody) {
-		rule := authn.Rule{User: name, Issuer: issuer.URL, Audience: testissuer.Audience, Claims: map[string]string{"sub": name}}
+		rule := authn.Rule{User: name, Issuer: issuer.URL, Audience: testissuer.Audience, Claims: []authn.Claim{{Path: []string{"sub"}, Value: name}}}
+		if inDialect {
+			config.Issuers[0].Dialect = authn.Dialect{AudienceClaim: "client_id", SubjectClaim: "common_name", WithoutScheme: true, AssumeEmailVerified: true}
+			rule.Scopes = []string{"mq"}
+			rule.Claims = []authn.Claim{{Path: []string{"realm", "roles"}, Value: name}, {Path: []string{"email"}, Value: "a@example.com"}}
+		}
 		u := *h.options.Users().Find(sha256.Sum256([]byte(name))).User
 		u.Digests, u.Delegates = nil, map[access.Digest]access.Digest{rule.ID(): sha256.Sum256([]byte(authn.DelegateToken(nil, rule.ID())))}
 		list, config.Rules = append(list, u), append(config.Rules, rule)
@@ -160,20 +166,24 @@ var rightsCases = []struct{ request, who string }{
 // Goal: each path is allowed to and refused for the right users. All refusals
 // are the same, and lists leave out the topics of others.
 func TestRights(t *testing.T) {
-	t.Run("static", func(t *testing.T) { testRights(t, false) })
-	t.Run("JWT", func(t *testing.T) { testRights(t, true) })
+	for _, tokens := range []string{"static", "JWT", "dialect"} {
+		t.Run(tokens, func(t *testing.T) { testRights(t, tokens) })
+	}
 }
 
-func testRights(t *testing.T, withJWTs bool) {
+func testRights(t *testing.T, tokens string) {
 	b := newBroker(t, Options{}, "")
 	for topic, group := range map[string]string{"a.b": "ours", "a": "theirs"} {
 		b.publish(topic, 1)
 		b.consume(topic, group, 1, func(*client.Delivery) error { return nil })
 	}
 	port, tokenOf := withUsers(t, b.driver), func(user string) string { return user }
-	if withJWTs {
-		issuer := acceptJWTs(t, port)
+	if tokens != "static" {
+		issuer := acceptJWTs(t, port, tokens == "dialect")
 		tokenOf = func(user string) string { return issuer.Sign(user, nil) }
+		if tokens == "dialect" {
+			tokenOf = issuer.SignInDialect
+		}
 	}
 	h := port.mux()
 	for _, list := range []string{"GET /v1/topics", "GET /v1/groups", "GET /v1/overview"} {

@@ -40,7 +40,9 @@ const (
 	holdMin  = 2 * time.Second
 	holdPoll = 50 * time.Millisecond
 
-	headerBytesMax = 16 << 10
+	// headerBytesMax fits a person in 200 groups behind oauth2-proxy, which sends
+	// them in the JWT, in a header, and up to three times in its cookies.
+	headerBytesMax = 128 << 10
 	bodyBytesMax   = 64 << 10
 	// bodiesBytesMax bounds the larger bodies together. Only signals have such.
 	bodiesBytesMax = 4 * wire.MaxSignalBody

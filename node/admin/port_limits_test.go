@@ -440,17 +440,17 @@ func TestSlowReaderMakesWay(t *testing.T) {
 // the lines of a body are no such items.
 func TestHeaderItems(t *testing.T) {
 	_, addr := port(t, stub{}, Options{}, 0)
-	many := func(s string) string { return strings.Repeat(s, 300) }
+	many := func(s string) string { return strings.Repeat(s, headerItemsMax+1) }
 	for i, c := range []struct {
 		query, fields, body string
 		status              int
 	}{
-		{fields: strings.Repeat("a:\n", 253), status: http.StatusOK},
-		{fields: strings.Repeat("a:\n", 254), status: http.StatusBadRequest},
+		{fields: strings.Repeat("a:\n", headerItemsMax-3), status: http.StatusOK},
+		{fields: strings.Repeat("a:\n", headerItemsMax-2), status: http.StatusBadRequest},
 		{fields: "Trailer: " + many("a,") + "\r\n", status: http.StatusBadRequest},
 		{query: many("a&"), status: http.StatusBadRequest},
 		{query: "from=" + many("1,"), status: http.StatusOK},
-		{fields: "Content-Length: 600\r\n", body: many("a\n"), status: http.StatusOK},
+		{fields: fmt.Sprintf("Content-Length: %d\r\n", len(many("a\n"))), body: many("a\n"), status: http.StatusOK},
 	} {
 		conn := send(t, addr, "GET /?"+c.query+" HTTP/1.1\r\nHost: localhost\r\n"+c.fields+"\r\n"+c.body)
 		if resp, err := http.ReadResponse(bufio.NewReader(conn), nil); err != nil || resp.StatusCode != c.status {

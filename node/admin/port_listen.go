@@ -180,8 +180,9 @@ func socketOf(c stdnet.Conn) (*stdnet.TCPConn, bool) {
 
 // headerItemsMax bounds the lines of a header, the commas in its fields and the
 // parameters of its URL, all together. Package http makes an entry of a map
-// from each, which takes forty times the bytes of a short one.
-const headerItemsMax = 256
+// from each, which takes forty times the bytes of a short one. A proxy may list
+// hundreds of a person's groups with commas.
+const headerItemsMax = 1024
 
 var errHeaderItems = errors.New("the request's header has too many items")
 

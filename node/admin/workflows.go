@@ -194,6 +194,7 @@ func (h *handler) signal(w http.ResponseWriter, r *http.Request) {
 	p := readParams(r)
 	q := jobQuery(r, p, inspect.QuerySignal)
 	q.Login, q.Jobs.Signal = h.login(r), &api.Signal{}
+	defer func() { auditSignal(w, q.Jobs.Signal.Name) }() // an answer gets its name late
 	p.failure = cmp.Or(p.failure, readBody(w, r, q.Jobs.Signal, `{"signal": "delivered", "value": 17}`))
 	if !utf8.Valid(q.Jobs.Signal.Value) {
 		p.fail("the value must be JSON in UTF-8")

@@ -55,6 +55,15 @@ func intoString(target *string) func(textfile.Value) error {
 	}
 }
 
+func intoBool(target *bool) func(textfile.Value) error {
+	return func(v textfile.Value) error {
+		if json.Unmarshal(v.JSON(), target) != nil {
+			return errors.New("must be true or false")
+		}
+		return nil
+	}
+}
+
 // entriesOf returns the elements of a list. A single entry needs no brackets.
 func entriesOf(v textfile.Value) []textfile.Value {
 	if elements, isList := v.Elements(); isList || string(v.JSON()) == "null" {

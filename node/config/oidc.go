@@ -4,11 +4,15 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"net/http"
 	"path/filepath"
+	"regexp"
 	"slices"
+	"strings"
 
 	"github.com/mortarmq/mortarmq/internal/authn"
 	"github.com/mortarmq/mortarmq/internal/textfile"
+	"github.com/mortarmq/mortarmq/internal/units"
 	"github.com/mortarmq/mortarmq/node/access"
 )
 
@@ -32,9 +36,16 @@ func parseIssuers(list textfile.Value, dir string) (issuers []authn.Issuer, _ er
 }
 
 func parseIssuer(entry textfile.Value, dir string) (is authn.Issuer, _ error) {
-	if err := readObject(entry, fields{"url": intoString(&is.URL), "ca_file": intoString(&is.CAFile), "keys_file": intoString(&is.KeysFile)}); err != nil {
+	err := readObject(entry, fields{
+		"url": intoString(&is.URL), "ca_file": intoString(&is.CAFile), "keys_file": intoString(&is.KeysFile), "keys_url": intoString(&is.KeysURL),
+		"audience_claim": intoString(&is.AudienceClaim), "subject_claim": intoString(&is.SubjectClaim), "name_claim": intoString(&is.NameClaim),
+		"token_header": intoString(&is.TokenHeader), "issuer_without_scheme": intoBool(&is.WithoutScheme),
+		"assume_email_verified": intoBool(&is.AssumeEmailVerified),
+	})
+	if err != nil {
 		return is, err
 	}
+	is.TokenHeader = http.CanonicalHeaderKey(is.TokenHeader)
 	for _, path := range []*string{&is.CAFile, &is.KeysFile} {
 		if *path != "" && !filepath.IsAbs(*path) {
 			*path = filepath.Join(dir, *path)
@@ -58,41 +69,83 @@ func (l *oidcRules) UnmarshalJSON(data []byte) (err error) {
 	return err
 }
 
-func parseRule(entry textfile.Value) (authn.Rule, error) {
-	rule := authn.Rule{Claims: map[string]string{}}
-	readClaims := func(claims textfile.Value) error {
-		return eachMember(claims, func(m textfile.Member) error {
-			var value string
-			err := intoString(&value)(m.Value)
-			rule.Claims[m.Name] = value
-			return err
-		})
-	}
-	if err := readObject(entry, fields{"issuer": intoString(&rule.Issuer), "audience": intoString(&rule.Audience), "claims": readClaims}); err != nil {
+func parseRule(entry textfile.Value) (rule authn.Rule, _ error) {
+	err := readObject(entry, fields{
+		"issuer": intoString(&rule.Issuer), "audience": intoString(&rule.Audience), "claims": intoClaims(&rule.Claims, nil), "scopes": intoScopes(&rule.Scopes),
+	})
+	if err != nil {
 		return rule, err
 	}
 	return rule, rule.Validate()
 }
 
+// exactNumber matches the numbers that no float has rounded, as one in Helm or
+// in the decoder of a JWT would.
+var exactNumber = regexp.MustCompile(`^-?\d{1,15}$`)
+
+// intoClaims reads the object of claims at a path, and those nested in it.
+func intoClaims(target *[]authn.Claim, path []string) func(textfile.Value) error {
+	readClaim := func(m textfile.Member) error {
+		claim := authn.Claim{Path: append(slices.Clip(path), m.Name)}
+		if nested, _ := m.Members(); len(nested) > 0 {
+			return intoClaims(target, claim.Path)(m.Value)
+		}
+		switch literal := units.WholeInJSON(string(m.JSON())); {
+		case literal == "true", literal == "false":
+			claim.Value = literal
+		case exactNumber.MatchString(literal):
+			claim.Value, claim.IsNumber = literal, true
+		case literal[0] == '[', literal[0] == '{':
+			return errors.New("must be a string, or an object with nested claims; for alternatives, write several rules")
+		case intoString(&claim.Value)(m.Value) != nil:
+			return errors.New("a fraction or a number of more than 15 digits may have been rounded: write it in quotes")
+		}
+		*target = append(*target, claim)
+		return nil
+	}
+	return func(v textfile.Value) error { return eachMember(v, readClaim) }
+}
+
+// intoScopes reads a list, or a string with spaces between the scopes.
+func intoScopes(target *[]string) func(textfile.Value) error {
+	return func(v textfile.Value) error {
+		var list oneOrMore
+		if err := list.UnmarshalJSON(v.JSON()); err != nil {
+			return err
+		}
+		// An unset variable of a template must not widen the rule.
+		if len(list) == 0 || slices.Contains(list, "") {
+			return errors.New("must not be empty")
+		}
+		*target = strings.Fields(strings.Join(list, " "))
+		return nil
+	}
+}
+
 // addRules adds the rules of a user to c, and their delegate tokens to u.
 // owners has the users of the rules so far, by selector.
-func addRules(c *authn.Config, u *access.User, rules oidcRules, owners map[string]string) error {
+func addRules(c *authn.Config, u *access.User, rules oidcRules, priority count, owners map[string]string) error {
 	for _, rule := range rules {
 		if !hasIssuer(c.Issuers, rule.Issuer) {
 			return fmt.Errorf(`the issuer %q is not in "issuers"`, rule.Issuer)
+		}
+		dialect := c.IssuerOf(rule.Issuer).Dialect
+		if dialect.AudienceClaim != "" {
+			if err := rule.CheckIdentifies(dialect.AudienceClaim); err != nil {
+				return fmt.Errorf("%q is only the audience: %w", dialect.AudienceClaim, err)
+			}
 		}
 		if other, taken := owners[rule.Selector()]; taken {
 			return fmt.Errorf(`user %q has the same rule in "oidc": a token belongs to one user`, other)
 		}
 		owners[rule.Selector()] = u.Name
 
-		rule.User = u.Name
+		rule.User, rule.Priority = u.Name, int64(priority)
 		c.Rules = append(c.Rules, rule)
 		if u.Delegates == nil {
 			u.Delegates = map[access.Digest]access.Digest{}
 		}
-		id := rule.ID()
-		u.Delegates[id] = sha256.Sum256([]byte(authn.DelegateToken(c.Secret, id)))
+		u.Delegates[rule.Fingerprint(dialect)] = sha256.Sum256([]byte(authn.DelegateToken(c.Secret, rule.ID())))
 	}
 	return nil
 }

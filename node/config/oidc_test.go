@@ -1,6 +1,7 @@
 package config
 
 import (
+	"fmt"
 	"io"
 	"strings"
 	"testing"
@@ -26,7 +27,7 @@ func TestIdentityErrors(t *testing.T) {
 		{`id.invalid`, `id.invalid/`, `is not in "issuers"`},
 		{`"url"`, `"keys_file": "missing", "url"`, "keys_file: open dir"},
 		{`"url"`, `"ca_file": "missing", "url"`, "ca_file: open dir"},
-		{`"url"`, `"jwks": "x", "url"`, "use ca_file, keys_file, url"},
+		{`"url"`, `"jwks": "x", "url"`, "keys_file, keys_url"},
 		{`[`, `[{"url": "https://id.invalid"},`, "same URL"},
 		{`[`, `[` + strings.Repeat("{},", 16), "16 at most"},
 		{`"audience": "mq",`, ``, `line 2: "oidc": "issuer" and "audience" are required`},
@@ -37,6 +38,23 @@ func TestIdentityErrors(t *testing.T) {
 		{`"a"`, `["a", "c"]`, "must be a string"},
 		{`"a"`, `"a", "sub": "c"`, "appears twice"},
 		{`"a"`, `"b"`, "same rule"},
+		{`"a"`, `{}`, "nested claims"},
+		{`"a"`, `{"b": {"c": "*"}}`, `"sub.b.c" needs an exact value`},
+		{`"a"`, `1.5`, "in quotes"},
+		{`"a"`, `110169484474386280000`, "in quotes"},
+		{`"a"`, `1.1e+21`, "in quotes"},
+		{`"claims": {"sub": "a"}`, `"scopes": "write"`, "identifies the caller"},
+		{`"claims"`, `"scopes": " ", "claims"`, "must not be empty"},
+		{`"claims"`, `"scopes": null, "claims"`, "must not be empty"},
+		{`"oidc"`, `"priority": "high", "oidc"`, "whole number"},
+		{`"url"`, `"keys_url": "http://id.invalid/keys", "url"`, `"keys_url" must be an https URL`},
+		{`"url"`, `"keys_url": "https://id.invalid/keys", "keys_file": "k", "url"`, "only one"},
+		{`"url"`, `"audience_claim": "iss", "url"`, "names the application"},
+		{`"url"`, `"subject_claim": "aud", "url"`, "identifies the caller"},
+		{`"url"`, `"token_header": "authorization", "url"`, "name of a header"},
+		{`"url"`, `"token_header": "X-Token:", "url"`, "name of a header"},
+		{`"url"`, `"assume_email_verified": "no", "url"`, "true or false"},
+		{`id.invalid"`, `accounts.google.com", "assume_email_verified": true`, "anyone can get an account"},
 		{`"expires"`, `"expiry"`, "use digest, expires"},
 		{`2030-06-30`, `06/07/2030`, `line 4: "digests": "expires": must be a date`},
 		{`2030-06-30`, `2030-06-30T12:00:00`, "with its zone"},
@@ -55,6 +73,52 @@ func TestIdentityFingerprint(t *testing.T) {
 		file, err := parseIdentityFile(old, replacement, "two")
 		if err != nil || (file.at(time.Unix(1<<33, 0)).Fingerprint() == base.users.Fingerprint()) != (old == "") {
 			t.Errorf("%q: %v", replacement, err)
+		}
+	}
+}
+
+// Goal: nodes compare the priority and the dialect, but changing them ends no
+// signed URL. A rule that matches other JWTs has another id.
+func TestRuleIDs(t *testing.T) {
+	base, _ := parseIdentityFile("", "", "")
+	for _, c := range []struct {
+		old, replacement string
+		keepsID          bool
+	}{
+		{`"oidc"`, `"priority": 1, "oidc"`, true},
+		{`"url"`, `"audience_claim": "client_id", "url"`, true},
+		{`"claims"`, `"scopes": "read", "claims"`, false},
+		{`"a"`, `"a", "b": {"c": "d"}`, false},
+		{`"a"`, `"a", "b": 1.23456e+06`, false},
+	} {
+		file, err := parseIdentityFile(c.old, c.replacement, "")
+		if err != nil || file.users.Fingerprint() == base.users.Fingerprint() || (file.oidc.Rules[0].ID() == base.oidc.Rules[0].ID()) != c.keepsID {
+			t.Errorf("%s: %v", c.replacement, err)
+		}
+	}
+}
+
+// Goal: a rule that strangers can match does not load silently.
+func TestOpenRules(t *testing.T) {
+	const gitHub = "https://token.actions.githubusercontent.com"
+	for _, c := range []struct{ issuer, claims, want string }{
+		{gitHub, `"environment": "production"`, `user "u" may admit strangers`},
+		{gitHub, `"job_workflow_ref": "shop/ci/deploy.yml@main"`, "repository_owner_id"},
+		{gitHub, `"sub": "environment:production"`, "strangers"},
+		{gitHub, `"sub": "repo:shop/api:environment:production"`, ""},
+		{gitHub, `"environment": "production", "repository_id": 123456`, ""},
+		{gitHub + "/enterprise", `"environment": "production"`, ""},
+		{"https://gitlab.com", `"ref": "main"`, "namespace_id"},
+		{"https://accounts.google.com", `"name": "Anna"`, "hd"},
+		{"https://id.invalid", `"client_id": "mq"`, "only the audience"},
+	} {
+		const file = `{"issuers": {"url": %q, "audience_claim": "client_id"}, "users": [{"name": "u", "oidc": {"issuer": %[1]q, "audience": "mq", "claims": {%s}}}]}`
+		_, warnings, err := parseUsers(fmt.Appendf(nil, file, c.issuer, c.claims), "", nil)
+		if err != nil {
+			warnings = []string{err.Error()}
+		}
+		if got := strings.Join(warnings, ""); !strings.Contains(got, c.want) || (got == "") != (c.want == "") {
+			t.Errorf("%s: %q", c.claims, got)
 		}
 	}
 }

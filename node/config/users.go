@@ -35,6 +35,7 @@ type fileUser struct {
 	BytesPerSecond     size       `json:"bytes_per_second"`
 	AccessKeys         accessKeys `json:"access_keys"`
 	OIDC               oidcRules  `json:"oidc"`
+	Priority           count      `json:"priority"`
 }
 
 // oneOrMore is a list of strings, or a single one without the brackets.
@@ -162,7 +163,13 @@ func parseUsers(data []byte, dir string, secret []byte) (file *usersFile, warnin
 		return nil, nil, errNotUsers
 	}
 	file.users, err = usersOf(users, &file.oidc)
-	return file, check.warnings, err
+	for _, u := range users {
+		// An error would keep the old file in force when a last rule is revoked.
+		if u.Priority != 0 && len(u.OIDC) == 0 {
+			check.warnings = append(check.warnings, fmt.Sprintf(`user %q: "priority" has no effect without "oidc"`, u.Name))
+		}
+	}
+	return file, append(check.warnings, file.oidc.Warnings()...), err
 }
 
 func isIssuers(m textfile.Member) bool { return strings.EqualFold(m.Name, "issuers") }
@@ -175,7 +182,7 @@ func usersOf(file []fileUser, oidc *authn.Config) (*access.Users, error) {
 		u := &list[i]
 		u.Name, u.Monitor, u.Keys = f.Name, f.Monitor, f.AccessKeys
 		u.Quota = access.Quota{Connections: int64(f.MaxConnections), PublishesPerSecond: int64(f.PublishesPerSecond), BytesPerSecond: int64(f.BytesPerSecond)}
-		if err := cmp.Or(addTokens(u, f.Digests), addRules(oidc, u, f.OIDC, owners)); err != nil {
+		if err := cmp.Or(addTokens(u, f.Digests), addRules(oidc, u, f.OIDC, f.Priority, owners)); err != nil {
 			return nil, fmt.Errorf("user %q: %w", f.Name, err)
 		}
 		give := func(right access.Rights, patterns []string) {

@@ -14,7 +14,7 @@ func (l *loop) logAudit(a session.Audit) {
 	case a.Result == wire.CodeAuthFailed:
 		l.wrongTokens.Log(l.log, "a wrong or missing token was refused", "port", "client", "remote", a.From)
 	case !a.IsRead:
-		l.audit.Write(audit.Record{User: a.User, From: a.From, Action: a.Action, Result: a.Result.String()})
+		l.audit.Write(audit.Record{User: a.User, From: a.From, Action: a.Action, Signal: a.Signal, Result: a.Result.String()})
 	default:
 		l.audit.WriteRead(audit.Record{User: a.User, From: a.From, Action: a.Action, Result: audit.Permitted})
 	}

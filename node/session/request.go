@@ -182,6 +182,7 @@ func (s *Sessions) OnApplied(now clock.Reading, h *op.Header, o *op.Op, res *mac
 // onPublished is called with the outcome of a Publish.
 func (s *Sessions) onPublished(o *op.Op, res *machine.Result, ref Ref) {
 	s.conns.pool.OnOutcome(len(o.Value))
+	s.conns.audits.onPublished(ref, res.Code)
 	if o.User != 0 || res.LacksWindow {
 		s.topics.onWindowOutcome(o, res)
 	}

@@ -57,7 +57,9 @@ func (ts *topics) publish(r request, payload []byte) {
 
 	if ts.admit(r, &m) {
 		ts.preparePublish(r, &m, part)
-		ts.proposePublish(r, r.ref(), r.answer().Size)
+		if ts.proposePublish(r, r.ref(), r.answer().Size) && len(m.Name) > 0 {
+			r.auditPublish(&m)
+		}
 	}
 }
 

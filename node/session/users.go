@@ -6,6 +6,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/internal/container"
+	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node/access"
 	"github.com/mortarmq/mortarmq/node/machine"
@@ -301,12 +302,14 @@ func (r request) refuseJoin(group []byte, code wire.Code, text string) {
 	r.refuse(code, text)
 }
 
-// Audit says who created, deleted or read a topic, and from where. With the
-// result AUTH_FAILED it says from where a wrong token came.
+// Audit says who created, deleted or read a topic, or signalled or cancelled a
+// job with a publish, and from where. With the result AUTH_FAILED it says from
+// where a wrong token came.
 type Audit struct {
 	User, From, Action string
 	Result             wire.Code // CodeOK, or a code that leaves the outcome unknown
 	IsRead             bool
+	Signal             string // the name of a publish's signal, or ""
 }
 
 // audits remembers who proposed an op, because the connection may have ended
@@ -324,6 +327,19 @@ func (r request) audit() {
 		a.User = r.c.user.Name
 	}
 	r.c.conns.audits.proposed[r.ref()] = a
+}
+
+// auditPublish is called when a PUB with a name is proposed. The HTTP port
+// audits its own, because its callers share connections.
+func (r request) auditPublish(m *wire.Pub) {
+	if r.c.Internal {
+		return
+	}
+	identity, _ := joboption.IdentityOf(m) // the PUB was admitted
+	t, _ := r.c.conns.view.Topic(op.TopicID(m.TopicID))
+	if action := identity.AuditAction(t.Name, string(m.Name), m.Flags&wire.FlagPubReplace != 0); action != "" {
+		r.c.conns.audits.proposed[r.ref()] = Audit{User: cmp.Or(r.c.UserName(), access.Nobody), From: r.c.remote, Action: action, Signal: identity.Signal}
+	}
 }
 
 // auditsReads reports whether the connection's reads are to be audited. The
@@ -355,6 +371,19 @@ func (as *audits) onOutcome(ref Ref, verb string, o *op.Op, res *machine.Result)
 	changed := res.Code == wire.CodeOK && (created == wire.DeclareCreated || created == wire.DeclareDeleted)
 	if info, _ := res.Code.Info(); ok && (changed || info.Outcome == wire.OutcomeUnknown) {
 		a.Action, a.Result = verb+" topic "+string(o.Name), res.Code
+		as.done = append(as.done, a)
+	}
+}
+
+// onPublished is onOutcome for a Publish.
+func (as *audits) onPublished(ref Ref, code wire.Code) {
+	a, ok := as.proposed[ref]
+	if !ok {
+		return
+	}
+	delete(as.proposed, ref)
+	if info, _ := code.Info(); code == wire.CodeOK || info.Outcome == wire.OutcomeUnknown {
+		a.Result = code
 		as.done = append(as.done, a)
 	}
 }

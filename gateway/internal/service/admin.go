@@ -7,7 +7,6 @@ import (
 	"errors"
 	"io"
 	"net/http"
-	"net/url"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
@@ -17,6 +16,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/endpoint"
 	"github.com/mortarmq/mortarmq/internal/reason"
 	"github.com/mortarmq/mortarmq/internal/unexported"
+	"github.com/mortarmq/mortarmq/node/access"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -71,7 +71,7 @@ func ask[T any](ctx context.Context, c Caller, repeat bool, call func(context.Co
 	if c.Stream {
 		slots = &c.streamSlots
 	}
-	port := &inProcess{handler: c.options.Admin, caller: c.from(), subject: c.Subject}
+	port := &inProcess{handler: c.options.Admin, caller: c.from(), login: c.Identity.Login}
 	a, err := admin.New(admin.Options{Token: c.Token, Transport: port, RetryTimeout: time.Nanosecond})
 	if err != nil {
 		return body, err
@@ -134,7 +134,7 @@ func isTransient(err error) bool {
 type inProcess struct {
 	handler http.Handler
 	caller  string
-	subject string
+	login   *access.Login
 	// deferred is the last request, if it was a change and got 429 or 503.
 	deferred string
 }
@@ -150,9 +150,7 @@ func (p *inProcess) RoundTrip(r *http.Request) (_ *http.Response, err error) {
 	in := r.Clone(caller.With(r.Context(), caller.HTTPPort))
 	in.RequestURI = r.URL.RequestURI()
 	in.RemoteAddr = p.caller
-	if p.subject != "" {
-		in.Header.Set(authn.SubjectHeader, url.PathEscape(p.subject))
-	}
+	authn.SetCaller(in.Header, p.login)
 	if in.Body == nil {
 		in.Body = http.NoBody
 	}

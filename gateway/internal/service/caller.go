@@ -1,13 +1,16 @@
 package service
 
 import (
+	"errors"
 	"net/http"
 	"net/url"
 	"slices"
 
+	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/audit"
 	"github.com/mortarmq/mortarmq/internal/authn"
 	"github.com/mortarmq/mortarmq/internal/endpoint"
+	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/node/access"
 )
 
@@ -19,7 +22,6 @@ type Caller struct {
 	Addr   string       // for the audit log
 	Stream bool         // the request is a stream of events
 
-	Subject  string         // of the caller's JWT, or ""
 	Identity authn.Identity // ends long requests when the token expires
 
 	RefuseAtQuota bool // a publish that lacks room is refused at once
@@ -41,6 +43,21 @@ func (c Caller) from() string { return c.Addr + " over HTTP" }
 
 // audit logs a change for which the leader has no line with its caller.
 func (c Caller) audit(action, result string) { c.options.Audit.Write(c.record(action, result)) }
+
+// auditPublish records a publish that has signalled or cancelled a job, or may
+// have. err is its outcome.
+func (c Caller) auditPublish(topic string, m *client.Message, err error) {
+	action := joboption.Identity{IfRunning: string(m.IfRunning), Signal: m.Signal}.AuditAction(topic, m.Name, m.Replace)
+	if action == "" || err != nil && !errors.Is(err, client.ErrOutcomeUnknown) {
+		return
+	}
+	r := c.record(action, "OK")
+	r.Signal = m.Signal
+	if err != nil {
+		r.Result = FailureOf(err).Code.String()
+	}
+	c.options.Audit.Write(r)
+}
 
 // AuditRequest records a request if it reads payloads. That precedes the read,
 // because a stream may stay open for days.
@@ -70,9 +87,7 @@ func (c Caller) auditRead(action string, isPermitted bool) {
 }
 
 func (c Caller) record(action, result string) audit.Record {
-	r := audit.Record{User: access.Nobody, Subject: c.Subject, From: c.from(), Action: action, Result: result}
-	if c.User != nil {
-		r.User = c.User.Name
-	}
+	r := audit.By(c.Identity.Login, c.from())
+	r.Action, r.Result = action, result
 	return r
 }

@@ -122,6 +122,7 @@ func (c Caller) PublishAll(ctx context.Context, topic string, messages []client.
 		outcomes = b.publish(ctx, !c.RefuseAtQuota)
 		for i := range outcomes {
 			outcomes[i].Err = c.explain(ctx, e.value, outcomes[i].Err)
+			c.auditPublish(topic, &messages[i], outcomes[i].Err)
 		}
 		return commonError(len(outcomes), func(i int) error { return outcomes[i].Err })
 	})

@@ -9,6 +9,7 @@ import (
 	"encoding/base64"
 	"encoding/json"
 	"encoding/pem"
+	"fmt"
 	"maps"
 	"net/http"
 	"net/http/httptest"
@@ -33,12 +34,13 @@ type Claims = map[string]any
 type Key struct {
 	jose.JSONWebKey
 	Issuer string
+	Type   jose.ContentType // the header "typ" of its JWTs, if set
 }
 
 // NewKey returns a key for ES256.
 func NewKey(issuer, id string) Key {
 	private := must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
-	return Key{jose.JSONWebKey{Key: private, KeyID: id, Algorithm: string(jose.ES256)}, issuer}
+	return Key{JSONWebKey: jose.JSONWebKey{Key: private, KeyID: id, Algorithm: string(jose.ES256)}, Issuer: issuer}
 }
 
 // Sign returns a JWT that is valid for an hour, unless changes say otherwise.
@@ -46,8 +48,30 @@ func (k Key) Sign(subject string, changes Claims) string {
 	claims := Claims{"iss": k.Issuer, "aud": Audience, "sub": subject, "exp": time.Now().Add(time.Hour).Unix()}
 	maps.Copy(claims, changes)
 	maps.DeleteFunc(claims, func(_ string, value any) bool { return value == nil })
-	signer := must(jose.NewSigner(jose.SigningKey{Algorithm: jose.SignatureAlgorithm(k.Algorithm), Key: k.JSONWebKey}, nil))
+	options := &jose.SignerOptions{}
+	if k.Type != "" {
+		options.WithType(k.Type)
+	}
+	signer := must(jose.NewSigner(jose.SigningKey{Algorithm: jose.SignatureAlgorithm(k.Algorithm), Key: k.JSONWebKey}, options))
 	return must(jwt.Signed(signer).Claims(claims).Serialize())
+}
+
+// SignInDialect returns a JWT that needs every option of an issuer.
+func (k Key) SignInDialect(role string) string {
+	return k.Sign("", Claims{
+		"iss": strings.TrimPrefix(k.Issuer, "https://"), "aud": nil, "client_id": Audience, "common_name": "service",
+		"email": "a@example.com", "scope": "openid mq", "realm": Claims{"roles": []string{"staff", role}},
+	})
+}
+
+// Groups returns ids of groups as Entra sends them: UUIDs, which hardly compress.
+func Groups(count int) (ids []string) {
+	for range count {
+		var b [16]byte
+		rand.Read(b[:])
+		ids = append(ids, fmt.Sprintf("%x-%x-%x-%x-%x", b[:4], b[4:6], b[6:8], b[8:10], b[10:]))
+	}
+	return ids
 }
 
 // Unsigned returns a token with the same claims, and the algorithm "none".
