@@ -1,5 +1,6 @@
 # A tag vX.Y.Z makes archives, deb, rpm, wheels, npm packages, the chart, SBOMs and checksums,
 # after everything has held. It attaches them to the release, and uploads to no registry.
+# It then publishes the site, with the API references, on GitHub Pages.
 name: release
 on:
   push:
@@ -45,3 +46,38 @@ jobs:
       - uses: actions/attest-build-provenance@v3
         with:
           subject-checksums: dist/subjects.txt
+  # The site's generators come from PyPI and npm, so this job cannot publish either.
+  site:
+    needs: test
+    permissions:
+      contents: read
+      pages: read
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v4
+      - uses: ./.github/actions/latest-go
+      - uses: actions/configure-pages@v5
+        id: pages
+      - run: bash .ci/site
+        env:
+          SITE_URL: ${{ steps.pages.outputs.base_url }}
+      - uses: actions/upload-pages-artifact@v3
+        with:
+          path: dist/site
+  publish-site:
+    needs: [release, site]
+    # A prerelease, such as v1.0.0-rc1, does not replace the manual.
+    if: ${{ !contains(github.ref_name, '-') }}
+    permissions:
+      pages: write
+      id-token: write
+    environment:
+      name: github-pages
+      url: ${{ steps.deployment.outputs.page_url }}
+    concurrency: pages
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    steps:
+      - uses: actions/deploy-pages@v4
+        id: deployment

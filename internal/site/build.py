@@ -3,6 +3,7 @@
 import argparse
 import shutil
 import subprocess
+from collections.abc import Iterator
 from pathlib import Path
 
 import references
@@ -16,6 +17,7 @@ INDEX = "docs/README.md"
 INTERNALS = "Internals"
 PYTHON_README = "clients/python/README.md"
 TYPESCRIPT_README = "clients/typescript/README.md"
+RULES = ("clients/python/src/mortarmq/RULES.md", "clients/typescript/RULES.md")
 SEARCH_LICENCES = ("minisearch/LICENSE.txt", "stemmer/license")
 
 
@@ -51,6 +53,24 @@ def manual(pages: Pages) -> dict[str, Navigation]:
     return sections
 
 
+def names_in(navigation: Navigation) -> Iterator[str]:
+    for entry in navigation:
+        for value in entry.values() if isinstance(entry, dict) else [entry]:
+            yield from [value] if isinstance(value, str) else names_in(value)
+
+
+def llms_sections(tabs: dict[str, Navigation], pages: Pages) -> dict[str, list[str]]:
+    """Returns the sections of llms.txt. Zensical exports each listed page as Markdown."""
+    sections = {"Read first": list(RULES)}
+    for title, navigation in tabs.items():
+        if title != INTERNALS:
+            sections[title] = [name for name in names_in(navigation) if name not in RULES]
+    listed = {name for names in sections.values() for name in names}
+    written = {page.relative_to(pages.out).as_posix() for page in pages.out.rglob("*.md")}
+    # By the convention of llms.txt, a reader may skip the section with this title.
+    return sections | {"Optional": sorted(written - listed)}
+
+
 def replace_search(tools: Path, work: Path) -> None:
     """Bundles the folder search in place of Zensical's worker, with its libraries' licences."""
     source = work / "search"
@@ -63,7 +83,7 @@ def replace_search(tools: Path, work: Path) -> None:
     subprocess.run([modules / ".bin/esbuild", source / "worker.ts", *flags], check=True)
 
 
-def build(repository: Path, tools: Path, work: Path) -> None:
+def build(repository: Path, tools: Path, work: Path, url: str) -> None:
     pages = Pages(repository, work / "pages")
     home = [{"MortarMQ": pages.add("README.md")}, {"All pages": pages.add(INDEX)}]
     sections = manual(pages)
@@ -80,6 +100,8 @@ def build(repository: Path, tools: Path, work: Path) -> None:
     settings["nav"] = [{title: entries} for title, entries in tabs.items()]
     pages.copy("assets/site.css", HERE / "site.css")
     pages.finish()
+    settings["site_url"] = url
+    settings["plugins"].append({"llmstxt": {"sections": llms_sections(tabs, pages)}})
 
     (work / "python").symlink_to(repository / "clients/python/src")
     (work / "python_members.py").symlink_to(HERE / "python_members.py")
@@ -93,5 +115,6 @@ if __name__ == "__main__":
     parser.add_argument("repository", type=Path)
     parser.add_argument("tools", type=Path, help="the directory that has node_modules")
     parser.add_argument("work", type=Path, help="an empty directory, which gets the folder site")
+    parser.add_argument("url", help="where the site will be served")
     args = parser.parse_args()
-    build(args.repository.resolve(), args.tools.resolve(), args.work.resolve())
+    build(args.repository.resolve(), args.tools.resolve(), args.work.resolve(), args.url)

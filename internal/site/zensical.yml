@@ -1,6 +1,9 @@
-# build.py adds the navigation. There is no repo_url and no web font, because
-# each would make a reader's browser call another host.
+# build.py adds the navigation, the URL and llms.txt. There is no repo_url and no
+# web font, because each would make a reader's browser call another host.
 site_name: MortarMQ
+site_description: >-
+  A job queue, a workflow engine and an event log in one program, with libraries for Python,
+  TypeScript and Go.
 docs_dir: pages
 use_directory_urls: false
 extra_css: [assets/site.css]
