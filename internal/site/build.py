@@ -1,6 +1,7 @@
 """Builds the site from the repository's Markdown and source. Run it with .ci/site."""
 
 import argparse
+import re
 import shutil
 import subprocess
 from collections.abc import Iterator
@@ -15,6 +16,7 @@ from references import Navigation
 HERE = Path(__file__).parent
 INDEX = "docs/README.md"
 INTERNALS = "Internals"
+UNLISTED = "Unlisted"
 PYTHON_README = "clients/python/README.md"
 TYPESCRIPT_README = "clients/typescript/README.md"
 RULES = ("clients/python/src/mortarmq/RULES.md", "clients/typescript/RULES.md")
@@ -53,22 +55,35 @@ def manual(pages: Pages) -> dict[str, Navigation]:
     return sections
 
 
-def names_in(navigation: Navigation) -> Iterator[str]:
+def top_pages(navigation: Navigation) -> Iterator[str]:
+    """Yields the names of the pages, but of a section that begins with an index only that."""
     for entry in navigation:
-        for value in entry.values() if isinstance(entry, dict) else [entry]:
-            yield from [value] if isinstance(value, str) else names_in(value)
+        if isinstance(entry, str):
+            yield entry
+            return
+        for value in entry.values():
+            yield from [value] if isinstance(value, str) else top_pages(value)
 
 
 def llms_sections(tabs: dict[str, Navigation], pages: Pages) -> dict[str, list[str]]:
-    """Returns the sections of llms.txt. Zensical exports each listed page as Markdown."""
+    """Returns the sections of llms.txt. Zensical exports only the pages in them as Markdown."""
     sections = {"Read first": list(RULES)}
     for title, navigation in tabs.items():
-        if title != INTERNALS:
-            sections[title] = [name for name in names_in(navigation) if name not in RULES]
+        sections[title] = [name for name in top_pages(navigation) if name not in RULES]
+    # By the convention of llms.txt, a reader may skip the section with this title.
+    sections["Optional"] = sections.pop(INTERNALS)
     listed = {name for names in sections.values() for name in names}
     written = {page.relative_to(pages.out).as_posix() for page in pages.out.rglob("*.md")}
-    # By the convention of llms.txt, a reader may skip the section with this title.
-    return sections | {"Optional": sorted(written - listed)}
+    return sections | {UNLISTED: sorted(written - listed)}
+
+
+def finish_markdown(site: Path, url: str) -> None:
+    """Keeps hundreds of minor pages out of llms.txt, and links the Markdown pages to each other."""
+    index = site / "llms.txt"
+    index.write_text(index.read_text().partition(f"\n## {UNLISTED}\n")[0])
+    html_link = re.compile(rf"(<{re.escape(url)}[^>#]*)\.html(?=[>#])")
+    for page in site.rglob("*.md"):
+        page.write_text(html_link.sub(r"\1.md", page.read_text()))
 
 
 def replace_search(tools: Path, work: Path) -> None:
@@ -108,6 +123,7 @@ def build(repository: Path, tools: Path, work: Path, url: str) -> None:
     (work / "mkdocs.yml").write_text(yaml.safe_dump(settings, sort_keys=False))
     subprocess.run(["zensical", "build", "--strict"], cwd=work, check=True)
     replace_search(tools, work)
+    finish_markdown(work / "site", url)
 
 
 if __name__ == "__main__":
