@@ -45,6 +45,11 @@ func TestChart(t *testing.T) {
 
 	t.Log("wrong values")
 	m.refuses(upgrade+"--set replicas=1", "this release has 3")
+	const revisions = "kubectl get secret/mortarmq configmap/mortarmq -o jsonpath='{..resourceVersion}'"
+	before := m.run(revisions)
+	m.refuses(upgrade+"--set 'auth.users[0].name=shop,auth.users[0].pubish=jobs,config.max_topics=99'", "pre-upgrade")
+	m.prints(revisions, before)
+	m.run("helm rollback mortarmq --wait")
 	m.run(upgrade + "--set config.retention_setled=true")
 	m.await("podman logs mortarmq-2 2>&1 | grep retention_setled")
 	m.run("echo paid | mortarmq pub jobs")
@@ -141,6 +146,8 @@ func TestChartObjects(t *testing.T) {
 		"VOTERS=mq1\n" + strings.ReplaceAll(m.manual("kubernetes.md", "Run a standby", 1), "--wait", "--set standby.loadBalancer=true,standby.advertise=mq6"),
 		upgrade + "--set s3.secretName=,s3.serviceAccountName=role,tls.secretName=tls,restore.url=s3://bucket/mq",
 		upgrade + "--set restore.url=",
+		m.manual("kubernetes.md", "Add a sidecar", 1),
+		upgrade + "--set serviceAccountName=",
 	} {
 		if out := m.run("exec 2>&1\n" + script); strings.Contains(out, "PodSecurity") {
 			t.Error(out)

@@ -23,9 +23,17 @@ image:
 
 # Keys of docs/reference/configuration.md, such as dlq_retention_ms: 14d. A change
 # restarts the nodes one by one. Keys for retention apply to every topic, event logs too.
+# In production, set format_version: stored, so that you can roll back a new image.
 config: {}
 # Further variables of the broker, as in a container's env.
 extraEnv: []
+# Further containers and volumes of each node's pod, and further mounts of its broker.
+sidecars: []
+extraVolumes: []
+extraVolumeMounts: []
+# An existing ServiceAccount for all pods. s3.serviceAccountName overrides it in those that use the bucket.
+serviceAccountName: ""
+automountServiceAccountToken: false # true: a sidecar can use the Kubernetes API
 
 auth:
   # Users as in docs/operate/access.md, beside "admin" and "monitor". A change takes
@@ -34,6 +42,7 @@ auth:
   # OIDC issuers as in docs/operate/sso.md, such as [{url: "https://id.example.com"}].
   issuers: []
   issuerFiles: {} # the contents of their ca_file or keys_file, by file name
+  check: true # a hook lets the broker check these three before anything changes
   # A Secret of your own, with the keys users.json, admin-token, monitor-token
   # and cluster-secret. Set it if your tool only renders the chart, as Argo CD
   # does: each rendering would make new tokens.
@@ -73,7 +82,7 @@ nodeSelector: {}
 tolerations: []
 priorityClassName: ""
 podAnnotations: {}
-podLabels: {}
+podLabels: {} # of the nodes, the backups, the check of users and a promotion
 podSecurityContext:
   runAsNonRoot: true
   runAsUser: 65532

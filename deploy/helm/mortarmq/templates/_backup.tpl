@@ -5,12 +5,14 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 app.kubernetes.io/component: backup
 {{- end }}
 
-{{/* Kubernetes copies each of these fields to the other, so an upgrade must remove both to end the role. */}}
+{{- define "mortarmq.backupLabels" -}}
+{{ include "mortarmq.backupSelector" . }}
+{{- with .Values.podLabels }}{{ toYaml . | nindent 0 }}{{ end }}
+{{- end }}
+
+{{/* The account of a pod that uses the bucket. */}}
 {{- define "mortarmq.s3Role" -}}
-{{- with (.Values.s3).serviceAccountName -}}
-serviceAccountName: {{ quote . }}
-serviceAccount: {{ quote . }}
-{{- end -}}
+{{- include "mortarmq.account" ((.Values.s3).serviceAccountName | default .Values.serviceAccountName) -}}
 {{- end }}
 
 {{/* The variables of a container that uses the bucket. The caller may append to env. */}}

@@ -82,7 +82,7 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" | 
 
 {{/* What all pods have in common. */}}
 {{- define "mortarmq.pod" -}}
-automountServiceAccountToken: false
+automountServiceAccountToken: {{ .Values.automountServiceAccountToken | default false }}
 enableServiceLinks: false
 securityContext: {{- toYaml .Values.podSecurityContext | nindent 2 }}
 {{- with .Values.image.pullSecrets }}
@@ -99,6 +99,14 @@ tolerations: {{- toYaml . | nindent 2 }}
 {{- end }}
 {{- end }}
 
+{{/* It takes a name, or nothing. Kubernetes copies each field to the other, so an upgrade must remove both. */}}
+{{- define "mortarmq.account" -}}
+{{- with . -}}
+serviceAccountName: {{ quote . }}
+serviceAccount: {{ quote . }}
+{{- end -}}
+{{- end }}
+
 {{/* What all containers have in common. */}}
 {{- define "mortarmq.container" -}}
 image: {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
@@ -111,11 +119,19 @@ securityContext:
   capabilities: {drop: [ALL]}
 {{- end }}
 
+{{- define "mortarmq.hookContainer" -}}
+{{ omit (include "mortarmq.container" . | fromYaml) "resources" | toYaml }}
+resources:
+  requests: {cpu: 10m, memory: 32Mi}
+  limits: {cpu: 500m, memory: 128Mi}
+{{- end }}
+
 {{/* A node's files. The pod adds the volume "data". */}}
 {{- define "mortarmq.nodeMounts" -}}
 - {name: data, mountPath: /data}
 - {name: config, mountPath: /etc/mortarmq/config, readOnly: true}
 {{ include "mortarmq.adminMounts" . }}
+{{- with .Values.extraVolumeMounts }}{{ toYaml . | nindent 0 }}{{ end }}
 {{- end }}
 
 {{- define "mortarmq.nodeVolumes" -}}
@@ -124,6 +140,7 @@ securityContext:
 {{- with .Values.tls.secretName }}
 - {name: tls, secret: {secretName: {{ quote . }}}}
 {{- end }}
+{{- with .Values.extraVolumes }}{{ toYaml . | nindent 0 }}{{ end }}
 {{- end }}
 
 {{/* The variables with which the command line works as the user admin. */}}

@@ -45,13 +45,11 @@ template:
       app.kubernetes.io/component: scale
   spec:
     {{- include "mortarmq.pod" $root | nindent 4 }}
+    {{- include "mortarmq.account" $root.Values.serviceAccountName | nindent 4 }}
     restartPolicy: Never
     containers:
       - name: {{ .step }}
-        {{- omit (include "mortarmq.container" $root | fromYaml) "resources" | toYaml | nindent 8 }}
-        resources:
-          requests: {cpu: 10m, memory: 32Mi}
-          limits: {cpu: 500m, memory: 128Mi}
+        {{- include "mortarmq.hookContainer" $root | nindent 8 }}
         command: [mortarmq, nodes, scale, {{ .step }}, {{ quote $root.Values.replicas }}, --domain, {{ include "mortarmq.domain" $root | quote }}]
         {{- if eq .step "prepare" }}
         # It gives up before Helm does, so that it demotes no node after a failed upgrade.

@@ -18,7 +18,7 @@ spec:
     matchLabels: {{- include "mortarmq.backupSelector" $ | nindent 6 }}
   template:
     metadata:
-      labels: {{- include "mortarmq.backupSelector" $ | nindent 8 }}
+      labels: {{- include "mortarmq.backupLabels" $ | nindent 8 }}
     spec:
       {{- include "mortarmq.pod" $ | nindent 6 }}
       {{- include "mortarmq.s3Role" $ | nindent 6 }}

@@ -17,9 +17,10 @@ spec:
       backoffLimit: 3
       template:
         metadata:
-          labels: {{- include "mortarmq.backupSelector" $ | nindent 12 }}
+          labels: {{- include "mortarmq.backupLabels" $ | nindent 12 }}
         spec:
           {{- include "mortarmq.pod" $ | nindent 10 }}
+          {{- include "mortarmq.account" $.Values.serviceAccountName | nindent 10 }}
           restartPolicy: Never
           containers:
             - name: backup

@@ -2,7 +2,6 @@
   {{- fail "auth.users has no effect with auth.existingSecret, and neither have auth.issuers and auth.issuerFiles: put them into that Secret" }}
 {{- end }}
 {{- if not .Values.auth.existingSecret }}
-{{- include "mortarmq.checkUsers" . }}
 {{- /* An upgrade keeps what the installation has drawn. */}}
 {{- $old := (lookup "v1" "Secret" .Release.Namespace (include "mortarmq.name" .)).data | default dict }}
 {{- $data := dict }}
@@ -27,4 +26,8 @@ data:
   {{- range $key, $value := $data }}
   {{ $key }}: {{ b64enc $value }}
   {{- end }}
+{{- if and (or .Values.auth.users .Values.auth.issuers) (dig "check" true .Values.auth) }}
+---
+{{ include "mortarmq.checkHook" (dict "root" . "files" (omit $data "admin-token" "monitor-token" "cluster-secret")) }}
+{{- end }}
 {{- end }}

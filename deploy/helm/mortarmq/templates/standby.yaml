@@ -43,6 +43,7 @@ spec:
             {{- with .Values.podLabels }}{{ toYaml . | nindent 12 }}{{ end }}
         spec:
           {{- include "mortarmq.pod" . | nindent 10 }}
+          {{- include "mortarmq.account" .Values.serviceAccountName | nindent 10 }}
           restartPolicy: Never
           containers:
             - name: promote

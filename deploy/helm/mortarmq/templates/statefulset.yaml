@@ -61,6 +61,8 @@ spec:
       {{- end }}
       {{- if .Values.restore.url }}
       {{- include "mortarmq.s3Role" . | nindent 6 }}
+      {{- else }}
+      {{- include "mortarmq.account" .Values.serviceAccountName | nindent 6 }}
       {{- end }}
       {{- if $restores }}
       initContainers:
@@ -88,6 +90,10 @@ spec:
             - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             {{- if include "mortarmq.joins" . }}
             - {name: MORTARMQD_ADVERTISE, value: "$(POD_NAME).{{ include "mortarmq.domain" . }}"}
+            {{- end }}
+            {{- /* A rollback changes the ConfigMap first. A container that restarted then would have the new image, and no pin. */}}
+            {{- if eq (toString (.Values.config).format_version) "stored" }}
+            - {name: MORTARMQD_FORMAT_VERSION, value: stored}
             {{- end }}
             # The rest is for "kubectl exec POD -- mortarmq ...".
             - {name: MORTARMQ_ADDR, value: "$(POD_NAME).{{ include "mortarmq.domain" . }}:7188"}
@@ -122,6 +128,7 @@ spec:
           {{- end }}
           volumeMounts:
             {{- include "mortarmq.nodeMounts" . | nindent 12 }}
+        {{- with .Values.sidecars }}{{ toYaml . | nindent 8 }}{{ end }}
       volumes:
         {{- include "mortarmq.nodeVolumes" . | nindent 8 }}
         {{- with .Values.restore.claimName }}
