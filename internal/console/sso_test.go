@@ -70,7 +70,7 @@ func startProxy(t *testing.T, cmd *exec.Cmd, addr string) {
 }
 
 // Goal: with the manual's configuration, people sign in through oauth2-proxy,
-// and get their own permissions or an explanation.
+// and get their own permissions or an explanation. One of them is in 200 groups.
 func TestSingleSignOn(t *testing.T) {
 	program := os.Getenv("MORTARMQ_OAUTH2_PROXY")
 	if program == "" {
@@ -92,7 +92,8 @@ func TestSingleSignOn(t *testing.T) {
 	startProxy(t, proxy, addr)
 
 	p.call("Security.setIgnoreCertificateErrors", object{"ignore": true}, nil)
-	issuer.QueueUser(&mockoidc.MockUser{Subject: "anna", Email: "anna@example.com", EmailVerified: true, Groups: []string{"staff", "mq-operators"}})
+	groups := append(testissuer.Groups(198), "staff", "mq-operators")
+	issuer.QueueUser(&mockoidc.MockUser{Subject: "anna", Email: "anna@example.com", EmailVerified: true, Groups: groups})
 	p.visit("https://" + addr + "/ui/")
 	p.see("operators")
 	p.click("a", "mails")
@@ -104,18 +105,18 @@ func TestSingleSignOn(t *testing.T) {
 	p.pictureIfAsked("sso", 640)
 	p.open("")
 
-	signInAgain := func(name string) {
-		issuer.QueueUser(&mockoidc.MockUser{Subject: name, Email: name + "@example.com", EmailVerified: true, Groups: []string{"staff"}})
+	signInAgain := func(name, group string) {
+		issuer.QueueUser(&mockoidc.MockUser{Subject: name, Email: name + "@example.com", EmailVerified: true, Groups: []string{group}})
 		p.call("Network.clearBrowserCookies", object{}, nil)
 		p.see("Your session has ended.")
 		p.click("button", "Try again")
 	}
-	signInAgain("ben")
-	p.see("ben", "mails")
+	signInAgain("ben", "staff")
+	p.see("staff", "mails")
 	if status := p.eval(`fetch("../v1/topics/mails/pause", {method: "POST"}).then((response) => response.status)`); status != "403" {
 		t.Errorf("a monitor's change gets %s", status)
 	}
-	signInAgain("carl")
+	signInAgain("carl", "guests")
 	p.see(`the JWT of "carl" matches no user`)
 	p.pictureIfAsked("sso-rejected", 400)
 }
