@@ -79,6 +79,13 @@ func TestProviders(t *testing.T) {
 		})
 	}
 
+	// These are the headers of oauth2-proxy for a person in 200 groups.
+	groups := testissuer.Groups(200)
+	for _, port := range ports {
+		port.as(providers["okta"].sign(mock.Key, object{"groups": groups})).do("GET", "/v1/topics", "", api.RelayHeader, api.RelayLeader,
+			"Cookie", "session="+strings.Repeat("c", 43_000), "X-Forwarded-Groups", strings.Join(groups, ",")).ok()
+	}
+
 	// A token header takes no other credential, yields to a bearer token, and is
 	// of no use to a foreign page.
 	proxy := providers["cloudflare"]

@@ -178,8 +178,19 @@ func TestBadInput(t *testing.T) {
 	}
 	c.do("PUT", "/v1/topics/a%0Ab", "").refused(400, "INVALID_TOPIC", "white space")
 	c.do("POST", "/v1/topics/q/messages", "x", "Idempotency-Key", strings.Repeat("i", 257)).refused(400, "MALFORMED_PAYLOAD", "id is longer")
-	if a := c.do("POST", "/v1/topics/q/messages", "x", "MQ-Header-A", strings.Repeat("h", 64<<10)); a.status != 431 {
-		t.Errorf("a header of 64 KiB: %d", a.status)
+	if a := c.do("POST", "/v1/topics/q/messages", "x", "MQ-Header-A", strings.Repeat("h", 80<<10)); a.status != 431 {
+		t.Errorf("a header of 80 KiB: %d", a.status)
+	}
+	// This passes the port's limit, but no length field of 16 bits can hold it.
+	long := strings.Repeat("h", 1<<16+1)
+	for _, name := range []string{"MQ-Header-A", "Idempotency-Key", "key", "name", "task"} {
+		query, headers := "", []string{name, long}
+		if !strings.Contains(name, "-") {
+			query, headers = "?"+name+"="+long, nil
+		}
+		if a := c.do("POST", "/v1/topics/q/messages"+query, "x", headers...); a.status/100 != 4 {
+			t.Errorf("a long %s: %d", name, a.status)
+		}
 	}
 	c.do("GET", "/v1/topics/q", "").has("ready", "0", "delayed", "0")
 }

@@ -167,7 +167,7 @@ func (a *Authenticator) AuthenticateByHeader(ctx context.Context, h http.Header)
 			return Identity{}, err
 		}
 		if signer := config.IssuerOf(id.Login.Issuer); signer == nil || signer.TokenHeader != is.TokenHeader {
-			return Identity{}, reject("the header %s has the JWT of another issuer", is.TokenHeader)
+			return Identity{}, reject("the JWT in the header %s is from another issuer", is.TokenHeader)
 		}
 		return id, nil
 	}

@@ -43,7 +43,9 @@ const (
 	// headerBytesMax fits a person in 200 groups behind oauth2-proxy, which sends
 	// them in the JWT, in a header, and up to three times in its cookies.
 	headerBytesMax = 128 << 10
-	bodyBytesMax   = 64 << 10
+	// uriBytesMax is lower, because parameters reach the node and the audit log.
+	uriBytesMax  = 20 << 10
+	bodyBytesMax = 64 << 10
 	// bodiesBytesMax bounds the larger bodies together. Only signals have such.
 	bodiesBytesMax = 4 * wire.MaxSignalBody
 
@@ -234,6 +236,13 @@ func (h *handler) withLimits(next http.Handler) http.Handler {
 		sending, sent := context.WithCancel(context.WithoutCancel(r.Context()))
 		defer sent()
 		a.onBegin = func() { res.makeWay(sending) }
+		// Calls and the HTTP port have limits of their own.
+		if len(r.RequestURI) > uriBytesMax && r.Context().Value(connKey{}) != nil {
+			f := badRequest("the request's URI is longer than %d bytes", uriBytesMax)
+			f.status = http.StatusRequestHeaderFieldsTooLarge
+			f.reply(a)
+			return
+		}
 		if r.ContentLength > bodyLimit(r) {
 			f := badRequest("the request's body is larger than %d bytes: publish large messages with a client", bodyBytesMax)
 			if isSignal(r) {

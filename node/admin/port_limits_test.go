@@ -449,6 +449,7 @@ func TestHeaderItems(t *testing.T) {
 		{fields: strings.Repeat("a:\n", headerItemsMax-2), status: http.StatusBadRequest},
 		{fields: "Trailer: " + many("a,") + "\r\n", status: http.StatusBadRequest},
 		{query: many("a&"), status: http.StatusBadRequest},
+		{query: strings.Repeat("a", uriBytesMax), status: http.StatusRequestHeaderFieldsTooLarge},
 		{query: "from=" + many("1,"), status: http.StatusOK},
 		{fields: fmt.Sprintf("Content-Length: %d\r\n", len(many("a\n"))), body: many("a\n"), status: http.StatusOK},
 	} {
