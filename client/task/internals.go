@@ -62,3 +62,13 @@ func (appInternals) Timeout(ctx context.Context) context.Context {
 	}
 	return nil
 }
+
+// IsWaiting reports whether ctx belongs to a task's function whose job is
+// suspended at a wait.
+func (appInternals) IsWaiting(ctx context.Context) bool {
+	r := runOf(ctx)
+	if r == nil || ctx.Value(functionKey{}) == nil {
+		return false
+	}
+	return errors.Is(r.endWith(nil), ErrSuspended) && !r.hasRestarted.Load()
+}

@@ -31,6 +31,8 @@ type HTTPOptions struct {
 	NoServerErrors bool
 	// MayStayDown lets a host also fail permanently.
 	MayStayDown bool
+	// NoWaitCheck keeps HTTP from turning on RunOptions.CheckWaits.
+	NoWaitCheck bool
 
 	_ struct{}
 }
@@ -38,7 +40,7 @@ type HTTPOptions struct {
 // HTTP wraps a mock, so that each request of a job can fail like a call of a
 // Service. A request must have its job's context, and mock must not use the
 // network. The scenario fails if a job's POST takes effect twice without the
-// same Idempotency-Key.
+// same Idempotency-Key. Equal jobs of an event and its repetition count as one.
 func (s *Simulation) HTTP(mock http.RoundTripper, opt HTTPOptions) http.RoundTripper {
 	if mock == nil {
 		s.t.check(errors.New("HTTP needs a mock that answers the requests"))
@@ -72,7 +74,7 @@ type effect struct {
 func (t *transport) RoundTrip(req *http.Request) (*http.Response, error) {
 	ctx, method := req.Context(), cmp.Or(req.Method, http.MethodGet)
 	// Points are named after the host, because a path may have random ids.
-	host := t.service(method + " " + req.URL.Hostname())
+	host := t.service(method, req.URL.Hostname())
 	r := host.caller(ctx)
 	if r == nil {
 		return t.mock.RoundTrip(req)
@@ -106,12 +108,14 @@ func (t *transport) RoundTrip(req *http.Request) (*http.Response, error) {
 	return nil, fault
 }
 
-func (t *transport) service(name string) *service {
+func (t *transport) service(method, host string) *service {
+	name := method + " " + host
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.services[name] == nil {
 		opt := ServiceOptions{MayStayDown: t.opt.MayStayDown, Err: io.ErrUnexpectedEOF}
-		t.services[name] = &service{sim: t.sim, name: name, opt: opt, hasServerErrors: !t.opt.NoServerErrors}
+		isRead := method == http.MethodGet || method == http.MethodHead
+		t.services[name] = &service{sim: t.sim, name: name, opt: opt, hasServerErrors: !t.opt.NoServerErrors, isRead: isRead}
 	}
 	return t.services[name]
 }
@@ -157,9 +161,10 @@ func (t *transport) checkPosts() error {
 
 func senderOf(ctx context.Context, r *run) string {
 	if unexported.Of(r.app).Step(ctx) == "" {
-		return r.id()
+		return cmp.Or(r.origin, r.id())
 	}
-	return task.StepKey(ctx)
+	id := task.WorkflowID(ctx)
+	return strings.Replace(task.StepKey(ctx), id, cmp.Or(r.origin, id), 1)
 }
 
 // bufferBody reads the body, and replaces it with a copy.

@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/mortarmq/mortarmq/client/task"
 )
@@ -70,4 +71,73 @@ func TestMayRepeat(t *testing.T) {
 	}
 	expect(t, Options{}, scenario, "ok: all")
 	expect(t, Options{Faults: 2}, scenario, "; webhook again", "paid: [anna anna]")
+}
+
+func send(ctx context.Context, transport http.RoundTripper, method, key string) error {
+	req, _ := http.NewRequestWithContext(ctx, method, "https://bank.invalid/pay", strings.NewReader("anna"))
+	req.Header.Set("Idempotency-Key", key)
+	_, err := transport.RoundTrip(req)
+	return err
+}
+
+// Goal: the jobs of a repeated event need the same key, but other jobs do not.
+func TestPostOfRepeatedEvent(t *testing.T) {
+	scenario := func(key func(context.Context) string) func(*shop) {
+		return func(s *shop) {
+			bank := s.HTTP(s, HTTPOptions{NoServerErrors: true})
+			flow := handle(s.app, "flow", task.Options{}, func(ctx context.Context) error {
+				_, err := task.Step(ctx, "pay", func(ctx context.Context) (none, error) { return none{}, send(ctx, bank, http.MethodPost, key(ctx)) })
+				return err
+			})
+			s.Work(s.app)
+			publish := func() error {
+				_, err := flow.Publish(s.t.ctx, s.app, none{}, task.PublishOptions{})
+				return err
+			}
+			s.t.check(publish())
+			s.Eventually("webhook", publish)
+			s.MayRepeat("webhook")
+			s.Run()
+		}
+	}
+	expect(t, only(), scenario(task.StepKey), "fails with: webhook again", "took effect twice")
+	expect(t, only(), scenario(func(context.Context) string { return "order-17" }), "ok: all")
+}
+
+// Goal: a deferred call at a wait is found, unless it only reads or is allowed.
+func TestCallWhileWaiting(t *testing.T) {
+	start := func(s *shop, release func(context.Context) error) {
+		s.start(task.Options{}, func(ctx context.Context) error {
+			defer release(context.WithoutCancel(ctx))
+			return task.Wait(ctx, "pause", time.Hour)
+		})
+	}
+	request := func(method string, opt HTTPOptions) func(*shop) {
+		return func(s *shop) {
+			bank := s.HTTP(s, opt)
+			start(s, func(ctx context.Context) error { return send(ctx, bank, method, "") })
+			s.Run()
+		}
+	}
+	call := func(opt RunOptions) func(*shop) {
+		return func(s *shop) {
+			start(s, func(ctx context.Context) error { return s.bank(ctx, "anna") })
+			s.RunWith(opt)
+		}
+	}
+	expect(t, only(), request(http.MethodDelete, HTTPOptions{}), "calls DELETE bank.invalid while it only waits")
+	expect(t, only(), request(http.MethodGet, HTTPOptions{}), "ok: ")
+	expect(t, only(), request(http.MethodDelete, HTTPOptions{NoWaitCheck: true}), "ok: ")
+	expect(t, only(), call(RunOptions{CheckWaits: true}), "calls bank.pay while it only waits")
+	expect(t, only(), call(RunOptions{}), "ok: ")
+	expect(t, Options{}, func(s *shop) {
+		s.start(task.Options{}, func(ctx context.Context) error {
+			if err := task.Wait(ctx, "pause", time.Hour); err != nil {
+				return err
+			}
+			defer s.bank(ctx, "anna")
+			return s.payAnna(ctx)
+		})
+		s.RunWith(RunOptions{CheckWaits: true})
+	}, "ok: all")
 }

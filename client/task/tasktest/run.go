@@ -36,6 +36,7 @@ type run struct {
 
 	number     int
 	label      string
+	origin     string // the same for the equal jobs of an event and its repetition
 	app        *task.App
 	began      time.Time
 	ctx        context.Context
@@ -55,6 +56,9 @@ func (r *run) start(number int) {
 	sim := r.worker.sim
 	r.number, r.began, r.hasCalled = number, time.Now(), map[string]bool{}
 	r.label = fmt.Sprintf("%s(%s)", r.job.Task(), r.job.Value)
+	if event, ok := r.worker.publishers[r.id()]; ok {
+		r.origin = event + " " + r.label
+	}
 	r.app, _ = sim.deployed()
 	if unexported.Of(r.app).IsHook(r.job.Task()) { // its arguments are long, and have a random id
 		r.label = r.job.Task() + "(...)"

@@ -60,6 +60,7 @@ type service struct {
 	outage string // the fault of all further calls; the worker's turn guards it
 
 	hasServerErrors bool
+	isRead          bool
 }
 
 func (s *service) call(args []reflect.Value) (results []reflect.Value) {
@@ -113,6 +114,7 @@ func (s *service) callInJob(ctx context.Context, r *run, call string, invoke fun
 	if step != "" { // the key has the job's id, which differs in each plan
 		call = strings.ReplaceAll(call, task.StepKey(ctx), "<step key>")
 	}
+	isWaiting := step == "" && unexported.Of(r.app).IsWaiting(ctx)
 	w.lock()
 	defer w.unlock()
 	r.pause(step+"\x00"+call, false)
@@ -125,6 +127,10 @@ func (s *service) callInJob(ctx context.Context, r *run, call string, invoke fun
 	}
 	if ctx.Err() != nil {
 		return ctx.Err()
+	}
+	if isWaiting && w.checksWaits && !s.isRead {
+		s.sim.trace.fail(fmt.Sprintf("%s calls %s while it only waits, because deferred calls and error paths also run at each wait: "+
+			"clean up in a step and in hooks, or skip the call for task.ErrSuspended", r, s.name))
 	}
 	if fault == allRequestsLost || fault == allResponsesLost {
 		s.outage = kindOf(fault)

@@ -49,6 +49,7 @@ type event struct {
 	name                           string
 	do                             func() error
 	isCertain, isOver, hasHappened bool
+	mayRepeat                      bool
 	original                       *event // of a repetition
 }
 
@@ -132,6 +133,7 @@ func (s *Simulation) Maybe(name string, do func() error) { s.declare(&event{name
 // webhook may. That is an event too, whose name ends with " again".
 func (s *Simulation) MayRepeat(name string) {
 	original := s.declared(name)
+	original.mayRepeat = true
 	s.declare(&event{name: name + " again", do: original.do, original: original})
 }
 
@@ -229,6 +231,9 @@ type RunOptions struct {
 	// Until ends the call after so much virtual time, and implies MayWait.
 	// Default 0: it ends when nothing more can happen.
 	Until time.Duration
+	// CheckWaits fails the scenario if a job calls a service while it only
+	// waits, as a deferred call does. GET and HEAD are allowed. HTTP turns it on.
+	CheckWaits bool
 
 	_ struct{}
 }
@@ -245,6 +250,9 @@ func (s *Simulation) RunWith(opt RunOptions) {
 	}
 	s.setWorking(true)
 	defer s.setWorking(false)
+	for _, t := range s.transports {
+		opt.CheckWaits = opt.CheckWaits || !t.opt.NoWaitCheck
+	}
 	s.worker.work(opt)
 	for _, t := range s.transports {
 		s.t.check(t.checkPosts())

@@ -52,6 +52,9 @@ type worker struct {
 	progressAt time.Time
 	notedAt    time.Time // the story has told the time up to here
 	until      time.Time // zero without RunOptions.Until
+
+	checksWaits bool
+	publishers  map[string]string // by queue and job: the event that may repeat
 }
 
 // pause is a goroutine of a run that waits until the worker resumes it.
@@ -63,7 +66,7 @@ type pause struct {
 }
 
 func newWorker(s *Simulation) *worker {
-	return &worker{sim: s, turn: make(chan struct{}, 1), runCounts: map[string]int{}, notedAt: time.Now()}
+	return &worker{sim: s, turn: make(chan struct{}, 1), runCounts: map[string]int{}, publishers: map[string]string{}, notedAt: time.Now()}
 }
 
 func (w *worker) lock()   { w.turn <- struct{}{} }
@@ -84,6 +87,7 @@ func (w *worker) work(opt RunOptions) {
 	w.lock()
 	defer w.unlock()
 	w.progressAt, w.until = time.Now(), time.Time{}
+	w.checksWaits = opt.CheckWaits
 	if opt.Until > 0 {
 		w.until = time.Now().Add(opt.Until)
 	}
@@ -224,7 +228,20 @@ func (w *worker) start(i int) {
 
 func (w *worker) fire(event string) {
 	w.release()
+	e := w.sim.declared(event)
+	original := cmp.Or(e.original, e)
+	if !original.mayRepeat {
+		w.sim.fire(event)
+		return
+	}
+	// No job runs meanwhile, so the event has published all that are new.
+	before := w.unfinishedJobs()
 	w.sim.fire(event)
+	for _, job := range w.unfinishedJobs() {
+		if !slices.ContainsFunc(before, func(old api.Job) bool { return old.ID == job.ID }) {
+			w.publishers[job.Queue+"/"+job.ID] = original.name
+		}
+	}
 }
 
 // idle fires an event or lets time pass. It returns false if neither can help.
