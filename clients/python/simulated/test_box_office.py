@@ -233,3 +233,20 @@ def test_ordinary_code_raises_no_alarm(task):
 def test_a_crash_loses_a_publish_on_commit():
     with pytest.raises(SimulationFailure, match="crash after UPDATE office_booking\n"):
         simulate_ticket(after_commit)
+
+
+def test_a_view_cancels_by_name():
+    def cancel():
+        if job := app.get_queue("default").find("a"):
+            job.cancel()
+
+    def scenario(sim):
+        sim.database()
+        job = name_a_step.options(unique="a").publish(Booking.objects.create(cart="a").pk)
+        sim.maybe("cancel", cancel)
+        sim.run()
+        states.add(job.info().state)
+
+    states = set()
+    assert app.simulate(scenario).exhaustive
+    assert states == {"done", "cancelled"}

@@ -117,11 +117,14 @@ def engine():
         ("one commit", None),
         ("outbox", None),
         ("two commits", "crash after INSERT rows\n"),
+        ("autocommit", "crash after INSERT rows\n"),
         ("plain publish", "is published before INSERT rows is committed"),
     ],
 )
-def test_sqlalchemy(engine, connect, way, finding):
+def test_sqlalchemy(engine, connect, way, finding, recwarn):
     app = mortarmq.App(edition="0.9")
+    if way == "autocommit":
+        engine = engine.execution_options(isolation_level="AUTOCOMMIT")
 
     @app.task
     def credit() -> None:
@@ -138,6 +141,8 @@ def test_sqlalchemy(engine, connect, way, finding):
                 db.commit()
             if way in ("outbox", "plain publish"):
                 (credit.options(outbox=db) if way == "outbox" else credit).publish()
+            elif way == "autocommit":  # nothing is uncommitted, so a plain publish is allowed
+                credit.publish()
             else:
                 with db.begin_nested():
                     db.execute(rows.insert().values(name="credit"))
@@ -154,3 +159,4 @@ def test_sqlalchemy(engine, connect, way, finding):
 
     with pytest.raises(SimulationFailure, match=finding) if finding else contextlib.nullcontext():
         assert app.simulate(scenario).exhaustive
+    assert not [each for each in recwarn if each.category is sa.exc.SAWarning]

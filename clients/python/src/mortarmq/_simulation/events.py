@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextvars
 import inspect
 from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
 
 from .._errors import ConflictError, NotFoundError
 from .plan import FAULTS, KINDS, Plan
@@ -27,6 +29,8 @@ class Events:
         self._repeats: dict[str, str] = {}
         #: While one of these returns something true, no event interrupts a job.
         self.obstacles: list[Callable[[], object]] = []
+        #: Events may call `asyncio.run`, for which the thread of a job's loop will not do.
+        self.may_start_loops = False
 
     def add(
         self, name: str, action: Callable[[], object], is_certain: bool, may_repeat: bool
@@ -72,7 +76,11 @@ class Events:
         if name in self._repeats:
             self.pending[self._repeats[name]] = action
         try:
-            result = action()
+            if self.may_start_loops and asyncio._get_running_loop():
+                with ThreadPoolExecutor(1) as thread:
+                    result = thread.submit(action).result()
+            else:
+                result = action()
         except (NotFoundError, ConflictError) as refusal:
             self._plan.tell(f"{name} is ignored: {refusal.message}")
             return

@@ -5,7 +5,7 @@ from __future__ import annotations
 import importlib
 import time
 from collections.abc import Callable, Sequence
-from typing import Any, Protocol, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Protocol, TypeVar, cast
 
 from .._durations import Duration, seconds
 from .._registry import Registry
@@ -14,6 +14,9 @@ from .._testing.job import RecordedJob
 from .http import Http
 from .scheduler import Scheduler
 from .service import wrap_service
+
+if TYPE_CHECKING:
+    from .sqlalchemy_database import WatchedEngines
 
 T = TypeVar("T")
 
@@ -28,6 +31,7 @@ class Simulation:
     def __init__(self, scheduler: Scheduler) -> None:
         self._scheduler = scheduler
         self._http: Http | None = None
+        self._engines: WatchedEngines | None = None
 
     @property
     def jobs(self) -> list[RecordedJob]:
@@ -88,9 +92,10 @@ class Simulation:
 
             watch_django(scheduler, aliases)
         for engine in (each for each in databases if not isinstance(each, str)):
-            from .sqlalchemy_database import WatchedEngine
+            from .sqlalchemy_database import WatchedEngines
 
-            WatchedEngine(scheduler).watch(engine)
+            self._engines = self._engines or WatchedEngines(scheduler)
+            self._engines.watch(engine)
         scheduler.transactions.checks_publishes = check_publishes
         scheduler.broker.fake_outbox = scheduler.insert_into_outbox
 

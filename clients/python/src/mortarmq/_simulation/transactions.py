@@ -7,6 +7,8 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from weakref import WeakKeyDictionary
 
+from .._workflows.run import running_step
+
 _WRITE = re.compile(
     r"\s*(?:/\*.*?\*/\s*|--[^\n]*\n\s*)*(?:WITH\b.*?[()]\s*)?"
     r"(INSERT|UPDATE|DELETE|MERGE|REPLACE)\s+(?:(?:OR \w+|IGNORE|INTO|FROM)\s+)*[\"`]?(\w+)",
@@ -27,6 +29,7 @@ class Changes:
     writes: list[str] = field(default_factory=list)
     outbox: list[Callable[[], object]] = field(default_factory=list)
     has_locks: bool = False
+    step: object = field(default_factory=running_step.get)
 
     def commit(self) -> list[str]:
         for publish in self.outbox:
@@ -58,11 +61,16 @@ class Transactions:
             return []
         return changes.commit()
 
+    def count_open(self) -> int:
+        return sum(map(bool, list(self._stacks.values())))
+
     def has_locks(self) -> bool:
         return any(stack[0].has_locks for stack in self._stacks.values() if stack)
 
     def uncommitted_write(self) -> str | None:
         levels = (changes for stack in self._stacks.values() for changes in stack)
+        if step := running_step.get():  # the transaction of a parallel step is unrelated
+            levels = (changes for changes in levels if changes.step in (None, step))
         return next((changes.writes[0] for changes in levels if changes.writes), None)
 
     def at_commit(self, outbox: object, publish: Callable[[], object]) -> None:
