@@ -414,7 +414,6 @@ test("a route finds, signals, cancels and schedules through the app's queue", as
     assert.deepEqual(headers, { "content-type": "application/json" });
     const fired = await queue.schedules.run("daily");
     assert.ok(await queue.schedules.delete("daily"));
-    await assert.rejects(queue.pause(), /cannot serve POST \/pause/);
     await sim.run();
     assert.equal((await fired!.info()).state, "done");
     assert.deepEqual(

@@ -109,6 +109,8 @@ export class SimulatedBroker extends MemoryBroker {
     if (held) return `${labelOf(held)} stays held: ${held.outcome!.nack!.text}`;
     const stuck = living.findLast(({ job }) => job.state === "suspended") ?? living[0];
     if (mayWait || !stuck) return undefined;
+    const paused = living.find(({ job }) => job.state === "ready" && this.isPaused(job.options));
+    if (paused) return `${labelOf(paused)} never ends: its queue or key is paused`;
     const question = stuck.workflow?.earlyAnswer;
     const advice = question
       ? `${describeEarlyAnswer(question)}. Let the event await status("questions", { timeout }) first`

@@ -34,6 +34,7 @@ import { describeUntaken } from "../worker/untaken.js";
 import { offersTried } from "../workflows/patience.js";
 import { Diverged } from "../workflows/session.js";
 import { encodeAnswer, encodeSignal, encodeValue, largeValueBytesMax } from "../workflows/store.js";
+import { findCronMistake } from "./cron.js";
 import { MemoryStore, refusal } from "./memory.js";
 import { MemoryQueue } from "./queue.js";
 
@@ -152,6 +153,11 @@ export class MemoryBroker {
   constructor(registry: Registry) {
     this.registry = registry;
     registry.standIn = this.standIn;
+    for (const { task, cron, tz } of [...registry.queues.values()].flatMap((q) => q.schedules)) {
+      const problem = typeof cron === "string" && findCronMistake(cron, tz as string | undefined);
+      const cure = "change it, or a broker refuses it";
+      if (problem) registry.strictnessOf(String(task)).warn({ place: "schedule", problem, cure });
+    }
   }
 
   async drain(options: { throws?: boolean; skipWaits?: boolean }): Promise<void> {
@@ -190,8 +196,13 @@ export class MemoryBroker {
     return this.#now;
   }
 
+  protected isPaused({ queue, key = "" }: TaskCall["options"]): boolean {
+    return this.#queues.get(queue)?.limits.isPaused(Buffer.from(key).toString()) ?? false;
+  }
+
   /** A job that has started keeps its `unique`, and the next one waits for its end. */
   protected isBlocked({ id, attempts, options }: RecordedJob): boolean {
+    if (this.isPaused(options)) return true;
     if (!options.unique || attempts > 0) return false;
     return (
       this.#find(id).cancelled?.some(({ hook }) => hook && isLiving(hook.job)) ||
@@ -533,6 +544,7 @@ export class MemoryBroker {
 
   protected retry(entry: Entry, { skipFailed = false, fromStep }: RetryOptions): void {
     const { job } = entry;
+    if (this.#queues.get(job.queue)?.discarded.has(job.id)) return;
     if (job.state === "dead") {
       if (job.options.ifRunning && this.#named(job.options).length > 0) {
         throw refusal(`another job has taken the name "${job.options.unique}"`, "name_taken");
@@ -703,7 +715,9 @@ export class MemoryBroker {
       refer: (id: string) => this.refer(id, false),
       fire: (schedule: WireSchedule) => this.#fire(queue, schedule),
     };
-    if (!this.#queues.has(queue)) this.#queues.set(queue, new MemoryQueue(jobs));
+    const declared = this.registry.queues.get(queue);
+    const settings = { ...queueDefaults, ...declared?.initial, ...declared?.settings };
+    if (!this.#queues.has(queue)) this.#queues.set(queue, new MemoryQueue(jobs, settings));
     return this.#queues.get(queue)!;
   }
 

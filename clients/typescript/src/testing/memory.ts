@@ -432,6 +432,7 @@ export class MemoryStore implements Store {
 
   #fail({ name, error, last, facts, attempts = this.#test.maxAttempts() }: Failure): Step {
     const step = this.#keep({ name, kind: "step", state: "retrying" });
+    if (this.counted.has(name)) return this.#show(step); // a delivery counts once
     Object.assign(step, { state: "retrying", error, facts });
     step.failures = (step.failures ?? 0) + 1;
     if (last || (attempts > 0 && step.failures >= attempts)) step.state = "failed";

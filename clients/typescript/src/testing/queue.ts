@@ -1,9 +1,13 @@
-import { fromWire, invalid, NotFoundError } from "../common/errors.js";
+import { millis, type Duration } from "../common/duration.js";
+import { ConflictError, fromWire, invalid, NotFoundError } from "../common/errors.js";
 import { hasEnded, type WireJob } from "../common/info.js";
 import { decodeKey, parseJSON } from "../common/payload.js";
 import type { JobRef } from "../queues/handle.js";
+import type { Settings } from "../queues/queue.js";
 import type { WireSchedule } from "../queues/schedules.js";
 import type { Call } from "../transport/transport.js";
+import { findCronMistake } from "./cron.js";
+import { MemoryLimits } from "./limits.js";
 
 /** What a MemoryQueue needs of its broker. */
 interface Jobs {
@@ -20,17 +24,43 @@ const covered = [{ since: "1970-01-01T00:00:00Z" }];
 
 /** Answers the requests of `app.getQueue` and `task.schedule` in a test. */
 export class MemoryQueue {
+  readonly limits: MemoryLimits;
+  /** The ids of the dead jobs that have lost their dead letters. */
+  readonly discarded = new Set<string>();
   readonly #jobs: Jobs;
+  readonly #settings: Settings;
   readonly #schedules = new Map<string, WireSchedule>();
 
-  constructor(jobs: Jobs) {
+  constructor(jobs: Jobs, settings: Settings) {
+    this.limits = new MemoryLimits(settings);
+    this.#settings = settings;
     this.#jobs = jobs;
   }
 
   async call(method: string, tail: string, { query = {}, body }: Call): Promise<object> {
     const [, resource, ...path] = tail.split("/").map(decodeURIComponent);
     if (resource === "schedules") return this.#onSchedule(method, path, body);
+    if (resource === "limit") return this.limits.call(method, query, path[0]);
+    if (path[1] === "discard") return this.#discard((await this.#jobs.refer(path[0]!).info()).id);
     switch (`${method} ${tail}`) {
+      case "GET ":
+        return this.#info();
+      case "POST /pause":
+      case "POST /resume":
+        if (query.group) break;
+        return this.limits.setPaused("", resource === "pause");
+      case "GET /limits":
+        return { items: this.limits.list() };
+      case "DELETE /debt": // a test charges nothing
+        return this.limits.call("GET", query);
+      case "GET /tasks/history": {
+        const done = this.#select({ state: "done", task: query.task }).length;
+        return { items: [{ done }], covered: covered[0], complete: true };
+      }
+      case "POST /dead/purge":
+        return this.#discard(undefined);
+      case "POST /jobs/retry":
+        return this.#retry(query);
       case "GET /jobs":
         return query.name ? this.#named(query) : { items: this.#select(query) };
       case "GET /jobs/search":
@@ -46,6 +76,25 @@ export class MemoryQueue {
     throw invalid(`a queue in a test cannot serve ${method} ${tail || "/"}: use a broker`);
   }
 
+  #info(): object {
+    const count = (state: string) => this.#select({ state }).length;
+    const settings = Object.entries(this.#settings).map(([name, given]) => {
+      const isTime = name.endsWith("_ms") && /^\d.*[smhd]$/.test(String(given));
+      return { name, value: isTime ? millis(name, given as Duration, 0, Infinity) : Number(given) };
+    });
+    return {
+      ready: count("ready"),
+      in_flight: count("running"),
+      delayed: count("delayed") + count("retrying") + count("suspended"),
+      retrying: count("retrying"),
+      suspended: count("suspended"),
+      blocked: 0,
+      dead_letters: count("dead"),
+      paused: this.limits.isPaused(),
+      settings: settings.filter(({ value }) => !Number.isNaN(value)),
+    };
+  }
+
   #named({ name }: Query): WireJob {
     const [job] = this.#select({ name });
     if (job) return job;
@@ -59,13 +108,47 @@ export class MemoryQueue {
     if (unknown) throw invalid(`a test cannot select jobs by ${unknown}: use a broker`);
     return this.#jobs
       .all()
+      .filter(({ job, successor }) => withEnded || !(successor || this.discarded.has(job)))
       .filter((job) => (state ? hasState(job, state) : withEnded || !hasEnded(job)))
       .filter((job) => fits(job.task, task) && fits(decodeKey(job), key) && fits(job.name, name));
   }
 
-  async #cancel(query: Query): Promise<number> {
+  #selectToChange({ count, ...query }: Query, states?: string[]): WireJob[] {
     if (!Object.values(query).some(Boolean)) throw invalid("select the jobs by state, key or task");
-    const cancels = this.#select(query).map(({ job }) => this.#jobs.refer(job).cancel());
+    if (states && query.state && !states.includes(String(query.state))) {
+      throw invalid(`state must be one of ${states.join(", ")}`);
+    }
+    const jobs = this.#select(query).filter((job) => states?.some((s) => hasState(job, s)) ?? true);
+    if (jobs.length > Number(count ?? Infinity)) {
+      throw invalid(`more than ${count} jobs are selected: none was changed`);
+    }
+    return jobs;
+  }
+
+  async #retry({ skip_failed: skipFailed, ...query }: Query): Promise<object> {
+    const jobs = this.#selectToChange(query, ["delayed", "retrying", "dead"]);
+    const refusals: string[] = [];
+    for (const { job } of jobs) {
+      try {
+        await this.#jobs.refer(job).retry({ skipFailed: Boolean(skipFailed) });
+      } catch (error) {
+        if (!(error instanceof ConflictError)) throw error;
+        refusals.push(`${job}: ${error.message}`);
+      }
+    }
+    const refused = refusals.length;
+    return { changed: jobs.length - refused, refused, refusal: refusals[0] };
+  }
+
+  /** Without an id, it discards all dead jobs. */
+  #discard(id: string | undefined): object {
+    const dead = this.#select({ state: "dead" }).filter(({ job }) => fits(job, id));
+    for (const { job } of dead) this.discarded.add(job);
+    return { purged: dead.length };
+  }
+
+  async #cancel(query: Query): Promise<number> {
+    const cancels = this.#selectToChange(query).map(({ job }) => this.#jobs.refer(job).cancel());
     const jobs = await Promise.all(cancels);
     return jobs.filter(({ state }) => state === "cancelled" || state === "running").length;
   }
@@ -86,6 +169,8 @@ export class MemoryQueue {
 
   #setSchedule(name: string, given: NewSchedule): void {
     if (!given.cron === !given.every) throw invalid("a schedule needs either cron or every");
+    const mistake = given.cron && findCronMistake(given.cron, given.tz);
+    if (mistake) throw invalid(mistake);
     const paused = this.#schedules.get(name)?.paused ?? false;
     const headers = Object.entries(given.headers ?? {}).map(([n, value]) => ({ name: n, value }));
     const counts = { jobs: 0, skipped: 0, missed: 0 };

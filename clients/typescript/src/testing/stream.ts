@@ -118,14 +118,14 @@ export class MemoryStream {
     if (state === "done") this.keepStep("");
     // The partial text of a dead or cancelled job stays, unless that is a child.
     if (state === "done" || !isTarget) this.voidOpen();
-    if (state !== "dead" && isTarget) this.#dropSharers();
+    if (state !== "dead" && isTarget) this.#dropSharers(state === "cancelled");
   }
 
-  #dropSharers(): void {
+  #dropSharers(isCancelled: boolean): void {
     for (const { child } of this.#sharers.splice(0)) {
-      child.voidOpen();
+      if (isCancelled) child.voidOpen();
       child.#target = undefined;
-      child.#dropSharers();
+      child.#dropSharers(isCancelled);
     }
   }
 

@@ -103,7 +103,7 @@ class SimulatedBroker(FakeBroker):
             if job.has_ended():
                 continue
             claims = job.claims()
-            is_free = taken.isdisjoint(claims) and not job.is_behind()
+            is_free = taken.isdisjoint(claims) and not (job.is_behind() or self.is_paused(job))
             if job.state == "ready" and is_free and job.task in self.app.routes:
                 ready.append(job)
             taken.update(claims)

@@ -222,7 +222,7 @@ class SimulatedJob(FakeJob):
         if nack.release or 0 < self._declines <= _DECLINES_MAX:
             self.tell("is given back")
             backoff: float = _DECLINE_SECONDS * nack.decline
-        elif self.workflow.has_failed_step and nack is not EXPIRY:
+        elif self.workflow.counted and nack is not EXPIRY:
             self.tell(f"fails: {self._summary()}")
             backoff = max(self.failed_steps.values())
         else:

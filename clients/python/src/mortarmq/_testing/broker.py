@@ -18,7 +18,9 @@ from .._registry import Registry
 from .._strict import Strictness
 from .._transport.events import EventSource
 from .._values import JSON, to_json
+from .cron import find_cron_mistake
 from .job import FakeJob
+from .queue import FakeQueue
 from .schedules import FakeSchedules
 from .steps import refused_retry
 
@@ -39,10 +41,14 @@ class FakeBroker(Backend):
         #: The seconds of waits that the test has skipped.
         self.skipped = 0.0
         self._schedules: dict[str, FakeSchedules] = {}
+        self._queues: dict[str, FakeQueue] = {}
         for task in app.tasks.values():
             # No test publishes a schedule, yet its refusal would stop each worker at its start.
             if task.declared.get("cron") or task.declared.get("every"):
                 self._check_limits({**task.declared, "task": task.name})
+            cron = task.declared.get("cron")
+            if cron and (mistake := find_cron_mistake(cron, task.declared.get("tz"))):
+                task.strictness.warn("schedule", mistake, "change it, or a broker refuses it")
 
     def _strictness(self, name: str) -> Strictness:
         task = self._app.tasks.get(name)
@@ -122,6 +128,25 @@ class FakeBroker(Backend):
         match method, *tail.split("/")[1:]:
             case _, "schedules", *path:
                 return self._schedules_of(queue).call(method, body, *map(unquote, path))
+            case ["GET"]:
+                return self._queue(queue).info(self._select(queue, {}, with_ended=True))
+            case "POST", ("pause" | "resume") as action:
+                return self._queue(queue).set_paused("", action == "pause")
+            case _, "limit", *path:
+                return self._queue(queue).call_limit(method, query, *path)
+            case "DELETE", "debt":  # a test charges nothing
+                return self._queue(queue).call_limit("GET", query)
+            case "GET", "limits":
+                return self._queue(queue).limits()
+            case "GET", "tasks", "history":
+                done = len(self._select(queue, {"state": "done", "task": query["task"]}))
+                return {"items": [{"done": done}], "covered": {"since": ""}, "complete": True}
+            case "POST", "dead", "purge":
+                return {"purged": sum(map(FakeJob.discard, self._select(queue, {"state": "dead"})))}
+            case "POST", "jobs", id, "discard":
+                return {"purged": self._find(queue, id).discard()}
+            case "POST", "jobs", "retry":
+                return self._retry_all(queue, query)
             case "GET", "jobs" if "name" in query:
                 return self._find(queue, query["name"], by_name=True).lookup()
             case "GET", "jobs":
@@ -182,6 +207,12 @@ class FakeBroker(Backend):
                 return {"suspended": True}
         raise InvalidError(f"{self._mode} cannot serve {method} {queue}{tail}: use a broker")
 
+    def _queue(self, name: str) -> FakeQueue:
+        return self._queues.setdefault(name, FakeQueue(self._app.declared(name).spec()))
+
+    def is_paused(self, job: FakeJob) -> bool:
+        return job.queue in self._queues and self._queues[job.queue].is_paused(job.key)
+
     def _schedules_of(self, queue: str) -> FakeSchedules:
         new = FakeSchedules(lambda line: self.publish(queue, line, dict))
         return self._schedules.setdefault(queue, new)
@@ -196,16 +227,42 @@ class FakeBroker(Backend):
             fields = {"task": job.task, "key": job.key, "name": job.unique}
             if job.queue != queue or not wanted.items() <= fields.items():
                 return False
+            if not (with_ended or job.is_listed()):
+                return False
             if state:
                 return job.held if state == "held" else job.state == state
             return with_ended or not job.has_ended()
 
         return list(filter(matches, self.jobs.copy()))
 
+    def _select_to_change(
+        self, queue: str, query: JSON, states: tuple[str, ...] = ()
+    ) -> list[FakeJob]:
+        filters = query | {"count": None, "skip_failed": None}
+        if not any(filters.values()):
+            raise InvalidError("select the jobs by state, key or task", status=400)
+        if states and query["state"] not in (None, *states):
+            raise InvalidError(f"state must be one of {', '.join(states)}", status=400)
+        jobs = [job for job in self._select(queue, filters) if not states or job.state in states]
+        if (most := query["count"]) is not None and len(jobs) > most:
+            raise InvalidError(f"more than {most} jobs are selected: none was changed", status=400)
+        return jobs
+
+    def _retry_all(self, queue: str, query: JSON) -> JSON:
+        jobs = self._select_to_change(queue, query, ("delayed", "retrying", "dead"))
+        refusals = []
+        for job in jobs:
+            try:
+                self._retry(job, query)
+            except ConflictError as error:
+                refusals.append(f"{job.id}: {error.message}")
+            if job.waits():
+                job.state = "ready"
+        first = next(iter(refusals), None)
+        return {"changed": len(jobs) - len(refusals), "refused": len(refusals), "refusal": first}
+
     def _cancel_all(self, queue: str, query: JSON) -> JSON:
-        if not any(query.values()):
-            raise InvalidError("to cancel jobs, select them by state, key or task", status=400)
-        jobs = self._select(queue, query)
+        jobs = self._select_to_change(queue, query)
         for job in jobs:
             job.cancel()
         return {"changed": sum(job.state in ("cancelled", "running") for job in jobs)}
@@ -227,7 +284,7 @@ class FakeBroker(Backend):
             living = {(other.queue, other.unique) for other in self.jobs if not other.has_ended()}
             if (job.queue, job.unique) in living:
                 raise refused_retry("another job has its name")
-        job.retry(bool(query["skip_failed"]), query["from_step"])
+        job.retry(bool(query.get("skip_failed")), query.get("from_step"))
         return job.lookup()
 
     def _answer(self, job: FakeJob, body: JSON) -> JSON:

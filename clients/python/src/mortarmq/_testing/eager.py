@@ -9,7 +9,7 @@ import itertools
 import threading
 from collections import deque
 from collections.abc import Callable, Iterator
-from typing import TypeVar
+from typing import Any, TypeVar
 
 from .._errors import InvalidError
 from .._loop import log
@@ -122,6 +122,14 @@ class EagerBroker(FakeBroker):
             self._finished.extend(reversed(jobs))  # a parent outlasts its many children
             while len(self._finished) > _FINISHED_MAX:
                 self.jobs.remove(self._finished.popleft())
+
+    async def call(
+        self, queue: str, method: str, tail: str = "", *args: Any, **options: Any
+    ) -> JSON:
+        # Nothing would run a paused job later, and older jobs are forgotten.
+        if tail in ("/pause", "/limit/pause", "/tasks/history"):
+            raise InvalidError("an eager app can neither pause nor count done jobs: use a broker")
+        return await super().call(queue, method, tail, *args, **options)
 
     def _find(self, queue: str, id: str, by_name: bool = False) -> FakeJob:
         with self._lock:

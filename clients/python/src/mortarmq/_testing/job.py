@@ -137,6 +137,7 @@ class FakeJob(RecordedJob):
         self.ended_at = 0
         self._workflow_id = self.id
         self.successor: FakeJob | None = None
+        self._is_discarded = False
         #: Of the publishes that have made or joined it.
         self.publish_ids: set[str] = set()
         #: It is false for a hook and the jobs below it.
@@ -161,12 +162,21 @@ class FakeJob(RecordedJob):
     def has_ended(self) -> bool:
         return self.state in ("done", "dead", "cancelled")
 
+    def is_listed(self) -> bool:
+        """A dead job leaves the lists and counts when it can no longer be retried."""
+        return not (self.successor or self._is_discarded)
+
+    def discard(self) -> bool:
+        has_dead_letter = self.state == "dead" and self.is_listed()
+        self._is_discarded |= has_dead_letter
+        return has_dead_letter
+
     def current(self) -> FakeJob:
         """Return the newest job that retries have made of a workflow."""
         return self.successor.current() if self.successor and self._is_workflow else self
 
     def retry(self, skip_failed: bool = False, from_step: str | None = None) -> None:
-        if self.state != "dead" or self.successor:
+        if self.state != "dead" or not self.is_listed():
             return
         self._steps.retry(from_step)
         for name, children in self._steps.open_sets().items():
@@ -271,7 +281,8 @@ class FakeJob(RecordedJob):
         self.attempts += not self.is_woken
         self.is_woken = self.held = False
         self.state, self.error, self._outcome = "running", None, RELEASE
-        self.restarts_for_signals = self._steps.has_failed_step = False
+        self.restarts_for_signals = False
+        self._steps.counted.clear()
         held = self._deliver()
         if self.is_replayed and self._run:
             held.progress, self.is_replayed = self._run.progress, False
@@ -361,7 +372,7 @@ class FakeJob(RecordedJob):
             )
         is_free = isinstance(decision, RetryLater) and not decision.count_attempt
         is_given_back = is_free
-        is_free |= self._steps.has_failed_step
+        is_free |= bool(self._steps.counted)
         is_final = held_of(job).has_run or isinstance(decision, (Reject, Decline))
         is_final |= held_of(job).rejects(error)
         self._failures = job.failures + (not is_free)

@@ -94,7 +94,8 @@ class Recorder:
                         cure = "stop at its waits with drain(skip_waits=False)"
                         raise RuntimeError(f"task {job.task} restarts without end: {cure}")
                     raise RuntimeError(f"task {job.task} is published or retried without end")
-                if job.waits():  # an earlier one may have cancelled it
+                # An earlier one may have cancelled or paused it.
+                if job.waits() and not self._broker.is_paused(job):
                     yield job
                 while job.is_replayed or job.is_on_trial:
                     yield job
@@ -110,6 +111,7 @@ class Recorder:
         held = {(job.queue, job.unique) for job in jobs + suspended if job.unique and job.attempts}
         jobs = [job for job in jobs if job.attempts or (job.queue, job.unique) not in held]
         jobs = [job for job in jobs if all(other.has_ended() for other in job.behind)]
+        jobs = [job for job in jobs if not self._broker.is_paused(job)]
         waits = [step for job in sleeping for step in job.workflow.waiting]
         deadlines = [step["due"] for step in waits if "due" in step]
         if jobs or not (skip_waits and deadlines):

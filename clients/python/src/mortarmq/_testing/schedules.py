@@ -5,8 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from .._errors import InvalidError, NotFoundError
+from .._limits import find_refusal
 from .._queues.schedules import ScheduleTimes
 from .._values import JSON
+from .cron import find_cron_mistake
 
 
 class FakeSchedules:
@@ -37,6 +39,9 @@ class FakeSchedules:
     def _set(self, name: str, body: JSON) -> None:
         if bool(body.get("cron")) == bool(body.get("every")):
             raise InvalidError("a schedule needs either cron or every", status=400)
+        mistake = body.get("cron") and find_cron_mistake(body["cron"], body.get("tz"))
+        if refusal := mistake or find_refusal(body):
+            raise InvalidError(refusal, status=400)
         is_paused = self._schedules.get(name, {}).get("paused", False)
         self._schedules[name] = body | {"name": name, "paused": is_paused, "next": [], "counts": {}}
         self._lines[name] = {n: body[n] for n in body.keys() - ScheduleTimes.__optional_keys__}

@@ -70,8 +70,8 @@ class RecordedSteps(Generic[C]):
         self.has_given_up = False
         #: The sets whose failed children a retry has skipped.
         self.skipped: set[str] = set()
-        #: A step has failed in this run, which therefore costs the job no attempt.
-        self.has_failed_step = False
+        #: The steps that have failed in this run, which therefore costs the job no attempt.
+        self.counted: set[str] = set()
         #: How many ancestors its job has.
         self.depth = 0
         self._bytes = 0
@@ -157,13 +157,13 @@ class RecordedSteps(Generic[C]):
             case "patch":
                 patch = {k: v for k, v in body.items() if k in ("name", "value", "waived")}
                 return {"patch": self._patches.setdefault(body["name"], patch)}
-            case "fail":
+            case "fail" if body["name"] not in self.counted:  # a delivery counts once
                 self._fail(body, body.get("attempts", attempts))
                 return self._end_call(self.steps[body["name"]])
             case "catch" if self.steps[body["name"]]["state"] != "caught":
                 self.steps[body["name"]]["state"] = "caught"
                 self.stream.void_step(body["name"])
-                self.has_failed_step = False
+                self.counted.discard(body["name"])
                 return self._end_call(self.steps[body["name"]])
             case "cancel" if "cancel_order" not in self.steps[body["name"]]:
                 [child] = self.children[body["name"]]
@@ -178,7 +178,7 @@ class RecordedSteps(Generic[C]):
         step["error"] = body["error"]
         if body.get("last") or 0 < attempts <= step["failures"]:
             step["state"] = "failed"
-        self.has_failed_step = True
+        self.counted.add(body["name"])
 
     def _set_status(self, key: str, version: int, value: object) -> JSON:
         if key not in self.status and len(self.status) >= _STATUS_KEYS_MAX:

@@ -94,14 +94,15 @@ class RecordedStream:
         if state == "done" or not is_target:
             self.void_open()
         if state != "dead" and is_target:
-            self.drop_writes_to(self)
+            self.drop_writes_to(self, state == "cancelled")
 
-    def drop_writes_to(self, target: RecordedStream) -> None:
+    def drop_writes_to(self, target: RecordedStream, is_cancelled: bool) -> None:
         if self is not target:
-            self.void_open()
+            if is_cancelled:
+                self.void_open()
             self._target = None
         while self._sharers:
-            self._sharers.pop()[1].drop_writes_to(target)
+            self._sharers.pop()[1].drop_writes_to(target, is_cancelled)
 
     def events(self, after: int = 0) -> list[JSON]:
         """A reader gets no void chunk, and resets only for the chunks that it may have."""

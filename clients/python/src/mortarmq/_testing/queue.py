@@ -1,0 +1,97 @@
+"""The pauses, limits and counts of a queue in a test. Its limits are kept, but hold back no job."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+
+from .._durations import seconds
+from .._errors import InvalidError
+from .._values import JSON
+from .job import FakeJob
+
+_LIMITS = {
+    "max_rate": r"0|unlimited|0*[1-9]\d*/([\d.]*(ms|[smhd]))+",
+    "max_burst": r"\d+",
+    "max_running": r"unlimited|\d+",
+}
+_KEY_BYTES_MAX = 255
+
+
+def _stored(name: str, value: int | str) -> int | str:
+    """Return a setting or a limit as the broker reports it."""
+    if value == "unlimited":
+        value = 0
+    if name.startswith("max_rate"):
+        return str(value)
+    if not isinstance(value, str) or value.isdigit():
+        return int(value)
+    return round(seconds(value) * 1000) if name.endswith("_ms") else value
+
+
+class FakeQueue:
+    """`spec` is the request with which the app would create it."""
+
+    def __init__(self, spec: JSON) -> None:
+        self._dead_letter_topic = spec["dead_letter_topic"]
+        self._settings = {name: v for name, v in spec["settings"].items() if v != "default"}
+        self._limits: dict[str, JSON] = {}
+        #: Keys, of which the empty one stands for the whole queue.
+        self._paused: set[str] = set()
+
+    def is_paused(self, key: str) -> bool:
+        return not self._paused.isdisjoint(("", key))
+
+    def set_paused(self, key: str, is_paused: bool) -> JSON:
+        (self._paused.add if is_paused else self._paused.discard)(key)
+        return self._limit(key)
+
+    def info(self, jobs: list[FakeJob]) -> JSON:
+        counts = Counter(job.state for job in jobs if job.is_listed())
+        settings = {name: _stored(name, value) for name, value in self._settings.items()}
+        return {
+            "ready": counts["ready"],
+            "in_flight": counts["running"],
+            "delayed": counts["delayed"] + counts["retrying"] + counts["suspended"],
+            "retrying": counts["retrying"],
+            "suspended": counts["suspended"],
+            "blocked": 0,
+            "dead_letters": counts["dead"],
+            "dead_letter_topic": self._dead_letter_topic,
+            "paused": self.is_paused(""),
+            "settings": [{"name": n, "value": v, "source": "topic"} for n, v in settings.items()],
+        }
+
+    def limits(self) -> JSON:
+        return {
+            "items": [self._limit(key) for key in sorted({*self._limits, *self._paused}) if key]
+        }
+
+    def call_limit(self, method: str, query: JSON, action: str = "") -> JSON:
+        key = query["key"] or ""
+        key = key.decode(errors="replace") if isinstance(key, bytes) else key
+        if method != "GET" and not 0 < len(key.encode()) <= _KEY_BYTES_MAX:
+            raise InvalidError(f"key must have 1 to {_KEY_BYTES_MAX} bytes", status=400)
+        if action:
+            self.set_paused(key, action == "pause")
+        elif method == "PUT":
+            self._set_limit(key, {name: query[name] for name in _LIMITS if query[name] is not None})
+        elif method == "DELETE":
+            self._limits.pop(key, None)
+        return self._limit(key)
+
+    def _set_limit(self, key: str, own: JSON) -> None:
+        if not own:
+            raise InvalidError(f"give the key at least one of {', '.join(_LIMITS)}", status=400)
+        for name, value in own.items():
+            if not re.fullmatch(_LIMITS[name], str(value)):
+                raise InvalidError(f"{name} cannot be {value!r}", status=400)
+        self._limits[key] = own
+
+    def _limit(self, key: str) -> JSON:
+        own, suffix = self._limits.get(key, {}), "_per_key" if key else ""
+        limit: JSON = {"key": key, "own": bool(own), "paused": key in self._paused}
+        for name in _LIMITS:
+            limit[name] = _stored(name, own.get(name, self._settings.get(name + suffix, 0)))
+        limit["max_burst"] = limit["max_burst"] or int(self._settings.get("max_burst", 1))
+        return limit | {"balance": None if limit["max_rate"] == "0" else limit["max_burst"]}

@@ -1,0 +1,77 @@
+import { invalid } from "../common/errors.js";
+import type { WireLimit } from "../queues/key-limits.js";
+import type { Settings } from "../queues/queue.js";
+import type { Call } from "../transport/transport.js";
+
+type Query = NonNullable<Call["query"]>;
+
+const patterns = Object.entries({
+  max_rate: /^(0|unlimited|0*[1-9]\d*\/([\d.]*(ms|[smhd]))+)$/,
+  max_burst: /^\d+$/,
+  max_running: /^(unlimited|\d+)$/,
+});
+const keyBytesMax = 255;
+
+/** The pauses and limits of a queue in a test. Its limits are kept, but hold back no job. */
+export class MemoryLimits {
+  readonly #settings: Settings;
+  readonly #own = new Map<string, Query>();
+  /** Keys, of which the empty one stands for the whole queue. */
+  readonly #paused = new Set<string>();
+
+  constructor(settings: Settings) {
+    this.#settings = settings;
+  }
+
+  isPaused(key = ""): boolean {
+    return this.#paused.has("") || this.#paused.has(key);
+  }
+
+  setPaused(key: string, isPaused: boolean): WireLimit {
+    if (isPaused) this.#paused.add(key);
+    else this.#paused.delete(key);
+    return this.#describe(key);
+  }
+
+  list(): WireLimit[] {
+    const keys = new Set([...this.#own.keys(), ...this.#paused]);
+    return [...keys].filter(Boolean).map((key) => this.#describe(key));
+  }
+
+  call(method: string, query: Query, action?: string): WireLimit {
+    const key = String(query.key ?? "");
+    if (method !== "GET" && (!key || Buffer.byteLength(key) > keyBytesMax)) {
+      throw invalid(`key must have 1 to ${keyBytesMax} bytes`);
+    }
+    if (action) this.setPaused(key, action === "pause");
+    else if (method === "PUT") this.#set(key, query);
+    else if (method === "DELETE") this.#own.delete(key);
+    return this.#describe(key);
+  }
+
+  #set(key: string, own: Query): void {
+    const given = patterns.filter(([name]) => own[name] !== undefined);
+    if (given.length === 0) throw invalid("give the key max_rate, max_burst or max_running");
+    for (const [name, pattern] of given) {
+      if (!pattern.test(String(own[name]))) throw invalid(`${name} cannot be "${own[name]}"`);
+    }
+    this.#own.set(key, own);
+  }
+
+  #describe(key: string): WireLimit {
+    const inForce = (name: string) => {
+      const value = this.#own.get(key)?.[name] ?? this.#settings[key ? `${name}_per_key` : name];
+      return value === "unlimited" ? "0" : String(value ?? 0);
+    };
+    const burst = Number(inForce("max_burst")) || Number(this.#settings.max_burst ?? 1);
+    return {
+      key,
+      own: this.#own.has(key),
+      paused: this.#paused.has(key),
+      max_rate: inForce("max_rate"),
+      max_burst: burst,
+      max_running: Number(inForce("max_running")),
+      balance: inForce("max_rate") === "0" ? undefined : burst,
+    };
+  }
+}
