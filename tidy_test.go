@@ -243,7 +243,7 @@ var rooms = []room{
 	{path: "sim/internal/actor", det: true, may: []string{
 		"internal/feature", "internal/unexported",
 		"sim/internal/...", "sim/plan", "sim/prng", "sim/queue", "sim/simnet", "node/...", "client/core", "wire", "clock", "net",
-		"checker", "wire/api", "internal/joboption",
+		"checker", "wire/api", "internal/joboption", "internal/workflow/action",
 	}},
 	{path: "sim/internal/small", det: true, may: []string{
 		"sim/internal/...", "sim/prng", "node/format", "node/machine", "node/op", "wire", "clock",

@@ -43,6 +43,9 @@ func checkVersion(w *world, e *op.Entry) {
 	}
 }
 
+// unreleasedVersion has whatever no release can read.
+const unreleasedVersion uint8 = 10
+
 // opFeatures recognizes the ops of each version, which it names after its main
 // feature. A row says where the version before it ends, so that it also catches
 // a kind or a field that nobody told the simulator about.
@@ -91,9 +94,9 @@ var opFeatures = [...]struct {
 		}
 		return o.WorkflowChange().Action > op.WorkflowWrite
 	}},
-	{feature.CancelVoidsChunks, func(o *op.Op) bool {
+	{unreleasedVersion, func(o *op.Op) bool {
 		return o.Kind > op.KindLimit || o.Cause > op.CauseHoles || o.Kind == op.KindNack && o.Reason > op.NackDecline ||
-			hasFieldOf(o, feature.CancelVoidsChunks) || hasStep(o, func(s op.Step) bool { return s.Action > op.ActionPostpone }) ||
+			hasFieldOf(o, unreleasedVersion) || hasStep(o, func(s op.Step) bool { return s.Action > op.ActionPostpone }) ||
 			o.WorkflowChange().Action > op.WorkflowMeter
 	}},
 	{feature.QuestionIDs, func(o *op.Op) bool {

@@ -99,7 +99,8 @@ type workflowStep struct {
 	value      string
 	facts      string
 	isQuestion bool
-	signals    []string // that it waits for
+	opening    op.Sequence // the record that began it
+	signals    []string    // that it waits for
 	deadline   op.LogMillis
 	index      int
 	record     op.Sequence // has the value
@@ -301,6 +302,8 @@ func (m *workflowWatch) follow(v machine.View, o *op.Op, c *op.WorkflowChange, r
 	}
 	switch j := m.job(v, c.Job); {
 	case j == nil:
+	case c.Action == op.WorkflowSignal && c.Question:
+		m.answer(v, j, c, res)
 	case c.Action == op.WorkflowSignal:
 		m.signal(v, j, c, res)
 	case c.Action == op.WorkflowBegin:
@@ -465,7 +468,7 @@ func (s *workflowStep) mark(c *op.WorkflowChange, res *machine.Result) {
 
 func (m *workflowWatch) addStep(j *workflowJob, c *op.WorkflowChange, res *machine.Result) *workflowStep {
 	s := &workflowStep{name: string(c.Name), kind: stepKinds[c.Action], state: api.StepWaiting, deadline: noDeadline, index: res.Workflow.Step}
-	s.facts, s.isQuestion = string(c.Facts), c.Question
+	s.facts, s.isQuestion, s.opening = string(c.Facts), c.Question, res.StepRecord.Sequence
 	j.steps = append(j.steps, s)
 	switch {
 	case c.Action == op.WorkflowSave:

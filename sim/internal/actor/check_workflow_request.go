@@ -131,6 +131,8 @@ func (m *workflowWatch) checkRefusal(v machine.View, j *workflowJob, c *op.Workf
 	case res.Workflow.Refusal == machine.WorkflowAtLimit:
 		m.wasAtLimit = true
 		m.checkLimits(v, j, c, res)
+	case c.Action == op.WorkflowSignal && c.Question:
+		isWrong = res.Code != wire.CodeQuotaExceeded && m.openQuestion(j, c) != nil && (c.Job == j.first || c.Job == j.at)
 	case c.Action == op.WorkflowSignal:
 		isWrong = res.Code != wire.CodeQuotaExceeded && !j.hasClosedQuestion(c.Name) && !j.repeatsUnasked(c) && j.canGoOn() && (c.Job == j.first || c.Job == j.at)
 	case c.Action == op.WorkflowSpawn: // the child's queue may refuse it

@@ -22,10 +22,14 @@ type workflowSignal struct {
 	record      op.Sequence
 	offer       uint32 // the number of its row, plus 1
 	came        op.LogMillis
+	question    *workflowStep // the only wait that may take it, or nil
 }
 
 // isSpent reports whether no wait may take the signal.
 func (s *workflowSignal) isSpent() bool { return s.taken || s.isUnasked }
+
+// outlastsRestart is false for an answer, whose question ends with the restart.
+func (s *workflowSignal) outlastsRestart() bool { return !s.isSpent() && s.question == nil }
 
 // jobRestarts is that part of a workflowJob.
 type jobRestarts struct {
@@ -60,6 +64,21 @@ func (m *workflowWatch) signal(v machine.View, j *workflowJob, c *op.WorkflowCha
 	m.checkSentSignal(j, c)
 	m.signalled[string(c.Value)] = true
 	repeats := func(s *workflowSignal) bool { return c.ID != 0 && s.id == c.ID && s.name == string(c.Name) }
+	if m.checkRepeat(j, c, res, repeats) {
+		return
+	}
+	if !j.canGoOn() {
+		m.fail(PropertySignalOnce, j, "it is %v, and accepts a signal", j.end)
+	}
+	if j.hasClosedQuestion(c.Name) {
+		m.fail(PropertySignalOnce, j, "it accepts an answer to the closed question %s", c.Name)
+	}
+	m.addSignal(v, j, c, res, nil)
+}
+
+// checkRepeat reports whether a signal was stored before, which the node must
+// have noticed.
+func (m *workflowWatch) checkRepeat(j *workflowJob, c *op.WorkflowChange, res *machine.Result, repeats func(*workflowSignal) bool) bool {
 	isRepeat := slices.ContainsFunc(j.signals, repeats) || slices.ContainsFunc(j.dropped, func(s droppedSignal) bool {
 		return repeats(s.workflowSignal) && (m.now < s.at+signalIDMillis || res.Deduplicated)
 	})
@@ -69,18 +88,14 @@ func (m *workflowWatch) signal(v machine.View, j *workflowJob, c *op.WorkflowCha
 	if m.judges(PropertySignalOnce, "a signal is stored once") && isRepeat != res.Deduplicated {
 		m.fail(PropertySignalOnce, j, "the signal %q is a repeat: %t; it is dropped: %t", c.Value, isRepeat, res.Deduplicated)
 	}
-	if isRepeat {
-		return
-	}
+	return isRepeat
+}
+
+func (m *workflowWatch) addSignal(v machine.View, j *workflowJob, c *op.WorkflowChange, res *machine.Result, question *workflowStep) {
 	m.checkLimits(v, j, c, res)
-	if !j.canGoOn() {
-		m.fail(PropertySignalOnce, j, "it is %v, and accepts a signal", j.end)
-	}
-	if j.hasClosedQuestion(c.Name) {
-		m.fail(PropertySignalOnce, j, "it accepts an answer to the closed question %s", c.Name)
-	}
 	signal := &workflowSignal{
 		name: string(c.Name), value: string(c.Value), id: c.ID, record: res.StepRecord.Sequence, offer: uint32(res.Workflow.Step + 1), came: m.arrival(v),
+		question: question,
 	}
 	j.signals = append(j.signals, signal)
 	for _, s := range j.steps {
@@ -109,13 +124,13 @@ func (m *workflowWatch) checkSentSignal(j *workflowJob, c *op.WorkflowChange) {
 }
 
 func (s *workflowStep) wants(signal *workflowSignal) bool {
-	return !signal.isSpent() && slices.Contains(s.signals, signal.name)
+	return !signal.isSpent() && slices.Contains(s.signals, signal.name) && (signal.question == nil || signal.question == s)
 }
 
 // markUnasked follows the start and the end of a wait.
 func (m *workflowWatch) markUnasked(j *workflowJob, s *workflowStep) {
 	for _, signal := range j.signals {
-		if s.isQuestion && s.wants(signal) {
+		if s.isQuestion && !signal.isSpent() && signal.name == s.signals[0] {
 			m.w.Coverage.Reach("sim.answer_unasked")
 			signal.isUnasked = true
 		}
@@ -186,7 +201,7 @@ func (j *workflowJob) restartsAtAck() (must, may bool) {
 	newest, hasTaken := 0, false
 	for _, signal := range j.signals {
 		hasTaken = hasTaken || signal.taken
-		if !signal.isSpent() {
+		if signal.outlastsRestart() {
 			newest = int(signal.offer)
 		}
 	}
@@ -233,7 +248,7 @@ func (m *workflowWatch) finishRestart(j *workflowJob) {
 			j.dropped = append(j.dropped, droppedSignal{signal, m.now})
 		}
 	}
-	j.signals = slices.DeleteFunc(j.signals, (*workflowSignal).isSpent)
+	j.signals = slices.DeleteFunc(j.signals, func(s *workflowSignal) bool { return !s.outlastsRestart() })
 
 	var rows []int
 	for _, signal := range j.signals {

@@ -42,7 +42,8 @@ type Leader struct {
 	header   op.Header
 	delivery op.DeliveryID
 	plan     machine.Plan
-	jobs     []*job // of the queues that exist, oldest first
+	jobs     []*job              // of the queues that exist, oldest first
+	answers  []op.WorkflowChange // one for each question that was ever asked
 	byPlace  map[op.Origin]*job
 	// idleUntil has the timers of the groups that have no job to start. An op
 	// removes a group if a node would wake it for that op.

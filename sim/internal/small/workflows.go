@@ -5,6 +5,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/joboption"
+	"github.com/mortarmq/mortarmq/internal/workflow/action"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
@@ -108,7 +109,13 @@ func (l *Leader) step(j *job, c op.WorkflowChange) {
 	l.writeBefore(j, &c)
 	setsAside := c.Flags & op.WorkflowSetAside
 	c.Flags &^= setsAside // only a signal that was offered can be set aside
-	told := l.change(c, op.Op{}).Workflow
+	res := l.change(c, op.Op{})
+	told := res.Workflow
+	if c.Question && res.StepRecord.Present && l.has(feature.QuestionIDs) {
+		answer := op.WorkflowChange{Action: op.WorkflowSignal, Job: c.Job, Name: c.Signal}
+		action.SetOpening(&answer, res.StepRecord.Sequence)
+		l.answers = append(l.answers, answer)
+	}
 
 	// Often it goes on as a library would.
 	next := op.WorkflowChange{Job: c.Job, Delivery: c.Delivery, Millis: op.NoTimeout}
@@ -162,6 +169,10 @@ func (l *Leader) spawn(c *op.WorkflowChange) {
 
 // operate applies an operator's change of a workflow.
 func (l *Leader) operate(a op.WorkflowAction) {
+	if a == op.WorkflowSignal && len(l.answers) > 0 && l.rand.Bool(600) {
+		l.answer()
+		return
+	}
 	j := l.pick(func(j *job) bool {
 		if a == op.WorkflowSkipFailed || a == op.WorkflowForget {
 			return l.isDead(j)
@@ -178,6 +189,16 @@ func (l *Leader) operate(a op.WorkflowAction) {
 	case op.WorkflowForget:
 		c.Name, _ = l.oldStep(j, "step", "set", "sleep", "wait", "first")
 	default:
+	}
+	l.change(c, op.Op{})
+}
+
+// answer answers one of the last questions by its id, even a closed one.
+func (l *Leader) answer() {
+	c := l.answers[max(len(l.answers)-1-l.rand.Weighted(6, 2, 1, 1), 0)]
+	c.Value = fmt.Append(nil, l.rand.Uint64())
+	if l.rand.Bool(500) { // each question has its own ids
+		c.ID = uint64(action.Opening(&c))<<8 + l.rand.Uint64n(2)
 	}
 	l.change(c, op.Op{})
 }

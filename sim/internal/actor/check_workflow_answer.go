@@ -1,0 +1,41 @@
+package actor
+
+// This file has the part of workflowWatch that judges answers which name one
+// opening of a question.
+
+import (
+	"slices"
+
+	"github.com/mortarmq/mortarmq/internal/workflow/action"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+)
+
+// openQuestion returns the question that must accept an answer, or nil.
+func (m *workflowWatch) openQuestion(j *workflowJob, c *op.WorkflowChange) *workflowStep {
+	if !j.canGoOn() || j.isCancelling {
+		return nil
+	}
+	for _, s := range j.steps {
+		isAnswered := slices.ContainsFunc(j.signals, func(signal *workflowSignal) bool { return s.wants(signal) && !signal.isSetAside })
+		if s.isQuestion && s.opening == action.Opening(c) && s.signals[0] == string(c.Name) && !s.isOver(m.now) && !isAnswered {
+			return s
+		}
+	}
+	return nil
+}
+
+// answer follows an answer that the node has accepted.
+func (m *workflowWatch) answer(v machine.View, j *workflowJob, c *op.WorkflowChange, res *machine.Result) {
+	repeats := func(s *workflowSignal) bool { return s.question != nil && !s.isUnasked && c.ID != 0 && s.id == c.ID }
+	if m.checkRepeat(j, c, res, repeats) {
+		return
+	}
+	question := m.openQuestion(j, c)
+	if question == nil {
+		m.fail(PropertySignalOnce, j, "it accepts an answer to the question of record %d, which is not open", action.Opening(c))
+		return
+	}
+	m.w.Coverage.Reach("sim.answered_by_id")
+	m.addSignal(v, j, c, res, question)
+}
