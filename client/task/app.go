@@ -268,7 +268,11 @@ func (a *App) Work(ctx context.Context, opt client.WorkerOptions, queues ...stri
 	defer a.reportSlowStart(working).Stop()
 
 	for _, queue := range queues {
-		if err := a.declare(ctx, queue, false); err != nil {
+		err := a.declare(ctx, queue, false)
+		if errors.Is(err, client.ErrNotFound) { // the queue was deleted between two requests
+			err = a.declare(ctx, queue, false)
+		}
+		if err != nil {
 			return err
 		}
 		if err := a.requireFormats(ctx, queue); err != nil {

@@ -213,6 +213,28 @@ func TestPublish(t *testing.T) {
 	wantText(t, err, "A is negative")
 }
 
+// Goal: a worker starts although its queue is deleted between two declarations.
+func TestDeletionDuringStart(t *testing.T) {
+	ctx, c := t.Context(), brokertest.Start(t).Client()
+	must(c.DeclareQueue(ctx, "default", client.QueueOptions{}))
+	wantText(t, c.SetTopic(ctx, "default", client.Settings{"delivery_max_attempts": "3"}), "<nil>")
+	// The warning about that setting comes just before the schedule is declared.
+	deleteQueue := sync.OnceFunc(func() { must(c.DeleteTopic(ctx, "default")) })
+	onLog := func(_ []string, a slog.Attr) slog.Attr { deleteQueue(); return a }
+	app := task.NewApp(c, task.AppOptions{
+		Logger: slog.New(slog.NewTextHandler(new(lines), &slog.HandlerOptions{ReplaceAttr: onLog})),
+		Queues: map[string]client.Settings{"default": {"delivery_max_attempts": "7"}},
+	})
+	working, stop := context.WithCancel(ctx)
+	defer stop()
+	task.Define[sum, int]("tick", task.Options{Every: time.Second}).Handle(app, func(context.Context, sum) (int, error) {
+		stop()
+		return 0, nil
+	})
+	wantText(t, app.Work(working, client.WorkerOptions{}), "context canceled")
+	wantText(t, setting(t, c, "default", "delivery_max_attempts"), "=7.")
+}
+
 // Goal: a worker adds what is missing and keeps what differs. Sync overwrites
 // it, and prunes only its own schedules.
 func TestDeclarations(t *testing.T) {

@@ -105,3 +105,26 @@ test("the command runs the hooks in its process, and answers probes", async (t) 
   assert.deepEqual(run.output.match(/starts|stops/g), ["starts", "stops"]);
   assert.match(run.output, /onStop: a hook has failed/);
 });
+
+test("a worker starts although its queue is deleted before any of its requests", async (t) => {
+  for (let nth = 1, isStarting = true; isStarting; nth++) {
+    const queue = newQueue();
+    const { url, counts, hooks } = await proxy(t);
+    let requests = 0;
+    let isDeleted = false;
+    hooks.beforeRequest = async () => {
+      if (++requests !== nth) return;
+      isStarting = !counts.receive;
+      if (isStarting) await queue.delete();
+      isDeleted = true;
+    };
+    const app = new App({ url, logger, edition: "0.9", defaults: { queue: queue.name } });
+    app.queue(queue.name, { max_running: 7 });
+    app.task("report", { every: "24h" }, () => {});
+    const worker = app.work(undefined, { signals: false });
+    await Promise.race([worker.closed, until(() => isDeleted && worker.health().ready)]);
+    await worker.close();
+    const { settings } = await queue.info();
+    assert.deepEqual([nth, settings.max_running, settings.delivery_max_attempts], [nth, 7, 32]);
+  }
+});

@@ -73,7 +73,9 @@ export async function proxy(
   const counts: Record<string, number> = {};
   /** Given in place of the broker's, by action. */
   const answers: Record<string, string> = {};
+  const hooks = { async beforeRequest() {} };
   const server = http.createServer(async (request, response) => {
+    await hooks.beforeRequest();
     const action = request.url!.split("?")[0]!.split("/").at(-1)!;
     const nth = (counts[action] = (counts[action] ?? 0) + 1);
     if (answers[action]) return void response.end(answers[action]);
@@ -98,7 +100,12 @@ export async function proxy(
   });
   await once(server.listen(0, "127.0.0.1"), "listening");
   t.after(() => server.close().unref());
-  return { url: `http://127.0.0.1:${(server.address() as AddressInfo).port}`, counts, answers };
+  return {
+    url: `http://127.0.0.1:${(server.address() as AddressInfo).port}`,
+    counts,
+    answers,
+    hooks,
+  };
 }
 
 /**

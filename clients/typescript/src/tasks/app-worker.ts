@@ -5,7 +5,7 @@ import { millis, type Duration } from "../common/duration.js";
 import { AuthError, ConflictError, UnavailableError } from "../common/errors.js";
 import { Log } from "../common/log.js";
 import { refuseUnknown } from "../common/options.js";
-import type { Transport } from "../transport/transport.js";
+import { queuePath, type Transport } from "../transport/transport.js";
 import { healthOf, stallMillis, type Health } from "../worker/health.js";
 import type { Executor } from "../worker/runner.js";
 import { closeOnSignals } from "../worker/signals.js";
@@ -115,7 +115,8 @@ export class AppWorker {
     let hasWarned = false;
     while (parts[0] && !signal.aborted) {
       try {
-        await sync[parts[0]]();
+        // The queue may be deleted between two requests.
+        await transport.withQueue(queuePath(declared.queue), () => sync[parts[0]!](), signal);
         parts.shift();
       } catch (error) {
         if (signal.aborted) return;

@@ -63,7 +63,7 @@ export function createAsDeclared(transport: Transport, all: () => Iterable<Decla
 }
 
 /** Returns the body of the request that creates a queue. */
-export function queueSpec(declared: Declared | undefined, overrides?: object): object {
+export function queueSpec(declared: Declared | undefined, overrides?: object) {
   return {
     queue: true,
     order: declared?.order,
@@ -144,14 +144,15 @@ export class Sync {
     if (Object.keys(settings).length === 0 && !order) return this.#warnOf(queue);
     // Only the broker knows that "2m" is 120000. For a queue that exists, a PUT changes nothing and
     // names what differs.
-    const compared = await this.#call<WireSettings>("PUT", "", "settings", {
+    const compared = await this.#call<WireSettings & { created?: boolean }>("PUT", "", "settings", {
       queue: true,
       order,
       settings,
     }).catch((error: unknown) => {
       if (!(error instanceof AuthError)) throw error;
     });
-    const changes: Settings = {};
+    // If the queue had just been deleted, that request has created it without the defaults of an app.
+    const changes: Settings = compared?.created ? queueSpec(this.#declared).settings : {};
     for (const [name, value] of Object.entries(settings)) {
       const has = queue.settings.find((setting) => setting.name === name);
       const present = String(has?.text ?? has?.value);

@@ -43,7 +43,9 @@ export class Review {
           `To resume it, run: mortarmq topics resume ${forShell(declared.queue)}`,
       );
     }
-    await Promise.all([this.#places(declared), this.#schedules(declared.queue, true)]);
+    // That probe would create a deleted queue without its settings, and a recent broker needs none.
+    if (described && (described.format_version ?? 0) < 8) await this.#places(declared);
+    await this.#schedules(declared.queue, true);
   }
 
   /** Looks into the queues that a task may have left. */

@@ -56,6 +56,7 @@ export interface Outcomes<T = object> {
   items: (T & { error?: WireError })[];
 }
 
+const creationsMax = 3;
 const connectMillis = 3000;
 /** With less time left, another try is futile. */
 export const tryMillisMin = 50;
@@ -224,15 +225,18 @@ export class Transport {
 
   /** Runs `use`, and if the queue is missing creates it and runs `use` again. */
   async withQueue<T>(path: string, use: () => Promise<T>, signal?: AbortSignal): Promise<T> {
-    try {
-      return await use();
-    } catch (error) {
-      if (!(error instanceof NotFoundError && error.code === "UNKNOWN_TOPIC")) throw error;
-      const call = { expect: "settings", body: this.queueSpec(path), signal };
-      await this.declare("PUT", path, call).catch((refusal: unknown) => {
-        throw refusal instanceof AuthError ? error : refusal;
-      });
-      return use();
+    // The queue may be deleted again just after its creation.
+    for (let creations = 0; ; creations++) {
+      try {
+        return await use();
+      } catch (error) {
+        const isMissing = error instanceof NotFoundError && error.code === "UNKNOWN_TOPIC";
+        if (!isMissing || creations === creationsMax) throw error;
+        const call = { expect: "settings", body: this.queueSpec(path), signal };
+        await this.declare("PUT", path, call).catch((refusal: unknown) => {
+          throw refusal instanceof AuthError ? error : refusal;
+        });
+      }
     }
   }
 
