@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -166,4 +167,25 @@ func TestHistorySwitch(t *testing.T) {
 	p.click("button", "Keep history")
 	p.click("dialog button", "Keep it for 7 days")
 	p.see("The history goes back to")
+}
+
+// Goal: the page of a Celery job has the arguments as argsrepr gives them, and
+// the real ones only after a click. That also holds for a value that is cut.
+func TestCeleryArguments(t *testing.T) {
+	t.Parallel()
+	p, n := newTab(t), openNode(t, "", nil).dial("")
+	n.queue("celery", api.TopicSpec{})
+	producer := must(n.client.Producer(t.Context(), "celery", client.ProducerOptions{}))
+	p.visit(n.url)
+	const secret = "W1siNDExMS0xMTExIl1d"
+	for _, copies := range []int{1, 5000} {
+		value := `{"args":"(<card>, \"Ann\")","kwargs":"{}","celery":{"body":"` + strings.Repeat(secret, copies) + `"}}`
+		job := must(producer.Publish(t.Context(), client.Message{Task: "charge", Value: []byte(value)})).JobID()
+		p.open("job?topic=celery&job=" + job)
+		p.see(job, "<card>")
+		p.lacks(secret)
+		p.click("button", "Show the message")
+		p.see(secret)
+		p.click("dialog button", "Close")
+	}
 }

@@ -85,13 +85,24 @@ export function shortened(text, encoding) {
   return { value: text.slice(0, encoding ? Math.ceil(shownBytes / 3) * 4 : shownBytes), value_encoding: encoding, bytes: size };
 }
 
+/** Matches what the transport for Celery puts before a message. The rest may be cut off. */
+const celeryArguments = /^\{"args":"(?:[^"\\]|\\.)*","kwargs":"(?:[^"\\]|\\.)*"(?=,"celery":\{)/;
+
 /** @param {Pick<Message, "value" | "value_encoding" | "bytes">} m */
 export function value(m) {
   if (m.bytes === 0) return note("The value is empty.");
   const content = m.value_encoding ? hexDump(decode(m.value)) : (indent(m.value) ?? m.value);
-  return [
+  const stored = [
     h("pre", { class: m.value_encoding && "hex", tabindex: 0 }, content),
     m.bytes > shownBytes && note(`These are the first ${bytes(shownBytes)} of ${bytes(m.bytes)}. The command mortarmq tail prints all of it.`),
+  ];
+  // The message has the secrets that argsrepr hides, which must not get into a screenshot.
+  const described = celeryArguments.exec(m.value)?.[0];
+  if (!described) return stored;
+  return [
+    h("pre", { tabindex: 0 }, indent(`${described}}`)),
+    note("Celery's message has the real arguments, including those that argsrepr hides. ",
+      h("button", { class: "small", onclick: () => show("Celery's message", stored) }, "Show the message")),
   ];
 }
 
