@@ -210,6 +210,14 @@ async def delegate(w, durable=True, **options):
 TWICE = Reply(calls=(("consult", {}), ("consult", {})))
 
 
+@case(call("consult"), "Done.", warning="tokens are not charged")
+async def delegation_to_a_plain_agent(w):
+    async def consult(ctx: RunContext) -> str:
+        return (await ai.Agent(w.model).run("help", usage=ctx.usage)).output
+
+    return await w.agent(consult).run("go")
+
+
 @case(TWICE, "Done.")
 async def delegation(w):
     return await delegate(w)
@@ -245,6 +253,32 @@ async def changed_deps(w):
 @case(*CART)
 async def changed_deps_in_the_workflow(w):
     return await shop(w, durable=False)
+
+
+@case(*CART, warning="the variable 'cart' has changed", is_equal=False)
+async def changed_closure(w):
+    cart = []
+
+    def add(item: str) -> list:
+        cart.append(item)
+        return list(cart)
+
+    w.model.client.max_retries = 2
+    return await w.agent(add).run("go")
+
+
+BASKET = {}
+
+
+@case(*CART, warning="the variable 'BASKET' has changed", is_equal=False)
+async def changed_global(w):
+    async def add(item: str) -> list:
+        BASKET[item] = 1
+        return list(BASKET)
+
+    BASKET.clear()
+    w.model.client.max_retries = 2
+    return await w.agent(add).run("go")
 
 
 @case(call("mail"))

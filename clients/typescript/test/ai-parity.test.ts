@@ -238,3 +238,27 @@ test("parallel workflow tools can run the same agent, which can ask for approval
   await handle.result();
   assert.deepEqual([looks, requests.length, await textsOf(handle)], [2, 4, [done.text]]);
 });
+
+for (const workflow of [false, true]) {
+  test(`an inner agent is charged, or the worker warns, with workflow: ${workflow}`, async () => {
+    for (const how of ["plain", "durable", "reported"]) {
+      const { model } = await startProvider("openai", [look, done]);
+      const inner = new ToolLoopAgent({ model: (await startProvider("openai", [done])).model });
+      const warnings: string[] = [];
+      const app = new App({ edition: "0.9", logger: { warn: (text) => warnings.push(text) } });
+      const task = app.task("chat", {}, async (_, job) => {
+        const ask = async () => {
+          await (how === "durable" ? durable(inner, job) : inner).generate({ prompt });
+          if (how === "reported") await job.reportCost(5);
+        };
+        const tool = toolOf(workflow && how !== "durable" ? () => job.step("ask", ask) : ask);
+        const agent = new ToolLoopAgent({ model, tools: { look: tool } });
+        await durable(agent, job, { tools: { look: { workflow } } }).generate({ prompt });
+      });
+      const recorder = app.testing();
+      await task.publish({});
+      await recorder.drain();
+      assert.equal(/the cost of the tool look/.test(warnings.join()), how === "plain", how);
+    }
+  });
+}

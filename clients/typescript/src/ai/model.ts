@@ -24,6 +24,7 @@ import {
   type Reply,
   type Request,
 } from "./reply.js";
+import { noteDurableRequest } from "./uncharged.js";
 import { abridged, fitsChunk } from "./values.js";
 
 /** As in the SDK, a page does not get the text of an error, which may have secrets. */
@@ -52,10 +53,12 @@ export function durableModel(
   return wrapLanguageModel({
     model: typeof given === "string" ? provider.languageModel(given) : given,
     middleware: {
-      wrapGenerate: ({ model, params: request }) =>
-        run.host.isInStep
+      wrapGenerate({ model, params: request }) {
+        noteDurableRequest();
+        return run.host.isInStep
           ? ask({ model, request, maxRetries: 0 }, run)
-          : askInStep({ model, request, output, maxRetries: run.isPlain ? maxRetries : 0 }, run),
+          : askInStep({ model, request, output, maxRetries: run.isPlain ? maxRetries : 0 }, run);
+      },
     },
   });
 }

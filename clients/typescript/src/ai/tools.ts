@@ -2,6 +2,7 @@ import type { ToolSet } from "ai";
 import { Reject, RetryLater, StepFailed, Suspended } from "../entry.js";
 import { detailsOf, toolCalls, type AgentRun } from "./agent-run.js";
 import { decodeResult, encodeResult, isTyped } from "./tool-result.js";
+import { watchRequests } from "./uncharged.js";
 import { abridged, toSaved } from "./values.js";
 
 type Tool = ToolSet[string];
@@ -42,7 +43,7 @@ function asStep(name: string, tool: Tool, run: AgentRun): Execute {
       const before = snapshotOf(call.context);
       let output: unknown;
       try {
-        output = await lastOf(tool.execute!(input, context));
+        output = await watchRequests(name, run.host, () => lastOf(tool.execute!(input, context)));
       } catch (error) {
         throw noted(error, name, run);
       } finally {
@@ -70,7 +71,8 @@ function asWorkflow(toolName: string, tool: Tool, run: AgentRun): Execute {
     const name = run.nameOfCall(toolName, call.toolCallId);
     let output: unknown;
     try {
-      output = await toolCalls.run({ job, name }, () => lastOf(tool.execute!(input, call)));
+      const callTool = () => lastOf(tool.execute!(input, call));
+      output = await toolCalls.run({ job, name }, () => watchRequests(toolName, host, callTool));
     } catch (error) {
       const isForJob = [Suspended, Reject, RetryLater].some((type) => error instanceof type);
       const isUnknown = error instanceof StepFailed && error.outcomeUnknown;

@@ -9,6 +9,8 @@ export interface AdapterHost {
   /** The caller was inside a step when it asked for this view. */
   readonly isInStep: boolean;
   hasEnded(): boolean;
+  /** Returns the sum of the costs that this delivery has reported. */
+  reportedCost(): number;
   /** Returns the subject with which an earlier run has asked a question. */
   subjectOf(question: string): unknown;
   /** Warns once for each place in a task. */

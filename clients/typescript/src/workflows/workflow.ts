@@ -18,7 +18,7 @@ import { snapshot } from "../common/snapshot.js";
 import { Children } from "./children.js";
 import { Chunks } from "./chunks.js";
 import { Comparison, type Hold } from "./comparison.js";
-import { sendCost } from "./costs.js";
+import { sendCost, spendingOf } from "./costs.js";
 import { Failures } from "./failures.js";
 import { GuessingSequencer } from "./legacy/guessing.js";
 import { LegacyReplay } from "./legacy/replay.js";
@@ -186,6 +186,7 @@ export class Workflow implements Calls {
       rules: session.options.rules,
       isInStep: this.#steps.outer !== undefined,
       hasEnded: () => session.end !== undefined,
+      reportedCost: () => spendingOf(session.delivery).reported,
       subjectOf: (question) => this.#loaded?.steps.get(question)?.facts?.subject,
       warn: (finding) => session.strictness.warn(finding),
     };

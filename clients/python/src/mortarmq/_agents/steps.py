@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import contextlib
+import inspect
 from collections.abc import AsyncIterable, Awaitable, Callable, Sequence
 from contextvars import ContextVar
 from copy import deepcopy
@@ -28,6 +30,10 @@ P = TypeVar("P")
 R = TypeVar("R")
 
 _RETRY_AFTER_SECONDS_MAX = 3600
+_STATE_CURE = (
+    "keep the state in a database, or declare the tool with durable=False and put its effects "
+    "into job.step"
+)
 # These are added to saved values. A replay follows them, whatever its edition.
 _HAS_DRAFT = "mortarmq_draft"
 _USAGE = "mortarmq_usage"
@@ -278,14 +284,18 @@ class _ToolCall(_Step[P, R]):
             return {}
 
         async def run() -> JSON:
-            deps = _digest_deps(ctx.deps)
+            job = held_of(current_async_job())
+            state, reports = _digest_state(call), len(job.costs or ())
             try:
                 result = await self._execute(cast(P, call))
             finally:
-                if _digest_deps(ctx.deps) != deps:
-                    problem = "ctx.deps has changed while it ran, and a replay skips that change"
-                    cure = "declare the tool with durable=False, and put its effects into job.step"
-                    warn(f"tool {call.name!r}", problem, cure)
+                for what, _ in _digest_state(call) - state:
+                    problem = f"{what} has changed while it ran, and a replay skips that change"
+                    warn(f"tool {call.name!r}", problem, _STATE_CURE)
+            if call.ctx.usage.requests > before.requests and len(job.costs or ()) == reports:
+                problem = "it has asked a model, and those tokens are not charged to the job"
+                cure = "give its agent MortarMQDurability, or call job.report_cost"
+                warn(f"the cost of tool {call.name!r}", problem, cure)
             saved = cast(JSON, self.operation.result_codec.dump(result))
             if _shown(result) != _shown(self.operation.result_codec.load(saved)):
                 problem = "saving it as JSON changes what the model gets"
@@ -368,6 +378,20 @@ def _has_fallback(ctx: RunContext[Any]) -> bool:
 def _add_usage(ctx: RunContext[Any], saved: JSON) -> None:
     if _USAGE in saved:
         ctx.usage.incr(durable.JSON_CODEC.load(RunUsage, saved[_USAGE]))
+
+
+def _digest_state(call: durable.ToolsetCallToolParams) -> set[tuple[str, str]]:
+    """Name and digest the deps, and each outer variable that the tool's own code mentions."""
+    state = {("ctx.deps", ",".join(_digest_deps(call.ctx.deps)))}
+    # A tool may have no function, as with MCP, or a variable that is not assigned yet.
+    with contextlib.suppress(AttributeError, TypeError, ValueError):
+        function = cast(Any, call.tool).call_func.__self__.function
+        outer = inspect.getclosurevars(inspect.unwrap(function))
+        for name, value in {**outer.globals, **outer.nonlocals}.items():
+            # Objects such as agents and clients change as they work.
+            if issubclass(type(value), list | dict | set | int | float | str):
+                state.add((f"the variable {name!r}", digest(value)))
+    return state
 
 
 def _digest_deps(deps: object) -> list[str]:
