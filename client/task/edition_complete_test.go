@@ -105,6 +105,37 @@ func TestCreditIsHeld(t *testing.T) {
 	}
 }
 
+// Goal: the worker warns if a new call runs before the saved calls of other
+// branches, and only then.
+func TestReorderedBranchesWarn(t *testing.T) {
+	for _, second := range []string{"abc", "cab"} {
+		deploying(t, edition09, func(d *deployment) {
+			paying := func(order string, busy rune) release {
+				return func(ctx context.Context) (string, error) {
+					var pool errgroup.Group
+					pool.SetLimit(1)
+					for _, id := range order {
+						pool.Go(func() error {
+							_, err := task.Step(ctx, "pay-"+string(id), func(context.Context) (int, error) {
+								if id == busy {
+									return 0, client.RetryAfter(3*time.Minute, errors.New("the bank is busy"))
+								}
+								return 40, nil
+							})
+							return err
+						})
+					}
+					return "", pool.Wait()
+				}
+			}
+			d.run(paying("abc", 'b'))
+			d.workFor = 10 * time.Minute
+			wantText(t, d.run(paying(second, 0)), "done")
+			d.wantWarning("share a running total", second != "abc")
+		})
+	}
+}
+
 // making makes a call for each word. A number stands for a wait for a deploy.
 func making(words string) release {
 	return func(ctx context.Context) (_ string, err error) {

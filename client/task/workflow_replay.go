@@ -25,8 +25,9 @@ var errUnchecked = errors.New("it needs CheckReplay, in the options of a strict 
 
 // These follow the names of the calls that a replay has not made.
 const (
-	lackingCure = "To recover this job: roll back a deploy that changed its calls, list a call that was really removed in Options.RetiredCalls " +
-		"(never single items of a loop), make the code visit the saved items first and in the printed order, or cancel the job. " +
+	lackingCure = "To recover this job: if these calls are items of a loop, make the code visit the saved items first and in the printed " +
+		"order, and do not retire them, which can overpay. If a deploy has changed its calls, roll it back, or list a call that " +
+		"was really removed in Options.RetiredCalls. Or cancel the job. " +
 		"`mortarmq jobs proceed` ignores the missing calls, so it can repeat an effect or overpay. " +
 		"To prevent this in other jobs: sort the items of a loop, such as the keys of a map, or choose them in a step behind task.Patched."
 	guessRisk = "if later calls depend on them, as with a running total, the job can repeat an effect or overpay; " +
@@ -100,7 +101,7 @@ func (r *run) beginReplay(rerun replay.Rerun) {
 	if r.facts.isStamped() && r.rules.has(RuleKeepRaces) {
 		r.clock = replay.NewClock(r.page)
 		opt.Clock, opt.Stamps, opt.WasSkipped = r.clock, r.facts.stamps, r.facts.wasSkipped
-		opt.Arguments, opt.OnDisorder = r.args, r.warnOfDisorder
+		opt.Arguments, opt.OnDisorder, opt.OnEarlyCall = r.args, r.warnOfDisorder, r.warnOfEarlyCall
 		opt.Complete = r.rules.has(RuleCompleteReplay)
 		opt.IsRetired = func(c replay.Call) bool { return r.retired.match(c.Name) != "" }
 	}
@@ -139,6 +140,11 @@ func (r *run) warnOfGuess() {
 		r.warn("a guess in a replay", fmt.Errorf("job %s goes on %s: %s", r.id, guess, guessRisk))
 		r.hasGuessed.Store(true)
 	}
+}
+
+func (r *run) warnOfEarlyCall() {
+	r.warn("reordered branches", errors.New("a new call runs before the saved calls of other branches, "+
+		"so the job can overpay if they share a running total: compute the amounts in one step before the branches begin"))
 }
 
 func (r *run) warnOfDisorder(problem string) {

@@ -86,6 +86,31 @@ def test_the_advice_for_a_held_credit(mortarmq_broker: Broker, remedy: str, tota
     assert sum(credit.paid) == total
 
 
+@pytest.mark.parametrize("second", ["abc", "cab"])
+def test_reordered_branches_warn(mortarmq_broker: Broker, caplog, second: str) -> None:
+    """Goal: the worker warns if a new call runs before the saved calls of other branches."""
+    app, orders = mortarmq.App(edition="0.9"), ["abc"]
+
+    def bank(id: str) -> None:
+        if id == "b" and len(orders) == 1:
+            orders.append(second)
+            raise mortarmq.RetryLater(0)
+
+    @app.task
+    async def credit() -> None:
+        lock = asyncio.Lock()
+
+        async def pay(id: str) -> None:
+            async with lock:
+                await mortarmq.current_async_job().step(f"pay-{id}", bank, id)
+
+        await asyncio.gather(*map(pay, orders[-1]))
+
+    with app.client, app.worker():
+        credit.publish().result()
+    assert ("share a running total" in caplog.text) == (second != "abc")
+
+
 SHOP = """
 import mortarmq
 app = mortarmq.App(edition={edition!r})

@@ -19,11 +19,12 @@ type Options struct {
 	Timeout time.Duration // of the run, or 0
 	// Only a Sequencer needs these. Stamps has one for each saved step, in the
 	// order of Steps.
-	Clock      *Clock
-	Stamps     []*Stamp
-	WasSkipped func(Call) bool      // by an earlier run: see Sequencer.Skipped
-	Arguments  []byte               // of the job
-	OnDisorder func(problem string) // a call could not wait for its rival
+	Clock       *Clock
+	Stamps      []*Stamp
+	WasSkipped  func(Call) bool      // by an earlier run: see Sequencer.Skipped
+	Arguments   []byte               // of the job
+	OnDisorder  func(problem string) // a call could not wait for its rival
+	OnEarlyCall func()               // with Complete, a call proceeds while saved ones are missing
 	// Complete requires every saved call, except those for which IsRetired is
 	// true. Otherwise the Sequencer guesses why a call is missing.
 	Complete  bool

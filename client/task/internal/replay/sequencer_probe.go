@@ -94,6 +94,9 @@ func (s *Sequencer) admitCleared() bool {
 	for _, w := range cleared {
 		s.noteMissingRival(w)
 	}
+	if s.opt.Complete {
+		s.opt.OnEarlyCall()
+	}
 	s.hints.isProbed = false // further new calls may follow these
 	s.admit(cleared)
 	return true

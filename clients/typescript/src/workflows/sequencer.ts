@@ -15,11 +15,20 @@ const elapsedMillisMin = 5;
 /** After waiting so long in vain, a relaxed group only warns of the races that it may contain. */
 const stalledMillisMax = 60_000;
 
+const reordered = {
+  place: "reordered branches",
+  problem:
+    "a new call runs before the saved calls of other branches, so the job can overpay if they " +
+    "share a running total",
+  cure: "compute the amounts in one step before the branches begin",
+};
+
 export const missingCallsCure =
-  "To recover this job: roll back a deploy that changed its calls, list a call that was really " +
-  "removed in retiredCalls (never single items of a loop), make the code visit the saved items " +
-  'first and in the printed order, or cancel the job. "mortarmq jobs proceed" ignores the missing ' +
-  "calls, so it can repeat an effect or overpay.\n" +
+  "To recover this job: if these calls are items of a loop, make the code visit the saved items " +
+  "first and in the printed order, and do not retire them, which can overpay. If a deploy has " +
+  "changed its calls, roll it back, or list a call that was really removed in retiredCalls. Or " +
+  "cancel the job. " +
+  '"mortarmq jobs proceed" ignores the missing calls, so it can repeat an effect or overpay.\n' +
   "  To prevent this in other jobs: sort the items of a loop, or choose them in a step behind " +
   "job.patched(). Branches that share a lock must take it in a fixed order too.";
 export const raceAdvice =
@@ -323,6 +332,7 @@ export class Sequencer extends Replay {
       for (const gate of cleared) this.#noteMissingRival(gate);
       this.rerunIfDisturbed();
       this.#hasCleared = true;
+      if (this.session.options.rules.has("completeReplay")) this.session.strictness.warn(reordered);
       return this.release(cleared);
     }
     if (await this.#wait(patience.allow(latestOf(missing), false))) return;

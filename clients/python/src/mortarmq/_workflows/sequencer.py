@@ -46,12 +46,18 @@ RACE_CURE = (
     "job.first(...) instead."
 )
 _MISSING_CURE = (
-    "To recover this job: roll back a deploy that changed its calls, list a call that was really "
-    "removed in retired_calls (never single items of a loop), make the code visit the saved items "
-    "first and in the printed order, or cancel the job. `mortarmq jobs proceed` ignores the "
+    "To recover this job: if these calls are items of a loop, make the code visit the saved items "
+    "first and in the printed order, and do not retire them, which can overpay. If a deploy has "
+    "changed its calls, roll it back, or list a call that was really removed in retired_calls. Or "
+    "cancel the job. `mortarmq jobs proceed` ignores the "
     "missing calls, so it can repeat an effect or overpay. To prevent this in other jobs: sort the "
     "items of a loop, or choose them in a step behind job.patched(...)."
 )
+_REORDER_RISK = (
+    "a new call runs before the saved calls of other branches, so the job can overpay if they "
+    "share a running total"
+)
+_REORDER_CURE = "compute the amounts in one step before the branches begin"
 _NO_PLACE = Place(Saved())
 
 
@@ -279,6 +285,8 @@ class Sequencer(Engine):
                 self._cleared.add(branch)
             self._admitted[branch] = call
             self._has_admitted = self.is_free = True
+            if "complete_replay" in run.job.rules:
+                run.job.strictness.warn("reordered branches", _REORDER_RISK, _REORDER_CURE)
         run.turns.leave(branch)
 
     def _stop_replaying(self, is_over: bool) -> None:
