@@ -112,7 +112,7 @@ func (c *Client) callOnce(ctx context.Context, m *wire.Call) core.Called {
 	ref := c.lastRef
 	c.calls[ref] = outcome
 	c.mu.Unlock()
-	if !c.inbox.post(&core.Input{Kind: core.InputCall, Ref: ref, Call: m}) {
+	if !c.send(core.Input{Kind: core.InputCall, Ref: ref, Call: m}) {
 		c.deliverCalled(core.Called{Ref: ref, Err: core.Err{Reason: core.ReasonClosed}})
 	}
 	select {

@@ -8,6 +8,7 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/clock/osclock"
 	"github.com/mortarmq/mortarmq/disk"
+	"github.com/mortarmq/mortarmq/internal/looptoken"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node"
 )
@@ -16,16 +17,16 @@ import (
 // deadline that has passed or is reached. It does not set the timer again for a
 // later deadline.
 func TestWait(t *testing.T) {
-	d := &Driver{clock: osclock.New(), token: newLoopToken()}
+	d := &Driver{clock: osclock.New(), token: looptoken.New()}
 	l := newLoop(d)
 	l.out.Deadline = clock.Never
-	d.token.notify()
-	d.token.notify()
+	d.token.Notify()
+	d.token.Notify()
 	l.wait() // both need one turn
-	d.token.clearPending()
-	go d.token.notify()
+	d.token.ClearPending()
+	go d.token.Notify()
 	l.wait()
-	d.token.clearPending()
+	d.token.ClearPending()
 
 	l.out.Deadline = d.clock.Read().Mono
 	l.wait()
@@ -34,9 +35,9 @@ func TestWait(t *testing.T) {
 	}
 	soon := d.clock.Read().Mono.Add(clock.Hour)
 	l.out.Deadline = soon
-	d.token.notify()
+	d.token.Notify()
 	l.wait()
-	d.token.clearPending()
+	d.token.ClearPending()
 	if l.timerAt != clock.Never {
 		t.Error("the timer was set while something was pending")
 	}
@@ -46,7 +47,7 @@ func TestWait(t *testing.T) {
 			t.Errorf("with the deadline %d the timer is set for %d, want %d", later, l.timerAt, soon)
 		}
 	}
-	d.token.clearPending()
+	d.token.ClearPending()
 	l.out.Deadline = d.clock.Read().Mono.Add(clock.Millisecond)
 	l.wait()
 	if d.clock.Read().Mono < l.out.Deadline || l.timerAt != clock.Never {

@@ -1,6 +1,4 @@
-//go:build linux || darwin
-
-package driver
+package looptoken
 
 import (
 	"runtime"
@@ -13,18 +11,18 @@ import (
 )
 
 // Goal, invariant 1: one goroutine at a time holds the token, and what was put
-// down before a notify is found, whoever calls it and however readers come and
+// down before a Notify is found, whoever calls it and however guests come and
 // go.
 func TestToken(t *testing.T) {
 	const callers, each = 4, 20_000
-	tok := newLoopToken()
+	tok := New()
 	var put, found atomic.Int64
 	var holders atomic.Int32
 	hold := func() {
 		if holders.Add(1) != 1 {
 			t.Error("two goroutines hold the token")
 		}
-		tok.clearPending()
+		tok.ClearPending()
 		found.Store(put.Load())
 		holders.Add(-1)
 	}
@@ -34,14 +32,14 @@ func TestToken(t *testing.T) {
 			for n := range each {
 				put.Add(1)
 				switch {
-				case i%2 == 0 || !tok.tryAcquire():
-					tok.notify()
+				case i%2 == 0 || !tok.TryAcquire():
+					tok.Notify()
 				default:
 					hold()
 					if n%3 == 0 {
-						tok.notify()
+						tok.Notify()
 					}
-					tok.release()
+					tok.Release()
 				}
 				if n%16 == i {
 					runtime.Gosched()
@@ -54,64 +52,64 @@ func TestToken(t *testing.T) {
 	defer ticker.Stop()
 	for found.Load() < callers*each {
 		hold()
-		tok.wait(ticker.C)
+		tok.Wait(ticker.C)
 	}
 	tasks.Wait()
 }
 
-// Goal: notify alone wakes the loop goroutine, without the help of a timer.
+// Goal: Notify alone wakes the loop goroutine, without the help of a timer.
 func TestNotifyWakes(t *testing.T) {
-	tok := newLoopToken()
+	tok := New()
 	var put atomic.Int64
 	found := make(chan int64)
 	go func() {
 		for {
-			tok.clearPending()
+			tok.ClearPending()
 			n := put.Load()
 			found <- n
 			if n == 2000 {
 				return
 			}
-			tok.wait(nil)
+			tok.Wait(nil)
 		}
 	}()
 	for n := range int64(2000) {
 		put.Store(n + 1)
-		if n%2 == 0 && tok.tryAcquire() {
-			tok.notify()
-			tok.release()
+		if n%2 == 0 && tok.TryAcquire() {
+			tok.Notify()
+			tok.Release()
 		} else {
-			tok.notify()
+			tok.Notify()
 		}
 		for <-found != n+1 {
 		}
 	}
 }
 
-// Goal: in every order of steps, after a notify and until the next clearPending
+// Goal: in every order of steps, after a Notify and until the next ClearPending
 // the token is pending, or the loop goroutine has been woken.
 func TestTokenModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		tok := newLoopToken()
+		tok := New()
 		notified, free := false, false
 		for range rapid.IntRange(1, 40).Draw(t, "steps") {
 			switch rapid.IntRange(0, 4).Draw(t, "step") {
 			case 0:
-				tok.notify()
+				tok.Notify()
 				notified = true
 			case 1:
-				if got := tok.tryAcquire(); got != free {
-					t.Fatalf("tryAcquire: %v, free %v", got, free)
+				if got := tok.TryAcquire(); got != free {
+					t.Fatalf("TryAcquire: %v, free %v", got, free)
 				}
 				free = false
 			case 2:
 				if !free {
-					tok.clearPending()
+					tok.ClearPending()
 					notified = false
 				}
 			case 3:
 				if !free {
-					tok.release()
+					tok.Release()
 					free = true
 				}
 			case 4:
@@ -130,8 +128,8 @@ func TestTokenModel(t *testing.T) {
 					notified = true
 				}
 			}
-			if notified && !tok.pending() && len(tok.woken) == 0 {
-				t.Fatal("a notify was lost: the token is not pending, and the loop goroutine was not woken")
+			if notified && !tok.Pending() && len(tok.woken) == 0 {
+				t.Fatal("a Notify was lost: the token is not pending, and the loop goroutine was not woken")
 			}
 		}
 	})
