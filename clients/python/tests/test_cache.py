@@ -1,6 +1,8 @@
 """The cache of saved calls, and the limits of values at an older broker."""
 
+import gc
 import itertools
+import weakref
 
 import pytest
 from conftest import until
@@ -10,6 +12,7 @@ from mortarmq._loop import block_on
 from mortarmq._queues.held import HeldJob
 from mortarmq._queues.saved import Saved
 from mortarmq._workflows import cache
+from mortarmq._workflows.job import held_of
 from mortarmq._workflows.run import Run
 from mortarmq.testing import Broker
 
@@ -98,6 +101,32 @@ def test_a_withheld_result_is_fetched_again(is_withheld: bool) -> None:
         return kept.take(job)
 
     assert block_on(put_and_take()) is (None if is_withheld else job.saved)
+
+
+def test_large_values_do_not_pile_up(mortarmq_broker: Broker, monkeypatch, request) -> None:
+    """Goal: ended runs are freed because of their size, and a replay keeps its values as JSON."""
+    monkeypatch.setattr("mortarmq._worker.runner._GARBAGE_BYTES_MAX", 15_000, raising=False)
+    thresholds = gc.get_threshold()
+    request.addfinalizer(lambda: gc.set_threshold(*thresholds))
+    gc.set_threshold(0)
+    app, runs = mortarmq.App(edition="0.8", replay_cache_bytes=0), weakref.WeakSet()
+
+    @app.task
+    def report() -> list[str]:
+        job = mortarmq.current_job()
+        runs.add(held_of(job))
+        job.step("load", lambda: ["x" * 10_000])
+        job.wait_for_signal("go", timeout="1h")
+        return list(held_of(job).saved.steps["load"])
+
+    with app.client, app.worker(concurrency=1):
+        for _ in range(8):
+            handle = report.publish()
+            until(lambda handle=handle: handle.info().suspended)
+            handle.signal("go", True)
+            fields = handle.result(60)
+        assert len(runs) <= 5
+    assert "value" not in fields
 
 
 def test_what_format_8_lacks() -> None:

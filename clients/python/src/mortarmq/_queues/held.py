@@ -103,6 +103,8 @@ class HeldJob:
     needs_result = False
     #: It may end with untaken signals.
     has_signals = False
+    #: The size of the values of steps that this run has fetched or saved.
+    value_bytes = 0
     log: RunLog | None = None
     timeout: Timeout | None = None
     writer: StreamWriter | None = None

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import contextvars
+import gc
 import inspect
 import logging
 import queue
@@ -36,6 +37,9 @@ Handler: TypeAlias = Callable[[Job], object]
 Router: TypeAlias = Callable[[HeldJob], tuple[Handler, bool, float | None]]
 
 Done: TypeAlias = Callable[[HeldJob, Outcome], None]
+
+# Handling this many bytes of JSON takes longer than a usual garbage collection.
+_GARBAGE_BYTES_MAX = 64 << 20
 
 
 class Abandoned(BaseException):
@@ -137,6 +141,7 @@ class LocalRunner:
         self._new_tasks = Mailbox(loop, self._start_task)
         self._ended = Mailbox(io_loop(), self._end)
         self._threads = 0
+        self._garbage_bytes = 0  # of the values of runs that have ended since the last collection
 
     @cached_property
     def _jobs(self) -> queue.SimpleQueue[_Run | None]:
@@ -153,6 +158,11 @@ class LocalRunner:
         return self._version
 
     def start(self, job: HeldJob) -> None:
+        # A run that has replayed or waited leaves reference cycles. Python counts objects
+        # and not bytes, so it would let gigabytes of large values pile up.
+        if self._garbage_bytes > _GARBAGE_BYTES_MAX and gc.isenabled():
+            self._garbage_bytes = 0
+            gc.collect()
         job.backend, job.abandon = self._backend, self._abandon
         if "retired_lineages" in job.item and self._backend.lineages:
             self._backend.lineages.retire(job.item["retired_lineages"])
@@ -268,6 +278,7 @@ class LocalRunner:
             self._call_here(run)
             if run.job.is_abandoned:  # another thread has taken its place
                 return
+            del run  # or an idle thread would keep its values
 
     def _call_here(self, run: _Run) -> None:
         run.thread = threading.get_ident()
@@ -323,4 +334,5 @@ class LocalRunner:
         if self._runs.pop(job).loading:
             comes_again = isinstance(outcome, Nack) and not (outcome.reject or outcome.is_last)
             self._cache.end_run(job, comes_again)
+        self._garbage_bytes += job.value_bytes
         self._done(job, outcome)

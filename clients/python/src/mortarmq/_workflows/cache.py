@@ -49,7 +49,8 @@ class ReplayCache:
         if any(saved.steps[name].get("child", {}).get("result_withheld") for name in fresh):
             return  # the token stays valid when an operator grants the permission
         for name in fresh:
-            saved.sizes[name] = _compact(saved.steps[name])
+            compact(saved.steps[name])
+            saved.sizes[name] = _size_of(saved.steps[name])
         saved.sizes[None] = len(json.dumps([saved.status, saved.signals, saved.patches]))
         if (size := saved.size) > self._bytes_max:
             return
@@ -82,12 +83,14 @@ class ReplayCache:
         return entry.saved
 
 
-def _compact(step: JSON) -> int:
-    """Turn a mutable value into JSON, which is also far smaller. Return the step's size."""
-    data = b""
-    if isinstance(step.get("value"), list | dict):
-        data = json.dumps(step.pop("value"), separators=(",", ":")).encode()
-    size = len(json.dumps(step)) + len(data) + _STEP_OVERHEAD_BYTES
-    if data:
-        step["value_json"] = data
-    return size
+def compact(step: JSON) -> int:
+    """Turn a mutable value into JSON, which is also far smaller. Return the value's size."""
+    value = step.get("value")
+    if isinstance(value, list | dict):
+        step["value_json"] = json.dumps(step.pop("value"), separators=(",", ":")).encode()
+    return len(value) if isinstance(value, str) else len(step.get("value_json", b""))
+
+
+def _size_of(step: JSON) -> int:
+    rest = json.dumps(step | {"value_json": None})
+    return len(rest) + len(step.get("value_json", b"")) + _STEP_OVERHEAD_BYTES

@@ -10,7 +10,7 @@ from .._job import JobCancelled
 from .._queues.held import HeldJob
 from .._queues.saved import START_KEY, Saved
 from .._values import JSON, read_bytes
-from .cache import ReplayCache
+from .cache import ReplayCache, compact
 from .run import Run
 
 
@@ -51,10 +51,18 @@ async def read_saved(
 async def load_saved(job: HeldJob, cache: ReplayCache | None = None) -> None:
     """It comes before the handler, because a restart may have replaced the job's arguments."""
     run = Run(job)
+
+    async def read(tail: str, query: JSON) -> JSON:
+        page = await run.read(tail, query)
+        if cache:  # only a worker has one, and its pages are its own
+            # As objects, all pages together would take many times their size.
+            job.value_bytes += sum(map(compact, page["items"]))
+        return page
+
     try:
         if "rerun" in job.item and job.keeps_place:
             await job.open_writer().send([])  # takes back what the dead process has written
-        job.saved = await read_saved(run.read, cached=cache.take(job) if cache else None)
+        job.saved = await read_saved(read, cached=cache.take(job) if cache else None)
         if cache:
             cache.put(job)
     except JobCancelled as cancel:

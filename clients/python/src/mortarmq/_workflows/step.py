@@ -238,6 +238,7 @@ class Step:
 
     async def _store(self, fields: JSON, data: bytes) -> bytes:
         run = self._run
+        run.job.value_bytes += len(data)
         save = partial(run.save, run.body(fields, write_json, value=data))
         try:
             answer = await run.in_order(self._despite_cancel(save))
