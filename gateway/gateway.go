@@ -35,8 +35,8 @@ const (
 	defaultEventStreams  = 1024
 	defaultStreamReaders = 10_000
 
-	// headerBytesMax fits a person in 200 groups behind oauth2-proxy. It is below
-	// the admin port's, because this port has far more connections.
+	// headerBytesMax fits a person in 200 groups behind oauth2-proxy. It is
+	// below the admin port's, because this port has far more connections.
 	headerBytesMax = 64 << 10
 	// idleTimeout is longer than those of common load balancers, so that they
 	// do not send a request into a connection that is being closed.

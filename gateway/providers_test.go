@@ -86,14 +86,15 @@ func TestProviders(t *testing.T) {
 			"Cookie", "session="+strings.Repeat("c", 43_000), "X-Forwarded-Groups", strings.Join(groups, ",")).ok()
 	}
 
-	// A token header takes no other credential, yields to a bearer token, and is
-	// of no use to a foreign page.
+	// A token header takes no other credential, yields to a bearer token, and
+	// is of no use to a foreign page.
 	proxy := providers["cloudflare"]
 	good := proxy.sign(mock.Key, nil)
 	for _, port := range ports {
 		proxy.as(port, "root").get("/v1/topics").refused(401, "AUTH_FAILED", "")
 		proxy.as(port, providers["okta"].sign(mock.Key, nil)).get("/v1/topics").refused(401, "AUTH_FAILED", "another issuer")
-		a := proxy.as(port, good).do("POST", "/v1/topics/q/pause", "", "Origin", "https://other.example.com", "Sec-Fetch-Site", "cross-site", api.RelayHeader, api.RelayLeader)
+		a := proxy.as(port, good).do("POST", "/v1/topics/q/pause", "",
+			"Origin", "https://other.example.com", "Sec-Fetch-Site", "cross-site", api.RelayHeader, api.RelayLeader)
 		a.has("name", "AUTH_FAILED")
 	}
 	proxy.as(ports[2], good).do("GET", "/v1/whoami", "", "Authorization", "Bearer root").has("user", "root")

@@ -65,7 +65,7 @@ func Lapse(ctx context.Context) *Error {
 }
 
 // These headers name the caller with a JWT, from the HTTP port to the leader's
-// admin handler. They are percent-encoded, and count only with a delegate token.
+// admin handler. They are percent-encoded, and need a delegate token.
 const (
 	SubjectHeader = "Mortarmq-Subject"
 	issuerHeader  = "Mortarmq-Issuer"

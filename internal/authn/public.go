@@ -12,7 +12,7 @@ const gitHub = "https://token.actions.githubusercontent.com"
 // ownerClaims lists the known issuers at which anyone can get an account. Each
 // has the claims whose values a stranger cannot choose, the best one first.
 var ownerClaims = map[string][]string{
-	// Any repository can call a public workflow, and so get its job_workflow_ref.
+	// Any repository can call a public workflow, and get its job_workflow_ref.
 	gitHub: {"repository_owner_id", "repository_id", "repository_owner", "repository", "enterprise_id", "enterprise", "workflow_ref", "sub"},
 
 	"https://gitlab.com":          {"namespace_id", "project_id", "namespace_path", "project_path", "groups_direct", "email", "sub"},

@@ -70,7 +70,7 @@ func startProxy(t *testing.T, cmd *exec.Cmd, addr string) {
 }
 
 // Goal: with the manual's configuration, people sign in through oauth2-proxy,
-// and get their own permissions or an explanation. One of them is in 200 groups.
+// and get their own permissions or an explanation. One is in 200 groups.
 func TestSingleSignOn(t *testing.T) {
 	program := os.Getenv("MORTARMQ_OAUTH2_PROXY")
 	if program == "" {

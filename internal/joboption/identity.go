@@ -59,15 +59,13 @@ func (i Identity) Check(hasName, replaces bool) error {
 }
 
 // AuditAction describes a publish that signals or cancels the job of its name,
-// for the audit log. It returns "" for any other publish.
-func (i Identity) AuditAction(topic, name string, replaces bool) string {
-	switch {
-	case replaces:
-		return fmt.Sprintf("publish topic %s name=%q replace=true", topic, name)
-	case i.IfRunning == Cancel, i.Signal != "":
-		return fmt.Sprintf("publish topic %s name=%q if_running=%s", topic, name, i.IfRunning)
+// for the audit log. It returns "" for any other publish. That includes
+// replace, with which applications debounce their ordinary jobs.
+func (i Identity) AuditAction(topic, name string) string {
+	if i.IfRunning != Cancel && i.Signal == "" {
+		return ""
 	}
-	return ""
+	return fmt.Sprintf("publish topic %s name=%q if_running=%s", topic, name, i.IfRunning)
 }
 
 // Encode returns the headers that carry the options, which follow all other

@@ -93,8 +93,8 @@ func auditBody(w http.ResponseWriter, text string) {
 	}
 }
 
-// auditSignal adds the name of a signal, which need not be valid, to the line of
-// a change.
+// auditSignal adds the name of a signal, which need not be valid, to the line
+// of a change.
 func auditSignal(w http.ResponseWriter, name string) {
 	if s, ok := w.(*statusWriter); ok {
 		s.signal = name[:min(len(name), wire.MaxStepName)]

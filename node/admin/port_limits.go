@@ -40,10 +40,10 @@ const (
 	holdMin  = 2 * time.Second
 	holdPoll = 50 * time.Millisecond
 
-	// headerBytesMax fits a person in 200 groups behind oauth2-proxy, which sends
-	// them in the JWT, in a header, and up to three times in its cookies.
+	// headerBytesMax fits a person in 200 groups behind oauth2-proxy, which
+	// sends them in the JWT, in a header, and up to three times in cookies.
 	headerBytesMax = 128 << 10
-	// uriBytesMax is lower, because parameters reach the node and the audit log.
+	// uriBytesMax is lower, because a URI reaches the node and the audit log.
 	uriBytesMax  = 20 << 10
 	bodyBytesMax = 64 << 10
 	// bodiesBytesMax bounds the larger bodies together. Only signals have such.

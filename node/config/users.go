@@ -164,7 +164,7 @@ func parseUsers(data []byte, dir string, secret []byte) (file *usersFile, warnin
 	}
 	file.users, err = usersOf(users, &file.oidc)
 	for _, u := range users {
-		// An error would keep the old file in force when a last rule is revoked.
+		// An error would keep a user's last rule in force after its removal.
 		if u.Priority != 0 && len(u.OIDC) == 0 {
 			check.warnings = append(check.warnings, fmt.Sprintf(`user %q: "priority" has no effect without "oidc"`, u.Name))
 		}

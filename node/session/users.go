@@ -337,7 +337,7 @@ func (r request) auditPublish(m *wire.Pub) {
 	}
 	identity, _ := joboption.IdentityOf(m) // the PUB was admitted
 	t, _ := r.c.conns.view.Topic(op.TopicID(m.TopicID))
-	if action := identity.AuditAction(t.Name, string(m.Name), m.Flags&wire.FlagPubReplace != 0); action != "" {
+	if action := identity.AuditAction(t.Name, string(m.Name)); action != "" {
 		r.c.conns.audits.proposed[r.ref()] = Audit{User: cmp.Or(r.c.UserName(), access.Nobody), From: r.c.remote, Action: action, Signal: identity.Signal}
 	}
 }

@@ -47,7 +47,7 @@ func (c Caller) audit(action, result string) { c.options.Audit.Write(c.record(ac
 // auditPublish records a publish that has signalled or cancelled a job, or may
 // have. err is its outcome.
 func (c Caller) auditPublish(topic string, m *client.Message, err error) {
-	action := joboption.Identity{IfRunning: string(m.IfRunning), Signal: m.Signal}.AuditAction(topic, m.Name, m.Replace)
+	action := joboption.Identity{IfRunning: string(m.IfRunning), Signal: m.Signal}.AuditAction(topic, m.Name)
 	if action == "" || err != nil && !errors.Is(err, client.ErrOutcomeUnknown) {
 		return
 	}

@@ -64,7 +64,7 @@ func (k Key) SignInDialect(role string) string {
 	})
 }
 
-// Groups returns ids of groups as Entra sends them: UUIDs, which hardly compress.
+// Groups returns group ids as Entra sends them: UUIDs, which hardly compress.
 func Groups(count int) (ids []string) {
 	for range count {
 		var b [16]byte
