@@ -66,7 +66,7 @@ export interface Attempt {
 /** What a task says about the outcomes of its runs. */
 export interface RunOptions {
   retryList?: {
-    isDefault: boolean;
+    sparesOwnAttempts: boolean;
     hasTimeout: boolean;
     appliesTo(delivery: Delivery, stepAttempts?: number): boolean;
     has(error: unknown): boolean;
