@@ -7,6 +7,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/backup"
+	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/internal/history"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/store/segment"
@@ -228,4 +229,31 @@ func TestHistoryEndsWithItsQueue(t *testing.T) {
 	r.pass(clock.Second)
 	r.equal(r.node.view.History(topicQ), history.Span{First: 1})
 	r.equal(r.node.machine.Check(), nil)
+}
+
+// Goal: the history still tells of a dropped result when the group has forgotten
+// the job.
+func TestHistoryHasDroppedResults(t *testing.T) {
+	r := newRecorded(t, nil)
+	r.set("q", op.SettingKeepFinished, 1000)
+	r.pass(2 * clock.Second)
+	kept, dropped := r.newJob(), r.newJob()
+	r.finish(kept, "1")
+	// A tenant's quota leads to this op. A full disk would also erase the history.
+	ack := op.Op{
+		Kind: op.KindAck, Reason: op.AckResultDropped,
+		Group: op.GroupID(dropped.GroupID), Sequence: op.Sequence(dropped.Sequence), Delivery: op.DeliveryID(dropped.DeliveryID),
+	}
+	r.equal(broker{r.node}.Propose(&ack, noRef), wire.CodeOK)
+	r.pass(120 * clock.Second)
+	r.kill()
+
+	lookUp := func(j flowJob) inspect.JobInfo {
+		return r.about(inspect.QueryJob, j, inspect.JobQuery{History: true}).Jobs[0]
+	}
+	info := lookUp(dropped)
+	r.equal(info.State, wire.JobForgotten)
+	r.equal(info.History.End.End.State, wire.JobDone)
+	r.equal(info.ResultDropped, true)
+	r.equal(lookUp(kept).ResultDropped, false)
 }

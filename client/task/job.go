@@ -118,7 +118,7 @@ var (
 	ErrQuestionClosed = errors.New("mortarmq: the answer does not count")
 	// ErrResultDropped says that a job is done, but that a full disk has cost
 	// it its result. Without RuleStableValues, Result logs a warning instead.
-	ErrResultDropped = errors.New("its result was dropped, because the broker's disk was nearly full")
+	ErrResultDropped = errors.New("its result was dropped, because the disk or a quota had no room")
 )
 
 // JobError says that a job is dead, cancelled or forgotten.

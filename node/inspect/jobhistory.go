@@ -69,6 +69,9 @@ func (i *Inspector) findHistory(g *JobGroup, j *JobInfo, w *Wait, a *Answer) boo
 	if end := l.End; end != nil && end.End.HasResult && !j.HasResult && i.view.KeepsSteps(g.ID) {
 		j.HasResult, j.Result = true, end.Result
 	}
+	if l.End != nil && l.End.End.IsResultDropped {
+		j.ResultDropped = true
+	}
 	if j.Parent == nil && l.Job != nil {
 		j.Parent = i.formerParent(l.Job.Job.Parent)
 	}

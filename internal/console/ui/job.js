@@ -95,7 +95,7 @@ export function jobPage(view) {
           status.length > 0 && card("Status",
             facts({}, status.map((s) => [s.key, savedValue(s.key, s, () => readStatusValue(topic, j, s.key))]))),
           conversation.card,
-          j.result_dropped && card("Result", "The job is done, but its result was dropped, because the broker's disk was nearly full."),
+          j.result_dropped && card("Result", "The job is done, but its result was dropped, because the disk or a quota had no room."),
           j.result_withheld && card("Result", "You do not have permission to see the result of this job."),
           j.result !== undefined && card("Result", wholeValue("Result", j.result, j.result_encoding)),
           card(j.task ? "Arguments" : "Value",

@@ -123,7 +123,12 @@ type End struct {
 	// These are of version 8.
 	IsWorkflow bool // the job Last had steps
 	HasResult  bool // Event.Result is that workflow's, under history_steps
+
+	IsResultDropped bool // the broker had no room for it; since version 10
 }
+
+// resultDropped is added to the encoded reason of an End.
+const resultDropped = 1 << 8
 
 // Trail leads to those events of a job that are in no chain. A link in an End
 // may name that event itself.
@@ -158,7 +163,7 @@ func (e *Event) Append(b []byte) []byte {
 		b = putTexts(b, r.Worker, r.Version, r.Error, r.Log)
 	}
 	if x := &e.End; e.Parts&HasEnd != 0 {
-		b = putNumbers(b, uint64(x.Last-e.Sequence), uint64(x.State), uint64(x.Reason))
+		b = putNumbers(b, uint64(x.Last-e.Sequence), uint64(x.State), uint64(x.Reason)|bit(x.IsResultDropped)*resultDropped)
 		b = putNumbers(b, x.Runs, uint64(x.LastRun), uint64(x.EarlyRun), uint64(x.Repeat))
 		if x.IsWorkflow {
 			b = putTexts(putNumbers(b, bit(x.HasResult)), e.Result)
@@ -188,7 +193,9 @@ func (e *Event) Decode(b []byte) bool {
 		}
 	}
 	if e.Parts&HasEnd != 0 {
-		e.End = End{Last: e.Sequence + r.sequence(), State: wire.JobState(r.number()), Reason: wire.JobReason(r.number())}
+		e.End = End{Last: e.Sequence + r.sequence(), State: wire.JobState(r.number())}
+		reason := r.number()
+		e.End.Reason, e.End.IsResultDropped = wire.JobReason(reason&^resultDropped), reason&resultDropped != 0
 		e.End.Trail = Trail{Runs: r.number(), LastRun: r.sequence(), EarlyRun: r.sequence(), Repeat: r.sequence()}
 		if len(r.rest) > 0 {
 			e.End.IsWorkflow, e.End.HasResult, e.Result = true, r.number() != 0, r.text()

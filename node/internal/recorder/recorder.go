@@ -249,7 +249,7 @@ func (h *tables) RecordEnd(ended op.Origin, last op.Sequence, state wire.JobStat
 		e.Task = job.runner.task
 	}
 	e.End = history.End{Last: last, State: state, Reason: reason, Trail: job.Trail}
-	r.describeWorkflow(op.Origin{Group: ended.Group, Partition: p, Sequence: last}, &e)
+	r.describeEnd(op.Origin{Group: ended.Group, Partition: p, Sequence: last}, &e)
 
 	block := first / history.Block
 	if block != last/history.Block {
@@ -259,9 +259,9 @@ func (h *tables) RecordEnd(ended op.Origin, last op.Sequence, state wire.JobStat
 	r.append(q, &e)
 }
 
-// describeWorkflow adds to the end of a job that it was a workflow, and its
-// result if the history keeps that.
-func (r *recorder) describeWorkflow(job op.Origin, e *history.Event) {
+// describeEnd adds to the end of a job whether it was a workflow, and what the
+// history keeps about its result.
+func (r *recorder) describeEnd(job op.Origin, e *history.Event) {
 	if r.h.host.Version() < feature.HistorySteps {
 		return
 	}
@@ -270,6 +270,7 @@ func (r *recorder) describeWorkflow(job op.Origin, e *history.Event) {
 	if e.End.IsWorkflow && isItsAck && r.o.HasResult && r.h.host.KeepInHistory(job.Group) > 0 {
 		e.End.HasResult, e.Result = true, r.o.Value
 	}
+	e.End.IsResultDropped = isItsAck && r.o.Reason == op.AckResultDropped && r.h.host.Version() >= feature.DroppedResults
 }
 
 // next returns the sequence of the event that is appended next.

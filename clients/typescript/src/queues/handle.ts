@@ -94,7 +94,7 @@ export function resultOf<R>(job: JobInfo<unknown, R>, strictness?: Strictness): 
     );
   }
   if (job.resultDropped) {
-    const problem = `job ${job.id} is done, but its result was dropped: the broker's disk was nearly full`;
+    const problem = `job ${job.id} is done, but its result was dropped: the disk or a quota had no room`;
     if (strictness?.requiresResults) throw new ResultDroppedError("RESULT_DROPPED", problem);
     const cure = "with an edition, result() rejects with a ResultDroppedError";
     strictness?.warn({ place: "a dropped result", problem, cure });

@@ -99,7 +99,7 @@ func jobsWait(ctx context.Context, c *call) error {
 
 func (c *call) noteDroppedResult(j *api.Job) {
 	if j.ResultDropped {
-		c.notef("job %s is done, but its result was dropped, because the broker's disk was nearly full", j.ID)
+		c.notef("job %s is done, but its result was dropped, because the disk or a quota had no room", j.ID)
 	}
 }
 

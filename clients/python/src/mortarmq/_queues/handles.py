@@ -206,7 +206,7 @@ class AsyncJobHandle:
         return info.result or Value(b"")
 
     def _report_dropped(self, id: str) -> None:
-        problem = f"job {id} is done, but its result was dropped: the broker's disk was nearly full"
+        problem = f"job {id} is done, but its result was dropped: the disk or a quota had no room"
         if "stable_values" in self._strictness.rules:
             raise ResultDroppedError(problem)
         cure = "with an edition, result() raises ResultDroppedError"
