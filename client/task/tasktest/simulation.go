@@ -232,7 +232,7 @@ type RunOptions struct {
 	// Default 0: it ends when nothing more can happen.
 	Until time.Duration
 	// CheckWaits fails the scenario if a job calls a service while it only
-	// waits, as a deferred call does. GET and HEAD are allowed. HTTP turns it on.
+	// waits, as a deferred call does. GET and HEAD are allowed. HTTP sets it.
 	CheckWaits bool
 
 	_ struct{}
