@@ -18,8 +18,9 @@ import (
 
 var httpServers = []contestant{
 	{"empty net/http handler", startEmpty},
-	{"MortarMQ, own API", mortarOverHTTP(false)},
-	{"MortarMQ, SQS", mortarOverHTTP(true)},
+	{"MortarMQ, own API", mortarOverHTTP(asQueue, false)},
+	{"MortarMQ before, own API", mortarOverHTTP(asBefore, false)},
+	{"MortarMQ, SQS", mortarOverHTTP(asQueue, true)},
 	{"ElasticMQ, in memory", startElasticMQ},
 }
 
@@ -96,9 +97,9 @@ func startEmpty(_ *run, ctx context.Context, p *processes, _ int) (server, error
 	return &httpServer{Closer: p, addrs: addrs}, p.awaitPort(ctx, addrs[0])
 }
 
-func mortarOverHTTP(isSQS bool) func(*run, context.Context, *processes, int) (server, error) {
+func mortarOverHTTP(u use, isSQS bool) func(*run, context.Context, *processes, int) (server, error) {
 	return func(r *run, ctx context.Context, p *processes, nodes int) (server, error) {
-		m, err := r.startMortar(ctx, p, nodes, asQueue)
+		m, err := r.startMortar(ctx, p, nodes, u)
 		if err != nil {
 			return nil, err
 		}
