@@ -26,13 +26,14 @@ type inbox struct {
 
 // post adds an input. It returns false if the loop has ended and will not see
 // it.
-func (b *inbox) post(in *core.Input) bool { return b.add(true, *in) }
+func (b *inbox) post(in *core.Input) bool { return b.postAll(*in) }
 
-// add is post for inputs that one turn is to handle. So their requests leave in
-// one write, and can share a commit.
-//
-// Unless wakes is set, the caller must call flush or Client.sendPosted before
-// it returns or waits.
+// postAll is post for inputs that one turn is to handle. So their requests
+// leave in one write, and can share a commit.
+func (b *inbox) postAll(inputs ...core.Input) bool { return b.add(true, inputs...) }
+
+// add is postAll if wakes is set. Otherwise the caller must call flush or
+// Client.sendPosted before it returns or waits.
 func (b *inbox) add(wakes bool, inputs ...core.Input) bool {
 	b.mu.Lock()
 	if b.ended {

@@ -115,7 +115,7 @@ func (c *Client) Receive(ctx context.Context, topic string, opt ReceiveOptions) 
 	if err != nil {
 		return nil, err
 	}
-	if !c.inbox.post(&in) {
+	if !c.send(in) {
 		c.refuseReceive(in.Ref)
 	}
 	return c.awaitReceive(ctx, &in, answer)
