@@ -58,8 +58,8 @@ func TestSources(t *testing.T) {
 	}
 }
 
-// Goal: format_version takes the word "stored" as a flag and in the file, and no
-// other key does.
+// Goal: format_version takes the word "stored" as a flag and in the file, and
+// no other key does.
 func TestStoredFormat(t *testing.T) {
 	file := write(t, "c.json", `{"format_version": "Stored"}`)
 	for line, keeps := range map[string]bool{

@@ -20,7 +20,7 @@ func (c *Config) tidy(k key, text string) (string, error) {
 		return textfile.Path(text), nil
 	}
 	text = strings.TrimSpace(text)
-	if len(k.choices) > 0 || k.isWord(text) {
+	if len(k.choices) > 0 || strings.EqualFold(text, "off") || k.isWord(text) {
 		return strings.ToLower(text), nil
 	}
 	return text, nil
