@@ -219,7 +219,8 @@ var rooms = []room{
 	{path: "broker", may: []string{"internal/memorydisk", "client", "net/pipe", "node/config", "node/server"}},
 	{path: "client/task", may: []string{"internal/...", "client", "client/core", "wire", "wire/api", "go.opentelemetry.io/otel/..."}},
 	{path: "client/task/tasktest", may: []string{
-		"internal/...", "client", "client/task", "disk", "net", "net/pipe", "node/config", "node/server", "wire", "wire/api",
+		"internal/...", "client", "client/task", "client/task/internal/wildcard", "disk", "net", "net/pipe",
+		"node/config", "node/server", "wire", "wire/api",
 	}},
 	{path: "internal/memorydisk", may: []string{"clock", "disk", "sim/simdisk"}},
 	{path: "examples/tasks", may: []string{"client", "client/task"}},

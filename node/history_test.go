@@ -231,15 +231,15 @@ func TestHistoryEndsWithItsQueue(t *testing.T) {
 	r.equal(r.node.machine.Check(), nil)
 }
 
-// Goal: the history still tells of a dropped result when the group has forgotten
-// the job.
+// Goal: the history still tells of a dropped result when the group has
+// forgotten the job.
 func TestHistoryHasDroppedResults(t *testing.T) {
 	r := newRecorded(t, nil)
 	r.set("q", op.SettingKeepFinished, 1000)
 	r.pass(2 * clock.Second)
 	kept, dropped := r.newJob(), r.newJob()
 	r.finish(kept, "1")
-	// A tenant's quota leads to this op. A full disk would also erase the history.
+	// A quota leads to this op. A full disk would also erase the history.
 	ack := op.Op{
 		Kind: op.KindAck, Reason: op.AckResultDropped,
 		Group: op.GroupID(dropped.GroupID), Sequence: op.Sequence(dropped.Sequence), Delivery: op.DeliveryID(dropped.DeliveryID),

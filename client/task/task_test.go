@@ -218,7 +218,7 @@ func TestDeletionDuringStart(t *testing.T) {
 	ctx, c := t.Context(), brokertest.Start(t).Client()
 	must(c.DeclareQueue(ctx, "default", client.QueueOptions{}))
 	wantText(t, c.SetTopic(ctx, "default", client.Settings{"delivery_max_attempts": "3"}), "<nil>")
-	// The warning about that setting comes just before the schedule is declared.
+	// The warning about that setting comes before the schedule is declared.
 	deleteQueue := sync.OnceFunc(func() { must(c.DeleteTopic(ctx, "default")) })
 	onLog := func(_ []string, a slog.Attr) slog.Attr { deleteQueue(); return a }
 	app := task.NewApp(c, task.AppOptions{
