@@ -176,17 +176,21 @@ var rooms = []room{
 		"internal/feature",
 		"node/internal/history", "node/internal/host", "node/machine", "node/op", "node/session", "node/work", "clock", "wire",
 	}},
+	{path: "node/internal/tenants", det: true, may: []string{
+		"internal/container", "node/access", "node/internal/hidden", "node/machine", "node/op", "node/work", "clock", "wire/api",
+	}},
 	{path: "node/internal/scheduler", det: true, may: []string{
 		"internal/feature", "node/internal/host", "node/machine", "node/op", "node/session", "node/work", "clock", "wire",
 	}},
 	{path: "node/internal/operator", det: true, may: []string{
 		"internal/signing", "internal/workflow/action",
 		"internal/feature",
-		"internal/joboption", "internal/shellword", "node/internal/gapset",
+		"internal/joboption", "internal/shellword", "node/internal/gapset", "node/internal/limits",
 		"internal/container", "node/internal/cluster", "node/internal/host", "node/catchup", "node/format", "node/inspect", "node/machine", "node/op",
 		"node/session", "node/store", "node/work", "clock", "disk", "fault", "wire", "node/internal/scheduler", "node/internal/steps",
 	}},
 	{path: "node", det: true, may: []string{
+		"wire/api",
 		"internal/lineage",
 		"internal/unexported",
 		"internal/feature", "internal/membership",

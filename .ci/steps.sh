@@ -175,7 +175,7 @@ step_guides() { .ci/clients guides; }
 
 step_packages() { .ci/packages; }
 
-step_upgrade() { .ci/clients upgrade voters; }
+step_upgrade() { .ci/clients upgrade voters tenants; }
 
 step_deploy() { .ci/deploy; }
 

@@ -166,6 +166,8 @@ func (n *Node) reportOutcome(h *op.Header, res *machine.Result) {
 		panic("node: invariant 3: an op was applied that was not proposed")
 	}
 	ref := n.refs.Pop()
+	n.tenants.OnOutcome()
+	broker{n}.nameQuota(&n.op, res)
 	n.sessions.OnApplied(n.now, h, &n.op, res, ref)
 	switch {
 	case ref.Kind == host.RefChange:
@@ -209,10 +211,7 @@ func (n *Node) storeResult(h *op.Header, encoded []byte) {
 		if format.RecordKind(a.Kind) != format.RecordDeadLetter && n.op.Cause != op.CauseFailedGroup {
 			envelope = nil // a redriven message comes back as it was published
 		}
-		if a.Generation != 0 {
-			n.store.SetGeneration(a.Topic, a.Generation)
-		}
-		n.store.AppendRecord(a.Topic, a.Partition, &format.Record{
+		n.appendRecord(a, &format.Record{
 			Kind:        format.RecordKind(a.Kind),
 			Flags:       flags,
 			Priority:    n.op.Priority,
@@ -261,10 +260,17 @@ func (n *Node) storeOwn(a *machine.Append, content *format.Record) {
 	if len(rec.Key) > 0 {
 		rec.Flags = format.RecordFlagKey
 	}
+	n.appendRecord(a, &rec)
+}
+
+func (n *Node) appendRecord(a *machine.Append, rec *format.Record) {
+	if n.tenants.HasTenants() && n.phase >= host.Following {
+		n.tenants.OnAppend(a.Topic, a.Partition, rec.Size())
+	}
 	if a.Generation != 0 {
 		n.store.SetGeneration(a.Topic, a.Generation)
 	}
-	n.store.AppendRecord(a.Topic, a.Partition, &rec)
+	n.store.AppendRecord(a.Topic, a.Partition, rec)
 }
 
 // storeTrim tells the store what a Trim has removed.
@@ -291,6 +297,7 @@ func (n *Node) storeTrim() {
 func (n *Node) dropStoredTopic() {
 	if n.op.Kind == op.KindTopicDelete && n.result.Created == machine.CreatedDeleted {
 		id := n.result.TopicID
+		n.tenants.OnDeleted(id)
 		n.store.DropTopic(id)
 		n.store.DropTopic(id.Twin())
 		n.repairs.ForgetTopic(id)

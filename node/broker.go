@@ -32,6 +32,15 @@ func (b broker) Propose(o *op.Op, ref session.Ref) wire.Code {
 	if code := b.Refusing(); code != wire.CodeOK {
 		return code
 	}
+	charged := b.writeOf(o)
+	if b.exceedsQuota(charged) {
+		n.config.Coverage.Reach("node.beyond_quota")
+		if !b.doWithoutRecord(o) {
+			return wire.CodeQuotaExceeded
+		}
+		cutRefusedValue(o)
+		charged = write{}
+	}
 	if isWrite(o) {
 		b.dropChunksWithoutRoom(o)
 		if b.isBackedUp(o) {
@@ -59,6 +68,9 @@ func (b broker) Propose(o *op.Op, ref session.Ref) wire.Code {
 		return wire.CodeMetadataReadOnly
 	}
 	n.refs.Push(ref)
+	if charged.topic != 0 {
+		n.tenants.OnProposed(charged.topic, charged.part, recordBytes(o), n.refs.Len())
+	}
 	n.sessions.OnProposed(o)
 	n.retention.OnProposed(o.Kind)
 	if n.config.OnProposed != nil {
@@ -84,9 +96,13 @@ func isWrite(o *op.Op) bool {
 func (b broker) dropChunksWithoutRoom(o *op.Op) {
 	c := o.WorkflowChange()
 	queue, _ := b.n.view.Group(b.n.view.Streams().StreamOwner(c.Job).Group)
-	if c.Flags&op.WorkflowNoRoom == 0 && b.hasRoom(o) && !b.Damaged(queue.Topic, op.StreamsPartition) {
-		return
+	if c.Flags&op.WorkflowNoRoom != 0 || !b.hasRoom(o) || b.Damaged(queue.Topic, op.StreamsPartition) {
+		dropChunks(o)
 	}
+}
+
+func dropChunks(o *op.Op) {
+	c := o.WorkflowChange()
 	c.Flags |= op.WorkflowNoRoom
 	// Apply only counts the lines, so the journal need not hold their content.
 	c.Value = bytes.Repeat([]byte("\n"), bytes.Count(c.Value, []byte("\n")))
@@ -109,10 +125,7 @@ func (b broker) fitsDisk(o *op.Op) bool {
 	case b.hasRoom(o):
 		n.space.borrowed, n.space.borrowedSmall = 0, 0
 	case o.Kind == op.KindWorkflow:
-		// Only Apply knows whether it adds anything. A repeat does not.
-		c := o.WorkflowChange()
-		c.Flags |= op.WorkflowNoRoom | op.WorkflowDiskFull
-		o.Workflow = c.Append(nil)
+		return b.borrowForStep(o) || b.doWithoutRecord(o)
 	case !o.HasResult:
 		return false
 	case b.stepsTopic(o) != 0:
@@ -124,9 +137,7 @@ func (b broker) fitsDisk(o *op.Op) bool {
 		}
 		n.space.borrowed = borrowed
 	case !b.borrowForResult(o):
-		// Only acks drain a queue. If this one were refused, its job would run
-		// again, and become a dead letter in the end.
-		b.dropResult(o)
+		return b.doWithoutRecord(o)
 	}
 	return true
 }
@@ -209,7 +220,7 @@ func (b broker) admitsResult(o *op.Op) bool {
 	if !o.HasResult && o.Kind != op.KindWorkflow || b.n.resultBytesAhead >= resultBytesAheadMax {
 		return false
 	}
-	b.n.resultBytesAhead += format.RecordHeaderSize + o.ContentSize() + len(o.Workflow)
+	b.n.resultBytesAhead += recordBytes(o)
 	return true
 }
 

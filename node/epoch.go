@@ -15,6 +15,7 @@ import (
 // startReplica begins to take part in the replicated log.
 func (n *Node) startReplica(promised op.Epoch, learner bool) {
 	n.phase = host.Following
+	n.tenants.Reset()
 	n.cluster.StartReplica(promised, learner)
 	n.applyCommitted()
 }

@@ -1,10 +1,14 @@
 package node
 
 import (
+	"fmt"
+
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/internal/host"
 	"github.com/mortarmq/mortarmq/node/internal/limits"
+	"github.com/mortarmq/mortarmq/node/internal/tenants"
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire/api"
 )
 
 // limitLog warns of limits that are nearly used up, and of dropped chunks.
@@ -23,6 +27,15 @@ func (n *Node) portLimits(to []limits.Use) []limits.Use {
 	return n.config.PortLimits(to)
 }
 
+// storedLimit appends max_stored_bytes of the fullest tenant, if there is one.
+func storedLimit(to []limits.Use, all []api.Tenant) []limits.Use {
+	if len(all) == 0 {
+		return to
+	}
+	beyond := fmt.Sprintf("publishes to the topics of user %q are refused", all[0].User)
+	return append(to, limits.Of("max_stored_bytes", uint64(all[0].StoredBytes), uint64(all[0].MaxStoredBytes), beyond))
+}
+
 // report looks at the limits at most once a second. It asks for no turn.
 func (l *limitLog) report(n *Node) {
 	if n.now.Mono < l.next || !n.Ready() {
@@ -31,7 +44,7 @@ func (l *limitLog) report(n *Node) {
 	l.next = n.now.Mono.Add(clock.Second)
 	l.uses = n.portLimits(l.uses[:0])
 	if n.Serving() { // followers would only repeat the leader's warnings
-		l.uses = n.sessions.Limits(l.uses)
+		l.uses = storedLimit(n.sessions.Limits(l.uses), n.tenants.Describe())
 	}
 	for len(l.throttles) < len(l.uses) {
 		l.throttles = append(l.throttles, host.Throttle{})
@@ -60,6 +73,8 @@ func (l *limitLog) reportDroppedChunks(n *Node) {
 	switch {
 	case write.Flags&op.WorkflowNoRoom == 0:
 		why = "too many steps or children of one job have written to its stream"
+	case n.tenants.Level(queue.ID) >= tenants.JobsWait:
+		why = limits.TextJobsQuota
 	case n.space.low:
 		why = "the disk is nearly full"
 	case broker{n}.Damaged(queue.ID, op.StreamsPartition):

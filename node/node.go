@@ -17,6 +17,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/internal/operator"
 	"github.com/mortarmq/mortarmq/node/internal/repair"
 	"github.com/mortarmq/mortarmq/node/internal/scheduler"
+	"github.com/mortarmq/mortarmq/node/internal/tenants"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/retention"
@@ -38,6 +39,7 @@ type Node struct {
 	inspector *inspect.Inspector
 	retention *retention.Planner
 	keeper    *keeper.Keeper
+	tenants   *tenants.Ledger
 	scheduler *scheduler.Scheduler
 	cluster   cluster.Cluster
 	repairs   *repair.Manager
@@ -96,6 +98,8 @@ func New(c Config) (*Node, error) {
 	n.config.Store.Work = n.work
 	n.config.Store.Stagger = c.stagger()
 
+	n.tenants = tenants.New(n.view, source{n})
+	n.tenants.SetUsers(c.Session.Users)
 	n.repairs = repair.New(repairHost{nodeHost{n}}, c.repair())
 	n.cluster = cluster.New(clusterHost{nodeHost{n}}, c.cluster(), n.repairs, n.disk)
 	n.incarnation = newIncarnation(n, host.New)
@@ -150,8 +154,12 @@ func (n *Node) Turn(now clock.Reading, in []Input, out *Effects) {
 	if n.sessions.NextDeadline() <= now.Mono {
 		n.sessions.Tick(now)
 	}
+	n.space.resumeSteps(n)
 	n.queries.Tick(now.Mono, len(in) > 0)
 	n.scheduler.Tick()
+	if n.Ready() {
+		n.tenants.Tick(now.Mono)
+	}
 	n.keeper.Tick()
 	n.retention.Tick(now)
 
@@ -189,6 +197,7 @@ func (n *Node) onInput(in *Input) {
 		n.drain.begin(n)
 	case InputUsers:
 		n.config.Session.Users = in.Users
+		n.tenants.SetUsers(in.Users)
 		n.sessions.OnUsers(n.now, in.Users)
 	case InputCallResult:
 		n.sessions.OnCallResult(n.now, in.Result)
@@ -283,6 +292,9 @@ func (n *Node) endTurn() {
 	out.Disk = n.store.Take(out.Disk)
 	out.Deadline = min(n.store.NextDeadline(), n.sessions.NextDeadline(), n.queries.Deadline(), n.keeper.Deadline())
 	out.Deadline = min(out.Deadline, n.replica.NextDeadline(), n.cluster.Deadline(), n.retention.Deadline(), n.scheduler.Deadline())
+	if n.Ready() {
+		out.Deadline = min(out.Deadline, max(n.now.Mono, n.tenants.Deadline()))
+	}
 	if more || n.applying.left > 0 {
 		out.Deadline = n.now.Mono
 	}

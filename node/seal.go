@@ -2,6 +2,7 @@ package node
 
 import (
 	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -12,10 +13,10 @@ import (
 // (storage.md, "Retention").
 const (
 	// A segment is sealed when it reaches 1/sealRoomShare of the room for
-	// publishes.
+	// publishes, or of its tenant's quota.
 	sealRoomShare = 32
-	// No segment is sealed below sealBytesMin, or below 1/sealSizeShare of its
-	// usual size.
+	// No segment is sealed below sealBytesMin. The disk alone seals none below
+	// 1/sealSizeShare of its usual size.
 	sealBytesMin  = 256 << 10
 	sealSizeShare = 64
 )
@@ -34,13 +35,24 @@ func (s sealing) onApplied(n *Node) {
 	if n.op.Kind == op.KindTrim && n.op.Cause == op.CauseSeal {
 		delete(s, sealedPartition{n.op.Topic, n.op.Partition})
 	}
-	a, settings := &n.result.Append, n.view.Settings()
-	if !a.Present || n.drain.active || settings.Version < feature.Trims {
+	settings := n.view.Settings()
+	if n.drain.active || settings.Version < feature.Trims {
 		return
 	}
-	limit := max(n.space.roomForPublishes(n)/sealRoomShare, int64(settings.SegmentMaxBytes)/sealSizeShare, sealBytesMin)
+	if a := &n.result.Append; a.Present {
+		forDisk := max(n.space.roomForPublishes(n)/sealRoomShare, int64(settings.SegmentMaxBytes)/sealSizeShare)
+		s.sealAt(n, a, min(forDisk, n.tenants.Quota(a.Topic)/sealRoomShare))
+	}
+	if a := &n.result.StepRecord; a.Present {
+		s.sealAt(n, a, n.tenants.Quota(a.Topic)/sealRoomShare)
+	}
+}
+
+// sealAt ends the segment of a record if it has reached so many bytes.
+func (s sealing) sealAt(n *Node, a *machine.Append, limit int64) {
+	limit = max(limit, sealBytesMin)
 	key := sealedPartition{a.Topic, a.Partition}
-	if limit >= int64(settings.SegmentMaxBytes) || n.store.ActiveBytes(a.Topic, a.Partition) < limit || s[key] {
+	if limit >= int64(n.view.Settings().SegmentMaxBytes) || n.store.ActiveBytes(a.Topic, a.Partition) < limit || s[key] {
 		return
 	}
 	// A Trim up to sequence 0 removes nothing. If it is refused, the next

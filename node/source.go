@@ -72,7 +72,8 @@ func (s source) Broker() inspect.BrokerInfo {
 		info.LeaderID, info.Quorum = info.NodeID, inspect.QuorumHealthy
 	}
 	if n.Ready() {
-		info.Limits = n.portLimits(n.sessions.Limits(nil))
+		info.Tenants = n.tenants.Describe()
+		info.Limits = n.portLimits(storedLimit(n.sessions.Limits(nil), info.Tenants))
 	}
 	n.cluster.Describe(&info)
 	return info

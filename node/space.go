@@ -2,6 +2,7 @@ package node
 
 import (
 	"github.com/mortarmq/mortarmq/node/internal/host"
+	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/store"
 )
 
@@ -14,9 +15,24 @@ type diskSpace struct {
 	// Bytes of the reserve that results have taken since there last was room.
 	borrowed      int64 // by children
 	borrowedSmall int64 // by other jobs
+	steps         stepsInReserve
 
 	loggedLow bool // what the log said last, so that it also says when it ends
 	log       host.Throttle
+}
+
+// stepsInReserve is what workflows have done since there last was room.
+type stepsInReserve struct {
+	borrowed   int64               // bytes
+	areWaiting bool                // their margin is used up
+	stopped    map[op.TopicID]bool // the queues that start no job
+}
+
+// resumeSteps lets workflows go on once there is room.
+func (s *diskSpace) resumeSteps(n *Node) {
+	if (s.steps.borrowed > 0 || s.steps.areWaiting) && n.Serving() && !(broker{n}).LacksRoom() {
+		s.steps = stepsInReserve{}
+	}
 }
 
 // onChanged takes EventSpaceChanged.

@@ -290,8 +290,7 @@ func TestWorkflowOnFullDisk(t *testing.T) {
 	f.equal(f.spawn(j, 1).Error, api.Error{})
 	f.equal(f.waitForSet(j).Step.State, api.StepDone)
 	f.equal(*f.children(j, 0).Items[0].Result, "kept")
-	f.equal(f.save(j, "a", "1").Reason, reason.WorkflowRoom)
-	f.equal(strings.Contains(f.save(j, "a", "1").Message, "disk"), true)
+	f.equal(f.save(j, "a", "1"), flowResult{})
 	f.finish(j, "")
 
 	f.node.space.borrowed = f.node.space.reserve

@@ -38,7 +38,7 @@ var statesWanted = []string{
 	"sim.receives_full", "sim.receive_canceled", "code.GROUP_EXISTS_MISMATCH", "code.MUTATION_NOT_PACKABLE",
 	"code.SEQ_GAP", "code.SEQ_EXPIRED", "code.PRODUCER_SEQ_INVALID", "code.UNKNOWN_TOPIC", "code.UNKNOWN_PARTITION", "code.INVALID_TOPIC",
 	"code.TOPIC_EXISTS_MISMATCH", "code.STALE_OWNER", "code.UNKNOWN_DELIVERY", "code.UNKNOWN_MEMBER", "code.STALE_GENERATION",
-	"code.STORAGE_HIGH_WATERMARK", "code.RATE_LIMITED", "code.NOT_PERMITTED", "sim.user_removed",
+	"code.STORAGE_HIGH_WATERMARK", "code.RATE_LIMITED", "code.NOT_PERMITTED", "sim.user_removed", "node.beyond_quota",
 }
 
 // clusterStatesWanted are those that only three nodes reach.

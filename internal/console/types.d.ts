@@ -45,7 +45,10 @@ interface TopicOverview extends Counts, Workforce {
   still: number; items: GroupOverview[];
   dead_letter_topic?: string; letters_there?: number; letters_shared?: boolean; dead_letter_topic_of?: number
 }
-interface Overview extends Counts, Workforce { topics: number; queues: number; groups: number; still: number; matched: number; items: TopicOverview[] }
+interface Tenant { user: string; stored_bytes: number; message_bytes: number; max_stored_bytes: number; state: string }
+interface Overview extends Counts, Workforce {
+  topics: number; queues: number; groups: number; still: number; matched: number; items: TopicOverview[]; tenants?: Tenant[]
+}
 interface Sample extends Counts { unix_ms: number }
 interface NodeHistory { free_bytes: number; total_bytes: number; sync_us: number; step_ms: number; items: Sample[] }
 interface Setting { name: string; value: number; source: string; text?: string; warning?: string }

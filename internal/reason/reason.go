@@ -45,12 +45,13 @@ const (
 	IDRoom         = "id_room"          // max_message_ids
 	NameRoom       = "name_room"        // the names of jobs
 	CancelRoom     = "cancel_room"      // the ranges of cancelled jobs, which a replace adds to
+	StoredRoom     = "stored_room"      // max_stored_bytes
 )
 
 // IsRoom reports whether a reason is one of those.
 func IsRoom(reason string) bool {
 	switch reason {
-	case DelayedRoom, DelayedKeyRoom, IDRoom, NameRoom, CancelRoom:
+	case DelayedRoom, DelayedKeyRoom, IDRoom, NameRoom, CancelRoom, StoredRoom:
 		return true
 	}
 	return false
@@ -78,6 +79,7 @@ var phrases = []struct {
 	{IDRoom, wire.CodeQuotaExceeded, "raise max_message_ids"},
 	{NameRoom, wire.CodeQuotaExceeded, "jobs with a name"},
 	{CancelRoom, wire.CodeQuotaExceeded, "scattered jobs are cancelled"},
+	{StoredRoom, wire.CodeQuotaExceeded, "max_stored_bytes is reached"},
 	{GroupsMemory, wire.CodeQuotaExceeded, "groups_max_bytes is used up"},
 	{DeliveryEnded, wire.CodeUnknownDelivery, "has ended"},
 	{WorkflowLimit, wire.CodeQuotaExceeded, "a workflow has at most"},

@@ -42,6 +42,8 @@ type User struct {
 	// with which the HTTP port acts for them. Find accepts only the digest,
 	// because anybody can compute an id.
 	Delegates map[Digest]Digest
+	// Storage is the quota max_stored_bytes.
+	Storage Storage
 }
 
 // Quota bounds all connections of a user to one node together. 0 is no bound.
@@ -125,6 +127,9 @@ func (u *User) fingerprint() uint64 {
 	for id := range u.Delegates { // order-free: sorted below
 		facts = append(facts, fmt.Sprintf("oidc %x", id))
 	}
+	for _, pattern := range u.Storage.Topics {
+		facts = append(facts, fmt.Sprintf("storage %d %q", u.Storage.MaxBytes, pattern))
+	}
 	slices.Sort(facts)
 	sum := sha256.Sum256([]byte(strings.Join(slices.Compact(facts), "\n")))
 	return binary.BigEndian.Uint64(sum[:])
@@ -145,6 +150,9 @@ func (us *Users) add(u *User) error {
 		if err := r.validate(); err != nil {
 			return fmt.Errorf("%q: %w", r.Pattern, err)
 		}
+	}
+	if err := u.Storage.validate(); err != nil {
+		return err
 	}
 	for _, d := range u.Digests {
 		if other := us.byDigest[d]; other != nil {
@@ -171,6 +179,21 @@ func (us *Users) Find(d Digest) *Login { return us.byDigest[d] }
 
 // Has reports whether there is a user of that name.
 func (us *Users) Has(name string) bool { return us.byName[name] != nil }
+
+// Tenants returns the users with a bound on their Storage, by name. It is empty
+// for nil.
+func (us *Users) Tenants() (tenants []*User) {
+	if us == nil {
+		return nil
+	}
+	for _, u := range us.byName { // order-free: sorted below
+		if u.Storage.MaxBytes > 0 {
+			tenants = append(tenants, u)
+		}
+	}
+	slices.SortFunc(tenants, func(a, b *User) int { return strings.Compare(a.Name, b.Name) })
+	return tenants
+}
 
 // ExpiryOf returns the Unix time in seconds at which a token expires, if it
 // does. It also knows the tokens that At has removed.

@@ -16,7 +16,8 @@ import (
 )
 
 const (
-	overviewTopicsMax = 100
+	overviewTopicsMax  = 100
+	overviewTenantsMax = 100
 	// An answer has overviewGroupsMax groups, in equal shares for its topics.
 	overviewGroupsMax = 300
 	// The reason for a stall is cached for reasonAge. A request spends at most
@@ -100,6 +101,11 @@ func (h *handler) overview(w http.ResponseWriter, r *http.Request) {
 	}
 
 	body, found := c.search(r.Context(), p.Get("topic"), kind, strings.ToLower(p.Get("search")))
+	for _, t := range c.tenants {
+		if scope := scopeOf(r.Context()); (scope == nil || scope.User.Name == t.User) && len(body.Tenants) < overviewTenantsMax {
+			body.Tenants = append(body.Tenants, t)
+		}
+	}
 	if key != nil {
 		sortTopics(found, key)
 	}

@@ -36,12 +36,13 @@ const (
 // snapshot has the counts of all topics and groups at one time. It is
 // immutable, so requests share it.
 type snapshot struct {
-	at     time.Time
-	maxAge time.Duration
-	leads  bool      // if not, it has no topics
-	since  time.Time // of the first snapshot in a row that leads
-	syncs  syncCount
-	topics []api.TopicOverview // by name
+	at      time.Time
+	maxAge  time.Duration
+	leads   bool      // if not, it has no topics
+	since   time.Time // of the first snapshot in a row that leads
+	syncs   syncCount
+	topics  []api.TopicOverview // by name
+	tenants []api.Tenant
 	// jobTags has the topics with shared groups.
 	jobTags  map[string]wire.JobTag
 	hasNames map[string]bool // the queues in which a job has a name
@@ -146,7 +147,7 @@ func (c *snapshot) next(s *inspect.Stats, now time.Time) *snapshot {
 		at: now, leads: s.Broker.Serving && whole, syncs: syncCount{micros: s.FlushMicros.Sum},
 		published: make(map[uint16]meter, len(s.Topics)), settled: make(map[string]meter, len(s.Groups)),
 		jobTags: make(map[string]wire.JobTag, len(s.Groups)), outcomes: make(map[string]outcomes, len(c.outcomes)),
-		hasNames: map[string]bool{},
+		hasNames: map[string]bool{}, tenants: s.Broker.Tenants,
 	}
 	n.since = now
 	if c.leads {

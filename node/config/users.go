@@ -33,6 +33,8 @@ type fileUser struct {
 	MaxConnections     count      `json:"max_connections"`
 	PublishesPerSecond count      `json:"publishes_per_second"`
 	BytesPerSecond     size       `json:"bytes_per_second"`
+	MaxStoredBytes     size       `json:"max_stored_bytes"`
+	StoredTopics       oneOrMore  `json:"stored_topics"`
 	AccessKeys         accessKeys `json:"access_keys"`
 	OIDC               oidcRules  `json:"oidc"`
 	Priority           count      `json:"priority"`
@@ -162,6 +164,7 @@ func parseUsers(data []byte, dir string, secret []byte) (file *usersFile, warnin
 	if json.Unmarshal(list, &users) != nil || users == nil {
 		return nil, nil, errNotUsers
 	}
+	check.warnOfStorage(users)
 	file.users, err = usersOf(users, &file.oidc)
 	for _, u := range users {
 		// An error would keep a user's last rule in force after its removal.
@@ -184,6 +187,10 @@ func usersOf(file []fileUser, oidc *authn.Config) (*access.Users, error) {
 		u.Quota = access.Quota{Connections: int64(f.MaxConnections), PublishesPerSecond: int64(f.PublishesPerSecond), BytesPerSecond: int64(f.BytesPerSecond)}
 		if err := cmp.Or(addTokens(u, f.Digests), addRules(oidc, u, f.OIDC, f.Priority, owners)); err != nil {
 			return nil, fmt.Errorf("user %q: %w", f.Name, err)
+		}
+		u.Storage = access.Storage{MaxBytes: int64(f.MaxStoredBytes), Topics: f.StoredTopics}
+		if f.StoredTopics == nil && f.MaxStoredBytes > 0 {
+			u.Storage.Topics = f.Publish
 		}
 		give := func(right access.Rights, patterns []string) {
 			for _, p := range patterns {

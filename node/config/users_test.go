@@ -1,6 +1,7 @@
 package config
 
 import (
+	"fmt"
 	"io"
 	"os"
 	"path/filepath"
@@ -47,5 +48,31 @@ func TestUsersFile(t *testing.T) {
 	write(`{"users": []}`)
 	if changed, err := c.Watched[0].Reread(); !changed || c.Users().Has("u") {
 		t.Fatal(err)
+	}
+}
+
+// Goal: max_stored_bytes covers what its user may publish to, unless it has
+// topics of its own. A doubtful quota gets a warning, and a wrong one an error.
+func TestStorageQuota(t *testing.T) {
+	for keys, want := range map[string]string{
+		`"max_stored_bytes": "1KiB", "publish": "a.>"`:                "1024 [a.>] []",
+		`"max_stored_bytes": 1, "publish": ">", "stored_topics": "x"`: "1 [x] []",
+		`"max_stored_bytes": 1, "publish": ">"`:                       "topics of other users",
+		`"max_stored_bytes": 1, "publish": "b.>"`:                     "each user can stop the other",
+		`"stored_topics": "x"`:                                        "no effect",
+		`"max_stored_bytes": 1`:                                       "covers no topic",
+		`"max_stored_bytes": -1`:                                      "below 0",
+		`"max_stored_bytes": 1, "stored_topics": "a-*"`:               "a pattern is",
+		`"max_stored_bytes": 1, "stored_topics": "a.dlq"`:             "source topic",
+	} {
+		file, warnings, err := parseUsers([]byte(`{"users": [{"name": "a", `+keys+`}, {"name": "b", "publish": "b.>", "max_stored_bytes": 9}]}`), "", nil)
+		got := fmt.Sprint(err)
+		if err == nil {
+			quota := file.users.Tenants()[0].Storage
+			got = fmt.Sprint(quota.MaxBytes, quota.Topics, warnings)
+		}
+		if !strings.Contains(got, want) {
+			t.Errorf("%s: %q lacks %q", keys, got, want)
+		}
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/mortarmq/mortarmq/internal/textfile"
+	"github.com/mortarmq/mortarmq/node/access"
 )
 
 // repeatsMax bounds the warnings about one users file.
@@ -82,5 +83,33 @@ func (uc *usersCheck) warnOfRepeats(members []textfile.Member) {
 			uc.warnings = append(uc.warnings, fmt.Sprintf("line %d: %q appears twice, and the later value replaces the earlier one", m.Line(), m.Name))
 		}
 		seen[name] = true
+	}
+}
+
+// warnOfStorage warns of a max_stored_bytes that may cover other topics than
+// its author thinks.
+func (uc *usersCheck) warnOfStorage(users []fileUser) {
+	warn := func(u *fileUser, format string, args ...any) {
+		if len(uc.warnings) < repeatsMax {
+			uc.warnings = append(uc.warnings, fmt.Sprintf("user %q: ", u.Name)+fmt.Sprintf(format, args...))
+		}
+	}
+	owners := map[string]string{} // by pattern
+	for i := range users {
+		u := &users[i]
+		if u.MaxStoredBytes == 0 && u.StoredTopics != nil {
+			warn(u, "stored_topics has no effect without max_stored_bytes")
+		}
+		if u.MaxStoredBytes == 0 || u.StoredTopics != nil {
+			continue
+		}
+		for _, pattern := range u.Publish {
+			if other := owners[pattern]; pattern == access.Everything || pattern == "*" {
+				warn(u, "max_stored_bytes covers %q, so it also counts and stops the topics of other users: set stored_topics", pattern)
+			} else if other != "" && other != u.Name {
+				warn(u, "max_stored_bytes covers %q, as does that of %q, so each user can stop the other: set stored_topics", pattern, other)
+			}
+			owners[pattern] = u.Name
+		}
 	}
 }

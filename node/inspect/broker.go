@@ -5,6 +5,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/lineage"
 	"github.com/mortarmq/mortarmq/internal/membership"
 	"github.com/mortarmq/mortarmq/node/internal/limits"
+	"github.com/mortarmq/mortarmq/wire/api"
 )
 
 // BrokerInfo is the state of the node in short.
@@ -29,6 +30,8 @@ type BrokerInfo struct {
 	Damaged []DamageInfo
 	// Limits is empty while the node recovers.
 	Limits []limits.Use
+	// Tenants are the users with max_stored_bytes, fullest first.
+	Tenants []api.Tenant
 
 	// Only with a peer port: this node's role, the voters and this node, and
 	// why Quorum is not healthy.

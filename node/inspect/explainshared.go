@@ -24,6 +24,8 @@ const (
 	HoldHeldJobs    Hold = "held_jobs"    // the code of workflows no longer fits their steps
 
 	HoldNoDeadLetterTopic Hold = "no_dead_letter_topic" // the topic that is named for dead letters does not exist
+
+	holdNoRoom Hold = "no_room" // max_stored_bytes or a full disk lets no job start
 )
 
 // keyBytesShown is how much of a key an explanation has.
@@ -59,7 +61,7 @@ func (i *Inspector) reasonShared(t machine.TopicView, g machine.GroupView, x *Ex
 }
 
 func (s *sharedStall) reason(t machine.TopicView) (Hold, string) {
-	n := &s.counts
+	n, noRoom := &s.counts, s.explainShared(&s.group).NoRoom
 	switch held := s.heldBy(&s.group, n.Ready); {
 	case s.source.JournalStalled():
 		return HoldDiskFull, TextJournalStalled
@@ -72,6 +74,8 @@ func (s *sharedStall) reason(t machine.TopicView) (Hold, string) {
 		return held, s.whyHeld(held)
 	case s.x.Cursor.Unsettled == 0:
 		return s.reasonIdle(HoldNothing, "everything is settled")
+	case noRoom != "":
+		return holdNoRoom, "no job starts, because " + noRoom
 	case n.Ready > 0:
 		// The jobs of other keys may lack a worker, which matters more.
 		hold, why := s.ready()

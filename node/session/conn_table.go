@@ -3,6 +3,7 @@ package session
 import (
 	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/net"
+	"github.com/mortarmq/mortarmq/node/internal/limits"
 	"github.com/mortarmq/mortarmq/node/session/internal/conn"
 	"github.com/mortarmq/mortarmq/node/work"
 	"github.com/mortarmq/mortarmq/wire"
@@ -103,6 +104,9 @@ func (cs *connections) waiting(ref Ref) (request, bool) {
 func (cs *connections) refusalText(code wire.Code) string {
 	if code == wire.CodeMetadataReadOnly && !cs.cfg.Quorum {
 		return cs.readOnlyText()
+	}
+	if code == wire.CodeQuotaExceeded { // every other quota brings its own text
+		return limits.TextStored
 	}
 	info, _ := code.Info()
 	return info.Advice

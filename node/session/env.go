@@ -29,6 +29,7 @@ type env struct {
 	leader     leadership
 	ids        idCounter
 	quota      quota
+	room       roomWaits
 	delays     delays
 	stopping   bool          // Stop was called
 	onlyVoter  bool          // see SetOnlyVoter

@@ -136,7 +136,7 @@ func (hs *hooks) start(id machine.HookID) bool {
 		if hs.proposal.Kind == op.KindPublish {
 			hs.conns.pool.OnProposed(len(rec.Value))
 		}
-	case wire.CodeStorageHighWatermark, wire.CodeInternal: // those behind it may need no record
+	case wire.CodeStorageHighWatermark, wire.CodeQuotaExceeded, wire.CodeInternal: // those behind it may need no record
 		hs.needsScan = true
 	default:
 		return false

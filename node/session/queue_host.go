@@ -60,6 +60,8 @@ func (h sharedHost) IndexIsFull() bool   { return h.indexIsFull() }
 func (h sharedHost) DeferRoom() int      { return h.deferRoom() }
 func (h sharedHost) ReserveDefers(n int) { h.delays.proposed = max(0, h.delays.proposed+n) }
 
+func (h sharedHost) LacksStorage(t op.TopicID) bool { return h.room.WhyJobsWait(t) != "" }
+
 func (h sharedHost) DeliveryIDs() (last op.DeliveryID, left uint64) {
 	return op.DeliveryID(op.MakeID(h.ids.epoch, h.ids.deliveries)), idsMax - h.ids.deliveries
 }
@@ -90,15 +92,18 @@ type SharedExplain struct {
 	// Failures counts the failed attempts that this leader has seen. It falls
 	// to 0 when the last worker is forgotten.
 	Failures uint64
+	// NoRoom says why a quota or a full disk lets no job start, or is "".
+	NoRoom string
 }
 
 // ExplainShared explains a shared group.
 func (s *Sessions) ExplainShared(id op.GroupID) SharedExplain {
 	status := s.shared.Status(id)
+	g, _ := s.view.Group(id)
 	return SharedExplain{
 		Receives: status.Receives, Waiting: status.Waiting, Dealing: status.Dispatching, LeasesHeld: status.LeasesHeld,
 		LacksMemory: s.groupBytes() >= s.cfg.GroupsMaxBytes, CannotDefer: s.deferRoom() <= 0,
 		Workers: status.Workers, OnProbation: status.OnProbation, Barred: status.Barred, Doubted: status.Doubted, Failures: status.Failures,
-		GoneWorkers: s.shared.GoneWorkers(id),
+		GoneWorkers: s.shared.GoneWorkers(id), NoRoom: s.room.WhyJobsWait(g.Topic),
 	}
 }

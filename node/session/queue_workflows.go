@@ -126,6 +126,7 @@ func (ws *workflows) execute(r request, call *wire.Call) {
 	case action.UsesFacts(&change) && !r.hasVersion("a workflow with an edition, a question or the start of a step", feature.StepFacts):
 	case ws.refusesForked(r, m.Receipt, true):
 	case !ws.admitsCall(r):
+	case ws.room.refusesRepeat(r, &change):
 	case !ws.admitsSizes(r, &change):
 	case m.Flags&(wire.FlagWorkflowTimeout|wire.FlagWorkflowUntil) != 0 && change.Millis > wire.MaxLongDelayMillis:
 		r.refuse(wire.CodeQuotaExceeded, "a workflow has at most 400 days for one wait: wait several times")
@@ -509,6 +510,7 @@ func (ws *workflows) onCallOutcome(ref uint64, o *op.Op, res *machine.Result) {
 	delete(ws.byRef, ref)
 	ws.ready.Push(call)
 
+	ws.noteRoom(call, o, res)
 	call.result.Order = res.Workflow.Order
 	switch c := o.WorkflowChange(); {
 	case call.code != wire.CodeOK, c.Action == op.WorkflowWrite, o.IsRefund():
@@ -535,6 +537,19 @@ func (ws *workflows) onCallOutcome(ref uint64, o *op.Op, res *machine.Result) {
 		step := steps.Describe(ws.view, &view, ws.broker.LogTime(), ws.wall)
 		step.Name, step.Signal, step.Offer = string(c.Name), string(c.Signal), res.Workflow.Offer
 		call.result.Step, call.value = &step, view.ValueRecord
+	}
+}
+
+// noteRoom tells roomWaits of a call's outcome, which that may turn into a
+// refusal.
+func (ws *workflows) noteRoom(call *workflowCall, o *op.Op, res *machine.Result) {
+	switch c := o.WorkflowChange(); {
+	case res.Workflow.Refusal == machine.WorkflowLacksRoom && c.Flags&op.WorkflowDiskFull != 0:
+		ws.room.onRefused(&c, res.Message)
+	case call.code == wire.CodeOK && !res.Cancelled:
+		if why := ws.room.onStored(call.topic, &c); why != "" {
+			call.code, call.message = wire.CodeQuotaExceeded, why
+		}
 	}
 }
 

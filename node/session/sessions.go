@@ -51,6 +51,7 @@ func New(cfg Config, m *machine.Machine, b Broker) *Sessions {
 		panic(err)
 	}
 	s := &Sessions{env: env{cfg: cfg.withDefaults(), view: m.View(), broker: b, reads: readIndexOf(b), standing: standingOf(b), work: m.Work()}}
+	s.room = newRoomWaits(&s.env)
 	s.checkAccess = unexported.Grant(s.check)
 	e := &s.env
 	s.conns = connections{env: e, pool: conn.NewPool(s.cfg.connLimits(), s.work), byID: map[net.ConnID]*clientConn{}}

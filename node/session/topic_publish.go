@@ -410,6 +410,9 @@ func (ts *topics) proposePublish(r request, ref Ref, bytes uint32) bool {
 		if code == wire.CodeInternal {
 			text = ts.broker.Unreadable(o.Topic, o.Partition, 0)
 		}
+		if c := o.WorkflowChange(); c.Action == op.WorkflowSpawn && (code == wire.CodeQuotaExceeded || code == wire.CodeStorageHighWatermark) {
+			ts.room.onRefused(&c, r.c.conns.refusalText(code))
+		}
 		r.refuse(code, text)
 		return false
 	}

@@ -53,7 +53,28 @@ type Overview struct {
 	Items   []TopicOverview `json:"items"`
 	Queues  int             `json:"queues"` // of Topics
 	Workforce
+	// Tenants has the users with max_stored_bytes, fullest first and at most
+	// 100. A caller who may not see all topics gets only itself.
+	Tenants []Tenant `json:"tenants,omitempty"`
 }
+
+// Tenant is what the topics of a user with max_stored_bytes keep on disk.
+type Tenant struct {
+	_ struct{}
+
+	User           string `json:"user"`
+	StoredBytes    int64  `json:"stored_bytes"`
+	MessageBytes   int64  `json:"message_bytes"` // the part of StoredBytes that is messages and jobs
+	MaxStoredBytes int64  `json:"max_stored_bytes"`
+	State          string `json:"state"`
+}
+
+// The states of a Tenant.
+const (
+	TenantOK       = "ok"
+	TenantFull     = "full"      // publishes are refused
+	TenantJobsWait = "jobs_wait" // the margin is used up too
+)
 
 // TopicOverview is a topic in /v1/overview.
 type TopicOverview struct {

@@ -32,7 +32,7 @@ func (b *batch) publish(ctx context.Context, waits bool) []Outcome {
 	backoff := roomwait.Backoff{Next: 20 * time.Millisecond, Max: time.Second}
 	for {
 		open = b.storeWhatFits(ctx, open)
-		if len(open) == 0 || !waits || !backoff.Pause(ctx) {
+		if len(open) == 0 || !waits || isBeyondQuota(b.outcomes[open[0]].Err) || !backoff.Pause(ctx) {
 			return b.outcomes
 		}
 	}
@@ -107,9 +107,18 @@ func roomRefusal(err error) *client.Error {
 	return nil
 }
 
+// isBeyondQuota reports whether a publish was refused at max_stored_bytes. It
+// must not wait, because its body takes memory that all tenants share.
+func isBeyondQuota(err error) bool {
+	e := roomRefusal(err)
+	return e != nil && e.Reason == reason.StoredRoom
+}
+
 // needsRoom reports whether a message counts against the limit of a reason.
 func needsRoom(m *client.Message, why string) bool {
 	switch why {
+	case reason.StoredRoom:
+		return true
 	case reason.IDRoom:
 		return m.ID != "" && !m.RetryID
 	case reason.NameRoom:

@@ -5,11 +5,11 @@ import { get } from "./api.js";
 import { Charts } from "./chart.js";
 import { getOverview } from "./counts.js";
 import { h, update } from "./dom.js";
-import { counted, duration, number, sentence } from "./format.js";
+import { bytes, counted, duration, number, sentence } from "./format.js";
 import { getMembers, nodeTable } from "./nodes.js";
 import { queueColumns } from "./topics.js";
 import { isTroubled, troubles } from "./trouble.js";
-import { card, groupLink, link, note, table, tiles, topicLink } from "./widgets.js";
+import { badge, card, groupLink, link, note, table, tiles, topicLink } from "./widgets.js";
 
 /** @type {Record<string, string[]>} tone and words, by the broker's level */
 const levels = {
@@ -67,7 +67,8 @@ export function overviewPage({ root, me }) {
       update(backlogs);
       return;
     }
-    update(numbers, tiles(sums, address("dead"), sums.queues > 0), await attention(worst, mayRead), queues.matched > 0 && queueTable(queues));
+    update(numbers, tiles(sums, address("dead"), sums.queues > 0), await attention(worst, mayRead), queues.matched > 0 && queueTable(queues),
+      sums.tenants && tenantTable(sums.tenants));
     update(backlogs,
       ranking("Largest backlog", largest.items, (t) => t.ready + t.blocked, number),
       ranking("Oldest backlog", oldest.items, (t) => (t.dead_letter_topic_of ? 0 : t.oldest_due_ms), duration));
@@ -81,7 +82,7 @@ export function overviewPage({ root, me }) {
 function healthLine(broker, sums) {
   const [tone, words] = levels[broker.level] ?? ["warn", `The broker is ${broker.level}`];
   const wrong = [
-    broker.warnings && "a limit is nearly used up",
+    sums?.tenants?.some((t) => t.state !== "ok") ? "a storage quota is used up" : broker.warnings && "a limit is nearly used up",
     sums?.failing && "jobs are failing",
     sums?.held_jobs && "workflows have diverged",
     sums?.still && "work is stalled",
@@ -125,6 +126,26 @@ async function attention(overview, mayRead) {
 function queueTable(queues) {
   return card("", table(queueColumns(queues), queues.items),
     queues.matched > queues.items.length && h("div", { class: "foot" }, link("queues", {}, `All ${counted(queues.matched, "queue")}`)));
+}
+
+/** @param {Tenant[]} tenants */
+function tenantTable(tenants) {
+  /** @param {Tenant} t */
+  const state = (t) => {
+    if (t.state === "jobs_wait") return badge("bad", "jobs wait");
+    if (t.state === "full") return badge("bad", "publishes rejected");
+    return t.stored_bytes >= 0.8 * t.max_stored_bytes ? badge("warn", "nearly full") : badge("good", "ok");
+  };
+  return card("Storage quotas", table([
+    { title: "User", cell: (t) => t.user },
+    { title: "State", cell: state },
+    { title: "Used", kind: "wide", cell: (t) => [
+      h("progress", { value: t.stored_bytes, max: t.max_stored_bytes, "aria-hidden": "true" }), `${number(Math.floor(100 * t.stored_bytes / t.max_stored_bytes))}%`,
+    ] },
+    { title: "Messages", kind: "number wide", cell: (t) => bytes(t.message_bytes) },
+    { title: "All data", kind: "number", cell: (t) => bytes(t.stored_bytes) },
+    { title: "Quota", kind: "number", cell: (t) => bytes(t.max_stored_bytes) },
+  ], tenants));
 }
 
 /**

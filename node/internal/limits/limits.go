@@ -8,6 +8,18 @@ import "fmt"
 // TextNames refuses a job at the limit of names.
 const TextNames = "all queues together have 4000000 jobs with a name, or 128 MiB of names, which is the limit: let such jobs end, or cancel some"
 
+// The texts for a tenant's quota and a full disk. Package reason knows phrases
+// of the first three.
+const (
+	TextStored     = "max_stored_bytes is reached for this topic: " + freeSpace
+	TextStepsQuota = "the broker has no room for more workflow state: this topic is beyond max_stored_bytes; " + freeSpace
+	TextStepsDisk  = "the broker has no room for more workflow state: a disk is nearly full"
+	TextJobsQuota  = "max_stored_bytes and its margin are used up: " + freeSpace
+	TextJobsDisk   = "a disk is too full to save the steps of this queue: free some space"
+
+	freeSpace = "shorten keep_finished_ms or retention, purge or cancel jobs, or ask for a larger quota"
+)
+
 // warnPercent is the use from which on an operator is warned.
 const warnPercent = 80
 

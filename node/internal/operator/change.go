@@ -7,6 +7,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/internal/host"
+	"github.com/mortarmq/mortarmq/node/internal/limits"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/session"
@@ -110,6 +111,9 @@ func (c *change) report(a *inspect.Answer) {
 // end makes the change propose nothing more. Of several refusals it keeps the
 // first, unless a later one says that the outcome is unknown.
 func (c *change) end(code wire.Code, message string) {
+	if code == wire.CodeQuotaExceeded && message == "" { // only Propose gives no text
+		message = limits.TextStored
+	}
 	c.ended = true
 	if c.code == wire.CodeOK || code == wire.CodeQuorumLost {
 		c.code = code

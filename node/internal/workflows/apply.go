@@ -5,6 +5,7 @@ package workflows
 
 import (
 	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/node/internal/limits"
 	"github.com/mortarmq/mortarmq/node/internal/streams"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
@@ -27,7 +28,7 @@ const (
 	textRestartableSteps   = "a workflow has at most 1024 steps, sets and waits: call restart before that, and the job begins anew without them"
 	textWaitingSignals     = "a workflow has at most 1024 waiting signals, with 4 MiB of values: send this one when it has taken some"
 	textStatusKeys         = "a workflow has at most 256 keys in its status: use fewer, and overwrite them"
-	textWorkflowDisk       = "the broker has no room for more workflow state: a disk is nearly full"
+	textWorkflowDisk       = limits.TextStepsDisk
 	textStepKind           = "the workflow has a step of another kind with this name: give each step its own name"
 )
 

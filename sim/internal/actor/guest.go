@@ -312,7 +312,10 @@ func (w *Actors) writeUsers() {
 	list := []access.User{{Name: "all", Digests: []access.Digest{TokenDigest}, Rules: []access.Rule{{Rights: access.Any, Pattern: access.Everything}}}}
 	for _, g := range w.guests {
 		if last := g.grants[len(g.grants)-1]; last.tokens != [2]bool{} {
-			list = append(list, last.user(g.net.Name(), g.quota))
+			user := last.user(g.net.Name(), g.quota)
+			// Two of three grants have a quota, which a few messages use up.
+			user.Storage = access.Storage{MaxBytes: int64(len(g.grants)%3) * 256, Topics: GuestTopics[:1]}
+			list = append(list, user)
 		}
 	}
 	var err error

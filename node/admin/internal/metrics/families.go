@@ -57,6 +57,9 @@ var (
 	limitUsed = gauge("limit_used", "Current usage of a limit.", "limit")
 	limitMax  = gauge("limit_max", "The usage at which a limit is reached.", "limit")
 
+	tenantStored = gauge("tenant_stored_bytes", "What the topics of a user with max_stored_bytes keep on this node's disk.", "user")
+	tenantMax    = gauge("tenant_max_stored_bytes", "The quota max_stored_bytes of a user.", "user")
+
 	oldestDelivery = gauge("group_oldest_delivery_seconds",
 		"How long a consumer of a group has had the unsettled message that was delivered first. Absent if there is none.", "topic", "group")
 	oldest       = gauge("group_oldest_unsettled_seconds", "Age of the oldest message that a group has not settled. Absent if there is none.", "topic", "group")

@@ -125,6 +125,10 @@ func (c Scrape) node(e emitter) {
 		e.put(limitUsed, float64(use.Used), use.Name)
 		e.put(limitMax, float64(use.Max), use.Name)
 	}
+	for _, t := range b.Tenants {
+		e.put(tenantStored, float64(t.StoredBytes), t.User)
+		e.put(tenantMax, float64(t.MaxStoredBytes), t.User)
+	}
 	for _, r := range c.Stats.Rejected {
 		e.put(rejected, float64(r.Count), r.Code.String())
 	}

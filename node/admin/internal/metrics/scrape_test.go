@@ -18,6 +18,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/internal/activity"
 	"github.com/mortarmq/mortarmq/node/internal/limits"
+	"github.com/mortarmq/mortarmq/wire/api"
 )
 
 // Goal: docs/reference/metrics.md names exactly the metrics that exist.
@@ -40,7 +41,8 @@ func TestMetricsDocs(t *testing.T) {
 		Broker: inspect.BrokerInfo{
 			Lineage: lineage.Info{ID: lineage.ID{2}, Retired: [2]lineage.ID{{1}}},
 
-			Limits: []limits.Use{{}}, Reports: []inspect.CodeCount{{}}, Peers: []inspect.PeerInfo{{Met: true, HasProgress: true}},
+			Tenants: []api.Tenant{{}},
+			Limits:  []limits.Use{{}}, Reports: []inspect.CodeCount{{}}, Peers: []inspect.PeerInfo{{Met: true, HasProgress: true}},
 			Members: []membership.Status{{Node: membership.Node{Role: membership.Standby}, Comparison: &membership.Comparison{}}}, Role: inspect.RoleLeader,
 		},
 	}, Relay: relay.New(relay.Options{}), Expiries: map[string]time.Time{"tls_cert_file": {}}, ReloadFailures: map[string]bool{"users": true},

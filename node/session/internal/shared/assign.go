@@ -58,6 +58,10 @@ func (d *dispatch) read(s *scan, seq op.Sequence) (format.Record, bool) {
 // machine.Plan gives. It reports whether it has run out of jobs that may start,
 // rather than out of receives or bounds.
 func (d *dispatch) assignJobs() (exhausted bool) {
+	if d.gs.host.LacksStorage(d.state.Topic) {
+		d.retryIn(memoryPause)
+		return true
+	}
 	if d.gs.view.Settings().Version < feature.JobIndex {
 		return d.assignReady()
 	}

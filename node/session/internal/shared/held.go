@@ -11,7 +11,7 @@ func (d *dispatch) heldBy() string {
 	if limits.Paused {
 		return "paused"
 	}
-	limited := limits.LimitedKeys > 0
+	limited := limits.LimitedKeys > 0 || d.gs.host.LacksStorage(d.state.Topic)
 	for _, s := range [...]op.Setting{op.SettingMaxRunning, op.SettingMaxRunningPerKey, op.SettingMaxRate, op.SettingMaxRatePerKey} {
 		limited = limited || view.GroupSetting(id, s, s.Info().Default) != 0
 	}

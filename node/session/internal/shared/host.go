@@ -73,6 +73,8 @@ type Budget interface {
 	LacksMemory() bool
 	// IndexIsFull reports whether the indexes have used up their part of it.
 	IndexIsFull() bool
+	// LacksStorage reports whether a quota or a full disk stops a topic's jobs.
+	LacksStorage(op.TopicID) bool
 	// DeferRoom returns past how many more delayed jobs the groups may move.
 	DeferRoom() int
 	// ReserveDefers takes n of that room while an op is in the log's queue. A

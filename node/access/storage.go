@@ -1,0 +1,41 @@
+package access
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// Storage bounds what some topics keep on disk, whoever writes to them.
+type Storage struct {
+	_ struct{}
+
+	MaxBytes int64    // 0 is no bound
+	Topics   []string // patterns, as in a Rule
+}
+
+func (s *Storage) validate() error {
+	switch {
+	case s.MaxBytes < 0:
+		return errors.New("max_stored_bytes is below 0: use 0 for no limit")
+	case s.MaxBytes > 0 && len(s.Topics) == 0:
+		return errors.New("max_stored_bytes covers no topic: give the user publish, or list patterns in stored_topics")
+	case len(s.Topics) > RulesMax:
+		return fmt.Errorf("stored_topics has at most %d patterns", RulesMax)
+	}
+	for _, pattern := range s.Topics {
+		if strings.HasSuffix(pattern, dlqSuffix) {
+			return fmt.Errorf("stored_topics: %q: dead letters count with their source topic, so name that", pattern)
+		}
+		if err := (Rule{Pattern: pattern}).validate(); err != nil {
+			return fmt.Errorf("stored_topics: %q: %w", pattern, err)
+		}
+	}
+	return nil
+}
+
+// Covers reports whether a topic counts against the bound.
+func (s *Storage) Covers(topic string) bool {
+	return slices.ContainsFunc(s.Topics, func(pattern string) bool { return Rule{Pattern: pattern}.matches(topic) })
+}

@@ -1,0 +1,250 @@
+// Package tenants accounts for what the topics of each user with
+// max_stored_bytes keep on this node's disk (tenants.md).
+//
+// A [Ledger] measures the topics in rounds, and adds what is proposed and
+// appended in between. Followers keep one too, so a new leader enforces the
+// quotas from its first op.
+//
+// # Invariants
+//
+//  1. A tenant's stored bytes are the sum of those of its topics.
+//  2. Nothing here is replicated, and Apply never reads it.
+//  3. Without a quota there are no rounds.
+package tenants
+
+import (
+	"cmp"
+	"math"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/container"
+	"github.com/mortarmq/mortarmq/node/access"
+	"github.com/mortarmq/mortarmq/node/internal/hidden"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/work"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+const (
+	roundPause = clock.Second
+	// perVisit is how many partitions or tenants count as one visit.
+	perVisit = 16
+)
+
+// Store tells the size of a partition's segments, written or not.
+type Store interface {
+	StoredBytes(op.TopicID, op.PartitionID) int64
+}
+
+// Ledger has the accounts of all tenants.
+type Ledger struct {
+	view  machine.View
+	store Store
+
+	tenants []*tenant             // by name
+	topics  map[op.TopicID]*topic // by the id of the source
+
+	charges  container.FIFO[charge]
+	outcomes uint64 // of this node's proposals so far
+
+	nextAt   clock.Instant // of the round's next step
+	measured op.TopicID    // last, in this round
+}
+
+// topic is a topic together with its dead-letter topic.
+type topic struct {
+	tenants []*tenant
+	stored  bytes
+}
+
+// charge is an op that is proposed and has no outcome yet.
+type charge struct {
+	until uint64 // the value of Ledger.outcomes that ends it
+	topic *topic
+	bytes bytes
+}
+
+// New returns a Ledger without tenants.
+func New(view machine.View, store Store) *Ledger { return &Ledger{view: view, store: store} }
+
+// SetUsers takes the quotas from a version of the users, which may be nil.
+func (l *Ledger) SetUsers(users *access.Users) {
+	next := users.Tenants()
+	if slices.EqualFunc(l.tenants, next, (*tenant).hasQuotaOf) {
+		return
+	}
+	l.tenants = nil
+	for _, u := range next {
+		l.tenants = append(l.tenants, &tenant{user: u})
+	}
+	l.Reset()
+}
+
+// Reset forgets all measurements, because the node's files are replaced.
+func (l *Ledger) Reset() {
+	*l = Ledger{view: l.view, store: l.store, tenants: l.tenants, topics: map[op.TopicID]*topic{}}
+	for _, t := range l.tenants {
+		*t = tenant{user: t.user}
+	}
+}
+
+// HasTenants reports whether any user has the quota.
+func (l *Ledger) HasTenants() bool { return len(l.tenants) > 0 }
+
+// Deadline returns when Tick has something to do.
+func (l *Ledger) Deadline() clock.Instant {
+	if !l.HasTenants() {
+		return clock.Never
+	}
+	return l.nextAt
+}
+
+// Tick measures as many topics as the work budget of queries allows.
+func (l *Ledger) Tick(now clock.Instant) {
+	meter := l.view.Work()
+	for l.Deadline() <= now && !meter.Full(work.Queries) {
+		meter.Step(work.Queries, "tenants")
+		meter.Visit(1)
+		next, ok := l.view.NextTopic(l.measured)
+		l.measured = next.ID
+		if !ok {
+			l.nextAt = now.Add(roundPause)
+		} else if t := l.find(next.ID); t != nil && !next.IsTwin {
+			l.measure(t, &next)
+		}
+	}
+}
+
+// find returns the account of a topic, or nil if no quota covers it.
+func (l *Ledger) find(id op.TopicID) *topic {
+	if !l.HasTenants() || id == 0 {
+		return nil
+	}
+	t, isKnown := l.topics[id.Source()]
+	if isKnown {
+		return t
+	}
+	source, exists := l.view.Topic(id.Source())
+	if !exists {
+		return nil
+	}
+	l.view.Work().Visit(len(l.tenants) / perVisit)
+	var covering []*tenant
+	for _, owner := range l.tenants {
+		if owner.user.Storage.Covers(source.Name) {
+			covering = append(covering, owner)
+		}
+	}
+	if len(covering) > 0 {
+		t = &topic{tenants: covering}
+		l.measure(t, &source)
+	}
+	l.topics[source.ID] = t
+	return t
+}
+
+func (l *Ledger) measure(t *topic, source *machine.TopicView) {
+	l.view.Work().Visit((2*int(source.Partitions) + len(t.tenants)) / perVisit)
+	var stored bytes
+	for _, id := range [...]op.TopicID{source.ID, source.ID.Twin()} {
+		for p := range op.PartitionID(source.Partitions) {
+			stored = stored.plus(bytesIn(id, p, l.store.StoredBytes(id, p)))
+		}
+		for i := range hidden.Table {
+			stored.output += l.store.StoredBytes(id, hidden.Table[i].ID)
+		}
+	}
+	t.grow(stored.minus(t.stored))
+}
+
+func (t *topic) grow(by bytes) {
+	t.stored = t.stored.plus(by)
+	for _, owner := range t.tenants {
+		owner.stored = owner.stored.plus(by)
+		if !owner.isBeyondMargin(owner.stored) {
+			owner.late = 0
+		}
+	}
+}
+
+// OnAppend is called before a record of n bytes goes to the store.
+func (l *Ledger) OnAppend(id op.TopicID, part op.PartitionID, n int) {
+	t := l.find(id)
+	if t == nil {
+		return
+	}
+	for _, owner := range t.tenants {
+		owner.late += int64(n) // grow takes it back within the margin
+	}
+	t.grow(bytesIn(id, part, int64(n)))
+}
+
+// OnDeleted is called when a topic is deleted. A later one may get its id.
+func (l *Ledger) OnDeleted(id op.TopicID) {
+	if t := l.topics[id]; t != nil {
+		t.grow(bytes{}.minus(t.stored))
+	}
+	delete(l.topics, id)
+}
+
+// OnProposed counts an op that will append about n bytes. It is the last of so
+// many pending ones.
+func (l *Ledger) OnProposed(id op.TopicID, part op.PartitionID, n, pending int) {
+	t := l.find(id)
+	if t == nil {
+		return
+	}
+	c := charge{l.outcomes + uint64(pending), t, bytesIn(id, part, int64(n))}
+	l.charges.Push(c)
+	for _, owner := range t.tenants {
+		owner.proposed = owner.proposed.plus(c.bytes)
+	}
+}
+
+// OnOutcome is called for each op that this node has proposed, in their order.
+func (l *Ledger) OnOutcome() {
+	l.outcomes++
+	for !l.charges.Empty() && l.charges.First().until <= l.outcomes {
+		c := l.charges.Pop()
+		for _, owner := range c.topic.tenants {
+			owner.proposed = owner.proposed.minus(c.bytes)
+		}
+	}
+}
+
+// Level returns the highest level among the tenants of a topic.
+func (l *Ledger) Level(id op.TopicID) Level {
+	level := Open
+	if t := l.find(id); t != nil {
+		for _, owner := range t.tenants {
+			level = max(level, owner.level())
+		}
+	}
+	return level
+}
+
+// NoQuota is the quota of a topic that has no tenant.
+const NoQuota int64 = math.MaxInt64
+
+// Quota returns the smallest quota that covers a topic, or NoQuota.
+func (l *Ledger) Quota(id op.TopicID) int64 {
+	quota := NoQuota
+	if t := l.find(id); t != nil {
+		for _, owner := range t.tenants {
+			quota = min(quota, owner.quota())
+		}
+	}
+	return quota
+}
+
+// Describe returns the use of each tenant, fullest first.
+func (l *Ledger) Describe() (all []api.Tenant) {
+	for _, t := range l.tenants {
+		all = append(all, t.describe())
+	}
+	share := func(t api.Tenant) int64 { return 1000 * t.StoredBytes / t.MaxStoredBytes }
+	slices.SortStableFunc(all, func(a, b api.Tenant) int { return cmp.Compare(share(b), share(a)) })
+	return all
+}

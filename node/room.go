@@ -1,0 +1,182 @@
+package node
+
+// This file decides what is still stored beyond a tenant's quota, and when the
+// quota or a full disk makes jobs wait (tenants.md).
+
+import (
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/internal/hidden"
+	"github.com/mortarmq/mortarmq/node/internal/limits"
+	"github.com/mortarmq/mortarmq/node/internal/tenants"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+)
+
+// write is the record that an op will append. The zero value is none.
+type write struct {
+	topic   op.TopicID
+	part    op.PartitionID
+	stopsAt tenants.Level
+}
+
+func recordBytes(o *op.Op) int { return format.RecordHeaderSize + o.ContentSize() + len(o.Workflow) }
+
+// writeOf returns what o adds to the account of a tenant.
+func (b broker) writeOf(o *op.Op) write {
+	if !b.n.tenants.HasTenants() {
+		return write{}
+	}
+	switch c := o.WorkflowChange(); {
+	case c.Action == op.WorkflowWrite:
+		queue, _ := b.n.view.Group(b.n.view.Streams().StreamOwner(c.Job).Group)
+		return write{queue.Topic, op.StreamsPartition, tenants.JobsWait}
+	case !needsRoom(o) || o.Kind == op.KindTick:
+		return write{}
+	case o.Kind == op.KindWorkflow:
+		return write{b.stepsTopic(o), op.StepsPartition, levelThatStops(c.Action)}
+	case o.HasResult:
+		g, _ := b.n.view.Group(o.Group)
+		return write{g.Topic, op.ResultsPartition, tenants.Closed}
+	case o.Kind == op.KindDeadLetter && o.Flags&op.FlagTarget != 0:
+		return write{o.Target, o.TargetPartition, tenants.NoChildren}
+	case o.Kind == op.KindDeadLetter:
+		return write{o.Topic.Source().Twin(), o.Partition, tenants.JobsWait}
+	case o.Kind == op.KindMove || o.Flags&op.FlagTarget != 0:
+		return write{o.Target, o.TargetPartition, tenants.NoPublishes}
+	case o.Kind == op.KindRedrive:
+		topic, part := o.Destination()
+		return write{topic, part, tenants.NoPublishes}
+	case c.Action == op.WorkflowSpawn || c.Action == op.WorkflowHook:
+		return write{o.Topic, o.Partition, tenants.NoChildren}
+	}
+	return write{o.Topic, o.Partition, tenants.NoPublishes}
+}
+
+func levelThatStops(action op.WorkflowAction) tenants.Level {
+	switch action {
+	case op.WorkflowSignal:
+		return tenants.NoPublishes
+	case op.WorkflowBeginStep:
+		return tenants.JobsWait
+	default: // it records what has already happened
+		return tenants.Closed
+	}
+}
+
+func (b broker) exceedsQuota(w write) bool {
+	return w.topic != 0 && b.n.tenants.Level(w.topic) >= w.stopsAt
+}
+
+// doWithoutRecord changes an op whose record finds no room into one that stores
+// none. It reports false if the op has to be refused instead.
+func (b broker) doWithoutRecord(o *op.Op) bool {
+	switch {
+	case isWrite(o):
+		dropChunks(o)
+	case o.Kind == op.KindWorkflow:
+		// Only Apply knows whether it adds anything. A repeat does not.
+		c := o.WorkflowChange()
+		c.Flags |= op.WorkflowNoRoom | op.WorkflowDiskFull
+		o.Workflow = c.Append(nil)
+	case o.HasResult && b.stepsTopic(o) == 0:
+		// Only acks drain a queue. If this one were refused, its job would run
+		// again, and become a dead letter in the end.
+		b.dropResult(o)
+	default:
+		return false
+	}
+	return true
+}
+
+// refusedValueBytes is more than Apply stores of any signal without room.
+const refusedValueBytes = 2 << 10
+
+// cutRefusedValue shortens a save or a signal that Apply will refuse, or find
+// to be a repeat. A tenant that keeps sending them would otherwise load the
+// journal and the followers, which all tenants share.
+func cutRefusedValue(o *op.Op) {
+	c := o.WorkflowChange()
+	if (c.Action == op.WorkflowSave || c.Action == op.WorkflowSignal) && len(c.Value) > refusedValueBytes {
+		c.Value = c.Value[:refusedValueBytes]
+		o.Workflow = c.Append(nil)
+	}
+}
+
+// nameQuota corrects the refusal of a workflow's op. Apply has one flag for
+// quota and disk, and names the disk.
+func (b broker) nameQuota(o *op.Op, res *machine.Result) {
+	if res.Message == limits.TextStepsDisk && !b.LacksRoom() && b.n.tenants.Quota(b.stepsTopic(o)) != tenants.NoQuota {
+		res.Message = limits.TextStepsQuota
+	}
+}
+
+// On a full disk, workflows have these parts of the reserve.
+const (
+	stepMarginShare    = 16 // they go on within it
+	stepAllowanceShare = 4  // including the margin; it stores the steps that have run by then
+)
+
+// borrowForStep reports whether the reserve takes the op of a workflow, and
+// then counts it.
+func (b broker) borrowForStep(o *op.Op) bool {
+	n, c, size := b.n, o.WorkflowChange(), int64(recordBytes(o))
+	stopsAt := levelThatStops(c.Action)
+	if stopsAt < tenants.JobsWait || c.Flags&op.WorkflowDiskFull != 0 {
+		return false
+	}
+	left := min(n.space.reserve, n.space.free) // another program may have taken some
+	borrowed, pending := n.space.steps.borrowed+size, int64(n.replica.Pending())+size
+	if borrowed > left/stepMarginShare || !n.store.LeavesCheckpointRoom(pending+left/stepMarginShare) {
+		n.space.steps.areWaiting = true
+	}
+	if n.space.steps.areWaiting && stopsAt == tenants.JobsWait {
+		return false
+	}
+	if borrowed > n.space.reserve/stepAllowanceShare || !n.store.LeavesCheckpointRoom(pending) {
+		return false
+	}
+	n.space.steps.borrowed = borrowed
+	return true
+}
+
+// WhyStepsWait returns why no further step may begin in a topic, or "".
+func (b broker) WhyStepsWait(topic op.TopicID) string {
+	switch {
+	case b.n.tenants.Level(topic) >= tenants.JobsWait:
+		return limits.TextStepsQuota
+	case b.n.space.steps.areWaiting:
+		return limits.TextStepsDisk
+	}
+	return ""
+}
+
+// WhyJobsWait returns why no job of a topic may start, or "". Jobs that store
+// nothing go on, because they only free space.
+func (b broker) WhyJobsWait(topic op.TopicID) string {
+	n := b.n
+	if n.space.steps.stopped[topic] {
+		return limits.TextJobsDisk
+	}
+	if n.tenants.Level(topic) < tenants.JobsWait {
+		return ""
+	}
+	for i := range hidden.Table {
+		if n.view.LastSeq(topic, hidden.Table[i].ID) > 0 {
+			return limits.TextJobsQuota
+		}
+	}
+	return ""
+}
+
+// OnGaveUp stops a queue whose workflows cannot go on while the disk is full.
+// Each further job would run one more step, which would have to be stored.
+func (b broker) OnGaveUp(topic op.TopicID) {
+	steps := &b.n.space.steps
+	if !steps.areWaiting {
+		return
+	}
+	if steps.stopped == nil {
+		steps.stopped = map[op.TopicID]bool{}
+	}
+	steps.stopped[topic] = true
+}

@@ -1,0 +1,154 @@
+package node
+
+import (
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/reason"
+	"github.com/mortarmq/mortarmq/node/access"
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// tenthOfQuota is a value, and valid JSON.
+var tenthOfQuota = strings.Repeat("1", 10_000)
+
+// quotaOn returns users of which one, who never connects, has a quota.
+func quotaOn(topics ...string) *access.Users {
+	users, _ := access.New([]access.User{flowUser("all", access.AnyRight), {Name: "team", Storage: access.Storage{MaxBytes: 100_000, Topics: topics}}})
+	return users
+}
+
+func (f *flows) publishTo(queue, value string) (why string) {
+	a := f.ask(inspect.Query{Kind: inspect.QueryPublish, Topic: queue, Publish: &inspect.Publish{Value: []byte(value)}})
+	if a.Code != wire.CodeOK {
+		f.equal(a.Code, wire.CodeQuotaExceeded)
+	}
+	return reason.Of(a.Code, a.Message)
+}
+
+func (f *flows) explainQ() inspect.Explanation {
+	return f.mustAsk(inspect.Query{Kind: inspect.QueryExplain, Topic: "q"}).Explained[0]
+}
+
+// saveUntilRefused returns how many saves it has sent.
+func (f *flows) saveUntilRefused(j flowJob, value, words string) int {
+	for n := 1; ; n++ {
+		if r := f.save(j, strconv.Itoa(n), value); r.Name != "" {
+			f.equal(r.Reason, reason.WorkflowRoom)
+			wantWords(f.t, r.Message, words)
+			return n
+		}
+	}
+}
+
+func (f *flows) fail(j flowJob) {
+	m := j.Nack(wire.NackRetry)
+	f.p.ok(m.Append(nil))
+}
+
+// Goal: beyond the margin a save is stored but refused, the wait costs no
+// attempt, and the job goes on once the tenant has freed its results.
+func TestQuotaMakesJobsWait(t *testing.T) {
+	f := newFlows(t, func(c *Config) { c.Session.Users = quotaOn("q") })
+	f.set("q", op.SettingAttempts, 1)
+	j := f.newJob()
+	for range 10 {
+		f.finish(f.newJob(), tenthOfQuota)
+	}
+	f.equal(f.publishTo("q", ""), reason.StoredRoom)
+	f.equal(f.publishTo("kids", ""), "")
+	wantWords(t, f.signal(j, "").Message, "max_stored_bytes")
+
+	f.equal(f.saveUntilRefused(j, tenthOfQuota, "max_stored_bytes"), 3)
+	f.equal(f.save(j, "parallel", "1").Reason, reason.WorkflowRoom)
+	applied := f.node.Applied()
+	f.equal(f.save(j, "3", tenthOfQuota).Reason, reason.WorkflowRoom)
+	f.equal(f.node.Applied(), applied)
+	f.equal(len(f.steps(j).Items), 4)
+	f.fail(j)
+
+	f.restartCold()
+	f.login("all")
+	f.await("q")
+	f.pass(15 * clock.Second)
+	f.equal(f.about(inspect.QueryJob, j, inspect.JobQuery{}).Jobs[0].State, wire.JobReady)
+	wantWords(t, f.explainQ().Why, "max_stored_bytes")
+	f.equal(source{f.node}.Broker().Tenants[0].State, api.TenantJobsWait)
+
+	f.set("q", op.SettingKeepFinished, 1000)
+	f.equal(f.save(f.delivered(), "next", "1"), flowResult{})
+	f.equal(f.publishTo("q", ""), "")
+}
+
+// Goal: beyond the quota, a wait takes a small signal but no part of a large
+// one.
+func TestQuotaAndAwaitedSignals(t *testing.T) {
+	f := newFlows(t, func(c *Config) { c.Session.Users = quotaOn("q") })
+	j := f.newJob()
+	f.waitForSignal(j)
+	f.finish(f.newJob(), strings.Repeat(tenthOfQuota, 10))
+	large := f.about(inspect.QuerySignal, j, inspect.JobQuery{Signal: &api.Signal{Name: "go", Value: []byte(tenthOfQuota)}})
+	wantWords(t, large.Message, "max_stored_bytes")
+	f.equal(f.signal(j, "").Code, wire.CodeOK)
+	f.equal(string(f.waitForSignal(f.receive("q")).Step.Value), "7")
+}
+
+// Goal: a backlog of five times a new quota still runs, with steps and results.
+func TestQuotaLetsBacklogDrain(t *testing.T) {
+	f := newFlows(t, func(c *Config) { c.Session.Users = quotaOn("other") })
+	f.set("q", op.SettingRetentionGrace, 0)
+	for range 50 {
+		f.equal(f.publishTo("q", tenthOfQuota), "")
+	}
+	f.node.tenants.SetUsers(quotaOn("q"))
+	f.equal(f.publishTo("q", ""), reason.StoredRoom)
+	for range 50 {
+		j := f.receive("q")
+		f.equal(f.save(j, "a", "1"), flowResult{})
+		f.finish(j, "1")
+	}
+	f.pass(5 * clock.Second)
+	f.equal(f.publishTo("q", ""), "")
+}
+
+// Goal: children stop while they can still run, and a deleted topic no longer
+// counts.
+func TestQuotaLeavesRoomForChildren(t *testing.T) {
+	f := newFlows(t, func(c *Config) { c.Session.Users = quotaOn("q", "kids") })
+	parent := f.newJob()
+	f.finish(f.newJob(), strings.Repeat(tenthOfQuota, 9))
+	f.equal(f.spawn(parent, 1000).Reason, reason.StoredRoom)
+	f.equal(f.save(f.receive("kids"), "a", "1"), flowResult{})
+	before := f.node.tenants.Describe()[0]
+	f.p.ok((&wire.Declare{Topic: []byte("kids"), Flags: wire.FlagDeclareDelete}).Append(nil))
+	f.equal(f.node.tenants.Describe()[0].MessageBytes < before.MessageBytes/10, true)
+}
+
+// Goal: on a full disk, too, a step that has run is saved and the next one
+// waits. Other queues go on.
+func TestFullDiskMakesJobsWait(t *testing.T) {
+	f := newFlows(t, func(c *Config) { c.Store.ReserveBytes = 256 << 20 })
+	f.set("q", op.SettingAttempts, 1)
+	j := f.newJob()
+	f.publishTo("kids", "")
+	f.disk.SetCapacity(f.disk.Used() + 32<<20)
+	f.until("low space", func() bool { return f.node.space.low })
+
+	saves := f.saveUntilRefused(j, strings.Repeat(tenthOfQuota, 6), "disk")
+	f.equal(saves > 1, true)
+	f.equal(f.node.view.LastSeq(1, op.StepsPartition), op.Sequence(saves))
+	f.fail(j)
+	f.finish(f.receive("kids"), "")
+	f.await("q")
+	f.pass(15 * clock.Second)
+	f.equal(f.about(inspect.QueryJob, j, inspect.JobQuery{}).Jobs[0].State, wire.JobReady)
+	f.equal(f.explainQ().Holds, inspect.Hold("no_room"))
+
+	f.disk.SetCapacity(1 << 30)
+	f.equal(f.save(f.delivered(), "next", "1"), flowResult{})
+}
