@@ -1,6 +1,7 @@
 """What the conformance cases cannot say of edition 0.9: real loops, tests, clocks and `check`."""
 
 import asyncio
+import gc
 import itertools
 import tempfile
 import urllib.request
@@ -252,6 +253,29 @@ def test_a_question_that_loses_a_race(app: mortarmq.App, cancels: bool) -> None:
     job = drained(app, handler)
     assert job.state == "done"
     assert cancels or job.status == {"questions": {}}
+
+
+@pytest.mark.parametrize("is_broken", [False, True])
+def test_asyncio_logs_only_real_errors_of_a_race(app: mortarmq.App, caplog, is_broken) -> None:
+    errors = [KeyError] * is_broken
+
+    async def lose() -> None:
+        try:
+            await mortarmq.current_async_job().wait("long", "2h")
+        finally:
+            if errors:
+                raise errors.pop()
+
+    async def handler() -> None:
+        calls = [lose(), mortarmq.current_async_job().wait("short", "1h")]
+        await asyncio.wait(map(asyncio.create_task, calls), return_when="FIRST_COMPLETED")
+
+    gc.collect()
+    caplog.clear()
+    assert drained(app, handler).state == "done"
+    gc.collect()
+    logged = {record.exc_info[0] for record in caplog.records if record.name == "asyncio"}
+    assert logged == ({KeyError} if is_broken else set())
 
 
 def test_a_step_in_a_task_that_has_not_started_yet(app: mortarmq.App, caplog) -> None:

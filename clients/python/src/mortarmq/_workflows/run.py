@@ -337,9 +337,21 @@ class Run:
             self.job.is_unwinding = self.is_checked and self.is_suspended
             self.limit_handler()
         self.turns.wake_all()
+        self.end_branch_quietly()
         return (Suspended if self.is_suspended else JobCancelled)(str(self.end))
+
+    def end_branch_quietly(self) -> None:
+        """Nobody awaits the loser of a race, so asyncio would log its end as an error."""
+        if isinstance(task := self.branch(), asyncio.Task):
+            task.add_done_callback(_retrieve_end)
 
     def limit_handler(self, extra_seconds: float = 0) -> None:
         """Give the handler a short time to end by itself."""
         if self.has_handler and "end_handler" in self.job.rules:
             Grace(self.job, self.working, lambda: self.has_handler, extra_seconds).start()
+
+
+def _retrieve_end(task: asyncio.Task[object]) -> None:
+    # The public getter would also hide an error of the application's own.
+    if isinstance(getattr(task, "_exception", None), Suspended | JobCancelled):
+        task.exception()

@@ -323,6 +323,7 @@ class Workflow(Run):
         except BrokerTooOld:
             raise self.stop(RuntimeError(f"{label!r} {NEEDS_FORMAT_7}")) from None
         except JobCancelled:
+            self.end_branch_quietly()
             self.job.note_interruption(step_name(self._owner))
             if label in leftovers.dropped:
                 raise leftovers.refusal() from None
