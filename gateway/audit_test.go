@@ -223,6 +223,20 @@ func TestAuditByEffect(t *testing.T) {
 	}
 }
 
+// Goal: the record of an answer names the signal, although its request has only
+// the id of the question.
+func TestAuditNamesAnswer(t *testing.T) {
+	n := startAudited(t, "off")
+	f := &flow{caller: n.as("root"), honoursFacts: true}
+	f.makeQueue("q")
+	f.id = f.post("q/messages", "x").get("job")
+	f.run()
+	f.ask("approval").ok()
+	question := f.about("GET", "/questions?wait=30s").get("items.0.id")
+	f.post("q/jobs/"+f.id+"/signal", toJSON(object{"question": question, "value": true}))
+	n.awaitRecord("root POST /v1/queues/q/jobs/" + f.id + "/signal OK approval")
+}
+
 // Goal: the right limit sets the limits of keys, but neither purges nor reads.
 func TestRightToLimit(t *testing.T) {
 	n := startAudited(t, "off")

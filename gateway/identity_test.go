@@ -111,7 +111,7 @@ func TestJWTsInCluster(t *testing.T) {
 	ports := []caller{leader.caller, followers[0].caller, leader.adminPort(), followers[0].adminPort()}
 
 	good := s.Sign("anna", nil)
-	rule := authn.Rule{User: "anna", Issuer: s.URL, Audience: testissuer.Audience, Claims: []authn.Claim{{Path: []string{"sub"}, Value: "anna"}}}
+	rule := authn.Rule{User: "anna", Issuer: s.URL, Audience: testissuer.Audience, Claims: map[string]string{"sub": "anna"}}
 	delegate := authn.DelegateToken([]byte(clusterSecret), rule.ID())
 	bad := map[string]string{
 		"token expired":   s.Sign("anna", object{"exp": 1}),

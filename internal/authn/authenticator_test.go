@@ -22,9 +22,9 @@ type claims = testissuer.Claims
 
 // plainRule takes the names and values of top-level claims by turns.
 func plainRule(user, issuer, audience string, pairs ...string) Rule {
-	r := Rule{User: user, Issuer: issuer, Audience: audience}
+	r := Rule{User: user, Issuer: issuer, Audience: audience, Claims: map[string]string{}}
 	for i := 0; i < len(pairs); i += 2 {
-		r.Claims = append(r.Claims, Claim{Path: []string{pairs[i]}, Value: pairs[i+1]})
+		r.Claims[pairs[i]] = pairs[i+1]
 	}
 	return r
 }

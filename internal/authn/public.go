@@ -47,7 +47,7 @@ func (c *Config) Warnings() (warnings []string) {
 			}
 			return claim.is(owners...)
 		}
-		if isPublic(r.Issuer) && !slices.ContainsFunc(r.Claims, namesOwner) {
+		if isPublic(r.Issuer) && !slices.ContainsFunc(r.allClaims(), namesOwner) {
 			const text = `user %q may admit strangers, because anyone can get a token from %s: add a claim that names the owner (%s)`
 			warnings = append(warnings, fmt.Sprintf(text, r.User, r.Issuer, strings.Join(owners, ", ")))
 		}

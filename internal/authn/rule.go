@@ -6,6 +6,7 @@ import (
 	"crypto/sha512"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -27,9 +28,28 @@ type Rule struct {
 	User     string
 	Issuer   string
 	Audience string
-	Claims   []Claim  // a JWT must have all of them
-	Scopes   []string // and all of these
-	Priority int64    // of the user
+	Priority int64 // of the user
+
+	// A JWT must have all of these.
+	Claims      map[string]string // top-level strings and booleans
+	OtherClaims []Claim           // nested claims and numbers
+	Scopes      []string
+}
+
+// Require adds a claim. Claims must not be nil.
+func (r *Rule) Require(c Claim) {
+	if len(c.Path) == 1 && !c.IsNumber {
+		r.Claims[c.Path[0]] = c.Value
+	} else {
+		r.OtherClaims = append(r.OtherClaims, c)
+	}
+}
+
+func (r *Rule) allClaims() (all []Claim) {
+	for _, name := range slices.Sorted(maps.Keys(r.Claims)) {
+		all = append(all, Claim{Path: []string{name}, Value: r.Claims[name]})
+	}
+	return append(all, r.OtherClaims...)
 }
 
 // Validate rejects a rule that would admit everyone who can get a token from
@@ -38,10 +58,10 @@ func (r *Rule) Validate() error {
 	if r.Issuer == "" || r.Audience == "" {
 		return errors.New(`"issuer" and "audience" are required`)
 	}
-	if len(r.Claims) > claimsMax || len(r.Scopes) > scopesMax {
+	if len(r.allClaims()) > claimsMax || len(r.Scopes) > scopesMax {
 		return fmt.Errorf("there may be at most %d claims and %d scopes", claimsMax, scopesMax)
 	}
-	for _, c := range r.Claims {
+	for _, c := range r.allClaims() {
 		if c.Value == "" || c.Value[0] == '*' || c.Value[len(c.Value)-1] == '*' {
 			return fmt.Errorf("the claim %q needs an exact value, without wildcards", strings.Join(c.Path, "."))
 		}
@@ -51,7 +71,7 @@ func (r *Rule) Validate() error {
 
 // CheckIdentifies rejects a rule that has only generic claims, or those named.
 func (r *Rule) CheckIdentifies(alsoGeneric ...string) error {
-	for _, c := range r.Claims {
+	for _, c := range r.allClaims() {
 		if !slices.Contains(genericClaims, c.Path[0]) && !c.is(alsoGeneric...) {
 			return nil
 		}
@@ -62,20 +82,15 @@ func (r *Rule) CheckIdentifies(alsoGeneric ...string) error {
 // Selector is equal for two rules that match the same JWTs. It is part of the
 // ID, so the text for an existing kind of rule must never change.
 func (r *Rule) Selector() string {
-	plain := map[string]string{} // fmt sorts the keys
 	var others []string
-	for _, c := range r.Claims {
-		if len(c.Path) == 1 && !c.IsNumber {
-			plain[c.Path[0]] = c.Value
-		} else {
-			others = append(others, fmt.Sprintf(" claim %+q %+q %t", c.Path, c.Value, c.IsNumber))
-		}
+	for _, c := range r.OtherClaims {
+		others = append(others, fmt.Sprintf(" claim %+q %+q %t", c.Path, c.Value, c.IsNumber))
 	}
 	for _, scope := range r.Scopes {
 		others = append(others, fmt.Sprintf(" scope %+q", scope))
 	}
 	slices.Sort(others)
-	return fmt.Sprintf("%+q %+q %+q", r.Issuer, r.Audience, plain) + strings.Join(slices.Compact(others), "")
+	return fmt.Sprintf("%+q %+q %+q", r.Issuer, r.Audience, r.Claims) + strings.Join(slices.Compact(others), "") // fmt sorts the keys
 }
 
 // ID identifies the rule. It contains no secret, and so grants nothing.
@@ -104,7 +119,7 @@ func DelegateToken(secret []byte, rule access.Digest) string {
 }
 
 func (r *Rule) matches(p payload, isEmailVerified bool) bool {
-	for _, c := range r.Claims {
+	for _, c := range r.allClaims() {
 		// At many issuers, people can enter any address into their profile.
 		if !p.has(c) || c.is("email") && !isEmailVerified {
 			return false
@@ -116,7 +131,7 @@ func (r *Rule) matches(p payload, isEmailVerified bool) bool {
 // syntaxAdvice returns how to rewrite a claim that the JWT has in another form
 // than the rule says, or "".
 func (r *Rule) syntaxAdvice(p payload) string {
-	for _, c := range r.Claims {
+	for _, c := range r.allClaims() {
 		switch {
 		case p.has(c):
 		case c.is(scopeClaims...) && p.hasScope(c.Value):

@@ -60,11 +60,12 @@ func acceptJWTs(t *testing.T, h *handler, inDialect bool) *testissuer.Issuer {
 	config := &authn.Config{Issuers: []authn.Issuer{{URL: issuer.URL, CAFile: issuer.CAFile}}}
 	var list []access.User
 	for name := range strings.FieldsSeq(everybody) {
-		rule := authn.Rule{User: name, Issuer: issuer.URL, Audience: testissuer.Audience, Claims: []authn.Claim{{Path: []string{"sub"}, Value: name}}}
+		rule := authn.Rule{User: name, Issuer: issuer.URL, Audience: testissuer.Audience, Claims: map[string]string{"sub": name}}
 		if inDialect {
 			config.Issuers[0].Dialect = authn.Dialect{AudienceClaim: "client_id", SubjectClaim: "common_name", WithoutScheme: true, AssumeEmailVerified: true}
 			rule.Scopes = []string{"mq"}
-			rule.Claims = []authn.Claim{{Path: []string{"realm", "roles"}, Value: name}, {Path: []string{"email"}, Value: "a@example.com"}}
+			rule.Claims = map[string]string{"email": "a@example.com"}
+			rule.Require(authn.Claim{Path: []string{"realm", "roles"}, Value: name})
 		}
 		u := *h.options.Users().Find(sha256.Sum256([]byte(name))).User
 		u.Digests, u.Delegates = nil, map[access.Digest]access.Digest{rule.ID(): sha256.Sum256([]byte(authn.DelegateToken(nil, rule.ID())))}

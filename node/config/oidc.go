@@ -69,9 +69,10 @@ func (l *oidcRules) UnmarshalJSON(data []byte) (err error) {
 	return err
 }
 
-func parseRule(entry textfile.Value) (rule authn.Rule, _ error) {
+func parseRule(entry textfile.Value) (authn.Rule, error) {
+	rule := authn.Rule{Claims: map[string]string{}}
 	err := readObject(entry, fields{
-		"issuer": intoString(&rule.Issuer), "audience": intoString(&rule.Audience), "claims": intoClaims(&rule.Claims, nil), "scopes": intoScopes(&rule.Scopes),
+		"issuer": intoString(&rule.Issuer), "audience": intoString(&rule.Audience), "claims": intoClaims(&rule, nil), "scopes": intoScopes(&rule.Scopes),
 	})
 	if err != nil {
 		return rule, err
@@ -84,11 +85,11 @@ func parseRule(entry textfile.Value) (rule authn.Rule, _ error) {
 var exactNumber = regexp.MustCompile(`^-?\d{1,15}$`)
 
 // intoClaims reads the object of claims at a path, and those nested in it.
-func intoClaims(target *[]authn.Claim, path []string) func(textfile.Value) error {
+func intoClaims(rule *authn.Rule, path []string) func(textfile.Value) error {
 	readClaim := func(m textfile.Member) error {
 		claim := authn.Claim{Path: append(slices.Clip(path), m.Name)}
 		if nested, _ := m.Members(); len(nested) > 0 {
-			return intoClaims(target, claim.Path)(m.Value)
+			return intoClaims(rule, claim.Path)(m.Value)
 		}
 		switch literal := units.WholeInJSON(string(m.JSON())); {
 		case literal == "true", literal == "false":
@@ -100,7 +101,7 @@ func intoClaims(target *[]authn.Claim, path []string) func(textfile.Value) error
 		case intoString(&claim.Value)(m.Value) != nil:
 			return errors.New("a fraction or a number of more than 15 digits may have been rounded: write it in quotes")
 		}
-		*target = append(*target, claim)
+		rule.Require(claim)
 		return nil
 	}
 	return func(v textfile.Value) error { return eachMember(v, readClaim) }
