@@ -114,6 +114,24 @@ changed arguments only warn, and only once:
     - effects: [draft]
     - {logged: arguments, times: 1}
 
+a step that is retried with other arguments warns:
+  needs: [deploys, scheduling]
+  edition: "0.9"
+  tasks:
+    payout:
+      attempts: 2
+      backoff: 1h
+      backoff_max: 1h
+      do: [{step: pay, options: {input: all}, do: [effect: all, fail: no answer]}]
+  events:
+    - publish: payout
+    - expect: retrying
+    - deploy: {payout: {do: [{step: pay, options: {input: half}, do: [effect: half]}]}}
+    - retry: payout
+    - expect: done
+    - effects: [all, half]
+    - {logged: arguments, times: 1}
+
 items that have moved in a loop diverge:
   needs: [deploys]
   edition: "0.8"

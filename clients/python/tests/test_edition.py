@@ -458,6 +458,33 @@ def job():
     assert command("check shop --accept-changed-arguments").wait() == 0
 
 
+PAYOUT = """
+def pay(amount):
+    open("paid", "w").close()
+    {ending}
+
+@app.task("job", edition="{edition}")
+def job():
+    mortarmq.current_job().options(at_most_once={once}).step("pay", pay, os.environ.get("AMOUNT"))
+"""
+
+
+@pytest.mark.parametrize(
+    ("edition", "state", "code"),
+    [("0.8", "retrying", 0), ("0.9", "retrying", 1), ("0.9", "running", 1)],
+)
+def test_check_and_changed_arguments_of_an_unfinished_step(
+    command: Command, monkeypatch, edition: str, state: str, code: int
+) -> None:
+    endings = {"retrying": "raise mortarmq.RetryLater('1h')", "running": "queue.Queue().get()"}
+    job = publish_to(PAYOUT.format(edition=edition, ending=endings[state], once=state == "running"))
+    command("worker shop")
+    until(lambda: Path("paid").exists() and job.info().state == state)
+    monkeypatch.setenv("AMOUNT", "50")
+    assert command("check shop").wait() == code
+    assert ("unfinished step 'pay' with other arguments" in output()) == bool(code)
+
+
 THREADS = """
 def job():
     job, done = mortarmq.current_job(), queue.Queue()

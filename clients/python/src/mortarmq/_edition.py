@@ -34,6 +34,7 @@ AnyRule: TypeAlias = Literal[
     "replay_in_tests",
     "schedule_options",
     "plain_agents",
+    "compare_retries",
 ]
 Rules: TypeAlias = frozenset[AnyRule]
 
@@ -42,7 +43,7 @@ _EDITIONS: dict[str, tuple[AnyRule, ...]] = {"0.8": get_args(Rule)}
 _EDITIONS["0.9"] = (
     *_EDITIONS["0.8"],
     *("complete_replay", "number_waits", "finish_calls", "replay_in_tests", "schedule_options"),
-    "plain_agents",
+    *("plain_agents", "compare_retries"),
 )
 _NAMES: tuple[AnyRule, ...] = get_args(AnyRule)
 

@@ -37,8 +37,8 @@ _CURES = (
     "If the code is unchanged, put each query, clock and loop over a set into a step."
 )
 _ARGUMENTS_CURE = (
-    "Saved calls keep their results. If that is right for the changed arguments, "
-    "pass --accept-changed-arguments."
+    "Saved calls keep their results. An unfinished step keeps its step_key. "
+    "If that is right for the changed arguments, pass --accept-changed-arguments."
 )
 # A replay that will probably diverge first waits only this share of the usual time for a branch.
 _HASTE = 0.05

@@ -95,8 +95,12 @@ class Comparison:
             # A task's former name stands for the same function.
             self._note(self._vacated, name, function if kind == "set" else old["fn"], old["args"])
         self._note(self._claimed, name, function, args)
-        if step["state"] not in ("retrying", "begun"):  # those run again, with the new arguments
-            self._warn_of_change(name)
+        if step["state"] not in ("retrying", "begun"):
+            self._warn_of_change(repr(name), "its result stays")
+        elif "compare_retries" in self._job.rules:
+            # The step key is the same, so a provider may answer for the old arguments.
+            risk = "an earlier attempt may have had its effect with the old ones"
+            self._warn_of_change(f"the unfinished step {name!r}", risk)
         return facts
 
     def _note(self, names: dict[tuple[str, str], str], name: str, function: str, args: str) -> None:
@@ -112,11 +116,11 @@ class Comparison:
             )
             raise self._replay.diverge(problem, _MOVED_CURE)
 
-    def _warn_of_change(self, name: str) -> None:
+    def _warn_of_change(self, call: str, risk: str) -> None:
         job = self._job
-        problem = f"calls {name!r} with other arguments than were recorded"
+        problem = f"calls {call} with other arguments than were recorded"
         job.changed_arguments = job.changed_arguments or problem
-        cure = "its result stays; compute them in a step, or give the call the option compare=False"
+        cure = f"{risk}; compute them in a step, or give the call the option compare=False"
         job.strictness.warn("a replay", f"job {job.id} {problem}", cure)
 
     def warn_if_modified(self, name: str, input: object, before: str) -> None:
