@@ -96,7 +96,8 @@ const refusedValueBytes = 2 << 10
 // journal and the followers, which all tenants share.
 func cutRefusedValue(o *op.Op) {
 	c := o.WorkflowChange()
-	if (c.Action == op.WorkflowSave || c.Action == op.WorkflowSignal) && len(c.Value) > refusedValueBytes {
+	isRefused := c.Flags&op.WorkflowDiskFull != 0 && (c.Action == op.WorkflowSave || c.Action == op.WorkflowSignal)
+	if isRefused && len(c.Value) > refusedValueBytes {
 		c.Value = c.Value[:refusedValueBytes]
 		o.Workflow = c.Append(nil)
 	}
@@ -154,9 +155,6 @@ func (b broker) WhyStepsWait(topic op.TopicID) string {
 // nothing go on, because they only free space.
 func (b broker) WhyJobsWait(topic op.TopicID) string {
 	n := b.n
-	if n.space.steps.stopped[topic] {
-		return limits.TextJobsDisk
-	}
 	if n.tenants.Level(topic) < tenants.JobsWait {
 		return ""
 	}
@@ -166,17 +164,4 @@ func (b broker) WhyJobsWait(topic op.TopicID) string {
 		}
 	}
 	return ""
-}
-
-// OnGaveUp stops a queue whose workflows cannot go on while the disk is full.
-// Each further job would run one more step, which would have to be stored.
-func (b broker) OnGaveUp(topic op.TopicID) {
-	steps := &b.n.space.steps
-	if !steps.areWaiting {
-		return
-	}
-	if steps.stopped == nil {
-		steps.stopped = map[op.TopicID]bool{}
-	}
-	steps.stopped[topic] = true
 }

@@ -6,8 +6,12 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/internal/reason"
+	"github.com/mortarmq/mortarmq/internal/workflow/action"
 	"github.com/mortarmq/mortarmq/node/access"
+	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
@@ -130,12 +134,15 @@ func TestQuotaLeavesRoomForChildren(t *testing.T) {
 }
 
 // Goal: on a full disk, too, a step that has run is saved and the next one
-// waits. Other queues go on.
+// waits. So do new jobs of its task, but the rest of the queue drains.
 func TestFullDiskMakesJobsWait(t *testing.T) {
 	f := newFlows(t, func(c *Config) { c.Store.ReserveBytes = 256 << 20 })
 	f.set("q", op.SettingAttempts, 1)
-	j := f.newJob()
-	f.publishTo("kids", "")
+	for _, task := range []string{"flow", "flow", "plain", "flow", "plain"} {
+		headers, _ := joboption.Encode(api.Options{Task: task})
+		f.p.ok((&wire.Pub{TopicID: 1, Flags: wire.FlagPubHeaders, Headers: headers}).Append(nil))
+	}
+	j := f.receive("q")
 	f.disk.SetCapacity(f.disk.Used() + 32<<20)
 	f.until("low space", func() bool { return f.node.space.low })
 
@@ -143,12 +150,67 @@ func TestFullDiskMakesJobsWait(t *testing.T) {
 	f.equal(saves > 1, true)
 	f.equal(f.node.view.LastSeq(1, op.StepsPartition), op.Sequence(saves))
 	f.fail(j)
-	f.finish(f.receive("kids"), "")
+	for _, want := range []uint64{3, 5} {
+		plain := f.receive("q")
+		f.equal(plain.Sequence, want)
+		f.finish(plain, "")
+	}
 	f.await("q")
 	f.pass(15 * clock.Second)
-	f.equal(f.about(inspect.QueryJob, j, inspect.JobQuery{}).Jobs[0].State, wire.JobReady)
+	f.equal(f.node.view.Counts(op.GroupID(j.GroupID), 0, broker{f.node}.LogTime()).InFlight, uint64(0))
 	f.equal(f.explainQ().Holds, inspect.Hold("no_room"))
 
 	f.disk.SetCapacity(1 << 30)
-	f.equal(f.save(f.delivered(), "next", "1"), flowResult{})
+	f.pass(20 * clock.Second)
+	for _, j := range []flowJob{f.delivered(), f.receive("q"), f.receive("q")} {
+		f.equal(f.save(j, "next", "1"), flowResult{})
+	}
+}
+
+// Goal: in no format and no state does Apply store a value that was cut.
+func TestCutValueIsNeverStored(t *testing.T) {
+	for version := uint8(feature.Workflows); version <= format.Newest; version++ {
+		f := newFlows(t, func(c *Config) { c.Settings.Version = version })
+		try := func(j flowJob, kind op.WorkflowAction, name string, opening op.Sequence) {
+			c := op.WorkflowChange{
+				Action: kind, Name: []byte(name), Value: []byte(tenthOfQuota), Delivery: op.DeliveryID(j.DeliveryID),
+				Job: op.Origin{Group: op.GroupID(j.GroupID), Sequence: op.Sequence(j.Sequence)},
+			}
+			if opening != 0 {
+				action.SetOpening(&c, opening)
+			}
+			b, before := broker{f.node}, f.node.view.LastSeq(1, op.StepsPartition)
+			f.equal(b.doWithoutRecord(&op.Op{Kind: op.KindPublish, Workflow: c.Append(nil)}), false) // a join is refused whole
+			o := op.Op{Kind: op.KindWorkflow, Workflow: c.Append(nil)}
+			b.doWithoutRecord(&o)
+			cutRefusedValue(&o)
+			f.equal(len(o.WorkflowChange().Value), refusedValueBytes)
+			f.equal(b.Propose(&o, noRef), wire.CodeOK)
+			f.publishTo("kids", "") // it is applied after o
+			f.equal(f.node.view.LastSeq(1, op.StepsPartition), before)
+		}
+
+		j, waiting, asking := f.newJob(), f.newJob(), f.newJob()
+		try(j, op.WorkflowSave, "first", 0)
+		f.save(j, "done", "1")
+		if version >= feature.WorkflowBranches {
+			f.mustCall(j, "failed", wire.WorkflowRequest{Action: wire.WorkflowFail, Value: []byte("{}")})
+		}
+		if version >= feature.StepFacts {
+			f.mustCall(j, "begun", wire.WorkflowRequest{Action: wire.WorkflowBeginStep})
+		}
+		for range 2 {
+			for _, name := range []string{"new", "done", "failed", "begun"} {
+				try(j, op.WorkflowSave, name, 0)
+			}
+			try(j, op.WorkflowSignal, "go", 0)
+			f.about(inspect.QueryCancel, j, inspect.JobQuery{})
+		}
+		f.equal(f.waitForSignal(waiting).Suspended, true)
+		try(waiting, op.WorkflowSignal, "go", 0)
+		if version >= feature.QuestionIDs {
+			f.mustCall(asking, "go", wire.WorkflowRequest{Action: wire.WorkflowWaitSignal, Question: true})
+			try(asking, op.WorkflowSignal, "go", f.node.view.LastSeq(1, op.StepsPartition))
+		}
+	}
 }

@@ -2,7 +2,6 @@ package node
 
 import (
 	"github.com/mortarmq/mortarmq/node/internal/host"
-	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/store"
 )
 
@@ -23,9 +22,8 @@ type diskSpace struct {
 
 // stepsInReserve is what workflows have done since there last was room.
 type stepsInReserve struct {
-	borrowed   int64               // bytes
-	areWaiting bool                // their margin is used up
-	stopped    map[op.TopicID]bool // the queues that start no job
+	borrowed   int64 // bytes
+	areWaiting bool  // their margin is used up
 }
 
 // resumeSteps lets workflows go on once there is room.

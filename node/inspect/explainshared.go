@@ -25,7 +25,7 @@ const (
 
 	HoldNoDeadLetterTopic Hold = "no_dead_letter_topic" // the topic that is named for dead letters does not exist
 
-	holdNoRoom Hold = "no_room" // max_stored_bytes or a full disk lets no job start
+	holdNoRoom Hold = "no_room" // max_stored_bytes or a full disk holds jobs back
 )
 
 // keyBytesShown is how much of a key an explanation has.
@@ -75,7 +75,7 @@ func (s *sharedStall) reason(t machine.TopicView) (Hold, string) {
 	case s.x.Cursor.Unsettled == 0:
 		return s.reasonIdle(HoldNothing, "everything is settled")
 	case noRoom != "":
-		return holdNoRoom, "no job starts, because " + noRoom
+		return holdNoRoom, "jobs wait, because " + noRoom
 	case n.Ready > 0:
 		// The jobs of other keys may lack a worker, which matters more.
 		hold, why := s.ready()

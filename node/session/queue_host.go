@@ -4,6 +4,7 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/internal/limits"
 	"github.com/mortarmq/mortarmq/node/internal/quorum"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
@@ -60,6 +61,7 @@ func (h sharedHost) IndexIsFull() bool   { return h.indexIsFull() }
 func (h sharedHost) DeferRoom() int      { return h.deferRoom() }
 func (h sharedHost) ReserveDefers(n int) { h.delays.proposed = max(0, h.delays.proposed+n) }
 
+func (h sharedHost) StepsWait(t op.TopicID) bool    { return h.room.WhyStepsWait(t) != "" }
 func (h sharedHost) LacksStorage(t op.TopicID) bool { return h.room.WhyJobsWait(t) != "" }
 
 func (h sharedHost) DeliveryIDs() (last op.DeliveryID, left uint64) {
@@ -92,7 +94,7 @@ type SharedExplain struct {
 	// Failures counts the failed attempts that this leader has seen. It falls
 	// to 0 when the last worker is forgotten.
 	Failures uint64
-	// NoRoom says why a quota or a full disk lets no job start, or is "".
+	// NoRoom says why a quota or a full disk holds jobs back, or is "".
 	NoRoom string
 }
 
@@ -100,10 +102,14 @@ type SharedExplain struct {
 func (s *Sessions) ExplainShared(id op.GroupID) SharedExplain {
 	status := s.shared.Status(id)
 	g, _ := s.view.Group(id)
+	noRoom := s.room.WhyJobsWait(g.Topic)
+	if noRoom == "" && s.shared.HasStoppedTasks(&g) {
+		noRoom = limits.TextJobsDisk
+	}
 	return SharedExplain{
 		Receives: status.Receives, Waiting: status.Waiting, Dealing: status.Dispatching, LeasesHeld: status.LeasesHeld,
 		LacksMemory: s.groupBytes() >= s.cfg.GroupsMaxBytes, CannotDefer: s.deferRoom() <= 0,
 		Workers: status.Workers, OnProbation: status.OnProbation, Barred: status.Barred, Doubted: status.Doubted, Failures: status.Failures,
-		GoneWorkers: s.shared.GoneWorkers(id), NoRoom: s.room.WhyJobsWait(g.Topic),
+		GoneWorkers: s.shared.GoneWorkers(id), NoRoom: noRoom,
 	}
 }

@@ -214,7 +214,9 @@ func (rs *receipts) nack(r request, m *wire.Nack) {
 	if m.Flags&wire.FlagNackStepBegan != 0 {
 		rs.workflows.noteStepBegan(r, x)
 	}
-	rs.room.onNack(m)
+	if rs.room.onNack(m) {
+		rs.shared.StopTask(op.DeliveryID(x.DeliveryID))
+	}
 	m.Text = rs.errorText(m.Text)
 	o := rs.prepare(op.KindNack, x)
 	if m.Reason == wire.NackReject {

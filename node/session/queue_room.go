@@ -14,8 +14,6 @@ type storageRoom interface {
 	WhyStepsWait(op.TopicID) string
 	// WhyJobsWait returns why no job may start, or "".
 	WhyJobsWait(op.TopicID) string
-	// OnGaveUp is called when a run has ended because it found no room.
-	OnGaveUp(op.TopicID)
 }
 
 // ampleRoom is for a Broker without that part.
@@ -23,7 +21,6 @@ type ampleRoom struct{}
 
 func (ampleRoom) WhyStepsWait(op.TopicID) string { return "" }
 func (ampleRoom) WhyJobsWait(op.TopicID) string  { return "" }
-func (ampleRoom) OnGaveUp(op.TopicID)            {}
 
 // roomWaits has the runs that were told that there is no room.
 type roomWaits struct {
@@ -118,18 +115,18 @@ func (rw *roomWaits) refusesRepeat(r request, c *op.WorkflowChange) bool {
 
 // onNack turns the failure of a waiting run into a release. Its timeout may be
 // shorter than its library's patience, and the wait must cost no attempt.
-func (rw *roomWaits) onNack(m *wire.Nack) {
+func (rw *roomWaits) onNack(m *wire.Nack) (hasWaited bool) {
 	x := m.Receipt()
 	wait := rw.runs[op.DeliveryID(x.DeliveryID)]
 	if wait.why == "" || wait.job != jobOf(x) || m.Reason == wire.NackReject {
-		return
+		return false
 	}
-	rw.OnGaveUp(op.TopicID(x.TopicID))
 	if m.Reason != wire.NackRelease {
 		m.Reason, m.Text = wire.NackRelease, []byte(wait.why)
 		m.Flags |= wire.FlagNackDelay
 		m.DelayMs = max(m.DelayMs, roomRetryMillis)
 	}
+	return true
 }
 
 // roomRetryMillis keeps a job that fails at once from running in a tight loop.

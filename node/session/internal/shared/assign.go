@@ -148,6 +148,9 @@ func (d *dispatch) start(job machine.PlannedJob) bool {
 		d.wait.add(opsApplied) // its end may free a name
 		d.plan.Pass()
 		return true
+	case d.isStopped(s, job.Sequence, &rec):
+		d.passStopped(s, job)
+		return true
 	case d.isAhead && !d.mayWaitPlanned(s, job.Sequence, &rec):
 		// If others overtook it, they would keep every slot busy for ever.
 		d.needsSlot = true
@@ -277,6 +280,11 @@ func (d *dispatch) keepForOtherWorker(job machine.PlannedJob, need needs) {
 		d.plan.Hold()
 		return
 	}
+	d.postpone(job)
+}
+
+// postpone makes a job wait like a declined one.
+func (d *dispatch) postpone(job machine.PlannedJob) {
 	d.batch.AppendStep(op.Step{Action: op.ActionPostpone, Partition: job.Partition, Sequence: job.Sequence})
 	d.wait.add(opsApplied)
 	d.plan.Take()
@@ -361,7 +369,7 @@ func (d *dispatch) fillFromKey(r *receive, s *scan) {
 			return
 		}
 		rec, ok, _ := d.gs.host.Record(d.state.Topic, s.part, job.Sequence)
-		if !ok || d.isForOthers(&rec) || d.isTooLate(s, job.Sequence, &rec) || !r.hasRoomFor(rec.ContentSize()) {
+		if !ok || d.isForOthers(&rec) || d.isTooLate(s, job.Sequence, &rec) || d.isStopped(s, job.Sequence, &rec) || !r.hasRoomFor(rec.ContentSize()) {
 			return
 		}
 		content := contentOf(&rec)

@@ -31,6 +31,7 @@ type Groups struct {
 	pauses   pauses
 	workers  workers
 	held     heldJobs
+	stopped  map[op.GroupID][]op.KeyHash // see StopTask
 
 	proposals proposals
 

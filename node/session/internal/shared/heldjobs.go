@@ -60,7 +60,8 @@ type heldJob struct {
 	inWorker container.Link[heldJob] // while it runs
 	inList   container.Link[heldJob] // in group.running while it runs, otherwise in heldJobs.ended
 
-	run activity.Run
+	run  activity.Run
+	task op.KeyHash
 }
 
 // streak names the failures of a worker between two of its successes.
@@ -117,6 +118,7 @@ func (gs *Groups) onSent(r *receive, d *machine.DeliveryView, rec *format.Record
 		return
 	}
 	gs.Activity.Start(&j.run, gs.host.Now(), r.Topic, j.key.group, r.owner.client.UserName(), joboption.Task.In(rec.Headers))
+	j.task = taskOf(rec)
 	j.run.Attempt = d.Attempts
 	j.run.Preview.Set(rec.Value)
 	j.run.WaitMillis = max(0, int64(d.First)-gs.firstDue(r.Topic, j.key.part, rec))

@@ -73,8 +73,10 @@ type Budget interface {
 	LacksMemory() bool
 	// IndexIsFull reports whether the indexes have used up their part of it.
 	IndexIsFull() bool
-	// LacksStorage reports whether a quota or a full disk stops a topic's jobs.
+	// LacksStorage reports whether a quota stops all jobs of a topic.
 	LacksStorage(op.TopicID) bool
+	// StepsWait reports whether a quota or a full disk lets no step begin.
+	StepsWait(op.TopicID) bool
 	// DeferRoom returns past how many more delayed jobs the groups may move.
 	DeferRoom() int
 	// ReserveDefers takes n of that room while an op is in the log's queue. A
