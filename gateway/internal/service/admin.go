@@ -4,9 +4,12 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"net/http"
+	"strconv"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
@@ -18,6 +21,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/unexported"
 	"github.com/mortarmq/mortarmq/node/access"
 	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
 )
 
 const (
@@ -26,6 +30,9 @@ const (
 	// operators.
 	requestSlots = 12
 	streamSlots  = 4
+
+	// readTimeout ends a read whose leader hangs, so that it can be repeated.
+	readTimeout = 10 * time.Second
 
 	adminPause = 50 * time.Millisecond
 	// oldFormatAttempts cover the moment in which a new cluster raises its
@@ -51,6 +58,9 @@ func (s *slots) take(ctx context.Context) bool {
 
 // Send sends a request to the admin handler, and decodes its answer.
 func (c Caller) Send(ctx context.Context, r endpoint.Request, answer any) error {
+	if r.Method == http.MethodGet && r.Body == nil && !r.Long {
+		return c.persist(ctx, r.Repeatable, func(ctx context.Context, port *inProcess) error { return port.read(ctx, c.Token, r, answer) })
+	}
 	_, err := ask(ctx, c, r.Repeatable, func(ctx context.Context, a *admin.Client) (any, error) {
 		return nil, unexported.Of(a).Send(ctx, r, answer)
 	})
@@ -62,9 +72,21 @@ func Call[T any](ctx context.Context, c Caller, e endpoint.Of[T], args endpoint.
 	return endpoint.Call(ctx, c, e, args)
 }
 
-// ask calls the admin handler with the caller's token. It repeats the call
-// while that may help, but after an unknown outcome only with repeat.
+// ask is persist for the methods of an admin client with the caller's token.
 func ask[T any](ctx context.Context, c Caller, repeat bool, call func(context.Context, *admin.Client) (T, error)) (body T, err error) {
+	err = c.persist(ctx, repeat, func(ctx context.Context, port *inProcess) error {
+		a, err := admin.New(admin.Options{Token: c.Token, Transport: port, RetryTimeout: time.Nanosecond})
+		if err == nil {
+			body, err = call(ctx, a)
+		}
+		return err
+	})
+	return body, err
+}
+
+// persist calls the admin handler. It repeats the call while that may help, but
+// after an unknown outcome only with repeat.
+func (c Caller) persist(ctx context.Context, repeat bool, call func(context.Context, *inProcess) error) (err error) {
 	ctx, cancel := c.withTimeout(ctx)
 	defer cancel()
 	slots := &c.requestSlots
@@ -72,17 +94,13 @@ func ask[T any](ctx context.Context, c Caller, repeat bool, call func(context.Co
 		slots = &c.streamSlots
 	}
 	port := &inProcess{handler: c.options.Admin, caller: c.from(), login: c.Identity.Login}
-	a, err := admin.New(admin.Options{Token: c.Token, Transport: port, RetryTimeout: time.Nanosecond})
-	if err != nil {
-		return body, err
-	}
 	var refusal *client.Error // of the attempt before
 	for attempt := 1; slots.take(ctx); attempt++ {
-		body, err = call(ctx, a)
+		err = call(ctx, port)
 		<-slots.taken
 		if err == nil {
 			slots.note() // a refusal proves no quorum: this node may have given it
-			return body, nil
+			return nil
 		}
 
 		unknown := errors.Is(err, client.ErrOutcomeUnknown)
@@ -107,7 +125,7 @@ func ask[T any](ctx context.Context, c Caller, repeat bool, call func(context.Co
 	if port.deferred != "" && !unknown {
 		c.audit(port.deferred, http.StatusText(FailureOf(err).Status))
 	}
-	return body, err
+	return err
 }
 
 // namesLimit reports whether an error tells more than that time has run out.
@@ -139,7 +157,36 @@ type inProcess struct {
 	deferred string
 }
 
-func (p *inProcess) RoundTrip(r *http.Request) (_ *http.Response, err error) {
+// read calls the handler without a client, because each wake of a workflow
+// reads its steps. The handler checks the token, and relays to the leader.
+func (p *inProcess) read(ctx context.Context, token string, r endpoint.Request, body any) error {
+	ctx, cancel := context.WithTimeout(ctx, readTimeout)
+	defer cancel()
+	in, err := http.NewRequestWithContext(ctx, r.Method, "http://"+admin.DefaultAddr+r.Target(), nil)
+	if err != nil {
+		return &client.Error{Code: wire.CodeMalformedPayload, Message: err.Error()}
+	}
+	if token != "" {
+		in.Header.Set("Authorization", "Bearer "+token)
+	}
+	in.Header.Set(api.RelayHeader, api.RelayLeader)
+	a, err := p.serve(in)
+	if err != nil {
+		return err
+	}
+	return a.decode(body)
+}
+
+func (p *inProcess) RoundTrip(r *http.Request) (*http.Response, error) {
+	a, err := p.serve(r.Clone(r.Context()))
+	if err != nil {
+		return nil, err
+	}
+	return &http.Response{StatusCode: a.status, Status: http.StatusText(a.status), Header: a.header, Body: io.NopCloser(&a.Buffer), Request: r}, nil
+}
+
+// serve may change the headers of r.
+func (p *inProcess) serve(r *http.Request) (_ *answer, err error) {
 	defer func() {
 		if v := recover(); v == http.ErrAbortHandler {
 			err = errors.New("the relay to the leader broke")
@@ -147,7 +194,7 @@ func (p *inProcess) RoundTrip(r *http.Request) (_ *http.Response, err error) {
 			panic(v)
 		}
 	}()
-	in := r.Clone(caller.With(r.Context(), caller.HTTPPort))
+	in := r.WithContext(caller.With(r.Context(), caller.HTTPPort))
 	in.RequestURI = r.URL.RequestURI()
 	in.RemoteAddr = p.caller
 	authn.SetCaller(in.Header, p.login)
@@ -162,7 +209,7 @@ func (p *inProcess) RoundTrip(r *http.Request) (_ *http.Response, err error) {
 	if r.Method != http.MethodGet && (a.status == http.StatusTooManyRequests || a.status == http.StatusServiceUnavailable) {
 		p.deferred = r.Method + " " + in.RequestURI
 	}
-	return &http.Response{StatusCode: a.status, Status: http.StatusText(a.status), Header: a.header, Body: io.NopCloser(&a.Buffer), Request: r}, nil
+	return &a, nil
 }
 
 // answer is an http.ResponseWriter in memory.
@@ -174,3 +221,21 @@ type answer struct {
 
 func (a *answer) Header() http.Header    { return a.header }
 func (a *answer) WriteHeader(status int) { a.status = status }
+
+// decode fills body from the answer to a read, or returns its refusal.
+func (a *answer) decode(body any) error {
+	if a.status != http.StatusOK {
+		var e api.Error
+		_ = json.Unmarshal(a.Bytes(), &e) // then there is no code
+		code, err := strconv.ParseUint(e.Code, 16, 16)
+		if err != nil {
+			return fmt.Errorf("the admin port has responded with the status %d", a.status)
+		}
+		return &client.Error{Code: wire.Code(code), Message: e.Message, Reason: cmp.Or(e.Reason, reason.Of(wire.Code(code), e.Message))}
+	}
+	if raw, ok := body.(*endpoint.RawAnswer); ok {
+		*raw = a.Bytes()
+		return nil
+	}
+	return json.Unmarshal(a.Bytes(), body)
+}
