@@ -138,6 +138,13 @@ func (x jobInternals) StepBegan() {
 	}
 }
 
+// MayLinger reports whether the job may keep its slot while it waits. With
+// Prefetch, its child could be waiting for that slot without the broker knowing
+// it. With HandlerMax, a longer run could lose its lease.
+func (x jobInternals) MayLinger() bool {
+	return x.j != nil && x.j.worker != nil && x.j.worker.opt.Prefetch == 0 && x.j.worker.opt.HandlerMax == 0
+}
+
 // MadeCall gives the job's ack wire.FlagAckMadeCalls.
 func (x jobInternals) MadeCall() {
 	if x.j != nil {

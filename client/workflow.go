@@ -63,6 +63,8 @@ func (c *Client) encodeWorkflow(ctx context.Context, r *workflow.Request[Message
 	switch r.Action {
 	case wire.WorkflowCost:
 		m.Millis = r.Cost
+	case wire.WorkflowWaitSet:
+		m.Millis = millisUp(r.Linger)
 	case wire.WorkflowFail:
 		err = encodeFailure(&m, r)
 	case wire.WorkflowWaitFirst, wire.WorkflowSuspend:

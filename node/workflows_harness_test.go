@@ -126,6 +126,10 @@ func (f *flows) call(j flowJob, name string, m wire.WorkflowRequest) (r flowResu
 		r.Name, r.Reason = e.Code.String(), reason.Of(e.Code, string(e.Message))
 		return r
 	}
+	return f.callResult()
+}
+
+func (f *flows) callResult() (r flowResult) {
 	for {
 		var result wire.CallResult
 		if result.Decode(f.p.take(wire.OpNotice)) == nil { // others end receives

@@ -107,7 +107,7 @@ var rulesByName = map[string]task.Rule{
 	"reject_mistakes": task.RuleRejectMistakes, "record_starts": task.RuleRecordStarts, "refund_estimate": task.RuleRefundEstimate,
 	"reject_retired": task.RuleRejectRetired, "await_questions": task.RuleAwaitQuestions,
 	"complete_replay": task.RuleCompleteReplay, "number_waits": task.RuleNumberWaits, "finish_calls": task.RuleFinishCalls,
-	"replay_in_tests": task.RuleReplayInTests,
+	"replay_in_tests": task.RuleReplayInTests, "quick_children": task.RuleQuickChildren,
 }
 
 func (names caseRules) joined() (rules task.Rule) {

@@ -103,6 +103,10 @@ const (
 	// RuleReplayInTests makes Task.Test replay the workflow after each step, so
 	// that a test sees what a retry would do. It needs RuleCheckReplay.
 	RuleReplayInTests
+	// RuleQuickChildren lets a job wait up to 100 ms for its children before it
+	// is suspended, if no other job needs its slot. A quick child then causes
+	// no replay. It needs RuleCheckReplay and RuleTimeoutPerStep.
+	RuleQuickChildren
 
 	rulesEnd
 )
@@ -112,7 +116,7 @@ const (
 	edition08 = RuleStrict | RuleCheckReplay | RuleTimeoutPerStep | RuleFollowRetries | RuleInheritKey | RuleHistorySteps | RuleReplaceKeepsDue |
 		RuleDiscardInterrupted | RuleStableValues | RuleCompareCalls | RuleKeepRaces | RuleEndHandler | RuleRejectMistakes | RuleRecordStarts | RuleRefundEstimate |
 		RuleRejectRetired | RuleAwaitQuestions
-	edition09 = edition08 | RuleCompleteReplay | RuleNumberWaits | RuleFinishCalls | RuleReplayInTests
+	edition09 = edition08 | RuleCompleteReplay | RuleNumberWaits | RuleFinishCalls | RuleReplayInTests | RuleQuickChildren
 )
 
 var editions = map[string]Rule{"": 0, "0.8": edition08, "0.9": edition09}
@@ -161,7 +165,10 @@ func resolveRules(app *AppOptions, task *Options) Rule {
 	rules.set(RuleStrict, isStrict)
 	rules.set(RuleCheckReplay, isChecked)
 	if !isChecked {
-		rules.set(recordingRules|RuleReplayInTests, false)
+		rules.set(recordingRules|RuleReplayInTests|RuleQuickChildren, false)
+	}
+	if !rules.has(RuleTimeoutPerStep) {
+		rules.set(RuleQuickChildren, false)
 	}
 	if !rules.has(RuleKeepRaces) {
 		rules.set(RuleCompleteReplay, false)

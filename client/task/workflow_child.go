@@ -50,7 +50,7 @@ func (c Child[Result]) Result(ctx context.Context) (result Result, err error) {
 func (c *childSet) await(ctx context.Context, result pointer) error {
 	r := runOf(ctx)
 	set, err := r.step(ctx, &call{name: c.name, kind: api.StepSet, role: api.CallResult, isRepeat: true}, func(*api.Step) (*api.Step, error) {
-		return r.send(ctx, request{Action: wire.WorkflowWaitSet, Name: c.name, AllowFailures: c.allowFailures})
+		return r.waitForSet(ctx, c.name, c.allowFailures)
 	})
 	if err != nil {
 		return err

@@ -121,7 +121,7 @@ func (t *definition) runChildren(ctx context.Context, name string, list itemList
 				return nil, err
 			}
 		}
-		return r.send(ctx, request{Action: wire.WorkflowWaitSet, Name: name, AllowFailures: opt.AllowFailures})
+		return r.waitForSet(ctx, name, opt.AllowFailures)
 	})
 	if err == nil {
 		err = r.checkSet(ctx, set)
@@ -130,6 +130,29 @@ func (t *definition) runChildren(ctx context.Context, name string, list itemList
 		return nil, err
 	}
 	return &childSet{t.strictness(r.app), name, opt.AllowFailures}, nil
+}
+
+// A run waits for quick children only at first, so that a pause, a stop or a
+// deploy still takes effect soon, and the wait cannot reach its timeout.
+const (
+	lingerMax         = time.Second
+	lingersPerTimeout = 10
+)
+
+func (r *run) waitForSet(ctx context.Context, name string, allowFailures bool) (*api.Step, error) {
+	req := request{Action: wire.WorkflowWaitSet, Name: name, AllowFailures: allowFailures}
+	if r.rules.has(RuleQuickChildren) {
+		req.Linger = lingerMax
+		if r.timeout != nil {
+			req.Linger = min(lingerMax, r.timeout.limit/lingersPerTimeout)
+			defer r.timeout.renew() // as a wake would
+		}
+	}
+	set, err := r.send(ctx, req)
+	if err == nil && set.Child != nil {
+		r.remember(set)
+	}
+	return set, err
 }
 
 // newSetCall returns a call that starts children. r may be nil.
@@ -231,7 +254,7 @@ func children(ctx context.Context, set, state string) iter.Seq2[api.Child, error
 	}
 }
 
-// savedChild returns the only child of a set if it came with the steps, and
+// savedChild returns the only child of a set if it came with its step, and
 // otherwise nil.
 func (r *run) savedChild(set string) *api.Child {
 	r.mu.Lock()

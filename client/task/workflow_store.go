@@ -84,6 +84,9 @@ func (b brokerStore) change(running context.Context, req request) workflow.Outco
 	defer context.AfterFunc(running, func() { time.AfterFunc(sendGrace, cancel) })()
 
 	req.Receipt = string(b.job.Receipt)
+	if !unexported.Of(b.job).MayLinger() {
+		req.Linger = 0
+	}
 	if req.Action != wire.WorkflowCost && req.Action != wire.WorkflowRefund {
 		unexported.Of(b.job).MadeCall()
 	}

@@ -47,6 +47,10 @@ type Request[Message any] struct {
 	AllowFailures bool
 	Hold          bool // it does not suspend the job
 
+	// Until the run is this old, the broker may delay a wait for a set instead
+	// of suspending the job. An older broker ignores it.
+	Linger time.Duration
+
 	// With Check a wait offers a signal. Its repeat with that Offer takes the
 	// signal, or with SetAside asks for the next.
 	Check, SetAside bool

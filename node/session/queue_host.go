@@ -72,7 +72,10 @@ func (h sharedHost) UseDeliveryIDs(n uint64) { h.ids.deliveries = min(h.ids.deli
 
 // OnProposed is called for each op that joins the log's queue, whoever has
 // proposed it.
-func (s *Sessions) OnProposed(o *op.Op) { s.shared.OnProposed(o) }
+func (s *Sessions) OnProposed(o *op.Op) {
+	s.shared.OnProposed(o)
+	s.workflows.lingering.onProposed(o)
+}
 
 // SharedExplain is what the leader alone knows of a shared group.
 type SharedExplain struct {

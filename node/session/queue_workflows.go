@@ -34,11 +34,13 @@ const (
 // A call gets its OK when its ops are proposed, and its result when they are
 // applied. So no renewal waits behind it.
 //
-// Invariant 1: an open call is in byRef until its last op has an outcome, and
-// then in ready or stalled. perConn counts it until its result is sent.
+// Invariant 1: an open call is in lingering or byRef until its last op has an
+// outcome, and then in ready or stalled. perConn counts it until its result is
+// sent.
 type workflows struct {
 	*receipts
-	topics *topics
+	topics    *topics
+	lingering lingering
 
 	byRef    map[uint64]*workflowCall
 	lastRef  uint64
@@ -60,10 +62,13 @@ type workflowCall struct {
 	topic op.TopicID
 	tag   wire.JobTag // tells the topic from a later one with its id
 	ops   int         // without an outcome
+	// wantsChild says that it is a wait for a set which may linger. Any other
+	// keeps the response that older workers know.
+	wantsChild bool
 
 	code    wire.Code // of the first refusal
 	message string
-	value   op.Sequence // the record that has the value of the result's step, or 0
+	value   op.Sequence // the record that has the value of the result's step or of its child, or 0
 	result  struct {
 		Step      *api.Step  `json:"step,omitempty"`
 		Suspended bool       `json:"suspended,omitempty"`
@@ -335,6 +340,12 @@ func (ws *workflows) usedForChunks() uint64 {
 // proposeCall proposes the ops of a call, and answers its request. After a
 // refusal some children may be spawned: a repeat goes on behind them.
 func (ws *workflows) proposeCall(r request, call *workflowCall, m *wire.WorkflowRequest, change *op.WorkflowChange) {
+	call.wantsChild = m.Action == wire.WorkflowWaitSet && m.Millis > 0
+	if ws.lingering.add(call, m, change) {
+		ws.perConn[call.conn]++
+		r.ok()
+		return
+	}
 	ws.lastRef++
 	ref, before := Ref{Kind: refWorkflow, Arg: ws.lastRef}, ws.proposed
 	if len(m.Children) > 0 && !ws.spawn(r, m, *change, ref) {
@@ -349,6 +360,23 @@ func (ws *workflows) proposeCall(r request, call *workflowCall, m *wire.Workflow
 	ws.byRef[ref.Arg] = call
 	ws.perConn[call.conn]++
 	r.ok()
+}
+
+// proposeLate proposes the only op of a call that has its OK already.
+func (ws *workflows) proposeLate(call *workflowCall, c *op.WorkflowChange) {
+	if ws.leader.leading {
+		ws.lastRef++
+		c.Timestamp = uint64(ws.wall)
+		call.code = ws.proposeCounted(c, Ref{Kind: refWorkflow, Arg: ws.lastRef})
+	} else {
+		call.code, call.message = ws.notServing()
+	}
+	if call.code != wire.CodeOK {
+		ws.ready.Push(call)
+		return
+	}
+	call.ops = 1
+	ws.byRef[ws.lastRef] = call
 }
 
 // dropLateFacts leaves the facts of a spawn only in the op that can create its
@@ -460,7 +488,7 @@ func (ws *workflows) childQueue(r request, name []byte, ofSet op.TopicID) (machi
 		ws.refuseUnknownAs(r, wire.CodeUnknownTopic, "the children's queue "+queue+" does not exist: create it first")
 	case t.IsTwin:
 		r.refuse(wire.CodeInvalidTopic, "a dead-letter topic takes no children: name its source topic")
-	case ws.topicSetting(t.ID, op.SettingPrivateResults) != 0 && !r.c.may(access.Consume|access.Operate, name):
+	case !ws.seesResults(r.c, t.ID):
 		r.refuse(wire.CodeNotPermitted, "the children's queue "+queue+" has private_results, and this user may not read them: ask the operator")
 	case ofSet != 0 && ofSet != t.ID:
 		r.refuse(wire.CodeMutationNotPackable, "the set has its children in another queue: give each queue a set of its own")
@@ -473,6 +501,7 @@ func (ws *workflows) childQueue(r request, name []byte, ofSet op.TopicID) (machi
 // onOutcome is called with the outcome of every op.
 func (ws *workflows) onOutcome(o *op.Op, res *machine.Result, ref Ref) {
 	if res.Code == wire.CodeOK {
+		ws.lingering.isStale = true
 		for _, affected := range ws.view.Affected() {
 			ws.shared.OnJobChanged(affected.Job.Group)
 		}
@@ -537,6 +566,9 @@ func (ws *workflows) onCallOutcome(ref uint64, o *op.Op, res *machine.Result) {
 		step := steps.Describe(ws.view, &view, ws.broker.LogTime(), ws.wall)
 		step.Name, step.Signal, step.Offer = string(c.Name), string(c.Signal), res.Workflow.Offer
 		call.result.Step, call.value = &step, view.ValueRecord
+		if call.wantsChild && steps.HasOnlyChild(&step) {
+			ws.addOnlyChild(call, ws.firstChild(c.Job, res.Workflow.Step))
+		}
 	}
 }
 
@@ -551,6 +583,27 @@ func (ws *workflows) noteRoom(call *workflowCall, o *op.Op, res *machine.Result)
 			call.code, call.message = wire.CodeQuotaExceeded, why
 		}
 	}
+}
+
+func (ws *workflows) firstChild(job op.Origin, step int) machine.ChildView {
+	for child := range ws.view.Children(job, step, 0) {
+		return child
+	}
+	return machine.ChildView{}
+}
+
+// addOnlyChild saves the worker a request for the result. In any unusual case
+// it adds nothing, and that request decides what the worker may see.
+func (ws *workflows) addOnlyChild(call *workflowCall, child machine.ChildView) {
+	c := ws.conns.byID[call.conn]
+	if g, exists := ws.view.Group(child.Job.Group); exists && c != nil && ws.seesResults(c, g.Topic) {
+		call.result.Step.Child = &api.Child{Job: child.ToldID.String(), State: api.JobDone}
+		call.value = child.Record
+	}
+}
+
+func (ws *workflows) seesResults(c *clientConn, topic op.TopicID) bool {
+	return ws.topicSetting(topic, op.SettingPrivateResults) == 0 || c.mayByID(access.Consume|access.Operate, topic)
 }
 
 // sendResults sends as many results as this turn may.
@@ -611,7 +664,11 @@ func (ws *workflows) readValue(call *workflowCall) bool {
 	case LookupPending:
 		return false
 	case LookupHit:
-		steps.SetValue(call.result.Step, &rec, 0)
+		if step := call.result.Step; step.Child != nil {
+			steps.SetResult(step, &rec)
+		} else {
+			steps.SetValue(step, &rec, 0)
+		}
 	default:
 		call.code, call.message = wire.CodeInternal, ws.broker.Unreadable(call.topic, op.StepsPartition, call.value)
 	}
@@ -656,6 +713,7 @@ func (ws *workflows) sweepIfDue() {
 // deadline returns when a turn is needed though nothing happens.
 func (ws *workflows) deadline() clock.Instant {
 	at, _ := ws.nextSweep()
+	at = min(at, ws.lingering.deadline())
 	switch {
 	case !ws.ready.Empty():
 		return ws.now

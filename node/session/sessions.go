@@ -68,6 +68,7 @@ func New(cfg Config, m *machine.Machine, b Broker) *Sessions {
 	s.receives = receives{env: e, shared: s.shared}
 	s.receipts = receipts{env: e, shared: s.shared, conns: &s.conns, deadLetters: &s.deadLetters, workflows: &s.workflows}
 	s.workflows = workflows{receipts: &s.receipts, topics: &s.topics, byRef: map[uint64]*workflowCall{}, perConn: map[net.ConnID]int{}}
+	s.workflows.lingering.ws = &s.workflows
 	s.streams = streamReads{env: e, conns: &s.conns, all: map[uint64]*streamRead{}, readers: map[net.ConnID]*streamReader{}}
 	s.hooks.workflows = &s.workflows
 	s.leader.refusal = notLeading
@@ -277,6 +278,7 @@ func (s *Sessions) nextLeaseDeadline() clock.Instant {
 // what connections send, close and pause: one Send per connection.
 func (s *Sessions) EndTurn(now clock.Reading, out []net.Request) []net.Request {
 	s.begin(now)
+	s.workflows.lingering.proposeDue()
 	s.workflows.sendResults()
 	s.conns.continueUpdates()
 	if s.leader.leading {

@@ -31,7 +31,7 @@ func (s *Sessions) check(r *invariant.Report, nonePending bool) {
 	if !nonePending {
 		return
 	}
-	invariant.Recount(r, "calls of workflows", calls, s.workflows.ready.Len()+s.workflows.stalled.Len())
+	invariant.Recount(r, "calls of workflows", calls, s.workflows.ready.Len()+s.workflows.stalled.Len()+len(s.workflows.lingering.waits))
 	invariant.Recount(r, "proposed calls", len(s.workflows.byRef), 0)
 	invariant.Recount(r, "proposed ops of workflows", s.workflows.proposed, 0)
 	invariant.Recount(r, "proposed hooks", s.hooks.inFlight, 0)

@@ -27,6 +27,7 @@ var workerArgs = []Param{id,
 	permille("fail_step", "runs that are rejected in a step that is not saved"),
 	permille("diverges", "runs that diverge; above 0 it checks its replays, and each restart changes its version"),
 	flag("outruns_cancel", 0, "1: an improvised run mostly succeeds as soon as its job is cancelled"),
+	flag("lingers", 0, "1: its waits for children may be delayed, so that quick ones cause no suspension"),
 	flag("older", 0, "1: its receives do not say that it can replay all workflows"),
 	{Name: "pages", Unit: Count, Max: 1024, What: "above 0, a run first reads the saved steps, so many at a time"},
 }
@@ -113,7 +114,7 @@ func (g *generator) addWorkers(at clock.Duration, kind string, args ...Arg) {
 	for range 1 + r.Intn(2) {
 		id := g.addClient(r, at, kind, slices.Concat(args, []Arg{
 			num("odd", pick(r, 0, 50, 200)), num("fail_step", pick(r, 0, 0, 100)), num("diverges", pick(r, 0, 0, 0, 100, 400)),
-			num("outruns_cancel", r.Intn(2)), num("pages", pick(r, 0, 2, 1024)),
+			num("outruns_cancel", r.Intn(2)), num("pages", pick(r, 0, 2, 1024)), num("lingers", r.Fork("lingers").Intn(2)),
 		})...)
 		for range r.Intn(3) {
 			g.add(r, g.anytime(r), [...]string{"client_crash", "client_stall"}[r.Intn(2)], num("client", id), forMillis(r, 10, 3000))

@@ -2,10 +2,12 @@
 
 import gc
 import itertools
+import time
 import weakref
 
 import pytest
 from conftest import until
+from proxy import proxy_to
 
 import mortarmq
 from mortarmq._loop import block_on
@@ -44,6 +46,27 @@ def test_a_wake_fetches_only_what_is_new(mortarmq_broker: Broker, monkeypatch, c
         assert agent.publish().result() == TURNS * 25_000
     counts = fetched.count(("/steps", "step-0")), fetched.count(("/children", "child-0"))
     assert counts == ((1, 2) if cache_bytes else (TURNS, TURNS))
+
+
+@pytest.mark.parametrize(("seconds", "wake"), [(0.02, []), (0.2, ["receive", "steps", "wait"])])
+def test_the_requests_of_a_turn(mortarmq_broker: Broker, seconds: float, wake: list[str]) -> None:
+    """Goal: a step and a call take five requests, and a suspension adds three."""
+    with proxy_to(mortarmq_broker.url) as proxy:
+        app = mortarmq.App(proxy.url, edition="0.9")
+        child = app.task("child")(lambda: time.sleep(seconds))
+
+        @app.task
+        def turn() -> list[str]:
+            job = mortarmq.current_job()
+            job.step("warm up", int)
+            before = job.step("before", lambda: len(proxy.seen))
+            job.call("child", child)
+            return sorted(proxy.seen[before:])
+
+        wanted = sorted(["save", "spawn", "receive", "wait", "ack", *wake])
+        with app.client, app.worker(concurrency=4):
+            # A busy machine can make a child slow, or add a renewal.
+            assert wanted in (turn.publish().result() for _ in range(100)), proxy.seen[-20:]
 
 
 def test_a_retry_from_a_step(mortarmq_broker: Broker, monkeypatch) -> None:

@@ -5,6 +5,7 @@ import http from "node:http";
 import type { AddressInfo } from "node:net";
 import { text } from "node:stream/consumers";
 import { test, type TestContext } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
 import { App, Reject, StepFailed, type AppOptions } from "mortarmq";
 import { startBroker } from "mortarmq/testing";
 import { broker, newQueue, until } from "./helpers.js";
@@ -12,9 +13,10 @@ import { Random } from "./replay/program.js";
 
 /** Stands before the broker, and counts the bytes of steps and children that it sends. */
 async function startProxy(t: TestContext, bodyBytesMax = Infinity) {
-  const proxy = { url: "", bytes: 0 };
+  const proxy = { url: "", bytes: 0, actions: [] as string[] };
   const server = http.createServer(async (request, response) => {
     const { method, headers, url = "" } = request;
+    proxy.actions.push(url.split("?")[0]!.split("/").at(-1)!);
     const body = await text(request).catch(() => "");
     if (body.length > bodyBytesMax) return void response.writeHead(413).end("Too Large");
     const forward = http.request(broker.url + url, { method, headers, agent: false }, (answer) => {
@@ -120,6 +122,31 @@ test("the wakes of a loop fetch each value about once, unless the cache is too s
     assert.ok(replayCacheBytes ? fetches > 4 : fetches < 2, `each is fetched ${fetches} times`);
   }
   assert.throws(() => new App({ replayCacheBytes: -1 }), /replayCacheBytes/);
+});
+
+test("a step and a call take five requests, and a suspension adds three", async (t) => {
+  for (const millis of [20, 200]) {
+    const { url, actions } = await startProxy(t);
+    const app = newApp({ url, edition: "0.9" });
+    const child = app.task("child", {}, () => sleep(millis));
+    const turn = app.task("turn", {}, async (_, job) => {
+      await job.step("warm up", () => 0);
+      const before = await job.step("before", () => actions.length);
+      await job.call("child", child, undefined);
+      return actions.slice(before).toSorted().join();
+    });
+    const wake = millis > 100 ? ["receive", "steps", "wait"] : [];
+    const wanted = ["save", "spawn", "receive", "wait", "ack", ...wake].toSorted().join();
+    const worker = app.work(undefined, { signals: false, concurrency: 4 });
+    try {
+      // A busy machine can make a child slow, or add a renewal.
+      let got = "";
+      for (let i = 0; i < 100 && got !== wanted; i++) got = await (await turn.publish()).result();
+      assert.equal(got, wanted);
+    } finally {
+      await worker.close();
+    }
+  }
 });
 
 test("an unchecked replay fetches a map's results again, since that orders its branches", async (t) => {

@@ -126,6 +126,10 @@ func (r request) spawn() error {
 	return r.changeWorkflow(b.stepName, spawn)
 }
 
+// lingerHeader has workflow.Request.Linger. An older port would reject a field
+// in the body.
+const lingerHeader = "Mortarmq-Linger"
+
 type waitBody struct {
 	stepName
 	Log           string `json:"log,omitempty"`
@@ -157,6 +161,9 @@ func (r request) sendWait(b *waitBody, wait workflowRequest) (err error) {
 	}
 	wait.Action, wait.Signal, wait.AllowFailures = waitAction, b.Signal, b.AllowFailures
 	wait.Log = b.Log
+	if wait.Linger, err = duration(lingerHeader, r.Header.Get(lingerHeader), waitMax); err != nil {
+		return err
+	}
 	if b.Timeout != "" {
 		timeout, err := duration("timeout", b.Timeout, time.Duration(wire.MaxLongDelayMillis)*time.Millisecond)
 		if err != nil {

@@ -24,9 +24,6 @@ const (
 	// statusCut bounds a value of the status in a page, which every replay
 	// reads.
 	statusCut = 256
-	// resultBytesMax bounds a child's result in a page of steps, because a
-	// worker keeps all pages in memory.
-	resultBytesMax = 16 << 10
 )
 
 // page is the progress of a list that takes several turns.
@@ -291,12 +288,12 @@ func (q *Steps) add(s *State, job op.Origin, view *machine.StepView) bool {
 // addOnlyChild gives the page's next step its Child, if it should have one. It
 // reports whether that step may be added now.
 func (q *Steps) addOnlyChild(s *State, job op.Origin, set *api.Step) bool {
-	if set.State != api.StepDone || *set.Children != (api.ChildCounts{Spawned: 1, Done: 1}) {
+	if !steps.HasOnlyChild(set) {
 		return true
 	}
 	for view := range s.View.Children(job, q.page.at, 0) {
 		s.View.Work().Visit(1)
-		child, ok := q.page.readChild(s, &view, resultBytesMax)
+		child, ok := q.page.readChild(s, &view, steps.ResultBytesMax)
 		if !ok || child.Preview != "" {
 			return ok
 		}

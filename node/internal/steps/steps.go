@@ -161,6 +161,25 @@ func QuestionRecord(id string) op.Sequence {
 	return op.Sequence(seq)
 }
 
+// ResultBytesMax bounds the result in api.Step.Child, because a worker keeps
+// all steps in memory.
+const ResultBytesMax = 16 << 10
+
+// HasOnlyChild reports whether a step should have api.Step.Child.
+func HasOnlyChild(set *api.Step) bool {
+	return set.State == api.StepDone && *set.Children == api.ChildCounts{Spawned: 1, Done: 1}
+}
+
+// SetResult completes the Child of a set, or removes it if its result is long.
+func SetResult(set *api.Step, rec *format.Record) {
+	if len(rec.Value) > ResultBytesMax {
+		set.Child = nil
+		return
+	}
+	set.Child.Result = new(string)
+	*set.Child.Result, set.Child.ResultEncoding = api.EncodeText(rec.Value)
+}
+
 // SetValue adds to a step what its ValueRecord has. A value of more than cut
 // bytes becomes a preview. Any other is Unparsed.
 func SetValue(step *api.Step, rec *format.Record, cut int) {

@@ -743,6 +743,8 @@ func (m *workflowWatch) checkAnswer(q *wire.WorkflowRequest, a *workflowAnswer) 
 		m.fail(property, j, "it is told that the step %s is %s with %q, and that is %s with %q", s.name, told.State, told.Value, s.state, s.value)
 	case s.isSet() && (told.Children == nil || *told.Children != counts):
 		m.fail(property, j, "it is told that the set %s has %+v, and that has %+v", s.name, told.Children, counts)
+	case told.Child != nil && told.Child.Result != nil && *told.Child.Result != s.children[0].result:
+		m.fail(property, j, "it is told that the child of %s has returned %q, and that was %q", s.name, *told.Child.Result, s.children[0].result)
 	}
 }
 

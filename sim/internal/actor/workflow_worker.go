@@ -268,6 +268,9 @@ func (k *workflowWorker) call(receipt wire.Receipt, q wire.WorkflowRequest, then
 	k.addChecks(&q)
 	k.addChunks(&q)
 	k.w.workflows.noteAsked(&q)
+	if q.Action == wire.WorkflowWaitSet && k.spec.On("lingers") {
+		q.Millis = 1000 // it is for the leader, and does not go into the op
+	}
 	k.callWorkflow(&q, func(a *workflowAnswer) {
 		if a != nil {
 			k.w.workflows.checkAnswer(&q, a)

@@ -35,6 +35,7 @@ AnyRule: TypeAlias = Literal[
     "schedule_options",
     "plain_agents",
     "compare_retries",
+    "quick_children",
 ]
 Rules: TypeAlias = frozenset[AnyRule]
 
@@ -44,6 +45,7 @@ _EDITIONS["0.9"] = (
     *_EDITIONS["0.8"],
     *("complete_replay", "number_waits", "finish_calls", "replay_in_tests", "schedule_options"),
     *("plain_agents", "compare_retries"),
+    "quick_children",
 )
 _NAMES: tuple[AnyRule, ...] = get_args(AnyRule)
 
@@ -77,7 +79,9 @@ def resolve(edition: str | None, *levels: Mapping[str, object]) -> Rules:
     if "strict" not in rules:
         rules.discard("check_replay")
     if "check_replay" not in rules:
-        rules -= {*RECORDING, "replay_in_tests"}
+        rules -= {*RECORDING, "replay_in_tests", "quick_children"}
+    if "timeout_per_step" not in rules:
+        rules.discard("quick_children")
     if "keep_races" not in rules:  # it records the order that a complete replay follows
         rules.discard("complete_replay")
     return frozenset(rules)

@@ -34,6 +34,7 @@ const since09 = [
   "scheduleOptions",
   "queuesInTests",
   "plainAgents",
+  "quickChildren",
 ] as const;
 
 /** An entry never changes after its release. */
@@ -97,6 +98,7 @@ export function resolveRules(app: RuleOptions, task: RuleOptions = {}): Rules {
   if (!rules.has("strict")) rules.delete("checkReplay");
   if (!rules.has("checkReplay")) for (const rule of recordingRules) rules.delete(rule);
   if (!rules.has("checkReplay")) rules.delete("replayInTests");
+  if (!rules.has("checkReplay") || !rules.has("timeoutPerStep")) rules.delete("quickChildren");
   if (!rules.has("keepRaces")) rules.delete("completeReplay");
   return rules;
 }

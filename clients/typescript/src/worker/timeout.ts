@@ -31,7 +31,7 @@ export class Timeout {
 
   /** Calls the function of a step. */
   async time(name: string, call: () => Promise<unknown>): Promise<unknown> {
-    this.#renew();
+    this.renew();
     const began = performance.now();
     const left = this.#leftAt(began);
     if (!this.#plan.isPerStep && left > 0 && left < this.#longestMillis) this.#warn(name, left);
@@ -41,7 +41,7 @@ export class Timeout {
     } finally {
       this.#running.delete(name);
       this.#longestMillis = Math.max(this.#longestMillis, performance.now() - began);
-      this.#renew();
+      this.renew();
     }
   }
 
@@ -54,7 +54,7 @@ export class Timeout {
     return Math.max(this.#began + this.#plan.millis - time, 0);
   }
 
-  #renew(): void {
+  renew(): void {
     if (!this.#plan.isPerStep || !this.#timer) return;
     this.#began = performance.now();
     this.#timer.refresh();

@@ -68,6 +68,10 @@ interface Parent {
 }
 
 const contendersMax = 64;
+// A run waits for quick children only at first, so that a pause, a stop or a deploy still takes
+// effect soon, and the wait cannot reach its timeout.
+const lingerMillisMax = 1000;
+const lingerTimeoutShare = 0.1;
 
 /** Starts the children of one run, and collects their results. */
 export class Children {
@@ -167,10 +171,13 @@ export class Children {
   ): Promise<Results<unknown>> {
     const session = this.#session;
     const { delivery, strictness } = session;
+    const { rules, timeoutMillis = Infinity } = session.options;
+    const lingerMillis = Math.ceil(Math.min(lingerMillisMax, timeoutMillis * lingerTimeoutShare));
     const set = await this.#parent.wait(saved, {
       name,
       kind: "set",
       allow_failures: allowFailures,
+      linger: rules.has("quickChildren") ? `${lingerMillis}ms` : undefined,
     });
     if (stamp && !saved.steps.get(name)?.order) session.notebook.add(`result:${name}`, stamp());
     // In an unordered replay, the time of a request decides the order of branches.

@@ -69,7 +69,10 @@ export interface Host extends Start {
   /** The first call has begun, or the steps that a timeout would fail have changed. */
   onSteps(running: RetriedStep[]): void;
   /** It is there if the task has a timeout. */
-  readonly timeout?: { time(step: string, call: () => Promise<unknown>): Promise<unknown> };
+  readonly timeout?: {
+    time(step: string, call: () => Promise<unknown>): Promise<unknown>;
+    renew(): void;
+  };
   /** A request is about to be sent that may void the receipt. Returns the run's log for it. */
   onWait(): string | undefined;
   /** Checks the arguments of a restart, and returns the job's new value. */
@@ -324,6 +327,7 @@ export class Session {
       if (quietMillis > 0) await sleep(quietMillis);
       const answer = await this.#changeWithLog(change, this.host?.onWait());
       if (answer.suspended) throw this.stop(new Suspended(why));
+      if (change.action === "wait" && change.linger) this.host?.timeout?.renew(); // as a wake would
       this.turns.advance(orderOf(answer));
       return answer;
     };

@@ -190,6 +190,8 @@ export interface Wait {
   timeout?: string;
   until?: Date;
   allow_failures?: boolean;
+  /** Until the run is this old, the broker may delay the wait for a set instead of suspending. */
+  linger?: string;
   /** What a `first` waits for. */
   sets?: string[];
   signals?: string[];
@@ -567,11 +569,15 @@ export class BrokerStore implements Store {
     const hasOwnRoute = isPlainWait || action === "restart";
     const hasEmptyAnswer =
       ["status", "give_up", "cost", "meter", "refund"].includes(action) || "for_signals" in change;
+    const headers: Record<string, string> = {};
+    // Only with it does the broker mention a debt, which older libraries would not understand.
+    if (action === "cost") headers["mortarmq-workflows"] = "4";
+    // An older broker would reject it in the body.
+    if (action === "wait" && change.linger) headers["mortarmq-linger"] = change.linger;
     const answer = this.#call<Answer>("POST", hasOwnRoute ? `/${action}` : "/step", {
       expect: hasEmptyAnswer ? [] : ["step", "suspended", "ready", "patch"],
-      // Only with it does the broker mention a debt, which older libraries would not understand.
-      headers: action === "cost" ? { "mortarmq-workflows": "4" } : undefined,
-      body: toJSON({ receipt, ...(hasOwnRoute ? fields : change), log }),
+      headers,
+      body: toJSON({ receipt, ...(hasOwnRoute ? fields : change), linger: undefined, log }),
     });
     return action === "wait" && change.question ? answer.catch(explainFormat) : answer;
   }

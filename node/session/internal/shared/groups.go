@@ -189,6 +189,26 @@ func (gs *Groups) Status(id op.GroupID) Status {
 	}
 }
 
+// countedPartitionsMax bounds the work of MayHaveBacklog.
+const countedPartitionsMax = 16
+
+// MayHaveBacklog is false only if each job of a group that is due is running,
+// or is about to be leased.
+func (gs *Groups) MayHaveBacklog(id op.GroupID) bool {
+	g := gs.find(id)
+	state, _ := gs.view.Group(id)
+	topic, _ := gs.view.Topic(state.Topic)
+	if g == nil || topic.Partitions > countedPartitionsMax {
+		return true
+	}
+	var waiting uint64
+	for p := range op.PartitionID(topic.Partitions) {
+		n := gs.view.Counts(id, p, gs.host.LogTime())
+		waiting += n.Ready + n.Blocked
+	}
+	return waiting > uint64(g.assigned.Len())
+}
+
 func (gs *Groups) find(id op.GroupID) *group {
 	if int(id) >= len(gs.byID) {
 		return nil
@@ -604,6 +624,7 @@ func (gs *Groups) forget(r *receive) {
 	}
 	r.owner = nil
 	r.worker.receives--
+	r.worker.askedSlots -= int(r.MaxMsgs)
 	gs.notePresence(r.worker)
 	if g.byID[r.ID] == r {
 		delete(g.byID, r.ID)

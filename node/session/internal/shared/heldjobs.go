@@ -78,6 +78,7 @@ const slowDeal = 2 * clock.Second
 // onLeased is called when a receive has got its jobs.
 func (gs *Groups) onLeased(r *receive) {
 	held := &gs.held
+	r.worker.spareSlots = max(int(r.MaxMsgs)-len(r.jobs), 0)
 	// A commit can wait through many stalls, and a second of each counts
 	// against the lease. The worker still needs time for its first renewal.
 	var sparedUntil op.LogMillis
@@ -241,6 +242,16 @@ func (gs *Groups) forgetJob(j *heldJob) {
 		j.worker, j.failedBy = nil, streak{}
 		held.spare = append(held.spare, j)
 	}
+}
+
+// RunOf returns when a running delivery began, and whether its worker has room
+// for another job. That is false for a delivery of an earlier leader.
+func (gs *Groups) RunOf(job op.Origin, delivery op.DeliveryID) (began clock.Instant, hasFreeSlot bool) {
+	j := gs.held.find(jobKey{job.Sequence, job.Group, job.Partition}, delivery)
+	if j == nil || !j.runs() {
+		return 0, false
+	}
+	return j.began, j.worker.askedSlots+j.worker.spareSlots > 0
 }
 
 // WorkerOf returns the name of the worker that has a job or had it last, or ""

@@ -69,6 +69,8 @@ type worker struct {
 
 	receives            int
 	assigned            int // of receives, those whose Deal is in the log's queue
+	askedSlots          int // the free slots of its receives
+	spareSlots          int // that its last receive has not filled, until the next one arrives
 	running             container.List[heldJob]
 	successes, failures uint64
 	receivedAt          clock.Instant
@@ -98,6 +100,8 @@ func (gs *Groups) enlist(id op.GroupID, req *Request) *worker {
 		gs.onAppeared(id, w)
 	}
 	w.receives++
+	w.askedSlots += int(req.MaxMsgs)
+	w.spareSlots = 0
 	w.receivedAt = gs.host.Now()
 	gs.notePresence(w)
 	return w

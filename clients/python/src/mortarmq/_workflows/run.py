@@ -12,6 +12,7 @@ from functools import partial
 from typing import Any, TypeVar
 
 from .._clock import monotonic, timeout_clock
+from .._durations import duration
 from .._errors import MortarMQError, UnavailableError, is_too_old, reason_of
 from .._job import JobCancelled, Reject, RetryLater, Suspended
 from .._loop import Reply, block_on, on_io_loop
@@ -36,6 +37,10 @@ _POLL_SECONDS = 0.01
 _POLLS_PER_SECOND_MAX = 2000
 # In so many turns of the event loop, the end of a task reaches the one that has gathered it.
 _QUIET_TURNS = 4
+# A run waits for quick children only at first, so that a pause, a stop or a deploy still takes
+# effect soon, and the wait cannot reach its timeout.
+_LINGER_SECONDS = 1
+_LINGER_TIMEOUT_SHARE = 0.1
 
 #: The step whose function is running.
 running_step: ContextVar[inside_step | None] = ContextVar("mortarmq_step", default=None)
@@ -220,9 +225,16 @@ class Run:
         """Send a change of the workflow. If it suspends the job, the run ends."""
         await self.flush_chunks()
         may_be_empty = fields.get("action") in ("status", "meter") or "for_signals" in fields
-        request = partial(self.request, "POST", path, may_be_empty=may_be_empty)
+        options: JSON = {"may_be_empty": may_be_empty}
+        is_lone_join = path == "/wait" and fields["kind"] == "set"
+        may_linger = is_lone_join and "quick_children" in self.job.rules
+        if may_linger:
+            timeout = self.job.timeout.seconds if self.job.timeout else math.inf
+            linger = min(_LINGER_SECONDS, timeout * _LINGER_TIMEOUT_SHARE)
+            options["headers"] = {"Mortarmq-Linger": duration(linger)}
+        request = partial(self.request, "POST", path, **options)
         try:
-            answer = await self._try_with_log(path, fields, may_be_empty)
+            answer = await self._try_with_log(path, fields, options)
             if answer is None:
                 answer = await self.io(request(body=self.body(fields, **encoded)))
         except MortarMQError as error:
@@ -233,9 +245,11 @@ class Run:
         if answer.get("suspended"):
             what = f"waits for {fields['name']!r}" if "name" in fields else "is suspended"
             raise self.stop(Suspended(f"the job {what}"))
+        if may_linger:
+            self.job.renew_timeout()  # as a wake would
         return answer
 
-    async def _try_with_log(self, path: str, fields: JSON, may_be_empty: bool) -> JSON | None:
+    async def _try_with_log(self, path: str, fields: JSON, options: JSON) -> JSON | None:
         """A suspension has no ack to carry the log. Its refusal must not stop the job."""
         job = self.job
         may_suspend = job.may_suspend and fields.get("action") not in ("catch", "patch")
@@ -246,7 +260,7 @@ class Run:
         with contextlib.suppress(MortarMQError):
             for _ in range(_OUTAGES_MAX):
                 try:
-                    return await self.io(send(may_be_empty=may_be_empty))
+                    return await self.io(send(**options))
                 except UnavailableError as error:
                     if error.status in _FIREWALL_STATUSES:
                         break

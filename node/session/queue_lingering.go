@@ -1,0 +1,108 @@
+package session
+
+import (
+	"bytes"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+const (
+	// lingerMax bounds how long one wait keeps its job from being suspended.
+	lingerMax = 100 * clock.Millisecond
+	// lingeringMax bounds the waits that each turn looks at. Further ones are
+	// proposed immediately.
+	lingeringMax = 64
+)
+
+// lingering has the waits for children whose ops the leader delays, in the hope
+// that those children end first (workflows.md, "Quick children"). To Apply,
+// such a wait is merely a request that has arrived late.
+type lingering struct {
+	ws    *workflows
+	waits []lingeringWait
+	// isStale says that an op was applied, so a set may have ended.
+	isStale bool
+}
+
+type lingeringWait struct {
+	call   *workflowCall
+	change op.WorkflowChange
+	step   int
+	until  clock.Instant
+}
+
+// add reports whether it has taken a request, whose op it then proposes later.
+func (l *lingering) add(call *workflowCall, m *wire.WorkflowRequest, c *op.WorkflowChange) bool {
+	ws := l.ws
+	isAsked := m.Action == wire.WorkflowWaitSet && m.Millis > 0 && m.Flags&^wire.FlagWorkflowAllowFailures == 0
+	if !isAsked || len(l.waits) >= lingeringMax {
+		return false
+	}
+	began, hasFreeSlot := ws.shared.RunOf(c.Job, c.Delivery)
+	age := uint64(ws.now.Sub(began).Millis())
+	if !hasFreeSlot || age >= m.Millis {
+		return false
+	}
+	step, exists := ws.view.FindStep(c.Job, c.Name)
+	left := clock.Duration(min(m.Millis-age, uint64(lingerMax.Millis()))) * clock.Millisecond
+	w := lingeringWait{call: call, change: *c, step: step, until: ws.now.Add(left)}
+	if !exists || l.livingChildren(&w) == 0 {
+		return false
+	}
+	// A job that waits may need the parent's slot, or its room under a limit.
+	// That job may be the child itself.
+	if ws.shared.MayHaveBacklog(c.Job.Group) || ws.shared.MayHaveBacklog(ws.firstChild(c.Job, step).Job.Group) {
+		return false
+	}
+	w.change.Name, w.change.Value, w.change.Facts = bytes.Clone(c.Name), nil, nil // they are borrowed from the frame
+	l.waits = append(l.waits, w)
+	return true
+}
+
+func (l *lingering) livingChildren(w *lingeringWait) uint32 {
+	l.ws.work.Visit(1)
+	step, _ := l.ws.view.Step(w.change.Job, w.step)
+	return step.Set.Spawned - step.Set.Done - step.Set.Failed
+}
+
+// onProposed lets a wait share the commit of its last child's ack. If that ack
+// is refused, the job is suspended as usual.
+func (l *lingering) onProposed(o *op.Op) {
+	if len(l.waits) == 0 || o.Kind != op.KindAck {
+		return
+	}
+	parent, isChild := l.ws.view.Parent(op.Origin{Group: o.Group, Partition: o.Partition, Sequence: o.Sequence})
+	if !isChild {
+		return
+	}
+	for i := range l.waits {
+		if w := &l.waits[i]; w.change.Job == parent.Job && w.step == parent.Step && l.livingChildren(w) == 1 {
+			w.until = l.ws.now
+		}
+	}
+}
+
+// proposeDue proposes the waits whose sets have ended, or whose time is over.
+func (l *lingering) proposeDue() {
+	ws := l.ws
+	l.waits = slices.DeleteFunc(l.waits, func(w lingeringWait) bool {
+		hasEnded := l.isStale && l.livingChildren(&w) == 0
+		if ws.now < w.until && !hasEnded && ws.leader.leading && !ws.stopping {
+			return false
+		}
+		ws.proposeLate(w.call, &w.change)
+		return true
+	})
+	l.isStale = false
+}
+
+func (l *lingering) deadline() clock.Instant {
+	at := clock.Never
+	for i := range l.waits {
+		at = min(at, max(l.ws.now, l.waits[i].until))
+	}
+	return at
+}
