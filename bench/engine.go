@@ -9,12 +9,16 @@ import (
 	"os"
 	"os/exec"
 	"slices"
+	"strings"
 	"syscall"
 	"time"
 )
 
 // engineTurnMax ends a driver that hangs.
 const engineTurnMax = 10 * time.Minute
+
+// metricsVariable gives the admin port of our broker in a driver's environment.
+const metricsVariable = "BENCH_METRICS="
 
 // engine is a server and a driver that run workflows. The driver reads a mode
 // and a count from each line of its input, and prints a figure.
@@ -83,6 +87,7 @@ type startedEngine struct {
 	stop    func()
 	orders  io.Writer
 	figures io.Reader
+	admin   string // the port with our broker's metrics, or ""
 }
 
 func (s *startedEngine) start(ctx context.Context, r *run, d drivers) (err error) {
@@ -95,6 +100,11 @@ func (s *startedEngine) start(ctx context.Context, r *run, d drivers) (err error
 	cmd := s.server.command(d.env, s.driver[0], s.driver[1:]...)
 	if s.stop, err = s.serve(ctx, s.server, cmd); err != nil {
 		return err
+	}
+	for _, variable := range cmd.Env {
+		if addr, ok := strings.CutPrefix(variable, metricsVariable); ok {
+			s.admin = addr
+		}
 	}
 	for range s.copies {
 		if err := s.startDriver(s.server.command(cmd.Env, s.driver[0], s.driver[1:]...)); err != nil {
@@ -166,7 +176,7 @@ func (r *run) onMortar(u use, env ...string) serveFunc {
 		if err != nil {
 			return nil, err
 		}
-		driver.Env = slices.Concat(driver.Env, env, []string{"BENCH_ADDR=" + m.http[0], "BENCH_CLIENT_ADDR=" + m.addrs[0]})
+		driver.Env = slices.Concat(driver.Env, env, []string{"BENCH_ADDR=" + m.http[0], "BENCH_CLIENT_ADDR=" + m.addrs[0], metricsVariable + m.admins[0]})
 		return func() { m.Close() }, nil
 	}
 }

@@ -1,12 +1,14 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log"
 	"log/slog"
 	"os"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -22,8 +24,29 @@ const (
 	valueBytes     = 4000
 )
 
-// loopCost is the milliseconds that a turn takes.
-type loopCost struct{ wall, serverCPU, allCPU float64 }
+// loopCost is what a turn takes.
+type loopCost struct {
+	wall, serverCPU, allCPU float64 // in milliseconds
+	brokerCounts
+}
+
+// brokerCounts has only the requests to the HTTP port, which Go does not use.
+type brokerCounts struct{ requests, commits float64 }
+
+// countsOf returns zeros for a peer.
+func countsOf(s *startedEngine) (brokerCounts, error) {
+	if s.admin == "" {
+		return brokerCounts{}, nil
+	}
+	metrics, err := scrape(context.Background(), s.admin)
+	counts := brokerCounts{commits: metrics["mortarmq_journal_flush_seconds_count"]}
+	for series, value := range metrics {
+		if strings.HasPrefix(series, "mortarmq_http_requests_total") {
+			counts.requests += value
+		}
+	}
+	return counts, err
+}
 
 // longLoop measures how the cost of a turn grows with a workflow's length.
 func (r *run) longLoop(ctx context.Context, d drivers) error {
@@ -31,9 +54,13 @@ func (r *run) longLoop(ctx context.Context, d drivers) error {
 	engines = slices.DeleteFunc(append(engines, r.engines(d)...), func(e engine) bool { return !e.loops })
 	for _, e := range engines {
 		if slices.Contains([]string{"Go", "TypeScript", "Python"}, e.name) {
+			// This one is suspended for each child, as if those were slow.
+			suspending := e
+			suspending.name += ", one slot"
+			suspending.serve = r.onMortar(asQueue, "BENCH_SLOTS=1")
 			e.name += ", four workers"
 			e.copies, e.rivals = 3, nil
-			engines = append(engines, e)
+			engines = append(engines, suspending, e)
 		}
 	}
 	warmUp := func(s *startedEngine, _ *table) error {
@@ -58,12 +85,22 @@ func loopTurn(s *startedEngine, figures *table) error {
 	if short.serverCPU > 0 { // an isolated server counts among the workers
 		figures.add(s.name, "server's CPU, times that at 40", long.serverCPU/short.serverCPU)
 	}
+	if long.commits > 0 {
+		figures.add(s.name, "commits", long.commits)
+	}
+	if long.requests > 0 {
+		figures.add(s.name, "HTTP requests", long.requests)
+	}
 	return nil
 }
 
 // measureLoops runs loops of one length, one after the other. The kernel counts
 // CPU time in hundredths of a second, so they last for at least a second.
 func measureLoops(s *startedEngine, turns int) (loopCost, error) {
+	before, err := countsOf(s)
+	if err != nil {
+		return loopCost{}, err
+	}
 	server, workers := s.server.usage(), s.workers.usage()
 	var millis, done float64
 	for millis < 1000 {
@@ -76,7 +113,9 @@ func measureLoops(s *startedEngine, turns int) (loopCost, error) {
 	}
 	server, workers = s.server.usage().since(server), s.workers.usage().since(workers)
 	perTurn := func(cpu time.Duration) float64 { return 1000 * cpu.Seconds() / done }
-	return loopCost{millis / done, perTurn(server.cpu), perTurn(server.cpu + workers.cpu)}, nil
+	after, err := countsOf(s)
+	counts := brokerCounts{(after.requests - before.requests) / done, (after.commits - before.commits) / done}
+	return loopCost{millis / done, perTurn(server.cpu), perTurn(server.cpu + workers.cpu), counts}, err
 }
 
 // driveLoop is the driver of the Go library.
@@ -88,7 +127,7 @@ func driveLoop([]string) error {
 	}
 	type args struct{ N int }
 	value := strings.Repeat("x", valueBytes)
-	app := task.NewApp(c, task.AppOptions{Edition: "0.8", Logger: slog.New(slog.DiscardHandler)})
+	app := task.NewApp(c, task.AppOptions{Edition: "0.9", Logger: slog.New(slog.DiscardHandler)})
 	child, loop := task.Define[args, string]("child", task.Options{}), task.Define[args, int]("loop", task.Options{})
 	child.Handle(app, func(context.Context, args) (string, error) { return value, nil })
 	loop.Handle(app, func(ctx context.Context, turns args) (bytes int, _ error) {
@@ -105,7 +144,11 @@ func driveLoop([]string) error {
 		}
 		return bytes, nil
 	})
-	go func() { log.Fatal(app.Work(ctx, client.WorkerOptions{Slots: 64})) }()
+	slots, err := strconv.Atoi(cmp.Or(os.Getenv("BENCH_SLOTS"), "64"))
+	if err != nil {
+		return err
+	}
+	go func() { log.Fatal(app.Work(ctx, client.WorkerOptions{Slots: slots})) }()
 
 	for {
 		var turns int

@@ -6,12 +6,8 @@ import mortarmq
 from workflows import UNDER_WAY, VALUE, measure
 
 VARIANT = os.environ.get("BENCH_VARIANT")
-rules = (
-    {"strict": True, "check_replay": True}
-    if VARIANT == "before"
-    else {"edition": "0.8"}
-)
-app = mortarmq.App(os.environ["BENCH_ADDR"], **rules)
+EDITION = os.environ.get("BENCH_EDITION", "0.9")
+app = mortarmq.App(os.environ["BENCH_ADDR"], edition=EDITION)
 
 
 def add_one(n: int) -> int:
@@ -46,5 +42,5 @@ def loop(turns: int) -> int:
     return size
 
 
-with app.worker(concurrency=UNDER_WAY):
+with app.worker(concurrency=int(os.environ.get("BENCH_SLOTS", UNDER_WAY))):
     measure(lambda n: three_steps.publish(n).result, lambda n: loop.publish(n).result)
