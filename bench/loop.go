@@ -58,6 +58,7 @@ func (r *run) longLoop(ctx context.Context, d drivers) error {
 			suspending := e
 			suspending.name += ", one slot"
 			suspending.serve = r.onMortar(asQueue, "BENCH_SLOTS=1")
+			suspending.rivals = slices.DeleteFunc(slices.Clone(e.rivals), func(name string) bool { return name == e.name+" before" })
 			e.name += ", four workers"
 			e.copies, e.rivals = 3, nil
 			engines = append(engines, suspending, e)
