@@ -41,6 +41,13 @@ var operateSessions = []session{
 		{If messages are not deleted 1}
 		{Personal data 1}`,
 		prints: []string{"dlq_retention_ms\t1209600000", "retention_ms\tvalue=604800000"}},
+	{name: "tenants", page: "docs/operate/tenants.md", script: `
+		mortarmqd & serving
+		mortarmq topics create shop.events
+		echo paid | mortarmq pub shop.orders --queue
+		{Free space 1}
+		{Free space 2}`,
+		prints: []string{"shop.orders\tmessages"}},
 	{name: "console", page: "docs/operate/console.md", script: `
 		mortarmqd & serving
 		printf 'anna paid twice\nbert paid\n' | mortarmq pub orders --key-separator ' '
