@@ -198,6 +198,11 @@ func (c *Client) sendPosted() {
 	if c.token.Pending() {
 		c.turn()
 	}
+	// Only the loop goroutine takes note of a timer that has fired, and a turn
+	// may have cleared the mark with which it asked for the token.
+	if int64(c.state.timerAt) <= c.turnAt.Load() {
+		c.token.Notify()
+	}
 	c.token.Release()
 }
 
