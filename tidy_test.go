@@ -35,7 +35,6 @@ var rooms = []room{
 	{path: "internal/shellword", det: true},
 	{path: "internal/rarelog"},
 	{path: "internal/roomwait"},
-	{path: "internal/looptoken"},
 	{path: "internal/audit", may: []string{"internal/endpoint", "internal/jwttext", "internal/streamurl", "node/access"}},
 	{path: "internal/boundedjson", may: []string{"internal/units"}},
 	{path: "internal/rebinding"},
@@ -217,7 +216,7 @@ var rooms = []room{
 	}},
 	{path: "node/server", may: []string{
 		"internal/audit", "internal/authn", "internal/caller",
-		"internal/membership", "internal/promotion", "internal/unexported",
+		"internal/membership", "internal/promotion",
 		"clock", "disk", "internal/restoremark", "internal/signing", "node/...", "gateway", "client", "net", "net/pipe", "net/tcp",
 	}},
 	{path: "broker", may: []string{"internal/memorydisk", "client", "net/pipe", "node/config", "node/server"}},
@@ -232,7 +231,7 @@ var rooms = []room{
 	{path: "client/internal/testnode", may: []string{"node/...", "sim/simdisk", "wire", "clock", "net"}},
 	{path: "client", may: []string{
 		"internal/joboption",
-		"internal/endpoint", "internal/unexported", "internal/reason", "internal/roomwait", "internal/workflow", "internal/looptoken",
+		"internal/endpoint", "internal/unexported", "internal/reason", "internal/roomwait", "internal/workflow",
 		"client/core", "net", "net/tcp", "wire", "wire/api", "clock/...", "go.opentelemetry.io/otel/propagation",
 	}},
 	{path: "sim", det: true, may: []string{

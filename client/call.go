@@ -57,19 +57,16 @@ func (c *Client) callInto(ctx context.Context, r endpoint.Request, answer any, w
 		}
 		m.Body = []byte(b.String())
 	}
-	return c.repeatCall(ctx, c.inbox.postAll, &m, r.Repeatable, answer, whenBusy)
+	return c.repeatCall(ctx, &m, r.Repeatable, answer, whenBusy)
 }
-
-// sender is Client.send or inbox.postAll.
-type sender func(...core.Input) bool
 
 // repeatCall sends m until it has an answer or a lasting refusal. It does so
 // after an unknown outcome only if m is repeatable.
-func (c *Client) repeatCall(ctx context.Context, send sender, m *wire.Call, repeatable bool, answer any, whenBusy error) error {
+func (c *Client) repeatCall(ctx context.Context, m *wire.Call, repeatable bool, answer any, whenBusy error) error {
 	unknown := false
 	isChange := string(m.Method) != http.MethodGet && string(m.Method) != wire.MethodStream
 	for pause := callPauseMin; ; pause = min(2*pause, callPauseMax) {
-		outcome := c.callOnce(ctx, send, m)
+		outcome := c.callOnce(ctx, m)
 		if outcome.Status == http.StatusOK {
 			return decodeAnswer(outcome.Body, answer)
 		}
@@ -105,7 +102,7 @@ func decodeAnswer(body []byte, answer any) error {
 }
 
 // callOnce sends a call and waits for its outcome.
-func (c *Client) callOnce(ctx context.Context, send sender, m *wire.Call) core.Called {
+func (c *Client) callOnce(ctx context.Context, m *wire.Call) core.Called {
 	if ctx.Err() != nil {
 		return core.Called{Err: core.Err{Reason: core.ReasonCanceled}}
 	}
@@ -115,7 +112,7 @@ func (c *Client) callOnce(ctx context.Context, send sender, m *wire.Call) core.C
 	ref := c.lastRef
 	c.calls[ref] = outcome
 	c.mu.Unlock()
-	if !send(core.Input{Kind: core.InputCall, Ref: ref, Call: m}) {
+	if !c.inbox.post(&core.Input{Kind: core.InputCall, Ref: ref, Call: m}) {
 		c.deliverCalled(core.Called{Ref: ref, Err: core.Err{Reason: core.ReasonClosed}})
 	}
 	select {

@@ -12,7 +12,6 @@ import (
 
 	"github.com/mortarmq/mortarmq/client/core"
 	"github.com/mortarmq/mortarmq/clock/osclock"
-	"github.com/mortarmq/mortarmq/internal/looptoken"
 	"github.com/mortarmq/mortarmq/internal/reason"
 	"github.com/mortarmq/mortarmq/internal/unexported"
 	"github.com/mortarmq/mortarmq/net"
@@ -22,8 +21,8 @@ import (
 // Client is a connection to the broker that leads, with the producers and
 // consumers that use it. Its methods may be called from any goroutine.
 //
-// One goroutine, the loop, drives the core. Others send it inputs through the
-// inbox. Only the holder of the loop's token touches the core.
+// One goroutine, the loop, drives the core and is the only one to touch it.
+// Others send it inputs through the inbox.
 type Client struct {
 	clientAccess
 	opt   Options
@@ -31,10 +30,6 @@ type Client struct {
 	inbox inbox
 	done  chan struct{} // closed when the loop has ended
 
-	token  looptoken.Token
-	broker brokerRunner // nil for most networks
-
-	state    loopState  // used by the loop only
 	core     *core.Core // used by the loop only
 	net      Network    // used by the loop only
 	ended    bool       // used by the loop only: the core has closed
@@ -105,8 +100,7 @@ func Dial(ctx context.Context, opt Options) (*Client, error) {
 	c.rejectsRetired.Store(opt.RejectRetired)
 	c.hasToken = opt.Token != ""
 	c.opt.Token = "" // only the core needs it, and fmt would print it with the Client
-	c.token = looptoken.New()
-	c.inbox.wakeLoop = c.token.Notify
+	c.inbox.wake = make(chan struct{}, 1)
 	c.publishCallbacks.init()
 	coreOpt := opt.core()
 	coreOpt.FirstConn = net.ConnID(clientCount.Add(1) << 32)
@@ -116,7 +110,6 @@ func Dial(ctx context.Context, opt Options) (*Client, error) {
 	}
 	if opt.Network != nil {
 		c.net = opt.Network(c.inbox.wakeLoop)
-		c.broker, _ = c.net.(brokerRunner)
 	} else {
 		c.net = newNetwork(c.inbox.wakeLoop, c.handshakes.layer(opt))
 	}

@@ -1,9 +1,7 @@
 package client
 
 import (
-	"fmt"
 	"log/slog"
-	"runtime/debug"
 	"sync"
 	"time"
 
@@ -17,11 +15,11 @@ import (
 // inbox passes inputs from goroutines of the application to the loop. It wakes
 // the loop once between two swaps, so a burst costs one wake-up and one turn.
 type inbox struct {
-	mu       sync.Mutex
-	inputs   []core.Input
-	woken    bool // since the last swap
-	ended    bool
-	wakeLoop func() // never blocks
+	mu     sync.Mutex
+	inputs []core.Input
+	woken  bool // since the last swap
+	ended  bool
+	wake   chan struct{} // holds one
 }
 
 // post adds an input. It returns false if the loop has ended and will not see
@@ -32,8 +30,8 @@ func (b *inbox) post(in *core.Input) bool { return b.postAll(*in) }
 // leave in one write, and can share a commit.
 func (b *inbox) postAll(inputs ...core.Input) bool { return b.add(true, inputs...) }
 
-// add is postAll if wakes is set. Otherwise the caller must call flush or
-// Client.sendPosted before it returns or waits.
+// add is postAll if wakes is set. Otherwise the caller must call flush before
+// it returns or waits.
 func (b *inbox) add(wakes bool, inputs ...core.Input) bool {
 	b.mu.Lock()
 	if b.ended {
@@ -52,6 +50,14 @@ func (b *inbox) add(wakes bool, inputs ...core.Input) bool {
 
 // flush wakes the loop if it does not know of some inputs.
 func (b *inbox) flush() { b.add(true) }
+
+// wakeLoop wakes the loop. It never blocks.
+func (b *inbox) wakeLoop() {
+	select {
+	case b.wake <- struct{}{}:
+	default:
+	}
+}
 
 // swap returns the inputs, and uses the memory of spare for the next ones.
 func (b *inbox) swap(spare []core.Input) []core.Input {
@@ -80,14 +86,6 @@ type Network interface {
 	Close() error
 }
 
-// brokerRunner is the Network of a client of the HTTP port, whose callers may
-// do the work of the broker in their process.
-type brokerRunner interface {
-	// RunBrokerAfter calls send. If the broker is idle, it then runs the
-	// broker's turns for what was sent, for a few milliseconds at most.
-	RunBrokerAfter(send func())
-}
-
 // newNetwork returns the network of a Client. It calls wake when there is
 // something to poll.
 func newNetwork(wake func(), layer tcp.Layer) Network {
@@ -102,121 +100,64 @@ const (
 	inboxKeepMax = 1 << 10
 )
 
-// loopState is what one turn leaves for the next.
-type loopState struct {
-	out     core.Effects
-	spare   []core.Input
-	events  []net.Event // polled, and not handled yet
-	timer   *time.Timer
-	timerAt clock.Instant // when the timer fires, Never while it is not set
-}
-
-// loop drives the core until that has closed. It then keeps the token.
+// loop drives the core until that has closed.
 func (c *Client) loop() {
 	defer close(c.done)
-	s := &c.state
-	s.timer, s.timerAt = time.NewTimer(time.Hour), clock.Never
-	s.timer.Stop()
-	defer s.timer.Stop()
+	var (
+		out    core.Effects
+		spare  []core.Input
+		events []net.Event
+		timer  = time.NewTimer(time.Hour)
+	)
+	defer timer.Stop()
 	for !c.ended {
-		c.turn()
-		if c.token.Wait(s.timer.C) {
-			s.timerAt = clock.Never
+		in := c.inbox.swap(spare)
+		for i := range events {
+			in = append(in, core.Input{Kind: core.InputNet, Net: events[i]})
+		}
+		c.refreshToken(events)
+		if c.rejectsRetired.Load() {
+			unexported.Of(c.core).RejectRetired()
+		}
+		now := c.clock.Read().Mono
+		c.turnAt.Store(int64(now))
+		c.core.Turn(now, in, &out)
+		c.net.Submit(out.Requests)
+		c.deliver(&out)
+		clear(in)
+		clear(events)
+		if spare = in; cap(in) > inboxKeepMax && len(in) < cap(in)/4 {
+			spare = nil
+		}
+		if c.ended {
+			break
+		}
+		// Poll also returns the memory that the last events borrowed. So a
+		// Client that sleeps holds none.
+		if events = c.net.Poll(events[:0], pollBytes); len(events) == 0 {
+			c.sleep(timer, now, out.Deadline)
+			events = c.net.Poll(events[:0], pollBytes)
 		}
 	}
 	for _, in := range c.inbox.end() { // the core refuses them
-		c.core.Turn(c.clock.Read().Mono, []core.Input{in}, &s.out)
-		c.deliver(&s.out)
+		c.core.Turn(c.clock.Read().Mono, []core.Input{in}, &out)
+		c.deliver(&out)
 	}
 	_ = c.net.Close() // nothing is left that an error could be about
 }
 
-// turn passes what has happened to the core, and executes its effects. The
-// caller holds the token. That is pending afterwards if the loop has more to
-// do.
-func (c *Client) turn() {
-	if c.ended {
+// sleep waits for an input, a network event or the deadline. If one of these
+// has come during the turn, it returns at once.
+func (c *Client) sleep(timer *time.Timer, now, deadline clock.Instant) {
+	if deadline == clock.Never {
+		<-c.inbox.wake
 		return
 	}
-	s := &c.state
-	c.token.ClearPending()
-	if len(s.events) == 0 {
-		s.events = c.net.Poll(s.events, pollBytes)
+	timer.Reset(time.Duration(max(0, deadline.Sub(now))))
+	select {
+	case <-c.inbox.wake:
+	case <-timer.C:
 	}
-	in := c.inbox.swap(s.spare)
-	for i := range s.events {
-		in = append(in, core.Input{Kind: core.InputNet, Net: s.events[i]})
-	}
-	c.refreshToken(s.events)
-	if c.rejectsRetired.Load() {
-		unexported.Of(c.core).RejectRetired()
-	}
-	now := c.clock.Read().Mono
-	c.turnAt.Store(int64(now))
-	c.core.Turn(now, in, &s.out)
-	c.net.Submit(s.out.Requests)
-	c.deliver(&s.out)
-
-	clear(in)
-	clear(s.events)
-	s.spare = in
-	if cap(in) > inboxKeepMax && len(in) < cap(in)/4 {
-		s.spare = nil
-	}
-	// Poll also returns the memory that the last events borrowed. So a Client
-	// that sleeps holds none.
-	s.events = c.net.Poll(s.events[:0], pollBytes)
-	if len(s.events) > 0 || c.ended {
-		c.token.Notify()
-	}
-	// Most turns move the deadline. One needless turn after an early timer is
-	// cheaper than resetting the timer every time.
-	if s.out.Deadline < s.timerAt {
-		s.timerAt = s.out.Deadline
-		s.timer.Reset(time.Duration(s.timerAt.Sub(now)))
-	}
-}
-
-// send posts inputs whose outcome the caller will wait for. It returns false if
-// the loop has ended.
-func (c *Client) send(inputs ...core.Input) bool {
-	posted := c.inbox.add(false, inputs...)
-	c.sendPosted()
-	return posted
-}
-
-// sendPosted is inbox.flush for a caller that holds no lock, and will wait for
-// an outcome. With a brokerRunner, the caller runs the turns itself if the loop
-// is idle. So a lone request stays on its goroutine from start to end.
-func (c *Client) sendPosted() {
-	if c.broker == nil || !c.token.TryAcquire() {
-		c.inbox.flush()
-		return
-	}
-	defer crashOnPanic()
-	c.broker.RunBrokerAfter(c.turn)
-	if c.token.Pending() {
-		c.turn()
-	}
-	// Only the loop goroutine takes note of a timer that has fired, and a turn
-	// may have cleared the mark with which it asked for the token.
-	if int64(c.state.timerAt) <= c.turnAt.Load() {
-		c.token.Notify()
-	}
-	c.token.Release()
-}
-
-// crashOnPanic ends the process, as a panic in a loop's own goroutine does.
-// Otherwise net/http would recover from a broken invariant, and leave the
-// broker hanging with its token held.
-func crashOnPanic() {
-	v := recover()
-	if v == nil {
-		return
-	}
-	report := fmt.Sprintf("%v\n\n%s", v, debug.Stack())
-	go func() { panic(report) }()
-	select {}
 }
 
 // deliver passes a turn's effects to the producers and consumers.

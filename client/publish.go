@@ -118,11 +118,10 @@ func (p *Producer) awaitRoom(ctx context.Context, m Message, w *publishWaiter, r
 // room.
 func (p *Producer) try(ctx context.Context, m Message, w *publishWaiter) (Result, error) {
 	w.batch = core.Batch{}
-	ref, err := p.accept(ctx, &m, publish{waiter: w, batch: &w.batch}, false)
+	ref, err := p.accept(ctx, &m, publish{waiter: w, batch: &w.batch}, true)
 	if err != nil {
 		return Result{}, err
 	}
-	p.c.sendPosted()
 	var canceled bool
 	select {
 	case <-w.done:

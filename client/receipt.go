@@ -173,7 +173,7 @@ func (c *Client) settleAll(ctx context.Context, n int, entry func(int) (Receipt,
 		}
 		inputs = append(inputs, in)
 	}
-	if !c.send(append(inputs, receives...)...) {
+	if !c.inbox.postAll(append(inputs, receives...)...) {
 		for i := range inputs {
 			c.answer(inputs[i].Ref, &Error{Op: wire.OpAck, cause: ErrClosed})
 		}

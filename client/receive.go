@@ -115,7 +115,7 @@ func (c *Client) Receive(ctx context.Context, topic string, opt ReceiveOptions) 
 	if err != nil {
 		return nil, err
 	}
-	if !c.send(in) {
+	if !c.inbox.post(&in) {
 		c.refuseReceive(in.Ref)
 	}
 	return c.awaitReceive(ctx, &in, answer)

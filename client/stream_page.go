@@ -14,6 +14,6 @@ import (
 func (c *Client) ReadStream(ctx context.Context, queue, job, cursor string, wait bool) (api.StreamPage, error) {
 	read := wire.StreamRead{Wait: wait, Queue: []byte(queue), Job: []byte(job), Cursor: []byte(cursor)}
 	var page api.StreamPage
-	err := c.repeatCall(ctx, c.inbox.postAll, &wire.Call{Method: []byte(wire.MethodStream), Body: read.Append(nil)}, true, &page, nil)
+	err := c.repeatCall(ctx, &wire.Call{Method: []byte(wire.MethodStream), Body: read.Append(nil)}, true, &page, nil)
 	return page, err
 }

@@ -22,24 +22,18 @@ import (
 // in no order. Requests are repeated until ctx ends.
 func (x clientInternals) ChangeWorkflows(ctx context.Context, requests []workflow.Request[Message]) []workflow.Outcome {
 	outcomes := make([]workflow.Outcome, len(requests))
-	change := func(i int, send sender) {
-		o := &outcomes[i]
-		body, err := x.c.encodeWorkflow(ctx, &requests[i])
-		if err == nil {
-			err = x.c.repeatCall(ctx, send, &wire.Call{Method: []byte(wire.MethodWorkflow), Body: body}, true, o, nil)
-		} else if _, hasCode := CodeOf(err); !hasCode {
-			err = &Error{Code: wire.CodeMalformedPayload, Message: err.Error()}
-		}
-		o.Err = err
-	}
-	if len(requests) == 1 {
-		change(0, x.c.send)
-		return outcomes
-	}
-	// With Client.send, the first one would be committed without the others.
 	var calls sync.WaitGroup
 	for i := range requests {
-		calls.Go(func() { change(i, x.c.inbox.postAll) })
+		calls.Go(func() {
+			o := &outcomes[i]
+			body, err := x.c.encodeWorkflow(ctx, &requests[i])
+			if err == nil {
+				err = x.c.repeatCall(ctx, &wire.Call{Method: []byte(wire.MethodWorkflow), Body: body}, true, o, nil)
+			} else if _, hasCode := CodeOf(err); !hasCode {
+				err = &Error{Code: wire.CodeMalformedPayload, Message: err.Error()}
+			}
+			o.Err = err
+		})
 	}
 	calls.Wait()
 	return outcomes

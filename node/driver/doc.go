@@ -18,18 +18,17 @@
 // nothing: what arrives meanwhile is collected by the readers and becomes the
 // next batch.
 //
-// Who runs turns: the loop goroutine, which Run starts, and while that waits a
-// guest (guest.go). That is the reader of a connection whose bytes have just
-// arrived, or the handler of an HTTP request that has written to a pipe. The
-// guest runs the turn, the journal write and the turn that answers, which saves
-// two more hand-offs. Whoever holds the token runs turns, and no one else
-// (package looptoken). When an inline write takes too long, a watchdog lets the
-// holder continue without it (watchdog.go, writer.go). So a disk that stalls
-// delays the requests that wait for it, and nothing else.
+// Who runs turns: the loop goroutine, which Run starts, and while that waits
+// the reader of a connection whose bytes have just arrived (reader.go). The
+// reader runs the turn, the journal write and the turn that answers, which
+// saves two more hand-offs. Whoever holds the loopToken runs turns, and no one
+// else (token.go). When an inline write takes too long, a watchdog starts
+// another goroutine that continues the holder's work (watchdog.go). So a disk
+// that stalls delays the requests that wait for it, and nothing else.
 //
 // Invariants:
 //
-//  1. Only the holder of the token calls Node.Turn. It never blocks, except
+//  1. Only the holder of the loopToken calls Node.Turn. It never blocks, except
 //     in an inline journal write, and there for at most two periods of the
 //     watchdog.
 //  2. Completions and events are never refused. Clients beyond the byte budget

@@ -18,11 +18,9 @@ import (
 	"github.com/mortarmq/mortarmq/internal/audit"
 	"github.com/mortarmq/mortarmq/internal/calendar"
 	"github.com/mortarmq/mortarmq/internal/lineage"
-	"github.com/mortarmq/mortarmq/internal/looptoken"
 	"github.com/mortarmq/mortarmq/internal/membership"
 	"github.com/mortarmq/mortarmq/internal/relay"
 	"github.com/mortarmq/mortarmq/internal/standing"
-	"github.com/mortarmq/mortarmq/internal/unexported"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/net/pipe"
 	"github.com/mortarmq/mortarmq/net/tcp"
@@ -88,7 +86,6 @@ type Options struct {
 
 // Driver drives one node.
 type Driver struct {
-	driverAccess
 	log      *slog.Logger
 	audit    *audit.Log
 	clock    *osclock.Clock
@@ -103,7 +100,7 @@ type Driver struct {
 	standing *standing.Board
 	queries  queryInbox
 	calls    calls
-	token    looptoken.Token
+	token    loopToken
 	loop     *loop          // set by Run; belongs to the holder of the token
 	stop     atomic.Int32   // calls of Stop
 	tasks    sync.WaitGroup // the loop goroutine, and those blocked by a stalled disk
@@ -127,12 +124,11 @@ type core interface {
 // the node serves wait until it does. Errors are written for the operator: they
 // name what is in the way.
 func Open(o Options) (*Driver, error) {
-	d := &Driver{log: o.Log, clock: osclock.New(), token: looptoken.New(), opened: time.Now(), serving: make(chan struct{}), standing: standing.NewBoard()}
-	d.driverAccess = unexported.Grant(driverInternals{d})
+	d := &Driver{log: o.Log, clock: osclock.New(), token: newLoopToken(), opened: time.Now(), serving: make(chan struct{}), standing: standing.NewBoard()}
 	d.audit = cmp.Or(o.Audit, audit.To(o.Log))
 	d.net = tcp.New(tcp.Options{
 		Divert: d.newRelay(&o),
-		Wake:   d.token.Notify, Arrived: d.runFromReader, StrangerBytes: unauthBytesMax, AcceptedMax: o.AcceptedMax, PeersAcceptedMax: peer.AcceptedMax,
+		Wake:   d.token.notify, Arrived: d.runFromReader, StrangerBytes: unauthBytesMax, AcceptedMax: o.AcceptedMax, PeersAcceptedMax: peer.AcceptedMax,
 		Refusal: wire.AppendErr(nil, wire.CodeBackpressure, wire.OpNone, session.TextTooMany), PeerLayer: peerLayer(o.PeerTLS, o.Log),
 		ClientLayer: clientLayer(o.ClientTLS, o.Log), DialTimeout: dialTimeout,
 	})
@@ -144,7 +140,7 @@ func Open(o Options) (*Driver, error) {
 		}
 	}
 	if o.Pipes {
-		d.pipes = pipe.NewServer(d.token.Notify, tcp.NextID)
+		d.pipes = pipe.NewServer(d.token.notify, tcp.NextID)
 	}
 	if o.ListenPeer != "" {
 		if d.peers, err = d.net.Bind(o.ListenPeer, net.PlanePeer); err != nil {
@@ -152,7 +148,7 @@ func Open(o Options) (*Driver, error) {
 			return nil, fmt.Errorf("listen_peer: %w", err)
 		}
 	}
-	if d.disk, err = openStorage(&o, d.token.Notify); err != nil {
+	if d.disk, err = openStorage(&o, d.token.notify); err != nil {
 		d.Close()
 		return nil, err
 	}
@@ -200,13 +196,13 @@ func (d *Driver) PeerAddr() string { return d.peers.Addr() }
 // SetUsers replaces the node's users. They apply to all later requests.
 func (d *Driver) SetUsers(users *access.Users) {
 	d.users.Store(users)
-	d.token.Notify()
+	d.token.notify()
 }
 
 // Stop asks the node to drain and exit. A second call ends Run at once.
 func (d *Driver) Stop() {
 	d.stop.Add(1)
-	d.token.Notify()
+	d.token.notify()
 }
 
 // Run drives the node until it exits. It returns nil after a drain that was

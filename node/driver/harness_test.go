@@ -31,7 +31,7 @@ type broker struct {
 func openDriver(t *testing.T, dir string) *Driver {
 	t.Helper()
 	d, err := Open(Options{
-		DataDir: dir, Pipes: true, ListenClient: "127.0.0.1:0", Log: slog.New(slog.DiscardHandler),
+		DataDir: dir, ListenClient: "127.0.0.1:0", Log: slog.New(slog.DiscardHandler),
 		Node: node.Config{
 			NewClusterID: [16]byte{1}, Version: "test",
 			Store: store.Options{NodeID: 1, JournalFileBytes: 4 << 20, ReservePercent: -1, ReserveBytes: -1},

@@ -23,10 +23,19 @@ const (
 // inlineWrites is the state of the journal writes that the holder of the token
 // makes itself.
 type inlineWrites struct {
-	writer      *inlineWriter     // nil before the first write, and after a stall
+	write       *inlineWrite
 	completions []disk.Completion // of the last write, until they are gathered
 	skip        int               // how many batches the worker is still to get
 	penalty     int               // how many it gets after the next slow write
+}
+
+// inlineWrite holds the buffers that inline writes reuse. A goroutine that is
+// blocked in a write keeps them, and the next write allocates new ones.
+type inlineWrite struct {
+	reqs        []disk.Request
+	completions []disk.Completion
+	seq         uint64      // the number that the watchdog gave it
+	keep        func() bool // see storage.RunInline
 }
 
 // completed reports whether there are completions to gather.
@@ -40,10 +49,10 @@ func (i *inlineWrites) takeCompletions() []disk.Completion {
 	return c
 }
 
-// abandon leaves the write in flight to the writer that is blocked in it.
+// abandon leaves the write in flight to the goroutine that is blocked in it.
 // Its completions will come from the disk's Poll.
 func (i *inlineWrites) abandon() {
-	i.writer = nil
+	i.write, i.completions = nil, nil
 	i.ended(true)
 	i.skip = max(i.skip, 1) // the stall may go on
 }
@@ -69,41 +78,50 @@ func (i *inlineWrites) takesNext() bool {
 	return false
 }
 
-// submit executes disk requests: a small journal batch on this thread, all else
-// by the disk's workers.
-func (l *loop) submit(reqs []disk.Request) {
+// submit executes disk requests: a small journal batch on this goroutine, all
+// else by the disk's workers. It returns false when this goroutine was blocked
+// for so long that another one has taken the token over. Then the caller must
+// not touch the loop any more.
+func (l *loop) submit(reqs []disk.Request) bool {
 	if len(reqs) == 0 {
-		return
+		return true
 	}
 	bytes := 0
 	for i := range reqs {
 		if reqs[i].Lane != disk.LaneJournal {
 			l.disk.Submit(reqs)
-			return
+			return true
 		}
 		bytes += len(reqs[i].Buf)
 	}
 	// A node with work left must not stand still for a sync.
 	isIdle := l.out.Deadline > l.now
 	if isIdle && bytes <= inlineBytesMax && l.inline.takesNext() && l.disk.ClaimInline(reqs) {
-		l.runInline(reqs)
-		return
+		return l.runInline(reqs)
 	}
 	l.disk.Submit(reqs)
+	return true
 }
 
-// runInline makes a journal write for which the disk's lane was claimed.
-func (l *loop) runInline(reqs []disk.Request) {
-	if l.inline.writer == nil {
-		l.inline.writer = newInlineWriter(l.disk, &l.watch)
+// runInline makes a journal write for which the disk's lane was claimed. It
+// returns false as submit does.
+func (l *loop) runInline(reqs []disk.Request) bool {
+	w := l.inline.write
+	if w == nil {
+		w = &inlineWrite{}
+		w.keep = func() bool { return l.watch.end(w.seq) }
+		l.inline.write = w
 	}
-	w := l.inline.writer
+	// Copy reqs: if another goroutine takes over, its next turn reuses their
+	// memory.
+	w.reqs = append(w.reqs[:0], reqs...)
 	began := time.Now()
-	if !w.write(reqs) {
-		l.inline.abandon()
-		l.tasks.Go(w.stop) // it returns when the disk does
-		return
+	w.seq = l.watch.begin()
+	completions, kept := l.disk.RunInline(w.reqs, w.completions[:0], w.keep)
+	if !kept {
+		return false
 	}
-	l.inline.completions = w.completions
+	w.completions, l.inline.completions = completions, completions
 	l.inline.ended(time.Since(began) >= slowWrite)
+	return true
 }

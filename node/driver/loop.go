@@ -16,7 +16,7 @@ import (
 	"github.com/mortarmq/mortarmq/node"
 )
 
-// loop is the state of one Run. It belongs to the holder of the token.
+// loop is the state of one Run. It belongs to the holder of the loopToken.
 type loop struct {
 	*Driver
 	ended   chan error // gets the result of Run
@@ -37,15 +37,16 @@ type loop struct {
 	completions []disk.Completion
 	out         node.Effects
 
-	diskDue  bool // out.Disk is not submitted yet
-	stopSent bool // the node has got InputStop
-	ready    bool // the node has begun to serve
+	diskDue    bool   // out.Disk is not submitted yet
+	readerRest func() // while a reader runs turns: the rest of its own work
+	stopSent   bool   // the node has got InputStop
+	ready      bool   // the node has begun to serve
 }
 
 func newLoop(d *Driver) *loop {
 	l := &loop{Driver: d, ended: make(chan error, 1), timer: time.NewTimer(time.Hour), timerAt: clock.Never}
 	l.timer.Stop()
-	l.watch.onStall = func() { d.tasks.Go(l.inline.writer.releaseCaller) }
+	l.watch.takeOver = func() { d.tasks.Go(l.takeOver) }
 	return l
 }
 
@@ -55,20 +56,20 @@ func (l *loop) start() {
 	if l.peers != nil {
 		l.peers.Accept()
 	}
-	l.submit(l.out.Disk)
-	l.run()
-	if w := l.inline.writer; w != nil {
-		w.stop()
+	if l.submit(l.out.Disk) {
+		l.run()
 	}
 }
 
-// run runs turns until the node exits. The caller is the loop goroutine and
-// holds the token.
+// run runs turns until the node exits, or until another goroutine has taken
+// over. The caller is the loop goroutine and holds the token.
 func (l *loop) run() {
 	for {
 		if l.diskDue {
 			l.diskDue = false
-			l.submit(l.out.Disk)
+			if !l.submit(l.out.Disk) {
+				return
+			}
 		}
 		if exit := l.out.Exit; exit != nil {
 			var err error
@@ -80,7 +81,7 @@ func (l *loop) run() {
 		}
 		if !l.inline.completed() {
 			if l.wait(); l.diskDue || l.out.Exit != nil {
-				continue // a guest ran a turn meanwhile and left this to do
+				continue // a reader ran a turn meanwhile and left this to do
 			}
 		}
 		if l.stop.Load() > 1 {
@@ -93,9 +94,24 @@ func (l *loop) run() {
 	}
 }
 
+// takeOver runs in a new goroutine, and inherits the token from one that is
+// blocked on the disk. If that was the loop goroutine, this one replaces it. If
+// it was a reader, the loop goroutine is still waiting: takeOver then frees the
+// token and continues to read the connection.
+func (l *loop) takeOver() {
+	l.inline.abandon()
+	if read := l.readerRest; read != nil {
+		l.readerRest = nil
+		l.releaseFromReader()
+		read()
+		return
+	}
+	l.run()
+}
+
 // wait blocks until something happened or the node's deadline is reached.
 func (l *loop) wait() {
-	if !l.token.Pending() && l.setTimer() && l.token.Wait(l.timer.C) {
+	if !l.token.pending() && l.setTimer() && l.token.wait(l.timer.C) {
 		l.timerAt = clock.Never
 	}
 }
@@ -121,7 +137,7 @@ func (l *loop) setTimer() bool {
 // come first: they free what the events may need. Every source is polled each
 // time, because a source calls notify only when it had nothing to poll before.
 func (l *loop) gather() {
-	l.token.ClearPending() // before anything is polled, see package looptoken
+	l.token.clearPending() // before anything is polled, see loopToken
 	// Old elements beyond the new length would keep their buffers alive.
 	clear(l.in)
 	clear(l.completions)
@@ -142,7 +158,7 @@ func (l *loop) gather() {
 		l.in = append(l.in, node.Input{Kind: node.InputNet, Net: l.events[i]})
 	}
 	l.in = l.queries.take(l.in)
-	l.in = l.calls.take(l.in, l.token.Notify)
+	l.in = l.calls.take(l.in, l.token.notify)
 	if !l.stopSent && l.stop.Load() > 0 {
 		l.stopSent = true
 		l.refuseClients()
@@ -178,7 +194,7 @@ func (l *loop) turn() {
 		l.queries.answer(&l.out.Answers[i])
 	}
 	for _, call := range l.out.Calls {
-		l.calls.execute(call, l.token.Notify)
+		l.calls.execute(call, l.token.notify)
 	}
 	if l.ready {
 		// An inline journal write is not counted. One publisher that waits for

@@ -8,7 +8,6 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/clock/osclock"
 	"github.com/mortarmq/mortarmq/disk"
-	"github.com/mortarmq/mortarmq/internal/looptoken"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node"
 )
@@ -17,16 +16,16 @@ import (
 // deadline that has passed or is reached. It does not set the timer again for a
 // later deadline.
 func TestWait(t *testing.T) {
-	d := &Driver{clock: osclock.New(), token: looptoken.New()}
+	d := &Driver{clock: osclock.New(), token: newLoopToken()}
 	l := newLoop(d)
 	l.out.Deadline = clock.Never
-	d.token.Notify()
-	d.token.Notify()
+	d.token.notify()
+	d.token.notify()
 	l.wait() // both need one turn
-	d.token.ClearPending()
-	go d.token.Notify()
+	d.token.clearPending()
+	go d.token.notify()
 	l.wait()
-	d.token.ClearPending()
+	d.token.clearPending()
 
 	l.out.Deadline = d.clock.Read().Mono
 	l.wait()
@@ -35,9 +34,9 @@ func TestWait(t *testing.T) {
 	}
 	soon := d.clock.Read().Mono.Add(clock.Hour)
 	l.out.Deadline = soon
-	d.token.Notify()
+	d.token.notify()
 	l.wait()
-	d.token.ClearPending()
+	d.token.clearPending()
 	if l.timerAt != clock.Never {
 		t.Error("the timer was set while something was pending")
 	}
@@ -47,7 +46,7 @@ func TestWait(t *testing.T) {
 			t.Errorf("with the deadline %d the timer is set for %d, want %d", later, l.timerAt, soon)
 		}
 	}
-	d.token.ClearPending()
+	d.token.clearPending()
 	l.out.Deadline = d.clock.Read().Mono.Add(clock.Millisecond)
 	l.wait()
 	if d.clock.Read().Mono < l.out.Deadline || l.timerAt != clock.Never {

@@ -33,7 +33,7 @@ func (d *Driver) Query(ctx context.Context, q inspect.Query) (inspect.Answer, er
 	if err != nil {
 		return inspect.Answer{}, err
 	}
-	d.token.Notify()
+	d.token.notify()
 	select {
 	case a, ok := <-answered:
 		if !ok {
@@ -45,7 +45,7 @@ func (d *Driver) Query(ctx context.Context, q inspect.Query) (inspect.Answer, er
 		return a, nil
 	case <-ctx.Done():
 		if d.queries.cancel(id) {
-			d.token.Notify()
+			d.token.notify()
 		}
 		<-answered
 		return inspect.Answer{}, ctx.Err()

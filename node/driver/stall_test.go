@@ -18,19 +18,20 @@ import (
 // it returns, and blocks its goroutine.
 type stallingDisk struct {
 	storage
-	stalled   chan struct{} // gets a token for each write that is blocked
-	release   chan struct{} // closed: writes return
-	on        atomic.Bool
-	runs      atomic.Int64 // inline writes
-	worked    atomic.Int64 // journal requests that went to the disk's worker
-	claimed   func()       // nil, or called before an inline write
-	polled    func()       // nil, or called by Poll
-	guestHeld bool         // a guest ran the turn whose write is blocked
+	stalled    chan struct{} // gets a token for each write that is blocked
+	release    chan struct{} // closed: writes return
+	on         atomic.Bool
+	runs       atomic.Int64 // inline writes
+	worked     atomic.Int64 // journal requests that went to the disk's worker
+	driver     *Driver
+	claimed    func() // nil, or called before an inline write
+	polled     func() // nil, or called by Poll
+	readerHeld bool   // a reader ran the turn whose write is blocked
 }
 
 func openStalling(t *testing.T) (*Driver, *stallingDisk) {
 	d := openDriver(t, t.TempDir())
-	s := &stallingDisk{storage: d.disk, stalled: make(chan struct{}, 1), release: make(chan struct{})}
+	s := &stallingDisk{storage: d.disk, stalled: make(chan struct{}, 1), release: make(chan struct{}), driver: d}
 	d.disk = s
 	return d, s
 }
@@ -47,7 +48,7 @@ func (s *stallingDisk) ClaimInline(reqs []disk.Request) bool {
 		s.claimed()
 	}
 	if s.on.Load() {
-		s.guestHeld = isGuest()
+		s.readerHeld = s.driver.loop.readerRest != nil
 	}
 	return s.storage.ClaimInline(reqs)
 }
@@ -140,8 +141,9 @@ func TestStalledDisk(t *testing.T) {
 	b.stopAndWait()
 }
 
-// Goal: when the disk stalls in the turn of a reader, clients are answered, and
-// the end of the reader's own connection is noticed.
+// Goal: when the disk blocks a reader that runs a turn, other goroutines run
+// the loop and read the connection: clients are answered, and the end of the
+// reader's own connection is noticed.
 func TestStalledReader(t *testing.T) {
 	testtime.Waits(t)
 	for {
@@ -150,7 +152,7 @@ func TestStalledReader(t *testing.T) {
 		p := b.declared()
 		q, _ := b.connected()
 		published := s.stall(p)
-		byReader := s.guestHeld
+		byReader := s.readerHeld
 		q.send(ping())
 		q.ok(wire.OpPing)
 		if byReader {

@@ -9,22 +9,24 @@ import (
 )
 
 // watchPeriod is how often a watchdog checks. A write that two checks in a row
-// see is blocked, so it takes between one and two periods until the node
-// runs turns again.
+// see is blocked, so it takes between one and two periods until another
+// goroutine takes over.
 const watchPeriod = 5 * time.Millisecond
 
 // watchdog bounds how long an inline write can keep the node from running
-// turns. When a write takes too long, the watchdog calls onStall, and the write
-// leaves its completions for Poll. So the common case, a fast write, needs no
-// hand-off. While there are no writes the watchdog's timer does not run.
+// turns. When a write takes too long, the watchdog starts takeOver in a new
+// goroutine, which holds the token from then on. The goroutine that the disk
+// blocks leaves its completions for Poll and ends. So the common case, a fast
+// write, needs no hand-off. While there are no writes the watchdog's timer does
+// not run.
 //
-// Invariant 1: seq is odd while the holder of the token waits for a write. The
-// end of the write and the watchdog both try to make it even, and only one of
-// them can: that side lets the holder continue.
+// Invariant 1: seq is odd while a write is in flight whose goroutine holds the
+// token. The end of the write and the watchdog both try to make it even, and
+// only one of them can: after it did, that side holds the token.
 type watchdog struct {
-	onStall func()
-	seq     atomic.Uint64
-	running atomic.Bool // the timer is set, or check is about to set it
+	takeOver func()
+	seq      atomic.Uint64
+	running  atomic.Bool // the timer is set, or check is about to set it
 
 	seen uint64 // seq at the last check; only check uses it
 
@@ -45,11 +47,11 @@ func (w *watchdog) begin() uint64 {
 	return seq
 }
 
-// end is called after a write. It returns false if the watchdog has reported
-// the write as stalled.
+// end is called after a write. It returns false when another goroutine has
+// taken over.
 func (w *watchdog) end(seq uint64) bool { return w.seq.CompareAndSwap(seq, seq+1) }
 
-// check reports a write that was in flight at the last check too.
+// check takes over from a write that was in flight at the last check too.
 func (w *watchdog) check() {
 	seq := w.seq.Load()
 	switch {
@@ -57,7 +59,7 @@ func (w *watchdog) check() {
 		w.seen = seq
 	case seq%2 == 1:
 		if w.seq.CompareAndSwap(seq, seq+1) {
-			w.onStall()
+			w.takeOver()
 		}
 	default: // no write since the last check: let the timer rest
 		w.running.Store(false)

@@ -7,11 +7,11 @@ import (
 	"time"
 )
 
-// Goal: the watchdog reports a write that takes long, once, and reports no
+// Goal: the watchdog takes over from a write that takes long, once, and from no
 // other. Its timer rests when there are no writes.
 func TestWatchdog(t *testing.T) {
 	taken := make(chan struct{}, 10)
-	w := watchdog{onStall: func() { taken <- struct{}{} }}
+	w := watchdog{takeOver: func() { taken <- struct{}{} }}
 	defer w.stop()
 	for range 1000 {
 		if seq := w.begin(); !w.end(seq) {
@@ -21,7 +21,7 @@ func TestWatchdog(t *testing.T) {
 	seq := w.begin()
 	<-taken
 	if w.end(seq) {
-		t.Error("a write that was reported ended as if it had not been")
+		t.Error("a write whose goroutine was replaced ended as if it had not been")
 	}
 	if seq = w.begin(); !w.end(seq) {
 		<-taken
@@ -30,7 +30,7 @@ func TestWatchdog(t *testing.T) {
 		time.Sleep(watchPeriod)
 	}
 	if len(taken) != 0 {
-		t.Error("onStall was called twice")
+		t.Error("takeOver was called twice")
 	}
 	if seq = w.begin(); !w.running.Load() && w.end(seq) {
 		t.Error("the timer does not run during a write")

@@ -9,7 +9,6 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/caller"
-	"github.com/mortarmq/mortarmq/internal/unexported"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/net/pipe"
 	"github.com/mortarmq/mortarmq/net/tcp"
@@ -83,16 +82,6 @@ func (n *leaderNetwork) Submit(reqs []net.Request) {
 			n.relayed.Submit(reqs[i : i+1])
 		}
 		reqs = reqs[i+1:]
-	}
-}
-
-// RunBrokerAfter lets the handler of a request run the turns of its client, and
-// on the leader those of the node too.
-func (n *leaderNetwork) RunBrokerAfter(send func()) {
-	if n.leadsHere() {
-		unexported.Of(n.node).RunAfter(send)
-	} else {
-		send()
 	}
 }
 

@@ -1,4 +1,6 @@
-package looptoken
+//go:build linux || darwin
+
+package driver
 
 import (
 	"runtime"
@@ -11,18 +13,18 @@ import (
 )
 
 // Goal, invariant 1: one goroutine at a time holds the token, and what was put
-// down before a Notify is found, whoever calls it and however guests come and
+// down before a notify is found, whoever calls it and however readers come and
 // go.
 func TestToken(t *testing.T) {
 	const callers, each = 4, 20_000
-	tok := New()
+	tok := newLoopToken()
 	var put, found atomic.Int64
 	var holders atomic.Int32
 	hold := func() {
 		if holders.Add(1) != 1 {
 			t.Error("two goroutines hold the token")
 		}
-		tok.ClearPending()
+		tok.clearPending()
 		found.Store(put.Load())
 		holders.Add(-1)
 	}
@@ -32,14 +34,14 @@ func TestToken(t *testing.T) {
 			for n := range each {
 				put.Add(1)
 				switch {
-				case i%2 == 0 || !tok.TryAcquire():
-					tok.Notify()
+				case i%2 == 0 || !tok.tryAcquire():
+					tok.notify()
 				default:
 					hold()
 					if n%3 == 0 {
-						tok.Notify()
+						tok.notify()
 					}
-					tok.Release()
+					tok.release()
 				}
 				if n%16 == i {
 					runtime.Gosched()
@@ -52,64 +54,64 @@ func TestToken(t *testing.T) {
 	defer ticker.Stop()
 	for found.Load() < callers*each {
 		hold()
-		tok.Wait(ticker.C)
+		tok.wait(ticker.C)
 	}
 	tasks.Wait()
 }
 
-// Goal: Notify alone wakes the loop goroutine, without the help of a timer.
+// Goal: notify alone wakes the loop goroutine, without the help of a timer.
 func TestNotifyWakes(t *testing.T) {
-	tok := New()
+	tok := newLoopToken()
 	var put atomic.Int64
 	found := make(chan int64)
 	go func() {
 		for {
-			tok.ClearPending()
+			tok.clearPending()
 			n := put.Load()
 			found <- n
 			if n == 2000 {
 				return
 			}
-			tok.Wait(nil)
+			tok.wait(nil)
 		}
 	}()
 	for n := range int64(2000) {
 		put.Store(n + 1)
-		if n%2 == 0 && tok.TryAcquire() {
-			tok.Notify()
-			tok.Release()
+		if n%2 == 0 && tok.tryAcquire() {
+			tok.notify()
+			tok.release()
 		} else {
-			tok.Notify()
+			tok.notify()
 		}
 		for <-found != n+1 {
 		}
 	}
 }
 
-// Goal: in every order of steps, after a Notify and until the next ClearPending
+// Goal: in every order of steps, after a notify and until the next clearPending
 // the token is pending, or the loop goroutine has been woken.
 func TestTokenModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		tok := New()
+		tok := newLoopToken()
 		notified, free := false, false
 		for range rapid.IntRange(1, 40).Draw(t, "steps") {
 			switch rapid.IntRange(0, 4).Draw(t, "step") {
 			case 0:
-				tok.Notify()
+				tok.notify()
 				notified = true
 			case 1:
-				if got := tok.TryAcquire(); got != free {
-					t.Fatalf("TryAcquire: %v, free %v", got, free)
+				if got := tok.tryAcquire(); got != free {
+					t.Fatalf("tryAcquire: %v, free %v", got, free)
 				}
 				free = false
 			case 2:
 				if !free {
-					tok.ClearPending()
+					tok.clearPending()
 					notified = false
 				}
 			case 3:
 				if !free {
-					tok.Release()
+					tok.release()
 					free = true
 				}
 			case 4:
@@ -128,8 +130,8 @@ func TestTokenModel(t *testing.T) {
 					notified = true
 				}
 			}
-			if notified && !tok.Pending() && len(tok.woken) == 0 {
-				t.Fatal("a Notify was lost: the token is not pending, and the loop goroutine was not woken")
+			if notified && !tok.pending() && len(tok.woken) == 0 {
+				t.Fatal("a notify was lost: the token is not pending, and the loop goroutine was not woken")
 			}
 		}
 	})
