@@ -1,5 +1,6 @@
 import { fork, type ChildProcess } from "node:child_process";
 import { setImmediate } from "node:timers";
+import { renewed } from "../common/renewed.js";
 import type { Attempt } from "../worker/run.js";
 import type { RetriedStep } from "../workflows/store.js";
 import { reserveInspectorPort } from "./inspector.js";
@@ -49,7 +50,7 @@ export class Child {
   /** It runs one job at a time, of those that may have ended another process. */
   readonly isSolitary: boolean;
   /** By receipt. */
-  readonly jobs = new Map<string, Placed>();
+  jobs = new Map<string, Placed>();
   /** By receipt, from a job's outcome until its callbacks return: what to call then. */
   readonly callbacks = new Map<string, (() => void) | undefined>();
   /** A process that is retiring gets no further job. */
@@ -140,6 +141,7 @@ export class Child {
       owner: { queue },
     } = attempt;
     const timeoutMillis = this.#timeouts.get(delivery.task ?? "") ?? Infinity;
+    this.jobs = renewed(this.jobs);
     this.jobs.set(delivery.receipt, {
       attempt,
       since: this.age,

@@ -15,6 +15,7 @@ import {
 } from "../common/errors.js";
 import { shorten } from "../common/log.js";
 import type { Encoded } from "../common/payload.js";
+import { renewed } from "../common/renewed.js";
 import type { ClientOptions } from "../transport/nodes.js";
 import { isForeign, Transport, type Call, type Outcomes } from "../transport/transport.js";
 import type { Failure } from "../workflows/store.js";
@@ -162,7 +163,7 @@ export class Leases implements Neighbour {
   readonly #options: LeaseOptions;
   readonly #send: (notice: Notice) => void;
   readonly #transport: Transport;
-  readonly #leases = new Map<string, Lease>();
+  #leases = new Map<string, Lease>();
   readonly #ahead: WorkAhead | undefined;
   readonly #turn: Turn;
   readonly #untaken: UntakenSignals;
@@ -405,6 +406,7 @@ export class Leases implements Neighbour {
     );
     this.#running += items.length;
     if (version !== undefined) for (const d of items) d.version = version;
+    this.#leases = renewed(this.#leases);
     for (const d of items) {
       this.#leases.set(d.receipt, { job: d.job, since, state: "running", mayWait: d.may_wait });
     }

@@ -13,6 +13,7 @@ import { invalid } from "../common/errors.js";
 import { describe, isError, shorten, type Log } from "../common/log.js";
 import { tellOfLoss } from "../common/losses.js";
 import { encode, toJSON, type Encoded } from "../common/payload.js";
+import { renewed } from "../common/renewed.js";
 import { refundEstimate } from "../workflows/costs.js";
 import { timeoutError } from "../workflows/failures.js";
 import { withoutNumbers } from "../workflows/patience.js";
@@ -72,7 +73,7 @@ export class Runner implements Executor {
   readonly #program: Program;
   readonly #log: Log;
   readonly #unstarted: Attempt[] = [];
-  readonly #runs = new Map<Attempt, Run>();
+  #runs = new Map<Attempt, Run>();
   /** Checks the event loop while handlers run. */
   #watch: NodeJS.Timeout | undefined;
   #warnOfBlockAt = 0;
@@ -86,6 +87,7 @@ export class Runner implements Executor {
   }
 
   start(attempts: Attempt[]): void {
+    this.#runs = renewed(this.#runs);
     const idle = this.#unstarted.length === 0;
     this.#unstarted.push(...attempts);
     if (idle) this.#startAll();

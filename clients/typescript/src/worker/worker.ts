@@ -6,6 +6,7 @@ import { millis, type Duration } from "../common/duration.js";
 import { fromWire, invalid } from "../common/errors.js";
 import { Log, type Logger } from "../common/log.js";
 import { checkFlag, checkOptions } from "../common/options.js";
+import { renewed } from "../common/renewed.js";
 import { queuePath, type Transport } from "../transport/transport.js";
 import { healthOf, type Health, type Unready } from "./health.js";
 import type { Command, LeaseHost, Notice, Outcome } from "./leases.js";
@@ -90,7 +91,7 @@ export class Worker {
   readonly #graceMillis: number;
   readonly #send: (command: Command) => void;
   /** By receipt: the jobs that have no outcome yet. */
-  readonly #attempts = new Map<string, Attempt>();
+  #attempts = new Map<string, Attempt>();
   /** By receipt: the jobs whose callbacks wait for the broker's answer. */
   readonly #unsettled = new Map<string, { attempt: Attempt; outcome: Outcome }>();
   #outcomes: Outcome[] = [];
@@ -207,6 +208,7 @@ export class Worker {
         owner: this.#owner,
         aborted: false,
       }));
+      this.#attempts = renewed(this.#attempts);
       for (const attempt of attempts) this.#attempts.set(attempt.delivery.receipt, attempt);
       this.#executor.start(attempts);
     } else if (notice.kind === "abort") {
