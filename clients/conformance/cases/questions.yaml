@@ -81,7 +81,7 @@ a cancelled job has no questions:
     - {answer: it, value: true, refused: question is closed}
 
 parallel questions have their own ids:
-  needs: [parallel waits]
+  needs: [parallel waits, await] # a thread may start only after the job is suspended
   edition: "0.8"
   tasks: {refund: {do: [together: [{ask: sales, subject: 1}, {ask: legal, subject: 2}]]}}
   events:
