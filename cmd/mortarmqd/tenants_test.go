@@ -149,13 +149,14 @@ func (s *sharedBroker) neighbour() (stop func() string) {
 		if text, ok = q.call("POST", "/messages", "work"); !ok {
 			return text, false
 		}
-		for _, j := range q.receive("wait=30s") {
-			if text, ok = q.call("POST", "/save", `{"items": [{"receipt": %q, "name": "s", "value": 1}]}`, j.Receipt); !ok {
-				return text, false
-			}
-			return q.call("POST", "/ack", `{"receipts": [%[1]q], "results": {%[1]q: "1"}}`, j.Receipt)
+		jobs := q.receive("wait=30s")
+		if len(jobs) == 0 {
+			return "no job came", false
 		}
-		return "no job came", false
+		if text, ok = q.call("POST", "/save", `{"items": [{"receipt": %q, "name": "s", "value": 1}]}`, jobs[0].Receipt); !ok {
+			return text, false
+		}
+		return q.call("POST", "/ack", `{"receipts": [%[1]q], "results": {%[1]q: "1"}}`, jobs[0].Receipt)
 	}
 	var took []time.Duration
 	var running sync.WaitGroup
