@@ -4,7 +4,7 @@ import http from "node:http";
 import type { AddressInfo } from "node:net";
 import { text } from "node:stream/consumers";
 import { setTimeout as sleep } from "node:timers/promises";
-import { MortarMQError, type App, type AppWorker, type Recorder, type TaskHandle } from "mortarmq";
+import { MortarMQError, App, type AppWorker, type Recorder, type TaskHandle } from "mortarmq";
 import { broker } from "../helpers.js";
 
 export interface SavedStep {
@@ -42,7 +42,7 @@ type Store = Record<"steps" | "begin" | "save" | "spawn" | "change", Method>;
 
 interface Registry {
   standIn: { store(job: string): Store };
-  tasks: Map<string, { replay: { retiredCalls: string[] } }>;
+  tasks: Map<string, { replay: { retiredCalls: object[] } }>;
 }
 
 function registryOf(app: App): Registry {
@@ -55,7 +55,10 @@ function registryOf(app: App): Registry {
 
 /** Stands for a deploy that adds to a task's `retiredCalls`, because a fake belongs to one app. */
 export function retire(app: App, task: string, pattern: string): void {
-  registryOf(app).tasks.get(task)!.replay.retiredCalls.push(pattern);
+  const deployed = new App({ edition: "0.9" });
+  deployed.task(task, { retiredCalls: [pattern] }, () => {});
+  const retiredIn = (each: App) => registryOf(each).tasks.get(task)!.replay.retiredCalls;
+  retiredIn(app).push(...retiredIn(deployed));
 }
 
 export function fakeBackend(around: Around): Backend {
