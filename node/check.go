@@ -22,7 +22,7 @@ func (n *Node) Check() error {
 	r.Add(n.checkPartitions())
 	// The store frees memory at the end of a turn, which an exit skips.
 	if n.phase != host.Ended {
-		unexported.Of(n.store)(&r)
+		unexported.Of(n.store).Check(&r)
 	}
 	if n.Serving() {
 		unexported.Of(n.sessions)(&r, n.Pending() == 0)

@@ -8,6 +8,7 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/internal/lineage"
+	"github.com/mortarmq/mortarmq/internal/unexported"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/internal/cluster"
@@ -39,7 +40,7 @@ type Node struct {
 	inspector *inspect.Inspector
 	retention *retention.Planner
 	keeper    *keeper.Keeper
-	tenants   *tenants.Ledger
+	tenants   *tenants.Accounts
 	scheduler *scheduler.Scheduler
 	cluster   cluster.Cluster
 	repairs   *repair.Manager
@@ -226,7 +227,7 @@ func (n *Node) identify() {
 		n.sessions.OnIdentity(n.now, id.ClusterID, promised)
 		n.cluster.Identify(id)
 		if n.config.Store.KeepFormat {
-			n.pinVersion(n.store.FormatVersion())
+			n.pinVersion(unexported.Of(n.store).FormatVersion())
 		}
 	}
 }

@@ -89,7 +89,7 @@ func (b broker) doWithoutRecord(o *op.Op) bool {
 }
 
 // refusedValueBytes is more than Apply stores of any signal without room.
-const refusedValueBytes = 2 << 10
+const refusedValueBytes = 2 * limits.SmallSignalBytes
 
 // cutRefusedValue shortens a save or a signal that Apply will refuse, or find
 // to be a repeat. A tenant that keeps sending them would otherwise load the

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/unexported"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/wire/msgtrans"
 )
@@ -77,6 +78,7 @@ type Peer struct {
 //     and those that are being dialed; no others.
 //  2. unauth is in the order in which the connections were accepted.
 type Plane struct {
+	versionAccess
 	cfg      Config
 	ids      []uint16 // of Peers, in rising order
 	instance [16]byte // names this process
@@ -106,6 +108,7 @@ func New(cfg Config) *Plane {
 	assert(len(cfg.Secret) > 0, "there is no secret")
 	assert(len(cfg.Peers) <= PeersMax, "there are too many peers")
 	p := &Plane{cfg: cfg, conns: map[net.ConnID]*conn{}}
+	p.versionAccess = unexported.Grant(p.setVersion)
 	mac := hmac.New(sha256.New, cfg.Random[:])
 	mac.Write([]byte("instance"))
 	copy(p.instance[:], mac.Sum(nil))
@@ -143,9 +146,12 @@ func (p *Plane) SetIdentity(cluster [16]byte) {
 	p.reopen("the cluster id of this node has changed", func(l *link) bool { return l.cluster != cluster || !p.lineage.fits(l.lineage) })
 }
 
-// SetVersion replaces Config.Version. Only a handshake carries it, so all links
+// versionAccess lets the cluster call Plane.setVersion.
+type versionAccess = unexported.Access[func(version uint16)]
+
+// setVersion replaces Config.Version. Only a handshake carries it, so all links
 // end, and are opened again.
-func (p *Plane) SetVersion(version uint16) {
+func (p *Plane) setVersion(version uint16) {
 	if p.cfg.Version == version {
 		return
 	}

@@ -90,7 +90,7 @@ func (r *recoverer) chooseSlot(b []byte) {
 	}
 	sb := slots[chosen]
 	if valid[chosen] && s.options.KeepFormat {
-		s.LimitFormat(sb.FormatVersion)
+		s.limitFormat(sb.FormatVersion)
 	}
 	switch {
 	case !valid[chosen]:

@@ -61,7 +61,7 @@ const (
 
 // Store is a node's files. Only one turn at a time may use it.
 type Store struct {
-	checkAccess
+	storeAccess
 	options  Options
 	state    state
 	identity Identity
@@ -104,7 +104,7 @@ func New(o Options) *Store {
 	}
 	o = o.withDefaults()
 	s := &Store{options: o}
-	s.checkAccess = unexported.Grant(s.check)
+	s.storeAccess = unexported.Grant(internals{s})
 	s.journal = journal.New(journal.Options{
 		FileBytes: o.JournalFileBytes, FileBytesMin: o.JournalFileBytesMin, FreeFiles: int(max(1, o.CheckpointBytes/o.JournalFileBytes)),
 		IdleWriteAfter: o.IdleWriteAfter, RetryEvery: o.RetryEvery, ReadChunkBytes: o.ReadChunkBytes,
@@ -267,7 +267,15 @@ func (s *Store) Tick(now clock.Instant) {
 
 func utoa(n uint64) string { return strconv.FormatUint(n, 10) }
 
-// checkAccess lets the node call Store.check.
-type checkAccess = unexported.Access[func(*invariant.Report)]
+// internals has the methods that only the node calls.
+type internals struct{ s *Store }
 
-func (s *Store) check(r *invariant.Report) { unexported.Of(s.segments)(r) }
+type storeAccess = unexported.Access[internals]
+
+func (i internals) Check(r *invariant.Report) { unexported.Of(i.s.segments)(r) }
+
+func (i internals) LimitFormat(version uint8) { i.s.limitFormat(version) }
+
+// FormatVersion returns the version of the directory after this start. It is
+// final once Known reports ok.
+func (i internals) FormatVersion() uint8 { return i.s.options.FormatVersion }

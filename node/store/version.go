@@ -4,6 +4,7 @@ import (
 	"cmp"
 
 	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/internal/unexported"
 	"github.com/mortarmq/mortarmq/node/format"
 )
 
@@ -11,20 +12,17 @@ import (
 // Options.FormatVersion. Checkpoints and metadata files are copied to other
 // nodes, which may have an older binary. So they follow the version of the log.
 
-// LimitFormat lowers Options.FormatVersion to version, but not below
+// limitFormat lowers Options.FormatVersion to version, but not below
 // format.OldestPinned. For an empty directory, call it before Bootstrap.
-func (s *Store) LimitFormat(version uint8) {
+func (s *Store) limitFormat(version uint8) {
 	o := &s.options
 	o.FormatVersion = min(o.FormatVersion, max(version, format.OldestPinned))
 	if o.FormatVersion < feature.SizedJournalFiles {
 		o.JournalFileBytesMin = o.JournalFileBytes
 	}
-	s.journal.SetFormat(o.FormatVersion, o.JournalFileBytesMin)
+	setJournalFormat := unexported.Of(s.journal)
+	setJournalFormat(o.FormatVersion, o.JournalFileBytesMin)
 }
-
-// FormatVersion returns the version of the directory after this start. It is
-// final once Known reports ok.
-func (s *Store) FormatVersion() uint8 { return s.options.FormatVersion }
 
 // SetLogVersion tells the store the format version of the log: when a
 // checkpoint is loaded, and before each op that raises it is appended. Until

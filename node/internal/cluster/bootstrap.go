@@ -6,6 +6,7 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/internal/lineage"
 	"github.com/mortarmq/mortarmq/internal/membership"
+	"github.com/mortarmq/mortarmq/internal/unexported"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/internal/host"
 	"github.com/mortarmq/mortarmq/node/internal/quorum"
@@ -315,7 +316,7 @@ func (b *bootstrap) finish(c *replicated, id store.Identity, learner bool) {
 	}
 
 	if c.config.KeepFormat && !b.growing {
-		c.node.Store().LimitFormat(b.clusterVersion(c))
+		unexported.Of(c.node.Store()).LimitFormat(b.clusterVersion(c))
 	}
 
 	// From now on the memberships of other histories do not count.

@@ -7,6 +7,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/internal/membership"
+	"github.com/mortarmq/mortarmq/internal/unexported"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/internal/diskwatch"
@@ -130,7 +131,8 @@ func (c *replicated) Identify(id store.Identity) {
 
 func (c *replicated) SetVersion(version uint8) {
 	c.config.Settings.Version = version
-	c.plane.SetVersion(uint16(version))
+	setPlaneVersion := unexported.Of(c.plane)
+	setPlaneVersion(uint16(version))
 }
 
 func (c *replicated) Bootstrap(ev *store.Event) {

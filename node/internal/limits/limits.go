@@ -20,6 +20,11 @@ const (
 	freeSpace = "shorten keep_finished_ms or retention, purge or cancel jobs, or ask for a larger quota"
 )
 
+// SmallSignalBytes bounds an awaited signal that needs no room. Without that,
+// jobs that wait for signals could use up the quota and never end. Apply
+// depends on it.
+const SmallSignalBytes = 1024
+
 // warnPercent is the use from which on an operator is warned.
 const warnPercent = 80
 

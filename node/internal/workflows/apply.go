@@ -460,11 +460,6 @@ func (x *workflowOp) admitsStatusKey() bool {
 	return x.admitsValue(0)
 }
 
-// smallSignalBytes bounds an awaited signal that needs no room. Without that,
-// jobs that wait for signals could use up the quota and never end. Apply
-// depends on it.
-const smallSignalBytes = 1024
-
 // signal stores a signal. An open wait for its name takes it at once. A wait
 // that chooses is only notified, and decides when its handler runs again.
 func (x *workflowOp) signal() {
@@ -523,7 +518,7 @@ func (x *workflowOp) signal() {
 // admitsSignal reports whether the op's signal may be stored. Otherwise it
 // refuses.
 func (x *workflowOp) admitsSignal(isTaken, isAwaited bool) bool {
-	if isAwaited && len(x.Value) <= smallSignalBytes {
+	if isAwaited && len(x.Value) <= limits.SmallSignalBytes {
 		x.Flags &^= op.WorkflowNoRoom
 	}
 	if !x.hasRule(feature.SignalLimits) || isTaken {

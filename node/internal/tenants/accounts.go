@@ -1,8 +1,8 @@
 // Package tenants accounts for what the topics of each user with
 // max_stored_bytes keep on this node's disk (tenants.md).
 //
-// A [Ledger] measures the topics in rounds, and adds what is proposed and
-// appended in between. Followers keep one too, so a new leader enforces the
+// [Accounts] measures the topics in rounds, and adds what is proposed and
+// appended in between. Followers do so too, so a new leader enforces the
 // quotas from its first op.
 //
 // # Invariants
@@ -38,8 +38,8 @@ type Store interface {
 	StoredBytes(op.TopicID, op.PartitionID) int64
 }
 
-// Ledger has the accounts of all tenants.
-type Ledger struct {
+// Accounts has what each tenant stores.
+type Accounts struct {
 	view  machine.View
 	store Store
 
@@ -61,99 +61,99 @@ type topic struct {
 
 // charge is an op that is proposed and has no outcome yet.
 type charge struct {
-	until uint64 // the value of Ledger.outcomes that ends it
+	until uint64 // the value of Accounts.outcomes that ends it
 	topic *topic
 	bytes bytes
 }
 
-// New returns a Ledger without tenants.
-func New(view machine.View, store Store) *Ledger { return &Ledger{view: view, store: store} }
+// New returns Accounts without tenants.
+func New(view machine.View, store Store) *Accounts { return &Accounts{view: view, store: store} }
 
 // SetUsers takes the quotas from a version of the users, which may be nil.
-func (l *Ledger) SetUsers(users *access.Users) {
+func (a *Accounts) SetUsers(users *access.Users) {
 	next := users.Tenants()
-	if slices.EqualFunc(l.tenants, next, (*tenant).hasQuotaOf) {
+	if slices.EqualFunc(a.tenants, next, (*tenant).hasQuotaOf) {
 		return
 	}
-	l.tenants = nil
+	a.tenants = nil
 	for _, u := range next {
-		l.tenants = append(l.tenants, &tenant{user: u})
+		a.tenants = append(a.tenants, &tenant{user: u})
 	}
-	l.Reset()
+	a.Reset()
 }
 
 // Reset forgets all measurements, because the node's files are replaced.
-func (l *Ledger) Reset() {
-	*l = Ledger{view: l.view, store: l.store, tenants: l.tenants, topics: map[op.TopicID]*topic{}}
-	for _, t := range l.tenants {
+func (a *Accounts) Reset() {
+	*a = Accounts{view: a.view, store: a.store, tenants: a.tenants, topics: map[op.TopicID]*topic{}}
+	for _, t := range a.tenants {
 		*t = tenant{user: t.user}
 	}
 }
 
 // HasTenants reports whether any user has the quota.
-func (l *Ledger) HasTenants() bool { return len(l.tenants) > 0 }
+func (a *Accounts) HasTenants() bool { return len(a.tenants) > 0 }
 
 // Deadline returns when Tick has something to do.
-func (l *Ledger) Deadline() clock.Instant {
-	if !l.HasTenants() {
+func (a *Accounts) Deadline() clock.Instant {
+	if !a.HasTenants() {
 		return clock.Never
 	}
-	return l.nextAt
+	return a.nextAt
 }
 
 // Tick measures as many topics as the work budget of queries allows.
-func (l *Ledger) Tick(now clock.Instant) {
-	meter := l.view.Work()
-	for l.Deadline() <= now && !meter.Full(work.Queries) {
+func (a *Accounts) Tick(now clock.Instant) {
+	meter := a.view.Work()
+	for a.Deadline() <= now && !meter.Full(work.Queries) {
 		meter.Step(work.Queries, "tenants")
 		meter.Visit(1)
-		next, ok := l.view.NextTopic(l.measured)
-		l.measured = next.ID
+		next, ok := a.view.NextTopic(a.measured)
+		a.measured = next.ID
 		if !ok {
-			l.nextAt = now.Add(roundPause)
-		} else if t := l.find(next.ID); t != nil && !next.IsTwin {
-			l.measure(t, &next)
+			a.nextAt = now.Add(roundPause)
+		} else if t := a.find(next.ID); t != nil && !next.IsTwin {
+			a.measure(t, &next)
 		}
 	}
 }
 
 // find returns the account of a topic, or nil if no quota covers it.
-func (l *Ledger) find(id op.TopicID) *topic {
-	if !l.HasTenants() || id == 0 {
+func (a *Accounts) find(id op.TopicID) *topic {
+	if !a.HasTenants() || id == 0 {
 		return nil
 	}
-	t, isKnown := l.topics[id.Source()]
+	t, isKnown := a.topics[id.Source()]
 	if isKnown {
 		return t
 	}
-	source, exists := l.view.Topic(id.Source())
+	source, exists := a.view.Topic(id.Source())
 	if !exists {
 		return nil
 	}
-	l.view.Work().Visit(len(l.tenants) / perVisit)
+	a.view.Work().Visit(len(a.tenants) / perVisit)
 	var covering []*tenant
-	for _, owner := range l.tenants {
+	for _, owner := range a.tenants {
 		if owner.user.Storage.Covers(source.Name) {
 			covering = append(covering, owner)
 		}
 	}
 	if len(covering) > 0 {
 		t = &topic{tenants: covering}
-		l.measure(t, &source)
+		a.measure(t, &source)
 	}
-	l.topics[source.ID] = t
+	a.topics[source.ID] = t
 	return t
 }
 
-func (l *Ledger) measure(t *topic, source *machine.TopicView) {
-	l.view.Work().Visit((2*int(source.Partitions) + len(t.tenants)) / perVisit)
+func (a *Accounts) measure(t *topic, source *machine.TopicView) {
+	a.view.Work().Visit((2*int(source.Partitions) + len(t.tenants)) / perVisit)
 	var stored bytes
 	for _, id := range [...]op.TopicID{source.ID, source.ID.Twin()} {
 		for p := range op.PartitionID(source.Partitions) {
-			stored = stored.plus(bytesIn(id, p, l.store.StoredBytes(id, p)))
+			stored = stored.plus(bytesIn(id, p, a.store.StoredBytes(id, p)))
 		}
 		for i := range hidden.Table {
-			stored.output += l.store.StoredBytes(id, hidden.Table[i].ID)
+			stored.output += a.store.StoredBytes(id, hidden.Table[i].ID)
 		}
 	}
 	t.grow(stored.minus(t.stored))
@@ -170,8 +170,8 @@ func (t *topic) grow(by bytes) {
 }
 
 // OnAppend is called before a record of n bytes goes to the store.
-func (l *Ledger) OnAppend(id op.TopicID, part op.PartitionID, n int) {
-	t := l.find(id)
+func (a *Accounts) OnAppend(id op.TopicID, part op.PartitionID, n int) {
+	t := a.find(id)
 	if t == nil {
 		return
 	}
@@ -182,32 +182,32 @@ func (l *Ledger) OnAppend(id op.TopicID, part op.PartitionID, n int) {
 }
 
 // OnDeleted is called when a topic is deleted. A later one may get its id.
-func (l *Ledger) OnDeleted(id op.TopicID) {
-	if t := l.topics[id]; t != nil {
+func (a *Accounts) OnDeleted(id op.TopicID) {
+	if t := a.topics[id]; t != nil {
 		t.grow(bytes{}.minus(t.stored))
 	}
-	delete(l.topics, id)
+	delete(a.topics, id)
 }
 
 // OnProposed counts an op that will append about n bytes. It is the last of so
 // many pending ones.
-func (l *Ledger) OnProposed(id op.TopicID, part op.PartitionID, n, pending int) {
-	t := l.find(id)
+func (a *Accounts) OnProposed(id op.TopicID, part op.PartitionID, n, pending int) {
+	t := a.find(id)
 	if t == nil {
 		return
 	}
-	c := charge{l.outcomes + uint64(pending), t, bytesIn(id, part, int64(n))}
-	l.charges.Push(c)
+	c := charge{a.outcomes + uint64(pending), t, bytesIn(id, part, int64(n))}
+	a.charges.Push(c)
 	for _, owner := range t.tenants {
 		owner.proposed = owner.proposed.plus(c.bytes)
 	}
 }
 
 // OnOutcome is called for each op that this node has proposed, in their order.
-func (l *Ledger) OnOutcome() {
-	l.outcomes++
-	for !l.charges.Empty() && l.charges.First().until <= l.outcomes {
-		c := l.charges.Pop()
+func (a *Accounts) OnOutcome() {
+	a.outcomes++
+	for !a.charges.Empty() && a.charges.First().until <= a.outcomes {
+		c := a.charges.Pop()
 		for _, owner := range c.topic.tenants {
 			owner.proposed = owner.proposed.minus(c.bytes)
 		}
@@ -215,9 +215,9 @@ func (l *Ledger) OnOutcome() {
 }
 
 // Level returns the highest level among the tenants of a topic.
-func (l *Ledger) Level(id op.TopicID) Level {
+func (a *Accounts) Level(id op.TopicID) Level {
 	level := Open
-	if t := l.find(id); t != nil {
+	if t := a.find(id); t != nil {
 		for _, owner := range t.tenants {
 			level = max(level, owner.level())
 		}
@@ -229,9 +229,9 @@ func (l *Ledger) Level(id op.TopicID) Level {
 const NoQuota int64 = math.MaxInt64
 
 // Quota returns the smallest quota that covers a topic, or NoQuota.
-func (l *Ledger) Quota(id op.TopicID) int64 {
+func (a *Accounts) Quota(id op.TopicID) int64 {
 	quota := NoQuota
-	if t := l.find(id); t != nil {
+	if t := a.find(id); t != nil {
 		for _, owner := range t.tenants {
 			quota = min(quota, owner.quota())
 		}
@@ -240,11 +240,11 @@ func (l *Ledger) Quota(id op.TopicID) int64 {
 }
 
 // Describe returns the use of each tenant, fullest first.
-func (l *Ledger) Describe() (all []api.Tenant) {
-	for _, t := range l.tenants {
+func (a *Accounts) Describe() (all []api.Tenant) {
+	for _, t := range a.tenants {
 		all = append(all, t.describe())
 	}
 	share := func(t api.Tenant) int64 { return 1000 * t.StoredBytes / t.MaxStoredBytes }
-	slices.SortStableFunc(all, func(a, b api.Tenant) int { return cmp.Compare(share(b), share(a)) })
+	slices.SortStableFunc(all, func(x, y api.Tenant) int { return cmp.Compare(share(y), share(x)) })
 	return all
 }
