@@ -9,7 +9,6 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"net/http"
-	"strconv"
 	"strings"
 	"time"
 
@@ -17,7 +16,6 @@ import (
 	"github.com/mortarmq/mortarmq/internal/endpoint"
 	"github.com/mortarmq/mortarmq/internal/reason"
 	"github.com/mortarmq/mortarmq/wire"
-	"github.com/mortarmq/mortarmq/wire/api"
 )
 
 // Pauses before a call is repeated.
@@ -136,17 +134,11 @@ func callError(o *core.Called) *Error {
 	if e, ok := errors.AsType[*Error](fromCore(&o.Err)); ok {
 		return e
 	}
-	var body api.Error
-	_ = json.Unmarshal(o.Body, &body) // then there is no code
-	code, err := strconv.ParseUint(body.Code, 16, 16)
-	if err != nil {
+	e, ok := endpoint.ParseRefusal(o.Body)
+	if !ok {
 		return &Error{Code: wire.CodeUnknownOp, Message: "the broker has no such path: " + http.StatusText(int(o.Status))}
 	}
-	info, _ := wire.Code(code).Info()
-	return &Error{
-		Code: wire.Code(code), Message: body.Message, Unknown: body.Partial || info.Outcome == wire.OutcomeUnknown,
-		Reason: cmp.Or(body.Reason, reason.Of(wire.Code(code), body.Message)),
-	}
+	return &Error{Code: e.Code, Message: e.Message, Reason: e.Reason, Unknown: e.Unknown}
 }
 
 // isPassing reports whether the cause of a refusal ends without an operator.

@@ -2,7 +2,6 @@ package admin
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -134,17 +133,11 @@ func (c *Client) exchangeOnce(ctx context.Context, to target, r request, body an
 		}
 		return nil
 	}
-	var e api.Error
-	_ = json.Unmarshal(data, &e) // then there is no code
-	code, err := strconv.ParseUint(e.Code, 16, 16)
-	if err != nil || e.Name == "" { // a proxy may have passed the request on
+	e, ok := endpoint.ParseRefusal(data)
+	if !ok { // a proxy may have passed the request on
 		return unanswered{error: fmt.Errorf("the server at %s is %w (%s)", to.addr, ErrNotAdminPort, resp.Status), unknown: changes && resp.StatusCode >= 500}
 	}
-	info, _ := wire.Code(code).Info()
-	return &client.Error{
-		Code: wire.Code(code), Message: e.Message, Unknown: changes && (e.Partial || info.Outcome == wire.OutcomeUnknown),
-		Reason: cmp.Or(e.Reason, reason.Of(wire.Code(code), e.Message)),
-	}
+	return &client.Error{Code: e.Code, Message: e.Message, Reason: e.Reason, Unknown: changes && e.Unknown}
 }
 
 // send sends one request and waits for the head of the answer.

@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"strconv"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
@@ -59,7 +58,7 @@ func (s *slots) take(ctx context.Context) bool {
 // Send sends a request to the admin handler, and decodes its answer.
 func (c Caller) Send(ctx context.Context, r endpoint.Request, answer any) error {
 	if r.Method == http.MethodGet && r.Body == nil && !r.Long {
-		return c.persist(ctx, r.Repeatable, func(ctx context.Context, port *inProcess) error { return port.read(ctx, c.Token, r, answer) })
+		return c.retry(ctx, r.Repeatable, func(ctx context.Context, port *inProcess) error { return port.read(ctx, c.Token, r, answer) })
 	}
 	_, err := ask(ctx, c, r.Repeatable, func(ctx context.Context, a *admin.Client) (any, error) {
 		return nil, unexported.Of(a).Send(ctx, r, answer)
@@ -72,9 +71,9 @@ func Call[T any](ctx context.Context, c Caller, e endpoint.Of[T], args endpoint.
 	return endpoint.Call(ctx, c, e, args)
 }
 
-// ask is persist for the methods of an admin client with the caller's token.
+// ask is retry for the methods of an admin client with the caller's token.
 func ask[T any](ctx context.Context, c Caller, repeat bool, call func(context.Context, *admin.Client) (T, error)) (body T, err error) {
-	err = c.persist(ctx, repeat, func(ctx context.Context, port *inProcess) error {
+	err = c.retry(ctx, repeat, func(ctx context.Context, port *inProcess) error {
 		a, err := admin.New(admin.Options{Token: c.Token, Transport: port, RetryTimeout: time.Nanosecond})
 		if err == nil {
 			body, err = call(ctx, a)
@@ -84,9 +83,9 @@ func ask[T any](ctx context.Context, c Caller, repeat bool, call func(context.Co
 	return body, err
 }
 
-// persist calls the admin handler. It repeats the call while that may help, but
+// retry calls the admin handler. It repeats the call while that may help, but
 // after an unknown outcome only with repeat.
-func (c Caller) persist(ctx context.Context, repeat bool, call func(context.Context, *inProcess) error) (err error) {
+func (c Caller) retry(ctx context.Context, repeat bool, call func(context.Context, *inProcess) error) (err error) {
 	ctx, cancel := c.withTimeout(ctx)
 	defer cancel()
 	slots := &c.requestSlots
@@ -225,13 +224,11 @@ func (a *answer) WriteHeader(status int) { a.status = status }
 // decode fills body from the answer to a read, or returns its refusal.
 func (a *answer) decode(body any) error {
 	if a.status != http.StatusOK {
-		var e api.Error
-		_ = json.Unmarshal(a.Bytes(), &e) // then there is no code
-		code, err := strconv.ParseUint(e.Code, 16, 16)
-		if err != nil {
+		e, ok := endpoint.ParseRefusal(a.Bytes())
+		if !ok {
 			return fmt.Errorf("the admin port has responded with the status %d", a.status)
 		}
-		return &client.Error{Code: wire.Code(code), Message: e.Message, Reason: cmp.Or(e.Reason, reason.Of(wire.Code(code), e.Message))}
+		return &client.Error{Code: e.Code, Message: e.Message, Reason: e.Reason}
 	}
 	if raw, ok := body.(*endpoint.RawAnswer); ok {
 		*raw = a.Bytes()

@@ -1,0 +1,36 @@
+package endpoint
+
+import (
+	"cmp"
+	"encoding/json"
+	"strconv"
+
+	"github.com/mortarmq/mortarmq/internal/reason"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// Refusal is a broker's answer to a request that has failed.
+type Refusal struct {
+	Code    wire.Code
+	Message string
+	Reason  string
+	Unknown bool // a change may have had an effect
+}
+
+// ParseRefusal reports false if no broker has written body, but perhaps a
+// proxy.
+func ParseRefusal(body []byte) (Refusal, bool) {
+	var e api.Error
+	_ = json.Unmarshal(body, &e) // then there is no code
+	number, err := strconv.ParseUint(e.Code, 16, 16)
+	if err != nil || e.Name == "" {
+		return Refusal{}, false
+	}
+	code := wire.Code(number)
+	info, _ := code.Info()
+	return Refusal{
+		Code: code, Message: e.Message, Reason: cmp.Or(e.Reason, reason.Of(code, e.Message)),
+		Unknown: e.Partial || info.Outcome == wire.OutcomeUnknown,
+	}, true
+}
