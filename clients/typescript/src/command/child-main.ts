@@ -4,7 +4,7 @@ import { AsyncLocalStorage } from "node:async_hooks";
 import { setImmediate, setInterval } from "node:timers";
 import { Worker as NodeThread } from "node:worker_threads";
 import { describe, Log } from "../common/log.js";
-import { renewed } from "../common/renewed.js";
+import { freshIfEmpty } from "../common/fresh-if-empty.js";
 import { flushReports, flushTelemetry, reportFailure } from "../tasks/telemetry.js";
 import type { Outcome } from "../worker/leases.js";
 import type { Attempt, Owner } from "../worker/run.js";
@@ -105,7 +105,7 @@ async function serve({ registry, setup }: Loaded): Promise<void> {
         registry.transport.lineages.retire(deliveries.at(-1)?.retiredLineages);
         const { runner, owner } = open(queue);
         const batch = deliveries.map((delivery) => ({ delivery, owner, aborted: false }));
-        attempts = renewed(attempts);
+        attempts = freshIfEmpty(attempts);
         for (const attempt of batch) {
           attempts.set(attempt.delivery.receipt, attempt);
           unstarted.add(attempt.delivery.receipt);

@@ -1,6 +1,6 @@
 import { fork, type ChildProcess } from "node:child_process";
 import { setImmediate } from "node:timers";
-import { renewed } from "../common/renewed.js";
+import { freshIfEmpty } from "../common/fresh-if-empty.js";
 import type { Attempt } from "../worker/run.js";
 import type { RetriedStep } from "../workflows/store.js";
 import { reserveInspectorPort } from "./inspector.js";
@@ -141,7 +141,7 @@ export class Child {
       owner: { queue },
     } = attempt;
     const timeoutMillis = this.#timeouts.get(delivery.task ?? "") ?? Infinity;
-    this.jobs = renewed(this.jobs);
+    this.jobs = freshIfEmpty(this.jobs);
     this.jobs.set(delivery.receipt, {
       attempt,
       since: this.age,

@@ -15,7 +15,7 @@ import {
 } from "../common/errors.js";
 import { shorten } from "../common/log.js";
 import type { Encoded } from "../common/payload.js";
-import { renewed } from "../common/renewed.js";
+import { freshIfEmpty } from "../common/fresh-if-empty.js";
 import type { ClientOptions } from "../transport/nodes.js";
 import { isForeign, Transport, type Call, type Outcomes } from "../transport/transport.js";
 import type { Failure } from "../workflows/store.js";
@@ -406,7 +406,7 @@ export class Leases implements Neighbour {
     );
     this.#running += items.length;
     if (version !== undefined) for (const d of items) d.version = version;
-    this.#leases = renewed(this.#leases);
+    this.#leases = freshIfEmpty(this.#leases);
     for (const d of items) {
       this.#leases.set(d.receipt, { job: d.job, since, state: "running", mayWait: d.may_wait });
     }

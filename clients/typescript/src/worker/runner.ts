@@ -13,7 +13,7 @@ import { invalid } from "../common/errors.js";
 import { describe, isError, shorten, type Log } from "../common/log.js";
 import { tellOfLoss } from "../common/losses.js";
 import { encode, toJSON, type Encoded } from "../common/payload.js";
-import { renewed } from "../common/renewed.js";
+import { freshIfEmpty } from "../common/fresh-if-empty.js";
 import { refundEstimate } from "../workflows/costs.js";
 import { timeoutError } from "../workflows/failures.js";
 import { withoutNumbers } from "../workflows/patience.js";
@@ -87,7 +87,7 @@ export class Runner implements Executor {
   }
 
   start(attempts: Attempt[]): void {
-    this.#runs = renewed(this.#runs);
+    this.#runs = freshIfEmpty(this.#runs);
     const idle = this.#unstarted.length === 0;
     this.#unstarted.push(...attempts);
     if (idle) this.#startAll();

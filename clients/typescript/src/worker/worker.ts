@@ -6,7 +6,7 @@ import { millis, type Duration } from "../common/duration.js";
 import { fromWire, invalid } from "../common/errors.js";
 import { Log, type Logger } from "../common/log.js";
 import { checkFlag, checkOptions } from "../common/options.js";
-import { renewed } from "../common/renewed.js";
+import { freshIfEmpty } from "../common/fresh-if-empty.js";
 import { queuePath, type Transport } from "../transport/transport.js";
 import { healthOf, type Health, type Unready } from "./health.js";
 import type { Command, LeaseHost, Notice, Outcome } from "./leases.js";
@@ -208,7 +208,7 @@ export class Worker {
         owner: this.#owner,
         aborted: false,
       }));
-      this.#attempts = renewed(this.#attempts);
+      this.#attempts = freshIfEmpty(this.#attempts);
       for (const attempt of attempts) this.#attempts.set(attempt.delivery.receipt, attempt);
       this.#executor.start(attempts);
     } else if (notice.kind === "abort") {

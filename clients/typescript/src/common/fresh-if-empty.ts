@@ -3,6 +3,6 @@
  * replaces it. Once one table is in the old generation, that chain keeps every deleted entry
  * alive until a major collection. A new Map ends the chain.
  */
-export function renewed<K, V>(map: Map<K, V>): Map<K, V> {
+export function freshIfEmpty<K, V>(map: Map<K, V>): Map<K, V> {
   return map.size === 0 ? new Map() : map;
 }
