@@ -47,7 +47,7 @@ func TestChart(t *testing.T) {
 	m.refuses(upgrade+"--set replicas=1", "this release has 3")
 	const revisions = "kubectl get secret/mortarmq configmap/mortarmq -o jsonpath='{..resourceVersion}'"
 	before := m.run(revisions)
-	m.refuses(upgrade+"--set 'auth.users[0].name=shop,auth.users[0].pubish=jobs,config.max_topics=99'", "pre-upgrade")
+	m.refuses(upgrade+"--set 'auth.users[0].name=shop,auth.users[0].bytes_per_second=fast,config.max_topics=99'", "pre-upgrade")
 	m.prints(revisions, before)
 	m.run("helm rollback mortarmq --wait")
 	m.run(upgrade + "--set config.retention_setled=true")

@@ -71,6 +71,20 @@ func TestNoBrokerWideRetentionSettled(t *testing.T) {
 	}
 }
 
+// Goal: the chart refuses no field of a user that the broker knows.
+func TestChartKnowsFieldsOfUsers(t *testing.T) {
+	check := read(t, "helm/mortarmq/templates/_users.tpl")
+	fields := regexp.MustCompile(`json:("\w+")`).FindAllStringSubmatch(read(t, "../node/config/users.go"), -1)
+	if len(fields) == 0 {
+		t.Fatal("no fields were found")
+	}
+	for _, field := range fields {
+		if !strings.Contains(check, field[1]) {
+			t.Errorf("_users.tpl lacks %s", field[1])
+		}
+	}
+}
+
 // Goal: the image from source is the same as that from built programs, and is
 // compiled with the Go of go.mod.
 func TestDockerfilesAgree(t *testing.T) {

@@ -82,7 +82,7 @@ nodeSelector: {}
 tolerations: []
 priorityClassName: ""
 podAnnotations: {}
-podLabels: {} # of the nodes, the backups, the check of users and a promotion
+podLabels: {} # of the nodes, the check of users and a promotion
 podSecurityContext:
   runAsNonRoot: true
   runAsUser: 65532
@@ -108,6 +108,7 @@ backup:
   directory: mortarmq # in that volume
   schedule: "17 3 * * *"
   extraArgs: [] # of mortarmq backup
+  podLabels: {}
 
 # Fills empty volumes from a backup. Unset it once the nodes are ready.
 restore:

@@ -7,7 +7,7 @@ app.kubernetes.io/component: backup
 
 {{- define "mortarmq.backupLabels" -}}
 {{ include "mortarmq.backupSelector" . }}
-{{- with .Values.podLabels }}{{ toYaml . | nindent 0 }}{{ end }}
+{{- with .Values.backup.podLabels }}{{ toYaml . | nindent 0 }}{{ end }}
 {{- end }}
 
 {{/* The account of a pod that uses the bucket. */}}

@@ -2,6 +2,7 @@
   {{- fail "auth.users has no effect with auth.existingSecret, and neither have auth.issuers and auth.issuerFiles: put them into that Secret" }}
 {{- end }}
 {{- if not .Values.auth.existingSecret }}
+{{- include "mortarmq.checkUsers" . }}
 {{- /* An upgrade keeps what the installation has drawn. */}}
 {{- $old := (lookup "v1" "Secret" .Release.Namespace (include "mortarmq.name" .)).data | default dict }}
 {{- $data := dict }}
