@@ -43,7 +43,8 @@ var shipmentQueues = []string{"shipments-go", "shipments-python", "shipments-typ
 
 // shipments is the publishers and workers of testdata/orders/shipments.py and
 // its two ports. Each workflow comes through the outbox, waits for a child and
-// a timer, and then sleeps until the test signals it.
+// a timer, and then sleeps until the test signals it. It has edition 0.8, and
+// its child has none.
 type shipments struct {
 	shop
 	db         *pgx.Conn
@@ -216,6 +217,7 @@ func (s *shipments) finish() {
 	for _, queue := range shipmentQueues {
 		s.do("", "limits remove %s rationed", queue)
 	}
+	s.signal(1) // thousands of signals, which must not use up the wait below
 	eventually(s.t, "the end of all jobs", func() bool {
 		s.signal(1)
 		isIdle := s.count("mortarmq_outbox WHERE error IS NULL") == 0
