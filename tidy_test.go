@@ -50,7 +50,7 @@ var rooms = []room{
 	{path: "internal/joboption", det: true, may: []string{"internal/units", "wire", "wire/api"}},
 	{path: "internal/joboption/optiontext", may: []string{"internal/joboption", "client", "internal/units", "wire"}},
 	{path: "internal/batchitem", may: []string{"internal/boundedjson", "internal/joboption/...", "client", "wire", "wire/api"}},
-	{path: "internal/endpoint", may: []string{"internal/joboption", "node/access", "wire", "wire/api"}},
+	{path: "internal/endpoint", may: []string{"internal/joboption", "internal/reason", "node/access", "wire", "wire/api"}},
 	{path: "internal/workflow", may: []string{"wire", "wire/api"}},
 	{path: "internal/workflow/action", det: true, may: []string{"internal/feature", "internal/joboption", "node/op", "wire", "wire/api"}},
 	{path: "internal/feature", det: true},
@@ -138,7 +138,7 @@ var rooms = []room{
 		"node/internal/activity", "node/internal/joberror",
 		"internal/container", "node/access", "node/internal/quorum", "node/op", "node/work", "node/machine", "node/format", "wire", "clock", "net", "fault",
 	}},
-	{path: "node/peer", det: true, may: []string{"internal/lineage", "internal/membership", "wire/msgtrans", "clock", "net", "fault"}},
+	{path: "node/peer", det: true, may: []string{"internal/lineage", "internal/membership", "internal/unexported", "wire/msgtrans", "clock", "net", "fault"}},
 	{path: "node/catchup", det: true, may: []string{"node/op", "node/format", "node/store/...", "disk", "clock", "fault"}},
 	{path: "node/retention", det: true, may: []string{
 		"internal/feature", "node/internal/hidden",
@@ -167,7 +167,7 @@ var rooms = []room{
 		"node/store", "node/store/inflight", "node/store/segment", "clock", "disk", "fault",
 	}},
 	{path: "node/internal/cluster", det: true, may: []string{
-		"internal/feature", "internal/lineage", "internal/membership",
+		"internal/feature", "internal/lineage", "internal/membership", "internal/unexported",
 		"node/internal/quorum", "node/internal/diskwatch", "node/internal/host", "node/internal/repair", "node/format", "node/inspect",
 		"node/op", "node/peer", "node/replica", "node/session", "node/store", "clock", "fault", "net", "wire",
 	}},
