@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/internal/promotion"
 	"github.com/mortarmq/mortarmq/internal/testkit"
 	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/node/format"
@@ -67,6 +68,8 @@ func (c *cluster) addStandby(p programs, args ...string) *standby {
 	o.do("", "nodes add 4")
 	s.broker = p.start(c.t, s.dir, s.flags...)
 	o.awaitStandby()
+	// A promotion needs them, and the standby records them only once a second.
+	eventually(c.t, "the leader's settings on the standby", func() bool { return len(promotion.LoadContact(s.dir).LeaderKeys) > 0 })
 	return s
 }
 
