@@ -59,10 +59,12 @@ fresh_seeds() {
 }
 
 # enumerate STATES tries that many states of the disk at each effect of the short plans.
+# Only the two healthy nodes of short_copy_kept exceed the limit of effects. They
+# repeat the same commits, which would take as long as all the other plans.
 enumerate() {
   for plan in scenarios/short_*.txt; do
     echo "$plan"
-    sim --replay "$plan" --enumerate --states "$1" --workers 2 | grep -v '^cut short'
+    sim --replay "$plan" --enumerate --states "$1" --effects 400 --workers 2 | grep -v '^cut short'
   done
 }
 
