@@ -69,6 +69,7 @@ type promiser struct {
 
 	// Since its process began:
 	learns  bool           // it was a learner after its last turn
+	votes   bool           // it was a voter after its last turn
 	ready   bool           // it has recovered once
 	running bool           // it had recovered after its last turn
 	met     membership.IDs // the nodes that have sent it a message
@@ -78,7 +79,7 @@ type promiser struct {
 	peerOf     map[net.ConnID]uint16
 	revision   uint64 // of the membership that was applied at its start
 	startedAt  clock.Instant
-	learnsFrom op.Number // the first entry that was not committed when it began to learn
+	learnsFrom op.Number // the first entry that was not committed when it last voted or started
 }
 
 // The layout of a packet (peers.md, "The bytes").
@@ -270,7 +271,9 @@ func (p *promiseWatch) checkAppend(n *simNode, m *replica.Message, e *watchedEpo
 // checkLearner checks a node that has become a voter in this turn.
 func (p *promiseWatch) checkLearner(n *simNode) {
 	v, votes := &p.nodes[n.slot], n.process.Votes()
-	if !v.learns {
+	// A learner that loads a copy forgets no further promise, so the entries
+	// that are committed before and during that recovery still count.
+	if v.votes {
 		v.learnsFrom = op.Number(len(p.w.replicas.log))
 	}
 	// It may go by an older membership than the last one.
@@ -293,7 +296,8 @@ func (p *promiseWatch) checkLearner(n *simNode) {
 	if !v.ready && n.process.Ready() && n.process.Reloads() > 0 && !p.w.members.anySince(v.revision, heardMajority) && n.slot != twinSlot {
 		p.w.Fail(PropertyPromise, "%s could not recover, and has given up its log before it heard a majority of the voters", n.net.Name())
 	}
-	v.learns, v.ready = n.process.Ready() && !votes, v.ready || n.process.Ready()
+	v.learns, v.votes = n.process.Ready() && !votes, votes
+	v.ready = v.ready || n.process.Ready()
 }
 
 // mayBeCommitted reports whether the voters have done all that the commit of an
@@ -357,6 +361,7 @@ func (p *promiseWatch) checkRecovered(n *simNode) {
 func (p *promiseWatch) started(n *simNode) {
 	v := &p.nodes[n.slot]
 	v.learns, v.ready, v.running, v.met, v.hears = false, false, false, nil, heardLeader{}
+	v.votes, v.learnsFrom = false, op.Number(len(p.w.replicas.log))
 	v.startedAt, v.peerOf = p.w.Now, map[net.ConnID]uint16{}
 	v.members, v.revision = cmp.Or(v.members, p.w.members.current()), p.w.members.current().Revision
 }
