@@ -18,8 +18,9 @@ type Refusal struct {
 	Unknown bool // a change may have had an effect
 }
 
-// ParseRefusal reports false if no broker has written body, but perhaps a
-// proxy.
+// ParseRefusal decodes the body of an error response. Every release of the
+// broker sends a code and its name. If either is missing, the body is from
+// another server, such as a proxy, and ParseRefusal reports false.
 func ParseRefusal(body []byte) (Refusal, bool) {
 	var e api.Error
 	_ = json.Unmarshal(body, &e) // then there is no code

@@ -71,7 +71,8 @@ func Call[T any](ctx context.Context, c Caller, e endpoint.Of[T], args endpoint.
 	return endpoint.Call(ctx, c, e, args)
 }
 
-// ask is retry for the methods of an admin client with the caller's token.
+// ask runs call with an admin client that has the caller's token. It repeats
+// the call by the rules of Caller.retry.
 func ask[T any](ctx context.Context, c Caller, repeat bool, call func(context.Context, *admin.Client) (T, error)) (body T, err error) {
 	err = c.retry(ctx, repeat, func(ctx context.Context, port *inProcess) error {
 		a, err := admin.New(admin.Options{Token: c.Token, Transport: port, RetryTimeout: time.Nanosecond})
