@@ -3,6 +3,8 @@
 import asyncio
 import contextlib
 import itertools
+import subprocess
+import sys
 import uuid
 from concurrent.futures import ThreadPoolExecutor
 from types import SimpleNamespace
@@ -286,6 +288,29 @@ def test_the_assertion_of_a_fake_is_not_retried(app, pay):
         world.bank = sim.service(Picky())
 
     assert "twice" in str(failure_of(app, scenario_of(pay, prepare=prepare)).__cause__)
+
+
+QUITS = """
+import mortarmq
+
+app = mortarmq.App(edition="0.8")
+
+@app.task(attempts=5)
+def stops() -> None:
+    print("the task runs")
+    breakpoint()
+    print("it continues")
+
+app.simulate(lambda sim: (stops.publish(), sim.run()))
+"""
+
+
+def test_quitting_the_debugger_ends_the_simulation():
+    """Goal: the task is not retried. It runs in a process, because pytest replaces pdb."""
+    command = [sys.executable, "-c", QUITS]
+    run = subprocess.run(command, input="q\n", capture_output=True, text=True, check=False)
+    assert run.returncode == 1, run.stderr
+    assert run.stdout.count("the task runs") in (1, 2)  # the search repeats a plan that has failed
 
 
 def test_mistakes_are_refused(app, pay):

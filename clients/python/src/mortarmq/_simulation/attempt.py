@@ -17,7 +17,7 @@ from .._loop import run_now
 from .._queues.backend import Backend
 from .._queues.held import CancelReason
 from .._queues.timeout import Timeout
-from .._worker.outcomes import Nack, Outcome, outcome_of
+from .._worker.outcomes import Nack, Outcome, is_debugger_quit, outcome_of
 from .._workflows import strays
 from .._workflows.job import Job, running_job, workflow_of
 from .broker import SimulatedBroker
@@ -126,7 +126,8 @@ class Attempt:
         if self._end:
             return
         # A test that is interrupted or has timed out must not go on as if only a job had failed.
-        if isinstance(error, KeyboardInterrupt) or type(error).__name__ in ("BdbQuit", "Failed"):
+        is_interrupted = isinstance(error, KeyboardInterrupt) or is_debugger_quit(error)
+        if is_interrupted or type(error).__name__ == "Failed":
             self._test_failure = error
         self._end = outcome_of(self._view, self._route.timeout, value, error), error
         if self.loop:

@@ -302,10 +302,18 @@ def _is_own(frame: FrameType) -> bool:
     return str(frame.f_globals.get("__name__")).startswith("mortarmq.")
 
 
+def is_debugger_quit(error: BaseException | None) -> bool:
+    """Report whether pdb has raised the error. Since Python 3.14, it may call `sys.exit`."""
+    if isinstance(error, SystemExit):
+        frames = [frame for frame, _ in traceback.walk_tb(error.__traceback__)]
+        return bool(frames) and frames[-1].f_globals.get("__name__") == "pdb"
+    bdb = sys.modules.get("bdb")
+    return bdb is not None and isinstance(error, bdb.BdbQuit)
+
+
 def _explain_debugger(error: BaseException) -> None:
     """pdb quits without a word when its input has ended."""
-    bdb = sys.modules.get("bdb")
-    if bdb and isinstance(error, bdb.BdbQuit) and not error.args:
+    if is_debugger_quit(error):
         cure = "run `python -m mortarmq dev` in a terminal, and do not redirect its output"
         error.args = (f"the debugger was quit, or has no input: to debug a task, {cure}",)
 
