@@ -29,6 +29,8 @@ def wait_for(file: str) -> None:
 def report(run: mortarmq.Settled) -> None:
     if run.task == "saves":
         wait_for("go")
+    if run.task == "twice":
+        time.sleep(0.5)  # time for the next job to crash this process, if it were started here
     say(run.task, run.state, type(run.error or run.result).__name__)
 
 

@@ -46,6 +46,7 @@ def test_interruption(worker: Command, how: str) -> None:
     assert (said()["once runs"], said()["twice runs"]) == (1, 2)
     if how == "neighbour":  # other processes make these calls
         until(lambda: said()["once dead RuntimeError"] and said()["crashes dead RuntimeError"])
+        until(lambda: said()["twice done NoneType"])
 
 
 def test_at_most_once_in_simulation() -> None:

@@ -15,6 +15,8 @@ async function waitFor(file: string): Promise<void> {
 app.onStart(() => existsSync("slow") && waitFor("go"));
 app.onSettled(async ({ task, state, result, error }) => {
   if (task === "saves") await waitFor("go");
+  // Time for the next job to crash this process, if it were started here.
+  if (task === "twice") await sleep(500);
   console.log(task, state, (error ?? result)?.constructor.name);
 });
 

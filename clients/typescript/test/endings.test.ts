@@ -41,6 +41,18 @@ describe("the end of a run", { concurrency: 3, timeout: 600_000 }, () => {
     assert.equal(count(run.output, "once runs"), 1);
   });
 
+  test("a suspect's crash loses no callback of the job that ran alone before it", async (t) => {
+    const queue = newQueue();
+    await publish(queue, "twice");
+    const run = command(t, queue, app, "--processes", "1", "--concurrency", "2");
+    await until(() => run.output.includes("twice runs"));
+    await publish(queue, "crashes");
+    await until(() => run.output.includes("has ended: exited with status 3"));
+    touch(run, "go");
+    await until(() => run.output.includes("twice done"));
+    await until(() => run.output.includes("crashes dead Error"));
+  });
+
   test("retryOn applies to a timeout that the supervisor enforces", slow, async (t) => {
     const queue = newQueue();
     const run = command(t, queue, app);

@@ -62,6 +62,8 @@ export class Child {
   isKilled = false;
   /** Milliseconds, counted in ticks so that a pause of the supervisor is held against no job. */
   age = 0;
+  /** Its age when it took its last job. */
+  lastJobAt = Infinity;
   readonly #process: ChildProcess;
   readonly #events: ChildEvents;
   readonly #sources: Sources | undefined;
@@ -151,6 +153,7 @@ export class Child {
     });
     this.#jobsByQueue.set(queue, this.jobsOf(queue) + 1);
     this.jobsTaken++;
+    this.lastJobAt = this.age;
     if (this.#unsent?.queue !== queue) this.flush();
     this.#unsent ??= { kind: "jobs", queue, deliveries: [] };
     this.#unsent.deliveries.push(delivery);

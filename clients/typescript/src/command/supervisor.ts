@@ -121,7 +121,8 @@ export class Supervisor implements Executor, ChildEvents {
       const living = [...this.#children].filter(({ isKilled }) => !isKilled);
       const own = living.find(({ callbacks }) => callbacks.has(delivery.receipt));
       if (!own && outcome.nack?.release) return;
-      const child = own ?? living.find(({ takesJobs }) => takesJobs);
+      // A solitary process runs suspects, which may crash it.
+      const child = own ?? living.find(({ takesJobs, isSolitary }) => takesJobs && !isSolitary);
       if (child) {
         child.send({ kind: "settled", queue, delivery, outcome });
         return new Promise((resolve) => child.callbacks.set(delivery.receipt, resolve));
@@ -307,8 +308,9 @@ export class Supervisor implements Executor, ChildEvents {
     let isMisnamed = false;
     for (const child of this.#children) {
       if (!child.takesJobs || child.isSolitary !== isSuspect) continue;
+      // A suspect waits for the callbacks of the previous one, which its crash would lose.
       const hasRoom = isSuspect
-        ? child.jobs.size === 0
+        ? child.jobs.size + child.callbacks.size === 0
         : child.jobsOf(owner.queue) < this.#plan.concurrency(owner.queue);
       if (!hasRoom) continue;
       if (!isSuspect && child.version !== attempt.delivery.version) isMisnamed = true;
@@ -352,9 +354,7 @@ export class Supervisor implements Executor, ChildEvents {
     for (let count = active.length - solitaries.length; count < this.#plan.processes; count++) {
       this.#children.add(new Child(this.#plan, false, this));
     }
-    const areBusy = solitaries.every(({ jobs, age }) =>
-      [...jobs.values()].some(({ since }) => age - since >= solitaryWaitMillis),
-    );
+    const areBusy = solitaries.every(({ age, lastJobAt }) => age - lastJobAt >= solitaryWaitMillis);
     if (this.#suspects.length > 0 && areBusy && solitaries.length < solitariesMax) {
       this.#children.add(new Child(this.#plan, true, this));
     }

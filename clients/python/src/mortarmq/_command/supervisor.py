@@ -290,11 +290,11 @@ class Supervisor:
                 self._suspects.remove(job)
                 self._settle(job, RELEASE)
         for child in alone:
-            if child.room() and self._suspects:
+            if child.room() and not self._suspects:
+                child.retire(DEBUG, "no job is left to run alone")
+            elif child.room() and not child.callbacks:  # a crash would lose those
                 self.starts += 1
                 child.start(self.starts, self._suspects.popleft())
-            elif child.room():
-                child.retire(DEBUG, "no job is left to run alone")
         for child in self._children:
             child.exit_if_drained(self._closing)
 
@@ -455,7 +455,9 @@ class Supervisor:
             own = [child for child in living if receipt in child.callbacks]
             if not (own or is_attempt(job, outcome)):
                 return
-            if able := own or [child for child in living if not child.retired]:
+            others = [child for child in living if not child.retired]
+            # A suspect may crash its process, but a worker that stops starts no other kind.
+            if able := own or [c for c in others if not c.alone or self._slots.stopping]:
                 break
             await asyncio.sleep(TICK_SECONDS)
         able[0].link.send("settled", job.item, pack(outcome))
