@@ -313,7 +313,8 @@ def is_debugger_quit(error: BaseException | None) -> bool:
 
 def _explain_debugger(error: BaseException) -> None:
     """pdb quits without a word when its input has ended."""
-    if is_debugger_quit(error):
+    has_message = error.args and not isinstance(error, SystemExit)
+    if is_debugger_quit(error) and not has_message:
         cure = "run `python -m mortarmq dev` in a terminal, and do not redirect its output"
         error.args = (f"the debugger was quit, or has no input: to debug a task, {cure}",)
 
