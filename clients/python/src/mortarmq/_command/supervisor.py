@@ -292,7 +292,8 @@ class Supervisor:
         for child in alone:
             if child.room() and not self._suspects:
                 child.retire(DEBUG, "no job is left to run alone")
-            elif child.room() and not child.callbacks:  # a crash would lose those
+            elif child.room() and not child.callbacks:
+                # The suspect may crash the process, so it waits for the callbacks of other jobs.
                 self.starts += 1
                 child.start(self.starts, self._suspects.popleft())
         for child in self._children:
@@ -456,7 +457,8 @@ class Supervisor:
             if not (own or is_attempt(job, outcome)):
                 return
             others = [child for child in living if not child.retired]
-            # A suspect may crash its process, but a worker that stops starts no other kind.
+            # Avoid a process that runs a suspect, because it may crash. A worker that is
+            # stopping starts no new process, so then any process will do.
             if able := own or [c for c in others if not c.alone or self._slots.stopping]:
                 break
             await asyncio.sleep(TICK_SECONDS)
