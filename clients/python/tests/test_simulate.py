@@ -291,26 +291,46 @@ def test_the_assertion_of_a_fake_is_not_retried(app, pay):
 
 
 QUITS = """
+import os
 import mortarmq
 
 app = mortarmq.App(edition="0.8")
 
-@app.task(attempts=5)
-def stops() -> None:
-    print("the task runs")
+def stop() -> None:
+    print("at the breakpoint")
     breakpoint()
     print("it continues")
 
-app.simulate(lambda sim: (stops.publish(), sim.run()))
+@app.task(attempts=5)
+def stops() -> None:
+    if os.environ["PLACE"] == "step":
+        mortarmq.current_job().options(attempts=1).step("stop", stop)
+    stop()
+
+def scenario(sim):
+    stop() if os.environ["PLACE"] == "scenario" else stops.publish()
+    sim.run()
+
+def test_it():
+    app.simulate(scenario)
+
+if __name__ == "__main__":
+    test_it()
 """
 
 
-def test_quitting_the_debugger_ends_the_simulation():
-    """Goal: the task is not retried. It runs in a process, because pytest replaces pdb."""
-    command = [sys.executable, "-c", QUITS]
-    run = subprocess.run(command, input="q\n", capture_output=True, text=True, check=False)
-    assert run.returncode == 1, run.stderr
-    assert run.stdout.count("the task runs") in (1, 2)  # the search repeats a plan that has failed
+@pytest.mark.parametrize("place", ["task", "step", "scenario"])
+@pytest.mark.parametrize(("runner", "status"), [([], 1), (["-m", "pytest", "-s"], 2)])
+def test_quitting_the_debugger_ends_the_simulation(tmp_path, monkeypatch, place, runner, status):
+    """Goal: one `q` is enough, with pdb and with pytest's replacement for it."""
+    monkeypatch.setenv("PLACE", place)
+    (tmp_path / "test_quits.py").write_text(QUITS)
+    command = [sys.executable, *runner, "test_quits.py"]
+    run = subprocess.run(
+        command, cwd=tmp_path, input="q\ny\n", capture_output=True, text=True, check=False
+    )
+    assert run.returncode == status, run.stdout + run.stderr
+    assert run.stdout.count("at the breakpoint") == 1
 
 
 def test_mistakes_are_refused(app, pay):

@@ -6,13 +6,14 @@ import asyncio
 import contextlib
 import contextvars
 import json
+import sys
 import threading
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, cast
 
 from .._clock import virtual_time
-from .._job import JobCancelled
+from .._job import JobCancelled, StepFailed
 from .._loop import run_now
 from .._queues.backend import Backend
 from .._queues.held import CancelReason
@@ -34,6 +35,16 @@ _DELAY_SECONDS = 0.25
 _RENEWAL_SECONDS = 1
 _CLEANUP_SECONDS = 5
 _MOVES_MAX = 100_000
+
+
+def interruption_of(error: BaseException | None) -> BaseException | None:
+    """Return the exception by which the user has stopped the test, if that caused the error."""
+    if isinstance(error, StepFailed):
+        error = error.__cause__
+    pytest = sys.modules.get("pytest")
+    is_exit = pytest and isinstance(error, pytest.exit.Exception)  # its debugger quits that way
+    is_stop = is_exit or isinstance(error, KeyboardInterrupt) or is_debugger_quit(error)
+    return error if is_stop else None
 
 
 class Attempt:
@@ -126,9 +137,8 @@ class Attempt:
         if self._end:
             return
         # A test that is interrupted or has timed out must not go on as if only a job had failed.
-        is_interrupted = isinstance(error, KeyboardInterrupt) or is_debugger_quit(error)
-        if is_interrupted or type(error).__name__ == "Failed":
-            self._test_failure = error
+        if (interruption := interruption_of(error)) or type(error).__name__ == "Failed":
+            self._test_failure = interruption or error
         self._end = outcome_of(self._view, self._route.timeout, value, error), error
         if self.loop:
             self.loop.stop()

@@ -14,6 +14,7 @@ from dataclasses import dataclass
 
 from .._loop import log
 from .._registry import Registry
+from .attempt import interruption_of
 from .plan import FAULTS, Plan, printable
 from .scheduler import Scheduler
 from .simulation import Simulation
@@ -163,7 +164,8 @@ class Search:
             try:
                 self._scenario(Simulation(scheduler))
             except _test_failures() as error:
-                if "pytest-timeout" in str(error):  # it says nothing about this plan
+                # These say nothing about this plan.
+                if interruption_of(error) or "pytest-timeout" in str(error):
                     raise
                 return plan, error
             finally:
