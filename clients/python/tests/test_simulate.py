@@ -303,9 +303,13 @@ def stop() -> None:
 
 @app.task(attempts=5)
 def stops() -> None:
-    if os.environ["PLACE"] == "step":
+    if os.environ["PLACE"] == "task":
+        stop()
+    try:
         mortarmq.current_job().options(attempts=1).step("stop", stop)
-    stop()
+    except mortarmq.StepFailed:
+        if os.environ["PLACE"] != "caught step":
+            raise
 
 def scenario(sim):
     stop() if os.environ["PLACE"] == "scenario" else stops.publish()
@@ -319,7 +323,7 @@ if __name__ == "__main__":
 """
 
 
-@pytest.mark.parametrize("place", ["task", "step", "scenario"])
+@pytest.mark.parametrize("place", ["task", "step", "caught step", "scenario"])
 @pytest.mark.parametrize(("runner", "status"), [([], 1), (["-m", "pytest", "-s"], 2)])
 def test_quitting_the_debugger_ends_the_simulation(tmp_path, monkeypatch, place, runner, status):
     """Goal: one `q` is enough, with pdb and with pytest's replacement for it."""

@@ -1,4 +1,5 @@
 import asyncio
+import bdb
 import os
 import signal
 import sys
@@ -26,6 +27,8 @@ def test_failures(queue: Queue) -> None:
                 raise KeyError("photo\udcff" + "x" * 1_000_000)
             case "exit":
                 sys.exit(3)
+            case "quit":
+                raise bdb.BdbQuit("enough")
             case "reject":
                 raise mortarmq.Reject("no such photo")
             case "later":
@@ -36,7 +39,7 @@ def test_failures(queue: Queue) -> None:
                 return "x" * 5_000_000
         return object()
 
-    names = ["raise", "exit", "reject", "later", "snooze", "large"]
+    names = ["raise", "exit", "quit", "reject", "later", "snooze", "large"]
     jobs = {name: queue.publish(name) for name in names}
     with queue.worker(handler, concurrency=3):
         with pytest.raises(mortarmq.JobFailedError) as caught:
@@ -44,6 +47,7 @@ def test_failures(queue: Queue) -> None:
         error = caught.value.info.error
         assert error.startswith("Traceback") and "in handler" in error and "KeyError" in error
         assert "SystemExit: 3" in jobs["exit"].wait().error
+        assert "BdbQuit: enough" in jobs["quit"].wait().error
         assert jobs["reject"].wait().error == "no such photo"
         for name in ("snooze", "large"):
             assert (jobs[name].wait().state, jobs[name].info().result) == ("done", None)

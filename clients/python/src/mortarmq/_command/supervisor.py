@@ -458,7 +458,7 @@ class Supervisor:
                 return
             others = [child for child in living if not child.retired]
             # Avoid a process that runs a suspect, because it may crash. A worker that is
-            # stopping starts no new process, so then any process will do.
+            # stopping starts processes only for suspects, so then any process will do.
             if able := own or [c for c in others if not c.alone or self._slots.stopping]:
                 break
             await asyncio.sleep(TICK_SECONDS)

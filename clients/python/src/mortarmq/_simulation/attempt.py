@@ -37,14 +37,14 @@ _CLEANUP_SECONDS = 5
 _MOVES_MAX = 100_000
 
 
-def interruption_of(error: BaseException | None) -> BaseException | None:
-    """Return the exception by which the user has stopped the test, if that caused the error."""
+def abort_of(error: BaseException | None) -> BaseException | None:
+    """Return the exception by which the user has aborted the test, if that caused the error."""
     if isinstance(error, StepFailed):
         error = error.__cause__
     pytest = sys.modules.get("pytest")
     is_exit = pytest and isinstance(error, pytest.exit.Exception)  # its debugger quits that way
-    is_stop = is_exit or isinstance(error, KeyboardInterrupt) or is_debugger_quit(error)
-    return error if is_stop else None
+    is_abort = is_exit or isinstance(error, KeyboardInterrupt) or is_debugger_quit(error)
+    return error if is_abort else None
 
 
 class Attempt:
@@ -136,9 +136,13 @@ class Attempt:
     def _on_handler_end(self, value: object, error: BaseException | None) -> None:
         if self._end:
             return
-        # A test that is interrupted or has timed out must not go on as if only a job had failed.
-        if (interruption := interruption_of(error)) or type(error).__name__ == "Failed":
-            self._test_failure = interruption or error
+        # A test that is aborted or has timed out must not go on as if only a job had failed.
+        # The handler may have caught the abort as the StepFailed of a step.
+        workflow = workflow_of(self._view)
+        errors = [error, *(workflow.failures.told.values() if workflow else ())]
+        abort = next(filter(None, map(abort_of, errors)), None)
+        if abort or type(error).__name__ == "Failed":
+            self._test_failure = abort or error
         self._end = outcome_of(self._view, self._route.timeout, value, error), error
         if self.loop:
             self.loop.stop()

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 
 from .._loop import log
 from .._registry import Registry
-from .attempt import interruption_of
+from .attempt import abort_of
 from .plan import FAULTS, Plan, printable
 from .scheduler import Scheduler
 from .simulation import Simulation
@@ -165,7 +165,7 @@ class Search:
                 self._scenario(Simulation(scheduler))
             except _test_failures() as error:
                 # These say nothing about this plan.
-                if interruption_of(error) or "pytest-timeout" in str(error):
+                if abort_of(error) or "pytest-timeout" in str(error):
                     raise
                 return plan, error
             finally:
