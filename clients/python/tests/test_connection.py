@@ -1,9 +1,12 @@
 import asyncio
+import contextvars
+import gc
 import hashlib
 import json
 import re
 import signal
 import socket
+import weakref
 from pathlib import Path
 
 import pytest
@@ -178,6 +181,25 @@ def test_tls(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, mortarmq_broker: B
         wide = {"ca_file": tmp_path / "wide-ca", "cert_file": tmp_path / "wide-both"}
         with Client(broker.url, server_name="broker.test", **wide) as client:
             assert client.queue("jobs").info().ready == 1
+
+
+@pytest.mark.parametrize("is_tls", [False, True])
+def test_a_connection_does_not_keep_its_caller(tmp_path: Path, is_tls: bool) -> None:
+    """Goal: a job's context, which has all its values, is freed while the connection is in use."""
+    ca, both, flags = mutual_tls(tmp_path)
+    options = {"ca_file": ca, "cert_file": both, "server_name": "broker.test"} if is_tls else {}
+    with Broker(*flags if is_tls else ()) as broker, Client(broker.url, **options) as client:
+        queue = client.queue("jobs")
+
+        def open_connection() -> weakref.ref:
+            contextvars.ContextVar("values").set(values := set())
+            queue.publish("x").info()
+            return weakref.ref(values)
+
+        values = contextvars.Context().run(open_connection)
+        queue.info()
+        gc.collect()
+        assert values() is None
 
 
 @pytest.mark.parametrize("url", ["ftp://127.0.0.1", "http://", "http://anna:secret@127.0.0.1"])

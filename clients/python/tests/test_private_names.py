@@ -31,6 +31,7 @@ import pytest
         "asyncio:_get_running_loop",
         "asyncio:_set_running_loop",
         "asyncio:SelectorEventLoop._make_socket_transport",
+        "asyncio:SelectorEventLoop._make_ssl_transport",
         "asyncio.selector_events:_SelectorSocketTransport.max_size",
         "asyncio.tasks:_wait",
         "subprocess:_args_from_interpreter_flags",

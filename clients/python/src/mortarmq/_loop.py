@@ -21,6 +21,7 @@ from collections import defaultdict, deque
 from collections.abc import Callable, Coroutine, Iterable
 from concurrent.futures import Future
 from concurrent.futures import TimeoutError as FutureTimeoutError
+from contextvars import Context
 from functools import partial
 from typing import Any, Generic, NamedTuple, TypeAlias, TypeVar, cast
 
@@ -64,7 +65,20 @@ else:
 
 
 class _Loop(_BaseLoop):
-    """Needs no pool of threads, which Python shuts down at exit and gevent makes greenlets of."""
+    """Needs no pool of threads, which Python shuts down at exit and gevent makes greenlets of.
+
+    Its timers and connections get an empty context. They outlive the job that has made them,
+    even once a timer is cancelled, and that job's context would keep all its values in memory.
+    """
+
+    def call_at(
+        self,
+        when: float,
+        callback: Callable[[Unpack[Ts]], object],
+        *args: Unpack[Ts],
+        context: Context | None = None,
+    ) -> asyncio.TimerHandle:
+        return super().call_at(when, callback, *args, context=context or Context())
 
     def run_in_executor(
         self, executor: Any, func: Callable[[Unpack[Ts]], T], *args: Unpack[Ts]
@@ -82,10 +96,14 @@ class _Loop(_BaseLoop):
         return await self.run_in_executor(None, resolve)
 
     def _make_socket_transport(self, *args: Any, **options: Any) -> Any:
-        # If asyncio renames either name, only speed is lost.
-        transport = super()._make_socket_transport(*args, **options)  # type: ignore[misc]
+        # If asyncio renames one of these private names, only speed or memory is lost.
+        make = super()._make_socket_transport  # type: ignore[misc]
+        transport = Context().run(make, *args, **options)
         transport.max_size = _READ_BYTES_MAX
         return transport
+
+    def _make_ssl_transport(self, *args: Any, **options: Any) -> Any:
+        return Context().run(super()._make_ssl_transport, *args, **options)  # type: ignore[misc]
 
 
 class _Threads:
