@@ -98,12 +98,19 @@ class _Loop(_BaseLoop):
     def _make_socket_transport(self, *args: Any, **options: Any) -> Any:
         # If asyncio renames one of these private names, only speed or memory is lost.
         make = super()._make_socket_transport  # type: ignore[misc]
-        transport = Context().run(make, *args, **options)
+        transport = _in_empty_context(make, *args, **options)
         transport.max_size = _READ_BYTES_MAX
         return transport
 
     def _make_ssl_transport(self, *args: Any, **options: Any) -> Any:
-        return Context().run(super()._make_ssl_transport, *args, **options)  # type: ignore[misc]
+        make = super()._make_ssl_transport  # type: ignore[misc]
+        return _in_empty_context(make, *args, **options)
+
+
+def _in_empty_context(make_transport: Callable[..., T], *args: object, **options: object) -> T:
+    if "context" in options:  # Python 3.15 passes on the caller's
+        options["context"] = Context()
+    return Context().run(make_transport, *args, **options)
 
 
 class _Threads:
