@@ -39,6 +39,7 @@ var rooms = []room{
 	{path: "internal/boundedjson", may: []string{"internal/units"}},
 	{path: "internal/rebinding"},
 	{path: "internal/connlimit"},
+	{path: "internal/hangup", may: []string{"golang.org/x/sys/unix"}},
 	{path: "internal/testtime"},
 	{path: "internal/crashtest", may: []string{"disk", "sim/simdisk"}},
 	{path: "internal/testkit", may: []string{"internal/testtime", "golang.org/x/sys/unix"}},

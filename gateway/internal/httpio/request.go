@@ -14,10 +14,12 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/gateway/internal/service"
+	"github.com/mortarmq/mortarmq/internal/hangup"
 )
 
 const (
@@ -343,6 +345,11 @@ func (r *Request) Deliver(kind ContentType, body any) bool {
 // DeliverBytes is Deliver for an answer that is encoded.
 func (r *Request) DeliverBytes(kind ContentType, data []byte) bool {
 	if r.Context().Err() != nil && !r.isInterrupted() {
+		return false
+	}
+	// net/http notices a close in another goroutine, which on a busy machine
+	// may not have run yet. The write would succeed all the same.
+	if c, ok := r.Context().Value(socketKey{}).(syscall.Conn); ok && hangup.Arrived(c) {
 		return false
 	}
 	r.W.Header()["Content-Length"] = []string{strconv.Itoa(len(data))}

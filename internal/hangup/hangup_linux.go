@@ -1,0 +1,23 @@
+package hangup
+
+import (
+	"syscall"
+
+	"golang.org/x/sys/unix"
+)
+
+// Arrived reports whether the peer has closed the connection. It reads
+// nothing, so it also works below TLS.
+func Arrived(c syscall.Conn) bool {
+	raw, err := c.SyscallConn()
+	if err != nil {
+		return false
+	}
+	poll := [1]unix.PollFd{{Events: unix.POLLRDHUP}}
+	// If the socket is closed already, the next write says so.
+	_ = raw.Control(func(fd uintptr) {
+		poll[0].Fd = int32(fd)
+		_, _ = unix.Poll(poll[:], 0) // a failure leaves Revents at 0
+	})
+	return poll[0].Revents != 0
+}
