@@ -17,8 +17,12 @@ export const answer = app.task(
       tools: { lookUp: { attempts: 3 }, refund: { atMostOnce: true } },
       approvalTimeout: "1h",
     });
-    // An earlier answer may have been cut off in the middle of a call.
-    const history = await convertToModelMessages(messages, { ignoreIncompleteToolCalls: true });
+    const history = await convertToModelMessages(messages, {
+      // Without the tools, the model gets what their toModelOutput has hidden from it so far.
+      tools: support.tools,
+      // An earlier answer may have been cut off in the middle of a call.
+      ignoreIncompleteToolCalls: true,
+    });
     const { steps } = await agent.generate({ messages: history });
     return steps.map(({ text }) => text);
   },

@@ -27,6 +27,10 @@ export interface Case {
   options?: DurableOptions;
   /** The adapter cannot make this agent equal, and says so. */
   warning?: RegExp;
+  /** What a chat's page answers to each approval. */
+  verdict?: { approved: boolean; reason?: string };
+  /** What it answers to each call of these tools. */
+  pageTools?: Record<string, { output: unknown } | { state: "output-error"; errorText: string }>;
 }
 
 const inputSchema = z.object({ item: z.string().default("lamp") });
@@ -139,6 +143,10 @@ export const cases: Record<string, Case> = {
   "a Buffer": withTool(
     () => Buffer.from("png"),
     asText((bytes: Buffer) => bytes.toString("base64")),
+  ),
+  "a hidden card number": withTool(
+    () => "card 4111111111111111",
+    asText((text: string) => text.replace(/\d{12}/, "")),
   ),
   "dates and bytes": withTool(() => ({ at: [new Date(0)], bytes: Uint8Array.of(1), mean: NaN })),
   "a result like the adapter's wrapper": withTool(() => ({
