@@ -57,11 +57,7 @@ func (r *httpRecorder) now() checker.Time { return checker.Time(time.Since(r.beg
 // listen returns a fixed URL for a node. While the node is down, requests to it
 // end without an answer.
 func (r *httpRecorder) listen(node *atomic.Pointer[string]) string {
-	return r.serve(r.handler(node))
-}
-
-func (r *httpRecorder) serve(h http.Handler) string {
-	s := httptest.NewServer(h)
+	s := httptest.NewServer(r.handler(node))
 	r.t.Cleanup(s.Close)
 	return s.URL
 }

@@ -1,0 +1,190 @@
+//go:build linux
+
+package combined
+
+import (
+	"flag"
+	"fmt"
+	"hash/crc32"
+	"math/rand/v2"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+)
+
+var (
+	programs  = flag.String("programs", "", "a directory with the programs of testdata/app and their libraries: see .ci/clients")
+	firstSeed = flag.Uint64("seed", 1, "the first seed")
+	whole     = flag.Bool("whole", false, "run as many seeds as it takes to cover all pairs")
+	noShrink  = flag.Bool("noshrink", false, "print all findings, and run no second round")
+)
+
+// appRows returns rows that cover the pairs of appDimensions. Seeds take them
+// in turn.
+func appRows(language string) []row {
+	return cover(appDimensions, row{languageFeature(language)}, rand.New(rand.NewPCG(0, 0)))
+}
+
+func draw(language string, d disturbance, seed uint64) application {
+	salt := uint64(crc32.ChecksumIEEE([]byte(language + d.name)))
+	apps := appRows(language)
+	app := append(row{languageFeature(language)}, apps[(seed+salt)%uint64(len(apps))]...)
+	return application{language, d, app, drawTasks(app, rand.New(rand.NewPCG(seed, salt)))}
+}
+
+// Goal: the promises of the manual hold for each pair of features, under each
+// disturbance, in each language.
+func TestCombined(t *testing.T) {
+	if *programs == "" {
+		t.Skip("run it with .ci/clients combined")
+	}
+	var covered coverage
+	t.Cleanup(func() { t.Log(covered.String()) })
+	for _, d := range disturbances {
+		for _, language := range languages {
+			seeds := uint64(1)
+			if *whole {
+				seeds = uint64(len(appRows(language)))
+			}
+			for seed := *firstSeed; seed < *firstSeed+seeds; seed++ {
+				t.Run(fmt.Sprintf("%s,%s,%d", language, d.name, seed), func(t *testing.T) {
+					t.Parallel()
+					a := draw(language, d, seed)
+					e, findings := try(t, a)
+					covered.add(e)
+					report(t, a, seed, findings)
+				})
+			}
+		}
+	}
+}
+
+// try plays and judges a round. It keeps the files if there are findings.
+func try(t *testing.T, a application) (*evidence, []finding) {
+	dir, err := os.MkdirTemp("", "combined-"+a.language+"-"+a.disturbance.name+"-")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if command := append(onVolume(dir), "true"); a.disturbance.layout == onSmallVolume && exec.Command(command[0], command[1:]...).Run() != nil {
+		os.Remove(dir)
+		t.Skip("this user may not mount a tmpfs in a namespace")
+	}
+	e := play(t, dir, a)
+	findings := e.judge()
+	if len(findings) == 0 {
+		os.RemoveAll(dir)
+	} else {
+		t.Logf("the diary, the jobs and the logs are in %s", dir)
+	}
+	return e, findings
+}
+
+// report shrinks the first finding of each rule.
+func report(t *testing.T, a application, seed uint64, findings []finding) {
+	for i, f := range findings {
+		sameRule := func(other finding) bool { return other.rule == f.rule }
+		if slices.ContainsFunc(findings[:i], sameRule) && !*noShrink {
+			continue
+		}
+		var smallest row
+		isRepeated := false
+		if f.task != nil {
+			smallest = f.task.features
+		}
+		if f.task != nil && !*noShrink {
+			smallest, isRepeated = shrink(t, a, f)
+		}
+		say := t.Errorf
+		if f.rule.dependsOnTime && !isRepeated && !*noShrink {
+			say = t.Logf
+		}
+		say("%s (%s): %s\n\tfindings of this rule: %d. Seen again: %v\n\tapp: %v\n\ttask: %v\n\tSEED=%d ROUNDS=%s,%s bash .ci/clients combined",
+			f.rule.name, f.rule.page, f.text, count(findings, sameRule), isRepeated, a.app, smallest, seed, a.language, a.disturbance.name)
+	}
+}
+
+// shrink needs at most two rounds. The first has the task once as it is, and
+// once without each of its features. The second has only the features whose
+// absence has cured it. If that is too few, it has the task with fewest.
+func shrink(t *testing.T, a application, f finding) (smallest row, isRepeated bool) {
+	broken := func(tasks []row) (rows []row) {
+		a.tasks = tasks
+		_, findings := try(t, a)
+		for _, other := range findings {
+			if other.rule == f.rule && other.task != nil {
+				rows = append(rows, other.task.features)
+			}
+		}
+		return rows
+	}
+	features := f.task.features
+	variants := []row{features}
+	for i := range features {
+		variants = append(variants, slices.Delete(slices.Clone(features), i, i+1))
+	}
+	stillBroken := broken(variants)
+	if len(stillBroken) == 0 {
+		return features, false
+	}
+	var needed, spare row
+	for i, feature := range features {
+		if slices.ContainsFunc(stillBroken, func(r row) bool { return slices.Equal(r, variants[i+1]) }) {
+			spare = append(spare, feature)
+		} else {
+			needed = append(needed, feature)
+		}
+	}
+	// Two features may each be enough, so that neither seems needed.
+	candidates := []row{needed}
+	for _, feature := range spare {
+		candidates = append(candidates, append(slices.Clone(needed), feature))
+	}
+	return slices.MinFunc(append(broken(candidates), stillBroken...), func(a, b row) int { return len(a) - len(b) }), true
+}
+
+// coverage counts pairs of features, each with a language and a disturbance.
+type coverage struct {
+	mu     sync.Mutex
+	rounds int
+	jobs   int
+	// drawn has all pairs. A job of those in ran has started, and a job of
+	// those in met was at work when the disturbance began, or started during
+	// it.
+	drawn, ran, met map[string]bool
+}
+
+func (c *coverage) add(e *evidence) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.drawn == nil {
+		c.drawn, c.ran, c.met = map[string]bool{}, map[string]bool{}, map[string]bool{}
+	}
+	c.rounds, c.jobs = c.rounds+1, c.jobs+len(e.jobs)
+	disturbed, healed := e.diary.all("disturbed")[0].line, e.diary.all(gateHealed)[0].line
+	for _, t := range e.plan.Tasks {
+		events := e.diary.where(func(event event) bool { return event.Run != "" && strings.HasPrefix(event.Label, t.Name+"a") })
+		hasRun := len(events) > 0
+		hasMet := hasRun && events[0].line < healed && (events.last().line > disturbed || events.last().What != "return" && events.last().What != "raise")
+		for pair := range slices.Concat(e.app[1:], t.features).pairs() {
+			key := fmt.Sprint(e.language, e.disturbance.name, pair)
+			c.drawn[key], c.ran[key], c.met[key] = true, c.ran[key] || hasRun, c.met[key] || hasMet
+		}
+	}
+}
+
+func (c *coverage) String() string {
+	ran, met := 0, 0
+	for key := range c.drawn {
+		if c.ran[key] {
+			ran++
+		}
+		if c.met[key] {
+			met++
+		}
+	}
+	return fmt.Sprintf("%d rounds, %d jobs. Pairs of features by language and disturbance: %d drawn, %d in jobs that ran, %d in jobs that met the disturbance",
+		c.rounds, c.jobs, len(c.drawn), ran, met)
+}

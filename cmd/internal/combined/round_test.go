@@ -1,0 +1,270 @@
+//go:build linux
+
+package combined
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+var languages = []string{"python", "typescript", "go"}
+
+// application is all that a seed draws.
+type application struct {
+	language    string
+	disturbance disturbance
+	app         row // with the language
+	tasks       []row
+}
+
+// round is one run of an application under its disturbance.
+type round struct {
+	site
+	application
+	plan    *plan
+	client  *client.Client
+	link    *link      // of the first worker
+	worker  *process   // the newest
+	workers []*process // all
+	killed  []*process
+
+	diary      diary // as far as it was read
+	diaryBytes int
+}
+
+// play runs an application in a directory, and returns what was recorded.
+func play(t *testing.T, dir string, a application) *evidence {
+	r := &round{site: site{T: t, dir: dir}, application: a, plan: newPlan(a.app, a.tasks)}
+	defer r.close()
+	r.prepare()
+	defer r.client.Close()
+	defer r.link.Close()
+
+	publisher := r.spawn("publisher", r.env(false), r.script("publish")...)
+	early := 0
+	for _, t := range r.plan.Tasks {
+		if t.Gate == gateOpen {
+			early += len(t.Labels)
+		}
+	}
+	r.until("the first jobs are published", func() bool {
+		return len(r.readDiary().all("published", "refused")) >= early || publisher.hasEnded()
+	})
+	r.startWorker()
+	r.awaitGates()
+	r.mark("disturbed")
+	a.disturbance.happen(r, func() { r.mark(gateStruck) })
+	r.mark(gateHealed)
+
+	r.awaitEnd(publisher)
+	e := &evidence{application: a, plan: r.plan}
+	e.troubles = r.stopWorkers(publisher)
+	e.diary = r.readDiary()
+	e.jobs = r.readJobs(e.diary)
+	log, err := os.ReadFile(r.path("worker.log"))
+	r.check(err)
+	e.log = string(log)
+	jobs, err := json.MarshalIndent(e.jobs, "", " ")
+	r.check(err)
+	r.write("jobs.json", string(jobs))
+	return e
+}
+
+func (r *round) prepare() {
+	text, err := json.Marshal(r.plan)
+	r.check(err)
+	r.write("plan.json", string(text))
+	r.write("diary", "")
+	r.startBrokers(r.disturbance.layout)
+	r.link = r.newLink(r.addresses()[0])
+
+	options := client.Options{Token: token, DialTimeout: patience}
+	for _, n := range r.nodes {
+		options.Addrs = append(options.Addrs, n.client)
+	}
+	r.client, err = client.Dial(r.Context(), options)
+	r.check(err)
+	for name, drawn := range r.plan.queues {
+		// Probation would hold last attempts back for minutes, since so many
+		// jobs fail.
+		settings := client.Settings{"delivery_max_attempts": fmt.Sprint(queueAttempts), "retry_backoff_base_ms": "100", "probation": "0"}
+		for setting, value := range drawn {
+			settings[setting] = fmt.Sprint(value)
+		}
+		delete(settings, "order")
+		_, err := r.client.DeclareQueue(r.Context(), name, client.QueueOptions{OrderByKey: drawn["order"] != nil})
+		r.check(errors.Join(err, r.client.SetTopic(r.Context(), name, settings)))
+	}
+}
+
+const queueAttempts = 3
+
+// addresses returns the ports that the language's library connects to.
+func (r *round) addresses() (all []string) {
+	for _, n := range r.nodes {
+		if r.language == "go" {
+			all = append(all, n.client)
+		} else {
+			all = append(all, n.http)
+		}
+	}
+	return all
+}
+
+func (r *round) env(usesLink bool) []string {
+	addresses := r.addresses()
+	if usesLink {
+		addresses = []string{r.link.Addr().String()}
+	}
+	return []string{
+		"COMBINED_DIR=" + r.dir, "MORTARMQ_TOKEN=" + token,
+		"MORTARMQ_ADDR=" + strings.Join(addresses, ","), "MORTARMQ_URL=http://" + strings.Join(addresses, ",http://"),
+	}
+}
+
+func (r *round) script(argument string) []string {
+	return append(map[string][]string{"python": {"python", "app.py"}, "typescript": {"node", "app.mjs"}, "go": {"./app"}}[r.language], argument)
+}
+
+func (r *round) startWorker() {
+	command := r.script("work")
+	if isSupervised(r.app) {
+		command = []string{"python", "-m", "mortarmq", "worker", "app:app"}
+		if r.language == "typescript" {
+			command = []string{"node", "node_modules/mortarmq/dist/worker.js", "./app.mjs"}
+		}
+		for name, value := range r.plan.Worker {
+			command = append(command, strings.TrimSuffix(fmt.Sprint("--", strings.ReplaceAll(name, "_", "-"), "=", value), "=true"))
+		}
+	}
+	usesLink := r.worker == nil && (r.disturbance.name == "cut" || r.disturbance.name == "lossy")
+	r.worker = r.spawn("worker", r.env(usesLink), command...)
+	r.workers = append(r.workers, r.worker)
+}
+
+// awaitGates returns when no more jobs arrive at the gates, or before the first
+// of them would time out there. Either moment is right for the judge.
+func (r *round) awaitGates() {
+	begun := func() int { return len(r.readDiary().all("begin")) }
+	r.until("a job starts", func() bool { return len(r.readDiary().all("start")) > 0 || r.isIdle() || r.worker.hasEnded() })
+	for last, tries := -1, 0; tries < 4 && begun() > last; tries++ {
+		last = begun()
+		time.Sleep(300 * time.Millisecond)
+	}
+}
+
+// isIdle reports whether no queue has an unfinished job. It also sends the
+// signals for which jobs are waiting.
+func (r *round) isIdle() bool {
+	isIdle := true
+	for name := range r.plan.queues {
+		q, err := r.client.Queue(r.Context(), name)
+		isIdle = isIdle && err == nil && q.HooksWaiting == 0 && q.Backlog == api.Backlog{Dead: q.Dead}
+		if q.Suspended == 0 {
+			continue
+		}
+		// After an error, the next call tries again.
+		suspended, _ := r.client.Jobs(r.Context(), name, client.JobSelection{State: "suspended"}, "", 1000)
+		for _, job := range suspended.Items {
+			if job.WaitsFor != nil && job.WaitsFor.Kind == "signal" {
+				_, _ = r.client.SignalJob(r.Context(), name, job.ID, api.Signal{Name: "call", Value: []byte("true")}, client.JobOptions{})
+			}
+		}
+	}
+	return isIdle
+}
+
+// awaitEnd waits until all is done, or nothing has happened for so long that
+// the judge may call it stuck.
+func (r *round) awaitEnd(publisher *process) {
+	begin, lastChange, size := time.Now(), time.Now(), 0
+	for time.Since(lastChange) < patience && time.Since(begin) < 5*patience {
+		// A job that ends between the questions to two queues may start
+		// another.
+		if r.isIdle() && publisher.hasEnded() && r.isIdle() {
+			return
+		}
+		time.Sleep(500 * time.Millisecond)
+		if info, err := os.Stat(r.path("diary")); err == nil && int(info.Size()) > size {
+			lastChange, size = time.Now(), int(info.Size())
+		}
+	}
+}
+
+// stopWorkers returns what is wrong with the end of any program.
+func (r *round) stopWorkers(publisher *process) (troubles []string) {
+	if !publisher.hasEnded() || !publisher.ProcessState.Success() {
+		troubles = append(troubles, "the publisher has failed, or still waits for a result")
+	}
+	for i, w := range r.workers {
+		// A second signal would cut its stop short.
+		if i > 0 || r.disturbance.name != "stop" {
+			w.Process.Signal(syscall.SIGTERM) // it may have ended
+		}
+	}
+	for _, w := range r.workers {
+		select {
+		case <-w.ended:
+			// One that is still starting has no handler for the signal yet, and
+			// TypeScript passes the signal on if something keeps its process
+			// alive.
+			status := w.ProcessState.Sys().(syscall.WaitStatus)
+			isBySignal := status.Signal() == syscall.SIGTERM || status.ExitStatus() == 128+int(syscall.SIGTERM)
+			if !w.ProcessState.Success() && !isBySignal && !slices.Contains(r.killed, w) {
+				troubles = append(troubles, "a worker has ended with "+w.ProcessState.String())
+			}
+		case <-time.After(patience):
+			troubles = append(troubles, "a worker does not stop")
+		}
+	}
+	return troubles
+}
+
+// readJobs asks the broker about each job that the diary mentions.
+func (r *round) readJobs(d diary) map[string]*job {
+	jobs := map[string]*job{}
+	for _, e := range d.all("published", "start") {
+		if jobs[e.Job] != nil {
+			continue
+		}
+		j := &job{Label: strings.TrimSuffix(e.Label, "+"), task: r.plan.taskOf(e.Label)}
+		jobs[e.Job] = j
+		var err error
+		if j.Job, err = r.client.Job(r.Context(), j.task.queue(), e.Job, client.JobOptions{}); errors.Is(err, client.ErrNotFound) {
+			j.ID = e.Job
+			continue
+		}
+		r.check(err)
+		if j.Result != nil {
+			j.Result = new(fmt.Sprint(strings.TrimRight(strings.Trim(*j.Result, `"`), "."), " ", len(*j.Result)-2))
+		}
+		history, _ := r.client.JobHistory(r.Context(), j.task.queue(), e.Job) // a full disk erases it
+		j.Runs = history.Runs
+		if j.State == api.JobDone && (j.task.features.has("body.write") || j.task.features.has("child.parent_stream")) {
+			j.Chunks = r.readStream(j)
+		}
+	}
+	return jobs
+}
+
+func (r *round) readStream(j *job) (texts []string) {
+	var chunks []api.StreamEvent
+	for e, err := range r.client.Stream(r.Context(), j.task.queue(), j.ID, client.StreamOptions{}) {
+		r.check(err)
+		chunks = e.Apply(chunks)
+	}
+	for _, chunk := range chunks {
+		texts = append(texts, strings.Trim(string(chunk.Value), `"`))
+	}
+	return texts
+}

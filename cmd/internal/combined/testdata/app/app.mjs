@@ -1,0 +1,238 @@
+// Is app.py in TypeScript's library.
+import { spawn } from "node:child_process";
+import { existsSync, openSync, readFileSync, writeFileSync, writeSync } from "node:fs";
+import { setTimeout } from "node:timers/promises";
+import { App, JobFailedError, Reject, RetryLater, StepFailed } from "mortarmq";
+
+const directory = process.env.COMBINED_DIR;
+const plan = JSON.parse(readFileSync(`${directory}/plan.json`, "utf8"));
+const diary = openSync(`${directory}/diary`, "a");
+let runs = 0;
+
+class Planned extends Error {}
+
+const line = (what, fields) => JSON.stringify({ what, ms: Date.now(), ...fields });
+const record = (what, fields) => writeSync(diary, `${line(what, fields)}\n`);
+const describe = (error) => `${error?.name}: ${error?.message}`.slice(0, 300);
+const isOpen = (gate) => existsSync(`${directory}/${gate}`);
+const unpadded = (value) => value.split(".", 1)[0];
+
+function isFirst(label, name) {
+  try {
+    writeFileSync(`${directory}/once-${label}-${name}`, "", { flag: "wx" });
+    return true;
+  } catch {
+    return false;
+  }
+}
+
+const camelCase = (name) => name.replace(/_(.)/g, (_, letter) => letter.toUpperCase());
+
+function convert(options) {
+  const converters = {
+    reject_on: () => [Planned],
+    retry_on: () => [Planned],
+    on_dead: () => hook,
+    on_cancel: () => hook,
+    at: (ms) => new Date(Date.now() + ms),
+    without: (rules) => rules.map(camelCase),
+    defaults: convert,
+  };
+  const entries = Object.entries(options).map(([name, value]) => [
+    camelCase(name),
+    converters[name]?.(value) ?? value,
+  ]);
+  return Object.fromEntries(entries);
+}
+
+/** One call of a task's function. */
+class Run {
+  constructor(task, label, job) {
+    Object.assign(this, { task, label, job, fields: { label, run: `${process.pid}.${runs++}` } });
+  }
+
+  record(what, name, fields) {
+    record(what, { name, ...this.fields, ...fields });
+  }
+
+  async body() {
+    this.record("start", "", { job: this.job.id, attempt: this.job.attempt });
+    try {
+      for (const op of this.task.body) await this.perform(op);
+    } catch (error) {
+      this.record("raise", "", { text: describe(error) });
+      throw error;
+    }
+    this.record("return");
+    return this.label + ".".repeat(this.task.size);
+  }
+
+  async perform(op) {
+    try {
+      const values = (await this[op.do](op)) ?? [];
+      this.record("got", op.name, { values: values.map((v) => `${unpadded(v)} ${v.length}`) });
+    } catch (error) {
+      if (!(error instanceof StepFailed)) throw error;
+      const text = `${error.type}: ${error.message}`;
+      this.record("failed", error.step, { text, unknown: error.outcomeUnknown });
+      if (!op.catch) throw error;
+    }
+  }
+
+  async pause(op, until) {
+    while (!until()) await setTimeout(100, null, op.stubborn ? {} : { signal: this.job.signal });
+  }
+
+  async runSubprocess(op) {
+    const lastLine = line("subprocess", { name: op.name, ...this.fields });
+    const child = spawn("sh", ["-c", op.script, lastLine], { cwd: directory, stdio: "ignore" });
+    try {
+      await this.pause(op, () => child.exitCode !== null || child.signalCode !== null);
+    } finally {
+      if (!op.orphan) child.kill("SIGKILL");
+    }
+  }
+
+  async function(op) {
+    const [{ name }, { job, label }] = [op, this];
+    try {
+      this.record("begin", name);
+      if (op.write) await job.write(`${label} ${name} 1`);
+      if (op.script) await this.runSubprocess(op);
+      await this.pause(op, () => isOpen(op.gate));
+      const end = performance.now() + op.ms;
+      if (op.ms && isFirst(label, `${name}-slow`)) {
+        await this.pause(op, () => performance.now() >= end);
+      }
+      if (op.report) {
+        this.record("report", name);
+        job.progress(50);
+        job.log.info("half done");
+        await job.setStatus("at", name);
+        await job.reportCost(2);
+        this.record("reported", name);
+      }
+      if (op.write) await job.write(`${label} ${name} 2`);
+    } catch (error) {
+      this.record("cut", name, { text: describe(error.cause ?? error) });
+      throw error;
+    }
+    if (["always", "reject"].includes(op.fail) || (op.fail && isFirst(label, name))) {
+      this.record("fail", name);
+      if (op.fail === "reject") throw new Reject("planned");
+      if (op.fail === "once" || op.fail === "always") throw new Planned("planned");
+      throw new RetryLater("200ms", "planned", { countAttempt: op.fail === "later" });
+    }
+    this.record("end", name);
+    return label + ".".repeat(op.size);
+  }
+
+  async work(op) {
+    return [await this.function(op)];
+  }
+
+  async step(op) {
+    const hasOptions = Object.keys(op.options).length > 0;
+    const steps = hasOptions ? this.job.options(convert(op.options)) : this.job;
+    return [await steps.step(op.name, () => this.function(op))];
+  }
+
+  async parallel(op) {
+    await Promise.all(op.branches.map((branch) => this.perform(branch)));
+  }
+
+  async wait(op) {
+    await this.job.wait(op.name, op.ms);
+  }
+
+  async signal(op) {
+    await this.job.waitForSignal(op.name);
+  }
+
+  async ask(op) {
+    await this.job.ask(op.name, this.label);
+  }
+
+  child = (index) => ({ label: `${this.label}-${index}` });
+
+  async call(op) {
+    return [await this.job.call(op.name, tasks[op.child], this.child(0), convert(op.options))];
+  }
+
+  async map(op) {
+    const items = [0, 1].map(this.child);
+    return (await this.job.map(op.name, tasks[op.child], items, convert(op.options))).toArray();
+  }
+
+  async first(op) {
+    const child = await this.job.start(
+      "child",
+      tasks[op.child],
+      this.child(0),
+      convert(op.options),
+    );
+    return [(await this.job.first(op.name, [child, "never"])).value];
+  }
+
+  async restart() {
+    if (!this.label.endsWith("+")) await this.job.restart({ label: `${this.label}+` });
+  }
+}
+
+const { middleware, ...appOptions } = plan.app;
+export const app = new App(convert(appOptions));
+if (middleware) app.use({ run: (_, next) => next() });
+
+app.onSettled(({ job, state, error }) => {
+  record("settled", { job, name: state, text: describe(error) });
+});
+
+const endless = { attempts: 0, timeout: null, atMostOnce: false, retryOn: null };
+const hook = app.task("hook", endless, (ended) => {
+  const { job, state: name, begun } = ended;
+  record("hook", {
+    job,
+    label: ended.arguments.label,
+    name,
+    begun,
+    values: Object.keys(ended.steps),
+  });
+});
+
+const tasks = {};
+for (const task of plan.tasks) {
+  const handler = ({ label }, job) => new Run(task, label, job).body();
+  tasks[task.name] = app.task(task.name, convert(task.options), handler);
+}
+
+async function awaitResult(handle, label) {
+  const outcome = await handle.result().then(
+    (result) => ({ name: "done", text: unpadded(result ?? "") }),
+    (error) =>
+      error instanceof JobFailedError ? { name: error.job.state } : { text: describe(error) },
+  );
+  record("result", { label, job: handle.id, ...outcome });
+}
+
+async function publish(task) {
+  while (!isOpen(task.gate)) await setTimeout(100);
+  const results = [];
+  for (const label of task.labels) {
+    try {
+      record("publish", { label });
+      const handle = await tasks[task.name].publish({ label }, convert(task.publish));
+      record("published", { label, job: handle.id });
+      results.push(awaitResult(handle, label));
+    } catch (error) {
+      record("refused", { label, text: describe(error) });
+    }
+  }
+  await Promise.all(results);
+}
+
+if (process.argv[2] === "publish") {
+  await Promise.all(plan.tasks.map(publish));
+} else if (process.argv[2] === "work") {
+  const queues = plan.tasks.map((task) => [task.options.queue, plan.worker.concurrency]);
+  app.work(Object.fromEntries(queues), { ...convert(plan.worker), signals: true });
+}
