@@ -31,6 +31,7 @@ type room struct {
 // A package belongs to the room with the longest matching path.
 var rooms = []room{
 	{path: "internal/units"},
+	{path: "internal/word"},
 	{path: "internal/errorline", det: true},
 	{path: "internal/shellword", det: true},
 	{path: "internal/rarelog"},
@@ -49,7 +50,7 @@ var rooms = []room{
 	{path: "internal/console"},
 	{path: "internal/site"},
 	{path: "internal/joboption", det: true, may: []string{"internal/units", "wire", "wire/api"}},
-	{path: "internal/joboption/optiontext", may: []string{"internal/joboption", "client", "internal/units", "wire"}},
+	{path: "internal/joboption/optiontext", may: []string{"internal/joboption", "client", "internal/units", "internal/word", "wire"}},
 	{path: "internal/batchitem", may: []string{"internal/boundedjson", "internal/joboption/...", "client", "wire", "wire/api"}},
 	{path: "internal/endpoint", may: []string{"internal/joboption", "internal/reason", "node/access", "wire", "wire/api"}},
 	{path: "internal/workflow", may: []string{"wire", "wire/api"}},

@@ -13,6 +13,8 @@ import (
 	"github.com/HdrHistogram/hdrhistogram-go"
 
 	wire "github.com/mortarmq/mortarmq/wire/msgtrans"
+
+	"github.com/mortarmq/mortarmq/internal/word"
 )
 
 // loopBytesMax is how many bytes every transport buffers.
@@ -37,6 +39,9 @@ func bench(ctx context.Context, args []string, out io.Writer) error {
 	each := durationFlag(fs, "each", time.Second, "duration of each round")
 	if err := fs.parse(args, 0, "every setting is an option"); err != nil {
 		return err
+	}
+	for i, t := range *transports {
+		(*transports)[i] = word.Fold(t)
 	}
 	if err := checkBench(*transports, *inFlight, *sizes, *rounds, *each); err != nil {
 		return err

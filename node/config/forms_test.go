@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -27,6 +28,28 @@ func loadFile(t *testing.T, flag, text string) (*Config, string, error) {
 // windows returns ASCII text as PowerShell saves it: UTF-16 with CRLF.
 func windows(text string) string {
 	return "\xff\xfe" + strings.Join(strings.Split(strings.ReplaceAll(text, "\n", "\r\n"), ""), "\x00") + "\x00"
+}
+
+// Goal: each word that a key or a flag takes is read in capitals, and with
+// spaces around it.
+func TestWordsInAnyCase(t *testing.T) {
+	for _, k := range keys {
+		words := slices.Clone(k.choices)
+		for word, isTaken := range map[string]bool{"off": k.canBeOff, "never": k.canBeNever, k.word: k.word != ""} {
+			if isTaken {
+				words = append(words, word)
+			}
+		}
+		for _, word := range words {
+			if got, err := withDefaults().tidy(k, " "+strings.ToUpper(word)+" "); got != word || err != nil {
+				t.Errorf("%s: %s is read as %q, %v", k.name, word, got, err)
+			}
+		}
+	}
+	c, err := Load([]string{"--health-check=Live ", "--local-cluster= fALSE"}, io.Discard)
+	if err != nil || c.HealthCheck != "live" {
+		t.Errorf("got %+v, %v", c, err)
+	}
 }
 
 // Goal: a configuration means the same however it is saved and spelled.

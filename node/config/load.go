@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/mortarmq/mortarmq/internal/membership"
+	"github.com/mortarmq/mortarmq/internal/word"
 )
 
 // ErrHelp is what Load returns for --help.
@@ -26,7 +27,13 @@ func load(args []string, env environment, usage io.Writer) (*Config, error) {
 	c := withDefaults()
 	flags, promote := c.flagSet(), new(membership.PromoteFlags)
 	flags.AddFlagSet(promoteFlags(promote))
-	if err := flags.Parse(args); err != nil {
+	set := func(f *pflag.Flag, text string) error {
+		if f.Value.Type() == "bool" {
+			text = word.Fold(text)
+		}
+		return flags.Set(f.Name, text)
+	}
+	if err := flags.ParseAll(args, set); err != nil {
 		if errors.Is(err, pflag.ErrHelp) {
 			writeHelp(usage, c.flagSet(), promoteFlags(promote))
 			return nil, ErrHelp
@@ -100,6 +107,7 @@ func (c *Config) flagSet() *pflag.FlagSet {
 // resolveHealthCheck resolves only the way to the admin port. The broker may
 // have flags that the check lacks, so the rest need not be valid.
 func (c *Config) resolveHealthCheck() error {
+	c.HealthCheck = word.Fold(c.HealthCheck)
 	if !slices.Contains([]string{"ready", "live", "healthy"}, c.HealthCheck) {
 		return fmt.Errorf("--health-check: %q is not one of ready, live, healthy", c.HealthCheck)
 	}
@@ -116,14 +124,14 @@ func (c *Config) resolveHealthCheck() error {
 func flagName(key string) string { return strings.ReplaceAll(key, "_", "-") }
 
 // argumentError refuses a word that is neither a flag nor a command.
-func argumentError(flags *pflag.FlagSet, word string) error {
+func argumentError(flags *pflag.FlagSet, argument string) error {
 	advice := "settings are flags; see mortarmqd --help"
 	flags.Visit(func(f *pflag.Flag) {
 		if f.NoOptDefVal != "" && f.Value.Type() == "string" {
 			advice = fmt.Sprintf("if it is the value of --%s, write --%[1]s=VALUE", f.Name)
 		}
 	})
-	return fmt.Errorf("unexpected argument %q: %s", word, advice)
+	return fmt.Errorf("unexpected argument %q: %s", argument, advice)
 }
 
 // flagError improves the flag library's message with what was probably meant.

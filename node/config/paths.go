@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/mortarmq/mortarmq/internal/textfile"
+	"github.com/mortarmq/mortarmq/internal/word"
 	"github.com/mortarmq/mortarmq/node/format"
 )
 
@@ -20,8 +21,8 @@ func (c *Config) tidy(k key, text string) (string, error) {
 		return textfile.Path(text), nil
 	}
 	text = strings.TrimSpace(text)
-	if len(k.choices) > 0 || strings.EqualFold(text, "off") || k.isWord(text) {
-		return strings.ToLower(text), nil
+	if folded := word.Fold(text); len(k.choices) > 0 || folded == "off" || k.isWord(folded) || k.canBeNever && folded == "never" {
+		return folded, nil
 	}
 	return text, nil
 }

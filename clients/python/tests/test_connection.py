@@ -230,7 +230,9 @@ def test_wrong_port(mortarmq_broker: Broker) -> None:
         Client(address).queue("jobs").publish("x")
 
 
-@pytest.mark.parametrize(("value", "scheme"), [("true", "https"), ("on", "https"), ("0", "http")])
+@pytest.mark.parametrize(
+    ("value", "scheme"), [("true", "https"), ("on", "https"), ("0", "http"), ("False ", "http")]
+)
 def test_tls_variable(monkeypatch: pytest.MonkeyPatch, value: str, scheme: str) -> None:
     """Goal: MORTARMQ_TLS selects the scheme of an address that has none."""
     monkeypatch.setenv("MORTARMQ_TLS", value)

@@ -157,7 +157,8 @@ test("bad options are refused with their name", async () => {
 test("MORTARMQ_TLS selects the scheme of an address that has none", async (t) => {
   t.after(() => delete process.env.MORTARMQ_TLS);
   const url = await freeAddress();
-  for (const [value, scheme] of Object.entries({ true: /https:/, on: /https:/, 0: /http:/ })) {
+  const schemes = { true: /https:/, on: /https:/, 0: /http:/, "False ": /http:/ };
+  for (const [value, scheme] of Object.entries(schemes)) {
     process.env.MORTARMQ_TLS = value;
     await assert.rejects(newQueue(new Client({ url, timeout: 100 })).info(), scheme);
   }

@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
+	"regexp"
 	"strconv"
 	"strings"
 	"time"
@@ -16,6 +17,7 @@ import (
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/internal/units"
+	"github.com/mortarmq/mortarmq/internal/word"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -97,7 +99,7 @@ func setField(field reflect.Value, o *joboption.Option, text string) error {
 		field.SetZero()
 		return nil
 	}
-	value, err := o.Parse(text)
+	value, err := o.Parse(Fold(o, text))
 	if err != nil {
 		return err
 	}
@@ -118,6 +120,25 @@ func setField(field reflect.Value, o *joboption.Option, text string) error {
 	}
 	field.SetInt(n)
 	return err
+}
+
+// hookWords matches the parameters of a hook whose values are words.
+var hookWords = regexp.MustCompile(`[?&](priority|free_wakes|inherit_key)=[^&]*`)
+
+// Fold returns the text of an option with its words in their canonical
+// spelling, which is the only one that the option's own Parse takes.
+func Fold(o *joboption.Option, text string) string {
+	if o.Type == joboption.Switch {
+		return word.Fold(text)
+	}
+	task, query, hasQuery := strings.Cut(text, "?")
+	if !hasQuery || o != joboption.OnDead && o != joboption.OnCancel {
+		return text
+	}
+	return task + hookWords.ReplaceAllStringFunc("?"+query, func(parameter string) string {
+		name, value, _ := strings.Cut(parameter, "=")
+		return name + "=" + word.Fold(value)
+	})
 }
 
 // NameIn returns what a source calls the option.
@@ -201,7 +222,7 @@ func named(name string, from Source, err error) error {
 
 func parsePriority(m *client.Message, text string, from Source) (err error) {
 	if text != "" || from != Query {
-		m.Priority, err = wire.ParsePriority(text)
+		m.Priority, err = wire.ParsePriority(word.Fold(text))
 	}
 	return err
 }
@@ -274,6 +295,7 @@ func parseName(m *client.Message, text string, from Source) error {
 }
 
 func parseReplace(m *client.Message, text string, _ Source) error {
+	text = word.Fold(text)
 	if text != "true" && text != "false" {
 		return fmt.Errorf("replace must be true or false, not %.40q", text)
 	}
@@ -283,7 +305,7 @@ func parseReplace(m *client.Message, text string, _ Source) error {
 
 // parseIfRunning and parseSignal refuse an empty text, as parseName does.
 func parseIfRunning(m *client.Message, text string, _ Source) error {
-	m.IfRunning = text
+	m.IfRunning = word.Fold(text)
 	if text == "" {
 		return errors.New("if_running must be join or cancel")
 	}

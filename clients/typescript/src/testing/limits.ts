@@ -12,6 +12,8 @@ const patterns = Object.entries({
 });
 const keyBytesMax = 255;
 
+const word = (value: unknown) => String(value).trim().toLowerCase();
+
 /** The pauses and limits of a queue in a test. Its limits are kept, but hold back no job. */
 export class MemoryLimits {
   readonly #settings: Settings;
@@ -53,7 +55,7 @@ export class MemoryLimits {
     const given = patterns.filter(([name]) => own[name] !== undefined);
     if (given.length === 0) throw invalid("give the key max_rate, max_burst or max_running");
     for (const [name, pattern] of given) {
-      if (!pattern.test(String(own[name]))) throw invalid(`${name} cannot be "${own[name]}"`);
+      if (!pattern.test(word(own[name]))) throw invalid(`${name} cannot be "${own[name]}"`);
     }
     this.#own.set(key, own);
   }
@@ -61,7 +63,7 @@ export class MemoryLimits {
   #describe(key: string): WireLimit {
     const inForce = (name: string) => {
       const value = this.#own.get(key)?.[name] ?? this.#settings[key ? `${name}_per_key` : name];
-      return value === "unlimited" ? "0" : String(value ?? 0);
+      return word(value) === "unlimited" ? "0" : String(value ?? 0);
     };
     const burst = Number(inForce("max_burst")) || Number(this.#settings.max_burst ?? 1);
     return {

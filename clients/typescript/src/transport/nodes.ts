@@ -88,7 +88,7 @@ export class Nodes {
       ...(serverName && { servername: serverName }),
     };
     // A value that is not understood must not send the token in clear.
-    const wantsTLS = !/^(|0|f|false)$/i.test(env.MORTARMQ_TLS ?? "");
+    const wantsTLS = !/^(|\s*(0|f|false)\s*)$/i.test(env.MORTARMQ_TLS ?? "");
     const scheme = wantsTLS || caFile || certFile || serverName ? "https" : "http";
     const urls: string[] = [];
     this.all = String(url)

@@ -41,6 +41,7 @@ func backupFlags(f *pflag.FlagSet, c *call) {
 	f.Var((*units.DurationFlag)(&o.every), "every", "keep running, and start a backup at this interval")
 	addStoreWaitFlag(f, &o.patience)
 	f.StringVar(&o.keep, "keep", "", "in a bucket, thin out old backups and remove those older than this, such as 30d; all keeps every backup")
+	takeWords(f, "keep")
 }
 
 // keepFor returns 0 if all backups stay.

@@ -53,6 +53,7 @@ func (c *call) tree() *cobra.Command {
 	root.SetVersionTemplate("mortarmq {{.Version}}\n")
 	root.SetFlagErrorFunc(flagError)
 	c.commonFlags(root.PersistentFlags())
+	takeSwitches(root.PersistentFlags())
 	for _, row := range commands() {
 		parent := root
 		if first, second, ok := strings.Cut(row.name, " "); ok {
@@ -91,6 +92,7 @@ func (c *call) leaf(row *command) *cobra.Command {
 	if row.destructive {
 		cmd.Flags().BoolVarP(&c.yes, "yes", "y", false, "do not ask on a terminal")
 	}
+	takeSwitches(cmd.Flags())
 	c.addCompletion(cmd, row)
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		if !row.takes(len(args)) {

@@ -17,6 +17,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/textfile"
+	"github.com/mortarmq/mortarmq/internal/word"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -178,7 +179,7 @@ type tlsFlags struct {
 
 func (t *tlsFlags) define(f *pflag.FlagSet, getenv func(string) string) {
 	// A value that is not understood must not send the token in clear.
-	on, err := strconv.ParseBool(getenv("MORTARMQ_TLS"))
+	on, err := strconv.ParseBool(word.Fold(getenv("MORTARMQ_TLS")))
 	on = on || err != nil && getenv("MORTARMQ_TLS") != ""
 	f.BoolVar(&t.on, "tls", on, "use TLS; each of the other --tls flags implies it")
 	f.StringVar(&t.ca, "tls-ca-file", getenv("MORTARMQ_TLS_CA_FILE"), "file with the CA certificates to trust, instead of the system's")

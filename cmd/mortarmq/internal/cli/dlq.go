@@ -25,6 +25,7 @@ type dlqOptions struct {
 
 func (o *dlqOptions) stateFlag(f *pflag.FlagSet, fallback string) {
 	f.StringVar(&o.state, "state", fallback, "live, redriven, purged or all")
+	takeWords(f, "state")
 }
 
 func dlqListFlags(f *pflag.FlagSet, c *call) {

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/mortarmq/mortarmq/client/admin"
+	"github.com/mortarmq/mortarmq/internal/word"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -59,6 +60,33 @@ func checkAddr(flag, addr string) error {
 		return usagef("%s: %q is not HOST:PORT", flag, addr)
 	}
 	return nil
+}
+
+// wordFlag is a flag whose value is, or may be, a word from a fixed list.
+type wordFlag struct{ pflag.Value }
+
+func (f wordFlag) Set(text string) error { return f.Value.Set(word.Fold(text)) }
+
+// takeWords makes each of these flags a wordFlag.
+func takeWords(f *pflag.FlagSet, names ...string) {
+	for _, name := range names {
+		flag := f.Lookup(name)
+		flag.Value = wordFlag{flag.Value}
+	}
+}
+
+// switchFlag is a wordFlag that the help shows as taking true or false.
+type switchFlag struct{ wordFlag }
+
+func (switchFlag) IsBoolFlag() bool { return true }
+
+// takeSwitches makes a switchFlag of each flag that takes true or false.
+func takeSwitches(f *pflag.FlagSet) {
+	f.VisitAll(func(flag *pflag.Flag) {
+		if flag.Value.Type() == "bool" {
+			flag.Value = switchFlag{wordFlag{flag.Value}}
+		}
+	})
 }
 
 // codeList is a flag with exit codes or HTTP statuses, such as 400,410-422. It

@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/session"
 )
 
 // utf16Of returns ASCII text in UTF-16.
@@ -34,6 +36,9 @@ func TestInputForms(t *testing.T) {
 		{text, "\uFEFFa\rb\nc", "=a,=b,=c,", ""},
 		{text, "a\nz\xe4h\n", "=a,", "line 2 is not UTF-8"},
 		{ndjson, utf16Of("\r\n{\"value\": \"a\"}\r\n \r\n{\"value\": \"b\"}\r\n"), "=a,=b,", ""},
+		{ndjson, `{"Key": "K", " VALUE": "QQ==", "value_encoding": "Base64"}`, "K=A,", ""},
+		{ndjson, `{"value": "a", "Value": "b"}`, "", `the field "value" twice, once as "Value"`},
+		{ndjson, `{"value": "a", "priority": "Urgent"}`, "", "a priority is lowest"},
 		{ndjson, "\n\n[\n", "", "line 3: it is not a JSON object"},
 		{pubOptions{json: jsonInput{delay: "dealy"}}, `{"delay":5}`, `={"delay":5},`, `--delay-field: no line had the field "dealy"`},
 		{pubOptions{json: jsonInput{delay: "d"}}, "{}\n{\"d\":\"1d\"}", `={},={"d":"1d"},`, ""},
@@ -53,6 +58,38 @@ func TestInputForms(t *testing.T) {
 		}
 		if said := stderr.String(); got.String() != c.want || !strings.Contains(said, c.message) || strings.Count(said, "\n") != min(len(c.message), 1) {
 			t.Errorf("%q: got %q and %q", c.in, got.String(), said)
+		}
+	}
+}
+
+// Goal: words are read in any letter case and with spaces around them, the
+// broker gets their canonical spelling, and names keep theirs.
+func TestWordsInAnyCase(t *testing.T) {
+	b := startBroker(t, session.Config{}, op.Settings{})
+	const line = `{"value": "V", "name": "N", "priority": " High", "replace": "TRUE", "free_wakes": "True", "on_dead": "Clean?priority=LOW&queue=Q"}`
+	for _, c := range []struct{ command, want string }{
+		{"topics|create|q|--queue= tRUE", "created"},
+		{"topics|create|ordered|--queue|--order|Key", "created"},
+		{"topics|set|q|Max_Running= Unlimited", "max_running"},
+		{"pub|q|--ndjson", ""},
+		{"pub|ordered|--name|N|--if-running|Join |--priority|LOW", ""},
+		{"tail|q|--from|Earliest|--follow=false|--format|JSON", `"priority":"high"`},
+		{"sub|q|--group|g|--from|EARLIEST|--count|1|--format| Json", `"on_dead":"Clean?priority=low`},
+		{"jobs|list|q|--state|Ready|--json", `"name":"N"`},
+		{"dlq|list|q|--state|All", ""},
+		{"groups|reset|g|--to| Latest|--dry-run", ""},
+		{"schedules|set|q|s|--cron|@Daily|--priority|High|--missed|Skip|--overlap|ALLOW|--free-wakes=True", "created"},
+		{"schedules|show|q|s|--json", `"cron":"@daily","tz":"UTC","missed":"skip","overlap":"allow","priority":"high"`},
+	} {
+		o := b.runArgs(t.Context(), strings.Split(c.command, "|"), strings.NewReader(line), &strings.Builder{})
+		if o.code != exitOK || !strings.Contains(strings.Join(strings.Fields(o.out), ""), c.want) {
+			t.Errorf("%s: got %+v, want %s", c.command, o, c.want)
+		}
+	}
+	// A blank state must not select all jobs, and 1M is no word.
+	for _, command := range []string{"jobs|cancel|q|--key|k|--state| ", "tail|q|--follow=false|--from|-1M"} {
+		if o := b.runArgs(t.Context(), strings.Split(command, "|"), strings.NewReader(""), &strings.Builder{}); o.code != exitUsage {
+			t.Errorf("%s: got %+v", command, o)
 		}
 	}
 }

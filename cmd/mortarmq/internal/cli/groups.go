@@ -12,6 +12,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client/admin"
 	"github.com/mortarmq/mortarmq/internal/units"
+	"github.com/mortarmq/mortarmq/internal/word"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
@@ -140,9 +141,8 @@ func groupsPurge(ctx context.Context, c *call, a *admin.Client) error {
 // resolveResetTo rewrites o.To in a form that brokers of every release accept,
 // and warns if it is probably a mistake. The broker refuses a malformed value.
 func (c *call) resolveResetTo(ctx context.Context, a *admin.Client, o *admin.ResetOptions) {
-	o.To = strings.TrimSpace(o.To)
-	if word := strings.ToLower(o.To); word == "earliest" || word == "latest" {
-		o.To = word
+	o.To = word.Fold(strings.TrimSpace(o.To))
+	if o.To == "earliest" || o.To == "latest" {
 		return
 	}
 	if sequence, err := strconv.ParseUint(o.To, 10, 64); err == nil {

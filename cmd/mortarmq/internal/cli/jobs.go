@@ -44,6 +44,7 @@ func jobsFlags(states string) func(*pflag.FlagSet, *call) {
 		jobFlags(f, c)
 		o := c.values.(*jobsOptions)
 		f.Func("state", "only jobs in this `state`: "+states, setName(&o.State))
+		takeWords(f, "state")
 		f.Func("key", "only jobs with this `key`", setName(&o.Key))
 		f.Func("task", "only jobs of this `task`", setName(&o.Task))
 		f.Func("text", "only jobs with this `text` in their arguments, error, key, name or task", setName(&o.Text))

@@ -205,6 +205,7 @@ func jobsTrendFlags(f *pflag.FlagSet, c *call) {
 	f.Func("task", "only this `task`", setName(&o.Task))
 	f.Func("since", "from this `time` on, such as 7d or 2026-01-31 (default 1d)", setPastTime(&o.Since))
 	f.Func("step", "a row for each `minute` or hour, instead of each version", setName(&o.Step))
+	takeWords(f, "step")
 }
 
 func jobsTrend(ctx context.Context, c *call, a *admin.Client) (err error) {

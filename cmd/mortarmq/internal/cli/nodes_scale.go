@@ -13,6 +13,7 @@ import (
 	"github.com/mortarmq/mortarmq/client/admin"
 	"github.com/mortarmq/mortarmq/internal/membership"
 	"github.com/mortarmq/mortarmq/internal/units"
+	"github.com/mortarmq/mortarmq/internal/word"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
@@ -56,7 +57,7 @@ func nodesScaleFlags(f *pflag.FlagSet, c *call) {
 
 func nodesScale(ctx context.Context, c *call) error {
 	s := c.values.(*scaling)
-	name, replicas := c.args[0], c.args[1]
+	name, replicas := word.Fold(c.args[0]), c.args[1]
 	step := map[string]scaleStep{"prepare": s.prepare, "invite": s.invite, "finish": s.finish}[name]
 	s.pods = podIDs[replicas]
 	switch {

@@ -19,6 +19,7 @@ import (
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/joboption/optiontext"
 	"github.com/mortarmq/mortarmq/internal/textfile"
+	"github.com/mortarmq/mortarmq/internal/word"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
@@ -275,7 +276,9 @@ func (j *jsonInput) parse(m *client.Message) (err error) {
 	switch {
 	case j.describes:
 		headers, id = "headers", "id"
-		err = line.content(m)
+		if err = line.foldNames(); err == nil {
+			err = line.content(m)
+		}
 	case line.has(j.key):
 		m.Key = []byte(line.text(j.key))
 	case j.key != "" && len(m.Key) == 0:
@@ -313,20 +316,35 @@ func (j *jsonInput) warnOfAbsentFields(stderr io.Writer) {
 	}
 }
 
+// foldNames gives the fields of a line that describes a message the names in
+// messageFields.
+func (l jsonLine) foldNames() error {
+	for written, field := range l {
+		name := word.Fold(written)
+		switch {
+		case !slices.Contains(messageFields, name):
+			return fmt.Errorf("unknown field %q; to publish whole lines, leave --ndjson out", written)
+		case name == written:
+			continue
+		case l[name] != nil:
+			return fmt.Errorf("it has the field %q twice, once as %q", name, written)
+		}
+		delete(l, written)
+		l[name] = field
+	}
+	return nil
+}
+
 // content sets key, value and options from a line that describes a message.
 func (l jsonLine) content(m *client.Message) error {
-	for name := range l {
-		if !slices.Contains(messageFields, name) {
-			return fmt.Errorf("unknown field %q; to publish whole lines, leave --ndjson out", name)
-		}
-	}
 	if !l.has("value") {
 		return errors.New("it has no value")
 	}
 	if err := l.options(m); err != nil {
 		return err
 	}
-	c := api.Content{Key: l.text("key"), KeyEncoding: l.text("key_encoding"), Value: l.text("value"), ValueEncoding: l.text("value_encoding")}
+	c := api.Content{Key: l.text("key"), Value: l.text("value")}
+	c.KeyEncoding, c.ValueEncoding = word.Fold(l.text("key_encoding")), word.Fold(l.text("value_encoding"))
 	key, value, err := c.Bytes()
 	if m.Value = value; l.has("key") {
 		m.Key = key
@@ -337,8 +355,6 @@ func (l jsonLine) content(m *client.Message) error {
 // options sets those of a line. They replace those of the flags.
 func (l jsonLine) options(m *client.Message) error {
 	switch {
-	case l.has("replace") && json.Unmarshal(l["replace"], new(bool)) != nil:
-		return errors.New("replace must be true or false")
 	case l.has("delay_ms") && l.has("at"):
 		return errors.New("it has both delay_ms and at")
 	case l.has("delay_ms") || l.has("at"):
@@ -367,6 +383,7 @@ func appendJSONHeaders(h client.Headers, field json.RawMessage) (client.Headers,
 		h = append(h, client.Header{Name: name, Value: object.text(name)})
 	}
 	for _, x := range list {
+		x.ValueEncoding = word.Fold(x.ValueEncoding)
 		value, err := x.Bytes()
 		if err != nil {
 			return nil, fmt.Errorf("header %q: %w", x.Name, err)

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"regexp"
 	"strings"
 	"time"
 
@@ -11,6 +12,8 @@ import (
 	"github.com/mortarmq/mortarmq/client/admin"
 	"github.com/mortarmq/mortarmq/internal/calendar"
 	"github.com/mortarmq/mortarmq/internal/joboption"
+	"github.com/mortarmq/mortarmq/internal/joboption/optiontext"
+	"github.com/mortarmq/mortarmq/internal/word"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
@@ -39,13 +42,17 @@ func schedulesSetFlags(f *pflag.FlagSet, c *call) {
 			continue
 		}
 		f.BoolFunc(option.Flag(), option.Help, func(text string) (err error) {
-			*field, err = option.Parse(text)
+			*field, err = option.Parse(optiontext.Fold(option, text))
 			return err
 		})
 	}
 	f.StringVar(&o.spec.Missed, "missed", api.MissedOnce, "once: publish one job for all occurrences that are more than 60 s late; skip: publish none")
 	f.StringVar(&o.spec.Overlap, "overlap", api.OverlapSkip, "skip: runs neither pile up nor overlap; allow: they may")
+	takeWords(f, "priority", "missed", "overlap")
 }
+
+// cronNickname matches @daily and the like.
+var cronNickname = regexp.MustCompile(`@\w+`)
 
 // schedulesSet creates a missing queue only for a schedule that is valid. The
 // broker checks the schedule before it looks for the queue.
@@ -53,6 +60,11 @@ func schedulesSet(ctx context.Context, c *call, a *admin.Client) error {
 	o, queue, name := c.values.(*scheduleOptions), c.args[0], c.args[1]
 	if (o.spec.Cron == "") == (o.spec.Every == "") {
 		return usagef("give either --cron, such as '0 2 * * *', or --every, such as 90s")
+	}
+	o.spec.Cron = cronNickname.ReplaceAllStringFunc(o.spec.Cron, func(name string) string { return "@" + word.Fold(name[1:]) })
+	for _, option := range joboption.All {
+		field := option.Field(&o.options)
+		*field = optiontext.Fold(option, *field)
 	}
 	// JSON would hide bytes that are not UTF-8 from the broker.
 	if _, err := joboption.Encode(o.options); err != nil {

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/mortarmq/mortarmq/client/admin"
+	"github.com/mortarmq/mortarmq/internal/word"
 	"github.com/mortarmq/mortarmq/node/config"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire/api"
@@ -36,6 +37,7 @@ func parseChanges(args []string, ofGroup bool) (admin.Changes, error) {
 		if !ok {
 			return nil, usagef("%q is not KEY=VALUE", arg)
 		}
+		name = word.Fold(name)
 		if _, _, err := config.ParseSetting(name, value, ofGroup); err != nil {
 			return nil, usagef("%v", err)
 		}

@@ -44,6 +44,7 @@ func subFlags(f *pflag.FlagSet, c *call) {
 		"if the command takes longer than delivery_lease_ms, that is a failed attempt and the message is delivered again")
 	o.rejectExit = rejectExitFlag(f)
 	f.StringVar(&o.format, "format", "plain", "plain, tsv or json")
+	takeWords(f, "from", "format")
 	f.IntVar(&o.parallel, "parallel", 0, "with --exec: run up to this many commands concurrently, even within a partition, which loses ordering; "+
 		"0 means one for each partition")
 	f.BoolVar(&o.untilEnd, "until-end", false, "exit when the group has settled all messages that the topic has now; uses the admin port")

@@ -30,6 +30,7 @@ func tailFlags(f *pflag.FlagSet, c *call) {
 	f.Uint64Var(&o.count, "count", 0, "exit after this many messages; 0 means no limit")
 	f.BoolVar(&o.follow, "follow", true, "wait for new messages at the end")
 	f.StringVar(&o.format, "format", "plain", "plain, tsv or json")
+	takeWords(f, "from", "format")
 }
 
 // tailPollInterval is the pause between two requests for new messages.

@@ -14,6 +14,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/client/admin"
+	"github.com/mortarmq/mortarmq/internal/word"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
@@ -35,6 +36,7 @@ func topicsCreateFlags(f *pflag.FlagSet, c *call) {
 	f.IntVar(&o.partitions, "partitions", 0, "number of partitions; 0 is the broker's default, and 1 for a queue")
 	f.BoolVar(&o.queue, "queue", false, "make it a queue: each message goes to any free worker, and is removed when it is done")
 	f.StringVar(&o.order, "order", "", "with --queue: `key` runs the jobs of each key one at a time, in order (FIFO)")
+	takeWords(f, "order")
 	f.StringArrayVar(&o.set, "set", nil, "a setting as `KEY=VALUE`, see topics set; may be repeated; uses the admin port")
 }
 
@@ -232,7 +234,7 @@ func parseTopicChange(args []string) (change api.TopicChange, err error) {
 		key, value, hasValue := strings.Cut(arg, "=")
 		name, isAttribute := strings.CutPrefix(key, keyAttribute)
 		switch {
-		case hasValue && key == keyDeadLetterTopic:
+		case hasValue && word.Fold(key) == keyDeadLetterTopic:
 			if value == "default" {
 				value = ""
 			}

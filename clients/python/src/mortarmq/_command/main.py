@@ -37,6 +37,10 @@ def _seconds(text: str) -> float:
         raise argparse.ArgumentTypeError(f"expected a time such as 30s, not {text!r}") from None
 
 
+def _word(text: str) -> str:
+    return text.strip().lower()
+
+
 def _names(text: str) -> list[str]:
     names = [name.strip() for name in text.split(",")]
     if not all(names):
@@ -89,7 +93,7 @@ def _add_shared_arguments(parser: argparse.ArgumentParser, grace: int) -> None:
         help="how long a dead worker keeps its jobs (default: the queue's)",
     )
     add("--name", help="the name that operators see (default: host and process id)")
-    add("--log-level", type=str.lower, choices=("debug", "info", "warning", "error"))
+    add("--log-level", type=_word, choices=("debug", "info", "warning", "error"))
     add(
         "--health",
         type=_address,

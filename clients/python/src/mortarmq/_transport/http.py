@@ -350,7 +350,8 @@ class Http:
         ca_file, cert_file = option("ca_file"), option("cert_file")
         self._server_name = option("server_name")
         # A value that is not understood must not send the token in clear.
-        tls = os.environ.get("MORTARMQ_TLS", "").lower() not in ("", "0", "f", "false")
+        tls_word = os.environ.get("MORTARMQ_TLS", "").lower()
+        tls = bool(tls_word) and tls_word.strip() not in ("0", "f", "false")
         scheme = "https" if tls or ca_file or cert_file or self._server_name else "http"
         url = url or os.environ.get("MORTARMQ_URL") or "127.0.0.1:7180"
         urls = url.split(",") if isinstance(url, str) else url
