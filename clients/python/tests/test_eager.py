@@ -4,11 +4,15 @@ import asyncio
 import contextvars
 import subprocess
 import sys
+import threading
 from concurrent.futures import ThreadPoolExecutor
+from datetime import datetime, timedelta, timezone
+from types import SimpleNamespace
 
 import pytest
 
 import mortarmq
+from mortarmq._testing import eager
 
 
 @pytest.fixture
@@ -94,6 +98,94 @@ def test_it_refuses_what_needs_a_broker(app):
     with app.testing() as recorder:
         approve.publish()
         assert recorder.jobs[0].state == "ready"
+
+
+def days_ahead():
+    return round((mortarmq.current_job().now() - datetime.now(timezone.utc)) / timedelta(days=1))
+
+
+def test_each_publish_starts_from_the_real_time(app):
+    child = app.task("child")(days_ahead)
+
+    @app.task
+    def trial() -> list[int]:
+        job = mortarmq.current_job()
+        job.wait("trial", "14d")
+        apart = job.step("apart", lambda: child.publish().result())
+        return [days_ahead(), job.call("child", child), apart]
+
+    assert [trial.publish().result() for _ in range(3)] == [[14, 14, 0]] * 3
+
+
+def test_an_id_lasts_for_its_window(app, monkeypatch, caplog):
+    clock = SimpleNamespace(monotonic=lambda: now)
+    monkeypatch.setattr(eager, "time", clock)
+    app.queue("slow", dedup_window_ms="1h")
+    task = app.task("seven")(lambda: 7)
+
+    def repeats(id="a"):
+        return [task.options(id=id, queue=q).publish().deduplicated for q in ("default", "slow")]
+
+    now = 0
+    assert repeats() == [False, False]
+    for _ in range(1001):  # an id outlasts the record of its job
+        task.publish()
+    now = 299
+    assert repeats() == [True, True]
+    now = 301
+    assert repeats() == [False, True]
+
+    monkeypatch.setattr(eager, "_IDS_MAX", 2)
+    now = 4000
+    repeats("b")
+    app.client.close()  # it waits for the log
+    assert not caplog.text
+    repeats("c")
+    app.client.close()
+    assert caplog.text.count("forgets older ones too early") == 1
+
+
+def test_a_skipped_wait_ages_the_ids_of_its_workflow(app):
+    remind = app.task("remind")(lambda: None).options(id="anna")
+
+    @app.task
+    def nag() -> list[bool]:
+        job = mortarmq.current_job()
+        repeats = [job.step(name, lambda: remind.publish().deduplicated) for name in "ab"]
+        job.wait("a day", "1d")
+        return [*repeats, job.step("c", lambda: remind.publish().deduplicated)]
+
+    assert nag.publish().result() == [False, True, False]
+
+
+@pytest.mark.parametrize(
+    ("rule", "settings", "option"),
+    [
+        ("unique", {}, "unique"),
+        ("order", {"order": "key"}, "key"),
+        ("max_running_per_key", {"max_running_per_key": 1}, "key"),
+        ("max_running", {"max_running": 2}, "key"),
+    ],
+)
+def test_it_warns_when_jobs_overlap_that_a_broker_would_not(app, caplog, rule, settings, option):
+    app.queue("default", **settings)
+
+    def run_together(*values):
+        started, go = threading.Semaphore(0), threading.Event()
+        calls.append(lambda: (started.release(), go.wait(60)))
+        with ThreadPoolExecutor(len(values)) as threads:
+            for value in values:
+                threads.submit(hold.options(**{option: value}).publish)
+                assert started.acquire(timeout=60)
+            go.set()
+
+    calls = []
+    hold = app.task("hold")(lambda: bool(calls[-1]()))
+    run_together("a")
+    run_together("a", "b")
+    assert not caplog.text
+    run_together("a", "a", "a")
+    assert caplog.text.count(f"option {rule}: an eager app cannot make a job wait") == 1
 
 
 def test_it_forgets_old_jobs(app):

@@ -30,6 +30,10 @@ class Backend(Protocol):
     #: Takes the option `outbox`, the queue and the job, if a simulation follows transactions.
     fake_outbox: Callable[[object, str, JSON], None] | None = None
 
+    def skipped_for(self, queue: str, id: str) -> float:
+        """Return the seconds by which the clock of a job is ahead."""
+        return self.skipped
+
     def publish(self, queue: str, line: JSON, handle: Callable[[JSON], T]) -> T:
         """Store a job, and return what `handle` makes of the answer. It blocks."""
 

@@ -19,7 +19,7 @@ from .._strict import Strictness
 from .._transport.events import EventSource
 from .._values import JSON, to_json
 from .cron import find_cron_mistake
-from .job import FakeJob
+from .job import Clock, FakeJob
 from .queue import FakeQueue
 from .schedules import FakeSchedules
 from .steps import refused_retry
@@ -27,7 +27,7 @@ from .steps import refused_retry
 T = TypeVar("T")
 
 
-class FakeBroker(Backend):
+class FakeBroker(Backend, Clock):
     """Serves publishes, workflows and the handles of jobs from memory."""
 
     timeout: float = 0
@@ -72,20 +72,29 @@ class FakeBroker(Backend):
 
     def _store(self, new: FakeJob) -> JSON:
         id = new.line.get("id")
-        others = [old for old in self.jobs if old.queue == new.queue] if id or new.unique else []
-        if repeated := next((old for old in others if id in old.publish_ids), None):
-            return {"job": repeated.id, "deduplicated": True}
-        job = self._take_name(
-            new, [old for old in others if new.unique and old.unique == new.unique]
-        )
+        if id and (repeated := self._job_of_id(new.queue, id)):
+            return {"job": repeated, "deduplicated": True}
+        others = [old for old in self.jobs if old.queue == new.queue] if new.unique else []
+        job = self._take_name(new, [old for old in others if old.unique == new.unique])
         if "signal" in new.line:
             signal = {"signal": new.line["signal"], "value": new.line["signal_value"], "id": new.id}
             self._signal(job, signal)
         if id and (job is new or "if_running" in new.line):
-            job.publish_ids.add(id)
+            self._keep_id(job, id)
         if job is new:
             self.jobs.append(new)
         return {"job": job.id, "deduplicated": job is not new}
+
+    def _job_of_id(self, queue: str, id: str) -> str | None:
+        """Return the job that an earlier publish with this id has answered with."""
+        return next((j.id for j in self.jobs if j.queue == queue and id in j.publish_ids), None)
+
+    def _keep_id(self, job: FakeJob, id: str) -> None:
+        job.publish_ids.add(id)
+
+    def clock_of(self, job: FakeJob) -> Clock:
+        """All jobs of a test have one clock."""
+        return self
 
     def _take_name(self, new: FakeJob, namesakes: list[FakeJob]) -> FakeJob:
         """Return the job that a publish answers with."""
@@ -178,7 +187,8 @@ class FakeBroker(Backend):
                 return self._find(queue, id).workflow.list_children(query)
             case "GET", "jobs", id, "questions":
                 job = self._find(queue, id).current()
-                items = [] if job.has_ended() else job.workflow.open_questions(self.skipped)
+                now = self.clock_of(job).skipped
+                items = [] if job.has_ended() else job.workflow.open_questions(now)
                 return {"items": json.loads(to_json(items)), "ended": job.has_ended()}
             case "POST", "jobs", id, "signal" if "question" in body:
                 return self._answer(self._find(queue, id).current(), body)
@@ -192,11 +202,12 @@ class FakeBroker(Backend):
                 return job.workflow.spawn(body, partial(self._store_child, job, body))
             case "POST", "wait":
                 body = json.loads(body)
-                return self._find(queue, body["receipt"]).workflow.wait(body, self.skipped)
+                job = self._find(queue, body["receipt"])
+                return job.workflow.wait(body, self.clock_of(job).skipped)
             case "POST", "step":
                 body = json.loads(body)
                 job = self._find(queue, body["receipt"])
-                return job.workflow.change(body, self.skipped, job.max_attempts)
+                return job.workflow.change(body, self.clock_of(job).skipped, job.max_attempts)
             case "POST", "restart":
                 body = json.loads(body)
                 job = self._find(queue, body["receipt"])
@@ -291,7 +302,7 @@ class FakeBroker(Backend):
         id = body["question"]
         if not id.startswith("q_"):
             raise InvalidError(f"{id!r} is not the id of a question", "MALFORMED_PAYLOAD", 400)
-        for question in job.workflow.open_questions(self.skipped):
+        for question in job.workflow.open_questions(self.clock_of(job).skipped):
             if question["id"] == id and job.state not in ("done", "cancelled"):
                 return self._signal(job, body | {"signal": question["name"]})
         raise ConflictError("this question is closed", "GROUP_EXISTS_MISMATCH", 409)
@@ -314,7 +325,7 @@ class FakeBroker(Backend):
             raise InvalidError(f"a child cannot go to {queue}, which has order=key", status=400)
         child = self._new_job(queue, line)
         child.may_have_hooks = parent.may_have_hooks
-        child.parent = parent
+        child.parent, child.clock = parent, parent.clock
         child.workflow.depth = parent.workflow.depth + 1
         if spawn.get("stream"):
             index = len(parent.workflow.children[name])

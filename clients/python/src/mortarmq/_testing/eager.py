@@ -7,16 +7,18 @@ import contextlib
 import contextvars
 import itertools
 import threading
-from collections import deque
+import time
+from collections import OrderedDict, deque
 from collections.abc import Callable, Iterator
-from typing import Any, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 from .._errors import InvalidError
-from .._loop import log
+from .._loop import log, post_log
 from .._registry import Registry
 from .._values import JSON
+from .._workflows.job import running_job
 from .broker import FakeBroker
-from .job import FakeJob
+from .job import Clock, FakeJob
 from .recorder import Recorder
 from .schedules import FakeSchedules
 
@@ -24,6 +26,23 @@ T = TypeVar("T")
 
 # An eager app may serve requests for months, so it forgets older jobs.
 _FINISHED_MAX = 1000
+_IDS_MAX = 100_000
+_DEDUP_WINDOW_MILLIS = 300_000
+
+
+class _Id(NamedTuple):
+    """The `id` of a publish, until its window ends."""
+
+    job: str
+    ends: float  # by time.monotonic
+    #: That of the job which has published it, and its reading then.
+    clock: Clock
+    skipped: float
+
+    def has_expired(self, clock: Clock | None = None) -> bool:
+        """The waits that a workflow skips also age the ids that it has used, but only for it."""
+        waited = self.clock.skipped - self.skipped if clock is self.clock else 0
+        return time.monotonic() + waited >= self.ends
 
 
 def _callers_context() -> contextvars.Context:
@@ -47,6 +66,7 @@ class _Worker(Recorder):
     def __init__(self, app: Registry, broker: FakeBroker, job: FakeJob) -> None:
         super().__init__(app, broker)
         self._root = job
+        self._clock = job.clock
         #: An ordered set. It keeps the children that a restart has made their parent forget.
         self.family = {job: None}
 
@@ -79,6 +99,14 @@ class EagerBroker(FakeBroker):
         self._raises = raises
         self._lock = threading.Lock()
         self._finished: deque[FakeJob] = deque()
+        self._ids: OrderedDict[tuple[str, str], _Id] = OrderedDict()
+
+    def clock_of(self, job: FakeJob) -> Clock:
+        """Each publish starts from the real time."""
+        return job.clock
+
+    def skipped_for(self, queue: str, id: str) -> float:
+        return self._find(queue, id).clock.skipped
 
     def publish(self, queue: str, line: JSON, handle: Callable[[JSON], T]) -> T:
         route = self._app.routes.get(line.get("task", ""))
@@ -100,11 +128,15 @@ class EagerBroker(FakeBroker):
         job = self._new_job(queue, line)
         with self._lock:
             answer = self._store(job)
+            broken = [] if answer["deduplicated"] else self._broken_rules(job)
         if answer["deduplicated"]:
             yield answer, None
             return
         worker = _Worker(self._app, self, job)
         try:
+            for rule in broken:
+                problem = "an eager app cannot make a job wait for another, so they run together"
+                self._strictness(job.task).warn(rule, problem, "use a broker and a worker")
             yield answer, worker
         finally:
             self._finish(list(worker.family))
@@ -113,6 +145,43 @@ class EagerBroker(FakeBroker):
                 log.error("the eager job of task %s is dead", each.task, exc_info=each.error)
         if self._raises and job.state == "dead" and job.error:
             raise job.error
+
+    def _broken_rules(self, new: FakeJob) -> list[str]:
+        """Return the options under which a broker would not start a job yet."""
+        queue = self._queue(new.queue)
+        limits = queue.number("max_running"), queue.number("max_running_per_key")
+        if not (new.unique or queue.has_order or any(limits)):
+            return []
+        living = [j for j in self.jobs if j.queue == new.queue and not (j is new or j.has_ended())]
+        running = [job for job in living if job.state == "running"]
+        rules = {
+            "unique": new.unique and any(job.unique == new.unique for job in living),
+            "order": queue.has_order and new.key and any(job.key == new.key for job in living),
+            "max_running": 0 < limits[0] <= len(running),
+            "max_running_per_key": new.key
+            and 0 < limits[1] <= sum(job.key == new.key for job in running),
+        }
+        return [f"option {name}" for name, is_broken in rules.items() if is_broken]
+
+    def _callers_clock(self) -> Clock:
+        caller = running_job.get(None)
+        clocks = (job.clock for job in reversed(self.jobs) if caller and job.id == caller.id)
+        return next(clocks, Clock())
+
+    def _job_of_id(self, queue: str, id: str) -> str | None:
+        kept = self._ids.get((queue, id))
+        return kept.job if kept and not kept.has_expired(self._callers_clock()) else None
+
+    def _keep_id(self, job: FakeJob, id: str) -> None:
+        window = self._queue(job.queue).number("dedup_window_ms", _DEDUP_WINDOW_MILLIS) / 1000
+        clock = self._callers_clock()
+        self._ids[job.queue, id] = _Id(job.id, time.monotonic() + window, clock, clock.skipped)
+        self._ids.move_to_end((job.queue, id))
+        if len(self._ids) > _IDS_MAX and not self._ids.popitem(last=False)[1].has_expired():
+            problem = f"an eager app keeps {_IDS_MAX} ids, and forgets older ones too early"
+            cure = "shorten dedup_window_ms, or use a broker"
+            # A handler of the log may publish, and this thread has the lock.
+            post_log(lambda: self._app.connection.strictness.warn("option id", problem, cure))
 
     def _finish(self, jobs: list[FakeJob]) -> None:
         for job in jobs:

@@ -42,6 +42,12 @@ def _storing_chunks(job: HeldJob) -> Iterator[None]:
             block_on(job.writer.flush())
 
 
+class Clock:
+    """The seconds of waits that have been skipped."""
+
+    skipped: float = 0
+
+
 class RecordedJob:
     """A job that was published during `App.testing`."""
 
@@ -143,6 +149,8 @@ class FakeJob(RecordedJob):
         #: It is false for a hook and the jobs below it.
         self.may_have_hooks = True
         self.hooks: list[FakeJob] = []
+        #: In an eager app, that of its publish. Its children and hooks share it.
+        self.clock = Clock()
         #: It starts after these have ended.
         self.behind: list[FakeJob] = []
         self.restarts_for_signals = False
@@ -232,7 +240,7 @@ class FakeJob(RecordedJob):
         if inherits and not self._app.settings.get(queue, {}).get("order"):
             line |= {name: v for name, v in self._line.items() if name in ("key", "key_encoding")}
         hook = self._new_job(queue, line | options)
-        hook.may_have_hooks = False
+        hook.may_have_hooks, hook.clock = False, self.clock
         self.hooks.append(hook)
         self._store(hook)
 

@@ -18,9 +18,13 @@ _LIMITS = {
 _KEY_BYTES_MAX = 255
 
 
+def _word(value: object) -> str:
+    return str(value).strip().lower()
+
+
 def _stored(name: str, value: int | str) -> int | str:
     """Return a setting or a limit as the broker reports it."""
-    if value == "unlimited":
+    if _word(value) == "unlimited":
         value = 0
     if name.startswith("max_rate"):
         return str(value)
@@ -34,10 +38,18 @@ class FakeQueue:
 
     def __init__(self, spec: JSON) -> None:
         self._dead_letter_topic = spec["dead_letter_topic"]
-        self._settings = {name: v for name, v in spec["settings"].items() if v != "default"}
+        self.has_order = bool(spec["order"])
+        self._settings = {n: v for n, v in spec["settings"].items() if _word(v) != "default"}
         self._limits: dict[str, JSON] = {}
         #: Keys, of which the empty one stands for the whole queue.
         self._paused: set[str] = set()
+
+    def number(self, name: str, default: int = 0) -> int:
+        """Return a setting that is a number or a time, in milliseconds."""
+        try:
+            return int(_stored(name, self._settings.get(name, default)))
+        except ValueError:  # the broker knows more spellings
+            return default
 
     def is_paused(self, key: str) -> bool:
         return not self._paused.isdisjoint(("", key))
@@ -84,7 +96,7 @@ class FakeQueue:
         if not own:
             raise InvalidError(f"give the key at least one of {', '.join(_LIMITS)}", status=400)
         for name, value in own.items():
-            if not re.fullmatch(_LIMITS[name], str(value)):
+            if not re.fullmatch(_LIMITS[name], _word(value)):
                 raise InvalidError(f"{name} cannot be {value!r}", status=400)
         self._limits[key] = own
 

@@ -11,7 +11,7 @@ from typing import cast
 from .._registry import Registry
 from .._worker.settled import Finish, finish_on
 from .broker import FakeBroker
-from .job import FakeJob, RecordedJob
+from .job import Clock, FakeJob, RecordedJob
 
 _RUNS_MAX = 10_000
 
@@ -22,6 +22,7 @@ class Recorder:
     def __init__(self, app: Registry, broker: FakeBroker) -> None:
         self._app = app
         self._broker = broker
+        self._clock: Clock = broker
 
     @property
     def jobs(self) -> list[RecordedJob]:
@@ -104,7 +105,7 @@ class Recorder:
         suspended = [job for job in self._jobs() if job.state == "suspended"]
         sleeping = [job for job in suspended if not job.held]
         for job in sleeping:
-            if job.workflow.is_due(self._broker.skipped):
+            if job.workflow.is_due(self._clock.skipped):
                 job.state, job.is_woken = "ready", True
         jobs = [job for job in self._jobs() if job.waits() and job.task in self._app.routes]
         # A job that has started keeps its name, and blocks the next one that has it.
@@ -116,5 +117,5 @@ class Recorder:
         deadlines = [step["due"] for step in waits if "due" in step]
         if jobs or not (skip_waits and deadlines):
             return jobs
-        self._broker.skipped = min(deadlines)
+        self._clock.skipped = min(deadlines)
         return self._runnable(False)

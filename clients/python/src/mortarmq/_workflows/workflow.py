@@ -251,7 +251,8 @@ class Workflow(Run):
         return self.recall_or_perform("step", self.number(name), read, CLOCK_OPTIONS)
 
     def _read_clock(self) -> datetime:
-        skipped = self.job.backend.skipped if self.job.backend else 0
+        job = self.job
+        skipped = job.backend.skipped_for(job.queue, job.id) if job.backend else 0
         return datetime.now(timezone.utc) + timedelta(seconds=skipped)
 
     def check_uuid(self, name: str) -> None:
