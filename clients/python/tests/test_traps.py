@@ -266,6 +266,21 @@ def test_stale_schedule(mortarmq_client: mortarmq.Client, caplog: Log, name: str
     assert not warnings_at_start(caplog, "blog", "a report")
 
 
+def test_a_false_result_that_is_tested_for_truth(queue: mortarmq.Queue, caplog: Log) -> None:
+    """Goal: the test stays true and warns once. Reading it, and other values, do not warn."""
+    with queue.worker(lambda job: bool(job) and job.json()):
+        no, yes = queue.publish(False), queue.publish(True)
+        assert yes.result()
+        assert no.result().json() is False
+    assert no.info().result
+    assert no.result() == no.result() == mortarmq.Value(b"false") == no.result()
+    assert {no.result()} == {no.info().result}
+    assert not caplog.text
+    assert all(bool(no.result()) for _ in range(2))
+    assert caplog.text.count("is tested for truth") == 1
+    assert f"{__file__}:" in caplog.text
+
+
 def test_redirect(queue: mortarmq.Queue, mortarmq_broker: Broker) -> None:
     """Goal: the error names the Location, whether or not the client was served before."""
     named = "308 with Location 'https://mq.example/v1'"

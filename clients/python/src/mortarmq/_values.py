@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import builtins
 import json
+import sys
 from base64 import b64decode, b64encode
 from collections.abc import Mapping
 from contextvars import ContextVar
@@ -13,6 +14,7 @@ from typing import Any, Literal, SupportsInt, TypeAlias, TypedDict, cast
 from ._durations import Duration, duration
 from ._hooks import HOOKS, Hook, hook_text
 from ._job import mistake
+from ._strict import Strictness
 
 Priority: TypeAlias = Literal["lowest", "low", "normal", "high", "highest"]
 JSON: TypeAlias = dict[str, Any]
@@ -86,7 +88,7 @@ class PublishOptions(MessageOptions, total=False):
 
 
 class Value:
-    """The bytes of a job or of a result, to be read as bytes, text or JSON."""
+    """The bytes of a job or of a result, to be read as bytes, text or JSON. It is always true."""
 
     def __init__(self, data: builtins.bytes) -> None:
         self.bytes = data
@@ -108,6 +110,26 @@ class Value:
 
     def __repr__(self) -> str:
         return f"Value({self.bytes!r})"
+
+
+class FalseResult(Value):
+    """A result whose content is `false`. Like every Value it is true, which its reader may miss."""
+
+    _strictness = Strictness()
+
+    def __bool__(self) -> bool:
+        caller = sys._getframe(1)  # noqa: SLF001
+        self._strictness.warn(
+            f"{caller.f_code.co_filename}:{caller.f_lineno}",
+            "a result whose content is false is tested for truth, but a Value is always true",
+            "test result.json(), or get the handle from its task, as in task.job(id)",
+        )
+        return True
+
+    def __eq__(self, other: object) -> bool:
+        return Value(self.bytes) == other
+
+    __hash__ = Value.__hash__
 
 
 class Paged:

@@ -19,7 +19,7 @@ from .._info import JobInfo, Question
 from .._loop import block_on, note, on_io_loop, post_log
 from .._strict import Strictness
 from .._transport.http import back_off, segment
-from .._values import JSON, Value
+from .._values import JSON, FalseResult, Value
 from .answers import read_job
 from .connection import Connection
 from .held import check_effect, running_task
@@ -203,7 +203,9 @@ class AsyncJobHandle:
             raise AuthError(f"{text}: reading one needs the right consume", "NOT_PERMITTED")
         if info.result_dropped:
             self._report_dropped(id)
-        return info.result or Value(b"")
+        result = info.result or Value(b"")
+        # `info.result` stays a plain Value, because a test of it may only look for None.
+        return FalseResult(result.bytes) if result.bytes.strip() == b"false" else result
 
     def _report_dropped(self, id: str) -> None:
         problem = f"job {id} is done, but its result was dropped: the disk or a quota had no room"
