@@ -40,7 +40,7 @@ var (
 	eventWords = map[string]string{
 		"publish": "args options label deduplicated same_as times", "publish_json": "json options", "signal": "value id job unique times",
 		"cancel": "", "retry": "skip_failed from_step", "result": "follow_retries value",
-		"call_in_place": "", "create": "", "schedule": "task", "sync": "", "deploy": "version edition", "proceed": "", "wake": "",
+		"call_in_place": "", "create": "", "schedule": "task", "task_schedule": "task cron tz", "sync": "", "deploy": "version edition", "proceed": "", "wake": "",
 		"expect": "job waits_for result error", "effects": "", "counts": "", "stored": "job", "settings": "", "logged": "times",
 		"questions": "timeout label", "answer": "value",
 		"effect": "", "reach_queue": "", "reach": "", "status": "job value timeout", "children": "job", "runs": "job", "search": "finds",
@@ -75,6 +75,8 @@ type conformanceCase struct {
 type caseTask struct {
 	Options caseOptions `yaml:",inline"`
 	Every   string
+	Cron    string
+	TZ      string
 	Strict  *bool
 	Do      []statement
 
@@ -246,7 +248,7 @@ func (s *statement) UnmarshalYAML(n *yaml.Node) error {
 type caseEvent struct {
 	caseLine `yaml:"-"`
 
-	Refused, Label, JSON, Job, ID, Unique, Task, Error, Timeout, Version, State, Edition string
+	Refused, Label, JSON, Job, ID, Unique, Task, Error, Timeout, Version, State, Edition, Cron, TZ string
 
 	Deploy       map[string]caseTask
 	Create       client.Settings

@@ -178,6 +178,7 @@ func (w *world) defineHook(name string) *task.Task[task.Ended, any] {
 func (w *world) options(declared caseTask, options caseOptions) task.Options {
 	opt := options.ofTask(w.prefix)
 	opt.Timeout, opt.Every, opt.Strict = caseDuration(declared.Options.Timeout), caseDuration(declared.Every), declared.Strict
+	opt.Cron, opt.TZ = declared.Cron, declared.TZ
 	opt.RestartForSignals, opt.TimeoutPerStep = declared.RestartForSignals, declared.TimeoutPerStep
 	opt.CheckReplay, opt.RetiredPatches = declared.CheckReplay, task.Patches(declared.RetiredPatches...)
 	opt.Edition, opt.Without, opt.FormerNames = declared.Edition, declared.Without.joined(), task.Names(declared.FormerNames...)
@@ -400,6 +401,8 @@ func (w *world) happenAtBroker(e *caseEvent) (err error) {
 		}
 	case "schedule":
 		_, err = w.c.SetSchedule(ctx, main, e.text, client.Schedule{Every: caseDuration("300d"), Task: e.Task, Value: []byte("{}")})
+	case "task_schedule":
+		_, err = w.tasks[e.Task].Schedule(ctx, w.app, e.text, caseArgs{}, task.ScheduleOptions{Cron: e.Cron, TZ: e.TZ})
 	case "deploy":
 		w.edition = cmp.Or(e.Edition, w.edition)
 		w.deploy(e.Deploy, e.Version)

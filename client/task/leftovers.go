@@ -31,7 +31,7 @@ func (a *App) warnOfLeftovers(ctx context.Context, served []string) {
 			isOurConcern := isKnown || slices.Contains(served, queue)
 			if isOurConcern && a.hasMade(&s) && !s.Paused && !r.isScheduledIn(queue) {
 				a.log().WarnContext(ctx, fmt.Sprintf("queue %[1]s: the schedule %[2]s is no longer declared, but still publishes jobs. "+
-					"To remove it, run: mortarmq schedules delete %[1]s %[2]s", shellword.Quote(queue), shellword.Quote(s.Name)))
+					"%[3]s, run: mortarmq schedules delete %[1]s %[2]s", shellword.Quote(queue), shellword.Quote(s.Name), removalAdvice(&s)))
 			}
 		}
 	}
@@ -73,13 +73,24 @@ func (a *App) queuesWithSchedules(ctx context.Context, served []string) []string
 	return slices.Compact(queues)
 }
 
-// hasMade reports whether s looks as declareSchedule leaves it.
+// removalAdvice is conditional if the headers of s do not say how it was made.
+func removalAdvice(s *api.Schedule) string {
+	if slices.ContainsFunc(s.Headers, func(h api.Header) bool { return h.Name == appHeader || h.Name == originHeader }) {
+		return "To remove it"
+	}
+	return "If it was set at run time or by hand, keep it. Otherwise"
+}
+
+// hasMade reports whether the app has declared s, or may have.
 func (a *App) hasMade(s *api.Schedule) bool {
+	if slices.Contains(s.Headers, api.Header{Name: originHeader, Value: originRunTime}) {
+		return false
+	}
 	owner := ""
 	for _, h := range s.Headers {
 		if h.Name == appHeader {
 			owner = h.Value
 		}
 	}
-	return owner == a.opt.Name && s.Name == s.Task && s.Value == "{}"
+	return owner == a.opt.Name && looksDeclared(s.Name, s.Task, s.Value)
 }

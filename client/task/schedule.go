@@ -3,16 +3,25 @@ package task
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
+// originHeader is "declared" or originRunTime in a schedule where nothing else
+// tells the two apart. In Go every declared schedule has appHeader instead.
+const (
+	originHeader  = "mortarmq-origin"
+	originRunTime = "run-time"
+)
+
 // ScheduleOptions configure Task.Schedule. Set either Cron or Every.
 type ScheduleOptions struct {
-	// These are as in client.Schedule.
+	// These are as in client.Schedule. The task's TZ is not used.
 	Cron, TZ                 string
 	Every                    time.Duration
 	SkipMissed, AllowOverlap bool
@@ -31,12 +40,43 @@ func (t *definition) schedule(ctx context.Context, app *App, name string, args p
 		return set, err
 	}
 	s := app.newSchedule(t.name, value, t.opt.withDefaults(app), opt, strictness.rules.has(RuleInheritKey))
+	if looksDeclared(name, t.name, string(value)) {
+		s.Headers.Set(originHeader, originRunTime)
+	}
+	if cmp.Or(t.opt.TZ, "UTC") != "UTC" && opt.Cron != "" && opt.TZ == "" && !namesZone(opt.Cron) {
+		strictness.warn("the zone of a schedule", fmt.Errorf("it is in UTC, because the task's TZ %[1]s applies only to the task's Cron: "+
+			`set ScheduleOptions.TZ to %[1]q, or to "UTC"`, t.opt.TZ))
+	}
+
 	queue := cmp.Or(opt.Queue, t.opt.Queue)
+	var former api.Schedule
 	err = app.withQueue(ctx, queue, func() (err error) {
+		// A refusal only costs the warning. After any other error, the next
+		// request would wait as long again.
+		former, err = app.c.Schedule(ctx, queue, name)
+		if _, isRefusal := client.CodeOf(err); err != nil && !isRefusal {
+			return err
+		}
 		set, err = app.c.SetSchedule(ctx, queue, name, s)
 		return err
 	})
+	isOfOtherTask := former.Task != "" && former.Task != t.name && !slices.Contains(t.opt.FormerNames.list(), former.Task)
+	if err == nil && isOfOtherTask {
+		strictness.warn("the name of a schedule", fmt.Errorf("%q has replaced the schedule of the task %q with that name: "+
+			"the tasks of a queue share the names, so set both again with different ones", name, former.Task))
+	}
 	return set, err
+}
+
+// looksDeclared reports whether a schedule has its task's name and no
+// arguments, as a declared one has.
+func looksDeclared(name, task, value string) bool { return name == task && value == "{}" }
+
+// namesZone reports whether a zone stands before or behind the fields of a cron
+// line.
+func namesZone(cron string) bool {
+	words := len(strings.Fields(cron))
+	return words == 2 || words == 6
 }
 
 // newSchedule returns a schedule whose jobs have the options o of their task.

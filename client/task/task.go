@@ -38,8 +38,8 @@ func (t *Task[Args, Result]) Publish(ctx context.Context, app *App, args Args, o
 }
 
 // Schedule creates or changes a schedule, whose jobs have args and the task's
-// options. The name identifies it within the queue, as in
-// client.Client.DeleteSchedule. An unchanged schedule keeps its next time.
+// options. All tasks of the queue share the names of its schedules, which are
+// those of client.Client.DeleteSchedule. An unchanged one keeps its next time.
 func (t *Task[Args, Result]) Schedule(ctx context.Context, app *App, name string, args Args, opt ScheduleOptions) (api.ScheduleSet, error) {
 	return t.def.schedule(ctx, app, name, &args, &opt)
 }

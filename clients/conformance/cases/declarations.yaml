@@ -52,3 +52,53 @@ a worker warns of a schedule that differs or is no longer declared:
     - {logged: differs, times: 1}
     - {logged: (stopped|removed).* is no longer declared, times: 2}
     - {logged: same|manual, times: 0}
+
+the advice to delete a schedule depends on how it was made:
+  needs: [declarations]
+  tasks:
+    dropped: {every: 300d}
+    live: {}
+  events:
+    - publish: live
+    - expect: done
+    - {task_schedule: live, task: live, cron: "@yearly"}
+    - {schedule: unmarked, task: unmarked}
+    - deploy: {live: {}}
+    - publish: live
+    - expect: done
+    - {logged: schedule dropped is no longer declared.* To remove it, times: 1}
+    - {logged: schedule unmarked is no longer declared.* If it was set at run time, times: 1}
+    - {logged: schedule live, times: 0}
+
+a task warns once when it replaces the schedule of another:
+  needs: [declarations]
+  tasks:
+    report: {}
+    invoice: {}
+    renamed: {former_names: [former]}
+  events:
+    - {task_schedule: acme, task: report, cron: "@yearly"}
+    - {task_schedule: acme, task: report, cron: "@monthly"}
+    - {task_schedule: globex, task: report, cron: "@yearly"}
+    - {schedule: kept, task: former}
+    - {task_schedule: kept, task: renamed, cron: "@yearly"}
+    - {task_schedule: acme, task: invoice, cron: "@yearly"}
+    - {task_schedule: globex, task: invoice, cron: "@yearly"}
+    - {logged: has replaced, times: 1}
+    - {logged: task invoice.*acme.* has replaced the schedule of the task .*report, times: 1}
+
+a task warns when a schedule does not get its zone:
+  needs: [declarations]
+  tasks:
+    forgets: {cron: "@yearly", tz: Europe/Berlin}
+    careful: {cron: "@yearly", tz: Europe/Berlin}
+    zoneless: {cron: "@yearly"}
+  events:
+    - {task_schedule: a, task: careful, cron: "0 8 1 1 *", tz: UTC}
+    - {task_schedule: b, task: careful, cron: "0 8 1 1 * Asia/Tokyo"}
+    - {task_schedule: c, task: careful, cron: "CRON_TZ=Asia/Tokyo @yearly"}
+    - {task_schedule: d, task: zoneless, cron: "0 8 1 1 *"}
+    - {task_schedule: e, task: forgets, cron: "0 8 1 1 *"}
+    - {task_schedule: f, task: forgets, cron: "@yearly"}
+    - {logged: the zone of a schedule, times: 1}
+    - {logged: task forgets.* it is in UTC.* Europe/Berlin, times: 1}

@@ -628,6 +628,9 @@ class World(contextlib.ExitStack):
     def do_schedule(self, name: str, task: str) -> None:
         self.main.set_schedule(name, {}, every="300d", task=task)
 
+    def do_task_schedule(self, name: str, task: str, cron: str, tz: str | None = None) -> None:
+        self.tasks[task].schedule(name, cron=cron, tz=tz)
+
     def do_sync(self, _: None) -> None:
         self.app.sync()
 

@@ -121,6 +121,8 @@ class World implements Surroundings {
         return broker.client().queue(this.#main.name).create({ settings: e.subject });
       case "schedule":
         return this.#main.schedules.set(e.subject, { every: "300d", task: e.task, value: {} });
+      case "task_schedule":
+        return this.tasks.get(e.task)!.schedule(e.subject, {}, { cron: e.cron, tz: e.tz });
       case "deploy":
         await this.close();
         return this.#deploy(e.subject, e.version, e.edition);

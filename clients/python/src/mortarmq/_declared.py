@@ -22,12 +22,14 @@ from ._errors import (
 from ._hooks import HOOKS, hook_text
 from ._loop import note
 from ._queues.connection import BaseClient, connection_of
+from ._queues.schedules import APP_HEADER, ORIGIN_HEADER, looks_declared, split_zone
 from ._tasks.options import TaskOptions
 from ._transport.http import back_off
 from ._values import JSON, cost_fields, read_headers, settings_body
 
-_APP_HEADER = "mortarmq-app"
 _FORMAT_OF_FACTS = 9
+# For a schedule whose headers do not say how it was made.
+_REMOVE_UNLESS_SET = "If it was set at run time or by hand, keep it. Otherwise"
 
 # The pauses between these attempts add up to about a day.
 _NEW_QUEUE_SETTINGS = {
@@ -43,13 +45,8 @@ def _comparable(schedule: JSON) -> JSON:
     """Return a declared or a stored schedule in one spelling."""
     fields = {name: schedule.get(name) for name in ("task", "attempts")} | cost_fields(schedule)
     # The broker takes a zone out of the line, where it may stand first or last.
-    words = (schedule.get("cron") or "").split()
-    zone = schedule.get("tz") or "UTC"
-    if words and "=" in words[0]:
-        zone = words.pop(0).partition("=")[2]
-    elif len(words) in (2, 6):
-        zone = words.pop()
-    fields["cron"] = (words, zone)
+    words, zone = split_zone(schedule.get("cron") or "")
+    fields["cron"] = (words, zone or schedule.get("tz") or "UTC")
     fields["priority"] = schedule.get("priority") or "normal"
     for name in ("every", "backoff", "backoff_max", "expires"):
         fields[name] = None if schedule.get(name) is None else seconds(schedule[name])
@@ -81,7 +78,7 @@ class DeclaredQueue:
         of_ends = ("retry_on", "at_most_once", "ignore_result", "soft_timeout")
         left_out = ("queue", "check_replay", "edition", "without", *of_runs, *of_deploys, *of_ends)
         schedule = {name: value for name, value in options.items() if name not in left_out}
-        headers = {_APP_HEADER: self._app} if self._app else {}
+        headers = {APP_HEADER: self._app} if self._app else {ORIGIN_HEADER: "declared"}
         self._schedules[task] = schedule | {"task": task, "headers": headers}
 
     def spec(self) -> JSON:
@@ -140,7 +137,7 @@ class DeclaredQueue:
         """Warn of each schedule that this app has made here, and no longer declares."""
         text = (
             "queue %s: the schedule %s is no longer declared, but still publishes jobs."
-            " To remove it, run: mortarmq schedules delete %s %s"
+            " %s, run: mortarmq schedules delete %s %s"
         )
         for schedule in await self._queue.schedules():
             name, raw = schedule.name, schedule.raw
@@ -150,11 +147,17 @@ class DeclaredQueue:
             # in a queue of this worker, which would decline its jobs.
             if name in tasks or is_served:
                 words = _shell_word(self._queue.name), _shell_word(name)
-                note(logging.WARNING, text, *words, *words)
+                is_declared = read_headers(raw).keys() & {APP_HEADER, ORIGIN_HEADER}
+                advice = "To remove it" if is_declared else _REMOVE_UNLESS_SET
+                note(logging.WARNING, text, *words, advice, *words)
 
     def _has_made(self, schedule: JSON) -> bool:
-        is_of_task = schedule.get("task") == schedule["name"] and schedule.get("value") == "{}"
-        return is_of_task and read_headers(schedule).get(_APP_HEADER, "") == (self._app or "")
+        """Report whether the app has declared a schedule, or may have."""
+        headers = read_headers(schedule)
+        if headers.get(ORIGIN_HEADER) == "run-time":
+            return False
+        is_ours = headers.get(APP_HEADER, "") == (self._app or "")
+        return is_ours and looks_declared(schedule["name"], schedule)
 
     async def _if_allowed(self, what: str, step: Callable[[], Awaitable[None]]) -> None:
         while True:
@@ -251,7 +254,7 @@ class DeclaredQueue:
             elif _comparable(stored[name]) != _comparable(schedule):
                 changes.append(f"changed the schedule {name}")
         for name in sorted(stored.keys() - self._schedules.keys()):
-            if prune and read_headers(stored[name]).get(_APP_HEADER) == self._app:
+            if prune and read_headers(stored[name]).get(APP_HEADER) == self._app:
                 await self._queue.delete_schedule(name)
                 changes.append(f"removed the schedule {name}")
         return [f"queue {self._queue.name}: {change}" for change in changes]

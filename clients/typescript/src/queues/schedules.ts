@@ -1,4 +1,5 @@
 import type { Duration } from "../common/duration.js";
+import { MortarMQError, UnavailableError } from "../common/errors.js";
 import { checkOptions, withoutLookalikes } from "../common/options.js";
 import {
   decodeHeaders,
@@ -136,6 +137,30 @@ function decode<T>(s: WireSchedule): Schedule<T> {
 
 function schedulePath(queuePath: string, name: string): string {
   return `${queuePath}/schedules/${segment("the name of a schedule", name)}`;
+}
+
+/** Returns the fields of a cron line, and the zone that may stand before or behind them. */
+export function splitZone(cron: string): { fields: string[]; zone: string | undefined } {
+  const fields = cron.trim().split(/\s+/);
+  if (fields[0]!.includes("TZ=")) fields.push(fields.shift()!.split("=")[1]!);
+  const [zone] = fields.splice(fields[0]!.startsWith("@") ? 1 : 5);
+  return { fields, zone };
+}
+
+/** Returns the task of a schedule, if it exists and the user may read it. */
+export async function scheduledTask(
+  transport: Transport,
+  queuePath: string,
+  name: string,
+): Promise<string | undefined> {
+  const path = schedulePath(queuePath, name);
+  try {
+    return (await transport.call<WireSchedule>("GET", path, { expect: "counts" })).task;
+  } catch (error) {
+    // After an UnavailableError, the caller's next request would wait as long again.
+    if (error instanceof MortarMQError && !(error instanceof UnavailableError)) return undefined;
+    throw error;
+  }
 }
 
 export async function setSchedule<T>(

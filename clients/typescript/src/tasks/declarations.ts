@@ -2,7 +2,7 @@ import { millis } from "../common/duration.js";
 import { AuthError, invalid, NotFoundError } from "../common/errors.js";
 import { decodeHeaders } from "../common/payload.js";
 import type { Settings } from "../queues/queue.js";
-import { Schedules, type WireSchedule } from "../queues/schedules.js";
+import { Schedules, splitZone, type WireSchedule } from "../queues/schedules.js";
 import { queuePath, segment, type Transport } from "../transport/transport.js";
 
 /** What an app declares about one queue. It is plain JSON, so it can travel to a supervisor. */
@@ -32,6 +32,13 @@ export interface WireSettings {
 
 /** The header that says which app has made a schedule. */
 export const appHeader = "mortarmq-app";
+/** Is "declared" or "run-time" where nothing else tells the two apart. */
+export const originHeader = "mortarmq-origin";
+
+/** Reports whether a schedule has its task's name and no arguments, as a declared one has. */
+export function looksDeclared(name: string, task: unknown, value: unknown): boolean {
+  return name === task && value === "{}";
+}
 
 /** These retry for about a day. */
 export const queueDefaults = {
@@ -234,9 +241,7 @@ function differences(declared: Record<string, unknown>, present: WireSchedule): 
 function comparable(schedule: Record<string, unknown>): Record<string, unknown> {
   const { app, task, value, attempts, cron = "", tz = "UTC", priority = "normal" } = schedule;
   // The broker moves a zone from either end of the line into tz.
-  const words = String(cron).trim().split(/\s+/);
-  if (words[0]!.includes("TZ=")) words.push(words.shift()!.split("=")[1]!);
-  const [zone = tz] = words.splice(words[0]!.startsWith("@") ? 1 : 5);
+  const { fields, zone = tz } = splitZone(String(cron));
   const times = ["every", "backoff", "backoff_max", "expires"].map((field) => [
     field,
     schedule[field] && millis(field, String(schedule[field]), 0, Infinity),
@@ -246,7 +251,7 @@ function comparable(schedule: Record<string, unknown>): Record<string, unknown> 
     task,
     value: value || "{}",
     attempts,
-    cron: words.join(" "),
+    cron: fields.join(" "),
     tz: zone,
     priority,
     on_dead: schedule.on_dead,

@@ -21,7 +21,14 @@ import { Client, transports } from "../queues/client.js";
 import { JobHandle, jobWithoutId, type JobRef } from "../queues/handle.js";
 import { Publisher, toItem } from "../queues/publisher.js";
 import type { Queue } from "../queues/queue.js";
-import { encodeSchedule, setSchedule, type Schedule } from "../queues/schedules.js";
+import {
+  encodeSchedule,
+  scheduledTask,
+  setSchedule,
+  splitZone,
+  type Schedule,
+  type ScheduleOptions,
+} from "../queues/schedules.js";
 import type { ClientOptions } from "../transport/nodes.js";
 import { queuePath, refuseUnderCheck, type Transport } from "../transport/transport.js";
 import {
@@ -59,6 +66,8 @@ import {
 } from "./cautions.js";
 import {
   appHeader,
+  looksDeclared,
+  originHeader,
   createAsDeclared,
   findQueue,
   queueSpec,
@@ -406,7 +415,7 @@ export class Registry {
           tz,
           every,
           value: {},
-          headers: this.name ? { [appHeader]: this.name } : {},
+          headers: this.name ? { [appHeader]: this.name } : { [originHeader]: "declared" },
         }),
       });
     }
@@ -415,6 +424,7 @@ export class Registry {
     const definition = {
       name,
       formerNames: [...formerNames],
+      tz,
       schema,
       strictness,
       restartsForSignals,
@@ -471,13 +481,25 @@ export class Registry {
   ): Promise<Schedule> {
     checkSender("sets a schedule");
     const value = await encodeArguments(definition, args);
-    const headers = { "content-type": "application/json", ...options.headers };
+    const origin = looksDeclared(name, definition.name, value) && { [originHeader]: "run-time" };
+    const headers = { "content-type": "application/json", ...options.headers, ...origin };
     const body = {
       ...encodeSchedule({ ...options, task: definition.name, value, headers }),
       ...encodeHooks(options),
     };
     const transport = new OwnTransport(this.transport, options.queue, () => this.standIn);
-    return setSchedule(transport, queuePath(options.queue), name, body);
+    const path = queuePath(options.queue);
+    warnOfZone(definition, options);
+    const former = await scheduledTask(transport, path, name);
+    const schedule = await setSchedule(transport, path, name, body);
+    if (former && former !== definition.name && !definition.formerNames.includes(former)) {
+      definition.strictness.warn({
+        place: "the name of a schedule",
+        problem: `"${name}" has replaced the schedule of the task "${former}" with that name`,
+        cure: "the tasks of a queue share the names, so set both again with different ones",
+      });
+    }
+    return schedule;
   }
 
   /** Takes a child as far as a publish goes before its request. */
@@ -746,6 +768,15 @@ export class Registry {
  */
 function watchesSending({ handler, replay: { rules } }: Definition): boolean {
   return handler?.length !== 1 && (rules.has("compareCalls") || rules.has("endHandler"));
+}
+
+function warnOfZone({ tz: zone, strictness }: Definition, { cron, tz }: ScheduleOptions): void {
+  if (!zone || zone === "UTC" || typeof cron !== "string" || tz || splitZone(cron).zone) return;
+  strictness.warn({
+    place: "the zone of a schedule",
+    problem: `it is in UTC, because the task's tz ${zone} applies only to the task's cron`,
+    cure: `pass tz: "${zone}", or tz: "UTC"`,
+  });
 }
 
 /** Completes a schedule that names its task only by text, or warns of what it lacks. */

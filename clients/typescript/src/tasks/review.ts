@@ -6,7 +6,14 @@ import type { WireSchedule } from "../queues/schedules.js";
 import { queuePath, type Call, type Transport } from "../transport/transport.js";
 import { NoPlace } from "../workflows/session.js";
 import type { Page } from "../workflows/store.js";
-import { appHeader, type Declarations, type Declared, type WireSettings } from "./declarations.js";
+import {
+  appHeader,
+  looksDeclared,
+  originHeader,
+  type Declarations,
+  type Declared,
+  type WireSettings,
+} from "./declarations.js";
 
 const retriesForADay = "delivery_max_attempts=32 retry_backoff_base_ms=2s retry_backoff_max_ms=75m";
 
@@ -99,9 +106,14 @@ export class Review {
       for (const schedule of page?.items ?? []) {
         if (!this.#isStale(queue, schedule, isServed)) continue;
         const name = forShell(schedule.name);
+        const headers = decodeHeaders(schedule);
+        const advice =
+          appHeader in headers || originHeader in headers
+            ? "To remove it"
+            : "If it was set at run time or by hand, keep it. Otherwise";
         new Log(this.#logger, queue).warn(
           `the schedule ${name} is no longer declared, but still publishes jobs. ` +
-            `To remove it, run: mortarmq schedules delete ${forShell(queue)} ${name}`,
+            `${advice}, run: mortarmq schedules delete ${forShell(queue)} ${name}`,
         );
       }
       after = page?.next;
@@ -111,8 +123,8 @@ export class Review {
   #isStale(queue: string, schedule: WireSchedule, isServed: boolean): boolean {
     const { name, task, value, paused } = schedule;
     const { name: app = "", queues } = this.#app;
-    const isOurs =
-      name === task && value === "{}" && (decodeHeaders(schedule)[appHeader] ?? "") === app;
+    const { [appHeader]: owner = "", [originHeader]: origin } = decodeHeaders(schedule);
+    const isOurs = looksDeclared(name, task, value) && owner === app && origin !== "run-time";
     if (!isOurs || paused) return false;
     const declared = queues.find((each) => each.queue === queue);
     if (declared?.schedules.some((each) => each.task === name)) return false;

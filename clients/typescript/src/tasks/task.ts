@@ -170,6 +170,8 @@ export interface Middleware {
 export interface Definition {
   name: string;
   formerNames: readonly string[];
+  /** The zone of its declared schedule. */
+  tz: string | undefined;
   schema: Schema | undefined;
   strictness: Strictness;
   restartsForSignals: boolean;
@@ -304,9 +306,9 @@ export class Task<Input, Result, Args = Input> {
    * Creates or changes a schedule whose jobs have this task's options. An unchanged one keeps its
    * next time.
    *
-   * @param name - Identifies the schedule within the task's queue.
+   * @param name - Identifies the schedule. All tasks of the queue share these names.
    * @param args - Those of each job. They are checked as for a publish.
-   * @param options - When it fires.
+   * @param options - When it fires. The task's `tz` is not used.
    */
   async schedule(
     name: string,

@@ -134,6 +134,7 @@ const event = z.discriminatedUnion("verb", [
   line("call_in_place", text, common),
   line("create", settings, common),
   line("schedule", text, { ...common, task: text }),
+  line("task_schedule", text, { ...common, task: text, cron: text, tz: text.optional() }),
   line("deploy", tasks, { ...common, edition, version: text.optional() }),
   line("proceed", text, common),
   line("wake", text, common),

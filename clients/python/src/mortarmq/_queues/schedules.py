@@ -5,11 +5,17 @@ from __future__ import annotations
 from typing import Literal, TypedDict
 
 from .._durations import Duration, duration
+from .._errors import MortarMQError, UnavailableError
 from .._info import ScheduleInfo
 from .._transport.http import segment
 from .._values import JSON, check_options
 from .answers import read_schedule
 from .connection import Connection
+
+#: Says which app has declared a schedule.
+APP_HEADER = "mortarmq-app"
+#: Is "declared" or "run-time" where nothing else tells the two apart.
+ORIGIN_HEADER = "mortarmq-origin"
 
 
 class ScheduleTimes(TypedDict, total=False):
@@ -25,6 +31,29 @@ class ScheduleTimes(TypedDict, total=False):
     """Whether times that are over a minute late, as after an outage, lead to one job or none."""
     overlap: Literal["skip", "allow"] | None
     """Whether a time is skipped while the schedule's last job has not started."""
+
+
+def looks_declared(name: str, job: JSON) -> bool:
+    """Report whether a schedule has its task's name and no arguments, as a declared one has."""
+    return job.get("task") == name and job.get("value") == "{}"
+
+
+def split_zone(cron: str) -> tuple[list[str], str | None]:
+    """Return the fields of a cron line, and the zone that may stand before or behind them."""
+    words = cron.split()
+    if words and "=" in words[0]:
+        return words[1:], words[0].partition("=")[2]
+    return (words[:-1], words[-1]) if len(words) in (2, 6) else (words, None)
+
+
+async def scheduled_task(connection: Connection, queue: str, name: str) -> str | None:
+    """Return the task of a schedule, if it exists and the user may read it."""
+    try:
+        return (await connection.call(queue, "GET", "/schedules" + segment(name))).get("task")
+    except UnavailableError:
+        raise  # the caller's next request would wait as long again
+    except MortarMQError:
+        return None
 
 
 async def set_schedule(

@@ -13,10 +13,18 @@ from urllib.parse import quote, urlencode
 
 from .._hooks import hook_text
 from .._info import ScheduleInfo
+from .._loop import post_log
 from .._queues.connection import Connection
 from .._queues.handles import JobRef
 from .._queues.held import check_effect
-from .._queues.schedules import ScheduleTimes, set_schedule
+from .._queues.schedules import (
+    ORIGIN_HEADER,
+    ScheduleTimes,
+    looks_declared,
+    scheduled_task,
+    set_schedule,
+    split_zone,
+)
 from .._transport.http import segment
 from .._values import (
     JSON,
@@ -129,8 +137,27 @@ class Sender:
         call = Call(
             self.task.name, self.queue, value, dict(self.options.get("headers") or ()), self.options
         )
+        if looks_declared(name, {"task": call.task, "value": value}):
+            call.headers[ORIGIN_HEADER] = "run-time"
         job = contextvars.Context().run(self.line, call)
-        return set_schedule(self.connection, self.queue, name, job, times)
+        self._warn_of_zone(times)
+        return self._set_schedule(name, job, times)
+
+    def _warn_of_zone(self, times: ScheduleTimes) -> None:
+        zone, cron = self.task.declared.get("tz") or "UTC", times.get("cron")
+        if zone != "UTC" and isinstance(cron, str) and not (times.get("tz") or split_zone(cron)[1]):
+            problem = f"it is in UTC, because the task's tz {zone} applies only to the task's cron"
+            cure = f'pass tz="{zone}", or tz="UTC"'
+            self.task.strictness.warn("the zone of a schedule", problem, cure)
+
+    async def _set_schedule(self, name: str, job: JSON, times: ScheduleTimes) -> ScheduleInfo:
+        former = await scheduled_task(self.connection, self.queue, name)
+        schedule = await set_schedule(self.connection, self.queue, name, job, times)
+        if former and former not in self.task.names:
+            problem = f"{name!r} has replaced the schedule of the task {former!r} with that name"
+            cure = "the tasks of a queue share the names, so set both again with different ones"
+            post_log(lambda: self.task.strictness.warn("the name of a schedule", problem, cure))
+        return schedule
 
     def send_on_commit(self, value: str) -> None:
         from django.db import transaction

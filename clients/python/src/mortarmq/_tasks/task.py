@@ -136,9 +136,9 @@ class Task(Generic[P, R]):
         """Create or change a schedule whose jobs have this task's options.
 
         Args:
-            name: The name of the schedule within the task's queue.
+            name: The name of the schedule. All tasks of the queue share these names.
             arguments: Those of each job, from `arguments`. By default there are none.
-            **times: `cron` or `every`, and the other `ScheduleTimes`.
+            **times: `cron` or `every`, and the other `ScheduleTimes`. The task's `tz` is not used.
         """
         value = value_of(self._check_scheduled(arguments))
         return block_on(self._sender.schedule(name, value, times))
@@ -149,9 +149,9 @@ class Task(Generic[P, R]):
         """Like `schedule`, for asyncio.
 
         Args:
-            name: The name of the schedule within the task's queue.
+            name: The name of the schedule. All tasks of the queue share these names.
             arguments: Those of each job, from `arguments`. By default there are none.
-            **times: `cron` or `every`, and the other `ScheduleTimes`.
+            **times: `cron` or `every`, and the other `ScheduleTimes`. The task's `tz` is not used.
         """
         value = value_of(self._check_scheduled(arguments))
         return await self._sender.schedule(name, value, times)
