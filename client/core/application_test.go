@@ -22,12 +22,21 @@ type application struct {
 	handOut   int
 
 	acked map[string]bool          // by value: no handler begins on it again (C12)
-	began map[uint64]clock.Instant // by delivery
+	began map[deliveryName]clock.Instant
 }
+
+// deliveryName is how the application names a delivery to the core.
+type deliveryName struct {
+	consumer  Handle
+	partition uint16
+	id        uint64
+}
+
+func nameOf(d *Delivery) deliveryName { return deliveryName{d.Consumer, d.Partition, d.DeliveryID} }
 
 func newApplication(w *world, handOut int) *application {
 	a := &application{w: w, owned: map[Handle]map[uint16]uint64{}, ended: map[Handle]Event{}, handled: map[string]int{}, handOut: handOut,
-		acked: map[string]bool{}, began: map[uint64]clock.Instant{}}
+		acked: map[string]bool{}, began: map[deliveryName]clock.Instant{}}
 	w.onDelivery, w.onEvent = a.onDelivery, a.onEvent
 	return a
 }
@@ -55,8 +64,9 @@ func (a *application) onDelivery(d Delivery) {
 		} else if o.OwnershipEpoch == d.OwnershipEpoch && sameTopic(&o, &d) {
 			a.w.t.Fatalf("partition %d is handled by two members in epoch %d", d.Partition, d.OwnershipEpoch)
 		}
-		if o.DeliveryID == d.DeliveryID {
-			a.w.t.Fatalf("delivery %x is handed out twice", d.DeliveryID)
+		// A broker with other data repeats ids. One consumer must not see that.
+		if o.DeliveryID == d.DeliveryID && (o.Consumer == d.Consumer || sameTopic(&o, &d)) {
+			a.w.t.Fatalf("C20: delivery %x is handed out twice", d.DeliveryID)
 		}
 	}
 	if n >= a.handOut {
@@ -72,7 +82,7 @@ func (a *application) onDelivery(d Delivery) {
 		if a.w.broker.Old || o.Consumer != d.Consumer || !o.Suspect && !d.Suspect {
 			continue
 		}
-		if stuckAt := a.began[o.DeliveryID].Add(stuckLeases * a.w.core.subscriber.consumers[0].settings.lease); a.w.now < stuckAt {
+		if stuckAt := a.began[nameOf(&o)].Add(stuckLeases * a.w.core.subscriber.consumers[0].settings.lease); a.w.now < stuckAt {
 			a.w.t.Fatalf("C13: %s (suspect %v) begins while %s (suspect %v) is handled", d.Value, d.Suspect, o.Value, o.Suspect)
 		}
 	}
@@ -82,7 +92,7 @@ func (a *application) onDelivery(d Delivery) {
 		}
 	}
 	a.unsettled = append(a.unsettled, d)
-	a.began[d.DeliveryID] = a.w.now
+	a.began[nameOf(&d)] = a.w.now
 	a.received = append(a.received, string(d.Value))
 }
 
@@ -184,23 +194,35 @@ func (w *world) feed(topic string, partition, n int) {
 func (w *world) checkCredit() {
 	w.t.Helper()
 	for _, s := range w.core.subscriber.consumers {
-		if s.state != stateMember {
-			continue
-		}
-		sum := s.credit.available()
-		sum.add(s.credit.freed)
-		for _, p := range s.partitions {
-			for j := range p.queue.len() {
-				sum.add(amount{1, int64(len(p.queue.at(j).Value))})
-			}
-			for _, h := range p.unsettled {
-				if h.generation == s.generation {
-					sum.add(amount{1, int64(h.bytes)})
-				}
-			}
-		}
-		if left := s.credit.available(); sum != s.credit.limit || left.count < 0 || left.bytes < 0 {
-			w.t.Fatalf("C9: the credit adds up to %+v: %+v", sum, s.credit)
+		if missing := w.missingCredit(s); missing != (amount{}) {
+			w.t.Fatalf("C9: %+v of the credit is missing: %+v", missing, s.credit)
 		}
 	}
+}
+
+// missingCredit returns by how much a member's credit is below its limit. It
+// fails if there is too much.
+func (w *world) missingCredit(s *consumer) amount {
+	w.t.Helper()
+	if s.state != stateMember {
+		return amount{}
+	}
+	left := s.credit.available()
+	missing := s.credit.limit
+	missing.sub(left)
+	missing.sub(s.credit.freed)
+	for _, p := range s.partitions {
+		for j := range p.queue.len() {
+			missing.sub(amount{1, int64(len(p.queue.at(j).Value))})
+		}
+		for _, h := range p.unsettled {
+			if h.generation == s.generation {
+				missing.sub(amount{1, int64(h.bytes)})
+			}
+		}
+	}
+	if min(missing.count, missing.bytes, left.count, left.bytes) < 0 {
+		w.t.Fatalf("C9: the credit lacks %+v: %+v", missing, s.credit)
+	}
+	return missing
 }

@@ -142,3 +142,20 @@ func TestLimitRefused(t *testing.T) {
 	w.checkCredit()
 	w.checkViolations()
 }
+
+// Goal: slow handlers that keep the credit do not end a consumer, also if the
+// broker cannot tell it how much the next message needs.
+func TestCreditKeptAtOldBroker(t *testing.T) {
+	w := newWorld(t, Options{})
+	w.broker.Old = true
+	a := newApplication(w, 1)
+	w.feedSizes(0, 15)
+	w.feedSizes(1, 15)
+	a.consume(1, ConsumerOptions{CreditCount: 4, CreditBytes: 20})
+	w.until("delivery", func() bool { return len(a.unsettled) == 1 })
+	w.steps(100, 100*clock.Millisecond)
+	if e, ok := a.ended[1]; ok {
+		t.Fatalf("the consumer has ended: %+v", e)
+	}
+	a.until("settled", w.allSettled)
+}

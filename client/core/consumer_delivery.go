@@ -142,8 +142,8 @@ func (p *consumerPartition) handOut() {
 
 // next returns the queue index of the delivery to hand out next, or -1. If the
 // handlers are reserved for a suspect, it is that one. Else it is the oldest
-// delivery whose message no handler of an earlier ownership works on. With
-// StrictOrder it is always the oldest.
+// delivery that awaits no handler of an earlier ownership. With StrictOrder it
+// is always the oldest.
 func (p *consumerPartition) next() int {
 	s := p.consumer
 	switch {
@@ -155,7 +155,7 @@ func (p *consumerPartition) next() int {
 		return p.queue.find(s.suspect.seq)
 	}
 	for i := range p.queue.len() {
-		if !p.hasLostHandler(p.queue.at(i).Sequence) {
+		if !p.awaitsLostHandler(p.queue.at(i)) {
 			return i
 		}
 	}
@@ -169,7 +169,7 @@ func (p *consumerPartition) mayHandOut(d *queuedDelivery) bool {
 	if p.consumer.opt.StrictOrder && (p.awaitedReplies() > 0 && d.working == workingUnsent || p.awaited.seq != 0 && d.Sequence != p.awaited.seq) {
 		return false
 	}
-	return !p.hasLostHandler(d.Sequence) && p.mayStart(d)
+	return !p.awaitsLostHandler(d) && p.mayStart(d)
 }
 
 // queuedDelivery is a delivery that waits for a handler.

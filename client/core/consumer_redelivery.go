@@ -86,6 +86,19 @@ func (p *consumerPartition) eachOfGroup(f func(*consumerPartition) bool) bool {
 	return false
 }
 
+// awaitsLostHandler reports whether a delivery may not be handed out before a
+// handler of a lost ownership has ended.
+func (p *consumerPartition) awaitsLostHandler(d *queuedDelivery) bool {
+	// A broker with other data repeats delivery ids, and the application names
+	// a delivery by its id. The two results could be exchanged (C20).
+	for i := 0; i < len(p.unsettled) && p.unsettled[i].lost; i++ {
+		if p.unsettled[i].deliveryID == d.DeliveryID {
+			return true
+		}
+	}
+	return p.hasLostHandler(d.Sequence)
+}
+
 // hasLostHandler reports whether a handler of a lost ownership still works on a
 // message. Then lostHandlerEnded decides what becomes of the message.
 func (p *consumerPartition) hasLostHandler(seq uint64) bool {

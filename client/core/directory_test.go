@@ -209,6 +209,28 @@ func TestConsumerFollowsTopic(t *testing.T) {
 	}
 }
 
+// Goal: a broker with other data repeats a delivery id while a handler still
+// has it. That handler's result does not settle the new message (C20).
+func TestConsumerWithRepeatedDeliveryID(t *testing.T) {
+	w := newWorld(t, Options{})
+	a := newApplication(w, 2)
+	w.feed("orders", 0, 1)
+	a.consume(1, ConsumerOptions{})
+	w.until("delivery", func() bool { return len(a.unsettled) == 1 })
+	old := a.unsettled[0]
+
+	w.broker.Restore(9, 1)
+	w.replacements++
+	w.feed("orders", 0, 1)
+	w.until("the new delivery", func() bool { return w.core.subscriber.consumers[0].buffered().count == 1 && w.sawEvent(EventLost) })
+	a.settle(0, SettleAck, 0)
+	w.until("its handler", func() bool { return len(a.unsettled) == 1 })
+	if d := a.unsettled[0]; d.DeliveryID != old.DeliveryID || string(d.Value) != w.value(0, 1) || w.allSettled() {
+		t.Fatalf("%+v follows %+v", d, old)
+	}
+	a.until("settled", w.allSettled)
+}
+
 // Goal: when a topic is deleted, its consumers end and its producers stay. When
 // the broker has other data, both create the topic again, unless MustExist is
 // set.

@@ -173,6 +173,8 @@
 //	    process.
 //	C19 With WorkAhead, a job that is no suspect waits for a slot only if it
 //	    has MayWait, and for at most aheadWaitMax.
+//	C20 No two jobs that a worker has handed out have the same delivery id, nor
+//	    two deliveries of a consumer's partition.
 //
 // # What it does not do
 //

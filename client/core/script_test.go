@@ -22,6 +22,7 @@ type script struct {
 	features uint32
 	msgFlags uint16 // further flags of each MSG
 	jobTag   wire.JobTag
+	cluster  [16]byte
 	lineage  [6]byte
 
 	conn       net.ConnID // that was dialed last
@@ -36,7 +37,7 @@ const scriptLease = 30 * clock.Second
 var scriptCluster = [16]byte{7}
 
 func newScript(t *testing.T, features uint32) *script {
-	s := &script{t: t, core: New(Options{Addrs: []string{"a:1"}}), now: 1, features: features}
+	s := &script{t: t, core: New(Options{Addrs: []string{"a:1"}}), now: 1, features: features, cluster: scriptCluster}
 	s.connect()
 	return s
 }
@@ -49,7 +50,7 @@ func (s *script) connect() {
 	s.reader, s.unanswered = wire.FrameReader{}, nil
 	s.turn(Input{Kind: InputNet, Net: net.Event{Kind: net.EventOpened, Conn: s.conn}})
 	s.unanswered = nil
-	res := wire.ConnectResult{HasHint: true, HasInfo: true, Info: wire.ServerInfo{ClusterID: scriptCluster, Features: s.features, Lineage: s.lineage}}
+	res := wire.ConnectResult{HasHint: true, HasInfo: true, Info: wire.ServerInfo{ClusterID: s.cluster, Features: s.features, Lineage: s.lineage}}
 	s.push(res.AppendOK(nil))
 }
 

@@ -150,6 +150,12 @@ func (j *leasedJob) isInDoubt() bool {
 // start hands the job to the application.
 func (j *leasedJob) start() {
 	w := j.worker
+	if w.running[j.DeliveryID] != nil {
+		// A broker with other data repeats delivery ids, and the application
+		// names a job by its id (C20). This job comes again with another one.
+		j.settle(&settlement{settle: SettleDrop})
+		return
+	}
 	j.state, j.startedAt = jobRunning, w.now
 	w.running[j.DeliveryID] = j
 	assert(len(w.running) <= w.opt.Slots, "C16: more jobs run than the worker has slots")

@@ -40,6 +40,21 @@ func TestWorkerDemand(t *testing.T) {
 	s.expect("run 5; run 6; run 7; run 8; run 9; run 10")
 }
 
+// Goal: a broker with other data repeats a delivery id while a handler still
+// has it. That handler's result does not settle the new job (C20).
+func TestWorkerWithRepeatedDeliveryID(t *testing.T) {
+	s := newWorkerScript(t, WorkerOptions{Slots: 2})
+	s.serve('b', 1)
+	s.cut()
+	s.cluster[0]++
+	s.connect()
+	s.log = nil
+	s.serve('c', 1)
+	s.expect("unseen 1; wait d 1")
+	s.serve('d', 101)
+	s.expect("run 101")
+}
+
 // Goal: a handler goes on over lost connections, and its result follows the
 // reconnect before any receive. Only a dead receipt ends a job.
 func TestWorkerKeepsItsJobs(t *testing.T) {

@@ -20,7 +20,8 @@ type Broker struct {
 	Config node.Config
 	Token  string
 
-	// Old makes it a broker that knows no client flag but LEADER_HINT.
+	// Old makes it a broker that knows no client flag but LEADER_HINT, and
+	// ignores SHARE_CREDIT.
 	Old bool
 	// EditInfo, if it is set, changes each SERVER_INFO.
 	EditInfo func(*wire.ServerInfo)
@@ -48,6 +49,8 @@ type Broker struct {
 	// renew a lease.
 	Requests [256]int
 	Renewals int
+	// CreditSets counts the CREDIT SETs that the node has accepted.
+	CreditSets int
 
 	now            clock.Instant
 	running        *process // nil until it is needed

@@ -92,6 +92,7 @@ func (s *Session) checkAnswer(request, answer wire.Frame) {
 func (s *Session) checkCredit(m wire.Credit, res wire.CreditResult) {
 	sub := s.subs[m.SubscriptionID]
 	if m.Mode == wire.CreditSet {
+		s.b.CreditSets++
 		sub.spentCount = spent(int64(m.CreditCount), int64(res.GrantedCount))
 		sub.spentBytes = spent(int64(m.CreditBytes), int64(res.GrantedBytes))
 		return

@@ -104,6 +104,12 @@ func (s *Session) forward(f wire.Frame) {
 			m.ProducerID += b.producerOffset
 			frame = m.Append(nil)
 		}
+		if f.Op == wire.OpSub && b.Old {
+			// No broker shares credit unless it also answers SERVER_INFO.
+			m := decode[wire.Sub](f.Payload)
+			m.Flags &^= wire.FlagSubShareCredit
+			frame = m.Append(nil)
+		}
 		if s.send(r, frame); f.Op != wire.OpPull && b.RefuseAfter != nil {
 			s.submit()
 			r.refuseBy(b.RefuseAfter)
