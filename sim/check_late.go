@@ -110,6 +110,21 @@ func (l *lateWatch) opProposed(_ *simNode, o *op.Op, now op.LogMillis) {
 	l.proposedAt, l.proposedTime = l.mono, now
 	l.checkBlame(o)
 	l.noteBudgets()
+	if o.Kind == op.KindDeal {
+		l.noteDefers(o)
+	}
+}
+
+// noteDefers notes a batch that uses up the due times by itself. The node
+// counts its steps only after it has proposed them.
+func (l *lateWatch) noteDefers(deal *op.Op) {
+	var defers int64
+	for k := range deal.Steps() {
+		if deal.Step(k).Action == op.ActionDefer {
+			defers++
+		}
+	}
+	l.note(stage.LowDueTimes, defers > 0 && defers+int64(l.node.process.Sessions().Stats().DueTimes) >= 2*l.w.delays.maxDelayed)
 }
 
 func (l *lateWatch) opApplied(*simNode, *op.Header, *op.Op, *machine.Result) { l.noteBudgets() }

@@ -549,10 +549,21 @@ func (m *jobModel) noteReady(v machine.View) {
 // ifCannotDefer waives a check if the job comes after a delayed one, which its
 // group may be unable to skip because of max_delayed (limits.md).
 func (m *jobModel) ifCannotDefer(v machine.View, seq op.Sequence, at op.LogMillis) waiver.Reason {
+	reason := m.w.leader.health.If(stage.LowDueTimes)
+	if reason == "" {
+		return ""
+	}
 	g, _ := v.Group(m.group.id)
 	c, _ := v.Cursor(g.ID, m.partition)
-	notDue, _ := v.NotDue(g.Topic, m.partition, c.NextFirst, at, 1)
-	return waiver.When(notDue > 0 && seq > c.NextFirst, m.w.leader.health.If(stage.LowDueTimes))
+	// The delayed job need not be at the cursor, because one batch may start
+	// the jobs before it and then stop there.
+	for k := c.NextFirst; k < seq; k++ {
+		// NotDue would not do, because at may be before the last op.
+		if due, ok := v.CameDue(g.Topic, m.partition, k); ok && due > int64(at) {
+			return reason
+		}
+	}
+	return ""
 }
 
 // ready returns the sequence of a job that any receive could have at a log
