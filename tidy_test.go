@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -41,7 +42,7 @@ var rooms = []room{
 	{path: "internal/rebinding"},
 	{path: "internal/connlimit"},
 	{path: "internal/hangup", may: []string{"golang.org/x/sys/unix"}},
-	{path: "internal/testtime"},
+	{path: "internal/testtime", may: []string{"pgregory.net/rapid"}},
 	{path: "internal/crashtest", may: []string{"disk", "sim/simdisk"}},
 	{path: "internal/testkit", may: []string{"internal/testtime", "golang.org/x/sys/unix"}},
 	{path: "internal/testbroker", may: []string{"client", "node", "node/driver", "node/store"}},
@@ -453,6 +454,22 @@ func eachGoFile(t *testing.T, visit func(name, text string)) {
 	})
 	if err != nil || files < 500 {
 		t.Fatal(files, err)
+	}
+}
+
+// Goal: `go test ./...` tries the same cases each time.
+func TestPropertiesHaveFixedSeeds(t *testing.T) {
+	checks := regexp.MustCompile(`rapid[.](Make)?Check[(]`)
+	drawn, fixed := map[string]bool{}, map[string]bool{}
+	eachGoFile(t, func(name, text string) {
+		dir := filepath.Dir(name)
+		drawn[dir] = drawn[dir] || checks.MatchString(text)
+		fixed[dir] = fixed[dir] || strings.Contains(text, `/internal/testtime/fixedseed"`)
+	})
+	for dir, draws := range drawn {
+		if draws && !fixed[dir] {
+			t.Errorf("%s uses rapid, so one of its test files must import internal/testtime/fixedseed", dir)
+		}
 	}
 }
 

@@ -255,6 +255,12 @@ step_nightly_models() {
   # A start that destroys both slots of the superblock takes 4000 checks to find.
   packages_with "$model" | grep '^./node/store' | test_matching "$model" -count=1 -timeout 2h -rapid.checks=4000
   packages_with "$model" | grep -v '^./node/store' | test_matching "$model" -count=1 -timeout 2h -rapid.checks=1000
+  # Its faults are as rare as one in 50 000 cases, each of which takes a millisecond.
+  go test ./client/core -run TestConsumeProperties -count=1 -rapid.checks=100000
+  echo "the other generators begin at seed $draw"
+  go test ./client/task -run 'Drawn' -count=1 -first-program "$draw" -programs 1000
+  go test ./client/task/internal/replay -run TestCrowdedRaces -count=1 -first-crowd "$draw" -crowds 3000
+  go test ./node/replica -run TestRandomFaults -count=1 -seed "$draw" -plans 3000
 }
 
 step_nightly_fuzz() {

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"unicode/utf8"
 
+	_ "github.com/mortarmq/mortarmq/internal/testtime/fixedseed"
 	"pgregory.net/rapid"
 )
 

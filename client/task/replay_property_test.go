@@ -15,6 +15,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	_ "github.com/mortarmq/mortarmq/internal/testtime/fixedseed"
 	"pgregory.net/rapid"
 
 	"github.com/mortarmq/mortarmq/broker/brokertest"

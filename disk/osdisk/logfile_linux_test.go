@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	_ "github.com/mortarmq/mortarmq/internal/testtime/fixedseed"
 	"golang.org/x/sys/unix"
 	"pgregory.net/rapid"
 

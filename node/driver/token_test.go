@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	_ "github.com/mortarmq/mortarmq/internal/testtime/fixedseed"
 	"pgregory.net/rapid"
 )
 

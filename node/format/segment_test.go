@@ -8,6 +8,7 @@ import (
 	"reflect"
 	"testing"
 
+	_ "github.com/mortarmq/mortarmq/internal/testtime/fixedseed"
 	"github.com/mortarmq/mortarmq/node/op"
 	"pgregory.net/rapid"
 )

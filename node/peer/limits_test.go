@@ -8,6 +8,7 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/internal/testtime"
+	_ "github.com/mortarmq/mortarmq/internal/testtime/fixedseed"
 	"github.com/mortarmq/mortarmq/net"
 	"pgregory.net/rapid"
 

@@ -3,6 +3,7 @@ package replica
 import (
 	"testing"
 
+	_ "github.com/mortarmq/mortarmq/internal/testtime/fixedseed"
 	"pgregory.net/rapid"
 
 	"github.com/mortarmq/mortarmq/node/op"

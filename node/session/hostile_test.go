@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"testing"
 
+	_ "github.com/mortarmq/mortarmq/internal/testtime/fixedseed"
 	"pgregory.net/rapid"
 
 	"github.com/mortarmq/mortarmq/clock"

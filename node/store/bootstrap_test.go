@@ -5,6 +5,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/disk"
 	"github.com/mortarmq/mortarmq/internal/testtime"
+	_ "github.com/mortarmq/mortarmq/internal/testtime/fixedseed"
 	"github.com/mortarmq/mortarmq/sim/simdisk"
 	"pgregory.net/rapid"
 )

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"testing"
 
+	_ "github.com/mortarmq/mortarmq/internal/testtime/fixedseed"
 	"pgregory.net/rapid"
 
 	"github.com/mortarmq/mortarmq/clock"

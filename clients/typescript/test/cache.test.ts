@@ -97,7 +97,8 @@ async function trace(seed: number, replayCacheBytes: number | undefined): Promis
 }
 
 test("a cached replay sees what an uncached one sees", async () => {
-  for (let seed = 1; seed <= Number(process.env.RUNS ?? 2); seed++) {
+  const first = Number(process.env.SEED ?? 1);
+  for (let seed = first; seed < first + Number(process.env.RUNS ?? 2); seed++) {
     const sizes = [0, 2000, undefined];
     const [uncached, ...cached] = await Promise.all(sizes.map((bytes) => trace(seed, bytes)));
     assert.deepEqual(cached, [uncached, uncached], `seed ${seed}`);

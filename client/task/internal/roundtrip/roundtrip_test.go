@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	_ "github.com/mortarmq/mortarmq/internal/testtime/fixedseed"
 	"pgregory.net/rapid"
 )
 
