@@ -15,6 +15,7 @@ import (
 	"github.com/mortarmq/mortarmq/client/core"
 	"github.com/mortarmq/mortarmq/internal/endpoint"
 	"github.com/mortarmq/mortarmq/internal/reason"
+	"github.com/mortarmq/mortarmq/internal/workflow"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -59,8 +60,11 @@ func (c *Client) callInto(ctx context.Context, r endpoint.Request, answer any, w
 }
 
 // repeatCall sends m until it has an answer or a lasting refusal. It does so
-// after an unknown outcome only if m is repeatable.
+// after an unknown outcome only if m is repeatable. A worker's own call waits
+// through more refusals than others: see workflow.WaitKey.
 func (c *Client) repeatCall(ctx context.Context, m *wire.Call, repeatable bool, answer any, whenBusy error) error {
+	onWait, isOfWorker := ctx.Value(workflow.WaitKey{}).(func(error))
+	repeatable = repeatable || isOfWorker
 	unknown := false
 	isChange := string(m.Method) != http.MethodGet && string(m.Method) != wire.MethodStream
 	for pause := callPauseMin; ; pause = min(2*pause, callPauseMax) {
@@ -78,6 +82,12 @@ func (c *Client) repeatCall(ctx context.Context, m *wire.Call, repeatable bool, 
 			return whenBusy
 		}
 		transient := outcome.Err.Reason == core.ReasonDisconnected || isPassing(e)
+		if !transient && isOfWorker && workerWaitsFor(m, e) {
+			transient = true
+			if pause == callPauseMax {
+				onWait(e)
+			}
+		}
 		if !transient || unknown && !repeatable {
 			return e
 		}
@@ -151,6 +161,24 @@ func isPassing(e *Error) bool {
 	}
 	info, _ := e.Code.Info()
 	return info.Retry == wire.RetryLeader
+}
+
+// workerWaitsFor reports whether a worker repeats a call after a refusal that
+// is not passing, such as that of a leader without followers.
+func workerWaitsFor(m *wire.Call, e *Error) bool {
+	switch {
+	case e.Reason == reason.FormatVersion, e.Reason == reason.AnswerTooLarge:
+		return false
+	case string(m.Method) == wire.MethodWorkflow && errors.Is(e, ErrQuota):
+		// Package task limits this wait, because other jobs may need the slot
+		// to make room.
+		return false
+	case e.Code == wire.CodeQuotaExceeded:
+		// Only an operator lifts a limit on queues or schedules.
+		return e.Reason == reason.GroupsMemory
+	}
+	info, _ := e.Code.Info()
+	return info.Retry == wire.RetryBackoff
 }
 
 // groupOf returns group, or for "" the name of the queue's default group.

@@ -216,8 +216,10 @@ func (w *Worker) settled(s *core.Settled) {
 	defer w.mu.Unlock()
 	if onSettled := w.watched[s.Given]; onSettled != nil {
 		delete(w.watched, s.Given)
-		// The second is the answer to a repeat whose first try has counted.
-		if !s.Lost && s.Code == wire.CodeOK || s.Lost && s.Code == wire.CodeUnknownDelivery {
+		// A repeat finds no delivery if its first try was stored. But once the
+		// lease may have expired, another worker may have ended the job.
+		wasStoredBefore := s.Lost && s.Code == wire.CodeUnknownDelivery && s.WithinLease
+		if !s.Lost && s.Code == wire.CodeOK || wasStoredBefore {
 			onSettled(s.Settle)
 		}
 	}

@@ -130,6 +130,7 @@ type Settled struct {
 	Partition      uint16
 	Settle         Settle
 	Lost           bool
+	WithinLease    bool // of a worker: the answer came before the lease could expire
 	Code           wire.Code
 	Sequence       uint64
 	DeliveryID     uint64 // the delivery that was settled: the newest of the message

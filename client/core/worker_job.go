@@ -42,6 +42,7 @@ type leasedJob struct {
 	renewal   *settlement // the unanswered extend
 	renewedAt clock.Instant
 	heardAt   clock.Instant // of its arrival, or the last answer to a renewal
+	heldUntil clock.Instant // the broker has confirmed its lease up to then
 	result    *settlement   // from jobSettling on
 	lost      bool          // EventJobLost was reported
 	cancelled bool          // EventJobCancelled was reported
@@ -66,7 +67,7 @@ func (j *leasedJob) name() messageName {
 func (j *leasedJob) arrive() {
 	w := j.worker
 	j.Consumer, j.heardAt = w.handle, w.now
-	j.arrivedAt = w.now
+	j.arrivedAt, j.heldUntil = w.now, w.now.Add(j.Lease)
 	j.lineage = w.shared.conn.lineages.Current()
 	old := w.jobs[j.name()]
 	switch {
@@ -95,7 +96,7 @@ func (j *leasedJob) arrive() {
 // adopt continues the job under the receipt of a later delivery.
 func (j *leasedJob) adopt(later *leasedJob) {
 	j.stopRenewing()
-	j.Receipt, j.Lease = later.Receipt, later.Lease
+	j.Receipt, j.Lease, j.heldUntil = later.Receipt, later.Lease, later.heldUntil
 	j.hasForked = j.hasForked || later.lineage != j.lineage
 	j.leaseBegan(j.worker.now)
 }
@@ -255,7 +256,7 @@ func (j *leasedJob) answered(s *settlement, err Err) {
 		j.failWith(&err)
 	case s == j.result:
 		w.ahead.roundTrip.add(w.now.Sub(j.settledAt))
-		w.out.Settled = append(w.out.Settled, Settled{Consumer: w.handle, Partition: j.Partition, Settle: s.settle,
+		w.out.Settled = append(w.out.Settled, Settled{Consumer: w.handle, Partition: j.Partition, Settle: s.settle, WithinLease: w.now < j.heldUntil,
 			Lost: err.Unknown, Code: err.Code, Sequence: j.Sequence, DeliveryID: s.receipt.DeliveryID, Given: j.given()})
 		j.done()
 	}
@@ -294,6 +295,9 @@ func (j *leasedJob) renewalAnswered(err Err) {
 	default:
 		// After any other refusal the receipt may still be valid.
 		j.leaseBegan(j.renewedAt)
+		if !err.Failed() || err.Code == wire.CodeJobCancelled {
+			j.heldUntil = j.renewedAt.Add(j.Lease)
+		}
 		if err.Code == wire.CodeJobCancelled {
 			j.cancel()
 		}

@@ -101,6 +101,8 @@ type App struct {
 	checks    atomic.Int32 // calls of Check under way
 	stuck     atomic.Int32 // see Health.Stuck
 
+	waitReported atomic.Pointer[time.Time] // see reportWait
+
 	beforeChange func(context.Context, request) error // nil outside a simulation
 }
 
@@ -250,9 +252,17 @@ func (a *App) Resume(ctx context.Context, queue string) error {
 // It also warns of a schedule that is no longer declared, and of a queue that
 // lacks the retries that an app would have given it.
 //
-// It logs outages and trouble, unless client.Options.OnConnection and
-// opt.OnTrouble handle those.
+// Its start and the calls of its workflows wait while the broker cannot serve
+// them, as when a cluster has lost its majority. It logs outages and trouble,
+// unless client.Options.OnConnection and opt.OnTrouble handle those. It also
+// logs why it has returned, because a go statement drops the error.
 func (a *App) Work(ctx context.Context, opt client.WorkerOptions, queues ...string) error {
+	err := a.work(ctx, opt, queues)
+	a.reportEnd(ctx, err)
+	return err
+}
+
+func (a *App) work(ctx context.Context, opt client.WorkerOptions, queues []string) error {
 	if len(a.routes) == 0 {
 		return errors.New("mortarmq: the app handles no task: call Handle of a task first")
 	}
@@ -268,9 +278,9 @@ func (a *App) Work(ctx context.Context, opt client.WorkerOptions, queues ...stri
 	defer a.reportSlowStart(working).Stop()
 
 	for _, queue := range queues {
-		err := a.declare(ctx, queue, false)
+		err := a.declare(a.asWorker(ctx), queue, false)
 		if errors.Is(err, client.ErrNotFound) { // the queue was deleted between two requests
-			err = a.declare(ctx, queue, false)
+			err = a.declare(a.asWorker(ctx), queue, false)
 		}
 		if err != nil {
 			return err
@@ -304,6 +314,12 @@ func (a *App) Work(ctx context.Context, opt client.WorkerOptions, queues ...stri
 		}
 	}
 	return err
+}
+
+// asWorker returns the context for a call that a worker makes on its own, which
+// waits through an outage. The application's code must never get that context.
+func (a *App) asWorker(ctx context.Context) context.Context {
+	return context.WithValue(ctx, workflow.WaitKey{}, a.reportWait)
 }
 
 func (a *App) runWorker(ctx context.Context, queue string, w *client.Worker) error {
@@ -344,7 +360,7 @@ func (a *App) Handler(queue string) client.Handler {
 		}
 		chunks, spent, start := &chunkWriter{ctx: ctx}, new(usage), new(recordedStart)
 		for rerun := replay.Rerun(nil); ; {
-			r := a.newRun(queue, d.Task(), cmp.Or(d.Workflow(), d.JobID()), brokerStore{brokerReader{a, queue, d.JobID()}, d})
+			r := a.newRun(queue, d.Task(), cmp.Or(d.Workflow(), d.JobID()), brokerStore{a.readerOf(queue, d), d})
 			r.delivery, r.log, r.keepsPlace = d, log, d.KeepsPlace()
 			r.chunks, r.usage, r.start = chunks, spent, start
 			if err := r.work(ctx, rerun); !r.runsAgain {
@@ -370,6 +386,7 @@ func (r *run) work(ctx context.Context, rerun replay.Rerun) error {
 		return client.ReleaseAfter(formatPause, err)
 	}
 	r.warnOfMissingHooks()
+	r.reportExtraAttempt(ctx)
 	if err := r.recordStart(ctx); err != nil {
 		r.reportFailure(ctx, err)
 		return err

@@ -293,7 +293,7 @@ func (c *check) checkJob(ctx context.Context, queue string, w *api.Workflow) err
 			return err
 		}
 		w.Job = job
-		if w.Steps, err = (brokerReader{c.app, queue, job.ID}).steps(ctx); err != nil {
+		if w.Steps, err = (brokerReader{app: c.app, queue: queue, id: job.ID}).steps(ctx); err != nil {
 			return err
 		}
 		result = c.replay(ctx, queue, w)
@@ -314,7 +314,7 @@ func (c *check) replay(ctx context.Context, queue string, w *api.Workflow) check
 	if err != nil {
 		return checkreport.Result{Outcome: checkreport.Fails, Cause: err.Error()}
 	}
-	r := a.newRun(queue, task, d.Workflow(), brokerStore{brokerReader{a, queue, w.Job.ID}, d})
+	r := a.newRun(queue, task, d.Workflow(), brokerStore{brokerReader{app: a, queue: queue, id: w.Job.ID}, d})
 	r.delivery, r.args, r.isDry, r.stopsAtPlace = d, d.Value, true, true
 	r.load(&w.Steps)
 	r.beginReplay(nil)

@@ -41,7 +41,7 @@ var (
 		"publish": "args options label deduplicated same_as times", "publish_json": "json options", "signal": "value id job unique times",
 		"cancel": "", "retry": "skip_failed from_step", "result": "follow_retries value",
 		"call_in_place": "", "create": "", "schedule": "task", "task_schedule": "task cron tz", "sync": "", "deploy": "version edition", "proceed": "", "wake": "",
-		"expect": "job waits_for result error", "effects": "", "counts": "", "stored": "job", "settings": "", "logged": "times",
+		"expect": "job waits_for result error", "effects": "", "counts": "", "stored": "job", "settings": "", "logged": "times level",
 		"questions": "timeout label", "answer": "value",
 		"effect": "", "reach_queue": "", "reach": "", "status": "job value timeout", "children": "job", "runs": "job", "search": "finds",
 		"pause": "", "resume": "", "queue_info": "", "purge_dead": "", "health": "", "stream": "job state", "follow": "job",

@@ -30,7 +30,7 @@ func (a *App) lacksFormat(ctx context.Context, queue string, version int64) bool
 	if a.format.Load() >= version {
 		return false
 	}
-	found, err := a.c.Queue(ctx, queue)
+	found, err := a.c.Queue(a.asWorker(ctx), queue)
 	if err != nil {
 		return false
 	}

@@ -62,6 +62,18 @@ func (r *run) reportOnce(ctx context.Context, text string, err error) {
 	r.report(ctx, level, text, slog.Any("error", err))
 }
 
+// reportExtraAttempt says, once for each task, that a job has more attempts
+// than the task now declares. A hotfix may have been meant to stop it.
+func (r *run) reportExtraAttempt(ctx context.Context) {
+	d, declared := r.delivery, r.app.routes[r.task].Attempts
+	if declared <= 0 || d.Failures() < declared || !r.app.warned.add(r.app.currentName(r.task), "an extra attempt") {
+		return
+	}
+	r.report(ctx, slog.LevelInfo, "a job runs beyond the attempts of its task, because it keeps the attempts that it was published with. "+
+		"To stop such jobs, cancel them with: mortarmq jobs cancel",
+		slog.Int("task_attempts", declared), slog.Int("job_attempts", d.MaxAttempts))
+}
+
 // reportOutages logs when the client loses the broker, and when it has it back.
 func (a *App) reportOutages() (stop func()) {
 	isDown := false
@@ -75,6 +87,32 @@ func (a *App) reportOutages() (stop func()) {
 		}
 		isDown = err != nil
 	})
+}
+
+// waitReportPeriod is the least time between two lines of reportWait.
+const waitReportPeriod = time.Minute
+
+// reportWait logs the refusal for which a worker's call is waiting.
+func (a *App) reportWait(err error) {
+	last := a.waitReported.Load()
+	isDue := last == nil || time.Since(*last) >= waitReportPeriod
+	if isDue && a.waitReported.CompareAndSwap(last, new(time.Now())) {
+		a.log().Warn("the broker cannot serve a call now; the worker keeps trying", "error", err)
+	}
+}
+
+// reportEnd logs why Work returns err. The end of its context or of its client
+// is how a program stops a worker, and so is no error.
+func (a *App) reportEnd(ctx context.Context, err error) {
+	isStop := ctx.Err() != nil && errors.Is(err, context.Cause(ctx))
+	switch {
+	case isStop:
+		a.log().InfoContext(ctx, "the worker has stopped, because the context of Work has ended", "cause", err)
+	case errors.Is(err, client.ErrClosed):
+		a.log().InfoContext(ctx, "the worker has stopped, because its client is closed")
+	default:
+		a.log().ErrorContext(ctx, "the worker has stopped after an error", "error", err)
+	}
 }
 
 // stallPatience is how long something may keep a worker from taking jobs before

@@ -43,7 +43,7 @@ type childrenQuery struct{ state, after string }
 
 // fetch returns the job's steps, and reads only those that the cache lacks.
 func (r *run) fetch(ctx context.Context) (*api.Steps, error) {
-	job, cache := brokerReader{r.app, r.queue, r.delivery.JobID()}, r.app.cache
+	job, cache := r.app.readerOf(r.queue, r.delivery), r.app.cache
 	old, token := cache.Get(r.cacheKey()), ""
 	if old != nil {
 		token = old.page.CacheToken

@@ -71,7 +71,10 @@ type brokerStore struct {
 	job *client.Delivery
 }
 
-func (b brokerStore) other(queue, job string) reader { return brokerReader{b.app, queue, job} }
+func (b brokerStore) other(queue, job string) reader {
+	b.queue, b.id = queue, job
+	return b.brokerReader
+}
 
 func (b brokerStore) change(running context.Context, req request) workflow.Outcome {
 	if b.app.beforeChange != nil {
@@ -79,7 +82,7 @@ func (b brokerStore) change(running context.Context, req request) workflow.Outco
 			return workflow.Outcome{Err: err}
 		}
 	}
-	ctx, cancel := context.WithCancel(context.WithoutCancel(running))
+	ctx, cancel := context.WithCancel(b.forCall(context.WithoutCancel(running)))
 	defer cancel()
 	defer context.AfterFunc(running, func() { time.AfterFunc(sendGrace, cancel) })()
 
@@ -101,6 +104,7 @@ func (b brokerStore) change(running context.Context, req request) workflow.Outco
 }
 
 func (b brokerStore) untakenSignals(ctx context.Context) int {
+	b.isOfWorker = false // a warning is not worth a wait
 	steps, _ := b.readSteps(ctx, "", "cut", "1")
 	return len(slices.DeleteFunc(steps.Signals, func(s api.PendingSignal) bool { return s.Unasked })) // Ask reports those
 }
@@ -120,13 +124,26 @@ func (dryStore) setProgress([]byte) error { return nil }
 
 // brokerReader reads any job's workflow at the broker.
 type brokerReader struct {
-	app       *App
-	queue, id string
+	app        *App
+	queue, id  string
+	isOfWorker bool // and not of App.Check, so its calls wait through an outage
+}
+
+// readerOf returns the reader of a job that a worker runs.
+func (a *App) readerOf(queue string, d *client.Delivery) brokerReader {
+	return brokerReader{app: a, queue: queue, id: d.JobID(), isOfWorker: true}
+}
+
+func (b brokerReader) forCall(ctx context.Context) context.Context {
+	if b.isOfWorker {
+		return b.app.asWorker(ctx)
+	}
+	return ctx
 }
 
 func (b brokerReader) children(ctx context.Context, set, state, after string) (api.Children, error) {
 	args := endpoint.At(b.queue, b.id).With("set", set, "state", state, "after", after)
-	return endpoint.Call(ctx, unexported.Of(b.app.c), endpoint.Children, args)
+	return endpoint.Call(b.forCall(ctx), unexported.Of(b.app.c), endpoint.Children, args)
 }
 
 func (b brokerReader) steps(ctx context.Context) (api.Steps, error) { return b.readSteps(ctx, "") }
@@ -139,7 +156,7 @@ func (b brokerReader) readSteps(ctx context.Context, token string, params ...str
 		if token != "" && (after == "0" || all.Incremental) {
 			args = args.With("cached", token)
 		}
-		return endpoint.Call(ctx, unexported.Of(b.app.c), endpoint.Steps, args)
+		return endpoint.Call(b.forCall(ctx), unexported.Of(b.app.c), endpoint.Steps, args)
 	}
 	all, err = read("0")
 	for err == nil && all.Next != "" {

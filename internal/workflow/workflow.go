@@ -17,6 +17,12 @@ var ErrSuspended = errors.New("mortarmq: the job is suspended, and its receipt i
 // context, the acks of those receipts have wire.FlagAckMadeCalls.
 type MadeCallsKey struct{}
 
+// WaitKey is the key of a context's func(error), which marks a worker's own
+// calls. All of them are safe to repeat, and are repeated through an outage,
+// because leases are paused meanwhile. The function gets the refusals of a call
+// that has waited for about a second.
+type WaitKey struct{}
+
 // Diverged is the error with which a handler has its job held. It needs
 // client.Delivery.KeepsPlace.
 type Diverged struct{ Err error }
