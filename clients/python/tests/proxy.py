@@ -4,7 +4,7 @@ import contextlib
 import http.client
 import select
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 
@@ -21,6 +21,8 @@ class Proxy(ThreadingHTTPServer):
         self.delay: dict[str, float] = {}  # seconds until each of these reaches the broker
         self.abandoned: list[str] = []  # given up during their delay
         self.foreign: dict[str, tuple[int, bytes]] = {}  # given in place of the broker
+        # Likewise, by the method and the last segment. None lets a request pass.
+        self.refuse: Callable[[str, str], tuple[int, bytes] | None] = lambda *_: None
         self.location = ""  # is a header of each answer
         self.lineage = ""  # likewise
         self.rejected: dict[str, str | None] = {}  # the lineages that each action last rejected
@@ -43,7 +45,7 @@ class Relay(BaseHTTPRequestHandler):
         body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
         self.server.bodies.append(body)
         self.server.rejected[action] = self.headers["Mortarmq-Reject-Lineages"]
-        if foreign := self.server.foreign.get(action):
+        if foreign := self.server.foreign.get(action) or self.server.refuse(self.command, action):
             self.answer(*foreign)
             return
         if self.server.unknown and self.server.unknown in self.path.encode() + body:
@@ -78,7 +80,7 @@ class Relay(BaseHTTPRequestHandler):
         self.end_headers()
         self.wfile.write(body)
 
-    do_GET = do_PUT = do_POST
+    do_GET = do_PATCH = do_PUT = do_POST
 
     def log_message(self, *_: object) -> None:
         pass

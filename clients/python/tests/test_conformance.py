@@ -847,12 +847,13 @@ class World(contextlib.ExitStack):
             stored = self.main.info().settings
             assert {name: stored[name] for name in settings} == settings
 
-    def do_logged(self, pattern: str, times: int) -> None:
+    def do_logged(self, pattern: str, times: int, level: str = "warning") -> None:
         # Another thread writes the log, and these wait for it.
         self.working.close()
         self.app.client.close()
-        warnings = [r.getMessage() for r in self.log.records if r.levelno >= logging.WARNING]
-        lines = [line for line in warnings if re.search(pattern, line)]
+        lowest = getattr(logging, level.upper())
+        logged = [r.getMessage() for r in self.log.records if r.levelno >= lowest]
+        lines = [line for line in logged if re.search(pattern, line)]
         assert len(lines) == times, self.log.messages
 
 
@@ -889,6 +890,8 @@ def test_conformance(
         pytest.skip("a plain function awaits nothing")
     if case.large and (backend, kind) in [("broker", "function"), ("fake", "coroutine")]:
         pytest.skip("a large case runs once with each backend, and once with each kind")
+    if any(event.get("level") == "info" for event in case.events):
+        caplog.set_level(logging.INFO, "mortarmq")
     with World(case, broker.url, backend, kind == "coroutine", caplog) as world:
         for event in case.events:
             happen = bind(world, event, "only", "except", "refused")

@@ -4,15 +4,17 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import time
 from collections import deque
 from collections.abc import Callable
 
-from .._errors import MortarMQError, UnavailableError
+from .._errors import MortarMQError, UnavailableError, reason_of
 from .._job import mistake
 from .._loop import Reply, io_loop, spawn
 from .._transport.http import back_off
 from .._values import JSON, to_json
 from .backend import Backend
+from .saves import TRY_SECONDS
 
 # The broker's limits for one write. A larger chunk goes alone.
 _BATCH_CHUNKS_MAX = 1000
@@ -92,7 +94,11 @@ class StreamWriter:
         return chunks[: sum(size <= _BATCH_BYTES_MAX for size in sizes) or 1]
 
     async def send(self, chunks: list[bytes]) -> None:
-        """Repeat a write through an outage, in which leases stand still."""
+        """Repeat a write through an outage, in which leases stand still.
+
+        It waits only briefly for room, because other jobs may need the slot to make some.
+        """
+        deadline = time.monotonic() + TRY_SECONDS
         head = to_json(self._fields | {"first": self._stored}).encode()
         item = b'%b,"chunks":[%b]}' % (head[:-1], b",".join(chunks))
         for failures in itertools.count(1):
@@ -101,7 +107,11 @@ class StreamWriter:
             try:
                 await reply.wait_async()
                 return
-            except UnavailableError:
-                if self._is_cancelled():
+            except MortarMQError as error:
+                lacks_room = error.code == "QUOTA_EXCEEDED" and reason_of(error) != "workflow_limit"
+                may_get_room = lacks_room and time.monotonic() < deadline
+                if self._is_cancelled() or not (
+                    isinstance(error, UnavailableError) or may_get_room
+                ):
                     raise
             await back_off(failures)

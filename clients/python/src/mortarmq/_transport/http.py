@@ -455,13 +455,15 @@ class Http:
         may_be_empty: bool = False,
         headers: Mapping[str, str] | None = None,
         tried: list[Try] | None = None,
+        on_unknown: Callable[[], object] | None = None,
     ) -> JSON:
         """Send a request until a broker serves or refuses it.
 
         `key` is its Idempotency-Key, and `wait` the time for which the broker may hold it.
         After `patience` more seconds of silence the next address is tried, and with
         `move_on` at once. `items` has the numbers of items that the answer may have.
-        A try in `tried` is taken out, and counts as the first.
+        A try in `tried` is taken out, and counts as the first. `on_unknown` is called on
+        the I/O loop after each try that has failed, but may have had its effect.
         """
         if query and (given := {name: v for name, v in query.items() if v is not None}):
             path += "?" + urlencode(given, errors="surrogateescape")
@@ -510,6 +512,8 @@ class Http:
                             raise AuthError(error.message) from error.__cause__
                     self.lineages.on_refusal(self._shown_urls[index], error)
                     unknown |= error.outcome_unknown
+                    if error.outcome_unknown and on_unknown:
+                        on_unknown()
                     failures += 1
                     self._move_on(index, turn)
                     # The last try is cut short, so an earlier answer says more.

@@ -8,14 +8,14 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Mapping
 from typing import NamedTuple, TypeAlias
 
-from .._errors import AuthError, MortarMQError, NotFoundError
+from .._errors import AuthError, MortarMQError, NotFoundError, UnavailableError
 from .._hooks import HOOKS, Ended, EndedChild, EndedChildren
 from .._job import Reject
 from .._queues.facts import Notes
 from .._queues.held import HeldJob
 from .._queues.saved import Saved
 from .._tasks.definition import Definition
-from .._transport.http import segment
+from .._transport.http import back_off, segment
 from .._values import JSON, read_bytes
 from .._workflows.job import Job, held_of
 from .._workflows.saved import read_saved
@@ -70,7 +70,12 @@ async def read_end(hook: Job) -> _End | MortarMQError:
 
     async def read(tail: str, query: JSON) -> JSON:
         assert backend
-        return await backend.call(queue, "GET", f"/jobs{segment(id)}{tail}", query)
+        while True:
+            try:
+                return await backend.call(queue, "GET", f"/jobs{segment(id)}{tail}", query)
+            except UnavailableError:  # an outage must not cost the hook an attempt
+                held_of(hook).raise_if_cancelled()
+            await back_off(5)
 
     try:
         lookup = await read("", {})

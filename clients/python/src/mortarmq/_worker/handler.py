@@ -9,7 +9,7 @@ from functools import partial
 from typing import Any
 
 from .._job import RetryLater, RunAgain
-from .._loop import block_on, on_io_loop, run_now
+from .._loop import block_on, log, on_io_loop, run_now
 from .._queues.held import HeldJob, running_task
 from .._tasks.definition import Definition
 from .._tasks.middleware import Chain
@@ -151,11 +151,24 @@ class TaskHandler:
             self._ask_for_check(held)
         running_task.set(held)
         warn_of_missing_hooks(held, self._task)
+        if held.failures and "receipt" in held.item:  # the trial of `check` has none
+            self._report_extra_attempt(held)
         if "record_starts" in held.rules:
             record_starts(held)
         if self._capture:
             self._capture.begin(held)
         return {} if signature.ended_parameter else signature.parse(job.bytes)
+
+    def _report_extra_attempt(self, job: HeldJob) -> None:
+        """Say once that a job has more attempts than its task. A hotfix may have lowered them."""
+        attempts = self._task.declared.get("attempts")
+        is_extra = isinstance(attempts, int) and 0 < attempts <= job.failures
+        if is_extra and self._task.strictness.is_first_look("an extra attempt"):
+            text = (
+                "job %s runs beyond attempts=%d of its task, because it keeps the attempts that it"
+                " was published with. To stop such jobs, cancel them with: mortarmq jobs cancel"
+            )
+            log.info(text, job.label, attempts, extra=job.names)
 
     def _ask_for_check(self, job: HeldJob) -> None:
         if not job.keeps_place:

@@ -104,9 +104,11 @@ class _Lease:
     receipt: str
     suspect: bool
     began: float
+    held_until: float  # the broker has confirmed the lease up to then
     state: _State = _State.RECEIVED
     renewals: int = 0  # in this state
     outcome: Outcome = None  # from SETTLING on
+    may_be_stored: bool = False  # a try to send its outcome has had an unknown result
     is_stored: bool = False  # the broker has taken its outcome
     report: tuple[str | None, int] = (None, 0)  # as last sent
     report_sent: float = 0
@@ -118,6 +120,28 @@ class _Lease:
     @property
     def nack(self) -> Nack | None:
         return self.outcome if isinstance(self.outcome, Nack) else None
+
+    def note_renewal(self, held_until: float, error: MortarMQError | None) -> None:
+        """`held_until` is where the lease ends at the earliest, if the broker has renewed it."""
+        is_in_time = time.monotonic() < self.held_until
+        if error is None or error.code == "JOB_CANCELLED":
+            self.held_until = max(self.held_until, held_until)
+        elif error.code == "UNKNOWN_DELIVERY" and self.state is _State.SETTLING and is_in_time:
+            # The delivery has ended within its lease, however late the ack's answer comes.
+            self.held_until = math.inf
+
+    def was_stored_before(self, error: MortarMQError) -> bool:
+        """Report whether an ack or nack is refused because an earlier try has stored it.
+
+        Once the lease may have expired, another worker may have ended the job instead.
+        """
+        is_in_time = time.monotonic() < self.held_until
+        return error.code == "UNKNOWN_DELIVERY" and self.may_be_stored and is_in_time
+
+
+def _note_unknown(leases: list[_Lease]) -> None:
+    for lease in leases:
+        lease.may_be_stored = True
 
 
 def _report_of(job: HeldJob) -> tuple[str | None, int]:
@@ -499,7 +523,8 @@ class Leases:
             self._lease_seconds = item["lease_ms"] / 1000
             self._has_next = "failures" in item  # 0.4.0 has neither
             item["topic"] = self._queue
-            lease = _Lease(HeldJob(item), item["receipt"], item.get("suspect", False), now)
+            is_suspect, held_until = item.get("suspect", False), now + self._lease_seconds
+            lease = _Lease(HeldJob(item), item["receipt"], is_suspect, now, held_until)
             lease.job.version = version
             self._held[lease.job] = lease
             leases.append(lease)
@@ -527,12 +552,14 @@ class Leases:
                 repeatable=False,
                 items=[len(batch)],
                 made_calls=_made_calls(batch),
+                on_unknown=partial(_note_unknown, batch),
             )
             self._ack_seconds = time.monotonic() - began
             items = answer.get("next")
             for lease, item in zip(batch, answer["items"], strict=True):
                 del self._kept[lease]
                 if "error" in item:
+                    lease.may_be_stored |= error_of(item["error"]).outcome_unknown
                     self._set_outcome(lease, lease.outcome)
                 else:
                     self._settled(lease)
@@ -613,10 +640,12 @@ class Leases:
 
     async def _extend(self, leases: list[_Lease], move_on: bool = False) -> None:
         fields = {"lease": duration(self._lease_seconds)}
+        held_until = time.monotonic() + self._lease_seconds
         errors = await self._post_receipts(
             "/extend", leases, lambda _: fields, timeout=_RENEWAL_TIMEOUT_SECONDS, move_on=move_on
         )
         for lease, error in zip(leases, errors, strict=True):
+            lease.note_renewal(held_until, error)
             if error is None:
                 lease.renewals += 1
             elif isinstance(error, UnavailableError) or lease.state > _State.RUNNING:
@@ -705,8 +734,12 @@ class Leases:
         while batch := self._next_batch(nack):
             for lease in batch if nack else ():
                 await self._send_step_requests(lease)
-            errors = await self._post_receipts(path, batch, _outcomes, patience=self._patience())
+            on_unknown = partial(_note_unknown, batch)
+            errors = await self._post_receipts(
+                path, batch, _outcomes, patience=self._patience(), on_unknown=on_unknown
+            )
             for lease, error in zip(batch, errors, strict=True):
+                lease.may_be_stored |= bool(error and error.outcome_unknown)
                 if lease.state is _State.SETTLING and not (
                     error and await self._retries(lease, error)
                 ):
@@ -740,8 +773,8 @@ class Leases:
                 break
 
     def _settled(self, lease: _Lease, error: MortarMQError | None = None) -> None:
-        may_be_repeat = lease.job.cancel_reason != "lease lost"
-        lease.is_stored = not error or (error.code == "UNKNOWN_DELIVERY" and may_be_repeat)
+        is_lost = lease.job.cancel_reason == "lease lost"
+        lease.is_stored = not error or (lease.was_stored_before(error) and not is_lost)
         self._move(lease, _State.GONE)
         if lease.job.has_signals and not lease.nack:
             lookup = spawn(self._warn_of_untaken_signals(lease.job))
