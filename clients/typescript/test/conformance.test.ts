@@ -71,6 +71,7 @@ class World implements Surroundings {
   readonly #questionIds: Record<string, string> = {};
   readonly #followed: Record<string, StreamEvent[]> = {};
   readonly #log: string[] = [];
+  readonly #infos: string[] = [];
   readonly #prefix = `${newQueue().name}-`;
   readonly #case: Case;
   #app!: App;
@@ -252,7 +253,8 @@ class World implements Surroundings {
       case "logged":
         await this.close();
         return assert.equal(
-          this.#log.filter((line) => line.match(e.subject)).length,
+          [...this.#log, ...(e.level ? this.#infos : [])].filter((line) => line.match(e.subject))
+            .length,
           e.times,
           `the log is: ${this.#log.join("\n")}`,
         );
@@ -273,7 +275,10 @@ class World implements Surroundings {
       on_settled: hasCallback,
       ...options
     } = app;
-    const logger = { warn: (line: string) => this.#log.push(line), info() {} };
+    const logger = {
+      warn: (line: string) => this.#log.push(line),
+      info: (line: string) => this.#infos.push(line),
+    };
     this.#app = new App({
       url: broker.url,
       strict,

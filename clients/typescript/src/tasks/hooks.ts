@@ -1,4 +1,5 @@
 // The tasks that the broker starts when a job is dead or cancelled.
+import { setTimeout as sleep } from "node:timers/promises";
 import { invalid, NotFoundError, UnavailableError } from "../common/errors.js";
 import {
   encodeCosts,
@@ -148,9 +149,13 @@ export async function readEnded(
   const workflow = take("workflow");
   const unread = new Set(workflow ? ["error", "steps"] : ["error"]);
   addStarts(ended);
-  const { job, store } = find(ended.queue, ended.job);
+  const found = find(ended.queue, ended.job);
+  const store: Reader = {
+    steps: (...args) => throughOutage(hook, () => found.store.steps(...args)),
+    children: (...args) => throughOutage(hook, () => found.store.children(...args)),
+  };
   try {
-    const info = await job.info();
+    const info = await throughOutage(hook, () => found.job.info());
     ended.error = info.error ?? "";
     unread.delete("error");
     if (unread.size === 0) return ended;
@@ -193,6 +198,19 @@ export async function readEnded(
   return ended;
 }
 
+type Reader = Pick<Store, "steps" | "children">;
+
+/** Repeats a read, because an outage must not cost a hook an attempt. */
+async function throughOutage<T>(hook: Job, read: () => Promise<T>): Promise<T> {
+  for (; ; await sleep(200)) {
+    try {
+      return await read();
+    } catch (error) {
+      if (!(error instanceof UnavailableError) || hook.signal.aborted) throw error;
+    }
+  }
+}
+
 /** Adds the methods of EndedWithStarts. A test may have given its own. */
 export function addStarts(
   ended: Partial<EndedWithStarts<unknown>>,
@@ -219,7 +237,11 @@ export function withChildren<T extends object>(
   return ended as T & Pick<EndedWithChildren, "children">;
 }
 
-async function* readChildren(store: Store, job: string, steps: Step[]): AsyncGenerator<EndedChild> {
+async function* readChildren(
+  store: Reader,
+  job: string,
+  steps: Step[],
+): AsyncGenerator<EndedChild> {
   for (const { name, children } of steps) {
     if (!children?.done) continue;
     let after: string | undefined;
@@ -235,7 +257,7 @@ async function* readChildren(store: Store, job: string, steps: Step[]): AsyncGen
 }
 
 async function readValues(
-  store: Store,
+  store: Reader,
   job: string,
   steps: Step[],
   strictness: Strictness,

@@ -844,7 +844,7 @@ function runOptions(own: TaskOptions, defaults: TaskDefaults): RunOptions {
   const { retryOn = atMostOnce ? [] : null } = isDefault ? defaults : own;
   const retriesAll = retryOn === null || (retryOn === "ownAttempts" && own.attempts !== undefined);
   const retryList = retriesAll ? undefined : new RetryList(retryOn, attempts);
-  return { retryList, atMostOnce, recordsStart: atMostOnce, ignoreResult };
+  return { retryList, attempts, atMostOnce, recordsStart: atMostOnce, ignoreResult };
 }
 
 function withDefaults<T extends TaskOptions>(options: T, defaults: TaskDefaults): T {

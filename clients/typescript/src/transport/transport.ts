@@ -48,6 +48,8 @@ export interface Call {
   answerMillis?: number;
   /** A repeat could have a second effect. */
   unsafe?: boolean;
+  /** Called after each try that has failed, but may have had its effect. */
+  onUnknown?: () => void;
   signal?: AbortSignal;
 }
 
@@ -161,6 +163,7 @@ export class Transport {
         nodes.token.wasAccepted = true;
         return answer as T;
       } catch (cause) {
+        if (call.signal?.aborted) call.onUnknown?.();
         call.signal?.throwIfAborted();
         if (!(cause instanceof MortarMQError)) throw cause;
         if (cause.status === 401 && nodes.token.reread() !== token) continue;
@@ -170,6 +173,7 @@ export class Transport {
         const oneBadNode = error.code === "TLS" && untrusted.add(node).size < nodes.all.length;
         if (error instanceof UnavailableError) {
           this.#lineages.onRefusal(node.origin, error);
+          if (error.outcomeUnknown) call.onUnknown?.();
           outcomeUnknown ||= error.outcomeUnknown;
           error.outcomeUnknown = outcomeUnknown;
           if (isRedirect(error.status) || (error.status > 0 && !isForeign(error))) refusal = error;

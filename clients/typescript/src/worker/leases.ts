@@ -115,6 +115,10 @@ export interface LeaseHost {
 interface Lease {
   job: string;
   since: number;
+  /** The broker has confirmed the lease up to then. */
+  heldUntil: number;
+  /** A try to send its outcome has had an unknown result. */
+  mayBeStored?: true;
   state: "running" | "cancelled" | "lost" | "settling";
   /** The broker allows it to be held, so it has an attempt to spare. */
   mayWait: boolean | undefined;
@@ -408,7 +412,13 @@ export class Leases implements Neighbour {
     if (version !== undefined) for (const d of items) d.version = version;
     this.#leases = freshIfEmpty(this.#leases);
     for (const d of items) {
-      this.#leases.set(d.receipt, { job: d.job, since, state: "running", mayWait: d.may_wait });
+      this.#leases.set(d.receipt, {
+        job: d.job,
+        since,
+        heldUntil: since + d.lease_ms,
+        state: "running",
+        mayWait: d.may_wait,
+      });
     }
     // The answer may have been under way for so long that another worker has the jobs.
     return since - request.since > this.#leaseMillis / 2 ? this.#confirm(items, signal) : items;
@@ -432,6 +442,7 @@ export class Leases implements Neighbour {
       headers: { ...shared.headers, ...settleHeaders(batch) },
       timeoutMillis: 1,
       answerMillis: pollAnswerMillis,
+      onUnknown: () => this.#noteUnknown(batch),
     };
     const answer = await this.#transport
       .call<Outcomes & { next?: Delivery[] }>("POST", `${this.#options.path}/ack`, call)
@@ -439,7 +450,9 @@ export class Leases implements Neighbour {
 
     const failed: Outcome[] = [];
     for (const [i, outcome] of batch.entries()) {
-      if (!answer || answer.items[i]!.error) failed.push(outcome);
+      const error = answer?.items[i]!.error;
+      if (error && mayHaveWorked(error)) this.#noteUnknown([outcome]);
+      if (!answer || error) failed.push(outcome);
       else this.#onSettled(outcome);
     }
     this.#settleApart(failed);
@@ -606,6 +619,7 @@ export class Leases implements Neighbour {
   /** Reports whether a broker has answered for every receipt. */
   async #renew(receipts: string[], signal: AbortSignal = this.#ending.signal): Promise<boolean> {
     const toBody = (part: string[]) => ({ receipts: part, lease: `${this.#leaseMillis}ms` });
+    const heldUntil = performance.now() + this.#leaseMillis;
     const errors = await this.#post("extend", receipts, toBody, {
       timeoutMillis: this.#renewMillis(),
       answerMillis: 8000,
@@ -618,6 +632,7 @@ export class Leases implements Neighbour {
     for (const [i, receipt] of receipts.entries()) {
       const lease = this.#leases.get(receipt);
       const error = errors[i];
+      if (lease) noteRenewal(lease, heldUntil, error);
       if (!error || (lease?.state !== "running" && lease?.state !== "cancelled")) continue;
       if (error.code === "JOB_CANCELLED") {
         if (lease.state === "running") {
@@ -689,6 +704,7 @@ export class Leases implements Neighbour {
     const errors = await this.#post(nack ? "nack" : "ack", batch, settleBody, {
       toHeaders: settleHeaders,
       timeoutMillis: 20_000,
+      onUnknown: () => this.#noteUnknown(batch),
     });
     // A firewall that objects to this body lets renewals pass, so the jobs would be held for ever.
     const isFiltered = (error: MortarMQError) =>
@@ -697,10 +713,16 @@ export class Leases implements Neighbour {
     const again: Outcome[] = [];
     for (const [i, outcome] of batch.entries()) {
       const error = errors[i];
-      const { job } = this.#leases.get(outcome.receipt)!;
-      // UNKNOWN_DELIVERY is the answer to a repeat whose first try has counted.
-      if (!error || error.code === "UNKNOWN_DELIVERY") {
+      const lease = this.#leases.get(outcome.receipt)!;
+      const { job } = lease;
+      if (error && mayHaveWorked(error)) lease.mayBeStored = true;
+      if (!error) {
         this.#onSettled(outcome);
+      } else if (error.code === "UNKNOWN_DELIVERY") {
+        // A repeat finds no delivery if its first try was stored. But once the lease may have
+        // expired, another worker may have ended the job.
+        if (lease.mayBeStored && performance.now() < lease.heldUntil) this.#onSettled(outcome);
+        else this.#forget(outcome.receipt, { release: true });
       } else if (error instanceof UnavailableError && !isFiltered(error)) {
         again.push(outcome);
       } else if (outcome.log && (isForeign(error) || error.code === "MALFORMED_PAYLOAD")) {
@@ -744,16 +766,25 @@ export class Leases implements Neighbour {
 
   async #failSteps({ receipt, failedSteps = [] }: Outcome): Promise<void> {
     const { signal } = this.#ending;
-    const requests = failedSteps.map((failure) =>
-      this.#transport.call("POST", `${this.#options.path}/step`, {
-        expect: "step",
-        body: { receipt, action: "fail", ...failure },
-        timeoutMillis: 20_000,
-        signal,
-      }),
-    );
-    // If the broker refuses them, the nack counts against the job.
-    await Promise.allSettled(requests);
+    const send = async (failure: Failure): Promise<void> => {
+      const body = { receipt, action: "fail", ...failure };
+      const call = { expect: "step", body, timeoutMillis: 20_000, signal };
+      while (!signal.aborted) {
+        try {
+          return void (await this.#transport.call("POST", `${this.#options.path}/step`, call));
+        } catch (error) {
+          // If the broker or a firewall refuses it, the nack counts against the job.
+          const isOutage =
+            error instanceof UnavailableError && !(isForeign(error) && error.status < 500);
+          if (!isOutage) return;
+        }
+      }
+    };
+    await Promise.all(failedSteps.map(send));
+  }
+
+  #noteUnknown(outcomes: Outcome[]): void {
+    for (const { receipt } of outcomes) this.#leases.get(receipt)!.mayBeStored = true;
   }
 
   #onSettled({ receipt, mayHaveSignals, nack }: Outcome): void {
@@ -857,6 +888,21 @@ export class Leases implements Neighbour {
       kind: "warning",
       message: code ? `${message}; the worker keeps trying` : "the broker serves again",
     });
+  }
+}
+
+/** A node repeats a request after a change of the leader, and then says so in its refusal. */
+function mayHaveWorked({ message }: { message: string }): boolean {
+  return message.includes("outcome is unknown");
+}
+
+/** `heldUntil` is where the lease ends at the earliest, if the broker has renewed it. */
+function noteRenewal(lease: Lease, heldUntil: number, error: MortarMQError | undefined): void {
+  if (!error || error.code === "JOB_CANCELLED") {
+    lease.heldUntil = Math.max(lease.heldUntil, heldUntil);
+  } else if (error.code === "UNKNOWN_DELIVERY" && lease.state === "settling") {
+    // The delivery has ended within its lease, however late the ack's answer comes.
+    if (performance.now() < lease.heldUntil) lease.heldUntil = Infinity;
   }
 }
 

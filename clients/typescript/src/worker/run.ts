@@ -71,6 +71,8 @@ export interface RunOptions {
     appliesTo(delivery: Delivery, stepAttempts?: number): boolean;
     has(error: unknown): boolean;
   };
+  /** As the task declares them now. A job has those of its publish. */
+  attempts?: number;
   atMostOnce?: boolean;
   /** It is false under `app.testing`, where nothing interrupts a run. */
   recordsStart?: boolean;

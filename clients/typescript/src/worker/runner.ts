@@ -160,6 +160,7 @@ export class Runner implements Executor {
     this.#runs.set(attempt, run);
     run.timeout = this.#startTimeout(attempt, run);
     const logEnd = this.#log.isDebugging ? this.#logStart(delivery) : undefined;
+    this.#reportExtraAttempt(delivery, run);
     let outcome: Outcome;
     try {
       const isChecked = run.replayOptions.rules.has("checkReplay");
@@ -238,6 +239,19 @@ export class Runner implements Executor {
     this.#runs.delete(attempt);
     attempt.owner.onRenew?.(attempt.delivery.receipt);
     return this.#run(attempt, hint);
+  }
+
+  /** Says once that a job has more attempts than its task. A hotfix may have lowered them. */
+  #reportExtraAttempt(delivery: Delivery, run: Run): void {
+    const { attempts } = run.options;
+    if (!attempts || run.job.failures < attempts) return;
+    if (!run.strictness.isFirstLook("an extra attempt")) return;
+    this.#log.write(
+      "info",
+      `${labelOf(delivery)} runs beyond attempts: ${attempts} of its task, because it keeps the ` +
+        "attempts that it was published with. To stop such jobs, cancel them with: " +
+        "mortarmq jobs cancel",
+    );
   }
 
   /** Returns the function that logs the end. */

@@ -183,7 +183,7 @@ const event = z.discriminatedUnion("verb", [
   line("counts", words, common),
   line("stored", words, { ...common, job }),
   line("settings", words, common),
-  line("logged", text, { ...common, times: z.number() }),
+  line("logged", text, { ...common, times: z.number(), level: z.literal("info").optional() }),
 ]);
 
 const suite = new URL("../../../conformance/", import.meta.url);
