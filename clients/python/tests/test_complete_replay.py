@@ -297,3 +297,42 @@ def test_a_wait_in_a_forgotten_task_does_not_suspend(app: mortarmq.App) -> None:
 
     with pytest.raises(RuntimeError, match="without awaiting 'pause'"):
         drained(app, handler)
+
+
+def test_check_lists_untaken_signals(command: Command, mortarmq_client: mortarmq.Client) -> None:
+    """Goal: they are counted by name, up to a limit of names, and do not fail the check."""
+    Path("shop.py").write_text(SHOP.format(edition="0.9", steps="a", retired=[], signals=["yes"]))
+    job = mortarmq_client.queue("default").publish({}, task="job")
+    command("worker shop --processes 1")
+    until(lambda: job.info().suspended)
+    assert command("check shop").wait() == 0
+    assert "untaken" not in output()
+
+    for name in ["obsolete"] * 200 + [f"id-{number}" for number in range(24)]:
+        job.signal(name)
+    assert command("check shop").wait() == 0
+    assert f"untaken signals 'obsolete': 200\n    such as in {job.id}\n" in output()
+    assert "untaken signals of other names: 5\n" in output()
+
+
+def test_a_cancelled_contender_is_reported(caplog) -> None:
+    """Goal: the library sees the loser of a race that the handler cancels before it continues."""
+    app = mortarmq.App(edition="0.9")
+
+    @app.task
+    async def order(id: str) -> None:
+        job = mortarmq.current_async_job()
+        calls = [job.wait_for_signal(f"approval-{id}"), job.wait("deadline", "1h")]
+        _, pending = await asyncio.wait(
+            map(asyncio.create_task, calls), return_when="FIRST_COMPLETED"
+        )
+        for task in pending:
+            task.cancel()
+        await job.step("remind", int)
+
+    with app.testing() as test:
+        for id in "abc":
+            order.publish(id)
+        test.drain()
+    assert caplog.text.count("a dropped wait") == 1
+    assert "drops the open wait 'approval-a'" in caplog.text

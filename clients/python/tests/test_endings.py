@@ -2,6 +2,7 @@
 
 import importlib
 import shutil
+import subprocess
 import threading
 from collections import Counter
 from datetime import datetime, timedelta, timezone
@@ -116,6 +117,75 @@ def test_soft_timeout_leaks_no_import_lock(
     jobs = [imports.publish() for _ in range(4)]
     with app.worker(concurrency=4, grace=0):
         assert all("SoftTimeout" in job.wait().error for job in jobs)
+
+
+@pytest.mark.parametrize("at_most_once", [False, True])
+@pytest.mark.parametrize("is_wrapped", [False, True])
+def test_soft_timeout_in_a_later_step(
+    mortarmq_broker: Broker, caplog, at_most_once: bool, is_wrapped: bool
+) -> None:
+    """Goal: the worker warns, and only the cut step has an unknown outcome, also in a replay."""
+    app = mortarmq.App(edition="0.9")
+
+    def send() -> None:
+        try:
+            mortarmq.current_job().sleep(3600)
+        except mortarmq.SoftTimeout:
+            if is_wrapped:
+                raise ConnectionError("the mail has failed") from None
+            raise
+
+    @app.task(soft_timeout=3, timeout=60, attempts=1)
+    def mail() -> list[bool]:
+        job = mortarmq.current_job()
+        step = job.options(at_most_once=at_most_once).step
+        job.step("first", job.sleep, 1)
+        try:
+            step("second", send)
+        except mortarmq.StepFailed as cut:
+            try:
+                step("undo", int, "no number")
+            except mortarmq.StepFailed as failed:
+                job.wait("pause", 0.01)
+                return [cut.outcome_unknown, failed.outcome_unknown]
+        return []
+
+    with app.client, app.worker():
+        assert mail.publish().result() == [True, False]
+    assert caplog.text.count("soft_timeout: unlike timeout") == 1
+    assert "cut step 'second'" in caplog.text
+
+
+def test_soft_timeout_in_the_only_step(mortarmq_broker: Broker, caplog) -> None:
+    """Goal: a step that has had the whole limit gets no warning."""
+    app = mortarmq.App(edition="0.9")
+
+    @app.task(soft_timeout=3, timeout=60, attempts=1)
+    def export() -> None:
+        job = mortarmq.current_job()
+        job.step("export", job.sleep, 3600)
+
+    with app.client, app.worker():
+        assert "SoftTimeout" in export.publish().wait().error
+    assert "unlike timeout" not in caplog.text
+
+
+def test_a_command_that_times_out_has_an_unknown_outcome() -> None:
+    app = mortarmq.App(edition="0.9")
+
+    def run() -> None:
+        raise subprocess.TimeoutExpired("deploy", 1)
+
+    @app.task
+    def deploy() -> bool:
+        with pytest.raises(mortarmq.StepFailed) as raised:
+            mortarmq.current_job().options(at_most_once=True).step("run", run)
+        return raised.value.outcome_unknown
+
+    with app.testing() as test:
+        job = deploy.publish()
+        test.drain()
+        assert job.result()
 
 
 def test_soft_timeout_of_coroutine() -> None:

@@ -133,7 +133,7 @@ class App:
         self._switches = {"without": without, "strict": strict, "check_replay": check_replay}
         rules = resolve(edition, self._switches, {"history_steps": history_steps})
         if check_replay and "strict" not in rules:
-            raise ValueError("check_replay needs strict=True")
+            raise ValueError('check_replay needs strict=True; edition="0.9" has both')
         self.name = name
         if options.get("reject_retired") is None:
             options["reject_retired"] = "reject_retired" in rules

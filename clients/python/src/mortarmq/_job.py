@@ -114,7 +114,7 @@ class StepFailed(Exception):
     """
 
     outcome_unknown: bool = False
-    """The step has timed out, or has `at_most_once` and was interrupted.
+    """The step has timed out, also by `soft_timeout`, or has `at_most_once` and was interrupted.
 
     False only says that the function itself has failed, perhaps after its effect.
     """
@@ -181,6 +181,17 @@ def failed_steps(error: BaseException) -> list[str]:
             if error.__cause__:
                 errors.append(error.__cause__)
     return steps
+
+
+def is_soft_timeout(error: BaseException | None) -> bool:
+    """Report whether an error is a SoftTimeout, or was raised while one was being handled."""
+    seen = set()
+    while error is not None and id(error) not in seen:  # causes may form a circle
+        if isinstance(error, SoftTimeout):
+            return True
+        seen.add(id(error))
+        error = error.__cause__ or error.__context__
+    return False
 
 
 def deciding_error(error: BaseException) -> BaseException:

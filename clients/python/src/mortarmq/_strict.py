@@ -35,10 +35,16 @@ class Strictness:
             raise error(self.text(place + path, problem, cure))
         self.warn(place, problem, f"{cure} (a strict task refuses this)", path=path)
 
-    def warn(self, place: str, problem: str, cure: str, *, path: str = "") -> None:
-        """Log the first warning about a place. It runs the log's handlers on this thread."""
+    def warn(
+        self, place: str, problem: str, cure: str, *, path: str = "", variant: str = ""
+    ) -> None:
+        """Log the first warning about each variant of a place.
+
+        It runs the log's handlers on this thread.
+        """
         # The steps of a loop differ only in their numbers.
         key = _NUMBER.sub("", place) if place.startswith(("step ", "signal ")) else place
+        key += variant
         mine = object()  # of threads that race, only one finds its own
         if len(self._warned) < _PLACES_MAX and self._warned.setdefault(key, mine) is mine:
             log.warning("%s", self.text(place + path, problem, cure))

@@ -12,6 +12,7 @@ from collections.abc import AsyncIterator
 from dataclasses import dataclass, field
 
 from .._app import registry_of
+from .._edition import CHECK_CURE
 from .._errors import NEEDS_FORMAT_8, MortarMQError, is_too_old
 from .._job import Diverged
 from .._loop import directly
@@ -28,6 +29,7 @@ from .unstarted import find_obstacle, list_unstarted
 _SAMPLE_IDS = 3
 _CAUSES_MAX = 100  # of one task
 _CAUSE_CHARS_MAX = 2000
+_SIGNAL_NAMES_MAX = 20  # of one task
 _PROGRESS_SECONDS = 2
 _NUMBER = re.compile(r"\d+")
 _NOTICE = "Replaying workflows. No step runs, but the code outside steps and on_start hooks do."
@@ -45,6 +47,10 @@ _HASTE = 0.05
 _UNSERVED_CURE = (
     "Keep a worker on each such queue until its workflows have ended. "
     "With --fail-on-unserved, they fail this check."
+)
+_UNTAKEN_NOTE = (
+    "An untaken signal may only be early. If no wait has its name, correct the sender, "
+    "because a workflow has room for only 1024 of them."
 )
 _START_CURES = "Keep the old name of a task, and give each new argument or field a default."
 
@@ -70,6 +76,8 @@ class _TaskReport:
     retired: Counter[str] = field(default_factory=Counter)
     #: The same by pattern of `retired_calls`.
     retired_calls: Counter[str] = field(default_factory=Counter)
+    #: The signals that no wait has taken, by name. The name "" stands for those beyond the limit.
+    untaken: dict[str, _Cause] = field(default_factory=dict)
 
     @property
     def failed(self) -> int:
@@ -83,12 +91,22 @@ class _TaskReport:
             self.retired[name] += is_needed
         for pattern, is_needed in verdict.retired_calls.items():
             self.retired_calls[pattern] += is_needed
+        for name, count in verdict.untaken.items():
+            self._add_untaken(id, name, count)
         if error := verdict.error:
             is_held = isinstance(error, Diverged)
             text = (
                 error.cause if isinstance(error, Diverged) else f"{type(error).__name__}: {error}"
             )
             self.add_cause(id, f"would diverge: it {text}" if is_held else f"would raise {text}")
+
+    def _add_untaken(self, id: str, name: str, count: int) -> None:
+        if name not in self.untaken and len(self.untaken) >= _SIGNAL_NAMES_MAX:
+            name = ""
+        signals = self.untaken.setdefault(name, _Cause(repr(name) if name else "of other names"))
+        signals.count += count
+        if id not in signals.ids and len(signals.ids) < _SAMPLE_IDS:
+            signals.ids.append(id)
 
     def add_cause(self, id: str, text: str) -> None:
         text = _printable(text)
@@ -237,6 +255,7 @@ class _Check:
 
     def print_report(self) -> int:
         """Return how many jobs would not get back to their places, or could not start."""
+        self._print_untaken()  # it comes first, so that it separates no task from its verdict
         for name, report in sorted(self._reports.items()):
             passed = report.replayed - report.failed
             print(f"task {_printable(name)}: {passed} of {report.replayed} go on")
@@ -246,6 +265,7 @@ class _Check:
             task = self._app.tasks.get(name)
             if report.causes and task and not task.checks_replay:
                 print("  It lacks check_replay, so such a job is not held, but takes another path.")
+                print(f"  Use {CHECK_CURE}.")
         failed = sum(report.failed for report in self._reports.values())
         replayed = sum(report.replayed for report in self._reports.values())
         print(f"{failed} of {replayed} workflows would not get back to their places.")
@@ -260,6 +280,14 @@ class _Check:
             print(f"task {name}:", *report.lines(self._is_complete), sep="\n")
             print(f"Warning: {advice}.")
         return failed + self._print_changed() + self._print_unserved()
+
+    def _print_untaken(self) -> None:
+        for name, report in sorted(self._reports.items()):
+            for signals in sorted(report.untaken.values(), key=lambda each: -each.count):
+                print(f"task {_printable(name)}: untaken signals {signals.text}: {signals.count}")
+                print(f"    such as in {', '.join(signals.ids)}")
+        if any(report.untaken for report in self._reports.values()):
+            print(_UNTAKEN_NOTE)
 
     def _print_changed(self) -> int:
         for name, report in sorted(self._changed.items()):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import threading
+from collections import Counter
 from collections.abc import Mapping
 from dataclasses import replace
 from functools import partial
@@ -42,6 +43,8 @@ class Verdict(NamedTuple):
     retired_calls: Mapping[str, bool] = {}
     #: What does not stop the job, each with its advice.
     warnings: Mapping[str, str] = {}
+    #: How many signals of each name no wait has taken so far.
+    untaken: Mapping[str, int] = {}
 
 
 class Trial:
@@ -90,6 +93,7 @@ class Trial:
             held_of(job).changed_arguments,
             needed_patterns(held_of(job).retired_calls, saved),
             {} if error else held_of(job).warnings,
+            Counter(signal["name"] for signal in saved.signals),
         )
 
     def _make_job(self, saved: Saved) -> Job:

@@ -15,6 +15,8 @@ class Timeout:
     def __init__(self, seconds: float) -> None:
         self.seconds = seconds
         self.is_per_step = False
+        #: When the task's `soft_timeout` began, which nothing renews.
+        self.soft_began: float | None = None
         self._began = timeout_clock()
         self._running: dict[str, float] = {}  # when each step began
         self._longest = 0.0  # of the steps that have ended
@@ -44,6 +46,20 @@ class Timeout:
             if began - self._began > _EARLY_SHARE * self.seconds:
                 return name, max(self._began + self.seconds - began, 0)
         return None
+
+    def warn_of_soft_timeout(self, strictness: Strictness, name: str, began: float) -> None:
+        """Call it when `soft_timeout` has cut a step that began at that time."""
+        if not self.is_per_step or self.soft_began is None:
+            return
+        now = timeout_clock()
+        whole = now - self.soft_began
+        if began - self.soft_began > _EARLY_SHARE * whole:
+            problem = (
+                "unlike timeout, it does not restart at each step, "
+                f"so it has cut step {name!r} after only {now - began:.2f}s of {whole:.2f}s"
+            )
+            cure = "make it long enough for all steps of a run, or use job.options(timeout=...)"
+            strictness.warn("soft_timeout", problem, cure)
 
     def warn(self, strictness: Strictness, name: str, left: float) -> None:
         problem = f"all steps of a run share it, so step {name!r} got only {left:.2f}s"

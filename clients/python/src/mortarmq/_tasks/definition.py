@@ -61,10 +61,12 @@ class Definition:
         self.strictness = Strictness(name, rules)
         self.checks_replay = "check_replay" in rules
         if options.get("check_replay") and not self.checks_replay:
-            raise ValueError(f"task {name}: check_replay needs strict=True")
+            raise ValueError(f'task {name}: check_replay needs strict=True; edition="0.9" has both')
         self.retired_patches = frozenset(options.get("retired_patches") or ())
         if self.retired_patches and not self.checks_replay:
-            raise ValueError(f"task {name}: retired_patches needs check_replay=True")
+            raise ValueError(
+                f'task {name}: retired_patches needs check_replay, as in edition="0.9"'
+            )
         self.retired_calls = tuple(options.get("retired_calls") or ())
         if self.retired_calls and "complete_replay" not in rules:
             problem = 'retired_calls needs the rule complete_replay of edition="0.9"'

@@ -8,6 +8,7 @@ import threading
 from collections.abc import Callable
 from types import FrameType
 
+from .._clock import timeout_clock
 from .._host import is_green
 from .._job import SoftTimeout
 from .._loop import io_loop
@@ -20,6 +21,8 @@ _PAUSE_SECONDS = 0.01
 
 
 def call_with_soft_timeout(job: HeldJob, seconds: float, function: Callable[[], object]) -> object:
+    if job.timeout:
+        job.timeout.soft_began = timeout_clock()
     if is_green():
         with sys.modules["gevent"].Timeout(seconds, SoftTimeout()):
             return function()

@@ -3,11 +3,19 @@
 from __future__ import annotations
 
 import asyncio
+import re
+from collections.abc import Iterable
 from dataclasses import dataclass
 
 from .._job import JobCancelled
 from .logger import JobLogger
 from .run import Run
+
+_FIRST_WORD = re.compile(r"[^\W\d_]*")
+_WAIT_CURE = (
+    "if you meant to wait for it, await it; if it has lost a race, use job.first or the wait's "
+    "timeout, because a native race can pick the later of two contenders that have both ended"
+)
 
 
 @dataclass(slots=True)
@@ -41,6 +49,7 @@ class Leftovers:
         #: How many calls have given the handler a value or a failure.
         self.returns = 0
         self.dropped: list[str] = []
+        self._abandoned: list[str] = []
 
     def on_return(self, call: OpenCall, failure: Exception | None = None) -> None:
         if not self.has_returned:
@@ -53,6 +62,24 @@ class Leftovers:
         was_handled |= call.returns < self._failed_at
         if not (call.is_wait or was_handled):
             self.failure = self.failure or failure
+
+    def abandon(self, calls: Iterable[OpenCall]) -> None:
+        """Note the waits that the handler leaves behind, by a cancel, a return or a restart."""
+        run = self._run
+        if run.end or run.job.cancelled or run.job.is_trial:
+            return
+        for call in list(calls):
+            # A `gather` that raises leaves its other branches behind, which is no mistake.
+            if call.is_wait and self._failed_at <= call.returns < self.returns:
+                self._abandoned.append(call.label)
+
+    def warn_of_waits(self) -> None:
+        job = self._run.job
+        for name in self._abandoned:
+            # A name may end in an id, and each job would then have its own warning.
+            word = _FIRST_WORD.findall(name)[0]
+            problem = f"job {job.id} drops the open wait {name!r}"
+            job.strictness.warn("a dropped wait", problem, _WAIT_CURE, variant=word)
 
     def refusal(self) -> BaseException:
         """Return what ends a branch. asyncio would log any other error of a task as unhandled."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import math
+import re
 import threading
 from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from contextvars import ContextVar
@@ -32,6 +33,8 @@ _NO_ROOM_SECONDS = 10
 # After so many tries that fail while other requests pass, a proxy is taken to refuse the log.
 _OUTAGES_MAX = 3
 _FIREWALL_STATUSES = (400, 403, 406)
+_STEPS_LIMIT = re.compile(r"\d steps")
+_MAP_CURE = "; to run many children, use job.map(...), which counts as one step"
 # Calls of one run may come from threads, greenlets and tasks, which share no kind of lock.
 _POLL_SECONDS = 0.01
 _POLLS_PER_SECOND_MAX = 2000
@@ -132,6 +135,8 @@ class Run:
         self.resting: set[object] = set()
         #: The steps whose values are on their way to the broker.
         self.saving: set[object] = set()
+        #: The steps that have raised without the broker counting it.
+        self.failed_plain_steps: set[str] = set()
 
     @property
     def is_suspended(self) -> bool:
@@ -329,7 +334,8 @@ class Run:
         if reason_of(error) == "workflow_limit":
             cure = "; in a long loop, call job.restart(...), which begins anew without steps"
             is_cured = "steps" in error.message and "restart" not in error.message
-            return Reject(error.message + cure * is_cured)
+            map_cure = _MAP_CURE if _STEPS_LIMIT.search(error.message) else ""
+            return Reject(error.message + cure * is_cured + map_cure)
         if error.code in _NO_ROOM and waited >= TRY_SECONDS:
             self.lacks_room = True
             return RetryLater(_NO_ROOM_SECONDS, error.message, count_attempt=False)

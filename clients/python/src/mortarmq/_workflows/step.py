@@ -5,17 +5,21 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import inspect
+import subprocess
+import sys
 from collections.abc import Awaitable, Callable
+from concurrent import futures
 from datetime import datetime
 from functools import partial
 from types import FunctionType
 
+from .._clock import timeout_clock
 from .._convert.converter import EncodedStep, StepConverter, step_converter, write_json
 from .._convert.parts import SCALARS
 from .._convert.stable import load_stably
 from .._durations import seconds
 from .._errors import ConflictError, InvalidError, MortarMQError
-from .._job import JobCancelled, Reject, StepFailed, mistake
+from .._job import JobCancelled, Reject, StepFailed, is_soft_timeout, mistake
 from .._limits import SMALL_VALUE_BYTES_MAX, VALUE_BYTES_MAX
 from .._queues.facts import facts_of
 from .._tasks.options import StepOptions
@@ -32,6 +36,8 @@ from .values import fits, load_value
 ERROR_DETAILS = "_mortarmq_details"
 
 _INTERRUPTED = {"type": "Interrupted", "message": "it has begun, and its outcome is unknown"}
+# Before Python 3.11, the first three are different classes.
+_TIMEOUTS = (TimeoutError, asyncio.TimeoutError, futures.TimeoutError, subprocess.TimeoutExpired)
 
 
 def _write_time(time: datetime) -> str:
@@ -56,6 +62,8 @@ class Step:
 
     has_ended = False
     _began = 0.0
+    _began_on_timeout_clock = 0.0
+    _is_cleanup = False  # the handler calls it while it handles a SoftTimeout
     _cause: BaseException | None = None
 
     def __init__(
@@ -133,7 +141,8 @@ class Step:
 
     async def execute(self) -> object:
         run, job, name = self._run, self._run.job, self._name
-        self._began = run.now()
+        self._began, self._began_on_timeout_clock = run.now(), timeout_clock()
+        self._is_cleanup = is_soft_timeout(sys.exc_info()[1])
         if self.counts_failures:
             job.set_open_step(name, (self.record.get("failures", 0), self._timeout_fields()))
         with inside_step(run.branches.owner, name), job.timing_step(name), step_span("step", name):
@@ -175,13 +184,28 @@ class Step:
             job.note_interruption(self._name)
         return value
 
+    def note_if_cut(self, error: BaseException) -> None:
+        """Take what the function has raised, which the task's `soft_timeout` may have caused."""
+        job = self._run.job
+        self.facts.pop("unknown", None)  # of an earlier attempt
+        # Any error of a step that cleans up after the timeout has that timeout as its context.
+        if self._is_cleanup or not is_soft_timeout(error):
+            return
+        # A failure that is already saved must keep its `outcome_unknown`, so this is a fact, and
+        # does not follow from the type. Without other facts, the broker may not store any.
+        if self.facts:
+            self.facts["unknown"] = True
+        if job.timeout:
+            began = self._began_on_timeout_clock
+            job.timeout.warn_of_soft_timeout(job.strictness, self._name, began)
+
     async def fail(self, failures: Failures, error: BaseException) -> None:
         run = self._run
         fields = run.duration_since(self._began)
         if "once" in self.facts:
             # After a stop the step stays as begun, and the next run finds it interrupted.
             fields["last"] = not run.job.cancelled
-            if isinstance(error, TimeoutError | JobCancelled):
+            if isinstance(error, (*_TIMEOUTS, JobCancelled)) or run.job.cancelled:
                 self.facts["unknown"] = True
         if ERROR_DETAILS in vars(error) or "error" in self.facts:
             self.facts["error"] = vars(error).get(ERROR_DETAILS, {})

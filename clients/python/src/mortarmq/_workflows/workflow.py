@@ -21,6 +21,7 @@ from typing import Any, Literal, cast
 from .._convert.converter import Converter
 from .._convert.signals import dump_value
 from .._durations import Duration
+from .._edition import CHECK_CURE
 from .._errors import NEEDS_FORMAT_7, MortarMQError
 from .._job import (
     ChildFailed,
@@ -329,6 +330,9 @@ class Workflow(Run):
             if label in leftovers.dropped:
                 raise leftovers.refusal() from None
             raise
+        except asyncio.CancelledError:
+            leftovers.abandon([call])
+            raise
         except StepFailed as failure:
             self._on_return(call, failure)
             self.chunks.on_failure()
@@ -397,7 +401,7 @@ class Workflow(Run):
 
     def _need_check(self, what: str) -> None:
         if self.job.backend and not self.job.checks_replay:
-            cure = 'give the task or its app check_replay=True, or edition="0.9"'
+            cure = f"give the task or its app {CHECK_CURE}"
             raise self.stop(RuntimeError(f"{what} needs the check of replays: {cure}"))
 
     async def step(
@@ -436,6 +440,7 @@ class Workflow(Run):
                 try:
                     value = await step.execute()
                 except BaseException as error:
+                    step.note_if_cut(error)
                     is_failure = isinstance(error, Exception | JobCancelled) or self.job.cancelled
                     if not (step.counts_failures and is_failure):
                         self._forget(name, error)
@@ -467,6 +472,7 @@ class Workflow(Run):
         self.job.set_open_step(name, None)
         if isinstance(error, Exception) and self.job.backend:
             self.failures.unrecorded.add(name)
+            self.failed_plain_steps.add(name)
 
     async def map(self, name: str, task: Any, items: Any, cursor: Any, allow: bool) -> Results[Any]:
         children = ChildSet(self, name, task)
@@ -605,7 +611,7 @@ class Workflow(Run):
         )
         if self.is_checked:
             raise self.replay.diverge(problem, _SIGNAL_CURE)
-        cure = "give the wait a new name, or set check_replay=True"
+        cure = f"give the wait a new name, or use {CHECK_CURE}"
         self.job.strictness.warn(f"signal {signal!r}", f"job {self.job.id} {problem}", cure)
 
     async def wait(self, name: str, limit: Duration | datetime) -> None:
@@ -790,6 +796,7 @@ class Workflow(Run):
         size = len(value.encode())
         if size > (limit := self.job.limit_for(size, OLD_VALUE_BYTES_MAX, VALUE_BYTES_MAX)):
             raise mistake(ValueError(f"a restart's arguments may have {limit} bytes, not {size}"))
+        self._leftovers.abandon(self._leftovers.open.values())
         await self._arrive(RESTART)
         self.chunks.close()
         with await self._open_waits().take_turn():
@@ -843,6 +850,7 @@ class Workflow(Run):
 
     async def _finish_calls(self) -> None:
         leftovers = self._leftovers
+        leftovers.abandon(leftovers.open.values())
         leftovers.has_returned = True
         # The return counts as a call that rests, so that no wait suspends the job.
         with counted(self.calls), counted(self.resting):
@@ -904,6 +912,8 @@ class Workflow(Run):
         self.job.is_unwinding = self.has_handler = False
         self.job.check_effect = None
         self.replay.finish()
+        if self.is_suspended or not (self.end or error):
+            self._leftovers.warn_of_waits()
         if self.is_suspended:
             return None
         self.chunks.close()

@@ -1,10 +1,11 @@
-"""Warns a strict task without `check_replay` where the check would hold its run."""
+"""Warns a task without `check_replay` where the check would hold its run."""
 
 from __future__ import annotations
 
 import inspect
 import traceback
 
+from ..._edition import CHECK_CURE
 from ..place import Call, Place
 from ..run import Run
 from .branches import InspectedBranches
@@ -18,6 +19,7 @@ class Detours:
         self._run = run
         self._place = place
         self._may_warn = True
+        self._found: tuple[Call, str] | None = None
         self._new_calls: dict[object, tuple[Call, str]] = {}  # the first one of each branch
 
     def note(self, call: Call, branch: object, is_before_place: bool) -> None:
@@ -28,18 +30,27 @@ class Detours:
             return
         if call in place.calls:
             if run.branches.is_one_branch(branch) and branch in self._new_calls:
-                self._warn(*self._new_calls[branch])
+                self._keep(*self._new_calls[branch])
         elif is_before_place and not place.has_recorded(call):
             if len(run.calls) == 1 and not self._branches.any_may_move():
-                self._warn(call, _find_caller(call))
+                self._keep(call, _find_caller(call))
             elif call.name and call.kind != "result" and branch not in self._new_calls:
                 self._new_calls[branch] = call, _find_caller(call)
 
-    def _warn(self, call: Call, caller: str) -> None:
+    def _keep(self, call: Call, caller: str) -> None:
         self._may_warn = False  # what follows in this run has the same cause
-        job = self._run.job
+        self._found = call, caller
+
+    def warn(self) -> None:
+        """Call it when the handler has ended."""
+        if not self._found:
+            return
+        job, (call, caller) = self._run.job, self._found
+        # The failure of a plain step is not saved, so unchanged code repeats it before its place.
+        if call.name in self._run.failed_plain_steps:
+            return
         problem = f"job {job.id} {self._place.describe_miss(call)}, so it takes another path"
-        cure = "set check_replay=True, which holds such a job, and use job.patched(...)"
+        cure = f"use {CHECK_CURE}, which holds such a job, and job.patched(...)"
         job.strictness.warn(caller, problem, cure)
 
 

@@ -51,7 +51,7 @@ class Replay(Engine):
         job, saved = run.job, run.job.saved
         super().__init__(run, patches, TimedPlace(saved) if saved.steps or saved.place else _START)
         self._branches = run.branches = InspectedBranches(job, run.branches.owner)
-        may_warn = job.strictness.is_strict and saved.place and not run.is_checked
+        may_warn = saved.place and not run.is_checked
         self._detours = Detours(run, self._branches, self.place) if may_warn else None
         #: Reports whether the run has yet to repeat a call of `set_status`.
         self.owes_status: Callable[[], bool] = bool
@@ -277,6 +277,8 @@ class Replay(Engine):
 
     def finish(self) -> None:
         """The handler has ended."""
+        if self._detours:
+            self._detours.warn()
         if self.trace:
             place = self.place
             recorded = frozenset([*place.calls, *place.open_waits, *place.effects])
