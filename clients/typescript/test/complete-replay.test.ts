@@ -127,6 +127,26 @@ describe("a complete replay", { concurrency: 3 }, () => {
     await job.signal("rejected");
     assert.equal(await job.result(), "rejected");
   });
+
+  test("check counts untaken signals by name, on all pages, and still passes", async (t) => {
+    const queue = newQueue();
+    const app = new App({ url: broker.url, edition: "0.9", defaults: { queue: queue.name } });
+    const task = app.task("order", {}, (_, job) => job.waitForSignal("go"));
+    const worker = app.work(undefined, { signals: false });
+    t.after(() => worker.close({ grace: 0 }));
+    const job = await task.publish();
+    await until(async () => (await job.info()).suspended);
+    const code = `import { App } from "${pathToFileURL(pathOf("../dist/index.js"))}";
+      export const app = new App({ edition: "0.9", defaults: { queue: process.env.QUEUE } });
+      app.task("order", {}, (_, job) => job.waitForSignal("go"));`;
+    assert.doesNotMatch(await check(t, queue, code), /untaken/);
+
+    await Promise.all(Array.from({ length: 1000 }, () => job.signal("obsolete")));
+    for (let id = 0; id < 24; id++) await job.signal(`id-${id}`);
+    const report = await check(t, queue, code);
+    assert.ok(report.includes(`signals "obsolete": 1000\n    such as in ${job.id}\n`), report);
+    assert.match(report, /of other names: 5\n.*1 of 1 workflows would go on\nexit 0$/s);
+  });
 });
 
 test("the worker warns if a new call runs before the saved calls of other branches", async (t) => {

@@ -354,6 +354,36 @@ test("a stop makes the outcome of a step unknown, and does not repeat it", async
   assert.deepEqual([await job.result(), commands], [["Interrupted", true], 1]);
 });
 
+test("an aborted step that runs at most once has an unknown outcome in each run", async (t) => {
+  const { app, work } = setUp(t);
+  const seen: unknown[] = [];
+  const task = app.task("agent", {}, async (_, job) => {
+    const run = (name: string, call: () => unknown) =>
+      job
+        .options({ atMostOnce: true })
+        .step(name, call)
+        .catch((error: unknown) => seen.push((error as StepFailed).outcomeUnknown));
+    await run("aborted", () => sleep(60_000, null, { signal: AbortSignal.timeout(1) }));
+    await run("declined", () => Promise.reject(new Error("declined")));
+    await job.wait("pause", 200);
+  });
+  work();
+  await (await task.publish()).result();
+  assert.deepEqual(seen, [true, false, true, false]);
+});
+
+test("each forgotten question gets one warning in a test, whatever the id in its name", async (t) => {
+  const { app, count } = setUp(t, { edition: "0.9" });
+  const task = app.task("refund", {}, async ({ id }: { id: string }, job) => {
+    void job.ask(`approve-${id}`, "Refund?");
+    void job.ask(`confirm-${id}`, "Really?");
+    await job.step("pay", () => id);
+  });
+  app.testing();
+  for (const id of "abc") await (await task.publish({ id })).result();
+  assert.deepEqual([count(/open wait "approve-/), count(/open wait "confirm-/)], [1, 1]);
+});
+
 type Order = { lines: Record<string, unknown>[] };
 type OrderSchema = z.ZodType<Order, Order> | v.GenericSchema<Order>;
 

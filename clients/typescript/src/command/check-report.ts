@@ -1,3 +1,4 @@
+import { checkCure } from "../common/edition.js";
 import type { Verdict } from "../tasks/dry-run.js";
 import { guessRisk } from "../workflows/legacy/guessing.js";
 import { withoutNumbers } from "../workflows/patience.js";
@@ -21,6 +22,8 @@ interface OfTask {
   changed: Map<string, Group>;
   /** The jobs that would go on with a risk. They do not fail the check. */
   warned: Map<string, Group>;
+  /** The signals that no wait has taken, by name. The name "" stands for those beyond the limit. */
+  untaken: Map<string, Group>;
   /** By pattern of `retiredCalls`: how many jobs depend on it. */
   retiredCalls: Map<string, number>;
   /** By name: how many jobs have, or would get, the answer false. */
@@ -31,6 +34,7 @@ interface OfTask {
 
 const jobsNamed = 3;
 const groupsMax = 100;
+const signalNamesMax = 20;
 const printedCures = new Set([missingCallsCure, retiredCure, retiredWaitCure]);
 
 /** What `check` has found, by task and cause. */
@@ -64,6 +68,7 @@ export class CheckReport {
         groups: new Map(),
         changed: new Map(),
         warned: new Map(),
+        untaken: new Map(),
         retiredCalls: new Map(),
         patches: new Map(),
         retired: new Map(),
@@ -98,8 +103,19 @@ export class CheckReport {
     }
     if (verdict.problem === undefined) return;
     const fate = isChecked ? "would be held" : "would take another path, for lack of checkReplay";
+    if (verdict.hasDiverged && !isChecked) this.#advice.add(`To hold such jobs, use ${checkCure}.`);
     const text = `${verdict.hasDiverged ? fate : "would fail in the replay"}: ${verdict.problem}`;
     addTo(groups, text, job);
+  }
+
+  addUntaken(task: string, job: string, name: string): void {
+    const { untaken } = this.#tasks.get(task)!;
+    if (!untaken.has(name) && untaken.size >= signalNamesMax) name = "";
+    const text = name ? JSON.stringify(name) : "of other names";
+    const group = untaken.get(name) ?? { text, count: 0, jobs: [] };
+    untaken.set(name, group);
+    group.count++;
+    if (!group.jobs.includes(job) && group.jobs.length < jobsNamed) group.jobs.push(job);
   }
 
   addUnstartable(task: string, job: string, obstacle: string): void {
@@ -126,6 +142,14 @@ export class CheckReport {
       );
     }
     // They come first, because scripts may read the verdict from the last lines.
+    const untaken = names.flatMap((task) => describeUntaken(task, this.#tasks.get(task)!));
+    if (untaken.length > 0) {
+      lines.unshift(
+        ...untaken,
+        "An untaken signal may only be early. If no wait has its name, correct the sender, " +
+          "because a workflow has room for only 1024 of them.",
+      );
+    }
     if (this.unserved.length > 0) {
       lines.unshift(
         ...this.unserved.flatMap(describeUnserved),
@@ -155,6 +179,14 @@ function describeUnserved({ task, queue, jobs, isPartial }: Unserved): string[] 
     `task ${task}: ${count} workflows are in the queue ${queue}, which this code does not serve`,
     `    such as ${jobs.slice(0, jobsNamed).join(", ")}`,
   ];
+}
+
+function describeUntaken(task: string, { untaken }: OfTask): string[] {
+  const groups = [...untaken.values()].toSorted((a, b) => b.count - a.count);
+  return groups.flatMap(({ text, count, jobs }) => [
+    `task ${task}: untaken signals ${text}: ${count}`,
+    `    such as in ${jobs.join(", ")}`,
+  ]);
 }
 
 function describeTask(task: string, found: OfTask): string[] {

@@ -180,6 +180,20 @@ class QueueCheck {
       if (!isDeepStrictEqual(again, steps)) verdict = await this.#replay(job, again);
     }
     this.#report.add(task, job.job, definition?.replay.rules.has("checkReplay") ?? false, verdict);
+    for (const { name } of await this.#listUntaken(job, steps)) {
+      this.#report.addUntaken(task, job.job, name);
+    }
+  }
+
+  /** A replay need not read all pages, and any of them may have signals. */
+  async #listUntaken(job: WireJob, page: StepsPage): Promise<{ name: string }[]> {
+    const signals = [...(page.signals ?? [])];
+    const path = `/jobs/${segment("the id of a job", job.job)}/steps`;
+    while (page.next) {
+      page = await this.#get<StepsPage>(path, page.next, { cut: 1 });
+      signals.push(...(page.signals ?? []));
+    }
+    return signals;
   }
 
   #replay(job: WireJob, steps: StepsPage): Promise<Verdict> {

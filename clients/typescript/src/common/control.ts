@@ -36,8 +36,9 @@ export class StepFailed extends Error {
   }
 
   /**
-   * The step has timed out, or an `atMostOnce` step was interrupted. It may have had its effect, so
-   * ask the other system before you repeat or undo it. False does not prove that it had none.
+   * The step has timed out, or an `atMostOnce` step was interrupted or aborted. It may have had its
+   * effect, so ask the other system before you repeat or undo it. False does not prove that it had
+   * none.
    */
   get outcomeUnknown(): boolean {
     return this.name !== "ChildFailed" && /^Interrupted$|Timeout/.test(this.type);

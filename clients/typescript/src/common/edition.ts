@@ -46,6 +46,9 @@ export type Edition = keyof typeof editions;
 /** One behaviour that an edition turns on, and that `without` can turn off. Later editions add more. */
 export type AnyRule = (typeof editions)[Edition][number];
 
+/** What messages recommend to a task whose replays are not checked. */
+export const checkCure = 'edition: "0.9" with its rule checkReplay';
+
 /** A rule of edition 0.8. Unlike `AnyRule`, this type never grows. */
 export type Rule = (typeof since08)[number];
 

@@ -7,6 +7,8 @@ export interface Finding {
   place: string;
   /** Within the value at that place, such as `.lines[2]`. */
   path?: string;
+  /** Each variant of a place gets a warning of its own. It is not printed. */
+  variant?: string;
   problem: string;
   cure: string;
 }
@@ -44,7 +46,8 @@ export class Strictness {
   /** For what even a strict task cannot refuse, such as a value that is already stored. */
   warn(finding: Finding): void {
     // The numbered steps and signals of a loop are one place.
-    const place = finding.place.replace(/".*"/, (name) => name.replace(/\d+/g, ""));
+    const place =
+      finding.place.replace(/".*"/, (name) => name.replace(/\d+/g, "")) + (finding.variant ?? "");
     if (this.#warned.has(place) || this.#warned.size === placesMax) return;
     this.#warned.add(place);
     new Log(this.#logger() ?? console, this.#subject).warn(textOf(finding));

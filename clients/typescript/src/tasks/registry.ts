@@ -91,6 +91,8 @@ import {
 } from "./task.js";
 import { withTelemetry } from "./telemetry.js";
 
+const needsStrict = 'checkReplay needs strict: true; edition: "0.9" has both';
+
 /** Takes the broker's place in a test. */
 export interface StandIn extends QueueStandIn {
   publish(call: TaskCall, json: string): JobRef;
@@ -262,7 +264,7 @@ export class Registry {
       this.#settings.history_steps = true;
     }
     checkFlag("checkReplay", checkReplay ?? false);
-    if (checkReplay && !rules.has("strict")) throw invalid("checkReplay needs strict: true");
+    if (checkReplay && !rules.has("strict")) throw invalid(needsStrict);
     this.name = name;
     this.logger = logger;
     this.#strictness = new Strictness("app", strict ?? rules.has("strict"), () => this.logger);
@@ -382,10 +384,11 @@ export class Registry {
     }
     const isChecked = checkReplay ?? rules.has("checkReplay");
     checkFlag("checkReplay", isChecked);
-    if (isChecked && !isStrict) throw invalid("checkReplay needs strict: true");
+    if (isChecked && !isStrict) throw invalid(needsStrict);
     if (!Array.isArray(retiredPatches)) throw invalid("retiredPatches takes an array of names");
     for (const patch of retiredPatches) checkName("a patch", patch);
-    if (retiredPatches.length > 0 && !isChecked) throw invalid("retiredPatches needs checkReplay");
+    if (retiredPatches.length > 0 && !isChecked)
+      throw invalid('retiredPatches needs checkReplay, as in edition: "0.9"');
     const retiredPatterns = compileRetiredCalls(retiredCalls);
     if (retiredCalls.length > 0 && !rules.has("completeReplay")) {
       throw invalid('retiredCalls needs the rule completeReplay of edition "0.9"');

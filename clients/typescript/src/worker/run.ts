@@ -286,7 +286,7 @@ export class Run implements JobLink, Host, LogContext {
   #applies(rule: Rule, place: string, problem: string): boolean {
     const { rules, hasEdition } = this.replayOptions;
     if (this.strictness.isStrict && !hasEdition) {
-      this.strictness.warn({ place, problem, cure: `set edition: "0.8" for its rule ${rule}` });
+      this.strictness.warn({ place, problem, cure: `set edition: "0.9" for its rule ${rule}` });
     }
     return rules.has(rule);
   }

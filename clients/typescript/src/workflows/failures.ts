@@ -118,6 +118,9 @@ export class Failures {
     }
     const note = reason ? undefined : failureNotes.get(thrown as object);
     if (note) retried = { ...retried, facts: { ...retried.facts, failure: note.details } };
+    if (retried.facts?.once && isAbort(thrown)) {
+      retried = { ...retried, facts: { ...retried.facts, unknown: true } };
+    }
     let step: Step | undefined;
     try {
       const hasTimedOut = reason !== undefined || thrown instanceof StepTimeout;
@@ -143,7 +146,7 @@ export class Failures {
     const isTold = step !== undefined && step.state !== "retrying" && !reason;
     // Otherwise the exception is logged as the error of the run.
     if (isTold || session.end) session.host?.warn(`step "${name}" has failed: ${describe(thrown)}`);
-    if (isTold) return note ? { ...step!, facts: retried.facts } : step!;
+    if (isTold) return { ...step!, facts: retried.facts };
     throw session.stop(new Interrupted(name, thrown));
   }
 
@@ -161,6 +164,8 @@ export class Failures {
     this.#session.throwIfEnded();
     this.#told.set(failure, step);
     if (step.facts?.failure) failureNotes.set(failure, { details: step.facts.failure });
+    // A failure that is already saved must stay the same, so this does not follow from its type.
+    if (step.facts?.unknown) Object.defineProperty(failure, "outcomeUnknown", { value: true });
     if (step.state !== "caught") this.#unsaved.add(failure);
     // The handler may be awaiting another branch first.
     allowUnhandled(failure);
@@ -274,9 +279,17 @@ export class Failures {
   }
 }
 
-function adviceFor({ name, kind, state }: Step): string {
+function adviceFor({ name, kind, state, facts }: Step): string {
+  if (facts?.once) {
+    return `"${name}" runs at most once, so only a retry with --from-step runs it again.`;
+  }
   if (state === "caught") return `To run "${name}" again, retry this job with --from-step.`;
   return kind === "set" ? retryAdvice : `Retry this job to run the step "${name}" again.`;
+}
+
+/** Reports whether a function has stopped waiting for something that may have happened. */
+function isAbort(thrown: unknown): boolean {
+  return chainOf(thrown).some((link) => isError(link) && /^(Abort|Timeout)Error$/.test(link.name));
 }
 
 /** A minifier gives the first thousands of names one or two letters. A large bundle needs three. */

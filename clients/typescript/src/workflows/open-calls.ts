@@ -22,6 +22,9 @@ export interface Leftovers {
 }
 
 const waitKinds = new Set(["wait", "signal", "first"]);
+const waitCure =
+  "if you meant to wait for it, await it; if it has lost a race, use job.first or the wait's " +
+  "timeout, because a native race can pick the later of two contenders that have both ended";
 
 /**
  * The rule `finishCalls`: the calls that are still open when the handler returns.
@@ -54,6 +57,30 @@ export class OpenCalls {
   leave(call: OpenCall): void {
     this.#open.delete(call);
     this.#returns++;
+  }
+
+  /** Returns the waits that a handler would leave behind by returning or restarting now. */
+  findAbandoned(): string[] {
+    const isWait = ({ kind }: OpenCall) => waitKinds.has(kind) || kind === "set";
+    // A Promise.all that rejects leaves its other branches behind, which is no mistake.
+    const isOvertaken = ({ returns, told }: OpenCall) =>
+      returns < this.#returns && told === this.#failures.told;
+    return [...this.#open]
+      .filter((call) => isWait(call) && isOvertaken(call))
+      .map(({ name }) => name);
+  }
+
+  warnOfWaits(names: string[]): void {
+    const { strictness, delivery, isDry } = this.#session;
+    for (const name of isDry ? [] : names) {
+      strictness.warn({
+        place: "a dropped wait",
+        // A name may end in an id, and each job would then have its own warning.
+        variant: /^\p{L}*/u.exec(name)![0],
+        problem: `job ${delivery.job} drops the open wait "${name}"`,
+        cure: waitCure,
+      });
+    }
   }
 
   /** From now on, no wait suspends the job. */

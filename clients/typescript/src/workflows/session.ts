@@ -193,6 +193,8 @@ const noRoomCodes = new Set([
  * 2. A request that may void the receipt is under way together with no other work.
  */
 export class Session {
+  /** The steps that have thrown without the broker counting it. */
+  readonly failedPlainSteps = new Set<string>();
   readonly delivery: Delivery;
   readonly strictness: Strictness;
   /** A task that is called in place has neither. */
@@ -481,8 +483,12 @@ const orderOf = ({ step, order }: Answer): number | undefined =>
 
 /** Older brokers do not name the cure for too many steps. */
 function withCure(limit: string): string {
-  const lacksCure = limit.includes(" steps, sets") && !limit.includes("restart");
-  return lacksCure ? `${limit}. In a long loop, job.restart begins anew without steps` : limit;
+  const isOfSteps = limit.includes(" steps, sets");
+  const lacksCure = isOfSteps && !limit.includes("restart");
+  if (lacksCure) limit += ". In a long loop, job.restart begins anew without steps";
+  return isOfSteps
+    ? `${limit}. To run many children, use job.map, which counts as one step`
+    : limit;
 }
 
 async function keepIn<T>(set: Set<Promise<unknown>>, promise: Promise<T>): Promise<T> {

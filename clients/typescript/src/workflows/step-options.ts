@@ -41,7 +41,7 @@ export function checkStepOptions(options: AllStepOptions, hasCheck: boolean): vo
   if (!atMostOnce) return;
   if (attempts !== 1) throw invalid(`a step with atMostOnce cannot have ${attempts} attempts`);
   if (!hasCheck) {
-    throw invalid("atMostOnce needs an edition, or a strict task with checkReplay: true");
+    throw invalid(`atMostOnce needs a strict task with checkReplay: use edition: "0.9"`);
   }
 }
 

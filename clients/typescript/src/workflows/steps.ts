@@ -119,6 +119,7 @@ export class Steps {
     } catch (error) {
       onThrow();
       this.#failures.noteUnguarded(call.name);
+      this.#session.failedPlainSteps.add(call.name);
       throw error;
     }
     return await this.#save(call, value, began);
@@ -185,7 +186,7 @@ export class Steps {
     };
     const facts = session.notebook.attach(name, own);
     const { step } = await session.change({ action: "fail", name, error, last: true, facts });
-    return step!;
+    return { ...step!, facts };
   }
 
   #callFunction(

@@ -86,6 +86,8 @@ export interface Facts {
   value?: ValueFacts;
   /** The step runs at most once. */
   once?: true;
+  /** Its function was aborted, so it may have had its effect. */
+  unknown?: true;
   /** What an adapter has saved of the step's error. */
   failure?: unknown;
   /** Of a question. */

@@ -5,6 +5,7 @@ import { yesOrNoSchemas, type AdapterHost } from "../common/adapter.js";
 import { decisiveOf, Reject, Suspended, type RetryLater } from "../common/control.js";
 import { attemptsOf, type Attempts } from "../common/delivery.js";
 import { millis, type Duration } from "../common/duration.js";
+import { checkCure } from "../common/edition.js";
 import { invalid, needsNewerBroker } from "../common/errors.js";
 import { shorten } from "../common/log.js";
 import { tellOfLoss } from "../common/losses.js";
@@ -436,7 +437,7 @@ export class Workflow implements Calls {
       const problem = findRename(saved, name, signal);
       if (problem) {
         this.holdIfReplaying(problem, renameCure);
-        const cure = "give the wait a new name, or set checkReplay: true";
+        const cure = `give the wait a new name, or use ${checkCure}`;
         this.#session.strictness.warn({ place: `wait "${name}"`, problem, cure });
       }
       const step = await this.#wait(
@@ -457,7 +458,7 @@ export class Workflow implements Calls {
     return this.#perform(name, "signal", async (saved, stamp) => {
       checkOptions("ask", options, { timeout: 1, schema: 1 });
       if (!this.#hasCheck) {
-        throw invalid("job.ask needs an edition, or a strict task with checkReplay: true");
+        throw invalid(`job.ask needs a strict task with checkReplay: use edition: "0.9"`);
       }
       const { timeout, schema = yesOrNo } = options;
       const ownSchema = yesOrNoSchemas.has(schema) ? undefined : options.schema;
@@ -615,7 +616,8 @@ export class Workflow implements Calls {
   }
 
   #needCheck(call: string): void {
-    if (!this.#hasCheck) throw invalid(`${call} needs a strict task with checkReplay: true`);
+    if (!this.#hasCheck)
+      throw invalid(`${call} needs a strict task with checkReplay: use edition: "0.9"`);
   }
 
   #onFirstCall(): void {
@@ -675,12 +677,14 @@ export class Workflow implements Calls {
 
   restart(args: unknown): Promise<unknown> {
     const session = this.#session;
+    const abandoned = this.#openCalls?.findAbandoned() ?? [];
     return this.#enter("restart", "restart", async () => {
       const value =
         args === undefined ? {} : await session.track(session.host!.encodeArguments(args));
       await this.#read();
       await this.#replay.requestEnd("to restart");
       await session.afterWork();
+      this.#openCalls?.warnOfWaits(abandoned);
       this.uncache();
       this.#isRestarting = true;
       return session.suspend({ action: "restart", ...value }, "the job restarts", () =>
@@ -733,6 +737,7 @@ export class Workflow implements Calls {
     const isFirst = !session.isOver;
     const ending = isFirst && !session.end ? this.#describeEnd(handler) : undefined;
     const openCalls = ending && handler.status === "fulfilled" ? this.#openCalls : undefined;
+    const abandoned = openCalls?.findAbandoned() ?? [];
     openCalls?.onReturn();
     const turn = ending ? this.#replay.requestEnd(ending) : this.#replay.requestFailure();
     // If the replay fails, that has ended the session.
@@ -767,6 +772,7 @@ export class Workflow implements Calls {
     }
     // The result that a test sees comes from a replay.
     if (isFirst && this.#testReplays?.endRun()) return undefined;
+    openCalls?.warnOfWaits(abandoned);
     for (const name of left?.dropped ?? []) {
       session.host?.log("info", `it has returned, and drops the open wait "${name}"`);
     }

@@ -1,5 +1,6 @@
 import { performance } from "node:perf_hooks";
 import { failuresOf } from "../../common/delivery.js";
+import { checkCure } from "../../common/edition.js";
 import { describeCall, isRepeatable, keyOf, type Recorded } from "../place.js";
 import { namedMax, Replay, type Gate } from "../replay.js";
 import type { Call, Saved } from "../store.js";
@@ -103,13 +104,17 @@ export class LegacyReplay extends Replay {
   }
 
   override warnOfNewPath(hasReturned: boolean): void {
-    if (this.#firstNew && this.#wouldBeHeld(hasReturned)) {
+    // The failure of a plain step is not saved, so unchanged code repeats it before its place.
+    const isRepeatedFailure = [...this.session.failedPlainSteps].some(
+      (name) => describeCall({ name, call: "step" }) === this.#firstNew,
+    );
+    if (this.#firstNew && !isRepeatedFailure && this.#wouldBeHeld(hasReturned)) {
       this.session.strictness.warn({
         place: `the run wants ${this.#firstNew}`,
         problem:
           `it is not back at ${this.describePlace()}, where the last run stopped, ` +
           "so a change of the code has sent the workflow down another path",
-        cure: "set checkReplay: true, which holds such a job",
+        cure: `use ${checkCure}, which holds such a job`,
       });
     }
   }
@@ -132,9 +137,10 @@ export class LegacyReplay extends Replay {
    */
   #wouldBeHeld(hasReturned: boolean): boolean {
     const { strictness, delivery, turns } = this.session;
-    if (!strictness.isStrict) return false;
     const missed = this.place.filter((call) => this.unasked.has(call));
     if (hasReturned && missed.length > 0) return true;
+    // Such a task records one wait at a time, so a branch may get to another one in the next run.
+    if (!strictness.isStrict && turns.hasBranches) return false;
     const mayHaveCrashed =
       failuresOf(delivery) > 0 || this.place.some((call) => call.isEnded && !isWait(call));
     return !mayHaveCrashed && (missed.length === this.place.length || !turns.hasBranches);
