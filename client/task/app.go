@@ -134,7 +134,7 @@ func NewApp(c *client.Client, opt AppOptions) *App {
 	}
 	rules := resolveRules(&opt, &Options{})
 	if opt.CheckReplay && !rules.has(RuleStrict) {
-		panic("mortarmq: AppOptions.CheckReplay needs Strict")
+		panic(`mortarmq: AppOptions.CheckReplay needs Strict; Edition: "0.9" has both`)
 	}
 	if c != nil && rules.has(RuleRejectRetired) {
 		unexported.Of(c).RejectRetired()

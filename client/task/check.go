@@ -60,8 +60,9 @@ type CheckOptions struct {
 
 // Check says which workflows a deploy of this code would hold. It replays each
 // one that lives or can be retried up to its place, and writes a report by task
-// and cause. That also names the patches that can be retired, and those
-// among a queue's first other jobs whose arguments no longer fit.
+// and cause. That also names the patches that can be retired, the signals that
+// no wait has taken so far, and those among a queue's first other jobs whose
+// arguments no longer fit.
 //
 // It changes nothing and calls no step's function, so the right read is enough.
 // But Middleware.Run and the code outside steps do run, for many jobs at once.
@@ -298,6 +299,7 @@ func (c *check) checkJob(ctx context.Context, queue string, w *api.Workflow) err
 		}
 		result = c.replay(ctx, queue, w)
 	}
+	result.Untaken = w.Steps.Signals
 	c.report.Add(c.app.currentName(w.Job.Task), w.Job.ID, result)
 	return nil
 }
@@ -308,7 +310,8 @@ func (c *check) replay(ctx context.Context, queue string, w *api.Workflow) check
 		return notHandled
 	}
 	if !a.strictness(task).isStrict() {
-		return checkreport.Result{Outcome: checkreport.Skipped, Cause: "the task is not strict"}
+		advice := "To replay the workflows of all tasks, use " + checkCure + "."
+		return checkreport.Result{Outcome: checkreport.Skipped, Cause: "the task is not strict", Advice: advice}
 	}
 	d, err := unexported.Of(a.c).DeliveryOf(&w.Job)
 	if err != nil {
@@ -340,6 +343,7 @@ func (r *run) outcome(err error) checkreport.Result {
 		result.Outcome, result.Cause = checkreport.Held, d.Error()
 	case d != nil:
 		result.Outcome, result.Cause = checkreport.Strays, d.Error()
+		result.Advice = "To hold such jobs, use " + checkCure + "."
 	case err != nil && r.replay.IsReplaying() && !errors.Is(err, replay.ErrNotRun):
 		result.Outcome, result.Cause = checkreport.Fails, errorline.Find(errorLine(err.Error()))
 	case r.changed.describe() != "":

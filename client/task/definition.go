@@ -100,10 +100,10 @@ func (t *definition) handle(app *App, f func(ctx context.Context, args pointer) 
 		}
 	}
 	if t.opt.CheckReplay != nil && *t.opt.CheckReplay && !s.isStrict() {
-		panic(fmt.Sprintf("mortarmq: task %q has CheckReplay, so it or its app must be Strict", t.name))
+		panic(fmt.Sprintf(`mortarmq: task %q has CheckReplay, so it or its app must be Strict; Edition: "0.9" has both`, t.name))
 	}
 	if len(t.opt.RetiredPatches.list()) > 0 && !s.rules.has(RuleCheckReplay) {
-		panic(fmt.Sprintf("mortarmq: task %q has RetiredPatches, so it needs CheckReplay", t.name))
+		panic(fmt.Sprintf(`mortarmq: task %q has RetiredPatches, so it needs CheckReplay, as in Edition: "0.9"`, t.name))
 	}
 	retired := t.opt.RetiredCalls.list()
 	if retired != nil && !s.rules.has(RuleCompleteReplay) {

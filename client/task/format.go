@@ -67,7 +67,7 @@ func (r *run) requireFormat(ctx context.Context) error {
 // requireFacts fails if the run cannot make a call that depends on its facts.
 func (r *run) requireFacts(ctx context.Context, what string) error {
 	if !r.isChecked {
-		return mistakef("mortarmq: %s needs an Edition or CheckReplay", what)
+		return mistakef(`mortarmq: %s needs an Edition or CheckReplay: use Edition: "0.9"`, what)
 	}
 	if r.delivery != nil && r.app.lacksFormat(ctx, r.queue, factsFormat) {
 		r.reportOnce(ctx, "a job waits for a newer broker", errNoFacts)

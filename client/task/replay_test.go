@@ -120,6 +120,32 @@ func TestCheckFindsStrandedWorkflows(t *testing.T) {
 	wantText(t, check("default", false), "1 would be held: it waits for the signal 'decision'")
 }
 
+// Goal: Check counts untaken signals by name, up to a limit of names, and
+// passes.
+func TestCheckListsUntakenSignals(t *testing.T) {
+	c := brokertest.Start(t).Client()
+	job := sleepingRefunds(t, c, 120)[0]
+	app, _ := refundApp(c, checked, above(50))
+	check := func() string {
+		report := new(lines)
+		wantText(t, app.Check(t.Context(), task.CheckOptions{Output: report, Progress: io.Discard}), "<nil>")
+		return fmt.Sprint(report)
+	}
+	if report := check(); strings.Contains(report, "untaken") {
+		t.Errorf("without signals:\n%s", report)
+	}
+
+	for range 3 {
+		wantText(t, job.Signal(t.Context(), "obsolete", nil), "<nil>")
+	}
+	for id := range 24 {
+		wantText(t, job.Signal(t.Context(), fmt.Sprint("id-", id), nil), "<nil>")
+	}
+	report := check()
+	wantText(t, report, "untaken signals \"obsolete\": 3\n    such as in "+job.ID+"\n")
+	wantText(t, report, "untaken signals of other names: 5\n")
+}
+
 // Goal: a patch can be retired when only runs on its new path live.
 func TestCheckRetiresPatch(t *testing.T) {
 	c := brokertest.Start(t).Client()

@@ -28,14 +28,24 @@ func (r *run) hasMissedPlace() bool {
 	return isLegacy && engine.HasMissed()
 }
 
-// warnOfUnchecked tells a strict task of a run that the check would have held.
+// warnOfUnchecked tells a task of a run that the check would have held.
 func (r *run) warnOfUnchecked() {
 	engine, isLegacy := r.replay.(*legacy.Replay)
-	if !isLegacy || r.isChecked || r.page.Place == nil || r.page.Proceed || !r.isStrict() {
+	if !isLegacy || r.isChecked || r.page.Place == nil || r.page.Proceed {
 		return
 	}
-	if d := engine.Unchecked(); d != nil {
+	d := engine.Unchecked()
+	if d == nil {
+		return
+	}
+
+	// The failure of a plain step is not saved, so unchanged code repeats it
+	// before its place.
+	r.mu.Lock()
+	isRepeatedFailure := r.unguarded[d.Wanted.Name]
+	r.mu.Unlock()
+	if !isRepeatedFailure {
 		r.warn("a new call, "+d.Wanted.String(), fmt.Errorf("a run has left the path of its earlier runs, and goes on: %w. "+
-			"Set CheckReplay to hold such a run", d))
+			"To hold such a run, use %s", d, checkCure))
 	}
 }

@@ -21,7 +21,10 @@ import (
 // immediately, in the same delivery.
 var errRunAgain = errors.New("mortarmq: the replay begins again")
 
-var errUnchecked = errors.New("it needs CheckReplay, in the options of a strict app or task")
+// checkCure is what messages recommend to a task whose replays are not checked.
+const checkCure = `Edition: "0.9" with its rule CheckReplay`
+
+var errUnchecked = errors.New(`it needs CheckReplay, in the options of a strict app or task: use Edition: "0.9"`)
 
 // These follow the names of the calls that a replay has not made.
 const (

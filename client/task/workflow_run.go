@@ -538,12 +538,13 @@ func (r *run) endWith(err error) error {
 	return end
 }
 
-// withRestartAdvice adds the cure to the refusal of a step too many.
+// withRestartAdvice adds the cures to the refusal of a step too many.
 func withRestartAdvice(limit error) error {
 	if !strings.Contains(limit.Error(), fmt.Sprint(wire.MaxWorkflowSteps, " steps")) {
 		return limit
 	}
-	return fmt.Errorf("%w; in a long loop call Task.Restart, since a restart begins without steps", limit)
+	return fmt.Errorf("%w; in a long loop call Task.Restart, since a restart begins without steps; "+
+		"to run many children, use Task.Map, which counts as one step", limit)
 }
 
 // send is change for a request that is answered with a step.

@@ -80,7 +80,7 @@ func (r *run) verifySignal(wait *api.Step, signal string) error {
 	}
 	problem := describeRenamedSignal(wait.Name, wait.Signal, signal)
 	if !r.replay.Checks() {
-		r.warn(signalPlace(signal), errors.New(problem+": give the wait a new name, or set CheckReplay"))
+		r.warn(signalPlace(signal), errors.New(problem+": give the wait a new name, or use "+checkCure))
 		return nil
 	}
 	return r.diverge(&replay.Divergence{

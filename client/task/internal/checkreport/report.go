@@ -11,13 +11,15 @@ import (
 	"sync"
 	"unicode"
 
+	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
 const (
-	samplesMax = 3    // ids of one cause
-	causesMax  = 20   // of one task; further ones are counted together
-	causeMax   = 2000 // room for two lists of calls
+	samplesMax     = 3    // ids of one cause
+	causesMax      = 20   // of one task; further ones are counted together
+	signalNamesMax = 20   // of one task; further ones are counted together
+	causeMax       = 2000 // room for two lists of calls
 )
 
 // Outcome says what the next run of a job would do.
@@ -54,6 +56,9 @@ type Result struct {
 	// the job. Neither fails the check.
 	Guess, Unheard string
 	Advice         string // the report has it once
+	// Untaken is only information, because an early signal looks the same as an
+	// obsolete one.
+	Untaken []api.PendingSignal
 }
 
 // Report has the results so far. The zero value works, from any goroutine.
@@ -78,9 +83,10 @@ type Unserved struct {
 type taskReport struct {
 	counts       [len(verbs)]int
 	groups       map[groupKey]*group
-	oldPath      map[string]int // how many jobs have a false answer, by patch
-	retired      map[string]int // how many depend on the name being listed, by retired patch
-	retiredCalls map[string]int // the same by pattern
+	oldPath      map[string]int    // how many jobs have a false answer, by patch
+	retired      map[string]int    // how many depend on the name being listed, by retired patch
+	retiredCalls map[string]int    // the same by pattern
+	untaken      map[string]*group // signals by name; "" stands for those beyond the limit
 }
 
 type groupKey struct {
@@ -104,7 +110,10 @@ func (r *Report) Add(task, job string, result Result) {
 	}
 	t := r.tasks[task]
 	if t == nil {
-		t = &taskReport{groups: map[groupKey]*group{}, oldPath: map[string]int{}, retired: map[string]int{}, retiredCalls: map[string]int{}}
+		t = &taskReport{
+			groups: map[groupKey]*group{}, untaken: map[string]*group{},
+			oldPath: map[string]int{}, retired: map[string]int{}, retiredCalls: map[string]int{},
+		}
 		r.tasks[task] = t
 	}
 	t.counts[result.Outcome]++
@@ -127,6 +136,9 @@ func (r *Report) Add(task, job string, result Result) {
 		if isInUse {
 			t.retiredCalls[pattern]++
 		}
+	}
+	for _, signal := range result.Untaken {
+		t.addUntaken(job, signal.Name)
 	}
 	if result.Guess != "" {
 		t.addCause(job, guessed, result.Guess)
@@ -168,6 +180,22 @@ func (t *taskReport) addCause(job string, outcome Outcome, cause string) {
 	}
 }
 
+func (t *taskReport) addUntaken(job, name string) {
+	text := strconv.Quote(name)
+	if t.untaken[name] == nil && len(t.untaken) >= signalNamesMax {
+		name, text = "", "of other names"
+	}
+	g := t.untaken[name]
+	if g == nil {
+		g = &group{cause: text}
+		t.untaken[name] = g
+	}
+	g.count++
+	if len(g.jobs) < samplesMax && !slices.Contains(g.jobs, job) {
+		g.jobs = append(g.jobs, job)
+	}
+}
+
 func (t *taskReport) failed() int { return t.counts[Held] + t.counts[Strays] + t.counts[Fails] }
 
 // HasFailed reports whether a run would diverge, fail before its place, or not
@@ -186,6 +214,7 @@ func (r *Report) hasUnacceptedChanges() bool {
 // String returns the report, once all results are added.
 func (r *Report) String() string {
 	var b strings.Builder
+	r.writeUntaken(&b) // it comes first, so that it separates no task from its verdict
 	replayed, failed := 0, 0
 	for _, name := range slices.Sorted(maps.Keys(r.tasks)) {
 		t := r.tasks[name]
@@ -208,6 +237,20 @@ func (r *Report) String() string {
 	return b.String()
 }
 
+func (r *Report) writeUntaken(b *strings.Builder) {
+	hasAny := false
+	for _, task := range slices.Sorted(maps.Keys(r.tasks)) {
+		for _, g := range slices.SortedFunc(maps.Values(r.tasks[task].untaken), largestFirst) {
+			fmt.Fprintf(b, "task %s: untaken signals %s: %d\n    such as in %s\n", printable(task), g.cause, g.count, strings.Join(g.jobs, ", "))
+			hasAny = true
+		}
+	}
+	if hasAny {
+		fmt.Fprintf(b, "An untaken signal may only be early. If no wait has its name, correct the sender, "+
+			"because a workflow has room for only %d of them.\n", wire.MaxWorkflowSteps)
+	}
+}
+
 func (r *Report) writeUnserved(b *strings.Builder) {
 	slices.SortStableFunc(r.unserved, func(x, y Unserved) int { return cmp.Compare(x.Task, y.Task) })
 	for _, u := range r.unserved {
@@ -223,9 +266,10 @@ func (r *Report) writeUnserved(b *strings.Builder) {
 	}
 }
 
+func largestFirst(x, y *group) int { return cmp.Or(y.count-x.count, cmp.Compare(x.cause, y.cause)) }
+
 func (t *taskReport) writeGroups(b *strings.Builder) {
-	groups := slices.SortedFunc(maps.Values(t.groups), func(x, y *group) int { return cmp.Or(y.count-x.count, cmp.Compare(x.cause, y.cause)) })
-	for _, g := range groups {
+	for _, g := range slices.SortedFunc(maps.Values(t.groups), largestFirst) {
 		fmt.Fprintf(b, "  %d %s: %s\n    such as %s\n", g.count, verbs[g.outcome], printable(g.cause), strings.Join(g.jobs, ", "))
 	}
 }
