@@ -291,6 +291,40 @@ a strict task without the check warns once, and goes on:
     - counts: {reserve: 2, charge: 2, ship: 2}
     - {logged: &advice '[cC]heck_?[rR]eplay', times: 1}
 
+a task that is not strict warns of a renamed step too, and names the edition:
+  needs: [deploys]
+  tasks: {order: {do: [{step: pay, do: [effect: pay]}, wait_for_signal: go]}}
+  events:
+    - publish: order
+    - *asleep
+    - deploy: {order: {do: [{step: charge, do: [effect: pay]}, wait_for_signal: go]}}
+    - signal: go
+    - expect: done
+    - effects: [pay, pay]
+    - {logged: 'charge.*[eE]dition.*0\.9', times: 1}
+
+unchanged code of a task that is not strict never warns of another path:
+  needs: [retries]
+  tasks:
+    order:
+      attempts: 2
+      do:
+        - together: [*reserve, {list: [{step: pack, do: [sleep: 20, {fail: no box, if: {run: 1}}]}, *ship]}, *charge]
+        - {wait: pause, duration: 10ms}
+  events:
+    - publish: order
+    - expect: done
+    - {logged: *advice, times: 0}
+
+a caught failure that each replay repeats is not another path:
+  tasks:
+    order:
+      do: [catch: [{step: pack, do: [fail: no box]}], *ship, {wait: pause, duration: 10ms}]
+  events:
+    - publish: order
+    - expect: done
+    - {logged: *advice, times: 0}
+
 unchanged code without the check never warns:
   needs: [retries]
   strict: true

@@ -134,6 +134,17 @@ the outcome of a step that runs at most once is unknown after a timeout:
     - {expect: done, result: true}
     - effects: [command]
 
+the error of a step that runs at most once does not say that a retry runs it again:
+  needs: [timeouts]
+  edition: "0.9"
+  tasks:
+    agent: {attempts: 3, timeout: 1s, do: [{step: run, options: {at_most_once: true}, do: [sleep: 60000]}]}
+  events:
+    - publish: agent
+    - {expect: dead, error: timed out}
+    # The other libraries give no advice here.
+    - {expect: dead, error: only a retry with --from-step, only: [typescript]}
+
 only a retry from that step repeats a step that runs at most once:
   needs: [retry from a step]
   edition: "0.8"

@@ -34,6 +34,61 @@ a wait that has lost a race is dropped after a wake and further steps:
     - expect: done
     - effects: [remind]
 
+a question that is not awaited before a step gets one warning for all jobs:
+  needs: [parallel waits, await]
+  edition: "0.9"
+  tasks:
+    order: {do: [race: [{ask: approve, subject: Pay}, {step: pay, do: [sleep: 50, effect: pay]}]]}
+  events:
+    - {publish: order, args: {n: 1}}
+    - expect: done
+    - {publish: order, args: {n: 2}}
+    - expect: done
+    - {logged: 'job \S+ drops the open wait .approve.*await.*job\.first', times: 1}
+    - {logged: drops the open wait, times: 1}
+
+a race whose contenders have both ended gets the warning:
+  needs: [parallel waits, await]
+  edition: "0.9"
+  tasks:
+    order: {do: [race: [wait_for_signal: approval, wait_for_signal: refusal]]}
+  events:
+    - publish: order
+    - {signal: refusal, value: 1}
+    - {signal: approval, value: 1}
+    - expect: done
+    - {logged: drops the open wait, times: 1}
+
+a restart that drops a wait gets the warning:
+  needs: [parallel waits, await]
+  edition: "0.9"
+  tasks:
+    order:
+      do:
+        - {race: [wait_for_signal: approval, {step: look, do: [sleep: 50]}], if: {n: 1}}
+        - {restart: {n: 2}, if: {n: 1}}
+  events:
+    - {publish: order, args: {n: 1}}
+    - expect: done
+    - {logged: drops the open wait .approval, times: 1}
+
+waits that are awaited, or that a caught failure leaves behind, get no warning:
+  needs: [parallel waits, await]
+  edition: "0.9"
+  tasks:
+    order:
+      do:
+        - together: [wait_for_signal: go, {wait: pause, duration: 10ms}, step: pack]
+        - {first: decision, signals: [approval, refusal]}
+        - catch: [together: [wait_for_signal: delivery, {step: ship, do: [sleep: 50, reject: no box]}]]
+          of: step
+  events:
+    - publish: order
+    - signal: go
+    - signal: approval
+    - {expect: done, result: caught}
+    - {logged: drops the open wait, times: 0}
+
 a forgotten wait stays an error:
   needs: [await]
   edition: "0.9"

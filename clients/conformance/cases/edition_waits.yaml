@@ -125,6 +125,6 @@ now and uuid need the check of replays:
     order: {do: [uuid: order]}
   events:
     - publish: clock
-    - &unchecked {expect: dead, error: "[Cc]heck_?[Rr]eplay"}
+    - &unchecked {expect: dead, error: '[Cc]heck_?[Rr]eplay.*0\.9|0\.9.*check_replay'}
     - publish: order
     - *unchecked

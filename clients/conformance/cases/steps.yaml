@@ -245,4 +245,5 @@ a workflow may have 1024 steps:
     - publish: order
     - {expect: dead, error: "1024"}
     - {expect: dead, error: "[rR]estart"}
+    - {expect: dead, error: 'many children, use \w+\.[mM]ap'}
     - counts: {month: 1023, too many: 1}
