@@ -14,8 +14,8 @@
 //	records/COMMIT/typescript.txt scripts in the directory libraries print it
 //	stored/COMMIT/                a data directory, a backup, a bucket, a voter
 //	                              with its standby, that standby after its
-//	                              promotion; and the workflows and outbox rows
-//	                              of orders/
+//	                              promotion, a dropped result; and the workflows
+//	                              and outbox rows of orders/
 //	orders/, saga/, shipments/    applications that use the libraries
 //	frozen.txt                    the hashes of all stored data in the tree
 //	exports.txt                   what machinery exports since the last release

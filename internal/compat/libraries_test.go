@@ -98,6 +98,10 @@ func (s shop) beginOrders(queue string) {
 	s.do("", "jobs wake %s --name held", agents)
 	eventually(s.t, "a held job in "+agents, func() bool { return len(s.jobs(agents, "--state held")) == 1 })
 	eventually(s.t, "an open question in "+queue, func() bool { return len(s.jobs(queue+"-refunds", "--state suspended")) == 1 })
+	eventually(s.t, "an open question in "+queue+"-renewals", func() bool {
+		jobs := s.jobs(queue+"-renewals", "--state suspended")
+		return len(jobs) == 1 && s.do("", "jobs questions %s-renewals %s", queue, jobs[0]) != ""
+	})
 	// A lease that the kill leaves behind would delay the next worker.
 	s.do("", "topics pause %s", agents)
 	eventually(s.t, "a standstill in "+agents, func() bool { return s.jobs(agents, "--state running") == nil })
@@ -187,6 +191,9 @@ func TestStoredByLibraries(t *testing.T) {
 			if r.format >= format.VersionNinth {
 				s.finishRefund(queue + "-refunds")
 			}
+			if r.format >= format.VersionTenth {
+				s.finishRenewal(queue + "-renewals")
+			}
 		}
 	})
 }
@@ -260,4 +267,13 @@ func (s shop) finishRefund(queue string) {
 	}
 	s.do("", "jobs signal %s %s approve %s", queue, job, answer)
 	says(s.t, s.do("", "jobs wait %s %s", queue, job), "1200000 before before true")
+}
+
+// finishRenewal needs the same worker. It answers a question of edition 0.9 by
+// its id. The question follows a saved time, an id, and waits of one name.
+func (s shop) finishRenewal(queue string) {
+	job := s.jobs(queue, "--state suspended")[0]
+	question := strings.Fields(s.do("", "jobs questions %s %s", queue, job))[0]
+	s.do("", "jobs answer %s %s %s true", queue, job, question)
+	says(s.t, s.do("", "jobs wait %s %s", queue, job), "true before before true")
 }

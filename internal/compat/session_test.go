@@ -154,6 +154,12 @@ const pauseSession = `
 *limits resume model acme
 `
 
+// questionSession follows pauseSession on a broker whose questions have ids.
+const questionSession = `
+*jobs questions model --name first
+jobs answer model --name first missing 1
+`
+
 // offline is commands that use files. They work in the directory DIR.
 const offline = `
 *backup DIR/backup
@@ -222,6 +228,9 @@ func (f facts) addSessions(o operator, version uint8) {
 	}
 	if version >= format.VersionNinth {
 		f.addSession(o, sessionPrefix, pauseSession)
+	}
+	if version >= format.VersionTenth {
+		f.addSession(o, sessionPrefix, questionSession)
 	}
 }
 

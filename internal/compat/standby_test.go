@@ -120,7 +120,7 @@ func recordStandby(t *testing.T, r release, p programs) {
 // has retired the voter's lineage.
 func (s pair) recordPromotion(r release, p programs) {
 	dir := s.dataDir(standbyID)
-	p.must(s.t, "mortarmqd promote --storage-reserve 0% --data-dir "+dir+" "+strings.Join(s.flags(standbyID), " "))
+	p.must(s.t, "mortarmqd promote --yes --storage-reserve 0% --data-dir "+dir+" "+strings.Join(s.flags(standbyID), " "))
 	promoted := s.start(standbyID, p).ready()
 	writeLines(s.t, r.stored("promoted.txt"), p.against(promoted).stateWithLineages())
 	promoted.kill()

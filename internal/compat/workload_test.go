@@ -84,6 +84,9 @@ func (o operator) fill(tag string, version uint8) {
 	if version >= format.VersionNinth {
 		o.fillClaims(tag)
 	}
+	if version >= format.VersionTenth {
+		o.fillAnswers(tag)
+	}
 }
 
 // finish publishes to and consumes from all that fill has left.
@@ -110,6 +113,9 @@ func (o operator) finish(version uint8) {
 		}
 		if version >= format.VersionNinth {
 			o.finishClaims(m[1])
+		}
+		if version >= format.VersionTenth {
+			o.finishAnswers(m[1])
 		}
 	}
 }
@@ -175,7 +181,7 @@ func (o operator) state() (lines []string) {
 }
 
 // withListedJobs matches the queues whose living and dead jobs are in a state.
-var withListedJobs = regexp.MustCompile(`^(exports|tenants|flows|parts|trips|legs|undo|claims)`)
+var withListedJobs = regexp.MustCompile(`^(exports|tenants|flows|parts|trips|legs|undo|claims|answers)`)
 
 // ownSetting matches an attribute, or a setting whose source is its topic or
 // group.

@@ -220,6 +220,34 @@ func runRefund(ctx context.Context, p parcel) (string, error) {
 	return text + " " + answer, err
 }
 
+// This task needs format version 10.
+var renew = task.Define[task.None, string]("renew", task.Options{Queue: "go-renewals", Edition: "0.9"})
+
+func runRenew(ctx context.Context, _ task.None) (string, error) {
+	now, err := task.Now(ctx, "now")
+	if err != nil {
+		return "", err
+	}
+	drawn := fmt.Sprint(task.UUID(ctx, "invoice"), " ", now.UnixMilli())
+	saved, err := task.Step(ctx, "draw", func(context.Context) (string, error) { return drawn, nil })
+	if err != nil {
+		return "", err
+	}
+	text := strconv.FormatBool(drawn == saved)
+	for range 2 {
+		if err := task.Wait(ctx, "pause", time.Millisecond); err != nil {
+			return "", err
+		}
+		paid, err := task.StepWith(ctx, "pay", task.StepOptions{Numbered: true}, func(context.Context) (string, error) { return stage, nil })
+		if err != nil {
+			return "", err
+		}
+		text += " " + paid
+	}
+	answer, _, err := task.Ask[bool](ctx, "approve", "renewal", task.AskOptions{})
+	return fmt.Sprint(text, " ", answer), err
+}
+
 func publish(ctx context.Context, app *task.App) error {
 	day := time.Date(2030, 5, 17, 0, 0, 0, 0, time.UTC)
 	db, err := pgx.Connect(ctx, "")
@@ -261,9 +289,11 @@ func main() {
 	undo.Handle(app, runUndo)
 	assist.Handle(app, runAssist)
 	refund.Handle(app, runRefund)
+	renew.Handle(app, runRenew)
 	if stage == "before" {
-		_, err := refund.Publish(ctx, app, parcel{N: 138}, task.PublishOptions{})
-		if err := errors.Join(err, publish(ctx, app), publishTrips(ctx, app), publishAgents(ctx, app)); err != nil {
+		_, errRefund := refund.Publish(ctx, app, parcel{N: 138}, task.PublishOptions{})
+		_, errRenew := renew.Publish(ctx, app, task.None{}, task.PublishOptions{})
+		if err := errors.Join(errRefund, errRenew, publish(ctx, app), publishTrips(ctx, app), publishAgents(ctx, app)); err != nil {
 			log.Fatal(err)
 		}
 	}

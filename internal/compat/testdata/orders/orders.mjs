@@ -80,7 +80,20 @@ const refund = app.task("refund", { queue: "typescript-refunds", edition: "0.8",
   return [scan.length, ...paid, await job.ask("approve", `order ${order}`)].join(" ");
 });
 
+// This task needs format version 10.
+const renew = app.task("renew", { queue: "typescript-renewals", edition: "0.9" }, async (_, job) => {
+  const drawn = `${job.uuid("invoice")} ${(await job.now()).toISOString()}`;
+  const saved = await job.step("draw", () => drawn);
+  const paid = [];
+  for (let n = 0; n < 2; n++) {
+    await job.wait("pause", "1ms");
+    paid.push(await job.options({ numbered: true }).step("pay", () => stage));
+  }
+  return [drawn === saved, ...paid, await job.ask("approve", "renewal")].join(" ");
+});
+
 if (stage === "before") {
+  await renew.publish({});
   await refund.publish({ order: 138 });
   for (const kind of ["waiting", "held"]) await assist.publish({ kind }, { unique: kind, key: "acme", cost: 5 });
   for (const kind of ["waiting", "cancelled", "dead"]) await trip.publish({ kind, round: 1 }, { unique: kind });

@@ -131,7 +131,22 @@ def refund(order: int) -> str:
     return f"{len(scan)} {' '.join(paid)} {answer}"
 
 
+# This task needs format version 10.
+@app.task("renew", queue="python-renewals", edition="0.9")
+def renew() -> str:
+    job = mortarmq.current_job()
+    drawn = f"{job.uuid('invoice')} {job.now().isoformat()}"
+    saved = job.step("draw", lambda: drawn)
+    paid = []
+    for _ in range(2):
+        job.wait("pause", "1ms")
+        paid.append(job.options(numbered=True).step("pay", lambda: STAGE))
+    answer = job.ask("approve", "renewal", type=bool)
+    return f"{drawn == saved} {' '.join(paid)} {answer}".lower()
+
+
 if STAGE == "before":
+    renew.publish()
     refund.publish(138)
     for name in ("waiting", "held"):
         assist.options(unique=name, key="acme", cost=5).publish(name)
