@@ -4,6 +4,6 @@ description: A job queue and event log that acknowledges nothing before a majori
 type: application
 home: https://github.com/mortarmq/mortarmq
 kubeVersion: ">=1.25.0-0"
-version: 0.9.0
+version: 0.10.0
 # The default tag of the image. The chart of a release has its version here too.
 appVersion: latest

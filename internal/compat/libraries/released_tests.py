@@ -3,9 +3,7 @@
 import pytest
 
 # The tests that cannot hold for a later release, each with the reason.
-OUTDATED = {
-    "test_edition.py::test_bad_options": "it asserts that there is no edition 0.9",
-}
+OUTDATED: dict[str, str] = {}
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
