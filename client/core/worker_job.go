@@ -96,7 +96,8 @@ func (j *leasedJob) arrive() {
 // adopt continues the job under the receipt of a later delivery.
 func (j *leasedJob) adopt(later *leasedJob) {
 	j.stopRenewing()
-	j.Receipt, j.Lease, j.heldUntil = later.Receipt, later.Lease, later.heldUntil
+	j.Receipt, j.Lease = later.Receipt, later.Lease
+	j.heldUntil = later.heldUntil
 	j.hasForked = j.hasForked || later.lineage != j.lineage
 	j.leaseBegan(j.worker.now)
 }
