@@ -7,6 +7,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net"
 	"strings"
 	"sync"
@@ -372,7 +373,9 @@ func TestOnSettledAfterLostLease(t *testing.T) {
 // Goal: the log says why Work has returned, and calls only a failure an error.
 func TestWorkLogsItsEnd(t *testing.T) {
 	c := brokertest.Start(t).Client()
-	app, log := newApp(c, task.AppOptions{})
+	log := new(lines)
+	app := task.NewApp(c, task.AppOptions{Logger: slog.New(slog.NewTextHandler(log, nil))})
+	add.Handle(app, addUp)
 	work(t, app)()
 	wantText(t, log, `level=INFO msg="the worker has stopped, because the context of Work has ended" cause="context canceled"`)
 

@@ -74,9 +74,19 @@ func (l *lines) String() string {
 	return l.text
 }
 
+// withoutStops drops the line that each ordinary end of Work has.
+type withoutStops struct{ *lines }
+
+func (w withoutStops) Write(b []byte) (int, error) {
+	if strings.Contains(string(b), "the worker has stopped, because") {
+		return len(b), nil
+	}
+	return w.lines.Write(b)
+}
+
 func newApp(c *client.Client, opt task.AppOptions) (*task.App, *lines) {
 	log := new(lines)
-	opt.Logger = slog.New(slog.NewTextHandler(log, nil))
+	opt.Logger = slog.New(slog.NewTextHandler(withoutStops{log}, nil))
 	app := task.NewApp(c, opt)
 	add.Handle(app, addUp)
 	return app, log
