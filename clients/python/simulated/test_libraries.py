@@ -1,11 +1,13 @@
-"""`sim.http()` with httpx and respx, and `sim.database()` with SQLAlchemy."""
+"""`sim.http()` with httpx, respx and httpx2, and `sim.database()` with SQLAlchemy."""
 
 import asyncio
 import contextlib
 import os
+import sys
 import uuid
 
 import httpx
+import httpx2
 import pytest
 import respx
 import sqlalchemy as sa
@@ -52,6 +54,43 @@ def test_each_fault_and_check_has_a_switch():
     with pytest.raises(SimulationFailure, match="a list of URLs"):
         simulate_http(pay, safe_to_repeat=URL)
     assert simulate_http(pay, **safe, server_errors=False).exhaustive
+
+
+def simulate_charge(send, scenario_sends=False):
+    app = mortarmq.App(edition="0.9")
+
+    @app.task
+    def pay() -> None:
+        send()
+
+    def scenario(sim):
+        sim.http()
+        if scenario_sends:
+            charge()
+        pay.publish()
+        sim.run()
+
+    return app.simulate(scenario)
+
+
+def charge(headers=None):
+    with httpx2.Client(transport=httpx2.MockTransport(lambda _: httpx2.Response(201))) as bank:
+        bank.post(URL, headers=headers).raise_for_status()
+
+
+@pytest.mark.parametrize("is_aliased", [False, True])
+def test_httpx2_is_covered_once(is_aliased, monkeypatch, caplog):
+    if is_aliased:  # as httpx2.alias_httpx() does
+        monkeypatch.setitem(sys.modules, "httpx", httpx2)
+    with pytest.raises(SimulationFailure, match="took effect twice"):
+        simulate_charge(charge)
+    assert simulate_charge(lambda: charge({"Idempotency-Key": "a"})).plans == 7
+    assert "seen no request" not in caplog.text
+
+
+def test_a_simulation_without_a_request_warns_once(caplog):
+    simulate_charge(lambda: None, scenario_sends=True)
+    assert caplog.text.count("sim.http() has seen no request") == 1
 
 
 def test_a_retry_within_one_run_is_a_repeat():

@@ -422,3 +422,19 @@ test("a route finds, signals, cancels and schedules through the app's queue", as
     );
   });
 });
+
+test("a simulation warns once if http has seen no request of a job", async (t) => {
+  t.mock.method(globalThis, "fetch", async () => new Response());
+  for (const sends of [true, false]) {
+    const warnings: string[] = [];
+    const app = new App({ edition: "0.9", logger: { warn: (text) => warnings.push(text) } });
+    const task = app.task("pay", {}, async () => void (sends && (await post("key"))));
+    await app.simulate(async (sim) => {
+      sim.http();
+      await post();
+      await task.publish({});
+      await sim.run();
+    });
+    assert.equal(warnings.filter((text) => /seen no request/.test(text)).length, sends ? 0 : 1);
+  }
+});

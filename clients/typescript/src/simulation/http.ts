@@ -59,6 +59,7 @@ export class Http {
       },
     });
     installed.set(this.#world, this);
+    this.#world.http.isWatched = true;
     globalThis.fetch = this.#wrapper = wrapper;
     this.#world.cleanups.unshift(() => {
       // A mock that has ended within the scenario has put back the original already.
@@ -67,6 +68,7 @@ export class Http {
   }
 
   async #fetch(worker: SimulatedWorker, inner: Fetch, args: Parameters<Fetch>): Promise<Response> {
+    this.#world.http.hasSeenRequest = true;
     const [input, init] = args;
     const request = input instanceof Request ? input : undefined;
     const url = new URL(request?.url ?? String(input));

@@ -1,6 +1,7 @@
 import { createHash } from "node:crypto";
 import { inspect } from "node:util";
 import { invalid } from "../common/errors.js";
+import { Log } from "../common/log.js";
 import { refuseUnknown } from "../common/options.js";
 import type { Registry } from "../tasks/registry.js";
 import { Clock } from "./clock.js";
@@ -79,6 +80,7 @@ class Search {
   readonly #scenario: Scenario;
   readonly #options: Required<Omit<SimulateOptions, "plan">>;
   readonly #began = Date.now();
+  readonly #http: World["http"] = {};
   #plans = 0;
 
   constructor(registry: Registry, scenario: Scenario, options: SimulateOptions) {
@@ -113,6 +115,12 @@ class Search {
       }
       exhaustive &&= next.isComplete;
       level = next;
+    }
+    if (this.#http.isWatched && !this.#http.hasSeenRequest) {
+      new Log(this.#registry.logger ?? console, "simulate").warn(
+        "sim.http() has seen no request of a job, so it has tested none: it sees only the global " +
+          "fetch, so wrap any other client or mock with sim.service",
+      );
     }
     const passed = `${this.#plans} plans with up to ${faults} fault${faults === 1 ? "" : "s"} passed`;
     const summary = exhaustive ? `all ${passed}` : `${passed}, sampled with seed ${seed}`;
@@ -152,6 +160,7 @@ class Search {
       events: new Events(plan),
       errorPaths: new ErrorPaths(),
       checksWaits: false,
+      http: this.#http,
       suspicions: new Map(),
       cleanups: [],
     };

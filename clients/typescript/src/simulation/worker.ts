@@ -22,6 +22,8 @@ export interface World {
   events: Events;
   errorPaths: ErrorPaths;
   checksWaits: boolean;
+  /** All plans of a search share it. */
+  http: { isWatched?: boolean; hasSeenRequest?: boolean };
   /** Findings that fail the scenario, unless they are withdrawn before its jobs have run. */
   suspicions: Map<string, string>;
   /** They run after the scenario. */

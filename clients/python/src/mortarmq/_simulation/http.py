@@ -1,4 +1,4 @@
-"""Makes the calls of requests and httpx into points, above the layers that mocks replace."""
+"""Makes the calls of HTTP clients into points, above the layers that mocks replace."""
 
 from __future__ import annotations
 
@@ -52,8 +52,11 @@ class Http:
     def install(self) -> None:
         if importlib.util.find_spec("requests"):
             self._patch_requests(importlib.import_module("requests"))
-        if importlib.util.find_spec("httpx"):
-            self._patch_httpx(importlib.import_module("httpx"))
+        # The second can stand in for the first, and must still be patched only once.
+        names = filter(importlib.util.find_spec, ("httpx", "httpx2"))
+        for httpx in set(map(importlib.import_module, names)):
+            self._patch_httpx(httpx)
+        self.scheduler.watches_http = True
 
     def _patch_requests(self, requests: Any) -> None:
         inner = requests.Session.send
@@ -123,6 +126,8 @@ class _Request(Endpoint):
 
     async def send(self, client: object, options: dict[str, object]) -> object:
         """Return the response, or None for the fault "server error"."""
+        if self._scheduler.caller():
+            self._scheduler.has_seen_request = True
         response = await self._call((client, self._request), options)
         self._receivers[self._key] = self._scheduler.caller()
         self._clear_key()

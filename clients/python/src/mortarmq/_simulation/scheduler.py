@@ -38,6 +38,8 @@ class Scheduler:
         self.broker = SimulatedBroker(app, plan, self.check_sender, self._check_publish)
         self.transactions = Transactions()
         self.checks_waits = False
+        self.watches_http = False
+        self.has_seen_request = False
         self._finding: AssertionError | None = None
         self._attempt: Attempt | None = None
         self._runs: Counter[SimulatedJob] = Counter()

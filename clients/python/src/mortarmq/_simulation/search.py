@@ -90,6 +90,8 @@ class Search:
         self._without = frozenset(without)
         self._plans = 0
         self._has_threads = False
+        self._watches_http = False
+        self._has_seen_request = False
 
     def replay(self, text: str) -> SimulationResult:
         __tracebackhide__ = True
@@ -121,6 +123,11 @@ class Search:
                     plan = self._try((*parent.deviations, deviation), parent.points[:point])
                     if depth < faults:
                         level.append(plan)
+        if self._watches_http and not self._has_seen_request:
+            log.warning(
+                "sim.http() has seen no request of a job, so it has tested none: it sees only "
+                "requests, httpx and httpx2, so wrap any other client or mock with sim.service"
+            )
         return SimulationResult(
             plans=self._plans,
             exhaustive=not (is_sampled or self._has_threads),
@@ -170,6 +177,8 @@ class Search:
                 return plan, error
             finally:
                 self._has_threads |= plan.has_threads
+                self._watches_http |= scheduler.watches_http
+                self._has_seen_request |= scheduler.has_seen_request
         if not plan.points:
             raise RuntimeError("the scenario has run no job: publish one, and call sim.run()")
         return plan, None

@@ -63,9 +63,10 @@ class Simulation:
         server_errors: bool = True,
         may_stay_down: bool = False,
     ) -> None:
-        """Let each request that a job makes with requests or httpx fail. Your mocks answer it.
+        """Let each request that a job makes with requests, httpx or httpx2 fail.
 
-        The test fails if a POST takes effect twice without the same `Idempotency-Key`.
+        Your mocks answer it. The test fails if a POST takes effect twice without the same
+        `Idempotency-Key`. The simulation warns if no plan has made a request.
 
         Args:
             safe_to_repeat: URLs without a query whose POSTs need no key. `*` matches any text.
