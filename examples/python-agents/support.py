@@ -8,9 +8,8 @@ from pydantic_ai import Agent, AgentRunError
 app = mortarmq.App(edition="0.9")
 app.queue("agents", fair=True, max_rate_per_key="20000/m", max_burst_per_key=20000)
 
-agent = Agent(
-    shop.model, name="support", capabilities=[MortarMQDurability(stream=True)]
-)
+durability = MortarMQDurability(stream=True, typed_results=True)
+agent = Agent(shop.model, name="support", capabilities=[durability])
 
 
 @agent.tool_plain(metadata={"mortarmq": {"attempts": 5}})

@@ -5,6 +5,7 @@ import threading
 
 import pydantic_ai as ai
 import pytest
+from pydantic import BaseModel
 from scripted import Reply, call
 
 import mortarmq
@@ -193,3 +194,69 @@ class TestWithABroker:
                 assert not info.has_ended, info.error
                 await asyncio.sleep(0.02)
         assert (info.reported_cost, len(scripted.requests)) == (5000, 5)
+
+
+@pytest.mark.parametrize("model", ["openai"], indirect=True)
+@pytest.mark.parametrize(
+    ("status", "options", "state", "is_advised"),
+    [
+        (503, {}, "dead", True),
+        (400, {}, "dead", False),
+        (503, {"durable": False}, "done", False),
+        (503, {"metadata": {"mortarmq": {"attempts": 5}}}, "done", False),
+    ],
+)
+async def test_an_outage_inside_a_tool(model, scripted, status, options, state, is_advised):
+    helper = agent_of(model, name="helper")
+
+    async def consult() -> str:
+        return (await helper.run("help")).output
+
+    scripted.play(call("consult"), status, status, status, "Advice.", SENTENCE)
+    app, chat = app_of(agent_of(model, ai.Tool(consult, **options)))
+    with app.testing() as recorder:
+        job = chat.publish()
+        await recorder.adrain(raise_errors=False)
+        info = await asyncio.to_thread(job.info)
+    assert info.state == state
+    assert ("The tool 'consult' has one attempt" in (info.error or "")) == is_advised
+
+
+class Card(BaseModel):
+    number: str
+
+
+class CardWithDefault(Card):
+    brand: str = "any"
+
+
+class CardWithBrand(Card):
+    brand: str
+
+
+@pytest.mark.parametrize("model", ["openai"], indirect=True)
+@pytest.mark.parametrize(
+    ("was_typed", "kind", "expected"),
+    [(False, Card, Card), (True, CardWithDefault, CardWithDefault), (True, CardWithBrand, dict)],
+)
+async def test_a_typed_result_after_a_deploy(model, scripted, was_typed, kind, expected, caplog):
+    def release(annotation, typed_results):
+        def find() -> annotation:
+            return Card(number="4111")
+
+        return agent_of(model, find, typed_results=typed_results)
+
+    async def run():
+        result = await agent.run("go")
+        await mortarmq.current_async_job().wait("deploy", "1h")
+        return type(result.all_messages()[2].parts[0].content).__name__
+
+    scripted.play(call("find"), SENTENCE)
+    agent, (app, chat) = release(Card, was_typed), app_of(run)
+    with app.testing() as recorder:
+        chat.publish()
+        await recorder.adrain(skip_waits=False)
+        agent = release(kind, True)
+        await recorder.adrain()
+    assert (recorder.jobs[0].result, len(scripted.requests)) == (expected.__name__, 2)
+    assert ("no longer fits" in caplog.text) == (expected is dict)

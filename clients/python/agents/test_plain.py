@@ -1,20 +1,24 @@
 """Runs each agent without the adapter, with it, and with a replay after every step.
 
-Its requests, result, usage, error and effects must be equal, or the adapter must warn.
+Its requests, result, usage, error and effects must be equal, or the adapter must warn. So must its
+messages, what its hooks get, and the requests of a second and a third turn.
 """
 
 import asyncio
 import json
-from dataclasses import dataclass, field
+from copy import deepcopy
+from dataclasses import dataclass, field, fields, is_dataclass
 from datetime import date
 from decimal import Decimal
 
 import pydantic_ai as ai
 import pytest
-from pydantic import BaseModel
+from ag_ui.core import RunAgentInput, StateSnapshotEvent, UserMessage
+from pydantic import BaseModel, Field, SecretStr, field_validator
 from pydantic_ai import RunContext, Tool, capabilities
 from pydantic_ai.models.fallback import FallbackModel
 from pydantic_ai.models.wrapper import WrapperModel
+from pydantic_ai.ui.ag_ui import AGUIAdapter
 from scripted import Reply, call
 
 import mortarmq
@@ -27,22 +31,86 @@ pytestmark = pytest.mark.anyio
 CASES = []
 
 
-def case(*replies, warning=None, is_equal=True):
+def case(*replies, warning=None, is_equal=True, untyped=None):
+    """`untyped` is the warning without `typed_results`, and without the hooks of every case."""
+
     def add(run):
-        CASES.append(pytest.param(run, replies, warning, is_equal, id=run.__name__))
+        CASES.append(pytest.param(run, replies, warning, is_equal, untyped, id=run.__name__))
 
     return add
+
+
+#: These differ between any two runs. A timestamp in `provider_details` is saved as text.
+VARYING = {"run_id", "conversation_id", "timestamp", "duration"}
+
+
+def shape(value):
+    """Return a copy that is equal only to values of the same types."""
+    if isinstance(value, ai.BinaryContent):
+        return value.data, value.media_type
+    if isinstance(value, ai.RequestUsage):  # a default of 0 comes back as 0.0
+        return deepcopy(value)
+    if is_dataclass(value) and type(value).__module__.startswith("pydantic_ai"):
+        names = [each.name for each in fields(value) if each.name not in VARYING and each.compare]
+        return type(value), {name: shape(getattr(value, name)) for name in names}
+    if isinstance(value, BaseModel | dict):
+        return type(value), {k: shape(v) for k, v in dict(value).items() if k not in VARYING}
+    if isinstance(value, list | tuple):
+        return type(value), [shape(each) for each in value]
+    if isinstance(value, set):
+        return set, sorted(value)
+    if isinstance(value, BaseException):
+        return type(value)
+    return type(value), value
 
 
 @dataclass
 class World:
     model: object
     is_durable: bool
+    typed_results: bool | None = True
+    has_hooks: bool = True
     effects: list = field(default_factory=list)
+    #: What the hooks have got in the latest run of the handler.
+    seen: list = field(default_factory=list)
+    last_agent: ai.Agent | None = None
 
     def agent(self, *tools, model=None, name="bot", more=(), **options):
-        more = [*more, MortarMQDurability()] if self.is_durable else more
-        return ai.Agent(model or self.model, name=name, tools=tools, capabilities=more, **options)
+        more = [*more, self.hooks()] if self.has_hooks and name == "bot" else [*more]
+        if self.is_durable:
+            more.append(MortarMQDurability(typed_results=self.typed_results))
+        agent = ai.Agent(model or self.model, name=name, tools=tools, capabilities=more, **options)
+        self.last_agent = agent
+        return agent
+
+    def hooks(self):
+        def noting(key):
+            async def hook(ctx, **given):
+                self.seen.append((key, shape(given[key])))
+                if key == "error":
+                    raise given[key]
+                return given[key]
+
+            return hook
+
+        return capabilities.Hooks(
+            after_model_request=noting("response"),
+            before_tool_execute=noting("args"),
+            after_tool_execute=noting("result"),
+            tool_execute_error=noting("error"),
+        )
+
+    async def note_events(self, ctx, events):
+        """A saved reply gives its text in one piece."""
+        text = ""
+        async for event in events:
+            if isinstance(event, ai.PartStartEvent):
+                text += getattr(event.part, "content", "")
+            elif isinstance(event, ai.PartDeltaEvent):
+                text += getattr(event.delta, "content_delta", "")
+            else:
+                self.seen.append(shape(event))
+        self.seen.append(shape(text))
 
     async def look(self, page: int) -> str:
         self.effects.append(page)
@@ -89,7 +157,137 @@ async def tool_retries_run_out(w):
 
 @case(call("find"), "Done.")
 async def typed_tool_result(w):
-    return await w.agent(Tool(lambda: (City(**ROME), Decimal("1.10")), name="find")).run("go")
+    def find() -> tuple[City, Decimal]:
+        return City(**ROME), Decimal("1.10")
+
+    return await w.agent(find).run("go")
+
+
+class Customer(BaseModel):
+    card: str
+    tags: set[str] = {"new", "vip", "eu"}
+
+
+def find_customer() -> Customer:
+    return Customer(card="4111")
+
+
+def redact(result):
+    return result.model_copy(update={"card": "****"}) if isinstance(result, Customer) else result
+
+
+FIND = (call("find_customer"), "Done.")
+UNTYPED = "the type of the result of tool 'find"
+
+
+@case(*FIND, untyped=UNTYPED)
+async def redacting_hook(w):
+    hooks = capabilities.Hooks(after_tool_execute=lambda ctx, *, result, **_: redact(result))
+    return await w.agent(find_customer, more=[hooks]).run("go")
+
+
+@case(*FIND, untyped=UNTYPED)
+async def redacting_toolset(w):
+    class Redactor(ai.WrapperToolset):
+        async def call_tool(self, *args):
+            return redact(await super().call_tool(*args))
+
+    toolset = Redactor(ai.FunctionToolset([find_customer], id="a"))
+    return await w.agent(toolsets=[toolset]).run("go")
+
+
+@case(*FIND, untyped=UNTYPED)
+async def event_handler(w):
+    return await w.agent(find_customer).run("go", event_stream_handler=w.note_events)
+
+
+@case(call("find"), "Done.")
+async def typed_tool_return(w):
+    def find() -> ai.ToolReturn[list[City]]:
+        return ai.ToolReturn([City(**ROME)], metadata={"source": "atlas"})
+
+    return await w.agent(find).run("go")
+
+
+@case(call("find"), "Done.")
+async def plain_data_under_a_loose_annotation(w):
+    def find() -> City:
+        return ROME
+
+    return await w.agent(find).run("go")
+
+
+@case(call("find"), "Done.", warning="do not get its City")
+async def tool_without_an_annotation(w):
+    return await w.agent(Tool(lambda: City(**ROME), name="find")).run("go")
+
+
+class Price(BaseModel):
+    cents: int
+
+    @field_validator("cents")
+    @classmethod
+    def from_euros(cls, value):
+        return value * 100
+
+
+@case(call("find"), "Done.", warning="do not get its Price")
+async def validator_that_changes_a_value(w):
+    def find() -> Price:
+        return Price(cents=5)
+
+    return await w.agent(find).run("go")
+
+
+class Account(BaseModel):
+    password: SecretStr
+    card: str = Field("", exclude=True)
+
+
+@case(call("find"), "Done.", warning="do not get its SecretStr")
+async def hidden_fields(w):
+    def find() -> Account:
+        return Account(password="1234", card="4111")
+
+    return await w.agent(find).run("go")
+
+
+async def page_events(w, tool):
+    message = UserMessage(id="1", content="go")
+    empty = {"state": {}, "tools": [], "context": [], "forwarded_props": {}}
+    request = RunAgentInput(thread_id="t", run_id="r", messages=[message], **empty)
+    events = [event async for event in AGUIAdapter(w.agent(tool), request).run_stream()]
+    assert "RUN_ERROR" not in [event.type for event in events]
+    return [(e.type, getattr(e, "snapshot", None)) for e in events if "delta" not in dict(e)]
+
+
+@case(call("find"), "Done.", untyped=UNTYPED)
+async def state_event_of_ag_ui(w):
+    def find() -> StateSnapshotEvent:
+        return StateSnapshotEvent(snapshot={"cart": 1}, timestamp=1)
+
+    return await page_events(w, find)
+
+
+@case(call("find"), "Done.")
+async def state_event_in_metadata(w):
+    def find() -> ai.ToolReturn:
+        return ai.ToolReturn("found", metadata=[StateSnapshotEvent(snapshot={"cart": 1})])
+
+    w.has_hooks = False
+    return await page_events(w, find)
+
+
+@case("A summary.", LOOK, "A summary.", "Done.")
+async def summary_of_the_history(w):
+    more = [MortarMQDurability(stream=False)] if w.is_durable else []
+    summarizer = ai.Agent(w.model, name="summary", capabilities=more)
+
+    async def summarize(messages):
+        await summarizer.run(f"sum up {len(messages)} messages")
+        return messages
+
+    return await w.agent(w.look, more=[capabilities.ProcessHistory(summarize)]).run("go")
 
 
 @case(call("read"), "Done.", warning="changes what the model gets", is_equal=False)
@@ -313,6 +511,7 @@ async def fallback(w):
     spare = type(w.model)("spare", provider=w.model.provider, settings=w.model.settings)
     more = [MortarMQDurability(models={"spare": spare})] if w.is_durable else []
     agent = ai.Agent(w.model, name="bot", capabilities=[capabilities.ModelFallback(spare), *more])
+    w.last_agent = agent
     return await agent.run("go")
 
 
@@ -328,11 +527,20 @@ async def concurrent_agents(w):
 
 
 async def outcome(run, world):
+    """Return what the caller and the hooks see, and the messages for a next turn as JSON."""
+    world.seen, history = [], None
     try:
         result = await run(world)
     except (KeyError, ai.AgentRunError, ai.FallbackExceptionGroup, mortarmq.StepFailed) as error:
-        return type(error), str(error)
-    return (result.output, result.usage) if isinstance(result, ai.AgentRunResult) else result
+        result = type(error), str(error)
+    if isinstance(result, ai.AgentRunResult):
+        history, messages = result.all_messages_json(), result.all_messages()
+        result = result.output, result.usage
+        world.seen.append(shape(messages))
+    of_tools = [each for each in world.seen if each[0] in ("args", "result")]
+    in_order = [each for each in world.seen if each not in of_tools]
+    # Parallel tools may end in any order.
+    return (result, in_order + sorted(of_tools, key=str)), history
 
 
 async def outcome_in_job(run, world):
@@ -347,15 +555,37 @@ async def outcome_in_job(run, world):
         await recorder.adrain(raise_errors=False)
     if recorder.jobs[0].state != "done":
         raise recorder.jobs[0].error
-    return outcomes
+    assert all(each[0] == outcomes[0][0] for each in outcomes)
+    return outcomes[-1]
 
 
-@pytest.mark.parametrize(("run", "replies", "warning", "is_equal"), CASES)
-async def test_agent(run, replies, warning, is_equal, model, scripted, monkeypatch, caplog):
+async def converse(run, world, scripted, replies):
+    """Each turn is a job of its own. Return the results, the hooks' views, and the requests."""
     scripted.play(*replies)
+    take_turn = outcome_in_job if world.is_durable else outcome
+    turn, history = await take_turn(run, world)
+    turns = [turn]
+    for question in "and then?", "thanks":
+        if not history:
+            break
+
+        def ask(w, question=question, history=history):
+            messages = ai.ModelMessagesTypeAdapter.validate_json(history)
+            return w.last_agent.run(question, message_history=messages)
+
+        turn, history = await take_turn(ask, world)
+        turns.append(turn)
+    results, seen = zip(*turns, strict=True)
+    return results, seen, scripted.requests
+
+
+@pytest.mark.parametrize(("run", "replies", "warning", "is_equal", "untyped"), CASES)
+async def test_agent(
+    run, replies, warning, is_equal, untyped, model, scripted, monkeypatch, caplog
+):
     plain, save = World(model, is_durable=False), Step.save
-    expected, requests = await outcome(run, plain), scripted.requests
-    assert requests
+    expected, expected_seen, expected_requests = await converse(run, plain, scripted, replies)
+    assert expected_requests
 
     async def save_and_replay(step, value):
         await save(step, value)
@@ -363,14 +593,23 @@ async def test_agent(run, replies, warning, is_equal, model, scripted, monkeypat
 
     for saving in save, save_and_replay:
         monkeypatch.setattr(Step, "save", saving)
-        scripted.play(*replies)
         durable = World(model, is_durable=True)
-        outcomes = await outcome_in_job(run, durable)
-        assert outcomes and outcomes == [expected] * len(outcomes)
-        assert scripted.requests == requests or not is_equal
+        results, seen, requests = await converse(run, durable, scripted, replies)
+        assert results == expected
+        if not warning:
+            assert seen == expected_seen
+        assert requests == expected_requests or not is_equal
         assert sorted(durable.effects) == sorted(plain.effects)
-    assert (scripted.requests == requests) == is_equal
+    assert (requests == expected_requests) == is_equal
     assert warning in caplog.text if warning else not caplog.text
+    if warning:
+        return
+
+    monkeypatch.setattr(Step, "save", save)
+    untouched = World(model, is_durable=True, typed_results=None, has_hooks=False)
+    results, _, requests = await converse(run, untouched, scripted, replies)
+    assert untyped in caplog.text if untyped else not caplog.text
+    assert untyped or (results, requests) == (expected, expected_requests)
 
 
 async def test_a_wrapper_applies_outside_a_job(model, scripted):

@@ -65,6 +65,9 @@ class MortarMQDurability(durable.BaseDurabilityCapability[AgentDepsT]):
             By default, edition 0.9 streams only where the plain agent would, and otherwise writes
             whole replies. Earlier editions default to True.
         require_end: With edition 0.9, a streamed reply fails unless its provider has ended it.
+        typed_results: True gives hooks, event handlers and messages each tool's result in the
+            type that the tool is annotated with, and False as plain data. By default they get
+            plain data, and the worker warns if a hook or an event handler could notice that.
         metered: Lets a model request wait while the job's budget is used up.
         model_options: The `StepOptions` of model requests, such as `attempts` and `timeout`.
         approval_timeout: Denies a tool call that nobody has approved within this time.
@@ -95,6 +98,7 @@ class MortarMQDurability(durable.BaseDurabilityCapability[AgentDepsT]):
         name: str | None = None,
         stream: bool | None = None,
         require_end: bool = True,
+        typed_results: bool | None = None,
         metered: bool = True,
         model_options: StepOptions | None = None,
         approval_timeout: float | timedelta | str | None = None,
@@ -109,6 +113,7 @@ class MortarMQDurability(durable.BaseDurabilityCapability[AgentDepsT]):
         self._stream = stream
         self._writes_text = handler is pass_events_on
         self._requires_end = require_end
+        self._typed_results = typed_results
 
     @property
     def has_wrap_run_event_stream(self) -> bool:
@@ -132,6 +137,7 @@ class MortarMQDurability(durable.BaseDurabilityCapability[AgentDepsT]):
             self._saves_events,
             self._writes_text,
             self._requires_end,
+            self._typed_results,
         )
 
     def get_default_run_id(self) -> str | None:
@@ -172,6 +178,7 @@ class MortarMQDurability(durable.BaseDurabilityCapability[AgentDepsT]):
             if rejected := job_agents().drafts.pop(prefix, None):
                 rejected.take_back()
             job_agents().callers.pop(prefix, None)
+            job_agents().streamed.discard(prefix)
             _prefix.reset(token)
             running.remove(prefix)
 
@@ -186,6 +193,9 @@ class MortarMQDurability(durable.BaseDurabilityCapability[AgentDepsT]):
         self, ctx: RunContext[AgentDepsT], request_context: ModelRequestContext
     ) -> ModelRequestContext:
         request = await super().prepare_model_request(ctx, request_context)
+        # If this capability has not asked for the stream, the run's caller has.
+        if request.streaming and self.in_durable_context and not self.has_wrap_run_event_stream:
+            job_agents().streamed.add(prefix_of(self.name, ctx))
         is_live = request.streaming and self._writes_text and self.in_durable_context and is_plain()
         if is_live and not isinstance(request.model, LiveModel):
             request.model = LiveModel(request.model)

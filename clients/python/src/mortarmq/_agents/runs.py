@@ -25,6 +25,8 @@ class _Agents:
     counts: Counter[str] = field(default_factory=Counter)
     running: set[str] = field(default_factory=set)
     default_run_ids: set[str] = field(default_factory=set)
+    #: The prefixes of the runs whose callers read their events.
+    streamed: set[str] = field(default_factory=set)
     #: By the prefix of a run, its last reply, which it may still reject.
     drafts: dict[str, Draft] = field(default_factory=dict)
     #: By the prefix of a run, the asyncio task that drives it.

@@ -22,6 +22,7 @@ from .._values import JSON
 from .._workflows.job import current_async_job, held_of, workflow_of
 from .._workflows.step import ERROR_DETAILS
 from .errors import dump_error, load_error
+from .results import capabilities_of, find_loss, function_of, has_hooks, is_page_event, restore
 from .runs import is_plain, job_agents, prefix_of, short, warn
 from .streams import Event, is_cut, listener
 from .text import Draft, write_whole
@@ -34,10 +35,16 @@ _STATE_CURE = (
     "keep the state in a database, or declare the tool with durable=False and put its effects "
     "into job.step"
 )
+_INNER_AGENT_ADVICE = (
+    "The tool {!r} has one attempt, so the job's attempts do not retry this request. "
+    "Declare the tool with durable=False and give its agent MortarMQDurability, "
+    'or give the tool metadata={{"mortarmq": {{"attempts": 5}}}} if it is safe to repeat.'
+)
 # These are added to saved values. A replay follows them, whatever its edition.
 _HAS_DRAFT = "mortarmq_draft"
 _USAGE = "mortarmq_usage"
 _IS_TUPLE = "mortarmq_tuple"
+_NEEDS_TYPE = "mortarmq_typed"
 
 _write_token: ContextVar[Callable[[str], Awaitable[None]] | None] = ContextVar(
     "mortarmq_write", default=None
@@ -70,6 +77,7 @@ class Backend(durable.DurableOperationBackend[StepOptions]):
     saves_events: bool
     writes_text: bool
     requires_end: bool
+    typed_results: bool | None
 
     def bind(self, operation: durable.DurableOperation[P, Any, R]) -> _Step[P, R]:
         match operation.operation_id:
@@ -268,7 +276,8 @@ class _ToolCall(_Step[P, R]):
 
     async def __call__(self, params: P, *, config: object = None) -> R:
         call = cast(durable.ToolsetCallToolParams, params)
-        ctx, options, before = call.ctx, cast(StepOptions, config or {}), deepcopy(call.ctx.usage)
+        ctx, before = call.ctx, deepcopy(call.ctx.usage)
+        options = given = cast(StepOptions, config or {})
         if is_plain():
             # With a shared counter, parallel tools would save each other's usage.
             call = replace(call, ctx=replace(ctx, usage=deepcopy(before)))
@@ -297,20 +306,58 @@ class _ToolCall(_Step[P, R]):
                 cure = "give its agent MortarMQDurability, or call job.report_cost"
                 warn(f"the cost of tool {call.name!r}", problem, cure)
             saved = cast(JSON, self.operation.result_codec.dump(result))
-            if _shown(result) != _shown(self.operation.result_codec.load(saved)):
-                problem = "saving it as JSON changes what the model gets"
-                cure = "return text or plain data, and wrap bytes in BinaryContent"
-                warn(f"the result of tool {call.name!r}", problem, cure)
-            if is_plain() and isinstance(getattr(result, "result", None), tuple | set | frozenset):
-                saved[_IS_TUPLE] = True  # some providers get a list as one block for each item
+            self._check_result(result, saved, call)
             return saved | usage()
 
-        saved = await self._step(params, options, run, usage)
+        try:
+            saved = await self._step(params, options, run, usage)
+        except (exceptions.ModelAPIError, exceptions.FallbackExceptionGroup) as error:
+            has_default = is_plain() and not {"attempts", "at_most_once"} & set(given)
+            if has_default and not _is_final(error):
+                error.add_note(_INNER_AGENT_ADVICE.format(call.name))
+            raise
         _add_usage(ctx, saved)
+        outcome = self._load(saved)
+        # A result that was saved without the option has no mark.
+        if self._backend.typed_results and saved.get(_NEEDS_TYPE, hasattr(outcome, "result")):
+            plain, outcome.result = outcome.result, restore(outcome.result, call)
+            if saved.get(_NEEDS_TYPE) and outcome.result is plain:
+                problem = "it no longer fits the tool's annotation, so hooks get plain data"
+                cure = "keep the type compatible while jobs wait, and give new fields defaults"
+                warn(f"the saved result of tool {call.name!r}", problem, cure)
+        return cast(R, outcome)
+
+    def _load(self, saved: JSON) -> Any:
         outcome: Any = self.operation.result_codec.load(saved)
         if _IS_TUPLE in saved:
             outcome.result = tuple(outcome.result)
-        return cast(R, outcome)
+        return outcome
+
+    def _check_result(self, outcome: R, saved: JSON, call: durable.ToolsetCallToolParams) -> None:
+        """Mark in `saved` how to load a result, and warn of what that cannot bring back."""
+        if not hasattr(outcome, "result"):  # such as a ModelRetry
+            return
+        result, typed_results = outcome.result, self._backend.typed_results
+        if is_plain() and isinstance(result, tuple | set | frozenset):
+            saved[_IS_TUPLE] = True  # some providers get a list as one block for each item
+        loaded = self._load(saved).result
+        if typed_results:
+            typed = restore(loaded, call) if find_loss(result, loaded) else loaded
+            saved[_NEEDS_TYPE], loaded = typed is not loaded, typed
+        if _shown(result) != _shown(loaded):
+            problem = "saving it as JSON changes what the model gets"
+            cure = "return text or plain data, and wrap bytes in BinaryContent"
+            warn(f"the result of tool {call.name!r}", problem, cure)
+        lost = None if typed_results is False else find_loss(result, loaded)
+        if lost and (is_page_event(lost) or self._is_observed(call.ctx)):
+            problem = f"hooks and event handlers do not get its {lost.__name__} as it was returned"
+            cure = "annotate the tool with the exact type of its result"
+            cure += ", or use plain data" if typed_results else ", and set typed_results=True"
+            warn(f"the type of the result of tool {call.name!r}", problem, cure)
+
+    def _is_observed(self, ctx: RunContext[Any]) -> bool:
+        is_streamed = prefix_of(self._backend.agent, ctx) in job_agents().streamed
+        return self._backend.saves_events or is_streamed or has_hooks(ctx)
 
 
 async def _let_steps_end() -> None:
@@ -352,9 +399,8 @@ def _text_of(response: messages.ModelResponse) -> str:
     return "".join(part.content for part in response.parts if isinstance(part, messages.TextPart))
 
 
-def _shown(outcome: object) -> str:
-    """Return the text that a model gets for the outcome of a tool call."""
-    value = getattr(outcome, "result", None)
+def _shown(value: object) -> str:
+    """Return the text that a model gets for a tool's result."""
     content = value.return_value if isinstance(value, messages.ToolReturn) else value
     return messages.ToolReturnPart("", content, "").model_response_str()
 
@@ -369,10 +415,7 @@ def _follows_rejection(request: durable.ModelRequestParams) -> bool:
 
 
 def _has_fallback(ctx: RunContext[Any]) -> bool:
-    capabilities: list[object] = []
-    if ctx.root_capability:
-        ctx.root_capability.apply(capabilities.append)
-    return any(isinstance(each, ModelFallback) for each in capabilities)
+    return any(isinstance(each, ModelFallback) for each in capabilities_of(ctx))
 
 
 def _add_usage(ctx: RunContext[Any], saved: JSON) -> None:
@@ -383,10 +426,9 @@ def _add_usage(ctx: RunContext[Any], saved: JSON) -> None:
 def _digest_state(call: durable.ToolsetCallToolParams) -> set[tuple[str, str]]:
     """Name and digest the deps, and each outer variable that the tool's own code mentions."""
     state = {("ctx.deps", ",".join(_digest_deps(call.ctx.deps)))}
-    # A tool may have no function, as with MCP, or a variable that is not assigned yet.
+    # A tool may have no function, or a variable that is not assigned yet.
     with contextlib.suppress(AttributeError, TypeError, ValueError):
-        function = cast(Any, call.tool).call_func.__self__.function
-        outer = inspect.getclosurevars(inspect.unwrap(function))
+        outer = inspect.getclosurevars(inspect.unwrap(cast(Any, function_of(call))))
         for name, value in {**outer.globals, **outer.nonlocals}.items():
             # Objects such as agents and clients change as they work.
             if issubclass(type(value), list | dict | set | int | float | str):
