@@ -11,6 +11,8 @@ export const support = new ToolLoopAgent({
   tools: {
     lookUp: tool({ inputSchema, execute: ({ order }) => services.shop.lookUp(order) }),
     refund: tool({ inputSchema, execute: ({ order }) => services.shop.refund(order) }),
+    // It has no execute, because the page answers it.
+    timeZone: tool({ inputSchema: z.object({}), outputSchema: z.string() }),
   },
   toolApproval: { refund: "user-approval" },
 });

@@ -2,7 +2,7 @@
 import type { UIMessage } from "@ai-sdk/react";
 
 interface Chat {
-  /** Up to the last question. */
+  /** Up to the last question, or to the last answer of the page's tool. */
   messages: UIMessage[];
   /** The job that answers it. */
   job: string;

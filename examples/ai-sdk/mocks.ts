@@ -23,7 +23,11 @@ export class Shop {
 /** Like a real model, it does not begin the same way twice. */
 export async function think(prompt: Prompt): Promise<{ text: string; toolName?: string }> {
   const last = JSON.stringify(prompt.at(-1));
-  if (prompt.at(-1)!.role === "user") {
+  const isQuestion = prompt.at(-1)!.role === "user";
+  if (isQuestion && /\bwhen\b/i.test(last)) {
+    return { text: "That depends on where you are.", toolName: "timeZone" };
+  }
+  if (isQuestion || last.includes("timeZone")) {
     const opening = `Your case is number ${randomInt(100_000, 1_000_000)}.`;
     return {
       text: `${opening} I am sorry to read that. Let me look at your order.`,
@@ -61,8 +65,8 @@ export const model = new MockLanguageModelV4({
           }
           parts.enqueue({ type: "text-end", id: "0" });
           const toolCallId = `call-${prompt.length}`;
-          if (toolName)
-            parts.enqueue({ type: "tool-call", toolName, toolCallId, input: '{"order":17}' });
+          const input = toolName === "timeZone" ? "{}" : '{"order":17}';
+          if (toolName) parts.enqueue({ type: "tool-call", toolName, toolCallId, input });
           parts.enqueue({
             type: "finish",
             finishReason: { unified: toolName ? "tool-calls" : "stop", raw: undefined },

@@ -10,7 +10,7 @@ import { chromium } from "playwright-core";
 
 const pauseFile = "dist/pause";
 
-test("the text is whole after a killed worker, a reload and a wait for the budget", async (t) => {
+test("three turns are whole after killed workers, reloads, approvals and a tool of the page", async (t) => {
   const broker = await startBroker();
   t.after(() => broker.stop());
   const queue = broker.client().queue("agents");
@@ -25,7 +25,7 @@ test("the text is whole after a killed worker, a reload and a wait for the budge
   };
   const startWorker = () => start("mortarmq-worker", "dist/tasks.js", "--lease", "10s");
   writeFileSync(pauseFile, "");
-  const worker = startWorker();
+  let worker = startWorker();
   let site: string | undefined;
   for await (const line of createInterface(
     start("next", "start", "-H", "127.0.0.1", "-p", "0").stdout,
@@ -38,23 +38,36 @@ test("the text is whole after a killed worker, a reload and a wait for the budge
     args: ["--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"],
   });
   t.after(() => browser.close());
-  const page = await browser.newPage({ viewport: { width: 860, height: 800 } });
+  const page = await browser.newPage({
+    viewport: { width: 860, height: 800 },
+    timezoneId: "Europe/Rome",
+  });
   page.setDefaultTimeout(180_000);
   const click = (name: string) => page.getByRole("button", { name }).click();
   const texts = page.locator(".assistant p");
   const half = texts.filter({ hasText: /^Your case is number \d+\. I am sorry to read$/ });
+  const ready = () => page.getByRole("status").getByText("ready").waitFor();
+  async function killWorkerInReply(): Promise<string | null> {
+    const first = (await half.textContent())!;
+    worker.kill("SIGKILL");
+    await once(worker, "exit");
+    worker = startWorker();
+    return half.filter({ hasNotText: first }).textContent();
+  }
+  async function reloadAndCompare(loaded: () => Promise<void>): Promise<void> {
+    const before = await page.locator("article").allTextContents();
+    await page.reload();
+    await loaded();
+    assert.deepEqual(await page.locator("article").allTextContents(), before);
+  }
+  let posts = 0;
+  page.on("request", (request) => (posts += Number(request.url().endsWith("/api/chat"))));
 
   await page.goto(site!);
   await click("Ask");
-  const first = (await half.textContent())!;
-  worker.kill("SIGKILL");
-  await once(worker, "exit");
-  startWorker();
-  const second = await half.filter({ hasNotText: first }).textContent();
+  const second = await killWorkerInReply();
   assert.deepEqual(await texts.allTextContents(), [second]);
-  await page.reload();
-  await half.waitFor();
-  assert.deepEqual(await texts.allTextContents(), [second]);
+  await reloadAndCompare(() => half.waitFor());
 
   await queue.setLimit("acme", { max_rate: "1/h", max_burst: 1 });
   rmSync(pauseFile);
@@ -62,10 +75,12 @@ test("the text is whole after a killed worker, a reload and a wait for the budge
   await queue.setLimit("acme", { max_rate: "10000/s" });
   await page.getByText("approval-requested").waitFor();
   assert.equal(await page.getByRole("status").textContent(), "streaming");
+
   await page.reload();
-  const [request] = await Promise.all([page.waitForRequest(/approval$/), click("Approve")]);
-  await page.getByRole("status").getByText("ready").waitFor();
-  const result = await queue.job(request.postDataJSON().job).result();
+  await click("Approve");
+  await ready();
+  const answers = page.locator(".assistant");
+  const result = await queue.job((await answers.getAttribute("id"))!).result();
   assert.deepEqual(await texts.allTextContents(), result.json());
 
   // The next question sends that answer back as a part of the conversation.
@@ -75,8 +90,25 @@ test("the text is whole after a killed worker, a reload and a wait for the budge
     await page.screenshot({ path: process.env.SCREENSHOT, fullPage: true });
   await click("Deny");
   await page.getByText("A colleague will write to you.").waitFor();
-  const whole = await page.locator("article").allTextContents();
-  await page.reload();
-  await page.getByText("A colleague will write to you.").waitFor();
-  assert.deepEqual(await page.locator("article").allTextContents(), whole);
+  await ready();
+
+  // The page answers a tool, and a second job continues the same message through the same faults.
+  writeFileSync(pauseFile, "");
+  await page.getByRole("textbox").fill("When will I get my money?");
+  await click("Ask");
+  await killWorkerInReply();
+  await reloadAndCompare(() => half.waitFor());
+  rmSync(pauseFile);
+  await click("Approve");
+  await ready();
+  assert.equal(await answers.count(), 3);
+  assert.deepEqual(await answers.last().locator("code").allTextContents(), [
+    "timeZone({}) → Europe/Rome",
+    'lookUp({"order":17}) → order 17 is one desk lamp for 59.90',
+    'refund({"order":17}) → order 17 is refunded',
+  ]);
+  assert.equal(await answers.last().locator("p").count(), 4);
+  await reloadAndCompare(() => answers.nth(2).getByText("The money is on its way.").waitFor());
+  await ready();
+  assert.equal(posts, 4);
 });

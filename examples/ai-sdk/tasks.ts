@@ -14,6 +14,7 @@ export const answer = app.task(
   async ({ messages }: { messages: UIMessage[] }, job) => {
     const agent = durable(support, job, {
       stream: true,
+      exactParts: true,
       tools: { lookUp: { attempts: 3 }, refund: { atMostOnce: true } },
       approvalTimeout: "1h",
     });

@@ -3,17 +3,23 @@ import { test } from "node:test";
 import {
   APICallError,
   convertToModelMessages,
+  isStepCount,
   isToolUIPart,
   NoObjectGeneratedError,
   Output,
   readUIMessageStream,
+  streamText,
   tool,
   ToolLoopAgent,
   validateUIMessages,
   type UIMessage,
   type UIMessageChunk,
 } from "ai";
-import { convertArrayToReadableStream, MockLanguageModelV4 } from "ai/test";
+import {
+  convertArrayToReadableStream,
+  convertReadableStreamToArray,
+  MockLanguageModelV4,
+} from "ai/test";
 import { App, type Job, type StreamEvent } from "mortarmq";
 import { chatStream, durable } from "mortarmq/ai";
 import { z } from "zod";
@@ -287,6 +293,102 @@ test("a caught invalid answer survives any fault, also while another agent runs"
   t.diagnostic(String(result));
 });
 
+test("the failures of the last step reach the page after any fault", async (t) => {
+  const fail = tool({ inputSchema, execute: (): string => assert.fail("no such order") });
+  const settings = { tools: { fail, pay: fail }, toolApproval: { pay: "user-approval" } } as const;
+  const { app, task } = define(async (job) => {
+    const model = modelOf([call("fail", "a"), call("pay", "b")]);
+    const agent = new ToolLoopAgent({ ...settings, model, stopWhen: isStepCount(1) });
+    const options = { stream: true, exactParts: true, approvalTimeout: "1h" } as const;
+    await durable(agent, job, options).generate({ prompt });
+    await job.wait("replay", "1h");
+  }, "0.9");
+  const result = await app.simulate(
+    async (sim) => {
+      const handle = await task.publish({});
+      await sim.run();
+      assert.deepEqual(await read(handle), ["|", "output-error", "output-denied"]);
+    },
+    { faults: process.env.MORTARMQ_LONG_TESTS ? 2 : 1 },
+  );
+  t.diagnostic(String(result));
+});
+
+for (const before of [true, false]) {
+  test(`a deploy may turn exactParts ${before ? "off" : "on"} while a job waits`, async () => {
+    const tools = { fail: tool({ inputSchema, execute: (): string => assert.fail("no") }) };
+    const model = modelOf([call("fail", "a")]);
+    const agent = new ToolLoopAgent({ model, tools, stopWhen: isStepCount(1) });
+    let exactParts = before;
+    const { app, task } = define(async (job) => {
+      await durable(agent, job, { stream: true, exactParts }).generate({ prompt });
+      return job.waitForSignal("go");
+    }, "0.9");
+    const recorder = app.testing();
+    const handle = await task.publish({});
+    await recorder.drain({ skipWaits: false });
+    exactParts = !before;
+    await handle.signal("go", 1);
+    assert.deepEqual([await handle.result(), model.doStreamCalls.length], [1, 1]);
+  });
+}
+
+test("a summary in prepareStep is paid once inside a step, and otherwise warns", async () => {
+  for (const isSaved of [true, false]) {
+    const cheap = modelOf(say("A summary."));
+    const summarize = async () => streamText({ model: cheap, prompt }).text;
+    const warnings: string[] = [];
+    const app = new App({ edition: "0.9", logger: { warn: (text) => warnings.push(text) } });
+    const task = app.task("chat", {}, async (_, job) => {
+      const agent = new ToolLoopAgent({
+        model: modelOf([call("pay", "c")], say("bye")),
+        tools: { pay: tool({ inputSchema, needsApproval: true, execute: () => "paid" }) },
+        prepareStep: async ({ stepNumber }) => ({
+          instructions: await (isSaved
+            ? job.step(`summary-${stepNumber}`, summarize)
+            : summarize()),
+        }),
+      });
+      const options = { stream: true, exactParts: true, approvalTimeout: "1h" } as const;
+      await durable(agent, job, options).generate({ prompt });
+    });
+    const recorder = app.testing();
+    await task.publish({});
+    await recorder.drain();
+    assert.deepEqual(
+      [cheap.doStreamCalls.length === 2, warnings.length],
+      [isSaved, isSaved ? 0 : 1],
+    );
+  }
+});
+
+test("chatStream warns if a job continues a message that it was not given", async (t) => {
+  const warn = t.mock.method(console, "warn", () => {});
+  const part = {
+    type: "tool-locate",
+    toolCallId: "c",
+    input: {},
+    state: "output-available",
+    output: "Rome",
+  } as const;
+  const originalMessages: UIMessage[] = [{ id: "m", role: "assistant", parts: [part] }];
+  const messages = await convertToModelMessages(originalMessages);
+  const agent = new ToolLoopAgent({
+    model: modelOf([], say("bye")),
+    tools: { locate: { inputSchema } },
+  });
+  const { handle } = await start((job) =>
+    durable(agent, job)
+      .generate({ messages })
+      .then(() => {}),
+  );
+  const sent = await convertReadableStreamToArray(chatStream(handle, { originalMessages }));
+  assert.deepEqual(sent.slice(0, 2), [{ type: "start", messageId: "m" }, { type: "start-step" }]);
+  assert.equal(warn.mock.callCount(), 0);
+  await read(handle);
+  assert.match(warn.mock.calls[0]!.arguments[0], /the tool "locate".*originalMessages/);
+});
+
 const chunks = (span: number, ...values: UIMessageChunk[]) =>
   values.map((value): StreamEvent => ({ type: "chunk", cursor: "", span, value }));
 const reset = (span?: number): StreamEvent[] => [{ type: "reset", cursor: "", span }];
@@ -322,4 +424,24 @@ test("a reset takes back only its own chunks", async () => {
     "input-available",
   ]);
   await assert.rejects(live(...first, reset(1)), /Reload the page/);
+});
+
+test("a reset before a job's first step keeps the message that it continues", async () => {
+  const parts: UIMessage["parts"] = [{ type: "step-start" }, { type: "text", text: "earlier" }];
+  const message: UIMessage = { id: "m", role: "assistant", parts };
+  const events = [...chunks(1, { type: "data-note", data: 1 }), ...reset(1)];
+  const handle = {
+    id: "job",
+    info: () => Promise.reject(),
+    async *stream<V>() {
+      yield* events as StreamEvent<V>[];
+    },
+  };
+  const stream = chatStream(handle, { originalMessages: [message] });
+  let last: UIMessage | undefined;
+  for await (last of readUIMessageStream({ message: structuredClone(message), stream }));
+  assert.deepEqual(
+    last!.parts.map((part) => ("text" in part ? part.text : part.type)),
+    ["step-start", "earlier"],
+  );
 });

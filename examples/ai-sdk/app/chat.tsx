@@ -1,16 +1,23 @@
 "use client";
 import { useChat, type UIMessage } from "@ai-sdk/react";
+import { lastAssistantMessageIsCompleteWithToolCalls } from "ai";
 import { useState, type ReactNode } from "react";
 
 type Budget = { until?: string } | null;
 
 export function Chat({ id, saved }: { id: string; saved: UIMessage[] }): ReactNode {
   const [budget, setBudget] = useState<Budget>(null);
-  const { messages, sendMessage, status, error } = useChat({
+  const { messages, sendMessage, addToolOutput, status, error } = useChat({
     id,
     messages: saved,
     resume: saved.length > 0,
     onData: ({ type, data }) => type === "data-budget" && setBudget(data as Budget),
+    onToolCall({ toolCall: { toolName, toolCallId } }) {
+      if (toolName !== "timeZone") return;
+      const output = Intl.DateTimeFormat().resolvedOptions().timeZone;
+      void addToolOutput({ tool: toolName, toolCallId, output });
+    },
+    sendAutomaticallyWhen: lastAssistantMessageIsCompleteWithToolCalls,
   });
   const isBusy = status === "submitted" || status === "streaming";
   const until = budget?.until ? ` until ${new Date(budget.until).toLocaleTimeString()}` : "";
@@ -18,9 +25,9 @@ export function Chat({ id, saved }: { id: string; saved: UIMessage[] }): ReactNo
     <main>
       <h1>Support agent</h1>
       {messages.map((message) => (
-        <article key={message.id} className={message.role}>
+        <article key={message.id} id={message.id} className={message.role}>
           {message.parts.map((part, index) => (
-            <Part key={index} part={part} chat={id} job={message.id} />
+            <Part key={index} part={part} chat={id} />
           ))}
         </article>
       ))}
@@ -38,22 +45,14 @@ export function Chat({ id, saved }: { id: string; saved: UIMessage[] }): ReactNo
   );
 }
 
-function Part({
-  part,
-  chat,
-  job,
-}: {
-  part: UIMessage["parts"][0];
-  chat: string;
-  job: string;
-}): ReactNode {
+function Part({ part, chat }: { part: UIMessage["parts"][0]; chat: string }): ReactNode {
   if (part.type === "text") return <p>{part.text}</p>;
   if (!("toolCallId" in part)) return null;
   // The job waits for this answer, and then continues in the same stream.
   const decide = (isApproved: boolean) =>
     fetch(`/api/chat/${encodeURIComponent(chat)}/approval`, {
       method: "POST",
-      body: JSON.stringify({ job, question: part.approval?.descriptor, isApproved }),
+      body: JSON.stringify({ question: part.approval?.descriptor, isApproved }),
     });
   return (
     <div className="call">

@@ -41,6 +41,21 @@ export interface DurableOptions<Tool extends string = string> {
    * none. Default: true, or false before edition 0.9.
    */
   requireEnd?: boolean;
+  /**
+   * A chat's page gets the same parts as from the SDK's own stream, such as files, dynamic tools
+   * and large results. If it is not set, the worker warns of each part that differs.
+   */
+  exactParts?: boolean;
+}
+
+/** How the approval of a call was decided. */
+interface Verdict {
+  approved: boolean;
+  reason?: string;
+  /** The name of the question, unless the agent's policy has decided alone. */
+  question?: string;
+  /** Why the policy has asked. */
+  requestReason?: string;
 }
 
 /** What is saved with the failure of a step. */
@@ -74,6 +89,8 @@ export class AgentRun {
   rejection: Error | undefined;
   /** The name of the `workflow` tool's call that runs this agent. */
   readonly outerCall: string | undefined;
+  /** By the id of the call. */
+  readonly verdicts = new Map<string, Verdict>();
   #interrupt!: (error: unknown) => void;
 
   constructor(job: Job<unknown, never>, options: DurableOptions) {
@@ -124,8 +141,12 @@ export class AgentRun {
   }
 
   /** An agent inside a tool talks to that tool, and not to the page. */
+  get hasPage(): boolean {
+    return !this.outerCall && !this.host.isInStep;
+  }
+
   async write(chunk: UIMessageChunk): Promise<void> {
-    if (!this.outerCall && !this.host.isInStep) await this.job.write(toSaved(chunk));
+    if (this.hasPage) await this.job.write(toSaved(chunk));
   }
 
   /** Has `error` saved with the failure of the step that throws `thrown`. */

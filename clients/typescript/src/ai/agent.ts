@@ -3,15 +3,19 @@ import {
   ToolChoiceViolationError,
   ToolLoopAgent,
   type OutputInterface,
+  type StepResult,
   type ToolLoopAgentSettings,
   type ToolSet,
 } from "ai";
 import type { Job } from "../index.js";
 import { AgentRun, type DurableOptions } from "./agent-run.js";
-import { withQuestions } from "./approvals.js";
+import { withPolicy, withQuestions } from "./approvals.js";
 import { causedBy } from "./errors.js";
 import { durableModel } from "./model.js";
+import { showLastFailures } from "./parts.js";
+import { isTooOld, isVersion6, upgradeAdvice } from "./sdk.js";
 import { durableTools } from "./tools.js";
+import { unwatched, watchCallbacks } from "./uncharged.js";
 
 export type { DurableOptions };
 
@@ -49,6 +53,7 @@ export function durable<
     "cost",
     "stream",
     "requireEnd",
+    "exactParts",
   ]);
   for (const [name, own] of Object.entries<{ workflow?: boolean } | undefined>(
     options.tools ?? {},
@@ -64,8 +69,15 @@ export function durable<
     generate(call) {
       const run = new AgentRun(job, { name: agent.id, ...options });
       const wrapped = new ToolLoopAgent<never, ToolSet>(
-        withSteps(settings, run),
+        withSteps(watchCallbacks(settings, job), run),
       ) as unknown as typeof agent;
+      if (isTooOld) {
+        run.host.warn({
+          place: "the package ai",
+          problem: "its version is too old, so approvals and a chat's page may not work",
+          cure: upgradeAdvice,
+        });
+      }
       if (call.experimental_steering) {
         run.host.warn({
           place: "experimental_steering",
@@ -73,7 +85,12 @@ export function durable<
           cure: "send them as signals, and call generate again",
         });
       }
-      const result = wrapped.generate(call).catch((error: unknown) => {
+      const generate = async () => {
+        const result = await wrapped.generate(watchCallbacks(call, job));
+        await showLastFailures(result.steps.at(-1) as unknown as StepResult<ToolSet>, run);
+        return result;
+      };
+      const result = unwatched(generate).catch((error: unknown) => {
         if (!run.isPlain && isRejectedReply(error))
           run.warnOfEdition("an invalid reply", "it is saved, so each retry gets the same one");
         throw run.rejection ? causedBy(error, run.rejection) : error;
@@ -95,17 +112,20 @@ function withSteps(settings: Settings, run: AgentRun): Settings {
       const own = call as Omit<Settings, "toolsContext">;
       const { prepareStep, tools = {}, toolApproval } = own;
       if (!run.host.isInStep) warnOfUnsaved(own, run);
+      const steps = durableTools(tools, run);
+      const policy = withQuestions(toolApproval, tools, run);
       const wrappers: Partial<Settings> = {
         // The SDK's retries run inside the step, and must not also run around it.
         ...(run.isPlain && !run.host.isInStep && { maxRetries: 0 }),
-        tools: durableTools(tools, run),
-        toolApproval: withQuestions(toolApproval, tools, run),
+        tools: isVersion6 ? withPolicy(steps, policy) : steps,
+        toolApproval: policy,
         async prepareStep(step) {
           const prepared = await prepareStep?.(step);
-          return { ...prepared, model: durableModel(prepared?.model ?? step.model, own, run) };
+          const request = { ...own, previous: step.steps.at(-1) };
+          return { ...prepared, model: durableModel(prepared?.model ?? step.model, request, run) };
         },
       };
-      return { ...call, ...wrappers };
+      return watchCallbacks({ ...call, ...wrappers }, run.job);
     },
   };
 }

@@ -1,6 +1,8 @@
 import type { ToolApprovalStatus, ToolLoopAgentSettings, ToolSet } from "ai";
 import { yesOrNoSchemas } from "../common/adapter.js";
+import { Reject } from "../entry.js";
 import type { AgentRun } from "./agent-run.js";
+import { isVersion6, upgradeAdvice } from "./sdk.js";
 import { toSaved } from "./values.js";
 
 type Policy = NonNullable<ToolLoopAgentSettings<never, ToolSet>["toolApproval"]>;
@@ -56,19 +58,55 @@ export function withQuestions(policy: Policy | undefined, tools: ToolSet, run: A
   return byTool;
 }
 
+/**
+ * Version 6 ignores an agent's policy, and ends its loop at a tool's own `needsApproval`. So each
+ * tool consults the policy itself, and `decide` ends the job where that matters.
+ */
+export function withPolicy(tools: ToolSet, policy: Policy): ToolSet {
+  const entries = Object.entries(tools).map(([toolName, tool]) => {
+    async function needsApproval(input: unknown, call: { toolCallId: string }): Promise<boolean> {
+      const toolCall = { toolName, toolCallId: call.toolCallId, input };
+      // Their arguments are those of version 6, for which there are no types here.
+      if (typeof policy === "function") await policy({ ...call, tools, toolCall } as never);
+      else await Reflect.apply(Object(policy[toolName]), undefined, [input, call]);
+      return false;
+    }
+    return [toolName, { ...tool, needsApproval }];
+  });
+  return Object.fromEntries(entries);
+}
+
 async function decide(
   status: ToolApprovalStatus,
   proposal: Proposal,
   run: AgentRun,
 ): Promise<ToolApprovalStatus> {
-  if ((typeof status === "object" ? status.type : status) !== "user-approval") return status;
-  const name = run.nameOfCall("approve", proposal.toolCallId);
+  const { tool, toolCallId } = proposal;
+  const { type, reason } =
+    typeof status === "object" ? status : { type: status, reason: undefined };
+  run.verdicts.delete(toolCallId);
+  if (isVersion6 && (type === "user-approval" || type === "denied")) {
+    const problem = `the tool ${tool} needs an approval, which version 6 of the AI SDK cannot get`;
+    return run.interrupt(new Reject(`${problem}: ${upgradeAdvice}`));
+  }
+  if (type === "approved" || type === "denied")
+    run.verdicts.set(toolCallId, { approved: type === "approved", reason });
+  if (type !== "user-approval") return status;
+
+  const name = run.nameOfCall("approve", toolCallId);
   const timeout = run.options.approvalTimeout;
   // A question keeps its reason, because a new wording would count as another subject.
   const asked = run.host.subjectOf(name) ?? (run.isPlain ? status : undefined);
-  const subject = toSaved({ ...proposal, reason: Object(asked).reason, within: run.outerCall });
+  const requestReason: string | undefined = Object(asked).reason;
+  const subject = toSaved({ ...proposal, reason: requestReason, within: run.outerCall });
   const answer = await run.guard(() => run.job.ask<Answer>(name, subject, { timeout, schema }));
-  if (answer === undefined) return { type: "denied", reason: "Nobody has approved it in time." };
-  if (typeof answer === "boolean") return answer ? "approved" : "denied";
-  return { type: answer.approved ? "approved" : "denied", reason: answer.reason ?? undefined };
+  const verdict = verdictOf(answer);
+  run.verdicts.set(toolCallId, { ...verdict, question: name, requestReason });
+  return { type: verdict.approved ? "approved" : "denied", reason: verdict.reason };
+}
+
+function verdictOf(answer: Answer | undefined): { approved: boolean; reason?: string } {
+  if (answer === undefined) return { approved: false, reason: "Nobody has approved it in time." };
+  if (typeof answer === "boolean") return { approved: answer };
+  return { approved: answer.approved, reason: answer.reason ?? undefined };
 }

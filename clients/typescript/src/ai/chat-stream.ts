@@ -1,33 +1,56 @@
 import { clearInterval, setInterval } from "node:timers";
 import { isDeepStrictEqual } from "node:util";
-import type { UIMessageChunk } from "ai";
+import { isToolUIPart, type UIMessage, type UIMessageChunk } from "ai";
 import { applyEvent } from "../entry.js";
 import type { Question, StreamChunk, StreamEvent, TaskHandle } from "../index.js";
 import type { Proposal } from "./approvals.js";
+import { callChunkOf, chunksOfPart, type CallChunk } from "./earlier-parts.js";
+import type { Opening } from "./parts.js";
 import { fromSaved } from "./values.js";
 
 const idleMillis = 5000;
+let hasWarned = false;
+
+export interface ChatStreamOptions {
+  /**
+   * The messages that the job was started with. If the last one is the assistant's, as after
+   * `addToolOutput`, the job continues that message.
+   */
+  originalMessages?: readonly UIMessage[];
+  /** The page resumes, as after a reload, so it also needs the earlier parts of that message. */
+  resume?: boolean;
+}
 
 /**
  * Returns a job's stream, from its start, as one message for `useChat`. Pass it to the SDK's
- * `createUIMessageStreamResponse`, both for a new job and after a reload. The message's id is the
- * job's. An approval's `descriptor` is the id of its question, which `handle.answer` takes. Its `id`
+ * `createUIMessageStreamResponse`, both for a new job and after a reload. A new message has the
+ * job's id. An approval's `descriptor` is the id of its question, which `handle.answer` takes. Its `id`
  * is the question's name, which `handle.signal` takes.
  *
  * While nothing else arrives, it has a transient part `data-budget` every five seconds, with the
  * `budget` of the job's info, or null.
  *
  * @param handle - The job whose handler runs a durable agent. It goes on if the reader leaves.
+ * @param options - The conversation so far, and whether the page resumes.
  */
 export function chatStream(
   handle: Pick<TaskHandle, "id" | "stream" | "info"> & Partial<Pick<TaskHandle, "questions">>,
+  { originalMessages, resume }: ChatStreamOptions = {},
 ): ReadableStream<UIMessageChunk> {
   const events = handle.stream();
-  const message = new Message();
+  const last = originalMessages?.at(-1);
+  const continued = last?.role === "assistant" ? last : undefined;
+  const message = new Message(originalMessages && (continued?.parts ?? []));
   let poll: NodeJS.Timeout | undefined;
   let isOverBudget = false;
   return new ReadableStream({
-    start: (reader) => reader.enqueue({ type: "start", messageId: handle.id }),
+    start(reader) {
+      const start = { type: "start", messageId: continued?.id ?? handle.id } as const;
+      if (!continued || !resume) return reader.enqueue(start);
+      reader.enqueue({ ...start, messageMetadata: continued.metadata });
+      for (const chunk of continued.parts.flatMap((part) => [...chunksOfPart(part)]))
+        reader.enqueue(chunk);
+    },
     async pull(reader) {
       let chunks: UIMessageChunk[] = [];
       const tell = (budget: object | undefined) => {
@@ -64,12 +87,14 @@ export function chatStream(
 }
 
 interface Call {
-  chunk: Extract<UIMessageChunk, { type: "tool-input-available" }>;
+  chunk: CallChunk;
   /** The name of its approval, if the page has shown one. */
   question?: string;
   questionId?: string;
   isAsking?: boolean;
   hasEnded?: boolean;
+  /** The id of the approval that the stream or an earlier job has given it. */
+  approvalId?: string;
 }
 
 /**
@@ -86,6 +111,17 @@ class Message {
   readonly #calls = new Map<string, Call>();
   #questions: Record<string, Partial<Proposal> | null> = {};
   readonly #out: UIMessageChunk[] = [];
+
+  /** The parts of the message from before this job. They are unknown without `originalMessages`. */
+  readonly #earlier: UIMessage["parts"] | undefined;
+
+  constructor(earlier: UIMessage["parts"] | undefined) {
+    this.#earlier = earlier;
+    for (const part of earlier?.filter(isToolUIPart) ?? []) {
+      if (part.state.startsWith("output")) continue;
+      this.#calls.set(part.toolCallId, { chunk: callChunkOf(part), approvalId: part.approval?.id });
+    }
+  }
 
   /** After a reset, the same question may have been asked again under a new id. */
   needsIds(event: StreamEvent): boolean {
@@ -148,31 +184,50 @@ class Message {
       if (chunk.type === "tool-input-available") this.#calls.delete(chunk.toolCallId);
     }
     this.#out.push({ type: "reset-step" });
+    // Before the job's first step, the page's current step is the last one of the earlier parts.
+    if (start < 0 && this.#earlier) {
+      const first = this.#earlier.findLastIndex(({ type }) => type === "step-start") + 1;
+      for (const part of this.#earlier.slice(first)) this.#out.push(...chunksOfPart(part));
+    }
     for (const chunk of this.#shown.slice(start + 1)) this.#send(chunk);
   }
 
   #send(chunk: UIMessageChunk): void {
+    if (chunk.type === "start-step") return this.#open(chunk);
     if (chunk.type === "tool-input-available") {
       this.#calls.set(chunk.toolCallId, { chunk });
-    } else if ("toolCallId" in chunk && chunk.type.startsWith("tool-output")) {
+    } else if (chunk.type === "tool-approval-response") {
+      const calls = [...this.#calls.values()];
+      if (!calls.some(({ approvalId }) => approvalId === chunk.approvalId)) return;
+    } else if ("toolCallId" in chunk && /^tool-(output|approval)/.test(chunk.type)) {
       const call = this.#calls.get(chunk.toolCallId);
-      // It belongs to an earlier message of the conversation.
+      // It belongs to an earlier message of the conversation, or the page has its outcome already.
       if (!call) return;
       call.hasEnded = true;
-      // The SDK accepts a denied call in a later request only with the response to its approval.
-      if (chunk.type === "tool-output-denied") {
-        const { toolCallId } = chunk;
-        this.#out.push({ type: "tool-approval-request", approvalId: toolCallId, toolCallId });
-        this.#out.push({ type: "tool-approval-response", approvalId: toolCallId, approved: false });
-      } else if (call.question) {
-        this.#out.push({
-          type: "tool-approval-response",
-          approvalId: call.question,
-          approved: true,
-        });
-      }
+      if (chunk.type === "tool-approval-request") call.approvalId = chunk.approvalId;
+      if (!call.approvalId) this.#showVerdict(call, chunk.type !== "tool-output-denied");
     }
     this.#out.push(chunk);
+  }
+
+  #open({ answeredTool, ...chunk }: Opening): void {
+    this.#out.push(chunk);
+    if (!answeredTool || this.#earlier || hasWarned) return;
+    // After a step of the same job, the answer has come from its handler.
+    if (this.#shown.filter(({ type }) => type === "start-step").length > 1) return;
+    hasWarned = true;
+    console.warn(
+      `mortarmq: the page has answered the tool ${JSON.stringify(answeredTool)}, so the reply appears twice ` +
+        "and later requests repeat the call: give chatStream the option originalMessages",
+    );
+  }
+
+  /** The SDK accepts a denied call in a later request only with the response to its approval. */
+  #showVerdict({ chunk: { toolCallId }, question }: Call, approved: boolean): void {
+    const approvalId = approved ? question : toolCallId;
+    if (!approvalId) return;
+    if (!approved) this.#out.push({ type: "tool-approval-request", approvalId, toolCallId });
+    this.#out.push({ type: "tool-approval-response", approvalId, approved });
   }
 
   /** They come from the status, so that no button appears before its answer would count. */

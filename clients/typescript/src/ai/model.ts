@@ -7,12 +7,14 @@ import {
   wrapLanguageModel,
   type LanguageModel,
   type OutputInterface,
-  type UIMessageChunk,
+  type StepResult,
+  type ToolSet,
 } from "ai";
 import { asLanguageModelUsage, prepareRetries } from "ai/internal";
 import { Reject, RetryLater } from "../entry.js";
 import { detailsOf, type AgentRun } from "./agent-run.js";
 import { causedBy } from "./errors.js";
+import { ReplyWriter, type PartSettings } from "./parts.js";
 import {
   collect,
   cutReplies,
@@ -20,19 +22,16 @@ import {
   decodeReply,
   encodeReply,
   type Model,
-  type Part,
   type Reply,
   type Request,
 } from "./reply.js";
 import { noteDurableRequest } from "./uncharged.js";
-import { abridged, fitsChunk } from "./values.js";
 
-/** As in the SDK, a page does not get the text of an error, which may have secrets. */
-const errorText = "An error occurred.";
 const retrySecondsMax = 3600;
-const deltaPieces = /.{1,8000}/gsu;
 
-interface Settings {
+interface Settings extends PartSettings {
+  /** The agent's step before this request. */
+  previous?: StepResult<ToolSet>;
   maxRetries?: number;
   output?: OutputInterface;
 }
@@ -44,20 +43,17 @@ interface Call extends Settings {
 }
 
 /** Makes each request a numbered step. Its prompt is not compared, so a deploy may change that. */
-export function durableModel(
-  given: LanguageModel,
-  { maxRetries, output }: Settings,
-  run: AgentRun,
-): Model {
+export function durableModel(given: LanguageModel, settings: Settings, run: AgentRun): Model {
   const provider = globalThis.AI_SDK_DEFAULT_PROVIDER ?? gateway;
   return wrapLanguageModel({
     model: typeof given === "string" ? provider.languageModel(given) : given,
     middleware: {
       wrapGenerate({ model, params: request }) {
         noteDurableRequest();
+        const call = { ...settings, model, request };
         return run.host.isInStep
-          ? ask({ model, request, maxRetries: 0 }, run)
-          : askInStep({ model, request, output, maxRetries: run.isPlain ? maxRetries : 0 }, run);
+          ? ask({ ...call, maxRetries: 0 }, run)
+          : askInStep({ ...call, maxRetries: run.isPlain ? call.maxRetries : 0 }, run);
       },
     },
   });
@@ -121,11 +117,9 @@ async function ask(call: Call, run: AgentRun): Promise<Reply> {
         doGenerate: async () => whole,
       })
     : doStream());
-  await run.write({ type: "start-step" });
-  for (const chunk of failedCallsOf(request)) await run.write(chunk);
-  const collected = await collect(stream, async (part) => {
-    for (const chunk of chunksOf(part)) await run.write(chunk);
-  });
+  const writer = new ReplyWriter(run, call, request);
+  await writer.open(call.previous);
+  const collected = await collect(stream, (part) => writer.write(part));
   await run.write({ type: "finish-step" });
   await reportCost(collected, model, run);
   if (whole) return run.isPlain ? whole : collected;
@@ -205,48 +199,4 @@ function adviceOf(cause: APICallError): Error | undefined {
     return new Reject(cause.message, { cause });
   const seconds = Math.min(Number(cause.responseHeaders?.["retry-after"]), retrySecondsMax);
   return seconds > 0 ? new RetryLater(seconds * 1000, cause.message, { cause }) : undefined;
-}
-
-/** A call that was invalid, was denied or has failed has no step whose chunks would stay. */
-function* failedCallsOf({ prompt }: Request): Generator<UIMessageChunk> {
-  const last = prompt.at(-1);
-  for (const part of last?.role === "tool" ? last.content : []) {
-    if (part.type !== "tool-result") continue;
-    const { toolCallId, output } = part;
-    if (output.type === "execution-denied") yield { type: "tool-output-denied", toolCallId };
-    if (output.type.startsWith("error")) yield { type: "tool-output-error", toolCallId, errorText };
-  }
-}
-
-function chunksOf(part: Part): UIMessageChunk[] {
-  switch (part.type) {
-    case "text-start":
-    case "text-end":
-    case "reasoning-start":
-    case "reasoning-end":
-      return [fitsChunk(part) ? part : { type: part.type, id: part.id }];
-    case "text-delta":
-    case "reasoning-delta":
-      return (part.delta.match(deltaPieces) ?? [""]).map((delta) => ({ ...part, delta }));
-    case "tool-call":
-      return [{ ...part, type: "tool-input-available", input: abridged(parseInput(part.input)) }];
-    case "tool-result": {
-      const call = { toolCallId: part.toolCallId, providerExecuted: true };
-      if (part.isError) return [{ ...call, type: "tool-output-error", errorText }];
-      return [{ ...call, type: "tool-output-available", output: abridged(part.result) }];
-    }
-    case "source":
-      if (part.sourceType !== "url") return [];
-      return [{ type: "source-url", sourceId: part.id, url: part.url, title: part.title }];
-    default:
-      return [];
-  }
-}
-
-function parseInput(text: string): unknown {
-  try {
-    return JSON.parse(text || "{}");
-  } catch {
-    return text;
-  }
 }

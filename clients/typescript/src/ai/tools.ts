@@ -1,6 +1,7 @@
 import type { ToolSet } from "ai";
 import { Reject, RetryLater, StepFailed, Suspended } from "../entry.js";
 import { detailsOf, toolCalls, type AgentRun } from "./agent-run.js";
+import { showResult } from "./parts.js";
 import { decodeResult, encodeResult, isTyped } from "./tool-result.js";
 import { watchRequests } from "./uncharged.js";
 import { abridged, toSaved } from "./values.js";
@@ -49,7 +50,7 @@ function asStep(name: string, tool: Tool, run: AgentRun): Execute {
       } finally {
         if (snapshotOf(call.context) !== before) warnOfContext(name, run);
       }
-      await show(toolCallId, output, run);
+      await showResult(name, toolCallId, output, run);
       return save(output, name, run);
     };
     try {
@@ -80,15 +81,13 @@ function asWorkflow(toolName: string, tool: Tool, run: AgentRun): Execute {
       throw error;
     }
     // Only a step may write while other tools are running.
-    await run.guard(() => job.step(name, () => show(call.toolCallId, output, run)));
+    const show = async () => {
+      await showResult(toolName, call.toolCallId, output, run);
+      return toSaved(abridged(output));
+    };
+    await run.guard(() => job.step(name, show));
     return output;
   };
-}
-
-async function show(toolCallId: string, result: unknown, run: AgentRun): Promise<unknown> {
-  const output = toSaved(abridged(result));
-  await run.write({ type: "tool-output-available", toolCallId, output });
-  return output;
 }
 
 function save(output: unknown, name: string, run: AgentRun): unknown {

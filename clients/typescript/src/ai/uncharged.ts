@@ -1,18 +1,52 @@
-// Warns of a tool that asks a model without `durable`. Its tokens are not charged automatically,
-// because the tool may report them itself, and would then pay twice.
+// Warns of tools and callbacks that ask a model without `durable`. A tool's tokens are not charged
+// automatically, because the tool may report them itself, and would then pay twice.
 import { AsyncLocalStorage } from "node:async_hooks";
 import { subscribe } from "node:diagnostics_channel";
-import type { AdapterHost } from "../common/adapter.js";
+import { hostKey, type AdapterHost } from "../common/adapter.js";
 
 /** Counts the model requests of the current tool call that no durable agent has made. */
 const requests = new AsyncLocalStorage<{ uncharged: number }>();
+
+/** The callback of an agent that the caller is inside. */
+const callbacks = new AsyncLocalStorage<{ name: string; job: object } | undefined>();
+
+/** The callbacks that run before an agent's later steps, and so in each replay of those. */
+const replayedCallbacks = /^(experimental_)?(prepare|stopWhen|toolApproval|on(Start|Step|Tool))/;
 
 // The SDK announces the end of every request here, unless its telemetry is turned off.
 subscribe("tracing:ai:telemetry:asyncEnd", (message) => {
   const ofTool = requests.getStore();
   const { type, error } = message as { type?: string; error?: unknown };
-  if (ofTool && type === "languageModelCall" && !error) ofTool.uncharged++;
+  if (type !== "languageModelCall" || error) return;
+  if (ofTool) ofTool.uncharged++;
+  const callback = callbacks.getStore();
+  const host: AdapterHost | undefined = callback && Reflect.get(callback.job, hostKey);
+  if (!callback || !host || host.isInStep) return;
+  host.warn({
+    place: `an agent's ${callback.name}`,
+    problem: "it has asked a model outside a step, so each approval and retry pays for that again",
+    cure: "ask inside job.step, under a name that differs for each call",
+  });
 });
+
+/** Returns an agent's settings or the options of its call, with their callbacks watched. */
+export function watchCallbacks<T extends object>(settings: T, job: object): T {
+  const watch = (name: string, value: unknown): unknown => {
+    if (typeof value === "function")
+      return (...args: unknown[]) => callbacks.run({ name, job }, () => value(...args));
+    if (Array.isArray(value)) return value.map((each) => watch(name, each));
+    if (!(value instanceof Object)) return value;
+    return Object.fromEntries(Object.entries(value).map(([key, each]) => [key, watch(name, each)]));
+  };
+  const own = Object.entries(settings).filter(([name]) => replayedCallbacks.test(name));
+  return {
+    ...settings,
+    ...Object.fromEntries(own.map(([name, value]) => [name, watch(name, value)])),
+  };
+}
+
+/** A durable agent saves its requests, also if a callback runs it. */
+export const unwatched = <T>(call: () => T): T => callbacks.run(undefined, call);
 
 export function noteDurableRequest(): void {
   const ofTool = requests.getStore();

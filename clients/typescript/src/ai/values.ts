@@ -18,12 +18,13 @@ export function toSaved(value: unknown): unknown {
 /** The library reads a large integer as a bigint, which the SDK cannot send. */
 export const fromSaved = <T>(saved: T): T => JSON.parse(stringify(saved)) as T;
 
-export const fitsChunk = (value: unknown): boolean =>
-  Buffer.byteLength(stringify(value)) <= shownBytesMax;
+export const fitsChunk = (value: unknown, bytesMax = shownBytesMax): boolean =>
+  Buffer.byteLength(stringify(value)) <= bytesMax;
+
+export const tooLarge = "(too large to show)";
 
 /** The model gets all of a large value, but a page does not. */
-export const abridged = (value: unknown): unknown =>
-  fitsChunk(value) ? value : "(too large to show)";
+export const abridged = (value: unknown): unknown => (fitsChunk(value) ? value : tooLarge);
 
 type Headers = Record<string, string> | undefined;
 

@@ -8,7 +8,13 @@ export interface AdapterHost {
   readonly rules: Rules;
   /** The caller was inside a step when it asked for this view. */
   readonly isInStep: boolean;
+  /** The most bytes of JSON that `job.write` takes. */
+  readonly chunkBytesMax: number;
   hasEnded(): boolean;
+  /** Reports whether the run has yet to reach the place where the last one stopped. */
+  isReplaying(): boolean;
+  /** Reports whether an earlier run has stored a step. */
+  hasStep(name: string): boolean;
   /** Returns the sum of the costs that this delivery has reported. */
   reportedCost(): number;
   /** Returns the subject with which an earlier run has asked a question. */

@@ -15,6 +15,10 @@ const unstoredBytesMax = 16 << 20;
 /** After so long a pause, a branch is taken to have finished writing. */
 const quietMillis = 1000;
 
+/** An older broker rejects a large chunk only later, when the handler cannot catch that. */
+export const chunkLimitOf = ({ delivery, store, isDry }: Session): number =>
+  delivery.hasLargeChunks || !store || isDry ? chunkBytesMax : valueBytesMax;
+
 /** Writes outside steps, with no call between them. */
 interface Series {
   /** In which the writer has resumed after the first of them. */
@@ -59,10 +63,7 @@ export class Chunks {
     underWay: ReadonlySet<string>,
   ): Promise<void> | undefined {
     const session = this.#session;
-    // An older broker rejects a large chunk only later, when the handler cannot catch that.
-    const mayBeLarge = session.delivery.hasLargeChunks || !session.store || session.isDry;
-    const bytesMax = mayBeLarge ? chunkBytesMax : valueBytesMax;
-    const json = checkUse("a chunk", () => encodeValue(value, bytesMax));
+    const json = checkUse("a chunk", () => encodeValue(value, chunkLimitOf(session)));
     checkUse("job.write", () => tellOfLoss(session.strictness, "chunk", value));
     if (!session.store || session.isDry) return undefined;
     if (!session.delivery.keeps_place) throw new ConflictError("UNSUPPORTED_VERSION", needsStreams);

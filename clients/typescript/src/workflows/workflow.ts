@@ -17,7 +17,7 @@ import type { Schema } from "../common/schema.js";
 import type { Sending } from "../common/sender.js";
 import { snapshot } from "../common/snapshot.js";
 import { Children } from "./children.js";
-import { Chunks } from "./chunks.js";
+import { chunkLimitOf, Chunks } from "./chunks.js";
 import { Comparison, type Hold } from "./comparison.js";
 import { sendCost, spendingOf } from "./costs.js";
 import { Failures } from "./failures.js";
@@ -186,7 +186,10 @@ export class Workflow implements Calls {
     return {
       rules: session.options.rules,
       isInStep: this.#steps.outer !== undefined,
+      chunkBytesMax: chunkLimitOf(session),
       hasEnded: () => session.end !== undefined,
+      isReplaying: () => this.#replay.isRepeating,
+      hasStep: (name) => this.#loaded?.steps.has(name) ?? false,
       reportedCost: () => spendingOf(session.delivery).reported,
       subjectOf: (question) => this.#loaded?.steps.get(question)?.facts?.subject,
       warn: (finding) => session.strictness.warn(finding),

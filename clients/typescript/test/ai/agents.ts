@@ -4,6 +4,7 @@ import {
   dynamicTool,
   extractJsonMiddleware,
   extractReasoningMiddleware,
+  generateText,
   hasToolCall,
   isStepCount,
   Output,
@@ -14,7 +15,7 @@ import {
 } from "ai";
 import type { DurableAgent, DurableOptions } from "mortarmq/ai";
 import { z } from "zod";
-import type { Model, Turn } from "./provider.js";
+import type { Model, Part, Turn } from "./provider.js";
 
 /** Makes an agent durable, except in the plain run. */
 export type Wrap = (agent: ToolLoopAgent, options?: DurableOptions) => DurableAgent<ToolLoopAgent>;
@@ -27,6 +28,10 @@ export interface Case {
   options?: DurableOptions;
   /** The adapter cannot make this agent equal, and says so. */
   warning?: RegExp;
+  /** Without `exactParts` its chat differs, and the worker says so. */
+  inexact?: RegExp;
+  /** Its job fails and the page shows an error, whereas `agent.stream` ends quietly. */
+  showsError?: boolean;
   /** What a chat's page answers to each approval. */
   verdict?: { approved: boolean; reason?: string };
   /** What it answers to each call of these tools. */
@@ -37,7 +42,9 @@ const inputSchema = z.object({ item: z.string().default("lamp") });
 export const toolOf = (execute: () => unknown) => tool({ inputSchema, execute });
 export const output = Output.object({ schema: z.object({ price: z.number() }) });
 export const done = { text: "Done." };
-export const look = { calls: { look: {} } };
+const lamp = { item: "lamp" };
+export const look = { calls: { look: lamp } };
+const ofLook = /the tool look: a chat's page/;
 const tools = { look: toolOf(() => ({ price: 5 })), stock: toolOf(() => "in stock") };
 const price = { text: '{"price":5}' };
 
@@ -58,7 +65,7 @@ const asText = <T>(format: (value: T) => string) => ({
 class OutOfStock extends Error {}
 
 const subagent: Case = {
-  turns: [{ calls: { research: {} } }, look, { text: "It costs 5." }, done],
+  turns: [{ calls: { research: lamp } }, look, { text: "It costs 5." }, done],
   settings(model, wrap) {
     const inner = new ToolLoopAgent<never, {}>({ model, tools });
     const research = toolOf(async () => {
@@ -106,12 +113,15 @@ export const cases: Record<string, Case> = {
     ),
     call: { options: "Be kind." },
   },
-  "parallel tools": withSettings({ tools }, { calls: { look: {}, stock: {} } }, look, done),
-  "a dynamic tool": withSettings(
-    { tools: { look: dynamicTool({ inputSchema, execute: () => 1 }) } },
-    look,
-    done,
-  ),
+  "parallel tools": withSettings({ tools }, { calls: { look: lamp, stock: lamp } }, look, done),
+  "a dynamic tool": {
+    ...withSettings(
+      { tools: { look: dynamicTool({ inputSchema, execute: () => 1 }) } },
+      look,
+      done,
+    ),
+    inexact: ofLook,
+  },
   "a tool without execute": withSettings({ tools: { look: { inputSchema } } }, look),
   "invalid calls": withSettings({ tools }, { calls: { look: { item: 1 }, other: {} } }, done),
   "a limit of steps": withSettings({ tools, stopWhen: isStepCount(2) }, look),
@@ -130,11 +140,14 @@ export const cases: Record<string, Case> = {
     look,
     done,
   ),
-  "a policy that denies": withSettings(
-    { tools, toolApproval: { look: { type: "denied", reason: "closed" } } },
-    look,
-    done,
-  ),
+  "a policy that denies": {
+    ...withSettings(
+      { tools, toolApproval: { look: { type: "denied", reason: "closed" } } },
+      look,
+      done,
+    ),
+    inexact: ofLook,
+  },
   "preliminary results": withTool(async function* () {
     yield "soon";
     yield "now";
@@ -167,7 +180,10 @@ export const cases: Record<string, Case> = {
     { output: Output.choice({ options: ["a", "b"] }) },
     { text: '{"result":"b"}' },
   ),
-  "an answer that fails validation": withSettings({ output }, { text: '{"price":"low"}' }),
+  "an answer that fails validation": {
+    ...withSettings({ output }, { text: '{"price":"low"}' }),
+    showsError: true,
+  },
   "a middleware that hides card numbers": withMiddleware(
     {
       wrapGenerate: async ({ doGenerate }) => ({
@@ -192,7 +208,11 @@ export const cases: Record<string, Case> = {
     defaultSettingsMiddleware({ settings: { maxOutputTokens: 9 } }),
     "Hi.",
   ),
-  "an aborted call": { turns: [done], call: { abortSignal: AbortSignal.abort() } },
+  "an aborted call": {
+    turns: [done],
+    call: { abortSignal: AbortSignal.abort() },
+    showsError: true,
+  },
   "a repair by a model": {
     turns: [{ calls: { look: { item: 1 } } }, { text: "{}" }],
     settings: (model) => ({
@@ -215,5 +235,149 @@ export const cases: Record<string, Case> = {
   "lasting 503s": { turns: [{ status: 503 }] },
   "a 503 without retries": withSettings({ maxRetries: 0 }, { status: 503 }),
   "a 400": withSettings({ tools }, look, { status: 400 }),
-  "a cut response": { turns: [{ text: "Half a", isCut: true }] },
+  "a cut response": { turns: [{ text: "Half a", isCut: true }], showsError: true },
+};
+
+const providerMetadata = { vendor: { id: "item-1" } };
+const withParts = (inexact: RegExp | undefined, ...parts: Part[]): Case => ({
+  turns: [{ ...done, parts }, done],
+  inexact,
+});
+const document: Part = {
+  type: "source",
+  sourceType: "document",
+  id: "d",
+  mediaType: "application/pdf",
+  title: "Terms",
+};
+const compaction: Part = { type: "custom", kind: "vendor.compaction", providerMetadata };
+const image = (bytes: number): Part => ({
+  type: "file",
+  mediaType: "image/png",
+  data: { type: "data", data: new Uint8Array(bytes) },
+});
+const thought: Part[] = [
+  { type: "reasoning-start", id: "r" },
+  { type: "reasoning-delta", id: "r", delta: "Hm." },
+  { type: "reasoning-end", id: "r", providerMetadata },
+];
+const hosted = { toolCallId: "h", toolName: "mcp.search", dynamic: true };
+const hostedCall: Part = { ...hosted, type: "tool-call", input: "{}", providerExecuted: true };
+const hostedResult = { ...hosted, type: "tool-result", result: { hits: 2 } } as const;
+const askedByHost: Turn = {
+  parts: [hostedCall, { type: "tool-approval-request", approvalId: "host-1", toolCallId: "h" }],
+};
+
+const locate = { calls: { locate: lamp } };
+const lookAndLocate = { calls: { look: lamp, locate: lamp } };
+const withPageTool = (
+  settings: { tools?: object; toolApproval?: object },
+  ...turns: Turn[]
+): Case => ({
+  ...withSettings(
+    { ...settings, tools: { ...tools, ...settings.tools, locate: { inputSchema } } },
+    ...turns,
+  ),
+  pageTools: { locate: { output: "Rome" } },
+});
+const asks = { toolApproval: { look: "user-approval" } };
+const fails = toolOf(() => Promise.reject(new Error("the password is 1234")));
+
+/** Agents whose features show only in a chat. */
+export const chats: Record<string, Case> = {
+  "a tool of the page": withPageTool({}, locate, done, locate, look, locate, done),
+  "an error of the page's tool": {
+    ...withPageTool({}, locate, done),
+    pageTools: { locate: { state: "output-error", errorText: "The user has declined." } },
+  },
+  "a tool of the page beside a failing one": {
+    ...withPageTool({ tools: { look: fails } }, lookAndLocate, done),
+    inexact: ofLook,
+  },
+  "a tool of the page beside an approved one": {
+    ...withPageTool(asks, look, locate, done),
+    verdict: { approved: true },
+  },
+  "a tool of the page beside a denied one": {
+    ...withPageTool({ toolApproval: { look: "denied" } }, lookAndLocate, done),
+    inexact: ofLook,
+  },
+  "a tool of the page after many kinds of parts": {
+    ...withPageTool(
+      {},
+      { ...look, parts: [...thought, document, compaction, image(9)] },
+      locate,
+      done,
+    ),
+    inexact: /a part "source"/,
+  },
+  "an approval": { ...withSettings({ tools, ...asks }, look, done), verdict: { approved: true } },
+  "a denial": { ...withSettings({ tools, ...asks }, look, done), verdict: { approved: false } },
+  "a denial with a reason": {
+    ...withSettings({ tools, ...asks }, look, done),
+    verdict: { approved: false, reason: "Too expensive." },
+    inexact: ofLook,
+  },
+  "a policy that approves": {
+    ...withSettings({ tools, toolApproval: { look: "approved" } }, look, done),
+    inexact: ofLook,
+  },
+  "an approval of a hosted tool": {
+    turns: [askedByHost, { ...done, parts: [hostedCall, hostedResult] }, done],
+    verdict: { approved: true },
+    inexact: /a part "tool-approval-request"/,
+  },
+  "a denial of a hosted tool": {
+    turns: [askedByHost, done],
+    verdict: { approved: false },
+    inexact: /a part "tool-approval-request"/,
+  },
+  "a hosted tool": withParts(undefined, hostedCall, hostedResult),
+  "a hosted tool's error": withParts(/mcp.search/, hostedCall, { ...hostedResult, isError: true }),
+  "a cited page": withParts(undefined, {
+    type: "source",
+    sourceType: "url",
+    id: "u",
+    url: "https://example.com",
+  }),
+  "a cited document": withParts(/a part "source"/, document),
+  "a compaction item": withParts(/a part "vendor.compaction"/, compaction),
+  "a generated image": withParts(/a part "file"/, image(100_000)),
+  "an image beyond a chunk": {
+    ...withParts(undefined, image(1 << 20)),
+    warning: /size of a part "file"/,
+  },
+  "signed reasoning": withParts(undefined, ...thought),
+  "a large result": { ...withTool(() => "x".repeat(900_000)), inexact: ofLook },
+  "a result beyond a chunk": {
+    ...withTool(() => "x".repeat(1 << 20)),
+    warning: /the size of the tool look: it has over 1048576 bytes/,
+  },
+  "a large input": {
+    ...withSettings({ tools }, { calls: { look: { item: "x".repeat(70_000) } } }, done),
+    inexact: ofLook,
+  },
+  "a default of the schema": {
+    ...withSettings({ tools }, { calls: { look: {} } }, done),
+    inexact: ofLook,
+  },
+  "a tool with a title": {
+    ...withTool(() => 1, { title: "Look", metadata: { icon: "eye" } }),
+    inexact: ofLook,
+  },
+  "a result that the model gets as an error": {
+    ...withTool(() => 0, { toModelOutput: () => ({ type: "error-text", value: "none left" }) }),
+    inexact: ofLook,
+  },
+  "a failure in the last step": {
+    ...withSettings({ tools: { look: fails }, stopWhen: isStepCount(1) }, look, done),
+    inexact: ofLook,
+  },
+  "a summary in prepareStep": {
+    turns: [done],
+    settings: (model) => ({
+      prepareStep: async () => void (await generateText({ model, prompt: "sum up" })),
+    }),
+    warning: /an agent's prepareStep: it has asked a model outside a step.*job\.step/,
+  },
 };

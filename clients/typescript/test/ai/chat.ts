@@ -21,6 +21,8 @@ export interface Site {
 /** It is `useChat` without React. It answers tools and approvals as its case says. */
 export class Page extends sdk.AbstractChat<Message> {
   readonly errors: Error[] = [];
+  /** The tools for which `onToolCall` was called. */
+  readonly calledTools: string[] = [];
   readonly #each: Case;
 
   constructor(site: Site, each: Case, messages: Message[] = []) {
@@ -48,6 +50,7 @@ export class Page extends sdk.AbstractChat<Message> {
         api: "http://127.0.0.1/api/chat",
         fetch: (url, init) => site.fetch(new Request(url, init)),
       }),
+      onToolCall: ({ toolCall }) => void this.calledTools.push(toolCall.toolName),
       onError: (error) => void this.errors.push(error),
     });
     this.#each = each;
@@ -56,7 +59,7 @@ export class Page extends sdk.AbstractChat<Message> {
   /** Sends a question, and then each answer of the page, until the agent needs no more. */
   async ask(text: string): Promise<void> {
     await this.sendMessage({ text });
-    while (await this.#answerCalls()) await this.sendMessage();
+    while (!this.error && (await this.#answerCalls())) await this.sendMessage();
   }
 
   async #answerCalls(): Promise<boolean> {
@@ -80,7 +83,7 @@ const openApprovals = ({ parts }: Message): Approval[] =>
     .flatMap((part) => (part.state === "approval-requested" ? [part.approval] : []));
 
 const agentOf = (each: Case, model: Model, wrap: Wrap) =>
-  new sdk.ToolLoopAgent({ model, ...each.settings?.(model, wrap) });
+  new sdk.ToolLoopAgent({ model, onError() {}, ...each.settings?.(model, wrap) });
 
 /** Like the adapter, it sends sources and masks errors. */
 export const plainSite = (each: Case, model: Model): Site => ({
@@ -128,12 +131,12 @@ export function guideSite(
   t: TestContext,
   each: Case,
   model: Model,
+  warnings: string[],
   changes: adapter.DurableOptions = {},
-): Site & { warnings: string[] } {
+): Site & { savedMessages(): Message[] } {
   const queue = newQueue().name;
-  const warnings: string[] = [];
   function App(options: mortarmq.AppOptions) {
-    const logger = { warn: (text: string) => warnings.push(text) };
+    const logger = { warn: (text: string) => text.includes(" has failed") || warnings.push(text) };
     const app = new mortarmq.App({ ...options, url: broker.url, logger });
     return {
       queue: () => app.queue(queue, {}),
@@ -162,12 +165,12 @@ export function guideSite(
   const worker = tasks.app.work();
   t.after(() => worker.close({ grace: 0 }));
 
-  const chats = new Map<string, { job: string }>();
+  const chats = new Map<string, { job: string; messages: Message[] }>();
   const modules = { ai: sdk, "mortarmq/ai": adapter, "@/chats": { chats }, "@/tasks": tasks };
   type Route = (request: Request, context: object) => Promise<Response>;
   const routes = { POST: "app/api/chat/route.ts", GET: "app/api/chat/[id]/stream/route.ts" };
   return {
-    warnings,
+    savedMessages: () => chats.get("chat")!.messages,
     answer: (question, verdict) =>
       tasks.answer.job(chats.get("chat")!.job).answer(question, verdict),
     fetch(request) {

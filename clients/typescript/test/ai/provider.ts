@@ -5,9 +5,11 @@ import type { AddressInfo } from "node:net";
 import { json } from "node:stream/consumers";
 import { createAnthropic } from "@ai-sdk/anthropic";
 import { createOpenAI } from "@ai-sdk/openai";
-import type { wrapLanguageModel } from "ai";
+import { wrapLanguageModel } from "ai";
 
 export type Model = ReturnType<typeof wrapLanguageModel>;
+type Reply = Awaited<ReturnType<Model["doStream"]>>;
+export type Part = Reply["stream"] extends ReadableStream<infer P> ? P : never;
 export const vendors = ["openai", "anthropic"] as const;
 export type Vendor = (typeof vendors)[number];
 
@@ -16,6 +18,8 @@ export interface Turn {
   text?: string;
   /** The inputs, by tool. */
   calls?: Record<string, object>;
+  /** They are added to a streamed reply. They stand for features of other APIs and providers. */
+  parts?: Part[];
   status?: number;
   /** The response ends cleanly, but before the reply does. */
   isCut?: boolean;
@@ -92,5 +96,23 @@ export async function startProvider(vendor: Vendor, turns: Turn[]) {
     vendor === "openai"
       ? createOpenAI(options).chat("gpt-4o")
       : createAnthropic(options)("claude-sonnet-4-5");
-  return { model: model as Model, requests };
+  /** A provider's package leaves out of its requests what its API does not know. */
+  const prompts: unknown[] = [];
+  const withParts = wrapLanguageModel({
+    model,
+    middleware: {
+      async wrapStream({ doStream, params }) {
+        prompts.push(JSON.parse(JSON.stringify(params.prompt)));
+        const reply = await doStream();
+        const added = new TransformStream<Part, Part>({
+          transform(part, parts) {
+            const before = part.type === "finish" ? turns[requests.length - 1]?.parts : [];
+            for (const each of [...(before ?? []), part]) parts.enqueue(each);
+          },
+        });
+        return { ...reply, stream: reply.stream.pipeThrough(added) };
+      },
+    },
+  });
+  return { model: withParts, requests, prompts };
 }

@@ -8,5 +8,6 @@ export async function POST(request: Request): Promise<Response> {
   // A real application takes the tenant from its session.
   const job = await answer.publish({ messages }, { key: "acme" });
   chats.set(id, { messages, job: job.id });
-  return createUIMessageStreamResponse({ stream: chatStream(job) });
+  const stream = chatStream(job, { originalMessages: messages });
+  return createUIMessageStreamResponse({ stream });
 }

@@ -6,9 +6,10 @@ export async function POST(
   request: Request,
   { params }: RouteContext<"/api/chat/[id]/approval">,
 ): Promise<Response> {
-  const { job, question, isApproved } = await request.json();
+  const { question, isApproved } = await request.json();
   // A chat may answer only the questions of its own job.
-  if (chats.get((await params).id)?.job !== String(job)) return new Response(null, { status: 404 });
+  const job = chats.get((await params).id)?.job;
+  if (!job) return new Response(null, { status: 404 });
   try {
     await answer.job(job).answer(String(question), isApproved === true);
     return new Response(null, { status: 204 });

@@ -10,5 +10,6 @@ export async function GET(
 ): Promise<Response> {
   const chat = chats.get((await params).id);
   if (!chat) return new Response(null, { status: 204 });
-  return createUIMessageStreamResponse({ stream: chatStream(answer.job(chat.job)) });
+  const options = { originalMessages: chat.messages, resume: true };
+  return createUIMessageStreamResponse({ stream: chatStream(answer.job(chat.job), options) });
 }
