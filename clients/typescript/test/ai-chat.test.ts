@@ -22,14 +22,15 @@ function contentOf(messages: UIMessage[]): unknown {
   return JSON.parse(JSON.stringify(content));
 }
 
+const isKept = (item: { kind?: string; content?: unknown[] } | null) =>
+  item?.kind !== "anthropic.message_start" && item?.content?.length !== 0;
+
 /** Leaves out the part that begins each of Anthropic's streams, and a message of only that. */
 function withoutStarts({
   messages,
   errors,
   prompts,
 }: Awaited<ReturnType<typeof converse>>): unknown {
-  const isKept = (item: { kind?: string; content?: unknown[] } | null) =>
-    item?.kind !== "anthropic.message_start" && item?.content?.length !== 0;
   return JSON.parse(JSON.stringify({ messages, errors, prompts }), (_, value: unknown) =>
     Array.isArray(value) ? value.filter(isKept) : value,
   );
