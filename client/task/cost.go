@@ -38,6 +38,7 @@ func ReportCost(ctx context.Context, cost int) error {
 	}
 	r.usage.mayHaveSpent.Store(true)
 	total := min(r.usage.cost.Add(uint64(cost)), wire.MaxCost)
+	defer r.waitForBroker()()
 	o := r.store.change(ctx, request{Action: wire.WorkflowCost, Cost: total})
 	if o.Err != nil {
 		r.warn("the report of a cost", fmt.Errorf("%w: the run keeps its last charge", o.Err))

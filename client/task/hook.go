@@ -280,6 +280,7 @@ func (r *run) callHook(ctx context.Context, hook func(context.Context, Ended) ([
 
 // readEnded adds what the headers of a hook's job lack.
 func (r *run) readEnded(ctx context.Context, e *Ended, isWorkflow bool) error {
+	defer r.waitForBroker()()
 	info, err := r.app.c.Job(r.app.asWorker(ctx), e.Queue, e.Job, client.JobOptions{})
 	if err != nil {
 		return err

@@ -393,3 +393,87 @@ func TestWorkLogsItsEnd(t *testing.T) {
 	_ = app.Work(t.Context(), client.WorkerOptions{})
 	wantText(t, log, `level=INFO msg="the worker has stopped, because its client is closed"`)
 }
+
+// Goal: a wait for the broker uses up no timeout, which still applies later.
+func TestOutageUsesUpNoTimeout(t *testing.T) {
+	testtime.Waits(t)
+	t.Parallel()
+	const limit = 2 * time.Second
+	for name, c := range map[string]struct {
+		task task.Options
+		step task.StepOptions
+	}{
+		"of the run":   {task: task.Options{Timeout: limit}},
+		"of each step": {task: task.Options{Timeout: limit, TimeoutPerStep: true}},
+		"of one step":  {step: task.StepOptions{Timeout: limit}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			r := startRelay(t, startListeningBroker(t))
+			app, _ := newApp(dialRelays(t, r), task.AppOptions{})
+			c.task.Attempts = 1
+			order := task.Define[task.None, task.None]("order", c.task)
+			order.Handle(app, func(ctx context.Context, _ task.None) (task.None, error) {
+				_, err := task.StepWith(ctx, "pay", c.step, func(ctx context.Context) (task.None, error) {
+					r.setDown(true)
+					time.AfterFunc(limit+limit/2, func() { r.change(func() { r.isDown = false }) })
+					return task.None{}, errors.Join(task.SetStatus(ctx, "paid", true), ctx.Err())
+				})
+				if err != nil {
+					return task.None{}, err
+				}
+				return task.StepWith(ctx, "hang", c.step, func(ctx context.Context) (task.None, error) {
+					<-ctx.Done()
+					return task.None{}, ctx.Err()
+				})
+			})
+			job := must(order.Publish(t.Context(), app, task.None{}, task.PublishOptions{}))
+			work(t, app)
+			_, err := job.Result(t.Context())
+			wantText(t, err, `timed out after 2s in step "hang"`)
+		})
+	}
+}
+
+// Goal: a step whose branch was cancelled, as by an errgroup, is still saved
+// after a long outage.
+func TestStepOfCancelledBranchIsSaved(t *testing.T) {
+	testtime.Waits(t)
+	t.Parallel()
+	r := startRelay(t, startListeningBroker(t))
+	app, _ := newApp(dialRelays(t, r), task.AppOptions{})
+	order := task.Define[task.None, string]("order", task.Options{Attempts: 1})
+	order.Handle(app, func(ctx context.Context, _ task.None) (string, error) {
+		branch, cancel := context.WithCancel(ctx)
+		defer cancel()
+		return task.Step(branch, "pay", func(context.Context) (string, error) {
+			r.setDown(true)
+			time.AfterFunc(6*time.Second, func() { r.change(func() { r.isDown = false }) })
+			cancel()
+			return "paid", nil
+		})
+	})
+	job := must(order.Publish(t.Context(), app, task.None{}, task.PublishOptions{}))
+	work(t, app)
+	result, err := job.Result(t.Context())
+	wantText(t, fmt.Sprint(result, err), "paid<nil>")
+}
+
+// Goal: a job that learns of its cancel from one of its calls has not failed.
+func TestCancelIsNotLoggedAsFailure(t *testing.T) {
+	t.Parallel()
+	b := brokertest.Start(t)
+	app, log := newApp(b.Client(), task.AppOptions{})
+	order := task.Define[task.None, task.None]("order", task.Options{Attempts: 1})
+	order.Handle(app, func(ctx context.Context, _ task.None) (task.None, error) {
+		_, _ = order.Job(app, task.Current(ctx).JobID()).Cancel(ctx) // it may already meet the end of ctx
+		return task.None{}, task.Wait(ctx, "pause", time.Hour)
+	})
+	job := must(order.Publish(t.Context(), app, task.None{}, task.PublishOptions{}))
+	work(t, app)
+	_, err := job.Result(t.Context())
+	wantText(t, err, "cancelled")
+	if strings.Contains(log.String(), "has failed") {
+		t.Errorf("the log has a failure:\n%s", log)
+	}
+}

@@ -215,7 +215,9 @@ func (w *chunkWriter) add(ctx context.Context, r *run, chunk api.Chunk) error {
 		if err := context.Cause(ctx); err != nil {
 			return err
 		}
+		endWait := r.waitForBroker()
 		w.awaitAnswer(ctx.Done())
+		endWait()
 	}
 	if w.err != nil {
 		return w.err

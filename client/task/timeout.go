@@ -3,10 +3,7 @@ package task
 import (
 	"context"
 	"fmt"
-	"runtime"
-	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 )
 
@@ -14,35 +11,24 @@ import (
 // task has Options.TimeoutPerStep. A nil one is no limit.
 type runTimeout struct {
 	strictness
-	limit time.Duration
-	ctx   context.Context // it ends at the timeout
-	stop  func()          // frees ctx after the run
-	timer *time.Timer     // nil unless each step gets the whole limit
-	// deadline is what ctx reports although it has the timer, or nil.
-	deadline atomic.Pointer[time.Time]
+	limit     time.Duration
+	ctx       *clockContext // it ends at the timeout, and is stopped after the run
+	isPerStep bool
 
 	mu      sync.Mutex
 	longest time.Duration // of the steps that have ended
 }
 
-func newRunTimeout(parent context.Context, s strictness, opt Options, hasSteps bool) *runTimeout {
-	t := &runTimeout{strictness: s, limit: opt.Timeout}
-	if !opt.TimeoutPerStep && !s.rules.has(RuleTimeoutPerStep) {
-		t.ctx, t.stop = context.WithTimeout(parent, t.limit)
-		return t
+func newRunTimeout(parent context.Context, clock *runClock, s strictness, opt Options, hasSteps bool) *runTimeout {
+	t := &runTimeout{strictness: s, limit: opt.Timeout, isPerStep: opt.TimeoutPerStep || s.rules.has(RuleTimeoutPerStep)}
+	shows := shownToNone
+	switch {
+	case !t.isPerStep:
+		shows = shownToAll
+	case !opt.TimeoutPerStep && !hasSteps: // it may be a plain task
+		shows = shownToCallers
 	}
-	ctx, cancel := context.WithCancelCause(parent)
-	done := make(chan struct{})
-	context.AfterFunc(ctx, func() { close(done) })
-	t.ctx = movingDeadline{ctx, done, &t.deadline}
-	if !opt.TimeoutPerStep && !hasSteps { // it may be a plain task
-		t.deadline.Store(new(time.Now().Add(t.limit)))
-	}
-	t.timer = time.AfterFunc(t.limit, func() { cancel(context.DeadlineExceeded) })
-	t.stop = func() {
-		t.timer.Stop()
-		cancel(nil)
-	}
+	t.ctx = clock.withTimeout(parent, t.limit, shows)
 	return t
 }
 
@@ -51,13 +37,11 @@ func (t *runTimeout) beginStep(name string) (end func()) {
 	switch {
 	case t == nil:
 		return func() {}
-	case t.timer != nil:
+	case t.isPerStep:
 		t.renew()
 		return t.renew
 	}
-	began := time.Now()
-	deadline, _ := t.ctx.Deadline()
-	left := max(deadline.Sub(began), 0)
+	began, left := t.ctx.clock.now(), t.ctx.left()
 	t.mu.Lock()
 	isShort := left < t.longest
 	t.mu.Unlock()
@@ -66,7 +50,7 @@ func (t *runTimeout) beginStep(name string) (end func()) {
 	}
 	return func() {
 		t.mu.Lock()
-		t.longest = max(t.longest, time.Since(began))
+		t.longest = max(t.longest, t.ctx.clock.now().Sub(began))
 		t.mu.Unlock()
 		// A step that began within the first tenth has had nearly all of it.
 		if t.ctx.Err() == context.DeadlineExceeded && left < t.limit-t.limit/10 {
@@ -75,62 +59,9 @@ func (t *runTimeout) beginStep(name string) (end func()) {
 	}
 }
 
-func (t *runTimeout) renew() {
-	if t.ctx.Err() == nil {
-		t.deadline.Store(nil)
-		t.timer.Reset(t.limit)
-	}
-}
+func (t *runTimeout) renew() { t.ctx.renew(t.limit) }
 
 func (t *runTimeout) warnOfShare(step string, left time.Duration) {
 	t.warn("timeout", fmt.Errorf("all steps of a run share it, so step %q got only %v of %v: "+
 		"set Options.TimeoutPerStep, or a longer Timeout", step, left.Round(time.Millisecond), t.limit))
-}
-
-// movingDeadline is a context that a timer cancels, and that then reports
-// context.DeadlineExceeded. It has a channel of its own, because derived
-// contexts would otherwise take their error from the inner one.
-type movingDeadline struct {
-	context.Context
-	done     chan struct{}
-	deadline *atomic.Pointer[time.Time]
-}
-
-// Deadline implements context.Context.
-func (c movingDeadline) Deadline() (time.Time, bool) {
-	outer, hasOuter := c.Context.Deadline()
-	if own := c.deadline.Load(); own != nil && (!hasOuter || own.Before(outer)) && !isDerivingDeadline() {
-		return *own, true
-	}
-	return outer, hasOuter
-}
-
-// isDerivingDeadline reports whether context.WithTimeout or its kin is asking.
-// It starts no timer if its parent's deadline is earlier, so its own would be
-// lost when a step moves the parent's.
-func isDerivingDeadline() bool {
-	var callers [8]uintptr
-	frames := runtime.CallersFrames(callers[:runtime.Callers(3, callers[:])])
-	for {
-		frame, hasMore := frames.Next()
-		if !hasMore || !strings.HasSuffix(frame.Function, ".Deadline") {
-			return strings.HasPrefix(frame.Function, "context.WithDeadline")
-		}
-	}
-}
-
-// Done implements context.Context.
-func (c movingDeadline) Done() <-chan struct{} { return c.done }
-
-// Err implements context.Context.
-func (c movingDeadline) Err() error {
-	err := c.Context.Err()
-	if err == nil {
-		return nil
-	}
-	<-c.done // it is about to close, and must be closed when Err is not nil
-	if context.Cause(c.Context) == context.DeadlineExceeded {
-		return context.DeadlineExceeded
-	}
-	return err
 }

@@ -171,6 +171,7 @@ func (r *run) decodeOnce(step string, child uint32, into pointer, decode func() 
 
 // childrenPage is store.children, and keeps the pages of a final set.
 func (r *run) childrenPage(ctx context.Context, set, state, after string) (api.Children, error) {
+	defer r.waitForBroker()()
 	c, query := r.facts.byStep[set].final, childrenQuery{state, after}
 	if c == nil {
 		return r.store.children(ctx, set, state, after)

@@ -30,18 +30,19 @@ const (
 // run is one call of a task's function.
 type run struct {
 	strictness
-	queue    string
-	id       string // of the workflow
-	restarts uint32
-	delivery *client.Delivery // nil in Task.Test
-	store    store
-	log      *logBuffer
-	chunks   *chunkWriter // nil in Task.Test and in a dry run
-	timeout  *runTimeout
-	ctx      context.Context          // as the function has got it
-	lastWait atomic.Pointer[api.Step] // it is over, and has no span yet
-	status   statuses
-	unread   *unreadJob // nil unless it is a hook that lacks its ended job
+	queue        string
+	id           string // of the workflow
+	restarts     uint32
+	delivery     *client.Delivery // nil in Task.Test
+	store        store
+	log          *logBuffer
+	chunks       *chunkWriter // nil in Task.Test and in a dry run
+	timeout      *runTimeout
+	timeoutClock runClock
+	ctx          context.Context          // as the function has got it
+	lastWait     atomic.Pointer[api.Step] // it is over, and has no span yet
+	status       statuses
+	unread       *unreadJob // nil unless it is a hook that lacks its ended job
 
 	args          []byte          // as the last restart has left them
 	page          *api.Steps      // what earlier runs have saved
@@ -198,8 +199,8 @@ func (r *run) handler(f function) client.Handler {
 func (r *run) call(ctx context.Context, f function) ([]byte, error) {
 	r.ctx = ctx
 	if route := r.app.routes[r.task]; route.Timeout != 0 {
-		r.timeout = newRunTimeout(ctx, r.strictness, route.Options, len(r.facts.byStep) > 0)
-		defer r.timeout.stop()
+		r.timeout = newRunTimeout(ctx, &r.timeoutClock, r.strictness, route.Options, len(r.facts.byStep) > 0)
+		defer r.timeout.ctx.stop()
 		r.ctx = r.timeout.ctx
 	}
 	r.ctx = context.WithValue(r.ctx, functionKey{}, true)
@@ -224,12 +225,22 @@ func (r *run) call(ctx context.Context, f function) ([]byte, error) {
 		r.withheld.write()
 	}
 	switch {
+	case errors.Is(end, context.Canceled): // the timeout may have ended a request
+		return nil, r.withRetryDelay(r.withTimeout(end))
 	case end != nil:
 		return nil, r.withRetryDelay(end)
 	case err == nil:
 		return result, r.leaveSignals(ctx)
 	}
 	return nil, r.giveUp(ctx, r.withTimeout(err))
+}
+
+// waitForBroker keeps an outage from using up a timeout, until end is called.
+func (r *run) waitForBroker() (end func()) {
+	if r.app.beforeChange != nil { // a simulation lets time pass in a request
+		return func() {}
+	}
+	return r.timeoutClock.beginWait()
 }
 
 // isUnwinding reports whether a checked run is suspended, and its function has
@@ -565,6 +576,9 @@ func (r *run) send(ctx context.Context, req request) (*api.Step, error) {
 // change changes the workflow. An answer after which the function must not go
 // on ends the run.
 func (r *run) change(ctx context.Context, req request) (none workflow.Outcome, _ error) {
+	if req.Action != wire.WorkflowWrite { // for which the function does not wait
+		defer r.waitForBroker()()
+	}
 	// The broker decides by the order of requests which chunks are final.
 	if r.chunks != nil && req.Action != wire.WorkflowWrite {
 		if err := r.chunks.flush(); err != nil {

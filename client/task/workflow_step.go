@@ -14,6 +14,7 @@ import (
 	"github.com/mortarmq/mortarmq/client/task/internal/roundtrip"
 	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/internal/joboption/optiontext"
+	"github.com/mortarmq/mortarmq/internal/unexported"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
@@ -273,12 +274,12 @@ func (s *stepCall) invoke(ctx context.Context) (value pointer) {
 	if r.chunks != nil {
 		r.chunks.beginStep(r, s.name)
 	}
-	began := time.Now()
+	began, beganOnClock := time.Now(), r.timeoutClock.now()
 	endStep := r.timeout.beginStep(s.name)
 	if s.opt.Timeout > 0 {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, s.opt.Timeout)
-		defer cancel()
+		limited := r.timeoutClock.withTimeout(ctx, s.opt.Timeout, shownToAll)
+		defer limited.stop()
+		ctx = limited
 	}
 	if s.isGuarded {
 		value, s.cause = recovering(ctx, s.f)
@@ -287,7 +288,7 @@ func (s *stepCall) invoke(ctx context.Context) (value pointer) {
 	}
 	endStep()
 	s.took = time.Since(began)
-	s.hasTimedOut = s.opt.Timeout > 0 && s.took >= s.opt.Timeout
+	s.hasTimedOut = s.opt.Timeout > 0 && r.timeoutClock.now().Sub(beganOnClock) >= s.opt.Timeout
 	if s.hasTimedOut || s.cause == nil && s.opt.Metered || isPanic(s.cause) {
 		r.usage.mayHaveSpent.Store(true)
 	}
@@ -333,7 +334,9 @@ func (s *stepCall) save(ctx context.Context, value pointer) (*api.Step, error) {
 func (s *stepCall) fail(ctx context.Context) (*api.Step, error) {
 	r, cause, how := s.run, s.cause, settlementOf(s.cause)
 	isStopped := r.ctx.Err() == context.Canceled || r.isCancelledByFunction(ctx)
-	if isStopped || how == core.SettleRelease {
+	// The one attempt of a step that runs at most once is used up in any case.
+	isUsedUp := s.facts.Once && r.endWith(nil) == nil && !unexported.Of(new(client.Delivery)).IsDecline(cause)
+	if isStopped || how == core.SettleRelease && !isUsedUp {
 		return nil, cause
 	}
 

@@ -84,6 +84,11 @@ func (b brokerStore) change(running context.Context, req request) workflow.Outco
 	}
 	ctx, cancel := context.WithCancel(b.forCall(context.WithoutCancel(running)))
 	defer cancel()
+	// The end of a step's or a branch's context must not cost the job a value
+	// or an attempt, so only the end of the run's own gives the request up.
+	if r := runOf(running); r != nil && running.Value(functionKey{}) != nil {
+		running = r.ctx
+	}
 	defer context.AfterFunc(running, func() { time.AfterFunc(sendGrace, cancel) })()
 
 	req.Receipt = string(b.job.Receipt)

@@ -118,6 +118,20 @@ a step that runs at most once is not retried:
     - {expect: done, result: false}
     - effects: [command]
 
+a step that runs at most once fails if it asks for a free retry:
+  edition: "0.8"
+  tasks:
+    agent:
+      attempts: 3
+      do:
+        - catch: [{step: run, options: {at_most_once: true}, do: [effect: command, retry_free: 1ms]}]
+          of: step
+          do: [value: $outcome_unknown]
+  events:
+    - publish: agent
+    - {expect: done, result: false}
+    - effects: [command]
+
 the outcome of a step that runs at most once is unknown after a timeout:
   needs: [timeouts]
   edition: "0.8"
