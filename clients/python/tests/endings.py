@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import time
 from pathlib import Path
@@ -71,3 +72,30 @@ def cleans(how: str) -> str:
     except Exception as error:
         job.sleep(0.01)
         return type(error).__name__
+
+
+def decline() -> None:
+    raise mortarmq.Reject("declined")
+
+
+@app.task("recovers", attempts=1, retry_on=None, timeout=2)
+def recovers(how: str) -> None:
+    """Its first run ends while a step's last failure is stored, but not yet its catch."""
+    job = mortarmq.current_job()
+    with contextlib.suppress(mortarmq.StepFailed):
+        job.step("pay", decline)
+    if job.attempt == 1:
+        os._exit(3) if how == "crash" else job.sleep(3600)
+
+
+@app.task("postpones", attempts=1, retry_on=None, timeout=2)
+def postpones() -> None:
+    """Its step asks for a retry too late to use its own attempts."""
+    job = mortarmq.current_job()
+
+    def ask_late() -> None:
+        with contextlib.suppress(mortarmq.JobCancelled):
+            job.sleep(3600)
+        raise mortarmq.RetryLater(0)
+
+    job.options(attempts=5).step("pay", ask_late)

@@ -213,6 +213,23 @@ def test_time_of_retry(queue: mortarmq.Queue, caplog: pytest.LogCaptureFixture) 
     )
 
 
+@pytest.mark.parametrize("how", ["crash", "timeout"])
+def test_callback_knows_that_a_failed_step_spares_the_job(worker: Command, how: str) -> None:
+    job = endings.recovers.publish(how)
+    worker("")
+    assert job.wait().state == "done"
+    until(lambda: said().total() == 2)
+    assert sorted(line.split()[1] for line in said()) == ["done", "retrying"]
+
+
+def test_callback_knows_that_a_running_step_spares_nothing(worker: Command) -> None:
+    job = endings.postpones.publish()
+    worker("")
+    assert job.wait().state == "dead"
+    until(said)
+    assert [line.split()[1] for line in said()] == ["dead"]
+
+
 def test_stalled_worker_says_why(
     mortarmq_broker: Broker, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -162,3 +162,31 @@ def test_on_settled_is_silent_if_the_first_ack_finds_no_job(proxy: Proxy) -> Non
     with app.worker():
         until(lambda: "ack" in proxy.seen)
     assert states == []
+
+
+@pytest.mark.parametrize("limit", ["timeout", "soft_timeout", "of the step"])
+def test_an_outage_uses_up_no_timeout(proxy: Proxy, limit: str) -> None:
+    app, payments = mortarmq.App(url=proxy.url, edition="0.9"), []
+    options = {} if limit == "of the step" else {limit: 2}
+
+    def pay() -> None:
+        payments.append(1)
+        end = time.monotonic() + 3.5
+        proxy.refuse = lambda *_: (502, b"") if time.monotonic() < end else None
+        if limit == "of the step":
+            mortarmq.current_job().set_status("paid", True)
+
+    @app.task(attempts=1, **options)
+    def order() -> str:
+        job = mortarmq.current_job()
+        job.options(timeout=2).step("pay", pay)
+        job.step("mail", lambda: None)
+        # The timeout still applies.
+        job.options(timeout=None if options else 2).step("hang", job.sleep, 3600)
+        return "never"
+
+    handle = order.publish()
+    with app.worker(), mortarmq.Client(f"http://{proxy.target}") as direct:
+        ended = direct.queue("default").job(handle.id).wait(60)
+    assert (ended.state, payments) == ("dead", [1])
+    assert "'hang'" in (ended.error or "")

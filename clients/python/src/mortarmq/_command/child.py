@@ -7,6 +7,7 @@ The supervisor sends        This process sends
   exit                        progress NUMBER JSON
                               final timeout NUMBER
                               unrepeatable NUMBER BOOL
+                              failed step NUMBER BOOL
                               waits NUMBER BOOL
                               began NUMBER
                               renewed NUMBER

@@ -368,6 +368,8 @@ class Supervisor:
                     child.jobs[number].is_timeout_final = True
                 case "unrepeatable", number, is_unrepeatable:
                     child.jobs[number].is_unrepeatable = is_unrepeatable
+                case "failed step", number, has_failed_step:
+                    child.jobs[number].has_failed_step = has_failed_step
                 case ("alive",):
                     child.silent_ticks = 0
                 case "progress", number, text:
@@ -470,8 +472,9 @@ class Supervisor:
             self._culprits[job.queue, job.id] = None
             if len(self._culprits) > _CULPRITS_MAX:
                 del self._culprits[next(iter(self._culprits))]
-        post_log(partial(log_failure, job, ProcessError(nack.text), ERROR))
-        self._settle(job, replace(nack, step_began=job.step_began, is_last=is_last_failure(job)))
+        is_last = is_last_failure(job) and not nack.step_requests
+        post_log(partial(log_failure, job, ProcessError(nack.text), ERROR, is_last))
+        self._settle(job, replace(nack, step_began=job.step_began, is_last=is_last))
 
 
 def _report(error: ProcessError, consequence: str) -> None:

@@ -14,6 +14,7 @@ from typing import NamedTuple
 from .._errors import NotFoundError
 from .._job import Diverged
 from .._loop import Reply
+from .._queues.clock import RunClock
 from .._queues.held import HeldJob
 from .._queues.saved import Saved
 from .._queues.timeout import Timeout
@@ -115,7 +116,7 @@ class Trial:
             handler, is_async, timeout = self._app.route(held)
         except Exception as error:
             return error
-        held.timeout = Timeout(timeout or _TIMEOUT_SECONDS)
+        held.timeout = Timeout(timeout or _TIMEOUT_SECONDS, RunClock())
         context = contextvars.copy_context()
         context.run(running_job.set, job)
 

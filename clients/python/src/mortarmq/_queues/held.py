@@ -17,6 +17,7 @@ from .._job import JobCancelled, is_among, is_mistake, is_plain_failure, retry_c
 from .._strict import Strictness
 from .._values import JSON
 from .backend import Backend
+from .clock import RunClock
 from .facts import Notes
 from .log import RunLog
 from .saved import Saved
@@ -53,6 +54,8 @@ class HeldJob:
     retry_on: tuple[type[Exception], ...] | None = None
     #: It has a timeout that `retry_on` does not list.
     is_timeout_final = False
+    #: A step has counted a failure that is not caught yet, so a nack costs the job no attempt.
+    has_failed_step = False
     at_most_once = False
     #: Its start is recorded, and its function has not asked for another run.
     is_unrepeatable = False
@@ -167,6 +170,11 @@ class HeldJob:
         return Saved()
 
     @lazy
+    def clock(self) -> RunClock:
+        """Only a timeout reads it, so that other jobs need none."""
+        return RunClock()
+
+    @lazy
     def open_steps(self) -> dict[str, tuple[int, JSON]]:
         """The earlier failures and the options of the steps that count their own attempts.
 
@@ -250,6 +258,11 @@ class HeldJob:
         self.is_timeout_final = True
         self._tell("final timeout")
 
+    def set_has_failed_step(self, has_failed_step: bool) -> None:
+        if has_failed_step != self.has_failed_step:
+            self.has_failed_step = has_failed_step
+            self._tell("failed step", has_failed_step)
+
     def set_unrepeatable(self, is_unrepeatable: bool) -> None:
         self.is_unrepeatable = is_unrepeatable
         self._tell("unrepeatable", is_unrepeatable)
@@ -327,6 +340,16 @@ class HeldJob:
         finally:
             timeout.end_step(name)
             self._tell_of_renewal(timeout)
+
+    def waiting_for_broker(self) -> AbstractContextManager[None]:
+        """Surround what the handler waits for, so that an outage does not use up a timeout."""
+        if "clock" not in vars(self) or self.is_simulated:
+            return nullcontext()
+        return self.clock.waiting(self._tell_of_standstill)
+
+    def _tell_of_standstill(self) -> None:
+        if self.timeout and not self.cancelled:
+            self._tell("renewed")
 
     def renew_timeout(self) -> None:
         if self.timeout:

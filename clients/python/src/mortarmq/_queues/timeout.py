@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from .._clock import timeout_clock
 from .._strict import Strictness
+from .clock import RunClock
 
 # A step that began within this share of the timeout has had nearly all of it.
 _EARLY_SHARE = 0.1
@@ -12,30 +12,31 @@ _EARLY_SHARE = 0.1
 class Timeout:
     """The timeout of one run. Its handler writes it, and the I/O loop reads it."""
 
-    def __init__(self, seconds: float) -> None:
+    def __init__(self, seconds: float, clock: RunClock) -> None:
+        self._clock = clock
         self.seconds = seconds
         self.is_per_step = False
         #: When the task's `soft_timeout` began, which nothing renews.
         self.soft_began: float | None = None
-        self._began = timeout_clock()
+        self._began = self._clock.now()
         self._running: dict[str, float] = {}  # when each step began
         self._longest = 0.0  # of the steps that have ended
 
     def left(self) -> float:
-        return self._began + self.seconds - timeout_clock()
+        return self._clock.seconds_until(self._began + self.seconds)
 
     def renew(self) -> None:
-        self._began = timeout_clock()
+        self._began = self._clock.now()
 
     def begin_step(self, name: str, strictness: Strictness) -> None:
-        self._running[name] = now = timeout_clock()
+        self._running[name] = now = self._clock.now()
         if self.is_per_step:
             self._began = now
         elif 0 < (left := self.left()) < self._longest:
             self.warn(strictness, name, left)
 
     def end_step(self, name: str) -> None:
-        now = timeout_clock()
+        now = self._clock.now()
         self._longest = max(self._longest, now - self._running.pop(name, now))
         if self.is_per_step:
             self._began = now
@@ -51,7 +52,7 @@ class Timeout:
         """Call it when `soft_timeout` has cut a step that began at that time."""
         if not self.is_per_step or self.soft_began is None:
             return
-        now = timeout_clock()
+        now = self._clock.now()
         whole = now - self.soft_began
         if began - self.soft_began > _EARLY_SHARE * whole:
             problem = (

@@ -100,7 +100,7 @@ class Attempt:
         virtual_time.set(self)
         running_job.set(self._view)
         if self._route.timeout:
-            self._held.timeout = Timeout(self._route.timeout)
+            self._held.timeout = Timeout(self._route.timeout, self._held.clock)
         if self.loop:
             with contextlib.closing(self.loop):
                 self._broker.app.drive(partial(self._run_loop, self.loop))

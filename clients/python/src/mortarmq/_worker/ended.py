@@ -70,12 +70,13 @@ async def read_end(hook: Job) -> _End | MortarMQError:
 
     async def read(tail: str, query: JSON) -> JSON:
         assert backend
-        while True:
-            try:
-                return await backend.call(queue, "GET", f"/jobs{segment(id)}{tail}", query)
-            except UnavailableError:  # an outage must not cost the hook an attempt
-                held_of(hook).raise_if_cancelled()
-            await back_off(5)
+        with held_of(hook).waiting_for_broker():
+            while True:
+                try:
+                    return await backend.call(queue, "GET", f"/jobs{segment(id)}{tail}", query)
+                except UnavailableError:  # an outage must not cost the hook an attempt
+                    held_of(hook).raise_if_cancelled()
+                await back_off(5)
 
     try:
         lookup = await read("", {})

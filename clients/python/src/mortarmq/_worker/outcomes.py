@@ -113,8 +113,8 @@ def _log(
 
 
 def is_last_failure(job: HeldJob) -> bool:
-    """Report whether a failure now makes the job dead. An open step counts its own."""
-    return not job.open_steps and 0 < job.max_attempts <= job.failures + 1
+    """Report whether a failure now makes the job dead. A step may have counted it instead."""
+    return not job.has_failed_step and 0 < job.max_attempts <= job.failures + 1
 
 
 def timeout_nack(job: HeldJob, text: str) -> Nack:
@@ -133,12 +133,13 @@ def without_repeat(job: HeldJob, outcome: Outcome) -> Outcome:
     return Nack(str(error), reject=True, step_requests=outcome.step_requests)
 
 
-def log_failure(job: HeldJob, error: BaseException, level: int = logging.WARNING) -> None:
+def log_failure(job: HeldJob, error: BaseException, level: int, is_last: bool) -> None:
     """Log a failed attempt. The last one of the job is always an error."""
     step = next(iter(job.open_steps.copy()), "")
-    failures, limit = job.attempts_of(step)
-    if is_last_failure(job):
-        _log(logging.ERROR, job, error, "failed in attempt %d of %d", failures + 1, limit)
+    failures, _ = job.attempts_of(step)
+    if is_last:
+        text = "failed in attempt %d of %d"
+        _log(logging.ERROR, job, error, text, job.failures + 1, job.max_attempts)
     elif not isinstance(error, RetryLater):
         place = f" of step {step!r}" if step else ""
         _log(level, job, error, "failed in attempt %d%s", failures + 1, place, is_failure=True)
@@ -354,5 +355,6 @@ def _failed(job: HeldJob, error: BaseException, timeout: float | None = None) ->
 
     if nack.release:
         return nack
-    log_failure(job, error, logging.ERROR if nack.reject else logging.WARNING)
-    return replace(nack, is_last=is_last_failure(job))
+    is_last = is_last_failure(job) and not nack.step_requests
+    log_failure(job, error, logging.ERROR if nack.reject else logging.WARNING, is_last)
+    return replace(nack, is_last=is_last)

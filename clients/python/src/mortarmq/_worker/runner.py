@@ -173,7 +173,7 @@ class LocalRunner:
         run = self._runs[job] = _Run(job, Job(job.item, job), handler, timeout)
         strays.running.add(job)
         if timeout:
-            job.timeout = Timeout(timeout)
+            job.timeout = Timeout(timeout, job.clock)
             run.timer = io_loop().call_later(timeout, self._time_out, run, job.timeout)
         if "workflow" in job.item:
             run.loading = spawn(load_saved(job, self._cache))
@@ -210,7 +210,7 @@ class LocalRunner:
         job = run.job
         if job.cancelled:
             return
-        if (left := timeout.left()) > 0:  # a step has renewed it
+        if (left := timeout.left()) > 0:  # a step has renewed it, or its clock has stood
             run.timer = io_loop().call_later(left, self._time_out, run, timeout)
             return
         if late := timeout.find_late_step():

@@ -8,7 +8,6 @@ import threading
 from collections.abc import Callable
 from types import FrameType
 
-from .._clock import timeout_clock
 from .._host import is_green
 from .._job import SoftTimeout
 from .._loop import io_loop
@@ -21,17 +20,37 @@ _PAUSE_SECONDS = 0.01
 
 
 def call_with_soft_timeout(job: HeldJob, seconds: float, function: Callable[[], object]) -> object:
+    began = job.clock.now()
     if job.timeout:
-        job.timeout.soft_began = timeout_clock()
+        job.timeout.soft_began = began
     if is_green():
-        with sys.modules["gevent"].Timeout(seconds, SoftTimeout()):
-            return function()
-    alarm = _Alarm(job)
+        return _call_in_greenlet(job, began + seconds, function)
+    alarm = _Alarm(job, began + seconds)
     try:
         io_loop().call_soon_threadsafe(alarm.start, seconds)
         return function()
     finally:
         alarm.stop()
+
+
+def _call_in_greenlet(job: HeldJob, deadline: float, function: Callable[[], object]) -> object:
+    gevent = sys.modules["gevent"]
+    caller, timer = gevent.getcurrent(), gevent.get_hub().loop.timer(0)
+
+    def ring() -> None:
+        nonlocal timer
+        timer.close()
+        if (left := job.clock.seconds_until(deadline)) <= 0 and not job.clock.is_standing:
+            caller.throw(SoftTimeout())
+            return
+        timer = gevent.get_hub().loop.timer(max(left, _PAUSE_SECONDS))
+        timer.start(ring)
+
+    timer.start(ring)
+    try:
+        return function()
+    finally:
+        timer.close()
 
 
 def _must_postpone(frame: FrameType | None, pauses: int) -> bool:
@@ -53,8 +72,9 @@ class _Alarm:
 
     _timer: asyncio.TimerHandle
 
-    def __init__(self, job: HeldJob) -> None:
+    def __init__(self, job: HeldJob, deadline: float) -> None:
         self._job = job
+        self._deadline = deadline  # on the job's clock
         self._thread = threading.get_ident()
         self._lock = threading.Lock()  # so that no exception follows `stop`
         self._is_set = True
@@ -73,6 +93,10 @@ class _Alarm:
         job = self._job
         with self._lock:
             if not self._is_set or job.cancelled:
+                return
+            # An exception in a request that waits for the broker would lose a step's value.
+            if (left := job.clock.seconds_until(self._deadline)) > 0 or job.clock.is_standing:
+                self._timer = io_loop().call_later(max(left, _PAUSE_SECONDS), self._ring, pauses)
                 return
             if _must_postpone(sys._current_frames().get(self._thread), pauses):
                 self._timer = io_loop().call_later(_PAUSE_SECONDS, self._ring, pauses + 1)

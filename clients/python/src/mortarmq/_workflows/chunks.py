@@ -95,10 +95,15 @@ def send_chunk(job: HeldJob, chunk: bytes) -> Written:
     if writer.ahead_bytes < AHEAD_BYTES_MAX:
         return WRITTEN
     if asyncio._get_running_loop() and writer.ahead_bytes < 2 * AHEAD_BYTES_MAX:
-        return Written(lambda: on_io_loop(writer.flush()))
+        return Written(lambda: on_io_loop(_catch_up(job)))
     # This also bounds the memory of a coroutine that does not await its writes.
-    block_on(writer.flush())
+    block_on(_catch_up(job))
     return WRITTEN
+
+
+async def _catch_up(job: HeldJob) -> None:
+    with job.waiting_for_broker():
+        await job.open_writer().flush()
 
 
 class Chunks:

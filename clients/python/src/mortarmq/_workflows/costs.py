@@ -31,9 +31,10 @@ async def send_cost(job: HeldJob, total: int) -> bool:
     assert job.backend
     body = to_json({"action": "cost", "receipt": job.item["receipt"], "cost": total}).encode()
     try:
-        answer = await job.backend.call(
-            job.queue, "POST", "/step", body=body, headers=WORKFLOWS_HEADER, may_be_empty=True
-        )
+        with job.waiting_for_broker():
+            answer = await job.backend.call(
+                job.queue, "POST", "/step", body=body, headers=WORKFLOWS_HEADER, may_be_empty=True
+            )
     except MortarMQError as error:
         job.strictness.warn("the report of a cost", error.message, "the run keeps its last charge")
         return False

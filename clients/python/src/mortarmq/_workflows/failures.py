@@ -36,6 +36,7 @@ class Failures:
 
     def __init__(self, run: Run) -> None:
         self._run = run
+        self._counted: set[str] = set()  # by the broker in this run, and not caught since
         #: The failures that are told, and not saved as caught yet.
         self.unsaved: dict[str, JSON] = {}
         #: The orders that this run's catches have got, and the highest of them.
@@ -90,6 +91,8 @@ class Failures:
             try:
                 request |= fields | {"last": is_last}
                 step = (await run.post("/step", request))["step"]
+                self._counted.add(name)
+                run.job.set_has_failed_step(True)
             except BrokerTooOld:
                 run.job.set_open_step(name, None)
                 problem = f"StepFailed {NEEDS_FORMAT_7}, so the last failure makes the job dead"
@@ -161,6 +164,8 @@ class Failures:
             self.catch_orders[name] = answer["step"].get("order", 0)
             self.last_catch = max(self.last_catch, self.catch_orders[name])
             self.unsaved.pop(name, None)
+            self._counted.discard(name)
+            run.job.set_has_failed_step(bool(self._counted))
             run.reset_failures()
 
     def give_up_requests(self, steps: list[str]) -> list[JSON]:

@@ -185,7 +185,12 @@ class Job(Value):
             seconds: A number, a timedelta, or text such as "90s".
         """
         with contextlib.suppress(JobCancelled):  # the next line also notes who has seen it
-            self._held.sleep(min(any_seconds(seconds), step_time_left()))
+            left = any_seconds(seconds)
+            # A parallel step that waits for the broker postpones this step's timeout.
+            while 0 < (limit := step_time_left()) < left:
+                self._held.sleep(limit)
+                left -= limit
+            self._held.sleep(min(left, limit))
         self.raise_if_cancelled()
 
     def progress(self, value: object) -> None:

@@ -12,11 +12,12 @@ from contextvars import ContextVar
 from functools import partial
 from typing import Any, TypeVar
 
-from .._clock import monotonic, timeout_clock
+from .._clock import monotonic
 from .._durations import duration
 from .._errors import MortarMQError, UnavailableError, is_too_old, reason_of
 from .._job import JobCancelled, Reject, RetryLater, Suspended
 from .._loop import Reply, block_on, on_io_loop
+from .._queues.clock import RunClock
 from .._queues.held import HeldJob
 from .._queues.saves import TRY_SECONDS
 from .._transport.http import back_off, segment
@@ -49,12 +50,15 @@ _LINGER_TIMEOUT_SHARE = 0.1
 running_step: ContextVar[inside_step | None] = ContextVar("mortarmq_step", default=None)
 
 
-#: When the running step's own timeout ends, on `timeout_clock`.
-step_deadline: ContextVar[float] = ContextVar("mortarmq_deadline", default=math.inf)
+#: When the running step's own timeout ends, and on which clock.
+step_deadline: ContextVar[tuple[RunClock, float] | None] = ContextVar(
+    "mortarmq_deadline", default=None
+)
 
 
 def step_time_left() -> float:
-    return step_deadline.get() - timeout_clock()
+    limit = step_deadline.get()
+    return limit[0].seconds_until(limit[1]) if limit else math.inf
 
 
 def step_name(owner: object) -> str:
@@ -220,7 +224,8 @@ class Run:
         """Wait until the chunks so far are stored. It comes before anything is recorded."""
         writer = self.job.writer
         if writer and writer.is_behind:
-            await self.io(writer.flush())
+            with self.job.waiting_for_broker():
+                await self.io(writer.flush())
             if writer.has_lost_lease:
                 self.job.cancel_reason = "lease lost"
             if writer.error:
@@ -262,7 +267,7 @@ class Run:
             return None
         body = self.body(fields | {"log": job.log.text()})
         send = partial(job.backend.call, job.queue, "POST", path, body=body, timeout=TRY_SECONDS)
-        with contextlib.suppress(MortarMQError):
+        with contextlib.suppress(MortarMQError), job.waiting_for_broker():
             for _ in range(_OUTAGES_MAX):
                 try:
                     return await self.io(send(**options))
@@ -315,7 +320,11 @@ class Run:
         return await self.persist(partial(call, *args, **options))
 
     async def persist(self, send: Callable[[], Awaitable[JSON]]) -> JSON:
-        """Repeat a request through an outage, in which leases stand still."""
+        """Repeat a request through an outage, in which leases and timeouts stand still."""
+        with self.job.waiting_for_broker():
+            return await self._repeat(send)
+
+    async def _repeat(self, send: Callable[[], Awaitable[JSON]]) -> JSON:
         began, failures = monotonic(), 0
         while True:
             try:

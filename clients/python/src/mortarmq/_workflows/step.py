@@ -13,7 +13,6 @@ from datetime import datetime
 from functools import partial
 from types import FunctionType
 
-from .._clock import timeout_clock
 from .._convert.converter import EncodedStep, StepConverter, step_converter, write_json
 from .._convert.parts import SCALARS
 from .._convert.stable import load_stably
@@ -141,7 +140,9 @@ class Step:
 
     async def execute(self) -> object:
         run, job, name = self._run, self._run.job, self._name
-        self._began, self._began_on_timeout_clock = run.now(), timeout_clock()
+        self._began = run.now()
+        if job.timeout:
+            self._began_on_timeout_clock = job.clock.now()
         self._is_cleanup = is_soft_timeout(sys.exc_info()[1])
         if self.counts_failures:
             job.set_open_step(name, (self.record.get("failures", 0), self._timeout_fields()))

@@ -12,13 +12,15 @@ from concurrent import futures
 from functools import partial
 from typing import Any
 
-from .._clock import timeout_clock, virtual_time
+from .._clock import virtual_time
 from .._loop import Reply
 from .._tasks.transactions import is_atomic
 from .run import Run, step_deadline
 
 # How long a cancelled coroutine may clean up before the workflow goes on without it.
 _CLEANUP_SECONDS = 1
+# A timer of an event loop may fire so much too early.
+_TICK_SECONDS = 0.001
 
 
 class Timeout(Exception):
@@ -26,13 +28,16 @@ class Timeout(Exception):
 
 
 async def call_with_timeout(run: Run, function: Callable[[], object], seconds: float) -> object:
-    context, deadline = contextvars.copy_context(), timeout_clock() + seconds
-    context.run(step_deadline.set, deadline)
+    clock, context = run.job.clock, contextvars.copy_context()
+    deadline = clock.now() + seconds
+    context.run(step_deadline.set, (clock, deadline))
     call: asyncio.Future[object] | futures.Future[object]
     if run.is_awaited():
         call = task = context.run(asyncio.ensure_future, _call_async(function))
         try:
             await asyncio.wait([task], timeout=seconds)
+            while not task.done() and (left := clock.seconds_until(deadline)) > _TICK_SECONDS:
+                await asyncio.wait([task], timeout=left)
         finally:
             is_late = task.cancel()
             if is_late:
@@ -44,9 +49,11 @@ async def call_with_timeout(run: Run, function: Callable[[], object], seconds: f
             Reply(call).send_outcome(partial(context.run, function))
         else:
             _start_thread(Reply(call), context, function)
-        is_late = not futures.wait([call], seconds).done
+        while not call.done() and (left := clock.seconds_until(deadline)) > 0:
+            futures.wait([call], left)
+        is_late = not call.done()
     # A function that has seen `job.cancelled` may have returned a part of its result just now.
-    if is_late or timeout_clock() >= deadline:
+    if is_late or clock.now() >= deadline:
         run.job.may_have_spent = True
         raise Timeout(f"timed out after {seconds:g}s")
     return call.result()
