@@ -1,7 +1,7 @@
 // The app that endings.test.ts runs.
 import { existsSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
-import { App } from "mortarmq";
+import { App, Reject } from "mortarmq";
 
 export const app = new App({
   edition: "0.8",
@@ -30,3 +30,8 @@ for (const [name, options] of Object.entries(tasks)) {
 app.task("crashes", {}, () => process.exit(3));
 app.task("saves", { ignoreResult: true }, () => new Date());
 app.task("forgets", {}, () => void waitFor("rejects").then(() => JSON.parse("stray")));
+// Its first run ends while a step's last failure is stored, but not yet its catch.
+app.task("recovers", { retryOn: null }, async (_, job) => {
+  await job.step("pay", () => Promise.reject(new Reject("declined"))).catch(() => {});
+  if (job.attempt === 1) process.exit(3);
+});

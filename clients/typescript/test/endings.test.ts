@@ -53,6 +53,14 @@ describe("the end of a run", { concurrency: 3, timeout: 600_000 }, () => {
     await until(() => run.output.includes("crashes dead Error"));
   });
 
+  test("a crash after a step's failure is reported as the retry that it is", async (t) => {
+    const queue = newQueue();
+    const run = command(t, queue, app);
+    assert.equal((await (await publish(queue, "recovers", 1)).wait()).state, "done");
+    await until(() => count(run.output, "recovers done") + count(run.output, " Error") >= 2);
+    assert.match(run.output, /recovers retrying Error/);
+  });
+
   test("retryOn applies to a timeout that the supervisor enforces", slow, async (t) => {
     const queue = newQueue();
     const run = command(t, queue, app);

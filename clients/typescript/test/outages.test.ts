@@ -189,3 +189,35 @@ describe("onSettled", { concurrency: 3 }, () => {
     assert.deepEqual(states, []);
   });
 });
+
+describe("an outage uses up no timeout", { concurrency: 2 }, () => {
+  for (const owner of ["task", "step"]) {
+    test(`of a ${owner}`, async (t) => {
+      const network = await relay(t);
+      const app = newApp(network.url, { edition: "0.9" });
+      const [ofTask, ofStep] = owner === "task" ? [{ timeout: "2s" }, {}] : [{}, { timeout: "2s" }];
+      const options = { queue: newQueue().name, attempts: 1, ...ofTask };
+      const begun: string[] = [];
+      const order = app.task("order", options, async (_, job) => {
+        await job.options(ofStep).step("pay", async () => {
+          begun.push("pay");
+          const end = performance.now() + 3500;
+          network.fault = () => (performance.now() < end ? [502, ""] : undefined);
+          if (owner === "step") await job.setStatus("paid", true);
+        });
+        // The timeout still applies.
+        await job.options(ofStep).step("hang", async () => {
+          begun.push("hang");
+          await once(job.signal, "abort");
+          job.signal.throwIfAborted();
+        });
+      });
+      let isDead = false;
+      app.onSettled((run) => (isDead = run.state === "dead"));
+      await order.publish({});
+      start(t, app);
+      await until(() => isDead);
+      assert.deepEqual(begun, ["pay", "hang"]);
+    });
+  }
+});

@@ -61,8 +61,8 @@ function ownerOf(queue: string, hasCallbacks: boolean): Owner {
       if (job) job.hasTimedOut = true;
       send({ kind: "timeout", receipt });
     },
-    onFinality: ({ delivery: { receipt }, isUnrepeatable, isTimeoutFinal }) =>
-      send({ kind: "finality", receipt, isUnrepeatable, isTimeoutFinal }),
+    onFinality: ({ delivery: { receipt }, isUnrepeatable, isTimeoutFinal, hasFailedStep }) =>
+      send({ kind: "finality", receipt, isUnrepeatable, isTimeoutFinal, hasFailedStep }),
     call({ receipt, job, task }, handler, hasTimeout) {
       const traced = () => origins.run({ receipt, job, task }, handler);
       if (!hasTimeout) return traced();

@@ -254,9 +254,9 @@ export class Child {
       const job = this.jobs.get(report.receipt);
       if (job) job.hasWaited = true;
     } else if (report.kind === "finality") {
-      const { isUnrepeatable, isTimeoutFinal } = report;
+      const { isUnrepeatable, isTimeoutFinal, hasFailedStep } = report;
       const job = this.jobs.get(report.receipt);
-      if (job) Object.assign(job.attempt, { isUnrepeatable, isTimeoutFinal });
+      if (job) Object.assign(job.attempt, { isUnrepeatable, isTimeoutFinal, hasFailedStep });
     } else if (report.kind === "called") {
       this.callbacks.get(report.receipt)?.();
       this.callbacks.delete(report.receipt);

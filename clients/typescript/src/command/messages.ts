@@ -46,7 +46,13 @@ export type Report =
   | { kind: "wait"; receipt: string }
   | { kind: "loaded"; file: string; mtimeMs: number }
   | { kind: "reported" }
-  | { kind: "finality"; receipt: string; isUnrepeatable?: boolean; isTimeoutFinal?: boolean }
+  | {
+      kind: "finality";
+      receipt: string;
+      isUnrepeatable?: boolean;
+      isTimeoutFinal?: boolean;
+      hasFailedStep?: boolean;
+    }
   | { kind: "called"; receipt: string }
   | { kind: "dying"; text: string; origin?: Origin };
 

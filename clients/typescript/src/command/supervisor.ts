@@ -201,7 +201,7 @@ export class Supervisor implements Executor, ChildEvents {
         this.#charge(job, {
           receipt,
           nack: { text: how },
-          isLast: isLastAttempt(attempt.delivery),
+          isLast: isLastAttempt(attempt.delivery) && !attempt.hasFailedStep,
         });
       } else if (attempt.isUnrepeatable && !attempt.aborted) {
         this.#charge(job, { receipt, nack: { text: `its process has ended: ${how}` } });

@@ -12,7 +12,7 @@ import {
 import type { Strictness } from "../common/strictness.js";
 import type { JobRef } from "../queues/handle.js";
 import { withQuery } from "../transport/transport.js";
-import type { Job } from "../worker/job.js";
+import { clockOf, type Job } from "../worker/job.js";
 import type { Notebook } from "../workflows/notebook.js";
 import { resultOfChild } from "../workflows/results.js";
 import { stepKeyOf } from "../workflows/steps.js";
@@ -201,7 +201,13 @@ export async function readEnded(
 type Reader = Pick<Store, "steps" | "children">;
 
 /** Repeats a read, because an outage must not cost a hook an attempt. */
-async function throughOutage<T>(hook: Job, read: () => Promise<T>): Promise<T> {
+function throughOutage<T>(hook: Job, read: () => Promise<T>): Promise<T> {
+  const reading = repeat(hook, read);
+  clockOf(hook)?.stopDuring(reading);
+  return reading;
+}
+
+async function repeat<T>(hook: Job, read: () => Promise<T>): Promise<T> {
   for (; ; await sleep(200)) {
     try {
       return await read();

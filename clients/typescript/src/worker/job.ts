@@ -11,6 +11,7 @@ import {
   type Priority,
   type Returned,
 } from "../common/payload.js";
+import type { RunClock } from "../common/run-clock.js";
 import type { Schema } from "../common/schema.js";
 import { senders } from "../common/sender.js";
 import type {
@@ -41,6 +42,7 @@ import { makeJobLog, type JobLog } from "./job-log.js";
 export interface JobLink {
   readonly queue: string;
   readonly controller: AbortController;
+  readonly clock?: RunClock;
   report(progress: string): void;
   log(level: LogLevel, text: string): void;
   /** Undefined until it is used. */
@@ -63,6 +65,7 @@ let linkOf: (job: Job) => JobLink;
 
 /** Returns the job as the broker has sent it. */
 export let deliveryOf: (job: Job) => Delivery;
+export const clockOf = (job: Job): RunClock | undefined => linkOf(job).clock;
 
 /** Calls a handler. If it has used its workflow, that has the last word on how the run ends. */
 export async function concluding(job: Job, handler: () => unknown): Promise<unknown> {

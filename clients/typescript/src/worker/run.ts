@@ -19,6 +19,7 @@ import { uncaptured, type LogContext } from "./job-log.js";
 import type { Outcome } from "./leases.js";
 import { RecordedStart } from "./once.js";
 import { LogWriter, type LogPart } from "./run-log.js";
+import { RunClock } from "../common/run-clock.js";
 import type { Timeout } from "./timeout.js";
 
 /** What it returns is the job's result. If it throws, the job is retried. */
@@ -36,7 +37,7 @@ export interface Owner {
   finish(outcome: Outcome): void;
   /** Calls the job's handler. */
   call?(delivery: Delivery, handler: () => unknown, hasTimeout: boolean): unknown;
-  /** The attempt's `isUnrepeatable` or `isTimeoutFinal` has changed. */
+  /** The attempt's `isUnrepeatable`, `isTimeoutFinal` or `hasFailedStep` has changed. */
   onFinality?(attempt: Attempt): void;
   /** The job is a workflow. If it has a timeout, that would fail these steps. */
   onSteps?(receipt: string, running: RetriedStep[]): void;
@@ -58,6 +59,8 @@ export interface Attempt {
   isUnrepeatable?: boolean;
   /** It has a timeout that `retryOn` does not list. */
   isTimeoutFinal?: boolean;
+  /** A step has counted a failure that is not caught yet, so a nack costs the job no attempt. */
+  hasFailedStep?: boolean;
   start?: RecordedStart;
   /** The arguments of its handler, and what that has returned or thrown, for `onSettled`. */
   end?: { json: string; value?: unknown; error?: unknown };
@@ -126,6 +129,7 @@ export class Run implements JobLink, Host, LogContext {
   reason: MortarMQError | undefined;
   workflow: Workflow | undefined;
   timeout: Timeout | undefined;
+  clock: RunClock | undefined;
   hint: object | undefined;
   readonly began = performance.now();
   burst: number | undefined;
@@ -221,6 +225,15 @@ export class Run implements JobLink, Host, LogContext {
     return retryList.appliesTo(this.#attempt.delivery, step?.attempts) ? retryList : undefined;
   }
 
+  useClock(): RunClock {
+    const { owner, delivery } = this.#attempt;
+    // A supervisor must not take the wait for a job that ignores its timeout.
+    this.clock ??= new RunClock(
+      () => this.timeout && !this.reason && owner.onRenew?.(delivery.receipt),
+    );
+    return this.clock;
+  }
+
   isTimeoutFinal(step?: RetriedStep): boolean {
     return this.#retryList(step)?.hasTimeout === false;
   }
@@ -289,6 +302,11 @@ export class Run implements JobLink, Host, LogContext {
       this.strictness.warn({ place, problem, cure: `set edition: "0.9" for its rule ${rule}` });
     }
     return rules.has(rule);
+  }
+
+  onFailedStep(hasFailedStep: boolean): void {
+    this.#attempt.hasFailedStep = hasFailedStep;
+    this.#attempt.owner.onFinality?.(this.#attempt);
   }
 
   onSteps(running: RetriedStep[]): void {

@@ -53,14 +53,14 @@ export const timedOut = (timeoutMillis: number): string =>
 
 /** Returns the outcome of a run that has ignored its timeout, while these steps were running. */
 export function timeoutOutcome(
-  { delivery, isTimeoutFinal }: Attempt,
+  { delivery, isTimeoutFinal, hasFailedStep }: Attempt,
   running: RetriedStep[] = [],
   text: string,
 ): Outcome {
   const { receipt } = delivery;
   const failedSteps = running.map((step) => ({ ...step, error: timeoutError(text) }));
   if (failedSteps.length > 0) return { receipt, nack: { text }, failedSteps };
-  const isLast = isTimeoutFinal || isLastAttempt(delivery);
+  const isLast = isTimeoutFinal || (isLastAttempt(delivery) && !hasFailedStep);
   return { receipt, nack: { text, reject: isTimeoutFinal || undefined }, isLast };
 }
 
@@ -273,6 +273,7 @@ export class Runner implements Executor {
     if (attempt.isTimeoutFinal) owner.onFinality?.(attempt);
     return new Timeout({
       millis,
+      clock: run.useClock(),
       isPerStep: run.replayOptions.rules.has("timeoutPerStep"),
       strictness: run.strictness,
       onRenew: () => owner.onRenew?.(receipt),

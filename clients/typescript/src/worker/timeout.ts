@@ -1,5 +1,4 @@
-import { performance } from "node:perf_hooks";
-import { clearTimeout, setTimeout } from "node:timers";
+import type { RunClock } from "../common/run-clock.js";
 import type { Strictness } from "../common/strictness.js";
 
 // A step that began within this share of the timeout has had nearly all of it.
@@ -7,6 +6,7 @@ const earlyShare = 0.1;
 
 export interface TimeoutPlan {
   millis: number;
+  clock: RunClock;
   isPerStep: boolean;
   strictness: Strictness;
   /** The timeout has begun anew. */
@@ -19,20 +19,27 @@ export class Timeout {
   readonly #plan: TimeoutPlan;
   /** When each step began. */
   readonly #running = new Map<string, number>();
-  #timer: NodeJS.Timeout | undefined;
-  #began = performance.now();
+  #clearAlarm: (() => void) | undefined;
+  #began = 0;
   /** Of the steps that have ended. */
   #longestMillis = 0;
 
   constructor(plan: TimeoutPlan) {
     this.#plan = plan;
-    this.#timer = setTimeout(() => this.#end(), plan.millis).unref();
+    this.#begin();
+  }
+
+  #begin(): void {
+    const { clock, millis } = this.#plan;
+    this.clear();
+    this.#began = clock.now();
+    this.#clearAlarm = clock.setAlarm(millis, () => this.#end(), false);
   }
 
   /** Calls the function of a step. */
   async time(name: string, call: () => Promise<unknown>): Promise<unknown> {
     this.renew();
-    const began = performance.now();
+    const began = this.#plan.clock.now();
     const left = this.#leftAt(began);
     if (!this.#plan.isPerStep && left > 0 && left < this.#longestMillis) this.#warn(name, left);
     this.#running.set(name, began);
@@ -40,14 +47,14 @@ export class Timeout {
       return await call();
     } finally {
       this.#running.delete(name);
-      this.#longestMillis = Math.max(this.#longestMillis, performance.now() - began);
+      this.#longestMillis = Math.max(this.#longestMillis, this.#plan.clock.now() - began);
       this.renew();
     }
   }
 
   clear(): void {
-    clearTimeout(this.#timer);
-    this.#timer = undefined;
+    this.#clearAlarm?.();
+    this.#clearAlarm = undefined;
   }
 
   #leftAt(time: number): number {
@@ -55,9 +62,8 @@ export class Timeout {
   }
 
   renew(): void {
-    if (!this.#plan.isPerStep || !this.#timer) return;
-    this.#began = performance.now();
-    this.#timer.refresh();
+    if (!this.#plan.isPerStep || !this.#clearAlarm) return;
+    this.#begin();
     this.#plan.onRenew();
   }
 

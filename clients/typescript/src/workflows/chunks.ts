@@ -74,7 +74,7 @@ export class Chunks {
       spendingOf(session.delivery).mayHaveSpent = true;
     if (step !== undefined) {
       this.#steps.add(step);
-      return session.writer.add(`{"step":${JSON.stringify(step)},"value":${json}}`);
+      return session.addChunk(`{"step":${JSON.stringify(step)},"value":${json}}`);
     }
     if (session.isSuspended) return this.#dropAfterSuspension();
     if (this.#replay.isProbing) return undefined;
@@ -94,7 +94,7 @@ export class Chunks {
     if (isRepeating) return undefined;
     this.#expectNext();
     const chunk = `{"value":${json}}`;
-    if (!this.#mustWait()) return session.writer.add(chunk);
+    if (!this.#mustWait()) return session.addChunk(chunk);
     this.#waiting.push(chunk);
     this.#waitingBytes += Buffer.byteLength(chunk);
     return undefined;

@@ -38,7 +38,7 @@ export async function sendCost(
   try {
     const report = store.change(delivery.receipt, { action: "cost", cost: spending.reported });
     spending.reports = Promise.allSettled([spending.reports, report]).then(() => {});
-    const { budget } = await session.track(report);
+    const { budget } = await session.track(session.waitForBroker(report));
     if (unmeteredStep === undefined || budget?.scope !== "key" || budget.paused) return;
     strictness.warn({
       place: "budget",

@@ -137,6 +137,7 @@ export class Failures {
         ? (await session.change({ action: "fail", ...retried, error, last })).step
         : { name, kind: "step", state: "failed", error };
       this.#thrown.set(name, thrown);
+      this.#session.host?.onFailedStep(this.isCounted);
     } catch (refusal) {
       if (hasOptions) throw Object.assign(refusal as Error, { cause: thrown });
       session.fallBack(refusal);
@@ -232,6 +233,7 @@ export class Failures {
     this.#told.set(failure, step);
     session.onNewStep();
     if (this.#thrown.has(name)) this.#saves++;
+    this.#session.host?.onFailedStep(this.isCounted);
   }
 
   get hasCatchable(): boolean {
@@ -257,6 +259,7 @@ export class Failures {
     });
     this.#told.set(failure, step!);
     this.#thrown.set(name, thrown);
+    this.#session.host?.onFailedStep(this.isCounted);
     if (step!.state !== "retrying") this.#catchable.delete(name);
   }
 

@@ -12,6 +12,7 @@ import {
 } from "../common/errors.js";
 import { markAsMistake } from "../common/mistakes.js";
 import type { Encoded } from "../common/payload.js";
+import type { RunClock } from "../common/run-clock.js";
 import type { Strictness } from "../common/strictness.js";
 import { isForeign } from "../transport/transport.js";
 import type { ReplayCache } from "./cache.js";
@@ -68,6 +69,11 @@ export interface Host extends Start {
   log(level: "info", text: string): void;
   /** The first call has begun, or the steps that a timeout would fail have changed. */
   onSteps(running: RetriedStep[]): void;
+  /** Says whether the failure of this run would count against a step, and not the job. */
+  onFailedStep(hasFailedStep: boolean): void;
+  /** Only a timeout makes the clock, so that other jobs pay nothing. */
+  readonly clock?: RunClock;
+  useClock(): RunClock;
   /** It is there if the task has a timeout. */
   readonly timeout?: {
     time(step: string, call: () => Promise<unknown>): Promise<unknown>;
@@ -390,7 +396,8 @@ export class Session {
   async write(first: number, chunks: string[]): Promise<void> {
     const { receipt, rerun } = this.delivery;
     try {
-      await this.request((store) => store.write({ receipt, rerun, first }, chunks));
+      // The handler does not wait for this request, so its timeouts go on.
+      await this.#repeat((store) => store.write({ receipt, rerun, first }, chunks));
     } catch (error) {
       // An older broker would refuse a large chunk at each retry.
       if (error instanceof InvalidError) markAsMistake(error);
@@ -401,7 +408,20 @@ export class Session {
   /** Returns a promise unless the chunks so far are stored. */
   flushChunks(): Promise<void> | undefined {
     this.releaseChunks?.();
-    return this.#writer?.flush();
+    const flushing = this.#writer?.flush();
+    return flushing && this.waitForBroker(flushing);
+  }
+
+  /** Returns a promise if the handler should wait until earlier chunks are stored. */
+  addChunk(chunk: string): Promise<void> | undefined {
+    const storing = this.writer.add(chunk);
+    return storing && this.waitForBroker(storing);
+  }
+
+  /** Takes what the handler waits for, so that an outage does not use up a timeout. */
+  waitForBroker<T>(work: Promise<T>): Promise<T> {
+    this.host?.clock?.stopDuring(work);
+    return work;
   }
 
   /** Like `request`, for one that records something, and so must not overtake a chunk. */
@@ -410,8 +430,12 @@ export class Session {
     return this.flushChunks()?.then(() => this.request(send)) ?? this.request(send);
   }
 
-  /** Repeats a request through an outage, in which leases stand still. */
-  async request<T>(send: (store: Store) => Promise<T>): Promise<T> {
+  /** Repeats a request through an outage, in which leases and timeouts stand still. */
+  request<T>(send: (store: Store) => Promise<T>): Promise<T> {
+    return this.waitForBroker(this.#repeat(send));
+  }
+
+  async #repeat<T>(send: (store: Store) => Promise<T>): Promise<T> {
     for (const began = performance.now(); ; await sleep(200)) {
       try {
         return await send(this.store!);

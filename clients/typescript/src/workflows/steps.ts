@@ -1,13 +1,13 @@
 import { createHash, randomUUID } from "node:crypto";
 import { setMaxListeners } from "node:events";
 import { performance } from "node:perf_hooks";
-import { clearTimeout, setTimeout } from "node:timers";
 import { Reject } from "../common/control.js";
 import { attemptsOf, type Attempts } from "../common/delivery.js";
 import { millis } from "../common/duration.js";
 import { MortarMQError } from "../common/errors.js";
 import { tellOfLoss } from "../common/losses.js";
 import { encodeRetries, parseJSON } from "../common/payload.js";
+import { RunClock } from "../common/run-clock.js";
 import { senders, type Sender } from "../common/sender.js";
 import { findTracer } from "../common/tracing.js";
 import { spendingOf } from "./costs.js";
@@ -229,18 +229,20 @@ export class Steps {
     if (ofJob) setMaxListeners(0, ofJob);
     ofJob?.addEventListener("abort", abort);
     running.signal = controller.signal;
-    let timer: NodeJS.Timeout;
+    const clock = this.#session.host?.useClock() ?? new RunClock(() => {});
+    let clearAlarm: () => void;
     return new Promise((resolve, reject) => {
-      timer = setTimeout(() => {
+      const expire = () => {
         const error = new StepTimeout("TIMEOUT", `timed out after ${limitMillis / 1000} s`);
         running.isAbandoned = true;
         spendingOf(this.#session.delivery).mayHaveSpent = true;
         reject(error);
         controller.abort(error);
-      }, limitMillis);
+      };
+      clearAlarm = clock.setAlarm(limitMillis, expire, true);
       call().then(resolve, reject);
     }).finally(() => {
-      clearTimeout(timer);
+      clearAlarm();
       ofJob?.removeEventListener("abort", abort);
     });
   }
