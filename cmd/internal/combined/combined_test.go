@@ -19,6 +19,7 @@ var (
 	programs  = flag.String("programs", "", "a directory with the programs of testdata/app and their libraries: see .ci/clients")
 	firstSeed = flag.Uint64("seed", 1, "the first seed")
 	whole     = flag.Bool("whole", false, "run as many seeds as it takes to cover all pairs")
+	keep      = flag.Bool("keep", false, "also keep the files of rounds without findings")
 	noShrink  = flag.Bool("noshrink", false, "print all findings, and run no second round")
 )
 
@@ -74,7 +75,7 @@ func try(t *testing.T, a application) (*evidence, []finding) {
 	}
 	e := play(t, dir, a)
 	findings := e.judge()
-	if len(findings) == 0 {
+	if len(findings) == 0 && !*keep {
 		os.RemoveAll(dir)
 	} else {
 		t.Logf("the diary, the jobs and the logs are in %s", dir)

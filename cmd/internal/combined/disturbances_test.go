@@ -22,17 +22,17 @@ type disturbance struct {
 	happen func(r *round, strike func())
 
 	// These say which of the manual's exceptions apply.
-	endsRuns    bool // a process may end with its jobs unfinished
-	losesLeases bool // a worker may be silent for a whole shortLease
-	losesData   bool // the broker forgets what it has acknowledged
-	takesRoom   bool
-	stallsCalls bool // calls of the library may have to wait for the broker
+	killsProcesses bool
+	losesLeases    bool // a worker may be silent for a whole shortLease
+	losesData      bool // the broker forgets what it has acknowledged
+	takesRoom      bool
+	stallsCalls    bool // calls of the library may have to wait for the broker
 }
 
 var disturbances = []disturbance{
-	{name: "stop", happen: (*round).stopWorker, endsRuns: true},
-	{name: "kill", happen: (*round).killWorker, endsRuns: true, losesLeases: true},
-	{name: "crash", happen: (*round).crashProcesses, endsRuns: true, losesLeases: true},
+	{name: "stop", happen: (*round).stopWorker},
+	{name: "kill", happen: (*round).killWorker, killsProcesses: true, losesLeases: true},
+	{name: "crash", happen: (*round).crashProcesses, killsProcesses: true, losesLeases: true},
 	{name: "freeze", happen: (*round).freezeWorker, losesLeases: true},
 	{name: "cut", happen: (*round).cutNetwork, losesLeases: true, stallsCalls: true},
 	{name: "lossy", happen: (*round).loseBytes, losesLeases: true, stallsCalls: true},

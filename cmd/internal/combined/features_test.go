@@ -25,7 +25,7 @@ var appDimensions = []dimension{
 	{"app.replay_cache_bytes=1"},
 	{"app.middleware app.version=v1"},
 	{"worker.concurrency=1 worker.processes=2", "worker.max_jobs=60", "worker.embedded"},
-	{"worker.work_ahead"},
+	{"worker.work_ahead", "worker.prefetch=8"},
 	{"worker.lease=" + longLease},
 }
 
@@ -43,7 +43,7 @@ var taskDimensions = []dimension{
 	{"publish.delay=1s", "publish.at=1000", "publish.late"},
 	{
 		"publish.key", "publish.id", "publish.unique", "publish.unique publish.replace",
-		"publish.unique publish.if_running=join", "publish.unique publish.if_running=cancel",
+		"publish.unique publish.if_running=join publish.signal", "publish.unique publish.if_running=cancel",
 	},
 	{
 		"queue.order=key", "queue.max_running=8", "queue.max_running_per_key=1 queue.fair=1",
@@ -59,7 +59,7 @@ var taskDimensions = []dimension{
 	{"body.catch"},
 	{"body.call=wait", "body.call=signal", "body.call=ask", "body.call=call", "body.call=map", "body.call=first", "body.call=restart"},
 	{"body.call_first"},
-	{"child.fails", "child.parent_stream"},
+	{"child.fails", "child.parent_stream", "child.at_most_once child.timeout=3s"},
 	{"body.write"},
 	{"body.large"},
 	{"body.subprocess"},
@@ -70,7 +70,8 @@ var taskDimensions = []dimension{
 // one of their words. A language counts as a feature.
 var conflicts = []struct{ one, others, because string }{
 	{"language.go", "task.soft_timeout body.async worker.processes worker.max_jobs worker.embedded", "Go lacks them"},
-	{"language.typescript", "task.soft_timeout body.async", "every function is asynchronous"},
+	{"language.typescript", "task.soft_timeout body.async worker.prefetch", "TypeScript lacks them"},
+	{"language.python", "worker.prefetch", "Python lacks it"},
 	{"task.soft_timeout", "body.async", "the library refuses it"},
 	{"task.at_most_once", "body.call= step.metered", "such a task cannot wait"},
 	{"app.edition=null", "step.at_most_once body.call=ask", "they need check_replay"},

@@ -43,7 +43,7 @@ var rules = []rule{
 // acceptedWarnings are the only warnings that make up for a wrong outcome,
 // each with the released behaviour that forbids a cure.
 var acceptedWarnings = []acceptedWarning{
-	{"soft_timeout", "the soft_timeout of", "The soft limit is one for the whole run, although the timeout restarts at each step."},
+	{"soft_timeout", "it does not restart at each step", "The soft limit is one for the whole run, although the timeout restarts at each step."},
 	{"timeout", "share it", "Without timeout_per_step, all steps of a run share the timeout."},
 }
 
@@ -102,6 +102,9 @@ func (j *judge) isVoid(r *run) bool {
 	// The history does not show an expiry if a late ack or nack has followed
 	// it.
 	isShort, isEarly := j.plan.Worker["lease"] == shortLease, r.diary[0].line < j.healed.line
+	if leased, err := time.Parse(time.RFC3339, r.stored.Started); err == nil && j.disturbance.name == "freeze" {
+		isEarly = leased.UnixMilli() < j.healed.Ms // it may have been frozen just before its start
+	}
 	mayHaveExpired := isShort && (r.stored.Outcome == "" || j.disturbance.losesLeases && isEarly)
 	return r.stored.Outcome == "lease_expired" || mayHaveExpired || j.disturbance.losesData && isEarly
 }
@@ -109,17 +112,26 @@ func (j *judge) isVoid(r *run) bool {
 // mayHaveDied reports whether a run's process may have ended before the run's
 // outcome was stored.
 func (j *judge) mayHaveDied(r *run) bool {
-	if j.disturbance.endsRuns {
+	if j.disturbance.killsProcesses && r.diary[0].line < j.healed.line {
 		return true
 	}
-	// A supervisor kills a process whose job ignores a timeout or a cancel.
+	// A worker gives up a function that ignores a timeout, a cancel or a stop.
+	// Its supervisor then kills the process, with any other jobs in it.
 	process, _, _ := strings.Cut(r.diary[0].Run, ".")
 	for id, other := range j.runs {
-		if isSupervised(j.app) && strings.HasPrefix(id, process+".") && !other.has("return") && !other.has("raise") {
+		if isSupervised(j.app) && strings.HasPrefix(id, process+".") && !other.hasEnded() {
 			return true
 		}
 	}
-	return false
+	return j.isStopped(r) && !r.hasEnded()
+}
+
+func (r *run) hasEnded() bool { return r.has("return") || r.has("raise") }
+
+// isStopped reports whether a run was in the worker that got SIGTERM, and did
+// not end within its grace period.
+func (j *judge) isStopped(r *run) bool {
+	return j.disturbance.name == "stop" && r.diary[0].line < j.healed.line && (!r.hasEnded() || between(j.disturbed, r.last()) >= grace)
 }
 
 func (j *judge) checkEnd(b *job) {
@@ -147,6 +159,11 @@ func (j *judge) checkEnd(b *job) {
 			if r.diary[0].line > cancel.line && !j.isVoid(r) {
 				j.accuse(b, "it starts in line %d, after it was cancelled", r.diary[0].line)
 			}
+		}
+	}
+	for _, e := range j.diary.all("refused") {
+		if e.Label == b.Label && strings.Contains(e.Text, "max_stored_bytes") {
+			j.accuse(b, "it was stored, although its publish was refused")
 		}
 	}
 	// Only an operator's retry or a promotion gives a label a second job.
@@ -238,7 +255,7 @@ func (j *judge) explainsRepeat(r *run, o op) bool {
 	isReplayed := o.Do == "work" && (r.job.task.op("call").Do != "" || r.has("raise"))
 	// A step that cannot be saved for lack of room runs again.
 	lacksRoom := j.disturbance.takesRoom && (j.disturbance.name == "disk" || r.job.task.features.has("body.steps=parallel"))
-	return isReplayed || lacksRoom || j.mayHaveDied(r) || r.hasTimedOut()
+	return isReplayed || lacksRoom || j.mayHaveDied(r) || j.isStopped(r) && o.Do == "work" || r.hasTimedOut()
 }
 
 var timeoutText = regexp.MustCompile(`(?i)timed out|timeout|deadline exceeded`)
@@ -266,7 +283,10 @@ func (j *judge) checkAtMostOnce(b *job) {
 		for _, e := range r.all("failed") {
 			own := events.named(e.Name).where(func(other event) bool { return other.line < e.line && other.Label == e.Label })
 			last := own.all("begin", "fail")
-			if b.task.op(e.Name).Do == "step" && !e.Unknown && len(last) > 0 && last.last().What == "begin" && !strings.Contains(e.Text, "planned") {
+			// Only at_most_once or an edition lets a step record a soft
+			// timeout.
+			isPromised := b.task.op(e.Name).Options["at_most_once"] != nil || j.plan.hasEdition(b.task) || !strings.HasPrefix(e.Text, "SoftTimeout")
+			if b.task.op(e.Name).Do == "step" && isPromised && !e.Unknown && len(last) > 0 && last.last().What == "begin" && !strings.Contains(e.Text, "planned") {
 				j.accuse(b, "step %s was interrupted, but line %d says that its outcome is known: %s", e.Name, e.line, e.Text)
 			}
 		}
@@ -307,9 +327,11 @@ var interruptionText = regexp.MustCompile(`(?i)killed by|interrupted|exited with
 // that a task's function was told of.
 func (j *judge) checkFailures(b *job) {
 	check := func(where, text string) {
-		wasInterrupted := j.disturbance.endsRuns || slices.ContainsFunc(b.runs, j.isVoid) || slices.ContainsFunc(b.runs, j.mayHaveDied) ||
+		isOnce := b.task.Options["at_most_once"] != nil || b.task.op("main").Options["at_most_once"] != nil
+		// A stop costs no attempt, but what runs at most once cannot run again.
+		wasInterrupted := j.disturbance.killsProcesses || j.disturbance.name == "stop" && isOnce || slices.ContainsFunc(b.runs, j.isVoid) || j.disturbance.name != "stop" && slices.ContainsFunc(b.runs, j.mayHaveDied) ||
 			slices.ContainsFunc(b.Runs, func(r api.Run) bool { return r.Outcome == "lease_expired" }) ||
-			j.disturbance.name == "cancel" || j.disturbance.takesRoom && b.task.Options["at_most_once"] != nil
+			slices.ContainsFunc(b.runs, j.hasUsedItsTime) || j.disturbance.name == "cancel" || j.disturbance.takesRoom && b.task.Options["at_most_once"] != nil
 		children := j.diary.where(func(e event) bool { return strings.HasPrefix(e.Label, b.Label) && strings.Contains(e.Label, "-") })
 		switch {
 		case strings.Contains(text, "planned") && (j.family(b).has("fail") || children.has("fail")):
@@ -333,6 +355,12 @@ func (j *judge) checkFailures(b *job) {
 			check(fmt.Sprintf("%s fails in line %d", e.Name, e.line), e.Text)
 		}
 	}
+}
+
+// hasUsedItsTime is for a run whose timeout may have left no other trace.
+func (j *judge) hasUsedItsTime(r *run) bool {
+	limit := j.shortestTimeout(r.job.task)
+	return limit > 0 && between(r.diary[0], r.last()) > limit-timerSlack
 }
 
 func (j *judge) hasFailedChild(parent *job) bool {
@@ -366,11 +394,8 @@ func (j *judge) longestStall(r *run) (longest time.Duration) {
 func between(a, b event) time.Duration { return time.Duration(b.Ms-a.Ms) * time.Millisecond }
 
 // checkTimeouts looks for a run that has timed out only because it has waited
-// for the broker.
+// for the broker, or long before its time.
 func (j *judge) checkTimeouts(b *job) {
-	if !j.disturbance.stallsCalls {
-		return
-	}
 	limit := j.shortestTimeout(b.task)
 	for _, r := range b.runs {
 		isCounted := (r.stored.Outcome == "failed" || r.stored.Outcome == "rejected") && strings.Contains(firstLine(r.stored.Error), "timed out")
@@ -379,8 +404,12 @@ func (j *judge) checkTimeouts(b *job) {
 		if !isCounted && !isTold || r.has("failed") && !r.has("cut") || r.stored.Outcome == "lease_expired" {
 			continue
 		}
-		stall := j.longestStall(r)
-		if own := between(r.diary[0], r.all("start", "begin", "end", "fail", "cut", "raise", "return").last()) - stall; stall > limit/2 && own < limit-timerSlack {
+		var stall time.Duration
+		if j.disturbance.stallsCalls {
+			stall = j.longestStall(r)
+		}
+		own := between(r.diary[0], r.where(func(e event) bool { return e.What != "subprocess" }).last()) - stall
+		if r.hasEnded() && (stall > limit/2 && own < limit-timerSlack || own+stall < limit/4) {
 			j.accuse(b, "the run from line %d on has timed out after %v of its own and %v of waiting, with a limit of %v", r.diary[0].line, own, stall, limit)
 		}
 	}
@@ -412,7 +441,7 @@ func (j *judge) checkStepTime(b *job) {
 }
 
 func (j *judge) checkLeases(b *job) {
-	mayExpire := j.disturbance.losesData || j.disturbance.losesLeases && j.plan.Worker["lease"] == shortLease || j.disturbance.endsRuns && !isSupervised(j.app) ||
+	mayExpire := j.disturbance.losesData || j.disturbance.losesLeases && j.plan.Worker["lease"] == shortLease || j.disturbance.killsProcesses && !isSupervised(j.app) ||
 		j.disturbance.name == "kill"
 	expired := count(b.Runs, func(r api.Run) bool { return r.Outcome == "lease_expired" })
 	if !mayExpire && (expired > 0 || b.Reason == "lease_expired") {
@@ -446,9 +475,33 @@ func (j *judge) checkRetries(b *job) {
 			}
 		}
 	}
+	j.checkGivingUp(b, attempts)
 	counted := count(b.Runs, func(r api.Run) bool { return r.Outcome == "failed" || r.Outcome == "lease_expired" })
 	if limit, _ := b.MaxAttempts.Int64(); b.Reason == "failed" && j.hasWholeHistory() && counted < int(cmp.Or(limit, queueAttempts)) {
 		j.accuse(b, "it is dead after only %d failures", counted)
+	}
+}
+
+// checkGivingUp looks for an error that was final although it should be
+// retried.
+func (j *judge) checkGivingUp(b *job, attempts int) {
+	main, events := b.task.op("main"), j.family(b)
+	if own, isSet := main.Options["attempts"].(float64); isSet {
+		attempts = int(own)
+	}
+	isOnce := b.task.Options["at_most_once"] != nil && b.task.Options["retry_on"] == nil
+	isPlain := main.Fail == "once" || main.Fail == "always"
+	if main.Fail == "reject" || main.Options["at_most_once"] != nil || isPlain && (isOnce || b.task.Options["reject_on"] != nil) || strings.Contains(b.Label, "-") {
+		return
+	}
+	for _, e := range events.all("failed").named("main") {
+		tries := events.all("begin").named("main").where(func(other event) bool { return other.line < e.line })
+		if strings.HasSuffix(e.Text, "planned") && !timeoutText.MatchString(e.Text) && len(tries) < attempts {
+			j.accuse(b, "its step is given up in line %d, after %d of %d attempts", e.line, len(tries), attempts)
+		}
+	}
+	if main.Do == "work" && b.Reason == "rejected" && strings.HasSuffix(b.ErrorSummary, "planned") && !events.has("failed") && !slices.ContainsFunc(b.runs, j.hasUsedItsTime) {
+		j.accuse(b, "it is rejected for an error that should be retried")
 	}
 }
 
@@ -461,17 +514,29 @@ func (j *judge) checkCallbacks(b *job) {
 	done, dead, retrying := len(calls.named(api.JobDone)), len(calls.named(api.JobDead)), len(calls.named(api.JobRetrying))
 	// A worker may learn of a cancel only after its nack, and a dead workflow
 	// can still be cancelled.
-	failed := count(b.Runs, func(r api.Run) bool { return r.Outcome == "failed" || r.Outcome == "cancelled" })
+	failed := count(b.Runs, func(r api.Run) bool {
+		// A step's failure is stored even if its run then waits for room.
+		return r.Outcome == "failed" || r.Outcome == "cancelled" || r.Outcome == "released" && strings.Contains(r.Error, "no room")
+	})
 	mayBeDead := b.State == api.JobDead || b.State == api.JobCancelled && len(b.runs) > 0
 	switch {
 	case done+dead > 1, done > 0 && b.State != api.JobDone, dead > 0 && !mayBeDead:
 		j.accuse(b, "it is %s, but on_settled has reported %d times done and %d times dead", b.State, done, dead)
 	case retrying > failed && j.hasWholeHistory():
 		j.accuse(b, "on_settled has reported %d retries, but the broker has stored %d failures", retrying, failed)
-	case b.State == api.JobDone && done == 0 && !slices.ContainsFunc(b.runs, j.isVoid) && !j.mayHaveDied(b.runs[len(b.runs)-1]) &&
-		(j.plan.Worker["lease"] == longLease || j.disturbance.name == "retry" || j.disturbance.name == "cancel"):
-		j.accuse(b, "it is done, but on_settled was not called")
+	case b.Reason == "failed" && retrying > 0 && retrying == failed && j.hasWholeHistory():
+		j.accuse(b, "it is dead, but on_settled has reported its last failure as a retry")
+	case (b.State == api.JobDone || b.Reason == "failed" || b.Reason == "rejected") && done+dead == 0 && j.owesCallback(b):
+		j.accuse(b, "it is %s, but on_settled was not called", b.State)
 	}
+}
+
+// owesCallback reports whether the worker of a job's last run has lived to
+// learn that its outcome was stored.
+func (j *judge) owesCallback(b *job) bool {
+	mayBeUnsure := j.disturbance.stallsCalls && j.plan.Worker["lease"] == shortLease
+	isLost := func(r *run) bool { return j.isVoid(r) || j.mayHaveDied(r) || j.isStopped(r) }
+	return len(b.runs) > 0 && !mayBeUnsure && !slices.ContainsFunc(b.runs, isLost)
 }
 
 func (j *judge) checkHooks(b *job) {
@@ -486,6 +551,11 @@ func (j *judge) checkHooks(b *job) {
 	for _, hook := range hooks {
 		if hook.Name != b.State && (hook.Name != api.JobDead || b.State != api.JobCancelled) || !needsHook {
 			j.accuse(b, "it is %s, but a hook was told %s", b.State, hook.Name)
+		}
+		for _, r := range b.runs {
+			if _, last := r.span(); last > hook.line && !j.isVoid(r) && b.task.op("main").Options["timeout"] == nil {
+				j.accuse(b, "its hook runs in line %d, but it is still at work in line %d", hook.line, last)
+			}
 		}
 		// A hook reads the present state, which a retry changes.
 		if len(j.eventsOf(b, "retry")) > 0 {

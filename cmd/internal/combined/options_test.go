@@ -25,7 +25,7 @@ var notDrawn = map[string]string{
 		queue.delivery_max_attempts queue.retry_backoff_base_ms queue.probation`,
 	"the test draws the same setting under another name": `app.strict app.check_replay app.without app.history app.queues worker.order_by_key
 		worker.version queue.delivery_lease_ms queue.retry_backoff_max_ms publish.queue publish.free_wakes publish.inherit_key
-		publish.on_dead publish.on_cancel publish.parent_stream worker.max_memory`,
+		publish.on_dead publish.on_cancel publish.parent_stream publish.signal_value worker.max_memory`,
 	"it only names or shows something": `app.name app.logger app.capture_logs worker.name worker.logger worker.log_level worker.health
 		worker.on_error worker.on_trouble worker.on_idle publish.headers app.history_steps queue.history_steps`,
 	"it decides what a worker serves or when it ends, and not how a job runs": `worker.queues worker.group worker.must_exist
@@ -36,8 +36,7 @@ var notDrawn = map[string]string{
 	"it needs no broker":                          "app.eager",
 	"it needs a database: see .ci/clients outbox": "publish.outbox publish.using",
 	"the simulator has the schedules":             "task.cron task.tz task.every",
-	"the judge has no model of it yet": `task.restart_for_signals publish.signal publish.signal_value child.allow_failures
-		worker.handler_max worker.prefetch`,
+	"the judge has no model of it yet":            "task.restart_for_signals child.allow_failures worker.handler_max",
 	"only the broker acts on it, in the simulator": `queue.max_unsettled queue.message_max_bytes queue.publish_max_rate queue.retention_settled
 		queue.retention_grace_ms queue.retention_ms queue.retention_bytes queue.retention_force queue.dlq_retention_ms queue.group_idle_ms
 		queue.max_blocked queue.dedup_window_ms queue.revoke_max_ms queue.retry_jitter_percent queue.paused queue.delay_holds_key

@@ -24,6 +24,7 @@ const (
 const (
 	shortLease = "5s"
 	longLease  = "40s"
+	grace      = time.Second
 	// outage is longer than shortLease and all timeouts.
 	outage     = 7 * time.Second
 	largeBytes = 150_000
@@ -81,7 +82,7 @@ type op struct {
 }
 
 func newPlan(app row, rows []row) *plan {
-	p := &plan{App: fields{"edition": "0.9"}, Worker: fields{"concurrency": 128, "lease": shortLease, "grace": "1s"}}
+	p := &plan{App: fields{"edition": "0.9"}, Worker: fields{"concurrency": 128, "lease": shortLease, "grace": grace.String()}}
 	p.queues = map[string]fields{plainQueue: {}}
 	maps.Copy(p.App, app.scope("app"))
 	maps.Copy(p.Worker, app.scope("worker"))
@@ -160,6 +161,9 @@ func (p *plan) addTask(name string, app, r row) {
 // planPublishes plans a second job wherever an option relates two of them.
 func (t *task) planPublishes() {
 	t.Publish, t.Gate, t.Labels = t.features.scope("publish"), gateOpen, []string{t.Name + "a"}
+	if t.Publish["signal"] != nil {
+		t.Publish["signal"] = []any{"call", true}
+	}
 	if t.Publish["late"] != nil {
 		t.Gate = gateStruck
 		delete(t.Publish, "late")
@@ -176,11 +180,15 @@ func (t *task) planPublishes() {
 
 func (p *plan) addChild(parent *task) string {
 	work := op{Do: "work", Name: "main", Gate: gateStruck, Write: parent.features.has("child.parent_stream")}
+	options := fields{"queue": plainQueue}
+	if parent.features.has("child.at_most_once") {
+		maps.Copy(options, parent.features.scope("child"))
+	}
 	if parent.features.has("child.fails") {
 		work.Fail = "reject"
 	}
 	p.Tasks = append(p.Tasks, &task{
-		Name: parent.Name + "child", Options: fields{"queue": plainQueue}, Body: []op{work}, Size: parent.Size, Gate: gateOpen, Labels: []string{},
+		Name: parent.Name + "child", Options: options, Body: []op{work}, Size: parent.Size, Gate: gateOpen, Labels: []string{},
 	})
 	return parent.Name + "child"
 }
@@ -226,3 +234,7 @@ func duration(option any) time.Duration {
 }
 
 func (t *task) queue() string { return t.Options["queue"].(string) }
+
+func (p *plan) hasEdition(t *task) bool {
+	return cmp.Or(t.Options["edition"], p.App["edition"]) != nil && t.Options["strict"] != false
+}

@@ -59,6 +59,7 @@ def convert(options: Fields) -> Fields:
         "on_dead": lambda _: hook,
         "on_cancel": lambda _: hook,
         "at": lambda ms: datetime.now(timezone.utc) + timedelta(milliseconds=ms),
+        "signal": tuple,
         "defaults": convert,
     }
     return {k: converters[k](v) if k in converters else v for k, v in options.items()}

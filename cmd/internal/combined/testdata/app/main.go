@@ -91,6 +91,9 @@ func convert[Options any](given fields) (options Options) {
 			value = hook
 		case "at":
 			value = time.Now().Add(time.Duration(value.(float64)) * time.Millisecond)
+		case "signal":
+			reflect.ValueOf(&options).Elem().FieldByName("SignalValue").Set(reflect.ValueOf(value.([]any)[1]))
+			value = value.([]any)[0]
 		case "defaults":
 			value = convert[task.Options](value.(fields))
 		case "priority":
