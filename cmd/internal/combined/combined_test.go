@@ -95,11 +95,18 @@ func report(t *testing.T, a application, seed uint64, findings []finding) {
 		if f.task != nil {
 			smallest = f.task.features
 		}
-		if f.task != nil && !*noShrink {
+		switch {
+		case *noShrink:
+		case f.task != nil:
 			smallest, isRepeated = shrink(t, a, f)
+		default:
+			_, again := try(t, a)
+			isRepeated = slices.ContainsFunc(again, sameRule)
 		}
+		// A rare race must not stop a change that has nothing to do with it, so
+		// only the whole test fails for a finding that does not come again.
 		say := t.Errorf
-		if f.rule.dependsOnTime && !isRepeated && !*noShrink {
+		if !isRepeated && !*noShrink && (f.rule.dependsOnTime || !*whole) {
 			say = t.Logf
 		}
 		say("%s (%s): %s\n\tfindings of this rule: %d. Seen again: %v\n\tapp: %v\n\ttask: %v\n\tSEED=%d ROUNDS=%s,%s bash .ci/clients combined",
