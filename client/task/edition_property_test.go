@@ -11,6 +11,7 @@ import (
 	"maps"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -142,6 +143,8 @@ func (tr *trial) causeOfHold() string {
 		return "by names that differ in each run"
 	case wantsOtherWinner.MatchString(tr.lastEnd):
 		return heldByRace
+	case tr.program.hasRaceInShrunkPool(tr.lastEnd):
+		return "by a race in a pool that has shrunk"
 	case tr.edition != "0.8" && strings.Contains(tr.lastEnd, `wanted step "lo`):
 		return "by a loop in another order"
 	}
@@ -149,6 +152,16 @@ func (tr *trial) causeOfHold() string {
 }
 
 var wantsOtherWinner = regexp.MustCompile(`wanted step "\w+-won-by-`)
+
+// hasRaceInShrunkPool reports whether an error names the step that follows a
+// timer's win in such a pool. A probe fails the unfinished loser at once, so the
+// timer never wins there, and no probe finds that step.
+func (p *part) hasRaceInShrunkPool(divergence string) bool {
+	return slices.ContainsFunc(p.parts, func(inner *part) bool {
+		isRace := p.style == "shrinking" && inner.verb == "timer"
+		return isRace && strings.Contains(divergence, strconv.Quote(inner.parts[2].name)) || inner.hasRaceInShrunkPool(divergence)
+	})
+}
 
 // has reports whether a statement in p has one of the verbs or styles.
 func (p *part) has(words ...string) bool {
