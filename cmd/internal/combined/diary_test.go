@@ -106,6 +106,8 @@ type job struct {
 	runs []*run
 }
 
+func (b *job) isChild() bool { return strings.Contains(b.Label, "-") }
+
 // run is one call of a task's function. Its first event is the start.
 type run struct {
 	diary

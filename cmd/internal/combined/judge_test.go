@@ -140,9 +140,9 @@ func (j *judge) checkEnd(b *job) {
 	case api.JobDone, api.JobDead:
 	case api.JobCancelled:
 		causes := map[string]bool{
-			"too_late":  j.plan.option(b.task, "expires") == "2s" || strings.Contains(b.Label, "-"),
+			"too_late":  j.plan.option(b.task, "expires") == "2s" || b.isChild(),
 			"replaced":  b.task.Publish["replace"] != nil,
-			"cancelled": j.disturbance.name == "cancel" || b.task.Publish["if_running"] == "cancel" || strings.Contains(b.Label, "-"),
+			"cancelled": j.disturbance.name == "cancel" || b.task.Publish["if_running"] == "cancel" || b.isChild(),
 		}
 		if !causes[b.Reason] {
 			j.accuse(b, "nobody asked for it, but it is cancelled: %s", b.Reason)
@@ -327,16 +327,11 @@ var interruptionText = regexp.MustCompile(`(?i)killed by|interrupted|exited with
 // that a task's function was told of.
 func (j *judge) checkFailures(b *job) {
 	check := func(where, text string) {
-		isOnce := b.task.Options["at_most_once"] != nil || b.task.op("main").Options["at_most_once"] != nil
-		// A stop costs no attempt, but what runs at most once cannot run again.
-		wasInterrupted := j.disturbance.killsProcesses || j.disturbance.name == "stop" && isOnce || slices.ContainsFunc(b.runs, j.isVoid) || j.disturbance.name != "stop" && slices.ContainsFunc(b.runs, j.mayHaveDied) ||
-			slices.ContainsFunc(b.Runs, func(r api.Run) bool { return r.Outcome == "lease_expired" }) ||
-			slices.ContainsFunc(b.runs, j.hasUsedItsTime) || j.disturbance.name == "cancel" || j.disturbance.takesRoom && b.task.Options["at_most_once"] != nil
 		children := j.diary.where(func(e event) bool { return strings.HasPrefix(e.Label, b.Label) && strings.Contains(e.Label, "-") })
 		switch {
 		case strings.Contains(text, "planned") && (j.family(b).has("fail") || children.has("fail")):
 		case timeoutText.MatchString(text) && j.shortestTimeout(b.task) > 0:
-		case interruptionText.MatchString(text) && wasInterrupted:
+		case interruptionText.MatchString(text) && j.mayBeInterrupted(b):
 		case strings.Contains(text, "child") && j.hasFailedChild(b):
 		default:
 			j.accuse(b, "%s: %.300q", where, text)
@@ -355,6 +350,22 @@ func (j *judge) checkFailures(b *job) {
 			check(fmt.Sprintf("%s fails in line %d", e.Name, e.line), e.Text)
 		}
 	}
+}
+
+// mayBeInterrupted reports whether a job may fail because a run was cut off.
+func (j *judge) mayBeInterrupted(b *job) bool {
+	isOnce := b.task.Options["at_most_once"] != nil
+	hasExpired := slices.ContainsFunc(b.Runs, func(r api.Run) bool { return r.Outcome == "lease_expired" })
+	switch {
+	case hasExpired, slices.ContainsFunc(b.runs, j.isVoid), slices.ContainsFunc(b.runs, j.hasUsedItsTime):
+		return true
+	case j.disturbance.name == "stop":
+		// A stop costs no attempt, but what runs at most once cannot run again.
+		return isOnce || b.task.op("main").Options["at_most_once"] != nil
+	case j.disturbance.takesRoom && isOnce:
+		return true
+	}
+	return j.disturbance.killsProcesses || j.disturbance.name == "cancel" || slices.ContainsFunc(b.runs, j.mayHaveDied)
 }
 
 // hasUsedItsTime is for a run whose timeout may have left no other trace.
@@ -441,8 +452,9 @@ func (j *judge) checkStepTime(b *job) {
 }
 
 func (j *judge) checkLeases(b *job) {
-	mayExpire := j.disturbance.losesData || j.disturbance.losesLeases && j.plan.Worker["lease"] == shortLease || j.disturbance.killsProcesses && !isSupervised(j.app) ||
-		j.disturbance.name == "kill"
+	d := j.disturbance
+	isWorkerGone := d.name == "kill" || d.killsProcesses && !isSupervised(j.app)
+	mayExpire := isWorkerGone || d.losesData || d.losesLeases && j.plan.Worker["lease"] == shortLease
 	expired := count(b.Runs, func(r api.Run) bool { return r.Outcome == "lease_expired" })
 	if !mayExpire && (expired > 0 || b.Reason == "lease_expired") {
 		j.accuse(b, "its lease has expired")
@@ -491,7 +503,8 @@ func (j *judge) checkGivingUp(b *job, attempts int) {
 	}
 	isOnce := b.task.Options["at_most_once"] != nil && b.task.Options["retry_on"] == nil
 	isPlain := main.Fail == "once" || main.Fail == "always"
-	if main.Fail == "reject" || main.Options["at_most_once"] != nil || isPlain && (isOnce || b.task.Options["reject_on"] != nil) || strings.Contains(b.Label, "-") {
+	isFinal := main.Fail == "reject" || main.Options["at_most_once"] != nil || isPlain && (isOnce || b.task.Options["reject_on"] != nil)
+	if isFinal || b.isChild() {
 		return
 	}
 	for _, e := range events.all("failed").named("main") {
@@ -500,7 +513,8 @@ func (j *judge) checkGivingUp(b *job, attempts int) {
 			j.accuse(b, "its step is given up in line %d, after %d of %d attempts", e.line, len(tries), attempts)
 		}
 	}
-	if main.Do == "work" && b.Reason == "rejected" && strings.HasSuffix(b.ErrorSummary, "planned") && !events.has("failed") && !slices.ContainsFunc(b.runs, j.hasUsedItsTime) {
+	isRejected := b.Reason == "rejected" && strings.HasSuffix(b.ErrorSummary, "planned")
+	if main.Do == "work" && isRejected && !events.has("failed") && !slices.ContainsFunc(b.runs, j.hasUsedItsTime) {
 		j.accuse(b, "it is rejected for an error that should be retried")
 	}
 }
