@@ -9,6 +9,8 @@ import (
 
 	"github.com/mortarmq/mortarmq/client/core"
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/multireceive"
+	"github.com/mortarmq/mortarmq/internal/unexported"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -158,7 +160,34 @@ func (c *Client) newReceive(ctx context.Context, topic string, opt ReceiveOption
 	ref := c.lastRef
 	c.receives[ref] = answer
 	c.mu.Unlock()
-	return core.Input{Kind: core.InputReceive, Ref: ref, Topic: topic, Group: opt.Group, Receive: opt.core(topic)}, answer, nil
+	in := core.Input{Kind: core.InputReceive, Ref: ref, Topic: topic, Group: opt.Group, Receive: opt.core(topic)}
+	if call, ok := ctx.Value(multireceive.CallKey{}).(*multireceive.Call); ok {
+		unexported.Of(c.core).SetQueues(in.Receive, call)
+		in.Receive.ID = setEntryIDs(call.Entries, opt.ID)
+	}
+	return in, answer, nil
+}
+
+// setEntryIDs gives each entry the id of a receive on its queue alone. So a
+// caller that meets an older leader can repeat its receive queue by queue. It
+// returns an id for the whole receive, which does not depend on their order.
+func setEntryIDs(entries []multireceive.Entry, id string) (whole uint64) {
+	if id == "" {
+		return 0
+	}
+	for i := range entries {
+		e := &entries[i]
+		e.ID = receiveID(string(e.Topic), string(e.Group), id)
+		whole += e.ID
+	}
+	return max(whole, 1)
+}
+
+// receiveID returns the receive_id for a caller's id. One connection serves all
+// groups, so their ids must differ.
+func receiveID(topic, group, id string) uint64 {
+	sum := sha256.Sum256([]byte(topic + "\x00" + group + "\x00" + id))
+	return max(binary.BigEndian.Uint64(sum[:]), 1)
 }
 
 // refuseReceive answers a receive that came after the end of the loop.
@@ -192,9 +221,7 @@ func (o ReceiveOptions) core(topic string) *core.ReceiveOptions {
 		ChecksReplay: o.ChecksReplay, HonoursFacts: o.HonoursFacts, WorkAhead: o.WorkAhead, Ahead: o.Ahead,
 		Worker: o.Worker, WorkerVersion: o.WorkerVersion, Anonymous: o.Anonymous}
 	if o.ID != "" {
-		// One connection serves all groups, so their ids must differ.
-		sum := sha256.Sum256([]byte(topic + "\x00" + o.Group + "\x00" + o.ID))
-		opt.ID = max(binary.BigEndian.Uint64(sum[:]), 1)
+		opt.ID = receiveID(topic, o.Group, o.ID)
 	}
 	return opt
 }

@@ -2,6 +2,7 @@ package core
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/multireceive"
 	"github.com/mortarmq/mortarmq/internal/unexported"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -255,6 +256,9 @@ func (c *Core) onFrame(f wire.Frame) error {
 	case wire.OpNotice:
 		if wire.IsReceiveEnd(f.Payload) {
 			return c.onReceiveEnd(f.Payload)
+		}
+		if multireceive.IsNotice(f.Payload) {
+			return c.shared.receiver.onEntryNotice(f.Payload)
 		}
 		if wire.IsCallResult(f.Payload) {
 			return c.caller.onResult(f.Payload)

@@ -1,6 +1,9 @@
 package core
 
-import "github.com/mortarmq/mortarmq/internal/unexported"
+import (
+	"github.com/mortarmq/mortarmq/internal/multireceive"
+	"github.com/mortarmq/mortarmq/internal/unexported"
+)
 
 // coreAccess lets package client reach coreInternals through unexported.Of.
 type coreAccess = unexported.Access[coreInternals]
@@ -14,3 +17,7 @@ func (x coreInternals) RejectRetired() { x.c.conn.rejectsRetired = true }
 // VerifyIdle makes the Core send a PING ahead of the first publish after 10 s
 // of silence, and close the connection if that is not answered in 2 s.
 func (x coreInternals) VerifyIdle() { x.c.conn.verifiesIdle = true }
+
+// SetQueues makes opt that of a receive on several queues. It does not touch
+// the Core, so any goroutine may call it.
+func (coreInternals) SetQueues(opt *ReceiveOptions, call *multireceive.Call) { opt.multi = call }

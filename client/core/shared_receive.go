@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/multireceive"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -35,6 +36,10 @@ func (rc *receiver) execute(in *Input) {
 		opt = &ReceiveOptions{}
 	}
 	frame, err := newFrame(in.Topic, in.Group, opt)
+	var several *multi
+	if opt.multi != nil && !err.Failed() {
+		several, err = newMulti(opt.multi)
+	}
 	if rc.fatal.Failed() {
 		err = rc.fatal
 	}
@@ -42,7 +47,7 @@ func (rc *receiver) execute(in *Input) {
 		rc.out.Received = append(rc.out.Received, Received{Ref: in.Ref, Err: err})
 		return
 	}
-	r := &receive{ref: in.Ref, frame: frame, waitUntil: rc.now.Add(max(opt.Wait, 0))}
+	r := &receive{ref: in.Ref, frame: frame, multi: several, waitUntil: rc.now.Add(max(opt.Wait, 0))}
 	rc.byRef[in.Ref] = r
 	rc.add(r)
 }
@@ -257,6 +262,8 @@ type ReceiveOptions struct {
 	// Ahead is how many of Max have no free slot yet. It implies WorkAhead. If
 	// none has a slot, the receive does not wait.
 	Ahead int
+
+	multi *multireceive.Call // takes the place of the topic, the group and Lease
 }
 
 // receiveState is where a receive is in its life.
@@ -283,6 +290,7 @@ type receive struct {
 	ref      uint64
 	worker   *worker      // gets the outcome, if it is set
 	frame    wire.Receive // without the flags for waiting
+	multi    *multi       // nil for a receive on one queue
 	ownID    bool         // the core has drawn the id
 
 	provesIdle bool // its worker had no job when it began, and it does not wait
@@ -308,7 +316,7 @@ type receive struct {
 func newFrame(topic, group string, opt *ReceiveOptions) (wire.Receive, Err) {
 	m := wire.Receive{Topic: []byte(topic), Group: []byte(group), ID: opt.ID, MaxBytes: opt.MaxBytes,
 		MaxMsgs: uint16(min(max(opt.Max, 1), wire.MaxReceiveMsgs))}
-	if err := wire.CheckTopicName(m.Topic); err != nil && !wire.IsDLQName(m.Topic) {
+	if err := wire.CheckTopicName(m.Topic); err != nil && !wire.IsDLQName(m.Topic) && opt.multi == nil {
 		return m, Err{Reason: ReasonRefused, Op: wire.OpSub, Code: wire.CodeInvalidTopic, Message: err.(*wire.DecodeError).Message}
 	}
 	if err := wire.CheckGroupName(m.Group); err != nil && group != "" {
@@ -409,6 +417,9 @@ func (r *receive) send() {
 	case !rc.conn.server.hasQueues():
 		r.finish(errNoQueues(wire.OpSub))
 		return
+	case r.multi != nil && rc.conn.server.features&multireceive.Feature == 0:
+		r.finish(errNoMulti)
+		return
 	case r.abandoned:
 		// Ask only for the jobs that the broker holds under this id, to release
 		// them.
@@ -433,7 +444,11 @@ func (r *receive) send() {
 		m.Flags &^= wire.FlagReceiveVersion
 	}
 	rc.lastTopic = m.Topic
-	rc.conn.buf = m.Append(rc.conn.buf)
+	if r.multi != nil {
+		rc.conn.buf = r.multi.appendFrame(rc.conn.buf, m)
+	} else {
+		rc.conn.buf = m.Append(rc.conn.buf)
+	}
 	rc.conn.request(request{op: wire.OpSub, shared: true, receive: r, generation: r.sendings, leave: cancel})
 }
 
@@ -481,6 +496,16 @@ func (r *receive) failed(err Err) {
 		// It may not wait at the broker, but it can still get what is ready.
 		r.polls = true
 		r.makeDue()
+	case r.multi != nil && len(r.jobs) == 0 && r.multi.dropRefused(err):
+		// The caller should learn of the refusal now, so the others do not wait.
+		r.waitUntil = 0
+		if len(r.multi.indexes) == 0 {
+			r.finish(Err{})
+		} else {
+			r.makeDue()
+		}
+	case r.multi != nil && formatStaysOld(&err, r.failures):
+		r.finish(errNoMulti)
 	case isTransient(err.Code) && !formatStaysOld(&err, r.failures):
 		if r.worker != nil {
 			r.worker.warnIfNoRoom(err)
@@ -530,6 +555,9 @@ func (r *receive) report(jobs []Job, err Err) {
 	if r.worker != nil {
 		r.worker.received(r, jobs, err)
 		return
+	}
+	if r.multi != nil && !err.Failed() {
+		r.multi.report()
 	}
 	rc := r.receiver
 	delete(rc.byRef, r.ref)

@@ -44,21 +44,22 @@ func TestRouteDocs(t *testing.T) {
 
 // aboutHTTP describes the endpoints that the admin port lacks, by their action.
 var aboutHTTP = map[string]string{
-	"write":   "write chunks to the [streams](streams.md#over-http) of jobs",
-	"stream":  "follow a job's stream, as server-sent events",
-	"publish": "[publish](http.md#publish) the request body as one message",
-	"batch":   "publish a batch of messages",
-	"receive": "[lease messages](http.md#receive-and-settle)",
-	"ack":     "acknowledge leased messages",
-	"nack":    "return leased messages to the queue, or reject them",
-	"extend":  "extend the leases of messages",
-	"save":    "save steps of [workflows](workflows.md#over-http)",
-	"spawn":   "start a workflow's children",
-	"wait":    "wait for children, a time or a signal",
-	"step":    "perform [any other action](workflows.md#the-actions-of-step) of a workflow",
-	"restart": "restart a workflow",
-	"events":  "[follow a topic](http.md#follow-a-topic)",
-	"delete":  "delete a topic",
+	"write":       "write chunks to the [streams](streams.md#over-http) of jobs",
+	"stream":      "follow a job's stream, as server-sent events",
+	"publish":     "[publish](http.md#publish) the request body as one message",
+	"batch":       "publish a batch of messages",
+	"receive":     "[lease messages](http.md#receive-and-settle)",
+	"receive_any": "lease messages from [any of several queues](http.md#several-queues)",
+	"ack":         "acknowledge leased messages",
+	"nack":        "return leased messages to the queue, or reject them",
+	"extend":      "extend the leases of messages",
+	"save":        "save steps of [workflows](workflows.md#over-http)",
+	"spawn":       "start a workflow's children",
+	"wait":        "wait for children, a time or a signal",
+	"step":        "perform [any other action](workflows.md#the-actions-of-step) of a workflow",
+	"restart":     "restart a workflow",
+	"events":      "[follow a topic](http.md#follow-a-topic)",
+	"delete":      "delete a topic",
 }
 
 var (

@@ -9,6 +9,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/internal/lineage"
 	"github.com/mortarmq/mortarmq/internal/membership"
+	"github.com/mortarmq/mortarmq/internal/multireceive"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node/access"
 	"github.com/mortarmq/mortarmq/node/format"
@@ -273,7 +274,7 @@ func (s *Sessions) OnIdentity(now clock.Reading, cluster [16]byte, epoch op.Epoc
 // still refuse one while the log has an older format version.
 const features = wire.FeatureHeaders | wire.FeatureDelay | wire.FeatureSettings | wire.FeatureQueues | wire.FeatureMessageID | wire.FeaturePriority |
 	wire.FeatureJobs | wire.FeatureProgress | wire.FeatureWorkflows | wire.FeatureHistory | wire.FeatureMadeCalls |
-	wire.FeatureWorkerNames | wire.FeatureAt | wire.FeatureNames | wire.FeatureResults | wire.FeatureOptions
+	wire.FeatureWorkerNames | wire.FeatureAt | wire.FeatureNames | wire.FeatureResults | wire.FeatureOptions | multireceive.Feature
 
 // appendConnected appends CONNECT's OK with the fields that the client asked
 // for.

@@ -1,9 +1,11 @@
 package session
 
 import (
+	"bytes"
 	"cmp"
 
 	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/internal/multireceive"
 	"github.com/mortarmq/mortarmq/node/access"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/machine"
@@ -68,21 +70,78 @@ func (rs *receives) receive(r request, payload []byte) {
 		r.refuseMalformed(err)
 		return
 	}
+	if multireceive.Has(&m) {
+		rs.receiveMulti(r, &m, payload)
+		return
+	}
 	if m.Flags&wire.FlagReceiveCancel != 0 {
-		rs.cancel(r, &m)
+		rs.cancel(r.c, &m)
+		r.ok()
 		return
 	}
-	if !rs.admit(r, &m) {
+	if !rs.mayConsume(r, &m) || !rs.admit(r, &m, 1) {
 		return
 	}
-	t, ok := rs.view.TopicByName(m.Topic)
+	req := rs.requestOf(r.c, &m)
+	g, ok := rs.resolve(&m, &req)
 	if !ok {
-		rs.refuseUnknown(r, "no topic has this name: create it first (mortarmq topics create NAME --queue)")
+		r.c.receiver.Joining, r.c.receiver.JoiningMulti = req, nil
+		rs.shareOrRefuse(r, &m)
+		return
+	}
+	r.c.receiver.Accept(g, &req)
+	r.ok()
+}
+
+// receiveMulti executes a receive on several queues. The first entry that
+// cannot be served is treated like a receive of its own, and the client is told
+// which one that is.
+func (rs *receives) receiveMulti(r request, m *wire.Receive, payload []byte) {
+	var list multireceive.List
+	if err := list.Decode(m, payload); err != nil {
+		r.refuseMalformed(err)
+		return
+	}
+	rs.work.Visit(len(list.Entries))
+	if m.Flags&wire.FlagReceiveCancel != 0 {
+		for _, e := range list.Entries {
+			rs.cancel(r.c, &wire.Receive{Topic: e.Topic, Group: e.Group, ID: e.ID})
+		}
+		r.ok()
+		return
+	}
+	if !r.hasVersion("a receive on several queues", feature.JobIndex) || !rs.admit(r, m, len(list.Entries)) {
 		return
 	}
 
+	common := rs.requestOf(r.c, m)
+	entries := make([]shared.Entry, len(list.Entries))
+	for i, e := range list.Entries {
+		one := *m
+		one.Topic, one.Group = e.Topic, e.Group
+		req := common
+		req.ID, req.Lease = op.ReceiveID(e.ID), e.LeaseMillis
+		g, ok := rs.resolve(&one, &req)
+		if !ok || !r.c.may(access.Consume, e.Topic) || !isLease(e.LeaseMillis) {
+			r.c.SendEntryNotice(multireceive.Notice{ID: m.ID, Entry: uint8(i)})
+			if rs.mayConsume(r, &one) && r.takesLease(e.LeaseMillis) {
+				r.c.receiver.JoiningMulti = bytes.Clone(payload)
+				rs.shareOrRefuse(r, &one)
+			}
+			return
+		}
+		r.c.auditConsume(e.Topic)
+		entries[i] = shared.Entry{Group: g, Request: req}
+	}
+	r.c.receiver.AcceptMulti(op.ReceiveID(m.ID), entries, list.Strict)
+	r.ok()
+}
+
+// requestOf returns what a receive asks for, without its topic. The connection
+// then has a Receiver.
+func (rs *receives) requestOf(c *clientConn, m *wire.Receive) shared.Request {
 	req := shared.Request{
-		Topic: t.ID, Serial: t.Serial, ID: op.ReceiveID(m.ID), Lease: m.LeaseMillis,
+		ID: op.ReceiveID(m.ID), Lease: m.LeaseMillis,
 		MaxMsgs: min(m.MaxMsgs, wire.MaxReceiveMsgs), MaxBytes: cmp.Or(m.MaxBytes, rs.cfg.CreditBytes),
 		Wait: m.Flags&wire.FlagReceiveWait != 0, KeyRuns: m.Flags&wire.FlagReceiveKeyRuns != 0,
 		FirstTime: m.Flags&wire.FlagReceiveFirstTime != 0, Ability: abilityOf(m.Flags), Arrived: rs.reads.Mark(),
@@ -92,32 +151,47 @@ func (rs *receives) receive(r request, payload []byte) {
 		req.Ahead = min(m.Ahead, wire.MaxReceiveMsgs-req.MaxMsgs)
 		req.Wait = req.Wait && req.MaxMsgs > 0
 	}
-	if r.c.receiver == nil {
-		r.c.receiver = rs.shared.NewReceiver(r.c, &r.c.Conn)
+	if c.receiver == nil {
+		c.receiver = rs.shared.NewReceiver(c, &c.Conn)
 	}
-	req.Worker = r.c.workerName(&m)
+	req.Worker = c.workerName(m)
 	req.Version = string(m.Version)
-	g, ok := rs.groupOf(&m)
+	return req
+}
+
+// resolve puts the topic of a receive into req. It returns the group, if that
+// exists and suits the receive.
+func (rs *receives) resolve(m *wire.Receive, req *shared.Request) (op.GroupID, bool) {
+	t, hasTopic := rs.view.TopicByName(m.Topic)
+	req.Topic, req.Serial = t.ID, t.Serial
+	g, hasGroup := rs.groupOf(m)
+	hasOrder := g.ByKey || m.Flags&wire.FlagReceiveByKey == 0
+	return g.ID, hasTopic && hasGroup && g.Topic == t.ID && g.Shared && hasOrder
+}
+
+// shareOrRefuse handles a receive that resolve has found no group for. It
+// proposes the op that makes the group, or says why there can be none.
+func (rs *receives) shareOrRefuse(r request, m *wire.Receive) {
+	t, hasTopic := rs.view.TopicByName(m.Topic)
+	g, hasGroup := rs.groupOf(m)
 	switch {
-	case !ok && m.Flags&wire.FlagSubMustExist != 0:
+	case !hasTopic:
+		rs.refuseUnknown(r, "no topic has this name: create it first (mortarmq topics create NAME --queue)")
+	case !hasGroup && m.Flags&wire.FlagSubMustExist != 0:
 		rs.refuseUnknownAs(r, wire.CodeUnknownGroup, "the topic has no such shared group: make it first (mortarmq topics create NAME --queue)")
-	case !ok:
+	case !hasGroup:
 		rs.proposal = op.Op{Kind: op.KindShare, Topic: t.ID, Name: m.Group, StartPolicy: uint8(m.StartPolicy)}
 		if m.Flags&wire.FlagReceiveByKey != 0 {
 			rs.proposal.Flags = op.FlagKey
 		}
-		r.c.receiver.Joining = req
 		r.proposeWithinQuota()
 	case g.Topic != t.ID:
 		text := "the names of groups are common to all topics, and " + rs.view.ReadsAnother(g.Topic)
 		r.refuseJoin(m.Group, wire.CodeGroupExistsMismatch, text)
 	case !g.Shared:
 		r.refuse(wire.CodeGroupExistsMismatch, machine.TextIsPartitioned)
-	case m.Flags&wire.FlagReceiveByKey != 0 && !g.ByKey:
-		r.refuse(wire.CodeGroupExistsMismatch, machine.TextNotByKey)
 	default:
-		r.c.receiver.Accept(g.ID, &req)
-		r.ok()
+		r.refuse(wire.CodeGroupExistsMismatch, machine.TextNotByKey)
 	}
 }
 
@@ -129,16 +203,26 @@ func (rs *receives) groupOf(m *wire.Receive) (machine.GroupView, bool) {
 	return rs.view.GroupByName(m.Group)
 }
 
-// admit reports whether a connection may have one more receive, or else refuses
-// it.
-func (rs *receives) admit(r request, m *wire.Receive) bool {
+// mayConsume reports whether the user may receive from a topic, or else refuses
+// the request.
+func (rs *receives) mayConsume(r request, m *wire.Receive) bool {
 	if !r.c.may(access.Consume, m.Topic) {
 		r.refuse(wire.CodeNotPermitted, textNoConsume)
 		return false
 	}
-	if r.c.auditsReads() {
-		r.c.auditRead("consume topic " + string(m.Topic))
+	r.c.auditConsume(m.Topic)
+	return true
+}
+
+func (c *clientConn) auditConsume(topic []byte) {
+	if c.auditsReads() {
+		c.auditRead("consume topic " + string(topic))
 	}
+}
+
+// admit reports whether a connection may have one more receive, or else refuses
+// it. Each of its queues counts as a receive.
+func (rs *receives) admit(r request, m *wire.Receive, queues int) bool {
 	if !r.takesQueues("a shared group") || !r.takesLease(m.LeaseMillis) {
 		return false
 	}
@@ -146,16 +230,18 @@ func (rs *receives) admit(r request, m *wire.Receive) bool {
 		r.refuse(code, "")
 		return false
 	}
-	if r.c.receiver == nil {
-		return true
+	var all, polls int
+	if r.c.receiver != nil {
+		all, polls = r.c.receiver.Len()
 	}
-	switch all, polls := r.c.receiver.Len(); {
+	all += queues - 1
+	switch {
 	case all < receivesMin:
 	case m.Flags&wire.FlagReceiveWait == 0 && polls < pollsMin && all < wire.MaxReceivesPerConn:
 	case all >= wire.MaxReceivesPerConn:
 		r.refuse(wire.CodeMaxWaitingPulls, "this connection has 8192 receives: wait until one ends, or open another connection")
 		return false
-	case rs.shared.Receives() >= rs.cfg.MaxReceives:
+	case rs.shared.Receives()+queues > rs.cfg.MaxReceives:
 		r.refuse(wire.CodeMaxWaitingPulls, "the broker has as many receives as it takes, so a connection may have only 16 that wait: ask without waiting")
 		return false
 	}
@@ -173,6 +259,10 @@ func (rs *receives) onShared(r request, o *op.Op, res *machine.Result) {
 		r.refuse(rs.notServing())
 	case !r.c.mayByID(access.Consume, o.Topic): // the user lost the right while the op was in the log
 		r.refuse(wire.CodeNotPermitted, textNoConsume)
+	case rr.JoiningMulti != nil:
+		payload := rr.JoiningMulti
+		rr.JoiningMulti = nil
+		rs.receive(r, payload)
 	default:
 		rr.Accept(res.Group, &rr.Joining)
 		r.ok()
@@ -180,12 +270,11 @@ func (rs *receives) onShared(r request, o *op.Op, res *machine.Result) {
 }
 
 // cancel executes a SUB with CANCEL.
-func (rs *receives) cancel(r request, m *wire.Receive) {
-	if rr := r.c.receiver; rr != nil {
+func (rs *receives) cancel(c *clientConn, m *wire.Receive) {
+	if rr := c.receiver; rr != nil {
 		g, _ := rs.groupOf(m)
 		rr.Cancel(g.ID, op.ReceiveID(m.ID))
 	}
-	r.ok()
 }
 
 // notServing returns the refusal that makes a client repeat its receive with

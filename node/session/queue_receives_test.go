@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/multireceive"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
@@ -61,6 +62,10 @@ func (w *queueWorld) expect(p *peer, want string) {
 			must(msg.Decode(f.Payload))
 			got = append(got, strings.TrimSuffix(fmt.Sprintf("%s#%d", msg.Value, msg.Attempt), "#1"))
 		case wire.OpNotice:
+			if entry := new(multireceive.Notice); entry.Decode(f.Payload) == nil {
+				got = append(got, fmt.Sprint("entry", entry.Entry))
+				continue
+			}
 			must(end.Decode(f.Payload))
 			got = append(got, strings.TrimSuffix("end:"+end.Code.String(), ":"+wire.CodeOK.String()))
 		case wire.OpErr:

@@ -146,6 +146,7 @@ func (s *Sessions) OnApplied(now clock.Reading, h *op.Header, o *op.Op, res *mac
 	case op.KindShare:
 		if r, ok := s.conns.waiting(ref); ok {
 			s.receives.onShared(r, o, res)
+			ref = Ref{} // it is answered, or waits for another op
 		}
 	case op.KindTopicDelete:
 		s.conns.audits.onOutcome(ref, "delete", o, res)

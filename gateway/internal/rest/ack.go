@@ -12,6 +12,7 @@ import (
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/gateway/internal/service"
 	"github.com/mortarmq/mortarmq/internal/batchitem"
+	"github.com/mortarmq/mortarmq/internal/multireceive"
 	"github.com/mortarmq/mortarmq/internal/workflow"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
@@ -35,15 +36,21 @@ type ackBody struct {
 
 // nextReceive has the parameters of a receive that does not wait.
 type nextReceive struct {
-	Group  string `json:"group,omitempty"`
+	Group string `json:"group,omitempty"`
+	receiveFields
+	queueList
+}
+
+// receiveFields are the parameters that every receive in a body has.
+type receiveFields struct {
 	Max    *int   `json:"max,omitempty"`
 	Ahead  *int   `json:"ahead,omitempty"`
 	Lease  string `json:"lease,omitempty"`
 	Worker string `json:"worker,omitempty"`
 }
 
-func (n *nextReceive) query() url.Values {
-	query := url.Values{"group": {n.Group}, "lease": {n.Lease}, "worker": {n.Worker}}
+func (n *receiveFields) query() url.Values {
+	query := url.Values{"lease": {n.Lease}, "worker": {n.Worker}}
 	if n.Max != nil {
 		query.Set("max", strconv.Itoa(*n.Max))
 	}
@@ -56,7 +63,8 @@ func (n *nextReceive) query() url.Values {
 // acked is the answer to an ack.
 type acked struct {
 	outcomes
-	Next []delivery `json:"next,omitzero"` // nil unless a receive has succeeded
+	Next        []delivery     `json:"next,omitzero"` // nil unless a receive has succeeded
+	NextRefused []refusedEntry `json:"next_refused,omitempty"`
 }
 
 func (r request) ack() error {
@@ -101,19 +109,45 @@ func (r request) withMadeCalls(ctx context.Context, receipts []client.Receipt) (
 }
 
 func (r request) ackAndReceive(ctx context.Context, jobs []client.Completion, next *nextReceive) error {
-	o, err := r.receiveOptions(next.query())
+	o, call, err := r.nextOptions(next)
 	if err != nil {
 		return service.Invalid("next: %s; no job was acknowledged", service.FailureOf(err).Message)
+	}
+	if call != nil {
+		ctx = context.WithValue(ctx, multireceive.CallKey{}, call)
 	}
 	errs, ds, err := r.Caller.AckAndReceive(ctx, r.topic, jobs, o)
 	if ds == nil || r.ReserveDeliveries(ds) != nil {
 		r.Caller.GiveBack(o, ds)
 		return r.replySettled(errs, err)
 	}
-	if !r.Deliver(jsonType, acked{settled(errs), deliveries(ds)}) {
+	answer := acked{outcomes: settled(errs)}
+	if call == nil {
+		answer.Next = deliveries(ds)
+	} else {
+		received := r.multiReceived(call, ds)
+		answer.Next, answer.NextRefused = received.Items, received.Refused
+	}
+	if !r.Deliver(jsonType, answer) {
 		r.Caller.GiveBack(o, ds)
 	}
 	return nil
+}
+
+// nextOptions checks the receive of an ack. call is nil if that is on the ack's
+// own topic.
+func (r request) nextOptions(next *nextReceive) (o client.ReceiveOptions, call *multireceive.Call, err error) {
+	query := next.query()
+	query.Set("group", next.Group)
+	o, err = r.receiveOptions(query)
+	switch {
+	case err != nil || next.Queues == nil && next.Order == "":
+	case next.Group != "":
+		err = service.Invalid("with queues, each entry names its own group")
+	default:
+		call, err = next.call(next.Lease)
+	}
+	return o, call, err
 }
 
 // completions returns each receipt with its result. It refuses a result that

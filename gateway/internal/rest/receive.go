@@ -1,6 +1,7 @@
 package rest
 
 import (
+	"context"
 	"encoding/json"
 	"maps"
 	"net/http"
@@ -31,6 +32,7 @@ type delivery struct {
 	Attempt   int            `json:"attempt"`
 	Time      string         `json:"time"`
 	Job       string         `json:"job"`
+	Entry     *int           `json:"entry,omitempty"` // of a receive on several queues
 	api.Content
 	api.Options
 	terms
@@ -58,10 +60,15 @@ func (r request) receive() error {
 	if err := r.decode(&struct{}{}); err != nil {
 		return service.Invalid("receive takes its options in the query, and no body: %v", err)
 	}
+	return r.receiveAndReply(r.Context(), o, func(ds []*client.Delivery) any { return api.List[delivery]{Items: deliveries(ds)} })
+}
+
+// receiveAndReply makes a receive. answer returns the body of its response.
+func (r request) receiveAndReply(ctx context.Context, o client.ReceiveOptions, answer func([]*client.Delivery) any) error {
 	if err := r.RoomForAnswer(); err != nil {
 		return err
 	}
-	ds, err := r.Caller.Receive(r.Context(), r.topic, o)
+	ds, err := r.Caller.Receive(ctx, r.topic, o)
 	if err != nil {
 		return err
 	}
@@ -69,7 +76,7 @@ func (r request) receive() error {
 		r.Caller.GiveBack(o, ds)
 		return err
 	}
-	if !r.Deliver(jsonType, api.List[delivery]{Items: deliveries(ds)}) {
+	if !r.Deliver(jsonType, answer(ds)) {
 		r.Caller.GiveBack(o, ds)
 	}
 	return nil
@@ -88,7 +95,7 @@ func deliveries(ds []*client.Delivery) []delivery {
 		if i == 0 || !d.Time.Equal(ds[i-1].Time) { // the jobs of a batch share their time
 			published = api.FormatTime(d.Time)
 		}
-		items[i] = delivery{d.Receipt, d.Partition, api.Uint64(d.Sequence), d.Attempt, published, d.JobID(), content, d.Options(), t}
+		items[i] = delivery{d.Receipt, d.Partition, api.Uint64(d.Sequence), d.Attempt, published, d.JobID(), nil, content, d.Options(), t}
 	}
 	return items
 }

@@ -57,7 +57,7 @@ var rightNames = map[access.Rights]string{
 
 // lacks returns the refusal of a user who has none of some rights. It names the
 // topic, because a program's log often does not.
-func (r request) lacks(rights access.Rights) error {
+func (r request) lacks(rights access.Rights) *service.Failure {
 	if rights == access.AnyRight {
 		return service.Forbidden("this user has no right on %q: ask the operator", r.topic)
 	}
@@ -146,24 +146,29 @@ func (a *API) serve(r *httpio.Request, rt *route, escapedName, escapedItem strin
 	}
 	r.Caller.AuditRequest(r.Request, rt.Endpoint, req.topic, req.query)
 	// A single right is checked before the body is read. The broker checks a
-	// delete, which has none.
-	if _, single := rightNames[rt.Permit.Rights]; single && rt.Permit.Rights != access.Delete && !r.Caller.May(rt.Permit.Rights, req.topic) {
+	// delete, which has none, and the queues that only a body names.
+	_, single := rightNames[rt.Permit.Rights]
+	if single && !rt.HTTP.IsAbsolute() && rt.Permit.Rights != access.Delete && !r.Caller.May(rt.Permit.Rights, req.topic) {
 		r.SkipBody()
 		return req.lacks(rt.Permit.Rights)
 	}
 	if err = rt.serve(req); err == nil {
 		return nil
 	}
+	return req.explain(err, rt.Permit.Rights)
+}
 
+// explain returns the failure of a request that needs rights on its topic.
+func (r request) explain(err error, rights access.Rights) *service.Failure {
 	f := service.FailureOf(err)
-	if rights := rt.Permit.Rights; f.Code == wire.CodeNotPermitted && rights != 0 && !r.Caller.May(rights, req.topic) {
-		return req.lacks(rights)
+	if f.Code == wire.CodeNotPermitted && rights != 0 && !r.Caller.May(rights, r.topic) {
+		return r.lacks(rights)
 	}
 	// A spawn may lack the queue of its children instead.
-	if f.Code == wire.CodeUnknownTopic && !f.Unknown && rt.Endpoint != endpoint.Spawn {
+	if f.Code == wire.CodeUnknownTopic && !f.Unknown && r.endpoint != endpoint.Spawn {
 		f = f.WithStatus(f.Status)
-		path := topicsPath + url.PathEscape(req.topic)
-		f.Message = fmt.Sprintf(`there is no topic %q: make it with PUT %s, and the body {"queue": true} for a queue`, req.topic, path)
+		path := topicsPath + url.PathEscape(r.topic)
+		f.Message = fmt.Sprintf(`there is no topic %q: make it with PUT %s, and the body {"queue": true} for a queue`, r.topic, path)
 	}
 	return f
 }
@@ -173,14 +178,19 @@ func topicName(escaped string) (string, error) {
 	if err != nil {
 		return "", service.Invalid("the topic's name: %v", err)
 	}
-	if wire.IsDLQName([]byte(name)) {
-		return name, nil
-	}
-	if err := wire.CheckTopicName([]byte(name)); err != nil {
-		message := strings.TrimPrefix(err.Error(), wire.CodeInvalidTopic.String()+": ")
-		return "", &service.Failure{Status: http.StatusBadRequest, Code: wire.CodeInvalidTopic, Message: message}
+	if f := checkTopicName(name); f != nil {
+		return "", f
 	}
 	return name, nil
+}
+
+func checkTopicName(name string) *service.Failure {
+	err := wire.CheckTopicName([]byte(name))
+	if err == nil || wire.IsDLQName([]byte(name)) {
+		return nil
+	}
+	message := strings.TrimPrefix(err.Error(), wire.CodeInvalidTopic.String()+": ")
+	return &service.Failure{Status: http.StatusBadRequest, Code: wire.CodeInvalidTopic, Message: message}
 }
 
 // parseQuery refuses a parameter that would have no effect.

@@ -32,6 +32,8 @@ var handlers = map[*endpoint.Endpoint]handler{
 	endpoint.Extend:  {serve: request.extend, body: reflect.TypeFor[extendBody](), answer: reflect.TypeFor[outcomes]()},
 	endpoint.Events:  {serve: request.events},
 
+	endpoint.MultiReceive: {serve: request.multiReceive, body: reflect.TypeFor[multiReceiveBody](), answer: reflect.TypeFor[multiReceived]()},
+
 	endpoint.Queues:      {serve: request.forwardRaw},
 	endpoint.CreateTopic: {serve: request.create},
 	endpoint.ChangeTopic: {serve: request.change},

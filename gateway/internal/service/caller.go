@@ -1,6 +1,7 @@
 package service
 
 import (
+	"context"
 	"errors"
 	"net/http"
 	"net/url"
@@ -11,6 +12,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/authn"
 	"github.com/mortarmq/mortarmq/internal/endpoint"
 	"github.com/mortarmq/mortarmq/internal/joboption"
+	"github.com/mortarmq/mortarmq/internal/multireceive"
 	"github.com/mortarmq/mortarmq/node/access"
 )
 
@@ -72,8 +74,22 @@ func (c Caller) AuditRequest(r *http.Request, e *endpoint.Endpoint, topic string
 	}
 }
 
-func (c Caller) auditReceive(topic string) {
-	if c.options.Audit.CoversWork(c.User) && c.May(access.Consume, topic) {
+func (c Caller) auditReceive(ctx context.Context, topic string) {
+	if !c.options.Audit.CoversWork(c.User) {
+		return
+	}
+	call, ok := ctx.Value(multireceive.CallKey{}).(*multireceive.Call)
+	if !ok {
+		c.auditConsume(topic)
+		return
+	}
+	for _, e := range call.Entries {
+		c.auditConsume(string(e.Topic))
+	}
+}
+
+func (c Caller) auditConsume(topic string) {
+	if c.May(access.Consume, topic) {
 		c.auditRead("consume topic "+topic, true)
 	}
 }

@@ -21,7 +21,7 @@ func (c Caller) Receive(ctx context.Context, topic string, o client.ReceiveOptio
 		ctx, stop = c.Identity.WhileValid(ctx)
 		defer stop()
 	}
-	c.auditReceive(topic)
+	c.auditReceive(ctx, topic)
 	err = c.withClient(ctx, key{c.Token, forReceiving}, func(cl *client.Client) (err error) {
 		ds, err = cl.Receive(ctx, topic, o)
 		return err
@@ -64,7 +64,7 @@ func (c Caller) Ack(ctx context.Context, topic string, receipts []client.Receipt
 func (c Caller) AckAndReceive(ctx context.Context, topic string, jobs []client.Completion, o client.ReceiveOptions,
 ) (errs []error, next []*client.Delivery, err error) {
 	o.Anonymous = true // as in Receive
-	c.auditReceive(topic)
+	c.auditReceive(ctx, topic)
 	send := func(cl *client.Client, ctx context.Context, valid []client.Completion) []error {
 		acks, ds, err := cl.AckAndReceive(ctx, valid, topic, o)
 		if err == nil {

@@ -1,6 +1,9 @@
 package conn
 
-import "github.com/mortarmq/mortarmq/wire"
+import (
+	"github.com/mortarmq/mortarmq/internal/multireceive"
+	"github.com/mortarmq/mortarmq/wire"
+)
 
 // Limits of one connection's output, in bytes.
 const (
@@ -127,6 +130,14 @@ func (c *Conn) SendNotice(m *wire.Notice) {
 // SendReceiveEnd appends the NOTICE that ends a receive. A request has asked
 // for it, so the limit of requests bounds these.
 func (c *Conn) SendReceiveEnd(m *wire.ReceiveEnd) {
+	if c.state != Closing {
+		c.output.buf = m.Append(c.Output())
+	}
+}
+
+// SendEntryNotice appends the NOTICE that names an entry of a receive. The
+// limit of requests bounds these too.
+func (c *Conn) SendEntryNotice(m multireceive.Notice) {
 	if c.state != Closing {
 		c.output.buf = m.Append(c.Output())
 	}

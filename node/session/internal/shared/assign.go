@@ -182,6 +182,9 @@ func (d *dispatch) start(job machine.PlannedJob) bool {
 		d.withhold()
 		return true
 	}
+	if d.yields(r) { // the plan offers the job again
+		return true
+	}
 	d.assign(r, s, job.Sequence, 0, content)
 	d.noteStart(r, s, &rec)
 	d.plan.Take()

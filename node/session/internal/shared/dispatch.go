@@ -235,6 +235,9 @@ func (d *dispatch) admitArrivals() {
 				d.batch.AppendStep(op.Step{Action: op.ActionRenew, Partition: j.part, Sequence: j.seq, Receive: r.ID, LeaseMillis: d.leaseFor(r)})
 			}
 			r.moveTo(receiveAssigned)
+			d.claim(r)
+		case r.multi != nil:
+			d.gs.onSearched(r)
 		case r.MaxMsgs == 0 && (r.Ahead == 0 || !d.gs.mayWorkAhead(r)): // it could get only a repeat
 			d.gs.end(r, wire.CodeOK, "")
 		default:
@@ -346,6 +349,7 @@ func (d *dispatch) assign(r *receive, s *scan, seq op.Sequence, key op.KeyHash, 
 		backlog := max(s.view.Last, seq) - seq + 1
 		r.bytes, r.jobs = 0, slices.Grow(r.jobs, min(r.jobsMax(), int(min(backlog, jobsReserved))))
 		r.moveTo(receiveAssigned)
+		d.claim(r)
 	}
 	// Step i of a batch has the i-th of the next delivery ids.
 	last, _ := d.gs.host.DeliveryIDs()
@@ -385,9 +389,9 @@ func (d *dispatch) propose() wire.Code {
 // onlyLeases reports whether the batch has Lease steps, and no others.
 func (d *dispatch) onlyLeases() bool { return d.leases > 0 && d.leases == d.batch.Steps() }
 
-// endNonBlocking ends the receives that have got nothing and may not wait. If
-// leases are expiring, each waits for one more dispatch, because those jobs may
-// be ready then.
+// endNonBlocking ends the receives that have got nothing and may not wait, and
+// the turns of entries. If leases are expiring, each waits for one more
+// dispatch, because those jobs may be ready then.
 func (d *dispatch) endNonBlocking(code wire.Code, expiring bool) {
 	text := ""
 	if code == wire.CodeOK && d.group.nonBlocking.Front() != nil {
@@ -403,12 +407,16 @@ func (d *dispatch) endNonBlocking(code wire.Code, expiring bool) {
 		d.gs.work.Visit(1)
 		if expiring && !r.awaitedExpiry {
 			r.awaitedExpiry = true
+		} else if code == wire.CodeOK && r.outlastsTurn() && !d.needsSlot {
+			// With needsSlot, jobs of the next queue would keep every slot busy.
+			d.gs.passTurn(r)
 		} else if code == wire.CodeOK && !r.canceled && !d.gs.host.LedAt(r.Arrived) {
 			// A newer leader may have a job that this one knows nothing of.
 			d.wait.add(leadConfirmed)
 			d.retryIn(retryPause)
 			return
 		} else {
+			d.countEntries(r.multi)
 			d.gs.end(r, code, text)
 		}
 		r = next

@@ -30,6 +30,9 @@
 // A receive may ask for jobs beyond its worker's free slots. It gets them only
 // after all free slots of the group are filled (workahead.go).
 //
+// A receive on several queues has an entry in each of their groups. The first
+// one that is assigned a job answers it (multi.go).
+//
 // A worker whose connection broke repeats its receive under the same id. It
 // then gets the deliveries of that id again, with new leases.
 //

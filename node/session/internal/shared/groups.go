@@ -42,6 +42,7 @@ type Groups struct {
 	timers   container.Deadlines // by group id
 	walks    container.Deadlines // likewise, for offerWalk
 	receives int
+	claims   uint64 // of receives on several queues
 
 	toSend  container.FIFO[Client] // their outboxes can send
 	reading container.FIFO[Client] // their outboxes wait for a record
@@ -82,9 +83,9 @@ type group struct {
 	byID map[op.ReceiveID]*receive
 
 	arrived, waiting, assigned container.List[receive] // see receiveState
-	barred                     container.List[receive] // likewise
+	barred, parked             container.List[receive] // likewise
 	busy                       container.List[receive] // those that would be in waiting, but have no free slot
-	nonBlocking                container.List[receive] // those of waiting and busy that end if no job is ready
+	nonBlocking                container.List[receive] // those of waiting and busy that end, or pass their turn on, if no job is ready
 	receives                   int
 
 	settles   settles
@@ -101,6 +102,7 @@ type group struct {
 	inGrace     int            // overdue leases that its last dispatch spared
 	nextPart    op.PartitionID // where the next dispatch begins
 	awaitsIndex bool           // its last dispatch started no job, and left that to the next
+	awaitsRead  bool           // its last dispatch has stopped at a record that is being read
 	recordBytes int            // of the last record that a dispatch has read
 }
 
@@ -445,7 +447,7 @@ func (gs *Groups) onDeleted(o *op.Op, res *machine.Result) {
 
 // hasDemand reports whether a receive waits for a job.
 func (g *group) hasDemand() bool {
-	return g.waiting.Len()+g.busy.Len()+g.arrived.Len()+g.barred.Len() > 0
+	return g.waiting.Len()+g.busy.Len()+g.arrived.Len()+g.barred.Len()+g.parked.Len() > 0
 }
 
 // CoverOutage proposes a Pause for an outage that has ended. A leader calls it
@@ -562,6 +564,7 @@ func (gs *Groups) run(g *group) {
 // await arranges that a group is woken by what it waits for. It removes a group
 // that has nothing left to do.
 func (gs *Groups) await(g *group, state *machine.GroupView, w wait) {
+	g.awaitsRead = w.hasAny(recordRead)
 	if w.until != clock.Never {
 		gs.timers.Lower(uint32(g.id), w.until)
 	}
@@ -590,7 +593,7 @@ const textTopicGone = "the topic of this subscription was deleted: declare it an
 // are left.
 func (gs *Groups) endOrphans(g *group) (more bool) {
 	for range op.DealMax {
-		r := cmp.Or(g.arrived.Front(), g.waiting.Front(), g.busy.Front(), g.barred.Front())
+		r := cmp.Or(g.arrived.Front(), g.waiting.Front(), g.busy.Front(), g.barred.Front(), g.parked.Front())
 		if r == nil {
 			return false
 		}
@@ -610,7 +613,11 @@ func (gs *Groups) end(r *receive, code wire.Code, text string) {
 	if text == "" && code != wire.CodeOK {
 		text = gs.host.RefusalText(code)
 	}
-	r.owner.conn.SendReceiveEnd(&wire.ReceiveEnd{ID: uint64(r.ID), Code: code, Message: []byte(text)})
+	if r.multi != nil {
+		gs.endMulti(r, code, text)
+		return
+	}
+	r.sendEnd(code, text)
 	gs.forget(r)
 }
 

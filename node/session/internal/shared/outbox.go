@@ -49,6 +49,8 @@ func (gs *Groups) onDispatched(g *group, o *op.Op, res *machine.Result) {
 			r.owner.sendLater()
 		case r.MaxMsgs == 0 || r.replaced || givesUp:
 			gs.end(r, wire.CodeOK, "")
+		case r.multi != nil:
+			gs.unclaim(r)
 		default:
 			r.moveTo(receiveWaiting)
 		}
@@ -170,6 +172,9 @@ func (rr *Receiver) send(r *receive) bool {
 			rr.stall()
 			return false
 		}
+		if r.multi != nil && !r.isAnnounced {
+			r.announce()
+		}
 		m := &gs.message
 		*m = gs.messageOf(r, j.part, &d, gs.view.MaxAttempts(id, j.part, j.seq))
 		if gs.mayWorkAhead(r) && gs.mayWait(id, &d, m.MaxAttempts, rec.Key) {
@@ -192,7 +197,7 @@ func (rr *Receiver) send(r *receive) bool {
 func (gs *Groups) messageOf(r *receive, part op.PartitionID, d *machine.DeliveryView, attempts uint16) wire.Msg {
 	m := wire.Msg{
 		SubscriptionID: uint16(r.group.id), TopicID: uint16(r.Topic), Partition: uint16(part), Sequence: uint64(d.Sequence),
-		DeliveryID: uint64(d.Delivery), Attempt: max(1, d.Attempts), OwnershipEpoch: uint64(r.ID),
+		DeliveryID: uint64(d.Delivery), Attempt: max(1, d.Attempts), OwnershipEpoch: r.clientID(),
 		Flags: wire.FlagMsgShared | wire.FlagMsgLease | wire.FlagMsgAttempts, MaxAttempts: attempts, Failures: d.Charges,
 	}
 	// The whole lease, and not what is left of it: a worker renews by this

@@ -201,11 +201,14 @@ func (gs *Groups) mustPause(r *receive) bool {
 // bar takes a receive that must pause out of the waiting ones.
 func (gs *Groups) bar(r *receive) {
 	if r.inNonBlocking.Linked() {
-		gs.end(r, wire.CodeOK, "")
-	} else {
-		r.moveTo(receiveBarred)
-		gs.timers.Lower(uint32(r.group.id), gs.host.Now().Add(reviewEvery))
+		if !r.outlastsTurn() {
+			gs.end(r, wire.CodeOK, "")
+			return
+		}
+		gs.passTurn(r)
 	}
+	r.moveTo(receiveBarred)
+	gs.timers.Lower(uint32(r.group.id), gs.host.Now().Add(reviewEvery))
 }
 
 // unbar lets a receive wait again, behind those of the other workers.

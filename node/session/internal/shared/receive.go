@@ -4,6 +4,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/node/internal/quorum"
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
 )
 
 // Request is what a client asks for with a receive.
@@ -34,6 +35,8 @@ type Request struct {
 //	   |        held           while its connection takes no output
 //	   |        barred         while its worker is on probation, and must pause
 //	   +------> assigned       it repeats one that has deliveries
+//
+// An entry of a multi is parked between any of these, while it may take no job.
 type receive struct {
 	Request
 	owner  *Receiver // nil once it has ended
@@ -51,6 +54,11 @@ type receive struct {
 	awaitedExpiry bool // it is non-blocking, and has waited once for leases that were expiring
 	misses        int  // Deals that gave it nothing, and made dead letters
 
+	multi       *multi // that it is an entry of, or nil
+	index, rank uint8  // its place in the client's list, and in multi.entries
+	isSearched  bool   // its group has no deliveries under its id
+	isAnnounced bool
+
 	settlesBefore uint64 // that its group had proposed when it arrived
 
 	jobs  []assignedJob // by the dispatch under way, or not sent yet
@@ -66,6 +74,7 @@ const (
 	receiveHeld                         // in Receiver.outbox, without jobs
 	receiveSending                      // in Receiver.outbox
 	receiveBarred                       // in group.barred
+	receiveParked                       // in group.parked
 )
 
 // assignedJob is a delivery that a dispatch has planned for a receive.
@@ -73,6 +82,27 @@ type assignedJob struct {
 	part     op.PartitionID
 	seq      op.Sequence
 	delivery op.DeliveryID
+}
+
+// clientID returns the id in the frames of the receive.
+func (r *receive) clientID() uint64 {
+	if r.multi != nil {
+		return uint64(r.multi.id)
+	}
+	return uint64(r.ID)
+}
+
+func (r *receive) sendEnd(code wire.Code, text string) {
+	r.owner.conn.SendReceiveEnd(&wire.ReceiveEnd{ID: r.clientID(), Code: code, Message: []byte(text)})
+}
+
+// isNonBlocking reports whether something must happen to a waiting receive if
+// no job is ready: it ends, or passes its turn on.
+func (r *receive) isNonBlocking() bool {
+	if r.multi != nil {
+		return r.multi.turn == int(r.rank)
+	}
+	return !r.Wait || r.canceled
 }
 
 func (r *receive) jobsMax() int { return int(r.MaxMsgs) + int(r.Ahead) }
@@ -107,6 +137,8 @@ func (r *receive) unlist() {
 		r.worker.assigned--
 	case receiveBarred:
 		r.owner.groups.workers.unlistBarred(r)
+	case receiveParked:
+		r.group.parked.Remove(&r.inState)
 	case receiveHeld, receiveSending:
 		r.owner.outbox.Remove(&r.inState)
 	}
@@ -128,10 +160,19 @@ func (r *receive) moveTo(state receiveState) {
 		r.worker.assigned++
 	case state == receiveBarred:
 		r.owner.groups.workers.listBarred(r)
+	case state == receiveParked:
+		r.group.parked.PushBack(&r.inState, r)
+	case state == receiveArrived:
+		r.group.arrived.PushBack(&r.inState, r)
 	default:
 		r.owner.outbox.PushBack(&r.inState, r)
 	}
-	if state == receiveWaiting && (!r.Wait || r.canceled) {
+	switch {
+	case state != receiveWaiting || !r.isNonBlocking():
+	case r.outlastsTurn():
+		// It must not queue behind receives that await a round before they end.
+		r.group.nonBlocking.PushFront(&r.inNonBlocking, r)
+	default:
 		r.group.nonBlocking.PushBack(&r.inNonBlocking, r)
 	}
 }

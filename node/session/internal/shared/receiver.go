@@ -12,6 +12,9 @@ import (
 type Receiver struct {
 	// Joining is the request that waits for the op that makes its group.
 	Joining Request
+	// JoiningMulti takes its place for a receive on several queues. It is the
+	// payload, which is executed again when the group exists.
+	JoiningMulti []byte
 	// OwnWorker is the name that stands for the connection, and LastWorker the
 	// last one that its client has sent. The session sets them.
 	OwnWorker, LastWorker string
@@ -43,7 +46,9 @@ func (gs *Groups) NewReceiver(client Client, c *conn.Conn) *Receiver {
 func (rr *Receiver) Len() (all, polls int) { return rr.all.Len(), rr.polls }
 
 // Accept lists a receive for the next dispatch of its group.
-func (rr *Receiver) Accept(id op.GroupID, req *Request) {
+func (rr *Receiver) Accept(id op.GroupID, req *Request) { rr.accept(id, req) }
+
+func (rr *Receiver) accept(id op.GroupID, req *Request) *receive {
 	gs := rr.groups
 	g := gs.ensure(id)
 	// A client repeats a receive when it has given up on the earlier one, so
@@ -68,6 +73,7 @@ func (rr *Receiver) Accept(id op.GroupID, req *Request) {
 	g.receives++
 	gs.receives++
 	gs.wake(g)
+	return r
 }
 
 // Cancel ends the wait of a receive. Jobs that it has already got are still
@@ -79,6 +85,10 @@ func (rr *Receiver) Cancel(group op.GroupID, id op.ReceiveID) {
 	}
 	r := g.byID[id]
 	if r == nil || r.owner != rr {
+		return
+	}
+	if r.multi != nil {
+		rr.groups.cancelMulti(r.multi)
 		return
 	}
 	// One that has just arrived still gets what is ready. Otherwise a very
@@ -120,20 +130,28 @@ func (rr *Receiver) EndAll() {
 func (rr *Receiver) EndEpoch() {
 	rr.countWalk()
 	code, text := rr.groups.host.NotServing()
+	var last *multi // its entries are neighbours, and get one end
 	for r := rr.all.Front(); r != nil; r = r.inOwner.Next() {
-		rr.conn.SendReceiveEnd(&wire.ReceiveEnd{ID: uint64(r.ID), Code: code, Message: []byte(text)})
+		if r.multi == nil || r.multi != last {
+			r.sendEnd(code, text)
+		}
+		last = r.multi
 	}
 }
 
 // EndIf ends the receives whose topics are selected, with a refusal.
 func (rr *Receiver) EndIf(selected func(op.TopicID) bool, code wire.Code, text string) {
 	rr.countWalk()
-	for r := rr.all.Front(); r != nil; {
-		next := r.inOwner.Next()
+	var ending []*receive
+	for r := rr.all.Front(); r != nil; r = r.inOwner.Next() {
 		if selected(r.Topic) {
+			ending = append(ending, r)
+		}
+	}
+	for _, r := range ending {
+		if r.owner != nil { // else it has ended with another entry
 			rr.groups.end(r, code, text)
 		}
-		r = next
 	}
 }
 

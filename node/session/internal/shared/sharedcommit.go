@@ -130,7 +130,7 @@ func (d *dispatch) assignPending() {
 			return
 		}
 		r := d.nextTaker(content.bytes)
-		if r == nil {
+		if r == nil || d.yields(r) {
 			return
 		}
 		s.pending++

@@ -73,6 +73,7 @@ type worker struct {
 	spareSlots          int // that its last receive has not filled, until the next one arrives
 	running             container.List[heldJob]
 	successes, failures uint64
+	lastClaim           uint64 // Groups.claims when this group last gave it jobs for a receive on several queues
 	receivedAt          clock.Instant
 	absentSince         clock.Instant
 	isPresent           bool // pool.present counts it

@@ -1,0 +1,82 @@
+package core
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/internal/multireceive"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// multi is the part of a receive that waits on several queues. The broker
+// refuses the whole receive for one entry, and names that. The receive is then
+// repeated without the entry.
+type multi struct {
+	call    *multireceive.Call // belongs to the application, and gets the outcome
+	list    multireceive.List  // the entries that were not refused
+	indexes []int              // of each of them in call
+	named   int                // the entry of list that the broker has named in this sending, or -1
+	refused []multireceive.Refusal
+}
+
+func newMulti(call *multireceive.Call) (*multi, Err) {
+	if err := call.Check(); err != nil {
+		return nil, Err{Reason: ReasonRefused, Op: wire.OpSub, Code: wire.CodeMalformedPayload, Message: err.Error()}
+	}
+	m := &multi{call: call, list: multireceive.List{Entries: slices.Clone(call.Entries), Strict: call.Strict}, named: -1}
+	for i := range call.Entries {
+		m.indexes = append(m.indexes, i)
+	}
+	return m, Err{}
+}
+
+// appendFrame appends a sending. An entry without an id has that of the
+// receive.
+func (m *multi) appendFrame(b []byte, common wire.Receive) []byte {
+	for i := range m.list.Entries {
+		e := &m.list.Entries[i]
+		e.ID = cmp.Or(e.ID, common.ID)
+	}
+	if common.Flags&wire.FlagReceiveCancel == 0 {
+		m.named = -1
+	}
+	return m.list.Append(b, common)
+}
+
+// dropRefused removes the entry that a refusal is about, and reports whether
+// there is one. A quota is that of one queue, so the others do not wait for it.
+func (m *multi) dropRefused(err Err) bool {
+	if m.named < 0 || isTransient(err.Code) && err.Code != wire.CodeQuotaExceeded {
+		return false
+	}
+	m.refused = append(m.refused, multireceive.Refusal{Entry: m.indexes[m.named], Code: err.Code, Message: err.Message})
+	m.list.Entries = slices.Delete(m.list.Entries, m.named, m.named+1)
+	m.indexes = slices.Delete(m.indexes, m.named, m.named+1)
+	m.named = -1
+	return true
+}
+
+// report fills in the application's call.
+func (m *multi) report() {
+	m.call.Refused = slices.Clone(m.refused)
+	if m.named >= 0 {
+		m.call.Served = m.indexes[m.named]
+	}
+}
+
+// onEntryNotice handles the NOTICE that names an entry of a receive.
+func (rc *receiver) onEntryNotice(payload []byte) error {
+	var notice multireceive.Notice
+	if err := notice.Decode(payload); err != nil {
+		return err
+	}
+	if r := rc.sent(notice.ID); r != nil && r.multi != nil && int(notice.Entry) < len(r.multi.indexes) {
+		r.multi.named = int(notice.Entry)
+	}
+	return nil
+}
+
+var errNoMulti = Err{
+	Reason: ReasonRefused, Op: wire.OpSub, Code: wire.CodeUnsupportedVersion,
+	Message: "the leader or its format version is too old for a receive on several queues: receive from each queue separately",
+}

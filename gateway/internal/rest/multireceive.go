@@ -1,0 +1,113 @@
+package rest
+
+import (
+	"cmp"
+	"context"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/gateway/internal/service"
+	"github.com/mortarmq/mortarmq/internal/multireceive"
+	reasons "github.com/mortarmq/mortarmq/internal/reason"
+	"github.com/mortarmq/mortarmq/node/access"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// queueList has the fields with which a body names the queues of a receive.
+type queueList struct {
+	Queues []queueEntry `json:"queues,omitempty"`
+	Order  string       `json:"order,omitempty"`
+}
+
+type queueEntry struct {
+	Topic string `json:"topic"`
+	Group string `json:"group,omitempty"`
+	Lease string `json:"lease,omitempty"`
+}
+
+// multiReceiveBody is the body of a receive on several queues.
+type multiReceiveBody struct {
+	queueList
+	receiveFields
+	Wait string `json:"wait,omitempty"`
+}
+
+// multiReceived is the answer to a receive on several queues.
+type multiReceived struct {
+	Items   []delivery     `json:"items"`
+	Refused []refusedEntry `json:"refused,omitempty"`
+}
+
+// refusedEntry has the error that a receive on that queue alone would get.
+type refusedEntry struct {
+	Entry  int        `json:"entry"`
+	Status int        `json:"status"`
+	Error  *api.Error `json:"error"`
+}
+
+func (r request) multiReceive() error {
+	var body multiReceiveBody
+	if err := r.decode(&body); err != nil {
+		return err
+	}
+	query := body.query()
+	query.Set("wait", body.Wait)
+	o, err := r.receiveOptions(query)
+	if err != nil {
+		return err
+	}
+	call, err := body.call(body.Lease)
+	if err != nil {
+		return err
+	}
+	ctx := context.WithValue(r.Context(), multireceive.CallKey{}, call)
+	err = r.receiveAndReply(ctx, o, func(ds []*client.Delivery) any { return r.multiReceived(call, ds) })
+	if code, _ := client.CodeOf(err); code == wire.CodeUnsupportedVersion {
+		return service.FailureOf(err).WithStatus(http.StatusNotImplemented)
+	}
+	return err
+}
+
+// call checks the list. lease is for the entries that have none of their own.
+func (l *queueList) call(lease string) (*multireceive.Call, error) {
+	if l.Order != "" && l.Order != "turns" && l.Order != "listed" {
+		return nil, service.Invalid("order must be turns or listed")
+	}
+	call := &multireceive.Call{List: multireceive.List{Strict: l.Order == "listed"}}
+	for i, q := range l.Queues {
+		e := multireceive.Entry{Topic: []byte(q.Topic), Group: []byte(q.Group), LeaseMillis: wire.LeaseOfGroup}
+		if f := checkTopicName(q.Topic); f != nil {
+			return nil, service.Invalid("the topic of entry %d: %s", i, f.Message)
+		}
+		if text := cmp.Or(q.Lease, lease); text != "" {
+			d, err := duration("lease", text, client.MaxLease)
+			if err != nil {
+				return nil, err
+			}
+			e.LeaseMillis = uint32((d + time.Millisecond - 1).Milliseconds())
+		}
+		call.Entries = append(call.Entries, e)
+	}
+	if err := call.Check(); err != nil {
+		return nil, service.Invalid("queues: %v", err)
+	}
+	return call, nil
+}
+
+func (r request) multiReceived(call *multireceive.Call, ds []*client.Delivery) multiReceived {
+	answer := multiReceived{Items: deliveries(ds)}
+	for i := range answer.Items {
+		answer.Items[i].Entry = &call.Served
+	}
+	for _, refusal := range call.Refused {
+		r.topic = string(call.Entries[refusal.Entry].Topic)
+		err := &client.Error{Op: wire.OpSub, Code: refusal.Code, Message: refusal.Message, Reason: reasons.Of(refusal.Code, refusal.Message)}
+		f := r.explain(err, access.Consume)
+		answer.Refused = append(answer.Refused, refusedEntry{refusal.Entry, f.Status, errorOf(f)})
+	}
+	slices.SortFunc(answer.Refused, func(a, b refusedEntry) int { return cmp.Compare(a.Entry, b.Entry) })
+	return answer
+}
