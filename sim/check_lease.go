@@ -7,6 +7,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/checker"
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/multireceive"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -97,7 +98,7 @@ func (l *leaseWatch) frameSent(n *simNode, conn net.ConnID, f wire.Frame) {
 	switch { // receiveWatch reads those of shared groups
 	case f.Op == wire.OpMsg && !wire.IsSharedMsg(f.Payload):
 		l.observeMsg(n, conn, f.Payload)
-	case f.Op == wire.OpNotice && !wire.IsReceiveEnd(f.Payload) && !wire.IsCallResult(f.Payload):
+	case f.Op == wire.OpNotice && !wire.IsReceiveEnd(f.Payload) && !wire.IsCallResult(f.Payload) && !multireceive.IsNotice(f.Payload):
 		l.observeNotice(n, f.Payload)
 	}
 }

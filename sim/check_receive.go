@@ -1,12 +1,14 @@
 package sim
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
 	"github.com/mortarmq/mortarmq/checker"
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/disk"
+	"github.com/mortarmq/mortarmq/internal/multireceive"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -40,7 +42,8 @@ type jobConn struct {
 	reader   wire.FrameReader
 	broken   bool // it has sent a malformed frame
 	requests queue.FIFO[jobRequest]
-	receives []*openReceive // oldest first
+	receives []*openReceive        // oldest first
+	passed   map[workerOfQueue]int // receives in a row that have passed a ready job
 }
 
 // jobRequest is a request without an answer. It is an enqueue, a call or a
@@ -60,10 +63,11 @@ type openReceive struct {
 	settings string // of its group when it was read, if it asks for jobs ahead
 	flags    uint16
 	worker   string
-	accepted bool // it has its OK
-	ending   bool // a cancel or a repeat was read
-	deposed  bool // its node had a successor when it was read
-	brought  int  // MSGs
+	multi    *openMulti // that it is an entry of, or nil
+	accepted bool       // it has its OK
+	ending   bool       // a cancel or a repeat was read
+	deposed  bool       // its node had a successor when it was read
+	brought  int        // MSGs
 
 	reviewAt clock.Instant // by when the node must notice that its probation is over, or 0
 
@@ -138,6 +142,9 @@ func (r *receiveWatch) onRequest(c *jobConn, f wire.Frame) jobRequest {
 	case f.Op == wire.OpPub && pub.Decode(f.Payload) == nil:
 		return jobRequest{enqueue: r.onPub(&pub)}
 	case f.Op == wire.OpSub && receive.Decode(f.Payload) == nil:
+		if multireceive.Has(&receive) {
+			return jobRequest{receive: r.onMulti(c, &receive, f.Payload)}
+		}
 		return jobRequest{receive: r.onReceive(c, &receive)}
 	case f.Op == wire.OpAck && ack.Decode(f.Payload) == nil && ack.Flags&(wire.FlagAckReceipt|wire.FlagAckPoll) == wire.FlagAckReceipt:
 		if ack.Flags&wire.FlagAckProgress == 0 {
@@ -206,16 +213,29 @@ func (r *receiveWatch) addCall(kind checker.ReceiptKind, receipt wire.Receipt, l
 }
 
 func (r *receiveWatch) onReceive(c *jobConn, m *wire.Receive) *openReceive {
-	q, h := r.w.Queue(string(m.Topic)), &r.w.Rec.Jobs
-	if q == nil {
+	if r.w.Queue(string(m.Topic)) == nil {
 		return nil
 	}
-	for _, other := range r.conns {
-		for _, o := range other.receives {
-			o.ending = o.ending || o.id == m.ID
+	r.markEnding(m.ID)
+	if m.Flags&wire.FlagReceiveCancel != 0 {
+		return nil
+	}
+	return r.open(c, m)
+}
+
+// markEnding notes that a cancel or a repeat was read.
+func (r *receiveWatch) markEnding(id uint64) {
+	for _, c := range r.conns {
+		for _, o := range c.receives {
+			o.ending = o.ending || o.id == id
 		}
 	}
-	if m.Flags&wire.FlagReceiveCancel != 0 {
+}
+
+// open notes a new receive. It returns nil for a topic that is no queue.
+func (r *receiveWatch) open(c *jobConn, m *wire.Receive) *openReceive {
+	q, h := r.w.Queue(string(m.Topic)), &r.w.Rec.Jobs
+	if q == nil {
 		return nil
 	}
 	x := &openReceive{index: len(h.Receives), id: m.ID, max: int(m.MaxMsgs), ahead: int(m.Ahead), flags: m.Flags, worker: c.workerOf(m)}
@@ -240,6 +260,7 @@ func (r *receiveWatch) frameSent(_ *simNode, id net.ConnID, f wire.Frame) {
 		refusal wire.Err
 		msg     wire.Msg
 		end     wire.ReceiveEnd
+		entry   multireceive.Notice
 	)
 	switch c := r.conn(id); {
 	case c == nil:
@@ -251,6 +272,8 @@ func (r *receiveWatch) frameSent(_ *simNode, id net.ConnID, f wire.Frame) {
 		r.onMsg(c, &msg)
 	case f.Op == wire.OpNotice && end.Decode(f.Payload) == nil:
 		r.onEnd(c, &end)
+	case f.Op == wire.OpNotice && entry.Decode(f.Payload) == nil:
+		r.onEntryNotice(c, &entry)
 	}
 }
 
@@ -280,10 +303,17 @@ func (r *receiveWatch) onAnswer(c *jobConn, code wire.Code, result []byte, text 
 			r.checkRetryID(e, text)
 		}
 	case q.receive != nil && code == wire.CodeOK:
-		q.receive.accepted = true
+		for _, x := range q.receive.withSiblings() {
+			x.accepted = true
+		}
 	case q.receive != nil:
-		c.receives = slices.DeleteFunc(c.receives, func(o *openReceive) bool { return o == q.receive })
+		c.close(q.receive)
 	}
+}
+
+// close forgets a receive with all its entries.
+func (c *jobConn) close(x *openReceive) {
+	c.receives = slices.DeleteFunc(c.receives, func(o *openReceive) bool { return o == x || x.multi != nil && o.multi == x.multi })
 }
 
 func (r *receiveWatch) addResult(e *checker.Enqueue, result []byte) {
@@ -322,6 +352,9 @@ func (r *receiveWatch) find(c *jobConn, id uint64) *openReceive {
 
 func (r *receiveWatch) onMsg(c *jobConn, m *wire.Msg) {
 	x, h := r.find(c, m.OwnershipEpoch), &r.w.Rec.Jobs
+	if x != nil && x.multi != nil {
+		x = r.entryOf(c, x.multi, m)
+	}
 	if x == nil {
 		return
 	}
@@ -350,14 +383,27 @@ func (r *receiveWatch) onEnd(c *jobConn, m *wire.ReceiveEnd) {
 	if x == nil {
 		return
 	}
-	c.receives = slices.DeleteFunc(c.receives, func(o *openReceive) bool { return o == x })
+	c.close(x)
 	if m.Code != wire.CodeOK {
 		return // its dispatch batch may still be committed
 	}
+	var paused waiver.Reason // any entry may be the last, which then ends the receive
+	for _, e := range x.withSiblings() {
+		if e.deposed {
+			paused = cmp.Or(paused, r.ifOnProbation(e, checker.Job{}))
+		}
+	}
+	for _, e := range x.withSiblings() {
+		r.checkEnd(e, paused)
+	}
+}
+
+// checkEnd checks a receive or an entry that has ended without an error.
+func (r *receiveWatch) checkEnd(x *openReceive, paused waiver.Reason) {
 	r.w.Rec.Jobs.Receives[x.index].Return = checker.Time(r.w.Now)
 	switch {
-	case x.brought > 0 || x.ending:
-	case x.deposed && x.max > 0 && !r.w.Waived(PropertyDeposed, "a deposed leader ends no receive empty", r.w.model.IfLoss(), r.ifOnProbation(x, checker.Job{})):
+	case x.brought > 0 || x.ending || x.multi != nil && x.multi.served != nil:
+	case x.deposed && x.max > 0 && !r.w.Waived(PropertyDeposed, "a deposed leader ends no receive empty", r.w.model.IfLoss(), paused):
 		r.w.Note(PropertyDeposed, "%s was deposed when it read the receive %x, and ends it empty", r.n.net.Name(), x.id)
 	case x.ready.Sequence != 0:
 		r.checkEmptyEnd(x)

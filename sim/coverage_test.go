@@ -55,6 +55,7 @@ var clusterStatesWanted = []string{
 var queueStatesWanted = []string{
 	"sim.priority_overtook", "sim.kinds_took_turns", "sim.jobs_reset", "sim.job_after_restore",
 	"sim.job_moved", "sim.retry_id_deduplicated", "sim.worker_idle", "sim.job_on_probation", "sim.job_ahead",
+	"sim.multi_receive_served", "sim.multi_receive_refused",
 	"sim.result_read", "sim.result_expired", "sim.job_awaited", "sim.jobs_listed", "sim.cancel_told",
 }
 

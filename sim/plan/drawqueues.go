@@ -95,6 +95,9 @@ func addQueues(p *Plan) *Plan {
 		g.cancelledQueue(r)
 	}
 	g.addWorkAhead(r.Fork("ahead"))
+	if r := r.Fork("multi"); r.Bool(multiPermille) {
+		g.addMultiReceives(r)
+	}
 	p.sort()
 	return p
 }

@@ -311,10 +311,13 @@ type groupReaders struct {
 
 // addReader notes the consumer, worker or caller of an event.
 func (w *Actors) addReader(e *plan.Event, group string) {
-	q := w.QueueOf(e)
-	if q == nil {
-		return
+	if q := w.QueueOf(e); q != nil {
+		w.addReaderOf(q, e, group)
 	}
+}
+
+// addReaderOf is addReader for any of the queues that an event names.
+func (w *Actors) addReaderOf(q *stage.Queue, e *plan.Event, group string) {
 	g := w.readersOf(q.Name, group)
 	if g == nil {
 		g = &groupReaders{queue: q, name: group, shared: e.Kind.Name != "consume", onlyPoisonFails: true}
