@@ -231,7 +231,9 @@ var rooms = []room{
 	}},
 	{path: "internal/memorydisk", may: []string{"clock", "disk", "sim/simdisk"}},
 	{path: "examples/tasks", may: []string{"client", "client/task"}},
-	{path: "client/core", det: true, may: []string{"internal/lineage", "internal/multireceive", "internal/reason", "internal/unexported", "wire", "clock", "net", "fault"}},
+	{path: "client/core", det: true, may: []string{
+		"internal/lineage", "internal/multireceive", "internal/reason", "internal/unexported", "wire", "clock", "net", "fault",
+	}},
 	{path: "client/internal/testnode", may: []string{"node/...", "sim/simdisk", "wire", "clock", "net"}},
 	{path: "client", may: []string{
 		"internal/joboption", "internal/multireceive",

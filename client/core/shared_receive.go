@@ -497,7 +497,7 @@ func (r *receive) failed(err Err) {
 		r.polls = true
 		r.makeDue()
 	case r.multi != nil && len(r.jobs) == 0 && r.multi.dropRefused(err):
-		// The caller should learn of the refusal now, so the others do not wait.
+		// The others do not wait, so that the caller learns of the refusal.
 		r.waitUntil = 0
 		if len(r.multi.indexes) == 0 {
 			r.finish(Err{})

@@ -408,7 +408,7 @@ func (d *dispatch) endNonBlocking(code wire.Code, expiring bool) {
 		if expiring && !r.awaitedExpiry {
 			r.awaitedExpiry = true
 		} else if code == wire.CodeOK && r.outlastsTurn() && !d.needsSlot {
-			// With needsSlot, jobs of the next queue would keep every slot busy.
+			// With needsSlot, the next queue would keep every slot busy.
 			d.gs.passTurn(r)
 		} else if code == wire.CodeOK && !r.canceled && !d.gs.host.LedAt(r.Arrived) {
 			// A newer leader may have a job that this one knows nothing of.
