@@ -78,5 +78,5 @@ func (rc *receiver) onEntryNotice(payload []byte) error {
 
 var errNoMulti = Err{
 	Reason: ReasonRefused, Op: wire.OpSub, Code: wire.CodeUnsupportedVersion,
-	Message: "the leader or its format version is too old for a receive on several queues: receive from each queue separately",
+	Message: "the leader or its log is too old for a receive on several queues: receive from each queue separately",
 }
