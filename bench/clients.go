@@ -304,7 +304,7 @@ func (r *run) layers(ctx context.Context) error {
 }
 
 // measureLibraries gives each library its turns. It reports their CPU time,
-// their rates, and the ratios within each round.
+// their requests, their rates, and the ratios within each round.
 func (r *run) measureLibraries(ctx context.Context, list func(drivers) [][]library, loads []clientLoad, ratesTitle, ratiosTitle string) error {
 	d, err := r.findBothDrivers(ctx)
 	if err != nil {
@@ -313,9 +313,10 @@ func (r *run) measureLibraries(ctx context.Context, list func(drivers) [][]libra
 
 	rates, ratios := &table{title: ratesTitle}, &table{title: ratiosTitle}
 	costs := &table{title: "microseconds of CPU for a job"}
+	requests := &table{title: "requests for a job"}
 	for _, group := range list(d) {
 		group = r.admitted(d, group)
-		if err := r.measureGroup(ctx, group, loads, d.env, rates, costs); err != nil {
+		if err := r.measureGroup(ctx, group, loads, d.env, rates, costs, requests); err != nil {
 			return err
 		}
 		for _, l := range group {
@@ -324,7 +325,7 @@ func (r *run) measureLibraries(ctx context.Context, list func(drivers) [][]libra
 			}
 		}
 	}
-	return r.report(costs, rates, ratios)
+	return r.report(costs, requests, rates, ratios)
 }
 
 // admitted returns the libraries that are installed, and that --only admits.
@@ -341,7 +342,7 @@ func (r *run) admitted(d drivers, all []library) []library {
 }
 
 // measureGroup gives each library a new broker, and its turns at each load.
-func (r *run) measureGroup(ctx context.Context, group []library, loads []clientLoad, env []string, rates, costs *table) error {
+func (r *run) measureGroup(ctx context.Context, group []library, loads []clientLoad, env []string, rates, costs, requests *table) error {
 	var rigs []*rig
 	for _, l := range group {
 		g := &rig{library: l, run: r}
@@ -374,6 +375,9 @@ func (r *run) measureGroup(ctx context.Context, group []library, loads []clientL
 				rates.add(g.name, load.name, t.rate)
 				costs.add(g.name+", client", load.name, t.clientMicros)
 				costs.add(g.name+", broker", load.name, t.brokerMicros)
+				if g.admin != "" {
+					requests.add(g.name, load.name, t.requests)
+				}
 			}
 		}
 		for _, g := range rigs {

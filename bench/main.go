@@ -64,6 +64,7 @@ var measurements = []struct {
 	{"backlog", (*run).backlog}, {"flood", (*run).flood}, {"sizing", (*run).sizing},
 	{"clients", (*run).clients}, {"tasks", (*run).tasks}, {"slow-tasks", onSlowDisk((*run).slowTasks)},
 	{"mixed", (*run).mixed}, {"layers", (*run).layers}, {"workflows", (*run).workflows},
+	{"half-idle", (*run).halfIdle}, {"one-idle", (*run).oneIdle}, {"all-idle", (*run).allIdle}, {"drain", (*run).drain},
 	{"queues", onEachSize((*run).queues)}, {"search", (*run).search}, {"delayed", (*run).delayed},
 	{"versions", onEachSize((*run).versions)}, {"leader", onEachSize((*run).leader)}, {"voters", (*run).voters},
 	{"stream-latency", (*run).streamLatency}, {"stream-writers", (*run).streamWriters}, {"stream-readers", (*run).streamReaders},
@@ -117,7 +118,7 @@ func measure() error {
 	pflag.BoolVar(&r.publishOnly, "publish-only", false, "for compare: leave out consuming, and renew only the share of the bare log")
 	pflag.StringVar(&r.peers, "peers", "peers", "directory that install-peers has filled")
 	pflag.StringVar(&r.before, "before", "", "mortarmqd of another version, to compare with")
-	pflag.StringVar(&r.beforeClients, "before-clients", "", "for tasks and workflows: the directory clients of the version of --before")
+	pflag.StringVar(&r.beforeClients, "before-clients", "", "the directory clients of the version of --before, for the measurements of libraries")
 	pflag.StringSliceVar(&r.only, "only", nil, "contestants whose names begin so")
 	pflag.IntSliceVar(&r.nodes, "nodes", []int{1, 3}, "sizes of clusters")
 	pflag.IntVar(&r.rounds, "rounds", 3, "turns of each contestant")
@@ -125,8 +126,8 @@ func measure() error {
 	pflag.IntSliceVar(&r.scales, "scales", []int{1, 10}, "multiples for backlog, sizing, search and delayed")
 	pflag.StringVar(&r.broker, "broker", "", "mortarmqd to measure, instead of one built from the checkout")
 	pflag.StringSliceVar(&r.loads, "loads", []string{loadOne, "1000", "10000", loadNoWait}, "for queues: numbers of queues, or "+loadNoWait)
-	pflag.StringSliceVar(&r.columns, "columns", allColumns(), "for clients, tasks, slow-tasks and layers: the loads to measure")
-	pflag.DurationVar(&r.warmUp, "warm-up", 2*time.Second, "for queues, leader, versions, clients, tasks and layers: time under load before it is measured")
+	pflag.StringSliceVar(&r.columns, "columns", allColumns(), "for clients, tasks, slow-tasks, layers and drain: the loads to measure")
+	pflag.DurationVar(&r.warmUp, "warm-up", 2*time.Second, "for queues, leader, versions, clients, tasks, layers and drain: time under load before it is measured")
 	pflag.BoolVar(&r.noGrace, "no-grace", false, "for queues: set retention_grace_ms to 0")
 	pflag.StringVar(&r.profiles, "profile", "", "for queues, dispatch and stream-writers: directory for a CPU profile of each node in each turn")
 	pflag.IntVar(&r.fanIn, "fan-in", 10_000, "for workflows: children of one parent")

@@ -8,6 +8,7 @@ import (
 	"os"
 	"slices"
 	"strconv"
+	"strings"
 	"syscall"
 	"time"
 )
@@ -32,6 +33,8 @@ type rig struct {
 	library
 	run     *run
 	broker  *processes
+	addr    string // of the broker, for the drivers
+	admin   string // the port with our broker's metrics, or ""
 	stop    func()
 	drivers map[clientLoad]*driver
 	backlog float64
@@ -41,10 +44,9 @@ func (g *rig) startBroker(ctx context.Context) (err error) {
 	if g.broker, err = g.run.newProcesses(); err != nil {
 		return err
 	}
-	var addr string
 	switch {
 	case g.onPostgres:
-		if addr, err = g.run.startPostgres(ctx, g.broker); err != nil {
+		if g.addr, err = g.run.startPostgres(ctx, g.broker); err != nil {
 			return err
 		}
 		g.stop = func() { stopPostgres(g.broker) }
@@ -53,17 +55,36 @@ func (g *rig) startBroker(ctx context.Context) (err error) {
 		if err != nil {
 			return err
 		}
-		g.stop, addr = func() { m.Close() }, m.http[0]
+		g.stop, g.addr, g.admin = func() { m.Close() }, m.http[0], m.admins[0]
 	default:
 		s, err := g.run.startRedisWith(ctx, g.broker, g.appendfsync)
 		if err != nil {
 			return err
 		}
-		g.stop, addr = func() { s.Close() }, s.admin.Options().Addr
+		g.stop, g.addr = func() { s.Close() }, s.admin.Options().Addr
 	}
-	g.env = append(slices.Clip(g.env), "BENCH_ADDR="+addr)
+	g.env = append(slices.Clip(g.env), "BENCH_ADDR="+g.addr)
 	g.drivers = map[clientLoad]*driver{}
 	return nil
+}
+
+// requests returns how many HTTP requests our broker has served. For another
+// broker, or if the metrics cannot be read, it returns NaN.
+func (g *rig) requests(ctx context.Context) float64 {
+	if g.admin == "" {
+		return math.NaN()
+	}
+	metrics, err := scrape(ctx, g.admin)
+	if err != nil {
+		return math.NaN()
+	}
+	var sum float64
+	for series, value := range metrics {
+		if strings.HasPrefix(series, "mortarmq_http_requests_total") {
+			sum += value
+		}
+	}
+	return sum
 }
 
 // warmUp starts the driver of a load. A worker may need several turns, because
@@ -77,8 +98,9 @@ func (g *rig) warmUp(ctx context.Context, load clientLoad) error {
 	return nil
 }
 
-// turnResult has the jobs a second of a turn, and the CPU time of one.
-type turnResult struct{ rate, clientMicros, brokerMicros float64 }
+// turnResult has the jobs a second of a turn, and the CPU time and the requests
+// of one job.
+type turnResult struct{ rate, clientMicros, brokerMicros, requests float64 }
 
 // turn runs a load for a time. A worker first gets a backlog for its last rate,
 // and is cut short if that would run out.
@@ -126,6 +148,7 @@ func (g *rig) drive(ctx context.Context, load clientLoad, jobs float64, length t
 		}
 	}
 
+	requests := g.requests(ctx)
 	client, broker, before := d.usage(), g.broker.usage(), d.done()
 	if err := d.resume(ctx, before+jobs, length); err != nil {
 		return t, err
@@ -135,7 +158,9 @@ func (g *rig) drive(ctx context.Context, load clientLoad, jobs float64, length t
 	g.backlog += sign * (before + done - d.counted)
 	d.counted = before + done
 	perJob := func(u usage) float64 { return float64(u.cpu.Microseconds()) / done }
-	return turnResult{d.lastRate, perJob(d.usage().since(client)), perJob(g.broker.usage().since(broker))}, nil
+	t = turnResult{rate: d.lastRate, clientMicros: perJob(d.usage().since(client)), brokerMicros: perJob(g.broker.usage().since(broker))}
+	t.requests = (g.requests(ctx) - requests) / done
+	return t, nil
 }
 
 func (g *rig) endDrivers() {

@@ -56,7 +56,7 @@ func (r *run) variantsOf(e engine, steps []workflowLoad, d drivers) []engine {
 	}
 	old := e
 	old.name += " before"
-	old.rivals, old.serve = nil, r.onMortar(asBefore, append([]string{"BENCH_EDITION=0.8"}, d.before.env...)...)
+	old.rivals, old.serve = nil, r.onMortar(asBefore, d.before.env...)
 	e.rivals = append(e.rivals, old.name)
 	return []engine{old, e, hooked}
 }

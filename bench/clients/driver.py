@@ -2,14 +2,17 @@
 
 import itertools
 import os
+import sys
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 
 ADDR = os.environ["BENCH_ADDR"]
 VALUE = "x" * 256
 UNDER_WAY = int(os.environ["BENCH_UNDER_WAY"])  # publishes or handlers
 KEEPS_JOBS = "BENCH_HISTORY" in os.environ
+EDITION = os.environ.get("BENCH_EDITION", "0.9")
+QUEUES = [f"q{i}" for i in range(int(os.environ.get("BENCH_QUEUES", "1")))]
 
 _marks = os.open(os.environ["BENCH_MARKS"], os.O_WRONLY | os.O_CREAT | os.O_APPEND)
 _jobs = itertools.count(1)
@@ -22,6 +25,12 @@ def count(_: object, per_mark: int = 16) -> None:
 
 def note_start(job: int) -> None:
     os.write(_marks, f"{job} {time.time_ns() // 1_000_000} {os.getpid()}\n".encode())
+
+
+def orders() -> Iterator[tuple[str, int, int]]:
+    """Yields the queue, the number and the milliseconds of each job to publish."""
+    for queue, number, millis in map(str.split, sys.stdin):
+        yield queue, int(number), int(millis)
 
 
 def publish_for_ever(publish: Callable[[str], object]) -> None:

@@ -4,9 +4,19 @@ import sys
 import time
 
 import mortarmq
-from driver import ADDR, KEEPS_JOBS, UNDER_WAY, count, note_start, publish_for_ever
+from driver import (
+    ADDR,
+    EDITION,
+    KEEPS_JOBS,
+    UNDER_WAY,
+    count,
+    note_start,
+    publish_for_ever,
+)
 
-app = mortarmq.App(f"http://{ADDR}", strict=True, history="7d" if KEEPS_JOBS else None)
+app = mortarmq.App(
+    f"http://{ADDR}", edition=EDITION, history="7d" if KEEPS_JOBS else None
+)
 
 
 @app.task("empty", queue="jobs")
