@@ -333,6 +333,8 @@ class App:
         self._registry.check()
         if not self._registry.routes:
             raise ValueError("the app has no task to run: import the modules that define them")
+        if options.get("queue_order") == "listed" and not queues:
+            raise ValueError('queue_order="listed" needs the queues, the most urgent one first')
         names = list(queues) or self._registry.queues()
         app = self._registry
         prepare = partial(app.prepare, names)

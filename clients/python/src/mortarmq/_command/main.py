@@ -64,6 +64,12 @@ def _address(text: str) -> tuple[str, int]:
 def _add_shared_arguments(parser: argparse.ArgumentParser, grace: int) -> None:
     add = parser.add_argument
     add("--queues", type=_names, action="extend", metavar="A,B", help="default: all of the app")
+    add(
+        "--queue-order",
+        choices=("turns", "listed"),
+        default="turns",
+        help="listed: serve a queue only while those before it have no job (default: turns)",
+    )
     add("--processes", type=_count, default=1, metavar="N", help="that run jobs (default: 1)")
     add(
         "--concurrency",

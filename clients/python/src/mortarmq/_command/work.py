@@ -46,6 +46,7 @@ class _SupervisedWorker(Worker):
             lease=args.lease,
             name=args.name,
             work_ahead=args.work_ahead,
+            queue_order=args.queue_order,
         )
         self._watched = [AsyncQueue(app.client, name) for name in names]
         super().__init__(app.connection, names, app.route, options, partial(app.prepare, names))
@@ -150,6 +151,8 @@ def supervise(
     app: Registry, target: str, args: argparse.Namespace, supervisor: type[Supervisor]
 ) -> int:
     """Work for a loaded app, and return the exit status."""
+    if args.queue_order == "listed" and not args.queues:
+        raise CommandError("--queue-order listed needs --queues, with the most urgent one first")
     known = app.queues()
     names = list(dict.fromkeys(args.queues or known))
     if not app.routes:

@@ -80,9 +80,15 @@ class Cluster(Backend):
             if not (isinstance(body, dict) and (rest := self._without_refused(body, error))):
                 raise
             return await self.call(queue, method, tail, query, rest, create=create, timeout=timeout)
-        spec = self.new_queue(queue)
-        await self.call(queue, "PUT", body=spec, timeout=deadline - time.monotonic())
+        await self.create_queue(queue, deadline - time.monotonic())
         return await request(timeout=deadline - time.monotonic())
+
+    async def create_queue(self, queue: str, timeout: float | None = None) -> None:
+        await self.call(queue, "PUT", body=self.new_queue(queue), timeout=timeout)
+
+    async def receive(self, **options: Any) -> JSON:
+        """Send a receive on several queues."""
+        return await self._http.request("POST", "", root="/v1/receive", **options)
 
     async def list_queues(self) -> list[str]:
         names: list[str] = []

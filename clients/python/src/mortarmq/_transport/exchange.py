@@ -11,6 +11,9 @@ from yarl import URL
 
 from .secret import SecretBytes
 
+#: Almost all paths begin with it.
+TOPICS = "/v1/topics"
+
 #: As in aiohttp. A firewall may have forgotten an older connection, and a name may have moved.
 FRESH_SECONDS = 15
 
@@ -30,7 +33,7 @@ class Exchange:
 
     def __init__(self, url: str) -> None:
         parts = URL(url)
-        self._prefix = parts.raw_path.rstrip("/") + "/v1/topics"
+        self._prefix = parts.raw_path.rstrip("/")
         # A firewall is to treat all of our requests alike.
         self._headers = (
             f"Host: {parts.raw_authority}\r\nUser-Agent: {SERVER_SOFTWARE}\r\nAccept: */*\r\n"
@@ -44,11 +47,13 @@ class Exchange:
         self.status = 0
         self.keep_alive = False
 
-    def begin(self, method: str, path: str, headers: Mapping[str, str], body: bytes) -> bytes:
+    def begin(
+        self, method: str, path: str, headers: Mapping[str, str], body: bytes, root: str = TOPICS
+    ) -> bytes:
         """Return the bytes of the next request. Its path and headers are escaped already."""
         self.status, self.keep_alive = 0, False
         self._fields.clear()
-        head = f"{method} {self._prefix}{path} HTTP/1.1\r\n{self._headers}"
+        head = f"{method} {self._prefix}{root}{path} HTTP/1.1\r\n{self._headers}"
         for name, value in headers.items():
             head += f"{name}: {value}\r\n"
         if method != "GET":

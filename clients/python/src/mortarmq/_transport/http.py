@@ -33,7 +33,7 @@ from .connector import Connector
 from .dev import dev_url, warn_of_ignored
 from .direct import Direct
 from .events import NETWORK_ERRORS, EventSource
-from .exchange import Broken, Response
+from .exchange import TOPICS, Broken, Response
 from .files import load_tls
 from .flight import Flight, Try
 from .lineages import Lineages
@@ -273,6 +273,7 @@ class _Pool:
         headers: dict[str, str],
         body: bytes,
         limits: _Limits,
+        root: str,
     ) -> Response:
         """Make one try on a channel."""
         began, idle = time.monotonic(), self.channels[url]
@@ -280,7 +281,7 @@ class _Pool:
             idle[-1].close()
         channel = idle.pop() if idle else await self._open_channel(url, limits)
         self.connector.route, self.connector.used = channel.route, began
-        data = channel.exchange.begin(method, path, headers, body)
+        data = channel.exchange.begin(method, path, headers, body, root)
         left = began + limits.total - time.monotonic()
         response = await channel.request(data, limits.silence or math.inf, left)
         self.has_cookies |= bool(channel.exchange.header(b"set-cookie"))
@@ -456,6 +457,8 @@ class Http:
         headers: Mapping[str, str] | None = None,
         tried: list[Try] | None = None,
         on_unknown: Callable[[], object] | None = None,
+        is_final: Callable[[MortarMQError], bool] | None = None,
+        root: str = TOPICS,
     ) -> JSON:
         """Send a request until a broker serves or refuses it.
 
@@ -464,6 +467,7 @@ class Http:
         `move_on` at once. `items` has the numbers of items that the answer may have.
         A try in `tried` is taken out, and counts as the first. `on_unknown` is called on
         the I/O loop after each try that has failed, but may have had its effect.
+        `is_final` selects errors that are raised although they look like an outage.
         """
         if query and (given := {name: v for name, v in query.items() if v is not None}):
             path += "?" + urlencode(given, errors="surrogateescape")
@@ -493,7 +497,9 @@ class Http:
                     url = self._urls[index]
                     if isinstance(outcome, Broken):
                         raise _no_answer(url, outcome)
-                    response = outcome or await self._try(method, url, path, data, own, limits)
+                    response = outcome or await self._try(
+                        method, url, path, data, own, limits, root
+                    )
                     status, text, lineage = response
                     self.lineages.on_response(self._shown_urls[index], status, lineage)
                     if status == 401:
@@ -506,6 +512,8 @@ class Http:
                     if error.status != 401 or self._token.reread() == token:
                         raise
                 except UnavailableError as error:
+                    if is_final and is_final(error):
+                        raise
                     if isinstance(error.__cause__, aiohttp.ClientConnectorCertificateError):
                         untrusted.add(index)
                         if len(untrusted) == len(self._urls) and not self._served:
@@ -554,7 +562,7 @@ class Http:
         )
         try:
             response = await pool.session.get(
-                URL(f"{url}/v1/topics{path}", encoded=True),
+                URL(url + TOPICS + path, encoded=True),
                 headers=self._headers(path, math.inf) | {"Last-Event-ID": cursor},
                 timeout=limits,
                 allow_redirects=False,
@@ -612,16 +620,17 @@ class Http:
         data: bytes | None,
         headers: dict[str, str],
         limits: _Limits,
+        root: str,
     ) -> Response:
         headers = self._headers(path, limits.total) | headers
         try:
             pool = self._open()
             is_large = data and len(data) > _CHANNEL_BYTES_MAX
             if not (is_large or self._needs_aiohttp(pool) or pool.connector.force_close):
-                return await pool.request(method, url, path, headers, data or b"", limits)
+                return await pool.request(method, url, path, headers, data or b"", limits, root)
             async with pool.session.request(
                 method,
-                URL(f"{url}/v1/topics{path}", encoded=True),
+                URL(url + root + path, encoded=True),
                 data=io.BytesIO(data) if data and len(data) > _WRITE_BYTES_MAX else data,
                 headers=headers,
                 timeout=limits.for_aiohttp(),

@@ -1,4 +1,4 @@
-"""A worker's side of the protocol: receive, renew, settle. It runs on the I/O loop."""
+"""A worker's side of the protocol: start, renew, settle. It runs on the I/O loop."""
 
 from __future__ import annotations
 
@@ -7,7 +7,6 @@ import contextlib
 import enum
 import json
 import math
-import os
 import re
 import time
 from base64 import b64encode
@@ -37,17 +36,14 @@ from .outcomes import (
 )
 from .runner import Runner
 from .suspects import turns
+from .watchers import Watchers
 
-_RECEIPTS_MAX = 1024
+RECEIPTS_MAX = 1024
 # This keeps a renewal below 16 KiB, which a broker accepts even when it is short of memory.
 _RENEWALS_MAX = 200
 _PROGRESS_SECONDS = 0.5
-# The long poll of a queue that shares its slots. It may outlast the last free one.
-_SHARED_POLL_SECONDS = 1
 # A job that has found no slot for this long is left to other workers.
 _SLOT_SECONDS = 3
-# Acks and receives go apart for this long after a request for both has failed.
-_APART_SECONDS = 30
 # The longest that an ack waits for the jobs that are about to end.
 _GATHER_SECONDS = 0.002
 # In base64 this stays below 1 MiB, the default limit of nginx.
@@ -74,17 +70,25 @@ class SharedSlots(Protocol):
     """A worker's slots, as each of its queues sees them."""
 
     concurrency: int
-    shared: bool
     logs_stop: bool
     runner: Runner
     ahead: Ahead | None
 
     def free(self) -> int: ...
-    def claim(
-        self, queue: str, free: int, wait: float
-    ) -> contextlib.AbstractContextManager[int]: ...
     def changed(self) -> None: ...
-    def fail(self, error: BaseException) -> None: ...
+    def spawn(self, call: Coroutine[Any, Any, None]) -> asyncio.Task[None]: ...
+
+
+class Intake(Protocol):
+    """The `Receiver` that brings a queue's jobs."""
+
+    source: Source
+    #: Acks shall wait, so that they can ask for the next jobs.
+    keeps_acks: bool
+    changed: Callable[[], None]
+
+    def is_asking(self) -> bool: ...
+    def send_kept(self) -> None: ...
 
 
 class _State(enum.IntEnum):
@@ -148,11 +152,6 @@ def _report_of(job: HeldJob) -> tuple[str | None, int]:
     return job.progress, job.log.written if job.log else 0
 
 
-def _wake(future: asyncio.Future[None]) -> None:
-    if not future.done():
-        future.set_result(None)
-
-
 def _lease_asked(text: str | None) -> float:
     """Return the seconds of a lease in a simple form, or else of the broker's default."""
     simple = re.fullmatch(r"(\d+)(m?)s", text or "")
@@ -165,49 +164,40 @@ class Leases:
     A job is in `_held` from its receive until the broker has answered its ack or
     nack, and only `_move` changes its state. Only the broker says that a lease is
     lost, because leases stand still in an outage.
-
-    While `_receive` waits for a slot it keeps the acks, so that they ask for the next
-    jobs. It calls `_send_kept` before it waits for anything but such a request or `_gather`.
-    Beside jobs that it holds ahead, it keeps them until the refill or until those go back.
     """
+
+    intake: Intake  # a receiver sets it
 
     def __init__(
         self,
         queue: str,
         call: Callable[..., Awaitable[JSON]],
         slots: SharedSlots,
-        query: dict[str, str | None],
+        lease: str | None,
     ) -> None:
-        self._queue = queue
+        self.queue = queue
+        self.post = partial(call, "POST")
+        self.lease_seconds = _lease_asked(lease)  # until a delivery tells
+        self.may_create = True  # a queue that is deleted later stays deleted
+        self.watchers = Watchers()
+        self._until = self.watchers.until
         self._call = call
-        self._post = partial(call, "POST")
         self._slots = slots
+        self._spawn = slots.spawn
         self._concurrency = slots.concurrency
-        self._query = query
         self._runner = slots.runner
         self._ahead = slots.ahead
-        self._source = Source(self._start_held, lambda job: self._give_back(self._held[job]))
-        if self._ahead:
-            self._ahead.sources.append(self._source)
         self._turn = turns.get()
         self._held: dict[HeldJob, _Lease] = {}
         self._counts = [0] * len(_State)
         self._senders: set[Nack | None] = set()  # the kinds for which `_settle_all` runs
-        self._lease_seconds = _lease_asked(query["lease"])  # until a delivery tells
-        self._receive_key = ""  # of a receive whose answer is outstanding
-        self._receive_max = 0  # its `max`, if it has asked ahead
-        self._watchers: list[tuple[Callable[[], object], asyncio.Future[None]]] = []
-        self._may_create = True  # a queue that is deleted later stays deleted
-        self._keeps_acks = False
         self._kept: dict[_Lease, None] = {}  # also those under way; `_settle_all` skips them
-        self._apart_until = 0.0
-        self._ack_seconds = 0.0  # of the last ack that asked for jobs
         self._run_seconds = math.inf  # of the last job
-        self._has_next = False  # the broker of the last delivery lets an ack ask for jobs
+        self._isolation: asyncio.Task[None] | None = None  # runs a suspect
+        self._isolated: _Lease | None = None  # that suspect
         self._lookups: set[asyncio.Task[None]] = set()
         self._callbacks: set[asyncio.Task[None]] = set()
         self._stops = 0
-        self._failed = False
         self._is_verbose = log.isEnabledFor(DEBUG)  # on the I/O loop it could take a lock
 
     def stop(self, now: bool) -> None:
@@ -215,14 +205,17 @@ class Leases:
         self._stops = max(self._stops, 2 if now else 1)
         self.changed()
 
-    async def run(self, grace: float) -> None:
-        """Work until `stop`, or until the broker refuses this worker."""
+    async def run(self, grace: float, receiving: asyncio.Task[None]) -> None:
+        """Work until `stop`. `receiving` ends when no more jobs can arrive."""
         self._turn.members.add(self)
         renewer = self._spawn(self._renew())
         reporter = self._spawn(self._report_progress())
         try:
-            await self._work()
-            recall = self._spawn(self._recall())
+            await self._until(lambda: self._stops)
+            if self._isolation:
+                self._isolation.cancel()
+            for lease in self._in(_State.RECEIVED):
+                self._give_back(lease)
             if self._handlers() and self._slots.logs_stop:
                 note(WARNING, "stopping: waiting up to %g s for running jobs", grace)
 
@@ -240,7 +233,7 @@ class Leases:
                 )
                 self._settle(lease, RELEASE)
 
-            await asyncio.wait([recall])
+            await asyncio.wait([receiving])
             if not await self._until(lambda: not self._held, _SETTLE_SECONDS):
                 note(WARNING, "%d jobs are not settled, and will run again", len(self._held))
             if not await self._until(lambda: not self._callbacks, _CALLBACK_SECONDS):
@@ -254,23 +247,7 @@ class Leases:
             for task in renewer, reporter, *self._callbacks:
                 task.cancel()
 
-    async def _work(self) -> None:
-        """Receive until a stop, except while another worker's suspect needs the process."""
-        while not self._stops:
-            receiver = self._spawn(self._receive())
-            await self._until(lambda: not self._may_receive())
-            receiver.cancel()
-            if self._ahead:
-                self._ahead.give_back()
-            await asyncio.wait([receiver])
-            self._send_kept()
-            for lease in self._in(_State.RECEIVED):
-                self._give_back(lease)
-            if not self._stops:
-                await asyncio.wait([self._spawn(self._recall())])
-                await self._until(lambda: self._stops or self._may_receive())
-
-    def _may_receive(self) -> bool:
+    def may_receive(self) -> bool:
         return not self._stops and not self._turn.pauses(self)
 
     def _move(self, lease: _Lease, state: _State) -> None:
@@ -301,150 +278,82 @@ class Leases:
         return self._counts[_State.RUNNING] + self._counts[_State.LOST]
 
     def is_quiet(self, since: float) -> bool:
-        if self._receive_key or len(self._held) > self._handlers():
+        if self.intake.is_asking() or len(self._held) > self._handlers():
             return False
         return all(lease.began < since for lease in self._in(_State.RUNNING))
 
-    def _spawn(self, call: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
-        """Start a task whose failure stops the worker."""
-
-        def check(task: asyncio.Task[None]) -> None:
-            if not task.cancelled() and (error := task.exception()):
-                self._failed = True
-                self._slots.fail(error)
-
-        task = spawn(call)
-        task.add_done_callback(check)
-        return task
-
-    async def _until(self, holds: Callable[[], object], timeout: float | None = None) -> bool:
-        if holds():
-            return True
-        loop = asyncio.get_running_loop()
-        future = loop.create_future()
-        self._watchers.append((holds, future))
-        timer = None
-        if timeout is not None and timeout < math.inf:
-            timer = loop.call_later(timeout, _wake, future)
-        try:
-            await future  # it resumes a round of the loop sooner than asyncio.wait
-        finally:
-            self._watchers.remove((holds, future))
-            if timer:
-                timer.cancel()
-        return bool(holds())
-
     def changed(self) -> None:
-        for holds, future in self._watchers:
-            if not future.done() and holds():
-                future.set_result(None)
+        self.watchers.changed()
+        self.intake.changed()
 
-    def _patience(self) -> float:
+    def patience(self) -> float:
         """How long a node may be silent, so that another one can still save the lease."""
-        return min(max(self._lease_seconds / 2, 1), 10)
+        return min(max(self.lease_seconds / 2, 1), 10)
 
     def unstarted(self) -> int:
         return self._counts[_State.RECEIVED]
 
-    def _piled_acks(self) -> int:
+    def piled_acks(self) -> int:
         """A slot is free before its ack is answered, but acks and callbacks must not pile up."""
         allowed = self._concurrency + (2 * self._ahead.window.size if self._ahead else 0)
         piled_callbacks = len(self._callbacks) - self._concurrency
         return max(self._counts[_State.SETTLING] - allowed, piled_callbacks, 0)
 
-    def _free_slots(self) -> int:
-        return self._slots.free() - self._piled_acks()
+    def has_kept(self) -> bool:
+        return bool(self._kept)
 
-    def _wants_jobs(self) -> bool:
-        if self._ahead:
-            if self._receive_max:  # its answer was lost, and the leases of its jobs would expire
-                return self._may_receive()
-            if self._ahead.wants_refill(self._source) and not self._piled_acks():
-                return self._may_receive()
-            if self._ahead.has_jobs():  # they get the next free slot
-                return False
-        return self._free_slots() > 0 and self._may_receive()
+    def holds_ahead(self) -> bool:
+        return self._counts[_State.AHEAD] > 0
 
-    def _has_acks_due(self) -> bool:
-        return bool(self._kept) and not self._counts[_State.AHEAD]
+    @property
+    def has_suspect(self) -> bool:
+        """The queue gets no further jobs until its suspect has run."""
+        return self._isolation is not None
 
-    async def _receive(self) -> None:
-        wait = 0.0  # the first answer says at once that the queue exists
-        leases: list[_Lease] = []
-        while True:
-            if self._slots.shared and self._free_slots() <= 0:
-                wait = 0  # jobs may pile up meanwhile
-            self._keeps_acks = self._has_next and time.monotonic() >= self._apart_until
-            await self._until(lambda: self._has_acks_due() or self._wants_jobs())
-            works_ahead = self._ahead and self._ahead.wants_refill(self._source)
-            if self._kept and self._counts[_State.RUNNING] and not works_ahead:
-                await self._gather(leases)
-            if not self._wants_jobs():  # another queue has the slot, or its process has ended
-                self._send_kept()
-                continue
-            if self._kept:
-                wait = 0
-            # With the same key, a repeat gets the jobs whose answer was lost.
-            self._receive_key = self._receive_key or os.urandom(16).hex()
-            asked = time.monotonic()
-            try:
-                if self._ahead:
-                    leases = await self._lease_ahead(self._ahead, wait)
-                else:
-                    with self._slots.claim(self._queue, self._free_slots(), wait) as most:
-                        leases = await self._lease(most, wait)
-            except UnavailableError:
-                continue
-            if leases and time.monotonic() - asked > self._lease_seconds:
-                # This process may have been suspended, and the jobs be with another worker.
-                self._send_kept()
-                await self._extend(leases)
-            # A short poll ends before a lease that a frozen node has granted does.
-            wait = min(self._lease_seconds / 3, 20)
-            if self._slots.shared:
-                wait = 0 if leases else min(wait, _SHARED_POLL_SECONDS)
+    def admit(self, items: list[JSON], version: str | None) -> list[HeldJob]:
+        """Hold the jobs of a receive's answer."""
+        now, jobs = time.monotonic(), []
+        for item in items:
+            self.lease_seconds = item["lease_ms"] / 1000
+            item["topic"] = self.queue
+            is_suspect, held_until = item.get("suspect", False), now + self.lease_seconds
+            lease = _Lease(HeldJob(item), item["receipt"], is_suspect, now, held_until)
+            lease.job.version = version
+            self._held[lease.job] = lease
+            jobs.append(lease.job)
+        self._counts[_State.RECEIVED] += len(jobs)
+        self.changed()
+        return jobs
 
-            leases = [lease for lease in leases if lease.state is _State.RECEIVED]
-            suspects = [lease for lease in leases if lease.suspect]
-            for lease in suspects[1:]:
-                self._give_back(lease)
-            others = [lease for lease in leases if not lease.suspect]
-            if self._ahead:
-                others = self._hold(self._ahead, others)
-            await self._start_all(others)
-            if self._ahead:
-                self._ahead.start_held()
-            if suspects:
-                self._send_kept()
-                await self._run_alone(suspects[0])
+    async def place(self, jobs: list[HeldJob], asked_at: float) -> None:
+        """Start the jobs of a receive, or let them wait for a slot."""
+        leases = self._leases_of(jobs)
+        if time.monotonic() - asked_at > self.lease_seconds:
+            # This process may have been suspended, and the jobs be with another worker.
+            self.intake.send_kept()
+            await self._extend(leases)
 
-    async def _lease_ahead(self, ahead: Ahead, wait: float) -> list[_Lease]:
-        """Receive jobs for the free slots, and for the window."""
-        source = self._source
-        free = 0 if ahead.has_jobs() else max(self._free_slots(), 0)
-        if not free or self._receive_max:
-            wait = 0
-        # A long poll would keep its part of the window from the other queues.
-        extra = 0 if wait and self._slots.shared else ahead.room(source)
-        extra = max(min(extra, _RECEIPTS_MAX - free), self._receive_max - free, 0)
-        try:
-            with (
-                self._slots.claim(self._queue, free, wait) as most,
-                ahead.receiving(source, extra, wait),
-            ):
-                leases = await self._lease(most + extra, wait, ahead=extra)
-        except InvalidError:
-            if not extra:
-                raise
-            source.may_wait = source.has_more = False  # the node is of an older release
-            self._receive_max = 0
-            return []
-        # The repeat of a receive may bring jobs that were meant to be held, without saying so.
-        urgent = [lease for lease in leases if not may_wait(lease.job)]
-        for lease in urgent[max(most, self._runner.free()) :]:
+        leases = [lease for lease in leases if lease.state is _State.RECEIVED]
+        suspects = [lease for lease in leases if lease.suspect]
+        for lease in suspects[1:]:
             self._give_back(lease)
-        ahead.on_answer(source, [lease.job for lease in leases], most + extra)
-        return leases
+        others = [lease for lease in leases if not lease.suspect]
+        if self._ahead:
+            others = self._hold(self._ahead, others)
+        await self._start_all(others)
+        if self._ahead:
+            self._ahead.start_held()
+        if suspects:
+            self._isolated = suspects[0]
+            self._isolation = self._spawn(self._run_alone(suspects[0]))
+            self._isolation.add_done_callback(self._end_isolation)
+
+    def _leases_of(self, jobs: list[HeldJob]) -> list[_Lease]:
+        return [self._held[job] for job in jobs if job in self._held]
+
+    def _end_isolation(self, _: object) -> None:
+        self._isolation = self._isolated = None
+        self.changed()
 
     def _hold(self, ahead: Ahead, leases: list[_Lease]) -> list[_Lease]:
         """Hold the jobs that have no slot, and return the others."""
@@ -457,22 +366,23 @@ class Leases:
                 others.append(lease)
             else:
                 self._move(lease, _State.AHEAD)
-                ahead.hold(self._source, lease.job)
+                ahead.hold(self.intake.source, lease.job)
         return others
 
-    def _start_held(self, job: HeldJob) -> None:
-        if job.cancelled or not self._may_receive():
+    def start_held(self, job: HeldJob) -> None:
+        if job.cancelled or not self.may_receive():
             self._give_back(self._held[job])
         else:
             self._start(self._held[job])
 
-    async def _gather(self, latest: list[_Lease]) -> None:
+    async def gather(self, jobs: list[HeldJob], request_seconds: float) -> None:
         """Let the latest jobs end, if jobs are shorter than a request.
 
         Otherwise the slots fall into two groups, each of which waits for the other's request.
         """
-        limit = min(self._ack_seconds, _GATHER_SECONDS)
-        if self._run_seconds < limit:
+        limit = min(request_seconds, _GATHER_SECONDS)
+        if self._counts[_State.RUNNING] and self._run_seconds < limit:
+            latest = self._leases_of(jobs)
             await self._until(lambda: all(each.state > _State.RUNNING for each in latest), limit)
 
     async def _start_all(self, leases: list[_Lease]) -> None:
@@ -481,7 +391,7 @@ class Leases:
         free = self._runner.free()
         for lease in leases:
             while free <= 0 and (left := deadline - time.monotonic()) > 0:
-                self._send_kept()
+                self.intake.send_kept()
                 await self._until(lambda: self._runner.free() > 0, left)
                 free = self._runner.free()
             if lease.state is not _State.RECEIVED:
@@ -492,106 +402,64 @@ class Leases:
             else:
                 self._give_back(lease)
 
-    async def _lease(
-        self, most: int, wait: float, timeout: float | None = None, ahead: int = 0
-    ) -> list[_Lease]:
-        query = {**self._query, "max": min(most, _RECEIPTS_MAX)}
-        if ahead:
-            query["ahead"] = ahead
-            self._receive_max = most
-        version = self._runner.version()
-        items = await self._ack_and_receive(query, version) if self._kept else None
-        if items is None:
-            self._send_kept()
-            answer = await self._post(
-                "/receive",
-                {**query, "wait": duration(wait)},
-                key=self._receive_key,
-                version=version,
-                wait=wait,
-                patience=self._patience(),
-                timeout=timeout,
-                items=range(_RECEIPTS_MAX + 1),
-                create=self._may_create and not self._stops,
-            )
-            items = answer["items"]
-        self._receive_key, self._receive_max = "", 0
-        self._may_create = False
-        now = time.monotonic()
-        leases = []
-        for item in items:
-            self._lease_seconds = item["lease_ms"] / 1000
-            self._has_next = "failures" in item  # 0.4.0 has neither
-            item["topic"] = self._queue
-            is_suspect, held_until = item.get("suspect", False), now + self._lease_seconds
-            lease = _Lease(HeldJob(item), item["receipt"], is_suspect, now, held_until)
-            lease.job.version = version
-            self._held[lease.job] = lease
-            leases.append(lease)
-        self._counts[_State.RECEIVED] += len(leases)
-        self.changed()
-        return leases
-
-    async def _ack_and_receive(self, query: JSON, version: str | None) -> list[JSON] | None:
-        """Send kept acks, and return the jobs that are ready. None asks for a plain receive.
+    async def ack_with_next(self, receive: JSON, key: str, version: str | None) -> JSON:
+        """Send kept acks that carry a receive. Return the answer, which is empty after a failure.
 
         It handles no failure. Plain requests repeat each part, and know what to do
         about a lost answer, a proxy's limit or a broker that lacks `next`.
         """
         batch = _one_request(self._kept)
-        body = {"receipts": [lease.receipt for lease in batch], **_outcomes(batch), "next": query}
-        items: list[JSON] | None = None
-        began = time.monotonic()
-        with contextlib.suppress(MortarMQError):
-            answer = await self._post(
+        body = {"receipts": [each.receipt for each in batch], **_outcomes(batch), "next": receive}
+        try:
+            answer = await self.post(
                 "/ack",
                 body=body,
-                key=self._receive_key,
+                key=key,
                 version=version,
-                timeout=self._patience(),
+                timeout=self.patience(),
                 repeatable=False,
                 items=[len(batch)],
                 made_calls=_made_calls(batch),
                 on_unknown=partial(_note_unknown, batch),
             )
-            self._ack_seconds = time.monotonic() - began
-            items = answer.get("next")
-            for lease, item in zip(batch, answer["items"], strict=True):
-                del self._kept[lease]
-                if "error" in item:
-                    lease.may_be_stored |= error_of(item["error"]).outcome_unknown
-                    self._set_outcome(lease, lease.outcome)
-                else:
-                    self._settled(lease)
-        if items is None:
-            self._apart_until = time.monotonic() + _APART_SECONDS
-        return items
+        except MortarMQError:
+            return {}
+        for lease, item in zip(batch, answer["items"], strict=True):
+            del self._kept[lease]
+            if "error" in item:
+                lease.may_be_stored |= error_of(item["error"]).outcome_unknown
+                self._set_outcome(lease, lease.outcome)
+            else:
+                self._settled(lease)
+        self.watchers.changed()
+        return answer
 
-    def _send_kept(self) -> None:
-        """Let the kept acks, and later ones, go by themselves."""
-        kept, self._kept, self._keeps_acks = self._kept, {}, False
+    def send_kept(self) -> None:
+        """Let the kept acks go by themselves."""
+        kept, self._kept = self._kept, {}
         for lease in kept:
             self._set_outcome(lease, lease.outcome)
 
-    async def _recall(self) -> None:
-        """Give back the jobs that were on their way when the last receive was abandoned."""
-        if self._receive_key and not self._failed:
-            most = max(self._concurrency, self._receive_max)
-            with contextlib.suppress(MortarMQError):
-                for lease in await self._lease(most, 0, _CLEANUP_SECONDS, most - self._concurrency):
-                    self._give_back(lease)
+    def give_back(self, job: HeldJob) -> None:
+        self._give_back(self._held[job])
+
+    def give_back_unstarted(self) -> None:
+        """Give back the jobs that have found no slot. A suspect goes on waiting for its turn."""
+        for lease in self._in(_State.RECEIVED):
+            if lease is not self._isolated:
+                self._give_back(lease)
 
     def _give_back(self, lease: _Lease) -> None:
         # Without a delay, a suspect would come straight back while the turn is taken.
         postpone = lease.suspect and self._turn.owner and not self._stops
-        knows_unseen = may_wait(lease.job) or self._source.may_wait
+        knows_unseen = may_wait(lease.job) or self.intake.source.may_wait
         release = _UNSEEN if knows_unseen and not lease.suspect else RELEASE
         self._settle(lease, _POSTPONE if postpone else release)
         self._slots.changed()
 
     async def _run_alone(self, suspect: _Lease) -> None:
         """Run a job that may kill the process, so that it costs no other job an attempt."""
-        stuck, turn = _STUCK_LEASES * self._lease_seconds, self._turn
+        stuck, turn = _STUCK_LEASES * self.lease_seconds, self._turn
         if self._ahead:
             self._ahead.give_back()
         await self._until(lambda: turn.owner or len(self._held) <= 1, stuck)
@@ -627,7 +495,7 @@ class Leases:
         last: list[asyncio.Task[None]] = []
         while True:
             await self._until(lambda: self._held)
-            period = min(self._lease_seconds / 4, _RENEWAL_SECONDS_MAX)
+            period = min(self.lease_seconds / 4, _RENEWAL_SECONDS_MAX)
             await asyncio.sleep(period)
             old = time.monotonic() - period / 4
             renewed = self._in(_State.RECEIVED, _State.AHEAD, _State.RUNNING, _State.SETTLING)
@@ -639,8 +507,8 @@ class Leases:
             ]
 
     async def _extend(self, leases: list[_Lease], move_on: bool = False) -> None:
-        fields = {"lease": duration(self._lease_seconds)}
-        held_until = time.monotonic() + self._lease_seconds
+        fields = {"lease": duration(self.lease_seconds)}
+        held_until = time.monotonic() + self.lease_seconds
         errors = await self._post_receipts(
             "/extend", leases, lambda _: fields, timeout=_RENEWAL_TIMEOUT_SECONDS, move_on=move_on
         )
@@ -667,7 +535,7 @@ class Leases:
         def fields(leases: list[_Lease]) -> JSON:
             texts = {lease.receipt: lease.job.progress for lease in leases}
             progress = {receipt: json.loads(text) for receipt, text in texts.items() if text}
-            return {"lease": duration(self._lease_seconds), "progress": progress, **_logs(leases)}
+            return {"lease": duration(self.lease_seconds), "progress": progress, **_logs(leases)}
 
         while True:
             await self._until(lambda: self._held)
@@ -694,7 +562,7 @@ class Leases:
         async def post(part: list[_Lease]) -> list[MortarMQError | None]:
             body = {"receipts": [lease.receipt for lease in part], **fields(part)}
             of_ack = {"made_calls": _made_calls(part)} if path == "/ack" else {}
-            answer = await self._post(path, body=body, items=[len(part)], **of_ack, **options)
+            answer = await self.post(path, body=body, items=[len(part)], **of_ack, **options)
             return [error_of(i["error"]) if "error" in i else None for i in answer["items"]]
 
         return await in_halves(leases, post)
@@ -714,8 +582,9 @@ class Leases:
         self._move(lease, _State.SETTLING)
         outcome = without_repeat(lease.job, outcome)
         # The ack of a last attempt must not wait for a refill: a crash would make the job dead.
-        is_urgent = (self._counts[_State.AHEAD] or self._source.asked) and not may_wait(lease.job)
-        if self._keeps_acks and not is_urgent and not isinstance(outcome, Nack):
+        has_refill = self.intake.source.asked or (self._ahead and self._ahead.has_jobs())
+        is_urgent = has_refill and not may_wait(lease.job)
+        if self.intake.keeps_acks and not is_urgent and not isinstance(outcome, Nack):
             lease.outcome = outcome
             self._kept[lease] = None
         else:
@@ -736,7 +605,7 @@ class Leases:
                 await self._send_step_requests(lease)
             on_unknown = partial(_note_unknown, batch)
             errors = await self._post_receipts(
-                path, batch, _outcomes, patience=self._patience(), on_unknown=on_unknown
+                path, batch, _outcomes, patience=self.patience(), on_unknown=on_unknown
             )
             for lease, error in zip(batch, errors, strict=True):
                 lease.may_be_stored |= bool(error and error.outcome_unknown)
@@ -756,9 +625,7 @@ class Leases:
             body = {"receipt": lease.receipt, **json.loads(request)}
             while lease.state is _State.SETTLING:
                 try:
-                    await self._post(
-                        "/step", body=body, may_be_empty=True, patience=self._patience()
-                    )
+                    await self.post("/step", body=body, may_be_empty=True, patience=self.patience())
                 except MortarMQError as error:
                     # After a refusal the nack counts against the job, as a crash would.
                     if isinstance(error, UnavailableError) and not _is_blocked(lease, error):
@@ -848,7 +715,7 @@ def _one_request(leases: Iterable[_Lease]) -> list[_Lease]:
     for lease in leases:
         size += len(lease.outcome) if isinstance(lease.outcome, bytes) else 0
         size += lease.job.log.size() if lease.job.log else 0
-        if len(batch) == _RECEIPTS_MAX or (batch and size > _RESULTS_BYTES_MAX):
+        if len(batch) == RECEIPTS_MAX or (batch and size > _RESULTS_BYTES_MAX):
             break
         batch.append(lease)
     return batch

@@ -1,9 +1,12 @@
 """Shares the slots of one worker among its queues. It runs on the I/O loop.
 
-A queue that had jobs last time reserves all free slots, and receives without
-waiting. Such queues take turns. An empty queue reserves nothing, and waits for
-one job. So only that job can arrive while all slots are taken, unless the
-worker works ahead.
+Normally one receiver asks for the jobs of all queues, so the broker gives a job only to a
+worker that has a free slot.
+
+With an older broker, each queue has a receiver. A queue that had jobs last time reserves
+all free slots, and receives without waiting. Such queues take turns. An empty queue reserves
+nothing, and waits for one job. So only that job can arrive while all slots are taken, unless
+the worker works ahead.
 """
 
 from __future__ import annotations
@@ -17,8 +20,10 @@ from .._loop import io_loop, spawn
 from .._queues.held import HeldJob
 from .._values import JSON
 from .ahead import Ahead
+from .joint import QUEUES_MAX, Joint
 from .leases import Leases
 from .outcomes import Outcome
+from .receiver import Receiver
 from .runner import Runner
 
 #: What a worker does before its first receive. A stop cancels it.
@@ -38,20 +43,25 @@ class Slots:
         concurrency: int,
         query: dict[str, str | None],
         work_ahead: bool,
+        joint: Joint | None,
     ) -> None:
         self.concurrency = concurrency
-        self.shared = len(calls) > 1
+        self.shared = False
         self.stopping = False
         self.logs_stop = True
         self.ahead = Ahead(concurrency, self.free) if work_ahead else None
         self.runner = make_runner(self)
-        # In the order of their turns.
-        self._queues = {name: Leases(name, call, self, query) for name, call in calls.items()}
-        self._reserved: dict[str, int] = {}
+        lease = query["lease"]
+        self._queues = {name: Leases(name, call, self, lease) for name, call in calls.items()}
+        self._query = query
+        self._joint = joint if 1 < len(calls) <= QUEUES_MAX else None
+        self._receivers: list[Receiver] = []  # in the order of their turns
+        self._reserved: dict[Receiver, int] = {}
         self._loop = io_loop()
         self._telling = False
         self._preparing: asyncio.Task[None] | None = None
         self._failure: BaseException | None = None
+        self._make_receivers()
 
     async def run(self, grace: float, prepare: Prepare | None) -> None:
         """Work until `stop` or `fail`."""
@@ -61,11 +71,33 @@ class Slots:
                 self._preparing = spawn(prepare())
                 with contextlib.suppress(asyncio.CancelledError):
                     await self._preparing
-            await asyncio.gather(*(leases.run(grace) for leases in self._queues.values()))
+            receiving = self.spawn(self._receive())
+            await asyncio.gather(*(each.run(grace, receiving) for each in self._queues.values()))
         finally:
             await self.runner.close()
         if self._failure:
             raise self._failure
+
+    async def _receive(self) -> None:
+        """Run the receivers, and replace them when the broker has gained or lost the joint one."""
+        while True:
+            await asyncio.gather(*(receiver.run() for receiver in self._receivers))
+            if self.stopping:
+                return
+            last = self._receivers[0]
+            self._make_receivers()
+            if self.shared and self._joint and self._joint.was_served:
+                for receiver in self._receivers:
+                    receiver.inherit(last)
+
+    def _make_receivers(self) -> None:
+        parts = [self._queues]
+        if not (self._joint and self._joint.is_served):
+            parts = [{name: leases} for name, leases in self._queues.items()]
+        self._receivers = [Receiver(part, self, self._query, self._joint) for part in parts]
+        self.shared = len(parts) > 1
+        if self.ahead:
+            self.ahead.sources = [receiver.source for receiver in self._receivers]
 
     def stop(self, now: bool) -> None:
         self.stopping = True
@@ -78,31 +110,41 @@ class Slots:
         self._failure = self._failure or error
         self.stop(now=False)
 
+    def spawn(self, call: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        """Start a task whose failure stops the worker."""
+
+        def check(task: asyncio.Task[None]) -> None:
+            if not task.cancelled() and (error := task.exception()):
+                self.fail(error)
+
+        task = spawn(call)
+        task.add_done_callback(check)
+        return task
+
     def free(self) -> int:
-        free = self.runner.free()
-        for name, leases in self._queues.items():
-            free -= leases.unstarted() + self._reserved.get(name, 0)
-        return free
+        unstarted = sum(map(Leases.unstarted, self._queues.values()))
+        return self.runner.free() - unstarted - sum(self._reserved.values())
 
     @contextlib.contextmanager
-    def claim(self, queue: str, free: int, wait: float) -> Iterator[int]:
+    def claim(self, receiver: Receiver, free: int, wait: float) -> Iterator[int]:
         """Surround a receive, and yield how many jobs it may ask for."""
         if not self.shared:
             yield free
         elif wait:
             yield 1
         else:
-            self._queues[queue] = self._queues.pop(queue)
-            self._reserved[queue] = free
-            timer = self._loop.call_later(_RESERVE_SECONDS, self._unreserve, queue)
+            self._receivers.remove(receiver)
+            self._receivers.append(receiver)
+            self._reserved[receiver] = free
+            timer = self._loop.call_later(_RESERVE_SECONDS, self._unreserve, receiver)
             try:
                 yield free
             finally:
                 timer.cancel()
-                self._unreserve(queue)
+                self._unreserve(receiver)
 
-    def _unreserve(self, queue: str) -> None:
-        self._reserved[queue] = 0
+    def _unreserve(self, receiver: Receiver) -> None:
+        self._reserved.pop(receiver, None)
         self.changed()
 
     def on_outcome(self, job: HeldJob, outcome: Outcome) -> None:
@@ -122,4 +164,6 @@ class Slots:
         if self.ahead:
             self.ahead.start_held()
         for leases in self._queues.values():
-            leases.changed()
+            leases.watchers.changed()
+        for receiver in self._receivers:
+            receiver.changed()

@@ -11,11 +11,11 @@ import signal
 import socket
 import threading
 import time
-from collections.abc import Callable, Coroutine, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Iterator, Sequence
 from concurrent.futures import Future
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, TypedDict
+from typing import Any, Literal, TypedDict
 from urllib.parse import quote
 
 from typing_extensions import Self
@@ -33,11 +33,12 @@ from .._loop import (
     to_caller,
     wait_for_courier,
 )
-from .._queues.backend import Backend
+from .._queues.cluster import Cluster
 from .._queues.connection import Connection
 from .._queues.held import HeldJob
 from .._transport.http import WORKFLOWS_HEADER, segment
 from .._values import JSON, check_options
+from .joint import Joint, check_order
 from .lifespan import Lifespan, in_new_thread
 from .outcomes import Outcome
 from .output import drop_unread_output
@@ -67,6 +68,11 @@ class WorkerOptions(TypedDict, total=False):
     """While jobs are short, takes a few milliseconds of them ahead. The default is False.
 
     If the whole worker is lost, each of those loses an attempt, and more finished jobs run again.
+    """
+    queue_order: Literal["turns", "listed"]
+    """With "listed", a job starts only if no job of an earlier queue may start.
+
+    That needs a broker of 0.10.0. The default is "turns": queues with jobs take turns.
     """
 
 
@@ -116,6 +122,8 @@ class Worker:
         self._work_ahead = options.get("work_ahead", False)
         if not isinstance(self._work_ahead, bool):
             raise TypeError(f"work_ahead is True or False, not {self._work_ahead!r}")
+        self._queue_order = options.get("queue_order", "turns")
+        check_order(self._queue_order, queues)
         lease = options.get("lease")
         self._query = {
             "lease": duration(lease) if lease else None,
@@ -220,14 +228,17 @@ class Worker:
         if self._work_ahead:
             headers["Mortarmq-Work-Ahead"] = "1"
 
-        async def call(*args: Any, **options: Any) -> JSON:
-            answer = await call_for_leases(backend, headers, *args, **options)
+        async def call(send: Callable[..., Awaitable[JSON]], *args: Any, **options: Any) -> JSON:
+            answer = await call_for_leases(send, headers, *args, **options)
             self._answered_at = time.monotonic()
             return answer
 
-        calls = {queue: partial(call, queue) for queue in self._queues}
+        calls = {queue: partial(call, backend.call, queue) for queue in self._queues}
+        joint = None
+        if isinstance(backend, Cluster):
+            joint = Joint(partial(call, backend.receive), backend.create_queue, self._queue_order)
         make_runner = partial(self._make_runner, home)
-        self._slots = Slots(calls, make_runner, self._concurrency, query, self._work_ahead)
+        self._slots = Slots(calls, make_runner, self._concurrency, query, self._work_ahead, joint)
         try:
             await self._lifespan.start(in_new_thread(home))
             try:
@@ -268,18 +279,18 @@ class Worker:
 
 
 async def call_for_leases(
-    backend: Backend,
+    send: Callable[..., Awaitable[JSON]],
     headers: dict[str, str],
     *args: Any,
     version: str | None = None,
     made_calls: str = "",
     **options: Any,
 ) -> JSON:
-    """Send a request of `Leases`, some of whose options travel as headers."""
+    """Send a request of a worker, some of whose options travel as headers."""
     named = {"Mortarmq-Worker-Version": quote(version, safe="")} if version else {}
     if "1" in made_calls:
         named["Mortarmq-Made-Calls"] = made_calls
-    return await backend.call(*args, headers=headers | named, **options)
+    return await send(*args, headers=headers | named, **options)
 
 
 def route_to(handler: Handler) -> Router:

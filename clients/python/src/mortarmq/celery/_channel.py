@@ -69,7 +69,7 @@ class Channel(virtual.Channel):  # type: ignore[misc]
         self._event_exchanges: set[str] = connection.event_exchanges
         self._callbacks: dict[str, tuple[Callable[[virtual.Message], None], bool]] = {}
         self._followers: dict[str, list[asyncio.Task[None]]] = {}
-        self._served: set[str] = set()
+        self._served: dict[str, None] = {}  # in the order of the worker's list
         self._prefetch = 0
         self._pid = os.getpid()
 
@@ -194,7 +194,7 @@ class Channel(virtual.Channel):  # type: ignore[misc]
         if self._topics_of(queue):
             self._follow(queue)
         else:
-            self._served.add(queue)
+            self._served[queue] = None
             self.inbox.post(self._serve)  # by then, the consumer has named all its queues
 
     def basic_cancel(self, consumer_tag: str) -> None:
@@ -202,7 +202,7 @@ class Channel(virtual.Channel):  # type: ignore[misc]
         self._callbacks.pop(queue, None)
         self._unfollow(queue)
         if queue in self._served:
-            self._served.remove(queue)
+            del self._served[queue]
             self.deliveries.serve((), 0)
             self.inbox.post(self._serve)
 

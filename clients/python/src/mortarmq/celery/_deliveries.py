@@ -15,6 +15,7 @@ from celery.worker.state import revoked
 from .._loop import Mailbox, io_loop, spawn
 from .._queues.held import CancelReason, HeldJob
 from .._transport.http import WORKFLOWS_HEADER
+from .._worker.joint import Joint, check_order
 from .._worker.outcomes import RELEASE, Outcome
 from .._worker.slots import Slots
 from .._worker.worker import call_for_leases
@@ -71,6 +72,7 @@ class Deliveries:
 
     def serve(self, queues: Iterable[str], prefetch: int) -> None:
         names = {self._broker.name_of(queue): queue for queue in queues}
+        check_order(self._broker.settings.queue_order, names)
         self._calls.put(partial(self._serve, names, prefetch or _PREFETCH_MAX))
 
     def ack_early(self, delivery: Delivery) -> None:
@@ -104,11 +106,14 @@ class Deliveries:
             self._slots.changed()
 
     def _start_slots(self) -> Slots:
-        call = partial(call_for_leases, self._broker.cluster, WORKFLOWS_HEADER)
+        cluster = self._broker.cluster
+        call = partial(call_for_leases, cluster.call, WORKFLOWS_HEADER)
         calls = {queue: partial(call, queue) for queue in self._queues}
+        receive = partial(call_for_leases, cluster.receive, WORKFLOWS_HEADER)
+        joint = Joint(receive, cluster.create_queue, self._broker.settings.queue_order)
         query = {"lease": self._broker.settings.lease, "worker": self.name}
         runner = partial(_Runner, self._free, partial(self._take, self._queues), self._cancel)
-        slots = Slots(calls, runner, self._prefetch, query, work_ahead=False)
+        slots = Slots(calls, runner, self._prefetch, query, work_ahead=False, joint=joint)
         slots.logs_stop = False  # they also stop when the worker only changes its queues
         run = spawn(self._run(slots))
         self._runs.add(run)

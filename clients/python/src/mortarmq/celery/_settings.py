@@ -13,6 +13,7 @@ from kombu.utils.url import url_to_parts
 from .._durations import duration
 from .._loop import log
 from .._values import Priority
+from .._worker.joint import QueueOrder
 
 SCHEME, TLS_SCHEME = "mortarmq", "mortarmqs"
 PORT = 7180
@@ -20,12 +21,14 @@ PORT = 7180
 # kombu repeats a publish three times, so together they outlast any election.
 _TIMEOUT_SECONDS = 10
 _LEVELS: tuple[Priority, ...] = get_args(Priority)
+_QUEUE_ORDERS: dict[str, QueueOrder] = {"round_robin": "turns", "priority": "listed"}
 _CLIENT_OPTIONS = (
     *("token", "token_file", "ca_file", "cert_file", "key_file", "server_name"),
     *("timeout", "reject_retired"),
 )
 _KNOWN_OPTIONS = (
-    *("lease", "urgent", "global_keyprefix", "queue_name_prefix", *_CLIENT_OPTIONS),
+    *("lease", "urgent", "global_keyprefix", "queue_name_prefix", "queue_order_strategy"),
+    *_CLIENT_OPTIONS,
     # kombu itself reads these.
     *("max_retries", "interval_start", "interval_step", "interval_max", "connect_retries_timeout"),
     *("errback", "callback"),
@@ -48,6 +51,7 @@ class Settings:
     prefix: str
     lease: str | None
     urgent: str | None
+    queue_order: QueueOrder
 
     @classmethod
     def of(cls, connection: Connection) -> Settings:
@@ -67,6 +71,7 @@ class Settings:
             prefix=f"{path}.{prefix}" if path else prefix,
             lease=duration(options["lease"]) if options.get("lease") else None,
             urgent=options.get("urgent"),
+            queue_order=_QUEUE_ORDERS[options.get("queue_order_strategy", "round_robin")],
         )
 
     def level(self, priority: int) -> Priority | None:
@@ -101,10 +106,10 @@ def _check(options: dict[str, Any]) -> None:
         raise ImproperlyConfigured(f'the option urgent is "low" or "high", not {urgent!r}')
     if options.get("deadletter_queue"):
         raise ImproperlyConfigured("MortarMQ has no deadletter_queue: route each task to a queue")
-    if (order := options.get("queue_order_strategy", "round_robin")) != "round_robin":
+    if (order := options.get("queue_order_strategy", "round_robin")) not in _QUEUE_ORDERS:
         raise ImproperlyConfigured(
-            f"MortarMQ has no queue_order_strategy {order!r}, because a worker's queues take "
-            "turns: remove it, and give urgent tasks a priority or their own workers"
+            f"MortarMQ has no queue_order_strategy {order!r}: use 'round_robin', or 'priority' "
+            "with the most urgent queue first in the worker's -Q"
         )
     for name in options:
         if name not in _KNOWN_OPTIONS:

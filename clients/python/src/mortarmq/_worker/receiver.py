@@ -1,0 +1,343 @@
+"""Asks for jobs, and hands them to the `Leases` of their queue. It runs on the I/O loop."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import time
+from collections.abc import Awaitable, Mapping
+from typing import Any, Protocol
+
+from .._durations import duration
+from .._errors import InvalidError, MortarMQError, UnavailableError, error_of
+from .._queues.held import HeldJob
+from .._values import JSON
+from .ahead import Ahead, Source, may_wait
+from .joint import Joint
+from .leases import RECEIPTS_MAX, Leases, SharedSlots
+from .watchers import Watchers
+
+# The long poll that leaves out some of the worker's queues. If those have polls of their own,
+# it may outlast the last free slot.
+_PARTIAL_POLL_SECONDS = 1
+# Acks and receives go apart for this long after a request for both has failed.
+_APART_SECONDS = 30
+# A queue whose acks pile up holds up the other queues only for this long.
+_STALL_SECONDS = 2
+_RECALL_SECONDS = 2
+
+
+class ClaimedSlots(SharedSlots, Protocol):
+    """A worker's slots, as its receivers see them."""
+
+    stopping: bool
+    #: Several receivers compete for them.
+    shared: bool
+
+    def claim(
+        self, receiver: Receiver, free: int, wait: float
+    ) -> contextlib.AbstractContextManager[int]: ...
+    def fail(self, error: BaseException) -> None: ...
+
+
+class Receiver:
+    """Has one receive under way at a time, for all queues of a worker.
+
+    If the broker lacks the joint receive, each queue has a receiver of its own instead.
+
+    While `_receive` waits for a slot, the queues keep their acks, so that those ask for the next
+    jobs. It calls `send_kept` before it waits for anything but such a request or `gather`.
+    Beside jobs that are held ahead, they keep them until the refill or until those go back.
+    """
+
+    def __init__(
+        self,
+        queues: Mapping[str, Leases],
+        slots: ClaimedSlots,
+        query: dict[str, str | None],
+        joint: Joint | None,
+    ) -> None:
+        self.source = Source(
+            lambda job: queues[job.queue].start_held(job),
+            lambda job: queues[job.queue].give_back(job),
+        )
+        self.keeps_acks = False
+        self._by_name = queues
+        self._queues = list(queues.values())
+        self._is_joint = len(queues) > 1
+        self._slots = slots
+        self._ahead = slots.ahead
+        self._query = query
+        self._joint = joint
+        self._watchers = Watchers()
+        self._until, self.changed = self._watchers.until, self._watchers.changed
+        self._key = ""  # of a receive whose answer is outstanding
+        self._max = 0  # its `max`, if it has asked ahead
+        self._asked = self._queues  # its queues, which a repeat must not change
+        self._stalled: set[Leases] = set()  # their acks do not get through
+        self._resting: set[Leases] = set()  # the broker has just refused them
+        self._creations: list[asyncio.Task[None]] = []
+        self._apart_until = 0.0
+        self._ack_seconds = 0.0  # of the last ack that asked for jobs
+        self._has_next = False  # the broker of the last delivery lets an ack ask for jobs
+        self._failed = False
+        for leases in self._queues:
+            leases.intake = self
+
+    def inherit(self, joint: Receiver) -> None:
+        """Take over an unanswered joint receive, because a newer leader may have served it."""
+        self._key, self._max = joint._key, joint._max
+
+    def is_asking(self) -> bool:
+        return bool(self._key)
+
+    async def run(self) -> None:
+        """Receive until a stop, or until the other kind of receiver has to take over.
+
+        It pauses while a suspect needs the process.
+        """
+        while self._is_wanted():
+            await self._recall()
+            await self._until(lambda: not self._is_wanted() or self._may_receive())
+            if not self._is_wanted():
+                break
+            receiving = self._slots.spawn(self._receive())
+            await self._until(lambda: not self._may_receive())
+            receiving.cancel()
+            if self._ahead:
+                self._ahead.give_back()
+            await asyncio.wait([receiving])
+            self._failed = not receiving.cancelled()
+            self.send_kept()
+            for leases in self._queues:
+                leases.give_back_unstarted()
+        if self._slots.stopping or not self._is_joint:  # or else its successors inherit the key
+            await self._recall()
+
+    def _is_wanted(self) -> bool:
+        is_replaced = self._joint is not None and self._joint.is_served != self._is_joint
+        return not self._slots.stopping and not is_replaced
+
+    def _may_receive(self) -> bool:
+        return self._is_wanted() and all(map(Leases.may_receive, self._queues))
+
+    def _open_queues(self) -> list[Leases]:
+        """Return the queues that the next receive is for."""
+        if self._key:
+            return self._asked
+        left_out = self._resting.union(filter(Leases.piled_acks, self._stalled))
+        return [each for each in self._queues if not each.has_suspect and each not in left_out]
+
+    def _piled_acks(self) -> int:
+        return sum(each.piled_acks() for each in self._queues if each not in self._stalled)
+
+    def _free_slots(self) -> int:
+        return self._slots.free() - self._piled_acks()
+
+    def _wants_jobs(self) -> bool:
+        return self._has_room() and self._may_receive() and bool(self._open_queues())
+
+    def _has_room(self) -> bool:
+        if self._ahead:
+            if self._max:  # its answer was lost, and the leases of its jobs would expire
+                return True
+            if self._ahead.wants_refill(self.source) and not self._piled_acks():
+                return True
+            if self._ahead.has_jobs():  # they get the next free slot
+                return False
+        return self._slots.free() > 0 and self._free_slots() > 0
+
+    def _has_kept(self) -> bool:
+        return any(map(Leases.has_kept, self._queues))
+
+    def _has_acks_due(self) -> bool:
+        return self._has_kept() and not any(map(Leases.holds_ahead, self._queues))
+
+    def send_kept(self) -> None:
+        """Let the kept acks, and later ones, go by themselves."""
+        self.keeps_acks = False
+        for leases in self._queues:
+            leases.send_kept()
+
+    async def _until_due(self) -> None:
+        """Wait until there are acks to send, or jobs to ask for."""
+        timeout = _STALL_SECONDS if self._is_joint else None
+        is_due = await self._until(lambda: self._has_acks_due() or self._wants_jobs(), timeout)
+        if self._is_joint:
+            self._stalled = set(
+                filter(Leases.piled_acks, self._stalled if is_due else self._queues)
+            )
+
+    async def _receive(self) -> None:
+        wait = 0.0  # the first answer says at once that the queue exists
+        jobs: list[HeldJob] = []
+        while True:
+            if self._slots.shared and self._free_slots() <= 0:
+                wait = 0  # jobs may pile up meanwhile
+            self.keeps_acks = self._has_next and time.monotonic() >= self._apart_until
+            await self._until_due()
+            works_ahead = self._ahead and self._ahead.wants_refill(self.source)
+            if jobs and self._has_kept() and not works_ahead:
+                await self._by_name[jobs[0].queue].gather(jobs, self._ack_seconds)
+            if not self._wants_jobs():  # another queue has the slot, or its process has ended
+                self.send_kept()
+                continue
+
+            self._asked = self._open_queues()
+            if self._has_kept():
+                wait = 0
+            elif len(self._asked) < len(self._queues):
+                wait = min(wait, _PARTIAL_POLL_SECONDS)
+            # With the same key, a repeat gets the jobs whose answer was lost.
+            self._key = self._key or os.urandom(16).hex()
+            asked_at = time.monotonic()
+            try:
+                if self._ahead:
+                    jobs = await self._lease_ahead(self._ahead, wait)
+                else:
+                    with self._slots.claim(self, self._free_slots(), wait) as most:
+                        jobs = await self._lease(most, wait)
+            except UnavailableError:
+                continue
+
+            # A short poll ends before a lease that a frozen node has granted does.
+            wait = min(self._tightest().lease_seconds / 3, 20)
+            if self._slots.shared:
+                wait = 0 if jobs else min(wait, _PARTIAL_POLL_SECONDS)
+            if jobs:  # all are of one queue
+                await self._by_name[jobs[0].queue].place(jobs, asked_at)
+            if self._creations:  # so that the next receive has all queues
+                self.send_kept()
+                await asyncio.wait(self._creations, timeout=_STALL_SECONDS)
+                self._creations.clear()
+
+    def _tightest(self) -> Leases:
+        """Return the queue with the shortest lease."""
+        return min(self._queues, key=lambda each: each.lease_seconds)
+
+    async def _lease_ahead(self, ahead: Ahead, wait: float) -> list[HeldJob]:
+        """Receive jobs for the free slots, and for the window."""
+        source = self.source
+        free = 0 if ahead.has_jobs() else max(self._free_slots(), 0)
+        if not free or self._max:
+            wait = 0
+        # A long poll would keep its part of the window from the other queues.
+        extra = 0 if wait and self._slots.shared else ahead.room(source)
+        extra = max(min(extra, RECEIPTS_MAX - free), self._max - free, 0)
+        try:
+            with self._slots.claim(self, free, wait) as most, ahead.receiving(source, extra, wait):
+                jobs = await self._lease(most + extra, wait, ahead=extra)
+        except InvalidError:
+            if not extra:
+                raise
+            source.may_wait = source.has_more = False  # the node is of an older release
+            self._max = 0
+            return []
+        # The repeat of a receive may bring jobs that were meant to be held, without saying so.
+        urgent = [job for job in jobs if not may_wait(job)]
+        for job in urgent[max(most, self._slots.runner.free()) :]:
+            source.give_back(job)
+        ahead.on_answer(source, jobs, most + extra)
+        return jobs
+
+    async def _lease(
+        self, most: int, wait: float, timeout: float | None = None, ahead: int = 0
+    ) -> list[HeldJob]:
+        query: JSON = {**self._query, "max": min(most, RECEIPTS_MAX)}
+        if ahead:
+            query["ahead"] = ahead
+            self._max = most
+        joint = self._joint
+        if joint and not (self._is_joint or joint.take_probe()):
+            joint = None
+        version = self._slots.runner.version()
+        answer = await self._ack_and_receive(joint, query, version) if self._has_kept() else None
+        if answer is None:
+            self.send_kept()
+            query["wait"] = duration(wait)
+            answer = await self._post_receive(
+                joint, query, version=version, wait=wait, timeout=timeout
+            )
+        if answer is None:
+            return []
+
+        self._key, self._max = "", 0
+        refused = {each["entry"]: each for each in answer.get("refused") or ()}
+        for entry, leases in enumerate(self._asked):
+            if joint and (refusal := refused.get(entry)):
+                self._on_refusal(joint, leases, error_of(refusal["error"], refusal["status"]))
+            else:
+                leases.may_create = False
+        if not (items := answer["items"]):
+            return []
+        self._has_next = "failures" in items[0]  # 0.4.0 has neither
+        index: int = items[0].get("entry", 0)
+        return self._asked[index].admit(items, version)
+
+    async def _post_receive(self, joint: Joint | None, query: JSON, **options: Any) -> JSON | None:
+        """Return the answer, or None if the receivers of the single queues have to take over."""
+        patience = self._tightest().patience()
+        options |= {"key": self._key, "patience": patience, "items": range(RECEIPTS_MAX + 1)}
+        if joint:
+            answer = await joint.receive(self._body(joint, query), **options)
+            if not self._is_wanted():
+                self._slots.changed()
+            if answer is not None or self._is_joint:
+                return answer
+        leases = self._queues[0]
+        create = leases.may_create and not self._slots.stopping
+        return await leases.post("/receive", query, create=create, **options)
+
+    def _body(self, joint: Joint, query: JSON) -> JSON:
+        return joint.body((each.queue for each in self._asked), query)
+
+    async def _ack_and_receive(
+        self, joint: Joint | None, query: JSON, version: str | None
+    ) -> JSON | None:
+        """Send the kept acks, and return the jobs that are ready. None asks for a plain receive."""
+        if joint and not self._is_joint:  # only a plain receive tells what the broker lacks
+            return None
+        # An ack has the receipts of one queue.
+        carrier, *others = filter(Leases.has_kept, self._queues)
+        for leases in others:
+            leases.send_kept()
+        began = time.monotonic()
+        request = self._body(joint, query) if joint else query
+        answer = await carrier.ack_with_next(request, self._key, version)
+        if answer.get("next") is None:
+            self._apart_until = time.monotonic() + _APART_SECONDS
+            return None
+        self._ack_seconds = time.monotonic() - began
+        return {"items": answer["next"], "refused": answer.get("next_refused")}
+
+    def _on_refusal(self, joint: Joint, leases: Leases, error: MortarMQError) -> None:
+        """Treat the error as that of a receive on this queue alone.
+
+        Meanwhile the queue is left out, because a refusal ends the wait of all queues.
+        """
+        if self._slots.stopping:
+            return
+        self._resting.add(leases)
+        if error.code == "UNKNOWN_TOPIC" and leases.may_create:
+            creation = self._readmit_after(joint.create(leases.queue), leases)
+            self._creations.append(self._slots.spawn(creation))
+        elif isinstance(error, UnavailableError):
+            self._slots.spawn(self._readmit_after(asyncio.sleep(_PARTIAL_POLL_SECONDS), leases))
+        else:
+            self._slots.fail(error)
+
+    async def _readmit_after(self, remedy: Awaitable[object], leases: Leases) -> None:
+        with contextlib.suppress(UnavailableError):  # the next refusal starts another try
+            await remedy
+        self._resting.remove(leases)
+        self.changed()
+
+    async def _recall(self) -> None:
+        """Give back the jobs that were on their way when the last receive was abandoned."""
+        if self._key and not self._failed:
+            slots = self._slots.concurrency
+            most = max(slots, self._max)
+            with contextlib.suppress(MortarMQError):
+                for job in await self._lease(most, 0, _RECALL_SECONDS, most - slots):
+                    self.source.give_back(job)
