@@ -164,12 +164,24 @@ def test_options(site, caplog):
 
     send(urgent="high", visibility_timeout=60)
     assert "'visibility_timeout' has no effect" in caplog.text
-    for options in {}, {"urgent": "yes"}, {"queue_order_strategy": "priority"}:
+    for options in {}, {"urgent": "yes"}, {"queue_order_strategy": "sorted"}:
         with pytest.raises(ImproperlyConfigured, match=next(iter(options), "urgent")):
             send(**options)
     site.config["result_backend"] = "rpc://"
     assert site.celery("rpc", "worker -P solo").wait() != 0
     assert "rpc:// would leave" in Path("rpc.log").read_text()
+
+
+@pytest.mark.parametrize("flags", ["", "--disable-prefetch"])
+def test_queue_order_priority(site, flags):
+    site.options["queue_order_strategy"] = "priority"
+    for number in range(6):
+        for queue in "alpha", "beta", "gamma":
+            site.send("late", f"{queue} {number}", queue=queue, ignore_result=True)
+    site.worker(f"-c 1 -Q gamma,alpha,beta {flags}")
+    until(lambda: notes()["began beta 5"])
+    order = [line.split()[1] for line in notes() if line.startswith("began")]
+    assert order == ["gamma"] * 6 + ["alpha"] * 6 + ["beta"] * 6
 
 
 def test_tls_and_a_token_without_operate(site):

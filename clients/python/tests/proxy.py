@@ -16,11 +16,13 @@ class Proxy(ThreadingHTTPServer):
         self.target = target.removeprefix("http://")
         self.url = f"http://127.0.0.1:{self.server_port}"
         self.seen: list[str] = []  # the last segment of each path
+        self.paths: list[str] = []
         self.lose: set[str] = set()  # the next answer to each of these is lost
         self.hold: set[str] = set()  # the next answer to each of these never comes
         self.delay: dict[str, float] = {}  # seconds until each of these reaches the broker
         self.abandoned: list[str] = []  # given up during their delay
         self.foreign: dict[str, tuple[int, bytes]] = {}  # given in place of the broker
+        self.by_path: dict[str, tuple[int, bytes]] = {}  # likewise, by the whole path
         # Likewise, by the method and the last segment. None lets a request pass.
         self.refuse: Callable[[str, str], tuple[int, bytes] | None] = lambda *_: None
         self.location = ""  # is a header of each answer
@@ -39,13 +41,16 @@ class Relay(BaseHTTPRequestHandler):
     server: Proxy
 
     def do_POST(self) -> None:
-        action = self.path.partition("?")[0].rpartition("/")[2]
+        path = self.path.partition("?")[0]
+        action = path.rpartition("/")[2]
+        self.server.paths.append(path)
         delay = self.server.delay.get(action)
         self.server.seen.append(action)
         body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
         self.server.bodies.append(body)
         self.server.rejected[action] = self.headers["Mortarmq-Reject-Lineages"]
-        if foreign := self.server.foreign.get(action) or self.server.refuse(self.command, action):
+        foreign = self.server.by_path.get(path) or self.server.foreign.get(action)
+        if foreign := foreign or self.server.refuse(self.command, action):
             self.answer(*foreign)
             return
         if self.server.unknown and self.server.unknown in self.path.encode() + body:
