@@ -26,6 +26,7 @@ var appDimensions = []dimension{
 	{"app.middleware app.version=v1"},
 	{"worker.concurrency=1 worker.processes=2", "worker.max_jobs=60", "worker.embedded"},
 	{"worker.work_ahead", "worker.prefetch=8"},
+	{"worker.queue_order=listed"},
 	{"worker.lease=" + longLease},
 }
 
@@ -72,6 +73,7 @@ var conflicts = []struct{ one, others, because string }{
 	{"language.go", "task.soft_timeout body.async worker.processes worker.max_jobs worker.embedded", "Go lacks them"},
 	{"language.typescript", "task.soft_timeout body.async worker.prefetch", "TypeScript lacks them"},
 	{"language.python", "worker.prefetch", "Python lacks it"},
+	{"worker.queue_order", "language.go language.typescript", "they have slots for each queue"},
 	{"task.soft_timeout", "body.async", "the library refuses it"},
 	{"task.at_most_once", "body.call= step.metered", "such a task cannot wait"},
 	{"app.edition=null", "step.at_most_once body.call=ask", "they need check_replay"},

@@ -91,6 +91,9 @@ func newPlan(app row, rows []row) *plan {
 	for i, r := range rows {
 		p.addTask(fmt.Sprint("t", i), app, r)
 	}
+	if app.has("worker.queue_order") {
+		p.Worker["queues"] = strings.Join(slices.Sorted(maps.Keys(p.queues)), ",")
+	}
 	return p
 }
 

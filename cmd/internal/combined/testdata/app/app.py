@@ -287,4 +287,5 @@ async def publish_all() -> None:
 if __name__ == "__main__" and sys.argv[1] == "publish":
     asyncio.run(publish_all())
 elif __name__ == "__main__":
-    app.work(**plan["worker"])
+    queues = plan["worker"].pop("queues", "")
+    app.work(*filter(None, queues.split(",")), **plan["worker"])
