@@ -36,7 +36,7 @@ func drawArrivals(round int, length time.Duration) []dueJob {
 // idealWaits returns the milliseconds that jobs would wait if each went to the
 // first free worker, at no cost.
 func idealWaits(arrivals []dueJob) (waits []float64) {
-	// All jobs take the same time, so the workers come free in a fixed rotation.
+	// All jobs are equally long, so the workers come free in rotation.
 	var freeAt [halfIdleWorkers]time.Duration
 	for i, a := range arrivals {
 		start := max(a.at, freeAt[i%halfIdleWorkers])
