@@ -39,10 +39,10 @@ AnyRule: TypeAlias = Literal[
 ]
 Rules: TypeAlias = frozenset[AnyRule]
 
-# A released row never changes, so it does not refer to `AnyRule`.
 #: What messages recommend to a task whose replays are not checked.
 CHECK_CURE = 'edition="0.9" with its rule check_replay'
 
+# A released row never changes, so it does not refer to `AnyRule`.
 _EDITIONS: dict[str, tuple[AnyRule, ...]] = {"0.8": get_args(Rule)}
 _EDITIONS["0.9"] = (
     *_EDITIONS["0.8"],
