@@ -4,6 +4,7 @@ import shutil
 import signal
 import subprocess
 import sys
+import tempfile
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -19,6 +20,13 @@ Spawn = Callable[[str], subprocess.Popen[str]]
 slow = pytest.mark.skipif(
     not os.environ.get("MORTARMQ_SLOW_TESTS"), reason="needs MORTARMQ_SLOW_TESTS"
 )
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    """Even without a database, Hypothesis would write its caches into the current directory."""
+    caches = tempfile.TemporaryDirectory()
+    config.add_cleanup(caches.cleanup)
+    os.environ["HYPOTHESIS_STORAGE_DIRECTORY"] = caches.name
 
 
 def until(holds: Callable[[], object]) -> None:

@@ -18,6 +18,10 @@ from typing_extensions import TypedDict
 
 from mortarmq import Reject
 
+EXAMPLES = int(os.environ.get("EXAMPLES", "200"))
+
+pytestmark = pytest.mark.timeout(300 + EXAMPLES)
+
 
 class Colour(enum.Enum):
     RED = "red"
@@ -100,7 +104,7 @@ def typed_values(draw):
 @pytest.mark.filterwarnings("ignore:Pydantic serializer warnings")
 @seed(int(os.environ.get("SEED", "1")))
 @settings(
-    max_examples=int(os.environ.get("EXAMPLES", "200")),
+    max_examples=EXAMPLES,
     database=None,
     deadline=None,
     suppress_health_check=list(HealthCheck),
