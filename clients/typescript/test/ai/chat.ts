@@ -136,7 +136,10 @@ export function guideSite(
 ): Site & { savedMessages(): Message[] } {
   const queue = newQueue().name;
   function App(options: mortarmq.AppOptions) {
-    const logger = { warn: (text: string) => text.includes(" has failed") || warnings.push(text) };
+    // The worker also logs failed steps, and an event loop that a busy machine has held up.
+    const logger = {
+      warn: (text: string) => text.startsWith("mortarmq: task ") && warnings.push(text),
+    };
     const app = new mortarmq.App({ ...options, url: broker.url, logger });
     return {
       queue: () => app.queue(queue, {}),
