@@ -41,11 +41,13 @@ type HTTPOptions struct {
 // Service. A request must have its job's context, and mock must not use the
 // network. The scenario fails if a job's POST takes effect twice without the
 // same Idempotency-Key. Equal jobs of an event and its repetition count as one.
+// Simulate logs a warning if no plan has made a request.
 func (s *Simulation) HTTP(mock http.RoundTripper, opt HTTPOptions) http.RoundTripper {
 	if mock == nil {
 		s.t.check(errors.New("HTTP needs a mock that answers the requests"))
 	}
 	t := &transport{sim: s, mock: mock, opt: opt, services: map[string]*service{}}
+	s.trace.watchesHTTP.Store(true)
 	s.transports = append(s.transports, t)
 	return t
 }
@@ -79,6 +81,7 @@ func (t *transport) RoundTrip(req *http.Request) (*http.Response, error) {
 	if r == nil {
 		return t.mock.RoundTrip(req)
 	}
+	t.sim.trace.sawRequest.Store(true)
 	req = req.Clone(context.WithValue(ctx, runKey{}, (*run)(nil)))
 	body, err := bufferBody(req)
 	if err != nil {

@@ -58,6 +58,14 @@ func TestHTTP(t *testing.T) {
 	expect(t, Options{}, postPayment(lenient, noKey, false), "ok: all")
 }
 
+// Goal: a transport that no job uses gets a warning. In TestHTTP none does.
+func TestUnusedHTTP(t *testing.T) {
+	expect(t, only(crash), func(s *shop) {
+		s.HTTP(s, HTTPOptions{})
+		s.run(func(context.Context) error { return nil })
+	}, "has seen no request of a job")
+}
+
 // Goal: an event repeats only as a fault, and only after it has happened.
 func TestMayRepeat(t *testing.T) {
 	scenario := func(s *shop) {

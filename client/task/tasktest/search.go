@@ -92,6 +92,9 @@ func Simulate(t *testing.T, opt Options, scenario func(t testing.TB, sim *Simula
 		t.Fatal(err)
 	}
 	t.Log(s.result)
+	if warning := s.warning(); warning != "" {
+		t.Log(warning)
+	}
 	return s.result
 }
 
@@ -101,6 +104,8 @@ type search struct {
 	opt      Options
 	scenario func(testing.TB, *Simulation)
 	result   Result
+
+	watchesHTTP, sawRequest bool // in any plan
 }
 
 func (s *search) run() error {
@@ -135,7 +140,21 @@ func (s *search) run() error {
 	return nil
 }
 
-func (s *search) try(p plan) *trace { return runPlan(s.t, &s.opt, p, s.scenario) }
+func (s *search) try(p plan) *trace {
+	tr := runPlan(s.t, &s.opt, p, s.scenario)
+	s.watchesHTTP = s.watchesHTTP || tr.watchesHTTP.Load()
+	s.sawRequest = s.sawRequest || tr.sawRequest.Load()
+	return tr
+}
+
+// warning returns what a search that has passed did not test, or "".
+func (s *search) warning() string {
+	if !s.watchesHTTP || s.sawRequest || s.opt.Plan != "" {
+		return ""
+	}
+	return "warning: Simulation.HTTP has seen no request of a job, so it has tested none: " +
+		"give its transport to the client, and send each request with its job's context"
+}
 
 func (s *search) replay(p plan) error {
 	s.result = Result{Plans: 1, Faults: len(p)}

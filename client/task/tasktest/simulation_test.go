@@ -92,6 +92,9 @@ func expect(t *testing.T, opt Options, scenario func(*shop), parts ...string) {
 	}}
 	err := s.run()
 	text := "ok: " + s.result.String()
+	if warning := s.warning(); warning != "" {
+		text = warning
+	}
 	if err != nil {
 		text = err.Error()
 	}

@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"unicode"
 )
 
@@ -55,6 +56,8 @@ type trace struct {
 	plan    plan
 	without []string
 	isFull  bool // the plan has as many faults as any may have
+
+	watchesHTTP, sawRequest atomic.Bool // see Simulation.HTTP
 
 	mu       sync.Mutex
 	ahead    plan // the deviations that have not happened yet
