@@ -89,6 +89,25 @@ func TestCursorOfLostHistory(t *testing.T) {
 	}
 }
 
+// Goal: only the ack can tell a restored broker that it has lost all calls of a
+// run. Each digit of the header reaches the broker with its own receipt, in all
+// forms of an ack.
+func TestMadeCallsAfterRestore(t *testing.T) {
+	t.Parallel()
+	n := startNode(t, server.Options{}, nil)
+	n.makeQueue("q")
+	n.post("q/messages", "plain")
+	n.post("q/messages", "workflow")
+	jobs := n.post("q/receive?max=2&lease=1h", "")
+	plain, workflow := jobs.get("items.0.receipt"), jobs.get("items.1.receipt")
+	restore := n.backUp(t, true)
+	for _, more := range []string{"", `, "results": {"` + workflow + `": "1"}`, `, "next": {"max": 1}`} {
+		restored := restore()
+		restored.post("q/ack", `{"receipts": ["`+plain+`", "`+workflow+`"]`+more+`}`, "Mortarmq-Made-Calls", "01").
+			has("failed", "1", "items.0.error", "", "items.1.error.name", "STALE_OWNER")
+	}
+}
+
 // Goal: a worker's cached steps do not count in another history. Two restores
 // of one backup even have the same epochs and sequences.
 func TestCacheOfLostHistory(t *testing.T) {
