@@ -10,6 +10,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/internal/hidden"
 	"github.com/mortarmq/mortarmq/node/internal/host"
 	"github.com/mortarmq/mortarmq/node/internal/invariant"
+	"github.com/mortarmq/mortarmq/node/internal/tenants"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -98,3 +99,16 @@ func (n *Node) OwesCheckpoint() bool { return n.store.CheckpointDue(n.appliedHea
 
 // JournalFull reports whether publishes wait for a checkpoint, for checkers.
 func (n *Node) JournalFull() bool { return n.store.JournalFull() }
+
+// checks has the methods for checkers that are not exported.
+type checks struct{ n *Node }
+
+type checkAccess = unexported.Access[checks]
+
+// Tenants returns the accounts of the users with a quota.
+func (c checks) Tenants() *tenants.Accounts { return c.n.tenants }
+
+// Unfiled returns how many bytes of a partition are not in its own files yet.
+func (c checks) Unfiled(t op.TopicID, p op.PartitionID) int64 {
+	return unexported.Of(c.n.store).Unfiled(t, p)
+}

@@ -32,6 +32,7 @@ import (
 type Node struct {
 	config Config
 	incarnation
+	checkAccess
 
 	machine   *machine.Machine
 	view      machine.View
@@ -93,6 +94,7 @@ func New(c Config) (*Node, error) {
 	}
 
 	n := &Node{config: c, machine: machine.New(), meters: newMeters(), disk: diskwatch.New(c.Timeouts.Disk)}
+	n.checkAccess = unexported.Grant(checks{n})
 	n.view = n.machine.View()
 	n.work = n.machine.Work()
 	n.work.Max = c.TurnEntries

@@ -85,6 +85,8 @@ type Inspector struct {
 type blanks struct {
 	Steps       question.Steps
 	Status      question.Status
+	Asked       question.Asked
+	Awaited     question.AwaitedSignal
 	Children    question.Children
 	Workflows   question.Workflows
 	SearchSteps question.SearchSteps[uint8]

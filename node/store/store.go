@@ -7,6 +7,7 @@ import (
 	"github.com/mortarmq/mortarmq/disk"
 	"github.com/mortarmq/mortarmq/internal/unexported"
 	"github.com/mortarmq/mortarmq/node/internal/invariant"
+	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/store/inflight"
 	"github.com/mortarmq/mortarmq/node/store/journal"
 	"github.com/mortarmq/mortarmq/node/store/segment"
@@ -272,7 +273,11 @@ type internals struct{ s *Store }
 
 type storeAccess = unexported.Access[internals]
 
-func (i internals) Check(r *invariant.Report) { unexported.Of(i.s.segments)(r) }
+func (i internals) Check(r *invariant.Report) { unexported.Of(i.s.segments).Check(r) }
+
+func (i internals) Unfiled(t op.TopicID, p op.PartitionID) int64 {
+	return unexported.Of(i.s.segments).Unfiled(t, p)
+}
 
 func (i internals) LimitFormat(version uint8) { i.s.limitFormat(version) }
 

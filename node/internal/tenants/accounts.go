@@ -40,6 +40,9 @@ type Store interface {
 
 // Accounts has what each tenant stores.
 type Accounts struct {
+	// AllowanceMin is the smallest allowance. Only the simulator lowers it.
+	AllowanceMin int64
+
 	view  machine.View
 	store Store
 
@@ -67,7 +70,9 @@ type charge struct {
 }
 
 // New returns Accounts without tenants.
-func New(view machine.View, store Store) *Accounts { return &Accounts{view: view, store: store} }
+func New(view machine.View, store Store) *Accounts {
+	return &Accounts{AllowanceMin: allowanceMin, view: view, store: store}
+}
 
 // SetUsers takes the quotas from a version of the users, which may be nil.
 func (a *Accounts) SetUsers(users *access.Users) {
@@ -84,7 +89,7 @@ func (a *Accounts) SetUsers(users *access.Users) {
 
 // Reset forgets all measurements, because the node's files are replaced.
 func (a *Accounts) Reset() {
-	*a = Accounts{view: a.view, store: a.store, tenants: a.tenants, topics: map[op.TopicID]*topic{}}
+	*a = Accounts{AllowanceMin: a.AllowanceMin, view: a.view, store: a.store, tenants: a.tenants, topics: map[op.TopicID]*topic{}}
 	for _, t := range a.tenants {
 		*t = tenant{user: t.user}
 	}
@@ -219,7 +224,7 @@ func (a *Accounts) Level(id op.TopicID) Level {
 	level := Open
 	if t := a.find(id); t != nil {
 		for _, owner := range t.tenants {
-			level = max(level, owner.level())
+			level = max(level, owner.level(a.AllowanceMin))
 		}
 	}
 	return level
@@ -239,10 +244,21 @@ func (a *Accounts) Quota(id op.TopicID) int64 {
 	return quota
 }
 
+// Use returns the bytes that a tenant has stored, and those of its ops that
+// have no outcome yet.
+func (a *Accounts) Use(user string) (stored, proposed int64) {
+	for _, t := range a.tenants {
+		if t.user.Name == user {
+			return t.stored.total(), t.proposed.total()
+		}
+	}
+	return 0, 0
+}
+
 // Describe returns the use of each tenant, fullest first.
 func (a *Accounts) Describe() (all []api.Tenant) {
 	for _, t := range a.tenants {
-		all = append(all, t.describe())
+		all = append(all, t.describe(a.AllowanceMin))
 	}
 	share := func(t api.Tenant) int64 { return 1000 * t.StoredBytes / t.MaxStoredBytes }
 	slices.SortStableFunc(all, func(x, y api.Tenant) int { return cmp.Compare(share(y), share(x)) })

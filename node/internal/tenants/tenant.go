@@ -68,7 +68,7 @@ func (t *tenant) isBeyondMargin(b bytes) bool {
 	return min(b.messages, t.quota())+b.output-t.quota() >= t.margin()
 }
 
-func (t *tenant) level() Level {
+func (t *tenant) level(leastAllowance int64) Level {
 	all := t.stored.plus(t.proposed)
 	switch excess := all.total() - t.quota(); {
 	case excess < 0:
@@ -77,15 +77,15 @@ func (t *tenant) level() Level {
 		return NoPublishes
 	case !t.isBeyondMargin(all):
 		return NoChildren
-	case min(t.late+t.proposed.total(), excess-t.margin()) < max(t.margin(), allowanceMin):
+	case min(t.late+t.proposed.total(), excess-t.margin()) < max(t.margin(), leastAllowance):
 		return JobsWait
 	}
 	return Closed
 }
 
-func (t *tenant) describe() api.Tenant {
+func (t *tenant) describe(leastAllowance int64) api.Tenant {
 	state := api.TenantOK
-	if level := t.level(); level >= JobsWait {
+	if level := t.level(leastAllowance); level >= JobsWait {
 		state = api.TenantJobsWait
 	} else if level >= NoPublishes {
 		state = api.TenantFull

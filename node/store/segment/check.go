@@ -8,8 +8,21 @@ import (
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
-// checkAccess lets the store call Set.check.
-type checkAccess = unexported.Access[func(*invariant.Report)]
+// checks has the methods that the store calls for checkers.
+type checks struct{ s *Set }
+
+type checkAccess = unexported.Access[checks]
+
+func (c checks) Check(r *invariant.Report) { c.s.check(r) }
+
+// Unfiled returns the part of Set.Bytes that is not in the partition's own
+// files yet.
+func (c checks) Unfiled(topic op.TopicID, part op.PartitionID) int64 {
+	if p := c.s.topics.find(topic, part); p != nil {
+		return p.bytesFrom(c.s, len(p.segments))
+	}
+	return 0
+}
 
 // totals is what the partitions really hold.
 type totals struct {

@@ -74,7 +74,7 @@ func New(o Options) *Set {
 	}
 	o = o.withDefaults()
 	s := &Set{options: o, retryAt: clock.Never}
-	s.checkAccess = unexported.Grant(s.check)
+	s.checkAccess = unexported.Grant(checks{s})
 	s.work.Meter = new(work.Meter)
 	s.pool.max = o.TailBytesMax / 4
 	s.files.files = make(map[fileKey]*file)
