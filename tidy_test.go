@@ -252,7 +252,7 @@ var rooms = []room{
 		"internal/joboption", "fault", "checker",
 	}},
 	{path: "sim/internal/actor", det: true, may: []string{
-		"internal/feature", "internal/multireceive", "internal/unexported",
+		"internal/feature", "internal/multireceive", "internal/reason", "internal/unexported",
 		"sim/internal/...", "sim/plan", "sim/prng", "sim/queue", "sim/simnet", "node/...", "client/core", "wire", "clock", "net",
 		"checker", "wire/api", "internal/joboption", "internal/workflow/action",
 	}},

@@ -1,6 +1,8 @@
 package sim
 
 import (
+	"slices"
+
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/disk"
 	"github.com/mortarmq/mortarmq/net"
@@ -120,6 +122,15 @@ func checksOf(n *simNode) []check {
 	}
 	if w.Plan.Knob("variety") != 0 {
 		checks = append(checks, &w.checkpoints)
+	}
+	if w.Plan.Knob("stored_format") != 0 {
+		checks = append(checks, &versionWatch{})
+	}
+	if w.Users != nil {
+		checks = append(checks, &tenantWatch{})
+	}
+	if slices.Contains(w.Plan.Shape(), "follow") {
+		checks = append(checks, &w.followers)
 	}
 	return append(checks, &w.requests, &w.schedules, &w.judge, &w.settings, &w.audit, &w.backups, &w.jobIDs, &w.jobHistory, &w.contents, actorChecks{w: w})
 }

@@ -16,6 +16,7 @@ import (
 // ack, and give the other jobs back without a failure.
 type survivor struct {
 	host       *simnet.Host
+	runs       []wire.Receipt // of the workflows that were running at the lost site
 	unanswered []oldRequest
 }
 
@@ -26,6 +27,7 @@ type oldRequest struct {
 	job      op.Origin
 	failures uint16 // of the job before
 	isPlain  bool
+	isLost   bool // the node lacks its delivery
 }
 
 const survivorConn net.ConnID = 1
@@ -33,10 +35,10 @@ const survivorConn net.ConnID = 1
 const oldRequestsMax = 32
 
 // newSurvivor dials a substitute, at a port that no other client knows.
-func newSurvivor(n *simNode) *survivor {
+func newSurvivor(n *simNode, runs []wire.Receipt) *survivor {
 	addr := n.net.Name() + ":8"
 	n.listen(addr, net.PlaneClient)
-	s := &survivor{host: n.w.Net.Host(fmt.Sprint("survivor", int64(n.w.Now)))}
+	s := &survivor{host: n.w.Net.Host(fmt.Sprint("survivor", int64(n.w.Now))), runs: runs}
 	s.host.Submit([]net.Request{{Kind: net.RequestDial, Conn: survivorConn, Addr: addr}})
 	return s
 }
@@ -57,6 +59,15 @@ func (s *survivor) send(q oldRequest) {
 
 func (s *survivor) sendReceipts(n *simNode) {
 	v := n.process.Machine().View()
+	for _, x := range s.runs {
+		n.w.Coverage.Reach("sim.promoted_during_run")
+		job := op.Origin{Group: op.GroupID(x.GroupID), Partition: op.PartitionID(x.Partition), Sequence: op.Sequence(x.Sequence)}
+		d, _ := v.Delivery(job.Group, job.Partition, job.Sequence)
+		if uint64(d.Delivery) < x.DeliveryID && !v.Settled(job.Group, job.Partition, job.Sequence) {
+			ack := x.Ack()
+			s.send(oldRequest{what: "the ack of a lost run", frame: ack.Append(nil), job: job, isLost: true})
+		}
+	}
 	for g, ok := v.NextGroup(0); ok; g, ok = v.NextGroup(g.ID) {
 		t, _ := v.Topic(g.Topic)
 		for p := op.PartitionID(0); g.Shared && uint16(p) < t.Partitions; p++ {
@@ -109,6 +120,8 @@ func (s *survivor) onFrame(n *simNode, f wire.Frame) {
 		s.sendReceipts(n)
 	case q.isPlain && isStale, !q.isPlain && f.Op == wire.OpOK:
 		n.w.Fail(PropertyShrink, "%s responds %v to %s with a receipt of the lost site, for %+v", n.net.Name(), refusal.Code, q.what, q.job)
+	case q.isLost:
+		n.w.Coverage.Reach("sim.lost_run_refused")
 	case isStale:
 		n.w.Coverage.Reach("sim.old_receipt_refused")
 		d, exists := n.process.Machine().View().Delivery(q.job.Group, q.job.Partition, q.job.Sequence)

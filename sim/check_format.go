@@ -4,7 +4,9 @@ import (
 	"encoding/binary"
 	"slices"
 
+	"github.com/mortarmq/mortarmq/disk"
 	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
@@ -40,6 +42,27 @@ func checkVersion(w *world, e *op.Entry) {
 	})
 	if err != nil || version > lowest || !slices.Equal(older, e.Body) {
 		w.Fail(PropertyAgreement, "entry %d has an op that a node on the older binary cannot read", e.Header.Number)
+	}
+}
+
+// versionWatch checks that a node raises neither its directory nor its log
+// above its pin.
+type versionWatch struct {
+	blindCheck
+	pin uint8 // of this incarnation
+}
+
+func (c *versionWatch) started(n *simNode) { c.pin = max(n.binaryVersion(), format.OldestPinned) }
+
+func (c *versionWatch) beforeEffects(n *simNode, _ []net.Request, disks []disk.Request) {
+	version := n.process.Machine().View().Settings().Version
+	for i := range disks {
+		if s, ok := writtenSuperblock(&disks[i]); ok {
+			version = max(version, s.FormatVersion)
+		}
+	}
+	if version > c.pin {
+		n.w.Fail(PropertyAgreement, "%s must keep format version %d, and has %d", n.net.Name(), c.pin, version)
 	}
 }
 

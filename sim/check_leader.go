@@ -197,7 +197,7 @@ type slowWatch struct {
 
 	narrowRate int64 // of the last narrow_peers
 	narrowEnd  clock.Instant
-	largest    int64 // message of the plan, in bytes
+	largest    int64 // message of the plan, or value that was proposed, in bytes
 
 	slowLeader      *simNode
 	slowLeaderSince clock.Instant

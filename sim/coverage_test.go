@@ -39,6 +39,8 @@ var statesWanted = []string{
 	"code.SEQ_GAP", "code.SEQ_EXPIRED", "code.PRODUCER_SEQ_INVALID", "code.UNKNOWN_TOPIC", "code.UNKNOWN_PARTITION", "code.INVALID_TOPIC",
 	"code.TOPIC_EXISTS_MISMATCH", "code.STALE_OWNER", "code.UNKNOWN_DELIVERY", "code.UNKNOWN_MEMBER", "code.STALE_GENERATION",
 	"code.STORAGE_HIGH_WATERMARK", "code.RATE_LIMITED", "code.NOT_PERMITTED", "sim.user_removed", "node.beyond_quota",
+	"sim.workflow_beyond_quota", "sim.workflow_result_dropped", "sim.account_compared", "sim.child_returns", "sim.large_result_read",
+	"sim.question_listed", "sim.answered_by_id", "sim.follower_woken", "sim.stored_format_kept",
 }
 
 // clusterStatesWanted are those that only three nodes reach.
@@ -48,7 +50,7 @@ var clusterStatesWanted = []string{
 	"replica.truncated", "replica.fed_from_journal", "replica.follower_too_far_behind", "replica.learner_votes", "replica.third_not_heard",
 	"sim.foreign_dir_refused", "sim.twin_refused", "sim.old_request", "sim.leads_before_replay", "sim.lookup_at_deposed_leader",
 	"fault.old_copy", "fault.slow_sync", "fault.narrow_peers", "replica.sealed_ahead", "replica.slow_disk", "store.pinned", "store.unpinned", "sim.healed",
-	"code.QUORUM_LOST", "code.STALE_LEADER_EPOCH", "code.LEASE_EXPIRED",
+	"code.QUORUM_LOST", "code.STALE_LEADER_EPOCH", "code.LEASE_EXPIRED", "sim.workflow_called", "sim.promoted_during_run",
 }
 
 // queueStatesWanted must be reached on one node and on three.

@@ -67,6 +67,7 @@ var injectors = withActorEvents(map[string]injector{
 	"lost_site":    injectLostSite,
 
 	"set":     func(w *world, e *plan.Event) { w.settings.begin(e) },
+	"follow":  func(w *world, e *plan.Event) { w.followers.begin(e) },
 	"backup":  startBackup,
 	"restore": onNodes(injectRestore),
 	"heal":    injectHeal,

@@ -117,7 +117,8 @@ type shrinkWatch struct {
 	promotes bool
 	promoted bool // the command has ended
 
-	survivor *survivor // from when it is alone
+	runs     []wire.Receipt // for the survivor
+	survivor *survivor      // from when it is alone
 }
 
 func injectLostSite(w *world, e *plan.Event) {
@@ -128,7 +129,7 @@ func injectLostSite(w *world, e *plan.Event) {
 	for _, founder := range w.founders {
 		founder.crash(crash{kind: simdisk.PowerLoss, down: e.Lasts(), why: "power_loss"})
 	}
-	c := &shrinkWatch{owes: max(w.members.standbys[n.slot].shown, n.process.Applied()), promotes: e.Int("promote") == 1}
+	c := &shrinkWatch{owes: max(w.members.standbys[n.slot].shown, n.process.Applied()), promotes: e.Int("promote") == 1, runs: w.actors.RunningWorkflows()}
 	s := n.substitute(e.Lasts()+shrunkFor, c).node
 	s.disk, s.reconfigure = n.copyDisk(), c.configure
 	s.start()
@@ -181,7 +182,7 @@ func (c *shrinkWatch) afterTurn(n *simNode) {
 	if c.survivor != nil {
 		c.survivor.poll(n)
 	} else if c.alone && n.binaryVersion() >= feature.Forks {
-		c.survivor = newSurvivor(n)
+		c.survivor = newSurvivor(n, c.runs)
 	}
 	if c.promotes && !c.promoted && n.process != nil && n.process.Following() {
 		c.promoted = true

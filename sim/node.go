@@ -8,6 +8,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/disk"
+	"github.com/mortarmq/mortarmq/internal/unexported"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node"
 	"github.com/mortarmq/mortarmq/node/access"
@@ -129,6 +130,9 @@ func (n *simNode) onDiskEffect(e simdisk.Effect) {
 // start begins an incarnation.
 func (n *simNode) start() {
 	config := n.config()
+	if n.keepsStoredFormat() {
+		config.Settings.Version, config.Store.KeepFormat = format.Newest, true
+	}
 	if n.reconfigure != nil {
 		n.reconfigure(&config)
 	}
@@ -138,6 +142,7 @@ func (n *simNode) start() {
 		return
 	}
 	withLimits(n.w.Plan, process.Machine())
+	unexported.Of(process).Tenants().AllowanceMin = n.w.Plan.Knob("allowance")
 	n.incarnation++
 	n.process, n.restarting, n.users = process, false, n.w.Users
 	n.clock.Advance(n.w.Now)

@@ -159,6 +159,23 @@ func (n *simNode) binaryVersion() uint8 {
 	return format.Newest
 }
 
+// keepsStoredFormat reports whether the node starts with format_version=stored.
+// It does so only where that must have the effect of binaryVersion, to which
+// all checks hold it.
+func (n *simNode) keepsStoredFormat() bool {
+	w := n.w
+	if w.Plan.Knob("stored_format") == 0 {
+		return false
+	}
+	keeps := n.durableSuperblock().FormatVersion == n.binaryVersion()
+	// An empty directory takes the version of the other nodes.
+	inherits := w.clustered() && w.Ready && !w.knobs.upgrades && len(w.joiners) == 0 && len(n.disk.Files()) == 0
+	if (keeps || inherits) && n.binaryVersion() < format.Newest {
+		w.Coverage.Reach("sim.stored_format_kept")
+	}
+	return keeps || inherits
+}
+
 // withLimits gives a new machine the limits of a plan.
 func withLimits(p *plan.Plan, m *machine.Machine) *machine.Machine {
 	l, knob := unexported.Of(m).Limits(), func(name string) int { return int(p.Knob(name)) }

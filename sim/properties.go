@@ -93,6 +93,10 @@ const (
 	PropertyOneLiving     = actor.PropertyOneLiving     // a joined name had two living jobs
 	PropertySignalKept    = actor.PropertySignalKept    // a publish or a restart lost or repeated a signal
 
+	PropertyRefusal  = actor.PropertyRefusal // a worker's request was refused, or lost its content, for a cause that the run does not have
+	PropertyAccount  = "tenant-account"      // on an idle node, a tenant's account differs from its files
+	PropertyFollower = "topic-follower"      // a reader that follows a topic missed a message, or was woken late or in vain
+
 	PropertyRetention = "retention"         // something was removed that had to stay
 	PropertySpace     = actor.PropertySpace // data that retention may remove was kept
 	PropertyBackup    = "backup"            // a backup is not whole or lacks something, or its pin stays

@@ -93,6 +93,7 @@ type world struct {
 	lookups     lookupWatch
 	history     historyWatch
 	contents    contentSample
+	followers   followerWatch
 
 	beforeEnding map[string]uint64 // the coverage before the last stop of the nodes
 	lateStates   []string          // of Plan.Reach, which the fault phase has not reached
@@ -126,6 +127,7 @@ func newWorld(p *plan.Plan, o Options) *world {
 	w.schedules = scheduleWatch{w: w, byName: map[string]*modelSchedule{}, named: map[string]machine.JobPlace{}}
 	w.results = resultWatch{w: w, open: map[uint64]*jobQuestion{}}
 	w.lookups = lookupWatch{w: w, open: map[uint64]*lookup{}}
+	w.followers = followerWatch{w: w, contents: map[recordPlace]uint64{}}
 	w.audit = audit{w: w, on: p.Knob("audit") != 0, open: map[uint64]question{}}
 
 	w.actors = actor.New(w.Stage, actorWorld{w}, &w.leases, &w.delays, &w.model)

@@ -34,6 +34,10 @@ func (a actorWorld) TookAsOld(topic string, message uint64) bool {
 
 func (a actorWorld) FileWith(values [][]byte) string { return fileWith(a.w, values) }
 
+func (a actorWorld) HadFullDisk() bool {
+	return a.w.model.diskFilled || slices.ContainsFunc(a.w.machines, func(n *simNode) bool { return n.health.Last(stage.LowSpace) > 0 })
+}
+
 func (a actorWorld) CheckAcknowledged(h *checker.Publish) {
 	a.w.judge.checkAcknowledged(messageKey{op.TopicID(h.Partition.Topic), op.PartitionID(h.Partition.Partition), h.Payload})
 }
@@ -98,6 +102,17 @@ type actorChecks struct {
 
 func (c actorChecks) started(n *simNode) { c.w.actorLog.restarted(n) }
 
+func (c actorChecks) opProposed(n *simNode, o *op.Op, _ op.LogMillis) {
+	// The plan does not have the sizes of steps and results.
+	c.w.slow.largest = max(c.w.slow.largest, int64(len(o.Workflow)+len(o.Value)))
+	if len(o.Workflow) > 0 {
+		v := n.process.Machine().View()
+		meter := *v.Work()
+		c.w.actors.CheckProposed(v, new(o.WorkflowChange()))
+		*v.Work() = meter // this is not the node's work
+	}
+}
+
 func (c actorChecks) opApplied(n *simNode, h *op.Header, o *op.Op, res *machine.Result) {
 	if c.w.actorLog.isNew(n, h) {
 		v := n.process.Machine().View()
@@ -122,7 +137,8 @@ func (c actorChecks) afterTurn(n *simNode) {
 		full := waiver.When(slices.ContainsFunc(l.conns, isFull), "a client had much to read")
 		workers := n.process.Sessions().ExplainShared(job.Group)
 		doubted := waiver.When(workers.Doubted != "", "the free workers keep failing")
-		waived := c.w.Waived(PropertyReceiverWaits, "an idle leader owes its workflows nothing", n.health.If(holdsJobsBack), l.ifReading(), full, doubted)
+		noRoom := waiver.When(c.w.actors.JobsLackedRoom(n.process.Machine().View(), job.Group), "its tenant was beyond its margin")
+		waived := c.w.Waived(PropertyReceiverWaits, "an idle leader owes its workflows nothing", n.health.If(holdsJobsBack), l.ifReading(), full, doubted, noRoom)
 		if !waived && workers.Waiting > 0 {
 			c.w.Fail(PropertyReceiverWaits, "a receive waits, and the workflow %+v can start", job)
 		}

@@ -238,3 +238,10 @@ func (g *generator) questions(r *prng.Rand) {
 		g.add(r, g.anytime(r), "questions", num("n", 30), num("gap", pick(r, 3, 30, 300)*millisecond))
 	}
 }
+
+// followers draws a few readers, because those of one topic share their wait.
+func (g *generator) followers(r *prng.Rand) {
+	for range r.Weighted(4, 1, 1, 1) {
+		g.add(r, g.anytime(r), "follow", num("topic", r.Intn(g.topicCount)), num("twin", r.Weighted(4, 1)), forMillis(r, 1000, 10_000))
+	}
+}

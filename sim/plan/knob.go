@@ -138,6 +138,8 @@ var knobs = []*Knob{
 		sometimes(300, 1)},
 	{Param{Name: "format_version", Unit: Count, Max: math.MaxUint8, What: "format version to which a node is pinned until its upgrade; 0: none"},
 		sometimes(200, 3)},
+	{Param{Name: "stored_format", Unit: Flag, Max: 1, What: "1: a node restarts with format_version=stored wherever that must keep its version"},
+		sometimes(500, 1)},
 
 	// Rare states (corners.go).
 	{Param{Name: "pending_bytes", Unit: Bytes, Max: 256 << 20, What: "uncommitted bytes beyond which publishes are refused; 0: the broker's limit"}, nil},
@@ -161,6 +163,8 @@ var knobs = []*Knob{
 		oneOf(1)},
 	{Param{Name: "streams", Unit: Flag, Max: 1, What: "1: the workers of workflows also write chunks, and follow streams"}, sometimes(500, 1)},
 	{Param{Name: "facts", Unit: Flag, Max: 1, What: "1: workers that check replays also record facts and starts of steps, and ask questions"}, sometimes(500, 1)},
+	{Param{Name: "answers", Unit: Flag, Max: 1, What: "1: an operator lists those questions, and answers them by their ids"}, sometimes(700, 1)},
+	{Param{Name: "child_results", Unit: Flag, Max: 1, What: "1: some children return results of about 16 KiB, and their parents read them"}, nil},
 	{Param{Name: "cached_steps", Unit: Flag, Max: 1, What: "1: workers keep the pages of steps that they have read, and ask only for what is new"},
 		sometimes(700, 1)},
 	{Param{Name: "large_values", Unit: Count, Max: 3, What: "steps, results, signals, arguments and chunks whose size needs format version 9"}, nil},
@@ -178,6 +182,7 @@ var knobs = []*Knob{
 	limit("max_salts", 4096, "salts of job ids in a partition", 2, 4),
 	limit("run_jobs", 1<<13, "jobs in one run of a queue's index", 2, 5),
 	limit("late_runs", 45, "last runs of a job that its history shows", 1, 3),
+	{Param{Name: "allowance", Unit: Bytes, Min: 1, Max: 32 << 20, Default: 32 << 20, What: "the smallest allowance of a tenant's quota"}, nil},
 	{Param{Name: "ended_costs", Unit: Count, Min: 1, Max: 500_000, Default: 500_000, What: "the most ended jobs whose reported costs are kept"}, nil},
 
 	// Retention, for all topics (retention.go).

@@ -73,11 +73,25 @@ func addStandbys(p *Plan) *Plan {
 	}
 	if r.Bool(300) {
 		g.add(r, g.late(r), "lost_site", num("standby", r.Intn(count)), forMillis(r, 100, 5000), num("promote", r.Fork("promote").Intn(2)))
+	} else if r := r.Fork("during a run"); r.Bool(600) && slices.Contains(p.Shape(), "workflow_worker") {
+		g.promoteDuringRun(r, count)
 	}
 	p.setKnob("compare_every", pick(r.Fork("compare"), 300*millisecond, 2*second))
 	p.Events = slices.DeleteFunc(p.Events, func(e Event) bool { return e.At > p.End || p.lacksFor(&e) != "" })
 	p.sort()
 	return p
+}
+
+// promoteDuringRun loses the site while workflows run. In half of the plans the
+// standby lacks their last calls.
+func (g *generator) promoteDuringRun(r *prng.Rand, standbys int) {
+	at, standby := g.late(r), r.Intn(standbys)
+	g.add(r, at, "workflows", num("n", 4), num("improvises", r.Intn(2)))
+	if r.Bool(500) {
+		g.add(r, at, "slow_peers", hits(standbyWords[standby]), num("delay", pick(r, 2, 20)*millisecond), num("for", second))
+	}
+	g.add(r, at+between(r, 0, 30), "lost_site", num("standby", standby), forMillis(r, 100, 5000), num("promote", 1))
+	g.plan.Events[len(g.plan.Events)-1].When = "sim.workflow_called"
 }
 
 // late draws an instant in the second half of the fault phase.

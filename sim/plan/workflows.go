@@ -18,6 +18,8 @@ var (
 		"untried", "proceed", "wake", "keep",
 	}
 
+	tenantWords = []string{"all", "workflows0", "workflows1", "entities"}
+
 	workflowQueue = Param{Name: "queue", Unit: Index, Max: 1, What: "which of the two queues of workflows"}
 )
 
@@ -57,6 +59,10 @@ var workflowKinds = []*Kind{
 			permille("improvises", "workflows that make random requests; the others take signals and restart, and may fail at each request"),
 			{Name: "hook_queue_after", Unit: Time, Max: minute, What: "when the queue of some hooks is made, if this is the first such client"},
 			{Name: "n", Unit: Count, Max: unbounded, Default: unbounded, What: "how many it publishes"}})},
+	{Name: "quota", About: Operator,
+		What: "A tenant's max_stored_bytes is set. It is raised out of reach when the fault phase ends.",
+		Args: []Param{{Name: "covers", Unit: Word, Words: tenantWords, What: "the tenant, by its queues of workflows"},
+			{Name: "bytes", Unit: Bytes, Min: 1, Max: 1 << 40, Default: 1 << 40, What: "the quota"}}},
 }
 
 // addWorkflows adds workflows to a plan that is complete, with their workers
@@ -74,6 +80,9 @@ func addWorkflows(p *Plan) *Plan {
 	// A small disk or a small budget for answers could never take such a value.
 	if r := r.Fork("large values"); r.Bool(400) && min(p.Knob("disk_bytes"), p.Knob("answer_bytes")) >= 64<<20 {
 		p.setKnob("large_values", pick(r, 1, 3))
+	}
+	if r.Fork("child results").Bool(400) && min(p.Knob("disk_bytes"), p.Knob("answer_bytes")) >= 64<<20 {
+		p.setKnob("child_results", 1)
 	}
 	changes := make([]int, len(workflowChanges))
 	for i := range changes {
@@ -99,8 +108,34 @@ func addWorkflows(p *Plan) *Plan {
 			g.addChanges(at, queue, changes)
 		}
 	}
+	p.sort() // addQuotas looks for the first workflows
+	g.addQuotas(r.Fork("quotas"))
 	p.sort()
 	return p
+}
+
+// addQuotas gives the workflows of some plans a tenant or two. Their quotas
+// rise in steps, because the interesting moment is when running jobs cross one.
+func (g *generator) addQuotas(r *prng.Rand) {
+	if !r.Bool(400) {
+		return
+	}
+	g.plan.setKnob("allowance", pick(r, 1, 1, 32<<20))
+	begins := g.plan.Events[slices.IndexFunc(g.plan.Events, func(e Event) bool { return e.Kind.Name == "change_workflows" })].At
+	for range 1 + r.Weighted(2, 1) {
+		covers, at := num("covers", r.Weighted(4, 1, 1, 1)), begins*clock.Duration(r.Intn(2))
+		for bytes := pick(r, 300, 1000, 4000); bytes < 1<<20 && at < g.plan.End; bytes = bytes * pick(r, 1, 3, 3, 4) / 2 {
+			g.add(r, at, "quota", covers, num("bytes", bytes))
+			at = max(at, begins) + between(r, 100, pick(r, 500, 3000))
+		}
+	}
+	// A quota is also lowered while results are on their way.
+	if at := g.anytime(r); r.Bool(500) && slices.Contains(g.plan.Shape(), "workflow_worker") {
+		g.add(r, at, "quota")
+		g.add(r, at, "workflows", word("first", workflowSteps, "set"), num("n", 2), num("children", 6))
+		g.add(r, at, "quota", num("bytes", 100))
+		g.plan.Events[len(g.plan.Events)-1].When = "sim.child_returns"
+	}
 }
 
 // staysPinned reports whether the log never gets the newest format version.
@@ -111,9 +146,10 @@ func (p *Plan) staysPinned() bool {
 // addWorkers adds the workers of two queues, which crash and stall.
 func (g *generator) addWorkers(at clock.Duration, kind string, args ...Arg) {
 	r := g.rand
+	asks := g.plan.Knob("facts") & g.plan.Knob("answers") // only workers that check their replays ask questions
 	for range 1 + r.Intn(2) {
 		id := g.addClient(r, at, kind, slices.Concat(args, []Arg{
-			num("odd", pick(r, 0, 50, 200)), num("fail_step", pick(r, 0, 0, 100)), num("diverges", pick(r, 0, 0, 0, 100, 400)),
+			num("odd", pick(r, 0, 50, 200)), num("fail_step", pick(r, 0, 0, 100)), num("diverges", pick(r, 0, asks, asks, 100, 400)),
 			num("outruns_cancel", r.Intn(2)), num("pages", pick(r, 0, 2, 1024)), num("lingers", r.Fork("lingers").Intn(2)),
 		})...)
 		for range r.Intn(3) {

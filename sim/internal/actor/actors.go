@@ -106,6 +106,8 @@ type Actors struct {
 	workflowOperator workflowOperator
 	workflows        workflowWatch
 	entities         entityOperator
+	quotas           quotas
+	refusals         refusalWatch
 
 	ops            int       // that any node has applied
 	lastEntry      op.Number // that has the last of them
@@ -144,6 +146,8 @@ func New(s *stage.Stage, outside World, leases Leases, delays Delays, faults Fau
 	w.publishes = publishWatch{w: w, index: map[uint64]int{}}
 	w.handlers = handlerWatch{w: w, byJob: map[checker.Job][]*run{}}
 	w.headers = newHeaderWatch(w)
+	w.quotas = quotas{w: w, reachedAt: map[quotaLevel]clock.Instant{}}
+	w.refusals = refusalWatch{w: w, inLog: map[loggedRefusal]bool{}, runs: map[op.DeliveryID]*runRequests{}}
 	w.beginUsers()
 	return w
 }
@@ -254,6 +258,7 @@ func (w *Actors) Quiesce() {
 		a.quiesce()
 	}
 	w.keeper.quiesce()
+	w.quotas.lift()
 }
 
 // Unfinished describes what an actor still waits for, "" for nothing.

@@ -192,6 +192,7 @@ func (w *Actors) FollowWorkflows(v machine.View, o *op.Op, res *machine.Result, 
 	if c.Action == op.WorkflowSignal && o.Kind == op.KindPublish {
 		c, res = publishedSignal(v, o, *res)
 	}
+	w.refusals.follow(v, o, &c, res)
 	if res.Code == wire.CodeOK {
 		m.follow(v, o, &c, res)
 	} else if j := m.jobs[c.Job]; j != nil {
@@ -364,7 +365,7 @@ func (m *workflowWatch) redrive(v machine.View, j *workflowJob, successor op.Seq
 	if j.parent != nil && !j.parent.canGoOn() && len(j.steps) == 0 {
 		j.spared = true
 	}
-	j.at.Sequence, j.end, j.failures, j.outcome = successor, wire.JobAny, 0, 0
+	j.at.Sequence, j.end, j.failures, j.outcome, j.result = successor, wire.JobAny, 0, 0, ""
 	m.jobs[j.at] = j
 	j.resetStepFailures()
 	m.voidOpen(j, anyChunk)
@@ -388,6 +389,7 @@ func (m *workflowWatch) request(v machine.View, j *workflowJob, c *op.WorkflowCh
 	}
 	m.runs[uint64(c.Delivery)] = j
 	j.lastRun = c.Delivery
+	m.w.Coverage.Reach("sim.workflow_called")
 	if !m.checkAccepted(v, j, s, c, res) {
 		return
 	}
@@ -673,6 +675,16 @@ func (w *Actors) ReadyWorkflows(now op.LogMillis) (jobs []op.Origin) {
 	return jobs
 }
 
+// RunningWorkflows returns the receipts of the runs that have made a call.
+func (w *Actors) RunningWorkflows() (runs []wire.Receipt) {
+	for _, j := range w.workflows.open {
+		if run := w.refusals.runs[j.lastRun]; run != nil && j.runs(j.lastRun) {
+			runs = append(runs, run.receipt)
+		}
+	}
+	return runs
+}
+
 // deadChild is a child that the retry of its parent must redrive. The origins
 // are from before that retry.
 type deadChild struct {
@@ -743,8 +755,10 @@ func (m *workflowWatch) checkAnswer(q *wire.WorkflowRequest, a *workflowAnswer) 
 		m.fail(property, j, "it is told that the step %s is %s with %q, and that is %s with %q", s.name, told.State, told.Value, s.state, s.value)
 	case s.isSet() && (told.Children == nil || *told.Children != counts):
 		m.fail(property, j, "it is told that the set %s has %+v, and that has %+v", s.name, told.Children, counts)
-	case told.Child != nil && told.Child.Result != nil && *told.Child.Result != s.children[0].result:
-		m.fail(property, j, "it is told that the child of %s has returned %q, and that was %q", s.name, *told.Child.Result, s.children[0].result)
+	case told.Child != nil:
+		if got, want := *cmp.Or(told.Child.Result, new("")), s.children[0].result; got != want || len(got) > inlineResultMax {
+			m.fail(property, j, "it is told that the child of %s has returned %d bytes %.50q, and that was %.50q", s.name, len(got), got, want)
+		}
 	}
 }
 

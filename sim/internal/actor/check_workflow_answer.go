@@ -37,5 +37,6 @@ func (m *workflowWatch) answer(v machine.View, j *workflowJob, c *op.WorkflowCha
 		return
 	}
 	m.w.Coverage.Reach("sim.answered_by_id")
+	m.signalled[string(c.Value)] = true
 	m.addSignal(v, j, c, res, question)
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
@@ -183,6 +184,32 @@ func (m *workflowWatch) checkPages(j *workflowJob, before, got api.Steps, hadNoO
 	if isWrong {
 		m.fail(PropertyStepKept, j, "its pages have %.200q at the place %v, and not %.200q", linesOf(got), got.Place, want)
 	}
+}
+
+// readResults reads the results of a set that is done, unless the response to
+// the wait had them. They can no longer change, so any answer is judged.
+func (k *workflowWorker) readResults(q *wire.WorkflowRequest, told *api.Step) {
+	m, j := &k.w.workflows, k.w.workflows.jobOf(q.Receipt)
+	isDone := q.Action == wire.WorkflowWaitSet && told != nil && told.State == api.StepDone
+	if !isDone || told.Child != nil || j == nil || k.w.Plan.Knob("child_results") == 0 {
+		return
+	}
+	list, query := blank.Children, inspect.Query{Kind: inspect.QueryTyped, Topic: j.queue}
+	list.Job, list.Set, list.Max = j.id(j.at), string(q.Name), 100
+	page := typed(&query.Typed, list.Answer)
+	k.w.queries.send(query, func(a *inspect.Answer) {
+		if a.Code != wire.CodeOK || !j.runs(op.DeliveryID(q.Receipt.DeliveryID)) || !m.judges(PropertyChildCounts, "a parent reads each result") {
+			return
+		}
+		for _, got := range page.Items {
+			child := j.step(q.Name).children[got.Index]
+			if result := *cmp.Or(got.Result, new("")); child.end == wire.JobDone && result != child.result {
+				m.fail(PropertyChildCounts, j, "child %d of %s has returned %d bytes, and its parent reads %.50q", got.Index, q.Name, len(child.result), result)
+			} else if len(result) > inlineResultMax {
+				k.w.Coverage.Reach("sim.large_result_read")
+			}
+		}
+	})
 }
 
 func (x *inquiry) askStatus() {

@@ -42,6 +42,7 @@ type askedChange struct {
 	millis, retries                                 uint64
 	index                                           uint32
 	seals, allowsFailures, holds, checks, setsAside bool
+	isCut                                           bool
 }
 
 func (m *workflowWatch) noteAsked(q *wire.WorkflowRequest) {
@@ -60,6 +61,17 @@ func (m *workflowWatch) noteAsked(q *wire.WorkflowRequest) {
 		asked.retries = q.Millis
 	}
 	m.asked[asked] = true
+	if len(q.Value) > cutValueBytes {
+		asked.value, asked.isCut = asked.value[:cutValueBytes], true
+		m.asked[asked] = true
+	}
+}
+
+// cutValueBytes is what the leader leaves of a value that it will not store.
+const cutValueBytes = 2048
+
+func isCut(c *op.WorkflowChange) bool {
+	return c.Flags&op.WorkflowDiskFull != 0 && len(c.Value) == cutValueBytes
 }
 
 func (m *workflowWatch) wasAsked(c *op.WorkflowChange) bool {
@@ -67,7 +79,7 @@ func (m *workflowWatch) wasAsked(c *op.WorkflowChange) bool {
 	asked := askedChange{
 		delivery: c.Delivery, name: string(c.Name), signal: string(c.Signal), value: string(c.Value), millis: c.Millis, retries: c.ID,
 		index: c.Index, seals: has(op.WorkflowSeal), allowsFailures: has(op.WorkflowAllowFailures),
-		holds: has(op.WorkflowHold), checks: has(op.WorkflowCheck), setsAside: has(op.WorkflowSetAside),
+		holds: has(op.WorkflowHold), checks: has(op.WorkflowCheck), setsAside: has(op.WorkflowSetAside), isCut: isCut(c),
 	}
 	if c.Action == op.WorkflowRestart || c.Action == op.WorkflowRestartForSignals {
 		asked.index = 0 // the leader chooses it
@@ -124,6 +136,10 @@ func (j *workflowJob) isMalformed(c *op.WorkflowChange) bool {
 
 // checkRefusal judges an op that the node has refused.
 func (m *workflowWatch) checkRefusal(v machine.View, j *workflowJob, c *op.WorkflowChange, res *machine.Result) {
+	// A change that the leader has garbled may well be refused.
+	if isCall := c.Delivery != 0 && c.Action != op.WorkflowWrite && c.Action != op.WorkflowBegin; isCall && !m.wasAsked(c) {
+		m.fail(PropertyAsAsked, j, "no worker has asked for the op %v for %q, which is refused: %s", c.Action, c.Name, res.Message)
+	}
 	isWrong := false
 	switch s := j.step(c.Name); {
 	case c.Action == op.WorkflowWrite:

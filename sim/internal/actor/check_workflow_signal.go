@@ -5,6 +5,7 @@ package actor
 import (
 	"cmp"
 	"slices"
+	"strings"
 
 	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/machine"
@@ -61,8 +62,14 @@ func (m *workflowWatch) arrival(v machine.View) op.LogMillis {
 }
 
 func (m *workflowWatch) signal(v machine.View, j *workflowJob, c *op.WorkflowChange, res *machine.Result) {
-	m.checkSentSignal(j, c)
-	m.signalled[string(c.Value)] = true
+	if isCut(c) && res.Deduplicated {
+		for value := range m.sentSignals { // order-free: a set
+			m.signalled[value] = m.signalled[value] || strings.HasPrefix(value, string(c.Value))
+		}
+	} else {
+		m.checkSentSignal(j, c)
+		m.signalled[string(c.Value)] = true
+	}
 	repeats := func(s *workflowSignal) bool { return c.ID != 0 && s.id == c.ID && s.name == string(c.Name) }
 	if m.checkRepeat(j, c, res, repeats) {
 		return

@@ -48,6 +48,7 @@ var Injectors = map[string]func(*Actors, *plan.Event){
 
 	"workflow_worker":  func(w *Actors, e *plan.Event) { w.startClient(e, newWorkflowWorker) },
 	"entity_client":    func(w *Actors, e *plan.Event) { w.startClient(e, newEntityClient) },
+	"quota":            func(w *Actors, e *plan.Event) { w.quotas.set(e.Word("covers"), e.Int("bytes")) },
 	"workflows":        func(w *Actors, e *plan.Event) { w.workflowOperator.begin(e) },
 	"change_workflows": func(w *Actors, e *plan.Event) { w.workflowOperator.begin(e) },
 

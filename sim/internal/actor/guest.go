@@ -65,11 +65,6 @@ func (g *guest) changeGrant() {
 	g.grants = append(g.grants, drawGrant(g.rand))
 	g.w.writeUsers()
 	g.w.Trace("%s: %+v", g.net.Name(), g.grants[len(g.grants)-1])
-	for _, n := range g.w.nodes {
-		if n.Process() != nil {
-			n.WantTurn()
-		}
-	}
 	if !g.over() {
 		g.w.After(clock.Duration(g.rand.Range(1, int64(400*clock.Millisecond))), g.changeGrant)
 	}
@@ -299,10 +294,10 @@ func (b *guestBucket) onAnswer(g *guest, code wire.Code, text []byte) {
 	b.latest = max(b.latest, now).Add(b.cost)
 }
 
-// beginUsers makes the users file of a plan that has guests. All other clients
-// are one user who may do everything.
+// beginUsers makes the users file of a plan that has guests or quotas. All
+// other clients are one user who may do everything.
 func (w *Actors) beginUsers() {
-	if slices.ContainsFunc(w.Plan.Events, func(e plan.Event) bool { return e.Kind.Name == "guest" }) {
+	if slices.ContainsFunc(w.Plan.Events, func(e plan.Event) bool { return e.Kind.Name == "guest" || e.Kind.Name == "quota" }) {
 		w.writeUsers()
 	}
 }
@@ -319,8 +314,13 @@ func (w *Actors) writeUsers() {
 		}
 	}
 	var err error
-	if w.Users, err = access.New(list); err != nil {
+	if w.Users, err = access.New(append(list, w.quotas.tenants...)); err != nil {
 		panic(err)
+	}
+	for _, n := range w.nodes {
+		if n.Process() != nil {
+			n.WantTurn()
+		}
 	}
 }
 

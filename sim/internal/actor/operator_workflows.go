@@ -137,6 +137,7 @@ func (k *workflowOperator) change(r *prng.Rand, queue, do string) {
 		k.add(inspect.Query{Kind: inspect.QueryGroupReset, Group: group, Reset: inspect.ResetTo{To: to}})
 	case "delete":
 		if worker := k.workers[queue]; worker != nil {
+			k.w.refusals.hasDeleted = true
 			worker.send(core.Input{Kind: core.InputDelete, Topic: queue})
 		}
 	case "keep":
@@ -234,6 +235,43 @@ func (k *workflowOperator) signal(j *workflowJob, name string) {
 	}
 }
 
+// answerSoon answers a question that a worker has asked, as the admin API does:
+// it lists the job's questions, and looks up the signal of one by its id. The
+// answer may come twice, or when the question is closed.
+func (k *workflowOperator) answerSoon(q *wire.WorkflowRequest) {
+	m := &k.w.workflows
+	j := m.jobOf(q.Receipt)
+	if !q.Question || j == nil || k.rand == nil || k.w.Quiesced || k.w.Plan.Knob("answers") == 0 {
+		return
+	}
+	list, awaited, query := blank.Asked, blank.Awaited, inspect.Query{Kind: inspect.QueryTyped, Topic: j.queue}
+	list.Job, awaited.Job = j.id(j.at), j.id(oneOf(k.rand, j.first, j.at))
+	asked, ops := typed(&query.Typed, list.Answer), k.w.ops
+	k.w.queries.send(query, func(a *inspect.Answer) {
+		if a.Code != wire.CodeOK || len(asked.Waits) == 0 {
+			return
+		}
+		wait := oneOf(k.rand, asked.Waits...)
+		awaited.QuestionID = wait.QuestionID
+		name := typed(&query.Typed, awaited.Answer)
+		k.w.queries.send(query, func(a *inspect.Answer) {
+			if a.Code != wire.CodeOK || *name == "" || len(k.changes) >= changesWaitingMax {
+				return
+			}
+			if s := j.step([]byte(wait.Name)); ops == k.w.ops && m.lost == "" && s != nil && (!s.isQuestion || s.signals[0] != *name) {
+				m.fail(PropertySignalOnce, j, "the step %s is listed as a question that waits for %s", wait.Name, *name)
+			}
+			k.w.Coverage.Reach("sim.question_listed")
+			k.signals++
+			s := &api.Signal{Name: *name, Question: wait.QuestionID, Value: fmt.Append(nil, k.signals), ID: oneOf(k.rand, "", "again")}
+			for range 1 + k.rand.Intn(2) {
+				k.add(inspect.Query{Kind: inspect.QuerySignal, Topic: j.queue, Jobs: &inspect.JobQuery{IDs: []wire.JobID{awaited.Job}, Signal: s}})
+			}
+			k.send()
+		})
+	})
+}
+
 // wants is false during a reset, which is refused beside workers.
 func (k *workflowOperator) wants(worker *workflowWorker) bool {
 	hasQueues := k.ready && !k.ended
@@ -323,7 +361,7 @@ func (k *workflowOperator) takeAnswer(a *inspect.Answer) {
 		k.refusals++
 		return
 	}
-	if q.Kind == inspect.QuerySignal && a.Code == wire.CodeOK {
+	if q.Kind == inspect.QuerySignal && a.Code == wire.CodeOK && (q.Jobs.Signal.Question == "" || q.Jobs.Signal.ID == "") {
 		k.w.workflows.checkSignalled(q.Jobs.Signal)
 	}
 	if q.Kind == inspect.QueryGroupPurge && k.unsure {

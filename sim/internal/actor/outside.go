@@ -26,6 +26,8 @@ type World interface {
 	TookAsOld(topic string, message uint64) bool
 	// FileWith describes a file that has one of the values, or is "".
 	FileWith(values [][]byte) string
+	// HadFullDisk reports whether any node has been short of space.
+	HadFullDisk() bool
 	// CheckAcknowledged checks that a publish with an OK is durable.
 	CheckAcknowledged(*checker.Publish)
 	// CheckJobID checks the id that a publish has returned.

@@ -32,6 +32,7 @@ const (
 	PropertyWorkAhead      = "work-ahead"
 	PropertyStaleTopicID   = "stale-topic-id"
 	PropertySuspectAlone   = "suspect-alone"
+	PropertyRefusal        = "refusal"
 	PropertyStepKept       = "step-kept"
 	PropertyChildOnce      = "child-once"
 	PropertyChildCounts    = "child-counts"

@@ -37,6 +37,7 @@ type coreProcess struct {
 	lastRef  uint64
 	receives map[uint64]string             // their queues, by Ref
 	calls    map[uint64]func(*core.Called) // by Ref
+	settling map[uint64]*runRequests       // likewise
 
 	onStart   func() // of each life
 	onEffects func() // after each turn of the core
@@ -60,6 +61,7 @@ func (k *coreProcess) start() {
 	k.net.Restart()
 	k.in, k.turnAt = nil, k.w.Now
 	k.receives, k.calls = map[uint64]string{}, map[uint64]func(*core.Called){}
+	k.settling = map[uint64]*runRequests{}
 	k.onStart()
 }
 
@@ -122,6 +124,12 @@ func (k *coreProcess) turn() {
 		k.calls[c.Ref](&c)
 		delete(k.calls, c.Ref)
 	}
+	for _, a := range k.out.Answers {
+		if run := k.settling[a.Ref]; run != nil && a.Err.Reason == core.ReasonRefused {
+			k.w.refusals.check(run, nil, a.Err.Code, a.Err.Message)
+		}
+		delete(k.settling, a.Ref)
+	}
 }
 
 func (k *coreProcess) draws(arg string) bool {
@@ -133,8 +141,13 @@ func (k *coreProcess) settle(receipt wire.Receipt, how core.Settle) {
 	value := fmt.Append(nil, receipt.DeliveryID)
 	if hasResult {
 		value = k.w.workflows.enlarge(k.rand, value, largeSizes)
+		value = k.w.workflows.enlargeResult(k.rand, receipt, value)
 	}
-	k.send(core.Input{Kind: core.InputReceipt, Receipt: &receipt, Settle: how, HasResult: hasResult, Value: value})
+	run := k.w.refusals.runOf(receipt)
+	if how == core.SettleAck {
+		run.onAck(hasResult)
+	}
+	k.settling[k.send(core.Input{Kind: core.InputReceipt, Receipt: &receipt, Settle: how, HasResult: hasResult, Value: value})] = run
 }
 
 // receiveAgain plans the receive after one that has ended, and returns its
@@ -157,6 +170,7 @@ var answeredWithoutStep = []wire.WorkflowAction{
 // callWorkflow sends a request. then gets its answer, or nil if it has failed.
 func (k *coreProcess) callWorkflow(q *wire.WorkflowRequest, then func(*workflowAnswer)) {
 	ref := k.send(core.Input{Kind: core.InputCall, Call: &wire.Call{Method: []byte(wire.MethodWorkflow), Body: q.Append(nil)}})
+	run := k.w.refusals.runOf(q.Receipt)
 	k.calls[ref] = func(c *core.Called) {
 		k.w.Trace("workflow: delivery %x, step %s: %d %.200s%s", q.Receipt.DeliveryID, q.Name, c.Status, c.Body, c.Err.Message)
 		var a workflowAnswer
@@ -164,6 +178,7 @@ func (k *coreProcess) callWorkflow(q *wire.WorkflowRequest, then func(*workflowA
 		case strings.Contains(c.Err.Message+string(c.Body), "store the value elsewhere"): // none is that large
 			k.w.Fail(PropertyStepKept, "the step %s is refused for its %d bytes", q.Name, len(q.Value))
 		case c.Err.Failed() || c.Status != 200:
+			k.w.refusals.checkCall(run, q, c)
 			then(nil)
 		case json.Unmarshal(c.Body, &a) != nil, a.Step == nil && !a.Suspended && !slices.Contains(answeredWithoutStep, q.Action):
 			k.w.Fail(PropertyProtocol, "the step %s is answered with %.200q", q.Name, c.Body)

@@ -1,6 +1,6 @@
 package actor
 
-// This file has the values of the knob large_values.
+// This file has the values of the knobs large_values and child_results.
 
 import (
 	"bytes"
@@ -27,6 +27,21 @@ func (m *workflowWatch) enlarge(r *prng.Rand, value []byte, sizes []int) []byte 
 	m.largeValues++
 	m.w.Coverage.Reach("sim.large_value")
 	return padded(value, oneOf(r, sizes...))
+}
+
+// inlineResultMax bounds the result of a child in the response to a wait.
+const inlineResultMax = 16 << 10
+
+// enlargeResult pads the results of some children to about that size.
+func (m *workflowWatch) enlargeResult(r *prng.Rand, x wire.Receipt, value []byte) []byte {
+	if j := m.jobOf(x); j == nil || j.parent == nil {
+		return value
+	}
+	m.w.Coverage.Reach("sim.child_returns")
+	if m.w.Plan.Knob("child_results") == 0 || len(value) >= inlineResultMax || !r.Bool(200) {
+		return value
+	}
+	return padded(value, inlineResultMax+r.Intn(2))
 }
 
 func padded(value []byte, size int) []byte {

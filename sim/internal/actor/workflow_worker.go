@@ -154,6 +154,7 @@ func (k *workflowWorker) receive(queue string) {
 func (k *workflowWorker) onReceived(r *core.Received) {
 	queue := k.receiveAgain(r, k.receive)
 	for _, j := range r.Jobs {
+		k.w.refusals.onJob(j.Receipt, queue)
 		if k.spec.On("older") {
 			k.w.workflows.checkOlderWorker(j.Receipt)
 		}
@@ -274,6 +275,8 @@ func (k *workflowWorker) call(receipt wire.Receipt, q wire.WorkflowRequest, then
 	k.callWorkflow(&q, func(a *workflowAnswer) {
 		if a != nil {
 			k.w.workflows.checkAnswer(&q, a)
+			k.readResults(&q, a.Step)
+			k.w.workflowOperator.answerSoon(&q)
 		}
 		then(a)
 	})

@@ -42,7 +42,7 @@ type Stage struct {
 	TopicIDs  []uint16       // of the plan's topics, 0 until they are declared
 	Queues    []*Queue       // of the plan
 	Jobs      map[uint64]Job // that producers have published, by payload
-	Users     *access.Users  // the current users file, nil in plans without guests
+	Users     *access.Users  // the current users file, nil in plans without guests and quotas
 
 	// How far the run is.
 	Ready    bool // the plan's topics are declared

@@ -1,0 +1,145 @@
+package sim
+
+import (
+	"slices"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/disk"
+	"github.com/mortarmq/mortarmq/internal/unexported"
+	"github.com/mortarmq/mortarmq/net"
+	"github.com/mortarmq/mortarmq/node/access"
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/sim/internal/stage"
+)
+
+// tenantWatch checks one node's account of each tenant. The actors judge
+// refusals by those accounts, so they must be right (tenants.md, "Accounting").
+type tenantWatch struct {
+	blindCheck
+	lookAt  clock.Instant // by the node's clock
+	users   *access.Users
+	tenants []*access.User        // of users
+	seen    map[string]tenantLook // by name
+}
+
+// tenantLook says since when a tenant's account and files have not changed.
+type tenantLook struct {
+	stored int64
+	files  tenantFiles
+	since  clock.Instant
+}
+
+// tenantFiles describes the segments of a tenant. Its bytes include the records
+// that so far are only in the journal, a checkpoint or a shared segment.
+type tenantFiles struct {
+	bytes   int64
+	unused  int64 // of those, in files that wait for their removal
+	records op.Sequence
+	reloads int
+}
+
+const (
+	// measuredWithin is two rounds of the node's accounts. A single one may
+	// fall into a compaction of shared segments that no look has seen.
+	measuredWithin = 2 * clock.Second
+	lookEvery      = 500 * clock.Millisecond
+)
+
+func (c *tenantWatch) started(*simNode) { *c = tenantWatch{} }
+
+// beforeTurn notes the use under the old quotas too, because those have stopped
+// jobs until now.
+func (c *tenantWatch) beforeTurn(n *simNode, _ clock.Reading) {
+	c.noteUse(n)
+	if c.users != n.users {
+		c.users, c.tenants, c.seen = n.users, n.users.Tenants(), map[string]tenantLook{}
+	}
+}
+
+func (c *tenantWatch) opProposed(n *simNode, _ *op.Op, _ op.LogMillis)                 { c.noteUse(n) }
+func (c *tenantWatch) opApplied(n *simNode, _ *op.Header, _ *op.Op, _ *machine.Result) { c.noteUse(n) }
+func (c *tenantWatch) beforeEffects(n *simNode, _ []net.Request, _ []disk.Request)     { c.noteUse(n) }
+
+func (c *tenantWatch) noteUse(n *simNode) {
+	if !n.serving() && !n.wasLeading {
+		return
+	}
+	for _, tenant := range c.tenants {
+		stored, proposed := unexported.Of(n.process).Tenants().Use(tenant.Name)
+		n.w.actors.NoteUse(tenant, stored+proposed)
+	}
+}
+
+func (c *tenantWatch) afterTurn(n *simNode) {
+	l := &n.late
+	if !n.process.Ready() || n.process.Pending() > 0 || l.unfinished {
+		return
+	}
+	looks := l.idle && l.mono >= c.lookAt
+	for _, tenant := range c.tenants {
+		stored, proposed := unexported.Of(n.process).Tenants().Use(tenant.Name)
+		if proposed != 0 {
+			n.w.Fail(PropertyAccount, "every op of %s has its outcome, and %d bytes are still charged to %s", n.net.Name(), proposed, tenant.Name)
+		}
+		if looks {
+			c.lookAt = l.mono.Add(lookEvery)
+			c.compare(n, tenant, stored)
+		}
+	}
+}
+
+// compare judges an account that has stood still with its files.
+func (c *tenantWatch) compare(n *simNode, tenant *access.User, stored int64) {
+	files, last := filesOf(n, tenant), c.seen[tenant.Name]
+	if stored != last.stored || files != last.files || last.since == 0 {
+		c.seen[tenant.Name] = tenantLook{stored, files, n.late.mono}
+		return
+	}
+	// A write that has failed may have left a part of its bytes in a file.
+	m, stalled := &n.w.model, n.health.If(stage.Scarce)
+	if n.late.mono.Sub(last.since) <= measuredWithin || n.w.Waived(PropertyAccount, "an account equals its files", m.ifSpoiled(n), m.IfDamage(), stalled) {
+		return
+	}
+	n.w.Coverage.Reach("sim.account_compared")
+	if stored > files.bytes || stored < files.bytes-files.unused {
+		n.w.Fail(PropertyAccount, "%s is idle, and counts %d bytes for %s, whose files have %+v", n.net.Name(), stored, tenant.Name, files)
+	}
+}
+
+// filesOf measures a tenant's segments on the simulated disk.
+func filesOf(n *simNode, tenant *access.User) tenantFiles {
+	v, f := n.process.Machine().View(), tenantFiles{reloads: n.process.Reloads()}
+	meter := *v.Work()
+	for t, ok := v.NextTopic(0); ok; t, ok = v.NextTopic(t.ID) {
+		if source, _ := v.Topic(t.ID.Source()); !slices.Contains(tenant.Storage.Topics, source.Name) {
+			continue
+		}
+		for p := range op.PartitionID(t.Partitions) {
+			f.add(n, &t, p)
+		}
+		for _, p := range [...]op.PartitionID{op.ResultsPartition, op.StepsPartition, op.HistoryPartition, op.StreamsPartition} {
+			f.add(n, &t, p)
+		}
+	}
+	*v.Work() = meter // this is not the node's work
+	return f
+}
+
+func (f *tenantFiles) add(n *simNode, t *machine.TopicView, p op.PartitionID) {
+	v := n.process.Machine().View()
+	last := v.LastSeq(t.ID, p)
+	if last == 0 {
+		return
+	}
+	f.records += last
+	f.bytes += unexported.Of(n.process).Unfiled(t.ID, p)
+	for _, first := range (actorNode{n}).Segments(t.ID, t.Generation, p) {
+		size := max(0, n.disk.Size(format.PartitionDirOf(t.ID, t.Generation, p)+"/"+format.SegmentName(first, format.SegmentSuffix)))
+		f.bytes += size
+		if v.NextKept(t.ID, p, first) != first {
+			f.unused += size
+		}
+	}
+}
