@@ -184,6 +184,10 @@ func (m *faultModel) allowsExit(n *simNode, e *node.Exit) bool {
 	switch {
 	case e.Divergent && m.w.replicas.waiveLoss():
 		return false
+	case e.Err == disk.OK && !e.Damage && m.wasLeftBehind(n):
+		m.w.Coverage.Reach("sim.removed_node_too_old")
+		n.upgraded = true // as its message says
+		return true
 	case !m.w.Waived(PropertyAvailability, "the node does not end by itself", waiver.When(m.waivesExit(n, e), "a fault can cause that exit")):
 	case e.Err == disk.ErrNoSpace:
 		return true // it starts again when there is space
@@ -206,6 +210,15 @@ func (m *faultModel) allowsExit(n *simNode, e *node.Exit) bool {
 	}
 	m.w.Fail(PropertyAvailability, "the node ended by itself: %s", e.Reason)
 	return false
+}
+
+// wasLeftBehind reports whether a node is no member, and the log has been
+// raised above its pin. It exits when it hears of that.
+func (m *faultModel) wasLeftBehind(n *simNode) bool {
+	isNewer := func(o *simNode) bool {
+		return o.process != nil && o.process.Machine().View().Settings().Version > n.binaryVersion()
+	}
+	return !m.w.members.current().Node(n.id).Role.IsMember() && slices.ContainsFunc(m.w.machines, isNewer)
 }
 
 // waivesExit reports whether one of the faults so far can explain an exit. A
