@@ -5,6 +5,8 @@ import (
 
 	"github.com/mortarmq/mortarmq/checker"
 	"github.com/mortarmq/mortarmq/internal/multireceive"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/internal/waiver"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -38,6 +40,10 @@ func (r *receiveWatch) onMulti(c *jobConn, m *wire.Receive, payload []byte) (som
 	if m.Flags&wire.FlagReceiveCancel != 0 {
 		return nil
 	}
+	if r.multiLeases == nil {
+		r.multiLeases = map[op.ReceiveID]multiLease{}
+	}
+	r.multiLeases[op.ReceiveID(m.ID)] = r.multiLeases[op.ReceiveID(m.ID)] // a repeat keeps its lease
 	multi := &openMulti{strict: list.Strict, isRepeat: slices.ContainsFunc(r.w.Rec.Jobs.Receives, func(o checker.Receive) bool { return o.ID == m.ID })}
 	for _, e := range list.Entries {
 		one := *m
@@ -66,6 +72,45 @@ func (r *receiveWatch) onEntryNotice(c *jobConn, m *multireceive.Notice) {
 	if i >= 0 && int(m.Entry) < len(c.receives[i].multi.entries) {
 		multi := c.receives[i].multi
 		multi.named = multi.entries[m.Entry]
+	}
+}
+
+// multiLease is the last job that a receive on several queues was leased.
+type multiLease struct {
+	job      watchedJob
+	delivery op.DeliveryID
+}
+
+// opApplied checks that no receive on several queues holds jobs of two groups,
+// whether they were sent or not.
+func (r *receiveWatch) opApplied(n *simNode, _ *op.Header, o *op.Op, _ *machine.Result) {
+	if len(r.multiLeases) == 0 {
+		return
+	}
+	v := n.process.Machine().View()
+	if o.Kind == op.KindExtend { // it may revive a lease after a repeat has searched
+		for id, l := range r.multiLeases { // order-free: each on its own
+			if l.delivery == o.Delivery {
+				delete(r.multiLeases, id)
+			}
+		}
+	}
+	if o.Kind != op.KindDeal {
+		return
+	}
+	for i := range o.Steps() {
+		s, delivery := o.Step(i), o.Delivery+op.DeliveryID(i)
+		last, isMulti := r.multiLeases[s.Receive]
+		if d, _ := v.Delivery(o.Group, s.Partition, s.Sequence); !isMulti || s.Action != op.ActionLease || d.Delivery != delivery {
+			continue
+		}
+		if last.delivery != 0 && last.job.group != o.Group {
+			d, ok := v.Delivery(last.job.group, last.job.part, last.job.seq)
+			if ok && d.Delivery == last.delivery && d.State == machine.DeliveryOut {
+				r.w.Fail(PropertyPullLimits, "the receive %x is leased jobs of the groups %d and %d", s.Receive, last.job.group, o.Group)
+			}
+		}
+		r.multiLeases[s.Receive] = multiLease{watchedJob{o.Group, s.Partition, s.Sequence}, delivery}
 	}
 }
 
@@ -102,7 +147,9 @@ func (r *receiveWatch) checkQueueOrder(c *jobConn, served *openReceive) {
 			continue
 		}
 		_, changes := r.readyFor(x)
-		taken := waiver.When(changes != x.changes || r.n.process.Pending() > 0, "another receive may have got the job")
+		g := r.groupOf(x)
+		isDealing := g == nil || r.n.process.Pending() > 0 && r.n.process.Sessions().ExplainShared(g.id).Dealing
+		taken := waiver.When(changes != x.changes || isDealing, "another receive may have got the job")
 		if r.w.Waived(PropertyReceiverWaits, "a queue with a job has its turn", r.n.health.If(holdsJobsBack), taken, r.ifOnProbation(x, x.ready)) {
 			continue
 		}
@@ -110,5 +157,13 @@ func (r *receiveWatch) checkQueueOrder(c *jobConn, served *openReceive) {
 		if multi.strict || c.passed[key] > passedMax {
 			r.w.Fail(PropertyReceiverWaits, "the receive %x is served from another queue, and %v is ready; strict order: %t", x.id, x.ready, multi.strict)
 		}
+	}
+}
+
+// onRefused forgets the lease of a receive that may be repeated without the
+// entry that has it.
+func (r *receiveWatch) onRefused(id uint64, code wire.Code) {
+	if code == wire.CodeQuotaExceeded || code == wire.CodeNotPermitted {
+		delete(r.multiLeases, op.ReceiveID(id))
 	}
 }

@@ -31,6 +31,8 @@ type receiveWatch struct {
 	n     *simNode
 	conns []*jobConn // in the order in which they were opened
 
+	multiLeases map[op.ReceiveID]multiLease // of the receives on several queues that this node has read
+
 	checkAt clock.Instant // the next search for what is late, unless an op comes
 	checked op.Number     // the last op at the search before
 }
@@ -307,6 +309,7 @@ func (r *receiveWatch) onAnswer(c *jobConn, code wire.Code, result []byte, text 
 			x.accepted = true
 		}
 	case q.receive != nil:
+		r.onRefused(q.receive.id, code)
 		c.close(q.receive)
 	}
 }
@@ -385,6 +388,7 @@ func (r *receiveWatch) onEnd(c *jobConn, m *wire.ReceiveEnd) {
 	}
 	c.close(x)
 	if m.Code != wire.CodeOK {
+		r.onRefused(x.id, m.Code)
 		return // its dispatch batch may still be committed
 	}
 	var paused waiver.Reason // any entry may be the last, which then ends the receive

@@ -30,8 +30,10 @@ func (w *queueWorld) proposeLater(value string) {
 }
 
 // receiveBoth sends a receive on "jobs" and "later", in a strict order.
-func (w *queueWorld) receiveBoth(p *peer, m wire.Receive) {
-	list := multireceive.List{Strict: true, Entries: []multireceive.Entry{
+func (w *queueWorld) receiveBoth(p *peer, m wire.Receive) { w.receiveList(p, m, true) }
+
+func (w *queueWorld) receiveList(p *peer, m wire.Receive, strict bool) {
+	list := multireceive.List{Strict: strict, Entries: []multireceive.Entry{
 		{Topic: []byte("jobs"), ID: m.ID + 1000, LeaseMillis: 60_000}, {Topic: []byte("later"), ID: m.ID + 2000, LeaseMillis: 60_000},
 	}}
 	w.send(p, list.Append(nil, m))
@@ -45,16 +47,18 @@ func waitForOne(id uint64) wire.Receive {
 // Goal: jobs that reach two queues in one commit go to different receives, and
 // none is leased that no receive has room for.
 func TestMultiReceiveIsClaimedOnce(t *testing.T) {
-	w, p := newMultiWorld(t, op.Configuration{})
-	w.receiveBoth(p, waitForOne(1))
-	w.proposeLater("l")
-	w.publish("j")
-	w.expect(p, "entry0 j end")
-	if n := w.m.View().Leases(); n != 1 {
-		t.Fatalf("%d jobs are leased", n)
+	for strict, want := range map[bool][2]string{true: {"entry0 j end", "entry1 l end"}, false: {"entry1 l end", "entry0 j end"}} {
+		w, p := newMultiWorld(t, op.Configuration{})
+		w.receiveList(p, waitForOne(1), strict)
+		w.proposeLater("l")
+		w.publish("j")
+		w.expect(p, want[0])
+		if n := w.m.View().Leases(); n != 1 {
+			t.Fatalf("%d jobs are leased", n)
+		}
+		w.receiveList(p, waitForOne(2), strict)
+		w.expect(p, want[1])
 	}
-	w.receiveBoth(p, waitForOne(2))
-	w.expect(p, "entry1 l end")
 }
 
 // Goal: in a strict order, a queue that awaits a read or a commit is not empty.
