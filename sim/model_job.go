@@ -560,6 +560,7 @@ func (m *jobModel) ifCannotDefer(v machine.View, seq op.Sequence, at op.LogMilli
 	for k := c.NextFirst; k < seq; k++ {
 		// NotDue would not do, because at may be before the last op.
 		if due, ok := v.CameDue(g.Topic, m.partition, k); ok && due > int64(at) {
+			m.w.Coverage.Reach("sim.delay_not_skipped")
 			return reason
 		}
 	}

@@ -154,8 +154,8 @@ func (tr *trial) causeOfHold() string {
 var wantsOtherWinner = regexp.MustCompile(`wanted step "\w+-won-by-`)
 
 // hasRaceInShrunkPool reports whether an error names the step that follows a
-// timer's win in such a pool. A probe fails the unfinished loser at once, so the
-// timer never wins there, and no probe finds that step.
+// timer's win in such a pool. A probe fails the unfinished loser at once, so
+// the timer never wins there, and no probe finds that step.
 func (p *part) hasRaceInShrunkPool(divergence string) bool {
 	return slices.ContainsFunc(p.parts, func(inner *part) bool {
 		isRace := p.style == "shrinking" && inner.verb == "timer"
