@@ -341,6 +341,26 @@ func (r *run) admitted(d drivers, all []library) []library {
 	})
 }
 
+// warmUpAll keeps the suspensions of our workers short. After ten seconds their
+// open request times out, and for a while they then need two requests for a
+// job. So the peers, which come last in a group, warm up first.
+func warmUpAll(ctx context.Context, rigs []*rig, load clientLoad) error {
+	for i, g := range slices.Backward(rigs) {
+		if err := g.warmUp(ctx, load); err != nil {
+			return fmt.Errorf("%s, %s: %w", g.name, load.name, err)
+		}
+		for _, warm := range rigs[i+1:] {
+			if !load.works || warm.admin == "" {
+				continue
+			}
+			if _, err := warm.turn(ctx, load, leadIn); err != nil {
+				return fmt.Errorf("%s, %s: %w", warm.name, load.name, err)
+			}
+		}
+	}
+	return nil
+}
+
 // measureGroup gives each library a new broker, and its turns at each load.
 func (r *run) measureGroup(ctx context.Context, group []library, loads []clientLoad, env []string, rates, costs, requests *table) error {
 	var rigs []*rig
@@ -358,10 +378,8 @@ func (r *run) measureGroup(ctx context.Context, group []library, loads []clientL
 			continue
 		}
 		able := slices.DeleteFunc(slices.Clone(rigs), func(g *rig) bool { return g.skips != nil && g.skips(load) })
-		for _, g := range able {
-			if err := g.warmUp(ctx, load); err != nil {
-				return fmt.Errorf("%s, %s: %w", g.name, load.name, err)
-			}
+		if err := warmUpAll(ctx, able, load); err != nil {
+			return err
 		}
 		for range r.rounds {
 			for _, g := range able {

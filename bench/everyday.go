@@ -159,6 +159,8 @@ func (r *run) allIdle(ctx context.Context) error {
 	kinds := func(d drivers) []fleetKind { return d.pythonFleets(30) }
 	err := r.withFleets(ctx, 20, kinds, func(f *fleet) error {
 		f.publisher.kill() // its connections shall not count
+		// A worker opens spare connections when it starts, which close after 15 s.
+		sparesClosed := time.Now().Add(17 * time.Second)
 		time.Sleep(time.Second)
 		for range r.rounds {
 			requests, broker, workers := f.rig.requests(ctx), f.rig.broker.usage(), f.workers.usage()
@@ -167,13 +169,11 @@ func (r *run) allIdle(ctx context.Context) error {
 			t.add(f.name, "broker, % of a core", percent(f.rig.broker.usage().since(broker)))
 			t.add(f.name, "workers, % of a core", percent(f.workers.usage().since(workers)))
 			t.add(f.name, "requests a second", (f.rig.requests(ctx)-requests)/r.duration.Seconds())
-			connections, err := f.connections()
-			if err != nil {
-				return err
-			}
-			t.add(f.name, "connections", float64(connections))
 		}
-		return nil
+		time.Sleep(time.Until(sparesClosed))
+		connections, err := f.connections()
+		t.add(f.name, "connections", float64(connections))
+		return err
 	})
 	if err != nil {
 		return err
