@@ -174,6 +174,15 @@ async function trial(
     let holds = 0;
     for (let round = 0; info.state !== "done"; round++) {
       const why = `${info.held?.error ?? info.error ?? info.waitsFor?.name}`;
+      if (edition === "0.9" && info.state === "dead") {
+        // By the rule finishCalls, a step that is open at the return fails the run if it fails.
+        const isCause = ({ name, kind, state }: SavedStep) =>
+          kind === "step" && state === "failed" && latest!.leftAfterFailure.includes(name);
+        if ((await backend.steps(queue, job.id)).some(isCause)) {
+          assert.deepEqual(violations, []);
+          return "dead of a step that was left behind";
+        }
+      }
       assert.ok(round < backend.roundsMax && info.state !== "dead", `it is ${info.state}: ${why}`);
       if (isUnordered && info.held?.error.includes("have moved")) return "held for its loop";
       if (edition === "0.9" && !left && holds > 8) {
@@ -289,6 +298,58 @@ test("a semaphore that the handler shares, or a shuffled loop, does not keep a j
   inVirtualTime(async () => {
     for (const seed of [154, 311, 539, 584, 1121]) await trial(seed, "unchanged", false, "0.8");
   }));
+
+test("a handler may return while a branch that it has left behind reads a saved failure", () =>
+  inVirtualTime(async () => {
+    for (const seed of [1_798_978_107, 1_798_978_144])
+      assert.equal(await trial(seed, "unchecked", false), "done");
+  }));
+
+test("a place in a branch that a failure has left behind is not another path", () =>
+  inVirtualTime(async () => {
+    for (const seed of [1_798_978_121, 1_798_978_330])
+      assert.equal(await trial(seed, "unchecked", false), "done");
+  }));
+
+test("a step that begins after a caught failure, and is not awaited, fails the run", () =>
+  inVirtualTime(async () => {
+    for (const mode of ["unchanged", "edited"] as const) {
+      const end = await trial(1_798_978_528, mode, false, "0.9");
+      assert.equal(end, "dead of a step that was left behind");
+    }
+  }));
+
+for (const strict of [true, false]) {
+  for (const isEdited of [true, false]) {
+    const outcome = isEdited ? "a removed wait warns" : "a slow branch does not warn";
+    test(`after a caught failure, ${outcome} (strict: ${strict})`, () =>
+      inVirtualTime(async () => {
+        const warnings: string[] = [];
+        const app = new App({ strict, logger: { warn: (line: string) => warnings.push(line) } });
+        let calls = 0;
+        const task = app.task("workflow", { backoff: 0 }, async (_, job) => {
+          const isFirst = calls++ === 0;
+          const pay = job.options({ attempts: 1 }).step("pay", () => {
+            throw new Error("it is declined");
+          });
+          const pack = async () => sleep(50).then(() => job.step("pack", () => null));
+          await Promise.all(isEdited ? [pay] : [pay, pack()]).catch(() => {});
+          await job.step("apologize", () => sleep(1));
+          if (!isFirst) return;
+          await (isEdited ? job.wait("pause", 10) : sleep(100));
+          throw new Error("the worker crashes");
+        });
+        const recorder = app.testing();
+        const job = await task.publish({});
+        for (let round = 0; round < 3; round++)
+          await recorder.drain({ throws: false, skipWaits: true });
+        assert.equal((await job.info()).state, "done");
+        const found = warnings.filter((line) => line.includes("another path"));
+        assert.equal(found.length, isEdited ? 1 : 0);
+        recorder.close();
+      }));
+  }
+}
 
 /** Runs a checked workflow until it is done. Its first run crashes at its end. Counts its holds. */
 async function crashOnce(flow: (job: Job, isFirst: boolean) => Promise<void>): Promise<number> {

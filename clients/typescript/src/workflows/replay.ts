@@ -115,7 +115,7 @@ export abstract class Replay {
   abstract requestFailure(): Promise<void> | undefined;
 
   /** Warns at the end of a run without the check, if the check would have held its job. */
-  warnOfNewPath?(hasReturned: boolean): void;
+  warnOfNewPath?(hasReturned: boolean, wasToldFailure: boolean): void;
 
   patched(name: string): boolean {
     this.patience?.onMove();

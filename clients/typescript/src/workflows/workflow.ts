@@ -753,7 +753,8 @@ export class Workflow implements Calls {
     session.isOver = true;
     openCalls?.onOver();
     session.grace?.clear();
-    if (isFirst && (ending || this.isSuspended)) this.#replay.warnOfNewPath?.(!session.end);
+    if (isFirst && (ending || this.isSuspended))
+      this.#replay.warnOfNewPath?.(!session.end, this.#failures.told > 0);
     this.#replay.end();
     // Promise.all rejects at the first failure. The other steps have their effects, so they must
     // still be saved.
@@ -805,7 +806,10 @@ export class Workflow implements Calls {
     for (const [name, kind] of this.#unfinished) {
       // A handler that has caught the failure of a Promise.all cannot await its other branches.
       // Their steps are still saved, and their waits may be dropped.
-      const isHarmless = kind === "step" || this.#waiter.isOpen(name);
+      // A call that had ended before this run is only reading its outcome, as each retry would.
+      const saved = this.#loaded?.steps.get(name);
+      const hadEnded = saved?.kind === kind && (isFinal(saved) || saved.state === "failed");
+      const isHarmless = kind === "step" || hadEnded || this.#waiter.isOpen(name);
       if (this.#failures.told === 0 || !isHarmless) return name;
     }
     return undefined;

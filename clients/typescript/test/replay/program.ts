@@ -229,7 +229,10 @@ export class Run {
   unprotected = 0;
   /** What it has seen that differs from an earlier run. */
   readonly surprises: string[] = [];
+  /** The calls that began after its last failure, and were still open at its return. */
+  leftAfterFailure: string[] = [];
   readonly #inFlight = new Set<Leaf>();
+  #sinceFailure: Leaf[] | undefined;
   readonly #job: Job;
   readonly #round: number;
   readonly #child: ChildTask;
@@ -245,6 +248,8 @@ export class Run {
   async run({ body, restarts }: Program): Promise<void> {
     await this.#list(body).catch(onlyFailures);
     if (restarts && this.#round === 0) await this.#job.restart({ round: 1, ids });
+    const open = this.#sinceFailure?.filter((leaf) => this.#inFlight.has(leaf)) ?? [];
+    this.leftAfterFailure = open.map(({ name }) => name);
   }
 
   async #list(nodes: Node[]): Promise<void> {
@@ -256,7 +261,10 @@ export class Run {
       if (node.slowMillis > 0) await sleep(node.slowMillis);
       this.asked.add(node.name);
       this.#inFlight.add(node);
-      return this.#call(node).finally(() => this.#inFlight.delete(node));
+      this.#sinceFailure?.push(node);
+      const call = this.#call(node);
+      call.catch(() => (this.#sinceFailure = []));
+      return call.finally(() => this.#inFlight.delete(node));
     }
     if (node.kind === "timer") return sleep(node.millis);
     if (node.kind === "loop") return this.#loop(node.name);

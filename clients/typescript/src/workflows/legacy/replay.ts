@@ -103,12 +103,12 @@ export class LegacyReplay extends Replay {
     return super.diverge(problem, cure, this.#dependsOnTiming(), this.patience?.onDiverged());
   }
 
-  override warnOfNewPath(hasReturned: boolean): void {
+  override warnOfNewPath(hasReturned: boolean, wasToldFailure: boolean): void {
     // The failure of a plain step is not saved, so unchanged code repeats it before its place.
     const isRepeatedFailure = [...this.session.failedPlainSteps].some(
       (name) => describeCall({ name, call: "step" }) === this.#firstNew,
     );
-    if (this.#firstNew && !isRepeatedFailure && this.#wouldBeHeld(hasReturned)) {
+    if (this.#firstNew && !isRepeatedFailure && this.#wouldBeHeld(hasReturned, wasToldFailure)) {
       this.session.strictness.warn({
         place: `the run wants ${this.#firstNew}`,
         problem:
@@ -135,10 +135,13 @@ export class LegacyReplay extends Replay {
    * A run without the check does not wait for slow branches. After a crash, unchanged code may
    * therefore make a new call first.
    */
-  #wouldBeHeld(hasReturned: boolean): boolean {
-    const { strictness, delivery, turns } = this.session;
+  #wouldBeHeld(hasReturned: boolean, wasToldFailure: boolean): boolean {
+    const { strictness, delivery, turns, failedPlainSteps } = this.session;
     const missed = this.place.filter((call) => this.unasked.has(call));
-    if (hasReturned && missed.length > 0) return true;
+    // A Promise.all that rejects leaves its other branches behind, and one of them may have the
+    // place. The handler can then return before that branch is back there.
+    const mayHaveLeftBranch = wasToldFailure || failedPlainSteps.size > 0;
+    if (hasReturned && missed.length > 0 && !mayHaveLeftBranch) return true;
     // Such a task records one wait at a time, so a branch may get to another one in the next run.
     if (!strictness.isStrict && turns.hasBranches) return false;
     const mayHaveCrashed =
