@@ -159,7 +159,7 @@ func (r *run) allIdle(ctx context.Context) error {
 	kinds := func(d drivers) []fleetKind { return d.pythonFleets(30) }
 	err := r.withFleets(ctx, 20, kinds, func(f *fleet) error {
 		f.publisher.kill() // its connections shall not count
-		// A worker opens spare connections when it starts, which close after 15 s.
+		// The spare connections of a worker's start close after 15 s.
 		sparesClosed := time.Now().Add(17 * time.Second)
 		time.Sleep(time.Second)
 		for range r.rounds {
