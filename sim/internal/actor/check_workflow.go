@@ -27,7 +27,8 @@ type workflowWatch struct {
 	hasLargerValues bool // likewise
 	// largeValues counts those that enlarge has made.
 	largeValues int64
-	// wasAtLimit says that a request was refused for one of the limits.
+	// wasAtLimit says that a request was refused for one of the limits, or for
+	// workflows_max_bytes. Unlike a full disk, those outlast the fault phase.
 	wasAtLimit bool
 
 	jobs      map[op.Origin]*workflowJob      // by their first and their current job
@@ -200,6 +201,7 @@ func (w *Actors) FollowWorkflows(v machine.View, o *op.Op, res *machine.Result, 
 	}
 	if res.Workflow.Refusal == machine.WorkflowLacksRoom {
 		w.Coverage.Reach("sim.workflow_lacks_room")
+		m.wasAtLimit = m.wasAtLimit || c.Flags&op.WorkflowDiskFull == 0
 	}
 	if g, _ := v.Group(o.Group); w.IsPlanned(g.Topic) || w.IsPlanned(o.Topic) { // most ops; they change no workflow
 		return
