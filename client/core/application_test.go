@@ -21,7 +21,7 @@ type application struct {
 	received  []string       // values in order of delivery
 	handOut   int
 
-	acked map[string]bool          // by value: no handler begins on it again (C12)
+	acked map[string]bool // by value: no handler begins on it again (C12)
 	began map[deliveryName]clock.Instant
 }
 
