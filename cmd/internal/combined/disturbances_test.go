@@ -92,17 +92,32 @@ func (r *round) freezeWorker(strike func()) {
 	}
 	signal(syscall.SIGSTOP)
 	defer signal(syscall.SIGCONT)
+	r.takeOver(strike)
+}
+
+// takeOver starts a second worker while the first is silent. After a short
+// lease it waits until that has finished some jobs of the first.
+func (r *round) takeOver(strike func()) {
 	strike()
+	before := r.readDiary()
+	held, settled := before.all("start"), len(before.all("settled"))
 	r.startWorker()
 	time.Sleep(outage)
+	isTaken := func(e event) bool {
+		return e.Name == api.JobDone && slices.ContainsFunc(held, func(start event) bool { return start.Job == e.Job })
+	}
+	// The first worker may hold no such job, so this wait has a limit.
+	for begin := time.Now(); r.plan.Worker["lease"] == shortLease && time.Since(begin) < 2*outage; time.Sleep(500 * time.Millisecond) {
+		if count(r.readDiary().all("settled")[settled:], isTaken) >= min(8, len(held)/4) {
+			return
+		}
+	}
 }
 
 func (r *round) cutNetwork(strike func()) {
 	r.link.isCut.Store(true)
 	defer r.link.isCut.Store(false)
-	strike()
-	r.startWorker()
-	time.Sleep(outage)
+	r.takeOver(strike)
 }
 
 func (r *round) loseBytes(strike func()) {

@@ -106,7 +106,9 @@ func (j *judge) isVoid(r *run) bool {
 		isEarly = leased.UnixMilli() < j.healed.Ms // it may have been frozen just before its start
 	}
 	mayHaveExpired := isShort && (r.stored.Outcome == "" || j.disturbance.losesLeases && isEarly)
-	return r.stored.Outcome == "lease_expired" || mayHaveExpired || j.disturbance.losesData && isEarly
+	// Without a supervisor, a stop gives a job back although it ignores that.
+	isAbandoned := !isSupervised(j.app) && j.isStopped(r) && r.job.task.op("main").Stubborn
+	return r.stored.Outcome == "lease_expired" || mayHaveExpired || isAbandoned || j.disturbance.losesData && isEarly
 }
 
 // mayHaveDied reports whether a run's process may have ended before the run's
@@ -260,9 +262,10 @@ func (j *judge) explainsRepeat(r *run, o op) bool {
 
 var timeoutText = regexp.MustCompile(`(?i)timed out|timeout|deadline exceeded`)
 
+func mentionsTimeout(e event) bool { return timeoutText.MatchString(e.Text) }
+
 func (r *run) hasTimedOut() bool {
-	mentions := func(e event) bool { return timeoutText.MatchString(e.Text) }
-	return timeoutText.MatchString(r.stored.ErrorSummary+firstLine(r.stored.Error)) || slices.ContainsFunc(r.diary, mentions)
+	return timeoutText.MatchString(r.stored.ErrorSummary+firstLine(r.stored.Error)) || slices.ContainsFunc(r.diary, mentionsTimeout)
 }
 
 func firstLine(text string) string {
@@ -410,9 +413,10 @@ func (j *judge) checkTimeouts(b *job) {
 	limit := j.shortestTimeout(b.task)
 	for _, r := range b.runs {
 		isCounted := (r.stored.Outcome == "failed" || r.stored.Outcome == "rejected") && strings.Contains(firstLine(r.stored.Error), "timed out")
-		isTold := slices.ContainsFunc(r.all("cut", "raise"), func(e event) bool { return timeoutText.MatchString(e.Text) })
+		isTold := slices.ContainsFunc(r.all("cut", "raise"), mentionsTimeout)
 		// A replay of a saved timeout mentions it too.
-		if !isCounted && !isTold || r.has("failed") && !r.has("cut") || r.stored.Outcome == "lease_expired" {
+		isReplay := r.has("failed") && !slices.ContainsFunc(r.all("cut"), mentionsTimeout)
+		if !isCounted && !isTold || isReplay || r.stored.Outcome == "lease_expired" {
 			continue
 		}
 		var stall time.Duration
@@ -548,7 +552,8 @@ func (j *judge) checkCallbacks(b *job) {
 // owesCallback reports whether the worker of a job's last run has lived to
 // learn that its outcome was stored.
 func (j *judge) owesCallback(b *job) bool {
-	mayBeUnsure := j.disturbance.stallsCalls && j.plan.Worker["lease"] == shortLease
+	// A response that comes after the end of a short lease proves nothing.
+	mayBeUnsure := j.plan.Worker["lease"] == shortLease
 	isLost := func(r *run) bool { return j.isVoid(r) || j.mayHaveDied(r) || j.isStopped(r) }
 	return len(b.runs) > 0 && !mayBeUnsure && !slices.ContainsFunc(b.runs, isLost)
 }
