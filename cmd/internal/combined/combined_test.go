@@ -114,9 +114,9 @@ func report(t *testing.T, a application, seed uint64, findings []finding) {
 	}
 }
 
-// shrink needs at most two rounds. The first has the task once as it is, and
-// once without each of its features. The second has only the features whose
-// absence has cured it. If that is too few, it has the task with fewest.
+// shrink needs at most two rounds. The first has the task as it is, without
+// each of its features, and with each alone. The second has only the features
+// whose absence has cured it.
 func shrink(t *testing.T, a application, f finding) (smallest row, isRepeated bool) {
 	broken := func(tasks []row) (rows []row) {
 		a.tasks = tasks
@@ -132,6 +132,9 @@ func shrink(t *testing.T, a application, f finding) (smallest row, isRepeated bo
 	variants := []row{features}
 	for i := range features {
 		variants = append(variants, slices.Delete(slices.Clone(features), i, i+1))
+	}
+	for _, feature := range features {
+		variants = append(variants, row{feature})
 	}
 	stillBroken := broken(variants)
 	if len(stillBroken) == 0 {
