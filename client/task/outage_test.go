@@ -462,17 +462,25 @@ func TestStepOfCancelledBranchIsSaved(t *testing.T) {
 // Goal: a job that learns of its cancel from one of its calls has not failed.
 func TestCancelIsNotLoggedAsFailure(t *testing.T) {
 	t.Parallel()
-	b := brokertest.Start(t)
-	app, log := newApp(b.Client(), task.AppOptions{})
+	r := startRelay(t, startListeningBroker(t))
+	app, log := newApp(dialRelays(t, r), task.AppOptions{})
 	order := task.Define[task.None, task.None]("order", task.Options{Attempts: 1})
 	order.Handle(app, func(ctx context.Context, _ task.None) (task.None, error) {
-		_, _ = order.Job(app, task.Current(ctx).JobID()).Cancel(ctx) // it may already meet the end of ctx
 		return task.None{}, task.Wait(ctx, "pause", time.Hour)
+	})
+	// A real cancel would usually end the job's context first.
+	r.change(func() {
+		r.refuse = func(request string) wire.Code {
+			if strings.HasPrefix(request, "change ") {
+				return wire.CodeJobCancelled
+			}
+			return wire.CodeOK
+		}
 	})
 	job := must(order.Publish(t.Context(), app, task.None{}, task.PublishOptions{}))
 	work(t, app)
 	_, err := job.Result(t.Context())
-	wantText(t, err, "cancelled")
+	wantText(t, err, "JOB_CANCELLED")
 	if strings.Contains(log.String(), "has failed") {
 		t.Errorf("the log has a failure:\n%s", log)
 	}

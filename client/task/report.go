@@ -42,7 +42,7 @@ func (r *run) reportFailure(ctx context.Context, err error) {
 		text = "a job is left to another worker"
 	case how == core.SettleRetry && ctx.Err() != nil && !isTheStop:
 		text = "a job has returned an error after it was told to stop"
-	case how != core.SettleReject && (how != core.SettleRetry || ctx.Err() != nil || errors.Is(err, client.ErrCancelled)):
+	case how != core.SettleReject && (how != core.SettleRetry || ctx.Err() != nil || errors.Is(r.endWith(nil), client.ErrCancelled)):
 		level, text = slog.LevelDebug, "a job was stopped or given back"
 	case how == core.SettleReject || r.isLastAttempt():
 		level, text = slog.LevelError, "a job has failed for the last time"
