@@ -106,8 +106,8 @@ func (j *judge) isVoid(r *run) bool {
 		isEarly = leased.UnixMilli() < j.healed.Ms // it may have been frozen just before its start
 	}
 	mayHaveExpired := isShort && (r.stored.Outcome == "" || j.disturbance.losesLeases && isEarly)
-	// Without a supervisor, a stop gives a job back although it ignores that.
-	isAbandoned := !isSupervised(j.app) && j.isStopped(r) && r.job.task.op("main").Stubborn
+	// Without a supervisor, a stop gives a job back although it still runs.
+	isAbandoned := !isSupervised(j.app) && j.isStopped(r)
 	return r.stored.Outcome == "lease_expired" || mayHaveExpired || isAbandoned || j.disturbance.losesData && isEarly
 }
 
@@ -228,7 +228,11 @@ func (j *judge) checkRepeats(b *job) {
 	events := j.family(b)
 	for _, r := range b.runs {
 		for _, end := range r.all("end") {
-			later := events.all("begin").named(end.Name).where(func(e event) bool { return e.line > end.line && e.Label == end.Label })
+			later := events.all("begin").named(end.Name).where(func(e event) bool {
+				// A run that has lost its lease does not know what others have
+				// done.
+				return e.line > end.line && e.Label == end.Label && !j.isVoid(j.runs[e.Run])
+			})
 			// The function of a step that has timed out may still end.
 			if len(later) == 0 || j.isVoid(r) && !r.isSaved(end.Name) {
 				continue
@@ -239,7 +243,7 @@ func (j *judge) checkRepeats(b *job) {
 				}
 				continue
 			}
-			if !j.explainsRepeat(r, b.task.op(end.Name)) {
+			if !j.explainsRepeat(r, end) {
 				j.accuse(b, "%s ends in line %d, and begins again in line %d. Its run was %s: %q",
 					end.Name, end.line, later[0].line, r.stored.Outcome, r.stored.ErrorSummary)
 			}
@@ -253,11 +257,13 @@ func (r *run) isSaved(name string) bool {
 
 // explainsRepeat reports whether the manual lets a run lose what a function
 // has returned. Other rules ask whether a timeout was right.
-func (j *judge) explainsRepeat(r *run, o op) bool {
-	isReplayed := o.Do == "work" && (r.job.task.op("call").Do != "" || r.has("raise"))
+func (j *judge) explainsRepeat(r *run, end event) bool {
+	isWork := r.job.task.op(end.Name).Do == "work"
+	isDiscarded := j.isStopped(r) && (isWork || between(j.disturbed, end) >= grace)
+	isReplayed := isWork && (r.job.task.op("call").Do != "" || r.has("raise"))
 	// A step that cannot be saved for lack of room runs again.
 	lacksRoom := j.disturbance.takesRoom && (j.disturbance.name == "disk" || r.job.task.features.has("body.steps=parallel"))
-	return isReplayed || lacksRoom || j.mayHaveDied(r) || j.isStopped(r) && o.Do == "work" || r.hasTimedOut()
+	return isReplayed || lacksRoom || j.mayHaveDied(r) || isDiscarded || r.hasTimedOut()
 }
 
 var timeoutText = regexp.MustCompile(`(?i)timed out|timeout|deadline exceeded`)
@@ -437,6 +443,11 @@ const timerSlack = 750 * time.Millisecond
 func (j *judge) checkStepTime(b *job) {
 	has := b.task.features.has
 	if !has("body.pace=slow") || has("body.steps=") || has("step.timeout") || j.plan.option(b.task, "timeout") == nil {
+		return
+	}
+	// Without timeout_per_step, nothing suggests that a soft limit restarts.
+	isPerStep := has("task.timeout_per_step") || j.plan.hasEdition(b.task) && !has("task.without")
+	if has("task.soft_timeout") && !isPerStep {
 		return
 	}
 	for _, r := range b.runs {
