@@ -132,6 +132,8 @@ step_crash() { go test ./cmd/mortarmqd -run TestKill -count=1 -crash.kills 8 -cr
 
 step_libraries() { .ci/clients libraries; }
 
+step_combined() { .ci/clients combined; }
+
 step_determinism() {
   sim --check-determinism --seeds 1..20 | grep -v ^deterministic
   sim --check-determinism --seeds 1..10 --cluster | grep -v ^deterministic
@@ -230,6 +232,8 @@ step_nightly_tests() {
 }
 
 step_nightly_clients() { .ci/clients nightly; }
+
+step_nightly_combined() { .ci/clients combined_full; }
 
 step_nightly_versions() {
   .ci/clients python_oldest

@@ -12,7 +12,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [go, libraries, versions, packages, services]
+        part: [go, libraries, combined, versions, packages, services]
     runs-on: ubuntu-24.04
     timeout-minutes: 90 # twice a part's budget, because the caches may be cold
     steps:
