@@ -49,6 +49,8 @@ func (r *run) watchSettlement(ctx context.Context, err error) {
 		switch {
 		case how == core.SettleAck:
 			s.State, s.Result = api.JobDone, result
+		case how == core.SettleRetry && isLast && r.mayHaveFailedStep.Load():
+			return // only the broker knows whether the job is dead
 		case how == core.SettleReject, how == core.SettleRetry && isLast:
 			s.State = api.JobDead
 		case how == core.SettleRetry:

@@ -73,20 +73,21 @@ type run struct {
 	branchFailure atomic.Pointer[StepFailed]
 	requests      atomic.Uint64
 
-	hasGoneOn      atomic.Bool // with a call that is not only replayed
-	hasSavedCall   atomic.Bool // a step has ended, or a child has started
-	hasGuessed     atomic.Bool // see warnOfGuess
-	hasFailedStep  atomic.Bool // so a nack costs the job no attempt
-	hasRestarted   atomic.Bool
-	wasCalled      atomic.Bool // the function was
-	hasReturned    atomic.Bool // the function has
-	isAbandoned    atomic.Bool // see RuleEndHandler
-	wasStopped     atomic.Bool // ctx had ended when the function returned
-	hasTakenSignal atomic.Bool
-	expectsSignals atomic.Bool
-	saving         sync.Mutex // guards toldFailure.isSaved and the next two; it comes before mu
-	deferredChunks []byte     // see mayCatchMovePlace and chunkEnd
-	deferredBytes  int
+	hasGoneOn         atomic.Bool // with a call that is not only replayed
+	hasSavedCall      atomic.Bool // a step has ended, or a child has started
+	hasGuessed        atomic.Bool // see warnOfGuess
+	hasFailedStep     atomic.Bool // so a nack costs the job no attempt
+	mayHaveFailedStep atomic.Bool // the request for that has had an unknown outcome
+	hasRestarted      atomic.Bool
+	wasCalled         atomic.Bool // the function was
+	hasReturned       atomic.Bool // the function has
+	isAbandoned       atomic.Bool // see RuleEndHandler
+	wasStopped        atomic.Bool // ctx had ended when the function returned
+	hasTakenSignal    atomic.Bool
+	expectsSignals    atomic.Bool
+	saving            sync.Mutex // guards toldFailure.isSaved and the next two; it comes before mu
+	deferredChunks    []byte     // see mayCatchMovePlace and chunkEnd
+	deferredBytes     int
 
 	mu        sync.Mutex
 	idle      sync.Cond             // busy or open has fallen

@@ -359,6 +359,9 @@ func (s *stepCall) fail(ctx context.Context) (*api.Step, error) {
 		r.warn("failures", fmt.Errorf("a step's last failure ends the job, and cannot be handled: %w", err))
 		return nil, cause
 	case err != nil:
+		if errors.Is(err, client.ErrOutcomeUnknown) {
+			r.mayHaveFailedStep.Store(true)
+		}
 		return nil, errors.Join(cause, err)
 	}
 	r.hasFailedStep.Store(true)
