@@ -539,6 +539,11 @@ func (j *judge) hasWholeHistory() bool {
 }
 
 func (j *judge) checkCallbacks(b *job) {
+	// An outcome that the old leader may have stored is lost with it, although
+	// its callback comes only after the promotion.
+	if j.disturbance.losesData && slices.ContainsFunc(b.runs, j.isVoid) {
+		return
+	}
 	calls := j.eventsOf(b, "settled").where(func(e event) bool { return !j.mayBeLost(e) })
 	done, dead, retrying := len(calls.named(api.JobDone)), len(calls.named(api.JobDead)), len(calls.named(api.JobRetrying))
 	// A worker may learn of a cancel only after its nack, and a dead workflow
