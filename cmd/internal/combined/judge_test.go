@@ -97,6 +97,8 @@ func (j *judge) mayBeLost(e event) bool {
 	return j.disturbance.losesData && e.line > j.disturbed.line && e.line < j.healed.line
 }
 
+var staleText = regexp.MustCompile(`UNKNOWN_DELIVERY|STALE_OWNER|lease (is )?lost`)
+
 // isVoid reports whether the broker may have taken a job away from a run.
 func (j *judge) isVoid(r *run) bool {
 	// The history does not show an expiry if a late ack or nack has followed
@@ -106,6 +108,12 @@ func (j *judge) isVoid(r *run) bool {
 		isEarly = leased.UnixMilli() < j.healed.Ms // it may have been frozen just before its start
 	}
 	mayHaveExpired := isShort && (r.stored.Outcome == "" || j.disturbance.losesLeases && isEarly)
+	// A job that the old leader has delivered may start only after the
+	// promotion.
+	isStale := func(e event) bool { return staleText.MatchString(e.Text) }
+	if j.disturbance.losesData && (r.stored.Outcome == "" || slices.ContainsFunc(r.diary, isStale)) {
+		return true
+	}
 	// Without a supervisor, a stop gives a job back although it still runs.
 	isAbandoned := !isSupervised(j.app) && j.isStopped(r)
 	return r.stored.Outcome == "lease_expired" || mayHaveExpired || isAbandoned || j.disturbance.losesData && isEarly
