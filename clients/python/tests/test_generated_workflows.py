@@ -51,6 +51,13 @@ pytestmark = pytest.mark.timeout(120 + PROGRAMS)
 stories: dict[str, Story] = {}  # by the key of their jobs
 
 
+def follows_probe(job: mortarmq.Job) -> bool:
+    """Report whether this run inherits the calls that a probe of its delivery has cleared."""
+    workflow = workflow_of(job)
+    hints = workflow and getattr(workflow.replay, "hints", None)
+    return bool(hints and hints.probed)
+
+
 class Story:
     """The life of one job: its kills, its deploy, and what has come of them."""
 
@@ -76,6 +83,7 @@ class Story:
         self.is_complete = False  # it has the rule complete_replay
         self.runs_by_record: Counter[str] = Counter()
         self.last_life: Life | None = None
+        self.saved_names: set[str] = set()  # as of the start of the last run
         self.may_stay_held = has_edition and "contest" in str(self.program)
         self.shuffles = has_edition  # until the job is held
         self.has_hook = has_edition and draw.random() < 0.4
@@ -92,6 +100,7 @@ class Story:
         if saved.holds and held_of(job).is_trial:  # a probe has the code of the run that follows
             return Life(self, job, 0)
         self.runs += 1
+        self.saved_names = set(saved.steps)
         self.is_complete = "complete_replay" in held_of(job).rules
         record = str([round, [(step["name"], step["state"]) for step in saved.steps.values()]])
         self.runs_by_record[record] += 1
@@ -103,6 +112,8 @@ class Story:
         if round != self.round:
             self.round, self.finished, self.effects = round, set(), set()
         if self.runs == self.deploy_at and saved.holds >= 3:  # it would come after the probes
+            self.deploy_at += 1
+        if self.runs == self.deploy_at and follows_probe(job):  # no deploy splits a delivery
             self.deploy_at += 1
         if self.runs == self.deploy_at:
             self.program = self.new_program
@@ -173,6 +184,10 @@ class Story:
     def skips_new_step(self, error: str) -> bool:
         old = {node.name for node, _ in self.old_program.walk()}
         added = {node.name for node, _ in self.new_program.walk()} - old
+        # Without the edition, the error may give only the old name of a step that was renamed.
+        renamed = re.search(r"wants the step '([^']*)'", error)
+        if renamed and f"{renamed[1]}x" in added & self.saved_names:
+            return True
         saved = re.sub(r"wants the [^']*'[^']*'", "", error)
         return any(re.search(f"'{name}['-]", saved) for name in added)
 
@@ -434,6 +449,16 @@ def test_a_program_that_once_failed(app: mortarmq.App, clock: Clock, monkeypatch
     clock.draw = random.Random(story.seed)
     set_speed(monkeypatch, is_lifelike=True)
     live_through(story, app, define_tasks(app, edition="0.8"))
+
+
+@pytest.mark.parametrize("deploy_at", [3, 4])
+def test_a_deploy_near_a_probe(app: mortarmq.App, clock: Clock, monkeypatch, deploy_at) -> None:
+    """The third run of the old code probes, and the new code lacks a wait that is open."""
+    story = Story(1798978443, has_edition=True)
+    story.deploy_at, clock.draw = deploy_at, random.Random(story.seed)
+    set_speed(monkeypatch, is_lifelike=True)
+    live_through(story, app, define_tasks(app, edition="0.9", without=["replay_in_tests"]))
+    assert story.was_held
 
 
 def test_a_job_that_spins_is_found(app: mortarmq.App, clock: Clock, monkeypatch) -> None:
