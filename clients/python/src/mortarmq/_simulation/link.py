@@ -68,9 +68,8 @@ class Link:
         self._attempt = attempt
         self._lock = threading.Lock()
 
-    @property
-    def skipped(self) -> float:
-        """How far the virtual time is ahead of `datetime.now`."""
+    def skipped_for(self, queue: str, id: str) -> float:
+        """Return how far the virtual time is ahead of `datetime.now`."""
         return 0 if self._broker.shift_clock else self._broker.skipped
 
     async def call(
