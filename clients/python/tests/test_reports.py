@@ -87,3 +87,33 @@ def test_starts_and_ends_at_debug(queue: mortarmq.Queue, caplog: pytest.LogCaptu
 def test_wrong_options_are_named(options) -> None:
     with pytest.raises(ValueError, match=next(iter(options))):
         mortarmq.App(**options)
+
+
+def test_a_long_traceback_keeps_its_cause(mortarmq_broker: Broker) -> None:
+    """Goal: an error that is too long loses frames, and not the message between two tracebacks."""
+
+    def descend(depth, then):
+        return descend_again(depth - 1, then) if depth else then()
+
+    def descend_again(depth, then):
+        return descend(depth, then)
+
+    def expire():
+        raise ValueError("card" + " expired")
+
+    def wrap():
+        try:
+            descend(60, expire)
+        except ValueError as error:
+            cause = error
+        raise RuntimeError("wrapped") from cause
+
+    app = mortarmq.App(defaults={"attempts": 1})
+    pay = app.task("pay")(lambda: descend(60, wrap))
+    with app.client, app.worker():
+        handle = pay.publish()
+        with pytest.raises(mortarmq.JobFailedError):
+            handle.result()
+        error = handle.info().error
+    assert "\nValueError: card expired\n" in error
+    assert error.endswith("RuntimeError: wrapped")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import re
 import sys
 import traceback
 from collections.abc import Awaitable, Callable
@@ -39,6 +40,10 @@ if TYPE_CHECKING:
 
 # The broker cuts an error to 4 KiB. This only keeps the request small.
 _ERROR_CHARS_MAX = 8192
+# The broker cuts the middle out of a longer error.
+_STORED_ERROR_BYTES = 4096
+# A frame of a traceback, with its source below it. In an exception group both follow a bar.
+_FRAME = re.compile(r'^([ |]+)File ".*\n(?:\1 .*\n)*', re.MULTILINE)
 _LOOKUP_SECONDS = 10
 
 
@@ -73,7 +78,25 @@ RELEASE = Nack(release=True)
 SUSPENDED = Nack(suspended=True)
 
 
+def _without_middle_frames(text: str, excess: int) -> str:
+    """Drop frames from the middle outwards, and keep the messages of the causes between them."""
+    dropped: list[re.Match[str]] = []
+    for frame in sorted(_FRAME.finditer(text), key=lambda m: abs(m.start() - len(text) // 2)):
+        if excess <= 0:
+            break
+        dropped.append(frame)
+        excess -= len(frame[0]) - len(f"{frame[1]}...\n")
+    kept, end = "", 0
+    for frame in sorted(dropped, key=lambda m: m.start()):
+        if frame.start() > end or not kept:
+            kept += f"{text[end : frame.start()]}{frame[1]}...\n"
+        end = frame.end()
+    return kept + text[end:]
+
+
 def error_text(text: str) -> str:
+    if (excess := len(text.encode(errors="backslashreplace")) - _STORED_ERROR_BYTES) > 0:
+        text = _without_middle_frames(text, excess)
     if len(text) > _ERROR_CHARS_MAX:
         text = text[: _ERROR_CHARS_MAX // 2] + "\n...\n" + text[-_ERROR_CHARS_MAX // 2 :]
     return text.encode(errors="backslashreplace").decode()
