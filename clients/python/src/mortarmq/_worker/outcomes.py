@@ -95,7 +95,9 @@ def _without_middle_frames(text: str, excess: int) -> str:
 
 
 def error_text(text: str) -> str:
-    if (excess := len(text.encode(errors="backslashreplace")) - _STORED_ERROR_BYTES) > 0:
+    excess = len(text.encode(errors="backslashreplace")) - _STORED_ERROR_BYTES
+    # A long message would displace all frames, so it is the message that loses its middle.
+    if excess > 0 and len(_FRAME.sub("", text)) < _STORED_ERROR_BYTES // 2:
         text = _without_middle_frames(text, excess)
     if len(text) > _ERROR_CHARS_MAX:
         text = text[: _ERROR_CHARS_MAX // 2] + "\n...\n" + text[-_ERROR_CHARS_MAX // 2 :]
