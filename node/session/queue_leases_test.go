@@ -85,3 +85,24 @@ func TestRenewalBehindDeclares(t *testing.T) {
 		w.expectExpiry(true)
 	}
 }
+
+// Goal: a reject is stored although its dead letter has to wait. If it were
+// refused, the renewals would queue behind its repeats, and the lease expire.
+func TestRejectWithoutRoomForDeadLetter(t *testing.T) {
+	for _, refusal := range []wire.Code{wire.CodeStorageHighWatermark, wire.CodeQuotaExceeded, wire.CodeBackpressure} {
+		w, p := newCommitWorld(t, op.Configuration{})
+		w.publish("a")
+		w.receive(p, 1, 1, wire.FlagReceiveWait)
+		w.commit()
+		var job wire.Msg
+		frames := p.take()
+		must(job.Decode(frames[slices.IndexFunc(frames, func(f wire.Frame) bool { return f.Op == wire.OpMsg })].Payload))
+
+		w.refuse, w.refuseKind = refusal, op.KindDeadLetter
+		reject := job.Receipt(wire.ClusterTag(w.s.conns.cluster)).Nack(wire.NackReject)
+		w.send(p, reject.Append(nil))
+		if !slices.ContainsFunc(w.proposed, func(o op.Op) bool { return o.Kind == op.KindNack && o.Reason == op.NackReject }) {
+			t.Errorf("after %v the ops are %s", refusal, names(w.proposed))
+		}
+	}
+}
