@@ -379,7 +379,7 @@ func (dl *deadLetters) proposeReject(r request, d *deadLetter) {
 // letter. If the NACK were refused instead, the lease would run out and the job
 // would run again. deferReject reports whether it has proposed the Nack.
 func (dl *deadLetters) deferReject(r request, d *deadLetter, refusal wire.Code) bool {
-	// A full disk gives BACKPRESSURE for as long as histories may free some room.
+	// A full disk gives BACKPRESSURE while histories may free some room.
 	lacksRoom := refusal == wire.CodeStorageHighWatermark || refusal == wire.CodeQuotaExceeded || refusal == wire.CodeBackpressure
 	unwritable := lacksRoom || refusal == wire.CodeDLQUnavailable
 	if g, _ := dl.view.Group(d.group); !g.Shared || !unwritable {
