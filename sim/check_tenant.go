@@ -24,7 +24,7 @@ type tenantWatch struct {
 	seen    map[string]tenantLook // by name
 
 	exceededAt map[string]clock.Instant // by topic: when a quota over it was last exceeded, history included
-	trims      uint64                   // for quotas, as of the last proposal
+	trims      uint64                   // for quotas, as of this turn's start or last proposal
 }
 
 // tenantLook says since when a tenant's account and files have not changed.
@@ -56,6 +56,7 @@ func (c *tenantWatch) started(*simNode) { *c = tenantWatch{exceededAt: map[strin
 // jobs until now.
 func (c *tenantWatch) beforeTurn(n *simNode, _ clock.Reading) {
 	c.noteUse(n)
+	c.trims = quotaTrims(n)
 	if c.users != n.users {
 		c.users, c.tenants, c.seen = n.users, n.users.Tenants(), map[string]tenantLook{}
 	}
@@ -65,7 +66,7 @@ func (c *tenantWatch) beforeTurn(n *simNode, _ clock.Reading) {
 // the jobs that it takes.
 func (c *tenantWatch) opProposed(n *simNode, o *op.Op, _ op.LogMillis) {
 	c.noteUse(n)
-	trims := n.w.Coverage.Count("history.gave_way_to_quota")
+	trims := quotaTrims(n)
 	if trims > c.trims && o.Kind == op.KindTrim && o.Partition == op.HistoryPartition {
 		t, _ := n.process.Machine().View().Topic(o.Topic)
 		if at, ok := c.exceededAt[t.Name]; !ok || n.late.mono.Sub(at) > historyTrimTime {
@@ -74,6 +75,9 @@ func (c *tenantWatch) opProposed(n *simNode, o *op.Op, _ op.LogMillis) {
 	}
 	c.trims = trims
 }
+
+// quotaTrims also counts those of other nodes, and of earlier processes.
+func quotaTrims(n *simNode) uint64 { return n.w.Coverage.Count("history.gave_way_to_quota") }
 
 func (c *tenantWatch) opApplied(n *simNode, _ *op.Header, _ *op.Op, _ *machine.Result) { c.noteUse(n) }
 func (c *tenantWatch) beforeEffects(n *simNode, _ []net.Request, _ []disk.Request)     { c.noteUse(n) }
