@@ -390,7 +390,9 @@ func (k *workflowOperator) finish(v machine.View) {
 	for _, j := range m.open {
 		if s := j.waitsAt; s != nil && len(s.signals) > 0 && s.deadline == noDeadline {
 			k.signal(j, s.signals[0])
-			if j.waitingSignals() >= m.limits.signals { // that may be refused
+			// That is refused if a later question has closed the signal's name
+			// (docs/reference/workflows.md), and may be refused at the limit.
+			if j.hasClosedQuestion([]byte(s.signals[0])) || j.waitingSignals() >= m.limits.signals {
 				k.add(inspect.Query{Kind: inspect.QueryCancel, Topic: j.queue, Jobs: &inspect.JobQuery{IDs: []wire.JobID{j.id(j.at)}}})
 			}
 		}
