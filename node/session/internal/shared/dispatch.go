@@ -214,7 +214,10 @@ func (d *dispatch) sparedUntil(lease *machine.DeliveryView, due op.LogMillis) op
 	if j := gs.held.running.find(lease.Delivery); j != nil {
 		due = max(due, j.sparedUntil)
 	}
-	if due <= d.now && gs.host.MayHoldRenewal(clock.Duration(d.now-due)*clock.Millisecond) {
+	// Apply would usually refuse an Expire behind a renewal, but not if a stall
+	// comes between their entries.
+	isRenewed := gs.renewals[leaseKey{d.group.id, lease.Delivery}] > 0
+	if due <= d.now && (isRenewed || gs.host.MayHoldRenewal(clock.Duration(d.now-due)*clock.Millisecond)) {
 		return d.now + op.LogMillis(retryPause.Millis())
 	}
 	return due

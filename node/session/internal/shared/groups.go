@@ -34,6 +34,7 @@ type Groups struct {
 	stopped  map[op.GroupID][]op.KeyHash // see StopTask
 
 	proposals proposals
+	renewals  renewals
 
 	byID     []*group
 	byTopic  map[op.TopicID]*topicWaiters
@@ -131,7 +132,7 @@ func New(host Host, cfg Config, m *machine.Machine) *Groups {
 
 // Reset forgets all groups and receives, because their leader epoch is over.
 func (gs *Groups) Reset() {
-	*gs = Groups{env: gs.env, Stats: gs.Stats, byTopic: map[op.TopicID]*topicWaiters{}}
+	*gs = Groups{env: gs.env, Stats: gs.Stats, byTopic: map[op.TopicID]*topicWaiters{}, renewals: renewals{}}
 	gs.pauses.env = &gs.env
 	gs.workers.pools = map[poolKey]*workerPool{}
 	gs.held.endedByKey = map[jobKey]*heldJob{}
@@ -345,6 +346,7 @@ func (gs *Groups) OnOutcome(o *op.Op, res *machine.Result) {
 	case op.KindPause:
 		gs.pauses.onOutcome(o, res)
 	case op.KindExtend:
+		gs.renewals.onOutcome(o, res)
 		if res.Code == wire.CodeOK {
 			// The new deadline may be earlier than the old one.
 			gs.ensure(o.Group)

@@ -47,6 +47,9 @@ func (gs *Groups) OnProposed(o *op.Op) {
 	if g := gs.find(o.Group); g != nil && isSettle(o) {
 		g.settles.proposed++
 	}
+	if o.Kind == op.KindExtend {
+		gs.renewals[leaseKey{o.Group, o.Delivery}]++
+	}
 	if o.Kind == op.KindPublish && gs.looksAhead() && isOrdinary(o) {
 		p.ordinary, p.key = true, op.HashKey(o.Key)
 		p.content = jobContent{bytes: o.ContentSize(), retries: joboption.RetriesIn(o.Headers)}
@@ -100,6 +103,25 @@ func (d *dispatch) awaitsSettles(r *receive) bool {
 		}
 	}
 	return !gs.looksAhead()
+}
+
+// renewals counts the Extend ops of each lease that are in the log's queue.
+type renewals map[leaseKey]int
+
+// leaseKey has the group, because a receipt may name any delivery.
+type leaseKey struct {
+	group    op.GroupID
+	delivery op.DeliveryID
+}
+
+func (r renewals) onOutcome(o *op.Op, res *machine.Result) {
+	if !isFinal(res) {
+		return
+	}
+	key := leaseKey{o.Group, o.Delivery}
+	if r[key]--; r[key] <= 0 {
+		delete(r, key)
+	}
 }
 
 // settles counts the acks and nacks of a group.
