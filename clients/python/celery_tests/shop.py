@@ -100,6 +100,12 @@ def on_received(request: Context, **_: object) -> None:
     note(f"received {request.id}")
 
 
+@signals.task_prerun.connect
+def on_prerun(task: Task, **_: object) -> None:
+    if task.name == "celery.chord_unlock" and Path("hold the chord").exists():
+        work("unlock", "never")
+
+
 @signals.task_revoked.connect
 def on_revoked(request: Context, **_: object) -> None:
     note(f"revoked {request.id}")

@@ -5,8 +5,8 @@ import time
 from pathlib import Path
 
 import pytest
-from celery import VERSION
-from conftest import LEASE_SECONDS, kill, notes, on_both, until
+from celery import VERSION, chord
+from conftest import LEASE_SECONDS, kill, notes, on_both, outcome, until
 
 
 @on_both
@@ -46,6 +46,29 @@ def test_tasks_resume_together_after_two_kills(site, pool):
     assert "runs alone" not in Path("w3@test.log").read_text()
     if not site.is_redis:
         assert [job.info().attempts for job in map(site.queue.find, "012")] == [3, 3, 3]
+
+
+@on_both
+def test_a_kill_while_celery_polls_for_a_chord(site, tmp_path):
+    site.config["result_backend"] = f"file://{tmp_path}"  # it cannot count a chord's tasks
+    Path("hold the chord").touch()
+    worker, task = site.worker(), site.app.signature
+    member = task("echo", ["member"], task_id="member")
+    body = chord([member], app=site.app)(task("echo"))
+    until(lambda: notes()["began unlock"] and site.app.AsyncResult("member").ready())
+    if site.is_redis:
+        with site.app.connection() as connection:
+            client = connection.default_channel.client
+            until(lambda: client.llen("celery") + client.hlen("unacked") == 0)  # a kill loses it
+        return
+    until(lambda: len(list(site.queue.jobs())) == 1)
+    kill(worker)
+    Path("hold the chord").unlink()
+    site.worker()
+    [dead] = site.dead(1)
+    assert (dead.task, body.state) == ("celery.chord_unlock", "PENDING")
+    site.queue.job(dead.id).retry()
+    assert outcome(body) == ["member"]
 
 
 def test_healthy_tasks_finish_beside_one_that_kills_its_worker(site):
