@@ -109,7 +109,12 @@ func (r *round) readTasks() map[string]*job {
 				r.check(err)
 				// A dead job has given up its name. Its value begins with its
 				// arguments.
-				if b := jobs[labelText.FindString(*cmp.Or(stored.Value, &stored.Name))]; b != nil {
+				label := labelText.FindString(*cmp.Or(stored.Value, &stored.Name))
+				if stored.Task == "celery.chord_unlock" && stored.State == api.JobDead {
+					if member := jobs[strings.TrimSuffix(label, "-0")]; member != nil {
+						member.UnlockError = stored.ErrorSummary
+					}
+				} else if b := jobs[label]; b != nil {
 					b.Job = stored
 				}
 			}
@@ -137,8 +142,21 @@ func (j *judge) mayLoseTask() bool {
 // its worker was stopped. With any broker, Celery then ignores its outcome
 // unless it has already heard of the start.
 func (j *judge) mayBeForgotten(b *job) bool {
-	isAtStop := func(r *run) bool { return between(j.disturbed, r.diary[0]).Abs() < timerSlack }
+	// On a busy machine, a task that is on its way to the pool starts late.
+	isAtStop := func(r *run) bool {
+		return between(j.disturbed, r.diary[0]) > -timerSlack && r.diary[0].line < j.healed.line
+	}
 	return j.disturbance.name == "stop" && isSupervised(j.app) && slices.ContainsFunc(b.runs, isAtStop)
+}
+
+// mayBeAckedEarly reports whether a task has started while the broker had no
+// room to record that. Its job is then done, whatever becomes of the task.
+func (j *judge) mayBeAckedEarly(b *job) bool {
+	if len(b.runs) == 0 || b.task.Options["acks_late"] != nil || !strings.Contains(j.log, "cannot record starts") {
+		return false
+	}
+	start := b.runs[len(b.runs)-1].diary[0]
+	return j.disturbance.takesRoom && start.line > j.disturbed.line && between(j.healed, start) < timerSlack
 }
 
 // mayBeRevoked reports whether a task may end without its own doing.
@@ -156,12 +174,18 @@ func (j *judge) checkTaskEnd(b *job) {
 		return
 	}
 	hasReturned := j.family(b).has("return")
-	if !hasReturned && b.State != api.JobDead {
+	if !hasReturned && b.State != api.JobDead && !j.mayBeAckedEarly(b) {
 		j.accuse(b, "it has not returned, and is no dead letter: %s %s", j.resultOf(b.Label).Name, j.resultOf(b.Label).Text)
 	}
 	// A dead task may have been cut off just before it published the next one.
 	if call := b.task.op("call"); call.Do != "" && hasReturned && b.State != api.JobDead && j.jobs[b.Label+"-0"] == nil {
-		if next := j.resultOf(b.Label + "-0"); next.Name != "FAILURE" || !j.mayLoseTask() {
+		switch next := j.resultOf(b.Label + "-0"); {
+		case j.mayLoseTask() && next.Name == "FAILURE":
+		case j.mayLoseTask() && strings.Contains(b.UnlockError, "WorkerLostError"):
+			// Celery's own task that starts a chord's body has no acks_late.
+		case call.Do == "chord" && next.Name == "FAILURE" && len(j.eventsOf(b, "retry")) > 0:
+			// A chord that has failed stays failed.
+		default:
 			j.accuse(b, "it has succeeded, but the task after it (%s) has not run: %s %s", call.Do, next.Name, next.Text)
 		}
 	}
@@ -228,7 +252,7 @@ func (j *judge) checkTaskResult(b *job) {
 			j.accuse(b, "it has succeeded, but its job is dead: %s", b.ErrorSummary)
 		}
 	case "FAILURE":
-		if b.State != api.JobDead && !j.mayLoseTask() && !j.mayBeRevoked(b) {
+		if b.State != api.JobDead && !j.mayLoseTask() && !j.mayBeRevoked(b) && !j.mayBeAckedEarly(b) {
 			j.accuse(b, "it has failed, but is no dead letter: %s", result.Text)
 		}
 	case "REVOKED":

@@ -104,6 +104,8 @@ type job struct {
 	Chunks []string
 	// LostHooks has the ids of its hooks that a promoted broker does not know.
 	LostHooks []string
+	// UnlockError is the error of the dead celery.chord_unlock that polled for it.
+	UnlockError string
 
 	task *task
 	runs []*run

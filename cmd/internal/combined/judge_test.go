@@ -277,7 +277,9 @@ func (j *judge) explainsRepeat(r *run, end event) bool {
 	isReplayed := isWork && (r.job.task.op("call").Do != "" || r.has("raise"))
 	// A step that cannot be saved for lack of room runs again.
 	lacksRoom := j.disturbance.takesRoom && (j.disturbance.name == "disk" || r.job.task.features.has("body.steps=parallel"))
-	return isReplayed || lacksRoom || j.mayHaveDied(r) || isDiscarded || r.hasTimedOut()
+	// A trimmed history no longer tells of a timeout.
+	mayHaveTimedOut := r.hasTimedOut() || r.stored.Outcome == "" && !j.hasWholeHistory() && j.hasUsedItsTime(r)
+	return isReplayed || lacksRoom || j.mayHaveDied(r) || isDiscarded || mayHaveTimedOut
 }
 
 var timeoutText = regexp.MustCompile(`(?i)timed out|timeout|deadline exceeded`)
@@ -550,7 +552,8 @@ func (j *judge) checkGivingUp(b *job, attempts int) {
 		}
 	}
 	isRejected := b.Reason == "rejected" && strings.HasSuffix(b.ErrorSummary, "planned")
-	if main.Do == "work" && isRejected && !events.has("failed") && !slices.ContainsFunc(b.runs, j.hasUsedItsTime) {
+	isInterrupted := b.task.Options["at_most_once"] != nil && slices.ContainsFunc(b.runs, j.isStopped)
+	if main.Do == "work" && isRejected && !isInterrupted && !events.has("failed") && !slices.ContainsFunc(b.runs, j.hasUsedItsTime) {
 		j.accuse(b, "it is rejected for an error that should be retried")
 	}
 }
