@@ -1,5 +1,6 @@
 """What a worker does when the broker refuses its calls, or its network fails."""
 
+import asyncio
 import json
 import re
 import threading
@@ -131,6 +132,34 @@ def test_on_settled_follows_a_repeat_within_the_lease(
         until(lambda: states)
     assert states == ["done" if action == "ack" else "dead"]
     assert not proxy.lose | proxy.hold
+
+
+def test_on_settled_is_silent_if_a_step_may_have_counted_the_failure(proxy: Proxy) -> None:
+    app, states, calls = mortarmq.App(url=proxy.url), [], []
+    app.on_settled(lambda run: states.append(run.state))
+
+    async def pay() -> None:
+        calls.append(1)
+        if len(calls) == 1:
+            proxy.hold.add("step")
+            raise ConnectionError
+
+    @app.task(attempts=1, backoff=0)
+    async def order() -> None:
+        job = mortarmq.current_async_job()
+        paying = asyncio.ensure_future(job.options(attempts=2).step("pay", pay))
+        if not calls:
+            while not calls or proxy.hold:  # noqa: ASYNC110
+                await asyncio.sleep(0.05)
+            paying.cancel()  # the broker has stored the failure, and its answer is missing
+            await asyncio.wait([paying])
+            raise TimeoutError
+        await paying
+
+    order.publish()
+    with app.worker():
+        until(lambda: "done" in states)
+    assert states == ["done"]
 
 
 @pytest.mark.parametrize("fails", [False, True])

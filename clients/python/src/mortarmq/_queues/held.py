@@ -55,7 +55,8 @@ class HeldJob:
     #: It has a timeout that `retry_on` does not list.
     is_timeout_final = False
     #: A step has counted a failure that is not caught yet, so a nack costs the job no attempt.
-    has_failed_step = False
+    #: It is None until the broker has answered, and stays so if that wait is interrupted.
+    has_failed_step: bool | None = False
     at_most_once = False
     #: Its start is recorded, and its function has not asked for another run.
     is_unrepeatable = False
@@ -274,7 +275,7 @@ class HeldJob:
         self.is_timeout_final = True
         self._tell("final timeout")
 
-    def set_has_failed_step(self, has_failed_step: bool) -> None:
+    def set_has_failed_step(self, has_failed_step: bool | None) -> None:
         if has_failed_step != self.has_failed_step:
             self.has_failed_step = has_failed_step
             self._tell("failed step", has_failed_step)

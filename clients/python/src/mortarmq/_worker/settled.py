@@ -46,6 +46,8 @@ def is_attempt(job: HeldJob, outcome: Outcome) -> bool:
     """Report whether an outcome is a success or a failure, and so has a callback."""
     if not isinstance(outcome, Nack):
         return True
+    if outcome.is_last and not outcome.reject and job.has_failed_step is None:
+        return False  # only the broker knows whether the job is dead
     is_given_back = outcome.release or outcome.decline or outcome.diverged or outcome.suspended
     return not is_given_back and job.cancel_reason != "cancelled"
 

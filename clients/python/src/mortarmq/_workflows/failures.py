@@ -90,10 +90,12 @@ class Failures:
         if is_last or not (is_free or is_stopped):
             try:
                 request |= fields | {"last": is_last}
+                run.job.set_has_failed_step(bool(self._counted) or None)
                 step = (await run.post("/step", request))["step"]
                 self._counted.add(name)
                 run.job.set_has_failed_step(True)
             except BrokerTooOld:
+                run.job.set_has_failed_step(bool(self._counted))
                 run.job.set_open_step(name, None)
                 problem = f"StepFailed {NEEDS_FORMAT_7}, so the last failure makes the job dead"
                 if options is not None:
@@ -102,6 +104,7 @@ class Failures:
                     run.stop(refusal)
                 run.job.strictness.warn("steps", problem, "upgrade the broker")
             except MortarMQError as refused:  # the handler must not take it for the step's end
+                run.job.set_has_failed_step(bool(self._counted))
                 run.stop(refused)
         if step["state"] == "retrying":
             self.retried.append(error)
