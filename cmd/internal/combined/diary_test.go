@@ -104,7 +104,7 @@ type job struct {
 	Chunks []string
 	// LostHooks has the ids of its hooks that a promoted broker does not know.
 	LostHooks []string
-	// UnlockError is the error of the dead celery.chord_unlock that polled for it.
+	// UnlockError is the error of a dead celery.chord_unlock of its chord.
 	UnlockError string
 
 	task *task
