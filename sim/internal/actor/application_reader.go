@@ -24,6 +24,7 @@ type reader struct {
 	handle   core.Handle // 0 without one
 	joined   bool
 	stopping bool
+	refused  bool          // the library has reported that its group exceeds a quota
 	resumeAt clock.Instant // the end of its pause after a stop
 	running  []*run
 	settling []*run // of a worker; they have returned, and their results have no answer
@@ -76,6 +77,8 @@ func (r *reader) onEvent(e *core.Event) {
 	switch e.Kind {
 	case core.EventJoined:
 		r.joined = true
+	case core.EventConsumerTrouble:
+		r.refused = e.Err.Code == wire.CodeQuotaExceeded
 	case core.EventConsumerFailed:
 		// A stop that cannot reach the broker says so.
 		if !r.stopping || !e.Err.Unknown {
@@ -211,13 +214,15 @@ func (r *reader) stop(span clock.Duration) {
 
 // forget runs when the consumer or worker has ended, or its process.
 func (r *reader) forget() {
-	r.handle, r.joined, r.stopping, r.running, r.settling = 0, false, false, nil, nil
+	r.handle, r.joined, r.stopping, r.refused, r.running, r.settling = 0, false, false, false, nil, nil
 }
 
 func (r *reader) unfinished() string {
 	switch {
 	case r.stopping:
 		return fmt.Sprintf("waits for the stop of its reader of %s, group %q", r.queue.Name, r.group)
+	case !r.joined && r.app.w.waivesJoin(r.refused && r.group != "", r.group, int(r.queue.Int("partitions"))):
+		return ""
 	case !r.joined:
 		return fmt.Sprintf("has not joined %s, group %q", r.queue.Name, r.group)
 	case len(r.running) > 0:

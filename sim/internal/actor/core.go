@@ -274,8 +274,7 @@ func (c *coreClient) unfinished() string {
 	if c.core == nil {
 		return ""
 	}
-	noRoom := waiver.When(!c.joined && c.toldOfQuota && c.groupLacksRoom(), "its new group does not fit")
-	if c.w.Waived(PropertyLiveness, "a consumer joins its group", noRoom) || c.joined {
+	if c.w.waivesJoin(!c.joined && c.toldOfQuota, c.groupName, c.w.Plan.Topics[c.spec.Int("topic")].Partitions) || c.joined {
 		return ""
 	}
 	return fmt.Sprintf("client %d has not joined its group", c.id)
@@ -288,16 +287,23 @@ const (
 	newGroupPartitionBytes = 272
 )
 
-// groupLacksRoom reports whether the consumer's group does not exist, and the
-// other groups leave no memory for it now. A run ends only when those have
-// settled their messages, so only an operator could still make room.
-func (c *coreClient) groupLacksRoom() bool {
-	leader := c.w.Leader().Process()
-	if _, exists := leader.Machine().View().GroupByName([]byte(c.groupName)); exists {
+// waivesJoin excuses a consumer or worker that was told of a quota, if its
+// group does not fit.
+func (w *Actors) waivesJoin(isRefused bool, group string, partitions int) bool {
+	noRoom := waiver.When(isRefused && w.groupLacksRoom(group, partitions), "its new group does not fit")
+	return w.Waived(PropertyLiveness, "a consumer joins its group", noRoom)
+}
+
+// groupLacksRoom reports whether a group does not exist, and the other groups
+// leave no memory for it now. A run ends only when those have settled their
+// messages, so only an operator could still make room.
+func (w *Actors) groupLacksRoom(group string, partitions int) bool {
+	leader := w.Leader().Process()
+	if _, exists := leader.Machine().View().GroupByName([]byte(group)); exists {
 		return false
 	}
-	needed := newGroupBytes + newGroupPartitionBytes*c.w.Plan.Topics[c.spec.Int("topic")].Partitions
-	return int64(leader.Sessions().Stats().GroupBytes)+int64(needed) > c.w.Plan.Knob("groups_bytes")
+	needed := newGroupBytes + newGroupPartitionBytes*partitions
+	return int64(leader.Sessions().Stats().GroupBytes)+int64(needed) > w.Plan.Knob("groups_bytes")
 }
 
 func (c *coreClient) disconnect() {
