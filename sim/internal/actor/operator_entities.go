@@ -63,6 +63,15 @@ func (k *entityOperator) pursue() {
 	}
 }
 
+// lacksRoomForHooks reports whether a hook waits for its queue, and
+// groups_max_bytes keeps that from being made.
+func (k *entityOperator) lacksRoomForHooks(v machine.View) bool {
+	_, waits := v.NextWaitingHook(machine.HookID{})
+	// By then the other groups have settled their messages.
+	isLate := k.w.Now > clock.Instant(k.w.Plan.End+workflowFreedWithin)
+	return k.ready && waits && isLate && k.w.groupLacksRoom(wire.DefaultGroupName(hookQueue), int(queueOfEntities(hookQueue).Partitions))
+}
+
 // hasQueue asks for a queue that is missing. Its records and ends go soon, so
 // only a hook keeps them.
 func (k *entityOperator) hasQueue(n Node, name string) bool {

@@ -380,8 +380,9 @@ func (k *workflowOperator) finish(v machine.View) {
 	}
 	lacksWorker := func(queue string) bool { return k.workers[queue] == nil }
 	idle := waiver.When(slices.ContainsFunc(slices.Concat(k.makes, madeQueues(v)), lacksWorker), "no worker has started")
-	if m.lost != "" || old != "" || idle != "" {
-		k.ended = k.w.Waived(PropertyWorkflowFreed, "all state is freed", m.lost, old, idle)
+	noRoom := waiver.When(k.w.entities.lacksRoomForHooks(v), "a hook waits for a queue that does not fit")
+	if m.lost != "" || old != "" || idle != "" || noRoom != "" {
+		k.ended = k.w.Waived(PropertyWorkflowFreed, "all state is freed", m.lost, old, idle, noRoom)
 		return
 	}
 	if len(k.changes) > 0 || k.awaitsRetention(v) {
