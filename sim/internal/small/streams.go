@@ -42,10 +42,11 @@ func (l *Leader) writeBefore(j *job, c *op.WorkflowChange) {
 // of the delivery.
 func (l *Leader) write(j *job, delivery op.DeliveryID, step []byte) {
 	r := l.rand
-	if j.written.Delivery != delivery {
-		j.written = actor.ChunkRun{Delivery: delivery}
-	}
 	for range []int{1, 3, 40}[r.Weighted(200, 20, 1)] {
+		// A rival may have written for another delivery meanwhile.
+		if j.written.Delivery != delivery {
+			j.written = actor.ChunkRun{Delivery: delivery}
+		}
 		run := j.written
 		switch r.Weighted(50, 6, 1, 1, 1) {
 		case 1:
