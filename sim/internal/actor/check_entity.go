@@ -50,6 +50,7 @@ type entityJob struct {
 	cancelsFirst        bool // it was published with if_running=cancel
 	hookHoldsName       bool // it was cancelled while it had its name
 	freedEarly          bool // it had ended when the broker freed state for room
+	leftHook            bool // a restart has detached it from the tree of a hook
 
 	steps    int    // after the last op that it has lived through
 	attempts uint16 // likewise
@@ -214,6 +215,7 @@ func (m *entityWatch) checkHookJob(v machine.View, hook *entityJob, o *op.Op) {
 func (m *entityWatch) restart(j *entityJob) {
 	for _, child := range m.jobs { // order-free: each on its own
 		if child.parent == j {
+			child.leftHook = child.above(func(a *entityJob) bool { return a.hookOf != nil || a.leftHook }) != nil
 			child.parent = nil
 		}
 	}
@@ -265,6 +267,10 @@ func (m *entityWatch) onEnd(j *entityJob, isSilent bool) {
 	case j.end == wire.JobCancelled && !j.started && j.above(func(a *entityJob) bool { return a.end == wire.JobCancelled }) != nil:
 		// Its own cancel has overtaken that of its tree, which starts no hook.
 		m.w.Coverage.Reach("sim.cancel_overtakes_sweep")
+		m.optional[jobEnd{j.at, j.end}] = true
+	case j.leftHook || j.above(func(a *entityJob) bool { return a.leftHook }) != nil:
+		// It stays in the hook's tree until a sweep has freed the old run.
+		m.w.Coverage.Reach("sim.end_below_restarted_hook")
 		m.optional[jobEnd{j.at, j.end}] = true
 	case hook == nil:
 		m.owed[jobEnd{j.at, j.end}] = true
