@@ -13,7 +13,8 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
-from celery import Celery, Task, chord, signals
+from celery import Celery, Task, chord, signals, uuid
+from celery.backends.filesystem import FilesystemBackend
 from kombu.exceptions import OperationalError
 
 import mortarmq.celery  # noqa: F401
@@ -28,12 +29,21 @@ run_numbers = itertools.count()
 nodes = os.environ["MORTARMQ_ADDR"].split(",")
 app = Celery(broker=";".join(f"mortarmq://{node}" for node in nodes))
 app.conf.update(
-    result_backend=f"file://{directory}/results",
+    result_backend=f"{__name__}:Results+file://{directory}/results",
     task_default_queue="default",
     task_queues={task["options"]["queue"]: {} for task in plan["tasks"]} | {"default": {}},
     broker_transport_options={"urgent": "low", **plan["app"].pop("transport", {})},
     **plan["app"],
 )
+
+
+class Results(FilesystemBackend):  # type: ignore[misc]
+    """Replaces each file whole, because a run and its retry may store their states at once."""
+
+    def set(self, key: bytes, value: bytes | str) -> None:
+        draft = uuid().encode()
+        super().set(draft, value)
+        os.replace(self._filename(draft), self._filename(key))
 
 
 class Planned(Exception):
