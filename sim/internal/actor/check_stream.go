@@ -203,13 +203,16 @@ func (m *workflowWatch) voidOpen(j *workflowJob, matches func(*modelChunk) bool)
 	}
 }
 
+// endsUnordered is for one op, like a purge, that ends a child and its parent.
+const endsUnordered = "the order of its end and a child's failure is not known"
+
 func (m *workflowWatch) void(c *modelChunk) {
 	switch t := c.target; {
 	case c.voidIn != 0:
 	case t.closedIn == 0:
 		c.voidIn = m.w.ops
 	case t.closedIn == m.w.ops || t.end == wire.JobForgotten:
-		t.unjudged = "the order of its end and a child's failure is not known"
+		t.unjudged = endsUnordered
 	}
 }
 
@@ -238,6 +241,10 @@ func (m *workflowWatch) followCallInStream(j *workflowJob, c *op.WorkflowChange)
 // takes no more chunks from its descendants.
 func (m *workflowWatch) voidCancelledBelow(v machine.View, j *workflowJob) {
 	if v.Settings().Version < feature.CancelVoidsChunks {
+		if slices.ContainsFunc(j.chunks, func(c *modelChunk) bool { return c.writer != j && c.voidIn == m.w.ops }) {
+			m.w.Coverage.Reach("sim.stream_ends_with_writer")
+			j.unjudged = endsUnordered
+		}
 		return
 	}
 	for _, c := range j.claims {
