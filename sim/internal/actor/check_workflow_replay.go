@@ -109,9 +109,14 @@ func (m *workflowWatch) followPlace(v machine.View, j *workflowJob, before stepP
 	if c.Checked && place != nil && !isChecked && !res.Cancelled {
 		m.fail(PropertyPlaceKept, j, "the checked op %v does not mark it", c.Action)
 	}
-	if len(c.Facts) > 0 && res.StepRecord.Present && !res.Cancelled && !v.Replays().HasFacts(j.at) {
-		m.fail(PropertyPlaceKept, j, "the op %v stores facts, and a worker that ignores them may get the job", c.Action)
+	if len(c.Facts) == 0 || !res.StepRecord.Present || res.Cancelled || v.Replays().HasFacts(j.at) {
+		return
 	}
+	if c.Action == op.WorkflowMark && place == nil { // see docs/design/workflows.md
+		m.w.Coverage.Reach("sim.facts_in_older_set")
+		return
+	}
+	m.fail(PropertyPlaceKept, j, "the op %v stores facts, and a worker that ignores them may get the job", c.Action)
 }
 
 // orderChange returns the call that has changed a step, and orders it if it has
