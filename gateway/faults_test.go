@@ -37,6 +37,34 @@ func TestUnderFaults(t *testing.T) {
 	}
 }
 
+// Close waits for a request that outlives its connection, and time goes on
+// meanwhile. Otherwise TestUnderFaults can hang.
+func TestCloseAwaitsRequests(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := &faultyWorld{t: t}
+		w.disk.Disk = simdisk.New(simdisk.Options{})
+		w.startNode()
+		defer w.stopNode(true)
+		w.startGateway()
+		var hasEnded atomic.Bool
+		w.node.Load().admin = http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
+			time.Sleep(time.Second)
+			hasEnded.Store(true)
+		})
+		web := &http.Client{Transport: &http.Transport{DialContext: w.dialGateway}}
+		go func() {
+			if answer, err := web.Get("http://localhost/v1/topics"); err == nil {
+				answer.Body.Close()
+			}
+		}()
+		time.Sleep(time.Second / 2)
+		w.stopGateway(false)
+		if !hasEnded.Load() {
+			t.Error("Close has returned before the request")
+		}
+	})
+}
+
 var faultyQueues = []checker.JobGroup{{Topic: "plain", KeepsRuns: true}, {Topic: "ordered.fifo", ByKey: true, KeepsRuns: true}}
 
 // faultyLoad is the clients of a faultyWorld, and what they have seen.

@@ -115,7 +115,8 @@ type Server struct {
 
 	requests   atomic.Int64 // under way
 	unverified atomic.Int64 // those of them that are in verify
-	handlers   sync.RWMutex // each request holds it for reading
+	entering   sync.RWMutex // a request holds it for reading while it joins handlers
+	handlers   sync.WaitGroup
 	closing    sync.Once
 	serving    sync.WaitGroup
 
@@ -206,15 +207,20 @@ func (s *Server) close() {
 	s.serving.Wait()
 	s.http.Close() // a connection may have been accepted meanwhile
 	s.service.Drain()
-	s.handlers.Lock() // for good
+	// A wait for a lock would stop the clock of testing/synctest, and a request
+	// may need its timeout to end.
+	s.entering.Lock() // for good
+	s.handlers.Wait()
 	s.service.Close()
 }
 
 func (s *Server) serve(w http.ResponseWriter, in *http.Request) {
-	if !s.handlers.TryRLock() {
+	if !s.entering.TryRLock() {
 		panic(http.ErrAbortHandler) // the port is closed
 	}
-	defer s.handlers.RUnlock()
+	s.handlers.Add(1)
+	s.entering.RUnlock()
+	defer s.handlers.Done()
 
 	var a api = &s.own
 	signed := isSigned(in)
