@@ -37,7 +37,7 @@ app.conf.update(
 )
 
 
-class Results(FilesystemBackend):  # type: ignore[misc]
+class Results(FilesystemBackend):
     """Replaces each file whole, because a run and its retry may store their states at once."""
 
     def set(self, key: bytes, value: bytes | str) -> None:
