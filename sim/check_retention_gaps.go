@@ -120,8 +120,10 @@ func (r *retentionWatch) checkGap(v machine.View, o *op.Op, gap op.Gap) {
 		case l.due[seq] > now:
 			r.fail("topic %d partition %d loses sequence %d in a gap before it is due", o.Topic, o.Partition, seq)
 		case r.rules.takesSettled(o.Topic) && graceIsOver:
-		case !isOld || young:
+		case young || !isOld && !r.mayTake(l, seq):
 			r.fail("topic %d partition %d loses sequence %d in a gap too early", o.Topic, o.Partition, seq)
+		case !isOld: // the end of the gap is younger, and goes because it is settled
+			r.w.Coverage.Reach("sim.gap_by_two_rules")
 		}
 		l.gaps.taken[seq] = true
 	}
