@@ -199,6 +199,9 @@ func (s *Set) Take(out []disk.Request) []disk.Request {
 	s.pool.recycle()
 	s.large.grant() // now they can reuse what was evicted
 
+	// The last user of a segment that is cut may have ended just now.
+	s.work.again = s.work.again || s.trims.mayRemove()
+
 	return s.workers.takeRequests(out)
 }
 

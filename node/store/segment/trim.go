@@ -108,7 +108,7 @@ func (t *trims) proceed() {
 
 	s.gaps.proceed()
 
-	for t.waiting < removeBatch && t.mayRemove() && s.work.begin(work.Writes, "removal of a segment") {
+	for t.mayRemove() && s.work.begin(work.Writes, "removal of a segment") {
 		t.removeNext()
 	}
 	t.again = s.events.Len() > events
@@ -194,7 +194,7 @@ func (t *trims) forget(p *partition, last op.Sequence) {
 // mayRemove reports whether the next segment may go now.
 func (t *trims) mayRemove() bool {
 	s := t.set
-	if t.garbage.Empty() || s.failed {
+	if t.garbage.Empty() || t.waiting >= removeBatch || s.failed {
 		return false
 	}
 	g := t.garbage.First()
