@@ -228,23 +228,40 @@ func (r *retentionWatch) noteSettled(v machine.View, t op.TopicID, p op.Partitio
 	r.noteSettledAlone(v, t, p)
 }
 
+// timeOf returns when the age of a record begins.
+func (l *copiedLog) timeOf(seq op.Sequence) uint64 {
+	rec := &l.records[seq-1]
+	if e, err := format.DecodeEnvelope(rec.Envelope); err == nil {
+		return max(rec.Timestamp, e.Time)
+	}
+	return rec.Timestamp
+}
+
 // isOld reports whether a record is too old at the time wall, or is beyond the
 // size limit when later records count with the given percentage of their size.
 func (r *retentionWatch) isOld(l *copiedLog, seq op.Sequence, wall clock.WallMillis, percent int64) bool {
 	if int(seq) > len(l.records) {
 		return false
 	}
-	rec := &l.records[seq-1]
-	since := rec.Timestamp
-	if e, err := format.DecodeEnvelope(rec.Envelope); err == nil {
-		since = max(since, e.Time)
-	}
 	age, limit := r.rules.limits(l.topic)
 	after := l.ends[len(l.ends)-1] - l.ends[seq-1]
 	if percent < 100 && limit > 0 { // a gap may have come after the leader has looked
 		after -= l.bytesInGaps(seq)
 	}
-	return age > 0 && since+age <= uint64(wall) || limit > 0 && after*percent/100 >= limit
+	return age > 0 && l.timeOf(seq)+age <= uint64(wall) || limit > 0 && after*percent/100 >= limit
+}
+
+// firstAhead returns the first dead letter whose time is in the future, because
+// the clock was set back, or else the next sequence. Even after its removal it
+// may delay the later ones (docs/design/storage.md).
+func (r *retentionWatch) firstAhead(l *copiedLog, wall clock.WallMillis) op.Sequence {
+	for seq := op.Sequence(1); l.topic%2 == 0 && int(seq) <= len(l.records); seq++ {
+		if l.timeOf(seq) > uint64(wall) {
+			r.w.Coverage.Reach("sim.letter_ahead_of_clock")
+			return seq
+		}
+	}
+	return op.Sequence(len(l.records) + 1)
 }
 
 // mayTake reports whether age or size allow a record to be removed. Segment
@@ -466,7 +483,7 @@ func (r *retentionWatch) kept(wall clock.WallMillis, logTime op.LogMillis) strin
 		settled := r.rules.takesSettled(t.ID) && len(v.Readers(t.ID)) > 0
 		for p := range op.PartitionID(t.Partitions) {
 			first, at := v.FirstSeq(t.ID, p), wall
-			if r.isYoungByDelay(r.log(t.ID, p), first, logTime) {
+			if r.isYoungByDelay(r.log(t.ID, p), first, logTime) || first > r.firstAhead(r.log(t.ID, p), wall) {
 				at = 0 // size alone takes it
 			}
 			if first <= min(lowestFloor(v, t.ID, p), v.DueTo(t.ID, p)) && (settled || r.isOld(r.log(t.ID, p), first, at, 80)) {
