@@ -6,6 +6,7 @@ import (
 	"github.com/mortarmq/mortarmq/checker"
 	"github.com/mortarmq/mortarmq/client/core"
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
 	"github.com/mortarmq/mortarmq/sim/internal/waiver"
 	"github.com/mortarmq/mortarmq/wire"
@@ -226,10 +227,21 @@ func (s *strictWatch) onDelivered(c *coreClient, d *core.Delivery) {
 	}
 	if c.w.leases.WasReleased(s.arrived[p][d.Sequence-1]) && !c.w.Waived(PropertyStrictOrder, "nothing overtakes a released message",
 		waiver.When(slices.ContainsFunc(c.w.Rec.History.Expiries, expired), "forced retention has removed it"),
+		waiver.When(c.hasGroupSettled(d.Partition, d.Sequence-1), "it is settled already"), // a dead letter, if its lease had expired
 	) {
 		c.w.Note(PropertyStrictOrder, "client %d is handed sequence %d of partition %d, and its library has released the one before", c.id, d.Sequence, d.Partition)
 	}
 	s.last[p] = strictStep{sequence: d.Sequence, delivery: d.DeliveryID, working: true}
+}
+
+// hasGroupSettled reports whether the leader will not deliver a message again.
+func (c *coreClient) hasGroupSettled(partition uint16, sequence uint64) bool {
+	if !c.w.Leader().Serving() {
+		return false
+	}
+	v := c.w.Leader().Process().Machine().View()
+	g, exists := v.GroupByName([]byte(c.groupName))
+	return exists && partition < g.Partitions && v.Settled(g.ID, op.PartitionID(partition), op.Sequence(sequence))
 }
 
 // wasTaken reports whether the NACK has its OK, possibly from this turn.
