@@ -106,6 +106,18 @@ def on_prerun(task: Task, **_: object) -> None:
         work("unlock", "never")
 
 
+@signals.worker_init.connect
+def on_init(**_: object) -> None:
+    def mark_slowly(*args, **kwargs):
+        time.sleep(1)
+        mark_as_retry(*args, **kwargs)
+        note("stored RETRY")
+
+    if Path("store RETRY slowly").exists():
+        backend = type(app.backend)
+        mark_as_retry, backend.mark_as_retry = backend.mark_as_retry, mark_slowly
+
+
 @signals.task_revoked.connect
 def on_revoked(request: Context, **_: object) -> None:
     note(f"revoked {request.id}")

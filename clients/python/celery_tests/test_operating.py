@@ -11,7 +11,7 @@ from urllib.request import urlopen
 
 import pytest
 import trustme
-from celery import chord
+from celery import VERSION, chord
 from celery.exceptions import ImproperlyConfigured
 from conftest import free_port, needs_celery, notes, outcome, until
 from kombu.exceptions import OperationalError
@@ -39,6 +39,7 @@ GEVENT = pytest.param("gevent", marks=needs_celery(5, "gevent cannot terminate a
 
 @pytest.mark.parametrize("pool", ["prefork", GEVENT])
 def test_a_cancel_revokes_the_task_and_fails_its_chord(site, pool):
+    Path("store RETRY slowly").touch()
     site.worker(f"-c 1 -P {pool}")
     task, bodies = site.app.signature, []
     for id, countdown in ("running", 0), ("prefetched", 0), ("delayed", 1000):
@@ -51,6 +52,7 @@ def test_a_cancel_revokes_the_task_and_fails_its_chord(site, pool):
 
     assert [outcome(body) for body in bodies] == ["ChordError"] * 3
     site.drain()
+    until(lambda: VERSION >= (5, 6) or notes()["stored RETRY"])  # as older ones do at a cancel
     for id in "delayed", "prefetched", "running":
         assert (site.app.AsyncResult(id).state, notes()[f"revoked {id}"]) == ("REVOKED", 1)
     assert not notes()["began prefetched"]

@@ -46,6 +46,7 @@ class Run:
         self._is_requeued = False
         self._may_kill = True
         self._is_killed = False
+        self._held_outcomes: list[Outcome] | None = None  # during the cancel of a greenlet
         self._reject = request.on_reject
 
     def wrap(
@@ -92,13 +93,19 @@ class Run:
         is_cancelled = self._delivery.job.cancel_reason == "cancelled"
         is_due = is_cancelled and self._may_kill and self._request.id not in state.revoked
         if is_due and self._delivery.is_active():
-            # A greenlet may end before the cancel returns.
+            # A greenlet may end before the cancel returns. Its job must not, or the RETRY that
+            # Celery is still storing could replace the hook's REVOKED.
             self._is_killed, self._may_kill = True, False
+            self._held_outcomes = [] if self._pool.is_green else None
             try:
                 # This stores no result. The job's hook does that, also if this worker dies now.
                 self._request.cancel(self._pool, **_QUIETLY)
             except NotImplementedError:  # threads cannot be stopped
                 self._is_killed = False
+            finally:
+                outcomes, self._held_outcomes = self._held_outcomes, None
+                for outcome in outcomes or ():
+                    self._end(outcome)
 
     def _on_reject(self, logger: object, errors: object, requeue: bool) -> None:
         self._is_requeued = requeue
@@ -161,6 +168,9 @@ class Run:
         return Nack(error_text(text.rstrip()), reject=True, step_requests=steps)
 
     def _end(self, outcome: Outcome) -> None:
+        if self._held_outcomes is not None:
+            self._held_outcomes.append(outcome)
+            return
         if self._is_killed or self._is_requeued or not self._request.acknowledged:
             outcome = Nack(outcome.text, release=True) if isinstance(outcome, Nack) else RELEASE
             self._delivery.unsent = []  # the next run publishes them again
