@@ -108,7 +108,7 @@ def on_prerun(task: Task, **_: object) -> None:
 
 @signals.worker_init.connect
 def on_init(**_: object) -> None:
-    def mark_slowly(*args, **kwargs):
+    def mark_slowly(*args: object, **kwargs: object) -> None:
         time.sleep(1)
         mark_as_retry(*args, **kwargs)
         note("stored RETRY")
