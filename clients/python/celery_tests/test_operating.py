@@ -52,7 +52,8 @@ def test_a_cancel_revokes_the_task_and_fails_its_chord(site, pool):
 
     assert [outcome(body) for body in bodies] == ["ChordError"] * 3
     site.drain()
-    until(lambda: VERSION >= (5, 6) or notes()["stored RETRY"])  # as older ones do at a cancel
+    # Before Celery 5.6, a cancel stores RETRY, which must not replace REVOKED.
+    until(lambda: VERSION >= (5, 6) or notes()["stored RETRY"])
     for id in "delayed", "prefetched", "running":
         assert (site.app.AsyncResult(id).state, notes()[f"revoked {id}"]) == ("REVOKED", 1)
     assert not notes()["began prefetched"]
