@@ -9,6 +9,7 @@ from celery import chord
 from conftest import kill, notes, on_both, outcome, until
 
 from mortarmq import UnavailableError
+from mortarmq.celery._broker import Broker
 
 
 @on_both
@@ -39,24 +40,29 @@ def test_a_publish_that_celery_repeats_runs_once(site):
 
 
 @pytest.mark.parametrize("protocol", [1, 2])
-def test_only_a_repeat_of_a_failed_publish_is_dropped(site, protocol):
-    site.options["timeout"] = 1
+def test_only_a_repeat_of_a_failed_publish_is_dropped(site, protocol, monkeypatch):
     app = site.new_app(task_protocol=protocol)
-    create = app.amqp.create_task_message
+    create, publish = app.amqp.create_task_message, Broker.publish
 
     def send(message):
         with app.producer_or_acquire() as producer:
             app.amqp.send_task_message(producer, "early", message, retry=False)
 
-    send(create("warm", "early", ["warm"]))
+    # A frozen broker would not do: it may drop a request whose client has already left.
+    def lose_the_answer(*args):
+        publish(*args)
+        raise UnavailableError("no answer in time")
+
     message = create("same", "early", ["same"])
-    with site.frozen(), pytest.raises(UnavailableError):
-        send(message)
-    until(lambda: site.queue.info().ready == 2)
+    with monkeypatch.context() as patch:
+        patch.setattr(Broker, "publish", lose_the_answer)
+        with pytest.raises(UnavailableError):
+            send(message)
+    assert site.queue.info().ready == 1
     send(message)  # as Celery 5.7 repeats the publish of a callback
-    assert site.queue.info().ready == 2
+    assert site.queue.info().ready == 1
     send(create("same", "early", ["same"]))
-    assert len(list(site.queue.jobs())) == 3
+    assert len(list(site.queue.jobs())) == 2
 
 
 @on_both
