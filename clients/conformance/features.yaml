@@ -20,6 +20,8 @@ history: [fake]
 # Its jobs run only while the test waits for them.
 events during a run: [fake]
 live streams: [fake]
+# Only the app publishes to it.
+raw events: [fake]
 
 # In Go only steps may overlap, and an app cannot declare order=key.
 parallel waits: [go]

@@ -1,5 +1,3 @@
-# Go has no subscribers, so only Python and TypeScript run these cases.
-
 each subscriber gets each event, with middleware:
   middleware: true
   tasks: {}
@@ -57,3 +55,170 @@ a subscriber needs a name without a slash:
   tasks: {}
   events:
     - {subscribe: a/b, refused: slash}
+
+a subscriber of another app keeps its owner, and gets one warning:
+  needs: [declarations]
+  app: {name: mail}
+  tasks: {}
+  events:
+    - {other_app: billing, subscribes: on_order}
+    - {subscribe: on_order, do: []}
+    - sync:
+    - {owner: on_order, value: billing}
+    - {logged: "on_order.*billing", times: 1}
+
+a renamed app takes over its subscribers:
+  needs: [declarations]
+  app: {name: mail, former_names: [billing]}
+  tasks: {}
+  events:
+    - {other_app: billing, subscribes: on_order}
+    - {subscribe: on_order, do: []}
+    - {owner: on_order, value: mail}
+    - {logged: on_order, times: 0}
+
+two apps may share a subscriber on purpose:
+  needs: [declarations]
+  app: {name: mail}
+  tasks: {}
+  events:
+    - {other_app: billing, subscribes: on_order}
+    - {subscribe: on_order, options: {shared_with: [billing]}, do: []}
+    - {owner: on_order, value: billing}
+    - {logged: on_order, times: 0}
+
+an unnamed publisher gives no advice about the subscribers of others:
+  needs: [declarations]
+  topic: {retention: 7d}
+  tasks: {}
+  events:
+    - {other_app: "", subscribes: billing}
+    - sync:
+    - {logged: groups delete, times: 0}
+
+a publisher warns once if its retention is not in force:
+  needs: [declarations]
+  topic: {retention: 7d}
+  tasks: {}
+  events:
+    - {other_app: billing, subscribes: billing}
+    - emit: {id: 1}
+    - emit: {id: 2}
+    - {logged: "retention.*[Ss]ync", times: 1}
+
+a publisher that creates the topic has no warning about its retention:
+  needs: [declarations]
+  topic: {retention: 7d}
+  tasks: {}
+  events:
+    - emit: {id: 1}
+    - {logged: retention, times: 0}
+
+a worker that has just been started gets the first event of its process:
+  tasks: {}
+  events:
+    - {subscribe: billing, options: {start: latest}, without_sync: true, do: [effect: billing $n]}
+    - start_worker:
+    - emit: {id: 1}
+    - reach: billing 1
+
+an event without an id keeps that of its first delivery:
+  needs: [raw events]
+  tasks: {}
+  events:
+    - subscribe: billing
+      options: {attempts: 1}
+      do: [effect: $event_id, {fail: down, if: {run: 1}}, {fail: down, if: {run: 2}}]
+    - emit_raw: '{"id": 1}'
+    - {dead_events: billing, value: [$first_effect]}
+    - {retry_dead: billing, value: 1}
+    - {dead_events: billing, value: [$first_effect]}
+    - {retry_dead: billing, value: 1}
+    - {lag: billing, value: 0}
+    - effects: [$first_effect, $first_effect, $first_effect]
+
+a narrower type skips the other kinds of its topic without a line in the log:
+  topic: {kinds: [paid, refunded]}
+  tasks: {}
+  events:
+    - {subscribe: shipping, kinds: [paid], options: {ignore_unknown: type}, do: [effect: ship $n]}
+    - emit: {type: refunded, id: 1}
+    - emit: {type: paid, id: 2}
+    - {lag: shipping, value: 0}
+    - effects: [ship 2]
+    - {logged: refunded, level: info, times: 0}
+
+a kind that the topic's type does not list is logged once:
+  needs: [raw events]
+  topic: {kinds: [paid, refunded]}
+  tasks: {}
+  events:
+    - {subscribe: shipping, options: {ignore_unknown: type}, do: [effect: ship $n]}
+    - emit_raw: '{"type": "disputed", "id": 1}'
+    - emit_raw: '{"type": "disputed", "id": 2}'
+    - emit: {type: paid, id: 3}
+    - {lag: shipping, value: 0}
+    - effects: [ship 3]
+    - {logged: disputed, level: info, times: 1}
+
+a tombstone arrives as null where the type allows it:
+  needs: [raw events]
+  topic: {nullable: true}
+  tasks: {}
+  events:
+    - {subscribe: cache, options: {order: key}, do: [effect: $key $n]}
+    - {emit_raw: "", options: {key: anna}}
+    - {emit: null, options: {key: anna}}
+    - {emit: {id: 1}, options: {key: anna}}
+    - {lag: cache, value: 0}
+    - effects: [anna 0, anna 0, anna 1]
+
+a tombstone fails validation where the type forbids null:
+  needs: [raw events]
+  tasks: {}
+  events:
+    - {subscribe: cache, options: {attempts: 1}, do: [effect: ran]}
+    - {emit_raw: "", options: {headers: {mortarmq-event-id: empty}}}
+    - {emit_raw: "null", options: {headers: {mortarmq-event-id: "null"}}}
+    - {dead_events: cache, value: [empty, "null"]}
+    - effects: []
+
+concurrency limits the running calls of a subscriber:
+  large: true
+  tasks: {}
+  events:
+    - {subscribe: slow, options: {concurrency: 1}, do: [effect: begin, sleep: 20, effect: end]}
+    - emit: {id: 1}
+    - emit: {id: 2}
+    - emit: {id: 3}
+    - {lag: slow, value: 0}
+    - effects: [begin, end, begin, end, begin, end]
+
+a paused subscriber waits while the others continue:
+  tasks: {}
+  events:
+    - {subscribe: billing, do: [effect: billing]}
+    - {subscribe: shipping, do: [effect: shipping]}
+    - pause_subscriber: billing
+    - emit: {id: 1}
+    - {lag: shipping, value: 0}
+    - {lag: billing, value: 1}
+    - effects: [shipping]
+    - resume_subscriber: billing
+    - {lag: billing, value: 0}
+    - effects: [shipping, billing]
+
+retry_now ends the backoff of a subscriber's events, and leaves the dead ones:
+  needs: [scheduling]
+  tasks: {}
+  events:
+    - subscribe: billing
+      options: {backoff: 1h}
+      do: [{reject: bad, if: {n: 2}}, {fail: down, if: {run: 1}}, effect: billed $n]
+    - {emit: {id: 1}, options: {id: one}}
+    - {emit: {id: 2}, options: {id: two}}
+    - {dead_events: billing, value: [two]}
+    - {retry_now: billing, value: 1}
+    - {lag: billing, value: 0}
+    - {dead_events: billing, value: [two]}
+    - effects: [billed 1]
