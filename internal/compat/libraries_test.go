@@ -102,6 +102,9 @@ func (s shop) beginOrders(queue string) {
 		jobs := s.jobs(queue+"-renewals", "--state suspended")
 		return len(jobs) == 1 && s.do("", "jobs questions %s-renewals %s", queue, jobs[0]) != ""
 	})
+	if queue != "go" {
+		s.awaitSales(queue)
+	}
 	// A lease that the kill leaves behind would delay the next worker.
 	s.do("", "topics pause %s", agents)
 	eventually(s.t, "a standstill in "+agents, func() bool { return s.jobs(agents, "--state running") == nil })
@@ -194,6 +197,9 @@ func TestStoredByLibraries(t *testing.T) {
 			if r.format >= format.VersionTenth {
 				s.finishRenewal(queue + "-renewals")
 			}
+			if queue != "go" && r.hasSubscribers(t) {
+				s.finishSales(queue)
+			}
 		}
 	})
 }
@@ -276,4 +282,24 @@ func (s shop) finishRenewal(queue string) {
 	question := strings.Fields(s.do("", "jobs questions %s %s", queue, job))[0]
 	s.do("", "jobs answer %s %s %s true", queue, job, question)
 	says(s.t, s.do("", "jobs wait %s %s", queue, job), "true before before true")
+}
+
+// awaitSales waits until the subscriber has rejected its first event, and
+// handled the second.
+func (s shop) awaitSales(queue string) {
+	eventually(s.t, "a subscriber without lag in "+queue, func() bool {
+		shown := s.programs.run(s.t, s.env, "", "mortarmq groups list") // the group may be missing
+		return regexp.MustCompile(`(?m)^` + queue + `-sales/billing\s+\S+\s+0\s`).MatchString(shown.out)
+	})
+	s.awaitDeadLetters(queue+"-sales", 1)
+}
+
+// finishSales needs the same worker. The subscriber has kept its position, and
+// its dead event has kept its id.
+func (s shop) finishSales(queue string) {
+	s.do("", "dlq redrive %s-sales --group %s-sales/billing --only-failed-group", queue, queue)
+	const want = `{"booked":"before 2 sale-2"}` + "\n" + `{"booked":"after 1 sale-1"}` + "\n"
+	eventually(s.t, "the bookings of "+queue, func() bool {
+		return s.do("", "tail %s-bookings --from earliest --follow=false", queue) == want
+	})
 }

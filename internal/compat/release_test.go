@@ -49,6 +49,14 @@ func (r release) constant(t *testing.T, declared string) uint8 {
 	return uint8(n)
 }
 
+// hasSubscribers reports whether the release is 0.10.0 or later. Its format
+// does not tell, because 0.9.0 has the same.
+func (r release) hasSubscribers(t *testing.T) bool {
+	t.Helper()
+	all := releases(t)
+	return slices.Index(all, r) >= slices.IndexFunc(all, func(r release) bool { return r.name() == "154b648" })
+}
+
 // next returns the release that has followed.
 func (r release) next(t *testing.T) release {
 	t.Helper()

@@ -92,7 +92,15 @@ const renew = app.task("renew", { queue: "typescript-renewals", edition: "0.9" }
   return [drawn === saved, ...paid, await job.ask("approve", "renewal")].join(" ");
 });
 
+// Subscribers need release 0.10.0.
+const [sales, bookings] = [app.topic("typescript-sales"), app.topic("typescript-bookings")];
+sales.subscriber("billing", { start: "earliest", order: "key" }, async ({ n }, job) => {
+  if (stage === "before" && n === 1) throw new Reject("no account");
+  await bookings.publish({ booked: `${stage} ${n} ${job.eventId}` });
+});
+
 if (stage === "before") {
+  for (const n of [1, 2]) await sales.publish({ n }, { key: "anna", id: `sale-${n}` });
   await renew.publish({});
   await refund.publish({ order: 138 });
   for (const kind of ["waiting", "held"]) await assist.publish({ kind }, { unique: kind, key: "acme", cost: 5 });

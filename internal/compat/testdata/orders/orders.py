@@ -145,7 +145,24 @@ def renew() -> str:
     return f"{drawn == saved} {' '.join(paid)} {answer}".lower()
 
 
+class Sale(BaseModel):
+    n: int
+
+
+# Subscribers need release 0.10.0.
+sales, bookings = app.topic("python-sales", Sale), app.topic("python-bookings", dict[str, str])
+
+
+@sales.subscriber("billing", start="earliest", order="key")
+def bill(sale: Sale) -> None:
+    if (STAGE, sale.n) == ("before", 1):
+        raise mortarmq.Reject("no account")
+    bookings.publish({"booked": f"{STAGE} {sale.n} {mortarmq.current_job().event_id}"})
+
+
 if STAGE == "before":
+    for n in (1, 2):
+        sales.publish(Sale(n=n), key="anna", id=f"sale-{n}")
     renew.publish()
     refund.publish(138)
     for name in ("waiting", "held"):
