@@ -37,6 +37,7 @@ export class App {
   constructor(options: AppOptions = {}) {
     refuseUnknown("App", options, {
       name: 1,
+      formerNames: 1,
       edition: 1,
       without: 1,
       strict: 1,
@@ -108,7 +109,7 @@ export class App {
    * @param name - The name of the topic, which no queue may have.
    * @param options - Its retention and further settings.
    */
-  topic<Event extends object = Record<string, unknown>>(
+  topic<Event extends object | null = Record<string, unknown>>(
     name: string,
     options?: TopicOptions & { schema?: undefined },
   ): Topic<Event>;
@@ -225,6 +226,7 @@ export class App {
     }
     // There the jobs come from `drain`, or from the supervisor.
     if (registry.standIn || command.isRunning) declared.clear();
+    registry.expectWorker([...declared.keys()].map(nameOf));
     this.#worker = new AppWorker(
       registry.transport,
       declarations,

@@ -109,6 +109,22 @@ class Lifecycle {
     for (const module of modules.values()) {
       if (module.metatype === TasksModule) module.distance = -1;
     }
+    this.#expectWorker();
+  }
+
+  /** Providers may publish while they start, which is before they have become handlers. */
+  #expectWorker(): void {
+    const { work = true, group } = this.#options;
+    if (!work || group) return;
+    const provided = marks.filter(({ prototype: { constructor } }) =>
+      [...this.#modules.values()].some(
+        ({ providers, controllers }) => providers.has(constructor) || controllers.has(constructor),
+      ),
+    );
+    const handled = [...this.#registry.worked(), ...provided.map(({ task }) => task.name)];
+    const isWorked = (name: string) =>
+      work === true || name in work || name.replace(/\/[^/]*$/, "") in work;
+    this.#registry.expectWorker(handled.filter(isWorked));
   }
 
   onApplicationBootstrap(): void {

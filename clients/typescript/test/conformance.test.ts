@@ -29,6 +29,8 @@ import { broker, lookUp, newQueue } from "./helpers.js";
 
 type Handle = Omit<JobHandle, "result">;
 
+type Order = { id: number; type?: string } | null;
+
 const patienceMillis = 180_000;
 const schema = z.object({
   n: z.number().optional(),
@@ -44,6 +46,12 @@ const listedErrors: Words = {
 const camelCase = (name: string) =>
   name.replaceAll(/_(.)/g, (_, letter: string) => letter.toUpperCase());
 const stateOf = (info: JobInfo) => (info.held ? "held" : info.suspended ? "suspended" : info.state);
+
+function schemaOf(kinds: string[], isNullable = false): z.ZodType<Order, Order> {
+  const [first, ...others] = kinds.map((kind) => orderSchema.extend({ type: z.literal(kind) }));
+  const union = first ? z.discriminatedUnion("type", [first, ...others]) : orderSchema;
+  return isNullable ? union.nullable() : union;
+}
 
 function valuesOf(events: StreamEvent[]): unknown[] {
   const chunks: StreamChunk[] = [];
@@ -77,8 +85,9 @@ class World implements Surroundings {
   readonly #prefix = `${newQueue().name}-`;
   readonly #case: Case;
   #app!: App;
-  #topic: Topic<{ id: number }> | undefined;
-  readonly #subscribers = new Map<string, Subscriber<{ id: number }>>();
+  readonly #topicName = `${this.#prefix}events`;
+  #topic: Topic<Order> | undefined;
+  readonly #subscribers = new Map<string, Subscriber<Order>>();
   readonly #main: Queue;
   readonly #fake: Recorder | undefined;
   #worker: AppWorker | undefined;
@@ -86,6 +95,7 @@ class World implements Surroundings {
   constructor(given: Case, backend: string) {
     this.#case = given;
     this.#deploy(given.tasks);
+    if (given.topic) this.#useTopic();
     if (backend === "fake") this.#fake = this.#app.testing();
     this.#main = this.#app.client.queue(`${this.#prefix}main`);
   }
@@ -123,7 +133,32 @@ class World implements Surroundings {
       case "subscribe":
         return this.#subscribe(e);
       case "emit":
-        return this.#topic!.publish(e.subject, this.options(e.options));
+        return this.#useTopic().publish(e.subject, this.options(e.options));
+      case "emit_raw":
+        return broker.client().queue(this.#topicName).publish(e.subject, e.options);
+      case "other_app": {
+        const other = new App({ url: broker.url, name: e.subject || undefined });
+        other.topic(this.#topicName).subscriber(e.subscribes, { start: "earliest" }, () => {});
+        return other.sync();
+      }
+      case "owner": {
+        const answer = await fetch(`${broker.url}/v1/topics/${this.#topicName}`);
+        const { attributes } = (await answer.json()) as { attributes: Words };
+        return assert.equal(attributes[`mortarmq-subscriber:${e.subject}`], e.value);
+      }
+      case "start_worker":
+        return void (this.#fake ?? this.#work(0));
+      case "retry_now": {
+        let count = 0;
+        return this.#workUntil(async () => {
+          count += await this.#subscribers.get(e.subject)!.retryNow();
+          assert.equal(count, e.value);
+        });
+      }
+      case "pause_subscriber":
+        return this.#subscribers.get(e.subject)!.pause();
+      case "resume_subscriber":
+        return this.#subscribers.get(e.subject)!.resume();
       case "lag":
         return this.#workUntil(async () =>
           assert.equal(await this.#subscribers.get(e.subject)!.lag(), e.value),
@@ -131,7 +166,7 @@ class World implements Surroundings {
       case "dead_events":
         return this.#workUntil(async () => {
           const ids = (await this.#subscribers.get(e.subject)!.dead()).map(({ id }) => id);
-          assert.deepEqual(ids, e.value);
+          assert.deepEqual(ids, this.#withFirstEffect(e.value));
         });
       case "retry_dead":
         return assert.equal(await this.#subscribers.get(e.subject)!.retryDead(), e.value);
@@ -256,7 +291,7 @@ class World implements Surroundings {
           assert.deepEqual(found, e.finds);
         });
       case "effects":
-        return assert.deepEqual(this.effects, e.subject);
+        return assert.deepEqual(this.effects, this.#withFirstEffect(e.subject));
       case "counts": {
         const counts: Record<string, number> = {};
         for (const effect of this.effects) counts[effect] = (counts[effect] ?? 0) + 1;
@@ -353,16 +388,28 @@ class World implements Surroundings {
     this.tasks.set(name, task);
   }
 
-  async #subscribe({ subject: name, options, do: script }: Event & { verb: "subscribe" }) {
-    this.#topic ??= this.#app.topic(`${this.#prefix}events`, { schema: orderSchema });
-    const own = { start: "earliest", ...this.options(options) } as const;
-    const subscriber = this.#topic.subscriber(name, own, ({ id: n }, job) => {
+  #withFirstEffect(texts: string[]): string[] {
+    return texts.map((text) => (text === "$first_effect" ? (this.effects[0] ?? text) : text));
+  }
+
+  #useTopic(): Topic<Order> {
+    const { retention, kinds = [], nullable } = this.#case.topic ?? {};
+    const options = { schema: schemaOf(kinds, nullable), retention };
+    return (this.#topic ??= this.#app.topic(this.#topicName, options));
+  }
+
+  async #subscribe(e: Event & { verb: "subscribe" }) {
+    const { subject: name, kinds } = e;
+    const narrower = kinds.length > 0 && { schema: schemaOf(kinds) };
+    const own = { start: "earliest", ...this.options(e.options), ...narrower } as const;
+    const subscriber = this.#useTopic().subscriber(name, own, (event: Order, job) => {
+      const n = event?.id ?? 0;
       const run = (this.#runs.get(`${name} ${n}`) ?? 0) + 1;
       this.#runs.set(`${name} ${n}`, run);
-      return new Run(this, job, { n, run, event_id: job.eventId }).script(script);
+      return new Run(this, job, { n, run, event_id: job.eventId }).script(e.do);
     });
     this.#subscribers.set(name, subscriber);
-    if (!this.#fake) await this.#app.sync();
+    if (!this.#fake && !e.without_sync) await this.#app.sync();
   }
 
   async #variablesOf(ended: EndedWithStarts): Promise<Words> {

@@ -6,44 +6,14 @@ import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
 import { tmpdir } from "node:os";
-import { test, type TestContext } from "node:test";
+import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { App, Reject, type AppOptions, type Job, type WorkerOptions } from "mortarmq";
+import { App, Reject, type Job } from "mortarmq";
 import { startBroker } from "mortarmq/testing";
 import { z } from "zod";
 import { command, pathOf } from "./command.js";
+import { call, earliest, service, type Described } from "./events.js";
 import { broker, newQueue, until, work } from "./helpers.js";
-
-const schema = z.object({ id: z.number() });
-const earliest = { start: "earliest" } as const;
-
-/** Returns an app with one topic, which collects its warnings and errors. */
-function service(name = newQueue().name, options: AppOptions = {}) {
-  const warnings: string[] = [];
-  const logger = { warn: (text: string) => void warnings.push(text) };
-  const app = new App({ url: broker.url, edition: "0.9", logger, ...options });
-  const orders = app.topic(name, { schema });
-  function start(t: TestContext, queues?: Record<string, number>, own: WorkerOptions = {}) {
-    const worker = app.work(queues, { signals: false, ...own });
-    t.after(() => worker.close({ grace: 0 }).catch(() => {}));
-    return worker;
-  }
-  return { app, orders, name, warnings, start };
-}
-
-interface Described {
-  kind: string;
-  order?: string;
-  settings: { name: string; value: number }[];
-  items: { group: string }[];
-}
-
-async function call(method: string, topic: string, tail = "", body?: object): Promise<Described> {
-  const url = `${broker.url}/v1/topics/${topic}${tail}`;
-  const answer = await fetch(url, { method, body: JSON.stringify(body) });
-  assert.ok(answer.ok, await answer.clone().text());
-  return (await answer.json()) as Described;
-}
 
 const sha256 = (text: string) => createHash("sha256").update(text).digest("hex");
 const tailOf = ({ name }: { name: string }) => `/groups/${encodeURIComponent(name)}`;
@@ -241,7 +211,7 @@ test("a replay needs stopped workers, and keeps the ids of events", async (t) =>
 
 test("an event that fails validation is dead, unless only its kind is unknown", async (t) => {
   const name = newQueue().name;
-  const app = new App({ url: broker.url, edition: "0.9", logger: { warn() {} } });
+  const app = new App({ url: broker.url, edition: "0.9", logger: { warn() {}, info() {} } });
   const paid = z.object({ type: z.literal("paid"), total: z.number() });
   const orders = app.topic(name, {
     schema: z.discriminatedUnion("type", [paid, z.object({ type: z.literal("opened") })]),

@@ -71,12 +71,16 @@ test("an application whose worker has failed leaves no handler behind", async ()
   await assert.rejects(task.run(), /has no handler/);
 });
 
-test("a provider handles the events of a subscriber", async (t) => {
+test("a provider handles the events of a subscriber, also those from its own start", async (t) => {
   const app = new App({ url: broker.url });
   const orders = app.topic<{ id: number }>(newQueue().name);
-  const billing = orders.subscriber("billing", { start: "earliest" });
+  const billing = orders.subscriber("billing", { start: "latest" });
   class Billing {
     readonly billed: number[] = [];
+
+    async onModuleInit() {
+      await orders.publish({ id: 16 });
+    }
 
     bill({ id }: { id: number }) {
       this.billed.push(id);
@@ -89,5 +93,5 @@ test("a provider handles the events of a subscriber", async (t) => {
   const nest = await NestFactory.createApplicationContext(Root, { logger: false });
   t.after(() => nest.close());
   await orders.publish({ id: 17 });
-  await until(() => nest.get(Billing).billed[0] === 17);
+  await until(() => nest.get(Billing).billed.join() === "16,17");
 });

@@ -21,7 +21,7 @@ const guard =
   `setInterval(() => process.ppid === require("node:worker_threads").workerData || ` +
   `process.kill(-process.pid, "SIGKILL"), 200)`;
 
-const [file, supervisor, measuresMemory, tellsOfImports] = process.argv.splice(2);
+const [file, supervisor, measuresMemory, tellsOfImports, ...selected] = process.argv.splice(2);
 let attempts = new Map<string, Attempt>();
 const unstarted = new Set<string>();
 const queues = new Map<string, { runner: Runner; owner: Owner }>();
@@ -85,6 +85,7 @@ function ownerOf(queue: string, hasCallbacks: boolean): Owner {
 }
 
 async function serve({ registry, setup }: Loaded): Promise<void> {
+  registry.expectWorker(selected.length > 0 ? selected : registry.worked());
   const resources = await setup?.();
   await registry.hooks.start();
   const leftovers = new Leftovers();

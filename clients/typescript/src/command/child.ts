@@ -77,7 +77,7 @@ export class Child {
   #lastWords: { text: string; at: number; origin?: Origin } = { text: "", at: 0 };
 
   constructor(
-    plan: { file: string; maxMemoryBytes: number; sources?: Sources },
+    plan: { file: string; queues: string[]; maxMemoryBytes: number; sources?: Sources },
     isSolitary: boolean,
     events: ChildEvents,
   ) {
@@ -85,7 +85,7 @@ export class Child {
     this.#events = events;
     this.#sources = plan.sources;
     const wants = [plan.maxMemoryBytes < Infinity, plan.sources !== undefined];
-    const args = [plan.file, process.pid, ...wants].map(String);
+    const args = [plan.file, process.pid, ...wants, ...plan.queues].map(String);
     const { execArgv, release } = reserveInspectorPort();
     // In a group of its own it gets no Ctrl-C, and can be killed with all that it has started.
     this.#process = fork(new URL("./worker-process.js", import.meta.url), args, {

@@ -40,7 +40,6 @@ of dev:
 
 export interface WorkFlags extends Plan {
   kind: "work";
-  queues: string[];
   worker: WorkerOptions;
   health: Address | undefined;
   reload: boolean;

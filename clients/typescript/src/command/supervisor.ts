@@ -17,6 +17,8 @@ import { stderr } from "./stderr.js";
 
 export interface Plan {
   file: string;
+  /** Also topics and subscribers. Without any, the worker serves all that have handlers. */
+  queues: string[];
   processes: number;
   /** Of one queue in one process. */
   concurrency(queue: string): number;

@@ -70,6 +70,12 @@ export function checkFlag(option: string, value: unknown): void {
   }
 }
 
+export function checkCount(option: string, value: number, max = Infinity): void {
+  if (Number.isInteger(value) && value >= 1 && value <= max) return;
+  const range = max === Infinity ? "from 1" : `from 1 to ${max}`;
+  throw invalid(`${option} must be a whole number ${range}, not ${inspect(value)}`);
+}
+
 export function checkOrder(order: unknown): asserts order is "key" | undefined {
   if (order !== undefined && order !== "key") {
     throw invalid(`order can only be "key", not ${JSON.stringify(order)}`);

@@ -119,8 +119,8 @@ export class Publisher {
     this.#path = path;
   }
 
-  /** Takes over an item of toItem. */
-  publish(item: Record<string, unknown>): Promise<Stored> {
+  /** Takes over an item of toItem. Its timeout begins at `since`. */
+  publish(item: Record<string, unknown>, since = performance.now()): Promise<Stored> {
     const { delay_ms: delay, at, name, id } = item;
     const number = this.#count++;
     // Either makes a retry safe. A retry_id needs no quota, but is kept for only 2 minutes.
@@ -136,7 +136,7 @@ export class Publisher {
         line,
         number,
         usesQuota,
-        since: performance.now(),
+        since,
         outcomeUnknown: false,
         resolve(stored) {
           countAnswer();

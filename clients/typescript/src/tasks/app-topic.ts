@@ -1,8 +1,10 @@
 import { randomUUID } from "node:crypto";
+import { performance } from "node:perf_hooks";
 import { inspect } from "node:util";
 import { millis } from "../common/duration.js";
 import { invalid, InvalidError, withCallersStack } from "../common/errors.js";
-import { checkOrder, refuseUnknown } from "../common/options.js";
+import { Log } from "../common/log.js";
+import { checkCount, checkOrder, refuseUnknown } from "../common/options.js";
 import { encodeRetries, eventIdHeader } from "../common/payload.js";
 import { checkSchema, isPromise, type Schema } from "../common/schema.js";
 import { checkSender } from "../common/sender.js";
@@ -12,13 +14,16 @@ import { jobWithoutId } from "../queues/handle.js";
 import { toItem } from "../queues/publisher.js";
 import { queuePath, refuseUnderCheck, type Call } from "../transport/transport.js";
 import { checkName } from "../workflows/store.js";
-import { checkEvent } from "./arguments.js";
-import { queueSpec, retryDefaults, type Declared } from "./declarations.js";
+import { checkAppNames, queueSpec, retryDefaults, type Declared } from "./declarations.js";
+import { EventReader } from "./event-reader.js";
 import { brokenRule } from "./limits.js";
 import { checkOutbox, insertJob } from "./outbox.js";
 import { encodeArguments, withDefaults, type Registry } from "./registry.js";
+import { Subscription } from "./subscription.js";
 import { TaskHandle, type Definition, type TaskCall } from "./task.js";
+import { warnOfMissingSettings } from "./topic-review.js";
 import type {
+  AnySubscriberOptions,
   SubscriberOptions,
   TopicBackend,
   TopicOptions,
@@ -35,6 +40,9 @@ const subscriberOptions = {
   rejectOn: 1,
   retryOn: 1,
   ignoreUnknown: 1,
+  schema: 1,
+  concurrency: 1,
+  sharedWith: 1,
 } as const;
 
 /** A group takes no shorter one but 0, whereas an app's defaults are also those of its tasks. */
@@ -48,6 +56,11 @@ export class AppTopic implements TopicBackend {
   readonly #declared: Declared;
   readonly #schema: Schema | undefined;
   readonly #strictness: Strictness;
+  /** How many started subscribers the last publish has seen, in all topics of the app. */
+  #startedCount = 0;
+  /** Resolves after the try to create the groups of this topic's started subscribers. */
+  #groupsTried: Promise<unknown> | undefined;
+  #hasPublished = false;
 
   constructor(registry: Registry, name: string, options: TopicOptions & { schema?: Schema }) {
     refuseUnknown(`the topic ${name}`, options, { schema: 1, retention: 1, settings: 1 });
@@ -105,7 +118,7 @@ export class AppTopic implements TopicBackend {
       await insertJob(outbox, strictness, queue, item, queueSpec(this.#declared));
     } else {
       try {
-        const { deduplicated } = await this.#registry.publisherOf(queue).publisher.publish(item);
+        const deduplicated = await this.#store(item);
         return new TaskHandle({ ...noJob, deduplicated });
       } catch (error) {
         throw withCallersStack(error);
@@ -114,7 +127,37 @@ export class AppTopic implements TopicBackend {
     return new TaskHandle(noJob);
   }
 
-  subscribe(name: string, options: SubscriberOptions): Definition {
+  /** Sends an event to the broker, and reports whether it was deduplicated. */
+  async #store(item: Record<string, unknown>): Promise<boolean> {
+    const { transport, logger = console, startedSubscribers } = this.#registry;
+    const since = performance.now();
+    if (this.#startedCount < startedSubscribers.size) this.#createStartedGroups();
+    // Later publishes await it too, so that none overtakes one that has waited.
+    if (this.#groupsTried) await this.#groupsTried;
+    const { publisher } = this.#registry.publisherOf(this.#declared.queue);
+    const { deduplicated } = await publisher.publish(item, since);
+    // A worker of this topic applies the missing settings itself.
+    if (!this.#hasPublished && !this.#groupsTried) {
+      this.#hasPublished = true;
+      await warnOfMissingSettings(transport, this.#declared, logger);
+    }
+    return deduplicated;
+  }
+
+  /**
+   * A subscriber that starts at the latest event would miss one that is published before its worker
+   * has created its group. A publish cannot wait for the worker, whose start hook may be publishing.
+   */
+  #createStartedGroups(): void {
+    const { transport, declarations, logger = console, startedSubscribers } = this.#registry;
+    this.#startedCount = startedSubscribers.size;
+    const tries = declarations.subscribers
+      .filter(({ group, topic }) => topic === this.#declared && startedSubscribers.has(group))
+      .map((subscriber) => new Subscription(transport, declarations, subscriber, logger).create());
+    if (tries.length > 0) this.#groupsTried = Promise.allSettled([this.#groupsTried, ...tries]);
+  }
+
+  subscribe(name: string, options: AnySubscriberOptions): Definition {
     if (typeof name !== "string" || !/^[^/]+$/.test(name)) {
       throw invalid(`the name of a subscriber must be text without a slash, not ${inspect(name)}`);
     }
@@ -130,27 +173,47 @@ export class AppTopic implements TopicBackend {
     }
   }
 
-  #subscribe(group: string, options: SubscriberOptions): Definition {
-    const { start, order, ignoreUnknown } = options;
+  #subscribe(group: string, options: AnySubscriberOptions): Definition {
+    const { start, order, ignoreUnknown, schema, concurrency, sharedWith = [] } = options;
     if (start !== "earliest" && start !== "latest") {
       throw invalid('it needs start: "earliest" or start: "latest"');
     }
     checkOrder(order);
-    if (ignoreUnknown !== undefined && (typeof ignoreUnknown !== "string" || !this.#schema)) {
-      throw invalid("ignoreUnknown takes the name of a field, and needs a topic with a schema");
+    checkSchema(schema);
+    const canSkip = typeof ignoreUnknown === "string" && (schema ?? this.#schema);
+    if (ignoreUnknown !== undefined && !canSkip) {
+      throw invalid(
+        "ignoreUnknown takes the name of a field, and needs a topic or a subscriber with a schema",
+      );
     }
+    if (concurrency !== undefined) checkCount("concurrency", concurrency);
+    checkAppNames("sharedWith", sharedWith, this.#registry.name);
     const settings = retrySettings(withDefaults(options, this.#registry.defaults));
-    return this.#registry.defineSubscriber(
-      { group, topic: this.#declared, start, order, settings },
+    const log = () => new Log(this.#registry.logger ?? console, `subscriber ${group}`);
+    const reader = new EventReader(this.#schema, schema, ignoreUnknown, log);
+    const definition = this.#registry.defineSubscriber(
+      {
+        group,
+        topic: this.#declared,
+        start,
+        order,
+        settings,
+        concurrency,
+        sharedWith: [...sharedWith],
+      },
       options,
-      (json) => checkEvent(this.#schema, ignoreUnknown, json),
+      reader,
     );
+    if (schema) void reader.review();
+    return definition;
   }
 
   call<T>(group: string, method: string, tail: string, call: Call): Promise<T> {
     const { standIn, transport } = this.#registry;
-    if (standIn) return standIn.call(group, method, tail, call) as Promise<T>;
-    return transport.call(method, queuePath(this.#declared.queue) + tail, call);
+    if (!standIn) return transport.call(method, queuePath(this.#declared.queue) + tail, call);
+    // In a test, each subscriber is a queue of its own.
+    const query = { ...call.query, group: undefined };
+    return standIn.call(group, method, tail, { ...call, query }) as Promise<T>;
   }
 }
 

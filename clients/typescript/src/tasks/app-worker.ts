@@ -13,7 +13,8 @@ import { Worker, workerLimits, type WorkerOptions } from "../worker/worker.js";
 import { nameOf, Sync, type Declarations, type Declared, type Served } from "./declarations.js";
 import type { ProcessHooks } from "./process-hooks.js";
 import { Review } from "./review.js";
-import { reviewTopic, Subscription } from "./subscription.js";
+import { Subscription } from "./subscription.js";
+import { reviewTopic } from "./topic-review.js";
 
 /** The workers of an app's queues and subscribers. Each starts once the broker has its declarations. */
 export class AppWorker {
@@ -59,17 +60,20 @@ export class AppWorker {
         const { group, order, topic } = served;
         const name = topic.queue;
         const log = new Log(logger, `topic ${name}`);
-        const subscription = new Subscription(transport, served, logger, signal);
-        await this.#once(`prepare ${name}`, () => this.#prepare(transport, topic, log, served));
+        const subscription = new Subscription(transport, app, served, logger, signal);
+        await this.#once(`prepare ${name}`, () =>
+          this.#prepare(transport, app, topic, log, served),
+        );
         await subscription.prepare();
         await this.#once(`review ${name}`, () =>
           reviewTopic(transport, app, topic, logger, signal),
         );
         const ofGroup = { ...own, group, order };
-        const start = () => new Worker(transport, group, executor, ofGroup, app.version, name);
+        const plan = { topic: name, concurrency: served.concurrency };
+        const start = () => new Worker(transport, group, executor, ofGroup, app.version, plan);
         return subscription.keep(() => this.#work(served, start));
       }
-      await this.#prepare(transport, served, new Log(logger, served.queue));
+      await this.#prepare(transport, app, served, new Log(logger, served.queue));
       // Only now is it certain that a broker answers.
       const ofOthers = this.#once("others", () => review.ofOthers([...queues.keys()].map(nameOf)));
       await Promise.all([review.ofServed(served), ofOthers]);
@@ -142,6 +146,7 @@ export class AppWorker {
 
   async #prepare(
     transport: Transport,
+    app: Declarations,
     declared: Declared,
     log: Log,
     served: Served = declared,
@@ -153,7 +158,7 @@ export class AppWorker {
     while (parts[0] && !signal.aborted) {
       try {
         // The queue may be deleted between two requests.
-        await transport.withQueue(queuePath(declared.queue), () => sync[parts[0]!](), signal);
+        await transport.withQueue(queuePath(declared.queue), () => sync[parts[0]!](app), signal);
         parts.shift();
       } catch (error) {
         // If the worker may not create a topic, its subscribers wait for it.

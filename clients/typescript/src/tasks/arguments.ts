@@ -87,22 +87,16 @@ export function checkArguments(
   return isPromise(result) ? result.then(judge) : judge(result);
 }
 
-/**
- * Checks an event for a subscriber. Unlike a task, that may leave out the fields that it does not
- * need. `kindField` is its option `ignoreUnknown`.
- */
-export async function checkEvent(
+/** Like `checkSent`, for an event. It may also be null, which is a tombstone. */
+export function checkSentEvent(
   schema: Schema | undefined,
-  kindField: string | undefined,
+  given: unknown,
   text: string,
-): Promise<Checked> {
-  const json = parseJSON(text);
-  if (!schema) return { args: json };
-  const hasKind = kindField !== undefined && typeof valueAt(json, [kindField]) === "string";
-  const result = await schema["~standard"].validate(json);
-  if (!result.issues) return { args: result.value };
-  const isIgnored = hasKind && result.issues.some((issue) => placeOf(issue) === kindField);
-  return { problem: describeIssues(result), isIgnored };
+): Checked | Promise<Checked> {
+  if (given !== null) return checkSent(schema, given, text);
+  const judge = (result: Validation) => (result.issues ? { problem: describeIssues(result) } : {});
+  const result = schema?.["~standard"].validate(null) ?? {};
+  return isPromise(result) ? result.then(judge) : judge(result);
 }
 
 function* examine(

@@ -1,3 +1,4 @@
+import { inspect } from "node:util";
 import { millis } from "../common/duration.js";
 import { AuthError, invalid, NotFoundError } from "../common/errors.js";
 import { decodeHeaders } from "../common/payload.js";
@@ -27,6 +28,10 @@ export interface DeclaredSubscriber {
   order?: "key";
   /** Those of its group. */
   settings: Record<string, number>;
+  /** The limit of its running calls in one worker. */
+  concurrency?: number;
+  /** The other apps that may own it. */
+  sharedWith: string[];
   hasHandler?: boolean;
 }
 
@@ -38,10 +43,26 @@ export const nameOf = (served: Served): string => ("group" in served ? served.gr
 /** All that an app declares. */
 export interface Declarations {
   name: string | undefined;
+  formerNames: string[];
   version: string | undefined;
   queues: Declared[];
   topics: Declared[];
   subscribers: DeclaredSubscriber[];
+}
+
+/** Reports whether the name that a schedule or a subscriber has recorded is that of this app. */
+export function isOwnName({ name = "", formerNames }: Declarations, recorded = ""): boolean {
+  return recorded === name || formerNames.includes(recorded);
+}
+
+/** Checks an option that lists the names of apps. `own` is the name of the app that has it. */
+export function checkAppNames(option: string, names: unknown, own: string | undefined): void {
+  if (!Array.isArray(names) || !names.every((name) => name && typeof name === "string")) {
+    throw invalid(`${option} takes an array with names of apps, not ${inspect(names)}`);
+  }
+  if (names.length > 0 && !own) {
+    throw invalid(`${option} needs an app with a name, as in new App({ name: "shop" })`);
+  }
 }
 
 export interface WireSettings {
@@ -83,11 +104,14 @@ export function findQueue(all: Declared[], name: string): Declared {
   return declared;
 }
 
+/** Reports whether a worker that is given a name serves a subscriber. */
+export function selects(name: string, { group, topic, hasHandler }: DeclaredSubscriber): boolean {
+  return group === name || (topic.queue === name && hasHandler === true);
+}
+
 /** Returns a queue, a subscriber, or those subscribers of a topic that have a handler. */
 export function findServed({ queues, topics, subscribers }: Declarations, name: string): Served[] {
-  const found = subscribers.filter(
-    ({ group, topic, hasHandler }) => group === name || (topic.queue === name && hasHandler),
-  );
+  const found = subscribers.filter((subscriber) => selects(name, subscriber));
   if (found.length > 0) return found;
   const isOfTopic = topics.some(({ queue }) => `${name}/`.startsWith(`${queue}/`));
   if (!isOfTopic || queues.some(({ queue }) => queue === name)) return [findQueue(queues, name)];
@@ -192,7 +216,9 @@ export class Sync {
     }
   }
 
-  async schedules(): Promise<void> {
+  async schedules(app: Declarations): Promise<void> {
+    // To a worker, a former name of the app is no difference. Only a sync replaces it.
+    const formerNames = this.#overwrite ? [] : app.formerNames;
     for (const schedule of this.#declared.schedules) {
       const name = String(schedule.task);
       const path = `/schedules/${segment("the name of a task", name)}`;
@@ -201,7 +227,7 @@ export class Sync {
           if (!(error instanceof NotFoundError)) throw error;
         },
       );
-      const differing = present && differences(schedule, present);
+      const differing = present && differences(schedule, present, formerNames);
       if (differing?.length === 0) continue;
       if (differing && !this.#overwrite) {
         this.#say(
@@ -236,12 +262,17 @@ export class Sync {
   }
 }
 
-function differences(declared: Record<string, unknown>, present: WireSchedule): string[] {
+function differences(
+  declared: Record<string, unknown>,
+  present: WireSchedule,
+  formerNames: string[],
+): string[] {
   const ours = comparable({
     ...declared,
     app: (declared.headers as Record<string, string>)[appHeader],
   });
   const theirs = comparable({ ...present, app: decodeHeaders(present)[appHeader] });
+  if (formerNames.includes(theirs.app as string)) theirs.app = ours.app;
   return Object.keys(ours).filter((field) => ours[field] !== theirs[field]);
 }
 

@@ -56,7 +56,7 @@ import {
   type Store,
 } from "../workflows/store.js";
 import { TypedValue } from "../workflows/values.js";
-import { checkArguments, checkSent, type Checked } from "./arguments.js";
+import { checkArguments, checkSent, checkSentEvent, type Checked } from "./arguments.js";
 import {
   Handlers,
   warnOfEndlessRetries,
@@ -67,11 +67,13 @@ import {
 } from "./cautions.js";
 import {
   appHeader,
+  checkAppNames,
   looksDeclared,
   originHeader,
   createAsDeclared,
   findQueue,
   queueSpec,
+  selects,
   type Declarations,
   type Declared,
   type DeclaredSubscriber,
@@ -106,10 +108,12 @@ export interface StandIn extends QueueStandIn {
 
 export interface AppOptions extends ClientOptions {
   /**
-   * Marks the app's schedules, so that `sync` can prune them. No other app on the broker may have
-   * it.
+   * Marks the app's schedules and subscribers, so that `sync` can tell them from those of others.
+   * No other app on the broker may have it.
    */
   name?: string;
+  /** The names that this app had before. It takes over their schedules and subscribers. */
+  formerNames?: readonly string[];
   /**
    * Turns on all behaviour that this release recommends, such as `strict` and `checkReplay`. An
    * edition never changes, and an explicit option wins over it. Its workers need a broker with
@@ -202,9 +206,12 @@ const priorities = ["lowest", "low", "normal", "high", "highest"];
  */
 export class Registry {
   readonly name: string | undefined;
+  readonly #formerNames: string[];
   /** A task is also here under its former names, and a subscriber under that of its group. */
   readonly tasks = new Map<string, Definition>();
   readonly subscribers = new Map<string, DeclaredSubscriber>();
+  /** The subscribers for which this process has started a worker. */
+  readonly startedSubscribers = new Set<string>();
   readonly defaults: TaskDefaults;
   readonly timeouts = new Map<string, number>();
   readonly middleware: Middleware[] = [];
@@ -235,6 +242,7 @@ export class Registry {
 
   constructor({
     name,
+    formerNames = [],
     strict,
     checkReplay,
     edition,
@@ -249,6 +257,8 @@ export class Registry {
     ...options
   }: AppOptions) {
     checkDefaults(defaults);
+    checkAppNames("formerNames", formerNames, name);
+    this.#formerNames = [...formerNames];
     this.#ruleOptions = { edition, without, strict, checkReplay, historySteps };
     const rules = resolveRules(this.#ruleOptions);
     if (rules.has("replaceKeepsDue")) this.#initialSettings = { replace_keeps_due: 1 };
@@ -350,7 +360,7 @@ export class Registry {
   defineSubscriber(
     declared: DeclaredSubscriber,
     options: TaskOptions,
-    readEvent: Definition["readEvent"],
+    reader: Definition["reader"],
   ): Definition {
     const { group: name } = declared;
     if (this.#queues.has(name)) throw nameClash(name, "a subscriber");
@@ -376,7 +386,7 @@ export class Registry {
       run: { retryList, ignoreResult: true },
       rejects: compileRejectOn(rejectOn),
       defaults: { queue: name },
-      readEvent,
+      reader,
       origins: this.#origins,
     };
     warnOfEndlessRetries(definition, withDefaults(options, this.defaults));
@@ -557,6 +567,7 @@ export class Registry {
   get declarations(): Declarations {
     return {
       name: this.name,
+      formerNames: this.#formerNames,
       version: this.#version,
       queues: [...this.queues.values()],
       topics: [...this.#topics.values()],
@@ -579,6 +590,14 @@ export class Registry {
         [...this.tasks.values()].filter((task) => task.handler).map((task) => task.defaults.queue),
       ),
     ];
+  }
+
+  /** Notes that this process starts a worker for these queues, topics or subscribers. */
+  expectWorker(names: string[]): void {
+    for (const subscriber of this.declarations.subscribers) {
+      const isSelected = names.some((name) => selects(name, subscriber));
+      if (isSelected) this.startedSubscribers.add(subscriber.group);
+    }
   }
 
   publish(definition: Definition, call: TaskCall): Promise<TaskHandle> {
@@ -794,10 +813,10 @@ export class Registry {
   run(job: Job): unknown {
     const definition = this.tasks.get(job.task);
     // A job of a queue must not reach a subscriber by naming it as its task.
-    if (!definition?.handler || (definition.readEvent && !deliveryOf(job).topic)) {
+    if (!definition?.handler || (definition.reader && !deliveryOf(job).topic)) {
       throw new Decline(job.task ? `unknown task ${job.task}` : "the job has no task");
     }
-    if (definition.readEvent) return this.#runSubscriber(definition, job);
+    if (definition.reader) return this.#runSubscriber(definition, job);
     const { schema, handler, isHook } = definition;
     if (isHookJob(job)) return this.#wrap(job, async () => handler(await this.#ended(job), job));
     const { onDead, onCancel } = definition.defaults;
@@ -838,14 +857,8 @@ export class Registry {
       : proceed(checked);
   }
 
-  async #runSubscriber({ readEvent, handler }: Definition, job: Job): Promise<unknown> {
-    let checked: Checked;
-    try {
-      checked = await readEvent!(job.text());
-    } catch (error) {
-      checked = { problem: String(error) };
-    }
-    const { args, problem, isIgnored } = checked;
+  async #runSubscriber({ reader, handler }: Definition, job: Job): Promise<unknown> {
+    const { args, problem, isIgnored } = await reader!.read(job);
     if (isIgnored) return undefined;
     return this.#wrap(job, () => {
       if (problem === undefined) return handler!(args, job);
@@ -903,10 +916,8 @@ export class Registry {
  * AsyncLocalStorage slows every promise of the process. A handler that takes only its arguments
  * cannot be a workflow, so it is spared that. So is a subscriber.
  */
-function watchesSending({ handler, readEvent, replay: { rules } }: Definition): boolean {
-  return (
-    handler?.length !== 1 && !readEvent && (rules.has("compareCalls") || rules.has("endHandler"))
-  );
+function watchesSending({ handler, reader, replay: { rules } }: Definition): boolean {
+  return handler?.length !== 1 && !reader && (rules.has("compareCalls") || rules.has("endHandler"));
 }
 
 function timeoutOf(timeout: TaskOptions["timeout"]): number | undefined {
@@ -959,7 +970,7 @@ async function encodeRestart(definition: Definition, job: Job, args: unknown): P
 export function encodeArguments(
   { name, schema, strictness }: Pick<Definition, "name" | "schema" | "strictness">,
   args: unknown,
-  noun = "arguments",
+  noun: "arguments" | "event" = "arguments",
 ): string | Promise<string> {
   const json = toJSON(args);
   const accept = ({ problem, findings = [] }: Checked) => {
@@ -969,7 +980,7 @@ export function encodeArguments(
     for (const finding of findings) strictness.tell(finding);
     return json;
   };
-  const checked = checkSent(schema, args, json);
+  const checked = (noun === "event" ? checkSentEvent : checkSent)(schema, args, json);
   return isPromise(checked) ? checked.then(accept) : accept(checked);
 }
 

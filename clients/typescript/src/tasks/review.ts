@@ -8,6 +8,7 @@ import { NoPlace } from "../workflows/session.js";
 import type { Page } from "../workflows/store.js";
 import {
   appHeader,
+  isOwnName,
   looksDeclared,
   originHeader,
   type Declarations,
@@ -122,9 +123,10 @@ export class Review {
 
   #isStale(queue: string, schedule: WireSchedule, isServed: boolean): boolean {
     const { name, task, value, paused } = schedule;
-    const { name: app = "", queues } = this.#app;
+    const { queues } = this.#app;
     const { [appHeader]: owner = "", [originHeader]: origin } = decodeHeaders(schedule);
-    const isOurs = looksDeclared(name, task, value) && owner === app && origin !== "run-time";
+    const isOurs =
+      looksDeclared(name, task, value) && isOwnName(this.#app, owner) && origin !== "run-time";
     if (!isOurs || paused) return false;
     const declared = queues.find((each) => each.queue === queue);
     if (declared?.schedules.some((each) => each.task === name)) return false;

@@ -97,7 +97,7 @@ async function argumentsOf(
   json: string,
 ): Promise<Settled["arguments"]> {
   try {
-    const { args = {} } = await (task?.readEvent?.(json) ??
+    const { args = {} } = await (task?.reader?.read({ text: () => json }) ??
       checkArguments(task?.schema, parseJSON(json || "{}")));
     return args as Settled["arguments"];
   } catch {

@@ -9,6 +9,7 @@ import {
 import { forShell, Log, type Logger } from "../common/log.js";
 import { groupTail, queuePath, type Transport } from "../transport/transport.js";
 import {
+  isOwnName,
   syncAdvice,
   type Declarations,
   type Declared,
@@ -20,6 +21,7 @@ export interface WireGroup extends WireSettings {
   group: string;
   order?: "key";
   created?: boolean;
+  held?: string;
   lag: number;
   lost?: number;
   oldest_ms?: number;
@@ -27,21 +29,27 @@ export interface WireGroup extends WireSettings {
   in_flight: number;
 }
 
-interface WireTopic extends WireSettings {
+export interface WireTopic extends WireSettings {
   topic_id: number;
   attributes?: Record<string, string>;
 }
 
 /** A topic's attribute with this prefix and a subscriber's name has the name of its app. */
-const ownerPrefix = "mortarmq-subscriber:";
+export const ownerPrefix = "mortarmq-subscriber:";
 const retryMillis = 1000;
+/** Two apps that start together may both write the owner. After this time, each has done so. */
+const secondLookMillis = 5000;
 
-const settingOf = ({ settings }: WireSettings, wanted: string) =>
+/** By the declaration of their topic: the subscribers whose other owner the app has warned of. */
+const contested = new WeakMap<Declared, Set<string>>();
+
+export const settingOf = ({ settings }: WireSettings, wanted: string) =>
   settings.find(({ name }) => name === wanted);
 
 /** Brings the declaration of one subscriber to the broker. */
 export class Subscription {
   readonly #transport: Transport;
+  readonly #app: Declarations;
   readonly #declared: DeclaredSubscriber;
   readonly #log: Log;
   readonly #signal: AbortSignal | undefined;
@@ -53,11 +61,13 @@ export class Subscription {
   /** Only a worker has a `signal`. */
   constructor(
     transport: Transport,
+    app: Declarations,
     declared: DeclaredSubscriber,
     logger: Logger,
     signal?: AbortSignal,
   ) {
     this.#transport = transport;
+    this.#app = app;
     this.#declared = declared;
     this.#log = new Log(logger, `subscriber ${declared.group}`);
     this.#signal = signal;
@@ -67,10 +77,18 @@ export class Subscription {
   async sync(say: (line: string) => void): Promise<void> {
     const group = await this.#findGroup();
     if (group.created) say(`created, and will read ${group.lag} stored events`);
+    await this.#claim(group.created);
     const changes = this.#differences(group);
     await this.#configure(changes);
     for (const { name, value, present } of changes)
       say(`set ${name}=${value} (was ${present?.value})`);
+  }
+
+  /** Creates the topic and the group if they are missing. It changes none that exists. */
+  async create(): Promise<void> {
+    const path = queuePath(this.#declared.topic.queue);
+    const { created } = await this.#transport.withQueue(path, () => this.#findGroup());
+    if (created) await this.#claim(true);
   }
 
   /** Resolves when a worker can receive, or its signal has aborted. It overwrites no setting. */
@@ -108,6 +126,13 @@ export class Subscription {
     this.#hasLostTopic ||= hadGroup && topicId !== this.#topicId;
     const group = await this.#findGroup();
     if (group.created && hadGroup) this.#log.warn("its group was deleted, and is created again");
+    if (group.held === "paused") {
+      this.#log.warn("it is paused, so the worker gets none of its events until its resume()");
+    }
+    if (await this.#claim(group.created)) {
+      const later = sleep(secondLookMillis, undefined, { signal: this.#signal, ref: false });
+      later.then(() => this.#claim(false)).catch(() => {});
+    }
 
     // In a rolling deploy, an old worker must not undo the settings of the new code.
     const differences = this.#differences(group);
@@ -122,6 +147,45 @@ export class Subscription {
     });
     this.#topicId = topicId;
     this.#hasLostTopic = false;
+  }
+
+  /**
+   * Records the app as the subscriber's owner, or warns if another app is that. The owner of a
+   * deleted group does not count for a new one. Reports whether it has written the record.
+   */
+  async #claim(isNewGroup = false): Promise<boolean> {
+    const { name } = this.#app;
+    if (!name) return false;
+    const { group, topic } = this.#declared;
+    const mark = ownerPrefix + group.slice(topic.queue.length + 1);
+    try {
+      const owner = (await this.#call<WireTopic>("GET", "")).attributes?.[mark];
+      if (owner === name) return false;
+      if (owner && !isNewGroup && !isOwnName(this.#app, owner)) {
+        this.#warnOfOwner(owner);
+        return false;
+      }
+      await this.#call("PATCH", "", { attributes: { [mark]: name } });
+      return true;
+    } catch (error) {
+      // The record is only advice, so a worker without the permission to write it still starts.
+      if (error instanceof MortarMQError) return false;
+      throw error;
+    }
+  }
+
+  #warnOfOwner(owner: string): void {
+    const { group, topic, sharedWith } = this.#declared;
+    const warned = contested.get(topic) ?? new Set();
+    if (sharedWith.includes(owner) || warned.has(group)) return;
+    contested.set(topic, warned.add(group));
+    const other = JSON.stringify(owner.slice(0, 255));
+    this.#log.warn(
+      `it belongs to the app ${other}, so that app and ${JSON.stringify(this.#app.name)} each ` +
+        "get only a part of the events. Give the subscriber another name. If you have renamed " +
+        `the app, give it formerNames: [${other}]. To share the events on purpose, give the ` +
+        `subscriber sharedWith: [${other}]`,
+    );
   }
 
   /** Creates a missing group, and rejects one with another order. */
@@ -169,72 +233,5 @@ export class Subscription {
     const patience = this.#signal && { timeoutMillis: 3000, answerMillis: 20_000 };
     const call = { expect: "settings", body, signal: this.#signal, ...patience };
     return this.#transport.call(method, queuePath(this.#declared.topic.queue) + tail, call);
-  }
-}
-
-/**
- * Warns of subscribers that lose or hold back events, and marks the app's own ones with its name.
- * It ignores a missing permission or broker, because advice must not stop a worker.
- */
-export async function reviewTopic(
-  transport: Transport,
-  app: Declarations,
-  { queue: name, settings }: Declared,
-  logger: Logger,
-  signal?: AbortSignal,
-): Promise<void> {
-  const call = <T>(method: string, tail: string, body?: object) =>
-    transport.call<T>(method, queuePath(name) + tail, {
-      expect: [],
-      body,
-      timeoutMillis: 3000,
-      signal,
-    });
-  try {
-    const topic = await call<WireTopic>("GET", "");
-    if (settingOf(topic, "retention_settled")?.value && !settings.retention_settled) {
-      new Log(logger, `topic ${name}`).warn(
-        "it removes events that all groups have settled, so they cannot be replayed. To keep " +
-          `them, run: mortarmq topics set ${forShell(name)} retention_settled=0`,
-      );
-    }
-    // The marks of deleted groups are removed.
-    const marks = Object.keys({ ...topic.attributes }).filter((key) => key.startsWith(ownerPrefix));
-    const changes = new Map<string, string | null>(marks.map((key) => [key, null]));
-    for (const listed of (await call<{ items: WireGroup[] }>("GET", "/groups")).items) {
-      if (!listed.group.startsWith(`${name}/`)) continue;
-      const mark = ownerPrefix + listed.group.slice(name.length + 1);
-      const owner = topic.attributes?.[mark];
-      const log = new Log(logger, `subscriber ${listed.group}`);
-      changes.delete(mark);
-      if (app.subscribers.some(({ group }) => group === listed.group)) {
-        warnOfRetention(await call("GET", groupTail(listed.group)), topic, log);
-        if (app.name && !owner) changes.set(mark, app.name);
-      } else if (
-        app.name ? owner === app.name : !owner && listed.receives + listed.in_flight === 0
-      ) {
-        log.warn(
-          `it is no longer declared, but keeps its position and ${listed.lag} events. Unless ` +
-            `newer code or another app has it, run: mortarmq groups delete ${forShell(listed.group)}`,
-        );
-      }
-    }
-    if (changes.size > 0) await call("PATCH", "", { attributes: Object.fromEntries(changes) });
-  } catch (error) {
-    if (!(error instanceof MortarMQError || signal?.aborted)) throw error;
-  }
-}
-
-function warnOfRetention(
-  { lost, oldest_ms: age = 0 }: WireGroup,
-  topic: WireTopic,
-  log: Log,
-): void {
-  if (lost)
-    log.warn(`since its creation, it has lost ${lost} events to forced retention or a purge`);
-  if (age > (settingOf(topic, "retention_ms")?.value || Infinity)) {
-    log.warn(
-      "it holds back events that are older than the topic's retention: run its workers, or delete it",
-    );
   }
 }

@@ -2,8 +2,9 @@ import { ConflictError, invalid } from "../common/errors.js";
 import type { Logger } from "../common/log.js";
 import { Schedules } from "../queues/schedules.js";
 import { queuePath, type Transport } from "../transport/transport.js";
-import { appHeader, Sync, type Declarations } from "./declarations.js";
-import { reviewTopic, Subscription } from "./subscription.js";
+import { appHeader, isOwnName, Sync, type Declarations } from "./declarations.js";
+import { Subscription } from "./subscription.js";
+import { reviewTopic } from "./topic-review.js";
 
 /** Overwrites all that an app declares, and returns a line for each change. */
 export async function syncApp(
@@ -24,12 +25,12 @@ export async function syncApp(
     const say = (line: string) => lines.push(`${declared.queue}: ${line}`);
     const sync = new Sync(transport, declared, true, say);
     await sync.settings();
-    await sync.schedules();
+    await sync.schedules(app);
     if (!prune) continue;
     const schedules = new Schedules(transport, queuePath(declared.queue));
     for await (const schedule of schedules.list()) {
       if (
-        schedule.headers[appHeader] !== name ||
+        !isOwnName(app, schedule.headers[appHeader]) ||
         declared.schedules.some(({ task }) => task === schedule.name)
       ) {
         continue;
@@ -46,7 +47,7 @@ export async function syncApp(
   for (const subscriber of subscribers) {
     const say = (line: string) => lines.push(`subscriber ${subscriber.group}: ${line}`);
     // One subscriber's changed order must not make the others miss events.
-    await new Subscription(transport, subscriber, logger).sync(say).catch((error: unknown) => {
+    await new Subscription(transport, app, subscriber, logger).sync(say).catch((error: unknown) => {
       if (!(error instanceof ConflictError)) throw error;
       conflict ??= error;
     });

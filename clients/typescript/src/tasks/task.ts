@@ -35,8 +35,9 @@ import type { NewChild } from "../workflows/store.js";
 import { withInheritedKey } from "../workflows/costs.js";
 import { preparers } from "../workflows/children.js";
 import { Workflow } from "../workflows/workflow.js";
-import { checkSent, type Checked } from "./arguments.js";
+import { checkSent } from "./arguments.js";
 import { warnOfEndlessRetries, warnOfNullSignal } from "./cautions.js";
+import type { EventReader } from "./event-reader.js";
 import {
   addStarts,
   hookTargets,
@@ -185,8 +186,8 @@ export interface Definition {
   /** Another task names it as `onDead` or `onCancel`. */
   isHook?: boolean;
   handler?: TaskHandler<unknown, unknown>;
-  /** Only a subscriber has it. It checks the JSON of an event, in place of `schema`. */
-  readEvent?(json: string): Promise<Checked>;
+  /** Only a subscriber has it. It checks an event, in place of `schema`. */
+  reader?: EventReader;
 }
 
 /** Returns a function that removes the handler again. `subject` is, for example, `the task bill`. */

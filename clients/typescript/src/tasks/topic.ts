@@ -8,6 +8,7 @@ import {
   Payload,
   type WireContent,
 } from "../common/payload.js";
+import type { Schema } from "../common/schema.js";
 import type { Settings } from "../queues/queue.js";
 import { groupTail, type Call } from "../transport/transport.js";
 import type { Job } from "../worker/job.js";
@@ -55,7 +56,13 @@ export interface SubscriberOptions extends Pick<TaskOptions, "timeout" | "reject
    * refuses the text in this field.
    */
   ignoreUnknown?: string;
+  /** The most calls that run at once in one worker. It never raises the worker's own limit. */
+  concurrency?: number;
+  /** The names of other apps that have this subscriber too, and share its events on purpose. */
+  sharedWith?: readonly string[];
 }
+
+export type AnySubscriberOptions = SubscriberOptions & { schema?: Schema };
 
 /** What it returns is ignored. If it throws, the event is retried. */
 export type EventHandler<Event> = (event: Event, job: Job) => unknown;
@@ -63,14 +70,14 @@ export type EventHandler<Event> = (event: Event, job: Job) => unknown;
 /** What a topic and its subscribers need of their app. */
 export interface TopicBackend {
   publish(event: unknown, options: TopicPublishOptions): Promise<string>;
-  subscribe(name: string, options: SubscriberOptions): Definition;
+  subscribe(name: string, options: AnySubscriberOptions): Definition;
   /** Makes a request about a subscriber, at a path below that of the topic. */
   call<T>(group: string, method: string, tail: string, call: Call): Promise<T>;
 }
 
 /** An event that a subscriber has rejected, or that has used up its attempts. */
 export interface DeadEvent {
-  /** The handler's `job.eventId`. It is empty if the event was published without one. */
+  /** The handler's `job.eventId`. A broker of 0.10.0 has none for an event published without one. */
   id: string;
   key: string | Buffer;
   /** As it was published, because it may have failed validation. Read it with `json()`. */
@@ -83,7 +90,13 @@ export interface DeadEvent {
 }
 
 interface DeadPage {
-  items: (WireContent & { partition: number; sequence: string; time: string; text?: string })[];
+  items: (WireContent & {
+    partition: number;
+    sequence: string;
+    time: string;
+    text?: string;
+    event_id?: string;
+  })[];
   next: string[];
   done: boolean;
 }
@@ -101,7 +114,7 @@ export class Topic<Input, Event = Input> {
   /**
    * Checks an event, and resolves to its id when it is on disk. Every subscriber gets it.
    *
-   * @param event - One object, which travels as JSON.
+   * @param event - One object, which travels as JSON. If the schema allows it, null is a tombstone.
    * @param options - Its key, id and headers, and a transaction for the outbox.
    */
   async publish(event: Input, options: TopicPublishOptions = {}): Promise<string> {
@@ -109,6 +122,18 @@ export class Topic<Input, Event = Input> {
     return this.#backend.publish(event, options);
   }
 
+  /**
+   * Defines a subscriber with a type of its own, such as one member of the topic's union.
+   *
+   * @param name - Its position is stored under `TOPIC/NAME`, so keep it stable. It has no slash.
+   * @param options - Its `schema` replaces the topic's. Add `ignoreUnknown` to skip the other kinds.
+   * @param handler - Gets each event, at least once. It cannot have steps.
+   */
+  subscriber<Own>(
+    name: string,
+    options: SubscriberOptions & { schema: Schema<unknown, Own> },
+    handler?: EventHandler<Own>,
+  ): Subscriber<Own>;
   /**
    * Defines a subscriber, which has its own position, retries and dead events. Without a handler it
    * is only declared.
@@ -121,8 +146,9 @@ export class Topic<Input, Event = Input> {
     name: string,
     options: SubscriberOptions,
     handler?: EventHandler<Event>,
-  ): Subscriber<Event> {
-    const subscriber = new Subscriber<Event>(this.#backend.subscribe(name, options), this.#backend);
+  ): Subscriber<Event>;
+  subscriber(name: string, options: SubscriberOptions, handler?: EventHandler<never>): unknown {
+    const subscriber = new Subscriber<never>(this.#backend.subscribe(name, options), this.#backend);
     if (handler !== undefined) subscriber.handle(handler);
     return subscriber;
   }
@@ -153,6 +179,25 @@ export class Subscriber<Event> {
   /** Counts the events that it has not settled. */
   async lag(): Promise<number> {
     return (await this.#call<WireGroup>("GET", groupTail(this.name), { expect: "lag" })).lag;
+  }
+
+  /** Starts no further event of it, on any worker. It needs the permission `operate`. */
+  async pause(): Promise<void> {
+    await this.#call("POST", "/pause", { expect: "paused", query: { group: this.name } });
+  }
+
+  /** Lets its events start again after a pause. It needs the permission `operate`. */
+  async resume(): Promise<void> {
+    await this.#call("POST", "/resume", { expect: "paused", query: { group: this.name } });
+  }
+
+  /**
+   * Ends the backoff of its events that wait for a retry, and counts them. Dead events stay dead.
+   * It needs the permission `operate`.
+   */
+  async retryNow(): Promise<number> {
+    const call = { expect: "changed", query: { group: this.name, state: "retrying" } };
+    return (await this.#call<{ changed: number }>("POST", "/jobs/retry", call)).changed;
   }
 
   /** Lists its dead events, oldest first. */
@@ -227,7 +272,7 @@ export class Subscriber<Event> {
 
 function decodeDeadEvent(item: DeadPage["items"][number]): DeadEvent {
   return {
-    id: decodeHeaders(item)[eventIdHeader] ?? "",
+    id: decodeHeaders(item)[eventIdHeader] || (item.event_id ?? ""),
     key: decodeKey(item),
     value: new Payload(item.value, item.value_encoding),
     error: item.text ?? "",

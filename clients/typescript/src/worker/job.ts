@@ -201,7 +201,7 @@ export class Job<T = unknown, Args = T> extends Payload<T> {
    * deduplicate by it. For an event that was published without one, it is `id`.
    */
   get eventId(): string {
-    return this.headers[eventIdHeader] ?? this.id;
+    return this.headers[eventIdHeader] || this.id;
   }
 
   get traceparent(): string | undefined {

@@ -38,6 +38,8 @@ export interface LeaseOptions {
   worker: string;
   version: string | undefined;
   concurrency: number;
+  /** Of all the worker's processes. A subscriber's own `concurrency` may leave some unused. */
+  slots: number;
   workAhead: boolean;
   leaseMillis: number | undefined;
 }
@@ -334,8 +336,9 @@ export class Leases implements Neighbour {
   /** Returns how many jobs to ask for, and how many of them would start at once. */
   #room(): { max: number; freeSlots: number } {
     const { concurrency } = this.#options;
+    const usable = Math.min(concurrency, this.#options.slots - this.#lostSlots());
     // Callbacks need no slot, but must not pile up.
-    const slots = concurrency - this.#lostSlots() - Math.max(this.#calling - concurrency, 0);
+    const slots = usable - Math.max(this.#calling - concurrency, 0);
     // Unsettled jobs count too, or a worker whose acks fail would take ever more.
     const leasesMax = slots > 0 ? 2 * (concurrency + (this.#ahead?.window ?? 0)) : 0;
     const limit = Math.min(leasesMax - this.#leases.size, receiptsMax);

@@ -1,11 +1,10 @@
 import { hostname } from "node:os";
 import { setImmediate, setTimeout } from "node:timers";
-import { inspect } from "node:util";
 import { labelOf, type Delivery } from "../common/delivery.js";
 import { millis, type Duration } from "../common/duration.js";
-import { fromWire, invalid } from "../common/errors.js";
+import { fromWire } from "../common/errors.js";
 import { Log, type Logger } from "../common/log.js";
-import { checkFlag, checkOptions, checkOrder } from "../common/options.js";
+import { checkCount, checkFlag, checkOptions, checkOrder } from "../common/options.js";
 import { freshIfEmpty } from "../common/fresh-if-empty.js";
 import { groupTail, queuePath, type Transport } from "../transport/transport.js";
 import { healthOf, type Health, type Unready } from "./health.js";
@@ -41,6 +40,13 @@ export interface WorkerOptions {
   logger?: Logger | Pick<Logger, "warn">;
 }
 
+/** What a Worker needs to know of its subscriber. */
+interface SubscriberPlan {
+  topic: string;
+  /** It can only lower the worker's own. */
+  concurrency: number | undefined;
+}
+
 // A handler gets this long to react to its signal, when the grace has ended.
 const abortMillis = 1000;
 
@@ -70,9 +76,7 @@ export function workerLimits({
   leaseMillis: number | undefined;
   graceMillis: number;
 } {
-  if (!Number.isInteger(concurrency) || concurrency < 1) {
-    throw invalid(`concurrency must be a whole number from 1, not ${inspect(concurrency)}`);
-  }
+  checkCount("concurrency", concurrency);
   checkFlag("workAhead", workAhead);
   // Earlier releases ignore the option with a warning.
   if (group) checkOrder(order);
@@ -110,15 +114,16 @@ export class Worker {
   /** It runs once the group is known to exist. */
   #reviewOrder: (() => Promise<void>) | undefined;
 
-  /** With a `topic`, it works the subscriber that is named `queue`. */
+  /** With `subscriber`, it works the subscriber that is named `queue`. */
   constructor(
     transport: Transport,
     queue: string,
     executor: (log: Log) => Executor,
     options: WorkerOptions,
     version?: string,
-    topic?: string,
+    subscriber?: SubscriberPlan,
   ) {
+    const topic = subscriber?.topic;
     const {
       group,
       order,
@@ -163,7 +168,8 @@ export class Worker {
         mustExist: topic !== undefined,
         worker: name,
         version,
-        concurrency,
+        concurrency: Math.min(concurrency, subscriber?.concurrency ?? Infinity),
+        slots: concurrency,
         workAhead,
         leaseMillis,
       },

@@ -108,7 +108,7 @@ const common = {
 // The library refuses an unknown option.
 const tasks = z.record(text, z.looseObject({ do: body, hook: flag }));
 const job = text.default("");
-const orderEvent = z.strictObject({ id: z.number() });
+const orderEvent = z.strictObject({ id: z.number(), type: text.optional() }).nullable();
 
 const event = z.discriminatedUnion("verb", [
   line("publish", text, {
@@ -132,7 +132,20 @@ const event = z.discriminatedUnion("verb", [
     unique: text.optional(),
     times: z.number().default(1),
   }),
-  line("subscribe", text, { ...common, options: words.default({}), do: body }),
+  line("subscribe", text, {
+    ...common,
+    options: words.default({}),
+    do: body,
+    kinds: names,
+    without_sync: flag,
+  }),
+  line("other_app", text, { ...common, subscribes: text }),
+  line("owner", text, { ...common, value: text }),
+  line("start_worker", z.null(), common),
+  line("emit_raw", text, { ...common, options: words.default({}) }),
+  line("retry_now", text, { ...common, value: z.number() }),
+  line("pause_subscriber", text, common),
+  line("resume_subscriber", text, common),
   line("emit", orderEvent, { ...common, options: words.default({}) }),
   line("lag", text, { ...common, value: z.number() }),
   line("dead_events", text, { ...common, value: names }),
@@ -205,6 +218,7 @@ const oneCase = z.strictObject({
   needs: z.array(z.enum(Object.keys(features))).default([]),
   queues: z.record(text, settings).default({}),
   app: words.default({}),
+  topic: z.strictObject({ retention: text.optional(), kinds: names, nullable: flag }).optional(),
   edition,
   without: names,
   released_engine: flag,
