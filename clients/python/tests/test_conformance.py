@@ -8,8 +8,10 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import contextvars
+import functools
 import itertools
 import logging
+import operator
 import re
 import sys
 import time
@@ -20,13 +22,15 @@ from concurrent.futures import ThreadPoolExecutor, as_completed
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, Literal
 
 import pydantic
 import pytest
 import yaml
 
 import mortarmq
+from mortarmq._loop import block_on
+from mortarmq._queues.connection import connection_of
 from mortarmq.testing import Broker
 
 if sys.version_info < (3, 11):
@@ -65,10 +69,21 @@ class Case:
     without: Sequence[str] = ()
     released_engine: bool = False
     app: Words = field(default_factory=dict)
+    topic: Words = field(default_factory=dict)
 
 
 class Order(pydantic.BaseModel):
     id: int
+
+
+def event_type(kinds: Sequence[str] = (), nullable: bool = False) -> Any:
+    members = [event_of_kind(kind) for kind in kinds] or [Order]
+    return functools.reduce(operator.or_, members + [None] * nullable)
+
+
+@functools.cache
+def event_of_kind(kind: str) -> type[Order]:
+    return pydantic.create_model(kind.title(), __base__=Order, type=(Literal[kind], ...))
 
 
 class Permanent(Exception):
@@ -484,12 +499,18 @@ class World(contextlib.ExitStack):
             self.app.queue(self.prefix + name, **settings)
         self.tasks: dict[str, Any] = {}
         self.subscribers: dict[str, mortarmq.Subscriber[Order, Any]] = {}
-        self.topic: mortarmq.Topic[Order] | None = None
+        vars(self).pop("topic", None)
         for name, words in tasks.items():
             self.tasks[name] = self.define(name, **self.with_hooks(with_errors(words)))
         if self.case.middleware:
             self.app.around_publish(self.send_tenant)
             self.app.around_run(self.watch_run)
+
+    @functools.cached_property
+    def topic(self) -> mortarmq.Topic[Any]:
+        words = self.case.topic.copy()
+        retention = words.pop("retention", None)
+        return self.app.topic(self.prefix + "orders", event_type(**words), retention=retention)
 
     def make_app(
         self,
@@ -618,20 +639,63 @@ class World(contextlib.ExitStack):
     def do_publish_json(self, task: str, json: str, options: dict | None = None) -> None:
         self.remember(task, self.main.publish(json, task=task, **options or {}))
 
-    def do_subscribe(self, name: str, options: Words | None = None, do: Script = ()) -> None:
-        async def coroutine(order: Order) -> None:
-            await Run(self, name, {"n": order.id}).script(do)
+    def do_subscribe(
+        self,
+        name: str,
+        options: Words | None = None,
+        do: Script = (),
+        kinds: Sequence[str] = (),
+        without_sync: bool = False,
+    ) -> None:
+        async def coroutine(order: Any) -> None:
+            await Run(self, name, {"n": order.id if order else 0}).script(do)
 
         check_script(do)
-        self.topic = self.topic or self.app.topic(self.prefix + "orders", Order)
-        subscribe = self.topic.subscriber(name, start="earliest", **options or {})
+        options = {"start": "earliest"} | with_errors(options or {})
+        subscribe = self.topic.subscriber(
+            name, type=event_type(kinds) if kinds else None, **options
+        )
         plain = lambda order: finish(coroutine(order))  # noqa: E731
         self.subscribers[name] = subscribe(coroutine if self.is_async else plain)
-        if not self.fake:
+        if not (self.fake or without_sync):
             self.app.sync()
 
-    def do_emit(self, event: Words, options: Words | None = None) -> None:
-        self.topic.publish(Order(**event), **options or {})
+    def do_other_app(self, name: str, subscribes: str) -> None:
+        other = mortarmq.App(self.url, name=name or None)
+        other.topic(self.topic.name, Order).subscriber(subscribes, start="earliest")(print)
+        with other.client:
+            other.sync()
+
+    def do_owner(self, name: str, value: str) -> None:
+        topic = block_on(connection_of(self.app.client).call(self.topic.name, "GET"))
+        assert topic["attributes"][f"mortarmq-subscriber:{name}"] == value
+
+    def do_start_worker(self, _: None) -> None:
+        if not self.fake:
+            self.start_worker()
+
+    def do_emit(self, event: Words | None, options: Words | None = None) -> None:
+        self.topic.publish(event, **options or {})
+
+    def do_emit_raw(self, text: str, options: Words | None = None) -> None:
+        self.app.client.queue(self.topic.name).publish(text, **options or {})
+
+    def do_pause_subscriber(self, name: str) -> None:
+        self.subscribers[name].pause()
+
+    def do_resume_subscriber(self, name: str) -> None:
+        self.subscribers[name].resume()
+
+    def do_retry_now(self, name: str, value: int) -> None:
+        counts = [0]
+        self.work_until(
+            lambda: counts.append(self.subscribers[name].retry_now()) or sum(counts) >= value
+        )
+        assert sum(counts) == value
+
+    def with_first_effect(self, texts: list[str]) -> list[str]:
+        first = self.effects[0] if self.effects else "$first_effect"
+        return [first if text == "$first_effect" else text for text in texts]
 
     def do_lag(self, name: str, value: int) -> None:
         self.work_until(lambda: self.subscribers[name].lag() == value)
@@ -641,8 +705,8 @@ class World(contextlib.ExitStack):
         def ids() -> list[str]:
             return [event.id for event in self.subscribers[name].dead()]
 
-        self.work_until(lambda: ids() == value)
-        assert ids() == value
+        self.work_until(lambda: ids() == self.with_first_effect(value))
+        assert ids() == self.with_first_effect(value)
 
     def do_retry_dead(self, name: str, value: int) -> None:
         assert self.subscribers[name].retry_dead() == value
@@ -863,7 +927,7 @@ class World(contextlib.ExitStack):
             assert (info.result.json() if info.result else None) == expand(result)
 
     def do_effects(self, effects: list[str]) -> None:
-        assert self.effects == effects
+        assert self.effects == self.with_first_effect(effects)
 
     def do_counts(self, counts: dict[str, int]) -> None:
         assert Counter(self.effects) == counts

@@ -101,4 +101,5 @@ def events() -> None:
     assert_type(numbers.publish(1, key="anna"), str)
     assert_type(show(1), str)
     numbers.publish("1")  # type: ignore[arg-type]
-    numbers.subscriber("show")  # type: ignore[call-arg]
+    numbers.subscriber("show")  # type: ignore[call-overload]
+    assert_type(numbers.subscriber("own", start="latest", type=str)(str.upper)("a"), str)

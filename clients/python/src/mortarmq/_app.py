@@ -25,7 +25,7 @@ from ._strict import Strictness
 from ._sync import AppQueue, Client, Queue
 from ._tasks.call import Call
 from ._tasks.definition import Definition
-from ._tasks.options import TaskDefaults, TaskOptions, check_values, with_defaults
+from ._tasks.options import TaskDefaults, TaskOptions, app_names, check_values, with_defaults
 from ._tasks.task import AsyncTask, Task
 from ._testing.broker import FakeBroker
 from ._testing.eager import EagerBroker
@@ -88,7 +88,9 @@ class App:
     Args:
         url: The HTTP address of a node, or several in a list or with commas between them. The
             default is MORTARMQ_URL, or else http://127.0.0.1:7180.
-        name: Marks its schedules, so that `sync` can tell them from those of other applications.
+        name: Marks its schedules and subscribers, so that it can tell them from those of other
+            applications.
+        former_names: Its earlier names, whose schedules and subscribers count as its own.
         edition: "0.9" turns on all the rules that a new application should have, among them
             `strict` and `check_replay`. An explicit option wins over it.
         without: The names of the edition's rules to leave off: see `AnyRule`.
@@ -116,6 +118,7 @@ class App:
         url: str | Sequence[str] | None = None,
         *,
         name: str | None = None,
+        former_names: Sequence[str] = (),
         edition: str | None = None,
         without: Sequence[AnyRule] = (),
         strict: bool = UNSET,
@@ -142,6 +145,9 @@ class App:
             options["reject_retired"] = "reject_retired" in rules
         self.client = Client(url, **options)
         self._registry = self._registry_class(self)
+        self._registry.former_names = app_names("former_names", former_names)
+        if former_names and not name:
+            raise ValueError('former_names needs the app\'s present name, as in name="shop"')
         self._registry.connection.strictness = Strictness(rules=rules)
         self._registry.connection.version = _check_version(version)
         if (cache_bytes := whole_number(replay_cache_bytes, 0, sys.maxsize)) is None:
@@ -387,6 +393,7 @@ class App:
             served,
             app.callbacks,
             app.groups(names),
+            app.workers,
         )
 
     def work(self, *queues: str, **options: Unpack[WorkerOptions]) -> None:

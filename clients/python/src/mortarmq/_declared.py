@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import shlex
-from collections.abc import Awaitable, Callable, Container
+from collections.abc import Awaitable, Callable, Container, Sequence
 from typing import Any
 from urllib.parse import parse_qsl, unquote
 
@@ -57,10 +57,11 @@ class DeclaredQueue:
 
     _kind = "queue"
 
-    def __init__(self, client: BaseClient, name: str, app: str | None) -> None:
+    def __init__(self, client: BaseClient, name: str, app_names: Sequence[str]) -> None:
         self._queue = AsyncQueue(client, name)
         self._connection = connection_of(client)
-        self._app = app
+        self._app = app_names[0] if app_names else None
+        self._app_names = app_names  # its name, and its former ones
         self._schedules: dict[str, JSON] = {}
         #: As `Queue.create` takes them, so also `order` and `dead_letter_topic`.
         self.settings: JSON = {}
@@ -149,7 +150,7 @@ class DeclaredQueue:
         headers = read_headers(schedule)
         if headers.get(ORIGIN_HEADER) == "run-time":
             return False
-        is_ours = headers.get(APP_HEADER, "") == (self._app or "")
+        is_ours = headers.get(APP_HEADER, "") in (self._app_names or [""])
         return is_ours and looks_declared(schedule["name"], schedule)
 
     async def _if_allowed(self, what: str, step: Callable[[], Awaitable[None]]) -> None:
@@ -247,7 +248,7 @@ class DeclaredQueue:
             elif _comparable(stored[name]) != _comparable(schedule):
                 changes.append(f"changed the schedule {name}")
         for name in sorted(stored.keys() - self._schedules.keys()):
-            if prune and read_headers(stored[name]).get(APP_HEADER) == self._app:
+            if prune and read_headers(stored[name]).get(APP_HEADER) in self._app_names:
                 await self._queue.delete_schedule(name)
                 changes.append(f"removed the schedule {name}")
         return [f"{self._kind} {self._queue.name}: {change}" for change in changes]

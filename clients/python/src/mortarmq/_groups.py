@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+from collections.abc import Container, Sequence
 from logging import WARNING
 from typing import Any
 
@@ -17,7 +18,7 @@ from ._errors import (
     UnavailableError,
     is_too_old,
 )
-from ._loop import note
+from ._loop import note, post_log
 from ._queues.connection import BaseClient, connection_of
 from ._tasks.subscription import Subscription
 from ._transport.http import segment
@@ -25,6 +26,16 @@ from ._values import JSON, settings_body
 
 # With a subscriber's name after it, this attribute of a topic names the app that declares it.
 _OWNER = "mortarmq-subscriber:"
+# The longest that a publish waits for a request that only leads to a warning.
+_ADVICE_SECONDS = 1
+_UNNAMED = (
+    "\nThis app has no name, so it cannot tell its own subscribers from those of another app whose"
+    " workers are busy or stopped. Check that before you delete it, or give each App a name"
+)
+
+
+def _owner_attribute(group: str, topic: str) -> str:
+    return _OWNER + group.removeprefix(f"{topic}/")
 
 
 def _own_settings(group: JSON) -> JSON:
@@ -38,9 +49,15 @@ def _value_of(raw: JSON, name: str) -> int:
 class DeclaredGroup:
     """The group of a subscriber. The coroutines are for the I/O loop."""
 
-    def __init__(self, client: BaseClient, subscription: Subscription) -> None:
+    def __init__(
+        self, client: BaseClient, subscription: Subscription, app_names: Sequence[str] = ()
+    ) -> None:
         self.name = subscription.name
         self.topic = subscription.queue
+        self.concurrency = subscription.concurrency
+        self._subscription = subscription
+        self._app_names = app_names
+        self._attribute = _owner_attribute(self.name, self.topic)
         self.path = "/groups" + segment(self.name)
         self._connection = connection_of(client)
         self._spec = subscription.spec()
@@ -102,8 +119,50 @@ class DeclaredGroup:
             return self._wait_for("topic", "its topic does not exist, so it waits for it")
         if self._topic_id is not None and group.get("created"):
             self._warn("its group was deleted, and is created again")
+        if group.get("state") == "paused":
+            self._warn("it is paused, so the worker gets none of its events: call its resume()")
+        with contextlib.suppress(MortarMQError):  # the record only leads to a warning
+            await self._record_owner(group)
         self.is_ready, self._topic_id, self._obstacle = True, topic_id, ""
         return True
+
+    async def create(self) -> None:
+        """Create the group if it is missing."""
+        group = await self.call("PUT", self.path, body=self._spec)
+        if group.get("created"):
+            await self._record_owner(group)
+
+    async def _record_owner(self, group: JSON) -> None:
+        """Mark the subscriber as this app's, or warn if it belongs to another app."""
+        if not self._app_names:
+            return
+        name, owner = self._app_names[0], await self._read_owner()
+        # If the group is new, another app's mark is left over from a group that was deleted.
+        may_claim = not owner or owner in self._app_names or group.get("created")
+        if not may_claim:
+            self._warn_of_owner(owner)
+        elif owner != name:
+            await self.call("PATCH", "", body={"attributes": {self._attribute: name}})
+
+    async def check_owner(self) -> None:
+        """Read the mark again, because an app that started concurrently may have replaced it."""
+        if self._app_names and (owner := await self._read_owner()):
+            self._warn_of_owner(owner)
+
+    async def _read_owner(self) -> str:
+        return str((await self.call("GET", "")).get("attributes", {}).get(self._attribute, ""))
+
+    def _warn_of_owner(self, owner: str) -> None:
+        if owner in (*self._app_names, *self._subscription.shared_with):
+            return
+        place = f"it belongs to the app {owner[:100]!r}"
+        problem = f"that app and {self._app_names[0]!r} each get only a part of the events"
+        cure = (
+            "rename the subscriber. If you have renamed the app, list its old name in"
+            " App(former_names=[...]). To share the events on purpose, name the other app in the"
+            " subscriber's option shared_with"
+        )
+        post_log(lambda: self._subscription.strictness.warn(place, problem, cure))
 
     def _wait_for(self, obstacle: str, problem: str) -> bool:
         if self._obstacle != obstacle:
@@ -129,6 +188,7 @@ class DeclaredGroup:
         group, changes = await self.call("PUT", self.path, body=self._spec), []
         if group.get("created"):
             changes.append(f"created, and will read {group['lag']} stored events")
+        await self._record_owner(group)
         stored = _own_settings(group)
         if changed := {n: v for n, v in self._spec["settings"].items() if stored.get(n) != v}:
             await self.call("PATCH", self.path, body={"settings": changed})
@@ -155,10 +215,14 @@ class DeclaredTopic(DeclaredQueue):
     _kind = "topic"
 
     def __init__(
-        self, client: BaseClient, name: str, app: str | None, subscriptions: list[Subscription]
+        self,
+        client: BaseClient,
+        name: str,
+        app_names: Sequence[str],
+        subscriptions: list[Subscription],
     ) -> None:
-        super().__init__(client, name, app)
-        self.groups = [DeclaredGroup(client, each) for each in subscriptions]
+        super().__init__(client, name, app_names)
+        self.groups = [DeclaredGroup(client, each, app_names) for each in subscriptions]
 
     def spec(self) -> JSON:
         # The outbox's relay makes a queue by default, and a broker may remove settled events.
@@ -168,15 +232,43 @@ class DeclaredTopic(DeclaredQueue):
     async def prepare(self) -> None:
         """Add the topic and its missing settings. A worker then prepares each of its groups."""
         await self._if_allowed("settings", self._add_settings)
-        with contextlib.suppress(MortarMQError):  # the record only leads to a warning
-            await self._record_owner()
+        with contextlib.suppress(MortarMQError):  # the marks only lead to warnings
+            await self._remove_stale_marks()
+
+    async def before_first_publish(self, served: Container[str]) -> None:
+        """Create the groups of this process's workers, so that they get the first event.
+
+        Without such a worker, nothing in this process adds missing settings, so warn of them.
+        """
+        groups = [group for group in self.groups if group.name in served]
+        # The other half of the client's timeout is left for the publish itself.
+        limit = self._connection.backend().timeout / 2 if groups else _ADVICE_SECONDS
+        step = self._create_groups(groups) if groups else self._warn_of_missing_settings()
+        with contextlib.suppress(MortarMQError, asyncio.TimeoutError):
+            await asyncio.wait_for(step, limit)
+
+    async def _create_groups(self, groups: list[DeclaredGroup]) -> None:
+        await self._call("GET", create=True)
+        await asyncio.gather(*(group.create() for group in groups), return_exceptions=True)
+
+    async def _warn_of_missing_settings(self) -> None:
+        if not self.settings:
+            return
+        topic = await self._call("GET")
+        unset = {each["name"] for each in topic["settings"] if each["source"] == "default"}
+        if self.settings.get("retention_ms") and not _value_of(topic, "retention_ms"):
+            text = "topic %s lacks the declared retention, so it keeps all events: run sync"
+            note(WARNING, text, self._queue.name)
+        elif missing := [name for name, v in self.settings.items() if v and name in unset]:
+            text = "topic %s lacks the declared %s: run sync"
+            note(WARNING, text, self._queue.name, ", ".join(missing))
 
     async def sync(self, prune: bool) -> list[str]:
         """Nothing is pruned, because a subscriber's position cannot be restored."""
         changes = await super().sync(prune=False)
         for group in self.groups:
             changes += await group.sync()
-        await self._record_owner()
+        await self._remove_stale_marks()
         return changes
 
     async def check_orders(self) -> None:
@@ -184,20 +276,21 @@ class DeclaredTopic(DeclaredQueue):
             group.check_order(await group.find())
 
     def _attribute(self, group: str) -> str:
-        return _OWNER + group.removeprefix(f"{self._queue.name}/")
+        return _owner_attribute(group, self._queue.name)
 
-    async def _record_owner(self) -> None:
-        """Mark the app's subscribers, so that it can later tell them from those of other apps."""
+    async def _remove_stale_marks(self) -> None:
+        """Remove this app's marks of subscribers that are neither declared nor stored."""
         if not (self._app and self.groups):
             return
         stored = (await self._call("GET")).get("attributes", {})
         listed = (await self._call("GET", tail="/groups"))["items"]
         existing = {self._attribute(group["group"]) for group in listed}
-        ours = {name for name in stored if name.startswith(_OWNER) and stored[name] == self._app}
+        ours = {
+            name for name in stored if name.startswith(_OWNER) and stored[name] in self._app_names
+        }
         declared = {self._attribute(group.name) for group in self.groups}
-        removed = dict.fromkeys(ours - existing - declared)
-        if change := removed | dict.fromkeys(declared - ours, self._app):
-            await self._call("PATCH", body={"attributes": change})
+        if stale := ours - existing - declared:
+            await self._call("PATCH", body={"attributes": dict.fromkeys(stale)})
 
     async def warn_of_leftovers(self) -> None:
         """Warn of what keeps events for too long, or has removed them too early."""
@@ -216,6 +309,8 @@ class DeclaredTopic(DeclaredQueue):
                     "subscriber %s is no longer declared, but keeps its position and %d events."
                     " Unless newer code or another app has it, run: mortarmq groups delete %s"
                 )
+                if not self._app:  # a worker whose slots are all busy leaves no trace in its group
+                    text += _UNNAMED
                 word = shell_word(group["group"])
                 note(WARNING, text, word, group["lag"], word)
 
@@ -225,6 +320,9 @@ class DeclaredTopic(DeclaredQueue):
             return False
         owner = attributes.get(self._attribute(name))
         if self._app:
-            return bool(owner == self._app)
+            return owner in self._app_names
+        # A mere publisher has most likely never had the subscriber.
+        if owner or not self.groups:
+            return False
         # Without names, only its workers show that another app has it.
-        return not (owner or group["receives"] or group["in_flight"])
+        return not (group["receives"] or group["in_flight"])

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Callable, Coroutine, Sequence
+from functools import partial
 from typing import Any, NamedTuple, Protocol, TypeVar, cast
 
 from ._declared import DeclaredQueue
@@ -27,6 +28,7 @@ from ._values import JSON, IfSupported, JobOptions, MessageOptions
 from ._worker.capture import Capture
 from ._worker.handler import TaskHandler
 from ._worker.lifespan import Lifespan
+from ._worker.own_workers import OwnWorkers
 from ._worker.settled import Callbacks
 from ._workflows.job import Job, held_of
 from ._workflows.strays import note_task
@@ -81,10 +83,17 @@ class Registry:
         self.lifespan = Lifespan()
         self.callbacks = Callbacks(self.tasks, self.result_of)
         self.defaults: TaskDefaults = {}
+        self.former_names: Sequence[str] = ()
+        self.workers = OwnWorkers(self._prepare_next_publish)
 
     @property
     def name(self) -> str | None:
         return self._app.name
+
+    @property
+    def names(self) -> list[str]:
+        """The app's name and its former ones. An app without a name has none."""
+        return [self.name, *self.former_names] if self.name else []
 
     @property
     def client(self) -> Client:
@@ -100,6 +109,14 @@ class Registry:
         if name in self.declared_queues():
             raise both_queue_and_topic(name)
         self.topics[name] = settings
+        if settings:
+            self._prepare_next_publish(name)
+
+    def _prepare_next_publish(self, topic: str) -> None:
+        self.connection.before_publish[topic] = partial(self._before_first_publish, topic)
+
+    async def _before_first_publish(self, topic: str) -> None:
+        await self.declared_topic(topic).before_first_publish(self.workers.subscribers())
 
     def check_queue_name(self, name: str) -> None:
         if name in self.topics or name in self.subscriptions:
@@ -117,7 +134,7 @@ class Registry:
         return [each for each in list(self.subscriptions.values()) if each.queue == topic]
 
     def declared_topic(self, name: str) -> DeclaredTopic:
-        topic = DeclaredTopic(self.client, name, self.name, self.subscribers_of(name))
+        topic = DeclaredTopic(self.client, name, self.names, self.subscribers_of(name))
         topic.settings = self.topics[name]
         return topic
 
@@ -151,7 +168,7 @@ class Registry:
     def declared(self, name: str) -> DeclaredQueue:
         if name in self.topics:
             return self.declared_topic(name)
-        queue = DeclaredQueue(self.client, name, self.name)
+        queue = DeclaredQueue(self.client, name, self.names)
         queue.settings = self.settings.get(name, {})
         # How long another program's arguments are kept is for that program to say.
         if self.history and name not in self._foreign_queues():
@@ -208,7 +225,7 @@ class Registry:
 
     def groups(self, sources: Sequence[str]) -> dict[str, DeclaredGroup]:
         served = (each for each in self.subscriptions.values() if each.name in sources)
-        return {each.name: DeclaredGroup(self.client, each) for each in served}
+        return {each.name: DeclaredGroup(self.client, each, self.names) for each in served}
 
     def _foreign_queues(self) -> set[str]:
         tasks = list(self.tasks.values())

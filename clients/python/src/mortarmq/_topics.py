@@ -8,7 +8,17 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from datetime import datetime
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, Generic, Literal, TypedDict, TypeVar, cast
+from typing import (
+    TYPE_CHECKING,
+    Any,
+    Generic,
+    Literal,
+    TypeAlias,
+    TypedDict,
+    TypeVar,
+    cast,
+    overload,
+)
 
 from typing_extensions import Unpack
 
@@ -33,7 +43,10 @@ if TYPE_CHECKING:
     from ._convert.event import EventConverter
 
 E = TypeVar("E")
+N = TypeVar("N")
 R = TypeVar("R")
+
+_Start: TypeAlias = Literal["earliest", "latest"]
 
 
 class EventOptions(TypedDict, total=False):
@@ -54,7 +67,7 @@ class DeadEvent:
     """An event that a subscriber has given up on."""
 
     id: str
-    """The event's id. It is empty if its publisher has set none."""
+    """The event's id. With a broker of 0.10.0, it is empty if its publisher has set none."""
     key: str
     value: Value
     """The stored bytes, which may not fit the topic's type."""
@@ -112,7 +125,9 @@ class Topic(Generic[E]):
             **options: Its `key`, `id` and the other `EventOptions`.
         """
         sender = self._sender(options)
-        await sender.asend(self._converter.dump(event).decode())
+        value = self._converter.dump(event).decode()
+        await self._app.workers.let_start()
+        await sender.asend(value)
         return sender.event_id
 
     def publish_on_commit(
@@ -129,26 +144,41 @@ class Topic(Generic[E]):
         sender.send_on_commit(self._converter.dump(event).decode())
         return sender.event_id
 
+    @overload
+    def subscriber(
+        self, name: str, *, start: _Start, type: None = None, **options: Unpack[SubscriberOptions]
+    ) -> Callable[[Callable[[E], R]], Subscriber[E, R]]: ...
+    @overload
+    def subscriber(
+        self, name: str, *, start: _Start, type: type[N], **options: Unpack[SubscriberOptions]
+    ) -> Callable[[Callable[[N], R]], Subscriber[N, R]]: ...
+    @overload
+    def subscriber(
+        self, name: str, *, start: _Start, type: object, **options: Unpack[SubscriberOptions]
+    ) -> Callable[[Callable[[Any], R]], Subscriber[Any, R]]: ...
     def subscriber(
         self,
         name: str,
         *,
         start: Literal["earliest", "latest"],
+        type: object = None,
         **options: Unpack[SubscriberOptions],
-    ) -> Callable[[Callable[[E], R]], Subscriber[E, R]]:
+    ) -> Callable[[Callable[[Any], R]], Subscriber[Any, R]]:
         """Call the decorated function with each event, at least once.
 
         Args:
             name: Its position is stored under this name, in the group TOPIC/NAME.
             start: Whether a new subscriber reads the stored events, or only later ones.
+            type: Converts its events in place of the topic's type. With `ignore_unknown`, it may
+                have only the kinds that this subscriber wants.
             **options: Its order, retries and timeout: see `SubscriberOptions`.
         """
         app = self._app
 
-        def define(function: Callable[[E], R]) -> Subscriber[E, R]:
+        def define(function: Callable[[Any], R]) -> Subscriber[Any, R]:
             rules = app.connection.strictness.rules
             subscription = Subscription(
-                self.name, self._hint, name, function, start, options, app.defaults, rules
+                self.name, self._hint, type, name, function, start, options, app.defaults, rules
             )
             with contextlib.suppress(NameError):  # the type may name a class further down
                 subscription.check()
@@ -162,7 +192,7 @@ class Topic(Generic[E]):
 
 
 def load_event(topic: Topic[E], value: bytes) -> E:
-    event: E = topic._converter.load(value)  # noqa: SLF001
+    event: E = topic._converter.load(value or b"null")  # noqa: SLF001
     return event
 
 
@@ -189,6 +219,24 @@ class Subscriber(Generic[E, R]):
     def lag(self) -> int:
         """Return the number of events that it has not finished. Dead events do not count."""
         return block_on(self._group.lag())
+
+    def pause(self) -> None:
+        """Start no further event until `resume`. It needs the permission `operate`."""
+        block_on(self._group.call("POST", "/pause", {"group": self.name}))
+
+    def resume(self) -> None:
+        """Undo `pause`."""
+        block_on(self._group.call("POST", "/resume", {"group": self.name}))
+
+    def retry_now(self) -> int:
+        """End the backoff of the events that wait for a retry, and return their number.
+
+        Dead events stay dead. It needs the permission `operate`.
+        """
+        query = {"group": self.name, "state": "retrying"}
+        patience = self._app.connection.backend().timeout  # the broker responds after the last page
+        answer = block_on(self._group.call("POST", "/jobs/retry", query, patience=patience))
+        return int(answer["changed"])
 
     def dead(self) -> list[DeadEvent]:
         """List its dead events, oldest first."""
@@ -249,7 +297,7 @@ class Subscriber(Generic[E, R]):
 
 def _read_dead(raw: JSON) -> DeadEvent:
     return DeadEvent(
-        id=read_headers(raw).get(EVENT_ID_HEADER, ""),
+        id=read_headers(raw).get(EVENT_ID_HEADER) or raw.get("event_id", ""),
         key=read_text(raw, "key"),
         value=Value(read_bytes(raw, "value")),
         error=raw.get("text", ""),

@@ -31,6 +31,7 @@ import signal
 import socket
 import sys
 import time
+from collections.abc import Sequence
 from concurrent.futures import Future
 from dataclasses import astuple, dataclass
 from typing import Any
@@ -303,7 +304,13 @@ def _read_from_terminal() -> None:
 
 
 def main(
-    fd: int, target: str, concurrency: int, max_memory: int | None, level: str | None, reload: bool
+    fd: int,
+    target: str,
+    concurrency: int,
+    max_memory: int | None,
+    level: str | None,
+    reload: bool,
+    subscribers: Sequence[str] = (),
 ) -> None:
     os.set_inheritable(fd, False)
     _set_up_signals()
@@ -314,6 +321,7 @@ def main(
         sys.stdout.reconfigure(line_buffering=True)  # a kill must not lose what was printed
     app = load_or_exit(target)
     set_up_logging(level)
+    app.workers.on_start(app, app.groups(subscribers))  # a start hook may publish
     if max_memory and (used := _memory()) > max_memory:
         log.warning("--max-memory is too low: a process needs %d MiB without a job", used >> 20)
     home = to_caller()

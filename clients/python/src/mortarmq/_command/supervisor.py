@@ -71,6 +71,7 @@ class Plan:
     max_memory: int | None
     log_level: str | None
     reload: bool
+    subscribers: list[str]
 
 
 class _Child:
@@ -311,7 +312,8 @@ class Supervisor:
     def _start_child(self, alone: bool) -> None:
         plan = self._plan
         args = (plan.target, plan.concurrency, plan.max_memory, plan.log_level, plan.reload)
-        code = f"from mortarmq._command.child import main; main(fd, *{args!a})"
+        call = f"main(fd, *{args!a}, {plan.subscribers!a})"
+        code = f"from mortarmq._command.child import main; {call}"
         try:
             process = self._family.start(code)
         except OSError as error:

@@ -63,6 +63,7 @@ class _SupervisedWorker(Worker):
             args.max_memory,
             args.log_level,
             args.reload,
+            list(groups),
         )
         self._args = args
         self._lineages = app.connection.backend().lineages

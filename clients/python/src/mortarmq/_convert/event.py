@@ -28,6 +28,12 @@ class EventConverter(Converter):
                 return {}
             raise self._refusal(error) from None
 
+    def lacks_kind(self, parsed: object, kind_field: str) -> bool:
+        try:
+            return not self.load_event(parsed, kind_field)
+        except Exception:  # the kind is known, but a validator has refused another field
+            return False
+
 
 def _refuses_kind(error: ValueError, field: str) -> bool:
     """Report whether the type, or each member of a union, has refused the event's kind."""

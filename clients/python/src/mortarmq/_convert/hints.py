@@ -30,6 +30,16 @@ def _annotations(function: Any) -> Mapping[str, Any]:
     return getattr(function, "__annotations__", {})
 
 
+def first_parameter_type(function: Any) -> Any:
+    """Return the annotation of the first parameter, or Any if it cannot be evaluated."""
+    try:
+        first = next(iter(signature_of(function).parameters.values()))
+        only = SimpleNamespace(__annotations__={"first": first.annotation})
+        return get_type_hints(only, getattr(inspect.unwrap(function), "__globals__", {}))["first"]
+    except Exception:  # it may exist only for a type checker
+        return Any
+
+
 def return_type(function: Any) -> Any:
     """Return the type of a function's value. Its other annotations need not exist at run time."""
     while isinstance(function, partial):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import Any, TypeVar
 
@@ -55,6 +55,8 @@ class Cluster(Backend):
         self._unsupported: set[str] = set()
         self._has_large_values = False
         self.new_queue = new_queue
+        #: By topic, a step that runs once on the I/O loop before the next publish is sent.
+        self.before_publish: dict[str, Callable[[], Awaitable[None]]] = {}
 
     async def call(
         self,
@@ -129,7 +131,7 @@ class Cluster(Backend):
         publishers = self._publishers.get()
         if queue not in publishers:
             post = partial(self.call, queue, "POST")
-            publishers.setdefault(queue, Publisher(post, self._http, segment(queue) + "/batch"))
+            publishers.setdefault(queue, Publisher(post, self._http, queue, self.before_publish))
         return publishers[queue]
 
     def save(self, queue: str, item: bytes, reply: Reply[JSON]) -> None:

@@ -42,6 +42,7 @@ class Connection:
 
     def __init__(self, url: str | Sequence[str] | None, options: ClientOptions) -> None:
         self._own = Cluster(url, options, lambda _: {"queue": True})
+        self.before_publish = self._own.before_publish
         self._has_url = bool(url)
         self._made_during = Redirect.current
         #: It is set during `App.testing`.
@@ -156,5 +157,6 @@ class Redirect:
         if real not in self.stand_ins:
             options = ClientOptions(timeout=real.timeout, fast_transport=real.fast_transport)
             cluster = Cluster(self._url, options, real.new_queue)
+            cluster.before_publish = real.before_publish
             self.stand_ins.setdefault(real, cluster)
         return self.stand_ins[real]

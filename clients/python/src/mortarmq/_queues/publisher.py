@@ -27,7 +27,7 @@ from .._errors import ConflictError, MortarMQError, UnavailableError, error_of
 from .._host import PerProcess, at_exit, forks_unsafely
 from .._loop import Mailbox, Reply, block_on, io_loop, is_running, kept, send_all, wait_for_courier
 from .._transport.flight import Flight, Try, can_watch_sockets
-from .._transport.http import Http, back_off, in_halves
+from .._transport.http import Http, back_off, in_halves, segment
 from .._values import JSON, to_json
 from .room import Line, WaitingRoom, lacks_room
 
@@ -81,11 +81,19 @@ def _stored(tried: Try | None, http: Http) -> JSON | None:
 class Publisher:
     """Publishes to one queue. The methods from `flush` on run on the I/O loop."""
 
-    def __init__(self, post: Callable[..., Awaitable[JSON]], http: Http, path: str) -> None:
+    def __init__(
+        self,
+        post: Callable[..., Awaitable[JSON]],
+        http: Http,
+        queue: str,
+        before_publish: dict[str, Callable[[], Awaitable[None]]],
+    ) -> None:
         self.outbox = _outboxes.get()
         self._post = post
         self._http = http
-        self._path = path
+        self._queue = queue
+        self._path = segment(queue) + "/batch"
+        self._before_publish = before_publish
         self._timeout = timeout = http.timeout
         self._id_field = "retry_id" if timeout <= _RETRY_ID_SECONDS else "id"
         self._id_prefix = os.urandom(12).hex()
@@ -114,6 +122,8 @@ class Publisher:
             raise
 
     def _is_lone(self, publish: _Publish) -> bool:
+        if self._queue in self._before_publish:  # only the I/O loop runs that step
+            return False
         return len(self.outbox.open) == 1 and len(publish.line) <= _DIRECT_BYTES_MAX
 
     def _begin_flight(self, publish: _Publish) -> bool:
@@ -311,6 +321,8 @@ class Publisher:
         return error
 
     async def _post_batch(self, batch: list[_Publish]) -> list[JSON | Exception]:
+        if step := self._before_publish.pop(self._queue, None):
+            await step()
         body = b"\n".join(publish.line for publish in batch)
         left = self._deadline(batch[0]) - time.monotonic()
         tried, batch[0].tried = [batch[0].tried] if batch[0].tried else [], None

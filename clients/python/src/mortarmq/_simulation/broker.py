@@ -61,7 +61,7 @@ class SimulatedBroker(FakeBroker):
 
     def deliver_again(self, job: SimulatedJob) -> None:
         """Repeat an event under another job id. It keeps its place in the order of its key."""
-        again = SimulatedJob(self, job.queue, job.line)
+        again = SimulatedJob(self, job.queue, job.line_of_copy())
         again.origin = job.origin
         self.jobs.insert(self.jobs.index(job) + 1, again)
 

@@ -172,6 +172,9 @@ class Scheduler:
             job = next((each for each in reversed(own) if each.waits_for), own[0])
             why = f"it waits for {job.waits_for or 'another job'}"
             if paused := next((j for j in own if j.waits() and self.broker.is_paused(j)), None):
-                job, why = paused, "its queue or key is paused"
+                job, why = (
+                    paused,
+                    "its subscriber is paused" if paused.group else "its queue or key is paused",
+                )
             cure = "add an event with sim.eventually, or allow this with sim.run(may_wait=True)"
             raise AssertionError(f"{job} never ends, because {why}: {cure}")

@@ -199,9 +199,15 @@ def _is_list_of_text(value: object) -> bool:
     return is_list and all(isinstance(each, str) for each in cast(Sequence[object], value))
 
 
+def app_names(option: str, given: Sequence[str] | None) -> tuple[str, ...]:
+    if given is not None and not (_is_list_of_text(given) and all(given)):
+        raise TypeError(f'{option} is a list of the names of apps, as ["shop"], not {given!r}')
+    return tuple(given or ())
+
+
 def check_values(options: Mapping[str, Any], known: frozenset[str]) -> None:
     """Refuse bad options where they are written, and not at some later publish."""
-    if limits := options.keys() & _LIMITS:
+    if limits := (options.keys() - known) & _LIMITS:
         cure = 'limits belong to a queue, as in app.queue("api", max_rate="5/s", max_running=2)'
         raise TypeError(f"unknown option {min(limits)!r}: {cure}")
     check_options(options, known)

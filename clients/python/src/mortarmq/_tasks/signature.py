@@ -13,14 +13,19 @@ import pydantic
 
 from .._convert.converter import Converter, parse_json
 from .._convert.event import EventConverter
-from .._convert.hints import signature_of
+from .._convert.hints import first_parameter_type, signature_of
+from .._convert.kinds import warn_of_annotation, warn_of_type
 from .._convert.parts import SCALARS
 from .._convert.stable import Load, Site
 from .._hooks import Ended
 from .._job import Decline
+from .._loop import log
 from .._strict import Strictness
 from .._values import JSON, to_json
 from .options import CallOptions
+
+_KIND_CHARS_MAX = 100
+_LOGGED_KINDS_MAX = 100
 
 
 class Signature:
@@ -161,6 +166,7 @@ class EventSignature(Signature):
         function: Callable[..., Any],
         strictness: Strictness,
         hint: Any,
+        topic_hint: Any,
         kind_field: str | None,
     ) -> None:
         super().__init__("", lambda: None, strictness)
@@ -170,13 +176,36 @@ class EventSignature(Signature):
             raise TypeError(strictness.text("its function must take one event")) from None
         self._strictness = strictness
         self._event = EventConverter(strictness, hint)
+        self._topic_event = EventConverter(strictness, topic_hint)
         self._kind_field = kind_field
+        self._logged_kinds: dict[str, object] = {}
+        warn_of_type(strictness, hint, topic_hint, kind_field)
+        warn_of_annotation(strictness, first_parameter_type(function), hint)
 
     def parse(self, value: bytes) -> JSON:
         try:
-            return {"event": parse_json(value)}
+            return {"event": parse_json(value or b"null")}  # an empty value is a tombstone
         except ValueError as error:
             raise TypeError(self._strictness.text("the event is not JSON", str(error))) from None
 
     def load(self, given: JSON, may_decline: bool = False) -> JSON:
-        return self._event.load_event(given["event"], self._kind_field)
+        arguments = self._event.load_event(given["event"], self._kind_field)
+        if not arguments and self._kind_field:
+            self._log_skipped_kind(given["event"], self._kind_field)
+        return arguments
+
+    def _log_skipped_kind(self, event: JSON, field: str) -> None:
+        """Log a kind once, unless the topic's type lists it, and so the skip is intended."""
+        kind, logged = event[field][:_KIND_CHARS_MAX], self._logged_kinds
+        if kind in logged or len(logged) >= _LOGGED_KINDS_MAX:
+            return
+        mine = object()  # of threads that race, only one finds its own
+        if self._topic_event.lacks_kind(event, field) and logged.setdefault(kind, mine) is mine:
+            text = (
+                f"it skips events of the kind {kind!r}, which the topic's type does not list."
+                " If it needs a new kind, deploy subscribers before publishers."
+                " A replay brings the skipped events back"
+            )
+            if len(logged) >= _LOGGED_KINDS_MAX:
+                text += f". That makes {_LOGGED_KINDS_MAX} kinds, so no further ones are logged"
+            log.info("%s", self._strictness.text(text))

@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import functools
-from collections.abc import Callable
+import sys
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, Literal, TypedDict, cast
 
 from .._durations import Duration, seconds
 from .._edition import Rules
-from .._values import DEFAULT_RETRIES, JSON
+from .._values import DEFAULT_RETRIES, JSON, whole_number
 from .definition import Definition
-from .options import ErrorClasses, TaskDefaults, TaskOptions, check_values
+from .options import ErrorClasses, TaskDefaults, TaskOptions, app_names, check_values
 
 if TYPE_CHECKING:
     from .signature import Signature
@@ -39,6 +40,10 @@ class SubscriberOptions(TypedDict, total=False):
     """Only exceptions of these classes are retried."""
     ignore_unknown: str | None
     """The field that has an event's kind. Events of a kind that the type lacks are skipped."""
+    concurrency: int | None
+    """The most slots that it takes in one worker. By default it may take all of them."""
+    shared_with: Sequence[str] | None
+    """The names of other apps that have this subscriber on purpose, and so share its events."""
 
 
 class TopicDefinition(Definition):
@@ -58,6 +63,7 @@ class Subscription(Definition):
     def __init__(
         self,
         topic: str,
+        topic_hint: Any,
         hint: Any,
         name: str,
         function: Callable[..., Any],
@@ -79,7 +85,13 @@ class Subscription(Definition):
         self._kind_field = options.get("ignore_unknown")
         if not isinstance(self._kind_field, str | None):
             raise TypeError(f'subscriber {name}: ignore_unknown names a field, such as "type"')
-        self._hint = hint
+        self._topic_hint = topic_hint
+        self._hint = topic_hint if hint is None else hint
+        self.shared_with = app_names("shared_with", options.get("shared_with"))
+        given = options.get("concurrency")
+        self.concurrency = whole_number(given, 1, sys.maxsize)
+        if given is not None and self.concurrency is None:
+            raise ValueError(f"subscriber {name}: concurrency is a number from 1, not {given!r}")
 
         shared = TaskDefaults.__optional_keys__ & SubscriberOptions.__optional_keys__
         declared = {n: v for n, v in {**defaults, **options}.items() if n in shared}
@@ -91,7 +103,9 @@ class Subscription(Definition):
     def _read_signature(self) -> Signature:
         from .signature import EventSignature
 
-        return EventSignature(self.handler, self.strictness, self._hint, self._kind_field)
+        return EventSignature(
+            self.handler, self.strictness, self._hint, self._topic_hint, self._kind_field
+        )
 
     def spec(self) -> JSON:
         """Return the body of the request that creates its group."""

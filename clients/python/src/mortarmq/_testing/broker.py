@@ -167,7 +167,8 @@ class FakeBroker(Backend, Clock):
             case ["GET"]:
                 return self._queue(queue).info(self._select(queue, {}, with_ended=True))
             case "POST", ("pause" | "resume") as action:
-                return self._queue(queue).set_paused("", action == "pause")
+                paused = self._queue(query["group"] if query else queue)
+                return paused.set_paused("", action == "pause")
             case _, "limit", *path:
                 return self._queue(queue).call_limit(method, query, *path)
             case "DELETE", "debt":  # a test charges nothing
@@ -188,6 +189,9 @@ class FakeBroker(Backend, Clock):
                 return {"purged": sum(map(FakeJob.discard, self._dead(queue, query)))}
             case "POST", "jobs", id, "discard":
                 return {"purged": self._find(queue, id).discard()}
+            case "POST", "jobs", "retry" if "group" in query:
+                of_group = {"task": query["group"], "state": query["state"], "count": None}
+                return self._retry_all(queue, of_group)
             case "POST", "jobs", "retry":
                 return self._retry_all(queue, query)
             case "GET", "jobs" if "name" in query:
@@ -256,7 +260,9 @@ class FakeBroker(Backend, Clock):
         return self._queues.setdefault(name, FakeQueue(self._app.declared(name).spec()))
 
     def is_paused(self, job: FakeJob) -> bool:
-        return job.queue in self._queues and self._queues[job.queue].is_paused(job.key)
+        """A subscriber's pause is kept as that of a queue with the subscriber's name."""
+        queues = (self._queues.get(job.queue), self._queues.get(job.group))
+        return any(queue.is_paused(job.key) for queue in queues if queue)
 
     def _schedules_of(self, queue: str) -> FakeSchedules:
         new = FakeSchedules(lambda line: self.publish(queue, line, dict))

@@ -19,7 +19,7 @@ from .._limits import VALUE_BYTES_MAX
 from .._loop import block_on, log, run_now
 from .._queues.held import HeldJob
 from .._registry import Registry
-from .._values import JSON, message, read_bytes, read_headers, read_text, read_time
+from .._values import EVENT_ID_HEADER, JSON, message, read_bytes, read_headers, read_text, read_time
 from .._worker.outcomes import RELEASE, Nack, Outcome
 from .._worker.settled import Finish, is_attempt
 from .._workflows import strays
@@ -207,10 +207,17 @@ class FakeJob(RecordedJob):
             else:
                 for child in children:
                     child.retry()
-        line = {name: v for name, v in self._line.items() if name not in ("delay_ms", "at")}
+        line = {n: v for n, v in self.line_of_copy().items() if n not in ("delay_ms", "at")}
         self.successor = self._new_job(self.queue, line)
         self.successor.continue_from(self, self._workflow_id, self._is_workflow)
         self._store(self.successor)
+
+    def line_of_copy(self) -> JSON:
+        """Describe it for a new job. An event keeps the id of its first delivery."""
+        if not self.group or self.headers.get(EVENT_ID_HEADER):
+            return self._line
+        header = {"name": EVENT_ID_HEADER, "value": self.id}
+        return self._line | {"headers": [*self._line.get("headers", ()), header]}
 
     def continue_from(self, dead: FakeJob, workflow_id: str, is_workflow: bool) -> None:
         self.workflow = self._steps = dead.workflow
@@ -297,7 +304,8 @@ class FakeJob(RecordedJob):
         return raw
 
     def dead_letter(self) -> JSON:
-        return self._line | {"partition": 0, "sequence": self.id, "text": self._describe_error()}
+        place = {"partition": 0, "sequence": self.id}
+        return self._line | place | {"event_id": self.id, "text": self._describe_error()}
 
     def _describe_error(self) -> str:
         return "".join(traceback.format_exception(self.error)) if self.error else ""

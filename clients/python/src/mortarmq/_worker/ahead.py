@@ -94,6 +94,8 @@ class Source:
     is_polling: bool = False
     #: The `ahead` of its receive that is under way.
     asked: int = 0
+    #: Reports whether its own limit keeps it from using a free slot.
+    is_at_limit: Callable[[], bool] = lambda: False
 
 
 class Ahead:
@@ -116,7 +118,8 @@ class Ahead:
         """Return how many jobs a queue may ask for beyond the free slots."""
         room = self.window.size - len(self._held)
         for other in self.sources:
-            if other is not source and not (other.has_more or other.is_polling):
+            needs_no_slot = other.has_more or other.is_polling or other.is_at_limit()
+            if other is not source and not needs_no_slot:
                 return 0
             room -= other.asked
         return max(room, 0) if source.may_wait else 0

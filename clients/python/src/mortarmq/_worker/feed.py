@@ -12,11 +12,16 @@ class SubscriberGroup(Protocol):
     """It must exist as it is declared, so no receive may create it."""
 
     topic: str
+    #: The most calls that one worker may run concurrently, if the subscriber limits them.
+    concurrency: int | None
     #: The last `prepare` has succeeded.
     is_ready: bool
 
     async def prepare(self) -> bool:
         """Add what is missing, and report whether the worker may receive."""
+
+    async def check_owner(self) -> None:
+        """Warn if the subscriber belongs to another app."""
 
 
 @dataclass(frozen=True)
@@ -28,6 +33,9 @@ class Feed:
     #: With "key", a receive asks for an ordered group.
     order: str | None = None
     subscriber: SubscriberGroup | None = None
+    #: The most slots that it may take. A joint receive has one `max` for all its queues, so a
+    #: feed with a limit has a receiver of its own.
+    limit: int | None = None
 
     def entry(self) -> JSON:
         """Name it in a joint receive."""
@@ -38,4 +46,6 @@ class Feed:
         if not self.subscriber:
             return self.entry()
         # The group decides what runs, whatever task the publisher has named.
-        return self.entry() | {"task": self.group, "subscriber": self.group}
+        marks = self.entry() | {"task": self.group, "subscriber": self.group}
+        # A job that is held ahead takes the next free slot, which would break the limit.
+        return marks | {"may_wait": False} if self.limit else marks

@@ -8,6 +8,7 @@ import enum
 import json
 import math
 import re
+import sys
 import time
 from base64 import b64encode
 from collections.abc import Awaitable, Callable, Coroutine, Iterable
@@ -219,14 +220,14 @@ class Leases:
                 self._isolation.cancel()
             for lease in self._in(_State.RECEIVED):
                 self._give_back(lease)
-            if self._handlers() and self._slots.logs_stop:
+            if self.running() and self._slots.logs_stop:
                 note(WARNING, "stopping: waiting up to %g s for running jobs", grace)
 
-            await self._until(lambda: not self._handlers() or self._stops > 1, grace)
+            await self._until(lambda: not self.running() or self._stops > 1, grace)
             for lease in self._in(_State.RUNNING):
                 self._cancel(lease.job, "shutdown")
-            await self._until(lambda: not self._handlers(), _CLEANUP_SECONDS)
-            if self._handlers():
+            await self._until(lambda: not self.running(), _CLEANUP_SECONDS)
+            if self.running():
                 await self._runner.close()  # a supervisor kills them
             for lease in self._in(_State.RUNNING, _State.LOST):
                 note(
@@ -277,11 +278,8 @@ class Leases:
     def _in(self, *states: _State) -> list[_Lease]:
         return [lease for lease in self._held.values() if lease.state in states]
 
-    def _handlers(self) -> int:
-        return self._counts[_State.RUNNING] + self._counts[_State.LOST]
-
     def is_quiet(self, since: float) -> bool:
-        if self.intake.is_asking() or len(self._held) > self._handlers():
+        if self.intake.is_asking() or len(self._held) > self.running():
             return False
         return all(lease.began < since for lease in self._in(_State.RUNNING))
 
@@ -295,6 +293,16 @@ class Leases:
 
     def unstarted(self) -> int:
         return self._counts[_State.RECEIVED]
+
+    def running(self) -> int:
+        """Count the handlers that have a slot."""
+        return self._counts[_State.RUNNING] + self._counts[_State.LOST]
+
+    def room(self) -> int:
+        """Return how many more jobs the feed's own limit allows."""
+        return (
+            self.feed.limit - self.running() - self.unstarted() if self.feed.limit else sys.maxsize
+        )
 
     def piled_acks(self) -> int:
         """A slot is free before its ack is answered, but acks and callbacks must not pile up."""

@@ -45,7 +45,8 @@ class ClaimedSlots(SharedSlots, Protocol):
 class Receiver:
     """Has one receive under way at a time, for all queues of a worker.
 
-    If the broker lacks the joint receive, each queue has a receiver of its own instead.
+    If the broker lacks the joint receive, each queue has a receiver of its own instead. A feed
+    with a limit always has its own.
 
     While `_receive` waits for a slot, the queues keep their acks, so that those ask for the next
     jobs. It calls `send_kept` before it waits for anything but such a request or `gather`.
@@ -62,6 +63,7 @@ class Receiver:
         self.source = Source(
             lambda job: queues[job.source].start_held(job),
             lambda job: queues[job.source].give_back(job),
+            is_at_limit=lambda: self._room() <= 0,
         )
         self.keeps_acks = False
         self._by_name = queues
@@ -137,7 +139,10 @@ class Receiver:
         return sum(each.piled_acks() for each in self._queues if each not in self._stalled)
 
     def _free_slots(self) -> int:
-        return self._slots.free() - self._piled_acks()
+        return min(self._slots.free() - self._piled_acks(), self._room())
+
+    def _room(self) -> int:
+        return self._queues[0].room()  # the queues of a joint receive have no limits
 
     def _wants_jobs(self) -> bool:
         return self._has_room() and self._may_receive() and bool(self._open_queues())

@@ -3,10 +3,10 @@
 Normally one receiver asks for the jobs of all queues, so the broker gives a job only to a
 worker that has a free slot.
 
-With an older broker, each queue has a receiver. A queue that had jobs last time reserves
-all free slots, and receives without waiting. Such queues take turns. An empty queue reserves
-nothing, and waits for one job. So only that job can arrive while all slots are taken, unless
-the worker works ahead.
+A subscriber with a limit has a receiver of its own, and with an older broker each queue has.
+A receiver that had jobs last time reserves all free slots, and receives without waiting. Such
+receivers take turns. One that had none reserves nothing, and waits for one job. So only that job
+can arrive while all slots are taken, unless the worker works ahead.
 """
 
 from __future__ import annotations
@@ -59,7 +59,11 @@ class Slots:
         feeds = feeds or {name: Feed(name) for name in calls}
         self._queues = {n: Leases(feeds[n], call, self, lease) for n, call in calls.items()}
         self._query = query
-        self._joint = joint if 1 < len(calls) <= QUEUES_MAX else None
+        self._unlimited = {n: each for n, each in self._queues.items() if not each.feed.limit}
+        self._joint = joint if 1 < len(self._unlimited) <= QUEUES_MAX else None
+        limited = ({n: each} for n, each in self._queues.items() if each.feed.limit)
+        self._lasting = [Receiver(part, self, query, None) for part in limited]
+        self._replaceable: list[Receiver] = []  # those of the feeds without a limit
         self._receivers: list[Receiver] = []  # in the order of their turns
         self._reserved: dict[Receiver, int] = {}
         self._loop = io_loop()
@@ -68,8 +72,11 @@ class Slots:
         self._failure: BaseException | None = None
         self._make_receivers()
 
-    async def run(self, grace: float, prepare: Prepare | None) -> None:
-        """Work until `stop` or `fail`."""
+    async def run(
+        self, grace: float, prepare: Prepare | None, advise: Prepare | None = None
+    ) -> None:
+        """Work until `stop` or `fail`. `advise` runs concurrently, and is then cancelled."""
+        advising = None
         try:
             self.runner.open()
             if prepare and not self.stopping:
@@ -77,30 +84,37 @@ class Slots:
                 with contextlib.suppress(asyncio.CancelledError):
                     await self._preparing
             receiving = self.spawn(self._receive())
+            advising = spawn(advise()) if advise else None
             await asyncio.gather(*(each.run(grace, receiving) for each in self._queues.values()))
         finally:
+            if advising:
+                advising.cancel()
             await self.runner.close()
         if self._failure:
             raise self._failure
 
     async def _receive(self) -> None:
+        await asyncio.gather(self._run_replaceable(), *(each.run() for each in self._lasting))
+
+    async def _run_replaceable(self) -> None:
         """Run the receivers, and replace them when the broker has gained or lost the joint one."""
-        while True:
-            await asyncio.gather(*(receiver.run() for receiver in self._receivers))
+        while self._replaceable:
+            await asyncio.gather(*(receiver.run() for receiver in self._replaceable))
             if self.stopping:
                 return
-            last = self._receivers[0]
+            last = self._replaceable[0]
             self._make_receivers()
-            if self.shared and self._joint and self._joint.was_served:
-                for receiver in self._receivers:
+            if len(self._replaceable) > 1 and self._joint and self._joint.was_served:
+                for receiver in self._replaceable:
                     receiver.inherit(last)
 
     def _make_receivers(self) -> None:
-        parts = [self._queues]
+        parts = [self._unlimited]
         if not (self._joint and self._joint.is_served):
-            parts = [{name: leases} for name, leases in self._queues.items()]
-        self._receivers = [Receiver(part, self, self._query, self._joint) for part in parts]
-        self.shared = len(parts) > 1
+            parts = [{name: leases} for name, leases in self._unlimited.items()]
+        self._replaceable = [Receiver(part, self, self._query, self._joint) for part in parts]
+        self._receivers = self._replaceable + self._lasting
+        self.shared = len(self._receivers) > 1
         if self.ahead:
             self.ahead.sources = [receiver.source for receiver in self._receivers]
 
@@ -125,6 +139,9 @@ class Slots:
         task = spawn(call)
         task.add_done_callback(check)
         return task
+
+    def leases_of(self, source: str) -> Leases:
+        return self._queues[source]
 
     def free(self) -> int:
         unstarted = sum(map(Leases.unstarted, self._queues.values()))

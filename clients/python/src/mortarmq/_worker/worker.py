@@ -41,11 +41,13 @@ from .._queues.connection import Connection
 from .._queues.held import HeldJob
 from .._transport.http import WORKFLOWS_HEADER, segment
 from .._values import JSON, check_options
+from .advisor import Advisor
 from .feed import Feed, SubscriberGroup
 from .joint import Joint, check_order
 from .lifespan import Lifespan, in_new_thread
 from .outcomes import Outcome
 from .output import drop_unread_output
+from .own_workers import OwnWorkers
 from .reloads import Served, serving
 from .runner import Handler, LocalRunner, Router, Runner
 from .settled import Callbacks
@@ -113,12 +115,12 @@ class Worker:
         served: Served | None = None,
         callbacks: Callbacks | None = None,
         subscribers: Mapping[str, SubscriberGroup] | None = None,
+        own_workers: OwnWorkers | None = None,
     ) -> None:
         check_options(options, WorkerOptions.__optional_keys__)
         for queue in queues:
             segment(queue)  # refuses a bad name now, and not at the first receive
         self._connection = connection
-        self._feeds = _feeds_of(queues, subscribers or {}, options)
         self._route = route
         self._prepare = prepare
         self._served = served or {}
@@ -130,6 +132,8 @@ class Worker:
         self._work_ahead = options.get("work_ahead", False)
         if not isinstance(self._work_ahead, bool):
             raise TypeError(f"work_ahead is True or False, not {self._work_ahead!r}")
+        self._subscribers = subscribers or {}
+        self._feeds = _feeds_of(queues, self._subscribers, options)
         self._queue_order = options.get("queue_order", "turns")
         check_order(self._queue_order, queues)
         lease = options.get("lease")
@@ -139,9 +143,17 @@ class Worker:
         self._stopped = False
         self._has_ended = False
         self._answered_at: float | None = None
+        self._own_workers = own_workers or OwnWorkers(lambda _: None)
+        self._own_workers.on_made(self)
+
+    def _note_start(self) -> None:
+        """Each way to start calls it before it returns or waits, because a publish may follow."""
+        if not self._slots:  # or else `_run` refuses a second start
+            self._own_workers.on_start(self, self._subscribers)
 
     def run(self) -> None:
         """Work until SIGTERM, Ctrl-C or `stop`. Raise if the broker refuses the worker."""
+        self._note_start()
         with drop_unread_output(), _signals.stopping(self, lambda: self._stopped):
             # All greenlets would see a loop on this thread, and Jupyter has one there already.
             if is_green() or asyncio._get_running_loop():
@@ -153,6 +165,7 @@ class Worker:
 
     async def run_async(self) -> None:
         """Like `run`, with asynchronous handlers on this loop. Cancelling it is a `stop`."""
+        self._note_start()
         with _signals.stopping(self, lambda: self._stopped, shared=True):
             await self._run(to_caller())
 
@@ -182,6 +195,7 @@ class Worker:
         return "the broker does not answer" if is_silent else ""
 
     def __enter__(self) -> Self:
+        self._note_start()
         self._start_thread(self._run_in_background(to_caller()), contextvars.Context())
         return self
 
@@ -206,6 +220,7 @@ class Worker:
             raise
 
     async def __aenter__(self) -> Self:
+        self._note_start()
         self._task = asyncio.create_task(self._run_in_background(to_caller()))
         return self
 
@@ -254,12 +269,14 @@ class Worker:
                 await self._lifespan.stop(in_new_thread(home))
         finally:
             self._has_ended = True
+            self._own_workers.on_end(self)
 
     async def _work(self, slots: Slots) -> None:
         if self._stopped:
             return
         ended: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        start(slots.run(self._grace, self._prepare_all), Reply(ended))
+        advisor = Advisor(slots, self._feeds, self._connection.backend().call)
+        start(slots.run(self._grace, self._prepare_all, advisor.run), Reply(ended))
         try:
             await wait_awake(ended)
         except asyncio.CancelledError:
@@ -273,12 +290,23 @@ class Worker:
     async def _prepare_all(self) -> None:
         if self._prepare:
             await self._prepare()
+        if self._queue_order == "listed" and len(self._feeds) > 1:
+            self._warn_of_turns()
         for feed in self._feeds.values():
             if feed.subscriber:
                 await feed.subscriber.prepare()
             elif feed.group and not feed.order:
                 with contextlib.suppress(MortarMQError):  # the receive reports what matters
                     await self._warn_if_unordered(feed.topic, feed.group)
+
+    def _warn_of_turns(self) -> None:
+        text = (
+            "subscriber %s has its own limit of concurrency, so it takes turns with the other"
+            " queues instead of keeping its listed place: run it in a separate worker"
+        )
+        for name, feed in self._feeds.items():
+            if feed.limit:
+                note(logging.WARNING, text, name)
 
     async def _warn_if_unordered(self, queue: str, group: str) -> None:
         get = partial(self._connection.backend().call, queue, "GET", timeout=_ADVICE_SECONDS)
@@ -315,7 +343,11 @@ def _feeds_of(
     if order is not None and not (order == "key" and group and len(names) == 1):
         raise ValueError('order is "key" or None, and is for a worker with one queue and a group')
     feeds = {name: Feed(name, group, order) for name in names}
-    return feeds | {n: Feed(each.topic, n, subscriber=each) for n, each in subscribers.items()}
+    slots = options.get("concurrency", 1)
+    for name, each in subscribers.items():
+        limit = each.concurrency if each.concurrency and each.concurrency < slots else None
+        feeds[name] = Feed(each.topic, name, subscriber=each, limit=limit)
+    return feeds
 
 
 async def call_for_leases(

@@ -164,9 +164,9 @@ class Job(Value):
     def event_id(self) -> str:
         """The id of a subscriber's event. Unlike `id`, it survives the retry of a dead event.
 
-        It is `id` if the publisher has not set the header "mortarmq-event-id".
+        Without the header "mortarmq-event-id", it is the `id` of the event's first delivery.
         """
-        return self.headers.get(EVENT_ID_HEADER, self.id)
+        return self.headers.get(EVENT_ID_HEADER) or self.id
 
     @property
     def traceparent(self) -> str | None:

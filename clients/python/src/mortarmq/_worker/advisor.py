@@ -1,0 +1,78 @@
+"""Watches a running worker, and logs what its operator should change. It runs on the I/O loop."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import itertools
+from collections import Counter
+from collections.abc import Awaitable, Callable, Mapping
+from logging import WARNING
+
+from .._errors import MortarMQError
+from .._loop import note
+from .._transport.http import segment
+from .._values import JSON
+from .feed import Feed
+from .slots import Slots
+
+_SAMPLE_SECONDS = 1.0
+# A period has this many samples, and gets its advice at its end.
+_SAMPLES = 30
+# Even a subscriber that starves the others gives up a slot for a moment after each event.
+_SAMPLES_WITH_ALL_SLOTS = 25
+# By then, another app that started at the same time has written its mark.
+_SAMPLES_UNTIL_OWNER_CHECK = 5
+_REQUEST_SECONDS = 2
+
+
+class Advisor:
+    """`call` sends a request about a topic."""
+
+    def __init__(
+        self, slots: Slots, feeds: Mapping[str, Feed], call: Callable[..., Awaitable[JSON]]
+    ) -> None:
+        self._slots = slots
+        self._feeds = feeds
+        self._call = call
+        self._subscribers = {n: feed.subscriber for n, feed in feeds.items() if feed.subscriber}
+        self._had_all_slots: Counter[str] = Counter()  # the samples of this period, by subscriber
+        self._warned: set[str] = set()
+
+    async def run(self) -> None:
+        for number in itertools.count(1):
+            await asyncio.sleep(_SAMPLE_SECONDS)
+            self._sample()
+            with contextlib.suppress(MortarMQError):  # the receives report what matters
+                if number == _SAMPLES_UNTIL_OWNER_CHECK:
+                    for subscriber in self._subscribers.values():
+                        await subscriber.check_owner()
+                if number % _SAMPLES == 0:
+                    await self._end_period()
+
+    def _sample(self) -> None:
+        for name in self._subscribers:
+            if 1 < self._slots.concurrency <= self._slots.leases_of(name).running():
+                self._had_all_slots[name] += 1
+
+    async def _end_period(self) -> None:
+        had_all_slots, self._had_all_slots = self._had_all_slots, Counter()
+        for name, samples in had_all_slots.items():
+            if samples >= _SAMPLES_WITH_ALL_SLOTS and name not in self._warned:
+                await self._warn_if_others_wait(name)
+
+    async def _warn_if_others_wait(self, name: str) -> None:
+        text = (
+            "subscriber %s has held all %d slots of this worker for 30 s, while events of %s are"
+            " waiting. Limit its slots with its option concurrency, or run it in a separate worker"
+        )
+        for other in self._subscribers.keys() - {name}:
+            group = await self._describe(self._feeds[other])
+            if group["ready"] and not group.get("held"):  # such as by a pause or a rate limit
+                self._warned.add(name)
+                note(WARNING, text, name, self._slots.concurrency, other)
+                return
+
+    async def _describe(self, feed: Feed) -> JSON:
+        tail = f"/groups{segment(feed.group)}" if feed.group else ""
+        return await self._call(feed.topic, "GET", tail, timeout=_REQUEST_SECONDS)

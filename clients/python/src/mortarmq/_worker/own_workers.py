@@ -1,0 +1,43 @@
+"""The workers that an App has in this process, as its publishes need to know them.
+
+A subscriber with start="latest" misses what is published before its group exists. So after the
+start of a worker, the next publish to each of its topics first creates the worker's groups.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import weakref
+from collections.abc import Callable, Mapping
+
+from .feed import SubscriberGroup
+
+
+class OwnWorkers:
+    """`prepare_next_publish` takes the name of a topic. Any thread may call the methods."""
+
+    def __init__(self, prepare_next_publish: Callable[[str], None]) -> None:
+        self._prepare_next_publish = prepare_next_publish
+        self._unstarted: weakref.WeakSet[object] = weakref.WeakSet()
+        self._started: dict[object, list[str]] = {}
+
+    def on_made(self, worker: object) -> None:
+        self._unstarted.add(worker)
+
+    def on_start(self, worker: object, subscribers: Mapping[str, SubscriberGroup]) -> None:
+        self._unstarted.discard(worker)
+        self._started[worker] = list(subscribers)
+        for group in subscribers.values():
+            self._prepare_next_publish(group.topic)
+
+    def on_end(self, worker: object) -> None:
+        self._started.pop(worker, None)
+
+    def subscribers(self) -> set[str]:
+        """Return the subscribers of the workers that have started and not ended."""
+        return {name for names in list(self._started.values()) for name in names}
+
+    async def let_start(self) -> None:
+        """Let a worker begin if the caller has just passed its `run_async` to `create_task`."""
+        if self._unstarted:
+            await asyncio.sleep(0)
