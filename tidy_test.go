@@ -239,7 +239,7 @@ var rooms = []room{
 	}},
 	{path: "client/internal/testnode", may: []string{"node/...", "sim/simdisk", "wire", "clock", "net"}},
 	{path: "client", may: []string{
-		"internal/joboption", "internal/multireceive",
+		"internal/joboption", "internal/multireceive", "internal/rarelog",
 		"internal/endpoint", "internal/unexported", "internal/reason", "internal/roomwait", "internal/workflow",
 		"client/core", "net", "net/tcp", "wire", "wire/api", "clock/...", "go.opentelemetry.io/otel/propagation",
 	}},

@@ -74,6 +74,9 @@ type ConsumerOptions struct {
 	// OnError, if set, is called with each error that a handler returns, before
 	// the message goes back to the broker. A panic is a *PanicError. OnError is
 	// called in the handler's goroutine.
+	//
+	// Without OnError, slog.Default() gets a warning for the first failure, and
+	// at most every ten seconds for a panic and for a rejection.
 	OnError func(d *Delivery, err error)
 
 	// HandlerMax is how long a handler may run before the broker delivers its

@@ -149,6 +149,8 @@ func (d *Delivery) finish(err error) {
 	defer d.settle(how, e, nackText(err))
 	if d.consumer.opt.OnError != nil {
 		d.consumer.opt.OnError(d, err)
+	} else {
+		d.consumer.failures.add(d, how, err)
 	}
 }
 

@@ -116,8 +116,14 @@ func (h Headers) withOptions(m *Message) (Headers, error) {
 	return h, nil
 }
 
-// Task returns Message.Task.
-func (d *Delivery) Task() string { return string(joboption.Task.In(d.headers)) }
+// Task returns Message.Task. For a subscriber of package task, it returns the
+// name of that subscriber.
+func (d *Delivery) Task() string {
+	if d.job != nil && d.job.subscriber != "" {
+		return d.job.subscriber
+	}
+	return string(joboption.Task.In(d.headers))
+}
 
 // Options returns all options that the job carries.
 func (d *Delivery) Options() api.Options { return joboption.Decode(d.headers) }

@@ -106,6 +106,16 @@ func (x jobInternals) OnSettled(f func(core.Settle)) {
 	}
 }
 
+// MarkReported keeps a Worker without OnError from logging the handler's error.
+func (x jobInternals) MarkReported() {
+	if x.j != nil {
+		x.j.isReported = true
+	}
+}
+
+// SetSubscriber makes Delivery.Task return the name of a subscriber.
+func (x jobInternals) SetSubscriber(name string) { x.j.subscriber = name }
+
 // WorkerSlots returns the slots of the job's worker, and at least 1.
 func (x jobInternals) WorkerSlots() int {
 	if x.j == nil || x.j.worker == nil {

@@ -30,7 +30,9 @@ type job struct {
 	cancel    context.CancelCauseFunc // ends the context of the worker's handler
 	result    *jobResult              // nil without SetResult
 
-	onSettled func(core.Settle) // see jobInternals.OnSettled
+	onSettled  func(core.Settle) // see jobInternals.OnSettled
+	subscriber string            // see Delivery.Task
+	isReported bool              // package task has logged how its handler has ended
 
 	keepsHistory bool
 	keepsPlace   bool
@@ -123,8 +125,12 @@ func (j *job) finish(err error) {
 	w := j.worker
 	in := core.Input{Kind: core.InputSettle, Handle: w.handle, Delivery: j.id}
 	defer w.settle(j, &in) // even if OnError ends the goroutine
-	if err := j.fillSettlement(&in, err); err != nil && w.opt.OnError != nil {
+	switch err := j.fillSettlement(&in, err); {
+	case err == nil:
+	case w.opt.OnError != nil:
 		w.opt.OnError(&j.Delivery, err)
+	case !j.isReported:
+		w.failures.add(&j.Delivery, in.Settle, err)
 	}
 }
 

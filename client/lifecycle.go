@@ -22,6 +22,7 @@ type lifecycle struct {
 	owner     runner // the Consumer or Worker that embeds this
 	stopGrace time.Duration
 	errGrace  error // the cause with which handlers are canceled after stopGrace
+	failures  failureLog
 
 	ready chan struct{} // closed when topic and group exist, or by the end
 	ended chan struct{} // closed by the end
@@ -61,6 +62,7 @@ func (c *Client) runner(h core.Handle) runner {
 // ready. doing describes the wait, for the error if ctx ends first.
 func (l *lifecycle) open(ctx context.Context, owner runner, in *core.Input, doing string) error {
 	l.owner, l.handle = owner, l.c.newHandle()
+	l.failures.topic, l.failures.group = in.Topic, in.Group
 	l.ready, l.ended = make(chan struct{}), make(chan struct{})
 	l.c.mu.Lock()
 	l.c.runners[l.handle] = owner

@@ -58,6 +58,9 @@ type WorkerOptions struct {
 	// OnError, if set, is called with each error that a handler returns, before
 	// the job goes back to the broker. A panic is a *PanicError. OnError is
 	// called in the handler's goroutine.
+	//
+	// Without OnError, slog.Default() gets a warning for the first failure, and
+	// at most every ten seconds for a panic and for a dead job.
 	OnError func(d *Delivery, err error)
 	// OnTrouble, if set, is called when the broker cannot read jobs because its
 	// data are damaged, or refuses a handler's result. The worker continues.

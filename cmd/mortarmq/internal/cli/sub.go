@@ -181,9 +181,10 @@ func interruptedAfter(n, of uint64) error {
 // Unless --no-renew is set, the lease of a message is renewed while its command
 // runs, and its partition does not move. So the command runs only once.
 func (c *call) consumerOptions(o *subOptions) client.ConsumerOptions {
-	return client.ConsumerOptions{NoRenew: o.noRenew, PartitionHandlers: o.parallel, FinishBeforeMove: o.exec != "", OnTrouble: func(err error) {
-		c.notef("%s; waiting until it can be read again", errorText(err))
-	}}
+	return client.ConsumerOptions{
+		NoRenew: o.noRenew, PartitionHandlers: o.parallel, FinishBeforeMove: o.exec != "", OnError: alreadyReported,
+		OnTrouble: func(err error) { c.notef("%s; waiting until it can be read again", errorText(err)) },
+	}
 }
 
 // joinGroup joins the group. --from only matters for a new group, so with

@@ -173,12 +173,16 @@ func (r *jobRunner) join(ctx context.Context, cl *client.Client) (*client.Worker
 		return nil, err
 	}
 	opt := client.WorkerOptions{Group: r.o.group, Name: r.o.name, Slots: r.o.parallel, Lease: r.o.lease, StopGrace: math.MaxInt64,
-		OnTrouble: r.onTrouble}
+		OnTrouble: r.onTrouble, OnError: alreadyReported}
 	if r.o.untilEnd {
 		opt.OnIdle = func() { r.idle.Store(true) }
 	}
 	return cl.Worker(ctx, topic, opt)
 }
+
+// alreadyReported is the OnError of a handler that prints its own failures.
+// Without one, the library would log them too.
+func alreadyReported(*client.Delivery, error) {}
 
 // onTrouble reports a fault. A broker that is too old for results ends the
 // worker, because every job would run in vain.
