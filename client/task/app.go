@@ -23,8 +23,9 @@ import (
 
 // AppOptions configure an App. The zero value works.
 type AppOptions struct {
-	// Name marks the app's schedules, so that Sync can prune them. No other
-	// application on the broker may have it.
+	// Name marks the app's schedules and subscribers. Sync can then prune the
+	// schedules, and warns if another app has a subscriber of the same name.
+	// No other application on the broker may have it.
 	Name string
 	// Queues declares settings by the name of their queue.
 	Queues map[string]client.Settings
@@ -55,7 +56,7 @@ type AppOptions struct {
 	// the task has a value of its own. They may have Timeout, RejectOn,
 	// RetryOn, AtMostOnce and IgnoreResult, which a worker applies, and
 	// Attempts, Backoff, BackoffMax and Expires, which a publisher applies. So
-	// give both the same.
+	// give both the same. A subscriber takes those that it has as options.
 	Defaults Options
 
 	// Edition, such as "0.9", turns on all that is recommended as of that
@@ -80,6 +81,10 @@ type AppOptions struct {
 	// before it returns. A crash loses the call, so use Options.OnDead for what
 	// must happen. Task.Test and simulations do not call it.
 	OnSettled func(context.Context, Settled)
+
+	// FormerNames are earlier values of Name. The app takes over the schedules
+	// and subscribers that are marked with one of them. They need a Name.
+	FormerNames []string
 }
 
 // App publishes jobs, and routes them to the functions of their tasks. Its
@@ -103,10 +108,14 @@ type App struct {
 
 	waitReported atomic.Pointer[time.Time] // see reportWait
 
+	topics        map[string]client.Settings // the declared ones, by name
+	subscriptions map[string]*subscription   // by the name of their group
+	firstSends    sync.Map                   // *firstSend by *topicDefinition
+
 	beforeChange func(context.Context, request) error // nil outside a simulation
 }
 
-// route is a task that an App handles.
+// route is a task or a subscriber that an App handles.
 type route struct {
 	Options
 	rules   Rule
@@ -124,7 +133,8 @@ type function func(context.Context) ([]byte, error)
 
 // NewApp returns an App that uses c. That may be nil if the app only publishes
 // through an Outbox, or is for Task.Test. It panics if opt.Defaults is invalid,
-// opt.Edition is unknown, or opt has CheckReplay without Strict.
+// opt.Edition is unknown, or opt has CheckReplay without Strict or FormerNames
+// without a Name.
 func NewApp(c *client.Client, opt AppOptions) *App {
 	if err := opt.Defaults.validateAsDefaults(); err != nil {
 		panic(fmt.Sprintf("mortarmq: AppOptions.Defaults: %v", err))
@@ -136,10 +146,14 @@ func NewApp(c *client.Client, opt AppOptions) *App {
 	if opt.CheckReplay && !rules.has(RuleStrict) {
 		panic(`mortarmq: AppOptions.CheckReplay needs Strict; Edition: "0.9" has both`)
 	}
+	if len(opt.FormerNames) > 0 && (opt.Name == "" || slices.Contains(opt.FormerNames, "")) {
+		panic("mortarmq: AppOptions.FormerNames needs a Name, and none of them may be empty")
+	}
 	if c != nil && rules.has(RuleRejectRetired) {
 		unexported.Of(c).RejectRetired()
 	}
 	a := &App{c: c, opt: opt, rules: rules, routes: map[string]route{}, renamed: map[string]string{}, warned: newWarnedPlaces(warnedPlacesMax)}
+	a.topics, a.subscriptions = map[string]client.Settings{}, map[string]*subscription{}
 	a.cache = lru.New[workflowKey, *cachedWorkflow](cmp.Or(opt.ReplayCacheBytes, defaultCacheBytes), cacheLifetime)
 	a.appAccess = unexported.Grant(appInternals{a})
 	return a
@@ -147,8 +161,15 @@ func NewApp(c *client.Client, opt AppOptions) *App {
 
 func (a *App) log() *slog.Logger { return cmp.Or(a.opt.Logger, slog.Default()) }
 
+// isCalled reports whether name is the app's present name, or a former one.
+func (a *App) isCalled(name string) bool {
+	return name == a.opt.Name || slices.Contains(a.opt.FormerNames, name)
+}
+
 // strictness returns that of a task that the app handles.
-func (a *App) strictness(task string) strictness { return strictness{a, task, a.routes[task].rules} }
+func (a *App) strictness(task string) strictness {
+	return strictness{a, kindTask, task, a.routes[task].rules}
+}
 
 // currentName returns the task that runs the jobs of a name.
 func (a *App) currentName(task string) string { return cmp.Or(a.renamed[task], task) }
@@ -162,10 +183,10 @@ func (a *App) wrapPublish(queue string, p Publisher) Publisher {
 	return p
 }
 
-func (a *App) publisher(queue string) Publisher {
+func (a *App) publisher(to destination) Publisher {
 	return func(ctx context.Context, m client.Message) (client.Result, error) {
 		for again := false; ; again = true {
-			p, err := a.producer(ctx, queue)
+			p, err := a.producer(ctx, to)
 			if err != nil {
 				return client.Result{}, err
 			}
@@ -175,45 +196,51 @@ func (a *App) publisher(queue string) Publisher {
 				return stored, err
 			}
 			// A deleted queue must come back with the settings of the app.
-			if a.producers.CompareAndDelete(queue, p) {
+			if a.producers.CompareAndDelete(to.name, p) {
 				_ = p.Close(ctx) // its other publishes get their own errors
 			}
 		}
 	}
 }
 
-func (a *App) producer(ctx context.Context, queue string) (*client.Producer, error) {
+func (a *App) producer(ctx context.Context, to destination) (*client.Producer, error) {
 	if a.c == nil {
 		return nil, errors.New("mortarmq: the app has no client, so a publish needs an Outbox")
 	}
-	if p, ok := a.producers.Load(queue); ok {
+	if p, ok := a.producers.Load(to.name); ok {
 		return p.(*client.Producer), nil
 	}
 	var p *client.Producer
-	err := a.withQueue(ctx, queue, func() (err error) {
-		p, err = a.c.Producer(ctx, queue, client.ProducerOptions{MustExist: true})
+	err := a.withDestination(ctx, to, func() (err error) {
+		p, err = a.c.Producer(ctx, to.name, client.ProducerOptions{MustExist: true})
 		return err
 	})
 	if err != nil {
 		return nil, err
 	}
-	first, lost := a.producers.LoadOrStore(queue, p)
+	first, lost := a.producers.LoadOrStore(to.name, p)
 	if lost {
 		_ = p.Close(ctx) // it has published nothing
 	}
 	return first.(*client.Producer), nil
 }
 
-// withQueue calls use. If the queue is missing, it creates that as declared and
-// calls use again.
+var errNoClient = errors.New("mortarmq: the app has no client: give NewApp one")
+
 func (a *App) withQueue(ctx context.Context, queue string, use func() error) error {
+	return a.withDestination(ctx, destination{name: queue}, use)
+}
+
+// withDestination calls use. If the queue or topic is missing, it creates that
+// as declared and calls use again.
+func (a *App) withDestination(ctx context.Context, to destination, use func() error) error {
 	if a.c == nil {
-		return errors.New("mortarmq: the app has no client: give NewApp one")
+		return errNoClient
 	}
 	if err := use(); !errors.Is(err, client.ErrNotFound) {
 		return err
 	}
-	if _, err := a.create(ctx, queue); err != nil {
+	if _, err := a.create(ctx, to); err != nil {
 		return err
 	}
 	return use()
@@ -243,92 +270,10 @@ func (a *App) Resume(ctx context.Context, queue string) error {
 	})
 }
 
-// Work runs a client.Worker for each of the queues, by default those of the
-// tasks that the app handles. Each has opt.Slots slots. When ctx ends or one
-// worker fails, all stop as in client.Worker.Run.
-//
-// First it adds the declared queues, settings and schedules that are missing.
-// It only warns of those that differ, and of a right that it lacks: see Sync.
-// It also warns of a schedule that is no longer declared, and of a queue that
-// lacks the retries that an app would have given it.
-//
-// Its start and the calls of its workflows wait while the broker cannot serve
-// them, as when a cluster has lost its majority. It logs outages and trouble,
-// unless client.Options.OnConnection and opt.OnTrouble handle those. It also
-// logs why it has returned, because a go statement drops the error.
-func (a *App) Work(ctx context.Context, opt client.WorkerOptions, queues ...string) error {
-	err := a.work(ctx, opt, queues)
-	a.reportEnd(ctx, err)
-	return err
-}
-
-func (a *App) work(ctx context.Context, opt client.WorkerOptions, queues []string) error {
-	if len(a.routes) == 0 {
-		return errors.New("mortarmq: the app handles no task: call Handle of a task first")
-	}
-	if len(queues) == 0 {
-		queues = a.taskQueues()
-	}
-	ctx, stop := context.WithCancel(ctx)
-	defer stop()
-	working := a.working.begin(ctx, len(queues))
-	defer a.working.end(working)
-	defer a.finishCallbacks()
-	defer a.reportOutages()()
-	defer a.reportSlowStart(working).Stop()
-
-	for _, queue := range queues {
-		err := a.declare(a.asWorker(ctx), queue, false)
-		if errors.Is(err, client.ErrNotFound) { // the queue was deleted between two requests
-			err = a.declare(a.asWorker(ctx), queue, false)
-		}
-		if err != nil {
-			return err
-		}
-		if err := a.requireFormats(ctx, queue); err != nil {
-			return err
-		}
-	}
-	a.warnOfLeftovers(ctx, queues)
-	opt.Version = cmp.Or(opt.Version, a.opt.Version)
-	if opt.OnTrouble == nil {
-		opt.OnTrouble = func(err error) { a.log().Warn("a worker has trouble with the broker", "error", err) }
-	}
-
-	ended := make(chan error)
-	for _, queue := range queues {
-		go func() {
-			w, err := a.c.Worker(ctx, queue, opt)
-			if err == nil {
-				working.unstarted.Add(-1)
-				err = a.runWorker(ctx, queue, w)
-			}
-			ended <- err
-		}()
-	}
-	err := <-ended
-	stop()
-	for range queues[1:] {
-		if other := <-ended; errors.Is(other, client.ErrOutcomeUnknown) {
-			err = errors.Join(err, other)
-		}
-	}
-	return err
-}
-
 // asWorker returns the context for a call that a worker makes on its own, which
 // waits through an outage. The application's code must never get that context.
 func (a *App) asWorker(ctx context.Context) context.Context {
 	return context.WithValue(ctx, workflow.WaitKey{}, a.reportWait)
-}
-
-func (a *App) runWorker(ctx context.Context, queue string, w *client.Worker) error {
-	ended := make(chan struct{})
-	var reporter sync.WaitGroup
-	reporter.Go(func() { a.reportStop(ctx, queue, w, ended) })
-	defer reporter.Wait()
-	defer close(ended)
-	return w.Run(ctx, a.Handler(queue))
 }
 
 func (a *App) taskQueues() (queues []string) {
@@ -349,6 +294,13 @@ func (a *App) knownQueues() []string {
 // Handler returns the mux of all the app's tasks, for a client.Worker of that
 // queue. Unlike Work, it declares nothing.
 func (a *App) Handler(queue string) client.Handler {
+	return a.handlerOf(func(d *client.Delivery) *run {
+		return a.newRun(queue, d.Task(), cmp.Or(d.Workflow(), d.JobID()), brokerStore{a.readerOf(queue, d), d})
+	})
+}
+
+// handlerOf returns a handler that gives each delivery a run from newRun.
+func (a *App) handlerOf(newRun func(*client.Delivery) *run) client.Handler {
 	return func(ctx context.Context, d *client.Delivery) error {
 		if a.opt.OnSettled != nil && !a.callbacks.awaitAtMost(ctx, unexported.Of(d).WorkerSlots()) {
 			return client.Unseen(context.Cause(ctx))
@@ -360,11 +312,12 @@ func (a *App) Handler(queue string) client.Handler {
 		}
 		chunks, spent, start := &chunkWriter{ctx: ctx}, new(usage), new(recordedStart)
 		for rerun := replay.Rerun(nil); ; {
-			r := a.newRun(queue, d.Task(), cmp.Or(d.Workflow(), d.JobID()), brokerStore{a.readerOf(queue, d), d})
+			r := newRun(d)
 			r.delivery, r.log, r.keepsPlace = d, log, d.KeepsPlace()
 			r.chunks, r.usage, r.start = chunks, spent, start
 			if err := r.work(ctx, rerun); !r.runsAgain {
 				r.watchSettlement(ctx, err)
+				unexported.Of(d).MarkReported()
 				return err
 			}
 			rerun = r.rerun
@@ -451,6 +404,9 @@ func (a *App) wrapRun(queue string, handle client.Handler) client.Handler {
 func (r *run) prepare(ctx context.Context) (function, error) {
 	a, d := r.app, r.delivery
 	r.args = d.Value
+	if r.kind == kindSubscriber {
+		return r.route.bind(d.Value, false)
+	}
 	if _, isKnown := a.routes[r.task]; !isKnown || d.Workflow() == "" {
 		return a.route(r.task, d.Value, false)
 	}

@@ -77,7 +77,7 @@ type CheckOptions struct {
 func (a *App) Check(ctx context.Context, opt CheckOptions) error {
 	switch {
 	case a.c == nil:
-		return errors.New("mortarmq: the app has no client: give NewApp one")
+		return errNoClient
 	case len(a.routes) == 0:
 		return errors.New("mortarmq: the app handles no task: call Handle of a task first")
 	case opt.Sample < 0:
@@ -335,7 +335,7 @@ func (c *check) replay(ctx context.Context, queue string, w *api.Workflow) check
 
 // outcome judges a dry run that has ended with err.
 func (r *run) outcome(err error) checkreport.Result {
-	result := checkreport.Result{Patches: append(r.replay.TakeUnsaved(), r.page.Patches...), Retired: r.app.routes[r.task].RetiredPatches.list()}
+	result := checkreport.Result{Patches: append(r.replay.TakeUnsaved(), r.page.Patches...), Retired: r.route.RetiredPatches.list()}
 	result.RetiredCalls = r.retiredInUse()
 	d := divergenceIn(err)
 	switch {

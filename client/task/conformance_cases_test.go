@@ -46,6 +46,8 @@ var (
 		"effect": "", "reach_queue": "", "reach": "", "status": "job value timeout", "children": "job", "runs": "job", "search": "finds",
 		"pause": "", "resume": "", "queue_info": "", "purge_dead": "", "health": "", "stream": "job state", "follow": "job",
 		"limit": "value", "limits": "", "set_limit": "value", "remove_limit": "", "clear_debt": "", "pause_key": "", "resume_key": "",
+		"subscribe": "options do kinds without_sync", "other_app": "subscribes", "owner": "value", "start_worker": "", "emit": "options", "emit_raw": "options",
+		"lag": "value", "dead_events": "value", "retry_dead": "value", "retry_now": "value", "pause_subscriber": "", "resume_subscriber": "",
 	}
 )
 
@@ -62,7 +64,14 @@ type conformanceCase struct {
 	Edition        string
 	Without        caseRules
 	ReleasedEngine bool `yaml:"released_engine"`
-	App            struct {
+	Topic          struct {
+		Retention string
+		Kinds     []string
+		Nullable  bool
+	}
+	App struct {
+		Name             string
+		FormerNames      []string `yaml:"former_names"`
 		History, Version string
 		CaptureLogs      *slog.Level `yaml:"capture_logs"`
 		Defaults         caseTask
@@ -149,6 +158,11 @@ type caseOptions struct {
 	AtMostOnce *bool `yaml:"at_most_once"`
 	Numbered   bool
 	Metered    bool
+
+	Start, Order  string
+	IgnoreUnknown string   `yaml:"ignore_unknown"`
+	SharedWith    []string `yaml:"shared_with"`
+	Concurrency   int
 }
 
 // ofPublish puts the prefix before the name of a queue.
@@ -267,6 +281,11 @@ type caseEvent struct {
 	Finds        []string
 
 	FollowRetries bool `yaml:"follow_retries"`
+
+	Do          []statement
+	Kinds       []string
+	Subscribes  string
+	WithoutSync bool `yaml:"without_sync"`
 }
 
 func (e *caseEvent) UnmarshalYAML(n *yaml.Node) error {

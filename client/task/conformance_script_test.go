@@ -77,6 +77,7 @@ func (r scriptRun) variable(name string) any {
 		variables["error_type"], variables["error_message"] = failed.Type, failed.Message
 		variables["outcome_unknown"] = failed.OutcomeUnknown
 	}
+	variables["event_id"] = task.EventID(r.ctx)
 	begun, _ := r.ended.Begun()
 	variables["ended_begun"] = recode[any](begun)
 	if r.args.Order != nil {

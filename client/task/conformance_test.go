@@ -11,6 +11,7 @@ import (
 	"log/slog"
 	"maps"
 	"os"
+	"path"
 	"reflect"
 	"regexp"
 	"slices"
@@ -43,18 +44,22 @@ func TestConformance(t *testing.T) {
 			prefix := fmt.Sprintf("case%d-", number)
 			for backend, c := range clients {
 				t.Run(fmt.Sprintf("%s: %s/%s", strings.TrimSuffix(file.Name(), ".yaml"), name, backend), func(t *testing.T) {
-					for _, need := range given.Needs {
-						if lacking, ok := features[need]; !ok {
-							t.Fatalf("unknown feature %q", need)
-						} else if lacking.include(backend) {
-							t.Skip("it lacks", need)
-						}
-					}
+					skipUnlessSupported(t, &given, features, backend)
 					testtime.OneIn(t, 5)
 					t.Parallel()
 					newWorld(t, &given, c, prefix).play(backend)
 				})
 			}
+		}
+	}
+}
+
+func skipUnlessSupported(t *testing.T, given *conformanceCase, features map[string]places, backend string) {
+	for _, need := range given.Needs {
+		if lacking, ok := features[need]; !ok {
+			t.Fatalf("unknown feature %q", need)
+		} else if lacking.include(backend) {
+			t.Skip("it lacks", need)
 		}
 	}
 }
@@ -88,6 +93,7 @@ type world struct {
 	tested   []*caseJob            // the jobs of the fake
 	readers  map[string]caseReader // of follow, by label
 	asked    map[string]string     // the ids of questions, by label
+	events   caseTopic             // nil unless the case is about subscribers
 
 	mu      sync.Mutex
 	effects []string
@@ -133,6 +139,7 @@ func (w *world) deploy(tasks map[string]caseTask, version string) {
 	}
 	opt := task.AppOptions{
 		Strict: given.Strict, History: caseDuration(given.App.History), Version: cmp.Or(version, given.App.Version), Logger: w.logger,
+		Name: given.App.Name, FormerNames: given.App.FormerNames,
 		CheckReplay: given.CheckReplay, Edition: w.edition, Without: given.Without.joined(),
 		Queues: map[string]client.Settings{prefix + "main": {"delivery_max_attempts": "1", "retry_backoff_base_ms": "0"}},
 	}
@@ -212,10 +219,10 @@ func sendTenant(_ string, next task.Publisher) task.Publisher {
 func (w *world) watchRun(_ string, next client.Handler) client.Handler {
 	return func(ctx context.Context, d *client.Delivery) error {
 		if err := next(ctx, d); err != nil {
-			w.addEffect(d.Task() + " failed")
+			w.addEffect(path.Base(d.Task()) + " failed")
 			return err
 		}
-		w.addEffect(d.Task() + " returned")
+		w.addEffect(path.Base(d.Task()) + " returned")
 		return nil
 	}
 }
@@ -324,7 +331,7 @@ func (w *world) happen(e *caseEvent) error {
 	case "effects":
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		w.wantEqual(w.effects, e.subject)
+		w.wantEqual(w.effects, w.withFirstEffect(e.subject))
 	case "counts":
 		w.mu.Lock()
 		defer w.mu.Unlock()
@@ -464,7 +471,7 @@ func (w *world) happenAtBroker(e *caseEvent) (err error) {
 		}
 		w.wantFields(settings, e.subject)
 	default:
-		w.t.Fatalf("line %d: %s is not implemented", w.line, e.verb)
+		return w.events.happen(e)
 	}
 	return err
 }

@@ -45,7 +45,7 @@ func (t *definition) publish(ctx context.Context, app *App, args pointer, opt *P
 		return untypedJob{}, err
 	}
 	queue := cmp.Or(opt.Queue, t.opt.Queue)
-	publish := app.publisher(queue)
+	publish := app.publisher(destination{name: queue})
 	if opt.Outbox != nil {
 		// An older broker would refuse the row for AppOptions.History, so that
 		// is left to the queue's first worker.
@@ -59,7 +59,7 @@ func (t *definition) publish(ctx context.Context, app *App, args pointer, opt *P
 }
 
 func (t *definition) strictness(app *App) strictness {
-	return strictness{app, t.name, resolveRules(&app.opt, &t.opt)}
+	return strictness{app, kindTask, t.name, resolveRules(&app.opt, &t.opt)}
 }
 
 func (t *definition) message(app *App, args pointer, opt *PublishOptions) (client.Message, error) {

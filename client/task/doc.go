@@ -46,6 +46,15 @@
 // Write adds a chunk to the job's stream, such as a token of a model. Programs
 // read it with Job.Stream, and browsers from Job.StreamURL.
 //
+// An event is published once to a Topic, and reaches each of its subscribers.
+// They share the app's Work, Sync and middleware:
+//
+//	var Orders = task.DefineTopic[Order]("orders", task.TopicOptions{})
+//	var Billing = task.DefineSubscriber[Order](Orders, "billing", task.SubscriberOptions{Start: task.StartEarliest})
+//
+//	id, err := Orders.Publish(ctx, app, Order{Number: 17}, task.EventOptions{})
+//	Billing.Handle(app, func(ctx context.Context, o Order) error { return bill(ctx, o) })
+//
 // The package has no worker loop of its own: the guarantees of package client
 // hold, and its errors such as Reject and RetryAfter work in a task. It cannot
 // stop a function that ignores its context; client.WorkerOptions.HandlerMax

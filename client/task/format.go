@@ -66,6 +66,9 @@ func (r *run) requireFormat(ctx context.Context) error {
 
 // requireFacts fails if the run cannot make a call that depends on its facts.
 func (r *run) requireFacts(ctx context.Context, what string) error {
+	if err := r.refuseInSubscriber(what); err != nil {
+		return err
+	}
 	if !r.isChecked {
 		return mistakef(`mortarmq: %s needs an Edition or CheckReplay: use Edition: "0.9"`, what)
 	}

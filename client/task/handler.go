@@ -141,7 +141,7 @@ func (r *run) watchStranded(failure *StepFailed, idle time.Duration) {
 		idle += strandedPause
 		err := fmt.Errorf("%w; a goroutine got that error, and the function has made no call for %v: "+
 			"if it waits for that goroutine, use errgroup.WithContext, and otherwise move its slow code into a step", failure, idle)
-		if idle > cmp.Or(r.app.routes[r.task].Timeout, strandedMax) {
+		if idle > cmp.Or(r.route.Timeout, strandedMax) {
 			_ = r.endWith(r.giveUp(r.ctx, err))
 			return
 		}

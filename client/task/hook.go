@@ -43,7 +43,7 @@ func (a *App) hookText(h Hook, inheritsKey bool) string {
 
 // hasHook reports whether the run's task declares one, or its job carries one.
 func (r *run) hasHook() bool {
-	if declared := r.app.routes[r.task]; declared.OnDead != nil || declared.OnCancel != nil {
+	if declared := r.route; declared.OnDead != nil || declared.OnCancel != nil {
 		return true
 	}
 	if r.delivery == nil {
@@ -56,7 +56,7 @@ func (r *run) hasHook() bool {
 // warnOfMissingHooks tells a worker that the publisher has another declaration
 // of the task. Hooks travel with the job, so the worker's own have no effect.
 func (r *run) warnOfMissingHooks() {
-	d, declared := r.delivery, r.app.routes[r.task]
+	d, declared := r.delivery, r.route
 	if declared.OnDead == nil && declared.OnCancel == nil {
 		return
 	}

@@ -15,18 +15,21 @@ type appAccess = unexported.Access[appInternals]
 type appInternals struct{ a *App }
 
 // Simulate declares what Work would, with paused schedules, and returns the
-// queues of the app's tasks. beforeChange may then delay or reject each change
-// of a workflow. log is used unless the app has its own logger.
+// names of the app's queues and subscribers. beforeChange may then delay or
+// reject each change of a workflow. log is used unless the app has a logger.
 func (x appInternals) Simulate(ctx context.Context, c *client.Client, log *slog.Logger, beforeChange func(context.Context, request) error) ([]string, error) {
 	a := x.a
-	if a.c != c || len(a.routes) == 0 {
-		return nil, errors.New("create the app with the simulation's Client, and call Handle of its tasks first")
+	if a.c != c || len(a.routes)+len(a.subscriptions) == 0 {
+		return nil, errors.New("create the app with the simulation's Client, and call Handle of its tasks or subscribers first")
 	}
 	a.beforeChange = beforeChange
 	if a.opt.Logger == nil {
 		a.opt.Logger = log
 	}
-	queues := a.taskQueues()
+	queues, subscriptions, err := a.selectWork(nil)
+	if err != nil {
+		return nil, err
+	}
 	for _, queue := range queues {
 		if err := a.declare(ctx, queue, false); err != nil {
 			return nil, err
@@ -40,7 +43,33 @@ func (x appInternals) Simulate(ctx context.Context, c *client.Client, log *slog.
 			return nil, err
 		}
 	}
+	if err := a.prepareTopics(ctx, subscriptions); err != nil {
+		return nil, err
+	}
+	for _, s := range subscriptions {
+		if err := s.prepare(ctx, new(knownTopic)); err != nil {
+			return nil, err
+		}
+		queues = append(queues, s.name)
+	}
 	return queues, nil
+}
+
+// Source returns the topic and the group behind a name from Simulate. The group
+// of a queue is "".
+func (x appInternals) Source(name string) (topic, group string) {
+	if s := x.a.subscriptions[name]; s != nil {
+		return s.topic.name, s.name
+	}
+	return name, ""
+}
+
+// Handler is App.Handler for any name from Simulate.
+func (x appInternals) Handler(name string) client.Handler {
+	if s := x.a.subscriptions[name]; s != nil {
+		return x.a.handlerOf(s.runOf)
+	}
+	return x.a.Handler(name)
 }
 
 // IsHook reports whether the app handles a task as a hook.

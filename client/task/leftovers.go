@@ -92,5 +92,5 @@ func (a *App) hasMade(s *api.Schedule) bool {
 			owner = h.Value
 		}
 	}
-	return owner == a.opt.Name && looksDeclared(s.Name, s.Task, s.Value)
+	return a.isCalled(owner) && looksDeclared(s.Name, s.Task, s.Value)
 }

@@ -53,6 +53,9 @@ func (r *run) attrs() []slog.Attr {
 	if r.delivery != nil {
 		job = r.delivery.JobID()
 	}
+	if r.kind == kindSubscriber {
+		return []slog.Attr{slog.String("subscriber", r.task), slog.String("event", r.eventID), slog.String("job", job)}
+	}
 	return []slog.Attr{slog.String("queue", r.queue), slog.String("task", r.task), slog.String("job", job)}
 }
 

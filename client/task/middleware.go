@@ -18,6 +18,9 @@ import (
 type Publisher func(context.Context, client.Message) (client.Result, error)
 
 // Middleware wraps each publish and each run of an App. A field may be nil.
+//
+// For an event, queue is its topic. Its message has no Task, and in a run
+// Delivery.Task is the name of the subscriber, such as "orders/billing".
 type Middleware struct {
 	// Publish may change the message, or refuse it by not calling next.
 	Publish func(queue string, next Publisher) Publisher
@@ -74,13 +77,16 @@ func (t tracing) run(queue string, next client.Handler) client.Handler {
 }
 
 func (t tracing) start(ctx context.Context, kind trace.SpanKind, operation, queue, task string) (context.Context, trace.Span) {
-	return t.tracer.Start(ctx, operation+" "+queue, trace.WithSpanKind(kind), trace.WithAttributes(
+	attributes := []attribute.KeyValue{
 		attribute.String("messaging.system", "mortarmq"),
 		attribute.String("messaging.operation.type", operation),
 		attribute.String("messaging.operation.name", operation),
 		attribute.String("messaging.destination.name", queue),
-		attribute.String("mortarmq.task", task),
-	))
+	}
+	if task != "" { // the publish of an event has none
+		attributes = append(attributes, attribute.String("mortarmq.task", task))
+	}
+	return t.tracer.Start(ctx, operation+" "+queue, trace.WithSpanKind(kind), trace.WithAttributes(attributes...))
 }
 
 // tracerKey is in the context of a run that is traced.

@@ -24,7 +24,7 @@ type recordedStart struct {
 	version uint32 // of the status, or 0 if none was sent
 }
 
-func (r *run) isAtMostOnce() bool { return isOn(r.app.routes[r.task].AtMostOnce) }
+func (r *run) isAtMostOnce() bool { return isOn(r.route.AtMostOnce) }
 
 // recordStart precedes the middleware. Its error settles the job.
 func (r *run) recordStart(ctx context.Context) error {

@@ -113,7 +113,10 @@ func (o Outbox) insert(ctx context.Context, queue string, spec api.TopicSpec, m 
 	}
 
 	optionsJSON, _ := json.Marshal(options) // both have only plain values
-	specJSON, _ := json.Marshal(spec)
+	specJSON, _ := json.Marshal(struct {
+		Queue bool `json:"queue"` // also if it is false, because the relay's default is a queue
+		api.TopicSpec
+	}{spec.Queue, spec})
 	return o(ctx, insertRow, queue, key, value, string(optionsJSON), string(specJSON))
 }
 

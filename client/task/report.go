@@ -65,7 +65,7 @@ func (r *run) reportOnce(ctx context.Context, text string, err error) {
 // reportExtraAttempt says, once for each task, that a job has more attempts
 // than the task now declares. A hotfix may have been meant to stop it.
 func (r *run) reportExtraAttempt(ctx context.Context) {
-	d, declared := r.delivery, r.app.routes[r.task].Attempts
+	d, declared := r.delivery, r.route.Attempts
 	if declared <= 0 || d.Failures() < declared || !r.app.warned.add(r.app.currentName(r.task), "an extra attempt") {
 		return
 	}

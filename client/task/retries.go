@@ -28,7 +28,7 @@ const retryDelayMax = 24 * time.Hour
 
 // isUnlisted reports whether Options.RetryOn makes err final.
 func (r *run) isUnlisted(err error, hasTimedOut bool) bool {
-	listed := r.app.routes[r.task].RetryOn
+	listed := r.route.RetryOn
 	if listed == nil || listed == AllErrors || errors.As(err, new(settler)) {
 		return false
 	}

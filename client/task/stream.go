@@ -52,6 +52,9 @@ func Write(ctx context.Context, value any) error {
 	if r == nil {
 		return nil
 	}
+	if err := r.refuseInSubscriber("Write"); err != nil {
+		return err
+	}
 	text, err := encodeAny(r.strictness, "a chunk", value)
 	if err := cmp.Or(err, checkSize(text, r.sizeLimit(ctx, text, wire.MaxChunk, wire.MaxLargeChunk))); err != nil {
 		return client.Reject(fmt.Errorf("a chunk cannot be written: %w", err))

@@ -13,9 +13,17 @@ const warnedPlacesMax = 1024
 // strictness tells a task's user of what would go wrong silently.
 type strictness struct {
 	app   *App
-	task  string
+	kind  string // kindTask or one of its kin
+	task  string // or the name of the topic or subscriber
 	rules Rule
 }
+
+// The kinds of definitions, as messages name them.
+const (
+	kindTask       = "task"
+	kindTopic      = "topic"
+	kindSubscriber = "subscriber"
+)
 
 func (s strictness) isStrict() bool { return s.rules.has(RuleStrict) }
 
@@ -26,7 +34,7 @@ func (s strictness) advises(rule Rule) bool {
 }
 
 func (s strictness) describe(place string, problem error) error {
-	return fmt.Errorf("task %s: %s: %w", s.task, place, problem)
+	return fmt.Errorf("%s %s: %s: %w", s.kind, s.task, place, problem)
 }
 
 // tell returns an error if the task is strict, and otherwise warns. It does

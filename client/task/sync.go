@@ -21,7 +21,11 @@ import (
 // appHeader has AppOptions.Name in a schedule.
 const appHeader = "mortarmq-app"
 
-const historySetting = "history_ms"
+const (
+	historySetting   = "history_ms"
+	retentionSetting = "retention_ms"
+	settledSetting   = "retention_settled"
+)
 
 // SyncOptions configure App.Sync.
 type SyncOptions struct {
@@ -33,12 +37,23 @@ type SyncOptions struct {
 // Sync overwrites the broker's settings and schedules with those that the app
 // declares. Call it once in a deploy, and not at each start: that would undo an
 // operator's emergency limit. It needs the rights operate and publish.
+//
+// It also creates new subscribers, so that they miss no event, and applies
+// changed retries and a changed retention. It never removes a subscriber.
 func (a *App) Sync(ctx context.Context, opt SyncOptions) error {
 	if opt.Prune && a.opt.Name == "" {
 		return errors.New("mortarmq: Prune needs AppOptions.Name, to tell this app's schedules from others")
 	}
+	if err := a.checkTopicNames(); err != nil {
+		return err
+	}
 	for _, queue := range a.knownQueues() {
 		if err := a.declare(ctx, queue, true); err != nil {
+			return err
+		}
+	}
+	for _, topic := range slices.Sorted(maps.Keys(a.topics)) {
+		if err := a.syncTopic(ctx, topic); err != nil {
 			return err
 		}
 	}
@@ -60,7 +75,7 @@ func (a *App) declare(ctx context.Context, queue string, overwrite bool) error {
 		}
 		return nil
 	}
-	if err := check("the settings", a.declareSettings(ctx, queue, overwrite)); err != nil {
+	if err := check("the settings", a.declareSettings(ctx, destination{name: queue}, overwrite)); err != nil {
 		return err
 	}
 	for name, r := range a.routes {
@@ -74,13 +89,51 @@ func (a *App) declare(ctx context.Context, queue string, overwrite bool) error {
 	return nil
 }
 
+// checkTopicNames fails if the app has a queue with the name of a topic or of a
+// subscriber. The default group of such a queue would get every event as a job.
+func (a *App) checkTopicNames() error {
+	for _, queue := range a.knownQueues() {
+		if a.topics[queue] != nil || a.subscriptions[queue] != nil {
+			return fmt.Errorf("mortarmq: the app has both a queue and a topic or subscriber named %q: rename one of them", queue)
+		}
+	}
+	return nil
+}
+
+func (a *App) syncTopic(ctx context.Context, topic string) error {
+	if a.c == nil {
+		return errNoClient
+	}
+	if err := a.declareSettings(ctx, destination{topic, true, a.topics[topic]}, true); err != nil {
+		return fmt.Errorf("declaring topic %q: %w", topic, err)
+	}
+	for _, s := range a.subscriptionsOf(topic) {
+		if err := s.sync(ctx); err != nil {
+			return err
+		}
+	}
+	a.reviewTopic(ctx, topic)
+	return nil
+}
+
 func (o Options) isScheduledIn(queue string) bool {
 	return o.Queue == queue && (o.Cron != "" || o.Every != 0)
 }
 
-// settings returns those that the app declares for a queue.
-func (a *App) settings(queue string) client.Settings {
-	settings := client.Settings{}
+// destination is a queue or a topic, which the app creates if it is missing.
+type destination struct {
+	name     string
+	isTopic  bool
+	settings client.Settings // of a topic. AppOptions has those of a queue
+}
+
+// settings returns a copy of those that the app declares for a queue or topic.
+func (a *App) settings(of destination) client.Settings {
+	queue, settings := of.name, client.Settings{}
+	if of.isTopic {
+		maps.Copy(settings, of.settings)
+		return settings
+	}
 	if a.opt.History != 0 {
 		settings[historySetting] = fmt.Sprint(a.opt.History.Milliseconds())
 	}
@@ -125,8 +178,19 @@ func (a *App) queueSpec(declared client.Settings) api.TopicSpec {
 	return api.TopicSpec{Queue: true, Settings: settings}
 }
 
-func (a *App) create(ctx context.Context, queue string) (made api.Declared, err error) {
-	spec := a.queueSpec(a.settings(queue))
+// topicSpec returns what a new topic gets. It keeps finished events for a
+// replay, even if the broker's default is to remove them.
+func topicSpec(declared client.Settings) api.TopicSpec {
+	settings := api.SettingValues{settledSetting: "0"}
+	maps.Copy(settings, declared)
+	return api.TopicSpec{Partitions: 1, Settings: settings}
+}
+
+func (a *App) create(ctx context.Context, to destination) (made api.Declared, err error) {
+	queue, spec := to.name, a.queueSpec(a.settings(to))
+	if to.isTopic {
+		spec = topicSpec(to.settings)
+	}
 	err = a.sendSettings(queue, spec.Settings, func() error {
 		made, err = endpoint.Call(ctx, unexported.Of(a.c), endpoint.CreateTopic, endpoint.At(queue).WithBody(spec))
 		return err
@@ -134,8 +198,9 @@ func (a *App) create(ctx context.Context, queue string) (made api.Declared, err 
 	return made, err
 }
 
-func (a *App) declareSettings(ctx context.Context, queue string, overwrite bool) error {
-	found, err := a.create(ctx, queue)
+func (a *App) declareSettings(ctx context.Context, to destination, overwrite bool) error {
+	queue := to.name
+	found, err := a.create(ctx, to)
 	if errors.Is(err, client.ErrNotPermitted) {
 		// A queue that exists needs no right to create it.
 		if q, missing := a.c.Queue(ctx, queue); missing == nil {
@@ -146,7 +211,7 @@ func (a *App) declareSettings(ctx context.Context, queue string, overwrite bool)
 		return err
 	}
 	changes := client.Settings{}
-	for name, value := range a.settings(queue) {
+	for name, value := range a.settings(to) {
 		isSet := slices.ContainsFunc(found.Settings, func(s api.Setting) bool { return s.Name == name && s.Source != "default" })
 		switch {
 		case overwrite || !isSet:
@@ -232,7 +297,7 @@ func (a *App) pruneQueue(ctx context.Context, queue string) error {
 		return nil // then the app has made none there
 	}
 	for _, s := range schedules {
-		isOwn := slices.Contains(s.Headers, api.Header{Name: appHeader, Value: a.opt.Name})
+		isOwn := slices.ContainsFunc(s.Headers, func(h api.Header) bool { return h.Name == appHeader && a.isCalled(h.Value) })
 		if !isOwn || a.routes[s.Name].isScheduledIn(queue) {
 			continue
 		}

@@ -73,7 +73,11 @@ func UUID(ctx context.Context, name string) string {
 
 func uuid5(name string) string {
 	id := sha1.Sum([]byte(urlNamespace + name))
-	id[6], id[8] = id[6]&0x0f|0x50, id[8]&0x3f|0x80 // the version and the variant
+	return formatUUID(id[:], 5)
+}
+
+func formatUUID(id []byte, version byte) string {
+	id[6], id[8] = id[6]&0x0f|version<<4, id[8]&0x3f|0x80 // the version and the variant
 	return fmt.Sprintf("%x-%x-%x-%x-%x", id[:4], id[4:6], id[6:8], id[8:10], id[10:16])
 }
 
@@ -134,6 +138,9 @@ func (t *definition) restart(ctx context.Context, args pointer) error {
 	r, c := runOf(ctx), &call{name: "Restart"}
 	if r == nil {
 		return errNoJob(c.name)
+	}
+	if err := r.refuseInSubscriber(c.name); err != nil {
+		return err
 	}
 	value, err := encodeArgs(r.strictness, args)
 	if t.isHook() || t.name != r.task {

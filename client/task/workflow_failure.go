@@ -281,7 +281,7 @@ func (r *run) rejects(ctx context.Context, err error) bool {
 	if err == nil || ctx.Err() != nil || r.wasStopped.Load() || errors.As(err, new(settler)) {
 		return false
 	}
-	return isAny(err, r.app.routes[r.task].RejectOn)
+	return isAny(err, r.route.RejectOn)
 }
 
 // isAny is errors.Is for targets that may be joined.

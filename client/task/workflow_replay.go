@@ -57,6 +57,9 @@ func Patched(ctx context.Context, name string) bool {
 	if r == nil {
 		return true
 	}
+	if r.refuseInSubscriber(name) != nil {
+		return false
+	}
 	err := wire.CheckStepName([]byte(name))
 	if step := ctx.Value(stepKey{}); step != nil {
 		err = fmt.Errorf("it is inside step %q, which a later run skips: move it out", step)
@@ -72,8 +75,8 @@ func Patched(ctx context.Context, name string) bool {
 
 // requireCheck ends a run that uses a function without CheckReplay.
 func (r *run) requireCheck(function string) error {
-	if r.isChecked {
-		return nil
+	if err := r.refuseInSubscriber(function); err != nil || r.isChecked {
+		return err
 	}
 	return r.endWith(r.judge(mistakef("mortarmq: %s: %w", function, errUnchecked)))
 }
@@ -94,7 +97,7 @@ func (p PatchNames) list() []string {
 
 // beginReplay follows load. rerun may be nil.
 func (r *run) beginReplay(rerun replay.Rerun) {
-	route := r.app.routes[r.task]
+	route := r.route
 	retired := route.RetiredPatches.list()
 	// Without the second part, the deploy that adds both a patch and the check
 	// would let its old workers mix the two paths.

@@ -30,7 +30,9 @@ const (
 // run is one call of a task's function.
 type run struct {
 	strictness
+	route        route // the zero value if the app lacks the task
 	queue        string
+	eventID      string // of a subscriber's single event
 	id           string // of the workflow
 	restarts     uint32
 	delivery     *client.Delivery // nil in Task.Test
@@ -160,9 +162,14 @@ func errNoJob(name string) error {
 }
 
 func (a *App) newRun(queue, task, id string, s store) *run {
-	r := &run{strictness: a.strictness(a.currentName(task)), queue: queue, id: id, store: s, page: new(api.Steps), ending: make(chan struct{}, 1)}
+	task = a.currentName(task)
+	return a.strictness(task).newRun(a.routes[task], queue, id, s)
+}
+
+func (s strictness) newRun(route route, queue, id string, store store) *run {
+	r := &run{strictness: s, route: route, queue: queue, id: id, store: store, page: new(api.Steps), ending: make(chan struct{}, 1)}
 	r.idle.L, r.usage = &r.mu, new(usage)
-	r.retired = a.routes[r.task].retired
+	r.retired = route.retired
 	return r
 }
 
@@ -199,8 +206,8 @@ func (r *run) handler(f function) client.Handler {
 // call turns a panic and a timeout into errors, which middleware can see.
 func (r *run) call(ctx context.Context, f function) ([]byte, error) {
 	r.ctx = ctx
-	if route := r.app.routes[r.task]; route.Timeout != 0 {
-		r.timeout = newRunTimeout(ctx, &r.timeoutClock, r.strictness, route.Options, len(r.facts.byStep) > 0)
+	if r.route.Timeout != 0 {
+		r.timeout = newRunTimeout(ctx, &r.timeoutClock, r.strictness, r.route.Options, len(r.facts.byStep) > 0)
 		defer r.timeout.ctx.stop()
 		r.ctx = r.timeout.ctx
 	}
@@ -261,7 +268,7 @@ func (r *run) setResult(result any) {
 
 // withTimeout names the timeout if that has passed.
 func (r *run) withTimeout(err error) error {
-	if timeout := r.app.routes[r.task].Timeout; timeout != 0 && r.ctx.Err() == context.DeadlineExceeded {
+	if timeout := r.route.Timeout; timeout != 0 && r.ctx.Err() == context.DeadlineExceeded {
 		return fmt.Errorf("timed out after %v: %w", timeout, err)
 	}
 	return err
@@ -282,6 +289,9 @@ func recovering[T any](ctx context.Context, f func(context.Context) (T, error)) 
 func (r *run) step(ctx context.Context, c *call, take func(*api.Step) (*api.Step, error)) (step *api.Step, err error) {
 	if r == nil {
 		return nil, errNoJob(c.name)
+	}
+	if err := r.refuseInSubscriber(c.name); err != nil {
+		return nil, err
 	}
 	if c.kind != api.StepValue {
 		if err := r.admitWait(c.name); err != nil {
@@ -346,6 +356,16 @@ func (r *run) step(ctx context.Context, c *call, take func(*api.Step) (*api.Step
 		return nil, r.endWith(replay.ErrNotRun)
 	}
 	return step, r.storeDeferredStatus(ctx, false)
+}
+
+// refuseInSubscriber ends the run of a subscriber that makes a call of a
+// workflow, because the broker saves those only for the jobs of a queue.
+func (r *run) refuseInSubscriber(call string) error {
+	if r.kind != kindSubscriber {
+		return nil
+	}
+	return r.endWith(client.Reject(fmt.Errorf("mortarmq: %q is refused, because a subscriber cannot have steps, waits, children, a status or a stream: "+
+		"publish a task instead, with an ID that contains its purpose and the EventID", call)))
 }
 
 // awaitTurn waits for the replay, unless begin is going to refuse the call.
@@ -577,6 +597,9 @@ func (r *run) send(ctx context.Context, req request) (*api.Step, error) {
 // change changes the workflow. An answer after which the function must not go
 // on ends the run.
 func (r *run) change(ctx context.Context, req request) (none workflow.Outcome, _ error) {
+	if err := r.refuseInSubscriber(req.Name); err != nil {
+		return none, err
+	}
 	if req.Action != wire.WorkflowWrite { // for which the function does not wait
 		defer r.waitForBroker()()
 	}

@@ -180,7 +180,7 @@ func (r *run) leaveSignals(ctx context.Context) error {
 	if !r.expectsSignals.Load() {
 		return nil // and so other jobs save the request
 	}
-	if r.app.routes[r.task].RestartForSignals {
+	if r.route.RestartForSignals {
 		_, err := r.send(ctx, request{Action: wire.WorkflowRestartForSignals})
 		if err != nil || r.hasTakenSignal.Load() {
 			return err

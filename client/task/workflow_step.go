@@ -346,7 +346,7 @@ func (s *stepCall) fail(ctx context.Context) (*api.Step, error) {
 	hasRunTimedOut := r.ctx.Err() != nil
 	req.Last = req.Last || r.isUnlisted(cause, hasRunTimedOut || s.hasTimedOut)
 	if hasRunTimedOut {
-		req.Error = api.StepError{Type: timeoutType, Message: fmt.Sprintf("timed out after %v in step %q: %v", r.app.routes[r.task].Timeout, s.name, cause)}
+		req.Error = api.StepError{Type: timeoutType, Message: fmt.Sprintf("timed out after %v in step %q: %v", r.route.Timeout, s.name, cause)}
 	} else if s.hasTimedOut {
 		cause = fmt.Errorf("timed out after %v in step %q: %w", s.opt.Timeout, s.name, cause)
 		req.Error = api.StepError{Type: timeoutType, Message: cause.Error()}

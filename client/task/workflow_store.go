@@ -102,7 +102,7 @@ func (b brokerStore) change(running context.Context, req request) workflow.Outco
 	if code, _ := client.CodeOf(o.Err); code != wire.CodeUnknownTopic || req.Action != wire.WorkflowSpawn {
 		return o
 	}
-	if _, err := b.app.create(ctx, req.Queue); err != nil {
+	if _, err := b.app.create(ctx, destination{name: req.Queue}); err != nil {
 		return workflow.Outcome{Err: err}
 	}
 	return unexported.Of(b.app.c).ChangeWorkflows(ctx, []request{req})[0]

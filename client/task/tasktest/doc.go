@@ -20,6 +20,9 @@
 // testing/synctest. So time is virtual, and fakes must not use the network. The
 // app's real handler runs each job. Progress and a job's log are dropped.
 //
+// Each subscriber gets an event as a job of its own. So a crash makes it arrive
+// twice, and other events may overtake it unless the subscriber has an order.
+//
 // # Goroutines
 //
 // A goroutine of a job pauses before it calls a service and before it saves a

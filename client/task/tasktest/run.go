@@ -31,7 +31,7 @@ var verbs = map[wire.WorkflowAction]string{
 // run is one delivery of a job. The worker's turn guards it.
 type run struct {
 	worker *worker
-	queue  string
+	source source
 	job    *client.Delivery
 
 	number     int
@@ -49,7 +49,7 @@ type run struct {
 // runKey has the *run in a job's context, and a nil one within a service.
 type runKey struct{}
 
-func (r *run) id() string     { return r.queue + "/" + r.job.JobID() }
+func (r *run) id() string     { return r.source.name() + "/" + r.job.JobID() }
 func (r *run) String() string { return shorten(r.label) }
 
 func (r *run) start(number int) {
@@ -68,7 +68,7 @@ func (r *run) start(number int) {
 	sim.trace.note("%s runs", r)
 	go func() {
 		defer sim.broker.interrupt()
-		sim.t.call(func() { r.finish(r.app.Handler(r.queue)(r.ctx, r.job)) })
+		sim.t.call(func() { r.finish(unexported.Of(r.app).Handler(r.source.name())(r.ctx, r.job)) })
 	}()
 }
 
@@ -96,7 +96,7 @@ func (r *run) finish(err error) {
 
 func (r *run) lookUp() api.Job {
 	sim := r.worker.sim
-	job, err := sim.Client().Job(sim.t.ctx, r.queue, r.job.JobID(), client.JobOptions{})
+	job, err := sim.Client().Job(sim.t.ctx, r.source.topic, r.job.JobID(), client.JobOptions{Group: r.source.group})
 	sim.t.check(err)
 	return job
 }

@@ -3,6 +3,7 @@
 package tasktest
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -39,10 +40,15 @@ type Simulation struct {
 
 	mu        sync.Mutex
 	app       *task.App
-	queues    []string
+	sources   []source
 	events    []*event
 	isWorking bool // within Run, but outside an event
 }
+
+// source is a queue, or the group of a subscriber.
+type source struct{ topic, group string }
+
+func (s source) name() string { return cmp.Or(s.group, s.topic) }
 
 // event is something that the world outside the workers does.
 type event struct {
@@ -90,24 +96,32 @@ func runPlan(t *testing.T, opt *Options, p plan, scenario func(testing.TB, *Simu
 func (s *Simulation) Client() *client.Client { return s.broker.client }
 
 // Work takes the place of task.App.Work, but returns immediately. Runs that
-// begin later use app, which must already handle its tasks.
+// begin later use app, which must already handle its tasks and subscribers.
 func (s *Simulation) Work(app *task.App) {
-	queues, err := unexported.Of(app).Simulate(s.t.ctx, s.Client(), s.log, beforeChange)
+	names, err := unexported.Of(app).Simulate(s.t.ctx, s.Client(), s.log, beforeChange)
 	s.t.check(err)
 	s.mu.Lock()
-	former := s.queues
-	s.app, s.queues = app, slices.Compact(slices.Sorted(slices.Values(append(queues, former...))))
+	// The jobs of a removed task are still delivered, but nobody reads for a
+	// removed subscriber.
+	former := slices.DeleteFunc(slices.Clone(s.sources), func(old source) bool { return old.group != "" })
+	sources := slices.Clone(former)
+	for _, name := range names {
+		topic, group := unexported.Of(app).Source(name)
+		sources = append(sources, source{topic, group})
+	}
+	slices.SortFunc(sources, func(a, b source) int { return strings.Compare(a.name(), b.name()) })
+	s.app, s.sources = app, slices.Compact(sources)
 	s.mu.Unlock()
 	for _, queue := range former {
-		_, err := s.Client().WakeJobs(s.t.ctx, queue, client.JobSelection{State: api.JobHeld})
+		_, err := s.Client().WakeJobs(s.t.ctx, queue.topic, client.JobSelection{State: api.JobHeld})
 		s.t.check(err)
 	}
 }
 
-func (s *Simulation) deployed() (*task.App, []string) {
+func (s *Simulation) deployed() (*task.App, []source) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.app, s.queues
+	return s.app, s.sources
 }
 
 // Deploy is Eventually for an event named "deploy", which calls Work.

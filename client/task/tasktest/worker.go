@@ -183,17 +183,18 @@ func (w *worker) overtakers() (faults []string) {
 
 // lease lets the broker decide which jobs may start, by all of its rules.
 func (w *worker) lease() {
-	_, queues := w.sim.deployed()
-	for _, queue := range queues {
+	_, sources := w.sim.deployed()
+	for _, from := range sources {
 		if len(w.ready) == readyMax {
 			return
 		}
-		jobs, err := w.sim.Client().Receive(w.sim.t.ctx, queue, client.ReceiveOptions{
-			Max: readyMax - len(w.ready), Lease: client.MaxLease, Anonymous: true, Workflows: true, ChecksReplay: true, HonoursFacts: true,
+		jobs, err := w.sim.Client().Receive(w.sim.t.ctx, from.topic, client.ReceiveOptions{
+			Group: from.group, Max: readyMax - len(w.ready), Lease: client.MaxLease, Anonymous: true, Workflows: true, ChecksReplay: true, HonoursFacts: true,
 		})
 		w.sim.t.check(err)
 		for _, job := range jobs {
-			w.ready = append(w.ready, &run{worker: w, queue: queue, job: job})
+			unexported.Of(job).SetSubscriber(from.group)
+			w.ready = append(w.ready, &run{worker: w, source: from, job: job})
 		}
 	}
 }
@@ -291,7 +292,7 @@ func (w *worker) idle(jobs []api.Job) bool {
 // reports whether there was one. A real worker polls for those.
 func (w *worker) signalCancel(jobs []api.Job) bool {
 	for _, r := range w.running {
-		isCancelled := slices.ContainsFunc(jobs, func(j api.Job) bool { return j.Cancelling && j.Queue == r.queue && j.ID == r.job.JobID() })
+		isCancelled := slices.ContainsFunc(jobs, func(j api.Job) bool { return j.Cancelling && j.Queue == r.source.name() && j.ID == r.job.JobID() })
 		if isCancelled && r.ctx.Err() == nil {
 			r.cancel(client.ErrCancelled)
 			return true
@@ -345,14 +346,16 @@ func (w *worker) sleepUntil(due time.Time) {
 	})
 }
 
+// unfinishedJobs has the name of a subscriber as the queue and the task of each
+// of its events.
 func (w *worker) unfinishedJobs() (jobs []api.Job) {
-	_, queues := w.sim.deployed()
-	for _, queue := range queues {
+	_, sources := w.sim.deployed()
+	for _, from := range sources {
 		for after, more := "", true; more; more = after != "" {
-			page, err := w.sim.Client().Jobs(w.sim.t.ctx, queue, client.JobSelection{}, after, 0)
+			page, err := w.sim.Client().Jobs(w.sim.t.ctx, from.topic, client.JobSelection{Group: from.group}, after, 0)
 			w.sim.t.check(err)
 			for _, job := range page.Items {
-				job.Queue = queue
+				job.Queue, job.Task = from.name(), cmp.Or(from.group, job.Task)
 				jobs = append(jobs, job)
 			}
 			after = page.Next

@@ -1,0 +1,179 @@
+//go:build linux || darwin
+
+package task_test
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"strings"
+	"testing"
+
+	"github.com/mortarmq/mortarmq/broker/brokertest"
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/client/task"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// Goal: subscribers follow the rules that all languages share. The cases need
+// a broker, because Topic.Test keeps no lag and retries nothing.
+func TestConformanceOfSubscribers(t *testing.T) {
+	features := readSuite[places](t, "features.yaml")
+	c := brokertest.Start(t).Client()
+	number := 0
+	for _, file := range []string{"subscribers.yaml"} {
+		for name, given := range readSuite[conformanceCase](t, file) {
+			number++
+			prefix := fmt.Sprintf("case%d-", number)
+			t.Run(name, func(t *testing.T) {
+				skipUnlessSupported(t, &given, features, "broker")
+				if strings.HasPrefix(name, "an event without an id keeps") {
+					t.Skip("the broker does not keep that id yet")
+				}
+				t.Parallel()
+				w := newWorld(t, &given, c, prefix)
+				w.events = newCaseTopic[caseValue](w)
+				if given.Topic.Nullable {
+					w.events = newCaseTopic[*caseValue](w)
+				}
+				w.play("broker")
+			})
+		}
+	}
+}
+
+// caseValue is the type of every event in a case.
+type caseValue struct {
+	Type string `json:"type,omitempty"`
+	ID   int    `json:"id"`
+}
+
+// caseTopic plays the events of a case that are about its topic.
+type caseTopic interface{ happen(*caseEvent) error }
+
+// typedCaseTopic has events of the type caseValue, or a pointer to it.
+type typedCaseTopic[Value any] struct {
+	*world
+	topic       *task.Topic[Value]
+	subscribers map[string]*task.Subscriber[Value]
+}
+
+func newCaseTopic[Value any](w *world) caseTopic {
+	opt := task.TopicOptions{Retention: caseDuration(w.given.Topic.Retention), Kinds: w.given.Topic.Kinds}
+	if opt.Kinds != nil {
+		opt.KindField = "type"
+	}
+	topic := task.DefineTopic[Value](w.prefix+"events", opt)
+	topic.Declare(w.app)
+	return &typedCaseTopic[Value]{w, topic, map[string]*task.Subscriber[Value]{}}
+}
+
+func (w *typedCaseTopic[Value]) happen(e *caseEvent) (err error) {
+	ctx, subscriber, given := w.t.Context(), w.subscribers[e.text], e.Options.ofPublish("")
+	switch e.verb {
+	case "subscribe":
+		if err = w.subscribe(e); err == nil && !e.WithoutSync {
+			err = w.app.Sync(ctx, task.SyncOptions{})
+		}
+	case "other_app":
+		other := task.NewApp(w.c, task.AppOptions{Name: e.text, Logger: slog.New(slog.DiscardHandler)})
+		topic := task.DefineTopic[Value](w.topic.Name(), task.TopicOptions{})
+		task.DefineSubscriber[Value](topic, e.Subscribes, task.SubscriberOptions{Start: task.StartEarliest}).Handle(other, nil)
+		err = other.Sync(ctx, task.SyncOptions{})
+	case "owner":
+		w.wantEqual(must(w.c.Queue(ctx, w.topic.Name())).Attributes["mortarmq-subscriber:"+e.text], e.Value)
+	case "start_worker":
+		w.startWorker()
+	case "emit":
+		_, err = w.topic.Publish(ctx, w.app, recode[Value](e.subject), task.EventOptions{Key: given.Key, ID: given.ID, Headers: given.Headers})
+	case "emit_raw":
+		producer := must(w.c.Producer(ctx, w.topic.Name(), client.ProducerOptions{MustExist: true}))
+		must(producer.Publish(ctx, client.Message{Key: []byte(given.Key), Value: []byte(e.text), Headers: given.Headers}))
+		err = producer.Close(ctx)
+	case "lag":
+		w.workUntilEqual(e, func() any { return must(subscriber.Lag(ctx, w.app)) })
+	case "dead_events":
+		w.workUntilEqual(e, func() any {
+			ids := []string{}
+			for _, event := range must(subscriber.Dead(ctx, w.app)) {
+				ids = append(ids, event.ID)
+			}
+			return ids
+		})
+	case "retry_dead":
+		w.wantEqual(must(subscriber.RetryDead(ctx, w.app, nil)), e.Value)
+	case "retry_now":
+		var count uint64
+		w.workUntilEqual(e, func() any {
+			count += must(subscriber.RetryNow(ctx, w.app))
+			return count
+		})
+	case "pause_subscriber":
+		err = subscriber.Pause(ctx, w.app)
+	case "resume_subscriber":
+		err = subscriber.Resume(ctx, w.app)
+	default:
+		w.t.Fatalf("line %d: %s is not implemented", w.line, e.verb)
+	}
+	return err
+}
+
+func (w *typedCaseTopic[Value]) subscribe(e *caseEvent) (err error) {
+	defer func() {
+		if refusal := recover(); refusal != nil {
+			err = fmt.Errorf("%v", refusal)
+		}
+	}()
+	o, retries := e.Options, e.Options.ofPublish("")
+	subscriber := task.DefineSubscriber[Value](w.topic, e.text, task.SubscriberOptions{
+		Start: cmp.Or(task.Start(o.Start), task.StartEarliest), OrderByKey: o.Order == api.OrderKey,
+		Attempts: retries.Attempts, Backoff: retries.Backoff, BackoffMax: retries.BackoffMax, Timeout: caseDuration(o.Timeout),
+		Kinds: e.Kinds, IgnoreUnknown: o.IgnoreUnknown != "", Concurrency: o.Concurrency, SharedWith: o.SharedWith,
+	})
+	w.subscribers[e.text] = subscriber
+	subscriber.Handle(w.app, func(ctx context.Context, event Value) error {
+		_, err := w.beginEvent(ctx, e.text, event).script(e.Do)
+		return err
+	})
+	return nil
+}
+
+func (w *typedCaseTopic[Value]) beginEvent(ctx context.Context, subscriber string, event Value) scriptRun {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	args := caseArgs{N: recode[caseValue](event).ID}
+	label := fmt.Sprint(subscriber, " ", args.N)
+	w.runs[label]++
+	return scriptRun{world: w.world, ctx: ctx, args: args, run: w.runs[label]}
+}
+
+// workUntilEqual works until look returns the value of a case's event.
+func (w *world) workUntilEqual(e *caseEvent, look func() any) {
+	w.startWorker()
+	var got, want any
+	eventually(func() bool {
+		got = look()
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		want = w.withFirstEffect(e.Value)
+		return fmt.Sprintf("%#v", recode[any](got)) == fmt.Sprintf("%#v", recode[any](want))
+	})
+	w.wantEqual(got, want)
+}
+
+// withFirstEffect replaces $first_effect in a list. The caller holds mu.
+func (w *world) withFirstEffect(want any) any {
+	list, isList := want.([]any)
+	if !isList || len(w.effects) == 0 {
+		return want
+	}
+	replaced := []any{}
+	for _, item := range list {
+		if item == "$first_effect" {
+			item = w.effects[0]
+		}
+		replaced = append(replaced, item)
+	}
+	return replaced
+}

@@ -1,0 +1,168 @@
+package task
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/client/task/internal/roundtrip"
+)
+
+const (
+	eventIDHeader = "mortarmq-event-id"
+	eventPlace    = "event"
+	// skippedKindsMax bounds the unknown kinds that one subscriber logs.
+	skippedKindsMax = 100
+)
+
+// Event is one event of a topic.
+type Event[Value any] struct {
+	Value Value
+	// ID is what EventID returns.
+	ID      string
+	Key     string
+	Headers client.Headers
+
+	_ struct{}
+}
+
+// EventID returns the id of the event that a subscriber is handling, or "". An
+// event can arrive twice, so store this id to recognize a repeat. Unlike the
+// job's id, it survives the retry of a dead event.
+func EventID(ctx context.Context) string {
+	if r := runOf(ctx); r != nil {
+		return r.eventID
+	}
+	return ""
+}
+
+// eventIDOf falls back on the job's id for a publisher without this library.
+func eventIDOf(d *client.Delivery) string {
+	if id := d.Header(eventIDHeader); id != "" {
+		return id
+	}
+	return d.JobID()
+}
+
+var errTombstone = errors.New("it is empty or null, which only a pointer type allows")
+
+func (t *topicDefinition) encode(s strictness, event pointer) ([]byte, error) {
+	wrong := func(err error) error { return fmt.Errorf("mortarmq: an event of topic %q: %w", t.name, err) }
+	if err := validateEvent(event); err != nil {
+		return nil, wrong(err)
+	}
+	value, loss, err := roundtrip.Marshal(event)
+	if err != nil {
+		return nil, wrong(err)
+	}
+	if isTombstone(value) {
+		// A subscriber of the same type would reject null.
+		empty, ok := map[reflect.Kind]string{reflect.Pointer: "null", reflect.Map: "{}", reflect.Slice: "[]"}[t.value.Kind()]
+		if !ok {
+			return nil, wrong(errTombstone)
+		}
+		value = []byte(empty)
+	}
+	if t.kindField != "" && !isTombstone(value) {
+		if _, err := t.kindOf(value); err != nil {
+			return nil, wrong(err)
+		}
+	}
+	if loss != nil {
+		return value, s.tell(eventPlace, loss)
+	}
+	return value, nil
+}
+
+func isTombstone(value []byte) bool {
+	return len(value) == 0 || string(bytes.TrimSpace(value)) == "null"
+}
+
+// validateEvent also finds Validate if the event's type is a pointer.
+func validateEvent(event pointer) error {
+	switch v := reflect.ValueOf(event).Elem(); {
+	case v.Kind() != reflect.Pointer:
+		return validate(event)
+	case v.IsNil():
+		return nil
+	default:
+		return validate(v.Interface())
+	}
+}
+
+var errUnknownKind = errors.New("TopicOptions.Kinds does not list it")
+
+// kindOf returns the kind of an event even if the error is errUnknownKind.
+func (t *topicDefinition) kindOf(value []byte) (string, error) {
+	var fields map[string]json.RawMessage
+	if err := json.Unmarshal(value, &fields); err != nil {
+		return "", err
+	}
+	var kind *string
+	if json.Unmarshal(fields[t.kindField], &kind) != nil || kind == nil {
+		return "", fmt.Errorf("it needs its kind as text in the field %q", t.kindField)
+	}
+	if !slices.Contains(t.kinds, *kind) {
+		return *kind, fmt.Errorf("its kind is %.100q, but %w", *kind, errUnknownKind)
+	}
+	return *kind, nil
+}
+
+// decode reads an event for the subscriber's handler. It reports false, without
+// an error, for an event of a kind that the subscriber skips.
+func (s *subscription) decode(value []byte, into pointer) (isWanted bool, err error) {
+	isWanted, err = s.admit(value)
+	if isWanted && !isTombstone(value) {
+		err = json.Unmarshal(value, into)
+		if err == nil {
+			err = validateEvent(into)
+		}
+	}
+	if err != nil {
+		return false, fmt.Errorf("the event fails validation: %w", err)
+	}
+	return isWanted, nil
+}
+
+// admit decides by the kind of an event whether the subscriber wants it.
+func (s *subscription) admit(value []byte) (bool, error) {
+	if isTombstone(value) && s.value.Kind() != reflect.Pointer {
+		return false, errTombstone
+	}
+	if isTombstone(value) || s.topic.kindField == "" {
+		return true, nil
+	}
+	kind, err := s.topic.kindOf(value)
+	if errors.Is(err, errUnknownKind) && s.opt.IgnoreUnknown {
+		s.reportSkipped(kind)
+		return false, nil
+	}
+	return err == nil && (s.opt.Kinds == nil || slices.Contains(s.opt.Kinds, kind)), err
+}
+
+// reportSkipped logs each unknown kind once, because a subscriber that is older
+// than its publisher would otherwise lose events without a trace.
+func (s *subscription) reportSkipped(kind string) {
+	kind = fmt.Sprintf("%.100s", kind)
+	s.mu.Lock()
+	isNew := len(s.skipped) < skippedKindsMax && !slices.Contains(s.skipped, kind)
+	if isNew {
+		s.skipped = append(s.skipped, kind)
+	}
+	isFull := len(s.skipped) == skippedKindsMax
+	s.mu.Unlock()
+	if !isNew {
+		return
+	}
+	text := "a subscriber skips the events of a kind that its topic does not list. " +
+		"If it should handle them, deploy subscribers before publishers. A replay brings the skipped events back"
+	if isFull {
+		text += ". Further kinds are not logged"
+	}
+	s.app.log().Info(text, "subscriber", s.name, "kind", kind)
+}

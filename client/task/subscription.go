@@ -1,0 +1,273 @@
+package task
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/endpoint"
+	"github.com/mortarmq/mortarmq/internal/shellword"
+	"github.com/mortarmq/mortarmq/internal/unexported"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+const (
+	// A group accepts no shorter backoff except 0, whereas a task does.
+	groupBackoffMin = 100 * time.Millisecond
+	// A worker looks so often for a topic or a group that it may not create.
+	groupPollPeriod = time.Second
+)
+
+// subscription is a subscriber that an App handles. It keeps the subscriber's
+// group at the broker, and runs its events as the jobs of a route.
+type subscription struct {
+	*subscriberDefinition
+	strictness
+	route    route
+	settings map[string]uint64 // of its group
+
+	mu      sync.Mutex
+	skipped []string // the unknown kinds that it has logged
+}
+
+func (d *subscriberDefinition) subscribe(app *App) *subscription {
+	if app.subscriptions[d.name] != nil {
+		panic(fmt.Sprintf("mortarmq: two subscribers are named %q", d.name))
+	}
+	d.topic.declare(app)
+	own := d.opt.ofTask()
+	own.AtMostOnce = new(false) // or the app's default would also turn the retries off
+	own = own.withDefaults(app)
+	s := &subscription{subscriberDefinition: d, strictness: strictness{app, kindSubscriber, d.name, app.rules & eventRules}, settings: retrySettings(own)}
+	s.route = route{Options: Options{Timeout: own.Timeout, RejectOn: own.RejectOn, RetryOn: own.RetryOn}, rules: s.rules}
+	app.subscriptions[d.name] = s
+	return s
+}
+
+// retrySettings returns the settings of a group that retries as o says.
+func retrySettings(o Options) map[string]uint64 {
+	base := max(cmp.Or(o.Backoff, defaultBackoff), groupBackoffMin)
+	// As for a task, the default must not cut a longer backoff short.
+	longest := max(cmp.Or(o.BackoffMax, max(base, defaultBackoffMax)), groupBackoffMin)
+	if o.Backoff == client.NoBackoff {
+		base = 0
+	}
+	return map[string]uint64{
+		"delivery_max_attempts": uint64(max(cmp.Or(o.Attempts, defaultAttempts), 0)), "retry_jitter_percent": defaultJitterPercent,
+		"retry_backoff_base_ms": uint64(base.Milliseconds()), "retry_backoff_max_ms": uint64(longest.Milliseconds()),
+	}
+}
+
+// By default, a subscriber retries an event for about a day.
+const (
+	defaultAttempts      = 32
+	defaultBackoff       = 2 * time.Second
+	defaultBackoffMax    = 75 * time.Minute
+	defaultJitterPercent = 20
+)
+
+// subscriptionsOf returns the app's subscribers of a topic, sorted by name.
+func (a *App) subscriptionsOf(topic string) []*subscription {
+	all := slices.SortedFunc(maps.Values(a.subscriptions), func(a, b *subscription) int { return strings.Compare(a.name, b.name) })
+	return slices.DeleteFunc(all, func(s *subscription) bool { return s.topic.name != topic })
+}
+
+func (s *subscription) handle(f func(ctx context.Context, event pointer) error) {
+	s.route.bind = func(value []byte, _ bool) (function, error) {
+		// It decodes within the call, so that middleware sees a failure.
+		return func(ctx context.Context) ([]byte, error) {
+			event := reflect.New(s.value).Interface()
+			if isWanted, err := s.decode(value, event); !isWanted {
+				return nil, err
+			}
+			return nil, f(ctx, event)
+		}, nil
+	}
+}
+
+// runOf returns the run of a delivered event.
+func (s *subscription) runOf(d *client.Delivery) *run {
+	unexported.Of(d).SetSubscriber(s.name)
+	r := s.newRun(s.route, s.topic.name, d.JobID(), brokerStore{s.app.readerOf(s.topic.name, d), d})
+	r.delivery, r.eventID = d, eventIDOf(d)
+	return r
+}
+
+// test is Topic.Test for one subscriber. It returns the error of each event.
+func (s *subscription) test(ctx context.Context, messages []client.Message) []error {
+	errs := make([]error, len(messages))
+	for i, m := range messages {
+		job := new(testJob)
+		job.run = s.newRun(s.route, s.topic.name, "test", job)
+		job.run.eventID = m.Headers.Get(eventIDHeader)
+		job.run.beginReplay(nil)
+		f, _ := s.route.bind(m.Value, false) // that of a subscriber never fails
+		_, errs[i] = job.run.call(context.WithValue(ctx, runKey{}, job.run), f)
+	}
+	return errs
+}
+
+// work handles events until ctx ends. Its worker may not create the group,
+// because that would get the broker's few attempts and might skip events. So
+// work prepares the group again if an operator deletes it.
+func (s *subscription) work(ctx context.Context, opt client.WorkerOptions, onStart func()) error {
+	opt.Group, opt.OrderByKey, opt.Latest = s.name, s.opt.OrderByKey, false
+	opt.MustExist, opt.GroupMustExist = true, true
+	opt.Slots = min(opt.Slots, cmp.Or(s.opt.Concurrency, opt.Slots))
+	defer s.watchOwner(ctx)()
+
+	var known knownTopic
+	for {
+		err := s.prepare(s.app.asWorker(ctx), &known)
+		if err == nil {
+			err = s.receive(ctx, opt, onStart)
+		}
+		if !errors.Is(err, client.ErrNotFound) {
+			return err
+		}
+		select {
+		case <-time.After(groupPollPeriod):
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+}
+
+func (s *subscription) receive(ctx context.Context, opt client.WorkerOptions, onStart func()) error {
+	w, err := s.app.c.Worker(ctx, s.topic.name, opt)
+	if err != nil {
+		return err
+	}
+	onStart()
+	return s.app.runWorker(ctx, s.name, w, s.app.handlerOf(s.runOf))
+}
+
+// knownTopic is what a worker remembers of its topic.
+type knownTopic struct {
+	id       uint16
+	hadGroup bool // in the topic with that id
+	wasGone  bool // so all events of the present topic are new to the subscriber
+}
+
+// prepare adds the group and the settings that a worker misses. Its error is
+// client.ErrNotFound while the worker has to wait for the topic or the group.
+func (s *subscription) prepare(ctx context.Context, known *knownTopic) error {
+	topic, err := s.app.c.Queue(ctx, s.topic.name)
+	if errors.Is(err, client.ErrNotFound) {
+		known.wasGone = true
+		s.warn("its topic", errors.New("it does not exist, so the worker waits for it"))
+	}
+	if err != nil {
+		return s.explain(err)
+	}
+	start := s.opt.Start
+	if known.wasGone || known.hadGroup && known.id != topic.TopicID {
+		start = StartEarliest
+	}
+	group, err := s.findGroup(ctx, start)
+	if errors.Is(err, errMayNotCreate) {
+		s.warn("its group", errors.New("it does not exist, and this user may not create it, so the worker waits: call App.Sync"))
+		return client.ErrNotFound
+	}
+	if err != nil {
+		return err
+	}
+	if group.Created && known.hadGroup {
+		s.app.log().WarnContext(ctx, "the group of a subscriber was deleted, and is created again", "subscriber", s.name)
+	}
+	*known = knownTopic{id: topic.TopicID, hadGroup: true}
+	s.review(ctx, &group)
+
+	err = s.applySettings(ctx, group.Settings, false)
+	if errors.Is(err, client.ErrNotPermitted) {
+		s.warn("its retries", errors.New("this user may not add them to its group: call App.Sync"))
+		return nil
+	}
+	return err
+}
+
+var errMayNotCreate = errors.New("its group does not exist")
+
+// findGroup creates a missing group, and fails for one with another order.
+func (s *subscription) findGroup(ctx context.Context, start Start) (group api.DeclaredGroup, err error) {
+	order := ""
+	if s.opt.OrderByKey {
+		order = api.OrderKey
+	}
+	group.Group, err = callAbout(ctx, s.app, s.subscriberDefinition, endpoint.Group, endpoint.At(s.name))
+	// A missing group has no topic, so a user of some topics may not see it.
+	if errors.Is(err, client.ErrNotFound) || errors.Is(err, client.ErrNotPermitted) {
+		spec := api.GroupSpec{Order: order, Start: string(start), Settings: api.SettingValues{}}
+		for name, value := range s.settings {
+			spec.Settings[name] = strconv.FormatUint(value, 10)
+		}
+		group, err = callAbout(ctx, s.app, s.subscriberDefinition, endpoint.CreateGroup, endpoint.At(s.topic.name, s.name).WithBody(spec))
+		if errors.Is(err, client.ErrNotPermitted) {
+			err = fmt.Errorf("%w, and %w", err, errMayNotCreate)
+		}
+	}
+	switch {
+	case err != nil:
+		return group, err
+	case group.Order != order:
+		return group, fmt.Errorf("mortarmq: subscriber %s was created with another order, which cannot change: "+
+			"give it a new name, or stop its workers and run: mortarmq groups delete %s", s.name, shellword.Quote(s.name))
+	case group.Created:
+		s.markOwner(ctx) // any mark that is there belongs to a deleted group
+	}
+	return group, nil
+}
+
+// applySettings adds the settings that the group lacks. A worker does not
+// overwrite those that differ, because they may come from an operator, or from
+// the sync of newer code.
+func (s *subscription) applySettings(ctx context.Context, inForce []api.Setting, overwrite bool) error {
+	changes := client.Settings{}
+	for name, value := range s.settings {
+		switch present := settingOf(inForce, name); {
+		case present.Source == "group" && present.Value == value:
+		case present.Source == "group" && !overwrite:
+			s.warn(name, fmt.Errorf("it is %d, but the app declares %d. App.Sync overwrites it", present.Value, value))
+		default:
+			changes[name] = strconv.FormatUint(value, 10)
+		}
+	}
+	if len(changes) == 0 {
+		return nil
+	}
+	if err := s.app.c.SetGroup(ctx, s.name, changes); err != nil {
+		return s.explain(err)
+	}
+	s.app.log().InfoContext(ctx, "the settings of a subscriber were changed", "subscriber", s.name, "settings", changes)
+	return nil
+}
+
+// settingOf returns the zero value for a setting that is not listed.
+func settingOf(settings []api.Setting, name string) api.Setting {
+	if i := slices.IndexFunc(settings, func(s api.Setting) bool { return s.Name == name }); i >= 0 {
+		return settings[i]
+	}
+	return api.Setting{}
+}
+
+// sync creates the group, or overwrites its settings.
+func (s *subscription) sync(ctx context.Context) error {
+	group, err := s.findGroup(ctx, s.opt.Start)
+	if err != nil {
+		return err
+	}
+	if group.Created {
+		s.app.log().InfoContext(ctx, "a subscriber was created", "subscriber", s.name, "stored_events_to_read", group.Lag)
+	}
+	s.review(ctx, &group)
+	return s.applySettings(ctx, group.Settings, true)
+}

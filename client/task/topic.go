@@ -1,0 +1,277 @@
+package task
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+	"strconv"
+	"sync/atomic"
+	"time"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// TopicOptions configure a topic. The zero value works.
+type TopicOptions struct {
+	// Retention is how long the topic keeps an event, even if all subscribers
+	// have handled it. Set it in one service only, usually the publisher.
+	// Default 0: Sync leaves it as it is, and a new topic keeps everything.
+	Retention time.Duration
+	// Settings are further settings by the broker's names, such as
+	// {"dedup_window_ms": "1h"}.
+	Settings client.Settings
+
+	// A topic with several kinds of events lists them in Kinds, such as "paid"
+	// and "refunded". KindField names the field of the JSON that has the kind,
+	// such as "type". An event of any other kind fails validation: see
+	// SubscriberOptions.IgnoreUnknown. Set both or neither.
+	KindField string
+	Kinds     []string
+
+	_ struct{}
+}
+
+// EventOptions configure the publish of one event. The zero value works.
+type EventOptions struct {
+	// Key orders events: a subscriber with OrderByKey gets those of one key one
+	// at a time, in the order of their publishes.
+	Key string
+	// ID is the event's id. Within the topic's dedup_window_ms, a second event
+	// with this ID is not stored. Default: a random UUID.
+	ID string
+	// Headers travel with the event. A subscriber reads them from Current.
+	Headers client.Headers
+	// Outbox inserts the event in a transaction, for a relay to publish. Get it
+	// from InTx.
+	Outbox Outbox
+
+	_ struct{}
+}
+
+// Topic is the definition of a log of events, each of which reaches every
+// subscriber. It is immutable.
+type Topic[Value any] struct{ def topicDefinition }
+
+// DefineTopic returns a topic, usually for a package-level variable. It panics
+// if the name or an option is invalid.
+//
+// An event is a Value as JSON. If Value has a method Validate() error, Publish
+// calls it. Only a pointer type allows a tombstone, which is a nil event.
+func DefineTopic[Value any](name string, opt TopicOptions) *Topic[Value] {
+	t := new(Topic[Value])
+	t.def.init(name, opt, reflect.TypeFor[Value]())
+	return t
+}
+
+// Name returns the topic's name.
+func (t *Topic[Value]) Name() string { return t.def.name }
+
+// Declare makes App.Sync apply the topic's retention and settings. A publisher
+// needs it, whereas Subscriber.Handle declares its topic itself. Call it before
+// the app syncs or works. It panics if the app already has another value for
+// one of the topic's settings.
+func (t *Topic[Value]) Declare(app *App) { t.def.declare(app) }
+
+// Publish publishes an event through app, and returns its id when it is stored.
+// It creates the topic if need be. Its errors are as those of
+// client.Producer.Publish.
+//
+// The app's first publish to the topic also tries to create the subscribers
+// that the app handles. So they get that event even if Work has not started.
+func (t *Topic[Value]) Publish(ctx context.Context, app *App, event Value, opt EventOptions) (id string, err error) {
+	return t.def.publish(ctx, app, &event, &opt)
+}
+
+// Test delivers events to each subscriber of the topic that the app handles,
+// without a broker, so the app needs no client. An event without an ID gets a
+// random one. Test returns the errors of all subscribers.
+//
+// As in Task.Test, an event has one attempt, Middleware is not called, and
+// Current is nil. To test retries and repeats, use package tasktest.
+func (t *Topic[Value]) Test(ctx context.Context, app *App, events ...Event[Value]) error {
+	messages := make([]client.Message, len(events))
+	for i, e := range events {
+		var err error
+		if messages[i], err = t.def.message(app, &e.Value, &EventOptions{Key: e.Key, ID: e.ID, Headers: e.Headers}); err != nil {
+			return err
+		}
+	}
+	return t.def.test(ctx, app, messages)
+}
+
+// topicDefinition is a Topic without its type parameter: see definition.
+type topicDefinition struct {
+	destination
+	kindField string
+	kinds     []string
+	value     reflect.Type
+}
+
+func (t *topicDefinition) init(name string, opt TopicOptions, value reflect.Type) {
+	if err := cmp.Or(wire.CheckTopicName([]byte(name)), opt.validate()); err != nil {
+		panic(fmt.Sprintf("mortarmq: topic %q: %v", name, err))
+	}
+	settings := client.Settings{}
+	maps.Copy(settings, opt.Settings)
+	if opt.Retention != 0 {
+		settings[retentionSetting] = strconv.FormatInt(opt.Retention.Milliseconds(), 10)
+	}
+	*t = topicDefinition{destination{name, true, settings}, opt.KindField, slices.Clone(opt.Kinds), value}
+}
+
+func (o TopicOptions) validate() error {
+	switch {
+	case o.Retention != 0 && o.Retention < time.Millisecond:
+		return errors.New("its Retention must be at least a millisecond, such as 7 * 24 * time.Hour")
+	case o.Retention != 0 && o.Settings[retentionSetting] != "":
+		return errors.New("it has both Retention and the setting retention_ms")
+	case (o.KindField == "") != (len(o.Kinds) == 0):
+		return errors.New("it needs both KindField and Kinds, or neither")
+	}
+	return nil
+}
+
+// declare merges the settings, because the packages of one program may each
+// define the topic with a type of their own.
+func (t *topicDefinition) declare(app *App) {
+	if app.topics[t.name] == nil {
+		app.topics[t.name] = client.Settings{}
+	}
+	for name, value := range t.settings {
+		if other, ok := app.topics[t.name][name]; ok && other != value {
+			panic(fmt.Sprintf("mortarmq: topic %q is declared with %s=%s and with %[2]s=%[4]s", t.name, name, other, value))
+		}
+		app.topics[t.name][name] = value
+	}
+}
+
+// eventRules are the rules that apply to events. The others are about
+// workflows, children and costs.
+const eventRules = RuleStrict | RuleDiscardInterrupted | RuleRejectMistakes
+
+func (t *topicDefinition) strictness(app *App) strictness {
+	return strictness{app, kindTopic, t.name, app.rules & eventRules}
+}
+
+func (t *topicDefinition) message(app *App, event pointer, opt *EventOptions) (client.Message, error) {
+	value, err := t.encode(t.strictness(app), event)
+	if err != nil {
+		return client.Message{}, err
+	}
+	m := client.Message{Key: []byte(opt.Key), Value: value, ID: opt.ID}
+	m.Headers = append(make(client.Headers, 0, len(opt.Headers)+2), opt.Headers...)
+	if m.Headers.Get(contentType.Name) == "" {
+		m.Headers.Set(contentType.Name, contentType.Value)
+	}
+	// A subscriber may pass on the headers of another event, with its id.
+	m.Headers.Set(eventIDHeader, cmp.Or(opt.ID, randomUUID()))
+	return m, nil
+}
+
+func randomUUID() string {
+	var id [16]byte
+	_, _ = rand.Read(id[:]) // it never fails
+	return formatUUID(id[:], 4)
+}
+
+func (t *topicDefinition) publish(ctx context.Context, app *App, event pointer, opt *EventOptions) (string, error) {
+	m, err := t.message(app, event, opt)
+	if err := cmp.Or(err, app.admitSend(ctx, "a publish")); err != nil {
+		return "", err
+	}
+	id := m.Headers.Get(eventIDHeader)
+	send := func(ctx context.Context, m client.Message) (client.Result, error) {
+		id = cmp.Or(m.ID, id) // middleware may have set one
+		m.Headers.Set(eventIDHeader, id)
+		if opt.Outbox != nil {
+			return opt.Outbox.publisher(t.strictness(app), t.name, topicSpec(t.settings))(ctx, m)
+		}
+		if err := t.prepareFirstSend(ctx, app); err != nil {
+			return client.Result{}, err
+		}
+		return app.publisher(t.destination)(ctx, m)
+	}
+	if _, err := app.wrapPublish(t.name, send)(ctx, m); err != nil {
+		return "", err
+	}
+	return id, nil
+}
+
+// firstSend lets concurrent first publishes to a topic wait for one of them.
+type firstSend struct {
+	turn   chan struct{} // holds one
+	isDone atomic.Bool
+}
+
+// prepareFirstSend creates the topic and the app's subscribers of it, once. It
+// fails only if the publish would fail too.
+func (t *topicDefinition) prepareFirstSend(ctx context.Context, app *App) error {
+	entry, ok := app.firstSends.Load(t)
+	if !ok {
+		entry, _ = app.firstSends.LoadOrStore(t, &firstSend{turn: make(chan struct{}, 1)})
+	}
+	first := entry.(*firstSend)
+	if first.isDone.Load() {
+		return nil
+	}
+	select {
+	case first.turn <- struct{}{}:
+		defer func() { <-first.turn }()
+	case <-ctx.Done():
+		return fmt.Errorf("mortarmq: looking for topic %s: %w", t.name, context.Cause(ctx))
+	}
+	if first.isDone.Load() {
+		return nil
+	}
+	if _, err := app.producer(ctx, t.destination); err != nil {
+		return err
+	}
+	// The library cannot see whether "go app.Work" has come before this call.
+	// So each subscriber with a handler counts as started.
+	for _, s := range app.subscriptionsOf(t.name) {
+		_, _ = s.findGroup(ctx, s.opt.Start) // its worker reports any trouble
+	}
+	t.warnOfMissingRetention(ctx, app)
+	first.isDone.Store(ctx.Err() == nil)
+	return nil
+}
+
+// warnOfMissingRetention tells a publisher that another service has created the
+// topic. It does not apply the retention, because that would delete events.
+func (t *topicDefinition) warnOfMissingRetention(ctx context.Context, app *App) {
+	if declared := t.settings[retentionSetting]; declared == "" || declared == "0" {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	found, err := app.c.Queue(ctx, t.name)
+	if err == nil && settingOf(found.Settings, retentionSetting).Value == 0 {
+		t.strictness(app).warn("retention", errors.New("it is declared but not in force, so the topic keeps its events for ever. "+
+			"To apply it, call the topic's Declare and then App.Sync"))
+	}
+}
+
+func (t *topicDefinition) test(ctx context.Context, app *App, messages []client.Message) error {
+	subscriptions := app.subscriptionsOf(t.name)
+	if len(subscriptions) == 0 {
+		return fmt.Errorf("mortarmq: the app has no subscriber of topic %q: call Handle of one first", t.name)
+	}
+	if err := t.strictness(app).tell("options", checkJobs(t.name, messages...)); err != nil {
+		return err
+	}
+	var errs []error
+	for _, s := range subscriptions {
+		for i, err := range s.test(ctx, messages) {
+			if err != nil {
+				errs = append(errs, fmt.Errorf("subscriber %s: event %d: %w", s.name, i, err))
+			}
+		}
+	}
+	return errors.Join(errs...)
+}

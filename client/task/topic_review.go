@@ -1,0 +1,143 @@
+package task
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/mortarmq/mortarmq/internal/endpoint"
+	"github.com/mortarmq/mortarmq/internal/shellword"
+	"github.com/mortarmq/mortarmq/internal/unexported"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// This file has what Sync and Work look for in a topic: subscribers that two
+// apps share by mistake, that are no longer declared, or that lose or hold back
+// events. All of it is advice, so it ignores failed requests.
+
+const (
+	// ownerPrefix and the name of a subscriber make the attribute of its topic
+	// that names the subscriber's app.
+	ownerPrefix = "mortarmq-subscriber:"
+	// ownerRecheck is when a worker reads that attribute again. Two apps that
+	// start together may both have written it.
+	ownerRecheck = 5 * time.Second
+	// A worker that has asked for no event in busyWorkerMax counts as stopped.
+	busyWorkerMax = time.Hour
+)
+
+func ownerAttribute(group string) string {
+	return ownerPrefix + group[strings.LastIndex(group, "/")+1:]
+}
+
+func (a *App) setAttributes(ctx context.Context, topic string, attributes map[string]*string) {
+	_, _ = endpoint.Call(ctx, unexported.Of(a.c), endpoint.ChangeTopic, endpoint.At(topic).WithBody(api.TopicChange{Attributes: attributes}))
+}
+
+func (s *subscription) markOwner(ctx context.Context) {
+	if name := s.app.opt.Name; name != "" {
+		s.app.setAttributes(ctx, s.topic.name, map[string]*string{ownerAttribute(s.name): &name})
+	}
+}
+
+// checkOwner claims a subscriber without an owner, and warns of another app's.
+func (s *subscription) checkOwner(ctx context.Context, topic *api.Queue) {
+	name, owner := s.app.opt.Name, topic.Attributes[ownerAttribute(s.name)]
+	switch {
+	case name == "" || owner == name:
+	case owner == "" || s.app.isCalled(owner):
+		s.markOwner(ctx)
+	case !slices.Contains(s.opt.SharedWith, owner):
+		s.warn("its owner", fmt.Errorf("the app %.100q has this subscriber too, so that app and this one, %q, each get only a part of the events. "+
+			"Rename the subscriber. If this app was renamed, set AppOptions.FormerNames. "+
+			"If the apps share the events on purpose, set SubscriberOptions.SharedWith", owner, name))
+	}
+}
+
+// watchOwner checks the owner once more, soon after a worker's start.
+func (s *subscription) watchOwner(ctx context.Context) (stop func() bool) {
+	return time.AfterFunc(ownerRecheck, func() {
+		if topic, err := s.app.c.Queue(ctx, s.topic.name); err == nil {
+			s.checkOwner(ctx, &topic)
+		}
+	}).Stop
+}
+
+// review looks at a subscriber whose group exists.
+func (s *subscription) review(ctx context.Context, group *api.DeclaredGroup) {
+	topic, err := s.app.c.Queue(ctx, s.topic.name)
+	if err != nil {
+		return
+	}
+	s.checkOwner(ctx, &topic)
+	if group.Lost > 0 {
+		s.warn("lost events", fmt.Errorf("since its creation, it has lost %d to forced retention or a purge", group.Lost))
+	}
+	if retention := settingOf(topic.Settings, retentionSetting).Value; retention > 0 && group.Lag > 0 && s.oldestMillis(ctx) > retention {
+		s.warn("old events", errors.New("it holds back events that are older than the topic's retention: run its workers, or delete it"))
+	}
+}
+
+// oldestMillis returns the age of the subscriber's oldest unfinished event.
+func (s *subscription) oldestMillis(ctx context.Context) uint64 {
+	overview, _ := endpoint.Call(ctx, unexported.Of(s.app.c), endpoint.Overview, endpoint.At().With("topic", s.topic.name))
+	for _, topic := range overview.Items {
+		if i := slices.IndexFunc(topic.Items, func(g api.GroupOverview) bool { return g.Group == s.name }); i >= 0 {
+			return topic.Items[i].OldestMs
+		}
+	}
+	return 0
+}
+
+// reviewTopic looks at a topic, and at the subscribers that the app lacks.
+func (a *App) reviewTopic(ctx context.Context, name string) {
+	topic, err := a.c.Queue(ctx, name)
+	groups, listErr := endpoint.Call(ctx, unexported.Of(a.c), endpoint.Groups, endpoint.At().With("topic", name))
+	if err != nil || listErr != nil {
+		return
+	}
+	if settingOf(topic.Settings, settledSetting).Value != 0 && a.topics[name][settledSetting] == "" {
+		a.log().WarnContext(ctx, fmt.Sprintf("topic %[1]s removes events that all groups have settled, so they cannot be replayed. "+
+			"To keep them, run: mortarmq topics set %[1]s retention_settled=0", shellword.Quote(name)))
+	}
+	// Only the app's own marks are removed: another app may be about to create
+	// the group of its mark.
+	stale := map[string]*string{}
+	for attribute, owner := range topic.Attributes {
+		subscriber, isMark := strings.CutPrefix(attribute, ownerPrefix)
+		if isMark && a.opt.Name != "" && a.isCalled(owner) && a.subscriptions[name+"/"+subscriber] == nil {
+			stale[attribute] = nil
+		}
+	}
+	for _, group := range groups.Items {
+		if !strings.HasPrefix(group.Group, name+"/") || a.subscriptions[group.Group] != nil {
+			continue
+		}
+		delete(stale, ownerAttribute(group.Group))
+		if a.hasAbandoned(ctx, &group, topic.Attributes[ownerAttribute(group.Group)]) {
+			a.log().WarnContext(ctx, fmt.Sprintf("subscriber %[1]s is no longer declared, but keeps its position and %[2]d events. "+
+				"Unless newer code or another app has it, run: mortarmq groups delete %[1]s", shellword.Quote(group.Group), group.Lag))
+		}
+	}
+	if len(stale) > 0 {
+		a.setAttributes(ctx, name, stale)
+	}
+}
+
+// hasAbandoned reports whether a subscriber that the app lacks was the app's.
+func (a *App) hasAbandoned(ctx context.Context, group *api.Group, owner string) bool {
+	if a.opt.Name != "" {
+		return a.isCalled(owner)
+	}
+	if owner != "" || len(a.subscriptionsOf(group.Topic)) == 0 || group.Receives > 0 || group.InFlight > 0 {
+		return false
+	}
+	// Without names, only its workers show that another app has it. One whose
+	// slots are busy with other jobs asks for no event, but is still listed.
+	workers, err := endpoint.Call(ctx, unexported.Of(a.c), endpoint.Workers, endpoint.At(group.Group))
+	isRecent := func(w api.Worker) bool { return w.LastReceiveMs < busyWorkerMax.Milliseconds() }
+	return err == nil && !slices.ContainsFunc(workers.Items, isRecent)
+}

@@ -1,0 +1,165 @@
+package task
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/mortarmq/mortarmq/client"
+)
+
+// Work runs a client.Worker for each of the queues, by default for those of the
+// app's tasks and for all its subscribers. To select a subscriber, name it as
+// "orders/billing", or name its topic. Each worker has opt.Slots slots of its
+// own. When ctx ends or one worker fails, all stop as in client.Worker.Run.
+//
+// First it adds the declared queues, topics, subscribers, settings and
+// schedules that are missing. It only warns of those that differ, and of a
+// right that it lacks: see Sync. It also warns of a schedule or a subscriber
+// that is no longer declared, and of a queue that lacks the retries that an app
+// would have given it.
+//
+// Its start and the calls of its workflows wait while the broker cannot serve
+// them, as when a cluster has lost its majority. It logs outages and trouble,
+// unless client.Options.OnConnection and opt.OnTrouble handle those. It also
+// logs why it has returned, because a go statement drops the error.
+func (a *App) Work(ctx context.Context, opt client.WorkerOptions, queues ...string) error {
+	err := a.work(ctx, opt, queues)
+	a.reportEnd(ctx, err)
+	return err
+}
+
+func (a *App) work(ctx context.Context, opt client.WorkerOptions, names []string) error {
+	queues, subscriptions, err := a.selectWork(names)
+	if err != nil {
+		return err
+	}
+	workers := len(queues) + len(subscriptions)
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	working := a.working.begin(ctx, workers)
+	defer a.working.end(working)
+	defer a.finishCallbacks()
+	defer a.reportOutages()()
+	defer a.reportSlowStart(working).Stop()
+
+	if err := a.prepareQueues(ctx, queues); err != nil {
+		return err
+	}
+	if err := a.prepareTopics(ctx, subscriptions); err != nil {
+		return err
+	}
+	opt.Version = cmp.Or(opt.Version, a.opt.Version)
+	if opt.OnTrouble == nil {
+		opt.OnTrouble = func(err error) { a.log().Warn("a worker has trouble with the broker", "error", err) }
+	}
+
+	ended := make(chan error)
+	onStart := func() { working.unstarted.Add(-1) }
+	for _, queue := range queues {
+		go func() {
+			w, err := a.c.Worker(ctx, queue, opt)
+			if err == nil {
+				onStart()
+				err = a.runWorker(ctx, queue, w, a.Handler(queue))
+			}
+			ended <- err
+		}()
+	}
+	for _, s := range subscriptions {
+		go func() { ended <- s.work(ctx, opt, sync.OnceFunc(onStart)) }()
+	}
+	err = <-ended
+	stop()
+	for range workers - 1 {
+		if other := <-ended; errors.Is(other, client.ErrOutcomeUnknown) {
+			err = errors.Join(err, other)
+		}
+	}
+	return err
+}
+
+// selectWork returns what the names in a call of Work stand for.
+func (a *App) selectWork(names []string) (queues []string, subscriptions []*subscription, _ error) {
+	if len(a.routes)+len(a.subscriptions) == 0 {
+		return nil, nil, errors.New("mortarmq: the app handles no task: call Handle of a task or a subscriber first")
+	}
+	if a.c == nil {
+		return nil, nil, errNoClient
+	}
+	if err := a.checkTopicNames(); err != nil {
+		return nil, nil, err
+	}
+	all := slices.Sorted(maps.Keys(a.subscriptions))
+	if len(names) == 0 {
+		names = append(a.taskQueues(), all...)
+	}
+	for _, name := range names {
+		matches := a.subscriptionsOf(name)
+		if s := a.subscriptions[name]; s != nil {
+			matches = []*subscription{s}
+		}
+		_, isTopic := a.topics[name]
+		_, isInTopic := a.topics[name[:max(strings.LastIndex(name, "/"), 0)]]
+		isQueue := slices.Contains(a.knownQueues(), name)
+		switch {
+		case len(matches) > 0:
+			subscriptions = append(subscriptions, slices.DeleteFunc(matches, func(s *subscription) bool { return slices.Contains(subscriptions, s) })...)
+		case !isQueue && (isTopic || isInTopic || len(a.routes) == 0): // a misspelt name must not create a queue
+			return nil, nil, fmt.Errorf("mortarmq: the app has no subscriber for %q, only %q", name, all)
+		default:
+			queues = append(queues, name)
+		}
+	}
+	return queues, subscriptions, nil
+}
+
+func (a *App) prepareQueues(ctx context.Context, queues []string) error {
+	for _, queue := range queues {
+		err := a.declare(a.asWorker(ctx), queue, false)
+		if errors.Is(err, client.ErrNotFound) { // the queue was deleted between two requests
+			err = a.declare(a.asWorker(ctx), queue, false)
+		}
+		if err != nil {
+			return err
+		}
+		if err := a.requireFormats(ctx, queue); err != nil {
+			return err
+		}
+	}
+	a.warnOfLeftovers(ctx, queues)
+	return nil
+}
+
+// prepareTopics adds the missing topics and settings. Each subscriber then
+// prepares its own group, so that one that has to wait holds up no other.
+func (a *App) prepareTopics(ctx context.Context, subscriptions []*subscription) error {
+	topics := map[string]bool{}
+	for _, s := range subscriptions {
+		topics[s.topic.name] = true
+	}
+	for topic := range topics {
+		err := a.declareSettings(a.asWorker(ctx), destination{topic, true, a.topics[topic]}, false)
+		if errors.Is(err, client.ErrNotPermitted) {
+			a.log().WarnContext(ctx, "this user may not declare the settings", "topic", topic, "error", err)
+		} else if err != nil && !errors.Is(err, client.ErrNotFound) { // its subscribers wait for a deleted topic
+			return fmt.Errorf("declaring topic %q: %w", topic, err)
+		}
+		a.reviewTopic(ctx, topic)
+	}
+	return nil
+}
+
+func (a *App) runWorker(ctx context.Context, name string, w *client.Worker, handler client.Handler) error {
+	ended := make(chan struct{})
+	var reporter sync.WaitGroup
+	reporter.Go(func() { a.reportStop(ctx, name, w, ended) })
+	defer reporter.Wait()
+	defer close(ended)
+	return w.Run(ctx, handler)
+}
