@@ -156,8 +156,9 @@ var rooms = []room{
 		"node/internal/history", "node/internal/jobid", "node/internal/workflows",
 		"node/internal/activity", "node/internal/joberror", "node/internal/steps", "clock", "node/format", "node/machine", "node/op", "wire", "wire/api",
 	}},
+	{path: "node/internal/eventid", det: true, may: []string{"node/format", "node/machine", "node/op", "wire"}},
 	{path: "node/inspect", det: true, may: []string{
-		"internal/lineage",
+		"internal/lineage", "node/internal/eventid",
 		"internal/signing",
 		"internal/feature", "internal/membership", "internal/unexported", "node/internal/hidden",
 		"node/internal/history", "node/internal/jobfilter", "internal/joboption",
@@ -189,7 +190,7 @@ var rooms = []room{
 	}},
 	{path: "node/internal/operator", det: true, may: []string{
 		"internal/signing", "internal/workflow/action",
-		"internal/feature",
+		"internal/feature", "node/internal/eventid",
 		"internal/joboption", "internal/shellword", "node/internal/gapset", "node/internal/limits",
 		"internal/container", "node/internal/cluster", "node/internal/host", "node/catchup", "node/format", "node/inspect", "node/machine", "node/op",
 		"node/session", "node/store", "node/work", "clock", "disk", "fault", "wire", "node/internal/scheduler", "node/internal/steps",

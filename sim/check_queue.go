@@ -491,7 +491,8 @@ func (q *queueWatch) checkMove(v machine.View, g *queueGroup, o *op.Op, a *machi
 		model.fail(checker.PropertyMovedOnce, i, "it is moved, and reaches no queue")
 	case to == m.source && a.Partition != m.sourcePartition || to != m.source && !sent:
 		model.fail(checker.PropertyMovedOnce, i, "it is moved to partition %d of %s", a.Partition, to.Name)
-	case stage.Identity(o.Key, o.Value) != g.topic.Records[o.Partition][i].Payload || len(o.Headers) > len(joboption.Only(o.Headers)):
+	case stage.Identity(o.Key, o.Value) != g.topic.Records[o.Partition][i].Payload ||
+		len(stage.WithoutEventID(o.Headers)) > len(joboption.Only(o.Headers)):
 		model.fail(checker.PropertyMovedOnce, i, "it is moved with another content, or with the headers of a dead letter")
 	}
 }

@@ -100,6 +100,7 @@ func deadLetterBody(d *inspect.DeadLetter, values bool, large *largeValues) Dead
 		b.MaxAttempts = b.Options.Attempts
 	}
 	b.SourceTopic = d.SourceTopic
+	b.EventID = d.EventID
 	if d.Unreadable {
 		return b
 	}

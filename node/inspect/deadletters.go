@@ -2,6 +2,7 @@ package inspect
 
 import (
 	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/internal/eventid"
 	"github.com/mortarmq/mortarmq/node/internal/jobid"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -33,6 +34,8 @@ type DeadLetter struct {
 	Record      format.Record // Key and Value only if the query asked for them
 	// Job is set in a named topic, if the job that has died is still known.
 	Job wire.JobID
+	// EventID is the id under which subscribers got the message, or "".
+	EventID string
 	// Salts are those of the source topic, or in a named topic its own.
 	Salts *jobid.Salts
 }
@@ -117,7 +120,8 @@ func (i *Inspector) answerDeadLetters(q *Query, w *Wait, a *Answer) bool {
 				a.Refuse(wire.CodeInternal, i.source.Unreadable(t.ID, part, next))
 				return true
 			}
-			size := deadLetterSize + len(rec.Envelope)
+			eventID := i.eventID(machine.Letter{Topic: t.ID, Partition: part, Sequence: next}, &rec)
+			size := deadLetterSize + len(rec.Envelope) + len(eventID)
 			if q.Values || q.Named {
 				size += contentSize(&rec)
 			}
@@ -127,6 +131,7 @@ func (i *Inspector) answerDeadLetters(q *Query, w *Wait, a *Answer) bool {
 			valueBytes += contentSize(&rec)
 			d := makeDeadLetter(p, state, &rec, q.Values)
 			d.Salts = salts
+			d.EventID = eventID
 			if !t.IsTwin {
 				origin := d.readOrigin(&rec)
 				_, d.Redrivable = q.RedriveTarget(i.view, &origin)
@@ -149,6 +154,15 @@ func (i *Inspector) answerDeadLetters(q *Query, w *Wait, a *Answer) bool {
 		return false
 	}
 	return true
+}
+
+// eventID returns DeadLetter.EventID.
+func (i *Inspector) eventID(at machine.Letter, rec *format.Record) string {
+	jobs, ok := i.sessions.(jobSessions)
+	if !ok {
+		return ""
+	}
+	return eventid.OfLetter(i.view, jobs, at, rec)
 }
 
 // jobOfLetter returns the job that a message of a named topic is the dead

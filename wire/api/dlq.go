@@ -31,6 +31,10 @@ type DeadLetter struct {
 	MaxAttempts json.Number `json:"max_attempts,omitempty"`
 	// ErrorSummary sums up Text, as in Job.
 	ErrorSummary string `json:"error_summary,omitempty"`
+	// EventID is the id under which subscribers got the message: its header
+	// mortarmq-event-id, or else the id of its job. A retry or a redrive keeps
+	// it. It is empty for the job of a queue.
+	EventID string `json:"event_id,omitempty"`
 }
 
 // DeadLetters is the body of /v1/dlq. Unless Done is set, Next goes into the
@@ -45,7 +49,8 @@ type DeadLetters struct {
 type Redriven struct {
 	Redriven uint64 `json:"redriven"`
 	Skipped  uint64 `json:"skipped"`
-	// Warning says that jobs have come back without their names.
+	// Warning says that jobs have come back without their names, or events
+	// without their ids.
 	Warning string `json:"warning,omitempty"`
 }
 

@@ -3,6 +3,8 @@ package operator
 import (
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/internal/eventid"
+	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/session"
 	"github.com/mortarmq/mortarmq/node/work"
@@ -134,9 +136,24 @@ func targetPartition(o *op.Op, partitions uint16) op.PartitionID {
 	return o.Partition % op.PartitionID(partitions)
 }
 
+const textLostEventID = "some events have come back with a new id, because their headers have no room for " + eventid.Header
+
+// keepEventID gives the copy of a subscriber's dead letter the id of its first
+// delivery. A copy without room for the id is made all the same, because the
+// event could otherwise never be retried.
+func (c *change) keepEventID(o *op.Op, rec *format.Record) {
+	letter := machine.Letter{Topic: o.Topic, Partition: o.Partition, Sequence: o.Sequence}
+	headers, fits := eventid.Add(o.Headers, eventid.OfLetter(c.view, c.node.Sessions(), letter, rec), len(o.Value))
+	o.Headers = headers
+	if !fits {
+		c.jobs.warning = textLostEventID
+	}
+}
+
 // proposeCopy proposes the op of copyOp. Its result is that of a walk's handle.
 func (c *change) proposeCopy(q *waitingQuery, o *op.Op, rec *format.Record, to op.TopicID, toPart op.PartitionID) bool {
 	w := &c.walk
+	c.keepEventID(o, rec)
 	switch code := c.propose(o); code {
 	case wire.CodeOK:
 		c.work.Copy(rec.ContentSize())

@@ -99,7 +99,7 @@ func (hw *headerWatch) onDelivered(key contentKey, h wire.Headers, dead, knowsOp
 	if !knowsOptions {
 		want = bytes.TrimPrefix(want, []byte(taskOption))
 	}
-	origin, ok := bytes.CutSuffix(h, want)
+	origin, ok := bytes.CutSuffix(stage.WithoutEventID(h), want)
 	switch {
 	case !ok || dead != (len(origin) > 0):
 		hw.w.Fail(PropertyHeaders, "%v: sequence %d is delivered with the headers %.80q, and was published with %.80q", key.partition, key.sequence, h, want)
@@ -112,7 +112,7 @@ func (hw *headerWatch) onDelivered(key contentKey, h wire.Headers, dead, knowsOp
 
 // checkRecord checks the headers of a record of a final log.
 func (hw *headerWatch) checkRecord(key contentKey, r *format.Record) {
-	if want := hw.published[key.payload]; !bytes.Equal(r.Headers, want) {
+	if want := hw.published[key.payload]; !bytes.Equal(stage.WithoutEventID(r.Headers), want) {
 		hw.w.Fail(PropertyHeaders, "%v: sequence %d has the headers %.80q, and was published with %.80q", key.partition, key.sequence, r.Headers, want)
 	}
 	e, err := format.DecodeEnvelope(r.Envelope)

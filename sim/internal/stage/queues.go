@@ -1,6 +1,7 @@
 package stage
 
 import (
+	"bytes"
 	"fmt"
 	"strconv"
 
@@ -146,3 +147,15 @@ func (s *Stage) Queue(topic string) *Queue {
 
 // QueueOf returns the queue that an event names, nil if the plan has none.
 func (s *Stage) QueueOf(e *plan.Event) *Queue { return s.Queue(QueueName(e.Int("queue"))) }
+
+// WithoutEventID returns the headers of a message without the event id, which
+// the leader appends to the copy of a subscriber's dead letter. No simulated
+// client publishes that header.
+func WithoutEventID(h wire.Headers) wire.Headers {
+	const name = "mortarmq-event-id"
+	id := h.Get(name)
+	if id == nil {
+		return h
+	}
+	return bytes.TrimSuffix(h, wire.AppendHeader(nil, name, id))
+}

@@ -70,7 +70,8 @@ func deadLetterCells(d *api.DeadLetter) []any {
 }
 
 const redriveToHelp = "redrive_to is where dlq redrive would publish it without --to, or - if it would stay.\n" +
-	"With --named, source_topic is only what a header of the message claims."
+	"With --named, source_topic is only what a header of the message claims.\n" +
+	"With --json, a subscriber's dead letter also has event_id."
 
 // topicCells returns the cells source_topic and redrive_to.
 func (c *call) topicCells(d *api.DeadLetter) []any {
@@ -85,13 +86,30 @@ func (c *call) topicCells(d *api.DeadLetter) []any {
 	return []any{textCell(source), textCell(destination)}
 }
 
+// deadLetterTable returns the table of dlq list or dlq show. Only its JSON has
+// event_id, because the rows are wide already, and queues have no use for it.
+func (c *call) deadLetterTable() *table {
+	if c.json {
+		return c.tableOf(append(slices.Clip(c.columns), "event_id"))
+	}
+	return c.table()
+}
+
+// eventIDCell returns the cell event_id, if deadLetterTable has that column.
+func (c *call) eventIDCell(d *api.DeadLetter) []any {
+	if c.json {
+		return []any{textCell(d.EventID)}
+	}
+	return nil
+}
+
 func dlqList(ctx context.Context, c *call, a *admin.Client) error {
 	o := c.values.(*dlqOptions)
-	t := c.table()
+	t := c.deadLetterTable()
 	c.noteDeadLetterTopic(ctx, a)
 	query := admin.DeadLetterOptions{Max: 1000, State: o.state, Named: c.namedDLQ}
 	row := func(d *api.DeadLetter) error {
-		t.row(append(deadLetterCells(d), c.topicCells(d)...)...)
+		t.row(slices.Concat(deadLetterCells(d), c.topicCells(d), c.eventIDCell(d))...)
 		return nil
 	}
 	if err := c.eachDeadLetter(ctx, a, query, row, t.stream); err != nil {
@@ -107,7 +125,7 @@ func dlqShow(ctx context.Context, c *call, a *admin.Client) error {
 	if one != (o.sequence > 0) || o.partition > math.MaxUint16 {
 		return usagef("--partition and --sequence must be given together")
 	}
-	t := c.table()
+	t := c.deadLetterTable()
 	row := func(d *api.DeadLetter) error {
 		if d.Content == nil {
 			return fmt.Errorf("the broker returned no value for dead letter %d of partition %d", d.Sequence, d.Partition)
@@ -117,7 +135,8 @@ func dlqShow(ctx context.Context, c *call, a *admin.Client) error {
 			return fmt.Errorf("dead letter %d of partition %d: %w", d.Sequence, d.Partition, err)
 		}
 		content := []any{d.ProducerID, d.ProducerSeq, bytesCell(key), bytesCell(value), headersCell(d.Headers)}
-		t.row(slices.Concat(deadLetterCells(d), content, c.topicCells(d), []any{cmp.Or(d.Priority, wire.PriorityNormal.String()), textCell(d.Task)})...)
+		job := []any{cmp.Or(d.Priority, wire.PriorityNormal.String()), textCell(d.Task)}
+		t.row(slices.Concat(deadLetterCells(d), content, c.topicCells(d), job, c.eventIDCell(d))...)
 		return nil
 	}
 	c.noteDeadLetterTopic(ctx, a)

@@ -1,0 +1,97 @@
+// Package eventid keeps the id of an event when its dead letter is published
+// again.
+//
+// A subscriber is a shared group other than a queue's default group. Its
+// library takes an event's id from a header, and without that header from the
+// id of the job. The copy that a retry or a redrive makes is a new job. So the
+// leader writes the former job's id into the copy's header.
+package eventid
+
+import (
+	"slices"
+	"strconv"
+
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// Header is the name of the header that has the id of an event.
+const Header = "mortarmq-event-id"
+
+// Tags returns the tag in the ids of a topic's jobs, or 0 if the topic has no
+// shared group.
+type Tags interface {
+	JobTag(op.TopicID) wire.JobTag
+}
+
+// OfLetter returns the id under which subscribers got the message of a dead
+// letter. It returns "" for the job of a queue, and if the id is not known.
+func OfLetter(view machine.View, tags Tags, at machine.Letter, rec *format.Record) string {
+	origin, isCertain := originOf(view, at, rec)
+	group, _ := view.GroupByName(origin.GroupName)
+	topic, _ := view.Topic(origin.Topic)
+	_, isQueue := view.DefaultGroup(topic.Name)
+	isSubscriber := group.Shared && group.Topic == origin.Topic && !wire.IsDefaultGroup(group.Name)
+	// In a log it does not matter which group has failed, or whether that group
+	// still exists: a redrive may reach every subscriber.
+	if origin.Sequence == 0 || isQueue && !isSubscriber {
+		return ""
+	}
+	if id := wire.Headers(rec.Headers).Get(Header); id != nil {
+		return string(id)
+	}
+	if !isCertain {
+		return ""
+	}
+	return view.JobID(tags.JobTag(origin.Topic), origin.Topic, origin.Partition, origin.Sequence).String()
+}
+
+// originOf returns the place and the group that a dead letter came from.
+//
+// A letter in a named dead-letter topic knows its source only by name, and may
+// be older than today's topic of that name. An id that is derived from its
+// place would then belong to another event, and subscribers would drop one of
+// the two as a duplicate. isCertain is false if that is possible.
+func originOf(view machine.View, at machine.Letter, rec *format.Record) (origin format.Envelope, isCertain bool) {
+	if at.Topic.IsTwin() {
+		origin, err := format.DecodeEnvelope(rec.Envelope)
+		origin.Topic = at.Topic.Source()
+		return origin, err == nil
+	}
+	headers := wire.Headers(rec.Headers)
+	topic, hasTopic := view.TopicByName(headers.Get(wire.HeaderTopic))
+	partition, badPartition := strconv.ParseUint(string(headers.Get(wire.HeaderPartition)), 10, 16)
+	sequence, badSequence := strconv.ParseUint(string(headers.Get(wire.HeaderSequence)), 10, 64)
+	if !hasTopic || badPartition != nil || badSequence != nil || partition >= uint64(topic.Partitions) {
+		return origin, false
+	}
+	origin = format.Envelope{Topic: topic.ID, Partition: op.PartitionID(partition), Sequence: op.Sequence(sequence), GroupName: headers.Get(wire.HeaderGroup)}
+	if topic.CreatedEpoch < rec.LeaderEpoch {
+		return origin, true
+	}
+
+	// Within one epoch, only the group can tell that the letter is its own.
+	group, _ := view.GroupByName(origin.GroupName)
+	if !group.Shared || group.Topic != topic.ID {
+		return origin, false
+	}
+	_, _, now := view.Applied()
+	job, _ := view.Job(group.ID, origin.Partition, origin.Sequence, now)
+	return origin, job.Letter.Topic == at.Topic && job.Letter.Partition == at.Partition && job.Letter.Sequence == at.Sequence
+}
+
+// Add returns the headers of a copy, with id as the last one. It leaves them as
+// they are if id is empty, or if they have an id. fits is false if the limits
+// of a message leave no room for the id.
+func Add(headers wire.Headers, id string, valueSize int) (withID wire.Headers, fits bool) {
+	if id == "" || headers.Get(Header) != nil {
+		return headers, true
+	}
+	withID = wire.AppendHeader(slices.Clip(headers), Header, id)
+	if withID.Check(valueSize) != nil {
+		return headers, false
+	}
+	return withID, true
+}
