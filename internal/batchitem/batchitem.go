@@ -46,19 +46,24 @@ type Item struct {
 	RetryID Text            `json:"retry_id"`
 
 	// These are ignored, so that what was received can be published.
-	Receipt     Ignored `json:"receipt"`
-	Job         Ignored `json:"job"`
-	Partition   Ignored `json:"partition"`
-	Sequence    Ignored `json:"sequence"`
-	Attempt     Ignored `json:"attempt"`
-	Time        Ignored `json:"time"`
-	ProducerID  Ignored `json:"producer_id"`
-	ProducerSeq Ignored `json:"producer_seq"`
-	Lease       Ignored `json:"lease_ms"`
-	MaxAttempts Ignored `json:"max_attempts"`
-	Failures    Ignored `json:"failures"`
-	Suspect     Ignored `json:"suspect"`
-	Workflow    Ignored `json:"workflow"`
+	Receipt      Ignored `json:"receipt"`
+	Job          Ignored `json:"job"`
+	Partition    Ignored `json:"partition"`
+	Sequence     Ignored `json:"sequence"`
+	Attempt      Ignored `json:"attempt"`
+	Time         Ignored `json:"time"`
+	ProducerID   Ignored `json:"producer_id"`
+	ProducerSeq  Ignored `json:"producer_seq"`
+	Lease        Ignored `json:"lease_ms"`
+	MaxAttempts  Ignored `json:"max_attempts"`
+	Failures     Ignored `json:"failures"`
+	Suspect      Ignored `json:"suspect"`
+	Workflow     Ignored `json:"workflow"`
+	History      Ignored `json:"history"`
+	KeepsPlace   Ignored `json:"keeps_place"`
+	MayWait      Ignored `json:"may_wait"`
+	Entry        Ignored `json:"entry"`
+	OnlyForGroup Ignored `json:"only_for_group"`
 
 	headers client.Headers // from readPlain, in place of Headers
 }
@@ -115,7 +120,7 @@ func (it *Item) addListedHeader(object []byte) bool {
 
 // setString sets a field, if it is among the common ones.
 func (it *Item) setString(quoted []byte, content string) bool {
-	switch text := (Text{content, true}); string(quoted) {
+	switch text := (Text{Content: content, Given: true}); string(quoted) {
 	case `"value"`:
 		it.Value = text
 	case `"value_encoding"`:
@@ -174,11 +179,14 @@ func (it *Item) option(name string) (string, bool) {
 type Text struct {
 	Content string
 	Given   bool // it is there, and not null
+	isNull  bool
 }
 
 // UnmarshalJSON implements json.Unmarshaler.
 func (t *Text) UnmarshalJSON(b []byte) error {
-	if *t = (Text{Given: string(b) != "null"}); !t.Given {
+	isNull := string(b) == "null"
+	*t = Text{Given: !isNull, isNull: isNull}
+	if isNull {
 		return nil
 	}
 	if b[0] != '"' {
@@ -213,10 +221,13 @@ func Parse(data []byte) (m client.Message, err error) {
 
 // Message checks the item, and returns its message.
 func (it *Item) Message() (m client.Message, err error) {
-	if !it.Value.Given {
+	if !it.Value.Given && !it.Value.isNull {
 		return m, errors.New("it has no value")
 	}
 	c := api.Content{Key: it.Key.Content, KeyEncoding: it.KeyEncoding, Value: it.Value.Content, ValueEncoding: it.ValueEncoding}
+	if it.Value.isNull { // it is stored as it is written, like any other JSON
+		c.Value, c.ValueEncoding = "null", ""
+	}
 	if m.Key, m.Value, err = c.Bytes(); err != nil {
 		return m, fmt.Errorf("%.200s", err.Error())
 	}

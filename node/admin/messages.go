@@ -197,10 +197,14 @@ func sequences(list, name string) ([]uint64, error) {
 }
 
 func recordBody(partition uint16, r *format.Record, large *largeValues) Record {
-	return Record{
+	body := Record{
 		Partition: partition, Sequence: Uint64(r.Sequence), Time: timeOf(r.Timestamp),
 		ProducerID: Uint64(r.ProducerID), ProducerSeq: Uint64(r.ProducerSeq), Content: large.record(r), Options: joboption.Decode(r.Headers),
 	}
+	if group := r.OnlyGroup(); group != nil {
+		body.OnlyForGroup = new(shownGroup(string(group)))
+	}
+	return body
 }
 
 // timeOf formats a time in Unix ms as FormatTime does.

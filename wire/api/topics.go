@@ -88,6 +88,10 @@ type Record struct {
 	ProducerSeq Uint64 `json:"producer_seq"`
 	Content
 	Options
+	// OnlyForGroup is set on the copy that the retry of a dead letter has made
+	// for one group. It names that group, and is empty for a default group.
+	// A follower of the topic has seen the message before, and should skip it.
+	OnlyForGroup *string `json:"only_for_group,omitempty"`
 }
 
 // Tail is the body of /v1/tail. Next goes into the next request's from.

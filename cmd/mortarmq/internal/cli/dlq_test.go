@@ -42,3 +42,43 @@ func TestRedriveOnlyFailedGroup(t *testing.T) {
 		}
 	}
 }
+
+// Goal: tail marks a copy for one group in JSON, and otherwise warns of it. pub
+// takes that JSON back, and also a value of null.
+func TestTailMarksCopyForOneGroup(t *testing.T) {
+	t.Parallel()
+	b := newBroker(t, nil)
+	b.exec("", "topics create t --partitions 1 --set delivery_max_attempts=1")
+	b.exec(`{"value": null}`, "pub t --ndjson")
+	b.exec("", "sub t --group failed --until-end --exec false")
+	b.exec("", "dlq redrive t --only-failed-group")
+
+	const tail = "tail t --from earliest --follow=false"
+	if o := b.exec("", tail); o.out != "null\nnull\n" || strings.Count(o.errs, "retried for one group") != 1 {
+		t.Errorf("%+v", o)
+	}
+	o := b.exec("", tail+" --json")
+	if strings.Count(o.out, `"only_for_group":"failed"`) != 1 || o.errs != "" {
+		t.Errorf("%+v", o)
+	}
+	if o := b.exec(o.out, "pub t --ndjson"); o.code != exitOK {
+		t.Errorf("%+v", o)
+	}
+	if o := b.exec(`{"key": "a"}`, "pub t --ndjson"); !strings.Contains(o.errs, "it has no value") {
+		t.Errorf("%+v", o)
+	}
+}
+
+// Goal: the JSON of a subscriber's dead letter has the id of its event.
+func TestDeadLetterHasEventID(t *testing.T) {
+	t.Parallel()
+	b := newBroker(t, nil)
+	b.exec("", "topics create t --partitions 1 --set delivery_max_attempts=1")
+	b.exec("paid\n", "pub t --header mortarmq-event-id=paid-17")
+	b.work(t.Context(), "t --group t/billing --until-end", "exit 1")
+	for _, command := range []string{"dlq list t --json", "dlq show t --json"} {
+		if o := b.exec("", command); !strings.Contains(strings.ReplaceAll(o.out, " ", ""), `"event_id":"paid-17"`) {
+			t.Errorf("%s: %+v", command, o)
+		}
+	}
+}

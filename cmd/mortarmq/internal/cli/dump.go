@@ -114,6 +114,12 @@ func salvagedMessage(m *salvage.Message, withTopic bool) *message {
 		ProducerID: api.Uint64(m.ProducerID), ProducerSeq: api.Uint64(m.ProducerSeq), key: m.Key, value: m.Value, priority: m.Priority.UnlessNormal(),
 		options: joboption.Decode(m.Headers),
 	}
+	switch group := string(m.OnlyGroup); {
+	case wire.IsDefaultGroup(group):
+		line.OnlyForGroup = new("")
+	case group != "":
+		line.OnlyForGroup = &group
+	}
 	if withTopic {
 		line.Topic = m.Topic
 		line.TopicID = uint16(m.TopicID)

@@ -140,6 +140,8 @@ type message struct {
 	ProducerSeq api.Uint64 `json:"producer_seq"`
 	api.Content
 	api.Options
+	OnlyForGroup *string `json:"only_for_group,omitempty"` // as in api.Record
+
 	key, value []byte
 	headers    headersCell
 	priority   string // "" for normal
@@ -153,7 +155,7 @@ func (p *printer) record(r *api.Record) error {
 	}
 	return p.print(&message{
 		Partition: r.Partition, Sequence: r.Sequence, Time: r.Time, ProducerID: r.ProducerID, ProducerSeq: r.ProducerSeq,
-		key: key, value: value, headers: r.Headers, priority: r.Priority, options: r.Options,
+		key: key, value: value, headers: r.Headers, priority: r.Priority, options: r.Options, OnlyForGroup: r.OnlyForGroup,
 	})
 }
 

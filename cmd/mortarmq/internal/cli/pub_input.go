@@ -226,7 +226,7 @@ type jsonInput struct {
 // messageFields are the fields of a line that describes a message. Those from
 // partition on are ignored, so that pub reads what sub and tail print.
 var messageFields = append(optiontext.Names(optiontext.Line),
-	strings.Fields("key key_encoding value value_encoding headers id partition sequence attempt time producer_id producer_seq job")...)
+	strings.Fields("key key_encoding value value_encoding headers id partition sequence attempt time producer_id producer_seq job only_for_group")...)
 
 func (j *jsonInput) flags(f *pflag.FlagSet) {
 	options := strings.Join(optiontext.Names(optiontext.Line), ", ")
@@ -337,7 +337,7 @@ func (l jsonLine) foldNames() error {
 
 // content sets key, value and options from a line that describes a message.
 func (l jsonLine) content(m *client.Message) error {
-	if !l.has("value") {
+	if l["value"] == nil {
 		return errors.New("it has no value")
 	}
 	if err := l.options(m); err != nil {
@@ -345,6 +345,9 @@ func (l jsonLine) content(m *client.Message) error {
 	}
 	c := api.Content{Key: l.text("key"), Value: l.text("value")}
 	c.KeyEncoding, c.ValueEncoding = word.Fold(l.text("key_encoding")), word.Fold(l.text("value_encoding"))
+	if !l.has("value") { // null is stored as it is written, like any other JSON
+		c.Value, c.ValueEncoding = "null", ""
+	}
 	key, value, err := c.Bytes()
 	if m.Value = value; l.has("key") {
 		m.Key = key

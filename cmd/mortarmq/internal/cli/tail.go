@@ -18,6 +18,8 @@ type tailOptions struct {
 	follow bool
 	format string
 	filter admin.SearchOptions
+
+	hasNotedCopy bool
 }
 
 func tailFlags(f *pflag.FlagSet, c *call) {
@@ -60,6 +62,9 @@ func tail(ctx context.Context, c *call, a *admin.Client) error {
 			c.notef("skipped %d messages that retention has removed", page.Removed)
 		}
 		for i := range page.Items {
+			if w.format != "json" {
+				o.noteCopy(c, &page.Items[i])
+			}
 			if err := w.record(&page.Items[i]); err != nil {
 				return err
 			}
@@ -82,6 +87,18 @@ func tail(ctx context.Context, c *call, a *admin.Client) error {
 		case <-time.After(tailPollInterval):
 		}
 	}
+}
+
+// noteCopy points out the first message that is a copy for one group. The
+// formats plain and tsv have no place for that mark. They still print the copy,
+// because tail shows what the topic stores.
+func (o *tailOptions) noteCopy(c *call, r *api.Record) {
+	if r.OnlyForGroup == nil || o.hasNotedCopy {
+		return
+	}
+	o.hasNotedCopy = true
+	c.notef("warning: message %d of partition %d repeats an earlier one, which was retried for one group only; "+
+		"to skip such copies, use --format json, and drop the lines that have only_for_group", r.Sequence, r.Partition)
 }
 
 // query returns the filters, and where to start.

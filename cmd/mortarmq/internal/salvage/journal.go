@@ -53,6 +53,9 @@ func requests(e *op.Entry) iter.Seq2[identity, *Message] {
 			default:
 				return nil
 			}
+			if o.Cause == op.CauseFailedGroup {
+				m.OnlyGroup = (&format.Record{Envelope: o.Envelope}).OnlyGroup()
+			}
 			id := identify(&m)
 			if o.Kind == op.KindPublish && o.ProducerID != 0 {
 				id.timestamp = 0

@@ -23,6 +23,7 @@ type Message struct {
 	ProducerID, ProducerSeq uint64
 	Key, Value, Headers     []byte
 	Priority                wire.Priority
+	OnlyGroup               []byte // as format.Record.OnlyGroup returns it
 }
 
 // salvager reads one directory.
