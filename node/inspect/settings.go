@@ -13,7 +13,7 @@ type SettingValue struct {
 	Value   uint64
 	Source  string // "group", "topic" or "default"
 	Advice  string // for a rate that needs a larger burst
-	Warning string // for a value that probably lets more start than was meant
+	Warning string // for a value that has no effect, or probably lets more start than was meant
 }
 
 // Default returns the value of a setting for topics and groups that do not
@@ -61,6 +61,7 @@ func (i *Inspector) setting(s op.Setting, topic op.TopicID, group op.GroupID) Se
 func (i *Inspector) advised(s op.Setting, topic op.TopicID, group op.GroupID) SettingValue {
 	v := i.setting(s, topic, group)
 	v.Advice = i.burstAdvice(s, topic, group)
+	v.Warning = i.ignoredWarning(v, topic, group)
 	if s == op.SettingMaxBurst {
 		v.Warning = i.sharedBurstWarning(topic, group)
 	}
@@ -68,6 +69,49 @@ func (i *Inspector) advised(s op.Setting, topic op.TopicID, group op.GroupID) Se
 		v.Warning = "fair_by_cost has no effect without fair: set fair=true too"
 	}
 	return v
+}
+
+// ignoredWarning says that a value has no effect on any of the groups for which
+// it was set, or returns "". A topic without groups gets no warning, because
+// the right kind of group may follow.
+func (i *Inspector) ignoredWarning(v SettingValue, topic op.TopicID, group op.GroupID) string {
+	if v.Source == "default" || v.Value == v.Setting.Info().Default {
+		return ""
+	}
+	groups := []op.GroupID{group}
+	if v.Source == "topic" {
+		groups = i.view.Readers(topic)
+	}
+	why := ""
+	for n, id := range groups {
+		if n%16 == 15 { // a look at a group's kind costs little
+			i.view.Work().Visit(1)
+		}
+		g, _ := i.view.Group(id)
+		if why = whyIgnored(v.Setting, &g); why == "" {
+			break
+		}
+	}
+	if why == "" {
+		return ""
+	}
+	return fmt.Sprintf("%v has no effect here, because %s; to end this warning, set %[1]v=default on the %[3]s", v.Setting, why, v.Source)
+}
+
+// whyIgnored says why a group accepts a setting and ignores it, or returns "".
+// A setting with SharedOnly is not accepted for a partitioned group at all.
+func whyIgnored(s op.Setting, g *machine.GroupView) string {
+	switch {
+	case g.Shared && s == op.SettingGroupIdle:
+		return "it deletes only partitioned groups: a subscriber or any other shared group stays until you delete it (mortarmq groups delete)"
+	case g.Shared && s == op.SettingRevokeMax:
+		return "only partitioned groups are rebalanced"
+	case !g.Shared && (s == op.SettingMaxBlocked || s == op.SettingKeepFinished):
+		return "it applies only to queues and shared groups"
+	case !g.ByKey && (s == op.SettingDelayHoldsKey || s == op.SettingKeyRunFailsTogether):
+		return "it applies only to groups with order=key"
+	}
+	return ""
 }
 
 // burstNeeded returns the max_burst with which a rate is reached. Each start is
