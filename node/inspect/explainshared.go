@@ -143,6 +143,13 @@ func (s *sharedStall) ready() (Hold, string) {
 	case leader.Doubted != "" && leader.Waiting > 0:
 		return HoldProbation, message + " is ready, and last attempts wait up to probation_wait_ms for a busy worker: " +
 			"the free ones have failed their last 5 jobs, such as " + strconv.Quote(leader.Doubted)
+	case s.x.Receives == 0 && s.group.Leases == 0 && leader.BusyElsewhere != "":
+		return HoldWorkersBusy, message + " is ready, and the worker " + strconv.Quote(leader.BusyElsewhere) + " does not ask for it " +
+			"while it is busy with other subscribers or queues: add workers or slots, or limit the concurrency of the slow subscriber"
+	case s.x.Receives == 0 && s.group.Leases == 0 && !wire.IsDefaultGroup(s.group.Name):
+		// The leader forgets a worker that has not asked for two minutes.
+		return HoldNoWorker, message + " is ready, and no worker asks for it: start one for this group; " +
+			"if one is running, all its slots may be busy with other subscribers or queues"
 	case s.x.Receives == 0 && s.group.Leases == 0:
 		return HoldNoWorker, message + " is ready, and no worker asks for it: start one (mortarmq work)"
 	case s.x.Receives == 0 && leader.OldestRunning.Hung:

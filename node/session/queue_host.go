@@ -95,6 +95,9 @@ type SharedExplain struct {
 	Barred string
 	// Doubted names a failing worker from which last attempts are withheld.
 	Doubted string
+	// BusyElsewhere names a worker of the group that runs only jobs of other
+	// groups, or is "".
+	BusyElsewhere string
 	// Failures counts the failed attempts that this leader has seen. It falls
 	// to 0 when the last worker is forgotten.
 	Failures uint64
@@ -117,5 +120,6 @@ func (s *Sessions) ExplainShared(id op.GroupID) SharedExplain {
 		LacksMemory: s.groupBytes() >= s.cfg.GroupsMaxBytes, CannotDefer: s.deferRoom() <= 0,
 		Workers: status.Workers, OnProbation: status.OnProbation, Barred: status.Barred, Doubted: status.Doubted, Failures: status.Failures,
 		GoneWorkers: s.shared.GoneWorkers(id), NoRoom: noRoom, OldestRunning: s.shared.OldestRunning(id, g.Topic, s.JobTag(g.Topic)),
+		BusyElsewhere: status.BusyElsewhere,
 	}
 }

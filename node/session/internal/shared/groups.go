@@ -135,6 +135,7 @@ func (gs *Groups) Reset() {
 	*gs = Groups{env: gs.env, Stats: gs.Stats, byTopic: map[op.TopicID]*topicWaiters{}, renewals: renewals{}}
 	gs.pauses.env = &gs.env
 	gs.workers.pools = map[poolKey]*workerPool{}
+	gs.workers.busy = map[string]int{}
 	gs.held.endedByKey = map[jobKey]*heldJob{}
 }
 
@@ -170,21 +171,24 @@ type Status struct {
 	Barred string
 	// Doubted names a failing worker from which last attempts are withheld.
 	Doubted string
+	// BusyElsewhere names a worker of the group that runs only jobs of other
+	// groups, or is "".
+	BusyElsewhere string
 }
 
 // Status returns the status of a group.
 func (gs *Groups) Status(id op.GroupID) Status {
 	workers, onProbation, failures := gs.countWorkers(id)
-	g := gs.find(id)
+	g, busyElsewhere := gs.find(id), gs.busyElsewhere(id)
 	if g == nil {
-		return Status{LeasesHeld: gs.pauses.holds(), Workers: workers, OnProbation: onProbation, Failures: failures}
+		return Status{LeasesHeld: gs.pauses.holds(), Workers: workers, OnProbation: onProbation, Failures: failures, BusyElsewhere: busyElsewhere}
 	}
 	var barred string
 	if r := g.barred.Front(); r != nil {
 		barred = r.worker.name
 	}
 	return Status{
-		Workers: workers, OnProbation: onProbation, Barred: barred, Doubted: g.doubted, Failures: failures,
+		Workers: workers, OnProbation: onProbation, Barred: barred, Doubted: g.doubted, Failures: failures, BusyElsewhere: busyElsewhere,
 		Receives:    g.receives,
 		Waiting:     g.arrived.Len() + g.waiting.Len(),
 		Dispatching: g.pending > 0 || g.runnable,

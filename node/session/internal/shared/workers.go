@@ -25,6 +25,7 @@ const (
 type workers struct {
 	pools  map[poolKey]*workerPool
 	count  int
+	busy   map[string]int          // by the name of a worker, in how many groups it has running jobs
 	absent container.List[worker]  // without receives and running jobs, by absentSince
 	probes container.Heap[*worker] // those with barred receives, by probeAt
 }
@@ -77,6 +78,7 @@ type worker struct {
 	receivedAt          clock.Instant
 	absentSince         clock.Instant
 	isPresent           bool // pool.present counts it
+	isBusy              bool // workers.busy counts it
 
 	probation
 }
@@ -122,6 +124,7 @@ func (gs *Groups) notePresence(w *worker) {
 		gs.workers.endAbsence(w)
 	}
 	w.setPresent(!w.inAbsent.Linked())
+	gs.workers.setBusy(w, w.running.Len() > 0 && w.name != "")
 	switch {
 	case w.isFailing():
 		w.listAsSound(nil)
@@ -144,6 +147,20 @@ func (w *worker) setPresent(isPresent bool) {
 		present[w.code]--
 	}
 	w.isPresent = isPresent
+}
+
+// setBusy counts a worker in ws.busy, or no longer.
+func (ws *workers) setBusy(w *worker, isBusy bool) {
+	switch {
+	case isBusy == w.isBusy:
+	case isBusy:
+		ws.busy[w.name]++
+	case ws.busy[w.name] == 1:
+		delete(ws.busy, w.name)
+	default:
+		ws.busy[w.name]--
+	}
+	w.isBusy = isBusy
 }
 
 func (w *worker) isGone(now clock.Instant) bool {
@@ -298,6 +315,27 @@ func (gs *Groups) countWorkers(id op.GroupID) (all, onProbation int, failures ui
 		onProbation = pool.onProbation.Len()
 	}
 	return len(pool.byName), onProbation, pool.failures
+}
+
+// busyLooksMax bounds the workers that busyElsewhere looks at.
+const busyLooksMax = 16
+
+// busyElsewhere names a worker that has lately asked a group for jobs, and now
+// runs only jobs of other groups. It returns "" if it finds none.
+func (gs *Groups) busyElsewhere(id op.GroupID) string {
+	pool := gs.workers.pools[gs.poolKeyOf(id)]
+	if pool == nil {
+		return ""
+	}
+	// The newest workers are at the back. Older ones may have left for good.
+	w := pool.others.Back()
+	for looks := 0; w != nil && looks < busyLooksMax; looks++ {
+		if w.inAbsent.Linked() && gs.workers.busy[w.name] > 0 {
+			return w.name
+		}
+		w = w.inPool.Prev()
+	}
+	return ""
 }
 
 // GoneWorkers counts the workers of a group that are gone and not forgotten.
