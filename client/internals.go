@@ -116,6 +116,10 @@ func (x jobInternals) MarkReported() {
 // SetSubscriber makes Delivery.Task return the name of a subscriber.
 func (x jobInternals) SetSubscriber(name string) { x.j.subscriber = name }
 
+// HasMore reports whether this is the first delivery of a receive with KeyRuns
+// that the broker has cut short, although further messages may be ready.
+func (x jobInternals) HasMore() bool { return x.j != nil && x.j.hasMore }
+
 // WorkerSlots returns the slots of the job's worker, and at least 1.
 func (x jobInternals) WorkerSlots() int {
 	if x.j == nil || x.j.worker == nil {

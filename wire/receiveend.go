@@ -18,7 +18,8 @@ var errReceiveEnd = malformed("NOTICE that ends a receive does not end with its 
 //	11      2+M   message_len, message
 //
 // With the code 0, a message says that a receive without WAIT has got nothing
-// because of a pause or a limit.
+// because of a pause or a limit. After the MSGs of a receive with KEY_RUNS, it
+// says that the receive was cut short.
 type ReceiveEnd struct {
 	ID      uint64
 	Code    Code

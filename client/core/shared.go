@@ -32,6 +32,7 @@ type Job struct {
 	KeepsHistory bool // its queue records its runs and logs
 	KeepsPlace   bool // the broker keeps the places of workflows
 	MayWait      bool // it may wait for a slot: see ReceiveOptions.WorkAhead
+	More         bool // it is the first job of a receive with KeyRuns that the broker has cut short
 }
 
 // Received is the outcome of an InputReceive. It has jobs, an error, or neither

@@ -150,6 +150,9 @@ func (rc *receiver) onEnd(m *wire.ReceiveEnd) {
 	case r == nil:
 	case m.Code == wire.CodeOK:
 		r.throttled = len(m.Message) > 0
+		if len(r.jobs) > 0 {
+			r.jobs[0].More = len(m.Message) > 0
+		}
 		r.ended()
 	default:
 		r.uncertain = true // its dispatch batch may still be committed

@@ -361,7 +361,7 @@ var (
 var (
 	Publish      = httpRow("publish", "POST /messages", forPublishers, "key priority delay at name replace if_running signal signal_value "+joboption.Names())
 	Batch        = httpRow("batch", "POST /batch", forPublishers, "")
-	Receive      = httpRow("receive", "POST /receive", forConsumers, "group max wait lease worker ahead must_exist order")
+	Receive      = httpRow("receive", "POST /receive", forConsumers, "group max wait lease worker ahead must_exist order key_runs")
 	MultiReceive = httpRow("receive_any", "POST /v1/receive", forConsumers, "")
 	Ack          = httpRow("ack", "POST /ack", forConsumers, "")
 	Nack         = httpRow("nack", "POST /nack", forConsumers, "")

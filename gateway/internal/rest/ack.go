@@ -48,10 +48,12 @@ type receiveFields struct {
 	Lease     string `json:"lease,omitempty"`
 	Worker    string `json:"worker,omitempty"`
 	MustExist bool   `json:"must_exist,omitempty"`
+	KeyRuns   bool   `json:"key_runs,omitempty"`
 }
 
 func (n *receiveFields) query() url.Values {
 	query := url.Values{"lease": {n.Lease}, "worker": {n.Worker}, "must_exist": {strconv.FormatBool(n.MustExist)}}
+	query.Set("key_runs", strconv.FormatBool(n.KeyRuns))
 	if n.Max != nil {
 		query.Set("max", strconv.Itoa(*n.Max))
 	}
@@ -65,6 +67,7 @@ func (n *receiveFields) query() url.Values {
 type acked struct {
 	outcomes
 	Next        []delivery     `json:"next,omitzero"` // nil unless a receive has succeeded
+	NextMore    bool           `json:"next_more,omitempty"`
 	NextRefused []refusedEntry `json:"next_refused,omitempty"`
 }
 
@@ -122,7 +125,7 @@ func (r request) ackAndReceive(ctx context.Context, jobs []client.Completion, ne
 		r.Caller.GiveBack(o, ds)
 		return r.replySettled(errs, err)
 	}
-	answer := acked{outcomes: settled(errs)}
+	answer := acked{outcomes: settled(errs), NextMore: hasMore(ds)}
 	if call == nil {
 		answer.Next = deliveries(ds)
 	} else {

@@ -37,7 +37,7 @@ type multiReceiveBody struct {
 
 // multiReceived is the answer to a receive on several queues.
 type multiReceived struct {
-	Items   []delivery     `json:"items"`
+	received
 	Refused []refusedEntry `json:"refused,omitempty"`
 }
 
@@ -98,7 +98,7 @@ func (l *queueList) call(lease string) (*multireceive.Call, error) {
 }
 
 func (r request) multiReceived(call *multireceive.Call, ds []*client.Delivery) multiReceived {
-	answer := multiReceived{Items: deliveries(ds)}
+	answer := multiReceived{received: receivedOf(ds)}
 	for i := range answer.Items {
 		answer.Items[i].Entry = &call.Served
 	}

@@ -35,6 +35,12 @@ func storedAt(r client.Result) *stored {
 	return &stored{r.Partition, api.Uint64(r.Sequence), r.Deduplicated, r.JobID()}
 }
 
+// published is the answer to the publish of one message.
+type published struct {
+	*stored
+	Warning string `json:"warning,omitempty"`
+}
+
 func (r request) publish() (err error) {
 	m := client.Message{Key: []byte(r.query.Get("key")), ID: r.Header.Get(idHeader), Headers: messageHeaders(r.Header)}
 	if err := batchitem.ReadOptions(&m, optiontext.Query, r.parameter); err != nil {
@@ -48,11 +54,41 @@ func (r request) publish() (err error) {
 	}
 	ctx, cancel := r.preferredWait()
 	defer cancel()
-	result, err := r.publisher().Publish(ctx, r.topic, m)
+	answer, err := r.publishWithAttributes(ctx, m, cloudEventHeaders(r.Header, m.Headers))
 	if err != nil {
 		return err
 	}
-	return r.reply(http.StatusOK, storedAt(result))
+	return r.reply(http.StatusOK, answer)
+}
+
+// publishWithAttributes publishes a message with the attributes of a CloudEvent
+// among its headers. If they do not fit, it publishes the message without any
+// of them, because earlier releases accepted that request. Only the broker
+// knows all limits, such as message_max_bytes, so it may take two tries.
+func (r request) publishWithAttributes(ctx context.Context, m client.Message, attributes client.Headers) (answer published, err error) {
+	if len(attributes) > 0 {
+		whole := m
+		whole.Headers = sortedByName(slices.Concat(m.Headers, attributes))
+		if checkMessage(&whole) == nil {
+			result, err := r.publisher().Publish(ctx, r.topic, whole)
+			if !mayBeCausedByHeaders(err) {
+				return published{stored: storedAt(result)}, err
+			}
+		}
+		answer.Warning = "the ce- headers were not stored, because they exceed the limits on a message's headers or size"
+	}
+	result, err := r.publisher().Publish(ctx, r.topic, m)
+	answer.stored = storedAt(result)
+	return answer, err
+}
+
+// mayBeCausedByHeaders reports whether a rejected message might be accepted
+// with fewer headers, or with none. Such a rejection has stored nothing.
+func mayBeCausedByHeaders(err error) bool {
+	code, _ := client.CodeOf(err)
+	isOldFormat := code == wire.CodeUnsupportedVersion || code == wire.CodeMetadataReadOnly
+	isTooLarge := code == wire.CodeMutationNotPackable || code == wire.CodeMalformedPayload
+	return (isOldFormat || isTooLarge) && !errors.Is(err, client.ErrOutcomeUnknown)
 }
 
 // preferredWait returns a context that ends after the seconds of "Prefer:
@@ -98,6 +134,10 @@ func messageHeaders(h http.Header) (headers client.Headers) {
 			headers = append(headers, client.Header{Name: name, Value: v})
 		}
 	}
+	return sortedByName(headers)
+}
+
+func sortedByName(headers client.Headers) client.Headers {
 	slices.SortStableFunc(headers, func(a, b client.Header) int { return strings.Compare(a.Name, b.Name) })
 	return headers
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/gateway/internal/service"
+	"github.com/mortarmq/mortarmq/internal/unexported"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
@@ -50,6 +51,18 @@ type terms struct {
 	MayWait     bool   `json:"may_wait,omitempty"`
 }
 
+// received is the answer to a receive.
+type received struct {
+	Items []delivery `json:"items"`
+	More  bool       `json:"more,omitempty"`
+}
+
+func receivedOf(ds []*client.Delivery) received { return received{deliveries(ds), hasMore(ds)} }
+
+// hasMore reports whether the broker has cut a receive with key runs short,
+// although further messages may be ready.
+func hasMore(ds []*client.Delivery) bool { return len(ds) > 0 && unexported.Of(ds[0]).HasMore() }
+
 func (r request) receive() error {
 	o, err := r.receiveOptions(r.query)
 	if err != nil {
@@ -60,7 +73,7 @@ func (r request) receive() error {
 	if err := r.decode(&struct{}{}); err != nil {
 		return service.Invalid("receive takes its options in the query, and no body: %v", err)
 	}
-	return r.receiveAndReply(r.Context(), o, func(ds []*client.Delivery) any { return api.List[delivery]{Items: deliveries(ds)} })
+	return r.receiveAndReply(r.Context(), o, func(ds []*client.Delivery) any { return receivedOf(ds) })
 }
 
 // receiveAndReply makes a receive. answer returns the body of its response.
@@ -116,10 +129,13 @@ func (r request) receiveOptions(query url.Values) (o client.ReceiveOptions, err 
 			return o, service.Invalid("group: %v", err)
 		}
 	}
-	if !slices.Contains([]string{"", "true", "false"}, query.Get("must_exist")) {
-		return o, service.Invalid("must_exist must be true or false")
+	for _, name := range [...]string{"must_exist", "key_runs"} {
+		if !slices.Contains([]string{"", "true", "false"}, query.Get(name)) {
+			return o, service.Invalid("%s must be true or false", name)
+		}
 	}
 	o.MustExist = query.Get("must_exist") == "true"
+	o.KeyRuns = query.Get("key_runs") == "true"
 	o.OrderByKey = query.Has("order")
 	if o.OrderByKey && query.Get("order") != api.OrderKey {
 		return o, service.Invalid("order must be key, or be left out")

@@ -7,7 +7,6 @@ import (
 
 	"github.com/mortarmq/mortarmq/internal/endpoint"
 	"github.com/mortarmq/mortarmq/internal/workflow"
-	"github.com/mortarmq/mortarmq/wire/api"
 )
 
 // route is an endpoint of this port with its handler.
@@ -24,9 +23,9 @@ type handler struct {
 
 // handlers has the endpoints for which this port does more than forward.
 var handlers = map[*endpoint.Endpoint]handler{
-	endpoint.Publish: {serve: request.publish, answer: reflect.TypeFor[stored]()},
+	endpoint.Publish: {serve: request.publish, answer: reflect.TypeFor[published]()},
 	endpoint.Batch:   {serve: request.batch, answer: reflect.TypeFor[outcomes]()},
-	endpoint.Receive: {serve: request.receive, answer: reflect.TypeFor[api.List[delivery]]()},
+	endpoint.Receive: {serve: request.receive, answer: reflect.TypeFor[received]()},
 	endpoint.Ack:     {serve: request.ack, body: reflect.TypeFor[ackBody](), answer: reflect.TypeFor[acked]()},
 	endpoint.Nack:    {serve: request.nack, body: reflect.TypeFor[nackBody](), answer: reflect.TypeFor[outcomes]()},
 	endpoint.Extend:  {serve: request.extend, body: reflect.TypeFor[extendBody](), answer: reflect.TypeFor[outcomes]()},

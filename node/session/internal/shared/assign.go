@@ -366,13 +366,19 @@ func (d *dispatch) readPlanned(asked machine.PlannedJob) {
 // fillFromKey gives a receive the jobs that follow its last one in their key,
 // as many as it has room for. They take no turn.
 func (d *dispatch) fillFromKey(r *receive, s *scan) {
-	for len(r.jobs) < int(r.MaxMsgs) && r.hasRoomFor(0) {
+	for len(r.jobs) < int(r.MaxMsgs) {
 		job, ok := d.plan.NextOfKey()
 		if !ok || !d.look() || !d.needsOf(s, job.Sequence).suitsReceive(r) {
 			return
 		}
 		rec, ok, _ := d.gs.host.Record(d.state.Topic, s.part, job.Sequence)
-		if !ok || d.isForOthers(&rec) || d.isTooLate(s, job.Sequence, &rec) || d.isStopped(s, job.Sequence, &rec) || !r.hasRoomFor(rec.ContentSize()) {
+		if !ok || d.isForOthers(&rec) || d.isTooLate(s, job.Sequence, &rec) || !r.hasRoomFor(rec.ContentSize()) {
+			// The plan will not offer this key again, but the key continues as
+			// soon as its run is settled.
+			r.isCutShort = true
+			return
+		}
+		if d.isStopped(s, job.Sequence, &rec) {
 			return
 		}
 		content := contentOf(&rec)

@@ -96,6 +96,7 @@ func (d *dispatch) run(gs *Groups, g *group, state *machine.GroupView) wait {
 		expiring := g.pending > 0
 		d.admitArrivals()
 		exhausted := d.assignJobs()
+		d.noteCutShort(exhausted)
 		code = d.propose()
 		if code == wire.CodeOK && exhausted {
 			d.endNonBlocking(wire.CodeOK, expiring)
@@ -351,6 +352,7 @@ func (d *dispatch) assign(r *receive, s *scan, seq op.Sequence, key op.KeyHash, 
 	if r.state == receiveWaiting {
 		backlog := max(s.view.Last, seq) - seq + 1
 		r.bytes, r.jobs = 0, slices.Grow(r.jobs, min(r.jobsMax(), int(min(backlog, jobsReserved))))
+		r.isCutShort = false
 		r.moveTo(receiveAssigned)
 		d.claim(r)
 	}
@@ -365,6 +367,15 @@ func (d *dispatch) assign(r *receive, s *scan, seq op.Sequence, key op.KeyHash, 
 		Retries: uint64(content.retries), Price: uint32(content.price),
 	})
 	d.group.nextPart = s.part + 1
+}
+
+// noteCutShort marks the receives that have room left, although the dispatch
+// has not run out of jobs. A worker that collects batches should ask again
+// immediately, and not wait for more jobs to arrive.
+func (d *dispatch) noteCutShort(exhausted bool) {
+	for r := d.group.assigned.Front(); r != nil; r = r.inState.Next() {
+		r.isCutShort = len(r.jobs) < r.jobsMax() && (r.isCutShort || !exhausted)
+	}
 }
 
 // propose proposes the batch, unless it is empty.

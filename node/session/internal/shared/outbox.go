@@ -189,7 +189,7 @@ func (rr *Receiver) send(r *receive) bool {
 		gs.onSent(r, &d, &gs.record)
 		rr.stalled = false
 	}
-	gs.end(r, wire.CodeOK, "")
+	gs.end(r, wire.CodeOK, r.endText())
 	return true
 }
 

@@ -52,6 +52,7 @@ type receive struct {
 	canceled      bool // its client has ended the wait
 	replaced      bool // a later receive has its id
 	awaitedExpiry bool // it is non-blocking, and has waited once for leases that were expiring
+	isCutShort    bool // its last dispatch has stopped before it ran out of jobs that the receive could take
 	misses        int  // Deals that gave it nothing, and made dead letters
 
 	multi       *multi // that it is an entry of, or nil
@@ -106,6 +107,16 @@ func (r *receive) isNonBlocking() bool {
 }
 
 func (r *receive) jobsMax() int { return int(r.MaxMsgs) + int(r.Ahead) }
+
+// endText returns the text of the end of a receive that has got jobs. Only a
+// receive with key runs is told that it was cut short, because the workers of
+// released clients take any text for a pause or a limit.
+func (r *receive) endText() string {
+	if r.KeyRuns && r.isCutShort {
+		return "more"
+	}
+	return ""
+}
 
 // hasRoomFor reports whether the receive may get one more job. The first one
 // always fits. Otherwise a large one would stay in its queue for ever. A worker
