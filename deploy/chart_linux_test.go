@@ -139,6 +139,7 @@ func TestChartObjects(t *testing.T) {
 	m.prints("kubectl create deployment plain --image plain 2>&1", "PodSecurity")
 	for _, script := range []string{
 		"sed '/^---/,$d' deploy/keda/worker.yaml | kubectl create -f -",
+		"sed '/^---/,$d' deploy/keda/subscriber.yaml | kubectl create -f -",
 		strings.ReplaceAll(m.manual("kubernetes.md", "From a bucket", 1), " --wait", ""),
 		m.manual("kubernetes.md", "Backup to a bucket", 1),
 		m.manual("kubernetes.md", "Reach it from outside", 1),
