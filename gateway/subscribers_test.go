@@ -77,9 +77,9 @@ func TestRetriedEventKeepsItsID(t *testing.T) {
 	}
 }
 
-// Goal: a publisher's id stays the only one, the job of a queue gets none, and
-// an event whose headers are full is still retried.
-func TestCopiesThatGetNoID(t *testing.T) {
+// Goal: a publisher's id stays the only one unless it is empty, the job of a
+// queue gets none, and an event whose headers are full is still retried.
+func TestIDsOfUnusualCopies(t *testing.T) {
 	c := start(t)
 	c.makeLog()
 	c.post("orders/messages", "paid", "MQ-Header-mortarmq-event-id", "own")
@@ -87,6 +87,11 @@ func TestCopiesThatGetNoID(t *testing.T) {
 	c.do("GET", "/v1/topics/orders/dead?group=billing", "").has("items.0.event_id", "own")
 	c.post("orders/dead/retry?group=billing", "")
 	c.post("orders/receive?wait=1m&group=billing", "").has("items.0.headers.#", "1", "items.0.headers.0.value", "own")
+
+	c.post("orders/messages", "empty id", "MQ-Header-mortarmq-event-id", "")
+	id := c.rejectNext("billing").get("items.0.job")
+	c.post("orders/dead/retry?group=billing", "")
+	c.post("orders/receive?wait=1m&group=billing", "").has("items.0.headers.#", "1", "items.0.headers.0.value", id)
 
 	c.post("orders/messages", "full", "MQ-Header-x", strings.Repeat("x", wire.MaxHeadersLen-wire.HeaderOverhead-1))
 	c.rejectNext("billing")

@@ -8,7 +8,6 @@
 package eventid
 
 import (
-	"slices"
 	"strconv"
 
 	"github.com/mortarmq/mortarmq/node/format"
@@ -39,7 +38,7 @@ func OfLetter(view machine.View, tags Tags, at machine.Letter, rec *format.Recor
 	if origin.Sequence == 0 || isQueue && !isSubscriber {
 		return ""
 	}
-	if id := wire.Headers(rec.Headers).Get(Header); id != nil {
+	if id := wire.Headers(rec.Headers).Get(Header); len(id) > 0 {
 		return string(id)
 	}
 	if !isCertain {
@@ -86,10 +85,18 @@ func originOf(view machine.View, at machine.Letter, rec *format.Record) (origin 
 // they are if id is empty, or if they have an id. fits is false if the limits
 // of a message leave no room for the id.
 func Add(headers wire.Headers, id string, valueSize int) (withID wire.Headers, fits bool) {
-	if id == "" || headers.Get(Header) != nil {
+	if id == "" || len(headers.Get(Header)) > 0 {
 		return headers, true
 	}
-	withID = wire.AppendHeader(slices.Clip(headers), Header, id)
+	for tag, value := range headers.Options {
+		withID = wire.AppendHeader(withID, string(rune(tag)), value)
+	}
+	for name, value := range headers.All {
+		if string(name) != Header { // an empty id counts as none, and would hide the new one
+			withID = wire.AppendHeader(withID, string(name), value)
+		}
+	}
+	withID = wire.AppendHeader(withID, Header, id)
 	if withID.Check(valueSize) != nil {
 		return headers, false
 	}
