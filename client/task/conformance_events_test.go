@@ -7,7 +7,6 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"strings"
 	"testing"
 
 	"github.com/mortarmq/mortarmq/broker/brokertest"
@@ -28,9 +27,6 @@ func TestConformanceOfSubscribers(t *testing.T) {
 			prefix := fmt.Sprintf("case%d-", number)
 			t.Run(name, func(t *testing.T) {
 				skipUnlessSupported(t, &given, features, "broker")
-				if strings.HasPrefix(name, "an event without an id keeps") {
-					t.Skip("the broker does not keep that id yet")
-				}
 				t.Parallel()
 				w := newWorld(t, &given, c, prefix)
 				w.events = newCaseTopic[caseValue](w)

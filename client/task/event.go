@@ -132,6 +132,11 @@ func (s *subscription) decode(value []byte, into pointer) (isWanted bool, err er
 // admit decides by the kind of an event whether the subscriber wants it.
 func (s *subscription) admit(value []byte) (bool, error) {
 	if isTombstone(value) && s.value.Kind() != reflect.Pointer {
+		// To a subscriber that skips some kinds, a tombstone of its topic is
+		// one more kind that it does not want.
+		if s.topic.value.Kind() == reflect.Pointer && s.opt.Kinds != nil {
+			return false, nil
+		}
 		return false, errTombstone
 	}
 	if isTombstone(value) || s.topic.kindField == "" {

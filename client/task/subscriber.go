@@ -258,7 +258,7 @@ func (s *subscriberDefinition) dead(ctx context.Context, app *App) (events []Dea
 func deadEventOf(letter *api.DeadLetter) DeadEvent {
 	content := cmp.Or(letter.Content, new(api.Content))
 	key, value, _ := content.Bytes() // the broker has encoded them
-	event := DeadEvent{Key: string(key), Value: value, Error: letter.Text, partition: letter.Partition, sequence: letter.Sequence}
+	event := DeadEvent{ID: letter.EventID, Key: string(key), Value: value, Error: letter.Text, partition: letter.Partition, sequence: letter.Sequence}
 	event.Time, _ = time.Parse(time.RFC3339, letter.Time)
 	if i := slices.IndexFunc(content.Headers, func(h api.Header) bool { return h.Name == eventIDHeader }); i >= 0 {
 		id, _ := content.Headers[i].Bytes()

@@ -148,8 +148,10 @@ func TestSubscriberSettings(t *testing.T) {
 	s.startAndAwait()()
 	wantSetting("delivery_max_attempts=3 ")
 	wantCount(t, s.log, "it is 3, but the app declares 32", 1)
+	s.check(c.PauseGroup(ctx, "orders/billing"))
 	s.sync()
 	wantSetting("delivery_max_attempts=32 ")
+	wantCount(t, s.log, "mortarmq groups resume orders/billing", 1)
 
 	ordered := newService(t, c, task.AppOptions{})
 	ordered.subscribe("billing", task.SubscriberOptions{Start: task.StartLatest, OrderByKey: true}, nil)
@@ -339,6 +341,10 @@ func TestTopicTest(t *testing.T) {
 	wantText(t, test(&purchase{"payed", 1}), `its kind is "payed"`)
 	wantText(t, test(&purchase{}), `needs its kind as text in the field "type"`)
 	wantText(t, test(nil), "subscriber orders/shipping: event 0: the event fails validation: it is empty or null")
+
+	skipping := newService(t, nil, task.AppOptions{})
+	task.DefineSubscriber[paid](newer, "shipping", task.SubscriberOptions{Start: task.StartLatest, Kinds: kinds[:1]}).Handle(skipping.App, nil)
+	s.check(newer.Test(ctx, skipping.App, task.Event[*purchase]{}))
 
 	task.DefineSubscriber[paid](older, "billing", earliest).Handle(s.App, nil)
 	wantText(t, test(&purchase{"new1", 1}), `subscriber orders/billing: event 0: the event fails validation: its kind is "new1"`)

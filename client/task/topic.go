@@ -10,6 +10,7 @@ import (
 	"reflect"
 	"slices"
 	"strconv"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -237,23 +238,29 @@ func (t *topicDefinition) prepareFirstSend(ctx context.Context, app *App) error 
 	for _, s := range app.subscriptionsOf(t.name) {
 		_, _ = s.findGroup(ctx, s.opt.Start) // its worker reports any trouble
 	}
-	t.warnOfMissingRetention(ctx, app)
+	t.warnOfMissingSettings(ctx, app)
 	first.isDone.Store(ctx.Err() == nil)
 	return nil
 }
 
-// warnOfMissingRetention tells a publisher that another service has created the
-// topic. It does not apply the retention, because that would delete events.
-func (t *topicDefinition) warnOfMissingRetention(ctx context.Context, app *App) {
-	if declared := t.settings[retentionSetting]; declared == "" || declared == "0" {
+// warnOfMissingSettings tells a publisher that another service has created the
+// topic. It applies no setting, because a retention would delete events.
+func (t *topicDefinition) warnOfMissingSettings(ctx context.Context, app *App) {
+	if len(t.settings) == 0 {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	found, err := app.c.Queue(ctx, t.name)
-	if err == nil && settingOf(found.Settings, retentionSetting).Value == 0 {
-		t.strictness(app).warn("retention", errors.New("it is declared but not in force, so the topic keeps its events for ever. "+
-			"To apply it, call the topic's Declare and then App.Sync"))
+	found, _ := app.c.Queue(ctx, t.name) // after a failure it has no settings
+	var missing []string
+	for _, s := range found.Settings {
+		if declared := t.settings[s.Name]; s.Source == "default" && declared != "" && declared != "default" && declared != fmt.Sprint(s.Value) {
+			missing = append(missing, s.Name+"="+declared)
+		}
+	}
+	if len(missing) > 0 {
+		t.strictness(app).warn("its settings", fmt.Errorf("it lacks the declared %s, because it was created without them. "+
+			"To apply them, call the topic's Declare and then App.Sync", strings.Join(missing, " and ")))
 	}
 }
 

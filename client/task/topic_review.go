@@ -73,6 +73,9 @@ func (s *subscription) review(ctx context.Context, group *api.DeclaredGroup) {
 		return
 	}
 	s.checkOwner(ctx, &topic)
+	if group.Held == "paused" {
+		s.warn("a pause", fmt.Errorf("its workers get no events. To resume it, run: mortarmq groups resume %s", shellword.Quote(s.name)))
+	}
 	if group.Lost > 0 {
 		s.warn("lost events", fmt.Errorf("since its creation, it has lost %d to forced retention or a purge", group.Lost))
 	}
