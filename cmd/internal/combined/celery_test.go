@@ -152,7 +152,7 @@ func (j *judge) mayBeForgotten(b *job) bool {
 // mayBeAckedEarly reports whether a task has started while the broker had no
 // room to record that. Its job is then done, whatever becomes of the task.
 func (j *judge) mayBeAckedEarly(b *job) bool {
-	if len(b.runs) == 0 || b.task.Options["acks_late"] != nil || !strings.Contains(j.log, "cannot record starts") {
+	if len(b.runs) == 0 || b.task.Options["acks_late"] != nil || !strings.Contains(j.logs[firstPlan], "cannot record starts") {
 		return false
 	}
 	start := b.runs[len(b.runs)-1].diary[0]

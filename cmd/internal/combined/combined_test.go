@@ -21,6 +21,7 @@ var (
 	firstSeed = flag.Uint64("seed", 1, "the first seed")
 	whole     = flag.Bool("whole", false, "run as many seeds as it takes to cover all pairs")
 	keep      = flag.Bool("keep", false, "also keep the files of rounds without findings")
+	lacks     = flag.String("lacks", "", "the additions that the libraries lack, with spaces between them")
 	noShrink  = flag.Bool("noshrink", false, "print all findings, and run no second round")
 )
 
@@ -36,7 +37,8 @@ func draw(language string, d disturbance, seed uint64) application {
 	apps := appRows(language)
 	app := append(row{languageFeature(language)}, apps[(seed+salt)%uint64(len(apps))]...)
 	_, ofTasks := dimensionsOf(language)
-	return application{language, d, app, drawTasks(ofTasks, app, rand.New(rand.NewPCG(seed, salt)))}
+	rng := rand.New(rand.NewPCG(seed, salt))
+	return application{language, d, app, drawTasks(ofTasks, app, rng), drawSubscribers(language, rng), rng.IntN(2) == 0}
 }
 
 // Goal: the promises of the manual hold for each pair of features, under each
@@ -91,6 +93,8 @@ func try(t *testing.T, a application) (*evidence, []finding) {
 
 // report shrinks the first finding of each rule.
 func report(t *testing.T, a application, seed uint64, findings []finding) {
+	var again []finding // of one second round, for all findings without a task
+	isPlayedAgain := false
 	for i, f := range findings {
 		sameRule := func(other finding) bool { return other.rule == f.rule }
 		if slices.ContainsFunc(findings[:i], sameRule) && !*noShrink {
@@ -106,7 +110,10 @@ func report(t *testing.T, a application, seed uint64, findings []finding) {
 		case f.task != nil:
 			smallest, isRepeated = shrink(t, a, f)
 		default:
-			_, again := try(t, a)
+			if !isPlayedAgain {
+				_, again = try(t, a)
+				isPlayedAgain = true
+			}
 			isRepeated = slices.ContainsFunc(again, sameRule)
 		}
 		// A rare race must not stop a change that has nothing to do with it, so
@@ -115,9 +122,25 @@ func report(t *testing.T, a application, seed uint64, findings []finding) {
 		if !isRepeated && !*noShrink && (f.rule.dependsOnTime || !*whole) {
 			say = t.Logf
 		}
+		text := f.text
+		if f.task == nil && !*noShrink {
+			text = textsOf(findings, f.rule)
+		}
 		say("%s (%s): %s\n\tfindings of this rule: %d. Seen again: %v\n\tapp: %v\n\ttask: %v\n\tSEED=%d ROUNDS=%s,%s bash .ci/clients combined",
-			f.rule.name, f.rule.page, f.text, count(findings, sameRule), isRepeated, a.app, smallest, seed, a.language, a.disturbance.name)
+			f.rule.name, f.rule.page, text, count(findings, sameRule), isRepeated, a.app, smallest, seed, a.language, a.disturbance.name)
 	}
+}
+
+// textsOf lists the first findings of a rule. Those that are about no task
+// cannot be shrunk, and may each have another cause.
+func textsOf(findings []finding, r *rule) (texts string) {
+	const listedMax = 8
+	for _, f := range findings {
+		if f.rule == r && strings.Count(texts, "\n") < listedMax {
+			texts += "\n\t" + f.text
+		}
+	}
+	return texts
 }
 
 // shrink needs at most two rounds. The first has the task as it is, without

@@ -21,8 +21,12 @@ import (
 //	a run       start; got or failed after each statement; return or raise
 //	a function  begin; report and reported; end, fail (as planned) or cut
 //	others      subprocess, settled, hook (with its own job as Text)
-//	a topic     event stored; event begins, and event handled
-//	the test    disturbed, struck, healed, copied, cancel, retry
+//	an app      synced; worker started, if it goes on to publish
+//	an event    event publish, and then event stored (with its id as Text)
+//	a handler   event begins (with the id); event handled, failed or cut
+//	its task    followed
+//	the test    disturbed, struck, healed, copied, cancel, retry; launch of a
+//	            program; retired old workers; event dead, when it retries one
 type event struct {
 	What    string
 	Ms      int64
@@ -30,7 +34,10 @@ type event struct {
 	Job     string `json:",omitempty"`
 	Run     string `json:",omitempty"` // the process id, a dot and a number
 	Attempt int    `json:",omitempty"`
-	// Name is that of a statement, or else the state of a job.
+	Plan    string `json:",omitempty"`
+	Program string `json:",omitempty"` // the same in all processes of a worker
+	Kind    string `json:",omitempty"` // of an event
+	// Name is that of a statement or a subscriber, or else the state of a job.
 	Name    string   `json:",omitempty"`
 	Text    string   `json:",omitempty"`
 	Unknown bool     `json:",omitempty"` // outcome_unknown
@@ -88,6 +95,12 @@ func (d diary) named(name string) diary {
 	return d.where(func(e event) bool { return e.Name == name })
 }
 
+// about returns what a subscriber or its task has recorded about an event. With
+// an empty name, it returns what the event's publisher has recorded.
+func (d diary) about(name, label string) diary {
+	return d.where(func(e event) bool { return e.Name == name && e.Label == label })
+}
+
 func (d diary) has(what string) bool { return len(d.all(what)) > 0 }
 
 func (d diary) last() event { return d[len(d)-1] }
@@ -125,9 +138,10 @@ type run struct {
 type evidence struct {
 	application
 	plan     *plan
+	launched []*plan // those of which a program has run
 	diary    diary
 	jobs     map[string]*job
-	log      string // of the workers
+	logs     map[string]string // by the name of the plan
 	troubles []string
 }
 

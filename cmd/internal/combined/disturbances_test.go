@@ -44,6 +44,7 @@ var disturbances = []disturbance{
 	{name: "quota", happen: (*round).exceedQuota, takesRoom: true, stallsCalls: true},
 	{name: "cancel", happen: (*round).cancelJobs},
 	{name: "retry", happen: (*round).retryJobs},
+	{name: "deploy", happen: (*round).deploy},
 }
 
 // roomWait is longer than a worker waits for room before it releases a job.
@@ -51,9 +52,9 @@ const roomWait = 12 * time.Second
 
 func (r *round) stopWorker(strike func()) {
 	old := r.worker
-	r.check(old.Process.Signal(syscall.SIGTERM))
+	old.stop()
 	strike()
-	r.startWorker()
+	r.replaceWorker()
 	// A worker without a supervisor cannot end a function that ignores the
 	// stop.
 	for begin := time.Now(); !old.hasEnded() && time.Since(begin) < outage; {
@@ -61,12 +62,35 @@ func (r *round) stopWorker(strike func()) {
 	}
 }
 
+// replaceWorker starts a worker of the next release without a sync. The events
+// of the new kind come too early, and from a publisher without a library.
+func (r *round) replaceWorker() {
+	if r.next != nil {
+		r.publishRaw(r.next.Topic.Keys[0], gateOpen)
+	}
+	r.startWorker()
+}
+
+// deploy lets the next release run its sync and publish the new kind of event,
+// while only the old worker runs. The new worker then joins the old one.
+func (r *round) deploy(strike func()) {
+	strike()
+	if r.next != nil {
+		deployer := r.launch(r.next, "deployer", false, r.script("deploy"))
+		r.until("the next release has published", deployer.hasEnded)
+		if !deployer.ProcessState.Success() {
+			r.Fatalf("the deploy has failed: see %s", r.dir)
+		}
+	}
+	r.startWorker()
+}
+
 func (r *round) killWorker(strike func()) {
 	strike()
 	time.Sleep(150 * time.Millisecond) // some jobs are then between an effect and its save
 	r.worker.kill()
 	r.killed = append(r.killed, r.worker)
-	r.startWorker()
+	r.replaceWorker()
 }
 
 // crashProcesses kills the processes that run jobs, and spares a supervisor.
@@ -101,7 +125,7 @@ func (r *round) takeOver(strike func()) {
 	strike()
 	before := r.readDiary()
 	held, settled := before.all("start"), len(before.all("settled"))
-	r.startWorker()
+	r.replaceWorker()
 	time.Sleep(outage)
 	isTaken := func(e event) bool {
 		return e.Name == api.JobDone && slices.ContainsFunc(held, func(start event) bool { return start.Job == e.Job })

@@ -480,7 +480,7 @@ func (j *judge) checkStepTime(b *job) {
 				continue
 			}
 			isWarned := func(w acceptedWarning) bool {
-				return j.plan.option(b.task, w.option) != nil && strings.Contains(j.log, w.text)
+				return j.plan.option(b.task, w.option) != nil && strings.Contains(j.logs[firstPlan]+j.logs["next"], w.text)
 			}
 			if !slices.ContainsFunc(acceptedWarnings, isWarned) {
 				j.accuse(b, "a step is cut off in line %d after only %v, and no warning says why", cut.line, between(begin[0], cut))

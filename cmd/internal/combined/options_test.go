@@ -25,14 +25,15 @@ var notDrawn = map[string]string{
 		queue.delivery_max_attempts queue.retry_backoff_base_ms queue.probation`,
 	"the test draws the same setting under another name": `app.strict app.check_replay app.without app.history app.queues worker.order_by_key
 		worker.version queue.delivery_lease_ms queue.retry_backoff_max_ms publish.queue publish.free_wakes publish.inherit_key
-		publish.on_dead publish.on_cancel publish.parent_stream publish.signal_value worker.max_memory`,
-	"it only names or shows something": `app.name app.logger app.capture_logs worker.name worker.logger worker.log_level worker.health
+		publish.on_dead publish.on_cancel publish.parent_stream publish.signal_value worker.max_memory
+		subscriber.kinds subscriber.order_by_key`,
+	"it only names or shows something": `app.logger app.capture_logs worker.name worker.logger worker.log_level worker.health
 		worker.on_error worker.on_trouble worker.on_idle publish.headers app.history_steps queue.history_steps`,
 	"it decides what a worker serves or when it ends, and not how a job runs": `worker.queues worker.group worker.order worker.must_exist
 		worker.group_must_exist worker.latest worker.signals worker.reload worker.prune worker.until_end worker.env_file`,
 	"it needs a change of code, which the conformance suite has": `task.former_names task.retired_calls task.retired_patches
 		step.compare publish.compare child.skip_compare`,
-	"it only converts a value":                    "step.encode step.decode subscriber.ignore_unknown",
+	"it only converts a value":                    "step.encode step.decode",
 	"it needs no broker":                          "app.eager",
 	"it needs a database: see .ci/clients outbox": "publish.outbox publish.using",
 	"the simulator has the schedules":             "task.cron task.tz task.every",
@@ -82,6 +83,7 @@ func publicOptions(t *testing.T) map[string]bool {
 	for scope, options := range map[string]any{
 		"app": clienttask.AppOptions{}, "task": clienttask.Options{}, "publish": clienttask.PublishOptions{},
 		"step": clienttask.StepOptions{}, "child": clienttask.ChildOptions{}, "worker": client.WorkerOptions{},
+		"subscriber": clienttask.SubscriberOptions{},
 	} {
 		for field := range reflect.TypeOf(options).Fields() {
 			if field.IsExported() && !field.Anonymous {
@@ -110,7 +112,8 @@ func publicOptions(t *testing.T) map[string]bool {
 // Goal: a new option cannot be forgotten.
 func TestEveryOptionIsDrawn(t *testing.T) {
 	public, known := publicOptions(t), map[string]bool{}
-	for _, f := range append(row(slices.Concat(slices.Concat(appDimensions, taskDimensions)...)), slices.Concat(subscribers...)...) {
+	features := row(slices.Concat(slices.Concat(appDimensions, taskDimensions, subscriberDimensions)...))
+	for _, f := range slices.Concat(features, row{patient}, ofBothApps["pooled"], renamed) {
 		for name := range f.options() {
 			known[name] = true
 		}

@@ -6,7 +6,6 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
-	"os"
 	"slices"
 	"strings"
 	"time"
@@ -33,8 +32,13 @@ const (
 	plainQueue = "default"
 )
 
+const firstPlan = "plan"
+
 // plan is an application, as the programs in testdata/app read it.
 type plan struct {
+	// Name is firstPlan, "next" for the app's next release, or "other" for the
+	// other app. The plan's file has that name.
+	Name   string  `json:"name"`
 	App    fields  `json:"app"`
 	Worker fields  `json:"worker"`
 	Tasks  []*task `json:"tasks"`
@@ -83,20 +87,22 @@ type op struct {
 	Size     int    `json:"size"`
 }
 
-func newPlan(app row, rows []row) *plan {
-	p := &plan{App: fields{"edition": "0.9"}, Worker: fields{"concurrency": 128, "lease": shortLease, "grace": grace.String()}}
+// newPlans returns no next and no other plan for a library without subscribers.
+func newPlans(a application) (p, next, other *plan) {
+	app := a.app
+	p = &plan{Name: firstPlan, App: fields{"edition": "0.9"}, Worker: fields{"concurrency": 128, "lease": shortLease, "grace": grace.String()}}
 	p.queues = map[string]fields{plainQueue: {}}
 	maps.Copy(p.App, app.scope("app"))
 	maps.Copy(p.Worker, app.scope("worker"))
 	maps.DeleteFunc(p.App, func(_ string, value any) bool { return value == nil })
 	delete(p.Worker, "embedded")
-	for i, r := range rows {
+	for i, r := range a.tasks {
 		p.addTask(fmt.Sprint("t", i), app, r)
 	}
 	served := slices.Sorted(maps.Keys(p.queues))
-	// The released libraries have no subscribers.
-	if (app.has("language.python") || app.has("language.typescript")) && os.Getenv("LIBRARIES") == "" {
-		p.Topic, served = newTopic(), append(served, topicName)
+	if a.subscribers != nil {
+		next, other = p.addTopic(a)
+		served = append(served, sharedQueue, topicName)
 	}
 	if app.has("worker.queue_order") {
 		p.Worker["queues"] = strings.Join(served, ",")
@@ -104,7 +110,7 @@ func newPlan(app row, rows []row) *plan {
 	if app.has("language.celery") {
 		p.adaptToCelery()
 	}
-	return p
+	return p, next, other
 }
 
 // isSupervised reports whether the worker runs its jobs in other processes.

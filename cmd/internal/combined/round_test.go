@@ -25,18 +25,23 @@ type application struct {
 	disturbance disturbance
 	app         row // with the language
 	tasks       []row
+	subscribers map[string]row // by name. It is nil for a library without them
+	syncs       bool           // the app runs its sync before its first worker starts
 }
 
 // round is one run of an application under its disturbance.
 type round struct {
 	site
 	application
-	plan    *plan
-	client  *client.Client
-	link    *link      // of the first worker
-	worker  *process   // the newest
-	workers []*process // all
-	killed  []*process
+	plan, next, other *plan
+	launched          []*plan
+	client            *client.Client
+	link              *link      // of the first worker
+	worker            *process   // the newest
+	workers           []*process // all
+	killed            []*process
+	// otherWorker is the only process of the other app.
+	otherWorker *process
 
 	diary      diary // as far as it was read
 	diaryBytes int
@@ -44,13 +49,15 @@ type round struct {
 
 // play runs an application in a directory, and returns what was recorded.
 func play(t *testing.T, dir string, a application) *evidence {
-	r := &round{site: site{T: t, dir: dir}, application: a, plan: newPlan(a.app, a.tasks)}
+	r := &round{site: site{T: t, dir: dir}, application: a}
+	r.plan, r.next, r.other = newPlans(a)
 	defer r.close()
 	r.prepare()
 	defer r.client.Close()
 	defer r.link.Close()
 
-	publisher := r.spawn("publisher", r.env(false), r.script("publish")...)
+	r.startOtherApp()
+	publisher := r.launch(r.plan, "publisher", false, r.script("publish"))
 	early := 0
 	for _, t := range r.plan.Tasks {
 		if t.Gate == gateOpen {
@@ -60,24 +67,28 @@ func play(t *testing.T, dir string, a application) *evidence {
 	r.until("the first jobs are published", func() bool {
 		return len(r.readDiary().all("published", "refused")) >= early || publisher.hasEnded()
 	})
+	r.publishRaw(rawEvents(), gateOpen)
 	r.startWorker()
 	r.awaitGates()
 	r.mark("disturbed")
 	a.disturbance.happen(r, func() { r.mark(gateStruck) })
 	r.mark(gateHealed)
+	r.publishRaw(rawEvents(), gateHealed)
 
-	r.awaitEnd(publisher)
-	e := &evidence{application: a, plan: r.plan}
-	e.troubles = r.stopWorkers(publisher)
+	stuck := r.awaitEnd(publisher)
+	e := &evidence{application: a, plan: r.plan, launched: r.launched, logs: map[string]string{}}
+	e.troubles = append(r.stopWorkers(publisher), stuck...)
 	if a.language == celery {
 		e.jobs = r.readTasks()
 	} else {
 		e.jobs = r.readJobs(r.readDiary())
 	}
 	e.diary = r.readDiary()
-	log, err := os.ReadFile(r.path("worker.log"))
-	r.check(err)
-	e.log = string(log)
+	for _, launch := range e.diary.all("launch") {
+		log, err := os.ReadFile(r.path(launch.Program + ".log"))
+		r.check(err)
+		e.logs[launch.Plan] += string(log)
+	}
 	jobs, err := json.MarshalIndent(e.jobs, "", " ")
 	r.check(err)
 	r.write("jobs.json", string(jobs))
@@ -85,9 +96,13 @@ func play(t *testing.T, dir string, a application) *evidence {
 }
 
 func (r *round) prepare() {
-	text, err := json.Marshal(r.plan)
-	r.check(err)
-	r.write("plan.json", string(text))
+	for _, p := range []*plan{r.plan, r.next, r.other} {
+		if p != nil {
+			text, err := json.Marshal(p)
+			r.check(err)
+			r.write(p.Name+".json", string(text))
+		}
+	}
 	r.write("diary", "")
 	r.startBrokers(r.disturbance.layout)
 	r.link = r.newLink(r.addresses()[0])
@@ -96,6 +111,7 @@ func (r *round) prepare() {
 	for _, n := range r.nodes {
 		options.Addrs = append(options.Addrs, n.client)
 	}
+	var err error
 	r.client, err = client.Dial(r.Context(), options)
 	r.check(err)
 	for name, drawn := range r.plan.queues {
@@ -136,6 +152,16 @@ func (r *round) env(usesLink bool) []string {
 	}
 }
 
+// launch starts a program that reads a plan. The program's name is that of its
+// log.
+func (r *round) launch(p *plan, program string, usesLink bool, command []string) *process {
+	if !slices.Contains(r.launched, p) {
+		r.launched = append(r.launched, p)
+	}
+	r.record(event{What: "launch", Plan: p.Name, Program: program})
+	return r.spawn(program, append(r.env(usesLink), "COMBINED_PLAN="+p.Name+".json", "COMBINED_PROGRAM="+program), command...)
+}
+
 func (r *round) script(argument string) []string {
 	return append(map[string][]string{
 		"python": {"python", "app.py"}, "typescript": {"node", "app.mjs"}, "go": {"./app"}, celery: {"celery/bin/python", "celery_app.py"},
@@ -149,6 +175,7 @@ func asFlags(options fields) (flags []string) {
 	return flags
 }
 
+// startWorker gives every worker but the first the code of the next release.
 func (r *round) startWorker() {
 	command := r.script("work")
 	switch {
@@ -160,7 +187,11 @@ func (r *round) startWorker() {
 		command = append([]string{"node", "node_modules/mortarmq/dist/worker.js", "./app.mjs"}, asFlags(r.plan.Worker)...)
 	}
 	usesLink := r.worker == nil && (r.disturbance.name == "cut" || r.disturbance.name == "lossy")
-	r.worker = r.spawn("worker", r.env(usesLink), command...)
+	p := r.plan
+	if r.worker != nil && r.next != nil {
+		p = r.next
+	}
+	r.worker = r.launch(p, fmt.Sprint("worker", len(r.workers)), usesLink, command)
 	r.workers = append(r.workers, r.worker)
 }
 
@@ -170,7 +201,8 @@ func (r *round) awaitGates() {
 	begun := func() int { return len(r.readDiary().all("begin")) }
 	// Events wait at a gate too, and may take all slots of a small worker.
 	r.until("a job starts", func() bool {
-		return len(r.readDiary().all("start", "event begins")) > 0 || r.isIdle() || r.worker.hasEnded()
+		hasBegun := func(e event) bool { return e.What == "start" || e.What == "event begins" && e.Plan == firstPlan }
+		return slices.ContainsFunc(r.readDiary(), hasBegun) || r.isIdle() || r.worker.hasEnded()
 	})
 	for last, tries := -1, 0; tries < 4 && begun() > last; tries++ {
 		last = begun()
@@ -201,18 +233,36 @@ func (r *round) isIdle() bool {
 
 // awaitEnd waits until all is done, or nothing has happened for so long that
 // the judge may call it stuck.
-func (r *round) awaitEnd(publisher *process) {
+func (r *round) awaitEnd(publisher *process) (troubles []string) {
 	begin, lastChange, size := time.Now(), time.Now(), 0
 	for time.Since(lastChange) < patience && time.Since(begin) < 5*patience {
 		// A job that ends between the questions to two queues may start
 		// another.
-		if r.isIdle() && publisher.hasEnded() && r.isIdle() && len(r.plan.Topic.unhandled(r.readDiary(), r.disturbance)) == 0 {
-			return
+		if r.isIdle() && publisher.hasEnded() && r.isIdle() {
+			r.retireOldWorkers()
+			// The last event may have started a job.
+			if r.hasSettledEvents() && r.isIdle() {
+				return nil
+			}
 		}
+		r.operateTopic()
 		time.Sleep(500 * time.Millisecond)
 		if info, err := os.Stat(r.path("diary")); err == nil && int(info.Size()) > size {
 			lastChange, size = time.Now(), int(info.Size())
 		}
+	}
+	if !r.hasSettledEvents() {
+		return []string{"a subscriber is missing, or has not settled all events"}
+	}
+	return nil
+}
+
+// retireOldWorkers ends a rolling deploy. An old worker could otherwise go on
+// taking the events that only the new one understands.
+func (r *round) retireOldWorkers() {
+	if first := r.workers[0]; r.next != nil && first != r.worker && !first.isStopped {
+		r.record(event{What: "retired"})
+		first.stop()
 	}
 }
 
@@ -221,13 +271,14 @@ func (r *round) stopWorkers(publisher *process) (troubles []string) {
 	if !publisher.hasEnded() || !publisher.ProcessState.Success() {
 		troubles = append(troubles, "the publisher has failed, or still waits for a result")
 	}
-	for i, w := range r.workers {
-		// A second signal would cut its stop short.
-		if i > 0 || r.disturbance.name != "stop" {
-			w.Process.Signal(syscall.SIGTERM) // it may have ended
-		}
+	workers := r.workers
+	if r.otherWorker != nil {
+		workers = append(workers, r.otherWorker)
 	}
-	for _, w := range r.workers {
+	for _, w := range workers {
+		w.stop()
+	}
+	for _, w := range workers {
 		select {
 		case <-w.ended:
 			// One that is still starting has no handler for the signal yet, and

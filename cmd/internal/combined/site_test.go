@@ -27,7 +27,8 @@ const token = "combined"
 // process is a program that the test has started.
 type process struct {
 	*exec.Cmd
-	ended chan struct{}
+	ended     chan struct{}
+	isStopped bool
 }
 
 func (p *process) hasEnded() bool {
@@ -37,6 +38,15 @@ func (p *process) hasEnded() bool {
 	default:
 		return false
 	}
+}
+
+// stop sends SIGTERM only once, because a second signal would cut a worker's
+// stop short.
+func (p *process) stop() {
+	if !p.isStopped {
+		p.Process.Signal(syscall.SIGTERM) // it may have ended
+	}
+	p.isStopped = true
 }
 
 func (p *process) kill() {
@@ -107,7 +117,7 @@ func (s *site) spawn(log string, env []string, command ...string) *process {
 	output, err := os.OpenFile(s.path(log+".log"), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
 	s.check(err)
 	defer output.Close()
-	p := &process{exec.Command(command[0], command[1:]...), make(chan struct{})}
+	p := &process{Cmd: exec.Command(command[0], command[1:]...), ended: make(chan struct{})}
 	p.Dir, p.Env, p.Stdout, p.Stderr = *programs, append(os.Environ(), env...), output, output
 	p.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	s.check(p.Start())
@@ -173,7 +183,7 @@ func (s *site) startWithStandby(i int, alone []string) {
 	}
 	first := s.spawn("node0", nil, alone...)
 	s.awaitReady(s.nodes[0])
-	first.Process.Signal(syscall.SIGTERM)
+	first.stop()
 	<-first.ended
 	s.start(0, "--accept-joins")
 	s.awaitReady(s.nodes[0])

@@ -2,10 +2,10 @@
 import { spawn } from "node:child_process";
 import { existsSync, openSync, readFileSync, writeFileSync, writeSync } from "node:fs";
 import { setTimeout } from "node:timers/promises";
-import { App, JobFailedError, Reject, RetryLater, StepFailed } from "mortarmq";
+import { App, InvalidError, JobFailedError, Reject, RetryLater, StepFailed } from "mortarmq";
 
 const directory = process.env.COMBINED_DIR;
-const plan = JSON.parse(readFileSync(`${directory}/plan.json`, "utf8"));
+const plan = JSON.parse(readFileSync(`${directory}/${process.env.COMBINED_PLAN}`, "utf8"));
 const diary = openSync(`${directory}/diary`, "a");
 let runs = 0;
 
@@ -28,7 +28,16 @@ function isFirst(label, name) {
 
 const camelCase = (name) => name.replace(/_(.)/g, (_, letter) => letter.toUpperCase());
 
-function convert(options) {
+/** Returns a Standard Schema for a union of some kinds of events. */
+function union(kinds) {
+  const validate = (value) => {
+    if (kinds.includes(value === null ? "null" : value.type)) return { value };
+    return { issues: [{ message: "unknown kind", path: value === null ? [] : ["type"] }] };
+  };
+  return { "~standard": { version: 1, vendor: "combined", validate } };
+}
+
+function convert({ type, ...options }) {
   const converters = {
     reject_on: () => [Planned],
     retry_on: () => [Planned],
@@ -42,7 +51,7 @@ function convert(options) {
     camelCase(name),
     converters[name]?.(value) ?? value,
   ]);
-  return Object.fromEntries(entries);
+  return { ...Object.fromEntries(entries), ...(type && { schema: union(type) }) };
 }
 
 /** One call of a task's function. */
@@ -206,23 +215,82 @@ for (const task of plan.tasks) {
   tasks[task.name] = app.task(task.name, convert(task.options), handler);
 }
 
-const topic = plan.topic && app.topic(plan.topic.name);
-for (const { name, options, fail } of plan.topic?.subscribers ?? []) {
-  topic.subscriber(name, convert(options), async (label, job) => {
-    record("event begins", { name, label, text: job.eventId });
-    while (!isOpen("struck")) await setTimeout(100, undefined, { signal: job.signal });
-    if (fail === "once" && isFirst(label, name)) throw new Planned("planned");
-    record("event handled", { name, label });
-    if (fail === "always") throw new Planned("planned");
+const origin = { plan: plan.name, program: process.env.COMBINED_PROGRAM };
+
+/** One call of a subscriber's handler. */
+class Call {
+  constructor(subscriber, job) {
+    const fields = { name: subscriber.name, run: `${process.pid}.${runs++}` };
+    Object.assign(this, { subscriber, job, fields });
+  }
+
+  record(what, label, fields) {
+    record(`event ${what}`, { label, ...origin, ...this.fields, ...fields });
+  }
+
+  begin(label, value, id) {
+    const [kind, values] = value === null ? ["null", []] : [value.type, [value.label]];
+    this.record("begins", label, { kind, values, text: id });
+  }
+
+  async work(label, value, id) {
+    const { gate, starts } = this.subscriber;
+    try {
+      while (!isOpen(gate)) await setTimeout(100, null, { signal: this.job.signal });
+      if (starts && value?.type === "refunded") {
+        await tasks[starts].publish({ label }, { id: `${starts}-${id}` });
+      }
+    } catch (error) {
+      this.record("cut", label, { text: describe(error.cause ?? error) });
+      throw error;
+    }
+  }
+
+  fails(label) {
+    const { fail, name } = this.subscriber;
+    const fails = label.endsWith(".1") && (fail === "always" || (fail && isFirst(label, name)));
+    if (fails) this.record("failed", label);
+    return fails;
+  }
+}
+
+function subscribe(subscriber) {
+  const { name, options, starts } = subscriber;
+  if (starts) {
+    tasks[starts] = app.task(starts, { queue: "shared", ...endless }, ({ label }, job) => {
+      record("followed", { name: starts, label, job: job.id });
+    });
+  }
+  topic.subscriber(name, convert(options), async (value, job) => {
+    const call = new Call(subscriber, job);
+    const { label } = job.headers;
+    call.begin(label, value, job.eventId);
+    await call.work(label, value, job.eventId);
+    if (call.fails(label)) throw new Planned("planned");
+    call.record("handled", label);
   });
 }
 
-async function publishEvents(labels) {
-  for (const [number, label] of labels.entries()) {
-    while (number >= labels.length / 2 && !isOpen("struck")) await setTimeout(100);
-    const id = await topic.publish(label, { key: label.split(".")[0] }).catch(() => undefined);
-    if (!id) return; // it may still be stored, and must not overtake the next one
-    record("event stored", { label, text: id });
+const topic = plan.topic && app.topic(plan.topic.name, { schema: union(plan.topic.kinds) });
+plan.topic?.subscribers.forEach(subscribe);
+
+async function sync() {
+  await app.sync();
+  record("synced", origin);
+}
+
+async function publishEvents(events) {
+  for (const { label, key, kind, gate } of events) {
+    while (!isOpen(gate)) await setTimeout(100);
+    const value = kind === "null" ? null : { type: kind, label };
+    record("event publish", { label, kind, ...origin });
+    try {
+      const id = await topic.publish(value, { key, headers: { label } });
+      record("event stored", { label, kind, text: id });
+    } catch (error) {
+      if (error instanceof InvalidError) throw error;
+      return; // it may still be stored, and must not overtake the next one
+    }
   }
 }
 
@@ -251,10 +319,27 @@ async function publish(task) {
   await Promise.all(results);
 }
 
-if (process.argv[2] === "publish") {
-  await Promise.all([...plan.tasks.map(publish), ...(plan.topic?.keys ?? []).map(publishEvents)]);
-} else if (process.argv[2] === "work") {
-  const queues = plan.tasks.map((task) => [task.options.queue, plan.worker.concurrency]);
-  if (topic) queues.push([topic.name, plan.worker.concurrency]);
-  app.work(Object.fromEntries(queues), { ...convert(plan.worker), signals: true });
+function work() {
+  const { queues: listed, ...options } = plan.worker;
+  const queues = listed?.split(",") ?? plan.tasks.map((task) => task.options.queue);
+  if (plan.topic?.subscribers.some(({ starts }) => starts)) queues.push("shared");
+  if (topic) queues.push(topic.name);
+  const slots = Object.fromEntries(queues.map((queue) => [queue, options.concurrency]));
+  app.work(slots, { ...convert(options), signals: true });
+}
+
+const command = process.argv[2];
+if (command === "work") {
+  work();
+} else if (command === "serve") {
+  const [events] = plan.topic.keys;
+  work();
+  record("worker started", origin);
+  await publishEvents(events.slice(0, 2));
+  await sync();
+  await publishEvents(events.slice(2));
+} else if (command === "publish" || command === "deploy") {
+  if (plan.topic?.sync) await sync();
+  const published = command === "publish" ? plan.tasks.map(publish) : [];
+  await Promise.all([...published, ...(plan.topic?.keys ?? []).map(publishEvents)]);
 }

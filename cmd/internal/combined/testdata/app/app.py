@@ -1,15 +1,25 @@
-"""Runs the application in $COMBINED_DIR/plan.json, and records what happens in the diary.
+"""Runs the application in $COMBINED_DIR/$COMBINED_PLAN, and records what happens in the diary.
 
-The worker command imports it. As a script it takes `publish`, or `work` for a worker without
-a supervisor. plan_test.go describes the plan, and diary_test.go the records.
+The worker command imports it. plan_test.go describes the plan, and diary_test.go the records.
+As a script, it takes one of these:
+
+    publish  publishes the jobs and the events
+    work     runs a worker without a supervisor
+    serve    starts such a worker, publishes events immediately, and then runs the sync
+    deploy   runs the sync, and publishes events
 """
 
 import asyncio
 import contextvars
+import dataclasses
+import functools
 import inspect
 import itertools
 import json
+import logging
+import operator
 import os
+import signal
 import subprocess
 import sys
 import time
@@ -17,13 +27,13 @@ from collections.abc import Callable, Coroutine, Generator
 from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime, timedelta, timezone
 from pathlib import Path
-from typing import Any
+from typing import Any, Literal
 
 import mortarmq
 
 Fields = dict[str, Any]
 directory = Path(os.environ["COMBINED_DIR"])
-plan = json.loads((directory / "plan.json").read_text())
+plan = json.loads((directory / os.environ["COMBINED_PLAN"]).read_text())
 diary = os.open(directory / "diary", os.O_WRONLY | os.O_APPEND)
 run_numbers = itertools.count()
 
@@ -52,6 +62,17 @@ def is_first(label: str, name: str) -> bool:
     return True
 
 
+@functools.cache
+def event_class(kind: str) -> Any:
+    if kind == "null":
+        return type(None)
+    return dataclasses.make_dataclass(kind.title(), [("type", Literal[kind]), ("label", str)])
+
+
+def union(kinds: list[str]) -> Any:
+    return functools.reduce(operator.or_, map(event_class, kinds))
+
+
 def convert(options: Fields) -> Fields:
     converters: dict[str, Callable[[Any], object]] = {
         "reject_on": lambda _: [Planned],
@@ -61,6 +82,7 @@ def convert(options: Fields) -> Fields:
         "at": lambda ms: datetime.now(timezone.utc) + timedelta(milliseconds=ms),
         "signal": tuple,
         "defaults": convert,
+        "type": union,
     }
     return {k: converters[k](v) if k in converters else v for k, v in options.items()}
 
@@ -234,7 +256,10 @@ def settled(run: mortarmq.Settled) -> None:
     record("settled", job=run.job, name=run.state, text=describe(run.error))
 
 
-@app.task("hook", attempts=0, timeout=None, at_most_once=False, retry_on=None)
+endless: Fields = {"attempts": 0, "timeout": None, "at_most_once": False, "retry_on": None}
+
+
+@app.task("hook", **endless)
 def hook(ended: mortarmq.Ended) -> None:
     begun = None if ended.begun is None else list(ended.begun)
     told = {"job": ended.job, "label": ended.arguments["label"], "name": ended.state}
@@ -254,38 +279,84 @@ def define(task: Fields) -> Any:
 tasks = {task["name"]: define(task) for task in plan["tasks"]}
 
 
+origin = {"plan": plan["name"], "program": os.environ["COMBINED_PROGRAM"]}
+
+
+class Call:
+    """One call of a subscriber's handler."""
+
+    def __init__(self, subscriber: Fields) -> None:
+        self.subscriber = subscriber
+        self.job: Any = mortarmq.current_job()
+        self.fields = {"name": subscriber["name"], "run": f"{os.getpid()}.{next(run_numbers)}"}
+
+    def record(self, what: str, label: str, **fields: object) -> None:
+        record(f"event {what}", label=label, **origin, **self.fields, **fields)
+
+    def begin(self, label: str, value: Any, id: str) -> None:
+        kind, values = (value.type, [value.label]) if value else ("null", [])
+        self.record("begins", label, kind=kind, values=values, text=id)
+
+    def work(self, label: str, value: Any, id: str) -> None:
+        starts = self.subscriber["starts"]
+        try:
+            while not (directory / self.subscriber["gate"]).exists():
+                self.job.sleep(0.1)
+            if starts and value and value.type == "refunded":
+                tasks[starts].options(id=f"{starts}-{id}").publish(label)
+        except BaseException as error:
+            self.record("cut", label, text=describe(error))
+            raise
+
+    def fails(self, label: str) -> bool:
+        fail, name = self.subscriber["fail"], self.subscriber["name"]
+        if label.endswith(".1") and (fail == "always" or (fail and is_first(label, name))):
+            self.record("failed", label)
+            return True
+        return False
+
+
 def subscribe(subscriber: Fields) -> None:
-    name = subscriber["name"]
-
-    def handle(label: str) -> None:
-        job: Any = mortarmq.current_job()
-        record("event begins", name=name, label=label, text=job.event_id)
-        while not (directory / "struck").exists():
-            job.sleep(0.1)
-        if subscriber["fail"] == "once" and is_first(label, name):
+    def handle(value: Any) -> None:
+        call = Call(subscriber)
+        label = call.job.headers["label"]
+        call.begin(label, value, call.job.event_id)
+        call.work(label, value, call.job.event_id)
+        if call.fails(label):
             raise Planned("planned")
-        record("event handled", name=name, label=label)
-        if subscriber["fail"] == "always":
-            raise Planned("planned")
+        call.record("handled", label)
 
-    topic.subscriber(name, **convert(subscriber["options"]))(handle)
+    def follow(label: str) -> None:
+        record("followed", name=starts, label=label, job=mortarmq.current_job().id)
+
+    if starts := subscriber["starts"]:
+        tasks[starts] = app.task(starts, queue="shared", **endless)(follow)
+    topic.subscriber(subscriber["name"], **convert(subscriber["options"]))(handle)
 
 
 if plan["topic"]:
-    topic = app.topic(plan["topic"]["name"], str)
+    topic = app.topic(plan["topic"]["name"], union(plan["topic"]["kinds"]))
     for each in plan["topic"]["subscribers"]:
         subscribe(each)
 
 
-async def publish_events(labels: list[str]) -> None:
-    for number, label in enumerate(labels):
-        while number >= len(labels) / 2 and not (directory / "struck").exists():
+def sync() -> None:
+    app.sync()
+    record("synced", **origin)
+
+
+async def publish_events(events: list[Fields]) -> None:
+    for event in events:
+        label, kind = event["label"], event["kind"]
+        while not (directory / event["gate"]).exists():
             await asyncio.sleep(0.1)
+        value = None if kind == "null" else event_class(kind)(kind, label)
+        record("event publish", label=label, kind=kind, **origin)
         try:
-            id = await topic.apublish(label, key=label.split(".")[0])
+            id = await topic.apublish(value, key=event["key"], headers={"label": label})
         except mortarmq.MortarMQError:
             return  # it may still be stored, and must not overtake the next one
-        record("event stored", label=label, text=id)
+        record("event stored", label=label, kind=kind, text=id)
 
 
 async def await_result(handle: Any, label: str) -> None:
@@ -314,13 +385,31 @@ async def publish(task: Fields) -> None:
     await asyncio.gather(*results)
 
 
-async def publish_all() -> None:
+async def publish_all(planned_tasks: list[Fields]) -> None:
     keys = plan["topic"]["keys"] if plan["topic"] else []
-    await asyncio.gather(*map(publish, plan["tasks"]), *map(publish_events, keys))
+    await asyncio.gather(*map(publish, planned_tasks), *map(publish_events, keys))
 
 
-if __name__ == "__main__" and sys.argv[1] == "publish":
-    asyncio.run(publish_all())
-elif __name__ == "__main__":
-    queues = plan["worker"].pop("queues", "")
-    app.work(*filter(None, queues.split(",")), **plan["worker"])
+def main(command: str) -> None:
+    # The worker command logs at this level too.
+    logging.basicConfig(level=logging.INFO)
+    queues = [*filter(None, plan["worker"].pop("queues", "").split(","))]
+    if command == "work":
+        app.work(*queues, **plan["worker"])
+    elif command == "serve":
+        signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
+        [events] = plan["topic"]["keys"]
+        with app.worker(*queues, **plan["worker"]):
+            record("worker started", **origin)
+            asyncio.run(publish_events(events[:2]))
+            sync()
+            asyncio.run(publish_events(events[2:]))
+            signal.sigwait([signal.SIGTERM])
+    else:
+        if plan["topic"] and plan["topic"]["sync"]:
+            sync()
+        asyncio.run(publish_all(plan["tasks"] if command == "publish" else []))
+
+
+if __name__ == "__main__":
+    main(sys.argv[1])

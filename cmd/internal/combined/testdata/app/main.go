@@ -43,6 +43,15 @@ type op struct {
 	Branches                            []op
 }
 
+// topic is what main needs of the topic of a plan.
+type topic interface {
+	// syncIfPlanned runs the sync of an app that does so before it publishes.
+	syncIfPlanned(context.Context)
+	publish(context.Context)
+	// serve publishes events immediately, and then runs the sync.
+	serve(context.Context)
+}
+
 type arguments struct {
 	Label string `json:"label"`
 }
@@ -52,7 +61,11 @@ var (
 	diary      *os.File
 	runs       atomic.Int64
 	tasks      = map[string]*task.Task[arguments, string]{}
-	hook       = task.Define[task.Ended, task.None]("hook", task.Options{Attempts: client.UnlimitedAttempts, Timeout: task.NoTimeout, RetryOn: task.AllErrors})
+	endless    = task.Options{Attempts: client.UnlimitedAttempts, Timeout: task.NoTimeout, RetryOn: task.AllErrors}
+	hook       = task.Define[task.Ended, task.None]("hook", endless)
+	// defineTopic is set by events.go, which is left out for a library without
+	// subscribers.
+	defineTopic func(app *task.App, planName string, plan json.RawMessage) topic
 )
 
 func must[T any](value T, err error) T {
@@ -78,13 +91,14 @@ func isFirst(label, name string) bool { return os.Mkdir("once-"+label+"-"+name, 
 
 // convert fills a struct of options from their names and values in Python.
 func convert[Options any](given fields) (options Options) {
-	renamed := map[string]string{"concurrency": "slots", "grace": "stop_grace"}
+	renamed := map[string]string{"concurrency": "Slots", "grace": "StopGrace"}
 	for name, value := range given {
-		if other, ok := renamed[name]; ok {
-			name = other
-		}
-		field := reflect.ValueOf(&options).Elem().FieldByNameFunc(func(f string) bool { return strings.EqualFold(f, strings.ReplaceAll(name, "_", "")) })
+		field := reflect.ValueOf(&options).Elem().FieldByNameFunc(func(f string) bool {
+			return strings.EqualFold(f, strings.ReplaceAll(name, "_", "")) || f == renamed[name]
+		})
 		switch name {
+		case "former_names", "shared_with":
+			value = texts(value)
 		case "reject_on", "retry_on":
 			value = errPlanned
 		case "on_dead", "on_cancel":
@@ -113,6 +127,13 @@ func convert[Options any](given fields) (options Options) {
 		field.Set(reflect.ValueOf(value).Convert(field.Type()))
 	}
 	return options
+}
+
+func texts(list any) (all []string) {
+	for _, text := range list.([]any) {
+		all = append(all, text.(string))
+	}
+	return all
 }
 
 // run is one call of a task's function.
@@ -323,10 +344,12 @@ func (t plannedTask) publish(ctx context.Context, app *task.App) {
 
 func main() {
 	var plan struct {
+		Name        string
 		App, Worker fields
 		Tasks       []plannedTask
+		Topic       *json.RawMessage
 	}
-	if err := errors.Join(os.Chdir(os.Getenv("COMBINED_DIR")), json.Unmarshal(must(os.ReadFile("plan.json")), &plan)); err != nil {
+	if err := errors.Join(os.Chdir(os.Getenv("COMBINED_DIR")), json.Unmarshal(must(os.ReadFile(os.Getenv("COMBINED_PLAN"))), &plan)); err != nil {
 		log.Fatal(err)
 	}
 	diary = must(os.OpenFile("diary", os.O_WRONLY|os.O_APPEND, 0))
@@ -346,13 +369,35 @@ func main() {
 		tasks[t.Name] = task.Define[arguments, string](t.Name, convert[task.Options](t.Options))
 		tasks[t.Name].Handle(app, t.handle)
 	}
-	if os.Args[1] == "publish" {
-		var publishers sync.WaitGroup
-		for _, t := range plan.Tasks {
-			publishers.Go(func() { t.publish(ctx, app) })
+	var events topic
+	if plan.Topic != nil {
+		events = defineTopic(app, plan.Name, *plan.Topic)
+	}
+
+	var running sync.WaitGroup
+	defer running.Wait()
+	switch command := os.Args[1]; command {
+	case "work", "serve":
+		listed, _ := plan.Worker["queues"].(string)
+		delete(plan.Worker, "queues")
+		queues := strings.FieldsFunc(listed, func(r rune) bool { return r == ',' })
+		running.Go(func() {
+			if err := app.Work(ctx, convert[client.WorkerOptions](plan.Worker), queues...); ctx.Err() == nil {
+				log.Fatal("the worker has ended: ", err)
+			}
+		})
+		if command == "serve" {
+			events.serve(ctx)
 		}
-		publishers.Wait()
-	} else if err := app.Work(ctx, convert[client.WorkerOptions](plan.Worker)); ctx.Err() == nil {
-		log.Fatal("the worker has ended: ", err)
+	case "publish", "deploy":
+		if events != nil {
+			events.syncIfPlanned(ctx)
+			running.Go(func() { events.publish(ctx) })
+		}
+		for _, t := range plan.Tasks {
+			if command == "publish" {
+				running.Go(func() { t.publish(ctx, app) })
+			}
+		}
 	}
 }
