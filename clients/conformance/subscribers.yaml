@@ -183,6 +183,16 @@ a tombstone fails validation where the type forbids null:
     - {dead_events: cache, value: [empty, "null"]}
     - effects: []
 
+a narrower type skips a tombstone that only the topic's type allows:
+  topic: {kinds: [paid, refunded], nullable: true}
+  tasks: {}
+  events:
+    - {subscribe: shipping, kinds: [paid], options: {order: key, ignore_unknown: type}, do: [effect: ship $n]}
+    - {emit: null, options: {key: anna}}
+    - {emit: {type: paid, id: 1}, options: {key: anna}}
+    - {lag: shipping, value: 0}
+    - effects: [ship 1]
+
 concurrency limits the running calls of a subscriber:
   large: true
   tasks: {}

@@ -163,8 +163,10 @@ def finish(script: Coroutine[Any, Any, Any]) -> Any:
 class Run:
     """One call of a task's function."""
 
-    def __init__(self, world: World, task: str, arguments: Words) -> None:
-        self.world = world
+    def __init__(
+        self, world: World, task: str, arguments: Words, event: mortarmq.Event[Any] | None = None
+    ) -> None:
+        self.world, self.event = world, event
         self.job = job = mortarmq.current_job()
         label = f"{task} {arguments['n']}"
         world.runs[label] += 1
@@ -178,10 +180,14 @@ class Run:
     def variable(self, name: str) -> Any:
         job, labels = self.job, self.world.labels
         match name:
+            case "key" if self.event:
+                return self.event.key
+            case "event_id" if self.event:
+                return self.event.id
             case "failures" | "max_attempts" | "key" | "priority" | "event_id":
                 return getattr(job, name)
             case "tenant":
-                return job.headers.get("tenant", "")
+                return (self.event or job).headers.get("tenant", "")
             case "workflow":
                 return labels[job.workflow_id]
             case "step_key":
@@ -217,6 +223,9 @@ class Run:
             for statement in script
             if all(self.variable(name) == value for name, value in statement.get("if", {}).items())
         ]
+
+    async def do_fail_event(self, text: str) -> None:
+        self.event.fail(RuntimeError(text))
 
     async def do_together(self, script: Script, limit: int = 0) -> list[Any]:
         if self.world.is_async:
@@ -646,13 +655,23 @@ class World(contextlib.ExitStack):
         do: Script = (),
         kinds: Sequence[str] = (),
         without_sync: bool = False,
+        batch: bool = False,
+        quiet: bool = False,
     ) -> None:
-        async def coroutine(order: Any) -> None:
+        async def handle_one(order: Any) -> None:
             await Run(self, name, {"n": order.id if order else 0}).script(do)
 
+        async def handle_batch(events: list[mortarmq.Event[Any]]) -> None:
+            ids = [event.value.id if event.value else 0 for event in events]
+            if not quiet:
+                self.effects.append(" ".join(["call", *map(str, ids)]))
+            for id, event in zip(ids, events, strict=True):
+                await Run(self, name, {"n": id}, event).script(do)
+
+        coroutine = handle_batch if batch else handle_one
         check_script(do)
         options = {"start": "earliest"} | with_errors(options or {})
-        subscribe = self.topic.subscriber(
+        subscribe = (self.topic.batch_subscriber if batch else self.topic.subscriber)(
             name, type=event_type(kinds) if kinds else None, **options
         )
         plain = lambda order: finish(coroutine(order))  # noqa: E731
@@ -676,6 +695,12 @@ class World(contextlib.ExitStack):
 
     def do_emit(self, event: Words | None, options: Words | None = None) -> None:
         self.topic.publish(event, **options or {})
+
+    def do_emit_many(self, events: list[Words], value: int) -> None:
+        if self.is_async:
+            assert asyncio.run(self.topic.apublish_many(events)) == value
+        else:
+            assert self.topic.publish_many(events) == value
 
     def do_emit_raw(self, text: str, options: Words | None = None) -> None:
         self.app.client.queue(self.topic.name).publish(text, **options or {})
@@ -955,7 +980,11 @@ class World(contextlib.ExitStack):
 FEATURES = read(SUITE / "features.yaml")
 CASES = {
     f"{path.stem}: {name}": Case(**words)
-    for path in [*sorted(SUITE.glob("cases/*.yaml")), SUITE / "subscribers.yaml"]
+    for path in [
+        *sorted(SUITE.glob("cases/*.yaml")),
+        SUITE / "subscribers.yaml",
+        SUITE / "batches.yaml",
+    ]
     for name, words in read(path).items()
 }
 CASES |= {

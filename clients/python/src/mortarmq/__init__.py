@@ -17,6 +17,7 @@ from ._errors import (
     JobFailedError,
     MortarMQError,
     NotFoundError,
+    PublishManyError,
     ResultDroppedError,
     UnavailableError,
 )
@@ -38,6 +39,7 @@ from ._queues.search import SearchOptions
 from ._queues.stream import StreamEvent
 from ._sync import Client, Queue
 from ._tasks.call import Call
+from ._tasks.event import Event
 from ._tasks.options import CallOptions, StepOptions, TaskDefaults, TaskOptions
 from ._tasks.subscription import SubscriberOptions
 from ._tasks.task import Arguments, AsyncTask, AsyncTaskHandle, Task, TaskHandle
@@ -77,6 +79,7 @@ __all__ = [
     "Ended",
     "EndedChild",
     "EndedChildren",
+    "Event",
     "EventOptions",
     "Health",
     "InvalidError",
@@ -91,6 +94,7 @@ __all__ = [
     "NotFoundError",
     "Outcome",
     "Priority",
+    "PublishManyError",
     "PublishOptions",
     "Question",
     "Queue",

@@ -57,6 +57,20 @@ class ResultDroppedError(NotFoundError):
     """A job is done, but a full disk has cost it its result. Do not publish it again."""
 
 
+class PublishManyError(MortarMQError):
+    """`publish_many` has stopped halfway. Its `__cause__` is the first failure.
+
+    Items are counted from 0. Those that none of the attributes covers are not stored.
+    """
+
+    stored: int
+    """So many items from the beginning are all stored."""
+    also_stored: list[int]
+    """The indexes of later items that are stored too."""
+    unknown: list[int]
+    """The indexes of the items that may or may not be stored."""
+
+
 _BY_STATUS = {401: AuthError, 403: AuthError, 404: NotFoundError, 409: ConflictError}
 
 # An item of a batch has no status of its own.

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Container, Sequence
+from functools import partial
 from logging import WARNING
 from typing import Any
 
@@ -55,6 +56,7 @@ class DeclaredGroup:
         self.name = subscription.name
         self.topic = subscription.queue
         self.concurrency = subscription.concurrency
+        self.batch = subscription.batch
         self._subscription = subscription
         self._app_names = app_names
         self._attribute = _owner_attribute(self.name, self.topic)
@@ -121,10 +123,32 @@ class DeclaredGroup:
             self._warn("its group was deleted, and is created again")
         if group.get("state") == "paused":
             self._warn("it is paused, so the worker gets none of its events: call its resume()")
+        self._warn_of_limits(group)
         with contextlib.suppress(MortarMQError):  # the record only leads to a warning
             await self._record_owner(group)
         self.is_ready, self._topic_id, self._obstacle = True, topic_id, ""
         return True
+
+    def _warn_of_limits(self, group: JSON) -> None:
+        """Limits count events and not calls, so one that is below `size` shrinks the batches."""
+        if not self.batch:
+            return
+        value = partial(_value_of, group)
+        burst = value("max_burst")
+        most_events = {
+            "max_running": value("max_running"),
+            "max_running_per_key": value("max_running_per_key"),
+            "max_rate": value("max_rate") and burst,
+            "max_rate_per_key": value("max_rate_per_key") and (value("max_burst_per_key") or burst),
+        }
+        for name, most in most_events.items():
+            if 0 < most < self.batch.size:
+                problem = f"it counts events and not calls, so it can shrink a batch to {most}"
+                cure = "raise max_burst" if "rate" in name else "raise it"
+                cure += " to the batch's size, or limit the calls with interval or concurrency"
+                post_log(
+                    partial(self._subscription.strictness.warn, f"setting {name}", problem, cure)
+                )
 
     async def create(self) -> None:
         """Create the group if it is missing."""
@@ -189,6 +213,7 @@ class DeclaredGroup:
         if group.get("created"):
             changes.append(f"created, and will read {group['lag']} stored events")
         await self._record_owner(group)
+        self._warn_of_limits(group)
         stored = _own_settings(group)
         if changed := {n: v for n, v in self._spec["settings"].items() if stored.get(n) != v}:
             await self.call("PATCH", self.path, body={"settings": changed})

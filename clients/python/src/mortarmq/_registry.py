@@ -23,8 +23,9 @@ from ._tasks.options import CallOptions, TaskDefaults
 from ._tasks.origins import Origins
 from ._tasks.sender import Sender, both_queue_and_topic
 from ._tasks.spans import process_span, send_span
-from ._tasks.subscription import Subscription
+from ._tasks.subscription import Batching, Subscription
 from ._values import JSON, IfSupported, JobOptions, MessageOptions
+from ._worker.batch_handler import BatchHandler
 from ._worker.capture import Capture
 from ._worker.handler import TaskHandler
 from ._worker.lifespan import Lifespan
@@ -79,7 +80,9 @@ class Registry:
         self.history_steps: IfSupported | None = None
         self.capture: Capture | None = None
         self.around_publish = Chain(send_span)
-        self.around_run: Chain[Job] = Chain(process_span, self.result_of)
+        self.around_run: Chain[Job] = Chain(
+            lambda job: process_span(job, held_of(job).events), self.result_of
+        )
         self.lifespan = Lifespan()
         self.callbacks = Callbacks(self.tasks, self.result_of)
         self.defaults: TaskDefaults = {}
@@ -130,6 +133,9 @@ class Registry:
         self.subscriptions[name] = subscription
         self.add(subscription)
 
+    def batching_of(self, task: str) -> Batching | None:
+        return self.subscriptions[task].batch if task in self.subscriptions else None
+
     def subscribers_of(self, topic: str) -> list[Subscription]:
         return [each for each in list(self.subscriptions.values()) if each.queue == topic]
 
@@ -149,7 +155,7 @@ class Registry:
         if task.has_body:
             note_task(task.function)
             timeout = task.declared.get("timeout")
-            handler = TaskHandler(
+            handler = (BatchHandler if self.batching_of(task.name) else TaskHandler)(
                 task,
                 self.around_run,
                 self.finish,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import uuid
-from collections.abc import Callable, Mapping
+from collections.abc import AsyncIterable, Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from datetime import datetime
 from functools import cached_property
@@ -22,12 +22,21 @@ from typing import (
 
 from typing_extensions import Unpack
 
+from ._durations import Duration
 from ._groups import DeclaredGroup
 from ._loop import block_on, log
 from ._registry import Registry
+from ._tasks.bulk import apublish_many, publish_many
+from ._tasks.event import Event
 from ._tasks.options import CallOptions
 from ._tasks.sender import EventSender
-from ._tasks.subscription import SubscriberOptions, Subscription, TopicDefinition
+from ._tasks.subscription import (
+    Batching,
+    SubscriberOptions,
+    Subscription,
+    TopicDefinition,
+    batching,
+)
 from ._values import (
     EVENT_ID_HEADER,
     JSON,
@@ -130,6 +139,34 @@ class Topic(Generic[E]):
         await sender.asend(value)
         return sender.event_id
 
+    def publish_many(self, events: Iterable[E | Event[E]]) -> int:
+        """Publish events in order and with bounded memory, and return their number.
+
+        It stops at the first failure, and raises PublishManyError, which says what is stored.
+        Middleware ends before an event is stored.
+
+        Args:
+            events: Values of the topic's type. To give one a key or an id, wrap it in an `Event`.
+        """
+        return publish_many(events, self._describe_item)
+
+    async def apublish_many(
+        self, events: Iterable[E | Event[E]] | AsyncIterable[E | Event[E]]
+    ) -> int:
+        """Like `publish_many`, for a coroutine.
+
+        Args:
+            events: As in `publish_many`, or an asynchronous iterable.
+        """
+        await self._app.workers.let_start()
+        return await apublish_many(events, self._describe_item)
+
+    def _describe_item(self, item: E | Event[E]) -> tuple[EventSender, str]:
+        if not isinstance(item, Event):
+            return self._sender({}), self._converter.dump(item).decode()
+        options = EventOptions(key=item.key or None, id=item.id or None, headers=item.headers)
+        return self._sender(options), self._converter.dump(item.value).decode()
+
     def publish_on_commit(
         self, event: E, *, using: str | None = None, **options: Unpack[EventOptions]
     ) -> str:
@@ -173,12 +210,90 @@ class Topic(Generic[E]):
                 have only the kinds that this subscriber wants.
             **options: Its order, retries and timeout: see `SubscriberOptions`.
         """
+        return self._decorator(name, start, type, options, None)
+
+    @overload
+    def batch_subscriber(
+        self,
+        name: str,
+        *,
+        start: _Start,
+        size: int = 100,
+        interval: Duration | None = None,
+        type: None = None,
+        **options: Unpack[SubscriberOptions],
+    ) -> Callable[[Callable[[list[Event[E]]], R]], Subscriber[list[Event[E]], R]]: ...
+    @overload
+    def batch_subscriber(
+        self,
+        name: str,
+        *,
+        start: _Start,
+        size: int = 100,
+        interval: Duration | None = None,
+        type: type[N],
+        **options: Unpack[SubscriberOptions],
+    ) -> Callable[[Callable[[list[Event[N]]], R]], Subscriber[list[Event[N]], R]]: ...
+    @overload
+    def batch_subscriber(
+        self,
+        name: str,
+        *,
+        start: _Start,
+        size: int = 100,
+        interval: Duration | None = None,
+        type: object,
+        **options: Unpack[SubscriberOptions],
+    ) -> Callable[[Callable[[list[Event[Any]]], R]], Subscriber[list[Event[Any]], R]]: ...
+    def batch_subscriber(
+        self,
+        name: str,
+        *,
+        start: Literal["earliest", "latest"],
+        size: int = 100,
+        interval: Duration | None = None,
+        type: object = None,
+        **options: Unpack[SubscriberOptions],
+    ) -> Callable[[Callable[[Any], R]], Subscriber[Any, R]]:
+        """Call the decorated function with lists of events, as many as are ready.
+
+        Returning acknowledges each `Event` that has not called `fail`. If the function raises, it
+        is called again with each half of the list, so it must be atomic or idempotent.
+
+        Args:
+            name: As in `subscriber`. A subscriber can switch to batches and keep its name.
+            start: As in `subscriber`.
+            size: The most events in one call, up to 1024.
+            interval: How long a worker waits after a call if no more events were ready.
+            type: As in `subscriber`.
+            **options: As in `subscriber`. `timeout` and `concurrency` apply to calls, and by
+                default a worker runs one call at a time.
+        """
+        return self._decorator(name, start, type, options, batching(size, interval, options))
+
+    def _decorator(
+        self,
+        name: str,
+        start: str,
+        type: object,
+        options: SubscriberOptions,
+        batch: Batching | None,
+    ) -> Callable[[Callable[[Any], R]], Subscriber[Any, R]]:
         app = self._app
 
         def define(function: Callable[[Any], R]) -> Subscriber[Any, R]:
             rules = app.connection.strictness.rules
             subscription = Subscription(
-                self.name, self._hint, type, name, function, start, options, app.defaults, rules
+                self.name,
+                self._hint,
+                type,
+                name,
+                function,
+                start,
+                options,
+                app.defaults,
+                rules,
+                batch,
             )
             with contextlib.suppress(NameError):  # the type may name a class further down
                 subscription.check()
@@ -197,7 +312,7 @@ def load_event(topic: Topic[E], value: bytes) -> E:
 
 
 class Subscriber(Generic[E, R]):
-    """A function that `Topic.subscriber` has decorated. Its methods block."""
+    """A function that `Topic.subscriber` or `batch_subscriber` has decorated. Its methods block."""
 
     def __init__(
         self, app: Registry, subscription: Subscription, function: Callable[[E], R]

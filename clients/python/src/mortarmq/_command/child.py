@@ -5,6 +5,7 @@ The supervisor sends        This process sends
   cancel NUMBER REASON        done NUMBER OUTCOME NEEDS_RESULT HAS_SIGNALS
   settled DELIVERY OUTCOME    called RECEIPT
   exit                        progress NUMBER JSON
+                              marks NUMBER OUTCOMES_BY_POSITION
                               final timeout NUMBER
                               unrepeatable NUMBER BOOL
                               failed step NUMBER BOOL
@@ -51,6 +52,7 @@ from .._loop import (
 from .._queues.held import HeldJob
 from .._registry import Registry
 from .._transport.dev import dev_url
+from .._worker.batch_call import BatchCall
 from .._worker.lifespan import in_new_thread
 from .._worker.outcomes import Nack, Outcome, timed_out
 from .._worker.output import drop_unread_output
@@ -152,7 +154,7 @@ class _Child:
         for message in messages:
             match message:
                 case "start", number, item:
-                    job = HeldJob(item)
+                    job = BatchCall(item) if "events" in item else HeldJob(item)
                     job.tell_supervisor = self._tell
                     self._jobs[job] = _Reported(number, Offspring(job))
                     self._runner.start(job)
@@ -210,7 +212,11 @@ class _Child:
             self._measuring = True
             io_loop().call_soon(self._check_memory)
         self._tell_of_imports()
-        if self._has_callbacks:
+        if isinstance(job, BatchCall):
+            if job.outcomes:
+                marks = {position: pack(each) for position, each in job.outcomes.items()}
+                self._link.send("marks", reported.number, marks)
+        elif self._has_callbacks:
             self._unsettled[job.item["receipt"]] = job
         del self._jobs[job]
         is_last = not self._jobs and not self._measuring  # so nothing else could share the write

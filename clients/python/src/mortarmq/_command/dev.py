@@ -118,7 +118,9 @@ class _ReportingSupervisor(Supervisor):
         end = _name_end(job, outcome)
         task = job.task if job.task.isprintable() else repr(job.task)
         line = f"{time.strftime('%H:%M:%S')} {end:10} {task} {job.id} in {millis:.0f} ms"
-        if end in ("failed", "dead"):
+        if len(job.events) > 1:
+            line += f", {len(job.events)} events"
+        elif end in ("failed", "dead"):
             line += f", attempt {job.failures + 1}"
         post_log(partial(_say, line))
         super()._settle(job, outcome)
@@ -133,6 +135,8 @@ def _name_end(job: HeldJob, outcome: Outcome) -> str:
         return "held"
     if outcome.release or outcome.decline:
         return "given back"
+    if len(job.events) > 1:  # it is split
+        return "failed"
     # Only the child knows the count of a workflow, whose steps reset it or have their own.
     is_last = outcome.is_last if outcome.step_began else is_last_failure(job)
     return "dead" if outcome.reject or is_last else "failed"

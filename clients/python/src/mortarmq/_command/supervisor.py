@@ -22,12 +22,13 @@ from collections import deque
 from dataclasses import dataclass, replace
 from functools import partial
 from logging import DEBUG, ERROR, INFO, WARNING
-from typing import Any
+from typing import Any, cast
 
 from .._loop import log, note, post_log, spawn
 from .._queues.held import CancelReason, HeldJob
 from .._sentry import tell_sentry
 from .._transport.lineages import Lineages
+from .._worker.batch_call import BatchCall
 from .._worker.outcomes import (
     RELEASE,
     Nack,
@@ -361,9 +362,12 @@ class Supervisor:
                     self._start_failures = 0
                     job = child.jobs.pop(number)
                     job.needs_result, job.has_signals = needs_result, has_signals
-                    if child.has_callbacks:
+                    if child.has_callbacks and not job.events:  # only its events have callbacks
                         child.callbacks[job.item["receipt"]] = asyncio.Event()
                     self._settle(job, unpack(plain))
+                case "marks", number, marks:
+                    outcomes = {position: unpack(each) for position, each in marks.items()}
+                    cast(BatchCall, child.jobs[number]).outcomes = outcomes
                 case "called", receipt:
                     child.callbacks.pop(receipt).set()
                 case "final timeout", number:
@@ -450,7 +454,7 @@ class Supervisor:
 
     def _settle(self, job: HeldJob, outcome: Outcome) -> None:
         if self._has_callbacks:
-            job.after_settle = partial(self._call_back, job)
+            job.after_settle = self._call_back
         self._slots.on_outcome(job, outcome)
 
     async def _call_back(self, job: HeldJob, outcome: Outcome) -> None:

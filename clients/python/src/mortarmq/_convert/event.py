@@ -28,6 +28,14 @@ class EventConverter(Converter):
                 return {}
             raise self._refusal(error) from None
 
+    def read_if_valid(self, text: str) -> list[object]:
+        """Return a list of the one event in a JSON text, quickly. Otherwise it is empty."""
+        try:
+            values = self._schema.read_list(f"[{text}]")
+        except Exception:  # a validator may raise anything
+            return []
+        return values if len(values) == 1 else []  # a text such as "1,2" makes two
+
     def lacks_kind(self, parsed: object, kind_field: str) -> bool:
         try:
             return not self.load_event(parsed, kind_field)

@@ -83,6 +83,10 @@ class Schema:
     def read(self, data: bytes) -> Any:
         return self._validator.validate_json(b"[%b]" % data)[0]
 
+    def read_list(self, text: str) -> list[Any]:
+        values: list[Any] = self._validator.validate_json(text)
+        return values
+
 
 def schema_of(hint: Any) -> Schema:
     """Return a schema without building one for each step or signal."""

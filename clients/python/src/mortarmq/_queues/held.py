@@ -28,6 +28,8 @@ if TYPE_CHECKING:
     from .._convert.stable import Load
 
 CancelReason: TypeAlias = Literal["cancelled", "lease lost", "shutdown", "timeout"]
+#: Takes a job whose lease has ended, and its outcome, or RELEASE if the broker has stored none.
+AfterSettle: TypeAlias = Callable[..., Coroutine[Any, Any, None]]
 
 #: The job of the task whose function is running.
 running_task: ContextVar[HeldJob | None] = ContextVar("mortarmq_task", default=None)
@@ -65,8 +67,9 @@ class HeldJob:
     #: Its App has `on_settled`. Only then is `raised` kept, which is the error of its run.
     has_callbacks = False
     raised: BaseException | None = None
-    #: Takes its outcome when its lease has ended, or RELEASE if the broker has stored none.
-    after_settle: Callable[..., Coroutine[Any, Any, None]] | None = None
+    after_settle: AfterSettle | None = None
+    #: The deliveries of its events, if it is a call of a batch subscriber.
+    events: Sequence[JSON] = ()
     #: What its task's function has returned, for middleware.
     returned: object = None
     #: A wait is sent, so the broker may have voided the receipt.
@@ -175,7 +178,8 @@ class HeldJob:
     def label(self) -> str:
         """Its name in a log."""
         task = self.task if self.task.isprintable() else repr(self.task)
-        return f"{self.id} of task {task}" if task else self.id
+        others = f" (and {len(self.events) - 1} more)" if len(self.events) > 1 else ""
+        return f"{self.id}{others} of task {task}" if task else self.id
 
     @property
     def names(self) -> dict[str, str]:

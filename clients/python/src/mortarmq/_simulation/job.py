@@ -151,7 +151,7 @@ class SimulatedJob(FakeJob):
         self.runs += 1
         self._app = self._broker.app
         self.failed_steps.clear()
-        return self._start()
+        return super().lease()
 
     def on_step_failure(self, request: JSON) -> None:
         step = self.workflow.steps[request["name"]]

@@ -6,10 +6,15 @@ import asyncio
 import contextlib
 import math
 from collections import Counter
+from typing import cast
 
 from .._registry import Registry
+from .._tasks.subscription import Batching
+from .._testing.batch import gather_batch
+from .._testing.job import FakeJob
 from .._values import JSON
 from .attempt import Attempt
+from .batch import SimulatedBatch
 from .broker import SimulatedBroker
 from .events import Events, is_outside
 from .job import SimulatedJob
@@ -148,15 +153,42 @@ class Scheduler:
         if self._runs[job] > _RUNS_OF_JOB_MAX or self._runs.total() > _RUNS_MAX:
             cure = 'if that is intended, limit the time, as in sim.run(until="1d")'
             raise AssertionError(f"{job} is retried, restarted or published without end: {cure}")
+        jobs = [job]
+        if options := self.broker.app.batching_of(job.task):
+            jobs = self._choose_batch(job, options)
+            batch = SimulatedBatch(self.broker, jobs, options)
+            while batch.has_call():
+                self._run_attempt(batch)
+        else:
+            self._run_attempt(job)
+        for each in jobs:
+            if each.group and each.state == "done":
+                point = self.plan.visit(f"after {each.name} is done")
+                if self.plan.choose(point, ["second delivery"]):
+                    self.broker.deliver_again(each)
+
+    def _run_attempt(self, job: SimulatedJob) -> None:
+        __tracebackhide__ = True
         self._attempt = Attempt(self.broker, self.plan, self.events, job)
         try:
             self._attempt.run()
         finally:
             self._attempt = None
-        if job.group and job.state == "done":
-            point = self.plan.visit(f"after {job.name} is done")
-            if self.plan.choose(point, ["second delivery"]):
-                self.broker.deliver_again(job)
+
+    def _choose_batch(self, first: SimulatedJob, options: Batching) -> list[SimulatedJob]:
+        """Return the ready events from `first` on. A plan may end the batch earlier."""
+        later = set(self.broker.jobs[self.broker.jobs.index(first) :])
+
+        def is_ready(job: FakeJob) -> bool:
+            return job in later and job.state == "ready" and not self.broker.is_paused(job)
+
+        jobs = cast(
+            list[SimulatedJob], gather_batch(self.broker.jobs, first.task, options, is_ready)
+        )
+        sizes = sorted({1, 2, 3, len(jobs) // 2, len(jobs) - 1}.intersection(range(1, len(jobs))))
+        cuts = {} if "order" in self.plan.without else {f"batch of {n}": n for n in sizes}
+        cut = cuts and self.plan.choose(self.plan.visit(f"for {first.name}"), cuts)
+        return jobs[: cuts[cut]] if cut else jobs
 
     def check_ends(self, may_wait: bool) -> None:
         __tracebackhide__ = True

@@ -121,18 +121,21 @@ class Sender:
         return self._job_in_outbox() if database else job
 
     def submit(self, value: str, handle: Callable[[JobRef], T]) -> Future[T]:
-        self._check_publish()
-
         def submit(queue: str, line: JSON) -> Future[T]:
             published = self._published(queue)
             return self.connection.submit(queue, line, lambda item: handle(published(item)))
 
+        return self.hand_over("submit", value, submit)
+
+    def hand_over(self, method: str, value: str, send: Callable[[str, JSON], T]) -> T:
+        """Pass a job's queue and line to `send`, which does not wait. `method` is for an error."""
+        self._check_publish()
         if line := self._line_from_template(value):
-            return submit(self.queue, line)
+            return send(self.queue, line)
         with self.publishing(value) as call:
             if self._database(call):
-                raise ValueError("submit cannot insert into an outbox: use publish")
-            return submit(call.queue, self.line(call))
+                raise ValueError(f"{method} cannot insert into an outbox: use publish")
+            return send(call.queue, self.line(call))
 
     def schedule(
         self, name: str, value: str, times: ScheduleTimes

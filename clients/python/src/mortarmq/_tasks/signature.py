@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from functools import cached_property
-from typing import Any, get_type_hints
+from typing import Any, get_args, get_origin, get_type_hints
 
 import pydantic
 
@@ -22,6 +22,7 @@ from .._job import Decline
 from .._loop import log
 from .._strict import Strictness
 from .._values import JSON, to_json
+from .event import Event
 from .options import CallOptions
 
 _KIND_CHARS_MAX = 100
@@ -168,19 +169,32 @@ class EventSignature(Signature):
         hint: Any,
         topic_hint: Any,
         kind_field: str | None,
+        takes_batches: bool,
     ) -> None:
         super().__init__("", lambda: None, strictness)
         try:
             signature_of(function, follow_wrapped=False).bind(None)
         except TypeError:
-            raise TypeError(strictness.text("its function must take one event")) from None
+            argument = "list of events" if takes_batches else "event"
+            raise TypeError(strictness.text(f"its function must take one {argument}")) from None
         self._strictness = strictness
-        self._event = EventConverter(strictness, hint)
+        self.event = EventConverter(strictness, hint)
         self._topic_event = EventConverter(strictness, topic_hint)
         self._kind_field = kind_field
         self._logged_kinds: dict[str, object] = {}
         warn_of_type(strictness, hint, topic_hint, kind_field)
-        warn_of_annotation(strictness, first_parameter_type(function), hint)
+        annotation = first_parameter_type(function)
+        if takes_batches:
+            annotation = self._value_annotation(annotation, hint)
+        warn_of_annotation(strictness, annotation, hint)
+
+    def _value_annotation(self, annotation: Any, hint: Any) -> Any:
+        """Return the T of `list[Event[T]]`. Refuse a function that expects bare values."""
+        element = next(iter(get_args(annotation)), None)
+        if hint is not Any and hint is not object and hint in (annotation, element):
+            cure = "annotate it as list[mortarmq.Event[...]], and read each event's value"
+            raise TypeError(self._strictness.text("its function gets a list of Events", cure))
+        return get_args(element)[0] if get_origin(element) is Event else Any
 
     def parse(self, value: bytes) -> JSON:
         try:
@@ -189,10 +203,19 @@ class EventSignature(Signature):
             raise TypeError(self._strictness.text("the event is not JSON", str(error))) from None
 
     def load(self, given: JSON, may_decline: bool = False) -> JSON:
-        arguments = self._event.load_event(given["event"], self._kind_field)
+        if given["event"] is None and self._kind_field and self._lacks_tombstones:
+            return {}
+        arguments = self.event.load_event(given["event"], self._kind_field)
         if not arguments and self._kind_field:
             self._log_skipped_kind(given["event"], self._kind_field)
         return arguments
+
+    @cached_property
+    def _lacks_tombstones(self) -> bool:
+        """Whether null is one of the topic's kinds that the subscriber's own type leaves out."""
+        return bool(self._topic_event.read_if_valid("null")) and not self.event.read_if_valid(
+            "null"
+        )
 
     def _log_skipped_kind(self, event: JSON, field: str) -> None:
         """Log a kind once, unless the topic's type lists it, and so the skip is intended."""

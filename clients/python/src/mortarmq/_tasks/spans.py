@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from datetime import datetime
 from typing import Any, Literal, Protocol
@@ -15,7 +15,7 @@ from .._sentry import (
     sentry_headers,
     sentry_span,
 )
-from .._values import JSON
+from .._values import JSON, read_headers
 from .call import Call
 
 
@@ -50,7 +50,7 @@ def _attributes(operation: str, queue: str, task: str) -> JSON:
 
 
 def _open(
-    name: str, kind: str, attributes: JSON, began: datetime | None = None
+    name: str, kind: str, attributes: JSON, began: datetime | None = None, links: Sequence[Any] = ()
 ) -> AbstractContextManager[Any]:
     from opentelemetry import trace
 
@@ -58,6 +58,7 @@ def _open(
         name,
         kind=trace.SpanKind[kind],
         attributes=attributes,
+        links=links,
         start_time=int(began.timestamp() * 1e9) if began else None,
     )
 
@@ -89,8 +90,13 @@ class _Job(Protocol):
 
 
 @contextmanager
-def process_span(job: _Job) -> Iterator[None]:
-    attributes = _attributes("process", job.queue, job.task) | {"messaging.message.id": job.id}
+def process_span(job: _Job, events: Sequence[JSON]) -> Iterator[None]:
+    """`events` has the deliveries of a batch, whose span has links in place of a parent."""
+    attributes = _attributes("process", job.queue, job.task)
+    if events:
+        attributes["messaging.batch.message_count"] = len(events)
+    else:
+        attributes["messaging.message.id"] = job.id
     if not _has_provider():
         with continue_sentry_trace(job.headers, job.task, attributes):
             yield
@@ -100,10 +106,18 @@ def process_span(job: _Job) -> Iterator[None]:
     # The whole context is attached, and not only the parent, so that baggage arrives too.
     token = context.attach(propagate.extract(job.headers))
     try:
-        with _open(f"process {job.queue}", "CONSUMER", attributes):
+        with _open(f"process {job.queue}", "CONSUMER", attributes, links=_links_to(events)):
             yield
     finally:
         context.detach(token)
+
+
+def _links_to(events: Sequence[JSON]) -> list[Any]:
+    from opentelemetry import propagate, trace
+
+    spans = (trace.get_current_span(propagate.extract(read_headers(each))) for each in events)
+    contexts = (span.get_span_context() for span in spans)
+    return [trace.Link(context) for context in contexts if context.is_valid]
 
 
 def step_span(kind: Literal["step", "wait"], name: str, began: datetime | None = None) -> Any:

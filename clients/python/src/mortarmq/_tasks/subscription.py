@@ -5,7 +5,7 @@ from __future__ import annotations
 import functools
 import sys
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Any, Literal, TypedDict, cast
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple, TypedDict, cast
 
 from .._durations import Duration, seconds
 from .._edition import Rules
@@ -19,6 +19,7 @@ if TYPE_CHECKING:
 # The other rules are about workflows, children and costs, which a subscriber does not have.
 _RULES: Rules = frozenset(("strict", "discard_interrupted", "reject_mistakes"))
 _BACKOFF_MILLIS_MIN = 100
+_BATCH_SIZE_MAX = 1024
 
 
 class SubscriberOptions(TypedDict, total=False):
@@ -46,6 +47,21 @@ class SubscriberOptions(TypedDict, total=False):
     """The names of other apps that have this subscriber on purpose, and so share its events."""
 
 
+class Batching(NamedTuple):
+    """The options of a batch subscriber."""
+
+    size: int
+    #: In seconds.
+    interval: float
+    is_ordered: bool
+
+
+def batching(size: int, interval: Duration | None, options: SubscriberOptions) -> Batching:
+    if (number := whole_number(size, 1, _BATCH_SIZE_MAX)) is None:
+        raise ValueError(f"the size of a batch is 1 to {_BATCH_SIZE_MAX}, not {size!r}")
+    return Batching(number, seconds(interval or 0), bool(options.get("order")))
+
+
 class TopicDefinition(Definition):
     """Stands for the task in the publish of an event."""
 
@@ -71,6 +87,7 @@ class Subscription(Definition):
         options: SubscriberOptions,
         defaults: TaskDefaults,
         rules: Rules,
+        batch: Batching | None = None,
     ) -> None:
         check_values(options, SubscriberOptions.__optional_keys__)
         if not (isinstance(name, str) and name) or "/" in name:
@@ -79,6 +96,7 @@ class Subscription(Definition):
         if start not in ("earliest", "latest"):
             raise ValueError(f'subscriber {name} needs start="earliest" or start="latest"')
         self.start = start
+        self.batch = batch
         self.order = options.get("order")
         if self.order not in (None, "key"):
             raise ValueError(f'subscriber {name}: order is "key" or None, not {self.order!r}')
@@ -104,7 +122,12 @@ class Subscription(Definition):
         from .signature import EventSignature
 
         return EventSignature(
-            self.handler, self.strictness, self._hint, self._topic_hint, self._kind_field
+            self.handler,
+            self.strictness,
+            self._hint,
+            self._topic_hint,
+            self._kind_field,
+            bool(self.batch),
         )
 
     def spec(self) -> JSON:

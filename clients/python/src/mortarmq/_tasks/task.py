@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import copy
 import functools
-from collections.abc import Coroutine, Generator, Mapping, Sequence
+from collections.abc import AsyncIterable, Coroutine, Generator, Iterable, Mapping, Sequence
 from concurrent.futures import Future
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar, cast
 
@@ -16,6 +16,7 @@ from .._info import ScheduleInfo
 from .._loop import block_on
 from .._queues.handles import AsyncJobHandle, JobHandle, JobRef
 from .._queues.schedules import ScheduleTimes
+from .bulk import apublish_many, publish_many
 from .definition import Definition
 from .options import CallOptions
 from .sender import Sender
@@ -31,9 +32,10 @@ _REPLACEMENTS = {
 
 
 class Arguments:
-    """The arguments of a schedule, or of a child of `Job.map`. Get them from `Task.arguments`."""
+    """The arguments of a schedule, or an item of `Job.map` or `publish_many`: see `arguments`."""
 
     _given: object = None  # unlike in their JSON, a digest can sort the sets in these
+    _options: CallOptions | None = None  # those that `Task.options` has set, for `publish_many`
 
     def __init__(self, value: str) -> None:
         self._value = value
@@ -58,6 +60,7 @@ class Task(Generic[P, R]):
         self.name = sender.task.name
         self._definition = sender.task
         self._sender = sender
+        self._options: CallOptions = {}  # without those that it has declared
 
     @property
     def queue(self) -> str:
@@ -77,10 +80,11 @@ class Task(Generic[P, R]):
         """
         task: Self = copy.copy(self)
         task._sender = self._sender.with_options(options)
+        task._options = self._options | options
         return task
 
     def arguments(self, /, *args: P.args, **kwargs: P.kwargs) -> Arguments:
-        """Check and pack arguments for `schedule`, or as an item for `Job.map`.
+        """Check and pack arguments for `schedule`, or as an item for `Job.map` or `publish_many`.
 
         Args:
             *args: The task's positional arguments.
@@ -88,6 +92,7 @@ class Task(Generic[P, R]):
         """
         item = Arguments(self._dump(args, kwargs))
         item._given = args, kwargs  # noqa: SLF001
+        item._options = self._options  # noqa: SLF001
         return item
 
     def publish(self, /, *args: P.args, **kwargs: P.kwargs) -> TaskHandle[R]:
@@ -108,6 +113,34 @@ class Task(Generic[P, R]):
         """
         job = await self._sender.asend(self._dump(args, kwargs))
         return AsyncTaskHandle(job, self._definition)
+
+    def publish_many(self, items: Iterable[object]) -> int:
+        """Publish a job for each item, in order and with bounded memory. Return their number.
+
+        It stops at the first failure, and raises PublishManyError, which says what is stored.
+        As with `submit`, middleware ends before a job is stored.
+
+        Args:
+            items: Each is the task's first argument, or comes from `arguments`. An item such as
+                `task.options(id=...).arguments(...)` has those options too.
+        """
+        return publish_many(items, self._describe_item)
+
+    async def apublish_many(self, items: Iterable[object] | AsyncIterable[object]) -> int:
+        """Like `publish_many`, for asyncio.
+
+        Args:
+            items: As in `publish_many`, or an asynchronous iterable.
+        """
+        return await apublish_many(items, self._describe_item)
+
+    def _describe_item(self, item: object) -> tuple[Sender, str]:
+        if self._options.get("id"):  # the broker would store only the first job
+            raise ValueError("each item needs its own id: pass task.options(id=...).arguments(...)")
+        if not isinstance(item, Arguments):
+            return self._sender, self._dump((item,), {})
+        options = item._options  # noqa: SLF001
+        return self._sender.with_options(options) if options else self._sender, value_of(item)
 
     def publish_on_commit(self, /, *args: P.args, **kwargs: P.kwargs) -> None:
         """Check the arguments now, and publish when Django's transaction has committed.

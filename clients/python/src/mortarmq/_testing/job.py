@@ -310,7 +310,7 @@ class FakeJob(RecordedJob):
     def _describe_error(self) -> str:
         return "".join(traceback.format_exception(self.error)) if self.error else ""
 
-    def _start(self) -> HeldJob:
+    def lease(self) -> HeldJob:
         self.attempts += not self.is_woken
         self.is_woken = self.held = False
         self.state, self.error, self._outcome = "running", None, RELEASE
@@ -326,7 +326,7 @@ class FakeJob(RecordedJob):
 
     @contextlib.contextmanager
     def attempt(self, raise_errors: bool) -> Iterator[Job]:
-        held = self._start()
+        held = self.lease()
         held.is_tested = not held.is_eager
         job = Job(held.item, held)
         token = running_job.set(job)
@@ -340,12 +340,12 @@ class FakeJob(RecordedJob):
             if raise_errors and self.held:
                 raise
         except Exception as error:
-            self._fail(job, error)
+            self.fail(job, error)
             is_meant = isinstance(deciding_error(error), RetryLater)
             if raise_errors and (self.has_ended() or not is_meant):
                 raise
         else:
-            self._succeed(job)
+            self.succeed(job)
         finally:
             if workflow := workflow_of(job):
                 workflow.close(None)
@@ -368,7 +368,7 @@ class FakeJob(RecordedJob):
             held.set_offer_patience(HeldJob.patience)  # a test is not to get slower and slower
         return held
 
-    def _succeed(self, job: Job) -> None:
+    def succeed(self, job: Job) -> None:
         if self.state != "running":  # it has restarted
             return
         self._failures = job.failures
@@ -396,7 +396,7 @@ class FakeJob(RecordedJob):
         )
         self.state, self.error, self.is_woken = "suspended" if self.held else "ready", error, True
 
-    def _fail(self, job: Job, error: Exception) -> None:
+    def fail(self, job: Job, error: Exception) -> None:
         decision, workflow = deciding_error(error), workflow_of(job)
         if workflow:
             workflow.close(error)

@@ -11,6 +11,7 @@ from typing import TypeVar, cast
 from .._registry import Registry
 from .._topics import Topic, load_event
 from .._worker.settled import Finish, finish_on
+from .batch import FakeBatch, gather_batch
 from .broker import FakeBroker
 from .job import Clock, FakeJob, RecordedJob
 
@@ -93,7 +94,7 @@ class Recorder:
     def _jobs(self) -> list[FakeJob]:
         return self._broker.jobs
 
-    def _waiting(self, skip_waits: bool) -> Iterator[FakeJob]:
+    def _waiting(self, skip_waits: bool) -> Iterator[FakeJob | FakeBatch]:
         """Yield the next job, again and again. Those that other programs run stay as they are."""
         left = len(self._jobs()) + _RUNS_MAX
         for job in self._jobs():
@@ -108,10 +109,22 @@ class Recorder:
                         raise RuntimeError(f"task {job.task} restarts without end: {cure}")
                     raise RuntimeError(f"task {job.task} is published or retried without end")
                 # An earlier one may have cancelled or paused it.
-                if job.waits() and not self._broker.is_paused(job):
-                    yield job
+                if self._may_start(job):
+                    yield from self._runs_of(job)
                 while job.is_replayed or job.is_on_trial:
                     yield job
+
+    def _may_start(self, job: FakeJob) -> bool:
+        return job.waits() and not self._broker.is_paused(job)
+
+    def _runs_of(self, job: FakeJob) -> Iterator[FakeJob | FakeBatch]:
+        """Yield the job, or else its subscriber's next batch, once for each call."""
+        if not (options := self._app.batching_of(job.task)):
+            yield job
+        elif events := gather_batch(self._jobs(), job.task, options, self._may_start):
+            batch = FakeBatch(events, options)
+            while batch.has_call():
+                yield batch
 
     def _runnable(self, skip_waits: bool) -> list[FakeJob]:
         suspended = [job for job in self._jobs() if job.state == "suspended"]

@@ -7,7 +7,7 @@ import contextlib
 import itertools
 from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping
-from logging import WARNING
+from logging import INFO, WARNING
 
 from .._errors import MortarMQError
 from .._loop import note
@@ -19,11 +19,18 @@ from .slots import Slots
 _SAMPLE_SECONDS = 1.0
 # A period has this many samples, and gets its advice at its end.
 _SAMPLES = 30
-# Even a subscriber that starves the others gives up a slot for a moment after each event.
-_SAMPLES_WITH_ALL_SLOTS = 25
+# A state lasts if so many samples show it. Even a subscriber that starves the others gives up a
+# slot for a moment after each event.
+_LASTING_SAMPLES = 25
 # By then, another app that started at the same time has written its mark.
 _SAMPLES_UNTIL_OWNER_CHECK = 5
 _REQUEST_SECONDS = 2
+# Requests are the bottleneck of a worker that runs so many jobs of at most this length in most
+# samples, and still has this backlog.
+_SHORT_RUNS_PER_SAMPLE = 50
+_SHORT_RUN_SECONDS = 0.002
+_BACKLOG_MIN = 500
+_LIMITS = ("max_rate", "max_rate_per_key", "max_running", "max_running_per_key")
 
 
 class Advisor:
@@ -37,7 +44,9 @@ class Advisor:
         self._call = call
         self._subscribers = {n: feed.subscriber for n, feed in feeds.items() if feed.subscriber}
         self._had_all_slots: Counter[str] = Counter()  # the samples of this period, by subscriber
+        self._had_short_runs: Counter[str] = Counter()  # the same, by queue or subscriber
         self._warned: set[str] = set()
+        self._may_hint = not slots.ahead
 
     async def run(self) -> None:
         for number in itertools.count(1):
@@ -54,12 +63,39 @@ class Advisor:
         for name in self._subscribers:
             if 1 < self._slots.concurrency <= self._slots.leases_of(name).running():
                 self._had_all_slots[name] += 1
+        for name in self._feeds:
+            leases = self._slots.leases_of(name)  # that of a batch subscriber counts no runs
+            are_short = leases.total_run_seconds < leases.runs * _SHORT_RUN_SECONDS
+            if are_short and leases.runs >= _SHORT_RUNS_PER_SAMPLE:
+                self._had_short_runs[name] += 1
+            leases.runs, leases.total_run_seconds = 0, 0
 
     async def _end_period(self) -> None:
         had_all_slots, self._had_all_slots = self._had_all_slots, Counter()
+        had_short_runs, self._had_short_runs = self._had_short_runs, Counter()
+        for name, samples in had_short_runs.items():
+            if samples >= _LASTING_SAMPLES and self._may_hint:
+                await self._hint_if_behind(name)
         for name, samples in had_all_slots.items():
-            if samples >= _SAMPLES_WITH_ALL_SLOTS and name not in self._warned:
+            if samples >= _LASTING_SAMPLES and name not in self._warned:
                 await self._warn_if_others_wait(name)
+
+    async def _hint_if_behind(self, name: str) -> None:
+        feed = self._feeds[name]
+        state = await self._describe(feed)
+        has_limit = any(each["value"] for each in state["settings"] if each["name"] in _LIMITS)
+        # Jobs that wait for the order of their key are not ready.
+        if has_limit or state["ready"] < _BACKLOG_MIN:
+            return
+        self._may_hint = False
+        cure = "--work-ahead with more slots, such as --concurrency 100,"
+        if feed.subscriber:
+            cure = f"A batch_subscriber, or {cure}"
+        text = (
+            "%s has a backlog, and its handler is so short that the worker mostly waits for the"
+            " broker. %s would be many times faster"
+        )
+        note(INFO, text, f"{'subscriber' if feed.subscriber else 'queue'} {name}", cure)
 
     async def _warn_if_others_wait(self, name: str) -> None:
         text = (

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Protocol
 
+from .._tasks.subscription import Batching
 from .._values import JSON
 
 
@@ -14,6 +15,7 @@ class SubscriberGroup(Protocol):
     topic: str
     #: The most calls that one worker may run concurrently, if the subscriber limits them.
     concurrency: int | None
+    batch: Batching | None
     #: The last `prepare` has succeeded.
     is_ready: bool
 

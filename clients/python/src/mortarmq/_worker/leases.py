@@ -30,6 +30,7 @@ from .outcomes import (
     REFUND,
     RELEASE,
     SUSPENDED,
+    UNSEEN,
     Nack,
     Outcome,
     describe_outcome,
@@ -42,7 +43,7 @@ from .watchers import Watchers
 
 RECEIPTS_MAX = 1024
 # This keeps a renewal below 16 KiB, which a broker accepts even when it is short of memory.
-_RENEWALS_MAX = 200
+RENEWALS_MAX = 200
 _PROGRESS_SECONDS = 0.5
 # A job that has found no slot for this long is left to other workers.
 _SLOT_SECONDS = 3
@@ -63,7 +64,6 @@ _CALLBACK_SECONDS = 5
 _RENEWALS_BESIDE_REFUSAL = 10
 # For a suspect, while another one has the turn, and for a decline that the broker refuses.
 _POSTPONE = Nack(delay="5s", release=True)
-_UNSEEN = Nack(release=True, unseen=True)
 # How a broker refuses what its release or its format does not have.
 _TOO_OLD = ("MALFORMED_PAYLOAD", "UNSUPPORTED_VERSION", "METADATA_READ_ONLY")
 
@@ -94,7 +94,7 @@ class Intake(Protocol):
     def send_kept(self) -> None: ...
 
 
-class _State(enum.IntEnum):
+class State(enum.IntEnum):
     """Where a job is. It only moves down this list, and may skip steps."""
 
     RECEIVED = 0  # its handler has not begun
@@ -106,13 +106,13 @@ class _State(enum.IntEnum):
 
 
 @dataclass(slots=True, eq=False)
-class _Lease:
+class Lease:
     job: HeldJob
     receipt: str
     suspect: bool
     began: float
     held_until: float  # the broker has confirmed the lease up to then
-    state: _State = _State.RECEIVED
+    state: State = State.RECEIVED
     renewals: int = 0  # in this state
     outcome: Outcome = None  # from SETTLING on
     may_be_stored: bool = False  # a try to send its outcome has had an unknown result
@@ -133,7 +133,7 @@ class _Lease:
         is_in_time = time.monotonic() < self.held_until
         if error is None or error.code == "JOB_CANCELLED":
             self.held_until = max(self.held_until, held_until)
-        elif error.code == "UNKNOWN_DELIVERY" and self.state is _State.SETTLING and is_in_time:
+        elif error.code == "UNKNOWN_DELIVERY" and self.state is State.SETTLING and is_in_time:
             # The delivery has ended within its lease, however late the ack's answer comes.
             self.held_until = math.inf
 
@@ -146,7 +146,7 @@ class _Lease:
         return error.code == "UNKNOWN_DELIVERY" and self.may_be_stored and is_in_time
 
 
-def _note_unknown(leases: list[_Lease]) -> None:
+def _note_unknown(leases: list[Lease]) -> None:
     for lease in leases:
         lease.may_be_stored = True
 
@@ -183,6 +183,9 @@ class Leases:
         self.post = partial(call, "POST")
         self.lease_seconds = _lease_asked(lease)  # until a delivery tells
         self.may_create = True  # a queue that is deleted later stays deleted
+        #: The jobs that have ended since the `Advisor` last reset these two, and their time.
+        self.runs = 0
+        self.total_run_seconds = 0.0
         self.watchers = Watchers()
         self._until = self.watchers.until
         self._call = call
@@ -192,13 +195,13 @@ class Leases:
         self._runner = slots.runner
         self._ahead = slots.ahead
         self._turn = turns.get()
-        self._held: dict[HeldJob, _Lease] = {}
-        self._counts = [0] * len(_State)
+        self._held: dict[HeldJob, Lease] = {}
+        self._counts = [0] * len(State)
         self._senders: set[Nack | None] = set()  # the kinds for which `_settle_all` runs
-        self._kept: dict[_Lease, None] = {}  # also those under way; `_settle_all` skips them
+        self._kept: dict[Lease, None] = {}  # also those under way; `_settle_all` skips them
         self._run_seconds = math.inf  # of the last job
         self._isolation: asyncio.Task[None] | None = None  # runs a suspect
-        self._isolated: _Lease | None = None  # that suspect
+        self._isolated: Lease | None = None  # that suspect
         self._lookups: set[asyncio.Task[None]] = set()
         self._callbacks: set[asyncio.Task[None]] = set()
         self._stops = 0
@@ -218,18 +221,18 @@ class Leases:
             await self._until(lambda: self._stops)
             if self._isolation:
                 self._isolation.cancel()
-            for lease in self._in(_State.RECEIVED):
+            for lease in self._in(State.RECEIVED):
                 self._give_back(lease)
             if self.running() and self._slots.logs_stop:
                 note(WARNING, "stopping: waiting up to %g s for running jobs", grace)
 
             await self._until(lambda: not self.running() or self._stops > 1, grace)
-            for lease in self._in(_State.RUNNING):
+            for lease in self._in(State.RUNNING):
                 self._cancel(lease.job, "shutdown")
             await self._until(lambda: not self.running(), _CLEANUP_SECONDS)
             if self.running():
                 await self._runner.close()  # a supervisor kills them
-            for lease in self._in(_State.RUNNING, _State.LOST):
+            for lease in self._in(State.RUNNING, State.LOST):
                 note(
                     WARNING,
                     "job %s is given back, but its handler has not stopped",
@@ -246,28 +249,27 @@ class Leases:
                 await asyncio.wait(self._lookups)
         finally:
             self._turn.members.remove(self)
-            for lease in self._in(*_State):
-                self._move(lease, _State.GONE)  # this ends the retries of acks and nacks
+            for lease in self._in(*State):
+                self._move(lease, State.GONE)  # this ends the retries of acks and nacks
             for task in renewer, reporter, *self._callbacks:
                 task.cancel()
 
     def may_receive(self) -> bool:
         return not self._stops and not self._turn.pauses(self)
 
-    def _move(self, lease: _Lease, state: _State) -> None:
+    def _move(self, lease: Lease, state: State) -> None:
         assert state > lease.state
-        if self._ahead and lease.state is _State.AHEAD:
+        if self._ahead and lease.state is State.AHEAD:
             self._ahead.discard(lease.job)
         self._counts[lease.state] -= 1
         self._counts[state] += 1
         lease.state, lease.renewals = state, 0
-        if state is _State.GONE:
+        if state is State.GONE:
             del self._held[lease.job]
             if lease.job.after_settle:
-                call = lease.job.after_settle(lease.outcome if lease.is_stored else RELEASE)
-                lease.job.after_settle = None  # it refers to the job
-                self._add_callback(self._spawn(call))
-        if lease.suspect and state in (_State.LOST, _State.GONE):
+                outcome = lease.outcome if lease.is_stored else RELEASE
+                self._add_callback(self._spawn(lease.job.after_settle(lease.job, outcome)))
+        if lease.suspect and state in (State.LOST, State.GONE):
             self._turn.end(lease)
 
     def _add_callback(self, callback: asyncio.Task[None]) -> None:
@@ -275,13 +277,13 @@ class Leases:
         callback.add_done_callback(self._callbacks.discard)
         callback.add_done_callback(lambda _: self.changed())
 
-    def _in(self, *states: _State) -> list[_Lease]:
+    def _in(self, *states: State) -> list[Lease]:
         return [lease for lease in self._held.values() if lease.state in states]
 
     def is_quiet(self, since: float) -> bool:
         if self.intake.is_asking() or len(self._held) > self.running():
             return False
-        return all(lease.began < since for lease in self._in(_State.RUNNING))
+        return all(lease.began < since for lease in self._in(State.RUNNING))
 
     def changed(self) -> None:
         self.watchers.changed()
@@ -292,11 +294,11 @@ class Leases:
         return min(max(self.lease_seconds / 2, 1), 10)
 
     def unstarted(self) -> int:
-        return self._counts[_State.RECEIVED]
+        return self._counts[State.RECEIVED]
 
     def running(self) -> int:
         """Count the handlers that have a slot."""
-        return self._counts[_State.RUNNING] + self._counts[_State.LOST]
+        return self._counts[State.RUNNING] + self._counts[State.LOST]
 
     def room(self) -> int:
         """Return how many more jobs the feed's own limit allows."""
@@ -308,18 +310,22 @@ class Leases:
         """A slot is free before its ack is answered, but acks and callbacks must not pile up."""
         allowed = self._concurrency + (2 * self._ahead.window.size if self._ahead else 0)
         piled_callbacks = len(self._callbacks) - self._concurrency
-        return max(self._counts[_State.SETTLING] - allowed, piled_callbacks, 0)
+        return max(self._counts[State.SETTLING] - allowed, piled_callbacks, 0)
 
     def has_kept(self) -> bool:
         return bool(self._kept)
 
     def holds_ahead(self) -> bool:
-        return self._counts[_State.AHEAD] > 0
+        return self._counts[State.AHEAD] > 0
 
     @property
     def has_suspect(self) -> bool:
         """The queue gets no further jobs until its suspect has run."""
         return self._isolation is not None
+
+    async def receive(self, query: JSON, **options: Any) -> JSON:
+        """Send a receive on this queue alone."""
+        return await self.post("/receive", query, **options)
 
     def admit(self, items: list[JSON], version: str | None) -> list[HeldJob]:
         """Hold the jobs of a receive's answer."""
@@ -330,11 +336,11 @@ class Leases:
             if item.get("suspect") and item.get("failures", 0) < self._slots.suspect_after:
                 item["suspect"] = False
             is_suspect, held_until = item.get("suspect", False), now + self.lease_seconds
-            lease = _Lease(HeldJob(item), item["receipt"], is_suspect, now, held_until)
+            lease = Lease(HeldJob(item), item["receipt"], is_suspect, now, held_until)
             lease.job.version = version
             self._held[lease.job] = lease
             jobs.append(lease.job)
-        self._counts[_State.RECEIVED] += len(jobs)
+        self._counts[State.RECEIVED] += len(jobs)
         self.changed()
         return jobs
 
@@ -346,7 +352,7 @@ class Leases:
             self.intake.send_kept()
             await self._extend(leases)
 
-        leases = [lease for lease in leases if lease.state is _State.RECEIVED]
+        leases = [lease for lease in leases if lease.state is State.RECEIVED]
         suspects = [lease for lease in leases if lease.suspect]
         for lease in suspects[1:]:
             self._give_back(lease)
@@ -361,14 +367,14 @@ class Leases:
             self._isolation = self._spawn(self._run_alone(suspects[0]))
             self._isolation.add_done_callback(self._end_isolation)
 
-    def _leases_of(self, jobs: list[HeldJob]) -> list[_Lease]:
+    def _leases_of(self, jobs: list[HeldJob]) -> list[Lease]:
         return [self._held[job] for job in jobs if job in self._held]
 
     def _end_isolation(self, _: object) -> None:
         self._isolation = self._isolated = None
         self.changed()
 
-    def _hold(self, ahead: Ahead, leases: list[_Lease]) -> list[_Lease]:
+    def _hold(self, ahead: Ahead, leases: list[Lease]) -> list[Lease]:
         """Hold the jobs that have no slot, and return the others."""
         others = [lease for lease in leases if not may_wait(lease.job)]
         spare = 0 if ahead.has_jobs() else self._slots.free() + len(leases)
@@ -378,7 +384,7 @@ class Leases:
             if len(others) < spare:
                 others.append(lease)
             else:
-                self._move(lease, _State.AHEAD)
+                self._move(lease, State.AHEAD)
                 ahead.hold(self.intake.source, lease.job)
         return others
 
@@ -394,11 +400,11 @@ class Leases:
         Otherwise the slots fall into two groups, each of which waits for the other's request.
         """
         limit = min(request_seconds, _GATHER_SECONDS)
-        if self._counts[_State.RUNNING] and self._run_seconds < limit:
+        if self._counts[State.RUNNING] and self._run_seconds < limit:
             latest = self._leases_of(jobs)
-            await self._until(lambda: all(each.state > _State.RUNNING for each in latest), limit)
+            await self._until(lambda: all(each.state > State.RUNNING for each in latest), limit)
 
-    async def _start_all(self, leases: list[_Lease]) -> None:
+    async def _start_all(self, leases: list[Lease]) -> None:
         """Start jobs as slots come free. Another queue or a crash may have taken theirs."""
         deadline = time.monotonic() + _SLOT_SECONDS
         free = self._runner.free()
@@ -407,7 +413,7 @@ class Leases:
                 self.intake.send_kept()
                 await self._until(lambda: self._runner.free() > 0, left)
                 free = self._runner.free()
-            if lease.state is not _State.RECEIVED:
+            if lease.state is not State.RECEIVED:
                 continue
             if free > 0:
                 self._start(lease)
@@ -423,20 +429,9 @@ class Leases:
         """
         batch = _one_request(self._kept)
         body = {"receipts": [each.receipt for each in batch], **_outcomes(batch), "next": receive}
-        try:
-            answer = await self.post(
-                "/ack",
-                body=body,
-                key=key,
-                version=version,
-                timeout=self.patience(),
-                repeatable=False,
-                items=[len(batch)],
-                made_calls=_made_calls(batch),
-                on_unknown=partial(_note_unknown, batch),
-            )
-        except MortarMQError:
-            return {}
+        answer = await self._post_ack_with_next(batch, body, key, version)
+        if not answer:
+            return answer
         for lease, item in zip(batch, answer["items"], strict=True):
             del self._kept[lease]
             if "error" in item:
@@ -446,6 +441,24 @@ class Leases:
                 self._settled(lease)
         self.watchers.changed()
         return answer
+
+    async def _post_ack_with_next(
+        self, leases: list[Lease], body: JSON, key: str, version: str | None
+    ) -> JSON:
+        try:
+            return await self.post(
+                "/ack",
+                body=body,
+                key=key,
+                version=version,
+                timeout=self.patience(),
+                repeatable=False,
+                items=[len(body["receipts"])],
+                made_calls=_made_calls(leases),
+                on_unknown=partial(_note_unknown, leases),
+            )
+        except MortarMQError:
+            return {}
 
     def send_kept(self) -> None:
         """Let the kept acks go by themselves."""
@@ -458,19 +471,19 @@ class Leases:
 
     def give_back_unstarted(self) -> None:
         """Give back the jobs that have found no slot. A suspect goes on waiting for its turn."""
-        for lease in self._in(_State.RECEIVED):
+        for lease in self._in(State.RECEIVED):
             if lease is not self._isolated:
                 self._give_back(lease)
 
-    def _give_back(self, lease: _Lease) -> None:
+    def _give_back(self, lease: Lease) -> None:
         # Without a delay, a suspect would come straight back while the turn is taken.
         postpone = lease.suspect and self._turn.owner and not self._stops
         knows_unseen = may_wait(lease.job) or self.intake.source.may_wait
-        release = _UNSEEN if knows_unseen and not lease.suspect else RELEASE
+        release = UNSEEN if knows_unseen and not lease.suspect else RELEASE
         self._settle(lease, _POSTPONE if postpone else release)
         self._slots.changed()
 
-    async def _run_alone(self, suspect: _Lease) -> None:
+    async def _run_alone(self, suspect: Lease) -> None:
         """Run a job that may kill the process, so that it costs no other job an attempt."""
         stuck, turn = _STUCK_LEASES * self.lease_seconds, self._turn
         if self._ahead:
@@ -478,19 +491,19 @@ class Leases:
         await self._until(lambda: turn.owner or len(self._held) <= 1, stuck)
         await self._until(lambda: turn.owner or self._runner.free() > 0)
         # Its lease may be lost during each of these waits.
-        if suspect.state is _State.RECEIVED and turn.owner:
+        if suspect.state is State.RECEIVED and turn.owner:
             self._give_back(suspect)
-        if suspect.state is _State.RECEIVED:
+        if suspect.state is State.RECEIVED:
             await turn.take(self, suspect, stuck)
-        if suspect.state is _State.RECEIVED:
+        if suspect.state is State.RECEIVED:
             self._start(suspect)
-            await self._until(lambda: suspect.state is _State.GONE, stuck)
+            await self._until(lambda: suspect.state is State.GONE, stuck)
 
-    def _start(self, lease: _Lease) -> None:
+    def _start(self, lease: Lease) -> None:
         if self._is_verbose:
             note(DEBUG, "job %s starts", lease.job.label)
         self._runner.start(lease.job)
-        self._move(lease, _State.RUNNING)
+        self._move(lease, State.RUNNING)
         if self._ahead:
             self._ahead.on_start(lease.job)
 
@@ -511,32 +524,35 @@ class Leases:
             period = min(self.lease_seconds / 4, _RENEWAL_SECONDS_MAX)
             await asyncio.sleep(period)
             old = time.monotonic() - period / 4
-            renewed = self._in(_State.RECEIVED, _State.AHEAD, _State.RUNNING, _State.SETTLING)
+            renewed = self._in(State.RECEIVED, State.AHEAD, State.RUNNING, State.SETTLING)
             due = [lease for lease in renewed if lease.began < old]
             move_on = not all(task.done() for task in last)
             last = [
-                self._spawn(self._extend(due[i : i + _RENEWALS_MAX], move_on and i == 0))
-                for i in range(0, len(due), _RENEWALS_MAX)
+                self._spawn(self._extend(due[i : i + RENEWALS_MAX], move_on and i == 0))
+                for i in range(0, len(due), RENEWALS_MAX)
             ]
 
-    async def _extend(self, leases: list[_Lease], move_on: bool = False) -> None:
+    async def _post_renewal(self, leases: list[Lease], move_on: bool) -> list[MortarMQError | None]:
         fields = {"lease": duration(self.lease_seconds)}
-        held_until = time.monotonic() + self.lease_seconds
-        errors = await self._post_receipts(
+        return await self._post_receipts(
             "/extend", leases, lambda _: fields, timeout=_RENEWAL_TIMEOUT_SECONDS, move_on=move_on
         )
+
+    async def _extend(self, leases: list[Lease], move_on: bool = False) -> None:
+        held_until = time.monotonic() + self.lease_seconds
+        errors = await self._post_renewal(leases, move_on)
         for lease, error in zip(leases, errors, strict=True):
             lease.note_renewal(held_until, error)
             if error is None:
                 lease.renewals += 1
-            elif isinstance(error, UnavailableError) or lease.state > _State.RUNNING:
+            elif isinstance(error, UnavailableError) or lease.state > State.RUNNING:
                 continue  # once the handler has ended, its own ack may be why a renewal fails
             elif error.code == "JOB_CANCELLED":
                 self._cancel(lease.job, "cancelled")
             elif not lease.job.may_suspend:  # or else the answer to its wait tells
                 note(WARNING, "job %s has lost its lease: %s", lease.job.label, error)
                 self._cancel(lease.job, "lease lost")
-                self._move(lease, _State.LOST if lease.state is _State.RUNNING else _State.GONE)
+                self._move(lease, State.LOST if lease.state is State.RUNNING else State.GONE)
                 self._slots.changed()
 
     async def _report_progress(self) -> None:
@@ -545,7 +561,7 @@ class Leases:
         It has requests of its own, so that no refusal of it can cost a lease.
         """
 
-        def fields(leases: list[_Lease]) -> JSON:
+        def fields(leases: list[Lease]) -> JSON:
             texts = {lease.receipt: lease.job.progress for lease in leases}
             progress = {receipt: json.loads(text) for receipt, text in texts.items() if text}
             return {"lease": duration(self.lease_seconds), "progress": progress, **_logs(leases)}
@@ -554,8 +570,8 @@ class Leases:
             await self._until(lambda: self._held)
             await asyncio.sleep(_PROGRESS_SECONDS)
             now = time.monotonic()
-            due = [lease for lease in self._in(_State.RUNNING) if lease.has_report(now)]
-            while batch := _one_request(due[:_RENEWALS_MAX]):
+            due = [lease for lease in self._in(State.RUNNING) if lease.has_report(now)]
+            while batch := _one_request(due[:RENEWALS_MAX]):
                 del due[: len(batch)]
                 for lease in batch:
                     lease.report, lease.report_sent = _report_of(lease.job), now
@@ -566,13 +582,13 @@ class Leases:
     async def _post_receipts(
         self,
         path: str,
-        leases: list[_Lease],
-        fields: Callable[[list[_Lease]], JSON],
+        leases: list[Lease],
+        fields: Callable[[list[Lease]], JSON],
         **options: object,
     ) -> list[MortarMQError | None]:
         """Return the error of each receipt. `fields` makes the rest of a request's body."""
 
-        async def post(part: list[_Lease]) -> list[MortarMQError | None]:
+        async def post(part: list[Lease]) -> list[MortarMQError | None]:
             body = {"receipts": [lease.receipt for lease in part], **fields(part)}
             of_ack = {"made_calls": _made_calls(part)} if path == "/ack" else {}
             answer = await self.post(path, body=body, items=[len(part)], **of_ack, **options)
@@ -584,15 +600,17 @@ class Leases:
         if self._is_verbose:
             note(DEBUG, "job %s %s", job.label, describe_outcome(outcome))
         lease = self._held.get(job)
-        if lease and lease.state < _State.SETTLING:  # or else it was given back at a stop
+        if lease and lease.state < State.SETTLING:  # or else it was given back at a stop
             self._run_seconds = time.monotonic() - lease.began
+            self.runs += 1
+            self.total_run_seconds += self._run_seconds
             self._settle(lease, outcome)
 
-    def _settle(self, lease: _Lease, outcome: Outcome) -> None:
+    def _settle(self, lease: Lease, outcome: Outcome) -> None:
         if outcome == SUSPENDED:
-            self._move(lease, _State.GONE)
+            self._move(lease, State.GONE)
             return
-        self._move(lease, _State.SETTLING)
+        self._move(lease, State.SETTLING)
         outcome = without_repeat(lease.job, outcome)
         # The ack of a last attempt must not wait for a refill: a crash would make the job dead.
         has_refill = self.intake.source.asked or (self._ahead and self._ahead.has_jobs())
@@ -603,7 +621,7 @@ class Leases:
         else:
             self._set_outcome(lease, outcome)
 
-    def _set_outcome(self, lease: _Lease, outcome: Outcome) -> None:
+    def _set_outcome(self, lease: Lease, outcome: Outcome) -> None:
         lease.outcome = outcome
         if lease.nack not in self._senders:
             self._senders.add(lease.nack)
@@ -622,7 +640,7 @@ class Leases:
             )
             for lease, error in zip(batch, errors, strict=True):
                 lease.may_be_stored |= bool(error and error.outcome_unknown)
-                if lease.state is _State.SETTLING and not (
+                if lease.state is State.SETTLING and not (
                     error and await self._retries(lease, error)
                 ):
                     self._settled(lease, error)
@@ -632,11 +650,11 @@ class Leases:
                 await back_off(failures)
         self._senders.remove(nack)
 
-    async def _send_step_requests(self, lease: _Lease) -> None:
+    async def _send_step_requests(self, lease: Lease) -> None:
         assert lease.nack
         for request in lease.nack.step_requests:
             body = {"receipt": lease.receipt, **json.loads(request)}
-            while lease.state is _State.SETTLING:
+            while lease.state is State.SETTLING:
                 try:
                     await self.post("/step", body=body, may_be_empty=True, patience=self.patience())
                 except MortarMQError as error:
@@ -652,10 +670,10 @@ class Leases:
                         post_log(partial(lease.job.strictness.warn, *text))
                 break
 
-    def _settled(self, lease: _Lease, error: MortarMQError | None = None) -> None:
+    def _settled(self, lease: Lease, error: MortarMQError | None = None) -> None:
         is_lost = lease.job.cancel_reason == "lease lost"
         lease.is_stored = not error or (lease.was_stored_before(error) and not is_lost)
-        self._move(lease, _State.GONE)
+        self._move(lease, State.GONE)
         if lease.job.has_signals and not lease.nack:
             lookup = spawn(self._warn_of_untaken_signals(lease.job))
             self._lookups.add(lookup)
@@ -667,11 +685,11 @@ class Leases:
             if count := raw.get("untaken_signals"):
                 note(WARNING, "job %s is done with untaken signals: %d", job.label, count)
 
-    def _next_batch(self, nack: Nack | None) -> list[_Lease]:
-        due = (lease for lease in self._in(_State.SETTLING) if lease not in self._kept)
+    def _next_batch(self, nack: Nack | None) -> list[Lease]:
+        due = (lease for lease in self._in(State.SETTLING) if lease not in self._kept)
         return _one_request(lease for lease in due if lease.nack == nack)
 
-    async def _retries(self, lease: _Lease, error: MortarMQError) -> bool:
+    async def _retries(self, lease: Lease, error: MortarMQError) -> bool:
         """Decide whether an ack or nack that has failed is sent again, perhaps with less in it."""
         id, nack = lease.job.label, lease.nack
         if isinstance(error, UnavailableError) and not _is_blocked(lease, error):
@@ -705,7 +723,7 @@ class Leases:
             note(WARNING, "job %s could not be settled: %s", id, error)
         return False
 
-    async def _give_up_result(self, lease: _Lease, error: MortarMQError) -> None:
+    async def _give_up_result(self, lease: Lease, error: MortarMQError) -> None:
         id = lease.job.label
         if why := await why_result_is_needed(lease.job, self._call):
             note(ERROR, "job %s is rejected: %s: %s", id, why, error, cause=error)
@@ -715,15 +733,15 @@ class Leases:
             self._set_outcome(lease, None)
 
 
-def _is_blocked(lease: _Lease, error: MortarMQError) -> bool:
+def _is_blocked(lease: Lease, error: MortarMQError) -> bool:
     """A firewall may refuse one text for ever, and the job would stay running."""
     refused = not error.code and error.status in (400, 403, 406)
     return refused and lease.renewals >= _RENEWALS_BESIDE_REFUSAL
 
 
-def _one_request(leases: Iterable[_Lease]) -> list[_Lease]:
+def _one_request(leases: Iterable[Lease]) -> list[Lease]:
     """Return the first jobs, as many as one ack or nack has room for."""
-    batch: list[_Lease] = []
+    batch: list[Lease] = []
     size = 0
     for lease in leases:
         size += len(lease.outcome) if isinstance(lease.outcome, bytes) else 0
@@ -734,12 +752,12 @@ def _one_request(leases: Iterable[_Lease]) -> list[_Lease]:
     return batch
 
 
-def _made_calls(leases: list[_Lease]) -> str:
+def _made_calls(leases: list[Lease]) -> str:
     """Return a digit for each job. A broker that may have lost a run's calls rejects its ack."""
     return "".join("1" if lease.job.made_calls else "0" for lease in leases)
 
 
-def _outcomes(leases: list[_Lease]) -> JSON:
+def _outcomes(leases: list[Lease]) -> JSON:
     """Return the fields of an ack, or of a nack that these jobs share."""
     logs = _logs(leases)
     if nack := leases[0].nack:
@@ -753,6 +771,6 @@ def _outcomes(leases: list[_Lease]) -> JSON:
     return {"results": results, "results_encoding": "base64", **logs} if results else logs
 
 
-def _logs(leases: list[_Lease]) -> JSON:
+def _logs(leases: list[Lease]) -> JSON:
     logs = {lease.receipt: lease.job.log.text() for lease in leases if lease.job.log}
     return {"logs": logs} if logs else {}

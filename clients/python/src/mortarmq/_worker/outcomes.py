@@ -75,6 +75,7 @@ Outcome: TypeAlias = Nack | bytes | None
 
 REFUND = to_json({"action": "refund"})
 RELEASE = Nack(release=True)
+UNSEEN = Nack(release=True, unseen=True)
 SUSPENDED = Nack(suspended=True)
 
 
@@ -126,6 +127,11 @@ def _log(
     names = job.names
     # The job must be settled even if a handler or a filter of the log raises.
     try:
+        if len(job.events) > 1:  # the event that has caused it is logged when it fails alone
+            level = logging.DEBUG if job.item.get("is_part") else logging.WARNING
+            text = "subscriber %s: a call with %d events has failed"
+            log.log(level, text, job.task, len(job.events), exc_info=error, extra=names)
+            return
         if job.task and error and not job.is_simulated:
             # The last attempt may be a day away.
             is_early = is_failure and job.strictness.is_strict and is_new_kind(job.task, error)
@@ -139,7 +145,8 @@ def _log(
 
 def is_last_failure(job: HeldJob) -> bool:
     """Report whether a failure now makes the job dead. A step may have counted it instead."""
-    return not job.has_failed_step and 0 < job.max_attempts <= job.failures + 1
+    is_counted = not job.has_failed_step and len(job.events) <= 1
+    return is_counted and 0 < job.max_attempts <= job.failures + 1
 
 
 def timeout_nack(job: HeldJob, text: str) -> Nack:
@@ -238,9 +245,9 @@ def _outcome_of(
             requests = tuple(map(to_json, workflow.failures.give_up_requests(workflow.fatal_steps)))
             return Nack(_describe(error), reject=True, step_began=True, step_requests=requests)
     try:
-        outcome = _succeeded(job, value) if error is None else _failed(job, error, timeout)
+        outcome = _succeeded(job, value) if error is None else outcome_of_error(job, error, timeout)
     except Reject as rejection:
-        outcome = _failed(job, rejection)
+        outcome = outcome_of_error(job, rejection)
     if not (workflow and isinstance(outcome, Nack)):
         return outcome
     is_retry = not (job.cancelled or outcome.decline or outcome.reject)
@@ -345,7 +352,7 @@ def _explain_debugger(error: BaseException) -> None:
         error.args = (f"the debugger was quit, or has no input: to debug a task, {cure}",)
 
 
-def _failed(job: HeldJob, error: BaseException, timeout: float | None = None) -> Outcome:
+def outcome_of_error(job: HeldJob, error: BaseException, timeout: float | None = None) -> Outcome:
     _explain_debugger(error)
     job.warn_of_retries(error)
     job.raised = error if job.has_callbacks else None

@@ -301,7 +301,7 @@ class Receiver:
         if feed.subscriber:
             query["must_exist"] = "true"  # in a URL it is text
         try:
-            return await leases.post("/receive", query, create=create, **options)
+            return await leases.receive(query, create=create, **options)
         except NotFoundError:
             if not feed.subscriber:
                 raise

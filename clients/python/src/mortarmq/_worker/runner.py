@@ -29,6 +29,7 @@ from .._workflows import strays
 from .._workflows.cache import ReplayCache
 from .._workflows.job import Job, running_job
 from .._workflows.saved import load_saved
+from .batch_call import BatchCall
 from .lifespan import STALL_SECONDS
 from .outcomes import Nack, Outcome, after_chunks, error_text, outcome_of, timed_out
 
@@ -274,6 +275,8 @@ class LocalRunner:
             self._settle(run, value, error)
 
     def _settle(self, run: _Run, value: object, error: BaseException | None) -> None:
+        if isinstance(run.job, BatchCall):
+            run.job.judge_marks()
         self._ended.put((run.job, outcome_of(run.view, run.timeout, value, error)))
 
     def describe_stuck(self, job: HeldJob) -> str:

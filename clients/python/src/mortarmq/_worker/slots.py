@@ -3,7 +3,7 @@
 Normally one receiver asks for the jobs of all queues, so the broker gives a job only to a
 worker that has a free slot.
 
-A subscriber with a limit has a receiver of its own, and with an older broker each queue has.
+A subscriber with batches or a limit has its own receiver, and with an older broker each queue has.
 A receiver that had jobs last time reserves all free slots, and receives without waiting. Such
 receivers take turns. One that had none reserves nothing, and waits for one job. So only that job
 can arrive while all slots are taken, unless the worker works ahead.
@@ -20,6 +20,7 @@ from .._loop import io_loop, spawn
 from .._queues.held import HeldJob
 from .._values import JSON
 from .ahead import Ahead
+from .batch_leases import BatchLeases
 from .feed import Feed
 from .joint import QUEUES_MAX, Joint
 from .leases import Leases
@@ -57,7 +58,10 @@ class Slots:
         self.runner = make_runner(self)
         lease = query["lease"]
         feeds = feeds or {name: Feed(name) for name in calls}
-        self._queues = {n: Leases(feeds[n], call, self, lease) for n, call in calls.items()}
+        self._queues: dict[str, Leases] = {}
+        for name, feed in feeds.items():
+            kind = BatchLeases if feed.subscriber and feed.subscriber.batch else Leases
+            self._queues[name] = kind(feed, calls[name], self, lease)
         self._query = query
         self._unlimited = {n: each for n, each in self._queues.items() if not each.feed.limit}
         self._joint = joint if 1 < len(self._unlimited) <= QUEUES_MAX else None

@@ -301,7 +301,7 @@ class Worker:
 
     def _warn_of_turns(self) -> None:
         text = (
-            "subscriber %s has its own limit of concurrency, so it takes turns with the other"
+            "subscriber %s has batches or its own concurrency, so it takes turns with the other"
             " queues instead of keeping its listed place: run it in a separate worker"
         )
         for name, feed in self._feeds.items():
@@ -326,7 +326,7 @@ class Worker:
 
         def done(job: HeldJob, outcome: Outcome) -> None:
             if self._callbacks and job.has_callbacks:
-                job.after_settle = partial(self._callbacks.call_in_worker, loop, home, job)
+                job.after_settle = partial(self._callbacks.call_in_worker, loop, home)
             slots.on_outcome(job, outcome)
 
         return LocalRunner(
@@ -346,6 +346,8 @@ def _feeds_of(
     slots = options.get("concurrency", 1)
     for name, each in subscribers.items():
         limit = each.concurrency if each.concurrency and each.concurrency < slots else None
+        if each.batch:
+            limit = each.concurrency or 1
         feeds[name] = Feed(each.topic, name, subscriber=each, limit=limit)
     return feeds
 

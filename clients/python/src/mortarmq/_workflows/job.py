@@ -153,7 +153,10 @@ class Job(Value):
     def is_last_attempt(self) -> bool:
         """Whether the job or its step has no attempt left after this one. It ignores `retry_on`."""
         _, options = self._held.open_steps.get(step_name(self), (0, {}))
-        return bool(0 < options.get("attempts", self.max_attempts) <= self.failures + 1)
+        is_alone = len(self._held.events) <= 1  # a failed batch is split, and loses no attempt
+        return is_alone and bool(
+            0 < options.get("attempts", self.max_attempts) <= self.failures + 1
+        )
 
     @cached_property
     def log(self) -> logging.Logger:
@@ -166,6 +169,8 @@ class Job(Value):
 
         Without the header "mortarmq-event-id", it is the `id` of the event's first delivery.
         """
+        if self._held.events:
+            raise RuntimeError("the job of a batch has no event_id: read each event's id")
         return self.headers.get(EVENT_ID_HEADER) or self.id
 
     @property
@@ -208,6 +213,8 @@ class Job(Value):
         Args:
             value: Anything whose JSON has up to 1 KiB.
         """
+        if self._held.events:
+            raise RuntimeError("the job of a batch has no lookup that could show its progress")
         text = encode_small("progress", value, _PROGRESS_BYTES_MAX).decode()
         self._tell_if_stray("progress")
         self._held.progress = text

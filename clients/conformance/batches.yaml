@@ -1,0 +1,113 @@
+a batch is whatever is ready, up to its size:
+  tasks: {}
+  events:
+    - {subscribe: store, batch: true, options: {size: 3}, do: []}
+    - {emit_many: [{id: 1}, {id: 2}, {id: 3}, {id: 4}, {id: 5}], value: 5}
+    - {lag: store, value: 0}
+    - effects: [call 1 2 3, call 4 5]
+
+an event of a batch has its id, key and headers, and middleware wraps each call once:
+  middleware: true
+  tasks: {}
+  events:
+    - {subscribe: store, batch: true, do: [effect: $n $key $tenant $event_id]}
+    - {emit: {id: 1}, options: {key: anna, id: one}}
+    - {emit: {id: 2}, options: {key: bert, id: two}}
+    - {lag: store, value: 0}
+    - effects: [call 1 2, 1 anna acme one, 2 bert acme two, store returned]
+
+an event that calls fail is retried without the others:
+  tasks: {}
+  events:
+    - subscribe: store
+      batch: true
+      options: {attempts: 2, backoff: 0s}
+      do: [{fail_event: bad, if: {n: 2}}]
+    - {emit: {id: 1}}
+    - {emit: {id: 2}, options: {id: two}}
+    - {emit: {id: 3}}
+    - {dead_events: store, value: [two]}
+    - {lag: store, value: 0}
+    - effects: [call 1 2 3, call 2]
+
+an invalid event fails before the call:
+  needs: [raw events]
+  tasks: {}
+  events:
+    - {subscribe: store, batch: true, options: {attempts: 1}, do: []}
+    - {emit: {id: 1}}
+    - {emit_raw: '{"id": "x"}', options: {headers: {mortarmq-event-id: bad}}}
+    - {emit: {id: 3}}
+    - {dead_events: store, value: [bad]}
+    - {lag: store, value: 0}
+    - effects: [call 1 3]
+
+a handler that raises is split, and only the poison event loses an attempt:
+  tasks: {}
+  events:
+    - {subscribe: store, batch: true, options: {attempts: 1}, do: [{fail: poison, if: {n: 1}}]}
+    - {emit: {id: 1}, options: {id: one}}
+    - {emit_many: [{id: 2}, {id: 3}, {id: 4}], value: 3}
+    - {dead_events: store, value: [one]}
+    - {lag: store, value: 0}
+    - counts: {call 1 2 3 4: 1, call 1 2: 1, call 1: 1, call 2: 1, call 3 4: 1}
+
+a rejection of a whole call kills only the event that causes it:
+  tasks: {}
+  events:
+    - {subscribe: store, batch: true, quiet: true, do: [{reject: poison, if: {n: 2}}]}
+    - {emit: {id: 1}}
+    - {emit: {id: 2}, options: {id: two}}
+    - {emit: {id: 3}}
+    - {lag: store, value: 0}
+    - {dead_events: store, value: [two]}
+
+a retry for later applies to the whole batch:
+  tasks: {}
+  events:
+    - {subscribe: store, batch: true, do: [{retry_later: 100ms, if: {n: 1, run: 1}}]}
+    - {emit_many: [{id: 1}, {id: 2}, {id: 3}, {id: 4}], value: 4}
+    - {lag: store, value: 0}
+    - counts: {call 1 2 3 4: 2}
+    - {dead_events: store, value: []}
+
+an ordered batch has many events of one key:
+  tasks: {}
+  events:
+    - {subscribe: store, batch: true, options: {order: key}, do: []}
+    - {emit: {id: 1}, options: {key: anna}}
+    - {emit: {id: 2}, options: {key: anna}}
+    - {emit: {id: 3}, options: {key: anna}}
+    - {lag: store, value: 0}
+    - effects: [call 1 2 3]
+
+a failure releases the later events of its key, without an attempt:
+  tasks: {}
+  events:
+    - subscribe: store
+      batch: true
+      quiet: true
+      options: {order: key, attempts: 2, backoff: 100ms}
+      do: [effect: saw $n, {fail_event: bad, if: {n: 1}}]
+    - {emit: {id: 1}, options: {key: anna, id: one}}
+    - {emit: {id: 2}, options: {key: anna}}
+    - {emit: {id: 3}, options: {key: bert}}
+    - {dead_events: store, value: [one]}
+    - {lag: store, value: 0}
+    - counts: {saw 1: 2, saw 2: 3, saw 3: 1}
+
+a batch skips the kinds that its type lacks:
+  topic: {kinds: [paid, refunded]}
+  tasks: {}
+  events:
+    - {subscribe: store, batch: true, kinds: [paid], options: {ignore_unknown: type}, do: []}
+    - emit: {type: paid, id: 1}
+    - emit: {type: refunded, id: 2}
+    - emit: {type: paid, id: 3}
+    - {lag: store, value: 0}
+    - effects: [call 1 3]
+
+a batch has at most 1024 events:
+  tasks: {}
+  events:
+    - {subscribe: store, batch: true, options: {size: 1025}, refused: "1.?024"}

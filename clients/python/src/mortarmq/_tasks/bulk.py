@@ -1,0 +1,170 @@
+"""Publishes the items of an iterable in their order, with a bounded number in flight."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections import deque
+from collections.abc import AsyncIterable, AsyncIterator, Callable, Iterable, Mapping
+from concurrent.futures import Future
+from functools import partial
+from typing import Any, TypeAlias, TypeVar
+
+from .._errors import MortarMQError, PublishManyError
+from .._loop import Reply
+from .._values import JSON
+from .sender import Sender
+
+T = TypeVar("T")
+
+#: Returns the sender of an item, which has its options, and the JSON of its value.
+Describe: TypeAlias = Callable[[Any], tuple[Sender, str]]
+
+# While one request is in flight, these leave room to fill the next one.
+_ITEMS_MAX = 2000
+_CHARS_MAX = 8 << 20
+
+
+def publish_many(items: Iterable[T], describe: Describe) -> int:
+    _check_items(items)
+    with contextlib.closing(_Window()) as window:
+        try:
+            for item in items:
+                window.submit(*describe(item), Future())
+                while reply := window.reply_to_await():
+                    with contextlib.suppress(Exception):  # the window reads it from the future
+                        reply.wait()
+                if window.has_failed():
+                    break
+        except Exception as error:
+            window.stop(error)
+        while reply := window.reply_to_await(is_last=True):
+            with contextlib.suppress(Exception):
+                reply.wait()
+        return window.result()
+
+
+async def apublish_many(items: Iterable[T] | AsyncIterable[T], describe: Describe) -> int:
+    _check_items(items)
+    loop = asyncio.get_running_loop()
+    with contextlib.closing(_Window()) as window:
+        try:
+            async for item in items if isinstance(items, AsyncIterable) else _as_async(items):
+                sender, value = describe(item)
+                if sender.connection.backend().is_fake:  # an eager app runs the job on this loop
+                    await sender.asend(value)
+                    window.count_stored()
+                    continue
+                window.submit(sender, value, loop.create_future())
+                while reply := window.reply_to_await():
+                    with contextlib.suppress(Exception):
+                        await reply.wait_async()
+                if window.has_failed():
+                    break
+        except Exception as error:
+            window.stop(error)
+        while reply := window.reply_to_await(is_last=True):
+            with contextlib.suppress(Exception):
+                await reply.wait_async()
+        return window.result()
+
+
+def _check_items(items: object) -> None:
+    """Iterating over a text or a dict would publish its characters or keys."""
+    is_iterable = isinstance(items, Iterable | AsyncIterable)
+    if not is_iterable or isinstance(items, str | bytes | Mapping):
+        raise TypeError(f"expected a list or an iterator of items, not {type(items).__name__}")
+
+
+async def _as_async(items: Iterable[T]) -> AsyncIterator[T]:
+    for item in items:
+        yield item
+
+
+class _Window:
+    """The publishes in flight, oldest first, and what has become of the earlier ones."""
+
+    def __init__(self) -> None:
+        self._in_flight: deque[tuple[Reply[None], int]] = deque()  # with the sizes of their values
+        self._chars = 0
+        self._ended = 0  # the index of the oldest item in flight
+        self._stored = 0
+        self._also_stored: list[int] = []
+        self._unknown: list[int] = []
+        self._refusal: BaseException | None = None  # of the first publish that has failed
+        self._stop: Exception | None = None  # of the iterable, or of an item that was not sent
+
+    def submit(
+        self, sender: Sender, value: str, future: Future[None] | asyncio.Future[None]
+    ) -> None:
+        sender.hand_over("publish_many", value, partial(self._send, sender, len(value), future))
+
+    def _send(
+        self,
+        sender: Sender,
+        size: int,
+        future: Future[None] | asyncio.Future[None],
+        queue: str,
+        line: JSON,
+    ) -> None:
+        reply = Reply(future)
+        sender.connection.backend().submit(queue, line, reply, lambda _: None)
+        self._in_flight.append((reply, size))
+        self._chars += size
+
+    def reply_to_await(self, is_last: bool = False) -> Reply[None] | None:
+        """Count the publishes that have ended. Return the oldest other one, if there is no room."""
+        while self._in_flight:
+            reply, size = self._in_flight[0]
+            assert isinstance(reply.future, Future | asyncio.Future)
+            if not reply.future.done():
+                is_full = len(self._in_flight) >= _ITEMS_MAX or self._chars >= _CHARS_MAX
+                return reply if is_full or is_last else None
+            self._in_flight.popleft()
+            self._chars -= size
+            if error := reply.future.exception():
+                self._count_failed(error)
+            else:
+                self.count_stored()
+        return None
+
+    def count_stored(self) -> None:
+        if self._refusal:
+            self._also_stored.append(self._ended)
+        else:
+            self._stored += 1
+        self._ended += 1
+
+    def _count_failed(self, error: BaseException) -> None:
+        self._refusal = self._refusal or error
+        if not isinstance(error, MortarMQError) or error.outcome_unknown:
+            self._unknown.append(self._ended)
+        self._ended += 1
+
+    def has_failed(self) -> bool:
+        return self._refusal is not None
+
+    def stop(self, error: Exception) -> None:
+        self._stop = error
+
+    def result(self) -> int:
+        if not (cause := self._refusal or self._stop):
+            return self._stored
+        text = f"the first {self._stored} items are stored"
+        if self._also_stored or self._unknown:
+            text += f", and {len(self._also_stored)} later ones; {len(self._unknown)} more may be"
+        error = PublishManyError(f"{text}: {type(cause).__name__}: {cause}")
+        error.stored, error.also_stored, error.unknown = (
+            self._stored,
+            self._also_stored,
+            self._unknown,
+        )
+        error.outcome_unknown = bool(self._unknown)
+        raise error from cause
+
+    def close(self) -> None:
+        """After Ctrl-C or a cancel, drop the publishes that are not sent yet."""
+        for reply, _ in self._in_flight:
+            reply.abandoned = True
+            if isinstance(reply.future, asyncio.Future):
+                reply.future.cancel()  # or else asyncio would log its error

@@ -1,0 +1,73 @@
+"""An event as a batch subscriber gets it, and as `publish_many` takes it."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from functools import cached_property
+from typing import Any, Generic, TypeVar
+
+from .._values import EVENT_ID_HEADER, JSON, read_headers, read_text
+
+E_co = TypeVar("E_co", covariant=True)
+
+
+class Event(Generic[E_co]):
+    """An event of a batch. Make one yourself to test a batch subscriber, or for `publish_many`.
+
+    Args:
+        value: A value of the topic's type.
+        id: Its id. Without one, a publish draws a random id.
+        key: Its key, if any.
+        headers: Text that travels beside the value.
+    """
+
+    _error: Exception | None = None
+    # The delivery of a received event. Its fields are read lazily, because most are never used.
+    _item: JSON
+
+    def __init__(
+        self, value: E_co, *, id: str = "", key: str = "", headers: Mapping[str, str] | None = None
+    ) -> None:
+        self.value = value
+        """The event, converted by the subscriber's type."""
+        vars(self).update(id=id, key=key, headers=dict(headers or ()))
+
+    @cached_property
+    def id(self) -> str:
+        """It stays the same through retries and replays, so use it to ignore a repeat."""
+        return self.headers.get(EVENT_ID_HEADER) or str(self._item["job"])
+
+    @cached_property
+    def key(self) -> str:
+        """It is empty if the event has none."""
+        return read_text(self._item, "key")
+
+    @cached_property
+    def headers(self) -> dict[str, str]:
+        """Text that has travelled beside the value."""
+        return read_headers(self._item)
+
+    def fail(self, error: Exception) -> None:
+        """Fail only this event when the function returns, as if a plain subscriber had raised.
+
+        With order="key", the later events of its key come again too, so do not store them.
+
+        Args:
+            error: Any exception, including `Reject` and `RetryLater`.
+        """
+        if not isinstance(error, Exception):
+            raise TypeError(f"fail takes an exception, such as ValueError(...), not {error!r}")
+        self._error = error
+
+    def __repr__(self) -> str:
+        return f"Event({self.value!r}, id={self.id!r}, key={self.key!r})"
+
+
+def received_event(value: object, item: JSON) -> Event[Any]:
+    event: Event[Any] = object.__new__(Event)
+    event.value, event._item = value, item  # noqa: SLF001
+    return event
+
+
+def failures_of(events: Mapping[int, Event[Any]]) -> dict[int, Exception]:
+    return {n: each._error for n, each in events.items() if each._error is not None}  # noqa: SLF001

@@ -1,0 +1,192 @@
+"""Decides which events of a batch each call gets, and what becomes of each event. It has no I/O.
+
+A call that raises is repeated with each half of its events, down to single ones. That would take
+two calls for each event while the handler's sink is down, so the rule also detects an outage:
+
+1. A *strike* is the failure of a call with one event, unless the handler has chosen that failure.
+   Once the worker has had a success, retried events cause no strike, because many of them are bad.
+2. After two strikes without a success, the next call is a *probe* with one random event.
+3. A third strike is an outage, unless a call of this batch has succeeded. The remaining events
+   then fail without calls. The worker also pauses, unless that could starve healthy events.
+4. An event loses its last attempt only in a call of its own, or by its method `fail`.
+5. With an order, the failure of an event releases all later events of its key.
+"""
+
+from __future__ import annotations
+
+import enum
+import random
+from collections import deque
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Generic, TypeVar
+
+from .._values import JSON
+
+#: The error of a call or an event.
+F = TypeVar("F")
+
+_STRIKES_UNTIL_PROBE = 2
+_PAUSE_SECONDS_MIN = 1
+_PAUSE_SECONDS_MAX = 30
+# A long run of bad events looks like an outage. This limits how long each of them can stall the
+# healthy ones, whatever the size of a batch is.
+_PAUSE_SECONDS_PER_EVENT = 0.3
+
+
+class Verdict(enum.Enum):
+    """What becomes of an event that has not failed."""
+
+    DONE = enum.auto()
+    RELEASED = enum.auto()  # it comes again, and loses no attempt
+
+
+class Cause(enum.Enum):
+    """Why a call has failed."""
+
+    ERROR = enum.auto()  # an exception, a timeout or a crash
+    REJECTION = enum.auto()  # the handler has rejected or declined some event
+    RETRY_LATER = enum.auto()
+    FREE_RETRY_LATER = enum.auto()  # it counts no attempt
+
+
+@dataclass
+class Outage:
+    """The signs of an outage that one worker has seen since a subscriber's last success."""
+
+    strikes: int = 0
+    pauses: int = 0
+    has_had_success: bool = False
+
+    def end(self) -> None:
+        self.strikes, self.pauses, self.has_had_success = 0, 0, True
+
+
+class Split(Generic[F]):
+    """One batch, whose events are named by their indexes in `items`, which has their deliveries.
+
+    Call the handler with `part` and report the result, until `part` is empty. `settle` is called
+    once for each event. A call's `marks` are by position in `part`. They have the error of each
+    event that was invalid or has called `fail`, and None for each event that was skipped.
+    """
+
+    def __init__(
+        self,
+        items: Sequence[JSON],
+        is_ordered: bool,
+        outage: Outage,
+        settle: Callable[[int, F | Verdict], None],
+        choose: Callable[[Sequence[int]], int] = random.choice,
+        has_drained: bool = False,
+    ) -> None:
+        self._items = items
+        self._keys = [item.get("key", "") if is_ordered else "" for item in items]
+        self._outage = outage
+        self._report = settle
+        self._choose = choose
+        self._has_drained = has_drained  # no further event was ready
+        self._may_be_outage = True
+        self._later_parts: deque[list[int]] = deque()
+        self.part = list(range(len(items)))
+        #: An ordered set of the events that are not settled yet.
+        self.undecided = dict.fromkeys(self.part)
+        #: The seconds for which the worker shall receive nothing after this batch.
+        self.pause = 0.0
+
+    def on_return(self, marks: Mapping[int, F | None]) -> None:
+        handled = self._apply(marks)
+        for index in handled:
+            self._settle(index, Verdict.DONE)
+        if handled:
+            self._may_be_outage, self.pause = False, 0
+            self._outage.end()
+        self._advance()
+
+    def on_error(self, marks: Mapping[int, F | None], error: F, cause: Cause) -> None:
+        is_alone, called = len(self.part) == 1, self._apply(marks)
+        if is_alone and called:
+            self._fail(called[0], error)
+        if cause is Cause.FREE_RETRY_LATER:
+            self.give_up(error)
+        elif cause is Cause.RETRY_LATER:
+            self._fail_rest(error)
+        elif not is_alone:
+            half = len(called) // 2
+            self._later_parts.extendleft([called[half:], called[:half]])
+        elif called and cause is Cause.ERROR:
+            self._on_strike(called[0], error)
+        if self._may_be_outage and self._outage.strikes >= _STRIKES_UNTIL_PROBE:
+            self._add_probe()
+        self._advance()
+
+    def give_up(self, outcome: F | Verdict) -> None:
+        """Settle all remaining events without a call, as at a stop."""
+        for index in list(self.undecided):
+            self._fail(index, outcome)
+        self.part = []
+
+    def _apply(self, marks: Mapping[int, F | None]) -> list[int]:
+        """Settle the marked events, and return those of the part that remain."""
+        for position in sorted(marks):
+            if (error := marks[position]) is not None:
+                self._fail(self.part[position], error)
+            elif self.part[position] in self.undecided:
+                self._settle(self.part[position], Verdict.DONE)
+        return [index for index in self.part if index in self.undecided]
+
+    def _on_strike(self, index: int, error: F) -> None:
+        is_fresh = not self._items[index]["failures"]
+        self._outage.strikes += is_fresh or not self._outage.has_had_success
+        if not self._may_be_outage or self._outage.strikes <= _STRIKES_UNTIL_PROBE:
+            return
+        self._fail_rest(error)
+        if is_fresh:
+            fresh = sum(not item["failures"] for item in self._items)
+            longest = max(_PAUSE_SECONDS_PER_EVENT * fresh, _PAUSE_SECONDS_MIN)
+            self.pause = min(_PAUSE_SECONDS_MIN << self._outage.pauses, longest, _PAUSE_SECONDS_MAX)
+            self._outage.pauses += 1
+        elif self._has_drained:
+            # Retries come due one by one, and a short pause gathers them into batches. With a
+            # backlog, pauses for the retries of bad events would starve the healthy ones.
+            self.pause = _PAUSE_SECONDS_MIN
+
+    def _fail_rest(self, error: F) -> None:
+        """Fail the remaining events. Those on their last attempt get a call each instead."""
+        self._may_be_outage = False
+        self._later_parts.clear()
+        for index in list(self.undecided):
+            item = self._items[index]
+            if 0 < item["max_attempts"] <= item["failures"] + 1:
+                self._release_behind(index)
+                self._later_parts.append([index])
+            else:
+                self._fail(index, error)
+
+    def _add_probe(self) -> None:
+        """Choose among the events with the fewest failures, which are the likeliest to succeed."""
+        firsts: dict[object, int] = {}  # an event must not overtake an earlier one of its key
+        for index in self.undecided:
+            firsts.setdefault(self._keys[index] or index, index)
+        failures = {index: self._items[index]["failures"] for index in firsts.values()}
+        fewest = min(failures.values(), default=0)
+        if candidates := [index for index, count in failures.items() if count == fewest]:
+            self._later_parts.appendleft([self._choose(candidates)])
+
+    def _advance(self) -> None:
+        self.part = []
+        while self._later_parts and not self.part:
+            self.part = [each for each in self._later_parts.popleft() if each in self.undecided]
+
+    def _fail(self, index: int, outcome: F | Verdict) -> None:
+        if index in self.undecided:  # or else an earlier event of its key has released it
+            self._settle(index, outcome)
+            self._release_behind(index)
+
+    def _release_behind(self, index: int) -> None:
+        if key := self._keys[index]:
+            for later in [i for i in self.undecided if i > index and self._keys[i] == key]:
+                self._settle(later, Verdict.RELEASED)
+
+    def _settle(self, index: int, outcome: F | Verdict) -> None:
+        del self.undecided[index]
+        self._report(index, outcome)

@@ -1,0 +1,58 @@
+"""One call of a batch subscriber. A runner treats it as one job."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from .._queues.held import HeldJob
+from .._tasks.event import Event
+from .._tasks.splitting import Cause
+from .._values import JSON
+from .outcomes import Nack, Outcome, outcome_of_error
+
+
+def call_item(events: Sequence[JSON], source: JSON) -> JSON:
+    """Describe a call as a delivery. `source` has the fields that name its subscriber.
+
+    It has no value, key or headers, because those of one event would be false for the others.
+    """
+    first = events[0]
+    shared = {name: first[name] for name in ("job", "time", "attempt", "failures", "max_attempts")}
+    return shared | source | {"events": events}
+
+
+class BatchCall(HeldJob):
+    """The events are named by their positions in `events`."""
+
+    def __init__(self, item: JSON) -> None:
+        super().__init__(item)
+        self.events = item["events"]
+        #: Those that the function has got.
+        self.given: Mapping[int, Event[Any]] = {}
+        #: The error of each event that is invalid or has called `fail`. None means skipped.
+        self.marks: dict[int, Exception | None] = {}
+        #: The same as `marks`, in the form that a worker settles.
+        self.outcomes: dict[int, Outcome] = {}
+
+    def judge_marks(self) -> None:
+        """Work out `outcomes`, and log them. It is for the handler's thread."""
+        source = {"topic": self.queue, "task": self.task}
+        for position, error in self.marks.items():
+            if error is None:
+                self.outcomes[position] = None
+            else:
+                event = HeldJob(self.events[position] | source)
+                self.pass_rules_to(event)
+                self.outcomes[position] = outcome_of_error(event, error)
+
+    def pass_rules_to(self, event: HeldJob) -> None:
+        """Let an event's error be judged by the options of the subscriber."""
+        event.strictness = self.strictness
+        event.reject_on, event.retry_on = self.reject_on, self.retry_on
+
+
+def cause_of(nack: Nack) -> Cause:
+    if nack.delay:
+        return Cause.FREE_RETRY_LATER if nack.release else Cause.RETRY_LATER
+    return Cause.REJECTION if nack.reject or nack.decline else Cause.ERROR

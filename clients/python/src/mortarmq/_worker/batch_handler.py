@@ -1,0 +1,66 @@
+"""Runs a call of a batch subscriber: from its deliveries to the function's list of events."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, cast
+
+from .._tasks.event import failures_of, received_event
+from .._tasks.subscription import Subscription
+from .._values import JSON, read_bytes
+from .._workflows.job import Job, held_of
+from .batch_call import BatchCall
+from .handler import TaskHandler
+
+if TYPE_CHECKING:
+    from .._tasks.signature import EventSignature
+
+
+class BatchHandler(TaskHandler):
+    """Its jobs are `BatchCall`s, in which it notes what becomes of single events."""
+
+    _task: Subscription
+
+    def run(self, job: Job) -> None:
+        super().run(job)
+        self._note_failures(cast(BatchCall, held_of(job)))
+
+    async def run_async(self, job: Job) -> None:
+        await super().run_async(job)
+        self._note_failures(cast(BatchCall, held_of(job)))
+
+    def _load(self, job: Job, given: JSON) -> JSON:
+        call = cast(BatchCall, held_of(job))
+        signature = cast("EventSignature", self._task.signature())
+        events, read = {}, signature.event.read_if_valid
+        blocked: set[str] = set()  # the keys of invalid events, if the subscriber has an order
+        for position, item in enumerate(call.events):
+            if blocked and item.get("key") in blocked:
+                continue
+            if "value_encoding" not in item and (values := read(item.get("value", ""))):
+                events[position] = received_event(values[0], item)
+                continue
+            # The slower way of a plain subscriber knows tombstones, unknown kinds and errors.
+            try:
+                if arguments := signature.load(signature.parse(read_bytes(item, "value"))):
+                    events[position] = received_event(arguments["event"], item)
+                else:
+                    call.marks[position] = None
+            except Exception as error:  # a validator may raise anything
+                call.marks[position] = error
+                if self._task.order and item.get("key"):
+                    blocked.add(item["key"])
+        call.given = events
+        return {"event": list(events.values())} if events else {}
+
+    def _note_failures(self, call: BatchCall) -> None:
+        """Add the calls of `fail`. They count only if the function has returned."""
+        if not (failures := failures_of(call.given)):
+            return
+        marks, call.marks = call.marks | failures, {}
+        blocked: set[str] = set()
+        # An event behind a failed one of its key is released, so its own error must not be logged.
+        for position in sorted(marks):
+            if (key := call.events[position].get("key", "")) not in blocked:
+                call.marks[position] = marks[position]
+                if self._task.order and key and marks[position] is not None:
+                    blocked.add(key)

@@ -1,0 +1,311 @@
+"""A worker's side of the protocol for a batch subscriber. It runs on the I/O loop.
+
+A batch has one `Lease` for all its receipts. Usually one call handles it, and one request
+acknowledges it and asks for the next batch. In every other case, each event leaves the batch when
+its outcome is known. It then gets a `Lease` of its own, which is settled like that of any job.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import time
+from collections.abc import Awaitable, Callable, Collection
+from dataclasses import dataclass, replace
+from functools import partial
+from logging import DEBUG, INFO, WARNING
+from typing import Any, cast
+
+from .._errors import InvalidError, MortarMQError
+from .._loop import io_loop, note
+from .._queues.held import AfterSettle, CancelReason, HeldJob
+from .._tasks.splitting import Outage, Split, Verdict
+from .._values import JSON
+from .batch_call import BatchCall, call_item, cause_of
+from .feed import Feed
+from .leases import RECEIPTS_MAX, RENEWALS_MAX, Lease, Leases, SharedSlots, State
+from .outcomes import RELEASE, UNSEEN, Nack, Outcome, describe_outcome, is_last_failure
+
+# Each distinct error needs a request of its own, and a batch may have a thousand.
+_SENDERS_MAX = 8
+# A broker that lacks key runs is asked again after this time, because it may have been upgraded.
+_PROBE_SECONDS = 60
+# Such a broker does not say that it has cut a response short, which it does at 2 MiB.
+_CUT_SHORT_BYTES = 1 << 20
+
+
+@dataclass(slots=True, eq=False)
+class _Batch:
+    lease: Lease
+    items: list[JSON]
+    #: Nothing more was ready when it was received.
+    has_drained: bool
+    #: It is made only if the first call does not simply acknowledge all events.
+    split: Split[Nack] | None = None
+    call: BatchCall | None = None  # while one runs
+    has_started: bool = False
+    after_settle: AfterSettle | None = None
+
+    def undecided(self) -> Collection[int]:
+        return self.split.undecided if self.split else range(len(self.items))
+
+
+class BatchLeases(Leases):
+    """Each batch counts as one job. It keeps its slot from its first call to its last one."""
+
+    def __init__(
+        self,
+        feed: Feed,
+        call: Callable[..., Awaitable[JSON]],
+        slots: SharedSlots,
+        lease: str | None,
+    ) -> None:
+        super().__init__(feed, call, slots, lease)
+        assert feed.subscriber and feed.subscriber.batch
+        self._options = feed.subscriber.batch
+        self._batches: dict[HeldJob, _Batch] = {}  # by the job of their lease
+        self._calls: dict[HeldJob, _Batch] = {}  # by their running call
+        self._between_calls = 0  # the batches that wait for the runner
+        self._size = self._options.size  # of the next batch; it is lower after a suspect
+        self._outage = Outage()
+        self._rest: asyncio.TimerHandle | None = None
+        self._has_more = False  # the broker has cut its last response short
+        self._has_key_runs = True
+        self._probe_at = -math.inf
+        self._sending = asyncio.Semaphore(_SENDERS_MAX)
+        self._calling_back = asyncio.Semaphore(slots.concurrency)
+
+    def room(self) -> int:
+        return 0 if self._rest else min(super().room(), 1)
+
+    def unstarted(self) -> int:
+        return super().unstarted() + self._between_calls
+
+    async def receive(self, query: JSON, **options: Any) -> JSON:
+        query = query | {"max": self._size}
+        if time.monotonic() >= self._probe_at:
+            try:
+                answer = await super().receive(query | {"key_runs": "true"}, **options)
+            except InvalidError as error:
+                if "key_runs" not in error.message:
+                    raise
+                self._note_old_broker()
+            else:
+                self._has_key_runs, self._has_more = True, "more" in answer
+                return answer
+        return await super().receive(query, **options)
+
+    def _note_old_broker(self) -> None:
+        if self._has_key_runs and self._options.is_ordered:
+            text = "subscriber %s gets one event of each key in a batch: upgrade the broker to 0.11"
+            note(INFO, text, self.feed.group)
+        self._has_key_runs = False
+        self._probe_at = time.monotonic() + _PROBE_SECONDS
+
+    def admit(self, items: list[JSON], version: str | None) -> list[HeldJob]:
+        """Hold the events of a receive's answer as one job."""
+        has_drained = len(items) < self._size and not self._is_cut_short(items)
+        suspects = [item for item in items if "suspect" in item]
+        if suspects:
+            self._shrink_for(suspects)
+        kept, surplus = items[: self._size], items[self._size :]
+        # The size changes only here, so that the repeat of a receive asks for the same number.
+        self._size = min(2 * self._size, self._options.size)
+        fields = {"receipt": "", "lease_ms": items[0]["lease_ms"], "suspect": bool(suspects)}
+        [job] = super().admit([call_item(kept, fields)], version)
+        batch = self._batches[job] = _Batch(self._held[job], kept, has_drained and not surplus)
+        for item in surplus:
+            self._settle_item(batch, item, UNSEEN)
+        return [job]
+
+    def _is_cut_short(self, items: list[JSON]) -> bool:
+        if self._has_key_runs:
+            return self._has_more
+        return sum(len(item.get("value", "")) for item in items) >= _CUT_SHORT_BYTES
+
+    def _shrink_for(self, suspects: list[JSON]) -> None:
+        """Begin again with batches of one event, and then of 2, 4 and so on.
+
+        If one event kills the whole worker, its batch is not split, and all its events lose an
+        attempt. So each further kill has to meet a smaller batch, or they would all end up dead.
+        """
+        is_growing = self._size < self._options.size
+        if not is_growing or any(is_last_failure(HeldJob(item)) for item in suspects):
+            self._size = 1
+
+    def _start(self, lease: Lease) -> None:
+        self._move(lease, State.RUNNING)
+        self._start_call(self._batches[lease.job])
+
+    def _start_call(self, batch: _Batch) -> None:
+        if batch.lease.job.cancelled or (batch.has_started and self._stops):
+            self._settle(batch.lease, RELEASE)
+            self._slots.changed()
+            return
+        events = [batch.items[index] for index in batch.split.part] if batch.split else batch.items
+        call = batch.call = BatchCall(call_item(events, self._marks))
+        call.item["is_part"], call.version = batch.has_started, batch.lease.job.version
+        self._calls[call], batch.has_started = batch, True
+        if self._is_verbose:
+            note(DEBUG, "job %s starts", call.label)
+        self._runner.start(call)
+        if self._ahead:
+            self._ahead.on_start(call)
+
+    async def _start_next_call(self, batch: _Batch) -> None:
+        """After a crash, the slot is free only when a new process is ready."""
+        job = batch.lease.job
+        await self._until(lambda: self._runner.free() > 0 or self._stops or job.cancelled)
+        self._between_calls -= 1
+        if batch.lease.state < State.SETTLING:
+            self._start_call(batch)
+
+    def _cancel(self, job: HeldJob, reason: CancelReason) -> None:
+        job.cancel_reason = job.cancel_reason or reason
+        if call := self._batches[job].call:
+            super()._cancel(call, reason)
+        self.watchers.changed()
+
+    def on_outcome(self, job: HeldJob, outcome: Outcome) -> None:
+        if self._is_verbose:
+            note(DEBUG, "job %s %s", job.label, describe_outcome(outcome))
+        batch = self._calls.pop(job)
+        batch.call, batch.after_settle = None, job.after_settle
+        if batch.lease.state >= State.SETTLING:  # it was given back at a stop
+            return
+        marks = cast("dict[int, Nack | None]", cast(BatchCall, job).outcomes)
+        if outcome or batch.split or batch.after_settle or any(marks.values()):
+            self._split(batch, outcome, marks)
+            return
+        if len(marks) < len(batch.items):  # or else all were skipped, which proves nothing
+            self._outage.end()
+        self._rest_after(batch, 0)
+        self._settle(batch.lease, None)
+
+    def _split(self, batch: _Batch, outcome: Outcome, marks: dict[int, Nack | None]) -> None:
+        split = batch.split = batch.split or Split(
+            batch.items,
+            self._options.is_ordered,
+            self._outage,
+            partial(self._on_verdict, batch),
+            has_drained=batch.has_drained,
+        )
+        if outcome == RELEASE:
+            split.give_up(Verdict.RELEASED)
+        elif isinstance(outcome, Nack):
+            split.on_error(marks, outcome, cause_of(outcome))
+        else:
+            split.on_return(marks)
+        if split.part:
+            self._between_calls += 1
+            self._spawn(self._start_next_call(batch))
+            return
+        if split.pause:
+            text = (
+                "subscriber %s: several events in a row have failed alone, as in an outage. So the"
+                " rest of their batch has failed too, and it receives nothing for %.3g s"
+            )
+            note(WARNING, text, self.feed.group, split.pause)
+        self._rest_after(batch, split.pause)
+        self._move(batch.lease, State.GONE)
+
+    def _rest_after(self, batch: _Batch, pause: float) -> None:
+        """Receive nothing during an outage's pause, or during the subscriber's interval."""
+        if seconds := max(pause, self._options.interval * batch.has_drained):
+            end = io_loop().time() + seconds
+            if self._rest:
+                end = max(end, self._rest.when())
+                self._rest.cancel()
+            self._rest = io_loop().call_at(end, self._end_rest)
+
+    def _end_rest(self) -> None:
+        self._rest = None
+        self._slots.changed()
+
+    def _on_verdict(self, batch: _Batch, index: int, verdict: Nack | Verdict) -> None:
+        plain = None if verdict is Verdict.DONE else RELEASE
+        self._settle_item(
+            batch, batch.items[index], verdict if isinstance(verdict, Nack) else plain
+        )
+
+    def _settle_item(self, batch: _Batch, item: JSON, outcome: Outcome) -> None:
+        job = HeldJob(item | self._marks)
+        if batch.after_settle:
+            job.after_settle = partial(self._call_back, batch.after_settle)
+        if isinstance(outcome, Nack) and outcome.is_last:  # the error may be that of another event
+            outcome = replace(outcome, is_last=is_last_failure(job))
+        began, held_until = batch.lease.began, batch.lease.held_until
+        lease = Lease(job, item["receipt"], False, began, held_until, State.SETTLING)
+        self._held[job] = lease
+        self._counts[State.SETTLING] += 1
+        super()._set_outcome(lease, outcome)
+
+    async def _call_back(self, call: AfterSettle, job: HeldJob, outcome: Outcome) -> None:
+        async with self._calling_back:  # each callback takes a thread
+            await call(job, outcome)
+
+    def _set_outcome(self, lease: Lease, outcome: Outcome) -> None:
+        if not (batch := self._batches.get(lease.job)):
+            super()._set_outcome(lease, outcome)
+            return
+        for index in batch.undecided():
+            self._settle_item(batch, batch.items[index], outcome if batch.has_started else UNSEEN)
+        self._move(lease, State.GONE)
+
+    def _move(self, lease: Lease, state: State) -> None:
+        super()._move(lease, state)
+        if state is State.GONE and (batch := self._batches.pop(lease.job, None)):
+            batch.split = None  # it refers to the batch
+
+    async def _settle_all(self, nack: Nack | None) -> None:
+        async with self._sending:
+            await super()._settle_all(nack)
+
+    async def ack_with_next(self, receive: JSON, key: str, version: str | None) -> JSON:
+        """Acknowledge the kept batches that one request has room for. Only batches are kept."""
+        leases: list[Lease] = []
+        receipts: list[str] = []
+        for lease in self._kept:
+            items = self._batches[lease.job].items
+            if len(receipts) + len(items) <= RECEIPTS_MAX:
+                leases.append(lease)
+                receipts += [item["receipt"] for item in items]
+        receive = receive | {"max": self._size} | ({"key_runs": True} if self._has_key_runs else {})
+        body = {"receipts": receipts, "next": receive}
+        answer = await self._post_ack_with_next(leases, body, key, version)
+        if not answer:
+            return answer
+        self._has_more = "next_more" in answer
+        has_error = any("error" in item for item in answer["items"])
+        for lease in leases:
+            del self._kept[lease]
+            if has_error:  # repeating an ack that has counted does no harm
+                self._set_outcome(lease, None)
+            else:
+                self._move(lease, State.GONE)
+        self.watchers.changed()
+        return answer
+
+    async def _post_renewal(self, leases: list[Lease], move_on: bool) -> list[MortarMQError | None]:
+        """Renew each event of the batches. The first error of an event is that of its batch."""
+        events: list[tuple[Lease, int | None]] = []
+        for lease in leases:
+            batch = self._batches.get(lease.job)
+            events += [(lease, index) for index in batch.undecided()] if batch else [(lease, None)]
+        receipts = [
+            each
+            if index is None
+            else replace(each, receipt=each.job.item["events"][index]["receipt"])
+            for each, index in events
+        ]
+        post = super()._post_renewal
+        starts = range(0, len(receipts), RENEWALS_MAX)
+        parts = (post(receipts[i : i + RENEWALS_MAX], move_on and i == 0) for i in starts)
+        errors = [error for part in await asyncio.gather(*parts) for error in part]
+        first: dict[Lease, MortarMQError] = {}
+        for (lease, index), error in zip(events, errors, strict=True):
+            batch = self._batches.get(lease.job)
+            # An event may have left its batch, and been settled, while the request was in flight.
+            if error and (not batch or index in batch.undecided()):
+                first.setdefault(lease, error)
+        return [first.get(lease) for lease in leases]
