@@ -120,6 +120,14 @@ func (x jobInternals) SetSubscriber(name string) { x.j.subscriber = name }
 // that the broker has cut short, although further messages may be ready.
 func (x jobInternals) HasMore() bool { return x.j != nil && x.j.hasMore }
 
+// StandIn returns the Delivery that middleware gets for a call with a batch. It
+// has only a Task, because nothing else is true of all events in the batch.
+func (jobInternals) StandIn(subscriber string) *Delivery {
+	j := &job{subscriber: subscriber}
+	j.job, j.jobAccess = j, unexported.Grant(jobInternals{j})
+	return &j.Delivery
+}
+
 // WorkerSlots returns the slots of the job's worker, and at least 1.
 func (x jobInternals) WorkerSlots() int {
 	if x.j == nil || x.j.worker == nil {

@@ -122,6 +122,28 @@ func (p *Producer) try(ctx context.Context, m Message, w *publishWaiter) (Result
 	if err != nil {
 		return Result{}, err
 	}
+	return p.await(ctx, ref, w)
+}
+
+// PublishInOrder is Publish, but the message keeps its place while it waits for
+// room. It calls onAccepted once no later publish can overtake the message.
+func (x producerInternals) PublishInOrder(ctx context.Context, m Message, onAccepted func()) (Result, error) {
+	p := x.p
+	w := p.c.publishWaiters.Get().(*publishWaiter)
+	defer w.release(p.c.publishWaiters)
+	if ctx.Err() != nil {
+		return Result{}, contextEnded(ctx, "publishing")
+	}
+	ref, err := p.accept(ctx, &m, publish{waiter: w}, true)
+	if err != nil {
+		return Result{}, err
+	}
+	onAccepted()
+	return p.await(ctx, ref, w)
+}
+
+// await waits for the outcome of an accepted message.
+func (p *Producer) await(ctx context.Context, ref uint64, w *publishWaiter) (Result, error) {
 	var canceled bool
 	select {
 	case <-w.done:

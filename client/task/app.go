@@ -97,7 +97,7 @@ type App struct {
 	renamed   map[string]string // the name of a task by its former names
 	rules     Rule              // of a task without options
 	format    atomic.Int64      // the highest format version that the broker has shown
-	producers sync.Map          // *client.Producer by queue
+	producers sync.Map          // *client.Producer by producerKey
 	cache     *lru.Cache[workflowKey, *cachedWorkflow]
 	warned    *warnedPlaces
 	reported  reportedKinds
@@ -196,7 +196,7 @@ func (a *App) publisher(to destination) Publisher {
 				return stored, err
 			}
 			// A deleted queue must come back with the settings of the app.
-			if a.producers.CompareAndDelete(to.name, p) {
+			if a.producers.CompareAndDelete(to.producerKey(), p) {
 				_ = p.Close(ctx) // its other publishes get their own errors
 			}
 		}
@@ -207,7 +207,7 @@ func (a *App) producer(ctx context.Context, to destination) (*client.Producer, e
 	if a.c == nil {
 		return nil, errors.New("mortarmq: the app has no client, so a publish needs an Outbox")
 	}
-	if p, ok := a.producers.Load(to.name); ok {
+	if p, ok := a.producers.Load(to.producerKey()); ok {
 		return p.(*client.Producer), nil
 	}
 	var p *client.Producer
@@ -218,7 +218,7 @@ func (a *App) producer(ctx context.Context, to destination) (*client.Producer, e
 	if err != nil {
 		return nil, err
 	}
-	first, lost := a.producers.LoadOrStore(to.name, p)
+	first, lost := a.producers.LoadOrStore(to.producerKey(), p)
 	if lost {
 		_ = p.Close(ctx) // it has published nothing
 	}
@@ -349,10 +349,7 @@ func (r *run) work(ctx context.Context, rerun replay.Rerun) error {
 	err = r.app.wrapRun(r.queue, r.handler(f))(context.WithValue(ctx, runKey{}, r), r.delivery)
 	err = cmp.Or(r.finishStream(), err) // here, because middleware may write too
 	end := r.endWith(nil)
-	if end == nil && r.rejects(ctx, err) || r.endsUnlisted(ctx, err) {
-		err = client.Reject(err)
-	}
-	err = r.endStart(ctx, err)
+	err = r.endStart(ctx, r.rejectIfFinal(ctx, err))
 	switch {
 	case r.runsAgain:
 	case errors.Is(end, ErrSuspended):

@@ -35,7 +35,7 @@ var (
 		"step": "do options codec unawaited", "call": "task args options", "map": "task items args options allow_failures cursor do",
 		"wait": "duration unawaited", "wait_for_signal": "timeout name typed", "set_status": "value", "restart": "", "report_cost": "",
 		"start": "task args options", "result": "", "cancel": "", "first": "children signals timeout", "await_published": "", "patched": "do else",
-		"write": "", "ask": "subject timeout", "race": "", "writer": "", "retry_free": "", "write_to": "value", "now": "", "uuid": "",
+		"write": "", "ask": "subject timeout", "race": "", "writer": "", "retry_free": "", "write_to": "value", "now": "", "uuid": "", "fail_event": "",
 	}
 	eventWords = map[string]string{
 		"publish": "args options label deduplicated same_as times", "publish_json": "json options", "signal": "value id job unique times",
@@ -46,7 +46,8 @@ var (
 		"effect": "", "reach_queue": "", "reach": "", "status": "job value timeout", "children": "job", "runs": "job", "search": "finds",
 		"pause": "", "resume": "", "queue_info": "", "purge_dead": "", "health": "", "stream": "job state", "follow": "job",
 		"limit": "value", "limits": "", "set_limit": "value", "remove_limit": "", "clear_debt": "", "pause_key": "", "resume_key": "",
-		"subscribe": "options do kinds without_sync", "other_app": "subscribes", "owner": "value", "start_worker": "", "emit": "options", "emit_raw": "options",
+		"subscribe": "options do kinds without_sync batch quiet", "other_app": "subscribes", "owner": "value", "start_worker": "",
+		"emit": "options", "emit_raw": "options", "emit_many": "value",
 		"lag": "value", "dead_events": "value", "retry_dead": "value", "retry_now": "value", "pause_subscriber": "", "resume_subscriber": "",
 	}
 )
@@ -159,10 +160,11 @@ type caseOptions struct {
 	Numbered   bool
 	Metered    bool
 
-	Start, Order  string
-	IgnoreUnknown string   `yaml:"ignore_unknown"`
-	SharedWith    []string `yaml:"shared_with"`
-	Concurrency   int
+	Start, Order      string
+	IgnoreUnknown     string   `yaml:"ignore_unknown"`
+	SharedWith        []string `yaml:"shared_with"`
+	Concurrency, Size int
+	Interval          string
 }
 
 // ofPublish puts the prefix before the name of a queue.
@@ -282,10 +284,11 @@ type caseEvent struct {
 
 	FollowRetries bool `yaml:"follow_retries"`
 
-	Do          []statement
-	Kinds       []string
-	Subscribes  string
-	WithoutSync bool `yaml:"without_sync"`
+	Do           []statement
+	Kinds        []string
+	Subscribes   string
+	Batch, Quiet bool
+	WithoutSync  bool `yaml:"without_sync"`
 }
 
 func (e *caseEvent) UnmarshalYAML(n *yaml.Node) error {

@@ -21,7 +21,7 @@ func TestConformanceOfSubscribers(t *testing.T) {
 	features := readSuite[places](t, "features.yaml")
 	c := brokertest.Start(t).Client()
 	number := 0
-	for _, file := range []string{"subscribers.yaml"} {
+	for _, file := range []string{"subscribers.yaml", "batches.yaml"} {
 		for name, given := range readSuite[conformanceCase](t, file) {
 			number++
 			prefix := fmt.Sprintf("case%d-", number)
@@ -52,7 +52,17 @@ type caseTopic interface{ happen(*caseEvent) error }
 type typedCaseTopic[Value any] struct {
 	*world
 	topic       *task.Topic[Value]
-	subscribers map[string]*task.Subscriber[Value]
+	subscribers map[string]caseSubscriber
+}
+
+// caseSubscriber is a Subscriber of any type.
+type caseSubscriber interface {
+	Lag(context.Context, *task.App) (uint64, error)
+	Dead(context.Context, *task.App) ([]task.DeadEvent, error)
+	RetryDead(context.Context, *task.App, *task.DeadEvent) (uint64, error)
+	RetryNow(context.Context, *task.App) (uint64, error)
+	Pause(context.Context, *task.App) error
+	Resume(context.Context, *task.App) error
 }
 
 func newCaseTopic[Value any](w *world) caseTopic {
@@ -62,14 +72,18 @@ func newCaseTopic[Value any](w *world) caseTopic {
 	}
 	topic := task.DefineTopic[Value](w.prefix+"events", opt)
 	topic.Declare(w.app)
-	return &typedCaseTopic[Value]{w, topic, map[string]*task.Subscriber[Value]{}}
+	return &typedCaseTopic[Value]{w, topic, map[string]caseSubscriber{}}
 }
 
 func (w *typedCaseTopic[Value]) happen(e *caseEvent) (err error) {
 	ctx, subscriber, given := w.t.Context(), w.subscribers[e.text], e.Options.ofPublish("")
 	switch e.verb {
 	case "subscribe":
-		if err = w.subscribe(e); err == nil && !e.WithoutSync {
+		subscribe := subscribeAs[Value, Value]
+		if e.Kinds != nil { // the narrower type does not allow null
+			subscribe = subscribeAs[caseValue, Value]
+		}
+		if err = subscribe(w, e); err == nil && !e.WithoutSync {
 			err = w.app.Sync(ctx, task.SyncOptions{})
 		}
 	case "other_app":
@@ -83,6 +97,13 @@ func (w *typedCaseTopic[Value]) happen(e *caseEvent) (err error) {
 		w.startWorker()
 	case "emit":
 		_, err = w.topic.Publish(ctx, w.app, recode[Value](e.subject), task.EventOptions{Key: given.Key, ID: given.ID, Headers: given.Headers})
+	case "emit_many":
+		count := must(w.topic.PublishMany(ctx, w.app, func(yield func(Value, task.EventOptions) bool) {
+			for _, event := range recode[[]Value](e.subject) {
+				yield(event, task.EventOptions{})
+			}
+		}))
+		w.wantEqual(count, e.Value)
 	case "emit_raw":
 		producer := must(w.c.Producer(ctx, w.topic.Name(), client.ProducerOptions{MustExist: true}))
 		must(producer.Publish(ctx, client.Message{Key: []byte(given.Key), Value: []byte(e.text), Headers: given.Headers}))
@@ -115,7 +136,7 @@ func (w *typedCaseTopic[Value]) happen(e *caseEvent) (err error) {
 	return err
 }
 
-func (w *typedCaseTopic[Value]) subscribe(e *caseEvent) (err error) {
+func subscribeAs[Value, Published any](w *typedCaseTopic[Published], e *caseEvent) (err error) {
 	defer func() {
 		if refusal := recover(); refusal != nil {
 			err = fmt.Errorf("%v", refusal)
@@ -128,6 +149,10 @@ func (w *typedCaseTopic[Value]) subscribe(e *caseEvent) (err error) {
 		Kinds: e.Kinds, IgnoreUnknown: o.IgnoreUnknown != "", Concurrency: o.Concurrency, SharedWith: o.SharedWith,
 	})
 	w.subscribers[e.text] = subscriber
+	if e.Batch {
+		subscriber.HandleBatch(w.app, task.BatchOptions{Size: o.Size, Interval: caseDuration(o.Interval)}, caseBatchHandler[Value](w.world, e))
+		return nil
+	}
 	subscriber.Handle(w.app, func(ctx context.Context, event Value) error {
 		_, err := w.beginEvent(ctx, e.text, event).script(e.Do)
 		return err
@@ -135,13 +160,33 @@ func (w *typedCaseTopic[Value]) subscribe(e *caseEvent) (err error) {
 	return nil
 }
 
-func (w *typedCaseTopic[Value]) beginEvent(ctx context.Context, subscriber string, event Value) scriptRun {
+func caseBatchHandler[Value any](w *world, e *caseEvent) func(context.Context, []task.Event[Value]) error {
+	return func(ctx context.Context, events []task.Event[Value]) error {
+		effect := "call"
+		for _, event := range events {
+			effect += fmt.Sprint(" ", recode[caseValue](event.Value).ID)
+		}
+		if !e.Quiet {
+			w.addEffect(effect)
+		}
+		for _, event := range events {
+			run := w.beginEvent(ctx, e.text, event.Value)
+			run.event, run.failEvent = &task.Event[task.None]{ID: event.ID, Key: event.Key, Headers: event.Headers}, event.Fail
+			if _, err := run.script(e.Do); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+}
+
+func (w *world) beginEvent(ctx context.Context, subscriber string, event any) scriptRun {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	args := caseArgs{N: recode[caseValue](event).ID}
 	label := fmt.Sprint(subscriber, " ", args.N)
 	w.runs[label]++
-	return scriptRun{world: w.world, ctx: ctx, args: args, run: w.runs[label]}
+	return scriptRun{world: w, ctx: ctx, args: args, run: w.runs[label]}
 }
 
 // workUntilEqual works until look returns the value of a case's event.

@@ -53,6 +53,8 @@ type scriptRun struct {
 	task, workflow, stepKey string
 	ended                   task.Ended
 	caught                  error
+	event                   *task.Event[task.None] // of a batch
+	failEvent               func(error)
 	children                map[string]task.Child[any]
 }
 
@@ -77,7 +79,11 @@ func (r scriptRun) variable(name string) any {
 		variables["error_type"], variables["error_message"] = failed.Type, failed.Message
 		variables["outcome_unknown"] = failed.OutcomeUnknown
 	}
-	variables["event_id"] = task.EventID(r.ctx)
+	if e := r.event; e != nil {
+		variables["event_id"], variables["key"], variables["tenant"] = e.ID, e.Key, e.Headers.Get("tenant")
+	} else {
+		variables["event_id"] = task.EventID(r.ctx)
+	}
 	begun, _ := r.ended.Begun()
 	variables["ended_begun"] = recode[any](begun)
 	if r.args.Order != nil {
@@ -174,6 +180,8 @@ func (r scriptRun) perform(s *statement) (value any, err error) {
 		}
 	case "fail":
 		err = errors.New(text)
+	case "fail_event":
+		r.failEvent(errors.New(text))
 	case "fail_permanently":
 		err = fmt.Errorf("%s%.0w", text, Permanent{})
 	case "reject":

@@ -30,6 +30,9 @@ func ReportCost(ctx context.Context, cost int) error {
 		return runOf(ctx).judge(mistakef("mortarmq: a cost must be a whole number from 0 to %d, not %d", wire.MaxCost, cost))
 	}
 	r := runOf(ctx)
+	if err := r.refuseInBatch("ReportCost"); err != nil {
+		return err
+	}
 	if r == nil || r.delivery == nil || r.isDry || ctx.Value(stepKey{}) == nil && r.replay.IsReplaying() {
 		return nil
 	}

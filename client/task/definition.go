@@ -40,12 +40,16 @@ func (t *definition) init(name string, opt *Options, args, result pointer) {
 func (t *definition) isHook() bool { return t.args == reflect.TypeFor[Ended]() }
 
 func (t *definition) publish(ctx context.Context, app *App, args pointer, opt *PublishOptions) (untypedJob, error) {
+	return t.publishVia(ctx, app, args, opt, app.publisher)
+}
+
+func (t *definition) publishVia(ctx context.Context, app *App, args pointer, opt *PublishOptions, via sender) (untypedJob, error) {
 	m, err := t.message(app, args, opt)
 	if err := cmp.Or(err, app.admitSend(ctx, "a publish")); err != nil {
 		return untypedJob{}, err
 	}
 	queue := cmp.Or(opt.Queue, t.opt.Queue)
-	publish := app.publisher(destination{name: queue})
+	publish := via(destination{name: queue})
 	if opt.Outbox != nil {
 		// An older broker would refuse the row for AppOptions.History, so that
 		// is left to the queue's first worker.

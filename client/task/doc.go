@@ -55,6 +55,9 @@
 //	id, err := Orders.Publish(ctx, app, Order{Number: 17}, task.EventOptions{})
 //	Billing.Handle(app, func(ctx context.Context, o Order) error { return bill(ctx, o) })
 //
+// Subscriber.HandleBatch takes many events in one call, and PublishMany
+// publishes from an iterator.
+//
 // The package has no worker loop of its own: the guarantees of package client
 // hold, and its errors such as Reject and RetryAfter work in a task. It cannot
 // stop a function that ignores its context; client.WorkerOptions.HandlerMax

@@ -20,25 +20,40 @@ const (
 	skippedKindsMax = 100
 )
 
-// Event is one event of a topic.
+// Event is one event of a batch, or of Topic.Test.
 type Event[Value any] struct {
 	Value Value
-	// ID is what EventID returns.
+	// ID stays the same if the event arrives again: see EventID.
 	ID      string
 	Key     string
 	Headers client.Headers
 
-	_ struct{}
+	failure *error // where Fail records its error
+}
+
+// Fail makes this event of a batch fail, as if a plain subscriber had returned
+// err. It takes effect only if the handler then returns nil. With a nil error
+// it does nothing. Different events may fail in different goroutines.
+func (e Event[Value]) Fail(err error) {
+	if err != nil && e.failure != nil {
+		*e.failure = err
+	}
 }
 
 // EventID returns the id of the event that a subscriber is handling, or "". An
 // event can arrive twice, so store this id to recognize a repeat. Unlike the
 // job's id, it survives the retry of a dead event.
+//
+// It panics in the handler of a batch, where each Event has its own ID.
 func EventID(ctx context.Context) string {
-	if r := runOf(ctx); r != nil {
-		return r.eventID
+	r := runOf(ctx)
+	if r == nil {
+		return ""
 	}
-	return ""
+	if err := r.refuseInBatch("EventID"); err != nil { // one id for all events would make them look like repeats
+		panic(err.Error() + ": read Event.ID")
+	}
+	return r.eventID
 }
 
 // eventIDOf falls back on the job's id for a publisher without this library.

@@ -55,21 +55,31 @@ func (x appInternals) Simulate(ctx context.Context, c *client.Client, log *slog.
 	return queues, nil
 }
 
-// Source returns the topic and the group behind a name from Simulate. The group
-// of a queue is "".
-func (x appInternals) Source(name string) (topic, group string) {
-	if s := x.a.subscriptions[name]; s != nil {
-		return s.topic.name, s.name
+// Source describes a name from Simulate. The group of a queue is "", and
+// batchSize is 0 unless it is a batch subscriber.
+func (x appInternals) Source(name string) (topic, group string, batchSize int) {
+	s := x.a.subscriptions[name]
+	switch {
+	case s == nil:
+		return name, "", 0
+	case s.batches == nil:
+		return s.topic.name, s.name, 0
 	}
-	return name, ""
+	return s.topic.name, s.name, s.batches.Size
 }
 
-// Handler is App.Handler for any name from Simulate.
-func (x appInternals) Handler(name string) client.Handler {
-	if s := x.a.subscriptions[name]; s != nil {
-		return x.a.handlerOf(s.runOf)
+// Handle runs a job or a batch for a name from Simulate, and returns the result
+// of each delivery.
+func (x appInternals) Handle(ctx context.Context, name string, jobs []*client.Delivery) []error {
+	s := x.a.subscriptions[name]
+	switch {
+	case s == nil:
+		return []error{x.a.Handler(name)(ctx, jobs[0])}
+	case s.batches == nil:
+		return []error{x.a.handlerOf(s.runOf)(ctx, jobs[0])}
 	}
-	return x.a.Handler(name)
+	results, _ := s.batchHandler()(ctx, jobs, true, func() bool { return ctx.Err() == nil })
+	return results
 }
 
 // IsHook reports whether the app handles a task as a hook.

@@ -1,6 +1,7 @@
 package task
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -137,9 +138,9 @@ func (e *JobError) Error() string {
 }
 
 // Current returns the job that a task's function is running, or nil if the
-// function was called directly.
+// function was called directly or handles a batch.
 func Current(ctx context.Context) *client.Delivery {
-	if r := runOf(ctx); r != nil {
+	if r := runOf(ctx); r != nil && r.batchSize == 0 {
 		return r.delivery
 	}
 	return nil
@@ -150,7 +151,7 @@ func Current(ctx context.Context) *client.Delivery {
 func Progress(ctx context.Context, value any) error {
 	text, err := json.Marshal(value)
 	r := runOf(ctx)
-	if r == nil || err != nil {
+	if err := cmp.Or(err, r.refuseInBatch("Progress")); r == nil || err != nil {
 		return err
 	}
 	return r.store.setProgress(text)

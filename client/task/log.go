@@ -53,6 +53,9 @@ func (r *run) attrs() []slog.Attr {
 	if r.delivery != nil {
 		job = r.delivery.JobID()
 	}
+	if r.batchSize > 0 {
+		return []slog.Attr{slog.String("subscriber", r.task), slog.Int("events", r.batchSize)}
+	}
 	if r.kind == kindSubscriber {
 		return []slog.Attr{slog.String("subscriber", r.task), slog.String("event", r.eventID), slog.String("job", job)}
 	}

@@ -20,7 +20,8 @@ type Publisher func(context.Context, client.Message) (client.Result, error)
 // Middleware wraps each publish and each run of an App. A field may be nil.
 //
 // For an event, queue is its topic. Its message has no Task, and in a run
-// Delivery.Task is the name of the subscriber, such as "orders/billing".
+// Delivery.Task is the name of the subscriber, such as "orders/billing". A call
+// with a batch is one run, whose Delivery has nothing but that name.
 type Middleware struct {
 	// Publish may change the message, or refuse it by not calling next.
 	Publish func(queue string, next Publisher) Publisher
@@ -48,7 +49,8 @@ func ResultOf(ctx context.Context) any {
 // Tracing returns middleware that makes spans by OpenTelemetry's conventions
 // for messaging, usually of otel.GetTracerProvider(). The span of a run is a
 // child of that of its publish. Below it are spans of the steps that it runs,
-// and of the waits that it leaves behind.
+// and of the waits that it leaves behind. The span of a batch has links to the
+// publishes of its events instead of a parent.
 func Tracing(provider trace.TracerProvider) Middleware {
 	t := tracing{provider.Tracer("mortarmq")}
 	return Middleware{Publish: t.publish, Run: t.run}
@@ -69,14 +71,30 @@ func (t tracing) publish(queue string, next Publisher) Publisher {
 func (t tracing) run(queue string, next client.Handler) client.Handler {
 	return func(ctx context.Context, d *client.Delivery) error {
 		ctx = propagation.TraceContext{}.Extract(ctx, new(d.Headers()))
-		ctx, span := t.start(ctx, trace.SpanKindConsumer, "process", queue, d.Task())
+		ctx, span := t.start(ctx, trace.SpanKindConsumer, "process", queue, d.Task(), batchOptions(runOf(ctx))...)
 		err := next(context.WithValue(ctx, tracerKey{}, t.tracer), d)
 		endSpan(span, d.JobID(), err)
 		return err
 	}
 }
 
-func (t tracing) start(ctx context.Context, kind trace.SpanKind, operation, queue, task string) (context.Context, trace.Span) {
+// batchOptions link the span of a batch to the publishes of its events. r may
+// be nil.
+func batchOptions(r *run) []trace.SpanStartOption {
+	if r == nil || r.batchSize == 0 {
+		return nil
+	}
+	var links []trace.Link
+	for _, d := range r.batch {
+		link := trace.LinkFromContext(propagation.TraceContext{}.Extract(context.Background(), new(d.Headers())))
+		if link.SpanContext.IsValid() {
+			links = append(links, link)
+		}
+	}
+	return []trace.SpanStartOption{trace.WithLinks(links...), trace.WithAttributes(attribute.Int("messaging.batch.message_count", r.batchSize))}
+}
+
+func (t tracing) start(ctx context.Context, kind trace.SpanKind, operation, queue, task string, more ...trace.SpanStartOption) (context.Context, trace.Span) {
 	attributes := []attribute.KeyValue{
 		attribute.String("messaging.system", "mortarmq"),
 		attribute.String("messaging.operation.type", operation),
@@ -86,7 +104,7 @@ func (t tracing) start(ctx context.Context, kind trace.SpanKind, operation, queu
 	if task != "" { // the publish of an event has none
 		attributes = append(attributes, attribute.String("mortarmq.task", task))
 	}
-	return t.tracer.Start(ctx, operation+" "+queue, trace.WithSpanKind(kind), trace.WithAttributes(attributes...))
+	return t.tracer.Start(ctx, operation+" "+queue, append(more, trace.WithSpanKind(kind), trace.WithAttributes(attributes...))...)
 }
 
 // tracerKey is in the context of a run that is traced.

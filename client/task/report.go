@@ -173,7 +173,7 @@ func (a *App) reportSlowStart(working *workCall) *time.Timer {
 const stopReportPeriod = 15 * time.Second
 
 // reportStop says what a stopping worker waits for, until it has ended.
-func (a *App) reportStop(ctx context.Context, queue string, w *client.Worker, ended <-chan struct{}) {
+func (a *App) reportStop(ctx context.Context, queue string, statsOf func() client.WorkerStats, ended <-chan struct{}) {
 	select {
 	case <-ctx.Done():
 	case <-ended:
@@ -185,7 +185,7 @@ func (a *App) reportStop(ctx context.Context, queue string, w *client.Worker, en
 		case <-ended:
 			return
 		}
-		stats := w.Stats()
+		stats := statsOf()
 		if stats.Running == 0 {
 			continue
 		}

@@ -38,6 +38,15 @@ func (r *run) isUnlisted(err error, hasTimedOut bool) bool {
 	return !isAny(err, listed)
 }
 
+// rejectIfFinal applies Options.RejectOn and RetryOn to the error of a run,
+// which may be nil.
+func (r *run) rejectIfFinal(ctx context.Context, err error) error {
+	if err != nil && (r.endWith(nil) == nil && r.rejects(ctx, err) || r.endsUnlisted(ctx, err)) {
+		return client.Reject(err)
+	}
+	return err
+}
+
 // endsUnlisted is isUnlisted for the error of a whole run, which may be nil.
 func (r *run) endsUnlisted(ctx context.Context, err error) bool {
 	end := r.endWith(nil)

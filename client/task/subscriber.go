@@ -55,7 +55,8 @@ type SubscriberOptions struct {
 	IgnoreUnknown bool
 
 	// Concurrency limits the running calls in one worker. It never raises them
-	// above client.WorkerOptions.Slots. Default 0: as many as there are slots.
+	// above client.WorkerOptions.Slots. Default 0: as many as there are slots,
+	// or one call for a subscriber with HandleBatch.
 	Concurrency int
 	// SharedWith names other apps that have this subscriber on purpose, so that
 	// each gets a part of the events. That ends the warning about them.

@@ -34,6 +34,7 @@ type subscription struct {
 	strictness
 	route    route
 	settings map[string]uint64 // of its group
+	batches  *batching         // nil for a plain subscriber
 
 	mu      sync.Mutex
 	skipped []string // the unknown kinds that it has logged
@@ -104,6 +105,9 @@ func (s *subscription) runOf(d *client.Delivery) *run {
 
 // test is Topic.Test for one subscriber. It returns the error of each event.
 func (s *subscription) test(ctx context.Context, messages []client.Message) []error {
+	if s.batches != nil {
+		return s.testBatches(ctx, messages)
+	}
 	errs := make([]error, len(messages))
 	for i, m := range messages {
 		job := new(testJob)
@@ -122,7 +126,11 @@ func (s *subscription) test(ctx context.Context, messages []client.Message) []er
 func (s *subscription) work(ctx context.Context, opt client.WorkerOptions, onStart func()) error {
 	opt.Group, opt.OrderByKey, opt.Latest = s.name, s.opt.OrderByKey, false
 	opt.MustExist, opt.GroupMustExist = true, true
-	opt.Slots = min(opt.Slots, cmp.Or(s.opt.Concurrency, opt.Slots))
+	concurrency := s.opt.Concurrency
+	if s.batches != nil {
+		concurrency = max(concurrency, 1)
+	}
+	opt.Slots = min(opt.Slots, cmp.Or(concurrency, opt.Slots))
 	defer s.watchOwner(ctx)()
 
 	var known knownTopic
@@ -143,12 +151,16 @@ func (s *subscription) work(ctx context.Context, opt client.WorkerOptions, onSta
 }
 
 func (s *subscription) receive(ctx context.Context, opt client.WorkerOptions, onStart func()) error {
-	w, err := s.app.c.Worker(ctx, s.topic.name, opt)
+	if s.batches == nil {
+		return s.app.runWorker(ctx, s.topic.name, opt, onStart, s.app.handlerOf(s.runOf))
+	}
+	w, err := unexported.Of(s.app.c).BatchWorker(s.topic.name, opt, s.batches.Size, s.batches.Interval)
 	if err != nil {
 		return err
 	}
 	onStart()
-	return s.app.runWorker(ctx, s.name, w, s.app.handlerOf(s.runOf))
+	defer s.app.watchStop(ctx, s.name, w.Stats)()
+	return w.Run(ctx, s.batchHandler())
 }
 
 // knownTopic is what a worker remembers of its topic.

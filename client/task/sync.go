@@ -100,11 +100,15 @@ func (a *App) checkTopicNames() error {
 	return nil
 }
 
+func (a *App) declaredTopic(name string) destination {
+	return destination{name: name, isTopic: true, settings: a.topics[name]}
+}
+
 func (a *App) syncTopic(ctx context.Context, topic string) error {
 	if a.c == nil {
 		return errNoClient
 	}
-	if err := a.declareSettings(ctx, destination{topic, true, a.topics[topic]}, true); err != nil {
+	if err := a.declareSettings(ctx, a.declaredTopic(topic), true); err != nil {
 		return fmt.Errorf("declaring topic %q: %w", topic, err)
 	}
 	for _, s := range a.subscriptionsOf(topic) {
@@ -125,7 +129,15 @@ type destination struct {
 	name     string
 	isTopic  bool
 	settings client.Settings // of a topic. AppOptions has those of a queue
+	isBulk   bool            // PublishMany has producers of its own
 }
+
+type producerKey struct {
+	name   string
+	isBulk bool
+}
+
+func (d destination) producerKey() producerKey { return producerKey{d.name, d.isBulk} }
 
 // settings returns a copy of those that the app declares for a queue or topic.
 func (a *App) settings(of destination) client.Settings {

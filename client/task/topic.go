@@ -86,12 +86,13 @@ func (t *Topic[Value]) Declare(app *App) { t.def.declare(app) }
 // The app's first publish to the topic also tries to create the subscribers
 // that the app handles. So they get that event even if Work has not started.
 func (t *Topic[Value]) Publish(ctx context.Context, app *App, event Value, opt EventOptions) (id string, err error) {
-	return t.def.publish(ctx, app, &event, &opt)
+	return t.def.publishVia(ctx, app, &event, &opt, app.publisher)
 }
 
 // Test delivers events to each subscriber of the topic that the app handles,
 // without a broker, so the app needs no client. An event without an ID gets a
-// random one. Test returns the errors of all subscribers.
+// random one. A batch subscriber gets them in batches of its size, which are
+// split as in a worker. Test returns the errors of all subscribers.
 //
 // As in Task.Test, an event has one attempt, Middleware is not called, and
 // Current is nil. To test retries and repeats, use package tasktest.
@@ -123,7 +124,7 @@ func (t *topicDefinition) init(name string, opt TopicOptions, value reflect.Type
 	if opt.Retention != 0 {
 		settings[retentionSetting] = strconv.FormatInt(opt.Retention.Milliseconds(), 10)
 	}
-	*t = topicDefinition{destination{name, true, settings}, opt.KindField, slices.Clone(opt.Kinds), value}
+	*t = topicDefinition{destination{name: name, isTopic: true, settings: settings}, opt.KindField, slices.Clone(opt.Kinds), value}
 }
 
 func (o TopicOptions) validate() error {
@@ -181,7 +182,7 @@ func randomUUID() string {
 	return formatUUID(id[:], 4)
 }
 
-func (t *topicDefinition) publish(ctx context.Context, app *App, event pointer, opt *EventOptions) (string, error) {
+func (t *topicDefinition) publishVia(ctx context.Context, app *App, event pointer, opt *EventOptions, via sender) (string, error) {
 	m, err := t.message(app, event, opt)
 	if err := cmp.Or(err, app.admitSend(ctx, "a publish")); err != nil {
 		return "", err
@@ -196,7 +197,7 @@ func (t *topicDefinition) publish(ctx context.Context, app *App, event pointer, 
 		if err := t.prepareFirstSend(ctx, app); err != nil {
 			return client.Result{}, err
 		}
-		return app.publisher(t.destination)(ctx, m)
+		return via(t.destination)(ctx, m)
 	}
 	if _, err := app.wrapPublish(t.name, send)(ctx, m); err != nil {
 		return "", err

@@ -76,12 +76,23 @@ func (s *subscription) review(ctx context.Context, group *api.DeclaredGroup) {
 	if group.Held == "paused" {
 		s.warn("a pause", fmt.Errorf("its workers get no events. To resume it, run: mortarmq groups resume %s", shellword.Quote(s.name)))
 	}
+	if i := slices.IndexFunc(group.Settings, s.shrinksBatches); i >= 0 {
+		s.warn("its batches", fmt.Errorf("the limit %s counts events and not calls, so it can shrink a batch to one event. "+
+			"To limit the calls, use BatchOptions.Interval or Concurrency instead", group.Settings[i].Name))
+	}
 	if group.Lost > 0 {
 		s.warn("lost events", fmt.Errorf("since its creation, it has lost %d to forced retention or a purge", group.Lost))
 	}
 	if retention := settingOf(topic.Settings, retentionSetting).Value; retention > 0 && group.Lag > 0 && s.oldestMillis(ctx) > retention {
 		s.warn("old events", errors.New("it holds back events that are older than the topic's retention: run its workers, or delete it"))
 	}
+}
+
+func (s *subscription) shrinksBatches(limit api.Setting) bool {
+	if s.batches == nil || s.batches.Size == 1 || !limitsStarts(limit) {
+		return false
+	}
+	return strings.HasPrefix(limit.Name, "max_rate") || limit.Value < uint64(s.batches.Size)
 }
 
 // oldestMillis returns the age of the subscriber's oldest unfinished event.

@@ -17,6 +17,7 @@ import (
 // app's tasks and for all its subscribers. To select a subscriber, name it as
 // "orders/billing", or name its topic. Each worker has opt.Slots slots of its
 // own. When ctx ends or one worker fails, all stop as in client.Worker.Run.
+// WorkAhead and Prefetch do not apply to a subscriber with HandleBatch.
 //
 // First it adds the declared queues, topics, subscribers, settings and
 // schedules that are missing. It only warns of those that differ, and of a
@@ -62,14 +63,7 @@ func (a *App) work(ctx context.Context, opt client.WorkerOptions, names []string
 	ended := make(chan error)
 	onStart := func() { working.unstarted.Add(-1) }
 	for _, queue := range queues {
-		go func() {
-			w, err := a.c.Worker(ctx, queue, opt)
-			if err == nil {
-				onStart()
-				err = a.runWorker(ctx, queue, w, a.Handler(queue))
-			}
-			ended <- err
-		}()
+		go func() { ended <- a.runWorker(ctx, queue, opt, onStart, a.Handler(queue)) }()
 	}
 	for _, s := range subscriptions {
 		go func() { ended <- s.work(ctx, opt, sync.OnceFunc(onStart)) }()
@@ -144,7 +138,7 @@ func (a *App) prepareTopics(ctx context.Context, subscriptions []*subscription) 
 		topics[s.topic.name] = true
 	}
 	for topic := range topics {
-		err := a.declareSettings(a.asWorker(ctx), destination{topic, true, a.topics[topic]}, false)
+		err := a.declareSettings(a.asWorker(ctx), a.declaredTopic(topic), false)
 		if errors.Is(err, client.ErrNotPermitted) {
 			a.log().WarnContext(ctx, "this user may not declare the settings", "topic", topic, "error", err)
 		} else if err != nil && !errors.Is(err, client.ErrNotFound) { // its subscribers wait for a deleted topic
@@ -155,11 +149,27 @@ func (a *App) prepareTopics(ctx context.Context, subscriptions []*subscription) 
 	return nil
 }
 
-func (a *App) runWorker(ctx context.Context, name string, w *client.Worker, handler client.Handler) error {
+func (a *App) runWorker(ctx context.Context, queue string, opt client.WorkerOptions, onStart func(), handler client.Handler) error {
+	w, err := a.c.Worker(ctx, queue, opt)
+	if err != nil {
+		return err
+	}
+	onStart()
+	defer a.watchStop(ctx, cmp.Or(opt.Group, queue), w.Stats)()
+	running, stop := context.WithCancel(ctx)
+	defer stop()
+	meter := new(jobMeter)
+	go a.hintAtBottleneck(running, queue, &opt, meter)
+	return w.Run(ctx, meter.wrap(handler))
+}
+
+// watchStop reports on the stop of a worker, until onEnd is called.
+func (a *App) watchStop(ctx context.Context, name string, stats func() client.WorkerStats) (onEnd func()) {
 	ended := make(chan struct{})
 	var reporter sync.WaitGroup
-	reporter.Go(func() { a.reportStop(ctx, name, w, ended) })
-	defer reporter.Wait()
-	defer close(ended)
-	return w.Run(ctx, handler)
+	reporter.Go(func() { a.reportStop(ctx, name, stats, ended) })
+	return func() {
+		close(ended)
+		reporter.Wait()
+	}
 }

@@ -35,7 +35,9 @@ type run struct {
 	eventID      string // of a subscriber's single event
 	id           string // of the workflow
 	restarts     uint32
-	delivery     *client.Delivery // nil in Task.Test
+	delivery     *client.Delivery   // nil in Task.Test
+	batchSize    int                // counts the events in the call of a batch, and is otherwise 0
+	batch        []*client.Delivery // those events; delivery then only stands in for them
 	store        store
 	log          *logBuffer
 	chunks       *chunkWriter // nil in Task.Test and in a dry run

@@ -22,6 +22,7 @@
 //
 // Each subscriber gets an event as a job of its own. So a crash makes it arrive
 // twice, and other events may overtake it unless the subscriber has an order.
+// A batch has all events that are ready, or as a fault only its first few.
 //
 // # Goroutines
 //

@@ -4,6 +4,9 @@ package tasktest
 
 import (
 	"context"
+	"maps"
+	"slices"
+	"strings"
 	"testing"
 
 	"github.com/mortarmq/mortarmq/client/task"
@@ -34,5 +37,31 @@ func TestEventArrivesTwice(t *testing.T) {
 	})
 	if mostCalls != 2 {
 		t.Errorf("the event has arrived at most %d times", mostCalls)
+	}
+}
+
+// Goal: a simulation varies the boundaries of batches, and repeats a whole one
+// after a crash.
+func TestBatchBoundaries(t *testing.T) {
+	histories := map[string]bool{}
+	Simulate(t, Options{}, func(t testing.TB, sim *Simulation) {
+		app, history := newApp(sim), ""
+		ledger.HandleBatch(app, task.BatchOptions{}, func(_ context.Context, events []task.Event[string]) error {
+			for _, e := range events {
+				history += e.Value
+			}
+			history += ";"
+			return nil
+		})
+		sim.Work(app)
+		for _, value := range []string{"a", "b", "c"} {
+			_, err := payments.Publish(t.Context(), app, value, task.EventOptions{Key: "anna"})
+			sim.t.check(err)
+		}
+		sim.Run()
+		histories[history] = true
+	})
+	if got := strings.Join(slices.Sorted(maps.Keys(histories)), " "); got != "a;bc; ab;c; abc; abc;abc;" {
+		t.Errorf("got %s", got)
 	}
 }

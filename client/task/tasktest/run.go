@@ -28,11 +28,12 @@ var verbs = map[wire.WorkflowAction]string{
 	wire.WorkflowSuspend: "suspends", wire.WorkflowRestart: "restarts",
 }
 
-// run is one delivery of a job. The worker's turn guards it.
+// run is one delivery of a job, or one batch. The worker's turn guards it.
 type run struct {
 	worker *worker
 	source source
-	job    *client.Delivery
+	job    *client.Delivery   // the first of jobs
+	jobs   []*client.Delivery // more than one only in a batch
 
 	number     int
 	label      string
@@ -56,6 +57,10 @@ func (r *run) start(number int) {
 	sim := r.worker.sim
 	r.number, r.began, r.hasCalled = number, time.Now(), map[string]bool{}
 	r.label = fmt.Sprintf("%s(%s)", r.job.Task(), r.job.Value)
+	if r.source.batchSize > 0 {
+		r.cutBatch()
+		r.label = fmt.Sprintf("%s(%s)", r.job.Task(), plural(len(r.jobs), "event"))
+	}
 	if event, ok := r.worker.publishers[r.id()]; ok {
 		r.origin = event + " " + r.label
 	}
@@ -64,16 +69,34 @@ func (r *run) start(number int) {
 		r.label = r.job.Task() + "(...)"
 	}
 	r.ctx, r.cancel = context.WithCancelCause(context.WithValue(context.Background(), runKey{}, r))
-	unexported.Of(r.job).Adopt(r.ctx)
+	for _, job := range r.jobs {
+		unexported.Of(job).Adopt(r.ctx)
+	}
 	sim.trace.note("%s runs", r)
 	go func() {
 		defer sim.broker.interrupt()
-		sim.t.call(func() { r.finish(unexported.Of(r.app).Handler(r.source.name())(r.ctx, r.job)) })
+		sim.t.call(func() { r.finish(unexported.Of(r.app).Handle(r.ctx, r.source.name(), r.jobs)) })
 	}()
 }
 
-func (r *run) finish(err error) {
+// cutBatch offers the faults that end a batch early, as if its later events had
+// not been ready yet.
+func (r *run) cutBatch() {
+	var faults []string
+	for size := 1; size < min(len(r.jobs), cutsMax+1); size++ {
+		faults = append(faults, fmt.Sprint(batchOf, size))
+	}
+	tr := r.worker.sim.trace
+	if size := slices.Index(faults, tr.choose(tr.visit("when "+r.job.Task()+" receives"), faults)) + 1; size > 0 {
+		r.worker.giveBack(r.jobs[size:])
+		r.jobs = r.jobs[:size]
+	}
+}
+
+func (r *run) finish(results []error) {
 	w, sim := r.worker, r.worker.sim
+	failed := slices.IndexFunc(results, func(err error) bool { return err != nil })
+	err := results[max(failed, 0)]
 	w.lock()
 	defer w.unlock()
 	defer r.leave()
@@ -86,17 +109,19 @@ func (r *run) finish(err error) {
 	if r.isDead {
 		return
 	}
-	w.checkSettled(unexported.Of(r.job).Settle(sim.t.ctx, err))
+	for i, job := range r.jobs {
+		w.checkSettled(unexported.Of(job).Settle(sim.t.ctx, results[i]))
+	}
 	if err == nil {
 		sim.trace.note("%s is done", r)
 	} else {
-		r.noteFailure(r.lookUp(), err.Error())
+		r.noteFailure(r.lookUp(r.jobs[failed]), err.Error())
 	}
 }
 
-func (r *run) lookUp() api.Job {
+func (r *run) lookUp(d *client.Delivery) api.Job {
 	sim := r.worker.sim
-	job, err := sim.Client().Job(sim.t.ctx, r.source.topic, r.job.JobID(), client.JobOptions{Group: r.source.group})
+	job, err := sim.Client().Job(sim.t.ctx, r.source.topic, d.JobID(), client.JobOptions{Group: r.source.group})
 	sim.t.check(err)
 	return job
 }
@@ -129,13 +154,15 @@ func (r *run) kill() {
 // expire ends the lease of a run that has crashed.
 func (r *run) expire() {
 	sim := r.worker.sim
-	r.worker.checkSettled(sim.Client().Extend(sim.t.ctx, r.job.Receipt, time.Millisecond))
+	for _, job := range r.jobs {
+		r.worker.checkSettled(sim.Client().Extend(sim.t.ctx, job.Receipt, time.Millisecond))
+	}
 	for wait := pollMin; ; wait *= 2 {
 		r.worker.unlocked(func() {
 			time.Sleep(wait)
 			synctest.Wait()
 		})
-		if job := r.lookUp(); job.State != api.JobRunning {
+		if job := r.lookUp(r.jobs[len(r.jobs)-1]); job.State != api.JobRunning {
 			r.noteFailure(job, "its lease has expired")
 			return
 		}

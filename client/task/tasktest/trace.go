@@ -26,8 +26,9 @@ const (
 	serverError      = "server error"
 	timer            = "timer"
 	delay            = "delay"
-	goesFirst        = " first" // follows the name of a task
-	order            = "order"  // the kind of the last two
+	goesFirst        = " first"    // follows the name of a task
+	batchOf          = "batch of " // precedes a number of events
+	order            = "order"     // the kind of the last three
 )
 
 var faultKinds = []string{crash, stop, timeout, stepTimeout, requestLost, responseLost, timer, order}
@@ -39,7 +40,7 @@ func kindOf(fault string) string {
 		return requestLost
 	case fault == allResponsesLost:
 		return responseLost
-	case fault == delay, strings.HasSuffix(fault, goesFirst):
+	case fault == delay, strings.HasSuffix(fault, goesFirst), strings.HasPrefix(fault, batchOf):
 		return order
 	}
 	return fault

@@ -19,6 +19,7 @@ import (
 
 const (
 	readyMax      = 4 // the next job, and those that may overtake it
+	cutsMax       = 8 // a batch may end after each of its first events
 	runsPerJobMax = 1000
 	runsMax       = 10_000
 	// A race can hold a job that a later replay heals, so one hold is no
@@ -189,12 +190,13 @@ func (w *worker) lease() {
 			return
 		}
 		jobs, err := w.sim.Client().Receive(w.sim.t.ctx, from.topic, client.ReceiveOptions{
-			Group: from.group, Max: readyMax - len(w.ready), Lease: client.MaxLease, Anonymous: true, Workflows: true, ChecksReplay: true, HonoursFacts: true,
+			Group: from.group, Max: cmp.Or(from.batchSize, readyMax-len(w.ready)), KeyRuns: from.batchSize > 0,
+			Lease: client.MaxLease, Anonymous: true, Workflows: true, ChecksReplay: true, HonoursFacts: true,
 		})
 		w.sim.t.check(err)
-		for _, job := range jobs {
-			unexported.Of(job).SetSubscriber(from.group)
-			w.ready = append(w.ready, &run{worker: w, source: from, job: job})
+		for batch := range slices.Chunk(jobs, max(from.batchSize, 1)) {
+			unexported.Of(batch[0]).SetSubscriber(from.group)
+			w.ready = append(w.ready, &run{worker: w, source: from, job: batch[0], jobs: batch})
 		}
 	}
 }
@@ -203,9 +205,15 @@ func (w *worker) lease() {
 // finds them waiting.
 func (w *worker) release() {
 	for _, r := range w.ready {
-		w.checkSettled(w.sim.Client().Nack(w.sim.t.ctx, r.job.Receipt, client.NackOptions{Unseen: true}))
+		w.giveBack(r.jobs)
 	}
 	w.ready = nil
+}
+
+func (w *worker) giveBack(jobs []*client.Delivery) {
+	for _, job := range jobs {
+		w.checkSettled(w.sim.Client().Nack(w.sim.t.ctx, job.Receipt, client.NackOptions{Unseen: true}))
+	}
 }
 
 func (w *worker) checkSettled(err error) {

@@ -1,0 +1,423 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/mortarmq/mortarmq/client/core"
+	"github.com/mortarmq/mortarmq/client/internal/isolation"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+const (
+	// resultWait is how long a stop waits until the broker has stored a batch's
+	// results. It outlasts a failover.
+	resultWait = 30 * time.Second
+	// suspectDelay is that of suspects whose process is busy with another one.
+	suspectDelay = 5 * time.Second
+	// recheckPause follows a receive that has met damage, a pause or a limit.
+	recheckPause = time.Second
+	// A broker of 0.10.0 does not say that it has cut a batch short. One with
+	// so many bytes probably has reached its limit of 2 MiB.
+	cutShortBytes = 1 << 20
+)
+
+// batchHandler handles the deliveries of one receive, in one or more calls of
+// the application. It asks mayCall before each. isDrained says that no further
+// message was ready. It returns for each delivery what a Handler would, and for
+// how long the worker should then pause.
+type batchHandler = func(ctx context.Context, batch []*Delivery, isDrained bool, mayCall func() bool) (results []error, pause time.Duration)
+
+// batchWorker is the Worker of a batch subscriber of package task. Each of its
+// slots is a loop that receives a batch, handles it, and settles it together
+// with its next receive, so that both share a commit.
+type batchWorker struct {
+	c        *Client
+	topic    string
+	opt      WorkerOptions
+	size     int
+	interval time.Duration
+	slots    []*batchSlot
+
+	callbacks callbackQueue // OnTrouble and OnIdle
+	isIdle    atomic.Bool   // OnIdle was called, and no batch has come since
+	resumeAt  atomic.Pointer[time.Time]
+}
+
+// BatchWorker returns a worker with up to opt.Slots batches at a time. Its
+// group must exist. It holds nothing ahead, whatever opt says.
+func (x clientInternals) BatchWorker(topic string, opt WorkerOptions, size int, interval time.Duration) (*batchWorker, error) {
+	if err := opt.Validate(); err != nil {
+		return nil, err
+	}
+	w := &batchWorker{c: x.c, topic: topic, opt: opt.withDefaults(), size: size, interval: interval, callbacks: callbackQueue{limit: connectionCallbacksMax}}
+	w.resumeAt.Store(new(time.Time))
+	for range max(opt.Slots, 1) {
+		s := &batchSlot{batchWorker: w, limit: size}
+		s.member = thisProcess.Member(s.wake)
+		w.slots = append(w.slots, s)
+	}
+	return w, nil
+}
+
+// Run is as Worker.Run.
+func (w *batchWorker) Run(ctx context.Context, handler batchHandler) error {
+	working, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
+	handling, interrupt := context.WithCancelCause(context.Background())
+	defer interrupt(nil)
+	go func() {
+		select {
+		case <-working.Done():
+		case <-w.c.done:
+			stop(ErrClosed)
+		}
+		select {
+		case <-time.After(w.opt.StopGrace):
+			interrupt(errWorkerStopped)
+		case <-w.c.done:
+			interrupt(ErrClosed)
+		case <-handling.Done():
+		}
+	}()
+
+	errs := make([]error, len(w.slots))
+	var slots sync.WaitGroup
+	for i, s := range w.slots {
+		slots.Go(func() {
+			errs[i] = s.run(working, handling, handler)
+			stop(errs[i])
+		})
+	}
+	slots.Wait()
+	if i := slices.IndexFunc(errs, func(err error) bool { return errors.Is(err, ErrOutcomeUnknown) }); i >= 0 {
+		return errs[i]
+	}
+	return context.Cause(working)
+}
+
+// Stats has only Running and OldestRunning, which count calls.
+func (w *batchWorker) Stats() (stats WorkerStats) {
+	for _, s := range w.slots {
+		if began := s.callBegan.Load(); began != nil {
+			stats.Running++
+			stats.OldestRunning = max(stats.OldestRunning, time.Since(*began))
+		}
+	}
+	return stats
+}
+
+func (w *batchWorker) trouble(err error) {
+	if w.opt.OnTrouble != nil {
+		w.callbacks.add(func() { w.opt.OnTrouble(err) })
+	}
+}
+
+// batchSlot handles one batch at a time.
+type batchSlot struct {
+	*batchWorker
+	member *isolation.Member
+	limit  int // of its next receive: see withoutSurplus
+
+	endWait   atomic.Pointer[context.CancelFunc] // see wakeable
+	callBegan atomic.Pointer[time.Time]          // nil between batches
+}
+
+// wakeable returns the context of a wait that wake ends. The caller must get it
+// before it looks at what it is waiting for.
+func (s *batchSlot) wakeable(ctx context.Context) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(ctx)
+	s.endWait.Store(&cancel)
+	return ctx, cancel
+}
+
+func (s *batchSlot) wake() {
+	if cancel := s.endWait.Load(); cancel != nil {
+		(*cancel)()
+	}
+}
+
+func sleep(ctx context.Context, d time.Duration) {
+	select {
+	case <-time.After(d):
+	case <-ctx.Done():
+	}
+}
+
+// run works until working ends. The context of its handler is handling.
+func (s *batchSlot) run(working, handling context.Context, handler batchHandler) (err error) {
+	s.member.Join()
+	defer s.member.Leave()
+	var batch []*Delivery
+	for err == nil && (working.Err() == nil || len(batch) > 0) {
+		if len(batch) == 0 {
+			batch, err = s.receive(working)
+			continue
+		}
+		s.isIdle.Store(false)
+		// Suspects are split without a wait, or an interval would slow them to
+		// one event for each.
+		isDrained := len(batch) < s.limit && !isCutShort(batch) && !slices.ContainsFunc(batch, isSuspect)
+		if batch, err = s.withoutSurplus(working, batch); err != nil {
+			return err
+		}
+		results := s.handle(working, handling, batch, isDrained, handler)
+		waits := isDrained && s.interval > 0
+		batch, err = s.settle(working, batch, results, !waits)
+		s.member.Release()
+		if waits {
+			s.idle(working, time.Now().Add(s.interval))
+		}
+	}
+	return err
+}
+
+func isSuspect(d *Delivery) bool { return d.Suspect }
+
+func isCutShort(batch []*Delivery) bool {
+	bytes := 0
+	for _, d := range batch {
+		bytes += len(d.Value)
+	}
+	return batch[0].job.hasMore || bytes >= cutShortBytes
+}
+
+// pause returns for how long the slot must receive nothing: after an outage, or
+// while another worker of the process runs a suspect.
+func (s *batchSlot) pause() time.Duration {
+	forSuspect, _ := s.member.Taken()
+	return max(time.Duration(forSuspect), time.Until(*s.resumeAt.Load()))
+}
+
+// idle waits without leases until a time, and to the end of any pause.
+func (s *batchSlot) idle(working context.Context, until time.Time) {
+	for working.Err() == nil {
+		ctx, cancel := s.wakeable(working)
+		wait := max(s.pause(), time.Until(until))
+		if wait <= 0 {
+			cancel()
+			return
+		}
+		s.member.Quiet()
+		sleep(ctx, wait)
+		cancel()
+	}
+}
+
+func (s *batchSlot) receiveOptions(wait time.Duration) ReceiveOptions {
+	return ReceiveOptions{
+		Group: s.opt.Group, Max: s.limit, Wait: wait, Lease: s.opt.Lease, KeyRuns: true, OrderByKey: s.opt.OrderByKey, MustExist: true,
+		Worker: s.opt.Name, WorkerVersion: s.opt.Version,
+	}
+}
+
+// receive may return neither a batch nor an error.
+func (s *batchSlot) receive(working context.Context) ([]*Delivery, error) {
+	ctx, cancel := s.wakeable(working)
+	defer cancel()
+	if s.pause() > 0 {
+		s.idle(working, time.Time{})
+		return nil, nil
+	}
+	wait := time.Minute
+	asksIfIdle := s.opt.OnIdle != nil && !s.isIdle.Load()
+	if asksIfIdle {
+		wait = 0
+	}
+	batch, err := s.c.Receive(ctx, s.topic, s.receiveOptions(wait))
+	switch code, _ := CodeOf(err); {
+	case len(batch) > 0 || ctx.Err() != nil:
+		return batch, nil
+	case code == wire.CodeInternal: // the broker's data are damaged
+		s.trouble(err)
+		s.idle(working, time.Now().Add(recheckPause))
+		return nil, nil
+	case err == nil && asksIfIdle:
+		s.reportIdle(working)
+	}
+	return nil, err
+}
+
+// reportIdle follows an empty receive, which a pause or a limit can cause.
+func (s *batchSlot) reportIdle(working context.Context) {
+	group, err := s.c.Group(working, s.opt.Group)
+	if err != nil || group.Held != "" || s.Stats().Running > 0 {
+		s.idle(working, time.Now().Add(recheckPause))
+	} else if !s.isIdle.Swap(true) {
+		s.callbacks.add(s.opt.OnIdle)
+	}
+}
+
+// withoutSurplus shortens a batch that has suspects, and gives the rest back.
+// A crash of the process costs every leased event an attempt, and leaves nobody
+// to split the batch. So each failure halves the batches of a suspect, and it
+// has its last attempt alone.
+func (s *batchSlot) withoutSurplus(working context.Context, batch []*Delivery) ([]*Delivery, error) {
+	s.limit = s.size
+	for _, d := range batch {
+		switch {
+		case !d.Suspect:
+		case d.MaxAttempts > 0 && d.Failures()+1 >= d.MaxAttempts:
+			s.limit = 1
+		default:
+			s.limit = min(s.limit, max(s.size>>max(d.Failures()-1, 0), 1))
+		}
+	}
+	if len(batch) <= s.limit {
+		return batch, nil
+	}
+	surplus := batch[s.limit:]
+	_, err := s.settle(working, surplus, slices.Repeat([]error{Unseen(nil)}, len(surplus)), false)
+	return batch[:s.limit], err
+}
+
+// handle returns the result of each delivery, and renews the leases meanwhile.
+func (s *batchSlot) handle(working, handling context.Context, batch []*Delivery, isDrained bool, handler batchHandler) []error {
+	// held ends when the slot may begin no further call.
+	held, lose := context.WithCancel(working)
+	defer lose()
+	renewing, stopRenewing := context.WithCancel(context.Background())
+	defer stopRenewing()
+	period := max(batch[0].Lease/3, 10*time.Millisecond)
+	defer time.AfterFunc(period, func() { s.renew(renewing, batch, period, lose) }).Stop()
+
+	for _, d := range batch {
+		d.ctx = handling
+	}
+	if slices.ContainsFunc(batch, isSuspect) && !s.awaitTurn(held) {
+		return slices.Repeat([]error{&settleError{how: core.SettleRelease, unseen: true, hasDelay: true, delay: suspectDelay}}, len(batch))
+	}
+	defer s.callBegan.Store(nil)
+	mayCall := func() bool {
+		s.callBegan.Store(new(time.Now()))
+		return held.Err() == nil
+	}
+
+	// The handler has a goroutine of its own, because it may end that.
+	var results []error
+	var pause time.Duration
+	var call sync.WaitGroup
+	call.Go(func() { results, pause = handler(handling, batch, isDrained, mayCall) })
+	call.Wait()
+	if results == nil {
+		return slices.Repeat([]error{errGoexit}, len(batch))
+	}
+	if pause > 0 {
+		s.resumeAt.Store(new(time.Now().Add(pause)))
+		for _, other := range s.slots {
+			other.wake()
+		}
+	}
+	return results
+}
+
+// awaitTurn reports whether the other workers of the process have paused for
+// this slot's suspects.
+func (s *batchSlot) awaitTurn(held context.Context) bool {
+	for held.Err() == nil {
+		ctx, cancel := s.wakeable(held)
+		wait, ok := s.member.Take()
+		if ok && wait > 0 {
+			sleep(ctx, time.Duration(wait))
+		}
+		cancel()
+		if !ok || wait == 0 {
+			return ok
+		}
+	}
+	return true // mayCall is false, so the handler gives the batch back
+}
+
+// renew extends the leases of a batch until ctx ends.
+func (s *batchSlot) renew(ctx context.Context, batch []*Delivery, period time.Duration, onLoss func()) {
+	extensions := make([]Extension, len(batch))
+	for i, d := range batch {
+		extensions[i] = Extension{d.Receipt, d.Lease}
+	}
+	for ctx.Err() == nil {
+		if began := s.callBegan.Load(); began != nil && s.opt.HandlerMax > 0 && time.Since(*began) >= s.opt.HandlerMax {
+			onLoss()
+			return
+		}
+		// A late answer must not delay the next renewal.
+		round, cancel := context.WithTimeout(ctx, period)
+		if slices.ContainsFunc(s.c.ExtendAll(round, extensions), isReceiptGone) {
+			onLoss()
+		}
+		<-round.Done()
+		cancel()
+	}
+}
+
+func isReceiptGone(err error) bool {
+	return errors.Is(err, ErrReceiptGone) || errors.Is(err, ErrNotFound)
+}
+
+// settle stores the results of a batch, and may receive the next one in the
+// same commit.
+func (s *batchSlot) settle(working context.Context, batch []*Delivery, results []error, wantsNext bool) (next []*Delivery, err error) {
+	// The acks come last, because an ack ends the streak of failures for which
+	// the broker puts a worker on probation.
+	order := make([]int, 0, len(batch))
+	for _, isAck := range []bool{false, true} {
+		for i, result := range results {
+			if (result == nil) == isAck {
+				order = append(order, i)
+			}
+		}
+	}
+	var receives []core.Input
+	var answer chan core.Received
+	if wantsNext && s.pause() <= 0 {
+		if in, received, err := s.c.newReceive(working, s.topic, s.receiveOptions(0)); err == nil { // it fails after a stop
+			receives, answer = append(receives, in), received
+		}
+	}
+
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	defer context.AfterFunc(working, func() {
+		sleep(ctx, resultWait)
+		cancel()
+	})()
+	sent := make([]core.Settle, len(batch))
+	refusals := s.c.settleAll(ctx, len(batch), func(at int) (Receipt, core.Input) {
+		d, in := batch[order[at]], core.Input{Kind: core.InputReceipt}
+		failure := d.job.fillSettlement(&in, results[order[at]])
+		if failure != nil && s.opt.OnError != nil && (in.Settle == core.SettleRetry || in.Settle == core.SettleReject) {
+			s.opt.OnError(d, failure)
+		}
+		sent[at] = in.Settle
+		return d.Receipt, in
+	}, receives...)
+
+	var refusal error
+	for at, err := range refusals {
+		if onSettled := batch[order[at]].job.onSettled; err == nil && onSettled != nil {
+			onSettled(sent[at])
+		}
+		if sent[at] != core.SettleDrop {
+			refusal = cmp.Or(refusal, err)
+		}
+	}
+	if answer != nil {
+		// A stop awaits this batch too, and gives it back before Run returns.
+		waiting, giveUp := context.WithTimeout(ctx, nextWaitMax)
+		defer giveUp()
+		next, _ = s.c.awaitReceive(waiting, &receives[0], answer) // the next receive meets a lasting error again
+	}
+	switch {
+	case refusal == nil || errors.Is(refusal, ErrClosed):
+	case ctx.Err() != nil:
+		return nil, &Error{Op: wire.OpAck, Message: "no broker has stored the results of the last batch", Unknown: true}
+	case !errors.Is(refusal, ErrOutcomeUnknown): // otherwise it was a repeat, whose first try has probably counted
+		s.trouble(fmt.Errorf("mortarmq: results of a batch were refused, so their events may arrive again: %w", inner{refusal}))
+	}
+	return next, nil
+}

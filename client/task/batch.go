@@ -1,0 +1,290 @@
+package task
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/client/core"
+	"github.com/mortarmq/mortarmq/client/task/internal/split"
+	"github.com/mortarmq/mortarmq/internal/unexported"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+const defaultBatchSize = 100
+
+// BatchOptions configure Subscriber.HandleBatch. The zero value works.
+type BatchOptions struct {
+	// Size is the most events in one call, up to 1024. A batch is whatever is
+	// ready, so it may have fewer. Default 100.
+	Size int
+	// Interval makes the worker wait after a call if no more events are ready,
+	// so that the next batch is larger. It holds no events meanwhile. Default
+	// 0: it does not wait.
+	Interval time.Duration
+
+	_ struct{}
+}
+
+// HandleBatch is Handle for a function that takes many events at once, for
+// example to insert them with one statement. A subscriber can switch between
+// the two without a new name. HandleBatch also panics if an option is invalid.
+//
+// If f returns nil, each event is acknowledged unless f has called its Fail. If
+// f returns an error or panics, it is called again with each half of the batch,
+// down to single events. So f must be atomic or idempotent. An error such as
+// client.RetryAfter applies to the whole batch. If even single events keep
+// failing, the worker assumes an outage, and pauses for up to 30 seconds.
+//
+// With OrderByKey, a batch may have many events of one key, in order. After an
+// event has failed, the later ones of its key arrive again.
+//
+// Each call has its own Timeout, and passes through Middleware.Run once. In f,
+// Current is nil and EventID panics, because there is no single event.
+func (s *Subscriber[Value]) HandleBatch(app *App, opt BatchOptions, f func(context.Context, []Event[Value]) error) {
+	s.def.subscribeBatches(app, opt, func(size int) batchCall { return &typedCall[Value]{make([]Event[Value], 0, size), f} })
+}
+
+// batchCall collects the events of one call, with their types.
+type batchCall interface {
+	// add appends an event if decode, which fills in its value, reports true.
+	add(e Event[None], decode func(into pointer) bool)
+	run(context.Context) error
+}
+
+type typedCall[Value any] struct {
+	events []Event[Value]
+	f      func(context.Context, []Event[Value]) error
+}
+
+func (c *typedCall[Value]) add(e Event[None], decode func(pointer) bool) {
+	last := len(c.events)
+	c.events = append(c.events, Event[Value]{ID: e.ID, Key: e.Key, Headers: e.Headers, failure: e.failure})
+	if !decode(&c.events[last].Value) {
+		c.events = c.events[:last]
+	}
+}
+
+func (c *typedCall[Value]) run(ctx context.Context) error { return c.f(ctx, c.events) }
+
+// batching is what a batch subscriber has beyond a plain one.
+type batching struct {
+	BatchOptions
+	newCall func(size int) batchCall
+}
+
+func (d *subscriberDefinition) subscribeBatches(app *App, opt BatchOptions, newCall func(int) batchCall) {
+	if opt.Size < 0 || opt.Size > wire.MaxReceiveMsgs || opt.Interval < 0 {
+		panic(fmt.Sprintf("mortarmq: subscriber %q: the Size of a batch is from 1 to %d, and its Interval is not negative", d.name, wire.MaxReceiveMsgs))
+	}
+	if opt.Size == 0 {
+		opt.Size = defaultBatchSize
+	}
+	d.subscribe(app).batches = &batching{opt, newCall}
+}
+
+// batch is the events of one receive, or of a test, while they are handled.
+type batch struct {
+	*subscription
+	*split.Batch
+	messages   []client.Message   // only in Topic.Test
+	deliveries []*client.Delivery // otherwise
+	wasCalled  []bool             // by event
+	hasWarned  bool               // of a failed call
+}
+
+// batchHandler returns the handler of one worker's batches.
+func (s *subscription) batchHandler() func(context.Context, []*client.Delivery, bool, func() bool) ([]error, time.Duration) {
+	history := new(split.History)
+	return func(ctx context.Context, deliveries []*client.Delivery, isDrained bool, mayCall func() bool) ([]error, time.Duration) {
+		events := make([]split.Event, len(deliveries))
+		for i, d := range deliveries {
+			events[i] = split.Event{Key: s.orderOf(d.Key), Failures: d.Failures(), IsLast: d.MaxAttempts > 0 && d.Failures()+1 >= d.MaxAttempts}
+		}
+		b := &batch{subscription: s, Batch: history.Begin(events, isDrained), deliveries: deliveries}
+		if s.app.opt.OnSettled != nil {
+			s.app.callbacks.awaitAtMost(ctx, s.batches.Size) // if it fails, the worker is stopping
+		}
+		pause := b.run(ctx, mayCall)
+		if pause > 0 {
+			s.app.log().WarnContext(ctx, "even single events of a batch fail, so the subscriber assumes an outage and pauses", "subscriber", s.name, "pause", pause)
+		}
+		return b.results(ctx), pause
+	}
+}
+
+// orderOf returns the key behind whose earlier events an event waits, or "".
+func (s *subscription) orderOf(key []byte) string {
+	if !s.opt.OrderByKey {
+		return ""
+	}
+	return string(key)
+}
+
+// testBatches is test for a batch subscriber.
+func (s *subscription) testBatches(ctx context.Context, messages []client.Message) []error {
+	errs := make([]error, len(messages))
+	var waiting []int
+	for i := range messages {
+		waiting = append(waiting, i)
+	}
+	for len(waiting) > 0 {
+		taken := waiting[:min(len(waiting), s.batches.Size)]
+		b, events := &batch{subscription: s}, []split.Event(nil)
+		for _, i := range taken {
+			b.messages, events = append(b.messages, messages[i]), append(events, split.Event{Key: s.orderOf(messages[i].Key), IsLast: true})
+		}
+		b.Batch = new(split.History).Begin(events, true)
+		b.run(ctx, func() bool { return true })
+		var released []int // the failed event of their key is dead, so they continue
+		for at, i := range taken {
+			errs[i] = events[at].Err
+			if events[at].Outcome == split.Released {
+				released = append(released, i)
+			}
+		}
+		waiting = append(released, waiting[len(taken):]...)
+	}
+	return errs
+}
+
+// run makes calls until each event is decided.
+func (b *batch) run(ctx context.Context, mayCall func() bool) (pause time.Duration) {
+	b.wasCalled = make([]bool, len(b.Events))
+	for part := b.Next(); part != nil && mayCall(); part = b.Next() {
+		b.call(ctx, part)
+	}
+	return b.End()
+}
+
+// content returns an event without its type, and its bytes.
+func (b *batch) content(i int) (Event[None], []byte) {
+	if b.deliveries == nil {
+		m := &b.messages[i]
+		return Event[None]{ID: m.Headers.Get(eventIDHeader), Key: string(m.Key), Headers: slices.Clone(m.Headers)}, m.Value
+	}
+	d := b.deliveries[i]
+	e := Event[None]{Key: string(d.Key), Headers: d.Headers()}
+	if e.ID = e.Headers.Get(eventIDHeader); e.ID == "" {
+		e.ID = d.JobID()
+	}
+	return e, d.Value
+}
+
+// prepare decodes the events of a call, and decides those that are invalid or
+// skipped. Each call gets fresh values, because a handler may change them.
+func (b *batch) prepare(ctx context.Context, r *run, part []int, failures []error) (call batchCall, included []int) {
+	call, included = b.batches.newCall(len(part)), make([]int, 0, len(part))
+	for _, i := range part {
+		if b.IsDecided(i) { // it is behind an invalid event of its key
+			continue
+		}
+		e, value := b.content(i)
+		e.failure = &failures[len(included)]
+		call.add(e, func(into pointer) bool {
+			isWanted, err := recovering(ctx, func(context.Context) (bool, error) { return b.decode(value, into) })
+			if !isWanted {
+				b.Decide(i, r.rejectIfFinal(ctx, err))
+				return false
+			}
+			included, b.wasCalled[i] = append(included, i), true
+			return true
+		})
+	}
+	return call, included
+}
+
+// call calls the handler with the valid events of a part.
+func (b *batch) call(ctx context.Context, part []int) {
+	job := new(testJob)
+	r := b.newRun(b.route, b.topic.name, "", job) // a batch saves nothing, so it needs no other store
+	job.run = r
+	r.beginReplay(nil)
+	failures := make([]error, len(part))
+	call, part := b.prepare(ctx, r, part, failures)
+	if len(part) == 0 {
+		return
+	}
+	r.batchSize = len(part)
+	handle := r.handler(func(ctx context.Context) ([]byte, error) {
+		clear(failures) // middleware may repeat the call
+		return nil, call.run(ctx)
+	})
+	if b.deliveries != nil {
+		r.delivery = unexported.Of(b.deliveries[0]).StandIn(b.name)
+		for _, i := range part {
+			r.batch = append(r.batch, b.deliveries[i])
+		}
+	}
+	// The run recovers from a panic of the handler, but not from one of
+	// middleware.
+	_, err := recovering(context.WithValue(ctx, runKey{}, r), func(ctx context.Context) (None, error) {
+		if r.delivery == nil { // Topic.Test calls no middleware
+			return None{}, handle(ctx, nil)
+		}
+		return None{}, b.app.wrapRun(b.topic.name, handle)(ctx, r.delivery)
+	})
+
+	if err == nil {
+		for at, failure := range failures {
+			failures[at] = r.rejectIfFinal(ctx, failure)
+		}
+		b.Returned(part, failures)
+		return
+	}
+	err = r.rejectIfFinal(ctx, err)
+	kind := failureOf(ctx, err)
+	// If both halves succeed, no event reports this error.
+	if isSplit := len(part) > 1 && (kind == split.Fault || kind == split.Refusal); isSplit && !b.hasWarned && r.delivery != nil && ctx.Err() == nil {
+		b.hasWarned = true
+		b.app.log().LogAttrs(ctx, slog.LevelWarn, "a batch has failed, and is split", append(r.attrs(), slog.Any("error", err))...)
+	}
+	b.Failed(part, err, kind)
+}
+
+func failureOf(ctx context.Context, err error) split.Failure {
+	isDecline := unexported.Of(new(client.Delivery)).IsDecline(err)
+	switch how := settlementOf(err); {
+	case how == core.SettleReject, isDecline, ctx.Err() != nil: // a stop is no outage either
+		return split.Refusal
+	case how == core.SettleRelease:
+		return split.Release
+	case errors.As(err, new(settler)):
+		return split.RetryLater
+	}
+	return split.Fault
+}
+
+// results reports the decided events as a plain subscriber would, and returns
+// how to settle each.
+func (b *batch) results(ctx context.Context) []error {
+	results := make([]error, len(b.Events))
+	for i, e := range b.Events {
+		switch {
+		case e.Outcome == split.Released && b.wasCalled[i]:
+			results[i] = client.Release(nil)
+		case e.Outcome == split.Released:
+			results[i] = client.Unseen(nil)
+		case e.Outcome == split.Failed || b.app.opt.OnSettled != nil: // a run for each event is slow
+			r := b.runOf(b.deliveries[i])
+			r.watchSettlement(ctx, e.Err)
+			if results[i] = e.Err; e.Err != nil {
+				r.reportFailure(ctx, e.Err)
+				r.warnOfLongDelay(e.Err)
+			}
+		}
+	}
+	return results
+}
+
+// refuseInBatch fails for a function that is about a single job.
+func (r *run) refuseInBatch(function string) error {
+	if r == nil || r.batchSize == 0 {
+		return nil
+	}
+	return fmt.Errorf("mortarmq: %s is about a single job or event, so the handler of a batch cannot use it", function)
+}

@@ -1,0 +1,308 @@
+//go:build linux || darwin
+
+package task_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"os"
+	"regexp"
+	"runtime"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"go.opentelemetry.io/otel/trace"
+	"go.opentelemetry.io/otel/trace/noop"
+
+	"github.com/mortarmq/mortarmq/broker/brokertest"
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/client/task"
+)
+
+var oneAttempt = task.SubscriberOptions{Start: task.StartEarliest, Attempts: 1}
+
+// subscribeBatches records the numbers of each call, and then calls f.
+func (s *service) subscribeBatches(opt task.SubscriberOptions, batches task.BatchOptions, f func(context.Context, []int) error) *task.Subscriber[purchase] {
+	subscriber := task.DefineSubscriber[purchase](purchases, "store", opt)
+	subscriber.HandleBatch(s.App, batches, func(ctx context.Context, events []task.Event[purchase]) error {
+		var numbers []int
+		for _, e := range events {
+			numbers = append(numbers, e.Value.Number)
+		}
+		fmt.Fprint(&s.seen, numbers)
+		if f == nil {
+			return nil
+		}
+		return f(ctx, numbers)
+	})
+	return subscriber
+}
+
+func (s *service) awaitLag(subscriber *task.Subscriber[purchase], lag uint64) {
+	eventually(func() bool { return must(subscriber.Lag(s.t.Context(), s.App)) == lag })
+}
+
+func (s *service) wantSeen(want string) {
+	s.t.Helper()
+	if got := s.seen.String(); got != want {
+		s.t.Errorf("got the calls %s, want %s", got, want)
+	}
+}
+
+// inVirtualTime runs a test with a broker in a bubble of synctest.
+func inVirtualTime(t *testing.T, opt task.AppOptions, test func(*service, *client.Client)) {
+	synctest.Test(t, func(t *testing.T) {
+		c := brokertest.Start(t).Client()
+		test(newService(t, c, opt), c)
+	})
+}
+
+// Goal: an interval follows only a call that has left nothing ready, and the
+// worker holds no lease during it.
+func TestBatchInterval(t *testing.T) {
+	inVirtualTime(t, task.AppOptions{}, func(s *service, c *client.Client) {
+		s.subscribeBatches(earliest, task.BatchOptions{Size: 2, Interval: 10 * time.Second}, nil)
+		s.publish(1, 2, 3)
+		s.start(client.WorkerOptions{Slots: 8})
+		time.Sleep(time.Second)
+		s.publish(4, 5)
+		time.Sleep(8 * time.Second)
+		s.wantSeen("[1 2][3]")
+		group := must(c.Group(s.t.Context(), "orders/store"))
+		wantText(s.t, []any{group.Ready, group.InFlight, group.Receives}, "[2 0 0]")
+		time.Sleep(2 * time.Second)
+		s.wantSeen("[1 2][3][4 5]")
+	})
+}
+
+// Goal: a batch that the limit on bytes has cut short causes no wait.
+func TestLargeBatchHasNoInterval(t *testing.T) {
+	s := newService(t, brokertest.Start(t).Client(), task.AppOptions{})
+	store := s.subscribeBatches(earliest, task.BatchOptions{Interval: time.Hour}, nil)
+	for n := range 4 {
+		must(purchases.Publish(t.Context(), s.App, purchase{string(slices.Repeat([]byte("x"), 900_000)), n}, task.EventOptions{}))
+	}
+	s.start(client.WorkerOptions{})
+	s.awaitLag(store, 0)
+	wantText(t, s.seen.String(), "][")
+}
+
+// Goal: a batch keeps its leases through long calls. A timeout, a panic and an
+// error each split it, and each call has the whole timeout.
+func TestBatchIsSplitUnderItsLeases(t *testing.T) {
+	inVirtualTime(t, task.AppOptions{}, func(s *service, _ *client.Client) {
+		opt := task.SubscriberOptions{Start: task.StartEarliest, Attempts: 1, Timeout: 3 * time.Second}
+		store := s.subscribeBatches(opt, task.BatchOptions{}, func(ctx context.Context, numbers []int) error {
+			time.Sleep(2 * time.Second)
+			switch {
+			case len(numbers) == 4:
+				time.Sleep(2 * time.Second)
+			case slices.Contains(numbers, 4):
+				panic("poison")
+			}
+			return ctx.Err()
+		})
+		s.publish(1, 2, 3, 4)
+		s.start(client.WorkerOptions{Lease: time.Second})
+		s.awaitLag(store, 0)
+		s.wantSeen("[1 2 3 4][1 2][3 4][3][4]")
+		wantText(s.t, s.awaitDead(store, 1)[0].Error, "panicked: poison")
+		wantCount(s.t, s.log, `is split" subscriber=orders/store events=4 error="timed out after 3s`, 1)
+		wantCount(s.t, s.log, "level=", 2)
+	})
+}
+
+// Goal: an outage pauses all slots of the worker, and loses no event.
+func TestBatchesInAnOutage(t *testing.T) {
+	inVirtualTime(t, task.AppOptions{}, func(s *service, _ *client.Client) {
+		recovery, calls := time.Now().Add(20*time.Second), new(atomic.Int32)
+		store := s.subscribeBatches(task.SubscriberOptions{Start: task.StartEarliest, Concurrency: 2}, task.BatchOptions{}, func(context.Context, []int) error {
+			if time.Now().After(recovery) {
+				return nil
+			}
+			calls.Add(1)
+			return errors.New("down")
+		})
+		must(purchases.PublishMany(s.t.Context(), s.App, numbered(1000, task.EventOptions{})))
+		s.start(client.WorkerOptions{Slots: 2})
+		s.awaitLag(store, 0)
+		s.awaitDead(store, 0)
+		wantText(s.t, s.log, "assumes an outage and pauses")
+		if calls.Load() > 200 {
+			s.t.Errorf("the outage has had %d calls", calls.Load())
+		}
+	})
+}
+
+// Goal: after crashes, the suspects are halved without an interval, run while
+// no other worker of the process does, and have their last attempt alone.
+func TestSuspectBatches(t *testing.T) {
+	for attempts, want := range map[int]string{9: "[1 2][3 4]", 3: "[1][2][3][4]"} {
+		c, ctx := brokertest.Start(t).Client(), t.Context()
+		s, isOtherRunning := newService(t, c, task.AppOptions{}), new(atomic.Bool)
+		opt := task.SubscriberOptions{Start: task.StartEarliest, Attempts: attempts, Backoff: client.NoBackoff}
+		store := s.subscribeBatches(opt, task.BatchOptions{Size: 5, Interval: time.Hour}, func(context.Context, []int) error {
+			if isOtherRunning.Load() {
+				t.Error("a suspect runs beside another job")
+			}
+			return nil
+		})
+		s.subscribe("other", earliest, func(_ context.Context, p purchase) error {
+			isOtherRunning.Store(true)
+			defer isOtherRunning.Store(false)
+			time.Sleep(20 * time.Millisecond)
+			return nil
+		})
+		s.sync()
+		s.publish(1, 2, 3, 4)
+		for range 2 {
+			must(c.Receive(ctx, "orders", client.ReceiveOptions{Group: store.Name(), Max: 4, Lease: time.Millisecond}))
+			eventually(func() bool { return must(c.Group(ctx, store.Name())).Ready == 4 })
+		}
+		stop := s.startAndAwait()
+		s.awaitLag(store, 0)
+		stop()
+		wantText(t, regexp.MustCompile(`other \d;`).ReplaceAllString(s.seen.String(), ""), want)
+	}
+}
+
+// Goal: a stop lets the running call finish, makes no further one, and gives
+// the other events back without a failure.
+func TestBatchStop(t *testing.T) {
+	c := brokertest.Start(t).Client()
+	settled := new(lines)
+	s := newService(t, c, task.AppOptions{OnSettled: func(_ context.Context, e task.Settled) { fmt.Fprint(settled, e.Task, " ", e.State, ";") }})
+	ctx, stop := context.WithCancel(t.Context())
+	defer stop()
+	store := s.subscribeBatches(oneAttempt, task.BatchOptions{}, func(ctx context.Context, numbers []int) error {
+		if len(numbers) == 4 {
+			return errors.New("too many")
+		}
+		stop()
+		return ctx.Err()
+	})
+	s.publish(1, 2, 3, 4)
+	wantText(t, s.Work(ctx, client.WorkerOptions{}), "context canceled")
+	s.wantSeen("[1 2 3 4][1 2]")
+	group := must(c.Group(t.Context(), store.Name()))
+	wantText(t, []uint64{group.Lag, group.Ready, group.GivenUp}, "[2 2 0]")
+	wantCount(t, settled, "orders/store done;", 2)
+}
+
+// Goal: a worker's own options apply to batches. A call that is cut off by the
+// stop costs no attempt, and one that ends its goroutine fails.
+func TestBatchWorkerOptions(t *testing.T) {
+	c, ctx := brokertest.Start(t).Client(), t.Context()
+	s, reports := newService(t, c, task.AppOptions{}), new(lines)
+	store := s.subscribeBatches(oneAttempt, task.BatchOptions{}, func(ctx context.Context, numbers []int) error {
+		if numbers[0] == 1 {
+			runtime.Goexit()
+		}
+		<-ctx.Done()
+		return ctx.Err()
+	})
+	s.publish(1)
+	s.check(c.SetGroup(ctx, store.Name(), client.Settings{"max_running": "10"}))
+	stop := s.start(client.WorkerOptions{
+		StopGrace: time.Millisecond, OnIdle: func() { fmt.Fprint(reports, "idle;") },
+		OnError: func(d *client.Delivery, err error) { fmt.Fprint(reports, err, ";") },
+	})
+	s.await(reports, "ended its goroutine;idle;")
+	s.publish(2)
+	s.await(&s.seen, "[2]")
+	stop()
+	wantText(t, must(c.Group(ctx, store.Name())).Ready, "1")
+	wantCount(t, s.log, "the limit max_running counts events", 1)
+}
+
+// linkCounter records how many links the span of a run has.
+type linkCounter struct {
+	noop.TracerProvider
+	tracer linkTracer
+}
+
+func (p linkCounter) Tracer(string, ...trace.TracerOption) trace.Tracer { return p.tracer }
+
+type linkTracer struct {
+	noop.Tracer
+	spans *lines
+}
+
+func (l linkTracer) Start(ctx context.Context, name string, opts ...trace.SpanStartOption) (context.Context, trace.Span) {
+	config := trace.NewSpanStartConfig(opts...)
+	fmt.Fprint(l.spans, name, " ", len(config.Links()), ";")
+	return trace.ContextWithSpanContext(ctx, trace.NewSpanContext(trace.SpanContextConfig{TraceID: trace.TraceID{1}, SpanID: trace.SpanID{1}})), noop.Span{}
+}
+
+// Goal: a call has one span, with a link for each event.
+func TestBatchSpan(t *testing.T) {
+	spans := new(lines)
+	s := newService(t, brokertest.Start(t).Client(), task.AppOptions{Middleware: []task.Middleware{task.Tracing(linkCounter{tracer: linkTracer{spans: spans}})}})
+	store := s.subscribeBatches(earliest, task.BatchOptions{}, nil)
+	s.publish(1, 2)
+	s.start(client.WorkerOptions{})
+	s.awaitLag(store, 0)
+	wantText(t, spans, "send orders 0;send orders 0;process orders 2;")
+}
+
+// Goal: Topic.Test delivers batches, applies Fail and RejectOn, and refuses
+// what is about a single event.
+func TestBatchesInTopicTest(t *testing.T) {
+	s := newService(t, nil, task.AppOptions{})
+	store := task.DefineSubscriber[purchase](purchases, "store", task.SubscriberOptions{Start: task.StartLatest, OrderByKey: true})
+	store.HandleBatch(s.App, task.BatchOptions{Size: 3}, func(ctx context.Context, events []task.Event[purchase]) error {
+		fmt.Fprint(&s.seen, len(events), task.Current(ctx), ";")
+		for _, e := range events {
+			switch e.Value.Number {
+			case 1:
+				e.Fail(os.ErrNotExist)
+			case 4:
+				task.EventID(ctx)
+			case 5:
+				e.Fail(task.Progress(ctx, 1))
+			}
+		}
+		return nil
+	})
+	var events []task.Event[purchase]
+	for n := range 6 {
+		events = append(events, task.Event[purchase]{Value: purchase{Number: n}, Key: "anna"})
+	}
+	err := purchases.Test(t.Context(), s.App, events...)
+	for _, want := range []string{"event 1: file does not exist", "panicked: mortarmq: EventID is about", "event 5: mortarmq: Progress is about"} {
+		wantText(t, err, want)
+	}
+	wantText(t, len(err.(interface{ Unwrap() []error }).Unwrap()), "3")
+	s.wantSeen("3 <nil>;3 <nil>;1 <nil>;2 <nil>;1 <nil>;1 <nil>;1 <nil>;")
+}
+
+// numbered yields the purchases from 0 on.
+func numbered[Options any](count int, opt Options) iter.Seq2[purchase, Options] {
+	return func(yield func(purchase, Options) bool) {
+		for n := 0; n < count && yield(purchase{Number: n}, opt); n++ {
+		}
+	}
+}
+
+// Goal: a worker with a lasting backlog of short events gets one hint, unless
+// an order is the reason.
+func TestHintAtTheDefaults(t *testing.T) {
+	for isOrdered, want := range map[bool]int{false: 1, true: 0} {
+		inVirtualTime(t, task.AppOptions{}, func(s *service, _ *client.Client) {
+			opt := task.SubscriberOptions{Start: task.StartEarliest, OrderByKey: isOrdered}
+			task.DefineSubscriber[purchase](purchases, "billing", opt).Handle(s.App, func(context.Context, purchase) error { return client.Release(nil) })
+			must(purchases.PublishMany(s.t.Context(), s.App, numbered(2000, task.EventOptions{})))
+			// The broker in memory takes no time, so OnError stands in for it.
+			s.start(client.WorkerOptions{OnError: func(*client.Delivery, error) { time.Sleep(100 * time.Millisecond) }})
+			time.Sleep(29 * time.Second)
+			wantCount(s.t, s.log, "HandleBatch", 0)
+			time.Sleep(35 * time.Second)
+			wantCount(s.t, s.log, "With WorkAhead and more Slots it would be many times faster, and so would a subscriber with HandleBatch", want)
+		})
+	}
+}
